@@ -47,7 +47,7 @@ func (s *saver) stagingFits() bool {
 		_, used = gpu.Needs(s.run.Plan)
 		limit = gpu.Host
 	}
-	return (used+s.stagingBytes())*int64(s.place.HostRanks) <= limit/10*8 // leave room for the rest of the machine
+	return trainstate.StagingFits((used+s.stagingBytes())*int64(s.place.HostRanks), limit)
 }
 
 // stagingBytes returns the size of this rank's staging copy. A pipeline's stages have unequal ones.
@@ -159,7 +159,7 @@ func (s *saver) finish(ctx context.Context, sum train.Summary, failure error) (e
 	}
 	finished := !sum.Interrupted
 	unsaved := sum.Steps > s.lastStep || finished && sum.Steps == s.spec.Resume.Step && s.spec.Resume.OwnBytes == 0
-	infrastructureCheck := finished && s.cfg.Data.Random() && s.cfg.Run.Checkpoint.Every == "auto"
+	infrastructureCheck := finished && trainstate.SkipsFinalSave(s.cfg.Run.Checkpoint.Every, s.cfg.Data.Random())
 	needed := failure == nil && unsaved && !infrastructureCheck
 	if needed && finished {
 		if s.skippedFinal, err = s.skipFinal(ctx); err != nil {

@@ -183,7 +183,7 @@ func (r *preparedRank) writeExports(sum train.Summary, finished bool) (where str
 		if err := r.place.Meet(); err != nil { // the peers learn here of a failed commit
 			return "", err
 		}
-		merge, err := allGather(r.rank, "merge", !sum.Interrupted && (finished || sum.Restored > 0) && r.run.Work.Train.LoRA.Merge) // rank 0 has checked the disk
+		merge, err := allGather(r.rank, "merge", !sum.Interrupted && (finished || sum.Restored > 0) && r.run.Work.Train.ExportsModel()) // rank 0 has checked the disk
 		if dirs, kind = exportDirs, modelcard.Merged; err != nil || !merge[0] {
 			return r.storage.describe([]exportDir{adapterDir}), err
 		}

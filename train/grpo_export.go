@@ -42,7 +42,7 @@ func (r *Run) EvaluateExport(ctx context.Context, sum Summary) (_ Evaluation, er
 
 // roundsExport reports whether the export has other values than the engine.
 func (s Settings) roundsExport() bool {
-	return s.Export == "bf16" && (s.LoRA.Rank == 0 || s.LoRA.Merge)
+	return s.Export == "bf16" && s.ExportsModel()
 }
 
 // exportRounder rounds weights as an export does.

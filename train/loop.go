@@ -148,10 +148,7 @@ func (j *Job) runSteps(ctx context.Context) (Summary, error) {
 			return sum, err
 		}
 	}
-	due := func(step int) bool {
-		every := j.Settings.EvalEvery
-		return every > 0 && step%every == 0 && step < steps
-	}
+	due := func(step int) bool { return j.Settings.evaluatesAfter(step, steps) }
 	if decides := j.Settings.ExportBest || j.Settings.Patience > 0; decides && due(sum.Steps) && run.best.Evaluated < sum.Steps { // a stop skipped it
 		if err := j.evaluate(ctx, sum.Steps, j.Settings.EvalPacks, &sum); err != nil || sum.Interrupted {
 			return sum, err

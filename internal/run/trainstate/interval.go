@@ -27,3 +27,15 @@ func AutoInterval(adapter bool, save, pause time.Duration) time.Duration {
 	}
 	return max(minAutoInterval, min(intervalPerSave*save, maxAutoInterval), save, intervalPerSave*pause)
 }
+
+// SkipsLateSave reports whether run.checkpoint.every: auto skips a save because training ends before it
+// would be durable. left is the training time after the save is due, and save its duration, in seconds.
+func SkipsLateSave(left, save float64) bool { return left < save }
+
+// SkipsFinalSave reports whether a finished run has nothing worth saving: on random tokens it only
+// checks the infrastructure. every is run.checkpoint.every.
+func SkipsFinalSave(every string, randomData bool) bool { return randomData && every == "auto" }
+
+// StagingFits reports whether a node with that much RAM can save in the background. need is the bytes of
+// its ranks with their staging copies. A fifth of the RAM is left to the rest of the machine.
+func StagingFits(need, ram int64) bool { return need <= ram/10*8 }

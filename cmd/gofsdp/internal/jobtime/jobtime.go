@@ -151,12 +151,12 @@ func (e *estimator) training() {
 
 func (e *estimator) evaluation(g autoplan.GenerationTime) {
 	t, packs := e.Config.Train, e.volume.HeldOutPacks
-	full, periodic := 1, 0
-	if d := e.Config.Data; t.EvalFirst || len(d.Sources) > 0 && len(d.Validation) == 0 {
+	full, periodic := 1, t.PeriodicEvaluations(e.steps)
+	if d := e.Config.Data; t.EvaluatesFirst(len(d.Sources) > 0 && len(d.Validation) == 0) {
 		full++
 	}
-	if t.EvalEvery > 0 {
-		periodic = (e.steps - 1) / t.EvalEvery
+	if t.EvaluatesExport() {
+		full++
 	}
 	var parts []string
 	if packs > 0 {
@@ -164,7 +164,10 @@ func (e *estimator) evaluation(g autoplan.GenerationTime) {
 	}
 	var rewards float64
 	if n := e.volume.Prompts.HeldOut; n > 0 {
-		complete := e.rewardEvaluations()
+		complete := full
+		if t.ExportBest { // of a restored step
+			complete++
+		}
 		rewards = float64(complete)*e.RewardSeconds(e.Chosen.Plan, n) + float64(periodic)*e.RewardSeconds(e.Chosen.Plan, min(cmp.Or(t.EvalPacks, n), n))
 		parts = append(parts, fmt.Sprintf("%d evaluations of the held-out reward, on up to %s", complete+periodic, text.Count(n, "prompt")))
 	}
@@ -183,19 +186,6 @@ func (e *estimator) evaluation(g autoplan.GenerationTime) {
 	}
 	loss := float64(full)*e.forward(packs) + float64(periodic)*e.forward(min(cmp.Or(t.EvalPacks, packs), packs))
 	e.add(progress.Evaluation, loss+rewards+g.Task, "%s", strings.Join(parts, ", and "))
-}
-
-// rewardEvaluations counts those of all held-out prompts: before and after training, and of a
-// restored best step and a rounded export.
-func (e *estimator) rewardEvaluations() int {
-	n, plan := 2, e.Chosen.Plan
-	if e.Config.Train.ExportBest {
-		n++
-	}
-	if e.Config.Train.Export == "bf16" && (plan.Adapter == nil || !plan.Adapter.NF4) {
-		n++
-	}
-	return n
 }
 
 func (e *estimator) samples(g autoplan.GenerationTime) {
@@ -223,7 +213,7 @@ func (e *estimator) checkpoints() {
 		write = bytes / float64(s.Nodes) / e.out.rate(s3Rate)
 	}
 	pause, background, how := bytes/float64(s.Workers)/e.Hardware.HostBandwidth.Value, write, "in the background"
-	if e.RAM > 0 && e.UsedRAM+e.CheckpointBytes/int64(s.Nodes) > e.RAM/10*8 {
+	if e.RAM > 0 && !trainstate.StagingFits(e.UsedRAM+e.CheckpointBytes/int64(s.Nodes), e.RAM) {
 		pause, background, how = write, 0, "during training, without the RAM to stage them"
 	}
 	every, period := c.Interval()
@@ -234,8 +224,8 @@ func (e *estimator) checkpoints() {
 	every = cmp.Or(every, max(int(math.Ceil(period.Seconds()/e.out.Step)), 1))
 	saves := (e.steps - 1) / every
 	unfinished := func(steps int) float64 { return max(background-float64(steps)*e.out.Step, 0) }
-	if c.Every == "auto" && saves > 0 && float64(e.steps-saves*every)*e.out.Step < write {
-		saves-- // it could not finish before the last step
+	if c.Every == "auto" && saves > 0 && trainstate.SkipsLateSave(float64(e.steps-saves*every)*e.out.Step, write) {
+		saves--
 	}
 	var seconds float64
 	var parts []string
@@ -243,7 +233,7 @@ func (e *estimator) checkpoints() {
 		seconds = float64(saves)*pause + float64(saves-1)*unfinished(every) + unfinished(e.steps-saves*every)
 		parts = append(parts, fmt.Sprint(saves, " ", how))
 	}
-	skipsFinal := c.Final == "never" || c.Final == "auto" && e.Results == Head || e.Config.Data.Random() && c.Every == "auto"
+	skipsFinal := c.Final == "never" || c.Final == "auto" && e.Results == Head || trainstate.SkipsFinalSave(c.Every, e.Config.Data.Random())
 	if !skipsFinal {
 		seconds, parts = seconds+write, append(parts, "1 after the last step")
 	}
@@ -256,7 +246,7 @@ func (e *estimator) export() {
 	if plan.Adapter != nil {
 		what = "the adapter"
 	}
-	if plan.Adapter != nil && e.Config.Train.LoRA.Merge {
+	if plan.Adapter != nil && e.Config.Train.ExportsModel() {
 		if what += " and, if the disk has room, the merged model"; plan.Adapter.NF4 {
 			cost = exportNF4Cost
 		}

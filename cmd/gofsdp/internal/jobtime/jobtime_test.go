@@ -97,3 +97,27 @@ func TestTaskTimeScalesWithRowsAndRounds(t *testing.T) {
 		t.Errorf("one round takes %v s, and two of three times the rows %v s", once, sixfold)
 	}
 }
+
+// A GRPO run evaluates before and after training, and again only for an export that is rounded and
+// that its engine can hold.
+func TestGRPOPricesOnlyEvaluationsThatRun(t *testing.T) {
+	const (
+		grpo = "train.batch=8 train.objective=grpo train.grpo.rewards=answer train.grpo.max_completion_length=16 train.export=bf16 "
+		lora = "train.lora.rank=4 "
+	)
+	for settings, want := range map[string]int{
+		"":                              3,
+		"train.export=f32":              2,
+		lora:                            3,
+		lora + "train.lora.merge=false": 2,
+		lora + "train.lora.base=nf4":    2,
+		lora + "train.lora.merge=false train.eval_every=50 train.export_best=true": 4,
+	} {
+		j := newJob(t, grpo+settings)
+		heldOut := j.Volume().Prompts.HeldOut
+		seconds := float64(want) * j.RewardSeconds(j.Chosen.Plan, heldOut)
+		if got := j.Estimate().Phase(progress.Evaluation); seconds <= 0 || math.Abs(got/seconds-1) > 1e-9 {
+			t.Errorf("%q: evaluation takes %v s, want %v s for %d evaluations of %d prompts", settings, got, seconds, want, heldOut)
+		}
+	}
+}

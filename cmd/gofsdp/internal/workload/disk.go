@@ -48,7 +48,7 @@ func resultBytes(cfg *config.Config, checkpoint, trainable, params, copied int64
 	}
 	// The merge is optional, so it must not keep the head from being scheduled.
 	peak, export = peakBytes(cfg, checkpoint, 4*trainable), 4*trainable
-	if cfg.Train.LoRA.Merge && peak+model <= exampleResults {
+	if cfg.Train.ExportsModel() && peak+model <= exampleResults {
 		return peak + model, export + model
 	}
 	return peak, export

@@ -19,7 +19,7 @@ func ResultSizes(cfg config.Config, plan *fsdp.Plan, source model.Source) (check
 	params, trainable, copied := plan.Model.NumParams(), adapter.TrainableParams(plan.Adapter, plan.Model), copiedBytes(&cfg, source)
 	checkpoint = trainstate.Size(len(plan.States()), trainable)
 	peak, export = resultBytes(&cfg, checkpoint, trainable, params, copied)
-	if lora := &cfg.Train.LoRA; lora.Rank > 0 && lora.Merge && export == 4*trainable {
+	if lora := &cfg.Train.LoRA; lora.Rank > 0 && cfg.Train.ExportsModel() && export == 4*trainable {
 		lora.Rank = 0
 		_, merged := resultBytes(&cfg, checkpoint, params, params, copied)
 		peak, export = peak+merged, export+merged
