@@ -48,9 +48,9 @@ func codeSpan(s string) string {
 	return "`" + strings.ReplaceAll(s, "|", `\|`) + "`"
 }
 
-// minSharedFlags is the number of an earlier command's flags from which a section refers to
-// that command instead of repeating them.
-const minSharedFlags = 3
+// minSharedWords is the length of the rows that a section shares with an earlier command, from
+// which it refers to that command instead of repeating them.
+const minSharedWords = 20
 
 // byGroup divides items by the heading of their group, in the order of the help: items without
 // a group come first, under the heading "", and then the groups in order of appearance.
@@ -97,12 +97,14 @@ func commandLink(command *kong.Node) string {
 func argumentReference(command, root *kong.Node, firstUse map[string]string) string {
 	flags := visibleFlags(command, root)
 	shared := map[string][]string{} // flag names, by the link to an earlier command
+	words := map[string]int{}       // of those flags' rows, by the same link
 	for _, flag := range flags {
 		if earlier, ok := firstUse[flagRow(flag)]; ok {
+			words[earlier] += len(strings.Fields(flagRow(flag)))
 			shared[earlier] = append(shared[earlier], codeSpan("--"+flag.Name))
 		}
 	}
-	maps.DeleteFunc(shared, func(_ string, names []string) bool { return len(names) < minSharedFlags })
+	maps.DeleteFunc(shared, func(earlier string, _ []string) bool { return words[earlier] < minSharedWords })
 	flags = slices.DeleteFunc(flags, func(flag *kong.Flag) bool { return shared[firstUse[flagRow(flag)]] != nil })
 
 	var out strings.Builder
