@@ -9,7 +9,7 @@ import (
 )
 
 // packLoss is a loss on the packs of one stored dataset: a mean over terms, such as targets or pairs. The
-// methods that a step calls must not allocate. If its objective plans RowWeights, it also has a method
+// methods that a step calls must not allocate. If its objective plans row weights, it also has a method
 // weigh, for fsdp.Engine.SetRowWeights.
 type packLoss interface {
 	// terms returns the number of terms in packs with that many targets and examples.
@@ -45,14 +45,14 @@ type lossSpan struct {
 // span. A span is a whole sequence or, with train.examples_per_step, a reply: that setting can
 // put all held-out examples into one sequence, which would give no standard error.
 func newDatasetTrainer(s Settings, e *fsdp.Engine, set *data.Dataset, newLoss func(*data.Dataset) packLoss) *datasetTrainer {
-	packs := firstPacks(set, s.EvalPacks)
+	packs, loss := firstPacks(set, s.EvalPacks), newLoss(set)
 	t := &datasetTrainer{engine: e, heldOut: set, newLoss: newLoss, spans: make([][]lossSpan, len(packs))}
 	for i, ref := range packs {
 		add := func(from, to, n int) {
 			t.spans[i], t.terms = append(t.spans[i], lossSpan{len(t.terms), from, to}), append(t.terms, float64(n))
 		}
 		if s.ExamplesPerStep == 0 {
-			add(0, set.Length(), newLoss(set).terms(countTargets(set, packs[i:i+1])))
+			add(0, set.Length(), loss.terms(countTargets(set, packs[i:i+1])))
 			continue
 		}
 		p := data.NewPack(set.Length())
@@ -63,7 +63,7 @@ func newDatasetTrainer(s Settings, e *fsdp.Engine, set *data.Dataset, newLoss fu
 				to++
 			}
 			if to > from {
-				add(from, to, to-from)
+				add(from, to, loss.terms(to-from, 1))
 			}
 		}
 	}
@@ -81,7 +81,7 @@ func (t *datasetTrainer) evaluate(ctx context.Context, _, n int, losses []float6
 	if losses == nil {
 		return evaluate(ctx, t.engine, set, n, t.newLoss(set), nil)
 	}
-	bySpan := t.newLoss(set)
+	bySpan, masked := t.newLoss(set), make([]float32, set.Length()) // a sequence's losses, 0 outside one span
 	bySpan.begin(firstPacks(set, len(t.spans)), int(total(t.terms)))
 	return evaluate(ctx, t.engine, set, n, t.newLoss(set), func(own []data.PackRef, rows []float32) {
 		for i, ref := range own {
@@ -90,7 +90,9 @@ func (t *datasetTrainer) evaluate(ctx context.Context, _, n int, losses []float6
 			}
 			bySpan.batch(own[i : i+1])
 			for _, s := range t.spans[ref.Pack] {
-				losses[s.index] = bySpan.Add(rows[i*set.Length():][s.from:s.to])
+				copy(masked[s.from:s.to], rows[i*set.Length()+s.from:])
+				losses[s.index] = bySpan.Add(masked)
+				clear(masked[s.from:s.to])
 			}
 		}
 	})

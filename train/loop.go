@@ -42,7 +42,7 @@ type StepReport struct {
 	// Metrics has the objective's own metrics before the update, under TRL's names and without those that
 	// are undefined. It is nil if the objective has none, like sft. A pointer keeps StepReport comparable.
 	Metrics *record.Metrics `json:",omitzero"`
-	// RewardInputs is set with Metrics. On rank 0 it describes one completion as each reward function
+	// RewardInputs is set with GRPO. On rank 0 it describes one completion as each reward function
 	// received it, by the function's name. The wording may change.
 	RewardInputs *map[string]string `json:"-"`
 }

@@ -59,7 +59,7 @@ func AssumeVolume(cfg config.Config) Volume {
 	} else if h := &v.HeldOutTask; t.Task.HeldOut && !cfg.Data.Random() {
 		*h = samplelimit.Task(t.HeldOutTaskSize(context.Background(), cfg.Data, nil))
 		h.Rows, h.Prompt, h.Reply = cmp.Or(t.Task.Limit, samplelimit.MaxTaskRows), prompt, cmp.Or(t.Task.MaxNewTokens, assumedReplyTokens)
-		if t.Task.Think || t.IsGRPO() {
+		if t.Task.Think || t.Generates() {
 			h.Reply = cmp.Or(t.Task.MaxNewTokens, reasoningTokens)
 		}
 		h.TunedReply = min(h.Reply, assumedAnswerTokens)

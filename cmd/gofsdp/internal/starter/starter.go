@@ -92,7 +92,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 		}
 	}()
 	var s survey
-	if c.cfg.Train.IsGRPO() {
+	if c.cfg.Train.Generates() {
 		err = c.measurePrompts(ctx, m, log)
 	} else if s, err = c.measure(ctx, m, log); err == nil {
 		s.gathersExperts, c.volume = m.gathersExperts(), s.volume
@@ -109,7 +109,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 			return nil, err
 		}
 	}
-	if c.cfg.Train.IsGRPO() {
+	if c.cfg.Train.UsesRewards() {
 		c.chooseGRPOOptimizer(m, adapters)
 	} else if !s.supervised() {
 		c.chooseSchedule(s)
@@ -154,7 +154,7 @@ func (c *Config) apply(o Options) error {
 		return err
 	}
 	// Keys of other sections may depend on values that are not chosen yet, so they are checked last.
-	invalid, sources := len(c.cfg.Data.Check()) > 0 || !c.cfg.Train.IsGRPO() && c.cfg.Data.CheckAnswers() != nil, c.binding.Sources()
+	invalid, sources := len(c.cfg.Data.Check()) > 0 || !c.cfg.Train.Generates() && c.cfg.Data.CheckAnswers() != nil, c.binding.Sources()
 	for key := range c.fixed {
 		invalid = invalid || sources[key].Name == ""
 	}
