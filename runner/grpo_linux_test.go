@@ -299,8 +299,8 @@ def late(completions, trainer_state, **_): return [trainer_state.global_step > 4
 	for _, ranks := range []string{"1", "2"} {
 		r, out, err := trainWithOutput(t, configure("scaling.num_workers="+ranks))
 		must(t, err)
-		wantMatch(t, out, `warning: the reward zero never varied: it gave 0 .*prompts.jsonl:\d+: prompts\[i\] = .*completions\[i\] = .*answer\[i\] = "unreachable", line\[i\] = \d+\n`)
-		wantMatch(t, out, `(?s)warning: the reward late never varied.*note: the reward late gave a new score at step 6`)
+		wantMatch(t, out, `warning: the reward zero \S+:zero\) never varied: it gave 0 .*prompts.jsonl:\d+: prompts\[i\] = .*completions\[i\] = .*answer\[i\] = "unreachable", line\[i\] = \d+\n`)
+		wantMatch(t, out, `(?s)warning: the reward late \S+ never varied.*note: the reward late gave a new score at step 6`)
 		g := storedRecord(t, r).GRPO
 		var warned []string
 		for _, w := range g.Warnings {
@@ -308,13 +308,13 @@ def late(completions, trainer_state, **_): return [trainer_state.global_step > 4
 				warned = append(warned, fmt.Sprint(w.Function, " ", w.Kind, " ", w.Step))
 			}
 		}
-		if got, want := strings.Join(warned, ", "), "pattern_2 constant 4, zero constant 4, none no_score 4"; got != want || strings.Count(out, "the reward zero never") != 1 {
+		if got, want := strings.Join(warned, ", "), "pattern_2 constant 4, zero constant 4, none no_score 4"; got != want || strings.Count(out, "the reward zero ") != 1 {
 			t.Errorf("%s ranks: recorded %q, want %s; printed:\n%s", ranks, got, want, out)
 		}
 		if n := g.After.Replies.ScoredByFunction; n["none"] != 0 || n["zero"] != g.After.Prompts {
 			t.Errorf("%s ranks: scored %v of %d prompts", ranks, n, g.After.Prompts)
 		}
-		wantMatch(t, readFile(t, r.Dir, "report.html"), `(?s)the reward none never gave a score.*ground_truth = .*No reply changed`)
+		wantMatch(t, readFile(t, r.Dir, "report.html"), `(?s)the reward none \S+ never gave a score.*ground_truth = .*No reply changed`)
 		digests = append(digests, g.Before.Replies.Digest)
 	}
 	if digests[0] != digests[1] {

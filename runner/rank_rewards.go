@@ -87,6 +87,9 @@ func (r *preparedRank) summarizeRewards(ctx context.Context, sum train.Summary) 
 		}
 	}
 	line := fmt.Sprintf("held-out reward on %s: ", train.Number(after.Prompts, "prompt"))
+	if s := after.Replies; s != nil && s.Scored < after.Prompts {
+		line = fmt.Sprintf("held-out reward on the %d of %d prompts that had a score: ", s.Scored, after.Prompts)
+	}
 	if g.Before != nil {
 		line += fmt.Sprintf("%.4f at step %d, ", g.Before.Metrics["reward"], g.Before.Step)
 	}
@@ -118,7 +121,7 @@ func (r *preparedRank) newRewardCheck(console *train.Console) *rewardCheck {
 	return &rewardCheck{
 		preparedRank: r, console: console,
 		watch:     losswatch.RewardWatch{Groups: g.PromptsPerStep, MaxLength: g.MaxCompletionLength, Score: score},
-		functions: losswatch.FunctionWatch{Groups: g.PromptsPerStep, Satisfied: reward.Satisfied(g.Rewards)},
+		functions: losswatch.FunctionWatch{Groups: g.PromptsPerStep, Specs: g.Rewards, Satisfied: reward.Satisfied(g.Rewards)},
 	}
 }
 

@@ -10,7 +10,8 @@ import (
 // FunctionWatch detects reward functions that have never varied or never given a score. RewardWatch
 // misses those as long as another function breaks the ties.
 type FunctionWatch struct {
-	Groups int // per step
+	Groups int      // per step
+	Specs  []string // train.grpo.rewards
 	// Satisfied has the score at which a function is expected to stay while replies are good, such
 	// as a length penalty's 0. Other functions have no entry.
 	Satisfied map[string]float64
@@ -26,7 +27,7 @@ func (w *FunctionWatch) Step(g *record.GRPO, step, steps int, m record.Metrics, 
 	if w.groups += w.Groups; w.first == nil {
 		w.first = map[string]float64{}
 	}
-	for _, name := range g.Rewards {
+	for f, name := range g.Rewards {
 		if slices.Contains(g.Varied, name) {
 			continue
 		}
@@ -48,9 +49,13 @@ func (w *FunctionWatch) Step(g *record.GRPO, step, steps int, m record.Metrics, 
 		if !scored {
 			kind, finding = "no_score", "never gave a score: it was None for every reply"
 		}
+		label := name
+		if w.Specs[f] != name {
+			label += " (" + w.Specs[f] + ")"
+		}
 		found = append(found, record.RewardWarning{Kind: kind, Function: name, Step: step, Message: fmt.Sprintf(
-			"the reward %s %s in %d groups, so it teaches nothing; check that it can tell good replies from bad ones in the form that it receives, as for %s",
-			name, finding, w.groups, inputs[name])})
+			"the reward %s %s in %d groups, so it teaches nothing; check it against what it received for %s",
+			label, finding, w.groups, inputs[name])})
 	}
 	g.Warnings = append(slices.Clip(g.Warnings), found...)
 	return found, withdrawn

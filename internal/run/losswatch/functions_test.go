@@ -34,7 +34,7 @@ func TestFunctionWatch(t *testing.T) {
 		{steps: "0000", satisfied: map[string]float64{"f": 1}, want: "constant@2", recorded: 1},
 		{steps: "1111", varied: []string{"f"}},
 	} {
-		w, g := FunctionWatch{Groups: 8, Satisfied: c.satisfied}, record.GRPO{Rewards: []string{"f"}, Varied: c.varied}
+		w, g := FunctionWatch{Groups: 8, Specs: []string{"r.py:f"}, Satisfied: c.satisfied}, record.GRPO{Rewards: []string{"f"}, Varied: c.varied}
 		var events []string
 		for i, step := range c.steps {
 			found, withdrawn := w.Step(&g, i+1, len(c.steps), metrics[step], map[string]string{"f": "its input"})
@@ -42,7 +42,7 @@ func TestFunctionWatch(t *testing.T) {
 				events = append(events, fmt.Sprint("withdrawn@", i+1))
 			}
 			for _, warning := range found {
-				if events = append(events, fmt.Sprintf("%s@%d", warning.Kind, warning.Step)); !strings.HasPrefix(warning.Message, "the reward f never") || !strings.HasSuffix(warning.Message, "its input") {
+				if events = append(events, fmt.Sprintf("%s@%d", warning.Kind, warning.Step)); !strings.HasPrefix(warning.Message, "the reward f (r.py:f) never") || !strings.HasSuffix(warning.Message, "its input") {
 					t.Errorf("%s: got %q", c.steps, warning.Message)
 				}
 			}

@@ -105,7 +105,9 @@ func (r *run) noGain(evidence string, fell, unchanged bool) Claim {
 	switch {
 	case len(r.GRPO.Warnings) > 0:
 		return c.next("Follow the warning at the top of this report.")
-	case fell && !unchanged:
+	case unchanged:
+		return c.next("If the replies can still improve, raise train.lr or train longer.")
+	case fell:
 		return c.next("Lower train.lr, and read the replies.")
 	}
 	return c.next("Hold out more prompts, train longer, or tune train.lr.")

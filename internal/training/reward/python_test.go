@@ -278,3 +278,24 @@ func TestLocalFilesDoNotHideInstalledPackages(t *testing.T) {
 	_, err = Open(t.Context(), Options{Specs: []string{"script/broken.py:f"}, Output: io.Discard})
 	wantError(t, err, "ImportError: .*script/checker.py hides the installed package checker; rename")
 }
+
+// A stand-in for math_verify ignores spaces, so this tests how the example finds the two answers.
+func TestAlgebraExample(t *testing.T) {
+	example, err := filepath.Abs("../../../examples/grpo/algebra.py")
+	check(t, err)
+	enterProject(t, map[string]string{"lib/math_verify.py": "def parse(text): return text.replace(' ', '')\ndef verify(a, b): return a == b"})
+	s := open(t, Options{Files: []string{"lib/math_verify.py"}}, example+":equivalent")
+	for _, c := range []struct{ answer, reply, want string }{
+		{`So $\boxed{\frac{x}{2}}$ it is.`, `\boxed{1}, no: \boxed{\frac{x} {2}} \text{m}`, "[[1]]"},
+		{"3 + 4\n#### 7", `<think>\boxed{6}</think>\boxed{7}`, "[[1]]"},
+		{`$\{1\}$`, `\boxed{\{ 1 \}}`, "[[1]]"},
+		{"7", `\boxed{8}`, "[[0]]"},
+		{"7", `<think>\boxed{7}`, "[[0]]"},
+		{"7", `\boxed{7`, "[[0]]"},
+		{"", `\boxed{7}`, "[[NaN]]"},
+	} {
+		if got := scoresOf(t, s, 0, []Completion{{Answer: c.answer, Text: c.reply}}); got != c.want {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+}
