@@ -2,6 +2,7 @@ package data
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/tidwall/gjson"
 
@@ -11,8 +12,11 @@ import (
 // verlAnswer is the column of verl's rows whose member "ground_truth" is the answer.
 const verlAnswer = "reward_model"
 
-// answerColumns may hold the expected answer to a prompt. The first with a value does.
-var answerColumns = []string{"answer", "ground_truth", verlAnswer, "solution"}
+// answerColumns may hold the expected answer to a prompt. The first with a value does, so a short answer
+// wins over a worked solution.
+var answerColumns = []string{"final_answer", "short_answer", "answer", "ground_truth", verlAnswer, "expected_answer", "solution"}
+
+const shortAnswerCorrection = "the expected answer is read from final_answer, short_answer or expected_answer"
 
 // expectedAnswer returns the text of the current row's answerColumns, or "".
 func (x *decoder) expectedAnswer() (string, error) {
@@ -21,6 +25,12 @@ func (x *decoder) expectedAnswer() (string, error) {
 		if column == verlAnswer {
 			v, _, _ = parseCell(column, v) // a CSV cell has it as text
 			v = v.Get("ground_truth")
+		}
+		if items := v.Array(); column == "final_answer" && len(items) == 1 { // OlympiadBench wraps it in a list
+			v = items[0]
+		}
+		if strings.HasSuffix(column, "_answer") && v.String() != "" {
+			x.correct(shortAnswerCorrection)
 		}
 		switch {
 		case v.Type == gjson.JSON && slices.ContainsFunc(v.Array(), isMessage): // decodeTaskRow reads those
@@ -59,10 +69,19 @@ func (x *decoder) addAnswer(d *document) error {
 // promptWords name columns that the model probably needs to see.
 var promptWords = []string{"system", "system_prompt", "context", "input", "passage", "choices", "options"}
 
-// isForRewards reports whether a column that is not part of the prompt needs no warning.
-func isForRewards(column string) bool {
-	role := roleOf(column)
-	return role != mediaColumn && role != splitColumn && !containsFold(promptWords, column)
+// solutionWords name columns of worked solutions, which a prompt must not have.
+var solutionWords = strings.Fields("solution rationale reasoning explanation thinking thought cot step response completion output generation answer target formula equation")
+
+// isForRewards reports whether a column that is not part of the prompt needs no warning. A Python
+// reward may read any, but the built-in rewards leave options and facts unread.
+func (s Settings) isForRewards(column string) bool {
+	switch role := roleOf(column); {
+	case role == mediaColumn || role == splitColumn || containsFold(promptWords, column) || isOptionColumn(column):
+		return false
+	case s.BuiltinRewards && (role == unknownColumn || role == contentColumn):
+		return slices.ContainsFunc(chat.NameWords(column), func(word string) bool { return slices.Contains(solutionWords, strings.TrimSuffix(word, "s")) })
+	}
+	return true
 }
 
 func (x *decoder) hasExpectedAnswer() bool {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -34,8 +35,13 @@ const (
 
 // contentWords end the names of columns that are part of an example.
 var contentWords = strings.Fields(`system prompt instruction input context question query passage document paragraph article background
-	evidence table schema choice option hint history message conversation answer response output completion reply solution target
+	evidence body story table schema choice option hint history message conversation answer response output completion reply solution target
 	reasoning thinking thought think cot rationale explanation analysis scratchpad tool function call kwargs persona prefix suffix content text`)
+
+// optionColumn matches the names of one option of a multiple-choice question, such as A, opb or option_1.
+var optionColumn = regexp.MustCompile(`^(?:[A-H]|(?i:op[a-e]|(?:option|choice|ending|distractor|sol|answer|ans)[_ ]?[a-h0-9]))$`)
+
+func isOptionColumn(column string) bool { return optionColumn.MatchString(column) }
 
 func roleOf(column string) columnRole {
 	words := chat.NameWords(column)
@@ -65,7 +71,7 @@ func roleOf(column string) columnRole {
 		return verdictColumn
 	case last == "weight":
 		return weightColumn
-	case slices.Contains(contentWords, last) || slices.Contains(contentWords, words[len(words)-1]):
+	case isOptionColumn(column) || slices.Contains(contentWords, last) || slices.Contains(contentWords, words[len(words)-1]):
 		return contentColumn
 	}
 	return unknownColumn

@@ -188,7 +188,7 @@ func (r *promptReader) render(d *document, s *Settings) (promptRow, error) {
 	}
 	r.chats, r.stats.PlainPrompts = r.chats || q.Chat, r.stats.PlainPrompts || !q.Chat
 	q.DirectPrompt, q.ThinkingPrompt = "", "" // saves memory
-	return promptRow{&Prompt{q, input}, d.file, words.sum, unit(key(uint64(s.Seed), useHoldout, words.sum))}, nil
+	return promptRow{&Prompt{Question: q, Input: input}, d.file, words.sum, unit(key(uint64(s.Seed), useHoldout, words.sum))}, nil
 }
 
 func (r *promptReader) countThinking(q Question, c chat.Conversation) {

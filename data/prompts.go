@@ -17,6 +17,8 @@ type Prompt struct {
 	// Input is the prompt as TRL gives it to a reward function: a JSON string, or a list of messages.
 	// Text in the column "prompt" stays a string even if it is rendered as a chat.
 	Input string
+	// Expected is the part of Answer that the reward "answer" compares. Checking a run with that reward sets it.
+	Expected string
 }
 
 // Prompts are the rows of data that was opened with Settings.ForPrompts. No prompt is in both splits.
@@ -68,6 +70,9 @@ func (p *Prompts) inspect(w io.Writer, n int) error {
 		report += fmt.Sprintf("\n%s, %s:\n  prompt  %q\n", q.Where, text.Count(len(q.PromptIDs), "token"), q.Prompt)
 		if answer := q.Answer + q.ToolCalls; answer != "" {
 			report += fmt.Sprintf("  answer  %q\n", answer)
+		}
+		if q.Expected != "" && q.Expected != q.Answer+q.ToolCalls {
+			report += fmt.Sprintf("  scored as %q\n", q.Expected)
 		}
 	}
 	_, err := io.WriteString(w, text.Safef("%s", report))

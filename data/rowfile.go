@@ -102,7 +102,7 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		whole := isChat && containsFold(chatOptionColumns, column) ||
 			best.name == "alpaca" && strings.EqualFold(column, "history")
 		switch {
-		case p.readsChoices && strings.EqualFold(column, "choices"), p.settings.promptsOnly() && isForRewards(column),
+		case p.readsChoices && strings.EqualFold(column, "choices"), p.settings.promptsOnly() && p.settings.isForRewards(column),
 			p.wholeRows && containsFold(answerColumns, column):
 			return true
 		case best.isTask(): // a column such as label says nothing about the answer

@@ -73,6 +73,8 @@ type Settings struct {
 	// CompletionLength and Thinking are no keys either; see ForPrompts.
 	CompletionLength int    `yaml:"-" json:"-"`
 	Thinking         string `yaml:"-" json:"-"`
+	// BuiltinRewards is set if no reward reads the other columns of a prompt's row, so that those with content are named.
+	BuiltinRewards bool `yaml:"-" json:"-"`
 }
 
 // ForPrompts returns a copy of s that reads the rows as prompts, into Data.Prompts. Each must leave

@@ -46,8 +46,10 @@ func (x *decoder) expectQuestions(unanswered bool) {
 			x.addLayout(l)
 		}
 	}
-	for _, column := range answerColumns[1:] {
-		x.addTaskLayouts(column)
+	for _, column := range answerColumns {
+		if column != "answer" {
+			x.addTaskLayouts(column)
+		}
 	}
 	if x.unanswered {
 		x.addTaskLayouts()

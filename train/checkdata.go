@@ -9,15 +9,16 @@ import (
 )
 
 // CheckData returns the error that Check would find in the tokens or answers of d, or in the task's files.
-// It needs neither weights nor a device. log may be nil.
+// It needs neither weights nor a device. log receives the scorer's self-check; it may be nil.
 func (w Work) CheckData(ctx context.Context, src model.Source, d *data.Data, log func(string, ...any)) error {
 	if err := checkVocabulary(d.Tokenizer, d.MaxID, src.Config.Vocab); err != nil {
 		return fmt.Errorf("data.tokenizer: %w", err)
 	}
-	if err := newGrader(w.Train, d).checkAnswers(); err != nil || len(w.Train.Task.Path) == 0 {
+	check, err := newGrader(w.Train, d).checkAnswers()
+	if check.Print(orDiscard(log)); err != nil || len(w.Train.Task.Path) == 0 {
 		return err
 	}
-	_, err := w.loadTask(ctx, d, src.Config.Vocab, findThinking(w.Data, d).trained(), orDiscard(log))
+	_, err = w.loadTask(ctx, d, src.Config.Vocab, findThinking(w.Data, d).trained(), orDiscard(log))
 	return err
 }
 

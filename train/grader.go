@@ -33,20 +33,23 @@ func (g *grader) close() {
 	}
 }
 
-// checkAnswers builds the scorer of the reward "answer", if the run has that reward.
-func (g *grader) checkAnswers() error {
+// checkAnswers builds the scorer of the reward "answer", if the run has that reward, and returns its self-check.
+func (g *grader) checkAnswers() (check task.SelfCheck, err error) {
 	if g == nil || !slices.Contains(g.settings.GRPO.Rewards, string(reward.Answer)) {
-		return nil
+		return check, nil
 	}
 	s, prompts := g.settings, g.data.Prompts
 	if !slices.ContainsFunc(prompts.Train, (*data.Prompt).HasAnswer) {
-		return errors.New("train.grpo.rewards: answer needs expected answers, but no training row has one; add a column named answer, or set data.template.prompt and data.template.completion")
+		return check, errors.New("train.grpo.rewards: answer needs expected answers, but no training row has one; add a column named answer, or set data.template.prompt and data.template.completion")
 	}
-	pattern, err := s.Task.pattern()
+	o, err := s.Task.options(g.data.StopTokens())
 	if err == nil {
-		g.scorer, err = task.NewScorer(prompts, g.data.Tokenizer, task.Options{Pattern: pattern, Stops: g.data.StopTokens()})
+		g.scorer, err = task.NewScorer(prompts, g.data.Tokenizer, o)
 	}
-	return err
+	if err != nil {
+		return check, err
+	}
+	return g.scorer.SelfCheck(), nil
 }
 
 // OpenRewards loads the reward functions of a checked GRPO run, which runs the code that its settings
@@ -93,4 +96,9 @@ func (g *grader) describeInputs(p *data.Prompt, reply decode.Reply) map[string]s
 		inputs[name] = g.rewards.DescribeInput(i, c)
 	}
 	return inputs
+}
+
+func isPythonReward(entry string) bool {
+	spec, _ := reward.Parse(entry) // Settings.Check reports the error
+	return spec.Kind == reward.Python
 }

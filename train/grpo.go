@@ -24,6 +24,7 @@ var grpoObjective = objective{
 	score:           heldOutScore{name: "reward", unit: "held-out prompt", higherIsBetter: true},
 	check:           Settings.checkGRPO,
 	rows: func(s Settings, d data.Settings) data.Settings {
+		d.BuiltinRewards = !slices.ContainsFunc(s.GRPO.Rewards, isPythonReward)
 		return d.ForPrompts(s.GRPO.MaxCompletionLength, s.GRPO.EnableThinking)
 	},
 	plan:    Settings.planGRPO,

@@ -154,6 +154,7 @@ func (in Inference) TaskWithReplies(ctx context.Context, s TaskSettings, rows da
 		notePlainPrompts(rows, m.Tokenizer, evalChatFlag, log)
 	}
 	log("task: %v", t)
+	t.SelfCheck().Warn(log)
 	outcome, err := t.Evaluate(ctx, m.Engine, true, log)
 	if err != nil {
 		return nil, err

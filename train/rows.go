@@ -14,8 +14,9 @@ func (r *Run) exportRowRecord(x *checkpoint.Export) {
 		return
 	}
 	x.TokenizerConfig = map[string]any{rowrecord.Key: nil}
-	rows := rowrecord.Of(r.Work.Data)
-	if rows.Plain = r.Data.Stats.PlainPrompts; rows.Chat || rows.Plain || rows.Settings != nil || rows.CompletionLength > 0 {
+	rows, task := rowrecord.Of(r.Work.Data), r.Work.Train.Task
+	rows.Scoring = rowrecord.ScoringOf(task.AnswerMarker, task.AnswerPattern, task.Aliases)
+	if rows.Plain = r.Data.Stats.PlainPrompts; rows.Chat || rows.Plain || rows.Settings != nil || rows.CompletionLength > 0 || rows.Scoring != (rowrecord.Scoring{}) {
 		x.TokenizerConfig[rowrecord.Key] = rows
 	}
 	if r.thinking.mixed {

@@ -195,7 +195,9 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 		r.reference = newReference(r.Data)
 	}
 	r.samples = sampleSet{Sample: w.Train.Sample, data: r.Data, grader: r.grader}
-	if err = errors.Join(r.samples.checkPrompts(w.Model, r.Plan), w.Train.checkSteps(r.size()), r.grader.checkAnswers()); err != nil {
+	selfCheck, answersErr := r.grader.checkAnswers()
+	selfCheck.Warn(orDiscard(log))
+	if err = errors.Join(r.samples.checkPrompts(w.Model, r.Plan), w.Train.checkSteps(r.size()), answersErr); err != nil {
 		return r, err
 	}
 	if _, err := data.NewSampler(r.Data.Train, w.Train.Batch); err != nil && !w.Train.Generates() {

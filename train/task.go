@@ -15,6 +15,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/task"
 )
@@ -29,11 +31,14 @@ type TaskSettings struct {
 	Before      bool     `yaml:"before" default:"true" help:"Also evaluate before training, and report the paired difference."`
 	MinAccuracy float64  `yaml:"min_accuracy" default:"0" min:"0" max:"1" help:"Fail the run, after the export, if the final accuracy is below this fraction."`
 
-	AnswerPattern string `yaml:"answer_pattern" default:"" help:"Regular expression that extracts the answer from a reply and from the expected text: its last match, or that match's group. Empty compares all text after a think block."`
+	AnswerPattern string `yaml:"answer_pattern" default:"" help:"Regular expression that replaces answer_marker: the answer is its last match, or that match's group."`
 	MaxNewTokens  int    `yaml:"max_new_tokens" default:"0" min:"0" max:"1048576" help:"Maximum tokens of a reply, including its reasoning; 0 allows at least 256 for reasoning. Prompt and reply must also fit in data.sequence_length."`
 	Think         bool   `yaml:"think" default:"false" help:"Let the model reason even if it was trained without reasoning, for which templates such as Qwen3's add an empty think block."`
 
 	HeldOut bool `yaml:"held_out" default:"false" help:"If path is empty, evaluate the held-out rows: up to 1000, as many as fit the time limit of train.sample. With limit or min_accuracy, time does not reduce them."`
+
+	AnswerMarker string `yaml:"answer_marker" default:"auto" enum:"auto,none,boxed,tags,hashes,line,last_number" help:"Where a reply gives its answer, which is then compared by value: in a LaTeX box, in answer tags, after ####, after Answer:, or as its last number. none compares all text after a think block; so does auto, unless all expected texts end with ####."`
+	Aliases      bool   `yaml:"aliases" default:"false" help:"An expected answer that is a list accepts each of its items."`
 }
 
 // Check returns the errors that can be found without reading a file. Each begins with its key.
@@ -88,15 +93,22 @@ func (s TaskSettings) reader(thinking chat.Thinking, log func(string, ...any)) d
 	return data.QuestionReader{TrainedThinking: string(thinking), Scored: true, ToolTurns: true, Think: s.Think, Log: log}
 }
 
+// options returns how the task and the answer reward score replies.
+func (s TaskSettings) options(stops []int32) (o task.Options, err error) {
+	if o = (task.Options{Stops: stops, Aliases: s.Aliases}); s.AnswerMarker != rowrecord.AutoMarker {
+		o.Marker = score.Marker(s.AnswerMarker)
+	}
+	o.Pattern, err = s.pattern()
+	return o, err
+}
+
 func (s TaskSettings) newTask(questions iter.Seq2[data.Question, error], rows data.Settings, tok *tokenizer.Tokenizer, stops []int32) (*task.Task, error) {
-	pattern, err := s.pattern()
+	o, err := s.options(stops)
 	if err != nil {
 		return nil, err
 	}
-	return task.New(questions, tok, task.Options{
-		Limit: s.Limit, ChatTemplate: rows.ChatTemplate, Stops: stops, Pattern: pattern, MaxNewTokens: s.MaxNewTokens, Think: s.Think,
-		NumbersByValue: rows.CompletionLength > 0,
-	})
+	o.Limit, o.ChatTemplate, o.MaxNewTokens, o.Think, o.OnlyPrompts = s.Limit, rows.ChatTemplate, s.MaxNewTokens, s.Think, rows.CompletionLength > 0
+	return task.New(questions, tok, o)
 }
 
 // taskEvaluation is a run's task, with its outcome before training.
@@ -129,6 +141,7 @@ func (w Work) loadTask(ctx context.Context, d *data.Data, vocab int, thinking ch
 		return t, cmp.Or(ctx.Err(), exit.Reword(err, func(m string) string { return "train.task.path: " + strings.TrimPrefix(m, "data.path: ") }))
 	}
 	log("task: %v", t.rows)
+	t.rows.SelfCheck().Warn(log)
 	return t, nil
 }
 

@@ -30,7 +30,9 @@ type evalCommand struct {
 	JSON        bool    `help:"Print the result as JSON, and the report to standard error."`
 	Replies     string  `placeholder:"FILE" help:"With --task: save every reply to this file, as JSON Lines."`
 
+	AnswerMarker  string `default:"auto" enum:"auto,none,boxed,tags,hashes,line,last_number" help:"With --task: where a reply gives its answer (train.task.answer_marker): none, boxed, tags, hashes, line or last_number. auto follows the model's training."`
 	AnswerPattern string `placeholder:"REGEXP" help:"With --task: compare only the last match, or its group, in the reply and in the expected text."`
+	Aliases       bool   `help:"With --task: an expected answer that is a list accepts each of its items."`
 	MaxNewTokens  uint16 `placeholder:"N" help:"With --task: maximum tokens of a reply, including its reasoning; by default at least 256 for reasoning."`
 	Think         bool   `help:"With --task: let the model reason even where the chat template would add an empty think block."`
 }
@@ -47,6 +49,8 @@ func (c *evalCommand) check() error {
 		return errors.New("--limit, --min-accuracy and --replies need --task")
 	case !c.Task && (c.AnswerPattern != "" || c.MaxNewTokens > 0 || c.Think):
 		return errors.New("--answer-pattern, --max-new-tokens and --think need --task")
+	case !c.Task && (c.AnswerMarker != "auto" || c.Aliases):
+		return errors.New("--answer-marker and --aliases need --task")
 	}
 	if c.Replies != "" {
 		if err := answer.CheckOutput(c.Replies, c.Text); err != nil {
@@ -62,7 +66,7 @@ func (c *evalCommand) check() error {
 func (c *evalCommand) taskSettings(paths []string) train.TaskSettings {
 	return train.TaskSettings{
 		Path: paths, Limit: int(c.Limit), Batch: int(c.Batch), MinAccuracy: c.MinAccuracy,
-		AnswerPattern: c.AnswerPattern, MaxNewTokens: int(c.MaxNewTokens), Think: c.Think,
+		AnswerMarker: c.AnswerMarker, Aliases: c.Aliases, AnswerPattern: c.AnswerPattern, MaxNewTokens: int(c.MaxNewTokens), Think: c.Think,
 	}
 }
 

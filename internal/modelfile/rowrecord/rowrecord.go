@@ -22,6 +22,25 @@ type Record struct {
 	Settings []string `json:"settings,omitempty"`
 	// CompletionLength is train.grpo.max_completion_length if the rows were prompts, or else 0.
 	CompletionLength int `json:"max_completion_length,omitempty"`
+	Scoring
+}
+
+// Scoring is how the run found and compared answers, so that eval scores a copy of the model in the same way.
+type Scoring struct {
+	Marker  string `json:"answer_marker,omitempty"` // empty for AutoMarker
+	Pattern string `json:"answer_pattern,omitempty"`
+	Aliases bool   `json:"aliases,omitempty"`
+}
+
+// AutoMarker is the default of train.task.answer_marker.
+const AutoMarker = "auto"
+
+// ScoringOf returns the record of those keys of train.task.
+func ScoringOf(marker, pattern string, aliases bool) Scoring {
+	if marker == AutoMarker {
+		marker = ""
+	}
+	return Scoring{marker, pattern, aliases}
 }
 
 // Field is a setting that changes the tokens of a row, or which of them the loss covers.

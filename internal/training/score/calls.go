@@ -2,10 +2,29 @@ package score
 
 import (
 	"maps"
+	"regexp"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/record"
 )
+
+// callSyntax matches a call, or an attempt at one, in the notation of any common template.
+var callSyntax = regexp.MustCompile(`(?i)^(?:[<\[{]|[\w.]+\()|"(?:arguments|parameters)"\s*:|<[^<>]*(?:call|function)[^<>]*>|\[TOOL_CALLS\]|(?m:^Action: )`)
+
+// isProse reports whether a is text without anything like a call.
+func (a Answer) isProse() bool {
+	return a.Kind() == Text && a.text != "" && len(a.text) <= maxBytes && !callSyntax.MatchString(a.text)
+}
+
+// WithoutCall returns the expected answer of a turn at which tools are offered. If it is prose, its wording is
+// free, and any reply that calls no tool is right. A number must still be the same.
+func (a Answer) WithoutCall() Answer {
+	a.noCall = a.isProse() && !IsNumber(a.text)
+	return a
+}
+
+// ExpectsNoCall reports whether WithoutCall has freed the wording of a.
+func (a Answer) ExpectsNoCall() bool { return a.noCall }
 
 // scoreCalls returns nil if no call is expected or made.
 func scoreCalls(want, got []Answer) *record.CallScore {

@@ -1,15 +1,115 @@
 package score
 
 import (
+	"math/big"
 	"regexp"
+	"strconv"
 	"strings"
 )
 
-// decimal excludes leading zeros, which suggest an identifier, and commas other than those of thousands.
-var decimal = regexp.MustCompile(`^-?(0|[1-9]\d*|[1-9]\d{0,2}(,\d{3})+)(\.\d+)?([eE][-+]?\d+)?$`)
+// maxExponent bounds the digits that scientific notation stands for.
+const maxExponent = 400
 
-// SameNumber reports whether both answers are numbers of the same value, such as 1,200 and 1200.0.
-func SameNumber(a, b Answer) bool {
-	value := func(x Answer) number { return parseNumber(strings.ReplaceAll(x.text, ",", "")) }
-	return decimal.MatchString(a.text) && decimal.MatchString(b.text) && value(a) == value(b)
+var (
+	// plainNumber excludes leading zeros, which suggest an identifier, and commas other than those of thousands.
+	plainNumber  = regexp.MustCompile(`^-?(0|[1-9]\d*|[1-9]\d{0,2}(,\d{3})+)(\.\d+)?([eE][-+]?\d+)?$`)
+	decimalToken = regexp.MustCompile(`^(\d+(?:\.\d+)?|\.\d+)(?:[eE]([-+]?\d+))?$`)
+)
+
+// decimalValue returns the value of an unsigned decimal, or nil.
+func decimalValue(text string) *big.Rat {
+	m := decimalToken.FindStringSubmatch(text)
+	if m == nil {
+		return nil
+	}
+	whole, fraction, _ := strings.Cut(m[1], ".")
+	digits, _ := new(big.Int).SetString(whole+fraction, 10)
+	exponent, _ := strconv.Atoi(m[2]) // 0 if there is none, and out of range if it overflows
+	if exponent < -maxExponent || exponent > maxExponent {
+		return nil
+	}
+	return timesPowerOfTen(new(big.Rat).SetInt(digits), exponent-len(fraction))
+}
+
+func timesPowerOfTen(x *big.Rat, exponent int) *big.Rat {
+	power := new(big.Rat).SetInt(new(big.Int).Exp(big.NewInt(10), big.NewInt(int64(max(exponent, -exponent))), nil))
+	if exponent < 0 {
+		return x.Quo(x, power)
+	}
+	return x.Mul(x, power)
+}
+
+// rational returns the value of a decimal, a fraction, a mixed number or scientific notation, each with an
+// optional sign. It returns nil for anything else: 1+1 is not 2.
+func rational(terms []term) *big.Rat {
+	if len(terms) > 1 && (terms[0].text == "-" || terms[0].text == "+") {
+		x := unsignedRational(terms[1:])
+		if x != nil && terms[0].text == "-" {
+			x.Neg(x)
+		}
+		return x
+	}
+	return unsignedRational(terms)
+}
+
+func unsignedRational(terms []term) *big.Rat {
+	if len(terms) == 0 {
+		return nil
+	} else if x := fraction(terms); x != nil {
+		return x
+	}
+	first := decimalValue(terms[0].text)
+	switch rest := terms[1:]; {
+	case first == nil || len(rest) == 0:
+		return first
+	case len(rest) == 3 && (rest[0].text == `\times` || rest[0].text == "*" || rest[0].text == "x") && rest[1].text == "10" && rest[2].text == "^":
+		exponent, err := strconv.Atoi(canonical(rest[2].args[0]))
+		if err == nil && -maxExponent <= exponent && exponent <= maxExponent {
+			return timesPowerOfTen(first, exponent)
+		}
+	case first.IsInt():
+		if part := fraction(rest); part != nil && part.Sign() > 0 && part.Cmp(big.NewRat(1, 1)) < 0 {
+			return first.Add(first, part)
+		}
+	}
+	return nil
+}
+
+// fraction returns the value of \frac{a}{b} or a/b, where both are decimals, or nil.
+func fraction(terms []term) *big.Rat {
+	signed := func(terms []term) (x *big.Rat) {
+		if n := len(terms); n == 1 || n == 2 && terms[0].text == "-" {
+			if x = decimalValue(terms[n-1].text); x != nil && n == 2 {
+				x.Neg(x)
+			}
+		}
+		return x
+	}
+	var top, bottom *big.Rat
+	if len(terms) == 1 && terms[0].text == `\frac` {
+		top, bottom = signed(terms[0].args[0]), signed(terms[0].args[1])
+	} else if len(terms) == 3 && terms[1].text == "/" {
+		top, bottom = signed(terms[:1]), signed(terms[2:])
+	}
+	if top == nil || bottom == nil || bottom.Sign() == 0 {
+		return nil
+	}
+	return top.Quo(top, bottom)
+}
+
+// AreCodes reports whether expected answers that look like numbers are codes, such as versions or sections,
+// because two of them differ only in trailing zeros: 1.1 and 1.10.
+func AreCodes(answers []string) bool {
+	written := map[string]string{}
+	for _, text := range answers {
+		if _, fraction, _ := strings.Cut(text, "."); strings.Trim(fraction, "0") == "" || !plainNumber.MatchString(text) {
+			continue
+		}
+		short := strings.TrimRight(text, "0")
+		if other, seen := written[short]; seen && other != text {
+			return true
+		}
+		written[short] = text
+	}
+	return false
 }

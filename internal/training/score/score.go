@@ -1,8 +1,9 @@
-// Package score compares replies with expected answers: text exactly, JSON by value, and tool
-// calls by name and arguments. Its functions are pure, and know no model or tokenizer.
+// Package score finds the answer in a reply, and compares it with the expected one: text exactly,
+// numbers, LaTeX and JSON by value, and tool calls by name and arguments.
+// Its functions are pure, and know no model or tokenizer.
 //
 // Replies are untrusted. One that exceeds the limits on size, nesting or the number of calls is
-// invalid JSON or a malformed call.
+// invalid JSON or a malformed call, and an answer with too many digits is compared as text.
 package score
 
 import (
@@ -10,8 +11,13 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/gofsdp/gofsdp/record"
 )
+
+// Version rises when a correction changes scores, so that older ones are not compared with new ones.
+const Version = 2
 
 const (
 	maxBytes = 1 << 20
@@ -25,6 +31,12 @@ type Answer struct {
 	value     any // a JSON object or array; nil for other text
 	calls     []call
 	malformed int // <tool_call> blocks that are not calls
+
+	// An expected answer may accept other replies than its own text.
+	meaning   value    // replies of this value
+	plainOnly bool     // if they are written as a plain number
+	aliases   []Answer // replies that match one of these
+	noCall    bool     // any reply in prose
 }
 
 // Parse reads an answer. The caller removes any reasoning first, since a call in it is only a draft.
@@ -38,6 +50,43 @@ func Parse(text string) Answer {
 
 // Verbatim returns an answer that is compared as text, whatever it contains.
 func Verbatim(text string) Answer { return Answer{text: text} }
+
+// ByValue returns an expected answer that accepts other notations of its number or formula.
+func (a Answer) ByValue() Answer {
+	if a.Kind() == Text || a.Kind() == JSON && !strings.Contains(a.text, `"`) { // [0, 1] is also an interval
+		a.meaning = parseValueOf(a.text)
+	}
+	return a
+}
+
+// ByNumber is ByValue for a plain number, such as 1,200 or 1200.0. Labels and codes such as 007 stay text.
+func (a Answer) ByNumber() Answer {
+	if plainNumber.MatchString(a.text) {
+		a.meaning, a.plainOnly = parseValueOf(a.text), true
+	}
+	return a
+}
+
+// WithAliases returns an expected answer that accepts each of items.
+func (a Answer) WithAliases(items []Answer) Answer { return Answer{text: a.text, aliases: items} }
+
+// AcceptsOthers reports whether one of the methods above has widened an expected answer.
+func (a Answer) AcceptsOthers() bool { return a.noCall || a.aliases != nil || a.meaning.body != "" }
+
+// Items returns the texts and numbers of a JSON list that has nothing else, or nil.
+func Items(text string) (items []string) {
+	if list, _ := parseDocument(text).([]any); list == nil {
+		return nil
+	}
+	for _, item := range gjson.Parse(text).Array() {
+		if item.Type == gjson.JSON {
+			return nil
+		} else if text := strings.TrimSpace(item.String()); text != "" {
+			items = append(items, text)
+		}
+	}
+	return items
+}
 
 // Kind returns Calls, JSON or Text.
 func (a Answer) Kind() Kind {
@@ -53,6 +102,14 @@ func (a Answer) Kind() Kind {
 // Match reports whether got is the expected answer. Calls may be in any order, and the text
 // around them is not compared.
 func Match(want, got Answer) bool {
+	switch {
+	case want.noCall:
+		return got.isProse()
+	case want.aliases != nil:
+		return want.text == got.text || slices.ContainsFunc(want.aliases, func(alias Answer) bool { return Match(alias, got) })
+	case want.meaning.body != "" && (!want.plainOnly || plainNumber.MatchString(got.text)) && want.meaning.equals(parseValueOf(got.text)):
+		return true
+	}
 	switch want.Kind() {
 	case Calls:
 		var c record.CallScore
@@ -64,8 +121,13 @@ func Match(want, got Answer) bool {
 	return want.text == got.text
 }
 
-// Key is the same for answers that differ only in JSON's notation or the order of calls.
+// Key is the same for answers that differ only in notation or the order of calls.
 func (a Answer) Key() string {
+	if a.noCall {
+		return "no tool call"
+	} else if a.meaning.body != "" {
+		return a.meaning.body
+	}
 	switch a.Kind() {
 	case Calls:
 		var keys []string

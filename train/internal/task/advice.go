@@ -15,32 +15,38 @@ const adviceSamples = 8
 
 // The settings that advice names.
 const (
+	markerSetting    = "train.task.answer_marker (eval: --answer-marker)"
 	patternSetting   = "train.task.answer_pattern (eval: --answer-pattern)"
 	maxTokensSetting = "train.task.max_new_tokens (eval: --max-new-tokens)"
 	thinkSetting     = "train.task.think (eval: --think)"
 )
 
-// gsm8kPattern matches the last line of an answer in the GSM8K dataset.
-var gsm8kPattern = regexp.MustCompile(score.GSM8KPattern)
-
-// commonPatterns match the usual ways to give an answer after reasoning, most specific first.
-var commonPatterns = []*regexp.Regexp{
-	gsm8kPattern,
-	regexp.MustCompile(score.BoxedPattern),
-	regexp.MustCompile(score.TaggedPattern),
-	regexp.MustCompile(`(?im)answer(?: is:?|:)\s*(.+?)\.?$`),
-	regexp.MustCompile(`</[^<>]+>([^<]+)$`), // after a block with other tags than thinkTags
-	lastLine,
-	lastNumber,
-	enclosedJSON,
+// commonFormats are the usual ways to give an answer after reasoning, most specific first.
+var commonFormats = []replyFormat{
+	{marker: score.Hashes},
+	{marker: score.Boxed},
+	{marker: score.Tags},
+	{marker: score.Line},
+	{pattern: regexp.MustCompile(`(?im)answer is:?\s*(.+?)\.?$`)},
+	{pattern: regexp.MustCompile(`</[^<>]+>([^<]+)$`)}, // after a block with other tags than thinkTags
+	{pattern: lastLine},
+	{marker: score.LastNumber},
+	{pattern: enclosedJSON},
 }
 
 // These patterns select by position, and not by a marker that says where the answer is.
 var (
 	enclosedJSON = regexp.MustCompile(`(?s)[\[{].*[\]}]`)
 	lastLine     = regexp.MustCompile(`(.+)\s*$`)
-	lastNumber   = regexp.MustCompile(score.NumberPattern)
 )
+
+// setting returns the setting and the value that select f.
+func (f replyFormat) setting() string {
+	if f.pattern != nil {
+		return fmt.Sprintf("%s to '%s'", patternSetting, f.pattern)
+	}
+	return fmt.Sprintf("%s to %s", markerSetting, f.marker)
+}
 
 // advise returns what to set if most wrong answers fail because of how they are read, and
 // not because of what the model knows. It is collective, and all ranks get the same result.
@@ -60,21 +66,21 @@ func (t *Task) advise(ctx context.Context, g *group, replies []reply, wrong []in
 	if thinking, differs := t.withoutEmptyThinkBlocks(sample); differs {
 		replies = t.generate(ctx, g, thinking, whole)
 		const text = "%d of %d sampled wrong answers are right if the prompt does not end with the template's empty think block; set %s"
-		if n := countRight(t.format, sample, replies); 2*n > len(sample) {
+		if n := t.countRight(t.format, sample, replies); 2*n > len(sample) {
 			return []string{fmt.Sprintf(text, n, len(sample), thinkSetting)}
 		}
-		if pattern, n := t.findPattern(sample, replies); pattern != nil {
-			fallback = []string{fmt.Sprintf(text+", and %s to '%s'", n, len(sample), thinkSetting, patternSetting, pattern)}
+		if f, n := t.findFormat(sample, replies); n > 0 {
+			fallback = []string{fmt.Sprintf(text+", and %s", n, len(sample), thinkSetting, f.setting())}
 		}
 	}
 	replies = t.generate(ctx, g, sample, whole)
-	if pattern, n := t.findPattern(sample, replies); pattern != nil {
-		return []string{fmt.Sprintf("%d of %d sampled wrong replies have the right answer among other text; set %s to '%s'", n, len(sample), patternSetting, pattern)}
+	if f, n := t.findFormat(sample, replies); n > 0 {
+		return []string{fmt.Sprintf("%d of %d sampled wrong replies have the right answer among other text; set %s", n, len(sample), f.setting())}
 	}
 	unfinished := count(replies, func(_ int, r reply) bool { return r.cutOff() })
 	if fallback == nil && 2*unfinished > len(sample) {
 		return []string{fmt.Sprintf("%d of %d sampled wrong replies do not end within %d tokens or the context length; if the model reasons before it answers, set %s and raise %s",
-			unfinished, len(sample), whole.maxTokens, patternSetting, maxTokensSetting)}
+			unfinished, len(sample), whole.maxTokens, markerSetting, maxTokensSetting)}
 	}
 	return fallback
 }
@@ -110,33 +116,40 @@ func (t *Task) adviseOnLimits(g *group, replies []reply, wrong []int) (advice []
 	return advice
 }
 
-// findPattern returns the first common pattern with which most replies are right, and their number.
-func (t *Task) findPattern(sample []example, replies []reply) (*regexp.Regexp, int) {
-	for _, pattern := range commonPatterns {
-		if n := countRight(replyFormat{pattern: pattern, calls: t.format.calls}, sample, replies); 2*n > len(sample) && !t.discardsAnswers(pattern, replies) {
-			return pattern, n
+// findFormat returns the first common format with which most replies are right, and their number, or 0.
+func (t *Task) findFormat(sample []example, replies []reply) (replyFormat, int) {
+	for _, f := range commonFormats {
+		f.calls = t.format.calls
+		if n := t.countRight(f, sample, replies); 2*n > len(sample) && !t.discardsAnswers(f, replies) {
+			return f, n
 		}
 	}
-	return nil, 0
+	return replyFormat{}, 0
 }
 
-// discardsAnswers reports whether pattern could make wrong replies right, by dropping a part of JSON or
+// discardsAnswers reports whether f could make wrong replies right, by dropping a part of JSON or
 // of a call. The last line or number of an expected text may be one field of many too, as in YAML or a date.
-func (t *Task) discardsAnswers(pattern *regexp.Regexp, replies []reply) bool {
-	discards := func(text string, structured bool) bool {
-		whole, part := replyFormat{}.answer(text), replyFormat{pattern: pattern}.answer(text)
-		want := parseAnswer(whole)
+func (t *Task) discardsAnswers(f replyFormat, replies []reply) bool {
+	f.calls = false
+	discards := func(text, part string, structured bool) bool {
+		want := parseAnswer(replyFormat{}.answer(text))
 		return (structured || want.Kind() != score.Text) && !score.Match(want, parseAnswer(part))
 	}
-	positional := pattern == enclosedJSON || pattern == lastLine || pattern == lastNumber
-	return slices.ContainsFunc(t.examples, func(x example) bool { return discards(x.expected, positional || x.ToolCalls != "") }) ||
-		slices.ContainsFunc(replies, func(r reply) bool { return discards(r.text, false) })
+	positional := f.pattern == enclosedJSON || f.pattern == lastLine || f.marker == score.LastNumber
+	return slices.ContainsFunc(t.examples, func(x example) bool {
+		return discards(x.expected, f.answer(x.expected), positional || x.ToolCalls != "")
+	}) ||
+		slices.ContainsFunc(replies, func(r reply) bool { return discards(r.text, f.answer(r.text), false) })
 }
 
-func countRight(f replyFormat, sample []example, replies []reply) int {
+// countRight returns the number of replies that are right if the task has the format f.
+func (t *Task) countRight(f replyFormat, sample []example, replies []reply) int {
 	return count(replies, func(k int, r reply) bool {
-		f := f.forExample(sample[k])
-		return r.tokens > 0 && score.Match(parseAnswer(f.answer(sample[k].expected)), parseAnswer(f.answer(r.text)))
+		x, f := sample[k], f.forExample(sample[k])
+		if f.extracts() && t.aliasesOf(x) == nil {
+			x.want = parseAnswer(f.expectedAnswer(x.expected)).ByValue()
+		}
+		return r.tokens > 0 && score.Match(x.want, parseAnswer(f.answerOf(r)))
 	})
 }
 

@@ -19,10 +19,10 @@ var gsm8kAnswer = regexp.MustCompile(`\n#### .+\s*$`)
 
 // readAnswers extracts the expected answers, and derives the format of replies from them.
 func (t *Task) readAnswers(o Options) error {
-	f := replyFormat{pattern: o.Pattern}
-	t.numbersByValue = o.NumbersByValue
-	if f.pattern == nil && !slices.ContainsFunc(t.examples, func(x example) bool { return !gsm8kAnswer.MatchString(x.Answer) }) {
-		f.pattern = gsm8kPattern
+	f := o.format()
+	t.aliases, t.onlyPrompts = o.Aliases, o.OnlyPrompts
+	if f.pattern == nil && f.marker == "" && !slices.ContainsFunc(t.examples, func(x example) bool { return !gsm8kAnswer.MatchString(x.Answer) }) {
+		f.marker = score.Hashes
 	}
 	f.calls = slices.ContainsFunc(t.examples, func(x example) bool {
 		return x.ToolCalls != "" || x.Tools != "" || score.HasCall(x.Answer)
@@ -38,15 +38,19 @@ func (t *Task) readAnswers(o Options) error {
 			longestAnswer = max(longestAnswer, structuredSlack*x.answerLen)
 		}
 		longestReply, multiline = max(longestReply, replyLen-x.answerLen), multiline || strings.Contains(x.Answer, "\n")
-		x.Reply, x.Tools = "", ""
+		x.Reply = ""
 	}
-	f.firstLine = f.pattern == nil && !multiline
+	corrected := t.acceptEquivalents(f)
+	f.firstLine = !f.extracts() && !multiline
 	f.maxTokens = cmp.Or(o.MaxNewTokens, max(minReasoningTokens, 2*longestReply)+longestAnswer+answerSlack)
-	if f.pattern == nil && o.MaxNewTokens == 0 {
+	if !f.extracts() && o.MaxNewTokens == 0 {
 		f.maxAnswerTokens = longestAnswer + answerSlack
 	}
-	if t.format = f; f.pattern != nil || o.MaxNewTokens > 0 {
+	if t.format = f; f.extracts() || o.MaxNewTokens > 0 {
 		t.settings = fmt.Sprint(f.pattern, o.MaxNewTokens)
+	}
+	if corrected {
+		t.settings += fmt.Sprint(" scorer ", score.Version, f.marker, o.Aliases)
 	}
 	if f.calls || slices.ContainsFunc(t.examples, example.structured) {
 		t.settings += " by value" // a saved score from a comparison of text is not comparable
@@ -69,14 +73,61 @@ func (t *Task) readAnswer(x *example, f replyFormat) (err error) {
 		x.Answer = printed // the template has its own form of calls
 	}
 	text := t.normalize(x.Answer)
+	_, leftOpen := skipThinking(openThinkTag(x.Prompt) + cmp.Or(x.Reply, text))
 	x.expected, x.answerLen = dropUnusedTag(x.Prompt, openThinkTag(x.Prompt)+text), len(t.tok.Encode(nil, x.Answer))
-	if x.Answer = f.answer(x.expected); x.Answer == "" {
+	if x.Answer = f.expectedAnswer(x.expected); x.Answer == "" {
 		return errors.New("the answer is empty after its think block or the answer pattern")
 	}
 	if x.want = parseAnswer(x.Answer); x.Answer != strings.TrimSpace(text) {
-		x.answerLen = len(t.tok.Encode(nil, x.Answer))
+		x.answerLen, x.leavesTagOpen = len(t.tok.Encode(nil, x.Answer)), leftOpen && !t.onlyPrompts
 	}
 	return nil
+}
+
+// acceptEquivalents lets each expected answer accept the replies that mean the same, and reports whether any
+// accepts more than its text or JSON.
+func (t *Task) acceptEquivalents(f replyFormat) (widened bool) {
+	expectsCalls := slices.ContainsFunc(t.examples, func(x example) bool { return x.ToolCalls != "" || x.want.Kind() == score.Calls })
+	widen := score.Answer.ByValue
+	if !f.extracts() {
+		widen = score.Answer.ByNumber
+		if score.AreCodes(t.expectedAnswers()) {
+			widen = func(a score.Answer) score.Answer { return a }
+		}
+	}
+	for i := range t.examples {
+		x := &t.examples[i]
+		switch items := t.aliasesOf(*x); {
+		case x.ToolCalls != "":
+		case items != nil:
+			aliases := []score.Answer{x.want}
+			for _, item := range items {
+				aliases = append(aliases, widen(parseAnswer(item)))
+			}
+			x.want = x.want.WithAliases(aliases)
+		case x.Tools != "" && !f.extracts() && (expectsCalls || score.IsSentence(x.Answer)):
+			x.want = widen(x.want).WithoutCall()
+		default:
+			x.want = widen(x.want)
+		}
+		x.Tools, widened = "", widened || x.want.AcceptsOthers()
+	}
+	return widened || f.extracts()
+}
+
+func (t *Task) expectedAnswers() (answers []string) {
+	for _, x := range t.examples {
+		answers = append(answers, x.Answer)
+	}
+	return answers
+}
+
+// aliasesOf returns the answers that x's list stands for, or nil.
+func (t *Task) aliasesOf(x example) []string {
+	if !t.aliases {
+		return nil
+	}
+	return score.Items(x.Answer)
 }
 
 // normalize applies the tokenizer's Unicode normalization, which generated text has too.
@@ -109,9 +160,9 @@ func parseAnswer(text string) score.Answer {
 
 // answerIn extracts the answer from a reply to x, and parses it.
 func (t *Task) answerIn(x example, r reply) (text string, got score.Answer) {
-	text = t.format.forExample(x).answer(r.text)
-	if got = parseAnswer(text); t.numbersByValue && score.SameNumber(x.want, got) {
-		got = x.want
+	text = t.format.forExample(x).answerOf(r)
+	if got = parseAnswer(text); x.want.Kind() == score.Text && !x.want.ExpectsNoCall() && score.Match(x.want, got) {
+		got = x.want // the scores of labels compare text
 	}
 	return text, got
 }

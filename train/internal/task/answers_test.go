@@ -115,8 +115,8 @@ func TestAdviceKeepsStructuredAnswersWhole(t *testing.T) {
 	} {
 		task, err := newTask(t, "{}", Options{}, c.expected)
 		must(t, err)
-		if pattern, _ := task.findPattern(task.examples, []reply{{text: c.reply, tokens: 1}}); (pattern != nil) != c.advised {
-			t.Errorf("expected %q, got %q: the advice is %v", c.expected, c.reply, pattern)
+		if f, n := task.findFormat(task.examples, []reply{{text: c.reply, tokens: 1}}); (n > 0) != c.advised {
+			t.Errorf("expected %q, got %q: the advice is %v", c.expected, c.reply, f)
 		}
 	}
 }

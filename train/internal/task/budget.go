@@ -54,7 +54,7 @@ func (t *Task) Sizes() (shared, prompt, reply, tuned int) {
 		}
 		total += len(x.PromptIDs)
 		limits[i], expected[i] = t.format.maxTokens, t.format.maxTokens
-		if t.format.pattern != nil || x.HasReasoning || x.Prompt == x.ThinkingPrompt || openThinkTag(x.Prompt) != "" {
+		if t.format.extracts() || x.HasReasoning || x.Prompt == x.ThinkingPrompt || openThinkTag(x.Prompt) != "" {
 			continue
 		}
 		if n := t.generationFormat(t.format, x).maxAnswerTokens; n > 0 {

@@ -15,7 +15,7 @@ const repeatedShare = 0.9
 // chooseScores marks the examples that chrF covers, and selects the score with partial credit, if
 // one suits most answers. It runs before Keep, since labels do not repeat in a few rows.
 func (t *Task) chooseScores() {
-	if t.format.pattern != nil {
+	if t.format.extracts() {
 		return
 	}
 	var texts []string

@@ -29,17 +29,19 @@ func (t *Task) generate(ctx context.Context, g *group, examples []example, f rep
 	}.RunSharded(ctx, requests)
 	g.fail(err)
 	for k, i := range order {
-		replies[i] = t.newReply(examples[i].Prompt, generated[k])
+		replies[i] = t.newReply(f, examples[i], generated[k])
 		g.fail(generated[k].Err())
 	}
 	return replies
 }
 
-func (t *Task) newReply(prompt string, generated decode.Reply) reply {
+// newReply decodes a reply to x. If it ends inside a think block that the prompt opened, it may be a direct
+// answer as a whole, but a marked part of it is only a draft.
+func (t *Task) newReply(f replyFormat, x example, generated decode.Reply) reply {
 	ids := generated.Content()
-	r := reply{text: openThinkTag(prompt) + string(t.tok.Decode(nil, ids)), tokens: len(ids), finish: generated.Finish}
-	if !r.cutOff() {
-		r.text = dropUnusedTag(prompt, r.text)
+	r := reply{text: openThinkTag(x.Prompt) + string(t.tok.Decode(nil, ids)), tokens: len(ids), finish: generated.Finish}
+	if !r.cutOff() && (!f.extracts() || x.leavesTagOpen) {
+		r.text = dropUnusedTag(x.Prompt, r.text)
 	}
 	return r
 }

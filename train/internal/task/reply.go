@@ -2,6 +2,7 @@ package task
 
 import (
 	"cmp"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -75,8 +76,10 @@ func (r reply) cutOff() bool { return r.finish == decode.Length || r.finish == d
 
 // replyFormat decides where a reply ends and which part of it is the answer.
 type replyFormat struct {
-	pattern   *regexp.Regexp // nil takes all text after the think block
-	firstLine bool           // the answer ends with its first line
+	// Without a marker or a pattern, the answer is all text after the think block.
+	marker    score.Marker
+	pattern   *regexp.Regexp
+	firstLine bool // the answer ends with its first line
 	// maxAnswerTokens ends a reply that is longer than any right answer; 0 does not.
 	maxAnswerTokens int
 	maxTokens       int // with the think block
@@ -85,12 +88,25 @@ type replyFormat struct {
 	firstValue bool // the answer ends with the line on which its JSON is complete
 }
 
+// extracts reports whether the answer is a marked part of the reply.
+func (f replyFormat) extracts() bool {
+	return f.pattern != nil || f.marker != "" && f.marker != score.None
+}
+
+// String names the marker or the pattern.
+func (f replyFormat) String() string {
+	if f.pattern != nil {
+		return fmt.Sprintf("the pattern '%s'", f.pattern)
+	}
+	return "the marker " + string(cmp.Or(f.marker, score.None))
+}
+
 // forExample returns the format of the replies to x. JSON and tool calls have no fixed layout, so
 // their length and lines do not end a reply.
 func (f replyFormat) forExample(x example) replyFormat {
 	if f.calls || x.structured() {
 		// After a plain prompt, a base model goes on with other text instead of a stop token.
-		f.firstValue = f.pattern == nil && !x.Chat && x.want.Kind() == score.JSON
+		f.firstValue = !f.extracts() && !x.Chat && x.want.Kind() == score.JSON
 		f.firstLine, f.maxAnswerTokens = false, 0
 	}
 	return f
@@ -122,9 +138,29 @@ func (f replyFormat) extend(r *reply, token []byte) (complete bool) {
 	return complete
 }
 
-// answer extracts the answer from a reply or from a row's expected text: the last match
-// of the pattern, or its first group that matched. Without a match it is all of the text.
-func (f replyFormat) answer(text string) string {
+// answer extracts the answer from a complete reply.
+func (f replyFormat) answer(text string) string { return f.answerOf(reply{text: text}) }
+
+// answerOf extracts the answer from a reply. One that was cut off has no last number, and gets an
+// ellipsis so that it equals no answer as a whole either.
+func (f replyFormat) answerOf(r reply) string {
+	return f.extract(r.text, func(text string) (string, bool) {
+		answer, found := f.marker.Find(text, r.cutOff())
+		if !found && r.cutOff() && f.marker == score.LastNumber {
+			return text + "…", true
+		}
+		return answer, found
+	})
+}
+
+// expectedAnswer extracts the answer from a row's reference.
+func (f replyFormat) expectedAnswer(text string) string {
+	return f.extract(text, f.marker.FindExpected)
+}
+
+// extract returns what findMarked finds after the think block, or the pattern's last match or that
+// match's first group. Without either it is all of the text.
+func (f replyFormat) extract(text string, findMarked func(string) (string, bool)) string {
 	text, thinking := skipThinking(text)
 	switch {
 	case thinking:
@@ -137,6 +173,10 @@ func (f replyFormat) answer(text string) string {
 		if matches := f.pattern.FindAllStringSubmatch(text, -1); matches != nil {
 			last := matches[len(matches)-1]
 			text = cmp.Or(cmp.Or(last[1:]...), last[0])
+		}
+	default:
+		if answer, found := findMarked(text); found {
+			text = answer
 		}
 	}
 	return strings.TrimSpace(text)

@@ -97,12 +97,12 @@ func TestThinkBlockOpenedByPrompt(t *testing.T) {
 	}
 }
 
-func TestCommonPatterns(t *testing.T) {
+func TestCommonFormats(t *testing.T) {
 	for i, text := range []string{
-		"6*7\n#### 42", `so $\boxed{42}$.`, "<answer>\n42\n</answer>", "6*7.\nThe answer is 42.\n", "<r>6*7</r>\n42", "6*7\n42\n", "6*7 gives 42 apples",
+		"6*7\n#### 42", `so $\boxed{42}$.`, "<answer>\n42\n</answer>", "6*7.\nAnswer: 42\n", "6*7.\nThe answer is 42.\n", "<r>6*7</r>\n42", "6*7\n42\n", "6*7 gives 42 apples",
 	} {
-		if got := (replyFormat{pattern: commonPatterns[i]}).answer(text); got != "42" {
-			t.Errorf("%s extracts %q from %q", commonPatterns[i], got, text)
+		if got := commonFormats[i].answer(text); got != "42" {
+			t.Errorf("%s extracts %q from %q", commonFormats[i], got, text)
 		}
 	}
 }

@@ -22,8 +22,8 @@ func (t *Task) String() string {
 	if t.MultipleChoice() {
 		return fmt.Sprintf("multiple choice by likelihood, %s, answers given as %s", size, t.answerForm)
 	}
-	if t.format.pattern != nil {
-		size += fmt.Sprintf(", answers extracted by '%s'", t.format.pattern)
+	if t.format.extracts() {
+		size += fmt.Sprintf(", answers extracted by %v", t.format)
 	}
 	for _, kind := range []score.Kind{score.JSON, score.Calls} {
 		if slices.ContainsFunc(t.examples, func(x example) bool { return x.want.Kind() == kind }) {

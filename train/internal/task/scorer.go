@@ -15,7 +15,7 @@ type Scorer struct {
 	index map[*data.Prompt]int // into task.examples, of the prompts with an answer
 }
 
-// NewScorer reads the answers of both splits. It uses o.Pattern and o.Stops. A column "choices" has no
+// NewScorer reads the answers of both splits. It sets each prompt's Expected. A column "choices" has no
 // special meaning.
 func NewScorer(prompts *data.Prompts, tok *tokenizer.Tokenizer, o Options) (*Scorer, error) {
 	s := &Scorer{Task{tok: tok, stops: o.Stops}, map[*data.Prompt]int{}}
@@ -24,9 +24,18 @@ func NewScorer(prompts *data.Prompts, tok *tokenizer.Tokenizer, o Options) (*Sco
 			s.index[p], s.task.examples = len(s.task.examples), append(s.task.examples, example{Question: p.Question})
 		}
 	}
-	o.NumbersByValue = true // a spreadsheet or a float column turns 5 into 5.0
-	return s, s.task.readAnswers(o)
+	o.OnlyPrompts = true
+	if err := s.task.readAnswers(o); err != nil {
+		return nil, err
+	}
+	for p, i := range s.index {
+		p.Expected = s.task.examples[i].Answer
+	}
+	return s, nil
 }
+
+// SelfCheck tests the scorer on the rows.
+func (s *Scorer) SelfCheck() SelfCheck { return s.task.selfCheck() }
 
 // Correct reports whether a reply to p has the expected answer. It returns nil if p has none.
 func (s *Scorer) Correct(p *data.Prompt, generated decode.Reply) *bool {
@@ -35,6 +44,6 @@ func (s *Scorer) Correct(p *data.Prompt, generated decode.Reply) *bool {
 		return nil
 	}
 	x := s.task.examples[i]
-	_, got := s.task.answerIn(x, s.task.newReply(x.Prompt, generated))
+	_, got := s.task.answerIn(x, s.task.newReply(s.task.format, x, generated))
 	return new(score.Match(x.want, got))
 }

@@ -1,39 +1,99 @@
 package task
 
 import (
+	"fmt"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
-func TestScorer(t *testing.T) {
+func newScorer(t *testing.T, o Options, questions ...data.Question) (*Scorer, []*data.Prompt) {
+	t.Helper()
 	tok, err := tokenizer.Train(func(func(string, error) bool) {}, tokenizer.Options{VocabSize: 257})
 	must(t, err)
+	var prompts []*data.Prompt
+	for i, q := range questions {
+		q.Where = fmt.Sprint("rows:", i+1)
+		prompts = append(prompts, &data.Prompt{Question: q})
+	}
+	s, err := NewScorer(&data.Prompts{HeldOut: prompts}, tok, o)
+	must(t, err)
+	return s, prompts
+}
+
+func TestScorer(t *testing.T) {
+	lastNumber, boxed := Options{Marker: score.LastNumber}, Options{Marker: score.Boxed}
+	pattern := func(text string) Options { return Options{Marker: score.Tags, Pattern: regexp.MustCompile(text)} }
 	for _, c := range []struct {
 		question     data.Question
-		pattern      *regexp.Regexp
-		right, wrong string
+		options      Options
+		right, wrong string // a final … cuts the reply off
 	}{
-		{data.Question{Answer: "Rome"}, nil, " Rome\nis right", "In Rome"},
-		{data.Question{Answer: "3+4\n#### 7"}, nil, "so\n#### 7", "7\n#### 8"},
+		{data.Question{Answer: "Rome"}, Options{}, " Rome\nis right…", "In Rome"},
+		{data.Question{Answer: "3+4\n#### 7"}, Options{}, "so\n#### 7", "7\n#### 8"},
+		{data.Question{Answer: "3+4\n#### 7"}, Options{Marker: score.None}, "3+4\n#### 7", "#### 7"},
 		{data.Question{Answer: "3+4\n#### 7"}, lastNumber, "It is 7.", "7 or 8"},
+		{data.Question{Answer: "3+4\n#### 7"}, boxed, `\boxed{7} in 2 steps, and…`, `\boxed{\frac{1}{7}}`},
+		{data.Question{Answer: "7"}, boxed, "7", "It is 7"},
+		{data.Question{Answer: "7"}, lastNumber, "7", "7…"},
+		{data.Question{Answer: "x+1"}, lastNumber, `\boxed{x + 1}`, "It is 1."},
 		{data.Question{Answer: "1200.0"}, lastNumber, "It costs $1,200.", "12,00"},
-		{data.Question{Answer: "007"}, nil, "007", "7"},
+		{data.Question{Answer: "1200.0"}, Options{}, "1,200", "It is 1200"},
+		{data.Question{Answer: "007"}, Options{}, "007", "7"},
+		{data.Question{Answer: `so \boxed{14} \mathrm{~cm}`}, pattern(`\\boxed\{(.+)\}`), `\boxed{14}`, `\boxed{15} \mathrm{~cm}`},
+		{data.Question{Answer: "5"}, pattern(`-?\d+(?:[.,]\d+)*`), "It is 5.", "It is −5"},
+		{data.Question{Answer: "0.5"}, pattern(`=> (.+)`), "=> 1/2", "<answer>0.5</answer>"},
 		{data.Question{Prompt: "<think>\n", Answer: "7"}, lastNumber, "8</think>7", "perhaps 7"},
-		{data.Question{Answer: `{"a": 1, "b": 2}`}, nil, `{"b":2,"a":1}`, `{"a":1}`},
-		{data.Question{ToolCalls: `[{"name":"f","arguments":{"x":1}}]`}, nil, `<tool_call>{"name":"f","arguments":{"x":1}}</tool_call>`, "f"},
+		{data.Question{Prompt: "<think>\n", Answer: "3+4\n#### 7"}, boxed, `8</think>\boxed{7}`, `perhaps \boxed{7}`},
+		{data.Question{Answer: `["Bombay", "Mumbai"]`}, Options{}, `["Bombay","Mumbai"]`, "Mumbai"},
+		{data.Question{Answer: `["Bombay", "Mumbai"]`}, Options{Aliases: true}, "Mumbai", "Delhi"},
+		{data.Question{Answer: `["half", 0.5]`}, Options{Aliases: true, Marker: score.Tags}, "<answer>1/2</answer>", "<answer>2</answer>"},
+		{data.Question{Answer: `{"a": 1, "b": 2}`}, Options{}, `{"b":2,"a":1}`, `{"a":1}`},
+		{data.Question{ToolCalls: `[{"name":"f","arguments":{"x":1}}]`}, Options{}, `<tool_call>{"name":"f","arguments":{"x":1}}</tool_call>`, "f"},
+		{data.Question{Tools: "[{}]", Answer: "I am sorry, but I can only look up prices."}, Options{}, "I cannot.", `<tool_call>{"name":"f","arguments":{}}</tool_call>`},
+		{data.Question{Tools: "[{}]", Answer: "Rome"}, Options{}, "Rome", "Paris"},
 	} {
-		answered, unanswered := &data.Prompt{Question: c.question}, new(data.Prompt)
-		s, err := NewScorer(&data.Prompts{Train: []*data.Prompt{unanswered}, HeldOut: []*data.Prompt{answered}}, tok, Options{Pattern: c.pattern})
-		must(t, err)
+		s, prompts := newScorer(t, c.options, c.question, data.Question{})
 		for _, text := range []string{c.right, c.wrong} {
-			cutOff := decode.Reply{IDs: tok.Encode(nil, text), Finish: decode.Length}
-			if *s.Correct(answered, cutOff) != (text == c.right) || s.Correct(unanswered, cutOff) != nil {
+			generated := decode.Reply{IDs: s.task.tok.Encode(nil, strings.TrimSuffix(text, "…")), Finish: decode.Complete}
+			if strings.HasSuffix(text, "…") {
+				generated.Finish = decode.Length
+			}
+			if *s.Correct(prompts[0], generated) != (text == c.right) || s.Correct(prompts[1], generated) != nil {
 				t.Errorf("wrong verdict on %q for %+v", text, c.question)
 			}
+		}
+	}
+}
+
+func TestSelfCheck(t *testing.T) {
+	pattern := func(text string) Options { return Options{Pattern: regexp.MustCompile(text)} }
+	for _, c := range []struct {
+		options  Options
+		question data.Question
+		failure  string // empty if the check passes
+	}{
+		{Options{Marker: score.LastNumber}, data.Question{Answer: "3/4"}, ""},
+		{Options{Marker: score.LastNumber}, data.Question{Answer: "Tuesday"}, `the reply "After 2 steps, it is Tuesday." scores 0`},
+		{Options{Marker: score.Boxed}, data.Question{Answer: "0.5", Row: `{"solution": "so \\boxed{\\frac12}"}`}, ""},
+		{Options{Marker: score.Boxed}, data.Question{Answer: "B", Row: `{"solution": "so \\boxed{12}"}`}, `its solution ends in "12"`},
+		{Options{Marker: score.Line, Aliases: true}, data.Question{Answer: `["19", "29"]`}, ""},
+		{Options{}, data.Question{Answer: strings.Repeat("Halve it. ", 30)}, "must repeat all 60 words"},
+		{pattern(`Result: (\d+)`), data.Question{Answer: "12 and 12\nResult: 12\nnot 12"}, ""},
+		{pattern(`Result: (\d+)`), data.Question{Answer: "12"}, ""},
+		{pattern(`\d+`), data.Question{Answer: "1/3"}, `the wrong reply "2/3" scores 1`},
+		{pattern(`boxed\{(.*)\}`), data.Question{Answer: `\boxed{14} \mathrm{~cm}`}, `scores 0 against "14} \\mathrm{~cm"`},
+	} {
+		s, _ := newScorer(t, c.options, data.Question{Answer: "72"}, c.question)
+		var warning string
+		s.SelfCheck().Warn(func(format string, args ...any) { warning = fmt.Sprintf(format, args...) })
+		if (warning == "") != (c.failure == "") || warning != "" && (!strings.Contains(warning, c.failure) || !strings.Contains(warning, "1 of 2 rows") || !strings.Contains(warning, "rows:2: ")) {
+			t.Errorf("%+v: got %q, want %q", c.question, warning, c.failure)
 		}
 	}
 }

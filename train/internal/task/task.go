@@ -46,7 +46,8 @@ type Task struct {
 	settings string
 	// unprintedCalls is set if the chat template leaves out an answer's tool calls.
 	unprintedCalls bool
-	numbersByValue bool
+	aliases        bool
+	onlyPrompts    bool
 }
 
 type example struct {
@@ -54,9 +55,11 @@ type example struct {
 	choices  []choice
 	correct  int  // index into choices
 	freeText bool // chrF covers it
+	// leavesTagOpen is set if the row teaches a worked answer inside the think block that its prompt opens.
+	leavesTagOpen bool
 	// answerLen is the tokens of the answer, or of the longest choice.
 	answerLen int
-	// expected is the row's answer before the pattern is applied.
+	// expected is the row's answer before the marker or pattern is applied.
 	expected string
 	want     score.Answer
 }
@@ -69,11 +72,22 @@ type Options struct {
 	ChatTemplate string  // the local data.chat_template; empty for the model's own
 	Stops        []int32 // end an answer, in addition to the tokenizer's and the template's
 
-	Pattern      *regexp.Regexp // extracts the answer from a reply and from a row; may be nil
+	Marker       score.Marker   // of the answer in a reply and in a row; empty detects GSM8K's
+	Pattern      *regexp.Regexp // replaces Marker; may be nil
+	Aliases      bool           // an answer that is a list accepts each of its items
 	MaxNewTokens int            // of a reply, with its reasoning; 0 derives it from the rows
 	Think        bool           // the prompts leave room for reasoning
-	// NumbersByValue makes 5.0 equal to 5, as it is for the answer reward.
-	NumbersByValue bool
+	OnlyPrompts  bool           // the model was not trained to write the rows' answers
+}
+
+// format returns how the options find an answer.
+func (o Options) format() replyFormat {
+	if o.Pattern == nil {
+		return replyFormat{marker: o.Marker}
+	} else if marker := score.MarkerOfPattern(o.Pattern.String()); marker != "" {
+		return replyFormat{marker: marker}
+	}
+	return replyFormat{pattern: o.Pattern}
 }
 
 // New reads and tokenizes a task. It is multiple choice if the rows have a
@@ -106,8 +120,8 @@ func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, o 
 	if err := t.readChoices(); err != nil {
 		return nil, err
 	}
-	if t.MultipleChoice() && (o.Pattern != nil || o.MaxNewTokens > 0 || o.Think) {
-		return nil, errors.New("the rows have choices, which are scored without generating; leave out the answer pattern, the limit on new tokens and think")
+	if t.MultipleChoice() && (o.format().extracts() || o.MaxNewTokens > 0 || o.Think) {
+		return nil, errors.New("the rows have choices, which are scored without generating; leave out the answer marker or pattern, the limit on new tokens and think")
 	}
 	if t.MultipleChoice() {
 		return t, nil

@@ -50,7 +50,7 @@ func (in Input) FollowTraining(ctx context.Context, name string, model train.Inf
 	if run, file := in.findRun(ctx, name, record, recorded); run != nil {
 		followed, from = in.followRun(ctx, *run), fmt.Sprintf("%q", file)
 	} else if recorded {
-		followed = in.followRecord(record)
+		followed = in.followRecord(ctx, record)
 	}
 	if len(followed) > 0 {
 		in.Log("note: reading the rows as in training, from %s: %s", from, strings.Join(followed, ", "))
@@ -116,7 +116,7 @@ func (in Input) followChat(chat bool) (followed []string) {
 }
 
 // followRecord serves a model outside its run directory.
-func (in Input) followRecord(record rowrecord.Record) (followed []string) {
+func (in Input) followRecord(ctx context.Context, record rowrecord.Record) (followed []string) {
 	var lacking []string
 	for _, f := range rowrecord.Fields(in.Rows) {
 		if slices.Contains(record.Settings, f.Key) && in.inherits(f) {
@@ -130,7 +130,22 @@ func (in Input) followRecord(record rowrecord.Record) (followed []string) {
 		in.Log("warning: the model was trained with settings that only its run's config.yaml holds: %s; give them with --set KEY=VALUE, or use the model in its run directory",
 			strings.Join(lacking, ", "))
 	}
-	return in.followChat(record.Chat)
+	followed = in.followChat(record.Chat)
+	if in.Task != nil && !slices.Contains(in.Rows.ReadingOf(ctx, in.Rows.Path, in.Rows.Format, false).Columns, "choices") {
+		in.followScoring(&followed, record.Scoring)
+		inherit(&followed, "train.grpo.max_completion_length", &in.Task.MaxNewTokens, record.CompletionLength)
+	}
+	return followed
+}
+
+// followScoring finds and compares answers as the run did. A marker or a pattern in the flags replaces both of the run's.
+func (in Input) followScoring(followed *[]string, run rowrecord.Scoring) {
+	if own := in.Task; cmp.Or(own.AnswerMarker, rowrecord.AutoMarker) == rowrecord.AutoMarker && own.AnswerPattern == "" {
+		own.AnswerMarker = ""
+		inherit(followed, "train.task.answer_marker", &own.AnswerMarker, run.Marker)
+		inherit(followed, "train.task.answer_pattern", &own.AnswerPattern, run.Pattern)
+	}
+	inherit(followed, "train.task.aliases", &in.Task.Aliases, run.Aliases)
 }
 
 func (in Input) followRun(ctx context.Context, run config.Config) (followed []string) {
@@ -168,7 +183,7 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 		inherit(&followed, "train.task.limit", &in.Task.Limit, task.Limit)
 	}
 	if in.Task != nil && (isTask || !slices.Contains(r.Columns, "choices")) {
-		inherit(&followed, "train.task.answer_pattern", &in.Task.AnswerPattern, task.AnswerPattern)
+		in.followScoring(&followed, rowrecord.ScoringOf(task.AnswerMarker, task.AnswerPattern, task.Aliases))
 		inherit(&followed, "train.task.max_new_tokens", &in.Task.MaxNewTokens, task.MaxNewTokens)
 		if !isTask {
 			inherit(&followed, "train.grpo.max_completion_length", &in.Task.MaxNewTokens, run.Data.CompletionLength)

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
@@ -53,8 +55,15 @@ func (c *Config) measurePrompts(ctx context.Context, m *baseModel, log func(stri
 		return err
 	}
 	prompts := slices.Concat(d.Prompts.Train, d.Prompts.HeldOut)
-	if err := c.chooseAnswerPattern(prompts); err != nil {
+	if err := c.chooseMarker(prompts); err != nil {
 		return err
+	}
+	if r.settings.System != c.cfg.Data.System { // chooseMarker's instruction makes the prompts longer
+		r.settings.System = c.cfg.Data.System
+		if d, err = r.open(ctx, nil); err != nil {
+			return err
+		}
+		prompts = slices.Concat(d.Prompts.Train, d.Prompts.HeldOut)
 	}
 	c.chooseLengths(m, d, prompts)
 	if len(c.cfg.Data.Validation) == 0 {
@@ -78,7 +87,7 @@ func (c *Config) measurePrompts(ctx context.Context, m *baseModel, log func(stri
 	local := c.cfg
 	local.Data = *s
 	c.volume = autoplan.MeasureVolume(ctx, local, c.data)
-	return c.checkRewards(ctx, m, local)
+	return c.checkRewards(ctx, m, local, log)
 }
 
 // openPrompts makes chats of prompts that are text, unless they already have a template's tokens.
@@ -129,17 +138,28 @@ func (c *Config) chooseLengths(m *baseModel, d *data.Data, prompts []*data.Promp
 
 func roundUp(n, unit int) int { return (n + unit - 1) / unit * unit }
 
+// solutionLength returns the tokens of a long text in the column "solution", from a sample of the rows.
+func solutionLength(d *data.Data, prompts []*data.Prompt) int {
+	lengths := make([]int, min(len(prompts), classifiedRows))
+	for i := range lengths {
+		lengths[i] = len(d.Tokenizer.Encode(nil, gjson.Get(prompts[i*len(prompts)/len(lengths)].Row, "solution").String()))
+	}
+	slices.Sort(lengths)
+	return lengths[len(lengths)*95/100]
+}
+
 // completionLength returns room for the replies that the rewards are likely to need, and the reason.
 func (c *Config) completionLength(m *baseModel, d *data.Data, prompts []*data.Prompt) (tokens int, reason string) {
 	thinking, _ := d.ThinkingReplies()
-	parameters, exact := m.Config.NumParams(), c.usesReward(reward.Answer) && c.cfg.Train.Task.AnswerPattern == ""
+	parameters, marked := m.Config.NumParams(), c.usesReward(reward.Answer) && c.marksAnswers()
+	exact := c.usesReward(reward.Answer) && !marked
 	switch {
 	case thinking > 0:
 		c.explain("train.grpo.enable_thinking", "the model thinks before it answers; false, with shorter completions, trains much faster")
 		fallthrough
 	case most(prompts, func(p *data.Prompt) bool { return strings.HasSuffix(strings.TrimSpace(p.Prompt), "<think>") }):
 		tokens, reason = thinkingLength, "room for a think block"
-	case (exact || parameters < minReasoningParams) && most(prompts, (*data.Prompt).HasAnswer) && !most(prompts, asksForReasoning):
+	case !marked && (exact || parameters < minReasoningParams) && most(prompts, (*data.Prompt).HasAnswer) && !most(prompts, asksForReasoning):
 		tokens, reason = directLength, "room for a direct answer"
 	case parameters < smallModelParams:
 		tokens, reason = smallModelLength, "room for a short explanation"
@@ -153,6 +173,9 @@ func (c *Config) completionLength(m *baseModel, d *data.Data, prompts []*data.Pr
 	slices.Sort(answers)
 	if n := min(roundUp(2*answers[len(answers)*95/100], directLength), maxCompletionLength); n > tokens {
 		tokens, reason = n, "twice the length of a long answer in the data"
+	}
+	if n := min(roundUp(solutionLength(d, prompts), directLength), thinkingLength); marked && n > tokens {
+		tokens, reason = n, "the length of a long worked solution in the data"
 	}
 	for _, spec := range c.rewards {
 		for spec.CheckLength(tokens) != nil && tokens < maxLength {

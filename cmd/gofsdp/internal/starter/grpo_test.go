@@ -57,29 +57,41 @@ func TestGRPOConfigRunsOnOneAndEightRanks(t *testing.T) {
 	}
 }
 
-func TestGRPOAnswerPatternAndCompletionLength(t *testing.T) {
+func TestGRPOAnswerMarkerAndCompletionLength(t *testing.T) {
 	enterTempDir(t)
 	writeModel(t, "model", chatML)
 	writeModel(t, "thinker", chatML+`{% if add_generation_prompt and enable_thinking is false %}<think></think>{% endif %}`)
+	asks := func(request string) string { return `{"question": "%d? ` + request + `", "answer": 2}` }
 	for name, c := range map[string]struct {
-		row, model, set, pattern, note string
-		length                         int
-		plain                          bool
+		row, last, model, set, note string
+		marker                      score.Marker
+		length                      int // 0 for smallModelLength
+		plain, instructs            bool
 	}{
-		"numbers":     {row: sumRow, pattern: score.NumberPattern, length: directLength},
-		"GSM8K":       {row: `{"question": "%d?", "answer": "First add the two numbers.\n#### 1,200"}`, pattern: score.NumberPattern, length: 96},
-		"boxed":       {row: `{"prompt": "Reason about %d, and use \\boxed{}.", "solution": "x/2"}`, pattern: score.BoxedPattern, length: smallModelLength},
-		"unasked":     {row: `{"problem": "%d?", "solution": "\\boxed{x}"}`, pattern: score.BoxedPattern, length: directLength, note: `do not ask for \boxed`},
-		"text":        {row: `{"prompt": "%d?", "answer": "Rome"}`, length: directLength, note: `exact text, such as "Rome"`},
-		"rendered":    {row: `{"prompt": "<|im_start|>%d?", "answer": {"a": 1}}`, length: directLength, plain: true},
-		"own pattern": {row: sumRow, set: answerPatternKey + "==(.+)", pattern: "=(.+)", length: directLength},
-		"thinking":    {row: sumRow, model: "thinker", set: "data.sequence_length=4096", pattern: score.NumberPattern, length: thinkingLength},
-		"no thinking": {row: sumRow, model: "thinker", set: "train.grpo.enable_thinking=false", pattern: score.NumberPattern, length: directLength},
+		"numbers":        {row: sumRow, marker: score.LastNumber},
+		"mostly numbers": {row: sumRow, last: `{"question": "When?", "answer": "Monday"}`, marker: score.LastNumber},
+		"GSM8K":          {row: `{"question": "%d?", "answer": "First add the two numbers.\n#### 1,200"}`, marker: score.LastNumber},
+		"box":            {row: asks(`Use \\boxed{}.`), marker: score.Boxed},
+		"tags":           {row: asks("Use <answer> tags."), marker: score.Tags},
+		"hashes":         {row: asks(`Put the result after \"####\".`), marker: score.Hashes},
+		"line":           {row: asks("End with Answer: $Answer"), marker: score.Line},
+		"system":         {row: `{"prompt": "%d?", "answer": 2}`, set: "data.system=<answer>", marker: score.Tags},
+		"cue":            {row: asks(`\n#### Question\nAnswer:`), marker: score.LastNumber},
+		"formulas":       {row: `{"problem": "%d?", "answer": "x^2", "solution": "` + strings.Repeat("a", 300) + `"}`, marker: score.Boxed, length: 320, instructs: true},
+		"solutions":      {row: `{"problem": "%d?", "solution": "So it is \\boxed{x}"}`, marker: score.Boxed, instructs: true},
+		"plain formulas": {row: `{"problem": "%d?", "answer": "x^2"}`, set: "data.template.chat=false", marker: score.Boxed, plain: true, note: `do not ask for \boxed`},
+		"text":           {row: `{"prompt": "%d?", "answer": "Rome"}`, length: directLength, note: `exact text, such as "Rome"`},
+		"list":           {row: `{"prompt": "%d?", "answer": ["Rome", "Roma"]}`, length: directLength, note: aliasesKey},
+		"rendered":       {row: `{"prompt": "<|im_start|>%d?", "answer": {"a": 1}}`, length: directLength, plain: true},
+		"own pattern":    {row: sumRow, set: answerPatternKey + "==(.+)"},
+		"thinking":       {row: sumRow, model: "thinker", set: "data.sequence_length=4096", marker: score.LastNumber, length: thinkingLength},
+		"no thinking":    {row: sumRow, model: "thinker", set: "train.grpo.enable_thinking=false", marker: score.LastNumber},
 	} {
-		cfg, steps, err := initGRPO(t, repeatRow(c.row, 20), Options{Model: c.model, Rewards: []string{"answer"}, Set: strings.Fields(c.set)})
+		cfg, steps, err := initGRPO(t, repeatRow(c.row, 20)+c.last, Options{Model: c.model, Rewards: []string{"answer"}, Set: strings.Fields(c.set)})
 		must(t, err)
-		if s := cfg.Train; s.Task.AnswerPattern != c.pattern || s.GRPO.MaxCompletionLength != c.length || cfg.Data.Template.Chat == c.plain || !strings.Contains(steps, c.note) {
-			t.Errorf("%s: pattern %q, %d tokens, %+v\n%s", name, s.Task.AnswerPattern, s.GRPO.MaxCompletionLength, cfg.Data.Template, steps)
+		if s := cfg.Train; s.Task.AnswerMarker != string(cmp.Or(c.marker, "auto")) || s.GRPO.MaxCompletionLength != cmp.Or(c.length, smallModelLength) ||
+			cfg.Data.Template.Chat == c.plain || strings.Contains(cfg.Data.System, `\boxed{}`) != c.instructs || !strings.Contains(steps, c.note) {
+			t.Errorf("%s: marker %q, %d tokens, system %q, %+v\n%s", name, s.Task.AnswerMarker, s.GRPO.MaxCompletionLength, cfg.Data.System, cfg.Data.Template, steps)
 		}
 	}
 }

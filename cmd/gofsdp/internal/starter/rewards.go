@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
@@ -16,22 +15,10 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
-	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/train"
 )
 
-const answerPatternKey = "train.task.answer_pattern"
-
-var (
-	// numericAnswer also matches the worked solutions of GSM8K.
-	numericAnswer    = regexp.MustCompile(`(?:^|\n####)\s*` + score.NumberPattern + `\s*$`)
-	reasoningRequest = regexp.MustCompile(`(?i)\b(think|reason|reasoning|step.by.step|explain|show your work)\b`)
-)
-
-// answerMarkers are the ways in which a prompt may ask for the answer to be marked.
-var answerMarkers = []struct{ text, pattern string }{
-	{`\boxed`, score.BoxedPattern}, {"<answer>", score.TaggedPattern}, {"####", score.GSM8KPattern},
-}
+var reasoningRequest = regexp.MustCompile(`(?i)\b(think|reason|reasoning|step.by.step|explain|show your work)\b`)
 
 // asksForReasoning reads Input, because a chat template may print think tags of its own.
 func asksForReasoning(p *data.Prompt) bool { return reasoningRequest.MatchString(p.Input) }
@@ -71,46 +58,10 @@ func (c *Config) usesReward(kind reward.Kind) bool {
 	return slices.ContainsFunc(c.rewards, func(s reward.Spec) bool { return s.Kind == kind })
 }
 
-// chooseAnswerPattern decides which part of a reply the answer reward compares. An untrained model
-// seldom gives a bare answer, and without a right reply there is nothing to reinforce.
-func (c *Config) chooseAnswerPattern(prompts []*data.Prompt) error {
-	answered := slices.DeleteFunc(slices.Clone(prompts), func(p *data.Prompt) bool { return !p.HasAnswer() })
-	switch {
-	case !c.usesReward(reward.Answer):
-		return nil
-	case len(answered) == 0:
-		return exit.User(errors.New(`--reward answer: no row has an answer; name its column "answer", "ground_truth" or "solution", ` +
-			`add --set 'data.template.prompt={{ COLUMN }}' --set 'data.template.completion={{ COLUMN }}', or use another reward`))
-	case len(answered) < len(prompts):
-		c.notes = append(c.notes, fmt.Sprintf("the answer reward skips the prompts without an answer: %d of %d", len(prompts)-len(answered), len(prompts)))
-	}
-	if c.fixed[answerPatternKey] {
-		return nil
-	}
-	if !slices.ContainsFunc(answered, func(p *data.Prompt) bool { return !numericAnswer.MatchString(p.Answer) }) {
-		c.set(answerPatternKey, score.NumberPattern, "the answers are numbers, so a reply's last number is compared")
-		return nil
-	}
-	for _, marker := range answerMarkers {
-		asked := most(answered, func(p *data.Prompt) bool { return strings.Contains(p.Prompt, marker.text) })
-		if asked || most(answered, func(p *data.Prompt) bool { return strings.Contains(p.Answer, marker.text) }) {
-			if c.set(answerPatternKey, marker.pattern, "the data marks answers with %s", marker.text); !asked {
-				c.notes = append(c.notes, fmt.Sprintf("the prompts do not ask for %s, which marks the answers; say so in data.system", marker.text))
-			}
-			return nil
-		}
-	}
-	if most(answered, func(p *data.Prompt) bool { return p.ToolCalls == "" && score.Parse(p.Answer).Kind() == score.Text }) {
-		c.notes = append(c.notes, fmt.Sprintf("the answer reward needs the exact text, such as %.40q; if the model never replies with just that, ask for it in data.system, or set %s",
-			answered[0].Answer, answerPatternKey))
-	}
-	return nil
-}
-
 // checkRewards makes the checks of a run on the chosen data. local has this machine's paths.
-func (c *Config) checkRewards(ctx context.Context, m *baseModel, local config.Config) error {
+func (c *Config) checkRewards(ctx context.Context, m *baseModel, local config.Config, log func(string, ...any)) error {
 	local.Train.Task.Path = nil // those files may exist only on the cluster
-	return exit.User(train.Work{Model: m.local, Data: local.Data, Train: local.Train}.CheckData(ctx, m.Source, c.data, nil))
+	return exit.User(train.Work{Model: m.local, Data: local.Data, Train: local.Train}.CheckData(ctx, m.Source, c.data, log))
 }
 
 // tryRewards calls the rewards on one row. A failure does not stop init, because this machine may
@@ -125,8 +76,8 @@ func isPromptColumn(name string) bool {
 	return name == "prompt" || name == "question" || name == "problem"
 }
 
-// needsReward reports whether rows with these unknown columns are meant for GRPO: nothing could be
-// the reply to their prompt, or that is a list of messages, as in TRL's and verl's rows.
+// needsReward reports whether rows with these unknown columns are meant for GRPO: either no column
+// could hold a reply, or the prompt is a list of messages, as in TRL's and verl's rows.
 func (r *reader) needsReward(ctx context.Context, columns []string) bool {
 	if !slices.ContainsFunc(columns, isPromptColumn) {
 		return false

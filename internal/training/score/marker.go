@@ -1,0 +1,146 @@
+package score
+
+import (
+	"regexp"
+	"strings"
+)
+
+// Marker says where a reply gives its answer. The empty marker and None mean all of the reply.
+type Marker string
+
+// The values of train.task.answer_marker.
+const (
+	None       Marker = "none"
+	Boxed      Marker = "boxed"       // \boxed{42}
+	Tags       Marker = "tags"        // <answer>42</answer>
+	Hashes     Marker = "hashes"      // #### 42
+	Line       Marker = "line"        // Answer: 42
+	LastNumber Marker = "last_number" // a box, or else the last number
+)
+
+const answerOpen, answerClose = "<answer>", "</answer>"
+
+var (
+	hashesMarker = regexp.MustCompile(`####+\s*([^\s#].*)`)
+	lineMarker   = regexp.MustCompile(`(?i)\banswer[ *_]*[:：][*_]*\s*(\S.*)`)
+	// bareBox is TeX's form without braces, as in $\boxed 2$.
+	bareBox = regexp.MustCompile(`^\\boxed +([0-9A-Za-z])[\s$.]`)
+)
+
+// MarkerOfPattern returns the marker that replaces a regular expression which v0.5.0's init or manual
+// wrote, or "" for any other.
+func MarkerOfPattern(pattern string) Marker {
+	return map[string]Marker{
+		`\\boxed\{(.+)\}`: Boxed, `(?s)<answer>(.*?)</answer>`: Tags, `####\s*(.+)`: Hashes, `-?\d+(?:[.,]\d+)*`: LastNumber,
+	}[pattern]
+}
+
+// Find returns the answer in the last complete marker of a text without reasoning. If a limit has cut the text
+// off, its last line and its last number are not complete. Only the end of a very long text is searched.
+func (m Marker) Find(text string, cutOff bool) (answer string, found bool) {
+	text = text[max(len(text)-maxBytes, 0):]
+	if cutOff && (m == Hashes || m == Line) {
+		text = text[:strings.LastIndexByte(text, '\n')+1]
+	}
+	switch m {
+	case Tags:
+		answer = lastTagged(text)
+	case Hashes:
+		answer = lastGroup(hashesMarker, text)
+	case Line:
+		answer = lastGroup(lineMarker, text)
+	case Boxed, LastNumber:
+		if answer = lastBox(text); answer == "" && m == LastNumber && !cutOff {
+			answer = lastNumber(text)
+		}
+		return answer, answer != ""
+	}
+	if box := lastBox(answer); box != "" {
+		answer = box
+	}
+	answer = strings.TrimSpace(answer)
+	return answer, answer != ""
+}
+
+// FindExpected is Find for a row's reference. A published solution keeps its own marker, whichever the
+// prompt asks for, and a bare expression such as x+1 has no last number.
+func (m Marker) FindExpected(text string) (answer string, found bool) {
+	if m == "" || m == None {
+		return "", false
+	}
+	for _, marker := range []Marker{m, Boxed, Hashes, Tags} {
+		if answer, found = marker.Find(text, false); found && marker != LastNumber {
+			return answer, true
+		}
+	}
+	if m != LastNumber || isExpression(text) {
+		return "", false
+	}
+	return m.Find(text, false)
+}
+
+// Reply returns a reply that gives an answer as the marker requires.
+func (m Marker) Reply(answer string) string {
+	switch m {
+	case Boxed:
+		return `So it is $\boxed{` + answer + `}$ in 2 steps.`
+	case Tags:
+		return answerOpen + answer + answerClose
+	case Hashes:
+		return "That took 2 steps.\n#### " + answer
+	case Line:
+		return "That took 2 steps.\nAnswer: " + answer
+	case LastNumber:
+		return "After 2 steps, it is " + answer + "."
+	}
+	return answer
+}
+
+func lastGroup(pattern *regexp.Regexp, text string) string {
+	matches := pattern.FindAllStringSubmatch(text, -1)
+	if matches == nil {
+		return ""
+	}
+	return matches[len(matches)-1][1]
+}
+
+func lastTagged(text string) string {
+	start := strings.LastIndex(text[:max(strings.LastIndex(text, answerClose), 0)], answerOpen)
+	if start < 0 {
+		return ""
+	}
+	answer, _, _ := strings.Cut(text[start+len(answerOpen):], answerClose)
+	return answer
+}
+
+// lastBox returns the content of the last box that is closed and not empty, or "". An empty one only
+// repeats the instruction.
+func lastBox(text string) (answer string) {
+	type box struct{ start, depth int }
+	var open []box
+	for i, depth := 0, 0; i < len(text); i++ {
+		switch text[i] {
+		case '\\':
+			if rest := text[i:]; strings.HasPrefix(rest, `\boxed `) {
+				if m := bareBox.FindStringSubmatch(rest[:min(len(rest), 16)] + " "); m != nil {
+					answer = m[1]
+				}
+			}
+			i++ // \{ and \} do not nest
+		case '{':
+			before := strings.TrimRight(text[max(i-16, 0):i], " ")
+			if depth++; len(open) < maxDepth && (strings.HasSuffix(before, `\boxed`) || strings.HasSuffix(before, `\fbox`) || strings.HasSuffix(before, `\framebox`)) {
+				open = append(open, box{i + 1, depth})
+			}
+		case '}':
+			if n := len(open) - 1; n >= 0 && open[n].depth == depth {
+				if content := strings.TrimSpace(text[open[n].start:i]); content != "" {
+					answer = content
+				}
+				open = open[:n]
+			}
+			depth--
+		}
+	}
+	return answer
+}

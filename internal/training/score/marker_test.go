@@ -1,0 +1,201 @@
+package score
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestMarkerFind(t *testing.T) {
+	for _, c := range []struct {
+		marker     Marker
+		text, want string // want is empty if there is no answer
+	}{
+		{Boxed, `so $\boxed{\frac{1}{2}} \text{ kg}$`, `\frac{1}{2}`},
+		{Boxed, `\boxed{14} \mathrm{~cm}`, "14"},
+		{Boxed, `\boxed{1}, no: \boxed {2}, or \boxed{3`, "2"},
+		{Boxed, `\boxed{\{1, 2\}} in \boxed{}`, `\{1, 2\}`},
+		{Boxed, `\boxed{\left\{ x \right.}`, `\left\{ x \right.`},
+		{Boxed, `} \boxed{ oops \fbox{7}`, "7"},
+		{Boxed, `it is $\boxed 9$.`, "9"},
+		{Boxed, "42", ""},
+		{Tags, "use <answer> tags: <answer>\n4\n</answer> 5 </answer> <answer>6", "4"},
+		{Tags, `<answer>so $\boxed{4}$</answer>`, "4"},
+		{Tags, "<answer></answer>", ""},
+		{Hashes, "#### Step 1\n6*7\n#### 42\nIn 2 steps.", "42"},
+		{Line, "Answer: 1\n**Final answer:** 42\nDone in 2 steps.", "42"},
+		{Line, "The answer is 42", ""},
+		{LastNumber, `\boxed{72} figs in 2 crates`, "72"},
+		{LastNumber, "It costs $1,200.50.", "1,200.50"},
+		{LastNumber, "It is −5", "−5"},
+		{LastNumber, "a loss of -$5.", "-$5"},
+		{LastNumber, "$x = - 5$", "- 5"},
+		{LastNumber, "Total:\n- 5 figs", "5"},
+		{LastNumber, "2+3=5", "5"},
+		{LastNumber, "**72**", "72"},
+		{LastNumber, "共有72个。", "72"},
+		{LastNumber, `so $\dfrac{3}{4}$.`, `\dfrac{3}{4}`},
+		{LastNumber, "about 1 1/2 cups", "1 1/2"},
+		{LastNumber, `15 \text{ cm}^2 or 16 m^2`, "16"},
+		{LastNumber, `6 \times 10^{23} atoms`, `6 \times 10^{23}`},
+		{LastNumber, `it is $3\sqrt{2}$.`, `3\sqrt{2}`},
+		{LastNumber, `it is 2\pi.`, `2\pi`},
+		{LastNumber, "it is 2^10", "2^10"},
+		{LastNumber, "it is x+1.", "x+1"},
+		{LastNumber, "at 3:45", "3:45"},
+		{LastNumber, "5 million people", "5 million"},
+		{LastNumber, "none", ""},
+		{None, `\boxed{1}`, ""},
+	} {
+		if got, found := c.marker.Find(c.text, false); got != c.want || found != (c.want != "") {
+			t.Errorf("%s in %q: got %q, %v; want %q", c.marker, c.text, got, found, c.want)
+		}
+	}
+}
+
+func TestMarkerInCutOffText(t *testing.T) {
+	for _, c := range []struct {
+		marker     Marker
+		text, want string
+	}{
+		{LastNumber, "Step 7: and then", ""},
+		{LastNumber, `\boxed{7}. Step 8`, "7"},
+		{Hashes, "#### 7", ""},
+		{Hashes, "#### 7\nand", "7"},
+		{Line, "Answer: 7", ""},
+		{Tags, "<answer>7</answer> and", "7"},
+	} {
+		if got, _ := c.marker.Find(c.text, true); got != c.want {
+			t.Errorf("%s in %q: got %q, want %q", c.marker, c.text, got, c.want)
+		}
+	}
+}
+
+func TestMarkerFindExpected(t *testing.T) {
+	for _, c := range []struct {
+		marker     Marker
+		text, want string
+	}{
+		{Boxed, "48 + 24 = 72\n#### 72", "72"},
+		{Line, `so $\boxed{3}$ of 4`, "3"},
+		{LastNumber, "She has 72 figs in all.", "72"},
+		{LastNumber, "3 or 4", ""},
+		{LastNumber, "(1, 2)", ""},
+		{LastNumber, "3 (2-liter jugs)", ""},
+		{None, "a\n#### 1", ""},
+	} {
+		if got, _ := c.marker.FindExpected(c.text); got != c.want {
+			t.Errorf("%s in %q: got %q, want %q", c.marker, c.text, got, c.want)
+		}
+	}
+}
+
+func TestMarkerReadsItsOwnReply(t *testing.T) {
+	for _, m := range []Marker{Boxed, Tags, Hashes, Line, LastNumber} {
+		if got, _ := m.Find(m.Reply("-3/4"), false); got != "-3/4" {
+			t.Errorf("%s finds %q in %q", m, got, m.Reply("-3/4"))
+		}
+	}
+}
+
+func TestMatchByValue(t *testing.T) {
+	for _, same := range [][]string{
+		{"0.5", ".50", "1/2", `\frac12`, `\dfrac{2}{4}`, `$\frac{1}{2}$.`, "5e-1", `5 \times 10^{-1}`, "x = 0.5", `\frac 1 2 \text{ kg}`},
+		{"-1.5", "−3/2", `-1\frac{1}{2}`, `\frac{-3}{2}`, `-\$1.50`, "-$1.50"},
+		{"025", "25", "25.0", "**25**", `25^\circ`, "25°", "25 degrees", `\textbf{(25) }`},
+		{"25", "25%", `25\%`, "25 percent"},
+		{"10080", "10,080", `10,\!080`, `10{,}080`, "10,080 figs", "10080 (figs)"},
+		{`864 \mbox{ cm}^2`, "864 cm²", "864"},
+		{`\left( 3, \frac{\pi}{2} \right)`, `(3,\pi/2)`, "(3.0, π/2)"},
+		{`11\sqrt2`, `11 \sqrt{2}`, "11*sqrt(2)", "11√2"},
+		{`-\frac{3\sqrt{3}}{4}`, `-3\sqrt3/4`, `\frac{-3\sqrt{3}}{4}`},
+		{"2xy+x^2", "2 x y + x^{2}"},
+		{`\begin{pmatrix} -1/3 \\ 2 \end{pmatrix}`, `\begin{pmatrix}-\frac{1}{3}\\2\end{pmatrix}`},
+		{"[-2, 7]", `\left[-2,7\right]`, `x \in [-2,7]`},
+		{`\text{(C)}`, "C", "(C)"},
+		{`\text{New York}`, "New York."},
+	} {
+		for _, want := range same {
+			for _, got := range same {
+				if !Match(Parse(want).ByValue(), Parse(got)) {
+					t.Errorf("%q does not match %q", got, want)
+				}
+			}
+		}
+	}
+	for _, different := range [][]string{
+		{"2", "-2", `\frac{1}{2}`, `\sqrt{2}`, "1+1", "2x", `2\pi`, `2\mathrm{i}`, "2!", "2^2", "2_8", "2 million", `2\text{ or }3`, "2, 2", "2 m", "2万", "2.0001", "not 2", "2 is not", ""},
+		{"1/3", "0.333", "0.3333333333333333"},
+		{"9007199254740993", "9007199254740992"},
+		{"0.5", "0.5%"},
+		{"5 cm", "5 km", "5 cm^2", `\$5`, "€5"},
+		{"x=5", "y=5"},
+		{"12", "1 2", "1,2", "2,1", "1.2"},
+		{"(1,000)", "1000", "(1,1000)"},
+		{"(0,1)", "[0,1)", "(0,1]", "[0,1]"},
+		{`\sqrt[3]{2}x`, `\sqrt[3]{2x}`, `{2x}^2`, "2x^2", `\frac{x+1}{2}`, "x+1/2", `\frac{1}{2}x`, "1/2x"},
+		{"1/0", "2/0"},
+		{"a b", "ab", "A b"},
+		{"hello, world", "hello,world"},
+		{`{"a": "x y"}`, `{"a": "xy"}`},
+	} {
+		for i, want := range different {
+			for j, got := range different {
+				if i != j && Match(Parse(want).ByValue(), Parse(got)) {
+					t.Errorf("%q matches %q", got, want)
+				}
+			}
+		}
+	}
+}
+
+func TestMatchByNumberKeepsCodes(t *testing.T) {
+	for _, c := range []struct {
+		want, got string
+		same      bool
+	}{{"1200.0", "1,200", true}, {"007", "7", false}, {"7", "007", false}, {"6/12", "1/2", false}, {"5", "5 figs", false}} {
+		if Match(Parse(c.want).ByNumber(), Parse(c.got)) != c.same {
+			t.Errorf("%q against %q is not %v", c.got, c.want, c.same)
+		}
+	}
+	if !AreCodes([]string{"1.1", "1.2", "1.10"}) || AreCodes([]string{"5", "5.0", "2.50", "2.50"}) {
+		t.Error("only 1.1 beside 1.10 shows codes")
+	}
+}
+
+func TestMatchWithoutCall(t *testing.T) {
+	want := Parse("I can only look up prices.").WithoutCall()
+	for got, right := range map[string]bool{
+		"Sorry, that is beyond me.": true, "": false, `<tool_call>{"name":"f","arguments":{}}</tool_call>`: false, "Sure. <tool_call>{": false,
+		`{"name": "f", "parameters": {}}`: false, "[f(x=1)]": false, "Sure. <call>f</call>": false,
+	} {
+		if Match(want, Parse(got)) != right {
+			t.Errorf("%q is not %v", got, right)
+		}
+	}
+	for _, exact := range []string{"72", "[f(x=1)]", `<functioncall> {"name": "f"}`} {
+		if Match(Parse(exact).WithoutCall(), Parse("Sorry.")) {
+			t.Errorf("any prose matches %q", exact)
+		}
+	}
+}
+
+func FuzzMarkedAnswer(f *testing.F) {
+	for _, seed := range []string{
+		`\boxed{\frac{1}{2}}`, "<answer>1e400</answer>", "#### 1e999999999999999999999", `Answer: 2\times10^{99999999999}`, `\frac1`, "x^", `5\text{ m/}^2`, `\begin`,
+		strings.Repeat(`\boxed{`, 5000) + strings.Repeat("}", 5000), strings.Repeat("^", 900) + "1", strings.Repeat("9", 100000), strings.Repeat(`\frac{1}{`, 60) + "2" + strings.Repeat("}", 60),
+	} {
+		f.Add(seed, "0.5")
+	}
+	f.Fuzz(func(t *testing.T, a, b string) {
+		for _, m := range []Marker{Boxed, Tags, Hashes, Line, LastNumber} {
+			m.FindExpected(a)
+			if answer, found := m.Find(a, len(b)%2 == 0); found && (!strings.Contains(a, answer) || !Match(Parse(answer).ByValue(), Parse(answer))) {
+				t.Errorf("%s finds %q, which is not in the text or does not match itself", m, answer)
+			}
+		}
+		x, y := parseValueOf(a), parseValueOf(b)
+		if x.equals(y) != y.equals(x) || len(x.body) > 200*maxValueBytes {
+			t.Errorf("the comparison is not symmetric, or a value has %d bytes", len(x.body))
+		}
+	})
+}

@@ -1,0 +1,177 @@
+package score
+
+import (
+	"fmt"
+	"math/big"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// maxValueBytes bounds the digits and the work of a comparison by value. Longer answers are compared as text.
+const maxValueBytes = 1000
+
+// value is what an answer means once its notation is removed. There is no algebra and no tolerance,
+// because a false reward does more harm than a missed one.
+type value struct {
+	body     string // canonical; empty if the answer is compared as text
+	isNumber bool
+	// Either answer may leave these out, but they must not differ: x = 5 cm.
+	variable, unit string
+}
+
+func (v value) equals(w value) bool {
+	agree := func(a, b string) bool { return a == b || a == "" || b == "" }
+	return v.body != "" && v.body == w.body && agree(v.variable, w.variable) && agree(v.unit, w.unit)
+}
+
+var (
+	// groupedNumber matches an answer whose only number has commas, which are then not those of a list.
+	groupedNumber = regexp.MustCompile(`^[^\d(\[,]*\b[1-9]\d{0,2}(?:,\d{3})+(?:\.\d+)?(?:[^\d,][^,]*)?$`)
+	dollarAmount  = regexp.MustCompile(`^(-?)\$([^$]*)$`)
+	proseWord     = regexp.MustCompile(`(?:^|[\s(])\pL{2,}`)
+
+	currencies = map[string]string{`\$`: "dollar", "€": "euro", "£": "pound", "¥": "¥"}
+	shortUnits = strings.Fields("cm mm km kg mg ml mL ft in yd mi lb lbs oz hr hrs mph sq")
+	// notUnits change the value of the number before them, or make a sentence of it.
+	notUnits = strings.Fields(`hundred thousand million billion trillion lakh crore dozen half halve third quarter fourth fifth tenth hundredth
+		squared cubed factorial plus minus over root sqrt pi i j e k sin cos tan cot sec csc log ln exp mod or and to not no is are was more less fewer than
+		least most below above negative maybe`)
+)
+
+// parseValueOf reads a short answer, which may be LaTeX.
+func parseValueOf(text string) (v value) {
+	if len(text) > maxValueBytes {
+		return v
+	}
+	text = trimDecoration(text)
+	source := dollarAmount.ReplaceAllString(text, `$1\$$$2`)
+	if groupedNumber.MatchString(source) {
+		source = strings.ReplaceAll(source, ",", "")
+	}
+	terms, ok := parseLaTeX(source)
+	if n := len(terms); n > 1 && terms[n-1].text == "." && terms[n-2].text != "." { // $5.$
+		terms = terms[:n-1]
+	}
+	if !ok || len(terms) == 0 {
+		return v
+	}
+	if n := len(terms); n == 3 && terms[0].text == "(" && terms[2].text == ")" && (terms[1].isText || terms[1].isWord() && len(terms[1].text) == 1) {
+		terms = terms[1:2] // a contest's (C) or \textbf{(113)}
+	}
+	v.variable, terms = cutVariable(terms)
+	if number, unit := cutUnit(terms); number != nil {
+		v.body, v.unit, v.isNumber = number.RatString(), unit, true
+		if unit == "%" && number.Num().CmpAbs(number.Denom()) < 0 && number.Sign() != 0 { // 0.5 more likely means 50%
+			v.body += unit
+		}
+		return v
+	}
+	isLong := func(t term) bool { return t.isWord() && utf8.RuneCountInString(t.text) > 3 }
+	switch {
+	case !slices.ContainsFunc(terms, func(t term) bool { return !t.isWord() }) && v.variable == "":
+		words := make([]string, len(terms))
+		for i, t := range terms {
+			words[i] = t.text
+		}
+		return value{body: strings.Join(words, " ")}
+	case !strings.Contains(text, `\`) && (strings.Contains(text, "\n") || slices.ContainsFunc(terms, isLong)): // prose or code, whose spacing matters
+		return value{body: text}
+	}
+	v.body = canonical(terms)
+	return v
+}
+
+// trimDecoration removes Markdown's bold type and a sentence's period.
+func trimDecoration(text string) string {
+	for range 2 {
+		text = strings.TrimSpace(strings.TrimSuffix(strings.TrimPrefix(text, "**"), "**"))
+		if !strings.HasSuffix(text, "..") {
+			text = strings.TrimSuffix(strings.TrimSuffix(text, "."), "。")
+		}
+	}
+	return text
+}
+
+// cutVariable removes the start of "x = 5" or "x \in [0, 1]", unless the rest is an equation or a list of them.
+func cutVariable(terms []term) (variable string, rest []term) {
+	isEquals := func(t term) bool { return t.text == "=" || t.text == `\in` }
+	if len(terms) > 2 && terms[0].isWord() && utf8.RuneCountInString(terms[0].text) == 1 && isEquals(terms[1]) && !slices.ContainsFunc(terms[2:], isEquals) {
+		return terms[0].text, terms[2:]
+	}
+	return "", terms
+}
+
+// cutUnit returns the number and the unit of an answer that has nothing else, or nil.
+func cutUnit(terms []term) (number *big.Rat, unit string) {
+	if i := slices.IndexFunc(terms, func(t term) bool { return currencies[t.text] != "" }); i == 0 || i == 1 && terms[0].text == "-" {
+		unit, terms = currencies[terms[i].text], slices.Delete(slices.Clone(terms), i, i+1)
+	}
+	const maxNumberTerms = 5
+	for n := min(len(terms), maxNumberTerms); n > 0; n-- {
+		if number = rational(terms[:n]); number == nil {
+			continue
+		} else if n == len(terms) {
+			return number, unit
+		} else if unit = unitName(terms[n:]); unit != "" {
+			return number, unit
+		}
+		break
+	}
+	return nil, ""
+}
+
+// unitName returns a canonical name for terms that are a unit, or "". A bare letter is a variable.
+func unitName(terms []term) string {
+	const maxWords = 3
+	if n := len(terms); n > 2 && terms[0].text == "(" && terms[0].spaced && terms[n-1].text == ")" { // 15 (balls)
+		terms = slices.Clone(terms[1 : n-1])
+		terms[0].spaced = true
+	}
+	var words []string
+	for i, t := range terms {
+		word := t.text
+		switch {
+		case word == "%" || word == "percent":
+			word = "%"
+		case word == "^" && canonical(t.args[0]) == `\circ`:
+			word = "degree"
+		case i > 0 && word == "^" && rational(t.args[0]) != nil:
+			words[len(words)-1] += fmt.Sprint("^", rational(t.args[0]))
+			continue
+		case i > 0 && (word == "/" || word == "."):
+			words[len(words)-1] += strings.TrimSuffix(word, ".")
+			continue
+		case !t.isWord() || strings.ContainsAny(word, "十百千万亿成半或") || slices.Contains(notUnits, strings.TrimSuffix(strings.ToLower(word), "s")) && word != "K" && word != "J" || slices.Contains(notUnits, word):
+			return ""
+		case t.isText || i > 0 && (len(word) > 1 || terms[i-1].text == "/" || word == "C" || word == "F") || strings.IndexFunc(word, func(r rune) bool { return unicode.Is(unicode.Han, r) }) == 0:
+		case slices.Contains(shortUnits, word):
+		case !t.spaced || len(word) < 3 || !strings.ContainsAny(word, "aeiou"):
+			return ""
+		}
+		if len(word) > 2 {
+			word = strings.TrimSuffix(word, "s")
+		}
+		words = append(words, word)
+	}
+	if len(words) > maxWords {
+		return ""
+	}
+	return strings.Join(words, " ")
+}
+
+// IsNumber reports whether an answer is one number, perhaps with a unit.
+func IsNumber(text string) bool { return parseValueOf(text).isNumber }
+
+// IsMath reports whether an answer is a number or a formula, as opposed to words.
+func IsMath(text string) bool {
+	return IsNumber(text) || isExpression(text) && strings.ContainsAny(text, `0123456789\^=`) && Parse(text).Kind() == Text
+}
+
+// isExpression reports whether text is a bare answer, and not a sentence or a worked solution.
+func isExpression(text string) bool {
+	const maxWords = 2
+	return len(text) <= maxValueBytes && !strings.Contains(strings.TrimSpace(text), "\n") && len(proseWord.FindAllString(text, maxWords+1)) <= maxWords
+}

@@ -1,0 +1,133 @@
+package task
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/training/score"
+)
+
+const (
+	maxCheckedRows = 10000
+	namedFailures  = 3
+	// maxAnswerWords separates an answer from a worked solution, which no reply would repeat.
+	maxAnswerWords = 40
+)
+
+// SelfCheck is a test of the scorer on the rows, without a model: a reply that is made from a row's
+// reference must score 1, and one with a different answer 0.
+type SelfCheck struct {
+	rows, failed int
+	failures     []string // of the first rows
+	format       replyFormat
+}
+
+// SelfCheck tests the marker, pattern or aliases. It checks no row if the task has none.
+func (t *Task) SelfCheck() SelfCheck {
+	if !t.format.extracts() && !t.aliases {
+		return SelfCheck{}
+	}
+	return t.selfCheck()
+}
+
+func (t *Task) selfCheck() SelfCheck {
+	n := len(t.examples)
+	c := SelfCheck{rows: min(n, maxCheckedRows), format: t.format}
+	for k := range c.rows {
+		i := k * n / c.rows
+		if failure := t.checkRow(t.examples[i], t.examples[(i+1)%n]); failure != "" {
+			if c.failed++; c.failed <= namedFailures {
+				c.failures = append(c.failures, t.examples[i].Where+": "+failure)
+			}
+		}
+	}
+	return c
+}
+
+// Warn logs the result if a row failed.
+func (c SelfCheck) Warn(log func(string, ...any)) {
+	if c.failed > 0 {
+		c.Print(log)
+	}
+}
+
+// Print logs the result, with the first rows that failed.
+func (c SelfCheck) Print(log func(string, ...any)) {
+	if c.failed > 0 {
+		log("warning: the scorer's self-check failed on %d of %s, with %v: %s; correct those rows, or change %s",
+			c.failed, text.Count(c.rows, "row"), c.format, strings.Join(c.failures, "; "), markerSetting)
+	} else if c.rows > 0 {
+		log("the scorer's self-check passed on %s, with %v: a row's own answer scores 1, and a different one 0", text.Count(c.rows, "row"), c.format)
+	}
+}
+
+// checkRow returns why the scorer fails on x, or "".
+func (t *Task) checkRow(x, next example) string {
+	isRight := func(text string) bool {
+		_, got := t.answerIn(x, reply{text: text})
+		return score.Match(x.want, got)
+	}
+	if x.want.Kind() == score.Calls || x.ToolCalls != "" || x.want.ExpectsNoCall() {
+		return "" // no marker applies, and readAnswer has parsed the calls
+	}
+	if words := len(strings.Fields(x.Answer)); words > maxAnswerWords && x.want.Kind() == score.Text && t.aliasesOf(x) == nil {
+		return fmt.Sprintf("a reply must repeat all %d words of %q", words, abbreviate(x.Answer))
+	}
+	answer, write := t.ownAnswer(x)
+	if !isRight(write(answer)) {
+		return fmt.Sprintf("the reply %q scores 0 against %q", abbreviate(write(answer)), abbreviate(x.Answer))
+	}
+	other, changed := changeDigit(answer)
+	different := write(other)
+	if !changed {
+		other, write = t.ownAnswer(next)
+		different, changed = write(other), next.want.Key() != x.want.Key()
+	}
+	if changed && t.aliasesOf(x) == nil && isRight(different) {
+		return fmt.Sprintf("the wrong reply %q scores 1 against %q", abbreviate(different), abbreviate(x.Answer))
+	}
+	solution := gjson.Get(x.Row, "solution").Str
+	if worked, found := score.Boxed.FindExpected(solution); found && t.format.extracts() && t.format.pattern == nil && !isRight(t.format.marker.Reply(`\boxed{`+worked+`}`)) {
+		return fmt.Sprintf("its solution ends in %q, which scores 0 against %q", abbreviate(worked), abbreviate(x.Answer))
+	}
+	return ""
+}
+
+// ownAnswer returns x's answer, and a function that puts an answer into a reply. A pattern has no such form,
+// so the reply imitates the row's reference, whose box is read independently of the pattern.
+func (t *Task) ownAnswer(x example) (answer string, write func(string) string) {
+	answer, pattern := x.Answer, t.format.pattern
+	if items := t.aliasesOf(x); items != nil {
+		answer = items[len(items)-1]
+	}
+	if pattern == nil || answer != x.Answer {
+		return answer, t.format.marker.Reply
+	}
+	if boxed, found := score.Boxed.Find(x.expected, false); found && strings.Contains(pattern.String(), "boxed") {
+		return boxed, func(answer string) string { return `\boxed{` + answer + `}` }
+	}
+	if score.IsMath(x.expected) && !strings.ContainsAny(x.expected, " <") {
+		answer = x.expected
+	}
+	at := max(strings.LastIndex(x.expected, answer), 0)
+	if matches := pattern.FindAllStringIndex(x.expected, -1); matches != nil && answer == x.Answer {
+		last := matches[len(matches)-1]
+		at = last[0] + strings.LastIndex(x.expected[last[0]:last[1]], answer)
+	}
+	return answer, func(other string) string {
+		return x.expected[:max(at, 0)] + other + x.expected[max(at, 0)+len(answer):]
+	}
+}
+
+// changeDigit returns answer with another first digit, if it has one.
+func changeDigit(answer string) (_ string, changed bool) {
+	i := strings.IndexAny(answer, "0123456789")
+	if i < 0 {
+		return answer, false
+	}
+	return string(slices.Replace([]byte(answer), i, i+1, '1'+(answer[i]-'0')%9)), true
+}
