@@ -226,8 +226,15 @@ func taskResult(r *record.Run) string {
 	if t.Before != nil {
 		before = fmt.Sprintf(", against %.1f%% before training", 100*t.Before.Accuracy)
 	}
-	return fmt.Sprintf("- Task accuracy (%s, %s): %.1f%% (95%% interval %.1f%% to %.1f%%)%s.%s\n", metric, text.Count(t.Examples, "example"),
-		100*t.Score.Accuracy, 100*t.Score.Interval[0], 100*t.Score.Interval[1], before, leakage(r.Data.LeakedTaskRows, "task prompt"))
+	var graded string
+	if g := t.Graded; g != nil {
+		if graded = fmt.Sprintf(" With partial credit, %s is %.3g", g.Metric, g.Value); g.Before != nil {
+			graded += fmt.Sprintf(", against %.3g before training", *g.Before)
+		}
+		graded += "."
+	}
+	return fmt.Sprintf("- Task accuracy (%s, %s): %.1f%% (95%% interval %.1f%% to %.1f%%)%s.%s%s\n", metric, text.Count(t.Examples, "example"),
+		100*t.Score.Accuracy, 100*t.Score.Interval[0], 100*t.Score.Interval[1], before, graded, leakage(r.Data.LeakedTaskRows, "task prompt"))
 }
 
 // AddTask atomically appends r.Task to the results of the card in dir, which was written

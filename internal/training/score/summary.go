@@ -82,7 +82,8 @@ func Classify(answers, toolCalls []string) Kind {
 	return Text
 }
 
-// IsFreeText reports whether chrF applies to a set of expected texts: they are not labels, and most have words.
+// IsFreeText reports whether chrF applies to a set of expected texts: they are neither labels nor one
+// repeated text, and most have words.
 func IsFreeText(texts []string) bool {
 	answers, worded := make([]Answer, len(texts)), 0
 	for i, text := range texts {
@@ -90,7 +91,8 @@ func IsFreeText(texts []string) bool {
 			worded++
 		}
 	}
-	return 2*worded > len(texts) && countLabels(answers) == nil
+	_, repeats := MostFrequent(texts)
+	return 2*worded > len(texts) && repeats < max(len(texts), 2) && countLabels(answers) == nil
 }
 
 // IsSentence reports whether text is too long to be a name or a term, which a reply should match exactly.
