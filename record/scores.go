@@ -17,6 +17,8 @@ type TextScore struct {
 	Examples int     `json:"examples"`
 	ChrF     float64 `json:"chrf"` // of the corpus, from 0 to 100, with sacreBLEU's defaults
 	Baseline float64 `json:"baseline"`
+	// Mismatched is ChrF if each reply is paired with another example. It is much lower if replies follow their prompts.
+	Mismatched float64 `json:"mismatched"`
 }
 
 // ListScore counts the items of the lists in all answers, in any order.

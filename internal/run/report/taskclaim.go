@@ -17,6 +17,9 @@ import (
 // a claim, nor does a low score refute one.
 const minTaskPrompts = 10
 
+// minTopicalRatio is how many times higher chrF must be than with mismatched replies to show that they are not generic.
+const minTopicalRatio = 1.3
+
 const fixConstantReply = "Read the replies. Balance the answers in the data, add rows, or train longer."
 
 func (r *run) taskClaim() Claim {
@@ -152,6 +155,10 @@ func (r *run) judgeReplies() (evidence, refuted string) {
 	evidence = fmt.Sprintf("On the task's %s, %s is %s, against %s for the best constant reply.", prompts, m.Name, score.Format(m.Name, m.Value), score.Format(m.Name, m.Baseline))
 	if t.Score.Repeated != nil {
 		evidence += " " + score.DescribeRepetition(t.Score.Repeated, t.Examples) + "."
+	}
+	// On open-ended prompts, one long text can reach the chrF of a small model whose replies are on topic.
+	if s := t.Score.Text; better < 0 && m.Name == score.ChrF && s.ChrF > minTopicalRatio*s.Mismatched {
+		return evidence + fmt.Sprintf(" The replies follow their prompts: paired with other rows, they score %s.", score.Format(m.Name, s.Mismatched)), ""
 	}
 	if better < 0 && t.MajorityBaseline < 1 && (t.DistinctPrompts >= minTaskPrompts || t.Score.Repeated != nil) {
 		return evidence + " No score of the task is better than a constant reply's.", fixConstantReply

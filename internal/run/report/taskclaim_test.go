@@ -22,7 +22,7 @@ func summaries(chrF float64) func(*fixture) {
 	return func(f *fixture) {
 		f.Task = &record.Task{
 			Examples: 20, DistinctPrompts: 20, MajorityBaseline: 0.05, Change: &record.TaskChange{Interval: [2]float64{-0.1, 0.1}},
-			Score: record.TaskScore{Interval: [2]float64{0, 0.16}, TaskDetails: record.TaskDetails{Text: &record.TextScore{Examples: 20, ChrF: chrF, Baseline: 22}}},
+			Score: record.TaskScore{Interval: [2]float64{0, 0.16}, TaskDetails: record.TaskDetails{Text: &record.TextScore{Examples: 20, ChrF: chrF, Baseline: 22, Mismatched: 14}}},
 			Graded: &record.GradedScore{
 				Metric: "chrF", Value: chrF, Interval: &[2]float64{chrF - 4, chrF + 4}, Baseline: 22,
 				Before: new(25.0), ChangeInterval: &[2]float64{chrF - 30, chrF - 20},
@@ -58,6 +58,7 @@ func TestClaimsRestOnReplies(t *testing.T) {
 		}, shown, notShown, "macro F1 is 0.700"},
 		"free text":           {summaries(40), shown, shown, "chrF is 40.0 on 20 distinct prompts"},
 		"free text, no gain":  {summaries(28), shown, notShown, "chrF did not improve significantly"},
+		"short text on topic": {summaries(21), shown, notShown, "paired with other rows, they score 14.0"},
 		"unrelated text":      {summaries(15), notShown, notShown, "chrF is 15.0, against 22.0"},
 		"too few to refute":   {func(f *fixture) { summaries(15)(f); f.Task.Examples, f.Task.DistinctPrompts = 3, 3 }, shown, notShown, "3 distinct prompts"},
 		"one expected answer": {func(f *fixture) { f.Task.DistinctPrompts, f.Task.MajorityBaseline = 100, 1 }, shown, notShown, "not significantly above"},

@@ -129,19 +129,21 @@ func CompareTexts(want, got []string) (_ *record.TextScore, influence []float64)
 	if reply, count := MostFrequent(replies); count > 1 {
 		constants = append(constants, constant{ngrams: newNgrams(reply), row: -1})
 	}
-	var total chrfCounts
+	var total, mismatched chrfCounts
 	counts := make([]chrfCounts, len(want))
-	for _, i := range scored {
+	for n, i := range scored {
 		reference := newNgrams(want[i])
 		counts[i] = newChrfCounts(reference, newNgrams(got[i]))
 		total = total.add(1, counts[i])
+		distant := replies[(n+len(replies)/2)%len(replies)] // neighboring rows often share a topic
+		mismatched = mismatched.add(1, newChrfCounts(reference, newNgrams(distant)))
 		for k, c := range constants {
 			if c.row != i {
 				constants[k].total = c.total.add(1, newChrfCounts(reference, c.ngrams))
 			}
 		}
 	}
-	s := &record.TextScore{Examples: len(scored), ChrF: total.score()}
+	s := &record.TextScore{Examples: len(scored), ChrF: total.score(), Mismatched: mismatched.score()}
 	for _, c := range constants {
 		s.Baseline = max(s.Baseline, c.total.score())
 	}

@@ -33,13 +33,13 @@ func TestChrFMatchesSacreBLEU(t *testing.T) {
 func TestChrFBaselineAndInfluence(t *testing.T) {
 	want := []string{"The ferry leaves at noon.", "", "The barge leaves at dawn.", "The tug leaves at dusk."}
 	constant, _ := CompareTexts(want, slices.Repeat([]string{"The ferry barge tug leaves at noon."}, len(want)))
-	if constant.Examples != 3 || constant.ChrF != constant.Baseline {
+	if constant.Examples != 3 || constant.ChrF != constant.Baseline || constant.ChrF != constant.Mismatched {
 		t.Errorf("a constant reply scores %+v", constant)
 	}
 	got := []string{"A ferry leaves at noon.", "ignored", "The barge left at dawn.", "No."}
 	s, influence := CompareTexts(want, got)
 	without, _ := CompareTexts(want[:3], got[:3])
-	if s.Baseline < 20 || s.Baseline >= s.ChrF || influence[1] != 0 || math.Abs(s.ChrF-influence[3]-without.ChrF) > 1e-9 {
+	if s.Baseline < 20 || s.Baseline >= s.ChrF || s.Mismatched >= s.ChrF || influence[1] != 0 || math.Abs(s.ChrF-influence[3]-without.ChrF) > 1e-9 {
 		t.Errorf("got %+v with the influences %v, and %v without the last example", s, influence, without.ChrF)
 	}
 }
