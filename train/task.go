@@ -35,7 +35,7 @@ type TaskSettings struct {
 	MaxNewTokens  int    `yaml:"max_new_tokens" default:"0" min:"0" max:"1048576" help:"Maximum tokens of a reply, including its reasoning; 0 allows at least 256 for reasoning. Prompt and reply must also fit in data.sequence_length."`
 	Think         bool   `yaml:"think" default:"false" help:"Let the model reason even if it was trained without reasoning, for which templates such as Qwen3's add an empty think block."`
 
-	HeldOut bool `yaml:"held_out" default:"false" help:"If path is empty, evaluate the held-out rows: up to 1000, as many as fit the time limit of train.sample. With limit or min_accuracy, time does not reduce them."`
+	HeldOut bool `yaml:"held_out" default:"false" help:"If path is empty, evaluate the held-out rows: up to 1000, as many as fit the time limit of train.sample, and at least 20 if the answers are short. With limit or min_accuracy, time does not reduce them."`
 
 	AnswerMarker string `yaml:"answer_marker" default:"auto" enum:"auto,none,boxed,tags,hashes,line,last_number" help:"Where a reply gives its answer, which is then compared by value: in a LaTeX box, in answer tags, after ####, after Answer:, or as its last number. none compares all text after a think block; so does auto, unless all expected texts end with ####."`
 	Aliases      bool   `yaml:"aliases" default:"false" help:"An expected answer that is a list accepts each of its items."`

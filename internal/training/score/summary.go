@@ -1,6 +1,7 @@
 package score
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"unicode"
@@ -12,6 +13,15 @@ import (
 // got[i] is the reply for want[i].
 func Summarize(want, got []Answer) record.TaskDetails {
 	d := record.TaskDetails{Labels: scoreLabels(want, got), JSON: scoreJSON(want, got), Calls: scoreCalls(want, got)}
+	for i, w := range want {
+		if !w.noCall {
+			continue
+		}
+		d.Calls = cmp.Or(d.Calls, &record.CallScore{})
+		if d.Calls.NoCallExpected++; Match(w, got[i]) {
+			d.Calls.NoCallCorrect++
+		}
+	}
 	if d.Calls != nil {
 		d.Calls.Baseline = ratio(constantCalls(want), d.Calls.Expected)
 	}

@@ -104,6 +104,14 @@ func TestConstantReplyBeatsNoBaseline(t *testing.T) {
 	}
 }
 
+func TestTurnsWithoutACallAreCounted(t *testing.T) {
+	prose := Parse("Which lot do you mean?").WithoutCall()
+	s := Summarize([]Answer{prose, prose, prose, Parse(xmlCall("1"))}, parseAll("Tell me the lot.", xmlCall("1"), "", xmlCall("1")))
+	if want := (record.CallScore{Expected: 1, Correct: 1, Extra: 1, Baseline: 1, NoCallExpected: 3, NoCallCorrect: 1}); *s.Calls != want {
+		t.Errorf("got %+v, want %+v", *s.Calls, want)
+	}
+}
+
 func FuzzPartialScores(f *testing.F) {
 	f.Add(`["a", ["b"]]`, `[('a',), 'b']`)
 	f.Add("the pier", "\xffpier")

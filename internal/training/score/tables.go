@@ -73,7 +73,12 @@ func TaskTables(t *record.Task) (tables []Table) {
 		tables = append(tables, beforeAndAfter(title, "metric", before.Lists, s, listRows))
 	}
 	if s := after.Calls; s != nil {
-		tables = append(tables, beforeAndAfter(fmt.Sprintf("Tool calls, %d expected", s.Expected), "calls", before.Calls, s, callRows))
+		if s.Expected+s.Extra > 0 {
+			tables = append(tables, beforeAndAfter(fmt.Sprintf("Tool calls, %d expected", s.Expected), "calls", before.Calls, s, callRows))
+		}
+		if s.NoCallExpected > 0 {
+			tables = append(tables, beforeAndAfter("No call is expected in "+text.Count(s.NoCallExpected, "example"), "replies", before.Calls, s, noCallRows))
+		}
 	}
 	if s := after.Text; s != nil {
 		title := fmt.Sprintf("Free text in %s; chrF of the best constant reply is %s", text.Count(s.Examples, "example"), Format(ChrF, s.Baseline))
@@ -117,7 +122,7 @@ func listRows(s *record.ListScore) [][]string {
 func textRows(s *record.TextScore) [][]string { return [][]string{{ChrF, Format(ChrF, s.ChrF)}} }
 
 func callRows(s *record.CallScore) [][]string {
-	rows := [][]string{
+	return [][]string{
 		{"correct", strconv.Itoa(s.Correct)},
 		{"wrong arguments", strconv.Itoa(s.WrongArguments)},
 		{"wrong name", strconv.Itoa(s.WrongName)},
@@ -125,10 +130,10 @@ func callRows(s *record.CallScore) [][]string {
 		{"missing", strconv.Itoa(s.Missing)},
 		{"extra", strconv.Itoa(s.Extra)},
 	}
-	if s.NoCallExpected > 0 {
-		rows = append(rows, []string{fmt.Sprintf("no call, in %s without one", text.Count(s.NoCallExpected, "example")), strconv.Itoa(s.NoCallCorrect)})
-	}
-	return rows
+}
+
+func noCallRows(s *record.CallScore) [][]string {
+	return [][]string{{"text", strconv.Itoa(s.NoCallCorrect)}, {"a call, or empty", strconv.Itoa(s.NoCallExpected - s.NoCallCorrect)}}
 }
 
 // SourceTables returns the table of held-out losses by source, or nothing if no source has one.

@@ -24,6 +24,7 @@ func (t *Task) chooseScores() {
 		switch x := &t.examples[i]; {
 		case x.want.Kind() == score.Calls || x.ToolCalls != "":
 			calls = true
+		case t.aliasesOf(*x) != nil:
 		case x.want.IsList():
 			lists++
 		case x.want.Kind() == score.Text:

@@ -68,6 +68,14 @@ func TestScoresSuitTheAnswers(t *testing.T) {
 	}
 }
 
+func TestAliasesGetNoPartialCredit(t *testing.T) {
+	task, err := newTask(t, "{}", Options{Aliases: true}, `["the north pier", "pier 1"]`, `["the old south pier"]`)
+	must(t, err)
+	if r := task.Result(nil, scoreReplies(task, "pier 1", "pier 2"), 0); r.Score.Correct != 1 || r.Graded != nil || r.Score.Text != nil || r.Score.Lists != nil {
+		t.Errorf("got %+v", r)
+	}
+}
+
 func TestGradedScoreSurvivesACheckpoint(t *testing.T) {
 	task, answers := numberedTask(t, 12, sentence)
 	var initial, tuned []string
