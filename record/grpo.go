@@ -7,6 +7,8 @@ type GRPO struct {
 	// Fingerprint identifies the functions, their weights, the length limit and the scorer of the
 	// reward "answer". Rewards are comparable only where it is equal.
 	Fingerprint string `json:"fingerprint"`
+	// ScorerVersion rises with each correction of the reward "answer". It is 0 without that reward, and in v0.5.0.
+	ScorerVersion int `json:"scorer_version,omitempty"`
 
 	// Before is of the initial weights, or of the checkpoint at which the data or the rewards changed.
 	// After is of the exported step, and Exported of its weights as the export rounds them.

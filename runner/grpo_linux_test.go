@@ -214,6 +214,32 @@ func TestGRPOResumeComparesSettings(t *testing.T) {
 	}
 }
 
+func TestGRPOResumeAcrossScorers(t *testing.T) {
+	testtier.Long(t)
+	configure := grpoConfigs(t, `train.grpo.rewards=[answer, "pattern:.*[a-z].*"]`)
+	checkpoint := filepath.Join(interruptAt(t, configure(), 5).Dir, trainstate.Name(5))
+	resume := func(note string, wantStart int, settings ...string) {
+		t.Helper()
+		r, out, err := trainWithOutput(t, configure(append(settings, "run.checkpoint.resume_from="+checkpoint)...))
+		must(t, err)
+		if start, best := r.Record.GRPO.Before.Step, r.Record.BestStep; start != wantStart || wantStart > 0 && best != 6 || !strings.Contains(out, note) || note == "" && strings.Contains(out, "not compared") {
+			t.Errorf("%s: the claim starts at step %d, and the best step is %d; printed:\n%s", settings, start, best, out)
+		}
+	}
+	resume("", 0)
+	resume("settings have changed", 5, "train.task.answer_marker=boxed")
+	resume("settings have changed", 5, "train.task.aliases=true")
+
+	m, err := trainstate.Load(t.Context(), checkpoint)
+	must(t, err)
+	m.GRPO.ScorerVersion = 0 // as in v0.5.0
+	staging := filepath.Join(filepath.Dir(checkpoint), trainstate.StagingName(5, 0))
+	must(t, os.Rename(checkpoint, staging))
+	must(t, os.Remove(filepath.Join(staging, trainstate.ManifestFile)))
+	must(t, trainstate.Commit(t.Context(), staging, *m))
+	resume("answer has been corrected", 5)
+}
+
 func TestGRPOResumeComparesRewardFiles(t *testing.T) {
 	testtier.Long(t)
 	configure, moved := grpoConfigs(t), t.TempDir()

@@ -22,7 +22,11 @@ func describeRewards(s train.Settings, digest string) record.GRPO {
 	}
 	g := s.GRPO
 	identity := fmt.Appendln(nil, portableRewards(g.Rewards), g.RewardWeights, g.MaxCompletionLength, s.Task.AnswerPattern, digest)
-	return record.GRPO{Rewards: reward.Names(g.Rewards), Digest: digest, Fingerprint: record.Hash(identity)}
+	scorer := reward.ScorerVersion(g.Rewards)
+	if scorer > 0 { // other runs keep the fingerprint of v0.5.0
+		identity = fmt.Appendln(identity, scorer, cmp.Or(s.Task.AnswerMarker, "auto"), s.Task.Aliases)
+	}
+	return record.GRPO{Rewards: reward.Names(g.Rewards), Digest: digest, Fingerprint: record.Hash(identity), ScorerVersion: scorer}
 }
 
 // checkResumedRewards rejects other reward files than the checkpoint's, unless they are allowed or follow a failure.
@@ -43,10 +47,14 @@ func (r *preparedRank) restoreRewards(m *trainstate.Manifest, _ tensorReader, to
 	if changeAllowed(r.cfg, rewardsKey) {
 		digest = r.rec.GRPO.Digest
 	}
-	const restart = "so the checkpoint is evaluated again, and earlier scores and the best step are not compared with new ones"
+	const restart = "so earlier scores are not compared with new ones; the Learning claim and the best step start from here"
 	switch was, g := m.GRPO, &r.rec.GRPO; {
+	case was.ScorerVersion < g.ScorerVersion && slices.Contains(was.Rewards, string(reward.Answer)):
+		to.Best = nil
+		r.printf("note: the scorer of the reward answer has been corrected since the checkpoint, %s\n", restart)
 	case describeRewards(r.cfg.Train, digest).Fingerprint != was.Fingerprint:
 		to.Best = nil
+		r.printf("note: the rewards or their settings have changed, %s\n", restart)
 	case r.spec.Resume.hasOtherData(r.run):
 	case was.Before != nil && was.Before.Prompts != len(r.run.Data.Prompts.HeldOut): // v0.5.0 evaluated every copy
 		to.Best = nil

@@ -80,18 +80,23 @@ func Find(ctx context.Context, path string) ([]string, error) {
 }
 
 // Prune deletes all but the keep newest checkpoints of a run. With a metric it keeps
-// the keep best instead, and also the newest, which recovery needs.
+// the keep best instead, and also the newest, which recovery needs. A checkpoint from before
+// the run's rewards changed has no comparable score.
 func Prune(ctx context.Context, run string, keep int, metric string, maximize bool) error {
 	dirs, err := List(ctx, run)
 	if err != nil || keep == 0 || len(dirs) <= keep {
 		return err
 	}
 	newest, cost := dirs[0], map[string]float64{}
+	rewardsChanged := -1 // the step
 	for _, dir := range dirs {
 		cost[dir] = math.Inf(1)
 		if m, err := Load(ctx, dir); store.IsRequestError(err) {
 			return err // this one may be the best
-		} else if err == nil {
+		} else if err == nil && m.Step > rewardsChanged {
+			if before := m.GRPO.Before; before != nil {
+				rewardsChanged = max(rewardsChanged, before.Step)
+			}
 			if v, ok := m.Metrics[metric]; ok && maximize {
 				cost[dir] = -v
 			} else if ok {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
@@ -15,6 +16,18 @@ func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestPruneIgnoresScoresOfEarlierRewards(t *testing.T) {
+	run := t.TempDir()
+	for i, loss := range []float64{-9, -8, -2, -1} { // the rewards changed at step 2
+		g := record.GRPO{Before: &record.HeldOutReward{Step: i / 2 * 2}}
+		save(t, run, Manifest{Step: i + 1, Metrics: map[string]float64{"eval_loss": loss}, GRPO: g})
+	}
+	must(t, Prune(t.Context(), run, 1, "eval_loss", false))
+	if got, _ := List(t.Context(), run); len(got) != 2 || filepath.Base(got[1]) != Name(3) {
+		t.Errorf("kept %v, want steps 4 and 3", got)
 	}
 }
 

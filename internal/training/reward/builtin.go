@@ -3,6 +3,7 @@ package reward
 import (
 	"math"
 	"regexp"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/training/score"
 )
@@ -51,4 +52,12 @@ func Satisfied(specs []string) map[string]float64 {
 		}
 	}
 	return scores
+}
+
+// ScorerVersion returns score.Version if specs have the reward "answer", and otherwise 0.
+func ScorerVersion(specs []string) int {
+	if slices.Contains(specs, string(Answer)) {
+		return score.Version
+	}
+	return 0
 }
