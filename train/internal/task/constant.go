@@ -2,17 +2,16 @@ package task
 
 import (
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
 // BestConstant returns the accuracy of the best constant reply on those of prompts that have an answer.
 func (s *Scorer) BestConstant(prompts []*data.Prompt) float64 {
-	counts, answered, best := map[string]int{}, 0, 0
+	var want []score.Answer
 	for _, p := range prompts {
 		if i, ok := s.index[p]; ok {
-			key := s.task.examples[i].want.Key()
-			counts[key]++
-			answered, best = answered+1, max(best, counts[key])
+			want = append(want, s.task.examples[i].want)
 		}
 	}
-	return float64(best) / float64(max(answered, 1))
+	return float64(score.BestConstant(want)) / float64(max(len(want), 1))
 }

@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/gofsdp/gofsdp/internal/base/stats"
+	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -30,16 +31,15 @@ func pairedChange(before, after []bool) *record.TaskChange {
 // majorityBaseline is the accuracy of always giving the most frequent answer or,
 // if that is better, the most frequently correct position among the choices.
 func (t *Task) majorityBaseline() float64 {
-	byText, byPosition, best := map[string]int{}, map[int]int{}, 0
+	var want []score.Answer
+	byPosition, best := map[int]int{}, 0
 	for _, x := range t.examples {
-		key := x.want.Key()
-		byText[key]++
-		if t.MultipleChoice() {
+		if want = append(want, x.want); t.MultipleChoice() {
 			byPosition[x.correct]++
 		}
-		best = max(best, byText[key], byPosition[x.correct])
+		best = max(best, byPosition[x.correct])
 	}
-	return float64(best) / float64(len(t.examples))
+	return float64(max(best, score.BestConstant(want))) / float64(len(t.examples))
 }
 
 // Score summarizes the outcome.
