@@ -251,7 +251,7 @@ func (r *Run) Train(ctx context.Context, report Reporter) (Summary, error) {
 		return Summary{}, err
 	}
 	j := Job{Settings: r.Work.Train, Engine: r.Engine, Device: r.dev, Train: r.Data.Train, HeldOut: r.Data.HeldOut, Report: report, trace: r.trace, run: r}
-	j.Settings.EvalFirst = j.Settings.EvalFirst || j.HeldOut.Sources() > 0 || j.Settings.UsesRewards() // forgetting and rewards mean little without their initial values
+	j.Settings.EvalFirst = j.Settings.EvaluatesFirst(j.HeldOut.Sources() > 0)
 	return j.Run(ctx)
 }
 
@@ -280,7 +280,7 @@ func (r *Run) DiskBytes() int64 {
 	if r.Plan.Adapter != nil {
 		total += 4 * r.TrainableParams()
 	}
-	if r.Plan.Adapter == nil || r.Work.Train.LoRA.Merge {
+	if r.Work.Train.ExportsModel() {
 		total += size*r.Model.Config.NumParams() + r.layout.CopiedBytes()
 	}
 	return total
