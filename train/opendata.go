@@ -54,3 +54,8 @@ func (s Settings) withRowLayout(d data.Settings) data.Settings {
 	}
 	return d
 }
+
+// promptRows is the row layout of an objective that generates.
+func (s Settings) promptRows(d data.Settings) data.Settings {
+	return d.ForPrompts(s.GRPO.MaxCompletionLength, s.GRPO.EnableThinking)
+}
