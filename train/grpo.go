@@ -23,14 +23,11 @@ var grpoObjective = objective{
 	evaluatesExport: true,
 	score:           heldOutScore{name: "reward", unit: "held-out prompt", higherIsBetter: true},
 	check:           Settings.checkGRPO,
-	rows: func(s Settings, d data.Settings) data.Settings {
-		d.BuiltinRewards = !slices.ContainsFunc(s.GRPO.Rewards, isPythonReward)
-		return d.ForPrompts(s.GRPO.MaxCompletionLength, s.GRPO.EnableThinking)
-	},
-	plan:    Settings.planGRPO,
-	size:    rolloutSize,
-	advise:  adviseGRPO,
-	columns: grpoColumns,
+	rows:            Settings.promptRows,
+	plan:            Settings.planGRPO,
+	size:            rolloutSize,
+	advise:          adviseGRPO,
+	columns:         grpoColumns,
 	start: func(r *Run) trainer {
 		return &grpoTrainer{policy: newPolicy(r.Work.Train, r.Data, r.Engine), grader: r.grader, evalPrompts: r.Work.Train.EvalPacks}
 	},

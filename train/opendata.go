@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
@@ -57,5 +58,6 @@ func (s Settings) withRowLayout(d data.Settings) data.Settings {
 
 // promptRows is the row layout of an objective that generates.
 func (s Settings) promptRows(d data.Settings) data.Settings {
+	d.BuiltinRewards = !slices.ContainsFunc(s.GRPO.Rewards, isPythonReward)
 	return d.ForPrompts(s.GRPO.MaxCompletionLength, s.GRPO.EnableThinking)
 }
