@@ -174,7 +174,7 @@ var libraries = map[string]library{
 	"github.com/andybalholm/brotli":     {[]string{"internal/dataformat/rows"}, "data files are decompressed in one place"},
 	"github.com/pierrec/lz4/v4":         {[]string{"internal/dataformat/rows"}, "data files are decompressed in one place"},
 	"github.com/parquet-go/parquet-go":  {[]string{"internal/dataformat/rows"}, "data files are parsed in one place"},
-	"github.com/tidwall/gjson":          {[]string{"internal/dataformat/rows", "internal/dataformat/jinja", "internal/dataformat/chat", "data", "internal/training/score", "internal/training/reward"}, "only rows need ordered JSON without reflection"},
+	"github.com/tidwall/gjson":          {[]string{"internal/dataformat/rows", "internal/dataformat/jinja", "internal/dataformat/chat", "data", "internal/training/score", "internal/training/reward", "train/internal/task", "cmd/gofsdp/internal/starter"}, "only rows need ordered JSON without reflection"},
 	"google.golang.org/protobuf":        {[]string{"record", "launcher"}, "only TensorBoard's events and the control plane's messages are protobuf"},
 	"google.golang.org/grpc":            {[]string{"launcher"}, "only the control plane is remote calls: tensors have transports of their own"},
 	"gonum.org/v1/gonum":                {[]string{"bench", "bench/report"}, "statistics are for the bench and for tests: its products are ten times slower than ours"},

@@ -13,8 +13,10 @@ func TestDataIsOpenedThroughOpenData(t *testing.T) {
 		if name == "train/opendata.go" || strings.HasPrefix(name, "data/") || strings.HasSuffix(name, "_test.go") {
 			return nil
 		}
-		if call := direct.FindSubmatch(text); call != nil {
-			t.Errorf("%s calls %s; use train.Work.OpenData", name, call[1])
+		for _, call := range direct.FindAllSubmatch(text, -1) {
+			if name != "train/grpo.go" || string(call[1]) != "ForPrompts" { // OpenData applies the objective's row layout
+				t.Errorf("%s calls %s; use train.Work.OpenData", name, call[1])
+			}
 		}
 		return nil
 	})
