@@ -55,7 +55,7 @@ type Field struct {
 // IsSet reports whether the value is not the default.
 func (f Field) IsSet() bool { return *f.Value != "" && *f.Value != f.Default }
 
-// Fields returns those of s, always in the same order.
+// Fields returns a Field for each row-formatting setting of s, always in the same order.
 func Fields(s *data.Settings) []Field {
 	return []Field{
 		{Key: "data.rows", Value: &s.Rows, Default: "auto", Layout: true},

@@ -78,7 +78,7 @@ func parseValueOf(text string) (v value) {
 		}
 		return value{body: strings.Join(words, " ")}
 	case !strings.Contains(text, `\`) && (strings.Contains(text, "\n") || slices.ContainsFunc(terms, isLong)): // prose or code, whose spacing matters
-		return value{body: text}
+		return value{body: strings.Trim(text, "$ ")}
 	}
 	v.body = canonical(terms)
 	return v
@@ -126,9 +126,12 @@ func cutUnit(terms []term) (number *big.Rat, unit string) {
 // unitName returns a canonical name for terms that are a unit, or "". A bare letter is a variable.
 func unitName(terms []term) string {
 	const maxWords = 3
-	if n := len(terms); n > 2 && terms[0].text == "(" && terms[0].spaced && terms[n-1].text == ")" { // 15 (balls)
-		terms = slices.Clone(terms[1 : n-1])
-		terms[0].spaced = true
+	isNoun := func(t term) bool { return t.isWord() && len(t.text) > 2 }
+	if n := len(terms); n > 2 && terms[0].text == "(" && terms[0].spaced && terms[n-1].text == ")" && slices.ContainsFunc(terms, isNoun) { // 15 (T-shirts)
+		terms = slices.DeleteFunc(slices.Clone(terms[1:n-1]), func(t term) bool { return t.text == "-" })
+		for i := range terms {
+			terms[i].isText = true
+		}
 	}
 	var words []string
 	for i, t := range terms {

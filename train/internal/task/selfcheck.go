@@ -90,8 +90,8 @@ func (t *Task) checkRow(x, next example) string {
 	if changed && t.aliasesOf(x) == nil && isRight(different) {
 		return fmt.Sprintf("the wrong reply %q scores 1 against %q", abbreviate(different), abbreviate(x.Answer))
 	}
-	solution := gjson.Get(x.Row, "solution").Str
-	if worked, found := score.Boxed.FindExpected(solution); found && t.format.extracts() && t.format.pattern == nil && !isRight(t.format.marker.Reply(`\boxed{`+worked+`}`)) {
+	worked, found := score.Boxed.FindExpected(gjson.Get(x.Row, "solution").Str)
+	if found && t.format.extracts() && !score.Match(x.want, parseAnswer(worked)) {
 		return fmt.Sprintf("its solution ends in %q, which scores 0 against %q", abbreviate(worked), abbreviate(x.Answer))
 	}
 	return ""

@@ -71,6 +71,8 @@ func TestGRPOAnswerMarkerAndCompletionLength(t *testing.T) {
 		"numbers":        {row: sumRow, marker: score.LastNumber},
 		"mostly numbers": {row: sumRow, last: `{"question": "When?", "answer": "Monday"}`, marker: score.LastNumber},
 		"GSM8K":          {row: `{"question": "%d?", "answer": "First add the two numbers.\n#### 1,200"}`, marker: score.LastNumber},
+		"result line":    {row: `{"question": "%d?", "answer": "First add the two numbers.\nThe answer is: 12"}`, marker: score.LastNumber},
+		"fractions":      {row: `{"question": "%d?", "answer": "\\frac12"}`, marker: score.Boxed, instructs: true},
 		"box":            {row: asks(`Use \\boxed{}.`), marker: score.Boxed},
 		"tags":           {row: asks("Use <answer> tags."), marker: score.Tags},
 		"hashes":         {row: asks(`Put the result after \"####\".`), marker: score.Hashes},

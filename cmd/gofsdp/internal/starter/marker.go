@@ -1,7 +1,6 @@
 package starter
 
 import (
-	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -70,8 +69,8 @@ func (c *Config) chooseMarker(prompts []*data.Prompt) error {
 	case !c.usesReward(reward.Answer):
 		return nil
 	case len(answered) == 0:
-		return exit.User(errors.New(`--reward answer: no row has an answer; name its column "answer", "ground_truth" or "solution", ` +
-			`add --set 'data.template.prompt={{ COLUMN }}' --set 'data.template.completion={{ COLUMN }}', or use another reward`))
+		return exit.User(fmt.Errorf(`--reward answer: no row has an answer among the columns %.40q; name its column "answer", "ground_truth" or "solution", `+
+			`add --set 'data.template.prompt={{ COLUMN }}' --set 'data.template.completion={{ COLUMN }}', or use another reward`, (&data.Prompts{Train: prompts}).Columns()))
 	case len(answered) < len(prompts):
 		c.notes = append(c.notes, fmt.Sprintf("the answer reward skips the prompts without an answer: %d of %d", len(prompts)-len(answered), len(prompts)))
 	}
@@ -87,7 +86,7 @@ func (c *Config) chooseMarker(prompts []*data.Prompt) error {
 	}
 	numbers := 0
 	for _, p := range answered {
-		if score.IsNumber(c.shortAnswer(p)) {
+		if answer := c.shortAnswer(p); score.IsNumber(answer) && !strings.Contains(answer, `frac`) { // a model would box those
 			numbers++
 		}
 	}
@@ -108,10 +107,15 @@ func (c *Config) chooseMarker(prompts []*data.Prompt) error {
 	return nil
 }
 
+// resultLine matches the end of a worked solution such as "The answer is: 72".
+var resultLine = regexp.MustCompile(`\n(?:A:|(?i:(?:the )?(?:final )?answer(?: is)?):?) *(.+?)\s*$`)
+
 // shortAnswer returns the marked result of a worked solution, the first of aliases, or else all of the answer.
 func (c *Config) shortAnswer(p *data.Prompt) string {
 	if answer, found := score.Boxed.FindExpected(p.Answer); found {
 		return answer
+	} else if m := resultLine.FindStringSubmatch(p.Answer); m != nil {
+		return m[1]
 	} else if items := score.Items(p.Answer); items != nil && c.cfg.Train.Task.Aliases {
 		return items[0]
 	}
