@@ -67,8 +67,7 @@ func (c *Config) measurePrompts(ctx context.Context, m *baseModel, log func(stri
 	}
 	c.chooseLengths(m, d, prompts)
 	if len(c.cfg.Data.Validation) == 0 {
-		share := min(maxPromptHoldout, maxHeldOutPrompts/float64(d.Stats.Documents))
-		c.set("data.holdout", fmt.Sprintf("%.2g", share), "the share of the prompts that is kept for evaluation")
+		c.set("data.holdout", fmt.Sprintf("%.2g", promptHoldout(prompts)), "the share of the prompts that is kept for evaluation")
 	}
 	s, chosen := &r.settings, c.cfg.Data
 	s.SequenceLength, s.Holdout, s.LongRows, s.CompletionLength = chosen.SequenceLength, chosen.Holdout, chosen.LongRows, c.cfg.Train.GRPO.MaxCompletionLength
