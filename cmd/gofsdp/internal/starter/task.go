@@ -18,7 +18,7 @@ const (
 )
 
 // chooseTask turns on train.task.held_out if d has answers. Free text is scored only if the model
-// is to imitate it, which a supervised run does.
+// is to imitate it, which a supervised run does, and if it varies.
 func (c *Config) chooseTask(ctx context.Context, s data.Settings, d *data.Data, supervised bool) {
 	task := &c.cfg.Train.Task
 	if len(task.Path) > 0 || c.fixed["train.task.held_out"] {
@@ -46,7 +46,7 @@ func (c *Config) chooseTask(ctx context.Context, s data.Settings, d *data.Data, 
 		}
 		if score.Classify(answers, calls) == score.Labels {
 			kind = score.Labels
-		} else if !supervised {
+		} else if _, repeats := score.MostFrequent(answers); !supervised || repeats == len(answers) {
 			return
 		}
 	}

@@ -23,7 +23,8 @@ func TestHeldOutTaskNeedsAnswers(t *testing.T) {
 		{repeatRow(`{"messages": [{"role": "user", "content": "Ship %d?"}, {"role": "assistant", "content": null, "tool_calls": [{"name": "f"}]},`+
 			`{"role": "tool", "content": "3"}, {"role": "assistant", "content": "Ship %[1]d is at pier 3."}]}`, 60), nil, "tool calls"},
 		{repeatRow(`{"prompt": "Ship %d?", "completion": "[%[1]d]"}`, 60), nil, "lists"},
-		{repeatRow(chatRow, 60), nil, "free text"},
+		{repeatRow(`{"prompt": "Ship %d?", "completion": "It is at pier %[1]d."}`, 60), nil, "free text"},
+		{repeatRow(`{"prompt": "Ship %d?", "completion": "It is at the pier."}`, 60), nil, ""},
 		{repeatRow(`{"prompt": "Ship %d?", "chosen": "It is at pier %[1]d.", "rejected": "No."}`, 60), nil, ""},
 		{repeatRow(`{"text": "Ship %d is at the pier."}`, 60), nil, ""},
 	} {
