@@ -4,11 +4,10 @@ import (
 	"regexp"
 	"strings"
 	"unicode"
-	"unicode/utf8"
 )
 
 const (
-	decimalForm  = `(?:\d{1,3}(?:(?:,(?:\\! ?)?|\{,\}|\\,)\d{3})+\b(?:\.\d+)?|\d+(?:\.\d+)?|\B\.\d+)`
+	decimalForm  = `(?:\d{1,3}(?:(?:,(?:\\! ?)?|\{,\}|\\,|\pZ)\d{3})+\b(?:\.\d+)?|\d+(?:\.\d+)?|\B\.\d+)`
 	fractionForm = `(?:\d+ ?)?\\[dtc]?frac ?(?:\{ *-?` + decimalForm + ` *\}|\d) ?(?:\{ *-?` + decimalForm + ` *\}|\d)|(?:\d+ )?\d+/\d+\b|` + decimalForm + ` ?/ ?` + decimalForm
 	exponentForm = `(?:[eE][-+]?\d+| ?(?:\\times|\\cdot|[×x*]) ?10\^(?:\{[-+]?\d+\}|[-+]?\d+))`
 )
@@ -19,9 +18,16 @@ var (
 	// signBefore excludes hyphens, subtractions and the bullets of lists.
 	signBefore = regexp.MustCompile(`(?:^|[^0-9A-Za-z)}\]])([-−–](?:\\?\$|[€£])?)$|[=$({] ?([-−] )$`)
 	// Next to these, a number is a part of an expression, a time, a date or a name.
-	partBefore = regexp.MustCompile(`(?:[\^_√/±][({]?-?|\\(?:sqrt|pm|frac|dfrac|tfrac|log|ln|sin|cos|tan)(?:\[\d+\])? ?[({]?-?|sqrt\(|\}\{|[0-9A-Za-z)}][-+−–×*]|\d[.,:]|[A-Za-z])$`)
-	partAfter  = regexp.MustCompile(`^(?:[\^_](?:[^\\{]|\{[^\\])|[²³½¼¾π√]|/[\d\\(]|\}\{| ?\\(?:pi|sqrt|frac|dfrac)|[+*×][0-9A-Za-z\\]|[a-fi-kno-rt-z]\b)`)
-	scaleAfter = regexp.MustCompile(`^(?i: ?(?:\\?%|(?:hundred|thousand|million|billion|trillion|dozen)\b))`)
+	partBefore = regexp.MustCompile(`(?:` + strings.Join([]string{
+		`[\^√±] ?[({]?-?`, `\S[_/][({]?-?`, `\}\{`, `sqrt\(`, `\d[.,:]`, `[A-Za-z]`, `\bnegative `, `[^*\s] ?[-−](?:\*\*|\\,)`,
+		`\\(?:sqrt|pm|[dt]?frac|log|ln|sin|cos|tan|overline|times|cdot|div)(?:\[\d+\])? ?[({]?-?`,
+		`[0-9A-Za-z)}][-+−–×*]`, `(?:[\d)}π]|\b[b-z]|\d[a-z]|\\pi) [-+−×*/] `, `\d\*\*`,
+	}, "|") + `)$`)
+	partAfter = regexp.MustCompile(`^(?:` + strings.Join([]string{
+		`\^(?:[^\\{]|\{[^\\])`, `_[\d{]`, `[²³\x{BC}-\x{BE}\x{2150}-\x{215E}]`, `/[\d\\(]`, `\}\{`, `[+*×][0-9A-Za-z\\]`, `[a-fi-kno-rt-zKMB]\b`,
+		`(?: |\\,)?(?:[π√]|\\(?:pi|sqrt|d?frac))`, `(?:[ *$}]|\\[),]|\\text\{)*(?:(?i:hundred|thousand|[a-z]+illion|dozen)|[万萬亿億])`,
+	}, "|") + `)`)
+	percentAfter = regexp.MustCompile(`^ ?\\?%`)
 )
 
 // lastNumber returns the last number of a text, or "". If that is a part of something else, such as \sqrt{2}
@@ -38,23 +44,16 @@ func lastNumber(text string) string {
 	}
 	const context = 32
 	before, after := text[max(start-context, 0):start], text[end:min(end+context, len(text))]
-	if partBefore.MatchString(before) && !strings.HasSuffix(before, " _") || partAfter.MatchString(after) {
+	if left, right := partBefore.FindString(before), partAfter.FindString(after); left+right != "" {
 		isEdge := func(r rune) bool {
 			return unicode.IsSpace(r) || r == '$' || r == '=' || r > unicode.MaxLatin1 && unicode.In(r, unicode.Han, unicode.P)
 		}
-		if i := strings.LastIndexFunc(text[:start], isEdge); i >= 0 {
-			_, size := utf8.DecodeRuneInString(text[i:])
-			start = i + size
-		} else {
-			start = 0
-		}
-		if strings.HasPrefix(after, ` \`) {
-			end++
-		}
-		return strings.TrimRight(text[start:end+strings.IndexFunc(text[end:]+" ", isEdge)], ".,")
+		start = len(strings.TrimRightFunc(text[:start-len(left)], func(r rune) bool { return !isEdge(r) }))
+		end = len(text) - len(strings.TrimLeftFunc(text[end+len(right):], func(r rune) bool { return !isEdge(r) }))
+		return strings.TrimRight(text[start:end], ".,")
 	}
 	if m := signBefore.FindStringSubmatch(before); m != nil {
 		start -= len(m[1] + m[2])
 	}
-	return text[start : end+len(scaleAfter.FindString(after))]
+	return text[start : end+len(percentAfter.FindString(after))]
 }

@@ -169,6 +169,9 @@ func canonicalValue(terms []term, standsAlone bool) string {
 		if n := rational(terms); n != nil {
 			return n.RatString()
 		}
+		if len(terms) == 2 && terms[0].text == "+" && terms[1].text == `\infty` {
+			terms = terms[1:]
+		}
 		terms = asFraction(terms)
 	}
 	var parts []string

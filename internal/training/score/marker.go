@@ -1,7 +1,9 @@
 package score
 
 import (
+	"cmp"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -21,8 +23,10 @@ const (
 const answerOpen, answerClose = "<answer>", "</answer>"
 
 var (
-	hashesMarker = regexp.MustCompile(`####+\s*([^\s#].*)`)
-	lineMarker   = regexp.MustCompile(`(?i)\banswer[ *_]*[:：][*_]*\s*(\S.*)`)
+	hashesMarker = regexp.MustCompile(`####+`)
+	lineMarker   = regexp.MustCompile(`(?i)\banswer[ *_]*[:：](?:\*\*|__| *\})?`)
+	// resultLine matches the last line of a worked solution, such as "#### 72" or "The answer is: 72".
+	resultLine = regexp.MustCompile(`\n(?:####|A:|(?i:(?:the )?(?:final )?answer(?: is:?|:))) *(\S.*?)\s*$`)
 	// bareBox is TeX's form without braces, as in $\boxed 2$.
 	bareBox = regexp.MustCompile(`^\\boxed +([0-9A-Za-z])[\s$.]`)
 )
@@ -46,9 +50,10 @@ func (m Marker) Find(text string, cutOff bool) (answer string, found bool) {
 	case Tags:
 		answer = lastTagged(text)
 	case Hashes:
-		answer = lastGroup(hashesMarker, text)
+		answer = strings.TrimRight(lineAfterLast(hashesMarker, text), "#")
+		answer = cmp.Or(lineAfterLast(lineMarker, answer), answer)
 	case Line:
-		answer = lastGroup(lineMarker, text)
+		answer = lineAfterLast(lineMarker, text)
 	case Boxed, LastNumber:
 		if answer = lastBox(text); answer == "" && m == LastNumber && !cutOff {
 			answer = lastNumber(text)
@@ -68,10 +73,15 @@ func (m Marker) FindExpected(text string) (answer string, found bool) {
 	if m == "" || m == None {
 		return "", false
 	}
-	for _, marker := range []Marker{m, Boxed, Hashes, Tags} {
-		if answer, found = marker.Find(text, false); found && marker != LastNumber {
+	for _, marker := range []Marker{m, Boxed, Tags} {
+		if marker == LastNumber {
+			continue
+		} else if answer, found = marker.Find(text, false); found {
 			return answer, true
 		}
+	}
+	if result := resultLine.FindStringSubmatch(text); result != nil {
+		return result[1], true
 	}
 	if m != LastNumber || isExpression(text) {
 		return "", false
@@ -96,12 +106,16 @@ func (m Marker) Reply(answer string) string {
 	return answer
 }
 
-func lastGroup(pattern *regexp.Regexp, text string) string {
-	matches := pattern.FindAllStringSubmatch(text, -1)
-	if matches == nil {
-		return ""
+// lineAfterLast returns the first text after the last marker that has any, up to the end of its line.
+func lineAfterLast(marker *regexp.Regexp, text string) string {
+	for _, at := range slices.Backward(marker.FindAllStringIndex(text, -1)) {
+		for line := range strings.Lines(text[at[1]:]) {
+			if line = strings.TrimSpace(line); line != "" && line != "$$" && line != `\[` { // display math opens on a line of its own
+				return line
+			}
+		}
 	}
-	return matches[len(matches)-1][1]
+	return ""
 }
 
 func lastTagged(text string) string {

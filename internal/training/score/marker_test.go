@@ -23,7 +23,11 @@ func TestMarkerFind(t *testing.T) {
 		{Tags, "<answer></answer>", ""},
 		{Hashes, "#### Step 1\n6*7\n#### 42\nIn 2 steps.", "42"},
 		{Line, "Answer: 1\n**Final answer:** 42\nDone in 2 steps.", "42"},
+		{Hashes, "#### Final Answer: 72 ####", "72"},
 		{Line, "The answer is 42", ""},
+		{Line, "### Final Answer:\n\n$$\n\\boxed{72}\n$$", "72"},
+		{Line, "**Final Answer:**\nAnswer: 72", "72"},
+		{Line, `$$\text{Answer: } 72$$`, "72$$"},
 		{LastNumber, `\boxed{72} figs in 2 crates`, "72"},
 		{LastNumber, "It costs $1,200.50.", "1,200.50"},
 		{LastNumber, "It is −5", "−5"},
@@ -48,6 +52,32 @@ func TestMarkerFind(t *testing.T) {
 	} {
 		if got, found := c.marker.Find(c.text, false); got != c.want || found != (c.want != "") {
 			t.Errorf("%s in %q: got %q, %v; want %q", c.marker, c.text, got, found, c.want)
+		}
+	}
+}
+
+func TestLastNumberRejectsPartsOfExpressions(t *testing.T) {
+	for _, part := range []string{
+		`$\sqrt{3} + 2$`, "x + 2", "$y = 3x - 2$", "π / 2", "3 ^ 2", "3**2", `2\,\pi`, "2 π", "√ 2", "2⅓", `0.\overline{2}`, `3 \times 2`,
+		`\$2 \text{ million}`, `\( 2 \) billion`, "**2** million", "$2M", "2万", "negative 2", "-**2**", `$-\,2$`, "1 002",
+	} {
+		if got, _ := LastNumber.Find("It is "+part+".", false); Match(Parse("2").ByValue(), Parse(got)) {
+			t.Errorf("%q gives %q, which equals 2", part, got)
+		}
+	}
+	for _, whole := range []string{"**2**", "_2_", "a total - 2", `\( 2 \) miles`, "5 - 3 = 2", "$2 a month", "2 km", "(2)", "2/day"} {
+		if got, _ := LastNumber.Find("It is "+whole+".", false); got != "2" {
+			t.Errorf("%q gives %q", whole, got)
+		}
+	}
+}
+
+func TestIsMath(t *testing.T) {
+	for text, want := range map[string]bool{
+		"72": true, `\sqrt{2}`: true, "2x + 1": true, "(1, -2)": true, "SELECT * FROM t1": false, "2020-01-05": false, "E11.9": false, "14 March": false, "Rome": false,
+	} {
+		if IsMath(text) != want {
+			t.Errorf("%q is not %v", text, want)
 		}
 	}
 }
@@ -77,6 +107,8 @@ func TestMarkerFindExpected(t *testing.T) {
 	}{
 		{Boxed, "48 + 24 = 72\n#### 72", "72"},
 		{Line, `so $\boxed{3}$ of 4`, "3"},
+		{Boxed, "Halve it.\nThe answer is: x/2", "x/2"},
+		{Boxed, "#### Solution\nHalve it.", ""},
 		{LastNumber, "She has 72 figs in all.", "72"},
 		{LastNumber, "3 or 4", ""},
 		{LastNumber, "(1, 2)", ""},
@@ -112,7 +144,13 @@ func TestMatchByValue(t *testing.T) {
 		{"2xy+x^2", "2 x y + x^{2}"},
 		{`\begin{pmatrix} -1/3 \\ 2 \end{pmatrix}`, `\begin{pmatrix}-\frac{1}{3}\\2\end{pmatrix}`},
 		{"[-2, 7]", `\left[-2,7\right]`, `x \in [-2,7]`},
-		{`\text{(C)}`, "C", "(C)"},
+		{`\text{(C)}`, "C", "(C)", "C)", "C. Paris", "(C) Paris", "$C"},
+		{`\textbf{(B)}\ 12`, "12", "**12** months"},
+		{"1 000", "1000", "10^3", "1000€"},
+		{`\theta = 30^\circ`, `30\degree`},
+		{"a_n = 5", "5"},
+		{`(2,+\infty)`, `(2, \infty)`},
+		{`\text{Yes}`, "yes"},
 		{`\text{New York}`, "New York."},
 	} {
 		for _, want := range same {
@@ -125,6 +163,9 @@ func TestMatchByValue(t *testing.T) {
 	}
 	for _, different := range [][]string{
 		{"2", "-2", `\frac{1}{2}`, `\sqrt{2}`, "1+1", "2x", `2\pi`, `2\mathrm{i}`, "2!", "2^2", "2_8", "2 million", `2\text{ or }3`, "2, 2", "2 m", "2 (x-y)", "2万", "2.0001", "not 2", "2 is not", ""},
+		{"14", "14 March", "14 June", "14 millones", "14 twelfths", "14 theta", `14\text{M}`, `14\mathrm{x}`, `14 \text{ BC}`},
+		{"B", "A. Paris", "B) or C)", "(B) or C", "B. is wrong", "BC"},
+		{"cd ~", "cd", "ls $a", "ls a", "'a b'", "'ab'"},
 		{"1/3", "0.333", "0.3333333333333333"},
 		{"9007199254740993", "9007199254740992"},
 		{"0.5", "0.5%"},
@@ -158,8 +199,8 @@ func TestMatchByNumberKeepsCodes(t *testing.T) {
 			t.Errorf("%q against %q is not %v", c.got, c.want, c.same)
 		}
 	}
-	if !AreCodes([]string{"1.1", "1.2", "1.10"}) || AreCodes([]string{"5", "5.0", "2.50", "2.50"}) {
-		t.Error("only 1.1 beside 1.10 shows codes")
+	if !AreCodes([]string{"1.1", "1.2", "1.10"}) || !AreCodes([]string{"02134", "10115"}) || AreCodes([]string{"5", "5.0", "025", "2.5", "2.50"}) {
+		t.Error("only versions and long leading zeros show codes")
 	}
 }
 
@@ -183,7 +224,8 @@ func TestMatchWithoutCall(t *testing.T) {
 func FuzzMarkedAnswer(f *testing.F) {
 	for _, seed := range []string{
 		`\boxed{\frac{1}{2}}`, "<answer>1e400</answer>", "#### 1e999999999999999999999", `Answer: 2\times10^{99999999999}`, `\frac1`, "x^", `5\text{ m/}^2`, `\begin`,
-		strings.Repeat(`\boxed{`, 5000) + strings.Repeat("}", 5000), strings.Repeat("^", 900) + "1", strings.Repeat("9", 100000), strings.Repeat(`\frac{1}{`, 60) + "2" + strings.Repeat("}", 60),
+		strings.Repeat(`\boxed{`, 5000) + strings.Repeat("}", 5000), strings.Repeat("^", 900) + "1",
+		strings.Repeat("1x10^{", 60) + "a" + strings.Repeat("}", 60), strings.Repeat("Answer:\n", 20000), strings.Repeat("9", 100000), strings.Repeat(`\frac{1}{`, 60) + "2" + strings.Repeat("}", 60),
 	} {
 		f.Add(seed, "0.5")
 	}

@@ -1,6 +1,7 @@
 package score
 
 import (
+	"cmp"
 	"math/big"
 	"regexp"
 	"strconv"
@@ -13,6 +14,7 @@ const maxExponent = 400
 var (
 	// plainNumber excludes leading zeros, which suggest an identifier, and commas other than those of thousands.
 	plainNumber  = regexp.MustCompile(`^-?(0|[1-9]\d*|[1-9]\d{0,2}(,\d{3})+)(\.\d+)?([eE][-+]?\d+)?$`)
+	paddedCode   = regexp.MustCompile(`^0\d{3,}$`) // AIME pads its answers to three digits
 	decimalToken = regexp.MustCompile(`^(\d+(?:\.\d+)?|\.\d+)(?:[eE]([-+]?\d+))?$`)
 )
 
@@ -62,17 +64,32 @@ func unsignedRational(terms []term) *big.Rat {
 	switch rest := terms[1:]; {
 	case first == nil || len(rest) == 0:
 		return first
-	case len(rest) == 3 && (rest[0].text == `\times` || rest[0].text == "*" || rest[0].text == "x") && rest[1].text == "10" && rest[2].text == "^":
-		exponent, err := strconv.Atoi(canonical(rest[2].args[0]))
-		if err == nil && -maxExponent <= exponent && exponent <= maxExponent {
-			return timesPowerOfTen(first, exponent)
-		}
+	case len(rest) == 3 && (rest[0].text == `\times` || rest[0].text == "*" || rest[0].text == "x") && rest[1].text == "10":
+		return scientific(first, rest[2])
+	case len(rest) == 1 && terms[0].text == "10" && rest[0].text == "^":
+		return scientific(big.NewRat(1, 1), rest[0])
 	case first.IsInt():
 		if part := fraction(rest); part != nil && part.Sign() > 0 && part.Cmp(big.NewRat(1, 1)) < 0 {
 			return first.Add(first, part)
 		}
 	}
 	return nil
+}
+
+// scientific returns x times the power of ten that a superscript gives, or nil unless that is an integer.
+func scientific(x *big.Rat, superscript term) *big.Rat {
+	if superscript.text != "^" || len(superscript.args[0]) > 2 {
+		return nil
+	}
+	var digits string
+	for _, t := range superscript.args[0] {
+		digits += cmp.Or(t.text, "{")
+	}
+	exponent, err := strconv.Atoi(digits)
+	if err != nil || exponent < -maxExponent || exponent > maxExponent {
+		return nil
+	}
+	return timesPowerOfTen(x, exponent)
 }
 
 // fraction returns the value of \frac{a}{b} or a/b, where both are decimals, or nil.
@@ -97,19 +114,19 @@ func fraction(terms []term) *big.Rat {
 	return top.Quo(top, bottom)
 }
 
-// AreCodes reports whether expected answers that look like numbers are codes, such as versions or sections,
-// because two of them differ only in trailing zeros: 1.1 and 1.10.
+// AreCodes reports whether expected answers that look like numbers are codes: a few have leading zeros, as
+// postal codes do, or most are decimals and two differ only in trailing zeros, as versions 1.1 and 1.10 do.
 func AreCodes(answers []string) bool {
-	written := map[string]string{}
+	written, padded, decimals, ambiguous := map[string]string{}, 0, 0, false
 	for _, text := range answers {
-		if _, fraction, _ := strings.Cut(text, "."); strings.Trim(fraction, "0") == "" || !plainNumber.MatchString(text) {
-			continue
+		if paddedCode.MatchString(text) {
+			padded++
 		}
-		short := strings.TrimRight(text, "0")
-		if other, seen := written[short]; seen && other != text {
-			return true
+		if _, fraction, _ := strings.Cut(text, "."); strings.Trim(fraction, "0") != "" && plainNumber.MatchString(text) {
+			short := strings.TrimRight(text, "0")
+			ambiguous = ambiguous || cmp.Or(written[short], text) != text
+			written[short], decimals = text, decimals+1
 		}
-		written[short] = text
 	}
-	return false
+	return 50*padded > len(answers) || ambiguous && 2*decimals > len(answers)
 }

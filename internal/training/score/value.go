@@ -18,26 +18,40 @@ const maxValueBytes = 1000
 type value struct {
 	body     string // canonical; empty if the answer is compared as text
 	isNumber bool
-	// Either answer may leave these out, but they must not differ: x = 5 cm.
-	variable, unit string
+	// Either answer may leave these out, but they must not differ: (B) x = 5 cm.
+	choice, variable, unit string
 }
 
 func (v value) equals(w value) bool {
 	agree := func(a, b string) bool { return a == b || a == "" || b == "" }
-	return v.body != "" && v.body == w.body && agree(v.variable, w.variable) && agree(v.unit, w.unit)
+	if v.choice != "" && v.choice == w.body || w.choice != "" && w.choice == v.body {
+		return true
+	}
+	return v.body != "" && v.body == w.body && agree(v.choice, w.choice) && agree(v.variable, w.variable) && agree(v.unit, w.unit)
 }
 
 var (
 	// groupedNumber matches an answer whose only number has commas, which are then not those of a list.
 	groupedNumber = regexp.MustCompile(`^[^\d(\[,]*\b[1-9]\d{0,2}(?:,\d{3})+(?:\.\d+)?(?:[^\d,][^,]*)?$`)
-	dollarAmount  = regexp.MustCompile(`^(-?)\$([^$]*)$`)
-	proseWord     = regexp.MustCompile(`(?:^|[\s(])\pL{2,}`)
+	dollarAmount  = regexp.MustCompile(`^(-?)\$([-\d. ][^$]*)$`)
+	spacedNumber  = regexp.MustCompile(`^-?[1-9]\d{0,2}(?:\pZ\d{3})+(?:\.\d+)?$`)
+	// labelledChoice matches an option with its text, such as "B. Paris" or \textbf{(B) } 12.
+	labelledChoice = regexp.MustCompile(`(?s)^\$?(?:\\(?:text|math)[a-z]*\{ *\(?([A-J])[).] *\\? *\}|\(?([A-J])(?:\)|[.:] ))(.*)$`)
+	otherChoice    = regexp.MustCompile(`(?:^|[\s,({])[A-J][).:]|(?:^|\b(?:or|and)\b|[,/])[\s(]*[A-J]\b[^\w\s]*$|^\s*(?:is|or|and)\b`)
+	// quantityWord matches words that scale a number, or are a variable.
+	quantityWord = regexp.MustCompile(`ill?i?on|(?:[^n]|ten|seven|nin)ths?$|^(?:alpha|beta|gamma|delta|theta|lambda|sigma|omega|phi)$|[十百千万萬亿億兆成半或]`)
+	// plainFormula matches algebra without LaTeX, whose variables are lower-case letters.
+	plainFormula = regexp.MustCompile(`^(?:[-+*/^=<>()\[\]{}.,:;$|!%√π≤≥∞\d ]|sqrt|sin|cos|tan|log|[a-z]{1,2}\b|[a-z]\d)+$`)
+	date         = regexp.MustCompile(`^\d+[-/.]\d+[-/.]\d+$`)
+	proseWord    = regexp.MustCompile(`(?:^|[\s(])\pL{2,}`)
 
 	currencies = map[string]string{`\$`: "dollar", "€": "euro", "£": "pound", "¥": "¥"}
 	shortUnits = strings.Fields("cm mm km kg mg ml mL ft in yd mi lb lbs oz hr hrs mph sq")
+	// Any other word with a capital is a name, such as a month's.
+	capitalUnits = strings.Fields("A C F J K L N V W Hz Pa kJ kW kWh mL eV GB MB USD EUR Celsius Fahrenheit Kelvin Newtons Joules")
 	// notUnits change the value of the number before them, or make a sentence of it.
-	notUnits = strings.Fields(`hundred thousand million billion trillion lakh crore dozen half halve third quarter fourth fifth tenth hundredth
-		squared cubed factorial plus minus over root sqrt pi i j e k sin cos tan cot sec csc log ln exp mod or and to not no is are was more less fewer than
+	notUnits = strings.Fields(`hundred thousand bn lakh crore dozen half halve third quarter
+		squared cubed factorial plus minus over root sqrt pi i j e k x y z sin cos tan cot sec csc log ln exp mod or and to not no is are was more less fewer than
 		least most below above negative maybe`)
 )
 
@@ -46,7 +60,16 @@ func parseValueOf(text string) (v value) {
 	if len(text) > maxValueBytes {
 		return v
 	}
-	text = trimDecoration(text)
+	if text = trimDecoration(text); spacedNumber.MatchString(text) {
+		text = strings.Join(strings.Fields(text), "")
+	}
+	if m := labelledChoice.FindStringSubmatch(text); m != nil && !otherChoice.MatchString(m[3]) {
+		if v = parseValueOf(strings.TrimSpace(m[3])); v.body == "" {
+			return value{body: m[1] + m[2]}
+		}
+		v.choice, v.isNumber = m[1]+m[2], false
+		return v
+	}
 	source := dollarAmount.ReplaceAllString(text, `$1\$$$2`)
 	if groupedNumber.MatchString(source) {
 		source = strings.ReplaceAll(source, ",", "")
@@ -70,14 +93,18 @@ func parseValueOf(text string) (v value) {
 		return v
 	}
 	isLong := func(t term) bool { return t.isWord() && utf8.RuneCountInString(t.text) > 3 }
-	switch {
+	switch isTeX := strings.Contains(text, `\`) || strings.HasPrefix(text, "$"); {
+	case len(terms) == 1 && slices.Contains([]string{"yes", "no", "true", "false"}, strings.ToLower(terms[0].text)):
+		return value{body: strings.ToLower(terms[0].text)}
+	case !isTeX && strings.ContainsAny(text, "\n~$`'\""): // code, whose spacing matters
+		return value{body: text}
 	case !slices.ContainsFunc(terms, func(t term) bool { return !t.isWord() }) && v.variable == "":
 		words := make([]string, len(terms))
 		for i, t := range terms {
 			words[i] = t.text
 		}
 		return value{body: strings.Join(words, " ")}
-	case !strings.Contains(text, `\`) && (strings.Contains(text, "\n") || slices.ContainsFunc(terms, isLong)): // prose or code, whose spacing matters
+	case !strings.Contains(text, `\`) && slices.ContainsFunc(terms, isLong): // prose
 		return value{body: strings.Trim(text, "$ ")}
 	}
 	v.body = canonical(terms)
@@ -86,8 +113,11 @@ func parseValueOf(text string) (v value) {
 
 // trimDecoration removes Markdown's bold type and a sentence's period.
 func trimDecoration(text string) string {
+	if inner, bold := strings.CutPrefix(text, "**"); bold {
+		text = strings.Replace(inner, "**", "", 1) // **72** clips
+	}
 	for range 2 {
-		text = strings.TrimSpace(strings.TrimSuffix(strings.TrimPrefix(text, "**"), "**"))
+		text = strings.TrimSpace(strings.TrimSuffix(text, "**"))
 		if !strings.HasSuffix(text, "..") {
 			text = strings.TrimSuffix(strings.TrimSuffix(text, "."), "。")
 		}
@@ -98,8 +128,12 @@ func trimDecoration(text string) string {
 // cutVariable removes the start of "x = 5" or "x \in [0, 1]", unless the rest is an equation or a list of them.
 func cutVariable(terms []term) (variable string, rest []term) {
 	isEquals := func(t term) bool { return t.text == "=" || t.text == `\in` }
-	if len(terms) > 2 && terms[0].isWord() && utf8.RuneCountInString(terms[0].text) == 1 && isEquals(terms[1]) && !slices.ContainsFunc(terms[2:], isEquals) {
-		return terms[0].text, terms[2:]
+	n := slices.IndexFunc(terms, isEquals)
+	if n != 1 && (n != 2 || terms[1].text != "_") || n == len(terms)-1 || slices.ContainsFunc(terms[n+1:], isEquals) {
+		return "", terms
+	}
+	if name := terms[0].text; terms[0].isWord() && utf8.RuneCountInString(name) == 1 || name[:min(len(name), 1)] == `\` && quantityWord.MatchString(name[1:]) {
+		return canonical(terms[:n]), terms[n+1:]
 	}
 	return "", terms
 }
@@ -125,12 +159,12 @@ func cutUnit(terms []term) (number *big.Rat, unit string) {
 
 // unitName returns a canonical name for terms that are a unit, or "". A bare letter is a variable.
 func unitName(terms []term) string {
-	const maxWords = 3
+	const maxWords = 5
 	isNoun := func(t term) bool { return t.isWord() && len(t.text) > 2 }
 	if n := len(terms); n > 2 && terms[0].text == "(" && terms[0].spaced && terms[n-1].text == ")" && slices.ContainsFunc(terms, isNoun) { // 15 (T-shirts)
 		terms = slices.DeleteFunc(slices.Clone(terms[1:n-1]), func(t term) bool { return t.text == "-" })
 		for i := range terms {
-			terms[i].isText = true
+			terms[i].isText, terms[i].text = true, strings.ToLower(terms[i].text)
 		}
 	}
 	var words []string
@@ -139,7 +173,9 @@ func unitName(terms []term) string {
 		switch {
 		case word == "%" || word == "percent":
 			word = "%"
-		case word == "^" && canonical(t.args[0]) == `\circ`:
+		case currencies[word] != "":
+			word = currencies[word]
+		case word == `\degree` || word == "^" && canonical(t.args[0]) == `\circ`:
 			word = "degree"
 		case i > 0 && word == "^" && rational(t.args[0]) != nil:
 			words[len(words)-1] += fmt.Sprint("^", rational(t.args[0]))
@@ -147,7 +183,8 @@ func unitName(terms []term) string {
 		case i > 0 && (word == "/" || word == "."):
 			words[len(words)-1] += strings.TrimSuffix(word, ".")
 			continue
-		case !t.isWord() || strings.ContainsAny(word, "十百千万亿成半或") || slices.Contains(notUnits, strings.TrimSuffix(strings.ToLower(word), "s")) && word != "K" && word != "J" || slices.Contains(notUnits, word):
+		case !t.isWord() || word != strings.ToLower(word) && !slices.Contains(capitalUnits, word),
+			quantityWord.MatchString(word) || slices.Contains(notUnits, word) || slices.Contains(notUnits, strings.TrimSuffix(word, "s")):
 			return ""
 		case t.isText || i > 0 && (len(word) > 1 || terms[i-1].text == "/" || word == "C" || word == "F") || strings.IndexFunc(word, func(r rune) bool { return unicode.Is(unicode.Han, r) }) == 0:
 		case slices.Contains(shortUnits, word):
@@ -170,7 +207,8 @@ func IsNumber(text string) bool { return parseValueOf(text).isNumber }
 
 // IsMath reports whether an answer is a number or a formula, as opposed to words.
 func IsMath(text string) bool {
-	return IsNumber(text) || isExpression(text) && strings.ContainsAny(text, `0123456789\^=`) && Parse(text).Kind() == Text
+	isFormula := strings.ContainsAny(text, `\^`) || strings.ContainsAny(text, "0123456789=") && plainFormula.MatchString(text) && !date.MatchString(text)
+	return IsNumber(text) || isFormula && isExpression(text) && Parse(text).Kind() == Text
 }
 
 // isExpression reports whether text is a bare answer, and not a sentence or a worked solution.

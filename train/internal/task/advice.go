@@ -119,7 +119,10 @@ func (t *Task) adviseOnLimits(g *group, replies []reply, wrong []int) (advice []
 // findFormat returns the first common format with which most replies are right, and their number, or 0.
 func (t *Task) findFormat(sample []example, replies []reply) (replyFormat, int) {
 	for _, f := range commonFormats {
-		f.calls = t.format.calls
+		isMarked := func(r reply) bool { _, found := f.marker.Find(r.text, false); return found }
+		if f.calls = t.format.calls; f.pattern == nil && !slices.ContainsFunc(replies, isMarked) {
+			continue
+		}
 		if n := t.countRight(f, sample, replies); 2*n > len(sample) && !t.discardsAnswers(f, replies) {
 			return f, n
 		}

@@ -33,6 +33,19 @@ func skipThinking(text string) (rest string, unclosed bool) {
 	return text, false
 }
 
+// withoutDrafts removes reasoning that does not begin with the reply: all before a closing tag, and all
+// after an opening tag that stays open.
+func withoutDrafts(text string) string {
+	rest := text
+	for _, tag := range thinkTags {
+		if i := strings.LastIndex(rest, tag.close); i >= 0 && strings.TrimSpace(rest[i+len(tag.close):]) != "" {
+			rest = rest[i+len(tag.close):]
+		}
+		rest, _, _ = strings.Cut(rest, tag.open)
+	}
+	return rest
+}
+
 // startsThinkTag reports whether more text could turn text into an opening tag.
 func startsThinkTag(text string) bool {
 	for _, tag := range thinkTags {
@@ -162,6 +175,9 @@ func (f replyFormat) expectedAnswer(text string) string {
 // match's first group. Without either it is all of the text.
 func (f replyFormat) extract(text string, findMarked func(string) (string, bool)) string {
 	text, thinking := skipThinking(text)
+	if !thinking && f.marker != "" && f.extracts() {
+		text = withoutDrafts(text)
+	}
 	switch {
 	case thinking:
 	case f.firstValue:

@@ -2,6 +2,8 @@ package task
 
 import (
 	"fmt"
+	"regexp"
+	"regexp/syntax"
 	"slices"
 	"strings"
 
@@ -90,25 +92,30 @@ func (t *Task) checkRow(x, next example) string {
 	if changed && t.aliasesOf(x) == nil && isRight(different) {
 		return fmt.Sprintf("the wrong reply %q scores 1 against %q", abbreviate(different), abbreviate(x.Answer))
 	}
-	worked, found := score.Boxed.FindExpected(gjson.Get(x.Row, "solution").Str)
-	if found && t.format.extracts() && !score.Match(x.want, parseAnswer(worked)) {
+	solution := gjson.Get(x.Row, "solution").Str
+	worked, _ := score.Boxed.FindExpected(solution)
+	isPart := strings.Count(solution, `\boxed`) > 1 && strings.Contains(x.Answer, worked) // each root has a box
+	if score.IsMath(worked) && !isPart && t.format.extracts() && !score.Match(x.want, parseAnswer(worked)) {
 		return fmt.Sprintf("its solution ends in %q, which scores 0 against %q", abbreviate(worked), abbreviate(x.Answer))
 	}
 	return ""
 }
 
-// ownAnswer returns x's answer, and a function that puts an answer into a reply. A pattern has no such form,
-// so the reply imitates the row's reference, whose box is read independently of the pattern.
+// ownAnswer returns x's answer, and a function that puts an answer into a reply. If a pattern is too complex
+// to write one from, the reply imitates the row's reference.
 func (t *Task) ownAnswer(x example) (answer string, write func(string) string) {
 	answer, pattern := x.Answer, t.format.pattern
 	if items := t.aliasesOf(x); items != nil {
 		answer = items[len(items)-1]
 	}
-	if pattern == nil || answer != x.Answer {
+	if pattern == nil {
 		return answer, t.format.marker.Reply
 	}
-	if boxed, found := score.Boxed.Find(x.expected, false); found && strings.Contains(pattern.String(), "boxed") {
-		return boxed, func(answer string) string { return `\boxed{` + answer + `}` }
+	if before, after, ok := textAroundGroup(pattern); ok || answer != x.Answer {
+		if boxed, found := score.Boxed.Find(x.expected, false); found && strings.Contains(before, "boxed") {
+			answer = boxed // independently of the pattern
+		}
+		return answer, func(answer string) string { return before + answer + after }
 	}
 	if score.IsMath(x.expected) && !strings.ContainsAny(x.expected, " <") {
 		answer = x.expected
@@ -121,6 +128,28 @@ func (t *Task) ownAnswer(x example) (answer string, write func(string) string) {
 	return answer, func(other string) string {
 		return x.expected[:max(at, 0)] + other + x.expected[max(at, 0)+len(answer):]
 	}
+}
+
+// textAroundGroup returns the fixed text before and after a pattern's group. It fails if the pattern requires
+// anything else, or has no such text.
+func textAroundGroup(pattern *regexp.Regexp) (before, after string, ok bool) {
+	tree, err := syntax.Parse(pattern.String(), syntax.Perl)
+	if err != nil || tree.Op != syntax.OpConcat || pattern.NumSubexp() != 1 {
+		return "", "", false
+	}
+	side := &before
+	for _, part := range tree.Sub {
+		switch part.Op {
+		case syntax.OpLiteral:
+			*side += string(part.Rune)
+		case syntax.OpCapture:
+			side = &after
+		case syntax.OpStar, syntax.OpQuest, syntax.OpBeginLine, syntax.OpEndLine, syntax.OpBeginText, syntax.OpEndText:
+		default:
+			return "", "", false
+		}
+	}
+	return before, after, side == &after && before+after != ""
 }
 
 // changeDigit returns answer with another first digit, if it has one.

@@ -63,16 +63,22 @@ func TestGRPOAnswerMarkerAndCompletionLength(t *testing.T) {
 	writeModel(t, "thinker", chatML+`{% if add_generation_prompt and enable_thinking is false %}<think></think>{% endif %}`)
 	asks := func(request string) string { return `{"question": "%d? ` + request + `", "answer": 2}` }
 	for name, c := range map[string]struct {
-		row, last, model, set, note string
-		marker                      score.Marker
-		length                      int // 0 for smallModelLength
-		plain, instructs            bool
+		row, last, model, set, pattern, note string
+		marker                               score.Marker
+		length                               int // 0 for smallModelLength
+		plain, instructs                     bool
 	}{
 		"numbers":        {row: sumRow, marker: score.LastNumber},
 		"mostly numbers": {row: sumRow, last: `{"question": "When?", "answer": "Monday"}`, marker: score.LastNumber},
 		"GSM8K":          {row: `{"question": "%d?", "answer": "First add the two numbers.\n#### 1,200"}`, marker: score.LastNumber},
 		"result line":    {row: `{"question": "%d?", "answer": "First add the two numbers.\nThe answer is: 12"}`, marker: score.LastNumber},
 		"fractions":      {row: `{"question": "%d?", "answer": "\\frac12"}`, marker: score.Boxed, instructs: true},
+		"own tags":       {row: asks("Use <SOLUTION></SOLUTION>."), pattern: "(?s)<SOLUTION>(.*?)</SOLUTION>"},
+		"options":        {row: asks(`Answer: (A) 1 (B) 2  #### comment`), marker: score.LastNumber},
+		"codes":          {row: `{"prompt": "%d?", "answer": "02134"}`, length: directLength, note: "exact text"},
+		"dates":          {row: `{"prompt": "%d?", "answer": "2020-01-05"}`, length: directLength, note: "exact text"},
+		"decimal comma":  {row: `{"prompt": "%d?", "answer": "12,25"}`, marker: score.Boxed, instructs: true, note: "decimal comma"},
+		"verl's object":  {row: `{"prompt": "%d?", "reward_model": {"ground_truth": {"target": 8}}}`, length: directLength, note: "whole object"},
 		"box":            {row: asks(`Use \\boxed{}.`), marker: score.Boxed},
 		"tags":           {row: asks("Use <answer> tags."), marker: score.Tags},
 		"hashes":         {row: asks(`Put the result after \"####\".`), marker: score.Hashes},
@@ -85,13 +91,13 @@ func TestGRPOAnswerMarkerAndCompletionLength(t *testing.T) {
 		"text":           {row: `{"prompt": "%d?", "answer": "Rome"}`, length: directLength, note: `exact text, such as "Rome"`},
 		"list":           {row: `{"prompt": "%d?", "answer": ["Rome", "Roma"]}`, length: directLength, note: aliasesKey},
 		"rendered":       {row: `{"prompt": "<|im_start|>%d?", "answer": {"a": 1}}`, length: directLength, plain: true},
-		"own pattern":    {row: sumRow, set: answerPatternKey + "==(.+)"},
+		"own pattern":    {row: sumRow, set: answerPatternKey + "==(.+)", pattern: "=(.+)"},
 		"thinking":       {row: sumRow, model: "thinker", set: "data.sequence_length=4096", marker: score.LastNumber, length: thinkingLength},
 		"no thinking":    {row: sumRow, model: "thinker", set: "train.grpo.enable_thinking=false", marker: score.LastNumber},
 	} {
 		cfg, steps, err := initGRPO(t, repeatRow(c.row, 20)+c.last, Options{Model: c.model, Rewards: []string{"answer"}, Set: strings.Fields(c.set)})
 		must(t, err)
-		if s := cfg.Train; s.Task.AnswerMarker != string(cmp.Or(c.marker, "auto")) || s.GRPO.MaxCompletionLength != cmp.Or(c.length, smallModelLength) ||
+		if s := cfg.Train; s.Task.AnswerMarker != string(cmp.Or(c.marker, "auto")) || s.Task.AnswerPattern != c.pattern || s.GRPO.MaxCompletionLength != cmp.Or(c.length, smallModelLength) ||
 			cfg.Data.Template.Chat == c.plain || strings.Contains(cfg.Data.System, `\boxed{}`) != c.instructs || !strings.Contains(steps, c.note) {
 			t.Errorf("%s: marker %q, %d tokens, system %q, %+v\n%s", name, s.Task.AnswerMarker, s.GRPO.MaxCompletionLength, cfg.Data.System, cfg.Data.Template, steps)
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/internal/training/score"
@@ -34,19 +35,60 @@ type markerForm struct {
 var markerForms = []markerForm{
 	{score.Boxed, `\boxed{}`, regexp.MustCompile(`\\?boxed ?\{|\\boxed`), `Reason step by step, and put your final answer in \boxed{}.`},
 	{score.Tags, "<answer>", regexp.MustCompile(`<answer>`), "Reason step by step, and put your final answer between <answer> and </answer>."},
-	// A Markdown heading is no request, and neither is the cue "Answer:" at the end of a prompt.
-	{score.Hashes, "####", regexp.MustCompile(`(?m)[^#\n] *####|^#### *(?:[-\d<\[{$]+[^.]|(?i:answer|number)\b *$)`), `Reason step by step, and end with "#### " and your final answer.`},
-	{score.Line, "an Answer: line", regexp.MustCompile(`(?i:answer)\**:\** *(?:["'“”` + "`" + `<\[{(]|\$[A-Za-z]|[XN]\b|\.\.\.)`), `Reason step by step, and end with a line "Answer: " and your final answer.`},
+	// A Markdown heading or a comment is no request, and neither is the cue "Answer:" at the end of a prompt.
+	{score.Hashes, "####", regexp.MustCompile(`(?m)(?:["'“\x60]|\b(?:after|with|by|as|form|format|using):? )####|^#### *(?:[-\d<\[{$]+[^.]|(?i:answer|number)\b *$)`), `Reason step by step, and end with "#### " and your final answer.`},
+	{score.Line, "an Answer: line", regexp.MustCompile(`(?:Answer|ANSWER)\**:\** *(?:["'”\x60](?:\W|$)|[<\[{][A-Za-z _]+[>\]}]|\$[A-Za-z]{3}|[XN]\b|\.\.\.)`), `Reason step by step, and end with a line "Answer: " and your final answer.`},
 }
 
-// isRequested reads the messages, since the chat template's own tokens could look like a request.
-func (f markerForm) isRequested(p *data.Prompt) bool {
+// patternForms are requests for which there is no marker. $1 stands for the request's group.
+var patternForms = []struct {
+	request *regexp.Regexp
+	pattern string
+}{
+	{regexp.MustCompile(`</((?i:solution|result|final_answer|final))>`), `(?s)<$1>(.*?)</$1>`},
+	{regexp.MustCompile(`(?i)["'“](?:so )?the (?:final )?(answer) is\b`), `(?im)$1 is:?\s*(.+)`},
+}
+
+// messageText returns a prompt without most of the chat template's own tokens, which could look like a request.
+func messageText(p *data.Prompt) (content string) {
 	input := gjson.Parse(p.Input)
-	if input.IsArray() {
-		return slices.ContainsFunc(input.Array(), func(m gjson.Result) bool { return f.request.MatchString(m.Get("content").String()) })
+	if !input.IsArray() {
+		system, _, _ := strings.Cut(p.Prompt, input.Str) // data.system is not in Input
+		return system + "\n" + input.Str
 	}
-	system, _, _ := strings.Cut(p.Prompt, input.Str) // data.system is not in Input
-	return f.request.MatchString(input.Str) || f.request.MatchString(system)
+	for _, m := range input.Array() {
+		content += m.Get("content").String() + "\n"
+	}
+	return content
+}
+
+// followRequest sets the marker or the pattern that most prompts ask for, if there is one.
+func (c *Config) followRequest(prompts []*data.Prompt) (found bool) {
+	sample := make([]*data.Prompt, min(len(prompts), classifiedRows))
+	for i := range sample {
+		sample[i] = prompts[i*len(prompts)/len(sample)]
+	}
+	for _, f := range markerForms {
+		if most(sample, func(p *data.Prompt) bool { return f.request.MatchString(messageText(p)) }) {
+			c.set(answerMarkerKey, f.marker, "the prompts ask for %s", f.name)
+			return true
+		}
+	}
+	for _, f := range patternForms {
+		var request []string
+		isRequested := func(p *data.Prompt) bool {
+			m := f.request.FindStringSubmatch(messageText(p))
+			if m != nil {
+				request = m
+			}
+			return m != nil
+		}
+		if most(sample, isRequested) {
+			c.set(answerPatternKey, strings.ReplaceAll(f.pattern, "$1", request[1]), "the prompts ask for %q", strings.TrimLeft(request[0], `"'“`))
+			return true
+		}
+	}
+	return false
 }
 
 func (f markerForm) marksAnswer(p *data.Prompt) bool {
@@ -74,20 +116,21 @@ func (c *Config) chooseMarker(prompts []*data.Prompt) error {
 	case len(answered) < len(prompts):
 		c.notes = append(c.notes, fmt.Sprintf("the answer reward skips the prompts without an answer: %d of %d", len(prompts)-len(answered), len(prompts)))
 	}
-	c.noteLists(answered)
-	if c.fixed[answerPatternKey] || c.fixed[answerMarkerKey] {
+	answers := make([]string, len(answered))
+	for i, p := range answered {
+		answers[i] = c.shortAnswer(p)
+	}
+	if c.noteAmbiguousAnswers(answered); c.fixed[answerPatternKey] || c.fixed[answerMarkerKey] || c.followRequest(answered) {
 		return nil
 	}
-	for _, f := range markerForms {
-		if most(answered, f.isRequested) {
-			c.set(answerMarkerKey, f.marker, "the prompts ask for %s", f.name)
-			return nil
-		}
-	}
-	numbers := 0
-	for _, p := range answered {
-		if answer := c.shortAnswer(p); score.IsNumber(answer) && !strings.Contains(answer, `frac`) { // a model would box those
-			numbers++
+	numbers, formulas := 0, 0
+	if !score.AreCodes(answers) {
+		for _, answer := range answers {
+			if score.IsNumber(answer) && !strings.Contains(answer, "frac") { // a model would box a fraction in LaTeX
+				numbers++
+			} else if score.IsMath(answer) {
+				formulas++
+			}
 		}
 	}
 	if float64(numbers) >= minNumericShare*float64(len(answered)) {
@@ -95,7 +138,7 @@ func (c *Config) chooseMarker(prompts []*data.Prompt) error {
 		return nil
 	}
 	for _, f := range markerForms {
-		if most(answered, f.marksAnswer) || f.marker == score.Boxed && most(answered, func(p *data.Prompt) bool { return p.ToolCalls == "" && score.IsMath(c.shortAnswer(p)) }) {
+		if most(answered, f.marksAnswer) || f.marker == score.Boxed && 2*(numbers+formulas) > len(answers) {
 			c.requestMarker(f, answered)
 			return nil
 		}
@@ -107,15 +150,10 @@ func (c *Config) chooseMarker(prompts []*data.Prompt) error {
 	return nil
 }
 
-// resultLine matches the end of a worked solution such as "The answer is: 72".
-var resultLine = regexp.MustCompile(`\n(?:A:|(?i:(?:the )?(?:final )?answer(?: is)?):?) *(.+?)\s*$`)
-
 // shortAnswer returns the marked result of a worked solution, the first of aliases, or else all of the answer.
 func (c *Config) shortAnswer(p *data.Prompt) string {
 	if answer, found := score.Boxed.FindExpected(p.Answer); found {
 		return answer
-	} else if m := resultLine.FindStringSubmatch(p.Answer); m != nil {
-		return m[1]
 	} else if items := score.Items(p.Answer); items != nil && c.cfg.Train.Task.Aliases {
 		return items[0]
 	}
@@ -134,13 +172,24 @@ func (c *Config) requestMarker(f markerForm, prompts []*data.Prompt) {
 	c.notes = append(c.notes, fmt.Sprintf("the prompts do not ask for %s, without which a reply must be the bare answer; add to them or to their system message: %s", f.name, f.instruction))
 }
 
-// noteLists says how answers that are lists are compared.
-func (c *Config) noteLists(prompts []*data.Prompt) {
-	lists := slices.DeleteFunc(slices.Clone(prompts), func(p *data.Prompt) bool {
-		return !strings.Contains(p.Answer, `"`) && !gjson.Get(p.Row, "answer").IsArray() || score.Items(p.Answer) == nil
-	})
-	if len(lists) > 0 && !c.fixed[aliasesKey] {
-		c.notes = append(c.notes, fmt.Sprintf("%d of %d answers are lists, such as %.60s, and a reply must give the whole list as JSON; if each item is a right answer, add --set %s=true",
-			len(lists), len(prompts), lists[0].Answer, aliasesKey))
+var decimalComma = regexp.MustCompile(`^-?\d+,\d\d?$`)
+
+// noteAmbiguousAnswers says how answers are compared whose author may have meant something else.
+func (c *Config) noteAmbiguousAnswers(prompts []*data.Prompt) {
+	note := func(minShare float64, applies func(*data.Prompt) bool, kind, advice string) {
+		rows := slices.DeleteFunc(slices.Clone(prompts), func(p *data.Prompt) bool { return !applies(p) })
+		if float64(len(rows)) > minShare*float64(len(prompts)) {
+			c.notes = append(c.notes, text.Safef("%d of %d answers are %s, such as %.60s; %s", len(rows), len(prompts), kind, rows[0].Answer, advice))
+		}
 	}
+	note(0, func(p *data.Prompt) bool {
+		isInterval := !strings.Contains(p.Answer, `"`) && !gjson.Get(p.Row, "answer").IsArray()
+		return !c.fixed[aliasesKey] && !isInterval && score.Items(p.Answer) != nil
+	}, "lists", "a reply must give the whole list as JSON; if each item is a right answer, add --set "+aliasesKey+"=true")
+	note(0, func(p *data.Prompt) bool {
+		return gjson.Get(p.Row, "reward_model.ground_truth").IsObject() && strings.HasPrefix(p.Answer, "{")
+	},
+		"objects in verl's ground_truth", "a reply must give the whole object as JSON; select a member with data.template.completion, or use a Python reward")
+	note(0.1, func(p *data.Prompt) bool { return decimalComma.MatchString(p.Answer) },
+		"read as two numbers", "if that is a decimal comma, replace it with a point")
 }
