@@ -47,7 +47,7 @@ func (r Rendering) Spans() ([]Span, error) {
 			continue
 		}
 		if m.callsTools() && !strings.Contains(t.source, "tool_calls") {
-			return nil, fmt.Errorf("message %d has tool calls, which the model's chat template would drop", r.c.messageNumber(i))
+			return nil, fmt.Errorf("message %d has tool calls, which the model's chat template would drop; set data.chat_template (init: --chat-template) to one that prints them", r.c.messageNumber(i))
 		}
 		if s := r.turns[i]; s.Start == s.End {
 			return nil, fmt.Errorf("the chat template does not print message %d", r.c.messageNumber(i))

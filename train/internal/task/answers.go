@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
@@ -16,6 +17,10 @@ const structuredSlack = 2
 
 // gsm8kAnswer matches steps that are followed by a line such as "#### 42".
 var gsm8kAnswer = regexp.MustCompile(`\n#### .+\s*$`)
+
+var sentenceEnd = regexp.MustCompile(`[.!?。！？]$`)
+
+func expectsCall(q data.Question) bool { return q.ToolCalls != "" || score.HasCall(q.Answer) }
 
 // readAnswers extracts the expected answers, and derives the format of replies from them.
 func (t *Task) readAnswers(o Options) error {
@@ -87,7 +92,7 @@ func (t *Task) readAnswer(x *example, f replyFormat) (err error) {
 // acceptEquivalents lets each expected answer accept the replies that mean the same, and reports whether any
 // accepts more than its text or JSON.
 func (t *Task) acceptEquivalents(f replyFormat) (widened bool) {
-	expectsCalls := slices.ContainsFunc(t.examples, func(x example) bool { return x.ToolCalls != "" || x.want.Kind() == score.Calls })
+	expectsCalls := t.expectsCalls || slices.ContainsFunc(t.examples, func(x example) bool { return expectsCall(x.Question) })
 	widen := score.Answer.ByValue
 	if !f.extracts() {
 		widen = score.Answer.ByNumber
@@ -105,7 +110,7 @@ func (t *Task) acceptEquivalents(f replyFormat) (widened bool) {
 				aliases = append(aliases, widen(parseAnswer(item)))
 			}
 			x.want = x.want.WithAliases(aliases)
-		case x.Tools != "" && !f.extracts() && (expectsCalls || score.IsSentence(x.Answer)):
+		case x.Tools != "" && !f.extracts() && (expectsCalls || score.IsSentence(x.Answer) || sentenceEnd.MatchString(x.Answer)):
 			x.want = widen(x.want).WithoutCall()
 		default:
 			x.want = widen(x.want)

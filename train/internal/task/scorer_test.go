@@ -58,6 +58,7 @@ func TestScorer(t *testing.T) {
 		{data.Question{Answer: `{"a": 1, "b": 2}`}, Options{}, `{"b":2,"a":1}`, `{"a":1}`},
 		{data.Question{ToolCalls: `[{"name":"f","arguments":{"x":1}}]`}, Options{}, `<tool_call>{"name":"f","arguments":{"x":1}}</tool_call>`, "f"},
 		{data.Question{Tools: "[{}]", Answer: "I am sorry, but I can only look up prices."}, Options{}, "I cannot.", `<tool_call>{"name":"f","arguments":{}}</tool_call>`},
+		{data.Question{Tools: "[{}]", Answer: "Great job!"}, Options{}, "Well done!", "[f()]"},
 		{data.Question{Tools: "[{}]", Answer: "Rome"}, Options{}, "Rome", "Paris"},
 	} {
 		s, prompts := newScorer(t, c.options, c.question, data.Question{})

@@ -46,6 +46,7 @@ type Task struct {
 	settings string
 	// unprintedCalls is set if the chat template leaves out an answer's tool calls.
 	unprintedCalls bool
+	expectsCalls   bool // in any row, sampled or not
 	aliases        bool
 	onlyPrompts    bool
 }
@@ -102,7 +103,7 @@ func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, o 
 		if len(q.PromptIDs) == 0 || !q.HasAnswer() {
 			return nil, fmt.Errorf("%s: the prompt or the answer is empty", q.Where)
 		}
-		t.rows++
+		t.rows, t.expectsCalls = t.rows+1, t.expectsCalls || expectsCall(q)
 		q.PromptIDs = slices.Clone(q.PromptIDs)
 		if limit <= 0 || t.rows <= limit {
 			t.examples = append(t.examples, example{Question: q})
