@@ -221,11 +221,24 @@ func TestMatchWithoutCall(t *testing.T) {
 	}
 }
 
+// An exponential or quadratic parser would not finish these.
+func TestHostileRepliesScoreZero(t *testing.T) {
+	nested := func(open string, n int) string { return strings.Repeat(open, n) + "2" + strings.Repeat("}", n) }
+	for _, text := range []string{
+		nested(`\boxed{`, 5000), nested(`\frac{1}{`, 60), nested("1x10^{", 60), strings.Repeat("^", 900) + "1", strings.Repeat("9", 100000), strings.Repeat("Answer:\n", 20000),
+	} {
+		for _, m := range []Marker{Boxed, Tags, Hashes, Line, LastNumber} {
+			if answer, _ := m.Find(m.Reply(text), false); Match(Parse("0.25").ByValue(), Parse(answer)) {
+				t.Errorf("%s pays for %.40q", m, text)
+			}
+		}
+	}
+}
+
 func FuzzMarkedAnswer(f *testing.F) {
 	for _, seed := range []string{
 		`\boxed{\frac{1}{2}}`, "<answer>1e400</answer>", "#### 1e999999999999999999999", `Answer: 2\times10^{99999999999}`, `\frac1`, "x^", `5\text{ m/}^2`, `\begin`,
-		strings.Repeat(`\boxed{`, 5000) + strings.Repeat("}", 5000), strings.Repeat("^", 900) + "1",
-		strings.Repeat("1x10^{", 60) + "a" + strings.Repeat("}", 60), strings.Repeat("Answer:\n", 20000), strings.Repeat("9", 100000), strings.Repeat(`\frac{1}{`, 60) + "2" + strings.Repeat("}", 60),
+		strings.Repeat(`\frac{1}{`, 20) + "2" + strings.Repeat("}", 20), "(B) 12 cm", "It is −1,200.5%",
 	} {
 		f.Add(seed, "0.5")
 	}
