@@ -53,7 +53,7 @@ func TestADeviceSaysWhatItIs(t *testing.T) {
 	}
 	defer d.Close()
 	info := d.Info()
-	if info.Name == "" || info.Kind != "cpu" || info.ISA == "" || info.Threads != 1 {
+	if info.Name == "" || info.Kind != "cpu" || info.ISA == "" || info.Threads != 1 || info.Memory <= 0 {
 		t.Errorf("Info = %+v", info)
 	}
 }
