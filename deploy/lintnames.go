@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -23,8 +24,8 @@ type nameKind struct {
 var (
 	dnsLabel   = nameKind{validation.IsDNS1123Label, "use at most 63 lowercase letters, digits and inner hyphens"}
 	objectName = nameKind{validation.IsDNS1123Subdomain, "use lowercase letters, digits, and inner hyphens and dots"}
-	labelKey   = nameKind{validation.IsQualifiedName, "use an optional domain and /, then at most 63 letters, digits and inner - _ ."}
-	labelValue = nameKind{validation.IsValidLabelValue, "use at most 63 letters, digits and inner - _ ."}
+	labelKey   = nameKind{content.IsLabelKey, "use an optional domain and /, then at most 63 letters, digits and inner - _ ."}
+	labelValue = nameKind{content.IsLabelValue, "use at most 63 letters, digits and inner - _ ."}
 	portName   = nameKind{validation.IsValidPortName, "use at most 15 lowercase letters, digits and single inner hyphens, with at least one letter"}
 	envName    = nameKind{validation.IsRelaxedEnvVarName, "use printable ASCII characters other than ="}
 	dataKey    = nameKind{validation.IsConfigMapKey, "use letters, digits and - _ ."}

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/validation"
 )
 
 const doNotDisrupt = "karpenter.sh/do-not-disrupt"
@@ -79,11 +79,11 @@ func tolerationProblem(t corev1.Toleration) string {
 		return fmt.Sprintf("the operator %q is neither Equal nor Exists", t.Operator)
 	case t.Key == "" && !exists:
 		return "the key is empty"
-	case t.Key != "" && len(validation.IsQualifiedName(t.Key)) > 0:
+	case t.Key != "" && len(content.IsLabelKey(t.Key)) > 0:
 		return fmt.Sprintf("the key %q is not a label name", t.Key)
 	case exists && t.Value != "":
 		return "the operator Exists takes no value"
-	case len(validation.IsValidLabelValue(t.Value)) > 0:
+	case len(content.IsLabelValue(t.Value)) > 0:
 		return fmt.Sprintf("the value %q is not a label value", t.Value)
 	case !slices.Contains(effects, t.Effect):
 		return fmt.Sprintf("the effect %q is not NoSchedule, PreferNoSchedule or NoExecute", t.Effect)
