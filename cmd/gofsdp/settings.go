@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 )
@@ -99,6 +100,7 @@ func (c configured) load(a *app, assignments ...assignment) (*config.Config, *co
 		return nil, nil, exit.User(err)
 	}
 	a.sources = b.Sources()
+	escapes.Warn(cfg, a.notef)
 	return &cfg, b, nil
 }
 

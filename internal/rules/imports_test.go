@@ -59,7 +59,7 @@ var parts = map[string]part{
 	"bench/report":   {[]string{"bench/scenario"}, "it draws what was measured, and measures nothing"},
 	"doctor":         {[]string{"cuda", "cuda/nvml", "record"}, "it says what a machine has, whatever is to run there"},
 	"gpucheck":       {[]string{"bench/scenario", "cuda/nvml", "internal/run/selftest"}, "it takes GPUs from who calls it, so that tests run it on the simulator"},
-	"cmd/gofsdp":     {[]string{"runner", "cmd/gofsdp/internal/export", "cmd/gofsdp/internal/submit", "cmd/gofsdp/internal/benchcluster", "cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/planreport", "cmd/gofsdp/internal/complete", "cmd/gofsdp/internal/workload", "internal/remote/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray", "cmd/gofsdp/internal/rayjob", "cmd/gofsdp/internal/starter", "cmd/gofsdp/internal/answer"}, "the simulator is for tests"},
+	"cmd/gofsdp":     {[]string{"runner", "cmd/gofsdp/internal/export", "cmd/gofsdp/internal/submit", "cmd/gofsdp/internal/benchcluster", "cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/planreport", "cmd/gofsdp/internal/complete", "cmd/gofsdp/internal/workload", "internal/remote/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray", "cmd/gofsdp/internal/rayjob", "cmd/gofsdp/internal/starter", "cmd/gofsdp/internal/answer", "cmd/gofsdp/internal/escapes"}, "the simulator is for tests"},
 
 	"cmd/gofsdp/internal/submit":    {[]string{"runner", "ray", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it connects a run to Ray, and parses no flags"},
 	"cmd/gofsdp/internal/workload":  {[]string{"internal/planner/derive", "deploy", "internal/run/trainstate", "internal/run/backend", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it describes a configuration to deploy, offline"},
@@ -72,7 +72,7 @@ var parts = map[string]part{
 	"cmd/gofsdp/internal/kube":    {nil, "it calls Kubernetes, and knows neither Ray's APIs nor training"},
 	"cmd/gofsdp/internal/results": {[]string{"record", "internal/remote/store"}, "it copies run directories, and knows neither Ray nor Kubernetes"},
 	"cmd/gofsdp/internal/inputs":  {[]string{"config", "internal/remote/fetch", "internal/planner/hardware"}, "it lists a configuration's files, and runs none"},
-	"cmd/gofsdp/internal/starter": {[]string{"cmd/gofsdp/internal/planreport", "config", "internal/run/backend", "internal/remote/fetch"}, "it writes a configuration, and trains nothing"},
+	"cmd/gofsdp/internal/starter": {[]string{"cmd/gofsdp/internal/planreport", "cmd/gofsdp/internal/escapes", "config", "internal/run/backend", "internal/remote/fetch"}, "it writes a configuration, and trains nothing"},
 	"internal/dataformat/dataset": {nil, "it assigns files to splits, and reads no rows"},
 
 	"internal/remote/store":        {nil, "it moves files to and from S3, and does not know their contents"},
@@ -128,6 +128,7 @@ var parts = map[string]part{
 	"internal/testutil/pairwise": {nil, "it chooses cases for the tests of any part"},
 
 	"internal/base/atomicfile":       {nil, "every part may import it"},
+	"cmd/gofsdp/internal/escapes":    {[]string{"config"}, "it examines a configuration's text"},
 	"cmd/gofsdp/internal/complete":   {nil, "it completes any command line that kong describes"},
 	"internal/base/text":             {nil, "every part may import it"},
 	"internal/base/stats":            {nil, "every part may import it"},

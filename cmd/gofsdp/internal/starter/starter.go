@@ -13,6 +13,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -76,6 +77,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 	if err := c.apply(o); err != nil {
 		return nil, exit.User(err)
 	}
+	escapes.Warn(c.cfg, log)
 	for _, input := range c.inputs() {
 		if !utf8.ValidString(input) {
 			return nil, exit.User(fmt.Errorf("%q is not UTF-8, so YAML cannot hold it; rename it", input))
@@ -126,6 +128,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 		c.tryRewards(ctx)
 	}
 	c.noteLongSequences(backend.HostMemory())
+	c.noteValidationFile()
 	c.notePaths()
 	return c, ctx.Err()
 }

@@ -1,0 +1,60 @@
+// Package escapes warns of a \n or \t that was typed for a line break or a tab. Flags and unquoted YAML
+// keep the backslash, so the model would be trained on it.
+package escapes
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
+)
+
+var (
+	jinjaCode = regexp.MustCompile(`(?s)\{\{.*?\}\}|\{%.*?%\}|\{#.*?#\}`) // which decodes its own escapes
+	command   = regexp.MustCompile(`\\(\\|[A-Za-z]+)`)
+
+	latexCommands = strings.Fields("nabla ne neg neq newcommand newline ngeq ni nleq nmid noindent nonumber not notin nu")
+)
+
+// Warn logs a warning for each template and system prompt of cfg that has such an escape.
+func Warn(cfg config.Config, log func(string, ...any)) {
+	template := func(key, value string) { WarnText(key, jinjaCode.ReplaceAllString(value, " "), log) }
+	section := func(prefix, system string, t data.Template) {
+		WarnText(prefix+"system", system, log)
+		template(prefix+"template.text", t.Text)
+		template(prefix+"template.prompt", t.Prompt)
+		template(prefix+"template.completion", t.Completion)
+		template(prefix+"template.chosen", t.Chosen)
+		template(prefix+"template.rejected", t.Rejected)
+	}
+	section("data.", cfg.Data.System, cfg.Data.Template)
+	for i, s := range cfg.Data.Sources {
+		t := s.Template
+		own := data.Template{Text: t.Text, Prompt: t.Prompt, Completion: t.Completion, Chosen: t.Chosen, Rejected: t.Rejected}
+		section(fmt.Sprintf("data.sources.%d.", i), *cmp.Or(s.System, new("")), own)
+	}
+	template("train.task.prompt", cfg.Train.Task.Prompt)
+	template("train.task.answer", cfg.Train.Task.Answer)
+}
+
+// WarnText is Warn for the plain text of a config key, or of a flag such as --system.
+func WarnText(name, text string, log func(string, ...any)) {
+	for _, match := range command.FindAllStringSubmatch(text, -1) {
+		word, meaning := match[1], "a line break"
+		if word[0] == 't' && (len(word) == 1 || word[1] < 'a') { // unlike \text and \times
+			meaning = "a tab"
+		} else if word[0] != 'n' || slices.Contains(latexCommands, word) {
+			continue
+		}
+		example := fmt.Sprintf(`--set $'%s=one\%ctwo' in bash or zsh, or "one\%[2]ctwo" in double quotes in YAML`, name, word[0])
+		if strings.HasPrefix(name, "-") {
+			example = fmt.Sprintf(`%s $'one\%ctwo' in bash or zsh`, name, word[0])
+		}
+		log(`warning: %s: \%c is used as typed, a backslash and the letter %[2]c; for %s, write %s`, name, word[0], meaning, example)
+		return
+	}
+}

@@ -1,0 +1,30 @@
+package escapes
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/config"
+)
+
+func TestWarn(t *testing.T) {
+	for assignment, want := range map[string]string{
+		`data.template.prompt=Sort:\n{{ prompt }}`:          `for a line break, write --set $'data.template.prompt=one\ntwo'`,
+		`data.system=Be brief.\nnever guess`:                `data.system: \n is used as typed`,
+		`data.sources.0.template.text={{ a }}\t{{ b }}`:     `data.sources.0.template.text: \t is used as typed, a backslash and the letter t; for a tab`,
+		`train.task.prompt={{ q }}\nAnswer:`:                "train.task.prompt:",
+		"data.template.prompt=Sort:\n{{ prompt }}":          "",
+		`data.template.prompt={{ options | join('\n') }}`:   "",
+		`data.system=Write \nabla, \neq, \text{} or \times`: "",
+		`data.system=Escape it as \\n`:                      "",
+	} {
+		var cfg config.Config
+		config.Bind(&cfg).Set(assignment)
+		var got string
+		Warn(cfg, func(format string, args ...any) { got += fmt.Sprintf(format, args...) })
+		if !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("%s: got %q, want %q", assignment, got, want)
+		}
+	}
+}
