@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"sync"
 
 	"golang.org/x/sync/errgroup"
 
@@ -27,6 +28,7 @@ type builder struct {
 	key       [32]byte       // hash of all that the file depends on; file names are not part of it
 	replyKey  [32]byte       // replaces key if training per reply changes any token or mask; zero if chats are trained whole
 	endOfText int32
+	replyEnd  func() int32 // the token with which template ends a reply
 	width     int
 	lengths   []int32 // decoded bytes of each id
 	special   []bool  // by id
@@ -74,6 +76,7 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 		if b.template, err = c.chat(); err != nil {
 			return nil, fmt.Errorf("data.path: the rows are chats: %w", err)
 		}
+		b.replyEnd = sync.OnceValue(func() int32 { return append(b.template.StopTokens(e), eot)[0] })
 		if template = b.template.Digest(); b.template.Corrected() {
 			c.correctTokens(exactTemplate)
 		}

@@ -139,6 +139,7 @@ type columnAudit struct {
 	roles     map[string]columnRole    // of the columns seen; metadataColumn for those that are read
 
 	rows, wrong int
+	unfinished  unfinishedCounts
 	prompts     promptCounts   // of preference pairs
 	label       string         // the column that marked rows as wrong
 	ignored     map[string]int // rows by the description of a part
@@ -178,6 +179,9 @@ func (a *columnAudit) check(columns chat.Columns, d *document) error {
 	a.prompts.add(columns, a.read, d)
 	for _, part := range d.chat.Ignored {
 		a.count(part)
+	}
+	if a.templated && slices.Contains([]string{"length", "context", "error"}, columns.Get("finish_reason").Str) {
+		a.count(`column "finish_reason", which marks the reply as cut off or failed`)
 	}
 	var preference bool
 	for i := range columns {
@@ -290,6 +294,7 @@ func (c *corpus) reportColumns() (wrong int) {
 func (c *corpus) reportAudits() (wrong int) {
 	total, label, ignored, unused := 0, "", map[string]int{}, map[string]bool{}
 	var inPython string
+	var unfinished unfinishedCounts
 	var splits splitCounts
 	var prompts promptCounts
 	for _, f := range c.files {
@@ -298,6 +303,7 @@ func (c *corpus) reportAudits() (wrong int) {
 			continue
 		}
 		inPython = cmp.Or(inPython, a.inPython)
+		unfinished.cutOff, unfinished.failed = unfinished.cutOff+a.unfinished.cutOff, unfinished.failed+a.unfinished.failed
 		prompts.merge(&a.prompts, a.rows)
 		if total, wrong = total+a.rows, wrong+a.wrong; a.wrong > 0 {
 			label = a.label
@@ -317,6 +323,7 @@ func (c *corpus) reportAudits() (wrong int) {
 		}
 	}
 	splits.report(c.log)
+	unfinished.report(total, c.log)
 	of := text.Count(total, "row")
 	include := ", or build them with data.template"
 	if c.settings.Rows == preferenceRows && ignored[`column "system"`] > 0 {

@@ -249,13 +249,16 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 			p.correct(name)
 		}
 	}()
-	for row, err := range in.Rows(rows.Options{Format: format, Columns: p.columns, Select: p.selectColumns}) {
+	for row, err := range in.Rows(rows.Options{Format: format, Columns: p.columns, Select: p.selectColumns, ChooseList: p.chooseList}) {
 		if seen++; (seen%pollRows == 1 || len(row.JSON()) > pieceBytes) && p.poll() != nil {
 			return p.aborted
 		}
 		// Each row that awaits a reply has its own layout, so that no row can make the others fail.
 		if err == nil && (decode == nil || p.unanswered) {
-			if decode, err = p.chooseLayout(f, row, strings.TrimSpace(in.Compression+" "+format)); err != nil && p.settings.BadRows != skipBadRows {
+			decode, err = p.chooseLayout(f, row, strings.TrimSpace(in.Compression+" "+format))
+			if _, unknown := errors.AsType[rows.UnknownColumns](err); unknown && in.LacksHeader() {
+				return missingHeaderError(f, row)
+			} else if err != nil && p.settings.BadRows != skipBadRows {
 				return err
 			}
 		}
@@ -268,7 +271,7 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 		if d = (document{file: f, row: row}); err == nil {
 			err = decodeRow(&d, decode)
 		}
-		if errors.Is(err, errMarkedWrong) {
+		if errors.Is(err, errMarkedWrong) || errors.Is(err, errUnfinished) {
 			continue
 		} else if err != nil {
 			if err := p.settings.rejectRow(err); err != nil {
@@ -296,6 +299,11 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 	return nil
 }
 
+func missingHeaderError(f *file, row rows.Row) error {
+	return fmt.Errorf("%s seems to have no header, because its first line looks like a row: %.40q; add a line that names the columns, such as prompt and completion, "+
+		`or if that line is the header, set data.template.prompt and data.template.completion to "{{ row['column'] }}"`, f.path, row.Keys())
+}
+
 func decodeRow(d *document, decode func(*document) error) error {
 	if err := decode(d); err != nil {
 		return d.row.Bad(err)
@@ -311,11 +319,13 @@ func decodeRow(d *document, decode func(*document) error) error {
 // rejectRow returns nil if err concerns one row and such rows are skipped.
 // Errors for which a template is at fault are fatal.
 func (s Settings) rejectRow(err error) error {
-	if _, ok := errors.AsType[*rows.BadRowError](err); !ok || jinja.IsFatal(err) || errors.Is(err, errPreference) {
+	if _, ok := errors.AsType[*rows.BadRowError](err); !ok || jinja.IsFatal(err) || errors.Is(err, errPreference) || errors.Is(err, errOtherTemplate) {
 		return err
 	}
 	if s.BadRows == skipBadRows {
 		return nil
+	} else if errors.Is(err, chat.ErrDropsCalls) {
+		return err
 	}
 	return skippableError{err}
 }

@@ -36,6 +36,7 @@ type document struct {
 
 	untrained     bool // the row's layout is not for supervised training, so its prompt need not match that
 	rendered      bool // QuestionReader.question has found the prompt to be rendered already
+	generatedChat bool // a row of generate --input whose prompt has the chat template
 	usesVariables bool // chat.Variables change the text
 
 	continued, more bool // pieces precede, follow
@@ -84,7 +85,9 @@ func (d *document) hashRow(b []byte) []byte {
 	case plainText:
 		b = append(b, d.text...)
 	case promptCompletion:
-		add("pair", d.prompt, d.text)
+		if add("pair", d.prompt, d.text); d.generatedChat {
+			add("generated chat")
+		}
 	case conversation:
 		add("chat", d.chat.Tools)
 		for _, m := range d.chat.Messages {

@@ -106,6 +106,8 @@ func (b *builder) encode(x *batch, d *document) ([]int32, error) {
 	switch {
 	case d.kind == conversation:
 		return b.encodeChat(x, d.chat, b.settingsOf(d).Loss == lossOnAll)
+	case d.generatedChat:
+		return b.encodeGeneratedChat(x, d), nil
 	case d.kind == promptCompletion:
 		// The prompt is tokenized on its own, as it is at inference time.
 		ids = b.encoder.EncodeDocument(ids, d.prompt)

@@ -26,7 +26,7 @@ func (r QuestionReader) HeldOut(ctx context.Context, s Settings, d *Data) iter.S
 		err := d.eachHeldOut(ctx, s, func(c *corpus, doc *document) error {
 			for q, err := range r.questions(c, doc, d.Tokenizer) { // preparing d has reported bad rows
 				if err != nil || len(q.PromptIDs) == 0 || !q.HasAnswer() ||
-					q.Chat && doc.chat.Messages[len(doc.chat.Messages)-1].NoLoss {
+					doc.kind == conversation && doc.chat.Messages[len(doc.chat.Messages)-1].NoLoss {
 					continue
 				}
 				reply := max(len(d.Tokenizer.Encode(nil, strings.TrimSpace(q.Reply))), len(d.Tokenizer.Encode(nil, q.Answer)))

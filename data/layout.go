@@ -123,6 +123,9 @@ func newDecoder(s Settings, dir string) (*decoder, error) {
 			x.addLayout(l)
 		}
 	}
+	if isAuto(s.Rows) { // its columns are not among x.columns, because it is never CSV with a title
+		x.layouts = append(x.layouts, layout{generatedRows, generatedColumns, x.decodeGenerated})
+	}
 	if s.Holdout == holdOutAll && isAuto(s.Rows) {
 		x.addTaskLayouts("answer")
 	}

@@ -145,6 +145,11 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 		if d.implicit { // the common start may include a part of the answer
 			return q, d.row.Bad(errors.New(`a task needs the prompt of a plain preference pair in the column "prompt"`))
 		}
+		if d.generatedChat {
+			q.PromptIDs, q.Chat, q.Reply = t.Encode(nil, q.Prompt), true, d.text
+			q.Answer, q.HasReasoning = generatedAnswer(d.text)
+			return q, nil
+		}
 		q.PromptIDs = t.EncodeDocument(nil, q.Prompt)
 		return q, nil
 	}

@@ -62,18 +62,20 @@ func isRenderedChat(content string, template *chat.Template, t *tokenizer.Tokeni
 	if !strings.HasPrefix(content, "<") && !strings.HasPrefix(content, "[") || !t.Added(t.Encode(nil, content)[0]) {
 		return false
 	}
-	const probe = "PROBE-QUESTION"
-	text, _ := template.Render(chat.Conversation{Messages: []chat.Message{{Role: chat.User, Content: probe}}}, true) // empty after an error
-	_, header, _ := strings.Cut(text, probe)
-	header, _, _ = strings.Cut(header, "<think>")
-	header = strings.TrimSpace(header)
-	i := strings.LastIndex(content, header)
-	if header == "" || i < 0 {
-		return false
-	}
-	return !slices.ContainsFunc(t.Encode(nil, content[i+len(header):]), func(id int32) bool {
+	at := assistantTurn(content, template)
+	return at >= 0 && !slices.ContainsFunc(t.Encode(nil, content[at:]), func(id int32) bool {
 		return t.Special(id) && !strings.Contains(string(t.TokenBytes(id)), "think")
 	})
+}
+
+// assistantTurn returns the offset after the last header with which the template opens a reply, or -1.
+func assistantTurn(content string, template *chat.Template) int {
+	header := template.ReplyHeader()
+	i := strings.LastIndex(content, header)
+	if header == "" || i < 0 {
+		return -1
+	}
+	return i + len(header)
 }
 
 // noteRendered tells the user how a prompt that was already rendered is treated.

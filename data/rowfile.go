@@ -19,6 +19,8 @@ func (l layout) optionalColumns() []string {
 	switch l.name {
 	case "messages", "sharegpt", "prompt_completion", "prompt", "prompt_answer", "question_answer", "problem_answer":
 		return chat.OptionalColumns
+	case generatedRows:
+		return otherGeneratedColumns
 	case preferenceRows:
 		return slices.Concat(promptColumns, layout{name: "alpaca"}.optionalColumns())
 	case "alpaca":
@@ -105,6 +107,8 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		case p.readsChoices && strings.EqualFold(column, "choices"), p.settings.promptsOnly() && p.settings.isForRewards(column),
 			p.wholeRows && containsFold(answerColumns, column):
 			return true
+		case best.name == generatedRows:
+			whole = slices.Contains(otherGeneratedColumns, column)
 		case best.isTask(): // a column such as label says nothing about the answer
 			whole = whole || !slices.Contains([]columnRole{unknownColumn, contentColumn, mediaColumn}, roleOf(column))
 		case audit.templated:
@@ -120,6 +124,9 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 	return func(d *document) error {
 		p.cells = chat.AppendColumns(p.cells[:0], d.row)
 		err := best.decode(d)
+		if err == errUnfinished {
+			audit.unfinished.add(p.cells.Get("finish_reason").Str)
+		}
 		if err == nil && p.wholeRows {
 			d.untrained, err = best.isTask() || p.settings.promptsOnly(), p.addAnswer(d)
 		}

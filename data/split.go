@@ -141,7 +141,8 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 			c.chats = true
 			c.summarizeReplies(d, held)
 		}
-		c.stats.PlainPrompts = c.stats.PlainPrompts || d.kind == promptCompletion && !d.file.validation
+		c.chats = c.chats || d.generatedChat
+		c.stats.PlainPrompts = c.stats.PlainPrompts || d.kind == promptCompletion && !d.generatedChat && !d.file.validation
 		c.stats.Documents++
 		c.stats.TextBytes += size
 		size = 0

@@ -18,7 +18,7 @@ var questionColumns = []string{"prompt", "question", "problem"}
 
 // isAlias reports whether the layout has less common names for another's columns. Errors do not list it.
 func (l layout) isAlias() bool {
-	return l.name == preferenceRows && l.columns[0] != pairColumns[0][0] ||
+	return l.name == generatedRows || l.name == preferenceRows && l.columns[0] != pairColumns[0][0] ||
 		l.isTask() && (l.columns[0] == "problem" || len(l.columns) > 1 && l.columns[1] != "answer")
 }
 
@@ -29,7 +29,7 @@ func (x *decoder) addLayout(l layout) {
 // expectQuestions replaces the plain-text layout with those of common task files.
 func (x *decoder) expectQuestions(unanswered bool) {
 	x.wholeRows, x.unanswered = true, unanswered || x.settings.promptsOnly()
-	x.layouts = slices.DeleteFunc(x.layouts, func(l layout) bool { return l.name == "text" || l.isTask() })
+	x.layouts = slices.DeleteFunc(x.layouts, func(l layout) bool { return l.name == "text" || l.isTask() || l.name == generatedRows && x.unanswered })
 	x.addTaskLayouts("answer")
 	for i, l := range x.layouts {
 		if l.name == "messages" || l.name == "sharegpt" { // their column may be the prompt of a pair

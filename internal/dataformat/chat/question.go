@@ -125,3 +125,14 @@ func (t *Template) trainedPrompt(c Conversation, mode Thinking) (prompt, preambl
 	prompt, err = t.Render(c, true)
 	return prompt, "", err
 }
+
+// ReplyHeader returns the text between a user's message and the reply or its think block, or "" if that is unknown.
+func (t *Template) ReplyHeader() string { return t.replyHeader() }
+
+func (t *Template) probeReplyHeader() string {
+	const probe = "PROBE-QUESTION"
+	text, _ := t.Render(Conversation{Messages: []Message{{Role: User, Content: probe}}}, true) // empty after an error
+	_, header, _ := strings.Cut(text, probe)
+	header, _, _ = strings.Cut(header, "<think>")
+	return strings.TrimSpace(header)
+}

@@ -30,6 +30,9 @@ type Rendering struct {
 	generated map[int]string // by message, the targets from Replies that Text lacks
 }
 
+// ErrDropsCalls marks a chat that needs another template. Leaving it out would leave out every call.
+var ErrDropsCalls = errors.New("has tool calls, which the model's chat template would drop; set data.chat_template (init: --chat-template) to one that prints them")
+
 // Spans returns, in order, the span of each trained assistant message: from
 // after its role header through its end token.
 //
@@ -47,7 +50,7 @@ func (r Rendering) Spans() ([]Span, error) {
 			continue
 		}
 		if m.callsTools() && !strings.Contains(t.source, "tool_calls") {
-			return nil, fmt.Errorf("message %d has tool calls, which the model's chat template would drop; set data.chat_template (init: --chat-template) to one that prints them", r.c.messageNumber(i))
+			return nil, fmt.Errorf("message %d %w", r.c.messageNumber(i), ErrDropsCalls)
 		}
 		if s := r.turns[i]; s.Start == s.End {
 			return nil, fmt.Errorf("the chat template does not print message %d", r.c.messageNumber(i))

@@ -20,6 +20,7 @@ type Template struct {
 	framing       func() (framing, error)
 	dialect       func() dialect
 	copying       func() *copyRules
+	replyHeader   func() string
 	outlines      outlineCache
 	notes         []string
 	thinking      Thinking // of the model's fine-tuning
@@ -32,7 +33,7 @@ func newTemplate(source string, special map[string]string) (*Template, error) {
 	compiled, err := jinja.Compile(source)
 	t := &Template{source: source, special: special, compiled: compiled}
 	t.framing, t.dialect = sync.OnceValues(t.probeFraming), sync.OnceValue(t.probeDialect)
-	t.copying = sync.OnceValue(t.probeCopying)
+	t.copying, t.replyHeader = sync.OnceValue(t.probeCopying), sync.OnceValue(t.probeReplyHeader)
 	return t, err
 }
 

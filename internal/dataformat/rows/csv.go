@@ -14,9 +14,7 @@ const (
 	maxColumns   = 1 << 16
 )
 
-func readCSV(r *bufio.Reader, format string, columns []string, out *emitter) error {
-	head, _ := r.Peek(sniffBytes)
-	layout := sniffLayout(head, format, columns)
+func readCSV(r *bufio.Reader, layout layout, columns []string, out *emitter) error {
 	in := newRecordReader(r, layout.delimiter)
 	out.schema = cellType
 	var header []string
@@ -76,7 +74,7 @@ func parseHeader(record, columns []string) ([]string, error) {
 			name = columns[j]
 		}
 		if name != "" && seen[name] {
-			return nil, fmt.Errorf("the header has two columns named %.40q; rename one", name)
+			return nil, fmt.Errorf("the header has two columns named %.40q; rename one, or add a header if this line is a row", name)
 		}
 		header[i], seen[name] = name, true
 	}

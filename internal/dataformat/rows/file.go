@@ -53,6 +53,7 @@ type File struct {
 	text *bufio.Reader
 
 	corrections []string
+	lacksHeader bool
 }
 
 // Open opens a file. The caller closes it.

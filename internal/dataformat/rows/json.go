@@ -93,36 +93,67 @@ func appendLine(buf []byte, r *bufio.Reader) ([]byte, error) {
 	}
 }
 
-// readJSON streams the elements of an array, or a sequence of top-level objects.
-func readJSON(r *bufio.Reader, out *emitter) error {
+// jsonReader is a decoder that knows the lines of its values.
+type jsonReader struct {
+	*json.Decoder
+	lines *lineCounter
+	value json.RawMessage
+}
+
+func newJSONReader(r *bufio.Reader) *jsonReader {
+	lines := &lineCounter{r: r}
+	in := &jsonReader{Decoder: json.NewDecoder(lines), lines: lines}
+	in.UseNumber()
+	return in
+}
+
+// next returns the next value, which is valid until the next call, and the line on which it starts.
+func (in *jsonReader) next() (value []byte, line int, err error) {
+	start := in.InputOffset()
+	err = in.Decode(&in.value)
+	return in.value, in.lines.lineOfValue(start), err
+}
+
+// readJSON streams the elements of an array, or a sequence of top-level objects. If key is not empty, the
+// array is that member of the file's object. If the first two rows share a line, rows are numbered instead of lines.
+func readJSON(r *bufio.Reader, key string, out *emitter) error {
 	head, _ := r.Peek(sniffBytes)
-	array := bytes.HasPrefix(bytes.TrimSpace(head), []byte("["))
-	in := &lineCounter{r: r}
-	dec := json.NewDecoder(in)
+	array := key != "" || bytes.HasPrefix(bytes.TrimSpace(head), []byte("["))
+	in := newJSONReader(r)
+	if key != "" {
+		if err := in.seekMember(key); err != nil {
+			return jsonError(err)
+		}
+		out.corrected("the rows of a JSON object's list are read")
+	}
 	if array {
-		if _, err := dec.Token(); err != nil {
+		if _, err := in.Token(); err != nil {
 			return jsonError(err)
 		}
 	}
-	var value json.RawMessage
-	for dec.More() {
-		start := dec.InputOffset()
-		err := dec.Decode(&value)
-		out.line = in.lineOfValue(start)
-		if err != nil {
+	numbered := false
+	for n := 1; in.More(); n++ {
+		value, line, err := in.next()
+		end := in.InputOffset()
+		more := err == nil && in.More()
+		following := in.lines.lineOfValue(end)
+		if numbered = numbered || n == 1 && more && following == line; numbered {
+			line, following = n, n+1
+		}
+		if out.line = line; err != nil {
 			return jsonError(err)
 		}
 		if !out.row(value) {
 			return nil
 		}
-		out.line = in.lineOfValue(dec.InputOffset())
+		out.line = following
 	}
 	if array {
-		if _, err := dec.Token(); err != nil {
+		if _, err := in.Token(); err != nil || key != "" { // wrappedList has checked the rest
 			return jsonError(err)
 		}
 	}
-	switch _, err := dec.Token(); err {
+	switch _, err := in.Token(); err {
 	case io.EOF:
 		return nil
 	case nil:
@@ -147,7 +178,7 @@ func jsonError(err error) error {
 
 // lineCounter maps a decoder's offsets to lines and enforces MaxRowBytes.
 type lineCounter struct {
-	r       io.Reader
+	r       *bufio.Reader
 	pending bytes.Buffer // the bytes read from offset on
 	offset  int64
 	lines   int // newlines before offset
@@ -167,10 +198,19 @@ func (c *lineCounter) Read(p []byte) (int, error) {
 func (c *lineCounter) lineOfValue(offset int64) int {
 	c.lines += bytes.Count(c.pending.Next(int(offset-c.offset)), []byte("\n"))
 	c.offset = offset
-	rest := c.pending.Bytes()
-	gap := rest[:len(rest)-len(bytes.TrimLeft(rest, ", \t\r\n"))]
-	return 1 + c.lines + bytes.Count(gap, []byte("\n"))
+	line := 1 + c.lines
+	unread, _ := c.r.Peek(min(c.r.Size(), maxGap)) // Read reports errors
+	for _, part := range [][]byte{c.pending.Bytes(), unread} {
+		value := bytes.TrimLeft(part, ", \t\r\n")
+		if line += bytes.Count(part[:len(part)-len(value)], []byte("\n")); len(value) > 0 {
+			break
+		}
+	}
+	return line
 }
+
+// maxGap bounds the bytes that lineOfValue examines beyond what the decoder has read.
+const maxGap = 64
 
 // AppendString appends s as a JSON string with only the required escapes, as
 // Python's json.dumps does with ensure_ascii=False. Invalid UTF-8 is kept.

@@ -22,7 +22,7 @@ var errRowSize = fmt.Errorf("row exceeds the limit of %d MiB; split it into shor
 // Row is one JSON object with its position in a file.
 type Row struct {
 	path   string
-	line   int // row number in Parquet and Arrow
+	line   int // row number in Parquet, Arrow and JSON on one line
 	object string
 	schema *Type // a Struct, cellType, or nil for JSON
 	padded bool  // a struct in it has a null field
@@ -30,6 +30,9 @@ type Row struct {
 
 // Where returns "file:line".
 func (r Row) Where() string { return fmt.Sprintf("%s:%d", r.path, r.line) }
+
+// Path returns the name of the row's file.
+func (r Row) Path() string { return r.path }
 
 // JSON returns the row as a valid JSON object in UTF-8.
 func (r Row) JSON() string { return r.object }
@@ -96,7 +99,15 @@ type Options struct {
 	// form, such as an image, makes the row bad in a column of use, and becomes
 	// the string "<binary>" in a column of peek. Nil uses all columns.
 	Select func(columns []string) (use, peek []string)
+
+	// ChooseList is called for a file that is one JSON object, with an outline of it: its lists are cut to
+	// OutlineItems, and its other objects are empty. It returns the key of the list of objects that holds
+	// the rows, or "" if the object is itself a row. Nil always chooses the object.
+	ChooseList func(outline Row) (key string, err error)
 }
+
+// LacksHeader reports whether the header of the CSV or TSV file that is being read looks like a row.
+func (f *File) LacksHeader() bool { return f.lacksHeader }
 
 // Corrections describes the ways in which the rows read so far differ from what
 // earlier releases read, for example `Parquet column "day" (date)`.
@@ -126,12 +137,18 @@ func (f *File) Rows(o Options) iter.Seq2[Row, error] {
 		}
 		out := &emitter{path: f.path, line: 1, yield: yield, corrections: &f.corrections}
 		switch format {
-		case JSONL:
-			err = readJSONL(f.text, out)
-		case JSON:
-			err = readJSON(f.text, out)
+		case JSONL, JSON:
+			var key string
+			if key, err = f.wrappedList(o); err == nil && key == "" && format == JSONL {
+				err = readJSONL(f.text, out)
+			} else if err == nil {
+				err = readJSON(f.text, key, out)
+			}
 		case CSV, TSV:
-			err = readCSV(f.text, format, o.Columns, out)
+			head, _ := f.text.Peek(sniffBytes)
+			layout := sniffLayout(head, format, o.Columns)
+			f.lacksHeader = lacksHeader(head, layout)
+			err = readCSV(f.text, layout, o.Columns, out)
 		case Parquet:
 			err = readParquet(f.file, f.size, o, out)
 		case Arrow:

@@ -141,7 +141,7 @@ func TestSizeLimits(t *testing.T) {
 	if _, err := appendLine(make([]byte, 0, MaxRowBytes), bufio.NewReader(endless{})); err != errRowSize {
 		t.Errorf("endless line: %v", err)
 	}
-	if _, err := io.Copy(io.Discard, &lineCounter{r: endless{}}); err != errRowSize {
+	if _, err := io.Copy(io.Discard, &lineCounter{r: bufio.NewReader(endless{})}); err != errRowSize {
 		t.Errorf("endless JSON value: %v", err)
 	}
 	frame := zstded(strings.Repeat(" ", 1<<20) + "\n")
@@ -151,10 +151,11 @@ func TestSizeLimits(t *testing.T) {
 }
 
 func FuzzReaders(f *testing.F) {
-	for _, seed := range []string{cleanJSONL, cleanCSV, cleanJSON, "Title\n\ntext\tn\n\"a\" b\t1\r\n", `{"text":"\ud800\u0041","text":"\ud800\u0042"}`} {
+	for _, seed := range []string{cleanJSONL, cleanCSV, cleanJSON, `{"a":{"b":1},"n":1e999,"data":[{"text":"x"},{}]}`, "Title\n\ntext\tn\n\"a\" b\t1\r\n", `{"text":"\ud800\u0041","text":"\ud800\u0042"}`} {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, content []byte) {
+		last := 1 + bytes.Count(content, []byte("\n")) + bytes.Count(content, []byte("\r"))
 		check := func(row Row, err error) bool {
 			if err != nil {
 				return true
@@ -167,7 +168,7 @@ func FuzzReaders(f *testing.F) {
 			if got, _ := row.Text("text"); json.Unmarshal(columns["text"], &want) == nil && got != want {
 				t.Fatalf("text of %s is %q, want %q", row.JSON(), got, want)
 			}
-			if row.line < 1 || row.line > 1+bytes.Count(content, []byte("\n"))+bytes.Count(content, []byte("\r")) {
+			if row.line < 1 || row.line > last {
 				t.Fatalf("row on line %d", row.line)
 			}
 			return true
@@ -175,7 +176,15 @@ func FuzzReaders(f *testing.F) {
 		in := func() *bufio.Reader { return bufio.NewReader(bytes.NewReader(content)) }
 		detect("name", content)
 		_ = readJSONL(in(), &emitter{line: 1, yield: check})
-		_ = readJSON(in(), &emitter{line: 1, yield: check})
-		_ = readCSV(in(), CSV, []string{"text"}, &emitter{line: 1, yield: check})
+		_ = readCSV(in(), sniffLayout(content, CSV, []string{"text"}), []string{"text"}, &emitter{line: 1, yield: check})
+		lacksHeader(content, sniffLayout(content, CSV, nil))
+		last = len(content) // rows that share a line are numbered
+		_ = readJSON(in(), "", &emitter{line: 1, yield: check})
+		if outline := outlineObject(newJSONReader(in())); outline != nil {
+			if !json.Valid(outline) {
+				t.Fatalf("invalid outline %q", outline)
+			}
+			_ = readJSON(in(), "data", &emitter{line: 1, yield: check})
+		}
 	})
 }

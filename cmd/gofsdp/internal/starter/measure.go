@@ -78,10 +78,10 @@ func (r *reader) logUnsized(format string, args ...any) {
 	}
 }
 
-// loggedUnusedColumns reports whether plain-text rows have columns besides "text".
-func (r *reader) loggedUnusedColumns() bool {
+// hasLogged reports whether a line about the data contains part.
+func (r *reader) hasLogged(part string) bool {
 	for line := range r.logged {
-		if strings.Contains(line, text.OnlyColumn+`"text"`) {
+		if strings.Contains(line, part) {
 			return true
 		}
 	}
@@ -157,7 +157,7 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 		saving := 100 * float64(d.Train.SavedTokens()) / float64(d.Train.Tokens())
 		c.set("data.share_prefixes", true, "computes a common prefix once per sequence; saves %s%.0f%% of the tokens", s.about(), saving)
 	}
-	if r.loggedUnusedColumns() {
+	if r.hasLogged(text.OnlyColumn + `"text"`) { // plain-text rows have other columns
 		key := "data.template"
 		if len(c.cfg.Data.Sources) > 0 {
 			key = "data.sources.N.template"

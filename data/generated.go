@@ -1,0 +1,101 @@
+package data
+
+import (
+	"cmp"
+	"errors"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+)
+
+// generatedRows is the layout of the output of generate --input. Its prompts are already rendered, so a
+// row is trained as it was generated, whatever data.template.chat says.
+const generatedRows = "generated"
+
+var (
+	generatedColumns      = []string{"prompt", "reply", "finish_reason", "where"}
+	otherGeneratedColumns = []string{"expected", "tokens", "error", "row"}
+)
+
+var (
+	// errUnfinished is returned for a reply that is left out on purpose.
+	errUnfinished = errors.New("the reply was cut off or failed")
+	// errOtherTemplate is never a reason to skip a row, since a file has only such rows.
+	errOtherTemplate = errors.New("the prompt was rendered with another chat template than this model's; generate the replies with a model of the same family, " +
+		`or set data.template.prompt to the original column, such as "{{ row.question }}", and data.template.completion to "{{ reply }}"`)
+)
+
+// decodeGenerated reads a prompt and its reply as they are.
+func (x *decoder) decodeGenerated(d *document) error {
+	finish, err := x.text(d, "finish_reason")
+	if err != nil {
+		return err
+	} else if finish != "stop" {
+		return errUnfinished
+	}
+	var promptErr error
+	d.prompt, promptErr = x.text(d, "prompt")
+	d.text, err = x.text(d, "reply")
+	if d.kind = promptCompletion; promptErr != nil || err != nil {
+		return cmp.Or(promptErr, err)
+	}
+	template, err := x.chat() // newBuilder reports a missing one
+	switch {
+	case err == nil && assistantTurn(d.prompt, template) >= 0:
+		d.generatedChat = true
+	case !otherRendering.MatchString(d.prompt):
+	case err == nil:
+		return errOtherTemplate
+	default:
+		d.generatedChat = true
+	}
+	if x.settings.System != "" {
+		d.chat.Ignored = []string{"data.system, because a generated prompt is used as it is"}
+	}
+	return nil
+}
+
+// encodeGeneratedChat tokenizes a rendered prompt and its reply, which ends with the template's stop token.
+func (b *builder) encodeGeneratedChat(x *batch, d *document) []int32 {
+	ids := b.encoder.Encode(x.scratch[:0], d.prompt)
+	if b.settingsOf(d).Loss != lossOnAll {
+		for i := range ids {
+			ids[i] |= noLoss
+		}
+	}
+	prompt := len(ids)
+	ids = append(b.encoder.Encode(ids, d.text), b.replyEnd())
+	x.replies = append(x.replies, chat.Span{Start: prompt, End: len(ids)})
+	return ids
+}
+
+// generatedAnswer returns a generated reply without its reasoning.
+func generatedAnswer(reply string) (answer string, hasReasoning bool) {
+	reasoning, answer, found := strings.Cut(reply, "</think>")
+	if !found {
+		return reply, false
+	}
+	return strings.TrimSpace(answer), strings.TrimSpace(strings.Replace(reasoning, "<think>", "", 1)) != ""
+}
+
+// unfinishedCounts counts the rows of generate --input that have no whole reply.
+type unfinishedCounts struct{ cutOff, failed int }
+
+func (u *unfinishedCounts) add(finishReason string) {
+	if finishReason == "error" {
+		u.failed++
+	} else {
+		u.cutOff++
+	}
+}
+
+func (u unfinishedCounts) report(finished int, log func(string, ...any)) {
+	if n := u.cutOff + u.failed; n > 0 {
+		advice := ""
+		if u.cutOff > 0 {
+			advice = "; to keep more, generate again with a larger --tokens"
+		}
+		log("warning: left out %d of %s: %d cut off, %d failed%s", n, text.Count(finished+n, "generated row"), u.cutOff, u.failed, advice)
+	}
+}

@@ -1,0 +1,82 @@
+package data
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
+)
+
+// turnListNames are keys under which one chat keeps its turns, in whatever form.
+var turnListNames = []string{"messages", "conversation", "conversations", "dialog", "dialogue", "turns", "utterances", "chat", "history"}
+
+// chooseList is rows.Options.ChooseList: it returns the key of the rows in a file that is one JSON object,
+// or "" if that object is itself a row.
+func (p *pass) chooseList(outline rows.Row) (string, error) {
+	members := chat.AppendColumns(nil, outline)
+	var best []string // the lists whose rows have the most expected columns
+	most, long := 0, false
+	for _, m := range members {
+		first := m.Value.Get("0")
+		if !m.Value.IsArray() || !first.IsObject() {
+			continue
+		}
+		n := p.expectedColumns(first)
+		if isTurn(m.Name, first, n) {
+			return "", nil
+		}
+		if n > most {
+			best, most = nil, n
+		}
+		if long = long || len(m.Value.Array()) == rows.OutlineItems; n == most {
+			best = append(best, m.Name)
+		}
+	}
+	hasContent := slices.ContainsFunc(members, func(m chat.Column) bool { return m.Value.Str != "" && roleOf(m.Name) == contentColumn })
+	switch {
+	case best == nil, p.readsAsRow(outline, most), most == 0 && hasContent && !long:
+		return "", nil
+	case len(best) > 1:
+		return "", fmt.Errorf("the JSON object has several lists of rows, %.40q; save the one to read as a file of its own, as with jq '.[%.40q]'", best, best[0])
+	}
+	p.logOnce("data: reading the list %.40q of %s", best[0], outline.Path())
+	var ignored []string
+	for _, m := range members {
+		if m.Name != best[0] && !chat.IsEmpty(m.Value) && (roleOf(m.Name) == contentColumn || m.Value.IsArray() && m.Value.Get("0").IsObject()) {
+			ignored = append(ignored, m.Name)
+		}
+	}
+	if ignored != nil {
+		p.logOnce("warning: %s: ignored beside that list: %.40q; if it matters, add it to the rows", outline.Path(), ignored[:min(len(ignored), maxWarnings)])
+	}
+	return best[0], nil
+}
+
+// isTurn reports whether item, the first of the list under key, is part of one chat and not a row.
+func isTurn(key string, item gjson.Result, expectedColumns int) bool {
+	holdsChat := slices.ContainsFunc(item.Get("@values").Array(), func(v gjson.Result) bool { return v.IsArray() && v.Get("0").IsObject() })
+	return isMessage(item) || containsFold(turnListNames, key) && !holdsChat && expectedColumns < 2
+}
+
+// readsAsRow reports whether the settings can read the object as a row. inList is the number of expected
+// columns in the rows of its lists.
+func (x *decoder) readsAsRow(outline rows.Row, inList int) bool {
+	if x.settings.Template.isSet() {
+		return x.expectedColumns(gjson.Parse(outline.JSON())) >= max(inList, 1)
+	}
+	found, err := x.detect(outline)
+	// isTurn has accepted a list of messages, so a list under that name holds chats.
+	return err == nil && !(inList > 0 && containsFold(turnListNames, found[0].columns[0]) && len(found[0].columns) == 1)
+}
+
+func (x *decoder) expectedColumns(object gjson.Result) (n int) {
+	for key := range object.ForEach {
+		if slices.Contains(x.columns, key.Str) {
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,72 @@
+package rows
+
+import (
+	"bufio"
+	"bytes"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+)
+
+// lacksHeader reports whether the line that a layout takes for the header looks like the rows below it: in
+// some column it repeats a value, or is a number or a sentence as they are, and in none it is a name above those.
+func lacksHeader(head []byte, l layout) bool {
+	in := newRecordReader(bufio.NewReader(bytes.NewReader(head)), l.delimiter)
+	var header []string
+	var alike, repeats, other []int // rows, by column
+	rows := 0
+	for rows < sniffRecords {
+		record, err := in.next()
+		if err != nil {
+			break
+		} else if in.start < l.headerLine || filled(record) == 0 {
+			continue
+		} else if header == nil {
+			header = append(header, record...)
+			alike, repeats, other = make([]int, len(record)), make([]int, len(record)), make([]int, len(record))
+			continue
+		}
+		rows++
+		for i, cell := range record[:min(len(record), len(header))] {
+			switch name, kind := strings.TrimSpace(header[i]), cellKindOf(cell); {
+			case name == "":
+			case name == strings.TrimSpace(cell):
+				repeats[i]++
+			case kind != wordCell && kind == cellKindOf(name):
+				alike[i]++
+			case kind != wordCell && cellKindOf(name) == wordCell:
+				other[i]++
+			}
+		}
+	}
+	numbered, resembles := true, false // pandas names columns 0, 1, ...
+	for i, name := range header {
+		if repeats[i] == 0 && 10*other[i] > 9*rows {
+			return false
+		}
+		numbered = numbered && (name == "" || name == strconv.Itoa(i) || header[0] == "" && name == strconv.Itoa(i-1))
+		resembles = resembles || repeats[i] > 0 || 2*alike[i] > rows
+	}
+	return resembles && !numbered
+}
+
+type cellKind int
+
+const (
+	wordCell   cellKind = iota // could name a column
+	numberCell                 // also a date
+	sentenceCell
+)
+
+func cellKindOf(cell string) cellKind {
+	const sentenceWords, sentenceRunes = 4, 8
+	cell = strings.TrimSpace(cell)
+	last, _ := utf8.DecodeLastRuneInString(cell)
+	switch wide := (len(cell) - utf8.RuneCountInString(cell)) / 2; { // Chinese and Japanese have no spaces
+	case strings.ContainsAny(cell, "0123456789") && strings.Trim(cell, "0123456789+-.,:/ ") == "":
+		return numberCell
+	case len(strings.Fields(cell)) >= sentenceWords || wide >= sentenceRunes || strings.ContainsRune(".?!。？！", last):
+		return sentenceCell
+	}
+	return wordCell
+}
