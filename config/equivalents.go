@@ -21,7 +21,7 @@ var equivalents = []struct{ names, advice string }{
 	{"val_size val_set_size test_size", "use data.holdout"},
 	{"dataset_text_field", "use data.text_key"},
 	{"max_length max_seq_length cutoff_len sequence_len block_size", "use data.sequence_length"},
-	{"packing sample_packing", "rows are always packed into sequences of data.sequence_length"},
+	{"packing sample_packing", "rows are always packed into sequences of data.sequence_length; data.whole_rows keeps rows of plain text from being cut"},
 	{"assistant_only_loss completion_only_loss train_on_inputs train_on_prompt", "use data.loss, which by default covers only the answers"},
 	{"system_prompt system_message default_system", "use data.system"},
 	{"chat_template_path", "use data.chat_template"},

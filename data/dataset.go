@@ -183,7 +183,7 @@ func (d *Dataset) decode(doc int32, visit func(text []byte, target bool)) {
 	from, to := d.window(doc)
 	for i := from; i < to; i++ {
 		token := d.file.token(doc, i)
-		if id := token &^ noLoss; id != d.EndOfText() || !d.file.examples && i < to-1 {
+		if id := token &^ noLoss; id != d.EndOfText() || d.file.onlyText() && (i < to-1 || d.file.continues(doc)) {
 			visit(d.encoder.TokenBytes(id), i > from && token&noLoss == 0)
 		}
 		if (i+1)%(residentBytes/4) == 0 {

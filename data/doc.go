@@ -7,7 +7,8 @@
 // into a token file, which is memory-mapped. A Dataset packs one split of that
 // file, and a Sampler selects the packs of a training step.
 //
-// Plain text is concatenated and cut at the sequence length. Examples, meaning
+// Plain text is concatenated and cut at the sequence length (cuts.go), unless
+// Settings.WholeRows packs it like examples (wholerows.go). Examples, meaning
 // chats and prompt/completion pairs, are packed whole and carry a loss mask.
 // With Settings.SharePrefixes they are grouped by long prefixes (prefixgroups.go),
 // planned once (treeplan.go) and read as prefix trees (trees.go). A chat is

@@ -10,7 +10,7 @@ import "iter"
 // all). A prompt that leaves no room in a sequence is skipped.
 func (d *Dataset) Exchanges() iter.Seq2[[]int32, []int32] {
 	return func(yield func(prompt, reply []int32) bool) {
-		if !d.file.examples {
+		if d.file.onlyText() {
 			return
 		}
 		for _, doc := range d.shuffledDocs(0) {

@@ -20,7 +20,7 @@ func (r QuestionReader) HeldOut(ctx context.Context, s Settings, d *Data) iter.S
 				}
 			}
 		}
-		if d.held == nil || !d.HeldOut.HasExamples() {
+		if d.held == nil || d.HeldOut.IsPlainText() {
 			return
 		}
 		err := d.eachHeldOut(ctx, s, func(c *corpus, doc *document) error {

@@ -10,7 +10,7 @@ import (
 )
 
 // Inspect writes a report for people: the size of each split and source, the first few
-// training documents of each source with their loss masks, and a histogram of lengths.
+// training documents of each source with their loss masks and cuts, and a histogram of lengths.
 func (d *Data) Inspect(w io.Writer, documents int) error {
 	if d.Prompts != nil {
 		return d.Prompts.inspect(w, documents)
@@ -41,15 +41,15 @@ func (d *Data) Inspect(w io.Writer, documents int) error {
 		}
 		for k, left := 0, documents; k < len(docs) && left > 0; k += rules.copies {
 			doc := docs[k]
-			if d.file.isLaterPiece(doc) {
+			if d.file.isContinuation(doc) {
 				continue
 			}
 			for left--; next <= doc; next++ {
-				if !d.file.isLaterPiece(next) {
+				if !d.file.isContinuation(next) {
 					number++
 				}
 			}
-			fmt.Fprintf(&b, "\n%s %d%s, %s:\n", shown.noun(), number, of, text.Count(int(d.file.length(doc)), "token"))
+			fmt.Fprintf(&b, "\n%s %d%s, %s:\n", shown.noun(), number, of, text.Count(int(d.file.storedEntry(doc).tokens), "token"))
 			shown.writeMask(&b, doc)
 		}
 	}
@@ -82,15 +82,23 @@ func (d *Dataset) describe() string {
 	if d.laterPieces > 0 {
 		line += fmt.Sprintf("\n  chats that exceed a sequence are split, and repeat their history %s; a longer data.sequence_length saves that", text.Count(d.laterPieces, "time"))
 	}
-	return line
+	return line + d.describeCuts()
 }
 
 // writeMask prints a document as runs of tokens that are treated the same, and where its
-// branches start.
+// branches start or it is first cut.
 func (d *Dataset) writeMask(b *strings.Builder, doc int32) {
 	const edge = 48 // tokens shown at each end of a long run
 	length := d.file.length(doc)
 	first, end := d.window(doc)
+	tree, piece, branch := d.file.branches(doc), doc, int64(1)
+	cut, cutLine := int64(-1), ""
+	if d.file.isText(doc) {
+		c := d.cutsOf(doc)
+		if length, end, tree.tokens = c.tokens, c.tokens, c.tokens; c.count() > 0 {
+			cut, cutLine = c.first, d.describeCut(c)
+		}
+	}
 	trained, width := "trained", 7
 	var rejected leaf
 	if d.file.pairs {
@@ -115,7 +123,6 @@ func (d *Dataset) writeMask(b *strings.Builder, doc int32) {
 		}
 		return decoded
 	}
-	tree, piece, branch := d.file.branches(doc), doc, int64(1)
 	for from, to := int64(0), int64(0); from < length; from = to {
 		if f := tree.start(branch); f.at == from {
 			where := ""
@@ -126,8 +133,11 @@ func (d *Dataset) writeMask(b *strings.Builder, doc int32) {
 			fmt.Fprintf(b, "  back to the first %s of the context%s\n", text.Count(int(f.depth), "token"), where)
 			branch++
 		}
+		if from == cut {
+			fmt.Fprintf(b, "  %s\n", cutLine)
+		}
 		run := label(from)
-		for to < tree.start(branch).at && label(to) == run {
+		for to < tree.start(branch).at && label(to) == run && (to == from || to != cut) {
 			to++
 		}
 		if run == "" {
@@ -147,14 +157,14 @@ func (t *tokenFile) writeHistogram(b *strings.Builder) {
 	const barWidth = 40
 	bucket := func(length int64) int { return bits.Len64(uint64(length - 1)) }
 	var counts [64]int
-	shortest, longest, peak := t.length(0), t.length(0), 0
+	shortest, longest, peak := t.storedEntry(0).tokens, t.storedEntry(0).tokens, 0
 	tokens, documents := int64(t.tokens), t.documents
 	for doc := range int32(t.documents) {
-		if t.isLaterPiece(doc) {
+		if t.isContinuation(doc) {
 			documents--
 			continue
 		}
-		n := t.length(doc)
+		n := t.storedEntry(doc).tokens
 		tokens -= 2 * t.branches(doc).forks
 		counts[bucket(n)]++
 		shortest, longest, peak = min(shortest, n), max(longest, n), max(peak, counts[bucket(n)])

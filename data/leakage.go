@@ -48,6 +48,7 @@ type turn struct {
 	whole  uint64 // the prompt and the answer
 	system uint64 // zero if there is no system message
 	answer int    // bytes
+	calls  bool   // the answer calls a tool
 }
 
 // turns yields a turn for each answer of a pair or chat that is trained on.
@@ -64,7 +65,7 @@ func (d *document) turns(yield func(turn) bool) {
 			}
 		}
 		h = h.with(prompt)
-		yield(turn{h.sum, h.with(d.text).sum, system.sum, len(d.text)})
+		yield(turn{h.sum, h.with(d.text).sum, system.sum, len(d.text), false})
 		return
 	}
 	for _, m := range d.chat.Messages {
@@ -72,16 +73,16 @@ func (d *document) turns(yield func(turn) bool) {
 			system = system.with(m.Content)
 			continue
 		}
-		prompt := h.sum
+		prompt, calls := h.sum, false
 		h = h.with(m.Content)
 		for _, f := range m.Extra {
 			if f.Name == "tool_calls" {
 				for _, call := range gjson.Get(f.JSON, "#.function").Array() {
-					h = h.with(call.Get("name").Str).with(call.Get("arguments|@ugly").Raw)
+					h, calls = h.with(call.Get("name").Str).with(call.Get("arguments|@ugly").Raw), true
 				}
 			}
 		}
-		if m.Role == chat.Assistant && !m.NoLoss && !yield(turn{prompt, h.sum, system.sum, len(m.Content)}) {
+		if m.Role == chat.Assistant && !m.NoLoss && !yield(turn{prompt, h.sum, system.sum, len(m.Content), calls}) {
 			return
 		}
 	}
@@ -144,6 +145,7 @@ func (s *contentSet) has(c content) bool {
 type TaskRows struct {
 	Path           []string
 	Prompt, Answer string // templates; each that is empty is that of Settings.Template
+	HeldOut        bool   // without a Path, the task has the held-out rows
 }
 
 // taskIndex holds what identifies the rows of a task. The zero value has none.
@@ -151,6 +153,8 @@ type taskIndex struct {
 	files []file
 	rows  []taskRow
 	words map[uint64]bool // of all rows' contents
+
+	heldOut bool // the rows are the held-out ones, which a leakCheck collects
 }
 
 type taskRow struct {
@@ -164,7 +168,7 @@ const maxTaskRows = 200_000
 // indexTask reads the task's rows. It ignores errors, which loading the task reports.
 func indexTask(ctx context.Context, s Settings, task TaskRows, templateDir string, log func(string, ...any)) (x taskIndex) {
 	if len(task.Path) == 0 {
-		return x
+		return taskIndex{heldOut: task.HeldOut}
 	}
 	asTask := task.Settings(ctx, s)
 	asTask.Holdout, asTask.MaxBytes, asTask.BadRows = holdOutAll, 0, skipBadRows
@@ -205,7 +209,8 @@ func indexTask(ctx context.Context, s Settings, task TaskRows, templateDir strin
 }
 
 // taskContents returns the forms in which training could contain a task's row: its prompt
-// with any answer, or all of it as plain text.
+// with any answer, or all of it as plain text. A task also scores a chat's earlier tool calls,
+// so their prompts count too.
 func (d *document) taskContents() []content {
 	var joined wordHash
 	joined.write(d.prompt)
@@ -216,6 +221,11 @@ func (d *document) taskContents() []content {
 	contents := []content{t.question(), {t.whole, t.system}}
 	if d.kind == promptCompletion {
 		contents = append(contents, content{words: joined.with(d.text).sum})
+	}
+	for earlier := range d.turns {
+		if earlier.calls && earlier != t {
+			contents = append(contents, earlier.question())
+		}
 	}
 	return contents
 }
@@ -247,14 +257,17 @@ func (l *leakCheck) add(d *document, held bool) {
 	case d.kind == plainText:
 		row.words, l.text = l.text.with(d.text).sum, wordHash{}
 	case held:
-		row = d.lastTurn().row()
+		if row = d.lastTurn().row(); l.task.heldOut && row.words != 0 && len(l.task.rows) < maxTaskRows {
+			l.task.rows = append(l.task.rows, taskRow{d.row.Where(), d.taskContents()})
+		}
 	default:
 		for t := range d.turns {
-			if row.words != 0 && l.earlierTurns < maxEarlierTurns {
+			remembered := row.words == 0 || l.earlierTurns < maxEarlierTurns
+			if row.words != 0 && remembered {
 				l.trained.add(row)
 				l.earlierTurns++
 			}
-			if row = t.row(); l.task.words[t.question().words] {
+			if row = t.row(); l.task.heldOut && remembered || l.task.words[t.question().words] {
 				l.trained.add(t.question())
 			}
 		}
@@ -273,11 +286,13 @@ func (l *leakCheck) add(d *document, held bool) {
 // leaks is the result of a leakCheck.
 type leaks struct {
 	heldOut, task int
+	taskRows      int // that were looked for
 	firstTaskRow  string
 }
 
 func (l *leakCheck) finish() (found leaks) {
 	l.trained.sort()
+	found.taskRows = len(l.task.rows)
 	for _, chunk := range l.held {
 		for _, row := range chunk {
 			if l.trained.has(row) {
@@ -295,7 +310,7 @@ func (l *leakCheck) finish() (found leaks) {
 
 // reportLeaks logs and records what the last scan found.
 func (c *corpus) reportLeaks() {
-	c.stats.LeakedHeldOut, c.stats.TaskRows, c.stats.LeakedTask = c.leaks.heldOut, len(c.task.rows), c.leaks.task
+	c.stats.LeakedHeldOut, c.stats.TaskRows, c.stats.LeakedTask = c.leaks.heldOut, c.leaks.taskRows, c.leaks.task
 	trainedOn := func(n, of int, noun string) string {
 		verb := map[bool]string{true: "is", false: "are"}[n == 1]
 		return fmt.Sprintf("%d of %s %s trained on", n, text.Count(of, noun), verb)
@@ -305,9 +320,22 @@ func (c *corpus) reportLeaks() {
 	} else if n > 0 {
 		c.log("warning: %s as a near-duplicate or as the start of a longer chat, "+text.Leaked+"; remove the repeats, or set data.validation", trainedOn(n, c.heldDocs, "held-out row"))
 	}
-	if n := c.leaks.task; n > 0 {
-		c.log("warning: %s (the first is %s), so the accuracy is too high; remove the rows of train.task.path from data.path", trainedOn(n, len(c.task.rows), "task row"), c.leaks.firstTaskRow)
+	if n := c.leaks.task; n > 0 && c.task.heldOut {
+		c.log("warning: train.task.held_out: the prompt of %d of %s is trained on (the first is %s), so the accuracy is too high; %s",
+			n, text.Count(c.leaks.taskRows, "held-out row"), c.leaks.firstTaskRow, c.fixForLeakedPrompts())
+	} else if n > 0 {
+		c.log("warning: %s (the first is %s), so the accuracy is too high; remove the rows of train.task.path from data.path", trainedOn(n, c.leaks.taskRows, "task row"), c.leaks.firstTaskRow)
 	}
+}
+
+func (c *corpus) fixForLeakedPrompts() string {
+	switch {
+	case len(c.settings.Validation) > 0:
+		return "remove the prompts of data.validation from data.path"
+	case c.settings.HoldoutBy == HoldoutByPrompt || c.settings.hasPairs():
+		return "remove the repeats, or set train.task.path"
+	}
+	return "set data.holdout_by to prompt"
 }
 
 // withoutTaskFiles removes the task's files, unless that leaves nothing to train on but

@@ -17,7 +17,7 @@ func (d *Dataset) Lengths() iter.Seq[int64] {
 			if e.forks > 0 {
 				e.tokens = min(e.tokens, 2*d.file.positions(doc, e))
 			}
-			for ; !d.file.pairs && e.branch == plainMark && e.tokens > textPart; e.tokens -= textPart {
+			for ; !d.file.onlyText() && d.file.isText(doc) && e.tokens > textPart; e.tokens -= textPart {
 				if !yield(textPart) {
 					return
 				}
@@ -29,6 +29,6 @@ func (d *Dataset) Lengths() iter.Seq[int64] {
 	}
 }
 
-// HasExamples reports whether the documents are chats or prompt/completion pairs, which
-// are packed whole, rather than only plain text.
+// HasExamples reports whether the documents are packed whole: as chats and prompt/completion pairs
+// are, and plain text beside them or with Settings.WholeRows.
 func (d *Dataset) HasExamples() bool { return d.file.examples }

@@ -103,6 +103,7 @@ type Stats struct {
 	LeakedTask    int `json:"leaked_task_rows,omitempty"`     // those whose prompt occurs in training
 
 	PlainPrompts bool `json:"plain_prompts,omitempty"` // some prompts with answers are not chats
+	TextRows     int  `json:"text_rows,omitempty"`     // documents that are rows of plain text
 }
 
 // Prepare reads, splits and tokenizes the files of s, or finds their tokens in
@@ -226,6 +227,7 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 		return nil, err
 	}
 	docs.reportLeaks()
+	docs.noteUnusedHoldoutBy()
 	scanned := time.Now()
 	file, cached, err := c.tokens(ctx, b)
 	if err != nil {
@@ -247,13 +249,22 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 		return nil, errors.Join(err, d.Close())
 	}
 	d.findings.Sources = d.measureSources(docs.settings.Sources, c.log)
+	if docs.threshold == holdOutAll {
+		d.warnOfCutRows(d.HeldOut, c.log)
+	} else {
+		d.warnOfCutRows(d.Train, c.log)
+	}
 	return d, nil
 }
 
 // divide creates the two datasets and the fingerprint.
 func (d *Data) divide(s Settings, e documentEncoder, heldOut bitset) (omitted omissions, err error) {
 	d.settings = new(s)
-	if (len(s.Sources) > 0 || d.file.forked) && d.file.examples && !d.file.pairs {
+	if s.WholeRows && d.file.onlyText() {
+		d.file.presentAsExamples()
+		s.SharePrefixes, s.LongRows = false, "" // neither applies to plain text
+	}
+	if (len(s.Sources) > 0 || d.file.forked || d.file.wholeText) && d.file.examples && !d.file.pairs {
 		if err := d.file.cutLong(s.SequenceLength); err != nil {
 			return omitted, err
 		}
@@ -283,7 +294,7 @@ func (d *Data) divide(s Settings, e documentEncoder, heldOut bitset) (omitted om
 		}
 	}
 	if m.writeSalt(h); d.file.examples {
-		fmt.Fprint(h, s.LongRows == dropLongRows)
+		fmt.Fprint(h, s.LongRows == dropLongRows) // also distinguishes whole rows from the same file's stream
 		if s.SharePrefixes {
 			fmt.Fprint(h, " prefix trees 1") // a change to the grouping or the plan needs a new number
 		}
@@ -317,6 +328,8 @@ func (d *Data) report(o omissions, log func(string, ...any)) {
 	warn("dropped", o.tooLong, long)
 	if d.file.pairs {
 		warn("dropped", o.noTargets, "an answer is empty, or both are identical")
+	} else if d.file.wholeText {
+		warn("dropped", o.noTargets, "the text is empty")
 	} else {
 		warn("dropped", o.noTargets, "no assistant message or completion")
 	}
@@ -345,9 +358,9 @@ func (d *Data) checkTargets(docs *corpus, o omissions) error {
 		return fmt.Errorf("data.sequence_length: too few examples fit in %d tokens; raise it (the longest has %d)", d.Train.length, longest)
 	case (noTraining || evalOnly) && d.file.pairs:
 		return errors.New("data.path: no preference pair has two different answers that are not empty")
-	case noTraining && d.file.examples:
+	case noTraining && !d.file.onlyText():
 		return fmt.Errorf("%w; %s", errNoReplies, chat.RewardHint)
-	case evalOnly && d.file.examples:
+	case evalOnly && !d.file.onlyText():
 		return errNoReplies
 	case noTraining || evalOnly:
 		return fmt.Errorf("data.path: there is no text to predict: no document has more than one token (documents: %d)", d.Stats.Documents)

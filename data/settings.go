@@ -30,6 +30,8 @@ const (
 	// TokenizerTrain stands in Settings.Tokenizer for one that is trained on
 	// the training split.
 	TokenizerTrain = "train"
+	// HoldoutByPrompt is the value of Settings.HoldoutBy that keeps equal prompts in one split.
+	HoldoutByPrompt = "prompt"
 )
 
 // The values of ChatRendering, Loss, LongRows and BadRows other than their defaults.
@@ -60,8 +62,10 @@ type Settings struct {
 	Include        []string `yaml:"include" help:"File name patterns to read inside directories; empty selects the usual extensions of the format."`
 	MaxBytes       int64    `yaml:"max_bytes" default:"0" min:"0" help:"Read whole documents of path, in order, up to this many bytes of text; 0 reads all."`
 	Holdout        float64  `yaml:"holdout" default:"0.02" help:"Fraction of the documents held out for validation, below 1; 0 trains without validation."`
+	HoldoutBy      string   `yaml:"holdout_by" default:"row" enum:"row,prompt" help:"What holdout draws: row keeps only identical rows in one split, and prompt all rows with the same prompt. Preference pairs and GRPO's rows are always split by prompt."`
 	Seed           int64    `yaml:"seed" default:"0" help:"Seed for the held-out split and for shuffling."`
 	SequenceLength int      `yaml:"sequence_length" default:"512" min:"2" help:"Tokens per packed sequence."`
+	WholeRows      bool     `yaml:"whole_rows" default:"false" help:"Pack plain text like examples: a row or file that fits a sequence is never cut, and a longer one is split. Otherwise the text is joined and cut at every sequence boundary."`
 	SharePrefixes  bool     `yaml:"share_prefixes" default:"false" help:"Compute a prefix that chats or prompt/completion pairs have in common, such as a system prompt, once per sequence. Each example keeps its loss and gradient, but a step holds more examples and an epoch has fewer steps."`
 	Tokenizer      string   `yaml:"tokenizer" default:"model" help:"model uses the model's tokenizer; train trains one on the training split; anything else is the path of a tokenizer.json."`
 	VocabSize      int      `yaml:"vocab_size" default:"4096" min:"257" help:"Vocabulary size for tokenizer: train, including the end-of-text token."`
@@ -115,6 +119,7 @@ func (s Settings) checkPrompts(bad func(key, format string, args ...any)) {
 		{"template.text", s.Template.Text != ""},
 		{"chat_rendering", s.ChatRendering == wholeChats},
 		{"loss", s.Loss == lossOnAll},
+		{"whole_rows", s.WholeRows},
 		{"tokenizer", s.Tokenizer == TokenizerTrain},
 	} {
 		if setting.set {

@@ -89,7 +89,7 @@ func TestSourcesMixChatsTemplatesAndText(t *testing.T) {
 		}
 		var shown strings.Builder
 		must(t, d.Inspect(&shown, 2))
-		for _, part := range []string{"90         0             270  22.3%  qa.csv, 3 times", "example 2 of source 1, 7 tokens:\n  masked      4  \"q01:\"", "example 1 of source 2, 64 tokens"} {
+		for _, part := range []string{"90         0             270  22.3%  qa.csv, 3 times", "example 2 of source 1, 7 tokens:\n  masked      4  \"q01:\"", "example 1 of source 2, 901 tokens"} {
 			if !strings.Contains(shown.String(), part) {
 				t.Errorf("missing %q in:\n%s", part, &shown)
 			}

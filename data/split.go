@@ -79,8 +79,8 @@ type digestOf struct {
 }
 
 // scan validates, hashes and splits all documents. Each draws a number from its
-// contents and the seed, so it stays in its split when other documents are added
-// or removed, and duplicates stay together.
+// contents, or its prompt, and the seed, so it stays in its split when other documents
+// are added or removed, and duplicates stay together.
 func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	if err := c.drawSamples(ctx); err != nil {
 		return err
@@ -93,6 +93,10 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	digest.Write(of.prefix)
 	holdsOut := c.threshold > 0 || slices.ContainsFunc(c.files, func(f file) bool { return f.validation || f.tailAt > 0 })
 	check := &leakCheck{task: c.task, active: c.threshold != holdOutAll && (holdsOut || c.task.rows != nil)}
+	var common openings
+	if c.splitsByPrompt() {
+		common = c.findOpenings(ctx)
+	}
 	var missing [256]bool
 	for _, b := range c.missingBytes {
 		missing[b] = true
@@ -119,7 +123,13 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 		if c.stats.Documents == math.MaxInt32 {
 			return errors.New("data.path: more than 2^31-1 documents; set data.max_bytes")
 		}
-		draw := unit(key(uint64(c.settings.Seed), useHoldout, d.splitKey))
+		splitKey := d.splitKey
+		if common != nil {
+			if prompt, ok := common.promptKey(d); ok {
+				splitKey = prompt
+			}
+		}
+		draw := unit(key(uint64(c.settings.Seed), useHoldout, splitKey))
 		if size > 0 {
 			c.lowest = min(c.lowest, draw)
 		}
@@ -140,6 +150,8 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 		if d.kind == conversation {
 			c.chats = true
 			c.summarizeReplies(d, held)
+		} else if d.kind == plainText && d.row.JSON() != "" {
+			c.stats.TextRows++
 		}
 		c.chats = c.chats || d.generatedChat
 		c.stats.PlainPrompts = c.stats.PlainPrompts || d.kind == promptCompletion && !d.generatedChat && !d.file.validation
@@ -203,7 +215,11 @@ func (c *corpus) split(ctx context.Context, of digestOf) error {
 		c.log("data: "+text.HoldingOut+" %d of %d rows", c.heldDocs, c.stats.Documents)
 		return nil
 	}
-	c.log("warning: there is only one distinct row, so nothing is held out")
+	if c.splitsByPrompt() && c.examples {
+		c.log("warning: there is only one distinct prompt, so nothing is held out; set data.holdout_by to row")
+	} else {
+		c.log("warning: there is only one distinct row, so nothing is held out")
+	}
 	c.threshold = 0
 	return c.scan(ctx, of)
 }

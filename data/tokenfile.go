@@ -169,6 +169,8 @@ type tokenFile struct {
 
 	origins []int32     // by document, the stored one that it is a piece of; nil unless cutLong cut any
 	pieces  []treePiece // by document; nil unless it split a tree
+
+	wholeText bool // see presentAsExamples
 }
 
 // stored returns a document's number in the index.
@@ -266,7 +268,11 @@ func (t *tokenFile) release() {
 func (t *tokenFile) storedEntry(doc int32) entry {
 	le, b := binary.LittleEndian, t.index[int(t.stored(doc))*indexEntry:]
 	size := le.Uint64(b[8:])
-	return entry{int64(le.Uint64(b)), int64(size & (1<<sizeBits - 1)), int64(le.Uint32(b[16:])), int64(le.Uint32(b[20:])), int64(size >> sizeBits)}
+	e := entry{int64(le.Uint64(b)), int64(size & (1<<sizeBits - 1)), int64(le.Uint32(b[16:])), int64(le.Uint32(b[20:])), int64(size >> sizeBits)}
+	if t.wholeText {
+		e.first, e.branch = min(e.tokens-1, 1), plainMark
+	}
+	return e
 }
 
 func (t *tokenFile) entry(doc int32) entry {

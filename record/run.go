@@ -104,7 +104,7 @@ type Data struct {
 	MarkedWrongRows int `json:"marked_wrong_rows,omitempty"` // left out because their label is false
 
 	LeakedHeldOutRows int `json:"leaked_held_out_rows,omitempty"` // held-out documents that also occur in training
-	TaskRows          int `json:"task_rows,omitempty"`            // in the task's files, before sampling
+	TaskRows          int `json:"task_rows,omitempty"`            // in the task's files, or held out for it; before sampling
 	LeakedTaskRows    int `json:"leaked_task_rows,omitempty"`     // those whose prompt occurs in training
 
 	Sources *[]DataSource `json:"sources,omitempty"` // of data.sources; a pointer keeps Data comparable

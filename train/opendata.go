@@ -18,7 +18,7 @@ func (w Work) OpenData(ctx context.Context, cfg model.Config, tok *tokenizer.Tok
 	task := w.Train.Task
 	return data.Open(ctx, w.Train.withRowLayout(w.Data).ForRecurrentModel(cfg.Recurrent()), data.Options{
 		Tokenizer: tok, Vocab: cfg.Vocab, Index: w.DataIndex, Log: log,
-		Task: data.TaskRows{Path: task.Path, Prompt: task.Prompt, Answer: task.Answer},
+		Task: data.TaskRows{Path: task.Path, Prompt: task.Prompt, Answer: task.Answer, HeldOut: task.HeldOut},
 	})
 }
 

@@ -16,7 +16,7 @@ func (r *Run) exportRowRecord(x *checkpoint.Export) {
 	x.TokenizerConfig = map[string]any{rowrecord.Key: nil}
 	rows, task := rowrecord.Of(r.Work.Data), r.Work.Train.Task
 	rows.Scoring = rowrecord.ScoringOf(task.AnswerMarker, task.AnswerPattern, task.Aliases)
-	if rows.Plain = r.Data.Stats.PlainPrompts; rows.Chat || rows.Plain || rows.Settings != nil || rows.CompletionLength > 0 || rows.Scoring != (rowrecord.Scoring{}) {
+	if rows.Plain = r.Data.Stats.PlainPrompts; rows.Chat || rows.Plain || rows.Settings != nil || rows.CompletionLength > 0 || rows.WholeRows || rows.Scoring != (rowrecord.Scoring{}) {
 		x.TokenizerConfig[rowrecord.Key] = rows
 	}
 	if r.thinking.mixed {

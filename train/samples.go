@@ -115,7 +115,7 @@ func (s *sampleSet) choose(w Work, thinking thinkingMode, log func(string, ...an
 		log("train.sample.held_out is %d, but the held-out data has only %s", s.HeldOut, Number(len(s.heldOut), "distinct prompt"))
 	case set.Packs() == 0:
 		log("%s without held-out data; set data.holdout or data.validation", noEffect)
-	case !set.HasExamples():
+	case set.IsPlainText():
 		log("%s on plain text, which has no prompts; set train.sample.prompts instead", noEffect)
 	case w.Data.Loss == "all":
 		log("%s with data.loss: all, which does not separate prompts from replies; run gofsdp generate --input on the export instead", noEffect)

@@ -18,5 +18,6 @@ const (
 	HoldingOut = "holding out"
 	TooLong    = "longer than data.sequence_length"
 	Leaked     = "so the held-out loss is too low"
+	CutRows    = "fit a sequence but are cut in two"
 	OnlyColumn = "only column "
 )

@@ -22,6 +22,9 @@ type Record struct {
 	Settings []string `json:"settings,omitempty"`
 	// CompletionLength is train.grpo.max_completion_length if the rows were prompts, or else 0.
 	CompletionLength int `json:"max_completion_length,omitempty"`
+	// WholeRows is data.whole_rows. With it, SequenceLength is the run's, up to which rows were not cut.
+	WholeRows      bool `json:"whole_rows,omitempty"`
+	SequenceLength int  `json:"sequence_length,omitempty"`
 	Scoring
 }
 
@@ -74,7 +77,9 @@ func Fields(s *data.Settings) []Field {
 
 // Of returns the record of a run's settings, without Plain, which depends on the rows.
 func Of(s data.Settings) (r Record) {
-	r.CompletionLength = s.CompletionLength
+	if r.CompletionLength = s.CompletionLength; s.WholeRows {
+		r.WholeRows, r.SequenceLength = true, s.SequenceLength
+	}
 	for i := range max(len(s.Sources), 1) {
 		own := s
 		if len(s.Sources) > 0 {

@@ -39,8 +39,15 @@ func (r *run) taskClaim() Claim {
 	leaked, note := leakage(r.Data.LeakedTaskRows, r.Data.TaskRows, "task row")
 	unleak := "Remove the task's rows from data.path"
 	if onHeldOut {
-		leaked, note = leakage(r.Data.LeakedHeldOutRows, int(orZero(r.Data.HeldOutDocuments)), "held-out row")
-		unleak = "Remove the held-out rows and their repeats from data.path"
+		leaked, note = leakage(r.Data.LeakedTaskRows, r.Data.TaskRows, "held-out prompt")
+		// An older record counts only the rows that were trained with the same answer.
+		if share, rowsNote := leakage(r.Data.LeakedHeldOutRows, int(orZero(r.Data.HeldOutDocuments)), "held-out row"); share > leaked {
+			leaked, note = share, rowsNote
+		}
+		unleak = "Remove the held-out prompts from data.path"
+		if cmp.Or(r.config["data.validation"], "[]") == "[]" && r.config["data.holdout_by"] != "prompt" {
+			unleak = "Set data.holdout_by to prompt"
+		}
 	}
 	evidence, objection := judgeAccuracy(t, leaked)
 	if t.Graded != nil {

@@ -70,6 +70,10 @@ func TestClaimsRestOnReplies(t *testing.T) {
 			f.config += "  task: {held_out: true}\n"
 			f.Data.LeakedHeldOutRows, f.Data.HeldOutDocuments = 30, record.Known[int64](100)
 		}, notShown, notShown, "included 30 of 100 held-out rows"},
+		"leaked held-out prompts": {func(f *fixture) {
+			f.config += "  task: {held_out: true}\n"
+			f.Data.LeakedTaskRows, f.Data.TaskRows = 30, 100
+		}, shown, notShown, "included 30 of 100 held-out prompts"},
 		"equal samples":     {samplesAnswered("a", "a", "a", "a"), notShown, notTested, `4 of 4 replies are "a"`},
 		"different samples": {samplesAnswered("a", "a", "c", "a"), shown, notTested, "Loss on"},
 	} {

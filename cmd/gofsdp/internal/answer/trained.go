@@ -19,6 +19,7 @@ import (
 
 const (
 	chatKey           = "data.template.chat"
+	wholeRowsKey      = "data.whole_rows"
 	defaultLossLength = 512 // of train.Inference.Loss
 )
 
@@ -85,7 +86,7 @@ func (in Input) findRun(ctx context.Context, name string, record rowrecord.Recor
 		return nil, ""
 	}
 	run.Data, _ = run.Train.DataSettings(run.Data) // checked above
-	if own := rowrecord.Of(run.Data); base == "model" || base == "adapter" || recorded && own.Chat == record.Chat && slices.Equal(own.Settings, record.Settings) {
+	if own := rowrecord.Of(run.Data); base == "model" || base == "adapter" || recorded && own.Chat == record.Chat && own.WholeRows == record.WholeRows && slices.Equal(own.Settings, record.Settings) {
 		return &run, file
 	}
 	return nil, ""
@@ -115,6 +116,19 @@ func (in Input) followChat(chat bool) (followed []string) {
 	return []string{chatKey + "=true"}
 }
 
+// followWholeRows keeps the rows whole that training did. Shorter sequences than the run's would split some.
+func (in Input) followWholeRows(followed *[]string, run rowrecord.Record) {
+	if !in.ForLoss || !run.WholeRows {
+		return
+	}
+	if !in.isExplicit(wholeRowsKey) {
+		inherit(followed, wholeRowsKey, &in.Rows.WholeRows, true)
+	}
+	if in.Rows.WholeRows && run.SequenceLength > defaultLossLength {
+		inherit(followed, "data.sequence_length", &in.Rows.SequenceLength, run.SequenceLength)
+	}
+}
+
 // followRecord serves a model outside its run directory.
 func (in Input) followRecord(ctx context.Context, record rowrecord.Record) (followed []string) {
 	var lacking []string
@@ -131,6 +145,7 @@ func (in Input) followRecord(ctx context.Context, record rowrecord.Record) (foll
 			strings.Join(lacking, ", "))
 	}
 	followed = in.followChat(record.Chat)
+	in.followWholeRows(&followed, record)
 	if in.Task != nil && !slices.Contains(in.Rows.ReadingOf(ctx, in.Rows.Path, in.Rows.Format, false).Columns, "choices") {
 		in.followScoring(&followed, record.Scoring)
 		inherit(&followed, "train.grpo.max_completion_length", &in.Task.MaxNewTokens, record.CompletionLength)
@@ -179,6 +194,7 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 			inherit(&followed, "data.sequence_length", &rows.SequenceLength, run.Data.SequenceLength)
 		}
 	}
+	in.followWholeRows(&followed, rowrecord.Of(run.Data))
 	if in.Task != nil && isTask {
 		inherit(&followed, "train.task.limit", &in.Task.Limit, task.Limit)
 	}

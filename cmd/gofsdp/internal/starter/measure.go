@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
@@ -73,7 +74,8 @@ func (r *reader) logOnce(format string, args ...any) {
 // logUnsized also drops the lines that depend on settings that are not chosen yet.
 func (r *reader) logUnsized(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
-	if !strings.Contains(line, text.TooLong) && !strings.Contains(line, text.HoldingOut) && !strings.Contains(line, text.Leaked) {
+	sized := []string{text.TooLong, text.HoldingOut, text.Leaked, text.CutRows}
+	if !slices.ContainsFunc(sized, func(phrase string) bool { return strings.Contains(line, phrase) }) {
 		r.logOnce("%s", line)
 	}
 }
@@ -115,24 +117,24 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	}
 	r.settings.SequenceLength = min(maxLength, m.Config.MaxPositions)
 	r.settings.SharePrefixes = c.cfg.Data.SharePrefixes || !c.fixed["data.share_prefixes"]
+	r.settings.WholeRows = false // the survey needs the lengths of documents, not of their pieces
 	d, err := c.openWithTemplates(ctx, r)
 	if err != nil {
 		return s, err
 	}
 	s = newSurvey(d, m.Config.MaxPositions, c.fixedSchedule())
+	r.settings.WholeRows = c.chooseWholeRows(&s, d, m.Config.MaxPositions)
 	if c.fixed["data.sequence_length"] {
 		s.length, s.minLength = c.cfg.Data.SequenceLength, c.cfg.Data.SequenceLength
 	} else if s.supervised() {
 		s.length = max(s.length, min(c.taskLength(ctx, r.settings, d), m.Config.MaxPositions))
 	}
-	if !c.fixed["data.holdout"] {
-		r.settings.Holdout = s.holdout()
-	}
-	if err := d.Close(); err != nil {
+	prompts, err := c.countPrompts(ctx, d)
+	if err := cmp.Or(err, d.Close()); err != nil {
 		return s, err
 	}
 	s.estimated = r.scratch != ""
-	if d, err = r.pack(ctx, &s); err != nil {
+	if d, err = c.splitAndPack(ctx, r, &s, prompts); err != nil {
 		return s, err
 	}
 	if c.data = d; s.supervised() || !s.pairs && c.cfg.Train.ExamplesPerStep > 0 {
@@ -151,7 +153,7 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 		sampled.Train.Objective = dpo
 	}
 	s.volume = autoplan.MeasureVolume(ctx, sampled, d)
-	if s.supervised() { // the saving depends on the run's sequence length
+	if s.supervised() && !d.Train.IsPlainText() { // the saving depends on the run's sequence length
 		c.set("data.share_prefixes", true, "computes a common prefix once per sequence; saves up to %.0f%% of the tokens", 100*s.prefix/(s.prefix+s.own))
 	} else if s.pairs {
 		saving := 100 * float64(d.Train.SavedTokens()) / float64(d.Train.Tokens())

@@ -21,7 +21,7 @@ const (
 
 // survey is the size of a dataset.
 type survey struct {
-	examples  bool // chats or pairs, rather than plain text
+	examples  bool // chats, pairs or whole rows, rather than a stream of text
 	pairs     bool // preference pairs, which are examples too
 	estimated bool // measured with a stand-in for a template
 	documents int
@@ -78,10 +78,7 @@ func surveyOf(lengths []int64, examples bool, maxPositions int) survey {
 	for _, length := range lengths {
 		s.tokens += length
 	}
-	// A few outliers must not set the memory of every step.
-	usual := lengths[n-1-max(n/100, min(n/20, 1))]
-	ordinary, _ := slices.BinarySearch(lengths, max(2*usual, packedLength)+1)
-	need := int(lengths[ordinary-1])
+	need := longestOrdinary(lengths)
 	if !examples { // a small corpus must still fill a few steps
 		need = int(min(int64(need), maxTextLength, s.tokens/(minBatch*minTextSteps)))
 	}
@@ -92,6 +89,15 @@ func surveyOf(lengths []int64, examples bool, maxPositions int) survey {
 	s.length = min(s.length, maxPositions, maxLength)
 	s.needed, s.minLength = need, s.length
 	return s
+}
+
+// longestOrdinary returns the last of the ascending lengths that is no outlier. A few outliers must not set
+// the memory of every step.
+func longestOrdinary(lengths []int64) int {
+	n := len(lengths)
+	usual := lengths[n-1-max(n/100, min(n/20, 1))]
+	ordinary, _ := slices.BinarySearch(lengths, max(2*usual, packedLength)+1)
+	return int(lengths[ordinary-1])
 }
 
 // growForPairs lengthens the sequences, which lowers the cost of a shared prefix and
@@ -114,6 +120,11 @@ func (s survey) holdout() float64 {
 	if !s.examples {
 		units = s.tokens / packedLength
 	}
+	return holdoutOf(units)
+}
+
+// holdoutOf returns the share to hold out of this many independent units.
+func holdoutOf(units int64) float64 {
 	switch {
 	case units < 500:
 		return 0.1
@@ -141,7 +152,7 @@ func (s survey) about() string {
 }
 
 func (s survey) lengthReason() string {
-	sizes := fmt.Sprintf("median %s%d, longest %[1]s%[3]d tokens", s.about(), s.lengths[s.documents/2], s.lengths[s.documents-1])
+	sizes := fmt.Sprintf("median %s%d, longest %[1]s%[3]d tokens", s.about(), s.lengths[s.documents/2], max(s.lengths[s.documents-1], int64(s.needed)))
 	switch {
 	case !s.examples:
 		return "text is packed and split to this length (" + sizes + ")"

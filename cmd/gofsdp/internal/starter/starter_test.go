@@ -324,7 +324,7 @@ func TestLeakageWarningIsLoggedOnce(t *testing.T) {
 		fmt.Fprintf(&rows, `{"prompt": "Ship %d?%s", "completion": "Pier 1."}`+"\n", i/4, strings.Repeat(" ", i%4))
 	}
 	writeFile(t, "rows.jsonl", rows.String())
-	_, err := New(t.Context(), Options{Model: "model", Data: []string{"rows.jsonl"}}, func(format string, args ...any) { fmt.Fprintf(&log, format+"\n", args...) })
+	_, err := New(t.Context(), Options{Model: "model", Data: []string{"rows.jsonl"}, Set: []string{"data.holdout_by=row"}}, func(format string, args ...any) { fmt.Fprintf(&log, format+"\n", args...) })
 	if err != nil || strings.Count(log.String(), "near-duplicate") != 1 {
 		t.Errorf("got %v, and:\n%s", err, &log)
 	}

@@ -160,7 +160,7 @@ func questionAndAnswer(columns []string) (question, answer string) {
 
 // describeFormat records whether the examples of d are chats.
 func (c *Config) describeFormat(r *reader, d *data.Data) {
-	if !d.Train.HasExamples() {
+	if d.Train.IsPlainText() {
 		return
 	}
 	template := r.settings.Template
