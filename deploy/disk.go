@@ -31,11 +31,11 @@ func (o Options) headBytes(w Workload) int64 {
 }
 
 func (o Options) headDisk(w Workload) resource.Quantity {
-	return diskRequest(o.HeadDisk, o.headBytes(w))
+	return diskRequest(o.HeadDisk, o.headBytes(w)+w.packageBytes())
 }
 
 func (o Options) workerDisk(w Workload) resource.Quantity {
-	return diskRequest(o.WorkerDisk, w.InputBytes)
+	return diskRequest(o.WorkerDisk, w.InputBytes+w.packageBytes())
 }
 
 // diskRequest returns a validated override, or the need in whole GiB.

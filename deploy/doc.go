@@ -21,6 +21,8 @@ type Workload struct {
 	StoragePath string
 	// RelativePaths are the model and data files expected in the working directory.
 	RelativePaths []string
+	// Pip are the lines of a requirements file, which Ray installs on every node before the job starts there.
+	Pip []string
 
 	// MetricsListen is the address of the launcher's Prometheus endpoint, or empty.
 	MetricsListen string

@@ -53,6 +53,7 @@ func (o *object) checkJob(w *Workload) {
 	o.checkLimits()
 	o.checkSubmissionMode()
 	o.checkRuntimeEnv()
+	o.checkPip()
 	o.checkEntrypoint()
 	o.checkShutdown()
 	o.checkResults(w)

@@ -51,6 +51,7 @@ type Manifest struct {
 type runtimeEnv struct {
 	WorkingDir string            `json:"working_dir,omitempty" yaml:"working_dir"`
 	EnvVars    map[string]string `json:"env_vars" yaml:"env_vars"`
+	Pip        any               `json:"pip,omitempty" yaml:"pip"` // a list, or a mapping with options
 }
 
 // Render returns the RayJob that runs a workload, for KubeRay 1.4.0 and later unless an
@@ -95,7 +96,7 @@ func newRayJob(w Workload, o Options) (*rayv1.RayJob, error) {
 		job.Spec.SubmissionMode = rayv1.InteractiveMode
 		job.Annotations = map[string]string{configAnnotation: w.Config}
 	} else {
-		env, err := encodeYAML(runtimeEnv{WorkingDir: o.packageURL(), EnvVars: map[string]string{
+		env, err := encodeYAML(runtimeEnv{WorkingDir: o.packageURL(), Pip: o.pip(w), EnvVars: map[string]string{
 			configVariable:             w.Config,
 			"RAY_JOB_STOP_WAIT_TIME_S": fmt.Sprint(w.graceSeconds()),
 		}})

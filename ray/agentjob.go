@@ -144,7 +144,7 @@ func (p *Placer) agentSpec(agent *agentJob) JobSpec {
 	env["RAY_JOB_STOP_WAIT_TIME_S"] = "1"
 	spec := JobSpec{
 		ID: agent.id, Entrypoint: p.Entrypoint,
-		RuntimeEnv: RuntimeEnv{WorkingDir: p.RuntimeEnv.WorkingDir, EnvVars: env},
+		RuntimeEnv: RuntimeEnv{WorkingDir: p.RuntimeEnv.WorkingDir, EnvVars: env, Other: p.RuntimeEnv.Other},
 		Resources:  map[string]float64{p.ownResource(): 1},
 	}
 	if d := agent.demand; d.resource == gpu {

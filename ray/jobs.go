@@ -1,9 +1,11 @@
 package ray
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
 	"net/http"
 	"net/url"
 )
@@ -25,6 +27,39 @@ type JobSpec struct {
 type RuntimeEnv struct {
 	WorkingDir string            `json:"working_dir,omitempty"` // URI of a zip archive
 	EnvVars    map[string]string `json:"env_vars,omitempty"`    // Ray expands $NAME in the values
+	// Other has the remaining fields by Ray's names, such as "pip" and "py_modules".
+	Other map[string]any `json:"-"`
+}
+
+// MarshalJSON writes the fields of Other beside the named ones.
+func (e RuntimeEnv) MarshalJSON() ([]byte, error) {
+	fields := map[string]any{}
+	maps.Copy(fields, e.Other)
+	if e.WorkingDir != "" {
+		fields["working_dir"] = e.WorkingDir
+	}
+	if len(e.EnvVars) > 0 {
+		fields["env_vars"] = e.EnvVars
+	}
+	return json.Marshal(fields)
+}
+
+// UnmarshalJSON keeps the fields without a name of their own in Other, which is nil if there are none.
+func (e *RuntimeEnv) UnmarshalJSON(text []byte) error {
+	type named RuntimeEnv // without this method
+	if err := cmp.Or(json.Unmarshal(text, (*named)(e)), json.Unmarshal(text, &e.Other)); err != nil {
+		return err
+	}
+	delete(e.Other, "working_dir")
+	if delete(e.Other, "env_vars"); len(e.Other) == 0 {
+		e.Other = nil
+	}
+	return nil
+}
+
+// installsPackages reports whether Ray runs an installer on a node before it starts the job there.
+func (e RuntimeEnv) installsPackages() bool {
+	return e.Other["pip"] != nil || e.Other["uv"] != nil || e.Other["conda"] != nil
 }
 
 // Status is a job's state.

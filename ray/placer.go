@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/redact"
+	"github.com/gofsdp/gofsdp/internal/base/thirdparty"
 	"github.com/gofsdp/gofsdp/launcher"
 )
 
@@ -30,6 +32,7 @@ type Placer struct {
 	Client     *Client
 	ID         string // prefix of the agents' submission IDs; must be unique in the cluster
 	Entrypoint string // shell command that starts an agent
+	// RuntimeEnv is that of every agent. Ray installs its packages while the agent's job is pending.
 	RuntimeEnv RuntimeEnv
 	// Device is the value of scaling.device: "cpu" reserves CPUs, and all but "auto" and ""
 	// reserve a GPU per rank. Those two reserve GPUs if the cluster has any, or has too
@@ -92,6 +95,7 @@ func (a *attempt) wait(ctx context.Context) error {
 	missing := "no response from the Ray dashboard at " + a.Client.Address
 	var printed string
 	var reported time.Time
+	var installing bool
 	for {
 		err := a.poll(ctx)
 		fatal, isFatal := errors.AsType[fatalError](err)
@@ -104,7 +108,7 @@ func (a *attempt) wait(ctx context.Context) error {
 		case code == http.StatusUnauthorized || code == http.StatusForbidden:
 			return exit.User(err)
 		default:
-			missing = err.Error()
+			missing, installing = err.Error(), errors.Is(err, errInstalling)
 			quiet := errors.Is(err, errNotStarted) && time.Since(a.submitted) < startTime
 			if !quiet && (missing != printed || time.Since(reported) >= reminderInterval) {
 				printed, reported = missing, time.Now()
@@ -117,12 +121,19 @@ func (a *attempt) wait(ctx context.Context) error {
 			if errors.Is(ctx.Err(), context.Canceled) {
 				return context.Cause(ctx)
 			}
+			if installing {
+				return fmt.Errorf("timed out waiting for nodes: %s; check that the workers reach the package index, or raise run.processes.start_within", missing)
+			}
 			return fmt.Errorf("timed out waiting for nodes: %s; add workers, change scaling.nodes and scaling.num_workers, or raise run.processes.start_within", missing)
 		}
 	}
 }
 
-var errNotStarted = errors.New("tasks or placement groups may be using the nodes, or the job's files are still being unpacked")
+// The reasons for which a job can be pending although a node is free.
+var (
+	errNotStarted = errors.New("tasks or placement groups may be using the nodes, or the job's files are still being unpacked")
+	errInstalling = errors.New("it first installs the job's packages on each node")
+)
 
 // poll submits the jobs that are due. It returns nil once the wait is over, and otherwise
 // what is missing.
@@ -158,7 +169,11 @@ func (a *attempt) poll(ctx context.Context) error {
 	if len(offer.free) < d.nodes {
 		return errors.New(offer.describe(d))
 	}
-	return fmt.Errorf("%s, but Ray has started %d: %w", d, started, errNotStarted)
+	reason := errNotStarted
+	if a.RuntimeEnv.installsPackages() {
+		reason = errInstalling
+	}
+	return fmt.Errorf("%s, but Ray has started %d: %w", d, started, reason)
 }
 
 // awaitPrevious returns nil once the last attempt's agents have ended. Ray lists a lost
@@ -184,6 +199,10 @@ func (a *attempt) refresh(ctx context.Context) (started int, ended bool, _ error
 		job, err := a.Client.jobDetails(ctx, agent.id)
 		if err != nil && statusCode(err) != http.StatusNotFound {
 			return 0, false, fmt.Errorf("querying Ray job %s: %w", agent.id, err)
+		}
+		// Ray has tried three times, so a restart would only hold the nodes for longer.
+		if cause, failed := thirdparty.RayInstallFailure(job.Message); failed {
+			return 0, false, fatalError{exit.User(fmt.Errorf("node %d: installing the job's packages failed: %s", i, redact.Text(cause)))}
 		}
 		switch agent.update(job); {
 		case job.Status == Running:

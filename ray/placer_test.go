@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/launcher"
 )
 
@@ -87,7 +88,8 @@ func TestNodeSelection(t *testing.T) {
 func TestWaitingAgentsAreDemand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, d, r := newPlacer(head)
-		p.RuntimeEnv = RuntimeEnv{"gcs://x.zip", map[string]string{"NCCL_DEBUG": "INFO"}}
+		other := map[string]any{"pip": map[string]any{"packages": []any{"a"}}, "py_modules": []any{"gcs://m.zip"}, "config": map[string]any{"setup_timeout_seconds": 60.0}}
+		p.RuntimeEnv = RuntimeEnv{"gcs://x.zip", map[string]string{"NCCL_DEBUG": "INFO"}, other}
 		time.AfterFunc(time.Minute, func() {
 			d.change(func() {
 				for _, job := range d.jobs { // an autoscaler
@@ -99,7 +101,7 @@ func TestWaitingAgentsAreDemand(t *testing.T) {
 		wantText(t, got, "run-a1-n0:0C4G run-a1-n1:0C4G")
 		wantText(t, status, "auto asks for GPUs", "waiting for nodes: need 2 nodes with 4 GPUs, found 0", "node 1: reserving 4 GPUs on run-a1-n1")
 		want := JobSpec{ID: "run-a1-n1", Entrypoint: "agent", GPUs: 4, Resources: resources{runResourcePrefix + "run": 1}, RuntimeEnv: RuntimeEnv{
-			"gcs://x.zip", map[string]string{"NCCL_DEBUG": "INFO", "JOIN": "t=1", "GOFSDP_RESERVED_GPUS": "4", "RAY_JOB_STOP_WAIT_TIME_S": "1"},
+			"gcs://x.zip", map[string]string{"NCCL_DEBUG": "INFO", "JOIN": "t=1", "GOFSDP_RESERVED_GPUS": "4", "RAY_JOB_STOP_WAIT_TIME_S": "1"}, other,
 		}}
 		if diff := cmp.Diff(want, d.job(want.ID).spec); diff != "" {
 			t.Error(diff)
@@ -227,6 +229,24 @@ func TestFailedSubmissionStopsAllAgents(t *testing.T) {
 	got, _ := place(t, p, d, r, time.Minute)
 	wantText(t, got, "submitting the agent of node 1 to Ray: HTTP 500: RuntimeError: no agent")
 	d.wantStopped(t, "run-a1-n0", "run-a1-n1")
+}
+
+func TestPackageInstallationOnAgents(t *testing.T) {
+	const failed = `{"status": "FAILED", "message": "runtime_env setup failed: File \"/ray/runtime_env/pip.py\"\n  ERROR: HTTP 403 for https://h/a?sig=planted\n"}`
+	for reply, want := range map[string]string{
+		failed:                  "2 node 0: installing the job's packages failed: ERROR: HTTP 403 for https://h/a?REDACTED",
+		`{"status": "PENDING"}`: "1 timed out waiting for nodes: need 2 nodes with 4 GPUs, but Ray has started 0: it first installs the job's packages on each node; check that the workers reach the package index",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p, d, r := newPlacer(worker("a", 4), worker("b", 4))
+			p.RuntimeEnv.Other, d.reply = map[string]any{"pip": []string{"a"}}, &reply
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			_, err := p.PlaceNodes(ctx, r)
+			wantText(t, fmt.Sprint(exit.Code(t.Context(), err), " ", err), want)
+			d.wantStopped(t, "run-a1-n0", "run-a1-n1")
+		})
+	}
 }
 
 func TestPlacementSurvivesOutageAndReportsEnd(t *testing.T) {

@@ -10,6 +10,12 @@ type GRPO struct {
 	// ScorerVersion rises with each correction of the reward "answer". It is 0 without that reward, and in v0.5.0.
 	ScorerVersion int `json:"scorer_version,omitempty"`
 
+	// Python is the version that ran the Python rewards. Packages has the versions of the packages that are listed
+	// or were imported, and of their dependencies; that of a wheel or a repository ends with the start of its hash.
+	// Where nodes differ, a value lists all their versions. Both are empty without Python rewards, and in v0.5.0.
+	Python   string            `json:"python,omitempty"`
+	Packages map[string]string `json:"packages,omitempty"`
+
 	// Before is of the initial weights, or of the checkpoint at which the data or the rewards changed.
 	// After is of the exported step, and Exported of its weights as the export rounds them.
 	Before   *HeldOutReward `json:"before,omitempty"`

@@ -123,6 +123,9 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	if err := run.OpenRewards(ctx, r.logf); err != nil {
 		return nil, r.inputError(err)
 	}
+	if err := r.recordRewardPackages(ctx, run); err != nil {
+		return nil, err
+	}
 	r.rec.Device = record.Known(r.choice.Kind)
 	r.rec.Mesh = record.Known(run.Plan.Mesh.String())
 	r.rec.Strategy = record.Known(string(cmp.Or(run.Plan.Strategy, fsdp.NoShard)))

@@ -59,6 +59,16 @@ func (r *Run) OpenRewards(ctx context.Context, log func(string, ...any)) error {
 	return r.grader.open(ctx, r.Plan.Rank, log)
 }
 
+// RewardVersions returns the version of the Python that runs the opened rewards, and the versions of the
+// packages that they use, by name. Both are empty without Python rewards. It is not collective.
+func (r *Run) RewardVersions(ctx context.Context) (python string, packages map[string]string, _ error) {
+	if r.grader == nil {
+		return "", nil, nil
+	}
+	v, err := r.grader.rewards.Versions(ctx)
+	return v.Python, v.Packages, err
+}
+
 // open is Run.OpenRewards on that rank.
 func (g *grader) open(ctx context.Context, rank int, log func(string, ...any)) (err error) {
 	if g == nil || g.rewards != nil {
@@ -66,7 +76,7 @@ func (g *grader) open(ctx context.Context, rank int, log func(string, ...any)) (
 	}
 	s, size := g.settings.GRPO, g.settings.objective().size(g.settings, g.data)
 	g.rewards, err = reward.Open(ctx, reward.Options{
-		Specs: s.Rewards, Files: s.RewardFiles, Timeout: s.RewardTimeout, MaxCompletionLength: s.MaxCompletionLength,
+		Specs: s.Rewards, Files: s.RewardFiles, Packages: s.RewardPackages, Timeout: s.RewardTimeout, MaxCompletionLength: s.MaxCompletionLength,
 		Seed: uint64(g.settings.Seed), Rank: rank, Log: log,
 	})
 	if err != nil {

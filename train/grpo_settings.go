@@ -13,10 +13,11 @@ import (
 
 // GRPO holds the settings of Group Relative Policy Optimization. Keys that TRL has keep its meaning.
 type GRPO struct {
-	Rewards       []string      `yaml:"rewards" default:"[]" help:"Reward functions: built-in names, such as answer, or Python functions written for TRL, as FILE.py:FUNCTION."`
-	RewardWeights []float64     `yaml:"reward_weights" default:"[]" help:"Weight of each reward function in the sum; empty gives each a weight of 1."`
-	RewardFiles   []string      `yaml:"reward_files" default:"[]" help:"Modules, data files and directories that the Python rewards need. They are uploaded with the job."`
-	RewardTimeout time.Duration `yaml:"reward_timeout" default:"5m" min:"1ms" help:"Time after which one call of a Python reward function is killed."`
+	Rewards        []string      `yaml:"rewards" default:"[]" help:"Reward functions: built-in names, such as answer, or Python functions written for TRL, as FILE.py:FUNCTION."`
+	RewardWeights  []float64     `yaml:"reward_weights" default:"[]" help:"Weight of each reward function in the sum; empty gives each a weight of 1."`
+	RewardFiles    []string      `yaml:"reward_files" default:"[]" help:"Modules, data files and directories that the Python rewards need. They are uploaded with the job."`
+	RewardPackages []string      `yaml:"reward_packages" default:"[]" help:"pip requirements and local wheels that Ray installs for the Python rewards. Wheels are uploaded with the job. A local run installs nothing."`
+	RewardTimeout  time.Duration `yaml:"reward_timeout" default:"5m" min:"1ms" help:"Time after which one call of a Python reward function is killed."`
 
 	PromptsPerStep      int     `yaml:"prompts_per_step" default:"8" min:"1" max:"65536" help:"Prompts per optimizer step, summed over all ranks. It replaces train.batch. A multiple of the ranks keeps all of them busy."`
 	NumGenerations      int     `yaml:"num_generations" default:"8" min:"2" max:"1024" help:"Completions sampled for each prompt. They form a group, within which rewards are compared."`
@@ -59,6 +60,7 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 		unused("rewards", len(g.Rewards) > 0)
 		unused("reward_weights", len(g.RewardWeights) > 0)
 		unused("reward_files", len(g.RewardFiles) > 0)
+		unused("reward_packages", len(g.RewardPackages) > 0)
 		unused("reward_timeout", isSet(g.RewardTimeout, 5*time.Minute))
 		unused("prompts_per_step", isSet(g.PromptsPerStep, 8))
 		unused("num_generations", isSet(g.NumGenerations, 8))
@@ -74,6 +76,10 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 		spec, err := reward.Parse(entry)
 		err = cmp.Or(err, spec.CheckLength(g.MaxCompletionLength))
 		reject(err != nil, "grpo.rewards", "%w", err)
+	}
+	for _, entry := range g.RewardPackages {
+		_, err := reward.ParsePackage(entry)
+		reject(err != nil, "grpo.reward_packages", "%w", err)
 	}
 	if n := len(g.RewardWeights); n > 0 {
 		reject(n != len(g.Rewards), "grpo.reward_weights", "has %s for %s; give one for each, or none", Number(n, "weight"), Number(len(g.Rewards), "reward"))

@@ -7,18 +7,39 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 )
 
-// grpo runs init's config with a Python reward that fails in step 3, fixes the module at fault,
-// and resumes the job.
-func (s *suite) grpo(t *testing.T, flags string) {
+const grpoHome = "cd ~/rl\n"
+
+// initGRPO runs init in a new ~/rl, for a reward that imports a local wheel and fails in step 3.
+func (s *suite) initGRPO(t *testing.T) {
+	s.run(t, "rm -rf ~/rl")
 	check(t, hubmodel.Write(s.laptop.Path("/root/rl/policy"), 4))
-	writeFile(t, s.laptop.Path("/root/rl/rewards.py"), `from schedule import scales
+	check(t, hubmodel.WriteWheel(s.laptop.Path("/root/rl/dist/lengths-1.0-py3-none-any.whl"), "def length(c): return len(str(c))"))
+	writeFile(t, s.laptop.Path("/root/rl/rewards.py"), `from lengths import length
+from schedule import scales
 def brevity(completions, trainer_state, **kwargs):
-    return [-len(str(c)) * scales[trainer_state.global_step] for c in completions]`)
-	const home = "cd ~/rl\n"
-	s.run(t, home+`echo 'scales = [0.01] * 2' >schedule.py
+    return [-length(c) * scales[trainer_state.global_step] for c in completions]`)
+	s.run(t, grpoHome+`echo 'scales = [0.01] * 2' >schedule.py
 		printf '{"prompt": "%s?", "answer": "Yes"}\n' {1..40} >questions.jsonl
 		gofsdp init rl.yaml --model ./policy --data questions.jsonl --reward answer --reward rewards.py:brevity \
+			--set train.grpo.reward_packages=dist/lengths-1.0-py3-none-any.whl \
 			--set train.steps=4 --set train.eval_every=4 --set train.grpo.max_completion_length=4`)
+}
+
+// grpoOnNewClusters checks that a failed installation leaves no pod, and then repeats grpo.
+func (s *suite) grpoOnNewClusters(t *testing.T) {
+	needsFull(t)
+	s.initGRPO(t)
+	log := s.start(t, grpoHome+"gofsdp deploy run rl.yaml --env PIP_NO_INDEX=1 --set train.grpo.reward_packages=absent-package"+smallRun).wait(t, exit.Usage)
+	expect(t, log, `(?s)rewards.py imports lengths.*created RayJob`, `installing the job's packages failed: .*No matching distribution found for absent-package`, `deleted RayJob`)
+	s.awaitNoPods(t, "gofsdp-rl")
+	s.grpo(t, smallRun)
+	s.awaitNoPods(t, "gofsdp-rl")
+}
+
+// grpo runs initGRPO's job, fixes the module at fault, and resumes the job.
+func (s *suite) grpo(t *testing.T, flags string) {
+	s.initGRPO(t)
+	const home = grpoHome
 	command := home + "gofsdp deploy run rl.yaml" + flags
 	expect(t, s.start(t, command+" --set train.grpo.rewards=rewards.py:brevty").wait(t, exit.Usage), `rewards.py does not define brevty`)
 	expect(t, s.start(t, command).wait(t, exit.Failure), `reward rewards.py:brevity failed on questions.jsonl:\d+.*IndexError`, `--retry`)
@@ -27,5 +48,6 @@ def brevity(completions, trainer_state, **kwargs):
 	expect(t, s.start(t, command+" --retry").wait(t, 0), `resuming from step 2`, `step 4/4 +reward`,
 		`(?s)held-out reward on \d+ prompts.*fetching.*model: +\S*runs/rl-\S+/model\nreport: `, `deleted RayJob`)
 	s.run(t, home+`grep -q rewards/brevity/mean runs/*/progress.csv; grep -q brevity runs/*/report.html`)
+	expect(t, s.run(t, home+"cat runs/*/run.json"), `"lengths": "1\.0 \(\w+\)"`)
 	expect(t, s.run(t, home+"gofsdp eval runs/*/model questions.jsonl --task --limit 4"), `\d%`)
 }

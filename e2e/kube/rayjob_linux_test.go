@@ -33,7 +33,7 @@ func TestRayJob(t *testing.T) {
 	_ = t.Run("GPUCheck", s.gpuCheck) && t.Run("PendingPods", s.pendingPods) && t.Run("UnfitHead", s.unfitHead) && t.Run("RetryWithoutCheckpoints", s.retryWithoutCheckpoints) &&
 		t.Run("MainJob", s.mainJob) && t.Run("Chats", s.chats) && t.Run("SimulatedGPUs", s.simulatedGPUs) &&
 		t.Run("Recovery", s.recovery) && t.Run("UsedNameOnClaim", s.usedNameOnClaim) && t.Run("RejectedUploadWithoutClient", s.rejectedUploadWithoutClient) &&
-		t.Run("LostHeadWithS3", s.lostHeadWithS3)
+		t.Run("GRPOOnNewClusters", s.grpoOnNewClusters) && t.Run("LostHeadWithS3", s.lostHeadWithS3)
 }
 
 // simulatedGPUs trains on 8 GPUs, as a user who may not use the pod proxy. It keeps the

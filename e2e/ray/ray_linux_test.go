@@ -34,6 +34,8 @@ func TestRay(t *testing.T) {
 	slow.Go(func() { t.Run("SmolLM2WithSlowNode", s.smolLM2WithSlowNode) })
 	t.Run("EightSimulatedGPUs", s.eightSimulatedGPUs)
 	t.Run("PythonReward", s.pythonReward)
+	t.Run("FailedInstallation", s.failedInstallation)
+	t.Run("FailedInstallationOnHead", s.failedInstallationOnHead)
 	t.Run("RayJobSubmit", s.rayJobSubmit)
 	t.Run("BadClientInput", s.badClientInput)
 	t.Run("BadClusterInput", s.badClusterInput)

@@ -6,18 +6,40 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// pythonReward trains a random model to prefer low token ids.
-func (s *suite) pythonReward(t *testing.T) {
+// writeGRPOInputs adds what grpo.yaml names to the project. requires are the dependencies of its wheel.
+func (s *suite) writeGRPOInputs(t *testing.T, requires ...string) {
+	check(t, hubmodel.WriteWheel(s.client.Path("/root/project/dist/mean-1.0-py3-none-any.whl"), "def mean(x): return sum(x) / len(x)", requires...))
 	check(t, hubmodel.Write(s.client.Path("/root/project/policy"), 4))
 	var rows strings.Builder
 	for i := range 32 {
 		fmt.Fprintf(&rows, `{"prompt": "Question %d", "limit": 64}`+"\n", i)
 	}
 	writeFile(t, s.client, "/root/project/prompts.jsonl", rows.String())
+}
+
+// failedInstallation has a wheel whose dependency is missing. After pythonReward, the nodes have installed another
+// wheel of the same name. Ray then reuses that for the launcher, and the failure is the agents'.
+func (s *suite) failedInstallation(t *testing.T) {
+	s.writeGRPOInputs(t, "absent-dependency")
+	s.submit(t, "grpo.yaml", "--env=PIP_NO_INDEX=1", "--set=run.failure.max_failures=1").
+		expectCause(t, exit.Usage, `installing the job's packages failed: .*No matching distribution found for absent-dependency`)
+}
+
+// failedInstallationOnHead fails before there is a launcher.
+func (s *suite) failedInstallationOnHead(t *testing.T) {
+	s.writeGRPOInputs(t)
+	s.submit(t, "grpo.yaml", "--env=PIP_NO_INDEX=1", "--set=train.grpo.reward_packages=absent-package==1.0").
+		expectCause(t, exit.Usage, `installing the job's packages failed: .*No matching distribution found for absent-package==1.0`)
+}
+
+// pythonReward trains a random model to prefer low token ids, with a function that imports a local wheel.
+func (s *suite) pythonReward(t *testing.T) {
+	s.writeGRPOInputs(t)
 	s.submit(t, "grpo.yaml").expect(t, 0, `held-out reward on \d+ prompts`)
 
 	dir := s.head.Path(runDir(t))
@@ -26,6 +48,9 @@ func (s *suite) pythonReward(t *testing.T) {
 	const metric = "rewards/low_ids/mean"
 	if before, after := run.GRPO.Before.Metrics[metric], run.GRPO.Exported.Metrics[metric]; after < before+0.3 {
 		t.Errorf("%s went from %g to %g", metric, before, after)
+	}
+	if version := run.GRPO.Packages["mean"]; !strings.HasPrefix(version, "1.0 (") {
+		t.Errorf("the record has the packages %v, want mean 1.0 with its hash", run.GRPO.Packages)
 	}
 	logs := readFile(t, dir+"/logs/rank-0.log") + readFile(t, dir+"/logs/rank-1.log")
 	for _, node := range s.workers {

@@ -1,4 +1,4 @@
-# GRPO with a Python reward, on one CPU rank per node. The test writes the model and the prompts.
+# GRPO with a Python reward, on one CPU rank per node. The test writes the model, the prompts and the wheel.
 model: ./policy
 data:
   path: [prompts.jsonl]
@@ -11,6 +11,7 @@ train:
   warmup: 0
   grpo:
     rewards: [rewards/tokens.py:low_ids, length]
+    reward_packages: [dist/mean-1.0-py3-none-any.whl]
     prompts_per_step: 4
     max_completion_length: 4
 scaling:

@@ -121,7 +121,7 @@ func (r *run) lookup(inputs inputSet, key inputKey, defaults map[string]string) 
 	case inputs[key] != nil:
 	case key.group == "config" && hasDefault && !r.damaged(configFile):
 		return record.Known(value)
-	case isSourceKey(key.name) && !r.damaged(configFile),
+	case isSourceKey(key.name) && !r.damaged(configFile), strings.HasPrefix(key.name, packagePrefix) && r.GRPO.Python != "",
 		strings.HasPrefix(key.name, settingPrefix) && hasSettings, strings.HasPrefix(key.name, runtimeEnvPrefix) && hasRay:
 		return record.Known(unset)
 	}

@@ -52,6 +52,23 @@ func TestDiffFindsExactlyTheChangedInput(t *testing.T) {
 	}
 }
 
+func TestDiffShowsPackageVersions(t *testing.T) {
+	with := func(python string, packages map[string]string) *Report {
+		return reportWith(t, func(f *fixture) { f.GRPO.Python, f.GRPO.Packages = python, packages })
+	}
+	before := with("3.13.1", map[string]string{"same": "1", "sympy": "1.13"})
+	want := []InputChange{
+		{"libraries", "Python package added", record.Known(unset), record.Known("2")},
+		{"libraries", "Python package sympy", record.Known("1.13"), record.Known("1.14")},
+	}
+	if got := compare(before, with("3.13.1", map[string]string{"same": "1", "sympy": "1.14", "added": "2"})).Inputs; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+	if got := compare(with("", nil), before).Inputs; len(got) > 0 {
+		t.Errorf("a run that recorded no versions has the changes %v", got)
+	}
+}
+
 func TestDiffResolvesDefaultMicroBatch(t *testing.T) {
 	for chosen, want := range map[string][]InputChange{
 		"2": nil,

@@ -30,6 +30,7 @@ type inputSet map[inputKey][]record.Value[string]
 const (
 	settingPrefix    = "env "
 	runtimeEnvPrefix = "runtime_env."
+	packagePrefix    = "Python package "
 	unset            = "(unset)"
 )
 
@@ -134,6 +135,12 @@ func (r *run) inputs() inputSet {
 	s.add("code", "binary digest", r.BinaryDigest)
 	if r.isGRPO() {
 		s.add("code", "reward fingerprint", nonZero(r.GRPO.Fingerprint))
+	}
+	if r.GRPO.Python != "" {
+		s.add("libraries", "Python", r.GRPO.Python)
+	}
+	for name, version := range r.GRPO.Packages {
+		s.add("libraries", packagePrefix+name, version)
 	}
 	s.add("data", "fingerprint", r.Data.Fingerprint)
 	s.add("data", "training tokens", r.Data.Tokens)

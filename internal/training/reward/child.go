@@ -37,8 +37,11 @@ const (
 	cleanupGrace = 10 * time.Second // for the supervisor to kill all descendants
 )
 
-// request loads a function if it has a Module, and otherwise calls it.
+// request loads a function if it has a Module, lists the installed packages if Inspect is set, and
+// otherwise calls the function.
 type request struct {
+	Inspect bool `json:"inspect"`
+
 	Function string `json:"function"` // FILE.py:FUNCTION
 	Module   string `json:"module"`
 	// Ambiguous says that another reward's file has the same module name.
@@ -63,6 +66,8 @@ type response struct {
 	Warning    string
 	Error      *functionError
 	Exit       string // from the supervisor: how the worker ended
+
+	Environment environment
 }
 
 // functionError is an exception or a wrong result. The child remains usable.
@@ -70,6 +75,9 @@ type functionError struct {
 	Message   string
 	Signature string // equal for repetitions of a failure on other batches
 	Index     *int   // of the completion, if it is known
+
+	MissingModule string `json:"missing_module"` // of a ModuleNotFoundError
+	Python        string // the interpreter's path
 }
 
 func (e *functionError) Error() string { return text.Safef("%s", e.Message) }

@@ -173,7 +173,7 @@ func TestPythonErrorsBeforeTraining(t *testing.T) {
 		"def g(): pass":                    `r.py does not define f`,
 		"# f":                              `has no attribute 'f'`,
 		"\ndef f(:":                        `SyntaxError: .*\(r.py, line 2\)`,
-		"from absent_module import f":      `No module named 'absent_module' \(r.py, line 1\); install it for /.*reward_files`,
+		"from absent_module import f":      `No module named 'absent_module' \(r.py, line 1\); install its package with /.* -m pip install PACKAGE .*reward_files`,
 		"f = open('words.txt')":            `words.txt.*list it in train.grpo.reward_files`,
 		"f = 'org/model'":                  `reward models are not supported`,
 		"class f: pass":                    `name a function or a callable instance`,

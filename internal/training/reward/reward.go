@@ -31,6 +31,7 @@ const (
 type Options struct {
 	Specs               []string      // train.grpo.rewards
 	Files               []string      // train.grpo.reward_files
+	Packages            []string      // train.grpo.reward_packages; Open installs nothing
 	Timeout             time.Duration // of one call; 0 means DefaultTimeout
 	MaxCompletionLength int
 
@@ -103,7 +104,7 @@ func (s *Set) add(ctx context.Context, entry string) error {
 	load := request{Function: entry, Ambiguous: hasNamesake(spec.File, s.options.Specs), Seed: s.options.Seed}
 	_, load.Module = moduleOf(".", spec.File)
 	load.Path, load.LastPath = splitImportPath(entry, spec.File, s.options.Files)
-	result, err := s.python.call(ctx, load, max(s.options.Timeout, minImportTimeout))
+	result, err := s.callPython(ctx, load, max(s.options.Timeout, minImportTimeout))
 	if err != nil {
 		return fmt.Errorf("cannot load %s: %w", entry, err)
 	}
@@ -113,8 +114,14 @@ func (s *Set) add(ctx context.Context, entry string) error {
 }
 
 func (s *Set) logWarning(function string, result response) {
-	if result.Warning != "" && s.options.Log != nil {
-		s.options.Log(text.WarningPrefix+"reward %s %s", function, result.Warning)
+	if result.Warning != "" {
+		s.warnf("reward %s %s", function, result.Warning)
+	}
+}
+
+func (s *Set) warnf(format string, args ...any) {
+	if s.options.Log != nil {
+		s.options.Log(text.WarningPrefix+format, args...)
 	}
 }
 
@@ -164,7 +171,16 @@ func (s *Set) call(ctx context.Context, spec Spec, r request) (response, error) 
 			r.GroundTruths = append(r.GroundTruths, c.groundTruth())
 		}
 	}
-	return s.python.call(ctx, r, s.options.Timeout)
+	return s.callPython(ctx, r, s.options.Timeout)
+}
+
+// callPython is child.call, with advice in the error of a missing module.
+func (s *Set) callPython(ctx context.Context, r request, timeout time.Duration) (response, error) {
+	result, err := s.python.call(ctx, r, timeout)
+	if e := result.Error; e != nil && e.MissingModule != "" {
+		err = fmt.Errorf("%w; %s", err, text.Safef("%s", installAdvice(e.Python, e.MissingModule, s.options.Packages)))
+	}
+	return result, err
 }
 
 // isolate returns the part of a request's batch that caused err. An exception does not

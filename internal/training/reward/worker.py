@@ -15,6 +15,7 @@ import json
 import math
 import os
 import random
+import re
 import reprlib
 import signal
 import sys
@@ -87,6 +88,32 @@ def describe_hidden_packages(directories: list[str]) -> str:
     return "; ".join(hiding)
 
 
+def list_distributions() -> list[dict[str, Any]]:
+    """Describes the installed packages, as installed.go defines it. One with damaged metadata is left out."""
+    import importlib.metadata
+
+    found = []
+    for d in importlib.metadata.distributions():
+        try:
+            metadata, origin = d.metadata, json.loads(d.read_text("direct_url.json") or "{}")  # PEP 610
+            files = d.read_text("RECORD") or d.read_text("top_level.txt") or ""
+            required = [line for line in d.requires or [] if not re.search(r";.*\bextra\b", line)]
+            archive = origin.get("archive_info", {}).get("hash", "").rpartition("=")[2]
+            found.append(
+                {
+                    "name": metadata["Name"].strip(),
+                    "version": metadata["Version"].strip(),
+                    "modules": sorted(set(re.findall(r"^(\w+)(?:/|\.py,|\.[\w.-]*so,|$)", files, re.MULTILINE))),
+                    "requires": re.findall(r"^[\w.-]+", "\n".join(required), re.MULTILINE),
+                    "direct": bool(origin),
+                    "content": archive or origin.get("vcs_info", {}).get("commit_id", ""),
+                }
+            )
+        except Exception:
+            continue
+    return found
+
+
 def to_number(value: Any) -> float | None:
     """Converts one reward, which may be a NumPy scalar or a tensor. NaN becomes None."""
     if value is None:
@@ -104,6 +131,7 @@ class Worker:
         self.directory = os.getcwd()  # a module may change it
         self.functions: dict[str, Any] = {}
         self.event_loop: Any = None  # one for all calls, since clients and locks bind to it
+        self.preloaded = set(sys.modules)
         self.used_loggers = False
         self.index: int | None = None  # of the completion being handled, for errors
 
@@ -209,16 +237,24 @@ class Worker:
             response["warning"] = "calls log_metric or log_extra, whose values are not recorded; use a reward of weight 0"
         return response
 
+    def describe_environment(self) -> dict[str, Any]:
+        imported = [name for name in list(sys.modules) if "." not in name and name not in self.preloaded]
+        return {"python": sys.version.split()[0], "imported": imported, "distributions": list_distributions()}
+
     def handle(self, request: dict[str, Any]) -> dict[str, Any]:
-        self.index = None
+        self.index, missing = None, {}
         try:
+            if request["inspect"]:
+                return {"environment": self.describe_environment()}
             seed_generators(request)
             return self.load(request) if request["module"] else self.score(request)
         except RewardError as error:
             signature, message = error.args[0], str.format(*error.args)
         except BaseException as error:  # including SystemExit
             signature = message = describe_exception(error, request)
-        return {"error": {"message": message, "signature": signature, "index": self.index}}
+            if isinstance(error, ModuleNotFoundError):  # a package may raise one without a name
+                missing = {"missing_module": str(error.name or "?"), "python": sys.executable}
+        return {"error": {"message": message, "signature": signature, "index": self.index, **missing}}
 
 
 def describe_exception(error: BaseException, request: dict[str, Any]) -> str:
@@ -229,9 +265,7 @@ def describe_exception(error: BaseException, request: dict[str, Any]) -> str:
     message = f"{type(error).__name__}: {' '.join(str(error).splitlines()):.500}"
     if lines := [f.lineno for f in traceback.extract_tb(error.__traceback__) if os.path.basename(f.filename) == file]:
         message += f" ({file}, line {lines[-1]})"
-    if isinstance(error, ModuleNotFoundError):
-        message += f"; install it for {sys.executable} on every node, or list your own module in train.grpo.reward_files"
-    elif isinstance(error, FileNotFoundError):
+    if isinstance(error, FileNotFoundError):
         message += "; to upload a file with a job, list it in train.grpo.reward_files"
     return message
 

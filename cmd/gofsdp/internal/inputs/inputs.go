@@ -21,6 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -34,7 +35,7 @@ const (
 	Base                   // the directory of an adapter's base
 	Metadata               // a file, or a model's directory without its weights
 	Checkpoint             // a checkpoint or run directory
-	Reward                 // a Python file, or a file or directory that it needs
+	Reward                 // a Python file, or a file, directory or wheel that it needs
 )
 
 // Input is a local path in a config.
@@ -46,6 +47,7 @@ type Input struct {
 	includes func(base string) bool // of a Dataset
 	specs    []string               // the rewards that a Python file defines
 	modules  []string               // the local files that it imports
+	wheel    reward.Package         // if it is one
 }
 
 // List returns the config's local paths, without built-in names, Hub names and URIs. A

@@ -9,7 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 )
 
-// listRewards returns one input for each Python file of the rewards, and for each entry of reward_files.
+// listRewards returns one input for each Python file of the rewards, each entry of reward_files and each local wheel.
 func listRewards(cfg *config.Config, dir string) (list []Input) {
 	grpo := cfg.Train.GRPO
 	for _, spec := range grpo.Rewards {
@@ -24,18 +24,29 @@ func listRewards(cfg *config.Config, dir string) (list []Input) {
 	for _, name := range grpo.RewardFiles {
 		list = append(list, Input{Key: "train.grpo.reward_files", Path: name, Kind: Reward})
 	}
+	for _, p := range reward.ParsePackages(grpo.RewardPackages) {
+		if p.Wheel != "" {
+			list = append(list, Input{Key: reward.PackagesKey, Path: p.Wheel, Kind: Reward, wheel: p})
+		}
+	}
 	return list
 }
 
-// CheckFunctions returns an error if the input is a Python file that lacks one of its rewards.
-// It imports nothing, because the cluster's packages are unknown.
-func (in Input) CheckFunctions(dir string) error {
+// PackageWarnings names the rewards' imports that a cluster may lack. It runs no code.
+func PackageWarnings(cfg *config.Config, dir string) []string {
+	grpo := cfg.Train.GRPO
+	return reward.PackageWarnings(dir, grpo.Rewards, grpo.RewardFiles, grpo.RewardPackages)
+}
+
+// CheckContent returns an error if the input is a Python file that lacks one of its rewards, or a wheel
+// that the nodes cannot install. It imports nothing, because the cluster's packages are unknown.
+func (in Input) CheckContent(dir string) error {
 	for _, spec := range in.specs {
 		if err := reward.CheckSource(dir, spec); err != nil {
 			return err
 		}
 	}
-	return nil
+	return in.wheel.CheckWheel(dir)
 }
 
 // SyntaxWarnings describes a syntax error in a reward's Python file. It is only a warning,

@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
@@ -250,6 +251,9 @@ func (j *job) verdict() error {
 		return nil
 	case s.JobStatus == rayv1.JobStatusStopped:
 		return exit.WithCode(errors.New(j.String()+" was stopped"), exit.Terminated)
+	}
+	if err := submit.InstallError(s.Message); err != nil {
+		return fmt.Errorf("%v: %w", j, err)
 	}
 	code := exit.Lost
 	switch reported, ok := thirdparty.RayExitCode(s.Message); {

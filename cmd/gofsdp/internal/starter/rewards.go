@@ -64,9 +64,24 @@ func (c *Config) checkRewards(ctx context.Context, m *baseModel, local config.Co
 	return exit.User(train.Work{Model: m.local, Data: local.Data, Train: local.Train}.CheckData(ctx, m.Source, c.data, log))
 }
 
-// tryRewards calls the rewards on one row. A failure does not stop init, because this machine may
-// lack packages that the cluster has.
+// listPackages adds the packages that the Python rewards import and a cluster lacks, as far as it can identify them.
+func (c *Config) listPackages(ctx context.Context) {
+	g := &c.cfg.Train.GRPO
+	missing := reward.MissingImports(".", g.Rewards, g.RewardFiles, g.RewardPackages)
+	if !c.fixed[reward.PackagesKey] {
+		if g.RewardPackages, missing = reward.IdentifyPackages(ctx, missing); len(g.RewardPackages) > 0 {
+			c.explain(reward.PackagesKey, "imported by the rewards, and not in AWS's Ray image; Ray installs them")
+		}
+	}
+	for _, m := range missing {
+		c.notes = append(c.notes, text.Safef("%s imports %s, which a cluster may lack; add its package or wheel to %s", m.File, m.Module, reward.PackagesKey))
+	}
+}
+
+// tryRewards lists the rewards' packages, and calls the rewards on one row. A failure does not stop init,
+// because this machine may lack packages that the cluster has.
 func (c *Config) tryRewards(ctx context.Context) {
+	c.listPackages(ctx)
 	if err := (train.Work{Train: c.cfg.Train}).TryRewards(ctx, c.data); err != nil {
 		c.todo = append(c.todo, text.Safef("a reward fails on this machine: %v", err))
 	}

@@ -132,10 +132,16 @@ func (j Job) Result(state ray.Job) error {
 	case state.Status == ray.Stopped:
 		return exit.WithCode(fmt.Errorf("job %s was stopped", j.ID), exit.Terminated)
 	case code == nil || *code == 0:
+		if err := InstallError(state.Message); err != nil {
+			return err
+		}
 		// The message may be a long traceback: a summary first, the cause last.
 		lines := strings.Split(strings.TrimSpace(state.Message), "\n")
 		if len(lines) > 2 {
 			lines = []string{lines[0], strings.TrimSpace(lines[len(lines)-1])}
+		}
+		if thirdparty.RayStartTimedOut(state.Message) {
+			lines = append(lines, "That time includes installing any packages; check that the head reaches the package index, or use an image that has them.")
 		}
 		return exit.WithCode(fmt.Errorf("job %s failed in Ray: %s", j.ID, strings.Join(lines, "\n")), exit.Lost)
 	case *code < 0:

@@ -46,7 +46,7 @@ func checkInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings
 			effect, err = checkModel(cfg, in, dir, files)
 		}
 		if in.Kind == inputs.Reward && err == nil {
-			warnings, err = append(warnings, in.SyntaxWarnings(dir)...), in.CheckFunctions(dir)
+			warnings, err = append(warnings, in.SyntaxWarnings(dir)...), in.CheckContent(dir)
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", in.Key, err))
@@ -57,7 +57,7 @@ func checkInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings
 	if owner, _, _ := strings.Cut(cfg.Model, "/"); hfcache.IsHubName(cfg.Model) && isDir(filepath.Join(dir, owner)) && !isDir(filepath.Join(dir, cfg.Model)) {
 		warnings = append(warnings, fmt.Sprintf("model: the directory %s has no %s, so the job will look for %s on the Hub", owner, path.Base(cfg.Model), cfg.Model))
 	}
-	return warnings, errors.Join(errs...)
+	return append(warnings, inputs.PackageWarnings(cfg, cmp.Or(dir, "."))...), errors.Join(errs...)
 }
 
 // checkModel verifies that the job can load a model directory that is in the upload. effect

@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/ray"
@@ -23,6 +24,9 @@ func Launch(ctx context.Context, address string, cfg *config.Config, o runner.Op
 	c, err := OpenCluster(ctx, address)
 	if err != nil {
 		return err
+	}
+	if c.job.RuntimeEnv, err = withPackages(c.job.RuntimeEnv, cfg.Train.GRPO.RewardPackages); err != nil {
+		return exit.User(err)
 	}
 	o.Placer = c.Placer(cfg, "agent")
 	if !filepath.IsAbs(cfg.Run.StoragePath) && !store.IsURI(cfg.Run.StoragePath) {

@@ -38,13 +38,18 @@ func TestUploadHasRewardsAndTheirModules(t *testing.T) {
 
 func TestCheckOfRewards(t *testing.T) {
 	enterRewardProject(t)
+	writeFile(t, "w/a-1-py3-none-any.whl", []byte("truncated"))
 	cases := map[string]string{
 		"absent.py:f":                          "error: train.grpo.rewards: absent.py does not exist in",
 		"r.py:f,r.py:h":                        "error: train.grpo.rewards: cannot load r.py:h: r.py does not define h",
 		"../r.py:f":                            "error: train.grpo.rewards: ../r.py is not in the upload",
 		"r.py:f --exclude=*.py":                "error: train.grpo.rewards: r.py is not in the upload",
 		"r.py:f train.grpo.reward_files=a.txt": "error: train.grpo.reward_files: a.txt does not exist in",
-		"r.py:f --exclude=helper.py":           "such as helper.py\nerror: <nil>",
+		"r.py:f --exclude=helper.py":           "such as helper.py\nwarning: train.grpo.rewards: r.py imports only_on_the_cluster",
+		"r.py:f":                               "or your own module to train.grpo.reward_files\nerror: <nil>",
+
+		"r.py:f train.grpo.reward_packages=" + testWheel:         "error: train.grpo.reward_packages: " + testWheel + " does not exist in",
+		"r.py:f train.grpo.reward_packages=a-1-py3-none-any.whl": "error: train.grpo.reward_packages: cannot read w/a-1-py3-none-any.whl as a wheel",
 	}
 	if _, err := exec.LookPath("python3"); err == nil {
 		cases["typo.py:f"] = "the job fails unless the cluster's Python accepts the file\nerror: <nil>"

@@ -45,7 +45,7 @@ func checkInputs(cfg *config.Config, o deploy.Options) (warnings []string, _ err
 		case o.Package != "" && within(in.Path, "runs"):
 			problem, certain = "is below runs, which gofsdp deploy package leaves out; copy it to another directory", false
 		case len(in.Expand(".")) > 0:
-			if err := in.CheckFunctions("."); err != nil {
+			if err := in.CheckContent("."); err != nil {
 				problem, certain = "is unusable: "+err.Error(), certain && o.Package == ""
 			}
 		case o.Package != "":
@@ -63,6 +63,9 @@ func checkInputs(cfg *config.Config, o deploy.Options) (warnings []string, _ err
 		default:
 			warnings = append(warnings, message)
 		}
+	}
+	if uploads := o.Attended && o.Package == "" && o.BinaryPath == ""; !uploads { // the upload's check has these warnings
+		warnings = append(warnings, inputs.PackageWarnings(cfg, ".")...)
 	}
 	return warnings, errors.Join(errs...)
 }

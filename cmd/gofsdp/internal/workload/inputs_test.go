@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 )
 
 func TestRewardFilesAreInputs(t *testing.T) {
@@ -29,5 +31,39 @@ func TestRewardFilesAreInputs(t *testing.T) {
 	cfg.Train.GRPO.Rewards, cfg.Train.GRPO.RewardFiles = []string{"json", "r.py:f"}, []string{"words"}
 	if got := relativePaths(&cfg); !slices.Equal(got, []string{"r.py", "words"}) {
 		t.Errorf("the package needs %q", got)
+	}
+}
+
+func TestRenderInstallsPackages(t *testing.T) {
+	t.Chdir(t.TempDir())
+	const wheel = "scales-1.0-py3-none-any.whl"
+	if err := errors.Join(os.WriteFile("r.py", []byte("import scales, math_verify\ndef f(completions): ..."), 0o644), hubmodel.WriteWheel(wheel, "")); err != nil {
+		t.Fatal(err)
+	}
+	const base = "model: tiny\ndata: {path: [s3://b/rows.jsonl], sequence_length: 32}\nscaling: {device: cpu, num_workers: 1, nodes: 1}\n" +
+		"train: {objective: grpo, grpo: {rewards: ['r.py:f'], prompts_per_step: 1, num_generations: 2, max_completion_length: 4}}\n"
+	const zip, packages = "https://example.com/job.zip", "train.grpo.reward_packages=a>=1,"
+	for _, c := range []struct {
+		o        deploy.Options
+		wheel    string
+		pip      string
+		warnings int
+	}{
+		{deploy.Options{Package: zip}, wheel, "pip:\n      - a>=1\n      - ${RAY_RUNTIME_ENV_CREATE_WORKING_DIR}/" + wheel + "\n", 1},
+		{deploy.Options{Package: zip, Sidecar: true}, "b", "pip:\n      - a>=1\n      - b\n", 2},
+		{deploy.Options{Package: zip, Sidecar: true}, wheel, "", 1}, // the launcher adds them
+		{deploy.Options{}, wheel, "", 1},               // the upload adds them
+		{deploy.Options{Attended: true}, wheel, "", 0}, // and checks the imports
+	} {
+		m, err := render(base, c.o, packages+c.wheel)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if text := string(m.YAML); !strings.Contains(text, c.pip) || strings.Contains(text, "pip:") != (c.pip != "") {
+			t.Errorf("%+v: want %q in:\n%s", c.o, c.pip, text)
+		}
+		if n := strings.Count(fmt.Sprint(m.Warnings), "r.py imports"); n != c.warnings {
+			t.Errorf("%+v: got %q, want %d warnings about imports", c.o, m.Warnings, c.warnings)
+		}
 	}
 }

@@ -26,6 +26,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -102,6 +103,7 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 		StoragePath:   deploy.Options{}.StoragePath(cfg.Run.StoragePath),
 		MetricsListen: cfg.Run.Metrics.Listen,
 		RelativePaths: relativePaths(cfg),
+		Pip:           reward.RayRequirements(cfg.Train.GRPO.RewardPackages),
 		Hardware:      describeHardware(s),
 		RunName:       cfg.Run.Name,
 		Checkpoints:   cfg.Run.Checkpoint.Every != "off",

@@ -1,2 +1,5 @@
+from mean import mean
+
+
 def share_below(ids, limit):
-    return sum(i < limit for i in ids) / len(ids)
+    return mean([i < limit for i in ids])
