@@ -81,9 +81,7 @@ func (o *Options) checkAdapter() error {
 
 // addAdapter freezes the model's units and appends the adapter's.
 func (p *Plan) addAdapter() {
-	for _, u := range p.Units {
-		p.states = append(p.states, p.freeze(u))
-	}
+	p.freezeModel()
 	adapter, out := p.Options, OffloadNone
 	if p.Offload.optimizer() { // the adapter's compute weights stay on the device
 		out = OffloadOptimizer

@@ -25,6 +25,13 @@ type frozenUnit struct {
 	plain map[string]device.Tensor
 }
 
+// freezeModel freezes all of the model's units.
+func (p *Plan) freezeModel() {
+	for _, u := range p.Units {
+		p.states = append(p.states, p.freeze(u))
+	}
+}
+
 // freeze adds the buffers of a frozen unit, placed as the strategy's weights. Only the blocks'
 // linears are quantized.
 func (p *Plan) freeze(u Unit) unitState {
@@ -40,7 +47,7 @@ func (p *Plan) freeze(u Unit) unitState {
 		p.offload(p.Offload.parameters() || hostLookup, t)
 		f.vectors = append(f.vectors, t)
 	}
-	if !p.Adapter.NF4 || index == 0 || index > p.Model.Layers {
+	if p.Adapter == nil || !p.Adapter.NF4 || index == 0 || index > p.Model.Layers {
 		shard("frozen weights", p.Type, 1)
 		return f
 	}

@@ -87,6 +87,9 @@ type Options struct {
 	// Adapter, if set, freezes the model and adds LoRA adapters. Strategy then says only
 	// whether the frozen weights are replicated or sharded. It must not be changed.
 	Adapter *AdapterSpec
+	// FrozenWeights keeps only the compute weights, as Adapter does. It excludes Train, and the weights
+	// cannot be read back.
+	FrozenWeights bool
 
 	// Mesh and Strategy say among how many ranks what is spread, Rank which of
 	// them this plan is for. All ranks' plans differ only in which parts are
@@ -155,6 +158,9 @@ func (o *Options) check() error {
 	}
 	if o.Mesh.Across < 0 || o.Mesh.Within < 0 || o.Rank < 0 || o.Rank >= o.Mesh.Size() {
 		bad("there is no rank %d in a mesh of %d x %d", o.Rank, o.Mesh.Across, o.Mesh.Within)
+	}
+	if o.FrozenWeights && o.Train {
+		bad("set only one of FrozenWeights and Train")
 	}
 	if o.MicroBatches < 0 {
 		bad("a step cannot have %d micro-batches", o.MicroBatches)

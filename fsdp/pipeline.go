@@ -67,7 +67,7 @@ func (o *Options) CheckPipeline() error {
 	case layers == 0:
 	case layers < o.stages():
 		return fmt.Errorf("strategy: pipeline needs a block for each of its %d stages, but the model has %d; use fewer ranks, or the strategy auto", o.stages(), layers)
-	case o.Adapter == nil && o.Mesh.Along(Across) > 1:
+	case o.Adapter == nil && !o.FrozenWeights && o.Mesh.Along(Across) > 1:
 		return fmt.Errorf("mesh: %v %s without LoRA, because the blocks' gradients would cross nodes; set it to 1x%d, or the strategy to auto", o.Mesh, conflict, o.Mesh.Size())
 	}
 	return nil

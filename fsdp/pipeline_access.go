@@ -16,10 +16,11 @@ func (p *Plan) ringAccess(prog *Program, d accessRules) accessRules {
 			skipped[p.span(p.gradient(s.Unit, extent{s.Off, s.Off + s.Len()}))] = true
 		}
 	}
-	switch u := p.trained[0]; {
+	switch {
 	case prog == &p.Micro[0] && p.Adapter != nil: // one Fill zeroes several adapters
-		d.mayWrite = append(d.mayWrite, p.Buffers[u.gradient-1].span())
+		d.mayWrite = append(d.mayWrite, p.Buffers[p.trained[0].gradient-1].span())
 	case micro && p.embeddingStaysSharded():
+		u := p.trained[0]
 		for _, s := range append(u.paramSpans(p, u.shard(p)), u.staleSpans(p)...) {
 			skipped[s] = true
 		}

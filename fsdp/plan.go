@@ -163,9 +163,12 @@ func emitPlan(o Options, sketch bool) (*Plan, error) {
 	for _, u := range o.Model.Units() {
 		p.addUnit(u)
 	}
-	if o.Adapter != nil {
+	switch {
+	case o.Adapter != nil:
 		p.addAdapter()
-	} else {
+	case o.FrozenWeights:
+		p.freezeModel()
+	default:
 		p.addTrainedUnits(o.Offload)
 	}
 	p.inputs()

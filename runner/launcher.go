@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/remote/mlflow"
+	"github.com/gofsdp/gofsdp/internal/run/answer"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/record"
@@ -37,6 +38,7 @@ type coordinator struct {
 	metrics     *train.Recorder  // nil until training starts
 	inputErrors map[int][]string // by rank
 	monitor     monitor
+	inference   inference
 	tracker     *mlflow.Tracker // nil unless run.mlflow is on
 	previous    *record.Run     // the record of a reopened run, until training starts
 
@@ -62,6 +64,7 @@ func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
 	b := config.Bind(&s.Config)
 	defaultDeadline := s.Config.Run.Processes.Deadline
 	cfg.Run.Checkpoint.Final = cmp.Or(cfg.Run.Checkpoint.Final, s.Config.Run.Checkpoint.Final) // Go code may predate the field
+	cfg.Train.Inference = cmp.Or(cfg.Train.Inference, train.InferNone)
 	s.Config = cfg
 	var fileSources map[string]config.Source // nil if the caller has changed cfg since loading it
 	yaml := b.Marshal()
@@ -82,6 +85,9 @@ func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
 	}
 	s.Terminal, s.Advise = o.Terminal && c.inProcess(), o.Ray == nil // submit and deploy warn on the client
 	s.Open = derive.FindOpen(s.Config, c.sources)
+	if cfg.Train.Infers() {
+		s.Explicit = answer.ExplicitKeys(c.sources)
+	}
 	c.configFile = derive.NewFile(cfg, fileSources, s.Open)
 	var profileErr error
 	s.Hardware, profileErr = autoplan.Profile(scaling)
@@ -162,6 +168,10 @@ func (c *coordinator) handle(rank int, e event) error {
 	case e.Exported:
 		c.dir.removeExportsUpTo(e.Trained)
 		_ = c.writeRecord() // finish writes it again, with the reserved space
+	case e.Output != nil:
+		return c.collectOutput(e.Output)
+	case e.Started && c.spec.Config.Train.Infers():
+		return c.startInference()
 	case e.Started:
 		return c.startMetrics()
 	case e.Step != nil:

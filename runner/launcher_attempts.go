@@ -106,7 +106,7 @@ func (c *coordinator) attempt() *record.Attempt { return &c.rec.Attempts[len(c.r
 
 func (c *coordinator) runAttempt(ctx context.Context) (err error) {
 	start := time.Now()
-	if err := c.chooseCheckpoint(ctx); err != nil {
+	if err := cmp.Or(c.chooseCheckpoint(ctx), c.resumeReplies()); err != nil {
 		return exit.User(err)
 	}
 	s, number := c.spec.Config.Scaling, len(c.rec.Attempts)

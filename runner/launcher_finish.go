@@ -41,7 +41,7 @@ func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
 	if c.previous != nil && harmless { // a rejected resume leaves the record as it was
 		return Result{}, errors.Join(err, c.dir.Conclude(c.previous, c.previous.Attempts))
 	}
-	if _, connecting := c.rec.Device.Get(); c.metrics == nil && len(c.rec.Attempts) == 1 && harmless && !(connecting && c.dir.hasEvidence()) {
+	if _, connecting := c.rec.Device.Get(); c.metrics == nil && !c.inference.started && len(c.rec.Attempts) == 1 && harmless && !(connecting && c.dir.hasEvidence()) {
 		c.dir.discard()
 		return Result{}, err
 	}
@@ -61,7 +61,9 @@ func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
 	}
 	c.checkpoints.reportFailures(context.WithoutCancel(ctx), c.location())
 	c.rec.End(outcomeOf(exit.Code(ctx, err), err, c.sources))
-	defer c.writeReport(ctx) // after Conclude
+	if !c.spec.Config.Train.Infers() {
+		defer c.writeReport(ctx) // after Conclude
+	}
 	shared, _ := c.rec.SharedStorage.Get()
 	return Result{Dir: c.dir.Path(), SharedStorage: shared, Record: c.rec}, errors.Join(err, c.dir.Conclude(c.rec, c.rec.Attempts))
 }

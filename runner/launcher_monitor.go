@@ -36,7 +36,7 @@ func (c *coordinator) describeLaunch() {
 		d.Scheduler = "manual"
 	}
 	c.rec.Deployment, c.rec.BinaryDigest, c.rec.Note = record.Known(d), provenance.ThisBinary().Digest, cfg.Run.Note
-	c.rec.Model.Source, c.rec.InfrastructureOnly = record.Known(cfg.Model), cfg.Data.Random()
+	c.rec.Model.Source, c.rec.InfrastructureOnly = record.Known(cfg.Model), cfg.Data.Random() && !cfg.Train.Infers()
 }
 
 // serveMetrics starts the Prometheus endpoint, if there is one. The caller calls stop.
@@ -103,5 +103,7 @@ func reached(a record.Attempt, phase string) bool {
 // mayHaveTrained reports whether a run, which may be nil, could have results to protect.
 // Older records have no phases.
 func mayHaveTrained(r *record.Run) bool {
-	return r != nil && slices.ContainsFunc(r.Attempts, func(a record.Attempt) bool { return a.Phases == nil || reached(a, "train") })
+	return r != nil && slices.ContainsFunc(r.Attempts, func(a record.Attempt) bool {
+		return a.Phases == nil || reached(a, "train") || reached(a, inferencePhase)
+	})
 }

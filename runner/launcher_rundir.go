@@ -252,6 +252,9 @@ func withOutcome(ctx context.Context, dir string, err error, rec *record.Run) er
 
 // checkReopened rejects a resume that would lose the run's results, before any rank starts.
 func (c *coordinator) checkReopened(ctx context.Context, hasCheckpoint bool) error {
+	if err := c.checkSameKind(); err != nil {
+		return err
+	}
 	if hasCheckpoint {
 		return train.CheckMetrics(c.dir.Dir)
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/run/answer"
 	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/record"
@@ -44,6 +45,7 @@ type s3Run struct {
 	hasRecord     bool                 // a sync has written run.json
 	uncommitted   *trainstate.Manifest // the last checkpoint, if its commit failed
 	exportPending bool                 // the local model awaits upload
+	hasReplies    bool                 // or a score, which finalSync protects like a model
 	exportStep    int
 	storedStep    int         // of the model on S3; 0 if unknown
 	vacated       []exportDir // no longer hold storedStep's export
@@ -159,6 +161,7 @@ func (s *s3Run) close(ctx context.Context, result Result, runErr error) (Result,
 		return result, runErr
 	}
 	s.staleCards = addTaskToCards(result, s.warnf)
+	s.hasReplies = slices.ContainsFunc([]string{answer.RepliesFile, answer.TextFile, answer.ScoreFile}, hfcache.In(s.dir))
 	err := s.finalSync(ctx)
 	result.SharedStorage = err == nil
 	switch {
@@ -217,12 +220,16 @@ func (s *s3Run) finalSync(ctx context.Context) error {
 	uninterrupted := context.WithoutCancel(ctx)
 	timeout := cmp.Or(s.run.Processes.StallTimeout, finalSyncTimeout)
 	announce := sync.OnceFunc(func() {
-		fmt.Fprintf(s.out, text.HeldPrefix+"the model exists only in %s, so the job runs until S3 accepts it; get it with gofsdp deploy fetch before you stop the job, which would lose it\n", s.dir)
+		what := "model"
+		if s.hasReplies {
+			what = "output"
+		}
+		fmt.Fprintf(s.out, text.HeldPrefix+"the %s exists only in %s, so the job runs until S3 accepts it; get it with gofsdp deploy fetch before you stop the job, which would lose it\n", what, s.dir)
 	})
 	return s.warnf.retry(uninterrupted, timeout, "the results are in "+s.dir+text.UploadPending,
 		func() error { return s.sync(uninterrupted) },
 		func(err error, timedOut bool) bool {
-			onlyCopy := s.exportPending && ctx.Err() == nil
+			onlyCopy := (s.exportPending || s.hasReplies) && ctx.Err() == nil
 			switch {
 			case !timedOut && (store.IsRequestError(err) || errors.Is(err, store.ErrConflict)):
 				return true

@@ -59,6 +59,9 @@ func runRank(ctx context.Context, s session, job *spec, out io.Writer) (err erro
 		return err
 	}
 	defer func() { err = errors.Join(err, registered.backend.Close()) }()
+	if r.cfg.Train.Infers() {
+		return registered.infer(ctx)
+	}
 	prepared, err := registered.prepare(ctx)
 	if err != nil {
 		return err
@@ -78,15 +81,8 @@ func (r *preparedRank) execute(ctx context.Context) (err error) {
 	if err := r.connect(); err != nil {
 		return err
 	}
-	r.flight.arm(r.start.Dir)
 	defer r.flight.dumpOnPanic()
-	// A failure elsewhere must not leave this rank blocked in a collective.
-	defer context.AfterFunc(r.session.Context(), func() {
-		cause := context.Cause(r.session.Context())
-		r.flight.capture(cause)
-		r.backend.Abort(cause)
-		r.flight.write()
-	})()
+	defer r.abortOnFailure()()
 	peakFLOPS, err := r.load(ctx)
 	if err != nil {
 		return err
@@ -95,6 +91,18 @@ func (r *preparedRank) execute(ctx context.Context) (err error) {
 		r.printf("warning: %s\n", r.slowPlan)
 	}
 	return errors.Join(r.endAfterRewardFailure(r.train(ctx, peakFLOPS, saver, stats)), r.outErr)
+}
+
+// abortOnFailure arms the flight recorder. Until stop is called, a failure elsewhere does not leave
+// this rank blocked in a collective.
+func (r *registeredRank) abortOnFailure() (stop func() bool) {
+	r.flight.arm(r.start.Dir)
+	return context.AfterFunc(r.session.Context(), func() {
+		cause := context.Cause(r.session.Context())
+		r.flight.capture(cause)
+		r.backend.Abort(cause)
+		r.flight.write()
+	})
 }
 
 // failed releases the peers and saves the flight recorder after a failure, and gives
@@ -120,7 +128,7 @@ func (r *registeredRank) failed(err error) error {
 func (r *preparedRank) load(ctx context.Context) (peakFLOPS float64, _ error) {
 	r.enter("load")
 	r.timePhase(progress.Load)
-	if err := r.selfTest(); err != nil {
+	if err := r.selfTest(r.run.Plan); err != nil {
 		return 0, err
 	}
 	defer r.resume()()

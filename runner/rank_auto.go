@@ -32,10 +32,6 @@ func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, p
 	if err != nil {
 		return l, err
 	}
-	if place.Apart != nil {
-		memory.FlatGPUOverhead = r.choice.Limits(r.cfg.Scaling, fsdp.Mesh{Within: r.start.World}).Besides
-		memory.PipelineGPUOverhead = r.choice.PipelineOverhead(r.cfg.Scaling)
-	}
 	if err := r.deriveSettings(ctx, work, memory); err != nil {
 		return l, err
 	}
@@ -72,6 +68,8 @@ func (r *registeredRank) smallestMemory(place train.Place) (autoplan.Memory, err
 	m := autoplan.Memory{Host: size / ranks, HostOverhead: r.choice.HostOverhead(r.cfg.Scaling)}
 	if limits := place.Apart; limits != nil {
 		m.GPU, m.GPUOverhead, m.Host = size, limits.Besides, limits.Host/ranks
+		m.FlatGPUOverhead = r.choice.Limits(r.cfg.Scaling, fsdp.Mesh{Within: r.start.World}).Besides
+		m.PipelineGPUOverhead = r.choice.PipelineOverhead(r.cfg.Scaling)
 		// Use beyond this rank's overhead belongs to other processes.
 		if room, ok := r.gpuRoom(); ok {
 			m.GPU = min(size, room.Unused+limits.Besides)

@@ -6,6 +6,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
@@ -26,7 +27,7 @@ const maxMismatches = 16
 
 // selfTest checks the GPUs and their communicators, and records the result. It is collective,
 // and a mismatch on any rank ends the run.
-func (r *preparedRank) selfTest() error {
+func (r *registeredRank) selfTest(plan *fsdp.Plan) error {
 	if r.choice.GPUs == nil {
 		return nil
 	}
@@ -34,7 +35,7 @@ func (r *preparedRank) selfTest() error {
 		r.rec.SelfTest = &record.SelfTest{Result: "off"}
 		return nil
 	}
-	began, dev, plan := time.Now(), r.backend.Device, r.run.Plan
+	began, dev := time.Now(), r.backend.Device
 	gpu := r.choice.GPUs.Report.Devices[r.backend.Ordinal()]
 	where := fmt.Sprintf("rank %d, GPU %d (%s)", r.start.Rank, gpu.Ordinal, gpu.Name)
 	if r.start.Hosts[r.start.Rank] != "" { // a rank inside the launcher has no address

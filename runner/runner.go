@@ -33,6 +33,10 @@ type Options struct {
 	// Reporter also receives the steps and evaluations. Its error stops the run.
 	Reporter train.Reporter
 
+	// Output receives, with train.inference, the replies to the rows in their order, or the
+	// evaluation's report. If it is nil, replies go only to the run directory, and the report to Stdout.
+	Output io.Writer
+
 	Stdout, Stderr io.Writer
 	Terminal       bool // Stdout is a terminal, so progress may overwrite its line
 }
@@ -56,6 +60,9 @@ type Result struct {
 func Train(ctx context.Context, cfg config.Config, o Options) (result Result, err error) {
 	var output sync.Mutex
 	o.Stdout, o.Stderr = serialized(o.Stdout, &output), serialized(o.Stderr, &output)
+	if o.Output != nil {
+		o.Output = serialized(o.Output, &output)
+	}
 	c, err := newCoordinator(cfg, o)
 	if err != nil {
 		return Result{}, exit.User(err)
@@ -83,6 +90,9 @@ func Train(ctx context.Context, cfg config.Config, o Options) (result Result, er
 	defer stopMetrics()
 	if err := c.connectMLflow(ctx); err != nil {
 		return result, exit.User(err)
+	}
+	if cfg.Train.Infers() {
+		return result, c.concludeInference(c.run(ctx))
 	}
 	return result, c.run(ctx)
 }

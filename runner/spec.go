@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/internal/run/answer"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
@@ -34,6 +35,10 @@ type spec struct {
 	Open     derive.Open       // the settings that the ranks choose
 	Hardware *hardware.Profile // scaling.hardware; nil if unset
 	Advise   bool              // rank 0 warns if another plan is much faster
+
+	// With train.inference.
+	Explicit []string // the keys that a file or flag has set
+	Replies  answeredRows
 
 	Resume resumePoint
 	Binary *provenance.Binary // the launcher's; nil on a cluster, where each node hashes its own
@@ -134,8 +139,8 @@ func rankEnvironment(start launcher.Start, _ []string) ([]string, error) {
 	return append(append(env, vars...), warningsVariable+"="+strings.Join(warnings, "\n")), dir.MakeEvidence()
 }
 
-// event is a report from a rank to the launcher. Only Phase, TimedPhase, Stats, Node, Shard, Damaged and
-// Errors come from ranks other than 0.
+// event is a report from a rank to the launcher. Only Phase, TimedPhase, Stats, Node, Shard, Damaged,
+// Errors and Output come from ranks other than 0.
 type event struct {
 	Phase    string            `json:",omitempty"` // that the rank enters
 	Stats    *record.RankStats `json:",omitempty"`
@@ -150,6 +155,7 @@ type event struct {
 	Shard    *savedShard       `json:",omitempty"`
 	Damaged  bool              `json:",omitempty"` // the rank could not load its part of the checkpoint
 	Errors   []string          `json:",omitempty"` // the rank's input errors
+	Output   *answer.Output    `json:",omitempty"`
 
 	TimedPhase string `json:",omitempty"` // the one of progress.Phases that the rank enters
 	ended      bool   // from the launcher itself: the attempt is over

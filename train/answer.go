@@ -1,7 +1,9 @@
 package train
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,7 +13,6 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
@@ -23,9 +24,11 @@ import (
 //
 // A row that is malformed, is too long or gives non-finite logits gets FinishError, and the others
 // are still answered. If all rows fail, Answer returns the error of the first.
+//
+// With Ranks, emit receives only this rank's share of the unanswered rows, each as soon as it ends.
 func (in Inference) Answer(ctx context.Context, rows data.Settings, batch int, s Sample, seed uint64, log func(string, ...any), emit func(data.Question, Reply) error) (err error) {
 	var questions []inputRow
-	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) error {
+	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer, d *Demand) error {
 		for q, err := range (data.QuestionReader{Unanswered: true, Log: log}).Read(ctx, rows, tok) {
 			if err != nil && q.Where == "" {
 				return err
@@ -41,12 +44,13 @@ func (in Inference) Answer(ctx context.Context, rows data.Settings, batch int, s
 			return questions[0].err
 		}
 		o.Decoding = in.fitRows(*o, questions, batch, s.Tokens, orDiscard(log))
+		*d = demandOf(questions, s, seed)
 		return nil
 	})
 	if err != nil {
-		return exit.User(err)
+		return err
 	}
-	defer func() { err = errors.Join(err, m.Close()) }()
+	defer func() { err = in.close(m, err) }()
 
 	var stops []int32
 	if template, err := chat.LoadFrom(rows.ChatTemplate, m.Tokenizer.Dir()); err == nil { // chats have loaded it before
@@ -56,28 +60,73 @@ func (in Inference) Answer(ctx context.Context, rows data.Settings, batch int, s
 			notePlainPrompts(rows, m.Tokenizer, "--chat", log)
 		}
 	}
-	requests := make([]decode.Request, len(questions))
-	for i, q := range questions {
-		if q.ok() {
+	g, requests := newGenerator(m.Engine, m.Tokenizer, stops, s), make([]decode.Request, len(questions))
+	own, ended := in.ownRows(questions), map[int]Reply{}
+	for _, i := range own {
+		if q := questions[i]; q.ok() {
 			requests[i] = decode.Request{Prompt: q.PromptIDs, MaxTokens: s.Tokens, Seed: device.Random(seed, 1, uint64(i))}
 		}
+		if requests[i].MaxTokens <= 0 { // nothing is computed
+			ended[i] = Reply{FinishReason: FinishLength}
+		}
 	}
-	g, emitted := newGenerator(m.Engine, m.Tokenizer, stops, s), 0
-	g.Proceed = func(finished []decode.Reply) (_ bool, err error) {
-		for ; err == nil && emitted < len(finished); emitted++ {
-			q, reply := &questions[emitted], g.text(finished[emitted])
-			if q.fail(finished[emitted].Err()); !q.ok() {
-				reply.FinishReason, reply.Err = FinishError, q.err
+	g.OnFinish = func(i int, r *decode.Reply) {
+		questions[i].fail(r.Err())
+		ended[i], r.IDs = g.text(*r), nil // frees them
+	}
+	deliver := func(i int) error {
+		q, reply := questions[i], ended[i]
+		if reply.Row = i; !q.ok() {
+			reply.FinishReason, reply.Err = FinishError, q.err
+		}
+		delete(ended, i)
+		return emit(q.Question, reply)
+	}
+	next := 0
+	g.Proceed = func([]decode.Reply) (_ bool, err error) {
+		if in.Ranks != nil {
+			for i := range ended {
+				err = cmp.Or(err, deliver(i))
 			}
-			err = emit(q.Question, reply)
-			finished[emitted].IDs = nil // frees them
+		}
+		for ; err == nil && ended[next].FinishReason != ""; next++ {
+			err = deliver(next)
 		}
 		return true, err
 	}
-	if _, err = g.Run(ctx, requests); err == nil && !slices.ContainsFunc(questions, inputRow.ok) {
+	if _, err = g.Run(ctx, requests); err == nil && in.Ranks == nil && !slices.ContainsFunc(questions, inputRow.ok) {
 		return questions[0].err
 	}
 	return err
+}
+
+// ownRows returns the rows that this rank answers. Ranks take turns, so replies end roughly in order.
+func (in Inference) ownRows(rows []inputRow) (own []int) {
+	turn := 0
+	for i, r := range rows {
+		if in.Ranks != nil && in.Ranks.Answered(i) {
+			continue
+		}
+		if in.Ranks == nil || turn%in.Place.Ranks == in.Place.Rank {
+			own = append(own, i)
+		}
+		if r.ok() {
+			turn++
+		}
+	}
+	return own
+}
+
+// demandOf describes rows, of which at least one is ok.
+func demandOf(rows []inputRow, s Sample, seed uint64) Demand {
+	h, tokens, ok := sha256.New(), 0, 0
+	fmt.Fprintln(h, s.Tokens, s.Temperature, s.TopP, seed)
+	for _, r := range rows {
+		if fmt.Fprintf(h, "%q %q\n", r.Prompt, r.Row); r.ok() {
+			tokens, ok = tokens+len(r.PromptIDs), ok+1
+		}
+	}
+	return Demand{Rows: len(rows), PromptTokens: tokens / ok, ReplyTokens: s.Tokens, Digest: string(h.Sum(nil))}
 }
 
 // inputRow is a row of Answer with its first error.
@@ -97,6 +146,7 @@ func (r *inputRow) fail(err error) {
 // fitRows returns the shape of generation for rows, of which at least one is ok. Every KV cache
 // is sized for the longest prompt, so that one row could exhaust the memory. fitRows therefore
 // lowers the batch as needed, and fails the rows that do not fit even alone, unless none does.
+// With Ranks, their Plan lowers the batch.
 func (in Inference) fitRows(o fsdp.Options, rows []inputRow, batch, newTokens int, log func(string, ...any)) fsdp.Decoding {
 	var lengths []int
 	for _, r := range rows {
@@ -109,7 +159,9 @@ func (in Inference) fitRows(o fsdp.Options, rows []inputRow, batch, newTokens in
 		return TaskSettings{Batch: batch}.decoding(prompt + min(newTokens, o.Model.MaxPositions-prompt))
 	}
 	fits := func(batch, prompt int) bool {
-		o.Decoding = shape(batch, prompt)
+		if o.Decoding = shape(batch, prompt); in.Ranks != nil {
+			return in.Ranks.Fits(o)
+		}
 		plan, err := fsdp.NewPlan(o)
 		return err == nil && in.Place.fit(plan, in.Device.Info()) == nil
 	}
@@ -127,7 +179,7 @@ func (in Inference) fitRows(o fsdp.Options, rows []inputRow, batch, newTokens in
 		}
 	}
 	fitting := batch
-	if !fits(batch, longest) { // half of the largest batch leaves memory for other processes
+	if in.Ranks == nil && !fits(batch, longest) { // half of the largest batch leaves memory for other processes
 		fitting = max(sort.Search(batch, func(i int) bool { return !fits(i+1, longest) })/2, 1)
 		log("note: answering %s at once instead of %d, so that the KV caches for the longest prompt (%d tokens) fit in memory", Number(fitting, "row"), batch, longest)
 	}

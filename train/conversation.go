@@ -48,7 +48,7 @@ func (c *Conversation) load(cacheLen int) (err error) {
 	if err := c.Close(); err != nil {
 		return err
 	}
-	c.model, err = c.in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) (err error) {
+	c.model, err = c.in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer, _ *Demand) (err error) {
 		o.Decoding = Decoding(min(cacheLen, o.Model.MaxPositions))
 		c.template, err = loadChatTemplate(tok)
 		return err

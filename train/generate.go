@@ -32,6 +32,7 @@ type Reply struct {
 	Tokens       int    // without the stop token
 	FinishReason string
 	Err          error // with FinishError: the row's place and what went wrong
+	Row          int   // from Inference.Answer: the number of the row, from 0
 }
 
 // The values of Reply.FinishReason.

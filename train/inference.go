@@ -11,7 +11,6 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/task"
@@ -19,7 +18,7 @@ import (
 
 const defaultEvalLength = 512
 
-// Inference runs a saved model on one device. Each method loads the model with a
+// Inference runs a saved model on one device, or on several Ranks. Each method loads the model with a
 // plan sized for its input, and frees it before it returns.
 type Inference struct {
 	Model     string // a directory or a cached Hub name
@@ -27,6 +26,9 @@ type Inference struct {
 	Place     Place
 	Device    device.Device
 	Base      string // replaces the base that an adapter records; may be empty
+	// Ranks, if not nil, plans for several ranks, whose Place needs Join. Chat does not support it.
+	// Without a Device, the weights are not needed, and a method ends with the error of Ranks.Plan.
+	Ranks Ranks
 }
 
 // Prompt is the input of generation.
@@ -77,15 +79,16 @@ func (in Inference) Generate(ctx context.Context, p Prompt, s Sample, seed uint6
 // Complete is Generate, and also returns the new text and why it ended.
 func (in Inference) Complete(ctx context.Context, p Prompt, s Sample, seed uint64, emit func([]byte)) (_ Reply, err error) {
 	var ids, stops []int32
-	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) (err error) {
+	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer, d *Demand) (err error) {
 		ids, stops, err = p.encode(tok, o.Model.MaxPositions, o.Model.Vocab)
 		o.Decoding = Decoding(len(ids) + min(s.Tokens, o.Model.MaxPositions-len(ids)))
+		*d = Demand{Rows: 1, PromptTokens: len(ids), ReplyTokens: s.Tokens, Digest: fmt.Sprint(ids)}
 		return err
 	})
 	if err != nil {
-		return Reply{}, exit.User(err)
+		return Reply{}, err
 	}
-	defer func() { err = errors.Join(err, m.Close()) }()
+	defer func() { err = in.close(m, err) }()
 	if !p.Chat {
 		emit([]byte(p.Text))
 	}
@@ -96,14 +99,15 @@ func (in Inference) Complete(ctx context.Context, p Prompt, s Sample, seed uint6
 // scored. A SequenceLength of 0 means 512, or the model's limit if that is less.
 func (in Inference) Loss(ctx context.Context, s data.Settings, log func(string, ...any)) (ev Evaluation, textBytes int64, err error) {
 	var set *data.Data
-	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) (err error) {
+	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer, d *Demand) (err error) {
 		s.SequenceLength = cmp.Or(s.SequenceLength, min(defaultEvalLength, o.Model.MaxPositions))
 		if s.SequenceLength > o.Model.MaxPositions {
 			return fmt.Errorf("data.sequence_length: %d tokens are more than the model's %d positions (max_position_embeddings)", s.SequenceLength, o.Model.MaxPositions)
 		}
 		planEvaluation(o, s.SequenceLength)
 		if set, err = openHeldOut(ctx, s, o.Model, tok, log); err == nil {
-			o.SharePrefixes = set.HeldOut.SharesPrefixes()
+			o.SharePrefixes, *d = set.HeldOut.SharesPrefixes(), Demand{Sequences: set.HeldOut.Packs(), Digest: set.Fingerprint}
+			err = checkVocabulary(tok, set.MaxID, o.Model.Vocab)
 		}
 		return err
 	})
@@ -111,12 +115,9 @@ func (in Inference) Loss(ctx context.Context, s data.Settings, log func(string, 
 		defer func() { err = errors.Join(err, set.Close()) }()
 	}
 	if err != nil {
-		return ev, 0, exit.User(err)
-	}
-	defer func() { err = errors.Join(err, m.Close()) }()
-	if err := checkVocabulary(m.Tokenizer, set.MaxID, m.Engine.Plan.Model.Vocab); err != nil {
 		return ev, 0, err
 	}
+	defer func() { err = in.close(m, err) }()
 	if set.Stats.PlainPrompts {
 		notePlainPrompts(s, m.Tokenizer, evalChatFlag, log)
 	}
@@ -133,22 +134,23 @@ func (in Inference) Task(ctx context.Context, s TaskSettings, rows data.Settings
 // TaskWithReplies is Task, and also writes the reply to each example as a line of JSON.
 func (in Inference) TaskWithReplies(ctx context.Context, s TaskSettings, rows data.Settings, replies io.Writer, log func(string, ...any)) (result *record.Task, err error) {
 	var t *task.Task
-	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) (err error) {
+	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer, d *Demand) (err error) {
 		if t, err = s.load(ctx, rows, tok, o.Model.Vocab, nil, "", log); err != nil {
 			return err
 		}
-		if t.MultipleChoice() {
+		if d.Digest = string(t.Fingerprint()); t.MultipleChoice() {
 			planEvaluation(o, min(max(t.Length(), defaultEvalLength), o.Model.MaxPositions))
-			o.SharePrefixes = true
+			o.SharePrefixes, d.Sequences = true, t.Sequences(o.SeqLen)
 		} else {
 			o.Decoding = s.decoding(min(t.Length(), o.Model.MaxPositions))
+			d.Rows, d.PromptTokens, d.ReplyTokens = t.Size()
 		}
 		return t.CheckLength(o.Model.MaxPositions, "the model's max_position_embeddings")
 	})
 	if err != nil {
-		return nil, exit.User(err)
+		return nil, err
 	}
-	defer func() { err = errors.Join(err, m.Close()) }()
+	defer func() { err = in.close(m, err) }()
 	log = orDiscard(log)
 	if !t.HasChats() {
 		notePlainPrompts(rows, m.Tokenizer, evalChatFlag, log)

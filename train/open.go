@@ -10,6 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -24,28 +25,62 @@ type Ready struct {
 // selects what the plan contains, and may count a prompt's tokens to do so. The
 // caller closes the result.
 func OpenForUse(name, precision string, place Place, dev device.Device, shape func(o *fsdp.Options, tokens func(string) int) error) (m *Ready, err error) {
-	return Inference{Model: name, Precision: precision, Place: place, Device: dev}.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) error {
+	return Inference{Model: name, Precision: precision, Place: place, Device: dev}.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer, _ *Demand) error {
+		o.FrozenWeights = false // the caller may read them
 		return shape(o, func(text string) int { return len(tok.EncodeDocument(nil, text)) })
 	})
 }
 
-func (in Inference) open(shape func(*fsdp.Options, *tokenizer.Tokenizer) error) (m *Ready, err error) {
+// open loads the model with a plan that shape has sized for the input. shape also describes that input.
+func (in Inference) open(shape func(*fsdp.Options, *tokenizer.Tokenizer, *Demand) error) (m *Ready, err error) {
 	src, a, err := adapter.Resolve(in.Model, in.Base)
-	if err = cmp.Or(err, src.WeightsErr); err != nil {
-		return nil, err
-	}
-	if !src.HasWeights {
-		return nil, fmt.Errorf("the model %s has no weights: name a directory that has model.safetensors", in.Model)
-	}
-	tok, weights, err := openFiles(src, a, "load")
 	if err != nil {
-		return nil, err
+		return nil, exit.User(err)
 	}
-	defer func() { err = errors.Join(err, weights.Close()) }()
-	if tok == nil {
-		return nil, fmt.Errorf("%s has no tokenizer.json", src.Dir)
+	tok, weights, err := in.openFiles(src, a)
+	if weights != nil {
+		defer weights.Close() // only read
 	}
-	o := fsdp.Options{Model: src.Config, Type: Settings{Precision: in.Precision}.Type(), GPU: isGPU(in.Device.Info())}
+	o, demand := in.options(src, a), Demand{}
+	if err == nil {
+		err = shape(&o, tok, &demand)
+	}
+	if err != nil {
+		return nil, exit.User(err)
+	}
+	if in.Ranks == nil {
+		m, err = in.openAlone(o, src, weights, a)
+		err = exit.User(err)
+	} else {
+		m, err = in.openOnRanks(o, demand, src, weights, a)
+	}
+	if err != nil {
+		return nil, in.close(m, err)
+	}
+	m.Tokenizer = tok
+	return m, nil
+}
+
+func (in Inference) openFiles(src model.Source, a *adapter.Adapter) (tok *tokenizer.Tokenizer, weights *checkpoint.Weights, err error) {
+	switch {
+	case in.Device == nil:
+		tok, err = openTokenizer(src, a)
+	case src.WeightsErr != nil:
+		err = src.WeightsErr
+	case !src.HasWeights:
+		err = fmt.Errorf("the model %s has no weights: name a directory that has model.safetensors", in.Model)
+	default:
+		tok, weights, err = openFiles(src, a, "load")
+	}
+	if err == nil && tok == nil {
+		err = fmt.Errorf("%s has no tokenizer.json", cmp.Or(src.Dir, in.Model))
+	}
+	return tok, weights, err
+}
+
+// options returns a plan's options for the model on one device, without a shape.
+func (in Inference) options(src model.Source, a *adapter.Adapter) fsdp.Options {
+	o := fsdp.Options{Model: src.Config, Type: Settings{Precision: in.Precision}.Type(), GPU: in.Device != nil && isGPU(in.Device.Info()), FrozenWeights: true}
 	if a != nil {
 		if o.Model = a.Config; len(a.Spec.Tensors(o.Model.Hidden)) > 0 {
 			o.Adapter = a.Spec
@@ -53,48 +88,117 @@ func (in Inference) open(shape func(*fsdp.Options, *tokenizer.Tokenizer) error) 
 			o.Adapter.BF16Scales = a.Spec.NF4 && a.CheckPlain("") == nil && storedInBF16(src.Dir)
 		}
 	}
-	if err := shape(&o, tok); err != nil {
-		return nil, err
-	}
+	return o
+}
+
+// openAlone may return a model with its error.
+func (in Inference) openAlone(o fsdp.Options, src model.Source, weights *checkpoint.Weights, a *adapter.Adapter) (*Ready, error) {
 	plan, err := fsdp.NewPlan(o)
+	if err == nil {
+		err = in.checkFit(plan)
+	}
+	if err == nil {
+		plan, err = in.Place.widenPrefill(plan, in.Device.Info())
+	}
 	if err != nil {
-		return nil, err
-	}
-	if err := in.Place.fit(plan, in.Device.Info()); err != nil {
-		return nil, err
-	}
-	if plan, err = in.Place.widenPrefill(plan, in.Device.Info()); err != nil {
 		return nil, err
 	}
 	e, err := fsdp.NewEngine(plan, in.Device, fsdp.Comms{})
 	if err != nil {
 		return nil, err
 	}
-	if err := loadSaved(e, src, weights, a); err != nil {
-		return nil, errors.Join(err, e.Close())
-	}
-	return &Ready{e, tok}, nil
+	return &Ready{Engine: e}, in.load(e, src, weights, a)
 }
 
-// loadSaved fills an engine with a model's weights and, unless it is nil, the adapter a.
+// openOnRanks may return a model with its error.
+func (in Inference) openOnRanks(o fsdp.Options, d Demand, src model.Source, weights *checkpoint.Weights, a *adapter.Adapter) (*Ready, error) {
+	plan, err := in.Ranks.Plan(o, d)
+	if err != nil {
+		return nil, err
+	}
+	comms, err := in.Place.Join(plan)
+	if err != nil {
+		return nil, err
+	}
+	e, err := cmp.Or(in.Place.Flight, fsdp.NewFlight()).NewEngine(plan, in.Device, comms)
+	if err != nil {
+		return nil, err
+	}
+	return &Ready{Engine: e}, in.load(e, src, weights, a)
+}
+
+// close frees m, which may be nil, after a method has ended with err. It returns the method's error.
+func (in Inference) close(m *Ready, err error) error {
+	if m == nil {
+		return err
+	}
+	if in.Ranks != nil {
+		err = in.Ranks.Done(err)
+	}
+	return errors.Join(err, m.Close())
+}
+
+// CheckSize returns an error if the model's weights are yet to be downloaded, and would not fit on the device.
+func (in Inference) CheckSize() error {
+	src, a, err := adapter.Resolve(in.Model, in.Base)
+	if err != nil || src.HasWeights || src.Dir == "" {
+		return nil // loading the model reports what is wrong
+	}
+	o := in.options(src, a)
+	o.Decoding = Decoding(1)
+	plan, err := fsdp.Sketch(o)
+	if err != nil {
+		return nil
+	}
+	return exit.User(in.checkFit(plan))
+}
+
+// checkFit returns an error if one device cannot run plan.
+func (in Inference) checkFit(plan *fsdp.Plan) error {
+	info, need := in.Device.Info(), plan.Bytes()
+	if gpu := in.Place.Apart; gpu != nil {
+		need, _ = gpu.Needs(plan)
+	}
+	if info.Memory == 0 || need <= info.Memory {
+		return in.Place.fit(plan, info)
+	}
+	fix := "spread it over this machine's GPUs with generate --ranks N or eval --ranks N, or over a cluster's with gofsdp deploy generate or gofsdp deploy eval"
+	if plan.Type == device.F32 {
+		fix = "halve that with --precision bf16, or " + fix
+	}
+	return fmt.Errorf("the model does not fit on one device: with its input it needs %s of memory, and %s has %s; %s", Bytes(need), info.Name, Bytes(info.Memory), fix)
+}
+
+// load fills an engine with a model's weights and, unless it is nil, the adapter a.
 // The adapter stays separate, because rounding a merge to bf16 loses much of it.
-func loadSaved(e *fsdp.Engine, src model.Source, weights *checkpoint.Weights, a *adapter.Adapter) error {
-	if a == nil {
-		return SetWeights(e, weights, 0)
+func (in Inference) load(e *fsdp.Engine, src model.Source, weights *checkpoint.Weights, a *adapter.Adapter) error {
+	params, read, tick := src.Config.Params(), adapter.ReadFunc(weights.Read), in.Place.Progress
+	if tick == nil {
+		tick = func() {}
 	}
-	tensors, err := a.Load()
-	if err = cmp.Or(err, a.VerifyBase(context.Background(), src.Dir, weights)); err == nil && e.Plan.Adapter != nil {
-		err = writeAdapter(e, tensors)
+	if a != nil {
+		tensors, err := a.Load()
+		if err == nil && in.Ranks == nil {
+			err = a.VerifyBase(context.Background(), src.Dir, weights)
+		}
+		if err == nil && e.Plan.Adapter != nil {
+			err = writeAdapter(e, tensors)
+		}
+		if err != nil {
+			return err
+		}
+		frozen, done, err := a.Overlay(weights.Read, tensors)
+		if err != nil {
+			return err
+		}
+		defer done()
+		params, read = a.Config.Params(), frozen
+	}
+	err := writeShards(e, params, read, tick)
+	if err == nil && in.Ranks != nil {
+		err = in.Ranks.Loaded()
 	}
 	if err != nil {
-		return err
-	}
-	frozen, done, err := a.Overlay(weights.Read, tensors)
-	if err != nil {
-		return err
-	}
-	defer done()
-	if err := writeShards(e, a.Config.Params(), frozen, func() {}); err != nil {
 		return err
 	}
 	return e.Refresh()

@@ -34,6 +34,7 @@ type Settings struct {
 	Optimizer fsdp.Optimizer `yaml:"optimizer" help:"AdamW hyperparameters."`
 
 	Objective string `yaml:"objective" default:"sft" enum:"sft,dpo,grpo" help:"sft is next-token cross-entropy. dpo is Direct Preference Optimization, on rows with a chosen and a rejected answer. grpo is Group Relative Policy Optimization, on prompts and reward functions."`
+	Inference string `yaml:"inference" default:"none" enum:"none,generate,loss,task" help:"Take no training steps: answer the rows of data.path (or the prompt of train.sample), or evaluate their loss or task accuracy. generate and eval set it with --ranks and under deploy. precision: auto is then bf16 only if one GPU cannot hold the model in f32."`
 	DPO       DPO    `yaml:"dpo" help:"Settings of objective: dpo."`
 	GRPO      GRPO   `yaml:"grpo" help:"Settings of objective: grpo."`
 
@@ -100,6 +101,9 @@ func (s Settings) Check() []error {
 	}
 	if float32(s.Optimizer.Eps) <= 0 {
 		bad("train.optimizer.eps: %g is too small; weights with zero gradients would become NaN", s.Optimizer.Eps)
+	}
+	if n := len(s.Sample.Prompts); s.Inference == InferGenerate && n > 1 {
+		bad("train.sample.prompts: train.inference continues one prompt, not %d; put several in the rows of data.path", n)
 	}
 	if s.Optimizer.Stochastic && s.Precision != "bf16" {
 		bad("train.optimizer.stochastic_rounding: requires bf16, but train.precision is %s", s.Precision)

@@ -9,14 +9,23 @@ import (
 	"os"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/answer"
+	"github.com/alecthomas/kong"
+
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/run/answer"
 	"github.com/gofsdp/gofsdp/train"
 )
 
 type evalCommand struct {
+	evalFlags
+	rankFlags
+}
+
+// evalFlags are the flags that eval and deploy eval share.
+type evalFlags struct {
 	modelFlags
 	dataFlags
 	Text           []string `arg:"" help:"Files, directories or globs to evaluate."`
@@ -25,7 +34,7 @@ type evalCommand struct {
 
 	Task        bool    `help:"Measure accuracy on prompts and answers instead of the loss: multiple choice if the rows have a choices column, otherwise exact match."`
 	Limit       uint32  `placeholder:"N" help:"With --task: evaluate a fixed random sample of N rows."`
-	Batch       uint16  `default:"16" help:"With --task: answers to generate at once."`
+	Batch       uint16  `default:"16" help:"With --task: answers to generate at once. The GPUs of --ranks and deploy take as many per rank as fit, unless this is given."`
 	MinAccuracy float64 `placeholder:"FRACTION" help:"With --task: exit with code 1 if the accuracy is below this."`
 	JSON        bool    `help:"Print the result as JSON, and the report to standard error."`
 	Replies     string  `placeholder:"FILE" help:"With --task: save every reply to this file, as JSON Lines."`
@@ -37,7 +46,7 @@ type evalCommand struct {
 	Think         bool   `help:"With --task: let the model reason even where the chat template would add an empty think block."`
 }
 
-func (c *evalCommand) check() error {
+func (c *evalFlags) check() error {
 	switch {
 	case c.SequenceLength != 0 && c.SequenceLength < 2:
 		return fmt.Errorf("--sequence-length: %d is below the minimum, 2", c.SequenceLength)
@@ -63,17 +72,48 @@ func (c *evalCommand) check() error {
 	return nil
 }
 
-func (c *evalCommand) taskSettings(paths []string) train.TaskSettings {
+func (c *evalFlags) taskSettings(paths []string) train.TaskSettings {
 	return train.TaskSettings{
 		Path: paths, Limit: int(c.Limit), Batch: int(c.Batch), MinAccuracy: c.MinAccuracy,
 		AnswerMarker: c.AnswerMarker, Aliases: c.Aliases, AnswerPattern: c.AnswerPattern, MaxNewTokens: int(c.MaxNewTokens), Think: c.Think,
 	}
 }
 
+// job describes the command as a run.
+func (c *evalFlags) job(a *app) inferenceJob {
+	j := inferenceJob{mode: train.InferLoss, model: c.Model, inputs: c.Text, set: c.Set, output: a.out}
+	if c.Task {
+		j.mode = train.InferTask
+	}
+	if c.JSON {
+		j.output = a.err
+	}
+	if c.SequenceLength > 0 {
+		j.flags = []assignment{{"--sequence-length", fmt.Sprint("data.sequence_length=", c.SequenceLength)}}
+	}
+	j.deliver = func(dir string) (err error) {
+		if c.JSON {
+			err = a.printResult(dir, answer.ScoreFile)
+		}
+		if err != nil || c.Replies == "" {
+			return err
+		}
+		replies, err := store.ReadFile(a.ctx, store.Join(dir, answer.RepliesFile))
+		if err != nil {
+			return err
+		}
+		return os.WriteFile(c.Replies, replies, 0o666)
+	}
+	return j
+}
+
 // Run prints the loss and bits per byte, or the task accuracy.
-func (c *evalCommand) Run(a *app) error {
-	if err := c.check(); err != nil {
+func (c *evalCommand) Run(a *app, k *kong.Context) error {
+	if err := errors.Join(c.evalFlags.check(), c.rankFlags.check()); err != nil {
 		return exit.User(err)
+	}
+	if c.Ranks != nil {
+		return c.rankFlags.run(a, k, c.job(a))
 	}
 	rows, err := c.dataSettings(c.Text)
 	if err != nil {

@@ -5,17 +5,19 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
+	"strings"
 
+	"github.com/alecthomas/kong"
 	"golang.org/x/term"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/answer"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
-	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/internal/run/answer"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -24,7 +26,7 @@ import (
 type modelFlags struct {
 	Model     string `arg:"" help:"Directory with weights or an adapter, such as runs/quickstart-0001/model, or a Hub name or s3:// URI, which is downloaded if necessary."`
 	Base      string `placeholder:"MODEL" help:"The base of an adapter, in place of the one that it records."`
-	Precision string `default:"f32" enum:"f32,bf16" help:"Compute precision: f32 or bf16."`
+	Precision string `default:"f32" enum:"f32,bf16" help:"Compute precision: f32 or bf16. With --ranks and under deploy, the default becomes bf16 if one GPU cannot hold the model in f32."`
 	Threads   int    `default:"0" help:"CPU threads; 0 uses all cores."`
 	Device    string `default:"auto" enum:"auto,cpu,cuda,sim" help:"Device: auto, cpu, cuda or sim (see scaling.device)."`
 }
@@ -43,41 +45,50 @@ func (f modelFlags) open(a *app) (device.Device, train.Place, error) {
 // withModel calls use with the model on an open device, and rewords input errors
 // in terms of flags.
 func (f modelFlags) withModel(a *app, cacheDir string, use func(train.Inference) error) error {
-	name, err := fetch.ModelWithBase(a.ctx, f.Model, f.Base, cacheDir, hub.Options{Weights: true, Log: a.notef})
-	if err != nil {
-		return byFlag(err)
-	}
 	dev, place, err := f.open(a)
 	if err != nil {
 		return err
 	}
-	err = use(train.Inference{Model: name, Base: f.Base, Precision: f.Precision, Place: place, Device: dev})
+	model := train.Inference{Model: f.Model, Base: f.Base, Precision: f.Precision, Place: place, Device: dev}
+	if model.Model, err = answer.Download(a.ctx, model, cacheDir, a.notef); err != nil {
+		return errors.Join(byFlag(err), dev.Close())
+	}
+	err = use(model)
 	if exit.Code(a.ctx, err) == exit.Usage {
 		err = a.textError(err)
 	}
 	return errors.Join(err, dev.Close())
 }
 
-type generateCommand struct {
+// generateFlags are the flags that generate and deploy generate share.
+type generateFlags struct {
 	modelFlags
 	Prompt      []string `short:"p" sep:"none" placeholder:"TEXT" help:"Text to continue; - reads standard input."`
 	Chat        bool     `help:"Send prompts as user messages through the model's chat template, and print only the replies. Without -p or --input, hold a conversation with one message per line of standard input."`
 	System      string   `placeholder:"TEXT" help:"With --chat: the system message."`
-	Tokens      *int     `short:"n" placeholder:"N" help:"Maximum number of new tokens; by default 128 for a single prompt, and 2048 in a conversation and with --input."`
 	Temperature float64  `default:"0.8" help:"Sampling temperature; 0 is greedy decoding."`
 	TopP        float64  `default:"0.95" help:"Nucleus sampling: keep the most likely tokens up to this total probability."`
 	Seed        uint64   `default:"0" help:"Random seed for sampling."`
 
 	Input []string `sep:"none" placeholder:"FILE" help:"Answer every row of this file, directory or dataset, and print JSON Lines; may be repeated."`
-	Batch *uint16  `placeholder:"N" help:"With --input: replies to generate at once, each with its own KV cache; by default 16."`
+	Batch *uint16  `placeholder:"N" help:"With --input: replies to generate at once, each with its own KV cache; by default 16 or, on the GPUs of --ranks and deploy, as many per rank as fit."`
 	dataFlags
 }
 
-// check returns what is wrong with the flags.
-func (c *generateCommand) check() error {
+type generateCommand struct {
+	generateFlags
+	Tokens *int `short:"n" placeholder:"N" help:"Maximum number of new tokens; by default 128 for a single prompt, and 2048 in a conversation and with --input."`
+	rankFlags
+}
+
+// check returns what is wrong with the flags. asRun means that they are for several ranks.
+func (c *generateFlags) check(tokens *int, asRun bool) error {
 	var errs []error
-	if c.Tokens != nil && *c.Tokens < 1 {
-		errs = append(errs, fmt.Errorf("--tokens: %d is below the minimum, 1", *c.Tokens))
+	if asRun && c.Input == nil && c.Prompt == nil {
+		errs = append(errs, errors.New("give --input or --prompt; a conversation runs only on one device of this machine"))
+	}
+	if tokens != nil && *tokens < 1 {
+		errs = append(errs, fmt.Errorf("--tokens: %d is below the minimum, 1", *tokens))
 	}
 	if !(c.Temperature >= 0) {
 		errs = append(errs, fmt.Errorf("--temperature: %v is below the minimum, 0", c.Temperature))
@@ -91,8 +102,9 @@ func (c *generateCommand) check() error {
 	if c.Batch != nil && *c.Batch < 1 {
 		errs = append(errs, errors.New("--batch: 0 is below the minimum, 1"))
 	}
+	setsRows := slices.ContainsFunc(c.Set, func(s string) bool { return !asRun || strings.HasPrefix(s, "data.") })
 	switch {
-	case c.Input == nil && (c.Batch != nil || c.Format != data.FormatAuto || c.Set != nil):
+	case c.Input == nil && (c.Batch != nil || c.Format != data.FormatAuto || setsRows):
 		errs = append(errs, errors.New("--batch, --format and --set need --input"))
 	case c.Input != nil && c.Prompt != nil:
 		errs = append(errs, errors.New("--input cannot be combined with --prompt; the rows hold the prompts"))
@@ -100,12 +112,35 @@ func (c *generateCommand) check() error {
 	return errors.Join(errs...)
 }
 
+// job describes the command as a run. tokens is the flag, or nil.
+func (c *generateFlags) job(a *app, tokens *int) (j inferenceJob, err error) {
+	j = inferenceJob{mode: train.InferGenerate, model: c.Model, inputs: c.Input, set: answer.WithoutAnswers(c.Set), output: a.out}
+	j.deliver = func(string) error { return nil }
+	if c.Input == nil {
+		var prompt string
+		prompt, err = answer.ReadPrompt(c.Prompt, os.Stdin, a.notef)
+		j.inputs, tokens = []string{data.RandomTokens}, cmp.Or(tokens, new(answer.PromptTokens)) // a run must name data
+		j.flags = []assignment{listAssignment("--prompt", "train.sample.prompts", []string{prompt})}
+		j.deliver = func(dir string) error { return a.printResult(dir, answer.TextFile) }
+	}
+	j.flags = append(j.flags,
+		assignment{"--tokens", fmt.Sprint("train.sample.tokens=", *cmp.Or(tokens, new(answer.LongTokens)))},
+		assignment{"--seed", fmt.Sprint("train.seed=", int64(c.Seed))})
+	return j, err
+}
+
 // Run answers a dataset, holds a conversation or answers one prompt.
-func (c *generateCommand) Run(a *app) error {
-	if err := c.check(); err != nil {
+func (c *generateCommand) Run(a *app, k *kong.Context) error {
+	if err := errors.Join(c.generateFlags.check(c.Tokens, c.Ranks != nil), c.rankFlags.check()); err != nil {
 		return exit.User(err)
 	}
 	switch {
+	case c.Ranks != nil:
+		j, err := c.job(a, c.Tokens)
+		if err != nil {
+			return err
+		}
+		return c.rankFlags.run(a, k, j)
 	case c.Input != nil:
 		return c.answerDataset(a)
 	case c.Chat && c.Prompt == nil:

@@ -339,8 +339,11 @@ func (s Search) fill(p *fsdp.Plan) float64 {
 	return s.Fill(p)
 }
 
-func (s Search) maxFill() float64 {
-	if s.Hardware.Device == hardware.CUDA {
+func (s Search) maxFill() float64 { return MaxFill(s.Hardware) }
+
+// MaxFill returns the share of memory that a plan with headroom may take.
+func MaxFill(hw hardware.Profile) float64 {
+	if hw.Device == hardware.CUDA {
 		return gpuFill
 	}
 	return cpuFill

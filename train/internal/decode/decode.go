@@ -68,6 +68,8 @@ type Generator struct {
 	IsStop  func(id int32) bool
 	// OnToken, if set, receives this rank's tokens, except stop tokens, and may end their reply.
 	OnToken func(request int, id int32) (complete bool)
+	// OnFinish, if set, receives each of this rank's computed replies as it ends.
+	OnFinish func(request int, r *Reply)
 	// Proceed, if set, is called before each forward pass and at the end, with this rank's replies
 	// before the first unfinished one. False or an error ends generation; all ranks must agree on that.
 	Proceed func(finished []Reply) (bool, error)
@@ -110,9 +112,15 @@ func (g *Generator) generate(requests []Request, replies []Reply, indexes []int,
 	for k, i := range indexes {
 		prompts[k] = requests[i].Prompt
 	}
+	report := func(i int) {
+		if g.OnFinish != nil && replies[i].Finish != "" {
+			g.OnFinish(i, &replies[i])
+		}
+	}
 	if !g.Engine.Plan.Decoding.Sample || g.Sampler.Temperature > 0 && g.Sampler.TopP < 1 {
 		return g.Engine.Generate(prompts, func(k int, logits []float32) (int32, bool) {
 			i := indexes[k]
+			defer report(i)
 			return g.Next(i, requests[i], &replies[i], logits)
 		}, proceed)
 	}
@@ -122,6 +130,7 @@ func (g *Generator) generate(requests []Request, replies []Reply, indexes []int,
 	}
 	return g.Engine.Sample(prompts, float32(g.Sampler.Temperature), uniform, func(k int, d fsdp.Draw) bool {
 		i, r := indexes[k], &replies[indexes[k]]
+		defer report(i)
 		if d.Token < 0 {
 			r.Finish = NotFinite
 			return false

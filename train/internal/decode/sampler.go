@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/numformat/floats"
 )
 
 // Sampler draws tokens from softmax(logits/Temperature), cut to the likeliest tokens that together
@@ -70,10 +71,14 @@ func (s *Sampler) fromAll(logits []float32, best float32, uniform func(stream ui
 
 // fromNucleus maps u in [0,1) to a token of the nucleus. best is the greatest logit.
 func (s *Sampler) fromNucleus(logits []float32, best float32, u float64) int32 {
+	floats.InPieces(len(logits), func(begin, end int) { // on one core, a large batch would keep a GPU waiting
+		for i := begin; i < end; i++ {
+			s.weights[i] = math.Exp(float64(logits[i]-best) / s.Temperature)
+		}
+	})
 	var sum float64
-	for i, l := range logits {
-		s.weights[i] = math.Exp(float64(l-best) / s.Temperature)
-		sum += s.weights[i]
+	for _, w := range s.weights {
+		sum += w
 	}
 	// Tokens below this have less than 1−TopP together, so that the others reach
 	// TopP without them; most of a large vocabulary need not be sorted.

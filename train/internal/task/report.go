@@ -114,7 +114,7 @@ type savedReply struct {
 	CutOff   bool   `json:"cut_off"`
 }
 
-// WriteReplies writes each example's reply as a line of JSON. o must come from Evaluate on one rank.
+// WriteReplies writes each example's reply as a line of JSON. o must come from Evaluate.
 func (t *Task) WriteReplies(w io.Writer, o *Outcome) error {
 	out := json.NewEncoder(w)
 	out.SetEscapeHTML(false)

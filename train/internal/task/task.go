@@ -15,6 +15,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/base/rowtree"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 )
@@ -157,6 +158,17 @@ func (t *Task) Length() (n int) {
 	}
 	return n
 }
+
+// Size returns the number of examples, the mean tokens of their prompts, and the limit of a reply.
+func (t *Task) Size() (examples, promptTokens, replyTokens int) {
+	for _, x := range t.examples {
+		promptTokens += len(x.PromptIDs)
+	}
+	return len(t.examples), promptTokens / len(t.examples), t.format.maxTokens
+}
+
+// Sequences returns how many sequences of seqLen tokens a multiple-choice task fills.
+func (t *Task) Sequences(seqLen int) int { return len(t.pack(seqLen, rowtree.MaxDepth)) }
 
 // CheckLength returns an error for the first example that is longer than limit,
 // which the message calls name.

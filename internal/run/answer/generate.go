@@ -1,8 +1,10 @@
-// Package answer prints a saved model's output for the generate and eval commands.
+// Package answer produces a saved model's output for the generate and eval commands, on one device or
+// as a rank of an inference job.
 package answer
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -85,16 +87,16 @@ func (g Generator) stream(emptyLine bool, generate func(emit func([]byte)) (trai
 	}
 	err = errors.Join(err, out.Flush())
 	if err == nil && reply.FinishReason != train.FinishStop {
-		g.notef("note: the output was cut off %s", g.limit(reply.FinishReason))
+		g.notef("note: the output was cut off %s", describeLimit(reply.FinishReason, g.Sample.Tokens))
 	}
 	return err
 }
 
-func (g Generator) limit(finishReason string) string {
+func describeLimit(finishReason string, tokens int) string {
 	if finishReason == train.FinishContext {
 		return "at the model's context length"
 	}
-	return fmt.Sprintf("after %s; -n raises the limit", text.Count(g.Sample.Tokens, "token"))
+	return fmt.Sprintf("after %s; -n raises the limit", text.Count(tokens, "token"))
 }
 
 // Converse replies to each line of in that is not blank, until its end. It prompts for
@@ -166,31 +168,74 @@ type rowReply struct {
 	Row          json.RawMessage `json:"row"`
 }
 
+// encodeReply returns a row's line of JSON.
+func encodeReply(q data.Question, r train.Reply) ([]byte, error) {
+	reply := rowReply{Where: q.Where, Prompt: q.Prompt, Expected: cmp.Or(q.ToolCalls, q.Answer), Reply: r.Text, Tokens: r.Tokens, FinishReason: r.FinishReason}
+	if r.Err != nil {
+		reply.Error = r.Err.Error()
+	}
+	if row := []byte(q.Row); json.Valid(row) {
+		reply.Row = row
+	}
+	var line bytes.Buffer
+	out := json.NewEncoder(&line)
+	out.SetEscapeHTML(false)
+	err := out.Encode(reply)
+	return line.Bytes(), err
+}
+
 // Dataset prints the reply to every row as JSON Lines, in the order of the rows.
 func (g Generator) Dataset(ctx context.Context, rows data.Settings, batch int) error {
-	out := json.NewEncoder(g.Out)
-	out.SetEscapeHTML(false)
-	total, finished := 0, map[string]int{}
-	var firstFailure error
+	var tally Tally
 	err := g.Model.Answer(ctx, rows, batch, g.Sample, g.Seed, g.notef, func(q data.Question, r train.Reply) error {
-		total++
-		finished[r.FinishReason]++
-		line := rowReply{Where: q.Where, Prompt: q.Prompt, Expected: cmp.Or(q.ToolCalls, q.Answer), Reply: r.Text, Tokens: r.Tokens, FinishReason: r.FinishReason}
-		if r.Err != nil {
-			line.Error, firstFailure = r.Err.Error(), cmp.Or(firstFailure, r.Err)
+		line, err := encodeReply(q, r)
+		if err == nil {
+			tally.Add(line)
+			_, err = g.Out.Write(line)
 		}
-		if row := []byte(q.Row); json.Valid(row) {
-			line.Row = row
-		}
-		return out.Encode(line)
+		return err
 	})
-	if firstFailure != nil && err == nil {
-		g.notef(`warning: %d of %s could not be answered (finish_reason "error"); the first: %v`, finished[train.FinishError], text.Count(total, "row"), firstFailure)
-	}
-	for _, reason := range []string{train.FinishLength, train.FinishContext} {
-		if n := finished[reason]; n > 0 {
-			g.notef("note: %d of %s cut off %s", n, text.Count(total, "row"), g.limit(reason))
-		}
+	if err == nil {
+		tally.Print(g.Sample.Tokens, g.notef)
 	}
 	return err
+}
+
+// Tally counts the lines of Dataset by how their replies ended.
+type Tally struct {
+	total        int
+	finished     map[string]int // by finish reason
+	firstFailure string
+}
+
+// Add counts a line.
+func (t *Tally) Add(line []byte) {
+	var r rowReply
+	_ = json.Unmarshal(line, &r) // encodeReply wrote it
+	if t.finished == nil {
+		t.finished = map[string]int{}
+	}
+	t.finished[r.FinishReason]++
+	t.total, t.firstFailure = t.total+1, cmp.Or(t.firstFailure, r.Error)
+}
+
+// Err returns the first row's error if all rows have failed.
+func (t *Tally) Err() error {
+	if t.total == 0 || t.finished[train.FinishError] < t.total {
+		return nil
+	}
+	return errors.New(t.firstFailure)
+}
+
+// Print reports the replies that failed, or were cut off at a limit such as that many tokens.
+func (t *Tally) Print(tokens int, log func(string, ...any)) {
+	rows := text.Count(t.total, "row")
+	if n := t.finished[train.FinishError]; n > 0 {
+		log(`warning: %d of %s could not be answered (finish_reason "error"); the first: %s`, n, rows, t.firstFailure)
+	}
+	for _, reason := range []string{train.FinishLength, train.FinishContext} {
+		if n := t.finished[reason]; n > 0 {
+			log("note: %d of %s cut off %s", n, rows, describeLimit(reason, tokens))
+		}
+	}
 }

@@ -2,6 +2,7 @@ package answer
 
 import (
 	"context"
+	"errors"
 	"math"
 	"slices"
 
@@ -32,7 +33,7 @@ func (in Input) Loss(ctx context.Context, name string, model train.Inference) (t
 	}
 	for i, part := range parts {
 		loss, err := part.evaluate(ctx, name, model)
-		if err != nil {
+		if err != nil && !errors.Is(err, ErrPlanned) { // a plan covers all parts
 			return total, err
 		}
 		total.add(loss)

@@ -1,0 +1,134 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"reflect"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/alecthomas/kong"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/runner"
+)
+
+// inferenceKeys maps the flags of generate and eval to the keys of a run without training steps.
+var inferenceKeys = map[string]string{
+	"base": "train.lora.base_model", "precision": "train.precision", "threads": "scaling.threads", "device": "scaling.device",
+	"format": "data.format", "chat": "data.template.chat", "system": "data.system", "cache-dir": "data.cache_dir",
+	"temperature": "train.sample.temperature", "top-p": "train.sample.top_p", "batch": "train.task.batch",
+	"limit": "train.task.limit", "min-accuracy": "train.task.min_accuracy", "answer-marker": "train.task.answer_marker",
+	"answer-pattern": "train.task.answer_pattern", "aliases": "train.task.aliases", "max-new-tokens": "train.task.max_new_tokens", "think": "train.task.think",
+}
+
+// inferenceDefaults apply to such a run unless a flag sets their key.
+var inferenceDefaults = []string{"train.precision=auto", "scaling.sharding.strategy=auto", "run.failure.max_failures=3", "run.checkpoint.every=off"}
+
+// inferenceJob is generate or eval as a run.
+type inferenceJob struct {
+	mode, model string
+	inputs      []string     // the files of rows
+	set         []string     // --set
+	flags       []assignment // besides those of inferenceKeys
+	// output receives replies and reports as they arrive, and deliver the run directory of a finished job.
+	output  io.Writer
+	deliver func(dir string) error
+}
+
+// listAssignment sets a key to a list whose items may contain commas.
+func listAssignment(flag, key string, items []string) assignment {
+	list, _ := json.Marshal(items) // strings always encode
+	return assignment{flag, key + "=" + string(list)}
+}
+
+// config returns the run's configuration. cluster is the file of --cluster, or "".
+func (j inferenceJob) config(k *kong.Context, cluster string, ranks spread) (*config.Config, *config.Binding, error) {
+	var cfg config.Config
+	b := config.Bind(&cfg)
+	if cluster != "" {
+		b.ReplaceFile(cluster, config.Cluster...)
+	}
+	for _, s := range inferenceDefaults {
+		if key, _, _ := strings.Cut(s, "="); b.Sources()[key] == (config.Source{}) {
+			b.SetBy("default", s)
+		}
+	}
+	for _, s := range j.set {
+		key, _, _ := strings.Cut(s, "=")
+		if section, _, _ := strings.Cut(key, "."); !slices.Contains(config.Cluster, section) && !slices.Contains(readingKeys, strings.TrimPrefix(key, "data.")) {
+			return nil, nil, exit.User(fmt.Errorf("--set %s: this command accepts only the keys of scaling and run, and data.%s", key, strings.Join(readingKeys, ", data.")))
+		}
+		b.Set(s)
+	}
+	flags := []assignment{{"model", "model=" + j.model}, {"command", "train.inference=" + j.mode}, {"command", "train.weights=load"}, listAssignment("input", "data.path", j.inputs)}
+	for _, p := range k.Path {
+		if p.Flag != nil && inferenceKeys[p.Flag.Name] != "" {
+			flags = append(flags, assignment{"--" + p.Flag.Name, fmt.Sprint(inferenceKeys[p.Flag.Name], "=", reflect.Indirect(p.Flag.Target))})
+		}
+	}
+	if cfg.Data.Template.Chosen != "" {
+		flags = append(flags, assignment{"--set", "train.objective=dpo"}) // which pairs need to pass the check
+	}
+	for _, x := range slices.Concat(flags, j.flags, ranks.assignments()) {
+		b.SetBy(x.flag, x.text)
+	}
+	return &cfg, b, exit.User(b.Check())
+}
+
+// rankFlags spread generate and eval over the devices of this machine.
+type rankFlags struct {
+	Ranks    *int    `placeholder:"N" help:"Spread the model and the rows over this many processes, one per GPU. --set then also takes the keys of scaling and run."`
+	Strategy *string `placeholder:"NAME" help:"With --ranks: the sharding strategy, such as no_shard, pipeline or full_shard; by default the fastest that fits."`
+}
+
+func (f rankFlags) check() error {
+	if f.Strategy != nil && f.Ranks == nil {
+		return errors.New("--strategy needs --ranks")
+	}
+	return nil
+}
+
+// run runs a job on this machine. Its run directory is temporary unless run.storage_path is set.
+func (f rankFlags) run(a *app, k *kong.Context, j inferenceJob) (err error) {
+	signal.Ignore(syscall.SIGPIPE) // a closed pipe is then a write error, which stops the ranks
+	cfg, b, err := j.config(k, "", spread{Ranks: f.Ranks, Strategy: f.Strategy})
+	if err != nil {
+		return err
+	}
+	if b.Sources()["run.storage_path"] == (config.Source{}) {
+		temp, tempErr := os.MkdirTemp("", "gofsdp-")
+		if tempErr != nil {
+			return exit.User(fmt.Errorf("%w; set TMPDIR to a writable directory", tempErr))
+		}
+		b.SetBy("default", "run.storage_path="+temp)
+		defer func() {
+			if code := exit.Code(a.ctx, err); code != exit.Hung && code != exit.Lost { // those leave logs that explain them
+				os.RemoveAll(temp)
+			}
+		}()
+	}
+	result, err := runner.Train(a.ctx, *cfg, runner.Options{Name: j.mode, Binding: b, Stdout: a.err, Stderr: a.err, Output: j.output})
+	if exit.Code(a.ctx, err) == exit.Usage {
+		return a.textError(err)
+	}
+	if result.Record != nil && !result.Record.Resumable {
+		return errors.Join(err, j.deliver(result.Dir))
+	}
+	return err
+}
+
+// printResult copies a file of a run directory to standard output.
+func (a *app) printResult(dir, name string) error {
+	content, err := store.ReadFile(context.WithoutCancel(a.ctx), store.Join(dir, name))
+	a.printf("%s", content)
+	return err
+}

@@ -1,0 +1,207 @@
+package autoplan
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+const (
+	// BatchKey is the number of replies that a rank of an inference job generates at once.
+	BatchKey = "train.task.batch"
+	// maxPrefillRows bounds the activations of a pass with many sequences. More rows do not make a GPU faster.
+	maxPrefillRows = 1024
+)
+
+// Inference plans a run without training steps. It uses the Problem's Config, Free, Hardware and Memory.
+type Inference struct {
+	Problem
+	FixedBatch bool // BatchKey is set, so only a lack of memory lowers it
+}
+
+// InferencePlan is the fullest rank's plan, with the predicted time of its demand.
+type InferencePlan struct {
+	*fsdp.Plan
+	Demand  train.Demand
+	Seconds float64
+}
+
+// String describes the work and its layout.
+func (c InferencePlan) String() string {
+	d, work, batch := c.Demand, text.Count(c.Demand.Sequences, "sequence"), c.Seqs
+	if d.Rows > 0 {
+		work = fmt.Sprintf("%s of %s with replies of up to %d", text.Count(d.Rows, "prompt"), text.Count(d.PromptTokens, "token"), d.ReplyTokens)
+		batch = c.Decoding.Seqs
+	}
+	return fmt.Sprintf("%s, in %s on %s as %v (%s), %d at once per rank", work, c.Type, text.Count(c.Mesh.Size(), "rank"), c.Mesh, c.Strategy, batch)
+}
+
+// layouts returns o, which is for one rank, under each strategy that the configuration allows. The
+// first replicates the weights if that is allowed.
+func (p Inference) layouts(o fsdp.Options) (list []fsdp.Options, _ error) {
+	s := p.Config.Scaling
+	if o.GPU = p.Hardware.Device == hardware.CUDA; o.GPU && p.Config.Train.Precision == auto && !p.oneGPUHolds(o) {
+		o.Type = device.BF16
+	}
+	if err := s.Layout().Over(s.Workers, &o); err != nil {
+		return nil, fmt.Errorf("scaling.sharding.%w", err)
+	}
+	if s.Sharding.Strategy != fsdp.AutoStrategy {
+		return []fsdp.Options{o}, nil
+	}
+	add := func(strategy fsdp.Strategy, mesh fsdp.Mesh) {
+		variant := o
+		if variant.Strategy, variant.Mesh = strategy, mesh; variant.CheckPipeline() == nil {
+			list = append(list, variant)
+		}
+	}
+	add(fsdp.NoShard, o.Mesh)
+	for _, mesh := range p.pipelineMeshes(o.Mesh) {
+		add(fsdp.Pipeline, mesh)
+	}
+	if o.Mesh.Along(fsdp.Across) > 1 && o.Mesh.Along(fsdp.Within) > 1 {
+		add(fsdp.HybridShard, o.Mesh)
+	}
+	if s.Workers > 1 {
+		add(fsdp.FullShard, o.Mesh)
+	}
+	return list, nil
+}
+
+// oneGPUHolds reports whether a single GPU could run the model of o at all.
+func (p Inference) oneGPUHolds(o fsdp.Options) bool {
+	o.Eval, o.Decoding = false, train.Decoding(1)
+	plan, err := fsdp.Sketch(o)
+	return err == nil && p.fill(plan) <= 1
+}
+
+// withBatch returns o with that many sequences in a pass.
+func withBatch(o fsdp.Options, batch int) fsdp.Options {
+	if d := &o.Decoding; o.Eval {
+		o.Seqs = batch
+	} else if d.Seqs, d.Prefill = batch, min(d.Prefill, max(maxPrefillRows/batch, 1)); o.GPU && batch > 1 {
+		*d = d.ForGPU()
+	}
+	return o
+}
+
+// Smallest returns the plan of o that needs the least memory or, to save time, the first that fits.
+func (p Inference) Smallest(o fsdp.Options) (smallest *fsdp.Plan, _ error) {
+	layouts, err := p.layouts(o)
+	if err != nil {
+		return nil, err
+	}
+	for _, o := range layouts {
+		plan, err := fsdp.FullestPlan(withBatch(o, 1))
+		if err != nil || p.fill(plan) <= 1 {
+			return plan, err
+		}
+		if smallest == nil || p.fill(plan) < p.fill(smallest) {
+			smallest = plan
+		}
+	}
+	return smallest, nil
+}
+
+// Fits implements that method of train.Ranks.
+func (p Inference) Fits(o fsdp.Options) bool {
+	plan, err := p.Smallest(o)
+	return err == nil && p.fill(plan) <= 1
+}
+
+// Choose returns the fastest plan that leaves memory headroom, or else any that fits.
+func (p Inference) Choose(o fsdp.Options, d train.Demand) (InferencePlan, error) {
+	layouts, err := p.layouts(o)
+	if err != nil {
+		return InferencePlan{}, err
+	}
+	batch := cmp.Or(o.Decoding.Seqs, o.Seqs)
+	if !o.Eval && !p.FixedBatch && p.Hardware.Device == hardware.CUDA {
+		batch = maxGPUSlots
+	}
+	batch = max(min(batch, p.perRank(d)), 1)
+	var all []InferencePlan
+	for _, o := range layouts {
+		plan, err := p.widest(o, batch)
+		if err != nil {
+			return InferencePlan{}, err
+		} else if plan == nil {
+			continue
+		}
+		if all = append(all, p.price(plan, d)); o.Strategy == fsdp.NoShard && cmp.Or(plan.Decoding.Seqs, plan.Seqs) == batch {
+			break // sharding would only add communication
+		}
+	}
+	if len(all) > 0 {
+		return slices.MinFunc(all, func(a, b InferencePlan) int { return cmp.Compare(a.Seconds, b.Seconds) }), nil
+	}
+	plan, err := p.Smallest(o)
+	if err != nil {
+		return InferencePlan{}, err
+	} else if p.fill(plan) > 1 {
+		return InferencePlan{}, p.tooLarge(plan)
+	}
+	return p.price(plan, d), nil
+}
+
+// widest returns the plan of o with the largest batch up to that size that leaves headroom, or nil.
+func (p Inference) widest(o fsdp.Options, batch int) (*fsdp.Plan, error) {
+	limit := predict.MaxFill(p.Hardware)
+	if plan, err := fsdp.Sketch(withBatch(o, 1)); err != nil || p.fill(plan) > limit {
+		return nil, err
+	}
+	for ; batch > 0; batch = batch * 3 / 4 {
+		plan, err := fsdp.Sketch(withBatch(o, batch))
+		if err == nil && p.fill(plan) <= limit {
+			plan, err = fsdp.FullestPlan(plan.Options)
+		}
+		if err != nil || p.fill(plan) <= limit {
+			return plan, err
+		}
+	}
+	return nil, nil
+}
+
+// perRank returns the busiest rank's prompts or sequences.
+func (p Inference) perRank(d train.Demand) int {
+	return int(math.Ceil(float64(d.Rows+d.Sequences) / float64(p.Config.Scaling.Workers)))
+}
+
+// price takes the lengths of replies to be uniform up to their limit, as Problem.Rollout does.
+func (p Inference) price(plan *fsdp.Plan, d train.Demand) InferencePlan {
+	own, node := p.perRank(d), p.Config.Scaling.Workers/p.Config.Scaling.Nodes
+	if plan.Eval {
+		return InferencePlan{plan, d, math.Ceil(float64(own)/float64(plan.Seqs)) * predict.Evaluation(plan, p.Hardware, node).Step}
+	}
+	longest := min(d.ReplyTokens, plan.Decoding.CacheLen)
+	r := predict.Rollout{Prompts: own, Generations: 1, PromptTokens: d.PromptTokens, MeanReply: (longest + 1) / 2, LongestReply: longest}
+	return InferencePlan{plan, d, r.Seconds(plan, p.Hardware, node)}
+}
+
+// ErrTooLarge is in the error of Inference.Choose if nothing fits.
+var ErrTooLarge = errors.New("the model does not fit")
+
+func (p Inference) tooLarge(smallest *fsdp.Plan) error {
+	m, fix := p.Memory, "use more ranks, on several nodes with gofsdp deploy generate or gofsdp deploy eval"
+	gpu, host := smallest.Apart()
+	need, size, kind := gpu+m.GPUOverheadOn(smallest.Mesh, smallest.Strategy), m.GPU, "GPU memory"
+	if !smallest.GPU {
+		need, size, kind = smallest.Bytes()+m.HostOverhead, m.Host, "RAM"
+	} else if need <= size {
+		need, size, kind = host+m.HostOverhead, m.Host, "RAM"
+	}
+	if smallest.Type == device.F32 {
+		fix = "pass --precision bf16, or " + fix
+	}
+	return fmt.Errorf("%w on %s: each needs %s of %s under %s, and has %s; %s",
+		ErrTooLarge, text.Count(smallest.Mesh.Size(), "rank"), text.Bytes(need), kind, smallest.Strategy, text.Bytes(size), fix)
+}

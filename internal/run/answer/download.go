@@ -1,0 +1,25 @@
+package answer
+
+import (
+	"context"
+
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// Download fetches a model for one device, and returns its local name. It rejects one that does not
+// fit before it downloads any weights from the Hub.
+func Download(ctx context.Context, model train.Inference, cacheDir string, log func(string, ...any)) (string, error) {
+	if !store.IsURI(model.Model) {
+		described := model
+		if name, err := fetch.ModelWithBase(ctx, model.Model, model.Base, cacheDir, hub.Options{}); err == nil { // else the download reports it
+			described.Model = name
+		}
+		if err := described.CheckSize(); err != nil {
+			return "", err
+		}
+	}
+	return fetch.ModelWithBase(ctx, model.Model, model.Base, cacheDir, hub.Options{Weights: true, Log: log})
+}

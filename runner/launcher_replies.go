@@ -1,0 +1,215 @@
+package runner
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/run/answer"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// replyProgressInterval is the least time between two lines of progress.
+const replyProgressInterval = 15 * time.Second
+
+// inferenceTime returns the one of progress.Phases to which an inference job's passes are charged.
+func inferenceTime(cfg *config.Config) string {
+	if cfg.Train.Inference == train.InferGenerate {
+		return progress.Samples
+	}
+	return progress.Evaluation
+}
+
+// answeredRows tells an attempt which rows the launcher already has replies to.
+type answeredRows struct {
+	Count       int
+	Bits        []byte // by row
+	Fingerprint string // of their model, input and sampling
+}
+
+func (a answeredRows) has(row int) bool { return row/8 < len(a.Bits) && a.Bits[row/8]>>(row%8)&1 == 1 }
+
+// replyLog writes each row's reply exactly once and in the order of the rows, whichever rank and
+// attempt it comes from. A reply waits in memory until all earlier ones have arrived.
+type replyLog struct {
+	answeredRows
+	pending map[int][]byte
+	written int      // rows
+	file    *os.File // nil until open
+	echo    io.Writer
+	tally   answer.Tally
+}
+
+func (l *replyLog) add(row int, line []byte) error {
+	if l.has(row) {
+		return nil
+	}
+	if l.pending == nil {
+		l.pending = map[int][]byte{}
+	}
+	l.Bits = append(l.Bits, make([]byte, max(row/8+1-len(l.Bits), 0))...)
+	l.Bits[row/8] |= 1 << (row % 8)
+	l.pending[row], l.Count = line, l.Count+1
+	return l.flush()
+}
+
+func (l *replyLog) flush() error {
+	for ; l.file != nil && l.pending[l.written] != nil; l.written++ {
+		line := l.pending[l.written]
+		if _, err := io.MultiWriter(l.file, l.echo).Write(line); err != nil {
+			return err
+		}
+		l.tally.Add(line)
+		delete(l.pending, l.written)
+	}
+	return nil
+}
+
+// read takes over the whole lines that an earlier launcher has written.
+func (l *replyLog) read(path string) error {
+	content, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	for line := range bytes.Lines(content) {
+		if !bytes.HasSuffix(line, []byte("\n")) || !json.Valid(line) {
+			break
+		}
+		err = cmp.Or(err, l.add(l.Count, line))
+	}
+	return err
+}
+
+// open starts writing. The lines of read overwrite themselves, so that a crash loses none.
+func (l *replyLog) open(path string, echo io.Writer) (err error) {
+	var size int64
+	for _, line := range l.pending {
+		size += int64(len(line))
+	}
+	if l.file, err = os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o666); err != nil {
+		return err
+	}
+	l.echo = echo
+	return errors.Join(l.file.Truncate(size), l.flush())
+}
+
+func (l *replyLog) close() error {
+	if l.file == nil {
+		return nil
+	}
+	return errors.Join(l.file.Sync(), l.file.Close())
+}
+
+// inference is the launcher's state of a run without training steps.
+type inference struct {
+	replies  replyLog
+	started  bool      // an attempt has loaded the model
+	reported time.Time // of the last progress
+}
+
+// resumeReplies tells the next attempt which rows it can leave out.
+func (c *coordinator) resumeReplies() error {
+	replies := &c.inference.replies
+	fingerprint, known := c.rec.Data.Fingerprint.Get()
+	if c.previous != nil && known && replies.Count == 0 && answer.AnswersRows(&c.spec.Config) {
+		if err := replies.read(filepath.Join(c.dir.Path(), answer.RepliesFile)); err != nil {
+			return err
+		}
+	}
+	c.spec.Replies = answeredRows{replies.Count, bytes.Clone(replies.Bits), fingerprint}
+	return nil
+}
+
+// startInference prepares the directory for the ranks' output.
+func (c *coordinator) startInference() (err error) {
+	cfg, state := &c.spec.Config, &c.inference
+	if c.dir == nil {
+		err = c.createDir()
+	} else {
+		err = c.writeConfig()
+	}
+	if err != nil {
+		return err
+	}
+	switch {
+	case state.started:
+	case answer.AnswersRows(cfg):
+		err = state.replies.open(filepath.Join(c.dir.Path(), answer.RepliesFile), cmp.Or(c.options.Output, io.Discard))
+	case cfg.Train.Inference == train.InferTask:
+		err = state.replies.open(filepath.Join(c.dir.Path(), answer.RepliesFile), io.Discard)
+	}
+	if c.previous, state.started = nil, true; state.replies.Count > 0 {
+		c.reportReplies()
+	}
+	state.reported = time.Now()
+	c.log.open(c.dir)
+	return err
+}
+
+func (c *coordinator) reportReplies() {
+	rows, _ := c.rec.Data.Documents.Get()
+	fmt.Fprintf(c.options.Stdout, "answered %d of %s\n", c.inference.replies.Count, text.Count(int(rows), "row"))
+	c.inference.reported = time.Now()
+}
+
+// collectOutput stores what a rank has produced.
+func (c *coordinator) collectOutput(o *answer.Output) (err error) {
+	switch cfg := &c.spec.Config; {
+	case o.Reply != nil:
+		if err = c.inference.replies.add(o.Row, o.Reply); answer.AnswersRows(cfg) && time.Since(c.inference.reported) >= replyProgressInterval {
+			c.reportReplies()
+		}
+	case o.Report != "":
+		_, err = io.WriteString(cmp.Or(c.options.Output, c.options.Stdout), o.Report)
+	default:
+		c.rec.Task = o.Task
+		err = record.WriteFileAtomic(filepath.Join(c.dir.Path(), answer.ResultFile(cfg)), o.Result, 0o666)
+	}
+	return err
+}
+
+// concludeInference returns the error of a run whose attempts ended with err.
+func (c *coordinator) concludeInference(err error) error {
+	if errors.Is(err, errLauncherBlocked) {
+		return err
+	}
+	cfg, replies := &c.spec.Config, &c.inference.replies
+	if closeErr := replies.close(); err != nil || closeErr != nil {
+		return errors.Join(err, closeErr)
+	}
+	if !answer.AnswersRows(cfg) {
+		c.rec.Resumable = false
+		return c.rec.Task.Err()
+	}
+	if rows, _ := c.rec.Data.Documents.Get(); int64(replies.written) != rows {
+		return fmt.Errorf("the ranks ended without a reply to row %d of %d; please report this", replies.written+1, rows)
+	}
+	c.rec.Resumable = false
+	if err := replies.tally.Err(); err != nil { // rows that cannot be read end a run earlier
+		return exit.WithCause(err, exit.CauseNotFinite)
+	}
+	replies.tally.Print(cfg.Train.Sample.Tokens, func(format string, args ...any) { fmt.Fprintln(c.options.Stdout, text.Safef(format, args...)) })
+	return nil
+}
+
+// checkSameKind rejects a resume that would mix the results of training and of inference.
+func (c *coordinator) checkSameKind() error {
+	var was config.Config
+	config.Bind(&was).LoadFile(c.dir.ConfigFile())
+	if now := c.spec.Config.Train.Inference; was.Train.Inference != now {
+		return fmt.Errorf("run.name: %s is an unfinished run with train.inference: %s, not %s; choose another name", c.dir.Path(), was.Train.Inference, now)
+	}
+	return nil
+}

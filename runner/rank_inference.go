@@ -1,0 +1,230 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/run/answer"
+	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// inferencePhase replaces the phase train in a run without training steps.
+const inferencePhase = "inference"
+
+// inferenceRank runs a rank of generate or eval. It implements train.Ranks.
+type inferenceRank struct {
+	*registeredRank
+	autoplan.Inference
+	ctx    context.Context // ends with a stop request
+	inputs inferenceInputs // of this node
+
+	stopAbort func() bool // set once the ranks are connected
+	started   bool        // the launcher has had the Started event
+	ended     bool        // Done has classified the rank's error
+}
+
+// inferenceInputs is what a node's first rank has downloaded.
+type inferenceInputs struct {
+	Model, ChatTemplate string
+	Data                []string
+	Weights, Adapter    string // digests
+}
+
+// infer runs the phases after register for a configuration with train.inference.
+func (r *registeredRank) infer(ctx context.Context) (err error) {
+	i := &inferenceRank{registeredRank: r, ctx: ctx}
+	defer r.flight.dumpOnPanic()
+	job, err := i.prepareJob()
+	if err == nil {
+		err = job.Run(ctx)
+	}
+	switch {
+	case i.stopAbort != nil:
+		defer i.stopAbort()
+		if err != nil && !i.ended {
+			err = i.Done(err)
+		}
+	case err != nil && (ctx.Err() != nil || errors.Is(err, context.Canceled)): // the error is only that of the interrupted work
+		err = stopCause(ctx)
+	}
+	return err
+}
+
+func (r *inferenceRank) prepareJob() (job answer.Job, err error) {
+	r.enter("prepare")
+	r.timePhase(progress.Load)
+	cfg, place := r.cfg, r.newPlace()
+	r.cfg = new(*cfg)
+	r.cfg.Scaling.NCCL = autoplan.Resolve(*cfg, r.choice.GPUs != nil, nil).Scaling.NCCL
+	r.Problem = autoplan.Problem{Config: *r.cfg, Free: r.spec.Open.Free, Hardware: r.hardwareProfile()}
+	r.FixedBatch = slices.Contains(r.spec.Explicit, autoplan.BatchKey)
+	if r.Memory, err = r.smallestMemory(place); err != nil {
+		return job, err
+	}
+	work, use := train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}, modelUse{weights: true}
+	if err := r.pinModel(r.ctx, &work, use); err != nil {
+		return job, err
+	}
+	if r.start.LocalRank == 0 {
+		if r.inputs, err = r.download(work, use); err != nil {
+			return job, r.inputError(err)
+		}
+	}
+	all, err := allGather(r.rank, "inputs", r.inputs)
+	if err != nil {
+		return job, err
+	}
+	r.inputs = all[r.start.Rank-r.start.LocalRank]
+	r.rec.Model = record.Model{Source: record.Known(cfg.Model), Weights: "loaded", Revision: work.Revision, WeightsDigest: record.Known("sha256:" + r.inputs.Weights)}
+
+	place.Join = r.join
+	job = answer.Job{
+		Config: r.cfg, Explicit: r.spec.Explicit, Rows: cfg.Data, Log: r.printLine,
+		Model: train.Inference{Model: r.inputs.Model, Base: cfg.Train.LoRA.BaseModel, Precision: cfg.Train.Precision, Place: place, Device: r.backend.Device, Ranks: r},
+		Send:  func(o answer.Output) error { return r.session.send(event{Output: &o}) },
+	}
+	job.Rows.Path, job.Rows.ChatTemplate = r.inputs.Data, r.inputs.ChatTemplate
+	return job, nil
+}
+
+// download fetches the node's inputs, and hashes the weights once for all of its ranks.
+func (r *inferenceRank) download(work train.Work, use modelUse) (in inferenceInputs, err error) {
+	downloaded := r.timeDownload()
+	if err := fetch.EvalData(r.ctx, &work.Data, r.logf); err != nil {
+		return in, err
+	}
+	name, err := r.fetchModel(r.ctx, work, use)
+	if err != nil {
+		return in, err
+	}
+	downloaded()
+	in = inferenceInputs{Model: hfcache.AtRevision(name, work.Revision), ChatTemplate: work.Data.ChatTemplate, Data: work.Data.Path}
+	src, a, err := adapter.Resolve(in.Model, work.Train.LoRA.BaseModel)
+	if err != nil || src.WeightsErr != nil || !src.HasWeights {
+		return in, nil // opening the model reports it
+	}
+	weights, err := checkpoint.OpenWeights(src.Dir, src.Config)
+	if err != nil {
+		return in, err
+	}
+	defer weights.Close() // only read
+	if in.Weights, err = weights.Digest(r.ctx); err != nil || a == nil {
+		return in, err
+	}
+	in.Adapter, err = a.Digest()
+	return in, cmp.Or(err, a.CheckDigest(src.Dir, in.Weights))
+}
+
+// Plan implements train.Ranks. It first checks that all ranks and attempts have the same input.
+func (r *inferenceRank) Plan(o fsdp.Options, d train.Demand) (*fsdp.Plan, error) {
+	layout, err := broadcast(r.rank, "settings", func() (fsdp.Options, error) {
+		c, err := r.Choose(o, d)
+		if err != nil {
+			return o, err
+		}
+		r.printLine("%s: %v; predicted to take %s (hardware profile %s)", r.cfg.Model, c, predict.FormatSeconds(c.Seconds), r.Hardware.Name)
+		layout := c.Options
+		layout.Model, layout.Adapter = model.Config{}, nil // each rank has them
+		return layout, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	layout.Model, layout.Adapter, layout.Rank = o.Model, o.Adapter, r.start.Rank
+	if err := r.compareInputs(record.Hash(fmt.Appendln(nil, d.Digest, r.inputs.Weights, r.inputs.Adapter, layout.Type))); err != nil {
+		return nil, err
+	}
+	plan, err := fsdp.NewPlan(layout)
+	if limits := r.choice.Limits(r.cfg.Scaling, layout.Mesh); err == nil && limits != nil {
+		err = limits.Supports(plan)
+	}
+	if err != nil {
+		return nil, exit.User(err)
+	}
+	r.Config.Scaling.Sharding.Mesh = plan.Mesh.String() // a further model uses the same communicators
+	r.rec.Resumable, r.rec.Data.Documents = true, record.Known(int64(d.Rows))
+	r.rec.Model.Family, r.rec.Model.Parameters = record.Known(o.Model.Family), record.Known(o.Model.NumParams())
+	r.rec.Device, r.rec.Mesh, r.rec.Strategy = record.Known(r.choice.Kind), record.Known(plan.Mesh.String()), record.Known(string(plan.Strategy))
+	return plan, cmp.Or(r.send(event{Record: &r.rec}), r.endPhase(r.ctx, "prepare"))
+}
+
+func (r *inferenceRank) compareInputs(fingerprint string) error {
+	all, err := allGather(r.rank, "fingerprint", fingerprint)
+	if err != nil {
+		return err
+	}
+	if other := slices.IndexFunc(all, func(f string) bool { return f != all[0] }); other >= 0 {
+		return exit.User(fmt.Errorf("the model or the rows differ between %s and %s; put the same files on all nodes", r.nodeNames[other/r.start.LocalRanks], r.nodeNames[0]))
+	}
+	if earlier := r.spec.Replies; earlier.Count > 0 && earlier.Fingerprint != fingerprint {
+		return exit.User(fmt.Errorf("run.name: %s has replies to %s from another model, input or sampling; restore those, or choose another name", r.storage.location(), text.Count(earlier.Count, "row")))
+	}
+	r.rec.Data.Fingerprint = record.Known(fingerprint)
+	return nil
+}
+
+// join implements train.Place.Join.
+func (r *inferenceRank) join(plan *fsdp.Plan) (comms fsdp.Comms, err error) {
+	if r.stopAbort == nil {
+		if r.timePhase(progress.Startup); r.choice.GPUs != nil {
+			r.backend.SetGroups(plan.Mesh.Groups())
+		}
+		if err := r.connect(); err != nil {
+			r.stopAbort = func() bool { return false } // from here on, a failure concerns the peers
+			return comms, err
+		}
+		r.stopAbort = r.abortOnFailure()
+		r.enter("load")
+		r.timePhase(progress.Load)
+		err = r.selfTest(plan)
+	}
+	if r.start.World > 1 {
+		comms = plan.Mesh.Comms(r.backend.Comms)
+	}
+	return comms, err
+}
+
+// Loaded implements train.Ranks.
+func (r *inferenceRank) Loaded() error {
+	if err := r.endPhase(r.ctx, "load"); err != nil || r.started {
+		return err
+	}
+	r.started = true
+	r.watchdog.enter("") // the collective timeout covers the passes
+	r.reportPhase(inferencePhase)
+	r.timePhase(inferenceTime(r.cfg))
+	if err := r.send(event{Record: &r.rec, Started: true}); err != nil {
+		return err
+	}
+	_, err := r.session.Exchange(r.session.Context(), exportBarrier, nil) // no reply may precede that event
+	return err
+}
+
+// Done implements train.Ranks. Its barrier keeps a rank's memory until no peer reads it.
+func (r *inferenceRank) Done(err error) error {
+	if err == nil {
+		err = r.meet()
+	} else if errors.Is(err, context.Canceled) && r.session.Context().Err() == nil {
+		err = stopCause(r.ctx)
+	}
+	r.ended = err != nil
+	return r.failed(err)
+}
+
+// Answered implements train.Ranks.
+func (r *inferenceRank) Answered(row int) bool { return r.spec.Replies.has(row) }
