@@ -13,11 +13,13 @@ import (
 
 // deployJobCommands are the subcommands of deploy that call Kubernetes.
 type deployJobCommands struct {
-	Run    deployRunCommand    `cmd:"" help:"Train as a RayJob: create it, follow it, fetch the results and delete the cluster. The same command attaches again."`
-	Status deployStatusCommand `cmd:"" help:"Show a RayJob's state, why it waits, and what costs money."`
-	Fetch  deployFetchCommand  `cmd:"" help:"Copy a RayJob's results to this machine."`
-	Delete deployDeleteCommand `cmd:"" help:"Delete a RayJob and its cluster."`
-	RBAC   deployRBACCommand   `cmd:"" name:"rbac" help:"Print the Kubernetes Role that these commands need."`
+	Run      deployRunCommand      `cmd:"" help:"Train as a RayJob: create it, follow it, fetch the results and delete the cluster. The same command attaches again."`
+	Generate deployGenerateCommand `cmd:"" help:"Answer a dataset or a prompt as a RayJob, like deploy run. The replies arrive in the run directory."`
+	Eval     deployEvalCommand     `cmd:"" help:"Evaluate a model as a RayJob, like deploy run."`
+	Status   deployStatusCommand   `cmd:"" help:"Show a RayJob's state, why it waits, and what costs money."`
+	Fetch    deployFetchCommand    `cmd:"" help:"Copy a RayJob's results to this machine."`
+	Delete   deployDeleteCommand   `cmd:"" help:"Delete a RayJob and its cluster."`
+	RBAC     deployRBACCommand     `cmd:"" name:"rbac" help:"Print the Kubernetes Role that these commands need."`
 }
 
 type kubeFlags struct {

@@ -24,6 +24,7 @@ var helpGroups = kong.Groups{
 	"internal":   "Internal commands:",
 
 	// Flags.
+	"inference": "Model and rows:",
 	"config":    "Config overrides:",
 	"cluster":   "Job and cluster:",
 	"upload":    "Binary and inputs:",

@@ -19,7 +19,7 @@ func TestEveryCommandHasAGroup(t *testing.T) {
 }
 
 func TestEveryRayJobFlagHasAGroup(t *testing.T) {
-	paths := []string{"deploy run", "deploy render", "deploy status", "deploy fetch", "deploy delete"}
+	paths := []string{"deploy run", "deploy generate", "deploy eval", "deploy render", "deploy status", "deploy fetch", "deploy delete"}
 	checked := 0
 	for _, command := range newParser().Model.Leaves(true) {
 		if !slices.Contains(paths, command.Path()) {

@@ -31,6 +31,9 @@ func (c *planCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
+	if cfg.Train.Infers() {
+		return exit.User(errors.New("train.inference: plan describes training; gofsdp deploy generate and gofsdp deploy eval predict their jobs with --dry-run"))
+	}
 	var memory int64
 	if c.Memory != "" {
 		if memory, err = planreport.ParseSize(c.Memory); err != nil {

@@ -77,8 +77,7 @@ func beginWhole(t *testing.T, common string, f failure, deadline time.Duration) 
 	case ending:
 		steps = 1
 	}
-	w := &whole{t: t, dir: t.TempDir(), spreadOut: f.spreadOut, ended: make(chan struct{})}
-	w.mark = "GOFSDP_TEST_MARK=" + w.dir
+	w := newWhole(t, f.spreadOut)
 	config := fmt.Sprintf(`
 model: %[1]s/%[2]s
 data: {path: [%[1]s/text], holdout: %[9]v, sequence_length: 16, tokenizer: train, vocab_size: 270, cache_dir: %[1]s/cache}
@@ -89,7 +88,19 @@ run: {processes: {deadline: %[8]v}}
 	if err := os.WriteFile(filepath.Join(w.dir, "run.yaml"), []byte(config), 0o666); err != nil {
 		t.Fatal(err)
 	}
-	w.run = w.command("train", "run.yaml")
+	w.start("train", "run.yaml")
+	return w
+}
+
+func newWhole(t *testing.T, s spreadOut) *whole {
+	dir := t.TempDir()
+	return &whole{t: t, dir: dir, mark: "GOFSDP_TEST_MARK=" + dir, spreadOut: s, ended: make(chan struct{})}
+}
+
+// start runs the program in the background, with its output in the files out and err.
+func (w *whole) start(args ...string) {
+	t := w.t
+	w.run = w.command(args...)
 	out, err := os.Create(filepath.Join(w.dir, "out"))
 	if err != nil {
 		t.Fatal(err)
@@ -118,7 +129,6 @@ run: {processes: {deadline: %[8]v}}
 			t.Logf("the program said\n%s%s", out[max(len(out)-1000, 0):], w.read("err"))
 		}
 	})
-	return w
 }
 
 func (w *whole) command(args ...string) *exec.Cmd {

@@ -52,7 +52,7 @@ var parts = map[string]part{
 	"internal/planner/derive":   {[]string{"internal/planner/stepsize"}, "it derives settings for the run, plan and deploy alike, and probes no hardware"},
 	"internal/planner/hardware": {nil, "it is a file format and a table, and measures nothing"},
 	"internal/planner/predict":  {[]string{"fsdp", "internal/planner/hardware"}, "it prices plans, and knows neither configurations nor devices"},
-	"runner":                    {[]string{"internal/run/selftest", "internal/planner/derive", "internal/run/backend", "internal/remote/fetch", "internal/run/trainstate", "runner/internal/metrics", "internal/run/provenance", "doctor", "internal/run/report", "internal/remote/mlflow", "internal/run/modelcard"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
+	"runner":                    {[]string{"internal/run/answer", "internal/run/selftest", "internal/planner/derive", "internal/run/backend", "internal/remote/fetch", "internal/run/trainstate", "runner/internal/metrics", "internal/run/provenance", "doctor", "internal/run/report", "internal/remote/mlflow", "internal/run/modelcard"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
 
 	"bench":          {[]string{"internal/opcheck", "internal/planner/predict", "config", "train", "cpu", "cuda", "nccl", "collective", "ray"}, "it measures everything but the command line"},
 	"bench/scenario": {[]string{"bench"}, "it compares programs, which it starts as commands, ours too"},
@@ -101,10 +101,10 @@ var parts = map[string]part{
 
 	"cmd/gofsdp/internal/checkreport": {nil, "it collects and archives files, and knows neither GPUs nor Kubernetes"},
 
-	"internal/run/answer":     {[]string{"train", "config", "internal/remote/store"}, "it reads a run's config, prints a model's output, and parses no flags"},
+	"internal/run/answer":            {[]string{"train", "config", "internal/remote/fetch"}, "it reads a run's config, prints a model's output, and parses no flags"},
 	"cmd/gofsdp/internal/benchrun":   {[]string{"bench/scenario", "internal/run/backend"}, "it starts benchmarks, and parses no flags"},
 	"cmd/gofsdp/internal/jobtime":    {[]string{"internal/planner/autoplan", "internal/run/trainstate", "internal/remote/hub"}, "it prices the phases of a job, and reads no files"},
-	"cmd/gofsdp/internal/planreport": {[]string{"cmd/gofsdp/internal/jobtime", "cmd/gofsdp/internal/workload", "internal/planner/autoplan", "internal/run/trainstate", "internal/run/backend", "internal/remote/fetch"}, "it describes a run, and starts none"},
+	"cmd/gofsdp/internal/planreport": {[]string{"internal/run/answer", "cmd/gofsdp/internal/jobtime", "cmd/gofsdp/internal/workload", "internal/planner/autoplan", "internal/run/trainstate", "internal/run/backend", "internal/remote/fetch"}, "it describes a run, and starts none"},
 
 	"internal/base/rowtree":      {nil, "it links rows, and knows no tensors"},
 	"internal/lora":              {[]string{"device"}, "it describes adapters, and knows neither plans nor files"},

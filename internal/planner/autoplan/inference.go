@@ -2,7 +2,6 @@ package autoplan
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -187,9 +186,6 @@ func (p Inference) price(plan *fsdp.Plan, d train.Demand) InferencePlan {
 	return InferencePlan{plan, d, r.Seconds(plan, p.Hardware, node)}
 }
 
-// ErrTooLarge is in the error of Inference.Choose if nothing fits.
-var ErrTooLarge = errors.New("the model does not fit")
-
 func (p Inference) tooLarge(smallest *fsdp.Plan) error {
 	m, fix := p.Memory, "use more ranks, on several nodes with gofsdp deploy generate or gofsdp deploy eval"
 	gpu, host := smallest.Apart()
@@ -202,6 +198,6 @@ func (p Inference) tooLarge(smallest *fsdp.Plan) error {
 	if smallest.Type == device.F32 {
 		fix = "pass --precision bf16, or " + fix
 	}
-	return fmt.Errorf("%w on %s: each needs %s of %s under %s, and has %s; %s",
-		ErrTooLarge, text.Count(smallest.Mesh.Size(), "rank"), text.Bytes(need), kind, smallest.Strategy, text.Bytes(size), fix)
+	return fmt.Errorf("the model does not fit on %s: each needs %s of %s under %s, and has %s; %s",
+		text.Count(smallest.Mesh.Size(), "rank"), text.Bytes(need), kind, smallest.Strategy, text.Bytes(size), fix)
 }

@@ -136,7 +136,7 @@ func basePath(name, dir string) string {
 // Upload returns the paths in dir that the config's relative inputs need, for
 // bundle.Options.Only. The result is never nil.
 func Upload(cfg *config.Config, dir string) []string {
-	names := []string{}
+	names := append([]string{}, RunFiles(cfg, dir)...)
 	for _, in := range List(cfg, dir) {
 		if in.Kind != Checkpoint { // the cluster's storage has it
 			names = append(names, in.Expand(dir)...)

@@ -41,6 +41,7 @@ type Estimate struct {
 	Hardware  string  `json:"-"`
 	measured  bool    // see autoplan.Volume
 	meanReply int     // the assumed tokens of a GRPO completion
+	work      string  // of an inference job, with its time
 }
 
 // Phase returns the seconds of the named phase, or 0 if the job does not have it.
@@ -61,6 +62,9 @@ func (e Estimate) Summary() string {
 	}
 	if e.meanReply > 0 {
 		s += ", assuming completions of " + text.Count(e.meanReply, "token") + " on average"
+	}
+	if e.work != "" {
+		s += ", including " + e.work
 	}
 	if !e.Complete {
 		s += fmt.Sprintf(", if it has %d steps; the data was not read", autoplan.AssumedSteps)

@@ -20,6 +20,9 @@ import (
 // EstimateJob predicts a RayJob by phase. cfg has been through workload.Render. It fails if the
 // model cannot be read on this machine, or the run does not fit its hardware profile.
 func EstimateJob(ctx context.Context, cfg *config.Config, sources map[string]config.Source, o deploy.Options) (jobtime.Estimate, error) {
+	if cfg.Train.Infers() {
+		return estimateInference(ctx, cfg, sources, o)
+	}
 	r, err := open(ctx, cfg, sources, func(string, ...any) {})
 	if err != nil {
 		return jobtime.Estimate{}, err

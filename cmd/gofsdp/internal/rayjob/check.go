@@ -65,7 +65,7 @@ func checkRemoteInputs(ctx context.Context, r Request) ([]fetch.Download, error)
 		_, err = fetch.ChatTemplate(ctx, cfg.Data.ChatTemplate, "", nil)
 	}
 	if err == nil {
-		_, err = fetch.HubDatasets(ctx, cfg.Data, cfg.Train.Task.Path)
+		_, err = inputs.HubDatasets(ctx, cfg)
 	}
 	if err != nil {
 		return nil, cmp.Or(ctx.Err(), fmt.Errorf("%w; %s", err, skipChecksFix))
@@ -90,7 +90,7 @@ func hubFiles(ctx context.Context, cfg *config.Config) (files []hubFile) {
 	if fetch.IsHubTemplate(cfg.Data.ChatTemplate) {
 		files = append(files, hubFile{"model", cfg.Data.ChatTemplate, "tokenizer_config.json"})
 	}
-	datasets, _ := fetch.HubDatasets(hub.CacheOnly(ctx), cfg.Data, cfg.Train.Task.Path)
+	datasets, _ := inputs.HubDatasets(hub.CacheOnly(ctx), cfg)
 	for _, d := range datasets {
 		if names := slices.Sorted(maps.Keys(d.Files)); len(names) > 0 {
 			files = append(files, hubFile{"dataset", d.Repo, names[0]})

@@ -185,7 +185,7 @@ func (s *session) fetch(ctx context.Context, o FetchOptions, state observation) 
 	if err != nil {
 		return got, err
 	}
-	if state.succeeded && (got.run == nil || got.run.ExportedStep > 0 && !slices.ContainsFunc(got.files, results.File.IsExport)) {
+	if state.succeeded && (got.run == nil || s.lacksOutput(got) || got.run.ExportedStep > 0 && !slices.ContainsFunc(got.files, results.File.IsExport)) {
 		return got, errors.New("the job succeeded, but its results are not there; the head pod may have been replaced, or the job was submitted with another run.name or run.storage_path")
 	}
 	got.complete = !s.skipHead && (state.ended || got.unstored) && (!got.resumable() || o.Checkpoints || s.job.location().durable())
@@ -281,6 +281,7 @@ func (s *session) printResults(got fetched, succeeded bool) {
 	if _, err := os.Stat(filepath.Join(got.dir, "model", "config.json")); err == nil && got.has("model/config.json") {
 		s.printf("model:  %s", filepath.Join(got.dir, "model"))
 	}
+	s.printOutput(got)
 	if got.unstored {
 		s.printf("these results came from the head pod: %v lacks them", s.job.location())
 	}

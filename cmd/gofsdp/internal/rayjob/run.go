@@ -36,6 +36,8 @@ type Request struct {
 	Exclude []string // patterns to leave out of the upload
 	NoCheck bool     // do not read the model and data on this machine
 	Retry   bool     // submit a failed job again on its cluster
+	// Deliver, if not nil, receives the local run directory of a job that has finished its work.
+	Deliver func(dir string) error
 
 	portable      bool // the operator has rejected deletion rules
 	autoFinal     bool // the user's run.checkpoint.final is auto
@@ -180,10 +182,8 @@ func (s *session) check(ctx context.Context, r Request, m *manifest, warn io.Wri
 	}
 	if estimate, err := r.estimate(ctx); err == nil {
 		s.printf("%s", estimate.Summary())
-	} else if ctx.Err() != nil {
-		return nil, ctx.Err()
-	} else {
-		s.printf("the job's time cannot be predicted on this machine: %v", err)
+	} else if err := r.explainEstimate(ctx, err, s.out); err != nil {
+		return nil, err
 	}
 	return m, s.checkName(ctx, r, m, warn) // last, since it may start a pod
 }
@@ -216,7 +216,7 @@ func checkLocal(ctx context.Context, r Request, m *manifest, warn io.Writer) err
 	}
 	request := submission(m.job, r)
 	request.Warn = warn
-	if err := request.Check(); err != nil || r.NoCheck {
+	if err := request.Check(); err != nil || r.NoCheck || r.Config.Train.Infers() { // its estimate reads the rows
 		return err
 	}
 	return checkData(ctx, r.Config, r.Binding.Sources(), warn)
@@ -255,7 +255,7 @@ func (s *session) compare(m *manifest, warn io.Writer) error {
 		fmt.Fprintf(warn, "warning: %v was created with other flags, and keeps them; to apply these, first run: %s\n", j, s.command("delete"))
 	}
 	if len(changed) > 0 {
-		return exit.User(fmt.Errorf("%v exists with other inputs (a difference in %s), so its model would not be of yours; pass another --name, or first delete it: %s. To get its results anyway: %s",
+		return exit.User(fmt.Errorf("%v exists with other inputs (a difference in %s), so its results would not be of yours; pass another --name, or first delete it: %s. To get its results anyway: %s",
 			j, strings.Join(changed, ", "), s.command("delete"), s.command("fetch")))
 	}
 	if len(unknown) > 0 && !j.awaitsUpload() {
@@ -314,6 +314,9 @@ func (s *session) finish(ctx context.Context, r Request, end ending) error {
 			end.err = nil
 		}
 		s.printResults(got, end.err == nil)
+		if r.Deliver != nil && got.run != nil && !got.run.Resumable && !s.lacksOutput(got) {
+			end.err = errors.Join(end.err, r.Deliver(got.dir))
+		}
 	case errors.Is(err, errNoCluster) && !l.durable():
 		s.printf("the cluster is gone, and no results were fetched")
 		end.err = cmp.Or(end.err, exit.WithCode(err, exit.Lost))

@@ -74,7 +74,7 @@ func checkModel(cfg *config.Config, in inputs.Input, dir string, files *bundle.B
 	switch length, limit := cfg.Data.SequenceLength, source.Config.MaxPositions; {
 	case err != nil:
 		return "", err
-	case length > limit:
+	case length > limit && !cfg.Train.Infers():
 		return "", fmt.Errorf("%s has %d positions (max_position_embeddings), but data.sequence_length is %d; lower it", in.Path, limit, length)
 	case in.Kind == inputs.Model && (cfg.Train.Weights == "fresh" || cfg.Run.Checkpoint.ResumeFrom != ""):
 		return "", nil
@@ -115,7 +115,11 @@ func checkAdapter(cfg *config.Config, name, dir string, files *bundle.Bundle) er
 	if _, err := f.ResolveBase(); err != nil {
 		return nil // the nodes download it, or it is checked as an input of its own
 	}
-	_, err = new(cfg.Train).ResolveModel(name)
+	if cfg.Train.Infers() {
+		_, _, err = adapter.Resolve(name, cfg.Train.LoRA.BaseModel)
+	} else {
+		_, err = new(cfg.Train).ResolveModel(name)
+	}
 	return err
 }
 

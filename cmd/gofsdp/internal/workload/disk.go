@@ -108,7 +108,7 @@ func measureInputs(cfg *config.Config, o deploy.Options, onS3 []fetch.Download) 
 		size.files += 2 * packaged // Ray unpacks a downloaded zip
 		tokens[in.Key] += cache
 	}
-	onHub, _ := fetch.HubDatasets(hub.CacheOnly(context.Background()), cfg.Data, cfg.Train.Task.Path) // the rest is unmeasured
+	onHub, _ := inputs.HubDatasets(hub.CacheOnly(context.Background()), cfg) // the rest is unmeasured
 	measured, counted := map[string]bool{}, map[[2]string]bool{}
 	for _, d := range slices.Concat(onHub, onS3) {
 		for name, bytes := range d.Files {
@@ -150,7 +150,7 @@ func measureInputs(cfg *config.Config, o deploy.Options, onS3 []fetch.Download) 
 // deploy warns of one that is only below the estimate.
 func checkDisks(cfg *config.Config, w deploy.Workload, o deploy.Options, size inputSize) (warnings []string, _ error) {
 	var results int64
-	if cfg.Train.LoRA.Rank == 0 { // a merge is skipped if it does not fit
+	if cfg.Train.LoRA.Rank == 0 && !cfg.Train.Infers() { // a merge is skipped if it does not fit, and replies are only estimated
 		results = w.ExportBytes
 	}
 	if onVolume(o, w.StoragePath) {

@@ -36,7 +36,7 @@ func SpeedWarning(cfg config.Config, sources map[string]config.Source, gpu bool)
 	s := cfg.Scaling
 	profile, err := clusterProfile(s, gpu)
 	var o fsdp.Options
-	if !known || err != nil || s.Layout().Over(s.Workers, &o) != nil {
+	if !known || cfg.Train.Infers() || err != nil || s.Layout().Over(s.Workers, &o) != nil {
 		return ""
 	}
 	open := derive.FindOpen(cfg, sources)

@@ -116,6 +116,9 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 		return w, source.WeightsErr
 	}
 	shape := source.Config
+	if cfg.Train.Infers() {
+		return sizeInference(w, resolved, open.Free, shape)
+	}
 	// A run adapts to its GPUs' memory, whereas CPU pods are sized to the run.
 	free := open.Free
 	if !w.GPU {
@@ -201,7 +204,7 @@ func resolveModel(cfg *config.Config) (source model.Source, known bool, err erro
 		}
 	}
 	source, err = cfg.Train.ResolveModel(name)
-	if err == nil {
+	if err == nil || cfg.Train.Infers() && source.Config.Layers > 0 { // which accepts adapters that cannot be trained
 		return source, true, nil
 	}
 	if isDir(name) || source.Config.Layers > 0 || !strings.Contains(name, "/") {

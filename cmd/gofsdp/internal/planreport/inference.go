@@ -1,0 +1,110 @@
+package planreport
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/internal/run/answer"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// Stand-ins for rows that were not read.
+const assumedRows, assumedTokens = 1000, 256
+
+// InputError is an error of EstimateJob with which the job itself would end.
+type InputError struct{ error }
+
+func (e InputError) Unwrap() error { return e.error }
+
+// inferencePlanner is a train.Ranks that ends each method once it has a plan.
+type inferencePlanner struct {
+	train.Ranks // its other methods need a device
+	autoplan.Inference
+	unread bool // the job's rows are replaced by a prompt
+	plans  []autoplan.InferencePlan
+	err    error
+}
+
+func (p *inferencePlanner) Fits(o fsdp.Options) bool { return p.Inference.Fits(o) }
+
+func (p *inferencePlanner) Plan(o fsdp.Options, d train.Demand) (*fsdp.Plan, error) {
+	switch t, limit := p.Config.Train, o.Model.MaxPositions; {
+	case !p.unread:
+	case t.Inference == train.InferLoss:
+		o.Decoding, o.Eval, o.Seqs, o.SeqLen = fsdp.Decoding{}, true, 1, min(p.Config.Data.SequenceLength, limit)
+		d = train.Demand{Sequences: assumedRows}
+	default:
+		if d = (train.Demand{Rows: assumedRows, PromptTokens: assumedTokens, ReplyTokens: t.Sample.Tokens}); t.Inference == train.InferTask {
+			d.ReplyTokens = cmp.Or(t.Task.MaxNewTokens, assumedTokens)
+		}
+		o.Decoding = train.Decoding(min(assumedTokens+min(d.ReplyTokens, limit), limit))
+		o.Decoding.Seqs = t.Task.Batch
+	}
+	plan, err := p.Choose(o, d)
+	p.plans, p.err = append(p.plans, plan), cmp.Or(p.err, err)
+	return nil, answer.ErrPlanned
+}
+
+// estimateInference is EstimateJob for a run without training steps. It reads the rows as the ranks
+// will, unless they are remote or in the pods.
+func estimateInference(ctx context.Context, cfg *config.Config, sources map[string]config.Source, o deploy.Options) (e jobtime.Estimate, _ error) {
+	name, err := fetch.ModelWithBase(ctx, cfg.Model, cfg.Train.LoRA.BaseModel, cfg.Data.CacheDir, hub.Options{})
+	if err != nil {
+		return e, err
+	}
+	src, _, err := adapter.Resolve(name, cfg.Train.LoRA.BaseModel)
+	if err != nil {
+		return e, err
+	}
+	r := newReport(*cfg, sources, src)
+	r.OnCluster(o)
+	profile, err := workload.Profile(cfg.Scaling, o)
+	if err = cmp.Or(err, r.setTarget(&profile, 0)); err != nil {
+		return e, err
+	}
+	explicit := answer.ExplicitKeys(sources)
+	p := &inferencePlanner{Inference: autoplan.Inference{Problem: r.problem, FixedBatch: slices.Contains(explicit, autoplan.BatchKey)}}
+	job := answer.Job{
+		Config: new(*cfg), Explicit: explicit, Rows: cfg.Data, Log: func(string, ...any) {}, Send: func(answer.Output) error { return nil },
+		Model: train.Inference{Model: name, Base: cfg.Train.LoRA.BaseModel, Precision: cfg.Train.Precision, Ranks: p},
+	}
+	p.unread = slices.ContainsFunc(append([]string{cfg.Data.ChatTemplate}, cfg.Data.Path...), func(p string) bool { return filepath.IsAbs(p) || strings.Contains(p, "://") })
+	if p.unread {
+		job.Config.Train.Inference, job.Config.Train.Sample.Prompts, job.Rows.Template.Chat = train.InferGenerate, []string{"."}, false
+	} else if err := fetch.EvalData(ctx, &job.Rows, nil); err != nil { // the chat template
+		return e, err
+	}
+	if err := job.Run(ctx); err != nil && !errors.Is(err, answer.ErrPlanned) {
+		return e, cmp.Or(ctx.Err(), error(InputError{err}))
+	} else if p.err != nil {
+		return e, p.err
+	}
+	var seconds float64
+	var parts []string
+	for _, plan := range p.plans {
+		seconds, parts, r.plan = seconds+plan.Seconds, append(parts, plan.String()), plan.Plan
+	}
+	if p.unread {
+		parts = append(parts, "the rows were not read, so their number and length are assumed")
+	}
+	r.chosen.Plan = r.plan
+	if err := r.setNeeds(); err != nil {
+		return e, err
+	}
+	j := r.job()
+	j.PeakBytes = workload.ReplyBytes(cfg)
+	return j.EstimateInference(seconds, strings.Join(parts, "; ")), nil
+}

@@ -1,0 +1,74 @@
+package rayjob
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/planreport"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/run/answer"
+)
+
+// Preview prints the manifest that Run would create to out, and its warnings and predicted time to
+// warn. It contacts no cluster.
+func Preview(ctx context.Context, r Request, out, warn io.Writer) error {
+	onS3, err := checkRemoteInputs(ctx, r)
+	if err != nil {
+		return err
+	}
+	r.Render.Attended = true
+	m, err := workload.Render(r.Config, r.Binding, r.Render, onS3...)
+	if err != nil {
+		return exit.User(err)
+	}
+	for _, warning := range m.Warnings {
+		fmt.Fprintln(warn, "warning:", warning)
+	}
+	if estimate, err := r.estimate(ctx); err == nil {
+		estimate.Write(warn)
+	} else if err := r.explainEstimate(ctx, err, warn); err != nil {
+		return err
+	}
+	_, err = out.Write(m.YAML)
+	return err
+}
+
+// explainEstimate returns the error of a failed estimate if the job would end with it too, and otherwise prints it.
+func (r Request) explainEstimate(ctx context.Context, err error, out io.Writer) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if errors.As(err, new(planreport.InputError)) && !r.NoCheck && r.Render.Package == "" {
+		return exit.User(err)
+	}
+	fmt.Fprintf(out, "the job's time cannot be predicted on this machine: %v\n", err)
+	return nil
+}
+
+// lacksOutput reports whether the job is an inference job, and its main result is not among the files.
+func (s *session) lacksOutput(got fetched) bool {
+	cfg := s.job.config()
+	return cfg.Train.Infers() && !got.has(answer.ResultFile(cfg))
+}
+
+// printOutput names the results of an inference job.
+func (s *session) printOutput(got fetched) {
+	for _, result := range [][2]string{{"replies:", answer.RepliesFile}, {"reply: ", answer.TextFile}, {"score: ", answer.ScoreFile}} {
+		if got.has(result[1]) {
+			s.printf("%s %s", result[0], filepath.Join(got.dir, result[1]))
+		}
+	}
+	if got.run == nil || !got.run.Resumable || !got.has(answer.RepliesFile) || !hasEnded(got.run) {
+		return
+	}
+	if l := s.job.location(); !l.durable() {
+		s.printf("some rows have no reply; with run.storage_path on S3 or --volume-claim, a later job could continue with them")
+	} else {
+		s.printf("some rows have no reply; to answer only those, repeat the command with %s", text.ShellJoin("--set", "run.name="+l.name))
+	}
+}

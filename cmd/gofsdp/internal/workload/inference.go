@@ -1,0 +1,54 @@
+package workload
+
+import (
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/run/backend"
+	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+const (
+	// replyBytes is an allowance for the replies of an inference job, which also repeat each row
+	// and its prompt. It holds about 250,000 replies of 2,048 tokens.
+	replyBytes = 2 << 30
+	// gpuMargin covers a rank's overhead while a layout is selected to size the pods.
+	gpuMargin = 3 << 30
+	// cpuCacheTokens is the KV cache for which a CPU pod is sized. GPUs adapt theirs to the memory.
+	cpuCacheTokens = 16384
+)
+
+// ReplyBytes returns the disk space that the results of an inference job get.
+func ReplyBytes(cfg *config.Config) int64 {
+	bytes := int64(replyBytes)
+	for _, in := range inputs.List(cfg, ".") {
+		_, twiceTheText := localBytes(in)
+		bytes += twiceTheText
+	}
+	return bytes
+}
+
+// sizeInference completes w for a run without training steps. cfg has been through resolveModel.
+func sizeInference(w deploy.Workload, cfg config.Config, free predict.Setting, shape model.Config) (deploy.Workload, error) {
+	w.ResultBytes = ReplyBytes(&cfg)
+	w.ExportBytes = w.ResultBytes
+	profile, err := clusterProfile(cfg.Scaling, w.GPU)
+	if err != nil {
+		return w, err
+	}
+	p, cache := autoplan.Problem{Config: cfg, Free: free, Hardware: profile}, min(cpuCacheTokens, shape.MaxPositions)
+	if w.GPU {
+		p.Memory, cache = autoplan.Memory{GPU: profile.Memory, GPUOverhead: gpuMargin}, 1
+	}
+	plan, err := autoplan.Inference{Problem: p}.Smallest(fsdp.Options{
+		Model: shape, Type: cfg.Train.Type(), Adapter: cfg.Train.PlanOptions(shape, 1).Adapter, FrozenWeights: true, Decoding: train.Decoding(cache),
+	})
+	if err == nil {
+		w.GPUMemory, w.HostMemory = backend.RankMemory(cfg.Scaling, plan, w.GPU)
+	}
+	return w, err
+}
