@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -42,6 +43,10 @@ func newUser(t *testing.T, storage string) *user {
 	t.Chdir(t.TempDir())
 	u.write(".", "rows.jsonl", `{"text": "one"}`)
 	u.write(".", "gofsdp", string(bundletest.Program{}.Bytes()))
+	storage, generates := strings.CutSuffix(storage, generateSuffix)
+	if generates {
+		u.settings = append(u.settings, "train.inference=generate", "run.checkpoint.every=off")
+	}
 	switch storage {
 	case "small head":
 		u.useSmallHeadNode()
@@ -142,8 +147,12 @@ func (u *user) expect(got, want int, patterns ...string) {
 	}
 }
 
+// hasModel also accepts the replies of an inference job.
 func hasModel(dir, want string) bool {
 	got, err := os.ReadFile(filepath.Join(dir, "model", "model.safetensors"))
+	if err != nil {
+		got, err = os.ReadFile(filepath.Join(dir, "replies.jsonl"))
+	}
 	return err == nil && string(got) == want
 }
 
@@ -205,7 +214,7 @@ func TestFaultInjection(t *testing.T) {
 	const sample = 3 // cases per scenario
 	faults := []string{"401", "403", "429", "503", "lost", "killed"}
 	random := rand.New(rand.NewPCG(testtier.Seed(t), 0))
-	for _, s := range append([]scenario{{"small head", false, false}, {"small head", true, false}}, scenarios...) {
+	for _, s := range slices.Concat([]scenario{{"small head", false, false}, {"small head", true, false}}, scenarios, inferenceScenarios) {
 		var requests []string
 		t.Run(fmt.Sprint(s, "/undisturbed"), func(t *testing.T) {
 			u, code := s.start(t)
@@ -213,7 +222,7 @@ func TestFaultInjection(t *testing.T) {
 				requests = append(requests, r.URL.String())
 				serve(w, r)
 			}
-			u.expect(u.run(), code, `model: +runs/a/model\n`, `deleted RayJob`)
+			u.expect(u.run(), code, `model: +runs/a/model\n|replies: runs/a/replies.jsonl\n`, `deleted RayJob`)
 			u.expectModel("runs/a")
 			s.checkRelease(u)
 			if warned := strings.Count(u.log, "cannot release idle workers"); (warned == 1) != s.oldOperator {

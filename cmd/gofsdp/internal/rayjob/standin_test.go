@@ -169,7 +169,7 @@ var (
 
 func (c *standIn) serve(w http.ResponseWriter, r *http.Request) {
 	for _, cluster := range c.clusters {
-		if strings.Contains(r.URL.String(), "model.safetensors") && cluster.workerPods() > 0 {
+		if (strings.Contains(r.URL.String(), "model.safetensors") || strings.Contains(r.URL.String(), "replies.jsonl")) && cluster.workerPods() > 0 {
 			c.fetchedWithWorkers = true
 		}
 	}
@@ -496,10 +496,14 @@ func (c *standIn) launch(cluster *fakeCluster, id string) {
 				dir = c.path(cluster, "/tmp/"+store.WorkDirPrefix+id+"/"+l.name)
 			}
 			c.model = "the weights of " + id
-			run.Resumable, run.ExportedStep = false, 3
-			run.End(record.Outcome{State: record.Succeeded})
-			c.write(dir, "model/model.safetensors", c.model)
-			c.write(dir, "model/config.json", "{}")
+			run.Resumable = false
+			if run.End(record.Outcome{State: record.Succeeded}); j.config().Train.Infers() {
+				c.write(dir, "replies.jsonl", c.model)
+			} else {
+				run.ExportedStep = 3
+				c.write(dir, "model/model.safetensors", c.model)
+				c.write(dir, "model/config.json", "{}")
+			}
 			c.write(dir, "run.json", run)
 			if !unstored {
 				exit(0, "done")
