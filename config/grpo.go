@@ -7,10 +7,10 @@ import (
 
 // The advice for GRPO settings of other trainers.
 const (
-	noKLTerm   = "GRPO has no KL term or reference model here, which equals TRL's default, beta: 0; remove the key, and lower train.lr to stay closer to the initial model"
-	noTools    = "GRPO is single-turn here, and runs no tools or environments; remove the key"
-	noVLLM     = "the training engine generates the completions itself, without vLLM; remove the key, and see train.grpo.generation_batch"
-	noClipping = "GRPO is strictly on-policy, so the probability ratio is 1 and nothing is clipped; remove the key"
+	noKLTerm     = "GRPO has no KL term or reference model here, which equals TRL's default, beta: 0; remove the key, and lower train.lr to stay closer to the initial model"
+	noTools      = "GRPO is single-turn here, and runs no tools or environments; remove the key"
+	noVLLM       = "the training engine generates the completions itself, without vLLM; remove the key, and see train.grpo.generation_batch"
+	onlyClipping = "the only correction for earlier weights is to clip each token's probability ratio; see train.grpo.epsilon and epsilon_high, and remove the key"
 )
 
 // grpoEquivalentOf is equivalentOf for vLLM's keys, and for names that mean something else without GRPO.
@@ -30,8 +30,8 @@ func (b *Binding) grpoEquivalentOf(section, name string) string {
 		return unknown + "use train.grpo.enable_thinking"
 	case "tools":
 		return unknown + noTools
-	case "epsilon", "delta":
-		return unknown + noClipping
+	case "delta":
+		return unknown + onlyClipping
 	case "top_p", "top_k", "min_p", "repetition_penalty", "generation_kwargs":
 		return unknown + "GRPO samples from the whole distribution that it trains; remove the key, or lower train.grpo.temperature"
 	case "loss_type", "multi_objective_aggregation", "top_entropy_quantile":

@@ -25,8 +25,11 @@ func TestGRPORejectsUnsupportedSettings(t *testing.T) {
 		{"grpo.tools", "[search]", "runs no tools"},
 		{"grpo.use_vllm", "true", "without vLLM"},
 		{"grpo.vllm_mode", "colocate", "without vLLM"},
-		{"grpo.epsilon", "0.2", "nothing is clipped"},
-		{"grpo.epsilon_high", "0.28", "nothing is clipped"},
+		{"grpo.epsilon", "0", "below the minimum"},
+		{"grpo.epsilon_low", "0.2", "use train.grpo.epsilon"},
+		{"grpo.delta", "2", "clip each token"},
+		{"grpo.steps_per_generation", "4", "use train.grpo.updates_per_rollout"},
+		{"grpo.updates_per_rollout", "0", "below the minimum"},
 		{"grpo.top_p", "0.9", "whole distribution"},
 		{"grpo.num_iterations", "2", "one update"},
 		{"grpo.loss_type", "dr_grpo", "dapo"},
@@ -66,7 +69,7 @@ func TestUnquotedRewardGetsAdvice(t *testing.T) {
 }
 
 func TestGRPOKeysNeedTheObjective(t *testing.T) {
-	values := map[string]string{"reward_timeout": "1s", "scale_rewards": "none", "enable_thinking": "true"}
+	values := map[string]string{"reward_timeout": "1s", "scale_rewards": "none", "enable_thinking": "true", "epsilon": "0.1", "mask_truncated_completions": "true"}
 	for _, f := range Bind(new(Config)).byKey["train.grpo"].fields {
 		b := Bind(new(Config))
 		b.Set("data.path=rows.jsonl")

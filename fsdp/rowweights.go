@@ -9,7 +9,7 @@ import (
 // With Options.RowWeights, each row's loss has a weight that may depend on all losses of the
 // micro-batch, as in DPO. The head first runs forward only. The host then reads the losses and
 // writes the weights, and the head runs again with its backward pass. The blocks run once.
-// With Options.KnownRowWeights, as in GRPO, the weights are uploaded with the batch instead.
+// With Options.KnownRowWeights, as in on-policy GRPO, the weights are uploaded with the batch instead.
 
 // weightsCut labels the upload of the weights, before which the engine waits for the losses.
 const weightsCut = "head.weights"

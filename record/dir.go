@@ -6,6 +6,7 @@
 //	result.json    the latest metrics, with Ray Train's keys (Result)
 //	progress.csv   one line of metrics per step (Progress)
 //	events.out.*   the same metrics for TensorBoard (Events)
+//	completions.jsonl  some of GRPO's groups with their rewards (Completions)
 //	logs/          rank logs and flight recorder dumps (Flight)
 //	evidence/      files that support run.json, such as NCCL logs
 //	model/         the weights, in Hugging Face format

@@ -80,6 +80,9 @@ func wantSameGRPORun(t *testing.T, got, want Result) {
 	if a, b := grpoMetrics(t, got), grpoMetrics(t, want); !reflect.DeepEqual(a, b) {
 		t.Errorf("metrics\n%v\nwant\n%v", a, b)
 	}
+	if a, b := readFile(t, got.Dir, "completions.jsonl"), readFile(t, want.Dir, "completions.jsonl"); a != b || a == "" {
+		t.Errorf("saved groups\n%s\nwant\n%s", a, b)
+	}
 	a, b := got.Record, want.Record
 	if a.GRPO.Before == nil || !reflect.DeepEqual(a.GRPO.Before, b.GRPO.Before) || !reflect.DeepEqual(a.HeldOutSamples, b.HeldOutSamples) || a.BestStep != b.BestStep {
 		t.Errorf("the initial evaluation, the replies or the best step differ:\n%+v\nwant\n%+v", a, b)
@@ -124,16 +127,19 @@ func TestGRPOTiedRunRecordsZeroMFU(t *testing.T) {
 	}
 }
 
-func TestGRPOKilledRunResumesBitIdentically(t *testing.T) {
-	testtier.Long(t)
-	// In the first attempt, the reward kills its rank once the checkpoint of step 2 exists.
-	configure := grpoConfigs(t, "scaling.num_workers=2", "run.checkpoint.every=2", "run.failure.max_failures=1", "train.export_best=false", writeReward(t, t.TempDir(), `run = os.environ.get("RUN_TO_KILL")
+// killAtStep3 is a statement for writeReward that kills the rank once, if RUN_TO_KILL names the run directory.
+const killAtStep3 = `run = os.environ.get("RUN_TO_KILL")
     if run and step == 3 and not os.path.exists(run + ".killed"):
         while not os.path.exists(run + "/checkpoint_000002"): time.sleep(0.01)
         open(run + ".killed", "w").close()
         rank = open(f"/proc/{os.getppid()}/stat").read().split()[3]  # the parent of the supervising Python
         assert open(f"/proc/{rank}/cmdline").read().split("\0")[1] == "rank"
-        os.kill(int(rank), 9)`))
+        os.kill(int(rank), 9)`
+
+func TestGRPOKilledRunResumesBitIdentically(t *testing.T) {
+	testtier.Long(t)
+	// In the first attempt, the reward kills its rank once the checkpoint of step 2 exists.
+	configure := grpoConfigs(t, "scaling.num_workers=2", "run.checkpoint.every=2", "run.failure.max_failures=1", "train.export_best=false", writeReward(t, t.TempDir(), killAtStep3))
 	want, cfg := mustTrain(t, configure()), configure()
 	t.Setenv("RUN_TO_KILL", filepath.Join(cfg.Run.StoragePath, "test"))
 	got := mustTrain(t, cfg)
@@ -199,6 +205,7 @@ func TestGRPOResumeComparesSettings(t *testing.T) {
 	for _, change := range []string{
 		"train.grpo.rewards=json", "train.grpo.reward_weights=[2]", "train.grpo.prompts_per_step=2", "train.grpo.num_generations=2", "train.grpo.max_completion_length=3",
 		"train.grpo.temperature=0.5", "train.grpo.scale_rewards=none", "data.holdout=0.5",
+		"train.grpo.updates_per_rollout=2", "train.grpo.epsilon=0.1", "train.grpo.epsilon_high=0.3", "train.grpo.mask_truncated_completions=true",
 	} {
 		key, _, _ := strings.Cut(change, "=")
 		_, _, err := trainWithOutput(t, configure(from, change))

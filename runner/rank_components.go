@@ -28,7 +28,8 @@ type component struct {
 // savedState is what the components put in a checkpoint.
 type savedState struct {
 	trainstate.Manifest
-	tensors map[string][]float32 // by name; identical on all ranks
+	tensors    map[string][]float32 // by name; identical on all ranks
+	ownTensors map[string][]float32 // by name; no other rank has them
 }
 
 type tensorReader func(tensor string, first int, dst []float32) error
@@ -42,6 +43,12 @@ func (r *preparedRank) components() []component {
 		{ // GRPO's rewards, which may reset the best step
 			phase: progress.Evaluation, before: r.evaluateNewRewards, after: r.summarizeRewards,
 			save: func(s *savedState) { s.GRPO = r.rec.GRPO }, restore: r.restoreRewards,
+		},
+		{ // the completions of an unfinished GRPO rollout
+			save: func(s *savedState) { s.Rollout, s.ownTensors = r.run.Rollout(s.Step) },
+			restore: func(m *trainstate.Manifest, read tensorReader, to *train.Resume) {
+				to.Rollout, to.ReadRollout = m.Rollout, func(tensor string, dst []float32) error { return read(tensor, 0, dst) }
+			},
 		},
 		{ // the check for an exploding loss
 			phase: progress.Evaluation, after: r.warnOfDamage, save: r.saveStability, restore: r.restoreStability,

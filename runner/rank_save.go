@@ -241,6 +241,9 @@ func (s *saver) ranges(saved savedState) (all []trainstate.Range) {
 			all = append(all, trainstate.Range{Tensor: name, Len: n})
 		}
 	}
+	for _, name := range slices.Sorted(maps.Keys(saved.ownTensors)) {
+		all = append(all, trainstate.Range{Tensor: name, Len: len(saved.ownTensors[name])})
+	}
 	return all
 }
 
@@ -252,6 +255,8 @@ func (s *saver) source(saved savedState, read stateReader) trainstate.Source {
 	return func(tensor string, first, n int) ([]float32, error) {
 		s.watchdog.tick()
 		if values, ok := saved.tensors[tensor]; ok {
+			return values[first : first+n], nil
+		} else if values, ok := saved.ownTensors[tensor]; ok {
 			return values[first : first+n], nil
 		}
 		state, param, _ := strings.Cut(tensor, "/")

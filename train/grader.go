@@ -88,11 +88,15 @@ func (g *grader) open(ctx context.Context, rank int, log func(string, ...any)) (
 	return g.rewards.Try(ctx, slices.Repeat([]reward.Completion{g.completion(p, trial)}, s.NumGenerations)...)
 }
 
+// text returns a reply without its special tokens.
+func (g *grader) text(reply decode.Reply) string {
+	tok := g.data.Tokenizer
+	return validText(tok, slices.DeleteFunc(slices.Clone(reply.Content()), tok.Special))
+}
+
 // completion returns a reply as reward functions receive it.
 func (g *grader) completion(p *data.Prompt, reply decode.Reply) reward.Completion {
-	tok := g.data.Tokenizer
-	text := validText(tok, slices.DeleteFunc(slices.Clone(reply.Content()), tok.Special))
-	c := reward.Completion{Where: p.Where, Prompt: p.Input, Row: p.Row, Text: text, IDs: reply.IDs, Rendered: p.Prompt, Answer: cmp.Or(p.Answer, p.ToolCalls)}
+	c := reward.Completion{Where: p.Where, Prompt: p.Input, Row: p.Row, Text: g.text(reply), IDs: reply.IDs, Rendered: p.Prompt, Answer: cmp.Or(p.Answer, p.ToolCalls)}
 	if g.scorer != nil {
 		c.Correct = g.scorer.Correct(p, reply)
 	}

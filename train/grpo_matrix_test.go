@@ -3,6 +3,7 @@ package train
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"testing"
 
@@ -41,6 +42,12 @@ func checkGRPOSteps(t *testing.T, got, want []StepReport) {
 	}
 	for i, w := range want {
 		g := got[i]
+		if (*w.Metrics)["generation_time"] == 0 { // a later step of a rollout, whose loss depends on the weights
+			if !(math.Abs(g.Loss-w.Loss) < 1e-4) || (*g.Metrics)["reward"] != (*w.Metrics)["reward"] || !(math.Abs(g.Norm/w.Norm-1) < 1e-3) {
+				t.Errorf("got %+v, want %+v", g, w)
+			}
+			continue
+		}
 		if g.Loss != w.Loss || (*g.Metrics)["reward"] != (*w.Metrics)["reward"] || !(math.Abs(g.Norm/w.Norm-1) < 1e-3) {
 			t.Errorf("got %+v, want %+v", g, w)
 		}
@@ -54,7 +61,7 @@ func TestGRPOMatrixMatchesOneRank(t *testing.T) {
 	type variant struct {
 		family, method, overlap string
 		strategy                fsdp.Strategy
-		microBatch              int
+		microBatch, updates     int
 	}
 	base, onOneRank := grpoWork(t), map[string][]StepReport{}
 	for i, c := range pairwise.Cover([]pairwise.Factor[variant]{
@@ -63,6 +70,7 @@ func TestGRPOMatrixMatchesOneRank(t *testing.T) {
 		pairwise.Of("strategy", func(v *variant, x fsdp.Strategy) { v.strategy = x }, append(fsdp.Strategies(), fsdp.Pipeline)...),
 		pairwise.Of("overlap", func(v *variant, x string) { v.overlap = x }, "basic", "full"),
 		pairwise.Of("micro-batch", func(v *variant, n int) { v.microBatch = n }, 1, 2, 12), // 12 sequences hold any step
+		pairwise.Of("updates", func(v *variant, n int) { v.updates = n }, 1, 2),
 	}, func(variant) bool { return true }, 0) {
 		if testing.Short() && i%5 != 0 {
 			continue
@@ -70,6 +78,7 @@ func TestGRPOMatrixMatchesOneRank(t *testing.T) {
 		t.Run(c.Name, func(t *testing.T) {
 			v := c.It
 			w, sharding := grpoFamilyWork(t, base, v.family, v.method), sharded(v.strategy)
+			w.Train.GRPO.UpdatesPerRollout = v.updates
 			run := func(ranks int) []StepReport {
 				saw := make([]seen, ranks)
 				noError(t, errors.Join(onRanks(w, ranks, sharding, func(ctx context.Context, _ func(), r *Run) error {
@@ -78,7 +87,7 @@ func TestGRPOMatrixMatchesOneRank(t *testing.T) {
 				})...))
 				return saw[ranks-1].steps
 			}
-			key := v.family + " " + v.method
+			key := fmt.Sprintln(v.family, v.method, v.updates)
 			if onOneRank[key] == nil {
 				onOneRank[key] = run(1)
 			}

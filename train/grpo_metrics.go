@@ -13,7 +13,8 @@ import (
 const logProbGapMetric = "sampling/sampling_logp_difference/mean"
 
 // MetricNames returns the keys that StepReport.Metrics and Evaluation.Metrics can have, with the
-// reward first. All but generation_time and reward_time are TRL's.
+// reward first. All but generation_time and reward_time are TRL's. What reward functions pass to log_metric
+// adds keys that begin with "logged/".
 func (g GRPO) MetricNames() (steps, evaluations []string) {
 	names := []string{"reward", "reward_std"}
 	for _, name := range reward.Names(g.Rewards) {
@@ -23,7 +24,11 @@ func (g GRPO) MetricNames() (steps, evaluations []string) {
 		names = append(names, "completions/mean_"+kind, "completions/min_"+kind, "completions/max_"+kind)
 	}
 	names = append(names, "completions/clipped_ratio")
-	return slices.Concat(names, []string{"frac_reward_zero_std", "entropy", logProbGapMetric, "num_tokens", "step_time", "generation_time", "reward_time"}), names
+	steps = slices.Concat(names, []string{"frac_reward_zero_std", "entropy", logProbGapMetric, "num_tokens", "step_time", "generation_time", "reward_time"})
+	if g.updates() > 1 {
+		steps = append(steps, clipMetrics...)
+	}
+	return steps, names
 }
 
 func grpoColumns(s Settings) []string {
@@ -38,6 +43,7 @@ func grpoColumns(s Settings) []string {
 // metrics returns what steps and evaluations both report. names are those of the reward functions.
 func (s scores) metrics(names []string) record.Metrics {
 	m := record.Metrics{"completions/clipped_ratio": 1 - total(s.stopped)/float64(len(s.stopped))}
+	maps.Copy(m, s.logged)
 	m["reward"], m["reward_std"] = rollout.MeanStd(s.rewards)
 	for f, name := range names {
 		m["rewards/"+name+"/mean"], m["rewards/"+name+"/std"] = rollout.MeanStd(s.byFunction[f])

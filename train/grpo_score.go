@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
+	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 	"github.com/gofsdp/gofsdp/train/internal/rollout"
 )
@@ -34,10 +35,23 @@ func (e *RewardError) Unwrap() error { return e.Err }
 
 // scores describes the completions of all ranks, group after group. NaN stands for None.
 type scores struct {
-	rewards    []float64   // weighted sums
-	byFunction [][]float64 // unweighted
-	lengths    []float64   // with the stop token
-	stopped    []float64   // 1 if a stop token ended the completion, else 0
+	rewards    []float64      // weighted sums
+	byFunction [][]float64    // unweighted
+	lengths    []float64      // with the stop token
+	stopped    []float64      // 1 if a stop token ended the completion, else 0
+	logged     record.Metrics // the means of what the functions passed to log_metric
+}
+
+// slice returns the scores of the completions [from,to). The logged metrics belong to the slice that begins at 0.
+func (s scores) slice(from, to int) scores {
+	part := scores{rewards: s.rewards[from:to], lengths: s.lengths[from:to], stopped: s.stopped[from:to]}
+	if from == 0 {
+		part.logged = s.logged
+	}
+	for _, values := range s.byFunction {
+		part.byFunction = append(part.byFunction, values[from:to])
+	}
+	return part
 }
 
 // score calls the reward functions on this rank's replies, which are in the order of ownIndexes, and
@@ -62,8 +76,10 @@ func (g *grader) score(ctx context.Context, e *fsdp.Engine, step int, prompts []
 		return scores{}, err
 	}
 	n := len(prompts) * groupSize
-	table := make([]float64, (2+len(values))*n)
-	columns := slices.Collect(slices.Chunk(table, n))
+	cells, logged := (2+len(values))*n, encodeLogged(g.rewards.Logged())
+	table := make([]float64, cells+e.Plan.Mesh.Size())
+	columns, loggedSizes := slices.Collect(slices.Chunk(table[:cells], n)), table[cells:]
+	loggedSizes[e.Plan.Rank] = float64(len(logged))
 	s := scores{lengths: columns[0], stopped: columns[1], byFunction: columns[2:]}
 	for k, i := range own {
 		if s.lengths[i] = float64(len(replies[k].IDs)); replies[k].Finish == decode.Stop {
@@ -75,6 +91,9 @@ func (g *grader) score(ctx context.Context, e *fsdp.Engine, step int, prompts []
 	}
 	if err := e.Sum(table); err != nil { // exact, since one rank has each completion
 		return scores{}, fmt.Errorf("exchanging rewards: %w", err)
+	}
+	if s.logged, err = gatherLogged(e, logged, loggedSizes); err != nil {
+		return scores{}, fmt.Errorf("exchanging the values of log_metric: %w", err)
 	}
 	row := make([]float64, len(values))
 	for i := range n {

@@ -23,9 +23,14 @@ type GRPO struct {
 	NumGenerations      int     `yaml:"num_generations" default:"8" min:"2" max:"1024" help:"Completions sampled for each prompt. They form a group, within which rewards are compared."`
 	MaxCompletionLength int     `yaml:"max_completion_length" default:"256" min:"1" help:"Maximum tokens of a completion, with its stop token. The prompt and this many tokens must fit in data.sequence_length."`
 	Temperature         float64 `yaml:"temperature" default:"1" min:"0.01" max:"100" help:"Temperature of sampling, and of the log-probabilities that are trained."`
-	ScaleRewards        string  `yaml:"scale_rewards" default:"group" enum:"group,batch,none" help:"Divide advantages by the standard deviation of the rewards of their group, of the whole step, or by nothing."`
-	GenerationBatch     int     `yaml:"generation_batch" default:"0" min:"0" max:"1024" help:"Completions that each rank generates at once; each needs a KV cache. 0 chooses as many as memory allows, up to the rank's share of a step (at most 64 on CPUs and 128 on GPUs)."`
+	ScaleRewards        string  `yaml:"scale_rewards" default:"group" enum:"group,batch,none" help:"Divide advantages by the standard deviation of the rewards of their group, of the whole rollout, or by nothing."`
+	GenerationBatch     int     `yaml:"generation_batch" default:"0" min:"0" max:"1024" help:"Completions that each rank generates at once; each needs a KV cache. 0 chooses as many as memory allows, up to the rank's share of a rollout (at most 64 on CPUs and 128 on GPUs)."`
 	EnableThinking      string  `yaml:"enable_thinking" default:"auto" enum:"auto,true,false" help:"The chat template's enable_thinking, for models such as Qwen3; auto uses the model's default."`
+
+	UpdatesPerRollout        int     `yaml:"updates_per_rollout" default:"1" min:"1" max:"64" help:"Steps whose completions are generated together, which is faster on GPUs. Each completion is still trained once; the later steps use the clipped ratio to the sampling policy."`
+	Epsilon                  float64 `yaml:"epsilon" default:"0.2" min:"0.000001" max:"1" help:"With several updates per rollout, the probability ratio is clipped below at 1 - epsilon."`
+	EpsilonHigh              float64 `yaml:"epsilon_high" default:"0" min:"0" max:"100" help:"The ratio is clipped above at 1 + epsilon_high; 0 uses epsilon."`
+	MaskTruncatedCompletions bool    `yaml:"mask_truncated_completions" default:"false" help:"Leave completions that reach max_completion_length out of the loss. Their rewards still count in their group's mean."`
 
 	// LongestPrompt is no key of a configuration. Check sets it from the data, so that a KV cache
 	// can be shorter than a sequence. 0 means unknown.
@@ -33,7 +38,8 @@ type GRPO struct {
 }
 
 const (
-	objectiveGRPO = "grpo"
+	objectiveGRPO  = "grpo"
+	defaultEpsilon = 0.2
 	// maxAutoGenerationBatch bounds the memory of the KV caches unless generation_batch is set.
 	maxAutoGenerationBatch = 64
 	// grpoPrefill is the prompt tokens per KV cache in one pass. Few suffice, since a group shares its prompt.
@@ -42,6 +48,12 @@ const (
 
 // IsGRPO reports whether the objective is grpo. To learn what an objective does, ask Generates or UsesRewards.
 func (s Settings) IsGRPO() bool { return s.Objective == objectiveGRPO }
+
+// updates returns UpdatesPerRollout, which settings built in Go may leave 0.
+func (g GRPO) updates() int { return max(g.UpdatesPerRollout, 1) }
+
+// masks reports whether the loss leaves out a completion, given whether a stop token ended it.
+func (g GRPO) masks(stopped bool) bool { return g.MaskTruncatedCompletions && !stopped }
 
 // isSet reports whether v is neither its key's default nor, as in settings built in Go, zero.
 func isSet[T comparable](v, byDefault T) bool { return v != byDefault && v != *new(T) }
@@ -67,6 +79,10 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 		unused("max_completion_length", isSet(g.MaxCompletionLength, 256))
 		unused("temperature", isSet(g.Temperature, 1))
 		unused("scale_rewards", isSet(g.ScaleRewards, "group"))
+		unused("updates_per_rollout", g.updates() > 1)
+		unused("epsilon", isSet(g.Epsilon, defaultEpsilon))
+		unused("epsilon_high", g.EpsilonHigh > 0)
+		unused("mask_truncated_completions", g.MaskTruncatedCompletions)
 		unused("generation_batch", g.GenerationBatch > 0)
 		unused("enable_thinking", isSet(g.EnableThinking, "auto"))
 		return errs
@@ -103,12 +119,14 @@ func (s Settings) StepsOverPrompts(prompts int) int {
 // planGRPO sets what GRPO needs of the engine on one of that many ranks.
 func (s Settings) planGRPO(o *fsdp.Options, ranks int) {
 	g, length := s.GRPO, min(o.SeqLen, o.Model.MaxPositions)
-	o.SharePrefixes, o.KnownRowWeights, o.VariableBatch, o.Temperature = true, true, true, g.Temperature
+	o.SharePrefixes, o.VariableBatch, o.Temperature = true, true, g.Temperature
+	o.KnownRowWeights, o.RowWeights = g.updates() == 1, g.updates() > 1 // a probability ratio depends on the row's loss
 	groups, longest := (g.PromptsPerStep+ranks-1)/ranks, cmp.Or(g.LongestPrompt, max(o.SeqLen-g.MaxCompletionLength, 1))
 	o.MicroBatches = (rollout.MaxSequences(groups, g.NumGenerations, longest, g.MaxCompletionLength, o.SeqLen) + o.Seqs - 1) / o.Seqs
 	if !s.Task.enabled() && len(s.Sample.Prompts) == 0 { // those have prompts of their own
 		length = min(length, longest+g.MaxCompletionLength)
 	}
-	slots := cmp.Or(g.GenerationBatch, min(groups*g.NumGenerations, maxAutoGenerationBatch))
+	rolloutGroups := (g.updates()*g.PromptsPerStep + ranks - 1) / ranks
+	slots := cmp.Or(g.GenerationBatch, min(rolloutGroups*g.NumGenerations, maxAutoGenerationBatch))
 	o.Decoding = fsdp.Decoding{Seqs: slots, CacheLen: length, Prefill: min(grpoPrefill, length), Transient: true, Sample: true}
 }

@@ -83,13 +83,18 @@ func TestGRPOSeveralRanksEqualOne(t *testing.T) {
 		prompts, ranks int
 		strategy       fsdp.Strategy
 		onlySecond     bool // all other groups of a step are tied
+		updates        int
 	}{
-		{"uneven shares", "batch", 5, 2, fsdp.FullShard, false},
-		{"a rank has no prompt", "group", 2, 3, fsdp.FullShard, false},
-		{"a rank has nothing to train", "none", 4, 2, fsdp.NoShard, true},
-		{"a pipeline stage has nothing to train", "group", 4, 2, fsdp.Pipeline, true},
+		{"uneven shares", "batch", 5, 2, fsdp.FullShard, false, 1},
+		{"a rank has no prompt", "group", 2, 3, fsdp.FullShard, false, 1},
+		{"a rank has nothing to train", "none", 4, 2, fsdp.NoShard, true, 1},
+		{"a pipeline stage has nothing to train", "group", 4, 2, fsdp.Pipeline, true, 1},
+		{"a rollout with uneven shares", "batch", 5, 2, fsdp.FullShard, false, 3},
+		{"a rollout in which a rank skips steps", "group", 2, 3, fsdp.NoShard, false, 3},
+		{"a rollout on a pipeline", "group", 3, 2, fsdp.Pipeline, false, 3},
 	} {
 		w.Train.GRPO.PromptsPerStep, w.Train.GRPO.ScaleRewards = c.prompts, c.scale
+		w.Train.GRPO.UpdatesPerRollout, w.Train.GRPO.Epsilon = c.updates, 0.05
 		run := func(ranks int, strategy fsdp.Strategy) ([]seen, []Summary, []float32) {
 			saw, sums, dir := make([]seen, ranks), make([]Summary, ranks), filepath.Join(t.TempDir(), "model")
 			noError(t, errors.Join(onRanks(w, ranks, sharded(strategy), func(ctx context.Context, _ func(), r *Run) (err error) {
@@ -105,10 +110,13 @@ func TestGRPOSeveralRanksEqualOne(t *testing.T) {
 		}
 		one, oneSum, want := run(1, fsdp.NoShard)
 		several, sums, got := run(c.ranks, c.strategy)
+		if m := *one[0].steps[2].Metrics; c.updates > 1 && (m[lowClipMetric] == 0 || m[highClipMetric] == 0) {
+			t.Errorf("%s: a bound clips nothing: %v", c.name, m)
+		}
 		for rank, saw := range several {
 			for i, a := range one[0].steps {
 				b := saw.steps[i]
-				if a.Loss != b.Loss || !(math.Abs(b.Norm/a.Norm-1) < 1e-4) {
+				if a.Loss != b.Loss && (c.updates == 1 || math.Abs(a.Loss-b.Loss) > 1e-5) || !(math.Abs(b.Norm/a.Norm-1) < 1e-4) {
 					t.Errorf("%s: rank %d reports %+v, want %+v", c.name, rank, b, a)
 				}
 				for name, v := range *a.Metrics {

@@ -19,24 +19,44 @@ import (
 // grpoResult is what either trainer computes from the same completions.
 type grpoResult struct {
 	trlResult
-	Prompts    [][][]int32 // by step and completion
+	Prompts    [][][]int32 // by rollout and completion
 	Advantages [][]float64
 }
 
 // The zero-based steps of recordGRPO in which all groups tie, and in which no completion stops.
 const tiedStep, cutOffStep = 2, 3
 
+// gradientStep returns the zero-based step whose gradients are compared: the first that can clip, if any can.
+func gradientStep(g GRPO) int { return min(g.updates()-1, 1) }
+
+// rescoreLastTokens sets the log-probability of each reply's last token, which recordGRPO may have replaced.
+func rescoreLastTokens(t *testing.T, r *Run, requests []decode.Request, replies []decode.Reply) {
+	var prefixes [][]int32
+	for i, reply := range replies {
+		prefixes = append(prefixes, slices.Concat(requests[i].Prompt, reply.IDs[:len(reply.IDs)-1]))
+	}
+	noError(t, r.Engine.Generate(prefixes, func(i int, logits []float32) (int32, bool) {
+		last, sum := len(replies[i].IDs)-1, 0.0
+		for _, logit := range logits {
+			sum += math.Exp(float64(logit-logits[replies[i].IDs[last]]) / r.Work.Train.GRPO.Temperature)
+		}
+		replies[i].LogProbs[last] = float32(-math.Log(sum))
+		return 0, false
+	}, func() bool { return true }))
+}
+
 // recordGRPO trains, and writes the case.json from which replay.py repeats the run.
 func recordGRPO(t *testing.T, w Work, adapterDir, dir string) (got grpoResult) {
-	baseDir, s := w.Model, w.Train
+	baseDir, s, updates := w.Model, w.Train, w.Train.GRPO.updates()
 	if adapterDir != "" {
 		w.Model = adapterDir
 	}
-	r, completions := openOn(t, w, cpuDevice(t)), make([][][]int32, s.Steps)
+	r, completions := openOn(t, w, cpuDevice(t)), make([][][]int32, s.Steps/updates)
 	stop, _ := r.Data.Tokenizer.EndOfText()
-	got.Prompts = make([][][]int32, s.Steps)
-	grpoOf(r).afterSampling = func(step int, requests []decode.Request, replies []decode.Reply) {
+	got.Prompts = make([][][]int32, len(completions))
+	grpoOf(r).afterSampling = func(first int, requests []decode.Request, replies []decode.Reply) {
 		for i := range replies {
+			step, rollout := first+i/s.GRPO.NumGenerations/s.GRPO.PromptsPerStep, first/updates
 			// The toy model rarely stops. Replacing only a last token keeps the entropies valid.
 			switch reply, n := &replies[i], 1+i%s.GRPO.NumGenerations; {
 			case step == cutOffStep:
@@ -47,16 +67,28 @@ func recordGRPO(t *testing.T, w Work, adapterDir, dir string) (got grpoResult) {
 				reply.IDs, reply.Finish = append(reply.IDs[:n-1], stop), decode.Stop
 				reply.LogProbs, reply.Entropies = reply.LogProbs[:n], reply.Entropies[:n]
 			}
-			got.Prompts[step] = append(got.Prompts[step], requests[i].Prompt)
-			completions[step] = append(completions[step], slices.Clone(replies[i].IDs))
+			got.Prompts[rollout] = append(got.Prompts[rollout], requests[i].Prompt)
+			completions[rollout] = append(completions[rollout], slices.Clone(replies[i].IDs))
 		}
+		rescoreLastTokens(t, r, requests, replies)
 	}
 	var rows []json.RawMessage
+	var decayed map[string][]float32
 	saw := seen{stop: func(step int) {
-		if step == 1 { // the first moment is (1-beta1)·gradient
-			got.Gradients = readStates(t, r, fsdp.FirstMoment, float32(1/(1-s.Optimizer.Beta1)))
+		// A step multiplies the first moment by beta1, and adds (1-beta1)·gradient.
+		if beta := s.Optimizer.Beta1; step == gradientStep(s.GRPO) {
+			decayed = readStates(t, r, fsdp.FirstMoment, float32(beta/(1-beta)))
+		} else if step == gradientStep(s.GRPO)+1 {
+			got.Gradients = readStates(t, r, fsdp.FirstMoment, float32(1/(1-beta)))
+			for name, values := range decayed {
+				for i, x := range values {
+					got.Gradients[name][i] -= x
+				}
+			}
 		}
-		got.Advantages = append(got.Advantages, slices.Clone(grpoOf(r).advantages))
+		if step%updates == 0 {
+			got.Advantages = append(got.Advantages, slices.Clone(grpoOf(r).advantages))
+		}
 		for _, p := range r.Data.Prompts.Step(step-1, s.GRPO.PromptsPerStep) {
 			rows = append(rows, json.RawMessage(p.Row))
 		}
@@ -71,7 +103,7 @@ func recordGRPO(t *testing.T, w Work, adapterDir, dir string) (got grpoResult) {
 	got.Weights = readStates(t, r, fsdp.MasterWeights, 1)
 	encoded, err := json.Marshal(map[string]any{
 		"Model": baseDir, "Adapter": adapterDir, "Rows": rows, "Completions": completions,
-		"GRPO": s.GRPO, "LR": s.LR, "Clip": s.Clip, "Optimizer": s.Optimizer,
+		"GRPO": s.GRPO, "LR": s.LR, "Clip": s.Clip, "Optimizer": s.Optimizer, "GradientStep": gradientStep(s.GRPO),
 	})
 	noError(t, errors.Join(err, os.WriteFile(filepath.Join(dir, "case.json"), encoded, 0o666)))
 	return got
@@ -83,7 +115,7 @@ func compareGRPOMetrics(t *testing.T, step int, got, want map[string]float64) {
 		delete(got, name)
 	}
 	maps.DeleteFunc(want, func(name string, value float64) bool {
-		return strings.HasPrefix(name, "clip_ratio/") && value == 0 || name == "step" || name == "epoch" || name == "learning_rate"
+		return strings.HasPrefix(name, "clip_ratio/") && value == 0 || name == "entropy" && value == 0 || name == "step" || name == "epoch" || name == "learning_rate"
 	})
 	if ours, theirs := slices.Sorted(maps.Keys(got)), slices.Sorted(maps.Keys(want)); !slices.Equal(ours, theirs) {
 		t.Errorf("step %d has the metrics %v, and in TRL %v", step+1, ours, theirs)
@@ -92,6 +124,22 @@ func compareGRPOMetrics(t *testing.T, step int, got, want map[string]float64) {
 		if name != "step_time" && !(math.Abs(got[name]-theirs) <= 1e-4*max(math.Abs(theirs), 1)) {
 			t.Errorf("step %d: %s is %.8g, and in TRL %.8g", step+1, name, got[name], theirs)
 		}
+	}
+}
+
+// compareClippedSteps compares the metrics of each update. TRL logs the others once per rollout.
+func compareClippedSteps(t *testing.T, got, want []map[string]float64, compared int) {
+	if m := want[compared]; m[lowClipMetric] < 0.02 || m[highClipMetric] < 0.02 || m[clipMetric] > 0.9 {
+		t.Errorf("the compared gradient needs both clipped and unclipped tokens: %v", m)
+	}
+	for step := range want {
+		for _, name := range append([]string{"loss", "grad_norm"}, clipMetrics...) {
+			ours, inOurs := got[step][name]
+			if theirs, inTheirs := want[step][name]; inOurs != inTheirs || !(math.Abs(ours-theirs) <= 1e-4*max(math.Abs(theirs), 1)) {
+				t.Errorf("step %d: %s is %.8g, and in TRL %.8g", step+1, name, ours, theirs)
+			}
+		}
+		t.Logf("step %d: %s is %.6f, and in TRL %.6f", step+1, clipMetric, got[step][clipMetric], want[step][clipMetric])
 	}
 }
 
@@ -119,12 +167,18 @@ func TestGRPOMatchesTRL(t *testing.T) {
 		temperature                  float64
 		weights                      []float64
 		lastKind                     string
+		updates                      int
+		epsilonHigh                  float64
+		mask                         bool
 	}{
-		{"defaults", chat, "", "group", 1, nil, "scored"},
-		{"batch-plain-cold", plain, "", "batch", 0.7, []float64{2, -0.5}, "unscored"},
-		{"none-hot", chat, "", "none", 1.5, []float64{0.5, 3}, "scored"},
-		{"lora-group-cold", chat, adapterDir, "group", 0.7, []float64{1, 0.25}, "unscored"},
-		{"lora-batch-zero-weight", plain, adapterDir, "batch", 1, []float64{1, 0}, "scored"},
+		{"defaults", chat, "", "group", 1, nil, "scored", 1, 0, false},
+		{"batch-plain-cold", plain, "", "batch", 0.7, []float64{2, -0.5}, "unscored", 1, 0, false},
+		{"none-hot", chat, "", "none", 1.5, []float64{0.5, 3}, "scored", 1, 0, false},
+		{"lora-group-cold", chat, adapterDir, "group", 0.7, []float64{1, 0.25}, "unscored", 1, 0, false},
+		{"lora-batch-zero-weight", plain, adapterDir, "batch", 1, []float64{1, 0}, "scored", 1, 0, false},
+		{"masked", chat, "", "group", 1, nil, "scored", 1, 0, true},
+		{"clipped", chat, "", "group", 1, nil, "scored", 3, 0, false},
+		{"clipped-lora-batch-cold-masked", plain, adapterDir, "batch", 0.3, nil, "scored", 3, 0.03, true},
 	}
 	results := map[string]grpoResult{}
 	for _, c := range cases {
@@ -136,10 +190,11 @@ func TestGRPOMatchesTRL(t *testing.T) {
 		w, dir := base, filepath.Join(root, c.name)
 		w.Data.Path = []string{filepath.Join(dir, "rows.jsonl")}
 		noError(t, errors.Join(os.Mkdir(dir, 0o777), os.WriteFile(w.Data.Path[0], rows, 0o666)))
-		w.Train.Steps, w.Train.Batch, w.Train.LR, w.Train.Clip, w.Train.HeadRows = 5, 0, 3e-3, 1e3, 16
+		w.Train.Steps, w.Train.Batch, w.Train.LR, w.Train.Clip, w.Train.HeadRows = 4+min(c.updates, 2), 0, 3e-3, 1e3, 16
 		w.Train.Objective, w.Train.DPO, w.Train.GRPO = objectiveGRPO, DPO{}, GRPO{
 			Rewards: []string{rewards + "checksum", rewards + "brevity"}, RewardWeights: c.weights, ScaleRewards: c.scale,
 			PromptsPerStep: len(kinds), NumGenerations: groupSize, MaxCompletionLength: 6, Temperature: c.temperature,
+			UpdatesPerRollout: c.updates, Epsilon: 0.02, EpsilonHigh: c.epsilonHigh, MaskTruncatedCompletions: c.mask,
 		}
 		results[c.name] = recordGRPO(t, w, c.adapter, dir)
 	}
@@ -152,15 +207,18 @@ func TestGRPOMatchesTRL(t *testing.T) {
 				t.Fatalf("%d steps, and in TRL %d", len(got.Steps), len(want.Steps))
 			}
 			const clipped = "completions/clipped_ratio"
-			if s := want.Steps; s[0][clipped] == 0 || s[0][clipped] == 1 || s[cutOffStep][clipped] != 1 || s[tiedStep]["grad_norm"] != 0 {
+			if s := want.Steps; s[0][clipped] == 0 || s[0][clipped] == 1 || got.Steps[cutOffStep][clipped] != 1 || s[tiedStep]["grad_norm"] != 0 {
 				t.Errorf("the steps do not cover ties and cut-off replies: %v", s)
 			}
 			for step, advantages := range want.Advantages {
 				if !slices.EqualFunc(got.Prompts[step], want.Prompts[step], slices.Equal) {
-					t.Errorf("step %d has the prompts %v, and in TRL %v", step+1, got.Prompts[step], want.Prompts[step])
+					t.Errorf("rollout %d has the prompts %v, and in TRL %v", step+1, got.Prompts[step], want.Prompts[step])
 				}
 				if !slices.EqualFunc(got.Advantages[step], advantages, func(a, b float64) bool { return math.Abs(a-b) <= 1e-5 }) {
-					t.Errorf("step %d has the advantages %v, and in TRL %v", step+1, got.Advantages[step], advantages)
+					t.Errorf("rollout %d has the advantages %v, and in TRL %v", step+1, got.Advantages[step], advantages)
+				}
+				if c.updates > 1 {
+					continue
 				}
 				// TRL counts no tie in a group without scores, as the partial one is in tiedStep, nor by group under "batch".
 				if c.scale == "batch" || c.lastKind == "unscored" || step == tiedStep {
@@ -168,7 +226,10 @@ func TestGRPOMatchesTRL(t *testing.T) {
 				}
 				compareGRPOMetrics(t, step, got.Steps[step], want.Steps[step])
 			}
-			compareTensors(t, "first gradient", got.Gradients, want.Gradients)
+			if c.updates > 1 {
+				compareClippedSteps(t, got.Steps, want.Steps, gradientStep(GRPO{UpdatesPerRollout: c.updates}))
+			}
+			compareTensors(t, "gradient", got.Gradients, want.Gradients)
 			compareTensors(t, "final weight", got.Weights, want.Weights)
 		})
 	}

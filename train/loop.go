@@ -45,6 +45,8 @@ type StepReport struct {
 	// RewardInputs is set with GRPO. On rank 0 it describes one completion as each reward function
 	// received it, by the function's name. The wording may change.
 	RewardInputs *map[string]string `json:"-"`
+	// Groups has, on rank 0 of a GRPO run, some of the groups that the step trained on. It is nil if none was chosen.
+	Groups *[]record.CompletionGroup `json:",omitzero"`
 }
 
 // Summary is how a run went.

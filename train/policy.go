@@ -17,7 +17,7 @@ type policy struct {
 	data   *data.Data
 	engine *fsdp.Engine
 
-	// afterSampling lets tests read or replace this rank's completions of a training step.
+	// afterSampling lets tests read or replace this rank's completions of the rollout that begins at step.
 	afterSampling func(step int, requests []decode.Request, replies []decode.Reply)
 }
 
@@ -25,7 +25,7 @@ func newPolicy(s Settings, d *data.Data, e *fsdp.Engine) *policy {
 	return &policy{GRPO: s.GRPO, seed: uint64(s.Seed), data: d, engine: e}
 }
 
-// ownIndexes returns which of a step's completions this rank generates, scores and trains. Ranks take
+// ownIndexes returns which of a rollout's completions this rank generates, scores and trains. Ranks take
 // turns at prompts, so that a group stays on one rank.
 func ownIndexes(p *fsdp.Plan, prompts, groupSize int) (own []int) {
 	for i := range prompts * groupSize {
@@ -39,20 +39,24 @@ func ownIndexes(p *fsdp.Plan, prompts, groupSize int) (own []int) {
 // rolloutStream separates the random numbers of completions from other uses of train.seed.
 const rolloutStream = 0x6772706f
 
-// sample generates a group for each of a step's prompts. A random draw depends only on the seed, the step, the
-// prompt's place in it, the group member and the position, so neither the ranks nor a resume change it.
-func (p *policy) sample(ctx context.Context, step int, prompts []*data.Prompt) ([]decode.Reply, error) {
-	seed := device.Random(p.seed, rolloutStream, uint64(step))
+// sample generates a group for each prompt of the steps [first,end). A random draw depends only on the seed, the step,
+// the prompt's place in it, the group member and the position, so neither the ranks nor a resume change it.
+func (p *policy) sample(ctx context.Context, first, end int) (_ *sampledRollout, err error) {
+	r := newRollout(p.GRPO, p.data, first, end)
 	var requests []decode.Request
-	for _, i := range ownIndexes(p.engine.Plan, len(prompts), p.NumGenerations) {
+	for _, i := range ownIndexes(p.engine.Plan, len(r.prompts), p.NumGenerations) {
 		prompt, member := i/p.NumGenerations, i%p.NumGenerations
-		requests = append(requests, decode.Request{Prompt: prompts[prompt].PromptIDs, MaxTokens: p.MaxCompletionLength, Seed: device.Random(seed, uint64(prompt), uint64(member))})
+		stepSeed := device.Random(p.seed, rolloutStream, uint64(first+prompt/p.PromptsPerStep))
+		seed := device.Random(stepSeed, uint64(prompt%p.PromptsPerStep), uint64(member))
+		requests = append(requests, decode.Request{Prompt: r.prompts[prompt].PromptIDs, MaxTokens: p.MaxCompletionLength, Seed: seed})
 	}
-	replies, err := p.complete(ctx, requests, p.Temperature)
-	if p.afterSampling != nil && err == nil {
-		p.afterSampling(step, requests, replies)
+	if r.replies, err = p.complete(ctx, requests, p.Temperature); err != nil {
+		return nil, err
 	}
-	return replies, err
+	if p.afterSampling != nil {
+		p.afterSampling(first, requests, r.replies)
+	}
+	return r, nil
 }
 
 // greedy generates one completion of each prompt at temperature 0.

@@ -24,14 +24,19 @@ func lossColumns(metrics ...string) []string {
 	return all
 }
 
-// columnsFor returns the columns for a configuration, given as nested maps by key.
-func columnsFor(config any) []string {
+// recordedSettings returns the settings that decide a Recorder's files, from a configuration given as nested maps by key.
+func recordedSettings(config any) Settings {
 	tree, _ := config.(map[string]any)
 	section, _ := tree["train"].(map[string]any)
 	name, _ := section["objective"].(string)
 	grpo, _ := section["grpo"].(map[string]any)
 	rewards, _ := grpo["rewards"].([]string)
-	s := Settings{Objective: name, GRPO: GRPO{Rewards: rewards}}
+	updates, _ := grpo["updates_per_rollout"].(int)
+	return Settings{Objective: name, GRPO: GRPO{Rewards: rewards, UpdatesPerRollout: updates}}
+}
+
+func columnsFor(config any) []string {
+	s := recordedSettings(config)
 	return s.objective().columns(s)
 }
 
@@ -64,11 +69,13 @@ func widenProgress(dir *record.Dir, needed []string) ([]string, error) {
 
 // Recorder writes a run's metrics into its directory: progress.csv and
 // TensorBoard's events with each step, result.json at most once a second and
-// at the end.
+// at the end. With GRPO it also writes completions.jsonl.
 type Recorder struct {
-	progress *record.Progress
-	events   *record.Events
-	results  *record.Results
+	dir         *record.Dir
+	completions *record.Completions // nil unless the objective generates
+	progress    *record.Progress
+	events      *record.Events
+	results     *record.Results
 
 	began, reported time.Time
 	tokens          int64
@@ -79,7 +86,7 @@ type Recorder struct {
 // NewRecorder creates the files in dir. config goes into result.json. To record an objective's
 // own metrics, it must be the configuration as nested maps, with train.objective.
 func NewRecorder(dir *record.Dir, began time.Time, config any) (*Recorder, error) {
-	r := &Recorder{began: began, last: record.Metrics{}}
+	r := &Recorder{dir: dir, began: began, last: record.Metrics{}}
 	var err error
 	if r.progress, err = dir.CreateProgress(columnsFor(config)...); err != nil {
 		return nil, err
@@ -90,13 +97,24 @@ func NewRecorder(dir *record.Dir, began time.Time, config any) (*Recorder, error
 	if r.results, err = dir.CreateResults(began, config); err != nil {
 		return nil, errors.Join(err, r.progress.Close(), r.events.Close())
 	}
+	return r.withCompletions(config)
+}
+
+// withCompletions opens completions.jsonl if the objective generates. It closes r if that fails.
+func (r *Recorder) withCompletions(config any) (_ *Recorder, err error) {
+	if !recordedSettings(config).Generates() {
+		return r, nil
+	}
+	if r.completions, err = r.dir.OpenCompletions(r.step); err != nil {
+		return nil, errors.Join(err, r.progress.Close(), r.events.Close())
+	}
 	return r, nil
 }
 
 // ResumeRecorder is NewRecorder for a run that has completed the steps of done. It drops
 // later metrics from existing files, so that no step appears twice.
 func ResumeRecorder(dir *record.Dir, began time.Time, config any, done Summary) (r *Recorder, err error) {
-	r = &Recorder{began: began, last: record.Metrics{}, step: done.Steps, tokens: done.Tokens}
+	r = &Recorder{dir: dir, began: began, last: record.Metrics{}, step: done.Steps, tokens: done.Tokens}
 	if r.results, err = dir.CreateResults(began, config); err != nil {
 		return nil, err
 	}
@@ -120,7 +138,7 @@ func ResumeRecorder(dir *record.Dir, began time.Time, config any, done Summary) 
 	if err != nil {
 		return nil, errors.Join(err, r.events.Close())
 	}
-	return r, nil
+	return r.withCompletions(config)
 }
 
 // CheckMetrics returns an error if ResumeRecorder could not continue dir's metrics.
@@ -137,8 +155,13 @@ func CheckMetrics(dir *record.Dir) error {
 	return p.Close()
 }
 
-// Sync makes progress.csv durable.
-func (r *Recorder) Sync() error { return r.progress.Sync() }
+// Sync makes progress.csv and completions.jsonl durable.
+func (r *Recorder) Sync() error {
+	if r.completions != nil {
+		return errors.Join(r.progress.Sync(), r.completions.Sync())
+	}
+	return r.progress.Sync()
+}
 
 // Step implements Reporter.
 func (r *Recorder) Step(s StepReport) error {
@@ -147,6 +170,13 @@ func (r *Recorder) Step(s StepReport) error {
 	m := record.Metrics{"loss": s.Loss, "grad_norm": s.Norm, "lr": s.LR, "tokens": float64(r.tokens), "tokens_per_second": float64(s.Tokens) / s.Seconds}
 	if s.Metrics != nil {
 		maps.Copy(m, *s.Metrics)
+	}
+	if s.Groups != nil && r.completions != nil {
+		for _, g := range *s.Groups {
+			if err := r.completions.Append(g); err != nil {
+				return err
+			}
+		}
 	}
 	return r.write(m, s.Step == s.Steps)
 }
@@ -167,7 +197,34 @@ func (r *Recorder) Evaluated(step int, e Evaluation) error {
 	return r.write(m, true)
 }
 
+// addLoggedColumns adds a column to progress.csv for each metric in m that a reward function logs for the first time.
+func (r *Recorder) addLoggedColumns(m record.Metrics) error {
+	var added []string
+	for name := range m {
+		if _, seen := r.last[name]; !seen && isLoggedMetric(name) {
+			added = append(added, name)
+		}
+	}
+	if added == nil {
+		return nil
+	}
+	slices.Sort(added)
+	header, err := widenProgress(r.dir, added)
+	if err != nil {
+		return err
+	}
+	widened, err := r.dir.RewindProgress(math.MaxInt, func(record.Metrics) error { return nil }, header...)
+	if err != nil {
+		return err
+	}
+	err, r.progress = r.progress.Close(), widened
+	return err
+}
+
 func (r *Recorder) write(m record.Metrics, now bool) error {
+	if err := r.addLoggedColumns(m); err != nil {
+		return err
+	}
 	t := time.Now()
 	if err := r.events.Scalars(int64(r.step), t, m); err != nil {
 		return err
@@ -188,7 +245,11 @@ func (r *Recorder) write(m record.Metrics, now bool) error {
 
 // Close writes the last result, marked done, and makes all files durable.
 func (r *Recorder) Close() error {
-	return errors.Join(r.results.Report(r.step, r.last, true), r.progress.Close(), r.events.Close())
+	err := errors.Join(r.results.Report(r.step, r.last, true), r.progress.Close(), r.events.Close())
+	if r.completions != nil {
+		err = errors.Join(err, r.completions.Close())
+	}
+	return err
 }
 
 // Reporters tells each of them, in order.

@@ -29,6 +29,10 @@ type Resume struct {
 	// NewPairs says that a DPO run continues on other pairs, for which the saved reference is of no use.
 	// Start then loads the initial weights, and Run.ComputeReference calls Read after its pass.
 	NewPairs bool
+	// Rollout is the description from Run.Rollout. If it is set, ReadRollout fills dst with a tensor that
+	// Run.Rollout returned on any rank.
+	Rollout     []byte
+	ReadRollout func(tensor string, dst []float32) error
 }
 
 // restoresAtStart reports whether Start loads the saved state.
@@ -63,6 +67,9 @@ func (r *Run) finishResume() error {
 		return err
 	}
 	if err := r.reference.restore(r.Resume); err != nil {
+		return err
+	}
+	if err := r.restoreRollout(); err != nil {
 		return err
 	}
 	return r.barrier()

@@ -96,7 +96,8 @@ type Run struct {
 
 	trainer trainer // set by Start
 	best    bestStep
-	step    int // of the engine's weights
+	rollout *sampledRollout // the latest, if the objective generates
+	step    int             // of the engine's weights
 }
 
 // Open prepares a run on dev, as Check does, takes its memory and sets the

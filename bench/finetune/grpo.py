@@ -1,20 +1,26 @@
-"""Compares GRPO in gofsdp and in TRL on the task of examples/grpo.yaml. README.md describes the method."""
+"""Compares GRPO in gofsdp and TRL on the task of examples/grpo.yaml and on long replies. README.md describes the method."""
 
 import argparse
 import csv
 import json
 import math
 import os
+import shutil
+import signal
 import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from importlib import metadata
 from itertools import pairwise
 from pathlib import Path
 from statistics import mean
 
+import banking77
 import grpo_peer
+import grpo_stories
 import yaml
 from banking77 import Record
 from harness import INDUCTOR_ENVIRONMENT, ROOT, call, ratio
@@ -23,6 +29,7 @@ from quality import Runs, describe, digest, with_training
 VARIANTS: dict[str, Record] = {"lora": {}, "full": {"lora": {}, "lr": 1e-5}}
 STEP_METRICS = ("reward", "frac_reward_zero_std", "completions/mean_length")
 QUALITY_MICRO_BATCH = 4  # completions; small, so that several TRL runs fit in memory
+UPDATES = (1, 4)  # the values of train.grpo.updates_per_rollout to compare
 MEMORY_STEPS = 2  # the second step is the first that has both activations and optimizer state
 
 
@@ -92,6 +99,45 @@ class Benchmark(Runs):
         result: Record = json.loads((run / "result.json").read_text())
         return result
 
+    @contextmanager
+    def paused_trl(self, run: Path, job: Record) -> Iterator[Callable[[], Record]]:
+        """Starts TRL and warms it up. Yields a function that runs one step, or several if they trigger a compilation."""
+        run.mkdir()
+        (run / "job.json").write_text(json.dumps(job | {"export": False, "paused": True}))
+        with (run / "log").open("w") as log:
+            process = subprocess.Popen([sys.executable, grpo_peer.__file__, run], env=self.tuned_environment, stdout=log, stderr=log)
+
+        def await_pause() -> list[Record]:
+            if not os.WIFSTOPPED(os.waitpid(process.pid, os.WUNTRACED)[1]):
+                sys.exit((run / "log").read_text())
+            steps: list[Record] = json.loads((run / "steps.json").read_text())
+            return steps
+
+        def step() -> Record:
+            while True:
+                process.send_signal(signal.SIGCONT)
+                *_, before, last = await_pause()
+                if last["graphs"] == before["graphs"]:
+                    return last
+
+        try:
+            await_pause()
+            yield step
+        finally:
+            process.kill()
+            process.wait()
+
+    def train_timed(self, run: Path, config: Record) -> Record:
+        """Trains with the threads of the speed comparisons and without checkpoints, and returns run.json."""
+        place = {
+            "run": {"storage_path": str(run.parent), "name": run.name, "checkpoint": {"every": "off"}},
+            "scaling": config.get("scaling", {}) | {"device": "cpu", "threads": self.args.threads},
+        }
+        run.with_suffix(".yaml").write_text(yaml.safe_dump(config | place))
+        call([self.args.gofsdp, "train", run.with_suffix(".yaml")])
+        record: Record = json.loads((run / "run.json").read_text())
+        return record
+
     def score(self, model: Path | str) -> Record:
         path = self.work / f"{digest(str(model))}.rewards"
         with self.scorer:
@@ -133,19 +179,69 @@ class Benchmark(Runs):
         summary = {"before": self.score(config["model"]), "after": self.score(run / "model")}
         return {"summary": summary, "run": describe(run, config), "steps": step_metrics(read_steps(run))}
 
+    def updates(self, variant: str) -> Record:
+        """Scores the export of init's config with each number of updates per rollout."""
+        base = self.init_config(variant)
+
+        def measure(updates: int, seed: int) -> Record:
+            config = with_training(base, seed=seed, grpo=base["train"]["grpo"] | {"updates_per_rollout": updates})
+            config["data"] = config["data"] | {"seed": seed}
+            run = self.train(config)
+            steps = read_steps(run)
+            clipped = mean(float(step.get("clip_ratio/region_mean", 0)) for step in steps)
+            result = {"seed": seed, "held_out": self.score(run / "model"), "clipped_tokens": clipped}
+            return result | {"exported_step": describe(run, config)["exported_step"], "steps": step_metrics(steps)}
+
+        jobs = {(n, seed): self.pool.submit(measure, n, seed) for seed in self.args.seeds for n in UPDATES}
+        runs = {n: [jobs[n, seed].result() for seed in self.args.seeds] for n in UPDATES}
+        rewards = {n: [run["held_out"]["reward"] for run in runs[n]] for n in UPDATES}
+        means = {n: mean(rewards[n]) for n in UPDATES}
+        summary = {"reward": means, "by_seed": rewards, "shortfall": means[UPDATES[0]] - means[UPDATES[-1]]}
+        base["data"].pop("path")
+        return {"summary": summary, "runs": runs, "config": base}
+
+    def long_replies(self, variant: str) -> Record:
+        """Times one step of each trainer in every round. gofsdp's is the first of a new process, so it has no warm-up."""
+        args, config = self.args, without_evaluation(example(variant))
+        grpo = config["train"]["grpo"] | {"max_completion_length": args.reply_tokens, "reward_weights": [1]}
+        grpo["rewards"] = ["bench/finetune/grpo_stories.py:variety"]
+        # At this rate TRL's weights hardly move, so that all rounds sample from the same distribution.
+        config = with_training(config, grpo=grpo, lr=1e-8, steps=2 * args.rounds + 2)
+        config["data"]["sequence_length"] = 128 + grpo["num_generations"] * args.reply_tokens
+        options = {"per_device_train_batch_size": args.micro_batches[0]} | args.trl
+        rounds: dict[str, list[Record]] = {"gofsdp": [], "trl": []}
+        with tempfile.TemporaryDirectory() as directory:
+            work = Path(directory)
+            config["data"]["path"] = [str(banking77.write(work / "stories.jsonl", grpo_stories.rows()))]
+            job = {"config": config, "threads": args.threads, "options": options, "compiled": not args.eager}
+            with self.paused_trl(work / "trl", job) as trl_step:
+                for seed in range(args.rounds):
+                    run, data = work / f"run-{seed}", config["data"] | {"seed": seed}
+                    record = self.train_timed(run, with_training(config, steps=1, seed=seed) | {"data": data})
+                    [ours] = read_steps(run)
+                    shutil.rmtree(run)
+                    rounds["gofsdp"].append(ours | {"seconds": ours["step_time"]})
+                    rounds["trl"].append(trl_step())
+                    print(f"round {seed + 1}:", {name: round(float(rounds[name][-1]["seconds"]), 1) for name in rounds}, flush=True)
+        steps = {name: step_metrics(rounds[name]) | {"seconds": [float(s["seconds"]) for s in rounds[name]]} for name in rounds}
+        steps["gofsdp"]["generation_seconds"] = [float(step["generation_time"]) for step in rounds["gofsdp"]]
+        summary = ratio(steps["trl"]["seconds"], steps["gofsdp"]["seconds"], args.rounds) | {
+            "seconds": {name: mean(steps[name]["seconds"]) for name in steps},
+            "mean_length": {name: mean(steps[name]["completions/mean_length"]) for name in steps},
+            "tied_groups": {name: mean(steps[name]["frac_reward_zero_std"]) for name in steps},
+            "prompt_tokens": record["data"]["tokens"] / record["data"]["documents"],
+        }
+        hardware = {"cpu": record["host"]["cpu"], "isa": record["isa"], "threads": args.threads}
+        trl = {"trl_options": grpo_peer.TUNED | options, "trl_compiled": not args.eager}
+        return {"summary": summary, "steps": steps, "grpo": grpo, "hardware": hardware} | trl
+
     def speed(self, variant: str) -> Record:
         """Times the first steps of init's config after a warm-up step, and measures peak RSS."""
         config = without_evaluation(self.init_config(variant))
         config = with_training(config, steps=1 + self.args.steps, eval_every=0, export_best=False)
         with tempfile.TemporaryDirectory() as directory:
             work, threads = Path(directory), self.args.threads
-            place = {
-                "run": {"storage_path": directory, "name": "run", "checkpoint": {"every": "off"}},
-                "scaling": config["scaling"] | {"device": "cpu", "threads": threads},
-            }
-            (work / "run.yaml").write_text(yaml.safe_dump(config | place))
-            call([self.args.gofsdp, "train", work / "run.yaml"])
-            record, ours = json.loads((work / "run/run.json").read_text()), read_steps(work / "run")[1:]
+            record, ours = self.train_timed(work / "run", config), read_steps(work / "run")[1:]
             trials = {n: self.train_trl(work / f"trl-{n}", config, threads, n) for n in self.args.micro_batches}
             seconds = {n: mean_seconds(trials[n]) for n in trials}
             best = min(seconds, key=seconds.__getitem__)
@@ -174,7 +270,13 @@ class Benchmark(Runs):
         return {"summary": summary, "steps": steps, "trl_options": fast["options"], "hardware": hardware}
 
 
-PARTS = {"speed": Benchmark.speed, "quality": Benchmark.quality, "init": Benchmark.from_init}
+PARTS = {
+    "long": Benchmark.long_replies,
+    "speed": Benchmark.speed,
+    "quality": Benchmark.quality,
+    "init": Benchmark.from_init,
+    "updates": Benchmark.updates,
+}
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -184,12 +286,15 @@ def parse_arguments() -> argparse.Namespace:
     add("--variants", nargs="+", choices=VARIANTS, default=list(VARIANTS), help="train adapters, or all weights")
     add("--gofsdp", type=Path, default=ROOT / "bin/gofsdp", help="the binary to measure")
     add("--out", type=Path, default=ROOT / "bench/finetune/results", help="directory of the JSON results")
-    add = parser.add_argument_group("speed").add_argument
-    add("--steps", type=int, default=4, help="timed steps")
+    add = parser.add_argument_group("long and speed").add_argument
+    add("--steps", type=int, default=4, help="timed steps of speed")
+    add("--rounds", type=int, default=5, help="of long")
+    add("--reply-tokens", type=int, default=192, help="the length limit of long")
+    add("--eager", action="store_true", help="long runs TRL without torch.compile")
     add("--threads", type=int, default=os.cpu_count(), help="of each trainer")
-    add("--micro-batches", type=int, nargs="+", default=[16, 8], help="sizes to try for TRL, in completions")
+    add("--micro-batches", type=int, nargs="+", default=[16, 8], help="sizes to try for TRL, in completions; long uses the first")
     add("--trl", type=json.loads, default={}, metavar="JSON", help="arguments of GRPOConfig to override")
-    add = parser.add_argument_group("quality and init").add_argument
+    add = parser.add_argument_group("quality, init and updates").add_argument
     add("--seeds", type=int, nargs="+", default=[0, 1, 2], help="of the data order, the sampling and the adapters")
     add("--trainers", nargs="+", choices=["gofsdp", "trl"], default=["gofsdp", "trl"], help="trainers to score")
     add("--jobs", type=int, default=2, help="runs at a time; each takes one core and up to 6 GB")

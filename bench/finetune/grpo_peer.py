@@ -4,7 +4,9 @@
 """
 
 import json
+import os
 import runpy
+import signal
 import sys
 import time
 from pathlib import Path
@@ -19,6 +21,7 @@ from peer import compiled_graphs, peak_memory
 from scoring import Scorer
 
 SCORING_BATCH = 25
+WARMUP_TOKENS = 4
 # TRL's defaults, bf16 and activation checkpointing, are slow on a CPU without bf16 instructions.
 TUNED: Record = {
     "bf16": False,
@@ -34,7 +37,9 @@ def answer(completions: list[list[Record]], answer: list[str], **kwargs: object)
     return [float(reply == expected) for reply, expected in zip(replies, answer, strict=True)]
 
 
-REWARDS = [answer, runpy.run_path(str(ROOT / "examples/grpo/rewards.py"))["word_from_text"]]
+def load_rewards(config: Record) -> list[Any]:
+    specs = (spec.rpartition(":") for spec in config["train"]["grpo"]["rewards"])
+    return [runpy.run_path(str(ROOT / file))[name] if file else {"answer": answer}[name] for file, _, name in specs]
 
 
 def read_rows(path: str) -> list[Record]:
@@ -53,7 +58,7 @@ def held_out_rewards(model: str, config: Record) -> dict[str, float]:
         replies = scorer.tokenizer.batch_decode(ids[:, inputs["input_ids"].shape[1] :], skip_special_tokens=True)
         completions += [[{"role": "assistant", "content": reply}] for reply in replies]
     columns = {"prompts": [row["prompt"] for row in rows], "answer": [row["answer"] for row in rows]}
-    means = {f.__name__: mean(f(completions=completions, **columns)) for f in REWARDS}
+    means = {f.__name__: mean(f(completions=completions, **columns)) for f in load_rewards(config)}
     return means | {"reward": sum(w * value for w, value in zip(grpo["reward_weights"], means.values(), strict=True))}
 
 
@@ -74,13 +79,32 @@ class StepLog(transformers.TrainerCallback):
             self.steps.append(logs | {"seconds": self.seconds, "graphs": compiled_graphs()})
 
 
+class PauseBetweenSteps(transformers.TrainerCallback):
+    """Makes the first step a warm-up with short replies. Before each later one, it saves the log and stops the process.
+
+    A stopped process takes no CPU time from the other trainer, even if its threads spin while they wait.
+    """
+
+    def __init__(self, generation: Any, log: StepLog, path: Path) -> None:
+        self.generation, self.log, self.path = generation, log, path
+        self.max_new_tokens, generation.max_new_tokens = generation.max_new_tokens, WARMUP_TOKENS
+
+    def on_step_begin(self, *args: Any, **kwargs: Any) -> None:
+        if self.log.steps:
+            self.generation.max_new_tokens = self.max_new_tokens
+            self.path.write_text(json.dumps(self.log.steps))
+            os.kill(os.getpid(), signal.SIGSTOP)
+
+
 def compile_training_pass(block: Any) -> None:
     """Generation stays eager, as TRL has it: the KV cache would make each block compile separately."""
     eager, compiled = block.forward, torch.compile(block.forward, dynamic=True)
     block.forward = lambda *args, **kwargs: (compiled if torch.is_grad_enabled() else eager)(*args, **kwargs)
 
 
-def train(directory: Path, config: Record, threads: int, options: Record, export: bool, compiled: bool) -> Record:
+def train(
+    directory: Path, config: Record, threads: int, options: Record, export: bool, compiled: bool, paused: bool = False
+) -> Record:
     """options overrides the arguments of GRPOConfig. The export is directory/model, merged and in fp32."""
     import datasets
     import peft
@@ -101,12 +125,14 @@ def train(directory: Path, config: Record, threads: int, options: Record, export
     )  # fmt: skip
     trainer = trl.GRPOTrainer(
         model=config["model"],
-        reward_funcs=list(REWARDS),
+        reward_funcs=load_rewards(config),
         args=args,
         train_dataset=datasets.Dataset.from_list(read_rows(config["data"]["path"][0])),
         peft_config=peft.LoraConfig("CAUSAL_LM", r=lora["rank"], lora_alpha=lora["alpha"], target_modules="all-linear") if lora else None,
-        callbacks=[log],
     )
+    if paused:  # before the log, whose clock starts in the same event
+        trainer.add_callback(PauseBetweenSteps(trainer.generation_config, log, directory / "steps.json"))
+    trainer.add_callback(log)
     if compiled:
         for block in trainer.model.get_decoder().layers:
             compile_training_pass(block)

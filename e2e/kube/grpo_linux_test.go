@@ -47,7 +47,7 @@ func (s *suite) grpo(t *testing.T, flags string) {
 	s.run(t, home+`echo 'scales = [0.01] * 5' >schedule.py`)
 	expect(t, s.start(t, command+" --retry").wait(t, 0), `resuming from step 2`, `step 4/4 +reward`,
 		`(?s)held-out reward on \d+ prompts.*fetching.*model: +\S*runs/rl-\S+/model\nreport: `, `deleted RayJob`)
-	s.run(t, home+`grep -q rewards/brevity/mean runs/*/progress.csv; grep -q brevity runs/*/report.html`)
+	s.run(t, home+`grep -q rewards/brevity/mean runs/*/progress.csv; grep -q brevity runs/*/report.html; grep -q brevity runs/*/completions.jsonl`)
 	expect(t, s.run(t, home+"cat runs/*/run.json"), `"lengths": "1\.0 \(\w+\)"`)
 	expect(t, s.run(t, home+"gofsdp eval runs/*/model questions.jsonl --task --limit 4"), `\d%`)
 }

@@ -98,7 +98,7 @@ func (p Problem) Search() (predict.Search, error) {
 		if !base.GPU {                 // a CPU skips all padding only in a single sequence
 			p.Free &^= predict.MicroBatch
 		} else if p.Free.Has(predict.Slots) {
-			base.Decoding.Seqs = min(rollout.Prompts*rollout.Generations, maxGPUSlots)
+			base.Decoding.Seqs = min(rollout.Generated()*rollout.Generations, maxGPUSlots)
 		}
 	}
 	if p.Memory.GPU == 0 && p.Memory.Host == 0 { // nothing would stop them

@@ -54,16 +54,18 @@ func (p Problem) Rollout() predict.Rollout {
 		return predict.Rollout{}
 	}
 	g, ranks := p.Config.Train.GRPO, p.Config.Scaling.Workers
+	updates := max(g.UpdatesPerRollout, 1)
 	return predict.Rollout{
 		Prompts: (g.PromptsPerStep + ranks - 1) / ranks, Generations: g.NumGenerations, PromptTokens: p.prompts().MeanTokens,
 		MeanReply: (g.MaxCompletionLength + 1) / 2, LongestReply: g.MaxCompletionLength,
+		Updates: updates, RolloutPrompts: (updates*g.PromptsPerStep + ranks - 1) / ranks,
 	}
 }
 
 // RewardSeconds predicts a GRPO evaluation, which generates one reply to each of that many prompts.
 func (p Problem) RewardSeconds(plan *fsdp.Plan, prompts int) float64 {
 	r, s := p.Rollout(), p.Config.Scaling
-	r.Prompts, r.Generations = (prompts+s.Workers-1)/s.Workers, 1
+	r.Prompts, r.Generations, r.Updates = (prompts+s.Workers-1)/s.Workers, 1, 1
 	return r.Seconds(plan, p.Hardware, s.Workers/s.Nodes)
 }
 

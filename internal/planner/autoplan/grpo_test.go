@@ -78,6 +78,32 @@ func TestGRPOStepIncludesGeneration(t *testing.T) {
 	}
 }
 
+func TestGRPORolloutSharesGeneration(t *testing.T) {
+	choose := func(settings ...string) predict.Candidate {
+		return grpoChoice(t, grpoProblem(t, 8192, append(settings, replicated)...))
+	}
+	one, four, wide := choose("train.grpo.prompts_per_step=8"), choose("train.grpo.prompts_per_step=8", "train.grpo.updates_per_rollout=4"), choose("train.grpo.prompts_per_step=32")
+	if got, want := four.Prediction.Rollout, wide.Prediction.Rollout/4; four.Plan.Decoding.Seqs != 64 || math.Abs(got/want-1) > 1e-9 || got > one.Prediction.Rollout/2 {
+		t.Errorf("%d slots take %g s per step, want %g; one update takes %g", four.Plan.Decoding.Seqs, got, want, one.Prediction.Rollout)
+	}
+	training := func(c predict.Candidate) float64 { return c.Prediction.Step - c.Prediction.Rollout }
+	if extra := training(four) / training(one); extra <= 1 || extra > 1.2 { // the head's forward pass runs twice
+		t.Errorf("training takes %g times as long as with one update", extra)
+	}
+}
+
+func TestGRPOEndedRepliesCostLess(t *testing.T) {
+	p := grpoProblem(t, 8192, replicated)
+	plan, uneven := grpoChoice(t, p).Plan, p.Rollout()
+	even := uneven
+	even.MeanReply = even.LongestReply
+	even.PromptTokens, uneven.PromptTokens = 0, even.MeanReply-uneven.MeanReply // the caches are equally full
+	floor := 256 * 2 * float64(p.Model.NumParams()) / p.Hardware.MemoryBandwidth.Value
+	if got, full := uneven.Seconds(plan, p.Hardware, 4), even.Seconds(plan, p.Hardware, 4); got < floor || got > 0.95*full {
+		t.Errorf("uneven replies take %.3g s, full ones %.3g s, and reading the weights %.3g s", got, full, floor)
+	}
+}
+
 func TestGRPOAutoUsesPipelineForOversizedModel(t *testing.T) {
 	if p := grpoChoice(t, grpoProblem(t, 700)).Plan; p.Strategy != fsdp.Pipeline || predict.GathersPerToken(p) {
 		t.Errorf("chose %s with %+v", p.Strategy, p.Decoding)

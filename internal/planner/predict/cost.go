@@ -38,6 +38,7 @@ type costModel struct {
 	hw           hardware.Profile
 	ranksPerNode int
 	rollout      Rollout
+	occupancy    occupancy
 	// separateLinks lets traffic between nodes bypass the link within a node, as with GPUDirect RDMA.
 	separateLinks bool
 }
@@ -101,6 +102,9 @@ func (m *costModel) kernelSeconds(op device.Op) float64 {
 			products = 8
 		}
 		work.FLOPs = work.FLOPs / 5 * products
+	}
+	if m.occupancy.ended > 0 {
+		work = m.occupancy.withoutEnded(op, work)
 	}
 	arithmetic, memory := float64(work.FLOPs)/rate.Value, float64(work.Bytes)/m.hw.MemoryBandwidth.Value
 	if _, ok := op.(*device.AttentionDecode); ok {

@@ -24,7 +24,7 @@ type Prediction struct {
 	Offload   float64 `json:"offload_seconds"` // the busier direction between GPU and host
 	// Idle is the mean time for which a pipeline's stage only waits for other stages: the bubble.
 	Idle float64 `json:"idle_seconds,omitempty"`
-	// Rollout is the part of a GRPO step that generates. The other fields include it.
+	// Rollout is the part of a GRPO step that generates, or its share of a rollout of several steps. The other fields include it.
 	Rollout float64 `json:"rollout_seconds,omitempty"`
 }
 

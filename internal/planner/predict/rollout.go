@@ -3,6 +3,7 @@ package predict
 import (
 	"math"
 
+	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 )
@@ -15,6 +16,18 @@ type Rollout struct {
 	PromptTokens int `json:"mean_prompt_tokens"`
 	MeanReply    int `json:"assumed_mean_completion_tokens"`
 	LongestReply int `json:"assumed_longest_completion_tokens"`
+
+	// If Updates is above 1, that many steps share one generation, of RolloutPrompts prompts.
+	Updates        int `json:"updates_per_rollout"`
+	RolloutPrompts int `json:"rollout_prompts_per_rank"`
+}
+
+// Generated returns the prompts whose completions are generated together.
+func (r Rollout) Generated() int {
+	if r.Updates > 1 {
+		return r.RolloutPrompts
+	}
+	return r.Prompts
 }
 
 // MicroBatches returns the expected micro-batches of a step in which no group is tied. It has a
@@ -40,7 +53,7 @@ func (r Rollout) MicroBatches(o *fsdp.Options) float64 {
 	return n
 }
 
-// Seconds predicts the generation alone.
+// Seconds predicts the generation alone, divided among the steps that share it.
 func (r Rollout) Seconds(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) float64 {
 	return r.model(plan, hw, ranksPerNode).replayRollout(plan.Stages()).Step
 }
@@ -61,20 +74,62 @@ func (m *costModel) wholeStep(stages []*fsdp.Plan) Prediction {
 	return total
 }
 
-// replayRollout prices continuous batching: all slots are busy until the last completion has
-// started, and the ranks then wait for the longest one. A group's prompt is computed once.
+// drainSamples is the number of occupancies at which the passes with emptying slots are priced.
+const drainSamples = 4
+
+// replayRollout prices a step's share of continuous batching. All slots are busy until the last completion has started.
+// They then empty at an even rate, and the ranks wait for the longest one. A group's prompt is computed once.
 func (m *costModel) replayRollout(stages []*fsdp.Plan) (total Prediction) {
 	r, slots := m.rollout, m.plan.Decoding.Seqs
 	if r.Prompts == 0 {
 		return total
 	}
-	waiting := max(r.Prompts*r.Generations-slots, 0)
-	passes := float64(waiting*r.MeanReply)/float64(slots) + float64(r.LongestReply)
-	total.add(m.replayGather(stages), 1)
-	total.add(m.replay(stages, &m.plan.Prefill), float64(r.Prompts*r.PromptTokens)/float64(slots*m.plan.Decoding.Prefill))
-	total.add(m.replay(stages, &m.plan.Decode), passes)
-	total.add(m.replay(stages, &m.plan.Agree), 2*passes) // the stop request and the size of the pass
+	replies, perStep := r.Generated()*r.Generations, 1/float64(max(r.Updates, 1))
+	busy, shortest := min(replies, slots), min(max(2*r.MeanReply-r.LongestReply, 0), r.LongestReply)
+	full, draining := float64((replies-busy)*r.MeanReply)/float64(slots)+float64(shortest), float64(r.LongestReply-shortest)
+	total.add(m.replayGather(stages), perStep)
+	total.add(m.replay(stages, &m.plan.Prefill), perStep*float64(r.Generated()*r.PromptTokens)/float64(slots*m.plan.Decoding.Prefill))
+	if full > 0 {
+		total.add(m.replayDecode(stages, busy), perStep*full)
+	}
+	for i := 0; i < drainSamples && draining > 0; i++ {
+		total.add(m.replayDecode(stages, ceilDiv((2*i+1)*busy, 2*drainSamples)), perStep*draining/drainSamples)
+	}
+	total.add(m.replay(stages, &m.plan.Agree), perStep*2*(full+draining)) // the stop request and the size of the pass
 	return total
+}
+
+// occupancy describes a decoding pass by the shares of the slots that it leaves out. The zero value is a full pass.
+type occupancy struct {
+	ended   float64 // without an unfinished reply
+	dropped float64 // without a row; the other ended ones are padding
+}
+
+// replayDecode prices the pass for that many unfinished replies. It scales the operations of
+// Plan.Decode, because a sketch lacks the smaller passes.
+func (m *costModel) replayDecode(stages []*fsdp.Plan, replies int) Prediction {
+	partial, slots := *m, float64(m.plan.Decoding.Seqs)
+	partial.occupancy = occupancy{ended: 1 - float64(replies)/slots, dropped: 1 - float64(m.plan.DecodeRows(replies))/slots}
+	return partial.replay(stages, &m.plan.Decode)
+}
+
+// withoutEnded returns the work of an operation of a decoding pass, less that for the replies that have ended.
+// Every pass reads all dense weights. Operations whose cost is small are left as they are.
+func (o occupancy) withoutEnded(op device.Op, work device.Cost) device.Cost {
+	scale := func(n int64, removed float64) int64 { return n - int64(float64(n)*removed) }
+	switch op := op.(type) {
+	case *device.MatMul:
+		work.FLOPs = scale(work.FLOPs, o.dropped)
+	case *device.AttentionDecode, *device.DeltaRuleDecode:
+		work.FLOPs, work.Bytes = scale(work.FLOPs, o.ended), scale(work.Bytes, o.ended)
+	case *device.GroupedMatMul:
+		if op.Groups > 1 { // with uniform routing, only the experts that get a row are read
+			used := func(rows float64) float64 { return 1 - math.Pow(1-1/float64(op.Groups), rows) }
+			unused := 1 - used(float64(op.M)*(1-o.ended))/used(float64(op.M))
+			work.FLOPs, work.Bytes = scale(work.FLOPs, min(unused, o.dropped)), scale(work.Bytes, unused)
+		}
+	}
+	return work
 }
 
 // cacheShare is the part of the KV caches that a generation pass reads.

@@ -23,6 +23,29 @@ func (m *metrics) addGRPORow(header, cells []string) {
 	}
 }
 
+// throughputByRollout gives each step the throughput of its rollout, whose first step has all the time of generation.
+func (m *metrics) throughputByRollout() series {
+	seconds, generates := map[int]float64{}, map[int]bool{}
+	for _, p := range m.grpo["step_time"] {
+		seconds[p.step] = p.value
+	}
+	for _, p := range m.grpo["generation_time"] {
+		generates[p.step] = p.value > 0
+	}
+	all := slices.Clone(m.throughput)
+	first, tokens, time := 0, 0.0, 0.0
+	for i, p := range m.throughput {
+		if generates[p.step] {
+			first, tokens, time = i, 0, 0
+		}
+		tokens, time = tokens+p.value*seconds[p.step], time+seconds[p.step]
+		for k := first; k <= i && time > 0; k++ {
+			all[k].value = tokens / time
+		}
+	}
+	return all
+}
+
 // functionMetrics returns the name of each function's mean.
 func (r *run) functionMetrics() (names []string) {
 	for _, name := range r.GRPO.Rewards {

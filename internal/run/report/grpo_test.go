@@ -2,6 +2,7 @@ package report
 
 import (
 	"bytes"
+	"slices"
 	"testing"
 	"testing/fstest"
 
@@ -46,4 +47,16 @@ func TestRewardsAreComparedByFingerprint(t *testing.T) {
 
 func TestEarlierMetricsAcceptNegativeLoss(t *testing.T) {
 	wantText(t, string(EarlierMetrics(grpoFiles(t, "a", 0, 0).ReadFile, 2, -0.01, 0)), "\n2,-0.25,")
+}
+
+func TestGRPOThroughputIncludesRolloutsGeneration(t *testing.T) {
+	var m metrics
+	err := m.parse(`step,reward,loss,tokens_per_second,step_time,generation_time,clip_ratio/region_mean
+1,0,0,10,4,3,0
+2,0,0,60,1,0,0.1
+3,0,0,15,2,1,0
+`, 3)
+	if want := (series{{1, 20}, {2, 20}, {3, 15}}); err != nil || !slices.Equal(m.throughput, want) {
+		t.Errorf("got %v, %v, want %v", m.throughput, err, want)
+	}
 }

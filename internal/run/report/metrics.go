@@ -112,6 +112,9 @@ func (m *metrics) parse(csv string, wantSteps int) error {
 			m.addGRPORow(header, cells)
 		}
 	}
+	if m.grpo["clip_ratio/region_mean"] != nil {
+		m.throughput = m.throughputByRollout()
+	}
 	var damage []string
 	if skipped > 0 {
 		damage = append(damage, fmt.Sprintf("skipped %s, starting at line %d", text.Count(skipped, "malformed or incomplete row"), firstSkipped))

@@ -93,6 +93,8 @@ type Manifest struct {
 
 	// GRPO identifies the rewards, and has their initial evaluation. The metric eval_loss is then the negated reward.
 	GRPO record.GRPO `json:"grpo,omitzero"`
+	// Rollout describes the completions that the checkpoint holds, if its step is within a GRPO rollout.
+	Rollout json.RawMessage `json:"rollout,omitempty"`
 
 	// These are for the model card; earlier releases did not save them. DerivedSettings are the
 	// values that the run used in place of Settings, such as the rank of a continued adapter.

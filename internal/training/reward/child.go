@@ -62,6 +62,7 @@ type request struct {
 
 type response struct {
 	Values     []*float64
+	Logged     Logged
 	Parameters []string // of a function that was loaded
 	Warning    string
 	Error      *functionError

@@ -66,6 +66,32 @@ def f(prompts, completions, completion_ids, trainer_state, log_extra, log_metric
 	}
 }
 
+func TestPythonLogMetric(t *testing.T) {
+	enterProject(t, map[string]string{"r.py": `
+def f(completions, log_metric, trainer_state, **_):
+    for text in completions:
+        log_metric('size, in "bytes"', len(text))
+    log_metric(name="flag", value=True)
+    for value in (None, float("nan"), float("inf"), "high"):
+        log_metric("flag", value)
+    for i in range(100 * trainer_state.global_step):
+        log_metric(i, i)
+    return [0] * len(completions)
+`})
+	var log strings.Builder
+	s := open(t, Options{Log: func(format string, args ...any) { fmt.Fprintf(&log, format, args...) }}, "r.py:f", "r.py:f")
+	for range 2 {
+		scoresOf(t, s, 0, twoGroups)
+		if got, want := fmt.Sprint(s.Logged()), "map[flag:{2 2} size__in__bytes_:{20 8}]"; got != want {
+			t.Errorf("logged %s, want %s", got, want)
+		}
+	}
+	scoresOf(t, s, 1, twoGroups)
+	if len(s.Logged()) != 32 || strings.Count(log.String(), "not a finite number") != 1 || strings.Count(log.String(), "more than 32 names") != 1 {
+		t.Errorf("logged %v, with the warnings %q", s.Logged(), &log)
+	}
+}
+
 func TestPythonCallables(t *testing.T) {
 	enterProject(t, map[string]string{"r.py": `
 import asyncio, functools, multiprocessing, signal

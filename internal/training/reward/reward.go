@@ -69,6 +69,7 @@ type Set struct {
 	options Options
 	specs   []Spec
 	run     Run
+	logged  Logged
 	python  *child // nil if all rewards are built in
 }
 
@@ -144,6 +145,7 @@ func (s *Set) Try(ctx context.Context, group ...Completion) error {
 // meanwhile. After a timeout, a crash or a cancellation, all later calls of Python fail.
 func (s *Set) Score(ctx context.Context, step int, batch []Completion) ([][]float64, error) {
 	values := make([][]float64, len(s.specs))
+	s.logged = Logged{}
 	for i, spec := range s.specs {
 		if spec.Kind != Python || len(batch) == 0 {
 			for _, c := range batch {
@@ -157,6 +159,7 @@ func (s *Set) Score(ctx context.Context, step int, batch []Completion) ([][]floa
 			return nil, fmt.Errorf("reward %s failed on %s: %w", r.Function, describeRows(s.isolate(ctx, spec, r, err)), err)
 		}
 		s.logWarning(r.Function, result)
+		s.logged.Add(result.Logged)
 		for _, v := range result.Values {
 			values[i] = append(values[i], *cmp.Or(v, new(math.NaN())))
 		}

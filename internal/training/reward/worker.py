@@ -26,6 +26,7 @@ from typing import Any
 
 REQUESTS, RESPONSES = 3, 4
 MAX_FLOAT32 = 3.4e38
+MAX_METRICS, MAX_METRIC_NAME = 32, 64  # each name becomes a column
 ALIAS = """import importlib.util, sys
 spec = importlib.util.spec_from_file_location(__name__, {!a})
 sys.modules[__name__] = module = importlib.util.module_from_spec(spec)
@@ -132,7 +133,9 @@ class Worker:
         self.functions: dict[str, Any] = {}
         self.event_loop: Any = None  # one for all calls, since clients and locks bind to it
         self.preloaded = set(sys.modules)
-        self.used_loggers = False
+        self.metric_names: set[str] = set()
+        self.logged: dict[str, dict[str, float]] = {}  # by the current call
+        self.warnings: list[str] = []  # of all calls, without repeats
         self.index: int | None = None  # of the completion being handled, for errors
 
     def resolve(self, paths: list[str] | None) -> list[str]:
@@ -175,8 +178,28 @@ class Worker:
             return self.event_loop.run_until_complete(result)
         return result
 
-    def discard_log(self, *args: Any, **kwargs: Any) -> None:
-        self.used_loggers = True
+    def warn_once(self, message: str) -> None:
+        if message not in self.warnings:
+            self.warnings.append(message)
+
+    def log_extra(self, *args: Any, **kwargs: Any) -> None:
+        self.warn_once("calls log_extra, whose values are not recorded; use log_metric, or a reward of weight 0")
+
+    def log_metric(self, name: object, value: object) -> None:
+        """Adds a value to a mean. The name keeps only characters that CSV, MLflow and Prometheus all accept."""
+        key = re.sub(r"\W", "_", str(name))[:MAX_METRIC_NAME] or "_"
+        try:
+            number = to_number(value)
+        except RewardError:
+            self.warn_once("passes log_metric a value that is not a finite number, which is not recorded")
+            return
+        if key not in self.metric_names and len(self.metric_names) == MAX_METRICS:
+            self.warn_once(f"passes log_metric more than {MAX_METRICS} names, and the later ones are not recorded")
+        elif number is not None:
+            self.metric_names.add(key)
+            total = self.logged.setdefault(key, {"sum": 0.0, "count": 0})
+            total["sum"] += number
+            total["count"] += 1
 
     def score_trl(self, function: Any, request: dict[str, Any], rows: list[Any]) -> list[Any]:
         batch, run = request["batch"], request["run"]
@@ -201,8 +224,8 @@ class Worker:
                 is_local_process_zero=request["rank"] == 0,
                 log_history=[],
             ),
-            log_extra=self.discard_log,
-            log_metric=self.discard_log,
+            log_extra=self.log_extra,
+            log_metric=self.log_metric,
         )
         result = self.invoke(function, arguments)
         if hasattr(result, "tolist"):
@@ -224,7 +247,8 @@ class Worker:
         return result.get("score", result) if isinstance(result, Mapping) else result
 
     def score(self, request: dict[str, Any]) -> dict[str, Any]:
-        function, batch, warned = self.functions[request["function"]], request["batch"], self.used_loggers
+        function, batch, warned = self.functions[request["function"]], request["batch"], len(self.warnings)
+        self.logged = {}
         rows = [json.loads(c["row"] or "{}") for c in batch]
         truths = request["ground_truths"]  # only for verl's signature
         results = [] if truths else self.score_trl(function, request, rows)
@@ -233,9 +257,7 @@ class Worker:
             self.index = i
             value = self.score_verl(function, batch[i]["text"], truths[i], row) if truths else results[i]
             response["values"].append(to_number(value))
-        if self.used_loggers and not warned:
-            response["warning"] = "calls log_metric or log_extra, whose values are not recorded; use a reward of weight 0"
-        return response
+        return response | {"logged": self.logged, "warning": "; it also ".join(self.warnings[warned:])}
 
     def describe_environment(self) -> dict[str, Any]:
         imported = [name for name in list(sys.modules) if "." not in name and name not in self.preloaded]

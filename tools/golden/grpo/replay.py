@@ -1,8 +1,8 @@
 """TRL's GRPOTrainer as the reference for gofsdp's GRPO. train/grpo_trl_test.go runs it.
 
     replay.py DIR
-        Train each DIR/CASE/case.json on the completions that it lists. Write each step's prompt tokens,
-        advantages and metrics, the first gradients and the final weights to DIR/CASE/result.json.
+        Train each DIR/CASE/case.json on the completions that it lists. Write each rollout's prompt tokens and
+        advantages, each step's metrics, one step's gradients and the final weights to DIR/CASE/result.json.
 """
 
 import json
@@ -16,9 +16,20 @@ import rewards
 import torch
 import transformers
 from trl import GRPOConfig, GRPOTrainer
+from trl.trainer import grpo_trainer
 
 sys.path.append(str(Path(__file__).parents[1] / "dpo"))
 from reference import FirstGradients, load, trainable
+
+
+class StepGradients(FirstGradients):
+    def __init__(self, step: int) -> None:
+        super().__init__()
+        self.step = step
+
+    def on_pre_optimizer_step(self, args: Any, state: Any, control: Any, **kwargs: Any) -> None:
+        if state.global_step == self.step:
+            super().on_pre_optimizer_step(args, state, control, **kwargs)
 
 
 class ReplayTrainer(GRPOTrainer):
@@ -41,11 +52,14 @@ class ReplayTrainer(GRPOTrainer):
 
 def replay(directory: Path) -> None:
     case = json.loads((directory / "case.json").read_text())
-    grpo, adam, completions, first = case["GRPO"], case["Optimizer"], case["Completions"], FirstGradients()
+    grpo, adam, completions = case["GRPO"], case["Optimizer"], case["Completions"]
+    updates, compared = grpo["UpdatesPerRollout"], StepGradients(case["GradientStep"])
     args = GRPOConfig(
         output_dir=str(directory), use_cpu=True, bf16=False, activation_checkpointing=False, report_to=[],
         save_strategy="no", disable_tqdm=True, logging_steps=1, shuffle_dataset=False,
-        max_steps=len(completions), per_device_train_batch_size=len(completions[0]),
+        max_steps=len(completions) * updates, per_device_train_batch_size=len(completions[0]) // updates,
+        steps_per_generation=updates, epsilon=grpo["Epsilon"], epsilon_high=grpo["EpsilonHigh"] or None,
+        mask_truncated_completions=grpo["MaskTruncatedCompletions"],
         num_generations=grpo["NumGenerations"], max_completion_length=grpo["MaxCompletionLength"],
         temperature=grpo["Temperature"], scale_rewards=grpo["ScaleRewards"], reward_weights=grpo["RewardWeights"],
         learning_rate=case["LR"], lr_scheduler_type="constant", max_grad_norm=case["Clip"], optim="adamw_torch",
@@ -58,14 +72,14 @@ def replay(directory: Path) -> None:
         args=args,
         train_dataset=datasets.Dataset.from_list(case["Rows"]),
         processing_class=transformers.AutoTokenizer.from_pretrained(case["Model"]),
-        callbacks=[first],
+        callbacks=[compared],
     )
     trainer.remove_callback(transformers.PrinterCallback)
     trainer.train()
-    steps = (step for step in trainer.state.log_history if "reward" in step)
+    steps = (step for step in trainer.state.log_history if "grad_norm" in step)
     result = {
         "Steps": [{name: value for name, value in step.items() if value is not None} for step in steps],
-        "Gradients": first.gradients,
+        "Gradients": compared.gradients,
         "Weights": {name: p.flatten().tolist() for name, p in trainable(trainer.model).items()},
     }
     (directory / "result.json").write_text(json.dumps(result | trainer.recorded))
@@ -73,6 +87,8 @@ def replay(directory: Path) -> None:
 
 if __name__ == "__main__":
     torch.set_num_threads(1)
+    # TRL deals a rollout's completions to its steps at random, and gofsdp in order.
+    vars(grpo_trainer)["shuffle_sequence_dict"] = lambda batch: batch
     logging.getLogger("trl").setLevel(logging.ERROR)  # it warns of every step with an unscored completion
     for path in sorted(Path(sys.argv[1]).glob("*/case.json")):
         replay(path.parent)

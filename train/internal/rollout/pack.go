@@ -30,11 +30,18 @@ func (c Completion) Trained() bool {
 	return slices.ContainsFunc(c.Weights, func(w float32) bool { return w != 0 })
 }
 
-// MicroBatch is a batch for a plan with SharePrefixes and KnownRowWeights.
+// Leaf is a completion in a micro-batch.
+type Leaf struct {
+	Completion
+	Rows []int // whose targets are IDs; other leaves may share the first ones
+}
+
+// MicroBatch is a batch for a plan with SharePrefixes and row weights.
 type MicroBatch struct {
 	fsdp.Batch
 	Weights  []float32 // by row: its target's weights, summed over the completions that contain it
 	LogProbs []float32 // by row: of its target when it was sampled
+	Leaves   []Leaf
 }
 
 // LogProbGap returns the summed absolute difference between the sampled and the trained
@@ -54,7 +61,7 @@ type Shape struct{ Seqs, SeqLen int }
 // Empty returns a micro-batch of padding, whose gradient is zero.
 func (s Shape) Empty() MicroBatch {
 	rows := s.Seqs * s.SeqLen
-	m := MicroBatch{fsdp.Batch(data.NewPack(rows)), make([]float32, rows), make([]float32, rows)}
+	m := MicroBatch{Batch: fsdp.Batch(data.NewPack(rows)), Weights: make([]float32, rows), LogProbs: make([]float32, rows)}
 	m.End = make([]int32, rows)
 	for row := range rows {
 		i := int32(row % s.SeqLen)
@@ -181,7 +188,7 @@ type packer struct {
 }
 
 // reserve takes rows from the first sequence that has enough, and returns the first one's index in m.
-func (p *packer) reserve(rows int) (m MicroBatch, first int) {
+func (p *packer) reserve(rows int) (m *MicroBatch, first int) {
 	seq := slices.IndexFunc(p.filled, func(n int) bool { return n+rows <= p.SeqLen })
 	if seq < 0 {
 		seq = len(p.filled)
@@ -189,7 +196,7 @@ func (p *packer) reserve(rows int) (m MicroBatch, first int) {
 	}
 	first = seq%p.Seqs*p.SeqLen + p.filled[seq]
 	p.filled[seq] += rows
-	return p.batches[seq/p.Seqs], first
+	return &p.batches[seq/p.Seqs], first
 }
 
 // addTree writes a tree that has this many rows.
@@ -216,6 +223,7 @@ func (p *packer) addTree(prompt []int32, leaves []Completion, rows int) {
 		for _, row := range path {
 			m.End[row] = int32((next-1)%p.SeqLen + 1)
 		}
+		m.Leaves = append(m.Leaves, Leaf{c, slices.Clone(path[trunk:])})
 		for k, row := range path[trunk:] {
 			m.Targets[row] = c.IDs[k]
 			m.Weights[row] += c.Weights[k]

@@ -32,6 +32,9 @@ func (r *Report) grpo() *grpoSummary {
 func (r *Report) writeGRPO(w io.Writer, g *grpoSummary) {
 	fmt.Fprintf(w, "GRPO step: %s × %d completions; a rank generates %d at once, in KV caches of %d tokens\n",
 		text.Count(r.cfg.Train.GRPO.PromptsPerStep, "prompt"), g.Generations, g.Slots, g.CacheTokens)
+	if g.Updates > 1 {
+		fmt.Fprintf(w, "rollout: the completions of %d steps are generated together, in %s\n", g.Updates, predict.FormatSeconds(g.Generation*float64(g.Updates)))
+	}
 	fmt.Fprintf(w, "predicted step: %s of generation + %s of training, in %s of %d × %d tokens per rank\n",
 		predict.FormatSeconds(g.Generation), predict.FormatSeconds(g.Training), text.Count(r.microBatches(), "micro-batch"), r.plan.Seqs, r.plan.SeqLen)
 	fmt.Fprintf(w, "assumed: completions of %d tokens on average and %d at most, no tied groups, and rewards that take no time\n", g.MeanReply, g.LongestReply)

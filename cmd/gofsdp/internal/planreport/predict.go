@@ -53,7 +53,7 @@ func (r *Report) choosePlan() error {
 	if predict.GathersPerToken(r.plan) {
 		r.notes = append(r.notes, r.generationNote())
 	}
-	if r.plan.RowWeights {
+	if r.plan.RowWeights && !r.cfg.Train.Generates() {
 		r.notes = append(r.notes, r.referenceNote())
 	}
 	switch {

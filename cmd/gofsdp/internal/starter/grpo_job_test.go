@@ -33,23 +33,32 @@ func TestPredictedGRPOJobs(t *testing.T) {
 		lora     bool
 		set      string
 		pipeline bool
+		updates  int
 		step     float64 // seconds
+		minutes  float64 // the limit of the whole job; 0 for none
 		warning  string  // of plan and deploy
 		advice   string  // of init
 	}{
-		{"qwen2.5-1.5b", false, "", false, 11, "", ""},
-		{"qwen2.5-1.5b", true, "", false, 11, "", ""},
-		{"qwen2.5-1.5b", true, "scaling.sharding.strategy=full_shard scaling.sharding.generation_gather=per_token", false, 320, "generation_gather=auto", ""},
-		{"qwen3.5-4b", false, "", false, 40, "", "head's disk"},
-		{"qwen3.5-9b", true, "", false, 54, "", ""},
-		{"qwen3.5-27b", true, "", true, 198, "", "repeat init with --set train.lora.base=nf4"},
-		{"qwen3-30b-a3b", true, "", false, 52, "", "generate several times slower"},
+		{"qwen2.5-1.5b", false, "", false, 1, 11, 0, "", ""},
+		{"qwen2.5-1.5b", false, "", false, 4, 6, 38, "", ""},
+		{"qwen2.5-1.5b", true, "", false, 1, 11, 0, "", ""},
+		{"qwen2.5-1.5b", true, "", false, 4, 6, 38, "", ""},
+		{"qwen2.5-1.5b", true, "scaling.sharding.strategy=full_shard scaling.sharding.generation_gather=per_token", false, 1, 320, 0, "generation_gather=auto", ""},
+		{"qwen3.5-27b", true, "", true, 4, 120, 9 * 60, "", "repeat init with --set train.lora.base=nf4"},
+		{"qwen3.5-27b", true, "", true, 1, 198, 0, "", "repeat init with --set train.lora.base=nf4"},
+		{"qwen3.5-4b", false, "", false, 1, 40, 0, "", "head's disk"},
+		{"qwen3.5-4b", false, "", false, 4, 40, 0, "", "head's disk"},
+		{"qwen3.5-9b", true, "", false, 1, 54, 0, "", ""},
+		{"qwen3.5-9b", true, "", false, 4, 54, 0, "", ""},
+		{"qwen3-30b-a3b", true, "", false, 1, 52, 0, "", "generate several times slower"},
+		{"qwen3-30b-a3b", true, "", false, 4, 52, 0, "", "generate several times slower"},
 	} {
 		if job.model != "qwen2.5-1.5b" && os.Getenv("FULL") == "" {
 			continue
 		}
-		t.Run(job.model, func(t *testing.T) {
-			c, printed := initFromHub(t, job.model, Options{Rewards: []string{"answer"}, LoRA: job.lora, Set: strings.Fields(job.set)})
+		t.Run(fmt.Sprint(job.model, "/", job.updates), func(t *testing.T) {
+			set := append(strings.Fields(job.set), fmt.Sprint("train.grpo.updates_per_rollout=", job.updates))
+			c, printed := initFromHub(t, job.model, Options{Rewards: []string{"answer"}, LoRA: job.lora, Set: set})
 			if !strings.Contains(string(c.YAML())+printed, job.advice) {
 				t.Errorf("init lacks the advice %q", job.advice)
 			}
@@ -79,11 +88,14 @@ func TestPredictedGRPOJobs(t *testing.T) {
 			must(t, json.Unmarshal(encoded.Bytes(), &got))
 			g := got.GRPO
 			step := g.Generation + g.Training
-			if (got.Strategy == "pipeline") != job.pipeline || g.Slots != 32 || math.Abs(step/job.step-1) > 0.1 {
+			if (got.Strategy == "pipeline") != job.pipeline || g.Slots != 32*job.updates || math.Abs(step/job.step-1) > 0.1 {
 				t.Errorf("got %s with %+v, want %+v", got.Strategy, g, job)
 			}
 			if math.Abs(got.Job.Phase(progress.Training)-got.Steps*step) > 1 || got.Job.Phase(progress.Evaluation) < 2*g.Generation {
 				t.Errorf("the job lacks generation or held-out rewards: %+v", got.Job.Phases)
+			}
+			if job.minutes > 0 && got.Job.Seconds > 60*job.minutes {
+				t.Errorf("the job takes %.0f min, want at most %g", got.Job.Seconds/60, job.minutes)
 			}
 			if !strings.Contains(text.String(), fmt.Sprintf("completions of %d tokens on average", cfg.Train.GRPO.MaxCompletionLength/2)) {
 				t.Error("plan does not state the assumed length")

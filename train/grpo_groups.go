@@ -1,0 +1,118 @@
+package train
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/redact"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train/internal/rollout"
+)
+
+// The limits of completions.jsonl.
+const (
+	// runGroupBytes is what the rollouts of a run share. The rest of the file is for a run that is extended.
+	runGroupBytes        = record.MaxCompletionsBytes / 2
+	minRolloutGroupBytes = 4 << 10
+	maxGroupsPerRollout  = 4
+	minTextBytes         = 64 // below which texts are not shortened
+)
+
+// groupBudget returns the bytes that one of a run's rollouts may add to completions.jsonl. If there are
+// too many for all to have minRolloutGroupBytes, evenly spaced ones get that, and the others 0.
+func groupBudget(index, rollouts int) int {
+	const maxRollouts = runGroupBytes / minRolloutGroupBytes
+	if rollouts <= maxRollouts {
+		return runGroupBytes / rollouts
+	} else if stride := (rollouts + maxRollouts - 1) / maxRollouts; index%stride != 0 {
+		return 0
+	}
+	return minRolloutGroupBytes
+}
+
+// chooseGroups returns some of this rank's groups of a scored rollout: the one whose rewards differ most,
+// shortened if need be, and then the first others that fit the budget. Prompts are shuffled, so those are a random sample.
+func (t *grpoTrainer) chooseGroups(r *sampledRollout) (groups []record.CompletionGroup) {
+	n := t.updates()
+	budget := groupBudget(r.first/n, (t.steps+n-1)/n)
+	if budget == 0 {
+		return nil
+	}
+	own, widest, maxStd := ownIndexes(t.engine.Plan, len(r.prompts), 1), 0, 0.0
+	for k, prompt := range own {
+		if _, std := rollout.MeanStd(t.scores.rewards[prompt*t.NumGenerations:][:t.NumGenerations]); std > maxStd {
+			widest, maxStd = k, std
+		}
+	}
+	groups = append(groups, shortenGroup(t.describeGroup(r, own[widest], widest), budget))
+	budget -= lineBytes(groups[0])
+	for k := 0; k < len(own) && len(groups) < maxGroupsPerRollout; k++ {
+		if k == widest {
+			continue
+		}
+		g := t.describeGroup(r, own[k], k)
+		if budget -= lineBytes(g); budget < 0 {
+			break
+		}
+		groups = append(groups, g)
+	}
+	return groups
+}
+
+// describeGroup returns the group of a prompt of r, which is this rank's group number k.
+func (t *grpoTrainer) describeGroup(r *sampledRollout, prompt, k int) record.CompletionGroup {
+	orNull := func(x float64) *float64 {
+		if !finite(x) {
+			return nil
+		}
+		return &x
+	}
+	p := r.prompts[prompt]
+	g := record.CompletionGroup{Step: r.first + prompt/t.PromptsPerStep + 1, Row: redact.Text(p.Where), Prompt: p.Prompt, Answer: cmp.Or(p.Answer, p.ToolCalls)}
+	for member, reply := range r.replies[k*t.NumGenerations:][:t.NumGenerations] {
+		i := prompt*t.NumGenerations + member
+		c := record.Completion{
+			Text: t.grader.text(reply), Tokens: len(reply.IDs), Truncated: t.scores.stopped[i] == 0,
+			Reward: orNull(t.scores.rewards[i]), Rewards: map[string]*float64{}, Advantage: orNull(t.advantages[i]),
+		}
+		for f, name := range t.grader.rewards.Names() {
+			c.Rewards[name] = orNull(t.scores.byFunction[f][i])
+		}
+		g.Completions = append(g.Completions, c)
+	}
+	return g
+}
+
+// lineBytes is an upper bound of the size of g's line.
+func lineBytes(g record.CompletionGroup) int {
+	line, _ := json.Marshal(g) // its numbers are finite
+	return len(line) + 1
+}
+
+// shortenGroup makes g's line fit the budget. It cuts the middle out of the longest texts, and then omits completions.
+func shortenGroup(g record.CompletionGroup, budget int) record.CompletionGroup {
+	short := g
+	for limit := budget; lineBytes(short) > budget && limit >= minTextBytes; limit = limit * 3 / 4 {
+		short.Prompt, short.Answer, short.Completions = omitMiddle(g.Prompt, limit), omitMiddle(g.Answer, limit), slices.Clone(g.Completions)
+		for i, c := range g.Completions {
+			short.Completions[i].Text = omitMiddle(c.Text, limit)
+		}
+	}
+	for lineBytes(short) > budget && len(short.Completions) > 1 {
+		short.Completions = short.Completions[:len(short.Completions)/2]
+		short.Omitted = len(g.Completions) - len(short.Completions)
+	}
+	return short
+}
+
+// omitMiddle keeps about limit bytes of a text. Both ends matter, since an answer is usually at the end.
+func omitMiddle(text string, limit int) string {
+	if len(text) <= limit {
+		return text
+	}
+	start, end := strings.ToValidUTF8(text[:limit/2], ""), strings.ToValidUTF8(text[len(text)-limit/2:], "")
+	return fmt.Sprintf("%s[… %d bytes omitted …]%s", start, len(text)-len(start)-len(end), end)
+}

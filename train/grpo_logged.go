@@ -1,0 +1,59 @@
+package train
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/training/reward"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// loggedPrefix keeps the names that reward functions pass to log_metric apart from all other metrics.
+const loggedPrefix = "logged/"
+
+func isLoggedMetric(name string) bool {
+	return strings.HasPrefix(strings.TrimPrefix(name, "eval_"), loggedPrefix)
+}
+
+// encodeLogged returns l as numbers that Engine.Sum passes on exactly, each with four bytes of JSON. It is empty if l is.
+func encodeLogged(l reward.Logged) (words []float64) {
+	if len(l) == 0 {
+		return nil
+	}
+	encoded, _ := json.Marshal(l) // its numbers are finite
+	for word := range slices.Chunk(encoded, 4) {
+		words = append(words, float64(binary.LittleEndian.Uint32(append(word, "   "...))))
+	}
+	return words
+}
+
+// gatherLogged returns the mean of each metric that any rank has logged. own is from encodeLogged, and
+// sizes has its length on each rank. It is collective, and communicates only if a rank has logged anything.
+func gatherLogged(e *fsdp.Engine, own, sizes []float64) (record.Metrics, error) {
+	words := make([]float64, int(total(sizes)))
+	copy(words[int(total(sizes[:e.Plan.Rank])):], own)
+	if err := e.Sum(words); err != nil {
+		return nil, err
+	}
+	var encoded []byte
+	for _, word := range words {
+		encoded = binary.LittleEndian.AppendUint32(encoded, uint32(word))
+	}
+	all := reward.Logged{}
+	for decoder := json.NewDecoder(bytes.NewReader(encoded)); decoder.More(); {
+		var ofRank reward.Logged
+		if err := decoder.Decode(&ofRank); err != nil {
+			return nil, err
+		}
+		all.Add(ofRank)
+	}
+	means := record.Metrics{}
+	for name, v := range all {
+		means[loggedPrefix+name] = v.Sum / v.Count
+	}
+	return means, nil
+}

@@ -1,0 +1,69 @@
+package train
+
+import (
+	"slices"
+
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train/internal/rollout"
+)
+
+// TRL's names of the shares of clipped tokens.
+const (
+	lowClipMetric     = "clip_ratio/low_mean"
+	minLowClipMetric  = "clip_ratio/low_min"
+	highClipMetric    = "clip_ratio/high_mean"
+	maxHighClipMetric = "clip_ratio/high_max"
+	clipMetric        = "clip_ratio/region_mean"
+)
+
+var clipMetrics = []string{lowClipMetric, minLowClipMetric, highClipMetric, maxHighClipMetric, clipMetric}
+
+// clipSums holds the clipped loss of a step and its statistics, in a form that ranks can sum. The
+// entries below are followed by two for each rank: the largest share of a completion's tokens that is
+// not at the lower bound, and the largest share at the upper bound.
+type clipSums []float64
+
+const (
+	clippedLoss = iota
+	lowClippedTokens
+	highClippedTokens
+	lowClippedCompletions
+	numClipSums
+)
+
+func clipSumsLen(ranks int) int { return numClipSums + 2*ranks }
+
+func (s clipSums) byRank() (notLow, high []float64) {
+	ranks := (len(s) - numClipSums) / 2
+	return s[numClipSums:][:ranks], s[numClipSums+ranks:]
+}
+
+// add counts the completions of one of this rank's micro-batches.
+func (s clipSums) add(c rollout.Clip, m rollout.MicroBatch, losses []float32, rank int) {
+	maxNotLow, maxHigh := s.byRank()
+	for _, leaf := range m.Leaves {
+		loss, low, high := c.Measure(leaf, losses)
+		s[clippedLoss] += loss
+		s[lowClippedTokens] += float64(low)
+		s[highClippedTokens] += float64(high)
+		if low > 0 {
+			s[lowClippedCompletions]++
+		}
+		tokens := float64(len(leaf.IDs))
+		maxNotLow[rank], maxHigh[rank] = max(maxNotLow[rank], 1-float64(low)/tokens), max(maxHigh[rank], float64(high)/tokens)
+	}
+}
+
+// addMetrics adds clipMetrics to m, for a step whose loss covers these completions and tokens.
+func (s clipSums) addMetrics(m record.Metrics, completions, tokens int) {
+	low, high, n := s[lowClippedTokens], s[highClippedTokens], float64(max(tokens, 1))
+	m[lowClipMetric], m[highClipMetric], m[clipMetric] = low/n, high/n, (low+high)/n
+	if completions == 0 {
+		return
+	}
+	maxNotLow, maxHigh := s.byRank()
+	m[minLowClipMetric], m[maxHighClipMetric] = 0, slices.Max(maxHigh)
+	if int(s[lowClippedCompletions]) == completions { // otherwise one has no such token, and may not have been packed
+		m[minLowClipMetric] = 1 - slices.Max(maxNotLow)
+	}
+}
