@@ -28,6 +28,9 @@ const (
 	defaultIdleTimeout = 20 * time.Second
 	maxRedirects       = 10
 	maxAPIResponse     = 16 << 20
+
+	// blockedHostHint follows the failure of a host other than HF_ENDPOINT's, such as the Hub's CDN.
+	blockedHostHint = "the Hub redirected the request to that host, so allow it in any firewall or proxy (HTTPS_PROXY)"
 )
 
 var (
@@ -203,6 +206,10 @@ func (c *client) statusError(resp *http.Response) error {
 		return fmt.Errorf("the %s is gated; request access at %s%s and %s", c.kind, defaultEndpoint, c.repoPath(), tokenHint)
 	case "RevisionNotFound":
 		return errors.New("the Hub has no such revision; check the branch, tag or commit after @")
+	}
+	// A mirror may redirect to the Hub itself, whose errors have a code.
+	if u := resp.Request.URL; !c.isEndpoint(u) && resp.Header.Get("X-Error-Code") == "" {
+		return fmt.Errorf("%s returned HTTP %s; %s", u.Host, resp.Status, blockedHostHint)
 	}
 	switch resp.StatusCode {
 	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound:

@@ -235,6 +235,40 @@ func TestGatedModelAndTokenOnRedirect(t *testing.T) {
 	f.wantFile("model.safetensors", weights)
 }
 
+func TestBlockedCDNIsNamed(t *testing.T) {
+	for name, serve := range map[string]http.HandlerFunc{
+		"403":              func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) },
+		"404":              http.NotFound,
+		"407":              func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusProxyAuthRequired) },
+		"connection reset": func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			cdn := httptest.NewServer(serve)
+			defer cdn.Close()
+			f.intercept("model.safetensors", http.RedirectHandler(cdn.URL+"/blob?Signature=private", http.StatusFound).ServeHTTP)
+			err := f.fetch()
+			f.wantError(err, cdn.Listener.Addr().String(), "redirected", "firewall or proxy")
+			for _, unwanted := range []string{"check the name", "HF_TOKEN", "Signature"} {
+				if strings.Contains(err.Error(), unwanted) {
+					t.Errorf("%q is in %q", unwanted, err)
+				}
+			}
+		})
+	}
+}
+
+func TestMissingModelBehindRedirectingMirror(t *testing.T) {
+	f := newFixture(t)
+	hub := os.Getenv("HF_ENDPOINT")
+	mirror := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		http.Redirect(w, r, hub+r.RequestURI, http.StatusFound)
+	}))
+	defer mirror.Close()
+	t.Setenv("HF_ENDPOINT", mirror.URL)
+	f.wantError(Fetch(t.Context(), "demo/typo", Options{}), "not found", "check the name")
+}
+
 func TestMissingModel(t *testing.T) {
 	f := newFixture(t)
 	f.wantError(Fetch(t.Context(), "demo/typo", Options{}), `model "demo/typo"`, "not found", "check the name")

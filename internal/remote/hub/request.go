@@ -72,12 +72,16 @@ func (c *client) do(ctx context.Context, r request, read bodyReader) error {
 	if ranged {
 		req.Header.Set("Range", fmt.Sprintf("bytes=%d-%d", r.part.begin, r.part.end-1))
 	}
+	target := req.URL // follows the redirects
 	networkError := func(err error) error {
-		return fmt.Errorf("%w at %s: %v", errNetwork, req.URL.Host, cmp.Or(context.Cause(ctx), err))
+		return fmt.Errorf("%w at %s: %v", errNetwork, target.Host, cmp.Or(context.Cause(ctx), err))
 	}
-	resp, err := c.httpClient(r.stayOnHub).Do(req)
+	resp, err := c.httpClient(r.stayOnHub, func(u *url.URL) { target = u }).Do(req)
 	if err != nil {
-		return networkError(errors.Unwrap(err)) // without the URL, which may be signed
+		if err = networkError(errors.Unwrap(err)); !c.isEndpoint(target) { // without the URL, which may be signed
+			err = fmt.Errorf("%w; %s", err, blockedHostHint)
+		}
+		return err
 	}
 	defer resp.Body.Close()
 	begin := r.part.begin
@@ -103,7 +107,7 @@ func (c *client) do(ctx context.Context, r request, read bodyReader) error {
 	return read(body, resp)
 }
 
-func (c *client) httpClient(stayOnHub bool) *http.Client {
+func (c *client) httpClient(stayOnHub bool, onRedirect func(*url.URL)) *http.Client {
 	return &http.Client{Transport: transport, CheckRedirect: func(req *http.Request, via []*http.Request) error {
 		switch {
 		case len(via) >= maxRedirects:
@@ -114,6 +118,7 @@ func (c *client) httpClient(stayOnHub bool) *http.Client {
 		default:
 			req.Header.Del("Authorization")
 		}
+		onRedirect(req.URL)
 		return nil
 	}}
 }
