@@ -10,11 +10,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"github.com/gofsdp/gofsdp/internal/base/thirdparty"
 )
 
 // PendingPods says why each pod with a label is not ready. It describes the first few only,
@@ -34,6 +33,10 @@ func (c *Client) PendingPods(ctx context.Context, label string) (reasons []strin
 			reason = crash
 		}
 		if reason == "" {
+			scheduling, _ := c.Scheduling(ctx, pod) // the scheduler's report needs no events
+			reason = scheduling.Report
+		}
+		if reason == "" {
 			reason = cmp.Or(c.LastEvent(ctx, &pod), "starting")
 		}
 		reasons = append(reasons, fmt.Sprintf("pod %s: %s", pod.Name, reason))
@@ -47,18 +50,14 @@ func podReady(pod corev1.Pod) bool {
 	})
 }
 
-// podProblem returns what a pod's status says is wrong, or "" during a normal start.
+// podProblem returns what a pod's status says is wrong, or "" during a normal start and
+// while it has no node.
 func podProblem(pod corev1.Pod) string {
 	switch {
 	case pod.DeletionTimestamp != nil:
 		return "being deleted"
 	case pod.Status.Phase == corev1.PodFailed:
 		return describe(cmp.Or(pod.Status.Reason, "Failed"), pod.Status.Message)
-	}
-	for _, c := range pod.Status.Conditions {
-		if c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {
-			return describe(c.Reason, thirdparty.SchedulingProblem(c.Message))
-		}
 	}
 	for _, c := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
 		if waiting := c.State.Waiting; waiting != nil && waiting.Reason != "ContainerCreating" && waiting.Reason != "PodInitializing" {
@@ -119,22 +118,34 @@ func (c *Client) AnyScheduled(ctx context.Context, label string) (bool, error) {
 // LastEvent returns an object's newest event if it is a warning or an image pull, and
 // otherwise "". Failed readiness probes are part of every start, and are left out.
 func (c *Client) LastEvent(ctx context.Context, object metav1.Object) string {
-	var events corev1.EventList
-	if c.List(ctx, Events, "fieldSelector", "involvedObject.uid="+string(object.GetUID()), &events) != nil {
+	events, _ := c.events(ctx, object)
+	if len(events) == 0 {
 		return ""
 	}
-	var last corev1.Event
-	for _, e := range events.Items {
-		if !e.LastTimestamp.Before(&last.LastTimestamp) {
-			last = e
-		}
-	}
-	if last.Type == corev1.EventTypeWarning && last.Reason != "Unhealthy" || last.Reason == "Pulling" {
+	if last := events[len(events)-1]; last.Type == corev1.EventTypeWarning && last.Reason != "Unhealthy" || last.Reason == "Pulling" {
 		return describe(last.Reason, last.Message)
 	}
 	return ""
 }
 
+// events returns an object's events, the newest last.
+func (c *Client) events(ctx context.Context, object metav1.Object) ([]corev1.Event, error) {
+	var events corev1.EventList
+	err := c.List(ctx, Events, "fieldSelector", "involvedObject.uid="+string(object.GetUID()), &events)
+	slices.SortStableFunc(events.Items, func(a, b corev1.Event) int { return lastSeen(a).Compare(lastSeen(b)) })
+	return events.Items, err
+}
+
+// lastSeen returns when an event last occurred. Each of the two event APIs sets its own fields.
+func lastSeen(e corev1.Event) time.Time {
+	if e.Series != nil {
+		return e.Series.LastObservedTime.Time
+	} else if e.LastTimestamp.IsZero() {
+		return e.EventTime.Time
+	}
+	return e.LastTimestamp.Time
+}
+
 func describe(reason, message string) string {
-	return strings.TrimSuffix(reason+": "+strings.Join(strings.Fields(message), " "), ": ")
+	return strings.TrimSuffix(reason+": "+strings.Join(strings.Fields(printable(message)), " "), ": ")
 }

@@ -38,7 +38,9 @@ type follower struct {
 	mismatch  error     // why the RayJob is not the one that was asked for, unless it is retried
 	forwarded bool      // the port-forward was announced
 	headSeen  time.Time // when the cluster last had a head pod
+	restoring bool      // the last poll waited for the workers of a retry that KubeRay does not track
 	diskWait  diskWait
+	holdTimer holdTimer
 	end       ending
 }
 
@@ -49,7 +51,10 @@ func (f *follower) follow(ctx context.Context) (ending, error) {
 	for {
 		var h *head
 		err := f.await(ctx, func() (reasons []string, err error) {
-			h, reasons, err = f.start(ctx)
+			f.restoring = false
+			if h, reasons, err = f.start(ctx); err == nil {
+				err = f.checkStartTimeout(ctx, reasons)
+			}
 			return reasons, err
 		})
 		if err != nil || h == nil {
@@ -189,6 +194,7 @@ func (f *follower) resubmit(ctx context.Context, h *head, idTaken bool) (reasons
 			return []string{"for KubeRay to see that the job has ended"}, nil
 		}
 	} else if reasons, err := f.restoreWorkers(ctx); err != nil || len(reasons) > 0 {
+		f.restoring = true
 		return reasons, err
 	}
 	id := f.job.rayJobID()

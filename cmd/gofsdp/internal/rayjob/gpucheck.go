@@ -164,19 +164,32 @@ func (c *gpuChecker) renewLease(ctx context.Context) (stop func()) {
 	j, began := c.job, time.Now()
 	var renewer sync.WaitGroup
 	renewer.Go(func() {
-		var start time.Time // on the operator's clock; Kueue's admission resets it
+		var start time.Time    // on the operator's clock; Kueue's admission resets it
+		var lastRead time.Time // on this machine's, like began
 		for first := true; first || progress.Sleep(ctx, gpuCheckLease/10) == nil; first = false {
-			now := new(job)
-			if c.kube.Get(ctx, kube.RayJobs, j.Name, now) != nil || now.Status.StartTime == nil {
+			now, previousRead := new(job), lastRead
+			if c.kube.Get(ctx, kube.RayJobs, j.Name, now) != nil {
 				continue
 			}
-			if !start.Equal(now.Status.StartTime.Time) {
+			limit := seconds(count(now.Spec.ActiveDeadlineSeconds))
+			switch lastRead = time.Now(); {
+			case now.queued(): // the next start gets one lease, whatever came before
+				began = lastRead
+			case now.Status.StartTime == nil:
+				continue
+			case start.Equal(now.Status.StartTime.Time):
+			case !previousRead.IsZero():
+				start, began = now.Status.StartTime.Time, previousRead
+			default:
 				// The job's age is within a lease of its deadline, which bounds the effect of clock skew.
 				start = now.Status.StartTime.Time
-				limit := seconds(count(now.Spec.ActiveDeadlineSeconds))
-				began = time.Now().Add(-min(max(time.Since(start), limit-gpuCheckLease), limit))
+				began = lastRead.Add(-min(max(time.Since(start), limit-gpuCheckLease), limit))
 			}
-			spec := map[string]any{"activeDeadlineSeconds": int32((time.Since(began) + gpuCheckLease).Seconds())}
+			want := (lastRead.Sub(began) + gpuCheckLease).Truncate(time.Second)
+			if want == limit {
+				continue
+			}
+			spec := map[string]any{"activeDeadlineSeconds": int32(want.Seconds())}
 			_ = c.kube.Patch(ctx, kube.RayJobs, j.Name, map[string]any{"metadata": map[string]any{"uid": j.UID}, "spec": spec}, nil) // the next round tries again
 		}
 	})
@@ -184,6 +197,13 @@ func (c *gpuChecker) renewLease(ctx context.Context) (stop func()) {
 		cancel()
 		renewer.Wait()
 	}
+}
+
+// queued reports whether KubeRay has yet to start the job's clock, as it does again after a
+// suspension. Before 1.8, a suspended job has a start time too.
+func (j *job) queued() bool {
+	status := j.Status.JobDeploymentStatus
+	return status == rayv1.JobDeploymentStatusNew || status == rayv1.JobDeploymentStatusSuspending || status == rayv1.JobDeploymentStatusSuspended
 }
 
 // follow returns the check's outcome, or why there is none.

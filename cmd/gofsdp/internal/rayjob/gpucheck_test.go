@@ -184,6 +184,40 @@ func TestGPUCheckTimeouts(t *testing.T) {
 	}
 }
 
+// Kueue suspends the check before its admission, and again when it preempts it.
+func TestGPUCheckLeaseExcludesQueuedTime(t *testing.T) {
+	u := newCheckUser(t, passingCheck)
+	u.killWhen(func() bool { return u.submissions > 0 })
+	u.gpuCheck()
+	u.withSession(func(ctx context.Context, s *session) error {
+		u.patchJob(object{"status": object{"jobDeploymentStatus": "Suspended"}})
+		defer (&gpuChecker{session: s}).renewLease(ctx)()
+		time.Sleep(time.Second) // so that no renewal is at the instant of a change
+		for _, phase := range []struct {
+			status        string
+			length, limit time.Duration
+		}{
+			{"Suspended", time.Hour, gpuCheckLease},
+			{"Running", 20 * time.Minute, 20*time.Minute + gpuCheckLease},
+			{"Suspended", 5 * time.Minute, gpuCheckLease},
+			{"Running", 3 * time.Minute, 3*time.Minute + gpuCheckLease},
+		} {
+			status := object{"jobDeploymentStatus": phase.status}
+			if phase.status == "Running" {
+				status["startTime"] = time.Now().Add(-time.Hour).UTC() // the operator's clock is behind
+			}
+			u.patchJob(object{"status": status})
+			time.Sleep(phase.length)
+			u.locked(func() {
+				if got := seconds(*u.job().Spec.ActiveDeadlineSeconds); got != phase.limit {
+					t.Errorf("%s for %v: the deadline is %v, want %v", phase.status, phase.length, got, phase.limit)
+				}
+			})
+		}
+		return nil
+	})
+}
+
 func TestGPUCheckAfterLostClient(t *testing.T) {
 	u := newCheckUser(t, passingCheck)
 	abandon := func() {

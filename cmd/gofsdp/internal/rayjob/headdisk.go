@@ -32,7 +32,7 @@ const (
 // headDiskError means that no node has the disk for the head, and that none is coming.
 type headDiskError struct {
 	request *resource.Quantity
-	report  string // the scheduler's
+	report  string // the scheduler's and the autoscaler's
 }
 
 func (e *headDiskError) Error() string {
@@ -66,23 +66,26 @@ func (f *follower) checkHeadDisk(ctx context.Context) error {
 		return nil
 	}
 	i := slices.IndexFunc(heads.Items, func(pod corev1.Pod) bool { return pod.Labels[clusterLabel] == j.Status.RayClusterName })
-	if i < 0 || kube.DiskShortage(heads.Items[i]) == "" {
-		f.diskWait = diskWait{}
-		return nil
+	var head corev1.Pod
+	if i >= 0 {
+		head = heads.Items[i]
 	}
-	head, wait, now := heads.Items[i], &f.diskWait, time.Now()
-	if *wait == (diskWait{}) {
-		*wait = diskWait{now, now}
-	}
-	expected, err := f.kube.NodeExpected(ctx, head)
+	scheduling, err := f.kube.Scheduling(ctx, head)
 	if kube.StatusCode(err) == http.StatusForbidden { // a scale-up would be invisible
-		expected = true
+		scheduling.NodeExpected = true
 	} else if err != nil {
 		return nil
 	}
+	wait, now := &f.diskWait, time.Now()
+	if !scheduling.LacksDisk {
+		*wait = diskWait{}
+		return nil
+	} else if *wait == (diskWait{}) {
+		*wait = diskWait{now, now}
+	}
 	// Another job's head frees its disk when that job ends.
 	occupied := slices.ContainsFunc(heads.Items, func(pod corev1.Pod) bool { return pod.Spec.NodeName != "" && !diskRequest(pod.Spec).IsZero() })
-	if expected || occupied {
+	if scheduling.NodeExpected || occupied {
 		wait.noNodeExpected = now
 		if holding, err := f.kube.AnyScheduled(ctx, j.pods("worker")); err == nil && !holding {
 			wait.workersHeld = now
@@ -91,7 +94,7 @@ func (f *follower) checkHeadDisk(ctx context.Context) error {
 	if now.Sub(wait.noNodeExpected) < scaleUpDelay && now.Sub(wait.workersHeld) < headNodeTimeout {
 		return nil
 	}
-	return cmp.Or(f.mismatch, exit.User(&headDiskError{diskRequest(head.Spec), kube.DiskShortage(head)}))
+	return cmp.Or(f.mismatch, exit.User(&headDiskError{diskRequest(head.Spec), scheduling.Report}))
 }
 
 // replaceUnfitJob deletes a RayJob whose head fits no node. If the run can do without

@@ -66,6 +66,22 @@ func TestUnfitHeadIsRejected(t *testing.T) {
 	}
 }
 
+func TestUnfitHeadIsFoundByAutoscalerEvent(t *testing.T) {
+	testtier.Long(t)
+	for want, event := range map[string]string{
+		`node class`:                    `FailedScheduling Failed to schedule pod, no instance type has enough resources, resources={"ephemeral-storage":"3Gi"}`,
+		`resources/ephemeral-storage\)`: "NotTriggerScaleUp pod didn't trigger scale-up: 1 Insufficient ephemeral-storage",
+	} {
+		t.Run(want, func(t *testing.T) {
+			u := newUser(t, "small head")
+			u.oldOperator, u.noHeadNode, u.events = true, true, []string{event}
+			if u.expect(u.run(withCheckpoints), exit.Usage, `no node has the 3Gi .*`+want); u.jobsLeft() > 0 {
+				t.Error("the RayJob still holds its workers")
+			}
+		})
+	}
+}
+
 func TestUnfitHeadWaitsForNode(t *testing.T) {
 	testtier.Long(t)
 	soon, late := int(scaleUpDelay.Seconds())+10, int(headNodeTimeout.Seconds())+10

@@ -101,6 +101,8 @@ func run(ctx context.Context, r Request, out, warn io.Writer) error {
 		switch unfit, isUnfit := errors.AsType[*headDiskError](err); {
 		case isUnfit:
 			return s.replaceUnfitJob(ctx, r, m, unfit, warn)
+		case errors.As(err, new(*startTimeoutError)):
+			return f.abandonStart(ctx, err)
 		case s.deleted && s.job.location().onS3() && s.job.started() && ctx.Err() == nil:
 			end.err = cmp.Or(end.err, err) // an operator can be set to delete RayJobs that have ended
 		case err != nil:

@@ -54,7 +54,8 @@ type standIn struct {
 	noCapacity   bool     // no worker is scheduled
 	headNodeDisk int64    // what the head's node can allocate; 0 means no limit
 	otherHead    bool     // another job's head has disk on that node
-	events       []string // the reasons of each object's events
+	noHeadNode   bool     // that node exists only if the head fits it, as with an autoscaler
+	events       []string // each object's, as a reason and an optional message
 	intercept    func(w http.ResponseWriter, r *http.Request, serve http.HandlerFunc)
 
 	mu                 sync.Mutex
@@ -219,8 +220,9 @@ func (c *standIn) serve(w http.ResponseWriter, r *http.Request) {
 		reply(object{"metadata": object{"name": name}, "spec": object{"workerGroupSpecs": groups}, "status": object{"head": object{"podName": name + "-head"}, "readyWorkerReplicas": cluster.workerPods()}})
 	case resource == "events":
 		var events []object
-		for i, reason := range slices.Backward(c.events) {
-			events = append(events, object{"reason": reason, "lastTimestamp": epoch.Add(time.Duration(i) * time.Second)})
+		for i, event := range slices.Backward(c.events) {
+			reason, message, _ := strings.Cut(event, " ")
+			events = append(events, object{"reason": reason, "message": message, "lastTimestamp": epoch.Add(time.Duration(i) * time.Second)})
 		}
 		reply(object{"items": events})
 	case resource == "pods" && name == "":
@@ -252,9 +254,13 @@ func (c *standIn) pods(selector string) (pods []object) {
 		if !strings.HasSuffix(selector, "=worker") {
 			head := pod
 			if !c.headFits(cluster) {
+				rejection := "1 Insufficient ephemeral-storage."
+				if c.noHeadNode {
+					rejection = "1 node(s) didn't match Pod's node affinity/selector."
+				}
 				head = object{
 					"metadata": object{"name": cluster.name + "-head", "labels": object{clusterLabel: cluster.name}}, "spec": podSpec("", cluster.headDisk),
-					"status": object{"conditions": []object{{"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "0/1 nodes are available: 1 Insufficient ephemeral-storage."}}},
+					"status": object{"conditions": []object{{"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "0/1 nodes are available: " + rejection}}},
 				}
 			}
 			pods = append(pods, head)

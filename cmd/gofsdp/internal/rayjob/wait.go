@@ -23,7 +23,6 @@ const (
 	clusterLabel  = "ray.io/cluster"
 	nodeTypeLabel = "ray.io/node-type"
 
-	pollInterval = time.Second
 	// reminderInterval is how long a wait may print nothing.
 	reminderInterval = time.Minute
 	// outageTimeout is how long the API server, or a head that is ready, may be unreachable.
@@ -31,6 +30,9 @@ const (
 	// operatorDelay is how long KubeRay may ignore a new RayJob before that is worth a line.
 	operatorDelay = 15 * time.Second
 )
+
+// pollInterval is a variable for tests of long waits.
+var pollInterval = time.Second
 
 // workerPodProblem matches a reason of kube.PendingPods by the name that KubeRay gives a worker pod.
 var workerPodProblem = regexp.MustCompile(`^pod \S+-worker-\w+: `)

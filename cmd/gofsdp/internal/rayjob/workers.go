@@ -16,25 +16,11 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 )
 
-const (
-	// startTimeout is how long workers may hold their nodes before the job is submitted.
-	startTimeout = 30 * time.Minute
-	// releaseTimeout is how long a fetch waits for the pods of released workers to end.
-	releaseTimeout = time.Minute
-)
+// releaseTimeout is how long a fetch waits for the pods of released workers to end.
+const releaseTimeout = time.Minute
 
 // releasesWorkers reports whether KubeRay deletes the workers when the job ends, and keeps the head.
 func (j *job) releasesWorkers() bool { return j.later.DeletionStrategy != nil }
-
-func (j *job) hasStartDeadline() bool { return j.later.PreRunningDeadlineSeconds > 0 }
-
-func (j *job) startDeadline() string {
-	start := j.CreationTimestamp.Time
-	if j.Status.StartTime != nil {
-		start = j.Status.StartTime.Time
-	}
-	return start.Add(seconds(j.later.PreRunningDeadlineSeconds)).Format(time.TimeOnly)
-}
 
 // withWorkerRelease returns the manifest with --release-workers if the cluster's CRD has its
 // fields, which KubeRay 1.6 added, and otherwise m with a warning about what stays running.
@@ -79,23 +65,6 @@ func (s *session) checkRetryPermissions(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// extendStartDeadline gives a job that has not started startTimeout from now. Unless force is
-// set, it does so only while no worker holds a node: waiting for capacity costs nothing.
-func (s *session) extendStartDeadline(ctx context.Context, force bool) {
-	j := s.job
-	status := j.Status.JobDeploymentStatus
-	if !j.hasStartDeadline() || j.Status.StartTime == nil || status != rayv1.JobDeploymentStatusInitializing && status != rayv1.JobDeploymentStatusWaiting {
-		return
-	}
-	want := time.Since(j.Status.StartTime.Time) + startTimeout
-	if want-seconds(j.later.PreRunningDeadlineSeconds) < startTimeout/6 {
-		return
-	}
-	if holding, err := s.kube.AnyScheduled(ctx, j.pods("worker")); force || !holding && (err == nil || kube.StatusCode(err) == http.StatusForbidden) {
-		_ = s.patch(ctx, nil, map[string]any{"preRunningDeadlineSeconds": int32(want.Seconds())}) // the next poll tries again
-	}
 }
 
 // releaseWorkers frees the workers of an ended job before its results are fetched. It covers
