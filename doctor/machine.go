@@ -193,6 +193,9 @@ func (s Sources) container() []string {
 }
 
 func (s Sources) memory() (m Memory, err error) {
+	if m, known := sysctlMemory(); known && s.Root == "" {
+		return m, nil
+	}
 	text, err := s.read("/proc/meminfo")
 	if err != nil {
 		return m, err
