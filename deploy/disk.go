@@ -62,8 +62,12 @@ func describeDisk(w Workload, o Options) string {
 		}
 		return fmt.Sprintf("%s (%s of %s)", &request, text.Bytes(need), what)
 	}
-	return fmt.Sprintf("Disk: the head requests %s, and each worker %s.",
+	line := fmt.Sprintf("Disk: the head requests %s, and each worker %s.",
 		describe(o.headDisk(w), o.headBytes(w), "results"), describe(o.workerDisk(w), w.InputBytes, "downloads and caches"))
+	if w.MemoryCacheBytes > 0 {
+		line += fmt.Sprintf(" The %s from the Hub stay in each worker's RAM.", text.Bytes(w.MemoryCacheBytes))
+	}
+	return line
 }
 
 // headDiskFix names the ways to write less on the head.

@@ -47,6 +47,9 @@ type Workload struct {
 	// and ExportBytes the size of one exported model. InputBytes is what each worker pod
 	// keeps on its own disk: downloads and token caches.
 	ResultBytes, ExportBytes, InputBytes int64
+	// MemoryCacheBytes, unless 0, puts each worker's Hub cache in its RAM, and is the size of
+	// the downloads there. They are not part of InputBytes.
+	MemoryCacheBytes int64
 }
 
 // Hardware describes a kind of GPU node. Sizes are in bytes, or 0 if unknown.

@@ -11,6 +11,8 @@ const (
 	awsImage      = "public.ecr.aws/deep-learning-containers/ray:train-ml-cuda"
 	defaultImage  = awsImage + "-v1.1.0"
 	awsRayVersion = "2.58.0"
+	// podArch is the only architecture of that image and of the uploaded binary.
+	podArch = "amd64"
 )
 
 var (

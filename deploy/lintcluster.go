@@ -67,6 +67,10 @@ func (o *object) checkImages(groups []group) {
 	for _, g := range groups {
 		o.checkImageVariable(g)
 		image := g.container.Image
+		if arch := g.pod.NodeSelector[corev1.LabelArchStable]; arch != "" && arch != podArch && knownAWSImage.MatchString(image) {
+			o.fail("arch", g.path+".template.spec.nodeSelector", fmt.Sprintf("%s selects %s nodes, but %s runs only on %s", g.name, arch, image, podArch),
+				"select "+corev1.LabelArchStable+": "+podArch)
+		}
 		if image == "" || !g.head && image == headImage {
 			continue
 		}

@@ -2,15 +2,20 @@ package deploy
 
 import (
 	"fmt"
+	"sort"
+	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/internal/run/provenance"
 )
 
-// rayMemory is an allowance for Ray's own processes and gofsdp's agent in a pod.
-const rayMemory = 1 << 30
+// noRayMonitor lets a worker use all of its memory limit, against which the run checks its plan.
+// Ray's monitor would kill the job at 95%, and a pod with that margin would not fit small nodes.
+var noRayMonitor = corev1.EnvVar{Name: provenance.RayMonitorVariable, Value: "0"}
 
 // hardware returns the nodes that a pod runs on. selected is false if that is an assumption.
 func (w Workload) hardware(nodeSelector map[string]string) (_ Hardware, selected bool) {
@@ -32,7 +37,7 @@ func (w Workload) memoryOn(h Hardware) (gpu, pod int64) {
 	if w.Offload != nil && h.GPUMemory > 0 && gpu > h.GPUMemory {
 		gpu, host = w.Offload(h.GPUMemory)
 	}
-	return gpu, int64(w.RanksPerNode)*host + rayMemory
+	return gpu, int64(w.RanksPerNode)*host + provenance.RayMemory
 }
 
 // workerMemory returns a worker's memory: defaultGiB, or more if offloaded state needs it.
@@ -50,22 +55,53 @@ func workerMemory(w Workload, o Options, defaultGiB int64) string {
 	return fmt.Sprintf("%dGi", defaultGiB)
 }
 
+// addMemoryCache puts a worker's Hub cache in RAM. The volume may take all that the ranks leave,
+// because the size of the downloads is an estimate.
+func addMemoryCache(pod *corev1.PodSpec, w Workload) {
+	c := &pod.Containers[0]
+	h, _ := w.hardware(pod.NodeSelector)
+	_, need := w.memoryOn(h)
+	room := max((c.Resources.Limits.Memory().Value()-need)>>20<<20, w.MemoryCacheBytes)
+	c.Env = append(c.Env,
+		corev1.EnvVar{Name: "HF_HUB_CACHE", Value: memoryCacheDir},
+		corev1.EnvVar{Name: provenance.CacheMemoryVariable, Value: strconv.FormatInt(w.MemoryCacheBytes, 10)})
+	addVolume(pod, "hub-cache", memoryCacheDir, corev1.VolumeSource{
+		EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory, SizeLimit: resource.NewQuantity(room, resource.BinarySI)},
+	})
+}
+
+// getenv returns the literal value of a variable of the Ray container, or "".
+func (g group) getenv(name string) string {
+	value, _ := g.env(name)
+	return value
+}
+
 func (o *object) checkMemory(g group, w Workload) {
 	at := g.limitPath(corev1.ResourceMemory)
 	limit := g.limit(corev1.ResourceMemory)
 	if limit > 0 && limit < minRayMemory {
 		return // checkRayFits reports it
 	}
-	if w.HostMemory == 0 && (limit == 0 || limit > rayMemory) {
+	if w.HostMemory == 0 && (limit == 0 || limit > provenance.RayMemory) {
 		o.warn("memory", at, "memory was not checked, because the model's config.json is not on this machine", "run gofsdp plan on the config first, or check where the model is stored")
 		return
 	}
 	h, selected := w.hardware(g.pod.NodeSelector)
 	gpuNeed, need := w.memoryOn(h)
 	podNeed := fmt.Sprintf("%s and Ray need at least %s", text.Count(w.RanksPerNode, "rank"), text.Bytes(need))
-	if limit > 0 && need >= limit {
+	if cache := provenance.CacheMemory(g.getenv); cache > 0 {
+		need += cache
+		podNeed += fmt.Sprintf(", and the downloads in RAM %s", text.Bytes(cache))
+	}
+	switch threshold := provenance.RayKillThreshold(g.getenv, limit); {
+	case limit == 0:
+	case need >= limit:
 		o.fail("memory", at, fmt.Sprintf("%s has %s of memory, but %s", g.name, text.Bytes(limit), podNeed),
-			fmt.Sprintf("raise the worker memory to at least %dGi", need>>30+1))
+			fmt.Sprintf("raise the worker memory to at least %dGi", g.leastMemoryGiB(need)))
+	case need >= threshold: // envFrom may move the threshold
+		o.report(errorIf(len(g.container.EnvFrom) == 0), "memory", at,
+			fmt.Sprintf("Ray kills jobs at %s of the %s of %s, but %s", text.Bytes(threshold), text.Bytes(limit), g.name, podNeed),
+			fmt.Sprintf("set %s=0, or raise the worker memory to at least %dGi", provenance.RayMonitorVariable, g.leastMemoryGiB(need)))
 	}
 	instance := h.Name
 	if !selected {
@@ -82,6 +118,12 @@ func (o *object) checkMemory(g group, w Workload) {
 			fmt.Sprintf("%s of RAM with the offloaded state, but %s has %s", podNeed, instance, text.Bytes(h.HostMemory)),
 			"use more nodes or train.lora, or select larger nodes"+selectBy+w.lengthAdvice(h))
 	}
+}
+
+// leastMemoryGiB returns the smallest memory limit under which Ray lets the group's pods use need bytes.
+func (g group) leastMemoryGiB(need int64) int64 {
+	const maxGiB = 1 << 20
+	return int64(sort.Search(maxGiB, func(gib int) bool { return provenance.RayKillThreshold(g.getenv, int64(gib)<<30) > need }))
 }
 
 // lengthAdvice is the end of the remedy for a run that does not fit on such a node.

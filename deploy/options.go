@@ -29,6 +29,8 @@ const (
 
 	rayTempDir = "/tmp/ray"
 	shmDir     = "/dev/shm"
+	// memoryCacheDir is a worker's Hub cache if that is in RAM.
+	memoryCacheDir = "/tmp/hub-cache"
 	// headResultsDir is where the launcher puts a relative storage path: on the head's
 	// emptyDir, which survives a container restart.
 	headResultsDir = rayTempDir + "/gofsdp"

@@ -114,8 +114,9 @@ func (g group) summarize() map[string]string {
 			settings["env "+v.Name] = "valueFrom"
 		}
 	}
-	delete(settings, "env "+provenance.ImageVariable) // repeats the image
-	delete(settings, "env "+provenance.NodeVariable)  // only for messages
+	delete(settings, "env "+provenance.ImageVariable)       // repeats the image
+	delete(settings, "env "+provenance.NodeVariable)        // only for messages
+	delete(settings, "env "+provenance.CacheMemoryVariable) // follows from the model
 	for _, m := range g.container.VolumeMounts {
 		v, _ := g.volume(m.Name)
 		settings["mount "+m.MountPath] = describeVolume(v)

@@ -196,13 +196,16 @@ func workerGroup(w Workload, o Options) rayv1.WorkerGroupSpec {
 	}
 	pod := newPod(w, o, cmp.Or(o.WorkerNodeSelector, selector), corev1.Container{
 		Name:      "ray-worker",
-		Env:       env,
+		Env:       append(env, noRayMonitor),
 		Resources: corev1.ResourceRequirements{Limits: limits, Requests: maps.Clone(limits)},
 	})
 	requestDisk(&pod, o.workerDisk(w))
 	addVolume(&pod, "shm", shmDir, corev1.VolumeSource{
 		EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory, SizeLimit: new(resource.MustParse("16Gi"))},
 	})
+	if w.MemoryCacheBytes > 0 {
+		addMemoryCache(&pod, w)
+	}
 	if w.GPU {
 		pod.Tolerations = append(pod.Tolerations, parseToleration(string(gpuResource)))
 		node := &corev1.EnvVarSource{FieldRef: &corev1.ObjectFieldSelector{FieldPath: "spec.nodeName"}}
@@ -240,7 +243,9 @@ func newPod(w Workload, o Options, nodeSelector string, c corev1.Container) core
 		}})
 	}
 	pod := corev1.PodSpec{ServiceAccountName: o.ServiceAccount, TerminationGracePeriodSeconds: new(w.graceSeconds()), Containers: []corev1.Container{c}}
-	pod.NodeSelector, _ = parseNodeSelector(nodeSelector) // checked by validate
+	labels, _ := parseNodeSelector(nodeSelector) // checked by validate
+	pod.NodeSelector = map[string]string{corev1.LabelArchStable: podArch}
+	maps.Copy(pod.NodeSelector, labels)
 	for _, s := range o.Tolerations {
 		pod.Tolerations = append(pod.Tolerations, parseToleration(s))
 	}

@@ -48,7 +48,9 @@ func TestRenderDefaultsFollowPublishedExample(t *testing.T) {
 	want := map[string]string{
 		"kind": "RayJob", "head image": defaultImage, "worker image": defaultImage,
 		"head cpu": "4 (request 2)", "head memory": "16Gi (request 8Gi)", "head num-cpus": "0",
-		"worker mount /dev/shm": "emptyDir in memory", "head ephemeral-storage": "no limit (request 21Gi)", "worker ephemeral-storage": "no limit (request 4Gi)",
+		"head nodeSelector": "kubernetes.io/arch=amd64,role=system", "worker nodeSelector": "kubernetes.io/arch=amd64,role=gpu-worker",
+		"worker env RAY_memory_monitor_refresh_ms": "0",
+		"worker mount /dev/shm":                    "emptyDir in memory", "head ephemeral-storage": "no limit (request 21Gi)", "worker ephemeral-storage": "no limit (request 4Gi)",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
@@ -158,14 +160,14 @@ func TestRenderSettings(t *testing.T) {
 	head, pod := job.Spec.RayClusterSpec.HeadGroupSpec.Template.Spec, job.Spec.RayClusterSpec.WorkerGroupSpecs[0].Template.Spec
 	c := pod.Containers[0]
 	got := []any{
-		job.Name, job.Namespace, c.Image, pod.ServiceAccountName, c.Env[4].ValueFrom.SecretKeyRef.Name, head.Volumes[1].PersistentVolumeClaim.ClaimName,
+		job.Name, job.Namespace, c.Image, pod.ServiceAccountName, c.Env[5].ValueFrom.SecretKeyRef.Name, head.Volumes[1].PersistentVolumeClaim.ClaimName,
 		job.Labels[queueLabel], c.Resources.Limits.Memory().String(), group{container: c}.limit(efaResource), pod.NodeSelector, len(head.NodeSelector),
 	}
 	want := []any{
 		"on", "123", "public.ecr.aws/deep-learning-containers/ray@" + digest, "trainer", "hf", "fsx",
 		"gpus", "1Ti", int64(4),
-		map[string]string{"pool": "p5", "spot": "no"},
-		0,
+		map[string]string{"pool": "p5", "spot": "no", "kubernetes.io/arch": "amd64"},
+		1,
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
@@ -177,7 +179,7 @@ func TestRenderCPUWorkloadRequestsNoDevices(t *testing.T) {
 	w.GPU = false
 	_, job := mustRender(t, w, Options{})
 	pod := job.Spec.RayClusterSpec.WorkerGroupSpecs[0].Template.Spec
-	if limits := pod.Containers[0].Resources.Limits; len(limits) != 2 || pod.NodeSelector != nil {
+	if limits := pod.Containers[0].Resources.Limits; len(limits) != 2 || len(pod.NodeSelector) != 1 { // the architecture
 		t.Errorf("limits %v, node selector %v", limits, pod.NodeSelector)
 	}
 }

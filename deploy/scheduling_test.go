@@ -97,3 +97,31 @@ func TestRenderRequestsDisk(t *testing.T) {
 		}
 	}
 }
+
+func TestAllPodsSelectAMD64(t *testing.T) {
+	const arm = corev1.LabelArchStable + "=arm64"
+	for _, c := range []struct {
+		options Options
+		gpu     bool
+		want    string
+	}{
+		{Options{}, true, "amd64"},
+		{Options{}, false, "amd64"},
+		{Options{HeadNodeSelector: anyNode, WorkerNodeSelector: "pool=gpus"}, true, "amd64"},
+		{Options{HeadNodeSelector: arm, WorkerNodeSelector: arm, Image: "own:1.0.0", BinaryPath: "/gofsdp"}, false, "arm64"},
+	} {
+		w := testWorkload(c.options)
+		w.GPU = c.gpu
+		_, job := mustRender(t, w, c.options)
+		cluster := job.Spec.RayClusterSpec
+		for _, pod := range []corev1.PodSpec{cluster.HeadGroupSpec.Template.Spec, cluster.WorkerGroupSpecs[0].Template.Spec} {
+			if got := pod.NodeSelector[corev1.LabelArchStable]; got != c.want {
+				t.Errorf("%+v: %s selects %q, want %s", c.options, pod.Containers[0].Name, got, c.want)
+			}
+		}
+	}
+	o := Options{HeadNodeSelector: arm}
+	if _, err := Render(testWorkload(o), o); err == nil || !strings.Contains(err.Error(), "the head selects arm64 nodes") {
+		t.Errorf("got %v for the default image on arm64", err)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/losswatch"
 	"github.com/gofsdp/gofsdp/internal/run/modelcard"
+	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -149,6 +151,9 @@ func (r *registeredRank) newPlace() train.Place {
 	}
 	if place.Apart != nil {
 		place.Apart.Ranks = hostRanks
+		if cache := provenance.CacheMemory(os.Getenv); cache < place.Apart.Host { // the plan must leave room for the downloads
+			place.Apart.Host -= cache
+		}
 	}
 	return place
 }
@@ -172,7 +177,8 @@ func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, place
 	if run, err = train.Check(ctx, work, place, r.backend.Device.Info(), logf); err != nil {
 		return run, in, err
 	}
-	for _, warning := range []string{autoplan.UnusedWarning(run.Plan), autoplan.GatherWarning(*r.cfg, run.Plan)} {
+	need, limit := r.hostNeed(run.Plan, place)
+	for _, warning := range []string{autoplan.UnusedWarning(run.Plan), autoplan.GatherWarning(*r.cfg, run.Plan), rayMemoryWarning(os.Getenv, need, limit)} {
 		if warning != "" && logf != nil {
 			logf("warning: %s", warning)
 		}

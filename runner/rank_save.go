@@ -42,12 +42,8 @@ func (r *preparedRank) newSaver() *saver {
 
 // stagingFits reports whether the host has memory for the staging copy. Ranks need not agree on it.
 func (s *saver) stagingFits() bool {
-	used, limit := s.run.Plan.Bytes()+s.choice.HostOverhead(s.cfg.Scaling), s.backend.Device.Info().Memory
-	if gpu := s.place.Apart; gpu != nil {
-		_, used = gpu.Needs(s.run.Plan)
-		limit = gpu.Host
-	}
-	return trainstate.StagingFits((used+s.stagingBytes())*int64(s.place.HostRanks), limit)
+	used, limit := s.hostNeed(s.run.Plan, s.place)
+	return trainstate.StagingFits(used+s.stagingBytes()*int64(s.place.HostRanks), limit)
 }
 
 // stagingBytes returns the size of this rank's staging copy. A pipeline's stages have unequal ones.

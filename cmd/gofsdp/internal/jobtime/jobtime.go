@@ -42,6 +42,7 @@ type Job struct {
 
 	Source      Storage // of the weights
 	WeightBytes int64   // 0 if they are random
+	InMemory    bool    // they are downloaded into RAM
 
 	Results                                 Storage
 	CheckpointBytes, ExportBytes, PeakBytes int64
@@ -109,7 +110,9 @@ func (e *estimator) download() {
 	} else {
 		rate, from = hub.Connections*e.out.rate(hubRate), fmt.Sprintf("the Hub over %d connections", hub.Connections)
 	}
-	if disk := e.out.rate(diskRate); disk < rate {
+	if e.InMemory {
+		from += ", into RAM"
+	} else if disk := e.out.rate(diskRate); disk < rate {
 		rate, from = disk, from+", limited by the disk"
 	}
 	e.add(progress.Download, float64(e.WeightBytes)/rate, "%s per node from %s", text.Bytes(e.WeightBytes), from)

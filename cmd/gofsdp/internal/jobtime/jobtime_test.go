@@ -50,6 +50,7 @@ func TestPhaseTimes(t *testing.T) {
 		want           times
 	}{
 		{"head", "", nil, times{ColdStart: 480, progress.Download: 100, progress.Training: 100, progress.Checkpoints: 30, progress.Export: 10, Upload: 0, Fetch: 52}},
+		{"download into RAM", "", func(j *Job) { j.InMemory = true }, times{progress.Download: 27}},
 		{"no final checkpoint on the head", auto, nil, times{progress.Checkpoints: 0}},
 		{"claim", auto, func(j *Job) { j.Results = Claim }, times{progress.Checkpoints: 30, Fetch: 52}},
 		{"S3", auto, func(j *Job) { j.Results = S3 }, times{progress.Checkpoints: 2, Upload: 10, Fetch: 52}},

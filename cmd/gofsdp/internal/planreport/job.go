@@ -107,7 +107,18 @@ func (r *Report) job() jobtime.Job {
 	if r.cfg.Train.Weights != "fresh" && (src.HasWeights || j.Source != jobtime.Disk) {
 		j.WeightBytes = weightBytes(src)
 	}
+	j.InMemory = j.Source == jobtime.Hub && r.downloadsIntoMemory()
 	return j
+}
+
+// downloadsIntoMemory reports whether the run is a RayJob whose workers have their Hub cache in RAM.
+func (r *Report) downloadsIntoMemory() bool {
+	if r.cluster == nil || r.device.GPUs == nil {
+		return false
+	}
+	checkpoint, _, _ := workload.ResultSizes(*r.cfg, r.plan, r.source)
+	ranks := r.hostBudget().need + int64(r.ranksPerNode())*autoplan.OffloadReserve(*r.cfg, r.plan)
+	return workload.CachesInMemory(r.cfg, *r.cluster, ranks, checkpoint)
 }
 
 func weightBytes(src model.Source) int64 {

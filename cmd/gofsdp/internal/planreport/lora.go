@@ -89,7 +89,7 @@ func (r *Report) tryAlternative(other Report, name string, set []string) bool {
 
 func (r *Report) trainable() int64 { return adapter.TrainableParams(r.plan.Adapter, r.plan.Model) }
 
-// noteDownload states the disk space that the weights take on each node.
+// noteDownload states the space that the weights take on each node.
 func (r *Report) noteDownload(src model.Source) {
 	r.download = weightBytes(src)
 	size := text.Bytes(r.download)
@@ -98,7 +98,11 @@ func (r *Report) noteDownload(src model.Source) {
 	}
 	switch {
 	case r.cfg.Train.Weights != "fresh" && (src.Revision != "" || store.IsURI(r.name) || store.IsURI(src.Name)):
-		r.notes = append(r.notes, fmt.Sprintf("Disk: each node downloads %s of weights.", size))
+		place := "Disk"
+		if r.downloadsIntoMemory() {
+			place = "RAM"
+		}
+		r.notes = append(r.notes, fmt.Sprintf("%s: each node downloads %s of weights.", place, size))
 		return
 	case src.Dir == "" && r.cfg.Train.LoRA.Rank > 0:
 		r.notes = append(r.notes, fmt.Sprintf("Disk: for a pretrained model of this shape, each node downloads %s of weights.", size))

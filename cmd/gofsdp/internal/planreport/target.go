@@ -40,6 +40,8 @@ func (r *Report) setTarget(profile *hardware.Profile, memory int64) (err error) 
 		// This machine's RAM is a limit only if its GPUs are the ones being planned for.
 		if profile == nil && memory == 0 && first.limit > 0 {
 			host = budget{limit: limits.Host, source: backend.ThisHost}
+		} else if profile != nil {
+			host = budget{limit: profile.HostMemory, source: profile.Name}
 		}
 		r.budgets = append(r.budgets, host)
 	}

@@ -35,7 +35,11 @@ func (r *Report) Write(out io.Writer, ops bool) error {
 }
 
 func (r *Report) writeVerdict(w io.Writer) {
-	switch first := r.budgets[0]; {
+	first, label, others := r.budgets[0], "Host", r.budgets[1:]
+	if host := *r.hostBudget(); host.exceeded() && !first.exceeded() { // the verdict names the cause
+		first, label, others = host, "GPU", r.budgets[:1]
+	}
+	switch {
 	case r.Err() != nil:
 		fmt.Fprintf(w, "Does not fit: %v\n", first)
 	case first.limit == 0:
@@ -43,8 +47,8 @@ func (r *Report) writeVerdict(w io.Writer) {
 	default:
 		fmt.Fprintf(w, "Fits: %v\n", first)
 	}
-	for _, b := range r.budgets[1:] {
-		fmt.Fprintf(w, "Host: %v\n", b)
+	for _, b := range others {
+		fmt.Fprintf(w, "%s: %v\n", label, b)
 	}
 	for _, a := range r.alternatives {
 		fmt.Fprintln(w, a)

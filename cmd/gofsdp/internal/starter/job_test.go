@@ -94,10 +94,10 @@ func TestPredictedGPUOverhead(t *testing.T) {
 		options              Options
 		weightGB, maxMinutes float64
 	}{
-		{"qwen2.5-1.5b", Options{}, 3, 3},
-		{"qwen3.5-9b", Options{LoRA: true}, 19, 8},
-		{"qwen3.5-27b", Options{Set: []string{"train.lora.base=nf4"}}, 56, 18},
-		{"qwen3.5-35b-a3b", Options{}, 72, 14},
+		{"qwen2.5-1.5b", Options{}, 3, 2},
+		{"qwen3.5-9b", Options{LoRA: true}, 19, 3},
+		{"qwen3.5-27b", Options{Set: []string{"train.lora.base=nf4"}}, 56, 6},
+		{"qwen3.5-35b-a3b", Options{}, 72, 5},
 	} {
 		c, printed := initFromHub(t, job.model, job.options)
 		e := estimate(t, c)
@@ -106,8 +106,8 @@ func TestPredictedGPUOverhead(t *testing.T) {
 		if !e.Complete || minutes > job.maxMinutes {
 			t.Errorf("%s: want at most %v minutes", job.model, job.maxMinutes)
 		}
-		if gb := e.Phase(progress.Download) * (125 << 20) / 1e9; math.Round(gb) != job.weightGB {
-			t.Errorf("%s: the download has time for %.1f GB on a gp3 disk, want %v", job.model, gb, job.weightGB)
+		if gb := e.Phase(progress.Download) * 8 * 60e6 / 1e9; math.Round(gb) != job.weightGB {
+			t.Errorf("%s: the download has time for %.1f GB at the Hub's rate, want %v", job.model, gb, job.weightGB)
 		}
 		if strings.Contains(printed, mergeCommand) != (job.weightGB > 3) || strings.Contains(printed, "head's disk") || strings.Contains(printed, "predicted") {
 			t.Errorf("%s: init printed %s", job.model, printed)

@@ -77,6 +77,8 @@ type inputSize struct {
 	files      int64    // downloads and unpacked inputs, whose sizes are known
 	estimated  int64    // token caches, and the allowance for data of unknown size
 	unmeasured []string // remote datasets of unknown size
+
+	hubWeights, hubData int64 // the parts of files that are in the Hub cache
 }
 
 // CachesOnVolume reports whether the pods' Hub cache and data cache are on the volume claim.
@@ -114,7 +116,9 @@ func measureInputs(cfg *config.Config, o deploy.Options, onS3 []fetch.Download) 
 		for name, bytes := range d.Files {
 			id := [2]string{d.Repo, name}
 			if isLocal(d.Path) && !counted[id] && (d.Key != "model" || cfg.Train.Weights != "fresh") {
-				size.files += bytes
+				if size.files += bytes; dataset.IsURI(d.Path) {
+					size.hubData += bytes
+				}
 			}
 			if d.Key != "model" {
 				tokens[d.Key] += tokenBytes(name, bytes)
@@ -123,7 +127,10 @@ func measureInputs(cfg *config.Config, o deploy.Options, onS3 []fetch.Download) 
 		}
 	}
 	if name := cmp.Or(inputs.BaseOf(cfg), cfg.Model); isLocal(name) && !measured[name] {
-		size.files += weightBytes(cfg)
+		bytes := weightBytes(cfg)
+		if size.files += bytes; !store.IsURI(name) {
+			size.hubWeights = bytes
+		}
 	}
 	for key, bytes := range tokens {
 		training := key == "data.path" || strings.HasPrefix(key, "data.sources.")

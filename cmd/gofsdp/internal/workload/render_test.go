@@ -143,6 +143,9 @@ func TestRenderSizesDisks(t *testing.T) {
 		{"model=Qwen/Qwen2.5-72B train.lora.rank=16 train.lora.base=nf4", deploy.Options{}, "10Gi", "137Gi"}, // without the merged model
 		{"model=adapter train.export=bf16", deploy.Options{}, "17Gi", "16Gi"},
 	} {
+		if c.options.Env == nil { // keeps the downloads out of RAM
+			c.options.Env = []string{"HF_HOME=/tmp/hf"}
+		}
 		m, err := render("model: Qwen/Qwen2.5-1.5B\ndata: {path: [rows.jsonl]}", c.options, strings.Fields(c.settings)...)
 		var got []string
 		for line := range strings.Lines(string(m.YAML)) {

@@ -53,6 +53,7 @@ func Render(cfg *config.Config, b *config.Binding, o deploy.Options, onS3 ...fet
 	setDefault(b, "run.failure.max_failures", defaultMaxFailures)
 	setDefault(b, startWithinKey, defaultStartWithin)
 	size := measureInputs(cfg, o, onS3)
+	placeHubCache(cfg, o, &w, &size)
 	w.Config, w.InputBytes = marshal(b), size.files+size.estimated
 	warnings, inputErr := checkInputs(cfg, o)
 	diskWarnings, diskErr := checkDisks(cfg, w, o, size)
