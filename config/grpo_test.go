@@ -43,6 +43,7 @@ func TestGRPORejectsUnsupportedSettings(t *testing.T) {
 		{"grpo.max_completion_length", "512", "no room for a prompt"},
 		{"batch", "16", "set train.grpo.prompts_per_step"},
 		{"examples_per_step", "16", "set train.grpo.prompts_per_step"},
+		{"max_examples_per_step", "16", "set train.grpo.prompts_per_step"},
 		{"task.batch", "4", "set train.grpo.generation_batch"},
 		{"baseline", "beat", "does not apply"},
 		{"init_stop_tokens", "true", "does not apply"},

@@ -32,7 +32,7 @@ type Data struct {
 	MaxID int32
 	// Fingerprint names all that packs are a function of: texts, tokenizer,
 	// split, seed, sequence length and sharing. Two runs with the same one see the same
-	// packs.
+	// packs, before Dataset.LimitExamples.
 	Fingerprint string
 	Stats       Stats
 	// TokenizerDigest identifies the tokenizer, and TemplateDigest the chat and row

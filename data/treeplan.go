@@ -13,6 +13,15 @@ type treePlan struct {
 	slots   []int32 // indexes into members, pack after pack, in depth-first order
 	bounds  []int32 // pack k has slots[bounds[k]:bounds[k+1]]
 	filled  int64   // positions in all packs, without padding
+
+	shapes   []classShape  // by class
+	prefixes []prefixGroup // see grouping.groups
+}
+
+// classShape is what the examples of a class have in common.
+type classShape struct {
+	group int32
+	rows  int32 // including the prefix
 }
 
 // subtree is a list of members, linked by treePlanner.next.
@@ -42,6 +51,7 @@ func planTrees(d *Dataset, g grouping) treePlan {
 	byRows := countingSort(identity(n), func(i int32) int32 { return g.rows[i] })
 	p.examples = countingSort(byRows, func(i int32) int32 { return g.group[i] })
 	p.shared, p.next, p.classes = make([]int32, n), byRows, []int32{0}
+	p.prefixes = g.groups
 	p.packGroup()
 
 	p.slots, p.bounds = make([]int32, 0, n), []int32{0}
@@ -98,7 +108,7 @@ func (p *treePlanner) addExamples(id int32) {
 		rows := p.rows[p.examples[m]]
 		p.pending = append(p.pending, subtree{m, m, rows - p.groups[id].depth})
 		if m+1 == end || p.rows[p.examples[m+1]] != rows {
-			p.classes = append(p.classes, m+1)
+			p.classes, p.shapes = append(p.classes, m+1), append(p.shapes, classShape{id, rows})
 		}
 	}
 	p.placed = end

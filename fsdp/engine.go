@@ -12,7 +12,7 @@ import (
 
 // Engine executes a Plan on a device. Of the device's memory it reads and writes
 // that of kind Pinned alone. It takes all its memory when made: MicroBatch, Agree,
-// Update, Evaluate and Extend allocate nothing, except to skip padding (Options.VariableBatch).
+// Update, Evaluate and Extend allocate nothing, except to skip padding (Options.SkipPadding).
 // One goroutine at a time may use it, and each method returns when its work is done.
 type Engine struct {
 	Plan   *Plan
@@ -383,6 +383,7 @@ func (e *Engine) Evaluate(b Batch) error {
 	if err := e.feed(b, 0); err != nil {
 		return err
 	}
+	e.skipPadding(&e.Plan.Evaluation, e.usedRows(b))
 	return e.runBatch(&e.Plan.Evaluation)
 }
 

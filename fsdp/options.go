@@ -111,9 +111,11 @@ type Options struct {
 	// micro-batch to the update, the engine may then run nothing else.
 	MicroBatches int
 	// VariableBatch is for steps whose size is not known in advance. MicroBatches is then only an upper
-	// bound, also with Overlap, but all ranks must run equally many. On CPUs, unless the strategy is
-	// Pipeline, the blocks skip the padding at the end of a micro-batch.
+	// bound, also with Overlap, but all ranks must run equally many. It implies SkipPadding.
 	VariableBatch bool
+	// SkipPadding makes the blocks skip the padding at the end of a micro-batch. It has no effect on
+	// GPUs, or if the strategy is Pipeline.
+	SkipPadding bool
 	// LateReduce adds up whole gradients over the micro-batches of a step and
 	// reduces them once at its end: fewer collectives, more memory.
 	LateReduce bool

@@ -1,6 +1,6 @@
 package fsdp
 
-// With Options.VariableBatch, a micro-batch may be mostly padding, so the blocks run only on the rows
+// With Options.SkipPadding, a micro-batch may be mostly padding, so the blocks run only on the rows
 // before its trailing padding. Their activations are undefined beyond those rows. The gradient of the
 // residual stream is zero there, as the embedding needs, because the last block scatters it into all
 // rows and the others update it in place.
@@ -10,7 +10,7 @@ package fsdp
 
 // inBlock marks the steps that emit emits as able to skip padding.
 func (b *builder) inBlock(emit func()) {
-	b.padded = b.plan.VariableBatch
+	b.padded = b.plan.SkipPadding || b.plan.VariableBatch
 	emit()
 	b.padded = false
 }
@@ -44,6 +44,9 @@ func (e *Engine) usedRows(b Batch) int {
 // binding all blocks for every length would take more memory than a small model's activations. Scratch
 // operands keep their full size.
 func (e *Engine) skipPadding(prog *Program, n int) {
+	if e.bound[prog] == nil {
+		return
+	}
 	p, ops := e.Plan, e.bound[prog].ops
 	for i := range ops {
 		if o := &ops[i]; o.onAllRows != nil {

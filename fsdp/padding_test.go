@@ -27,6 +27,7 @@ func paddedBatch(o Options, rows int) Batch {
 func TestSkippingPaddingChangesNoResult(t *testing.T) {
 	for i, c := range slices.Repeat([]model.Config{twoBlocks(true), hybrid("AD", false), mixture(false), mixture(true)}, 3) {
 		o := toTrain(Options{Model: c, Seqs: 3, SeqLen: 20, Recompute: recomputations[i%3], KeepAttention: i % 2, OffloadActivations: i%5 == 0})
+		o.Eval = true
 		if i >= 4 {
 			o.Adapter = everyFeature(c, i >= 8)
 		}
@@ -36,7 +37,7 @@ func TestSkippingPaddingChangesNoResult(t *testing.T) {
 		t.Run(fmt.Sprint(i, c.Family), func(t *testing.T) {
 			var results [2][]stepResult
 			for k := range results {
-				o.VariableBatch = k == 1
+				o.SkipPadding = k == 1
 				world(t, o, nil, func(e *Engine) error {
 					err := load(e, initialWeights(o))
 					for _, rows := range []int{13, 0, 60, 21, 3} {
@@ -44,6 +45,9 @@ func TestSkippingPaddingChangesNoResult(t *testing.T) {
 						grads := map[string][]float32{}
 						err = errors.Join(err, e.MicroBatch(paddedBatch(o, rows), 1, true), readGradients(e, grads))
 						results[k] = append(results[k], stepResult{losses: slices.Clone(e.Losses()), grads: grads})
+						poisonScratch(e)
+						err = errors.Join(err, e.Evaluate(paddedBatch(o, rows)))
+						results[k] = append(results[k], stepResult{losses: slices.Clone(e.Losses())})
 					}
 					return err
 				})

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -168,5 +169,23 @@ func TestHybridDPOClusterRecoversFromKill(t *testing.T) {
 	t.Logf("attempt %d started after step %d", len(a), a[len(a)-1].ResumedStep) // the result must not depend on when the kill lands
 	if weightsOf(t, got) != weightsOf(t, want) || metricsOf(t, got) != metricsOf(t, want) {
 		t.Errorf("the recovered run differs; attempts: %+v", a)
+	}
+}
+
+// One rank joins the partly empty sequences of a step, and four ranks have one each.
+func TestDPOWithMaxExamplesPerStepMatchesOnAnyRanks(t *testing.T) {
+	testtier.Medium(t)
+	inputs := newInputs(t)
+	base := append(dpoSettings(t), "data.sequence_length=128", "data.share_prefixes=true", "train.batch=4", "train.max_examples_per_step=8", "train.steps=3")
+	var want float64
+	for _, ranks := range []int{4, 1, 3} {
+		f := mustTrain(t, testConfig(t, inputs, append(base, fmt.Sprint("scaling.num_workers=", ranks))...)).Record.Figures
+		loss, _ := f.Loss.Get()
+		if ranks == 4 {
+			want = loss
+		}
+		if pairs, _ := f.Examples.Get(); pairs > 24 || pairs < 22 || loss == 0 || math.Abs(loss-want) > 1e-4*want {
+			t.Errorf("%d ranks train %d pairs to a loss of %v, want up to 24 and %v", ranks, pairs, loss, want)
+		}
 	}
 }

@@ -32,6 +32,9 @@ func (r *registeredRank) deriveSettings(ctx context.Context, work *train.Work, m
 	if derived.Choice.Values != nil {
 		r.printf("examples_per_step chose %v\n", derived.Choice)
 	}
+	if note := derived.Choice.Note; note != "" {
+		r.printf("note: %s\n", note)
+	}
 	if !derived.Values.IsZero() { // also after an error, for the record of the failed run
 		err = cmp.Or(err, r.send(event{Derived: derived.Values}))
 	}
@@ -40,7 +43,7 @@ func (r *registeredRank) deriveSettings(ctx context.Context, work *train.Work, m
 	}
 	r.cfg = &derived.Config
 	work.Train, work.Data.SequenceLength = r.cfg.Train, r.cfg.Data.SequenceLength
-	if sizesSteps {
+	if sizesSteps || r.cfg.Train.MaxExamplesPerStep > 0 {
 		r.warnOfPaddedSteps()
 	}
 	return nil
@@ -59,7 +62,12 @@ func (r *registeredRank) chooseStepSize(ctx context.Context, cfg config.Config, 
 }
 
 func (r *rank) warnOfPaddedSteps() {
-	if batch, ranks := r.cfg.Train.Batch, r.start.World; batch%ranks != 0 {
+	if warning := stepsize.EmptySequencesWarning(*r.cfg); warning != "" {
+		r.printf("warning: %s\n", warning)
+	} else if batch, ranks := r.cfg.Train.Batch, r.start.World; batch%ranks != 0 && r.cfg.Train.ExamplesPerStep == 0 {
+		r.printf("warning: a batch of %s does not divide among %d ranks, so each step is padded with empty ones; a multiple of %[2]d in train.batch uses all ranks fully\n",
+			text.Count(batch, "sequence"), ranks)
+	} else if batch%ranks != 0 {
 		r.printf("warning: a batch of %s does not divide among %d ranks, so each step is padded with empty ones; a new run without train.batch uses all ranks fully\n",
 			text.Count(batch, "sequence"), ranks)
 	} else if micro := r.cfg.Train.MicroBatch; micro > 0 && batch/ranks%micro != 0 {

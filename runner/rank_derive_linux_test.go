@@ -114,7 +114,7 @@ func TestResumeWithOtherStepSize(t *testing.T) {
 	first, _, err := run()
 	must(t, err)
 	resume := "run.checkpoint.resume_from=" + filepath.Join(first.Dir, "checkpoint_000002")
-	for _, change := range []string{"train.examples_per_step=3", "train.lr=3e-4", "data.sequence_length=100"} {
+	for _, change := range []string{"train.examples_per_step=3", "train.max_examples_per_step=3", "train.lr=3e-4", "data.sequence_length=100"} {
 		key, _, _ := strings.Cut(change, "=")
 		_, _, err := run(resume, change)
 		wantError(t, err, exit.Usage, "^"+key+": .* differs from")
@@ -129,7 +129,8 @@ func TestResumeWithOtherStepSize(t *testing.T) {
 func TestExamplesPerStepRejectsBadSettings(t *testing.T) {
 	run := exampleRuns(t)
 	for settings, want := range map[string]string{
-		"data.path=src":                             "^train.examples_per_step: the data has no chats",
+		"data.path=src": "^train.examples_per_step: the data has no chats",
+		"data.path=src train.examples_per_step=0 train.max_examples_per_step=4": "^train.max_examples_per_step: the data is plain text",
 		"data.path=missing.jsonl":                   "^data.path: ",
 		"train.min_lr=0.5":                          "^train.min_lr: 0.5 is above",
 		"train.export_best=true train.eval_every=0": "^train.export_best: has no effect",
@@ -137,4 +138,43 @@ func TestExamplesPerStepRejectsBadSettings(t *testing.T) {
 		_, _, err := run(strings.Fields(settings)...)
 		wantError(t, err, exit.Usage, want)
 	}
+}
+
+func TestMaxExamplesPerStepBoundsStepsAndResumes(t *testing.T) {
+	testtier.Medium(t)
+	run := exampleRuns(t)
+	for _, c := range []struct {
+		first, second []string
+		steps         int64
+		printed       string
+	}{
+		{[]string{"scaling.num_workers=3"}, []string{"scaling.num_workers=3"}, 6, "chose batch=3 sequence_length=128 "},
+		{[]string{"scaling.num_workers=2"}, []string{"scaling.num_workers=1"}, 6, "chose batch=2 sequence_length=128 "},
+		{[]string{"train.batch=8"}, []string{"train.batch=8", "scaling.num_workers=2"}, 6, "warning: .* only 6 of the batch's 8 sequences"},
+		{[]string{"train.batch=5", "train.examples_per_step=0", "data.share_prefixes=false"}, nil, 8, " of 5 × 128 tokens"}, // the last step has one
+	} {
+		bounded := []string{"train.max_examples_per_step=6", "data.sequence_length=128"}
+		first, out, err := run(slices.Concat(bounded, c.first)...)
+		must(t, err)
+		wantMatch(t, out, c.printed)
+		figures := first.Record.Figures
+		if tokens, _ := figures.Tokens.Get(); figures.Steps != record.Known(c.steps) || tokens > 36*32 {
+			t.Errorf("%v: got %v steps and %d tokens, want %d steps and no padding counted", c.first, figures.Steps, tokens, c.steps)
+		}
+		sameRanks := c.second == nil || slices.Equal(c.first, c.second)
+		resumed, _, err := run(slices.Concat(bounded, c.first, c.second, []string{"run.checkpoint.resume_from=" + filepath.Join(first.Dir, "checkpoint_000002")})...)
+		must(t, err)
+		if sameRanks && weightsOf(t, resumed) != weightsOf(t, first) {
+			t.Errorf("%v: a resume on the same ranks gives other weights", c.first)
+		}
+		if want, got := finalLoss(t, first), finalLoss(t, resumed); math.Abs(got-want) > 1e-5*want {
+			t.Errorf("%+v: the resume has changed the last loss from %v to %v", c, want, got)
+		}
+	}
+}
+
+func TestRunExplainsOversizedSteps(t *testing.T) {
+	_, out, err := exampleRuns(t)("data.sequence_length=128", "train.examples_per_step=2")
+	must(t, err)
+	wantMatch(t, out, `note: on 1 rank, a step has about \d+ examples instead of 2.* set train.max_examples_per_step to 2`)
 }

@@ -110,7 +110,7 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 		{append(text, "train.lora.rank=2"), []string{"train.lora.alpha=1", "train.lora.base=nf4"}},
 		{pairs, []string{
 			"data.loss=all", "data.template.prompt=? {{ prompt }}", "data.template.completion={{ completion }}!", "data.template.chat=true", "data.share_prefixes=true",
-			"data.system=Be brief.", "data.chat_rendering=whole", "train.examples_per_step=4",
+			"data.system=Be brief.", "data.chat_rendering=whole", "train.examples_per_step=4", "train.max_examples_per_step=4",
 		}},
 		{append(pairs, "data.share_prefixes=true"), []string{"data.share_prefixes=false"}},
 	} {

@@ -86,19 +86,21 @@ func countTargets(set *data.Dataset, packs []data.PackRef) (targets, examples in
 // StepsOver returns the number of steps of a run with these settings over set.
 //
 // Sequences of the last epoch that do not fill a step are left out. With shared
-// prefixes they could hold hundreds of examples, so they get a padded last step.
+// prefixes they could hold hundreds of examples, so they get a padded last step, as they
+// do with MaxExamplesPerStep.
 func (s Settings) StepsOver(set *data.Dataset) int {
-	switch {
+	switch batch := s.stepSequences(); {
 	case s.Steps > 0:
 		return s.Steps
-	case set.SharesPrefixes():
-		return (s.Epochs*set.Packs() + s.Batch - 1) / s.Batch
+	case s.padsLastStep(set):
+		return (s.Epochs*set.Packs() + batch - 1) / batch
 	}
 	return max(s.Epochs*set.Packs()/s.Batch, 1)
 }
 
 // datasetSize is the size of a run over a stored dataset.
 func datasetSize(s Settings, d *data.Data) runSize {
+	s.Batch = s.stepSequences()
 	return runSize{
 		steps: s.StepsOver(d.Train), epochsPerStep: float64(s.Batch) / float64(d.Train.Packs()), heldOut: d.HeldOut.Packs(),
 		batch: fmt.Sprint(s.Batch, " sequences"), shape: fmt.Sprintf("%d × %d tokens", s.Batch, d.Train.Length()),
@@ -121,6 +123,7 @@ const minFineTuneSteps, smallStep = 20, 64
 func adviseEpochs(maxEpochs int) func(Work, *data.Data, *fsdp.Plan, bool, func(string, ...any)) {
 	return func(w Work, d *data.Data, p *fsdp.Plan, pretrained bool, log func(string, ...any)) {
 		set := d.Train
+		w.Train.Batch = w.Train.stepSequences()
 		if set.SharesPrefixes() && w.Data.SharePrefixes {
 			log("data: shared prefixes save %.1f%% of the tokens; a step has about %.0f examples",
 				100*float64(set.SavedTokens())/float64(set.Tokens()), float64(w.Train.Batch)*float64(set.Documents())/float64(set.Packs()))
@@ -146,8 +149,13 @@ func (s Settings) warnOfFewSteps(set *data.Dataset, ranks, maxEpochs int, log fu
 	if epochs := (enough*s.Batch + set.Packs() - 1) / set.Packs(); epochs <= maxEpochs {
 		fix = fmt.Sprintf("set train.epochs to %d for at least %d steps", epochs, enough)
 	}
-	if examples := s.Batch * set.Documents() / set.Packs(); s.ExamplesPerStep > 1 && 4*examples <= 5*s.ExamplesPerStep {
+	examples := s.Batch * set.Documents() / set.Packs()
+	if s.MaxExamplesPerStep > 1 {
+		fix = "lower train.max_examples_per_step, or " + fix
+	} else if s.ExamplesPerStep > 1 && 4*examples <= 5*s.ExamplesPerStep {
 		fix = "lower train.examples_per_step, or " + fix
+	} else if set.HasExamples() && examples >= 2*s.Batch && s.Batch == ranks && ranks > 1 {
+		fix = fmt.Sprintf("a step has about %d examples, so set train.max_examples_per_step to %d, or %s", examples, s.Batch, fix)
 	} else if s.ExamplesPerStep > 0 && s.Batch > 1 && s.Batch == ranks {
 		fix = "use fewer ranks, or " + fix
 	} else if s.ExamplesPerStep > 0 && s.MicroBatch > 1 && s.Batch == s.MicroBatch*ranks {

@@ -24,13 +24,15 @@ type batchSource interface {
 // stepSize is the number of micro-batches of each rank, and of loss terms on all ranks.
 type stepSize struct{ microBatches, terms int }
 
-// datasetSource is the batchSource of a stored dataset. It allocates only where an epoch begins.
+// datasetSource is the batchSource of a stored dataset. Without MaxExamplesPerStep, it allocates only where
+// an epoch begins.
 type datasetSource struct {
 	packLoss
 	job          *Job
 	sampler      *data.Sampler
 	buffer       batch
 	microBatches int
+	compactor    *compactor // nil without MaxExamplesPerStep
 
 	tokenFLOPs, targetFLOPs float64 // the coefficients of Plan.ModelFLOPs, which allocates
 
@@ -48,13 +50,16 @@ func newDatasetSource(j *Job, loss packLoss) (d *datasetSource, err error) {
 		packLoss: loss, job: j, microBatches: sequences / p.Seqs / ranks,
 		tokenFLOPs: p.ModelFLOPs(1, 0), targetFLOPs: p.ModelFLOPs(0, 1),
 	}
-	if d.sampler, err = data.NewSampler(j.Train, j.Settings.Batch); err != nil {
+	if d.sampler, err = data.NewSampler(j.Train, j.Settings.stepSequences()); err != nil {
 		return nil, err
 	}
 	if w, ok := loss.(interface {
 		weigh(losses, weights []float32)
 	}); ok {
 		j.Engine.SetRowWeights(w.weigh)
+	}
+	if j.Settings.MaxExamplesPerStep > 0 {
+		d.compactor = newCompactor(j.Train, p)
 	}
 	d.buffer, err = newBatchOf(j.Train, p)
 	return d, err
@@ -63,23 +68,29 @@ func newDatasetSource(j *Job, loss packLoss) (d *datasetSource, err error) {
 func (d *datasetSource) prepare(_ context.Context, step int) (stepSize, error) {
 	s, set := &d.job.Settings, d.job.Train
 	d.packs = d.sampler.Step(step)
-	if s.Steps == 0 && set.SharesPrefixes() { // the last step is padded; see StepsOver
-		d.packs = d.packs[:min(len(d.packs), s.Epochs*set.Packs()-step*s.Batch)]
+	if s.Steps == 0 && s.padsLastStep(set) {
+		d.packs = d.packs[:min(len(d.packs), s.Epochs*set.Packs()-step*s.stepSequences())]
 	}
 	d.targets, d.examples = countTargets(set, d.packs)
 	terms := d.terms(d.targets, d.examples)
 	d.begin(d.packs, terms)
+	if d.compactor != nil {
+		return stepSize{d.compactor.arrange(d.packs, d.microBatches), terms}, nil
+	}
 	return stepSize{d.microBatches, terms}, nil
 }
 
 func (d *datasetSource) microBatch(m int) fsdp.Batch {
+	if d.compactor != nil {
+		return d.compactor.read(d.buffer, m, d.packLoss)
+	}
 	packs := share(d.job.Engine.Plan, d.packs, m)
 	d.batch(packs)
 	return d.buffer.read(d.job.Train, packs)
 }
 
 func (d *datasetSource) describe(r StepReport) StepReport {
-	r.Tokens, r.Targets, r.Examples = int64(d.job.Settings.Batch*d.job.Train.Length()), d.targets, d.examples
+	r.Tokens, r.Targets, r.Examples = d.job.Settings.stepTokens(d.job.Train, d.packs), d.targets, d.examples
 	r.FLOPs = d.tokenFLOPs*float64(r.Tokens) + d.targetFLOPs*float64(r.Targets)
 	return d.packLoss.describe(r)
 }

@@ -18,6 +18,8 @@ type packLoss interface {
 	begin(packs []data.PackRef, terms int)
 	// batch starts a micro-batch. Its first sequences are packs, and the rest are padding.
 	batch(packs []data.PackRef)
+	// place adds a pack to the micro-batch, from that row on.
+	place(pack data.PackRef, row int)
 	optstep.Loss
 	// describe returns r with the loss's own metrics of a completed step.
 	describe(r StepReport) StepReport

@@ -140,12 +140,16 @@ func (l *dpoLoss) begin(packs []data.PackRef, pairs int) {
 func (l *dpoLoss) batch(packs []data.PackRef) {
 	l.pairs = l.pairs[:0]
 	for seq, ref := range packs {
-		first, at := len(l.pairs), seq*l.set.Length()
-		l.pairs = l.set.AppendPairs(l.pairs, ref.Epoch, ref.Pack)
-		for i := first; i < len(l.pairs); i++ {
-			p := &l.pairs[i]
-			p.Start, p.Branch, p.End = at+p.Start, at+p.Branch, at+p.End
-		}
+		l.place(ref, seq*l.set.Length())
+	}
+}
+
+func (l *dpoLoss) place(ref data.PackRef, row int) {
+	first := len(l.pairs)
+	l.pairs = l.set.AppendPairs(l.pairs, ref.Epoch, ref.Pack)
+	for i := first; i < len(l.pairs); i++ {
+		p := &l.pairs[i]
+		p.Start, p.Branch, p.End = row+p.Start, row+p.Branch, row+p.End
 	}
 }
 

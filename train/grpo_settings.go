@@ -103,6 +103,7 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 	}
 	const notForGRPO = "does not apply to train.objective: grpo; remove it, and "
 	reject(isSet(s.Batch, 8), "batch", notForGRPO+"set train.grpo.prompts_per_step")
+	reject(s.MaxExamplesPerStep > 0, "max_examples_per_step", notForGRPO+"set train.grpo.prompts_per_step")
 	reject(s.ExamplesPerStep > 0, "examples_per_step", notForGRPO+"set train.grpo.prompts_per_step and train.lr")
 	reject(isSet(s.Task.Batch, 16), "task.batch", notForGRPO+"set train.grpo.generation_batch")
 	reject(s.Baseline == "beat", "baseline", notForGRPO+"use train.task.min_accuracy to fail a run that learns too little")

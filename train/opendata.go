@@ -16,10 +16,17 @@ import (
 // tok is the model's tokenizer. It and log may be nil. The caller closes the result.
 func (w Work) OpenData(ctx context.Context, cfg model.Config, tok *tokenizer.Tokenizer, log func(string, ...any)) (*data.Data, error) {
 	task := w.Train.Task
-	return data.Open(ctx, w.Train.withRowLayout(w.Data).ForRecurrentModel(cfg.Recurrent()), data.Options{
+	d, err := data.Open(ctx, w.Train.withRowLayout(w.Data).ForRecurrentModel(cfg.Recurrent()), data.Options{
 		Tokenizer: tok, Vocab: cfg.Vocab, Index: w.DataIndex, Log: log,
 		Task: data.TaskRows{Path: task.Path, Prompt: task.Prompt, Answer: task.Answer, HeldOut: task.HeldOut},
 	})
+	if err != nil {
+		return nil, err
+	}
+	if err := w.Train.limitSteps(d.Train); err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
+	return d, nil
 }
 
 // openHeldOut opens all of s.Path as one held-out set, packed for the model.

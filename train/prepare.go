@@ -32,6 +32,7 @@ func (s Settings) planOptions(cfg model.Config, seqLen, ranks int) fsdp.Options 
 		Model: cfg, Type: s.Type(), Train: true, Eval: true, Seqs: s.Micro(seqLen), SeqLen: seqLen, HeadRows: s.HeadRows,
 		Recompute: fsdp.Recompute(s.Recompute), Optimizer: s.Optimizer, Seed: uint64(s.Seed), Adapter: s.LoRA.spec(cfg),
 		Snapshot: s.ExportBest, RecomputeBlocks: s.RecomputeBlocks, KeepAttention: s.KeepAttentionBlocks, OffloadActivations: s.OffloadActivations,
+		SkipPadding: s.MaxExamplesPerStep > 0, VariableBatch: s.MaxExamplesPerStep > 0 && ranks == 1,
 	}
 	if s.Task.enabled() {
 		o.Decoding = s.Task.decoding(min(seqLen, cfg.MaxPositions))
@@ -106,7 +107,8 @@ func (s Settings) OptionsOver(ranks, rank int, sharding fsdp.Sharding, cfg model
 }
 
 // CheckBatch returns an error if the batch does not divide into whole micro-batches
-// for this many ranks. With ExamplesPerStep, any batch is padded until it does, as are GRPO's steps.
+// for this many ranks. With ExamplesPerStep or MaxExamplesPerStep, any batch is padded until it does, as
+// are GRPO's steps.
 func (s Settings) CheckBatch(ranks int) error {
 	if s.Generates() || s.Infers() {
 		return nil
@@ -121,12 +123,12 @@ func (s Settings) CheckBatch(ranks int) error {
 	return nil
 }
 
-// paddedBatch returns Batch, which ExamplesPerStep rounds up to a multiple of unit with empty sequences.
+// paddedBatch returns the sequences that a step computes. With padsSteps, empty ones make them a multiple of unit.
 func (s Settings) paddedBatch(unit int) int {
-	if s.ExamplesPerStep == 0 {
+	if !s.padsSteps() {
 		return s.Batch
 	}
-	return (s.Batch + unit - 1) / unit * unit
+	return (s.stepSequences() + unit - 1) / unit * unit
 }
 
 // CheckRows returns an error where a micro-batch is beyond what any device

@@ -49,7 +49,7 @@ func (r *Run) ComputeReference(ctx context.Context, log func(string, ...any)) er
 	if r.reference == nil || r.reference.ready {
 		return nil
 	}
-	if err := r.reference.compute(ctx, r.Engine, r.Steps()*r.Work.Train.Batch, orDiscard(log)); err != nil || r.Resume == nil {
+	if err := r.reference.compute(ctx, r.Engine, r.Steps()*r.Work.Train.stepSequences(), orDiscard(log)); err != nil || r.Resume == nil {
 		return err
 	}
 	return r.replaceInitialWeights()

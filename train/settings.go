@@ -13,6 +13,8 @@ type Settings struct {
 
 	// ExamplesPerStep is resolved by runner.Train. In this package it only allows a Batch that needs padding.
 	ExamplesPerStep int `yaml:"examples_per_step" default:"0" min:"0" max:"65536" help:"Chats or prompt/completion pairs per optimizer step; 0 disables it. Unless batch is set, the run chooses it for its ranks, and raises data.sequence_length as memory permits. It also derives those of lr, warmup, eval_every and patience that are not set."`
+	// MaxExamplesPerStep is applied by Work.OpenData; see StepLimits.
+	MaxExamplesPerStep int `yaml:"max_examples_per_step" default:"0" min:"0" help:"Upper bound on the examples or preference pairs of an optimizer step; 0 disables it. Each sequence of the batch gets an equal share, and stays partly empty if it could hold more."`
 
 	Batch      int    `yaml:"batch" default:"8" min:"1" help:"Global batch size: sequences per optimizer step, summed over all ranks."`
 	MicroBatch int    `yaml:"micro_batch" default:"0" min:"0" help:"Sequences per forward pass on each rank; must divide batch. Gradient accumulation covers the rest. 0 picks the largest size within 2,048 tokens (with grpo, 1) or, with strategy: auto, the fastest that fits."`
@@ -80,7 +82,7 @@ func (s Settings) Check() []error {
 	}
 	errs = append(errs, s.checkBest()...)
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
-	if s.ExamplesPerStep == 0 && !s.Generates() && s.MicroBatch > 0 && s.Batch%s.MicroBatch != 0 {
+	if !s.padsSteps() && !s.Generates() && s.MicroBatch > 0 && s.Batch%s.MicroBatch != 0 {
 		bad("train.micro_batch: %d does not divide train.batch (%d)", s.MicroBatch, s.Batch)
 	}
 	if s.Steps > 0 && s.Warmup > s.Steps {

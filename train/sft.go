@@ -28,6 +28,7 @@ func newSupervised(set *data.Dataset) packLoss { return supervised{set: set} }
 func (supervised) terms(targets, _ int) int         { return targets }
 func (supervised) begin([]data.PackRef, int)        {}
 func (supervised) batch([]data.PackRef)             {}
+func (supervised) place(data.PackRef, int)          {}
 func (supervised) describe(r StepReport) StepReport { return r }
 
 func (s supervised) evaluation(sum float64, targets, packs int) Evaluation {

@@ -160,6 +160,16 @@ func (p Problem) Solve(saved *record.Auto) (_ *record.Auto, err error) {
 	return choice, nil
 }
 
+// Resumed returns p with the saved choice as its fixed settings if Solve would keep that, and otherwise p.
+func (p Problem) Resumed(saved *record.Auto) Problem {
+	if c, kept := p.keep(saved); kept {
+		if cfg, err := Apply(p.Config, Settings(c.Plan.Options, p.Free)); err == nil {
+			p.Config, p.Free = cfg, 0
+		}
+	}
+	return p
+}
+
 // keep evaluates a saved choice, and reports whether it still applies.
 func (p Problem) keep(saved *record.Auto) (c predict.Candidate, ok bool) {
 	if saved == nil {

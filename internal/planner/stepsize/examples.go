@@ -18,8 +18,11 @@ var ErrPlainText = errors.New(Key + ": the data has no chats or prompt/completio
 type Examples struct {
 	data     *data.Data
 	shortest packing
-	packings map[int]packing // by length
+	packings map[packingKey]packing
 }
+
+// packingKey is a sequence length, and the most examples in a sequence or 0.
+type packingKey struct{ length, limit int }
 
 // packing is a dataset in sequences of one length.
 type packing struct {
@@ -30,14 +33,14 @@ type packing struct {
 	padsLastStep                bool    // see train.Settings.StepsOver
 }
 
-// NewExamples measures d, which was opened with that sequence length and must stay open.
+// NewExamples measures d, which was opened with that sequence length and without MaxKey, and must stay open.
 func NewExamples(d *data.Data, length int) (*Examples, error) {
 	if !d.Train.HasExamples() {
 		return nil, ErrPlainText
 	}
 	e := &Examples{data: d}
 	e.shortest = e.measure(d)
-	e.packings = map[int]packing{length: e.shortest}
+	e.packings = map[packingKey]packing{{length, 0}: e.shortest}
 	return e, nil
 }
 
@@ -58,15 +61,23 @@ func (e *Examples) measure(d *data.Data) packing {
 }
 
 func (e *Examples) pack(ctx context.Context, length int) (packing, error) {
-	if p, ok := e.packings[length]; ok {
+	return e.packLimited(ctx, length, 0)
+}
+
+func (e *Examples) packLimited(ctx context.Context, length, limit int) (packing, error) {
+	key := packingKey{length, limit}
+	if p, ok := e.packings[key]; ok {
 		return p, nil
 	}
 	d, err := e.data.Repack(ctx, length)
 	if err != nil {
 		return packing{}, err
 	}
-	e.packings[length] = e.measure(d)
-	return e.packings[length], d.Close()
+	if limit > 0 {
+		d.Train.LimitExamples(limit)
+	}
+	e.packings[key] = e.measure(d)
+	return e.packings[key], d.Close()
 }
 
 // longest returns the packing beyond which longer sequences cost memory and save little.

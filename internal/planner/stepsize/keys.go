@@ -1,6 +1,7 @@
 package stepsize
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,9 +11,10 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 )
 
-// Key turns the choice on. BatchKey and LengthKey are chosen together.
+// Key turns the choice on. BatchKey and LengthKey are chosen together, within MaxKey.
 const (
 	Key       = "train.examples_per_step"
+	MaxKey    = "train.max_examples_per_step"
 	BatchKey  = "train.batch"
 	LengthKey = "data.sequence_length"
 
@@ -85,7 +87,8 @@ func (k Keys) Kept(cfg config.Config, saved map[string]string, mayChange func(ke
 	kept := k.Select(saved)
 	cfg = kept.Apply(cfg)
 	// The launcher rejects any of these changes that is not allowed.
-	resized := mayChange(BatchKey) || saved[Key] != strconv.Itoa(cfg.Train.ExamplesPerStep) || saved[LengthKey] != strconv.Itoa(cfg.Data.SequenceLength)
+	resized := mayChange(BatchKey) || saved[Key] != strconv.Itoa(cfg.Train.ExamplesPerStep) || saved[LengthKey] != strconv.Itoa(cfg.Data.SequenceLength) ||
+		cmp.Or(saved[MaxKey], "0") != strconv.Itoa(cfg.Train.MaxExamplesPerStep)
 	stale := Check(cfg) != nil
 	maps.DeleteFunc(kept, func(key, _ string) bool {
 		switch key {

@@ -38,6 +38,7 @@ type Choice struct {
 	Steps                    int
 	Examples                 float64 // in the mean step
 	TrainPacks, HeldOutPacks int
+	Note                     string // why the steps are far from the requested size, or ""
 }
 
 // String states the choice in a line.
@@ -67,6 +68,7 @@ func Read(ctx context.Context, p autoplan.Problem, omitted Keys, local config.Co
 	if tok == nil && local.Data.Tokenizer == data.TokenizerModel && !local.Data.Random() {
 		return Choice{}, ErrNoTokenizer
 	}
+	local.Train.MaxExamplesPerStep = 0 // its effect depends on the batch
 	d, err := train.Work{Data: local.Data, Train: local.Train}.OpenData(progress.WithLog(ctx, log), src.Config, tok, nil)
 	if err != nil {
 		return Choice{}, err
@@ -98,9 +100,13 @@ func (e *Examples) Choose(ctx context.Context, r Run) (Choice, error) {
 		return Choice{}, err
 	}
 	cfg := s.apply(r.Config)
+	sequences, limit := cfg.Train.StepLimits()
+	if s.packing, err = e.packLimited(ctx, s.length, limit); err != nil {
+		return Choice{}, err
+	}
 	t, steps := &cfg.Train, s.steps(cfg)
 	if r.Omitted.Has(rateKey) {
-		if t.LR, err = r.rate(steps, float64(s.batch)*s.targets); err != nil {
+		if t.LR, err = r.rate(steps, float64(sequences)*s.targets); err != nil {
 			return Choice{}, err
 		}
 	}
@@ -112,9 +118,10 @@ func (e *Examples) Choose(ctx context.Context, r Run) (Choice, error) {
 	}
 	// One example gives no standard error, so any noise would decide between the steps.
 	if r.Omitted.Has(patienceKey) && t.EvalEvery > 0 && e.data.HeldOut.Documents() > 1 {
-		t.Patience = Patience(steps, s.packs/s.batch, t.EvalEvery)
+		t.Patience = Patience(steps, s.packs/sequences, t.EvalEvery)
 	}
-	return Choice{r.Omitted.Select(ValuesOf(cfg)), steps, float64(s.batch) * s.examples, s.packs, s.heldOutPacks}, Check(cfg)
+	examples := float64(sequences) * s.examples
+	return Choice{r.Omitted.Select(ValuesOf(cfg)), steps, examples, s.packs, s.heldOutPacks, r.explain(s, examples)}, Check(cfg)
 }
 
 // Check makes the checks that train.Settings.Check defers until all keys have their values.
@@ -155,14 +162,16 @@ func (s shape) apply(cfg config.Config) config.Config {
 // steps is train.Settings.StepsOver for a dataset that is no longer open.
 func (s shape) steps(cfg config.Config) int {
 	packs := cfg.Train.Epochs * s.packs
-	if s.padsLastStep {
-		packs += s.batch - 1
+	sequences, limit := cfg.Train.StepLimits()
+	if s.padsLastStep || limit > 0 {
+		packs += sequences - 1
 	}
-	return cmp.Or(cfg.Train.Steps, max(packs/s.batch, 1))
+	return cmp.Or(cfg.Train.Steps, max(packs/sequences, 1))
 }
 
 // chooseShape returns the fewest sequences that hold a step's examples. If those do not fit in
 // memory, or only with recomputation or offloading, it doubles their number while that is faster.
+// The packing of the result is the one without MaxKey.
 func (e *Examples) chooseShape(ctx context.Context, r Run) (shape, error) {
 	t := r.Config.Train
 	if !r.Omitted.Has(LengthKey) {
@@ -173,17 +182,21 @@ func (e *Examples) chooseShape(ctx context.Context, r Run) (shape, error) {
 		return shape{}, err
 	}
 	wanted := min(float64(t.ExamplesPerStep), longest.examples*float64(longest.packs)) // at most an epoch
+	if t.MaxExamplesPerStep > 0 {
+		wanted = min(wanted, float64(t.MaxExamplesPerStep))
+	}
 	if !r.Omitted.Has(BatchKey) {
-		p, err := e.nearest(ctx, wanted/float64(t.Batch), longest)
+		p, err := e.nearest(ctx, r.perSequence(wanted, t.Batch), longest)
 		return shape{p, t.Batch}, err
 	}
 	unit := r.Config.Scaling.Workers * max(t.MicroBatch, 1)
 	maxBatch := unit * max(int(math.Round(wanted/e.shortest.examples/float64(unit))), 1)
 	batch := unit * int(math.Ceil((1-tolerance)*wanted/longest.examples/float64(unit)))
+	batch = r.batchWithinLimit(batch, unit, maxBatch, wanted, longest)
 	best, bestSeconds := shape{e.shortest, maxBatch}, math.Inf(1)
 	for last := false; !last; batch *= 2 {
 		s := shape{batch: min(batch, maxBatch)}
-		if s.packing, err = e.nearest(ctx, wanted/float64(s.batch), longest); err != nil {
+		if s.packing, err = e.nearest(ctx, r.perSequence(wanted, s.batch), longest); err != nil {
 			return s, err
 		}
 		if r.Memory.GPU == 0 && r.Memory.Host == 0 || math.IsInf(bestSeconds, 1) && (s == best || r.fitsEasily(s)) {

@@ -48,7 +48,8 @@ func (r *Report) stepTokens() float64 {
 	if g := r.problem.Rollout(); g.Prompts > 0 {
 		return float64(r.cfg.Train.GRPO.PromptsPerStep * g.Generations * g.MeanReply)
 	}
-	return float64(r.cfg.Train.Batch) * float64(r.plan.SeqLen)
+	sequences, _ := r.cfg.Train.StepLimits()
+	return float64(sequences) * float64(r.plan.SeqLen)
 }
 
 // GatherWarning gives the remedy if a GRPO run fits only by gathering weights for every token, or returns "".

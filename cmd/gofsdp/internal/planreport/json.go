@@ -32,7 +32,7 @@ type jsonReport struct {
 	// Longest is then the largest data.sequence_length that fits, if there is one.
 	Longest int `json:"longest_sequence_length,omitempty"`
 
-	Derived map[string]string `json:"derived_settings,omitempty"` // by train.examples_per_step, if the data was read
+	Derived map[string]string `json:"derived_settings,omitempty"` // by train.examples_per_step, if the data or a checkpoint was read
 
 	// Both are absent if the steps are unknown or the run does not fit.
 	Steps        int     `json:"steps,omitempty"`
@@ -52,7 +52,7 @@ func (r *Report) WriteJSON(out io.Writer) error {
 		Model: r.name, Parameters: p.Model.NumParams(), Device: r.device.Kind, Mesh: p.Mesh.String(), Strategy: p.Strategy,
 		MicroBatch: p.Seqs, MicroBatches: p.MicroBatches, Needed: memory.need, Available: memory.limit, Predicted: r.predictions,
 		Trainable: r.trainable(), Download: r.download, Alternatives: r.alternatives, Compression: r.compression,
-		Steps: r.steps, TotalSeconds: r.totalSeconds(), Longest: r.longest, Derived: r.derived.Values, Pipeline: r.pipeline(), GRPO: r.grpo(),
+		Steps: r.steps, TotalSeconds: r.totalSeconds(), Longest: r.longest, Derived: r.derivedValues(), Pipeline: r.pipeline(), GRPO: r.grpo(),
 	}
 	if memory.limit > 0 {
 		fits := r.Err() == nil

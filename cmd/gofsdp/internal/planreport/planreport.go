@@ -23,6 +23,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
+	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -45,7 +46,9 @@ type Report struct {
 	longest      int           // then the longest sequence that would; 0 if none
 
 	open    derive.Open
-	derived stepsize.Choice // of open.Omitted; zero if the data was not read
+	derived stepsize.Choice     // of open.Omitted; zero if the data was not read
+	kept    stepsize.Values     // of open.Omitted, from resumed
+	resumed trainstate.Manifest // zero for a new run
 
 	problem     autoplan.Problem
 	chosen      predict.Candidate // plan, with its prediction
@@ -88,9 +91,11 @@ func New(ctx context.Context, cfg *config.Config, sources map[string]config.Sour
 	if gpus := r.device.GPUs; cfg.Scaling.Nodes > 1 || gpus != nil && (profile != nil || len(gpus.Report.Devices) == 0) {
 		r.OnCluster(deploy.Options{})
 	}
+	r.readCheckpoint(ctx)
 	if err := r.deriveSettings(ctx, r.deriveFromFiles); err != nil {
 		return nil, cmp.Or(ctx.Err(), exit.User(err))
 	}
+	r.problem = r.problem.Resumed(r.resumed.Auto)
 	if err := r.choosePlan(); err != nil {
 		return nil, exit.User(err)
 	}
@@ -149,7 +154,13 @@ func (r *Report) SizeWarning(ranks, nodes int) string {
 }
 
 // SpeedWarning names the keys to set for a much faster plan, or returns "".
-func (r *Report) SpeedWarning() string { return r.problem.SpeedWarningFor(r.chosen, r.open.Unset) }
+// A resumed run gets no such advice, because it keeps its settings.
+func (r *Report) SpeedWarning() string {
+	if r.resumed.Step > 0 {
+		return ""
+	}
+	return r.problem.SpeedWarningFor(r.chosen, r.open.Unset)
+}
 
 // UnusedWarning names a setting that has no effect in the plan, or returns "".
 func (r *Report) UnusedWarning() string { return autoplan.UnusedWarning(r.plan) }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
@@ -20,7 +21,7 @@ type Deriver func(context.Context, autoplan.Problem, stepsize.Keys) (stepsize.Ch
 // deriveSettings puts the run's choice into the configuration. It follows setTarget.
 func (r *Report) deriveSettings(ctx context.Context, choose Deriver) error {
 	derived, err := derive.Settings(derive.Request{
-		Config: *r.cfg, Open: r.open, GPU: r.device.GPUs != nil,
+		Config: *r.cfg, Open: r.open, GPU: r.device.GPUs != nil, Saved: r.resumed.Settings,
 		Choose: func(cfg config.Config, omitted stepsize.Keys) (stepsize.Choice, error) {
 			p := r.problem
 			p.Config = cfg
@@ -30,7 +31,7 @@ func (r *Report) deriveSettings(ctx context.Context, choose Deriver) error {
 	if err != nil {
 		return err
 	}
-	*r.cfg, r.derived = derived.Config, derived.Choice
+	*r.cfg, r.derived, r.kept = derived.Config, derived.Choice, derived.Kept
 	derived.Values.Set(&r.local)
 	return nil
 }
@@ -49,13 +50,31 @@ func (r *Report) deriveFromFiles(ctx context.Context, p autoplan.Problem, omitte
 	return choice, err
 }
 
+// derivedValues returns the keys of train.examples_per_step that are known, from the checkpoint or the data.
+func (r *Report) derivedValues() stepsize.Values {
+	values := stepsize.Values{}
+	maps.Copy(values, r.derived.Values)
+	maps.Copy(values, r.kept)
+	return values
+}
+
 func (r *Report) writeDerived(w io.Writer) {
+	if len(r.kept) > 0 {
+		fmt.Fprintf(w, "examples_per_step keeps the checkpoint's %v\n", r.kept)
+	}
+	open := r.open.Omitted.Without(r.kept)
 	switch {
 	case r.derived.Values != nil:
 		fmt.Fprintf(w, "examples_per_step chooses %v\n", r.derived)
-	case r.open.Omitted.Has(stepsize.BatchKey):
+	case open.Has(stepsize.BatchKey):
 		fmt.Fprintln(w, "examples_per_step: the data was not read, so this is the largest possible step, with one example per sequence; the run derives its batch and schedule")
-	case len(r.open.Omitted) > 0:
+	case len(open) > 0:
 		fmt.Fprintln(w, "examples_per_step: the data was not read; the run derives its schedule")
+	}
+	if note := r.derived.Note; note != "" {
+		fmt.Fprintf(w, "note: %s\n", note)
+	}
+	if warning := stepsize.EmptySequencesWarning(*r.cfg); warning != "" && (r.derived.Values != nil || !open.Has(stepsize.BatchKey)) {
+		fmt.Fprintf(w, "warning: %s\n", warning)
 	}
 }

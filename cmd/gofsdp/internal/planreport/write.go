@@ -63,7 +63,8 @@ func (r *Report) microBatches() int {
 		return int(math.Ceil(g.MicroBatches(&r.plan.Options)))
 	}
 	stride := r.plan.Seqs * r.cfg.Scaling.Workers
-	return (r.cfg.Train.Batch + stride - 1) / stride // the last one may be padded
+	sequences, _ := r.cfg.Train.StepLimits()
+	return (sequences + stride - 1) / stride // the last one may be padded
 }
 
 func (r *Report) writeRun(w io.Writer) {

@@ -114,7 +114,9 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 	if c.cfg.Train.UsesRewards() {
 		c.chooseGRPOOptimizer(m, adapters)
 	} else if !s.supervised() {
-		c.chooseSchedule(s)
+		if err := c.chooseSchedule(s); err != nil {
+			return nil, err
+		}
 		c.chooseRate(m, adapters)
 	} else if err := c.chooseSteps(ctx, s); err != nil {
 		return nil, cmp.Or(ctx.Err(), exit.User(err))

@@ -3,11 +3,13 @@ package starter
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
@@ -23,9 +25,14 @@ func (c *Config) chooseSteps(ctx context.Context, s survey) error {
 		c.set(stepsize.Key, perStep, "%s; the run derives the keys below unless you set them", reason)
 	}
 	perStep = cmp.Or(t.ExamplesPerStep, perStep)
-	visits := minExampleSteps * max(float64(min(perStep, s.trained)), s.stepExamples(s.fixed.batch))
+	if t.ExamplesPerStep > 0 && !c.fixed[stepsize.BatchKey] {
+		limit, reason := s.maxExamplesPerStep(perStep, c.cfg.Scaling.Workers)
+		c.set(stepsize.MaxKey, limit, "%s", reason)
+	}
+	limit := float64(cmp.Or(t.MaxExamplesPerStep, math.MaxInt))
+	visits := minExampleSteps * min(max(float64(min(perStep, s.trained)), s.stepExamples(s.fixed.batch)), limit)
 	if s.fixed.batch == 0 {
-		visits = max(visits, minClusterSteps*s.stepExamples(defaultGPUs))
+		visits = max(visits, minClusterSteps*min(s.stepExamples(defaultGPUs), limit))
 	}
 	switch needed := min(int(math.Ceil(visits/float64(s.trained))), s.epochLimit()); {
 	case s.fixed.steps > 0:
@@ -47,6 +54,9 @@ func (c *Config) chooseSteps(ctx context.Context, s survey) error {
 			return err
 		}
 		c.derived = append(c.derived, fmt.Sprintf("on %s: %v", text.Count(ranks, "rank"), choice))
+		if choice.Note != "" && !slices.Contains(c.notes, choice.Note) {
+			c.notes = append(c.notes, choice.Note)
+		}
 		if ranks == 1 {
 			c.summary = fmt.Sprintf("%s, %s on 1 rank", s.count(s.documents), text.Count(choice.Steps, "step"))
 		} else {
@@ -96,7 +106,12 @@ func (c *Config) deriveFor(ctx context.Context, p autoplan.Problem, omitted step
 }
 
 // chooseSchedule sets the batch and what depends on it, for plain text and preference pairs.
-func (c *Config) chooseSchedule(s survey) {
+func (c *Config) chooseSchedule(s survey) error {
+	if s.pairs {
+		s = c.limitPairs(s)
+	} else if c.cfg.Train.MaxExamplesPerStep > 0 {
+		return exit.User(errors.New(stepsize.MaxKey + ": the data is plain text, which has no examples; leave out this --set"))
+	}
 	r := s.schedule()
 	switch {
 	case s.gathersExperts:
@@ -128,6 +143,24 @@ func (c *Config) chooseSchedule(s survey) {
 	}
 	c.volume.Steps = r.steps
 	c.summarize(s, r.steps)
+	return nil
+}
+
+// limitPairs bounds the steps of preference pairs whose sequences hold too many, as they do beside
+// a long pair. It returns the survey of the sequences that the run will have.
+func (c *Config) limitPairs(s survey) survey {
+	batch := s.schedule().batch
+	if n := s.maxPairsPerStep(batch); n > 0 && s.fixed.batch == 0 {
+		c.set(stepsize.MaxKey, n, "pairs; full sequences would hold about %.0f, and leave few steps", s.stepExamples(batch))
+	}
+	t := c.cfg.Train
+	t.Batch = batch
+	if sequences, limit := t.StepLimits(); limit > 0 {
+		c.data.Train.LimitExamples(limit)
+		s.fixed.batch, s.packs = sequences, c.data.Train.Packs()
+		c.volume.TrainPacks = s.packs
+	}
+	return s
 }
 
 func (c *Config) summarize(s survey, steps int) {

@@ -65,6 +65,12 @@ func TestStepsHoldTheirExamplesOnAnyRanks(t *testing.T) {
 		if got := file.Train.ExamplesPerStep; got != c.perStep {
 			t.Errorf("%s: %d examples per step, want %d", c.name, got, c.perStep)
 		}
+		for _, ranks := range []int{1, 8} {
+			if _, choice := resolve(t, file, ranks); !strings.Contains(string(written.YAML()), choice.String()) {
+				t.Errorf("%s: want %v for %d ranks in:\n%s", c.name, choice, ranks, written.YAML())
+			}
+		}
+		file.Train.MaxExamplesPerStep = 0 // see TestStepCountIsSimilarOnAnyRanks
 		for _, ranks := range []int{1, 3, 8, 16} {
 			cfg, choice := resolve(t, file, ranks)
 			d, err := data.Open(t.Context(), cfg.Data, data.Options{Tokenizer: tok})
@@ -76,9 +82,6 @@ func TestStepsHoldTheirExamplesOnAnyRanks(t *testing.T) {
 			fill := float64(set.Tokens()-set.SavedTokens()) / float64(set.Packs()*set.Length())
 			if cfg.Train.Batch%ranks != 0 || choice.Steps != cfg.Train.StepsOver(set) || math.Abs(excess) > 1 && !(shortest && cfg.Train.Batch == ranks) || ranks == 1 && fill < 0.9 {
 				t.Errorf("%s on %d ranks: %v, with %.1f examples per sequence, %.0f%% full", c.name, ranks, choice, perSequence, 100*fill)
-			}
-			if (ranks == 1 || ranks == 8) && !strings.Contains(string(written.YAML()), choice.String()) {
-				t.Errorf("%s: want %v for %d ranks in:\n%s", c.name, choice, ranks, written.YAML())
 			}
 			must(t, d.Close())
 		}

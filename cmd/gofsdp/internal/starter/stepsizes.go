@@ -2,6 +2,7 @@ package starter
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
@@ -59,6 +60,31 @@ func (s survey) examplesPerStep() (int, string) {
 		raise(min(defaultGPUs*expertTokensPerGPU/s.own, visits/packedSteps), expertsReason)
 	}
 	return int(n), reason
+}
+
+// maxExamplesPerStep returns train.max_examples_per_step for steps of perStep supervised examples.
+func (s survey) maxExamplesPerStep(perStep, ranks int) (int, string) {
+	n := perStep
+	// Each sequence gets an equal share, so 12 would leave eight ranks only 8 examples.
+	if even := roundUp(n, minBatch); 2*even <= 3*n {
+		n = even
+	}
+	if large := s.trained * s.epochs() / targetSteps; large > max(n, ranks) {
+		return large, fmt.Sprintf("leaves about %d steps or more, on any ranks", targetSteps)
+	}
+	return max(n, ranks), "keeps the steps this small on many ranks and beside long rows"
+}
+
+// maxPairsPerStep returns train.max_examples_per_step for preference pairs, or 0 if a batch of full
+// sequences leaves enough steps.
+func (s survey) maxPairsPerStep(batch int) int {
+	const slack = 1.25 // padding is not worth a few more steps
+	visits := s.trained * s.epochs()
+	n := max(min(max(visits/packedSteps, maxStepExamples/2), visits/minExampleSteps), batch)
+	if s.stepExamples(batch) <= slack*float64(n) {
+		return 0
+	}
+	return n / batch * batch
 }
 
 type schedule struct {

@@ -35,7 +35,7 @@ func (c *Config) YAML() []byte {
 		} else if written[key] {
 			out = fmt.Appendln(out, line)
 		}
-		if key == stepsize.Key {
+		if key == stepsize.MaxKey {
 			for _, comment := range c.derived {
 				out = fmt.Appendln(out, "  #", comment)
 			}

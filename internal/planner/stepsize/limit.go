@@ -1,0 +1,73 @@
+package stepsize
+
+import (
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+)
+
+// limits is train.Settings.StepLimits for another batch.
+func (r Run) limits(batch int) (sequences, examplesPerSequence int) {
+	r.Config.Train.Batch = batch
+	return r.Config.Train.StepLimits()
+}
+
+// perSequence returns the examples that each sequence of a batch should hold, for a step of wanted examples.
+func (r Run) perSequence(wanted float64, batch int) float64 {
+	sequences, limit := r.limits(batch)
+	if limit == 0 {
+		return wanted / float64(sequences)
+	}
+	return min(wanted/float64(sequences), float64(limit))
+}
+
+// batchWithinLimit returns batch, unless MaxKey divides so unevenly among its sequences that a step
+// would be much too small, as 9 examples do among 5. It then returns the first multiple of unit, up to
+// maxBatch, that holds enough or else the most.
+func (r Run) batchWithinLimit(batch, unit, maxBatch int, wanted float64, longest packing) int {
+	const enough = 0.85
+	held := func(batch int) float64 {
+		sequences, _ := r.limits(batch)
+		return float64(sequences) * min(r.perSequence(wanted, batch), longest.examples)
+	}
+	for other := unit; other <= maxBatch && held(batch) < enough*wanted; other += unit {
+		if held(other) > held(batch) {
+			batch = other
+		}
+	}
+	return batch
+}
+
+// fewSteps is the share of the requested number of steps below which a choice gives its reason.
+const fewSteps = 0.6
+
+// explain returns Choice.Note for a shape whose steps have that many examples.
+func (r Run) explain(s shape, examples float64) string {
+	t := r.Config.Train
+	if limit := t.MaxExamplesPerStep; limit > 0 && limit < t.ExamplesPerStep {
+		return fmt.Sprintf("%s (%d) keeps the steps smaller than %s (%d); raise it too for larger ones", MaxKey, limit, Key, t.ExamplesPerStep)
+	}
+	if !r.Omitted.Has(BatchKey) || fewSteps*examples <= float64(t.ExamplesPerStep) {
+		return ""
+	}
+	note := fmt.Sprintf("on %s, a step has about %.0f examples instead of %d, so the run has far fewer updates: ", text.Count(r.Config.Scaling.Workers, "rank"), examples, t.ExamplesPerStep)
+	if s.examples < 1.5 {
+		return note + fmt.Sprintf("each of its %d sequences needs an example. For more steps, use fewer ranks or a smaller train.micro_batch", s.batch)
+	}
+	return note + fmt.Sprintf("it fills %s of %d tokens, the minimum of %s. For more steps, set %s to %d, which leaves them partly empty and takes longer",
+		text.Count(s.batch, "sequence"), s.length, LengthKey, MaxKey, (t.ExamplesPerStep+s.batch-1)/s.batch*s.batch)
+}
+
+// EmptySequencesWarning returns a warning if MaxKey leaves sequences of the batch without an example, or "".
+func EmptySequencesWarning(cfg config.Config) string {
+	sequences, _ := cfg.Train.StepLimits()
+	if sequences == cfg.Train.Batch {
+		return ""
+	}
+	idle := ""
+	if ranks := cfg.Scaling.Workers; sequences < ranks {
+		idle = fmt.Sprintf(", fewer than the %d ranks", ranks)
+	}
+	return fmt.Sprintf("%s leaves examples for only %d of the batch's %d sequences%s; set it to %[3]d for larger and fewer steps", MaxKey, sequences, cfg.Train.Batch, idle)
+}
