@@ -99,7 +99,7 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 	for _, c := range []struct{ base, changes []string }{
 		{text, []string{
 			"data.sequence_length=8", "data.holdout=0.5", "data.seed=1", "data.max_bytes=400", "data.text_key=title", "data.format=text",
-			"data.rows=prompt_completion", "data.bad_rows=skip", "data.long_rows=drop", "data.template.text={{ title }}",
+			"data.rows=prompt_completion", "data.bad_rows=skip", "data.long_rows=drop", "data.template.text={{ title }}", "data.whole_rows=true",
 			"train.steps=5", "train.epochs=2", "train.batch=2", "train.precision=bf16", "train.lr=1e-3", "train.min_lr=1e-5", "train.schedule=wsd",
 			"train.warmup=1", "train.decay_steps=1", "train.clip=2", "train.seed=1", "train.optimizer.beta1=0.8", "train.optimizer.beta2=0.9",
 			"train.optimizer.eps=1e-6", "train.optimizer.weight_decay=0",
@@ -110,7 +110,7 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 		{append(text, "train.lora.rank=2"), []string{"train.lora.alpha=1", "train.lora.base=nf4"}},
 		{pairs, []string{
 			"data.loss=all", "data.template.prompt=? {{ prompt }}", "data.template.completion={{ completion }}!", "data.template.chat=true", "data.share_prefixes=true",
-			"data.system=Be brief.", "data.chat_rendering=whole", "train.examples_per_step=4", "train.max_examples_per_step=4",
+			"data.system=Be brief.", "data.chat_rendering=whole", "data.holdout_by=prompt", "train.examples_per_step=4", "train.max_examples_per_step=4",
 		}},
 		{append(pairs, "data.share_prefixes=true"), []string{"data.share_prefixes=false"}},
 	} {

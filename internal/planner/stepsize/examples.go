@@ -12,7 +12,7 @@ import (
 const LengthUnit = 16
 
 // ErrPlainText rejects train.examples_per_step for data without examples.
-var ErrPlainText = errors.New(Key + ": the data has no chats or prompt/completion pairs; remove the key, and set train.batch and train.lr")
+var ErrPlainText = errors.New(Key + ": the data has no chats or prompt/completion pairs; remove the key, and set train.batch and train.lr; or set data.whole_rows to count rows of text as examples")
 
 // Examples measures how a dataset packs into sequences of any length.
 type Examples struct {
