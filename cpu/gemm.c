@@ -88,19 +88,6 @@ static char *at_c(const plan *p, int64_t row, int64_t col) {
   return (char *)p->args->c + (row * p->args->n + col) * p->size_c;
 }
 
-static float read_float(const char *from, int bf16) {
-  float f;
-  gk_bf16 b;
-  if (bf16) return memcpy(&b, from, 2), gk_bf16_to_f32(b);
-  return memcpy(&f, from, 4), f;
-}
-
-static void write_float(char *to, int bf16, float f) {
-  gk_bf16 b = gk_bf16_from_f32(f);
-  if (bf16) memcpy(to, &b, 2);
-  else memcpy(to, &f, 4);
-}
-
 // convert_row copies n elements, of which one side is fp32.
 static void convert_row(char *to, int to_bf16, const char *from, int from_bf16, int64_t n) {
   if (!to_bf16 && !from_bf16) memcpy(to, from, (size_t)(4 * n));
@@ -412,7 +399,8 @@ void gk_matmul(gk_ctx *ctx, const gk_matmul_args *x) {
 #ifdef __x86_64__
   // The AVX2 tile is half as wide and gives the same bits, so it serves rank 16 under AVX-512.
   if (p.tile != &gk_tile_avx2 && gk_matmul_skinny(ctx, x, &gk_tile_avx2)) return;
-  // Under AVX-512, narrower tiles pay only while reading the weights bounds the GEMM.
+  if (p.tile == &gk_tile_avx512 && gk_matmul_few_rows_avx512(ctx, x)) return;
+  // Under AVX-512, the AVX2 tiles pay only while reading the weights bounds the GEMM.
   if (p.tile == &gk_tile_avx2 || x->m <= gk_tile_avx2.cols)
     if (gk_matmul_few_rows(ctx, x, &gk_tile_avx2) || gk_matmul_few_rows(ctx, x, &gk_tile_avx2_narrow)) return;
   // narrow_tile has no room for a wide tile.

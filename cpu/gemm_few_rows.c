@@ -1,11 +1,12 @@
 //go:build cgo && (amd64 || arm64)
 
-// The fp32 forward GEMM of a few rows, as in batched decoding. Packing the weights would take as long as the
+// The forward GEMM of a few rows, as in batched decoding. Packing the weights would take as long as the
 // arithmetic, so this computes Cᵀ = B·Aᵀ instead: only A is packed, and the tiles broadcast the weights in place
-// while they prefetch the next ones. The summation order is gemm.h's.
+// while they prefetch the next ones. bf16 weights are first widened, one tile's rows at a time. The summation
+// order is gemm.h's.
 #include "gemm.h"
 
-#include "gemm_parts.h"
+#include "gemm_units.h"
 
 enum {
   MAX_ROWS = 64,        // with more, packing B is a small part of the time
@@ -16,6 +17,9 @@ enum {
   TILES_AHEAD = 2,      // from the weights that are read to those that are prefetched
 };
 
+// The scratch holds packed A, then one tile's widened weights. A has 8 rows or more with its padding, and a tile at most 8.
+_Static_assert(2 * 4 * MAX_PACKED <= GK_MATMUL_SCRATCH, "the scratch is too small");
+
 typedef struct {
   const gk_matmul_args *args;
   gk_ctx *ctx;
@@ -24,29 +28,43 @@ typedef struct {
 
 static int64_t least(int64_t a, int64_t b) { return a < b ? a : b; }
 
+// widen converts n bf16 to floats.
+TARGET8 static void widen(char *to, const char *from, int64_t n) {
+  int64_t i = 0;
+  for (; i + 32 <= n; i += 32)
+    GK_UNROLL for (int j = 0; j < 32; j += 8) store_units(to + 4 * (i + j), load8(from + 2 * (i + j), GK_UNIT_WIDEN), 8);
+  for (; i < n; i++) write_float(to + 4 * i, 0, read_float(from + 2 * i, 1));
+}
+
 // multiply_chunk computes `cols` columns of C from column `left` on.
-static void multiply_chunk(const plan *p, const float *packed, int64_t left, int64_t cols) {
+static void multiply_chunk(const plan *p, float *packed, int64_t left, int64_t cols) {
   const gk_matmul_args *x = p->args;
-  const int64_t height = p->tile->rows, width = p->tile->cols, panels = (x->m + width - 1) / width;
+  const int half = x->dtype_a == GK_BF16, half_c = x->dtype_c == GK_BF16;
+  const int64_t size = half ? 2 : 4, height = p->tile->rows, width = p->tile->cols, panels = (x->m + width - 1) / width;
+  char *widened = (char *)(packed + panels * width * x->k);
   _Alignas(64) float sums[CHUNK][MAX_ROWS];
   for (int64_t j = 0; j < cols; j++) {
-    const float start = x->bias != NULL ? gk_load_f32((const float *)x->bias + left + j) : 0;
+    const float start = x->bias != NULL ? read_float((const char *)x->bias + (left + j) * size, half) : 0;
     for (int64_t i = 0; i < panels * width; i++) sums[j][i] = start;
   }
   gk_tile t = {.units = x->k, .a_row = x->k * 4, .a_step = 4, .b_step = width * 4, .init_row = sizeof sums[0],
-               .out_row = sizeof sums[0], .ahead_step = (height * 4 + panels - 1) / panels};
+               .out_row = sizeof sums[0], .ahead_step = (height * size + panels - 1) / panels};
   for (int64_t j = 0; j < cols; j += height) {
-    t.a = (const char *)x->b + (left + j) * t.a_row;
+    const int64_t rows = least(height, cols - j);
+    const char *weights = (const char *)x->b + (left + j) * x->k * size;
+    if (half) widen(widened, weights, rows * x->k);
+    t.a = half ? widened : weights;
     for (int64_t panel = 0; panel < panels; panel++) {
       t.b = (const char *)(packed + panel * width * x->k);
       t.next = t.init = t.out = (char *)&sums[j][panel * width];
-      t.ahead = t.a + TILES_AHEAD * height * t.a_row + panel * x->k * t.ahead_step; // the panels share the prefetching
-      p->tile->streamed[least(height, cols - j)](&t);
+      t.ahead = weights + (TILES_AHEAD * height * size + panel * t.ahead_step) * x->k; // the panels share the prefetching
+      p->tile->streamed[rows](&t);
     }
   }
   for (int64_t i = 0; i < x->m; i++) {
-    float *c = (float *)x->c + i * x->n + left;
-    for (int64_t j = 0; j < cols; j++) memcpy(c + j, &sums[j][i], 4);
+    char *c = (char *)x->c + (i * x->n + left) * (half_c ? 2 : 4);
+    if (half_c) for (int64_t j = 0; j < cols; j++) write_float(c + 2 * j, 1, sums[j][i]);
+    else for (int64_t j = 0; j < cols; j++) write_float(c + 4 * j, 0, sums[j][i]);
   }
 }
 
@@ -58,13 +76,16 @@ static void multiply(void *arg, int thread, int threads) {
   gk_split(x->n, CHUNK, thread, threads, &begin, &end);
   if (begin == end) return;
   float *packed = gk_gemm_scratch(p->ctx, thread);
-  gk_pack_simd(&(gk_pack){.src = x->a, .stride = x->k * 4, .k_contiguous = 1, .unit = GK_UNIT_F32, .count = x->m,
-                          .k = x->k, .width = p->tile->cols, .dst = (char *)packed});
+  const int half = x->dtype_a == GK_BF16;
+  gk_pack_simd(&(gk_pack){.src = x->a, .stride = x->k * (half ? 2 : 4), .k_contiguous = 1,
+                          .unit = half ? GK_UNIT_WIDEN : GK_UNIT_F32, .count = x->m, .k = x->k, .width = p->tile->cols,
+                          .dst = (char *)packed});
   for (int64_t j = begin; j < end; j += CHUNK) multiply_chunk(p, packed, j, least(CHUNK, end - j));
 }
 
 int gk_matmul_few_rows(gk_ctx *ctx, const gk_matmul_args *x, const gk_tile_table *tile) {
-  if (x->dtype_a != GK_F32 || x->trans_a || !x->trans_b || x->accumulate || x->absmax != NULL) return 0;
+  if (x->dtype_a == GK_BF16 && ctx->isa >= GK_AVX512BF16) return 0; // the dot product sums in another order
+  if (x->trans_a || !x->trans_b || x->accumulate || x->absmax != NULL) return 0;
   if (x->m > MAX_ROWS || x->n < 2 * CHUNK || x->k < MIN_K) return 0;
   const int64_t padding = (tile->cols - x->m % tile->cols) % tile->cols;
   if (padding > MAX_PADDING || (x->m + padding) * x->k > MAX_PACKED) return 0;

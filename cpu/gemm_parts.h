@@ -60,8 +60,11 @@ extern const gk_tile_table gk_tile_avx2, gk_tile_avx2_narrow, gk_tile_avx512, gk
 struct gk_matmul_args;
 int gk_matmul_skinny(gk_ctx *ctx, const struct gk_matmul_args *args, const gk_tile_table *tile);
 
-// gk_matmul_few_rows does the same for an fp32 forward GEMM whose few rows nearly fill the columns of the table's tiles.
+// gk_matmul_few_rows does the same for a forward GEMM whose few rows nearly fill the columns of the table's tiles.
 int gk_matmul_few_rows(gk_ctx *ctx, const struct gk_matmul_args *args, const gk_tile_table *tile);
+
+// gk_matmul_few_rows_avx512 does the same under AVX-512, for up to 24 rows.
+int gk_matmul_few_rows_avx512(gk_ctx *ctx, const struct gk_matmul_args *args);
 
 // gk_pack packs `count` vectors of k units each (rows of op(A), columns of op(B)) into panels
 // [count/width][units][width], the last one padded with zero vectors.

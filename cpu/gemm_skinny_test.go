@@ -35,31 +35,39 @@ func TestSkinnyGEMMsKeepTheSummationOrder(t *testing.T) {
 	for _, s := range []struct{ rows, dim, rank int }{{131, 128, 16}, {32, 48, 32}, {70, 64, 3}, {65, 41, 16}} {
 		for _, g := range loraGEMMs(s.rows, s.dim, s.rank) {
 			for _, start := range []string{"zero", "accumulate"} {
-				checkSummationOrder(t, r, pools, g, start)
+				checkSummationOrder(t, r, pools, g, device.F32, device.F32, start)
 			}
 		}
 	}
 }
 
-// The row counts select every tile of gemm_few_rows.c, with and without padding.
+// The row counts select gemm_vector.c and every tile of the few-rows GEMMs, with and without padding. Only
+// the second shape suits gemm_few_rows_avx512.c.
 func TestFewRowGEMMsKeepTheSummationOrder(t *testing.T) {
 	r, pools := seed(t), pools(t)
-	for i, rows := range []int{2, 8, 9, 16, 19, 25, 32, 64} {
-		checkSummationOrder(t, r, pools, skinnyGEMM{"decode", rows, 96 + 7*i, 128 + i, false, true}, []string{"zero", "bias", "zero"}[i%3])
+	for i, rows := range []int{1, 2, 8, 9, 16, 19, 25, 32, 64} {
+		for j, types := range [][2]device.DType{{device.F32, device.F32}, {device.BF16, device.BF16}, {device.BF16, device.F32}} {
+			start := []string{"zero", "bias"}[(i+j)%2]
+			checkSummationOrder(t, r, pools, skinnyGEMM{"decode", rows, 97 + 7*i, 128 + i, false, true}, types[0], types[1], start)
+			if rows <= 25 {
+				checkSummationOrder(t, r, pools, skinnyGEMM{"decode", rows, 144, 144, false, true}, types[0], types[1], start)
+			}
+		}
 	}
 }
 
-func checkSummationOrder(t *testing.T, r *rand.Rand, pools map[string]*kernels, g skinnyGEMM, start string) {
+func checkSummationOrder(t *testing.T, r *rand.Rand, pools map[string]*kernels, g skinnyGEMM, ab, c device.DType, start string) {
 	t.Helper()
-	p := newProduct(r, g.m, g.n, g.k, g.transA, g.transB, device.F32, device.F32, start)
-	want := make([]float32, g.m*g.n)
-	for e := range want {
-		want[e] = p.at(e/g.n, e%g.n)
-	}
+	p, wants := newProduct(r, g.m, g.n, g.k, g.transA, g.transB, ab, c, start), map[bool][]float32{}
 	for name, pool := range pools {
+		p.native = ab == device.BF16 && pool.isa() >= AVX512BF16
+		for e := len(wants[p.native]); e < g.m*g.n; e++ {
+			wants[p.native] = append(wants[p.native], p.at(e/g.n, e%g.n))
+		}
+		want := wants[p.native]
 		for e, got := range p.run(t, pool) {
 			if math.Float32bits(got) != math.Float32bits(want[e]) {
-				t.Fatalf("%v from %s, %s: C[%d,%d] = %x, want %x", g, start, name, e/g.n, e%g.n, got, want[e])
+				t.Fatalf("%v, %v to %v, from %s, %s: C[%d,%d] = %x, want %x", g, ab, c, start, name, e/g.n, e%g.n, got, want[e])
 			}
 		}
 	}

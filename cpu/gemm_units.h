@@ -10,6 +10,19 @@
 #include "gemm_units_avx2.h"
 #endif
 
+GK_INLINE float read_float(const char *from, int bf16) {
+  float f;
+  gk_bf16 b;
+  if (bf16) return memcpy(&b, from, 2), gk_bf16_to_f32(b);
+  return memcpy(&f, from, 4), f;
+}
+
+GK_INLINE void write_float(char *to, int bf16, float f) {
+  gk_bf16 b = gk_bf16_from_f32(f);
+  if (bf16) memcpy(to, &b, 2);
+  else memcpy(to, &f, 4);
+}
+
 // element reads one 16-bit or 32-bit element.
 GK_INLINE const char *element(const gk_pack *p, int64_t v, int64_t k) {
   const int64_t size = p->unit == GK_UNIT_F32 ? 4 : 2;

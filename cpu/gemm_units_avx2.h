@@ -39,6 +39,22 @@ GK_INLINE TARGET8 void transpose8(units8 r[8]) {
   }
 }
 
+// load_transposed loads 16 bytes of each of 8 rows. r[i] gets the i-th 4 bytes of all rows.
+GK_INLINE TARGET8 void load_transposed(const char *from, ptrdiff_t stride, units8 r[4]) {
+  __m256i x[4];
+  GK_UNROLL for (int i = 0; i < 4; i++)
+    x[i] = _mm256_loadu2_m128i((const __m128i *)(from + (i + 4) * stride), (const __m128i *)(from + i * stride));
+  const __m256i low01 = _mm256_unpacklo_epi32(x[0], x[1]), high01 = _mm256_unpackhi_epi32(x[0], x[1]);
+  const __m256i low23 = _mm256_unpacklo_epi32(x[2], x[3]), high23 = _mm256_unpackhi_epi32(x[2], x[3]);
+  r[0] = _mm256_unpacklo_epi64(low01, low23), r[1] = _mm256_unpackhi_epi64(low01, low23);
+  r[2] = _mm256_unpacklo_epi64(high01, high23), r[3] = _mm256_unpackhi_epi64(high01, high23);
+}
+
+// widen_half widens the first or the second bf16 of each of 8 pairs.
+GK_INLINE TARGET8 units8 widen_half(units8 pairs, int second) {
+  return second ? _mm256_and_si256(pairs, _mm256_set1_epi32(-0x10000)) : _mm256_slli_epi32(pairs, 16);
+}
+
 // store_units stores the first n units, where n is 6 or 8.
 GK_INLINE TARGET8 void store_units(char *to, units8 x, int n) {
   if (n == 8) {

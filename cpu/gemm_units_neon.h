@@ -32,6 +32,22 @@ GK_INLINE void transpose8(units8 r[8]) {
   }
 }
 
+GK_INLINE void load_transposed(const char *from, ptrdiff_t stride, units8 r[4]) {
+  float32x4_t x[8];
+  GK_UNROLL for (int i = 0; i < 8; i++) x[i] = neon_load(from + i * stride);
+  const float32x4x4_t lo = transpose4(x[0], x[1], x[2], x[3]), hi = transpose4(x[4], x[5], x[6], x[7]);
+  GK_UNROLL for (int i = 0; i < 4; i++) r[i] = (units8){lo.val[i], hi.val[i]};
+}
+
+GK_INLINE float32x4_t widen_half4(float32x4_t pairs, int second) {
+  const uint32x4_t bits = vreinterpretq_u32_f32(pairs);
+  return vreinterpretq_f32_u32(second ? vandq_u32(bits, vdupq_n_u32(0xffff0000)) : vshlq_n_u32(bits, 16));
+}
+
+GK_INLINE units8 widen_half(units8 pairs, int second) {
+  return (units8){widen_half4(pairs.lo, second), widen_half4(pairs.hi, second)};
+}
+
 GK_INLINE void store_units(char *to, units8 x, int n) {
   neon_store(to, x.lo);
   if (n == 8) neon_store(to + 16, x.hi);

@@ -4,18 +4,20 @@
 // sets the pace and 8 lanes keep up with it at every level; nothing is packed.
 //
 // The chains along k are the contract's, so lanes are columns of the result. Where k is contiguous
-// (the forward pass) blocks of 8×8 units are transposed in registers on their way to the multiply-add.
+// (the forward pass) blocks of 8 rows × 16 bytes are transposed in registers on their way to the
+// multiply-add. bf16 is widened after that, which halves the shuffles.
 #include "gemm_units.h"
 
 enum {
-  AHEAD = 256, // bytes from where a row is read to where it is fetched
-  GROUPS = 4,  // of 8 rows that are read side by side
+  GROUPS = 2, // of 8 rows that are read side by side
+  LINE = 64,  // bytes of a cache line
 };
 
 // VECTOR defines one instance. rows: `groups` times 8 vectors side by side, whose chains are
-// independent and hide each other's latency; columns: 8 units at a time, so that the sums, which
-// stay in the first-level cache, are loaded and stored once for 8 rows of the matrix; edge: up to 8
-// vectors over the units from u on, one by one.
+// independent and hide each other's latency. The hardware's prefetcher follows so many short rows badly,
+// so the next rows are prefetched in address order, as many bytes as are read. columns: 8 units at a time,
+// so that the sums, which stay in the first-level cache, are loaded and stored once for 8 rows of the
+// matrix; edge: up to 8 vectors over the units from u on, one by one.
 #define VECTOR(NAME, TARGET, UNIT, MULADD)                                                            \
   GK_INLINE TARGET void NAME##_edge(const gk_pack *p, const int32_t *a, float *sum, int64_t v, int64_t n, \
                                     int64_t u, int64_t units) {                                       \
@@ -32,19 +34,18 @@ enum {
   }                                                                                                   \
   GK_INLINE TARGET void NAME##_rows(const gk_pack *p, const int32_t *a, float *sum, int64_t v,        \
                                     int64_t u8, int groups) {                                         \
-    const int64_t step = UNIT == GK_UNIT_WIDEN ? 2 : 4;                                               \
+    const int64_t step = UNIT == GK_UNIT_WIDEN ? 8 : 4; /* units in 16 bytes */                       \
+    const char *from = p->src + v * p->stride, *ahead = from + 8 * groups * p->stride;                \
     floats8 c[GROUPS];                                                                                \
     GK_UNROLL for (int g = 0; g < groups; g++) c[g] = load_floats(sum + v + 8 * g);                   \
-    for (int64_t u = 0; u < u8; u += 8) {                                                             \
-      GK_UNROLL for (int g = 0; g < groups; g++) {                                                    \
-        const char *from = p->src + (v + 8 * g) * p->stride + u * step;                               \
-        units8 r[8];                                                                                  \
-        GK_UNROLL for (int i = 0; i < 8; i++) {                                                       \
-          r[i] = load8(from + i * p->stride, UNIT);                                                   \
-          __builtin_prefetch(from + i * p->stride + AHEAD);                                           \
-        }                                                                                             \
-        transpose8(r);                                                                                \
-        GK_UNROLL for (int i = 0; i < 8; i++) c[g] = MULADD(c[g], a[u + i], r[i]);                    \
+    for (int64_t u = 0; u < u8; u += step, from += 16) {                                              \
+      GK_UNROLL for (int g = 0; g < groups; g++, ahead += 2 * LINE) {                                 \
+        __builtin_prefetch(ahead);                                                                    \
+        __builtin_prefetch(ahead + LINE);                                                             \
+        units8 r[4];                                                                                  \
+        load_transposed(from + 8 * g * p->stride, p->stride, r);                                      \
+        GK_UNROLL for (int i = 0; i < step; i++)                                                      \
+          c[g] = MULADD(c[g], a[u + i], UNIT == GK_UNIT_WIDEN ? widen_half(r[i / 2], i % 2) : r[i]);  \
       }                                                                                               \
     }                                                                                                 \
     GK_UNROLL for (int g = 0; g < groups; g++) store_floats(sum + v + 8 * g, c[g]);                   \
@@ -66,9 +67,7 @@ enum {
     int64_t v = 0, u = 0;                                                                             \
     if (p->k_contiguous) {                                                                            \
       u = whole / 8 * 8;                                                                              \
-      for (; v + 8 * GROUPS <= p->count && !crowded(p); v += 8 * GROUPS)                              \
-        NAME##_rows(p, a, sum, v, u, GROUPS);                                                         \
-      for (; v + 16 <= p->count; v += 16) NAME##_rows(p, a, sum, v, u, 2);                            \
+      for (; v + 8 * GROUPS <= p->count; v += 8 * GROUPS) NAME##_rows(p, a, sum, v, u, GROUPS);       \
       for (; v + 8 <= p->count; v += 8) NAME##_rows(p, a, sum, v, u, 1);                              \
     } else {                                                                                          \
       v = p->count / 8 * 8;                                                                           \

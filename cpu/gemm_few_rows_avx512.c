@@ -1,0 +1,102 @@
+//go:build cgo && amd64
+
+// The forward GEMM of up to 24 rows under AVX-512, where they would not fill the lanes of gemm_few_rows.c's tile.
+// As in gemm_vector.c, lanes are columns of C, and the weights are transposed in registers on their way to the
+// multiply-adds. The summation order is gemm.h's.
+#include "gemm.h"
+
+#include "gemm_units.h"
+
+enum {
+  MAX_ROWS = 24, // one accumulator each
+  MAX_K = 1 << 15,
+  MIN_WEIGHTS = 1 << 14, // fewer are not worth the threads
+  COLS = 16,             // of C: rows of the weights that are read side by side
+  BYTES = 32,            // of each of those rows in one step
+  LINE = 64,
+};
+
+_Static_assert(4 * 32 * MAX_K <= GK_MATMUL_SCRATCH, "packed A does not fit");
+
+typedef struct {
+  const gk_matmul_args *args;
+  gk_ctx *ctx;
+} plan;
+
+// panel_width is that of packed A, which is one panel.
+GK_INLINE int panel_width(int64_t rows) { return rows <= 8 ? 8 : rows <= 16 ? 16 : 32; }
+
+// load_transposed16 loads 32 bytes of each of 16 rows. r[i] gets the i-th 4 bytes of all rows.
+GK_INLINE GK_TARGET_AVX512 void load_transposed16(const char *from, ptrdiff_t stride, __m512i r[8]) {
+  const __m512i low = _mm512_setr_epi64(0, 1, 8, 9, 4, 5, 12, 13), high = _mm512_setr_epi64(2, 3, 10, 11, 6, 7, 14, 15);
+  __m512i s[8], t[8];
+  GK_UNROLL for (int i = 0; i < 8; i++)
+    r[i] = _mm512_inserti64x4(_mm512_castsi256_si512(load8(from + i * stride, GK_UNIT_F32)),
+                              load8(from + (i + 8) * stride, GK_UNIT_F32), 1);
+  GK_UNROLL for (int i = 0; i < 8; i += 2)
+    s[i] = _mm512_unpacklo_epi32(r[i], r[i + 1]), s[i + 1] = _mm512_unpackhi_epi32(r[i], r[i + 1]);
+  GK_UNROLL for (int i = 0; i < 8; i += 4) {
+    t[i] = _mm512_unpacklo_epi64(s[i], s[i + 2]), t[i + 1] = _mm512_unpackhi_epi64(s[i], s[i + 2]);
+    t[i + 2] = _mm512_unpacklo_epi64(s[i + 1], s[i + 3]), t[i + 3] = _mm512_unpackhi_epi64(s[i + 1], s[i + 3]);
+  }
+  GK_UNROLL for (int i = 0; i < 4; i++)
+    r[i] = _mm512_permutex2var_epi64(t[i], low, t[i + 4]), r[i + 4] = _mm512_permutex2var_epi64(t[i], high, t[i + 4]);
+}
+
+// multiply_columns computes COLS columns, whose rows all start from sums[0].
+// It prefetches the next weights in address order.
+GK_INLINE GK_TARGET_AVX512 void multiply_columns(float (*sums)[COLS], const float *a, const char *weights, int64_t stride,
+                                                 int rows, int half) {
+  const char *ahead = weights + COLS * stride;
+  __m512 c[MAX_ROWS];
+  GK_UNROLL for (int i = 0; i < rows; i++) c[i] = _mm512_loadu_ps(sums[0]);
+  for (const char *from = weights; from < weights + stride; from += BYTES) {
+    __m512i r[8];
+    load_transposed16(from, stride, r);
+    GK_UNROLL for (int u = 0; u < 8; u++, ahead += LINE) {
+      __builtin_prefetch(ahead, 0, 2);
+      GK_UNROLL for (int second = 0; second <= half; second++, a += panel_width(rows)) {
+        const __m512i w = !half ? r[u] : second ? _mm512_and_si512(r[u], _mm512_set1_epi32(-0x10000)) : _mm512_slli_epi32(r[u], 16);
+        GK_UNROLL for (int i = 0; i < rows; i++) c[i] = _mm512_fmadd_ps(_mm512_set1_ps(a[i]), _mm512_castsi512_ps(w), c[i]);
+      }
+    }
+  }
+  GK_UNROLL for (int i = 0; i < rows; i++) _mm512_storeu_ps(sums[i], c[i]);
+}
+
+// multiply is one thread's columns of C.
+GK_TARGET_AVX512 static void multiply(void *arg, int thread, int threads) {
+  const plan *p = arg;
+  const gk_matmul_args *x = p->args;
+  const int half = x->dtype_a == GK_BF16, half_c = x->dtype_c == GK_BF16;
+  const int64_t size = half ? 2 : 4, stride = x->k * size;
+  int64_t begin, end;
+  gk_split(x->n, 2 * COLS, thread, threads, &begin, &end);
+  if (begin == end) return;
+  float *a = gk_gemm_scratch(p->ctx, thread), sums[MAX_ROWS][COLS];
+  gk_pack_simd(&(gk_pack){.src = x->a, .stride = stride, .k_contiguous = 1, .unit = half ? GK_UNIT_WIDEN : GK_UNIT_F32,
+                          .count = x->m, .k = x->k, .width = panel_width(x->m), .dst = (char *)a});
+  for (int64_t col = begin; col < end; col += COLS) {
+    const char *weights = (const char *)x->b + col * stride;
+    for (int j = 0; j < COLS; j++) sums[0][j] = x->bias != NULL ? read_float((const char *)x->bias + (col + j) * size, half) : 0;
+#define MULTIPLY(rows) (half ? multiply_columns(sums, a, weights, stride, rows, 1) : multiply_columns(sums, a, weights, stride, rows, 0))
+    if (x->m <= 4) MULTIPLY(4);
+    else if (x->m <= 8) MULTIPLY(8);
+    else if (x->m <= 16) MULTIPLY(16);
+    else MULTIPLY(24);
+#undef MULTIPLY
+    for (int64_t i = 0; i < x->m; i++) {
+      char *c = (char *)x->c + (i * x->n + col) * (half_c ? 2 : 4);
+      if (half_c) for (int j = 0; j < COLS; j++) write_float(c + 2 * j, 1, sums[i][j]);
+      else memcpy(c, sums[i], sizeof sums[i]);
+    }
+  }
+}
+
+int gk_matmul_few_rows_avx512(gk_ctx *ctx, const gk_matmul_args *x) {
+  if (x->trans_a || !x->trans_b || x->accumulate || x->absmax != NULL) return 0;
+  if (x->m > MAX_ROWS || x->n % COLS != 0 || x->k % (BYTES / 2) != 0 || x->k > MAX_K || x->n * x->k < MIN_WEIGHTS) return 0;
+  plan p = {x, ctx};
+  gk_gemm_share(ctx, multiply, &p);
+  return 1;
+}
