@@ -50,7 +50,7 @@ func (k *kernels) attentionDecode(o *device.AttentionDecode) (bool, error) {
 	}
 	args := C.gk_attention_args{
 		q: o.Q.Pointer(), k: o.K.Pointer(), v: o.V.Pointer(), out: o.Out.Pointer(), cached: intsAt(o.Cached), slot: intsAt(o.Slot),
-		k_cache: o.KCache.Pointer(), v_cache: o.VCache.Pointer(),
+		shared: intsAt(o.Shared), k_cache: o.KCache.Pointer(), v_cache: o.VCache.Pointer(),
 		seqs: C.int64_t(o.Seqs), seq_len: C.int64_t(o.SeqLen), cache_len: C.int64_t(o.CacheLen), heads: C.int64_t(o.Heads),
 		kv_heads: C.int64_t(o.KVHeads), head_size: C.int64_t(o.HeadSize), scale: C.float(o.Scale),
 	}

@@ -338,19 +338,33 @@ static __attribute__((noinline)) void attend_unmasked(const head *h, const memor
   dense_product(m->out + band * padded, padded, m->scores, SCORES, 1, values, padded, PANEL, KEYS, BAND, padded, began);
 }
 
+// start_row makes row i of the tile a row of a head, with empty sums. If h is NULL, it is padding that sees no key.
+INLINED void start_row(const memory_forward *m, int i, int padded, const head *h, int64_t row) {
+  m->max[i] = -3.4e38f;
+  v_store(m->sum + i * LANES, v_set(0));
+  m->first[i] = m->end[i] = 0;
+  if (h != NULL) {
+    pack_row(m->q + i * padded, at(h->args->q, h->type, query(h, row) * h->size), h->type, h->size, padded, scale2(h->args));
+    m->first[i] = first_key(h, row), m->end[i] = end_key(h, row);
+  } else memset(m->q + i * padded, 0, (size_t)padded * sizeof *m->q);
+}
+
+// finish_row normalizes row i of the tile, and writes it as a row of a head.
+INLINED void finish_row(const memory_forward *m, int i, const head *h, int64_t row) {
+  const gk_attention_args *o = h->args;
+  const int64_t index = query(h, row);
+  float sum = v_sum(v_load(m->sum + i * LANES));
+  vf share = v_set(1 / sum);
+  for (int d = 0; d < h->size; d += LANES)
+    v_st(at_w(o->out, h->type, index * h->size), h->type, d, h->size, v_mul(v_load(m->out + i * h->padded + d), share));
+  if (o->lse) o->lse[index] = (float)(log((double)sum) + LN_2 * m->max[i]);
+}
+
 // attend computes rows [begin, end) of a head, at most FORWARD_ROWS.
 static void attend(const head *h, memory_forward *m, int64_t begin, int64_t end) {
   const gk_attention_args *o = h->args;
   int many = (int)(end - begin), padded = h->padded;
-  for (int i = 0; i < (many + STRIP - 1) / STRIP * STRIP; i++) {
-    m->max[i] = -3.4e38f;
-    v_store(m->sum + i * LANES, v_set(0));
-    m->first[i] = m->end[i] = 0;
-    if (i < many) {
-      pack_row(m->q + i * padded, at(o->q, h->type, query(h, begin + i) * h->size), h->type, h->size, padded, scale2(o));
-      m->first[i] = first_key(h, begin + i), m->end[i] = end_key(h, begin + i);
-    } else memset(m->q + i * padded, 0, (size_t)padded * sizeof *m->q);
-  }
+  for (int i = 0; i < (many + STRIP - 1) / STRIP * STRIP; i++) start_row(m, i, padded, i < many ? h : NULL, begin + i);
   // Values that a single tile reads are not worth a copy.
   int in_place = h->type == GK_F32 && h->size == padded && h->rows <= BAND;
   int64_t lo, hi;
@@ -394,83 +408,41 @@ static void attend(const head *h, memory_forward *m, int64_t begin, int64_t end)
               rows, padded, began);
     }
   }
-  for (int i = 0; i < many; i++) {
-    int64_t row = query(h, begin + i);
-    float sum = v_sum(v_load(m->sum + i * LANES));
-    vf share = v_set(1 / sum);
-    for (int d = 0; d < h->size; d += LANES)
-      v_st(at_w(o->out, h->type, row * h->size), h->type, d, h->size, v_mul(v_load(m->out + i * padded + d), share));
-    if (o->lse) o->lse[row] = (float)(log((double)sum) + LN_2 * m->max[i]);
-  }
+  for (int i = 0; i < many; i++) finish_row(m, i, h, begin + i);
 }
 
-// cache_row is the first row of a sequence's cache.
-INLINED int64_t cache_row(const gk_attention_args *o, int64_t seq) { return (o->slot ? o->slot[seq] : seq) * o->cache_len; }
-
-// continues says whether a sequence's new rows follow those of the one before it in one cache. Such a run
-// is computed as one sequence, which packs the keys once. Runs are cut, so that threads can share a long one.
-INLINED int continues(const gk_attention_args *o, int64_t seq) {
-  return o->slot && seq % 32 != 0 && seq < o->seqs && o->slot[seq] == o->slot[seq - 1] &&
-         o->cached[seq] == o->cached[seq - 1] + o->seq_len;
-}
-
-// forward_heads hands out heads, or every n-th tile of a head, to the threads. Results do not depend on which
+// tiling divides heads into work items: whole heads, or every cut-th tile of one. Results do not depend on which
 // thread computes a tile.
-static void forward_heads(const gk_call *c, int thread, int threads, int type) {
-  const gk_attention_args *o = c->args;
-  int64_t heads = o->seqs * o->kv_heads, rows = o->seq_len * (o->heads / o->kv_heads);
+typedef struct {
+  int64_t heads, cut, tile_rows;
+  int64_t holds; // the head whose blocks this thread has packed, or −1
+} tiling;
+
+static tiling new_tiling(const gk_attention_args *o, int threads) {
+  const int64_t heads = o->seqs * o->kv_heads, rows = o->seq_len * (o->heads / o->kv_heads);
   // In a long sequence, larger tiles read the packed blocks less often, and packing is cheap enough to
   // balance the threads with more items.
   const int bands = o->seq_len >= LONG_SEQUENCE ? MAX_BANDS : 1, tile_rows = bands * BAND;
-  int64_t cut = parts(heads, (rows + tile_rows - 1) / tile_rows, bands * threads), holds = -1, item;
-  memory_forward m = forward_memory(c, thread, (int)((o->head_size + LANES - 1) / LANES * LANES));
-  while ((item = gk_next(c)) < heads * cut) {
-    int64_t which = item / cut, seq = which / o->kv_heads, kv_head = which % o->kv_heads;
-    head h = new_head(o, type, seq, kv_head);
-    if (o->cached != NULL) {
-      if (continues(o, seq)) continue;
-      int64_t run = 1;
-      while (continues(o, seq + run)) run++;
-      h.start = NULL;
-      h.offset = o->cached[seq];
-      h.stride = o->kv_heads * o->head_size;
-      h.k = at(o->k_cache, type, (cache_row(o, seq) * o->kv_heads + kv_head) * o->head_size);
-      h.v = at(o->v_cache, type, (cache_row(o, seq) * o->kv_heads + kv_head) * o->head_size);
-      int64_t room = o->cache_len - h.offset;
-      int64_t fit = room < 0 ? 0 : room < run * o->seq_len ? room : run * o->seq_len;
-      h.keys = h.offset + fit;
-      h.rows = fit * h.group;
-    }
-    if (which != holds) {
-      for (int64_t s = 0; s < m.slots; s++) m.packed[s] = -1;
-      holds = which;
-    }
-    for (int64_t row = item % cut * tile_rows; row < h.rows; row += cut * tile_rows)
-      attend(&h, &m, row, row + tile_rows < h.rows ? row + tile_rows : h.rows);
-  }
+  return (tiling){heads, parts(heads, (rows + tile_rows - 1) / tile_rows, bands * threads), tile_rows, -1};
 }
 
-static void attention(const gk_call *c, int thread, int threads, int type) { forward_heads(c, thread, threads, type); }
-
-// attention_decode first writes the new keys and values, and zeros for rows without room.
-static void attention_decode(const gk_call *c, int thread, int threads, int type) {
-  if (c->phase == 1) {
-    forward_heads(c, thread, threads, type);
-    return;
+// attend_item computes the tiles of a work item, which is part of h.
+static void attend_item(const head *h, memory_forward *m, tiling *t, int64_t item) {
+  if (item / t->cut != t->holds) {
+    for (int64_t s = 0; s < m->slots; s++) m->packed[s] = -1;
+    t->holds = item / t->cut;
   }
+  for (int64_t row = item % t->cut * t->tile_rows; row < h->rows; row += t->cut * t->tile_rows)
+    attend(h, m, row, row + t->tile_rows < h->rows ? row + t->tile_rows : h->rows);
+}
+
+static void attention(const gk_call *c, int thread, int threads, int type) {
   const gk_attention_args *o = c->args;
-  int64_t begin, end, width = o->kv_heads * o->head_size, wide = o->heads * o->head_size;
-  size_t element = type == GK_BF16 ? 2 : 4;
-  gk_split(o->seqs * o->seq_len, 1, thread, threads, &begin, &end);
-  for (int64_t r = begin; r < end; r++) {
-    int64_t seq = r / o->seq_len, at_row = o->cached[seq] + r % o->seq_len;
-    if (at_row >= o->cache_len) {
-      memset(at_w(o->out, type, r * wide), 0, (size_t)wide * element);
-      continue;
-    }
-    int64_t to = (cache_row(o, seq) + at_row) * width;
-    memcpy(at_w(o->k_cache, type, to), at(o->k, type, r * width), (size_t)width * element);
-    memcpy(at_w(o->v_cache, type, to), at(o->v, type, r * width), (size_t)width * element);
+  tiling t = new_tiling(o, threads);
+  memory_forward m = forward_memory(c, thread, (int)((o->head_size + LANES - 1) / LANES * LANES));
+  for (int64_t item; (item = gk_next(c)) < t.heads * t.cut;) {
+    const head h = new_head(o, type, item / t.cut / o->kv_heads, item / t.cut % o->kv_heads);
+    attend_item(&h, &m, &t, item);
   }
 }
 
@@ -479,4 +451,3 @@ static size_t attention_scratch(const gk_attention_args *o) { return (o->head_si
 static int64_t attention_work(const gk_attention_args *o, int64_t keys) { return o->seqs * o->seq_len * keys * o->heads * o->head_size / 8; }
 
 GK_PLAN(attention, gk_attention_args, .work = attention_work(o, o->seq_len), .scratch = attention_scratch(o))
-GK_PLAN(attention_decode, gk_attention_args, .work = attention_work(o, o->cache_len), .phases = 2, .scratch = attention_scratch(o))

@@ -16,6 +16,7 @@ typedef struct {
   void *dq, *dk, *dv;
 
   const int32_t *cached, *slot; // decode; without slot, sequence s uses cache s
+  const int32_t *shared;        // decode; may be NULL
   void *k_cache, *v_cache;
 
   int64_t seqs, seq_len, cache_len, heads, kv_heads, head_size;

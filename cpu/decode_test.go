@@ -3,6 +3,7 @@
 package cpu
 
 import (
+	"bytes"
 	"errors"
 	"testing"
 
@@ -39,6 +40,85 @@ func TestAttentionDecodeRaggedBatch(t *testing.T) {
 			if err, index := k.Run(op), (*device.IndexError)(nil); !errors.As(err, &index) || index.Operand != "Slot" {
 				t.Errorf("%v, %v: error %v, want an index error of Slot", isa, typ, err)
 			}
+		}
+	}
+}
+
+// sharedPrefixBatch returns a ragged batch in which each cache begins with Shared rows of the one before it.
+func sharedPrefixBatch(memory optest.Memory, typ device.DType, heads, kvHeads, size int) *device.AttentionDecode {
+	const cacheLen = 300
+	rows := []struct{ slot, cached, shared int }{
+		// Nested prefixes, one of which ends with its cache.
+		{0, 290, 0},
+		{1, 256, 256},
+		{2, 299, 256},
+		{3, 128, 128},
+		{4, 270, 128},
+		{5, 260, 259},
+		// Less than a block, then a run between two rows that share with it.
+		{6, 200, 127},
+		{7, 140, 140},
+		{7, 141, 140},
+		{8, 150, 140},
+		{9, 131, 130},
+		// A full cache, and padding.
+		{10, cacheLen, 131},
+		{0, cacheLen, 0},
+	}
+	n, width := len(rows), kvHeads*size
+	f, _ := attention(memory, typ, n, 1, heads, kvHeads, size, func(int) int { return 0 })
+	op := &device.AttentionDecode{
+		Q: f.Q, K: f.K, V: f.V, Out: f.Out, Slot: memory.Ints(n, func(i int) int { return rows[i].slot }),
+		Cached: memory.Ints(n, func(i int) int { return rows[i].cached }), Shared: memory.Ints(n, func(i int) int { return rows[i].shared }),
+		KCache: memory.Normal(typ, 11*cacheLen*width, 0, 1), VCache: memory.Normal(typ, 11*cacheLen*width, 0, 1),
+		Seqs: n, SeqLen: 1, Slots: 11, CacheLen: cacheLen, Heads: heads, KVHeads: kvHeads, HeadSize: size, Scale: f.Scale,
+	}
+	for i := 1; i < n; i++ {
+		for _, cache := range []device.Tensor{op.KCache, op.VCache} {
+			prefix := func(slot int) []byte {
+				return optest.Bytes(cache.Slice(int64(slot*cacheLen*width), int64(rows[i].shared*width)))
+			}
+			copy(prefix(rows[i].slot), prefix(rows[i-1].slot))
+		}
+	}
+	return op
+}
+
+func TestAttentionDecodeSharedPrefixesChangeNoBit(t *testing.T) {
+	memory := optest.NewMemory(t, optest.Rand(t))
+	// With 40 query heads, a group's rows exceed a tile.
+	for _, shape := range [][3]int{{9, 3, 64}, {2, 2, 24}, {7, 1, 32}, {40, 1, 16}} {
+		for _, typ := range []device.DType{device.F32, device.BF16} {
+			batch := sharedPrefixBatch(memory, typ, shape[0], shape[1], shape[2])
+			for _, isa := range levels() {
+				alone := memory.Clone(batch).(*device.AttentionDecode)
+				alone.Shared = device.Tensor{}
+				if err := pool(t, 1, isa).Run(alone); err != nil {
+					t.Fatal(err)
+				}
+				for _, threads := range []int{1, 2, 5} {
+					shared := memory.Clone(batch).(*device.AttentionDecode)
+					if err := pool(t, threads, isa).Run(shared); err != nil || !bytes.Equal(optest.Bytes(shared.Out), optest.Bytes(alone.Out)) {
+						t.Errorf("shape %v, %v, %v, %d threads: Shared changes the output (error %v)", shape, typ, isa, threads, err)
+					}
+				}
+			}
+		}
+	}
+}
+
+func TestAttentionDecodeReadsSharedBlocksOnce(t *testing.T) {
+	const size = 16
+	memory := optest.NewMemory(t, optest.Rand(t))
+	for _, isa := range levels() {
+		want := sharedPrefixBatch(memory, device.F32, 2, 1, size)
+		op := memory.Clone(want).(*device.AttentionDecode)
+		for _, cache := range []device.Tensor{op.KCache, op.VCache} {
+			clear(cache.F32()[op.CacheLen*size:][:256*size]) // the second sequence's copy
+		}
+		k := pool(t, 1, isa)
+		if err := errors.Join(k.Run(op), k.Run(want)); err != nil || !bytes.Equal(optest.Bytes(op.Out), optest.Bytes(want.Out)) {
+			t.Errorf("%v: the copy of a shared prefix was read (error %v)", isa, err)
 		}
 	}
 }

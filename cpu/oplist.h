@@ -51,6 +51,7 @@ GK_OP(sample)
 #include "reduce.h"
 #include "adamw.h"
 #include "attention.h"
+#include "attention_decode.h"
 #include "attention_backward.h"
 #include "rows.h"
 #include "columns.h"

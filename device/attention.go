@@ -243,12 +243,17 @@ func (o *AttentionBackward) Reference() {
 // sequences may write different rows of one cache, and all rows are written before
 // any is read. With a SeqLen of 1 this is a ragged batch: each row names its cache
 // and its position.
+//
+// Shared is a hint that changes no result: the caller guarantees that the first Shared[s]
+// rows, at most Cached[s] and Cached[s-1], are equal in the caches of sequences s and s-1.
+// A device may read them from either one.
 type AttentionDecode struct {
 	Q      Tensor `op:"r"`  // [Seqs·SeqLen,Heads,HeadSize]
 	K      Tensor `op:"r"`  // [Seqs·SeqLen,KVHeads,HeadSize]
 	V      Tensor `op:"r"`  // as K
 	Cached Tensor `op:"r"`  // [Seqs] I32
 	Slot   Tensor `op:"r"`  // [Seqs] I32, optional
+	Shared Tensor `op:"r"`  // [Seqs] I32, optional
 	KCache Tensor `op:"rw"` // [Seqs or Slots,CacheLen,KVHeads,HeadSize]
 	VCache Tensor `op:"rw"` // as KCache
 	Out    Tensor `op:"w"`  // as Q
@@ -275,6 +280,7 @@ func (o *AttentionDecode) Check() error {
 	c.tensor("V", o.V, false, k, o.Q.Type)
 	c.tensor("Cached", o.Cached, false, o.Seqs, I32)
 	c.tensor("Slot", o.Slot, true, o.Seqs, I32)
+	c.tensor("Shared", o.Shared, true, o.Seqs, I32)
 	c.tensor("KCache", o.KCache, false, cache, o.Q.Type)
 	c.tensor("VCache", o.VCache, false, cache, o.Q.Type)
 	c.tensor("Out", o.Out, false, q, o.Q.Type)

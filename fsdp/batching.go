@@ -241,11 +241,12 @@ func (b *batcher) fill(rows int) []chunk {
 			spare--
 		}
 	}
-	var completed *sequence
+	var previous, completed *sequence
 	for _, s := range b.active {
 		if s.isReady() {
 			more := min(len(b.pending(s))-1, spare)
-			chunks, spare = append(chunks, chunk{s.slot, s.cached, b.pending(s)[:1+more]}), spare-more
+			chunks = append(chunks, chunk{s.slot, s.cached, b.pending(s)[:1+more], b.sharedTokens(previous, s)})
+			previous, spare = s, spare-more
 			if s.cached+1+more == len(s.tokens) {
 				completed = s
 			}
@@ -254,6 +255,15 @@ func (b *batcher) fill(rows int) []chunk {
 		}
 	}
 	return chunks
+}
+
+// sharedTokens returns the number of tokens whose keys and values are equal in the slots of s and previous,
+// which may be nil. It is 0 if the plan has no use for it.
+func (b *batcher) sharedTokens(previous, s *sequence) int {
+	if previous == nil || previous.recomputed || s.recomputed || b.engine.Plan.gen.in.Shared.Absent() {
+		return 0
+	}
+	return commonPrefix(previous.tokens[:previous.cached], s.tokens[:s.cached])
 }
 
 func commonPrefix(a, b []int32) int {

@@ -75,12 +75,19 @@ func (p *Plan) decodeBuffers() {
 	if d.Sample {
 		fields = append(fields, field{name: "temperature", typ: device.F32, n: 1}, field{name: "uniform numbers", typ: device.F32, n: d.Seqs})
 	}
+	findsShared := !p.GPU && d.Seqs > 1 // GPU kernels read every sequence's own cache
+	if findsShared {
+		fields = append(fields, ints("shared rows", rows))
+	}
 	in := p.exchange("new tokens", Inputs, fields...)
 	if d.Sample {
 		p.gen.temperature, p.gen.uniform = in[5], in[6]
 		p.gen.draws = p.exchange("sampled tokens", Outputs, ints("sampled tokens", drawFields*d.Seqs))[0]
 	}
 	p.gen.in = model.DecodeInputs{IDs: in[0], Pos: in[1], Cached: in[2], Slot: in[3], Last: in[4]}
+	if findsShared {
+		p.gen.in.Shared = in[len(in)-1]
+	}
 	p.gen.logits = p.exchange("logits", Outputs, field{name: "logits", typ: device.F32, n: d.Seqs * c.Vocab})[0]
 	if !p.usesRing() {
 		p.addCaches("")
@@ -165,6 +172,9 @@ func (p *Plan) addPass(name string, rows int) Program {
 		IDs: all.IDs.Slice(0, n), Pos: all.Pos.Slice(0, n), Cached: all.Cached.Slice(0, n), Slot: all.Slot.Slice(0, n),
 		Last: all.Last.Slice(0, wanted), Cos: p.in.Cos, Sin: p.in.Sin,
 	}
+	if !all.Shared.Absent() {
+		in.Shared = all.Shared.Slice(0, n)
+	}
 	logits := p.gen.logits.Slice(0, wanted*int64(p.Model.Vocab))
 	result := logits
 	prog := p.program(name, func(b *builder) {
@@ -207,6 +217,7 @@ func (g *generation) passFor(rows int) int {
 type chunk struct {
 	slot, pos int // of the first token
 	tokens    []int32
+	shared    int // cached tokens that it has in common with the sequence of the row before it
 }
 
 // forward runs a pass over chunks, which must fit in it and have different slots. All ranks
@@ -216,9 +227,17 @@ func (e *Engine) forward(index int, chunks []chunk) error {
 	in := pass.in
 	ids, pos, cached := e.mail(in.IDs).I32(), e.mail(in.Pos).I32(), e.mail(in.Cached).I32()
 	slot, last := e.mail(in.Slot).I32(), e.mail(in.Last).I32()
+	var shared []int32
+	if !in.Shared.Absent() {
+		shared = e.mail(in.Shared).I32()
+	}
 	clear(last)
+	clear(shared)
 	row := 0
 	for i, c := range chunks {
+		if c.shared > 0 {
+			shared[row] = int32(c.shared)
+		}
 		for k, id := range c.tokens {
 			ids[row], pos[row], cached[row], slot[row] = id, int32(c.pos+k), int32(c.pos+k), int32(c.slot)
 			row++

@@ -49,7 +49,7 @@ func (e *Engine) ExtendPadded(tokens [][]int32, width int) ([]float32, error) {
 		n, chunks := min(width-done, d.Prefill), e.gen.chunks[:0]
 		for s, t := range tokens {
 			if done < len(t) {
-				chunks = append(chunks, chunk{s, cached[s], t[done:min(done+n, len(t))]})
+				chunks = append(chunks, chunk{slot: s, pos: cached[s], tokens: t[done:min(done+n, len(t))]})
 			}
 		}
 		logits, err := e.forwardLogits(e.Plan.gen.passFor(d.Seqs*n), chunks)

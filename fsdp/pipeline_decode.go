@@ -16,7 +16,10 @@ func (r ringBuilder) decode(in model.DecodeInputs, logits device.Tensor) {
 	r.fuseNF4(rows)
 	r.enter(0)
 	x := r.forward(d.Embed(r, model.Inputs{IDs: in.IDs}).Delta, func(layer, home int, x device.Tensor) device.Tensor {
-		inputs := model.DecodeInputs{Pos: of(home, in.Pos), Cached: of(home, in.Cached), Slot: of(home, in.Slot), Cos: in.Cos, Sin: in.Sin}
+		inputs := model.DecodeInputs{
+			Pos: of(home, in.Pos), Cached: of(home, in.Cached), Slot: of(home, in.Slot), Shared: of(home, in.Shared),
+			Cos: in.Cos, Sin: in.Sin,
+		}
 		return r.sum(d.DecodeBlock(r, layer, inputs, p.gen.caches[home][layer], p.Decoding.CacheLen, model.Stream{Delta: x}))
 	})
 	r.enter(d.HeadUnit())

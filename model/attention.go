@@ -77,7 +77,7 @@ func (s *attention) attend(c *call) {
 	a.Att = c.value("attn.core.out", s.o.In)
 	if d := c.decoding; d != nil {
 		op := &device.AttentionDecode{
-			Q: a.Q, K: a.K, V: a.V, Cached: d.Cached, Slot: d.Slot, KCache: d.cache.K, VCache: d.cache.V, Out: a.Att,
+			Q: a.Q, K: a.K, V: a.V, Cached: d.Cached, Slot: d.Slot, Shared: d.Shared, KCache: d.cache.K, VCache: d.cache.V, Out: a.Att,
 			Seqs: c.Seqs, SeqLen: c.SeqLen, CacheLen: d.cacheLen, Heads: c.Heads, KVHeads: c.KVHeads, HeadSize: s.headSize, Scale: s.scale(),
 		}
 		if !d.Slot.Absent() {

@@ -15,6 +15,7 @@ type DecodeInputs struct {
 	Pos    device.Tensor // [Seqs·SeqLen] I32: their positions
 	Cached device.Tensor // [Seqs] I32: rows that the caches hold
 	Slot   device.Tensor // [Seqs] I32, optional: the cache of each sequence; see device.AttentionDecode
+	Shared device.Tensor // [Seqs] I32, optional: cached rows that equal those of the sequence before
 	Last   device.Tensor // I32: the rows whose logits are wanted
 	Cos    device.Tensor
 	Sin    device.Tensor
