@@ -1,12 +1,10 @@
 package decode
 
 import (
-	"cmp"
 	"math"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/numformat/floats"
 )
 
 // Sampler draws tokens from softmax(logits/Temperature), cut to the likeliest tokens that together
@@ -14,7 +12,7 @@ import (
 type Sampler struct {
 	Temperature, TopP float64
 
-	ids     []int32   // scratch: the candidates for the nucleus
+	nucleus *nucleus  // scratch
 	weights []float64 // scratch: one per token
 }
 
@@ -33,12 +31,14 @@ func (s *Sampler) draw(logits []float32, seed, n uint64) (id int32, isFinite boo
 	if isFinite = !math.IsInf(float64(best), 0); !isFinite || !(s.Temperature > 0) {
 		return id, isFinite
 	}
-	s.weights = slices.Grow(s.weights[:0], len(logits))[:len(logits)]
 	uniform := func(stream uint64) float64 { return float64(device.Random(seed, stream, n+1)>>11) / (1 << 53) }
 	if s.TopP >= 1 {
 		return s.fromAll(logits, best, uniform), true
 	}
-	return s.fromNucleus(logits, best, uniform(0)), true
+	if s.nucleus == nil {
+		s.nucleus = new(nucleus)
+	}
+	return s.nucleus.draw(logits, best, s.Temperature, s.TopP, uniform(0)), true
 }
 
 // maxHalvings keeps a token's upper bound in fromAll a normal float64.
@@ -55,6 +55,7 @@ func (s *Sampler) fromAll(logits []float32, best float32, uniform func(stream ui
 		}
 		return x, maxHalvings
 	}
+	s.weights = slices.Grow(s.weights[:0], len(logits))
 	cumulative, sum := s.weights[:len(logits)], 0.0
 	for i, l := range logits {
 		_, floor := halvings(l)
@@ -67,41 +68,4 @@ func (s *Sampler) fromAll(logits []float32, best float32, uniform func(stream ui
 			return int32(id)
 		}
 	}
-}
-
-// fromNucleus maps u in [0,1) to a token of the nucleus. best is the greatest logit.
-func (s *Sampler) fromNucleus(logits []float32, best float32, u float64) int32 {
-	floats.InPieces(len(logits), func(begin, end int) { // on one core, a large batch would keep a GPU waiting
-		for i := begin; i < end; i++ {
-			s.weights[i] = math.Exp(float64(logits[i]-best) / s.Temperature)
-		}
-	})
-	var sum float64
-	for _, w := range s.weights {
-		sum += w
-	}
-	// Tokens below this have less than 1−TopP together, so that the others reach
-	// TopP without them; most of a large vocabulary need not be sorted.
-	least := (1 - s.TopP) * sum / float64(2*len(logits))
-	s.ids = s.ids[:0]
-	for i, w := range s.weights {
-		if w >= least {
-			s.ids = append(s.ids, int32(i))
-		}
-	}
-	slices.SortFunc(s.ids, func(a, b int32) int {
-		return cmp.Or(cmp.Compare(s.weights[b], s.weights[a]), cmp.Compare(a, b))
-	})
-	kept, mass := 0, 0.0
-	for kept < len(s.ids) && (kept == 0 || mass < s.TopP*sum) {
-		mass += s.weights[s.ids[kept]]
-		kept++
-	}
-	u *= mass
-	for _, id := range s.ids[:kept] {
-		if u -= s.weights[id]; u < 0 {
-			return id
-		}
-	}
-	return s.ids[kept-1]
 }

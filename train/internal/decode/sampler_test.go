@@ -55,27 +55,31 @@ func TestSampledDistribution(t *testing.T) {
 				t.Errorf("temperature and top-p %v: token %d was drawn %v times, want %.1f", c, id, counts[id], draws*p)
 			}
 		}
-		if s.TopP == 1 && s.ids != nil {
-			t.Errorf("top-p 1 sorted %d tokens", len(s.ids))
+		if s.TopP == 1 && s.nucleus != nil {
+			t.Error("top-p 1 searched for a nucleus")
 		}
 	}
 }
 
+// The same number must select the same token as a walk over the sorted vocabulary, so that seeded text is stable.
 func TestNucleusMatchesFullSort(t *testing.T) {
-	r := rand.New(rand.NewPCG(1, 2))
+	r, n := rand.New(rand.NewPCG(1, 2)), new(nucleus)
 	for range 200 {
-		logits := randomLogits(r, 2+r.IntN(500), 6)
-		logits[0] = logits[1]
+		logits := randomLogits(r, 2+r.IntN(1000), []float64{0.01, 1, 6, 40}[r.IntN(4)])
+		logits[0], logits[len(logits)/2] = slices.Max(logits), logits[len(logits)-1] // ties
 		s := Sampler{Temperature: 0.2 + r.Float64(), TopP: []float64{0, 0.3, 0.9, 0.95, 0.999}[r.IntN(5)]}
-		want := probabilities(s, logits)
-		for range 20 {
-			if id, _ := s.draw(logits, r.Uint64(), 0); want[id] == 0 {
-				t.Fatalf("top-p %v: token %d is outside the nucleus", s.TopP, id)
-			}
+		p, order := probabilities(s, logits), make([]int, len(logits))
+		for i := range order {
+			order[i] = i
 		}
-		for id, p := range want {
-			if p > 0 && !slices.Contains(s.ids, int32(id)) {
-				t.Fatalf("top-p %v: token %d of the nucleus cannot be drawn", s.TopP, id)
+		slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(p[b], p[a]) })
+		for _, u := range []float64{0, r.Float64(), r.Float64(), r.Float64(), r.Float64(), 1 - 1e-9} {
+			k := 0
+			for left := u - p[order[0]]; left >= 0; left -= p[order[k]] {
+				k++
+			}
+			if id := n.draw(logits, logits[0], s.Temperature, s.TopP, u); int(id) != order[k] {
+				t.Fatalf("temperature %v, top-p %v: %v selects token %d, want %d", s.Temperature, s.TopP, u, id, order[k])
 			}
 		}
 	}
