@@ -96,7 +96,7 @@ func describeLimit(finishReason string, tokens int) string {
 	if finishReason == train.FinishContext {
 		return "at the model's context length"
 	}
-	return fmt.Sprintf("after %s; -n raises the limit", text.Count(tokens, "token"))
+	return fmt.Sprintf("after %s; --tokens raises the limit", text.Count(tokens, "token"))
 }
 
 // Converse replies to each line of in that is not blank, until its end. It prompts for

@@ -63,7 +63,7 @@ func (s *session) printOutput(got fetched) {
 			s.printf("%s %s", result[0], filepath.Join(got.dir, result[1]))
 		}
 	}
-	if got.run == nil || !got.run.Resumable || !got.has(answer.RepliesFile) || !hasEnded(got.run) {
+	if got.run == nil || !got.run.Resumable || !got.has(answer.RepliesFile) || !answer.AnswersRows(s.job.config()) || !hasEnded(got.run) {
 		return
 	}
 	if l := s.job.location(); !l.durable() {
