@@ -79,7 +79,11 @@ func (f failure) runInference(t *testing.T, command []string, want []byte) int {
 	if f.kind == "SIGSTOP" {
 		deadline = waited
 	}
-	args := append(slices.Clone(command), "--ranks", fmt.Sprint(f.ranks), "--strategy", []string{"auto", "pipeline", "full_shard"}[f.after%3])
+	strategies := []string{"auto", "full_shard"}
+	if f.ranks == 2 { // the model has two blocks
+		strategies = append(strategies, "pipeline")
+	}
+	args := append(slices.Clone(command), "--ranks", fmt.Sprint(f.ranks), "--strategy", strategies[int(f.after)%len(strategies)])
 	for _, s := range []string{fmt.Sprint("scaling.nodes=", f.nodes), fmt.Sprint("run.processes.deadline=", deadline), "run.storage_path=runs", "run.name=run-0001"} {
 		args = append(args, "--set", s)
 	}

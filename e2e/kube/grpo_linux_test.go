@@ -50,4 +50,19 @@ func (s *suite) grpo(t *testing.T, flags string) {
 	s.run(t, home+`grep -q rewards/brevity/mean runs/*/progress.csv; grep -q brevity runs/*/report.html; grep -q brevity runs/*/completions.jsonl`)
 	expect(t, s.run(t, home+"cat runs/*/run.json"), `"lengths": "1\.0 \(\w+\)"`)
 	expect(t, s.run(t, home+"gofsdp eval runs/*/model questions.jsonl --task --limit 4"), `\d%`)
+	t.Run("Inference", func(t *testing.T) { s.inference(t, flags) })
+}
+
+// inference scores and samples grpo's model on the cluster, with the same results as on the laptop.
+func (s *suite) inference(t *testing.T, flags string) {
+	const eval = " eval runs/rl-*/model questions.jsonl --task --json --max-new-tokens 4"
+	s.run(t, grpoHome+"gofsdp"+eval+" --replies local-scored.jsonl >local.json")
+	log := s.start(t, grpoHome+"gofsdp deploy"+eval+" --replies cluster-scored.jsonl >cluster.json"+flags).wait(t, 0)
+	expect(t, log, `(?s)created RayJob ray-train/\S*eval-questions.*task accuracy: .*deleted RayJob`)
+	expect(t, s.run(t, grpoHome+"diff local.json cluster.json; diff local-scored.jsonl cluster-scored.jsonl; cat cluster.json"), `accuracy`)
+
+	const generate = " generate runs/rl-*/model --input questions.jsonl --tokens 4 --temperature 0"
+	s.run(t, grpoHome+"gofsdp"+generate+" >local.jsonl")
+	expect(t, s.start(t, grpoHome+"gofsdp deploy"+generate+flags).wait(t, 0), `replies.jsonl`, `deleted RayJob`)
+	expect(t, s.run(t, grpoHome+"diff local.jsonl runs/*generate-questions-*/replies.jsonl; wc -l local.jsonl"), `\b40 local.jsonl`)
 }
