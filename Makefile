@@ -165,6 +165,10 @@ INSTRUCTIONS ?= .cache/alpaca_en_demo.json
 finetune-quality: build .venv/model/ready $(DATA)/train.csv $(DATA)/test.csv $(INSTRUCTIONS) ## Score the models that init's settings export (network, Python; over two hours on two cores, resumable)
 	HF_HUB_DISABLE_TELEMETRY=1 .venv/model/bin/python bench/finetune/quality.py $(DATA) $(INSTRUCTIONS) $(ARGS)
 
+.PHONY: finetune-steps
+finetune-steps: build .venv/model/ready $(DATA)/train.csv $(DATA)/test.csv ## Compare a small dataset's steps, accuracy and job time on 1 and 8 ranks (network, Python; resumable)
+	HF_HUB_DISABLE_TELEMETRY=1 .venv/model/bin/python bench/finetune/steps.py $(DATA) $(ARGS)
+
 .PHONY: finetune-grpo
 finetune-grpo: build .venv/model/ready $(TRL_VENVS:%=%/ready) ## Compare GRPO's speed, memory and reward with TRL's; ARGS='--parts speed' runs one part (network, Python; resumable)
 	HF_HUB_DISABLE_TELEMETRY=1 PYTHONPATH=$(TRL) .venv/model/bin/python bench/finetune/grpo.py $(ARGS)

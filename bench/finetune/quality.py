@@ -6,7 +6,6 @@ import hashlib
 import json
 import os
 import random
-import re
 import subprocess
 import sys
 import threading
@@ -20,7 +19,7 @@ from typing import Any
 import banking77
 import scoring
 import yaml
-from banking77 import Record
+from banking77 import Record, Row
 from harness import ROOT, call
 
 BASE, INSTRUCT = "HuggingFaceTB/SmolLM2-135M", "HuggingFaceTB/SmolLM2-135M-Instruct"
@@ -148,18 +147,12 @@ class Quality(Runs):
 
         return summary
 
-    def labels(self, model: str, *flags: str, ranks: int = 1) -> Summary:
-        """Sweeps the learning rate on labelled chats, with the steps of that many ranks."""
-        intents = random.Random(0).sample(sorted({row["category"] for row in self.train_rows}), self.args.intents)
-        train, test = (
-            banking77.convert([row for row in rows if row["category"] in intents][:count], "chats", rows)
-            for rows, count in ((self.train_rows, LABEL_ROWS), (self.test_rows, LABEL_TEST_ROWS))
-        )
+    def labels(self, model: str, *flags: str) -> Summary:
+        """Sweeps the learning rate on labelled chats."""
+        train_rows, test_rows = label_rows(self.train_rows, self.test_rows, self.args.intents)
+        train = banking77.convert(train_rows[:LABEL_ROWS], "chats", train_rows)
+        test = banking77.convert(test_rows[:LABEL_TEST_ROWS], "chats", test_rows)
         config = self.init(model, train, *flags)
-        if ranks > 1:
-            comment = (self.work / "init.yaml").read_text()
-            [(batch, length)] = re.findall(rf"on {ranks} ranks: batch=(\d+) sequence_length=(\d+)", comment)
-            config["train"]["batch"], config["data"]["sequence_length"] = int(batch), int(length)
         factors = self.args.large_factors if model == LARGE else self.args.factors
         return self.sweep(config, "accuracy", lambda out: self.in_transformers(scoring.exact_match, out, test), factors)
 
@@ -224,7 +217,6 @@ class Quality(Runs):
 ROWS: dict[str, Callable[[Quality], Summary]] = {
     "labels": lambda quality: quality.labels(INSTRUCT),
     "labels-lora": lambda quality: quality.labels(INSTRUCT, "--lora"),
-    "labels-lora-8": lambda quality: quality.labels(INSTRUCT, "--lora", ranks=8),
     "labels-lora-1.7b": lambda quality: quality.labels(LARGE, "--lora"),
     "instructions": Quality.instructions,
     "instructions-lora": lambda quality: quality.instructions("--lora"),
@@ -233,6 +225,12 @@ ROWS: dict[str, Callable[[Quality], Summary]] = {
     "rounding": Quality.rounding,
     "rounding-lora": lambda quality: quality.rounding("--lora"),
 }
+
+
+def label_rows(train: list[Row], test: list[Row], count: int) -> tuple[list[Row], list[Row]]:
+    """Returns the rows of that many random intents."""
+    intents = random.Random(0).sample(sorted({row["category"] for row in train}), count)
+    return [row for row in train if row["category"] in intents], [row for row in test if row["category"] in intents]
 
 
 def digest(value: object) -> str:
