@@ -178,7 +178,7 @@ func TestGRPOMatchesTRL(t *testing.T) {
 		{"lora-batch-zero-weight", plain, adapterDir, "batch", 1, []float64{1, 0}, "scored", 1, 0, false},
 		{"masked", chat, "", "group", 1, nil, "scored", 1, 0, true},
 		{"clipped", chat, "", "group", 1, nil, "scored", 3, 0, false},
-		{"clipped-lora-batch-cold-masked", plain, adapterDir, "batch", 0.3, nil, "scored", 3, 0.03, true},
+		{"clipped-lora-batch-cold-masked", plain, adapterDir, "batch", 0.3, nil, "scored", 3, 0.01, true},
 	}
 	results := map[string]grpoResult{}
 	for _, c := range cases {

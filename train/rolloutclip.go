@@ -58,12 +58,9 @@ func (s clipSums) add(c rollout.Clip, m rollout.MicroBatch, losses []float32, ra
 func (s clipSums) addMetrics(m record.Metrics, completions, tokens int) {
 	low, high, n := s[lowClippedTokens], s[highClippedTokens], float64(max(tokens, 1))
 	m[lowClipMetric], m[highClipMetric], m[clipMetric] = low/n, high/n, (low+high)/n
-	if completions == 0 {
-		return
-	}
 	maxNotLow, maxHigh := s.byRank()
 	m[minLowClipMetric], m[maxHighClipMetric] = 0, slices.Max(maxHigh)
-	if int(s[lowClippedCompletions]) == completions { // otherwise one has no such token, and may not have been packed
+	if completions > 0 && int(s[lowClippedCompletions]) == completions { // otherwise one has no such token, and may not have been packed
 		m[minLowClipMetric] = 1 - slices.Max(maxNotLow)
 	}
 }
