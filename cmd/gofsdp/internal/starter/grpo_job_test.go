@@ -42,7 +42,7 @@ func TestPredictedGRPOJobs(t *testing.T) {
 		{"qwen2.5-1.5b", false, "", false, 1, 11, 0, "", ""},
 		{"qwen2.5-1.5b", false, "", false, 4, 6, 38, "", ""},
 		{"qwen2.5-1.5b", true, "", false, 1, 11, 0, "", ""},
-		{"qwen2.5-1.5b", true, "", false, 4, 6, 38, "", ""},
+		{"qwen2.5-1.5b", true, "", false, 4, 5.2, 38, "", ""},
 		{"qwen2.5-1.5b", true, "scaling.sharding.strategy=full_shard scaling.sharding.generation_gather=per_token", false, 1, 320, 0, "generation_gather=auto", ""},
 		{"qwen3.5-27b", true, "", true, 4, 120, 9 * 60, "", "repeat init with --set train.lora.base=nf4"},
 		{"qwen3.5-27b", true, "", true, 1, 198, 0, "", "repeat init with --set train.lora.base=nf4"},
