@@ -29,12 +29,14 @@ def with_long_rows(rows: list[Row], count: int, long_rows: int) -> list[Record]:
     intents = sorted({row["category"] for row in rows})[:long_rows]
     joined = [" ".join(row["text"] for row in rows[count:] if row["category"] == intent) for intent in intents]
     long = [{"category": intent, "text": text[:LONG_CHARACTERS]} for intent, text in zip(intents, joined, strict=True)]
-    return banking77.convert(rows[:count] + long, "chats", rows)
+    chats: list[Record] = banking77.convert(rows[:count] + long, "chats", rows)
+    return chats
 
 
 class Steps(Runs):
     def __init__(self, args: argparse.Namespace) -> None:
         super().__init__(args)
+        self.config = self.work / "init.yaml"  # the last that init wrote
         self.train_rows = banking77.read(args.data / "train.csv")
         labelled, test = label_rows(self.train_rows, banking77.read(args.data / "test.csv"), args.intents)
         self.chats = with_long_rows(labelled, LABEL_ROWS, LONG_ROWS)
@@ -45,10 +47,6 @@ class Steps(Runs):
         output = call([self.args.gofsdp, "data", "inspect", self.config, f"--set=scaling.num_workers={ranks}", *flags])
         [found] = re.findall(r"chooses batch=(\d+) sequence_length=(\d+) .*\((\d+) steps? of", output)
         return int(found[0]), int(found[1]), int(found[2])
-
-    @property
-    def config(self) -> Path:
-        return self.work / "init.yaml"
 
     def counts(self) -> list[Record]:
         """Counts the steps on each number of ranks, with init's bound and without it."""
