@@ -180,7 +180,7 @@ func (a *columnAudit) check(columns chat.Columns, d *document) error {
 	for _, part := range d.chat.Ignored {
 		a.count(part)
 	}
-	if a.templated && slices.Contains([]string{"length", "context", "error"}, columns.Get("finish_reason").Str) {
+	if a.templated && isUnfinished(columns.Get("finish_reason").Str) {
 		a.count(`column "finish_reason", which marks the reply as cut off or failed`)
 	}
 	var preference bool

@@ -3,6 +3,7 @@ package data
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
@@ -26,13 +27,20 @@ var (
 		`or set data.template.prompt to the original column, such as "{{ row.question }}", and data.template.completion to "{{ reply }}"`)
 )
 
+func isUnfinished(finishReason string) bool {
+	return finishReason == "length" || finishReason == "context" || finishReason == "error"
+}
+
 // decodeGenerated reads a prompt and its reply as they are.
 func (x *decoder) decodeGenerated(d *document) error {
 	finish, err := x.text(d, "finish_reason")
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
-	} else if finish != "stop" {
+	case isUnfinished(finish):
 		return errUnfinished
+	case finish != "stop":
+		return fmt.Errorf(`column "finish_reason" is %.40q; generate writes stop, length, context or error`, finish)
 	}
 	var promptErr error
 	d.prompt, promptErr = x.text(d, "prompt")

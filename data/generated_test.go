@@ -42,6 +42,9 @@ func TestGeneratedRows(t *testing.T) {
 	if len(questions) != 1 || questions[0].Prompt != rendered || questions[0].Answer != "fig" || !questions[0].HasReasoning || !questions[0].Chat {
 		t.Errorf("questions: %+v", questions)
 	}
+
+	_, err := Open(t.Context(), rowSettings(t, "replies.jsonl", generatedRow(rendered, reply, "STOP")), o)
+	wantError(t, err, `replies.jsonl:1: column "finish_reason" is "STOP"`)
 }
 
 func TestGeneratedRowsOfAnotherTemplate(t *testing.T) {
