@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
@@ -34,7 +35,7 @@ type dataFlags struct {
 // readingKeys are the keys of the data section that dataFlags.Set accepts.
 var readingKeys = []string{"format", "rows", "text_key", "template.text", "template.prompt", "template.completion", "template.chosen", "template.rejected", "template.chat", "chat_template", "chat_rendering", "system", "loss", "long_rows", "whole_rows", "bad_rows", "include"}
 
-func (f dataFlags) dataSettings(paths []string) (data.Settings, error) {
+func (f dataFlags) dataSettings(a *app, paths []string) (data.Settings, error) {
 	var cfg config.Config
 	b := config.Bind(&cfg)
 	cfg.Data.Path, cfg.Data.Format = paths, f.Format
@@ -47,6 +48,7 @@ func (f dataFlags) dataSettings(paths []string) (data.Settings, error) {
 	if cfg.Data.Template.Chosen != "" {
 		b.Set("train.objective=dpo") // which pairs need to pass the check
 	}
+	escapes.Warn(cfg, a.notef)
 	err := b.Check()
 	return cfg.Data, exit.User(err)
 }
@@ -116,7 +118,7 @@ func (c *tokenizerCommand) Run(a *app) error {
 	if c.VocabSize < 257 {
 		return exit.User(fmt.Errorf("--vocab-size: %d is less than 257: the 256 bytes and end-of-text", c.VocabSize))
 	}
-	text, err := c.dataSettings(c.Text)
+	text, err := c.dataSettings(a, c.Text)
 	if err != nil {
 		return err
 	}

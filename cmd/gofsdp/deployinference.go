@@ -27,7 +27,7 @@ type inferenceJobFlags struct {
 
 // run takes a job from its creation to its results. The RayJob is named after the command and its first input.
 func (f inferenceJobFlags) run(a *app, k *kong.Context, command string, j inferenceJob) error {
-	cfg, binding, err := j.config(k, f.Cluster, f.spread)
+	cfg, binding, err := j.config(a, k, f.Cluster, f.spread)
 	if err != nil {
 		return err
 	}

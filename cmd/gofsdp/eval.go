@@ -115,7 +115,7 @@ func (c *evalCommand) Run(a *app, k *kong.Context) error {
 	if c.Ranks != nil {
 		return c.rankFlags.run(a, k, c.job(a))
 	}
-	rows, err := c.dataSettings(c.Text)
+	rows, err := c.dataSettings(a, c.Text)
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/alecthomas/kong"
 	"golang.org/x/term"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/device"
@@ -134,6 +135,9 @@ func (c *generateCommand) Run(a *app, k *kong.Context) error {
 	if err := errors.Join(c.generateFlags.check(c.Tokens, c.Ranks != nil), c.rankFlags.check()); err != nil {
 		return exit.User(err)
 	}
+	if c.Ranks == nil { // a run warns of its own settings
+		escapes.WarnText("--system", c.System, a.notef)
+	}
 	switch {
 	case c.Ranks != nil:
 		j, err := c.job(a, c.Tokens)
@@ -162,7 +166,7 @@ func (c *generateCommand) answerDataset(a *app) error {
 		c.Set = append(c.Set, "data.template.chat=true")
 	}
 	c.Set = answer.WithoutAnswers(c.Set)
-	rows, err := c.dataSettings(c.Input)
+	rows, err := c.dataSettings(a, c.Input)
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
@@ -51,7 +52,7 @@ func listAssignment(flag, key string, items []string) assignment {
 }
 
 // config returns the run's configuration. cluster is the file of --cluster, or "".
-func (j inferenceJob) config(k *kong.Context, cluster string, ranks spread) (*config.Config, *config.Binding, error) {
+func (j inferenceJob) config(a *app, k *kong.Context, cluster string, ranks spread) (*config.Config, *config.Binding, error) {
 	var cfg config.Config
 	b := config.Bind(&cfg)
 	if cluster != "" {
@@ -81,6 +82,7 @@ func (j inferenceJob) config(k *kong.Context, cluster string, ranks spread) (*co
 	for _, x := range slices.Concat(flags, j.flags, ranks.assignments()) {
 		b.SetBy(x.flag, x.text)
 	}
+	escapes.Warn(cfg, a.notef)
 	return &cfg, b, exit.User(b.Check())
 }
 
@@ -100,7 +102,7 @@ func (f rankFlags) check() error {
 // run runs a job on this machine. Its run directory is temporary unless run.storage_path is set.
 func (f rankFlags) run(a *app, k *kong.Context, j inferenceJob) (err error) {
 	signal.Ignore(syscall.SIGPIPE) // a closed pipe is then a write error, which stops the ranks
-	cfg, b, err := j.config(k, "", spread{Ranks: f.Ranks, Strategy: f.Strategy})
+	cfg, b, err := j.config(a, k, "", spread{Ranks: f.Ranks, Strategy: f.Strategy})
 	if err != nil {
 		return err
 	}
