@@ -6,7 +6,7 @@ metadata:
   name: gofsdp-finetune
   namespace: ray-train
   annotations:
-    gofsdp-manifest-digest: sha256:a53bc7c7e63e99266fd48f387360afb9670f3647d46d4b856f3b4cc441099d67
+    gofsdp-manifest-digest: sha256:ec683395cab244c9efa3b88d3ea81c71ea05d82fa55b8f49511b0dcac2d23d0d
 spec:
   submissionMode: HTTPMode
   entrypoint: ./gofsdp launch env:GOFSDP_CONFIG
@@ -49,7 +49,7 @@ spec:
             max_failures: 3
           processes:
             start_within: 30m
-      GOFSDP_MANIFEST_DIGEST: sha256:a53bc7c7e63e99266fd48f387360afb9670f3647d46d4b856f3b4cc441099d67
+      GOFSDP_MANIFEST_DIGEST: sha256:ec683395cab244c9efa3b88d3ea81c71ea05d82fa55b8f49511b0dcac2d23d0d
       RAY_JOB_STOP_WAIT_TIME_S: "600"
   backoffLimit: 2
   shutdownAfterJobFinishes: true
@@ -70,6 +70,7 @@ spec:
             gofsdp-job: gofsdp-finetune
         spec:
           nodeSelector:
+            kubernetes.io/arch: amd64
             role: system
           containers:
             - name: ray-head
@@ -140,6 +141,7 @@ spec:
               gofsdp-job: gofsdp-finetune
           spec:
             nodeSelector:
+              kubernetes.io/arch: amd64
               role: gpu-worker
             tolerations:
               - key: nvidia.com/gpu
@@ -176,6 +178,8 @@ spec:
                     value: efa
                   - name: NCCL_NET_PLUGIN
                     value: ofi
+                  - name: RAY_memory_monitor_refresh_ms
+                    value: "0"
                   - name: GOFSDP_IMAGE
                     value: public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0
                   - name: HF_HOME

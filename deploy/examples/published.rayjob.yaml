@@ -33,7 +33,7 @@ metadata:
           max_failures: 3
         processes:
           start_within: 30m
-    gofsdp-manifest-digest: sha256:17c4406289b9c5ab6c8d58e2e37548c117a8197b49724779ca589683ce64c7d4
+    gofsdp-manifest-digest: sha256:97fc0b62c20e74ab130f56e52dcd2bc89013c30f41776a7e6c7279c52f70e251
 spec:
   submissionMode: InteractiveMode
   rayClusterSpec:
@@ -52,6 +52,7 @@ spec:
             gofsdp-job: gofsdp-published
         spec:
           nodeSelector:
+            kubernetes.io/arch: amd64
             role: system
           containers:
             - name: ray-head
@@ -115,6 +116,7 @@ spec:
               gofsdp-job: gofsdp-published
           spec:
             nodeSelector:
+              kubernetes.io/arch: amd64
               role: gpu-worker
             tolerations:
               - key: nvidia.com/gpu
@@ -151,8 +153,14 @@ spec:
                     value: efa
                   - name: NCCL_NET_PLUGIN
                     value: ofi
+                  - name: RAY_memory_monitor_refresh_ms
+                    value: "0"
                   - name: GOFSDP_IMAGE
                     value: public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0
+                  - name: HF_HUB_CACHE
+                    value: /tmp/hub-cache
+                  - name: GOFSDP_CACHE_MEMORY
+                    value: "3087428608"
                   - name: GOFSDP_NODE
                     valueFrom:
                       fieldRef:
@@ -188,7 +196,7 @@ spec:
                     vpc.amazonaws.com/efa: "1"
                   requests:
                     cpu: "40"
-                    ephemeral-storage: 4Gi
+                    ephemeral-storage: 1Gi
                     memory: 160Gi
                     nvidia.com/gpu: "4"
                     vpc.amazonaws.com/efa: "1"
@@ -197,6 +205,8 @@ spec:
                     mountPath: /tmp/ray
                   - name: shm
                     mountPath: /dev/shm
+                  - name: hub-cache
+                    mountPath: /tmp/hub-cache
             terminationGracePeriodSeconds: 600
             volumes:
               - name: ray-tmp
@@ -205,3 +215,7 @@ spec:
                 emptyDir:
                   medium: Memory
                   sizeLimit: 16Gi
+              - name: hub-cache
+                emptyDir:
+                  medium: Memory
+                  sizeLimit: 159551Mi
