@@ -22,3 +22,13 @@ func Patience(steps, stepsPerEpoch, evalEvery int) int {
 	}
 	return n
 }
+
+// minPatienceExamples returns the held-out examples that early stopping needs. The loss of a few dozen rises by
+// chance, and a stop then costs the end of the rate's decay to save moments. Configs without MaxKey keep their
+// released rule, which only asks for a standard error.
+func minPatienceExamples(hasMaxKey bool) int {
+	if hasMaxKey {
+		return 100
+	}
+	return 2
+}

@@ -116,8 +116,7 @@ func (e *Examples) Choose(ctx context.Context, r Run) (Choice, error) {
 	if r.Omitted.Has(evalKey) && (s.heldOutPacks > 0 || t.ExportBest || t.Patience > 0) {
 		t.EvalEvery = EvalEvery(steps)
 	}
-	// One example gives no standard error, so any noise would decide between the steps.
-	if r.Omitted.Has(patienceKey) && t.EvalEvery > 0 && e.data.HeldOut.Documents() > 1 {
+	if r.Omitted.Has(patienceKey) && t.EvalEvery > 0 && e.data.HeldOut.Documents() >= minPatienceExamples(t.MaxExamplesPerStep > 0) {
 		t.Patience = Patience(steps, s.packs/sequences, t.EvalEvery)
 	}
 	examples := float64(sequences) * s.examples

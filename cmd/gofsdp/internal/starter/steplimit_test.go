@@ -163,3 +163,18 @@ func TestInitExplainsFewerSteps(t *testing.T) {
 		t.Errorf("plain text gives %v", err)
 	}
 }
+
+func TestNoEarlyStoppingOnFewHeldOutExamples(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	writeFile(t, "chats.jsonl", repeatRow(chatRow, 600))
+	cfg, _, err := initialize(t, "model", "chats.jsonl")
+	must(t, err)
+	manyHeldOut, unbounded := cfg, cfg
+	manyHeldOut.Data.Holdout, unbounded.Train.MaxExamplesPerStep = 0.25, 0
+	for i, cfg := range []config.Config{cfg, manyHeldOut, unbounded} {
+		if got, choice := resolve(t, cfg, 1); (got.Train.Patience > 0) != (i > 0) {
+			t.Errorf("holdout %v, bound %d: %v", cfg.Data.Holdout, cfg.Train.MaxExamplesPerStep, choice)
+		}
+	}
+}
