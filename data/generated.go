@@ -12,7 +12,7 @@ import (
 
 // generatedRows is the layout of the output of generate --input. Its prompts are already rendered, so a
 // row is trained as it was generated, whatever data.template.chat says.
-const generatedRows = "generated"
+const generatedRows = text.GeneratedRows
 
 var (
 	generatedColumns      = []string{"prompt", "reply", "finish_reason", "where"}

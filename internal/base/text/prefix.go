@@ -15,9 +15,10 @@ const UploadPending = " until the upload succeeds"
 
 // Phrases in the log lines of package data, by which gofsdp init selects them.
 const (
-	HoldingOut = "holding out"
-	TooLong    = "longer than data.sequence_length"
-	Leaked     = "so the held-out loss is too low"
-	CutRows    = "fit a sequence but are cut in two"
-	OnlyColumn = "only column "
+	HoldingOut    = "holding out"
+	TooLong       = "longer than data.sequence_length"
+	Leaked        = "so the held-out loss is too low"
+	CutRows       = "fit a sequence but are cut in two"
+	OnlyColumn    = "only column "
+	GeneratedRows = "generated" // the name of a layout
 )

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
@@ -74,8 +73,7 @@ func (r *reader) logOnce(format string, args ...any) {
 // logUnsized also drops the lines that depend on settings that are not chosen yet.
 func (r *reader) logUnsized(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
-	sized := []string{text.TooLong, text.HoldingOut, text.Leaked, text.CutRows}
-	if !slices.ContainsFunc(sized, func(phrase string) bool { return strings.Contains(line, phrase) }) {
+	if !strings.Contains(line, text.TooLong) && !strings.Contains(line, text.HoldingOut) && !strings.Contains(line, text.Leaked) && !strings.Contains(line, text.CutRows) {
 		r.logOnce("%s", line)
 	}
 }

@@ -44,7 +44,7 @@ func (c *Config) openWithTemplates(ctx context.Context, r *reader) (*data.Data, 
 	columns, unknown := errors.AsType[rows.UnknownColumns](cause)
 	needsTemplate := errors.Is(cause, chat.ErrNoTemplate) || unknown && !hasTemplate && (template.Chat || r.settings.System != "")
 	switch {
-	case cause == nil && (hasTemplate || !wantChats || !d.Train.HasExamples() || r.hasLogged(" with generated rows ")):
+	case cause == nil && (hasTemplate || !wantChats || !d.Train.HasExamples() || r.hasLogged("with "+text.GeneratedRows+" rows")):
 		return d, nil
 	case cause == nil: // plain pairs, which are read again as chats if there is an instruct version
 		if err := d.Close(); err != nil {
