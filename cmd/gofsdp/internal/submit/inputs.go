@@ -129,9 +129,9 @@ func findAlias(dir string, names []string) (first, second string) {
 	seen := map[string]string{} // by real path
 	for _, name := range names {
 		parent := path.Dir(name)
-		real, err := filepath.EvalSymlinks(filepath.Join(dir, parent))
+		real, err := filepath.Abs(filepath.Join(dir, parent)) // first, since the working directory may have links too
 		if err == nil {
-			real, err = filepath.Abs(real)
+			real, err = filepath.EvalSymlinks(real)
 		}
 		if other, ok := seen[real]; ok && err == nil && other != parent {
 			return other, parent
