@@ -50,6 +50,7 @@ type replyLog struct {
 	file    *os.File // nil until open
 	echo    io.Writer
 	tally   answer.Tally
+	err     error // of the first failed write, after which a line would be repeated or torn
 }
 
 func (l *replyLog) add(row int, line []byte) error {
@@ -66,15 +67,13 @@ func (l *replyLog) add(row int, line []byte) error {
 }
 
 func (l *replyLog) flush() error {
-	for ; l.file != nil && l.pending[l.written] != nil; l.written++ {
+	for ; l.err == nil && l.file != nil && l.pending[l.written] != nil; l.written++ {
 		line := l.pending[l.written]
-		if _, err := io.MultiWriter(l.file, l.echo).Write(line); err != nil {
-			return err
-		}
+		_, l.err = io.MultiWriter(l.file, l.echo).Write(line)
 		l.tally.Add(line)
 		delete(l.pending, l.written)
 	}
-	return nil
+	return l.err
 }
 
 // read takes over the whole lines that an earlier launcher has written.

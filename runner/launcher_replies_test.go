@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"testing"
@@ -34,5 +35,23 @@ func TestReplyLogWritesEachRowOnceInOrder(t *testing.T) {
 	closeErr := l.close()
 	if got, err := os.ReadFile(path); err != nil || closeErr != nil || !bytes.Equal(got, want.Bytes()) || echo.String() != want.String() {
 		t.Errorf("the file has %q (%v, %v) and the output %q, want %q", got, err, closeErr, &echo, &want)
+	}
+}
+
+func TestReplyLogStopsAtFailedOutput(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "replies.jsonl")
+	reader, closedPipe := io.Pipe()
+	var l replyLog
+	if err := errors.Join(reader.Close(), l.open(path, closedPipe)); err != nil {
+		t.Fatal(err)
+	}
+	for row := range 3 {
+		if err := l.add(row, fmt.Appendf(nil, "%d\n", row)); !errors.Is(err, io.ErrClosedPipe) {
+			t.Errorf("row %d: got %v", row, err)
+		}
+	}
+	closeErr := l.close()
+	if got, err := os.ReadFile(path); err != nil || closeErr != nil || string(got) != "0\n" {
+		t.Errorf("the file has %q (%v, %v), want the first row once", got, err, closeErr)
 	}
 }
