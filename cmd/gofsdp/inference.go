@@ -72,7 +72,8 @@ func (j inferenceJob) config(a *app, k *kong.Context, cluster string, ranks spre
 	}
 	flags := []assignment{{"model", "model=" + j.model}, {"command", "train.inference=" + j.mode}, {"command", "train.weights=load"}, listAssignment("input", "data.path", j.inputs)}
 	for _, p := range k.Path {
-		if p.Flag != nil && inferenceKeys[p.Flag.Name] != "" {
+		// As on one device, a switch that is off leaves the choice to the model's training.
+		if p.Flag != nil && inferenceKeys[p.Flag.Name] != "" && !(p.Flag.IsBool() && p.Flag.Target.IsZero()) {
 			flags = append(flags, assignment{"--" + p.Flag.Name, fmt.Sprint(inferenceKeys[p.Flag.Name], "=", reflect.Indirect(p.Flag.Target))})
 		}
 	}
