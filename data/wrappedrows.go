@@ -35,9 +35,8 @@ func (p *pass) chooseList(outline rows.Row) (string, error) {
 			best = append(best, m.Name)
 		}
 	}
-	hasContent := slices.ContainsFunc(members, func(m chat.Column) bool { return m.Value.Str != "" && roleOf(m.Name) == contentColumn })
 	switch {
-	case best == nil, p.readsAsRow(outline, most), most == 0 && hasContent && !long:
+	case best == nil, p.readsAsRow(outline, most, long), p.resemblesRow(members, most, long):
 		return "", nil
 	case len(best) > 1:
 		return "", fmt.Errorf("the JSON object has several lists of rows, %.40q; save the one to read as a file of its own, as with jq '.[%.40q]'", best, best[0])
@@ -62,14 +61,28 @@ func isTurn(key string, item gjson.Result, expectedColumns int) bool {
 }
 
 // readsAsRow reports whether the settings can read the object as a row. inList is the number of expected
-// columns in the rows of its lists.
-func (x *decoder) readsAsRow(outline rows.Row, inList int) bool {
+// columns in the rows of its lists, and long is set if one of those has many.
+func (x *decoder) readsAsRow(outline rows.Row, inList int, long bool) bool {
+	own := x.expectedColumns(gjson.Parse(outline.JSON()))
 	if x.settings.Template.isSet() {
-		return x.expectedColumns(gjson.Parse(outline.JSON())) >= max(inList, 1)
+		return own >= max(inList, 1)
+	} else if long && inList > own {
+		return false
 	}
 	found, err := x.detect(outline)
 	// isTurn has accepted a list of messages, so a list under that name holds chats.
 	return err == nil && !(inList > 0 && containsFold(turnListNames, found[0].columns[0]) && len(found[0].columns) == 1)
+}
+
+// resemblesRow reports whether an object is an example, although these settings have no layout for it.
+func (x *decoder) resemblesRow(members chat.Columns, inList int, long bool) bool {
+	hasAny := func(names ...string) bool {
+		return slices.ContainsFunc(members, func(m chat.Column) bool { return !chat.IsEmpty(m.Value) && containsFold(names, m.Name) })
+	}
+	asks := hasAny(questionColumns...) || hasAny("instruction", "query")
+	answers := hasAny(answerColumns...) || hasAny("answers", "completion", "response", "output")
+	hasContent := slices.ContainsFunc(members, func(m chat.Column) bool { return m.Value.Str != "" && roleOf(m.Name) == contentColumn })
+	return asks && answers || inList == 0 && (hasContent && !long || members.Get(x.settings.TextKey).Str != "" && !x.settings.Template.isSet())
 }
 
 func (x *decoder) expectedColumns(object gjson.Result) (n int) {

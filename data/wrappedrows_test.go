@@ -35,6 +35,7 @@ func TestRowsUnderKey(t *testing.T) {
 		{name: "chats.json", content: `{"conversations":` + rowList(chat, ",", 3) + `}`, documents: 3},
 		{name: "licenses.json", content: `{"licenses": [{"url": "x"}], "system": "Be brief.", "rows":` + rowList(pair, ",", 3) + `}`, documents: 3, logged: `ignored beside that list: ["licenses" "system"]`},
 		{name: "templated.json", content: `{"name": "lots", "examples":` + rowList(`{"name": "%d", "label": "fig"}`, ",", 3) + `}`, template: Template{Prompt: "{{ name }}", Completion: "{{ label }}"}, documents: 3},
+		{name: "described.json", content: `{"text": "Some lots.", "data":` + rowList(pair, ",", 20) + `}`, documents: 20, logged: `ignored beside that list: ["text"]`},
 		{name: "chat.json", content: `{"messages":` + turns + `, "tools": [{"name": "weigh"}]}`, documents: 1},
 		{name: "transcript.json", content: `{"text": "One two.", "segments":` + rowList(`{"text": "word %d"}`, ",", 20) + `}`, documents: 1},
 		{name: "loop.json", content: `{"lines":` + rowList(`{"text": "word %d"}`, ",", 20) + `}`, template: Template{Text: "{% for l in lines %}{{ l.text }}{% endfor %}"}, documents: 1},
@@ -46,11 +47,12 @@ func TestRowsUnderKey(t *testing.T) {
 		}
 	}
 	for content, want := range map[string]string{
-		`{"train":` + rowList(pair, ",", 3) + `, "test":` + rowList(pair, ",", 3) + `}`: `several lists of rows, ["train" "test"]`,
-		`{"data":` + rowList(`{"title": "%d", "paragraphs": []}`, ",", 3) + `}`:         `found the columns ["title" "paragraphs"]`,
-		`{"dialog":` + rowList(`{"speaker": "%d", "text": "Hello"}`, ",", 20) + `}`:     `found the columns ["dialog"]`,
-		`{"question": "Which?", "choices":` + rowList(`{"key": "%d"}`, ",", 4) + `}`:    `found the columns ["question" "choices"]`,
-		"{\"data\": [\n" + fmt.Sprintf(pair, 0) + ",\n{\"prompt\": \"Lot?\"}]}":         `rows.json:3: no column "completion"`,
+		`{"train":` + rowList(pair, ",", 3) + `, "test":` + rowList(pair, ",", 3) + `}`:             `several lists of rows, ["train" "test"]`,
+		`{"data":` + rowList(`{"title": "%d", "paragraphs": []}`, ",", 3) + `}`:                     `found the columns ["title" "paragraphs"]`,
+		`{"dialog":` + rowList(`{"speaker": "%d", "text": "Hello"}`, ",", 20) + `}`:                 `found the columns ["dialog"]`,
+		`{"question": "Which?", "answer": 7, "sources":` + rowList(`{"text": "%d"}`, ",", 20) + `}`: `found the columns ["question" "answer" "sources"]`,
+		`{"question": "Which?", "choices":` + rowList(`{"key": "%d"}`, ",", 4) + `}`:                `found the columns ["question" "choices"]`,
+		"{\"data\": [\n" + fmt.Sprintf(pair, 0) + ",\n{\"prompt\": \"Lot?\"}]}":                     `rows.json:3: no column "completion"`,
 	} {
 		_, err := Open(t.Context(), rowSettings(t, "rows.json", content), o)
 		wantError(t, err, want)
