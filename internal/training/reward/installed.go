@@ -151,8 +151,25 @@ func installAdvice(python, module string, entries []string) string {
 		return "only Ray installs " + PackagesKey + ", so run: " + installCommand(python, entries...)
 	case known:
 		return "add " + name + " to " + PackagesKey + " for a cluster, and here run: " + installCommand(python, append(slices.Clip(entries), name)...)
+	case slices.Contains(tableWords(imageModules), module):
+		return "AWS's Ray image has its package; here run: " + installCommand(python, imageProject(module))
 	case len(entries) > 0:
 		return "install the listed packages with " + installCommand(python, entries...) + "; if none has the module, add its package to " + PackagesKey + ownModule
 	}
 	return "install its package with " + installCommand(python, "PACKAGE") + " and add it to " + PackagesKey + ownModule
+}
+
+// imageProject returns the name on PyPI of a common module of the image, or a placeholder.
+func imageProject(module string) string {
+	switch module {
+	case "sklearn":
+		return "scikit-learn"
+	case "yaml":
+		return "pyyaml"
+	case "PIL":
+		return "pillow"
+	case "datasets", "evaluate", "jinja2", "jsonschema", "numpy", "pandas", "pydantic", "regex", "requests", "scipy", "sympy", "torch", "transformers":
+		return module
+	}
+	return "PACKAGE"
 }

@@ -193,6 +193,9 @@ func TestMissingPackageNamesTheCommand(t *testing.T) {
 	if got := installAdvice("py", "math_verify.x", nil); !strings.HasSuffix(got, "py -m pip install math-verify") {
 		t.Errorf("for a known package, got %q", got)
 	}
+	if got := installAdvice("py", "numpy", []string{"b"}); !strings.HasSuffix(got, "py -m pip install numpy") {
+		t.Errorf("for a package of the image, got %q", got)
+	}
 	t.Setenv("RAY_JOB_CONFIG_JSON_ENV_VAR", "{}")
 	if got, want := installAdvice("py", "math_verify", nil), "add math-verify to "+PackagesKey; got != want {
 		t.Errorf("under Ray, got %q, want %q", got, want)
