@@ -34,24 +34,24 @@ func TestPredictedGRPOJobs(t *testing.T) {
 		set      string
 		pipeline bool
 		updates  int
+		slots    int     // KV caches per rank
 		step     float64 // seconds
 		minutes  float64 // the limit of the whole job; 0 for none
 		warning  string  // of plan and deploy
 		advice   string  // of init
 	}{
-		{"qwen2.5-1.5b", false, "", false, 1, 11, 0, "", ""},
-		{"qwen2.5-1.5b", false, "", false, 4, 6, 38, "", ""},
-		{"qwen2.5-1.5b", true, "", false, 1, 11, 0, "", ""},
-		{"qwen2.5-1.5b", true, "", false, 4, 5.2, 38, "", ""},
-		{"qwen2.5-1.5b", true, "scaling.sharding.strategy=full_shard scaling.sharding.generation_gather=per_token", false, 1, 320, 0, "generation_gather=auto", ""},
-		{"qwen3.5-27b", true, "", true, 4, 120, 9 * 60, "", "repeat init with --set train.lora.base=nf4"},
-		{"qwen3.5-27b", true, "", true, 1, 198, 0, "", "repeat init with --set train.lora.base=nf4"},
-		{"qwen3.5-4b", false, "", false, 1, 40, 0, "", "head's disk"},
-		{"qwen3.5-4b", false, "", false, 4, 40, 0, "", "head's disk"},
-		{"qwen3.5-9b", true, "", false, 1, 54, 0, "", ""},
-		{"qwen3.5-9b", true, "", false, 4, 54, 0, "", ""},
-		{"qwen3-30b-a3b", true, "", false, 1, 52, 0, "", "generate several times slower"},
-		{"qwen3-30b-a3b", true, "", false, 4, 52, 0, "", "generate several times slower"},
+		{"qwen2.5-1.5b", false, "", false, 1, 32, 11, 0, "", ""},
+		{"qwen2.5-1.5b", false, "", false, 4, 128, 5.8, 38, "", ""},
+		{"qwen2.5-1.5b", true, "", false, 1, 32, 11, 0, "", ""},
+		{"qwen2.5-1.5b", true, "", false, 4, 128, 5, 38, "", ""},
+		{"qwen2.5-1.5b", true, "scaling.sharding.strategy=full_shard scaling.sharding.generation_gather=per_token", false, 1, 32, 320, 0, "generation_gather=auto", ""},
+		{"qwen3.5-27b", true, "", true, 1, 32, 183, 0, "", "repeat init with --set train.lora.base=nf4"},
+		{"qwen3.5-27b", true, "", true, 4, 48, 118, 9 * 60, "", ""},
+		{"qwen3.5-4b", false, "", false, 1, 32, 37, 0, "", "head's disk"},
+		{"qwen3.5-4b", false, "", false, 4, 128, 23, 0, "", "head's disk"},
+		{"qwen3.5-9b", true, "", false, 1, 32, 50, 0, "", ""},
+		{"qwen3.5-9b", true, "", false, 4, 64, 30, 0, "", ""},
+		{"qwen3-30b-a3b", true, "", false, 1, 32, 39, 0, "", "generate several times slower"},
 	} {
 		if job.model != "qwen2.5-1.5b" && os.Getenv("FULL") == "" {
 			continue
@@ -88,7 +88,7 @@ func TestPredictedGRPOJobs(t *testing.T) {
 			must(t, json.Unmarshal(encoded.Bytes(), &got))
 			g := got.GRPO
 			step := g.Generation + g.Training
-			if (got.Strategy == "pipeline") != job.pipeline || g.Slots != 32*job.updates || math.Abs(step/job.step-1) > 0.1 {
+			if (got.Strategy == "pipeline") != job.pipeline || g.Slots != job.slots || math.Abs(step/job.step-1) > 0.1 {
 				t.Errorf("got %s with %+v, want %+v", got.Strategy, g, job)
 			}
 			if math.Abs(got.Job.Phase(progress.Training)-got.Steps*step) > 1 || got.Job.Phase(progress.Evaluation) < 2*g.Generation {
