@@ -67,7 +67,9 @@ func (r *run) claims() (all []Claim) {
 		{"recovery", "Recovery from a checkpoint", r.recoveryClaim},
 		{"task", "Task result", r.taskClaim},
 	} {
-		if rule.id == "self_test" && r.SelfTest == nil {
+		// The other claims are about training steps, which generate and eval do not take.
+		infers := cmp.Or(r.config["train.inference"], "none") != "none"
+		if rule.id == "self_test" && r.SelfTest == nil || infers && rule.id != "deployment" && rule.id != "self_test" {
 			continue
 		}
 		c := unreadable(recordFile) // the lost part might say that the run was simulated
