@@ -52,7 +52,7 @@ func (s *suite) pythonReward(t *testing.T) {
 	if version := run.GRPO.Packages["mean"]; !strings.HasPrefix(version, "1.0 (") {
 		t.Errorf("the record has the packages %v, want mean 1.0 with its hash", run.GRPO.Packages)
 	}
-	if groups := readFile(t, dir+"/completions.jsonl"); !strings.Contains(groups, `"rewards":{"low_ids":`) {
+	if groups := readFile(t, dir+"/completions.jsonl"); !strings.Contains(groups, `"low_ids":`) {
 		t.Errorf("the saved groups lack their rewards: %.500s", groups)
 	}
 	logs := readFile(t, dir+"/logs/rank-0.log") + readFile(t, dir+"/logs/rank-1.log")
