@@ -68,8 +68,7 @@ func (r *run) claims() (all []Claim) {
 		{"task", "Task result", r.taskClaim},
 	} {
 		// The other claims are about training steps, which generate and eval do not take.
-		infers := cmp.Or(r.config["train.inference"], "none") != "none"
-		if rule.id == "self_test" && r.SelfTest == nil || infers && rule.id != "deployment" && rule.id != "self_test" {
+		if rule.id == "self_test" && r.SelfTest == nil || r.infers() && rule.id != "deployment" && rule.id != "self_test" {
 			continue
 		}
 		c := unreadable(recordFile) // the lost part might say that the run was simulated
@@ -81,6 +80,8 @@ func (r *run) claims() (all []Claim) {
 	}
 	return all
 }
+
+func (r *run) infers() bool { return cmp.Or(r.config["train.inference"], "none") != "none" }
 
 // request falls back to the configuration for older records.
 func (r *run) request() (_ record.Request, ok bool) {
@@ -141,11 +142,14 @@ func (r *run) deploymentClaim() Claim {
 	}); len(images) > 1 {
 		return notShown.because("The nodes ran different images: %s.", strings.Join(images, ", ")).next("Pin one image by its digest.")
 	}
-	if r.steps() == 0 {
+	verb := "trained"
+	if r.infers() && r.state() == record.Succeeded {
+		verb = "ran"
+	} else if r.steps() == 0 {
 		return notShown.because("%s registered, but no step was completed.", layout(ranks, nodes)).next(finishRun)
 	}
 	hardware := map[string]string{"cpu": "CPUs", "cuda": "GPUs", "sim": "simulated GPUs"}[device]
-	c := shown.because("%s trained on %s, as requested (scaling.device: %s).", layout(ranks, nodes), cmp.Or(hardware, device), want.Device)
+	c := shown.because("%s %s on %s, as requested (scaling.device: %s).", layout(ranks, nodes), verb, cmp.Or(hardware, device), want.Device)
 	if nodes > 1 && onOneHost(attempt.Nodes) {
 		c.Evidence += " All nodes were on one host."
 	}
