@@ -18,10 +18,10 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// TestWhateverHappensToOneProcessOfAnInferenceJobItsOutputIsTheSame injects the failures of training
+// TestInferenceOutputSurvivesInjectedFaults injects the failures of training
 // into generate and eval. A job restarts after a lost worker, and the same command resumes it after
 // a lost launcher.
-func TestWhateverHappensToOneProcessOfAnInferenceJobItsOutputIsTheSame(t *testing.T) {
+func TestInferenceOutputSurvivesInjectedFaults(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	dir := t.TempDir()

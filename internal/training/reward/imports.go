@@ -119,7 +119,7 @@ func localModules(dir string, specs, files, sources []string) (modules []string)
 	return modules
 }
 
-// PackageWarnings describes what a cluster may lack for the rewards, or would install in vain. The
+// PackageWarnings reports imports that a cluster may lack, and packages that it would not use. The
 // arguments are those of MissingImports.
 func PackageWarnings(dir string, specs, files, packages []string) (warnings []string) {
 	if len(packages) > 0 && len(Sources(dir, specs, files)) == 0 {
