@@ -208,6 +208,48 @@ func TestAdapterDecodingMatchesMergedModel(t *testing.T) {
 	}
 }
 
+func TestZeroAdapterEqualsBaseBitwise(t *testing.T) {
+	for i, typ := range []device.DType{device.F32, device.F32, device.BF16, device.BF16} {
+		base := Options{Model: twoBlocks(true), Type: typ, Seqs: 1, SeqLen: 16}
+		base.Model.QKVBias = i%2 == 0
+		o := base
+		o.Adapter = adapt(o.Model, func(string) int { return 4 })
+		weights := initialWeights(o)
+		for _, m := range o.Adapter.Modules {
+			clear(weights[m.B()])
+		}
+		b := packed(rand.New(rand.NewPCG(1, 1)), 1, o.SeqLen, o.Model.Vocab)
+		if got, want := runStep(t, o, nil, weights, b).losses, runStep(t, base, nil, initialWeights(base), b).losses; !slices.Equal(got, want) {
+			t.Errorf("%s, bias %v: the losses are %v, want %v", typ, o.Model.QKVBias, got, want)
+		}
+	}
+}
+
+// A GEMM over the rank is memory-bound, so it must not read an output that it could write first.
+func TestAdapterGEMMRunsBeforeBaseGEMM(t *testing.T) {
+	const rank = 3
+	c := twoBlocks(true)
+	c.QKVBias = false
+	p := mustPlan(t, toTrain(Options{Model: c, Seqs: 1, SeqLen: 16, Adapter: adapt(c, func(string) int { return rank })}))
+	writes := 0
+	for i, s := range p.Micro[0].Steps {
+		update, ok := s.Op.(*device.MatMul)
+		if !ok || update.K != rank {
+			continue
+		}
+		if !update.Accumulate {
+			writes++
+		}
+		if base, ok := p.Micro[0].Steps[i+1].Op.(*device.MatMul); !ok || base.C != update.C || !base.Accumulate {
+			t.Errorf("step %d (%s): no base GEMM adds to the adapter's output", i, s.Cut)
+		}
+	}
+	// Each block has 7 outputs and 4 input gradients, and nothing reads the gradient of the first block's input.
+	if want := 11*c.Layers - 1; writes != want {
+		t.Errorf("%d adapter GEMMs write their output without reading it, want %d", writes, want)
+	}
+}
+
 func TestFrozenWeightsHaveNoTrainingState(t *testing.T) {
 	for _, s := range Strategies() {
 		c := small(false)

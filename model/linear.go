@@ -80,7 +80,8 @@ func (l *linear) emit(c *call, cut string, op *device.MatMul, absmax device.Tens
 	})
 }
 
-// forward emits y = x·Wᵀ + bias + u·Bᵀ.
+// forward emits y = x·Wᵀ + bias + u·Bᵀ. The adapter's GEMM is memory-bound, so it runs first and only writes y:
+// the base GEMM is compute-bound, which hides its read of y. A GEMM with a bias cannot accumulate, so it runs first.
 func (l *linear) forward(c *call, x device.Tensor) device.Tensor {
 	l.lowRank(c, x)
 	typ := c.Type
@@ -88,14 +89,19 @@ func (l *linear) forward(c *call, x device.Tensor) device.Tensor {
 		typ = device.F32
 	}
 	op := device.MatMul{A: x, C: l.value(c, "", typ, l.Out), N: l.Out, K: l.In, TransB: true}
+	m, adapted := l.adapter(c)
+	update := device.MatMul{A: l.u, C: op.C, N: l.Out, K: m.Rank, TransB: true, Accumulate: l.Bias}
 	if l.Bias {
 		op.Bias = c.Weight(l.Name + ".bias")
+	} else if adapted {
+		l.multiply(c, l.cut, m.B(), update)
+		op.Accumulate = true
 	}
 	if !l.fusedForward(c, op) {
 		l.multiply(c, l.cut, l.Weight(), op)
 	}
-	if m, ok := l.adapter(c); ok {
-		l.multiply(c, l.cut, m.B(), device.MatMul{A: l.u, C: op.C, N: l.Out, K: m.Rank, TransB: true, Accumulate: true})
+	if l.Bias && adapted {
+		l.multiply(c, l.cut, m.B(), update)
 	}
 	return op.C
 }
@@ -117,7 +123,8 @@ func (l *linear) fusedForward(c *call, op device.MatMul) bool {
 		c.Emit(l.cut, &device.GatherRows{Src: op.Bias, Index: zeros, Dst: op.C, Rows: c.Rows(), Dim: l.Out, SrcRows: 1})
 	}
 	c.Emit(l.cut, &device.GroupedMatMul{
-		A: op.A, B: codes, Absmax: absmax, Offsets: q.OneGroup(), C: op.C, M: c.Rows(), N: op.N, K: op.K, Groups: 1, TransB: true, Accumulate: l.Bias,
+		A: op.A, B: codes, Absmax: absmax, Offsets: q.OneGroup(), C: op.C, M: c.Rows(), N: op.N, K: op.K, Groups: 1,
+		TransB: true, Accumulate: l.Bias || op.Accumulate,
 	})
 	return true
 }
@@ -138,12 +145,22 @@ func scale(e Emitter, cut string, x device.Tensor, factor float64) {
 }
 
 // backward emits the gradients of the trainable parameters, and that of x into dx, adding if addDX.
+// As in forward, the adapter's GEMM runs before the base GEMM.
 func (l *linear) backward(c *call, x, dy, dx device.Tensor, addDX bool) {
 	cut, rows := l.cut+".back", l.rows(c)
 	gradient := func(param string, dy, x device.Tensor) {
 		l.emit(c, cut, weightGradient(c, param, dy, x, rows), device.Tensor{})
 	}
-	l.multiply(c, cut, l.Weight(), device.MatMul{A: dy, C: dx, N: l.In, K: l.Out, Accumulate: addDX})
+	m, adapted := l.adapter(c)
+	if adapted {
+		gradient(m.B(), dy, l.u)
+		du := l.value(c, ".dlora", c.Type, m.Rank)
+		l.multiply(c, cut, m.B(), device.MatMul{A: dy, C: du, N: m.Rank, K: l.Out})
+		scale(c, cut, du, m.Scale)
+		gradient(m.A(), du, x)
+		l.multiply(c, cut, m.A(), device.MatMul{A: du, C: dx, N: l.In, K: m.Rank, Accumulate: addDX})
+	}
+	l.multiply(c, cut, l.Weight(), device.MatMul{A: dy, C: dx, N: l.In, K: l.Out, Accumulate: addDX || adapted})
 	if adapters(c.Emitter) == nil {
 		gradient(l.Weight(), dy, x)
 		if l.Bias {
@@ -151,16 +168,6 @@ func (l *linear) backward(c *call, x, dy, dx device.Tensor, addDX bool) {
 			c.Emit(cut, &device.BiasBackward{DOut: dy, DBias: grad, M: rows, N: l.Out, Accumulate: accumulate})
 		}
 	}
-	m, ok := l.adapter(c)
-	if !ok {
-		return
-	}
-	gradient(m.B(), dy, l.u)
-	du := l.value(c, ".dlora", c.Type, m.Rank)
-	l.multiply(c, cut, m.B(), device.MatMul{A: dy, C: du, N: m.Rank, K: l.Out})
-	scale(c, cut, du, m.Scale)
-	gradient(m.A(), du, x)
-	l.multiply(c, cut, m.A(), device.MatMul{A: du, C: dx, N: l.In, K: m.Rank, Accumulate: true})
 }
 
 // weightGradient returns dyᵀ·x as the gradient of a matrix.
