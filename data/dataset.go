@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+
+	"github.com/gofsdp/gofsdp/internal/base/rowtree"
 )
 
 // Masked is the target of a position that predicts nothing.
@@ -218,7 +220,7 @@ func (d *Dataset) Read(epoch, pack int, dst Pack) {
 	e := d.epoch(epoch)
 	filled := d.packer.read(e, e.pack(pack), dst)
 	if dst.Pad(filled, d.EndOfText()); dst.End != nil {
-		dst.setEnds(filled)
+		rowtree.SetEnds(dst.End, dst.Pos[:filled])
 	}
 }
 

@@ -3,6 +3,8 @@ package data
 import (
 	"bytes"
 	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/base/rowtree"
 )
 
 // A preference pair is one document: the prompt, the chosen answer, the prompt's last token
@@ -40,11 +42,11 @@ func (d *Dataset) answersDiffer(doc int32) bool {
 	return !bytes.Equal(tokens[0], tokens[1])
 }
 
-// readPair writes a pair without its first shared positions at dst's position at, and returns its end.
-func (d *Dataset) readPair(doc, shared, root int32, dst Pack, at int) int {
+// readPair adds a pair without its first shared positions.
+func (d *Dataset) readPair(doc int32, shared int64, dst Pack, w *rowtree.Writer) {
 	s := d.shapeOf(d.file.entry(doc))
-	at = d.readRows(doc, int64(shared), s.trunk+s.leaves[0].rows, shared, root, dst, at)
-	return d.readRows(doc, s.leaves[1].from, s.leaves[1].from+s.leaves[1].rows, int32(s.trunk), root, dst, at)
+	d.readRows(doc, shared, s.trunk+s.leaves[0].rows, shared, dst, w)
+	d.readRows(doc, s.leaves[1].from, s.leaves[1].from+s.leaves[1].rows, s.trunk, dst, w)
 }
 
 // HasPairs reports whether the documents are preference pairs.

@@ -96,62 +96,46 @@ func (p *treePacker) valid(e *epoch, pack int) (n int) {
 }
 
 func (p *treePacker) read(e *epoch, pack int, dst Pack) (filled int) {
-	var root int32
+	w := rowtree.Writer{Start: dst.Start, Pos: dst.Pos}
 	for _, m := range p.slots(pack) {
-		doc, shared := e.docs[m], p.plan.shared[m]
+		doc, shared := e.docs[m], int64(p.plan.shared[m])
 		if shared == 0 {
-			root = int32(filled)
+			w.NewTree()
 		}
 		if p.file.pairs {
-			filled = p.readPair(doc, shared, root, dst, filled)
+			p.readPair(doc, shared, dst, &w)
 		} else {
 			from, to := p.neededRows(doc)
-			history := p.readHistory(doc, dst, filled)
-			filled = p.readRows(doc, from+int64(shared), to, shared+history, root, dst, filled+int(history))
+			p.readRows(doc, from+shared, to, shared+p.readHistory(doc, dst, &w), dst, &w)
 		}
 	}
-	dst.applyMask(filled)
-	return filled
+	dst.applyMask(w.Rows())
+	return w.Rows()
 }
 
-// readHistory writes what a piece of a split tree repeats at dst's position at, and returns its
-// length. Such a piece shares no prefix with other examples.
-func (d *Dataset) readHistory(doc int32, dst Pack, at int) int32 {
+// readHistory adds what a piece of a split tree repeats, and returns its length. Such a piece shares
+// no prefix with other examples.
+func (d *Dataset) readHistory(doc int32, dst Pack, w *rowtree.Writer) int64 {
 	p := d.file.piece(doc)
+	at := w.Branch(0, int(p.history))
 	if p.history > 0 {
-		d.file.branches(doc).copyAncestors(dst.IDs[at:][:p.history], int64(p.from))
+		d.file.branches(doc).copyAncestors(dst.IDs[at:w.Rows()], int64(p.from))
 	}
-	for i := range int(p.history) {
-		dst.Targets[at+i], dst.Start[at+i], dst.Pos[at+i] = Masked, int32(at), int32(i)
+	for i := at; i < w.Rows(); i++ {
+		dst.Targets[i] = Masked
 	}
-	return p.history
+	return int64(p.history)
 }
 
-// readRows writes the inputs [from, to) of a document at dst's position at, as a subtree that
-// starts at a depth in the tree of root. It returns the next free position.
-func (d *Dataset) readRows(doc int32, from, to int64, depth, root int32, dst Pack, at int) int {
-	n := int(to - from)
+// readRows adds the inputs [from, to) of a document, as a subtree that starts at depth.
+func (d *Dataset) readRows(doc int32, from, to, depth int64, dst Pack, w *rowtree.Writer) {
+	at, n := w.Rows(), int(to-from)
 	d.file.copy(dst.IDs[at:at+n], doc, from)
 	d.file.copy(dst.Targets[at:at+n], doc, from+1)
 	b := d.file.branches(doc)
 	for k := b.find(from); from < to; k++ {
 		next := b.start(k + 1)
-		for ; from < min(to, next.at); from, at, depth = from+1, at+1, depth+1 {
-			dst.Start[at], dst.Pos[at] = root, depth
-		}
-		depth = int32(next.depth)
-	}
-	return at
-}
-
-// setEnds derives End from Pos for the first n positions: a subtree ends at the next
-// position that is no deeper than its root.
-func (p Pack) setEnds(n int) {
-	for k := n - 1; k >= 0; k-- {
-		end := int32(k + 1)
-		for int(end) < n && p.Pos[end] > p.Pos[k] {
-			end = p.End[end]
-		}
-		p.End[k] = end
+		w.Branch(int(depth), int(min(to, next.at)-from))
+		from, depth = next.at, next.depth
 	}
 }

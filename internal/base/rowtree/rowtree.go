@@ -1,6 +1,6 @@
-// Package rowtree describes a packed sequence as a forest of rows, for operations that pass a
-// state from each row to its children. The rows are in depth-first order, so a row's first child is
-// the next row.
+// Package rowtree writes a packed sequence as a forest of rows, and links them for operations that
+// pass a state from each row to its children. The rows are in depth-first order, so a row's first child
+// is the next row.
 package rowtree
 
 // The columns of a table of links, which has Columns entries per row. Rows are indexed within

@@ -99,6 +99,9 @@ func (s Shape) Pack(groups []Group) ([]MicroBatch, error) {
 			trained = trained[n:]
 		}
 	}
+	for _, seq := range p.sequences {
+		rowtree.SetEnds(p.batches[seq.batch].End[seq.offset:], seq.Pos[:seq.Rows()])
+	}
 	return p.batches, nil
 }
 
@@ -182,54 +185,54 @@ func (s Shape) fit(prompt []int32, leaves []Completion) (n, rows int) {
 // packer places trees in micro-batches.
 type packer struct {
 	Shape
-	common  int // rows at the start of each sequence that all its trees share
-	batches []MicroBatch
-	filled  []int // rows, by sequence
+	common    int // rows at the start of each sequence that all its trees share
+	batches   []MicroBatch
+	sequences []sequence
 }
 
-// reserve takes rows from the first sequence that has enough, and returns the first one's index in m.
-func (p *packer) reserve(rows int) (m *MicroBatch, first int) {
-	seq := slices.IndexFunc(p.filled, func(n int) bool { return n+rows <= p.SeqLen })
-	if seq < 0 {
-		seq = len(p.filled)
-		p.batches, p.filled = append(p.batches, p.Empty()), append(p.filled, slices.Repeat([]int{p.common}, p.Seqs)...)
+// sequence is the rows of a micro-batch from offset on.
+type sequence struct {
+	rowtree.Writer
+	batch, offset int
+}
+
+// firstFit returns the first sequence that has room for a tree of this many rows.
+func (p *packer) firstFit(rows int) *sequence {
+	i := slices.IndexFunc(p.sequences, func(s sequence) bool { return max(s.Rows()-p.common, 0)+rows <= p.SeqLen })
+	if i < 0 {
+		m := p.Empty()
+		i = len(p.sequences)
+		for offset := 0; offset < len(m.IDs); offset += p.SeqLen {
+			p.sequences = append(p.sequences, sequence{rowtree.Writer{Start: m.Start[offset:], Pos: m.Pos[offset:]}, len(p.batches), offset})
+		}
+		p.batches = append(p.batches, m)
 	}
-	first = seq%p.Seqs*p.SeqLen + p.filled[seq]
-	p.filled[seq] += rows
-	return &p.batches[seq/p.Seqs], first
+	return &p.sequences[i]
 }
 
 // addTree writes a tree that has this many rows.
 func (p *packer) addTree(prompt []int32, leaves []Completion, rows int) {
-	m, next := p.reserve(rows - p.common)
-	trunk := len(prompt) - 1
-	var path []int // the rows from the root to the current leaf
-	extend := func(row int, id int32) {
-		path = append(path, row)
-		m.IDs[row], m.Start[row], m.Pos[row] = id, int32(path[0]%p.SeqLen), int32(len(path)-1)
-	}
-	for i, id := range prompt[:p.common] {
-		extend(next-next%p.SeqLen+i, id)
-	}
+	seq, trunk := p.firstFit(rows), len(prompt)-1
+	m, depth := &p.batches[seq.batch], min(seq.Rows(), p.common)
 	for i, c := range leaves {
 		if i > 0 {
-			path = path[:trunk+sharedTokens(leaves, i)]
+			depth = trunk + sharedTokens(leaves, i)
 		}
-		tokens := slices.Concat(prompt, c.IDs)
-		for _, id := range tokens[len(path) : len(tokens)-1] {
-			extend(next, id)
-			next++
+		if depth == 0 {
+			seq.NewTree()
 		}
-		for _, row := range path {
-			m.End[row] = int32((next-1)%p.SeqLen + 1)
-		}
-		m.Leaves = append(m.Leaves, Leaf{c, slices.Clone(path[trunk:])})
-		for k, row := range path[trunk:] {
+		inputs := slices.Concat(prompt, c.IDs)[depth : trunk+len(c.IDs)]
+		copy(m.IDs[seq.offset+seq.Branch(depth, len(inputs)):], inputs)
+		leaf := Leaf{c, seq.Path(trunk, trunk+len(c.IDs))}
+		for k := range leaf.Rows {
+			leaf.Rows[k] += seq.offset
+			row := leaf.Rows[k]
 			m.Targets[row] = c.IDs[k]
 			m.Weights[row] += c.Weights[k]
 			if c.LogProbs != nil {
 				m.LogProbs[row] = c.LogProbs[k]
 			}
 		}
+		m.Leaves = append(m.Leaves, leaf)
 	}
 }

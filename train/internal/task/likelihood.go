@@ -26,20 +26,17 @@ func (c candidate) length() int { return len(c.prompt) + len(c.choice) - 1 - c.s
 // write stores a sequence as prefix trees whose only targets are the choices. p.End may be
 // nil if nothing is shared.
 func write(p data.Pack, sequence []candidate) {
-	var path []int // the rows of the newest candidate
+	w := rowtree.Writer{Start: p.Start, Pos: p.Pos}
 	for _, c := range sequence {
-		path = path[:c.shared]
-		for i, id := range slices.Concat(c.prompt, c.choice)[c.shared:][:c.length()] {
-			row := c.offset + i
-			path = append(path, row)
-			p.IDs[row], p.Start[row], p.Pos[row] = id, int32(path[0]), int32(len(path)-1)
+		if c.shared == 0 {
+			w.NewTree()
 		}
-		copy(p.Targets[path[len(c.prompt)-1]:], c.choice)
-		if p.End != nil {
-			for _, row := range path {
-				p.End[row] = int32(c.offset + c.length())
-			}
-		}
+		first := w.Branch(c.shared, c.length())
+		copy(p.IDs[first:w.Rows()], slices.Concat(c.prompt, c.choice)[c.shared:])
+		copy(p.Targets[w.Rows()-len(c.choice):], c.choice)
+	}
+	if p.End != nil {
+		rowtree.SetEnds(p.End, p.Pos[:w.Rows()])
 	}
 }
 
