@@ -33,7 +33,7 @@ var parts = map[string]part{
 
 	"fsdp":       {[]string{"model", "collective", "device", "internal/numformat/nf4", "internal/numformat/floats"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
 	"checkpoint": {[]string{"fsdp", "model", "collective", "safetensors", "record", "internal/numformat/floats", "internal/layout"}, "it stores layouts and names, and knows no training"},
-	"data":       {[]string{"record", "internal/dataformat/chat", "internal/dataformat/dataset", "internal/base/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
+	"data":       {[]string{"record", "internal/dataformat/chat", "internal/dataformat/dataset", "internal/dataformat/pixels", "internal/base/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
 	"train":      {[]string{"internal/training/learningrate", "internal/training/reward", "internal/modelfile/rowrecord", "internal/training/samplelimit", "internal/modelfile/adapter", "internal/training/optstep", "train/internal/rollout", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
 	"launcher":   {[]string{"record"}, "it starts processes, and knows no tensors"},
 	"ray":        {[]string{"launcher"}, "it is one way to place agents"},
@@ -88,9 +88,10 @@ var parts = map[string]part{
 
 	"cmd/gofsdp/internal/benchcluster": {[]string{"cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/submit", "internal/planner/hardware"}, "it benchmarks a Ray cluster, and parses no flags"},
 
-	"internal/dataformat/rows":  {nil, "it reads file formats, and does not interpret columns"},
-	"internal/dataformat/jinja": {[]string{"internal/dataformat/rows"}, "it renders templates, and knows no chats"},
-	"internal/dataformat/chat":  {[]string{"internal/dataformat/jinja"}, "it renders conversations as text, and knows no tokens"},
+	"internal/dataformat/pixels": {nil, "it turns image files into patches, and knows no rows or tokens"},
+	"internal/dataformat/rows":   {nil, "it reads file formats, and does not interpret columns"},
+	"internal/dataformat/jinja":  {[]string{"internal/dataformat/rows"}, "it renders templates, and knows no chats"},
+	"internal/dataformat/chat":   {[]string{"internal/dataformat/jinja"}, "it renders conversations as text, and knows no tokens"},
 
 	"internal/base/hfcache":  {nil, "it describes file layouts, and knows neither the network nor models"},
 	"train/internal/rollout": {[]string{"fsdp", "data", "internal/base/rowtree"}, "it turns rewards into weighted batches, and knows no text or reward functions"},
@@ -166,7 +167,8 @@ var libraries = map[string]library{
 	"github.com/NVIDIA/go-nvml":         {[]string{"cuda/nvml"}, "the management library is asked in one place"},
 	"golang.org/x/term":                 {[]string{"cmd/gofsdp"}, "only the command line knows terminals"},
 	"golang.org/x/text":                 {[]string{"data", "internal/dataformat/rows", "internal/dataformat/jinja"}, "only the tokenizer, the file readers and templates convert text"},
-	"golang.org/x/sync":                 {[]string{"data", "internal/run/trainstate", "internal/remote/hub", "internal/remote/store", "internal/remote/fetch", "internal/run/report"}, "it is for worker pools"},
+	"golang.org/x/image":                {[]string{"internal/dataformat/pixels"}, "images are decoded in one place"},
+	"golang.org/x/sync":                 {[]string{"data", "internal/dataformat/pixels", "internal/run/trainstate", "internal/remote/hub", "internal/remote/store", "internal/remote/fetch", "internal/run/report"}, "it is for worker pools"},
 	"github.com/aws":                    {[]string{"internal/remote/store", "internal/remote/mlflow"}, "S3 is accessed in one place, and SageMaker's MLflow in another"},
 	"github.com/bmatcuk/doublestar/v4":  {[]string{"data", "internal/remote/fetch", "cmd/gofsdp/internal/bundle", "internal/dataformat/dataset", "cmd/gofsdp/internal/inputs", "cmd/gofsdp/internal/rayjob", "cmd/gofsdp/internal/planreport"}, "only data paths and exclusions are globs"},
 	"github.com/klauspost/compress":     {[]string{"internal/dataformat/rows", "cmd/gofsdp/internal/bundle"}, "data files are decompressed in one place, and uploads compressed in another"},

@@ -1,0 +1,134 @@
+package pixels
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+)
+
+// Newer versions of transformers save the image processor's settings under nestedKey in nestedFile.
+// Those take precedence over hfcache.PreprocessorFile.
+const nestedFile, nestedKey = "processor_config.json", "image_processor"
+
+// object is a JSON object whose members are not parsed.
+type object map[string]json.RawMessage
+
+func readObject(path string) (o object, err error) {
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	if err := json.Unmarshal(content, &o); err != nil || o == nil {
+		return nil, fmt.Errorf("%s is not a JSON object; copy it again from the original model", path)
+	}
+	return o, nil
+}
+
+// processorConfig has the keys of transformers' Qwen2VLImageProcessor.
+type processorConfig struct {
+	Type              string `json:"image_processor_type"`
+	PatchSize         int    `json:"patch_size"`
+	MergeSize         int    `json:"merge_size"`
+	TemporalPatchSize int    `json:"temporal_patch_size"`
+	Size              struct {
+		Min int `json:"shortest_edge"`
+		Max int `json:"longest_edge"`
+	} `json:"size"`
+	MinPixels     int        `json:"min_pixels"` // these two override Size
+	MaxPixels     int        `json:"max_pixels"`
+	Mean          [3]float64 `json:"image_mean"`
+	Std           [3]float64 `json:"image_std"`
+	Resize        bool       `json:"do_resize"`
+	Rescale       bool       `json:"do_rescale"`
+	Normalize     bool       `json:"do_normalize"`
+	RescaleFactor float64    `json:"rescale_factor"`
+	Resample      int        `json:"resample"`
+}
+
+// LoadProcessor reads the image processor of the model in dir. Missing keys have transformers' defaults.
+func LoadProcessor(dir string) (Processor, error) {
+	path := filepath.Join(dir, nestedFile)
+	outer, err := readObject(path)
+	content := []byte(outer[nestedKey])
+	if content == nil && (err == nil || errors.Is(err, fs.ErrNotExist)) {
+		path = filepath.Join(dir, hfcache.PreprocessorFile)
+		content, err = os.ReadFile(path)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return Processor{}, fmt.Errorf("%s has no %s, which images need; copy that file from the original model", dir, hfcache.PreprocessorFile)
+	} else if err != nil {
+		return Processor{}, err
+	}
+	p, err := parseProcessor(content)
+	if err != nil {
+		return p, fmt.Errorf("%s: %w; use the file of the original model", path, err)
+	}
+	return p, nil
+}
+
+func parseProcessor(content []byte) (Processor, error) {
+	const bicubic, maxSide = 3, 64
+	c := processorConfig{
+		Type: "Qwen2VLImageProcessor", PatchSize: 14, MergeSize: 2, TemporalPatchSize: 2,
+		Mean: [3]float64{0.48145466, 0.4578275, 0.40821073}, Std: [3]float64{0.26862954, 0.26130258, 0.27577711},
+		Resize: true, Rescale: true, Normalize: true, RescaleFactor: 1.0 / 255, Resample: bicubic,
+	}
+	err := json.Unmarshal(content, &c)
+	p := Processor{
+		PatchSize: c.PatchSize, MergeSize: c.MergeSize, TemporalPatchSize: c.TemporalPatchSize, Mean: c.Mean, Std: c.Std,
+		MinPixels: cmp.Or(c.MinPixels, c.Size.Min, 56*56), MaxPixels: cmp.Or(c.MaxPixels, c.Size.Max, 28*28*1280),
+	}
+	switch {
+	case err != nil:
+	case !strings.HasPrefix(c.Type, "Qwen2VLImageProcessor"):
+		err = fmt.Errorf("image_processor_type %.40q is not supported, only Qwen2VLImageProcessor", c.Type)
+	case !c.Resize || !c.Rescale || !c.Normalize || c.Resample != bicubic || math.Abs(255*c.RescaleFactor-1) > 1e-6:
+		err = errors.New("only the defaults of do_resize, do_rescale, do_normalize, rescale_factor and resample are supported")
+	case min(p.PatchSize, p.MergeSize, p.TemporalPatchSize) < 1 || max(p.PatchSize, p.MergeSize, p.TemporalPatchSize) > maxSide:
+		err = fmt.Errorf("patch_size, merge_size and temporal_patch_size must be from 1 to %d", maxSide)
+	case p.MinPixels < 1 || p.MaxPixels < 1:
+		err = errors.New("the pixel limits must be positive")
+	case min(p.Std[0], p.Std[1], p.Std[2]) <= 0:
+		err = errors.New("image_std must have three positive numbers")
+	}
+	return p, err
+}
+
+// FilesWithLimits returns the image processor's files in dir by name, rewritten with the pixel limits of p.
+// With them, transformers resizes as p does.
+func (p Processor) FilesWithLimits(dir string) (map[string][]byte, error) {
+	encode := func(v any) json.RawMessage {
+		content, _ := json.MarshalIndent(v, "", "  ") // cannot fail
+		return append(content, '\n')
+	}
+	files := map[string][]byte{}
+	for _, name := range []string{hfcache.PreprocessorFile, nestedFile} {
+		file, err := readObject(filepath.Join(dir, name))
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+		settings := file
+		if name == nestedFile {
+			if settings = nil; json.Unmarshal(file[nestedKey], &settings) != nil || settings == nil {
+				continue
+			}
+		}
+		delete(settings, "min_pixels")
+		delete(settings, "max_pixels")
+		if settings["size"] = encode(map[string]int{"shortest_edge": p.MinPixels, "longest_edge": p.MaxPixels}); name == nestedFile {
+			file[nestedKey] = encode(settings)
+		}
+		files[name] = encode(file)
+	}
+	return files, nil
+}

@@ -1,0 +1,144 @@
+// Package pixels turns image files into the patches that Qwen's vision encoders read, as
+// transformers' image processor does. It reads PNG, JPEG and WebP, and fetches nothing.
+package pixels
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"image"
+	"image/jpeg"
+	"image/png"
+	"io"
+
+	"golang.org/x/image/webp"
+	"golang.org/x/sync/semaphore"
+)
+
+// Limits of one image. They are checked before it is decoded.
+const (
+	maxFileBytes = 64 << 20
+	maxPixels    = 64 << 20
+)
+
+var errFileSize = fmt.Errorf("the image exceeds the limit of %d MiB; scale it down", maxFileBytes>>20)
+
+// decoding bounds the pixels that a process decodes at once. A pixel takes 5 to 20 bytes, by format.
+var decoding = semaphore.NewWeighted(maxPixels)
+
+// codec is a supported file format.
+type codec struct {
+	name     string
+	config   func(io.Reader) (image.Config, error)
+	decode   func(io.Reader) (image.Image, error)
+	metadata func(file []byte) (exif, xmp []byte)
+	colors   colorMatrix // of YCbCr pixels
+}
+
+var (
+	pngCodec  = codec{"PNG", png.DecodeConfig, png.Decode, pngMetadata, fullRange}
+	jpegCodec = codec{"JPEG", jpeg.DecodeConfig, jpeg.Decode, jpegMetadata, fullRange}
+	webpCodec = codec{"WebP", webp.DecodeConfig, webp.Decode, webpMetadata, limitedRange}
+)
+
+func hasAt(file []byte, offset int, magic string) bool {
+	return len(file) >= offset && bytes.HasPrefix(file[offset:], []byte(magic))
+}
+
+// detectCodec goes by the content, because file extensions are often wrong.
+func detectCodec(file []byte) (*codec, error) {
+	switch {
+	case hasAt(file, 0, "\x89PNG\r\n\x1a\n"):
+		return &pngCodec, nil
+	case hasAt(file, 0, "\xff\xd8\xff"):
+		return &jpegCodec, nil
+	case hasAt(file, 0, "RIFF") && hasAt(file, 8, "WEBP"):
+		return &webpCodec, nil
+	case len(file) == 0:
+		return nil, errors.New("the image is empty; replace it")
+	case hasAt(file, 0, "version https://git-lfs"):
+		return nil, errors.New("the file is a Git LFS pointer, not an image; run git lfs pull")
+	}
+	return nil, errors.New("the image is not a PNG, JPEG or WebP file; convert it to one of those")
+}
+
+// guard runs a decoder, and adds the cause and the fix to its errors and panics.
+func (c *codec) guard(decode func() error) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("%v", p)
+		}
+		if err != nil {
+			err = fmt.Errorf("the %s image is damaged or of an unsupported kind (%w); replace it, or save it again with an image editor", c.name, err)
+		}
+	}()
+	return decode()
+}
+
+// header is what is known of a file without decoding its pixels.
+type header struct {
+	*codec
+	width, height int // upright
+	orientation   orientation
+}
+
+func readHeader(file []byte) (h header, err error) {
+	if len(file) > maxFileBytes {
+		return h, errFileSize
+	}
+	if h.codec, err = detectCodec(file); err != nil {
+		return h, err
+	}
+	err = h.guard(func() error {
+		config, err := h.config(bytes.NewReader(file))
+		if h.width, h.height = config.Width, config.Height; err == nil && min(h.width, h.height) < 1 {
+			return errors.New("it has no pixels")
+		}
+		return err
+	})
+	if err != nil {
+		return h, err
+	}
+	if h.width > maxPixels/h.height {
+		return h, fmt.Errorf("the image has %dx%d pixels, more than the limit of %d megapixels; scale it down", h.width, h.height, maxPixels>>20)
+	}
+	if h.orientation = readOrientation(h.metadata(file)); h.orientation.transposes() {
+		h.width, h.height = h.height, h.width
+	}
+	return h, nil
+}
+
+// Size returns the size of an image after its EXIF rotation. It decodes no pixels.
+func Size(file []byte) (width, height int, err error) {
+	h, err := readHeader(file)
+	return h.width, h.height, err
+}
+
+// Verify decodes an image, to find damage that its header does not show.
+func Verify(file []byte) error {
+	return decode(file, func(header, image.Image) error { return nil })
+}
+
+// decode passes a decoded file to use. It waits while other calls hold too many pixels.
+func decode(file []byte, use func(header, image.Image) error) error {
+	h, err := readHeader(file)
+	if err != nil {
+		return err
+	}
+	pixels := int64(h.width * h.height)
+	_ = decoding.Acquire(context.Background(), pixels) // fails only if the context ends
+	defer decoding.Release(pixels)
+	var m image.Image
+	err = h.guard(func() (err error) {
+		m, err = h.decode(bytes.NewReader(file))
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return use(h, m)
+}
+
+// upright converts the decoded pixels of the file to what a viewer shows on a white background.
+func (h header) upright(m image.Image) *rgb { return h.orientation.apply(toRGB(m, h.colors)) }

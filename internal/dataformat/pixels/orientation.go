@@ -1,0 +1,131 @@
+package pixels
+
+import (
+	"bytes"
+	"encoding/binary"
+	"regexp"
+)
+
+// orientation is the value of EXIF's tag 0x0112, from 1 (upright) to 8.
+type orientation int
+
+func (o orientation) transposes() bool { return o >= 5 }
+
+// apply returns m upright.
+func (o orientation) apply(m *rgb) *rgb {
+	if o == 1 {
+		return m
+	}
+	// The offsets in m of the upright image's first pixel, of a step right, and of a step down.
+	first, right, down := 0, 3, 3*m.width
+	if o == 2 || o == 3 || o == 7 || o == 8 {
+		first, right = 3*(m.width-1), -right
+	}
+	if o == 3 || o == 4 || o == 6 || o == 7 {
+		first, down = first+down*(m.height-1), -down
+	}
+	out := newRGB(m.width, m.height)
+	if o.transposes() {
+		out.width, out.height, right, down = m.height, m.width, down, right
+	}
+	for y := range out.height {
+		row := out.row(y)
+		for x := range out.width {
+			*(*[3]byte)(row[3*x:]) = [3]byte(m.pix[first+y*down+x*right:])
+		}
+	}
+	return out
+}
+
+const exifPrefix = "Exif\x00\x00"
+
+var xmpOrientation = regexp.MustCompile(`tiff:Orientation(?:="|>)([1-8])`)
+
+// readOrientation prefers EXIF to XMP, as Pillow does. Like viewers, it ignores damaged metadata.
+func readOrientation(exif, xmp []byte) orientation {
+	if o, found := exifOrientation(bytes.TrimPrefix(exif, []byte(exifPrefix))); found && 1 <= o && o <= 8 {
+		return o
+	} else if match := xmpOrientation.FindSubmatch(xmp); !found && match != nil {
+		return orientation(match[1][0] - '0')
+	}
+	return 1
+}
+
+// exifOrientation searches the first directory of a TIFF structure.
+func exifOrientation(tiff []byte) (o orientation, found bool) {
+	const entrySize, orientationTag, longType = 12, 0x0112, 4
+	var order binary.ByteOrder = binary.LittleEndian
+	if hasAt(tiff, 0, "MM") {
+		order = binary.BigEndian
+	}
+	if len(tiff) < 8 || order.Uint16(tiff[2:]) != 42 || int64(order.Uint32(tiff[4:]))+2 > int64(len(tiff)) {
+		return 0, false
+	}
+	directory := tiff[order.Uint32(tiff[4:]):]
+	for n, entry := order.Uint16(directory), directory[2:]; n > 0 && len(entry) >= entrySize; n, entry = n-1, entry[entrySize:] {
+		if order.Uint16(entry) != orientationTag {
+			continue
+		}
+		if order.Uint16(entry[2:]) == longType {
+			return orientation(order.Uint32(entry[8:])), true
+		}
+		return orientation(order.Uint16(entry[8:])), true
+	}
+	return 0, false
+}
+
+// jpegMetadata reads the APP1 segments before the first scan.
+func jpegMetadata(file []byte) (exif, xmp []byte) {
+	const app1, startOfScan = 0xe1, 0xda
+	for rest := file[2:]; len(rest) >= 4; {
+		if rest[0] != 0xff || rest[1] == 0xff || rest[1] == 0 { // padding
+			rest = rest[1:]
+			continue
+		}
+		end := 2 + int(binary.BigEndian.Uint16(rest[2:]))
+		if rest[1] == startOfScan || end < 4 || end > len(rest) {
+			break
+		}
+		if body := rest[4:end]; rest[1] == app1 && exif == nil && hasAt(body, 0, exifPrefix) {
+			exif = body
+		} else if rest[1] == app1 && hasAt(body, 0, "http://ns.adobe.com/xap/") {
+			xmp = body
+		}
+		rest = rest[end:]
+	}
+	return exif, xmp
+}
+
+func pngMetadata(file []byte) (exif, xmp []byte) {
+	const framing = 12 // length, type and checksum
+	for rest := file[8:]; len(rest) >= framing; {
+		size := int64(binary.BigEndian.Uint32(rest))
+		if size > int64(len(rest)-framing) {
+			break
+		}
+		if body := rest[8:][:size]; hasAt(rest, 4, "eXIf") {
+			exif = body
+		} else if hasAt(rest, 4, "iTXtXML:com.adobe.xmp") {
+			xmp = body
+		}
+		rest = rest[framing+size:]
+	}
+	return exif, xmp
+}
+
+func webpMetadata(file []byte) (exif, xmp []byte) {
+	const framing = 8 // type and length
+	for rest := file[12:]; len(rest) >= framing; {
+		size := int64(binary.LittleEndian.Uint32(rest[4:]))
+		if size > int64(len(rest)-framing) {
+			break
+		}
+		if body := rest[framing:][:size]; hasAt(rest, 0, "EXIF") {
+			exif = body
+		} else if hasAt(rest, 0, "XMP ") {
+			xmp = body
+		}
+		rest = rest[min(framing+size+size&1, int64(len(rest))):]
+	}
+	return exif, xmp
+}

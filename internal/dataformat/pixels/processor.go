@@ -1,0 +1,95 @@
+package pixels
+
+import (
+	"fmt"
+	"image"
+	"math"
+)
+
+// Processor holds the settings of a model's image processor.
+type Processor struct {
+	PatchSize         int // pixels per side of a patch
+	MergeSize         int // patches per side of a token
+	TemporalPatchSize int // copies of the image in a patch
+	// MinPixels and MaxPixels bound the area of a resized image.
+	MinPixels, MaxPixels int
+	Mean, Std            [3]float64 // of values from 0 to 1
+}
+
+// tokenSide is the number of pixels per side of a token.
+func (p Processor) tokenSide() int { return p.PatchSize * p.MergeSize }
+
+// WithMaxTokens lowers the pixel limits to n tokens, if they are higher.
+func (p Processor) WithMaxTokens(n int) Processor {
+	if area := p.tokenSide() * p.tokenSide(); n <= p.MaxPixels/area {
+		p.MaxPixels = n * area
+		p.MinPixels = min(p.MinPixels, p.MaxPixels)
+	}
+	return p
+}
+
+// maxAspectRatio is the limit of transformers, which would refuse such an image when the model is served.
+const maxAspectRatio = 200
+
+// Grid returns the rows and columns of tokens of an image, by transformers' smart_resize. An image that
+// is enlarged, or very narrow, can exceed MaxPixels through rounding.
+func (p Processor) Grid(width, height int) (rows, columns int, err error) {
+	if max(width, height) > maxAspectRatio*min(width, height) {
+		return 0, 0, fmt.Errorf("the image has %dx%d pixels, an aspect ratio above %d; crop or pad it", width, height, maxAspectRatio)
+	}
+	w, h, side := float64(width), float64(height), float64(p.tokenSide())
+	r, c := math.RoundToEven(h/side), math.RoundToEven(w/side)
+	if area := r * c * side * side; area > float64(p.MaxPixels) {
+		shrink := math.Sqrt(h * w / float64(p.MaxPixels))
+		r, c = max(math.Floor(h/shrink/side), 1), max(math.Floor(w/shrink/side), 1)
+	} else if area < float64(p.MinPixels) {
+		grow := math.Sqrt(float64(p.MinPixels) / (h * w))
+		r, c = math.Ceil(h*grow/side), math.Ceil(w*grow/side)
+	}
+	return int(r), int(c), nil
+}
+
+// Patches decodes, resizes and normalizes an image, and writes transformers' pixel_values to dst:
+// [rows, columns, MergeSize, MergeSize, 3, TemporalPatchSize, PatchSize, PatchSize], with the rows and
+// columns of Grid. dst must have that size. Patches is safe for concurrent use.
+func (p Processor) Patches(dst []float32, file []byte) error {
+	return decode(file, func(h header, m image.Image) error {
+		rows, columns, err := p.Grid(h.width, h.height)
+		if err != nil {
+			return err
+		}
+		width, height := columns*p.tokenSide(), rows*p.tokenSide()
+		if n := 3 * p.TemporalPatchSize * width * height; len(dst) != n {
+			panic(fmt.Sprintf("pixels: the patches have %d values, but the destination has %d", n, len(dst)))
+		}
+		p.writePatches(dst, h.upright(m).resize(width, height))
+		return nil
+	})
+}
+
+func (p Processor) writePatches(dst []float32, m *rgb) {
+	var normalized [3][256]float32
+	for c := range normalized {
+		mean, std := float32(float32(p.Mean[c])*255), float32(p.Std[c])*255 // rounded as in transformers
+		for v := range normalized[c] {
+			normalized[c][v] = (float32(v) - mean) / std
+		}
+	}
+	size, columns := p.PatchSize, m.width/p.tokenSide()
+	for patch := 0; len(dst) > 0; patch++ {
+		token, within := patch/(p.MergeSize*p.MergeSize), patch%(p.MergeSize*p.MergeSize)
+		top, left := token/columns*p.tokenSide()+within/p.MergeSize*size, token%columns*p.tokenSide()+within%p.MergeSize*size
+		for c := range normalized {
+			frame := dst[:size*size]
+			for y := range size {
+				src := m.row(top + y)[3*left+c:]
+				for x := range size {
+					frame[y*size+x] = normalized[c][src[3*x]]
+				}
+			}
+			for range p.TemporalPatchSize {
+				dst = dst[copy(dst, frame):]
+			}
+		}
+	}
+}

@@ -1,0 +1,134 @@
+package pixels
+
+import (
+	"image"
+	"image/color"
+)
+
+// rgb is an opaque image with three bytes per pixel, row after row.
+type rgb struct {
+	width, height int
+	pix           []byte
+}
+
+func newRGB(width, height int) *rgb { return &rgb{width, height, make([]byte, 3*width*height)} }
+
+func (m *rgb) row(y int) []byte { return m.pix[3*m.width*y:][:3*m.width] }
+
+// toRGB blends a decoded image on white. Samples of 16 bits keep their high byte.
+func toRGB(m image.Image, colors colorMatrix) *rgb {
+	out := newRGB(m.Bounds().Dx(), m.Bounds().Dy())
+	switch m := m.(type) {
+	case *image.YCbCr:
+		colors.convert(out, m)
+	case *image.NYCbCrA:
+		colors.convert(out, &m.YCbCr)
+		out.fill(func(x, y int) color.NRGBA {
+			p := out.row(y)[3*x:]
+			return color.NRGBA{p[0], p[1], p[2], m.A[m.AOffset(x, y)]}
+		})
+	case *image.NRGBA:
+		out.fill(m.NRGBAAt)
+	case *image.RGBA: // the decoders use it for opaque images only
+		out.fill(func(x, y int) color.NRGBA { return color.NRGBA(m.RGBAAt(x, y)) })
+	case *image.Gray:
+		out.fill(func(x, y int) color.NRGBA {
+			v := m.GrayAt(x, y).Y
+			return color.NRGBA{v, v, v, 255}
+		})
+	default:
+		out.fill(func(x, y int) color.NRGBA { return toNRGBA(m.At(x, y)) })
+	}
+	return out
+}
+
+// toNRGBA avoids the rounding of premultiplied alpha.
+func toNRGBA(c color.Color) color.NRGBA {
+	switch c := c.(type) {
+	case color.NRGBA:
+		return c
+	case color.NRGBA64:
+		return color.NRGBA{byte(c.R >> 8), byte(c.G >> 8), byte(c.B >> 8), byte(c.A >> 8)}
+	}
+	r, g, b, a := c.RGBA()
+	return color.NRGBA{byte(r >> 8), byte(g >> 8), byte(b >> 8), byte(a >> 8)}
+}
+
+// fill sets each pixel to a color on white.
+func (m *rgb) fill(at func(x, y int) color.NRGBA) {
+	for y := range m.height {
+		row := m.row(y)
+		for x := range m.width {
+			c := at(x, y)
+			if c.A < 255 {
+				blend := func(v byte) byte { return byte((uint(v)*uint(c.A) + 255*uint(255-c.A) + 127) / 255) }
+				c.R, c.G, c.B = blend(c.R), blend(c.G), blend(c.B)
+			}
+			row[3*x], row[3*x+1], row[3*x+2] = c.R, c.G, c.B
+		}
+	}
+}
+
+// colorMatrix converts BT.601 YCbCr to RGB. Its factors have 16 fractional bits.
+type colorMatrix struct{ black, luma, redCr, greenCb, greenCr, blueCb int32 }
+
+var (
+	fullRange = colorMatrix{0, 65536, 91881, 22554, 46802, 116130} // JPEG
+	// Lossy WebP has luma from 16 to 235, which Go's own conversion does not expand.
+	limitedRange = colorMatrix{16, 76309, 104597, 25675, 53279, 132201}
+)
+
+func (c colorMatrix) convert(dst *rgb, m *image.YCbCr) {
+	chroma := newUpsampler(m)
+	cbs, crs := make([]int32, dst.width), make([]int32, dst.width)
+	for y := range dst.height {
+		chroma.row(cbs, m.Cb, y)
+		chroma.row(crs, m.Cr, y)
+		row := dst.row(y)
+		for x, v := range m.Y[y*m.YStride:][:dst.width] {
+			luma, cb, cr := (int32(v)-c.black)*c.luma+1<<15, cbs[x]-128, crs[x]-128
+			row[3*x] = clampByte((luma + c.redCr*cr) >> 16)
+			row[3*x+1] = clampByte((luma - c.greenCb*cb - c.greenCr*cr) >> 16)
+			row[3*x+2] = clampByte((luma + c.blueCb*cb) >> 16)
+		}
+	}
+}
+
+func clampByte(v int32) byte { return byte(min(max(v, 0), 255)) }
+
+// upsampler expands subsampled chroma. Go repeats each sample, which leaves colored fringes of up to
+// 60 levels. libjpeg and libwebp weigh the two nearest samples 3:1 where a side is halved.
+type upsampler struct {
+	shiftX, shiftY        int // log₂ of the subsampling
+	width, height, stride int // of a chroma plane
+}
+
+func newUpsampler(m *image.YCbCr) upsampler {
+	shifts := map[image.YCbCrSubsampleRatio][2]int{
+		image.YCbCrSubsampleRatio422: {1, 0}, image.YCbCrSubsampleRatio420: {1, 1}, image.YCbCrSubsampleRatio440: {0, 1},
+		image.YCbCrSubsampleRatio411: {2, 0}, image.YCbCrSubsampleRatio410: {2, 1},
+	}[m.SubsampleRatio]
+	return upsampler{shifts[0], shifts[1], (m.Rect.Dx()-1)>>shifts[0] + 1, (m.Rect.Dy()-1)>>shifts[1] + 1, m.CStride}
+}
+
+// row fills dst with a plane's values at the pixels of row y.
+func (u upsampler) row(dst []int32, plane []byte, y int) {
+	// neighbor returns the second nearest of n samples to pixel i.
+	neighbor := func(i, n int) int { return min(max(i/2+2*(i&1)-1, 0), n-1) }
+	near := plane[(y>>u.shiftY)*u.stride:][:u.width]
+	far := near
+	if u.shiftY == 1 && u.shiftX < 2 {
+		far = plane[neighbor(y, u.height)*u.stride:][:u.width]
+	}
+	// As in libjpeg, ties round up and down in turn.
+	for x := range dst {
+		i := x >> u.shiftX
+		sum := 3*int32(near[i]) + int32(far[i])
+		if u.shiftX != 1 {
+			dst[x] = (sum + 1 + int32(y&1)) >> 2
+			continue
+		}
+		j, up := neighbor(x, u.width), int32((x^u.shiftY)&1)
+		dst[x] = (3*sum + 3*int32(near[j]) + int32(far[j]) + 7 + up) >> 4
+	}
+}

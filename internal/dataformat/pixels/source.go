@@ -1,0 +1,105 @@
+package pixels
+
+import (
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+)
+
+// ErrOutsideRoot marks a path that leaves its root, also through a symbolic link.
+var ErrOutsideRoot = errors.New("the path leads outside")
+
+// Join returns the path of the image that a row names: relative to root, absolute, or as a file:// URL.
+func Join(root, name string) string {
+	join := func(path string) string {
+		if filepath.IsAbs(path) {
+			return filepath.Clean(path)
+		}
+		return filepath.Join(root, path)
+	}
+	name = strings.TrimPrefix(name, "file://")
+	if strings.Contains(name, `\`) {
+		if _, err := os.Lstat(join(name)); err != nil { // written on Windows
+			name = strings.ReplaceAll(name, `\`, "/")
+		}
+	}
+	return join(name)
+}
+
+// Resolve is Join without symbolic links. The image must be below root, so that a dataset cannot make
+// a run read other files.
+func Resolve(root, name string) (string, error) {
+	if strings.Contains(strings.TrimPrefix(name, "file://"), "://") {
+		return "", errors.New("URLs are not fetched; download the image, and give its path")
+	}
+	root, err := filepath.Abs(root)
+	if err != nil {
+		return "", err
+	}
+	realRoot, err := filepath.EvalSymlinks(root)
+	if err != nil {
+		return "", err
+	}
+	path := Join(root, name)
+	real, err := filepath.EvalSymlinks(path)
+	switch {
+	case errors.Is(err, syscall.ENAMETOOLONG):
+		return "", errors.New(`it is too long for a path; write base64 as a data URL, such as "data:image/png;base64,..."`)
+	case errors.Is(err, fs.ErrNotExist):
+		return "", fmt.Errorf("%.200q: %w", path, fs.ErrNotExist)
+	case err != nil:
+		return "", err
+	}
+	if inside, err := filepath.Rel(realRoot, real); err != nil || !filepath.IsLocal(inside) {
+		return "", fmt.Errorf("%w %s", ErrOutsideRoot, root)
+	}
+	return real, nil
+}
+
+// ReadFile reads an image file, unless it is too large or not a regular file.
+func ReadFile(path string) ([]byte, error) {
+	info, err := os.Stat(path) // opening a pipe would block
+	switch {
+	case err != nil:
+		return nil, err
+	case !info.Mode().IsRegular():
+		return nil, fmt.Errorf("%s is not a regular file; name an image", path)
+	case info.Size() > maxFileBytes:
+		return nil, errFileSize
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	content := make([]byte, info.Size())
+	_, err = io.ReadFull(f, content)
+	return content, err
+}
+
+// IsDataURL reports whether source holds an image itself, and so is no path.
+func IsDataURL(source string) bool { return strings.HasPrefix(source, "data:") }
+
+// DecodeDataURL returns the content of a data URL. It accepts both base64 alphabets, line breaks and
+// missing padding, and ignores the media type.
+func DecodeDataURL(url string) ([]byte, error) {
+	kind, encoded, _ := strings.Cut(url, ",")
+	if !strings.HasSuffix(kind, ";base64") {
+		return nil, errors.New(`the data URL is not in base64; write it as "data:image/png;base64,..."`)
+	}
+	encoding := base64.RawStdEncoding
+	if strings.ContainsAny(encoded, "-_") {
+		encoding = base64.RawURLEncoding
+	}
+	content, err := encoding.DecodeString(strings.Trim(encoded, "= \r\n"))
+	if err != nil {
+		return nil, fmt.Errorf("the data URL is damaged (%w); encode the image again", err)
+	}
+	return content, nil
+}
