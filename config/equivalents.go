@@ -25,6 +25,8 @@ var equivalents = []struct{ names, advice string }{
 	{"assistant_only_loss completion_only_loss train_on_inputs train_on_prompt", "use data.loss, which by default covers only the answers"},
 	{"system_prompt system_message default_system", "use data.system"},
 	{"chat_template_path", "use data.chat_template"},
+	{"image_max_pixels max_pixels image_size", "use data.images.max_tokens; a token is usually 32x32 pixels"},
+	{"media_dir image_dir image_folder", "use data.images.root"},
 
 	{"learning_rate", "use train.lr"},
 	{"num_train_epochs num_epochs", "use train.epochs, or train.steps for a part of an epoch"},

@@ -84,8 +84,8 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 			c.log("warning: data.chat_template: %s", note)
 		}
 	}
-	b.key = c.correctedKey(sha256.Sum256(fmt.Appendf(nil, "gofsdp tokens %d\n%x %x %v %v%s",
-		exampleFormat, c.digest, template, c.settings.Loss == lossOnAll, c.settings.BadRows == skipBadRows, c.sourceSalt())))
+	b.key = c.correctedKey(sha256.Sum256(fmt.Appendf(nil, "gofsdp tokens %d\n%x %x %v %v%s%s",
+		exampleFormat, c.digest, template, c.settings.Loss == lossOnAll, c.settings.BadRows == skipBadRows, c.sourceSalt(), c.images.salt())))
 	if c.chats && c.settings.ChatRendering != wholeChats {
 		b.replyKey = sha256.Sum256(fmt.Appendf(nil, "gofsdp replies 1\n%x %x", b.key, c.replies.variables))
 	}
@@ -188,6 +188,7 @@ type batch struct {
 
 const (
 	batchDocuments = 1024
+	batchImages    = 4  // each is decoded
 	maxWorkers     = 16 // more would outrun the single reader
 )
 
@@ -209,7 +210,7 @@ func (b *builder) encodeAll(ctx context.Context, take func(*batch) error) error 
 		x, retained := <-free, 0
 		err := b.corpus.each(groupCtx, func(d *document) error {
 			x.docs, x.size = append(x.docs, *d), x.size+d.size()
-			if retained += len(d.row.JSON()) + len(d.text); retained < pieceBytes && len(x.docs) < batchDocuments {
+			if retained += len(d.row.JSON()) + len(d.text) + len(d.images)*pieceBytes/batchImages; retained < pieceBytes && len(x.docs) < batchDocuments {
 				return nil
 			}
 			submit(x)

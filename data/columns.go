@@ -134,9 +134,10 @@ func (d *document) answer() string {
 
 // columnAudit finds the parts of one file's rows that are not trained on.
 type columnAudit struct {
-	read      func(column string) bool // whether the layout reads all of a column
-	templated bool                     // the user chose the columns
-	roles     map[string]columnRole    // of the columns seen; metadataColumn for those that are read
+	read        func(column string) bool // whether the layout reads all of a column
+	templated   bool                     // the user chose the columns
+	readsImages bool
+	roles       map[string]columnRole // of the columns seen; metadataColumn for those that are read
 
 	rows, wrong int
 	unfinished  unfinishedCounts
@@ -187,7 +188,7 @@ func (a *columnAudit) check(columns chat.Columns, d *document) error {
 	for i := range columns {
 		c := &columns[i]
 		role := a.role(c.Name)
-		if role == metadataColumn || chat.IsEmpty(c.Value) {
+		if role == metadataColumn || chat.IsEmpty(c.Value) || c.Name == d.imageColumn {
 			continue
 		}
 		number, isFlag := chat.Flag(c.Value)
@@ -211,6 +212,8 @@ func (a *columnAudit) check(columns chat.Columns, d *document) error {
 			matters = slices.ContainsFunc(chat.EmbeddedJSON(c.Value).Array(), func(v gjson.Result) bool { return chat.MarksWrong(1, v) })
 		case role == mediaColumn && (d.contains("<image") || d.contains("<audio") || d.contains("<video") || d.contains("<|vision_start|>")):
 			return fmt.Errorf("column %.40q: %w", c.Name, errMedia)
+		case role == mediaColumn && chat.IsImage(c.Name) && a.readsImages && d.images == nil:
+			a.count(fmt.Sprintf("column %.40q, whose images need <image> tags or data.images.column", c.Name))
 		case role == mediaColumn:
 			matters = true
 		case role == weightColumn:
@@ -234,7 +237,9 @@ func (a *columnAudit) check(columns chat.Columns, d *document) error {
 	return nil
 }
 
-var errMedia = errors.New("the text refers to an image, audio or video, which cannot be trained on")
+var errMedia = errors.New("the text refers to audio or video, or to an image otherwise than as <image>, which cannot be trained on")
+
+const mediaCorrection = "rows with images, audio or video are bad rows"
 
 // isRestatedIn reports whether text is the whole example in another format, as
 // the text column of the Alpaca dataset is.

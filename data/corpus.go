@@ -28,6 +28,11 @@ type corpus struct {
 	task      taskIndex
 	summary   // of the last scan
 
+	images         *ImageTable // nil makes a row with an image bad
+	sawImageColumn bool
+	// onImage, if set, sees each image in place of images, and none is opened.
+	onImage func(root string, s imageSource)
+
 	missingBytes []byte // that the tokenizer has no token for
 	// onBadRow, if set, sees each skipped row, and ends the pass by returning false.
 	onBadRow func(rows.Row, error) bool
@@ -44,7 +49,7 @@ func newTrainingCorpus(ctx context.Context, s Settings, task taskIndex, template
 	if err != nil {
 		return nil, err
 	}
-	c := &corpus{decoder: x, log: orDiscard(log), logged: map[string]bool{}, threshold: s.Holdout, task: task}
+	c := &corpus{decoder: x, log: orDiscard(log), logged: map[string]bool{}, threshold: s.Holdout, task: task, images: NewImageTable(s)}
 	var validation []file
 	if len(s.Validation) > 0 {
 		if validation, err = listFiles(ctx, s, "data.validation", s.Validation, dataset.Validation, c.log); err != nil {
@@ -115,6 +120,7 @@ type pass struct {
 	*corpus
 	*decoder               // of source, in place of the corpus's
 	source   *sourceReader // of the current file; may be nil
+	input    *rows.File    // the current file
 	number   int           // of the current row or text file in source
 	ctx      context.Context
 	visit    func(*document) error
@@ -242,15 +248,19 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 	var decode func(*document) error
 	var d document
 	good, seen := 0, 0
-	f.skipped, f.firstSkipped = 0, nil
+	f.skipped, f.firstSkipped, p.input = 0, nil, in
 	delete(p.audits, f.path)
 	defer func() {
 		for _, name := range in.Corrections() {
 			p.correct(name)
 		}
 	}()
-	for row, err := range in.Rows(rows.Options{Format: format, Columns: p.columns, Select: p.selectColumns, ChooseList: p.chooseList}) {
-		if seen++; (seen%pollRows == 1 || len(row.JSON()) > pieceBytes) && p.poll() != nil {
+	options := rows.Options{Format: format, Columns: p.columns, Select: p.selectColumns, ChooseList: p.chooseList}
+	if p.images != nil || p.onImage != nil {
+		options.KeepBinary = p.mayHoldImages
+	}
+	for row, err := range in.Rows(options) {
+		if seen++; (seen%pollRows == 1 || len(row.JSON()) > pieceBytes || d.images != nil) && p.poll() != nil {
 			return p.aborted
 		}
 		// Each row that awaits a reply has its own layout, so that no row can make the others fail.
@@ -319,7 +329,8 @@ func decodeRow(d *document, decode func(*document) error) error {
 // rejectRow returns nil if err concerns one row and such rows are skipped.
 // Errors for which a template is at fault are fatal.
 func (s Settings) rejectRow(err error) error {
-	if _, ok := errors.AsType[*rows.BadRowError](err); !ok || jinja.IsFatal(err) || errors.Is(err, errPreference) || errors.Is(err, errOtherTemplate) {
+	if _, ok := errors.AsType[*rows.BadRowError](err); !ok || jinja.IsFatal(err) || errors.Is(err, errPreference) || errors.Is(err, errOtherTemplate) ||
+		errors.Is(err, errImageChanged) || errors.Is(err, errImageCache) {
 		return err
 	}
 	if s.BadRows == skipBadRows {

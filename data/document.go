@@ -29,6 +29,9 @@ type document struct {
 	text   string // the plain text or the completion
 	chat   chat.Conversation
 
+	images      []rowImage // of chat, in order
+	imageColumn string     // that readImages has read
+
 	// A preference pair is its chosen example, with the other one in rejected.
 	rejected    *document
 	implicit    bool // prompt is the common prefix of the pair's two texts
@@ -53,7 +56,7 @@ func (d *document) texts(yield func(string) bool) {
 		return
 	}
 	for _, m := range d.chat.Messages {
-		if !yield(m.Content) {
+		if !yield(m.Text()) {
 			return
 		}
 	}

@@ -37,10 +37,11 @@ func (b *builder) encodeBatch(x *batch) error {
 		d := &x.docs[i]
 		var ids []int32
 		var first, branch int
-		var err error
-		if d.rejected != nil {
+		images := d.allImages()
+		err := verifyImages(images)
+		if err == nil && d.rejected != nil {
 			ids, first, branch, err = b.encodePair(x, d)
-		} else {
+		} else if err == nil {
 			ids, err = b.encode(x, d)
 		}
 		if errors.Is(err, errRepliesDiffer) {
@@ -60,12 +61,14 @@ func (b *builder) encodeBatch(x *batch) error {
 		e := entry{tokens: int64(len(ids)), forks: int64(len(x.forks))}
 		for _, flagged := range ids {
 			id := flagged &^ noLoss
+			if x.ids = appendID(x.ids, flagged, b.width); len(images) > 0 && int(id) >= b.corpus.images.settings.Vocab {
+				continue
+			}
 			if int(id) >= len(b.lengths) {
 				return fmt.Errorf("data.tokenizer: it gives id %d for %s, outside its vocabulary of %d", id, d.file.name, len(b.lengths))
 			}
 			e.bytes += int64(b.lengths[id])
 			x.maxID = max(x.maxID, id)
-			x.ids = appendID(x.ids, flagged, b.width)
 		}
 		for _, f := range x.forks {
 			x.ids = appendID(appendID(x.ids, int32(f.at), b.width), int32(f.depth), b.width)
@@ -105,7 +108,11 @@ func (b *builder) encode(x *batch, d *document) ([]int32, error) {
 	}
 	switch {
 	case d.kind == conversation:
-		return b.encodeChat(x, d.chat, b.settingsOf(d).Loss == lossOnAll)
+		ids, err := b.encodeChat(x, d.chat, b.settingsOf(d).Loss == lossOnAll)
+		if err != nil || d.images == nil {
+			return ids, err
+		}
+		return b.expandTree(x, ids, d.images)
 	case d.generatedChat:
 		return b.encodeGeneratedChat(x, d), nil
 	case d.kind == promptCompletion:
@@ -143,6 +150,11 @@ func (b *builder) encodeChat(x *batch, c chat.Conversation, all bool) ([]int32, 
 	}
 	if longWord(text) >= 0 {
 		return nil, errLongWord
+	}
+	if c.Images() > 0 {
+		if err := c.CheckPads(text); err != nil {
+			return nil, err
+		}
 	}
 	var ids []int32
 	if all || b.corpus.settings.ChatRendering == wholeChats {

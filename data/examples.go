@@ -15,7 +15,7 @@ type omissions struct {
 	truncated int
 	tooLong   int // and dropped
 	noTargets int
-	rejected  int // by the chat template
+	rejected  int // by the chat template, or for a damaged image
 }
 
 // newExampleSet is newDataset for a token file of examples. It takes over docs
@@ -33,7 +33,7 @@ func newExampleSet(file *tokenFile, docs []int32, s Settings, m mixture, encoder
 			omitted.rejected++
 		case e.first == 0:
 			omitted.noTargets++
-		case long && (rules.dropLong || file.pairs && !d.answersDiffer(doc)):
+		case long && (rules.dropLong || file.pairs && !d.answersDiffer(doc) || d.cutsImage(doc)):
 			omitted.tooLong++
 		default:
 			if long {

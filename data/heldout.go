@@ -48,7 +48,7 @@ func (d *Data) eachHeldOut(ctx context.Context, s Settings, visit func(*corpus, 
 	if err != nil {
 		return err
 	}
-	if len(s.Validation) > 0 {
+	if c.images = d.Images; len(s.Validation) > 0 {
 		c.files = slices.DeleteFunc(c.files, func(f file) bool { return !f.validation })
 		return c.each(ctx, func(doc *document) error { return visit(c, doc) })
 	}

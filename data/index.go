@@ -18,20 +18,23 @@ type index struct {
 	Fingerprint string
 	Stats       Stats
 	Findings    *findings
+	Images      string `json:",omitempty"` // file name of the image table
 }
 
 // Index returns a small description of d with which other processes on this
 // machine open the token cache without reading the corpus: see Options.Index.
-// It stores the held-out split in the cache. For random data and prompts, or if the cache is
+// It stores the held-out split and the image table in the cache. For random data and prompts, or if the cache is
 // read-only, it returns nil, which makes those processes prepare as usual.
 func (d *Data) Index() []byte {
 	if d.cacheDir == "" {
 		return nil
 	}
-	if atomicfile.Write(cache{dir: d.cacheDir}.splitPath(d.Fingerprint), *d.held, 0o644) != nil {
+	c := cache{dir: d.cacheDir}
+	images, err := c.saveImages(d.Images)
+	if err != nil || atomicfile.Write(c.splitPath(d.Fingerprint), *d.held, 0o644) != nil {
 		return nil
 	}
-	text, _ := json.Marshal(index{d.file.key, d.trained, d.Fingerprint, d.Stats, d.findings}) // cannot fail
+	text, _ := json.Marshal(index{d.file.key, d.trained, d.Fingerprint, d.Stats, d.findings, images}) // cannot fail
 	return text
 }
 
@@ -56,11 +59,15 @@ func (c cache) openIndex(ctx context.Context, s Settings, o Options) (*Data, err
 	if err != nil {
 		return nil, err
 	}
+	images, err := c.loadImages(s, x.Images)
+	if err != nil {
+		return nil, err
+	}
 	file, err := openTokenFile(ctx, c.tokensPath(x.Key), x.Key)
 	if err != nil {
 		return nil, err
 	}
-	d := &Data{Tokenizer: t, MaxID: int32(file.maxID), Stats: x.Stats, file: file, cacheDir: c.dir, trained: x.Trained, findings: x.Findings}
+	d := &Data{Tokenizer: t, Images: images, MaxID: int32(file.maxID), Stats: x.Stats, file: file, cacheDir: c.dir, trained: x.Trained, findings: x.Findings}
 	d.Stats.Cached = true
 	if _, err = d.divide(s, t, held); err == nil && d.Fingerprint != x.Fingerprint {
 		err = fmt.Errorf("fingerprint is %.12s, expected %.12s", d.Fingerprint, x.Fingerprint)

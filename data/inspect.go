@@ -13,7 +13,7 @@ import (
 // training documents of each source with their loss masks and cuts, and a histogram of lengths.
 func (d *Data) Inspect(w io.Writer, documents int) error {
 	if d.Prompts != nil {
-		return d.Prompts.inspect(w, documents)
+		return d.Prompts.inspect(w, documents, d.Images)
 	}
 	if d.file.documents == 0 {
 		_, err := fmt.Fprintf(w, "random token ids from 0 to %d, %d sequences of %d per epoch\n", d.MaxID, d.Train.packs, d.Train.length)
@@ -26,6 +26,7 @@ func (d *Data) Inspect(w io.Writer, documents int) error {
 		fmt.Fprintf(&b, "training: %s\n", d.Train.describe())
 	}
 	fmt.Fprintf(&b, "held out: %s\n", d.HeldOut.describe())
+	b.WriteString(d.Images.describe())
 	m := d.mixture()
 	if len(m) > 1 {
 		d.writeSources(&b)
@@ -50,7 +51,7 @@ func (d *Data) Inspect(w io.Writer, documents int) error {
 				}
 			}
 			fmt.Fprintf(&b, "\n%s %d%s, %s:\n", shown.noun(), number, of, text.Count(int(d.file.storedEntry(doc).tokens), "token"))
-			shown.writeMask(&b, doc)
+			shown.writeMask(&b, doc, d.Images)
 		}
 	}
 	d.file.writeHistogram(&b)
@@ -87,7 +88,7 @@ func (d *Dataset) describe() string {
 
 // writeMask prints a document as runs of tokens that are treated the same, and where its
 // branches start or it is first cut.
-func (d *Dataset) writeMask(b *strings.Builder, doc int32) {
+func (d *Dataset) writeMask(b *strings.Builder, doc int32, images *ImageTable) {
 	const edge = 48 // tokens shown at each end of a long run
 	length := d.file.length(doc)
 	first, end := d.window(doc)
@@ -137,7 +138,14 @@ func (d *Dataset) writeMask(b *strings.Builder, doc int32) {
 			fmt.Fprintf(b, "  %s\n", cutLine)
 		}
 		run := label(from)
-		for to < tree.start(branch).at && label(to) == run && (to == from || to != cut) {
+		if image, ok := images.Find(d.file.token(doc, from) &^ noLoss); ok {
+			if to += int64(image.Tokens()); run != "cut off" {
+				run = "image"
+			}
+			fmt.Fprintf(b, "  %-*s %5d  %s\n", width, run, image.Tokens(), image.describe())
+			continue
+		}
+		for to < tree.start(branch).at && label(to) == run && !d.file.isImage(doc, to) && (to == from || to != cut) {
 			to++
 		}
 		if run == "" {
@@ -150,6 +158,26 @@ func (d *Dataset) writeMask(b *strings.Builder, doc int32) {
 			fmt.Fprintf(b, "%q\n", decode(from, to))
 		}
 	}
+}
+
+func (m Image) describe() string {
+	return fmt.Sprintf("%dx%d pixels as %dx%d tokens, %s", m.Width, m.Height, m.Columns, m.Rows, m.Path)
+}
+
+// describe returns a line about all images, or "" if there are none.
+func (t *ImageTable) describe() string {
+	if t.Len() == 0 {
+		return ""
+	}
+	p, _ := t.processor() // it has sized the images
+	smallest, shrunk := t.MaxTokens(), 0
+	for _, f := range t.all() {
+		if smallest = min(smallest, f.Tokens()); f.Width*f.Height > p.MaxPixels {
+			shrunk++
+		}
+	}
+	return fmt.Sprintf("images: %d distinct, of %d to %d tokens (mean %.1f); %d scaled down to the limit of %d pixels\n",
+		t.Len(), smallest, t.MaxTokens(), float64(t.Tokens())/float64(t.Len()), shrunk, p.MaxPixels)
 }
 
 // writeHistogram counts the documents by powers of two of their length.

@@ -50,7 +50,8 @@ type rowTemplates struct {
 	names                                      []string // of the columns that they read
 }
 
-func (t Template) compile() (c rowTemplates, errs []error) {
+func (s Settings) compileTemplates() (c rowTemplates, errs []error) {
+	t := s.Template
 	switch pair := t.Chosen != "" || t.Rejected != ""; {
 	case pair && (t.Text != "" || t.Completion != ""):
 		errs = append(errs, errors.New("data.template.chosen: cannot be combined with text or completion"))
@@ -69,7 +70,7 @@ func (t Template) compile() (c rowTemplates, errs []error) {
 			return nil
 		}
 		compiled, err := jinja.CompileRow(source)
-		if err == nil && !compiled.ReadsVariable() {
+		if err == nil && !compiled.ReadsVariable() && (key != "prompt" || s.Images.Column == "") { // images may all have one prompt
 			err = errors.New("uses no column; write a column as {{ name }}")
 		}
 		if err != nil {
@@ -85,7 +86,7 @@ func (t Template) compile() (c rowTemplates, errs []error) {
 // newDecoder looks for the chat template in dir, which may be empty.
 func newDecoder(s Settings, dir string) (*decoder, error) {
 	s.TextKey = cmp.Or(s.TextKey, "text")
-	templates, errs := s.Template.compile()
+	templates, errs := s.compileTemplates()
 	if len(errs) > 0 {
 		return nil, errors.Join(errs...)
 	}

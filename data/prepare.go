@@ -23,12 +23,14 @@ type Data struct {
 	HeldOut *Dataset // has no packs if there is no validation set
 	// Prompts is nil unless the settings are from ForPrompts. Train and HeldOut then have no packs.
 	Prompts *Prompts
+	// Images has those of all three. It is nil unless the settings are from ForImages.
+	Images *ImageTable
 
 	// Tokenizer is the one in use: the model's, the named or the trained one.
 	// It may be nil for random data.
 	Tokenizer *tokenizer.Tokenizer
-	// MaxID is the greatest token id that occurs. The model's vocabulary has to
-	// be larger.
+	// MaxID is the greatest token id that occurs, apart from images. The model's
+	// vocabulary has to be larger.
 	MaxID int32
 	// Fingerprint names all that packs are a function of: texts, tokenizer,
 	// split, seed, sequence length and sharing. Two runs with the same one see the same
@@ -104,6 +106,7 @@ type Stats struct {
 
 	PlainPrompts bool `json:"plain_prompts,omitempty"` // some prompts with answers are not chats
 	TextRows     int  `json:"text_rows,omitempty"`     // documents that are rows of plain text
+	Images       int  `json:"images,omitempty"`        // distinct ones
 }
 
 // Prepare reads, splits and tokenizes the files of s, or finds their tokens in
@@ -215,7 +218,7 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 	if n := docs.dropped.count; n > 0 {
 		c.log("data: the tokenizer has no token for %s of the data, such as 0x%02x, and drops them", text.Count(n, "byte"), docs.dropped.example)
 	}
-	d.Tokenizer, d.trained, d.findings.ChatTemplate = t, trained, chatTemplate
+	d.Tokenizer, d.trained, d.findings.ChatTemplate, d.Images = t, trained, chatTemplate, docs.images
 	return d, nil
 }
 
@@ -325,6 +328,10 @@ func (d *Data) report(o omissions, log func(string, ...any)) {
 	}
 	long := fmt.Sprintf(text.TooLong+" (%d)", d.Train.length)
 	warn("truncated", o.truncated, long)
+	rejected := "empty or rejected by the chat template"
+	if d.Stats.Images > 0 {
+		long, rejected = long+"; "+imagesAreWhole, "empty, with a damaged image, or rejected by the chat template"
+	}
 	warn("dropped", o.tooLong, long)
 	if d.file.pairs {
 		warn("dropped", o.noTargets, "an answer is empty, or both are identical")
@@ -333,8 +340,10 @@ func (d *Data) report(o omissions, log func(string, ...any)) {
 	} else {
 		warn("dropped", o.noTargets, "no assistant message or completion")
 	}
-	warn("skipped", o.rejected, "empty or rejected by the chat template")
+	warn("skipped", o.rejected, rejected)
 }
+
+const imagesAreWhole = "an image is never cut, but a lower data.images.max_tokens makes it shorter"
 
 var errNoReplies = errors.New("data.path: there is no text to predict: no row has a usable assistant message or completion")
 
@@ -355,7 +364,11 @@ func (d *Data) checkTargets(docs *corpus, o omissions) error {
 				longest = max(longest, d.file.branches(doc).longestPath())
 			}
 		}
-		return fmt.Errorf("data.sequence_length: too few examples fit in %d tokens; raise it (the longest has %d)", d.Train.length, longest)
+		err := fmt.Errorf("data.sequence_length: too few examples fit in %d tokens; raise it (the longest has %d)", d.Train.length, longest)
+		if d.Stats.Images > 0 {
+			err = fmt.Errorf("%w; %s", err, imagesAreWhole)
+		}
+		return err
 	case (noTraining || evalOnly) && d.file.pairs:
 		return errors.New("data.path: no preference pair has two different answers that are not empty")
 	case noTraining && !d.file.onlyText():

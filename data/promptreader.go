@@ -50,7 +50,7 @@ func preparePrompts(ctx context.Context, c *corpus, t *tokenizer.Tokenizer, toke
 		return nil, err
 	}
 	endOfText, _ := t.EndOfText() // only pads
-	d := &Data{Prompts: prompts, Stats: c.stats, file: &tokenFile{header: header{endOfText: uint32(max(endOfText, 0))}}}
+	d := &Data{Prompts: prompts, Images: c.images, Stats: c.stats, file: &tokenFile{header: header{endOfText: uint32(max(endOfText, 0))}}}
 	d.Train, d.HeldOut = &Dataset{file: d.file, length: s.SequenceLength}, &Dataset{file: d.file, length: s.SequenceLength}
 	modes := r.runModes // the export's default must be the mode of the rows that set none
 	if len(modes) == 0 {
@@ -81,13 +81,20 @@ func (d *Data) summarizePrompts() {
 	add := func(prompts []*Prompt) (tokens, bytes int64) {
 		for _, q := range prompts {
 			fmt.Fprintf(h, "%v %q %s\n", q.PromptIDs, q.Answer, gjson.Get(q.Row, "@ugly").Raw)
-			d.MaxID, p.Longest = max(d.MaxID, slices.Max(q.PromptIDs)), max(p.Longest, len(q.PromptIDs))
+			for _, id := range q.PromptIDs {
+				if q.Images == nil || int(id) < d.Images.settings.Vocab {
+					d.MaxID = max(d.MaxID, id)
+				}
+			}
+			p.Longest = max(p.Longest, len(q.PromptIDs))
 			tokens, bytes = tokens+int64(len(q.PromptIDs)), bytes+int64(len(q.Prompt))
 		}
 		return tokens, bytes
 	}
 	d.Stats.TrainTokens, d.Stats.TrainBytes = add(p.Train)
 	d.Stats.HeldOutTokens, d.Stats.HeldOutBytes = add(p.HeldOut)
+	fmt.Fprint(h, d.Images.salt())
+	d.Stats.Images = d.Images.Len()
 	d.Stats.TextBytes, d.Fingerprint = d.Stats.TrainBytes+d.Stats.HeldOutBytes, fmt.Sprintf("%x", h.Sum(nil))
 }
 
@@ -150,7 +157,7 @@ func (r *promptReader) read(ctx context.Context) error {
 		}
 		return nil
 	})
-	if err != nil {
+	if err := cmp.Or(err, r.checkImageColumn()); err != nil {
 		return err
 	}
 	for _, f := range r.files {

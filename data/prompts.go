@@ -63,11 +63,14 @@ func (p *Prompts) shuffled(prompts []*Prompt, epoch int) (result []*Prompt) {
 }
 
 // inspect writes the size of each split, and the first n training prompts.
-func (p *Prompts) inspect(w io.Writer, n int) error {
-	report := fmt.Sprintf("training: %s\nheld out: %s\n", describePrompts(p.Train), describePrompts(p.HeldOut))
+func (p *Prompts) inspect(w io.Writer, n int, images *ImageTable) error {
+	report := fmt.Sprintf("training: %s\nheld out: %s\n", describePrompts(p.Train), describePrompts(p.HeldOut)) + images.describe()
 	distinct := slices.Compact(slices.Clone(p.Train))
 	for _, q := range distinct[:min(n, len(distinct))] {
 		report += fmt.Sprintf("\n%s, %s:\n  prompt  %q\n", q.Where, text.Count(len(q.PromptIDs), "token"), q.Prompt)
+		for _, image := range q.Images {
+			report += fmt.Sprintf("  image   %s\n", image.describe())
+		}
 		if answer := q.Answer + q.ToolCalls; answer != "" {
 			report += fmt.Sprintf("  answer  %q\n", answer)
 		}

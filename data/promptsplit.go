@@ -72,6 +72,7 @@ func (d *Data) CountPrompts(ctx context.Context) (rows, distinct int, err error)
 	}
 	c, err := newCorpus(ctx, *d.settings, d.Tokenizer.Dir(), nil)
 	if err == nil {
+		c.images = d.Images
 		err = c.drawSamples(ctx)
 	}
 	if err != nil {

@@ -23,6 +23,8 @@ type Question struct {
 	Reply     string  // for a chat, what the template prints after Prompt, with any reasoning; may be empty
 	Chat      bool
 	Row       string // all columns, as a JSON object
+	// Images are those of the prompt. Its text has one pad token for each; see ExpandImages.
+	Images []Image
 
 	// DirectPrompt and ThinkingPrompt are Prompt with enable_thinking off and on, unless the
 	// row sets that. They are empty if the chat template has no such switch.
@@ -59,6 +61,9 @@ type QuestionReader struct {
 	// ToolTurns also yields a question for each earlier reply of a chat that calls a tool or could have
 	// called one. Its prompt is the chat's own history, and Where gives the reply's number.
 	ToolTurns bool
+	// Images receives the images of the prompts. If it is nil, a row with an image is a bad row.
+	// HeldOut uses Data.Images in its place.
+	Images *ImageTable
 
 	hasChoices bool // the current row is a multiple-choice question
 }
@@ -80,7 +85,7 @@ func (r QuestionReader) Read(ctx context.Context, s Settings, t *tokenizer.Token
 			return
 		}
 		c.expectQuestions(r.Unanswered)
-		c.readsChoices = r.Scored
+		c.readsChoices, c.images = r.Scored, r.Images
 		if yieldsBadRows {
 			c.onBadRow = func(row rows.Row, err error) bool {
 				bad, _ := errors.AsType[*rows.BadRowError](err)
@@ -153,7 +158,7 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 		q.PromptIDs = t.EncodeDocument(nil, q.Prompt)
 		return q, nil
 	}
-	if readRendered(c, d, t, &q) {
+	if d.images == nil && readRendered(c, d, t, &q) {
 		return q, nil
 	}
 	template, err := c.chat()
@@ -177,6 +182,9 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 			q.Prompt, q.Reply, q.DirectPrompt, q.ThinkingPrompt = split.Prompt+split.Preamble, split.Reply, split.Direct, split.Thinking
 			q.PromptIDs = t.Encode(t.Encode(nil, split.Prompt), split.Preamble) // separately, as in training
 			q.Chat, q.Answer, q.HasReasoning, q.ToolCalls, q.Tools = true, m.Content, m.HasReasoning(), m.Calls(), d.chat.OfferedTools()
+			if q.PromptIDs, q.Images, err = c.images.expandPrompt(t, q.PromptIDs, d.images[:d.chat.Images()]); err != nil {
+				return q, d.row.Bad(err)
+			}
 			return q, nil
 		}
 	}

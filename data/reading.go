@@ -87,6 +87,7 @@ func (s Settings) firstRow(ctx context.Context, forLoss bool) (shape rowShape) {
 	if !forLoss {
 		c.expectQuestions(true)
 	}
+	c.onImage = func(string, imageSource) {}
 	bad := 0
 	c.onBadRow = func(rows.Row, error) bool { bad++; return bad < maxProbedRows }
 	_ = c.each(ctx, func(d *document) error { // reading the files reports errors

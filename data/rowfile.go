@@ -60,6 +60,8 @@ func (x *decoder) selectColumns(columns []string) (use, peek []string) {
 	l := x.layouts[i]
 	for _, column := range columns {
 		switch role := roleOf(column); {
+		case l.name != "text" && x.mayHoldImages(column) && !slices.Contains(x.templates.names, column):
+			peek = append(peek, column)
 		case x.reads(l, column):
 			use = append(use, column)
 		case x.wholeRows || role == splitColumn:
@@ -88,7 +90,7 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		p.logOnce("warning: %s has both %s and %s columns; using %[2]s (set data.rows to choose)", f.path, best.name, found[1].name)
 	}
 	f.detected = fmt.Sprintf("%s with %s rows", format, best.name)
-	audit := cmp.Or(p.audits[f.path], &columnAudit{templated: best.name == "templated", ignored: map[string]int{}})
+	audit := cmp.Or(p.audits[f.path], &columnAudit{templated: best.name == "templated", readsImages: p.images != nil, ignored: map[string]int{}})
 	p.audits[f.path], audit.roles = audit, map[string]columnRole{}
 	if best.name == "text" {
 		if keys := row.Keys(); len(keys) > 1 {
@@ -104,7 +106,7 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		whole := isChat && containsFold(chatOptionColumns, column) ||
 			best.name == "alpaca" && strings.EqualFold(column, "history")
 		switch {
-		case p.readsChoices && strings.EqualFold(column, "choices"), p.settings.promptsOnly() && p.settings.isForRewards(column),
+		case column == p.settings.Images.Column && column != "", p.readsChoices && strings.EqualFold(column, "choices"), p.settings.promptsOnly() && p.settings.isForRewards(column),
 			p.wholeRows && containsFold(answerColumns, column):
 			return true
 		case best.name == generatedRows:
@@ -130,6 +132,9 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		if err == nil && p.wholeRows {
 			d.untrained, err = best.isTask() || p.settings.promptsOnly(), p.addAnswer(d)
 		}
+		if err == nil {
+			err = p.readImages(d)
+		}
 		if isChat = d.kind == conversation; err == nil && isChat {
 			err = p.normalize(d)
 		}
@@ -146,7 +151,7 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		case err == errMarkedWrong:
 			p.correct("rows whose answer is marked as wrong are left out")
 		case errors.Is(err, errMedia):
-			p.correct("rows with images, audio or video are bad rows")
+			p.correct(mediaCorrection)
 		}
 		return err
 	}, nil

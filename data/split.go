@@ -1,6 +1,7 @@
 package data
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -138,6 +139,9 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 		if source != nil {
 			source.scanned.add(d, size, held)
 		}
+		if err := c.images.number(d.allImages()); err != nil {
+			return err
+		}
 		check.add(d, held)
 		if held {
 			c.held.set(c.stats.Documents)
@@ -163,7 +167,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	if err != nil {
 		return err
 	}
-	if err := c.finishSources(); err != nil {
+	if err := cmp.Or(c.finishSources(), c.checkImageColumn()); err != nil {
 		return err
 	}
 	if c.stats.TextBytes == 0 {
@@ -172,6 +176,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	for _, f := range c.files {
 		c.stats.Skipped += f.skipped
 	}
+	c.stats.Images = c.images.Len()
 	c.stats.TrainBytes = c.stats.TextBytes - c.stats.HeldOutBytes
 	digest.Sum(c.digest[:0])
 	c.leaks = check.finish()

@@ -27,7 +27,8 @@ import (
 // Format 1 holds plain text. Format 2 holds examples: tokens are 4 bytes wide
 // and carry the noLoss flag, and a chat ends as its template ends it. It may also hold
 // plain text; see plainMark. Format 3 is format 2 for preference pairs; see pairs.go.
-// In both, a chat may be a tree; see forks.go. Earlier releases never compute such a file's key.
+// In both, a chat may be a tree; see forks.go. Ids above the header's maxID belong to images; see ImageTable.
+// Earlier releases never compute the key of a file with trees or images.
 //
 // The file is named by its key and verified in full when it is opened.
 const (
@@ -71,7 +72,7 @@ type header struct {
 	width     uint32   // bytes of a token: 2 or 4
 	documents uint64   // entries of the index
 	tokens    uint64   // of all documents, end-of-texts included
-	maxID     uint32   // greatest token id that occurs
+	maxID     uint32   // greatest id of a text token
 	endOfText uint32   // id after each document
 	key       [32]byte // what the file was made from
 	tokensSum uint32   // crc32c of the tokens and the padding

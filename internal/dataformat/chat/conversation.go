@@ -61,7 +61,7 @@ func addOnce(list []string, s string) []string {
 
 // Message is one turn.
 type Message struct {
-	Role, Content string
+	Role, Content string  // the content may have images; see ImagePart
 	Extra         []Field // such as tool_calls and reasoning_content
 	NoLoss        bool    // context only, even if the assistant wrote it
 

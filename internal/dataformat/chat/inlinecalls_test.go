@@ -133,7 +133,7 @@ func TestMalformedAgentTraces(t *testing.T) {
 		shareGPTCall("<think>List.</think>"):                                          "not a JSON object like",
 		shareGPTCall("<think>List." + lsCall):                                         "not a JSON object like",
 		partsMessage(Assistant, `{"type": "tool_use", "input": {}}`):                  `no "name"`,
-		partsMessage(User, `{"type": "tool_result", "content": [{"type": "image"}]}`): `"image", which is not text`,
+		partsMessage(User, `{"type": "tool_result", "content": [{"type": "audio"}]}`): `"audio", which is not text`,
 	} {
 		for _, template := range []*Template{xmlAgent, jsonAgent} {
 			if _, err := readRow(template, chatRow(message)); err == nil || !strings.HasPrefix(err.Error(), "message 2: ") || !strings.Contains(err.Error(), want) {

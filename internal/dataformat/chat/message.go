@@ -139,7 +139,7 @@ func Flag(v gjson.Result) (float64, bool) {
 func MessagesJSON(messages []Message) string {
 	objects := make([]string, len(messages))
 	for i, m := range messages {
-		members := []string{`"role":` + quote(m.Role), `"content":` + quote(m.Content)}
+		members := []string{`"role":` + quote(m.Role), `"content":` + m.contentJSON()}
 		for _, f := range m.Extra {
 			members = append(members, quote(f.Name)+":"+f.JSON)
 		}

@@ -157,7 +157,7 @@ func (t *Template) outlineOf(key []byte, c Conversation) *outline {
 // fillOutline is Replies for a conversation of ordinary text. It reports whether r is one.
 func (r *Rendering) fillOutline(visit func(Reply)) bool {
 	c := r.c
-	if c.Tools != "" || len(c.Messages) > maxOutlineMessages {
+	if c.Tools != "" || len(c.Messages) > maxOutlineMessages || c.Images() > 0 {
 		return false
 	}
 	key, contents, rules := make([]byte, 0, 512), make([]string, 0, 32), r.t.copying()

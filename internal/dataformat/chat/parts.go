@@ -21,13 +21,19 @@ func mediaKey(part gjson.Result) string {
 	return ""
 }
 
-// readParts reads content of the form [{"type": "text", "text": ...}].
+// readParts reads content of the form [{"type": "text", "text": ...}, {"type": "image"}].
 func (c *Conversation) readParts(m *Message, parts gjson.Result) error {
 	var content, reasoning strings.Builder
 	var calls []string
 	for _, part := range parts.ForEach {
 		text, kind := firstOf(part, "text", "value", "content"), part.Get("type").Str
 		switch media := mediaKey(part); {
+		case isImagePart(part):
+			name, err := c.readImagePart(part)
+			if err != nil {
+				return err
+			}
+			content.WriteString(ImagePart(name))
 		case media != "" && (kind == "" || kind == "text"):
 			c.correct(mediaCorrection)
 			return fmt.Errorf("the content has a part with %.40q, which is not text", media)
@@ -135,7 +141,7 @@ func (c *Conversation) systemText(column gjson.Result) string {
 		return column.Str
 	}
 	var m Message
-	if !column.IsArray() || new(Conversation).readParts(&m, column) != nil {
+	if !column.IsArray() || new(Conversation).readParts(&m, column) != nil || m.Images() > 0 {
 		c.ignore("the %s prompt's column, which is not text", System)
 		return ""
 	}

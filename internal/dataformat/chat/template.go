@@ -21,6 +21,7 @@ type Template struct {
 	dialect       func() dialect
 	copying       func() *copyRules
 	replyHeader   func() string
+	printsImages  func() error
 	outlines      outlineCache
 	notes         []string
 	thinking      Thinking // of the model's fine-tuning
@@ -34,6 +35,7 @@ func newTemplate(source string, special map[string]string) (*Template, error) {
 	t := &Template{source: source, special: special, compiled: compiled}
 	t.framing, t.dialect = sync.OnceValues(t.probeFraming), sync.OnceValue(t.probeDialect)
 	t.copying, t.replyHeader = sync.OnceValue(t.probeCopying), sync.OnceValue(t.probeReplyHeader)
+	t.printsImages = sync.OnceValue(t.probeImages)
 	return t, err
 }
 
@@ -117,7 +119,11 @@ func (m Message) value() (jinja.Value, error) {
 	v := &jinja.Dict{}
 	v.Set("role", m.Role)
 	v.Set("content", m.Content)
-	for _, field := range m.Extra {
+	fields := m.Extra
+	if m.Images() > 0 {
+		fields = append([]Field{{"content", m.contentJSON()}}, fields...)
+	}
+	for _, field := range fields {
 		value, err := jinja.FromJSON(gjson.Parse(field.JSON))
 		if err != nil {
 			return v, err

@@ -52,6 +52,7 @@ type File struct {
 	zstd *zstd.Decoder
 	text *bufio.Reader
 
+	binaries    map[string][][]byte
 	corrections []string
 	lacksHeader bool
 }

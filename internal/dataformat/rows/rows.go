@@ -97,14 +97,24 @@ type Options struct {
 	// Select receives the column names of a Parquet or Arrow file, and returns
 	// those to decode. The others are null in every row. A value that has no text
 	// form, such as an image, makes the row bad in a column of use, and becomes
-	// the string "<binary>" in a column of peek. Nil uses all columns.
+	// the string Binary in a column of peek. Nil uses all columns.
 	Select func(columns []string) (use, peek []string)
+
+	// KeepBinary selects the columns of peek for File.Binaries. Nil selects none.
+	KeepBinary func(column string) bool
 
 	// ChooseList is called for a file that is one JSON object, with an outline of it: its lists are cut to
 	// OutlineItems, and its other objects are empty. It returns the key of the list of objects that holds
 	// the rows, or "" if the object is itself a row. Nil always chooses the object.
 	ChooseList func(outline Row) (key string, err error)
 }
+
+// Binary stands for a value of a Parquet or Arrow file that has no text form.
+const Binary = "<binary>"
+
+// Binaries returns the bytes that Binary stands for in a column of the current row, in order.
+// See Options.KeepBinary.
+func (f *File) Binaries(column string) [][]byte { return f.binaries[column] }
 
 // LacksHeader reports whether the header of the CSV or TSV file that is being read looks like a row.
 func (f *File) LacksHeader() bool { return f.lacksHeader }
@@ -135,7 +145,8 @@ func (f *File) Rows(o Options) iter.Seq2[Row, error] {
 			yield(Row{}, err)
 			return
 		}
-		out := &emitter{path: f.path, line: 1, yield: yield, corrections: &f.corrections}
+		f.binaries = map[string][][]byte{}
+		out := &emitter{path: f.path, line: 1, yield: yield, corrections: &f.corrections, binaries: f.binaries}
 		switch format {
 		case JSONL, JSON:
 			var key string
@@ -170,7 +181,8 @@ type emitter struct {
 	yield func(Row, error) bool
 
 	schema      *Type
-	padded      bool // of the current row
+	padded      bool                // of the current row
+	binaries    map[string][][]byte // of the current row, by column
 	corrections *[]string
 }
 

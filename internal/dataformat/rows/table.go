@@ -71,6 +71,7 @@ type tableColumn struct {
 	key     []byte // the name as JSON, with a colon
 	decoded bool
 	peek    bool
+	keep    bool                 // see Options.KeepBinary
 	encode  func(*encoder) error // appends the value in the current row
 }
 
@@ -85,6 +86,7 @@ type encoder struct {
 	b      []byte       // the current row
 	column *tableColumn // being encoded
 	bad    error        // the first value of the row that has no text form
+	kept   int          // bytes of the row in out.binaries
 
 	scratch []byte
 }
@@ -105,7 +107,8 @@ func newEncoder(out *emitter, format string, fileSize int64, names []string, o O
 	}
 	for _, name := range names {
 		isUsed, decoded := used[name]
-		e.columns = append(e.columns, tableColumn{name: name, key: append(AppendString(nil, name), ':'), decoded: decoded, peek: !isUsed})
+		keep := !isUsed && o.KeepBinary != nil && o.KeepBinary(name)
+		e.columns = append(e.columns, tableColumn{name: name, key: append(AppendString(nil, name), ':'), decoded: decoded, peek: !isUsed, keep: keep})
 	}
 	return e
 }
@@ -141,6 +144,8 @@ func (e *encoder) emitAll(advance func() error) error {
 
 func (e *encoder) encodeRow() error {
 	e.b, e.bad, e.out.padded = append(e.b[:0], '{'), nil, false
+	clear(e.out.binaries)
+	e.kept = 0
 	for i := range e.columns {
 		e.column = &e.columns[i]
 		e.separate(i)
@@ -208,7 +213,22 @@ func (e *encoder) entry(key, value func() error) error {
 	return value()
 }
 
-const binaryPlaceholder = `"<binary>"`
+const binaryPlaceholder = `"` + Binary + `"`
+
+// maxKeptBytes bounds the binary values that are kept of one row.
+const maxKeptBytes = 4 * MaxRowBytes
+
+// keep saves a binary value for File.Binaries, if its column is selected.
+func (e *encoder) keep(raw []byte) {
+	if !e.column.keep {
+		return
+	}
+	if e.kept += len(raw); e.kept <= maxKeptBytes {
+		e.out.binaries[e.column.name] = append(e.out.binaries[e.column.name], slices.Clone(raw))
+	} else if e.bad == nil {
+		e.bad = fmt.Errorf("column %.40q exceeds the limit of %d MiB per row; split the row", e.column.name, maxKeptBytes>>20)
+	}
+}
 
 // reject stands in for a value that has no text form, and makes the row bad if
 // the column is in use.

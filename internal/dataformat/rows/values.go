@@ -111,6 +111,7 @@ func binaryScalar(inStruct bool) scalar {
 		case utf8.Valid(raw):
 			return encodeString(e, raw)
 		case !inStruct || e.column.peek:
+			e.keep(raw)
 			return e.reject("binary data that is not UTF-8")
 		case len(raw) > MaxRowBytes/8:
 			e.null() // too long to print, and templates refuse to print a null

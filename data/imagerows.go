@@ -1,0 +1,277 @@
+package data
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
+)
+
+// ImageSettings say how the images of rows are found and sized.
+type ImageSettings struct {
+	MaxTokens int    `yaml:"max_tokens" default:"1024" min:"1" help:"Tokens per image; a larger image is scaled down. The model's own limit applies if it is lower."`
+	Column    string `yaml:"column" help:"Column with each row's image or list of images. Without <image> tags or image parts, they go before the first user message. Empty reads the column images or image, and only if a tag or part refers to it."`
+	Root      string `yaml:"root" help:"Directory that relative image paths start at, and that no path may leave; empty uses the folder of each data file."`
+
+	// ModelDir and Vocab are no keys of a configuration; see Settings.ForImages.
+	ModelDir string `yaml:"-" json:"-"`
+	Vocab    int    `yaml:"-" json:"-"`
+}
+
+// defaultImageTokens applies if ImageSettings.MaxTokens is 0.
+const defaultImageTokens = 1024
+
+// ForImages returns a copy of s that reads images for the model in dir, whose vocabulary has that
+// size. Otherwise, a row with an image is a bad row.
+func (s Settings) ForImages(dir string, vocab int) Settings {
+	s.Images.ModelDir, s.Images.Vocab = dir, vocab
+	return s
+}
+
+// rowImage is an image as one row names it.
+type rowImage struct {
+	*imageFile
+	name string // for errors
+}
+
+// imageSource is a path, a data URL, or the bytes in a table.
+type imageSource struct {
+	name   string
+	binary []byte
+}
+
+func (s imageSource) isPath() bool { return s.binary == nil && !pixels.IsDataURL(s.name) }
+
+// mayHoldImages reports whether a column's images are read if a row refers to them.
+func (x *decoder) mayHoldImages(column string) bool {
+	if name := x.settings.Images.Column; name != "" {
+		return column == name
+	}
+	return chat.IsImage(column)
+}
+
+// imageColumn returns the current row's column of images, or "". It prefers one with a value, and then the usual names.
+func (x *decoder) imageColumn() (best string) {
+	bestRank := -1
+	for _, c := range x.cells {
+		if !x.mayHoldImages(c.Name) {
+			continue
+		}
+		rank := 1 + slices.Index([]string{"image", "images"}, strings.ToLower(c.Name))
+		if !chat.IsEmpty(c.Value) {
+			rank += 3
+		}
+		if rank > bestRank {
+			best, bestRank = c.Name, rank
+		}
+	}
+	return best
+}
+
+// columnImages returns the images in a column of the current row.
+func (p *pass) columnImages(column string) (sources []imageSource, err error) {
+	if column == "" {
+		return nil, nil
+	}
+	value, binaries := p.cells.Get(column), p.input.Binaries(column)
+	if list, _, _ := parseCell(column, value); list.Type == gjson.JSON { // as in a CSV cell
+		value = list
+	}
+	for _, item := range value.Array() {
+		if chat.IsEmpty(item) {
+			continue
+		}
+		var s imageSource
+		if s.name, err = chat.ImageName(item); err != nil {
+			return nil, fmt.Errorf("column %.40q: %w", column, err)
+		}
+		if s.name == rows.Binary && len(binaries) > 0 {
+			s.binary, binaries = binaries[0], binaries[1:]
+		}
+		sources = append(sources, s)
+	}
+	return sources, nil
+}
+
+// readImages finds the images of a decoded example, and opens them.
+func (p *pass) readImages(d *document) error {
+	if p.images != nil && d.contains(chat.ImagePad) {
+		p.correct("rows with a literal image token are bad rows")
+		return fmt.Errorf(`the text has the token %s, which only the chat template may add; write %s, and give the image in the column "images"`, chat.ImagePad, chat.ImageTag)
+	}
+	hasParts := d.chat.Images() > 0 || d.rejected != nil && d.rejected.chat.Images() > 0
+	if !hasParts && p.settings.Images.Column == "" && !d.contains(chat.ImageTag) {
+		return nil
+	}
+	column := p.imageColumn()
+	p.sawImageColumn = p.sawImageColumn || column != ""
+	if p.images == nil && p.onImage == nil {
+		return p.refuseImages(hasParts, column)
+	}
+	listed, err := p.columnImages(column)
+	if err != nil {
+		return err
+	}
+	for _, side := range []*document{d, d.rejected} {
+		if side == nil || side.size() == 0 && side.chat.Messages == nil { // the pair is dropped
+			continue
+		}
+		switch {
+		case side.kind == conversation:
+			if err := p.placeImages(side, column, listed); err != nil {
+				return err
+			}
+		case p.onImage != nil: // without a chat template, some layouts give no chat
+			for _, s := range listed {
+				p.onImage(p.imageRoot(d.file), s)
+			}
+		case len(listed) > 0:
+			return errors.New("the row has an image, which needs a chat; set data.template.chat to true")
+		}
+	}
+	d.imageColumn = column
+	return nil
+}
+
+// refuseImages makes a row with an image bad.
+func (p *pass) refuseImages(hasParts bool, column string) error {
+	const reason = "an image, but this model or command reads only text"
+	if !hasParts && (column == "" || chat.IsEmpty(p.cells.Get(column))) {
+		return nil
+	}
+	if p.correct(mediaCorrection); hasParts {
+		return errors.New("the content has " + reason)
+	}
+	return fmt.Errorf("column %.40q has %s", column, reason)
+}
+
+// placeImages puts the images of a column at a chat's tags and at its parts without a source. If it has no
+// images at all, they go before the first user message. Each image is then named by its hash.
+func (p *pass) placeImages(d *document, column string, listed []imageSource) error {
+	messages, wanted := d.chat.Messages, 0
+	for i := range messages {
+		if m := &messages[i]; column != "" {
+			m.Content = strings.ReplaceAll(m.Content, chat.ImageTag, chat.ImagePart(""))
+		}
+		for name, isImage := range messages[i].Parts() {
+			if isImage && name == "" {
+				wanted++
+			}
+		}
+	}
+	user := slices.IndexFunc(messages, func(m chat.Message) bool { return m.Role == chat.User })
+	switch {
+	case d.chat.Images() == 0 && len(listed) == 0:
+		return nil
+	case d.chat.Images() == 0 && user >= 0:
+		messages[user].Content = strings.Repeat(chat.ImagePart(""), len(listed)) + messages[user].Content
+	case wanted > 0 && column == "":
+		return fmt.Errorf("an image part has no path, and the row has no column %q; add it, or set data.images.column", cmp.Or(p.settings.Images.Column, "images"))
+	case wanted != len(listed) && (wanted > 0 || d.chat.Images() == 0):
+		return fmt.Errorf("the messages refer to %s, but column %.40q has %d; write one %s or image part for each", text.Count(wanted, "image"), column, len(listed), chat.ImageTag)
+	}
+	if p.onImage == nil {
+		template, err := p.chat()
+		if err == nil {
+			err = template.CheckImages(d.chat)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	for i, m := range messages {
+		if m.Images() == 0 {
+			continue
+		}
+		var content strings.Builder
+		for part, isImage := range m.Parts() {
+			if isImage {
+				source := imageSource{name: part}
+				if part == "" {
+					source, listed = listed[0], listed[1:]
+				}
+				id, err := p.openImage(d, source)
+				if err != nil {
+					return err
+				}
+				part = chat.ImagePart(id)
+			}
+			content.WriteString(part)
+		}
+		messages[i].Content = content.String()
+	}
+	p.correct("images are read")
+	return nil
+}
+
+func (x *decoder) imageRoot(f *file) string {
+	return cmp.Or(x.settings.Images.Root, filepath.Dir(f.path))
+}
+
+// openImage adds an image to d, and returns a name that depends only on its content.
+func (p *pass) openImage(d *document, s imageSource) (id string, err error) {
+	root := p.imageRoot(d.file)
+	if p.onImage != nil {
+		p.onImage(root, s)
+		return "", nil
+	}
+	image := rowImage{name: fmt.Sprint("image ", len(d.images)+1)}
+	switch content := s.binary; {
+	case s.isPath():
+		var path string
+		image.name = fmt.Sprintf("image %.80q", s.name)
+		if path, err = pixels.Resolve(root, s.name); err == nil {
+			image.imageFile, err = p.images.openFile(path)
+		} else if errors.Is(err, pixels.ErrOutsideRoot) || errors.Is(err, fs.ErrNotExist) {
+			err = fmt.Errorf("%w; correct the path, or set data.images.root to the folder that has the images", err)
+		}
+	case content == nil:
+		if content, err = pixels.DecodeDataURL(s.name); err != nil {
+			break
+		}
+		fallthrough
+	default:
+		image.imageFile, err = p.images.open(content, "")
+	}
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", image.name, err)
+	}
+	d.images = append(d.images, image)
+	return fmt.Sprintf("%x", image.Hash), nil
+}
+
+// allImages returns the images of an example, or of both sides of a pair.
+func (d *document) allImages() []rowImage {
+	if d.rejected == nil {
+		return d.images
+	}
+	return slices.Concat(d.images, d.rejected.images)
+}
+
+// verifyImages decodes images, to find damage that their headers do not show.
+func verifyImages(images []rowImage) error {
+	for _, image := range images {
+		if err := image.verify(); err != nil {
+			return fmt.Errorf("%s: %w", image.name, err)
+		}
+	}
+	return nil
+}
+
+// checkImageColumn rejects a data.images.column that no row of the last pass had.
+func (c *corpus) checkImageColumn() error {
+	if name := c.settings.Images.Column; name != "" && !c.sawImageColumn && c.threshold != holdOutAll {
+		return fmt.Errorf("data.images.column: no chat or prompt has the column %.40q; correct or remove the key", name)
+	}
+	return nil
+}

@@ -1,0 +1,165 @@
+package chat
+
+import (
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
+)
+
+// A message's Content holds its images in place, each as a name between two imageMarks. Code that
+// compares or hashes contents therefore tells images apart. The mark is not UTF-8, so no text has it.
+const imageMark = "\xfe\xfd"
+
+// ImagePad is the token that stands for an image in a rendered chat.
+const ImagePad = "<|image_pad|>"
+
+// ImageTag stands for an image of the row's column in the text of a message.
+const ImageTag = "<image>"
+
+// ImagePart returns an image for a message's Content. In a chat that was just read, name is a path or a
+// data URL, or empty for the next image of the row's column.
+func ImagePart(name string) string { return imageMark + name + imageMark }
+
+// Parts yields the images' names and the texts around them, which may be empty. isImage tells which.
+func (m Message) Parts() iter.Seq2[string, bool] {
+	return func(yield func(part string, isImage bool) bool) {
+		isImage := false
+		for part := range strings.SplitSeq(m.Content, imageMark) {
+			if !yield(part, isImage) {
+				return
+			}
+			isImage = !isImage
+		}
+	}
+}
+
+// Images returns the number of images in m.
+func (m Message) Images() int { return strings.Count(m.Content, imageMark) / 2 }
+
+// Text returns the content with a space in place of each image.
+func (m Message) Text() string {
+	if m.Images() == 0 {
+		return m.Content
+	}
+	var texts []string
+	for part, isImage := range m.Parts() {
+		if !isImage {
+			texts = append(texts, part)
+		}
+	}
+	return strings.Join(texts, " ")
+}
+
+// Images returns the number of images in c.
+func (c Conversation) Images() (n int) {
+	for _, m := range c.Messages {
+		n += m.Images()
+	}
+	return n
+}
+
+// contentJSON returns the content as a chat template receives it: with images, as a list of parts.
+func (m Message) contentJSON() string {
+	if m.Images() == 0 {
+		return quote(m.Content)
+	}
+	var parts []string
+	for part, isImage := range m.Parts() {
+		if isImage {
+			parts = append(parts, `{"type":"image"}`)
+		} else if part != "" {
+			parts = append(parts, `{"type":"text","text":`+quote(part)+"}")
+		}
+	}
+	return "[" + strings.Join(parts, ",") + "]"
+}
+
+// IsImage reports whether a column or a member of this name holds images.
+func IsImage(name string) bool {
+	return IsMedia(name) && !slices.ContainsFunc(NameWords(name), func(word string) bool {
+		return strings.HasPrefix(word, "audio") || strings.HasPrefix(word, "video")
+	})
+}
+
+func isImagePart(part gjson.Result) bool {
+	if kind := part.Get("type").Str; kind != "" {
+		return kind == "image" || kind == "image_url" || kind == "input_image"
+	}
+	return IsImage(mediaKey(part)) && IsEmpty(firstOf(part, "text", "value", "content"))
+}
+
+// readImagePart returns the name of a content part's image; see ImagePart.
+func (c *Conversation) readImagePart(part gjson.Result) (string, error) {
+	for _, key := range []string{"min_pixels", "max_pixels", "resized_height", "resized_width"} {
+		if !IsEmpty(part.Get(key)) {
+			c.ignore("%q of an image, whose size the model and data.images.max_tokens decide", key)
+		}
+	}
+	for key, value := range part.ForEach {
+		known := slices.Contains([]string{"url", "path", "base64", "bytes", "source", "file_id"}, key.Str)
+		if !IsEmpty(value) && (known || IsImage(key.Str)) {
+			return imageName(key.Str, value)
+		}
+	}
+	return "", nil
+}
+
+// ImageName returns the path or data URL in a value: a string, or an object such as {"url": ...} or
+// the datasets library's {"bytes": ..., "path": ...}. For a table's bytes, it is rows.Binary.
+func ImageName(v gjson.Result) (string, error) { return imageName("", v) }
+
+func imageName(key string, v gjson.Result) (string, error) {
+	if v.IsObject() {
+		object := v
+		for _, key = range []string{"bytes", "data", "base64", "url", "path"} {
+			if v = object.Get(key); !IsEmpty(v) {
+				break
+			}
+		}
+	}
+	switch encoded := key == "bytes" || key == "data" || key == "base64"; {
+	case v.Str == "" || key == "file_id":
+		return "", errors.New("an image has neither a path nor a data URL; give one of those as a string")
+	case encoded && (strings.HasPrefix(v.Str, "b'") || strings.HasPrefix(v.Str, `b"`)):
+		return "", errors.New(`an image's bytes cannot be read in this place; put them in the column "images" of a Parquet file, or give a path`)
+	case encoded && v.Str != rows.Binary && !strings.HasPrefix(v.Str, "data:"):
+		return "data:;base64," + v.Str, nil
+	}
+	return v.Str, nil
+}
+
+// CheckImages reports why the images of c cannot be rendered as one ImagePad each.
+func (t *Template) CheckImages(c Conversation) error {
+	for i, m := range c.Messages {
+		if m.Images() > 0 && m.Role != User && m.Role != Tool {
+			return fmt.Errorf("message %d: only user and tool messages can have an image, but its role is %s; move the image", c.messageNumber(i), m.Role)
+		}
+	}
+	return t.printsImages()
+}
+
+func (t *Template) probeImages() error {
+	const printed = "<|vision_start|>" + ImagePad + "<|vision_end|>"
+	text, err := t.Render(Conversation{Messages: []Message{{Role: User, Content: ImagePart("") + "Q"}}}, true)
+	if err != nil || !strings.Contains(text, printed) {
+		return fmt.Errorf("the chat template does not print an image as %s; set data.chat_template to the model's original one", printed)
+	}
+	return nil
+}
+
+// CheckPads reports whether text, the rendering of c, lacks an image or has an ImagePad of another origin.
+func (c Conversation) CheckPads(text string) error {
+	switch pads, images := strings.Count(text, ImagePad), c.Images(); {
+	case pads > images:
+		return fmt.Errorf("the row has the token %s, which only the chat template may add; remove it", ImagePad)
+	case pads < images:
+		return fmt.Errorf("the chat template prints only %d of the row's %d images; move them to user messages", pads, images)
+	}
+	return nil
+}

@@ -1,0 +1,57 @@
+package hubmodel
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"image"
+	"image/png"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// WithImages makes a template of this package print image parts, as Qwen's do.
+func WithImages(template string) string {
+	const macro = `{% macro content(m) %}{% if m.content is string %}{{ m.content }}{% else %}{% for part in m.content %}` +
+		`{{ '<|vision_start|><|image_pad|><|vision_end|>' if part.type == 'image' else part.text }}{% endfor %}{% endif %}{% endmacro %}`
+	return macro + strings.ReplaceAll(template, "m.content", "content(m)")
+}
+
+// AddImageSupport gives a written model the tokens, the template and the processor that images need.
+// A token is 4 × 4 pixels, and an image has 1 to 64 tokens.
+func AddImageSupport(dir string) error {
+	content, err := os.ReadFile(filepath.Join(dir, "tokenizer.json"))
+	var file map[string]any
+	if err := errors.Join(err, json.Unmarshal(content, &file)); err != nil {
+		return err
+	}
+	// The last four get the ids that config.json gives them.
+	for i, name := range strings.Fields("a b c d e f image_pad video_pad vision_start vision_end") {
+		file["added_tokens"] = append(file["added_tokens"].([]any), map[string]any{
+			"id": 262 + i, "content": "<|" + name + "|>", "special": true, "single_word": false, "lstrip": false, "rstrip": false, "normalized": false,
+		})
+	}
+	content, err = json.Marshal(file)
+	for name, content := range map[string]string{
+		"tokenizer.json":      string(content),
+		"chat_template.jinja": WithImages(template),
+		"preprocessor_config.json": `{"image_processor_type": "Qwen2VLImageProcessorFast", "processor_class": "Qwen3VLProcessor", "patch_size": 2, "merge_size": 2,
+			"temporal_patch_size": 2, "size": {"shortest_edge": 16, "longest_edge": 1024}, "image_mean": [0.5, 0.5, 0.5], "image_std": [0.5, 0.5, 0.5]}`,
+	} {
+		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o666))
+	}
+	return err
+}
+
+// PNG returns an image of random gray pixels.
+func PNG(width, height int, seed uint64) []byte {
+	m, r := image.NewGray(image.Rect(0, 0, width, height)), rand.New(rand.NewPCG(seed, 0))
+	for i := range m.Pix {
+		m.Pix[i] = byte(r.Uint32())
+	}
+	var file bytes.Buffer
+	_ = png.Encode(&file, m) // fails only without pixels
+	return file.Bytes()
+}
