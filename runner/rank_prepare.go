@@ -39,6 +39,7 @@ type inputPaths struct {
 	Model, Tokenizer, ChatTemplate string
 	Data, Validation, Task         []string
 	Sources                        []data.Source
+	ImageRoot                      string
 }
 
 // preparedRank is a rank whose inputs have passed all checks.
@@ -115,7 +116,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	if r.start.LocalRank != 0 {
 		node := all[r.start.Rank-r.start.LocalRank]
 		work.DataIndex, work.Model, work.Data.Tokenizer = node.DataIndex, node.Paths.Model, node.Paths.Tokenizer
-		work.Data.ChatTemplate, work.Data.Sources = node.Paths.ChatTemplate, node.Paths.Sources
+		work.Data.ChatTemplate, work.Data.Sources, work.Data.Images.Root = node.Paths.ChatTemplate, node.Paths.Sources, node.Paths.ImageRoot
 		work.Data.Path, work.Data.Validation, work.Train.Task.Path = node.Paths.Data, node.Paths.Validation, node.Paths.Task
 		if run, err = train.Check(ctx, work, layout.place, r.backend.Device.Info(), nil); err != nil {
 			return nil, r.inputError(err)
@@ -184,7 +185,7 @@ func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, place
 		}
 	}
 	in = inputs{Data: run.Data.Fingerprint, Task: run.TaskDigest(), ChatTemplate: chatTemplateDigest(run), DataIndex: run.Data.Index()}
-	in.Paths = inputPaths{work.Model, work.Data.Tokenizer, work.Data.ChatTemplate, work.Data.Path, work.Data.Validation, work.Train.Task.Path, work.Data.Sources}
+	in.Paths = inputPaths{work.Model, work.Data.Tokenizer, work.Data.ChatTemplate, work.Data.Path, work.Data.Validation, work.Train.Task.Path, work.Data.Sources, work.Data.Images.Root}
 	if in.Rewards, err = reward.Digest(work.Train.GRPO.Rewards, work.Train.GRPO.RewardFiles); err != nil {
 		return run, in, err
 	}

@@ -85,7 +85,7 @@ func modelObjects(ctx context.Context, uri string, weights bool) ([]store.Object
 func isMetadata(name string) bool { return slices.Contains(hfcache.MetadataFiles, name) }
 
 // Data downloads the s3:// and hf:// paths in s and in task, which is train.task.path or
-// nil, and replaces them with local ones; likewise the chat template. It does not modify
+// nil, and replaces them with local ones; likewise the chat template and the images' root. It does not modify
 // the original slices.
 func Data(ctx context.Context, s *data.Settings, task *[]string, log func(string, ...any)) error {
 	return PinnedData(ctx, s, task, nil, log)
@@ -127,6 +127,7 @@ func fetchData(ctx context.Context, s *data.Settings, lists []pathList, pins Rev
 		}
 	}
 	add("data.tokenizer", &s.Tokenizer, tokenizerObjects)
+	add("data.images.root", &s.Images.Root, imageObjects)
 	if len(errs) > 0 || len(uris) == 0 {
 		return exit.User(errors.Join(errs...))
 	}
@@ -169,6 +170,15 @@ func (includes dataSelector) objects(ctx context.Context, uri string) ([]store.O
 		return nil, fmt.Errorf("%s matches no data file; name other files or extend data.include", uri)
 	}
 	return objects, nil
+}
+
+// imageObjects returns all objects below a prefix, since the name of an image need not show its format.
+func imageObjects(ctx context.Context, uri string) ([]store.Object, error) {
+	objects, err := store.List(ctx, uri)
+	if err == nil && len(objects) == 0 {
+		err = fmt.Errorf("%s does not exist; name the prefix that the images' paths start at", uri)
+	}
+	return objects, err
 }
 
 // tokenizerObjects returns a tokenizer file and, for a tokenizer.json, the settings beside it.

@@ -61,6 +61,7 @@ func S3Inputs(ctx context.Context, model string, s data.Settings, task []string)
 		}
 	}
 	add("model", model, func(ctx context.Context, uri string) ([]store.Object, error) { return modelObjects(ctx, uri, true) })
+	add("data.images.root", s.Images.Root, imageObjects)
 	for _, l := range pathLists(&s, &task) {
 		for _, p := range *l.paths {
 			add(l.key, p, dataSelector(l.settings.Includes).objects)

@@ -36,6 +36,7 @@ const (
 	Metadata               // a file, or a model's directory without its weights
 	Checkpoint             // a checkpoint or run directory
 	Reward                 // a Python file, or a file, directory or wheel that it needs
+	ImageRoot              // the directory of images
 )
 
 // Input is a local path in a config.
@@ -44,10 +45,10 @@ type Input struct {
 	Path string // as written: absolute or relative, and for a Dataset possibly a glob
 	Kind Kind
 
-	includes func(base string) bool // of a Dataset
-	specs    []string               // the rewards that a Python file defines
-	modules  []string               // the local files that it imports
-	wheel    reward.Package         // if it is one
+	rows    data.Settings  // how a Dataset is read
+	specs   []string       // the rewards that a Python file defines
+	modules []string       // the local files that it imports
+	wheel   reward.Package // if it is one
 }
 
 // List returns the config's local paths, without built-in names, Hub names and URIs. A
@@ -61,7 +62,7 @@ func List(cfg *config.Config, dir string) []Input {
 	}
 	addDataset := func(key string, paths []string, s data.Settings) {
 		for _, p := range paths {
-			add(Input{Key: key, Path: p, Kind: Dataset, includes: s.Includes}, data.RandomTokens, data.GoSource, data.Stories)
+			add(Input{Key: key, Path: p, Kind: Dataset, rows: s}, data.RandomTokens, data.GoSource, data.Stories)
 		}
 	}
 	if _, builtin := model.Builtin(cfg.Model); !builtin && (!hfcache.IsHubName(cfg.Model) || exists(dir, cfg.Model)) {
@@ -84,6 +85,7 @@ func List(cfg *config.Config, dir string) []Input {
 		}
 		addDataset("data.validation", cfg.Data.Validation, cfg.Data)
 		addDataset("train.task.path", cfg.Train.Task.Path, data.Settings{})
+		add(Input{Key: "data.images.root", Path: cfg.Data.Images.Root, Kind: ImageRoot})
 	}
 	add(Input{Key: "data.tokenizer", Path: cfg.Data.Tokenizer, Kind: Metadata}, data.TokenizerModel, data.TokenizerTrain)
 	if t := cfg.Data.ChatTemplate; !fetch.IsHubTemplate(t) || exists(dir, t) {
@@ -138,12 +140,13 @@ func basePath(name, dir string) string {
 func Upload(cfg *config.Config, dir string) []string {
 	names := append([]string{}, RunFiles(cfg, dir)...)
 	for _, in := range List(cfg, dir) {
-		if in.Kind != Checkpoint { // the cluster's storage has it
+		// The cluster's storage has a checkpoint, and local rows tell which images are needed.
+		if in.Kind != Checkpoint && (in.Kind != ImageRoot || hasRemoteRows(cfg)) {
 			names = append(names, in.Expand(dir)...)
 			names = append(names, in.Companions(dir)...)
 		}
 	}
-	return names
+	return append(names, slices.DeleteFunc(Images(cfg, dir), func(name string) bool { return !filepath.IsLocal(name) })...)
 }
 
 // Expand returns the clean, slash-separated paths in dir that the input names, dead
@@ -186,12 +189,12 @@ func (in Input) Reads(name string) bool {
 	case strings.Contains("/"+strings.TrimSuffix(name, dataset.HiddenCard), "/."):
 		return false
 	case in.Kind == Dataset:
-		return in.includes(path.Base(name))
+		return in.rows.Includes(path.Base(name))
 	case in.Kind == Model || in.Kind == Base:
 		isWeights := name == hfcache.IndexFile || path.Dir(name) == "." && path.Ext(name) == ".safetensors"
 		return isWeights || slices.Contains(hfcache.MetadataFiles, name) || slices.Contains(hfcache.AdapterFiles, name)
 	}
-	return in.Kind == Checkpoint || in.Kind == Reward
+	return in.Kind == Checkpoint || in.Kind == Reward || in.Kind == ImageRoot
 }
 
 func metadataIn(dir, modelDir string) (names []string) {

@@ -54,6 +54,9 @@ func checkInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings
 			warnings = append(warnings, fmt.Sprintf("%s: --exclude leaves out %s of %s, such as %s%s", in.Key, text.Count(len(excluded), "file"), in.Path, excluded[0], effect))
 		}
 	}
+	if errs == nil && dir != "" {
+		errs = append(errs, checkImages(cfg, dir, files))
+	}
 	if owner, _, _ := strings.Cut(cfg.Model, "/"); hfcache.IsHubName(cfg.Model) && isDir(filepath.Join(dir, owner)) && !isDir(filepath.Join(dir, cfg.Model)) {
 		warnings = append(warnings, fmt.Sprintf("model: the directory %s has no %s, so the job will look for %s on the Hub", owner, path.Base(cfg.Model), cfg.Model))
 	}

@@ -54,7 +54,7 @@ func (r Request) Check() error {
 	if err != nil {
 		return exit.User(err)
 	}
-	return exit.User(explainLargeModel(r.Config, checkSize(files)))
+	return exit.User(explainLargeImages(r.Config, r.Files.WorkingDir, explainLargeModel(r.Config, checkSize(files))))
 }
 
 // Submit uploads the run and starts its launcher as a Ray job.

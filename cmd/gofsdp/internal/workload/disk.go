@@ -120,7 +120,7 @@ func measureInputs(cfg *config.Config, o deploy.Options, onS3 []fetch.Download) 
 					size.hubData += bytes
 				}
 			}
-			if d.Key != "model" {
+			if d.Key != "model" && d.Key != "data.images.root" {
 				tokens[d.Key] += tokenBytes(name, bytes)
 			}
 			measured[d.Path], counted[id] = true, true

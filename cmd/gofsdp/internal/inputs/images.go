@@ -1,0 +1,51 @@
+package inputs
+
+import (
+	"context"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
+)
+
+// Images returns the image files that the rows of a config's relative datasets name. They are
+// slash-separated and relative to dir, unless a row gives an absolute path. It reads all rows.
+func Images(cfg *config.Config, dir string) (names []string) {
+	ctx, root := context.Background(), cfg.Data.Images.Root
+	if filepath.IsAbs(root) || strings.Contains(root, "://") { // the nodes have them
+		return nil
+	}
+	for _, in := range List(cfg, dir) {
+		if in.Kind != Dataset {
+			continue
+		}
+		var paths []string
+		for _, name := range in.Expand(dir) {
+			paths = append(paths, filepath.Join(dir, name))
+		}
+		s, task := in.rows, cfg.Train.Task
+		if in.Key == "train.task.path" {
+			s = data.TaskRows{Path: paths, Prompt: task.Prompt, Answer: task.Answer}.Settings(ctx, cfg.Data)
+		}
+		if s.Path = paths; root != "" {
+			s.Images.Root = filepath.Join(dir, root)
+		}
+		for _, path := range s.ImagePaths(ctx) {
+			if name, err := filepath.Rel(dir, path); err == nil {
+				path = name
+			}
+			names = append(names, filepath.ToSlash(path))
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// hasRemoteRows reports whether a dataset of the config is not uploaded, so that Images cannot read it.
+func hasRemoteRows(cfg *config.Config) bool {
+	return slices.ContainsFunc(slices.Concat(cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Train.Task.Path), func(p string) bool {
+		return filepath.IsAbs(p) || strings.Contains(p, "://")
+	})
+}

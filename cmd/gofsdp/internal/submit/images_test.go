@@ -1,0 +1,66 @@
+package submit
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/ray"
+)
+
+func writeImageRow(t *testing.T, name, question, image string) {
+	writeFile(t, "w/"+name, fmt.Appendf(nil, `{"messages": [{"role": "user", "content": %q}, {"role": "assistant", "content": "A"}], "image": %q}`, question, image))
+}
+
+func TestUploadHasTheImagesThatRowsName(t *testing.T) {
+	enterProject(t)
+	for _, name := range []string{"set/a.png", "set/b.png", "set/unused.png", "images/b.png"} {
+		writeFile(t, "w/"+name, nil)
+	}
+	writeImageRow(t, "set/tag.jsonl", "<image>", "a.png")
+	writeImageRow(t, "set/plain.jsonl", "Q", "b.png")
+	for words, want := range map[string]string{
+		"data.path=set/tag.jsonl":                                "set/a.png",
+		"data.path=set/plain.jsonl":                              "",
+		"data.path=set/*.jsonl data.images.column=image":         "set/a.png set/b.png",
+		"train.task.path=set/tag.jsonl":                          "set/a.png",
+		"data.path=set/tag.jsonl data.images.root=images":        "images/a.png",
+		"data.path=s3://bucket/a.jsonl data.images.root=images":  "images/a.png images/b.png",
+		"data.path=set/tag.jsonl data.images.root=/fsx/images":   "",
+		"data.path=set/tag.jsonl data.images.root=s3://bucket/a": "",
+	} {
+		r := request(t, words)
+		r.Files.Only = inputs.Upload(r.Config, "w")
+		_, files, err := r.prepare()
+		if err != nil {
+			t.Fatalf("%s: %v", words, err)
+		}
+		got := slices.DeleteFunc(slices.Sorted(maps.Keys(files.Below("."))), func(name string) bool { return filepath.Ext(name) != ".png" })
+		if strings.Join(got, " ") != want {
+			t.Errorf("%s uploads %q, want %q", words, got, want)
+		}
+	}
+}
+
+func TestCheckExplainsImagesThatCannotBeUploaded(t *testing.T) {
+	enterProject(t)
+	writeImageRow(t, "rows.jsonl", "<image>", "images/a.png")
+	wantError(t, request(t, "--exclude=images").Check(), exit.Usage, `the image "images/a.png" is not in the upload`)
+
+	if err := os.Truncate("w/images/a.png", ray.MaxPackageSize); err != nil {
+		t.Fatal(err)
+	}
+	if err := explainLargeImages(request(t, "").Config, "w", errTooLarge); !strings.Contains(err.Error(), "1 image of 100") || !strings.Contains(err.Error(), "data.images.root=s3://") {
+		t.Errorf("got %v", err)
+	}
+
+	absolute, _ := filepath.Abs("w/images/a.png")
+	writeImageRow(t, "rows.jsonl", "<image>", absolute)
+	wantError(t, request(t, "").Check(), exit.Usage, "by its absolute path")
+}

@@ -1,0 +1,27 @@
+package data
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestImagePathsAndColumn(t *testing.T) {
+	o, outside := imageOptions(t), filepath.Join(writeFiles(t, testImages), "A.png")
+	for _, c := range []struct{ rows, column, paths, found string }{
+		{pingRow + imageRow(`["C.png", "A.png"]`, "<image><image>", "a") + partsRow(`{"type": "image", "path": "B.png"}`), "", "A.png B.png C.png", "images"},
+		{imageRow(`"A.png"`, "q", "a"), "", "", "images"},
+		{imageRow(`"A.png"`, "q", "a"), "images", "A.png", "images"},
+		{`{"instruction": "<image>", "output": "a", "image": "A.png"}`, "", "A.png", "image"},
+		{`{"question": "q", "chosen": "a", "rejected": "b", "file_name": "B.png"}`, "file_name", "B.png", "file_name"},
+		{imageRow(`["missing.png", "`+outside+`", "https://example.invalid/a.png", "data:;base64,AA"]`, "q", "a"), "images", "", ""},
+		{`{"text": "a", "file_name": "a.jsonl"}`, "", "", ""},
+	} {
+		s := imageSettings(t, o, "a.jsonl", c.rows).ForImages("", 0)
+		s.Images.Column = c.column
+		paths := strings.ReplaceAll(strings.Join(s.ImagePaths(t.Context()), " "), filepath.Dir(s.Path[0])+"/", "")
+		if found := s.FindImageColumn(t.Context()); paths != c.paths || found != c.found {
+			t.Errorf("%s: got the paths %q and the column %q", c.rows, paths, found)
+		}
+	}
+}
