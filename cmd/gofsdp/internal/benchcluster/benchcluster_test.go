@@ -11,6 +11,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/nccl"
 )
 
@@ -66,6 +67,8 @@ func TestPartsAlternateAndSurviveFailures(t *testing.T) {
 		switch p.name() {
 		case "rates":
 			return sample{}, errors.New("rank 3 was killed")
+		case "shifts":
+			return sample{ShiftBandwidth: 1e9}, nil
 		case "pytorch over efa":
 			return sample{}, exit.User(errors.New("no plugin"))
 		case "pytorch over tcp":
@@ -79,7 +82,7 @@ func TestPartsAlternateAndSurviveFailures(t *testing.T) {
 	if err := r.collect(t.Context(), 3, run, log); err != nil {
 		t.Fatal(err)
 	}
-	if want := strings.Fields("r-any g-efa g-tcp p-efa p-tcp g-efa g-tcp p-tcp g-efa g-tcp p-tcp"); !slices.Equal(order, want) {
+	if want := strings.Fields("r-any s-any g-efa g-tcp p-efa p-tcp g-efa g-tcp p-tcp g-efa g-tcp p-tcp"); !slices.Equal(order, want) {
 		t.Errorf("ran %v, want %v", order, want)
 	}
 	out.Reset()
@@ -94,6 +97,38 @@ func TestPartsAlternateAndSurviveFailures(t *testing.T) {
 	}
 	if log.results.err() == nil {
 		t.Error("a failed part must fail the command")
+	}
+}
+
+func TestFasterChannelSettingIsPrinted(t *testing.T) {
+	for withTwo, want := range map[float64]string{
+		3.9e9:  "2 GB/s by default, 3.9 GB/s with NCCL_NCHANNELS_PER_NET_PEER=2; that setting wins; pass --env NCCL_NCHANNELS_PER_NET_PEER=2 ",
+		2.05e9: "keep the default",
+		1e9:    "keep the default",
+	} {
+		r := results{Parts: []part{
+			{Program: ratesProgram, Rounds: []sample{{Profile: &hardware.Profile{InterNodeShift: hardware.Rate{Value: 2e9}}}}},
+			{Program: shiftsProgram, Rounds: []sample{{ShiftBandwidth: withTwo}}},
+		}}
+		var out strings.Builder
+		if r.print(&out); !strings.Contains(out.String(), want) {
+			t.Errorf("want %q in:\n%s", want, &out)
+		}
+	}
+}
+
+func TestShiftsPartNeedsGPUNodesAndDefaultChannels(t *testing.T) {
+	for _, s := range []config.Scaling{{Nodes: 1, Device: "cuda"}, {Nodes: 2, Device: "cpu"}} {
+		if slices.ContainsFunc(partsFor(s), func(p part) bool { return p.Program == shiftsProgram }) {
+			t.Errorf("%d nodes of %s have a shifts part", s.Nodes, s.Device)
+		}
+	}
+	env, err := withTwoNetChannels(map[string]string{"FI_PROVIDER": "efa"})
+	if err != nil || env["FI_PROVIDER"] != "efa" || env["NCCL_NCHANNELS_PER_NET_PEER"] != "2" {
+		t.Errorf("got %v, %v", env, err)
+	}
+	if _, err := withTwoNetChannels(env); exit.Code(t.Context(), err) != exit.Usage {
+		t.Errorf("with the variable set: got %v, want the part to be skipped", err)
 	}
 }
 

@@ -35,6 +35,19 @@ var forceTCP = map[string]string{"NCCL_NET": "Socket", "NCCL_NET_PLUGIN": "none"
 // tunedTCP gives NCCL 16 sockets per connection, because EC2 limits the bandwidth of each flow.
 var tunedTCP = map[string]string{"NCCL_SOCKET_NTHREADS": "4", "NCCL_NSOCKS_PERTHREAD": "4"}
 
+// netChannelsVariable sets the channels of a shift across nodes. NCCL's default is one per network adapter.
+const netChannelsVariable = "NCCL_NCHANNELS_PER_NET_PEER"
+
+// withTwoNetChannels returns a job's environment for the shifts part.
+func withTwoNetChannels(env map[string]string) (map[string]string, error) {
+	if _, ok := env[netChannelsVariable]; ok {
+		return nil, exit.User(errors.New("--env sets " + netChannelsVariable + ", so there is no default to compare with"))
+	}
+	merged := map[string]string{netChannelsVariable: "2"}
+	maps.Copy(merged, env)
+	return merged, nil
+}
+
 // overTCP returns a job's environment for a run over TCP. It keeps the job's own tuning.
 func overTCP(env map[string]string) map[string]string {
 	merged := maps.Clone(tunedTCP)
@@ -51,6 +64,9 @@ const (
 // partsFor lists the parts in the order in which each round runs them.
 func partsFor(s config.Scaling) []part {
 	parts := []part{{Program: ratesProgram, Network: anyNetwork}}
+	if s.Nodes > 1 && s.Device != backend.CPU {
+		parts = append(parts, part{Program: shiftsProgram, Network: anyNetwork})
+	}
 	for _, program := range []string{gofsdpProgram, pytorchProgram} {
 		efa, other := part{Program: program, Network: efaNetwork}, part{Program: program, Network: tcpNetwork}
 		switch {
@@ -100,7 +116,7 @@ func (r *results) collect(ctx context.Context, rounds int, run func(context.Cont
 	for round := range rounds {
 		for i := range r.Parts {
 			p := &r.Parts[i]
-			if p.problem() != "" || p.Program == ratesProgram && round > 0 {
+			if p.problem() != "" || isProbe(p.Program) && round > 0 {
 				continue
 			}
 			fmt.Fprintf(out, "\n== round %d of %d: %s\n", round+1, rounds, p.name())
@@ -158,6 +174,11 @@ func (d *driver) runPart(ctx context.Context, p part) (sample, error) {
 	placer.ID += "-" + name
 	if p.Network == tcpNetwork {
 		placer.RuntimeEnv.EnvVars = overTCP(placer.RuntimeEnv.EnvVars)
+	}
+	if p.Program == shiftsProgram {
+		if placer.RuntimeEnv.EnvVars, err = withTwoNetChannels(placer.RuntimeEnv.EnvVars); err != nil {
+			return sample{}, err
+		}
 	}
 	if p.Program == gofsdpProgram {
 		return timeTraining(ctx, cfg, runner.Options{Placer: placer, Binding: binding, Stdout: d.out, Stderr: d.out})

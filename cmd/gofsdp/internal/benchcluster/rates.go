@@ -30,7 +30,8 @@ var probeSizes = map[string]probeSize{
 	backend.Sim:  {128, 1 << 20, 20 * time.Millisecond},
 }
 
-// measureRates opens the rank's device and communicators, and measures a profile.
+// measureRates opens the rank's device and communicators, and measures a profile. The shifts part
+// measures only the shift around all ranks.
 func (r *rank) measureRates() (s sample, err error) {
 	start, kind := r.start, r.Scaling.Device
 	gpus, err := backend.Find(kind, backend.Slot{Ranks: start.LocalRanks, Ordinal: start.LocalRank, Node: start.Node, Host: start.Hosts[start.Rank]})
@@ -70,12 +71,17 @@ func (r *rank) measureRates() (s sample, err error) {
 		s.Transport = tcpNetwork
 	}
 	profile.Name, profile.Memory = fmt.Sprintf("%v %s over %s", meshOf(start), info.Name, s.Transport), info.Memory
+	p, ring := &probe{rank: r, probeSize: probeSizes[kind], dev: b.Device, stream: b.Device.NewStream("probe")}, b.Comms[len(b.Comms)-1]
+	if r.Program == shiftsProgram {
+		bandwidth, _ := p.measureShift(ring, p.alloc(device.Shared))
+		s.ShiftBandwidth = bandwidth.Value
+		return s, p.err
+	}
 	s.Profile = &profile
-	p := &probe{rank: r, probeSize: probeSizes[kind], dev: b.Device, stream: b.Device.NewStream("probe")}
 	p.measureDevice(&profile)
 	comms := meshOf(start).Comms(b.Comms)
-	within := p.measureLink(comms.Gather[fsdp.Within], 1, &profile.IntraNode, &profile.IntraNodeLatency)
-	across := p.measureLink(comms.Gather[fsdp.Across], start.LocalRanks, &profile.InterNode, &profile.InterNodeLatency)
+	within := p.measureLink(comms.Gather[fsdp.Within], 1, gpus != nil, &profile.IntraNode, &profile.IntraNodeLatency)
+	across := p.measureLink(comms.Gather[fsdp.Across], start.LocalRanks, false, &profile.InterNode, &profile.InterNodeLatency)
 	if gpus != nil && within.comm != nil && across.comm != nil {
 		profile.Contention = p.measureContention(within, across)
 	}
@@ -83,7 +89,7 @@ func (r *rank) measureRates() (s sample, err error) {
 		profile.IntraNodeShift, profile.IntraNodeShiftLatency = p.measureShift(within.comm, within.buffer)
 	}
 	if start.Nodes > 1 {
-		profile.InterNodeShift, profile.InterNodeShiftLatency = p.measureShift(b.Comms[len(b.Comms)-1], across.buffer)
+		profile.InterNodeShift, profile.InterNodeShiftLatency = p.measureShift(ring, across.buffer)
 	}
 	return s, p.err
 }
@@ -202,9 +208,10 @@ func (p *probe) transfer(l link, n int64) []device.Op {
 	return slices.Concat(gather, reduce)
 }
 
-// measureLink measures a mesh axis, whose link is shared by the given number of groups.
-// comm is nil if the axis has one rank, and the rates then stay assumed.
-func (p *probe) measureLink(comm collective.Comm, groups int, bandwidth, latency *hardware.Rate) (l link) {
+// measureLink measures a mesh axis, whose link is shared by the given number of groups. ring says that its
+// collectives run as a ring instead of a tree. comm is nil if the axis has one rank, and the rates
+// then stay assumed.
+func (p *probe) measureLink(comm collective.Comm, groups int, ring bool, bandwidth, latency *hardware.Rate) (l link) {
 	if comm == nil {
 		return l
 	}
@@ -213,6 +220,9 @@ func (p *probe) measureLink(comm collective.Comm, groups int, bandwidth, latency
 	l.seconds = p.seconds(p.transfer(l, l.shard)...)
 	*bandwidth = p.rate(2 * float64(int64(groups)*(size-1)*l.shard*4) / l.seconds)
 	hops := math.Ceil(math.Log2(float64(size))) // a profile holds the latency of two ranks
+	if ring {
+		hops = float64(size - 1)
+	}
 	*latency = p.rate(p.seconds(p.transfer(l, smallShard)...) / 2 / hops)
 	return l
 }

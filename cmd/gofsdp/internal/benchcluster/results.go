@@ -25,9 +25,13 @@ type results struct {
 // Programs that a part runs.
 const (
 	ratesProgram   = "rates"
+	shiftsProgram  = "shifts" // with two NCCL channels per remote peer
 	gofsdpProgram  = "gofsdp"
 	pytorchProgram = "pytorch"
 )
+
+// isProbe reports whether a program measures rates. It then runs only in the first round.
+func isProbe(program string) bool { return program == ratesProgram || program == shiftsProgram }
 
 // part is one program on one network.
 type part struct {
@@ -44,6 +48,8 @@ type sample struct {
 	Setup       string            `json:"setup,omitempty"`
 	StepSeconds []float64         `json:"step_seconds,omitempty"`
 	Profile     *hardware.Profile `json:"profile,omitempty"`
+	// ShiftBandwidth is the shifts part's value of the profile's inter_node_shift_bandwidth.
+	ShiftBandwidth float64 `json:"shift_bandwidth,omitempty"`
 }
 
 func (p *part) name() string {
@@ -98,6 +104,7 @@ func (r *results) print(out io.Writer) {
 			}
 			fmt.Fprintf(w, "%s\t%s\t%s\n", rate.Key, rate, source)
 		}
+		r.printChannels(w, p.InterNodeShift.Value)
 	}
 	fmt.Fprintf(w, "\nworkload: %s\n", r.Workload)
 	header := "program\ttransport seen\trounds\ts/step\trange\ttokens/s\tsetup\n"
@@ -119,6 +126,21 @@ func (r *results) print(out io.Writer) {
 	if r.Simulated {
 		fmt.Fprintln(w, "The GPUs were simulated: these figures say nothing about real hardware.")
 	}
+}
+
+// printChannels names the faster setting for shifts across nodes. byDefault is their bandwidth with NCCL's own.
+func (r *results) printChannels(w io.Writer, byDefault float64) {
+	const minGain = 1.05 // less may be noise
+	i := slices.IndexFunc(r.Parts, func(p part) bool { return p.Program == shiftsProgram && len(p.Rounds) > 0 })
+	if i < 0 {
+		return
+	}
+	const setting = netChannelsVariable + "=2"
+	withTwo, winner := r.Parts[i].Rounds[0].ShiftBandwidth, "keep the default"
+	if withTwo >= minGain*byDefault {
+		winner = "that setting wins; pass --env " + setting + " to pipeline jobs, and to this benchmark for their profile"
+	}
+	fmt.Fprintf(w, "shifts across nodes: %.3g GB/s by default, %.3g GB/s with %s; %s\n", byDefault/1e9, withTwo/1e9, setting, winner)
 }
 
 // row is the training rounds of a part that saw the same transport.

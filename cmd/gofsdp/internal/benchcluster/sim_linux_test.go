@@ -52,4 +52,8 @@ func TestRatesOnSimulatedMesh(t *testing.T) {
 			t.Errorf("the simulated %s is marked as measured", r.Key)
 		}
 	}
+	cfg.Run.Name = "shifts"
+	if s, err = d.launch(t.Context(), task{Program: shiftsProgram, Config: *cfg}, launcher.Job{Placer: local}); err != nil || s.ShiftBandwidth <= 0 || s.Profile != nil {
+		t.Errorf("the shifts part reports %+v, %v", s, err)
+	}
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// task is what the driver sends to the ranks of a rates or PyTorch part.
+// task is what the driver sends to the ranks of a rates, shifts or PyTorch part.
 type task struct {
 	config.Config
 	Program, Python string
@@ -50,7 +50,7 @@ func meshOf(start launcher.Start) fsdp.Mesh {
 
 func nodeFiles(first launcher.Start) ([]*os.File, error) {
 	var t task
-	if err := json.Unmarshal(first.Config, &t); err != nil || t.Program != ratesProgram {
+	if err := json.Unmarshal(first.Config, &t); err != nil || !isProbe(t.Program) {
 		return nil, err
 	}
 	return backend.NodeFiles(t.Scaling, first, probeGroups(first))
