@@ -32,7 +32,8 @@ func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, p
 	if err != nil {
 		return l, err
 	}
-	if err := r.deriveSettings(ctx, work, memory); err != nil {
+	stepSize, err := r.deriveSettings(ctx, work, memory)
+	if err != nil {
 		return l, err
 	}
 	if r.cfg.Scaling.Workers > 1 {
@@ -43,7 +44,7 @@ func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, p
 	}
 	l.place.Sharding.GenerationGather = r.cfg.Scaling.Sharding.GenerationGather
 	r.rec.Auto, err = broadcast(r.rank, "settings", func() (auto *record.Auto, err error) {
-		auto, l.slowPlan, err = r.solve(ctx, *work, place, memory)
+		auto, l.slowPlan, err = r.solve(ctx, *work, place, memory, stepSize.MeanContext)
 		return auto, err
 	})
 	if err != nil || r.rec.Auto == nil {
@@ -90,7 +91,7 @@ func (r *registeredRank) newProblem(ctx context.Context, cfg config.Config, work
 
 // solve makes the choice, and prints it if the strategy is auto or memory forced it.
 // It returns nil if the configuration stays as it is.
-func (r *registeredRank) solve(ctx context.Context, work train.Work, place train.Place, memory autoplan.Memory) (_ *record.Auto, slowPlan string, _ error) {
+func (r *registeredRank) solve(ctx context.Context, work train.Work, place train.Place, memory autoplan.Memory, meanContext float64) (_ *record.Auto, slowPlan string, _ error) {
 	problem, err := r.newProblem(ctx, *r.cfg, work, memory)
 	if err != nil {
 		return nil, slowPlan, err
@@ -98,6 +99,7 @@ func (r *registeredRank) solve(ctx context.Context, work train.Work, place train
 	if named := r.spec.Hardware; named != nil && named.Device != problem.Hardware.Device {
 		r.printf("ignoring scaling.hardware: %s is a %s profile, but this run uses %s\n", named.Name, named.Device, r.choice.Kind)
 	}
+	problem.MeanContext = meanContext
 	problem.Volume = sync.OnceValue(func() autoplan.Volume { return r.readVolume(ctx, work) })
 	defer debug.FreeOSMemory() // steps allocate nothing, so the search's garbage would stay resident
 	// A resumed run cannot change its precision, and a restarted one has already warned.
@@ -114,7 +116,7 @@ func (r *registeredRank) solve(ctx context.Context, work train.Work, place train
 	if err != nil {
 		return nil, slowPlan, err
 	}
-	concessions, choice := autoplan.Concessions(auto.Settings), autoplan.Describe(auto.Settings, r.spec.Open.Free)
+	concessions, choice := autoplan.Concessions(auto.Settings, r.cfg.Scaling.Sharding.Strategy), autoplan.Describe(auto.Settings, r.spec.Open.Free)
 	switch fixed := !r.spec.Open.Free.Has(predict.Strategy); {
 	case fixed && autoplan.Format(auto.Settings) == "":
 		return nil, slowPlan, nil

@@ -106,7 +106,7 @@ func TestAutoBudgetIsCappedByFreeGPUMemory(t *testing.T) {
 	for free, want := range map[int64]int64{total - overhead/2: total, total / 2: total/2 + overhead} {
 		r := registeredRank{
 			rank:    &rank{session: localSession{}, cfg: &cfg},
-			choice:  backend.ForProfile(backend.CUDA, 8),
+			choice:  backend.ForProfile(backend.CUDA, "NVIDIA L4", 8),
 			backend: &backend.Rank{Device: fakeDevice{room: cuda.Room{Total: total, Unused: free}}},
 		}
 		if got, err := r.smallestMemory(train.Place{HostRanks: 1, Apart: &train.Apart{Besides: overhead}}); err != nil || got.GPU != want {

@@ -14,8 +14,8 @@ import (
 
 // deriveSettings fills in the data types and the keys that train.examples_per_step leaves to the run,
 // in work and in the rank's configuration. Rank 0 reads the data for all ranks, and reports the
-// values to the launcher.
-func (r *registeredRank) deriveSettings(ctx context.Context, work *train.Work, memory autoplan.Memory) error {
+// values to the launcher. The result is zero if it did not read the data.
+func (r *registeredRank) deriveSettings(ctx context.Context, work *train.Work, memory autoplan.Memory) (stepsize.Choice, error) {
 	sizesSteps := r.cfg.Train.ExamplesPerStep > 0
 	if sizesSteps && !r.spec.Open.Omitted.Has(stepsize.BatchKey) && !work.Resuming && r.start.Attempt == 0 {
 		r.printf("note: train.batch is set, so train.examples_per_step does not size the steps\n")
@@ -39,14 +39,14 @@ func (r *registeredRank) deriveSettings(ctx context.Context, work *train.Work, m
 		err = cmp.Or(err, r.send(event{Derived: derived.Values}))
 	}
 	if err != nil {
-		return err
+		return derived.Choice, err
 	}
 	r.cfg = &derived.Config
 	work.Train, work.Data.SequenceLength = r.cfg.Train, r.cfg.Data.SequenceLength
 	if sizesSteps || r.cfg.Train.MaxExamplesPerStep > 0 {
 		r.warnOfPaddedSteps()
 	}
-	return nil
+	return derived.Choice, nil
 }
 
 func (r *registeredRank) chooseStepSize(ctx context.Context, cfg config.Config, omitted stepsize.Keys, work train.Work, memory autoplan.Memory) (stepsize.Choice, error) {

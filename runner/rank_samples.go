@@ -17,7 +17,7 @@ func (r *preparedRank) predictTraining(peakFLOPS float64) (float64, hardware.Pro
 	if peak := peakFLOPS / float64(r.start.World); peak > 0 {
 		profile.F32.Value, profile.BF16.Value = peak, peak
 	}
-	step, _ := predict.Range(r.run.Plan, profile, r.start.LocalRanks)
+	step, _ := predict.Workload{}.Range(r.run.Plan, profile, r.start.LocalRanks)
 	return step * float64(r.run.Steps()), profile
 }
 

@@ -50,6 +50,13 @@ type Problem struct {
 	// needed, but then repeatedly. If it is nil, plans are ranked by their step. GRPO always
 	// needs it, for the lengths of the prompts, and otherwise assumes them.
 	Volume func() Volume
+	// MeanContext is Volume.MeanContext if the caller has read the data. It changes predictions, but no choice.
+	MeanContext float64
+}
+
+// Workload returns what the problem's steps process.
+func (p Problem) Workload() predict.Workload {
+	return predict.Workload{Rollout: p.Rollout(), MeanContext: p.MeanContext}
 }
 
 // Profile loads the profile that scaling.hardware names. It returns nil if there is none.
@@ -105,7 +112,7 @@ func (p Problem) Search() (predict.Search, error) {
 		p.Free &^= growing
 	}
 	search := predict.Search{Base: base, Free: p.Free, Hardware: p.Hardware, RanksPerNode: s.Workers / s.Nodes, Fill: p.fill, Rollout: rollout}
-	search.PipelineMeshes = p.pipelineMeshes(base.Mesh)
+	search.PipelineMeshes, search.MeanContext = p.pipelineMeshes(base.Mesh), p.MeanContext
 	if host := cmp.Or(p.Memory.Host, p.Hardware.HostMemory/int64(search.RanksPerNode)); host > 0 {
 		search.HostMemory = max(host-p.Memory.HostOverhead, 1)
 	}

@@ -175,7 +175,10 @@ func Format(settings map[string]string) string {
 
 // Concessions is Format for the settings that a search gives up only if memory is short,
 // under a strategy other than auto.
-func Concessions(settings map[string]string) string {
+func Concessions(settings map[string]string, strategy string) string {
+	if strategy == string(fsdp.Pipeline) { // its basic schedule may be the faster one
+		return ""
+	}
 	return Format(map[string]string{overlapKey: cmp.Or(settings[overlapKey], "full")})
 }
 

@@ -61,21 +61,27 @@ func TestAutoChoosesPipelineOnlyWhereItCanRun(t *testing.T) {
 
 func TestAutoRequiresPipelineGain(t *testing.T) {
 	p := smallSteps(t, "scaling.nodes=1", "data.sequence_length=512")
-	var chosen, fasterButNotChosen bool
-	for rate := &p.Hardware.IntraNode.Value; *rate < 60e9; *rate *= 1.2 {
+	var chosen, chosenByMidpoints, fasterButNotChosen bool
+	for rate := &p.Hardware.IntraNode.Value; *rate < 60e9; *rate *= 1.1 {
 		search, _ := p.Search()
 		all, err := search.PerStrategy()
 		if err != nil {
 			t.Fatal(err)
 		}
 		n := len(all) - 1
-		gain, got := predict.Choose(all[:n]).Prediction.Step/all[n].Prediction.Step, predict.Choose(all).Plan.Strategy == fsdp.Pipeline
-		if got != (gain >= 1.25) {
-			t.Errorf("the pipeline is %.3f times as fast; chosen: %v", gain, got)
+		midpoint := func(c predict.Candidate) float64 {
+			low, high := p.Workload().Range(c.Plan, p.Hardware, 4)
+			return (low + high) / 2
+		}
+		other, got := predict.Choose(all[:n]), predict.Choose(all).Plan.Strategy == fsdp.Pipeline
+		gain, midpointGain := other.Prediction.Step/all[n].Prediction.Step, midpoint(other)/midpoint(all[n])
+		if got != (gain >= 1.25 || gain > 1.01 && midpointGain >= 1.25) {
+			t.Errorf("the pipeline is %.3f times as fast, and %.3f at the midpoints; chosen: %v", gain, midpointGain, got)
 		}
 		chosen, fasterButNotChosen = chosen || got, fasterButNotChosen || !got && gain > 1.02
+		chosenByMidpoints = chosenByMidpoints || got && gain < 1.25
 	}
-	if !chosen || !fasterButNotChosen {
+	if !chosen || !chosenByMidpoints || !fasterButNotChosen {
 		t.Error("the link rates do not cover both sides of the threshold")
 	}
 }

@@ -31,6 +31,7 @@ const (
 type Volume struct {
 	Steps                    int     // 0 if unknown
 	TrainPacks, HeldOutPacks int     // sequences
+	MeanContext              float64 // see the function of that name; 0 if unknown
 	Prompts                  Prompts // of GRPO, in place of sequences
 	Samples                  Requests
 	Task                     Requests
@@ -107,6 +108,7 @@ func openData(ctx context.Context, cfg *config.Config) (src model.Source, d *dat
 // MeasureVolume is ReadVolume for data that is already open.
 func MeasureVolume(ctx context.Context, cfg config.Config, d *data.Data) Volume {
 	v := Volume{Steps: cfg.Train.StepsOver(d.Train), TrainPacks: d.Train.Packs(), HeldOutPacks: d.HeldOut.Packs(), Measured: true}
+	v.MeanContext = MeanContext(d.Train)
 	if rows, err := cfg.Train.DataSettings(cfg.Data); err == nil {
 		v.HeldOutTask = samplelimit.Task(cfg.Train.HeldOutTaskSize(ctx, rows, d))
 	}
@@ -127,6 +129,25 @@ func MeasureVolume(ctx context.Context, cfg config.Config, d *data.Data) Volume 
 		v.Task, v.Measured = AssumeVolume(cfg).Task, false
 	}
 	return v
+}
+
+// MeanContext estimates the number of keys that the mean row of a set attends to: those of its own
+// document, up to itself. It is 0 for an empty set.
+func MeanContext(set *data.Dataset) float64 {
+	const maxSampled = 64
+	sampled, keys := min(set.Packs(), maxSampled), 0
+	if sampled == 0 {
+		return 0
+	}
+	pack := data.NewPack(set.Length())
+	pack.End = make([]int32, set.Length())
+	for i := range sampled {
+		set.Read(0, i, pack)
+		for _, position := range pack.Pos {
+			keys += int(position) + 1
+		}
+	}
+	return float64(keys) / float64(sampled*set.Length())
 }
 
 // measureTask takes a reply to be as long as the expected one, unless the settings make room for more.

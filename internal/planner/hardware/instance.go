@@ -31,6 +31,9 @@ const (
 	tcpRatePerGbps = 50e6
 )
 
+// efaLatency is the latency of EFA that aws-ofi-nccl reports to NCCL's tuner, in seconds.
+const efaLatency = 75e-6
+
 // Resources are those of a node or a pod. EFA counts adapters.
 type Resources struct{ GPUs, CPUs, MemoryGiB, EFA int }
 
@@ -112,7 +115,7 @@ func (i Instance) Share(gpus int) Resources {
 // Profile returns the built-in profile of the instance type.
 func (i Instance) Profile() Profile {
 	g, network := i.gpu, i.gbps*efaRatePerGbps
-	latency := 30e-6
+	latency := efaLatency
 	if i.EFA == 0 {
 		network, latency = i.gbps*tcpRatePerGbps, ForCPU().InterNodeLatency.Value
 	}

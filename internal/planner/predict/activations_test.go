@@ -100,7 +100,7 @@ func TestWeightsAreOffloadedOnlyIfThatWinsAtHalfTheAssumedRate(t *testing.T) {
 		if c := best(t, s); !c.headroom || c.Plan.Offload != want {
 			t.Errorf("measured %v: %s", measured, describe(c))
 		}
-		if low, high := Range(plan, s.Hardware, 1); measured != (low == high) || !measured && high < 1.3*low {
+		if low, high := s.Workload().Range(plan, s.Hardware, 1); measured != (low == high) || !measured && high < 1.3*low {
 			t.Errorf("measured %v: the range is %.3f to %.3f s", measured, low, high)
 		}
 	}

@@ -1,9 +1,6 @@
 package predict
 
 import (
-	"cmp"
-	"math/bits"
-
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -37,7 +34,7 @@ type costModel struct {
 	plan         *fsdp.Plan
 	hw           hardware.Profile
 	ranksPerNode int
-	rollout      Rollout
+	workload     Workload
 	occupancy    occupancy
 	// separateLinks lets traffic between nodes bypass the link within a node, as with GPUDirect RDMA.
 	separateLinks bool
@@ -48,9 +45,9 @@ func (m *costModel) gpu() bool { return m.hw.Device == hardware.CUDA }
 func (m *costModel) of(s *fsdp.Step) (c cost) {
 	switch op := s.Op.(type) {
 	case *collective.AllGather:
-		return m.collective(s.Axis, op.Data, 1)
+		return m.ringCollective(s.Axis, op.Data)
 	case *collective.ReduceScatter:
-		return m.collective(s.Axis, op.Data, 1)
+		return m.ringCollective(s.Axis, op.Data)
 	case *collective.AllToAll:
 		return m.collective(s.Axis, op.Data, 1)
 	case *collective.AllReduce:
@@ -103,6 +100,7 @@ func (m *costModel) kernelSeconds(op device.Op) float64 {
 		}
 		work.FLOPs = work.FLOPs / 5 * products
 	}
+	work.FLOPs = int64(float64(work.FLOPs) * m.attendedShare(op))
 	if m.occupancy.ended > 0 {
 		work = m.occupancy.withoutEnded(op, work)
 	}
@@ -115,53 +113,3 @@ func (m *costModel) kernelSeconds(op device.Op) float64 {
 	}
 	return arithmetic + memory
 }
-
-// collective prices a bandwidth-optimal collective that passes over data once, or
-// twice for an all-reduce.
-func (m *costModel) collective(axis fsdp.Axis, data device.Tensor, passes float64) (c cost) {
-	size, row := m.plan.Mesh.Along(axis), m.plan.Mesh.Along(fsdp.Within)
-	local := min(row, m.ranksPerNode) // the group's ranks on each of its nodes
-	if axis == fsdp.Across {
-		local = min(max(m.ranksPerNode/row, 1), size)
-	}
-	nodes := size / local
-	received := func(n int) float64 { return passes * float64(data.Bytes()) * float64(n-1) / float64(n) }
-	intra, inter := received(local), received(nodes)
-	if m.gpu() && local > 1 && nodes > 1 { // one NCCL ring through both links
-		intra, inter = received(size), received(size)
-	}
-	groups := float64(m.ranksPerNode / local) // that use the node's adapter at the same time
-	c.work[intraNode] = intra / m.hw.IntraNode.Value
-	c.work[interNode] = inter * groups / m.hw.InterNode.Value
-	if m.gpu() && local == 1 && m.ranksPerNode > 1 && !m.separateLinks { // the bytes reach the adapter over the GPU's PCIe link
-		c.work[intraNode] = max(inter/m.hw.IntraNode.Value, m.hw.Contention.Value*c.work[interNode])
-	}
-	if !m.gpu() { // the cores that compute also move the bytes
-		c.work[processor] = c.work[intraNode] + inter/float64(local)/m.hw.HostBandwidth.Value
-	}
-	c.latency = passes * (rounds(local)*m.hw.IntraNodeLatency.Value + rounds(nodes)*m.hw.InterNodeLatency.Value)
-	return c
-}
-
-// shift prices one hop around a pipeline's ring. Each rank sends one tensor, and one of them leaves
-// each node that the ring spans. A profile without shift rates gets those of the other collectives.
-func (m *costModel) shift(data device.Tensor) (c cost) {
-	hw, bytes := &m.hw, float64(data.Bytes())
-	if m.ranksPerNode > 1 {
-		c.work[intraNode] = bytes / cmp.Or(hw.IntraNodeShift, hw.IntraNode).Value
-		c.latency = cmp.Or(hw.IntraNodeShiftLatency, hw.IntraNodeLatency).Value
-	}
-	var sent float64 // to another node
-	if m.plan.Mesh.Along(fsdp.Within) > m.ranksPerNode {
-		sent = bytes
-		c.work[interNode] = sent / cmp.Or(hw.InterNodeShift, hw.InterNode).Value
-		c.latency = cmp.Or(hw.InterNodeShiftLatency.Value, c.latency+hw.InterNodeLatency.Value)
-	}
-	if !m.gpu() {
-		c.work[processor] = c.work[intraNode] + sent/hw.HostBandwidth.Value
-	}
-	return c
-}
-
-// rounds is the depth of a binary tree over n ranks.
-func rounds(n int) float64 { return float64(bits.Len(uint(n - 1))) }

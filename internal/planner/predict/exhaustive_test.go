@@ -1,10 +1,13 @@
 package predict
 
 import (
+	"fmt"
 	"math"
+	"math/rand/v2"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -47,6 +50,116 @@ func TestSearchIsCloseToExhaustive(t *testing.T) {
 		t.Logf("%d MiB: %s takes %.3f times the best of %d plans", memory>>20, c.Plan.Strategy, c.Prediction.Step/fastest, len(grid))
 		if math.IsInf(fastest, 1) || !c.Fits || c.Prediction.Step > 1.05*fastest {
 			t.Errorf("%d MiB: chose %.3f s (fits: %v), but %.3f s is possible", memory>>20, c.Prediction.Step, c.Fits, fastest)
+		}
+	}
+}
+
+// smallJob returns a random job of eight blocks on four L4s, with or without a rollout and an adapter.
+func smallJob(t *testing.T, r *rand.Rand, grpo, lora bool) Search {
+	s := newSearch(t, "qwen2.5-1.5b", "g6.12xlarge", pick(r, 256, 1024, 2560), 4)
+	s.Base.Model.Layers, s.Base.Model.Vocab, s.Base.Eval, s.Base.GPU = 8, pick(r, 4096, 32768), false, true
+	s.Base.Mesh, s.RanksPerNode = fsdp.Mesh{Across: 1, Within: 4}, pick(r, 2, 4)
+	if lora {
+		s.Base.Adapter = adapterFor(s.Base.Model, r.IntN(2) == 0)
+	}
+	if grpo {
+		reply := s.Base.SeqLen / 5
+		s.Rollout = Rollout{Prompts: 4, Generations: 8, PromptTokens: reply / 4, MeanReply: reply / 2, LongestReply: reply}
+		s.Base.Decoding = fsdp.Decoding{Seqs: 32, CacheLen: 2 * reply, Prefill: 16, Transient: true, Sample: true}
+		s.Free |= Slots | GatherOnce
+	}
+	return s
+}
+
+// explicitPlans lists the combinations of the main settings that a user could write for Base's strategy.
+func explicitPlans(s Search) []fsdp.Options {
+	grid := vary([]fsdp.Options{s.Base}, func(o *fsdp.Options, v int) { o.Seqs, o.MicroBatches = v, 4/v }, 1, 2, 4)
+	grid = vary(grid, func(o *fsdp.Options, v fsdp.Recompute) { o.Recompute = v }, s.recomputations()...)
+	if s.Base.Adapter == nil {
+		grid = vary(grid, func(o *fsdp.Options, v fsdp.Offload) { o.Offload = v }, fsdp.OffloadNone, fsdp.OffloadOptimizer)
+	}
+	if s.Base.Strategy == fsdp.Pipeline {
+		grid = vary(grid, func(o *fsdp.Options, v bool) { o.Overlap = v }, true, false)
+	}
+	if s.Rollout.Prompts > 0 {
+		grid = vary(grid, func(o *fsdp.Options, v int) { o.Decoding.Seqs, o.Decoding.GatherOnce = v, true }, 32, 16)
+	}
+	return grid
+}
+
+// checkAgainstExplicitPlans compares the search with all explicit plans of the strategies, at random
+// memory sizes between their smallest and their fastest.
+func checkAgainstExplicitPlans(t *testing.T, r *rand.Rand, s Search, strategies []fsdp.Strategy, sizes int) {
+	evaluate := func(plan func(fsdp.Options) (*fsdp.Plan, error), o fsdp.Options) (bytes, seconds float64) {
+		p, err := newTuner(s).withPrefill(plan, o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return float64(gpuBytes(p)) / gpuFill, s.Workload().Replay(p, s.Hardware, s.RanksPerNode).Step
+	}
+	type sketch struct {
+		fsdp.Options
+		bytes, seconds float64
+	}
+	var grid []sketch
+	least, fastest, one := math.Inf(1), sketch{seconds: math.Inf(1)}, s
+	for _, one.Base.Strategy = range strategies {
+		for _, o := range explicitPlans(one) {
+			x := sketch{Options: o}
+			if x.bytes, x.seconds = evaluate(fsdp.Sketch, o); x.seconds < fastest.seconds {
+				fastest = x
+			}
+			grid, least = append(grid, x), min(least, x.bytes)
+		}
+	}
+	for i := range sizes {
+		memory := 1.05 * least * math.Pow(fastest.bytes/least, (float64(i)+r.Float64())/float64(sizes))
+		s.Fill = within(int64(memory))
+		auto := best(t, s)
+		t.Logf("%.0f MiB, %d plans: %s", memory/(1<<20), len(grid), describe(auto))
+		limit := math.Inf(1)
+		if auto.headroom {
+			limit = auto.Prediction.Step / 1.05
+		}
+		for _, x := range grid {
+			if x.bytes > memory || x.seconds >= limit { // a sketch is optimistic
+				continue
+			}
+			if bytes, seconds := evaluate(fsdp.FullestPlan, x.Options); bytes <= memory && seconds < limit {
+				t.Errorf("%.3f s is possible with %s, %d slots and %+v", seconds, x.Strategy, x.Decoding.Seqs, variantOf(x.Options))
+				break
+			}
+		}
+	}
+}
+
+// A pipeline must win by a margin, so it is compared only with other pipelines.
+func TestSearchMatchesExhaustiveOnRandomJobs(t *testing.T) {
+	jobs, sizes := 12, 4
+	if testing.Short() {
+		jobs, sizes = 2, 2
+	}
+	for i := range jobs {
+		grpo, lora := i%3 != 1, i%4%3 != 0
+		t.Run(fmt.Sprintf("%d,grpo=%v,lora=%v", i, grpo, lora), func(t *testing.T) {
+			r := rand.New(rand.NewPCG(69, uint64(i)))
+			s := smallJob(t, r, grpo, lora)
+			checkAgainstExplicitPlans(t, r, s, s.strategies(), sizes)
+			s.Base.Strategy, s.Free = fsdp.Pipeline, s.Free&^Strategy
+			checkAgainstExplicitPlans(t, r, s, s.strategies(), sizes)
+		})
+	}
+}
+
+func TestPipelineOverlapFollowsPredictedTime(t *testing.T) {
+	s := newSearch(t, "qwen2.5-1.5b", "g6.12xlarge", 512, 2)
+	s.Base.Model.Layers, s.Base.Model.Vocab = 8, 1024
+	s.Base.Adapter = adapterFor(s.Base.Model, true)
+	s.Base.Strategy, s.Base.Mesh, s.Base.Seqs, s.Base.MicroBatches, s.Free = fsdp.Pipeline, fsdp.Mesh{Across: 1, Within: 4}, 2, 1, Overlap
+	for bandwidth, want := range map[float64]bool{1e9: true, 200e9: false} {
+		s.Hardware.IntraNode = hardware.Rate{Value: bandwidth}
+		if c := best(t, s); c.Plan.Overlap != want {
+			t.Errorf("at %g B/s: chose %s", bandwidth, describe(c))
 		}
 	}
 }

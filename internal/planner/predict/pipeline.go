@@ -7,12 +7,25 @@ import (
 )
 
 // MinPipelineGain is the predicted speedup of training plus generation from which a search chooses
-// the pipeline. Its shifts are not overlapped and every tick waits for the slowest rank, so
-// stragglers, which the prediction omits, cost it more than the other strategies.
+// the pipeline. Every tick waits for the slowest rank, so stragglers, which the prediction omits,
+// cost it more than the other strategies.
 const MinPipelineGain = 1.25
 
+// pipelineWins reports whether a pipeline is MinPipelineGain times as fast as other. If it is only a
+// little faster, the midpoints of their ranges decide, because other may depend more on assumed rates.
+func (s Search) pipelineWins(pipeline, other Candidate) bool {
+	return pipeline.rank()*MinPipelineGain <= other.rank() || pipeline.beats(other) && s.midpoint(pipeline)*MinPipelineGain <= s.midpoint(other)
+}
+
+// midpoint is the rank of c at the middle of its range.
+func (s Search) midpoint(c Candidate) float64 {
+	low, high := Workload{Rollout: s.Rollout}.Range(c.Plan, s.Hardware, s.RanksPerNode)
+	c.cautious.Step = (low + high) / 2
+	return c.rank()
+}
+
 // withPipeline appends the best pipeline to the data-parallel candidates, if the settings allow one.
-// Choose passes it over unless it gains MinPipelineGain, or is the only plan that fits.
+// Choose passes it over unless it wins, or is the only plan that fits.
 func (s Search) withPipeline(all []Candidate) ([]Candidate, error) {
 	if !s.Free.Has(Strategy) {
 		return all, nil
@@ -42,7 +55,8 @@ func (s Search) withPipeline(all []Candidate) ([]Candidate, error) {
 func (s Search) bestPipeline(other Candidate) (best Candidate, source *tuner, _ error) {
 	var rival Candidate
 	if other.headroom {
-		rival = Candidate{Plan: other.Plan, cautious: Prediction{Step: other.rank() / MinPipelineGain}, penalty: 1}
+		limit := min(max(other.rank(), s.midpoint(other))/MinPipelineGain, other.rank()) // see pipelineWins
+		rival = Candidate{Plan: other.Plan, cautious: Prediction{Step: limit}, penalty: 1}
 	}
 	s.Base.Strategy = fsdp.Pipeline
 	for _, s.Base.Mesh = range s.PipelineMeshes {
@@ -79,11 +93,13 @@ func (s Search) bestPipeline(other Candidate) (best Candidate, source *tuner, _ 
 func (s Search) rankPipeline(all []Candidate, c Candidate) []Candidate {
 	n, other := len(all), Choose(all)
 	list := append(slices.Clone(all), c)
-	wins := func() bool { return c.headroom && list[n].rank()*MinPipelineGain <= Choose(list[:n]).rank() }
-	if s.Generation != nil && c.Plan.Decoding.Seqs > 0 && wins() {
+	wins := func() bool { return c.headroom && s.pipelineWins(list[n], Choose(list[:n])) }
+	won := wins()
+	if won && s.Generation != nil && c.Plan.Decoding.Seqs > 0 {
 		s.priceGeneration(list)
+		won = wins()
 	}
-	if wins() || c.Fits && !other.Fits {
+	if won || c.Fits && !other.Fits {
 		return list
 	}
 	c.passedOver = true
@@ -93,9 +109,9 @@ func (s Search) rankPipeline(all []Candidate, c Candidate) []Candidate {
 // forPipeline removes the settings that a pipeline rejects or ignores, if that is Base's strategy.
 func (s Search) forPipeline() Search {
 	if s.Base.Strategy == fsdp.Pipeline {
-		s.Free &^= OffloadActivations | KeepWeights | KeepStepWeights | Prefetch | Mesh
-		if s.Base.Adapter != nil { // its optimizer state is small, and it has no tables to exchange
-			s.Free &^= Offload | Overlap | LateReduce
+		s.Free &^= OffloadActivations | Schedule | Mesh
+		if s.Base.Adapter != nil { // its optimizer state is small
+			s.Free &^= Offload
 		}
 	}
 	return s

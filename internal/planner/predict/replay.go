@@ -4,7 +4,6 @@
 package predict
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -66,52 +65,6 @@ func Replay(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) Prediction {
 	return (&costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}).step(plan.Stages())
 }
 
-// slowIntraNode scales an assumed rate within a node to the least that AWS's published
-// run implies: 4.2 GB/s where 6 are assumed.
-const slowIntraNode = 0.7
-
-// withSlowHostLink halves an assumed rate between GPU and host, which all GPUs of a node use at once.
-func withSlowHostLink(hw hardware.Profile) hardware.Profile {
-	if hw.Device == hardware.CUDA && !hw.HostBandwidth.Measured {
-		hw.HostBandwidth.Value /= 2
-	}
-	return hw
-}
-
-// slowShift halves the rate of shifts over a link unless it is measured, because NCCL gives a
-// send and its receive fewer channels than a collective.
-func slowShift(shift, link hardware.Rate) hardware.Rate {
-	if !shift.Measured {
-		shift.Value = cmp.Or(shift, link).Value / 2
-	}
-	return shift
-}
-
-// Range returns the step time of a GPU plan if its two links are independent, and if they
-// never overlap and shifts and the links within a node and to the host are slow. It varies only
-// what the profile has not measured, and no other rate.
-func Range(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) (low, high float64) {
-	return Rollout{}.Range(plan, hw, ranksPerNode)
-}
-
-// Range is the function of that name for a step that begins with the rollout.
-func (r Rollout) Range(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) (low, high float64) {
-	fast := *r.model(plan, hw, ranksPerNode)
-	slow := fast
-	slow.hw = withSlowHostLink(hw)
-	if fast.gpu() && !hw.Contention.Measured {
-		fast.separateLinks, slow.hw.Contention.Value = true, 1
-	}
-	if fast.gpu() && !hw.IntraNode.Measured {
-		slow.hw.IntraNode.Value *= slowIntraNode
-	}
-	if fast.gpu() {
-		slow.hw.IntraNodeShift, slow.hw.InterNodeShift = slowShift(hw.IntraNodeShift, hw.IntraNode), slowShift(hw.InterNodeShift, hw.InterNode)
-	}
-	stages := plan.Stages()
-	return fast.wholeStep(stages).Step, slow.wholeStep(stages).Step
-}
-
 // Decode predicts the pass that generates one token for each sequence. The plan must have Decoding.
 func Decode(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) Prediction {
 	return (&costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}).replay(plan.Stages(), &plan.Decode)
@@ -119,12 +72,12 @@ func Decode(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) Prediction {
 
 // Evaluation predicts the forward pass of one micro-batch. The plan must have Eval, and not be a sketch.
 func Evaluation(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) Prediction {
-	return (&costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}).replay(plan.Stages(), &plan.Evaluation)
+	return Workload{}.Evaluation(plan, hw, ranksPerNode)
 }
 
 // step predicts training, without a rollout's generation.
 func (m *costModel) step(stages []*fsdp.Plan) (total Prediction) {
-	n := m.rollout.MicroBatches(&m.plan.Options)
+	n := m.workload.MicroBatches(&m.plan.Options)
 	for prog, times := range m.plan.StepCounts(int(math.Ceil(n))) {
 		filled := 1.0
 		if prog == &m.plan.Micro[0] || prog == &m.plan.Micro[1] {

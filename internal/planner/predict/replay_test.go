@@ -11,10 +11,10 @@ import (
 )
 
 func TestTimeline(t *testing.T) {
-	// On a 2x2 mesh, each of these operations takes one second alone.
-	data := device.Tensor{Type: device.F32, Len: 1000}
+	// On a 2x2 mesh, each of these operations takes one second alone. They are so large that a ring fills at once.
+	data := device.Tensor{Type: device.F32, Len: 1e12}
 	rate := func(v float64) hardware.Rate { return hardware.Rate{Value: v} }
-	hw := hardware.Profile{F32: rate(1e9), MemoryBandwidth: rate(4000), IntraNode: rate(2000), InterNode: rate(4000), HostBandwidth: rate(8000)}
+	hw := hardware.Profile{F32: rate(1e9), MemoryBandwidth: rate(4e12), IntraNode: rate(2e12), InterNode: rate(4e12), HostBandwidth: rate(8e12)}
 	kernel := func(waits ...int) fsdp.Step { return fsdp.Step{Op: &device.Fill{Dst: data}, Waits: waits} }
 	gather := func(stream fsdp.Stream, axis fsdp.Axis, waits ...int) fsdp.Step {
 		return fsdp.Step{Op: &collective.AllGather{Data: data}, Stream: stream, Axis: axis, Waits: waits}
@@ -47,7 +47,6 @@ func TestTimeline(t *testing.T) {
 	}
 }
 
-// The expected times come from a separate replay of the basic schedule on separate links, to one decimal.
 func TestAttentionBackwardCostsTheKernelsProducts(t *testing.T) {
 	for _, c := range []struct {
 		device   string
@@ -63,12 +62,14 @@ func TestAttentionBackwardCostsTheKernelsProducts(t *testing.T) {
 	}
 }
 
+// The expected times come from a separate replay of the basic schedule on separate links, to one decimal.
+// The longest also has 0.1 s for the latency of its rings.
 func TestReplayOfBasicSchedule(t *testing.T) {
 	s := newSearch(t, "qwen2.5-1.5b", "g6.12xlarge", 128, 1)
 	o := s.Base
 	o.Overlap, o.ReduceType = false, device.F32
 	for strategy, want := range map[fsdp.Strategy][3]float64{
-		fsdp.FullShard:       {2.7, 2.9, 22.9},
+		fsdp.FullShard:       {2.7, 2.9, 23.0},
 		fsdp.HybridShard:     {3.1, 3.2, 15.5},
 		fsdp.HybridFullShard: {2.7, 2.8, 15.0},
 		fsdp.ShardOptimizer:  {2.4, 3.1, 9.1},

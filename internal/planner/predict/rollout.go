@@ -55,16 +55,7 @@ func (r Rollout) MicroBatches(o *fsdp.Options) float64 {
 
 // Seconds predicts the generation alone, divided among the steps that share it.
 func (r Rollout) Seconds(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) float64 {
-	return r.model(plan, hw, ranksPerNode).replayRollout(plan.Stages()).Step
-}
-
-// Replay is the function of that name for a step that begins with the rollout.
-func (r Rollout) Replay(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) Prediction {
-	return r.model(plan, hw, ranksPerNode).wholeStep(plan.Stages())
-}
-
-func (r Rollout) model(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) *costModel {
-	return &costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode, rollout: r}
+	return Workload{Rollout: r}.model(plan, hw, ranksPerNode).replayRollout(plan.Stages()).Step
 }
 
 func (m *costModel) wholeStep(stages []*fsdp.Plan) Prediction {
@@ -80,7 +71,7 @@ const drainSamples = 4
 // replayRollout prices a step's share of continuous batching. All slots are busy until the last completion has started.
 // They then empty at an even rate, and the ranks wait for the longest one. A group's prompt is computed once.
 func (m *costModel) replayRollout(stages []*fsdp.Plan) (total Prediction) {
-	r, slots := m.rollout, m.plan.Decoding.Seqs
+	r, slots := m.workload.Rollout, m.plan.Decoding.Seqs
 	if r.Prompts == 0 {
 		return total
 	}
@@ -134,7 +125,7 @@ func (o occupancy) withoutEnded(op device.Op, work device.Cost) device.Cost {
 
 // cacheShare is the part of the KV caches that a generation pass reads.
 func (m *costModel) cacheShare() float64 {
-	if r := m.rollout; r.Prompts > 0 {
+	if r := m.workload.Rollout; r.Prompts > 0 {
 		return min(float64(r.PromptTokens+r.MeanReply)/float64(m.plan.Decoding.CacheLen), 1)
 	}
 	return 1

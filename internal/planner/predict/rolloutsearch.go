@@ -10,72 +10,123 @@ import (
 // slotCounts are the values of Decoding.Seqs that a search tries below Base's.
 var slotCounts = []int{96, 64, 48, 32, 24, 16, 12, 8, 6, 4, 3, 2, 1}
 
-// byRolloutTime is PerStrategy for steps that begin with a rollout. KV caches share the memory of
-// the activations, so each strategy first takes its fastest generation, and then tunes training.
-func (s Search) byRolloutTime() ([]Candidate, error) {
-	var searches []Search
-	one := s
-	for _, one.Base.Strategy = range s.strategies() {
-		searches = append(searches, one.forPipeline())
-	}
-	n := len(searches)
-	for _, one.Base.Mesh = range s.PipelineMeshes {
-		if one.Base.Strategy = fsdp.Pipeline; s.Free.Has(Strategy) && one.Base.CheckPipeline() == nil {
-			searches = append(searches, one.forPipeline())
-		}
-	}
-	all, rival := make([]Candidate, len(searches)), Candidate{}
-	for _, offload := range s.Free.offloads(s.Base) {
-		for i, one := range searches {
-			c, err := one.tuneRollout(offload, rival)
-			if err != nil {
-				return nil, err
-			}
-			if c.Plan != nil && (all[i].Plan == nil || Choose([]Candidate{all[i], c}).Plan == c.Plan) {
-				all[i] = c
-			}
-		}
-		rival = Choose(all)
-		if p := rival.Plan; rival.headroom && p.Decoding.Seqs == s.Base.Decoding.Seqs && !GathersPerToken(p) {
-			break // memory does not limit generation
-		}
-	}
-	if len(all) == n {
-		return all, nil
-	}
-	other, pipeline := Choose(all[:n]), Choose(all[n:])
-	pipeline.passedOver = other.headroom && !GathersPerToken(other.Plan) && pipeline.rank()*MinPipelineGain > other.rank()
-	return append(all[:n], pipeline), nil
+// minTrainingShare bounds the training time of any plan from below, as a share of another plan's
+// compute, which may include recomputation.
+const minTrainingShare = 0.7
+
+// rolloutCandidate is the state of the search for one strategy and mesh.
+type rolloutCandidate struct {
+	Search
+	best   Candidate // its rank includes the rollout
+	widest bool      // it has been tuned with all slots, and without gathering for every token
 }
 
-// tuneRollout returns the best plan of Base's strategy, with the generation for which offload makes
-// room. It returns the zero value if that is no faster than the generation of rival, which may be zero.
-func (s Search) tuneRollout(offload fsdp.Offload, rival Candidate) (c Candidate, _ error) {
-	if !slices.Contains(s.Free.offloads(s.Base), offload) {
-		return c, nil
+// byRolloutTime is PerStrategy for steps that begin with a rollout. KV caches share the memory of
+// the activations, so each strategy first takes its fastest generation, and then tunes training. That
+// is repeated for each kind of offloading that makes room for faster generation.
+func (s Search) byRolloutTime() ([]Candidate, error) {
+	var dataParallel, pipelines []*rolloutCandidate
+	one := s
+	for _, one.Base.Strategy = range s.strategies() {
+		dataParallel = append(dataParallel, &rolloutCandidate{Search: one.forPipeline()})
 	}
-	p := s.widestGeneration(offload)
-	switch {
+	for _, one.Base.Mesh = range s.PipelineMeshes {
+		if one.Base.Strategy = fsdp.Pipeline; s.Free.Has(Strategy) && one.Base.CheckPipeline() == nil {
+			pipelines = append(pipelines, &rolloutCandidate{Search: one.forPipeline()})
+		}
+	}
+	var all []Candidate
+	var rival Candidate
+	for _, offload := range s.Free.offloads(s.Base) {
+		if s.addsWeightOffload(offload) && rival.headroom && s.hasWidestGeneration(rival.Plan) {
+			break // offloaded weights must return for generation, so they free little memory for training
+		}
+		// A pipeline must win by a margin, so it does not prune the other strategies.
+		for _, group := range [][]*rolloutCandidate{dataParallel, pipelines} {
+			if err := s.tuneRollouts(group, offload, rival); err != nil {
+				return nil, err
+			}
+		}
+		if all = bestOf(dataParallel); len(pipelines) > 0 {
+			other, pipeline := Choose(all), Choose(bestOf(pipelines))
+			pipeline.passedOver = other.headroom && !GathersPerToken(other.Plan) && !s.pipelineWins(pipeline, other)
+			all = append(all, pipeline)
+		}
+		rival = Choose(all)
+	}
+	return all, nil
+}
+
+func bestOf(group []*rolloutCandidate) (list []Candidate) {
+	for _, r := range group {
+		list = append(list, r.best)
+	}
+	return list
+}
+
+// hasWidestGeneration reports whether memory does not limit p's generation.
+func (s Search) hasWidestGeneration(p *fsdp.Plan) bool {
+	return p.Decoding.Seqs == s.Base.Decoding.Seqs && !GathersPerToken(p)
+}
+
+// tuneRollouts improves the group's plans with the generation for which offload makes room. rival
+// is the choice so far, or zero.
+func (s Search) tuneRollouts(group []*rolloutCandidate, offload fsdp.Offload, rival Candidate) error {
+	var tuned []*rolloutCandidate
+	var tuners []*tuner
+	for _, r := range group {
+		if t := r.newTuner(offload, rival); t != nil {
+			tuned, tuners = append(tuned, r), append(tuners, t)
+		}
+	}
+	if len(tuners) == 0 {
+		return nil
+	}
+	if !rival.headroom {
+		rival = Candidate{}
+	}
+	list, err := s.runTuners(tuners, rival)
+	for i, c := range list {
+		c.Prediction = s.Workload().Replay(c.Plan, s.Hardware, s.RanksPerNode)
+		c = c.slowerBy(c.Prediction.Rollout)
+		if r := tuned[i]; r.best.Plan == nil || Choose([]Candidate{r.best, c}).Plan == c.Plan {
+			r.best = c
+		}
+	}
+	return err
+}
+
+// newTuner returns a tuner of training beside the generation for which offload makes room. It
+// returns nil if that generation is no faster than before, or too slow to beat rival.
+func (r *rolloutCandidate) newTuner(offload fsdp.Offload, rival Candidate) *tuner {
+	s := r.Search
+	if r.widest || !slices.Contains(s.offloads(), offload) {
+		return nil
+	}
+	var seconds float64
+	switch p := s.widestGeneration(offload); {
 	case p == nil && rival.Fits:
-		return c, nil
+		return nil
 	case p == nil:
-		s.Base.Decoding = s.Free.Smallest(s.Base)[0].Decoding
-	case rival.headroom && s.Rollout.Seconds(p, s.Hardware, s.RanksPerNode)*worthwhile > rival.Prediction.Rollout:
-		return c, nil
+		if s.Base.Decoding = s.Free.Smallest(s.Base)[0].Decoding; offload == s.Base.Offload {
+			s.Free &^= Offload
+		}
 	default:
+		seconds, r.widest = s.Rollout.Seconds(p, s.Hardware, s.RanksPerNode), s.hasWidestGeneration(p)
+		if r.best.headroom && seconds*worthwhile > r.best.Prediction.Rollout {
+			return nil
+		}
+		was := rival.Prediction
+		if rival.headroom && seconds+minTrainingShare*(was.Step-was.Rollout)*was.Compute/was.Step > was.Step {
+			return nil
+		}
 		s.Base.Decoding.Seqs, s.Base.Decoding.GatherOnce = p.Decoding.Seqs, p.Decoding.GatherOnce
 	}
-	if s.Free &^= Slots; offload == s.Base.Offload {
-		s.Free &^= Offload
-	}
-	list, err := s.byStepTime([]fsdp.Strategy{s.Base.Strategy}, Candidate{})
-	if err != nil {
-		return c, err
-	}
-	c = list[0]
-	c.Prediction = s.Rollout.Replay(c.Plan, s.Hardware, s.RanksPerNode)
-	c.cautious.Step += c.Prediction.Rollout
-	return c, nil
+	s.Free &^= Slots
+	s.keepsWeights = !s.addsWeightOffload(offload) // the tuner does not see what that costs generation
+	t := newTuner(s)
+	t.rolloutSeconds = seconds
+	return t
 }
 
 // widestGeneration returns a plan with the most slots that leave headroom beside the smallest

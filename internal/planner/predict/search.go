@@ -56,9 +56,16 @@ type Search struct {
 	Rollout Rollout
 	// PipelineMeshes are those on which a free Strategy may become fsdp.Pipeline, longest ring first.
 	PipelineMeshes []fsdp.Mesh
+	// MeanContext is that of Workload. It enters the candidates' predictions but not their ranking,
+	// so that the choice does not depend on whether the data was read.
+	MeanContext float64
 
-	rough bool // see Rough
+	rough        bool // see Rough
+	keepsWeights bool // the search may offload only the optimizer
 }
+
+// Workload returns the workload for which the candidates are predicted.
+func (s Search) Workload() Workload { return Workload{s.Rollout, s.MeanContext} }
 
 // Candidate is a plan with its predicted step. A pipeline's plan is that of its fullest rank.
 type Candidate struct {
@@ -85,6 +92,14 @@ type Candidate struct {
 // rank is the time per step by which candidates are compared.
 func (c Candidate) rank() float64 { return c.cautious.Step*c.penalty + c.generation }
 
+// slowerBy returns c with that many seconds added to its rank.
+func (c Candidate) slowerBy(seconds float64) Candidate {
+	if c.Plan != nil {
+		c.cautious.Step += seconds / c.penalty
+	}
+	return c
+}
+
 // AddsOffloading reports whether o offloads anything that base does not.
 func AddsOffloading(base, o *fsdp.Options) bool {
 	return o.Offload != base.Offload || o.OffloadActivations != base.OffloadActivations
@@ -104,7 +119,7 @@ func (s Search) penalty(o *fsdp.Options) float64 {
 // distrustsHostLink reports whether o is ranked with a slow host link: the search has offloaded its
 // compute weights, and could recompute instead. A configuration that sets recompute keeps its plan.
 func (s Search) distrustsHostLink(o *fsdp.Options) bool {
-	return s.Free.Has(Recompute) && o.Offload != s.Base.Offload && o.Offload != fsdp.OffloadOptimizer
+	return s.Free.Has(Recompute) && s.addsWeightOffload(o.Offload)
 }
 
 func (c Candidate) beats(other Candidate) bool {
@@ -133,7 +148,7 @@ func (s Search) Rough() (Candidate, error) {
 		return c, err
 	}
 	if c.Plan, err = fsdp.FullestPlan(c.Plan.Options); err == nil {
-		c.Prediction = s.Rollout.Replay(c.Plan, s.Hardware, s.RanksPerNode)
+		c.Prediction = s.Workload().Replay(c.Plan, s.Hardware, s.RanksPerNode)
 	}
 	return c, err
 }
@@ -174,7 +189,13 @@ func (s Search) PerStrategy() ([]Candidate, error) {
 	if all, err = s.withGeneration(all); err != nil {
 		return nil, err
 	}
-	return s.withPipeline(all)
+	if all, err = s.withPipeline(all); err != nil || s.MeanContext == 0 {
+		return all, err
+	}
+	for i, c := range all {
+		all[i].Prediction = s.Workload().Replay(c.Plan, s.Hardware, s.RanksPerNode)
+	}
+	return all, nil
 }
 
 // byStepTime is PerStrategy without the cost of generation. It skips plans that cannot beat
@@ -184,22 +205,31 @@ func (s Search) byStepTime(strategies []fsdp.Strategy, rival Candidate) ([]Candi
 	for _, s.Base.Strategy = range strategies {
 		tuners = append(tuners, newTuner(s))
 	}
+	return s.runTuners(tuners, rival)
+}
+
+// runTuners returns each tuner's best plan, ranked by training alone. The rank of rival includes its rollout.
+func (s Search) runTuners(tuners []*tuner, rival Candidate) ([]Candidate, error) {
 	// A stage runs for all strategies at once, against the best of the earlier stages.
 	stage := func(run func(*tuner)) {
 		var wg sync.WaitGroup
 		for _, t := range tuners {
-			t.rival = rival
+			t.rival = rival.slowerBy(-t.rolloutSeconds)
 			wg.Go(func() { run(t) })
 		}
 		wg.Wait()
 		for _, t := range tuners {
-			if t.best.headroom && (rival.Plan == nil || t.best.rank() < rival.rank()) {
-				rival = t.best
+			if c := t.best.slowerBy(t.rolloutSeconds); c.headroom && (rival.Plan == nil || c.rank() < rival.rank()) {
+				rival = c
 			}
 		}
 	}
 	for _, offload := range s.Free.offloads(s.Base) {
-		stage(func(t *tuner) { t.tune(offload) })
+		stage(func(t *tuner) {
+			if slices.Contains(t.offloads(), offload) {
+				t.tune(offload)
+			}
+		})
 	}
 	stage((*tuner).tuneFlatMesh)
 	stage((*tuner).refine)
@@ -258,7 +288,7 @@ func (t *tuner) tuneFlatMesh() {
 	slices.SortStableFunc(misses, byRank)
 	lastResort := t.rival.Plan == nil && s.Base.Strategy == fsdp.FullShard
 	if lastResort || promising(t.best) || slices.ContainsFunc(misses[:min(len(misses), maxRescues)], promising) {
-		for _, offload := range s.Free.offloads(s.Base) {
+		for _, offload := range s.offloads() {
 			flat.tune(offload)
 		}
 	}

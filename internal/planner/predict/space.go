@@ -20,7 +20,7 @@ const (
 	KeepStepWeights
 	LateReduce
 	Prefetch
-	Overlap    // turned off only if memory is short
+	Overlap    // turned off only if memory is short, or if a pipeline is faster without
 	Offload    // on GPUs only, and only to save memory
 	Mesh       // on GPUs only: the flat mesh instead of Base's
 	GatherOnce // of fsdp.Decoding: set where memory allows
@@ -60,8 +60,7 @@ func (s Setting) Smallest(o fsdp.Options) []fsdp.Options {
 	if s.Has(Prefetch) {
 		o.Prefetch = 0
 	}
-	// A pipeline's basic schedule needs more memory, because it exchanges whole tables instead of chunks.
-	o.Overlap = o.Overlap && (!s.Has(Overlap) || o.Strategy == fsdp.Pipeline)
+	o.Overlap = o.Overlap && !s.Has(Overlap)
 	if single, ok := s.singleMicroBatch(o); ok {
 		return []fsdp.Options{o, single}
 	}
@@ -105,6 +104,16 @@ func (s Setting) offloads(o fsdp.Options) []fsdp.Offload {
 		o.Offload = x
 		return o.CheckCompression() != nil || o.CheckPipeline() != nil
 	})
+}
+
+// offloads is Setting.offloads for Base, within keepsWeights.
+func (s Search) offloads() []fsdp.Offload {
+	return slices.DeleteFunc(s.Free.offloads(s.Base), func(x fsdp.Offload) bool { return s.keepsWeights && s.addsWeightOffload(x) })
+}
+
+// addsWeightOffload reports whether the search's choice of x moves the compute weights to the host.
+func (s Search) addsWeightOffload(x fsdp.Offload) bool {
+	return x != s.Base.Offload && x != fsdp.OffloadOptimizer
 }
 
 // Usable returns the part of Free that has an effect on the hardware.
@@ -171,7 +180,12 @@ func (s Search) distinctStrategies() []fsdp.Strategy {
 func (s Search) schedules() []fsdp.Options {
 	base := s.Base
 	list := []fsdp.Options{base}
-	if !slices.Contains([]fsdp.Strategy{fsdp.FullShard, fsdp.HybridShard, fsdp.HybridFullShard, fsdp.Pipeline}, base.Strategy) {
+	// Halves hide a pipeline's shifts, but have smaller GEMMs and each dequantize an NF4 base.
+	if o := base; o.Strategy == fsdp.Pipeline && s.Free.Has(Overlap) && o.Overlap {
+		o.Overlap = false
+		return append(list, o)
+	}
+	if !slices.Contains([]fsdp.Strategy{fsdp.FullShard, fsdp.HybridShard, fsdp.HybridFullShard}, base.Strategy) {
 		return list
 	}
 	if o := base; s.Free.Has(KeepWeights) && !o.KeepStepWeights {

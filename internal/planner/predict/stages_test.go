@@ -12,7 +12,7 @@ import (
 
 func TestEachTickTakesItsSlowestStage(t *testing.T) {
 	hw := hardware.Profile{Device: hardware.CUDA}
-	hw.F32.Value, hw.MemoryBandwidth.Value, hw.IntraNode.Value = 1e9, 4, 8
+	hw.F32.Value, hw.MemoryBandwidth.Value, hw.IntraNodeShift = 1e9, 4, hardware.Rate{Value: 8, Measured: true}
 	m := &costModel{plan: &fsdp.Plan{Options: fsdp.Options{Mesh: fsdp.Mesh{Within: 2}}}, hw: hw, ranksPerNode: 2}
 	// stage runs a kernel of each duration, with a shift of 0.5 s between them.
 	stage := func(seconds ...int64) *timeline {
@@ -30,24 +30,6 @@ func TestEachTickTakesItsSlowestStage(t *testing.T) {
 	got := runStages([]*timeline{stage(3, 1, 1), stage(1, 4, 2)})
 	if math.Abs(got.Step-10)+math.Abs(got.Compute-6)+math.Abs(got.IntraNode-1)+math.Abs(got.Idle-3) > 1e-4 {
 		t.Errorf("got %+v, want 10 s: 6 of compute, 1 of shifts and 3 idle", got)
-	}
-}
-
-func TestShiftCost(t *testing.T) {
-	assumed := shallowSearch(t, 128, 1).Hardware
-	measured := assumed
-	measured.IntraNodeShift.Value, measured.IntraNodeShiftLatency.Value = 3e9, 2e-5
-	measured.InterNodeShift.Value, measured.InterNodeShiftLatency.Value = 1e9, 7e-5
-	steps := []fsdp.Step{{Op: &collective.Shift{Data: device.Tensor{Type: device.F32, Len: 1e6}}}}
-	for _, c := range []struct {
-		hw     hardware.Profile
-		stages int
-		want   float64
-	}{{assumed, 4, 1e-5 + 4e6/6e9}, {assumed, 8, 4e-5 + 4e6/4.2e9}, {measured, 4, 2e-5 + 4e6/3e9}, {measured, 8, 7e-5 + 4e6/1e9}} {
-		m := &costModel{plan: &fsdp.Plan{Options: fsdp.Options{Mesh: fsdp.Mesh{Across: 8 / c.stages, Within: c.stages}}}, hw: c.hw, ranksPerNode: 4}
-		if got := newTimeline(m, steps).run().Step; math.Abs(got/c.want-1) > 1e-9 {
-			t.Errorf("%d stages: %g s, want %g", c.stages, got, c.want)
-		}
 	}
 }
 

@@ -25,7 +25,8 @@ type tuner struct {
 	activations *activationModel
 	tooLarge    []variant // the results of spendMemory whose full plans left no headroom
 
-	fellBack bool // no plan leaves headroom
+	fellBack       bool    // no plan leaves headroom
+	rolloutSeconds float64 // of each step, which its candidates' ranks leave out
 }
 
 func newTuner(s Search) *tuner {
@@ -131,6 +132,9 @@ func (t *tuner) fallBack() {
 		if level > 0 && (t.best.Fits || t.rival.Plan != nil) {
 			return
 		}
+		if !slices.Contains(t.offloads(), base.Offload) {
+			continue
+		}
 		for _, free := range slices.Compact([]Setting{t.Free &^ Overlap, t.Free}) {
 			var sketches []Candidate
 			for _, o := range free.Smallest(base) {
@@ -167,6 +171,9 @@ func (t *tuner) shortlist(offload fsdp.Offload) {
 		t.addLeaner(c)
 	}
 	t.spendMemory(offload)
+	if t.Base.Strategy == fsdp.Pipeline { // its schedules include the basic one
+		return
+	}
 	// The basic schedule all-gathers during the update, which offloading makes long enough to hide that.
 	slices.SortStableFunc(t.list, byRank)
 	for _, c := range t.list[:min(len(t.list), finalists)] {
@@ -383,6 +390,9 @@ func (t *tuner) plan(o fsdp.Options) Candidate {
 
 // sketch evaluates each variant once, and notes those that need more memory.
 func (t *tuner) sketch(o fsdp.Options) Candidate {
+	if o.Strategy == fsdp.Pipeline && o.Seqs == 1 { // it has no halves
+		o.Overlap = t.Base.Overlap
+	}
 	c, ok := t.sketches[variantOf(o)]
 	if ok {
 		return c
@@ -421,7 +431,9 @@ func (t *tuner) evaluate(plan func(fsdp.Options) (*fsdp.Plan, error), o fsdp.Opt
 		t.err = cmp.Or(t.err, err)
 		return Candidate{}
 	}
-	training := func(hw hardware.Profile) Prediction { return t.Rollout.model(p, hw, t.RanksPerNode).step(p.Stages()) }
+	training := func(hw hardware.Profile) Prediction {
+		return Workload{Rollout: t.Rollout}.model(p, hw, t.RanksPerNode).step(p.Stages())
+	}
 	c := Candidate{Plan: p, Prediction: training(t.Hardware), fill: t.fill(p), offloads: o.Offload != t.Base.Offload}
 	if c.cautious, c.penalty = c.Prediction, t.penalty(&o); t.distrustsHostLink(&o) {
 		c.cautious = training(withSlowHostLink(t.Hardware))

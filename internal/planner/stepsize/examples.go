@@ -6,6 +6,7 @@ import (
 	"math"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 )
 
 // LengthUnit is the resolution of a chosen sequence length, in tokens.
@@ -30,6 +31,7 @@ type packing struct {
 	examples, targets           float64 // per sequence
 	savedPerExample             float64 // tokens, by shared prefixes
 	fill                        float64 // the share of positions that are not padding
+	meanContext                 float64 // see autoplan.MeanContext
 	padsLastStep                bool    // see train.Settings.StepsOver
 }
 
@@ -56,7 +58,7 @@ func (e *Examples) measure(d *data.Data) packing {
 	return packing{
 		length: set.Length(), packs: set.Packs(), heldOutPacks: d.HeldOut.Packs(), padsLastStep: set.SharesPrefixes(),
 		examples: examples / float64(set.Packs()), targets: float64(targets) / float64(sampled), savedPerExample: float64(set.SavedTokens()) / examples,
-		fill: float64(set.Tokens()-set.SavedTokens()) / float64(set.Packs()*set.Length()),
+		fill: float64(set.Tokens()-set.SavedTokens()) / float64(set.Packs()*set.Length()), meanContext: autoplan.MeanContext(set),
 	}
 }
 

@@ -22,16 +22,18 @@ func (r Run) perSequence(wanted float64, batch int) float64 {
 	return min(wanted/float64(sequences), float64(limit))
 }
 
+// enoughExamples is the share of the wanted examples that a step should keep.
+const enoughExamples = 0.85
+
 // batchWithinLimit returns batch, unless MaxKey divides so unevenly among its sequences that a step
 // would be much too small, as 9 examples do among 5. It then returns the first multiple of unit, up to
 // maxBatch, that holds enough or else the most.
 func (r Run) batchWithinLimit(batch, unit, maxBatch int, wanted float64, longest packing) int {
-	const enough = 0.85
 	held := func(batch int) float64 {
 		sequences, _ := r.limits(batch)
 		return float64(sequences) * min(r.perSequence(wanted, batch), longest.examples)
 	}
-	for other := unit; other <= maxBatch && held(batch) < enough*wanted; other += unit {
+	for other := unit; other <= maxBatch && held(batch) < enoughExamples*wanted; other += unit {
 		if held(other) > held(batch) {
 			batch = other
 		}

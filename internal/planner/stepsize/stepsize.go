@@ -38,7 +38,8 @@ type Choice struct {
 	Steps                    int
 	Examples                 float64 // in the mean step
 	TrainPacks, HeldOutPacks int
-	Note                     string // why the steps are far from the requested size, or ""
+	MeanContext              float64 // see autoplan.MeanContext
+	Note                     string  // why the steps are far from the requested size, or ""
 }
 
 // String states the choice in a line.
@@ -120,7 +121,7 @@ func (e *Examples) Choose(ctx context.Context, r Run) (Choice, error) {
 		t.Patience = Patience(steps, s.packs/sequences, t.EvalEvery)
 	}
 	examples := float64(sequences) * s.examples
-	return Choice{r.Omitted.Select(ValuesOf(cfg)), steps, examples, s.packs, s.heldOutPacks, r.explain(s, examples)}, Check(cfg)
+	return Choice{r.Omitted.Select(ValuesOf(cfg)), steps, examples, s.packs, s.heldOutPacks, s.meanContext, r.explain(s, examples)}, Check(cfg)
 }
 
 // Check makes the checks that train.Settings.Check defers until all keys have their values.
@@ -170,6 +171,7 @@ func (s shape) steps(cfg config.Config) int {
 
 // chooseShape returns the fewest sequences that hold a step's examples. If those do not fit in
 // memory, or only with recomputation or offloading, it doubles their number while that is faster.
+// With MaxKey, fastestShape searches further.
 // The packing of the result is the one without MaxKey.
 func (e *Examples) chooseShape(ctx context.Context, r Run) (shape, error) {
 	t := r.Config.Train
@@ -201,16 +203,51 @@ func (e *Examples) chooseShape(ctx context.Context, r Run) (shape, error) {
 		if r.Memory.GPU == 0 && r.Memory.Host == 0 || math.IsInf(bestSeconds, 1) && (s == best || r.fitsEasily(s)) {
 			return s, nil
 		}
-		seconds, tight, err := r.stepSeconds(s)
-		if err != nil || seconds > (1-tolerance)*bestSeconds {
+		if t.MaxExamplesPerStep > 0 {
+			return e.fastestShape(ctx, r, s, maxBatch, wanted, longest)
+		}
+		step, err := r.predictStep(s)
+		if err != nil || step.seconds > (1-tolerance)*bestSeconds {
 			return best, err
 		}
-		if seconds < bestSeconds {
-			best, bestSeconds = s, seconds
+		if step.seconds < bestSeconds {
+			best, bestSeconds = s, step.seconds
 		}
-		last = !tight || s.batch == maxBatch
+		last = !step.tight || s.batch == maxBatch
 	}
 	return best, nil
+}
+
+// fastestShape doubles the sequences of s, up to maxBatch, while memory limits the speed or a pipeline
+// lacks a second sequence to overlap its shifts with. It continues after a doubling without gain.
+// Configurations without MaxKey do not use it, because they must keep their batches.
+func (e *Examples) fastestShape(ctx context.Context, r Run, s shape, maxBatch int, wanted float64, longest packing) (shape, error) {
+	best, bestSeconds, bestExamples := shape{e.shortest, maxBatch}, math.Inf(1), 0.0
+	for {
+		sequences, limit := r.limits(s.batch)
+		limited, err := e.packLimited(ctx, s.length, limit)
+		if err != nil {
+			return best, err
+		}
+		step := predictedStep{tight: true}
+		// The limit may divide unevenly among more sequences, and a smaller step is no gain.
+		if examples := float64(sequences) * limited.examples; examples >= enoughExamples*bestExamples {
+			r.MeanContext = limited.meanContext
+			if step, err = r.predictStep(s); err != nil {
+				return best, err
+			}
+			if perExample := step.seconds / examples; perExample < (1-tolerance)*bestSeconds {
+				best, bestSeconds, bestExamples = s, perExample, max(examples, bestExamples)
+			}
+		}
+		if s.batch == maxBatch || !step.tight && !step.lacksHalves {
+			return best, nil
+		}
+		s.batch = min(2*s.batch, maxBatch)
+		if s.packing, err = e.nearest(ctx, r.perSequence(wanted, s.batch), longest); err != nil {
+			return best, err
+		}
+	}
 }
 
 // fitsEasily reports whether a shape fits on GPUs, and is too short for them to gain from dividing
@@ -225,19 +262,28 @@ func (r Run) fitsEasily(s shape) bool {
 	})
 }
 
-// stepSeconds predicts the step time of a shape; the result is +Inf if it does not fit.
-// tight reports whether memory limits its speed.
-func (r Run) stepSeconds(s shape) (seconds float64, tight bool, _ error) {
+// predictedStep describes the best plan for a shape.
+type predictedStep struct {
+	seconds     float64 // +Inf if it does not fit
+	tight       bool    // memory limits its speed
+	lacksHalves bool    // it waits for transfers, and a pipeline would have only one sequence in flight
+}
+
+func (r Run) predictStep(s shape) (predictedStep, error) {
 	r.Config, r.Volume = s.apply(r.Config), nil
 	search, err := r.Search()
 	if err != nil {
-		return 0, false, err
+		return predictedStep{}, err
 	}
 	c, err := search.Rough()
 	if err != nil || !c.Fits {
-		return math.Inf(1), true, err
+		return predictedStep{seconds: math.Inf(1), tight: true}, err
 	}
 	base, chosen := &search.Base, &c.Plan.Options
-	tight = chosen.Recompute != base.Recompute || chosen.RecomputeBlocks != base.RecomputeBlocks || predict.AddsOffloading(base, chosen)
-	return c.Prediction.Step, tight, nil
+	mayPipeline := chosen.Strategy == fsdp.Pipeline || search.Free.Has(predict.Strategy) && len(search.PipelineMeshes) > 0
+	return predictedStep{
+		seconds:     c.Prediction.Step,
+		tight:       chosen.Recompute != base.Recompute || chosen.RecomputeBlocks != base.RecomputeBlocks || predict.AddsOffloading(base, chosen),
+		lacksHalves: mayPipeline && s.batch <= r.Config.Scaling.Workers && c.Prediction.Compute < (1-tolerance)*c.Prediction.Step,
+	}, nil
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"runtime"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/cpu"
@@ -38,7 +39,9 @@ const (
 	// direction (sharedNetBuffersInit in src/transport/net.cc).
 	ncclNetworkBytes = 4 << 20
 	// A peer gets 2 channels over PCIe, and 2 per link over NVLink, up to the communicator's
-	// total (src/graph/paths.cc). Compute capabilities 9 and 10 usually have NVLink.
+	// total (src/graph/paths.cc). Those are upper bounds: in a communicator that spans nodes, all peers
+	// get one per network adapter of a GPU, unless NCCL_NCHANNELS_PER_NET_PEER asks for more.
+	ncclPCIeChannels   = 2
 	ncclNVLinkChannels = 32
 )
 
@@ -99,32 +102,45 @@ func (c Choice) GPUOverhead(s config.Scaling, mesh fsdp.Mesh) []Overhead {
 }
 
 // pointToPointBytes estimates NCCL's point-to-point buffers on the rank that needs the most.
-// Compressed gradients use them on each mesh axis's reduce communicator, and a pipeline between the
-// neighbors of its ring. The simulator allocates none.
+// Compressed gradients use them on each mesh axis's reduce communicator. A pipeline connects all
+// ranks of its ring, because logits and expert loads return by all-to-all. The simulator allocates none.
 func (c Choice) pointToPointBytes(s config.Scaling, mesh fsdp.Mesh) (bytes int64, use string) {
 	pipeline := s.Sharding.Strategy == string(fsdp.Pipeline)
 	if c.Kind != CUDA || !pipeline && cmp.Or(s.Sharding.Compress.Gradients, "none") == "none" {
 		return 0, ""
 	}
-	channels := int64(ncclChannels)
-	// A pipeline is for slow links, so an unknown GPU is not assumed to have NVLink.
-	assumePCIe := pipeline && len(c.GPUs.Report.Devices) == 0
-	if major := c.major(); (major == 9 || major == 10) && !assumePCIe {
-		channels = ncclNVLinkChannels
+	// An L4 has neither peer access nor GPUDirect RDMA, so NCCL keeps these buffers in host memory
+	// (src/transport/shm.cc).
+	if c.gpuName() == "NVIDIA L4" {
+		return 0, ""
 	}
-	perNode := max(s.Workers/max(s.Nodes, 1), 1)
-	within := mesh.Along(fsdp.Within)
-	perChannel := int64(min(within, perNode)-1) * ncclPeerBytes
-	if within > perNode { // a flat mesh
-		perChannel += ncclNetworkBytes
+	perNode, within := max(s.Workers/max(s.Nodes, 1), 1), mesh.Along(fsdp.Within)
+	channels, total := int64(ncclPCIeChannels), int64(ncclChannels)
+	// A pipeline is for slow links, so an unknown GPU is not assumed to have NVLink.
+	if c.hasNVLink() && (!pipeline || len(c.GPUs.Report.Devices) > 0) {
+		channels, total = ncclNVLinkChannels, ncclNVLinkChannels
+	}
+	bytes = channels * int64(min(within, perNode)-1) * ncclPeerBytes
+	if within > perNode || !pipeline && mesh.Along(fsdp.Across) > 1 {
+		bytes += total * ncclNetworkBytes
 	}
 	if pipeline {
-		return channels * min(perChannel, ncclNeighbours*ncclPeerBytes), "shifts"
+		return bytes, "shifts and all-to-all"
 	}
-	if mesh.Along(fsdp.Across) > 1 {
-		perChannel += ncclNetworkBytes
+	return bytes, "all-to-all"
+}
+
+// hasNVLink guesses from the model. Compute capabilities 9 and 10 usually have it.
+func (c Choice) hasNVLink() bool {
+	return c.major() == 9 || c.major() == 10 || strings.Contains(c.gpuName(), "A100")
+}
+
+// gpuName returns the driver's name for the GPUs, or "" if it is unknown.
+func (c Choice) gpuName() string {
+	if devices := c.GPUs.Report.Devices; len(devices) > 0 {
+		return devices[0].Name
 	}
-	return channels * perChannel, "all-to-all"
+	return ""
 }
 
 // PipelineOverhead returns what changing the strategy to pipeline adds to GPUOverhead.
@@ -157,11 +173,11 @@ func (c Choice) HostOverhead(s config.Scaling) int64 {
 }
 
 // ForProfile returns a device that need not be present, for estimates of memory. major is
-// the first number of a GPU's compute capability, or 0 if unknown.
-func ForProfile(kind string, major int) Choice {
+// the first number of the named GPU's compute capability, or 0 if unknown.
+func ForProfile(kind, gpu string, major int) Choice {
 	gpus := &GPUs{}
 	if major > 0 {
-		gpus.Report.Devices = []cuda.Properties{{Major: major}}
+		gpus.Report.Devices = []cuda.Properties{{Name: gpu, Major: major}}
 	}
 	return gpus.For(kind)
 }

@@ -138,7 +138,7 @@ func (e *estimator) load() {
 // forward predicts the forward passes over that many sequences.
 func (e *estimator) forward(sequences int) float64 {
 	passes := math.Ceil(float64(sequences) / float64(e.Config.Scaling.Workers*e.Chosen.Plan.Seqs))
-	return passes * predict.Evaluation(e.Chosen.Plan, e.Hardware, e.ranksPerNode()).Step
+	return passes * e.Workload().Evaluation(e.Chosen.Plan, e.Hardware, e.ranksPerNode()).Step
 }
 
 func (e *estimator) training() {

@@ -33,7 +33,7 @@ func predictCompression(plan *fsdp.Plan, search predict.Search) (gains []compres
 		if err != nil || search.Fill(sketch) > 1 {
 			return 0, false
 		}
-		return search.Rollout.Replay(sketch, search.Hardware, search.RanksPerNode).Step, true
+		return search.Workload().Replay(sketch, search.Hardware, search.RanksPerNode).Step, true
 	}
 	now, fits := step(plan.Compress)
 	try := func(c fsdp.Compression) bool {

@@ -44,7 +44,7 @@ func (r *Report) writePipeline(w io.Writer) {
 func (r *Report) writePassedOver(w io.Writer) {
 	for _, p := range r.predictions {
 		if p.Strategy == fsdp.Pipeline && p.Step < r.chosen.Prediction.Step && (p.Fits == nil || *p.Fits) {
-			fmt.Fprintf(w, "It chooses pipeline only if that leaves memory headroom, and training plus generation is at least %v times as fast\n", predict.MinPipelineGain)
+			fmt.Fprintf(w, "It chooses pipeline only if that leaves memory headroom, and training plus generation is at least %v times as fast, as predicted or at the midpoints of the ranges\n", predict.MinPipelineGain)
 		}
 	}
 }

@@ -21,7 +21,7 @@ type prediction struct {
 	Settings map[string]string `json:"settings"` // chosen, by configuration key
 	Selected bool              `json:"selected"` // the run would use it
 	predict.Prediction
-	// StepRange varies the link rates that are assumed; see predict.Range.
+	// StepRange varies the link rates and latencies that are assumed; see predict.Workload.Range.
 	StepRange [2]float64 `json:"step_seconds_range"`
 	// IdleShare is the part of the step for which a pipeline's mean rank waits for other stages.
 	IdleShare float64 `json:"idle_share,omitempty"`
@@ -59,7 +59,7 @@ func (r *Report) choosePlan() error {
 	switch {
 	case r.auto():
 	case r.cfg.Scaling.Hardware == "":
-		if changes := autoplan.Concessions(autoplan.Settings(r.plan.Options, r.problem.Free)); changes != "" {
+		if changes := autoplan.Concessions(autoplan.Settings(r.plan.Options, r.problem.Free), r.cfg.Scaling.Sharding.Strategy); changes != "" {
 			r.notes = append(r.notes, "Chosen for the available memory: "+changes)
 		}
 		return nil
@@ -97,10 +97,10 @@ func (r *Report) otherStrategies() ([]predict.Candidate, error) {
 
 // referenceNote states what the reference pass of DPO costs.
 func (r *Report) referenceNote() string {
-	hw, node := r.problem.Hardware, r.ranksPerNode()
-	batch := float64(r.microBatches()) * predict.Evaluation(r.plan, hw, node).Step
+	w, hw, node := r.problem.Workload(), r.problem.Hardware, r.ranksPerNode()
+	batch := float64(r.microBatches()) * w.Evaluation(r.plan, hw, node).Step
 	return fmt.Sprintf("DPO first runs its reference pass over all pairs: %.3g s per batch, or %.0f%% of the time of one epoch, predicted for the hardware profile %s.",
-		batch, 100*batch/predict.Replay(r.plan, hw, node).Step, hw.Name)
+		batch, 100*batch/w.Replay(r.plan, hw, node).Step, hw.Name)
 }
 
 // generationNote states what it costs to gather the weights for every token.
@@ -125,7 +125,7 @@ func (r *Report) newPrediction(c predict.Candidate) prediction {
 		TokensPerSecond: r.stepTokens() / c.Prediction.Step,
 		IdleShare:       c.Prediction.Idle / c.Prediction.Step,
 	}
-	p.StepRange[0], p.StepRange[1] = r.problem.Rollout().Range(c.Plan, r.problem.Hardware, r.ranksPerNode())
+	p.StepRange[0], p.StepRange[1] = r.problem.Workload().Range(c.Plan, r.problem.Hardware, r.ranksPerNode())
 	if c.Plan.Decoding.Seqs > 0 {
 		p.DecodeSeconds = predict.Decode(c.Plan, r.problem.Hardware, r.ranksPerNode()).Step
 	}
@@ -196,7 +196,7 @@ func (r *Report) writeRanking(w io.Writer) {
 // writeSelected adds the uncertainty of the run's step, and the cost of generation.
 func (r *Report) writeSelected(w io.Writer, p prediction) {
 	if low, high := predict.FormatSeconds(p.StepRange[0]), predict.FormatSeconds(p.StepRange[1]); low != high {
-		fmt.Fprintf(w, "Predicted range while link rates are assumed: %s to %s per step; gofsdp bench cluster measures them\n", strings.TrimSuffix(low, " s"), high)
+		fmt.Fprintf(w, "Predicted range while link rates and latencies are assumed: %s to %s per step; gofsdp bench cluster measures them\n", strings.TrimSuffix(low, " s"), high)
 	}
 	if p.DecodeSeconds == 0 || p.Rollout > 0 {
 		return

@@ -1,6 +1,7 @@
 package planreport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,6 +34,7 @@ func (r *Report) deriveSettings(ctx context.Context, choose Deriver) error {
 	}
 	*r.cfg, r.derived, r.kept = derived.Config, derived.Choice, derived.Kept
 	derived.Values.Set(&r.local)
+	r.problem.MeanContext = cmp.Or(r.derived.MeanContext, r.problem.Volume().MeanContext)
 	return nil
 }
 

@@ -51,7 +51,7 @@ func (r *Report) setTarget(profile *hardware.Profile, memory int64) (err error) 
 
 func (r *Report) targetProfile(p hardware.Profile) error {
 	r.problem.Hardware, r.budgets = p, []budget{{limit: p.Memory, source: p.Name}}
-	r.device = backend.ForProfile(p.Device, p.GPUMajor)
+	r.device = backend.ForProfile(p.Device, p.GPU, p.GPUMajor)
 	if device := r.cfg.Scaling.Device; device != backend.Auto && device != p.Device {
 		r.notes = append(r.notes, fmt.Sprintf("Planned for the profile's device, %s, although scaling.device is %s.", p.Device, device))
 	}

@@ -120,7 +120,7 @@ func solveForCluster(t *testing.T, yaml []byte, shape model.Config) config.Confi
 	profile, err := autoplan.Profile(cfg.Scaling)
 	failOn(t, err)
 	overhead := func(mesh fsdp.Mesh) int64 {
-		return backend.ForProfile(profile.Device, profile.GPUMajor).Limits(cfg.Scaling, mesh).Besides
+		return backend.ForProfile(profile.Device, profile.GPU, profile.GPUMajor).Limits(cfg.Scaling, mesh).Besides
 	}
 	var o fsdp.Options
 	failOn(t, cfg.Scaling.Layout().Over(simulatedRanks, &o))
@@ -128,7 +128,7 @@ func solveForCluster(t *testing.T, yaml []byte, shape model.Config) config.Confi
 		Config: autoplan.Resolve(cfg, true, nil), Free: autoplan.Free(cfg, b.Sources()), Model: shape, Hardware: *profile,
 		Memory: autoplan.Memory{GPU: profile.Memory, GPUOverhead: overhead(o.Mesh), FlatGPUOverhead: overhead(fsdp.Mesh{Within: simulatedRanks})},
 	}
-	problem.Memory.PipelineGPUOverhead = backend.ForProfile(profile.Device, profile.GPUMajor).PipelineOverhead(cfg.Scaling)
+	problem.Memory.PipelineGPUOverhead = backend.ForProfile(profile.Device, profile.GPU, profile.GPUMajor).PipelineOverhead(cfg.Scaling)
 	choice, err := stepsize.Read(t.Context(), problem, stepsize.Omitted(cfg, b.Sources()), cfg, nil)
 	failOn(t, err)
 	t.Log(choice)
@@ -161,7 +161,7 @@ func simulateJob(t *testing.T, cfg config.Config) {
 		dev, err := cuda.New(driver, cuda.Options{Ordinal: rank, Graphs: true})
 		failOn(t, err)
 		place := train.Place{Ranks: simulatedRanks, Rank: rank, Sharding: cfg.Scaling.Layout()}
-		place.Apart = backend.ForProfile(backend.CUDA, 8).Limits(cfg.Scaling, fsdp.Mesh{Within: simulatedRanks})
+		place.Apart = backend.ForProfile(backend.CUDA, "NVIDIA L4", 8).Limits(cfg.Scaling, fsdp.Mesh{Within: simulatedRanks})
 		place.Apart.Host = 192 << 30
 		runs[rank], err = train.Check(t.Context(), train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}, place, dev.Info(), nil)
 		failOn(t, err)

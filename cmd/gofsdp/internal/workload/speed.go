@@ -46,7 +46,7 @@ func SpeedWarning(cfg config.Config, sources map[string]config.Source, gpu bool)
 	}
 	p := autoplan.Problem{Config: derived.Config, Model: source.Config, Hardware: profile}
 	if gpu {
-		device := backend.ForProfile(profile.Device, profile.GPUMajor)
+		device := backend.ForProfile(profile.Device, profile.GPU, profile.GPUMajor)
 		p.Memory.GPU, p.Memory.PipelineGPUOverhead = profile.Memory, device.PipelineOverhead(s)
 		for _, overhead := range device.GPUOverhead(s, o.Mesh) {
 			p.Memory.GPUOverhead += overhead.Bytes

@@ -1,0 +1,51 @@
+package predict
+
+import (
+	"cmp"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+)
+
+// slowIntraNode scales an assumed rate within a node to the least that AWS's published
+// run implies: 4.2 GB/s where 6 are assumed.
+const slowIntraNode = 0.7
+
+// Range returns the step time of a GPU plan if its two links are independent, and if they never
+// overlap, latencies are twice as long, and shifts and the links within a node and to the host are
+// slow. It varies only what the profile has not measured, and no other rate.
+func (w Workload) Range(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) (low, high float64) {
+	fast, stages := w.model(plan, hw, ranksPerNode), plan.Stages()
+	if !fast.gpu() {
+		low = fast.wholeStep(stages).Step
+		return low, low
+	}
+	fast.separateLinks = !hw.Contention.Measured
+	return fast.wholeStep(stages).Step, w.model(plan, fast.slowLinks(), ranksPerNode).wholeStep(stages).Step
+}
+
+// slowLinks returns the GPU profile for the high end of Range.
+func (m *costModel) slowLinks() hardware.Profile {
+	hw := withSlowHostLink(m.hw)
+	assume := func(r *hardware.Rate, value float64) {
+		if !r.Measured {
+			r.Value = value
+		}
+	}
+	assume(&hw.IntraNodeShift, cmp.Or(hw.IntraNodeShift, hw.IntraNode).Value/2)
+	assume(&hw.InterNodeShift, min(cmp.Or(hw.InterNodeShift, hw.InterNode).Value/2, slowIntraNode*m.interNodeShiftRate()))
+	assume(&hw.IntraNode, slowIntraNode*hw.IntraNode.Value)
+	assume(&hw.Contention, 1)
+	for _, latency := range []*hardware.Rate{&hw.IntraNodeLatency, &hw.InterNodeLatency, &hw.IntraNodeShiftLatency, &hw.InterNodeShiftLatency} {
+		assume(latency, 2*latency.Value)
+	}
+	return hw
+}
+
+// withSlowHostLink halves an assumed rate between GPU and host, which all GPUs of a node use at once.
+func withSlowHostLink(hw hardware.Profile) hardware.Profile {
+	if hw.Device == hardware.CUDA && !hw.HostBandwidth.Measured {
+		hw.HostBandwidth.Value /= 2
+	}
+	return hw
+}
