@@ -14,6 +14,8 @@ GK_OP(embed_backward)
 GK_OP(swiglu)
 GK_OP(swiglu_backward)
 GK_OP(head_loss)
+GK_OP(shard_softmax)
+GK_OP(shard_loss)
 GK_OP(bias_backward)
 GK_OP(reduce_sum)
 GK_OP(sum_squares)
@@ -49,6 +51,7 @@ GK_OP(sample)
 #include "lora.h"
 #include "quantize.h"
 #include "reduce.h"
+#include "headshard.h"
 #include "adamw.h"
 #include "attention.h"
 #include "attention_decode.h"

@@ -39,6 +39,7 @@ func (k *kernels) embedBackward(o *device.EmbedBackward) (bool, error) {
 	args := C.gk_embed_backward_args{
 		dout: o.DOut.Pointer(), ids: intsAt(o.IDs), dtable: o.DTable.Pointer(), rows: C.int64_t(o.Rows),
 		dim: C.int64_t(o.Dim), vocab: C.int64_t(o.Vocab), dtable_type: ctype(o.DTable.Type),
+		first: C.int64_t(o.FirstRow), held: C.int64_t(o.DTable.Len) / C.int64_t(o.Dim),
 	}
 	return computed(o.DOut) && computed(o.DTable) && run(k, C.gk_op_embed_backward, o.DOut.Type, &args), nil
 }

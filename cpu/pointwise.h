@@ -14,6 +14,7 @@ typedef struct {
   const int32_t *ids;
   void *dtable;
   int64_t rows, dim, vocab;
+  int64_t first, held; // the rows that dtable holds; other ids are ignored
   int dtable_type;
 } gk_embed_backward_args;
 
@@ -82,9 +83,10 @@ INLINED void embed_backward(const gk_call *c, int thread, int threads, int type)
   int64_t begin, end, dim = o->dim;
   gk_split(o->rows, 1, thread, threads, &begin, &end);
   for (int64_t r = begin; r < end; r++) {
-    if (head[o->ids[r]] != r) continue;
-    void *out = at_w(o->dtable, o->dtable_type, o->ids[r] * dim);
-    const void *ahead = at(o->dtable, o->dtable_type, o->ids[r + AHEAD < end ? r + AHEAD : r] * dim);
+    const int64_t own = o->ids[r] - o->first, later = o->ids[r + AHEAD < end ? r + AHEAD : r] - o->first;
+    if (head[o->ids[r]] != r || own < 0 || own >= o->held) continue;
+    void *out = at_w(o->dtable, o->dtable_type, own * dim);
+    const void *ahead = at(o->dtable, o->dtable_type, (0 <= later && later < o->held ? later : own) * dim);
     for (int64_t i = 0; i < dim; i += STEP_LANES) {
       vf sum[STEP], x[STEP];
       prefetch(at(ahead, o->dtable_type, i), STEP_LANES * (o->dtable_type == GK_BF16 ? 2 : 4));

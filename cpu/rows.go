@@ -28,6 +28,9 @@ func (k *kernels) copyRows(src, index, dst device.Tensor, dim, srcRows int) bool
 		src: src.Pointer(), index: intsAt(index), dst: dst.Pointer(),
 		rows: C.int64_t(index.Len), dim: C.int64_t(dim), src_rows: C.int64_t(srcRows),
 	}
+	if src.Type == device.I32 { // the kernel copies bits
+		src.Type = device.F32
+	}
 	return computed(src) && run(k, C.gk_op_copy_rows, src.Type, &args)
 }
 

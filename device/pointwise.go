@@ -64,6 +64,11 @@ type EmbedBackward struct {
 	DTable Tensor `op:"rw"` // [Vocab,Dim]; the type of DOut, or F32
 
 	Rows, Dim, Vocab int
+
+	// With Sharded, DTable holds any number of the table's rows from FirstRow on, and the rows of
+	// DOut with other ids are ignored.
+	Sharded  bool
+	FirstRow int
 }
 
 // Check implements Op.
@@ -74,11 +79,18 @@ func (o *EmbedBackward) Check() error {
 	c.positive("Vocab", o.Vocab)
 	c.tensor("DOut", o.DOut, false, o.Rows*o.Dim, F32, BF16, F64)
 	c.tensor("IDs", o.IDs, false, o.Rows, I32)
-	c.tensor("DTable", o.DTable, false, o.Vocab*o.Dim, o.DOut.Type, F32)
+	held := o.Vocab
+	if o.Sharded {
+		held = int(o.DTable.Len) / max(o.Dim, 1)
+	}
+	if o.FirstRow < 0 || o.FirstRow > 0 && !o.Sharded {
+		c.failf("FirstRow is %d, want 0, or more with Sharded", o.FirstRow)
+	}
+	c.tensor("DTable", o.DTable, false, held*o.Dim, o.DOut.Type, F32)
 	return c.err()
 }
 
-// Cost implements Op.
+// Cost implements Op. A shard's is that of the whole table, because it may get all rows.
 func (o *EmbedBackward) Cost() Cost {
 	return Cost{o.DOut.Len, o.DOut.Bytes() + 2*o.DOut.Len*o.DTable.Type.Size() + o.IDs.Bytes()}
 }
@@ -88,8 +100,9 @@ func (o *EmbedBackward) Reference() {
 	dout, dtable := load(o.DOut), load(o.DTable)
 	for t, id := range o.IDs.I32() {
 		mustIndex(o, "IDs", t, id, 0, int32(o.Vocab-1))
-		for i := range o.Dim {
-			dtable[int(id)*o.Dim+i] += dout[t*o.Dim+i]
+		at := (int(id) - o.FirstRow) * o.Dim
+		for i := 0; i < o.Dim && 0 <= at && at < len(dtable); i++ {
+			dtable[at+i] += dout[t*o.Dim+i]
 		}
 	}
 	store(o.DTable, dtable)

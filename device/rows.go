@@ -6,7 +6,7 @@ func init() { register(&GatherRows{}, &ScatterRows{}, &ScaleRows{}) }
 
 // GatherRows copies row Index[t] of Src to row t of Dst.
 type GatherRows struct {
-	Src   Tensor `op:"r"`             // [SrcRows,Dim]
+	Src   Tensor `op:"r"`             // [SrcRows,Dim], which may be I32
 	Index Tensor `op:"r" rows:"Rows"` // [Rows] I32: 0 ≤ index < SrcRows
 	Dst   Tensor `op:"w" rows:"Rows"` // [Rows,Dim]
 
@@ -19,7 +19,7 @@ func (o *GatherRows) Check() error {
 	c.positive("Rows", o.Rows)
 	c.positive("Dim", o.Dim)
 	c.positive("SrcRows", o.SrcRows)
-	c.tensor("Src", o.Src, false, o.SrcRows*o.Dim, F32, BF16, F64)
+	c.tensor("Src", o.Src, false, o.SrcRows*o.Dim, F32, BF16, F64, I32)
 	c.tensor("Index", o.Index, false, o.Rows, I32)
 	c.tensor("Dst", o.Dst, false, o.Rows*o.Dim, o.Src.Type)
 	return c.err()

@@ -6,7 +6,8 @@ struct EmbedBackwardArgs {
   const int *ids;
   void *dtable;
   u32 rows, dim, vocab;
-  u32 vector; // rows are aligned to 16 bytes
+  u32 first, held; // the rows that dtable holds; other ids are ignored
+  u32 vector;      // rows are aligned to 16 bytes
 };
 
 constexpr int THREADS = 256, WARPS = THREADS / 32;
@@ -28,6 +29,8 @@ template <typename T, typename D, int N> __device__ __forceinline__ void embed_b
   __shared__ int list[SCAN], count;
   int row = blockIdx.x, warp = threadIdx.x / 32, lane = threadIdx.x % 32;
   int id = in_range(a.ids[row], a.vocab);
+  const u32 own = id - a.first;
+  if (own >= a.held) return;
   for (int from = row; from > 0; from -= SCAN) {
     bool earlier = false;
 #pragma unroll
@@ -41,7 +44,7 @@ template <typename T, typename D, int N> __device__ __forceinline__ void embed_b
   bool active = pack < packs;
   const T *dout = static_cast<const T *>(a.dout);
   D *dtable = static_cast<D *>(a.dtable);
-  i64 to = i64(id) * packs + pack;
+  i64 to = i64(own) * packs + pack;
   float sum[N] = {};
   if (active) load(sum, dtable, to);
   for (int from = row; from < int(a.rows); from += SCAN) {

@@ -123,6 +123,7 @@ var verifying = []func(*testing.T){
 	TestCausalConvAtTileBoundariesAndBranches, TestDeltaRuleAtTileBoundariesAndBranches, TestDeltaRuleAtEveryHeadSize,
 	TestRecurrentDecodingOfRunsAndPadding, TestRecurrentKernelsTrapOnBadIndices,
 	TestPrefillAtRunBoundaries, TestPrefillMatchesTrainingAttentionBitwise, TestSampleEdgeCases,
+	TestShardKernelsAtShardAndLoopBoundaries, TestShardKernelsTrapOnTargetOutsideVocabulary,
 }
 
 const numRandomTests = 4

@@ -32,6 +32,10 @@ func (g generator) embedBackward() device.Op {
 	o.Rows, o.Dim, o.Vocab = g.size(o.Rows, smallRows), g.size(o.Dim, smallWidth), g.size(o.Vocab, 12)
 	o.DOut, o.DTable = g.normal(o.Rows*o.Dim), g.acc(o.Vocab*o.Dim, true)
 	o.IDs = g.Ints(o.Rows, func(int) int { return g.rng.IntN(o.Vocab) })
+	if o.Sharded = o.IDs.I32()[0]%2 == 1; o.Sharded { // the middle half
+		o.FirstRow = o.Vocab / 4
+		o.DTable = o.DTable.Slice(0, int64(o.Vocab/2*o.Dim))
+	}
 	return o
 }
 

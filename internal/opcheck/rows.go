@@ -25,6 +25,9 @@ func (g generator) gatherRows() device.Op {
 	o := &device.GatherRows{Rows: rows, Dim: dim, SrcRows: g.between(1, 2*rows)}
 	o.Src, o.Dst = g.normal(o.SrcRows*dim), g.out(rows*dim)
 	o.Index = g.Ints(rows, func(int) int { return g.rng.IntN(o.SrcRows) })
+	if g.typ == device.F32 && o.SrcRows%3 == 0 {
+		o.Src, o.Dst = g.Ints(o.SrcRows*dim, func(i int) int { return i - 1 }), g.Blank(device.I32, rows*dim)
+	}
 	return o
 }
 
