@@ -35,7 +35,7 @@ func newNetworkFlags(set *flag.FlagSet) *networkFlags {
 	set.StringVar(&f.links, "net.links", "half,equal,tenfold", "transfer times, relative to compute time")
 	set.StringVar(&f.strategies, "net.strategies", "no_shard,shard_optimizer,shard_grad_op,full_shard,auto", "the first sets the rate of the equal link; the last is paired with FSDP2")
 	set.StringVar(&f.peers, "net.peers", "sharded,replicated", "FSDP2 layouts to compare with")
-	set.StringVar(&f.rows, "net.rows", "lora,full", "rows of BenchmarkNetworkPipeline: JOB for its default rows, or JOB/ROW")
+	set.StringVar(&f.rows, "net.rows", "lora,lora2,full", "rows of BenchmarkNetworkPipeline: JOB for its default rows, or JOB/ROW")
 	set.BoolVar(&f.compile, "net.compile", true, "use torch.compile")
 	set.StringVar(&f.model, "net.model", "bench-98m", "built-in model")
 	set.StringVar(&f.precision, "net.precision", "f32", "compute dtype")

@@ -18,6 +18,8 @@ type pipelineJob struct {
 	name     string
 	loraRank int // 0 for full fine-tuning
 	lr       float64
+	// pieces, if above 1, divides each rank's sequence into that many shorter ones.
+	pieces int
 	// At the link's rate, the bytes of the baseline row take transferRatio times the compute time.
 	baseline      string
 	transferRatio float64
@@ -32,6 +34,11 @@ var pipelineJobs = []pipelineJob{
 		optionalRows: []string{"torch-1f1b", "torch-zbv"},
 	},
 	{
+		name: "lora2", loraRank: 4, lr: 1e-3, pieces: 2, baseline: "full_shard", transferRatio: 9,
+		rows:         []string{"pipeline", "pipeline-basic", "torch-bfs", "torch-bfs-split", "torch-zbv-split"},
+		optionalRows: []string{"torch-1f1b", "torch-1f1b-split", "torch-zbv"},
+	},
+	{
 		name: "full", lr: 1e-4, baseline: "shard_optimizer", transferRatio: 5,
 		rows:         []string{"pipeline", "shard_optimizer", "int8", "replicated", "fsdp2-replicated", "torch-zbv"},
 		optionalRows: []string{"full_shard", "fsdp2-resharded", "fsdp2-sharded", "torch-1f1b", "torch-bfs"},
@@ -42,6 +49,7 @@ var pipelineJobs = []pipelineJob{
 var pytorchLayouts = map[string]string{
 	"fsdp2-resharded": "resharded", "fsdp2-sharded": "sharded", "fsdp2-replicated": "replicated",
 	"torch-replicated": "replicated", "torch-1f1b": "1f1b", "torch-bfs": "bfs", "torch-zbv": "zbv",
+	"torch-1f1b-split": "1f1b-split", "torch-bfs-split": "bfs-split", "torch-zbv-split": "zbv-split",
 }
 
 func isPyTorchRow(name string) bool { return pytorchLayouts[name] != "" }
@@ -87,9 +95,9 @@ func TestNetworkPipelineBenchmark(t *testing.T) {
 
 func TestNetworkPipelineRowSelection(t *testing.T) {
 	for _, c := range []struct{ rows, peers, want string }{
-		{"lora", "", "[[pipeline full_shard replicated] []]"},
-		{"full/torch-1f1b,lora/full_shard,lora/pipeline", "sharded", "[[pipeline full_shard] [torch-1f1b]]"},
-		{"full,full/int8,full/full_shard", "", "[[] [pipeline shard_optimizer int8 replicated full_shard]]"},
+		{"lora", "", "[[pipeline full_shard replicated] [] []]"},
+		{"full/torch-1f1b,lora/full_shard,lora/pipeline", "sharded", "[[pipeline full_shard] [] [torch-1f1b]]"},
+		{"full,full/int8,full/full_shard", "", "[[] [] [pipeline shard_optimizer int8 replicated full_shard]]"},
 	} {
 		var got [][]string
 		for _, job := range pipelineJobs {
@@ -123,6 +131,9 @@ func (j pipelineJob) selectRows(t testing.TB, f *networkFlags) []string {
 // run measures the named rows in interleaved rounds, and prints their table.
 func (j pipelineJob) run(t testing.TB, f networkFlags, names []string, out io.Writer) []*pipelineRow {
 	f.precision, f.reduce, f.length = "bf16", "bf16", cmp.Or(f.length, 128)
+	if j.pieces > 1 {
+		f.sequences, f.length = f.sequences*j.pieces, f.length/j.pieces
+	}
 	if !slices.ContainsFunc(names, isPyTorchRow) {
 		f.peers = ""
 	}
@@ -156,6 +167,8 @@ func (n *networkBenchmark) rowPlan(name string) *fsdp.Plan {
 	switch name {
 	case "replicated":
 		o.Strategy = fsdp.NoShard
+	case "pipeline-basic":
+		o.Strategy, o.Overlap = fsdp.Pipeline, false
 	case "int8":
 		o.Strategy, o.Compress = fsdp.ShardOptimizer, fsdp.Compression{Weights: "int8", Gradients: "int8"}
 	default:

@@ -14,6 +14,8 @@ SCHEDULES = {
     "bfs": (pipelining.ScheduleLoopedBFS, [0, 1, 0, 1]),
     "zbv": (pipelining.ScheduleZBVZeroBubble, [0, 1, 1, 0]),
 }
+# A split layout makes each sequence a micro-batch of its own.
+SCHEDULES |= {f"{name}-split": schedule for name, schedule in SCHEDULES.items()}
 
 
 def stage_blocks(model: Any, index: int, stages: int) -> torch.nn.ModuleList:
@@ -56,6 +58,8 @@ class PipelineTrainer(network_model.Trainer):
         stages = [pipelining.PipelineStage(module, i, len(owners), CPU) for i, module in modules.items()]
         # The schedule's own scaling would divide a tied gradient once for each of a rank's stages.
         count = WORLD * task["micro_batches"]
+        if task["layout"].endswith("-split"):
+            count *= task["work"]["sequences"]
         self.schedule = schedule(
             stages if len(stages) > 1 else stages[0],
             count,
