@@ -70,7 +70,7 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 			upload(w.weights)
 		}
 		if prog == &p.Micro[0] {
-			d.reads, d.writes = append(d.reads, pending...), slices.Concat(d.writes, p.staleWeights(prog), pending)
+			d.reads, d.writes = append(d.reads, pending...), slices.Concat(d.writes, p.staleWeights(), pending)
 		}
 		if p.gradientsAfter(prog) != p.rows.between {
 			d.mayWrite = append(d.mayWrite, grads...)
@@ -112,7 +112,7 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 		}
 		upload(p.hyper)
 	case &p.Gather:
-		d.reads, d.writes = pending, append(p.staleWeights(prog), pending...)
+		d.reads, d.writes = pending, append(p.staleWeights(), pending...)
 	case &p.Refresh:
 		d.writes = append(copies, pending...)
 		for i, u := range p.trained {
@@ -161,22 +161,11 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 }
 
 // staleWeights returns the compute weights that Update leaves out of date, for Micro[0] or Gather.
-func (p *Plan) staleWeights(prog *Program) (list []span) {
+func (p *Plan) staleWeights() (list []span) {
 	for _, u := range p.trained {
-		if prog == &p.Micro[0] && p.chunksHead() && u.index == p.Model.HeadUnit() {
-			_, rest := p.headGathers()
-			list = append(list, p.remoteHeadSpans(rest)...)
-		} else {
-			list = append(list, u.staleSpans(p)...)
+		for _, e := range p.held(u.Len, u.rows.params).without(p.held(u.Len, p.weightsAfterUpdate(u.index))) {
+			list = append(list, p.span(p.copied(u.index, e)))
 		}
-	}
-	return list
-}
-
-// staleSpans returns the compute weights outside of weightsAfterUpdate.
-func (u *trainedUnit) staleSpans(p *Plan) (list []span) {
-	for _, e := range p.held(u.Len, u.rows.params).without(p.held(u.Len, p.weightsAfterUpdate(u.index))) {
-		list = append(list, p.span(p.copied(u.index, e)))
 	}
 	return list
 }

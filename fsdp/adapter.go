@@ -95,7 +95,9 @@ func (p *Plan) addAdapter() {
 	}
 	if name, tokens := p.tokenRows(p.Model.HeadName()); p.Train && len(tokens) > 0 {
 		p.adapters.Head = name
-		p.adapters.Columns = p.keep("trained logit indices", Tables, device.I32, p.headRows()*len(tokens))
+		p.adapters.Columns = p.indexTable("trained logit indices", p.headRows()*len(tokens), func(i int) int {
+			return i/len(tokens)*p.Model.Vocab + int(tokens[i%len(tokens)])
+		})
 	}
 	p.addTrainedUnits(out)
 }
@@ -143,21 +145,6 @@ func (b *builder) replaceTokenRows() {
 		})
 		first = end
 	}
-}
-
-// writeColumns uploads the indices of the trained tokens' logits (lora.Operands.Columns).
-func (e *Engine) writeColumns() error {
-	p := e.Plan
-	if p.adapters == nil || p.adapters.Head == "" {
-		return nil
-	}
-	_, tokens := p.tokenRows(p.Model.HeadName())
-	return e.upload(p.adapters.Columns, func(staged device.Tensor, at int64) {
-		for i := range staged.I32() {
-			k := int(at) + i
-			staged.I32()[i] = int32(k/len(tokens)*p.Model.Vocab) + tokens[k%len(tokens)]
-		}
-	})
 }
 
 // feedTokenRows records which rows of a batch hold a trained token (lora.Operands.Lookups and Slots).

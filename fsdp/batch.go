@@ -30,7 +30,11 @@ func (p *Plan) batchBuffers() {
 	add(&p.in.Targets, "targets", device.I32, rows)
 	add(&p.in.Start, "document starts", device.I32, rows)
 	add(&p.in.Pos, "positions", device.I32, rows)
-	add(&p.in.Scale, "loss scale", device.F32, 1)
+	scales := 1
+	if p.splitsTables() { // the head differentiates all stages' rows
+		scales = p.stages()
+	}
+	add(&p.in.Scale, "loss scale", device.F32, scales)
 	add(&p.in.Order, "row order", device.I32, rows)
 	add(&p.in.Slot, "row slots", device.I32, rows)
 	if p.SharePrefixes {
@@ -54,7 +58,7 @@ func (p *Plan) batchBuffers() {
 		add(&p.in.Counted, "rows without padding", device.I32, rows)
 		if p.usesRing() {
 			add(&p.unorderedTargets, "targets in row order", device.I32, rows)
-			experts *= p.stages()
+			experts *= p.stages() * len(p.halves())
 		}
 	}
 	for i, t := range p.exchange("batch", Inputs, fields...) {
@@ -101,7 +105,10 @@ func (e *Engine) feed(b Batch, scale float32) error {
 			end[i] = int32(p.SeqLen)
 		}
 	}
-	return e.feedLinks(b)
+	if err := e.feedLinks(b); err != nil || !p.splitsTables() {
+		return err
+	}
+	return e.agreeOnHead(scale)
 }
 
 // feedLinks stages the links that recurrent mixers follow.

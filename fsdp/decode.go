@@ -179,7 +179,7 @@ func (p *Plan) addPass(name string, rows int) Program {
 	result := logits
 	prog := p.program(name, func(b *builder) {
 		if p.usesRing() {
-			ringBuilder{builder: b}.decode(in, logits)
+			ringBuilder{b}.decode(in, logits)
 		} else {
 			b.upload(p.letterOf(in.IDs))
 			b.fuseNF4(rows)

@@ -42,7 +42,7 @@ func (b *builder) embed(d *model.Decoder) model.Stream {
 	}
 	if p.defersEmbedding() && current.has(sharded) {
 		b.forwardLead = p.embeddingLead()
-		return model.Stream{Delta: b.lookUpOnShards(current)}
+		return model.Stream{Delta: b.lookUpOnShards(p.in.IDs, current)}
 	}
 	b.enter(0)
 	defer b.leave(p.keepsEmbedding())
@@ -63,9 +63,9 @@ func (p *Plan) embeddingLead() int {
 
 // lookUpOnShards looks up all ranks' tokens in this rank's shard of the embedding and
 // reduce-scatters the rows. Each element has one nonzero term, so the sums are exact.
-func (b *builder) lookUpOnShards(sp spread) device.Tensor {
+func (b *builder) lookUpOnShards(ownIDs device.Tensor, sp spread) device.Tensor {
 	p := b.plan
-	ids := b.gatherRows(shardLookupCut, "token ids", p.in.IDs, sp)
+	ids := b.gatherRows(shardLookupCut, "token ids", ownIDs, sp)
 	shard := b.part(p.trainedUnit(0).shard(p), p.held(p.Units[0].Len, p.rows.params).from, sp)
 	n := int(ids.Len) * p.Model.Hidden
 	rows := b.Value("partial rows", shard.Type, n)

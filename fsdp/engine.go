@@ -148,8 +148,8 @@ func (f *Flight) NewEngine(p *Plan, dev device.Device, comms Comms) (e *Engine, 
 		return nil, fmt.Errorf("fsdp: writing rotary tables: %w", err)
 	}
 	e.gen = newGenerationState(p)
-	if err := e.writeColumns(); err != nil {
-		return nil, fmt.Errorf("fsdp: writing the indices of trained tokens: %w", err)
+	if err := e.writeIndexTables(); err != nil {
+		return nil, fmt.Errorf("fsdp: writing index tables: %w", err)
 	}
 	return e, nil
 }
@@ -260,9 +260,7 @@ func (e *Engine) run(p *Program) error {
 	switch plan := e.Plan; p {
 	case &plan.Update:
 		e.stale = true
-	case &plan.Micro[0]:
-		e.stale = e.stale && plan.embeddingStaysSharded()
-	case &plan.Gather, &plan.Refresh:
+	case &plan.Micro[0], &plan.Gather, &plan.Refresh:
 		e.stale = false
 	case &plan.Evaluation:
 		if err := e.GatherWeights(); err != nil {

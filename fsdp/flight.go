@@ -272,7 +272,7 @@ func (r *ring) launch(prog *Program, o *boundOp, bucket int) {
 		*o.number++
 	}
 	op := prog.Steps[o.step].Op
-	if o.buckets != nil || o.onAllRows != nil {
+	if o.number == nil && (o.buckets != nil || o.onAllRows != nil) { // a collective runs whole, in several parts
 		op = o.in(bucket)
 	}
 	r.queue(ringEntry{prog: prog, step: o.step, op: op, parts: o.parts, number: number})

@@ -53,7 +53,7 @@ func (p *Plan) gatheredInUpdate() (first, last int) {
 // after Update. With Overlap, the next forward pass all-gathers the rest.
 func (p *Plan) weightsAfterUpdate(unit int) spread {
 	if p.usesRing() {
-		return p.ringWeightsAfterUpdate(unit)
+		return p.rowsOf(unit).params
 	}
 	if !p.Overlap || p.Offload.parameters() || p.Adapter != nil {
 		return p.rows.params
@@ -107,7 +107,11 @@ func (b *builder) gatherMaster(unit int) {
 	whole := b.Value("unsharded weights", device.F32, b.plan.Units[unit].Len)
 	b.plan.unsharded[unit] = whole.Buf
 	if b.plan.hasOwner(unit) {
-		b.broadcastMaster(whole)
+		b.broadcastMaster(whole, (unit-1)%b.plan.stages())
+		return
+	}
+	if b.plan.isSplitTable(unit) {
+		b.broadcastShards(whole)
 		return
 	}
 	u := b.plan.trainedUnit(unit)

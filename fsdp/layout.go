@@ -22,7 +22,7 @@ type Unit struct {
 	Name    string
 	Slots   []Slot
 	Decayed int // elements [0,Decayed) decay, gaps included
-	Len     int // a multiple of 1,024 for each rank
+	Len     int // a multiple of 1,024 for each rank; of whole rows for a pipeline's split table
 }
 
 // layout places a unit's parameters. Only the tail depends on the ranks.

@@ -43,7 +43,9 @@ func (p *Plan) Memory() []MemoryRow {
 		}
 		rows = append(rows, MemoryRow{kind, scratch, false})
 	}
-	if offloaded > 0 {
+	if p.splitsTables() { // a pipeline offloads no activations
+		rows = append(rows, MemoryRow{ExportedTable, offloaded, true})
+	} else if offloaded > 0 {
 		rows = append(rows, MemoryRow{Activations, offloaded, true})
 	}
 	return rows

@@ -124,7 +124,7 @@ type spread [2]placement
 type strategy struct{ params, between, end spread }
 
 // strategies defines every Strategy. Plans follow from these placements alone, except that
-// Pipeline has its own schedule, and its row does not apply to the blocks.
+// Pipeline has its own schedule, and its row applies only to frozen tables.
 var strategies = func() map[Strategy]strategy {
 	const r, s, p = replicated, sharded, partial
 	return map[Strategy]strategy{ // each spread is {across nodes, within a node}
@@ -164,6 +164,9 @@ func (o *Options) row() strategy {
 	}
 	if o.LateReduce {
 		t.between = spread{partial, partial}
+	}
+	if o.splitsTables() {
+		t = strategies[FullShard] // but never gathered or reduced
 	}
 	for _, a := range []Axis{Across, Within} {
 		if o.Mesh.Along(a) == 1 {

@@ -131,7 +131,8 @@ type Options struct {
 	// Overlap selects the schedule that hides the most communication: the last
 	// micro-batch completes the reductions, the first one all-gathers the updated
 	// weights, and the two mesh axes are pipelined. Every step must then run exactly
-	// MicroBatches micro-batches. See also Engine.GatherWeights.
+	// MicroBatches micro-batches. See also Engine.GatherWeights. In a Pipeline, a micro-batch of
+	// several sequences travels in two halves, each of which computes while the other is sent.
 	Overlap bool
 	// Snapshot reserves host memory for a copy of the trainable weights; see Engine.SaveSnapshot.
 	Snapshot bool

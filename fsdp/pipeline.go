@@ -9,8 +9,8 @@ import (
 )
 
 // The Pipeline strategy arranges the ranks of the Within axis in a ring of stages. Block l, with its
-// gradient and optimizer state, is stored only on stage l mod stages. The tables (the embedding and
-// the LM head) and the adapters stay data-parallel, and Plan.rows describes them.
+// gradient and optimizer state, is stored only on stage l mod stages. Plan.rows describes the
+// rest: the adapters, which stay data-parallel, or else the tables of pipeline_tables.go.
 //
 // This file has the placement; pipeline_schedule.go has the programs.
 
@@ -92,16 +92,15 @@ func (u remoteUnit) grad(b *builder, s Slot) (device.Tensor, bool) { return u.we
 // broadcastCut labels the steps of broadcastMaster.
 const broadcastCut = "broadcast"
 
-// broadcastMaster emits the copy of the current block's master weights from their owner to whole on
-// every stage.
-func (b *builder) broadcastMaster(whole device.Tensor) {
-	p, n := b.plan, int(whole.Len)
-	if p.isRemote(b.unit) {
-		b.Emit(broadcastCut, &device.Fill{Dst: whole, N: n}) // the verifier takes Data to be read on every rank
+// broadcastMaster emits the copy of one stage's master weights of the current unit to dst on every stage.
+func (b *builder) broadcastMaster(dst device.Tensor, stage int) {
+	p, n := b.plan, int(dst.Len)
+	if stage != p.stage() {
+		b.Emit(broadcastCut, &device.Fill{Dst: dst, N: n}) // the verifier takes Data to be read on every rank
 	} else {
-		b.Emit(broadcastCut, &device.Copy{Src: p.trainedUnit(b.unit).state(p, MasterWeights), Dst: whole, N: n})
+		b.Emit(broadcastCut, &device.Copy{Src: p.trainedUnit(b.unit).state(p, MasterWeights), Dst: dst, N: n})
 	}
-	op := &collective.Broadcast{Data: whole, Root: (b.unit - 1) % p.stages(), Name: b.name("weights")}
+	op := &collective.Broadcast{Data: dst, Root: stage, Name: b.name("weights")}
 	b.step(Step{Op: op, Unit: b.unit, Cut: broadcastCut, Axis: Within, unused: []string{"Data"}})
 }
 

@@ -16,17 +16,8 @@ func (p *Plan) ringAccess(prog *Program, d accessRules) accessRules {
 			skipped[p.span(p.gradient(s.Unit, extent{s.Off, s.Off + s.Len()}))] = true
 		}
 	}
-	switch {
-	case prog == &p.Micro[0] && p.Adapter != nil: // one Fill zeroes several adapters
+	if prog == &p.Micro[0] && p.Adapter != nil { // one Fill zeroes several adapters
 		d.mayWrite = append(d.mayWrite, p.Buffers[p.trained[0].gradient-1].span())
-	case micro && p.embeddingStaysSharded():
-		u := p.trained[0]
-		for _, s := range append(u.paramSpans(p, u.shard(p)), u.staleSpans(p)...) {
-			skipped[s] = true
-		}
-	case prog == &p.Update && p.chunksHead():
-		first, _ := p.headGathers()
-		d.writes = append(d.writes, p.remoteHeadSpans(first)...)
 	}
 	isSkipped := func(s span) bool { return skipped[s] }
 	if d.reads = slices.DeleteFunc(d.reads, isSkipped); micro {
@@ -48,14 +39,4 @@ func (p *Plan) stageAttends() bool {
 		}
 	}
 	return false
-}
-
-// remoteHeadSpans returns the range e of every other stage's shard of the head's compute weights.
-func (p *Plan) remoteHeadSpans(e extent) (list []span) {
-	for stage := range p.stages() {
-		if stage != p.stage() {
-			list = append(list, p.span(p.inShard(p.trainedUnit(p.Model.HeadUnit()).shard(p), stage, e)))
-		}
-	}
-	return list
 }

@@ -14,16 +14,19 @@ func (r ringBuilder) decode(in model.DecodeInputs, logits device.Tensor) {
 	p, rows := r.plan, int(in.IDs.Len)
 	d, of := p.decoder(rows, 1), r.gatherInputs(in.IDs)
 	r.fuseNF4(rows)
-	r.enter(0)
-	x := r.forward(d.Embed(r, model.Inputs{IDs: in.IDs}).Delta, func(layer, home int, x device.Tensor) device.Tensor {
+	x := r.forward([]device.Tensor{r.lookUp(d, in.IDs)}, func(t task, x device.Tensor) device.Tensor {
 		inputs := model.DecodeInputs{
-			Pos: of(home, in.Pos), Cached: of(home, in.Cached), Slot: of(home, in.Slot), Shared: of(home, in.Shared),
+			Pos: of(t.home, in.Pos), Cached: of(t.home, in.Cached), Slot: of(t.home, in.Slot), Shared: of(t.home, in.Shared),
 			Cos: in.Cos, Sin: in.Sin,
 		}
-		return r.sum(d.DecodeBlock(r, layer, inputs, p.gen.caches[home][layer], p.Decoding.CacheLen, model.Stream{Delta: x}))
-	})
-	r.enter(d.HeadUnit())
-	d.DecodeHead(r, in, model.Stream{Delta: x}, logits)
+		x, _ = r.output(d, t.layer, d.DecodeBlock(r, t.layer, inputs, p.gen.caches[t.home][t.layer], p.Decoding.CacheLen, model.Stream{Delta: x}))
+		return x
+	})[0]
+	if r.enter(d.HeadUnit()); p.splitsTables() {
+		r.splitLogits(x, in.Last, logits)
+	} else {
+		d.DecodeHead(r, in, model.Stream{Delta: x}, logits)
+	}
 }
 
 // copySlotsOnAllStages is copySlots for a ring. Only a prompt's home stage knows which prefix it

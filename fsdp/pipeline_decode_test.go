@@ -27,7 +27,7 @@ func TestPipelineGenerateIsBitIdenticalToSingleRank(t *testing.T) {
 	}
 }
 
-// Generation sees each update, although training leaves the tables sharded, and does not change the training.
+// Generation sees each update, and does not change the training.
 func TestPipelineGeneratesBetweenSteps(t *testing.T) {
 	for _, seed := range []int{0, 2, 6, 7, 11} {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

@@ -91,7 +91,11 @@ func TestRingVerifierDetectsWrongRoutes(t *testing.T) {
 			ops[1].Data = ops[0].Out
 		}},
 		{"no gradient of the lookup", "stage 1 makes 10 of its 11 stops", func(prog *Program) {
-			prog.Steps = slices.DeleteFunc(prog.Steps, func(s Step) bool { return s.Cut == "embed.back" })
+			for i := range prog.Steps {
+				if s := &prog.Steps[i]; s.Cut == lookupCut || s.Cut == "embed.back" {
+					s.Cut = loadsCut // which the tracer skips
+				}
+			}
 		}},
 		{"no shifts", "where stage 0 has the shift of activations for tick 1", func(prog *Program) {
 			prog.Steps = slices.DeleteFunc(prog.Steps, func(s Step) bool { return s.Cut == shiftCut })
@@ -117,15 +121,19 @@ func TestVerifierRequiresPipelineCommunication(t *testing.T) {
 	}
 }
 
-func TestPipelineSendsOnlyActivationsAndTheHead(t *testing.T) {
+func TestPipelineSendsOnlyActivations(t *testing.T) {
 	const stages, layers, shifts = 4, 7, 2 * 10 // nine between the ticks, and one on the way home
 	for _, tied := range []bool{true, false} {
 		o := pipelineOptions(small(tied), stages, layers)
-		o.Type, o.ReduceType, o.Model.Vocab = device.BF16, device.BF16, 2000
+		o.Type, o.Model.Vocab = device.BF16, 2000
 		for _, p := range stagePlans(t, o) {
-			rows, head := int64(2*o.SeqLen*o.Model.Hidden), int64(2*p.Units[o.Model.HeadUnit()].Len/stages)
-			inputs := p.letterOf(p.in.IDs).Bytes() + 2*p.in.IDs.Bytes()
-			want := map[string]int64{"Shift": shifts * rows, "ReduceScatter": (stages - 1) * (head + rows), "AllGather": (stages - 1) * (head + rows + inputs)}
+			rows, ids := int64(2*o.SeqLen*o.Model.Hidden), p.in.IDs.Bytes()
+			lookup, head := 2*ids+rows, rows+ids+stages*device.ShardStats*ids
+			want := map[string]int64{
+				"Shift":         shifts * rows,
+				"ReduceScatter": (stages - 1) * (rows + 2*rows), // the lookup's rows, and the head's gradient in fp32
+				"AllGather":     (stages - 1) * (p.letterOf(p.in.IDs).Bytes() + lookup + head),
+			}
 			for _, x := range p.Traffic(1) {
 				if x.Kind != "AllReduce" && x.Bytes != want[x.Kind] {
 					t.Errorf("tied %v, stage %d: %s receives %d bytes, want %d", tied, p.Rank, x.Kind, x.Bytes, want[x.Kind])
@@ -135,42 +143,21 @@ func TestPipelineSendsOnlyActivationsAndTheHead(t *testing.T) {
 	}
 }
 
-// No block waits for the chunk of the head that is sent during its tick, even to reuse its memory.
-func TestPipelineBlocksOverlapHeadChunks(t *testing.T) {
-	for i := range 4 {
-		o := pipelineOptions(small(i%2 == 0), 3, 7)
-		o.Type, o.ReduceType, o.Model.Vocab, o.MicroBatches, o.Prefetch = device.BF16, device.BF16, 2000, 1+i/2, 1-i/2
-		for _, p := range stagePlans(t, o) {
-			prog, shift := p.microProgram(o.MicroBatches-1), -1
-			if got := len(opsOf[*collective.ReduceScatter](prog)); got < o.ticks() {
-				t.Errorf("case %d: %d reduce-scatters in %d ticks", i, got, o.ticks())
-			}
-			for k, s := range prog.Steps {
-				if s.Cut == shiftCut {
-					shift = k
-				}
-				for _, w := range s.Waits {
-					if cut := prog.Steps[w].Cut; s.Stream == Computing && p.hasOwner(s.Unit) && w > shift && (cut == "gather" || strings.HasPrefix(cut, "reduce")) {
-						t.Errorf("case %d: %s waits for %s", i, describe(p, prog, k), describe(p, prog, w))
-					}
-				}
-			}
-		}
-	}
-}
-
-func TestPipelineUntiedTablesShareGradientMemory(t *testing.T) {
-	o := pipelineOptions(small(false), 3, 7)
-	o.Model.Vocab = 5000
+func TestPipelineKeepsNoWholeTableOnTheDevice(t *testing.T) {
+	o := pipelineOptions(small(false), 8, 8)
+	o.Model.Vocab, o.HeadRows, o.Eval, o.Decoding = 1<<16, 1, true, Decoding{Seqs: 1, CacheLen: 4, Prefill: 2}
 	for _, p := range stagePlans(t, o) {
-		if a, table := p.Arenas[device.Shared], 4*int64(p.Units[0].Len); a.Bytes-a.Scratch > table*3/2 {
-			t.Errorf("stage %d has %d bytes of peer-visible scratch memory for gradients of %d", p.Rank, a.Bytes-a.Scratch, table)
+		for _, b := range p.Buffers {
+			if shard := 4 * int64(o.Model.Vocab*o.Model.Hidden/8); b.In != device.Pinned && b.Bytes > shard {
+				t.Errorf("stage %d: %s has %d bytes, and a shard %d", p.Rank, b.Name, b.Bytes, shard)
+			}
 		}
 	}
 }
 
 func TestPipelineStagesShareStateAndFLOPs(t *testing.T) {
 	o := pipelineOptions(small(false), 3, 7)
+	o.Model.Vocab = 144 // without padding
 	var flops, moments, want int64
 	plans := stagePlans(t, o)
 	for _, p := range plans {

@@ -2,6 +2,7 @@ package fsdp
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
@@ -17,20 +18,18 @@ const (
 
 // ringBuilder emits one stage's part of a Pipeline program.
 //
-// Each micro-batch has a home stage, which runs its embedding lookup and its LM head. In between,
+// Each micro-batch has a home stage, which gets its embedded rows and its losses. In between,
 // its residual stream moves on by one stage per tick, and runs one block per tick from when it
 // first reaches stage 0. The backward pass retraces that route.
 //
 // All stages emit the same collectives in the same order.
-type ringBuilder struct {
-	*builder
-	// eachTick, if set, emits communication that overlaps a pass's i-th tick, counted in running order.
-	eachTick func(i int)
-}
+type ringBuilder struct{ *builder }
 
-// blockFunc emits a block's forward or backward pass for the micro-batch of stage home. x and the
-// result are the residual stream or its gradient.
-type blockFunc func(layer, home int, x device.Tensor) device.Tensor
+// task is the work of one tick: a block, on a half of the micro-batch of stage home.
+type task struct{ layer, home, half int }
+
+// blockFunc emits a task's forward or backward pass. x and the result are the residual stream or its gradient.
+type blockFunc func(t task, x device.Tensor) device.Tensor
 
 // ticks returns the number of ticks in a forward pass. The last micro-batch starts stages−1 ticks late.
 func (o *Options) ticks() int { return o.Model.Layers + o.stages() - 1 }
@@ -53,53 +52,61 @@ func (o *Options) wayHome() (shifts, by int) {
 	return n - ahead, 1
 }
 
-// forward takes this stage's embedded micro-batch x through all blocks, and returns the last one's output.
-func (r ringBuilder) forward(x device.Tensor, block blockFunc) device.Tensor {
-	ticks := r.plan.ticks()
-	for tick := range ticks {
-		if tick > 0 {
-			x = r.shift(x, 1, "activations", tick)
+// directions returns the direction of each shift of a forward pass. Shift i follows tick i, if there is one.
+func (o *Options) directions() []int {
+	shifts, by := o.wayHome()
+	return append(slices.Repeat([]int{1}, o.ticks()-1), slices.Repeat([]int{by}, shifts)...)
+}
+
+// forward takes the halves of this stage's embedded micro-batch through all blocks, and returns the
+// last one's outputs.
+func (r ringBuilder) forward(xs []device.Tensor, block blockFunc) []device.Tensor {
+	by := r.plan.directions()
+	for tick := 0; tick <= len(by); tick++ {
+		for half := range xs {
+			if t, ok := r.beginTask(tick, half, 0); ok {
+				xs[half] = block(t, xs[half])
+			}
+			if tick < len(by) {
+				xs[half] = r.shift(xs[half], by[tick], "activations", tick+1)
+			}
 		}
-		x = r.runTick(tick, tick, 0, x, block)
 	}
-	shifts, by := r.plan.wayHome()
-	for i := range shifts {
-		x = r.shift(x, by, "activations", ticks+i)
-	}
-	return x
+	return xs
 }
 
 // backward is the mirror image of forward, down to block first. If that is 0, it returns the
 // gradient of this stage's embedded micro-batch.
-func (r ringBuilder) backward(dx device.Tensor, first int, block blockFunc) device.Tensor {
+func (r ringBuilder) backward(dxs []device.Tensor, first int, block blockFunc) []device.Tensor {
 	if first == r.plan.Model.Layers {
-		return dx
+		return dxs
 	}
-	last := r.plan.ticks() - 1
-	shifts, by := r.plan.wayHome()
-	for i := shifts - 1; i >= 0; i-- {
-		dx = r.shift(dx, -by, "activation gradients", last+i)
-	}
-	for tick := last; tick >= first; tick-- {
-		if tick < last {
-			dx = r.shift(dx, -1, "activation gradients", tick)
+	by := r.plan.directions()
+	for tick := len(by); tick >= first; tick-- {
+		for half := range dxs {
+			emitDeferred := func() {}
+			if t, ok := r.beginTask(tick, half, first); ok {
+				dxs[half] = block(t, dxs[half])
+				emitDeferred = r.deferWeightGradients()
+			}
+			if tick > first {
+				dxs[half] = r.shift(dxs[half], -by[tick-1], "activation gradients", tick-1)
+			}
+			emitDeferred()
 		}
-		dx = r.runTick(last-tick, tick, first, dx, block)
 	}
-	return dx
+	return dxs
 }
 
-// runTick emits the i-th tick of a pass that skips the blocks below first. An idle stage returns x.
-func (r ringBuilder) runTick(i, tick, first int, x device.Tensor, block blockFunc) device.Tensor {
-	if r.eachTick != nil {
-		r.eachTick(i)
-	}
+// beginTask enters the block that this stage runs at a tick, in a pass that skips the blocks below
+// first. It returns false if the stage is idle.
+func (r ringBuilder) beginTask(tick, half, first int) (t task, ok bool) {
 	layer, home := r.plan.workAt(tick)
 	if layer < first || layer >= r.plan.Model.Layers {
-		return x
+		return t, false
 	}
 	r.enter(1 + layer)
-	return block(layer, home, x)
+	return task{layer, home, half}, true
 }
 
 // shift sends x to the next stage (by 1) or the previous one (by −1), and returns what arrives for a tick.
@@ -116,12 +123,15 @@ func (r ringBuilder) communicate(cut string, op collective.Op, unused ...string)
 	r.step(Step{Op: op, Unit: r.unit, Cut: cut, Axis: Within, unused: unused})
 }
 
-// sum adds the two terms of a block's output, so that one tensor is sent. The next norm would
-// round their sum in the same way.
-func (r ringBuilder) sum(s model.Stream) device.Tensor {
-	x := r.Value("output", s.Delta.Type, int(s.Delta.Len))
+// output returns the one tensor that a block sends: the sum of s, rounded as the next norm would round
+// it. Before a split head, it is the final norm of that sum instead, which backward differentiates.
+func (r ringBuilder) output(d *model.Decoder, layer int, s model.Stream) (x device.Tensor, backward func(dx device.Tensor) device.Tensor) {
+	if r.plan.splitsTables() && layer == d.Layers-1 {
+		return d.FinalNorm(r, s)
+	}
+	x = r.Value("output", s.Delta.Type, int(s.Delta.Len))
 	r.Emit("residual", &device.ReduceSum{Srcs: []device.Tensor{s.Residual, s.Delta}, Dst: x, N: int(x.Len)})
-	return x
+	return x, func(dx device.Tensor) device.Tensor { return dx }
 }
 
 // gatherInputs uploads the staged buffer of which t is a field, and all-gathers it. The result
@@ -130,7 +140,7 @@ func (r ringBuilder) gatherInputs(t device.Tensor) func(home int, field device.T
 	p, inputs := r.plan, r.plan.letterOf(t)
 	r.upload(inputs)
 	all := r.Value("inputs of all stages", inputs.Type, p.stages()*int(inputs.Len))
-	own := all.Slice(int64(p.stage())*inputs.Len, inputs.Len)
+	own := p.ownPart(all)
 	r.Emit(batchCut, &device.Copy{Src: inputs, Dst: own, N: int(own.Len)})
 	r.communicate(batchCut, &collective.AllGather{Own: own, Data: all, Name: "inputs"}, "Data")
 	return func(home int, field device.Tensor) device.Tensor {
@@ -141,88 +151,105 @@ func (r ringBuilder) gatherInputs(t device.Tensor) func(home int, field device.T
 	}
 }
 
-// gatherBatches is gatherInputs for a micro-batch. The result returns a block's inputs. They have no
-// Order, because only the home stage knows its row-count bucket.
-func (r ringBuilder) gatherBatches() func(layer, home int) model.Inputs {
+// gatherBatches is gatherInputs for a micro-batch. The result returns a task's inputs. They have no
+// Order, because only the home stage knows which rows have a target.
+func (r ringBuilder) gatherBatches() func(task) model.Inputs {
 	p, in := r.plan, r.plan.in
-	of := r.gatherInputs(in.IDs)
-	return func(layer, home int) model.Inputs {
+	ofStage := r.gatherInputs(in.IDs)
+	return func(t task) model.Inputs {
+		of := func(field device.Tensor) device.Tensor { return p.inHalf(ofStage(t.home, field), t.half) }
 		counted := in.Counted
-		if layer == p.Model.Layers-1 {
+		if t.layer == p.Model.Layers-1 {
 			counted = p.unorderedTargets
 		}
 		return model.Inputs{
-			Start: of(home, in.Start), End: of(home, in.End), Pos: of(home, in.Pos), Links: of(home, in.Links), Counted: of(home, counted),
+			Start: of(in.Start), End: of(in.End), Pos: of(in.Pos), Links: of(in.Links), Counted: of(counted),
 			Depth: in.Depth, Cos: in.Cos, Sin: in.Sin,
 		}
 	}
 }
 
-// headLoss emits the LM head on the rows of x that have a target. With backward, it returns x's gradient.
-func (r ringBuilder) headLoss(d *model.Decoder, x device.Tensor, backward bool) (dx device.Tensor) {
+// headLoss emits the LM head on the rows of the last block's output that have a target. With
+// backward, it returns the output's gradient.
+func (r ringBuilder) headLoss(d *model.Decoder, halves []device.Tensor, backward bool) []device.Tensor {
 	p, rows := r.plan, d.Rows()
 	r.enter(d.HeadUnit())
-	defer r.OnRows(0, rows)()
+	x, dh := r.join(halves), device.Tensor{}
 	trained := r.Value("x.trained", x.Type, int(x.Len))
-	r.Emit("rows.gather", &device.GatherRows{Src: x, Index: p.in.Order, Dst: trained, Rows: rows, Dim: d.Hidden, SrcRows: rows})
-	if dh := d.HeadLoss(r, p.in, model.Stream{Delta: trained}, p.loss, backward); backward {
-		dx = r.Value("dx.all", x.Type, int(x.Len))
-		r.Emit("rows.scatter", &device.ScatterRows{Src: dh, Slot: p.in.Slot, Dst: dx, Rows: rows, Dim: d.Hidden, DstRows: rows})
+	gather := &device.GatherRows{Src: x, Index: p.in.Order, Dst: trained, Rows: rows, Dim: d.Hidden, SrcRows: rows}
+	if p.splitsTables() {
+		r.Emit("rows.gather", gather) // all rows, because collectives send whole chunks
+		dh = r.splitHeadLoss(trained, backward)
+	} else {
+		end := r.OnRows(0, rows)
+		r.Emit("rows.gather", gather)
+		dh = d.HeadLoss(r, p.in, model.Stream{Delta: trained}, p.loss, backward)
+		end()
 	}
-	return dx
+	if !backward {
+		return nil
+	}
+	dx, end := r.Value("dx.all", x.Type, int(x.Len)), r.OnRows(0, rows)
+	r.Emit("rows.scatter", &device.ScatterRows{Src: dh, Slot: p.in.Slot, Dst: dx, Rows: rows, Dim: d.Hidden, DstRows: rows})
+	end()
+	return r.halve(dx)
 }
 
 // evaluation emits Plan.Evaluation.
 func (r ringBuilder) evaluation() {
 	p := r.plan
-	d, inputs := p.decoder(p.Seqs, p.SeqLen), r.gatherBatches()
-	r.enter(0)
-	x := r.forward(d.Embed(r, p.in).Delta, func(layer, home int, x device.Tensor) device.Tensor {
-		s, _ := d.Block(r, layer, inputs(layer, home), model.Stream{Delta: x})
-		return r.sum(s)
+	whole, inputs := p.decoder(p.Seqs, p.SeqLen), r.gatherBatches()
+	xs := r.forward(r.halve(r.lookUp(whole, p.in.IDs)), func(t task, x device.Tensor) device.Tensor {
+		d := p.halfDecoder(t.half)
+		s, _ := d.Block(r, t.layer, inputs(t), model.Stream{Delta: x})
+		x, _ = r.output(d, t.layer, s)
+		return x
 	})
-	r.headLoss(d, x, false)
+	r.headLoss(whole, xs, false)
 	r.download(p.loss)
 }
 
 // microBatch emits the forward and backward pass of one micro-batch per stage.
 func (r ringBuilder) microBatch() {
 	p := r.plan
-	d, inputs, loads := p.decoder(p.Seqs, p.SeqLen), r.gatherBatches(), r.zeroLoads()
-	acts, recompute := map[[2]int]model.Acts{}, p.recomputations(d)
+	whole, inputs, loads := p.decoder(p.Seqs, p.SeqLen), r.gatherBatches(), r.zeroLoads()
+	var recompute [][]recomputation
+	for half := range p.halves() {
+		recompute = append(recompute, p.recomputations(p.halfDecoder(half)))
+	}
+	backward := map[task]func(dx device.Tensor) device.Tensor{}
 
-	r.eachTick = r.gatherHead()
-	x := r.forward(r.lookUp(d), func(layer, home int, x device.Tensor) device.Tensor {
-		in := inputs(layer, home)
-		if n := loads.Len / int64(p.stages()); n > 0 {
-			in.Loads = loads.Slice(int64(home)*n, n)
+	xs := r.forward(r.halve(r.lookUp(whole, p.in.IDs)), func(t task, x device.Tensor) device.Tensor {
+		d, in := p.halfDecoder(t.half), inputs(t)
+		counting := in // not in a recomputation
+		if n := int64(d.Layers * d.Experts.Count); n > 0 {
+			counting.Loads = loads.Slice(int64(t.home*len(recompute)+t.half)*n, n)
 		}
-		s, a := d.Block(r, layer, in, model.Stream{Delta: x})
-		acts[[2]int{layer, home}] = a
-		return r.sum(s)
+		s, acts := d.Block(r, t.layer, counting, model.Stream{Delta: x})
+		x, outputBackward := r.output(d, t.layer, s)
+		backward[t] = func(dx device.Tensor) device.Tensor {
+			dx = outputBackward(dx)
+			if again := recompute[t.half][t.layer]; again != nil {
+				acts = again(r, t.layer, in, acts)
+			}
+			return d.BlockBackward(r, t.layer, in, acts, dx)
+		}
+		return x
 	})
 	if !loads.Absent() {
 		r.communicate(loadsCut, &collective.AllToAll{Data: loads, Out: p.loads, Name: "expert loads"})
 	}
-	dx := r.headLoss(d, x, true)
-
-	r.eachTick = r.reduceHead()
-	dx = r.backward(dx, p.firstTrainedBlock(), func(layer, home int, dx device.Tensor) device.Tensor {
-		in, a := inputs(layer, home), acts[[2]int{layer, home}]
-		if recompute[layer] != nil {
-			a = recompute[layer](r, layer, in, a)
-		}
-		return d.BlockBackward(r, layer, in, a, dx)
-	})
+	dxs := r.headLoss(whole, xs, true)
+	dxs = r.backward(dxs, p.firstTrainedBlock(), func(t task, dx device.Tensor) device.Tensor { return backward[t](dx) })
 	r.begin(p.trained[0].index) // the embedding's or the adapter's unit
 	r.zeroRemoteAdapters()
-	r.lookUpBackward(d, dx)
+	r.lookUpBackward(whole, r.join(dxs))
 	if r.download(p.loss); !loads.Absent() {
 		r.download(p.loads)
 	}
 }
 
-// zeroLoads returns zeroed expert loads, [home,layer,expert], for this stage's blocks to fill in.
+// zeroLoads returns zeroed expert loads, [home,half,layer,expert], for this stage's blocks to fill in.
 // They are absent in a dense model.
 func (r ringBuilder) zeroLoads() (loads device.Tensor) {
 	if n := int(r.plan.loads.Len); n > 0 {

@@ -114,7 +114,6 @@ func checkExport(t *testing.T, o Options, setup rankSetup) {
 	})
 }
 
-// Training leaves the other stages' parts of an untied embedding stale, even after a micro-batch.
 func TestPipelineEvaluationUsesCurrentTables(t *testing.T) {
 	for _, tied := range []bool{true, false} {
 		o := pipelineOptions(small(tied), 2, 2)
@@ -133,12 +132,13 @@ func TestPipelineEvaluationUsesCurrentTables(t *testing.T) {
 }
 
 func TestPipelineReplicaHashesGroupByOwner(t *testing.T) {
-	full, adapted := pipelineOptions(small(false), 2, 3), pipelineOptions(small(true), 2, 3)
+	adapted := pipelineOptions(small(true), 2, 3)
 	adapted.Mesh, adapted.Adapter = Mesh{2, 2}, everyFeature(adapted.Model, true)
+	adapted.Adapter.EmbedRows = nil // a table with trained rows is not hashed
 	for want, c := range map[string]struct {
 		o    Options
 		unit int // corrupted on rank 1
-	}{"compute weights": {full, 0}, "frozen weights (shard 1)": {adapted, 2}} {
+	}{"frozen weights": {adapted, 0}, "frozen weights (shard 1)": {adapted, 2}} {
 		n := c.o.Mesh.Size()
 		healthy, corrupted := make([]map[string]uint32, n), make([]map[string]uint32, n)
 		world(t, toTrain(c.o), nil, func(e *Engine) error {

@@ -22,7 +22,7 @@ func withLayers(c model.Config, layers int) model.Config {
 	return c
 }
 
-// pipelineOptions returns an overlapped pipeline whose vocabulary is large enough for shardsLookup.
+// pipelineOptions returns an overlapped pipeline. The last shard of a split table ends in padding.
 func pipelineOptions(c model.Config, stages, layers int) Options {
 	o := Options{Model: withLayers(c, layers), Seqs: 1, SeqLen: 12, Mesh: Mesh{1, stages}, Strategy: Pipeline, Overlap: true, Prefetch: 1, MicroBatches: 1}
 	o.Model.Vocab = 4*stages*o.SeqLen + 3
@@ -45,8 +45,8 @@ func randomPipeline(seed, stages int) (Options, *rand.Rand) {
 	c := []model.Config{small(false), qwen3, llama, hybrid("DA", false), mixture(false), mixture(true)}[seed/2%6]
 	c.Tied, c.InitStd = coin(), 0.1
 	o := pipelineOptions(c, stages, stages+r.IntN(4))
-	o.Seqs, o.SeqLen, o.HeadRows, o.MicroBatches = 1+r.IntN(2), 20+r.IntN(5), 7*r.IntN(3), 1+r.IntN(3)
-	o.Model.Vocab = 61 + min(r.IntN(3), 1)*4*stages*o.Seqs*o.SeqLen
+	o.Seqs, o.SeqLen, o.HeadRows, o.MicroBatches = 1+r.IntN(3), 20+r.IntN(5), 7*r.IntN(3), 1+r.IntN(3)
+	o.Model.Vocab = []int{41, 40 * stages, 100*stages + 8}[r.IntN(3)] // with 41, two of eight shards are only padding
 	o.Recompute, o.RecomputeBlocks, o.KeepAttention = recomputations[r.IntN(3)], r.IntN(3), r.IntN(3)
 	o.Overlap, o.Prefetch, o.LateReduce, o.KeepWeights = r.IntN(4) > 0, r.IntN(3), coin(), coin()
 	o.SharePrefixes, o.RowWeights, o.Snapshot, o.GPU, o.Eval = true, coin(), coin(), coin(), true
@@ -93,7 +93,7 @@ func TestPipelineStepMatchesSingleRank(t *testing.T) {
 			t.Run(fmt.Sprintf("%d stages, seed %d", stages, seed), func(t *testing.T) {
 				o, r := randomPipeline(seed, stages)
 				got, want := checkPipelineStep(t, r, o, nil)
-				if !slices.Equal(got.losses, want.losses) || !slices.Equal(got.evaluated, want.evaluated) {
+				if !o.splitsTables() && (!slices.Equal(got.losses, want.losses) || !slices.Equal(got.evaluated, want.evaluated)) {
 					t.Error("the losses are not bitwise equal to one rank's")
 				}
 			})
@@ -151,6 +151,14 @@ func TestPipelineBF16MatchesSingleRank(t *testing.T) {
 		}
 		b, weights := packed(rand.New(rand.NewPCG(1, 1)), 3, o.SeqLen, o.Model.Vocab), initialWeights(o)
 		got, want := runStep(t, o, nil, weights, b), runStep(t, onOneRank(o), nil, weights, b)
+		if i == 0 { // the split head adds in another order, which moves single roundings
+			for name, grad := range got.grads {
+				if r := max(relative(grad, want.grads[name], 0), 100*relative(got.losses, want.losses, 0)); r > 0x1p-7 {
+					t.Errorf("the losses or the gradient of %s are off by %.2g", name, r)
+				}
+			}
+			continue
+		}
 		if got.check(t, want.losses, want.grads); !slices.Equal(got.losses, want.losses) {
 			t.Error("the losses are not bitwise equal to one rank's")
 		}
@@ -173,10 +181,11 @@ func TestPipelineRowWeights(t *testing.T) {
 
 func TestPipelineWithDelaysIsBitIdenticalOnEveryTransport(t *testing.T) {
 	testtier.Long(t)
-	for i, o := range []Options{pipelineOptions(small(true), 2, 3), pipelineOptions(mixture(false), 4, 4)} {
-		want := trained(t, o, 2, o.stages(), nil)
+	for i, o := range []Options{pipelineOptions(small(true), 2, 3), pipelineOptions(mixture(false), 4, 4), pipelineOptions(small(false), 3, 3)} {
+		o.Seqs, o.HeadRows = 1+i/2, 5*i
+		want := trained(t, o, 2, o.Seqs*o.stages(), nil)
 		for _, x := range transports {
-			same(t, x.name, x.train(t, o, 2, o.stages(), *seed+uint64(i)), want)
+			same(t, x.name, x.train(t, o, 2, o.Seqs*o.stages(), *seed+uint64(i)), want)
 		}
 	}
 }
@@ -192,7 +201,7 @@ func TestPipelineExpertLoadsReturnToHomeRank(t *testing.T) {
 		return byRank
 	}
 	o := pipelineOptions(mixture(false), 3, 4)
-	o.Recompute = RecomputeBlock
+	o.Seqs, o.Recompute = 3, RecomputeBlock
 	got := loads(o)
 	o.Strategy = NoShard
 	if want := loads(o); !reflect.DeepEqual(got, want) || slices.Equal(want[0], want[1]) {
@@ -203,7 +212,7 @@ func TestPipelineExpertLoadsReturnToHomeRank(t *testing.T) {
 func TestPipelineStepsDoNotAllocate(t *testing.T) {
 	testtier.Long(t)
 	o := pipelineOptions(small(true), 2, 2)
-	o.MicroBatches = 2
+	o.Seqs, o.MicroBatches = 2, 2
 	dev, _, leave, err := inProcess(Mesh{})(0)
 	if err != nil {
 		t.Fatal(err)

@@ -66,9 +66,11 @@ func (p *Plan) collectiveSequence() (list []string) {
 
 // routeLabel says from which micro-batch an activation derives, and how far along its route. With L
 // blocks, stop 0 is the lookup, 1 to L are the blocks, L+1 is the head, and the backward pass returns
-// through the blocks to the lookup at 2L+2.
+// through the blocks to the lookup at 2L+2. What a split table gathers from all stages keeps the label
+// of this stage's own rows, to which the result returns.
 type routeLabel struct {
 	home, stop int  // stop is −1 for the gathered inputs and the caches, which any block may read
+	half       int  // 1 or 2 between ringBuilder.halve and join; otherwise 0
 	sent       bool // it has left the stage of that stop
 }
 
@@ -78,14 +80,15 @@ type routeTracer struct {
 	steps   []Step // not yet traced
 	labels  map[device.Buf]routeLabel
 	inputs  *collective.AllGather // of ringBuilder.gatherInputs
-	reached []int                 // by home: the furthest stop on any stage
+	halved  bool                  // the micro-batch has been halved
+	reached []int                 // by home and half: the furthest stop on any stage
 }
 
 // verifyRoutes traces program k of all stages in lockstep, using only its data flow. Each micro-batch
-// must make all stops of its route in order, and no operation may mix two micro-batches.
+// must make all stops of its route in order, and no operation may mix two micro-batches or halves.
 func verifyRoutes(plans []*Plan, k int) error {
 	n := len(plans)
-	tracers, reached := make([]routeTracer, n), make([]int, n)
+	tracers, reached := make([]routeTracer, n), make([]int, 2*n)
 	for stage, p := range plans {
 		tracers[stage] = routeTracer{plan: p, steps: p.Programs()[k].Steps, labels: p.cacheLabels(), reached: reached}
 	}
@@ -105,12 +108,13 @@ func verifyRoutes(plans []*Plan, k int) error {
 				return fmt.Errorf("stage %d sends no micro-batch in the %s", stage, collectiveName(shift))
 			}
 			to := (stage + n + shift.By) % n
-			tracers[to].labels[shifts[to].Out.Buf] = routeLabel{label.home, label.stop, true}
+			label.sent = true
+			tracers[to].labels[shifts[to].Out.Buf] = label
 		}
 	}
 	last := plans[0].lastStop(plans[0].Programs()[k])
-	if home := slices.IndexFunc(reached, func(stop int) bool { return stop != last }); home >= 0 {
-		return fmt.Errorf("the micro-batch of stage %d makes %d of its %d stops", home, reached[home]+1, last+1)
+	if i := slices.IndexFunc(reached, func(stop int) bool { return stop != last }); i >= 0 {
+		return fmt.Errorf("the micro-batch of stage %d makes %d of its %d stops", i/2, reached[i]+1, last+1)
 	}
 	return nil
 }
@@ -155,6 +159,8 @@ func (t *routeTracer) trace(s Step) error {
 		case !ok || o.Access&device.Read == 0:
 		case found && in.home != label.home:
 			return fmt.Errorf("it mixes the micro-batches of stages %d and %d", label.home, in.home)
+		case found && in.half != label.half:
+			return fmt.Errorf("it mixes the halves of the micro-batch of stage %d", label.home)
 		case !found || in.stop > label.stop || in.stop == label.stop && in.sent:
 			label, found = in, true
 		}
@@ -163,11 +169,25 @@ func (t *routeTracer) trace(s Step) error {
 		return nil
 	}
 	if label.stop >= 0 && (label.sent || !t.isStop(s, label)) {
-		if label = (routeLabel{home: label.home, stop: label.stop + 1}); !t.isStop(s, label) {
+		if label = (routeLabel{home: label.home, stop: label.stop + 1, half: label.half}); !t.isStop(s, label) {
 			return fmt.Errorf("it is not the next stop, %d, of the micro-batch of stage %d", label.stop, label.home)
 		}
 	}
-	t.reached[label.home] = max(t.reached[label.home], label.stop)
+	for half := range 2 {
+		if at := &t.reached[2*label.home+half]; label.half == 1+half || !t.halved {
+			*at = max(*at, label.stop)
+		}
+	}
+	if c, ok := s.Op.(*device.Copy); ok && s.Cut == halvesCut {
+		switch half := 1 + int(min(c.Src.Off+c.Dst.Off, 1)); label.half {
+		case 0:
+			label.half, t.halved = half, true
+		case half:
+			label.half = 0
+		default:
+			return fmt.Errorf("it swaps the halves of the micro-batch of stage %d", label.home)
+		}
+	}
 	for _, o := range operands {
 		if o.Access&device.Write != 0 && t.plan.Buffers[o.T.Buf-1].Kind == Activations {
 			t.labels[o.T.Buf] = label
@@ -179,7 +199,15 @@ func (t *routeTracer) trace(s Step) error {
 // labelOf returns a tensor's label, unless it belongs to no micro-batch.
 func (t *routeTracer) labelOf(x device.Tensor) (routeLabel, bool) {
 	if t.inputs != nil && x.Buf == t.inputs.Data.Buf {
-		return routeLabel{home: int(x.Off / t.inputs.Own.Bytes()), stop: -1}, true
+		size := t.inputs.Own.Bytes()
+		label := routeLabel{home: int(x.Off / size), stop: -1}
+		if t.halved {
+			label.half = 2
+			if slices.ContainsFunc(t.plan.Buffers[t.plan.in.IDs.Buf-1].fields, func(f field) bool { return f.at.Off == x.Off%size }) {
+				label.half = 1
+			}
+		}
+		return label, true
 	}
 	if t.plan.Buffers[x.Buf-1].Kind == Inputs {
 		return routeLabel{home: t.plan.stage()}, true

@@ -236,8 +236,8 @@ func endOf(lives []life) (end int) {
 // computation does not wait for them. The stage across nodes gets one more unit, and
 // bf16 or quantized gradients, being smaller, Prefetch more. Without prefetch, memory comes first.
 func (p *Plan) linger(prog *Program) []int {
-	if p.usesRing() && p.isMicroBatch(prog) {
-		return p.lingerInTick(prog)
+	if p.usesRing() && prog != &p.Update {
+		return lingerInShifts(prog)
 	}
 	until := make([]int, len(prog.Steps))
 	starts := []int{len(prog.Steps) - 1} // of the later units' reductions, nearest last

@@ -31,6 +31,8 @@ const (
 
 	// Sharing is of no buffer, but of a row of Memory.
 	Sharing Kind = "activations and gradients"
+	// ExportedTable is the row of Memory for the host memory in which Whole assembles a pipeline's split table.
+	ExportedTable Kind = "table for the export"
 )
 
 // Buffer is a piece of an arena.
@@ -111,7 +113,7 @@ type Plan struct {
 	trained []*trainedUnit // those that are neither frozen nor remote
 	in      model.Inputs
 	loss    device.Tensor // [T] F32
-	loads   device.Tensor // [layers,experts] I32, if the plan trains a mixture of experts; in a ring, one term per stage
+	loads   device.Tensor // [layers,experts] I32, if the plan trains a mixture of experts; in a ring, one term per stage and half
 	norms   device.Tensor // [units] F64
 	agreed  device.Tensor // F64; see Engine.agree
 	hyper   device.Tensor // [HyperLen] F32
@@ -120,7 +122,8 @@ type Plan struct {
 	unsharded        []device.Buf  // by unit: where Whole gathers to
 	unorderedTargets device.Tensor // [T] I32: the rows that count in the last block's loads, in a ring
 
-	positions int // rows of the RoPE tables
+	positions   int // rows of the RoPE tables
+	indexTables []indexTable
 
 	spare []segment // while programs are emitted: the last one's segments, whose memory the next reuses
 
@@ -160,7 +163,7 @@ func emitPlan(o Options, sketch bool) (*Plan, error) {
 		return nil, err
 	}
 	p := &Plan{Options: o, sketch: sketch, slots: map[string]Slot{}, rows: o.row()}
-	for _, u := range o.Model.Units() {
+	for _, u := range o.modelUnits() {
 		p.addUnit(u)
 	}
 	switch {
@@ -200,8 +203,12 @@ func emitPlan(o Options, sketch bool) (*Plan, error) {
 		p.Whole, p.unsharded = make([]Program, len(p.Units)), make([]device.Buf, len(p.Units))
 		largest := 0
 		for i, u := range p.Units {
-			if !p.isFrozen(i) && (!sketch || u.Len > largest) { // the largest unit bounds the memory
-				p.Whole[i], largest = p.program("unshard "+u.Name, func(b *builder) { b.gatherMaster(i) }), max(largest, u.Len)
+			if p.isFrozen(i) || sketch && u.Len <= largest { // the largest unit bounds the memory
+				continue
+			}
+			p.Whole[i] = p.program("unshard "+u.Name, func(b *builder) { b.gatherMaster(i) })
+			if !p.isSplitTable(i) { // it takes host memory
+				largest = max(largest, u.Len)
 			}
 		}
 	}
@@ -215,6 +222,10 @@ func emitPlan(o Options, sketch bool) (*Plan, error) {
 
 func (p *Plan) addUnit(mu model.Unit) {
 	u := layout(len(p.Units), mu, p.Mesh.Size())
+	if p.isSplitTable(len(p.Units)) {
+		u.Len = p.stages() * p.shardTokens() * p.Model.Hidden
+		u.Decayed = u.Len
+	}
 	p.Units = append(p.Units, u)
 	for _, s := range u.Slots {
 		p.slots[s.Name] = s
@@ -249,7 +260,11 @@ func (p *Plan) StepCounts(microBatches int) iter.Seq2[*Program, int] {
 		if p.MicroBatches > 1 && p.MicroBatches <= microBatches && p.microProgram(p.MicroBatches-1) == &p.LastMicro {
 			last = 1
 		}
-		counts := []int{min(microBatches, 1), microBatches - 1 - last, last, 1, 1, 1, 1}
+		agreements := 1
+		if p.splitsTables() { // see Engine.agreeOnHead
+			agreements += microBatches
+		}
+		counts := []int{min(microBatches, 1), microBatches - 1 - last, last, 1, 1, agreements, 1}
 		for i, prog := range []*Program{&p.Micro[0], &p.Micro[1], &p.LastMicro, &p.Reduce, &p.Norm, &p.Agree, &p.Update} {
 			if counts[i] > 0 && len(prog.Steps) > 0 && !yield(prog, counts[i]) {
 				return

@@ -109,7 +109,7 @@ func (p *Plan) micro(prog *Program) func(*builder) {
 	return func(b *builder) {
 		b.add, b.reduceTo = prog != &p.Micro[0], p.gradientsAfter(prog)
 		if p.usesRing() {
-			ringBuilder{builder: b}.microBatch()
+			ringBuilder{b}.microBatch()
 			return
 		}
 		if !b.add {
@@ -165,7 +165,7 @@ func (p *Plan) micro(prog *Program) func(*builder) {
 
 func (p *Plan) evaluation(b *builder) {
 	if p.usesRing() {
-		ringBuilder{builder: b}.evaluation()
+		ringBuilder{b}.evaluation()
 		return
 	}
 	d := p.decoder(p.Seqs, p.SeqLen)
@@ -209,9 +209,6 @@ func (p *Plan) update(b *builder) {
 	o := p.Optimizer
 	b.upload(p.hyper)
 	first, _ := p.gatheredInUpdate()
-	if p.usesRing() && !p.Model.Tied {
-		first = len(p.trained) - 1 // the tables go first, so that the blocks hide their all-gathers
-	}
 	for k := range p.trained {
 		u := p.trained[(first+k)%len(p.trained)]
 		b.unit = u.index
@@ -248,7 +245,6 @@ func (p *Plan) update(b *builder) {
 			b.sendDelta(state[0])
 		} else if u.copies != 0 {
 			b.align(copies, state[0], p.Type == device.F32, p.weightsAfterUpdate(u.index))
-			b.gatherHeadInUpdate()
 		}
 		for s := range state {
 			b.stored(u.state(p, State(s)), state[s])

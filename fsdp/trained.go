@@ -10,8 +10,8 @@ import (
 // whose target is not masked. The plan moves these rows to the front (model.Inputs.Order) and
 // reserves memory for the full micro-batch. Operations have static shapes, so the engine binds one
 // version of each for every row-count bucket (16, 32, ..., 512 rows, for example), and runs the
-// smallest bucket that covers the trained rows. Collectives never depend on the bucket, so ranks
-// may choose different ones.
+// smallest bucket that covers the trained rows. Ranks may choose different ones, except with a
+// pipeline's split head, the only place where collectives depend on the bucket.
 
 // maxBuckets is the maximum number of row-count buckets. More buckets mean less padding, but more
 // CUDA graphs. With 32, padding averages 1/64 of a micro-batch's rows.

@@ -267,7 +267,7 @@ func (p *Plan) shadow(prog *Program) (*shadow, error) {
 		ends[b.In] = b.Off + b.Bytes
 	}
 	if prog == &p.Micro[0] || prog == &p.Gather {
-		for _, r := range p.staleWeights(prog) {
+		for _, r := range p.staleWeights() {
 			s.put(piece{span: r})
 		}
 	}

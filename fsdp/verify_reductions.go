@@ -23,15 +23,9 @@ func (p *Plan) verifyReductions(prog *Program) error {
 	for u := range left {
 		left[u] = begin
 	}
-	chunked := 0 // elements of the head's gradient that reduceChunk has reduced
 	for i, s := range prog.Steps {
-		if s.Cut == shardLookupCut || s.Cut == loadsCut { // not a gradient
+		if s.Cut == shardLookupCut || s.Cut == loadsCut || s.Cut == headCut { // not a parameter's gradient
 			continue
-		}
-		if op, ok := s.Op.(*collective.ReduceScatter); ok && s.Cut == reduceChunkCut {
-			if chunked += int(op.Data.Len); chunked < p.Units[s.Unit].Len {
-				continue
-			}
 		}
 		from, to := partial, replicated
 		switch s.Op.(type) {
@@ -55,7 +49,7 @@ func (p *Plan) verifyReductions(prog *Program) error {
 		if prog == &p.Agree && u > 0 {
 			break // Agree belongs to no unit; its steps are labeled with unit 0
 		}
-		needsNone := p.isFrozen(u) || p.hasOwner(u) || u == 0 && p.embeddingStaysSharded()
+		needsNone := p.isFrozen(u) || p.hasOwner(u) || p.isSplitTable(u)
 		if sp != end && (prog == &p.Agree || !needsNone) {
 			return fmt.Errorf("fsdp: program %s does not add up %s along every axis", prog.Name, p.Units[u].Name)
 		}

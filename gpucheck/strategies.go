@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/collective"
@@ -42,6 +43,7 @@ var engineCases = []engineCase{
 	{strategy: fsdp.ShardGradOp, microBatches: 1, compress: fsdp.Compression{Weights: "int8", Gradients: "int8"}},
 	{strategy: fsdp.ShardOptimizer, basicOverlap: true, reduce: device.BF16, microBatches: 1, compress: fsdp.Compression{Weights: "int4"}},
 	{strategy: fsdp.Pipeline, reduce: device.F32, microBatches: 1, lora: true},
+	{strategy: fsdp.Pipeline, reduce: device.F32, microBatches: 1},
 }
 
 // caseSteps is the number of training steps per engine case. The second step uses updated weights, and the third
@@ -70,6 +72,7 @@ func (e engineCase) String() string {
 	add(e.sharePrefixes, "shared prefixes")
 	add(e.lora, "LoRA")
 	add(e.nf4, "NF4")
+	add(e.mesh() != checkMesh, "split tables, two sequences")
 	add(e.compress.Weights != "", e.compress.Weights+" weight deltas")
 	return strings.Join(words, ", ")
 }
@@ -89,10 +92,20 @@ func (e engineCase) reference(s Shape, m model.Config) fsdp.Options {
 	return o
 }
 
-// sharded returns the options of a rank of the mesh, which has one sequence per micro-batch.
+// mesh returns the mesh of the case. A pipeline trains all weights in a single ring only, so each row
+// of checkMesh then runs the whole case.
+func (e engineCase) mesh() fsdp.Mesh {
+	if e.strategy == fsdp.Pipeline && !e.lora {
+		return fsdp.Mesh{Across: 1, Within: checkMesh.Within}
+	}
+	return checkMesh
+}
+
+// sharded returns the options of a rank of checkMesh.
 func (e engineCase) sharded(s Shape, m model.Config, rank int) fsdp.Options {
 	o := e.reference(s, m)
-	o.Seqs, o.Mesh, o.Rank, o.Strategy, o.Prefetch = 1, checkMesh, rank, e.strategy, 1
+	o.Mesh, o.Strategy, o.Prefetch = e.mesh(), e.strategy, 1
+	o.Seqs, o.Rank = o.Seqs/o.Mesh.Size(), rank%o.Mesh.Size()
 	o.Overlap, o.ReduceType, o.Recompute, o.Offload, o.Compress = !e.basicOverlap, e.reduce, e.recompute, e.offload, e.compress
 	return o
 }
@@ -192,7 +205,7 @@ func (c *check) compareCases(ctx context.Context, m model.Config, results [][]ca
 				}
 			}
 			loss, norm = max(loss, relative(s.loss, want.steps[step].loss)), max(norm, relative(s.norm, want.steps[step].norm))
-			tokens = max(tokens, normalizedRMS(losses, want.tokens[step]))
+			tokens = max(tokens, normalizedRMS(losses, slices.Repeat(want.tokens[step], checkMesh.Size()/e.mesh().Size())))
 		}
 		t.add(e.String(), loss, norm, tokens)
 		if !(loss <= lossTolerance && norm <= normTolerance && tokens <= tokenTolerance) {

@@ -141,6 +141,14 @@ func (d *Decoder) normBackward(e Emitter, cut, weight string, dout, dsum, sum, r
 	return dx
 }
 
+// FinalNorm emits the norm before the LM head. backward emits its gradient, which overwrites dx.
+func (d *Decoder) FinalNorm(e Emitter, s Stream) (x device.Tensor, backward func(dx device.Tensor) device.Tensor) {
+	x, rstd, sum := d.norm(e, "head.norm", NormName, s, d.Rows())
+	return x, func(dx device.Tensor) device.Tensor {
+		return d.normBackward(e, "head.norm", NormName, dx, device.Tensor{}, sum, rstd)
+	}
+}
+
 // HeadLoss emits the final norm, then for each chunk of rows the logits and
 // their loss into loss[T] (F32); with backward also the chunk's gradients at
 // once, so that a chunk's logits are all that ever exists of them. It returns
@@ -148,7 +156,7 @@ func (d *Decoder) normBackward(e Emitter, cut, weight string, dout, dsum, sum, r
 func (d *Decoder) HeadLoss(e Emitter, in Inputs, s Stream, loss device.Tensor, backward bool) device.Tensor {
 	gathered := !in.Order.Absent()
 	defer onRows(e, gathered, 0, d.Rows())()
-	x, rstd, sum := d.norm(e, "head.norm", NormName, s, d.Rows())
+	x, normBackward := d.FinalNorm(e, s)
 	chunks := func(loss, dx, weighted device.Tensor) {
 		for r := 0; r < d.Rows(); r += d.HeadRows {
 			rows := min(d.HeadRows, d.Rows()-r)
@@ -177,7 +185,7 @@ func (d *Decoder) HeadLoss(e Emitter, in Inputs, s Stream, loss device.Tensor, b
 	chunks(loss, dx, weigh("head.x.weighted", x))
 	dx = weigh("head.dx.weighted", dx)
 	scale(e, "head.temperature.back", dx, inverseTemperature)
-	return d.normBackward(e, "head.norm", NormName, dx, device.Tensor{}, sum, rstd)
+	return normBackward(dx)
 }
 
 // headChunk emits the logits and losses of x's rows [first,first+rows), and their

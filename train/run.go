@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/data"
@@ -319,7 +320,7 @@ func (r *Run) export(write func(checkpoint.Export) error) error {
 		return r.exportMerged(write)
 	}
 	if r.Plan.Rank != 0 {
-		for u := range r.Plan.Units {
+		for _, u := range r.exportedUnits() {
 			if err := r.whole(u); err != nil {
 				return err
 			}
@@ -353,8 +354,22 @@ func (r *Run) whole(unit int) error {
 	return r.Engine.Whole(unit)
 }
 
-// wholeWeights returns what gives an export parameters in the order of units, each
-// of which is gathered once.
+// exportedUnits returns the units in the order in which wholeWeights gathers them. One may occur twice,
+// because a pipeline stores the final norm with the last block.
+func (r *Run) exportedUnits() (units []int) {
+	unitOf := map[string]int{}
+	for u, x := range r.Plan.Units {
+		for _, slot := range x.Slots {
+			unitOf[slot.Name] = u
+		}
+	}
+	for _, p := range r.Plan.Model.Params() {
+		units = append(units, unitOf[p.Name])
+	}
+	return slices.Compact(units)
+}
+
+// wholeWeights returns what gives an export its parameters, in the model's order.
 func (r *Run) wholeWeights() func(param string, first int, dst []float32) error {
 	gathered := -1
 	return func(param string, first int, dst []float32) error {
