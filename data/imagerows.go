@@ -2,14 +2,17 @@ package data
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
@@ -58,6 +61,12 @@ func (x *decoder) mayHoldImages(column string) bool {
 		return column == name
 	}
 	return chat.IsImage(column)
+}
+
+// excludesText reports whether rows are not detected as plain text, which would lose the images of
+// data.images.column. A caption is often in a column "text".
+func (x *decoder) excludesText(hasColumn bool) bool {
+	return hasColumn && x.settings.Images.Column != "" && isAuto(x.settings.Rows)
 }
 
 // imageColumn returns the current row's column of images, or "". It prefers one with a value, and then the usual names.
@@ -266,6 +275,21 @@ func verifyImages(images []rowImage) error {
 		}
 	}
 	return nil
+}
+
+// verifyAhead decodes the images of all rows in parallel. The next pass reports any errors.
+func (c *corpus) verifyAhead(ctx context.Context) {
+	if c.images == nil || c.settings.Images.Column == "" && !slices.ContainsFunc(c.files, mentionsImages) {
+		return
+	}
+	var group errgroup.Group
+	group.SetLimit(min(runtime.GOMAXPROCS(0), maxWorkers))
+	_ = c.each(ctx, func(d *document) error {
+		images := d.allImages()
+		group.Go(func() error { return verifyImages(images) })
+		return nil
+	})
+	_ = group.Wait()
 }
 
 // checkImageColumn rejects a data.images.column that no row of the last pass had.

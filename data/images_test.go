@@ -285,6 +285,9 @@ func TestBadImageRows(t *testing.T) {
 		if d, _ := openLogged(t, s, o); imagePrompts(t, d) != "<BBBB> <CCCCCC>" || d.Stats.Skipped != 1 {
 			t.Errorf("%s: got %q, and skipped %d", c.want, imagePrompts(t, d), d.Stats.Skipped)
 		}
+		if d, _ := openLogged(t, s.ForPrompts(8, "auto"), o); len(d.Prompts.Train) != 2 && !strings.Contains(c.row, "reasoning_content") {
+			t.Errorf("%s: got %d prompts", c.want, len(d.Prompts.Train))
+		}
 	}
 }
 
@@ -298,6 +301,10 @@ func TestImageSettingsErrors(t *testing.T) {
 		"does not print an image":         func(s *Settings) { s.ChatTemplate = qwenOptions(t).Tokenizer.Dir() },
 		"data.template.chat": func(s *Settings) {
 			s.Template = Template{Prompt: "{{ messages[0].content }}", Completion: "{{ images }}"}
+		},
+		"data.template.completion": func(s *Settings) {
+			s.Images.Column = "image"
+			writeBeside(t, *s, "a.jsonl", `{"image": "A.png", "text": "A caption."}`)
 		},
 		"data.images.column: no chat": func(s *Settings) {
 			s.Images.Column = "picture"

@@ -179,6 +179,16 @@ func (f *imageFile) verify() error {
 	return f.damage
 }
 
+// skipVerification saves decoding the images again if tokenizing them has skipped no row.
+func (d *Data) skipVerification() {
+	if d.Stats.Skipped > 0 {
+		return
+	}
+	for _, f := range d.Images.all() {
+		f.verified.Do(func() {})
+	}
+}
+
 // openFile returns the entry of an image file, without numbering it.
 func (t *ImageTable) openFile(path string) (*imageFile, error) {
 	t.mu.RLock()

@@ -137,8 +137,9 @@ func newDecoder(s Settings, dir string) (*decoder, error) {
 func (x *decoder) detect(row rows.Row) ([]layout, error) {
 	var found []layout
 	var expected []string
+	hasImages := x.excludesText(row.Get(x.settings.Images.Column).Exists())
 	for _, l := range x.layouts {
-		if slices.ContainsFunc(found, func(other layout) bool { return other.name == l.name || l.isTask() }) {
+		if hasImages && l.name == "text" || slices.ContainsFunc(found, func(other layout) bool { return other.name == l.name || l.isTask() }) {
 			continue
 		}
 		if !slices.ContainsFunc(l.columns, func(c string) bool { return !row.Get(c).Exists() }) {
@@ -154,7 +155,7 @@ func (x *decoder) detect(row rows.Row) ([]layout, error) {
 		return nil, fmt.Errorf(`%w, expected one of: prompt, question, problem, messages, conversations, instruction; set data.template.prompt to "{{ column }}"`, rows.UnknownColumns(row.Keys()))
 	} else if len(found) == 0 {
 		fix := `set data.template.prompt and data.template.completion to "{{ column }}"`
-		if x.layouts[0].name == "text" {
+		if x.layouts[0].name == "text" && !hasImages {
 			fix = "set data.text_key to the text column, or " + fix
 		}
 		if x.settings.Holdout != holdOutAll && slices.ContainsFunc(questionColumns, row.Has) {

@@ -134,6 +134,7 @@ func (r *promptReader) read(ctx context.Context) error {
 	if err := r.drawSamples(ctx); err != nil {
 		return err
 	}
+	r.verifyAhead(ctx)
 	s, meter, check := r.settings, newMeter(ctx, "read", 0, r.log), &leakCheck{task: r.task, active: r.task.rows != nil}
 	err := r.each(ctx, func(d *document) error {
 		meter.add(d.size())

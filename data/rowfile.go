@@ -51,8 +51,9 @@ func (x *decoder) templateReads(column string) bool {
 // selectColumns is rows.Options.Select: it uses the columns of the layout, and
 // peeks at those that may change a row's meaning.
 func (x *decoder) selectColumns(columns []string) (use, peek []string) {
+	hasImages := x.excludesText(slices.Contains(columns, x.settings.Images.Column))
 	i := slices.IndexFunc(x.layouts, func(l layout) bool {
-		return !slices.ContainsFunc(l.columns, func(c string) bool { return !slices.Contains(columns, c) })
+		return !(hasImages && l.name == "text") && !slices.ContainsFunc(l.columns, func(c string) bool { return !slices.Contains(columns, c) })
 	})
 	if i < 0 {
 		return nil, nil
