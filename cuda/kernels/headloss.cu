@@ -207,14 +207,16 @@ template <typename T, int N> __device__ __forceinline__ void shard_loss(const He
   if (a.logits) zero_packs<T, N>(x, held, a.width / N);
 }
 
-#define KERNEL(name, Args, T, type)                                                         \
-  extern "C" __global__ void __launch_bounds__(THREADS, 2) name##_##type(const Args a) {    \
-    DISPATCH(name, vec_len<T>, T)                                                           \
+#define KERNELS(T, type)                                                                                 \
+  extern "C" __global__ void __launch_bounds__(THREADS, 2) head_loss_##type(const HeadLossArgs a) {      \
+    DISPATCH(head_loss, vec_len<T>, T)                                                                   \
+  }                                                                                                      \
+  extern "C" __global__ void __launch_bounds__(THREADS, 2) shard_softmax_##type(const HeadShardArgs a) { \
+    DISPATCH(shard_softmax, vec_len<T>, T)                                                               \
+  }                                                                                                      \
+  extern "C" __global__ void __launch_bounds__(THREADS, 2) shard_loss_##type(const HeadShardArgs a) {    \
+    DISPATCH(shard_loss, vec_len<T>, T)                                                                  \
   }
 
-KERNEL(head_loss, HeadLossArgs, float, f32)
-KERNEL(head_loss, HeadLossArgs, bf16, bf16)
-KERNEL(shard_softmax, HeadShardArgs, float, f32)
-KERNEL(shard_softmax, HeadShardArgs, bf16, bf16)
-KERNEL(shard_loss, HeadShardArgs, float, f32)
-KERNEL(shard_loss, HeadShardArgs, bf16, bf16)
+KERNELS(float, f32)
+KERNELS(bf16, bf16)
