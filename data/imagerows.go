@@ -23,7 +23,7 @@ import (
 // ImageSettings say how the images of rows are found and sized.
 type ImageSettings struct {
 	MaxTokens int    `yaml:"max_tokens" default:"1024" min:"1" help:"Tokens per image; a larger image is scaled down. The model's own limit applies if it is lower."`
-	Column    string `yaml:"column" help:"Column with each row's image or list of images. Without <image> tags or image parts, they go before the first user message. Empty reads the column images or image, and only if a tag or part refers to it."`
+	Column    string `yaml:"column" help:"Column with each row's image or list of images. Without <image> tags or image parts, they go before the first user message. Rows without it use the column images or image, and only if a tag or part refers to it."`
 	Root      string `yaml:"root" help:"Directory that relative image paths start at, and that no path may leave; empty uses the folder of each data file."`
 
 	// ModelDir and Vocab are no keys of a configuration; see Settings.ForImages.
@@ -57,10 +57,11 @@ func (s imageSource) isPath() bool { return s.binary == nil && !pixels.IsDataURL
 
 // mayHoldImages reports whether a column's images are read if a row refers to them.
 func (x *decoder) mayHoldImages(column string) bool {
-	if name := x.settings.Images.Column; name != "" {
-		return column == name
-	}
-	return chat.IsImage(column)
+	return x.isNamedColumn(column) || chat.IsImage(column)
+}
+
+func (x *decoder) isNamedColumn(column string) bool {
+	return column != "" && column == x.settings.Images.Column
 }
 
 // excludesText reports whether rows are not detected as plain text, which would lose the images of
@@ -69,11 +70,14 @@ func (x *decoder) excludesText(hasColumn bool) bool {
 	return hasColumn && x.settings.Images.Column != "" && isAuto(x.settings.Rows)
 }
 
-// imageColumn returns the current row's column of images, or "". It prefers one with a value, and then the usual names.
+// imageColumn returns the current row's column of images, or "". Without data.images.column in the row, it
+// prefers one with a value, and then the usual names.
 func (x *decoder) imageColumn() (best string) {
 	bestRank := -1
 	for _, c := range x.cells {
-		if !x.mayHoldImages(c.Name) {
+		if x.isNamedColumn(c.Name) {
+			return c.Name
+		} else if !chat.IsImage(c.Name) {
 			continue
 		}
 		rank := 1 + slices.Index([]string{"image", "images"}, strings.ToLower(c.Name))
@@ -119,11 +123,11 @@ func (p *pass) readImages(d *document) error {
 		return fmt.Errorf(`the text has the token %s, which only the chat template may add; write %s, and give the image in the column "images"`, chat.ImagePad, chat.ImageTag)
 	}
 	hasParts := d.chat.Images() > 0 || d.rejected != nil && d.rejected.chat.Images() > 0
-	if !hasParts && p.settings.Images.Column == "" && !d.contains(chat.ImageTag) {
+	named := p.settings.Images.Column != "" && p.cells.Get(p.settings.Images.Column).Exists()
+	if p.sawImageColumn = p.sawImageColumn || named; !named && !hasParts && !d.contains(chat.ImageTag) {
 		return nil
 	}
 	column := p.imageColumn()
-	p.sawImageColumn = p.sawImageColumn || column != ""
 	if p.images == nil && p.onImage == nil {
 		return p.refuseImages(hasParts, column)
 	}

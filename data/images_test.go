@@ -147,6 +147,16 @@ func TestImageLayoutsGiveTheSameData(t *testing.T) {
 	}
 }
 
+func TestRowsWithoutTheImageColumn(t *testing.T) {
+	o := imageOptions(t)
+	other := func(question string) string { return withColumns(turnsRow(question, "a"), `"image": "B.png"`) }
+	s := imageSettings(t, o, "a.jsonl", imageRow(`"A.png"`, "p", "a")+other("<image>q")+other("r")+imageRow("null", "s", "a"))
+	s.Images.Column = "images"
+	if d, log := openLogged(t, s, o); imagePrompts(t, d) != "<AAAA>p <BBBB>q r s" || !strings.Contains(log, `ignored in 1 of 4 rows: column "image"`) {
+		t.Errorf("got %q\n%s", imagePrompts(t, d), log)
+	}
+}
+
 func TestTextIsUnchangedForImageModels(t *testing.T) {
 	o := imageOptions(t)
 	s := imageSettings(t, o, "a.jsonl", imageRow(`["A.png"]`, "q", "a")+turnsRow("What is <image>?", "A tag."))

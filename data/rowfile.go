@@ -107,7 +107,7 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		whole := isChat && containsFold(chatOptionColumns, column) ||
 			best.name == "alpaca" && strings.EqualFold(column, "history")
 		switch {
-		case column == p.settings.Images.Column && column != "", p.readsChoices && strings.EqualFold(column, "choices"), p.settings.promptsOnly() && p.settings.isForRewards(column),
+		case p.isNamedColumn(column), p.readsChoices && strings.EqualFold(column, "choices"), p.settings.promptsOnly() && p.settings.isForRewards(column),
 			p.wholeRows && containsFold(answerColumns, column):
 			return true
 		case best.name == generatedRows:

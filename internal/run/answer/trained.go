@@ -11,6 +11,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
@@ -183,6 +184,9 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 	}
 	if rows.Format = r.Settings.Format; !in.isExplicit("data.include") {
 		rows.Include = r.Settings.Include
+	}
+	if (isRunData || isTask) && hfcache.Exists(run.Data.Images.Root) { // other files have their images beside them
+		inherit(&followed, "data.images.root", &rows.Images.Root, run.Data.Images.Root)
 	}
 	if in.ForLoss {
 		if !in.isExplicit("data.bad_rows") {
