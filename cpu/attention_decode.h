@@ -143,4 +143,9 @@ static void attention_decode(const gk_call *c, int thread, int threads, int type
   }
 }
 
-GK_PLAN(attention_decode, gk_attention_args, .work = attention_work(o, o->cache_len), .phases = 2, .scratch = attention_scratch(o))
+// decode_work includes reading and packing the caches, which for a single row takes longer than the arithmetic.
+static int64_t decode_work(const gk_attention_args *o) {
+  return attention_work(o, o->cache_len) + o->seqs * o->cache_len * o->kv_heads * o->head_size;
+}
+
+GK_PLAN(attention_decode, gk_attention_args, .work = decode_work(o), .phases = 2, .scratch = attention_scratch(o))

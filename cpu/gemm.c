@@ -28,6 +28,7 @@
 enum {
   MAX_UNITS = 1024,      // longest block of k
   GROUP = 64,            // columns of B packed at a time: at most 256 KiB, half of a small L2
+  SHORT_UNITS = 512,     // a block of k up to this length has groups of 2·GROUP, so A is read half as often
   WIDE_UNITS = 768,      // MAX_UNITS of the wide tile
   WIDE_GROUP = 128,      // its GROUP: at most 384 KiB, since most AVX-512 cores have 1 MiB of L2 or more
   WIDE_MIN_ROWS = 64,    // of C; with fewer, packing B dominates and the wide tile gains nothing
@@ -47,7 +48,8 @@ enum {
   DECODED = PACKED_B + 4 * NF4_BLOCK, // a group of NF4 weights before it is packed
 };
 
-_Static_assert(4 * MAX_UNITS * GROUP <= PACKED_B, "a packed group does not fit");
+_Static_assert(4 * MAX_UNITS * GROUP <= PACKED_B && 2 * SHORT_UNITS <= MAX_UNITS && 2 * GROUP <= WIDE_GROUP,
+               "a packed group does not fit");
 _Static_assert(PACKED_B + PACKED_A + PARTIAL + DECODED <= GK_MATMUL_SCRATCH, "the scratch is too small");
 
 // block is a rectangle of C over one block of k. Its chunks are numbered group by group.
@@ -314,7 +316,7 @@ static void divide(plan *p, int threads) {
 }
 
 // multiply_vector is one thread's part of a product with one row. The units of A go to scratch.
-static void multiply_vector(void *arg, int thread, int threads) {
+TARGET8 static void multiply_vector(void *arg, int thread, int threads) {
   const plan *p = arg;
   const gk_matmul_args *x = p->args;
   const int half_c = x->dtype_c == GK_BF16;
@@ -323,15 +325,15 @@ static void multiply_vector(void *arg, int thread, int threads) {
   if (col == end) return;
   int32_t *a = gk_gemm_scratch(p->ctx, thread);
   gk_pack row = {.src = x->a, .k_contiguous = 1, .unit = p->unit, .count = 1, .k = x->k};
-  for (int64_t u = 0; u * p->unit_k < x->k; u++) a[u] = (int32_t)unit_at(&row, 0, u);
+  int64_t u = 0;
+  for (; (u + 8) * p->unit_k <= x->k; u += 8) store_units((char *)(a + u), load8(element(&row, 0, u * p->unit_k), p->unit), 8);
+  for (; u * p->unit_k < x->k; u++) a[u] = (int32_t)unit_at(&row, 0, u);
   for (; col < end; col += VECTOR_COLUMNS) {
-    float sum[VECTOR_COLUMNS] = {0};
+    float sum[VECTOR_COLUMNS];
     int64_t cols = least(VECTOR_COLUMNS, end - col);
-    for (int64_t j = 0; j < cols; j++) {
-      if (x->accumulate) sum[j] = read_float(at_c(p, 0, col + j), half_c);
-      else if (x->bias != NULL)
-        sum[j] = read_float((const char *)x->bias + (col + j) * p->size_ab, x->dtype_a == GK_BF16);
-    }
+    if (x->accumulate) convert_row((char *)sum, 0, at_c(p, 0, col), half_c, cols);
+    else if (x->bias != NULL) convert_row((char *)sum, 0, (const char *)x->bias + col * p->size_ab, x->dtype_a == GK_BF16, cols);
+    else memset(sum, 0, (size_t)cols * sizeof *sum);
     gk_vector(&(gk_pack){.src = (const char *)x->b + col * (x->trans_b ? x->k : 1) * p->size_ab,
                          .stride = (x->trans_b ? x->k : x->n) * p->size_ab, .k_contiguous = x->trans_b,
                          .unit = p->unit, .count = cols, .k = x->k},
@@ -391,7 +393,11 @@ void gk_matmul(gk_ctx *ctx, const gk_matmul_args *x) {
   p.pack_a = x->trans_a || (half && !(dots && x->k % 2 == 0));
   const int64_t units = (x->k + p.unit_k - 1) / p.unit_k;
   if (x->m == 1 && x->absmax == NULL && units * 4 <= (int64_t)gk_pool_scratch_bytes(ctx->pool)) {
-    if (x->n * x->k < SMALL_VECTOR) multiply_vector(&p, 0, 1);
+    const int small = x->n * x->k < SMALL_VECTOR;
+#ifdef __x86_64__
+    if (!small && p.tile == &gk_tile_avx512 && gk_matmul_few_rows_avx512(ctx, x)) return;
+#endif
+    if (small) multiply_vector(&p, 0, 1);
     else gk_gemm_share(ctx, multiply_vector, &p);
     return;
   }
@@ -406,9 +412,11 @@ void gk_matmul(gk_ctx *ctx, const gk_matmul_args *x) {
   // narrow_tile has no room for a wide tile.
   if (p.tile == &gk_tile_avx512 && x->m >= WIDE_MIN_ROWS && x->n % gk_tile_avx512_wide.cols == 0) p.tile = &gk_tile_avx512_wide;
 #endif
-  const int64_t max_units = p.tile->wide ? WIDE_UNITS : MAX_UNITS, blocks = (units + max_units - 1) / max_units;
+  // Packed A gains from short blocks, which keep more of it in L2. A that is read in place would get short rows.
+  const int64_t max_units = p.tile->wide ? WIDE_UNITS : p.pack_a && x->dtype_c == GK_F32 ? SHORT_UNITS : MAX_UNITS;
+  const int64_t blocks = (units + max_units - 1) / max_units;
   p.block_k = round_up((units + blocks - 1) / blocks, 8) * p.unit_k;
-  p.group = p.tile->wide ? WIDE_GROUP : GROUP;
+  p.group = p.tile->wide ? WIDE_GROUP : p.block_k <= SHORT_UNITS * p.unit_k ? 2 * GROUP : GROUP;
   divide(&p, gk_gemm_threads(ctx));
   const int parts = p.row_parts * p.col_parts;
   queue queues[parts];

@@ -42,13 +42,22 @@ static void multiply_chunk(const plan *p, float *packed, int64_t left, int64_t c
   const int half = x->dtype_a == GK_BF16, half_c = x->dtype_c == GK_BF16;
   const int64_t size = half ? 2 : 4, height = p->tile->rows, width = p->tile->cols, panels = (x->m + width - 1) / width;
   char *widened = (char *)(packed + panels * width * x->k);
-  _Alignas(64) float sums[CHUNK][MAX_ROWS];
-  for (int64_t j = 0; j < cols; j++) {
-    const float start = x->bias != NULL ? read_float((const char *)x->bias + (left + j) * size, half) : 0;
-    for (int64_t i = 0; i < panels * width; i++) sums[j][i] = start;
+  const int64_t size_c = half_c ? 2 : 4;
+  _Alignas(64) float sums[CHUNK * MAX_ROWS]; // [panels][cols][width], as gk_pack_simd writes them
+  if (x->accumulate) {
+    gk_pack_simd(&(gk_pack){.src = (const char *)x->c + left * size_c, .stride = x->n * size_c, .k_contiguous = 1,
+                            .unit = half_c ? GK_UNIT_WIDEN : GK_UNIT_F32, .count = x->m, .k = cols, .width = (int)width,
+                            .dst = (char *)sums});
+  } else {
+    memset(sums, 0, (size_t)(panels * cols * width) * sizeof *sums);
+    for (int64_t j = 0; x->bias != NULL && j < cols; j++) {
+      const float bias = read_float((const char *)x->bias + (left + j) * size, half);
+      for (int64_t panel = 0; panel < panels; panel++)
+        for (int64_t i = 0; i < width; i++) sums[(panel * cols + j) * width + i] = bias;
+    }
   }
-  gk_tile t = {.units = x->k, .a_row = x->k * 4, .a_step = 4, .b_step = width * 4, .init_row = sizeof sums[0],
-               .out_row = sizeof sums[0], .ahead_step = (height * size + panels - 1) / panels};
+  gk_tile t = {.units = x->k, .a_row = x->k * 4, .a_step = 4, .b_step = width * 4, .init_row = width * 4,
+               .out_row = width * 4, .ahead_step = (height * size + panels - 1) / panels};
   for (int64_t j = 0; j < cols; j += height) {
     const int64_t rows = least(height, cols - j);
     const char *weights = (const char *)x->b + (left + j) * x->k * size;
@@ -56,15 +65,16 @@ static void multiply_chunk(const plan *p, float *packed, int64_t left, int64_t c
     t.a = half ? widened : weights;
     for (int64_t panel = 0; panel < panels; panel++) {
       t.b = (const char *)(packed + panel * width * x->k);
-      t.next = t.init = t.out = (char *)&sums[j][panel * width];
+      t.next = t.init = t.out = (char *)&sums[(panel * cols + j) * width];
       t.ahead = weights + (TILES_AHEAD * height * size + panel * t.ahead_step) * x->k; // the panels share the prefetching
       p->tile->streamed[rows](&t);
     }
   }
   for (int64_t i = 0; i < x->m; i++) {
-    char *c = (char *)x->c + (i * x->n + left) * (half_c ? 2 : 4);
-    if (half_c) for (int64_t j = 0; j < cols; j++) write_float(c + 2 * j, 1, sums[j][i]);
-    else for (int64_t j = 0; j < cols; j++) write_float(c + 4 * j, 0, sums[j][i]);
+    char *c = (char *)x->c + (i * x->n + left) * size_c;
+    const float *row = sums + i / width * cols * width + i % width;
+    if (half_c) for (int64_t j = 0; j < cols; j++) write_float(c + 2 * j, 1, row[j * width]);
+    else for (int64_t j = 0; j < cols; j++) write_float(c + 4 * j, 0, row[j * width]);
   }
 }
 
@@ -85,7 +95,7 @@ static void multiply(void *arg, int thread, int threads) {
 
 int gk_matmul_few_rows(gk_ctx *ctx, const gk_matmul_args *x, const gk_tile_table *tile) {
   if (x->dtype_a == GK_BF16 && ctx->isa >= GK_AVX512BF16) return 0; // the dot product sums in another order
-  if (x->trans_a || !x->trans_b || x->accumulate || x->absmax != NULL) return 0;
+  if (x->trans_a || !x->trans_b || x->absmax != NULL) return 0;
   if (x->m > MAX_ROWS || x->n < 2 * CHUNK || x->k < MIN_K) return 0;
   const int64_t padding = (tile->cols - x->m % tile->cols) % tile->cols;
   if (padding > MAX_PADDING || (x->m + padding) * x->k > MAX_PACKED) return 0;

@@ -42,6 +42,21 @@ GK_INLINE TARGET8 void pack_rows(const gk_pack *p, int64_t units, int64_t vector
   }
 }
 
+// pack_last_rows continues pack_rows with the vectors that do not fill a batch, and the zero vectors up to `padded`.
+GK_INLINE TARGET8 void pack_last_rows(const gk_pack *p, int64_t units, int64_t vectors, int64_t padded, int64_t u8, int unit) {
+  const int64_t step = unit == GK_UNIT_WIDEN ? 2 : 4;
+  for (int64_t v = vectors; v < padded; v += batch(p)) {
+    char *to = place(p, units, v, 0);
+    for (int64_t u = 0; u < u8; u += 8) {
+      units8 r[8] = {0};
+      GK_UNROLL for (int i = 0; i < batch(p); i++)
+        if (v + i < p->count) r[i] = load8(p->src + (v + i) * p->stride + u * step, unit);
+      transpose8(r);
+      GK_UNROLL for (int i = 0; i < 8; i++) store_units(to + 4 * (u + i) * p->width, r[i], batch(p));
+    }
+  }
+}
+
 // Vectors whose units lie a row apart: rows are cut into the panels' widths, a few lines of a row at
 // a time. Panels are often a power of two apart, so writing many of them at once would crowd one
 // set of the first-level cache. The two rows of a pair are interleaved.
@@ -78,7 +93,8 @@ GK_INLINE TARGET8 void pack_columns6(const gk_pack *p, int64_t units, int64_t ve
   }
 }
 
-// Units and vectors at the edges, and the zero vectors that fill the last panel.
+// pack_edges packs all but the first u_done units of the first `vectors` vectors. Those are at most count, or
+// include all the zero vectors that fill the last panel.
 static void pack_edges(const gk_pack *p, int64_t units, int64_t vectors, int64_t u_done) {
   const int64_t step = 4 * p->width, padding = (p->width - p->count % p->width) % p->width;
   for (int64_t v = u_done < units ? 0 : vectors; v < p->count; v++) {
@@ -89,7 +105,8 @@ static void pack_edges(const gk_pack *p, int64_t units, int64_t vectors, int64_t
     }
   }
   char *zeros = place(p, units, p->count, 0);
-  for (int64_t u = 0; padding > 0 && u < units; u++) memset(zeros + u * step, 0, (size_t)(4 * padding));
+  for (int64_t u = vectors > p->count ? u_done : 0; padding > 0 && u < units; u++)
+    memset(zeros + u * step, 0, (size_t)(4 * padding));
 }
 
 #define PACK(NAME, UNIT, WIDTH)                                                                 \
@@ -100,10 +117,16 @@ static void pack_edges(const gk_pack *p, int64_t units, int64_t vectors, int64_t
     int64_t units = UNIT == GK_UNIT_PAIR ? (p->k + 1) / 2 : p->k;                               \
     int64_t vectors = p->count / batch(p) * batch(p);                                           \
     int64_t whole = UNIT == GK_UNIT_PAIR ? p->k / 2 : p->k, u8 = whole / 8 * 8;                 \
-    if (p->k_contiguous) pack_rows(p, units, vectors, u8, UNIT);                                \
-    else if (WIDTH == 6) pack_columns6(p, units, vectors, UNIT);                                \
+    if (p->k_contiguous) {                                                                      \
+      const int64_t padded = (p->count + WIDTH - 1) / WIDTH * WIDTH;                            \
+      pack_rows(p, units, vectors, u8, UNIT);                                                   \
+      pack_last_rows(p, units, vectors, padded, u8, UNIT);                                      \
+      pack_edges(p, units, padded, u8);                                                         \
+      return;                                                                                   \
+    }                                                                                           \
+    if (WIDTH == 6) pack_columns6(p, units, vectors, UNIT);                                     \
     else pack_columns(p, units, vectors, whole, UNIT);                                          \
-    pack_edges(p, units, vectors, p->k_contiguous ? u8 : whole);                                \
+    pack_edges(p, units, vectors, whole);                                                       \
   }
 PACK(pack_f32_6, GK_UNIT_F32, 6)
 PACK(pack_f32_8, GK_UNIT_F32, 8)

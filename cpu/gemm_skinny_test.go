@@ -42,15 +42,20 @@ func TestSkinnyGEMMsKeepTheSummationOrder(t *testing.T) {
 }
 
 // The row counts select gemm_vector.c and every tile of the few-rows GEMMs, with and without padding. Only
-// the second shape suits gemm_few_rows_avx512.c.
+// the second shape suits gemm_few_rows_avx512.c, and for one row only the third is large enough.
 func TestFewRowGEMMsKeepTheSummationOrder(t *testing.T) {
 	r, pools := seed(t), pools(t)
 	for i, rows := range []int{1, 2, 8, 9, 16, 19, 25, 32, 64} {
 		for j, types := range [][2]device.DType{{device.F32, device.F32}, {device.BF16, device.BF16}, {device.BF16, device.F32}} {
-			start := []string{"zero", "bias"}[(i+j)%2]
+			start := []string{"zero", "bias", "accumulate"}[(i+j)%3]
 			checkSummationOrder(t, r, pools, skinnyGEMM{"decode", rows, 97 + 7*i, 128 + i, false, true}, types[0], types[1], start)
 			if rows <= 25 {
 				checkSummationOrder(t, r, pools, skinnyGEMM{"decode", rows, 144, 144, false, true}, types[0], types[1], start)
+			}
+			if rows == 1 {
+				for _, start := range []string{"zero", "bias", "accumulate"} {
+					checkSummationOrder(t, r, pools, skinnyGEMM{"decode", 1, 272, 256, false, true}, types[0], types[1], start)
+				}
 			}
 		}
 	}

@@ -1,7 +1,7 @@
 //go:build cgo && (amd64 || arm64)
 
-// A row vector times a matrix: decoding a token. Each element of the matrix is used once, so memory
-// sets the pace and 8 lanes keep up with it at every level; nothing is packed.
+// A row vector times a matrix: decoding a token. Each element of the matrix is used once, so the GEMV
+// is memory-bound and nothing is packed. Under AVX-512, gemm_few_rows_avx512.c takes most forward GEMVs.
 //
 // The chains along k are the contract's, so lanes are columns of the result. Where k is contiguous
 // (the forward pass) blocks of 8 rows × 16 bytes are transposed in registers on their way to the
@@ -15,9 +15,10 @@ enum {
 
 // VECTOR defines one instance. rows: `groups` times 8 vectors side by side, whose chains are
 // independent and hide each other's latency. The hardware's prefetcher follows so many short rows badly,
-// so the next rows are prefetched in address order, as many bytes as are read. columns: 8 units at a time,
-// so that the sums, which stay in the first-level cache, are loaded and stored once for 8 rows of the
-// matrix; edge: up to 8 vectors over the units from u on, one by one.
+// so the next rows are prefetched in address order, as many bytes as are read. Their halves are two streams,
+// which keeps more lines in flight than one. columns: 8 units at a time, so that the sums, which stay in the
+// first-level cache, are loaded and stored once for 8 rows of the matrix; edge: up to 8 vectors over the units
+// from u on, one by one.
 #define VECTOR(NAME, TARGET, UNIT, MULADD)                                                            \
   GK_INLINE TARGET void NAME##_edge(const gk_pack *p, const int32_t *a, float *sum, int64_t v, int64_t n, \
                                     int64_t u, int64_t units) {                                       \
@@ -39,9 +40,9 @@ enum {
     floats8 c[GROUPS];                                                                                \
     GK_UNROLL for (int g = 0; g < groups; g++) c[g] = load_floats(sum + v + 8 * g);                   \
     for (int64_t u = 0; u < u8; u += step, from += 16) {                                              \
-      GK_UNROLL for (int g = 0; g < groups; g++, ahead += 2 * LINE) {                                 \
+      GK_UNROLL for (int g = 0; g < groups; g++, ahead += LINE) {                                     \
         __builtin_prefetch(ahead);                                                                    \
-        __builtin_prefetch(ahead + LINE);                                                             \
+        __builtin_prefetch(ahead + 4 * groups * p->stride);                                           \
         units8 r[4];                                                                                  \
         load_transposed(from + 8 * g * p->stride, p->stride, r);                                      \
         GK_UNROLL for (int i = 0; i < step; i++)                                                      \
@@ -74,7 +75,7 @@ enum {
       for (; u + 8 <= whole; u += 8) NAME##_columns(p, a, sum, u, 8);                                 \
       for (; u < whole; u++) NAME##_columns(p, a, sum, u, 1);                                         \
     }                                                                                                 \
-    for (int64_t done = 0; done < v; done += 8) NAME##_edge(p, a, sum, done, 8, u, units);            \
+    for (int64_t i = 0; u < units && i < v; i += 8) NAME##_edge(p, a, sum, i, 8, u, units);           \
     if (v < p->count) NAME##_edge(p, a, sum, v, p->count - v, 0, units);                              \
   }
 
