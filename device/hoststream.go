@@ -6,6 +6,7 @@ import (
 	"runtime/debug"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // QueueLen is how many commands a host stream queues before Launch blocks.
@@ -60,10 +61,19 @@ func (s *hostStream) Sync() error {
 	return <-s.synced
 }
 
+// yieldInterval is less than the 10 ms after which the Go runtime's monitor preempts a goroutine. Preempting
+// one in a cgo call makes the monitor poll every 20 µs for a while, which interrupts the threads that compute.
+const yieldInterval = 4 * time.Millisecond
+
 // run works until the queue is closed and empty.
 func (s *hostStream) run() {
 	defer close(s.ended)
+	yielded := time.Now()
 	for c := range s.queue {
+		if time.Since(yielded) > yieldInterval {
+			runtime.Gosched()
+			yielded = time.Now()
+		}
 		if s.pause != nil {
 			s.pause()
 		}
