@@ -6,6 +6,7 @@ import os
 import platform
 import random
 import re
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -91,9 +92,12 @@ class Gofsdp:
         return [self.run(shape, 1 + shape.steps, (flag, *sampler)) - start for sampler in samplers]
 
     def trial(self, shape: Shape) -> dict[str, float]:
-        """Returns the seconds of a short run in each precision."""
+        """Returns the median seconds of three short runs in each precision. One run would carry the noise of loading."""
         short = Shape(shape.batch, 2, min(shape.steps, max(24, 64 // shape.batch)))
-        return {precision: self.decode(short, precision, GREEDY)[0] for precision in ("f32", "bf16")}
+        return {
+            precision: statistics.median(self.decode(short, precision, GREEDY)[0] for _ in range(3))
+            for precision in ("f32", "bf16")
+        }
 
 
 class LlamaCpp:
