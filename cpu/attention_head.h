@@ -9,7 +9,7 @@ typedef struct {
   const int32_t *start; // NULL in decode: every row starts at key 0
   const int32_t *end;   // may be NULL
   void *out;
-  float *lse; // NULL in decode
+  float *lse; // NULL in decode, and with length
 
   const void *out_in, *dout; // backward: Out and its gradient
   float *d;
@@ -20,6 +20,7 @@ typedef struct {
   void *k_cache, *v_cache;
 
   int64_t seqs, seq_len, cache_len, heads, kv_heads, head_size;
+  int64_t length; // if positive, attention is bidirectional: every row sees the first `length` keys
   float scale;
 } gk_attention_args;
 
@@ -49,7 +50,7 @@ INLINED int64_t query(const head *h, int64_t row) {
   return h->first + row + position(h, row) * (h->args->heads - h->group);
 }
 INLINED int64_t first_key(const head *h, int64_t row) { return h->start ? h->start[position(h, row)] : 0; }
-INLINED int64_t end_key(const head *h, int64_t row) { return h->offset + position(h, row) + 1; }
+INLINED int64_t end_key(const head *h, int64_t row) { return h->args->length ? h->keys : h->offset + position(h, row) + 1; }
 
 // span is the range of keys that any row in [begin, end) sees.
 INLINED void span(const head *h, int64_t begin, int64_t end, int64_t *lo, int64_t *hi) {
@@ -136,6 +137,7 @@ INLINED float scale2(const gk_attention_args *o) { return (float)(LOG2_E * o->sc
 INLINED head new_head(const gk_attention_args *o, int type, int64_t seq, int64_t kv_head) {
   int64_t group = o->heads / o->kv_heads, first_row = seq * o->seq_len;
   head h = {.args = o, .type = type, .size = (int)o->head_size, .group = group, .rows = o->seq_len * group, .keys = o->seq_len};
+  if (o->length) h.keys = o->length;
   h.padded = (h.size + LANES - 1) / LANES * LANES;
   h.first = first_row * o->heads + kv_head * group;
   h.stride = o->kv_heads * o->head_size;

@@ -188,7 +188,7 @@ static void attend(const head *h, memory_forward *m, int64_t begin, int64_t end)
     float sum = v_sum(v_load(m->sum + i * LANES));
     for (int d = 0; d < h->size; d += LANES)
       v_st(at_w(o->out, GK_BF16, row * h->size), GK_BF16, d, h->size, v_div(v_load(m->out + i * padded + d), v_set(sum)));
-    o->lse[row] = (float)(log((double)sum) + LN_2 * m->max[i]);
+    if (o->lse) o->lse[row] = (float)(log((double)sum) + LN_2 * m->max[i]);
   }
 }
 

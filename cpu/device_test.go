@@ -41,7 +41,7 @@ func TestEveryOperationHasABinding(t *testing.T) {
 // hasProducts says whether an operation multiplies matrices with the bf16 dot product where there is one.
 func hasProducts(op device.Op) bool {
 	switch op.(type) {
-	case *device.MatMul, *device.GroupedMatMul, *device.Attention, *device.AttentionBackward:
+	case *device.MatMul, *device.GroupedMatMul, *device.Attention, *device.AttentionBackward, *device.AttentionBidirectional:
 		return true
 	}
 	return false

@@ -43,6 +43,8 @@ GK_OP(combine_rows)
 GK_OP(expert_swiglu)
 GK_OP(expert_swiglu_backward)
 GK_OP(sample)
+GK_OP(add_layer_norm)
+GK_OP(gelu)
 #undef GK_OP
 #else
 #include "norm.h"
@@ -63,4 +65,5 @@ GK_OP(sample)
 #include "deltarule_backward.h"
 #include "experts.h"
 #include "sample.h"
+#include "vision.h"
 #endif

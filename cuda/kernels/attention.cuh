@@ -215,6 +215,9 @@ template <int M> struct Rows {
     for (int i = 0; i < 2 * M; i++) row[i] = first + threadIdx.x % 32 / 4 + 8 * i;
   }
 
+  // keys returns the number of keys that may be read, and end_key the end of those that the thread block attends to.
+  __device__ __forceinline__ int keys(int seq_len) const { return seq_len; }
+  __device__ __forceinline__ int end_key(int block, int seq_len) const { return min(block + ROWS, seq_len); }
   // sees reports whether any of the warp's rows may attend to a key in [key, key+n).
   __device__ __forceinline__ bool sees(int key, int n) const {
     return any && key <= first + 16 * M - 1 && key + n > min_start;

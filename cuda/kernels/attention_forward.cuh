@@ -1,4 +1,4 @@
-// The bf16 attention forward pass, which training (attention.cu) and prefill (decode.cu) share.
+// The bf16 attention forward pass, which training (attention.cu), prefill (decode.cu) and vision.cu share.
 #pragma once
 #include "attention.cuh"
 
@@ -29,8 +29,8 @@ struct QueryBlock {
 // otherwise one of 8 warps. Q and the output accumulators take 96 registers, or 192 at D=256.
 //
 // Position p is row first_query()+p of Q, Out and LSE. It is a function, so that its value needs no register in the loop.
-template <int D, bool LSE, typename F>
-__device__ __forceinline__ void forward(const QueryBlock &a, const Rows<m_tiles<D>> &rows, const Ends &ends, F first_query) {
+template <int D, bool LSE, typename R, typename F>
+__device__ __forceinline__ void forward(const QueryBlock &a, const R &rows, const Ends &ends, F first_query) {
   constexpr int M = m_tiles<D>, KEYS = forward_tile<D>, BYTES = tile_bytes<D, KEYS>;
   extern __shared__ __align__(1024) uint4 shared[];
   const u32 stages = shared_address(shared);
@@ -43,12 +43,12 @@ __device__ __forceinline__ void forward(const QueryBlock &a, const Rows<m_tiles<
   auto fetch = [&](int stage, int tile) {
     i64 at = i64(tile) * KEYS * kv_stride;
     u32 to = stages + stage * 2 * BYTES;
-    copy_tile<D, KEYS>(to, k + at, kv_stride, a.seq_len - tile * KEYS);
-    copy_tile<D, KEYS>(to + BYTES, v + at, kv_stride, a.seq_len - tile * KEYS);
+    copy_tile<D, KEYS>(to, k + at, kv_stride, rows.keys(a.seq_len) - tile * KEYS);
+    copy_tile<D, KEYS>(to + BYTES, v + at, kv_stride, rows.keys(a.seq_len) - tile * KEYS);
     cp_async_commit();
   };
   int tile = rows.from / KEYS, stage = 0;
-  const int last = (min(block + ROWS, a.seq_len) - 1) / KEYS;
+  const int last = (rows.end_key(block, a.seq_len) - 1) / KEYS;
   copy_tile<D, ROWS>(stages + 2 * BYTES, a.q + (first_query() + block) * q_stride + head * D, q_stride,
                      a.seq_len - block);
   cp_async_commit();

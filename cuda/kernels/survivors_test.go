@@ -30,6 +30,16 @@ var arithmetic = []mutate.Kind{
 
 var survivors = []survivor{
 	{
+		"erff's polynomials agree where they meet, and their last bits are below the rounding of 1 + erf",
+		[]mutate.Kind{mutate.ComparisonMoved, mutate.ImmediateChanged},
+		[]linePattern{{"vision.cu", "fmaf(erff("}},
+	},
+	{
+		"softmax does not change if all scores grow by a constant",
+		[]mutate.Kind{mutate.ImmediateChanged},
+		[]linePattern{{"vision.cu", "score += q[i] * x[i];"}},
+	},
+	{
 		"any huge number serves as the largest, and any exponent below -150 has weight zero",
 		[]mutate.Kind{mutate.ImmediateChanged},
 		[]linePattern{
@@ -175,7 +185,7 @@ var survivors = []survivor{
 		"the first tile that a block reads is full, unless it is the block's own, which begins at a multiple of 128",
 		[]mutate.Kind{mutate.ImmediateChanged},
 		[]linePattern{
-			{"attention_forward.cuh", "copy_tile<D, KEYS>(to, k + at, kv_stride, a.seq_len - tile * KEYS);"},
+			{"attention_forward.cuh", "copy_tile<D, KEYS>(to, k + at, kv_stride, rows.keys(a.seq_len) - tile * KEYS);"},
 			{"attention_backward.cu", "copy_tile<D, KEYS>(to, k + at, kv_stride, a.seq_len - tile * KEYS);"},
 		},
 	},
@@ -200,6 +210,8 @@ var survivors = []survivor{
 		[]linePattern{
 			{"attention_f32.cu", "for (int i = at; i < end; i++)"},
 			{"attention_f32.cu", "j <= at; j++) {"},
+			{"attention_forward.cuh", "for (; tile <= last; stage ^= 1) {"},
+			{"vision.cu", "for (int other = self % a.heads; other < end; other += a.heads) {"},
 			{"attention_f32.cu", "for (int head = p.head * group; head < (p.head + 1) * group; head++) {"},
 			{"attention_f32.cu", "const Row<D> k(a.k + self), v(a.v + self);"},
 		},
