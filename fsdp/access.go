@@ -35,6 +35,13 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 		}
 		return append(list, p.span(p.in.Cos), p.span(p.in.Sin))
 	}
+	batch := func() []span {
+		list := inputs()
+		for _, t := range p.inputsWith(alwaysRead, &p.in) {
+			list = append(list, p.span(*t))
+		}
+		return list
+	}
 	weights := func() (list []span) {
 		for _, state := range p.states {
 			reads, mayWrite := state.forwardAccess(p)
@@ -56,7 +63,7 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 	}
 	switch prog {
 	case &p.Micro[0], &p.Micro[1], &p.LastMicro:
-		d.reads = append(weights(), inputs(p.in.IDs, p.in.Targets, p.in.Start, p.in.End, p.in.Links, p.in.Pos, p.in.Scale)...)
+		d.reads = append(slices.Concat(weights(), batch()), p.span(p.in.Scale))
 		d.writes = []span{p.span(p.loss)}
 		upload(p.letterOf(p.in.IDs))
 		download(p.loss)
@@ -121,7 +128,7 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 			}
 		}
 	case &p.Evaluation:
-		d.reads = append(weights(), inputs(p.in.IDs, p.in.Targets, p.in.Start, p.in.End, p.in.Links, p.in.Pos)...)
+		d.reads = append(weights(), batch()...)
 		d.writes = []span{p.span(p.loss)}
 		upload(p.letterOf(p.in.IDs))
 		download(p.loss)

@@ -1,10 +1,14 @@
 package fsdp
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/base/rowtree"
+	"github.com/gofsdp/gofsdp/internal/lora"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 // Batch is one micro-batch: the rows of all its sequences, one after the other.
@@ -18,51 +22,81 @@ type Batch struct {
 	End []int32
 }
 
-// batchBuffers adds the buffers of a micro-batch's inputs and losses.
-func (p *Plan) batchBuffers() {
-	rows := p.Seqs * p.SeqLen
-	var fields []field
-	var places []*device.Tensor
-	add := func(t *device.Tensor, name string, typ device.DType, n int) {
-		fields, places = append(fields, field{name: name, typ: typ, n: n}), append(places, t)
-	}
-	add(&p.in.IDs, "token ids", device.I32, rows)
-	add(&p.in.Targets, "targets", device.I32, rows)
-	add(&p.in.Start, "document starts", device.I32, rows)
-	add(&p.in.Pos, "positions", device.I32, rows)
-	scales := 1
+// batchInput is a field of the staged buffer of a micro-batch.
+type batchInput struct {
+	tensor *device.Tensor // where the plan keeps it
+	name   string
+	typ    device.DType
+	n      int
+	use    inputUse
+}
+
+// inputUse is a set of flags.
+type inputUse uint8
+
+const (
+	alwaysRead inputUse = 1 << iota // the verifier requires every forward pass to read it
+	blocksRead                      // it has equally many elements for each sequence, and a pipeline's stages all-gather it
+)
+
+// batchInputs is the table of the plan's batch inputs. Those of the model point into in.
+func (p *Plan) batchInputs(in *model.Inputs) []batchInput {
+	rows, scales := p.Seqs*p.SeqLen, 1
 	if p.splitsTables() { // the head differentiates all stages' rows
 		scales = p.stages()
 	}
-	add(&p.in.Scale, "loss scale", device.F32, scales)
-	add(&p.in.Order, "row order", device.I32, rows)
-	add(&p.in.Slot, "row slots", device.I32, rows)
-	if p.SharePrefixes {
-		add(&p.in.End, "subtree ends", device.I32, rows)
+	rowsIf := func(present bool) int {
+		if present {
+			return rows
+		}
+		return 0
 	}
-	if p.Model.Recurrent() {
-		add(&p.in.Links, "row links", device.I32, rows*rowtree.Columns)
-		if p.SharePrefixes {
-			p.in.Depth = rowtree.MaxDepth
+	adapters := cmp.Or(p.adapters, &lora.Operands{})
+	trainsTokens, countsLoads := p.Train && p.Adapter != nil && len(p.Adapter.EmbedRows) > 0, p.Train && p.Model.Experts.Count > 0
+	return slices.DeleteFunc([]batchInput{
+		{&in.IDs, "token ids", device.I32, rows, alwaysRead},
+		{&in.Targets, "targets", device.I32, rows, alwaysRead},
+		{&in.Start, "document starts", device.I32, rows, alwaysRead | blocksRead},
+		{&in.Pos, "positions", device.I32, rows, alwaysRead | blocksRead},
+		{&in.Scale, "loss scale", device.F32, scales, 0},
+		{&in.Order, "row order", device.I32, rows, 0},
+		{&in.Slot, "row slots", device.I32, rows, 0},
+		{&in.End, "subtree ends", device.I32, rowsIf(p.SharePrefixes), alwaysRead | blocksRead},
+		{&in.Links, "row links", device.I32, rowsIf(p.Model.Recurrent()) * rowtree.Columns, alwaysRead | blocksRead},
+		{&adapters.Lookups, "rows of trained tokens", device.I32, rowsIf(trainsTokens), 0},
+		{&adapters.Slots, "slots of trained tokens", device.I32, rowsIf(trainsTokens), 0},
+		{&p.rowWeights.weights, "row weights", device.F32, rowsIf(p.Train && p.KnownRowWeights), 0},
+		{&in.Counted, "rows without padding", device.I32, rowsIf(countsLoads), blocksRead},
+		{&p.unorderedTargets, "targets in row order", device.I32, rowsIf(countsLoads && p.usesRing()), 0},
+	}, func(x batchInput) bool { return x.n == 0 })
+}
+
+// inputsWith returns the tensors of in that have a use.
+func (p *Plan) inputsWith(use inputUse, in *model.Inputs) (list []*device.Tensor) {
+	for _, x := range p.batchInputs(in) {
+		if x.use&use != 0 {
+			list = append(list, x.tensor)
 		}
 	}
-	if p.Train && p.Adapter != nil && len(p.Adapter.EmbedRows) > 0 {
-		add(&p.adapters.Lookups, "rows of trained tokens", device.I32, rows)
-		add(&p.adapters.Slots, "slots of trained tokens", device.I32, rows)
-	}
-	if p.Train && p.KnownRowWeights {
-		add(&p.rowWeights.weights, "row weights", device.F32, rows)
-	}
-	experts := p.Model.Layers * p.Model.Experts.Count
-	if p.Train && experts > 0 {
-		add(&p.in.Counted, "rows without padding", device.I32, rows)
-		if p.usesRing() {
-			add(&p.unorderedTargets, "targets in row order", device.I32, rows)
-			experts *= p.stages() * len(p.halves())
-		}
+	return list
+}
+
+// batchBuffers adds the buffers of a micro-batch's inputs and losses.
+func (p *Plan) batchBuffers() {
+	rows, inputs := p.Seqs*p.SeqLen, p.batchInputs(&p.in)
+	var fields []field
+	for _, x := range inputs {
+		fields = append(fields, field{name: x.name, typ: x.typ, n: x.n})
 	}
 	for i, t := range p.exchange("batch", Inputs, fields...) {
-		*places[i] = t
+		*inputs[i].tensor = t
+	}
+	if p.Model.Recurrent() && p.SharePrefixes {
+		p.in.Depth = rowtree.MaxDepth
+	}
+	experts := p.Model.Layers * p.Model.Experts.Count
+	if p.usesRing() {
+		experts *= p.stages() * len(p.halves())
 	}
 	p.loss = p.exchange("losses", Outputs, field{name: "losses", typ: device.F32, n: rows})[0]
 	if p.Train && experts > 0 {

@@ -154,18 +154,18 @@ func (r ringBuilder) gatherInputs(t device.Tensor) func(home int, field device.T
 // gatherBatches is gatherInputs for a micro-batch. The result returns a task's inputs. They have no
 // Order, because only the home stage knows which rows have a target.
 func (r ringBuilder) gatherBatches() func(task) model.Inputs {
-	p, in := r.plan, r.plan.in
-	ofStage := r.gatherInputs(in.IDs)
+	p := r.plan
+	ofStage := r.gatherInputs(p.in.IDs)
 	return func(t task) model.Inputs {
-		of := func(field device.Tensor) device.Tensor { return p.inHalf(ofStage(t.home, field), t.half) }
-		counted := in.Counted
+		in := p.in
+		in.Order, in.Slot = device.Tensor{}, device.Tensor{}
 		if t.layer == p.Model.Layers-1 {
-			counted = p.unorderedTargets
+			in.Counted = p.unorderedTargets
 		}
-		return model.Inputs{
-			Start: of(in.Start), End: of(in.End), Pos: of(in.Pos), Links: of(in.Links), Counted: of(counted),
-			Depth: in.Depth, Cos: in.Cos, Sin: in.Sin,
+		for _, field := range p.inputsWith(blocksRead, &in) {
+			*field = p.inHalf(ofStage(t.home, *field), t.half)
 		}
+		return in
 	}
 }
 
