@@ -518,6 +518,7 @@ golden: .venv/model/ready .venv/tokenizer/ready .venv/rows/ready .venv/pixels/re
 	.venv/model/bin/python tools/golden/model/make.py model/testdata/golden
 	.venv/model/bin/python tools/golden/fsdp2/make.py fsdp/testdata/fsdp2
 	.venv/model/bin/python tools/golden/model/prefixes.py fsdp/testdata/prefixes
+	.venv/model/bin/python tools/golden/model/images.py fsdp/testdata/images
 	.venv/model/bin/python tools/golden/huggingface/make.py checkpoint/testdata/transformers
 	.venv/tokenizer/bin/python tools/golden/tokenizer/make.py
 	.venv/rows/bin/python tools/golden/rows/make.py internal/dataformat/rows/testdata

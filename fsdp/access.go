@@ -12,6 +12,9 @@ import (
 type accessRules struct{ reads, writes, mayWrite []span }
 
 func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
+	if pass := p.towerPassOf(prog); pass != nil {
+		return p.towerAccess(pass)
+	}
 	// The spans of the trained units' buffers, by kind.
 	var master, copies, grads, moments, pending []span
 	for _, u := range p.trained {
@@ -33,10 +36,10 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 				list = append(list, p.span(t))
 			}
 		}
-		return append(list, p.span(p.in.Cos), p.span(p.in.Sin))
+		return list
 	}
 	batch := func() []span {
-		list := inputs()
+		list := inputs(p.in.Cos, p.in.Sin, p.in.Images.Features)
 		for _, t := range p.inputsWith(alwaysRead, &p.in) {
 			list = append(list, p.span(*t))
 		}
@@ -143,7 +146,10 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 			if d.reads = p.gatheredSpans(); d.reads == nil {
 				d.reads = weights()
 			}
-			d.reads = append(d.reads, inputs(in.IDs, in.Pos, in.Cached, in.Slot, in.Last)...)
+			d.reads = append(d.reads, inputs(in.IDs, in.Cos, in.Sin, in.Cached, in.Slot, in.Last, in.Images.Text, in.Images.Features)...)
+			if !p.hasImages() {
+				d.reads = append(d.reads, p.span(in.Pos))
+			}
 			d.writes = []span{p.span(logits)}
 			for _, t := range slices.Concat(p.gen.cached, p.gen.states) {
 				d.writes = append(d.writes, p.span(t))

@@ -11,7 +11,8 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// Batch is one micro-batch: the rows of all its sequences, one after the other.
+// Batch is one micro-batch: the rows of all its sequences, one after the other. With Options.Images,
+// IDs may have those of an ImageSource, and Pos still counts the rows before each in its document.
 type Batch struct {
 	IDs, Targets, Start, Pos []int32
 
@@ -51,13 +52,17 @@ func (p *Plan) batchInputs(in *model.Inputs) []batchInput {
 		}
 		return 0
 	}
+	imageRows, angles := 0, 0
+	if p.hasImages() {
+		imageRows, angles = rows, rows*p.ropePairs()
+	}
 	adapters := cmp.Or(p.adapters, &lora.Operands{})
 	trainsTokens, countsLoads := p.Train && p.Adapter != nil && len(p.Adapter.EmbedRows) > 0, p.Train && p.Model.Experts.Count > 0
 	return slices.DeleteFunc([]batchInput{
 		{&in.IDs, "token ids", device.I32, rows, alwaysRead},
 		{&in.Targets, "targets", device.I32, rows, alwaysRead},
 		{&in.Start, "document starts", device.I32, rows, alwaysRead | blocksRead},
-		{&in.Pos, "positions", device.I32, rows, alwaysRead | blocksRead},
+		{&in.Pos, "positions", device.I32, rowsIf(!p.hasImages()), alwaysRead | blocksRead},
 		{&in.Scale, "loss scale", device.F32, scales, 0},
 		{&in.Order, "row order", device.I32, rows, 0},
 		{&in.Slot, "row slots", device.I32, rows, 0},
@@ -68,6 +73,9 @@ func (p *Plan) batchInputs(in *model.Inputs) []batchInput {
 		{&p.rowWeights.weights, "row weights", device.F32, rowsIf(p.Train && p.KnownRowWeights), 0},
 		{&in.Counted, "rows without padding", device.I32, rowsIf(countsLoads), blocksRead},
 		{&p.unorderedTargets, "targets in row order", device.I32, rowsIf(countsLoads && p.usesRing()), 0},
+		{&in.Images.Text, "text rows", device.F32, imageRows, alwaysRead},
+		{&in.Cos, "cosines", device.F32, angles, alwaysRead | blocksRead},
+		{&in.Sin, "sines", device.F32, angles, alwaysRead | blocksRead},
 	}, func(x batchInput) bool { return x.n == 0 })
 }
 
@@ -90,6 +98,9 @@ func (p *Plan) batchBuffers() {
 	}
 	for i, t := range p.exchange("batch", Inputs, fields...) {
 		*inputs[i].tensor = t
+	}
+	if p.hasImages() {
+		p.in.Images, p.in.Pos = p.imageRows(p.in.Images.Text)
 	}
 	if p.Model.Recurrent() && p.SharePrefixes {
 		p.in.Depth = rowtree.MaxDepth
@@ -119,7 +130,11 @@ func (e *Engine) feed(b Batch, scale float32) error {
 	put(in.IDs, b.IDs)
 	put(in.Targets, b.Targets)
 	put(in.Start, b.Start)
-	put(in.Pos, b.Pos)
+	if !p.hasImages() {
+		put(in.Pos, b.Pos)
+	} else if err := e.feedImages(b); err != nil {
+		return err
+	}
 	order, targets := e.mail(in.Order).I32(), e.mail(in.Targets).I32()
 	e.bucket = p.orderRows(order, e.mail(in.Slot).I32(), b.Targets)
 	for i, row := range order {

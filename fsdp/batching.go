@@ -144,6 +144,7 @@ func (b *batcher) admit() {
 		}
 		s.prompt, s.tokens, s.recomputed = b.started, append(s.tokens[:0], prompt...), false
 		b.inherit(s)
+		b.engine.PrefetchImages(prompt[s.cached:])
 		b.free, b.active, b.newest = b.free[1:], append(b.active, s), cmp.Or(s.original, s)
 	}
 }
@@ -233,21 +234,29 @@ func (b *batcher) choosePass() int {
 }
 
 // fill gives one row to each sequence that is ready, and the other rows to the oldest prompts.
+// An image gets only such other rows, so that the passes take one image after the other.
 // The chunk that ends a prompt is followed by an empty one for each of its duplicates.
 func (b *batcher) fill(rows int) []chunk {
 	chunks, spare := b.engine.gen.chunks[:0], rows
-	for _, s := range b.active {
-		if s.isReady() {
-			spare--
+	reserved := func(s *sequence) int {
+		if !s.isReady() || b.engine.Plan.isImage(s.tokens[s.cached]) {
+			return 0
 		}
+		return 1
+	}
+	for _, s := range b.active {
+		spare -= reserved(s)
 	}
 	var previous, completed *sequence
 	for _, s := range b.active {
 		if s.isReady() {
-			more := min(len(b.pending(s))-1, spare)
-			chunks = append(chunks, chunk{s.slot, s.cached, b.pending(s)[:1+more], b.sharedTokens(previous, s)})
-			previous, spare = s, spare-more
-			if s.cached+1+more == len(s.tokens) {
+			n := min(len(b.pending(s)), reserved(s)+spare)
+			if n == 0 {
+				continue
+			}
+			chunks = append(chunks, chunk{s.slot, s.cached, b.pending(s)[:n], b.sharedTokens(previous, s), b.engine.shiftAfter(s.tokens[:s.cached])})
+			previous, spare = s, spare+reserved(s)-n
+			if s.cached+n == len(s.tokens) {
 				completed = s
 			}
 		} else if s.original != nil && s.original == completed {

@@ -75,6 +75,11 @@ func (p *Plan) decodeBuffers() {
 	if d.Sample {
 		fields = append(fields, field{name: "temperature", typ: device.F32, n: 1}, field{name: "uniform numbers", typ: device.F32, n: d.Seqs})
 	}
+	imageFields := len(fields)
+	if p.hasImages() {
+		floats := func(name string, n int) field { return field{name: name, typ: device.F32, n: n} }
+		fields = append(fields, floats("text rows", rows), floats("cosines", rows*p.ropePairs()), floats("sines", rows*p.ropePairs()))
+	}
 	findsShared := !p.GPU && d.Seqs > 1 // GPU kernels read every sequence's own cache
 	if findsShared {
 		fields = append(fields, ints("shared rows", rows))
@@ -85,6 +90,9 @@ func (p *Plan) decodeBuffers() {
 		p.gen.draws = p.exchange("sampled tokens", Outputs, ints("sampled tokens", drawFields*d.Seqs))[0]
 	}
 	p.gen.in = model.DecodeInputs{IDs: in[0], Pos: in[1], Cached: in[2], Slot: in[3], Last: in[4]}
+	if p.hasImages() {
+		p.gen.in.Images.Text, p.gen.in.Cos, p.gen.in.Sin = in[imageFields], in[imageFields+1], in[imageFields+2]
+	}
 	if findsShared {
 		p.gen.in.Shared = in[len(in)-1]
 	}
@@ -175,6 +183,11 @@ func (p *Plan) addPass(name string, rows int) Program {
 	if !all.Shared.Absent() {
 		in.Shared = all.Shared.Slice(0, n)
 	}
+	if p.hasImages() {
+		angles := n * int64(p.ropePairs())
+		in.Cos, in.Sin = all.Cos.Slice(0, angles), all.Sin.Slice(0, angles)
+		in.Images, in.Pos = p.imageRows(all.Images.Text.Slice(0, n))
+	}
 	logits := p.gen.logits.Slice(0, wanted*int64(p.Model.Vocab))
 	result := logits
 	prog := p.program(name, func(b *builder) {
@@ -218,6 +231,7 @@ type chunk struct {
 	slot, pos int // of the first token
 	tokens    []int32
 	shared    int // cached tokens that it has in common with the sequence of the row before it
+	shift     int // of the images before it; see Engine.placeRow
 }
 
 // forward runs a pass over chunks, which must fit in it and have different slots. All ranks
@@ -225,7 +239,7 @@ type chunk struct {
 func (e *Engine) forward(index int, chunks []chunk) error {
 	pass := &e.Plan.gen.passes[index]
 	in := pass.in
-	ids, pos, cached := e.mail(in.IDs).I32(), e.mail(in.Pos).I32(), e.mail(in.Cached).I32()
+	ids, pos, cached := e.mail(in.IDs).I32(), e.mail(e.Plan.gen.in.Pos).I32(), e.mail(in.Cached).I32()
 	slot, last := e.mail(in.Slot).I32(), e.mail(in.Last).I32()
 	var shared []int32
 	if !in.Shared.Absent() {
@@ -246,6 +260,11 @@ func (e *Engine) forward(index int, chunks []chunk) error {
 	}
 	for ; row < pass.rows; row++ { // mixers skip rows beyond the cache
 		ids[row], pos[row], cached[row], slot[row] = 0, 0, int32(e.Plan.Decoding.CacheLen), 0
+	}
+	if e.Plan.hasImages() {
+		if err := e.feedPassImages(in, chunks); err != nil {
+			return err
+		}
 	}
 	if err := e.prepareGeneration(); err != nil {
 		return err

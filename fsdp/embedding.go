@@ -42,7 +42,9 @@ func (b *builder) embed(d *model.Decoder) model.Stream {
 	}
 	if p.defersEmbedding() && current.has(sharded) {
 		b.forwardLead = p.embeddingLead()
-		return model.Stream{Delta: b.lookUpOnShards(p.in.IDs, current)}
+		x := b.lookUpOnShards(p.in.IDs, current)
+		p.in.Images.Insert(b, x)
+		return model.Stream{Delta: x}
 	}
 	b.enter(0)
 	defer b.leave(p.keepsEmbedding())
@@ -106,6 +108,7 @@ func (b *builder) addLookups(dx device.Tensor) {
 			reduced[a] = sharded
 		}
 	}
+	p.in.Images.InsertBackward(b, dx)
 	ids := b.gatherRows(lookupCut, "token ids", p.in.IDs, reduced)
 	rows := b.gatherRows(lookupCut, "row gradients", dx, reduced)
 	table, _ := b.Grad(model.EmbedName)

@@ -12,7 +12,7 @@ import (
 
 // Engine executes a Plan on a device. Of the device's memory it reads and writes
 // that of kind Pinned alone. It takes all its memory when made: MicroBatch, Agree,
-// Update, Evaluate and Extend allocate nothing, except to skip padding (Options.SkipPadding).
+// Update, Evaluate and Extend allocate nothing, except for images and to skip padding (Options.SkipPadding).
 // One goroutine at a time may use it, and each method returns when its work is done.
 type Engine struct {
 	Plan   *Plan
@@ -36,7 +36,8 @@ type Engine struct {
 	weights []float32 // by row, if rows have weights
 	weigh   func(losses, weights []float32)
 
-	gen generationState
+	gen    generationState
+	images imageState
 }
 
 // Comms are a rank's ends of its groups along the mesh's axes, nil along an axis
@@ -143,8 +144,9 @@ func (f *Flight) NewEngine(p *Plan, dev device.Device, comms Comms) (e *Engine, 
 			return nil, err
 		}
 	}
-	cos, sin := p.Model.RopeTables(p.positions)
-	if err := errors.Join(e.write(p.in.Cos, cos), e.write(p.in.Sin, sin)); err != nil {
+	if cos, sin := p.Model.RopeTables(p.positions); p.hasImages() {
+		e.images = newImageState(p, cos, sin)
+	} else if err := errors.Join(e.write(p.in.Cos, cos), e.write(p.in.Sin, sin)); err != nil {
 		return nil, fmt.Errorf("fsdp: writing rotary tables: %w", err)
 	}
 	e.gen = newGenerationState(p)
@@ -252,7 +254,7 @@ func (e *Engine) GatherWeights() error {
 
 // run executes a program and waits for it.
 func (e *Engine) run(p *Program) error {
-	e.gen.ready = e.gen.ready && p == &e.Plan.Agree
+	e.gen.ready = e.gen.ready && (p == &e.Plan.Agree || e.Plan.towerPassOf(p) != nil)
 	b := e.bound[p]
 	if b == nil {
 		return nil // nothing to do on this mesh

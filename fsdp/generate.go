@@ -10,17 +10,21 @@ import (
 type generationState struct {
 	logits []float32 // [Decoding.Seqs,Vocab]: of each sequence's newest token
 	cached []int     // rows in each sequence's caches
+	shifts []int     // of each sequence's images; see Engine.placeRow
 	chunks []chunk   // scratch
 	ready  bool      // only generation has run since prepareGeneration
 }
 
 func newGenerationState(p *Plan) generationState {
 	n := p.Decoding.Seqs
-	return generationState{logits: make([]float32, n*p.Model.Vocab), cached: make([]int, n), chunks: make([]chunk, 0, n)}
+	return generationState{logits: make([]float32, n*p.Model.Vocab), cached: make([]int, n), shifts: make([]int, n), chunks: make([]chunk, 0, n)}
 }
 
 // Forget empties all key-value caches, so that new sequences may begin.
-func (e *Engine) Forget() { clear(e.gen.cached) }
+func (e *Engine) Forget() {
+	clear(e.gen.cached)
+	clear(e.gen.shifts)
+}
 
 // Extend appends tokens to each sequence, none where its slice is empty, and
 // returns the logits of each sequence's newest token, [Seqs,Vocab]. They stay
@@ -49,7 +53,7 @@ func (e *Engine) ExtendPadded(tokens [][]int32, width int) ([]float32, error) {
 		n, chunks := min(width-done, d.Prefill), e.gen.chunks[:0]
 		for s, t := range tokens {
 			if done < len(t) {
-				chunks = append(chunks, chunk{slot: s, pos: cached[s], tokens: t[done:min(done+n, len(t))]})
+				chunks = append(chunks, chunk{slot: s, pos: cached[s], tokens: t[done:min(done+n, len(t))], shift: e.gen.shifts[s]})
 			}
 		}
 		logits, err := e.forwardLogits(e.Plan.gen.passFor(d.Seqs*n), chunks)
@@ -59,6 +63,7 @@ func (e *Engine) ExtendPadded(tokens [][]int32, width int) ([]float32, error) {
 		for i, c := range chunks {
 			copy(e.gen.logits[c.slot*vocab:][:vocab], logits[i*vocab:])
 			cached[c.slot] += len(c.tokens)
+			e.gen.shifts[c.slot] += e.shiftAfter(c.tokens)
 		}
 	}
 	return e.gen.logits, nil

@@ -64,6 +64,7 @@ type Options struct {
 	Optimizer Optimizer
 	Seed      uint64 // of stochastic rounding
 	Decoding  Decoding
+	Images    Images
 
 	// RecomputeBlocks, unless 0, is how many blocks are recomputed whole, from the first one that
 	// has a backward pass. The others follow Recompute, where block then means selective.
@@ -137,7 +138,8 @@ type Options struct {
 	// Snapshot reserves host memory for a copy of the trainable weights; see Engine.SaveSnapshot.
 	Snapshot bool
 	// GPU adapts the plan of a frozen model to a GPU: a replicated, untied embedding stays in host
-	// memory, and small generation passes decode NF4 inside their GEMMs. Any device can run the result.
+	// memory, and small generation passes decode NF4 inside their GEMMs. It also pads a vision encoder's
+	// heads. Any device can run the result.
 	GPU bool
 }
 
@@ -216,7 +218,7 @@ func (o *Options) check() error {
 	if err := cmp.Or(o.CheckPipeline(), o.CheckCompression()); err != nil {
 		bad("%w", err)
 	}
-	return errors.Join(append(errs, o.checkAdapter())...)
+	return errors.Join(append(errs, o.checkAdapter(), o.checkImages())...)
 }
 
 // accumulates reports whether a step may have several micro-batches, so that

@@ -6,7 +6,7 @@ import "slices"
 func (p *Plan) ringAccess(prog *Program, d accessRules) accessRules {
 	micro := p.isMicroBatch(prog)
 	skipped := map[span]bool{}
-	if !p.stageAttends() {
+	if !p.stageAttends() && !p.hasImages() {
 		skipped[p.span(p.in.Cos)], skipped[p.span(p.in.Sin)] = true, true
 	}
 	for _, s := range p.remoteAdapters() {

@@ -12,12 +12,15 @@ import (
 // decode emits a generation pass up to its logits.
 func (r ringBuilder) decode(in model.DecodeInputs, logits device.Tensor) {
 	p, rows := r.plan, int(in.IDs.Len)
-	d, of := p.decoder(rows, 1), r.gatherInputs(in.IDs)
+	d, of, deepstack := p.decoder(rows, 1), r.gatherInputs(in.IDs), r.gatherDeepstack(in.Images)
 	r.fuseNF4(rows)
-	x := r.forward([]device.Tensor{r.lookUp(d, in.IDs)}, func(t task, x device.Tensor) device.Tensor {
+	x := r.forward([]device.Tensor{r.lookUp(d, in.IDs, in.Images)}, func(t task, x device.Tensor) device.Tensor {
 		inputs := model.DecodeInputs{
 			Pos: of(t.home, in.Pos), Cached: of(t.home, in.Cached), Slot: of(t.home, in.Slot), Shared: of(t.home, in.Shared),
 			Cos: in.Cos, Sin: in.Sin,
+		}
+		if p.hasImages() {
+			inputs.Pos, inputs.Cos, inputs.Sin, inputs.Images = in.Pos, of(t.home, in.Cos), of(t.home, in.Sin), deepstack(t.home)
 		}
 		x, _ = r.output(d, t.layer, d.DecodeBlock(r, t.layer, inputs, p.gen.caches[t.home][t.layer], p.Decoding.CacheLen, model.Stream{Delta: x}))
 		return x

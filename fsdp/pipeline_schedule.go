@@ -155,7 +155,7 @@ func (r ringBuilder) gatherInputs(t device.Tensor) func(home int, field device.T
 // Order, because only the home stage knows which rows have a target.
 func (r ringBuilder) gatherBatches() func(task) model.Inputs {
 	p := r.plan
-	ofStage := r.gatherInputs(p.in.IDs)
+	ofStage, deepstack := r.gatherInputs(p.in.IDs), r.gatherDeepstack(p.in.Images)
 	return func(t task) model.Inputs {
 		in := p.in
 		in.Order, in.Slot = device.Tensor{}, device.Tensor{}
@@ -164,6 +164,12 @@ func (r ringBuilder) gatherBatches() func(task) model.Inputs {
 		}
 		for _, field := range p.inputsWith(blocksRead, &in) {
 			*field = p.inHalf(ofStage(t.home, *field), t.half)
+		}
+		if p.hasImages() {
+			in.Pos, in.Images = p.tower.rowNumbers.Slice(0, in.Start.Len), deepstack(t.home)
+			for i, features := range in.Images.Deepstack {
+				in.Images.Deepstack[i] = p.inHalf(features, t.half)
+			}
 		}
 		return in
 	}
@@ -199,9 +205,10 @@ func (r ringBuilder) headLoss(d *model.Decoder, halves []device.Tensor, backward
 func (r ringBuilder) evaluation() {
 	p := r.plan
 	whole, inputs := p.decoder(p.Seqs, p.SeqLen), r.gatherBatches()
-	xs := r.forward(r.halve(r.lookUp(whole, p.in.IDs)), func(t task, x device.Tensor) device.Tensor {
-		d := p.halfDecoder(t.half)
-		s, _ := d.Block(r, t.layer, inputs(t), model.Stream{Delta: x})
+	xs := r.forward(r.halve(r.lookUp(whole, p.in.IDs, p.in.Images)), func(t task, x device.Tensor) device.Tensor {
+		d, in := p.halfDecoder(t.half), inputs(t)
+		s, _ := d.Block(r, t.layer, in, model.Stream{Delta: x})
+		in.Images.AddDeepstack(r, t.layer, s)
 		x, _ = r.output(d, t.layer, s)
 		return x
 	})
@@ -219,13 +226,14 @@ func (r ringBuilder) microBatch() {
 	}
 	backward := map[task]func(dx device.Tensor) device.Tensor{}
 
-	xs := r.forward(r.halve(r.lookUp(whole, p.in.IDs)), func(t task, x device.Tensor) device.Tensor {
+	xs := r.forward(r.halve(r.lookUp(whole, p.in.IDs, p.in.Images)), func(t task, x device.Tensor) device.Tensor {
 		d, in := p.halfDecoder(t.half), inputs(t)
 		counting := in // not in a recomputation
 		if n := int64(d.Layers * d.Experts.Count); n > 0 {
 			counting.Loads = loads.Slice(int64(t.home*len(recompute)+t.half)*n, n)
 		}
 		s, acts := d.Block(r, t.layer, counting, model.Stream{Delta: x})
+		in.Images.AddDeepstack(r, t.layer, s)
 		x, outputBackward := r.output(d, t.layer, s)
 		backward[t] = func(dx device.Tensor) device.Tensor {
 			dx = outputBackward(dx)

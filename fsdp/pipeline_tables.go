@@ -33,11 +33,13 @@ func (o *Options) modelUnits() []model.Unit {
 }
 
 // lookUp emits the embedding lookup of this stage's ids.
-func (r ringBuilder) lookUp(d *model.Decoder, ids device.Tensor) device.Tensor {
-	if r.enter(0); r.plan.splitsTables() {
-		return r.lookUpOnShards(ids, r.plan.rows.end)
+func (r ringBuilder) lookUp(d *model.Decoder, ids device.Tensor, images model.ImageRows) device.Tensor {
+	if r.enter(0); !r.plan.splitsTables() {
+		return d.Embed(r, model.Inputs{IDs: ids, Images: images}).Delta
 	}
-	return d.Embed(r, model.Inputs{IDs: ids}).Delta
+	x := r.lookUpOnShards(ids, r.plan.rows.end)
+	images.Insert(r, x)
+	return x
 }
 
 // lookUpBackward emits the lookup's gradient, and the reduction of the adapters' if there are any.
@@ -49,6 +51,7 @@ func (r ringBuilder) lookUpBackward(d *model.Decoder, dx device.Tensor) {
 		r.reduceUnit()
 		return
 	}
+	p.in.Images.InsertBackward(r, dx)
 	ids, rows := r.gatherRows(lookupCut, "token ids", p.in.IDs, p.rows.end), r.gatherRows(lookupCut, "row gradients", dx, p.rows.end)
 	shard, add := r.Grad(model.EmbedName)
 	if !add {

@@ -2,6 +2,7 @@ package fsdp
 
 import (
 	"iter"
+	"math"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
@@ -118,6 +119,7 @@ type Plan struct {
 	agreed  device.Tensor // F64; see Engine.agree
 	hyper   device.Tensor // [HyperLen] F32
 	gen     generation
+	tower   towerPlan
 
 	unsharded        []device.Buf  // by unit: where Whole gathers to
 	unorderedTargets device.Tensor // [T] I32: the rows that count in the last block's loads, in a ring
@@ -216,6 +218,7 @@ func emitPlan(o Options, sketch bool) (*Plan, error) {
 		p.Evaluation = p.program("evaluation", p.evaluation)
 	}
 	p.decodePrograms()
+	p.towerPrograms()
 	p.spare = nil
 	return p, nil
 }
@@ -244,6 +247,9 @@ func (p *Plan) Programs() []*Program {
 	for i := range slices.Backward(p.gen.passes) {
 		list = append(list, p.passProgram(i))
 	}
+	for i := range p.tower.passes {
+		list = append(list, &p.tower.passes[i].prog)
+	}
 	for i := range p.Whole {
 		if !p.isFrozen(i) {
 			list = append(list, &p.Whole[i])
@@ -253,12 +259,19 @@ func (p *Plan) Programs() []*Program {
 }
 
 // StepCounts yields the programs of one optimizer step in order, each with the number of
-// times it runs. All streams synchronize after each run.
+// times it runs. All streams synchronize after each run. The vision encoder comes first, with an
+// estimate: as if all images had the largest size.
 func (p *Plan) StepCounts(microBatches int) iter.Seq2[*Program, int] {
 	return func(yield func(*Program, int) bool) {
 		last := 0
 		if p.MicroBatches > 1 && p.MicroBatches <= microBatches && p.microProgram(p.MicroBatches-1) == &p.LastMicro {
 			last = 1
+		}
+		if t := p.tower.passes; p.Images.RowShare > 0 {
+			images := math.Ceil(p.Images.RowShare * float64(microBatches*p.Seqs*p.SeqLen) / float64(t[0].tokens))
+			if images > 0 && !yield(&t[0].prog, int(images)) {
+				return
+			}
 		}
 		agreements := 1
 		if p.splitsTables() { // see Engine.agreeOnHead
@@ -327,6 +340,9 @@ func (p *Plan) inputs() {
 	alone := func(name string, kind Kind, typ device.DType, n int) device.Tensor {
 		return p.exchange(name, kind, field{name: name, typ: typ, n: n})[0]
 	}
+	if p.hasImages() {
+		p.towerBuffers()
+	}
 	if p.Train || p.Eval {
 		p.batchBuffers()
 		p.positions = p.SeqLen
@@ -342,7 +358,8 @@ func (p *Plan) inputs() {
 		p.positions = max(p.positions, d.CacheLen)
 		p.decodeBuffers()
 	}
-	row, _ := p.Model.RopeTables(1)
-	p.in.Cos = p.keep("cosines", Tables, device.F32, p.positions*len(row))
-	p.in.Sin = p.keep("sines", Tables, device.F32, p.positions*len(row))
+	if !p.hasImages() { // otherwise they are inputs
+		p.in.Cos = p.keep("cosines", Tables, device.F32, p.positions*p.ropePairs())
+		p.in.Sin = p.keep("sines", Tables, device.F32, p.positions*p.ropePairs())
+	}
 }

@@ -2,6 +2,7 @@ package fsdp
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -109,7 +110,7 @@ func load(e *Engine, weights map[string][]float32) error {
 			return err
 		}
 	}
-	return e.Refresh()
+	return errors.Join(loadImages(e), e.Refresh())
 }
 
 // readGradients copies this rank's part of the reduced gradients into grads.

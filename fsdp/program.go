@@ -99,7 +99,11 @@ func (b *builder) begin(unit int) {
 }
 
 func (p *Plan) decoder(seqs, seqLen int) *model.Decoder {
-	return &model.Decoder{Config: p.Model, Type: p.Type, Seqs: seqs, SeqLen: seqLen, Positions: p.positions, HeadRows: p.headRows(), Temperature: p.Temperature}
+	positions := p.positions
+	if p.hasImages() {
+		positions = seqs * seqLen
+	}
+	return &model.Decoder{Config: p.Model, Type: p.Type, Seqs: seqs, SeqLen: seqLen, Positions: positions, HeadRows: p.headRows(), Temperature: p.Temperature}
 }
 
 // micro emits forward and backward of a micro-batch. Weights are gathered as a
@@ -124,6 +128,7 @@ func (p *Plan) micro(prog *Program) func(*builder) {
 		for l := range acts {
 			b.enter(1 + l)
 			b.inBlock(func() { s, acts[l] = d.Block(b, l, counting, s) })
+			p.in.Images.AddDeepstack(b, l, s)
 			if p.offloadsInput(l, first) {
 				acts[l].HIn = b.storeInput(acts[l].HIn)
 			}
@@ -176,6 +181,7 @@ func (p *Plan) evaluation(b *builder) {
 	for l := range p.Model.Layers {
 		b.enter(1 + l)
 		s, _ = d.Block(b, l, p.in, s)
+		p.in.Images.AddDeepstack(b, l, s)
 		b.leave(false)
 	}
 	b.enter(d.HeadUnit())

@@ -16,7 +16,7 @@ func (p *Plan) prune(prog *Program) {
 	for i := range slices.Backward(prog.Steps) {
 		s := &prog.Steps[i]
 		operands = device.AppendOperands(operands[:0], s.Op)
-		needed := s.Cut == shiftCut // the other stages wait for it
+		needed := s.Cut == shiftCut || s.Cut == deepstackCut // the other stages wait for it
 		for _, o := range operands {
 			switch {
 			case o.Access&device.Write == 0 || o.Scratch:

@@ -54,6 +54,9 @@ func (p *Plan) generationPrograms() []*Program {
 	for i := range p.gen.passes {
 		programs = append(programs, p.passProgram(i))
 	}
+	for i := 0; len(p.gen.passes) > 0 && i < len(p.tower.passes); i++ {
+		programs = append(programs, &p.tower.passes[i].prog)
+	}
 	return programs
 }
 

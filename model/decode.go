@@ -19,6 +19,7 @@ type DecodeInputs struct {
 	Last   device.Tensor // I32: the rows whose logits are wanted
 	Cos    device.Tensor
 	Sin    device.Tensor
+	Images ImageRows
 }
 
 // decoding is what a mixer needs to decode.
@@ -34,7 +35,7 @@ type decoding struct {
 // a SeqLen of 1, and in.Slot.
 func (d *Decoder) Decode(e Emitter, in DecodeInputs, caches []Cache, cacheLen int, logits device.Tensor, unit func(index int)) {
 	unit(0)
-	s := d.Embed(e, Inputs{IDs: in.IDs})
+	s := d.Embed(e, Inputs{IDs: in.IDs, Images: in.Images})
 	for l := range d.Layers {
 		unit(1 + l)
 		s = d.DecodeBlock(e, l, in, caches[l], cacheLen, s)
@@ -47,7 +48,9 @@ func (d *Decoder) Decode(e Emitter, in DecodeInputs, caches []Cache, cacheLen in
 func (d *Decoder) DecodeBlock(e Emitter, l int, in DecodeInputs, cache Cache, cacheLen int, s Stream) Stream {
 	c := d.newCall(e, l, Inputs{Pos: in.Pos, Cos: in.Cos, Sin: in.Sin}, Acts{})
 	c.decoding = &decoding{in, cache, cacheLen}
-	return c.forward(l, s)
+	s = c.forward(l, s)
+	in.Images.AddDeepstack(e, l, s)
+	return s
 }
 
 // DecodeHead emits the end of Decode: the final norm of s, and the logits of the rows in.Last.

@@ -52,6 +52,8 @@ type Inputs struct {
 	// Loads, if present, receives the rows of each expert in a forward pass, [Layers,Experts] I32.
 	// It leaves out the rows whose Counted, [T] I32, is negative; after Order, those without a target.
 	Loads, Counted device.Tensor
+
+	Images ImageRows
 }
 
 // Decoder emits the operations of a Config at one batch shape and one compute
@@ -82,6 +84,7 @@ func (d *Decoder) Embed(e Emitter, in Inputs) Stream {
 		Table: e.Weight(EmbedName), IDs: in.IDs, Out: x,
 		Rows: d.Rows(), Dim: d.Hidden, Vocab: d.Vocab,
 	})
+	in.Images.Insert(e, x)
 	return Stream{Delta: x}
 }
 
@@ -96,6 +99,8 @@ func (d *Decoder) EmbedBackward(e Emitter, in Inputs, dx device.Tensor) {
 		selected := e.Value("embed.dx.trained", d.Type, rows*d.Hidden)
 		e.Emit("embed.back", &device.ScatterRows{Src: dx, Slot: a.Lookups, Dst: selected, Rows: rows, Dim: d.Hidden, DstRows: rows})
 		param, ids, dx = lora.EmbedRowsName, a.Slots, selected
+	} else {
+		in.Images.InsertBackward(e, dx)
 	}
 	grad, accumulate := e.Grad(param)
 	if !accumulate {

@@ -22,24 +22,32 @@ type Example struct {
 	IDs     []int32   `json:"ids"`
 	Targets []int32   `json:"targets"` // -1: no target
 	Losses  []float32 `json:"losses"`
+
+	Positions [][3]int `json:"positions"` // of M-RoPE; only in Images
 }
 
 // LoadPrefixes reads the results for a case's name.
 func LoadPrefixes(name string) (*Prefixes, error) {
+	var p Prefixes
+	_, err := readCase("prefixes", name, &p, &p.Grads)
+	return &p, err
+}
+
+// readCase reads a folder of fsdp's test data, and returns its path.
+func readCase(kind, name string, to any, grads *map[string][]float32) (dir string, err error) {
 	root, err := root()
 	if err != nil {
-		return nil, err
+		return "", err
 	}
-	dir := filepath.Join(root, "fsdp", "testdata", "prefixes", name)
+	dir = filepath.Join(root, "fsdp", "testdata", kind, name)
 	text, err := os.ReadFile(filepath.Join(dir, "case.json"))
 	if err != nil {
-		return nil, err
+		return dir, err
 	}
-	var p Prefixes
-	if err := json.Unmarshal(text, &p); err != nil {
-		return nil, fmt.Errorf("%s: case.json: %w", dir, err)
+	if err := json.Unmarshal(text, to); err != nil {
+		return dir, fmt.Errorf("%s: case.json: %w", dir, err)
 	}
 	tensors, err := readTensors(filepath.Join(dir, "tensors.safetensors"))
-	p.Grads = gradients(tensors)
-	return &p, err
+	*grads = gradients(tensors)
+	return dir, err
 }

@@ -31,7 +31,7 @@ var parts = map[string]part{
 	"cuda/nvml":  {[]string{"record"}, "it tells facts of GPUs, and nothing that computes depends on them"},
 	"cuda/sim":   {[]string{"cuda", "nccl", "collective", "cpu"}, "it stands in for what is below cuda and nccl"},
 
-	"fsdp":       {[]string{"model", "collective", "device", "internal/numformat/nf4", "internal/numformat/floats"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
+	"fsdp":       {[]string{"model", "internal/vision", "collective", "device", "internal/numformat/nf4", "internal/numformat/floats"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
 	"checkpoint": {[]string{"fsdp", "model", "collective", "safetensors", "record", "internal/numformat/floats", "internal/layout"}, "it stores layouts and names, and knows no training"},
 	"data":       {[]string{"record", "internal/dataformat/chat", "internal/dataformat/dataset", "internal/dataformat/pixels", "internal/base/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
 	"train":      {[]string{"internal/training/learningrate", "internal/training/reward", "internal/modelfile/rowrecord", "internal/training/samplelimit", "internal/modelfile/adapter", "internal/training/optstep", "train/internal/rollout", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
@@ -109,6 +109,7 @@ var parts = map[string]part{
 
 	"internal/base/rowtree":      {nil, "it links rows, and knows no tensors"},
 	"internal/lora":              {[]string{"device"}, "it describes adapters, and knows neither plans nor files"},
+	"internal/vision":            {[]string{"model"}, "it describes the vision encoder, and knows neither plans nor files"},
 	"internal/layout":            {[]string{"model"}, "it describes a model's files, and reads no weights"},
 	"internal/numformat/nf4":     {nil, "it is a number format"},
 	"internal/numformat/floats":  {[]string{"safetensors", "device"}, "it converts numbers, and knows no models"},

@@ -192,6 +192,21 @@ func TestCasesCoverSampling(t *testing.T) {
 	}
 }
 
+func TestCasesCoverVisionEncoder(t *testing.T) {
+	shape, _ := model.Builtin("qwen3-0.6b")
+	shape.Layers = 2
+	for typ, hidden := range map[device.DType]int{device.BF16: 1152, device.F32: 1024} { // head sizes 72 and 64
+		v := model.Vision{Layers: 1, Hidden: hidden, Heads: 16, MLP: 4304, Channels: 3, PatchSize: 16, TemporalPatchSize: 2, MergeSize: 2, PositionGrid: 48, Deepstack: 1}
+		plan, err := fsdp.NewPlan(fsdp.Options{Model: shape, Type: typ, GPU: true, Train: true, Seqs: 1, SeqLen: 128, Images: fsdp.Images{Vision: v, MaxTokens: 64}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if tested := checkCoverage(t, rand.New(rand.NewPCG(1, 10)), plan); !slices.Contains(tested, "add_layer_norm_"+typ.String()) {
+			t.Errorf("the cases launch only %v", tested)
+		}
+	}
+}
+
 func TestCasesCoverDenseNF4Generation(t *testing.T) {
 	shape, _ := model.Builtin("qwen2.5-7b")
 	shape.Layers = 1

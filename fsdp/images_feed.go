@@ -1,0 +1,279 @@
+package fsdp
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// ImageSource supplies the images of batches and prompts. Each row of an image has a token id of its
+// own, at or above the vocabulary's size, so that equal prefixes have equal images. A sequence has all
+// of an image's rows, consecutively and in raster order, and they are never targets.
+type ImageSource interface {
+	// Grid returns the first id of the image that has an id, and its size in tokens. ok is false if
+	// there is no such image.
+	Grid(id int32) (first int32, rows, columns int, ok bool)
+	// Patches fills dst with that image's normalized patches, as transformers' pixel_values.
+	Patches(id int32, dst []float32) error
+	// Prefetch announces that the images among ids will be needed soon. It must not keep ids.
+	Prefetch(ids []int32)
+}
+
+// imageState is the engine's state for Options.Images.
+type imageState struct {
+	source   ImageSource
+	cos, sin []float32 // RoPE's tables, by position
+	axes     []int     // by pair; see model.Vision.RopeAxis
+
+	encoded int32      // first id of the image in towerPlan.encoded, or 0
+	runs    []imageRun // of the batch or pass being staged
+	dirty   bool       // towerPlan.features is not all zero
+	shifts  []int      // by depth in a batch's current path; see placeRow
+}
+
+// imageGrid is a result of ImageSource.Grid.
+type imageGrid struct {
+	first         int32
+	rows, columns int
+}
+
+func (g imageGrid) tokens() int { return g.rows * g.columns }
+
+// shift returns how many more rows than positions the image takes.
+func (g imageGrid) shift() int { return g.tokens() - max(g.rows, g.columns) }
+
+// imageRun is n consecutive rows of a batch, from row on, that hold an image's tokens from token on.
+type imageRun struct {
+	imageGrid
+	row, token, n int
+}
+
+func newImageState(p *Plan, cos, sin []float32) imageState {
+	s := imageState{cos: cos, sin: sin, shifts: make([]int, p.positions)}
+	for pair := range p.ropePairs() {
+		s.axes = append(s.axes, p.Images.Vision.RopeAxis(pair))
+	}
+	return s
+}
+
+// SetImages sets the source of the image ids in later batches and prompts. It needs Options.Images.
+func (e *Engine) SetImages(source ImageSource) {
+	if !e.Plan.hasImages() {
+		panic("fsdp: SetImages for a plan without Images")
+	}
+	e.images.source, e.images.encoded = source, 0
+}
+
+// WriteVision sets the vision encoder's weights. read fills dst from element first on of a
+// parameter, by its name in the published files, such as model.visual.pos_embed.weight.
+func (e *Engine) WriteVision(read func(param string, first int, dst []float32)) error {
+	if !e.Plan.hasImages() {
+		panic("fsdp: WriteVision for a plan without Images")
+	}
+	e.images.encoded = 0
+	var values []float32
+	for _, w := range e.Plan.tower.Weights() {
+		values = w.Read(values, read)
+		if err := e.upload(e.Plan.tower.weights[w.Name], func(staged device.Tensor, at int64) { narrow(staged, values[at:]) }); err != nil {
+			return fmt.Errorf("fsdp: writing the vision encoder's %s: %w", w.Name, err)
+		}
+	}
+	return nil
+}
+
+// narrow fills the fp32 or bf16 host tensor t from the start of src.
+func narrow(t device.Tensor, src []float32) {
+	if t.Type == device.F32 {
+		copy(t.F32(), src)
+		return
+	}
+	for i, dst := 0, t.BF16(); i < len(dst); i++ {
+		dst[i] = device.ToBF16(src[i])
+	}
+}
+
+// isImage reports whether the plan takes id for an image's row.
+func (p *Plan) isImage(id int32) bool { return p.hasImages() && int(id) >= p.Model.Vocab }
+
+func (e *Engine) findImage(id int32) (g imageGrid, err error) {
+	ok := false
+	if e.images.source != nil {
+		g.first, g.rows, g.columns, ok = e.images.source.Grid(id)
+	}
+	if !ok {
+		return g, fmt.Errorf("fsdp: token id %d is neither in the vocabulary of %d nor in an image; see Engine.SetImages", id, e.Plan.Model.Vocab)
+	}
+	if g.tokens() > e.Plan.Images.MaxTokens {
+		return g, fmt.Errorf("fsdp: an image has %d tokens, but the plan's Images.MaxTokens is %d", g.tokens(), e.Plan.Images.MaxTokens)
+	}
+	return g, nil
+}
+
+// PrefetchImages calls the source's Prefetch, if there is a source. The engine does so itself for a
+// batch as it stages it, and for a prompt as it starts it.
+func (e *Engine) PrefetchImages(ids []int32) {
+	if e.images.source != nil {
+		e.images.source.Prefetch(ids)
+	}
+}
+
+// shiftAfter returns the sum of the shifts of the images that end within tokens.
+func (e *Engine) shiftAfter(tokens []int32) (shift int) {
+	for i := 0; e.Plan.hasImages() && i < len(tokens); i++ {
+		if !e.Plan.isImage(tokens[i]) {
+			continue
+		}
+		if g, err := e.findImage(tokens[i]); err == nil { // placeRow has reported any error
+			if i += g.tokens() - 1 - int(tokens[i]-g.first); i < len(tokens) {
+				shift += g.shift()
+			}
+		}
+	}
+	return shift
+}
+
+// stagedRows are the host's views of the inputs that placeRow writes.
+type stagedRows struct {
+	ids            []int32
+	text, cos, sin []float32
+}
+
+// beginRows starts the staging of a batch or pass, whose ids are already staged.
+func (e *Engine) beginRows(ids device.Tensor, images model.ImageRows, cos, sin device.Tensor) stagedRows {
+	e.images.runs = e.images.runs[:0]
+	return stagedRows{e.mail(ids).I32(), e.mail(images.Text).F32(), e.mail(cos).F32(), e.mail(sin).F32()}
+}
+
+// placeRow stages the M-RoPE angles of a row that has depth tokens before it, and replaces an image's
+// id by one of the vocabulary. The images among those tokens have taken shift fewer positions than
+// rows. It returns that count for the next token.
+//
+// Text has the same position on all three axes. An image that starts at position p has (p, p + row,
+// p + column), and the text after it resumes at p + max(rows, columns).
+func (e *Engine) placeRow(to stagedRows, row, depth, shift int) (int, error) {
+	s, id, pos := &e.images, to.ids[row], depth-shift
+	at := [3]int{pos, pos, pos}
+	if to.text[row] = 1; e.Plan.isImage(id) {
+		if last := len(s.runs) - 1; last >= 0 && s.runs[last].continuesWith(row, id) {
+			s.runs[last].n++
+		} else if g, err := e.findImage(id); err != nil {
+			return 0, err
+		} else {
+			s.runs = append(s.runs, imageRun{g, row, int(id - g.first), 1})
+		}
+		g := s.runs[len(s.runs)-1].imageGrid
+		token := int(id - g.first)
+		pos -= token
+		at, to.ids[row], to.text[row] = [3]int{pos, pos + token/g.columns, pos + token%g.columns}, 0, 0
+		if token == g.tokens()-1 {
+			shift += g.shift()
+		}
+	}
+	if pos < 0 {
+		return 0, fmt.Errorf("fsdp: row %d belongs to or follows an image whose first rows are missing", row)
+	}
+	pairs := len(s.axes)
+	for i, axis := range s.axes {
+		to.cos[row*pairs+i], to.sin[row*pairs+i] = s.cos[at[axis]*pairs+i], s.sin[at[axis]*pairs+i]
+	}
+	return shift, nil
+}
+
+func (r imageRun) continuesWith(row int, id int32) bool {
+	next := r.token + r.n
+	return row == r.row+r.n && next < r.tokens() && id == r.first+int32(next)
+}
+
+// feedImages stages the positions and image features of a batch.
+func (e *Engine) feedImages(b Batch) error {
+	p, shifts := e.Plan, e.images.shifts
+	e.PrefetchImages(b.IDs)
+	to := e.beginRows(p.in.IDs, p.in.Images, p.in.Cos, p.in.Sin)
+	for row, depth := range b.Pos {
+		if depth < 0 || int(depth) >= len(shifts) {
+			return &device.IndexError{Op: "Batch", Operand: "Pos", Index: row, Value: depth, High: int32(len(shifts) - 1)}
+		}
+		shift := 0
+		if depth > 0 && int(b.Start[row]) < row%p.SeqLen {
+			shift = shifts[depth-1] // in depth-first order, the latest row of that depth is the parent
+		}
+		var err error
+		if shifts[depth], err = e.placeRow(to, row, int(depth), shift); err != nil {
+			return err
+		}
+	}
+	return e.feedFeatures()
+}
+
+// feedPassImages is feedImages for the chunks of a generation pass.
+func (e *Engine) feedPassImages(in model.DecodeInputs, chunks []chunk) (err error) {
+	to, row := e.beginRows(in.IDs, in.Images, in.Cos, in.Sin), 0
+	for _, c := range chunks {
+		for k := 0; k < len(c.tokens) && err == nil; k, row = k+1, row+1 {
+			c.shift, err = e.placeRow(to, row, c.pos+k, c.shift)
+		}
+	}
+	for ; row < len(to.ids) && err == nil; row++ {
+		_, err = e.placeRow(to, row, 0, 0)
+	}
+	if err != nil {
+		return err
+	}
+	return e.feedFeatures()
+}
+
+// feedFeatures encodes each image of the staged runs once, and copies its features to their rows.
+// The image that was encoded last comes first, so a prompt that spans several passes costs one encoding.
+func (e *Engine) feedFeatures() error {
+	s, t, q := &e.images, &e.Plan.tower, e.queues[Computing]
+	if len(s.runs) == 0 && !s.dirty {
+		return nil
+	}
+	for _, features := range t.features {
+		q.Launch(&device.Fill{Dst: e.at(features), N: int(features.Len)})
+	}
+	s.dirty = len(s.runs) > 0
+	width := int64(e.Plan.Model.Hidden)
+	for len(s.runs) > 0 {
+		i := slices.IndexFunc(s.runs, func(r imageRun) bool { return r.first == s.encoded })
+		if i < 0 {
+			if err := e.encode(s.runs[0].imageGrid); err != nil {
+				return err
+			}
+			continue
+		}
+		r := s.runs[i]
+		for k, features := range t.features {
+			n := int64(r.n) * width
+			q.Launch(&device.Copy{Src: e.at(t.encoded[k].Slice(int64(r.token)*width, n)), Dst: e.at(features.Slice(int64(r.row)*width, n)), N: int(n)})
+		}
+		s.runs = slices.Delete(s.runs, i, i+1)
+	}
+	return q.Sync() // Locate runs on another stream
+}
+
+// encode runs the smallest pass of the tower that holds an image.
+func (e *Engine) encode(g imageGrid) error {
+	t := &e.Plan.tower
+	i := len(t.passes) - 1
+	for t.passes[i].tokens < g.tokens() {
+		i--
+	}
+	pass := &t.passes[i]
+	host := pass.in
+	for _, f := range t.Fields(&host, pass.tokens) {
+		*f.Tensor = e.mail(*f.Tensor)
+	}
+	if err := e.images.source.Patches(g.first, host.Patches.F32()[:t.Patches(g.tokens())*t.PatchLen()]); err != nil {
+		return err
+	}
+	t.Stage(host, g.rows, g.columns)
+	e.images.encoded = 0
+	if err := e.run(&pass.prog); err != nil {
+		return err
+	}
+	e.images.encoded = g.first
+	return nil
+}

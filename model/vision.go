@@ -1,0 +1,159 @@
+package model
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"math/bits"
+	"os"
+	"path/filepath"
+
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+)
+
+// Vision is what a multimodal config.json says about reading images: the sizes of the vision
+// encoder, and the decoder's RoPE for image rows. It is apart from Config, which text alone needs.
+type Vision struct {
+	Layers, Hidden, Heads, MLP int
+
+	Channels, PatchSize, TemporalPatchSize int
+	MergeSize                              int // a token stands for MergeSize × MergeSize patches
+	PositionGrid                           int // side of the learned table of positions
+	RopeTheta                              float64
+
+	// Deepstack has bit l set if the output of the encoder's block l has a merger of its own. The
+	// result of the ith such merger is added to the image rows after the decoder's block i.
+	Deepstack uint64
+	// RopeSections are the decoder's RoPE pairs for time, image rows and image columns.
+	RopeSections [3]int
+}
+
+// MaxDeepstack is the largest supported number of deepstack mergers.
+const MaxDeepstack = 3
+
+// Outputs returns the number of feature vectors for each of an image's tokens.
+func (v Vision) Outputs() int { return 1 + bits.OnesCount64(v.Deepstack) }
+
+// RopeAxis returns the position that rotates a pair of the decoder's heads: 0 for time, 1 for the
+// image's row, and 2 for its column.
+func (v Vision) RopeAxis(pair int) int {
+	if axis := pair % 3; pair < 3*v.RopeSections[axis] {
+		return axis
+	}
+	return 0
+}
+
+// Vision is ParseVision of the model's config.json.
+func (s Source) Vision() (Vision, error) {
+	if s.Dir == "" {
+		return Vision{}, fmt.Errorf("%s is a built-in shape, which has no vision encoder; use a model with weights, such as Qwen/Qwen3.5-4B", s.Name)
+	}
+	path := filepath.Join(s.Dir, hfcache.ConfigFile)
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return Vision{}, err
+	}
+	return ParseVision(text, path)
+}
+
+// ParseVision reads the image settings of a config.json, with transformers' defaults. Its errors are
+// like those of ParseConfig, and a model that cannot read images is one.
+func ParseVision(text []byte, name string) (Vision, error) {
+	c, err := ParseConfig(text, name)
+	if err != nil {
+		return Vision{}, err
+	}
+	outer, _ := readFields(text, name, "") // ParseConfig has read it
+	if !c.Packaging().Vision || !outer.has("text_config") || !outer.has("vision_config") {
+		return Vision{}, fmt.Errorf("%s has no vision_config, so the model cannot read images; use a multimodal Qwen3.5 or Qwen3-VL", name)
+	}
+	f := outer.object("vision_config")
+	if f == nil {
+		return Vision{}, errors.Join(outer.errs...)
+	}
+	v := readEncoder(f, c)
+	if !c.hybrid() {
+		v.Deepstack = readDeepstack(f, c, v.Layers)
+	}
+	decoder := outer.object("text_config")
+	v.RopeSections = readRopeSections(decoder, c)
+	if errs := append(f.errs, decoder.errs...); len(errs) > 0 {
+		return Vision{}, errors.Join(errs...)
+	}
+	return v, nil
+}
+
+func readEncoder(f *fields, c Config) Vision {
+	size := func(key string, absent, limit int) int {
+		n := f.integer(key, absent)
+		if n < 1 || n > limit {
+			f.wrong(key, "%d is not between 1 and %d", n, limit)
+			return absent
+		}
+		return n
+	}
+	v := Vision{
+		Layers: size("depth", 27, 64), Hidden: size("hidden_size", 1152, 1<<14), Heads: size("num_heads", 16, 1<<14), MLP: size("intermediate_size", 4304, 1<<16),
+		Channels: size("in_channels", 3, 4), PatchSize: size("patch_size", 16, 64), TemporalPatchSize: size("temporal_patch_size", 2, 8),
+		MergeSize: size("spatial_merge_size", 2, 8), RopeTheta: f.number("rope_theta", 10000),
+	}
+	if v.Hidden%(4*v.Heads) != 0 {
+		f.wrong("num_heads", "%d does not divide hidden_size, %d, into heads of a multiple of 4 elements", v.Heads, v.Hidden)
+	}
+	positions := size("num_position_embeddings", 2304, 1<<24)
+	if v.PositionGrid = int(math.Sqrt(float64(positions))); v.PositionGrid*v.PositionGrid != positions {
+		f.wrong("num_position_embeddings", "%d is not a square", positions)
+	}
+	if out := f.integer("out_hidden_size", 3584); out != c.Hidden {
+		f.wrong("out_hidden_size", "%d differs from the decoder's hidden_size, %d", out, c.Hidden)
+	}
+	f.only("hidden_act", `"gelu_pytorch_tanh"`, "other activations are not implemented")
+	f.only("head_dim", fmt.Sprint(v.Hidden/v.Heads), "that is hidden_size / num_heads")
+	if rope := f.object("rope_parameters"); rope != nil {
+		v.RopeTheta = rope.number("rope_theta", v.RopeTheta)
+		rope.ignoreValue("rope_type", `"default"`)
+		rope.only("rope_type", `"axial"`, "the vision encoder has no scaled RoPE")
+		f.adopt(rope)
+	}
+	if !(v.RopeTheta > 1) {
+		f.wrong("rope_theta", "%v is not above 1", v.RopeTheta)
+	}
+	return v
+}
+
+// readDeepstack returns Vision.Deepstack. Only Qwen3-VL reads the field.
+func readDeepstack(f *fields, c Config, depth int) (blocks uint64) {
+	const key = "deepstack_visual_indexes"
+	list := []int{8, 16, 24}
+	f.take(key, "a list of integers", &list)
+	for i, block := range list {
+		if block < 0 || block >= depth || i > 0 && block <= list[i-1] {
+			f.wrong(key, "%v are not ascending blocks below depth, %d", list, depth)
+			return 0
+		}
+		blocks |= 1 << block
+	}
+	if limit := min(MaxDeepstack, c.Layers-1); len(list) > limit {
+		f.wrong(key, "%v has more than %d entries, the limit for a decoder of %d blocks", list, limit, c.Layers)
+	}
+	return blocks
+}
+
+func readRopeSections(decoder *fields, c Config) [3]int {
+	sections := []int{24, 20, 20}
+	if c.hybrid() {
+		sections = []int{11, 11, 10}
+	}
+	for _, key := range []string{"rope_scaling", "rope_parameters"} {
+		rope := decoder.object(key)
+		if rope == nil {
+			continue
+		}
+		if rope.take("mrope_section", "a list of integers", &sections) && (len(sections) != 3 || min(sections[0], sections[1], sections[2]) < 0) {
+			rope.wrong("mrope_section", "%v are not three counts", sections)
+			sections = make([]int, 3)
+		}
+		decoder.adopt(rope)
+	}
+	return [3]int(sections)
+}
