@@ -177,6 +177,9 @@ func (x *Export) adoptSource(files companions) error {
 			return err
 		}
 	}
+	if err := files.limitImages(dir); err != nil {
+		return err
+	}
 	ours, err := files.object(hfcache.ConfigFile)
 	if err != nil {
 		return err

@@ -38,7 +38,7 @@ type Weights struct {
 // the parameters of cfg, with the right shapes, as F32, BF16 or F16. Prefixes
 // that wrappers such as torch.compile add to names are ignored, and a tied matrix
 // may be stored under either name. A multimodal model may also have a vision encoder and mtp
-// tensors, which only exports use. Routed experts may be fused or separate. The error has a line for each mismatch.
+// tensors, which only Vision and exports use. Routed experts may be fused or separate. The error has a line for each mismatch.
 func OpenWeights(dir string, cfg model.Config) (*Weights, error) {
 	d, err := safetensors.OpenDir(dir)
 	if err != nil {

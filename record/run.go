@@ -155,6 +155,8 @@ type Figures struct {
 	// BusiestExpertLoad is the largest ratio of an expert's rows to the mean in its block, on
 	// rank 0 in the last attempt. A dense model has none.
 	BusiestExpertLoad Value[float64] `json:"busiest_expert_load,omitzero"`
+	// SwappedImages is nil unless the held-out sequences have images.
+	SwappedImages *SwappedImages `json:"swapped_images,omitempty"`
 
 	// Transport is what carried the collectives of several ranks: "efa", "tcp", "shm" and
 	// so on, followed by " (simulated)" on the simulator. On GPUs it comes from NCCL's logs.

@@ -31,6 +31,13 @@ type Memory struct {
 	Measured Value[int64] `json:"measured_bytes"`
 }
 
+// SwappedImages are losses of the exported weights, in nats per token, on the held-out sequences of a periodic
+// evaluation: with each row's own images, and with other rows'. A model that uses the images does worse with those.
+type SwappedImages struct {
+	Own     float64 `json:"own"`
+	Swapped float64 `json:"swapped"`
+}
+
 // Sample is text that the final model generated.
 type Sample struct {
 	Prompt string `json:"prompt"`
@@ -45,6 +52,14 @@ type HeldOutSample struct {
 	Base Reply `json:"base,omitzero"`
 	// Tuned is that of Run.ExportedStep. It is zero unless training finished.
 	Tuned Reply `json:"tuned,omitzero"`
+	// Images are those of the prompt, or nil. A pointer keeps HeldOutSample comparable.
+	Images *[]SampleImage `json:"images,omitempty"`
+}
+
+// SampleImage is an image in a prompt.
+type SampleImage struct {
+	File      string `json:"file"`                // on rank 0's machine
+	Thumbnail string `json:"thumbnail,omitempty"` // a JPEG in base64
 }
 
 // Reply is the text that a model generated for a prompt.

@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -108,6 +109,9 @@ func (r *registeredRank) solve(ctx context.Context, work train.Work, place train
 	}
 	if !r.spec.Open.Free.Has(predict.Strategy) && !work.Train.Generates() && r.choice.GPUs == nil && r.start.World == 1 {
 		return nil, slowPlan, r.checkFit(problem, nil, place)
+	}
+	if _, builtin := model.Builtin(work.Model); !builtin && problem.Model.Packaging().Vision { // only the data shows if the run has images
+		problem.Images = problem.Volume().Images
 	}
 	auto, err := problem.Solve(r.spec.Resume.Auto)
 	if err == nil {

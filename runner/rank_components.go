@@ -75,6 +75,10 @@ func (r *preparedRank) components() []component {
 			phase: progress.Evaluation, after: r.reportSources,
 			save: r.saveSources, restore: r.restoreSources,
 		},
+		{ // the held-out loss with swapped images, which has no state
+			phase: progress.Evaluation, after: r.evaluateSwappedImages,
+			save: func(*savedState) {}, restore: func(*trainstate.Manifest, tensorReader, *train.Resume) {},
+		},
 		{ // the stage of training
 			phase: progress.Evaluation, before: r.evaluateNewData, save: r.saveDerivedSettings,
 			restore: func(*trainstate.Manifest, tensorReader, *train.Resume) {}, // see earlierStages

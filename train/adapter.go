@@ -133,7 +133,12 @@ func (r *Run) ExportAdapterTo(create func(name string) (io.WriteCloser, error)) 
 	if r.Plan.Adapter == nil {
 		return errors.New("the run trains no adapter; set train.lora.rank")
 	}
-	return r.exportAdapted(func(x adapter.Export) error { return x.Stream(create) })
+	return r.exportAdapted(func(x adapter.Export) error {
+		if err := r.addProcessorFiles(&x.Model); err != nil {
+			return err
+		}
+		return x.Stream(create)
+	})
 }
 
 // exportMerged streams the base's files through the adapter, so no rank holds the merged model.

@@ -10,7 +10,6 @@ import (
 	"sort"
 
 	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
@@ -28,13 +27,13 @@ import (
 // With Ranks, emit receives only this rank's share of the unanswered rows, each as soon as it ends.
 func (in Inference) Answer(ctx context.Context, rows data.Settings, batch int, s Sample, seed uint64, log func(string, ...any), emit func(data.Question, Reply) error) (err error) {
 	var questions []inputRow
-	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer, d *Demand) error {
-		for q, err := range (data.QuestionReader{Unanswered: true, Log: log}).Read(ctx, rows, tok) {
+	m, err := in.open(func(o *fsdp.Options, input *inferenceInput, d *Demand) error {
+		for q, err := range (data.QuestionReader{Unanswered: true, Log: log, Images: input.newTable(rows)}).Read(ctx, rows, input.tok) {
 			if err != nil && q.Where == "" {
 				return err
 			}
 			row := inputRow{q, err}
-			row.fail(checkPrompt(tok, q.PromptIDs, o.Model.MaxPositions, o.Model.Vocab))
+			row.fail(checkPrompt(input.tok, q.PromptIDs, len(q.Images) > 0, o.Model.MaxPositions, o.Model.Vocab))
 			questions = append(questions, row)
 		}
 		if len(questions) == 0 {
@@ -42,6 +41,9 @@ func (in Inference) Answer(ctx context.Context, rows data.Settings, batch int, s
 		}
 		if !slices.ContainsFunc(questions, inputRow.ok) {
 			return questions[0].err
+		}
+		if err := input.planImages(o); err != nil {
+			return err
 		}
 		o.Decoding = in.fitRows(*o, questions, batch, s.Tokens, orDiscard(log))
 		*d = demandOf(questions, s, seed)

@@ -24,7 +24,7 @@ type batchSource interface {
 // stepSize is the number of micro-batches of each rank, and of loss terms on all ranks.
 type stepSize struct{ microBatches, terms int }
 
-// datasetSource is the batchSource of a stored dataset. Without MaxExamplesPerStep, it allocates only where
+// datasetSource is the batchSource of a stored dataset. Without MaxExamplesPerStep or images, it allocates only where
 // an epoch begins.
 type datasetSource struct {
 	packLoss
@@ -36,6 +36,10 @@ type datasetSource struct {
 
 	tokenFLOPs, targetFLOPs float64 // the coefficients of Plan.ModelFLOPs, which allocates
 
+	nextSampler *data.Sampler // these two are for prefetchImages
+	nextBuffer  batch
+
+	step              int
 	packs             []data.PackRef // of the step, over all ranks
 	targets, examples int            // in packs
 }
@@ -61,13 +65,17 @@ func newDatasetSource(j *Job, loss packLoss) (d *datasetSource, err error) {
 	if j.Settings.MaxExamplesPerStep > 0 {
 		d.compactor = newCompactor(j.Train, p)
 	}
+	if p.Images.MaxTokens > 0 { // the other calls report these errors
+		d.nextSampler, _ = data.NewSampler(j.Train, j.Settings.stepSequences())
+		d.nextBuffer, _ = newBatchOf(j.Train, p)
+	}
 	d.buffer, err = newBatchOf(j.Train, p)
 	return d, err
 }
 
 func (d *datasetSource) prepare(_ context.Context, step int) (stepSize, error) {
 	s, set := &d.job.Settings, d.job.Train
-	d.packs = d.sampler.Step(step)
+	d.step, d.packs = step, d.sampler.Step(step)
 	if s.Steps == 0 && s.padsLastStep(set) {
 		d.packs = d.packs[:min(len(d.packs), s.Epochs*set.Packs()-step*s.stepSequences())]
 	}
@@ -86,7 +94,9 @@ func (d *datasetSource) microBatch(m int) fsdp.Batch {
 	}
 	packs := share(d.job.Engine.Plan, d.packs, m)
 	d.batch(packs)
-	return d.buffer.read(d.job.Train, packs)
+	b := d.buffer.read(d.job.Train, packs)
+	d.prefetchImages(b, m)
+	return b
 }
 
 func (d *datasetSource) describe(r StepReport) StepReport {

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
@@ -48,9 +47,9 @@ func (c *Conversation) load(cacheLen int) (err error) {
 	if err := c.Close(); err != nil {
 		return err
 	}
-	c.model, err = c.in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer, _ *Demand) (err error) {
+	c.model, err = c.in.open(func(o *fsdp.Options, input *inferenceInput, _ *Demand) (err error) {
 		o.Decoding = Decoding(min(cacheLen, o.Model.MaxPositions))
-		c.template, err = loadChatTemplate(tok)
+		c.template, err = loadChatTemplate(input.tok)
 		return err
 	})
 	return exit.User(err)
@@ -85,7 +84,7 @@ func (c *Conversation) Send(ctx context.Context, message string, emit func([]byt
 	if len(ids) >= config.MaxPositions {
 		return Reply{}, exit.User(fmt.Errorf("the conversation has %d tokens, which leaves no room in the model's context length of %d; start a new one", len(ids), config.MaxPositions))
 	}
-	if err := checkPrompt(tok, ids, config.MaxPositions, config.Vocab); err != nil {
+	if err := checkPrompt(tok, ids, false, config.MaxPositions, config.Vocab); err != nil {
 		return Reply{}, exit.User(err)
 	}
 	need := len(ids) + min(c.sample.Tokens, config.MaxPositions-len(ids))

@@ -88,15 +88,19 @@ func promptTokens(tok *tokenizer.Tokenizer, prompt string, contextLen, vocab int
 	if eot, ok := tok.EndOfText(); ok && len(ids) == 0 {
 		ids = []int32{eot}
 	}
-	return ids, checkPrompt(tok, ids, contextLen, vocab)
+	return ids, checkPrompt(tok, ids, false, contextLen, vocab)
 }
 
-func checkPrompt(tok *tokenizer.Tokenizer, ids []int32, contextLen, vocab int) error {
+// checkPrompt leaves the tokens of a prompt with images to package data, which has checked them.
+func checkPrompt(tok *tokenizer.Tokenizer, ids []int32, hasImages bool, contextLen, vocab int) error {
 	if len(ids) == 0 {
 		return errors.New("the prompt is empty")
 	}
 	if len(ids) >= contextLen {
 		return fmt.Errorf("the prompt has %d tokens, which leaves no room in the context length of %d; shorten it", len(ids), contextLen)
+	}
+	if hasImages {
+		return nil
 	}
 	return checkVocabulary(tok, slices.Max(ids), vocab)
 }

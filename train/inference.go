@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
@@ -36,11 +37,21 @@ type Prompt struct {
 	Text   string
 	Chat   bool   // Text is a user message, for the model's chat template
 	System string // an optional system message of the chat
+	// Images, which needs Chat, are files that go before Text. It may be nil; a pointer keeps Prompt comparable.
+	Images *[]string
 }
 
 // encode also returns the token that ends a chat's reply, which the generation
 // settings of a base model may lack.
-func (p Prompt) encode(tok *tokenizer.Tokenizer, contextLen, vocab int) (ids, stops []int32, err error) {
+func (p Prompt) encode(input *inferenceInput, contextLen, vocab int) (ids, stops []int32, err error) {
+	tok, images := input.tok, *cmp.Or(p.Images, new([]string))
+	if len(images) > 0 {
+		if _, err := input.src.Vision(); err != nil {
+			return nil, nil, err
+		} else if !p.Chat {
+			return nil, nil, errors.New("a prompt with images must be a chat")
+		}
+	}
 	if !p.Chat {
 		ids, err = promptTokens(tok, p.Text, contextLen, vocab)
 		return ids, nil, err
@@ -53,13 +64,23 @@ func (p Prompt) encode(tok *tokenizer.Tokenizer, contextLen, vocab int) (ids, st
 	if p.System != "" {
 		c.Messages = append(c.Messages, chat.Message{Role: "system", Content: p.System})
 	}
-	c.Messages = append(c.Messages, chat.Message{Role: "user", Content: p.Text})
+	c.Messages = append(c.Messages, chat.Message{Role: "user", Content: strings.Repeat(chat.ImagePart(""), len(images)) + p.Text})
+	if len(images) > 0 {
+		if err := template.CheckImages(c); err != nil {
+			return nil, nil, err
+		}
+	}
 	text, err := template.Prompt(c)
 	if err != nil {
 		return nil, nil, err
 	}
 	ids = tok.Encode(nil, text) // the template supplies any BOS token
-	return ids, template.StopTokens(tok), checkPrompt(tok, ids, contextLen, vocab)
+	if len(images) > 0 {
+		if ids, err = input.newTable(data.Settings{}).ExpandFiles(tok, ids, images); err != nil {
+			return nil, nil, err
+		}
+	}
+	return ids, template.StopTokens(tok), checkPrompt(tok, ids, len(images) > 0, contextLen, vocab)
 }
 
 func loadChatTemplate(tok *tokenizer.Tokenizer) (*chat.Template, error) {
@@ -79,8 +100,8 @@ func (in Inference) Generate(ctx context.Context, p Prompt, s Sample, seed uint6
 // Complete is Generate, and also returns the new text and why it ended.
 func (in Inference) Complete(ctx context.Context, p Prompt, s Sample, seed uint64, emit func([]byte)) (_ Reply, err error) {
 	var ids, stops []int32
-	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer, d *Demand) (err error) {
-		ids, stops, err = p.encode(tok, o.Model.MaxPositions, o.Model.Vocab)
+	m, err := in.open(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
+		ids, stops, err = p.encode(input, o.Model.MaxPositions, o.Model.Vocab)
 		o.Decoding = Decoding(len(ids) + min(s.Tokens, o.Model.MaxPositions-len(ids)))
 		*d = Demand{Rows: 1, PromptTokens: len(ids), ReplyTokens: s.Tokens, Digest: fmt.Sprint(ids)}
 		return err
@@ -99,15 +120,16 @@ func (in Inference) Complete(ctx context.Context, p Prompt, s Sample, seed uint6
 // scored. A SequenceLength of 0 means 512, or the model's limit if that is less.
 func (in Inference) Loss(ctx context.Context, s data.Settings, log func(string, ...any)) (ev Evaluation, textBytes int64, err error) {
 	var set *data.Data
-	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer, d *Demand) (err error) {
+	m, err := in.open(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
 		s.SequenceLength = cmp.Or(s.SequenceLength, min(defaultEvalLength, o.Model.MaxPositions))
 		if s.SequenceLength > o.Model.MaxPositions {
 			return fmt.Errorf("data.sequence_length: %d tokens are more than the model's %d positions (max_position_embeddings)", s.SequenceLength, o.Model.MaxPositions)
 		}
 		planEvaluation(o, s.SequenceLength)
-		if set, err = openHeldOut(ctx, s, o.Model, tok, log); err == nil {
+		if set, err = openHeldOut(ctx, input.settings(s), o.Model, input.tok, log); err == nil {
+			input.images = set.Images
 			o.SharePrefixes, *d = set.HeldOut.SharesPrefixes(), Demand{Sequences: set.HeldOut.Packs(), Digest: set.Fingerprint}
-			err = checkVocabulary(tok, set.MaxID, o.Model.Vocab)
+			err = checkVocabulary(input.tok, set.MaxID, o.Model.Vocab)
 		}
 		return err
 	})
@@ -134,8 +156,8 @@ func (in Inference) Task(ctx context.Context, s TaskSettings, rows data.Settings
 // TaskWithReplies is Task, and also writes the reply to each example as a line of JSON.
 func (in Inference) TaskWithReplies(ctx context.Context, s TaskSettings, rows data.Settings, replies io.Writer, log func(string, ...any)) (result *record.Task, err error) {
 	var t *task.Task
-	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer, d *Demand) (err error) {
-		if t, err = s.load(ctx, rows, tok, o.Model.Vocab, nil, "", log); err != nil {
+	m, err := in.open(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
+		if t, err = s.load(ctx, rows, input.tok, input.newTable(rows), o.Model.Vocab, nil, "", log); err != nil {
 			return err
 		}
 		if d.Digest = string(t.Fingerprint()); t.MultipleChoice() {

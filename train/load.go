@@ -40,6 +40,9 @@ func (r *Run) Start(place Place, dev device.Device) (err error) {
 	if r.Engine, err = r.flight.NewEngine(r.Plan, dev, comms); err != nil {
 		return err
 	}
+	if r.images, err = loadImages(r.Engine, r.weights, r.Data.Images, r.tick); err != nil {
+		return err
+	}
 	if err = errors.Join(r.setWeights(), r.closeWeights()); err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -19,20 +20,22 @@ import (
 type Ready struct {
 	Engine    *fsdp.Engine
 	Tokenizer *tokenizer.Tokenizer
+
+	images *imagefeed.Source // nil without images
 }
 
 // OpenForUse loads a model that has weights and a tokenizer onto dev. shape
 // selects what the plan contains, and may count a prompt's tokens to do so. The
 // caller closes the result.
 func OpenForUse(name, precision string, place Place, dev device.Device, shape func(o *fsdp.Options, tokens func(string) int) error) (m *Ready, err error) {
-	return Inference{Model: name, Precision: precision, Place: place, Device: dev}.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer, _ *Demand) error {
+	return Inference{Model: name, Precision: precision, Place: place, Device: dev}.open(func(o *fsdp.Options, input *inferenceInput, _ *Demand) error {
 		o.FrozenWeights = false // the caller may read them
-		return shape(o, func(text string) int { return len(tok.EncodeDocument(nil, text)) })
+		return shape(o, func(text string) int { return len(input.tok.EncodeDocument(nil, text)) })
 	})
 }
 
 // open loads the model with a plan that shape has sized for the input. shape also describes that input.
-func (in Inference) open(shape func(*fsdp.Options, *tokenizer.Tokenizer, *Demand) error) (m *Ready, err error) {
+func (in Inference) open(shape func(*fsdp.Options, *inferenceInput, *Demand) error) (m *Ready, err error) {
 	src, a, err := adapter.Resolve(in.Model, in.Base)
 	if err != nil {
 		return nil, exit.User(err)
@@ -41,18 +44,24 @@ func (in Inference) open(shape func(*fsdp.Options, *tokenizer.Tokenizer, *Demand
 	if weights != nil {
 		defer weights.Close() // only read
 	}
-	o, demand := in.options(src, a), Demand{}
+	o, input, demand := in.options(src, a), inferenceInput{tok: tok, src: src}, Demand{}
 	if err == nil {
-		err = shape(&o, tok, &demand)
+		err = shape(&o, &input, &demand)
+	}
+	if err == nil {
+		err = input.planImages(&o)
+	}
+	if err == nil && weights != nil && o.Images.MaxTokens > 0 {
+		_, err = weights.Vision(o.Images.Vision, o.Model.Hidden)
 	}
 	if err != nil {
 		return nil, exit.User(err)
 	}
 	if in.Ranks == nil {
-		m, err = in.openAlone(o, src, weights, a)
+		m, err = in.openAlone(o, &input, weights, a)
 		err = exit.User(err)
 	} else {
-		m, err = in.openOnRanks(o, demand, src, weights, a)
+		m, err = in.openOnRanks(o, demand, &input, weights, a)
 	}
 	if err != nil {
 		return nil, in.close(m, err)
@@ -92,7 +101,7 @@ func (in Inference) options(src model.Source, a *adapter.Adapter) fsdp.Options {
 }
 
 // openAlone may return a model with its error.
-func (in Inference) openAlone(o fsdp.Options, src model.Source, weights *checkpoint.Weights, a *adapter.Adapter) (*Ready, error) {
+func (in Inference) openAlone(o fsdp.Options, input *inferenceInput, weights *checkpoint.Weights, a *adapter.Adapter) (*Ready, error) {
 	plan, err := fsdp.NewPlan(o)
 	if err == nil {
 		err = in.checkFit(plan)
@@ -107,11 +116,12 @@ func (in Inference) openAlone(o fsdp.Options, src model.Source, weights *checkpo
 	if err != nil {
 		return nil, err
 	}
-	return &Ready{Engine: e}, in.load(e, src, weights, a)
+	m := &Ready{Engine: e}
+	return m, in.load(m, input, weights, a)
 }
 
 // openOnRanks may return a model with its error.
-func (in Inference) openOnRanks(o fsdp.Options, d Demand, src model.Source, weights *checkpoint.Weights, a *adapter.Adapter) (*Ready, error) {
+func (in Inference) openOnRanks(o fsdp.Options, d Demand, input *inferenceInput, weights *checkpoint.Weights, a *adapter.Adapter) (*Ready, error) {
 	plan, err := in.Ranks.Plan(o, d)
 	if err != nil {
 		return nil, err
@@ -124,7 +134,8 @@ func (in Inference) openOnRanks(o fsdp.Options, d Demand, src model.Source, weig
 	if err != nil {
 		return nil, err
 	}
-	return &Ready{Engine: e}, in.load(e, src, weights, a)
+	m := &Ready{Engine: e}
+	return m, in.load(m, input, weights, a)
 }
 
 // close frees m, which may be nil, after a method has ended with err. It returns the method's error.
@@ -171,7 +182,8 @@ func (in Inference) checkFit(plan *fsdp.Plan) error {
 
 // load fills an engine with a model's weights and, unless it is nil, the adapter a.
 // The adapter stays separate, because rounding a merge to bf16 loses much of it.
-func (in Inference) load(e *fsdp.Engine, src model.Source, weights *checkpoint.Weights, a *adapter.Adapter) error {
+func (in Inference) load(m *Ready, input *inferenceInput, weights *checkpoint.Weights, a *adapter.Adapter) error {
+	e, src := m.Engine, input.src
 	params, read, tick := src.Config.Params(), adapter.ReadFunc(weights.Read), in.Place.Progress
 	if tick == nil {
 		tick = func() {}
@@ -195,6 +207,9 @@ func (in Inference) load(e *fsdp.Engine, src model.Source, weights *checkpoint.W
 		params, read = a.Config.Params(), frozen
 	}
 	err := writeShards(e, params, read, tick)
+	if err == nil {
+		m.images, err = loadImages(e, weights, input.images, tick)
+	}
 	if err == nil && in.Ranks != nil {
 		err = in.Ranks.Loaded()
 	}
@@ -205,4 +220,7 @@ func (in Inference) load(e *fsdp.Engine, src model.Source, weights *checkpoint.W
 }
 
 // Close frees the engine's memory. The device stays open.
-func (m *Ready) Close() error { return m.Engine.Close() }
+func (m *Ready) Close() error {
+	m.images.Close()
+	return m.Engine.Close()
+}

@@ -8,13 +8,18 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/model"
 )
 
 // OpenData opens w.Data as a run does: with the objective's row layout, packed for the model, and without
 // the task's files. It keeps a layout that w.Data already names; Settings.DataSettings reports conflicts.
-// tok is the model's tokenizer. It and log may be nil. The caller closes the result.
+// tok is the model's tokenizer. It and log may be nil. Unless w.Data is from Settings.ForImages, images are
+// read for the model in tok's directory. The caller closes the result.
 func (w Work) OpenData(ctx context.Context, cfg model.Config, tok *tokenizer.Tokenizer, log func(string, ...any)) (*data.Data, error) {
+	if tok != nil && w.Data.Images.Vocab == 0 {
+		w.Data = imagefeed.Enable(w.Data, model.Source{Dir: tok.Dir(), Config: cfg})
+	}
 	task := w.Train.Task
 	d, err := data.Open(ctx, w.Train.withRowLayout(w.Data).ForRecurrentModel(cfg.Recurrent()), data.Options{
 		Tokenizer: tok, Vocab: cfg.Vocab, Index: w.DataIndex, Log: log,

@@ -111,7 +111,7 @@ func (c *peftCase) stepper(t *testing.T, clip float64) (s *optstep.Stepper, targ
 	e, err := fsdp.NewEngine(plan, dev, fsdp.Comms{})
 	noError(t, err)
 	t.Cleanup(func() { noError(t, errors.Join(e.Close(), dev.Close())) })
-	noError(t, Inference{}.load(e, c.base, c.weights, c.adapter))
+	noError(t, Inference{}.load(&Ready{Engine: e}, &inferenceInput{src: c.base}, c.weights, c.adapter))
 	rows := seqs * c.Length
 	return &optstep.Stepper{Engine: e, MicroBatches: 2, Clip: clip, Batch: func(step, micro int) fsdp.Batch {
 		ids := c.Batches[step%len(c.Batches)][micro*rows:][:rows]

@@ -14,6 +14,7 @@ func (r *Run) exportRowRecord(x *checkpoint.Export) {
 		return
 	}
 	x.TokenizerConfig = map[string]any{rowrecord.Key: nil}
+	r.exportImageLimit(x)
 	rows, task := rowrecord.Of(r.Work.Data), r.Work.Train.Task
 	rows.Scoring = rowrecord.ScoringOf(task.AnswerMarker, task.AnswerPattern, task.Aliases)
 	if rows.Plain = r.Data.Stats.PlainPrompts; rows.Chat || rows.Plain || rows.Settings != nil || rows.CompletionLength > 0 || rows.WholeRows || rows.Scoring != (rowrecord.Scoring{}) {

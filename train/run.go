@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -87,6 +88,7 @@ type Run struct {
 	weights   *checkpoint.Weights // nil: fresh ones
 	rowCopies rowCopies           // applied to weights as they load
 	layout    checkpoint.Layout   // of the weights' files
+	images    *imagefeed.Source   // set by Start if the plan has images
 	adapterRun
 
 	thinking  thinkingMode
@@ -148,6 +150,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if src.Name = w.Model; initial != nil {
 		src.Revision = w.Revision
 	}
+	w.Data = imagefeed.Enable(w.Data, src)
 	random := w.Data.Random()
 	if random {
 		w.Data.Tokenizer = data.TokenizerModel // only samples and the export use it
@@ -209,6 +212,9 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if r.task, err = w.loadTask(ctx, r.Data, src.Config.Vocab, r.thinking.trained(), log); err != nil {
 		return r, err
 	}
+	if err := r.planImages(place, log); err != nil {
+		return r, err
+	}
 	r.samples.choose(w, r.thinking, log)
 	if !w.Resuming {
 		log("weights: %s", r.weightsOrigin())
@@ -235,6 +241,7 @@ func (s Settings) checkSteps(size runSize) error {
 // Close gives back what Open took. The device stays open.
 func (r *Run) Close() error {
 	r.grader.close()
+	r.images.Close()
 	var errs []error
 	if r.Engine != nil {
 		errs = append(errs, r.Engine.Close())

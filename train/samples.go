@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/record"
@@ -28,9 +29,17 @@ type heldOutPrompt struct {
 	ids       []int32
 	maxTokens int
 	row       *data.Prompt // for reward functions; nil without GRPO
+	images    []data.Image // set by sampleSet.choose
 }
 
-func (p heldOutPrompt) digest() string { return record.Hash([]byte(p.Prompt)) }
+// digest identifies the prompt. Its text does not tell images apart.
+func (p heldOutPrompt) digest() string {
+	identity := []byte(p.Prompt)
+	for _, m := range p.images {
+		identity = fmt.Append(identity, " ", m.FirstID)
+	}
+	return record.Hash(identity)
+}
 
 // tokenLimit returns the most tokens of the next reply, and the finish reason at that length.
 // A tuned reply gets no more than a base reply that ran out of time, so that they are comparable.
@@ -83,7 +92,7 @@ func (s *sampleSet) candidates(w Work, thinking thinkingMode) iter.Seq[heldOutPr
 		tok, set, stops := s.data.Tokenizer, s.data.HeldOut, s.data.StopTokens()
 		for _, p := range heldOutPrompts(s.data, 0) {
 			sample := record.HeldOutSample{Prompt: validText(tok, p.PromptIDs), Expected: p.Answer + p.ToolCalls}
-			if !yield(heldOutPrompt{sample, p.PromptIDs, w.Train.GRPO.MaxCompletionLength, p}) {
+			if !yield(heldOutPrompt{HeldOutSample: sample, ids: p.PromptIDs, maxTokens: w.Train.GRPO.MaxCompletionLength, row: p}) {
 				return
 			}
 		}
@@ -95,7 +104,7 @@ func (s *sampleSet) candidates(w Work, thinking thinkingMode) iter.Seq[heldOutPr
 				reply = reply[:end]
 			}
 			sample := record.HeldOutSample{Prompt: validText(tok, prompt), Expected: validText(tok, reply)}
-			if !yield(heldOutPrompt{sample, prompt, samplelimit.ReplyTokens(s.Tokens, len(reply)), nil}) {
+			if !yield(heldOutPrompt{HeldOutSample: sample, ids: prompt, maxTokens: samplelimit.ReplyTokens(s.Tokens, len(reply))}) {
 				return
 			}
 		}
@@ -105,6 +114,10 @@ func (s *sampleSet) candidates(w Work, thinking thinkingMode) iter.Seq[heldOutPr
 // choose takes distinct held-out prompts whose expected answers differ, and warns if there are too few prompts.
 func (s *sampleSet) choose(w Work, thinking thinkingMode, log func(string, ...any)) {
 	s.heldOut = samplelimit.Choose(s.candidates(w, thinking), s.HeldOut, func(p heldOutPrompt) (string, string) { return fmt.Sprint(p.ids), p.Expected })
+	for i, p := range s.heldOut {
+		s.heldOut[i].images = imagefeed.InPrompt(s.data.Images, p.ids)
+		s.heldOut[i].Images = imagefeed.Describe(s.heldOut[i].images)
+	}
 	if len(s.heldOut) == s.HeldOut {
 		return
 	}

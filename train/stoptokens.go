@@ -143,7 +143,9 @@ func usedTokens(set *data.Dataset, vocab int) (read, predicted []bool) {
 			if target >= 0 {
 				predicted[target], padding = true, false
 			}
-			read[pack.IDs[row]] = read[pack.IDs[row]] || !padding
+			if id := int(pack.IDs[row]); id < vocab && !padding { // the others belong to images
+				read[id] = true
+			}
 		}
 	}
 	return read, predicted

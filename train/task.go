@@ -70,8 +70,9 @@ func (s TaskSettings) decoding(length int) fsdp.Decoding {
 }
 
 // load reads the task's files with the row settings of rows. stops end an
-// answer, in addition to the model's stop tokens, and thinking is that of a run's data.
-func (s TaskSettings) load(ctx context.Context, rows data.Settings, tok *tokenizer.Tokenizer, vocab int, stops []int32, thinking chat.Thinking, log func(string, ...any)) (*task.Task, error) {
+// answer, in addition to the model's stop tokens, and thinking is that of a run's data. images, which
+// is nil for a model that reads only text, receives those of the rows.
+func (s TaskSettings) load(ctx context.Context, rows data.Settings, tok *tokenizer.Tokenizer, images *data.ImageTable, vocab int, stops []int32, thinking chat.Thinking, log func(string, ...any)) (*task.Task, error) {
 	if tok == nil {
 		return nil, errors.New("task evaluation needs a tokenizer, and the model has none")
 	}
@@ -82,7 +83,9 @@ func (s TaskSettings) load(ctx context.Context, rows data.Settings, tok *tokeniz
 	if answered := (rows.Template.Chosen != "" || rows.CompletionLength > 0) && s.Answer == ""; !answered && (rows.Template.Prompt == "") != (rows.Template.Completion == "") {
 		return nil, errors.New("set both train.task.prompt and train.task.answer, or neither")
 	}
-	t, err := s.newTask(s.reader(thinking, log).Read(ctx, rows, tok), rows, tok, stops)
+	reader := s.reader(thinking, log)
+	reader.Images = images
+	t, err := s.newTask(reader.Read(ctx, rows, tok), rows, tok, stops)
 	if err != nil {
 		return nil, err
 	}
@@ -134,7 +137,7 @@ func (w Work) loadTask(ctx context.Context, d *data.Data, vocab int, thinking ch
 			log("warning: train.task.path: "+warning, args...)
 		}
 	}
-	if t.rows, err = s.load(ctx, rows, d.Tokenizer, vocab, d.StopTokens(), thinking, warn); err == nil {
+	if t.rows, err = s.load(ctx, rows, d.Tokenizer, d.Images, vocab, d.StopTokens(), thinking, warn); err == nil {
 		err = t.rows.CheckLength(w.Data.SequenceLength, "data.sequence_length")
 	}
 	if err != nil {

@@ -78,7 +78,8 @@ type generateFlags struct {
 
 type generateCommand struct {
 	generateFlags
-	Tokens *int `short:"n" placeholder:"N" help:"Maximum number of new tokens; by default 128 for a single prompt, and 2048 in a conversation and with --input."`
+	Tokens *int     `short:"n" placeholder:"N" help:"Maximum number of new tokens; by default 128 for a single prompt, and 2048 in a conversation and with --input."`
+	Image  []string `sep:"none" placeholder:"FILE" help:"With --chat and --prompt: a PNG, JPEG or WebP image to put before the text; may be repeated."`
 	rankFlags
 }
 
@@ -132,7 +133,7 @@ func (c *generateFlags) job(a *app, tokens *int) (j inferenceJob, err error) {
 
 // Run answers a dataset, holds a conversation or answers one prompt.
 func (c *generateCommand) Run(a *app, k *kong.Context) error {
-	if err := errors.Join(c.generateFlags.check(c.Tokens, c.Ranks != nil), c.rankFlags.check()); err != nil {
+	if err := errors.Join(c.generateFlags.check(c.Tokens, c.Ranks != nil), c.rankFlags.check(), c.checkImages()); err != nil {
 		return exit.User(err)
 	}
 	if c.Ranks == nil { // a run warns of its own settings
@@ -157,8 +158,19 @@ func (c *generateCommand) Run(a *app, k *kong.Context) error {
 		return err
 	}
 	return c.withGenerator(a, answer.PromptTokens, func(g answer.Generator) error {
-		return g.Prompt(a.ctx, train.Prompt{Text: text, Chat: c.Chat, System: c.System})
+		return g.Prompt(a.ctx, train.Prompt{Text: text, Chat: c.Chat, System: c.System, Images: &c.Image})
 	})
+}
+
+func (c *generateCommand) checkImages() error {
+	switch {
+	case c.Image == nil:
+	case c.Input != nil || c.Ranks != nil:
+		return errors.New("--image cannot be combined with --input or --ranks; give the images in the rows of --input")
+	case !c.Chat || c.Prompt == nil:
+		return errors.New("--image needs --chat and --prompt")
+	}
+	return nil
 }
 
 func (c *generateCommand) answerDataset(a *app) error {

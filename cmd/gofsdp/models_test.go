@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -74,6 +75,15 @@ func writeExperts(ts *testscript.TestScript, neg bool, args []string) {
 func writeVL(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, neg, args, 2, "vl MODEL_TYPE DIR")
 	ts.Check(hubmodel.WriteVL(ts.MkAbs(args[1]), args[0]))
+}
+
+// writeImages implements "images DIR", which lets a written model read images, and writes 0.png to 3.png.
+func writeImages(ts *testscript.TestScript, neg bool, args []string) {
+	usage(ts, neg, args, 1, "images DIR")
+	ts.Check(hubmodel.AddImageSupport(ts.MkAbs(args[0])))
+	for i := range 4 {
+		ts.Check(os.WriteFile(ts.MkAbs(fmt.Sprint(i, ".png")), hubmodel.PNG(16, 12, uint64(i)), 0o666))
+	}
 }
 
 // sameLayout implements "same-layout SOURCE EXPORT".

@@ -75,6 +75,9 @@ var Companions = []string{
 // PreprocessorFile holds the settings of a multimodal model's image processor.
 const PreprocessorFile = "preprocessor_config.json"
 
+// ImageTokensKey, in tokenizer_config.json, is the data.images.max_tokens that a model was trained with.
+const ImageTokensKey = "gofsdp_image_tokens"
+
 // ProcessorFiles are what transformers' AutoProcessor reads besides Companions. PreprocessorFile is
 // downloaded last, so its presence implies the others.
 var ProcessorFiles = []string{"processor_config.json", "video_preprocessor_config.json", PreprocessorFile}

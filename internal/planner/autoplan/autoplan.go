@@ -44,6 +44,7 @@ type Problem struct {
 	Config   config.Config
 	Free     predict.Setting
 	Model    model.Config
+	Images   fsdp.Images // of the data; see Volume.Images
 	Hardware hardware.Profile
 	Memory   Memory
 	// Volume lets strategy: auto weigh generation against training. It is called only when
@@ -88,7 +89,7 @@ func (p Problem) options(cfg config.Config) (fsdp.Options, error) {
 		cfg.Train.GRPO.LongestPrompt = p.prompts().LongestTokens
 	}
 	o, err := options(cfg, p.Model)
-	o.GPU = p.Hardware.Device == hardware.CUDA
+	o.GPU, o.Images = p.Hardware.Device == hardware.CUDA, p.Images
 	return o, err
 }
 

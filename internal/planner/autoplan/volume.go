@@ -10,7 +10,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train"
@@ -38,7 +39,8 @@ type Volume struct {
 	HeldOutTask              samplelimit.Task // in place of Task
 	// TaskChoices is the mean number of choices in a row of the task; 0 if its answers are generated.
 	TaskChoices int
-	Measured    bool // false if the sizes are assumed
+	Images      fsdp.Images // only from ReadVolume
+	Measured    bool        // false if the sizes are assumed
 }
 
 // Requests are prompts with the typical sizes of one prompt and its reply.
@@ -71,12 +73,14 @@ func AssumeVolume(cfg config.Config) Volume {
 // ReadVolume tokenizes a run's data into the cache that the run uses. The model and all paths of
 // cfg are local. If they cannot be read, it returns AssumeVolume and leaves the error to the run.
 func ReadVolume(ctx context.Context, cfg config.Config) Volume {
-	_, d, _ := openData(ctx, &cfg)
+	src, d, _ := openData(ctx, &cfg)
 	if d == nil {
 		return AssumeVolume(cfg)
 	}
-	defer d.Close() // only read
-	return MeasureVolume(ctx, cfg, d)
+	defer d.Close()                 // only read
+	v := MeasureVolume(ctx, cfg, d) // it adds the task's images to d
+	v.Images = imagefeed.Measure(src, d)
+	return v
 }
 
 // CheckData returns the error with which a run would reject the data or the task that ReadVolume reads.
@@ -99,6 +103,7 @@ func openData(ctx context.Context, cfg *config.Config) (src model.Source, d *dat
 	if err != nil || tok == nil && cfg.Data.Tokenizer == data.TokenizerModel {
 		return src, nil, nil // a plan needs only the architecture
 	}
+	cfg.Data = imagefeed.Enable(cfg.Data, src)
 	if d, err = (train.Work{Data: cfg.Data, Train: cfg.Train}).OpenData(ctx, src.Config, tok, nil); err != nil {
 		return src, nil, err
 	}
@@ -125,7 +130,7 @@ func MeasureVolume(ctx context.Context, cfg config.Config, d *data.Data) Volume 
 		v.Steps = cfg.Train.StepsOverPrompts(len(d.Prompts.Train))
 		v.setPrompts(cfg, measurePrompts(d.Prompts))
 	}
-	if len(cfg.Train.Task.Path) > 0 && v.measureTask(ctx, cfg, d.Tokenizer) != nil {
+	if len(cfg.Train.Task.Path) > 0 && v.measureTask(ctx, cfg, d) != nil {
 		v.Task, v.Measured = AssumeVolume(cfg).Task, false
 	}
 	return v
@@ -151,12 +156,12 @@ func MeanContext(set *data.Dataset) float64 {
 }
 
 // measureTask takes a reply to be as long as the expected one, unless the settings make room for more.
-func (v *Volume) measureTask(ctx context.Context, cfg config.Config, tok *tokenizer.Tokenizer) error {
-	task := cfg.Train.Task
+func (v *Volume) measureTask(ctx context.Context, cfg config.Config, d *data.Data) error {
+	task, tok := cfg.Train.Task, d.Tokenizer
 	s := data.TaskRows{Path: task.Path, Prompt: task.Prompt, Answer: task.Answer}.Settings(ctx, cfg.Data)
 	var rows, prompts, replies, choices int
 	var previous []int32
-	for q, err := range data.Questions(ctx, s, tok) {
+	for q, err := range (data.QuestionReader{Images: d.Images}).Read(ctx, s, tok) {
 		if err != nil {
 			return err
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/learningrate"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -70,7 +71,7 @@ func Read(ctx context.Context, p autoplan.Problem, omitted Keys, local config.Co
 		return Choice{}, ErrNoTokenizer
 	}
 	local.Train.MaxExamplesPerStep = 0 // its effect depends on the batch
-	d, err := train.Work{Data: local.Data, Train: local.Train}.OpenData(progress.WithLog(ctx, log), src.Config, tok, nil)
+	d, err := train.Work{Data: imagefeed.Enable(local.Data, src), Train: local.Train}.OpenData(progress.WithLog(ctx, log), src.Config, tok, nil)
 	if err != nil {
 		return Choice{}, err
 	}
@@ -79,7 +80,7 @@ func Read(ctx context.Context, p autoplan.Problem, omitted Keys, local config.Co
 	if err != nil {
 		return Choice{}, err
 	}
-	p.Model = src.Config
+	p.Model, p.Images = src.Config, imagefeed.Measure(src, d)
 	r := Run{Problem: p, Omitted: omitted, Adapter: adapter.Find(local.Model)}
 	r.Pretrained = src.HasWeights || store.IsURI(p.Config.Model) || hfcache.IsHubName(p.Config.Model) || r.Adapter != ""
 	return e.Choose(ctx, r)

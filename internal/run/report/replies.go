@@ -2,7 +2,11 @@ package report
 
 import (
 	"cmp"
+	"encoding/base64"
 	"fmt"
+	"html/template"
+	"path"
+	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
@@ -26,7 +30,30 @@ type replyTable struct {
 
 type replyRow struct {
 	Prompt string
+	Images []replyImage
 	Cells  [3]replyCell // expected, base, tuned
+}
+
+// replyImage has no URL if the record has no valid thumbnail.
+type replyImage struct {
+	Name string
+	URL  template.URL
+}
+
+func replyImages(s record.HeldOutSample) (images []replyImage) {
+	for _, m := range *cmp.Or(s.Images, new([]record.SampleImage)) {
+		image := replyImage{Name: path.Base(m.File)}
+		if jpeg, err := base64.StdEncoding.DecodeString(m.Thumbnail); err == nil && len(jpeg) > 0 {
+			image.URL = template.URL("data:image/jpeg;base64," + base64.StdEncoding.EncodeToString(jpeg))
+		}
+		images = append(images, image)
+	}
+	return images
+}
+
+// HasImages reports whether any row has an image. t may be nil.
+func (t *replyTable) HasImages() bool {
+	return t != nil && slices.ContainsFunc(t.Rows, func(row replyRow) bool { return row.Images != nil })
 }
 
 // replyCell has a note, unless its text is a complete reply.
@@ -54,7 +81,7 @@ func (r *run) replyTable(limit int) *replyTable {
 		if len(prompt) > limit { // the question is at the end
 			prompt = append([]rune("…"), prompt[len(prompt)-limit:]...)
 		}
-		t.Rows = append(t.Rows, replyRow{string(prompt), [3]replyCell{
+		t.Rows = append(t.Rows, replyRow{string(prompt), replyImages(s), [3]replyCell{
 			{Text: truncate(s.Expected, limit)},
 			r.newReplyCell(s.Base, limit, "not recorded: the run resumed from a checkpoint without it"),
 			r.newReplyCell(s.Tuned, limit, "not recorded: the run did not reach its final samples"),
@@ -123,6 +150,9 @@ func (t *replyTable) print(p *printer) {
 	}
 	var rows [][]string
 	for _, row := range t.Rows {
+		for _, m := range slices.Backward(row.Images) {
+			row.Prompt = "[" + m.Name + "] " + row.Prompt
+		}
 		cells := []string{cmp.Or(row.Prompt, "(only the template)")}
 		for _, c := range row.Cells {
 			for _, note := range []string{c.Reward, c.Note} {

@@ -103,6 +103,9 @@ func (r *run) learningResults() []Result {
 	if loss, ok := r.Figures.HeldOutLoss.Get(); ok {
 		all = append(all, Result{"held-out loss", loss, lossUnit, nil, r.exportedWeights() + ", all held-out data"})
 	}
+	if s := r.Figures.SwappedImages; s != nil {
+		all = append(all, Result{"loss with swapped images", s.Swapped, "nats/token", nil, fmt.Sprintf("held out; %#.4g with the rows' own images", s.Own)})
+	}
 	if r.isGRPO() {
 		all = r.grpoResults() // in place of the losses
 	}

@@ -198,6 +198,12 @@ func writeWeights(path string, entries []safetensors.Entry) error {
 		switch {
 		case strings.HasSuffix(e.Name, "A_log"):
 			mean, std = -3, 1
+		case strings.HasPrefix(e.Name, "model.visual."): // large enough that the features depend on the pixels
+			if strings.Contains(e.Name, "norm") && strings.HasSuffix(e.Name, "weight") {
+				mean = 1
+			} else if len(e.Shape) > 1 {
+				std = 0.2
+			}
 		case strings.HasSuffix(e.Name, "linear_attn.norm.weight"), strings.HasSuffix(e.Name, "norm.weight") && !strings.HasPrefix(entries[0].Name, "mtp."):
 			mean = 1 // Qwen3.5's other norms add 1 to their weight
 		case e.Name == "lm_head.weight" || strings.Contains(e.Name, "embed_tokens") || strings.Contains(e.Name, "conv1d"):

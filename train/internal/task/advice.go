@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
@@ -90,7 +91,9 @@ func (t *Task) withoutEmptyThinkBlocks(examples []example) (_ []example, differs
 	examples = slices.Clone(examples)
 	for i, x := range examples {
 		if x.ThinkingPrompt != "" && x.ThinkingPrompt != x.Prompt {
-			examples[i].Prompt, examples[i].PromptIDs, differs = x.ThinkingPrompt, t.tok.Encode(nil, x.ThinkingPrompt), true
+			if ids, err := data.ExpandImages(t.tok, t.tok.Encode(nil, x.ThinkingPrompt), x.Images); err == nil {
+				examples[i].Prompt, examples[i].PromptIDs, differs = x.ThinkingPrompt, ids, true
+			}
 		}
 	}
 	return examples, differs

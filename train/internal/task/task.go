@@ -181,10 +181,12 @@ func (t *Task) CheckLength(limit int, name string) error {
 	return nil
 }
 
-// MaxID returns the largest token that the model will be given.
+// MaxID returns the largest token that the model will be given. data has checked the prompts with images.
 func (t *Task) MaxID() (id int32) {
 	for _, x := range t.examples {
-		id = max(id, slices.Max(x.PromptIDs))
+		if len(x.Images) == 0 {
+			id = max(id, slices.Max(x.PromptIDs))
+		}
 		for _, c := range x.choices {
 			id = max(id, slices.Max(c.ids))
 		}

@@ -39,6 +39,7 @@ func EstimateJob(ctx context.Context, cfg *config.Config, sources map[string]con
 // model and the data. If the run does not fit, it returns the smallest job with the error.
 func RoughJob(ctx context.Context, cfg config.Config, sources map[string]config.Source, src model.Source, v autoplan.Volume, derive Deriver) (jobtime.Job, error) {
 	r := newReport(cfg, sources, src)
+	r.problem.Images = v.Images
 	r.problem.Volume = func() autoplan.Volume { return r.derived.Resize(v) }
 	r.OnCluster(deploy.Options{})
 	return r.clusterJob(ctx, derive, predict.Search.Rough)

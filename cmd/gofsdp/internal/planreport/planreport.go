@@ -24,6 +24,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -131,7 +132,10 @@ func open(ctx context.Context, cfg *config.Config, sources map[string]config.Sou
 	}
 	r := newReport(planned, sources, src)
 	r.local.Model, r.local.Data.ChatTemplate = name, template
-	r.problem.Volume = sync.OnceValue(func() autoplan.Volume { return readVolume(ctx, r.local) })
+	r.problem.Volume = sync.OnceValue(func() autoplan.Volume { return readVolume(ctx, r.local, src) })
+	if imagefeed.Supports(src) {
+		r.problem.Images = cmp.Or(r.problem.Volume().Images, imagefeed.Assume(src, cfg.Data))
+	}
 	return r, nil
 }
 

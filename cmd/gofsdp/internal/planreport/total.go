@@ -21,6 +21,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 // maxCountedBytes bounds the data that is tokenized to count the steps, which keeps planning quick.
@@ -28,8 +30,8 @@ const maxCountedBytes = 256 << 20
 
 // readVolume measures data that is small, and local or in the Hub cache. The model and chat
 // template of cfg are local.
-func readVolume(ctx context.Context, cfg config.Config) autoplan.Volume {
-	if t := cfg.Train; t.Steps > 0 && !t.Generates() && t.Sample.HeldOut == 0 && len(t.Task.Path) == 0 && !t.Task.HeldOut || !findData(ctx, &cfg) {
+func readVolume(ctx context.Context, cfg config.Config, src model.Source) autoplan.Volume {
+	if t := cfg.Train; t.Steps > 0 && !imagefeed.Supports(src) && !t.Generates() && t.Sample.HeldOut == 0 && len(t.Task.Path) == 0 && !t.Task.HeldOut || !findData(ctx, &cfg) {
 		return autoplan.AssumeVolume(cfg)
 	}
 	return autoplan.ReadVolume(ctx, cfg)

@@ -1,0 +1,94 @@
+// Package imagefeed connects a dataset's images to the engine: it sizes the vision encoder's part of
+// a plan, and decodes images ahead of their use. It knows no objective and no ranks.
+package imagefeed
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// Supports reports whether a model's files describe a vision encoder.
+func Supports(src model.Source) bool {
+	return src.Dir != "" && src.Config.Packaging().Vision && hfcache.IsMultimodal(src.Dir)
+}
+
+// Enable returns s with the reading of images turned on, if the model supports them.
+func Enable(s data.Settings, src model.Source) data.Settings {
+	if Supports(src) {
+		return s.ForImages(src.Dir, src.Config.Vocab)
+	}
+	return s
+}
+
+// TrainedLimit returns the data.images.max_tokens with which the model or adapter whose tokenizer is in
+// dir was trained, or 0 if it records none.
+func TrainedLimit(dir string) (tokens int) {
+	var config map[string]json.RawMessage
+	if text, err := os.ReadFile(filepath.Join(dir, "tokenizer_config.json")); err == nil && json.Unmarshal(text, &config) == nil {
+		_ = json.Unmarshal(config[hfcache.ImageTokensKey], &tokens) // a malformed one counts as missing
+	}
+	return max(tokens, 0)
+}
+
+// Options returns the plan's options for the images of a table, which are zero if it has none.
+func Options(src model.Source, table *data.ImageTable) (fsdp.Images, error) {
+	if table.Len() == 0 {
+		return fsdp.Images{}, nil
+	}
+	v, err := src.Vision()
+	if err != nil {
+		return fsdp.Images{}, err
+	}
+	f, err := table.Format()
+	if got, want := [4]int{3, f.TemporalPatchSize, f.PatchSize, f.MergeSize}, [4]int{v.Channels, v.TemporalPatchSize, v.PatchSize, v.MergeSize}; err == nil && got != want {
+		err = fmt.Errorf("%s: the image processor's channels, temporal patch size, patch size and merge size are %v, but %s has %v; copy both files from the original model",
+			src.Dir, got, hfcache.ConfigFile, want)
+	}
+	return fsdp.Images{Vision: v, MaxTokens: table.MaxTokens()}, err
+}
+
+// Measure is Options for a prediction. It leaves any error to the run.
+func Measure(src model.Source, d *data.Data) fsdp.Images {
+	const sampledPacks = 64
+	images, err := Options(src, d.Images)
+	if err != nil || images.MaxTokens == 0 {
+		return fsdp.Images{}
+	}
+	if d.Prompts != nil { // GRPO has no packs
+		return images
+	}
+	pack, packs, rows := data.NewPack(d.Train.Length()), min(d.Train.Packs(), sampledPacks), 0
+	pack.End = make([]int32, len(pack.IDs)) // shared prefixes need it
+	for i := range packs {
+		d.Train.Read(0, i*d.Train.Packs()/packs, pack)
+		for _, id := range pack.IDs {
+			if int(id) >= src.Config.Vocab {
+				rows++
+			}
+		}
+	}
+	images.RowShare = float64(rows) / float64(max(packs*len(pack.IDs), 1))
+	return images
+}
+
+// assumedRowShare is that of one image of the largest size with a third as much text.
+const assumedRowShare = 0.75
+
+// Assume is Measure for data that was not read. Only the settings can then show that it has images.
+func Assume(src model.Source, s data.Settings) fsdp.Images {
+	if s.Images.Column == "" && s.Images.Root == "" {
+		return fsdp.Images{}
+	}
+	v, err := src.Vision()
+	if err != nil {
+		return fsdp.Images{}
+	}
+	return fsdp.Images{Vision: v, MaxTokens: min(s.Images.MaxTokens, s.SequenceLength), RowShare: assumedRowShare}
+}

@@ -1,0 +1,87 @@
+package imagefeed
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	"github.com/gofsdp/gofsdp/data"
+)
+
+const vocab = 100
+
+// fakeTable has images of 1 × 2 tokens, whose patch values are their first id. Image 9 is damaged.
+type fakeTable struct {
+	mu      sync.Mutex
+	decoded []int32
+}
+
+func firstID(image int) int32 { return vocab + 2*int32(image) }
+
+func (*fakeTable) Find(id int32) (data.Image, bool) {
+	return data.Image{FirstID: id &^ 1, Rows: 1, Columns: 2}, id >= vocab
+}
+
+var errDamaged = errors.New("damaged")
+
+func (f *fakeTable) Patches(id int32, dst []float32) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.decoded = append(f.decoded, id)
+	for i := range dst {
+		dst[i] = float32(id &^ 1)
+	}
+	if id == firstID(9) {
+		return errDamaged
+	}
+	return nil
+}
+
+func TestSourceDecodesAheadWithinBounds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table := &fakeTable{}
+		s := &Source{table: table, vocab: vocab, tokenLen: 3}
+		defer s.Close()
+		expect := func(images ...int) {
+			t.Helper()
+			synctest.Wait()
+			var want []int32
+			for _, image := range images {
+				want = append(want, firstID(image))
+			}
+			if slices.Sort(table.decoded); !slices.Equal(table.decoded, want) {
+				t.Errorf("decoded %v, want %v", table.decoded, want)
+			}
+			table.decoded = nil
+		}
+		use := func(image int) error {
+			t.Helper()
+			dst := make([]float32, 6)
+			err := s.Patches(firstID(image), dst)
+			if slices.Min(dst) != float32(firstID(image)) || slices.Max(dst) != float32(firstID(image)) {
+				t.Errorf("image %d has the patches %v", image, dst)
+			}
+			return err
+		}
+		var ids []int32
+		for _, image := range []int{0, 1, 0, 2, 3, 4, 5, 6, 7, 9} {
+			ids = append(ids, 5, firstID(image), firstID(image)+1)
+		}
+		s.Prefetch(ids)
+		s.Prefetch(ids)
+		expect(0, 1, 2, 3)
+		err := use(0)
+		expect(4)
+		err = errors.Join(err, use(20)) // it was not announced
+		expect(20)
+		err = errors.Join(err, use(6)) // 5 is skipped
+		if expect(6, 7, 9); err != nil {
+			t.Error(err)
+		}
+		if err := use(9); !errors.Is(err, errDamaged) {
+			t.Errorf("got %v for a damaged image", err)
+		}
+	})
+}

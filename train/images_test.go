@@ -1,0 +1,184 @@
+package train
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+)
+
+// imageWork trains a random Qwen3.5 on chats whose rows are made from format, an image's number and its file.
+// All rows of one image have the same answer, and the text reveals nothing. Every fifth row has no image.
+func imageWork(t *testing.T, format string) Work {
+	t.Helper()
+	dir := t.TempDir()
+	modelDir, path := filepath.Join(dir, "model"), filepath.Join(dir, "rows.jsonl")
+	noError(t, errors.Join(hubmodel.Write(modelDir, 3), hubmodel.AddImageSupport(modelDir)))
+	var rows []byte
+	for i := range 20 {
+		image := fmt.Sprintf(`"%d.png"`, i%5)
+		if i%5 == 4 {
+			image = ""
+		}
+		rows = fmt.Appendf(rows, format+"\n", i%5, image, i/5)
+		noError(t, os.WriteFile(filepath.Join(dir, fmt.Sprint(i%5, ".png")), hubmodel.PNG(8+4*(i%5/3), 12, uint64(i%5)), 0o666))
+	}
+	heldOut := filepath.Join(dir, "held-out.jsonl") // the same rows: the tests ask for no generalization
+	noError(t, errors.Join(os.WriteFile(path, rows, 0o666), os.WriteFile(heldOut, rows, 0o666)))
+	w := work(t)
+	w.Model, w.Data = modelDir, data.Settings{
+		Path: []string{path}, Validation: []string{heldOut}, SequenceLength: 96, Tokenizer: data.TokenizerModel, CacheDir: filepath.Join(dir, "cache"),
+		Images: data.ImageSettings{Column: "images"},
+	}
+	w.Train.Steps, w.Train.Batch, w.Train.MicroBatch, w.Train.LR = 3, 2, 1, 3e-3
+	return w
+}
+
+const (
+	imageChats   = `{"messages": [{"role": "user", "content": "%[3]d?"}, {"role": "assistant", "content": "%[1]d"}], "images": [%[2]s]}`
+	imagePrompts = `{"prompt": [{"role": "user", "content": "%[3]d?"}], "answer": "%[1]d", "images": [%[2]s]}`
+	imagePairs   = `{"prompt": [{"role": "user", "content": "%[3]d?"}], "chosen": [{"role": "assistant", "content": "%[1]d"}],` +
+		` "rejected": [{"role": "assistant", "content": "no"}], "images": [%[2]s]}`
+)
+
+// stepLosses returns rank 0's loss in each step, and then the held-out one.
+func stepLosses(t *testing.T, w Work, ranks int, strategy fsdp.Strategy) (losses []float64) {
+	t.Helper()
+	sums, saw, errs, _ := together(t, w, ranks, sharded(strategy), nil, nil)
+	noError(t, errors.Join(errs...))
+	for _, step := range saw[0].steps {
+		losses = append(losses, step.Loss)
+	}
+	return append(losses, sums[0].HeldOut.Loss)
+}
+
+func TestImageRunsOnSeveralRanksEqualOne(t *testing.T) {
+	for name, c := range map[string]struct {
+		format   string
+		strategy fsdp.Strategy
+		change   func(*Work)
+	}{
+		"full":            {imageChats, fsdp.FullShard, func(*Work) {}},
+		"shared prefixes": {imageChats, fsdp.Pipeline, func(w *Work) { w.Data.SharePrefixes = true }},
+		"NF4":             {imageChats, fsdp.FullShard, func(w *Work) { w.Train.LoRA = LoRA{Rank: 4, Alpha: 8, Base: "nf4"} }},
+		"few examples":    {imageChats, fsdp.NoShard, func(w *Work) { w.Train.MaxExamplesPerStep = 2 }},
+		"DPO":             {imagePairs, fsdp.ShardGradOp, func(w *Work) { w.Train.Objective, w.Train.DPO.Beta = objectiveDPO, 0.1 }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := imageWork(t, c.format)
+			c.change(&w)
+			want, got := stepLosses(t, w, 1, fsdp.NoShard), stepLosses(t, w, 2, c.strategy)
+			for i := range want {
+				if !(math.Abs(got[i]-want[i]) <= 1e-4*want[i]) || want[i] == want[0] && i > 0 {
+					t.Fatalf("the losses are %v, and %v on one rank", got, want)
+				}
+			}
+		})
+	}
+}
+
+// The gap is 0 only if generation and training give the image rows the same features and positions.
+func TestGRPOWithImagesTrainsTheSampledPolicy(t *testing.T) {
+	w, grpo := imageWork(t, imagePrompts), grpoWork(t)
+	w.Train, w.Data.Validation = grpo.Train, nil
+	_, saw, errs, _ := together(t, w, 2, sharded(fsdp.FullShard), nil, nil)
+	noError(t, errors.Join(errs...))
+	trained := 0
+	for _, step := range saw[0].steps {
+		if (*step.Metrics)["frac_reward_zero_std"] == 1 { // such a step has nothing to train on
+			continue
+		}
+		trained++
+		if gap, ok := (*step.Metrics)[logProbGapMetric]; !ok || math.Abs(gap) > 2e-5 {
+			t.Errorf("step %d: the sampled and trained log-probabilities differ by %g", step.Step, gap)
+		}
+	}
+	if trained < 2 {
+		t.Errorf("only %d steps had rewards that differ", trained)
+	}
+}
+
+func TestRunLearnsFromImagesAlone(t *testing.T) {
+	testtier.Long(t)
+	w := imageWork(t, imageChats)
+	w.Train.Steps, w.Train.Batch, w.Train.Export, w.Data.Images.MaxTokens = 100, 4, "f32", 8
+	w.Train.Task, w.Train.Sample = TaskSettings{Path: w.Data.Path, Batch: 3}, Sample{HeldOut: 4, Tokens: 4}
+	r, ctx, dir := openOn(t, w, cpuDevice(t)), t.Context(), filepath.Join(t.TempDir(), "export")
+	_, err := r.SampleBefore(ctx, nil)
+	noError(t, err)
+	var base map[string]any
+	if err := json.Unmarshal(r.BaseReplies(), &base); err != nil || len(base) != 4 {
+		t.Errorf("a checkpoint keeps %d of 4 replies: %v", len(base), err)
+	}
+	sum, err := r.Train(ctx, &seen{})
+	noError(t, errors.Join(err, r.Export(dir)))
+	swapped, err := r.EvaluateSwappedImages(ctx)
+	noError(t, err)
+	if math.Abs(swapped.Own-sum.HeldOut.Loss) > 1e-6 || swapped.Swapped < 5*swapped.Own {
+		t.Errorf("the losses are %+v, and the held-out one is %g", swapped, sum.HeldOut.Loss)
+	}
+	if task, err := r.EvaluateTask(ctx, nil); err != nil || task.Score.Correct != 20 {
+		t.Errorf("the task gives %+v, %v", task, err)
+	}
+
+	// The export needs no setting to resize as training did, which makes image 3 smaller.
+	in, rows := Inference{Model: dir, Precision: "f32", Device: cpuDevice(t)}, w.Data
+	rows.Validation, rows.Images.MaxTokens = nil, 0
+	if ev, _, err := in.Loss(ctx, rows, nil); err != nil || math.Abs(ev.Loss-sum.HeldOut.Loss) > 1e-4 {
+		t.Errorf("the export's loss is %g, want %g: %v", ev.Loss, sum.HeldOut.Loss, err)
+	}
+	if text, err := os.ReadFile(filepath.Join(dir, "preprocessor_config.json")); err != nil || !strings.Contains(string(text), `"longest_edge": 128`) {
+		t.Errorf("the export's processor is %s: %v", text, err)
+	}
+	noError(t, in.Answer(ctx, rows, 4, Sample{Tokens: 4}, 0, nil, func(q data.Question, reply Reply) error {
+		if reply.Text != fmt.Sprint(reply.Row%5) {
+			t.Errorf("%s: the reply is %+v", q.Where, reply)
+		}
+		return nil
+	}))
+	for image := range 4 {
+		files := []string{filepath.Join(filepath.Dir(rows.Path[0]), fmt.Sprint(image, ".png"))}
+		if reply, err := in.Complete(ctx, Prompt{Text: "0?", Chat: true, Images: &files}, Sample{Tokens: 4}, 0, nil); err != nil || reply.Text != fmt.Sprint(image) {
+			t.Errorf("image %d: the reply is %+v, %v", image, reply, err)
+		}
+	}
+}
+
+func TestTextRunDoesNotPlanTheVisionEncoder(t *testing.T) {
+	w := imageWork(t, imageChats)
+	w.Data.Images.Column = ""
+	if r := open(t, w); r.Plan.Images != (fsdp.Images{}) || r.images != nil {
+		t.Errorf("the plan has %+v", r.Plan.Images)
+	}
+}
+
+func TestImageRunChecksTheModel(t *testing.T) {
+	edit := func(name, from, to string) func(*Work) {
+		return func(w *Work) {
+			text, err := os.ReadFile(filepath.Join(w.Model, name))
+			noError(t, errors.Join(err, os.WriteFile(filepath.Join(w.Model, name), []byte(strings.Replace(string(text), from, to, 1)), 0o666)))
+		}
+	}
+	for want, change := range map[string]func(*Work){
+		"need the model's pretrained vision encoder":           func(w *Work) { w.Train.Weights = "fresh" },
+		"tensor model.visual.blocks.1.norm1.weight is missing": edit("config.json", `"depth": 1`, `"depth": 2`),
+		"expected F32, BF16 or F16 with the shape [24 8]":      edit("config.json", `"intermediate_size": 16`, `"intermediate_size": 24`),
+		"are [3 1 2 2], but config.json has [3 2 2 2]":         edit("preprocessor_config.json", `"temporal_patch_size": 2`, `"temporal_patch_size": 1`),
+	} {
+		w := imageWork(t, imageChats)
+		change(&w)
+		if _, err := Check(context.Background(), w, Place{}, cpuDevice(t).Info(), nil); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want an error with %q", err, want)
+		}
+	}
+}
