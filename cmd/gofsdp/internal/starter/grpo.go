@@ -49,6 +49,7 @@ func (c *Config) measurePrompts(ctx context.Context, m *baseModel, log func(stri
 	if err := fetch.Data(ctx, &r.settings, nil, log); err != nil {
 		return err
 	}
+	c.findImages(ctx, r)
 	r.settings.SequenceLength = maxLength
 	d, err := c.openPrompts(ctx, r) // prompts hold no resources
 	if err != nil {
@@ -82,6 +83,7 @@ func (c *Config) measurePrompts(ctx context.Context, m *baseModel, log func(stri
 		key = "data.sources"
 	}
 	c.explain(key, "%s", text.Count(d.Stats.Documents, "prompt"))
+	c.describeImages(c.data)
 	c.chooseGRPOSteps(c.data.Prompts)
 	local := c.cfg
 	local.Data = *s

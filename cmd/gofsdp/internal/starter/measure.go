@@ -110,6 +110,7 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	if err := fetch.Data(ctx, &r.settings, nil, log); err != nil {
 		return s, err
 	}
+	c.findImages(ctx, r)
 	if c.cfg.Data.ChatTemplate != "" {
 		c.explain("data.chat_template", "formats the chats, and is exported with the model")
 	}
@@ -170,6 +171,7 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 		c.set("data.vocab_size", r.settings.VocabSize, "within what the text and the model allow")
 	}
 	c.describeData(d, s)
+	c.describeImages(d)
 	c.set("data.sequence_length", s.length, "%s", s.lengthReason())
 	c.set("data.holdout", r.settings.Holdout, "keeps %s for evaluation", s.count(d.HeldOut.Documents()))
 	return s, nil

@@ -98,7 +98,7 @@ func (r *reader) needsReward(ctx context.Context, columns []string) bool {
 		return false
 	}
 	if r.model.tokenizer != nil && len(r.settings.Path) > 0 {
-		for q := range (data.QuestionReader{Unanswered: true}).Read(ctx, r.settings, r.model.tokenizer) {
+		for q := range (data.QuestionReader{Unanswered: true, Images: data.NewImageTable(r.settings)}).Read(ctx, r.settings, r.model.tokenizer) {
 			var row struct{ Prompt []any }
 			if json.Unmarshal([]byte(q.Row), &row) == nil && row.Prompt != nil {
 				return true

@@ -23,6 +23,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 )
 
@@ -103,6 +104,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 	if err != nil {
 		return nil, err
 	}
+	c.volume.Images = imagefeed.Measure(m.Source, c.data)
 	c.choosePortable()
 	asked := m.isAdapter || o.LoRA || c.cfg.Train.LoRA.Rank > 0
 	adapters := asked || c.needsLoRA(m)
@@ -244,7 +246,7 @@ func (c *Config) choosePortable() {
 
 // inputs returns the paths and names of what the run reads. Some may be empty.
 func (c *Config) inputs() []string {
-	return slices.Concat(c.cfg.Data.TrainingPaths(), []string{c.cfg.Data.ChatTemplate, c.cfg.Model}, reward.Sources(".", c.cfg.Train.GRPO.Rewards, nil))
+	return slices.Concat(c.cfg.Data.TrainingPaths(), []string{c.cfg.Data.ChatTemplate, c.cfg.Data.Images.Root, c.cfg.Model}, reward.Sources(".", c.cfg.Train.GRPO.Rewards, nil))
 }
 
 // notePaths names an input that a cluster would not receive.
@@ -274,6 +276,9 @@ func (c *Config) WriteNextSteps(w io.Writer, file string) error {
 		chat := ""
 		if c.chats {
 			chat = " --chat"
+		}
+		if c.data != nil && c.data.Images.Len() > 0 {
+			chat += " --image FILE"
 		}
 		if system := c.cfg.Data.System; system != "" {
 			chat += " --system " + text.ShellJoin(system)

@@ -98,7 +98,7 @@ func (c *Config) writeSteps(ctx context.Context, s survey, perStep int) error {
 func (c *Config) derive(ctx context.Context, perStep, ranks int, omitted stepsize.Keys) (stepsize.Choice, error) {
 	cfg := c.cfg
 	cfg.Train.ExamplesPerStep, cfg.Scaling.Workers = perStep, ranks
-	return c.deriveFor(ctx, autoplan.Problem{Config: cfg, Model: c.model.Config}, omitted)
+	return c.deriveFor(ctx, autoplan.Problem{Config: cfg, Model: c.model.Config, Images: c.volume.Images}, omitted)
 }
 
 func (c *Config) deriveFor(ctx context.Context, p autoplan.Problem, omitted stepsize.Keys) (stepsize.Choice, error) {

@@ -39,10 +39,10 @@ func (c *Config) chooseTask(ctx context.Context, s data.Settings, d *data.Data, 
 	kind := score.Classify(answers, calls)
 	if kind == score.Text { // in a few rows, labels do not repeat
 		if len(s.Sources) == 0 {
-			collect(data.Questions(ctx, s, d.Tokenizer), classifiedRows)
+			collect(data.QuestionReader{Images: d.Images}.Read(ctx, s, d.Tokenizer), classifiedRows)
 		}
 		for i := range s.Sources {
-			collect(data.Questions(ctx, s.OfSource(i), d.Tokenizer), classifiedRows/len(s.Sources))
+			collect(data.QuestionReader{Images: d.Images}.Read(ctx, s.OfSource(i), d.Tokenizer), classifiedRows/len(s.Sources))
 		}
 		if score.Classify(answers, calls) == score.Labels {
 			kind = score.Labels
@@ -63,7 +63,7 @@ func (c *Config) taskLength(ctx context.Context, s data.Settings, d *data.Data) 
 	if len(task.Path) == 0 {
 		return 0
 	}
-	for q, err := range data.Questions(ctx, data.TaskRows{Path: task.Path, Prompt: task.Prompt, Answer: task.Answer}.Settings(ctx, s), d.Tokenizer) {
+	for q, err := range (data.QuestionReader{Images: d.Images}).Read(ctx, data.TaskRows{Path: task.Path, Prompt: task.Prompt, Answer: task.Answer}.Settings(ctx, s), d.Tokenizer) {
 		if err != nil {
 			break
 		}

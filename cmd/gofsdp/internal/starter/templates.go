@@ -50,7 +50,7 @@ func (c *Config) openWithTemplates(ctx context.Context, r *reader) (*data.Data, 
 		if err := d.Close(); err != nil {
 			return nil, err
 		}
-	case unknown && r.needsReward(ctx, columns):
+	case unknown && r.needsReward(ctx, r.textColumns(columns)):
 		return nil, exit.User(errNeedsReward)
 	case !unknown && !needsTemplate:
 		return nil, cause
@@ -112,10 +112,10 @@ func (c *Config) supplyRowTemplates(ctx context.Context, r *reader, columns []st
 	return err
 }
 
-// supplyRowTemplate writes the template at key: a complete one for questions with answers, and
+// supplyRowTemplate writes the template at key: a complete one for questions with answers or captions, and
 // otherwise one for the user to fill in. It returns the one with which to read the rows now.
 func (c *Config) supplyRowTemplate(r *reader, key string, s data.Settings, columns []string) (prompt, completion string, err error) {
-	if question, answer := questionAndAnswer(columns); question != "" {
+	if question, answer := questionAndAnswer(r.textColumns(columns)); question != "" {
 		prompt, completion = "{{ "+question+" }}", "{{ "+answer+" }}"
 		if !s.Template.Chat && s.System == "" { // nothing else separates the two
 			prompt, completion = "Question: "+prompt+"\nAnswer:", " "+completion
@@ -123,6 +123,12 @@ func (c *Config) supplyRowTemplate(r *reader, key string, s data.Settings, colum
 		c.set(key+".prompt", prompt, "not trained on")
 		c.set(key+".completion", completion, "what the model learns to write")
 		return prompt, completion, nil
+	}
+	if caption := r.captionColumn(columns); caption != "" {
+		completion = "{{ " + caption + " }}"
+		c.set(key+".prompt", captionPrompt, "the rows have no question; write the one that the model will be asked")
+		c.set(key+".completion", completion, "what the model learns to write")
+		return captionPrompt, completion, nil
 	}
 	const maxListed = 20
 	names := fmt.Sprintf("%.40q", columns[:min(len(columns), maxListed)])
