@@ -37,13 +37,16 @@ func TestGRPOConfigRunsOnOneAndEightRanks(t *testing.T) {
 	enterTempDir(t)
 	writeModel(t, "model", chatML)
 	rewards := []string{"answer", `pattern:^[a-z]{1,3}: 'x' "y" # z$`, `pattern:\d{1,2}` + strings.Repeat("x?", 50), "length:40"}
-	for _, c := range []struct{ rows, perStep, minSteps int }{{10, 8, 5}, {200, 8, minGRPOSteps}, {3600, 16, targetGRPOSteps}} {
+	for _, c := range []struct{ rows, perStep, minSteps, updates int }{{10, 8, 5, 1}, {200, 8, minGRPOSteps, 1}, {3600, 16, targetGRPOSteps, 4}} {
 		outlier := `{"question": "` + strings.Repeat("long ", 2000) + `", "answer": 1}`
 		cfg, _, err := initGRPO(t, repeatRow(sumRow, c.rows)+outlier, Options{Rewards: rewards})
 		must(t, err)
 		s := cfg.Train
 		if !slices.Equal(s.GRPO.Rewards, rewards) || s.GRPO.PromptsPerStep != c.perStep || s.GRPO.MaxCompletionLength <= 40 || !s.EvalFirst || s.Optimizer.WeightDecay != 0 {
 			t.Errorf("%d rows: %+v", c.rows, s)
+		}
+		if s.GRPO.UpdatesPerRollout != c.updates {
+			t.Errorf("%d rows: %d updates per rollout, want %d", c.rows, s.GRPO.UpdatesPerRollout, c.updates)
 		}
 		cfg.Scaling.Sharding.Strategy = "shard_grad_op"
 		for _, ranks := range []int{1, defaultGPUs} {

@@ -181,6 +181,9 @@ func (c *Config) chooseGRPOSteps(p *data.Prompts) {
 		c.set("train.epochs", min((minGRPOSteps*perStep+prompts-1)/prompts, maxGRPOEpochs), "each samples new replies; raise it if the held-out reward still rises")
 	}
 	steps := t.StepsOverPrompts(prompts)
+	if steps >= targetGRPOSteps {
+		c.set("train.grpo.updates_per_rollout", updatesPerRollout, "steps whose replies are generated together, which is faster on GPUs")
+	}
 	c.summary = fmt.Sprintf("%s, %s of %d prompts × %d completions", text.Count(c.data.Stats.Documents, "prompt"), text.Count(steps, "step"), perStep, t.GRPO.NumGenerations)
 	if len(p.HeldOut) == 0 {
 		return

@@ -40,6 +40,8 @@ const minClusterSteps = 20
 const (
 	maxPromptsPerStep                           = 64
 	minGRPOSteps, targetGRPOSteps, maxGRPOSteps = 50, 200, 500
+	// updatesPerRollout is for runs of targetGRPOSteps or more. A shorter run would have too few rollouts.
+	updatesPerRollout = 4
 	maxGRPOEpochs                               = 10
 )
 
