@@ -23,6 +23,8 @@ type Image struct {
 	Rows, Columns int    // of tokens
 	Width, Height int    // in pixels, upright and before resizing
 	Path          string // for an image that is embedded in a row, that of a copy in the cache
+
+	Hash [sha256.Size]byte // of the file
 }
 
 // Tokens returns the number of positions that the image takes in a sequence.
@@ -51,7 +53,6 @@ type ImageTable struct {
 // imageFile is an image whose header has been checked. Its FirstID is 0 until it is numbered.
 type imageFile struct {
 	Image
-	Hash [sha256.Size]byte // of the file
 
 	verified sync.Once
 	damage   error
@@ -215,7 +216,7 @@ func (t *ImageTable) open(content []byte, path string) (*imageFile, error) {
 	defer t.mu.Unlock()
 	f := t.byHash[hash]
 	if f == nil {
-		f = &imageFile{Image: Image{Path: path}, Hash: hash}
+		f = &imageFile{Image: Image{Path: path, Hash: hash}}
 		if f.Width, f.Height, err = pixels.Size(content); err != nil {
 			return nil, err
 		}

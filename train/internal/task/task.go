@@ -198,7 +198,17 @@ func (t *Task) MaxID() (id int32) {
 func (t *Task) Fingerprint() []byte {
 	h := sha256.New()
 	for _, x := range t.examples {
-		fmt.Fprintln(h, x.PromptIDs, x.Answer, x.choices)
+		ids := x.PromptIDs
+		for _, m := range x.Images { // an image's ids depend on the other data, and do not identify its pixels
+			fmt.Fprintln(h, m.Hash, m.Rows, m.Columns)
+			ids = slices.Clone(ids)
+			for i, id := range ids {
+				if id >= m.FirstID && int(id-m.FirstID) < m.Tokens() {
+					ids[i] = -1
+				}
+			}
+		}
+		fmt.Fprintln(h, ids, x.Answer, x.choices)
 	}
 	fmt.Fprint(h, t.settings)
 	return h.Sum(nil)

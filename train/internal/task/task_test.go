@@ -101,3 +101,17 @@ func TestConfidenceIntervals(t *testing.T) {
 		}
 	}
 }
+
+func TestFingerprintCoversImageContentNotIDs(t *testing.T) {
+	fingerprint := func(first int32, content byte) string {
+		image := data.Image{FirstID: first, Rows: 1, Columns: 2, Hash: [32]byte{content}}
+		q := data.Question{PromptIDs: []int32{7, first, first + 1, 8}, Images: []data.Image{image}}
+		return string((&Task{examples: []example{{Question: q}}}).Fingerprint())
+	}
+	if fingerprint(300, 1) != fingerprint(400, 1) {
+		t.Error("the fingerprint depends on an image's ids")
+	}
+	if fingerprint(300, 1) == fingerprint(300, 2) {
+		t.Error("the fingerprint ignores an image's content")
+	}
+}
