@@ -44,6 +44,8 @@ func (g generator) rope(unitOffset bool) *device.QKNormRoPE {
 		o.HeadSize = g.size(g.oneOf(o.HeadSize, 256), o.HeadSize)
 		quarter := o.HeadSize / 8 * 2
 		o.RotarySize = g.size(g.oneOf(0, quarter, quarter, 2*g.between(1, o.HeadSize/2)), 0, quarter)
+	} else if g.small { // a vision encoder's heads may be padded
+		o.RotarySize = g.oneOf(0, o.HeadSize/4*2)
 	}
 	q, k, half := o.Rows*o.Heads, o.Rows*o.KVHeads, cmp.Or(o.RotarySize, o.HeadSize)/2
 	o.Q, o.K = g.normal(q*o.HeadSize), g.normal(k*o.HeadSize)
