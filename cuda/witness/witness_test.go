@@ -415,6 +415,9 @@ func attentions(m optest.Memory, typ device.DType) (list []optest.Case) {
 			Seqs: seqs, SeqLen: 1, CacheLen: cached, Heads: heads, KVHeads: kvHeads, HeadSize: size, Scale: scale,
 		}
 		ops := []device.Op{forward, backward, decode}
+		if size <= 128 {
+			ops = append(ops, m.Bidirectional(typ, seqLen, cached, kvHeads, size))
+		}
 		if typ == device.BF16 { // a run that is long enough for the prefill kernel
 			const rows = 16
 			prefill := *decode
