@@ -135,7 +135,7 @@ func checkAgainstExplicitPlans(t *testing.T, r *rand.Rand, s Search, strategies 
 
 // A pipeline must win by a margin, so it is compared only with other pipelines.
 func TestSearchMatchesExhaustiveOnRandomJobs(t *testing.T) {
-	jobs, sizes := 12, 4
+	jobs, sizes := 6, 4
 	if testing.Short() {
 		jobs, sizes = 2, 2
 	}

@@ -134,7 +134,8 @@ func open(ctx context.Context, cfg *config.Config, sources map[string]config.Sou
 	r.local.Model, r.local.Data.ChatTemplate = name, template
 	r.problem.Volume = sync.OnceValue(func() autoplan.Volume { return readVolume(ctx, r.local, src) })
 	if imagefeed.Supports(src) {
-		r.problem.Images = cmp.Or(r.problem.Volume().Images, imagefeed.Assume(src, cfg.Data))
+		// Volume keeps its first result, so it must not be called before the batch is derived.
+		r.problem.Images = cmp.Or(readVolume(ctx, r.local, src).Images, imagefeed.Assume(src, cfg.Data))
 	}
 	return r, nil
 }

@@ -49,9 +49,11 @@ func TestPredictedGRPOJobs(t *testing.T) {
 		{"qwen3.5-27b", true, "", true, 4, 48, 118, 9 * 60, "", ""},
 		{"qwen3.5-4b", false, "", false, 1, 32, 37, 0, "", "head's disk"},
 		{"qwen3.5-4b", false, "", false, 4, 128, 23, 0, "", "head's disk"},
+		{"qwen3.5-4b", false, "data.sequence_length=2560", false, 1, 32, 31, 0, "", "head's disk"},
 		{"qwen3.5-9b", true, "", false, 1, 32, 50, 0, "", ""},
 		{"qwen3.5-9b", true, "", false, 4, 64, 30, 0, "", ""},
 		{"qwen3-30b-a3b", true, "", false, 1, 32, 39, 0, "", "generate several times slower"},
+		{"qwen3-30b-a3b", true, "", true, 4, 128, 21, 0, "", "generate several times slower"},
 	} {
 		if job.model != "qwen2.5-1.5b" && os.Getenv("FULL") == "" {
 			continue
