@@ -144,3 +144,18 @@ func TestSearchReportsInvalidOptions(t *testing.T) {
 		t.Error("no error")
 	}
 }
+
+// The basic schedule of single sequences is the same plan, so trying it again would never end.
+func TestSearchEndsIfOnlySketchOfPipelineFits(t *testing.T) {
+	s := shallowSearch(t, 1024, 1)
+	s.Base.Strategy, s.Base.Mesh, s.Free = fsdp.Pipeline, fsdp.Mesh{Across: 1, Within: 4}, Overlap
+	sketch := newTuner(s).sketch(s.Base)
+	if !sketch.headroom {
+		t.Fatal("the sketch leaves no headroom")
+	}
+	tuner, miss := newTuner(s), sketch
+	miss.headroom, miss.fill = false, gpuFill+0.01
+	if tuner.addLeaner(miss); len(tuner.list) > 0 {
+		t.Errorf("the miss is listed again: %s", describe(tuner.list[0]))
+	}
+}

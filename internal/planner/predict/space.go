@@ -135,9 +135,14 @@ func (s Search) onFlatMesh() (_ Search, ok bool) {
 	return s, ok && slices.Contains(s.strategies(), s.Base.Strategy)
 }
 
+// overlapMatters reports whether o.Overlap changes the plan. A pipeline of single sequences has no halves.
+func overlapMatters(o *fsdp.Options) bool {
+	return o.Mesh.Size() > 1 && (o.Strategy != fsdp.Pipeline || o.Seqs > 1)
+}
+
 // leaner lists o with the cheaper schedules that save a little memory, leanest last.
 func (s Search) leaner(o fsdp.Options) (list []fsdp.Options) {
-	if basic := o; s.Free.Has(Overlap) && o.Overlap && o.Mesh.Size() > 1 {
+	if basic := o; s.Free.Has(Overlap) && o.Overlap && overlapMatters(&o) {
 		basic.Overlap = false
 		list = append(list, basic)
 	}

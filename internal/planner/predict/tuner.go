@@ -390,7 +390,7 @@ func (t *tuner) plan(o fsdp.Options) Candidate {
 
 // sketch evaluates each variant once, and notes those that need more memory.
 func (t *tuner) sketch(o fsdp.Options) Candidate {
-	if o.Strategy == fsdp.Pipeline && o.Seqs == 1 { // it has no halves
+	if !overlapMatters(&o) {
 		o.Overlap = t.Base.Overlap
 	}
 	c, ok := t.sketches[variantOf(o)]
