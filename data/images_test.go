@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"reflect"
 	"runtime"
 	"slices"
 	"strings"
@@ -462,10 +463,11 @@ func TestImageTableHoldsNoPixels(t *testing.T) {
 		runtime.ReadMemStats(&m)
 		return int64(m.HeapAlloc)
 	}
-	openLogged(t, rowSettings(t, "a.jsonl", pingRow), o) // the tokenizer allocates its cache
-	before := live()
+	// Measure what dropping the table frees, because the tokenizer's caches grow with the threads that it used.
 	d, _ := openLogged(t, s, o)
-	if grown := live() - before; d.Images.Len() != n || grown > n*side*side/4 {
-		t.Errorf("%d images take %d bytes", d.Images.Len(), grown)
+	images, before := d.Images.Len(), live()
+	reflect.ValueOf(d.Images).Elem().SetZero()
+	if size := before - live(); images != n || size <= 0 || size > n*side*side/4 {
+		t.Errorf("%d images take %d bytes", images, size)
 	}
 }
