@@ -42,7 +42,7 @@ const (
 	minGRPOSteps, targetGRPOSteps, maxGRPOSteps = 50, 200, 500
 	// updatesPerRollout is for runs of targetGRPOSteps or more. A shorter run would have too few rollouts.
 	updatesPerRollout = 4
-	maxGRPOEpochs                               = 10
+	maxGRPOEpochs     = 10
 )
 
 // examplesPerStep returns train.examples_per_step for supervised examples, and the reason.
