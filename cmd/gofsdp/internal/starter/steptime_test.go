@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"os"
 	"slices"
 	"testing"
 
@@ -47,7 +48,7 @@ func planOnDefaultCluster(t *testing.T, c *Config, set ...string) (_ chosenPlan,
 	return report.Predicted[slices.IndexFunc(report.Predicted, func(p chosenPlan) bool { return p.Selected })], report.Derived
 }
 
-// These are init's configurations for chats of about 500 tokens.
+// These are init's configurations for chats of about 500 tokens. 27B needs FULL=1.
 func TestPredictedStepsOnChats(t *testing.T) {
 	testtier.Long(t)
 	enterTempDir(t)
@@ -61,6 +62,9 @@ func TestPredictedStepsOnChats(t *testing.T) {
 		{"qwen3.5-4b", false, 50_000, 3.4},
 		{"qwen3.5-27b", true, 50_000, 13.3},
 	} {
+		if job.model == "qwen3.5-27b" && os.Getenv("FULL") == "" {
+			continue
+		}
 		t.Run(fmt.Sprint(job.model, "/", job.chats), func(t *testing.T) {
 			writeChats(t, job.chats, 500)
 			c, _ := initFromHub(t, job.model, Options{LoRA: job.lora})
