@@ -131,6 +131,7 @@ func TestPipelineTrainingMatchesSingleRank(t *testing.T) {
 				if k >= 2 {
 					o.Adapter = everyFeature(o.Model, kind == "NF4")
 				}
+				o.Optimizer.Eps = 1e-5 // or rounding decides the sign of a full step, where an element's first gradient is almost 0
 				steps, sequences := 3, c.stages*o.MicroBatches
 				got, want := trained(t, o, steps, sequences, nil), trained(t, onOneRank(o), steps, sequences, nil)
 				if near(t, "pipeline", got, want); slices.Min(want.norms) <= 0.5 {
