@@ -39,7 +39,7 @@ func TestExpertsStrategiesOnSimulatedGPUsMatchOneCPU(t *testing.T) {
 func TestExpertsBF16AdapterGradientsOnSimulatedGPUAreAsAccurateAsOnCPU(t *testing.T) {
 	c := mixtureForGPUs(true)
 	c.Experts.Chosen = c.Experts.Count
-	checkBF16AdapterGradients(t, c, 0.2) // the CPU's own bf16 error reaches 0.13 on this model
+	checkBF16AdapterGradients(t, c, 0.1)
 }
 
 func TestExpertsGenerateOnSimulatedGPUMatchesCPU(t *testing.T) {

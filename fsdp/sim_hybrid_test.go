@@ -4,6 +4,7 @@ package fsdp
 
 import (
 	"math/rand/v2"
+	"strings"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/cuda"
@@ -51,6 +52,12 @@ func checkBF16AdapterGradients(t *testing.T, c model.Config, limit float64) {
 	o := Options{Model: c, Seqs: 1, SeqLen: 40, Recompute: RecomputeBlock}
 	o.Adapter = everyFeature(o.Model, true)
 	b, weights := packed(rand.New(rand.NewPCG(2, 37)), 1, o.SeqLen, o.Model.Vocab), initialWeights(o)
+	// Larger projections saturate the softmaxes, and the CPU's own error then ranges from 0.2 to 1.2 by batch.
+	for name, w := range weights {
+		for i := 0; i < len(w) && strings.Contains(name, "proj"); i++ {
+			w[i] /= 4
+		}
+	}
 	exact := runStep(t, o, nil, weights, b)
 	o.Type = device.BF16
 	onCPU := runStep(t, o, nil, weights, b)
