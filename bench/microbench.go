@@ -79,7 +79,8 @@ func timeOf(stream device.Stream, op device.Op, launches func(once float64) int)
 // that are slow to compute with, such as denormals. Transient indices get a balanced routing.
 func fill(plan *fsdp.Plan, op device.Op, floats func(device.Tensor) error, indices func(device.Tensor, func(i int) int32) error) error {
 	for _, o := range device.Operands(op) {
-		if o.Access&device.Read == 0 || o.T.Buf == 0 || plan.Buffers[o.T.Buf-1].Lasts {
+		unset := o.T.Type == device.I32 && opcheck.LacksIndices(op)
+		if o.Access&device.Read == 0 || o.T.Buf == 0 || plan.Buffers[o.T.Buf-1].Lasts && !unset {
 			continue
 		}
 		var err error

@@ -39,8 +39,9 @@ func (s *suite) benchCluster(t *testing.T) {
 		"--python="+requireEnv(t, "GOFSDP_PYTHON"))
 	run.expect(t, 0,
 		`gofsdp +efa \(simulated\) +1 `, `gofsdp +tcp \(simulated\) +1 `, `pytorch +tcp \(gloo\) +1 .*FSDP2 2\.`,
-		`pytorch over efa: not run: `, `The GPUs were simulated`, `shifts across nodes: .* with NCCL_NCHANNELS_PER_NET_PEER=2; `)
+		`pytorch over efa: not run: `, `The GPUs were simulated`)
 	run.await(t, `auto chose .* profile 2x2 simulated NVIDIA L4`)
+	run.await(t, `shifts across nodes: .* with NCCL_NCHANNELS_PER_NET_PEER=2; `)
 	plan := s.gofsdp(t, "plan", "project/random.yaml", "--set=scaling.device=cuda", "--hardware="+jobID(t)+"/hardware.json")
 	plan.expect(t, 0)
 	plan.await(t, `2x2 simulated NVIDIA L4 over efa \(simulated\)`)

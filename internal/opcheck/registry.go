@@ -79,6 +79,15 @@ func LargeCases(v Vectors) (ops []device.Op) {
 	return ops
 }
 
+// LacksIndices reports whether the index operands of a large case must be filled with BalancedIndex before it runs.
+func LacksIndices(op device.Op) bool {
+	switch op.(type) {
+	case *device.AttentionBidirectional, *device.ShardSoftmax, *device.ShardLoss:
+		return true
+	}
+	return false
+}
+
 // view returns the start of t's memory as n elements of typ.
 func view(t device.Tensor, typ device.DType, n int) device.Tensor {
 	t.Type, t.Len = typ, int64(n)

@@ -21,6 +21,15 @@ func init() {
 			Out: view(v.Z, device.F32, rows*dim), Rows: rows, Dim: dim, Eps: 1e-6,
 		}
 	})
+	registerLarge(func(v Vectors) device.Op {
+		const headSize = 64
+		heads := max(min(v.N/(1024*headSize), 12), 1)
+		rows := min(v.N/(heads*headSize), 1024)
+		x := view(v.X, device.F32, rows*heads*headSize)
+		return &device.AttentionBidirectional{
+			Q: x, K: x, V: x, Length: view(v.Y, device.I32, 1), Out: view(v.Z, device.F32, int(x.Len)), Rows: rows, Heads: heads, HeadSize: headSize, Scale: 0.125,
+		}
+	})
 }
 
 func (g generator) addLayerNorm() device.Op {
