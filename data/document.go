@@ -112,7 +112,7 @@ func (d *document) hashRow(b []byte) []byte {
 	d.splitKey = binary.LittleEndian.Uint64(d.hash[:])
 	if d.rejected != nil { // the pairs of one prompt stay in one split
 		if t := d.lastTurn(); t.prompt != 0 {
-			d.splitKey = t.question().key(t.system)
+			d.splitKey = t.splitKey()
 		}
 	}
 	return b

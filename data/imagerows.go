@@ -44,7 +44,8 @@ func (s Settings) ForImages(dir string, vocab int) Settings {
 // rowImage is an image as one row names it.
 type rowImage struct {
 	*imageFile
-	name string // for errors
+	name    string // for errors
+	encoded string // the data URL, if the row has the image as text
 }
 
 // imageSource is a path, a data URL, or the bytes in a table.
@@ -249,6 +250,7 @@ func (p *pass) openImage(d *document, s imageSource) (id string, err error) {
 			err = fmt.Errorf("%w; correct the path, or set data.images.root to the folder that has the images", err)
 		}
 	case content == nil:
+		image.encoded = s.name
 		if content, err = pixels.DecodeDataURL(s.name); err != nil {
 			break
 		}
@@ -261,6 +263,28 @@ func (p *pass) openImage(d *document, s imageSource) (id string, err error) {
 	}
 	d.images = append(d.images, image)
 	return fmt.Sprintf("%x", image.Hash), nil
+}
+
+// dropEncodedImages writes rows.Binary, as for a table's bytes, in place of the images that q.Row has as
+// text. It copies the other texts, which may be parts of that row, so that its memory can be freed.
+func (q *Question) dropEncodedImages(images []rowImage) {
+	if !slices.ContainsFunc(images, func(m rowImage) bool { return m.encoded != "" }) {
+		return
+	}
+	var visit func(_, v gjson.Result) bool
+	visit = func(_, v gjson.Result) bool {
+		isImage := func(m rowImage) bool { return m.encoded == v.Str || m.encoded == chat.Base64URL+v.Str }
+		if v.Type == gjson.JSON {
+			v.ForEach(visit)
+		} else if v.Str != "" && slices.ContainsFunc(images, isImage) {
+			q.Row = strings.Replace(q.Row, v.Raw, `"`+rows.Binary+`"`, 1)
+		}
+		return true
+	}
+	gjson.Parse(q.Row).ForEach(visit)
+	for _, s := range []*string{&q.Answer, &q.Reply, &q.ToolCalls, &q.Tools} {
+		*s = strings.Clone(*s)
+	}
 }
 
 // allImages returns the images of an example, or of both sides of a pair.

@@ -418,6 +418,62 @@ func TestPromptsWithImages(t *testing.T) {
 	}
 }
 
+func TestPromptsKeepNoEncodedImage(t *testing.T) {
+	o, encoded := imageOptions(t), base64.StdEncoding.EncodeToString([]byte(testImages["D.png"]))
+	s := imageSettings(t, o, "a.jsonl", imageRow(`["data:image/png;base64,`+encoded+`"]`, "<image>q", "a")+
+		partsRow(`{"type": "image", "base64": "`+strings.ReplaceAll(encoded, "/", `\/`)+`"}`))
+	d, _ := openLogged(t, s.ForPrompts(8, "auto"), o)
+	for _, p := range d.Prompts.Train {
+		if len(p.Row) > 200 || !strings.Contains(p.Row, `"<binary>"`) || !json.Valid([]byte(p.Row)) || p.Answer != "a" {
+			t.Errorf("%s has the answer %q and the row %.300s", p.Where, p.Answer, p.Row)
+		}
+	}
+}
+
+func TestSplitByPromptKeepsAnImageTogether(t *testing.T) {
+	const images, questions = 20, 3
+	o := imageOptions(t)
+	open := func(format string, change func(*Settings)) *Data {
+		s := imageSettings(t, o, "a.jsonl", repeatRows(images*questions, func(i int) string { return fmt.Sprintf(format+"\n", i%images, i/images) }))
+		for i := range images {
+			writeBeside(t, s, fmt.Sprint(i, ".png"), string(hubmodel.PNG(4, 4, uint64(i))))
+		}
+		s.Holdout = 0.3
+		change(&s)
+		d, _ := openLogged(t, s, o)
+		return d
+	}
+	// Each image has one token, so the result counts the images that a split has.
+	count := func(set *Dataset) int {
+		found := map[int32]bool{}
+		for k := range set.Packs() {
+			for _, id := range readWithEnds(set, 0, k).IDs {
+				found[max(id, imageVocab-1)] = true
+			}
+		}
+		return len(found) - 1
+	}
+	const prompt = `{"images": ["%d.png"], "prompt": [{"role": "user", "content": "<image>%d?"}]`
+	const reply = `[{"role": "assistant", "content": "%s"}]`
+	for name, d := range map[string]*Data{
+		"chats": open(prompt+`, "completion": `+fmt.Sprintf(reply, "a")+"}", func(s *Settings) { s.HoldoutBy = HoldoutByPrompt }),
+		"pairs": open(prompt+`, "chosen": `+fmt.Sprintf(reply, "a")+`, "rejected": `+fmt.Sprintf(reply, "b")+"}", func(s *Settings) { s.Rows = preferenceRows }),
+	} {
+		if train, held := count(d.Train), count(d.HeldOut); train+held != images || held < 2 {
+			t.Errorf("%s: %d of %d images are trained on, and %d held out", name, train, images, held)
+		}
+	}
+	p := open(prompt+"}", func(s *Settings) { *s = s.ForPrompts(8, "auto") }).Prompts
+	for _, held := range p.HeldOut {
+		if slices.ContainsFunc(p.Train, func(q *Prompt) bool { return q.Images[0] == held.Images[0] }) {
+			t.Errorf("the image of %s is trained on", held.Where)
+		}
+	}
+	if len(p.HeldOut) < 2*questions {
+		t.Errorf("%d prompts are held out", len(p.HeldOut))
+	}
+}
+
 func TestHeldOutQuestionsUseTheDataTable(t *testing.T) {
 	o := imageOptions(t)
 	s := imageSettings(t, o, "a.jsonl", imageRow(`"A.png"`, "<image>q", "a")+imageRow(`"B.png"`, "<image>q", "b")+imageRow(`"C.png"`, "<image>q", "c"))

@@ -41,6 +41,16 @@ func (h wordHash) with(s string) wordHash {
 	return h
 }
 
+// withImages returns the hash after the images of m, which are named by their content.
+func (h wordHash) withImages(m chat.Message) wordHash {
+	for name, isImage := range m.Parts() {
+		if isImage {
+			h = h.with(name)
+		}
+	}
+	return h
+}
+
 // turn is a row up to one of its answers. Its hashes cover only words, so they do not depend
 // on the file format, the layout, the names of roles or the chat template.
 type turn struct {
@@ -49,11 +59,12 @@ type turn struct {
 	system uint64 // zero if there is no system message
 	answer int    // bytes
 	calls  bool   // the answer calls a tool
+	images uint64 // those in the prompt; zero if it has none
 }
 
 // turns yields a turn for each answer of a pair or chat that is trained on.
 func (d *document) turns(yield func(turn) bool) {
-	var system, h wordHash
+	var system, h, images wordHash
 	if d.kind == promptCompletion {
 		prompt := d.prompt
 		if strings.HasSuffix(prompt, alpacaHeadings[chat.Assistant]) {
@@ -65,7 +76,7 @@ func (d *document) turns(yield func(turn) bool) {
 			}
 		}
 		h = h.with(prompt)
-		yield(turn{h.sum, h.with(d.text).sum, system.sum, len(d.text), false})
+		yield(turn{h.sum, h.with(d.text).sum, system.sum, len(d.text), false, 0})
 		return
 	}
 	for _, m := range d.chat.Messages {
@@ -75,6 +86,9 @@ func (d *document) turns(yield func(turn) bool) {
 		}
 		prompt, calls := h.sum, false
 		h = h.with(m.Content)
+		if d.images != nil {
+			images = images.withImages(m)
+		}
 		for _, f := range m.Extra {
 			if f.Name == "tool_calls" {
 				for _, call := range gjson.Get(f.JSON, "#.function").Array() {
@@ -82,7 +96,7 @@ func (d *document) turns(yield func(turn) bool) {
 				}
 			}
 		}
-		if m.Role == chat.Assistant && !m.NoLoss && !yield(turn{prompt, h.sum, system.sum, len(m.Content), calls}) {
+		if m.Role == chat.Assistant && !m.NoLoss && !yield(turn{prompt, h.sum, system.sum, len(m.Content), calls, images.sum}) {
 			return
 		}
 	}
@@ -109,6 +123,10 @@ func (t turn) row() content {
 }
 
 func (t turn) question() content { return content{^t.prompt, t.system} }
+
+// splitKey is equal for the turns that a split by prompt keeps together: those with the same prompt, or
+// with the same images, because the answer to one question about an image reveals others.
+func (t turn) splitKey() uint64 { return cmp.Or(t.images, t.question().key(t.system)) }
 
 // anySystem stands for a system message of any text.
 const anySystem = 1

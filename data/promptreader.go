@@ -35,7 +35,7 @@ type promptRow struct {
 	*Prompt
 	file  *file
 	words uint64  // hash of the prompt, regardless of white space and the chat template
-	draw  float64 // a function of words, so that equal prompts stay in one split
+	draw  float64 // a function of the images, or else of words; see turn.splitKey
 }
 
 // preparePrompts is cache.prepare for Settings.ForPrompts.
@@ -180,9 +180,11 @@ func (r *promptReader) render(d *document, s *Settings) (promptRow, error) {
 	}
 	r.noteRendered(d, q)
 	input, words, empty := string(rows.AppendString(nil, d.prompt)), wordHash{}.with(d.prompt), strings.TrimSpace(d.prompt) == ""
+	var images wordHash
 	if q.Chat {
 		history := d.chat.Messages[:len(d.chat.Messages)-1]
 		for _, m := range history {
+			images = images.withImages(m)
 			words, empty = words.with(m.Content), empty && (m.Role == chat.System && len(history) > 1 || strings.TrimSpace(m.Content) == "")
 		}
 		input = chat.MessagesJSON(history)
@@ -196,7 +198,7 @@ func (r *promptReader) render(d *document, s *Settings) (promptRow, error) {
 	}
 	r.chats, r.stats.PlainPrompts = r.chats || q.Chat, r.stats.PlainPrompts || !q.Chat
 	q.DirectPrompt, q.ThinkingPrompt = "", "" // saves memory
-	return promptRow{&Prompt{Question: q, Input: input}, d.file, words.sum, unit(key(uint64(s.Seed), useHoldout, words.sum))}, nil
+	return promptRow{&Prompt{Question: q, Input: input}, d.file, words.sum, unit(key(uint64(s.Seed), useHoldout, cmp.Or(images.sum, words.sum)))}, nil
 }
 
 func (r *promptReader) countThinking(q Question, c chat.Conversation) {

@@ -50,7 +50,7 @@ func (o openings) promptKey(d *document) (key uint64, ok bool) {
 			break
 		}
 	}
-	return t.question().key(t.system), t.prompt != 0 || t.system != 0
+	return t.splitKey(), t.prompt != 0 || t.system != 0
 }
 
 // noteUnusedHoldoutBy says why Settings.HoldoutBy has no effect on the last scan, unless nothing is held out.

@@ -22,7 +22,7 @@ type Question struct {
 	Answer    string  // the completion or the last assistant message
 	Reply     string  // for a chat, what the template prints after Prompt, with any reasoning; may be empty
 	Chat      bool
-	Row       string // all columns, as a JSON object
+	Row       string // all columns, as a JSON object; an embedded image is "<binary>"
 	// Images are those of the prompt. Its text has one pad token for each; see ExpandImages.
 	Images []Image
 
@@ -185,6 +185,7 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 			if q.PromptIDs, q.Images, err = c.images.expandPrompt(t, q.PromptIDs, d.images[:d.chat.Images()]); err != nil {
 				return q, d.row.Bad(err)
 			}
+			q.dropEncodedImages(d.images)
 			return q, nil
 		}
 	}

@@ -62,7 +62,7 @@ type Settings struct {
 	Include        []string      `yaml:"include" help:"File name patterns to read inside directories; empty selects the usual extensions of the format."`
 	MaxBytes       int64         `yaml:"max_bytes" default:"0" min:"0" help:"Read whole documents of path, in order, up to this many bytes of text; 0 reads all."`
 	Holdout        float64       `yaml:"holdout" default:"0.02" help:"Fraction of the documents held out for validation, below 1; 0 trains without validation."`
-	HoldoutBy      string        `yaml:"holdout_by" default:"row" enum:"row,prompt" help:"What holdout draws: row keeps only identical rows in one split, and prompt all rows with the same prompt. Preference pairs and GRPO's rows are always split by prompt."`
+	HoldoutBy      string        `yaml:"holdout_by" default:"row" enum:"row,prompt" help:"What holdout draws: row keeps only identical rows in one split, and prompt all rows with the same prompt or, if it has images, with the same images. Preference pairs and GRPO's rows are always split by prompt."`
 	Seed           int64         `yaml:"seed" default:"0" help:"Seed for the held-out split and for shuffling."`
 	SequenceLength int           `yaml:"sequence_length" default:"512" min:"2" help:"Tokens per packed sequence."`
 	WholeRows      bool          `yaml:"whole_rows" default:"false" help:"Pack plain text like examples: a row or file that fits a sequence is never cut, and a longer one is split. Otherwise the text is joined and cut at every sequence boundary."`

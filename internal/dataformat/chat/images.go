@@ -22,6 +22,9 @@ const ImagePad = "<|image_pad|>"
 // ImageTag stands for an image of the row's column in the text of a message.
 const ImageTag = "<image>"
 
+// Base64URL starts the data URL that stands for an image which a row has in plain base64.
+const Base64URL = "data:;base64,"
+
 // ImagePart returns an image for a message's Content. In a chat that was just read, name is a path or a
 // data URL, or empty for the next image of the row's column.
 func ImagePart(name string) string { return imageMark + name + imageMark }
@@ -129,7 +132,7 @@ func imageName(key string, v gjson.Result) (string, error) {
 	case encoded && (strings.HasPrefix(v.Str, "b'") || strings.HasPrefix(v.Str, `b"`)):
 		return "", errors.New(`an image's bytes cannot be read in this place; put them in the column "images" of a Parquet file, or give a path`)
 	case encoded && v.Str != rows.Binary && !strings.HasPrefix(v.Str, "data:"):
-		return "data:;base64," + v.Str, nil
+		return Base64URL + v.Str, nil
 	}
 	return v.Str, nil
 }

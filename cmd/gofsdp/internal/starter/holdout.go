@@ -21,13 +21,19 @@ const (
 )
 
 // promptCount is the result of data.Data.CountPrompts.
-type promptCount struct{ rows, distinct int }
+type promptCount struct {
+	rows, distinct int
+	noun           string // for what is distinct
+}
 
 // countPrompts returns zeros if data.holdout_by cannot split the data by prompt.
 func (c *Config) countPrompts(ctx context.Context, d *data.Data) (n promptCount, err error) {
 	s := c.cfg.Data
 	if d.Train.HasPairs() || len(s.Validation) > 0 || s.Holdout == 0 || c.fixed[holdoutByKey] && s.HoldoutBy != data.HoldoutByPrompt {
 		return n, nil
+	}
+	if n.noun = "prompt"; d.Images.Len() > 0 {
+		n.noun = "image" // rows without one count by their prompt
 	}
 	if n.rows, n.distinct, err = d.CountPrompts(ctx); err != nil {
 		return n, cmp.Or(ctx.Err(), exit.User(err))
@@ -43,8 +49,8 @@ func (c *Config) splitAndPack(ctx context.Context, r *reader, s *survey, n promp
 		}
 		return r.pack(ctx, s)
 	}
-	repeats := fmt.Sprintf("%d rows have %s", n.rows, text.Count(n.distinct, "distinct prompt"))
-	const leaks = "; rows are held out instead, so the held-out scores do not show how the model does on new prompts"
+	repeats := fmt.Sprintf("%d rows have %s", n.rows, text.Count(n.distinct, "distinct "+n.noun))
+	leaks := "; rows are held out instead, so the held-out scores do not show how the model does on new " + n.noun + "s"
 	switch share := holdoutOf(int64(s.documents - n.rows + n.distinct)); {
 	case n.distinct == n.rows:
 	case c.fixed[holdoutByKey]:
@@ -73,7 +79,7 @@ func (c *Config) splitAndPack(ctx context.Context, r *reader, s *survey, n promp
 func promptHoldout(prompts []*data.Prompt) float64 {
 	distinct := map[string]bool{}
 	for _, p := range prompts {
-		distinct[p.Prompt] = true
+		distinct[p.Prompt+fmt.Sprint(p.Images)] = true
 	}
 	return min(maxPromptHoldout, maxHeldOutPrompts/float64(len(distinct)))
 }
