@@ -26,6 +26,7 @@ type engineCase struct {
 	recompute     fsdp.Recompute
 	offload       fsdp.Offload
 	sharePrefixes bool
+	images        bool // in the shared prefix
 	lora, nf4     bool
 	compress      fsdp.Compression // the CPU reference has one rank, and so no compression
 }
@@ -38,7 +39,7 @@ var engineCases = []engineCase{
 	{strategy: fsdp.FullShard, reduce: device.BF16, microBatches: 2, recompute: fsdp.RecomputeBlock, offload: fsdp.OffloadAll},
 	{strategy: fsdp.HybridShard, basicOverlap: true, reduce: device.F32, microBatches: 2, recompute: fsdp.RecomputeSelective, offload: fsdp.OffloadParameters},
 	{strategy: fsdp.HybridFullShard, reduce: device.BF16, microBatches: 1, sharePrefixes: true},
-	{strategy: fsdp.NoShard, reduce: device.BF16, microBatches: 2, sharePrefixes: true, lora: true},
+	{strategy: fsdp.NoShard, reduce: device.BF16, microBatches: 2, sharePrefixes: true, images: true, lora: true},
 	{strategy: fsdp.FullShard, reduce: device.F32, microBatches: 1, recompute: fsdp.RecomputeBlock, lora: true, nf4: true},
 	{strategy: fsdp.ShardGradOp, microBatches: 1, compress: fsdp.Compression{Weights: "int8", Gradients: "int8"}},
 	{strategy: fsdp.ShardOptimizer, basicOverlap: true, reduce: device.BF16, microBatches: 1, compress: fsdp.Compression{Weights: "int4"}},
@@ -70,6 +71,7 @@ func (e engineCase) String() string {
 	add(e.recompute != "", "recompute "+string(e.recompute))
 	add(e.offload != "", "offload "+string(e.offload))
 	add(e.sharePrefixes, "shared prefixes")
+	add(e.images, "images")
 	add(e.lora, "LoRA")
 	add(e.nf4, "NF4")
 	add(e.mesh() != checkMesh, "split tables, two sequences")
@@ -84,6 +86,9 @@ func (e engineCase) reference(s Shape, m model.Config) fsdp.Options {
 	}
 	o := s.options(m, checkMesh.Size())
 	o.MicroBatches, o.SharePrefixes = e.microBatches, e.sharePrefixes
+	if e.images {
+		o.Images, o.GPU = imagesWithin(s.Length/3), true
+	}
 	if e.lora {
 		o.Adapter = adapter.NewSpec(m, 8, 16, nil)
 		o.Adapter.NF4, o.Adapter.BF16Scales = e.nf4, e.nf4

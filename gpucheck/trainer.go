@@ -28,7 +28,7 @@ func newTrainer(plan *fsdp.Plan, d device.Device, comms fsdp.Comms) (*trainer, e
 	if err != nil {
 		return nil, err
 	}
-	if err = setAdapter(e); err == nil {
+	if err = errors.Join(setAdapter(e), setImages(e)); err == nil {
 		err = train.SetWeights(e, nil, 1)
 	}
 	if err != nil {
@@ -96,6 +96,9 @@ func (t *trainer) nextBatch(int, int) fsdp.Batch {
 		tokens[i] = int32(u * u * u * float64(p.Model.Vocab))
 	}
 	copy(t.batch.IDs, tokens[p.Rank*len(t.batch.IDs):])
+	for seq := 0; p.Images.MaxTokens > 0 && seq < p.Seqs; seq++ {
+		imagesOf(p).insert(t.batch.IDs[seq*p.SeqLen:])
+	}
 	for _, row := range t.trained {
 		t.batch.Targets[row] = t.batch.IDs[row+1]
 	}
