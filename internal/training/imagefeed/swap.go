@@ -1,6 +1,10 @@
 package imagefeed
 
-import "github.com/gofsdp/gofsdp/data"
+import (
+	"math/rand/v2"
+
+	"github.com/gofsdp/gofsdp/data"
+)
 
 // swapped is a table in which each image has the pixels of another.
 type swapped struct {
@@ -19,8 +23,8 @@ func Swapped(t *data.ImageTable) Table {
 	}
 	s := swapped{t, map[int32]data.Image{}}
 	pair := func(images []data.Image) {
-		for i := 0; len(images) > 1 && i < len(images); i++ { // not neighbors, because files are often sorted by answer
-			s.partners[images[i].FirstID] = images[(i+len(images)/2)%len(images)]
+		for i, j := range partners(len(images)) {
+			s.partners[images[i].FirstID] = images[j]
 		}
 	}
 	pair(all)
@@ -28,6 +32,19 @@ func Swapped(t *data.ImageTable) Table {
 		pair(images)
 	}
 	return s
+}
+
+// partners returns another index for each of n, or nil if there is no other. They are random with a fixed seed,
+// because a fixed distance would pair equal answers in files that are sorted by answer or cycle through them.
+func partners(n int) []int {
+	if n < 2 {
+		return nil
+	}
+	order, result := rand.New(rand.NewPCG(1, uint64(n))).Perm(n), make([]int, n)
+	for k, i := range order {
+		result[i] = order[(k+1)%n]
+	}
+	return result
 }
 
 func (s swapped) Patches(id int32, dst []float32) error {
