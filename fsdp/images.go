@@ -20,7 +20,8 @@ import (
 type Images struct {
 	Vision    model.Vision
 	MaxTokens int // of the largest image
-	// RowShare is the expected share of a micro-batch's rows that belong to images. Only StepCounts reads it.
+	// RowShare is the expected share of image rows in a sequence or, for a run on prompts, in a prompt.
+	// Only estimates read it; see Plan.VisionPasses.
 	RowShare float64
 }
 
@@ -126,6 +127,16 @@ func (p *Plan) towerPrograms() {
 			t.Forward(b, t.weights, pass.in, t.rowNumbers.Slice(0, int64(t.Patches(pass.tokens))), firstRows(t.encoded, pass.tokens, p.Model.Hidden))
 		})
 	}
+}
+
+// VisionPasses estimates the vision encoder's work for that many rows of sequences or prompts, as if all
+// images had the largest size. prog is nil if no image is expected.
+func (p *Plan) VisionPasses(rows int) (prog *Program, times float64) {
+	if p.Images.RowShare == 0 {
+		return nil, 0
+	}
+	largest := &p.tower.passes[0]
+	return &largest.prog, p.Images.RowShare * float64(rows) / float64(largest.tokens)
 }
 
 func firstRows(tensors []device.Tensor, rows, width int) (list []device.Tensor) {

@@ -2,7 +2,6 @@ package fsdp
 
 import (
 	"iter"
-	"math"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
@@ -259,19 +258,12 @@ func (p *Plan) Programs() []*Program {
 }
 
 // StepCounts yields the programs of one optimizer step in order, each with the number of
-// times it runs. All streams synchronize after each run. The vision encoder comes first, with an
-// estimate: as if all images had the largest size.
+// times it runs. All streams synchronize after each run. It omits the vision encoder; see VisionPasses.
 func (p *Plan) StepCounts(microBatches int) iter.Seq2[*Program, int] {
 	return func(yield func(*Program, int) bool) {
 		last := 0
 		if p.MicroBatches > 1 && p.MicroBatches <= microBatches && p.microProgram(p.MicroBatches-1) == &p.LastMicro {
 			last = 1
-		}
-		if t := p.tower.passes; p.Images.RowShare > 0 {
-			images := math.Ceil(p.Images.RowShare * float64(microBatches*p.Seqs*p.SeqLen) / float64(t[0].tokens))
-			if images > 0 && !yield(&t[0].prog, int(images)) {
-				return
-			}
 		}
 		agreements := 1
 		if p.splitsTables() { // see Engine.agreeOnHead

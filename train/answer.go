@@ -42,7 +42,7 @@ func (in Inference) Answer(ctx context.Context, rows data.Settings, batch int, s
 		if !slices.ContainsFunc(questions, inputRow.ok) {
 			return questions[0].err
 		}
-		if err := input.planImages(o); err != nil {
+		if err := input.planImages(o, *d); err != nil {
 			return err
 		}
 		o.Decoding = in.fitRows(*o, questions, batch, s.Tokens, orDiscard(log))
@@ -126,6 +126,9 @@ func demandOf(rows []inputRow, s Sample, seed uint64) Demand {
 	for _, r := range rows {
 		if fmt.Fprintf(h, "%q %q\n", r.Prompt, r.Row); r.ok() {
 			tokens, ok = tokens+len(r.PromptIDs), ok+1
+		}
+		for _, image := range r.Images {
+			h.Write(image.Hash[:])
 		}
 	}
 	return Demand{Rows: len(rows), PromptTokens: tokens / ok, ReplyTokens: s.Tokens, Digest: string(h.Sum(nil))}

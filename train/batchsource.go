@@ -37,7 +37,7 @@ type datasetSource struct {
 	tokenFLOPs, targetFLOPs float64 // the coefficients of Plan.ModelFLOPs, which allocates
 
 	nextSampler *data.Sampler // these two are for prefetchImages
-	nextBuffer  batch
+	nextPack    data.Pack
 
 	step              int
 	packs             []data.PackRef // of the step, over all ranks
@@ -65,9 +65,10 @@ func newDatasetSource(j *Job, loss packLoss) (d *datasetSource, err error) {
 	if j.Settings.MaxExamplesPerStep > 0 {
 		d.compactor = newCompactor(j.Train, p)
 	}
-	if p.Images.MaxTokens > 0 { // the other calls report these errors
+	if p.Images.MaxTokens > 0 { // the other call reports the error
 		d.nextSampler, _ = data.NewSampler(j.Train, j.Settings.stepSequences())
-		d.nextBuffer, _ = newBatchOf(j.Train, p)
+		d.nextPack = data.NewPack(j.Train.Length())
+		d.nextPack.End = make([]int32, j.Train.Length()) // shared prefixes need it
 	}
 	d.buffer, err = newBatchOf(j.Train, p)
 	return d, err
@@ -88,13 +89,14 @@ func (d *datasetSource) prepare(_ context.Context, step int) (stepSize, error) {
 	return stepSize{d.microBatches, terms}, nil
 }
 
-func (d *datasetSource) microBatch(m int) fsdp.Batch {
+func (d *datasetSource) microBatch(m int) (b fsdp.Batch) {
 	if d.compactor != nil {
-		return d.compactor.read(d.buffer, m, d.packLoss)
+		b = d.compactor.read(d.buffer, m, d.packLoss)
+	} else {
+		packs := share(d.job.Engine.Plan, d.packs, m)
+		d.batch(packs)
+		b = d.buffer.read(d.job.Train, packs)
 	}
-	packs := share(d.job.Engine.Plan, d.packs, m)
-	d.batch(packs)
-	b := d.buffer.read(d.job.Train, packs)
 	d.prefetchImages(b, m)
 	return b
 }

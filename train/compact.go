@@ -46,6 +46,16 @@ func (c *compactor) arrange(packs []data.PackRef, microBatches int) int {
 	return seq/c.plan.Seqs + 1
 }
 
+// packs returns the packs of micro-batch m.
+func (c *compactor) packs(m int) (refs []data.PackRef) {
+	for _, p := range c.placed {
+		if p.seq/c.plan.Seqs == m {
+			refs = append(refs, p.PackRef)
+		}
+	}
+	return refs
+}
+
 // read fills b with micro-batch m, and tells loss where its packs are.
 func (c *compactor) read(b batch, m int, loss packLoss) fsdp.Batch {
 	b.read(c.set, nil)

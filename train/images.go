@@ -21,17 +21,20 @@ import (
 // defaultImageTokens is the default of data.images.max_tokens.
 const defaultImageTokens = 1024
 
+var errNoVisionWeights = errors.New("train.weights: the data has images, which need the model's pretrained vision encoder; use a model with weights, and do not set fresh")
+
 // planImages plans the run again with the vision encoder, if its data or its task has images.
 func (r *Run) planImages(place Place, log func(string, ...any)) (err error) {
 	o, table := r.Plan.Options, r.Data.Images
 	if o.Images, err = imagefeed.Options(r.Model, table); err != nil || table.Len() == 0 {
 		return err
 	}
-	if r.weights == nil {
-		return errors.New("train.weights: the data has images, which need the model's pretrained vision encoder; use a model with weights, and do not set fresh")
-	}
-	if _, err := r.weights.Vision(o.Images.Vision, o.Model.Hidden); err != nil {
-		return fmt.Errorf("model: %s: %w", r.Model.Dir, err)
+	if r.weights != nil {
+		if _, err := r.weights.Vision(o.Images.Vision, o.Model.Hidden); err != nil {
+			return fmt.Errorf("model: %s: %w", r.Model.Dir, err)
+		}
+	} else if r.info.Name != "" { // a client checks the data without a device or weights
+		return errNoVisionWeights
 	}
 	log("images: %s of up to %s; the vision encoder stays frozen", Number(table.Len(), "distinct image"), Number(table.MaxTokens(), "token"))
 	if r.Plan, err = fsdp.NewPlan(o); err != nil {
@@ -44,6 +47,8 @@ func (r *Run) planImages(place Place, log func(string, ...any)) (err error) {
 func loadImages(e *fsdp.Engine, weights *checkpoint.Weights, table *data.ImageTable, tick func()) (*imagefeed.Source, error) {
 	if e.Plan.Images.MaxTokens == 0 {
 		return nil, nil
+	} else if weights == nil {
+		return nil, errNoVisionWeights
 	}
 	read, err := weights.Vision(e.Plan.Images.Vision, e.Plan.Model.Hidden)
 	if err != nil {
@@ -115,15 +120,23 @@ func (r *Run) addProcessorFiles(x *checkpoint.Export) error {
 // it, so that they are decoded while the device computes.
 func (d *datasetSource) prefetchImages(current fsdp.Batch, m int) {
 	e := d.job.Engine
-	if e.Plan.Images.MaxTokens == 0 || d.compactor != nil {
+	if e.Plan.Images.MaxTokens == 0 {
 		return
 	}
 	e.PrefetchImages(current.IDs)
-	packs := d.packs
-	if m++; m == d.microBatches {
-		packs, m = d.nextSampler.Step(d.step+1), 0
+	var next []data.PackRef
+	if d.compactor != nil {
+		next = d.compactor.packs(m + 1)
+	} else if m+1 < d.microBatches {
+		next = share(e.Plan, d.packs, m+1)
 	}
-	e.PrefetchImages(d.nextBuffer.read(d.job.Train, share(e.Plan, packs, m)).IDs)
+	if len(next) == 0 {
+		next = share(e.Plan, d.nextSampler.Step(d.step+1), 0)
+	}
+	for _, ref := range next {
+		d.job.Train.Read(ref.Epoch, ref.Pack, d.nextPack)
+		e.PrefetchImages(d.nextPack.IDs)
+	}
 }
 
 // inferenceInput is what an Inference reads its input with.
@@ -147,8 +160,9 @@ func (in *inferenceInput) newTable(s data.Settings) *data.ImageTable {
 	return in.images
 }
 
-// planImages adds the images that have been read to o.
-func (in *inferenceInput) planImages(o *fsdp.Options) (err error) {
+// planImages adds the images that have been read to o. The estimate of their share counts each once.
+func (in *inferenceInput) planImages(o *fsdp.Options, d Demand) (err error) {
 	o.Images, err = imagefeed.Options(in.src, in.images)
+	o.Images.RowShare = min(float64(in.images.Tokens())/float64(max(d.Rows*d.PromptTokens+d.Sequences*o.SeqLen, 1)), 1)
 	return err
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"os"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -154,11 +156,59 @@ func TestRunLearnsFromImagesAlone(t *testing.T) {
 	}
 }
 
+// lookAhead counts the images that were announced before the previous one was used.
+type lookAhead struct {
+	fsdp.ImageSource
+	announced, waiting map[int32]bool
+	early, used        int
+}
+
+func (s *lookAhead) Prefetch(ids []int32) {
+	for _, id := range ids {
+		s.announced[id] = true
+	}
+}
+
+func (s *lookAhead) Patches(id int32, dst []float32) error {
+	if s.used++; s.waiting[id] {
+		s.early++
+	}
+	delete(s.announced, id)
+	s.waiting = maps.Clone(s.announced)
+	return s.ImageSource.Patches(id, dst)
+}
+
+func TestImagesAreDecodedAheadOfTheirStep(t *testing.T) {
+	for _, limit := range []int{0, 1} {
+		w := imageWork(t, imageChats)
+		w.Data.SequenceLength, w.Train.Steps, w.Train.Batch, w.Train.MaxExamplesPerStep = 48, 12, 1, limit // one row per step
+		w.Data.Validation, w.Data.Holdout = nil, 0
+		r := openOn(t, w, cpuDevice(t))
+		source := &lookAhead{ImageSource: r.images, announced: map[int32]bool{}}
+		r.Engine.SetImages(source)
+		_, err := r.Train(t.Context(), &seen{})
+		if noError(t, err); 2*source.early < source.used || source.used < 5 {
+			t.Errorf("max_examples_per_step=%d: %d of %d images were announced a step ahead", limit, source.early, source.used)
+		}
+	}
+}
+
 func TestTextRunDoesNotPlanTheVisionEncoder(t *testing.T) {
 	w := imageWork(t, imageChats)
 	w.Data.Images.Column = ""
 	if r := open(t, w); r.Plan.Images != (fsdp.Images{}) || r.images != nil {
 		t.Errorf("the plan has %+v", r.Plan.Images)
+	}
+}
+
+// deploy run makes this check before it allocates nodes.
+func TestImageDataIsCheckedWithoutWeights(t *testing.T) {
+	w := imageWork(t, imageChats)
+	w.Train.Weights = "fresh"
+	r, err := Check(t.Context(), w, Place{}, device.Info{}, nil)
+	noError(t, err)
+	if noError(t, r.Close()); r.Plan.Images.MaxTokens == 0 {
+		t.Error("the plan has no vision encoder")
 	}
 }
 

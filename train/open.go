@@ -49,7 +49,7 @@ func (in Inference) open(shape func(*fsdp.Options, *inferenceInput, *Demand) err
 		err = shape(&o, &input, &demand)
 	}
 	if err == nil {
-		err = input.planImages(&o)
+		err = input.planImages(&o, demand)
 	}
 	if err == nil && weights != nil && o.Images.MaxTokens > 0 {
 		_, err = weights.Vision(o.Images.Vision, o.Model.Hidden)

@@ -72,9 +72,10 @@ func Profile(s config.Scaling) (*hardware.Profile, error) {
 	return &p, nil
 }
 
-func options(cfg config.Config, shape model.Config) (fsdp.Options, error) {
-	o, err := cfg.Train.OptionsOver(cfg.Scaling.Workers, 0, cfg.Scaling.Layout(), shape, cfg.Data.SequenceLength)
-	o.SharePrefixes = o.SharePrefixes || cfg.Data.SharePrefixes
+// baseOptions is options without the hardware and the volume.
+func (p Problem) baseOptions(cfg config.Config) (fsdp.Options, error) {
+	o, err := cfg.Train.OptionsOver(cfg.Scaling.Workers, 0, cfg.Scaling.Layout(), p.Model, cfg.Data.SequenceLength)
+	o.SharePrefixes, o.Images = o.SharePrefixes || cfg.Data.SharePrefixes, p.Images
 	// If auto turns out to be a CPU, the total memory is the same.
 	o.GPU = cfg.Scaling.Device != hardware.CPU
 	if cfg.Scaling.Workers == 1 { // a single rank runs without prefetch, even if it offloads
@@ -88,8 +89,8 @@ func (p Problem) options(cfg config.Config) (fsdp.Options, error) {
 	if cfg.Train.Generates() {
 		cfg.Train.GRPO.LongestPrompt = p.prompts().LongestTokens
 	}
-	o, err := options(cfg, p.Model)
-	o.GPU, o.Images = p.Hardware.Device == hardware.CUDA, p.Images
+	o, err := p.baseOptions(cfg)
+	o.GPU = p.Hardware.Device == hardware.CUDA
 	return o, err
 }
 

@@ -161,7 +161,7 @@ func TestGenerationGathersOnceWhereTheWeightsFit(t *testing.T) {
 func TestSmallestPlanOffloadsOnlyIfNeededAndAllowed(t *testing.T) {
 	p, _ := newProblem(t, testYAML, "scaling.nodes=1", "scaling.num_workers=1", "data.sequence_length=16")
 	p.Model.Layers = 16
-	plain, err := SmallestPlan(p.Config, p.Free, p.Model)
+	plain, err := p.SmallestPlan()
 	if err != nil {
 		t.Fatal(err)
 	}

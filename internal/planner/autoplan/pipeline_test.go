@@ -125,7 +125,7 @@ func TestMemoryChecksUseFullestStage(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.Memory.GPU = onGPU(first) * 11 / 10
-	smallest, err := SmallestPlan(p.Config, p.Free, p.Model)
+	smallest, err := p.SmallestPlan()
 	if err != nil || onGPU(smallest) <= p.Memory.GPU || p.Oversized(nil) == nil {
 		t.Errorf("a job of which only rank 0 fits is accepted (%v)", err)
 	}

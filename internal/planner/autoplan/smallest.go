@@ -7,24 +7,23 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
-	"github.com/gofsdp/gofsdp/model"
 )
 
 // SmallestPlan returns the plan that decides whether a run can fit at all: with
-// strategy: auto, the smallest one that it need not offload for.
-func SmallestPlan(cfg config.Config, free predict.Setting, shape model.Config) (*fsdp.Plan, error) {
-	o, err := options(cfg, shape)
+// strategy: auto, the smallest one that it need not offload for. It ignores Hardware, Memory and Volume.
+func (p Problem) SmallestPlan() (*fsdp.Plan, error) {
+	o, err := p.baseOptions(p.Config)
 	if err != nil {
 		return nil, err
 	}
 	var smallest *fsdp.Plan
-	for _, o := range free.Smallest(o) {
-		p, err := fsdp.FullestPlan(o)
+	for _, o := range p.Free.Smallest(o) {
+		plan, err := fsdp.FullestPlan(o)
 		if err != nil {
 			return nil, err
 		}
-		if smallest == nil || p.Bytes() < smallest.Bytes() {
-			smallest = p
+		if smallest == nil || plan.Bytes() < smallest.Bytes() {
+			smallest = plan
 		}
 	}
 	return smallest, nil
@@ -37,30 +36,30 @@ func onGPU(p *fsdp.Plan) int64 {
 
 // SmallestPlanWithin is SmallestPlan, with the least offloading that brings it within
 // gpuBytes if a search may add that. If none does, it returns the plan that comes closest.
-func SmallestPlanWithin(cfg config.Config, free predict.Setting, shape model.Config, gpuBytes int64) (*fsdp.Plan, error) {
-	cfg.Train.GRPO.LongestPrompt = 1 // the data is not read, so take the smallest KV caches
-	plain, err := SmallestPlan(cfg, free, shape)
+func (p Problem) SmallestPlanWithin(gpuBytes int64) (*fsdp.Plan, error) {
+	p.Config.Train.GRPO.LongestPrompt = 1 // the data is not read, so take the smallest KV caches
+	plain, err := p.SmallestPlan()
 	if err != nil || gpuBytes <= 0 || onGPU(plain) <= gpuBytes {
 		return plain, err
 	}
-	base, err := options(cfg, shape)
+	base, err := p.baseOptions(p.Config)
 	if err != nil {
 		return nil, err
 	}
 	closest := plain
-	for _, o := range free.Offloadings(base)[1:] {
-		for _, o := range free.Smallest(o) {
-			p, err := fsdp.Sketch(o)
-			if err == nil && onGPU(p) <= gpuBytes {
-				if p, err = fsdp.FullestPlan(o); err == nil && onGPU(p) <= gpuBytes {
-					return p, nil
+	for _, o := range p.Free.Offloadings(base)[1:] {
+		for _, o := range p.Free.Smallest(o) {
+			plan, err := fsdp.Sketch(o)
+			if err == nil && onGPU(plan) <= gpuBytes {
+				if plan, err = fsdp.FullestPlan(o); err == nil && onGPU(plan) <= gpuBytes {
+					return plan, nil
 				}
 			}
 			if err != nil {
 				return nil, err
 			}
-			if onGPU(p) < onGPU(closest) {
-				closest = p
+			if onGPU(plan) < onGPU(closest) {
+				closest = plan
 			}
 		}
 	}

@@ -14,14 +14,15 @@ type Generation struct {
 	Prefill float64 // the largest pass
 	Decode  float64 // one token for each sequence
 
-	shape fsdp.Decoding
+	vision float64 // per token of a prompt
+	shape  fsdp.Decoding
 }
 
 // NewGeneration prices the generation of a plan, which must have Decoding.
 func NewGeneration(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) Generation {
 	m, stages := &costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}, plan.Stages()
 	seconds := func(p *fsdp.Program) float64 { return m.replay(stages, p).Step }
-	return Generation{m.replayGather(stages).Step, seconds(&plan.Prefill), seconds(&plan.Decode), plan.Decoding}
+	return Generation{m.replayGather(stages).Step, seconds(&plan.Prefill), seconds(&plan.Decode), m.replayVision(stages, 1).Step, plan.Decoding}
 }
 
 // replayGather predicts the all-gathers of Decoding.GatherOnce, if there are any.
@@ -41,7 +42,7 @@ func (g Generation) Seconds(prompts, promptTokens, replyTokens int) float64 {
 	}
 	passes := float64(prompts) * float64(promptTokens) / float64(g.shape.Seqs*g.shape.Prefill)
 	// A pass that is partly filled still reads all weights, as a decoding pass does.
-	prefill := math.Ceil(passes)*g.Decode + passes*max(g.Prefill-g.Decode, 0)
+	prefill := math.Ceil(passes)*g.Decode + passes*max(g.Prefill-g.Decode, 0) + float64(prompts*promptTokens)*g.vision
 	batches := (prompts + g.shape.Seqs - 1) / g.shape.Seqs
 	tokens := max(min(replyTokens-1, g.shape.CacheLen-promptTokens), 0) // the prefill yields the first
 	return g.Gather + prefill + float64(batches)*float64(tokens)*g.Decode

@@ -4,6 +4,7 @@
 package predict
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -84,6 +85,16 @@ func (m *costModel) step(stages []*fsdp.Plan) (total Prediction) {
 			filled = n / math.Ceil(n)
 		}
 		total.add(m.replay(stages, prog), filled*float64(times))
+	}
+	r := m.workload.Rollout
+	total.add(m.replayVision(stages, cmp.Or(r.Prompts*r.PromptTokens, int(n)*m.plan.Seqs*m.plan.SeqLen)), 1)
+	return total
+}
+
+// replayVision predicts the encoding of the images among that many rows of sequences or prompts.
+func (m *costModel) replayVision(stages []*fsdp.Plan, rows int) (total Prediction) {
+	if prog, times := m.plan.VisionPasses(rows); prog != nil {
+		total.add(m.replay(stages, prog), times)
 	}
 	return total
 }

@@ -80,6 +80,7 @@ func (m *costModel) replayRollout(stages []*fsdp.Plan) (total Prediction) {
 	full, draining := float64((replies-busy)*r.MeanReply)/float64(slots)+float64(shortest), float64(r.LongestReply-shortest)
 	total.add(m.replayGather(stages), perStep)
 	total.add(m.replay(stages, &m.plan.Prefill), perStep*float64(r.Generated()*r.PromptTokens)/float64(slots*m.plan.Decoding.Prefill))
+	total.add(m.replayVision(stages, r.Generated()*r.PromptTokens), perStep)
 	if full > 0 {
 		total.add(m.replayDecode(stages, busy), perStep*full)
 	}

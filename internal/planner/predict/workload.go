@@ -21,7 +21,12 @@ func (w Workload) Replay(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int)
 
 // Evaluation is the function of that name for sequences of the workload.
 func (w Workload) Evaluation(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) Prediction {
-	return w.model(plan, hw, ranksPerNode).replay(plan.Stages(), &plan.Evaluation)
+	m, stages := w.model(plan, hw, ranksPerNode), plan.Stages()
+	total := m.replay(stages, &plan.Evaluation)
+	if plan.Images.RowShare > 0 {
+		total.add(m.replayVision(stages, plan.Seqs*plan.SeqLen), 1)
+	}
+	return total
 }
 
 func (w Workload) model(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) *costModel {

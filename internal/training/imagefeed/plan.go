@@ -61,20 +61,27 @@ func Measure(src model.Source, d *data.Data) fsdp.Images {
 	if err != nil || images.MaxTokens == 0 {
 		return fsdp.Images{}
 	}
-	if d.Prompts != nil { // GRPO has no packs
-		return images
-	}
-	pack, packs, rows := data.NewPack(d.Train.Length()), min(d.Train.Packs(), sampledPacks), 0
-	pack.End = make([]int32, len(pack.IDs)) // shared prefixes need it
-	for i := range packs {
-		d.Train.Read(0, i*d.Train.Packs()/packs, pack)
-		for _, id := range pack.IDs {
-			if int(id) >= src.Config.Vocab {
-				rows++
+	var rows, imageRows int
+	count := func(ids []int32) {
+		for _, id := range ids {
+			if rows++; int(id) >= src.Config.Vocab {
+				imageRows++
 			}
 		}
 	}
-	images.RowShare = float64(rows) / float64(max(packs*len(pack.IDs), 1))
+	if d.Prompts != nil { // GRPO has no packs
+		for _, p := range d.Prompts.Train {
+			count(p.PromptIDs)
+		}
+	} else {
+		pack, packs := data.NewPack(d.Train.Length()), min(d.Train.Packs(), sampledPacks)
+		pack.End = make([]int32, len(pack.IDs)) // shared prefixes need it
+		for i := range packs {
+			d.Train.Read(0, i*d.Train.Packs()/packs, pack)
+			count(pack.IDs)
+		}
+	}
+	images.RowShare = float64(imageRows) / float64(max(rows, 1))
 	return images
 }
 

@@ -63,7 +63,7 @@ func (r *Report) tryAlternative(other Report, name string, set []string) bool {
 	other.cfg, other.budgets = &other.problem.Config, append([]budget(nil), r.budgets...)
 	plan := func() bool {
 		p, err := &other.problem, error(nil)
-		if other.plan, err = autoplan.SmallestPlanWithin(p.Config, p.Free, p.Model, p.Memory.GPU-p.Memory.GPUOverhead); err != nil || other.setNeeds() != nil {
+		if other.plan, err = p.SmallestPlanWithin(p.Memory.GPU - p.Memory.GPUOverhead); err != nil || other.setNeeds() != nil {
 			return false
 		}
 		memory := other.budgets[0]

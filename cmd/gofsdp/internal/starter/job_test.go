@@ -35,7 +35,7 @@ func writeChats(t *testing.T, rows, tokens int) {
 
 // initFromHub runs init on chats.jsonl for a built-in shape on a mock Hub. As there, Qwen3.5 has
 // vision and mtp tensors, which are downloaded too.
-func initFromHub(t *testing.T, name string, o Options) (_ *Config, printed string) {
+func initFromHub(t *testing.T, name string, o Options, edits ...func(dir string)) (_ *Config, printed string) {
 	shape, _ := model.Builtin(name)
 	file := shape.JSON()
 	if shape.Recurrent() {
@@ -44,12 +44,15 @@ func initFromHub(t *testing.T, name string, o Options) (_ *Config, printed strin
 		decoder["mtp_num_hidden_layers"], decoder["dtype"] = 1, "bfloat16"
 		file, _ = json.Marshal(map[string]any{
 			"model_type": strings.TrimSuffix(decoder["model_type"].(string), "_text"), "tie_word_embeddings": shape.Tied,
-			"text_config": decoder, "vision_config": struct{}{},
+			"text_config": decoder, "vision_config": map[string]int{"out_hidden_size": shape.Hidden},
 		})
 	}
 	writeModel(t, "published", chatML)
 	writeFile(t, "published/config.json", string(file))
 	writeFile(t, "published/model.safetensors", "never read")
+	for _, edit := range edits {
+		edit("published")
+	}
 	var hub hubtest.Hub
 	o.Model, o.Data = "org/"+name, []string{"chats.jsonl"}
 	_, err := hub.Add(o.Model, "published", "")

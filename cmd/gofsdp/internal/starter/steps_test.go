@@ -120,7 +120,7 @@ func TestLessMemoryGivesShorterSequences(t *testing.T) {
 	file = autoplan.Resolve(file, false, nil)
 	cfg, ample := resolve(t, file, 1)
 	p := autoplan.Problem{Config: file, Free: autoplan.Free(file, nil), Model: src.Config, Hardware: hardware.ForCPU()}
-	plan, err := autoplan.SmallestPlan(cfg, p.Free, p.Model)
+	plan, err := autoplan.Problem{Config: cfg, Free: p.Free, Model: p.Model}.SmallestPlan()
 	must(t, err)
 	p.Memory.Host = plan.Bytes() * 19 / 20
 	tight, err := stepsize.Read(t.Context(), p, stepsize.Omitted(file, nil), file, nil)

@@ -6,9 +6,7 @@ import (
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
-	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
-	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -32,20 +30,21 @@ func ReplyBytes(cfg *config.Config) int64 {
 	return bytes
 }
 
-// sizeInference completes w for a run without training steps. cfg has been through resolveModel.
-func sizeInference(w deploy.Workload, cfg config.Config, free predict.Setting, shape model.Config) (deploy.Workload, error) {
+// sizeInference completes w for a run without training steps. p.Config has been through resolveModel.
+func sizeInference(w deploy.Workload, p autoplan.Problem) (_ deploy.Workload, err error) {
+	cfg, shape := p.Config, p.Model
 	w.ResultBytes = ReplyBytes(&cfg)
 	w.ExportBytes = w.ResultBytes
-	profile, err := clusterProfile(cfg.Scaling, w.GPU)
-	if err != nil {
+	if p.Hardware, err = clusterProfile(cfg.Scaling, w.GPU); err != nil {
 		return w, err
 	}
-	p, cache := autoplan.Problem{Config: cfg, Free: free, Hardware: profile}, min(cpuCacheTokens, shape.MaxPositions)
+	cache := min(cpuCacheTokens, shape.MaxPositions)
 	if w.GPU {
-		p.Memory, cache = autoplan.Memory{GPU: profile.Memory, GPUOverhead: gpuMargin}, 1
+		p.Memory, cache = autoplan.Memory{GPU: p.Hardware.Memory, GPUOverhead: gpuMargin}, 1
 	}
 	plan, err := autoplan.Inference{Problem: p}.Smallest(fsdp.Options{
 		Model: shape, Type: cfg.Train.Type(), Adapter: cfg.Train.PlanOptions(shape, 1).Adapter, FrozenWeights: true, Decoding: train.Decoding(cache),
+		Images: p.Images,
 	})
 	if err == nil {
 		w.GPUMemory, w.HostMemory = backend.RankMemory(cfg.Scaling, plan, w.GPU)

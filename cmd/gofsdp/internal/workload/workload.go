@@ -26,6 +26,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -116,9 +117,12 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 	if errors.Is(source.WeightsErr, hfcache.ErrCheckpoint) && cfg.Train.Weights != "fresh" {
 		return w, source.WeightsErr
 	}
-	shape := source.Config
+	shape, images := source.Config, imagefeed.Assume(source, cfg.Data)
+	if w.GPU { // the data is not read, so take the smallest images
+		images.MaxTokens = min(images.MaxTokens, 1)
+	}
 	if cfg.Train.Infers() {
-		return sizeInference(w, resolved, open.Free, shape)
+		return sizeInference(w, autoplan.Problem{Config: resolved, Free: open.Free, Model: shape, Images: images})
 	}
 	// A run adapts to its GPUs' memory, whereas CPU pods are sized to the run.
 	free := open.Free
@@ -130,7 +134,8 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 	} else if resolved.Train.Generates() { // the data is not read, so take the smallest KV caches
 		resolved.Train.GRPO.LongestPrompt = 1
 	}
-	plan, err := autoplan.SmallestPlan(resolved, free, shape)
+	p := autoplan.Problem{Config: resolved, Free: free, Model: shape, Images: images}
+	plan, err := p.SmallestPlan()
 	if err != nil {
 		return w, err
 	}
@@ -139,23 +144,24 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 	w.ResultBytes, w.ExportBytes = resultBytes(&resolved, w.CheckpointBytes, trainable, shape.NumParams(), copiedBytes(cfg, source))
 	w.GPUMemory, w.HostMemory = backend.RankMemory(s, plan, w.GPU)
 	if free.Has(predict.Offload | predict.OffloadActivations | predict.Strategy) {
-		w.Offload = offloadedMemory(resolved, free, plan)
+		w.Offload = offloadedMemory(p, plan)
 	}
 	if w.GPU {
-		w.LongestSequence = longestSequence(resolved, free, plan)
+		w.LongestSequence = longestSequence(p, plan)
 	}
 	return w, nil
 }
 
 // longestSequence returns deploy.Workload.LongestSequence for a run on GPUs. plan is any of its plans.
-func longestSequence(cfg config.Config, free predict.Setting, plan *fsdp.Plan) func(deploy.Hardware) int {
-	gpuNeed, hostNeed := backend.RankMemory(cfg.Scaling, plan, true)
+func longestSequence(p autoplan.Problem, plan *fsdp.Plan) func(deploy.Hardware) int {
+	s := p.Config.Scaling
+	gpuNeed, hostNeed := backend.RankMemory(s, plan, true)
 	gpu, host := plan.Apart()
-	p := autoplan.Problem{Config: cfg, Free: free, Model: plan.Model, Hardware: hardware.ForGPU("")}
+	p.Hardware = hardware.ForGPU("")
 	return func(h deploy.Hardware) int {
 		p.Memory = autoplan.Memory{
 			GPU: h.GPUMemory, GPUOverhead: gpuNeed - gpu,
-			Host: h.HostMemory / int64(cfg.Scaling.Workers/cfg.Scaling.Nodes), HostOverhead: hostNeed - host,
+			Host: h.HostMemory / int64(s.Workers/s.Nodes), HostOverhead: hostNeed - host,
 		}
 		return p.LongestSequence()
 	}
@@ -163,17 +169,18 @@ func longestSequence(cfg config.Config, free predict.Setting, plan *fsdp.Plan) f
 
 // offloadedMemory returns deploy.Workload.Offload for a run whose smallest plan without
 // offloading is plain.
-func offloadedMemory(cfg config.Config, free predict.Setting, plain *fsdp.Plan) func(int64) (int64, int64) {
+func offloadedMemory(p autoplan.Problem, plain *fsdp.Plan) func(int64) (int64, int64) {
+	cfg := p.Config
 	total, _ := backend.RankMemory(cfg.Scaling, plain, true)
 	buffers, _ := plain.Apart()
 	return func(gpuMemory int64) (gpuBytes, hostBytes int64) {
-		plan, err := autoplan.SmallestPlanWithin(cfg, free, plain.Model, gpuMemory-(total-buffers))
+		plan, err := p.SmallestPlanWithin(gpuMemory - (total - buffers))
 		if err != nil { // the run cannot offload either
 			plan = plain
 		}
 		gpuBytes, hostBytes = backend.RankMemory(cfg.Scaling, plan, true)
-		if gpuBytes > gpuMemory && free.Has(predict.Strategy) {
-			if gpu, host, ok := pipelineMemory(cfg, free, plain.Model); ok && gpu <= gpuMemory {
+		if gpuBytes > gpuMemory && p.Free.Has(predict.Strategy) {
+			if gpu, host, ok := pipelineMemory(p); ok && gpu <= gpuMemory {
 				return gpu, host
 			}
 		}
@@ -183,13 +190,13 @@ func offloadedMemory(cfg config.Config, free predict.Setting, plain *fsdp.Plan) 
 
 // pipelineMemory returns the least that the fullest rank of a pipeline needs, which can be less than
 // under full_shard. ok is false if the pipeline rejects the configuration.
-func pipelineMemory(cfg config.Config, free predict.Setting, shape model.Config) (gpuBytes, hostBytes int64, ok bool) {
-	cfg.Scaling.Sharding.Strategy = string(fsdp.Pipeline)
-	plan, err := autoplan.SmallestPlan(cfg, free, shape)
+func pipelineMemory(p autoplan.Problem) (gpuBytes, hostBytes int64, ok bool) {
+	p.Config.Scaling.Sharding.Strategy = string(fsdp.Pipeline)
+	plan, err := p.SmallestPlan()
 	if err != nil {
 		return 0, 0, false
 	}
-	gpuBytes, hostBytes = backend.RankMemory(cfg.Scaling, plan, true)
+	gpuBytes, hostBytes = backend.RankMemory(p.Config.Scaling, plan, true)
 	return gpuBytes, hostBytes, true
 }
 
