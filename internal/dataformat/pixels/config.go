@@ -102,15 +102,15 @@ func parseProcessor(content []byte) (Processor, error) {
 	return p, err
 }
 
-// FilesWithLimits returns the image processor's files in dir by name, rewritten with the pixel limits of p.
-// With them, transformers resizes as p does.
+// FilesWithLimits returns the processor's files in dir by name, with the pixel limits of p for images.
+// With them, transformers resizes as p does. AutoProcessor also needs the file for video.
 func (p Processor) FilesWithLimits(dir string) (map[string][]byte, error) {
 	encode := func(v any) json.RawMessage {
 		content, _ := json.MarshalIndent(v, "", "  ") // cannot fail
 		return append(content, '\n')
 	}
 	files := map[string][]byte{}
-	for _, name := range []string{hfcache.PreprocessorFile, nestedFile} {
+	for _, name := range hfcache.ProcessorFiles {
 		file, err := readObject(filepath.Join(dir, name))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
@@ -118,8 +118,9 @@ func (p Processor) FilesWithLimits(dir string) (map[string][]byte, error) {
 			return nil, err
 		}
 		settings := file
-		if name == nestedFile {
-			if settings = nil; json.Unmarshal(file[nestedKey], &settings) != nil || settings == nil {
+		if name != hfcache.PreprocessorFile {
+			if settings = nil; name != nestedFile || json.Unmarshal(file[nestedKey], &settings) != nil || settings == nil {
+				files[name] = encode(file)
 				continue
 			}
 		}

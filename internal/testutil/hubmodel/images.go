@@ -37,6 +37,8 @@ func AddImageSupport(dir string) error {
 	for name, content := range map[string]string{
 		"tokenizer.json":      string(content),
 		"chat_template.jinja": WithImages(template),
+
+		"video_preprocessor_config.json": `{"video_processor_type": "Qwen3VLVideoProcessor", "processor_class": "Qwen3VLProcessor"}`,
 		"preprocessor_config.json": `{"image_processor_type": "Qwen2VLImageProcessorFast", "processor_class": "Qwen3VLProcessor", "patch_size": 2, "merge_size": 2,
 			"temporal_patch_size": 2, "size": {"shortest_edge": 16, "longest_edge": 1024}, "image_mean": [0.5, 0.5, 0.5], "image_std": [0.5, 0.5, 0.5]}`,
 	} {
