@@ -143,6 +143,8 @@ DATA ?= .cache/banking77
 # TRL, PEFT and their dependencies, which are imported beside .venv/model.
 TRL_VENVS := .venv/chat .venv/lora .venv/dpo
 TRL = $$(printf '%s\n' $(TRL_VENVS:%=$(CURDIR)/%/lib/*/site-packages) | paste -sd: -)
+# Pillow and torchvision, likewise.
+PIXELS = $$(echo $(CURDIR)/.venv/pixels/lib/*/site-packages)
 BANKING77_URL := https://raw.githubusercontent.com/PolyAI-LDN/task-specific-datasets/57ec275d8078af65b7731c2a98be812d844a6d6b/banking_data
 finetune-on = bin/gofsdp train examples/banking77.yaml --set data.path=$(1)/train.csv --set train.task.path=$(1)/test.csv
 
@@ -156,8 +158,8 @@ finetune-short: build ## Fine-tune SmolLM2 on 36 bundled rows and require 75% te
 		--set train.task.batch=6 --set train.task.min_accuracy=0.75 --set train.export=bf16 $(ARGS)
 
 .PHONY: finetune-compare
-finetune-compare: build .venv/model/ready $(TRL_VENVS:%=%/ready) $(DATA)/train.csv $(DATA)/test.csv ## Compare accuracy and training time with PyTorch on the same BANKING77 rows (network, Python)
-	PYTHONPATH=$(TRL) .venv/model/bin/python bench/finetune/compare.py $(DATA) $(ARGS)
+finetune-compare: build .venv/model/ready .venv/pixels/ready $(TRL_VENVS:%=%/ready) $(DATA)/train.csv $(DATA)/test.csv ## Compare accuracy and training time with PyTorch on the same BANKING77 rows (network, Python)
+	PYTHONPATH=$(TRL):$(PIXELS) .venv/model/bin/python bench/finetune/compare.py $(DATA) $(ARGS)
 
 INSTRUCTIONS ?= .cache/alpaca_en_demo.json
 
@@ -172,6 +174,11 @@ finetune-steps: build .venv/model/ready $(DATA)/train.csv $(DATA)/test.csv ## Co
 .PHONY: finetune-grpo
 finetune-grpo: build .venv/model/ready $(TRL_VENVS:%=%/ready) ## Compare GRPO's speed, memory and reward with TRL's; ARGS='--parts speed' runs one part (network, Python; resumable)
 	HF_HUB_DISABLE_TELEMETRY=1 PYTHONPATH=$(TRL) .venv/model/bin/python bench/finetune/grpo.py $(ARGS)
+
+.PHONY: finetune-digits
+finetune-digits: build .venv/model/ready .venv/pixels/ready .venv/digits/ready ## Compare the accuracy of training on images of digits with PyTorch's (network, Python)
+	HF_HUB_DISABLE_TELEMETRY=1 PYTHONPATH=$(PIXELS) .venv/model/bin/python bench/finetune/digits.py \
+		.venv/digits/lib/*/site-packages/sklearn/datasets/data/digits.csv.gz $(ARGS)
 
 # The version is that of tools/llamacpp/source.txt.
 LLAMA_CPP := .cache/llama-cpp-python-0.3.38
@@ -366,7 +373,7 @@ test-huggingface: need-go need-cc .venv/model/ready ## Test model import and exp
 	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
 		$(GO_TEST) -count=1 -run 'Transformers|HuggingFaceHub' ./checkpoint ./model ./train ./internal/remote/fetch
 
-.venv/chat/ready .venv/lora/ready: PIP_INSTALL := --no-deps
+.venv/chat/ready .venv/lora/ready .venv/pixels/ready .venv/digits/ready: PIP_INSTALL := --no-deps
 .venv/dpo/ready: PIP_INSTALL := --no-deps --no-compile
 
 .PHONY: test-chat
@@ -377,8 +384,8 @@ test-chat: need-go .venv/model/ready .venv/chat/ready ## Compare templates with 
 PEFT = $$(echo $(CURDIR)/.venv/lora/lib/*/site-packages)
 
 .PHONY: test-peft
-test-peft: need-go need-cc .venv/model/ready .venv/lora/ready .cache/smollm2/ready .cache/smollm2-base/ready ## Compare LoRA and NF4 with PEFT and bitsandbytes (network, Python, 6 GB)
-	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_PEFT=$(PEFT) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run PEFT ./train ./cmd/gofsdp
+test-peft: need-go need-cc .venv/model/ready .venv/lora/ready .venv/pixels/ready .cache/smollm2/ready .cache/smollm2-base/ready ## Compare LoRA and NF4 with PEFT and bitsandbytes (network, Python, 6 GB)
+	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_PEFT=$(PEFT) GOFSDP_PIXELS=$(PIXELS) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run PEFT ./train ./cmd/gofsdp
 
 .PHONY: test-trl
 test-trl: need-go need-cc .venv/model/ready $(TRL_VENVS:%=%/ready) .cache/smollm2/ready ## Compare DPO and GRPO with TRL (network, Python, 6 GB)
@@ -522,12 +529,12 @@ golden: .venv/model/ready .venv/tokenizer/ready .venv/rows/ready .venv/pixels/re
 	.venv/model/bin/python tools/golden/huggingface/make.py checkpoint/testdata/transformers
 	.venv/tokenizer/bin/python tools/golden/tokenizer/make.py
 	.venv/rows/bin/python tools/golden/rows/make.py internal/dataformat/rows/testdata
-	.venv/pixels/bin/python tools/golden/pixels/make.py internal/dataformat/pixels/testdata
+	PYTHONPATH=$(PIXELS) .venv/model/bin/python tools/golden/pixels/make.py internal/dataformat/pixels/testdata
 
 # ---- Python environments and downloads
 
 .PHONY: downloads
-downloads: $(patsubst %,.venv/%/ready,ray model chat lora dpo tokenizer mlflow kernels ptxas triton witness image) \
+downloads: $(patsubst %,.venv/%/ready,ray model chat lora pixels dpo tokenizer mlflow kernels ptxas triton witness image) \
 	$(patsubst %,.cache/%/ready,kube $(KUBERAY:%=kube/kuberay-%) s3 smollm2 smollm2-base)
 
 # uv is faster than pip, and links the files of all environments to one cache.

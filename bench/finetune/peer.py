@@ -119,6 +119,8 @@ def peak_memory() -> int:
 
 
 class Peer:
+    loader = "AutoModelForCausalLM"
+
     def __init__(
         self,
         model_dir: str,
@@ -132,7 +134,7 @@ class Peer:
         torch.set_num_threads(threads)
         torch.manual_seed(seed)
         self.tokenizer: Any = transformers.AutoTokenizer.from_pretrained(tokenizer_dir or model_dir, padding_side="left")
-        self.model: Any = transformers.AutoModelForCausalLM.from_pretrained(model_dir, dtype=torch.float32)
+        self.model: Any = getattr(transformers, self.loader).from_pretrained(model_dir, dtype=torch.float32)
         if lora:
             import peft
 
@@ -159,9 +161,15 @@ class Peer:
             prompt, answer = self.tokenizer.encode(record["prompt"]), record["completion"]
         return Example(prompt, [*self.tokenizer.encode(answer, add_special_tokens=False), self.tokenizer.eos_token_id])
 
+    def blocks(self) -> list[torch.nn.Module]:
+        return list(self.model.model.layers)
+
+    def inputs(self, batch: MicroBatch) -> dict[str, torch.Tensor]:
+        return {"input_ids": batch.ids, "position_ids": batch.positions}
+
     def loss(self, batch: MicroBatch) -> torch.Tensor:
         """Returns the loss, summed over the target tokens."""
-        hidden = self.model.model(input_ids=batch.ids, position_ids=batch.positions, use_cache=False).last_hidden_state
+        hidden = self.model.model(**self.inputs(batch), use_cache=False).last_hidden_state
         logits = self.model.lm_head(hidden.flatten(0, 1)[batch.trained])
         return torch.nn.functional.cross_entropy(logits, batch.targets, reduction="sum")
 
@@ -209,19 +217,24 @@ class Peer:
         if mode == "off":
             return {}
         trial = {"eager": self.step([batch])} if mode == "auto" else {}
-        for block in self.model.model.layers:
+        for block in self.blocks():
             block.compile(dynamic=True)
         self.compiled = True
         trial["compiled"] = self.warm_step([batch])
         self.compiled = trial["compiled"] < trial.get("eager", math.inf)
         return trial
 
+    def set_rate(self, step: int, steps: int) -> None:
+        """Sets the learning rate of a linear schedule."""
+        warmup = self.settings["warmup"]
+        scale = (step + 1) / warmup if step < warmup else (steps - step) / (steps - warmup)
+        self.optimizer.param_groups[0]["lr"] = self.settings["lr"] * scale
+
     def train(self, examples: Sequence[Example], steps: int) -> float:
         """Makes one pass over the examples with a linear schedule, and returns its seconds."""
-        warmup, seconds = self.settings["warmup"], 0.0
+        seconds = 0.0
         for step in range(steps):
-            scale = (step + 1) / warmup if step < warmup else (steps - step) / (steps - warmup)
-            self.optimizer.param_groups[0]["lr"] = self.settings["lr"] * scale
+            self.set_rate(step, steps)
             seconds += self.step(micro_batches(examples[step::steps]))
             if step % 10 == 0:
                 print(f"PyTorch step {step + 1}/{steps}", flush=True)

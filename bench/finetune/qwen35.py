@@ -20,6 +20,15 @@ from peer import Example, MicroBatch, Peer, lay_out, peak_memory
 TOKENIZER = "HuggingFaceTB/SmolLM2-135M-Instruct"
 TEXT_VOCABULARY, TEXT_LENGTH, TEXT_SEQUENCES = 8192, 512, 2
 MEMORY_LENGTH = 2048
+SHAPE: Record = {
+    "hidden_size": 1024,
+    "intermediate_size": 3584,
+    "num_hidden_layers": 8,
+    "num_attention_heads": 8,
+    "num_key_value_heads": 2,
+    "linear_num_value_heads": 16,
+    "tie_word_embeddings": True,
+}
 
 
 def model(harness: Harness, chats: bool) -> Path:
@@ -28,17 +37,8 @@ def model(harness: Harness, chats: bool) -> Path:
     if path.exists():
         return path
     tokenizer = transformers.AutoTokenizer.from_pretrained(TOKENIZER)
-    config = transformers.AutoConfig.for_model(
-        "qwen3_5_text",
-        vocab_size=len(tokenizer) if chats else TEXT_VOCABULARY,
-        hidden_size=1024,
-        intermediate_size=3584,
-        num_hidden_layers=8,
-        num_attention_heads=8,
-        num_key_value_heads=2,
-        linear_num_value_heads=16,
-        tie_word_embeddings=True,
-    )
+    vocabulary = len(tokenizer) if chats else TEXT_VOCABULARY
+    config = transformers.AutoConfig.for_model("qwen3_5_text", vocab_size=vocabulary, **SHAPE)
     torch.manual_seed(0)
     transformers.AutoModelForCausalLM.from_config(config, dtype=torch.float32).save_pretrained(path)
     if chats:

@@ -7,6 +7,7 @@ from statistics import mean
 
 import dpo
 import experts
+import images
 import qwen35
 import recompute
 from banking77 import Record
@@ -150,6 +151,8 @@ ROWS: dict[str, Callable[[Speed], Record]] = {
     "qwen35-chats": lambda speed: qwen35.speed(speed.harness, chats=True, lora=False),
     "qwen35-memory": lambda speed: qwen35.memory(speed.harness, checkpointing=False),
     "qwen35-memory-recompute": lambda speed: qwen35.memory(speed.harness, checkpointing=True),
+    "images": lambda speed: images.speed(speed.harness, questions=1),
+    "images-shared": lambda speed: images.speed(speed.harness, questions=4),
     "experts-512": lambda speed: experts.speed(speed.harness, 512, lora=False),
     "experts-2048": lambda speed: experts.speed(speed.harness, 2048, lora=False),
     "experts-lora-512": lambda speed: experts.speed(speed.harness, 512, lora=True),

@@ -1,0 +1,125 @@
+"""Random Qwen3.5 models with a vision encoder, and their training in PyTorch, for images.py and digits.py."""
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import torch
+import transformers
+from banking77 import Record
+from peer import Example, MicroBatch, Peer, lay_out
+
+TOKENIZER = "HuggingFaceTB/SmolLM2-135M-Instruct"
+TOKEN_SIDE = 32  # pixels
+SPECIAL_TOKENS = {
+    "image_token_id": "<|image_pad|>",
+    "video_token_id": "<|video_pad|>",
+    "vision_start_token_id": "<|vision_start|>",
+    "vision_end_token_id": "<|vision_end|>",
+}
+TEMPLATE = (
+    "{% for m in messages %}{{ '<|im_start|>' + m.role + '\\n' }}"
+    "{% if m.content is string %}{{ m.content }}{% else %}{% for part in m.content %}"
+    "{{ '<|vision_start|><|image_pad|><|vision_end|>' if part.type == 'image' else part.text }}"
+    "{% endfor %}{% endif %}{{ '<|im_end|>\\n' }}{% endfor %}"
+    "{% if add_generation_prompt %}{{ '<|im_start|>assistant\\n' }}{% endif %}"
+)
+
+
+def write_model(path: Path, text: Record, vision: Record, min_tokens: int, seed: int = 0) -> None:
+    """Writes a model with SmolLM2's vocabulary. Its processor enlarges images to at least min_tokens."""
+    tokenizer: Any = transformers.AutoTokenizer.from_pretrained(TOKENIZER)
+    tokenizer.add_tokens(list(SPECIAL_TOKENS.values()), special_tokens=True)
+    tokenizer.chat_template = TEMPLATE
+    tokenizer.save_pretrained(path)
+    config = transformers.AutoConfig.for_model(
+        "qwen3_5",
+        text_config=text | {"vocab_size": len(tokenizer), "eos_token_id": tokenizer.eos_token_id},
+        vision_config=vision | {"out_hidden_size": text["hidden_size"]},
+        tie_word_embeddings=True,
+        **{key: tokenizer.convert_tokens_to_ids(token) for key, token in SPECIAL_TOKENS.items()},
+    )
+    torch.manual_seed(seed)
+    loader: Any = transformers.AutoModelForImageTextToText
+    loader.from_config(config, dtype=torch.float32).save_pretrained(path)
+    processor = {
+        "image_processor_type": "Qwen2VLImageProcessorFast",
+        "processor_class": "Qwen3VLProcessor",
+        "size": {"shortest_edge": min_tokens * TOKEN_SIDE**2, "longest_edge": 1 << 24},
+        "patch_size": 16,
+        "merge_size": 2,
+        "temporal_patch_size": 2,
+        "image_mean": [0.5] * 3,
+        "image_std": [0.5] * 3,
+    }
+    (path / "preprocessor_config.json").write_text(json.dumps(processor))
+    (path / "video_preprocessor_config.json").write_text(json.dumps({"video_processor_type": "Qwen3VLVideoProcessor"}))
+
+
+def chat(image: Path, question: str, answer: str) -> Record:
+    content = [{"type": "image", "image": str(image)}, {"type": "text", "text": question}]
+    return {"messages": [{"role": "user", "content": content}, {"role": "assistant", "content": answer}]}
+
+
+@dataclass(frozen=True)
+class ImageExample(Example):
+    pixels: torch.Tensor
+    grid: torch.Tensor
+
+
+@dataclass(frozen=True)
+class ImageBatch(MicroBatch):
+    pixels: torch.Tensor
+    grids: torch.Tensor
+
+
+def collate(examples: Sequence[ImageExample]) -> ImageBatch:
+    """Gives each example a row, because packed rows leak in transformers."""
+    text = lay_out([[x] for x in examples])
+    return ImageBatch(**vars(text), pixels=torch.cat([x.pixels for x in examples]), grids=torch.cat([x.grid for x in examples]))
+
+
+class ImagePeer(Peer):
+    """Trains the decoder, or adapters on its linears. Images are decoded and resized before the timed steps."""
+
+    loader = "AutoModelForImageTextToText"
+
+    def __init__(self, model_dir: Path, threads: int, lora: tuple[int, int] | None = None) -> None:
+        targets = {"target_modules": r".*language_model.*\.(\w+_proj|in_proj_\w+)"}
+        super().__init__(str(model_dir), threads, lora, targets=targets)
+        self.model.model.visual.requires_grad_(False)
+        loader: Any = transformers.AutoProcessor
+        self.processor = loader.from_pretrained(model_dir)
+
+    def blocks(self) -> list[torch.nn.Module]:
+        return [*self.model.model.visual.blocks, *self.model.model.language_model.layers]
+
+    def encode(self, record: Record) -> ImageExample:
+        question, answer = record["messages"]
+        inputs = self.processor.apply_chat_template(
+            [question], add_generation_prompt=True, tokenize=True, return_dict=True, return_tensors="pt"
+        )
+        reply = [*self.tokenizer.encode(answer["content"], add_special_tokens=False), self.tokenizer.eos_token_id]
+        return ImageExample(inputs["input_ids"][0].tolist(), reply, inputs["pixel_values"], inputs["image_grid_thw"])
+
+    def inputs(self, batch: MicroBatch) -> dict[str, torch.Tensor]:
+        assert isinstance(batch, ImageBatch)
+        kinds = (batch.ids == self.model.config.image_token_id).int()
+        return {"input_ids": batch.ids, "mm_token_type_ids": kinds, "pixel_values": batch.pixels, "image_grid_thw": batch.grids}
+
+    def accuracy(self, examples: Sequence[ImageExample]) -> float:
+        """Returns the share of greedy replies that equal the answer. All prompts and answers have equal lengths."""
+        self.model.eval()
+        prompts = collate([ImageExample(x.prompt, [0], x.pixels, x.grid) for x in examples])
+        with torch.inference_mode():
+            output = self.model.generate(
+                **self.inputs(prompts),
+                attention_mask=torch.ones_like(prompts.ids),
+                do_sample=False,
+                max_new_tokens=len(examples[0].answer),
+                pad_token_id=self.tokenizer.pad_token_id,
+            )
+        replies = output[:, prompts.ids.shape[1] :].tolist()
+        return sum(1 for x, reply in zip(examples, replies, strict=True) if reply == x.answer) / len(examples)
