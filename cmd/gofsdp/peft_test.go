@@ -25,7 +25,11 @@ func runPython(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, neg, args, 1, "python SCRIPT ARG...")
 	script, err := filepath.Abs(filepath.Join("../../tools/golden", args[0]))
 	ts.Check(err)
-	ts.Setenv("PYTHONPATH", os.Getenv("GOFSDP_PEFT")+":"+filepath.Join(filepath.Dir(script), "../chat"))
+	path := os.Getenv("GOFSDP_PEFT") + ":" + filepath.Join(filepath.Dir(script), "../chat")
+	if filepath.Base(script) == "images.py" { // the others must work without Pillow and torchvision
+		path += ":" + os.Getenv("GOFSDP_PIXELS")
+	}
+	ts.Setenv("PYTHONPATH", path)
 	ts.Setenv("HF_HUB_DISABLE_TELEMETRY", "1")
 	ts.Setenv("HF_HUB_DISABLE_PROGRESS_BARS", "1")
 	ts.Check(ts.Exec(os.Getenv("GOFSDP_PYTHON"), append([]string{script}, args[1:]...)...))
