@@ -84,6 +84,9 @@ func (e engineCase) reference(s Shape, m model.Config) fsdp.Options {
 	if e.strategy == fsdp.Pipeline {
 		m.Layers = max(m.Layers, checkMesh.Within) // every stage needs a block
 	}
+	if e.images {
+		m.Layers = max(m.Layers, checkVision.Outputs()) // a block must follow the deepstack features
+	}
 	o := s.options(m, checkMesh.Size())
 	o.MicroBatches, o.SharePrefixes = e.microBatches, e.sharePrefixes
 	if e.images {

@@ -178,7 +178,7 @@ func TestSmallestPlanOffloadsOnlyIfNeededAndAllowed(t *testing.T) {
 		{p.Free &^ predict.Activations, own - 1, fsdp.OffloadOptimizer, false},
 		{p.Free &^ (predict.Offload | predict.Activations), own - 1, fsdp.OffloadNone, false},
 	} {
-		if got, err := SmallestPlanWithin(p.Config, c.free, p.Model, c.bytes); err != nil || got.Offload != c.want || got.OffloadActivations != c.activations {
+		if got, err := (Problem{Config: p.Config, Free: c.free, Model: p.Model}).SmallestPlanWithin(c.bytes); err != nil || got.Offload != c.want || got.OffloadActivations != c.activations {
 			t.Errorf("%+v: wrong offloading, or %v", c, err)
 		}
 	}
