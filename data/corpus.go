@@ -329,8 +329,11 @@ func decodeRow(d *document, decode func(*document) error) error {
 // rejectRow returns nil if err concerns one row and such rows are skipped.
 // Errors for which a template is at fault are fatal.
 func (s Settings) rejectRow(err error) error {
+	if cause, ok := errors.AsType[processorError](err); ok {
+		return cause.error
+	}
 	if _, ok := errors.AsType[*rows.BadRowError](err); !ok || jinja.IsFatal(err) || errors.Is(err, errPreference) || errors.Is(err, errOtherTemplate) ||
-		errors.Is(err, errImageChanged) || errors.Is(err, errImageCache) {
+		errors.Is(err, errImageChanged) || errors.Is(err, errImageCache) || errors.Is(err, chat.ErrDropsImages) {
 		return err
 	}
 	if s.BadRows == skipBadRows {

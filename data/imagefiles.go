@@ -1,8 +1,13 @@
 package data
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"io/fs"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -30,50 +35,84 @@ func (s Settings) listImageRows(ctx context.Context) *corpus {
 // them along. A path is absolute only if it or its root is written so. Those that a run would refuse as
 // missing or outside the root are left out.
 func (s Settings) ImagePaths(ctx context.Context) []string {
-	c, found := s.listImageRows(ctx), map[string]bool{}
-	c.files = slices.DeleteFunc(c.files, func(f file) bool { return s.Images.Column == "" && !mentionsImages(f) })
-	c.onImage = func(root string, source imageSource) {
+	found := map[string]bool{}
+	s.eachImage(ctx, func(root string, source imageSource) {
 		if !source.isPath() {
 			return
 		}
 		if _, err := pixels.Resolve(root, source.name); err == nil {
 			found[pixels.Join(root, source.name)] = true
 		}
-	}
-	_ = c.each(ctx, func(*document) error { return nil })
+	})
 	return slices.Sorted(maps.Keys(found))
 }
+
+// HasImages reports whether a local row of s.Path has an image that a run would read.
+func (s Settings) HasImages(ctx context.Context) (found bool) {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	s.eachImage(ctx, func(string, imageSource) {
+		found = true
+		stop()
+	})
+	return found
+}
+
+func (s Settings) eachImage(ctx context.Context, visit func(root string, source imageSource)) {
+	c := s.listImageRows(ctx)
+	c.files = slices.DeleteFunc(c.files, func(f file) bool { return s.Images.Column == "" && !mentionsImages(f) })
+	c.onImage = visit
+	_ = c.each(ctx, func(*document) error { return nil })
+}
+
+// imageName matches the end of a tag, or of a key or type that names an image, in JSON that may be nested in a string.
+var imageName = regexp.MustCompile(`^(?:mage|img)[\w-]*(?:\\*["'>]|\\+u003[eE])`)
 
 // mentionsImages is false if no row of a file can have a tag or a part. It is faster than decoding them.
 func mentionsImages(f file) bool {
 	peekAll := func(columns []string) (use, peek []string) { return nil, columns }
 	for row := range rows.Read(f.path, rows.Options{Select: peekAll}) {
-		if strings.Contains(row.JSON(), "mage") || strings.Contains(row.JSON(), "img") {
-			return true
+		for _, word := range []string{"mage", "img"} {
+			for rest := row.JSON(); strings.Contains(rest, word); rest = rest[len(word):] {
+				if rest = rest[strings.Index(rest, word):]; imageName.MatchString(rest) {
+					return true
+				}
+			}
 		}
 	}
 	return false
 }
 
 // FindImageColumn returns a value for ImageSettings.Column: a column in which one of the first rows of
-// s.Path has an image that can be read. It returns "" if there is none.
-func (s Settings) FindImageColumn(ctx context.Context) string {
+// s.Path has an image that can be read. If there is none, it returns "", and with it the cause if a
+// column seems to hold images.
+func (s Settings) FindImageColumn(ctx context.Context) (_ string, cause error) {
 	c := s.listImageRows(ctx)
 	for i := range c.files[:min(len(c.files), maxProbedRows)] {
-		if column := c.findImageColumn(&c.files[i]); column != "" {
-			return column
+		column, err := c.findImageColumn(&c.files[i])
+		if cause = cmp.Or(cause, err); column != "" {
+			return column, nil
 		}
 	}
-	return ""
+	return "", cause
+}
+
+// ClassNames returns the names that the numbers in a column of s.Path stand for, if it is a ClassLabel of
+// the datasets library.
+func (s Settings) ClassNames(ctx context.Context, column string) []string {
+	if files := s.listImageRows(ctx).files; len(files) > 0 {
+		return rows.ClassNames(files[0].path, column)
+	}
+	return nil
 }
 
 // probedImageRows allows for a file that starts with rows of text alone.
 const probedImageRows = 1000
 
-func (c *corpus) findImageColumn(f *file) string {
+func (c *corpus) findImageColumn(f *file) (_ string, cause error) {
 	in, err := rows.Open(f.path)
 	if err != nil {
-		return ""
+		return "", nil // opening the data reports it
 	}
 	defer in.Close()
 	// The datasets library's image folders have file_name or file_names.
@@ -91,25 +130,46 @@ func (c *corpus) findImageColumn(f *file) string {
 			if !candidate(cell.Name) {
 				continue
 			}
-			if sources, _ := p.columnImages(cell.Name); len(sources) > 0 && sources[0].isImage(root) {
-				return strings.Clone(cell.Name)
+			sources, _ := p.columnImages(cell.Name)
+			if len(sources) == 0 {
+				continue
+			}
+			if err := sources[0].checkHeader(root); err == nil {
+				return strings.Clone(cell.Name), nil
+			} else if cause == nil && (chat.IsImage(cell.Name) || imageExtension.MatchString(sources[0].name)) {
+				cause = row.Bad(fmt.Errorf("column %.40q: %w", cell.Name, err))
 			}
 		}
 		if left--; left == 0 {
 			break
 		}
 	}
-	return ""
+	return "", cause
 }
 
-func (s imageSource) isImage(root string) bool {
+var imageExtension = regexp.MustCompile(`(?i)\.(png|jpe?g|webp|gif|bmp|tiff?)$`)
+
+func (s imageSource) checkHeader(root string) (err error) {
 	content := s.binary
 	if s.isPath() {
-		path, _ := pixels.Resolve(root, s.name)
-		content, _ = pixels.ReadFile(path)
+		var path string
+		if path, err = resolveImage(root, s.name); err == nil {
+			content, err = pixels.ReadFile(path)
+		}
 	} else if content == nil {
-		content, _ = pixels.DecodeDataURL(s.name)
+		content, err = pixels.DecodeDataURL(s.name)
 	}
-	_, _, err := pixels.Size(content) // fails after any of the errors above
-	return err == nil
+	if err == nil {
+		_, _, err = pixels.Size(content)
+	}
+	return err
+}
+
+// resolveImage is pixels.Resolve with the fix in its errors.
+func resolveImage(root, name string) (string, error) {
+	path, err := pixels.Resolve(root, name)
+	if errors.Is(err, pixels.ErrOutsideRoot) || errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("%w; correct the path, or set data.images.root to the folder that has the images", err)
+	}
+	return path, err
 }

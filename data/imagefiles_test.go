@@ -20,8 +20,27 @@ func TestImagePathsAndColumn(t *testing.T) {
 		s := imageSettings(t, o, "a.jsonl", c.rows).ForImages("", 0)
 		s.Images.Column = c.column
 		paths := strings.ReplaceAll(strings.Join(s.ImagePaths(t.Context()), " "), filepath.Dir(s.Path[0])+"/", "")
-		if found := s.FindImageColumn(t.Context()); paths != c.paths || found != c.found {
-			t.Errorf("%s: got the paths %q and the column %q", c.rows, paths, found)
+		found, cause := s.FindImageColumn(t.Context())
+		if paths != c.paths || found != c.found || (cause != nil) != strings.Contains(c.rows, "missing") {
+			t.Errorf("%s: got the paths %q and the column %q (%v)", c.rows, paths, found, cause)
+		}
+		if has := s.HasImages(t.Context()); has != (c.paths != "" || c.column != "") {
+			t.Errorf("%s: HasImages is %t", c.rows, has)
+		}
+	}
+}
+
+func TestMentionsImages(t *testing.T) {
+	for row, want := range map[string]bool{
+		turnsRow("An image of the damage, or an img tag?", "Images."): false,
+		`{"prompt": "damage <image>"}`:                                true,
+		`{"prompt": "\u003cimage\u003e"}`:                             true,
+		partsRow(`{"type": "image_url", "image_url": "A.png"}`):       true,
+		`{"messages": "[{\"content\": [{\"img\": \"A.png\"}]}]"}`:     true,
+		`{"messages": "[{'content': [{'type': 'image'}]}]"}`:          true,
+	} {
+		if got := mentionsImages(file{path: rowSettings(t, "a.jsonl", row).Path[0]}); got != want {
+			t.Errorf("%s: got %t", row, got)
 		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -136,6 +135,12 @@ func (p *pass) readImages(d *document) error {
 	if err != nil {
 		return err
 	}
+	if column == "" && d.contains(chat.ImageTag) {
+		d.chat.Ignored = append(d.chat.Ignored, `the tag <image>, which stays text because the row has no column "images" and none that data.images.column names`)
+	}
+	if (hasParts || len(listed) > 0) && !chat.IsEmpty(p.cells.Get("objects")) && (d.contains("<bbox>") || d.contains("<ref-object>")) {
+		return errors.New(`ms-swift's <bbox> and <ref-object> are not filled in from column "objects"; write the names and coordinates in the text`)
+	}
 	for _, side := range []*document{d, d.rejected} {
 		if side == nil || side.size() == 0 && side.chat.Messages == nil { // the pair is dropped
 			continue
@@ -244,10 +249,8 @@ func (p *pass) openImage(d *document, s imageSource) (id string, err error) {
 	case s.isPath():
 		var path string
 		image.name = fmt.Sprintf("image %.80q", s.name)
-		if path, err = pixels.Resolve(root, s.name); err == nil {
+		if path, err = resolveImage(root, s.name); err == nil {
 			image.imageFile, err = p.images.openFile(path)
-		} else if errors.Is(err, pixels.ErrOutsideRoot) || errors.Is(err, fs.ErrNotExist) {
-			err = fmt.Errorf("%w; correct the path, or set data.images.root to the folder that has the images", err)
 		}
 	case content == nil:
 		image.encoded = s.name

@@ -135,6 +135,7 @@ func TestImageLayoutsGiveTheSameData(t *testing.T) {
 		{name: "axolotl.jsonl", content: partsRow(`{"type": "image", "base64": "` + encoded + `"}` + question)},
 		{name: "openai.jsonl", content: partsRow(`{"type": "image_url", "image_url": {"url": "data:image/png;base64,` + encoded + `", "detail": "high"}}` + question)},
 		{name: "anthropic.jsonl", content: partsRow(`{"type": "image", "source": {"type": "base64", "data": "` + encoded + `"}}` + question)},
+		{name: "base64.tsv", content: "instruction\toutput\timage\n<image>q\ta\t" + encoded + "\n"},
 		{name: "untagged.jsonl", content: imageRow(`"A.png"`, "q", "a"), column: "images"},
 		{name: "metadata.jsonl", content: `{"file_name": "A.png", "text": "a"}`, column: "file_name", template: Template{Prompt: "q", Completion: "{{ text }}", Chat: true}},
 		{name: "bytes.parquet", content: table.String(), column: "pictures", template: templated},
@@ -165,6 +166,20 @@ func TestTextIsUnchangedForImageModels(t *testing.T) {
 	without, _ := openLogged(t, s.ForImages("", 0), o)
 	if with.Fingerprint != without.Fingerprint || !without.Stats.Cached || with.Images.Len() != 0 || len(with.Corrections()) > 0 || !strings.Contains(log, "data.images.column") {
 		t.Errorf("the fingerprints are %.8s and %.8s, with %d images\n%s", with.Fingerprint, without.Fingerprint, with.Images.Len(), log)
+	}
+	if !strings.Contains(log, "ignored in 1 of 2 rows: the tag <image>, which stays text") {
+		t.Errorf("no warning names the tag:\n%s", log)
+	}
+}
+
+func TestCoordinatesAreUnchangedByResizing(t *testing.T) {
+	const box = `[{"bbox_2d": [12, 340, 998, 1000], "label": "cat"}]`
+	o := imageOptions(t)
+	s := imageSettings(t, o, "a.jsonl", imageRow(`"D.png"`, "<image>At (500, 250)?", box))
+	s.Images.MaxTokens, s.SequenceLength = 4, 160
+	d, _ := openLogged(t, s, o)
+	if got := imageReplies(t, d); len(got) != 1 || !strings.Contains(got[0], "<DDDD>At (500, 250)?") || !strings.Contains(got[0], box) {
+		t.Errorf("got %q", got)
 	}
 }
 
@@ -284,6 +299,7 @@ func TestBadImageRows(t *testing.T) {
 		{partsRow(`"<|image_pad|>"`), "the text has the token <|image_pad|>"},
 		{strings.Replace(tagged("A.png"), `"a"`, `"a","reasoning_content":"b <|image_pad|>"`, 1), "the row has the token <|image_pad|>"},
 		{partsRow(`{"type": "image"}`), `no column "images"`},
+		{withColumns(imageRow(`"A.png"`, "<image>", "<bbox>"), `"objects": {"bbox": [[1, 2, 3, 4]]}`), "write the names and coordinates in the text"},
 		{partsRow(`{"type": "video", "video": "a.mp4"}`), `"video", which is not text`},
 	} {
 		s := imageSettings(t, o, "a.jsonl", tagged("B.png")+strings.TrimSpace(c.row)+"\n"+tagged("C.png"))
@@ -326,6 +342,9 @@ func TestImageSettingsErrors(t *testing.T) {
 		change(&s)
 		_, err := Open(t.Context(), s, o)
 		wantError(t, err, want)
+		if strings.Contains(err.Error(), "data.bad_rows") && (strings.Contains(want, "preprocessor") || strings.Contains(want, "print")) {
+			t.Errorf("a fault of the model's files makes a bad row: %v", err)
+		}
 	}
 }
 

@@ -67,12 +67,15 @@ func NewImageTable(s Settings) *ImageTable {
 	t.processor = sync.OnceValues(func() (pixels.Processor, error) {
 		p, err := pixels.LoadProcessor(s.Images.ModelDir)
 		if err != nil {
-			return p, err
+			return p, processorError{err}
 		}
 		return p.WithMaxTokens(cmp.Or(s.Images.MaxTokens, defaultImageTokens)), nil
 	})
 	return t
 }
+
+// processorError is a fault of the model's files, and so never a reason to skip a row.
+type processorError struct{ error }
 
 func (t *ImageTable) all() []*imageFile {
 	if t == nil {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -28,6 +29,18 @@ const Base64URL = "data:;base64,"
 // ImagePart returns an image for a message's Content. In a chat that was just read, name is a path or a
 // data URL, or empty for the next image of the row's column.
 func ImagePart(name string) string { return imageMark + name + imageMark }
+
+// PlaceImages returns a message's Content with n unnamed images at its tags, or before it if it has none.
+// Without images, tags are text.
+func PlaceImages(content string, n int) (string, error) {
+	switch tags := strings.Count(content, ImageTag); {
+	case tags == 0 || n == 0:
+		return strings.Repeat(ImagePart(""), n) + content, nil
+	case tags != n:
+		return "", fmt.Errorf("the number of images is %d, but that of %s in the prompt is %d; write one for each image, or none", n, ImageTag, tags)
+	}
+	return strings.ReplaceAll(content, ImageTag, ImagePart("")), nil
+}
 
 // Parts yields the images' names and the texts around them, which may be empty. isImage tells which.
 func (m Message) Parts() iter.Seq2[string, bool] {
@@ -131,11 +144,14 @@ func imageName(key string, v gjson.Result) (string, error) {
 		return "", errors.New("an image has neither a path nor a data URL; give one of those as a string")
 	case encoded && (strings.HasPrefix(v.Str, "b'") || strings.HasPrefix(v.Str, `b"`)):
 		return "", errors.New(`an image's bytes cannot be read in this place; put them in the column "images" of a Parquet file, or give a path`)
-	case encoded && v.Str != rows.Binary && !strings.HasPrefix(v.Str, "data:"):
+	case encoded && v.Str != rows.Binary && !strings.HasPrefix(v.Str, "data:"), base64Start.MatchString(v.Str):
 		return Base64URL + v.Str, nil
 	}
 	return v.Str, nil
 }
+
+// base64Start matches the start of a PNG, JPEG or WebP file in base64, which no path resembles.
+var base64Start = regexp.MustCompile(`^(?:iVBORw0KGgo|[/_]9j[/_]|UklGR)[\w+/-]{24}`)
 
 // CheckImages reports why the images of c cannot be rendered as one ImagePad each.
 func (t *Template) CheckImages(c Conversation) error {
@@ -147,11 +163,14 @@ func (t *Template) CheckImages(c Conversation) error {
 	return t.printsImages()
 }
 
+// ErrDropsImages marks a template that no row with an image can be rendered with.
+var ErrDropsImages = errors.New("the chat template does not print an image")
+
 func (t *Template) probeImages() error {
 	const printed = "<|vision_start|>" + ImagePad + "<|vision_end|>"
 	text, err := t.Render(Conversation{Messages: []Message{{Role: User, Content: ImagePart("") + "Q"}}}, true)
 	if err != nil || !strings.Contains(text, printed) {
-		return fmt.Errorf("the chat template does not print an image as %s; set data.chat_template to the model's original one", printed)
+		return fmt.Errorf("%w as %s; set data.chat_template to the model's original one", ErrDropsImages, printed)
 	}
 	return nil
 }

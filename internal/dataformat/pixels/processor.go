@@ -19,10 +19,13 @@ type Processor struct {
 // tokenSide is the number of pixels per side of a token.
 func (p Processor) tokenSide() int { return p.PatchSize * p.MergeSize }
 
+// MaxTokens returns MaxPixels in tokens.
+func (p Processor) MaxTokens() int { return p.MaxPixels / (p.tokenSide() * p.tokenSide()) }
+
 // WithMaxTokens lowers the pixel limits to n tokens, if they are higher.
 func (p Processor) WithMaxTokens(n int) Processor {
-	if area := p.tokenSide() * p.tokenSide(); n <= p.MaxPixels/area {
-		p.MaxPixels = n * area
+	if n <= p.MaxTokens() {
+		p.MaxPixels = n * p.tokenSide() * p.tokenSide()
 		p.MinPixels = min(p.MinPixels, p.MaxPixels)
 	}
 	return p

@@ -13,7 +13,7 @@ const (
 
 	footerVersion, footerSchema, footerDictionaries, footerBatches = 0, 1, 2, 3
 
-	schemaEndianness, schemaFields = 0, 1
+	schemaEndianness, schemaFields, schemaMetadata = 0, 1, 2
 
 	fieldName, fieldTypeID, fieldType, fieldDictionary, fieldChildren, fieldMetadata = 0, 2, 3, 4, 5, 6
 

@@ -1,9 +1,12 @@
 package starter
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/text"
@@ -22,14 +25,19 @@ func (c *Config) findImages(ctx context.Context, r *reader) {
 	if r.settings = imagefeed.Enable(r.settings, r.model.Source); c.fixed[imageColumnKey] {
 		return
 	}
+	var cause error
 	for _, path := range r.settings.TrainingPaths() {
 		alone := r.settings
 		alone.Path = []string{path}
-		if column := alone.FindImageColumn(ctx); column != "" {
+		column, err := alone.FindImageColumn(ctx)
+		if cause = cmp.Or(cause, err); column != "" {
 			c.cfg.Data.Images.Column, r.settings.Images.Column = column, column
 			c.explain(imageColumnKey, "its images go at a row's <image> tags or parts, or else before the question")
 			return
 		}
+	}
+	if cause != nil {
+		r.log("warning: no image can be read, so %s is not set: %v", imageColumnKey, cause)
 	}
 }
 
@@ -48,8 +56,24 @@ func (r *reader) textColumns(columns []string) []string {
 
 var identifier = regexp.MustCompile(`^[A-Za-z_]\w*$`)
 
-// captionPrompt is the question for rows that have only an image and its text.
-const captionPrompt = "Describe this image."
+// These are the questions for rows that have only an image and its text, or its class.
+const (
+	captionPrompt = "Describe this image."
+	classPrompt   = "Classify this image."
+)
+
+// captionTemplate returns the row template for images with a column of captions or classes. It names the
+// classes in a mapping, so that a number without a class, such as -1, makes a bad row.
+func captionTemplate(ctx context.Context, s data.Settings, column string) (prompt, completion string) {
+	var classes []string
+	for i, name := range s.ClassNames(ctx, column) {
+		classes = append(classes, fmt.Sprintf("%d: %q", i, name))
+	}
+	if classes == nil {
+		return captionPrompt, "{{ " + column + " }}"
+	}
+	return classPrompt, "{{ {" + strings.Join(classes, ", ") + "}[" + column + "] }}"
+}
 
 // captionColumn returns the only column of text beside the images, or "".
 func (r *reader) captionColumn(columns []string) string {

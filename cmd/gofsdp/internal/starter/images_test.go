@@ -1,12 +1,18 @@
 package starter
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/parquet-go/parquet-go"
+
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 )
 
@@ -27,6 +33,8 @@ func TestImages(t *testing.T) {
 		"no tags":        {strings.Replace(tagged, "<image>", "", 1), "", "images", "", 96},
 		"ignored images": {strings.Replace(tagged, "<image>", "", 1), "data.images.column=", "", "", 32},
 		"questions":      {`{"image": "%d.png", "question": "Q", "answer": "%[1]d"}`, "", "image", "{{ question }}", 96},
+		"problems":       {`{"images": ["%d.png"], "problem": "<image>Q", "answer": "%[1]d"}`, "", "images", "{{ problem }}", 96},
+		"queries":        {`{"images": ["%d.png"], "query": "Q", "response": "%[1]d"}`, "", "images", "{{ query }}", 96},
 		"captions":       {`{"file_name": "%d.png", "text": "%[1]d"}`, "", "file_name", captionPrompt, 128},
 		"links":          {strings.NewReplacer("<image>", "", `["`, `["https://example.invalid/`).Replace(tagged), "", "", "", 32},
 	} {
@@ -55,9 +63,58 @@ func TestImages(t *testing.T) {
 		t.Errorf("for GRPO, got:\n%s", yaml)
 	}
 
+	var log strings.Builder
+	writeFile(t, "moved.jsonl", repeatRow(strings.Replace(tagged, "<image>", "", 1), 40))
+	moved, err := New(t.Context(), Options{Model: "model", Data: []string{"moved.jsonl"}}, func(format string, args ...any) { fmt.Fprintf(&log, format, args...) })
+	must(t, err)
+	defer moved.Close()
+	if !regexp.MustCompile(`no image can be read.* moved.jsonl:1: column "images": .*0.png.* set data.images.root`).MatchString(log.String()) {
+		t.Errorf("for missing images, got: %s", &log)
+	}
+
 	writeModel(t, "text-model", chatML)
 	writeFile(t, "set/rows.jsonl", repeatRow(tagged, 40))
 	if _, err := New(t.Context(), Options{Model: "text-model", Data: []string{"set/rows.jsonl"}}, t.Logf); err == nil || !strings.Contains(err.Error(), "reads only text") {
 		t.Errorf("for a model of text, got %v", err)
+	}
+}
+
+func TestImageClassesAreTrainedByName(t *testing.T) {
+	enterTempDir(t)
+	must(t, errors.Join(hubmodel.Write("model", 2), hubmodel.AddImageSupport("model")))
+	type row struct {
+		Image []byte `parquet:"image"`
+		Label int64  `parquet:"label"`
+	}
+	var table []row
+	for i := range 40 {
+		table = append(table, row{hubmodel.PNG(8, 8, uint64(i)), int64(i % 2)})
+	}
+	write := func() {
+		var file bytes.Buffer
+		const features = `{"info": {"features": {"label": {"names": ["cat", "\"dög\" }}"], "_type": "ClassLabel"}}}}`
+		must(t, parquet.Write(&file, table, parquet.KeyValueMetadata("huggingface", features)))
+		writeFile(t, "rows.parquet", file.String())
+	}
+	write()
+	c, err := New(t.Context(), Options{Model: "model", Data: []string{"rows.parquet"}}, t.Logf)
+	must(t, err)
+	defer c.Close()
+	var cfg config.Config
+	b := config.Bind(&cfg)
+	b.Load("run.yaml", c.YAML())
+	must(t, b.Check())
+
+	table = append(table[:2], row{table[0].Image, -1})
+	write()
+	var answers []string
+	s := cfg.Data.ForImages("model", 272)
+	tok, err := tokenizer.Load("model/tokenizer.json")
+	must(t, err)
+	for q, readErr := range (data.QuestionReader{Images: data.NewImageTable(s)}).Read(t.Context(), s, tok) {
+		answers, err = append(answers, q.Answer), readErr
+	}
+	if len(answers) != 3 || answers[0] != "cat" || answers[1] != `"dög" }}` || err == nil || cfg.Data.Template.Prompt != classPrompt {
+		t.Errorf("got the answers %q and the error %v with %+v", answers, err, cfg.Data.Template)
 	}
 }

@@ -101,12 +101,12 @@ func (c *Config) supplyChatTemplate(ctx context.Context, r *reader, needed bool)
 func (c *Config) supplyRowTemplates(ctx context.Context, r *reader, columns []string) (err error) {
 	if len(r.settings.Sources) == 0 {
 		t := &r.settings.Template
-		t.Prompt, t.Completion, err = c.supplyRowTemplate(r, "data.template", r.settings, columns)
+		t.Prompt, t.Completion, err = c.supplyRowTemplate(ctx, r, "data.template", r.settings, columns)
 		return err
 	}
 	for i, columns := range unknownColumns(ctx, r.settings) {
 		if t := &r.settings.Sources[i].Template; columns != nil && err == nil {
-			t.Prompt, t.Completion, err = c.supplyRowTemplate(r, sourceKey(i, "template"), r.settings.OfSource(i), columns)
+			t.Prompt, t.Completion, err = c.supplyRowTemplate(ctx, r, sourceKey(i, "template"), r.settings.OfSource(i), columns)
 		}
 	}
 	return err
@@ -114,7 +114,7 @@ func (c *Config) supplyRowTemplates(ctx context.Context, r *reader, columns []st
 
 // supplyRowTemplate writes the template at key: a complete one for questions with answers or captions, and
 // otherwise one for the user to fill in. It returns the one with which to read the rows now.
-func (c *Config) supplyRowTemplate(r *reader, key string, s data.Settings, columns []string) (prompt, completion string, err error) {
+func (c *Config) supplyRowTemplate(ctx context.Context, r *reader, key string, s data.Settings, columns []string) (prompt, completion string, err error) {
 	if question, answer := questionAndAnswer(r.textColumns(columns)); question != "" {
 		prompt, completion = "{{ "+question+" }}", "{{ "+answer+" }}"
 		if !s.Template.Chat && s.System == "" { // nothing else separates the two
@@ -125,10 +125,10 @@ func (c *Config) supplyRowTemplate(r *reader, key string, s data.Settings, colum
 		return prompt, completion, nil
 	}
 	if caption := r.captionColumn(columns); caption != "" {
-		completion = "{{ " + caption + " }}"
-		c.set(key+".prompt", captionPrompt, "the rows have no question; write the one that the model will be asked")
+		prompt, completion = captionTemplate(ctx, s, caption)
+		c.set(key+".prompt", prompt, "the rows have no question; write the one that the model will be asked")
 		c.set(key+".completion", completion, "what the model learns to write")
-		return captionPrompt, completion, nil
+		return prompt, completion, nil
 	}
 	const maxListed = 20
 	names := fmt.Sprintf("%.40q", columns[:min(len(columns), maxListed)])
@@ -152,9 +152,9 @@ func questionAndAnswer(columns []string) (question, answer string) {
 	content := slices.DeleteFunc(slices.Clone(columns), chat.IsMetadata)
 	for _, column := range content {
 		switch strings.ToLower(column) {
-		case "question", "prompt":
+		case "question", "prompt", "problem", "query":
 			question = column
-		case "answer":
+		case "answer", "response":
 			answer = column
 		}
 	}
