@@ -2,7 +2,9 @@ package report
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"encoding/base64"
+	"encoding/hex"
 	"fmt"
 	"html/template"
 	"path"
@@ -43,6 +45,9 @@ type replyImage struct {
 func replyImages(s record.HeldOutSample) (images []replyImage) {
 	for _, m := range *cmp.Or(s.Images, new([]record.SampleImage)) {
 		image := replyImage{Name: path.Base(m.File)}
+		if hash, err := hex.DecodeString(image.Name); err == nil && len(hash) == sha256.Size { // its copy in the cache
+			image.Name = "embedded-" + image.Name[:6]
+		}
 		if jpeg, err := base64.StdEncoding.DecodeString(m.Thumbnail); err == nil && len(jpeg) > 0 {
 			image.URL = template.URL("data:image/jpeg;base64," + base64.StdEncoding.EncodeToString(jpeg))
 		}
@@ -119,9 +124,9 @@ func (r *run) newReplyCell(reply record.Reply, limit int, ifAbsent string) reply
 }
 
 // sharedEnds returns the whole lines with which several prompts begin, and their common end from
-// a line break or a tag on. The two do not overlap in any prompt.
+// a line break or a tag on. The two do not overlap in any prompt. Both are empty if the prompts are equal.
 func sharedEnds(samples []record.HeldOutSample) (prefix, suffix string) {
-	if len(samples) < 2 {
+	if !slices.ContainsFunc(samples, func(s record.HeldOutSample) bool { return s.Prompt != samples[0].Prompt }) {
 		return "", ""
 	}
 	prefix = samples[0].Prompt

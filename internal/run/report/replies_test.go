@@ -30,6 +30,19 @@ func TestRepliesAreSideBySide(t *testing.T) {
 	wantText(t, printed(t, r, "markdown"), "| Prompt | Expected | Base | Tuned (step 40) |", "| Who? | Ada | It is hard", `tokens; raise train.sample.tokens) | Ada \| Bo |`)
 }
 
+func TestEqualPromptsWithEmbeddedImages(t *testing.T) {
+	r := reportWith(t, func(f *fixture) {
+		for _, hash := range []string{"ab", "cd"} {
+			images := []record.SampleImage{{File: "cache/images/" + strings.Repeat(hash, 32)}}
+			f.HeldOutSamples = append(f.HeldOutSamples, record.HeldOutSample{Prompt: "Which?\n", Images: &images})
+		}
+	})
+	out := printed(t, r, "markdown")
+	if wantText(t, out, "embedded-ababab", "embedded-cdcdcd"); strings.Count(out, "Which?") != 2 || strings.Contains(out, "PROMPT") {
+		t.Errorf("the rows do not have the whole prompt:\n%s", out)
+	}
+}
+
 func TestRepliesPrintNoControlCharacters(t *testing.T) {
 	const controls = "a\x1b[2J\r\b\t\x7f\u009b\u202e\u2028z"
 	sample := record.HeldOutSample{
