@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -12,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
+	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -49,6 +51,27 @@ func TestRenderRequestsMemoryForAutoOffload(t *testing.T) {
 		}
 		if c, err := search.Best(); err != nil || c.Fits != want {
 			t.Errorf("with %d GiB of RAM: fits is %v (%v), want %v", pod, c.Fits, err, want)
+		}
+	}
+}
+
+func TestPodsHoldTheVisionEncoder(t *testing.T) {
+	inProject(t, nil)
+	if err := errors.Join(hubmodel.Write("model", 2), hubmodel.AddImageSupport("model")); err != nil {
+		t.Fatal(err)
+	}
+	for _, device := range []string{"cpu", "cuda"} {
+		for _, train := range []string{"{}", "{inference: generate}"} {
+			memory := func(images string) int64 {
+				w, err := Parse(fmt.Appendf(nil, "model: ./model\ndata: {path: [a], sequence_length: 64, images: {%s}}\ntrain: %s\nscaling: {device: %s}", images, train, device))
+				if err != nil {
+					t.Fatal(err)
+				}
+				return w.GPUMemory + w.HostMemory
+			}
+			if with, without := memory("column: images"), memory(""); with <= without {
+				t.Errorf("%s, train: %s: a rank needs %d bytes with images, and %d without", device, train, with, without)
+			}
 		}
 	}
 }
