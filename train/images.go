@@ -37,6 +37,7 @@ func (r *Run) planImages(place Place, log func(string, ...any)) (err error) {
 		return errNoVisionWeights
 	}
 	log("images: %s of up to %s; the vision encoder stays frozen", Number(table.Len(), "distinct image"), Number(table.MaxTokens(), "token"))
+	imagefeed.WarnOfLimit(r.Model.Dir, r.imageLimit(), log)
 	if r.Plan, err = fsdp.NewPlan(o); err != nil {
 		return err
 	}
@@ -99,9 +100,11 @@ func hasImages(set *data.Dataset, n, vocab int) bool {
 // then writes it to the processor's files.
 func (r *Run) exportImageLimit(x *checkpoint.Export) {
 	if r.Data.Images.Len() > 0 {
-		x.TokenizerConfig[hfcache.ImageTokensKey] = cmp.Or(r.Work.Data.Images.MaxTokens, defaultImageTokens)
+		x.TokenizerConfig[hfcache.ImageTokensKey] = r.imageLimit()
 	}
 }
+
+func (r *Run) imageLimit() int { return cmp.Or(r.Work.Data.Images.MaxTokens, defaultImageTokens) }
 
 // addProcessorFiles adds those files, with the limit of training, to the export of an adapter for images.
 func (r *Run) addProcessorFiles(x *checkpoint.Export) error {
@@ -146,12 +149,20 @@ type inferenceInput struct {
 	images *data.ImageTable // that the input's ids refer to; nil or empty for text
 }
 
-// settings returns s with images enabled, if the model supports them. A tuned model's limit replaces the default one.
+// settings returns s with images enabled, if the model supports them. Without a limit in s, that of the model's training applies.
 func (in *inferenceInput) settings(s data.Settings) data.Settings {
-	if s = imagefeed.Enable(s, in.src); s.Images.MaxTokens == 0 || s.Images.MaxTokens == defaultImageTokens {
+	if s = imagefeed.Enable(s, in.src); s.Images.MaxTokens == 0 {
 		s.Images.MaxTokens = cmp.Or(imagefeed.TrainedLimit(in.tok.Dir()), defaultImageTokens)
 	}
 	return s
+}
+
+// defaultLossLength returns the sequence length for settings without one. It adds room for two images if the rows have any.
+func (in *inferenceInput) defaultLossLength(ctx context.Context, s data.Settings) int {
+	if s = in.settings(s); imagefeed.Supports(in.src) && s.HasImages(ctx) {
+		return defaultEvalLength + 2*s.Images.MaxTokens
+	}
+	return defaultEvalLength
 }
 
 // newTable sets and returns an empty table for the images of rows with the settings s, or nil if the model reads only text.

@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // imageWork trains a random Qwen3.5 on chats whose rows are made from format, an image's number and its file.
@@ -229,6 +230,26 @@ func TestImageRunChecksTheModel(t *testing.T) {
 		change(&w)
 		if _, err := Check(context.Background(), w, Place{}, cpuDevice(t).Info(), nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error with %q", err, want)
+		}
+	}
+}
+
+func TestGRPOTrainsSampledImageTokensAsText(t *testing.T) {
+	w := imageWork(t, imagePrompts)
+	w.Train, w.Data.Validation = grpoWork(t).Train, nil
+	r := openOn(t, w, cpuDevice(t))
+	image := r.Data.Tokenizer.Encode(nil, "<|vision_start|><|image_pad|><|image_pad|>a")
+	grpoOf(r).afterSampling = func(_ int, _ []decode.Request, replies []decode.Reply) {
+		for i := 0; i < len(replies); i += 2 {
+			replies[i] = decode.Reply{IDs: image, Finish: decode.Length, LogProbs: make([]float32, len(image)), Entropies: make([]float32, len(image))}
+		}
+	}
+	var saw seen
+	_, err := r.Train(t.Context(), &saw)
+	noError(t, err)
+	for _, step := range saw.steps {
+		if !(step.Norm > 0) || !finite(step.Loss+step.Norm) {
+			t.Errorf("step %d has the loss %g and the gradient norm %g", step.Step, step.Loss, step.Norm)
 		}
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
@@ -37,8 +36,10 @@ type Prompt struct {
 	Text   string
 	Chat   bool   // Text is a user message, for the model's chat template
 	System string // an optional system message of the chat
-	// Images, which needs Chat, are files that go before Text. It may be nil; a pointer keeps Prompt comparable.
-	Images *[]string
+	// Images, which needs Chat, are files that replace the <image> tags of Text, or else go before it. It may be
+	// nil; a pointer keeps Prompt comparable.
+	Images      *[]string
+	ImageTokens int // the most per image; 0 uses the limit of the model's training
 }
 
 // encode also returns the token that ends a chat's reply, which the generation
@@ -64,7 +65,11 @@ func (p Prompt) encode(input *inferenceInput, contextLen, vocab int) (ids, stops
 	if p.System != "" {
 		c.Messages = append(c.Messages, chat.Message{Role: "system", Content: p.System})
 	}
-	c.Messages = append(c.Messages, chat.Message{Role: "user", Content: strings.Repeat(chat.ImagePart(""), len(images)) + p.Text})
+	content, err := chat.PlaceImages(p.Text, len(images))
+	if err != nil {
+		return nil, nil, err
+	}
+	c.Messages = append(c.Messages, chat.Message{Role: "user", Content: content})
 	if len(images) > 0 {
 		if err := template.CheckImages(c); err != nil {
 			return nil, nil, err
@@ -76,7 +81,7 @@ func (p Prompt) encode(input *inferenceInput, contextLen, vocab int) (ids, stops
 	}
 	ids = tok.Encode(nil, text) // the template supplies any BOS token
 	if len(images) > 0 {
-		if ids, err = input.newTable(data.Settings{}).ExpandFiles(tok, ids, images); err != nil {
+		if ids, err = input.newTable(data.Settings{Images: data.ImageSettings{MaxTokens: p.ImageTokens}}).ExpandFiles(tok, ids, images); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -117,11 +122,13 @@ func (in Inference) Complete(ctx context.Context, p Prompt, s Sample, seed uint6
 }
 
 // Loss evaluates all of a dataset, and also returns the bytes of text that it
-// scored. A SequenceLength of 0 means 512, or the model's limit if that is less.
+// scored. A SequenceLength of 0 means 512 and room for any images, or the model's limit if that is less.
 func (in Inference) Loss(ctx context.Context, s data.Settings, log func(string, ...any)) (ev Evaluation, textBytes int64, err error) {
 	var set *data.Data
 	m, err := in.open(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
-		s.SequenceLength = cmp.Or(s.SequenceLength, min(defaultEvalLength, o.Model.MaxPositions))
+		if s.SequenceLength == 0 {
+			s.SequenceLength = min(input.defaultLossLength(ctx, s), o.Model.MaxPositions)
+		}
 		if s.SequenceLength > o.Model.MaxPositions {
 			return fmt.Errorf("data.sequence_length: %d tokens are more than the model's %d positions (max_position_embeddings)", s.SequenceLength, o.Model.MaxPositions)
 		}

@@ -30,7 +30,7 @@ type evalFlags struct {
 	dataFlags
 	Text           []string `arg:"" help:"Files, directories or globs to evaluate."`
 	CacheDir       string   `placeholder:"DIR" help:"Directory for tokenized data; empty uses gofsdp in the user's cache directory."`
-	SequenceLength int      `default:"0" help:"Context length for the loss; 0 uses 512, or the model's limit if that is less. A model in its run directory uses the run's for the run's own files, and for examples if it is longer. So does any export that was trained with data.whole_rows."`
+	SequenceLength int      `default:"0" help:"Context length for the loss; 0 uses 512 and room for any images, or the model's limit if that is less. A model in its run directory uses the run's for the run's own files, and for examples if it is longer. So does any export that was trained with data.whole_rows."`
 
 	Task        bool    `help:"Measure accuracy on prompts and answers instead of the loss: multiple choice if the rows have a choices column, otherwise exact match."`
 	Limit       uint32  `placeholder:"N" help:"With --task: evaluate a fixed random sample of N rows."`

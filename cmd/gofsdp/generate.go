@@ -79,7 +79,7 @@ type generateFlags struct {
 type generateCommand struct {
 	generateFlags
 	Tokens *int     `short:"n" placeholder:"N" help:"Maximum number of new tokens; by default 128 for a single prompt, and 2048 in a conversation and with --input."`
-	Image  []string `sep:"none" placeholder:"FILE" help:"With --chat and --prompt: a PNG, JPEG or WebP image to put before the text; may be repeated."`
+	Image  []string `sep:"none" placeholder:"FILE" help:"With --chat and --prompt: a PNG, JPEG or WebP image to put before the text, or at its <image> tag; may be repeated."`
 	rankFlags
 }
 
@@ -104,7 +104,9 @@ func (c *generateFlags) check(tokens *int, asRun bool) error {
 	if c.Batch != nil && *c.Batch < 1 {
 		errs = append(errs, errors.New("--batch: 0 is below the minimum, 1"))
 	}
-	setsRows := slices.ContainsFunc(c.Set, func(s string) bool { return !asRun || strings.HasPrefix(s, "data.") })
+	setsRows := slices.ContainsFunc(c.Set, func(s string) bool {
+		return (!asRun || strings.HasPrefix(s, "data.")) && !strings.HasPrefix(s, answer.ImageLimitKey+"=")
+	})
 	switch {
 	case c.Input == nil && (c.Batch != nil || c.Format != data.FormatAuto || setsRows):
 		errs = append(errs, errors.New("--batch, --format and --set need --input"))
@@ -157,8 +159,13 @@ func (c *generateCommand) Run(a *app, k *kong.Context) error {
 	if err != nil {
 		return err
 	}
+	rows, err := c.dataSettings(a, []string{data.RandomTokens})
+	if err != nil {
+		return err
+	}
 	return c.withGenerator(a, answer.PromptTokens, func(g answer.Generator) error {
-		return g.Prompt(a.ctx, train.Prompt{Text: text, Chat: c.Chat, System: c.System, Images: &c.Image})
+		limit := answer.Input{Set: c.Set, Rows: &rows, Log: a.notef}.ImageLimit(g.Model)
+		return g.Prompt(a.ctx, train.Prompt{Text: text, Chat: c.Chat, System: c.System, Images: &c.Image, ImageTokens: limit})
 	})
 }
 

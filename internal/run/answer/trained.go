@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -23,6 +24,9 @@ const (
 	wholeRowsKey      = "data.whole_rows"
 	defaultLossLength = 512 // of train.Inference.Loss
 )
+
+// ImageLimitKey is the one key that also applies to the images of a single prompt.
+const ImageLimitKey = "data.images.max_tokens"
 
 // Input is the dataset of eval or generate --input.
 type Input struct {
@@ -43,6 +47,7 @@ func (in Input) FollowTraining(ctx context.Context, name string, model train.Inf
 	} else if a != nil {
 		src.Dir = a.Dir
 	}
+	in.Rows.Images.MaxTokens = in.ImageLimit(model)
 	record, recorded := rowrecord.Read(src.Dir)
 	if !in.ForLoss {
 		in.Rows.CompletionLength = record.CompletionLength
@@ -57,6 +62,17 @@ func (in Input) FollowTraining(ctx context.Context, name string, model train.Inf
 	if len(followed) > 0 {
 		in.Log("note: reading the rows as in training, from %s: %s", from, strings.Join(followed, ", "))
 	}
+}
+
+// ImageLimit returns the tokens per image that the flags set, or 0 for those of the model's training.
+func (in Input) ImageLimit(model train.Inference) int {
+	if !in.isExplicit(ImageLimitKey) {
+		return 0
+	}
+	if src, _, err := adapter.Resolve(model.Model, model.Base); err == nil { // opening the model reports any error
+		imagefeed.WarnOfLimit(src.Dir, in.Rows.Images.MaxTokens, in.Log)
+	}
+	return in.Rows.Images.MaxTokens
 }
 
 // findRun returns the config of the run directory that holds the model, or nil. An export under

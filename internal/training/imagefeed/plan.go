@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -35,6 +36,14 @@ func TrainedLimit(dir string) (tokens int) {
 		_ = json.Unmarshal(config[hfcache.ImageTokensKey], &tokens) // a malformed one counts as missing
 	}
 	return max(tokens, 0)
+}
+
+// WarnOfLimit logs a warning if the model in dir is an export whose image processor allows fewer tokens than maxTokens.
+func WarnOfLimit(dir string, maxTokens int, log func(string, ...any)) {
+	if p, err := pixels.LoadProcessor(dir); err == nil && p.MaxTokens() < maxTokens && TrainedLimit(dir) > 0 {
+		log("warning: the model keeps the limit of %d tokens per image from its training, which is below data.images.max_tokens; "+
+			"to raise it, copy the image processor's files from the original model", p.MaxTokens())
+	}
 }
 
 // Options returns the plan's options for the images of a table, which are zero if it has none.
