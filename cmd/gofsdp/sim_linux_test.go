@@ -135,7 +135,9 @@ func TestWhatHappensToASimulatedRankEndsTheRun(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			mark := "GOFSDP_TEST_MARK=" + t.TempDir()
-			s := beginSimulated(t, []string{mark, "NCCL_DEBUG_SUBSYS=ALL"}, "--set", "scaling.device=sim", "--ranks", "2", "--set", "run.processes.deadline="+c.deadline)
+			// With timed checkpoints, the survivor could be waiting for their clock, outside any collective.
+			s := beginSimulated(t, []string{mark, "NCCL_DEBUG_SUBSYS=ALL"}, "--set", "scaling.device=sim", "--ranks", "2",
+				"--set", "run.processes.deadline="+c.deadline, "--set", "run.checkpoint.every=off")
 			s.until("step ")
 			pids := processesOf(t, mark, "rank")
 			if len(pids) != 2 {

@@ -19,7 +19,7 @@ import (
 )
 
 // These are the jobs of docs/planning.md: init, deploy render and plan, on data of GSM8K's size.
-// The larger models need FULL=1.
+// Without FULL=1, only the first job of that page and the one with a warning run.
 func TestPredictedGRPOJobs(t *testing.T) {
 	testtier.Long(t)
 	enterTempDir(t)
@@ -28,7 +28,7 @@ func TestPredictedGRPOJobs(t *testing.T) {
 		fmt.Fprintf(&rows, `{"question": "%d%s", "answer": %[1]d}`+"\n", i, strings.Repeat("q", i%160))
 	}
 	writeFile(t, "chats.jsonl", rows.String())
-	for _, job := range []struct {
+	for i, job := range []struct {
 		model    string
 		lora     bool
 		set      string
@@ -40,8 +40,8 @@ func TestPredictedGRPOJobs(t *testing.T) {
 		warning  string  // of plan and deploy
 		advice   string  // of init
 	}{
-		{"qwen2.5-1.5b", false, "", false, 1, 32, 11, 0, "", ""},
 		{"qwen2.5-1.5b", false, "", false, 4, 128, 5.8, 38, "", ""},
+		{"qwen2.5-1.5b", false, "", false, 1, 32, 11, 0, "", ""},
 		{"qwen2.5-1.5b", true, "", false, 1, 32, 11, 0, "", ""},
 		{"qwen2.5-1.5b", true, "", false, 4, 128, 5, 38, "", ""},
 		{"qwen2.5-1.5b", true, "scaling.sharding.strategy=full_shard scaling.sharding.generation_gather=per_token", false, 1, 32, 320, 0, "generation_gather=auto", ""},
@@ -55,7 +55,7 @@ func TestPredictedGRPOJobs(t *testing.T) {
 		{"qwen3-30b-a3b", true, "", false, 1, 32, 39, 0, "", "generate several times slower"},
 		{"qwen3-30b-a3b", true, "", true, 4, 128, 21, 0, "", "generate several times slower"},
 	} {
-		if job.model != "qwen2.5-1.5b" && os.Getenv("FULL") == "" {
+		if i > 0 && job.warning == "" && os.Getenv("FULL") == "" {
 			continue
 		}
 		t.Run(fmt.Sprint(job.model, "/", job.updates), func(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"net/http/httptest"
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -87,7 +88,7 @@ func estimate(t *testing.T, c *Config, set ...string) jobtime.Estimate {
 	return e
 }
 
-// The overhead is the time for which GPUs are held outside training and the cold start.
+// The overhead is the time for which GPUs are held outside training and the cold start. 27B and above need FULL=1.
 func TestPredictedGPUOverhead(t *testing.T) {
 	testtier.Long(t)
 	enterTempDir(t)
@@ -102,6 +103,9 @@ func TestPredictedGPUOverhead(t *testing.T) {
 		{"qwen3.5-27b", Options{Set: []string{"train.lora.base=nf4"}}, 56, 8},
 		{"qwen3.5-35b-a3b", Options{}, 72, 8},
 	} {
+		if job.weightGB > 20 && os.Getenv("FULL") == "" {
+			continue
+		}
 		c, printed := initFromHub(t, job.model, job.options)
 		e := estimate(t, c)
 		minutes := (e.GPUSeconds - e.Phase(progress.Training) - e.Phase(jobtime.ColdStart)) / 60

@@ -48,7 +48,7 @@ func planOnDefaultCluster(t *testing.T, c *Config, set ...string) (_ chosenPlan,
 	return report.Predicted[slices.IndexFunc(report.Predicted, func(p chosenPlan) bool { return p.Selected })], report.Derived
 }
 
-// These are init's configurations for chats of about 500 tokens. 27B needs FULL=1.
+// These are init's configurations for chats of about 500 tokens. The large datasets need FULL=1.
 func TestPredictedStepsOnChats(t *testing.T) {
 	testtier.Long(t)
 	enterTempDir(t)
@@ -62,7 +62,7 @@ func TestPredictedStepsOnChats(t *testing.T) {
 		{"qwen3.5-4b", false, 50_000, 3.4},
 		{"qwen3.5-27b", true, 50_000, 13.3},
 	} {
-		if job.model == "qwen3.5-27b" && os.Getenv("FULL") == "" {
+		if job.chats > 1000 && os.Getenv("FULL") == "" {
 			continue
 		}
 		t.Run(fmt.Sprint(job.model, "/", job.chats), func(t *testing.T) {
