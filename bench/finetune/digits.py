@@ -35,7 +35,8 @@ VISION = {"depth": 2, "hidden_size": 64, "intermediate_size": 128, "num_heads": 
 QUESTION = "Which digit?"
 TEST_ROWS = 500
 # init's rate and epochs are for pretrained weights.
-SETTINGS = ["train.lr=0.002", "train.epochs=6", "train.schedule=linear", "train.export_best=false", "train.patience=0"]
+# Before the loss converges, the order of the rows moves the accuracy by ten points.
+SETTINGS = ["train.lr=0.001", "train.epochs=15", "train.schedule=linear", "train.export_best=false", "train.patience=0"]
 
 
 def write_images(table: Path, work: Path) -> list[tuple[Path, str]]:
