@@ -70,7 +70,7 @@ func TestSharedEnds(t *testing.T) {
 		{"system\nWho?<end>\n", "system\nWhy?<end>\n", "system\n", "<end>\n"},
 		{"é?", "è?", "", ""},
 		{"a\n", "a\nb\n", "a\n", ""},
-		{"a\nb", "a\nb", "a\n", ""}, // redaction can make prompts equal
+		{"a\nb", "a\nb", "", ""}, // redaction can make prompts equal
 	} {
 		if prefix, suffix := sharedEnds([]record.HeldOutSample{{Prompt: c.a}, {Prompt: c.b}}); prefix != c.prefix || suffix != c.suffix {
 			t.Errorf("%q and %q share %q and %q, want %q and %q", c.a, c.b, prefix, suffix, c.prefix, c.suffix)
