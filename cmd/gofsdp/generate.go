@@ -104,9 +104,7 @@ func (c *generateFlags) check(tokens *int, asRun bool) error {
 	if c.Batch != nil && *c.Batch < 1 {
 		errs = append(errs, errors.New("--batch: 0 is below the minimum, 1"))
 	}
-	setsRows := slices.ContainsFunc(c.Set, func(s string) bool {
-		return (!asRun || strings.HasPrefix(s, "data.")) && !strings.HasPrefix(s, answer.ImageLimitKey+"=")
-	})
+	setsRows := slices.ContainsFunc(c.Set, func(s string) bool { return !asRun || strings.HasPrefix(s, "data.") })
 	switch {
 	case c.Input == nil && (c.Batch != nil || c.Format != data.FormatAuto || setsRows):
 		errs = append(errs, errors.New("--batch, --format and --set need --input"))
@@ -135,7 +133,11 @@ func (c *generateFlags) job(a *app, tokens *int) (j inferenceJob, err error) {
 
 // Run answers a dataset, holds a conversation or answers one prompt.
 func (c *generateCommand) Run(a *app, k *kong.Context) error {
-	if err := errors.Join(c.generateFlags.check(c.Tokens, c.Ranks != nil), c.rankFlags.check(), c.checkImages()); err != nil {
+	shared := c.generateFlags
+	if c.Image != nil { // then this key needs no --input
+		shared.Set = slices.DeleteFunc(slices.Clone(c.Set), func(s string) bool { return strings.HasPrefix(s, answer.ImageLimitKey+"=") })
+	}
+	if err := errors.Join(shared.check(c.Tokens, c.Ranks != nil), c.rankFlags.check(), c.checkImages()); err != nil {
 		return exit.User(err)
 	}
 	if c.Ranks == nil { // a run warns of its own settings

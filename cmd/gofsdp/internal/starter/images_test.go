@@ -50,6 +50,9 @@ func TestImages(t *testing.T) {
 		if d := cfg.Data; d.Images.Column != c.column || d.Template.Prompt != c.prompt || d.SequenceLength != c.length || strings.Contains(next.String(), "--image") != (c.column != "") {
 			t.Errorf("%s: got column %q, prompt %q and length %d, and:\n%s", name, d.Images.Column, d.Template.Prompt, d.SequenceLength, &next)
 		}
+		if name == "problems" && !strings.Contains(next.String(), "init --reward") {
+			t.Errorf("%s: init does not mention GRPO:\n%s", name, &next)
+		}
 		if _, err := checkRun(t, cfg, 1); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}

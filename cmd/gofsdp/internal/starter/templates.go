@@ -116,6 +116,9 @@ func (c *Config) supplyRowTemplates(ctx context.Context, r *reader, columns []st
 // otherwise one for the user to fill in. It returns the one with which to read the rows now.
 func (c *Config) supplyRowTemplate(ctx context.Context, r *reader, key string, s data.Settings, columns []string) (prompt, completion string, err error) {
 	if question, answer := questionAndAnswer(r.textColumns(columns)); question != "" {
+		if question == "problem" { // such datasets usually have only the final answer
+			c.notes = append(c.notes, chat.RewardHint)
+		}
 		prompt, completion = "{{ "+question+" }}", "{{ "+answer+" }}"
 		if !s.Template.Chat && s.System == "" { // nothing else separates the two
 			prompt, completion = "Question: "+prompt+"\nAnswer:", " "+completion
