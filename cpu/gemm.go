@@ -5,7 +5,6 @@ package cpu
 /*
 #cgo noescape matmul
 #cgo nocallback matmul
-#cgo LDFLAGS: -lm -lpthread
 
 #include "gemm.h"
 

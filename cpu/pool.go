@@ -3,6 +3,7 @@
 package cpu
 
 /*
+#cgo CPPFLAGS: -I${SRCDIR}/internal/native
 #include <stdlib.h>
 #include "kernels.h"
 
@@ -22,7 +23,11 @@ static void free_context(gk_ctx *ctx) {
 */
 import "C"
 
-import "fmt"
+import (
+	"fmt"
+
+	_ "github.com/gofsdp/gofsdp/cpu/internal/native" // links the C kernels
+)
 
 // scratchBytes is what each thread may use while an operation runs: packed blocks and partial sums
 // of matrix products, a block of attention scores. Only pages that are touched take memory.

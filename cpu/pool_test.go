@@ -28,7 +28,7 @@ func TestPoolStress(t *testing.T) {
 	testtier.Medium(t)
 	cc, program := compiler(t), filepath.Join(t.TempDir(), "stress")
 	build := func(flags ...string) ([]byte, error) {
-		args := append(cc[1:len(cc):len(cc)], "-O2", "-g", "-pthread", "-o", program, "testdata/pool_stress.c", "pool.c")
+		args := append(cc[1:len(cc):len(cc)], "-O2", "-g", "-pthread", "-o", program, "testdata/pool_stress.c", "internal/native/pool.c")
 		return exec.Command(cc[0], append(args, flags...)...).CombinedOutput()
 	}
 	if out, err := build("-fsanitize=thread"); err != nil {

@@ -6,7 +6,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "../pool.h"
+#include "../internal/native/pool.h"
 
 enum { MAX_THREADS = 64, BARRIERS = 5, SHARED = 3 };
 
