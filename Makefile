@@ -8,6 +8,11 @@ ON_LINUX := $(filter Linux,$(shell uname -s))
 # Never download another Go toolchain during a build.
 export GOTOOLCHAIN := local
 
+# These flags and CGO_CFLAGS are part of the build cache's key. With -trimpath, all targets, clones and the
+# release share one set of compiled packages.
+GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS 2>/dev/null)) -trimpath
+export GOFLAGS
+
 # Enable cgo explicitly: without a C compiler, Go would silently build the slow reference kernels.
 CGO_ENABLED ?= 1
 export CGO_ENABLED
@@ -17,7 +22,8 @@ endif
 export CC
 
 # Silence the deprecation warnings from go-nvml, and on macOS Clang's warnings of loops that it cannot unroll.
-export CGO_CFLAGS ?= -g -O2 -Wno-deprecated-declarations$(if $(ON_LINUX),, -Wno-pass-failed)
+# There is no -g, which makes the kernels take half as long again to compile; add it to debug C.
+export CGO_CFLAGS ?= -O2 -Wno-deprecated-declarations$(if $(ON_LINUX),, -Wno-pass-failed)
 
 ARGS ?=
 DEVICE ?=
@@ -300,7 +306,7 @@ WITNESS_HEADERS = $$(echo $(CURDIR)/.venv/witness/lib/python*/site-packages/nvid
 ifeq ($(wildcard /usr/local/cuda* /opt/cuda /usr/include/cuda.h /usr/lib*/libcuda.* /usr/lib/*/libcuda.*),)
 in-witness = cd cuda/witness && CPATH="$(WITNESS_HEADERS)" LIBRARY_PATH="$(WITNESS)"
 else
-in-witness = cd cuda/witness && CGO_CFLAGS="-g -O2 -w -I$(WITNESS_HEADERS)" CGO_LDFLAGS="-L$(WITNESS)"
+in-witness = cd cuda/witness && CGO_CFLAGS="-O2 -w -I$(WITNESS_HEADERS)" CGO_LDFLAGS="-L$(WITNESS)"
 endif
 
 .PHONY: witness
