@@ -1,5 +1,5 @@
 // Package testtier marks tests that are too slow for `make test`, which runs `go test -short`.
-// `make test-long`, CI and a plain `go test` run them. It also seeds random tests.
+// `make test-long`, CI and a plain `go test` run them, apart from those that need FULL=1. It also seeds random tests.
 // Only tests import this package.
 package testtier
 
@@ -25,3 +25,16 @@ func Medium(t testing.TB) {
 		Long(t)
 	}
 }
+
+// Full skips a test or subtest unless FULL is set. Use it for an expensive case whose code a cheaper test
+// also runs. CI's audit recognizes the message: the gate may leave the case out, and a run with FULL=1 may not.
+func Full(t testing.TB) {
+	t.Helper()
+	if !IsFull() {
+		t.Skip("full tier: set FULL=1")
+	}
+}
+
+// IsFull reports whether FULL is set. Use it to size a random sample; leave out a named case with Full,
+// so that the audit sees it.
+func IsFull() bool { return os.Getenv("FULL") != "" }
