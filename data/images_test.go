@@ -493,7 +493,7 @@ func TestSplitByPromptKeepsAnImageTogether(t *testing.T) {
 	}
 }
 
-func TestHeldOutQuestionsUseTheDataTable(t *testing.T) {
+func TestHeldOutQuestionsHaveSameImageIDsAsDataset(t *testing.T) {
 	o := imageOptions(t)
 	s := imageSettings(t, o, "a.jsonl", imageRow(`"A.png"`, "<image>q", "a")+imageRow(`"B.png"`, "<image>q", "b")+imageRow(`"C.png"`, "<image>q", "c"))
 	s.Holdout = 0.01

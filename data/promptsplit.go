@@ -40,8 +40,9 @@ func (c *corpus) findOpenings(ctx context.Context) openings {
 	return found
 }
 
-// promptKey identifies the prompt of a row's first trained reply after the openings. Every later prompt
-// of a chat contains that one, so rows with different keys share no prompt but openings.
+// promptKey returns the hash that assigns a row to a split: that of the prompt of its first trained reply.
+// It skips openings such as a common greeting, which would give most rows the same key. Later prompts need
+// no key, because each contains the first.
 // ok is false for a row without a prompt.
 func (o openings) promptKey(d *document) (key uint64, ok bool) {
 	var t turn

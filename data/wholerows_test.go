@@ -82,7 +82,7 @@ func TestWholeRowsCutOnlyLongRowsAndKeepEveryTarget(t *testing.T) {
 	}
 }
 
-func TestWholeRowsKeepCacheSplitBytesAndStopTokens(t *testing.T) {
+func TestWholeRowsChangesOnlyPackingOfPlainText(t *testing.T) {
 	var rows strings.Builder
 	for i := range 40 {
 		fmt.Fprintf(&rows, `{"text": "%d%s<|endoftext|>%[2]s<|im_end|>"}`+"\n", i, strings.Repeat("x", i))

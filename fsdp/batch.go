@@ -40,7 +40,8 @@ const (
 	blocksRead                      // it has equally many elements for each sequence, and a pipeline's stages all-gather it
 )
 
-// batchInputs is the table of the plan's batch inputs. Those of the model point into in.
+// batchInputs lists the tensors that hold a batch, with their types and lengths. The entry of a tensor
+// that the model reads points to its field in the given model.Inputs.
 func (p *Plan) batchInputs(in *model.Inputs) []batchInput {
 	rows, scales := p.Seqs*p.SeqLen, 1
 	if p.splitsTables() { // the head differentiates all stages' rows

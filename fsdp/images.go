@@ -171,7 +171,8 @@ func (p *Plan) towerAccess(pass *towerPass) (d accessRules) {
 	return d
 }
 
-// imageRows returns the image inputs and the positions of a batch or pass whose mask of text rows is text.
+// imageRows returns the image features and the row numbers, which serve as positions, for a training batch
+// or a generation pass. Both have as many rows as the argument, a mask that marks the text tokens.
 func (p *Plan) imageRows(text device.Tensor) (m model.ImageRows, pos device.Tensor) {
 	features := firstRows(p.tower.features, int(text.Len), p.Model.Hidden)
 	m = model.ImageRows{Text: text, Features: features[0]}

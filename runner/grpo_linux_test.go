@@ -319,7 +319,7 @@ func TestGRPOInterruptDuringRewardIsNoFailure(t *testing.T) {
 }
 
 // A pattern that varies keeps the groups from tying, so only the check of each function can tell.
-func TestGRPOWarnsOfIdleFunctions(t *testing.T) {
+func TestGRPOWarnsOfConstantOrMissingRewards(t *testing.T) {
 	testtier.Long(t)
 	file := strings.TrimSuffix(strings.TrimPrefix(writeReward(t, t.TempDir(), "pass"), "train.grpo.rewards="), ":low_ids")
 	writeFile(t, file, `def zero(completions, line, **_): return [0] * len(line)

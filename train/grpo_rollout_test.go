@@ -108,7 +108,7 @@ func TestGRPORolloutRestoresOnAnotherMesh(t *testing.T) {
 	}
 }
 
-func TestGroupBudgetsFitTheFile(t *testing.T) {
+func TestSavedCompletionsStayWithinFileSizeLimit(t *testing.T) {
 	for _, rollouts := range []int{1, 500, 4096, 4097, 1_000_000} {
 		total, saved := 0, 0
 		for i := range rollouts {

@@ -23,9 +23,9 @@ func Patience(steps, stepsPerEpoch, evalEvery int) int {
 	return n
 }
 
-// minPatienceExamples returns the held-out examples that early stopping needs. The loss of a few dozen rises by
-// chance, and a stop then costs the end of the rate's decay to save moments. Configs without MaxKey keep their
-// released rule, which only asks for a standard error.
+// minPatienceExamples returns the smallest number of held-out examples for which early stopping is enabled.
+// With a few dozen, noise in the loss can stop a short run before its learning rate has decayed. For
+// compatibility, a config without MaxKey needs only two, the minimum for a standard error.
 func minPatienceExamples(hasMaxKey bool) int {
 	if hasMaxKey {
 		return 100

@@ -133,8 +133,9 @@ func (t *Task) findFormat(sample []example, replies []reply) (replyFormat, int) 
 	return replyFormat{}, 0
 }
 
-// discardsAnswers reports whether f could make wrong replies right, by dropping a part of JSON or
-// of a call. The last line or number of an expected text may be one field of many too, as in YAML or a date.
+// discardsAnswers reports whether a format extracts only a part of a structured answer, so that a reply with
+// errors in the rest would score as right. JSON and tool calls are structured. If the format selects by position,
+// such as the last line or number, any expected text counts as structured, because it may be YAML or a date.
 func (t *Task) discardsAnswers(f replyFormat, replies []reply) bool {
 	f.calls = false
 	discards := func(text, part string, structured bool) bool {

@@ -38,7 +38,8 @@ var tunedTCP = map[string]string{"NCCL_SOCKET_NTHREADS": "4", "NCCL_NSOCKS_PERTH
 // netChannelsVariable sets the channels of a shift across nodes. NCCL's default is one per network adapter.
 const netChannelsVariable = "NCCL_NCHANNELS_PER_NET_PEER"
 
-// withTwoNetChannels returns a job's environment for the shifts part.
+// withTwoNetChannels returns a copy of env that gives NCCL two channels per remote peer, to compare the pipeline's
+// transfers with those under NCCL's default. It fails if the user has set that number.
 func withTwoNetChannels(env map[string]string) (map[string]string, error) {
 	if _, ok := env[netChannelsVariable]; ok {
 		return nil, exit.User(errors.New("--env sets " + netChannelsVariable + ", so there is no default to compare with"))
