@@ -44,6 +44,9 @@ func Resolve(name string) (Source, error) {
 	if hfcache.IsHubName(name) {
 		return fromCache(name)
 	}
+	if export := exportOfRun(filepath.Dir(filepath.Clean(name))); export != "" && strings.Contains(name, "/") {
+		return Source{}, fmt.Errorf("model %q does not exist; did you mean %s?", name, export)
+	}
 	return Source{}, fmt.Errorf("model %q is neither a directory nor a Hub name such as Qwen/Qwen2.5-1.5B, nor a built-in shape, which are %s%s",
 		name, strings.Join(BuiltinNames(), ", "), suggestion(name))
 }
@@ -77,11 +80,19 @@ func fromDir(name, dir string) (Source, error) {
 	return src, nil
 }
 
-func missingConfigHint(dir string) string {
+// exportOfRun returns the model, or else the adapter, that a run wrote to its directory, or "".
+func exportOfRun(dir string) string {
 	if export := filepath.Join(dir, "model"); hfcache.Exists(filepath.Join(export, hfcache.ConfigFile)) {
-		return "did you mean " + export + "?" // dir is a run directory
+		return export
 	}
 	if export := filepath.Join(dir, "adapter"); hfcache.IsAdapter(hfcache.In(export)) {
+		return export
+	}
+	return ""
+}
+
+func missingConfigHint(dir string) string {
+	if export := exportOfRun(dir); export != "" {
 		return "did you mean " + export + "?"
 	}
 	if shards, _ := fs.Glob(os.DirFS(dir), "checkpoint_*/"+hfcache.CheckpointShard); len(shards) > 0 {
