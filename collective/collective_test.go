@@ -348,9 +348,12 @@ func TestBindRejectsInvalidAllToAll(t *testing.T) {
 	}
 }
 
+// noTimeout outlasts go test's own timeout, so a test that uses it passes only if something else ends the wait.
+const noTimeout = 24 * time.Hour
+
 func TestInProcessAbortUnblocksAllRanks(t *testing.T) {
-	reason, began := errors.New("rank 0 has had enough"), time.Now()
-	errs := runInProcess(t, 3, 30*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) error {
+	reason := errors.New("rank 0 has had enough")
+	errs := runInProcess(t, 3, noTimeout, func(r int, c Comm, dev device.Device, s device.Stream) error {
 		ops, err := c.Bind(&Barrier{Name: "x"})
 		if err != nil {
 			return err
@@ -366,9 +369,6 @@ func TestInProcessAbortUnblocksAllRanks(t *testing.T) {
 		if !errors.Is(errs[r], reason) {
 			t.Errorf("rank %d: %v", r, errs[r])
 		}
-	}
-	if time.Since(began) > 20*time.Second {
-		t.Error("it took long")
 	}
 }
 

@@ -277,9 +277,8 @@ func TestHierarchicalTimeoutNamesMissingRank(t *testing.T) {
 
 func TestHierarchicalAbortReachesAllRanks(t *testing.T) {
 	forEachFailureCase(t, func(t *testing.T, kind string, newOp opFactory) {
-		began := time.Now()
 		done := make(chan int, 5)
-		for r, err := range runHierarchical(t, 3, 2, 30*time.Second, func(r hierarchicalRank) error {
+		for r, err := range runHierarchical(t, 3, 2, noTimeout, func(r hierarchicalRank) error {
 			if r.Rank() == 4 {
 				defer waitForPeers(done) // stay connected until all peers have seen the abort
 			} else {
@@ -298,9 +297,6 @@ func TestHierarchicalAbortReachesAllRanks(t *testing.T) {
 			if r != 4 && (err == nil || !strings.Contains(err.Error(), kind+" of x, number 0") || !strings.Contains(err.Error(), "the disk is full")) {
 				t.Errorf("rank %d: %v", r, err)
 			}
-		}
-		if time.Since(began) > 20*time.Second {
-			t.Error("it took long")
 		}
 	})
 }

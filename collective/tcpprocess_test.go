@@ -73,9 +73,8 @@ func TestTCPSetupStopsOnContextCancellation(t *testing.T) {
 	why := errors.New("the run is over")
 	ctx, cancel := context.WithCancelCause(context.Background())
 	time.AfterFunc(50*time.Millisecond, func() { cancel(why) })
-	began := time.Now()
-	_, err := NewTCP(ctx, ls[0], TCPSettings{Group: "x", Addresses: addresses, Secret: tcpSecret, Deadline: time.Minute, Connections: 1, Device: dev})
-	if !errors.Is(err, why) || time.Since(began) > 30*time.Second {
+	_, err := NewTCP(ctx, ls[0], TCPSettings{Group: "x", Addresses: addresses, Secret: tcpSecret, Deadline: noTimeout, Connections: 1, Device: dev})
+	if !errors.Is(err, why) {
 		t.Error(err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/testutil/allocs"
 	"github.com/google/go-cmp/cmp"
 )
 
@@ -165,13 +166,12 @@ func TestAHostileFileCostsLittle(t *testing.T) {
 	} {
 		var r run
 		b := config.Bind(&r)
-		start := time.Now()
-		b.Load("run.yaml", []byte(text))
+		allocated := allocs.Bytes(func() { b.Load("run.yaml", []byte(text)) })
 		if err := b.Check(); err == nil || !strings.Contains(err.Error(), "run.yaml") {
 			t.Errorf("%s: %v", name, err)
 		}
-		if d := time.Since(start); d > 5*time.Second {
-			t.Errorf("%s took %v", name, d)
+		if allocated > 1000*uint64(len(text)) { // parsing deep nesting takes quadratic memory
+			t.Errorf("%s: %d bytes were allocated for a file of %d", name, allocated, len(text))
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/testutil/allocs"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
@@ -91,15 +92,15 @@ func TestAMicroBatchThatNoDeviceHoldsIsRefusedBeforeItIsPlanned(t *testing.T) {
 		"as few pieces as one can ask":  {16, 2048, 1 << 30, ""},
 	} {
 		s := Settings{Batch: max(c.micro, 1), MicroBatch: c.micro, HeadRows: c.rows, Precision: "f32", Recompute: "none"}
-		began := time.Now()
 		shape := src.Config
 		shape.MaxPositions = max(shape.MaxPositions, c.length)
-		_, err := s.NewPlan(shape, c.length)
+		var err error
+		allocated := allocs.Bytes(func() { _, err = s.NewPlan(shape, c.length) })
 		if (err == nil) != (c.want == "") || err != nil && !strings.HasPrefix(err.Error(), c.want) {
 			t.Errorf("%s: %v", name, err)
 		}
-		if err != nil && time.Since(began) > 10*time.Second {
-			t.Errorf("%s: refused after %v", name, time.Since(began))
+		if err != nil && allocated > 1<<20 {
+			t.Errorf("%s: refused after allocating %d bytes", name, allocated)
 		}
 	}
 }

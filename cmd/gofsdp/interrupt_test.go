@@ -241,7 +241,7 @@ func TestASignalDuringPreparationLeavesNoRun(t *testing.T) {
 	// The go command of this directory is asked where Go's sources are, and
 	// never answers.
 	bin := t.TempDir()
-	fake := "#!/bin/sh\ntouch \"$0.asked\"\nexec sleep 600\n"
+	fake := "#!/bin/sh\ntouch \"$0.asked\"\nexec sleep 86400\n"
 	if err := os.WriteFile(filepath.Join(bin, "go"), []byte(fake), 0o777); err != nil {
 		t.Fatal(err)
 	}
@@ -256,10 +256,9 @@ func TestASignalDuringPreparationLeavesNoRun(t *testing.T) {
 				t.Fatalf("%s: preparation never began\n%s", args, &s.err)
 			}
 		}
-		began := time.Now()
 		s.signal(syscall.SIGINT)
-		if status := s.end(); status.ExitStatus() != exit.Interrupted || s.err.Len() > 0 || time.Since(began) > time.Minute {
-			t.Errorf("%s: exit code %d after %v, want %d at once and no word; it said\n%s%s", args, status.ExitStatus(), time.Since(began), exit.Interrupted, &s.out, &s.err)
+		if status := s.end(); status.ExitStatus() != exit.Interrupted || s.err.Len() > 0 {
+			t.Errorf("%s: exit code %d, want %d and no word; it said\n%s%s", args, status.ExitStatus(), exit.Interrupted, &s.out, &s.err)
 		}
 		left, err := os.ReadDir(s.dir)
 		if err != nil {

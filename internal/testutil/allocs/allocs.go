@@ -32,6 +32,16 @@ func During(f func() error) (Sites, error) {
 	return sites, err
 }
 
+// Bytes returns the bytes that all goroutines allocate while f runs. Unlike time, it bounds the work of
+// a parser or planner equally on a busy machine.
+func Bytes(f func()) uint64 {
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	f()
+	runtime.ReadMemStats(&after)
+	return after.TotalAlloc - before.TotalAlloc
+}
+
 type callStack = [32]uintptr
 
 // profile stops sampling and returns the allocations that were sampled so far.
