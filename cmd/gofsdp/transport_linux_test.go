@@ -256,10 +256,10 @@ func TestOverTCPWhatHappensToALinkEndsTheRunWithAReasonThatNamesTheCollective(t 
 		}, waited, exit.Hung, place + `collective timeout`},
 	} {
 		for way, args := range overTCP {
-			if x.code == exit.Hung && way != "a row over two" && os.Getenv("FULL") != "1" {
-				continue // each takes the deadline
-			}
 			t.Run(what+", "+way, func(t *testing.T) {
+				if x.code == exit.Hung && way != "a row over two" {
+					testtier.Full(t) // each waits for the timeout
+				}
 				mark := markOf(t)
 				s := begin(t, []string{mark}, append(slices.Clone(args), "--set", "run.processes.deadline="+x.deadline.String())...)
 				s.until("step ")

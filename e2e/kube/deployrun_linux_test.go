@@ -18,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/hub/hubtest"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -86,7 +87,7 @@ func (s *suite) initChats(t *testing.T) (command, source, question, answer strin
 
 // mainJob runs the README's three commands without an interruption.
 func (s *suite) mainJob(t *testing.T) {
-	needsFull(t)
+	testtier.Full(t)
 	command, _, question, answer := s.initChats(t)
 	client := s.start(t, command)
 	client.await(t, `starting the results server`)

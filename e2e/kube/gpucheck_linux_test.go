@@ -1,7 +1,6 @@
 package kube
 
 import (
-	"os"
 	"strings"
 	"syscall"
 	"testing"
@@ -9,6 +8,7 @@ import (
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // gpuCheck starts Ray only once, or twice with FULL=1: the other jobs get pods without an image.
@@ -50,10 +50,11 @@ func (s *suite) gpuCheck(t *testing.T) {
 		t.Errorf("RayJobs left: %s", jobs)
 	}
 
-	if os.Getenv("FULL") == "1" { // a faulty GPU, through a port-forward
+	t.Run("FaultyGPUThroughPortForward", func(t *testing.T) {
+		testtier.Full(t)
 		faulty := s.start(t, command+` -o ~/faulty --context no-proxy --env 'GOFSDP_SIM={"defects":{"1":{"collective":"ncclAllGather"}}}'`)
 		expect(t, faulty.wait(t, exit.Failure), `nccl-all: failed`, `deleted RayJob`, `see gpu-check.md in the archive`)
 		expect(t, s.run(t, "tar -xzOf ~/faulty/*.tar.gz"), `"state": "failed"`)
 		s.awaitNoPods(t, name)
-	}
+	})
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 const grpoHome = "cd ~/rl\n"
@@ -27,7 +28,7 @@ def brevity(completions, trainer_state, **kwargs):
 
 // grpoOnNewClusters checks that a failed installation leaves no pod, and then repeats grpo.
 func (s *suite) grpoOnNewClusters(t *testing.T) {
-	needsFull(t)
+	testtier.Full(t)
 	s.initGRPO(t)
 	log := s.start(t, grpoHome+"gofsdp deploy run rl.yaml --env PIP_NO_INDEX=1 --set train.grpo.reward_packages=absent-package"+smallRun).wait(t, exit.Usage)
 	expect(t, log, `(?s)rewards.py imports lengths.*created RayJob`, `installing the job's packages failed: .*No matching distribution found for absent-package`, `deleted RayJob`)

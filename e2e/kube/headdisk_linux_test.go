@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // writeShape writes ~/NAME/run.yaml, which trains a new Qwen2 model of this shape on random tokens.
@@ -53,7 +54,7 @@ func (s *suite) unfitHead(t *testing.T) {
 // retryWithoutCheckpoints trains on a head node that has room only for the model. The first
 // launch fails, and the workers are released before --retry.
 func (s *suite) retryWithoutCheckpoints(t *testing.T) {
-	needsFull(t)
+	testtier.Full(t)
 	setDisk := func(size string) {
 		status := map[string]any{"allocatable": map[string]string{"ephemeral-storage": size}}
 		check(t, s.api.call("PATCH", "/api/v1/nodes/m7i-xlarge/status", map[string]any{"status": status}, nil))

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 const (
@@ -125,7 +126,7 @@ func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus, bucket *
 
 // usedNameOnClaim needs a reader, since no cluster mounts the claim yet.
 func (s *suite) usedNameOnClaim(t *testing.T) {
-	needsFull(t)
+	testtier.Full(t)
 	settings := smallRun + " --set run.name=used"
 	s.run(t, "gofsdp train run.yaml --set run.storage_path=/volumes/claims/shared/runs --set run.processes.deadline=5m"+settings)
 	expect(t, s.start(t, "gofsdp deploy run run.yaml --volume-claim shared"+settings).wait(t, exit.Usage), `without workers`, `run.name: .* has finished`)

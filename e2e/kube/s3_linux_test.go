@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/remote/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -69,7 +70,7 @@ func (s *suite) checkRescuedModel(t *testing.T) {
 
 // rejectedUploadWithoutClient leaves it to the RayJob and the launcher to keep the model.
 func (s *suite) rejectedUploadWithoutClient(t *testing.T) {
-	needsFull(t)
+	testtier.Full(t)
 	bucket := s.startS3(t)
 	s.run(t, "mkdir -p /volumes/claims/shared; cp ~/aws /volumes/claims/shared")
 	client := s.start(t, bucket.rejectedRun()+smallRun+" --volume-claim shared"+bucket.podFlags("/fsx"))
@@ -90,7 +91,7 @@ func (s *suite) rejectedUploadWithoutClient(t *testing.T) {
 // lostHeadWithS3 kills the head of a job that has its data and run directory on SeaweedFS.
 // The client must fetch the weights of an undisturbed run.
 func (s *suite) lostHeadWithS3(t *testing.T) {
-	needsFull(t)
+	testtier.Full(t)
 	bucket := s.startS3(t)
 	check(t, store.WriteFile(t.Context(), s3test.Bucket+"/text.jsonl", []byte(s.run(t, "cat text.jsonl"))))
 

@@ -68,13 +68,6 @@ func newSuite(t testing.TB) *suite {
 	return s
 }
 
-func needsFull(t *testing.T) {
-	t.Helper()
-	if os.Getenv("FULL") != "1" {
-		t.Skip("starts Ray again: set FULL=1")
-	}
-}
-
 // run runs a script in the project directory on the laptop.
 func (s *suite) run(t testing.TB, script string) string {
 	t.Helper()

@@ -163,24 +163,26 @@ func TestGPUCheckOutcomes(t *testing.T) {
 func TestGPUCheckTimeouts(t *testing.T) {
 	testtier.Long(t)
 	for want, message := range map[int]string{exit.Hung: "did not end within", exit.NoResources: "did not start within"} {
-		if want == exit.NoResources && os.Getenv("FULL") == "" { // 30 minutes of polling
-			continue
-		}
-		u := newCheckUser(t, "echo")
-		u.end.Job, u.noCapacity = ray.Job{Status: ray.Running}, want == exit.NoResources
-		var deadline time.Duration
-		u.fault = func(w http.ResponseWriter, r *http.Request, serve http.HandlerFunc) {
-			if r.Method == http.MethodDelete {
-				deadline = seconds(*u.job().Spec.ActiveDeadlineSeconds)
+		t.Run(message, func(t *testing.T) {
+			if want == exit.NoResources {
+				testtier.Full(t) // 30 minutes of polling
 			}
-			serve(w, r)
-		}
-		u.expect(u.gpuCheck(), want)
-		u.expectArchivedAndDeleted("output.log", message)
-		elapsed := map[int]time.Duration{exit.Hung: time.Minute + gpuCheckOverhead, exit.NoResources: startTimeout}[want]
-		if (deadline - elapsed - gpuCheckLease).Abs() > time.Minute {
-			t.Errorf("the deadline is %v after %v", deadline, elapsed)
-		}
+			u := newCheckUser(t, "echo")
+			u.end.Job, u.noCapacity = ray.Job{Status: ray.Running}, want == exit.NoResources
+			var deadline time.Duration
+			u.fault = func(w http.ResponseWriter, r *http.Request, serve http.HandlerFunc) {
+				if r.Method == http.MethodDelete {
+					deadline = seconds(*u.job().Spec.ActiveDeadlineSeconds)
+				}
+				serve(w, r)
+			}
+			u.expect(u.gpuCheck(), want)
+			u.expectArchivedAndDeleted("output.log", message)
+			elapsed := map[int]time.Duration{exit.Hung: time.Minute + gpuCheckOverhead, exit.NoResources: startTimeout}[want]
+			if (deadline - elapsed - gpuCheckLease).Abs() > time.Minute {
+				t.Errorf("the deadline is %v after %v", deadline, elapsed)
+			}
+		})
 	}
 }
 

@@ -3,7 +3,6 @@ package rayjob
 import (
 	"fmt"
 	"net/http"
-	"os"
 	"strings"
 	"testing"
 
@@ -98,10 +97,10 @@ func TestUnfitHeadWaitsForNode(t *testing.T) {
 		"another job ends":   {otherHead: true, arrival: soon},
 		"behind another job": {otherHead: true, noCapacity: true, arrival: late},
 	} {
-		if c.arrival == late && os.Getenv("FULL") == "" { // thousands of requests
-			continue
-		}
 		t.Run(name, func(t *testing.T) {
+			if c.arrival == late {
+				testtier.Full(t) // thousands of requests
+			}
 			u := newUser(t, "head")
 			u.useSmallHeadNode()
 			u.oldOperator, u.events, u.otherHead, u.noCapacity = true, c.events, c.otherHead, c.noCapacity

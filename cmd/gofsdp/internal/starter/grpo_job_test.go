@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
-	"os"
 	"strings"
 	"testing"
 
@@ -55,10 +54,10 @@ func TestPredictedGRPOJobs(t *testing.T) {
 		{"qwen3-30b-a3b", true, "", false, 1, 32, 39, 0, "", "generate several times slower"},
 		{"qwen3-30b-a3b", true, "", true, 4, 128, 21, 0, "", "generate several times slower"},
 	} {
-		if i > 0 && job.warning == "" && os.Getenv("FULL") == "" {
-			continue
-		}
 		t.Run(fmt.Sprint(job.model, "/", job.updates), func(t *testing.T) {
+			if i > 0 && job.warning == "" {
+				testtier.Full(t)
+			}
 			set := append(strings.Fields(job.set), fmt.Sprint("train.grpo.updates_per_rollout=", job.updates))
 			c, printed := initFromHub(t, job.model, Options{Rewards: []string{"answer"}, LoRA: job.lora, Set: set})
 			if !strings.Contains(string(c.YAML())+printed, job.advice) {

@@ -7,7 +7,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"net/http/httptest"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -103,22 +102,24 @@ func TestPredictedGPUOverhead(t *testing.T) {
 		{"qwen3.5-27b", Options{Set: []string{"train.lora.base=nf4"}}, 56, 8},
 		{"qwen3.5-35b-a3b", Options{}, 72, 8},
 	} {
-		if job.weightGB > 20 && os.Getenv("FULL") == "" {
-			continue
-		}
-		c, printed := initFromHub(t, job.model, job.options)
-		e := estimate(t, c)
-		minutes := (e.GPUSeconds - e.Phase(progress.Training) - e.Phase(jobtime.ColdStart)) / 60
-		t.Logf("%s: %.1f minutes of overhead", job.model, minutes)
-		if !e.Complete || minutes > job.maxMinutes {
-			t.Errorf("%s: want at most %v minutes", job.model, job.maxMinutes)
-		}
-		if gb := e.Phase(progress.Download) * 8 * 60e6 / 1e9; math.Round(gb) != job.weightGB {
-			t.Errorf("%s: the download has time for %.1f GB at the Hub's rate, want %v", job.model, gb, job.weightGB)
-		}
-		if strings.Contains(printed, mergeCommand) != (job.weightGB > 3) || strings.Contains(printed, "head's disk") || strings.Contains(printed, "predicted") {
-			t.Errorf("%s: init printed %s", job.model, printed)
-		}
+		t.Run(job.model, func(t *testing.T) {
+			if job.weightGB > 20 {
+				testtier.Full(t)
+			}
+			c, printed := initFromHub(t, job.model, job.options)
+			e := estimate(t, c)
+			minutes := (e.GPUSeconds - e.Phase(progress.Training) - e.Phase(jobtime.ColdStart)) / 60
+			t.Logf("%s: %.1f minutes of overhead", job.model, minutes)
+			if !e.Complete || minutes > job.maxMinutes {
+				t.Errorf("%s: want at most %v minutes", job.model, job.maxMinutes)
+			}
+			if gb := e.Phase(progress.Download) * 8 * 60e6 / 1e9; math.Round(gb) != job.weightGB {
+				t.Errorf("%s: the download has time for %.1f GB at the Hub's rate, want %v", job.model, gb, job.weightGB)
+			}
+			if strings.Contains(printed, mergeCommand) != (job.weightGB > 3) || strings.Contains(printed, "head's disk") || strings.Contains(printed, "predicted") {
+				t.Errorf("%s: init printed %s", job.model, printed)
+			}
+		})
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"os"
 	"slices"
 	"testing"
 
@@ -62,10 +61,10 @@ func TestPredictedStepsOnChats(t *testing.T) {
 		{"qwen3.5-4b", false, 50_000, 3.4},
 		{"qwen3.5-27b", true, 50_000, 13.3},
 	} {
-		if job.chats > 1000 && os.Getenv("FULL") == "" {
-			continue
-		}
 		t.Run(fmt.Sprint(job.model, "/", job.chats), func(t *testing.T) {
+			if job.chats > 1000 {
+				testtier.Full(t)
+			}
 			writeChats(t, job.chats, 500)
 			c, _ := initFromHub(t, job.model, Options{LoRA: job.lora})
 			p, derived := planOnDefaultCluster(t, c)
