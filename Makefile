@@ -8,9 +8,10 @@ ON_LINUX := $(filter Linux,$(shell uname -s))
 # Never download another Go toolchain during a build.
 export GOTOOLCHAIN := local
 
-# These flags and CGO_CFLAGS are part of the build cache's key. With -trimpath, all targets, clones and the
-# release share one set of compiled packages.
-GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS 2>/dev/null)) -trimpath
+# With -trimpath, all targets, clones and the release share one set of compiled packages. Stripped binaries link
+# faster, and leave 20 MiB more of Ray's upload limit. The user's flags win: GOFLAGS=-ldflags= keeps the symbols.
+DEFAULT_GOFLAGS := -trimpath -ldflags=-s
+GOFLAGS := $(DEFAULT_GOFLAGS) $(filter-out $(DEFAULT_GOFLAGS),$(shell go env GOFLAGS 2>/dev/null))
 export GOFLAGS
 
 # Enable cgo explicitly: without a C compiler, Go would silently build the slow reference kernels.
@@ -26,6 +27,7 @@ export CC
 export CGO_CFLAGS ?= -O2 -Wno-deprecated-declarations$(if $(ON_LINUX),, -Wno-pass-failed)
 
 ARGS ?=
+BASE ?= $(shell git rev-parse -q --verify origin/main || echo main)
 DEVICE ?=
 SCENARIO ?= $(filter-out short,$(basename $(notdir $(sort $(wildcard bench/scenarios/*.yaml)))))
 GO_TEST ?= "$(CURDIR)/tools/gotest.sh"
@@ -57,7 +59,9 @@ help: ## List the targets
 	@echo '  KERNELS="norm rope"         kernels for kernels and mutate'
 	@echo '  MUTANTS=60                  sample size for mutate'
 	@echo '  FUZZTIME=10s                time per fuzz target'
-	@echo '  PACKAGES=./fsdp             packages for test-long'
+	@echo '  PACKAGES=./fsdp             packages for test and test-long'
+	@echo '  BASE=upstream/main          the branch that check compares with'
+	@echo '  FULL=1                      also run the checks that the gate leaves out'
 	@echo '  PYTHON=python3.11           interpreter for new Python environments'
 	@echo '  UV=uv                       install Python packages with uv instead of pip'
 
@@ -242,9 +246,13 @@ mutate: need-go ## Run mutation tests on the kernels' PTX (25 minutes on two cor
 
 # ---- Testing
 
+.PHONY: check
+check: need-go need-cc ## Check formatting, and lint and test the packages that your changes affect (network once)
+	@tools/check.sh $(BASE)
+
 .PHONY: test
 test: need-go need-cc ## Run the quick tests (Go and a C compiler; two to three minutes once compiled)
-	$(GO_TEST) -short ./...
+	$(GO_TEST) -short $(PACKAGES)
 
 .PHONY: test-long
 test-long: need-go need-cc ## Run, in full, the tests that make test skips or samples
@@ -288,12 +296,18 @@ test-sim: need-go need-cc ## Run the tests that need the GPU simulator (build ta
 fuzz: need-go need-cc ## Fuzz every target for FUZZTIME
 	tools/fuzz.sh $(FUZZTIME)
 
+PLATFORMS := linux/amd64 linux/arm64 darwin/arm64
+
 .PHONY: cross
-cross: need-go ## Compile and vet for the other platforms, without C
-	@set -e; for platform in linux/amd64 linux/arm64 darwin/arm64; do \
+cross: need-go ## Type-check the code and its tests for the other platforms, without C
+	GOFSDP_PLATFORMS='$(PLATFORMS)' $(GO_TEST) -count=1 -run '^TestPlatformsTypeCheck$$' ./internal/rules
+
+.PHONY: cross-build
+cross-build: need-go ## Compile, link and vet for those platforms (ten minutes at first)
+	@set -e; for platform in $(PLATFORMS); do \
 		echo "CGO_ENABLED=0 $$platform"; \
 		export CGO_ENABLED=0 GOOS=$${platform%/*} GOARCH=$${platform#*/}; \
-		go build ./...; go vet ./...; \
+		go build ./...; go build -o /dev/null ./cmd/gofsdp; go vet ./...; \
 	done
 
 # ---- Testing against other software
@@ -436,7 +450,7 @@ release: need-go need-cc ## Build this platform's release archive and its checks
 	tools/release/build.sh dist
 
 .PHONY: release-check
-release-check: need-go need-cc ## Check that the release of HEAD is reproducible and trains without Go
+release-check: need-go need-cc ## Check that the release of HEAD is reproducible and trains without Go; FULL=1 compiles it again
 	tools/release/check.sh
 
 .PHONY: release-draft
@@ -477,13 +491,25 @@ lint: lint-go lint-python lint-workflows ## Run all linters
 STATICCHECK := $(TOOLS)/staticcheck$(if $(ON_LINUX),, -checks inherit,-U1000)
 
 .PHONY: lint-go
-lint-go: need-go need-cc $(TOOLS)/built ## Run gofumpt, vet, staticcheck and deadcode, with and without build tags
+lint-go: lint-format lint-packages lint-deadcode ## Run gofumpt, vet, staticcheck and deadcode, with and without build tags
+
+.PHONY: lint-format
+lint-format: $(TOOLS)/built
 	@set -e; unformatted=$$($(TOOLS)/gofumpt -l */); if [ -n "$$unformatted" ]; then \
 		echo "not formatted; run make fmt:"; echo "$$unformatted"; exit 1; fi
-	go vet ./...
-	go vet -tags $(TAGS) ./...
-	$(STATICCHECK) ./...
-	$(STATICCHECK) -tags $(TAGS) ./...
+
+# The linters otherwise spend much of their time collecting garbage.
+lint-packages lint-deadcode api-check: export GOGC ?= 300
+
+.PHONY: lint-packages
+lint-packages: need-go need-cc $(TOOLS)/built
+	go vet $(PACKAGES)
+	go vet -tags $(TAGS) $(PACKAGES)
+	$(STATICCHECK) $(PACKAGES)
+	$(STATICCHECK) -tags $(TAGS) $(PACKAGES)
+
+.PHONY: lint-deadcode
+lint-deadcode: need-go need-cc $(TOOLS)/built
 ifneq ($(ON_LINUX),)
 	@# The simulator's functions are called from C, which deadcode does not see.
 	@# With -trimpath, cached cgo output carries the paths of whichever checkout built it first.
@@ -508,9 +534,14 @@ lint-python: .venv/lint/ready ## Run ruff, and mypy outside tests (network once,
 	.venv/lint/bin/ruff check
 	.venv/lint/bin/ruff check --show-files | sed -E 's|^$(CURDIR)/||; /(^|\/)(test_|tests\/|testdata\/)|_test\.py$$/d' | xargs -r .venv/lint/bin/mypy
 
+# Compatibility is transitive, and the newest release passed against the older ones.
 .PHONY: api-check
-api-check: need-go need-cc $(TOOLS)/built ## Check with apidiff that the Go API is compatible with every release
-	tools/apidiff.sh $(RELEASED)
+api-check: need-go need-cc $(TOOLS)/built ## Check with apidiff that the Go API is compatible with the newest release; FULL=1: with every release
+	tools/apidiff.sh $(if $(FULL),$(RELEASED),$(lastword $(RELEASED)))
+
+.PHONY: api-list
+api-list: need-go ## Update the list of exported Go names, internal/rules/testdata/api.txt
+	go test ./internal/rules -run TestExportedNamesAreListed -rewrite
 
 .PHONY: fmt
 fmt: need-go $(TOOLS)/built ## Format the Go code
@@ -539,8 +570,9 @@ golden: .venv/model/ready .venv/tokenizer/ready .venv/rows/ready .venv/pixels/re
 
 # ---- Python environments and downloads
 
+# What every run of the gate needs.
 .PHONY: downloads
-downloads: $(patsubst %,.venv/%/ready,ray model chat lora pixels dpo tokenizer mlflow kernels ptxas triton witness image) \
+downloads: $(patsubst %,.venv/%/ready,ray model chat lora pixels dpo tokenizer mlflow witness image) \
 	$(patsubst %,.cache/%/ready,kube $(KUBERAY:%=kube/kuberay-%) s3 smollm2 smollm2-base)
 
 # uv is faster than pip, and links the files of all environments to one cache.

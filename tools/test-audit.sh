@@ -1,22 +1,38 @@
 #!/usr/bin/env bash
 # Fails if a test ran in no CI step, because it was skipped, filtered out or never compiled, or if a
-# subtest was skipped and ran in no other step: tools/test-audit.sh RESULTS_DIRECTORY (written by tools/gotest.sh).
+# subtest was skipped and ran in no other step: tools/test-audit.sh RESULTS_DIRECTORY [PATTERN...]
+# tools/gotest.sh writes the directory. The current directory must be the module's root.
+#
+# The gate may leave out the tests that testtier.Full skipped, and those of the steps that it did not run,
+# which match a PATTERN. With FULL=1, neither is an excuse.
 set -euo pipefail
-cd "$(dirname "$0")/.."
 export LC_ALL=C
 results=$1
+shift
 optional=.ci/optional-tests.txt
 module=$(go list -m)
 
 # Each list has one "DIRECTORY TEST" or "DIRECTORY TEST/SUBTEST" per line.
-tests_with() { # ACTION_PATTERN
-	find "$results" -type f -exec grep -hE "\"Action\":\"($1)\"" {} + |
+tests_with() { # EVENT_PATTERN
+	find "$results" -type f -exec grep -hE "$1" {} + |
 		sed -nE 's#.*"Package":"'"$module"'/([^"]+)","Test":"(([^"\\]|\\.)+)".*#\1 \2#p' | sort -u || true
 }
+without() { # LIST LIST: the lines that only the first has
+	comm -23 <(sort -u <<<"$1") <(sort -u <<<"$2") | sed '/^$/d'
+}
 declared=$(git grep -oE '^func (Test|Fuzz)\w+' -- '*_test.go' ':!*/testdata/*' | sed -E '/ TestMain$/d; s|/[^/]*:func | |')
-ran=$(tests_with 'pass|fail')
-missing=$(comm -23 <({ echo "$declared" && tests_with skip; } | sort -u) <(echo "$ran"))
-unexpected=$(comm -23 <(echo "$missing") <(sort "$optional"))
+ran=$(tests_with '"Action":"(pass|fail)"')
+missing=$(without "$declared"$'\n'"$(tests_with '"Action":"skip"')" "$ran")
+
+if [ -z "${FULL:-}" ]; then
+	deferred=$(
+		comm -12 <(echo "$missing") <(tests_with ': full tier: set FULL=1\\n"')
+		for pattern in "$@"; do grep -E "^$pattern" <<<"$missing" || true; done
+	)
+	[ -z "$deferred" ] || printf '%s\n' "Left to FULL=1:" "$(sort -u <<<"$deferred")"
+	missing=$(without "$missing" "$deferred")
+fi
+unexpected=$(without "$missing" "$(cat "$optional")")
 
 [ -z "$missing" ] || printf '%s\n' "Not run (see $optional):" "$missing"
 levels=$(sed -n 's|^cpu TestKernelLevel/||p' <<<"$missing" | paste -sd' ' -)

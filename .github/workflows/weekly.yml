@@ -1,4 +1,4 @@
-# The suites that are sampled or skipped without FULL=1, split to fit GitHub's limit of six hours per job.
+# Every step of .ci/run with FULL=1. Each is a job, to fit GitHub's limit of six hours per job.
 name: Weekly
 
 on:
@@ -10,36 +10,33 @@ permissions:
   contents: read
 
 jobs:
-  full:
-    strategy:
-      fail-fast: false
-      matrix:
-        include:
-          - {steps: test fuzz train zig api}
-          - {steps: kube}
-          - {steps: ray s3}
-          - {steps: sim, full: 1/5000} # a sample: the whole sharding matrix is too large for the simulator
-          - {steps: long-compute arm64}
-          - {steps: huggingface peft trl chat tokenizer}
-          - {steps: test-long}
+  list:
     runs-on: ubuntu-24.04
-    timeout-minutes: 360
-    container:
-      image: golang:1.26-bookworm
-      # The tests create network and mount namespaces, and need an init process that reaps orphans.
-      options: --privileged --init --shm-size=4g
-    env:
-      FULL: ${{ matrix.full || '1' }}
-      # The checkout belongs to the runner's user, and the container runs as root.
-      GIT_CONFIG_COUNT: 1
-      GIT_CONFIG_KEY_0: safe.directory
-      GIT_CONFIG_VALUE_0: "*"
+    timeout-minutes: 5
+    outputs:
+      steps: ${{ steps.list.outputs.steps }}
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v3
-        with:
-          init-shell: none
-      - run: .ci/run ${{ matrix.steps }}
+      # Every job runs setup, and audit needs the results of all others.
+      - id: list
+        shell: bash
+        run: .ci/run --list | jq -Rnr '"steps=\([inputs | split(" ")[0]] - ["setup", "audit"])"' >>"$GITHUB_OUTPUT"
+
+  full:
+    needs: list
+    strategy:
+      fail-fast: false
+      matrix:
+        step: ${{ fromJSON(needs.list.outputs.steps) }}
+    uses: ./.github/workflows/ci.yml
+    with:
+      step: ${{ matrix.step }}
+
+  audit:
+    needs: full
+    if: ${{ !cancelled() }}
+    uses: ./.github/workflows/ci.yml
+    with:
+      step: audit

@@ -2,15 +2,22 @@
 # Checks the release of the committed HEAD: two clones give the same archive, and both the
 # unpacked binary and one from go install train without Go and without the sources.
 # These two and a build from a source archive must report the same version, and the commit.
+# With FULL=1, the second clone has an empty build cache, so that compilation must be reproducible too.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+export GOFLAGS="${GOFLAGS:-} -buildvcs=true" # go env may turn it off
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 git -c advice.detachedHead=false clone -q . "$work/first"
 cd "$work"
 first/tools/release/build.sh dist
-(umask 077 && git -c advice.detachedHead=false clone -q first second && second/tools/release/build.sh again)
+(
+	umask 077
+	[ -z "${FULL:-}" ] || export GOCACHE=$work/cache
+	git -c advice.detachedHead=false clone -q first second
+	second/tools/release/build.sh again
+)
 cmp dist/SHA256SUMS again/SHA256SUMS
 (cd dist && sha256sum -c SHA256SUMS)
 tar -xzf dist/gofsdp-linux-amd64.tar.gz

@@ -1,0 +1,102 @@
+package rules
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// writeModule writes a module named example, and returns its directory.
+func writeModule(t *testing.T, files map[string]string) string {
+	t.Helper()
+	dir := t.TempDir()
+	files["go.mod"] = "module example\ngo 1.26"
+	for name, text := range files {
+		path := filepath.Join(dir, name)
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, []byte(text+"\n"), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
+// runTools runs a shell command in dir, with the scripts of tools/ on its PATH.
+func runTools(t *testing.T, dir, command string) (output string, ok bool) {
+	t.Helper()
+	tools, err := filepath.Abs(filepath.Join(root, "tools"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command("sh", "-ec", command)
+	cmd.Dir = dir
+	cmd.Env = append(cmd.Environ(), "PATH="+tools+":"+os.Getenv("PATH"), "GIT_DIR=.git", "GIT_INDEX_FILE=.git/index")
+	out, err := cmd.CombinedOutput()
+	return string(out), err == nil
+}
+
+func TestAffectedPackages(t *testing.T) {
+	dir := writeModule(t, map[string]string{
+		"a/a.go":      "package a",
+		"a/sub/s.go":  "package sub",
+		"b/b.go":      `package b; import _ "example/a"`,
+		"c/c.go":      "package c",
+		"c/c_test.go": `package c_test; import _ "example/b"`,
+		"d/d.go":      `package d; import _ "example/c"`,
+	})
+	for changed, want := range map[string]string{
+		"a/a.go":             "./a ./b ./c",
+		"a/testdata/page.md": "./a ./b ./c",
+		"a/sub/kernel.c":     "./a/sub",
+		"c/c_test.go":        "./c",
+		"a/README.md":        "",
+		"docs/image.png":     "",
+		"go.sum":             "./a ./a/sub ./b ./c ./d",
+	} {
+		out, ok := runTools(t, dir, "echo "+changed+" | affected.sh")
+		if got := strings.Join(strings.Fields(out), " "); !ok || got != want {
+			t.Errorf("%s affects %q, want %q", changed, got, want)
+		}
+	}
+}
+
+func TestAuditExcusesFullTierOnlyInGate(t *testing.T) {
+	if _, err := exec.LookPath("git"); err != nil {
+		t.Skip("the audit needs Git")
+	}
+	event := func(action, test, rest string) string {
+		return fmt.Sprintf(`{"Action":%q,"Package":"example/p","Test":%q%s}`+"\n", action, test, rest)
+	}
+	skip := func(test, reason string) string {
+		return event("output", test, `,"Output":"    p_test.go:1: `+reason+`\n"`) + event("skip", test, "")
+	}
+	const fullTier = "full tier: set FULL=1"
+	passed := event("pass", "TestP", "")
+	for name, c := range map[string]struct {
+		events, patterns string
+		gate, full       bool // whether the audit passes
+	}{
+		"ran":                   {passed, "", true, true},
+		"ran in another step":   {skip("TestP", "long test") + passed, "", true, true},
+		"optional":              {passed + skip("TestP/optional", "no such CPU"), "", true, true},
+		"never ran":             {"", "", false, false},
+		"skipped subtest":       {passed + skip("TestP/case", "long test"), "", false, false},
+		"full test":             {skip("TestP", fullTier), "", true, false},
+		"full subtest":          {passed + skip("TestP/case", fullTier), "", true, false},
+		"its step left out":     {"", "'p TestP'", true, false},
+		"another step left out": {"", "'q '", false, false},
+	} {
+		dir := writeModule(t, map[string]string{"p/p_test.go": "func TestP", ".ci/optional-tests.txt": "p TestP/optional", "results/events": c.events})
+		for full, want := range map[string]bool{"": c.gate, "1": c.full} {
+			out, ok := runTools(t, dir, "git init -q; git add p; FULL="+full+" test-audit.sh results "+c.patterns)
+			if ok != want || ok == strings.Contains(out, "no CI step ran") {
+				t.Errorf("%s with FULL=%s: passed is %t, want %t:\n%s", name, full, ok, want, out)
+			}
+		}
+	}
+}
