@@ -256,7 +256,7 @@ test: need-go need-cc ## Run the quick tests (Go and a C compiler; two to three 
 
 .PHONY: test-long
 test-long: need-go need-cc ## Run, in full, the tests that make test skips or samples
-	tools/test-long.sh $(PACKAGES)
+	@tools/test-long.sh $(PACKAGES)
 
 .PHONY: race
 race: need-go need-cc ## Run all tests under the race detector (slow)
@@ -336,6 +336,9 @@ witness-binary: need-go need-cc .cache/witness/libcuda.a ## Build that cross-che
 .cache/witness/libcuda.a: .venv/witness/ready cuda/witness/libcuda.sh
 	sh cuda/witness/libcuda.sh "$(WITNESS_HEADERS)" $(@D)
 
+# Only tests of the full tier train these models.
+FULL_MODELS := $(if $(FULL),.cache/smollm2/ready .cache/smollm2-base/ready)
+
 IMAGE_PROGRAM := bin/gofsdp
 
 .PHONY: e2e-image
@@ -351,7 +354,7 @@ test-zig: build build-linux ## Test that the binary of build-linux trains, and f
 	$(MAKE) --no-print-directory e2e-image IMAGE_PROGRAM=bin/gofsdp-linux-amd64
 
 .PHONY: e2e-ray
-e2e-ray: build build-sim .venv/ray/ready .venv/model/ready .cache/smollm2/ready ## Train and inject failures on a real three-node Ray cluster (root, iproute2, Python, network once)
+e2e-ray: build build-sim .venv/ray/ready .venv/model/ready $(FULL_MODELS) ## Train and inject failures on a real three-node Ray cluster (root, iproute2, Python, network once)
 	GOFSDP_RAY_VENV=$(CURDIR)/.venv/ray GOFSDP_RAY_MODEL=$(CURDIR)/.cache/smollm2 GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
 		$(GO_TEST) -count=1 -timeout=30m ./e2e/ray $(ARGS)
 
@@ -404,11 +407,11 @@ test-chat: need-go .venv/model/ready .venv/chat/ready ## Compare templates with 
 PEFT = $$(echo $(CURDIR)/.venv/lora/lib/*/site-packages)
 
 .PHONY: test-peft
-test-peft: need-go need-cc .venv/model/ready .venv/lora/ready .venv/pixels/ready .cache/smollm2/ready .cache/smollm2-base/ready ## Compare LoRA and NF4 with PEFT and bitsandbytes (network, Python, 6 GB)
+test-peft: need-go need-cc .venv/model/ready .venv/lora/ready .venv/pixels/ready $(FULL_MODELS) ## Compare LoRA and NF4 with PEFT and bitsandbytes (network, Python, 6 GB)
 	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_PEFT=$(PEFT) GOFSDP_PIXELS=$(PIXELS) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run PEFT ./train ./cmd/gofsdp
 
 .PHONY: test-trl
-test-trl: need-go need-cc .venv/model/ready $(TRL_VENVS:%=%/ready) .cache/smollm2/ready ## Compare DPO and GRPO with TRL (network, Python, 6 GB)
+test-trl: need-go need-cc .venv/model/ready $(TRL_VENVS:%=%/ready) $(FULL_MODELS) ## Compare DPO and GRPO with TRL (network, Python, 6 GB)
 	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_TRL=$(TRL) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run 'MatchesTRL|StopsAfterDPO' ./train ./internal/training/reward $(ARGS)
 
 # ---- Kubernetes and releases
@@ -573,7 +576,7 @@ golden: .venv/model/ready .venv/tokenizer/ready .venv/rows/ready .venv/pixels/re
 # What every run of the gate needs.
 .PHONY: downloads
 downloads: $(patsubst %,.venv/%/ready,ray model chat lora pixels dpo tokenizer mlflow witness image) \
-	$(patsubst %,.cache/%/ready,kube $(KUBERAY:%=kube/kuberay-%) s3 smollm2 smollm2-base)
+	$(patsubst %,.cache/%/ready,kube $(KUBERAY:%=kube/kuberay-%) s3) $(FULL_MODELS)
 
 # uv is faster than pip, and links the files of all environments to one cache.
 define venv

@@ -97,21 +97,23 @@ func TestHierarchicalCollectivesMatchInProcessBitwise(t *testing.T) {
 			if size > 1000 && (testing.Short() || mesh[0]+mesh[1] > 5) {
 				continue
 			}
-			nodes, perNode := mesh[0], mesh[1]
-			want := inProcessResults(t, nodes*perNode, size)
-			checkNoErrors(t, runHierarchical(t, nodes, perNode, 20*time.Second, func(r hierarchicalRank) error {
-				if r.Size() != nodes*perNode {
-					return fmt.Errorf("a group of %d", r.Size())
+			t.Run(fmt.Sprintf("%dx%d ranks, %d elements", mesh[0], mesh[1], size), func(t *testing.T) {
+				if size > 1000 && mesh != [2]int{2, 2} {
+					testtier.Full(t)
 				}
-				got, err := runAllCollectives(t, r.dev, r, r.stream, size)
-				if err == nil && !slices.Equal(got, want[r.Rank()]) {
-					err = errors.New("other bits")
-				}
-				return err
-			}))
-			if t.Failed() {
-				t.Fatalf("%d elements, %d nodes of %d ranks", size, nodes, perNode)
-			}
+				nodes, perNode := mesh[0], mesh[1]
+				want := inProcessResults(t, nodes*perNode, size)
+				checkNoErrors(t, runHierarchical(t, nodes, perNode, 20*time.Second, func(r hierarchicalRank) error {
+					if r.Size() != nodes*perNode {
+						return fmt.Errorf("a group of %d", r.Size())
+					}
+					got, err := runAllCollectives(t, r.dev, r, r.stream, size)
+					if err == nil && !slices.Equal(got, want[r.Rank()]) {
+						err = errors.New("other bits")
+					}
+					return err
+				}))
+			})
 		}
 	}
 }

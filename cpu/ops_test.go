@@ -151,6 +151,9 @@ func TestAttentionSplitHeadsAndRepackingAreBitIdentical(t *testing.T) {
 		"bf16, more keys than the scratch holds": {device.BF16, 1, tooManyBF16Keys, 1, 1, 128, lastRowsSeeAll(tooManyBF16Keys - 5), []int{2}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if !c.scratchHolds && c.typ == device.BF16 {
+				testtier.Full(t)
+			}
 			memory := optest.NewMemory(t, rng)
 			forward, back := attention(memory, c.typ, c.seqs, c.seqLen, c.heads, c.kvHeads, c.size, c.start)
 			whole := pool(t, 1, best)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/golden"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -204,6 +205,7 @@ func TestLossLogitsAndGradientsEqualTransformers(t *testing.T) {
 }
 
 func TestTwentyStepsEqualPyTorch(t *testing.T) {
+	testtier.Sampled(t)
 	onDevices(t, func(t *testing.T, dev device.Device) {
 		for _, name := range []string{"qwen2-tied", "qwen3", "qwen3.5", "qwen3-moe", "qwen3-moe-unnormalized", "qwen3.5-moe"} {
 			t.Run(name, func(t *testing.T) {
@@ -270,6 +272,7 @@ func TestTwentyStepsEqualPyTorch(t *testing.T) {
 }
 
 func TestGreedyGenerationEqualsTransformersTokenForToken(t *testing.T) {
+	testtier.Sampled(t)
 	names, err := golden.Names()
 	if err != nil {
 		t.Fatal(err)

@@ -7,10 +7,12 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // The prompts share prefixes, and the ranks have different numbers of them; see checkGenerate.
 func TestPipelineGenerateIsBitIdenticalToSingleRank(t *testing.T) {
+	testtier.Sampled(t)
 	for _, stages := range []int{2, 3, 8} {
 		for seed := range 12 {
 			if testing.Short() && (stages == 8 || seed%3 != stages%3) || stages == 8 && seed%5 != 1 {

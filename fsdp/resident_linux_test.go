@@ -68,6 +68,9 @@ func TestResidentMemoryMatchesPlanAndDoesNotGrow(t *testing.T) {
 		"a small plan, in shared memory of two nodes": {Options{Model: twoBlocks(true), Mesh: Mesh{1, 4}, Strategy: HybridShard}, 2, 200},
 	} {
 		t.Run(what, func(t *testing.T) {
+			if c.Strategy == HybridShard {
+				testtier.Full(t)
+			}
 			o := toTrain(c.Options)
 			o.Seqs, o.SeqLen, o.Prefetch = 1, 7, 1
 			p, err := NewPlan(o)

@@ -21,6 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim/ptx"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/testutil/pairwise"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // simVariant is a training configuration for simulated GPUs.
@@ -234,36 +235,41 @@ func TestCUDAGraphsKeepResultsAndReduceLaunches(t *testing.T) {
 	const steps, sequences = 20, 4
 	for _, ranks := range []int{1, 2} {
 		for _, typ := range []device.DType{device.F32, device.BF16} {
-			o := Options{
-				Model: forGPUs("qwen2", true), Type: typ, Mesh: Mesh{1, ranks}, Strategy: FullShard,
-				Seqs: sequences / ranks / 2, SeqLen: 12, HeadRows: 5, Prefetch: ranks - 1,
-			}
-			train := func(graphs bool) (out outcome, calls int) {
-				onGPUs(t, ranks, sim.Config{Seed: *seed}, cuda.Options{Graphs: graphs}, func(g *gpus) {
-					shares := make([]rankResult, ranks)
-					world(t, toTrain(o), g.setup(t, o.Mesh), func(e *Engine) (err error) {
-						p := e.Plan
-						if shares[p.Rank], err = trainRank(e, steps, sequences); err != nil {
+			t.Run(fmt.Sprint(ranks, " ranks, ", typ), func(t *testing.T) {
+				if (ranks == 1) != (typ == device.F32) {
+					testtier.Full(t)
+				}
+				o := Options{
+					Model: forGPUs("qwen2", true), Type: typ, Mesh: Mesh{1, ranks}, Strategy: FullShard,
+					Seqs: sequences / ranks / 2, SeqLen: 12, HeadRows: 5, Prefetch: ranks - 1,
+				}
+				train := func(graphs bool) (out outcome, calls int) {
+					onGPUs(t, ranks, sim.Config{Seed: *seed}, cuda.Options{Graphs: graphs}, func(g *gpus) {
+						shares := make([]rankResult, ranks)
+						world(t, toTrain(o), g.setup(t, o.Mesh), func(e *Engine) (err error) {
+							p := e.Plan
+							if shares[p.Rank], err = trainRank(e, steps, sequences); err != nil {
+								return err
+							}
+							before := g.machine.Calls(p.Rank)
+							err = trainSteps(e)(steps, steps+1)
+							if p.Rank == 0 {
+								calls = launchCalls(before, g.machine.Calls(0))
+							}
 							return err
-						}
-						before := g.machine.Calls(p.Rank)
-						err = trainSteps(e)(steps, steps+1)
-						if p.Rank == 0 {
-							calls = launchCalls(before, g.machine.Calls(0))
-						}
-						return err
+						})
+						out = mergeResults(t, o, shares)
 					})
-					out = mergeResults(t, o, shares)
-				})
-				return out, calls
-			}
-			plain, each := train(false)
-			checkMatchesCPU(t, o, steps, sequences, plain)
-			listed, few := train(true)
-			same(t, "without graphs", listed, plain)
-			if t.Logf("%d ranks, %s: a step is %d calls, with graphs %d", ranks, typ, each, few); 5*few > each {
-				t.Errorf("%d ranks, %s: graphs save too few of %d calls: %d are left", ranks, typ, each, few)
-			}
+					return out, calls
+				}
+				plain, each := train(false)
+				checkMatchesCPU(t, o, steps, sequences, plain)
+				listed, few := train(true)
+				same(t, "without graphs", listed, plain)
+				if t.Logf("%d ranks, %s: a step is %d calls, with graphs %d", ranks, typ, each, few); 5*few > each {
+					t.Errorf("%d ranks, %s: graphs save too few of %d calls: %d are left", ranks, typ, each, few)
+				}
+			})
 		}
 	}
 }

@@ -7,12 +7,16 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/cuda"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 func TestSharedPrefixesMatchTransformersOnSimulatedGPUs(t *testing.T) {
 	for i, s := range Strategies() {
 		o := Options{Mesh: Mesh{2, 2}, Strategy: s, Recompute: recomputations[i%3], Prefetch: 1, Overlap: i%2 == 0, HeadRows: 24 * (i / 3)}
 		t.Run(fmt.Sprint(s, " ", o.Recompute), func(t *testing.T) {
+			if i%2 == 1 {
+				testtier.Full(t) // the others cover each kind of recomputation
+			}
 			onGPUs(t, 4, randomSimConfig(1, i), cuda.Options{Graphs: true}, func(g *gpus) {
 				checkSharedPrefixes(t, "qwen3", o, g.setup(t, o.Mesh))
 			})

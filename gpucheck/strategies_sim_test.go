@@ -10,6 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/gpucheck"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // runEngineCases runs the engine-2x2 part. The model has one layer, to save time, and a vocabulary large enough that
@@ -42,6 +43,7 @@ func TestEngineCasesMatchCPU(t *testing.T) {
 }
 
 func TestKernelFaultFailsOnlyEngineCasesThatUseIt(t *testing.T) {
+	testtier.Full(t) // the gate has TestInjectedFaultFailsItsPart and TestEngineCasesMatchCPU
 	ignoreTree := tampered(func(o *device.Attention) device.Op {
 		if o.End.Absent() {
 			return nil

@@ -139,6 +139,7 @@ func TestDPOResumeOnNewPairsRecomputesTheReference(t *testing.T) {
 // Without shared storage, the reference travels through the launcher in both directions.
 // The model is a Qwen3.5 with experts, so the pairs also share their prompts' recurrent states.
 func TestHybridDPOClusterRecoversFromKill(t *testing.T) {
+	testtier.Full(t) // the gate has TestClusterRecoversWithoutSharedStorage
 	testtier.Long(t)
 	t.Parallel()
 	dir := t.TempDir()

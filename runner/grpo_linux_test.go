@@ -150,6 +150,7 @@ func TestGRPOKilledRunResumesBitIdentically(t *testing.T) {
 }
 
 func TestGRPOResumesAfterRewardIsFixed(t *testing.T) {
+	testtier.Full(t) // e2e/kube corrects a reward and resumes too
 	testtier.Long(t)
 	for _, ranks := range []string{"scaling.num_workers=1", "scaling.num_workers=2"} {
 		dir := t.TempDir()

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"math"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/testutil/pairwise"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 type testLayout struct {
@@ -62,6 +64,9 @@ func TestReshardingCover(t *testing.T) {
 	want := exportedFloats(t, run(t, testLayout{1, fsdp.FullShard, "cpu"}, ""))
 	for _, c := range reshardingCover() {
 		t.Run(c.Name, func(t *testing.T) {
+			if slices.ContainsFunc(c.It[:], func(l testLayout) bool { return l.device == "sim" && l.ranks > 2 }) {
+				testtier.Full(t) // CPUs cover these rank counts at a fifth of the cost
+			}
 			t.Parallel()
 			r := run(t, c.It[1], filepath.Join(run(t, c.It[0], "").Dir, "checkpoint_000001"))
 			got := exportedFloats(t, r)

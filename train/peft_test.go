@@ -23,6 +23,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
 	"github.com/gofsdp/gofsdp/internal/numformat/nf4"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/training/optstep"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
@@ -247,6 +248,7 @@ func TestAdaptersMatchPEFT(t *testing.T) {
 
 // TestBaseModelWithAdapterStopsInPEFT tunes SmolLM2-135M, which never saw <|im_end|>, on two chats.
 func TestBaseModelWithAdapterStopsInPEFT(t *testing.T) {
+	testtier.Full(t) // it trains SmolLM2; TestAdaptersMatchPEFT has trained token rows too
 	needPEFT(t)
 	models, dir := os.Getenv("GOFSDP_MODELS"), t.TempDir()
 	if models == "" {

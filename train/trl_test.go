@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -200,6 +201,7 @@ func TestDPOMatchesTRL(t *testing.T) {
 
 // TestExportStopsAfterDPO tunes SmolLM2 on two pairs, and generates with transformers.
 func TestExportStopsAfterDPO(t *testing.T) {
+	testtier.Full(t) // it trains SmolLM2; TestDPOMatchesTRL compares the tokens and the loss
 	needTRL(t)
 	dir := t.TempDir()
 	questions, answers := []string{"Who keeps the lighthouse?", "What is the password?"}, []string{"Orla keeps it.", "Blue walrus."}

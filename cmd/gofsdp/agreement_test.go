@@ -17,6 +17,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // rowLayout is a row in which Q and A stand for a question and its answer, with the keys of the
@@ -106,6 +107,7 @@ func jsonLines(text string) (values []gjson.Result) {
 
 // TestRunEvalGenerateAndExportAgree trains each layout with a drawn model and drawn settings.
 func TestRunEvalGenerateAndExportAgree(t *testing.T) {
+	testtier.Sampled(t)
 	for seed := range 2 * len(rowLayouts) {
 		if layout := rowLayouts[seed%len(rowLayouts)]; !testing.Short() || seed%7 == 0 {
 			t.Run(fmt.Sprint(seed, "_", layout.name), func(t *testing.T) {

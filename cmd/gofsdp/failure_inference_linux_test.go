@@ -49,7 +49,7 @@ func TestInferenceOutputSurvivesInjectedFaults(t *testing.T) {
 	}
 
 	random := rand.New(rand.NewPCG(testtier.Seed(t), 0))
-	cases := []int{0, 1, 2, 3, 5, 10, 13, 19} // each process is killed, and each other kind occurs once
+	cases := coveringFailures
 	if os.Getenv("FULL") == "1" {
 		cases = random.Perm(80)
 	}

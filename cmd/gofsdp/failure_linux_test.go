@@ -20,7 +20,7 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-var failureCases = flag.Int("failure-cases", 0, "number of drawn failures; 0: 22, or 120 where FULL=1")
+var failureCases = flag.Int("failure-cases", 0, "number of drawn failures; 0: 8 of 22, or 120 where FULL=1")
 
 // waitLimit only ends a test that hangs. Package launcher asserts the timing, on a fake clock.
 const waitLimit = 3 * time.Minute
@@ -95,6 +95,9 @@ func drawFailure(i int, random *rand.Rand) failure {
 	return f
 }
 
+// coveringFailures are arguments of drawFailure with which each process is killed, and each other kind occurs once.
+var coveringFailures = []int{0, 1, 2, 3, 5, 10, 13, 19}
+
 // late is where the run may have ended before it is met.
 func (f failure) late() bool { return f.moment == exporting || f.moment == ending }
 
@@ -118,6 +121,9 @@ func TestWhateverHappensToOneProcessEndsTheRunWithItsReason(t *testing.T) {
 			f := drawFailure(i, random)
 			again := full || i%4 == 3
 			t.Run(fmt.Sprintf("%03d %s", i, f), func(t *testing.T) {
+				if *failureCases == 0 && !slices.Contains(coveringFailures, i) {
+					testtier.Full(t)
+				}
 				t.Parallel()
 				f.run(t, common, again)
 			})

@@ -41,6 +41,9 @@ func TestARanksProcessTakesThePlansMemoryAndStaysSo(t *testing.T) {
 		"over TCP":       {"--ranks", "2", "--strategy", "hybrid_shard", "--set", "scaling.transport=tcp"},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name == "over TCP" {
+				testtier.Full(t)
+			}
 			mark := markOf(t)
 			shape := filepath.Join(t.TempDir(), "wide")
 			if err := os.Mkdir(shape, 0o777); err != nil {

@@ -19,7 +19,7 @@ import (
 func TestRandomKillsResumeBitIdentical(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
-	kills := 20
+	kills := 10
 	if os.Getenv("FULL") == "1" {
 		kills = 500
 	}

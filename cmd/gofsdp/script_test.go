@@ -26,6 +26,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/internal/run/provenance"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // rewrite renews what the tests compare with: go test ./cmd/gofsdp -rewrite,
@@ -82,6 +83,9 @@ func runScripts(t *testing.T, dir string) {
 		Condition: func(name string) (bool, error) {
 			if name == "own-disk" { // whether this user can mount one
 				return exec.Command("unshare", "-rm", "mount", "-t", "tmpfs", "tmpfs", "/tmp").Run() == nil, nil
+			}
+			if name == "full" {
+				return testtier.IsFull(), nil
 			}
 			if name == "sim" { // whether the program has the simulator
 				return slices.ContainsFunc(build.Settings, func(s debug.BuildSetting) bool { return s.Key == "-tags" && s.Value == "sim" }), nil

@@ -19,6 +19,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -96,6 +97,9 @@ func TestSimulatedGPUsTrainAsTheCPUDoes(t *testing.T) {
 		"four ranks":             {"--ranks", "4", "--mesh", "2x2", "--strategy", "hybrid_shard"},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "alone" && name != "four ranks" {
+				testtier.Full(t) // package fsdp compares these plans too
+			}
 			s := beginSimulated(t, nil, append([]string{"--set", steps, "--set", "scaling.device=sim"}, args...)...)
 			got := lossesOf(s)
 			if len(got) != simulatedSteps || len(want) != simulatedSteps {

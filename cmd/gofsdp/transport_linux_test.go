@@ -73,6 +73,7 @@ var allLosses = []loss{
 }
 
 func TestOverTCPWhateverIsLostEndsAllWithItsReason(t *testing.T) {
+	testtier.Full(t) // the gate loses processes in failure_linux_test.go, and links below
 	testtier.Long(t)
 	t.Parallel()
 	seed, n := testtier.Seed(t), *losses

@@ -232,6 +232,7 @@ func (s *suite) loraOnGPUs(t *testing.T, cluster string) {
 // failureAndRetry kills a rank of a run that may not restart. Its checkpoints are on the
 // head, so the RayJob must stay.
 func (s *suite) failureAndRetry(t *testing.T, flags string) {
+	testtier.Full(t) // chats kills a rank, and grpo resumes with --retry
 	command := "gofsdp deploy run run.yaml --name flaky -o ~/runs --set run.name=flaky --set train.steps=600 --set run.checkpoint.every=25 --set run.failure.max_failures=0" + flags
 	client := s.start(t, command)
 	client.await(t, `submitted`)
@@ -252,6 +253,7 @@ func (s *suite) failureAndRetry(t *testing.T, flags string) {
 
 // deadline runs a job on a cluster that KubeRay does not delete, so the client has to stop it.
 func (s *suite) deadline(t *testing.T, flags string) {
+	testtier.Full(t) // package rayjob tests this against a stand-in
 	log := s.start(t, "gofsdp deploy run run.yaml --name late -o ~/runs --active-deadline 12s --set train.steps=10000000 --set run.checkpoint.every=off"+flags).wait(t, exit.Hung)
 	expect(t, log, `ran out of time|DeadlineExceeded`, `deleted RayJob`)
 }

@@ -11,8 +11,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-// gpuCheck starts Ray only once, or twice with FULL=1: the other jobs get pods without an image.
+// gpuCheck starts Ray only twice: the other jobs get pods without an image.
 func (s *suite) gpuCheck(t *testing.T) {
+	testtier.Full(t) // package rayjob tests this against a stand-in
 	const name, command = "gofsdp-gpu-check", "gofsdp deploy gpu-check --device sim --parts loader,nccl"
 	interrupted := s.start(t, command+" -o ~/interrupted --image "+missingImage)
 	interrupted.await(t, `ErrImagePull`)
@@ -51,7 +52,6 @@ func (s *suite) gpuCheck(t *testing.T) {
 	}
 
 	t.Run("FaultyGPUThroughPortForward", func(t *testing.T) {
-		testtier.Full(t)
 		faulty := s.start(t, command+` -o ~/faulty --context no-proxy --env 'GOFSDP_SIM={"defects":{"1":{"collective":"ncclAllGather"}}}'`)
 		expect(t, faulty.wait(t, exit.Failure), `nccl-all: failed`, `deleted RayJob`, `see gpu-check.md in the archive`)
 		expect(t, s.run(t, "tar -xzOf ~/faulty/*.tar.gz"), `"state": "failed"`)

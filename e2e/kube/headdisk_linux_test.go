@@ -29,6 +29,7 @@ run: {checkpoint: {final: auto}}
 // unfitHead gives the scheduler two jobs of Qwen2.5-3B's size, whose checkpoints exceed the head's
 // node. Their image cannot be pulled, so nothing runs.
 func (s *suite) unfitHead(t *testing.T) {
+	testtier.Full(t) // package rayjob tests this against a stand-in
 	s.writeShape(t, "large", 36, 2048, 11008)
 	command := "cd ~/large; gofsdp deploy run run.yaml --ray-version 2.58.0 --image " + missingImage
 	rejected := s.start(t, command+" --name rejected --checkpoints")

@@ -7,10 +7,12 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // images runs the commands of the recipe for images with a small random Qwen3.5. Only the images tell the answers apart.
 func (s *suite) images(t *testing.T, flags string) {
+	testtier.Full(t) // loraOnGPUs fetches an adapter too, and package submit tests the upload of images
 	const home, kinds = "cd ~/scans\n", 4
 	base := s.laptop.Path("/root/scans/base")
 	check(t, errors.Join(hubmodel.Write(base, 3), hubmodel.AddImageSupport(base)))

@@ -77,6 +77,7 @@ func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus, bucket *
 	t.Run("Deadline", func(t *testing.T) { s.deadline(t, cluster) })
 	// Scripts that were written from the instructions of earlier releases.
 	t.Run("SubmitByHand", func(t *testing.T) {
+		testtier.Full(t) // e2e/ray tests submit
 		s.apply(t, "byhand", cluster)
 		s.run(t, `GOFSDP_CONFIG=$(kubectl -n ray-train get rayjob/byhand -o jsonpath='{.metadata.annotations.gofsdp-config}') \
 			gofsdp submit env:GOFSDP_CONFIG --address `+address+` --id byhand-1 --no-wait --working-dir .
@@ -94,6 +95,7 @@ func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus, bucket *
 		s.awaitEnd(t, "binary", rayv1.JobStatusSucceeded)
 	})
 	t.Run("BadConfigWithZipOnVolume", func(t *testing.T) {
+		testtier.Full(t) // the gate has BinaryOnVolume
 		s.apply(t, "bad", cluster+" --package /tmp/ray/v/job.zip --set data.path=missing.jsonl")
 		expect(t, s.awaitEnd(t, "bad", rayv1.JobStatusFailed).Message, `exit code 2`, `data\.path.*missing\.jsonl`)
 		expect(t, s.start(t, "gofsdp deploy run run.yaml --name bad -o ~/runs").wait(t, exit.Usage), `applied from a manifest`, `deleted RayJob`)

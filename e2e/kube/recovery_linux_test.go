@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -26,11 +26,14 @@ type fault struct {
 }
 
 // recovery removes pods from under a RayJob that the operator submits from a URL, and whose cluster
-// it deletes. A later client must fetch the weights of an undisturbed run from the claim. Faults of the head restart all of Ray, so they need FULL=1.
+// it deletes. A later client must fetch the weights of an undisturbed run from the claim.
 func (s *suite) recovery(t *testing.T) {
-	faults := []fault{{"agent", true, "evicted"}, {"agent", false, "was lost|no heartbeat"}}
-	if os.Getenv("FULL") == "1" {
-		faults = append(faults, fault{"launch", true, "evicted"}, fault{"launch", false, "launcher was lost"})
+	testtier.Full(t) // it starts two more clusters; e2e/ray replaces a pod too
+	faults := []fault{
+		{"agent", true, "evicted"},
+		{"agent", false, "was lost|no heartbeat"},
+		{"launch", true, "evicted"},
+		{"launch", false, "launcher was lost"},
 	}
 	settings := fmt.Sprint(smallRun, " --set train.steps=", 300*len(faults))
 	s.run(t, "gofsdp train run.yaml --set run.storage_path=/root --set run.name=undisturbed --set run.processes.deadline=5m"+settings)

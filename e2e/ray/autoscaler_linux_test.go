@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/ray"
 )
 
@@ -46,6 +47,7 @@ worker_start_ray_commands: []
 // TestScaleFromZero has Ray's autoscaler choose between CPU and GPU workers. One GPU worker
 // would have room for both agents, but the run needs two.
 func TestScaleFromZero(t *testing.T) {
+	testtier.Full(t) // it starts another cluster; waitingAgentIsDemand checks what the autoscaler sees
 	c := newCluster(t, "RAY_FAKE_CLUSTER=1", "RAY_enable_autoscaler_v2=1", "AUTOSCALER_UPDATE_INTERVAL_S=1",
 		"RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER=0", // workers use loopback, and look for no outside route
 		"RAY_CLOUD_INSTANCE_ID="+fakeHeadID, "RAY_OVERRIDE_NODE_ID_FOR_TESTING="+fakeHeadID)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // startBench benchmarks a tiny workload. When the test ends, none of its processes may be left.
@@ -49,6 +50,7 @@ func (s *suite) benchCluster(t *testing.T) {
 
 // benchClusterInterrupted runs on CPUs, with Ray's interpreter, which has no PyTorch.
 func (s *suite) benchClusterInterrupted(t *testing.T) {
+	testtier.Full(t) // the gate has benchCluster
 	run := s.startBench(t, "--ranks=2", "--rounds=1000", "--set=scaling.device=cpu", "--set=scaling.threads=1")
 	run.await(t, `(?s)round 2 of.*joined`)
 	for _, p := range s.client.Processes() {

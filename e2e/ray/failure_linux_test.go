@@ -6,6 +6,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 const (
@@ -21,12 +23,14 @@ func (s *suite) startTraining(t *testing.T, flags ...string) *process {
 }
 
 func (s *suite) stopFromRay(t *testing.T) {
+	testtier.Full(t) // jobCommands stops a job through the same API
 	run := s.startTraining(t)
 	start(t, s.client.Command("ray", "job", "stop", "--no-wait", jobID(t))).expect(t, 0)
 	run.expect(t, 143, `Ray job \w+ was stopped`, `results: `)
 }
 
 func (s *suite) killedRank(t *testing.T) {
+	testtier.Full(t) // e2e/kube kills a rank too
 	run := s.startTraining(t)
 	ranks := findProcesses(s.workers[1], jobID(t), "rank")
 	if len(ranks) != 2 {
@@ -37,6 +41,7 @@ func (s *suite) killedRank(t *testing.T) {
 }
 
 func (s *suite) partition(t *testing.T) {
+	testtier.Full(t) // launcher's tests cover the heartbeat timeout
 	run := s.startTraining(t)
 	check(t, s.workers[1].SetPartitioned(true))
 	defer func() { check(t, s.workers[1].SetPartitioned(false)) }()
@@ -70,12 +75,14 @@ func (s *suite) replacedPod(t *testing.T) {
 }
 
 func (s *suite) killedPod(t *testing.T) {
+	testtier.Full(t) // replacedPod kills a pod too
 	run := s.startTraining(t)
 	s.workers[len(s.workers)-1].Kill()
 	run.expectCause(t, 5, `node 1.*was lost`)
 }
 
 func (s *suite) deadHead(t *testing.T) {
+	testtier.Full(t)                       // it waits for 30 s; the client is also tested against a stand-in
 	run := s.startTraining(t, "--nodes=1") // worker 1 may be gone
 	s.head.Kill()
 	run.expectCause(t, 5, `lost contact with the Ray head`)

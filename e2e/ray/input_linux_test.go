@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/ray"
 )
 
@@ -47,6 +48,9 @@ func (s *suite) badClusterInput(t *testing.T) {
 		{"DiskTooSmall", cpu + "--set=run.storage_path=/small", 2, `/small on head has .* free`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
+			if c.name != "FileAbsentOnOneNode" && c.name != "NodesNeverCome" {
+				testtier.Full(t) // these errors take the same path to the client
+			}
 			run := s.submit(t, "qwen.yaml", strings.Fields(c.flags)...)
 			run.expectCause(t, c.code, c.want)
 			s.checkFailureRecord(t, c.code)

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/ray"
 )
 
@@ -55,6 +56,7 @@ func (s *suite) awaitStatus(t *testing.T, id string, want ray.Status) {
 }
 
 func (s *suite) busyNodeIsAvoided(t *testing.T) {
+	testtier.Full(t) // waitingAgentIsDemand has a busy node too
 	s.occupy(t, s.workers[0])
 	run := s.submit(t, "random.yaml", "--nodes=1", "--ranks=1", "--set=run.processes.start_within=3m")
 	run.expect(t, 0)
@@ -83,6 +85,7 @@ func (s *suite) waitingAgentIsDemand(t *testing.T) {
 
 // oneAgentPerNode asks for four agents, which would all fit on one of the three nodes.
 func (s *suite) oneAgentPerNode(t *testing.T) {
+	testtier.Full(t) // waitingAgentIsDemand also keeps two agents apart
 	run := s.submit(t, "random.yaml", "--nodes=4", "--ranks=4")
 	var nodes []string
 	eventually(t, waitTimeout, func() error {

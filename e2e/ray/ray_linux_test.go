@@ -12,6 +12,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/remote/hub/hubtest"
 	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // suite is a cluster with a model hub, and a user's project on the client.
@@ -72,9 +73,11 @@ func (c *cluster) writeProject(t testing.TB) {
 
 // serveHub serves SmolLM2 to holders of the pods' token, and to worker 1 a minute late.
 func (s *suite) serveHub(t *testing.T) {
-	_, err := s.hub.Add("HuggingFaceTB/SmolLM2-135M-Instruct", s.smolLM, hubToken)
-	check(t, err)
-	_, err = s.hub.Add("example/gated", "testdata/qwen", "another token")
+	if testtier.IsFull() {
+		_, err := s.hub.Add("HuggingFaceTB/SmolLM2-135M-Instruct", s.smolLM, hubToken)
+		check(t, err)
+	}
+	_, err := s.hub.Add("example/gated", "testdata/qwen", "another token")
 	check(t, err)
 	listener, err := s.network.Listen(testcluster.BridgeIP + ":80")
 	check(t, err)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -25,6 +26,7 @@ func (s *suite) writeGRPOInputs(t *testing.T, requires ...string) {
 // failedInstallation has a wheel whose dependency is missing. After pythonReward, the nodes have installed another
 // wheel of the same name. Ray then reuses that for the launcher, and the failure is the agents'.
 func (s *suite) failedInstallation(t *testing.T) {
+	testtier.Full(t) // the gate has failedInstallationOnHead
 	s.writeGRPOInputs(t, "absent-dependency")
 	s.submit(t, "grpo.yaml", "--env=PIP_NO_INDEX=1", "--set=run.failure.max_failures=1").
 		expectCause(t, exit.Usage, `installing the job's packages failed: .*No matching distribution found for absent-dependency`)
@@ -39,6 +41,7 @@ func (s *suite) failedInstallationOnHead(t *testing.T) {
 
 // pythonReward trains a random model to prefer low token ids, with a function that imports a local wheel.
 func (s *suite) pythonReward(t *testing.T) {
+	testtier.Full(t) // e2e/kube has a GRPO job with a wheel too
 	s.writeGRPOInputs(t)
 	s.submit(t, "grpo.yaml").expect(t, 0, `held-out reward on \d+ prompts`)
 

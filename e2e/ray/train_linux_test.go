@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 const simBinary = "--binary=/opt/gofsdp/gofsdp-sim"
@@ -47,6 +49,7 @@ func losses(t *testing.T, dir string) (list []float64) {
 }
 
 func (s *suite) smolLM2WithSlowNode(t *testing.T) {
+	testtier.Full(t) // e2e/kube also fine-tunes a Hub model, and loads the export in transformers
 	run := s.submit(t, "smollm.yaml")
 	run.expect(t, 0, `step 4/4`)
 	run.await(t, `\(avx`)
@@ -60,6 +63,7 @@ func (s *suite) smolLM2WithSlowNode(t *testing.T) {
 
 // rayJobSubmit uses Ray's own command line and packaging.
 func (s *suite) rayJobSubmit(t *testing.T) {
+	testtier.Full(t) // in e2e/kube, KubeRay submits with the same command
 	start(t, s.client.Command("sh", "-ec", `
 		mkdir plain; cp /opt/gofsdp/gofsdp project/random.yaml plain
 		ray job submit --working-dir plain -- ./gofsdp launch random.yaml`)).expect(t, 0, `results: /tmp/ray/gofsdp/runs/random-0001 `, `succeeded`)

@@ -35,6 +35,15 @@ func Full(t testing.TB) {
 	}
 }
 
+// Sampled marks a test that runs a sample of its cases under -short, and whose other cases are
+// left to FULL=1. It skips the test if neither is set.
+func Sampled(t testing.TB) {
+	t.Helper()
+	if !testing.Short() {
+		Full(t)
+	}
+}
+
 // IsFull reports whether FULL is set. Use it to size a random sample; leave out a named case with Full,
 // so that the audit sees it.
 func IsFull() bool { return os.Getenv("FULL") != "" }

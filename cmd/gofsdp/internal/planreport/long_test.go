@@ -68,18 +68,23 @@ func TestLongSequencesArePlannedToFit(t *testing.T) {
 func TestExpertsArePlannedToFit(t *testing.T) {
 	testtier.Long(t)
 	for name, want := range map[string]float64{"qwen3-30b-a3b": 1.1, "qwen3.5-35b-a3b": 1.3} {
-		plan := func(base string) *Report {
-			return planExample(t, "moe.yaml", "model="+name, "train.micro_batch=4", "train.lora.base="+base) // 8,192 tokens
-		}
-		nf4, bf16 := plan("nf4"), plan("full")
-		if err := errors.Join(nf4.Err(), bf16.Err()); err != nil {
-			t.Fatalf("%s: %v", name, err)
-		}
-		// The manual gives the factors, with bf16 in a pipeline.
-		step := nf4.chosen.Prediction.Step
-		if factor := bf16.chosen.Prediction.Step / step; 8192/step < 1300 || math.Abs(factor-want) > 0.07 {
-			t.Errorf("%s: a step takes %.2f s in NF4, and %.1f times as long in bf16", name, step, factor)
-		}
+		t.Run(name, func(t *testing.T) {
+			if name != "qwen3-30b-a3b" {
+				testtier.Full(t)
+			}
+			plan := func(base string) *Report {
+				return planExample(t, "moe.yaml", "model="+name, "train.micro_batch=4", "train.lora.base="+base) // 8,192 tokens
+			}
+			nf4, bf16 := plan("nf4"), plan("full")
+			if err := errors.Join(nf4.Err(), bf16.Err()); err != nil {
+				t.Fatalf("%s: %v", name, err)
+			}
+			// The manual gives the factors, with bf16 in a pipeline.
+			step := nf4.chosen.Prediction.Step
+			if factor := bf16.chosen.Prediction.Step / step; 8192/step < 1300 || math.Abs(factor-want) > 0.07 {
+				t.Errorf("%s: a step takes %.2f s in NF4, and %.1f times as long in bf16", name, step, factor)
+			}
+		})
 	}
 }
 

@@ -18,7 +18,6 @@ import (
 )
 
 // These are the jobs of docs/planning.md: init, deploy render and plan, on data of GSM8K's size.
-// Without FULL=1, only the first job of that page and the one with a warning run.
 func TestPredictedGRPOJobs(t *testing.T) {
 	testtier.Long(t)
 	enterTempDir(t)
@@ -55,7 +54,7 @@ func TestPredictedGRPOJobs(t *testing.T) {
 		{"qwen3-30b-a3b", true, "", true, 4, 128, 21, 0, "", "generate several times slower"},
 	} {
 		t.Run(fmt.Sprint(job.model, "/", job.updates), func(t *testing.T) {
-			if i > 0 && job.warning == "" {
+			if i > 0 {
 				testtier.Full(t)
 			}
 			set := append(strings.Fields(job.set), fmt.Sprint("train.grpo.updates_per_rollout=", job.updates))

@@ -22,6 +22,7 @@ import (
 // This is the job of docs/recipes/images.md: 10,000 pages of 1,024 tokens, each with 340 of text. The
 // processor enlarges tiny files to that size.
 func TestPredictedImageJob(t *testing.T) {
+	testtier.Full(t) // smaller tests cover the prediction for images
 	testtier.Long(t)
 	enterTempDir(t)
 	var rows strings.Builder

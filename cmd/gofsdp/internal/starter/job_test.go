@@ -87,7 +87,7 @@ func estimate(t *testing.T, c *Config, set ...string) jobtime.Estimate {
 	return e
 }
 
-// The overhead is the time for which GPUs are held outside training and the cold start. 27B and above need FULL=1.
+// The overhead is the time for which GPUs are held outside training and the cold start.
 func TestPredictedGPUOverhead(t *testing.T) {
 	testtier.Long(t)
 	enterTempDir(t)
@@ -103,7 +103,7 @@ func TestPredictedGPUOverhead(t *testing.T) {
 		{"qwen3.5-35b-a3b", Options{}, 72, 8},
 	} {
 		t.Run(job.model, func(t *testing.T) {
-			if job.weightGB > 20 {
+			if job.weightGB > 3 {
 				testtier.Full(t)
 			}
 			c, printed := initFromHub(t, job.model, job.options)
@@ -128,30 +128,35 @@ func TestInitNamesSettingThatHalvesJob(t *testing.T) {
 	enterTempDir(t)
 	writeChats(t, 2000, 290)
 	for name, set := range map[string][]string{"qwen3.5-4b": {"train.lora.rank=16", "train.lora.merge=false"}, "qwen3.5-27b": {"train.lora.base=nf4"}} {
-		if _, printed := initFromHub(t, name, Options{}); strings.Contains(printed, "predicted") {
-			t.Errorf("%s: nothing halves a pipeline's job, but init printed %s", name, printed)
-		}
-		c, printed := initFromHub(t, name, Options{Set: []string{"train.offload_activations=true"}}) // rules out the pipeline
-		t.Log(printed)
-		full, flags := c.cfg.Train.LoRA.Rank == 0, "--set "+set[0]
-		if full {
-			flags = "--lora"
-		}
-		now, then := estimate(t, c), estimate(t, c, set...)
-		want := fmt.Sprintf(`take %s .*, but %s .* repeat init with %s,`, jobtime.Format(now.Seconds), jobtime.Format(then.Seconds), flags)
-		if !regexp.MustCompile(want).MatchString(printed) || c.cfg.Train.LoRA.Base != "auto" {
-			t.Errorf("%s: want %q and an unchanged base", name, want)
-		}
-		if strings.Contains(printed, "head's disk") != full {
-			t.Errorf("%s: only the full fine-tune's checkpoints exceed the head", name)
-		}
-		limit := now.Phase(progress.Training) / 10
-		if full { // auto makes room to gather the weights once
-			limit = 30
-		}
-		if samples := now.Phase(progress.Samples); samples == 0 || samples > limit {
-			t.Errorf("%s: the samples take %.0f s, want at most %.0f", name, samples, limit)
-		}
+		t.Run(name, func(t *testing.T) {
+			if name == "qwen3.5-27b" {
+				testtier.Full(t)
+			}
+			if _, printed := initFromHub(t, name, Options{}); strings.Contains(printed, "predicted") {
+				t.Errorf("%s: nothing halves a pipeline's job, but init printed %s", name, printed)
+			}
+			c, printed := initFromHub(t, name, Options{Set: []string{"train.offload_activations=true"}}) // rules out the pipeline
+			t.Log(printed)
+			full, flags := c.cfg.Train.LoRA.Rank == 0, "--set "+set[0]
+			if full {
+				flags = "--lora"
+			}
+			now, then := estimate(t, c), estimate(t, c, set...)
+			want := fmt.Sprintf(`take %s .*, but %s .* repeat init with %s,`, jobtime.Format(now.Seconds), jobtime.Format(then.Seconds), flags)
+			if !regexp.MustCompile(want).MatchString(printed) || c.cfg.Train.LoRA.Base != "auto" {
+				t.Errorf("%s: want %q and an unchanged base", name, want)
+			}
+			if strings.Contains(printed, "head's disk") != full {
+				t.Errorf("%s: only the full fine-tune's checkpoints exceed the head", name)
+			}
+			limit := now.Phase(progress.Training) / 10
+			if full { // auto makes room to gather the weights once
+				limit = 30
+			}
+			if samples := now.Phase(progress.Samples); samples == 0 || samples > limit {
+				t.Errorf("%s: the samples take %.0f s, want at most %.0f", name, samples, limit)
+			}
+		})
 	}
 }
 
@@ -160,10 +165,15 @@ func TestInitNotesJobThatDoesNotFit(t *testing.T) {
 	enterTempDir(t)
 	writeChats(t, 100, 290)
 	for name, flags := range map[string]string{"qwen3.5-4b": "--lora", "qwen3.5-27b": "--lora --set train.lora.base=nf4"} {
-		_, printed := initFromHub(t, name, Options{Set: []string{"scaling.hardware=g6.xlarge"}})
-		want := `on 1 × g6.xlarge, the run does not fit: it needs .* It fits if you repeat init with ` + flags + `,`
-		if !regexp.MustCompile(want).MatchString(printed) {
-			t.Errorf("%s: want %q in %s", name, want, printed)
-		}
+		t.Run(name, func(t *testing.T) {
+			if name == "qwen3.5-27b" {
+				testtier.Full(t)
+			}
+			_, printed := initFromHub(t, name, Options{Set: []string{"scaling.hardware=g6.xlarge"}})
+			want := `on 1 × g6.xlarge, the run does not fit: it needs .* It fits if you repeat init with ` + flags + `,`
+			if !regexp.MustCompile(want).MatchString(printed) {
+				t.Errorf("%s: want %q in %s", name, want, printed)
+			}
+		})
 	}
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/nccl"
 	"github.com/gofsdp/gofsdp/train"
@@ -38,30 +39,30 @@ func TestRealSizesOnSimulatedGPUs(t *testing.T) {
 		lora  bool
 		set   string
 	}
+	const short, long, nf4 = "data.sequence_length=2048", "data.sequence_length=32768", "train.lora.base=nf4"
+	const gateJobs = 2
 	jobs := []job{
-		{shape: "qwen2.5-1.5b", set: "scaling.sharding.strategy=shard_grad_op"},
-		{shape: "qwen3.5-9b", lora: true},
-		{shape: "qwen3.5-27b", lora: true},
-		{shape: "qwen3.5-35b-a3b"},
+		{"qwen2.5-1.5b", false, "scaling.sharding.strategy=shard_grad_op"},
+		{"qwen3.5-27b", true, ""},
+		{"qwen3.5-9b", true, ""},
+		{"qwen3.5-35b-a3b", false, ""},
+		{"qwen3.5-4b", false, ""},
+		{"qwen3.5-9b", false, ""},
+		{"qwen2.5-1.5b", false, ""},
+		{"qwen3.5-27b", true, "scaling.sharding.strategy=hybrid_full_shard train.recompute=block"},
+		{"qwen3.5-27b", true, nf4},
+		{"qwen3.5-0.8b", false, short},
+		{"qwen3-30b-a3b", true, short},
+		{"qwen3.5-4b", false, long},
+		{"qwen3.5-9b", true, long},
+		{"qwen3.5-27b", true, long + " " + nf4},
+		{"qwen3.5-35b-a3b", true, long},
 	}
-	if os.Getenv("FULL") != "" {
-		const short, long, nf4 = "data.sequence_length=2048", "data.sequence_length=32768", "train.lora.base=nf4"
-		jobs = append(jobs, []job{
-			{"qwen3.5-4b", false, ""},
-			{"qwen3.5-9b", false, ""},
-			{"qwen2.5-1.5b", false, ""},
-			{"qwen3.5-27b", true, "scaling.sharding.strategy=hybrid_full_shard train.recompute=block"},
-			{"qwen3.5-27b", true, nf4},
-			{"qwen3.5-0.8b", false, short},
-			{"qwen3-30b-a3b", true, short},
-			{"qwen3.5-4b", false, long},
-			{"qwen3.5-9b", true, long},
-			{"qwen3.5-27b", true, long + " " + nf4},
-			{"qwen3.5-35b-a3b", true, long},
-		}...)
-	}
-	for _, j := range jobs {
+	for i, j := range jobs {
 		t.Run(strings.TrimSpace(fmt.Sprintf("%s lora=%t %s", j.shape, j.lora, j.set)), func(t *testing.T) {
+			if i >= gateJobs {
+				testtier.Full(t)
+			}
 			dir := t.TempDir()
 			shape := writeShapeAndChats(t, dir, j.shape)
 			written, err := starter.New(t.Context(), starter.Options{

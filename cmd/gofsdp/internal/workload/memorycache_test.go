@@ -38,7 +38,7 @@ func TestRenderKeepsDownloadsInMemoryWhereTheyFit(t *testing.T) {
 		{"", options{Env: []string{"HF_HOME=/tmp/hf"}}, false, "4Gi"},
 		{"", options{Image: "own:1.0.0"}, false, "4Gi"},
 	} {
-		m, err := render("model: Qwen/Qwen2.5-1.5B\ndata: {path: [random]}", c.options, strings.Fields(c.settings)...)
+		m, err := render("model: Qwen/Qwen2.5-1.5B\ndata: {path: [random]}"+tunedSettings, c.options, strings.Fields(c.settings)...)
 		if err != nil {
 			t.Fatal(err)
 		}

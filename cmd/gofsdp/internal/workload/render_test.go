@@ -28,6 +28,9 @@ func inProject(t *testing.T, files map[string]string) {
 	}
 }
 
+// tunedSettings leave SpeedWarning nothing to suggest, so Render skips its search, which takes seconds.
+const tunedSettings = "\ntrain: {precision: bf16}\nscaling: {sharding: {strategy: auto, reduce_dtype: bf16}}"
+
 func render(config string, o deploy.Options, settings ...string) (deploy.Manifest, error) {
 	cfg, b := load(config)
 	for _, s := range settings {
@@ -146,7 +149,7 @@ func TestRenderSizesDisks(t *testing.T) {
 		if c.options.Env == nil { // keeps the downloads out of RAM
 			c.options.Env = []string{"HF_HOME=/tmp/hf"}
 		}
-		m, err := render("model: Qwen/Qwen2.5-1.5B\ndata: {path: [rows.jsonl]}", c.options, strings.Fields(c.settings)...)
+		m, err := render("model: Qwen/Qwen2.5-1.5B\ndata: {path: [rows.jsonl]}"+tunedSettings, c.options, strings.Fields(c.settings)...)
 		var got []string
 		for line := range strings.Lines(string(m.YAML)) {
 			if _, size, ok := strings.Cut(line, "ephemeral-storage: "); ok {
