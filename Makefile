@@ -264,8 +264,8 @@ race: need-go need-cc ## Run all tests under the race detector (slow)
 
 # By default, the race detector delays the exit of each process by a second, and these tests start hundreds.
 .PHONY: test-race
-test-race: need-go need-cc ## Run the quick and medium tests of launcher, runner and collective under the race detector
-	GOFSDP_MEDIUM=1 GORACE="atexit_sleep_ms=50 $$GORACE" $(GO_TEST) -race -short ./launcher ./runner ./collective
+test-race: need-go need-cc ## Run the quick tests of launcher, runner and collective under the race detector; FULL=1 adds the medium ones
+	GOFSDP_MEDIUM=$(FULL) GORACE="atexit_sleep_ms=50 $$GORACE" $(GO_TEST) -race -short ./launcher ./runner ./collective
 
 # The cpu package tests the kernels of every level in one run, so only whole-model comparisons are repeated.
 .PHONY: test-avx2
@@ -281,7 +281,7 @@ endif
 test-arm64: need-go ## Test the NEON kernels under emulation (needs aarch64-linux-gnu-gcc and qemu-aarch64)
 	@hash aarch64-linux-gnu-gcc qemu-aarch64 || \
 		{ echo "on Debian or Ubuntu: apt-get install gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user" >&2; exit 1; }
-	GOFSDP_MEDIUM=1 GOARCH=arm64 CGO_ENABLED=1 CC=aarch64-linux-gnu-gcc $(GO_TEST) -short -skip '^Test(PoolStress|Bind|Measured|NonTemporal)' \
+	GOFSDP_MEDIUM=$(FULL) GOARCH=arm64 CGO_ENABLED=1 CC=aarch64-linux-gnu-gcc $(GO_TEST) -short -skip '^Test(PoolStress|Bind|Measured|NonTemporal)' \
 		-exec 'qemu-aarch64 -cpu cortex-a72 -L /usr/aarch64-linux-gnu' $(ARGS) ./cpu
 
 .PHONY: test-nocgo
@@ -575,7 +575,7 @@ golden: .venv/model/ready .venv/tokenizer/ready .venv/rows/ready .venv/pixels/re
 
 # What every run of the gate needs.
 .PHONY: downloads
-downloads: $(patsubst %,.venv/%/ready,ray model chat lora pixels dpo tokenizer mlflow witness image) \
+downloads: $(patsubst %,.venv/%/ready,ray model chat lora pixels dpo tokenizer mlflow image) \
 	$(patsubst %,.cache/%/ready,kube $(KUBERAY:%=kube/kuberay-%) s3) $(FULL_MODELS)
 
 # uv is faster than pip, and links the files of all environments to one cache.

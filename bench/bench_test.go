@@ -47,7 +47,6 @@ func (lowMemoryDevice) Info() device.Info { return device.Info{Memory: 1 << 20} 
 func quiet(string, ...any) {}
 
 func TestShortRunMeasuresEveryOperation(t *testing.T) {
-	testtier.Full(t) // the gate runs make bench-short
 	testtier.Long(t)
 	hybrid := smallSettings(t)
 	config := `{"model_type": "qwen3_5_moe_text", "vocab_size": 40, "hidden_size": 8, "num_hidden_layers": 2, "full_attention_interval": 2,

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // pipelineJob is one table of BenchmarkNetworkPipeline.
@@ -79,6 +80,7 @@ func BenchmarkNetworkPipeline(b *testing.B) {
 }
 
 func TestNetworkPipelineBenchmark(t *testing.T) {
+	testtier.Full(t) // package fsdp tests the pipeline's transfers
 	f := smallNetworkFlags(t)
 	for _, job := range pipelineJobs {
 		t.Run(job.name, func(t *testing.T) {

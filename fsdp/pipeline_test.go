@@ -85,6 +85,7 @@ func checkPipelineStep(t *testing.T, r *rand.Rand, o Options, setup rankSetup) (
 }
 
 func TestPipelineStepMatchesSingleRank(t *testing.T) {
+	testtier.Sampled(t)
 	for _, stages := range []int{2, 3, 8} {
 		for seed := range 12 {
 			if testing.Short() && (stages == 8 || seed%3 != stages%3) {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs, in full, the tests that `go test -short` skips or samples: tools/test-long.sh PACKAGE...
-# These are the tests that call testtier.Long, testtier.Medium or testing.Short, directly or through a helper
+# These are the tests that call testtier.Long, Medium or Sampled, or testing.Short, directly or through a helper
 # in their package's test files, and the scripts that use the [short] condition.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -14,7 +14,7 @@ long_tests() { # TEST_FILE...
 		}
 		!/^[ \t]*\/\// { body[name] = body[name] " " $0 }
 		END {
-			uses = "testtier[.](Long|Medium)|testing[.]Short"
+			uses = "testtier[.](Long|Medium|Sampled)|testing[.]Short"
 			do {
 				found = 0
 				for (name in body) {

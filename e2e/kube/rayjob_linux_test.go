@@ -106,6 +106,7 @@ func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus, bucket *
 		s.checkRescuedModel(t)
 	})
 	t.Run("DeleteWhileTraining", func(t *testing.T) {
+		testtier.Full(t) // e2e/ray also checks that a stopped job leaves no process
 		s.apply(t, "endless", cluster+upload(t)+metricsFlag+" --set train.steps=10000000")
 		waitFor(t, "the first step", func() bool {
 			status := s.status(t, "endless")

@@ -36,6 +36,7 @@ func (s *suite) startBench(t *testing.T, args ...string) *process {
 }
 
 func (s *suite) benchCluster(t *testing.T) {
+	testtier.Full(t) // package benchcluster tests the driver, and eightSimulatedGPUs the placement
 	run := s.startBench(t, "--ranks=4", "--rounds=1", simBinary, "--set=scaling.device=sim", `--env=GOFSDP_SIM={"efa":true}`,
 		"--python="+requireEnv(t, "GOFSDP_PYTHON"))
 	run.expect(t, 0,
@@ -50,7 +51,7 @@ func (s *suite) benchCluster(t *testing.T) {
 
 // benchClusterInterrupted runs on CPUs, with Ray's interpreter, which has no PyTorch.
 func (s *suite) benchClusterInterrupted(t *testing.T) {
-	testtier.Full(t) // the gate has benchCluster
+	testtier.Full(t)
 	run := s.startBench(t, "--ranks=2", "--rounds=1000", "--set=scaling.device=cpu", "--set=scaling.threads=1")
 	run.await(t, `(?s)round 2 of.*joined`)
 	for _, p := range s.client.Processes() {

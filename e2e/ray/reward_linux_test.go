@@ -26,7 +26,7 @@ func (s *suite) writeGRPOInputs(t *testing.T, requires ...string) {
 // failedInstallation has a wheel whose dependency is missing. After pythonReward, the nodes have installed another
 // wheel of the same name. Ray then reuses that for the launcher, and the failure is the agents'.
 func (s *suite) failedInstallation(t *testing.T) {
-	testtier.Full(t) // the gate has failedInstallationOnHead
+	testtier.Full(t) // packages submit and ray test this error against a stand-in
 	s.writeGRPOInputs(t, "absent-dependency")
 	s.submit(t, "grpo.yaml", "--env=PIP_NO_INDEX=1", "--set=run.failure.max_failures=1").
 		expectCause(t, exit.Usage, `installing the job's packages failed: .*No matching distribution found for absent-dependency`)
@@ -34,6 +34,7 @@ func (s *suite) failedInstallation(t *testing.T) {
 
 // failedInstallationOnHead fails before there is a launcher.
 func (s *suite) failedInstallationOnHead(t *testing.T) {
+	testtier.Full(t) // packages submit and ray test this error against a stand-in
 	s.writeGRPOInputs(t)
 	s.submit(t, "grpo.yaml", "--env=PIP_NO_INDEX=1", "--set=train.grpo.reward_packages=absent-package==1.0").
 		expectCause(t, exit.Usage, `installing the job's packages failed: .*No matching distribution found for absent-package==1.0`)

@@ -23,6 +23,7 @@ func vary[T any](list []fsdp.Options, set func(*fsdp.Options, T), values ...T) (
 }
 
 func TestSearchIsCloseToExhaustive(t *testing.T) {
+	testtier.Full(t) // the gate has TestSearchMatchesExhaustiveOnRandomJobs
 	testtier.Long(t)
 	s := shallowSearch(t, 2048, 4)
 	s.Base.Model.Layers = 8
@@ -135,6 +136,7 @@ func checkAgainstExplicitPlans(t *testing.T, r *rand.Rand, s Search, strategies 
 
 // A pipeline must win by a margin, so it is compared only with other pipelines.
 func TestSearchMatchesExhaustiveOnRandomJobs(t *testing.T) {
+	testtier.Sampled(t)
 	jobs, sizes := 6, 4
 	if testing.Short() {
 		jobs, sizes = 2, 2

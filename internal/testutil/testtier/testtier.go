@@ -18,7 +18,7 @@ func Long(t testing.TB) {
 }
 
 // Medium is Long, except that the test still runs under -short if GOFSDP_MEDIUM is set. `make test-race`
-// and `make test-arm64` set it: they are too slow for long tests, but cover more than `make test`.
+// and `make test-arm64` set it with FULL=1; even then, they are too slow for long tests.
 func Medium(t testing.TB) {
 	t.Helper()
 	if os.Getenv("GOFSDP_MEDIUM") == "" {
