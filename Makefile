@@ -303,7 +303,7 @@ cross: need-go ## Type-check the code and its tests for the other platforms, wit
 	GOFSDP_PLATFORMS='$(PLATFORMS)' $(GO_TEST) -count=1 -run '^TestPlatformsTypeCheck$$' ./internal/rules
 
 .PHONY: cross-build
-cross-build: need-go ## Compile, link and vet for those platforms (ten minutes at first)
+cross-build: need-go ## Compile, link and vet for those platforms (a quarter of an hour at first)
 	@set -e; for platform in $(PLATFORMS); do \
 		echo "CGO_ENABLED=0 $$platform"; \
 		export CGO_ENABLED=0 GOOS=$${platform%/*} GOARCH=$${platform#*/}; \
