@@ -7,6 +7,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 )
 
 // verlAnswer is the column of verl's rows whose member "ground_truth" is the answer.
@@ -76,7 +77,7 @@ var solutionWords = strings.Fields("solution rationale reasoning explanation thi
 // reward may read any, but the built-in rewards leave options and facts unread.
 func (s Settings) isForRewards(column string) bool {
 	switch role := roleOf(column); {
-	case role == mediaColumn || role == splitColumn || containsFold(promptWords, column) || isOptionColumn(column):
+	case role == mediaColumn || role == splitColumn || containsFold(promptWords, column) || columns.IsOption(column):
 		return false
 	case s.BuiltinRewards && (role == unknownColumn || role == contentColumn):
 		return slices.ContainsFunc(chat.NameWords(column), func(word string) bool { return slices.Contains(solutionWords, strings.TrimSuffix(word, "s")) })

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 )
 
 // columnRole is what the name of a column says about a row that is read without it.
@@ -37,11 +37,6 @@ const (
 var contentWords = strings.Fields(`system prompt instruction input context question query passage document paragraph article background
 	evidence body story table schema choice option hint history message conversation answer response output completion reply solution target
 	reasoning thinking thought think cot rationale explanation analysis scratchpad tool function call kwargs persona prefix suffix content text`)
-
-// optionColumn matches the names of one option of a multiple-choice question, such as A, opb or option_1.
-var optionColumn = regexp.MustCompile(`^(?:[A-H]|(?i:op[a-e]|(?:option|choice|ending|distractor|sol|answer|ans)[_ ]?[a-h0-9]))$`)
-
-func isOptionColumn(column string) bool { return optionColumn.MatchString(column) }
 
 func roleOf(column string) columnRole {
 	words := chat.NameWords(column)
@@ -71,7 +66,7 @@ func roleOf(column string) columnRole {
 		return verdictColumn
 	case last == "weight":
 		return weightColumn
-	case isOptionColumn(column) || slices.Contains(contentWords, last) || slices.Contains(contentWords, words[len(words)-1]):
+	case columns.IsOption(column) || slices.Contains(contentWords, last) || slices.Contains(contentWords, words[len(words)-1]):
 		return contentColumn
 	}
 	return unknownColumn
@@ -81,16 +76,16 @@ var (
 	// errMarkedWrong is returned for a row that is left out on purpose.
 	errMarkedWrong = errors.New("the answer is marked as wrong")
 	// errPreference is never a reason to skip a row, since a dataset has only such rows.
-	errPreference = errors.New("preference pairs need train.objective: dpo")
+	errPreference = chat.ErrPairs
 )
 
 func preferenceError(chosen, rejected string) error {
 	mapping := ""
 	if !slices.ContainsFunc(pairColumns, func(names []string) bool { return names[0] == chosen && names[1] == rejected }) {
-		mapping = fmt.Sprintf(`, with data.template.chosen: "{{ %.40s }}" and data.template.rejected: "{{ %.40s }}"`, chosen, rejected)
+		mapping = fmt.Sprintf(`, with gofsdp init --answer-column %.40s --rejected-column %.40s`, chosen, rejected)
 	}
-	return fmt.Errorf("columns %.40q and %.40q: %w%s; to fine-tune on the preferred answers alone, append %[1]q to the messages and remove both columns, "+
-		`or set data.template.prompt and data.template.completion, such as "{{ %[1]s }}"`, chosen, rejected, errPreference, mapping)
+	return fmt.Errorf("columns %.40q and %.40q: %w%s; to fine-tune on the preferred answers alone, use gofsdp init --answer-column %[1]q, "+
+		`or set data.template.completion to "{{ %[1]s }}"`, chosen, rejected, errPreference, mapping)
 }
 
 // findPreference returns an error if the columns are those of a preference pair,
@@ -137,6 +132,8 @@ type columnAudit struct {
 	read        func(column string) bool // whether the layout reads all of a column
 	templated   bool                     // the user chose the columns
 	readsImages bool
+	hasImages   bool                  // a row was read with an image
+	imageColumn string                // from which
 	roles       map[string]columnRole // of the columns seen; metadataColumn for those that are read
 
 	rows, wrong int
@@ -176,7 +173,9 @@ func (a *columnAudit) count(part string) {
 // check examines the columns of a decoded example. It returns errMarkedWrong, an
 // error that makes the row bad, or one that wraps errPreference.
 func (a *columnAudit) check(columns chat.Columns, d *document) error {
-	a.rows++
+	if a.rows++; d.images != nil && a.imageColumn == "" {
+		a.hasImages, a.imageColumn = true, strings.Clone(d.imageColumn)
+	}
 	a.prompts.add(columns, a.read, d)
 	for _, part := range d.chat.Ignored {
 		a.count(part)
@@ -322,21 +321,25 @@ func (c *corpus) reportAudits() (wrong int) {
 			}
 		}
 		for column, role := range a.roles {
-			if role == unknownColumn || role == contentColumn && a.templated {
+			if role == unknownColumn || (role == contentColumn || role == rejectedColumn) && a.templated {
 				unused[column] = true
 			}
 		}
 	}
+	for _, column := range c.warnOfUnreadImages() {
+		delete(unused, column)
+		maps.DeleteFunc(ignored, func(part string, _ int) bool { return strings.HasPrefix(part, fmt.Sprintf("column %.40q", column)) })
+	}
 	splits.report(c.log)
 	unfinished.report(total, c.log)
 	of := text.Count(total, "row")
-	include := ", or build them with data.template"
+	include := ", name it with gofsdp init --prompt-column, or build them with data.template"
 	if c.settings.Rows == preferenceRows && ignored[`column "system"`] > 0 {
 		include += `; plain pairs read "system" only with data.template.chat: true`
 	}
 	prompts.report(of, c.log)
 	if inPython != "" {
-		c.log("warning: data.template prints an object or list in Python's notation, such as {'a': None}; for JSON, use the filter tojson, as in {{ row[%.40q] | tojson }}", inPython)
+		c.log("warning: data.template prints an object or list in Python's notation, such as {'a': None}; "+columns.Hint+", or for JSON, use the filter tojson, as in {{ row[%.40q] | tojson }}", inPython)
 	}
 	if wrong > 0 {
 		c.log("warning: left out %d of %s whose column %q is false, which marks a wrong answer; to keep them, rename the column or set data.template", wrong, of, label)

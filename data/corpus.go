@@ -11,7 +11,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
+	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/jinja"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
@@ -28,10 +30,9 @@ type corpus struct {
 	task      taskIndex
 	summary   // of the last scan
 
-	images         *ImageTable // nil makes a row with an image bad
-	sawImageColumn bool
+	images *ImageTable // nil makes a row with an image bad
 	// onImage, if set, sees each image in place of images, and none is opened.
-	onImage func(root string, s imageSource)
+	onImage func(root imageref.Root, s imageref.Source)
 
 	missingBytes []byte // that the tokenizer has no token for
 	// onBadRow, if set, sees each skipped row, and ends the pass by returning false.
@@ -311,7 +312,7 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 
 func missingHeaderError(f *file, row rows.Row) error {
 	return fmt.Errorf("%s seems to have no header, because its first line looks like a row: %.40q; add a line that names the columns, such as prompt and completion, "+
-		`or if that line is the header, set data.template.prompt and data.template.completion to "{{ row['column'] }}"`, f.path, row.Keys())
+		"or if that line is the header, "+columns.Hint, f.path, row.Keys())
 }
 
 func decodeRow(d *document, decode func(*document) error) error {
@@ -338,7 +339,7 @@ func (s Settings) rejectRow(err error) error {
 	}
 	if s.BadRows == skipBadRows {
 		return nil
-	} else if errors.Is(err, chat.ErrDropsCalls) {
+	} else if errors.Is(err, chat.ErrDropsCalls) || errors.Is(err, errNestedPrompt) {
 		return err
 	}
 	return skippableError{err}

@@ -157,7 +157,7 @@ func TestAllMistakesOfTheSettingsAreToldAtOnce(t *testing.T) {
 		"data.path: entry 1 is empty",
 		`data.path: "[x" is not a valid pattern`,
 		`data.format: "xml" is not one of auto,text,jsonl,json,csv,tsv,parquet,arrow`,
-		"data.template.prompt: uses no column; write a column as {{ name }}",
+		"data.template.prompt: uses no column; name the columns with gofsdp init --prompt-column NAME --answer-column NAME, or write a column as {{ name }}",
 		`data.include: "src/*.go": patterns match the file's name alone; leave out the directory`,
 		`data.include: "[" is not a valid pattern`,
 		`data.include: "" is not a valid pattern`,

@@ -91,6 +91,9 @@ func (d *document) hashRow(b []byte) []byte {
 		if add("pair", d.prompt, d.text); d.generatedChat {
 			add("generated chat")
 		}
+		for _, image := range d.images {
+			add(string(image.Hash[:]))
+		}
 	case conversation:
 		add("chat", d.chat.Tools)
 		for _, m := range d.chat.Messages {

@@ -113,6 +113,8 @@ func (b *builder) encode(x *batch, d *document) ([]int32, error) {
 			return ids, err
 		}
 		return b.expandTree(x, ids, d.images)
+	case d.generatedChat && d.images != nil:
+		return b.expandTree(x, b.encodeGeneratedChat(x, d), d.images)
 	case d.generatedChat:
 		return b.encodeGeneratedChat(x, d), nil
 	case d.kind == promptCompletion:

@@ -24,7 +24,7 @@ var (
 	errUnfinished = errors.New("the reply was cut off or failed")
 	// errOtherTemplate is never a reason to skip a row, since a file has only such rows.
 	errOtherTemplate = errors.New("the prompt was rendered with another chat template than this model's; generate the replies with a model of the same family, " +
-		`or set data.template.prompt to the original column, such as "{{ row.question }}", and data.template.completion to "{{ reply }}"`)
+		"or name the original column, as in gofsdp init --prompt-column row.question --answer-column reply")
 )
 
 func isUnfinished(finishReason string) bool {

@@ -52,7 +52,7 @@ func TestGeneratedRowsOfAnotherTemplate(t *testing.T) {
 	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
 	s := rowSettings(t, "replies.jsonl", generatedRow(prompt, "fig", "stop")+generatedRow(prompt, "fi", "length"))
 	_, err := Open(t.Context(), s, o)
-	wantError(t, err, "replies.jsonl:1", "another chat template", "{{ row.question }}")
+	wantError(t, err, "replies.jsonl:1", "another chat template", "--prompt-column row.question")
 
 	s.Template = Template{Prompt: "{{ row.question }}", Completion: "{{ reply }}"}
 	d, log := openLogged(t, s, o)

@@ -15,15 +15,18 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
+	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
 // ImageSettings say how the images of rows are found and sized.
 type ImageSettings struct {
-	MaxTokens int    `yaml:"max_tokens" default:"1024" min:"1" help:"Tokens per image; a larger image is scaled down. The model's own limit applies if it is lower."`
-	Column    string `yaml:"column" help:"Column with each row's image or list of images. Without <image> tags or image parts, they go before the first user message. Rows without it use the column images or image, and only if a tag or part refers to it."`
-	Root      string `yaml:"root" help:"Directory that relative image paths start at, and that no path may leave; empty uses the folder of each data file."`
+	MaxTokens  int    `yaml:"max_tokens" default:"1024" min:"1" help:"Tokens per image; a larger image is scaled down. The model's own limit applies if it is lower."`
+	Column     string `yaml:"column" help:"Column or dotted path with each row's image or list of images. Without <image> tags or image parts, they go before the first user message. Rows without it use the column images or image, and only if a tag or part refers to it."`
+	Root       string `yaml:"root" help:"Directory that relative image paths start at, and that no path may leave; empty uses the folder of each data file."`
+	LinkTarget string `yaml:"link_target" help:"A directory outside the root that symbolic links below the root may lead into, such as one on another disk."`
 
 	// ModelDir and Vocab are no keys of a configuration; see Settings.ForImages.
 	ModelDir string `yaml:"-" json:"-"`
@@ -47,21 +50,27 @@ type rowImage struct {
 	encoded string // the data URL, if the row has the image as text
 }
 
-// imageSource is a path, a data URL, or the bytes in a table.
-type imageSource struct {
-	name   string
-	binary []byte
-}
-
-func (s imageSource) isPath() bool { return s.binary == nil && !pixels.IsDataURL(s.name) }
-
 // mayHoldImages reports whether a column's images are read if a row refers to them.
 func (x *decoder) mayHoldImages(column string) bool {
 	return x.isNamedColumn(column) || chat.IsImage(column)
 }
 
+// isNamedColumn reports whether data.images.column is that column, or a path that starts at it.
 func (x *decoder) isNamedColumn(column string) bool {
-	return column != "" && column == x.settings.Images.Column
+	rest, ok := strings.CutPrefix(x.settings.Images.Column, column)
+	return column != "" && ok && (rest == "" || rest[0] == '.')
+}
+
+// cellAt returns the value of a column or a dotted path in the current row, and the column that has it.
+func (x *decoder) cellAt(path string) (top chat.Column, value gjson.Result) {
+	for _, c := range x.cells {
+		if c.Name == path {
+			top, value = c, c.Value
+		} else if rest, ok := strings.CutPrefix(path, c.Name+"."); ok && !value.Exists() {
+			top, value = c, columns.Get(c.Value, rest)
+		}
+	}
+	return top, value
 }
 
 // excludesText reports whether rows are not detected as plain text, which would lose the images of
@@ -76,7 +85,7 @@ func (x *decoder) imageColumn() (best string) {
 	bestRank := -1
 	for _, c := range x.cells {
 		if x.isNamedColumn(c.Name) {
-			return c.Name
+			return x.settings.Images.Column
 		} else if !chat.IsImage(c.Name) {
 			continue
 		}
@@ -92,38 +101,32 @@ func (x *decoder) imageColumn() (best string) {
 }
 
 // columnImages returns the images in a column of the current row.
-func (p *pass) columnImages(column string) (sources []imageSource, err error) {
+func (p *pass) columnImages(column string) (sources []imageref.Source, err error) {
 	if column == "" {
 		return nil, nil
 	}
-	value, binaries := p.cells.Get(column), p.input.Binaries(column)
-	if list, _, _ := parseCell(column, value); list.Type == gjson.JSON { // as in a CSV cell
-		value = list
-	}
-	for _, item := range value.Array() {
-		if chat.IsEmpty(item) {
-			continue
-		}
-		var s imageSource
-		if s.name, err = chat.ImageName(item); err != nil {
-			return nil, fmt.Errorf("column %.40q: %w", column, err)
-		}
-		if s.name == rows.Binary && len(binaries) > 0 {
-			s.binary, binaries = binaries[0], binaries[1:]
-		}
-		sources = append(sources, s)
-	}
-	return sources, nil
+	top, value := p.cellAt(column)
+	binaries := p.input.Binaries(top.Name)
+	return imageref.InCell(column, top.Value, value, binaries)
 }
 
 // readImages finds the images of a decoded example, and opens them.
 func (p *pass) readImages(d *document) error {
+	if d.generatedChat && strings.Contains(d.prompt, chat.ImagePad) {
+		return p.readGeneratedImages(d)
+	}
+	p.readInlineImages(d)
+	p.readInlineImages(d.rejected)
 	if p.images != nil && d.contains(chat.ImagePad) {
 		p.correct("rows with a literal image token are bad rows")
 		return fmt.Errorf(`the text has the token %s, which only the chat template may add; write %s, and give the image in the column "images"`, chat.ImagePad, chat.ImageTag)
 	}
 	hasParts := d.chat.Images() > 0 || d.rejected != nil && d.rejected.chat.Images() > 0
-	named := p.settings.Images.Column != "" && p.cells.Get(p.settings.Images.Column).Exists()
+	named := p.settings.Images.Column != ""
+	if named {
+		_, value := p.cellAt(p.settings.Images.Column)
+		named = value.Exists()
+	}
 	if p.sawImageColumn = p.sawImageColumn || named; !named && !hasParts && !d.contains(chat.ImageTag) {
 		return nil
 	}
@@ -165,7 +168,7 @@ func (p *pass) readImages(d *document) error {
 // refuseImages makes a row with an image bad.
 func (p *pass) refuseImages(hasParts bool, column string) error {
 	const reason = "an image, but this model or command reads only text"
-	if !hasParts && (column == "" || chat.IsEmpty(p.cells.Get(column))) {
+	if _, value := p.cellAt(column); !hasParts && (column == "" || chat.IsEmpty(value)) {
 		return nil
 	}
 	if p.correct(mediaCorrection); hasParts {
@@ -176,7 +179,7 @@ func (p *pass) refuseImages(hasParts bool, column string) error {
 
 // placeImages puts the images of a column at a chat's tags and at its parts without a source. If it has no
 // images at all, they go before the first user message. Each image is then named by its hash.
-func (p *pass) placeImages(d *document, column string, listed []imageSource) error {
+func (p *pass) placeImages(d *document, column string, listed []imageref.Source) error {
 	messages, wanted := d.chat.Messages, 0
 	for i := range messages {
 		if m := &messages[i]; column != "" {
@@ -215,7 +218,7 @@ func (p *pass) placeImages(d *document, column string, listed []imageSource) err
 		var content strings.Builder
 		for part, isImage := range m.Parts() {
 			if isImage {
-				source := imageSource{name: part}
+				source := imageref.Source{Name: part}
 				if part == "" {
 					source, listed = listed[0], listed[1:]
 				}
@@ -233,28 +236,28 @@ func (p *pass) placeImages(d *document, column string, listed []imageSource) err
 	return nil
 }
 
-func (x *decoder) imageRoot(f *file) string {
-	return cmp.Or(x.settings.Images.Root, filepath.Dir(f.path))
+func (x *decoder) imageRoot(f *file) imageref.Root {
+	return imageref.Root{Dir: cmp.Or(f.imageDir, x.settings.Images.Root, filepath.Dir(f.path)), LinkTarget: x.settings.Images.LinkTarget}
 }
 
 // openImage adds an image to d, and returns a name that depends only on its content.
-func (p *pass) openImage(d *document, s imageSource) (id string, err error) {
+func (p *pass) openImage(d *document, s imageref.Source) (id string, err error) {
 	root := p.imageRoot(d.file)
 	if p.onImage != nil {
 		p.onImage(root, s)
 		return "", nil
 	}
 	image := rowImage{name: fmt.Sprint("image ", len(d.images)+1)}
-	switch content := s.binary; {
-	case s.isPath():
+	switch content := s.Binary; {
+	case s.IsPath():
 		var path string
-		image.name = fmt.Sprintf("image %.80q", s.name)
-		if path, err = resolveImage(root, s.name); err == nil {
+		image.name = fmt.Sprintf("image %.80q", s.Name)
+		if path, err = root.Resolve(s.Name); err == nil {
 			image.imageFile, err = p.images.openFile(path)
 		}
 	case content == nil:
-		image.encoded = s.name
-		if content, err = pixels.DecodeDataURL(s.name); err != nil {
+		image.encoded = s.Name
+		if content, err = pixels.DecodeDataURL(s.Name); err != nil {
 			break
 		}
 		fallthrough
@@ -271,21 +274,31 @@ func (p *pass) openImage(d *document, s imageSource) (id string, err error) {
 // dropEncodedImages writes rows.Binary, as for a table's bytes, in place of the images that q.Row has as
 // text. It copies the other texts, which may be parts of that row, so that its memory can be freed.
 func (q *Question) dropEncodedImages(images []rowImage) {
-	if !slices.ContainsFunc(images, func(m rowImage) bool { return m.encoded != "" }) {
+	encoded := map[string]bool{}
+	for _, m := range images {
+		if m.encoded != "" {
+			encoded[m.encoded], encoded[strings.TrimPrefix(m.encoded, chat.Base64URL)] = true, true
+		}
+	}
+	if len(encoded) == 0 {
 		return
 	}
+	var row strings.Builder
+	rest := q.Row
 	var visit func(_, v gjson.Result) bool
 	visit = func(_, v gjson.Result) bool {
-		isImage := func(m rowImage) bool { return m.encoded == v.Str || m.encoded == chat.Base64URL+v.Str }
 		if v.Type == gjson.JSON {
 			v.ForEach(visit)
-		} else if v.Str != "" && slices.ContainsFunc(images, isImage) {
-			q.Row = strings.Replace(q.Row, v.Raw, `"`+rows.Binary+`"`, 1)
+		} else if encoded[v.Str] {
+			var before string
+			before, rest, _ = strings.Cut(rest, v.Raw)
+			row.WriteString(before + `"` + rows.Binary + `"`)
 		}
 		return true
 	}
 	gjson.Parse(q.Row).ForEach(visit)
-	for _, s := range []*string{&q.Answer, &q.Reply, &q.ToolCalls, &q.Tools} {
+	q.Row = row.String() + rest
+	for _, s := range []*string{&q.Message, &q.Answer, &q.Reply, &q.ToolCalls, &q.Tools} {
 		*s = strings.Clone(*s)
 	}
 }
@@ -325,8 +338,16 @@ func (c *corpus) verifyAhead(ctx context.Context) {
 
 // checkImageColumn rejects a data.images.column that no row of the last pass had.
 func (c *corpus) checkImageColumn() error {
-	if name := c.settings.Images.Column; name != "" && !c.sawImageColumn && c.threshold != holdOutAll {
-		return fmt.Errorf("data.images.column: no chat or prompt has the column %.40q; correct or remove the key", name)
+	const missing = "data.images.column: no chat or prompt has the column %.40q; correct or remove the key"
+	seen := c.sawImageColumn
+	for _, s := range c.sources {
+		if name := s.config.Images.Column; name != "" && !s.decoder.sawImageColumn {
+			return s.key.reword(fmt.Errorf(missing, name))
+		}
+		seen = seen || s.decoder.sawImageColumn
+	}
+	if name := c.settings.Images.Column; name != "" && !seen && c.threshold != holdOutAll {
+		return fmt.Errorf(missing, name)
 	}
 	return nil
 }

@@ -284,7 +284,7 @@ func TestBadImageRows(t *testing.T) {
 	for _, c := range []struct{ row, want string }{
 		{tagged("missing.png"), `missing.png": file does not exist; correct the path, or set data.images.root`},
 		{tagged("cut.png"), `image "cut.png": the PNG image is damaged`},
-		{tagged("a.jsonl"), "not a PNG, JPEG or WebP"},
+		{tagged("a.jsonl"), "not a PNG, JPEG, WebP"},
 		{tagged("narrow.png"), "aspect ratio"},
 		{tagged("."), "not a regular file"},
 		{tagged(outside), "leads outside"},

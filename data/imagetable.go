@@ -1,7 +1,6 @@
 package data
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"encoding/json"
@@ -14,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 )
 
@@ -155,7 +155,10 @@ func (t *ImageTable) Patches(id int32, dst []float32) error {
 	if err := cmp.Or(err, processorErr); err != nil {
 		return err
 	}
-	return p.Patches(dst, content)
+	if err := p.Patches(dst, content); err != nil {
+		return fmt.Errorf("%s: %w", f.Path, err)
+	}
+	return nil
 }
 
 // errImageChanged is never a reason to skip a row, since the token cache would remember that.
@@ -183,10 +186,25 @@ func (f *imageFile) verify() error {
 	return f.damage
 }
 
-// skipVerification saves decoding the images again if tokenizing them has skipped no row.
-func (d *Data) skipVerification() {
-	if d.Stats.Skipped > 0 {
-		return
+// keepUsedImages removes the images that only skipped rows have. Tokenizing has decoded the others, so
+// they are not verified again.
+func (d *Data) keepUsedImages() {
+	if t := d.Images; d.Stats.Skipped > 0 && t.Len() > 0 && d.Prompts == nil {
+		used := map[*imageFile]bool{}
+		for doc := range int32(d.file.documents) {
+			for at, n := int64(0), d.file.length(doc); at < n; at++ {
+				if f := t.find(d.file.token(doc, at) &^ noLoss); f != nil {
+					used[f], at = true, at+int64(f.Tokens()-1)
+				}
+			}
+		}
+		t.numbered = slices.DeleteFunc(t.numbered, func(f *imageFile) bool {
+			if !used[f] {
+				f.FirstID = 0
+			}
+			return !used[f]
+		})
+		d.Stats.Images = t.Len()
 	}
 	for _, f := range d.Images.all() {
 		f.verified.Do(func() {})
@@ -242,29 +260,13 @@ func (t *ImageTable) open(content []byte, path string) (*imageFile, error) {
 // errImageCache is never a reason to skip a row.
 var errImageCache = errors.New("cannot copy the image to data.cache_dir")
 
-// store copies an image to the cache. It does not sync, because every preparation compares the copy.
+// store copies an image to the cache.
 func (t *ImageTable) store(content []byte, hash [sha256.Size]byte) (string, error) {
 	c, err := newCache(t.cacheDir, nil)
 	if err != nil {
 		return "", err
 	}
-	path, err := filepath.Abs(filepath.Join(c.dir, "images", fmt.Sprintf("%02x/%x", hash[0], hash)))
-	if stored, _ := os.ReadFile(path); err != nil || bytes.Equal(stored, content) {
-		return path, err
-	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return "", err
-	}
-	temp, err := atomicfile.CreateTemp(path, 0o644)
-	if err != nil {
-		return "", err
-	}
-	defer os.Remove(temp.Name())
-	_, err = temp.Write(content)
-	if err := cmp.Or(err, temp.Close()); err != nil {
-		return "", err
-	}
-	return path, os.Rename(temp.Name(), path)
+	return imageref.Store(c.dir, content, hash)
 }
 
 // number gives ids to the images that have none yet.

@@ -69,7 +69,7 @@ func (c cache) openIndex(ctx context.Context, s Settings, o Options) (*Data, err
 	}
 	d := &Data{Tokenizer: t, Images: images, MaxID: int32(file.maxID), Stats: x.Stats, file: file, cacheDir: c.dir, trained: x.Trained, findings: x.Findings}
 	d.Stats.Cached = true
-	d.skipVerification()
+	d.keepUsedImages()
 	if _, err = d.divide(s, t, held); err == nil && d.Fingerprint != x.Fingerprint {
 		err = fmt.Errorf("fingerprint is %.12s, expected %.12s", d.Fingerprint, x.Fingerprint)
 	}

@@ -1,6 +1,7 @@
 package data
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"math/bits"
@@ -153,7 +154,7 @@ func (d *Dataset) writeMask(b *strings.Builder, doc int32, images *ImageTable) {
 		}
 		fmt.Fprintf(b, "  %-*s %5d  ", width, run, to-from)
 		if to-from > 2*edge {
-			fmt.Fprintf(b, "%q ... %q\n", decode(from, from+edge), decode(to-edge, to))
+			fmt.Fprintf(b, "%q ... %q\n", bytes.ToValidUTF8(decode(from, from+edge), nil), bytes.ToValidUTF8(decode(to-edge, to), nil))
 		} else {
 			fmt.Fprintf(b, "%q\n", decode(from, to))
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/jinja"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
@@ -37,50 +38,11 @@ type decoder struct {
 	trainsOnPrompts bool                           // the rows become Data.Prompts
 	corrections
 
-	cells        chat.Columns            // of the current row
-	promptColumn string                  // of the current row, if it is a preference pair
-	audits       map[string]*columnAudit // of the last pass, by file path
-	chatsSeen    int
-}
-
-// rowTemplates is a compiled Template. Unset parts are nil.
-type rowTemplates struct {
-	text, prompt, completion, chosen, rejected *jinja.Template
-	wholeRow                                   bool     // they may read any column
-	names                                      []string // of the columns that they read
-}
-
-func (s Settings) compileTemplates() (c rowTemplates, errs []error) {
-	t := s.Template
-	switch pair := t.Chosen != "" || t.Rejected != ""; {
-	case pair && (t.Text != "" || t.Completion != ""):
-		errs = append(errs, errors.New("data.template.chosen: cannot be combined with text or completion"))
-	case pair && t.Rejected == "":
-		errs = append(errs, errors.New("data.template.chosen: needs data.template.rejected too"))
-	case pair && t.Chosen == "":
-		errs = append(errs, errors.New("data.template.rejected: needs data.template.chosen too"))
-	case pair:
-	case t.Text != "" && (t.Prompt != "" || t.Completion != "" || t.Chat):
-		errs = append(errs, errors.New("data.template.text: cannot be combined with prompt, completion or chat"))
-	case t.Prompt == "" && t.Completion != "":
-		errs = append(errs, errors.New("data.template.completion: needs data.template.prompt too"))
-	}
-	compile := func(key, source string) *jinja.Template {
-		if source == "" {
-			return nil
-		}
-		compiled, err := jinja.CompileRow(source)
-		if err == nil && !compiled.ReadsVariable() && (key != "prompt" || s.Images.Column == "") { // images may all have one prompt
-			err = errors.New("uses no column; write a column as {{ name }}")
-		}
-		if err != nil {
-			errs = append(errs, fmt.Errorf("data.template.%s: %w", key, err))
-		}
-		return compiled
-	}
-	c = rowTemplates{text: compile("text", t.Text), prompt: compile("prompt", t.Prompt), completion: compile("completion", t.Completion)}
-	c.chosen, c.rejected = compile("chosen", t.Chosen), compile("rejected", t.Rejected)
-	return c, errs
+	cells          chat.Columns            // of the current row
+	promptColumn   string                  // of the current row, if it is a preference pair
+	audits         map[string]*columnAudit // of the last pass, by file path
+	chatsSeen      int
+	sawImageColumn bool
 }
 
 // newDecoder looks for the chat template in dir, which may be empty.
@@ -124,8 +86,12 @@ func newDecoder(s Settings, dir string) (*decoder, error) {
 			x.addLayout(l)
 		}
 	}
-	if isAuto(s.Rows) { // its columns are not among x.columns, because it is never CSV with a title
+	if isAuto(s.Rows) { // their columns are not among x.columns, because they are never CSV with a title
 		x.layouts = append(x.layouts, layout{generatedRows, generatedColumns, x.decodeGenerated})
+		x.layouts = append(x.layouts, layout{xlamRows, []string{"query", "answers", "tools"}, x.decodeXLAM})
+		if s.Template.Chat {
+			x.layouts = append(x.layouts, layout{transcriptRows, []string{s.TextKey}, x.decodeTranscript})
+		}
 	}
 	if s.Holdout == holdOutAll && isAuto(s.Rows) {
 		x.addTaskLayouts("answer")
@@ -138,7 +104,11 @@ func (x *decoder) detect(row rows.Row) ([]layout, error) {
 	var found []layout
 	var expected []string
 	hasImages := x.excludesText(row.Get(x.settings.Images.Column).Exists())
+	isTranscript := x.settings.Template.Chat && isAuto(x.settings.Rows) && columns.IsTranscript(row.Get(x.settings.TextKey).Str)
 	for _, l := range x.layouts {
+		if l.name == transcriptRows && !isTranscript || l.name == "text" && isTranscript {
+			continue
+		}
 		if hasImages && l.name == "text" || slices.ContainsFunc(found, func(other layout) bool { return other.name == l.name || l.isTask() }) {
 			continue
 		}
@@ -150,9 +120,9 @@ func (x *decoder) detect(row rows.Row) ([]layout, error) {
 		}
 	}
 	if len(found) == 0 && x.settings.Rows == preferenceRows {
-		return nil, fmt.Errorf(`%w, but the row has %.40q; set data.template.chosen and data.template.rejected to "{{ column }}", or train.objective to sft`, chat.ErrNoPairs, row.Keys())
+		return nil, fmt.Errorf(`%w, but the row has %.40q; %s --rejected-column NAME, or set data.template.chosen and data.template.rejected to "{{ column }}", or train.objective to sft`, chat.ErrNoPairs, row.Keys(), columns.Hint)
 	} else if len(found) == 0 && x.trainsOnPrompts {
-		return nil, fmt.Errorf(`%w, expected one of: prompt, question, problem, messages, conversations, instruction; set data.template.prompt to "{{ column }}"`, rows.UnknownColumns(row.Keys()))
+		return nil, fmt.Errorf(`%w, expected one of: prompt, question, problem, messages, conversations, instruction; %s, or set data.template.prompt to "{{ column }}"`, rows.UnknownColumns(row.Keys()), columns.Hint)
 	} else if len(found) == 0 {
 		fix := `set data.template.prompt and data.template.completion to "{{ column }}"`
 		if x.layouts[0].name == "text" && !hasImages {
@@ -161,7 +131,7 @@ func (x *decoder) detect(row rows.Row) ([]layout, error) {
 		if x.settings.Holdout != holdOutAll && slices.ContainsFunc(questionColumns, row.Has) {
 			fix += "; " + chat.RewardHint
 		}
-		return nil, fmt.Errorf("%w, expected one of: %s; %s", rows.UnknownColumns(row.Keys()), strings.Join(expected, ", "), fix)
+		return nil, fmt.Errorf("%w, expected one of: %s; %s, or %s", rows.UnknownColumns(row.Keys()), strings.Join(expected, ", "), columns.Hint, fix)
 	}
 	return found, nil
 }
@@ -247,19 +217,6 @@ func (x *decoder) answerText(d *document, column string) (string, error) {
 	return x.text(d, column)
 }
 
-// columnInPython returns a column whose list or object a row template has printed in the answer
-// as Python does, or "".
-func (x *decoder) columnInPython(d *document) string {
-	for _, start := range []string{"{'", "['"} {
-		for _, c := range x.cells {
-			if c.Value.Type == gjson.JSON && x.templateReads(c.Name) && strings.Contains(d.answer(), start) && !strings.Contains(d.row.JSON(), start) {
-				return strings.Clone(c.Name)
-			}
-		}
-	}
-	return ""
-}
-
 // isDecoded reports whether v.Str is what rows.Row.Text would return.
 func isDecoded(v gjson.Result) bool {
 	return v.Type == gjson.String && (!strings.Contains(v.Str, "\uFFFD") || isRendered(v))
@@ -268,37 +225,14 @@ func isDecoded(v gjson.Result) bool {
 func (x *decoder) decodeColumns(d *document, promptColumn, completionColumn string) error {
 	prompt, promptErr := x.text(d, promptColumn)
 	completion, err := x.answerText(d, completionColumn)
+	if promptErr != nil && x.cells.Get(promptColumn).IsObject() {
+		promptErr = fmt.Errorf("%w; %w", promptErr, errNestedPrompt)
+	}
+	if turns := x.promptTranscript(prompt); turns != nil && err == nil {
+		return x.decodeAnswer(d, pairPart{column: promptColumn, messages: turns}, pairPart{column: completionColumn, text: strings.TrimSpace(completion)})
+	}
 	x.setPair(d, prompt, completion)
 	return cmp.Or(promptErr, err)
-}
-
-func (x *decoder) decodeTemplated(d *document) (err error) {
-	if x.templates.chosen != nil {
-		if err := x.decodePreference(d); err == nil || !x.unanswered || x.templates.prompt == nil {
-			return err
-		}
-		*d = document{file: d.file, row: d.row}
-	}
-	render := func(key string, t *jinja.Template) (text string) {
-		if err == nil {
-			if text, err = t.RenderRow(d.row); err != nil {
-				err = fmt.Errorf("data.template.%s: %w", key, err)
-			}
-		}
-		return text
-	}
-	if x.templates.text != nil {
-		d.text = render("text", x.templates.text)
-		return err
-	}
-	prompt, completion := render("prompt", x.templates.prompt), ""
-	if err == nil && x.templates.completion != nil {
-		if completion = render("completion", x.templates.completion); x.unanswered && !x.trainsOnPrompts {
-			err = nil // the row lacks the answer's columns
-		}
-	}
-	x.setPair(d, prompt, completion)
-	return err
 }
 
 func (x *decoder) setPair(d *document, prompt, completion string) {

@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
+	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 )
 
 // wordHash is a running FNV-1a hash of a text's words. White space only separates them.
@@ -76,7 +77,11 @@ func (d *document) turns(yield func(turn) bool) {
 			}
 		}
 		h = h.with(prompt)
-		yield(turn{h.sum, h.with(d.text).sum, system.sum, len(d.text), false, 0})
+		for _, image := range d.images {
+			name := fmt.Sprintf("%x", image.Hash)
+			h, images = h.with(name), images.with(name)
+		}
+		yield(turn{h.sum, h.with(d.text).sum, system.sum, len(d.text), false, images.sum})
 		return
 	}
 	for _, m := range d.chat.Messages {
@@ -259,6 +264,7 @@ type leakCheck struct {
 	trained      contentSet
 	held         [][]content // in chunks
 	earlierTurns int
+	images       imageref.Leaks
 	text         wordHash // of the current plain text, which may come in pieces
 }
 
@@ -267,6 +273,7 @@ func (l *leakCheck) add(d *document, held bool) {
 	if !l.active {
 		return
 	}
+	addImages(&l.images, d.images, held)
 	var row content
 	switch {
 	case d.kind == plainText && d.more:
@@ -303,13 +310,15 @@ func (l *leakCheck) add(d *document, held bool) {
 
 // leaks is the result of a leakCheck.
 type leaks struct {
-	heldOut, task int
-	taskRows      int // that were looked for
-	firstTaskRow  string
+	heldOut, task     int
+	images, imageRows int // held-out rows with a trained image, and with any
+	taskRows          int // that were looked for
+	firstTaskRow      string
 }
 
 func (l *leakCheck) finish() (found leaks) {
 	l.trained.sort()
+	found.images, found.imageRows = l.images.Count()
 	found.taskRows = len(l.task.rows)
 	for _, chunk := range l.held {
 		for _, row := range chunk {
@@ -338,6 +347,7 @@ func (c *corpus) reportLeaks() {
 	} else if n > 0 {
 		c.log("warning: %s as a near-duplicate or as the start of a longer chat, "+text.Leaked+"; remove the repeats, or set data.validation", trainedOn(n, c.heldDocs, "held-out row"))
 	}
+	c.reportImageLeaks()
 	if n := c.leaks.task; n > 0 && c.task.heldOut {
 		c.log("warning: train.task.held_out: the prompt of %d of %s is trained on (the first is %s), so the accuracy is too high; %s",
 			n, text.Count(c.leaks.taskRows, "held-out row"), c.leaks.firstTaskRow, c.fixForLeakedPrompts())

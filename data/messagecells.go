@@ -58,6 +58,9 @@ func isMessage(m gjson.Result) bool {
 // columns. A string may hold any of these; with mayBeJSON, only if it has a known role.
 func (x *decoder) messagesIn(column string, mayBeJSON bool) ([]gjson.Result, error) {
 	v := x.cells.Get(column)
+	if turns := x.transcript(v.Str); turns != nil {
+		return turns, nil
+	}
 	parsed, python, err := parseCell(column, v)
 	if err != nil || parsed.Type != gjson.JSON || chat.IsEmpty(parsed) {
 		return nil, err

@@ -11,6 +11,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/jinja"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
@@ -71,6 +72,9 @@ func (x *decoder) decodePreference(d *document) error {
 		return err
 	}
 	prompt.messages = x.withoutAnswer(prompt.messages, answers)
+	if prompt.messages != nil && columns.IsTranscript(x.cells.Get(prompt.column).Str) { // a space follows "Assistant:"
+		answers[0].text, answers[1].text = strings.TrimSpace(answers[0].text), strings.TrimSpace(answers[1].text)
+	}
 	r := &document{file: d.file, row: d.row}
 	if err := cmp.Or(x.decodeAnswer(d, prompt, answers[0]), x.decodeAnswer(r, prompt, answers[1])); err != nil {
 		return err
@@ -158,10 +162,12 @@ func (x *decoder) pairPrompt(d *document, chosen string) (prompt pairPart, err e
 	candidates := promptColumns
 	if x.templates.prompt != nil {
 		candidates = candidates[:1]
+	} else if x.templates.completion != nil {
+		candidates = ownPromptColumns
 	}
 	for _, name := range candidates {
 		found, value := x.cells.Find(name)
-		if found == chosen || x.templates.chosen != nil && x.templates.prompt == nil && slices.Contains(x.templates.names, found) {
+		if found == chosen || x.templates.keepsPrompt() && slices.Contains(x.templates.names, found) {
 			continue
 		}
 		if d.emptyPrompt = d.emptyPrompt || found != ""; !chat.IsEmpty(value) {

@@ -219,7 +219,7 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 		c.log("data: the tokenizer has no token for %s of the data, such as 0x%02x, and drops them", text.Count(n, "byte"), docs.dropped.example)
 	}
 	d.Tokenizer, d.trained, d.findings.ChatTemplate, d.Images = t, trained, chatTemplate, docs.images
-	d.skipVerification()
+	d.keepUsedImages()
 	return d, nil
 }
 

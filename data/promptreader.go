@@ -33,9 +33,10 @@ type promptReader struct {
 
 type promptRow struct {
 	*Prompt
-	file  *file
-	words uint64  // hash of the prompt, regardless of white space and the chat template
-	draw  float64 // a function of the images, or else of words; see turn.splitKey
+	file   *file
+	words  uint64  // hash of the prompt, regardless of white space and the chat template
+	images uint64  // hash of its images, or 0
+	draw   float64 // a function of the images, or else of words; see turn.splitKey
 }
 
 // preparePrompts is cache.prepare for Settings.ForPrompts.
@@ -67,6 +68,9 @@ func preparePrompts(ctx context.Context, c *corpus, t *tokenizer.Tokenizer, toke
 	d.TokenizerDigest, d.TemplateDigest = fmt.Sprintf("sha256:%x", tokenizerDigest), b.templateDigest(s.Template)
 	if r.hasRendered {
 		d.findings.Corrections = []string{renderedCorrection}
+	}
+	if slices.Contains(c.names, commonImageCorrection) {
+		d.findings.Corrections = append(d.findings.Corrections, commonImageCorrection)
 	}
 	d.summarizePrompts()
 	r.dropHeldOutCopies(d)
@@ -167,7 +171,7 @@ func (r *promptReader) read(ctx context.Context) error {
 	r.logFormats()
 	r.reportColumns()
 	r.leaks = check.finish()
-	r.leaks.heldOut = 0 // splitPrompts removes those
+	r.leaks.heldOut, r.leaks.images = 0, 0 // splitPrompts removes or counts those
 	r.reportLeaks()
 	return r.checkLengths()
 }
@@ -198,7 +202,7 @@ func (r *promptReader) render(d *document, s *Settings) (promptRow, error) {
 	}
 	r.chats, r.stats.PlainPrompts = r.chats || q.Chat, r.stats.PlainPrompts || !q.Chat
 	q.DirectPrompt, q.ThinkingPrompt = "", "" // saves memory
-	return promptRow{&Prompt{Question: q, Input: input}, d.file, words.sum, unit(key(uint64(s.Seed), useHoldout, cmp.Or(images.sum, words.sum)))}, nil
+	return promptRow{&Prompt{Question: q, Input: input}, d.file, words.sum, images.sum, r.draw(cmp.Or(images.sum, words.sum))}, nil
 }
 
 func (r *promptReader) countThinking(q Question, c chat.Conversation) {
@@ -230,6 +234,10 @@ func (r *promptReader) checkLengths() error {
 	return nil
 }
 
+func (r *promptReader) draw(hash uint64) float64 {
+	return unit(key(uint64(r.settings.Seed), useHoldout, hash))
+}
+
 func (r *promptReader) isHeldOut(row promptRow) bool {
 	return row.file.validation || row.draw < r.threshold
 }
@@ -251,6 +259,7 @@ func (r *promptReader) adjustThreshold() {
 }
 
 func (r *promptReader) splitPrompts() (*Prompts, error) {
+	r.splitCommonImages()
 	r.adjustThreshold()
 	p, held := &Prompts{seed: uint64(r.settings.Seed)}, map[uint64]bool{}
 	for _, row := range r.rows {
@@ -282,6 +291,7 @@ func (r *promptReader) splitPrompts() (*Prompts, error) {
 	case overlap != nil:
 		r.log("warning: not training on %s whose prompt is also in data.validation; the first is %s", text.Count(len(overlap), "row"), overlap[0])
 	}
+	r.countImageLeaks(p)
 	p.HeldOut = p.shuffled(p.HeldOut, 0)
 	return p, nil
 }

@@ -3,6 +3,8 @@ package data
 import (
 	"context"
 	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 )
 
 // splitsByPrompt reports whether Settings.HoldoutBy changes the split. Preference pairs are always
@@ -12,19 +14,24 @@ func (c *corpus) splitsByPrompt() bool {
 }
 
 // openings are the prompts with which most chats start before they continue, such as a greeting or
-// few-shot examples. They do not identify a chat.
+// few-shot examples. They do not identify a chat, and neither do the images that nearly all rows have.
 type openings map[content]bool
+
+func (o openings) hasImages(t turn) bool { return t.images != 0 && o[content{t.images, anySystem}] }
 
 // openingSample is the number of rows in which openings are looked for.
 const openingSample = 1000
 
 // findOpenings ignores errors, which the next full pass reports.
 func (c *corpus) findOpenings(ctx context.Context) openings {
-	counts, rows := map[content]int{}, 0
+	counts, images, rows := map[content]int{}, map[uint64]int{}, 0
 	_ = c.each(ctx, func(d *document) error {
 		turns := slices.Collect(d.turns)
 		for _, t := range turns[:max(len(turns)-1, 0)] {
 			counts[t.question()]++
+		}
+		if len(turns) > 0 {
+			images[turns[0].images]++
 		}
 		if rows++; rows == openingSample {
 			return errStop
@@ -36,6 +43,10 @@ func (c *corpus) findOpenings(ctx context.Context) openings {
 		if 2*n > rows {
 			found[prompt] = true
 		}
+	}
+	if key := imageref.Common(images, rows); key != 0 {
+		found[content{key, anySystem}] = true
+		c.correct(commonImageCorrection)
 	}
 	return found
 }
@@ -50,6 +61,9 @@ func (o openings) promptKey(d *document) (key uint64, ok bool) {
 		if t.prompt != 0 && !o[t.question()] {
 			break
 		}
+	}
+	if o.hasImages(t) {
+		t.images = 0
 	}
 	return t.splitKey(), t.prompt != 0 || t.system != 0
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
@@ -21,6 +22,7 @@ type Question struct {
 	PromptIDs []int32 // tokenized as in training
 	Answer    string  // the completion or the last assistant message
 	Reply     string  // for a chat, what the template prints after Prompt, with any reasoning; may be empty
+	Message   string  // the last user message without the template's tokens, or a plain prompt
 	Chat      bool
 	Row       string // all columns, as a JSON object; an embedded image is "<binary>"
 	// Images are those of the prompt. Its text has one pad token for each; see ExpandImages.
@@ -85,7 +87,7 @@ func (r QuestionReader) Read(ctx context.Context, s Settings, t *tokenizer.Token
 			return
 		}
 		c.expectQuestions(r.Unanswered)
-		c.readsChoices, c.images = r.Scored, r.Images
+		c.readsChoices, c.images = r.Scored && !c.templates.listsOptions(), r.Images
 		if yieldsBadRows {
 			c.onBadRow = func(row rows.Row, err error) bool {
 				bad, _ := errors.AsType[*rows.BadRowError](err)
@@ -100,6 +102,9 @@ func (r QuestionReader) Read(ctx context.Context, s Settings, t *tokenizer.Token
 					if fatal := s.rejectRow(err); fatal != nil || !yieldsBadRows {
 						return fatal
 					}
+				}
+				if r.Scored && !c.readsChoices {
+					q.Row = "{}" // a task would score its "choices" by likelihood
 				}
 				if !yield(q, err) {
 					return errStop
@@ -145,7 +150,7 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 	q := Question{Where: d.row.Where(), Row: d.row.JSON(), Prompt: d.prompt, Answer: d.text}
 	switch d.kind {
 	case plainText:
-		return q, fmt.Errorf("%s has plain text, not prompts and answers; set data.template.prompt and data.template.completion", d.file.path)
+		return q, fmt.Errorf("%s has plain text, not prompts and answers; %s, or set data.template.prompt and data.template.completion", d.file.path, columns.Hint)
 	case promptCompletion:
 		if d.implicit { // the common start may include a part of the answer
 			return q, d.row.Bad(errors.New(`a task needs the prompt of a plain preference pair in the column "prompt"`))
@@ -153,9 +158,13 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 		if d.generatedChat {
 			q.PromptIDs, q.Chat, q.Reply = t.Encode(nil, q.Prompt), true, d.text
 			q.Answer, q.HasReasoning = generatedAnswer(d.text)
+			var err error
+			if q.PromptIDs, q.Images, err = c.images.expandPrompt(t, q.PromptIDs, d.images); err != nil {
+				return q, d.row.Bad(err)
+			}
 			return q, nil
 		}
-		q.PromptIDs = t.EncodeDocument(nil, q.Prompt)
+		q.PromptIDs, q.Message = t.EncodeDocument(nil, q.Prompt), q.Prompt
 		return q, nil
 	}
 	if d.images == nil && readRendered(c, d, t, &q) {
@@ -175,6 +184,11 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 	for i, m := range slices.Backward(messages) {
 		if m.Role == chat.Assistant {
 			d.chat.Messages = messages[:i+1]
+			for _, earlier := range messages[:i] {
+				if earlier.Role == chat.User {
+					q.Message = strings.TrimSpace(earlier.Text())
+				}
+			}
 			split, err := template.Question(d.chat, chat.Style{Trained: chat.Thinking(r.TrainedThinking), Scored: r.Scored, Think: r.Think, Choices: r.hasChoices})
 			if err != nil {
 				return q, d.row.Bad(err)

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
@@ -15,7 +16,7 @@ type Reading struct {
 	Source   int      // the entry of Sources that they follow, or -1
 	// Detected means that the rows lack the columns of the run's layout or templates, and have a known layout instead.
 	Detected bool
-	Columns  []string // of the first usable row, sorted
+	Columns  []string // of the first usable row, sorted; without "choices" if the prompt lists them
 }
 
 // ReadingOf returns the reading of local files, for their loss or else for their prompts. Of several
@@ -87,11 +88,14 @@ func (s Settings) firstRow(ctx context.Context, forLoss bool) (shape rowShape) {
 	if !forLoss {
 		c.expectQuestions(true)
 	}
-	c.onImage = func(string, imageSource) {}
+	c.onImage = func(imageref.Root, imageref.Source) {}
 	bad := 0
 	c.onBadRow = func(rows.Row, error) bool { bad++; return bad < maxProbedRows }
 	_ = c.each(ctx, func(d *document) error { // reading the files reports errors
 		shape = rowShape{true, d.kind == plainText, slices.Sorted(slices.Values(d.row.Keys()))}
+		if c.templates.listsOptions() {
+			shape.columns = slices.DeleteFunc(shape.columns, func(name string) bool { return name == "choices" })
+		}
 		return errStop
 	})
 	return shape

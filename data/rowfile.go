@@ -11,13 +11,14 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
 // optionalColumns returns the columns that a layout reads if they exist, in any case.
 func (l layout) optionalColumns() []string {
 	switch l.name {
-	case "messages", "sharegpt", "prompt_completion", "prompt", "prompt_answer", "question_answer", "problem_answer":
+	case "messages", "sharegpt", "prompt_completion", "prompt", "prompt_answer", "question_answer", "problem_answer", xlamRows:
 		return chat.OptionalColumns
 	case generatedRows:
 		return otherGeneratedColumns
@@ -39,7 +40,7 @@ func containsFold(names []string, name string) bool {
 // reads reports whether the layout needs a column.
 func (x *decoder) reads(l layout, column string) bool {
 	if l.name == "templated" {
-		return x.templateReads(column) || x.templates.chosen != nil && containsFold(layout{name: preferenceRows}.optionalColumns(), column)
+		return x.templateReads(column) || (x.templates.chosen != nil || x.templates.keepsPrompt()) && containsFold(append(layout{name: preferenceRows}.optionalColumns(), ownPromptColumns...), column)
 	}
 	return slices.Contains(l.columns, column) || containsFold(l.optionalColumns(), column)
 }
@@ -61,11 +62,11 @@ func (x *decoder) selectColumns(columns []string) (use, peek []string) {
 	l := x.layouts[i]
 	for _, column := range columns {
 		switch role := roleOf(column); {
-		case l.name != "text" && x.mayHoldImages(column) && !slices.Contains(x.templates.names, column):
+		case l.name != "text" && x.mayHoldImages(column) && (x.isNamedColumn(column) || !slices.Contains(x.templates.names, column)):
 			peek = append(peek, column)
 		case x.reads(l, column):
 			use = append(use, column)
-		case x.wholeRows || role == splitColumn:
+		case x.wholeRows || role == splitColumn || l.name == "templated" && containsFold(chat.OptionalColumns, column):
 			peek = append(peek, column)
 		case l.name == "text" || role == unknownColumn || role == metadataColumn:
 		case l.name != "templated" || role != contentColumn && role != chosenColumn && role != rejectedColumn:
@@ -91,6 +92,9 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		p.logOnce("warning: %s has both %s and %s columns; using %[2]s (set data.rows to choose)", f.path, best.name, found[1].name)
 	}
 	f.detected = fmt.Sprintf("%s with %s rows", format, best.name)
+	if p.audits[f.path] == nil {
+		p.warnOfClassNumbers(f)
+	}
 	audit := cmp.Or(p.audits[f.path], &columnAudit{templated: best.name == "templated", readsImages: p.images != nil, ignored: map[string]int{}})
 	p.audits[f.path], audit.roles = audit, map[string]columnRole{}
 	if best.name == "text" {
@@ -115,8 +119,8 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		case best.isTask(): // a column such as label says nothing about the answer
 			whole = whole || !slices.Contains([]columnRole{unknownColumn, contentColumn, mediaColumn}, roleOf(column))
 		case audit.templated:
-			whole = whole || p.templateReads(column) || p.templates.chosen != nil &&
-				(p.templates.prompt == nil && column == p.promptColumn || isChat && containsFold(chat.OptionalColumns, column))
+			whole = whole || p.templateReads(column) || p.templates.keepsPrompt() && column == p.promptColumn ||
+				(p.templates.chosen != nil || p.templates.keepsPrompt() || p.templates.prompt.UsesFilter(columns.ChatFilter)) && isChat && containsFold(chat.OptionalColumns, column)
 		case best.name == preferenceRows && containsFold(promptColumns, column):
 			parsed, _, _ := parseCell(column, p.cells.Get(column))
 			whole = parsed.Type == gjson.JSON && (hasMessageKeys(chat.EmbeddedJSON(parsed.Get("0"))) || hasMessageKeys(parsed) || column == p.promptColumn)
@@ -194,7 +198,7 @@ func (p *pass) auditedText(f *file, audit *columnAudit, warn, projected bool) fu
 		}
 		for _, c := range p.cells {
 			if err == nil && (projected || !d.repeats(c.Value, false, new(int))) {
-				p.logOnce("warning: %s is read as plain text, without its column %.40q; if that matters, set data.template", f.path, c.Name)
+				p.logOnce("warning: %s is read as plain text, without its column %.40q; if that matters, %s", f.path, c.Name, columns.Hint)
 				warn = false
 			}
 		}

@@ -47,7 +47,7 @@ func isAuto(value string) bool { return value == "" || value == FormatAuto }
 // Settings select the data and how it is packed. An empty enum field means its default.
 type Settings struct {
 	Path           []string      `yaml:"path" help:"Training files, directories or globs, local or s3://, or Hub datasets as hf://datasets/OWNER/NAME[@REVISION][?config=NAME&split=NAME]. Of a dataset with splits, train is read. gosource is the source of Go's standard library; builtin:stories is generated sample text; random is random token ids, for checking infrastructure."`
-	Sources        []Source      `yaml:"sources" help:"Datasets to mix, in place of path. An entry may override format, rows, text_key, template, system, loss, long_rows, bad_rows and include."`
+	Sources        []Source      `yaml:"sources" help:"Datasets to mix, in place of path. An entry may override format, rows, text_key, template, system, loss, long_rows, bad_rows, include, images.column and images.root."`
 	Validation     []string      `yaml:"validation" help:"Validation files, directories, globs or Hub datasets; of a dataset with splits, validation or else test. If set, holdout is ignored."`
 	Format         string        `yaml:"format" default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet,arrow" help:"File format; auto detects it per file. With text each file is one document, otherwise each row is. gzip and zstd are always detected."`
 	Rows           string        `yaml:"rows" default:"auto" enum:"auto,text,messages,sharegpt,prompt_completion,alpaca,preference" help:"Row layout; auto detects it from the columns of each file's first row, and means preference for train.objective: dpo."`
@@ -135,12 +135,12 @@ func (s Settings) ForRecurrentModel(recurrent bool) Settings {
 	return s
 }
 
-// Template builds documents from columns. Set Text, or Prompt and Completion, or Chosen and
-// Rejected with an optional Prompt. For Settings.ForPrompts, Prompt alone is enough.
+// Template builds documents from columns. Set Text, or else Completion, or Chosen and
+// Rejected, with an optional Prompt. For Settings.ForPrompts, Prompt alone is enough.
 type Template struct {
 	Text       string `yaml:"text" help:"Template of a plain-text document, such as '{{ title }}: {{ body }}'."`
 	Prompt     string `yaml:"prompt" help:"Template of the prompt, such as '{{ question }}'."`
-	Completion string `yaml:"completion" help:"Template of the completion, such as '{{ answer }}'."`
+	Completion string `yaml:"completion" help:"Template of the completion, such as '{{ answer }}'. Without prompt, a row keeps the prompt of its layout."`
 	Chat       bool   `yaml:"chat" default:"false" help:"Render prompt and completion as a user and an assistant message with the model's chat template."`
 	Chosen     string `yaml:"chosen" help:"Template of a preference pair's better answer. It and prompt may print text or a list of messages."`
 	Rejected   string `yaml:"rejected" help:"Template of the pair's worse answer."`

@@ -16,6 +16,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
+	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 )
 
 // file is one input file.
@@ -23,9 +24,10 @@ type file struct {
 	name       string // sort key: the path as configured, or relative to GOROOT/src for gosource
 	path       string
 	size       int64
-	validation bool  // from data.validation
-	knownText  bool  // selected as text or source code, so its format is not detected
-	tailAt     int64 // if positive, the text from about here on is held out
+	validation bool   // from data.validation
+	knownText  bool   // selected as text or source code, so its format is not detected
+	tailAt     int64  // if positive, the text from about here on is held out
+	imageDir   string // the folder of classes that it lists, or ""
 	origin
 	source *sourceReader // nil unless it is from data.sources
 
@@ -65,7 +67,7 @@ func listFiles(ctx context.Context, s Settings, key string, paths []string, use 
 		}
 		found, err := listSource(ctx, s, p, use, log)
 		if err == nil && !slices.ContainsFunc(found, isCandidate) {
-			err = fmt.Errorf("%q: no file matches %s; name other files or extend data.include", p, s.describePatterns())
+			err = fmt.Errorf("%q: no file matches %s; name other files or extend data.include (images need a folder per class, or a metadata.jsonl)", p, s.describePatterns())
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", key, err))
@@ -111,8 +113,12 @@ func listSource(ctx context.Context, s Settings, p string, use dataset.Use, log 
 		case err != nil:
 			w.fail(err)
 		case info.IsDir():
-			w.files, w.paths = nil, nil
+			w.files, w.paths, w.images = nil, nil, nil
 			w.directory(path)
+			if classes, err := s.listClassFolder(path, &w, use, log); classes != nil || err != nil {
+				named, w.errs = append(named, classes...), append(w.errs, err)
+				continue
+			}
 			for i := range w.files {
 				w.files[i].origin = origin{dir: path, glob: pattern}
 			}
@@ -175,6 +181,7 @@ type walker struct {
 	seen    map[string]bool
 	files   []file
 	paths   []string // of all data files and descriptions, also those that include leaves out
+	images  []string
 	errs    []error
 }
 
@@ -214,6 +221,9 @@ func (w *walker) entry(path string, e fs.DirEntry) {
 	link := e.Type()&fs.ModeSymlink != 0
 	if !e.IsDir() && dataset.IsRelevant(e.Name()) {
 		w.paths = append(w.paths, path)
+	}
+	if !e.IsDir() && pixels.HasExtension(e.Name()) {
+		w.images = append(w.images, path)
 	}
 	if !chosen && !link && !e.IsDir() {
 		return

@@ -29,6 +29,13 @@ type Source struct {
 	LongRows string         `yaml:"long_rows"`
 	BadRows  string         `yaml:"bad_rows"`
 	Include  []string       `yaml:"include"`
+	Images   SourceImages   `yaml:"images"`
+}
+
+// SourceImages are the ImageSettings that a Source may override.
+type SourceImages struct {
+	Column string `yaml:"column"`
+	Root   string `yaml:"root"`
 }
 
 // SourceTemplate is the Template of a Source. If it has any template, it inherits none.
@@ -65,6 +72,7 @@ func (s Settings) OfSource(i int) Settings {
 		s.Template = own
 	}
 	s.Template.Chat, s.System = *cmp.Or(t.Chat, &s.Template.Chat), *cmp.Or(source.System, &s.System)
+	s.Images.Column, s.Images.Root = cmp.Or(source.Images.Column, s.Images.Column), cmp.Or(source.Images.Root, s.Images.Root)
 	if source.Include != nil {
 		s.Include = source.Include
 	}
@@ -98,7 +106,7 @@ type keyPrefix string
 
 func sourceKey(i int) keyPrefix { return keyPrefix(fmt.Sprint("data.sources.", i)) }
 
-var overridableKey = regexp.MustCompile(`\bdata\.(path|format|rows|text_key|template|system|loss|long_rows|bad_rows|include)\b`)
+var overridableKey = regexp.MustCompile(`\bdata\.(path|format|rows|text_key|template|system|loss|long_rows|bad_rows|include|images\.column|images\.root)\b`)
 
 func (k keyPrefix) replace(message string) string {
 	return overridableKey.ReplaceAllString(message, string(k)+".$1")

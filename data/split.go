@@ -95,7 +95,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	holdsOut := c.threshold > 0 || slices.ContainsFunc(c.files, func(f file) bool { return f.validation || f.tailAt > 0 })
 	check := &leakCheck{task: c.task, active: c.threshold != holdOutAll && (holdsOut || c.task.rows != nil)}
 	var common openings
-	if c.splitsByPrompt() {
+	if c.splitsByPrompt() || c.settings.hasPairs() && c.images != nil && c.threshold > 0 && c.threshold != holdOutAll {
 		common = c.findOpenings(ctx)
 	}
 	var missing [256]bool
@@ -125,7 +125,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 			return errors.New("data.path: more than 2^31-1 documents; set data.max_bytes")
 		}
 		splitKey := d.splitKey
-		if common != nil {
+		if common != nil && (d.rejected == nil || common.hasImages(d.lastTurn())) {
 			if prompt, ok := common.promptKey(d); ok {
 				splitKey = prompt
 			}

@@ -18,7 +18,7 @@ var questionColumns = []string{"prompt", "question", "problem"}
 
 // isAlias reports whether the layout has less common names for another's columns. Errors do not list it.
 func (l layout) isAlias() bool {
-	return l.name == generatedRows || l.name == preferenceRows && l.columns[0] != pairColumns[0][0] ||
+	return l.name == generatedRows || l.name == xlamRows || l.name == transcriptRows || l.name == preferenceRows && l.columns[0] != pairColumns[0][0] ||
 		l.isTask() && (l.columns[0] == "problem" || len(l.columns) > 1 && l.columns[1] != "answer")
 }
 
@@ -54,6 +54,7 @@ func (x *decoder) expectQuestions(unanswered bool) {
 	if x.unanswered {
 		x.addTaskLayouts()
 		x.addLayout(layout{"alpaca", []string{"instruction"}, x.decodeAlpaca})
+		x.addLayout(layout{xlamRows, []string{"query", "tools"}, x.decodeXLAM})
 	}
 	if s := x.settings; s.promptsOnly() && isAuto(s.Rows) && !s.Template.isSet() { // as in TRL, "prompt" wins over all other columns
 		x.layouts = slices.DeleteFunc(x.layouts, func(l layout) bool { return l.columns[0] == "prompt" })

@@ -14,9 +14,16 @@ import (
 var turnListNames = []string{"messages", "conversation", "conversations", "dialog", "dialogue", "turns", "utterances", "chat", "history"}
 
 // chooseList is rows.Options.ChooseList: it returns the key of the rows in a file that is one JSON object,
-// or "" if that object is itself a row.
+// rows.Members if it has a row under each id, or "" if that object is itself a row.
 func (p *pass) chooseList(outline rows.Row) (string, error) {
 	members := chat.AppendColumns(nil, outline)
+	isRow := func(m chat.Column) bool {
+		return m.Value.IsObject() && !slices.Contains(p.columns, m.Name) && roleOf(m.Name) != contentColumn
+	}
+	if len(members) > 2 && !slices.ContainsFunc(members, func(m chat.Column) bool { return !isRow(m) }) {
+		p.logOnce("data: reading the members of the object in %s as rows", outline.Path())
+		return rows.Members, nil
+	}
 	var best []string // the lists whose rows have the most expected columns
 	most, long := 0, false
 	for _, m := range members {

@@ -40,7 +40,7 @@ func (g *grader) checkAnswers() (check task.SelfCheck, err error) {
 	}
 	s, prompts := g.settings, g.data.Prompts
 	if !slices.ContainsFunc(prompts.Train, (*data.Prompt).HasAnswer) {
-		return check, errors.New("train.grpo.rewards: answer needs expected answers, but no training row has one; add a column named answer, or set data.template.prompt and data.template.completion")
+		return check, errors.New("train.grpo.rewards: answer needs expected answers, but no training row has one; name its column with gofsdp init --answer-column, or set data.template.completion")
 	}
 	o, err := s.Task.options(g.data.StopTokens())
 	if err == nil {

@@ -80,7 +80,7 @@ func (s TaskSettings) load(ctx context.Context, rows data.Settings, tok *tokeniz
 	rows.Template.Prompt = cmp.Or(s.Prompt, rows.Template.Prompt)
 	rows.Template.Completion = cmp.Or(s.Answer, rows.Template.Completion)
 	// Preference pairs and the rows of GRPO have their answers elsewhere.
-	if answered := (rows.Template.Chosen != "" || rows.CompletionLength > 0) && s.Answer == ""; !answered && (rows.Template.Prompt == "") != (rows.Template.Completion == "") {
+	if answered := (rows.Template.Chosen != "" || rows.CompletionLength > 0) && s.Answer == ""; !answered && rows.Template.Prompt != "" && rows.Template.Completion == "" {
 		return nil, errors.New("set both train.task.prompt and train.task.answer, or neither")
 	}
 	reader := s.reader(thinking, log)

@@ -33,7 +33,7 @@ type dataFlags struct {
 }
 
 // readingKeys are the keys of the data section that dataFlags.Set accepts.
-var readingKeys = []string{"format", "rows", "text_key", "template.text", "template.prompt", "template.completion", "template.chosen", "template.rejected", "template.chat", "chat_template", "chat_rendering", "system", "loss", "long_rows", "whole_rows", "bad_rows", "include", "images.max_tokens", "images.column", "images.root"}
+var readingKeys = []string{"format", "rows", "text_key", "template.text", "template.prompt", "template.completion", "template.chosen", "template.rejected", "template.chat", "chat_template", "chat_rendering", "system", "loss", "long_rows", "whole_rows", "bad_rows", "include", "images.max_tokens", "images.column", "images.root", "images.link_target"}
 
 func (f dataFlags) dataSettings(a *app, paths []string) (data.Settings, error) {
 	var cfg config.Config

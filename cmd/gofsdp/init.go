@@ -10,20 +10,26 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/record"
 )
 
 type initCommand struct {
-	File         string   `arg:"" default:"gofsdp.yaml" help:"Output file, or - for standard output."`
-	Model        string   `placeholder:"MODEL" help:"Model to fine-tune: a Hub name or a directory. With --data, init measures both and writes a short configuration for them."`
-	Data         []string `sep:"none" placeholder:"PATH" help:"Training file, directory, glob or URI; may be repeated."`
-	ChatTemplate string   `placeholder:"SOURCE" help:"Jinja file, or a model whose chat template to use (default: the model's own, or else that of its instruct version)."`
-	LoRA         bool     `name:"lora" help:"Train LoRA adapters instead of all weights, which needs far less memory."`
-	Reward       []string `sep:"none" placeholder:"REWARD" help:"Train on prompts with GRPO, with this reward: answer, json, pattern:REGEX, length or FILE.py:FUNCTION. May be repeated."`
-	Format       string   `default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet,arrow" help:"File format (data.format): auto, text, jsonl, json, csv, tsv, parquet or arrow."`
-	Set          []string `sep:"none" placeholder:"KEY=VALUE" help:"Set a config key, such as data.text_key=body or train.epochs=1; init chooses the others to suit it. May be repeated."`
-	Force        bool     `help:"Overwrite the output file if it exists."`
+	File           string   `arg:"" default:"gofsdp.yaml" help:"Output file, or - for standard output."`
+	Model          string   `placeholder:"MODEL" help:"Model to fine-tune: a Hub name or a directory. With --data, init measures both and writes a short configuration for them."`
+	Data           []string `sep:"none" placeholder:"PATH" help:"Training file, directory, glob or URI; may be repeated."`
+	PromptColumn   []string `sep:"none" placeholder:"COLUMN" help:"Column or dotted path that is part of the prompt: text, messages or options. May be repeated; the parts keep their order."`
+	AnswerColumn   string   `placeholder:"COLUMN" help:"Column or dotted path with the reply, or with GRPO's expected answer. An index or a label of the options becomes a letter."`
+	RejectedColumn string   `placeholder:"COLUMN" help:"Column or dotted path with the worse answer of a preference pair; selects DPO."`
+	ImageColumn    string   `placeholder:"COLUMN" help:"Column or dotted path with each row's images, as bytes or paths (default: found by its content)."`
+	Instruction    string   `placeholder:"TEXT" help:"Literal text that starts every prompt."`
+	ChatTemplate   string   `placeholder:"SOURCE" help:"Jinja file, or a model whose chat template to use (default: the model's own, or else that of its instruct version)."`
+	LoRA           bool     `name:"lora" help:"Train LoRA adapters instead of all weights, which needs far less memory."`
+	Reward         []string `sep:"none" placeholder:"REWARD" help:"Train on prompts with GRPO, with this reward: answer, json, pattern:REGEX, length or FILE.py:FUNCTION. May be repeated."`
+	Format         string   `default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet,arrow" help:"File format (data.format): auto, text, jsonl, json, csv, tsv, parquet or arrow."`
+	Set            []string `sep:"none" placeholder:"KEY=VALUE" help:"Set a config key, such as data.text_key=body or train.epochs=1; init chooses the others to suit it. May be repeated."`
+	Force          bool     `help:"Overwrite the output file if it exists."`
 }
 
 // Run writes a configuration for a model and its data, or else one with all defaults.
@@ -33,7 +39,8 @@ func (c *initCommand) Run(a *app) error {
 			return exit.User(err)
 		}
 	}
-	if c.Model != "" || c.Data != nil || c.ChatTemplate != "" || c.LoRA || c.Reward != nil || c.Set != nil || c.Format != data.FormatAuto {
+	if c.Model != "" || c.Data != nil || c.ChatTemplate != "" || c.LoRA || c.Reward != nil || c.Set != nil || c.Format != data.FormatAuto ||
+		c.columns().ShapesText() || c.ImageColumn != "" {
 		return c.writeStarter(a)
 	}
 	if err := c.write(a, autoplan.Template()); err != nil || c.File == "-" {
@@ -43,11 +50,17 @@ func (c *initCommand) Run(a *app) error {
 	return nil
 }
 
+func (c *initCommand) columns() columns.Names {
+	return columns.Names{Instruction: c.Instruction, Prompt: c.PromptColumn, Answer: c.AnswerColumn, Rejected: c.RejectedColumn, Image: c.ImageColumn}
+}
+
 func (c *initCommand) writeStarter(a *app) error {
 	if c.Model == "" || c.Data == nil {
 		return exit.User(errors.New("init needs both --model and --data to choose settings; without flags, it writes all defaults"))
 	}
-	cfg, err := starter.New(a.ctx, starter.Options{Model: c.Model, Data: c.Data, Format: c.Format, ChatTemplate: c.ChatTemplate, LoRA: c.LoRA, Rewards: c.Reward, Set: c.Set}, a.notef)
+	cfg, err := starter.New(a.ctx, starter.Options{
+		File: c.File, Model: c.Model, Data: c.Data, Format: c.Format, ChatTemplate: c.ChatTemplate, LoRA: c.LoRA, Rewards: c.Reward, Set: c.Set, Columns: c.columns(),
+	}, a.notef)
 	if err != nil {
 		return err
 	}

@@ -33,7 +33,7 @@ var parts = map[string]part{
 
 	"fsdp":       {[]string{"model", "internal/vision", "collective", "device", "internal/numformat/nf4", "internal/numformat/floats"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
 	"checkpoint": {[]string{"fsdp", "model", "collective", "safetensors", "record", "internal/numformat/floats", "internal/layout", "internal/dataformat/pixels"}, "it stores layouts and names, and knows no training"},
-	"data":       {[]string{"record", "internal/dataformat/chat", "internal/dataformat/dataset", "internal/dataformat/pixels", "internal/base/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
+	"data":       {[]string{"record", "internal/dataformat/imageref", "internal/dataformat/dataset", "internal/dataformat/pixels", "internal/base/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
 	"train":      {[]string{"internal/training/imagefeed", "internal/training/learningrate", "internal/training/reward", "internal/modelfile/rowrecord", "internal/training/samplelimit", "internal/modelfile/adapter", "internal/training/optstep", "train/internal/rollout", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
 	"launcher":   {[]string{"record"}, "it starts processes, and knows no tensors"},
 	"ray":        {[]string{"launcher"}, "it is one way to place agents"},
@@ -88,10 +88,12 @@ var parts = map[string]part{
 
 	"cmd/gofsdp/internal/benchcluster": {[]string{"cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/submit", "internal/planner/hardware"}, "it benchmarks a Ray cluster, and parses no flags"},
 
-	"internal/dataformat/pixels": {nil, "it turns image files into patches, and knows no rows or tokens"},
-	"internal/dataformat/rows":   {nil, "it reads file formats, and does not interpret columns"},
-	"internal/dataformat/jinja":  {[]string{"internal/dataformat/rows"}, "it renders templates, and knows no chats"},
-	"internal/dataformat/chat":   {[]string{"internal/dataformat/jinja"}, "it renders conversations as text, and knows no tokens"},
+	"internal/dataformat/pixels":   {nil, "it turns image files into patches, and knows no rows or tokens"},
+	"internal/dataformat/rows":     {nil, "it reads file formats, and does not interpret columns"},
+	"internal/dataformat/jinja":    {[]string{"internal/dataformat/rows"}, "it renders templates, and knows no chats"},
+	"internal/dataformat/columns":  {[]string{"internal/dataformat/chat"}, "it maps columns to prompts and answers, and reads no files"},
+	"internal/dataformat/imageref": {[]string{"internal/dataformat/columns", "internal/dataformat/pixels", "internal/base/atomicfile"}, "it finds the images that values name, and knows no layouts"},
+	"internal/dataformat/chat":     {[]string{"internal/dataformat/jinja"}, "it renders conversations as text, and knows no tokens"},
 
 	"internal/base/hfcache":  {nil, "it describes file layouts, and knows neither the network nor models"},
 	"train/internal/rollout": {[]string{"fsdp", "data", "internal/base/rowtree"}, "it turns rewards into weighted batches, and knows no text or reward functions"},
@@ -179,7 +181,7 @@ var libraries = map[string]library{
 	"github.com/andybalholm/brotli":     {[]string{"internal/dataformat/rows"}, "data files are decompressed in one place"},
 	"github.com/pierrec/lz4/v4":         {[]string{"internal/dataformat/rows"}, "data files are decompressed in one place"},
 	"github.com/parquet-go/parquet-go":  {[]string{"internal/dataformat/rows"}, "data files are parsed in one place"},
-	"github.com/tidwall/gjson":          {[]string{"internal/dataformat/rows", "internal/dataformat/jinja", "internal/dataformat/chat", "data", "internal/training/score", "internal/training/reward", "train/internal/task", "cmd/gofsdp/internal/starter"}, "only rows need ordered JSON without reflection"},
+	"github.com/tidwall/gjson":          {[]string{"internal/dataformat/rows", "internal/dataformat/jinja", "internal/dataformat/chat", "internal/dataformat/columns", "internal/dataformat/imageref", "data", "internal/training/score", "internal/training/reward", "train/internal/task", "cmd/gofsdp/internal/starter"}, "only rows need ordered JSON without reflection"},
 	"google.golang.org/protobuf":        {[]string{"record", "launcher"}, "only TensorBoard's events and the control plane's messages are protobuf"},
 	"google.golang.org/grpc":            {[]string{"launcher"}, "only the control plane is remote calls: tensors have transports of their own"},
 	"gonum.org/v1/gonum":                {[]string{"bench", "bench/report"}, "statistics are for the bench and for tests: its products are ten times slower than ours"},

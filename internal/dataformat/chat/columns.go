@@ -14,6 +14,9 @@ import (
 // ErrNoPairs marks data that is read as preference pairs and has none.
 var ErrNoPairs = errors.New(`train.objective: dpo needs preference pairs, in the columns "chosen" and "rejected"`)
 
+// ErrPairs marks preference pairs that are read as something else.
+var ErrPairs = errors.New("preference pairs need train.objective: dpo")
+
 // RewardHint ends an error about rows that have prompts but no replies to imitate.
 const RewardHint = "to train on prompts with rewards (GRPO), use gofsdp init --reward"
 

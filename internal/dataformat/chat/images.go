@@ -118,7 +118,7 @@ func (c *Conversation) readImagePart(part gjson.Result) (string, error) {
 		}
 	}
 	for key, value := range part.ForEach {
-		known := slices.Contains([]string{"url", "path", "base64", "bytes", "source", "file_id"}, key.Str)
+		known := slices.Contains([]string{"url", "path", "base64", "bytes", "source", "file_id", "value"}, key.Str)
 		if !IsEmpty(value) && (known || IsImage(key.Str)) {
 			return imageName(key.Str, value)
 		}
@@ -150,8 +150,8 @@ func imageName(key string, v gjson.Result) (string, error) {
 	return v.Str, nil
 }
 
-// base64Start matches the start of a PNG, JPEG or WebP file in base64, which no path resembles.
-var base64Start = regexp.MustCompile(`^(?:iVBORw0KGgo|[/_]9j[/_]|UklGR)[\w+/-]{24}`)
+// base64Start matches the start of an image file in base64, which no path resembles.
+var base64Start = regexp.MustCompile(`^(?:iVBORw0KGgo|[/_]9j[/_]|UklGR|R0lGOD|SUkqA|TU0AK|Qk[\w+/-]{6}AAAA)[\w+/-]{24}`)
 
 // CheckImages reports why the images of c cannot be rendered as one ImagePad each.
 func (t *Template) CheckImages(c Conversation) error {

@@ -44,6 +44,9 @@ func pythonToJSON(s string) (out []byte) {
 			if text, size = pythonString(s); size == 0 {
 				return nil
 			}
+			if bytes.HasSuffix(out, []byte(`"`)) { // NumPy prints no commas
+				out = append(out, ',')
+			}
 			out = rows.AppendString(out, text)
 		case '{':
 			if bytes.HasSuffix(out, []byte("}")) { // NumPy prints no commas

@@ -77,6 +77,9 @@ func (p *parser) builtinCall(kind string, x *expr) *expr {
 		args.positional = []*expr{p.postfix(p.primary(), start)}
 	}
 	b := builtins[kind][name]
+	if own := p.extraFilters[name]; own != nil && kind == filter {
+		b, p.usedFilters[name] = own, true
+	}
 	if b == nil {
 		return p.reject(unsupported("the %s %.40q", kind, name))
 	} else if err := args.check(b); err != nil {

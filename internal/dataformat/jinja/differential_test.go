@@ -27,7 +27,7 @@ type sample struct {
 }
 
 func (s sample) render() (string, error) {
-	t, err := compile(s.Source, s.Row)
+	t, err := compile(s.Source, s.Row, nil)
 	if err != nil {
 		return "", err
 	}

@@ -25,16 +25,18 @@ type Template struct {
 	wholeRow      bool
 	readsVariable bool
 	corrected     bool
+	extraFilters  map[string]*builtin // of CompileRowWith
+	usedFilters   map[string]bool
 }
 
 // Compile compiles a chat template.
-func Compile(source string) (*Template, error) { return compile(source, false) }
+func Compile(source string) (*Template, error) { return compile(source, false, nil) }
 
 // CompileRow compiles a template over the columns of a row. It keeps a final
 // newline and may modify lists and dicts. Printing a missing or null column is an error.
-func CompileRow(source string) (*Template, error) { return compile(source, true) }
+func CompileRow(source string) (*Template, error) { return compile(source, true, nil) }
 
-func compile(source string, row bool) (_ *Template, err error) {
+func compile(source string, row bool, filters map[string]*builtin) (_ *Template, err error) {
 	if len(source) > maxSource {
 		return nil, fmt.Errorf("the template exceeds the limit of %d KiB", maxSource>>10)
 	}
@@ -42,7 +44,7 @@ func compile(source string, row bool) (_ *Template, err error) {
 	if !row {
 		source = strings.TrimSuffix(source, "\n")
 	}
-	t := &Template{row: row, multiline: strings.Contains(source, "\n"), isName: map[string]bool{}}
+	t := &Template{row: row, multiline: strings.Contains(source, "\n"), isName: map[string]bool{}, extraFilters: filters, usedFilters: map[string]bool{}}
 	p := &parser{Template: t, lexer: lexer{source: source, line: 1}}
 	defer t.recoverTo(&err, &p.line)
 	p.tokenize()

@@ -61,6 +61,7 @@ func (r *rendering) indentation(v Value) string {
 type printer struct {
 	*rendering
 	json, ascii, sorted, multiline bool
+	lenient                        bool // in JSON, NaN is null, and decimals and times are strings
 	indent, comma, colon           string
 	buf                            []byte
 }
@@ -89,7 +90,9 @@ func (p *printer) value(v Value, depth int) {
 		p.put(strconv.Itoa(v))
 	case float64:
 		s := floatRepr(v)
-		if math.IsNaN(v) {
+		if math.IsNaN(v) && p.lenient {
+			p.put("null")
+		} else if math.IsNaN(v) {
 			p.either(s, "NaN")
 		} else {
 			p.either(s, strings.Replace(s, "inf", "Infinity", 1))
@@ -110,10 +113,14 @@ func (p *printer) value(v Value, depth int) {
 		}
 		p.put("Undefined")
 	case *opaque:
-		if v.typeName != "int" {
+		switch {
+		case v.typeName == "int":
+			p.put(v.text)
+		case p.lenient:
+			p.quote(v.text)
+		default:
 			panic(v.refusal())
 		}
-		p.put(v.text)
 	case *method:
 		panic(refuse("cannot print %s; call it with (), or write [%q] for an item of that name", describe(v), v.name))
 	default:

@@ -1,5 +1,5 @@
 // Package pixels turns image files into the patches that Qwen's vision encoders read, as
-// transformers' image processor does. It reads PNG, JPEG and WebP, and fetches nothing.
+// transformers' image processor does. It reads PNG, JPEG, WebP, GIF, BMP and TIFF, and fetches nothing.
 package pixels
 
 import (
@@ -8,10 +8,14 @@ import (
 	"errors"
 	"fmt"
 	"image"
+	"image/draw"
+	"image/gif"
 	"image/jpeg"
 	"image/png"
 	"io"
 
+	"golang.org/x/image/bmp"
+	"golang.org/x/image/tiff"
 	"golang.org/x/image/webp"
 	"golang.org/x/sync/semaphore"
 )
@@ -40,7 +44,26 @@ var (
 	pngCodec  = codec{"PNG", png.DecodeConfig, png.Decode, pngMetadata, fullRange}
 	jpegCodec = codec{"JPEG", jpeg.DecodeConfig, jpeg.Decode, jpegMetadata, fullRange}
 	webpCodec = codec{"WebP", webp.DecodeConfig, webp.Decode, webpMetadata, limitedRange}
+	gifCodec  = codec{"GIF", gif.DecodeConfig, decodeGIF, noMetadata, fullRange}
+	bmpCodec  = codec{"BMP", bmp.DecodeConfig, bmp.Decode, noMetadata, fullRange}
+	tiffCodec = codec{"TIFF", tiff.DecodeConfig, tiff.Decode, tiffMetadata, fullRange}
 )
+
+// decodeGIF returns the first frame on its canvas, of which it may cover only a part.
+func decodeGIF(r io.Reader) (image.Image, error) {
+	var head bytes.Buffer
+	config, err := gif.DecodeConfig(io.TeeReader(r, &head))
+	if err != nil {
+		return nil, err
+	}
+	frame, err := gif.Decode(io.MultiReader(&head, r))
+	if err != nil {
+		return nil, err
+	}
+	canvas := image.NewNRGBA(image.Rect(0, 0, config.Width, config.Height))
+	draw.Draw(canvas, frame.Bounds(), frame, frame.Bounds().Min, draw.Src)
+	return canvas, nil
+}
 
 func hasAt(file []byte, offset int, magic string) bool {
 	return len(file) >= offset && bytes.HasPrefix(file[offset:], []byte(magic))
@@ -55,12 +78,18 @@ func detectCodec(file []byte) (*codec, error) {
 		return &jpegCodec, nil
 	case hasAt(file, 0, "RIFF") && hasAt(file, 8, "WEBP"):
 		return &webpCodec, nil
+	case hasAt(file, 0, "GIF8"):
+		return &gifCodec, nil
+	case hasAt(file, 0, "BM"):
+		return &bmpCodec, nil
+	case hasAt(file, 0, "II*\x00"), hasAt(file, 0, "MM\x00*"):
+		return &tiffCodec, nil
 	case len(file) == 0:
 		return nil, errors.New("the image is empty; replace it")
 	case hasAt(file, 0, "version https://git-lfs"):
 		return nil, errors.New("the file is a Git LFS pointer, not an image; run git lfs pull")
 	}
-	return nil, errors.New("the image is not a PNG, JPEG or WebP file; convert it to one of those")
+	return nil, errors.New("the image is not a PNG, JPEG, WebP, GIF, BMP or TIFF file; convert it to one of those")
 }
 
 // guard runs a decoder, and adds the cause and the fix to its errors and panics.

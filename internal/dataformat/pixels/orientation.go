@@ -74,6 +74,11 @@ func exifOrientation(tiff []byte) (o orientation, found bool) {
 	return 0, false
 }
 
+func noMetadata([]byte) (exif, xmp []byte) { return nil, nil }
+
+// tiffMetadata returns the file, because EXIF is a TIFF structure.
+func tiffMetadata(file []byte) (exif, xmp []byte) { return file, nil }
+
 // jpegMetadata reads the APP1 segments before the first scan.
 func jpegMetadata(file []byte) (exif, xmp []byte) {
 	const app1, startOfScan = 0xe1, 0xda

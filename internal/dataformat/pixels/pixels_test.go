@@ -130,12 +130,12 @@ func withPNGSize(file []byte, width, height uint32) []byte {
 func TestBadImages(t *testing.T) {
 	png := readGolden(t, "rgb.png")
 	for want, file := range map[string][]byte{
-		"is empty":                nil,
-		"not a PNG, JPEG or WebP": []byte("GIF89a"),
-		"git lfs pull":            []byte("version https://git-lfs.github.com/spec/v1\n"),
-		"limit of 64 megapixels":  withPNGSize(png, 10000, 10000),
-		"limit of 64 MiB":         make([]byte, maxFileBytes+1),
-		"PNG image is damaged":    png[:20],
+		"is empty":               nil,
+		"GIF image is damaged":   []byte("GIF89a"),
+		"git lfs pull":           []byte("version https://git-lfs.github.com/spec/v1\n"),
+		"limit of 64 megapixels": withPNGSize(png, 10000, 10000),
+		"limit of 64 MiB":        make([]byte, maxFileBytes+1),
+		"PNG image is damaged":   png[:20],
 	} {
 		_, _, err := Size(file)
 		wantError(t, "Size", err, want)

@@ -70,6 +70,14 @@ func (p Processor) Patches(dst []float32, file []byte) error {
 	})
 }
 
+// PatchesIn is Patches for an image that is stretched to this grid of tokens.
+func (p Processor) PatchesIn(dst []float32, file []byte, rows, columns int) error {
+	return decode(file, func(h header, m image.Image) error {
+		p.writePatches(dst, h.upright(m).resize(columns*p.tokenSide(), rows*p.tokenSide()))
+		return nil
+	})
+}
+
 func (p Processor) writePatches(dst []float32, m *rgb) {
 	var normalized [3][256]float32
 	for c := range normalized {

@@ -29,8 +29,11 @@ func toRGB(m image.Image, colors colorMatrix) *rgb {
 		})
 	case *image.NRGBA:
 		out.fill(m.NRGBAAt)
-	case *image.RGBA: // the decoders use it for opaque images only
-		out.fill(func(x, y int) color.NRGBA { return color.NRGBA(m.RGBAAt(x, y)) })
+	case *image.RGBA:
+		out.fill(func(x, y int) color.NRGBA {
+			c := m.RGBAAt(x, y)
+			return premultipliedOnWhite(uint32(c.R), uint32(c.G), uint32(c.B), uint32(c.A))
+		})
 	case *image.Gray:
 		out.fill(func(x, y int) color.NRGBA {
 			v := m.GrayAt(x, y).Y
@@ -51,7 +54,11 @@ func toNRGBA(c color.Color) color.NRGBA {
 		return color.NRGBA{byte(c.R >> 8), byte(c.G >> 8), byte(c.B >> 8), byte(c.A >> 8)}
 	}
 	r, g, b, a := c.RGBA()
-	return color.NRGBA{byte(r >> 8), byte(g >> 8), byte(b >> 8), byte(a >> 8)}
+	return premultipliedOnWhite(r>>8, g>>8, b>>8, a>>8)
+}
+
+func premultipliedOnWhite(r, g, b, a uint32) color.NRGBA {
+	return color.NRGBA{byte(min(r, a) + 255 - a), byte(min(g, a) + 255 - a), byte(min(b, a) + 255 - a), 255}
 }
 
 // fill sets each pixel to a color on white.

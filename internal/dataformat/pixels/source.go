@@ -8,12 +8,36 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 )
 
 // ErrOutsideRoot marks a path that leaves its root, also through a symbolic link.
 var ErrOutsideRoot = errors.New("the path leads outside")
+
+// LinkError is an ErrOutsideRoot for a path that leaves its root only through a symbolic link.
+type LinkError struct{ Root, Link, Target string }
+
+func (e *LinkError) Error() string {
+	return fmt.Sprintf("%v %s, through the link from %.200q to %.200q", ErrOutsideRoot, e.Root, e.Link, e.Target)
+}
+
+func (e *LinkError) Unwrap() error { return ErrOutsideRoot }
+
+// MissingError is the fs.ErrNotExist of the image at this path.
+type MissingError string
+
+func (e MissingError) Error() string { return fmt.Sprintf("%.200q: %v", string(e), fs.ErrNotExist) }
+func (e MissingError) Unwrap() error { return fs.ErrNotExist }
+
+var extensions = strings.Fields(".png .jpg .jpeg .webp .gif .bmp .tif .tiff")
+
+// HasExtension reports whether a name ends like that of an image file.
+func HasExtension(name string) bool {
+	end := name[max(len(name)-len(".jpeg"), 0):]
+	return slices.Contains(extensions, strings.ToLower(filepath.Ext(end)))
+}
 
 // Join returns the path of the image that a row names: relative to root, absolute, or as a file:// URL.
 func Join(root, name string) string {
@@ -33,8 +57,9 @@ func Join(root, name string) string {
 }
 
 // Resolve is Join without symbolic links. The image must be below root, so that a dataset cannot make
-// a run read other files.
-func Resolve(root, name string) (string, error) {
+// a run read other files. A link there may also lead into one of linkTargets, or from a snapshot of the
+// Hugging Face cache to the blobs of the same repository.
+func Resolve(root, name string, linkTargets ...string) (string, error) {
 	if strings.Contains(strings.TrimPrefix(name, "file://"), "://") {
 		return "", errors.New("URLs are not fetched; download the image, and give its path")
 	}
@@ -52,14 +77,31 @@ func Resolve(root, name string) (string, error) {
 	case errors.Is(err, syscall.ENAMETOOLONG):
 		return "", errors.New(`it is too long for a path; write base64 as a data URL, such as "data:image/png;base64,..."`)
 	case errors.Is(err, fs.ErrNotExist):
-		return "", fmt.Errorf("%.200q: %w", path, fs.ErrNotExist)
+		return "", MissingError(path)
 	case err != nil:
 		return "", err
 	}
-	if inside, err := filepath.Rel(realRoot, real); err != nil || !filepath.IsLocal(inside) {
+	if isBelow(realRoot, real) {
+		return real, nil
+	} else if !isBelow(root, path) && !isBelow(realRoot, path) {
 		return "", fmt.Errorf("%w %s", ErrOutsideRoot, root)
 	}
+	isTarget := func(dir string) bool {
+		absolute, _ := filepath.Abs(dir) // it has worked for root
+		resolved, err := filepath.EvalSymlinks(absolute)
+		return dir != "" && err == nil && isBelow(resolved, real)
+	}
+	blobs := filepath.Dir(real)
+	isBlob := filepath.Base(blobs) == "blobs" && isBelow(filepath.Join(filepath.Dir(blobs), "snapshots"), realRoot)
+	if !isBlob && !slices.ContainsFunc(linkTargets, isTarget) {
+		return "", &LinkError{root, path, real}
+	}
 	return real, nil
+}
+
+func isBelow(dir, path string) bool {
+	inside, err := filepath.Rel(dir, path)
+	return err == nil && filepath.IsLocal(inside)
 }
 
 // ReadFile reads an image file, unless it is too large or not a regular file.

@@ -14,6 +14,11 @@ func ClassNames(path, column string) (names []string) {
 	}
 	defer f.Close()
 	feature := gjson.Get(f.features(), "info.features").Map()[column]
+	for _, item := range []string{"feature", "0"} { // the two forms of a list of classes
+		if feature.Get(item).Exists() {
+			feature = feature.Get(item)
+		}
+	}
 	if feature.Get("_type").Str == "ClassLabel" {
 		for _, name := range feature.Get("names").Array() {
 			names = append(names, name.String())

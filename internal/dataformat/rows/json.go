@@ -115,12 +115,12 @@ func (in *jsonReader) next() (value []byte, line int, err error) {
 }
 
 // readJSON streams the elements of an array, or a sequence of top-level objects. If key is not empty, the
-// array is that member of the file's object. If the first two rows share a line, rows are numbered instead of lines.
+// array is that member of the file's object, or its Members. If the first two rows share a line, rows are numbered instead of lines.
 func readJSON(r *bufio.Reader, key string, out *emitter) error {
 	head, _ := r.Peek(sniffBytes)
 	array := key != "" || bytes.HasPrefix(bytes.TrimSpace(head), []byte("["))
 	in := newJSONReader(r)
-	if key != "" {
+	if key != "" && key != Members {
 		if err := in.seekMember(key); err != nil {
 			return jsonError(err)
 		}
@@ -133,6 +133,11 @@ func readJSON(r *bufio.Reader, key string, out *emitter) error {
 	}
 	numbered := false
 	for n := 1; in.More(); n++ {
+		if key == Members {
+			if _, err := in.Token(); err != nil {
+				return jsonError(err)
+			}
+		}
 		value, line, err := in.next()
 		end := in.InputOffset()
 		more := err == nil && in.More()

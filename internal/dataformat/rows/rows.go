@@ -105,9 +105,12 @@ type Options struct {
 
 	// ChooseList is called for a file that is one JSON object, with an outline of it: its lists are cut to
 	// OutlineItems, and its other objects are empty. It returns the key of the list of objects that holds
-	// the rows, or "" if the object is itself a row. Nil always chooses the object.
+	// the rows, Members, or "" if the object is itself a row. Nil always chooses the object.
 	ChooseList func(outline Row) (key string, err error)
 }
+
+// Members is the result of Options.ChooseList for an object that has a row under each key. It is no valid key.
+const Members = "\xff"
 
 // Binary stands for a value of a Parquet or Arrow file that has no text form.
 const Binary = "<binary>"

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"iter"
 	"path"
 	"slices"
 	"strings"
@@ -127,7 +128,9 @@ func fetchData(ctx context.Context, s *data.Settings, lists []pathList, pins Rev
 		}
 	}
 	add("data.tokenizer", &s.Tokenizer, tokenizerObjects)
-	add("data.images.root", &s.Images.Root, imageObjects)
+	for key, root := range ImageRoots(s) {
+		add(key, root, imageObjects)
+	}
 	if len(errs) > 0 || len(uris) == 0 {
 		return exit.User(errors.Join(errs...))
 	}
@@ -170,6 +173,26 @@ func (includes dataSelector) objects(ctx context.Context, uri string) ([]store.O
 		return nil, fmt.Errorf("%s matches no data file; name other files or extend data.include", uri)
 	}
 	return objects, nil
+}
+
+// ImageRoots yields the key and the address of each root of images that s sets.
+func ImageRoots(s *data.Settings) iter.Seq2[string, *string] {
+	return func(yield func(string, *string) bool) {
+		more := s.Images.Root == "" || yield("data.images.root", &s.Images.Root)
+		for i := range s.Sources {
+			if root := &s.Sources[i].Images.Root; more && *root != "" {
+				more = yield(fmt.Sprintf("data.sources.%d.images.root", i), root)
+			}
+		}
+	}
+}
+
+// ImageRootPaths returns the values of ImageRoots.
+func ImageRootPaths(s data.Settings) (paths []string) {
+	for _, root := range ImageRoots(&s) {
+		paths = append(paths, *root)
+	}
+	return paths
 }
 
 // imageObjects returns all objects below a prefix, since the name of an image need not show its format.

@@ -61,7 +61,9 @@ func S3Inputs(ctx context.Context, model string, s data.Settings, task []string)
 		}
 	}
 	add("model", model, func(ctx context.Context, uri string) ([]store.Object, error) { return modelObjects(ctx, uri, true) })
-	add("data.images.root", s.Images.Root, imageObjects)
+	for key, root := range ImageRoots(&s) {
+		add(key, *root, imageObjects)
+	}
 	for _, l := range pathLists(&s, &task) {
 		for _, p := range *l.paths {
 			add(l.key, p, dataSelector(l.settings.Includes).objects)

@@ -201,8 +201,9 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 	if rows.Format = r.Settings.Format; !in.isExplicit("data.include") {
 		rows.Include = r.Settings.Include
 	}
-	if (isRunData || isTask) && hfcache.Exists(run.Data.Images.Root) { // other files have their images beside them
-		inherit(&followed, "data.images.root", &rows.Images.Root, run.Data.Images.Root)
+	inherit(&followed, "data.images.link_target", &rows.Images.LinkTarget, run.Data.Images.LinkTarget)
+	if root := r.Settings.Images.Root; hfcache.Exists(root) && (isRunData || isTask || in.sharesImages(ctx, run.Data)) {
+		inherit(&followed, "data.images.root", &rows.Images.Root, root)
 	}
 	if in.ForLoss {
 		if !in.isExplicit("data.bad_rows") {
@@ -227,6 +228,15 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 		inherit(&followed, "train.task.think", &in.Task.Think, task.Think)
 	}
 	return followed
+}
+
+// sharesImages reports whether the files are in the folder of the run's data, and their paths do not start
+// there. Files elsewhere may have other images of the same names.
+func (in Input) sharesImages(ctx context.Context, run data.Settings) bool {
+	isNeighbor := func(path string) bool {
+		return sameFiles([]string{filepath.Dir(path)}, []string{filepath.Dir(in.Args[0])})
+	}
+	return slices.ContainsFunc(run.TrainingPaths(), isNeighbor) && len(in.Rows.ImagePaths(ctx)) == 0
 }
 
 // reading returns the run's way to read the files, and warns where that is not the way of training.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -99,7 +100,7 @@ const assumedRowShare = 0.75
 
 // Assume is Measure for data that was not read. Only the settings can then show that it has images.
 func Assume(src model.Source, s data.Settings) fsdp.Images {
-	if s.Images.Column == "" && s.Images.Root == "" {
+	if s.Images.Column == "" && s.Images.Root == "" && !slices.ContainsFunc(s.Sources, func(s data.Source) bool { return s.Images != data.SourceImages{} }) {
 		return fsdp.Images{}
 	}
 	v, err := src.Vision()

@@ -13,10 +13,7 @@ import (
 // Images returns the image files that the rows of a config's relative datasets name. They are
 // slash-separated and relative to dir, unless a row gives an absolute path. It reads all rows.
 func Images(cfg *config.Config, dir string) (names []string) {
-	ctx, root := context.Background(), cfg.Data.Images.Root
-	if filepath.IsAbs(root) || strings.Contains(root, "://") { // the nodes have them
-		return nil
-	}
+	ctx := context.Background()
 	for _, in := range List(cfg, dir) {
 		if in.Kind != Dataset {
 			continue
@@ -28,6 +25,10 @@ func Images(cfg *config.Config, dir string) (names []string) {
 		s, task := in.rows, cfg.Train.Task
 		if in.Key == "train.task.path" {
 			s = data.TaskRows{Path: paths, Prompt: task.Prompt, Answer: task.Answer}.Settings(ctx, cfg.Data)
+		}
+		root := s.Images.Root
+		if filepath.IsAbs(root) || strings.Contains(root, "://") { // the nodes have them
+			continue
 		}
 		if s.Path = paths; root != "" {
 			s.Images.Root = filepath.Join(dir, root)

@@ -85,7 +85,9 @@ func List(cfg *config.Config, dir string) []Input {
 		}
 		addDataset("data.validation", cfg.Data.Validation, cfg.Data)
 		addDataset("train.task.path", cfg.Train.Task.Path, data.Settings{})
-		add(Input{Key: "data.images.root", Path: cfg.Data.Images.Root, Kind: ImageRoot})
+		for key, root := range fetch.ImageRoots(&cfg.Data) {
+			add(Input{Key: key, Path: *root, Kind: ImageRoot})
+		}
 	}
 	add(Input{Key: "data.tokenizer", Path: cfg.Data.Tokenizer, Kind: Metadata}, data.TokenizerModel, data.TokenizerTrain)
 	if t := cfg.Data.ChatTemplate; !fetch.IsHubTemplate(t) || exists(dir, t) {

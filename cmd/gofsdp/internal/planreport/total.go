@@ -42,7 +42,7 @@ func findData(ctx context.Context, cfg *config.Config) bool {
 	paths := func() []string {
 		return slices.Concat(cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Train.Task.Path)
 	}
-	return !slices.ContainsFunc(paths(), store.IsURI) && !store.IsURI(cfg.Data.Images.Root) &&
+	return !slices.ContainsFunc(paths(), store.IsURI) && !slices.ContainsFunc(fetch.ImageRootPaths(cfg.Data), store.IsURI) &&
 		fetch.Data(hub.CacheOnly(ctx), &cfg.Data, &cfg.Train.Task.Path, func(string, ...any) {}) == nil && smallAndLocal(paths())
 }
 

@@ -49,7 +49,9 @@ func (c *Config) measurePrompts(ctx context.Context, m *baseModel, log func(stri
 	if err := fetch.Data(ctx, &r.settings, nil, log); err != nil {
 		return err
 	}
-	c.findImages(ctx, r)
+	if err := c.chooseColumns(ctx, r); err != nil {
+		return err
+	}
 	r.settings.SequenceLength = maxLength
 	d, err := c.openPrompts(ctx, r) // prompts hold no resources
 	if err != nil {

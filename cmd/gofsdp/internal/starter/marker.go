@@ -111,8 +111,7 @@ func (c *Config) chooseMarker(prompts []*data.Prompt) error {
 	case !c.usesReward(reward.Answer):
 		return nil
 	case len(answered) == 0:
-		return exit.User(fmt.Errorf(`--reward answer: no row has an answer among the columns %.40q; name its column "answer", "ground_truth" or "solution", `+
-			`add --set 'data.template.prompt={{ COLUMN }}' --set 'data.template.completion={{ COLUMN }}', or use another reward`, (&data.Prompts{Train: prompts}).Columns()))
+		return exit.User(fmt.Errorf(`--reward answer: no row has an answer among the columns %.40q; name its column with --answer-column, or use another reward`, (&data.Prompts{Train: prompts}).Columns()))
 	case len(answered) < len(prompts):
 		c.notes = append(c.notes, fmt.Sprintf("the answer reward skips the prompts without an answer: %d of %d", len(prompts)-len(answered), len(prompts)))
 	}
@@ -120,10 +119,22 @@ func (c *Config) chooseMarker(prompts []*data.Prompt) error {
 	for i, p := range answered {
 		answers[i] = c.shortAnswer(p)
 	}
-	if c.noteAmbiguousAnswers(answered); c.fixed[answerPatternKey] || c.fixed[answerMarkerKey] || c.followRequest(answered) {
+	if c.noteAmbiguousAnswers(answered); c.fixed[answerPatternKey] || c.fixed[answerMarkerKey] {
+		c.requestFixedMarker(answered)
+		return nil
+	} else if c.followRequest(answered) {
 		return nil
 	}
 	numbers, formulas := 0, 0
+	letters := len(slices.DeleteFunc(slices.Clone(answers), func(answer string) bool { return !optionLetter.MatchString(answer) }))
+	if 2*letters > len(answers) {
+		f := markerForms[0]
+		if letters == len(answers) {
+			f.instruction = `Reason step by step, and put the letter of your answer in \boxed{}.`
+		}
+		c.requestMarker(f, answered)
+		return nil
+	}
 	if !score.AreCodes(answers) {
 		for _, answer := range answers {
 			if score.IsNumber(answer) && !strings.Contains(answer, "frac") { // a model would box a fraction in LaTeX
@@ -138,7 +149,7 @@ func (c *Config) chooseMarker(prompts []*data.Prompt) error {
 		return nil
 	}
 	for _, f := range markerForms {
-		if most(answered, f.marksAnswer) || f.marker == score.Boxed && 2*(numbers+formulas) > len(answers) {
+		if most(answered, f.marksAnswer) || f.marker == score.Boxed && 2*(numbers+formulas+letters) > len(answers) {
 			c.requestMarker(f, answered)
 			return nil
 		}
@@ -160,6 +171,18 @@ func (c *Config) shortAnswer(p *data.Prompt) string {
 	return p.Answer
 }
 
+var optionLetter = regexp.MustCompile(`^\s*\(?[A-Z]\)?\s*$`)
+
+// requestFixedMarker asks for the marker of --set, unless the prompts do.
+func (c *Config) requestFixedMarker(prompts []*data.Prompt) {
+	for _, f := range markerForms {
+		isRequested := func(p *data.Prompt) bool { return f.request.MatchString(messageText(p)) }
+		if t := c.cfg.Train.Task; string(f.marker) == t.AnswerMarker && t.AnswerPattern == "" && !most(prompts, isRequested) {
+			c.requestMarker(f, prompts)
+		}
+	}
+}
+
 // requestMarker sets a marker that the prompts do not ask for, and asks for it where data.system can.
 func (c *Config) requestMarker(f markerForm, prompts []*data.Prompt) {
 	hasSystem := func(p *data.Prompt) bool { return gjson.Get(p.Input, "0.role").Str == "system" }
@@ -168,7 +191,7 @@ func (c *Config) requestMarker(f markerForm, prompts []*data.Prompt) {
 		c.set(answerMarkerKey, f.marker, "data.system asks for %s", f.name)
 		return
 	}
-	c.set(answerMarkerKey, f.marker, "the answers are formulas or worked solutions")
+	c.set(answerMarkerKey, f.marker, "the answers are letters, formulas or worked solutions")
 	c.notes = append(c.notes, fmt.Sprintf("the prompts do not ask for %s, without which a reply must be the bare answer; add to them or to their system message: %s", f.name, f.instruction))
 }
 
@@ -189,7 +212,7 @@ func (c *Config) noteAmbiguousAnswers(prompts []*data.Prompt) {
 	note(0, func(p *data.Prompt) bool {
 		return gjson.Get(p.Row, "reward_model.ground_truth").IsObject() && strings.HasPrefix(p.Answer, "{")
 	},
-		"objects in verl's ground_truth", "a reply must give the whole object as JSON; select a member with data.template.completion, or use a Python reward")
+		"objects in verl's ground_truth", "a reply must give the whole object as JSON; select a member with --answer-column reward_model.ground_truth.NAME, or use a Python reward")
 	note(0.1, func(p *data.Prompt) bool { return decimalComma.MatchString(p.Answer) },
 		"read as two numbers", "if that is a decimal comma, replace it with a point")
 }

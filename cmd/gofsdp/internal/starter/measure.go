@@ -110,7 +110,9 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	if err := fetch.Data(ctx, &r.settings, nil, log); err != nil {
 		return s, err
 	}
-	c.findImages(ctx, r)
+	if err := c.chooseColumns(ctx, r); err != nil {
+		return s, err
+	}
 	if c.cfg.Data.ChatTemplate != "" {
 		c.explain("data.chat_template", "formats the chats, and is exported with the model")
 	}
@@ -118,7 +120,9 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	r.settings.SharePrefixes = c.cfg.Data.SharePrefixes || !c.fixed["data.share_prefixes"]
 	r.settings.WholeRows = false // the survey needs the lengths of documents, not of their pieces
 	d, err := c.openWithTemplates(ctx, r)
-	if err != nil {
+	if err != nil && c.undecided != nil && ctx.Err() == nil {
+		return s, c.undecided // the user has never seen the guess that failed
+	} else if err != nil {
 		return s, err
 	}
 	s = newSurvey(d, m.Config.MaxPositions, c.fixedSchedule())
@@ -157,14 +161,6 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	} else if s.pairs {
 		saving := 100 * float64(d.Train.SavedTokens()) / float64(d.Train.Tokens())
 		c.set("data.share_prefixes", true, "computes a common prefix once per sequence; saves %s%.0f%% of the tokens", s.about(), saving)
-	}
-	if r.hasLogged(text.OnlyColumn + `"text"`) { // plain-text rows have other columns
-		key := "data.template"
-		if len(c.cfg.Data.Sources) > 0 {
-			key = "data.sources.N.template"
-		}
-		c.notes = append(c.notes, fmt.Sprintf("the rows are trained as plain text, without their other columns; to learn one of those, such as a label, "+
-			"repeat init with --set '%s.prompt={{ text }}' --set '%[1]s.completion={{ COLUMN }}'", key))
 	}
 	c.describeFormat(r, d)
 	if c.cfg.Data.Tokenizer == data.TokenizerTrain {

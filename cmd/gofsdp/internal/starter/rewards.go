@@ -3,7 +3,6 @@ package starter
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"regexp"
@@ -13,7 +12,6 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -86,27 +84,3 @@ func (c *Config) tryRewards(ctx context.Context) {
 		c.todo = append(c.todo, text.Safef("a reward fails on this machine: %v", err))
 	}
 }
-
-func isPromptColumn(name string) bool {
-	return name == "prompt" || name == "question" || name == "problem"
-}
-
-// needsReward reports whether rows with these unknown columns are meant for GRPO: either no column
-// could hold a reply, or the prompt is a list of messages, as in TRL's and verl's rows.
-func (r *reader) needsReward(ctx context.Context, columns []string) bool {
-	if !slices.ContainsFunc(columns, isPromptColumn) {
-		return false
-	}
-	if r.model.tokenizer != nil && len(r.settings.Path) > 0 {
-		for q := range (data.QuestionReader{Unanswered: true, Images: data.NewImageTable(r.settings)}).Read(ctx, r.settings, r.model.tokenizer) {
-			var row struct{ Prompt []any }
-			if json.Unmarshal([]byte(q.Row), &row) == nil && row.Prompt != nil {
-				return true
-			}
-			break
-		}
-	}
-	return !slices.ContainsFunc(columns, func(name string) bool { return !isPromptColumn(name) && name != "id" && name != "system" })
-}
-
-var errNeedsReward = errors.New("--data: the rows have prompts, but no completions to imitate (data.template can build them); " + chat.RewardHint + ", as in --reward answer or --reward FILE.py:FUNCTION")

@@ -7,7 +7,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -19,9 +18,10 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
-	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
@@ -29,19 +29,21 @@ import (
 
 // Config is a configuration with the reasons for its values.
 type Config struct {
+	options Options
 	cfg     config.Config
 	binding *config.Binding
 	reasons map[string]string // by key; these keys are written even if they have their defaults
 	fixed   map[string]bool   // the keys of --set
 
-	summary string
-	notes   []string
-	todo    []string // what the user must fill in before training
-	chats   bool
-	rewards []reward.Spec
-	model   *baseModel
-	volume  autoplan.Volume
-	derived []string // comment lines with what the run derives from train.examples_per_step
+	summary   string
+	notes     []string
+	todo      []string // what the user must fill in before training
+	undecided error    // the todo about the columns, if there is one
+	chats     bool
+	rewards   []reward.Spec
+	model     *baseModel
+	volume    autoplan.Volume
+	derived   []string // comment lines with what the run derives from train.examples_per_step
 
 	data     *data.Data
 	examples *stepsize.Examples // of data, if it has supervised examples
@@ -61,6 +63,7 @@ var expertsReason = fmt.Sprintf("experts are fastest from %d tokens per GPU, as 
 
 // Options are the flags of gofsdp init.
 type Options struct {
+	File         string // that the configuration is written to
 	Model        string
 	Data         []string // command-line arguments
 	Format       string
@@ -68,12 +71,13 @@ type Options struct {
 	LoRA         bool
 	Rewards      []string // any selects GRPO
 	Set          []string // KEY=VALUE; these values are kept, and the others are chosen around them
+	Columns      columns.Names
 }
 
 // New chooses the settings for training a model on a dataset. log receives progress lines
 // and the data's warnings. The caller closes the result.
 func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, err error) {
-	c := &Config{reasons: map[string]string{}, fixed: map[string]bool{}}
+	c := &Config{options: o, reasons: map[string]string{}, fixed: map[string]bool{}}
 	c.binding = config.Bind(&c.cfg)
 	if err := c.apply(o); err != nil {
 		return nil, exit.User(err)
@@ -157,11 +161,13 @@ func (c *Config) apply(o Options) error {
 		c.explain(key, "from --set")
 	}
 	c.cfg.Data.ChatTemplate = cmp.Or(o.ChatTemplate, c.cfg.Data.ChatTemplate)
-	if err := c.applyRewards(o.Rewards); err != nil {
+	if err := cmp.Or(c.applyRewards(o.Rewards), c.checkColumnFlags()); err != nil {
 		return err
 	}
 	// Keys of other sections may depend on values that are not chosen yet, so they are checked last.
-	invalid, sources := len(c.cfg.Data.Check()) > 0 || !c.cfg.Train.Generates() && c.cfg.Data.CheckAnswers() != nil, c.binding.Sources()
+	rows := c.cfg.Data
+	rows.Images.Column = "unknown" // images would allow a fixed prompt
+	invalid, sources := len(rows.Check()) > 0 || !c.cfg.Train.Generates() && o.Columns.Answer == "" && c.cfg.Data.CheckAnswers() != nil, c.binding.Sources()
 	for key := range c.fixed {
 		invalid = invalid || sources[key].Name == ""
 	}
@@ -246,7 +252,7 @@ func (c *Config) choosePortable() {
 
 // inputs returns the paths and names of what the run reads. Some may be empty.
 func (c *Config) inputs() []string {
-	return slices.Concat(c.cfg.Data.TrainingPaths(), []string{c.cfg.Data.ChatTemplate, c.cfg.Data.Images.Root, c.cfg.Model}, reward.Sources(".", c.cfg.Train.GRPO.Rewards, nil))
+	return slices.Concat(c.cfg.Data.TrainingPaths(), []string{c.cfg.Data.ChatTemplate, c.cfg.Model}, fetch.ImageRootPaths(c.cfg.Data), reward.Sources(".", c.cfg.Train.GRPO.Rewards, nil))
 }
 
 // notePaths names an input that a cluster would not receive.
@@ -257,52 +263,6 @@ func (c *Config) notePaths() {
 			return
 		}
 	}
-}
-
-// WriteNextSteps prints what the user must know and do once the configuration is in file.
-// An empty file means that it went to standard output.
-func (c *Config) WriteNextSteps(w io.Writer, file string) error {
-	var b strings.Builder
-	if file != "" {
-		fmt.Fprintf(&b, "wrote %s: %s\n", file, c.summary)
-	}
-	for _, note := range c.notes {
-		fmt.Fprintf(&b, "note: %s\n", note)
-	}
-	for _, todo := range c.todo {
-		fmt.Fprintf(&b, "before training: %s\n", todo)
-	}
-	if file != "" {
-		chat := ""
-		if c.chats {
-			chat = " --chat"
-		}
-		if c.data != nil && c.data.Images.Len() > 0 {
-			chat += " --image FILE"
-		}
-		if system := c.cfg.Data.System; system != "" {
-			chat += " --system " + text.ShellJoin(system)
-		}
-		fmt.Fprintf(&b, `next, from this directory:
-  gofsdp data inspect %[1]s  # show the tokens that are trained
-  gofsdp train %[1]s         # on this machine
-  gofsdp deploy run %[1]s    # or as a RayJob on Kubernetes
-  gofsdp generate runs/NAME/%[3]s%[2]s -p 'Hello'
-`, shellWord(file), chat, c.result())
-		if c.result() == "adapter" && !c.cfg.Train.LoRA.Merge {
-			fmt.Fprintf(&b, "  %s  # merge the adapter into its base, without a GPU\n", mergeCommand)
-		}
-	}
-	_, err := io.WriteString(w, b.String())
-	return err
-}
-
-// shellWord quotes a file name for a command line.
-func shellWord(file string) string {
-	if strings.HasPrefix(file, "-") {
-		file = "./" + file
-	}
-	return text.ShellJoin(file)
 }
 
 var globEscaper = strings.NewReplacer(`\`, `\\`, "[", `\[`, "*", `\*`, "?", `\?`)

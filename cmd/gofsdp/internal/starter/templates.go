@@ -7,28 +7,21 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
-	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 )
 
 // placeholder is a row template that uses no column, which no command accepts.
 const placeholder = "TODO"
 
-// Stand-ins for the templates that the user has yet to supply, to estimate lengths.
-const (
-	standInChat = `{% for m in messages %}{{ m.role + ':\n' + (m.content or '') + '\n\n' }}{% endfor %}` +
-		`{% if add_generation_prompt %}{{ 'assistant:\n' }}{% endif %}`
-	standInPrompt     = "{{ row }}"
-	standInCompletion = "{{ '.' if row else '' }}"
-)
+// standInChat replaces a chat template that the user has yet to supply, to estimate lengths.
+const standInChat = `{% for m in messages %}{{ m.role + ':\n' + (m.content or '') + '\n\n' }}{% endfor %}` +
+	`{% if add_generation_prompt %}{{ 'assistant:\n' }}{% endif %}`
 
-// openWithTemplates opens the data, supplying the row template and the chat template that it
+// openWithTemplates opens the data, supplying the chat template that it
 // lacks. Examples become chats if there is a chat template, unless the user ruled that out.
 func (c *Config) openWithTemplates(ctx context.Context, r *reader) (*data.Data, error) {
 	template := &r.settings.Template
@@ -36,13 +29,13 @@ func (c *Config) openWithTemplates(ctx context.Context, r *reader) (*data.Data, 
 	hasTemplate := r.settings.ChatTemplate != "" || r.model.hasChatTemplate()
 	template.Chat = template.Chat || wantChats && hasTemplate
 	d, cause := r.openAnyRows(ctx)
-	if switched, err := c.switchToSources(ctx, r, cause); err != nil {
-		return nil, err
-	} else if switched {
+	if errors.Is(cause, chat.ErrMixedKinds) {
+		if err := c.switchToSources(ctx, r); err != nil {
+			return nil, err
+		}
 		d, cause = r.openAnyRows(ctx)
 	}
-	columns, unknown := errors.AsType[rows.UnknownColumns](cause)
-	needsTemplate := errors.Is(cause, chat.ErrNoTemplate) || unknown && !hasTemplate && (template.Chat || r.settings.System != "")
+	needsTemplate := errors.Is(cause, chat.ErrNoTemplate)
 	switch {
 	case cause == nil && (hasTemplate || !wantChats || !d.Train.HasExamples() || r.hasLogged("with "+text.GeneratedRows+" rows")):
 		return d, nil
@@ -50,9 +43,7 @@ func (c *Config) openWithTemplates(ctx context.Context, r *reader) (*data.Data, 
 		if err := d.Close(); err != nil {
 			return nil, err
 		}
-	case unknown && r.needsReward(ctx, r.textColumns(columns)):
-		return nil, exit.User(errNeedsReward)
-	case !unknown && !needsTemplate:
+	case !needsTemplate:
 		return nil, cause
 	}
 	if needsTemplate || wantChats && !hasTemplate {
@@ -62,13 +53,8 @@ func (c *Config) openWithTemplates(ctx context.Context, r *reader) (*data.Data, 
 		}
 		template.Chat = template.Chat || wantChats && found
 	}
-	if unknown {
-		if err := c.supplyRowTemplates(ctx, r, columns); err != nil {
-			return nil, err
-		}
-	}
 	d, err := r.open(ctx, r.logUnsized)
-	if err != nil && r.scratch != "" && ctx.Err() == nil {
+	if err != nil && cause != nil && r.scratch != "" && ctx.Err() == nil {
 		err = cause // the user has never seen the stand-in
 	}
 	return d, err
@@ -97,83 +83,13 @@ func (c *Config) supplyChatTemplate(ctx context.Context, r *reader, needed bool)
 	return false, os.WriteFile(r.settings.ChatTemplate, []byte(standInChat), 0o600)
 }
 
-// supplyRowTemplates writes the template of data.path, which has these columns, or of each source that needs one.
-func (c *Config) supplyRowTemplates(ctx context.Context, r *reader, columns []string) (err error) {
-	if len(r.settings.Sources) == 0 {
-		t := &r.settings.Template
-		t.Prompt, t.Completion, err = c.supplyRowTemplate(ctx, r, "data.template", r.settings, columns)
-		return err
-	}
-	for i, columns := range unknownColumns(ctx, r.settings) {
-		if t := &r.settings.Sources[i].Template; columns != nil && err == nil {
-			t.Prompt, t.Completion, err = c.supplyRowTemplate(ctx, r, sourceKey(i, "template"), r.settings.OfSource(i), columns)
-		}
-	}
-	return err
-}
-
-// supplyRowTemplate writes the template at key: a complete one for questions with answers or captions, and
-// otherwise one for the user to fill in. It returns the one with which to read the rows now.
-func (c *Config) supplyRowTemplate(ctx context.Context, r *reader, key string, s data.Settings, columns []string) (prompt, completion string, err error) {
-	if question, answer := questionAndAnswer(r.textColumns(columns)); question != "" {
-		if question == "problem" { // such datasets usually have only the final answer
-			c.notes = append(c.notes, chat.RewardHint)
-		}
-		prompt, completion = "{{ "+question+" }}", "{{ "+answer+" }}"
-		if !s.Template.Chat && s.System == "" { // nothing else separates the two
-			prompt, completion = "Question: "+prompt+"\nAnswer:", " "+completion
-		}
-		c.set(key+".prompt", prompt, "not trained on")
-		c.set(key+".completion", completion, "what the model learns to write")
-		return prompt, completion, nil
-	}
-	if caption := r.captionColumn(columns); caption != "" {
-		prompt, completion = captionTemplate(ctx, s, caption)
-		c.set(key+".prompt", prompt, "the rows have no question; write the one that the model will be asked")
-		c.set(key+".completion", completion, "what the model learns to write")
-		return prompt, completion, nil
-	}
-	const maxListed = 20
-	names := fmt.Sprintf("%.40q", columns[:min(len(columns), maxListed)])
-	if more := len(columns) - maxListed; more > 0 {
-		names += " and " + text.Count(more, "other")
-	}
-	c.explain(key, "fill in from the columns %s", names)
-	c.set(key+".prompt", placeholder, `such as "{{ question }}" or "{{ row['a b'] }}"; not trained on`)
-	c.set(key+".completion", placeholder, "what the model learns to write; for plain text, set only text instead")
-	c.todo = append(c.todo, fmt.Sprintf(`cannot interpret the columns %s; fill in %s, writing a column as "{{ name }}". `+
-		"The sizes are estimates; for exact ones, repeat init with --force --set %[2]s.prompt=... --set %[2]s.completion=...", names, key))
-	if slices.ContainsFunc(columns, isPromptColumn) {
-		c.notes = append(c.notes, chat.RewardHint)
-	}
-	return standInPrompt, standInCompletion, r.useScratch()
-}
-
-// questionAndAnswer returns the columns of a question and its answer, in any case. Both are
-// empty if another column, such as a passage or choices, may be part of the example.
-func questionAndAnswer(columns []string) (question, answer string) {
-	content := slices.DeleteFunc(slices.Clone(columns), chat.IsMetadata)
-	for _, column := range content {
-		switch strings.ToLower(column) {
-		case "question", "prompt", "problem", "query":
-			question = column
-		case "answer", "response":
-			answer = column
-		}
-	}
-	if len(content) != 2 || question == "" || answer == "" {
-		return "", ""
-	}
-	return question, answer
-}
-
 // describeFormat records whether the examples of d are chats.
 func (c *Config) describeFormat(r *reader, d *data.Data) {
 	if d.Train.IsPlainText() {
 		return
 	}
 	template := r.settings.Template
-	templated := template.Prompt+template.Chosen != "" || slices.ContainsFunc(r.settings.Sources, func(s data.Source) bool { return s.Template.Prompt+s.Template.Chosen != "" })
+	templated := template.Prompt+template.Completion+template.Chosen != "" || slices.ContainsFunc(r.settings.Sources, func(s data.Source) bool { return s.Template.Prompt+s.Template.Chosen != "" })
 	c.chats = d.TemplateDigest != "" && (!templated || template.Chat || r.settings.System != "")
 	switch {
 	case c.chats && template.Chat:

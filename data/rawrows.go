@@ -1,0 +1,54 @@
+package data
+
+import (
+	"context"
+	"iter"
+
+	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
+)
+
+// anyImageColumn lets a fixed prompt compile before the column of its images is known.
+const anyImageColumn = "?"
+
+// RawRows yields the training rows of s.Path as JSON objects with all their columns, whatever their layout.
+// Bytes are the string "<binary>". columns, if any, identify a header below a title, or one of several lists.
+// It leaves out plain text and whatever cannot be read, which Open reports.
+func (s Settings) RawRows(ctx context.Context, columns ...string) iter.Seq[string] {
+	s.Sources, s.Holdout, s.Images.Column = nil, 0, anyImageColumn
+	return func(yield func(string) bool) {
+		c, err := newCorpus(ctx, s, "", nil)
+		if err != nil {
+			return
+		}
+		c.columns = append(c.columns, columns...)
+		p := &pass{corpus: c, decoder: c.decoder}
+		for _, f := range c.files {
+			if !f.validation && !f.knownText && !p.yieldRawRows(ctx, f.path, columns == nil, yield) {
+				return
+			}
+		}
+	}
+}
+
+func (p *pass) yieldRawRows(ctx context.Context, path string, needsHeader bool, yield func(string) bool) bool {
+	in, err := rows.Open(path)
+	if err != nil {
+		return true
+	}
+	defer in.Close()
+	for row, err := range in.Rows(p.allColumns()) {
+		if ctx.Err() != nil || needsHeader && in.LacksHeader() || err == nil && !yield(row.JSON()) {
+			return false
+		}
+	}
+	return true
+}
+
+// allColumns returns the options that read every column of a file.
+func (p *pass) allColumns() rows.Options {
+	o := rows.Options{Columns: p.columns, ChooseList: p.chooseList, Select: func(all []string) (use, peek []string) { return nil, all }}
+	if !isAuto(p.settings.Format) {
+		o.Format = p.settings.Format
+	}
+	return o
+}

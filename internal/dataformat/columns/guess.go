@@ -1,0 +1,331 @@
+package columns
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+)
+
+// The usual names of columns, each list in order of precedence. A plural counts too.
+var (
+	// layoutPrompts and layoutAnswers are read without a template.
+	layoutPrompts = strings.Fields("prompt messages conversations instruction question problem")
+	layoutAnswers = strings.Fields("final_answer short_answer answer ground_truth reward_model.ground_truth expected_answer solution completion chosen")
+	questionNames = slices.Concat(layoutPrompts, strings.Fields("query stem"))
+	// contextNames hold what a question is about, so a job that leaves them out is wrong.
+	contextNames = strings.Fields("context passage paragraph article story document background input")
+	// inputNames may also be something else, such as a copy of the whole example.
+	inputNames    = slices.Concat(contextNames, strings.Fields("history text body premise hypothesis sentence dialogue table schema hint review content"))
+	optionsNames  = strings.Fields("option choice ending candidate alternative")
+	labelNames    = strings.Fields("label_text label_name label gold_label sentiment intent class")
+	answerNames   = slices.Concat(strings.Fields("final_answer short_answer answer ground_truth expected_answer completion output response reply target summary caption translation solution"), labelNames)
+	keyWords      = strings.Fields("answer ans label correct gold target key cop solution completion output response truth")
+	solutionWords = strings.Fields("rationale reasoning explanation thinking thought cot equation")
+	chosenWords   = strings.Fields("chosen selected preferred accepted better winner")
+	rejectedWords = strings.Fields("rejected dispreferred worse loser")
+)
+
+// rank returns the position of the column's name among names, or -1.
+func (c *column) rank(names []string) int {
+	return slices.IndexFunc(names, func(name string) bool { return c.name == name || c.name == name+"s" })
+}
+
+func (c *column) hasWord(words []string) bool {
+	return slices.ContainsFunc(strings.Split(c.name, "_"), func(w string) bool {
+		return slices.Contains(words, w) || slices.Contains(words, strings.TrimSuffix(w, "s"))
+	})
+}
+
+// isWithin reports whether c is other or a part of it.
+func (c *column) isWithin(other *column) bool {
+	return c != nil && (c == other || c.parent.isWithin(other))
+}
+
+// isMetadata goes by the name of the column or of any that holds it. verl keeps its answers in reward_model.
+func (c *column) isMetadata() bool {
+	return c != nil && c.name != "reward_model" && (chat.IsMetadata(lastKey(c.path)) || c.parent.isMetadata())
+}
+
+// holdsProse reports whether the column has sentences that differ from row to row.
+func (c *column) holdsProse() bool {
+	return !c.holdsLabels() && c.most(func(v gjson.Result) bool {
+		all := strings.Join(Texts(v), "")
+		return strings.Count(all, " ") > 1 || len(all) > len([]rune(all))+8 // Chinese and Japanese have no spaces
+	})
+}
+
+// repeats reports whether other has the texts of c in most rows. other may be nil.
+func (c *column) repeats(other *column) bool {
+	n := 0
+	for i, v := range c.values {
+		if other == nil || chat.IsEmpty(v) {
+			continue
+		}
+		whole := strings.Join(Texts(other.values[i]), "\n")
+		if !slices.ContainsFunc(Texts(v), func(part string) bool { return !strings.Contains(whole, strings.TrimSpace(part)) }) {
+			n++
+		}
+	}
+	return 2*n > len(c.filled)
+}
+
+// Guess is the likeliest use of a table's columns.
+type Guess struct {
+	Names
+	// Sure means that the names and values leave no other reading, and no column with content unused.
+	Sure bool
+	// OwnPrompt and OwnAnswer mean that a layout finds the question, and GRPO's answer, without a template.
+	OwnPrompt, OwnAnswer bool
+	// ForRewards means that the prompts are messages without a reply to imitate, as in TRL's and verl's rows for GRPO.
+	ForRewards bool
+	// Needed are the columns of options and context, which a layout would leave out.
+	Needed []string
+	// HasTask means that the answer is a label or has a usual name, and that the prompt does not contain it.
+	HasTask bool
+}
+
+// guesser assigns roles to the columns that have none yet.
+type guesser struct {
+	Guess
+	table            *Table
+	free             []*column
+	question, answer *column
+	options          []*column
+}
+
+// Guess completes the names that the user gave. With rewards, the answer is compared and not imitated.
+func (t *Table) Guess(given Names, rewards bool) Guess {
+	g := &guesser{Guess: Guess{Names: given, Sure: true}, table: t}
+	g.free = slices.DeleteFunc(slices.Clone(t.columns), func(c *column) bool {
+		isGiven := func(path string) bool { return strings.HasPrefix(c.path+".", path+".") }
+		return len(c.filled) == 0 || c.parent.isMetadata() || slices.ContainsFunc(given.Columns(), isGiven)
+	})
+	if given.Answer != "" {
+		g.answer = t.column(given.Answer)
+	}
+	if g.findPair(); rewards {
+		g.Rejected = ""
+	}
+	g.findQuestion()
+	g.findOptions()
+	if given.Answer == "" {
+		g.findAnswer(rewards)
+	}
+	if given.Prompt == nil {
+		g.findPrompt()
+	}
+	isChat := g.OwnPrompt && g.question.holdsMessages()
+	g.OwnAnswer = g.Answer == "" || slices.Contains(layoutAnswers, g.Answer) || isChat && g.question.holdsWholeChats() ||
+		g.OwnPrompt && g.question.name == "instruction" && g.Answer == "output"
+	g.ForRewards = isChat && g.Rejected == "" && (g.OwnAnswer || !g.HasTask)
+	return g.Guess
+}
+
+// take removes the first free column that satisfies a condition, and its parts. It returns nil if there is none.
+func (g *guesser) take(condition func(*column) bool) *column {
+	i := slices.IndexFunc(g.free, condition)
+	if i < 0 {
+		return nil
+	}
+	taken := g.free[i]
+	g.free = slices.DeleteFunc(g.free, func(c *column) bool { return c.isWithin(taken) || taken.isWithin(c) })
+	for p := taken.parent; p != nil; p = p.parent { // a path through a list leaves out its other items
+		g.Sure = g.Sure && !slices.ContainsFunc(p.filled, func(v gjson.Result) bool { return len(v.Array()) > 1 })
+	}
+	return taken
+}
+
+// takeNamed takes the column with the earliest of names, and prefers one that is not nested.
+func (g *guesser) takeNamed(names []string, mayHaveParts bool) *column {
+	for _, nested := range []bool{false, true} {
+		for i := range names {
+			if c := g.take(func(c *column) bool {
+				return c.rank(names) == i && (c.parent != nil) == nested && (mayHaveParts || !c.hasParts)
+			}); c != nil {
+				return c
+			}
+		}
+	}
+	return nil
+}
+
+func (g *guesser) findPair() {
+	isSide := func(words []string) func(*column) bool {
+		return func(c *column) bool {
+			return c.hasWord(words) && !c.isMetadata() && !c.most(func(v gjson.Result) bool { _, isFlag := chat.Flag(v); return isFlag })
+		}
+	}
+	if g.answer != nil || g.Rejected == "" && !slices.ContainsFunc(g.free, isSide(rejectedWords)) {
+		return
+	}
+	if g.answer = g.take(isSide(chosenWords)); g.Rejected != "" {
+		return
+	}
+	if c := g.take(isSide(rejectedWords)); c != nil {
+		g.Rejected, g.Sure = c.path, g.Sure && g.answer != nil
+	}
+}
+
+func (g *guesser) findQuestion() {
+	if g.Prompt != nil {
+		g.question = g.table.column(g.Prompt[len(g.Prompt)-1])
+	} else if g.question = g.takeNamed(questionNames, false); g.question == nil {
+		g.question = g.take(func(c *column) bool { return c.holdsMessages() && c.name != "history" })
+	}
+	g.OwnPrompt = g.Prompt == nil && g.question != nil && slices.Contains(layoutPrompts, g.question.path)
+}
+
+// findOptions also finds the answer that picks from them.
+func (g *guesser) findOptions() {
+	isOption := func(c *column) bool { return IsOption(lastKey(c.path)) && c.name != "distractor" }
+	if c := g.take(func(c *column) bool { return c.hasWord(optionsNames) && c.holdsOptions() }); c != nil {
+		g.options = []*column{c}
+	} else if others := slices.DeleteFunc(slices.Clone(g.free), isOption); len(g.free)-len(others) > 1 {
+		g.options, g.free = slices.DeleteFunc(g.free, func(c *column) bool { return !isOption(c) }), others
+		slices.SortStableFunc(g.options, func(a, b *column) int { return strings.Compare(a.path, b.path) })
+	} else if c := g.takeNamed(optionsNames, true); c != nil {
+		g.options = []*column{c}
+		g.Sure = g.Sure && c.most(func(v gjson.Result) bool { return letterPrefix.MatchString(v.Str) })
+	} else {
+		return
+	}
+	var key answerKey
+	picks := func(answer *column) bool {
+		var counts keyCounts
+		for i, row := range g.table.sample {
+			counts.add(answer.values[i], valueOf(g.options, row))
+		}
+		key, _ = counts.best(true)
+		return key != ""
+	}
+	if g.answer == nil {
+		g.answer = g.take(func(c *column) bool { return c.rank(answerNames) >= 0 && picks(c) })
+	}
+	if g.answer == nil {
+		g.answer = g.take(func(c *column) bool {
+			return c.hasWord(keyWords) && !c.hasWord([]string{"type", "count", "num"}) && picks(c)
+		})
+	}
+	if g.answer != nil && picks(g.answer) { // other columns may give the same answer in another way
+		g.free = slices.DeleteFunc(g.free, func(c *column) bool { return c.hasWord(keyWords) })
+	} else if len(g.options) > 1 {
+		g.Sure = false
+	}
+	if !key.isIndex() && g.options[0].repeats(g.question) && g.question.most(func(v gjson.Result) bool {
+		return key != byLabel || listedOption.MatchString(strings.Join(Texts(v), "\n"))
+	}) {
+		g.options = nil // the question lists them
+	}
+}
+
+func (g *guesser) findAnswer(rewards bool) {
+	if g.answer == nil && !rewards && g.question != nil && g.question.holdsWholeChats() {
+		return
+	}
+	if g.answer == nil {
+		g.answer = g.takeNamed(answerNames, true)
+	}
+	if g.answer == nil {
+		g.answer = g.take(func(c *column) bool { return c.holdsLabels() && g.table.classes(c.path) != nil })
+	}
+	g.HasTask = g.answer != nil && (g.answer.rank(labelNames) < 0 || g.answer.holdsLabels() || g.table.classes(g.answer.path) != nil)
+	if g.answer == nil {
+		if g.answer = g.takeUnnamedAnswer(); g.answer == nil {
+			return
+		}
+	}
+	isRival := func(c *column) bool {
+		return c.rank(answerNames) >= 0 && !c.isMetadata() && !strings.HasPrefix(g.answer.name, c.name+"_") // label beside label_text
+	}
+	g.Sure = g.Sure && (rewards || !slices.ContainsFunc(g.free, isRival))
+	g.free = slices.DeleteFunc(g.free, isRival)
+	if g.Answer = g.answer.path; g.options == nil && !g.answer.holdsCalls() && !g.answer.holdsMessages() {
+		g.narrowAnswer(rewards)
+	}
+}
+
+// takeUnnamedAnswer takes the last column with content, as long as that leaves a prompt.
+func (g *guesser) takeUnnamedAnswer() *column {
+	content := slices.DeleteFunc(slices.Clone(g.free), func(c *column) bool {
+		return c.parent != nil || c.isChatSetting() || c.isMetadata() && c.name != "category" || g.question != nil && c.rank(contextNames) >= 0
+	})
+	if len(content) == 0 || len(content) == 1 && g.question == nil && g.Image == "" {
+		return nil
+	}
+	g.Sure = g.Sure && len(content) == 1 && g.question == nil // an image's caption
+	if c := g.take(func(c *column) bool { return c.hasWord(answerNames) && !c.isMetadata() }); c != nil {
+		return c
+	}
+	if others := slices.DeleteFunc(slices.Clone(content), func(c *column) bool { return c.rank(inputNames) >= 0 }); len(others) > 0 {
+		content = others
+	}
+	return g.take(func(c *column) bool { return c == content[len(content)-1] })
+}
+
+// narrowAnswer selects the text of an answer that is a list of references or SQuAD's object. A list may
+// also be the answer as a whole, so the user must confirm that.
+func (g *guesser) narrowAnswer(rewards bool) {
+	if texts := g.table.column(g.Answer + ".text"); g.answer.name == "answers" && len(texts.filled) > 0 {
+		g.Answer, g.Sure = texts.path, false
+	}
+	if c := g.table.column(g.Answer); !rewards && c.most(isTextList) && g.answer.rank(labelNames) < 0 {
+		g.Answer += ".0"
+		g.Sure = g.Sure && !slices.ContainsFunc(c.filled, func(v gjson.Result) bool { return len(v.Array()) > 1 })
+	}
+}
+
+// findPrompt lists the context before the question, but an instruction before its input.
+func (g *guesser) findPrompt() {
+	var prompt []*column
+	add := func(condition func(*column) bool) {
+		for c := g.take(condition); c != nil; c = g.take(condition) {
+			isCopy := c.repeats(g.question) || c.name == "text" && g.question != nil && g.question.repeats(c)
+			if c.isChatSetting() || !isCopy {
+				prompt = append(prompt, c)
+			}
+		}
+	}
+	add(func(c *column) bool { return c.isChatSetting() || c.name == "history" })
+	start := len(prompt)
+	add(func(c *column) bool { return c.rank(inputNames) >= 0 })
+	isInstruction := g.question != nil && g.question.name == "instruction"
+	for _, c := range prompt[start:] {
+		isRead := isInstruction && (c.name == "input" || c.name == "context")
+		if c.rank(contextNames) >= 0 && c.parent == nil && !isRead && 2*len(c.filled) > len(c.values) {
+			g.Needed = append(g.Needed, c.path)
+		}
+		if g.question == nil && g.answer != nil && !g.answer.holdsLabels() && g.answer.repeats(c) && c.name == "text" {
+			g.HasTask = false
+		}
+	}
+	hasContent := func(c *column) bool {
+		isTag := c.holdsLabels() && !c.most(func(v gjson.Result) bool { return strings.Count(v.Raw, " ") > 1 })
+		return !c.hasParts && !c.isMetadata() && !isTag && !c.hasWord(solutionWords) && !c.repeats(g.question)
+	}
+	g.Sure = g.Sure && !slices.ContainsFunc(g.free, hasContent)
+	switch {
+	case isInstruction:
+		prompt = slices.Insert(prompt, start, g.question)
+		add(func(c *column) bool { return c.rank(questionNames) >= 0 })
+	case g.question != nil:
+		prompt = append(prompt, g.question)
+	case g.Image == "":
+		n := len(prompt)
+		// A column such as premises_fol or question_en is another form of one that the table has.
+		g.free = slices.DeleteFunc(g.free, func(c *column) bool {
+			return slices.ContainsFunc(g.table.columns, func(other *column) bool { return strings.HasPrefix(c.name, other.name+"_") && other.holdsProse() })
+		})
+		if add(func(c *column) bool { return !c.hasParts && c.holdsProse() && (hasContent(c) || n == start) }); len(prompt) == start {
+			add(hasContent)
+		}
+		g.Sure = g.Sure && len(prompt) == n && n > start
+	}
+	for i, c := range append(prompt, g.options...) {
+		if g.Prompt = append(g.Prompt, c.path); i >= len(prompt) {
+			g.Needed = append(g.Needed, c.path)
+		}
+	}
+}

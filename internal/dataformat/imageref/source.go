@@ -1,0 +1,77 @@
+// Package imageref finds the references to images in the values of rows, and resolves them to files.
+// It knows no layouts or tokens.
+package imageref
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+)
+
+// Source is a path, a data URL, or the bytes in a table.
+type Source struct {
+	Name   string
+	Binary []byte
+}
+
+// IsPath reports whether the image is in a file of its own.
+func (s Source) IsPath() bool { return s.Binary == nil && !pixels.IsDataURL(s.Name) }
+
+// Root is where the paths of rows start, and a folder that links there may lead into.
+type Root struct{ Dir, LinkTarget string }
+
+// Resolve is pixels.Resolve with the fix in its errors.
+func (r Root) Resolve(name string) (string, error) {
+	path, err := pixels.Resolve(r.Dir, name, r.LinkTarget)
+	if _, isLink := errors.AsType[*pixels.LinkError](err); isLink {
+		err = fmt.Errorf("%w; to allow that, set data.images.link_target to a folder that has the target", err)
+	} else if errors.Is(err, pixels.ErrOutsideRoot) || errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("%w; correct the path, or set data.images.root to the folder that has the images", err)
+	}
+	return path, err
+}
+
+// Check reads the header of an image.
+func (r Root) Check(s Source) (err error) {
+	content := s.Binary
+	if s.IsPath() {
+		var path string
+		if path, err = r.Resolve(s.Name); err == nil {
+			content, err = pixels.ReadFile(path)
+		}
+	} else if content == nil {
+		content, err = pixels.DecodeDataURL(s.Name)
+	}
+	if err == nil {
+		_, _, err = pixels.Size(content)
+	}
+	return err
+}
+
+// Store copies an embedded image into a cache directory. It does not sync, because every call compares the copy.
+func Store(dir string, content []byte, hash Hash) (string, error) {
+	path, err := filepath.Abs(filepath.Join(dir, "images", fmt.Sprintf("%02x/%x", hash[0], hash)))
+	if stored, _ := os.ReadFile(path); err != nil || bytes.Equal(stored, content) {
+		return path, err
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return "", err
+	}
+	temp, err := atomicfile.CreateTemp(path, 0o644)
+	if err != nil {
+		return "", err
+	}
+	defer os.Remove(temp.Name())
+	_, err = temp.Write(content)
+	if err := cmp.Or(err, temp.Close()); err != nil {
+		return "", err
+	}
+	return path, os.Rename(temp.Name(), path)
+}
