@@ -138,6 +138,7 @@ type columnAudit struct {
 
 	rows, wrong int
 	unfinished  unfinishedCounts
+	coordinates outsideCoordinates
 	prompts     promptCounts   // of preference pairs
 	label       string         // the column that marked rows as wrong
 	ignored     map[string]int // rows by the description of a part
@@ -176,6 +177,7 @@ func (a *columnAudit) check(columns chat.Columns, d *document) error {
 	if a.rows++; d.images != nil && a.imageColumn == "" {
 		a.hasImages, a.imageColumn = true, strings.Clone(d.imageColumn)
 	}
+	a.coordinates.add(d)
 	a.prompts.add(columns, a.read, d)
 	for _, part := range d.chat.Ignored {
 		a.count(part)
@@ -300,12 +302,14 @@ func (c *corpus) reportAudits() (wrong int) {
 	var inPython string
 	var unfinished unfinishedCounts
 	var splits splitCounts
+	var coordinates outsideCoordinates
 	var prompts promptCounts
 	for _, f := range c.files {
 		a := c.audits[f.path]
 		if a == nil {
 			continue
 		}
+		coordinates = outsideCoordinates{coordinates.rows + a.coordinates.rows, cmp.Or(coordinates.first, a.coordinates.first)}
 		inPython = cmp.Or(inPython, a.inPython)
 		unfinished.cutOff, unfinished.failed = unfinished.cutOff+a.unfinished.cutOff, unfinished.failed+a.unfinished.failed
 		prompts.merge(&a.prompts, a.rows)
@@ -337,6 +341,7 @@ func (c *corpus) reportAudits() (wrong int) {
 	if c.settings.Rows == preferenceRows && ignored[`column "system"`] > 0 {
 		include += `; plain pairs read "system" only with data.template.chat: true`
 	}
+	coordinates.report(of, c.log)
 	prompts.report(of, c.log)
 	if inPython != "" {
 		c.log("warning: data.template prints an object or list in Python's notation, such as {'a': None}; "+columns.Hint+", or for JSON, use the filter tojson, as in {{ row[%.40q] | tojson }}", inPython)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
@@ -61,7 +62,7 @@ func (b *builder) encodeBatch(x *batch) error {
 		e := entry{tokens: int64(len(ids)), forks: int64(len(x.forks))}
 		for _, flagged := range ids {
 			id := flagged &^ noLoss
-			if x.ids = appendID(x.ids, flagged, b.width); len(images) > 0 && int(id) >= b.corpus.images.settings.Vocab {
+			if x.ids = appendID(x.ids, flagged, b.width); len(images) > 0 && imageid.Is(id, b.corpus.images.settings.Vocab) {
 				continue
 			}
 			if int(id) >= len(b.lengths) {

@@ -1,12 +1,14 @@
 package data
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/boxes"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
@@ -84,4 +86,29 @@ func (p *pass) readGeneratedImages(d *document) error {
 		}
 	}
 	return nil
+}
+
+// outsideCoordinates counts the rows with images whose boxes or points are not in Qwen's range.
+type outsideCoordinates struct {
+	rows  int
+	first string
+}
+
+func (o *outsideCoordinates) add(d *document) {
+	if d.images == nil {
+		return
+	}
+	for text := range d.texts {
+		if x := boxes.Outside(text); x != 0 {
+			o.rows, o.first = o.rows+1, cmp.Or(o.first, fmt.Sprintf("%g in %s", x, d.row.Where()))
+			return
+		}
+	}
+}
+
+func (o outsideCoordinates) report(of string, log func(string, ...any)) {
+	if o.rows > 0 {
+		log("warning: a box or point is outside Qwen's range of 0 to %d in %d of %s, such as %s; if those are pixels, write %[1]d * x / width and %[1]d * y / height in all rows",
+			boxes.Range, o.rows, of, o.first)
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
@@ -27,7 +28,7 @@ func (m Image) appendIDs(dst []int32, flags int32) []int32 {
 // checkTextIDs rejects tokens that would be taken for those of an image.
 func (t *ImageTable) checkTextIDs(ids []int32) error {
 	for _, id := range ids {
-		if id &^= noLoss; int(id) >= t.settings.Vocab {
+		if id &^= noLoss; imageid.Is(id, t.settings.Vocab) {
 			return fmt.Errorf("the text has token %d, but the model's vocabulary has %d; use the model's own tokenizer", id, t.settings.Vocab)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
@@ -86,7 +87,7 @@ func (d *Data) summarizePrompts() {
 		for _, q := range prompts {
 			fmt.Fprintf(h, "%v %q %s\n", q.PromptIDs, q.Answer, gjson.Get(q.Row, "@ugly").Raw)
 			for _, id := range q.PromptIDs {
-				if q.Images == nil || int(id) < d.Images.settings.Vocab {
+				if q.Images == nil || !imageid.Is(id, d.Images.settings.Vocab) {
 					d.MaxID = max(d.MaxID, id)
 				}
 			}

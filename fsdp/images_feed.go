@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -95,7 +96,7 @@ func narrow(t device.Tensor, src []float32) {
 }
 
 // isImage reports whether the plan takes id for an image's row.
-func (p *Plan) isImage(id int32) bool { return p.hasImages() && int(id) >= p.Model.Vocab }
+func (p *Plan) isImage(id int32) bool { return p.hasImages() && imageid.Is(id, p.Model.Vocab) }
 
 func (e *Engine) findImage(id int32) (g imageGrid, err error) {
 	ok := false

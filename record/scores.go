@@ -8,6 +8,7 @@ type TaskDetails struct {
 	Calls  *CallScore  `json:"tool_calls,omitempty"`
 	Lists  *ListScore  `json:"lists,omitempty"`
 	Text   *TextScore  `json:"text,omitempty"`
+	Boxes  *BoxScore   `json:"boxes,omitempty"`
 	// Repeated is set if nearly all replies are equal although the expected answers differ.
 	Repeated *RepeatedReply `json:"repeated_reply,omitempty"`
 }
@@ -31,6 +32,13 @@ type ListScore struct {
 	Recall    float64 `json:"recall"`
 	F1        float64 `json:"f1"`
 	Baseline  float64 `json:"baseline"` // of F1
+}
+
+// BoxScore counts bounding boxes as the items of a ListScore. One is correct if it has the label of an
+// expected box and an IoU of at least 0.5 with it; each box is matched once.
+type BoxScore struct {
+	ListScore
+	MeanIoU float64 `json:"mean_iou"` // over the expected boxes; 0 for one without a match
 }
 
 // RepeatedReply is a reply that a model gave to Count examples.

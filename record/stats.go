@@ -36,6 +36,17 @@ type Memory struct {
 type SwappedImages struct {
 	Own     float64 `json:"own"`
 	Swapped float64 `json:"swapped"`
+	// Rise is the mean over the distinct Images of the change in the loss per token of the replies about each.
+	// Its paired 95% Interval is nil for too few. Older records lack all three.
+	Images   int         `json:"images,omitempty"`
+	Rise     float64     `json:"rise,omitempty"`
+	Interval *[2]float64 `json:"interval,omitempty"`
+}
+
+// ShowsUse reports whether the loss is clearly higher with other images.
+func (s SwappedImages) ShowsUse() bool {
+	const rounding = 1e-4
+	return s.Interval != nil && s.Interval[0] > rounding
 }
 
 // Sample is text that the final model generated.

@@ -2,12 +2,16 @@ package runner
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -36,6 +40,10 @@ type tensorReader func(tensor string, first int, dst []float32) error
 
 func (r *preparedRank) components() []component {
 	return []component{
+		{ // the held-out loss with swapped images, which has no state, and comes last because it matters least
+			phase: progress.Evaluation, after: r.evaluateSwappedImages,
+			save: func(*savedState) {}, restore: func(*trainstate.Manifest, tensorReader, *train.Resume) {},
+		},
 		{ // the best step, whose weights are a state of the engine
 			save:    func(s *savedState) { s.Best = r.run.Best() },
 			restore: func(m *trainstate.Manifest, _ tensorReader, to *train.Resume) { to.Best = m.Best },
@@ -75,10 +83,6 @@ func (r *preparedRank) components() []component {
 			phase: progress.Evaluation, after: r.reportSources,
 			save: r.saveSources, restore: r.restoreSources,
 		},
-		{ // the held-out loss with swapped images, which has no state
-			phase: progress.Evaluation, after: r.evaluateSwappedImages,
-			save: func(*savedState) {}, restore: func(*trainstate.Manifest, tensorReader, *train.Resume) {},
-		},
 		{ // the stage of training
 			phase: progress.Evaluation, before: r.evaluateNewData, save: r.saveDerivedSettings,
 			restore: func(*trainstate.Manifest, tensorReader, *train.Resume) {}, // see earlierStages
@@ -101,6 +105,10 @@ func (r *preparedRank) afterExport(ctx context.Context, sum train.Summary) (err 
 		if err == nil && c.after != nil {
 			r.timePhase(c.phase)
 			err = c.after(ctx, sum)
+		}
+		if errors.Is(err, imagefeed.ErrUnreadable) {
+			r.logf("warning: an evaluation of the exported weights is left out: %s", oneLine(err))
+			err = nil
 		}
 	}
 	return err
@@ -134,6 +142,8 @@ func (r *preparedRank) evaluateTaskBefore(ctx context.Context, peakFLOPS float64
 func (r *preparedRank) evaluateTask(ctx context.Context, _ train.Summary) (err error) {
 	if r.rec.Task, err = r.run.EvaluateTask(ctx, r.printLine); r.rec.Task != nil {
 		err = r.place.Meet() // a missed threshold must not abort a peer's last collective
+	} else if errors.Is(err, imagefeed.ErrUnreadable) && r.cfg.Train.Task.MinAccuracy > 0 { // it is then more than a diagnostic
+		err = exit.User(fmt.Errorf("train.task.min_accuracy cannot be checked: %v", err))
 	}
 	return err
 }

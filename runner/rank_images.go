@@ -2,20 +2,31 @@ package runner
 
 import (
 	"context"
+	"errors"
 
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/train"
 )
 
 // evaluateSwappedImages records and prints whether the exported weights use the images.
 func (r *preparedRank) evaluateSwappedImages(ctx context.Context, _ train.Summary) error {
 	losses, err := r.run.EvaluateSwappedImages(ctx)
-	if err != nil || losses == nil {
+	if err != nil && ctx.Err() == nil && !errors.Is(err, context.Canceled) {
+		r.logf("warning: the loss with swapped images is left out: %s", oneLine(err))
+		return nil
+	} else if losses == nil {
 		return err
 	}
 	r.rec.Figures.SwappedImages = losses
 	r.printLine("held-out loss per token: %.4f with the rows' own images, %.4f with swapped ones", losses.Own, losses.Swapped)
-	if losses.Swapped <= losses.Own {
-		r.printLine("warning: swapping the images does not raise the held-out loss, so the replies may not depend on them; check that each row names its own image, or raise data.images.max_tokens")
+	images := text.Count(losses.Images, "distinct image")
+	if losses.Interval == nil {
+		r.printLine("warning: %s cannot show that the replies depend on the images; hold out more, or raise train.eval_packs", images)
+		return nil
+	}
+	r.printLine("  paired difference over %s: %+.4f (95%% CI %+.4f to %+.4f)", images, losses.Rise, losses.Interval[0], losses.Interval[1])
+	if !losses.ShowsUse() {
+		r.printLine("warning: swapping the images does not clearly raise the held-out loss, so the replies may not depend on them; check that each row names its own image, or raise data.images.max_tokens")
 	}
 	return nil
 }

@@ -209,7 +209,10 @@ func (r *preparedRank) assess(ctx context.Context, sum train.Summary) error {
 		return nil
 	}
 	base, err := r.run.Data.TrigramBitsPerByte(ctx)
-	if err != nil {
+	if err != nil && ctx.Err() == nil && r.cfg.Train.Baseline != "beat" {
+		r.logf("warning: the trigram baseline is left out: %s", oneLine(err))
+		return nil
+	} else if err != nil {
 		return err
 	}
 	r.rec.Figures.BaselineBitsPerByte = record.Known(base)

@@ -134,7 +134,7 @@ func (r *Run) ExportAdapterTo(create func(name string) (io.WriteCloser, error)) 
 		return errors.New("the run trains no adapter; set train.lora.rank")
 	}
 	return r.exportAdapted(func(x adapter.Export) error {
-		if err := r.addProcessorFiles(&x.Model); err != nil {
+		if err := x.AddProcessorFiles(func() (string, error) { return r.baseModel.Dir, nil }); err != nil {
 			return err
 		}
 		return x.Stream(create)

@@ -99,3 +99,26 @@ func (t *datasetTrainer) evaluate(ctx context.Context, _, n int, losses []float6
 		}
 	})
 }
+
+// prefetchImages announces the images of micro-batch m of the current step and of the one after
+// it, so that they are decoded while the device computes.
+func (d *datasetSource) prefetchImages(current fsdp.Batch, m int) {
+	e := d.job.Engine
+	if e.Plan.Images.MaxTokens == 0 {
+		return
+	}
+	e.PrefetchImages(current.IDs)
+	var next []data.PackRef
+	if d.compactor != nil {
+		next = d.compactor.packs(m + 1)
+	} else if m+1 < d.microBatches {
+		next = share(e.Plan, d.packs, m+1)
+	}
+	if len(next) == 0 {
+		next = share(e.Plan, d.nextSampler.Step(d.step+1), 0)
+	}
+	for _, ref := range next {
+		d.job.Train.Read(ref.Epoch, ref.Pack, d.nextPack)
+		e.PrefetchImages(d.nextPack.IDs)
+	}
+}

@@ -34,11 +34,16 @@ type Evaluation struct {
 // Of preference pairs, the loss is that of the chosen answers' tokens. There is no
 // reference model here, so the rewards are the log-probabilities; see Run.Evaluate.
 func Evaluate(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs int) (Evaluation, error) {
+	return evaluateTokens(ctx, e, set, packs, nil)
+}
+
+// evaluateTokens is Evaluate with the visit of evaluate.
+func evaluateTokens(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs int, visit func([]data.PackRef, []float32)) (Evaluation, error) {
 	if !set.HasPairs() {
-		return evaluate(ctx, e, set, packs, supervised{set: set}, nil)
+		return evaluate(ctx, e, set, packs, supervised{set: set}, visit)
 	}
 	l := &dpoLoss{DPO: DPO{Beta: 1}, set: set}
-	ev, err := evaluate(ctx, e, set, packs, l, nil)
+	ev, err := evaluate(ctx, e, set, packs, l, visit)
 	ev.Loss = -l.sums[chosenLogProb] / float64(max(ev.Targets, 1))
 	return ev, err
 }

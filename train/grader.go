@@ -33,23 +33,30 @@ func (g *grader) close() {
 	}
 }
 
-// checkAnswers builds the scorer of the reward "answer", if the run has that reward, and returns its self-check.
+// checkAnswers builds the scorer of the rewards "answer" and "iou", if the run has one, and returns its self-check.
 func (g *grader) checkAnswers() (check task.SelfCheck, err error) {
-	if g == nil || !slices.Contains(g.settings.GRPO.Rewards, string(reward.Answer)) {
+	if g == nil || !g.uses(reward.Answer) && !g.uses(reward.IoU) {
 		return check, nil
 	}
 	s, prompts := g.settings, g.data.Prompts
-	if !slices.ContainsFunc(prompts.Train, (*data.Prompt).HasAnswer) {
+	if g.uses(reward.Answer) && !slices.ContainsFunc(prompts.Train, (*data.Prompt).HasAnswer) {
 		return check, errors.New("train.grpo.rewards: answer needs expected answers, but no training row has one; name its column with gofsdp init --answer-column, or set data.template.completion")
 	}
 	o, err := s.Task.options(g.data.StopTokens())
 	if err == nil {
 		g.scorer, err = task.NewScorer(prompts, g.data.Tokenizer, o)
 	}
-	if err != nil {
+	if err == nil && g.uses(reward.IoU) && !g.scorer.HasBoxes() {
+		err = errors.New(`train.grpo.rewards: iou needs answers with the corners of boxes, such as [{"bbox_2d": [x1, y1, x2, y2], "label": "cat"}]; name their column with gofsdp init --answer-column`)
+	}
+	if err != nil || !g.uses(reward.Answer) {
 		return check, err
 	}
 	return g.scorer.SelfCheck(), nil
+}
+
+func (g *grader) uses(kind reward.Kind) bool {
+	return slices.Contains(g.settings.GRPO.Rewards, string(kind))
 }
 
 // OpenRewards loads the reward functions of a checked GRPO run, which runs the code that its settings
@@ -97,7 +104,10 @@ func (g *grader) text(reply decode.Reply) string {
 // completion returns a reply as reward functions receive it.
 func (g *grader) completion(p *data.Prompt, reply decode.Reply) reward.Completion {
 	c := reward.Completion{Where: p.Where, Prompt: p.Input, Row: p.Row, Text: g.text(reply), IDs: reply.IDs, Rendered: p.Prompt, Answer: cmp.Or(p.Answer, p.ToolCalls)}
-	if g.scorer != nil {
+	if g.scorer != nil && g.uses(reward.IoU) {
+		c.Overlap = g.scorer.Overlap(p, reply)
+	}
+	if g.scorer != nil && g.uses(reward.Answer) {
 		c.Correct = g.scorer.Correct(p, reply)
 	}
 	return c

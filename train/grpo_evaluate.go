@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 	"github.com/gofsdp/gofsdp/train/internal/rollout"
@@ -93,7 +94,7 @@ func (t *grpoTrainer) summarizeReplies(prompts []*data.Prompt, replies []decode.
 	for f, name := range t.grader.rewards.Names() {
 		summary.ScoredByFunction[name] = len(slices.DeleteFunc(slices.Clone(s.byFunction[f]), math.IsNaN))
 	}
-	if t.grader.scorer != nil {
+	if t.grader.scorer != nil && t.grader.uses(reward.Answer) {
 		summary.ConstantAnswer = t.grader.scorer.BestConstant(prompts)
 	}
 	return summary, nil

@@ -8,6 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
@@ -37,7 +38,7 @@ func (r *Run) EvaluateExport(ctx context.Context, sum Summary) (_ Evaluation, er
 	if err != nil {
 		return Evaluation{}, fmt.Errorf("evaluating the export: %w", err)
 	}
-	return r.Evaluate(ctx, 0)
+	return imagefeed.Guard(r.images, r.Engine, func() (Evaluation, error) { return r.Evaluate(ctx, 0) })
 }
 
 // roundsExport reports whether the export has other values than the engine.

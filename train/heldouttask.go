@@ -30,7 +30,7 @@ func (s TaskSettings) loadHeldOut(ctx context.Context, rows data.Settings, d *da
 	if s.automatic() {
 		s.Limit = samplelimit.MaxTaskRows
 	}
-	t, err := s.newTask(s.reader(thinking, nil).HeldOut(ctx, rows, d), rows, d.Tokenizer, d.StopTokens())
+	t, err := s.newTask(s.reader(thinking, nil).HeldOut(ctx, rows, d), rows, d.Tokenizer, d.StopTokens(), trainedAnswers(d))
 	if errors.Is(err, task.ErrNoRows) {
 		err = errors.New("no held-out row has a prompt and an answer within data.sequence_length; set data.holdout, data.validation or train.task.path")
 	} else if err == nil && s.automatic() {
@@ -48,6 +48,9 @@ func (s TaskSettings) heldOutTask(ctx context.Context, rows data.Settings, d *da
 	switch {
 	case err == nil:
 		log("task on the held-out rows: %v", t)
+		if d.Prompts == nil { // the rewards have their own check
+			t.SelfCheck().Warn(log)
+		}
 		return t, nil
 	case ctx.Err() != nil || !s.automatic():
 		return nil, cmp.Or(ctx.Err(), fmt.Errorf("train.task.held_out: %w", err))

@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
@@ -129,6 +130,9 @@ func TestRunLearnsFromImagesAlone(t *testing.T) {
 	noError(t, err)
 	if math.Abs(swapped.Own-sum.HeldOut.Loss) > 1e-6 || swapped.Swapped < 5*swapped.Own {
 		t.Errorf("the losses are %+v, and the held-out one is %g", swapped, sum.HeldOut.Loss)
+	}
+	if swapped.Images != 4 || swapped.Rise <= 0 || swapped.ShowsUse() {
+		t.Errorf("four images give %+v", swapped)
 	}
 	if task, err := r.EvaluateTask(ctx, nil); err != nil || task.Score.Correct != 20 {
 		t.Errorf("the task gives %+v, %v", task, err)
@@ -251,5 +255,24 @@ func TestGRPOTrainsSampledImageTokensAsText(t *testing.T) {
 		if !(step.Norm > 0) || !finite(step.Loss+step.Norm) {
 			t.Errorf("step %d has the loss %g and the gradient norm %g", step.Step, step.Loss, step.Norm)
 		}
+	}
+}
+
+func TestUnreadableImageLeavesEngineUsable(t *testing.T) {
+	w := imageWork(t, imageChats)
+	w.Train.Task = TaskSettings{Path: w.Data.Path, Batch: 3}
+	r, file := openOn(t, w, cpuDevice(t)), filepath.Join(filepath.Dir(w.Data.Path[0]), "1.png")
+	want, err := r.EvaluateSwappedImages(t.Context())
+	noError(t, errors.Join(err, os.Rename(file, file+".moved")))
+	_, swapErr := r.EvaluateSwappedImages(t.Context())
+	_, taskErr := r.EvaluateTask(t.Context(), nil)
+	for _, err := range []error{swapErr, taskErr} {
+		if !errors.Is(err, imagefeed.ErrUnreadable) || !strings.Contains(err.Error(), "1.png") {
+			t.Errorf("got %v", err)
+		}
+	}
+	noError(t, os.Rename(file+".moved", file))
+	if got, err := r.EvaluateSwappedImages(t.Context()); err != nil || *got != *want {
+		t.Errorf("afterwards got %+v and %v, want %+v", got, err, want)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 )
@@ -36,5 +37,13 @@ func notePlainPrompts(rows data.Settings, tok *tokenizer.Tokenizer, flag string,
 	trained, _ := rowrecord.Read(tok.Dir())
 	if _, err := chat.LoadFrom(rows.ChatTemplate, tok.Dir()); err == nil && !trained.Plain && !rows.Template.Chat {
 		orDiscard(log)("note: the prompts are continued as plain text; %s sends them through the model's chat template", flag)
+	}
+}
+
+// exportImageLimit records the limit at which images were trained on. An export of the whole model
+// then writes it to the processor's files.
+func (r *Run) exportImageLimit(x *checkpoint.Export) {
+	if r.Data.Images.Len() > 0 {
+		x.TokenizerConfig[hfcache.ImageTokensKey] = r.imageLimit()
 	}
 }

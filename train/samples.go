@@ -116,7 +116,7 @@ func (s *sampleSet) choose(w Work, thinking thinkingMode, log func(string, ...an
 	s.heldOut = samplelimit.Choose(s.candidates(w, thinking), s.HeldOut, func(p heldOutPrompt) (string, string) { return fmt.Sprint(p.ids), p.Expected })
 	for i, p := range s.heldOut {
 		s.heldOut[i].images = imagefeed.InPrompt(s.data.Images, p.ids)
-		s.heldOut[i].Images = imagefeed.Describe(s.heldOut[i].images)
+		s.heldOut[i].Images = imagefeed.Describe(s.heldOut[i].images, len(s.heldOut))
 	}
 	if len(s.heldOut) == s.HeldOut {
 		return
@@ -185,7 +185,13 @@ func (r *Run) BaseReplies() []byte {
 // still returns after an error. It is collective, and follows RestoreBest. log may be nil.
 func (r *Run) SampleAfter(ctx context.Context, log func(string, ...any)) ([]record.HeldOutSample, error) {
 	s := &r.samples
-	err := s.answer(ctx, r.Engine, r.step, "after training, for the report", &s.timers.tuned, orDiscard(log), func(p *heldOutPrompt) *record.Reply { return &p.Tuned })
+	before := s.recorded()
+	_, err := imagefeed.Guard(r.images, r.Engine, func() (any, error) {
+		return nil, s.answer(ctx, r.Engine, r.step, "after training, for the report", &s.timers.tuned, orDiscard(log), func(p *heldOutPrompt) *record.Reply { return &p.Tuned })
+	})
+	if errors.Is(err, imagefeed.ErrUnreadable) {
+		return before, err
+	}
 	for i := range s.heldOut {
 		s.heldOut[i].matchLengths(r.Data.Tokenizer)
 	}

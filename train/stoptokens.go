@@ -6,6 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -143,7 +144,7 @@ func usedTokens(set *data.Dataset, vocab int) (read, predicted []bool) {
 			if target >= 0 {
 				predicted[target], padding = true, false
 			}
-			if id := int(pack.IDs[row]); id < vocab && !padding { // the others belong to images
+			if id := pack.IDs[row]; !imageid.Is(id, vocab) && !padding {
 				read[id] = true
 			}
 		}

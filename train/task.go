@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
@@ -16,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/task"
@@ -37,8 +39,8 @@ type TaskSettings struct {
 
 	HeldOut bool `yaml:"held_out" default:"false" help:"If path is empty, evaluate the held-out rows: up to 1000, as many as fit the time limit of train.sample, and at least 20 if the answers are short. With limit or min_accuracy, time does not reduce them."`
 
-	AnswerMarker string `yaml:"answer_marker" default:"auto" enum:"auto,none,boxed,tags,hashes,line,last_number" help:"Where a reply gives its answer, which is then compared by value: in a LaTeX box, in answer tags, after ####, after Answer:, or as its last number. none compares all text after a think block; so does auto, unless all expected texts end with ####."`
-	Aliases      bool   `yaml:"aliases" default:"false" help:"An expected answer that is a list accepts each of its items."`
+	AnswerMarker string `yaml:"answer_marker" default:"auto" enum:"auto,none,boxed,tags,hashes,line,phrase,last_number" help:"Where a reply gives its answer, which is then compared by value: in a LaTeX box, in answer tags, after ####, after Answer:, after 'the answer is', or as its last number. none compares all text after a think block; so does auto, unless all expected texts end with ####."`
+	Aliases      bool   `yaml:"aliases" default:"false" help:"An expected answer that is a list, or a list of lists, accepts each of its items."`
 }
 
 // Check returns the errors that can be found without reading a file. Each begins with its key.
@@ -72,7 +74,7 @@ func (s TaskSettings) decoding(length int) fsdp.Decoding {
 // load reads the task's files with the row settings of rows. stops end an
 // answer, in addition to the model's stop tokens, and thinking is that of a run's data. images, which
 // is nil for a model that reads only text, receives those of the rows.
-func (s TaskSettings) load(ctx context.Context, rows data.Settings, tok *tokenizer.Tokenizer, images *data.ImageTable, vocab int, stops []int32, thinking chat.Thinking, log func(string, ...any)) (*task.Task, error) {
+func (s TaskSettings) load(ctx context.Context, rows data.Settings, tok *tokenizer.Tokenizer, images *data.ImageTable, vocab int, stops []int32, thinking chat.Thinking, log func(string, ...any), trained ...string) (*task.Task, error) {
 	if tok == nil {
 		return nil, errors.New("task evaluation needs a tokenizer, and the model has none")
 	}
@@ -85,7 +87,7 @@ func (s TaskSettings) load(ctx context.Context, rows data.Settings, tok *tokeniz
 	}
 	reader := s.reader(thinking, log)
 	reader.Images = images
-	t, err := s.newTask(reader.Read(ctx, rows, tok), rows, tok, stops)
+	t, err := s.newTask(reader.Read(ctx, rows, tok), rows, tok, stops, trained)
 	if err != nil {
 		return nil, err
 	}
@@ -105,13 +107,34 @@ func (s TaskSettings) options(stops []int32) (o task.Options, err error) {
 	return o, err
 }
 
-func (s TaskSettings) newTask(questions iter.Seq2[data.Question, error], rows data.Settings, tok *tokenizer.Tokenizer, stops []int32) (*task.Task, error) {
+func (s TaskSettings) newTask(questions iter.Seq2[data.Question, error], rows data.Settings, tok *tokenizer.Tokenizer, stops []int32, trained []string) (*task.Task, error) {
 	o, err := s.options(stops)
 	if err != nil {
 		return nil, err
 	}
 	o.Limit, o.ChatTemplate, o.MaxNewTokens, o.Think, o.OnlyPrompts = s.Limit, rows.ChatTemplate, s.MaxNewTokens, s.Think, rows.CompletionLength > 0
+	o.Trained = trained
 	return task.New(questions, tok, o)
+}
+
+// trainedAnswers returns a sample of the short replies that d trains on.
+func trainedAnswers(d *data.Data) (answers []string) {
+	const maxRows, maxTokens = 2000, 64
+	if d.Prompts != nil {
+		for _, p := range d.Prompts.Step(0, min(len(d.Prompts.Train), maxRows)) {
+			answers = append(answers, p.Answer)
+		}
+		return answers
+	}
+	rows := 0
+	for _, reply := range d.Train.Exchanges() {
+		if rows++; rows > maxRows {
+			break
+		} else if len(reply) <= maxTokens {
+			answers = append(answers, validText(d.Tokenizer, slices.DeleteFunc(reply, d.Tokenizer.Special)))
+		}
+	}
+	return answers
 }
 
 // taskEvaluation is a run's task, with its outcome before training.
@@ -137,7 +160,7 @@ func (w Work) loadTask(ctx context.Context, d *data.Data, vocab int, thinking ch
 			log("warning: train.task.path: "+warning, args...)
 		}
 	}
-	if t.rows, err = s.load(ctx, rows, d.Tokenizer, d.Images, vocab, d.StopTokens(), thinking, warn); err == nil {
+	if t.rows, err = s.load(ctx, rows, d.Tokenizer, d.Images, vocab, d.StopTokens(), thinking, warn, trainedAnswers(d)...); err == nil {
 		err = t.rows.CheckLength(w.Data.SequenceLength, "data.sequence_length")
 	}
 	if err != nil {
@@ -184,14 +207,16 @@ func (r *Run) TaskBefore() []byte {
 // with that of EvaluateTaskBefore. It is collective, and every rank gets the same
 // result: nil if the run has no task. The result's Err applies the threshold.
 func (r *Run) EvaluateTask(ctx context.Context, log func(string, ...any)) (*record.Task, error) {
-	return r.task.evaluateAfter(ctx, r.Engine, orDiscard(log))
+	return r.task.evaluateAfter(ctx, r.Engine, r.images, orDiscard(log))
 }
 
-func (t *taskEvaluation) evaluateAfter(ctx context.Context, e *fsdp.Engine, log func(string, ...any)) (*record.Task, error) {
+func (t *taskEvaluation) evaluateAfter(ctx context.Context, e *fsdp.Engine, images *imagefeed.Source, log func(string, ...any)) (*record.Task, error) {
 	if t.rows == nil {
 		return nil, nil
 	}
-	after, err := t.rows.Evaluate(ctx, e, !t.automatic(), log) // advice generates more than the time limit counts
+	after, err := imagefeed.Guard(images, e, func() (*task.Outcome, error) {
+		return t.rows.Evaluate(ctx, e, !t.automatic(), log) // advice generates more than the time limit counts
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -39,7 +39,7 @@ type evalFlags struct {
 	JSON        bool    `help:"Print the result as JSON, and the report to standard error."`
 	Replies     string  `placeholder:"FILE" help:"With --task: save every reply to this file, as JSON Lines."`
 
-	AnswerMarker  string `default:"auto" enum:"auto,none,boxed,tags,hashes,line,last_number" help:"With --task: where a reply gives its answer (train.task.answer_marker): none, boxed, tags, hashes, line or last_number. auto follows the model's training."`
+	AnswerMarker  string `default:"auto" enum:"auto,none,boxed,tags,hashes,line,phrase,last_number" help:"With --task: where a reply gives its answer (train.task.answer_marker): none, boxed, tags, hashes, line, phrase or last_number. auto follows the model's training."`
 	AnswerPattern string `placeholder:"REGEXP" help:"With --task: compare only the last match, or its group, in the reply and in the expected text."`
 	Aliases       bool   `help:"With --task: an expected answer that is a list accepts each of its items."`
 	MaxNewTokens  uint16 `placeholder:"N" help:"With --task: maximum tokens of a reply, including its reasoning; by default at least 256 for reasoning."`

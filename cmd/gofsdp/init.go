@@ -26,7 +26,7 @@ type initCommand struct {
 	Instruction    string   `placeholder:"TEXT" help:"Literal text that starts every prompt."`
 	ChatTemplate   string   `placeholder:"SOURCE" help:"Jinja file, or a model whose chat template to use (default: the model's own, or else that of its instruct version)."`
 	LoRA           bool     `name:"lora" help:"Train LoRA adapters instead of all weights, which needs far less memory."`
-	Reward         []string `sep:"none" placeholder:"REWARD" help:"Train on prompts with GRPO, with this reward: answer, json, pattern:REGEX, length or FILE.py:FUNCTION. May be repeated."`
+	Reward         []string `sep:"none" placeholder:"REWARD" help:"Train on prompts with GRPO, with this reward: answer, json, pattern:REGEX, length, iou or FILE.py:FUNCTION. May be repeated."`
 	Format         string   `default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet,arrow" help:"File format (data.format): auto, text, jsonl, json, csv, tsv, parquet or arrow."`
 	Set            []string `sep:"none" placeholder:"KEY=VALUE" help:"Set a config key, such as data.text_key=body or train.epochs=1; init chooses the others to suit it. May be repeated."`
 	Force          bool     `help:"Overwrite the output file if it exists."`

@@ -33,7 +33,7 @@ var parts = map[string]part{
 
 	"fsdp":       {[]string{"model", "internal/vision", "collective", "device", "internal/numformat/nf4", "internal/numformat/floats"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
 	"checkpoint": {[]string{"fsdp", "model", "collective", "safetensors", "record", "internal/numformat/floats", "internal/layout", "internal/dataformat/pixels"}, "it stores layouts and names, and knows no training"},
-	"data":       {[]string{"record", "internal/dataformat/imageref", "internal/dataformat/dataset", "internal/dataformat/pixels", "internal/base/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
+	"data":       {[]string{"record", "internal/dataformat/imageref", "internal/dataformat/boxes", "internal/dataformat/dataset", "internal/dataformat/pixels", "internal/base/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
 	"train":      {[]string{"internal/training/imagefeed", "internal/training/learningrate", "internal/training/reward", "internal/modelfile/rowrecord", "internal/training/samplelimit", "internal/modelfile/adapter", "internal/training/optstep", "train/internal/rollout", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
 	"launcher":   {[]string{"record"}, "it starts processes, and knows no tensors"},
 	"ray":        {[]string{"launcher"}, "it is one way to place agents"},
@@ -93,6 +93,7 @@ var parts = map[string]part{
 	"internal/dataformat/jinja":    {[]string{"internal/dataformat/rows"}, "it renders templates, and knows no chats"},
 	"internal/dataformat/columns":  {[]string{"internal/dataformat/chat"}, "it maps columns to prompts and answers, and reads no files"},
 	"internal/dataformat/imageref": {[]string{"internal/dataformat/columns", "internal/dataformat/pixels", "internal/base/atomicfile"}, "it finds the images that values name, and knows no layouts"},
+	"internal/dataformat/boxes":    {nil, "it reads and matches boxes, and knows no images"},
 	"internal/dataformat/chat":     {[]string{"internal/dataformat/jinja"}, "it renders conversations as text, and knows no tokens"},
 
 	"internal/base/hfcache":  {nil, "it describes file layouts, and knows neither the network nor models"},
@@ -136,19 +137,20 @@ var parts = map[string]part{
 	"cmd/gofsdp/internal/escapes":    {[]string{"config"}, "it examines a configuration's text"},
 	"cmd/gofsdp/internal/complete":   {nil, "it completes any command line that kong describes"},
 	"internal/base/text":             {nil, "every part may import it"},
+	"internal/base/imageid":          {nil, "every part may import it"},
 	"internal/base/stats":            {nil, "every part may import it"},
 	"internal/base/exit":             {nil, "any part may attach an exit code to an error"},
 	"internal/modelfile/rowrecord":   {[]string{"data"}, "exports and evaluation share it"},
 	"internal/training/samplelimit":  {nil, "training and the planner share it"},
 	"internal/training/learningrate": {nil, "init and training share it"},
-	"internal/training/score":        {[]string{"record", "internal/dataformat/chat"}, "it compares texts, and knows no model"},
+	"internal/training/score":        {[]string{"record", "internal/dataformat/chat", "internal/dataformat/boxes"}, "it compares texts, and knows no model"},
 	"internal/training/reward":       {[]string{"internal/training/score"}, "it scores completions, and knows no model or training"},
 	"internal/base/progress":         {nil, "any part may report progress"},
 	"internal/testutil/testtier":     {nil, "it marks long tests and seeds random ones in any part"},
 }
 
 // utilityParts depend on the standard library only, and every part may import them.
-var utilityParts = []string{"internal/base/version", "internal/base/diskspace", "internal/base/nvdriver", "internal/base/rss", "internal/base/thirdparty", "internal/base/redact", "internal/base/hfcache", "internal/base/exit", "internal/base/progress", "internal/base/atomicfile", "internal/base/text", "internal/base/stats"}
+var utilityParts = []string{"internal/base/imageid", "internal/base/version", "internal/base/diskspace", "internal/base/nvdriver", "internal/base/rss", "internal/base/thirdparty", "internal/base/redact", "internal/base/hfcache", "internal/base/exit", "internal/base/progress", "internal/base/atomicfile", "internal/base/text", "internal/base/stats"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what internal/run/backend has under its build tag.
 var testOnlyParts = []string{"internal/remote/store/s3test", "internal/testutil/testcluster", "internal/golden", "internal/optest", "internal/testutil/allocs", "internal/testutil/hubmodel", "internal/testutil/pairwise", "internal/rules", "internal/testutil/testtier", "cuda/sim"}

@@ -13,3 +13,23 @@ func Wilson(successes, trials int) [2]float64 {
 	half := Z95 * math.Sqrt(k*(n-k)/n+Z95*Z95/4) / (n + Z95*Z95)
 	return [2]float64{max(center-half, 0), min(center+half, 1)}
 }
+
+// T95 is Z95 for Student's t distribution, by its Cornish-Fisher expansion (Abramowitz and Stegun, 26.7.5).
+// It is within 2% from 4 degrees of freedom on.
+func T95(df float64) float64 {
+	const z = Z95
+	return z + (z*z*z+z)/(4*df) + (5*z*z*z*z*z+16*z*z*z+3*z)/(96*df*df)
+}
+
+// MeanInterval returns the mean of a sample, and its 95% interval.
+func MeanInterval(sample []float64) (mean float64, interval [2]float64) {
+	n, squares := float64(len(sample)), 0.0
+	for _, x := range sample {
+		mean += x / n
+	}
+	for _, x := range sample {
+		squares += (x - mean) * (x - mean)
+	}
+	half := T95(n-1) * math.Sqrt(squares/(n-1)/n)
+	return mean, [2]float64{mean - half, mean + half}
+}

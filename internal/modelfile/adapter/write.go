@@ -12,6 +12,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
 	"github.com/gofsdp/gofsdp/model"
@@ -180,4 +181,28 @@ func encodeJSON(value any) []byte {
 		panic(err)
 	}
 	return append(content, '\n')
+}
+
+// AddProcessorFiles adds the files of the base's image processor with the limit of training, if x records one.
+// Only then does it call baseDir.
+func (x *Export) AddProcessorFiles(baseDir func() (string, error)) error {
+	files, err := x.Model.Companions()
+	var config map[string]json.RawMessage
+	var tokens int
+	if err != nil || json.Unmarshal(files["tokenizer_config.json"], &config) != nil || json.Unmarshal(config[hfcache.ImageTokensKey], &tokens) != nil || tokens < 1 {
+		return err
+	}
+	dir, err := baseDir()
+	if err != nil {
+		return err
+	}
+	p, err := pixels.LoadProcessor(dir)
+	if err != nil {
+		return err
+	}
+	if files, err = p.WithMaxTokens(tokens).FilesWithLimits(dir); err == nil {
+		maps.Copy(files, x.Model.Extra)
+		x.Model.Extra = files
+	}
+	return err
 }

@@ -66,9 +66,11 @@ func (r *run) claims() (all []Claim) {
 		{"learning", "Learning on held-out data", r.stableLearningClaim},
 		{"recovery", "Recovery from a checkpoint", r.recoveryClaim},
 		{"task", "Task result", r.taskClaim},
+		{"images", "Uses the images", r.imagesClaim},
 	} {
 		// The other claims are about training steps, which generate and eval do not take.
-		if rule.id == "self_test" && r.SelfTest == nil || r.infers() && rule.id != "deployment" && rule.id != "self_test" {
+		if rule.id == "self_test" && r.SelfTest == nil || rule.id == "images" && r.Figures.SwappedImages == nil ||
+			r.infers() && rule.id != "deployment" && rule.id != "self_test" {
 			continue
 		}
 		c := unreadable(recordFile) // the lost part might say that the run was simulated

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/boxes"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -38,8 +39,30 @@ type replyRow struct {
 
 // replyImage has no URL if the record has no valid thumbnail.
 type replyImage struct {
-	Name string
-	URL  template.URL
+	Name  string
+	URL   template.URL
+	Boxes []drawnBox
+}
+
+// drawnBox is a rectangle in the coordinates of boxes.Range. Kind is its class in the page's style.
+type drawnBox struct {
+	Kind, Label         string
+	X, Y, Width, Height float64
+}
+
+// drawnBoxes returns the expected and the tuned reply's boxes, if the former has any.
+func drawnBoxes(s record.HeldOutSample) (drawn []drawnBox) {
+	const maxDrawn = 200
+	for _, side := range [][2]string{{"expected", s.Expected}, {"tuned", s.Tuned.Text}} {
+		parts := strings.Split(side[1], "</think>")
+		all := boxes.Parse(parts[len(parts)-1])
+		for _, b := range all[:min(len(all), maxDrawn)] {
+			if b.Area() > 0 && (drawn != nil || side[0] == "expected") {
+				drawn = append(drawn, drawnBox{side[0], b.Label, b.X1, b.Y1, b.X2 - b.X1, b.Y2 - b.Y1})
+			}
+		}
+	}
+	return drawn
 }
 
 func replyImages(s record.HeldOutSample) (images []replyImage) {
@@ -52,6 +75,9 @@ func replyImages(s record.HeldOutSample) (images []replyImage) {
 			image.URL = template.URL("data:image/jpeg;base64," + base64.StdEncoding.EncodeToString(jpeg))
 		}
 		images = append(images, image)
+	}
+	if len(images) == 1 { // a box does not say which of several it is on
+		images[0].Boxes = drawnBoxes(s)
 	}
 	return images
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -74,7 +75,7 @@ func Measure(src model.Source, d *data.Data) fsdp.Images {
 	var rows, imageRows int
 	count := func(ids []int32) {
 		for _, id := range ids {
-			if rows++; int(id) >= src.Config.Vocab {
+			if rows++; imageid.Is(id, src.Config.Vocab) {
 				imageRows++
 			}
 		}

@@ -10,8 +10,9 @@ import (
 
 // These limits keep run.json small.
 const (
-	thumbnailSide = 240
-	maxThumbnails = 4 // of a prompt
+	minSide, maxSide = 240, 1440
+	thumbnailBytes   = 1 << 20 // of all samples, unless minSide needs more
+	maxThumbnails    = 4       // of a prompt
 )
 
 // InPrompt returns the images of a prompt's tokens, in order.
@@ -24,8 +25,9 @@ func InPrompt(t *data.ImageTable, ids []int32) (images []data.Image) {
 	return images
 }
 
-// Describe returns what a run's record keeps of a prompt's images, or nil if there are none.
-func Describe(images []data.Image) *[]record.SampleImage {
+// Describe returns what a run's record keeps of a prompt's images, or nil if there are none. The record
+// has that many samples.
+func Describe(images []data.Image, samples int) *[]record.SampleImage {
 	if len(images) == 0 {
 		return nil
 	}
@@ -36,11 +38,20 @@ func Describe(images []data.Image) *[]record.SampleImage {
 		}
 		file, err := pixels.ReadFile(m.Path)
 		if err == nil {
-			file, err = pixels.Thumbnail(file, thumbnailSide)
+			file, err = thumbnail(file, thumbnailBytes/samples/min(len(images), maxThumbnails))
 		}
 		if err == nil { // encoding the image reports any error
 			list[i].Thumbnail = base64.StdEncoding.EncodeToString(file)
 		}
 	}
 	return &list
+}
+
+// thumbnail returns about the largest copy of an image that fits in limit bytes.
+func thumbnail(file []byte, limit int) ([]byte, error) {
+	for side := maxSide; ; side = max(side*2/3, minSide) {
+		if small, err := pixels.Thumbnail(file, side); err != nil || len(small) <= limit || side == minSide {
+			return small, err
+		}
+	}
 }

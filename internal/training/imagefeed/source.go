@@ -1,10 +1,14 @@
 package imagefeed
 
 import (
+	"cmp"
+	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/internal/vision"
 )
 
@@ -21,10 +25,12 @@ type Table interface {
 // expects them to be used in that order. One goroutine at a time may use it.
 type Source struct {
 	table    Table
-	vocab    int32
+	vocab    int
 	tokenLen int // patch values per token
 	queue    []*job
 	free     [][]float32
+	guarded  bool  // see Guard
+	failure  error // the first while guarded
 }
 
 // job is an announced image. done is nil until its decoding starts.
@@ -38,7 +44,7 @@ type job struct {
 // NewSource returns the source of a table for the engine of a plan.
 func NewSource(table Table, p *fsdp.Plan) *Source {
 	tower := vision.Tower{Vision: p.Images.Vision}
-	return &Source{table: table, vocab: int32(p.Model.Vocab), tokenLen: tower.Patches(1) * tower.PatchLen()}
+	return &Source{table: table, vocab: p.Model.Vocab, tokenLen: tower.Patches(1) * tower.PatchLen()}
 }
 
 // Grid implements fsdp.ImageSource.
@@ -50,7 +56,7 @@ func (s *Source) Grid(id int32) (first int32, rows, columns int, ok bool) {
 // Prefetch implements fsdp.ImageSource.
 func (s *Source) Prefetch(ids []int32) {
 	for i := 0; i < len(ids); i++ {
-		if ids[i] < s.vocab {
+		if !imageid.Is(ids[i], s.vocab) {
 			continue
 		}
 		m, ok := s.table.Find(ids[i])
@@ -88,6 +94,40 @@ func (s *Source) start() {
 
 // Patches implements fsdp.ImageSource. It drops the images that were announced before this one.
 func (s *Source) Patches(id int32, dst []float32) error {
+	err := s.patches(id, dst)
+	if err == nil || !s.guarded {
+		return err
+	}
+	clear(dst)
+	s.failure = cmp.Or(s.failure, err)
+	return nil
+}
+
+// ErrUnreadable is the error of Guard. It leaves the engine usable on all ranks.
+var ErrUnreadable = errors.New("an image cannot be read")
+
+// Guard runs a collective evaluation that reads the images of s, which may be nil. An unreadable image does not
+// interrupt it, which would leave the other ranks in a collective. All ranks get ErrUnreadable at its end.
+func Guard[T any](s *Source, e *fsdp.Engine, evaluate func() (T, error)) (none T, _ error) {
+	if s == nil {
+		return evaluate()
+	}
+	s.guarded, s.failure = true, nil
+	result, err := evaluate()
+	if s.guarded = false; err != nil {
+		return result, err
+	}
+	failures := 0.0
+	if s.failure != nil {
+		failures = 1
+	}
+	if failures, err = e.Total(failures); err != nil || failures == 0 {
+		return result, err
+	}
+	return none, fmt.Errorf("%w: %w", ErrUnreadable, cmp.Or(s.failure, errors.New("see the log of another rank")))
+}
+
+func (s *Source) patches(id int32, dst []float32) error {
 	m, _ := s.table.Find(id)
 	i := s.index(m.FirstID)
 	if i < 0 {

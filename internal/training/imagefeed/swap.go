@@ -1,62 +1,59 @@
 package imagefeed
 
 import (
+	"fmt"
 	"math/rand/v2"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 )
 
-// swapped is a table in which each image has the pixels of another.
+// swapped is a table in which some images have the pixels of others.
 type swapped struct {
 	*data.ImageTable
-	partners map[int32]data.Image // by first id
+	processor pixels.Processor
+	partners  map[int32]data.Image // by first id
 }
 
-// Swapped returns a table with the ids and sizes of t, which needs two images, but with other pixels for each.
-// They are those of an image of the same size if there is one, and are otherwise stretched token by token.
-func Swapped(t *data.ImageTable) Table {
-	all, bySize := make([]data.Image, t.Len()), map[[2]int][]data.Image{}
-	for i := range all {
-		all[i] = t.At(i)
-		size := [2]int{all[i].Rows, all[i].Columns}
-		bySize[size] = append(bySize[size], all[i])
-	}
-	s := swapped{t, map[int32]data.Image{}}
-	pair := func(images []data.Image) {
-		for i, j := range partners(len(images)) {
-			s.partners[images[i].FirstID] = images[j]
-		}
-	}
-	pair(all)
-	for _, images := range bySize {
-		pair(images)
+// SwapRounds returns the number of partners that each of n images gets. A partner with the same answer
+// shows nothing, so few images need several.
+func SwapRounds(n int) int {
+	const enoughPairs, maxRounds = 96, 6
+	return min((enoughPairs+n-1)/n, maxRounds, n-1)
+}
+
+// Swapped returns a table with the ids and sizes of t, in which each of images has the pixels of another of
+// them, stretched to its size. round counts from 0 to SwapRounds.
+func Swapped(t *data.ImageTable, p pixels.Processor, images []data.Image, round int) Table {
+	s := swapped{t, p, map[int32]data.Image{}}
+	for i, j := range partners(len(images), round) {
+		s.partners[images[i].FirstID] = images[j]
 	}
 	return s
 }
 
-// partners returns another index for each of n, or nil if there is no other. They are random with a fixed seed,
+// partners returns another index for each of n, and a new one in each round. They are random with a fixed seed,
 // because a fixed distance would pair equal answers in files that are sorted by answer or cycle through them.
-func partners(n int) []int {
-	if n < 2 {
-		return nil
-	}
+func partners(n, round int) []int {
 	order, result := rand.New(rand.NewPCG(1, uint64(n))).Perm(n), make([]int, n)
 	for k, i := range order {
-		result[i] = order[(k+1)%n]
+		result[i] = order[(k+1+round)%n]
 	}
 	return result
 }
 
 func (s swapped) Patches(id int32, dst []float32) error {
 	own, _ := s.Find(id)
-	other, tokenLen := s.partners[own.FirstID], len(dst)/own.Tokens()
-	src := make([]float32, other.Tokens()*tokenLen)
-	if err := s.ImageTable.Patches(other.FirstID, src); err != nil {
+	other, ok := s.partners[own.FirstID]
+	if !ok {
+		return s.ImageTable.Patches(id, dst)
+	}
+	file, err := pixels.ReadFile(other.Path)
+	if err != nil {
 		return err
 	}
-	for token := range own.Tokens() {
-		row, column := token/own.Columns*other.Rows/own.Rows, token%own.Columns*other.Columns/own.Columns
-		copy(dst[token*tokenLen:][:tokenLen], src[(row*other.Columns+column)*tokenLen:])
+	if err := s.processor.PatchesIn(dst, file, own.Rows, own.Columns); err != nil {
+		return fmt.Errorf("%s: %w", other.Path, err)
 	}
 	return nil
 }

@@ -6,7 +6,7 @@ func TestPartnersHaveOtherAnswers(t *testing.T) {
 	const classes = 4
 	for _, n := range []int{80, 200, 1000} {
 		var cycling, sorted int
-		for i, j := range partners(n) {
+		for i, j := range partners(n, 0) {
 			if i == j {
 				t.Errorf("image %d of %d is its own partner", i, n)
 			}

@@ -1,6 +1,7 @@
 package reward
 
 import (
+	"cmp"
 	"math"
 	"regexp"
 	"slices"
@@ -20,6 +21,8 @@ func (s Spec) scoreBuiltin(c Completion, maxLength int) float64 {
 			return math.NaN()
 		}
 		passed = *c.Correct
+	case IoU:
+		return *cmp.Or(c.Overlap, new(math.NaN()))
 	case JSON:
 		passed = isJSON(c.Text) || isJSON(reasoning.ReplaceAllString(c.Text, ""))
 	case Pattern:
@@ -47,7 +50,7 @@ func Satisfied(specs []string) map[string]float64 {
 		switch s, _ := Parse(specs[i]); {
 		case s.Kind == Length:
 			scores[name] = 0
-		case s.Kind == Answer, s.Kind == JSON, s.Kind == Pattern && !s.pattern.MatchString(""):
+		case s.Kind == Answer, s.Kind == IoU, s.Kind == JSON, s.Kind == Pattern && !s.pattern.MatchString(""):
 			scores[name] = 1
 		}
 	}

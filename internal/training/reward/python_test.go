@@ -325,3 +325,24 @@ func TestAlgebraExample(t *testing.T) {
 		}
 	}
 }
+
+func TestCountdownExample(t *testing.T) {
+	example, err := filepath.Abs("../../../examples/grpo/countdown.py")
+	check(t, err)
+	enterProject(t, nil)
+	s := open(t, Options{}, example+":reaches_target")
+	for reply, want := range map[string]string{
+		"<answer>8 / (3 - 8 / 3)</answer>":        "[[1]]",
+		"<answer>8/(3-8/3) = 24</answer>":         "[[1]]",
+		"<answer>24</answer>":                     "[[0]]",
+		"<answer>8 * 3</answer>":                  "[[0]]",
+		"<answer>8 + 8 + 3 + 3 = 24</answer>":     "[[0]]",
+		"<answer>8 * 8 / (3 - 3)</answer>":        "[[0]]",
+		"<answer>exit()</answer>":                 "[[0]]",
+		"<think><answer>8 / (3 - 8 / 3)</answer>": "[[0]]",
+	} {
+		if got := scoresOf(t, s, 0, []Completion{{Prompt: `"Make 24."`, Row: `{"nums": [3, 3, 8, 8], "target": 24}`, Text: reply}}); got != want {
+			t.Errorf("%s: got %s", reply, got)
+		}
+	}
+}

@@ -62,6 +62,8 @@ type Completion struct {
 	Answer   string `json:"-"`
 	// Correct is the task scorer's verdict, or nil if the row has no expected answer.
 	Correct *bool `json:"-"`
+	// Overlap is the value of the reward "iou", or nil likewise.
+	Overlap *float64 `json:"-"`
 }
 
 // Set is an open list of rewards. It is not safe for concurrent use, except for Close.

@@ -46,9 +46,33 @@ func (a Answer) isLabel() bool {
 
 // scoreLabels returns nil unless the expected answers are labels.
 func scoreLabels(want, got []Answer) *record.LabelScore {
-	expected := countLabels(want)
-	if expected == nil {
+	if countLabels(want) == nil {
 		return nil
+	}
+	return CompareLabels(want, got, nil)
+}
+
+// AreLabels reports whether expected answers are classes. In a few rows of many classes none repeats, so
+// that also holds if most are frequent in known, which counts the answers of these and of other rows.
+func AreLabels(want []Answer, known map[string]int) bool {
+	const minRows = 3
+	distinct, frequent := map[string]bool{}, 0
+	for _, w := range want {
+		if !w.isLabel() {
+			return false
+		} else if !distinct[w.text] && known[w.text] >= minRows && len(strings.Fields(w.text)) <= maxLabelWords {
+			frequent++
+		}
+		distinct[w.text] = true
+	}
+	return len(distinct) > 1 && 4*frequent >= 3*len(distinct) || countLabels(want) != nil
+}
+
+// CompareLabels scores replies as classes. known has further labels, and may be nil.
+func CompareLabels(want, got []Answer, known map[string]int) *record.LabelScore {
+	expected := map[string]int{}
+	for _, w := range want {
+		expected[w.text]++
 	}
 	s := &record.LabelScore{Labels: len(expected), Confusions: []record.Confusion{}}
 	predicted, correct, confused := map[string]int{}, map[string]int{}, map[[2]string]int{}
@@ -59,7 +83,7 @@ func scoreLabels(want, got []Answer) *record.LabelScore {
 		} else {
 			confused[[2]string{w.text, shorten(reply)}]++
 		}
-		if expected[reply] == 0 {
+		if expected[reply]+known[reply] == 0 {
 			s.Unknown++
 		}
 	}

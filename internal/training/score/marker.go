@@ -17,6 +17,7 @@ const (
 	Tags       Marker = "tags"        // <answer>42</answer>
 	Hashes     Marker = "hashes"      // #### 42
 	Line       Marker = "line"        // Answer: 42
+	Phrase     Marker = "phrase"      // The answer is 42.
 	LastNumber Marker = "last_number" // a box, or else the last number
 )
 
@@ -25,15 +26,21 @@ const answerOpen, answerClose = "<answer>", "</answer>"
 var (
 	hashesMarker = regexp.MustCompile(`####+`)
 	lineMarker   = regexp.MustCompile(`(?i)\banswer[ *_]*[:：](?:\*\*|__| *\})?`)
+	phraseMarker = regexp.MustCompile(`(?i)\banswer is\b(?:\*\*|__)? ?[:：]?(?:(?:\*\*|__)\s| *\})?`)
+	// nextSentence matches the end of a number, a formula or an option's letter that another sentence follows.
+	nextSentence = regexp.MustCompile(`[\d)$}*]\.\s+\p{Lu}(?:\p{Ll}| \p{Ll})`)
 	// resultLine matches the last line of a worked solution, such as "#### 72" or "The answer is: 72".
 	resultLine = regexp.MustCompile(`\n(?:####|A:|(?i:(?:the )?(?:final )?answer(?: is:?|:))) *(\S.*?)\s*$`)
 	// bareBox is TeX's form without braces, as in $\boxed 2$.
 	bareBox = regexp.MustCompile(`^\\boxed +([0-9A-Za-z])[\s$.]`)
 )
 
-// MarkerOfPattern returns the marker that replaces a regular expression which v0.5.0's init or manual
-// wrote, or "" for any other.
+// MarkerOfPattern returns the marker that replaces a regular expression which an earlier release's init,
+// advice or manual wrote, or "" for any other.
 func MarkerOfPattern(pattern string) Marker {
+	if rest, ok := strings.CutPrefix(strings.ToLower(pattern), "(?im)answer is"); ok && strings.HasSuffix(pattern, rest) && (rest == `:?\s*(.+)` || rest == `:?\s*(.+?)\.?$`) {
+		return Phrase
+	}
 	return map[string]Marker{
 		`\\boxed\{(.+)\}`: Boxed, `(?s)<answer>(.*?)</answer>`: Tags, `####\s*(.+)`: Hashes, `-?\d+(?:[.,]\d+)*`: LastNumber,
 	}[pattern]
@@ -43,7 +50,7 @@ func MarkerOfPattern(pattern string) Marker {
 // off, its last line and its last number are not complete. Only the end of a very long text is searched.
 func (m Marker) Find(text string, cutOff bool) (answer string, found bool) {
 	text = text[max(len(text)-maxBytes, 0):]
-	if cutOff && (m == Hashes || m == Line) {
+	if cutOff && (m == Hashes || m == Line || m == Phrase) {
 		text = text[:strings.LastIndexByte(text, '\n')+1]
 	}
 	switch m {
@@ -54,6 +61,8 @@ func (m Marker) Find(text string, cutOff bool) (answer string, found bool) {
 		answer = cmp.Or(lineAfterLast(lineMarker, answer), answer)
 	case Line:
 		answer = lineAfterLast(lineMarker, text)
+	case Phrase:
+		answer = phraseAnswer(text)
 	case Boxed, LastNumber:
 		if answer = lastBox(text); answer == "" && m == LastNumber && !cutOff {
 			answer = lastNumber(text)
@@ -100,6 +109,8 @@ func (m Marker) Reply(answer string) string {
 		return "That took 2 steps.\n#### " + answer
 	case Line:
 		return "That took 2 steps.\nAnswer: " + answer
+	case Phrase:
+		return "After 2 steps, the answer is " + answer
 	case LastNumber:
 		return "After 2 steps, it is " + answer + "."
 	}
@@ -116,6 +127,15 @@ func lineAfterLast(marker *regexp.Regexp, text string) string {
 		}
 	}
 	return ""
+}
+
+// phraseAnswer returns what follows the last "answer is", without the sentences after it.
+func phraseAnswer(text string) string {
+	answer := lineAfterLast(phraseMarker, text)
+	if end := nextSentence.FindStringIndex(answer); end != nil {
+		answer = answer[:end[0]+1]
+	}
+	return answer
 }
 
 func lastTagged(text string) string {

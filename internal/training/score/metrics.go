@@ -17,6 +17,7 @@ type Metric struct {
 const (
 	ChrF    = "chrF"
 	ItemF1  = "item F1"
+	BoxF1   = "box F1"
 	MacroF1 = "macro F1"
 )
 
@@ -34,6 +35,9 @@ func Metrics(t *record.Task, s record.TaskScore) []Metric {
 	}
 	if d := s.Lists; d != nil {
 		all = append(all, Metric{ItemF1, d.F1, d.Baseline, d.Examples})
+	}
+	if d := s.Boxes; d != nil {
+		all = append(all, Metric{BoxF1, d.F1, d.Baseline, d.Examples})
 	}
 	if d := s.Text; d != nil {
 		all = append(all, Metric{ChrF, d.ChrF, d.Baseline, d.Examples})
@@ -57,7 +61,7 @@ func Format(metric string, value float64) string {
 	switch metric {
 	case ChrF:
 		return fmt.Sprintf("%.1f", value)
-	case ItemF1, MacroF1:
+	case ItemF1, BoxF1, MacroF1:
 		return fmt.Sprintf("%.3f", value)
 	}
 	return fmt.Sprintf("%.1f%%", 100*value)

@@ -13,11 +13,12 @@ import (
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/record"
 )
 
 // Version rises when a correction changes scores, so that older ones are not compared with new ones.
-const Version = 2
+const Version = 3
 
 const (
 	maxBytes = 1 << 20
@@ -31,12 +32,15 @@ type Answer struct {
 	value     any // a JSON object or array; nil for other text
 	calls     []call
 	malformed int // <tool_call> blocks that are not calls
+	verbatim  bool
 
 	// An expected answer may accept other replies than its own text.
 	meaning   value    // replies of this value
 	plainOnly bool     // if they are written as a plain number
 	aliases   []Answer // replies that match one of these
-	noCall    bool     // any reply in prose
+	options   []string // the text of the option with this letter
+	letter    string
+	noCall    bool // any reply in prose
 }
 
 // Parse reads an answer. The caller removes any reasoning first, since a call in it is only a draft.
@@ -49,7 +53,7 @@ func Parse(text string) Answer {
 }
 
 // Verbatim returns an answer that is compared as text, whatever it contains.
-func Verbatim(text string) Answer { return Answer{text: text} }
+func Verbatim(text string) Answer { return Answer{text: text, verbatim: true} }
 
 // ByValue returns an expected answer that accepts other notations of its number or formula.
 func (a Answer) ByValue() Answer {
@@ -71,17 +75,21 @@ func (a Answer) ByNumber() Answer {
 func (a Answer) WithAliases(items []Answer) Answer { return Answer{text: a.text, aliases: items} }
 
 // AcceptsOthers reports whether one of the methods above has widened an expected answer.
-func (a Answer) AcceptsOthers() bool { return a.noCall || a.aliases != nil || a.meaning.body != "" }
+func (a Answer) AcceptsOthers() bool {
+	return a.noCall || a.aliases != nil || a.options != nil || a.meaning.body != ""
+}
 
-// Items returns the texts and numbers of a JSON list that has nothing else, or nil.
+// Items returns the texts and numbers of a JSON list that has nothing else but such lists, or nil.
 func Items(text string) (items []string) {
 	if list, _ := parseDocument(text).([]any); list == nil {
 		return nil
 	}
 	for _, item := range gjson.Parse(text).Array() {
-		if item.Type == gjson.JSON {
+		if nested := Items(item.Raw); nested != nil {
+			items = append(items, nested...)
+		} else if item.Type == gjson.JSON && !chat.IsEmpty(item) {
 			return nil
-		} else if text := strings.TrimSpace(item.String()); text != "" {
+		} else if text := strings.TrimSpace(item.String()); text != "" && item.Type != gjson.JSON {
 			items = append(items, text)
 		}
 	}
@@ -107,6 +115,8 @@ func Match(want, got Answer) bool {
 		return got.isProse()
 	case want.aliases != nil:
 		return want.text == got.text || slices.ContainsFunc(want.aliases, func(alias Answer) bool { return Match(alias, got) })
+	case want.options != nil && want.namesOption(got.text):
+		return true
 	case want.meaning.body != "" && (!want.plainOnly || plainNumber.MatchString(got.text)) && want.meaning.equals(parseValueOf(got.text)):
 		return true
 	}

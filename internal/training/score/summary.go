@@ -3,6 +3,7 @@ package score
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"strings"
 	"unicode"
 
@@ -56,6 +57,7 @@ type Kind string
 const (
 	Text   Kind = "free text"
 	Labels Kind = "labels"
+	Boxes  Kind = "boxes"
 	Lists  Kind = "lists"
 	JSON   Kind = "JSON"
 	Calls  Kind = "tool calls"
@@ -82,6 +84,8 @@ func Classify(answers, toolCalls []string) Kind {
 	switch {
 	case kinds[Calls] > 0 && 10*kinds[Calls] >= len(answers):
 		return Calls
+	case 2*CountBoxAnswers(parsed, false) > len(answers):
+		return Boxes
 	case 4*kinds[Lists] > 3*len(answers):
 		return Lists
 	case 2*kinds[JSON] > len(answers):
@@ -92,12 +96,15 @@ func Classify(answers, toolCalls []string) Kind {
 	return Text
 }
 
+// identifier matches the name of a class such as card_arrival.
+var identifier = regexp.MustCompile(`^\w+_\w+$`)
+
 // IsFreeText reports whether chrF applies to a set of expected texts: they are neither labels nor one
 // repeated text, and most have words.
 func IsFreeText(texts []string) bool {
 	answers, worded := make([]Answer, len(texts)), 0
 	for i, text := range texts {
-		if answers[i] = Verbatim(text); strings.ContainsFunc(text, unicode.IsLetter) {
+		if answers[i] = Verbatim(text); strings.ContainsFunc(text, unicode.IsLetter) && !identifier.MatchString(text) {
 			worded++
 		}
 	}

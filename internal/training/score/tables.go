@@ -72,6 +72,10 @@ func TaskTables(t *record.Task) (tables []Table) {
 		title := fmt.Sprintf("List items, %d expected in %s; F1 of the best constant reply is %s", s.Expected, text.Count(s.Examples, "example"), Format(ItemF1, s.Baseline))
 		tables = append(tables, beforeAndAfter(title, "metric", before.Lists, s, listRows))
 	}
+	if s := after.Boxes; s != nil {
+		title := fmt.Sprintf("Boxes at an IoU of 0.5, %d expected in %s; F1 of the best constant reply is %s", s.Expected, text.Count(s.Examples, "example"), Format(BoxF1, s.Baseline))
+		tables = append(tables, beforeAndAfter(title, "metric", before.Boxes, s, boxRows))
+	}
 	if s := after.Calls; s != nil {
 		if s.Expected+s.Extra > 0 {
 			tables = append(tables, beforeAndAfter(fmt.Sprintf("Tool calls, %d expected", s.Expected), "calls", before.Calls, s, callRows))
@@ -117,6 +121,10 @@ func jsonRows(s *record.JSONScore) [][]string {
 
 func listRows(s *record.ListScore) [][]string {
 	return [][]string{{"precision", Format(ItemF1, s.Precision)}, {"recall", Format(ItemF1, s.Recall)}, {"F1", Format(ItemF1, s.F1)}}
+}
+
+func boxRows(s *record.BoxScore) [][]string {
+	return append(listRows(&s.ListScore), []string{"mean IoU", Format(BoxF1, s.MeanIoU)})
 }
 
 func textRows(s *record.TextScore) [][]string { return [][]string{{ChrF, Format(ChrF, s.ChrF)}} }

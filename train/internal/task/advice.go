@@ -28,7 +28,7 @@ var commonFormats = []replyFormat{
 	{marker: score.Boxed},
 	{marker: score.Tags},
 	{marker: score.Line},
-	{pattern: regexp.MustCompile(`(?im)answer is:?\s*(.+?)\.?$`)},
+	{marker: score.Phrase},
 	{pattern: regexp.MustCompile(`</[^<>]+>([^<]+)$`)}, // after a block with other tags than thinkTags
 	{pattern: lastLine},
 	{marker: score.LastNumber},

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
@@ -38,6 +39,12 @@ func (t *Task) readAnswers(o Options) error {
 		replyLen := max(len(t.tok.Encode(nil, x.Answer)), len(t.tok.Encode(nil, x.Reply)))
 		if err := t.readAnswer(x, f); err != nil {
 			return fmt.Errorf("%s: %w", x.Where, err)
+		}
+		if score.IsLetter(x.Answer) {
+			x.options = columns.Options(x.Message, x.Row)
+		}
+		for _, option := range x.options {
+			longestAnswer = max(longestAnswer, len(t.tok.Encode(nil, option)))
 		}
 		if longestAnswer = max(longestAnswer, x.answerLen); x.structured() {
 			longestAnswer = max(longestAnswer, structuredSlack*x.answerLen)
@@ -113,7 +120,7 @@ func (t *Task) acceptEquivalents(f replyFormat) (widened bool) {
 		case x.Tools != "" && !f.extracts() && (expectsCalls || score.IsSentence(x.Answer) || sentenceEnd.MatchString(x.Answer)):
 			x.want = widen(x.want).WithoutCall()
 		default:
-			x.want = widen(x.want)
+			x.want = widen(x.want).WithOptions(x.options)
 		}
 		x.Tools, widened = "", widened || x.want.AcceptsOthers()
 	}

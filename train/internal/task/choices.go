@@ -50,7 +50,9 @@ func (t *Task) readChoices() error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", x.Where, err)
 		}
-		x.Row = ""
+		if texts != nil {
+			x.Row = ""
+		}
 		separator := " "
 		if x.Chat || x.Prompt != strings.TrimRightFunc(x.Prompt, unicode.IsSpace) {
 			separator = ""

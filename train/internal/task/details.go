@@ -12,10 +12,34 @@ import (
 // repeatedShare is the part of the replies that must be equal for a warning.
 const repeatedShare = 0.9
 
+// wanted returns the expected answers, and whether any prompt has an image.
+func (t *Task) wanted() (want []score.Answer, hasImages bool) {
+	for _, x := range t.examples {
+		want, hasImages = append(want, x.want), hasImages || x.Images != nil
+	}
+	return want, hasImages
+}
+
+// addKnown counts an answer that may be a label.
+func (t *Task) addKnown(answer string) {
+	const maxBytes, maxKnown = 320, 1 << 16
+	if answer = (replyFormat{}).answer(answer); len(answer) <= maxBytes && len(t.known) < maxKnown {
+		t.known[strings.Clone(answer)]++
+	}
+}
+
 // chooseScores marks the examples that chrF covers, and selects the score with partial credit, if
 // one suits most answers. It runs before Keep, since labels do not repeat in a few rows.
 func (t *Task) chooseScores() {
-	if t.format.extracts() {
+	want, hasImages := t.wanted()
+	boxes := score.CountBoxAnswers(want, hasImages)
+	if t.hasBoxes, t.hasLabels = boxes > 0, boxes == 0 && score.AreLabels(want, t.known); t.hasBoxes {
+		t.settings += " boxes" // a saved outcome lacks their scores
+	}
+	if 2*boxes > len(want) {
+		t.graded = score.BoxF1
+	}
+	if t.format.extracts() || t.hasLabels || t.graded != "" {
 		return
 	}
 	var texts []string
@@ -59,7 +83,15 @@ func (t *Task) summarize(o *Outcome, want, got []score.Answer) {
 	}
 	o.details, o.digest = score.Summarize(want, got), digest.Sum(nil)
 	influence := map[string][]float64{}
-	o.details.Lists, influence[score.ItemF1] = score.CompareLists(want, got)
+	if t.hasLabels {
+		o.details.Labels = score.CompareLabels(want, got, t.known)
+	}
+	if t.hasBoxes {
+		o.details.Boxes, influence[score.BoxF1] = score.CompareBoxes(want, got)
+	}
+	if t.graded != score.BoxF1 {
+		o.details.Lists, influence[score.ItemF1] = score.CompareLists(want, got)
+	}
 	o.details.Text, influence[score.ChrF] = score.CompareTexts(references, texts)
 	for _, x := range influence[t.graded] {
 		o.influence = append(o.influence, float32(x))

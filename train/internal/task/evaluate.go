@@ -7,6 +7,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -58,11 +59,11 @@ func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, advise bool, log fu
 		i := wrong[k*len(wrong)/len(o.wrong)] // spread over the file
 		x := t.examples[i]
 		o.wrong[k] = record.WrongAnswer{
-			Where: x.Where, Prompt: abbreviate(x.Prompt), Expected: abbreviate(x.Answer),
+			Where: x.Where, Prompt: abbreviate(cmp.Or(x.Message, t.withoutTemplateTokens(x))), Expected: abbreviate(x.Answer),
 			Got: abbreviate(o.answers[i].text),
 		}
 	}
-	if advise && t.graded == score.ChrF { // no setting makes a sentence match exactly
+	if advise && (t.graded == score.ChrF || t.graded == score.BoxF1) { // no setting makes a sentence or a box match exactly
 		o.advice = t.adviseOnLimits(g, o.answers, wrong)
 	} else if advise && !t.MultipleChoice() {
 		o.advice = t.advise(ctx, g, o.answers, wrong)
@@ -71,6 +72,11 @@ func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, advise bool, log fu
 		return nil, g.err
 	}
 	return o, nil
+}
+
+// withoutTemplateTokens returns the text of a prompt that was rendered elsewhere, or has only images.
+func (t *Task) withoutTemplateTokens(x example) string {
+	return strings.TrimSpace(string(t.tok.Decode(nil, slices.DeleteFunc(t.tok.Encode(nil, x.Prompt), t.tok.Special))))
 }
 
 // compare scores the replies to all examples.

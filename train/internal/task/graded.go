@@ -72,10 +72,6 @@ func (t *Task) jackknife(value float64, influence []float32) *[2]float64 {
 	for _, x := range sums {
 		squares += (x - mean) * (x - mean)
 	}
-	// The Cornish-Fisher expansion of Student's t quantile (Abramowitz and Stegun, 26.7.5).
-	const z = stats.Z95
-	df := n - 1
-	quantile := z + (z*z*z+z)/(4*df) + (5*z*z*z*z*z+16*z*z*z+3*z)/(96*df*df)
-	half := quantile * math.Sqrt(squares*df/n)
+	half := stats.T95(n-1) * math.Sqrt(squares*(n-1)/n)
 	return &[2]float64{value - half, value + half}
 }

@@ -21,24 +21,25 @@ const (
 )
 
 // SelfCheck is a test of the scorer on the rows, without a model: a reply that is made from a row's
-// reference must score 1, and one with a different answer 0.
+// reference must score 1, and one with a different answer 0. Replies that need no skill must not score 1.
 type SelfCheck struct {
-	rows, failed int
-	failures     []string // of the first rows
-	format       replyFormat
+	rows, failed        int
+	failures            []string // of the first rows
+	format              replyFormat
+	shortcut, conflicts string // see findShortcut and findConflicts
 }
 
-// SelfCheck tests the marker, pattern or aliases. It checks no row if the task has none.
+// SelfCheck tests the marker, pattern or aliases. If the task has none, it only compares the rows.
 func (t *Task) SelfCheck() SelfCheck {
 	if !t.format.extracts() && !t.aliases {
-		return SelfCheck{}
+		return SelfCheck{conflicts: t.findConflicts()}
 	}
 	return t.selfCheck()
 }
 
 func (t *Task) selfCheck() SelfCheck {
 	n := len(t.examples)
-	c := SelfCheck{rows: min(n, maxCheckedRows), format: t.format}
+	c := SelfCheck{rows: min(n, maxCheckedRows), format: t.format, shortcut: t.findShortcut(), conflicts: t.findConflicts()}
 	for k := range c.rows {
 		i := k * n / c.rows
 		if failure := t.checkRow(t.examples[i], t.examples[(i+1)%n]); failure != "" {
@@ -50,29 +51,29 @@ func (t *Task) selfCheck() SelfCheck {
 	return c
 }
 
-// Warn logs the result if a row failed.
+// Warn logs what failed, with the first rows.
 func (c SelfCheck) Warn(log func(string, ...any)) {
-	if c.failed > 0 {
-		c.Print(log)
+	if c.shortcut != "" {
+		log("warning: the scorer's self-check failed, with %v: %s", c.format, c.shortcut)
 	}
-}
-
-// Print logs the result, with the first rows that failed.
-func (c SelfCheck) Print(log func(string, ...any)) {
+	if c.conflicts != "" {
+		log("warning: %s", c.conflicts)
+	}
 	if c.failed > 0 {
 		log("warning: the scorer's self-check failed on %d of %s, with %v: %s; correct those rows, or change %s",
 			c.failed, text.Count(c.rows, "row"), c.format, strings.Join(c.failures, "; "), markerSetting)
-	} else if c.rows > 0 {
+	}
+}
+
+// Print logs the result.
+func (c SelfCheck) Print(log func(string, ...any)) {
+	if c.Warn(log); c.rows > 0 && c.failed == 0 && c.shortcut == "" {
 		log("the scorer's self-check passed on %s, with %v: a row's own answer scores 1, and a different one 0", text.Count(c.rows, "row"), c.format)
 	}
 }
 
 // checkRow returns why the scorer fails on x, or "".
 func (t *Task) checkRow(x, next example) string {
-	isRight := func(text string) bool {
-		_, got := t.answerIn(x, reply{text: text})
-		return score.Match(x.want, got)
-	}
 	if x.want.Kind() == score.Calls || x.ToolCalls != "" || x.want.ExpectsNoCall() {
 		return "" // no marker applies, and readAnswer has parsed the calls
 	}
@@ -80,7 +81,7 @@ func (t *Task) checkRow(x, next example) string {
 		return fmt.Sprintf("a reply must repeat all %d words of %q", words, abbreviate(x.Answer))
 	}
 	answer, write := t.ownAnswer(x)
-	if !isRight(write(answer)) {
+	if !t.isRight(x, write(answer)) {
 		return fmt.Sprintf("the reply %q scores 0 against %q", abbreviate(write(answer)), abbreviate(x.Answer))
 	}
 	other, changed := changeDigit(answer)
@@ -89,7 +90,7 @@ func (t *Task) checkRow(x, next example) string {
 		other, write = t.ownAnswer(next)
 		different, changed = write(other), next.want.Key() != x.want.Key()
 	}
-	if changed && t.aliasesOf(x) == nil && isRight(different) {
+	if changed && t.aliasesOf(x) == nil && t.isRight(x, different) {
 		return fmt.Sprintf("the wrong reply %q scores 1 against %q", abbreviate(different), abbreviate(x.Answer))
 	}
 	solution := gjson.Get(x.Row, "solution").Str

@@ -38,8 +38,10 @@ type Task struct {
 	examples []example
 	rows     int // in the files, before sampling
 
-	graded        string // score.ChrF or score.ItemF1 if it suits the answers better than accuracy
-	typicalAnswer int    // tokens; set by LimitReplies
+	graded              string // score.ChrF, ItemF1 or BoxF1 if it suits the answers better than accuracy
+	hasBoxes, hasLabels bool
+	known               map[string]int // rows by their short answers, also of those that are not sampled and of training
+	typicalAnswer       int            // tokens; set by LimitReplies
 
 	answerForm string      // how answers name a choice; empty for exact match
 	format     replyFormat // of exact match
@@ -55,8 +57,9 @@ type Task struct {
 type example struct {
 	data.Question
 	choices  []choice
-	correct  int  // index into choices
-	freeText bool // chrF covers it
+	options  []string // the texts from A on, if the answer is a letter to generate
+	correct  int      // index into choices
+	freeText bool     // chrF covers it
 	// leavesTagOpen is set if the row teaches a worked answer inside the think block that its prompt opens.
 	leavesTagOpen bool
 	// answerLen is the tokens of the answer, or of the longest choice.
@@ -80,6 +83,8 @@ type Options struct {
 	MaxNewTokens int            // of a reply, with its reasoning; 0 derives it from the rows
 	Think        bool           // the prompts leave room for reasoning
 	OnlyPrompts  bool           // the model was not trained to write the rows' answers
+	// Trained are answers of training rows, which show whether a small task has labels.
+	Trained []string
 }
 
 // format returns how the options find an answer.
@@ -95,7 +100,10 @@ func (o Options) format() replyFormat {
 // New reads and tokenizes a task. It is multiple choice if the rows have a
 // "choices" column.
 func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, o Options) (*Task, error) {
-	t, limit := &Task{tok: tok, stops: o.Stops}, o.Limit
+	t, limit := &Task{tok: tok, stops: o.Stops, known: map[string]int{}}, o.Limit
+	for _, answer := range o.Trained {
+		t.addKnown(answer)
+	}
 	random, tokens := rand.New(rand.NewPCG(0, 0)), 0
 	for q, err := range questions {
 		if err != nil {
@@ -105,6 +113,7 @@ func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, o 
 			return nil, fmt.Errorf("%s: the prompt or the answer is empty", q.Where)
 		}
 		t.rows, t.expectsCalls = t.rows+1, t.expectsCalls || expectsCall(q)
+		t.addKnown(q.Answer)
 		q.PromptIDs = slices.Clone(q.PromptIDs)
 		if limit <= 0 || t.rows <= limit {
 			t.examples = append(t.examples, example{Question: q})
@@ -139,6 +148,9 @@ func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, o 
 		return nil, err
 	}
 	t.chooseScores()
+	for i := range t.examples {
+		t.examples[i].Row = ""
+	}
 	return t, nil
 }
 

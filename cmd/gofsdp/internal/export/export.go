@@ -104,6 +104,13 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 		return "", err
 	case o.AdapterOnly:
 		x.Model.Extra = card(x.Model.Layout)
+		err := x.AddProcessorFiles(func() (string, error) {
+			src, err := resolveBase(ctx, folder, hub.Options{Log: o.Log})
+			return src.Dir, err
+		})
+		if err != nil {
+			o.Log("warning: the adapter lacks its image processor's files, so other programs will not resize images as training did; export again with --base: %v", err)
+		}
 		return source, writeAdapter(out, x)
 	}
 	x.Model.Type, x.Model.Stochastic = o.Type, rounding.Stochastic()

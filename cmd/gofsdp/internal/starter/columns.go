@@ -210,7 +210,9 @@ func (c *Config) isComplete(set *rowSet, n columns.Names) bool {
 	return n.Answer != "" || n.Rejected == "" && (!c.needsAnswers() || set.table.HoldsWholeChats(n.Prompt[len(n.Prompt)-1]))
 }
 
-func (c *Config) needsAnswers() bool { return !c.cfg.Train.Generates() || c.usesReward(reward.Answer) }
+func (c *Config) needsAnswers() bool {
+	return !c.cfg.Train.Generates() || c.usesReward(reward.Answer) || c.usesReward(reward.IoU)
+}
 
 // nameColumns completes set.names, and leaves them empty if a layout reads all that matters.
 func (c *Config) nameColumns(ctx context.Context, set *rowSet) error {

@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 )
 
@@ -35,7 +36,7 @@ func TestImages(t *testing.T) {
 		"questions":      {`{"image": "%d.png", "question": "Q", "answer": "%[1]d"}`, "", "image", "{{ question }}", 96},
 		"problems":       {`{"images": ["%d.png"], "problem": "<image>Q", "answer": "%[1]d"}`, "", "images", "{{ problem }}", 96},
 		"queries":        {`{"images": ["%d.png"], "query": "Q", "response": "%[1]d"}`, "", "images", "{{ query }}", 96},
-		"captions":       {`{"file_name": "%d.png", "text": "%[1]d"}`, "", "file_name", captionPrompt, 128},
+		"captions":       {`{"file_name": "%d.png", "text": "%[1]d"}`, "", "file_name", columns.CaptionPrompt, 128},
 		"links":          {strings.NewReplacer("<image>", "", `["`, `["https://example.invalid/`).Replace(tagged), "", "", "", 32},
 	} {
 		writeFile(t, "set/rows.jsonl", repeatRow(c.row, 40))
@@ -66,13 +67,10 @@ func TestImages(t *testing.T) {
 		t.Errorf("for GRPO, got:\n%s", yaml)
 	}
 
-	var log strings.Builder
-	writeFile(t, "moved.jsonl", repeatRow(strings.Replace(tagged, "<image>", "", 1), 40))
-	moved, err := New(t.Context(), Options{Model: "model", Data: []string{"moved.jsonl"}}, func(format string, args ...any) { fmt.Fprintf(&log, format, args...) })
-	must(t, err)
-	defer moved.Close()
-	if !regexp.MustCompile(`no image can be read.* moved.jsonl:1: column "images": .*0.png.* set data.images.root`).MatchString(log.String()) {
-		t.Errorf("for missing images, got: %s", &log)
+	writeFile(t, "other/rows.jsonl", repeatRow(strings.Replace(tagged, "<image>", "", 1), 40))
+	_, err = New(t.Context(), Options{Model: "model", Data: []string{"other/rows.jsonl"}}, t.Logf)
+	if !regexp.MustCompile(`(?s)no image can be read.*rows.jsonl:1: column "images": .*0.png.* --set data.images.root=set$`).MatchString(fmt.Sprint(err)) {
+		t.Errorf("for images outside the data's folder, got: %v", err)
 	}
 
 	writeModel(t, "text-model", chatML)
@@ -117,7 +115,7 @@ func TestImageClassesAreTrainedByName(t *testing.T) {
 	for q, readErr := range (data.QuestionReader{Images: data.NewImageTable(s)}).Read(t.Context(), s, tok) {
 		answers, err = append(answers, q.Answer), readErr
 	}
-	if len(answers) != 3 || answers[0] != "cat" || answers[1] != `"dög" }}` || err == nil || cfg.Data.Template.Prompt != classPrompt {
+	if len(answers) != 3 || answers[0] != "cat" || answers[1] != `"dög" }}` || err == nil || cfg.Data.Template.Prompt != columns.ClassPrompt {
 		t.Errorf("got the answers %q and the error %v with %+v", answers, err, cfg.Data.Template)
 	}
 }

@@ -32,12 +32,16 @@ type markerForm struct {
 	instruction string
 }
 
+// requestLead matches the words before a form that a prompt asks for, as in "finish with a line that reads".
+const requestLead = `(?i:\b(?:reads?|reading|says?|saying|with|form|format|as|line|write|writing|like|after|by|output|exactly)(?::\s+| )["'“\x60*]*)`
+
 var markerForms = []markerForm{
 	{score.Boxed, `\boxed{}`, regexp.MustCompile(`\\?boxed ?\{|\\boxed`), `Reason step by step, and put your final answer in \boxed{}.`},
 	{score.Tags, "<answer>", regexp.MustCompile(`<answer>`), "Reason step by step, and put your final answer between <answer> and </answer>."},
 	// A Markdown heading or a comment is no request, and neither is the cue "Answer:" at the end of a prompt.
 	{score.Hashes, "####", regexp.MustCompile(`(?m)(?:["'“\x60]|\b(?:after|with|by|as|form|format|using):? )####|^#### *(?:[-\d<\[{$]+[^.]|(?i:answer|number)\b *$)`), `Reason step by step, and end with "#### " and your final answer.`},
-	{score.Line, "an Answer: line", regexp.MustCompile(`(?:Answer|ANSWER)\**:\** *(?:["'”\x60](?:\W|$)|[<\[{][A-Za-z _]+[>\]}]|\$[A-Za-z]{3}|[XN]\b|\.\.\.)`), `Reason step by step, and end with a line "Answer: " and your final answer.`},
+	{score.Line, "an Answer: line", regexp.MustCompile(`(?:Answer|ANSWER)\**:\** *(?:["'”\x60](?:\W|$)|[<\[{][A-Za-z _]+[>\]}]|\$[A-Za-z]{3}|[XN]\b|\.\.\.)|` + requestLead + `(?:Final )?(?:Answer|ANSWER|[Ff]inal answer)\**:`), `Reason step by step, and end with a line "Answer: " and your final answer.`},
+	{score.Phrase, `"the answer is"`, regexp.MustCompile(`(?i)(?:["'“\x60]|` + requestLead + `)(?:(?:so|therefore|thus),? )?the (?:final |correct |best )?answer is\b`), `Reason step by step, and end with "The answer is " and your final answer.`},
 }
 
 // patternForms are requests for which there is no marker. $1 stands for the request's group.
@@ -46,7 +50,6 @@ var patternForms = []struct {
 	pattern string
 }{
 	{regexp.MustCompile(`</((?i:solution|result|final_answer|final))>`), `(?s)<$1>(.*?)</$1>`},
-	{regexp.MustCompile(`(?i)["'“](?:so )?the (?:final )?(answer) is\b`), `(?im)$1 is:?\s*(.+)`},
 }
 
 // messageText returns a prompt without most of the chat template's own tokens, which could look like a request.
@@ -126,7 +129,7 @@ func (c *Config) chooseMarker(prompts []*data.Prompt) error {
 		return nil
 	}
 	numbers, formulas := 0, 0
-	letters := len(slices.DeleteFunc(slices.Clone(answers), func(answer string) bool { return !optionLetter.MatchString(answer) }))
+	letters := len(slices.DeleteFunc(slices.Clone(answers), func(answer string) bool { return !score.IsLetter(answer) }))
 	if 2*letters > len(answers) {
 		f := markerForms[0]
 		if letters == len(answers) {
@@ -170,8 +173,6 @@ func (c *Config) shortAnswer(p *data.Prompt) string {
 	}
 	return p.Answer
 }
-
-var optionLetter = regexp.MustCompile(`^\s*\(?[A-Z]\)?\s*$`)
 
 // requestFixedMarker asks for the marker of --set, unless the prompts do.
 func (c *Config) requestFixedMarker(prompts []*data.Prompt) {

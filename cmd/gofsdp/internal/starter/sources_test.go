@@ -14,7 +14,7 @@ func TestSourcesAreWrittenOnlyWhereNeeded(t *testing.T) {
 	writeFile(t, "alpaca.jsonl", repeatRow(`{"instruction": "Add %d.", "output": "No."}`, 30))
 	writeFile(t, "qa.csv", "question,answer\n"+repeatRow("Ship %d?,Pier %[1]d.", 30))
 	writeFile(t, "qa2.csv", "question,answer\n"+repeatRow("Boat %d?,Quay %[1]d.", 30))
-	writeFile(t, "odd.csv", "body,reply\n"+repeatRow("Boat %d?,Quay %[1]d.", 30))
+	writeFile(t, "odd.csv", "in,out\n"+repeatRow("Boat %d?,Quay %[1]d.", 30))
 	writeFile(t, "book.txt", repeatRow("Line %d of the book.", 200))
 	for _, c := range []struct {
 		data, set string

@@ -162,7 +162,7 @@ func TestUnknownColumnsLeaveTemplate(t *testing.T) {
 	writeModel(t, "model", chatML)
 	writeFile(t, "qa.csv", "id,the question,answer\n"+repeatRow("%d,Ship %[1]d?,Pier %[1]d.", 30))
 	cfg, next, err := initialize(t, "model", "qa.csv")
-	if err == nil || !strings.Contains(err.Error(), "data.template.prompt") || !strings.Contains(next, `["id" "the question" "answer"]; fill in data.template`) {
+	if err == nil || !strings.Contains(err.Error(), "data.template.prompt") || !strings.Contains(next, "--prompt-column 'the question' --answer-column answer") {
 		t.Errorf("the unfilled template gives %v, and:\n%s", err, next)
 	}
 	cfg.Data.Template.Prompt, cfg.Data.Template.Completion = "{{ row['the question'] }}", "{{ answer }}"
@@ -266,7 +266,7 @@ func TestExamplesBecomeChats(t *testing.T) {
 		}
 	}
 	writeFile(t, "passages.csv", "context,question,answer\n"+repeatRow("Ships dock.,Ship %d?,Pier %[1]d.", 12))
-	if cfg, _, _ := initialize(t, "m-base", "passages.csv"); cfg.Data.Template.Prompt != placeholder || !cfg.Data.Template.Chat || cfg.Data.ChatTemplate != "m" {
+	if cfg, _, _ := initialize(t, "m-base", "passages.csv"); cfg.Data.Template.Prompt != "{{ context }}\n\n{{ question }}" || !cfg.Data.Template.Chat || cfg.Data.ChatTemplate != "m" {
 		t.Errorf("questions about passages get %+v", cfg.Data)
 	}
 	writeFile(t, "book.txt", repeatRow("Ship %d docks.", 50))

@@ -1,0 +1,82 @@
+package score
+
+import (
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/dataformat/boxes"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// Boxes returns the bounding boxes of an answer. Unfinished reasoning has only drafts.
+func (a Answer) Boxes() []boxes.Box {
+	if a.verbatim || len(a.text) > maxBytes {
+		return nil
+	}
+	return boxes.Parse(a.text)
+}
+
+// expectsBoxes reports whether an expected answer has boxes, or says that there are none.
+func (a Answer) expectsBoxes() bool {
+	list, isList := a.value.([]any)
+	return isList && len(list) == 0 || a.Boxes() != nil
+}
+
+// CountBoxAnswers returns how many expected answers are scored as boxes. Other notations than Qwen's count
+// only with images, and only if all have their corners in order, which COCO's widths and heights do not.
+func CountBoxAnswers(want []Answer, hasImages bool) (n int) {
+	var all []boxes.Box
+	for _, w := range want {
+		if all = append(all, w.Boxes()...); w.expectsBoxes() {
+			n++
+		}
+	}
+	if slices.ContainsFunc(all, func(b boxes.Box) bool { return !b.Assumed }) ||
+		hasImages && all != nil && !slices.ContainsFunc(all, func(b boxes.Box) bool { return b.X2 < b.X1 || b.Y2 < b.Y1 }) {
+		return n
+	}
+	return 0
+}
+
+// Overlap returns the matched boxes' sum of IoUs over the number of expected or of predicted boxes, whichever
+// is larger, so that guessing many does not pay. If no box is expected, the reply must match.
+func Overlap(want, got Answer) float64 {
+	expected, predicted := want.Boxes(), got.Boxes()
+	if expected == nil && Match(want, got) {
+		return 1
+	}
+	_, sum := boxes.Match(expected, predicted)
+	return sum / float64(max(len(expected), len(predicted), 1))
+}
+
+// CompareBoxes returns the micro-averaged scores of boxes. influence[i] is how much F1 falls without example i.
+func CompareBoxes(want, got []Answer) (_ *record.BoxScore, influence []float64) {
+	var total overlap
+	s, counts, expected := &record.BoxScore{}, make([]overlap, len(want)), make([][]boxes.Box, len(want))
+	for i, w := range want {
+		predicted := got[i].Boxes()
+		expected[i] = w.Boxes()
+		hits, sum := boxes.Match(expected[i], predicted)
+		if counts[i] = (overlap{len(expected[i]), len(predicted), hits}); w.expectsBoxes() {
+			s.Examples++
+		}
+		total, s.MeanIoU = total.add(1, counts[i]), s.MeanIoU+sum
+	}
+	s.Expected, s.Predicted, s.Correct, s.MeanIoU = total.expected, total.got, total.common, s.MeanIoU/float64(max(total.expected, 1))
+	s.Precision, s.Recall, s.F1 = ratio(total.common, total.got), ratio(total.common, total.expected), total.f1()
+	// The constant replies are some of the expected answers and of the model's own.
+	for k, n := 0, min(len(want), maxConstantReplies); k < n; k++ {
+		row := k * len(want) / n
+		for _, reply := range [][]boxes.Box{expected[row], got[row].Boxes()} {
+			var constant overlap
+			for _, e := range expected {
+				hits, _ := boxes.Match(e, reply)
+				constant = constant.add(1, overlap{len(e), len(reply), hits})
+			}
+			s.Baseline = max(s.Baseline, constant.f1())
+		}
+	}
+	for _, c := range counts {
+		influence = append(influence, s.F1-total.add(-1, c).f1())
+	}
+	return s, influence
+}

@@ -1,0 +1,48 @@
+package train
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// inferenceInput is what an Inference reads its input with.
+type inferenceInput struct {
+	tok    *tokenizer.Tokenizer
+	src    model.Source
+	images *data.ImageTable // that the input's ids refer to; nil or empty for text
+}
+
+// settings returns s with images enabled, if the model supports them. Without a limit in s, that of the model's training applies.
+func (in *inferenceInput) settings(s data.Settings) data.Settings {
+	if s = imagefeed.Enable(s, in.src); s.Images.MaxTokens == 0 {
+		s.Images.MaxTokens = cmp.Or(imagefeed.TrainedLimit(in.tok.Dir()), defaultImageTokens)
+	}
+	return s
+}
+
+// defaultLossLength returns the sequence length for settings without one. It adds room for two images if the rows have any.
+func (in *inferenceInput) defaultLossLength(ctx context.Context, s data.Settings) int {
+	if s = in.settings(s); imagefeed.Supports(in.src) && s.HasImages(ctx) {
+		return defaultEvalLength + 2*s.Images.MaxTokens
+	}
+	return defaultEvalLength
+}
+
+// newTable sets and returns an empty table for the images of rows with the settings s, or nil if the model reads only text.
+func (in *inferenceInput) newTable(s data.Settings) *data.ImageTable {
+	in.images = data.NewImageTable(in.settings(s))
+	return in.images
+}
+
+// planImages adds the images that have been read to o. The estimate of their share counts each once.
+func (in *inferenceInput) planImages(o *fsdp.Options, d Demand) (err error) {
+	o.Images, err = imagefeed.Options(in.src, in.images)
+	o.Images.RowShare = min(float64(in.images.Tokens())/float64(max(d.Rows*d.PromptTokens+d.Sequences*o.SeqLen, 1)), 1)
+	return err
+}
