@@ -1,4 +1,4 @@
-"""Writes BANKING77's rows as plain pairs, chats, chats with a long system prompt, plain text, and preference pairs.
+"""Writes BANKING77's rows as a table, plain pairs, chats, chats with a long system prompt, text, and preferences.
 
 Data: BANKING77 by PolyAI (Casanueva et al., 2020), CC BY 4.0.
 """
@@ -83,6 +83,7 @@ def main() -> None:
     args.out.mkdir(parents=True, exist_ok=True)
     splits = {split: read(args.data / f"{split}.csv") for split in ("train", "test")}
     for split, rows in splits.items():
+        write(args.out / f"table-{split}.jsonl", [{"text": row["text"], "intent": intent(row)} for row in rows])
         for form in FORMS:
             write(args.out / f"{form}-{split}.jsonl", convert(rows, form, splits["train"]))
 

@@ -27,8 +27,9 @@ var (
 	hashesMarker = regexp.MustCompile(`####+`)
 	lineMarker   = regexp.MustCompile(`(?i)\banswer[ *_]*[:：](?:\*\*|__| *\})?`)
 	phraseMarker = regexp.MustCompile(`(?i)\banswer is\b(?:\*\*|__)? ?[:：]?(?:(?:\*\*|__)\s| *\})?`)
-	// nextSentence matches the end of a number, a formula or an option's letter that another sentence follows.
-	nextSentence = regexp.MustCompile(`[\d)$}*]\.\s+\p{Lu}(?:\p{Ll}| \p{Ll})`)
+	// afterAnswer matches the end of a number, a formula or an option's letter that a sentence or a reason follows.
+	afterAnswer   = regexp.MustCompile(`[\d)$}*]\.\s+\p{Lu} ?\p{Ll}|(?:[\d)$}*]|^[A-Z])(?:, as|,? because|,? since) `)
+	secondThought = regexp.MustCompile(`\.\s+(?:Or|No|Not|Maybe|Perhaps|Wait|Actually|Alternatively|Also)\b`)
 	// resultLine matches the last line of a worked solution, such as "#### 72" or "The answer is: 72".
 	resultLine = regexp.MustCompile(`\n(?:####|A:|(?i:(?:the )?(?:final )?answer(?: is:?|:))) *(\S.*?)\s*$`)
 	// bareBox is TeX's form without braces, as in $\boxed 2$.
@@ -129,13 +130,20 @@ func lineAfterLast(marker *regexp.Regexp, text string) string {
 	return ""
 }
 
-// phraseAnswer returns what follows the last "answer is", without the sentences after it.
+// phraseAnswer returns what follows the last "answer is", without the reasons or sentences after it, unless
+// those take it back. A text without the phrase may have a box.
 func phraseAnswer(text string) string {
 	answer := lineAfterLast(phraseMarker, text)
-	if end := nextSentence.FindStringIndex(answer); end != nil {
+	if end := afterAnswer.FindStringIndex(answer); end != nil && !secondThought.MatchString(answer[end[0]+1:]) {
 		answer = answer[:end[0]+1]
 	}
-	return answer
+	if strings.Count(answer, "}") > strings.Count(answer, "{") { // \text{The answer is B}
+		answer, _, _ = strings.Cut(answer, "}")
+	}
+	if !strings.HasSuffix(answer, "..") {
+		answer = strings.TrimSuffix(answer, ".")
+	}
+	return cmp.Or(answer, lastBox(text))
 }
 
 func lastTagged(text string) string {
