@@ -7,6 +7,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/gofsdp/gofsdp/device"
@@ -31,8 +32,11 @@ type Groups struct {
 	Comms    []Comm // indexed by group; nil if the rank is not a member
 	tcpComms []*TCP
 
-	relay     sync.WaitGroup
-	stopRelay func() // nil on a single node
+	relay      sync.WaitGroup
+	relayOnce  sync.Once // a single node needs the relay only for ExtendTimeouts
+	startRelay func()
+	stopRelay  func()
+	extended   atomic.Bool // since the relay's last check
 }
 
 // Connect joins this rank's process groups. It uses shared memory within a node, TCP between nodes,
@@ -46,6 +50,7 @@ func Connect(ctx context.Context, w World, rank int, node *Node, set ConnectSett
 			g.Comms[i], c.onError = c, g.Abort
 		}
 	}
+	g.startRelay = func() { g.runRelay(node, set.Deadline) }
 	if !w.spansNodes() {
 		return g, nil
 	}
@@ -110,9 +115,7 @@ func Connect(ctx context.Context, w World, rank int, node *Node, set ConnectSett
 			g.Comms[i] = &hierarchical{intra: &shared.directComm, inter: c}
 		}
 	}
-	done := make(chan struct{})
-	g.stopRelay = sync.OnceFunc(func() { close(done) })
-	g.relay.Go(func() { g.relayProgress(done, node, set.Deadline) })
+	g.relayOnce.Do(g.startRelay)
 	return g, nil
 }
 
@@ -139,6 +142,7 @@ func (g *Groups) Abort(reason error) {
 
 // Close closes the TCP communicators. No bound collective may be running.
 func (g *Groups) Close() error {
+	g.relayOnce.Do(func() {}) // it can no longer start
 	if g.stopRelay != nil {
 		g.stopRelay()
 		g.relay.Wait()

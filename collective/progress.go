@@ -2,6 +2,7 @@ package collective
 
 import (
 	"encoding/binary"
+	"sync"
 	"time"
 )
 
@@ -22,6 +23,18 @@ type progressPeers interface {
 	peerProgress() uint64
 	// announceProgress sends the counter and restarts this rank's timeouts.
 	announceProgress(counter uint64)
+}
+
+// ExtendTimeouts restarts the timeouts of the collectives in flight, because a peer is known to be computing.
+func (g *Groups) ExtendTimeouts() {
+	g.relayOnce.Do(g.startRelay)
+	g.extended.Store(true)
+}
+
+func (g *Groups) runRelay(node *Node, timeout time.Duration) {
+	done := make(chan struct{})
+	g.stopRelay = sync.OnceFunc(func() { close(done) })
+	g.relay.Go(func() { g.relayProgress(done, node, timeout) })
 }
 
 // relayProgress periodically forwards the highest progress counter to all of this rank's groups,
@@ -52,6 +65,9 @@ func (g *Groups) relayProgress(done <-chan struct{}, node *Node, timeout time.Du
 			if c.receiving() {
 				counter++
 			}
+		}
+		if g.extended.Swap(false) {
+			counter++
 		}
 		if counter > announced {
 			for _, group := range groups {

@@ -6,6 +6,7 @@ package cuda
 import "C"
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -67,7 +68,8 @@ func (s *stream) launchList(ops []device.Op) {
 			}
 			return
 		}
-		if s.err = l.capture(s, ops); s.err != nil {
+		if err := l.capture(s, ops); err != nil {
+			s.launchRefused(ops, err)
 			return
 		}
 	}
@@ -77,6 +79,22 @@ func (s *stream) launchList(ops []device.Op) {
 	s.started, s.last = s.started+len(ops), ops[len(ops)-1]
 	if r := C.call_cuGraphLaunch(g.driver.table, l.exec, s.handle); r != 0 {
 		s.err = s.driverError(r, "cuGraphLaunch", s.describePending())
+	}
+}
+
+// launchRefused handles a failed capture. Captured work does not execute, so the list can be launched again.
+func (s *stream) launchRefused(ops []device.Op, cause error) {
+	o := &s.gpu.options
+	if e, ok := errors.AsType[*Error](cause); o.OnRefusedGraph == nil || ok && e.Lost() {
+		s.err = cause
+		return
+	}
+	for _, op := range ops {
+		s.launchOp(op)
+	}
+	if s.err == nil { // otherwise the graph was not at fault
+		o.Graphs = false
+		o.OnRefusedGraph(cause)
 	}
 }
 
@@ -160,7 +178,7 @@ func (l *graph) capture(s *stream, ops []device.Op) error {
 		}
 	}
 	var captured C.CUgraph
-	if r := C.call_cuStreamEndCapture(table, s.handle, &captured); r != 0 && err == nil {
+	if r := C.call_cuStreamEndCapture(table, s.handle, &captured); r != 0 && (err == nil || isStickyError(int(r))) {
 		err = s.driverError(r, "cuStreamEndCapture", where)
 	}
 	if captured == nil {

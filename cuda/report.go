@@ -91,6 +91,9 @@ type Options struct {
 	Urgent []string
 	// Graphs captures the operation lists passed to LaunchAll as CUDA graphs.
 	Graphs bool
+	// OnRefusedGraph, if set, makes a failed capture no error unless it is sticky. The device then launches
+	// that list and all later ones operation by operation. It calls this function once, which must not use the device.
+	OnRefusedGraph func(error)
 	// Synchronous waits for each operation before launching the next, so that a memory fault is
 	// attributed to the operation that caused it. It is slow.
 	Synchronous bool
@@ -146,7 +149,7 @@ const (
 
 // hints maps a CUresult to advice on fixing it.
 var hints = map[int]string{
-	outOfMemory: "another process may hold the memory; nvidia-smi shows which",
+	outOfMemory: "the plan may leave too little for the libraries, or another process may hold the memory; nvidia-smi shows which",
 	34:          "this libcuda is the toolkit's link-time stub, not a driver; remove its directory from LD_LIBRARY_PATH",
 	46:          "another process has exclusive use of the device; nvidia-smi -q -d COMPUTE shows its compute mode",
 	101:         "check CUDA_VISIBLE_DEVICES",

@@ -242,6 +242,8 @@ func newPod(w Workload, o Options, nodeSelector string, c corev1.Container) core
 			SecretKeyRef: &corev1.SecretKeySelector{LocalObjectReference: corev1.LocalObjectReference{Name: o.HFTokenSecret}, Key: "HF_TOKEN"},
 		}})
 	}
+	// Ray 2.61 requires a token by default, and the pods share none.
+	c.Env = append(c.Env, corev1.EnvVar{Name: "RAY_AUTH_MODE", Value: "disabled"})
 	pod := corev1.PodSpec{ServiceAccountName: o.ServiceAccount, TerminationGracePeriodSeconds: new(w.graceSeconds()), Containers: []corev1.Container{c}}
 	labels, _ := parseNodeSelector(nodeSelector) // checked by validate
 	pod.NodeSelector = map[string]string{corev1.LabelArchStable: podArch}

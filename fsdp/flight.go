@@ -280,9 +280,10 @@ func (r *ring) launch(prog *Program, o *boundOp, bucket int) {
 
 // ring is a ring buffer of one stream's most recent operations. It implements device.Observer.
 type ring struct {
-	epoch  time.Time     // entries' times are offsets from this
-	stream device.Stream // nil if no stream is being recorded
-	failed atomic.Bool   // an operation has failed
+	epoch    time.Time     // entries' times are offsets from this
+	stream   device.Stream // nil if no stream is being recorded
+	failed   atomic.Bool   // an operation has failed
+	computed atomic.Int64  // finished operations other than collectives
 
 	mu        sync.Mutex
 	slots     []ringEntry // nil until recording starts
@@ -398,7 +399,11 @@ func (r *ring) finishIfLastPart(s *ringEntry) {
 		if s.ended == 0 {
 			s.ended = time.Since(r.epoch)
 		}
-		if _, waits := s.prog.Steps[s.step].Op.(collective.Op); !waits && !r.polled && s.begun > 0 {
+		_, waits := s.prog.Steps[s.step].Op.(collective.Op)
+		if !waits {
+			r.computed.Add(1)
+		}
+		if !waits && !r.polled && s.begun > 0 {
 			r.computeTime += s.ended - s.begun
 		}
 		if r.traced != nil {
@@ -420,4 +425,12 @@ func (r *ring) snapshot() (slots []ringEntry, s FlightStream) {
 		s.Queued-- // the current operation has started
 	}
 	return slots, s
+}
+
+// Computed returns the number of finished operations other than collectives. Any goroutine may call it.
+func (f *Flight) Computed() (n int64) {
+	for i := range f.rings {
+		n += f.rings[i].computed.Load()
+	}
+	return n
 }

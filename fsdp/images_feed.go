@@ -32,6 +32,23 @@ type imageState struct {
 	runs    []imageRun // of the batch or pass being staged
 	dirty   bool       // towerPlan.features is not all zero
 	shifts  []int      // by depth in a batch's current path; see placeRow
+
+	fills  opPool[device.Fill]
+	copies opPool[device.Copy]
+}
+
+// opPool reuses operations once their stream is idle, because a GPU caches each one by its address.
+type opPool[T any] struct {
+	ops  []*T
+	used int
+}
+
+func (p *opPool[T]) next(op T) *T {
+	if p.used++; p.used > len(p.ops) {
+		p.ops = append(p.ops, new(T))
+	}
+	*p.ops[p.used-1] = op
+	return p.ops[p.used-1]
 }
 
 // imageGrid is a result of ImageSource.Grid.
@@ -233,7 +250,7 @@ func (e *Engine) feedFeatures() error {
 		return nil
 	}
 	for _, features := range t.features {
-		q.Launch(&device.Fill{Dst: e.at(features), N: int(features.Len)})
+		q.Launch(s.fills.next(device.Fill{Dst: e.at(features), N: int(features.Len)}))
 	}
 	s.dirty = len(s.runs) > 0
 	width := int64(e.Plan.Model.Hidden)
@@ -248,10 +265,11 @@ func (e *Engine) feedFeatures() error {
 		r := s.runs[i]
 		for k, features := range t.features {
 			n := int64(r.n) * width
-			q.Launch(&device.Copy{Src: e.at(t.encoded[k].Slice(int64(r.token)*width, n)), Dst: e.at(features.Slice(int64(r.row)*width, n)), N: int(n)})
+			q.Launch(s.copies.next(device.Copy{Src: e.at(t.encoded[k].Slice(int64(r.token)*width, n)), Dst: e.at(features.Slice(int64(r.row)*width, n)), N: int(n)}))
 		}
 		s.runs = slices.Delete(s.runs, i, i+1)
 	}
+	s.fills.used, s.copies.used = 0, 0
 	return q.Sync() // Locate runs on another stream
 }
 

@@ -74,7 +74,7 @@ func TestReportOnSimulatedGPUsMatchesGolden(t *testing.T) {
 	}
 	for _, p := range result.Parts {
 		want := gpucheck.OK
-		if p.Name == "witness" || p.Name == "mesh" || p.Name == "engine-2x2" {
+		if p.Name == "witness" || p.Name == "mesh" || p.Name == "engine-2x2" || p.Name == "engine-ring" {
 			want = gpucheck.NotRun
 		}
 		if p.State != want {

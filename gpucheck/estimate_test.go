@@ -91,21 +91,22 @@ func (e estimator) parts() map[string]float64 {
 	roofline, meshStart := 3*e.Reading.Seconds(), float64(ranks*openSeconds+4*connectSeconds)
 
 	seconds := map[string]float64{
-		"loader":     openSeconds,
-		"compiled":   openSeconds + jitSeconds,
-		"kernels":    openSeconds + e.Kernels.Seconds(),
-		"gemm":       openSeconds + roofline,
-		"shares":     openSeconds + roofline,
-		"graphs":     2 * openSeconds,
-		"nccl":       e.collectives(1),
-		"nccl-all":   e.collectives(gpus),
-		"engine":     2*(openSeconds+e.train(one, e.EngineSteps)) + trainOnCPU(one, e.EngineSteps),
-		"engine-all": float64(gpus*openSeconds+2*connectSeconds) + e.train(all, e.EngineSteps) + trainOnCPU(one, gpus*e.EngineSteps),
-		"engine-2x2": meshStart,
-		"memory":     2*(openSeconds+2*connectSeconds) + e.trainAlone(e.Models[0], 1),
-		"mesh":       meshStart + e.train(sharded, e.Warm+e.Timed) + 2*float64(sharded.Model.NumParams())/diskBytes,
-		"witness":    2 * openSeconds,
-		"sustained":  openSeconds + e.Sustained.Seconds(),
+		"loader":      openSeconds,
+		"compiled":    openSeconds + jitSeconds,
+		"kernels":     openSeconds + e.Kernels.Seconds(),
+		"gemm":        openSeconds + roofline,
+		"shares":      openSeconds + roofline,
+		"graphs":      2 * openSeconds,
+		"nccl":        e.collectives(1),
+		"nccl-all":    e.collectives(gpus),
+		"engine":      2*(openSeconds+e.train(one, e.EngineSteps)) + trainOnCPU(one, e.EngineSteps),
+		"engine-all":  float64(gpus*openSeconds+2*connectSeconds) + e.train(all, e.EngineSteps) + trainOnCPU(one, gpus*e.EngineSteps),
+		"engine-2x2":  meshStart,
+		"engine-ring": 2 * meshStart, // its model is smaller than tiny
+		"memory":      2*(openSeconds+2*connectSeconds) + e.trainAlone(e.Models[0], 1),
+		"mesh":        meshStart + e.train(sharded, e.Warm+e.Timed) + 2*float64(sharded.Model.NumParams())/diskBytes,
+		"witness":     2 * openSeconds,
+		"sustained":   openSeconds + e.Sustained.Seconds(),
 	}
 	for _, c := range engineCases {
 		seconds["engine-2x2"] += e.train(c.sharded(e.Engine, tiny, 0), caseSteps) + trainOnCPU(c.reference(e.Engine, tiny), caseSteps)

@@ -167,26 +167,20 @@ func strategies(ctx context.Context, c *check) error {
 
 // trainCase runs training steps. If they succeed, it calls beforeClose, unless nil, before it frees the engine.
 func trainCase(ctx context.Context, o fsdp.Options, steps int, d device.Device, comms fsdp.Comms, beforeClose func() error) (run caseRun, err error) {
-	plan, err := fsdp.NewPlan(o)
-	if err != nil {
-		return run, err
-	}
-	t, err := newTrainer(plan, d, comms)
-	if err != nil {
-		return run, err
-	}
-	defer func() { err = errors.Join(err, t.engine.Close()) }()
-	for range steps {
-		s, err := t.step()
-		if err = errors.Join(err, ctx.Err()); err != nil {
-			return run, err
+	err = withTrainer(o, d, comms, func(t *trainer) error {
+		for range steps {
+			s, err := t.step()
+			if err = errors.Join(err, ctx.Err()); err != nil {
+				return err
+			}
+			run.steps, run.tokens = append(run.steps, s), append(run.tokens, t.tokenLosses())
 		}
-		run.steps, run.tokens = append(run.steps, s), append(run.tokens, t.tokenLosses())
-	}
-	if beforeClose == nil {
-		return run, nil
-	}
-	return run, beforeClose()
+		if beforeClose == nil {
+			return nil
+		}
+		return beforeClose()
+	})
+	return run, err
 }
 
 // compareCases trains each case on the CPU, and compares the GPUs' results, by case and rank.

@@ -77,3 +77,11 @@ func TestKernelFaultFailsOnlyEngineCasesThatUseIt(t *testing.T) {
 		}
 	}
 }
+
+func TestRingMatchesCPU(t *testing.T) {
+	o := runOn(t, 4, "engine-ring", func(*gpucheck.Machine) {})
+	if o.State != gpucheck.OK {
+		t.Errorf("%s: %s", o.State, o.Reason)
+	}
+	t.Log(o.Tables)
+}

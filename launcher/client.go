@@ -7,6 +7,7 @@ import (
 	"os"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -67,6 +68,8 @@ func (Garbled) ExitCode() int { return exit.Lost }
 
 // Client is a rank's connection to its agent. It is safe for concurrent use.
 type Client struct {
+	progress atomic.Int64 // see ShareProgress
+
 	start    Start
 	control  control
 	link     *link
@@ -264,7 +267,9 @@ func (c *Client) readLoop() {
 		case *pb.ToRank_Abort:
 			c.cancel(Stopped{k.Abort.Reason})
 		case *pb.ToRank_Gathered:
-			if result, ok := c.waiting.LoadAndDelete(k.Gathered.Key); ok {
+			if k.Gathered.Key == progressKey {
+				c.progress.Add(1)
+			} else if result, ok := c.waiting.LoadAndDelete(k.Gathered.Key); ok {
 				result.(chan [][]byte) <- k.Gathered.Values
 			}
 		}

@@ -1,6 +1,8 @@
 package launcher
 
 import (
+	"time"
+
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
@@ -50,5 +52,26 @@ func (g *gang) checkExchanges() {
 				g.fail(symptom, r, exit.Failure, exit.CauseProtocol, "rank %d exited while its peers wait at barrier %q", r, key)
 			}
 		}
+	}
+}
+
+// progressKey is the kind of a rank's report of progress, and the key under which all ranks hear of it.
+const progressKey = "\x00progress"
+
+// ShareProgress tells all ranks of this one's progress, if it made any. It returns a count that rises
+// with the progress of any rank.
+func (c *Client) ShareProgress(made bool) int64 {
+	if made {
+		_ = c.Report(progressKey, "") // fails only if the run has already ended
+	}
+	return c.progress.Load()
+}
+
+// relayProgress passes on a report of progress. Many ranks report at about the same time, and one of them suffices.
+func (g *gang) relayProgress() {
+	const interval = 100 * time.Millisecond
+	if time.Since(g.relayed) >= interval {
+		g.relayed = time.Now()
+		g.broadcast(&pb.ToAgent{Kind: &pb.ToAgent_Gathered{Gathered: &pb.Gathered{Key: progressKey}}})
 	}
 }

@@ -17,6 +17,8 @@ import (
 // gang is the launcher's state for all agents and ranks of a run. One goroutine owns it and receives all input as
 // events.
 type gang struct {
+	relayed time.Time // see relayProgress
+
 	job     *Job
 	control control
 	tokens  *joinTokens
@@ -265,7 +267,9 @@ func (g *gang) handleMessage(node int, m *pb.AgentMessage) {
 		case *pb.RankMessage_Give:
 			g.give(r, k.Give)
 		case *pb.RankMessage_Report:
-			if g.job.OnReport != nil {
+			if k.Report.Kind == progressKey {
+				g.relayProgress()
+			} else if g.job.OnReport != nil {
 				g.job.OnReport(r, k.Report.Kind, k.Report.Text)
 			}
 		case *pb.RankMessage_Done:

@@ -112,3 +112,12 @@ func groupID(handshakes []handshake, group int, ranks []int) (id [128]byte, err 
 	}
 	return id, fmt.Errorf("nccl: rank %d sent no unique ID for group %d (ranks %v); it may belong to another run", ranks[0], group, ranks)
 }
+
+// ExtendTimeouts restarts the timeouts of the collectives in flight, because a peer is known to be computing.
+func (g *Groups) ExtendTimeouts() {
+	for _, c := range g.Comms {
+		if c, ok := c.(interface{ extendTimeout() }); ok {
+			c.extendTimeout()
+		}
+	}
+}

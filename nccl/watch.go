@@ -91,3 +91,11 @@ func (c *Comm) retireCompleted() {
 		c.head, c.pending = (c.head+1)%maxInFlight, c.pending-1
 	}
 }
+
+func (c *Comm) extendTimeout() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.pending > 0 {
+		c.inFlight[c.head].since = time.Time{}
+	}
+}

@@ -43,8 +43,9 @@ type Run struct {
 	SharedStorage      Value[bool]       `json:"shared_storage,omitzero"`             // all nodes could write to the run directory
 	InfrastructureOnly bool              `json:"infrastructure_check_only,omitempty"` // the tokens were random
 	Auto               *Auto             `json:"auto,omitempty"`                      // of the latest attempt
-	Derived            map[string]string `json:"derived_settings,omitempty"`          // by train.examples_per_step, by configuration key
-	SelfTest           *SelfTest         `json:"self_test,omitempty"`                 // of the latest attempt, on GPUs
+	Fallbacks          []Fallback        `json:"fallbacks,omitempty"`
+	Derived            map[string]string `json:"derived_settings,omitempty"` // by train.examples_per_step, by configuration key
+	SelfTest           *SelfTest         `json:"self_test,omitempty"`        // of the latest attempt, on GPUs
 	Task               *Task             `json:"task,omitempty"`
 	Samples            []Sample          `json:"samples,omitempty"`
 

@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/mlflow"
 	"github.com/gofsdp/gofsdp/internal/run/answer"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
+	"github.com/gofsdp/gofsdp/internal/run/fallback"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -38,6 +39,7 @@ type coordinator struct {
 	metrics     *train.Recorder  // nil until training starts
 	inputErrors map[int][]string // by rank
 	monitor     monitor
+	faults      fallback.Watch
 	inference   inference
 	tracker     *mlflow.Tracker // nil unless run.mlflow is on
 	previous    *record.Run     // the record of a reopened run, until training starts
@@ -78,7 +80,8 @@ func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
 		return nil, err
 	}
 	scaling, p := cfg.Scaling, &s.Config.Run.Processes
-	if s.Cluster && p.Deadline == defaultDeadline && c.sources["run.processes.deadline"] == (config.Source{}) {
+	isDefault := p.Deadline == defaultDeadline && c.sources["run.processes.deadline"] == (config.Source{})
+	if s.ExtendsTimeouts = isDefault && p.CollectiveTimeout == 0; s.Cluster && isDefault {
 		p.HeartbeatTimeout = cmp.Or(p.HeartbeatTimeout, clusterHeartbeatTimeout)
 		p.CollectiveTimeout = cmp.Or(p.CollectiveTimeout, clusterCollectiveTimeout)
 		p.KillGrace = cmp.Or(p.KillGrace, clusterKillGrace)
@@ -152,6 +155,7 @@ func (c *coordinator) handle(rank int, e event) error {
 	}
 	c.monitor.timer.observe(time.Now(), rank, e)
 	c.track(e)
+	c.watchFaults(e)
 	switch {
 	case e.Errors != nil:
 		c.inputErrors[rank] = e.Errors
@@ -189,6 +193,7 @@ func (c *coordinator) adopt(r record.Run) {
 	r.Format, r.Gofsdp, r.Command, r.Host, r.ConfigHash = own.Format, own.Gofsdp, own.Command, own.Host, own.ConfigHash
 	r.Started, r.Ended, r.Outcome, r.Attempts = own.Started, own.Ended, own.Outcome, own.Attempts
 	r.Note, r.BinaryDigest, r.Deployment, r.Derived = own.Note, own.BinaryDigest, own.Deployment, own.Derived
+	r.Fallbacks = own.Fallbacks
 	r.ExportedStep = cmp.Or(r.ExportedStep, own.ExportedStep)
 	r.Figures.ReferenceSeconds = cmp.Or(r.Figures.ReferenceSeconds, own.Figures.ReferenceSeconds) // a resume skips the pass
 	*c.rec = r
@@ -228,6 +233,7 @@ func (c *coordinator) collectShard(shard *savedShard) {
 		return
 	}
 	whole.Settings, whole.Auto, whole.Origin = c.spec.Resume.settingsToSave(&c.spec.Config), c.rec.Auto, trainstate.OriginOf(c.rec)
+	whole.Fallbacks = c.rec.Fallbacks
 	whole.Describe(c.rec)
 	for name, commit := range c.rec.DatasetRevisions {
 		whole.Settings[revisionPrefix+name] = commit

@@ -15,7 +15,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
-	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
@@ -44,12 +43,19 @@ func (c *coordinator) run(ctx context.Context) error {
 		if cause = err; errors.Is(err, errLauncherBlocked) {
 			return err
 		}
+		next, isFailure := c.faults.End(c.rec.Fallbacks, c.spec.Config.Scaling, c.strategy())
+		if err != nil && !isFailure && ctx.Err() == nil && c.rec.Resumable && c.canRepeatAttempt() {
+			c.attempt().End(outcomeOf(code, err, nil))
+			c.warnf("%s; restarting%s", next[0].Error, c.fallBack(next))
+			failures--
+			continue
+		}
 		transient := code == exit.Hung || code == exit.Lost || failures > 1 && exit.Cause(code, err) == exit.CauseHubUnavailable
 		if !transient || ctx.Err() != nil || limit >= 0 && failures > limit || !c.rec.Resumable {
 			return err
 		}
 		c.attempt().End(outcomeOf(code, err, nil))
-		c.warnf("%s; restarting (failure %d, run.failure.max_failures: %d)", oneLine(err), failures, limit)
+		c.warnf("%s; restarting%s (failure %d, run.failure.max_failures: %d)", oneLine(err), c.fallBack(next), failures, limit)
 		if progress.Sleep(ctx, restartPause) != nil {
 			return stopCause(ctx)
 		}
@@ -68,11 +74,10 @@ func (c *coordinator) runWithFallback(ctx context.Context) error {
 	return c.runAttempt(ctx)
 }
 
-// canRepeatAttempt is false for manual nodes, which do not rejoin by themselves, and for the
-// simulator, which starts only once in a process.
+// canRepeatAttempt is false for manual nodes, which do not rejoin by themselves.
 func (c *coordinator) canRepeatAttempt() bool {
 	_, manual := c.options.Placer.(launcher.Manual)
-	return !manual && !(c.inProcess() && c.spec.Config.Scaling.Device == backend.Sim)
+	return !manual
 }
 
 // fewerNodes returns the next smaller configuration that scaling.min_nodes and the
@@ -109,6 +114,7 @@ func (c *coordinator) runAttempt(ctx context.Context) (err error) {
 	if err := cmp.Or(c.chooseCheckpoint(ctx), c.resumeReplies()); err != nil {
 		return exit.User(err)
 	}
+	c.inheritFallbacks()
 	s, number := c.spec.Config.Scaling, len(c.rec.Attempts)
 	c.rec.Attempts = append(c.rec.Attempts, record.NewAttempt(number, s.Nodes, s.Workers/s.Nodes))
 	c.attempt().ResumedStep, c.attempt().ResumedFrom = c.spec.Resume.Step, c.spec.Resume.Dir

@@ -40,6 +40,10 @@ type rank struct {
 // runRank is the lifecycle of every rank. Canceling ctx requests a stop, which all
 // ranks act on together at the next barrier or step.
 func runRank(ctx context.Context, s session, job *spec, out io.Writer) (err error) {
+	if job.Fallbacks != nil { // the launcher's own spec keeps the user's settings
+		job = new(*job)
+		job.Fallbacks.Apply(&job.Config.Scaling, &job.Open.Free)
+	}
 	r := &rank{session: s, start: s.Start(), spec: job, cfg: &job.Config, out: io.Discard, log: out}
 	if r.start.Rank == 0 {
 		r.out = out
@@ -94,15 +98,21 @@ func (r *preparedRank) execute(ctx context.Context) (err error) {
 }
 
 // abortOnFailure arms the flight recorder. Until stop is called, a failure elsewhere does not leave
-// this rank blocked in a collective.
+// this rank blocked in a collective, and a peer that computes causes no timeout.
 func (r *registeredRank) abortOnFailure() (stop func() bool) {
 	r.flight.arm(r.start.Dir)
-	return context.AfterFunc(r.session.Context(), func() {
+	sharing, stopSharing := context.WithCancel(r.session.Context())
+	go r.shareProgress(sharing)
+	stopAbort := context.AfterFunc(r.session.Context(), func() {
 		cause := context.Cause(r.session.Context())
 		r.flight.capture(cause)
 		r.backend.Abort(cause)
 		r.flight.write()
 	})
+	return func() bool {
+		stopSharing()
+		return stopAbort()
+	}
 }
 
 // failed releases the peers and saves the flight recorder after a failure, and gives
@@ -112,7 +122,7 @@ func (r *registeredRank) failed(err error) error {
 	if err == nil || errors.Is(err, context.Canceled) && ended.Err() == nil {
 		return err
 	}
-	if ended.Done() == nil { // in the launcher's process: no peers, and no restart
+	if r.reportGPUFault(err); ended.Done() == nil { // in the launcher's process: no peers
 		return err
 	}
 	if ended.Err() != nil {

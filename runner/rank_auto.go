@@ -100,6 +100,7 @@ func (r *registeredRank) solve(ctx context.Context, work train.Work, place train
 	if named := r.spec.Hardware; named != nil && named.Device != problem.Hardware.Device {
 		r.printf("ignoring scaling.hardware: %s is a %s profile, but this run uses %s\n", named.Name, named.Device, r.choice.Kind)
 	}
+	r.spec.Fallbacks.Restrict(&problem) // after the step's size, which must stay
 	problem.MeanContext = meanContext
 	problem.Volume = sync.OnceValue(func() autoplan.Volume { return r.readVolume(ctx, work) })
 	defer debug.FreeOSMemory() // steps allocate nothing, so the search's garbage would stay resident

@@ -76,6 +76,7 @@ func (r *inferenceRank) prepareJob() (job answer.Job, err error) {
 	if r.Memory, err = r.smallestMemory(place); err != nil {
 		return job, err
 	}
+	r.spec.Fallbacks.Restrict(&r.Problem)
 	work, use := train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}, modelUse{weights: true}
 	if err := r.pinModel(r.ctx, &work, use); err != nil {
 		return job, err

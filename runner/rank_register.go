@@ -1,7 +1,6 @@
 package runner
 
 import (
-	"cmp"
 	"fmt"
 	"os"
 	"slices"
@@ -9,6 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/doctor"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
+	"github.com/gofsdp/gofsdp/internal/run/fallback"
 	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -33,7 +33,7 @@ type registeredRank struct {
 // register negotiates the device with the other ranks and opens it.
 func (r *rank) register() (*registeredRank, error) {
 	r.enter("register")
-	start, scaling, p := r.start, r.cfg.Scaling, r.cfg.Run.Processes
+	start, scaling := r.start, r.cfg.Scaling
 	slot := backend.Slot{Ranks: start.LocalRanks, Ordinal: start.LocalRank, Node: start.Node, Host: start.Hosts[start.Rank]}
 	if !r.spec.Cluster { // all nodes see the same GPUs
 		slot.Ranks, slot.Ordinal = start.World, start.Rank
@@ -58,9 +58,10 @@ func (r *rank) register() (*registeredRank, error) {
 		return nil, err
 	}
 	choice := gpus.For(n.Device)
+	choice.OnRefusedGraph(func(err error) { r.reportFault(fallback.Graphs, err) })
 	scaling.ISA = n.ISA
 	opened, err := r.session.openDevice(choice, backend.RankOptions{
-		Scaling: scaling, Start: start, Groups: meshOf(scaling).Groups(), Ordinal: slot.Ordinal, Timeout: cmp.Or(p.CollectiveTimeout, p.Deadline),
+		Scaling: scaling, Start: start, Groups: meshOf(scaling).Groups(), Ordinal: slot.Ordinal, Timeout: r.collectiveTimeout(),
 	})
 	return &registeredRank{r, nodeNames, choice, opened}, err
 }

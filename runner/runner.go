@@ -59,7 +59,7 @@ type Result struct {
 // the command's exit code.
 func Train(ctx context.Context, cfg config.Config, o Options) (result Result, err error) {
 	var output sync.Mutex
-	o.Stdout, o.Stderr = serialized(o.Stdout, &output), serialized(o.Stderr, &output)
+	o.Stdout, o.Stderr = exit.IgnoreHangup(ctx, serialized(o.Stdout, &output)), serialized(o.Stderr, &output)
 	if o.Output != nil {
 		o.Output = serialized(o.Output, &output)
 	}

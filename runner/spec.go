@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/run/answer"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
+	"github.com/gofsdp/gofsdp/internal/run/fallback"
 	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/launcher"
@@ -35,6 +36,9 @@ type spec struct {
 	Open     derive.Open       // the settings that the ranks choose
 	Hardware *hardware.Profile // scaling.hardware; nil if unset
 	Advise   bool              // rank 0 warns if another plan is much faster
+
+	Fallbacks       fallback.List
+	ExtendsTimeouts bool // the user set no collective timeout, so a computing rank extends it
 
 	// With train.inference.
 	Explicit []string // the keys that a file or flag has set
@@ -140,7 +144,7 @@ func rankEnvironment(start launcher.Start, _ []string) ([]string, error) {
 }
 
 // event is a report from a rank to the launcher. Only Phase, TimedPhase, Stats, Node, Shard, Damaged,
-// Errors and Output come from ranks other than 0.
+// Errors, Fault and Output come from ranks other than 0.
 type event struct {
 	Phase    string            `json:",omitempty"` // that the rank enters
 	Stats    *record.RankStats `json:",omitempty"`
@@ -155,6 +159,7 @@ type event struct {
 	Shard    *savedShard       `json:",omitempty"`
 	Damaged  bool              `json:",omitempty"` // the rank could not load its part of the checkpoint
 	Errors   []string          `json:",omitempty"` // the rank's input errors
+	Fault    *fallback.Fault   `json:",omitempty"`
 	Output   *answer.Output    `json:",omitempty"`
 
 	TimedPhase string `json:",omitempty"` // the one of progress.Phases that the rank enters

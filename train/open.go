@@ -90,6 +90,9 @@ func (in Inference) openFiles(src model.Source, a *adapter.Adapter) (tok *tokeni
 // options returns a plan's options for the model on one device, without a shape.
 func (in Inference) options(src model.Source, a *adapter.Adapter) fsdp.Options {
 	o := fsdp.Options{Model: src.Config, Type: Settings{Precision: in.Precision}.Type(), GPU: in.Device != nil && isGPU(in.Device.Info()), FrozenWeights: true}
+	if o.GPU && in.Precision == "auto" {
+		o.Type = device.BF16
+	}
 	if a != nil {
 		if o.Model = a.Config; len(a.Spec.Tensors(o.Model.Hidden)) > 0 {
 			o.Adapter = a.Spec

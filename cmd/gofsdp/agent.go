@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 
+	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/runner"
 )
@@ -18,7 +19,7 @@ func (c *agentCommand) Run(a *app) error {
 		err = os.Setenv(launcher.JoinVariable, c.Join)
 	}
 	if err == nil {
-		os.Exit(runner.Agent(a.ctx, []string{self, "rank"}))
+		os.Exit(runner.Agent(exit.HandleHangup(a.ctx), []string{self, "rank"}))
 	}
 	return err
 }
@@ -27,6 +28,6 @@ type rankCommand struct{}
 
 // Run runs a rank for the agent that started this process.
 func (rankCommand) Run(a *app) error {
-	os.Exit(runner.Rank(a.ctx))
+	os.Exit(runner.Rank(exit.HandleHangup(a.ctx)))
 	return nil
 }

@@ -27,7 +27,7 @@ import (
 type modelFlags struct {
 	Model     string `arg:"" help:"Directory with weights or an adapter, such as runs/quickstart-0001/model, or a Hub name or s3:// URI, which is downloaded if necessary."`
 	Base      string `placeholder:"MODEL" help:"The base of an adapter, in place of the one that it records."`
-	Precision string `default:"f32" enum:"f32,bf16" help:"Compute precision: f32 or bf16. With --ranks and under deploy, the default becomes bf16 if one GPU cannot hold the model in f32."`
+	Precision string `default:"auto" enum:"auto,f32,bf16" help:"Compute precision: f32 or bf16; auto is bf16 on GPUs and f32 on CPUs."`
 	Threads   int    `default:"0" help:"CPU threads; 0 uses all cores."`
 	Device    string `default:"auto" enum:"auto,cpu,cuda,sim" help:"Device: auto, cpu, cuda or sim (see scaling.device)."`
 }
@@ -39,6 +39,7 @@ func (f modelFlags) open(a *app) (device.Device, train.Place, error) {
 	if err != nil {
 		return nil, train.Place{}, byFlag(err)
 	}
+	on.OnRefusedGraph(func(err error) { a.notef("warning: %v; continuing without CUDA graphs", err) })
 	dev, err := on.Open(s)
 	return dev, train.Place{Apart: on.Limits(s, fsdp.Mesh{})}, err
 }
@@ -79,7 +80,7 @@ type generateFlags struct {
 type generateCommand struct {
 	generateFlags
 	Tokens *int     `short:"n" placeholder:"N" help:"Maximum number of new tokens; by default 128 for a single prompt, and 2048 in a conversation and with --input."`
-	Image  []string `sep:"none" placeholder:"FILE" help:"With --chat and --prompt: a PNG, JPEG or WebP image to put before the text, or at its <image> tag; may be repeated."`
+	Image  []string `sep:"none" placeholder:"FILE" help:"With --chat and --prompt: an image to put before the text, or at its <image> tag; may be repeated."`
 	rankFlags
 }
 

@@ -103,6 +103,7 @@ func (f rankFlags) check() error {
 // run runs a job on this machine. Its run directory is temporary unless run.storage_path is set.
 func (f rankFlags) run(a *app, k *kong.Context, j inferenceJob) (err error) {
 	signal.Ignore(syscall.SIGPIPE) // a closed pipe is then a write error, which stops the ranks
+	a.ctx = exit.HandleHangup(a.ctx)
 	cfg, b, err := j.config(a, k, "", spread{Ranks: f.Ranks, Strategy: f.Strategy})
 	if err != nil {
 		return err

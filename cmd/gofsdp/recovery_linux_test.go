@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"syscall"
 	"testing"
@@ -89,6 +90,26 @@ func TestEvictionSignalNeverKills(t *testing.T) {
 		saved, _ := filepath.Glob(filepath.Join(s.dir, "runs", "mine", "checkpoint_*", trainstate.ManifestFile))
 		if status.ExitStatus() != 143 || len(saved) != 1 || s.err.Len() > 0 {
 			t.Errorf("%v: status %v, checkpoints %v\n%s%s", first, status, saved, &s.out, &s.err)
+		}
+	}
+}
+
+// Both the terminal and the shell send SIGHUP.
+func TestHangupSavesAndStops(t *testing.T) {
+	if signal.Ignored(syscall.SIGHUP) {
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP) // so that children do not inherit nohup
+	}
+	t.Parallel()
+	for _, ranks := range []string{"1", "2"} {
+		s := begin(t, nil, "train", "run.yaml", "--ranks", ranks)
+		s.until("step ")
+		s.signal(syscall.SIGHUP)
+		s.until("saving ")
+		s.signal(syscall.SIGHUP)
+		status := s.end()
+		saved, _ := filepath.Glob(filepath.Join(s.dir, "runs", "mine", "checkpoint_*", trainstate.ManifestFile))
+		if status.ExitStatus() != 143 || len(saved) != 1 {
+			t.Errorf("%s ranks: status %v, checkpoints %v\n%s%s", ranks, status, saved, &s.out, &s.err)
 		}
 	}
 }

@@ -24,7 +24,7 @@ type submitCommand struct {
 
 // rayAddress is the flag of commands that call a Ray cluster.
 type rayAddress struct {
-	Address string `placeholder:"URL" help:"Ray dashboard, such as http://HEAD:8265 (default: from RAY_API_SERVER_ADDRESS or RAY_ADDRESS). A token is read from RAY_AUTH_TOKEN or RAY_AUTH_TOKEN_PATH."`
+	Address string `placeholder:"URL" help:"Ray dashboard, such as http://HEAD:8265 (default: from RAY_API_SERVER_ADDRESS or RAY_ADDRESS). A token is read from RAY_AUTH_TOKEN, RAY_AUTH_TOKEN_PATH or ~/.ray/auth_token."`
 }
 
 // Run submits the run and follows it to its end.

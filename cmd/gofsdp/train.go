@@ -27,6 +27,7 @@ type trainCommand struct {
 func (c *trainCommand) Run(a *app) error {
 	// With SIGPIPE ignored, a closed pipe is a write error and the run still saves its files.
 	signal.Ignore(syscall.SIGPIPE)
+	a.ctx = exit.HandleHangup(a.ctx)
 	flags := append(c.assignments(), c.Trace.assignments()...)
 	if c.Resume != "" {
 		flags = append(flags, assignment{"--resume", "run.checkpoint.resume_from=" + c.Resume})

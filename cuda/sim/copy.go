@@ -18,7 +18,7 @@ func (c *context) alloc(n uint64) (*allocation, error) {
 	if n == 0 {
 		return nil, refuse(InvalidValue, "an allocation of 0 bytes")
 	}
-	if free := d.Memory - d.used; n > free || d.roundedSize(n) > free {
+	if free := d.Memory - min(d.used+d.Defect.HiddenBytes, d.Memory); n > free || d.roundedSize(n) > free {
 		return nil, refuse(OutOfMemory, "%d bytes of the %d that are free, of %d", n, free, d.Memory)
 	}
 	d.take(d.roundedSize(n))

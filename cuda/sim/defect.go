@@ -4,8 +4,8 @@ package sim
 
 import "strings"
 
-// Defect makes a device compute wrong results without any error, to test the checks that should
-// notice. The zero value is a healthy device.
+// Defect makes a device compute wrong results, fail or hang, to test the checks that should
+// notice and the fallbacks. The zero value is a healthy device.
 type Defect struct {
 	// Every occurrence of Instruction in the PTX that the device loads is compiled as Replacement.
 	Instruction, Replacement string
@@ -14,6 +14,19 @@ type Defect struct {
 	// Collective names an NCCL function, such as ncclAllReduce or ncclRecv. One bit of the last
 	// element that the device receives from it is flipped.
 	Collective string
+	// Capture is where every graph fails: at its "begin", its second "node", its "end", or to "instantiate".
+	Capture string
+	// HiddenBytes of memory are reported as free, but cannot be allocated.
+	HiddenBytes uint64
+	// HangAfterSends, if positive, is the number of a communicator's sends that complete.
+	HangAfterSends int64
+}
+
+func (d Defect) refuseCapture(stage string) error {
+	if d.Capture != stage {
+		return nil
+	}
+	return refuse(StreamCaptureUnsupported, "a planted fault at a graph's %s", stage)
 }
 
 func (d Defect) miscompile(ptx string) string {

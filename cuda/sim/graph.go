@@ -54,6 +54,9 @@ func (s *stream) begin(mode int) error {
 	if s.capture != nil {
 		return refuse(IllegalState, "%s captures already", s.name)
 	}
+	if err := s.ctx.device.Defect.refuseCapture("begin"); err != nil {
+		return err
+	}
 	c := &capture{m: s.ctx.m, origin: s, mode: mode, thread: syscall.Gettid(), graph: &graph{ctx: s.ctx}}
 	c.enter(s, nil)
 	s.ctx.m.captures = append(s.ctx.m.captures, c)
@@ -96,6 +99,9 @@ func (s *stream) end() (*graph, error) {
 	case loose >= 0:
 		return nil, refuse(StreamCaptureUnjoined, "%s, node %d, is in a stream that has not been joined to %s again", g.nodes[loose].call, loose, s.name)
 	}
+	if err := s.ctx.device.Defect.refuseCapture("end"); err != nil {
+		return nil, err
+	}
 	g.handle = c.m.handle(kindGraph)
 	g.name = fmt.Sprintf("graph %d of %d nodes", number(g.handle), len(g.nodes))
 	c.m.graphs[g.handle] = g
@@ -115,6 +121,9 @@ func (c *capture) close() {
 func (c *capture) add(s *stream, call string, do func() error) error {
 	if err := c.usable(); err != nil {
 		return err
+	}
+	if err := s.ctx.device.Defect.refuseCapture("node"); err != nil && len(c.graph.nodes) > 0 {
+		return c.invalidate(err)
 	}
 	c.graph.nodes = append(c.graph.nodes, node{s.ctx, call, do, s.front})
 	s.front = []int{len(c.graph.nodes) - 1}
@@ -198,6 +207,9 @@ const (
 func (g *graph) instantiate(flags uint64) (*executable, error) {
 	if flags&^(instantiateAutoFree|instantiateNodePriority) != 0 {
 		return nil, refuse(InvalidValue, "flags %#x of an instantiation", flags)
+	}
+	if err := g.ctx.device.Defect.refuseCapture("instantiate"); err != nil {
+		return nil, err
 	}
 	m := g.ctx.m
 	x := &executable{ctx: g.ctx, handle: m.handle(kindExecutable), nodes: g.nodes, last: closed}

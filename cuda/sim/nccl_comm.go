@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -30,6 +31,7 @@ type comm struct {
 	distances []int           // how many places ahead the ranks are that this one has sent to
 
 	stopped      chan struct{} // closed when it has been aborted or destroyed
+	sends        atomic.Int64  // counted for Defect.HangAfterSends
 	stop         sync.Once
 	answered     chan struct{} // closed when the hub has replied to the hello
 	turn         chan struct{} // signaled when the hub starts a collective
@@ -227,6 +229,10 @@ func (c *comm) runCollective(s *collectiveBuffers) error {
 		if at := part.unwritten(); at >= 0 && part == &s.send {
 			unwritten = &silentError{fmt.Sprintf("byte %d of %v goes to other ranks, and nobody has written it", at, part.allocation)}
 		}
+	}
+	if n := c.ctx.device.Defect.HangAfterSends; n > 0 && s.Call == "ncclRecv" && c.sends.Add(1) > n {
+		<-c.stopped
+		return nil
 	}
 	var gone *refusal
 	switch err := c.exchange(s); {

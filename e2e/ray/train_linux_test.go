@@ -20,10 +20,11 @@ const simBinary = "--binary=/opt/gofsdp/gofsdp-sim"
 const lossTolerance = 1e-5
 
 func (s *suite) eightSimulatedGPUs(t *testing.T) {
-	run := s.submit(t, "qwen.yaml", withRecordFlags(simBinary, `--env=GOFSDP_SIM={"efa":true}`, "--set=scaling.nccl.require=efa")...)
+	run := s.submit(t, "qwen.yaml", withRecordFlags(simBinary, `--env=GOFSDP_SIM={"efa":true,"defects":{"2":{"capture":"end"}}}`, "--set=scaling.nccl.require=efa")...)
 	run.expect(t, 0, `results: `+runDir(t)+` on head`, `kubectl cp .*ray-train/head:`+runDir(t))
 	run.await(t, `(?s)4 GPUs on `+s.workers[0].IP+`.*4 GPUs on `+s.workers[1].IP)
 	run.await(t, `tokens/s.*efa \(simulated\)`)
+	run.await(t, `cuStreamEndCapture.*; continuing with scaling.graphs: off`)
 	s.checkRecord(t)
 
 	start(t, s.client.Command("env", "--chdir=project", "/opt/gofsdp/gofsdp-sim", "train", "qwen.yaml",

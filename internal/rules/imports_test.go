@@ -52,7 +52,7 @@ var parts = map[string]part{
 	"internal/planner/derive":   {[]string{"internal/planner/stepsize"}, "it derives settings for the run, plan and deploy alike, and probes no hardware"},
 	"internal/planner/hardware": {nil, "it is a file format and a table, and measures nothing"},
 	"internal/planner/predict":  {[]string{"fsdp", "internal/planner/hardware"}, "it prices plans, and knows neither configurations nor devices"},
-	"runner":                    {[]string{"internal/run/answer", "internal/run/selftest", "internal/planner/derive", "internal/run/backend", "internal/remote/fetch", "internal/run/trainstate", "runner/internal/metrics", "internal/run/provenance", "doctor", "internal/run/report", "internal/remote/mlflow", "internal/run/modelcard"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
+	"runner":                    {[]string{"internal/run/fallback", "internal/run/answer", "internal/run/selftest", "internal/planner/derive", "internal/run/backend", "internal/remote/fetch", "internal/run/trainstate", "runner/internal/metrics", "internal/run/provenance", "doctor", "internal/run/report", "internal/remote/mlflow", "internal/run/modelcard"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
 
 	"bench":          {[]string{"internal/opcheck", "internal/planner/predict", "config", "train", "cpu", "cuda", "nccl", "collective", "ray"}, "it measures everything but the command line"},
 	"bench/scenario": {[]string{"bench"}, "it compares programs, which it starts as commands, ours too"},
@@ -84,6 +84,7 @@ var parts = map[string]part{
 	"internal/run/modelcard":  {[]string{"internal/run/losswatch", "record", "internal/layout"}, "it describes an export, and knows neither weights nor the network"},
 	"internal/run/provenance": {[]string{"record"}, "it describes this process, and knows no training"},
 	"internal/base/redact":    {nil, "any part may remove credentials from text"},
+	"internal/run/fallback":   {[]string{"internal/planner/autoplan"}, "it chooses settings, and starts no process"},
 	"internal/run/report":     {[]string{"internal/run/losswatch", "internal/training/score", "record", "internal/remote/store"}, "it reads run directories alone"},
 
 	"cmd/gofsdp/internal/benchcluster": {[]string{"cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/submit", "internal/planner/hardware"}, "it benchmarks a Ray cluster, and parses no flags"},

@@ -25,6 +25,8 @@ type Memory struct {
 	FlatGPUOverhead int64
 	// PipelineGPUOverhead is added to either if the strategy is the pipeline.
 	PipelineGPUOverhead int64
+	// Withheld is GPU memory that a plan leaves free if it can, because the overhead was underestimated.
+	Withheld int64
 }
 
 // GPUOverheadOn returns the GPU memory that a rank of the mesh needs beyond its plan.
@@ -53,6 +55,8 @@ type Problem struct {
 	Volume func() Volume
 	// MeanContext is Volume.MeanContext if the caller has read the data. It changes predictions, but no choice.
 	MeanContext float64
+	// AvoidPipeline lets strategy: auto choose the pipeline only if nothing else fits.
+	AvoidPipeline bool
 }
 
 // Workload returns what the problem's steps process.
@@ -136,7 +140,7 @@ func (p Problem) fill(plan *fsdp.Plan) float64 {
 		return share(plan.Bytes()+m.HostOverhead, m.Host)
 	}
 	gpu, host := plan.Apart()
-	return max(share(gpu+m.GPUOverheadOn(plan.Mesh, plan.Strategy), m.GPU), share(host+m.HostOverhead, m.Host))
+	return max(share(gpu+m.GPUOverheadOn(plan.Mesh, plan.Strategy)+m.Withheld, m.GPU), share(host+m.HostOverhead, m.Host))
 }
 
 func (p Problem) best() (predict.Candidate, error) {
@@ -144,7 +148,12 @@ func (p Problem) best() (predict.Candidate, error) {
 	if err != nil {
 		return predict.Candidate{}, err
 	}
-	return search.Best()
+	c, err := search.Best()
+	if p.AvoidPipeline && (err != nil || !c.Fits) {
+		p.AvoidPipeline = false
+		return p.best()
+	}
+	return c, err
 }
 
 // Solve chooses the free settings, or the smallest ones if nothing fits. saved is the
@@ -184,6 +193,7 @@ func (p Problem) keep(saved *record.Auto) (c predict.Candidate, ok bool) {
 	if saved == nil {
 		return c, false
 	}
+	p.AvoidPipeline = false // the saved choice has considered it
 	settings := map[string]string{}
 	for _, k := range keys {
 		if !p.Free.Has(k.setting) {

@@ -48,7 +48,7 @@ func (c InferencePlan) String() string {
 // first replicates the weights if that is allowed.
 func (p Inference) layouts(o fsdp.Options) (list []fsdp.Options, _ error) {
 	s := p.Config.Scaling
-	if o.GPU = p.Hardware.Device == hardware.CUDA; o.GPU && p.Config.Train.Precision == auto && !p.oneGPUHolds(o) {
+	if o.GPU = p.Hardware.Device == hardware.CUDA; o.GPU && p.Config.Train.Precision == auto {
 		o.Type = device.BF16
 	}
 	if err := s.Layout().Over(s.Workers, &o); err != nil {
@@ -74,13 +74,6 @@ func (p Inference) layouts(o fsdp.Options) (list []fsdp.Options, _ error) {
 		add(fsdp.FullShard, o.Mesh)
 	}
 	return list, nil
-}
-
-// oneGPUHolds reports whether a single GPU could run the model of o at all.
-func (p Inference) oneGPUHolds(o fsdp.Options) bool {
-	o.Eval, o.Decoding = false, train.Decoding(1)
-	plan, err := fsdp.Sketch(o)
-	return err == nil && p.fill(plan) <= 1
 }
 
 // withBatch returns o with that many sequences in a pass.
@@ -113,6 +106,7 @@ func (p Inference) Smallest(o fsdp.Options) (smallest *fsdp.Plan, _ error) {
 
 // Fits implements that method of train.Ranks.
 func (p Inference) Fits(o fsdp.Options) bool {
+	p.AvoidPipeline, p.Memory.Withheld = false, 0 // Choose gives them up if it must
 	plan, err := p.Smallest(o)
 	return err == nil && p.fill(plan) <= 1
 }
@@ -146,7 +140,10 @@ func (p Inference) Choose(o fsdp.Options, d train.Demand) (InferencePlan, error)
 	plan, err := p.Smallest(o)
 	if err != nil {
 		return InferencePlan{}, err
-	} else if p.fill(plan) > 1 {
+	} else if p.fill(plan) > 1 && p.AvoidPipeline {
+		p.AvoidPipeline = false
+		return p.Choose(o, d)
+	} else if p.Memory.Withheld = 0; p.fill(plan) > 1 {
 		return InferencePlan{}, p.tooLarge(plan)
 	}
 	return p.price(plan, d), nil

@@ -213,9 +213,9 @@ func OpenIfAbsent(selected predict.Setting) (paths []string) {
 }
 
 // Template is config.Binding.Template with the keys commented out that would otherwise
-// restrict strategy: auto.
+// restrict strategy: auto, or make the timeouts absolute.
 func Template() []byte {
-	notes := map[string]config.Note{}
+	notes := map[string]config.Note{"run.processes.deadline": {Unset: true}}
 	for _, key := range OpenIfAbsent(openIfAbsent) {
 		notes[key] = config.Note{Unset: true}
 	}

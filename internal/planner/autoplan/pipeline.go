@@ -10,7 +10,7 @@ import (
 // the pipeline, longest ring first.
 func (p Problem) pipelineMeshes(configured fsdp.Mesh) (meshes []fsdp.Mesh) {
 	s := p.Config.Scaling
-	if s.Workers == 1 {
+	if s.Workers == 1 || p.AvoidPipeline {
 		return nil
 	}
 	if s.Sharding.Mesh != "" || s.Nodes == 1 {

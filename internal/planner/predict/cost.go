@@ -38,6 +38,7 @@ type costModel struct {
 	occupancy    occupancy
 	// separateLinks lets traffic between nodes bypass the link within a node, as with GPUDirect RDMA.
 	separateLinks bool
+	throttled     bool // the GPU runs at slowClock
 }
 
 func (m *costModel) gpu() bool { return m.hw.Device == hardware.CUDA }
@@ -49,7 +50,7 @@ func (m *costModel) of(s *fsdp.Step) (c cost) {
 	case *collective.ReduceScatter:
 		return m.ringCollective(s.Axis, op.Data)
 	case *collective.AllToAll:
-		return m.collective(s.Axis, op.Data, 1)
+		return m.allToAll(s.Axis, op.Data)
 	case *collective.AllReduce:
 		return m.collective(s.Axis, op.Data, 2)
 	case *collective.Shift:
@@ -109,7 +110,7 @@ func (m *costModel) kernelSeconds(op device.Op) float64 {
 		arithmetic, memory = arithmetic*m.cacheShare(), memory*m.cacheShare()
 	}
 	if m.gpu() {
-		return max(arithmetic, memory, m.deltaRuleSeconds(op))
+		return max(arithmetic, memory, m.deltaRuleSeconds(op), m.f32AttentionSeconds(op, work.FLOPs)) * m.skinnyFactor(op)
 	}
 	return arithmetic + memory
 }

@@ -11,6 +11,41 @@ import (
 // assumedClock is a GPU's clock under load, in Hz.
 const assumedClock = 1.5e9
 
+func (m *costModel) clock() float64 {
+	if m.throttled {
+		return slowClock
+	}
+	return assumedClock
+}
+
+// f32AttentionSeconds prices attention in f32, whose kernels give each query a warp. It is 0 for other
+// operations. The count is that of the vision kernel on sm_89; the text kernels have the same loop.
+func (m *costModel) f32AttentionSeconds(op device.Op, flops int64) float64 {
+	const instructionsPerKey, schedulersPerSM = 61, 4
+	headSize := 0
+	switch o := op.(type) {
+	case *device.AttentionBidirectional:
+		headSize = o.HeadSize
+	case *device.Attention:
+		headSize = o.HeadSize
+	case *device.AttentionBackward:
+		headSize = o.HeadSize
+	}
+	if headSize == 0 || m.plan.Type == device.BF16 {
+		return 0
+	}
+	return float64(flops) / float64(4*headSize) * instructionsPerKey / (schedulersPerSM * float64(m.sms()) * m.clock())
+}
+
+// skinnyFactor is 2 for an adapter's GEMMs, whose rank fills only a part of a tile, and otherwise 1.
+func (m *costModel) skinnyFactor(op device.Op) float64 {
+	const tile = 128
+	if o, ok := op.(*device.MatMul); ok && m.plan.Adapter != nil && (min(o.N, o.K) < tile || o.TransA && o.M < tile) {
+		return 2
+	}
+	return 1
+}
+
 // smCounts are the streaming multiprocessors of GPU models, from NVIDIA's data sheets.
 var smCounts = map[string]int{"L4": 58, "A10G": 80, "L40S": 142, "A100": 108, "H100": 132, "H200": 132}
 
@@ -70,7 +105,7 @@ func (m *costModel) deltaRuleSeconds(op device.Op) float64 {
 		inputs, r, dk := o.QKV.Bytes()+o.DOut.Bytes(), o.U.Bytes(), 4*int64(heads*o.SeqLen*o.KeySize)
 		states := dk * int64(o.ValueSize) / 64
 		transfer := func(bytes int64) float64 { return float64(bytes) / m.hw.MemoryBandwidth.Value }
-		rows, gates := transfer(2*(o.QKV.Bytes()+r+dk)), float64(o.SeqLen*gatesCycles)/assumedClock
+		rows, gates := transfer(2*(o.QKV.Bytes()+r+dk)), float64(o.SeqLen*gatesCycles)/m.clock()
 		return max(values, transfer(inputs+r)) + max(keys, transfer(2*(inputs+2*r+2*dk+states))) + rows + gates
 	}
 	return 0
@@ -87,5 +122,5 @@ func (m *costModel) serialPass(instructions, heads, height, width, resident int)
 	if height <= 32 { // larger ones are padded to 128
 		instructions /= 4
 	}
-	return float64(perSM*instructions) / assumedClock
+	return float64(perSM*instructions) / m.clock()
 }

@@ -50,6 +50,15 @@ func (m *costModel) collective(axis fsdp.Axis, data device.Tensor, passes float6
 	return c
 }
 
+// allToAll prices direct transfers. Unlike in a ring, every rank sends its own share for the other nodes.
+func (m *costModel) allToAll(axis fsdp.Axis, data device.Tensor) cost {
+	c := m.collective(axis, data, 1)
+	if nodes, _ := m.span(axis); m.gpu() {
+		c.work[interNode] = float64(data.Bytes()) * float64(m.ranksPerNode) * float64(nodes-1) / float64(nodes) / m.hw.InterNode.Value
+	}
+	return c
+}
+
 // rounds is the depth of a binary tree over n ranks.
 func rounds(n int) float64 { return float64(bits.Len(uint(n - 1))) }
 

@@ -11,9 +11,13 @@ import (
 // run implies: 4.2 GB/s where 6 are assumed.
 const slowIntraNode = 0.7
 
+// One public measurement of an L4 gives large GEMMs at least 55 TFLOP/s in bf16 and 11 in f32, where 60 and
+// 15 are assumed. That suggests this clock under the power limit.
+const slowBF16, slowF32, slowClock = 55.0 / 60, 11.0 / 15, 1.1e9
+
 // Range returns the step time of a GPU plan if its two links are independent, and if they never
-// overlap, latencies are twice as long, and shifts and the links within a node and to the host are
-// slow. It varies only what the profile has not measured, and no other rate.
+// overlap, latencies are twice as long, and the GPU, shifts and the links within a node and to the
+// host are slow. It varies only what the profile has not measured.
 func (w Workload) Range(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) (low, high float64) {
 	fast, stages := w.model(plan, hw, ranksPerNode), plan.Stages()
 	if !fast.gpu() {
@@ -21,11 +25,13 @@ func (w Workload) Range(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) 
 		return low, low
 	}
 	fast.separateLinks = !hw.Contention.Measured
-	return fast.wholeStep(stages).Step, w.model(plan, fast.slowLinks(), ranksPerNode).wholeStep(stages).Step
+	slow := w.model(plan, fast.slowProfile(), ranksPerNode)
+	slow.throttled = !hw.BF16.Measured
+	return fast.wholeStep(stages).Step, slow.wholeStep(stages).Step
 }
 
-// slowLinks returns the GPU profile for the high end of Range.
-func (m *costModel) slowLinks() hardware.Profile {
+// slowProfile returns the GPU profile for the high end of Range.
+func (m *costModel) slowProfile() hardware.Profile {
 	hw := withSlowHostLink(m.hw)
 	assume := func(r *hardware.Rate, value float64) {
 		if !r.Measured {
@@ -35,6 +41,8 @@ func (m *costModel) slowLinks() hardware.Profile {
 	assume(&hw.IntraNodeShift, cmp.Or(hw.IntraNodeShift, hw.IntraNode).Value/2)
 	assume(&hw.InterNodeShift, min(cmp.Or(hw.InterNodeShift, hw.InterNode).Value/2, slowIntraNode*m.interNodeShiftRate()))
 	assume(&hw.IntraNode, slowIntraNode*hw.IntraNode.Value)
+	assume(&hw.BF16, slowBF16*hw.BF16.Value)
+	assume(&hw.F32, slowF32*hw.F32.Value)
 	assume(&hw.Contention, 1)
 	for _, latency := range []*hardware.Rate{&hw.IntraNodeLatency, &hw.InterNodeLatency, &hw.IntraNodeShiftLatency, &hw.InterNodeShiftLatency} {
 		assume(latency, 2*latency.Value)

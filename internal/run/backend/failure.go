@@ -3,6 +3,10 @@ package backend
 import (
 	"context"
 	"errors"
+	"os"
+	"regexp"
+	"strconv"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/cuda"
@@ -86,3 +90,39 @@ func classifyGPU(ended context.Context, err error) error {
 	}
 	return err
 }
+
+// OnRefusedGraph lets the GPUs that open afterwards go on without CUDA graphs, unless scaling.graphs is on.
+// See cuda.Options.
+func (c Choice) OnRefusedGraph(report func(error)) {
+	if c.GPUs != nil {
+		c.GPUs.onRefusedGraph = report
+	}
+}
+
+// IsHangOrSticky reports whether a collective timed out, or the GPU became unusable.
+func IsHangOrSticky(err error) bool {
+	d, _ := errors.AsType[*cuda.Error](err)
+	return errors.Is(err, collective.ErrDeadline) || d != nil && d.Lost()
+}
+
+// IsOutOfMemory reports whether the GPU's memory ran out. A lack of pinned host memory has the same code, but
+// a smaller plan would only offload more. NCCL gives the cause only in its messages.
+func IsOutOfMemory(err error) bool {
+	if d, ok := errors.AsType[*cuda.Error](err); ok {
+		return d.Name == "CUDA_ERROR_OUT_OF_MEMORY" && !strings.Contains(d.Call, "Host") || d.Name == "CUBLAS_STATUS_ALLOC_FAILED"
+	}
+	n, ok := errors.AsType[*nccl.Error](err)
+	if !ok || n.Name != "ncclUnhandledCudaError" {
+		return false
+	}
+	host, _ := os.Hostname()
+	host, _, _ = strings.Cut(host, ".") // as NCCL shortens it
+	path := strings.NewReplacer("%%", "%", "%h", host, "%p", strconv.Itoa(os.Getpid())).Replace(os.Getenv("NCCL_DEBUG_FILE"))
+	var log []byte
+	if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
+		log, _ = os.ReadFile(path) // the last message may suffice
+	}
+	return ncclOutOfMemory.MatchString(n.Detail) || ncclOutOfMemory.Match(log)
+}
+
+var ncclOutOfMemory = regexp.MustCompile(`Cuda failure.*out of memory|Failed to CUDA [cm]alloc`)

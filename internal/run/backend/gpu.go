@@ -21,6 +21,8 @@ import (
 // GPUs are a machine's GPUs and the libraries that drive them: NVIDIA's or the
 // simulator's.
 type GPUs struct {
+	onRefusedGraph func(error)
+
 	Kind   string // CUDA or Sim
 	Report cuda.Report
 	Open   func(cuda.Options) (device.Device, error) // nil without a usable driver
@@ -146,7 +148,11 @@ var urgentStreams = []string{"gather", "reduce"}
 // Device opens GPU number local.
 func (g *GPUs) Device(s config.Scaling, local int) (device.Device, error) {
 	graphs := s.Graphs == "on" || s.Graphs != "off" && !g.costlyGraphs
-	dev, err := g.Open(cuda.Options{Ordinal: local, Urgent: urgentStreams, Graphs: graphs})
+	o := cuda.Options{Ordinal: local, Urgent: urgentStreams, Graphs: graphs}
+	if s.Graphs != "on" {
+		o.OnRefusedGraph = g.onRefusedGraph
+	}
+	dev, err := g.Open(o)
 	if e := (*cuda.Error)(nil); err != nil && !errors.As(err, &e) {
 		return nil, exit.User(err) // not a driver failure: the options are at fault
 	}

@@ -72,6 +72,7 @@ type Rank struct {
 	node    *collective.Node // shared memory; nil on a GPU
 	groups  interface {
 		Abort(reason error)
+		ExtendTimeouts()
 		Close() error
 	}
 }
@@ -168,6 +169,13 @@ func (r *Rank) Connect(ctx context.Context, x Exchanger) error {
 func (r *Rank) Abort(reason error) {
 	if r.groups != nil {
 		r.groups.Abort(reason)
+	}
+}
+
+// ExtendTimeouts restarts the timeouts of the rank's collectives. It must not run concurrently with Connect.
+func (r *Rank) ExtendTimeouts() {
+	if r.groups != nil {
+		r.groups.ExtendTimeouts()
 	}
 }
 

@@ -28,10 +28,14 @@ type simulation struct {
 	NCCL    map[int]int `json:"nccl"`    // what ncclGetVersion says to ranks, by their place on the node
 	EFA     bool        `json:"efa"`     // the nodes have a simulated EFA adapter
 
-	AdaRounding bool `json:"ada_rounding"` // see sim.Config
+	AdaRounding  bool `json:"ada_rounding"` // see sim.Config
+	NoArithmetic bool `json:"no_arithmetic"`
 
 	Defects map[int]sim.Defect `json:"defects"` // by GPU
 }
+
+// machine also serves a later attempt in the same process.
+var machine *sim.Machine
 
 // simulated starts this process's simulated machine, which lasts until it exits.
 func simulated(slot Slot) (*GPUs, error) {
@@ -50,7 +54,7 @@ func simulated(slot Slot) (*GPUs, error) {
 	if s.Devices != nil {
 		ranks = *s.Devices
 	}
-	c := sim.Config{AdaRounding: s.AdaRounding, NCCL: sim.NCCL{Version: s.NCCL[slot.Ordinal], Host: slot.Host, HostID: fmt.Sprint("node ", slot.Node), EFA: s.EFA}}
+	c := sim.Config{AdaRounding: s.AdaRounding, NoArithmetic: s.NoArithmetic, NCCL: sim.NCCL{Version: s.NCCL[slot.Ordinal], Host: slot.Host, HostID: fmt.Sprint("node ", slot.Node), EFA: s.EFA}}
 	for i := range ranks {
 		d := sim.L4()
 		d.Defect = s.Defects[i]
@@ -59,10 +63,13 @@ func simulated(slot Slot) (*GPUs, error) {
 		}
 		c.Devices = append(c.Devices, d)
 	}
-	m, err := sim.Start(c)
-	if err != nil {
-		return nil, err
+	if machine == nil {
+		var err error
+		if machine, err = sim.Start(c); err != nil {
+			return nil, err
+		}
 	}
+	m := machine
 	g := &GPUs{Kind: Sim, NCCL: sync.OnceValues(func() (*nccl.Library, error) { return nccl.OpenTable(m.NCCLTable()) })}
 	driver, err := cuda.OpenTable(m.Table(), m.BLAS())
 	if err != nil {

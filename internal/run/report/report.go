@@ -68,6 +68,9 @@ func newReport(r *run) *Report {
 	if warning := r.damageWarning(); warning != "" {
 		report.Caveats = append(report.Caveats, warning)
 	}
+	for _, f := range r.Fallbacks {
+		report.Caveats = append(report.Caveats, fmt.Sprintf("The run fell back to %s, after this error in attempt %d: %s.", f.Change, f.Attempt, f.Error))
+	}
 	for _, w := range r.GRPO.Warnings {
 		report.Caveats = append(report.Caveats, fmt.Sprintf("At step %d, %s.", w.Step, w.Message))
 	}

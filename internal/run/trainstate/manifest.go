@@ -110,6 +110,8 @@ type Manifest struct {
 
 	// Auto is what strategy: auto chose; a resume on the same mesh keeps it.
 	Auto *record.Auto `json:"auto,omitempty"`
+	// Fallbacks are those that the run had taken; a resume keeps them.
+	Fallbacks []record.Fallback `json:"fallbacks,omitempty"`
 }
 
 // Adapter identifies the tensors of a LoRA run. Origin identifies its base.

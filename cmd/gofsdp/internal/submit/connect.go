@@ -87,11 +87,11 @@ func loadToken() (string, error) {
 		return strings.TrimSpace(string(token)), err
 	}
 	home, err := os.UserHomeDir()
-	if err != nil || !strings.EqualFold(os.Getenv("RAY_AUTH_MODE"), "token") {
+	if err != nil || strings.EqualFold(os.Getenv("RAY_AUTH_MODE"), "disabled") {
 		return "", nil
 	}
 	token, err := os.ReadFile(filepath.Join(home, ".ray", "auth_token"))
-	if errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) || err != nil && os.Getenv("RAY_AUTH_MODE") == "" { // the cluster may need none
 		return "", nil
 	}
 	return strings.TrimSpace(string(token)), err

@@ -64,7 +64,7 @@ func TestTokenPrecedence(t *testing.T) {
 	if err := errors.Join(os.Mkdir(".ray", 0o700), os.WriteFile(".ray/auth_token", []byte("home\n"), 0o600), os.WriteFile("file", []byte("file\r\n"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	steps := [][3]string{{"HOME", home, ""}, {"RAY_AUTH_MODE", "token", "home"}, {"RAY_AUTH_TOKEN_PATH", "file", "file"}, {"RAY_AUTH_TOKEN", "env", "env"}}
+	steps := [][3]string{{"HOME", home, "home"}, {"RAY_AUTH_MODE", "disabled", ""}, {"RAY_AUTH_MODE", "token", "home"}, {"RAY_AUTH_TOKEN_PATH", "file", "file"}, {"RAY_AUTH_TOKEN", "env", "env"}}
 	for _, step := range steps {
 		t.Setenv(step[0], "")
 	}
