@@ -92,6 +92,11 @@ func (c Config) Check() []error {
 	return errs
 }
 
+// needsNoRows reports whether the run only continues a prompt.
+func (c Config) needsNoRows() bool {
+	return c.Train.Inference == train.InferGenerate && len(c.Train.Sample.Prompts) > 0
+}
+
 // Check returns what is wrong with the mesh of ranks and their nodes.
 func (s Scaling) Check() []error {
 	if s.Nodes < 1 || s.Workers%s.Nodes != 0 {

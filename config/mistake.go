@@ -73,6 +73,9 @@ func (b *Binding) Check() error {
 	if !b.unread {
 		found = checkSection(b.root)
 	}
+	if c, ok := reflect.TypeAssert[*Config](b.root.target.Addr()); ok && c.needsNoRows() {
+		wrong["data.path"] = true // its absence is not reported
+	}
 	for _, err := range found {
 		m := &Mistake{Err: err}
 		if key, text, cut := strings.Cut(err.Error(), ": "); cut && key != "" && b.root.find(key) != nil {

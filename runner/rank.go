@@ -80,6 +80,20 @@ func (r *preparedRank) execute(ctx context.Context) (err error) {
 	stats := &statsReporter{rank: r, saver: saver}
 	stats.send() // the planned memory explains a rank that is killed while loading
 	defer stats.send()
+	return r.connected(r.run.Plan, func() error {
+		peakFLOPS, err := r.load(ctx)
+		if err != nil {
+			return err
+		}
+		if r.slowPlan != "" {
+			r.printf("warning: %s\n", r.slowPlan)
+		}
+		return errors.Join(r.endAfterRewardFailure(r.train(ctx, peakFLOPS, saver, stats)), r.outErr)
+	})
+}
+
+// connected connects to the peers, tests the device for plan, and calls work in the phase load.
+func (r *registeredRank) connected(plan *fsdp.Plan, work func() error) (err error) {
 	defer func() { err = r.failed(err) }()
 	r.timePhase(progress.Startup)
 	if err := r.connect(); err != nil {
@@ -87,14 +101,12 @@ func (r *preparedRank) execute(ctx context.Context) (err error) {
 	}
 	defer r.flight.dumpOnPanic()
 	defer r.abortOnFailure()()
-	peakFLOPS, err := r.load(ctx)
-	if err != nil {
+	r.enter("load")
+	r.timePhase(progress.Load)
+	if err := r.selfTest(plan); err != nil {
 		return err
 	}
-	if r.slowPlan != "" {
-		r.printf("warning: %s\n", r.slowPlan)
-	}
-	return errors.Join(r.endAfterRewardFailure(r.train(ctx, peakFLOPS, saver, stats)), r.outErr)
+	return work()
 }
 
 // abortOnFailure arms the flight recorder. Until stop is called, a failure elsewhere does not leave
@@ -136,11 +148,6 @@ func (r *registeredRank) failed(err error) error {
 // load allocates the engine and fills in the weights. On rank 0 it returns the peak FLOP/s
 // of all ranks, if that can be measured.
 func (r *preparedRank) load(ctx context.Context) (peakFLOPS float64, _ error) {
-	r.enter("load")
-	r.timePhase(progress.Load)
-	if err := r.selfTest(r.run.Plan); err != nil {
-		return 0, err
-	}
 	defer r.resume()()
 	if err := r.run.Start(r.place, r.backend.Device); err != nil {
 		if r.start.World == 1 {

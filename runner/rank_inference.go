@@ -26,43 +26,53 @@ import (
 // inferencePhase replaces the phase train in a run without training steps.
 const inferencePhase = "inference"
 
-// inferenceRank runs a rank of generate or eval. It implements train.Ranks.
+// inferenceRank runs a rank of generate or eval. It implements train.RowSharing.
 type inferenceRank struct {
 	*registeredRank
 	autoplan.Inference
 	ctx    context.Context // ends with a stop request
 	inputs inferenceInputs // of this node
-
-	stopAbort func() bool // set once the ranks are connected
-	started   bool        // the launcher has had the Started event
-	ended     bool        // Done has classified the rank's error
 }
 
 // inferenceInputs is what a node's first rank has downloaded.
 type inferenceInputs struct {
-	Model, ChatTemplate string
-	Data                []string
-	Weights, Adapter    string // digests
+	Model, ChatTemplate, ImageRoot string
+	Data                           []string
+	Weights, Adapter               string // digests
 }
 
 // infer runs the phases after register for a configuration with train.inference.
 func (r *registeredRank) infer(ctx context.Context) (err error) {
 	i := &inferenceRank{registeredRank: r, ctx: ctx}
-	defer r.flight.dumpOnPanic()
 	job, err := i.prepareJob()
+	var work answer.Work
 	if err == nil {
-		err = job.Run(ctx)
+		work, err = job.Prepare(ctx)
 	}
-	switch {
-	case i.stopAbort != nil:
-		defer i.stopAbort()
-		if err != nil && !i.ended {
-			err = i.Done(err)
+	if err != nil && ctx.Err() != nil { // the error is only that of the interrupted work
+		return stopCause(ctx)
+	} else if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, work.Close()) }()
+	plans := make([]*fsdp.Plan, len(work.Passes))
+	for n, pass := range work.Passes {
+		if plans[n], err = i.plan(pass.Options, pass.Demand); err != nil {
+			return err
 		}
-	case err != nil && (ctx.Err() != nil || errors.Is(err, context.Canceled)): // the error is only that of the interrupted work
-		err = stopCause(ctx)
 	}
-	return err
+	if r.choice.GPUs != nil {
+		r.backend.SetGroups(plans[0].Mesh.Groups())
+	}
+	return r.connected(plans[0], func() (err error) {
+		for n := 0; n < len(plans) && err == nil; n++ {
+			err = i.runPass(work.Passes[n], plans[n], n == 0)
+		}
+		if errors.Is(err, context.Canceled) && r.session.Context().Err() == nil {
+			return stopCause(ctx)
+		}
+		return work.Finish(err)
+	})
 }
 
 func (r *inferenceRank) prepareJob() (job answer.Job, err error) {
@@ -93,13 +103,12 @@ func (r *inferenceRank) prepareJob() (job answer.Job, err error) {
 	r.inputs = all[r.start.Rank-r.start.LocalRank]
 	r.rec.Model = record.Model{Source: record.Known(cfg.Model), Weights: "loaded", Revision: work.Revision, WeightsDigest: record.Known("sha256:" + r.inputs.Weights)}
 
-	place.Join = r.join
 	job = answer.Job{
-		Config: r.cfg, Explicit: r.spec.Explicit, Rows: cfg.Data, Log: r.printLine,
-		Model: train.Inference{Model: r.inputs.Model, Base: cfg.Train.LoRA.BaseModel, Precision: cfg.Train.Precision, Place: place, Device: r.backend.Device, Ranks: r},
+		Config: r.cfg, Explicit: r.spec.Explicit, Rows: cfg.Data, Sharing: r, Log: r.printLine,
+		Model: train.Inference{Model: r.inputs.Model, Base: cfg.Train.LoRA.BaseModel, Precision: cfg.Train.Precision, Place: place, Device: r.backend.Device},
 		Send:  func(o answer.Output) error { return r.session.send(event{Output: &o}) },
 	}
-	job.Rows.Path, job.Rows.ChatTemplate = r.inputs.Data, r.inputs.ChatTemplate
+	job.Rows.Path, job.Rows.ChatTemplate, job.Rows.Images.Root = r.inputs.Data, r.inputs.ChatTemplate, r.inputs.ImageRoot
 	return job, nil
 }
 
@@ -114,7 +123,7 @@ func (r *inferenceRank) download(work train.Work, use modelUse) (in inferenceInp
 		return in, err
 	}
 	downloaded()
-	in = inferenceInputs{Model: hfcache.AtRevision(name, work.Revision), ChatTemplate: work.Data.ChatTemplate, Data: work.Data.Path}
+	in = inferenceInputs{Model: hfcache.AtRevision(name, work.Revision), ChatTemplate: work.Data.ChatTemplate, ImageRoot: work.Data.Images.Root, Data: work.Data.Path}
 	src, a, err := adapter.Resolve(in.Model, work.Train.LoRA.BaseModel)
 	if err != nil || src.WeightsErr != nil || !src.HasWeights {
 		return in, nil // opening the model reports it
@@ -131,8 +140,8 @@ func (r *inferenceRank) download(work train.Work, use modelUse) (in inferenceInp
 	return in, cmp.Or(err, a.CheckDigest(src.Dir, in.Weights))
 }
 
-// Plan implements train.Ranks. It first checks that all ranks and attempts have the same input.
-func (r *inferenceRank) Plan(o fsdp.Options, d train.Demand) (*fsdp.Plan, error) {
+// plan returns this rank's plan for a pass. It checks that all ranks and attempts have the same input.
+func (r *inferenceRank) plan(o fsdp.Options, d train.Demand) (*fsdp.Plan, error) {
 	layout, err := broadcast(r.rank, "settings", func() (fsdp.Options, error) {
 		c, err := r.Choose(o, d)
 		if err != nil {
@@ -157,7 +166,7 @@ func (r *inferenceRank) Plan(o fsdp.Options, d train.Demand) (*fsdp.Plan, error)
 	if err != nil {
 		return nil, exit.User(err)
 	}
-	r.Config.Scaling.Sharding.Mesh = plan.Mesh.String() // a further model uses the same communicators
+	r.Config.Scaling.Sharding.Mesh = plan.Mesh.String() // a further pass uses the same communicators
 	r.rec.Resumable, r.rec.Data.Documents = true, record.Known(int64(d.Rows))
 	r.rec.Model.Family, r.rec.Model.Parameters = record.Known(o.Model.Family), record.Known(o.Model.NumParams())
 	r.rec.Device, r.rec.Mesh, r.rec.Strategy = record.Known(r.choice.Kind), record.Known(plan.Mesh.String()), record.Known(string(plan.Strategy))
@@ -179,33 +188,32 @@ func (r *inferenceRank) compareInputs(fingerprint string) error {
 	return nil
 }
 
-// join implements train.Place.Join.
-func (r *inferenceRank) join(plan *fsdp.Plan) (comms fsdp.Comms, err error) {
-	if r.stopAbort == nil {
-		if r.timePhase(progress.Startup); r.choice.GPUs != nil {
-			r.backend.SetGroups(plan.Mesh.Groups())
-		}
-		if err := r.connect(); err != nil {
-			r.stopAbort = func() bool { return false } // from here on, a failure concerns the peers
-			return comms, err
-		}
-		r.stopAbort = r.abortOnFailure()
-		r.enter("load")
-		r.timePhase(progress.Load)
-		err = r.selfTest(plan)
-	}
+// runPass closes the pass after a success. Its last barrier keeps a rank's memory until no peer reads it.
+func (r *inferenceRank) runPass(pass *train.Pass, plan *fsdp.Plan, isFirst bool) error {
+	var comms fsdp.Comms
 	if r.start.World > 1 {
 		comms = plan.Mesh.Comms(r.backend.Comms)
 	}
-	return comms, err
-}
-
-// Loaded implements train.Ranks.
-func (r *inferenceRank) Loaded() error {
-	if err := r.endPhase(r.ctx, "load"); err != nil || r.started {
+	err := pass.Load(plan, comms)
+	if err == nil {
+		err = r.endPhase(r.ctx, "load")
+	}
+	if err == nil && isFirst {
+		err = r.announceStart()
+	}
+	if err == nil {
+		err = pass.Run(r.ctx)
+	}
+	if err == nil {
+		err = r.meet()
+	}
+	if err != nil {
 		return err
 	}
-	r.started = true
+	return pass.Close()
+}
+
+func (r *inferenceRank) announceStart() error {
 	r.watchdog.enter("") // the collective timeout covers the passes
 	r.reportPhase(inferencePhase)
 	r.timePhase(inferenceTime(r.cfg))
@@ -216,16 +224,5 @@ func (r *inferenceRank) Loaded() error {
 	return err
 }
 
-// Done implements train.Ranks. Its barrier keeps a rank's memory until no peer reads it.
-func (r *inferenceRank) Done(err error) error {
-	if err == nil {
-		err = r.meet()
-	} else if errors.Is(err, context.Canceled) && r.session.Context().Err() == nil {
-		err = stopCause(r.ctx)
-	}
-	r.ended = err != nil
-	return r.failed(err)
-}
-
-// Answered implements train.Ranks.
+// Answered implements train.RowSharing.
 func (r *inferenceRank) Answered(row int) bool { return r.spec.Replies.has(row) }

@@ -25,9 +25,31 @@ import (
 // are still answered. If all rows fail, Answer returns the error of the first.
 //
 // With Ranks, emit receives only this rank's share of the unanswered rows, each as soon as it ends.
-func (in Inference) Answer(ctx context.Context, rows data.Settings, batch int, s Sample, seed uint64, log func(string, ...any), emit func(data.Question, Reply) error) (err error) {
+func (in Inference) Answer(ctx context.Context, rows data.Settings, batch int, s Sample, seed uint64, log func(string, ...any), emit func(data.Question, Reply) error) error {
+	pass, err := in.PrepareAnswers(ctx, rows, batch, s, seed, in.Ranks, log, emit)
+	if err != nil {
+		return err
+	}
+	return pass.Execute(ctx)
+}
+
+// RowSharing has the methods of Ranks that divide the rows of Answer.
+type RowSharing interface {
+	Fits(o fsdp.Options) bool
+	Answered(row int) bool
+}
+
+// answerer is the state of Answer.
+type answerer struct {
+	Inference
+	sharing RowSharing // nil on one device
+}
+
+// PrepareAnswers returns the pass of Answer. sharing is nil on one device.
+func (in Inference) PrepareAnswers(ctx context.Context, rows data.Settings, batch int, s Sample, seed uint64, sharing RowSharing, log func(string, ...any), emit func(data.Question, Reply) error) (*Pass, error) {
+	a := answerer{in, sharing}
 	var questions []inputRow
-	m, err := in.open(func(o *fsdp.Options, input *inferenceInput, d *Demand) error {
+	return in.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) error {
 		for q, err := range (data.QuestionReader{Unanswered: true, Log: log, Images: input.newTable(rows)}).Read(ctx, rows, input.tok) {
 			if err != nil && q.Where == "" {
 				return err
@@ -45,23 +67,23 @@ func (in Inference) Answer(ctx context.Context, rows data.Settings, batch int, s
 		if err := input.planImages(o, *d); err != nil {
 			return err
 		}
-		o.Decoding = in.fitRows(*o, questions, batch, s.Tokens, orDiscard(log))
+		o.Decoding = a.fitRows(*o, questions, batch, s.Tokens, orDiscard(log))
 		*d = demandOf(questions, s, seed)
 		return nil
-	})
-	if err != nil {
-		return err
-	}
-	defer func() { err = in.close(m, err) }()
-
-	var stops []int32
-	if template, err := chat.LoadFrom(rows.ChatTemplate, m.Tokenizer.Dir()); err == nil { // chats have loaded it before
-		if slices.ContainsFunc(questions, func(q inputRow) bool { return q.Chat }) {
-			stops = template.StopTokens(m.Tokenizer)
-		} else {
-			notePlainPrompts(rows, m.Tokenizer, "--chat", log)
+	}, func(ctx context.Context, m *Ready) error {
+		var stops []int32
+		if template, err := chat.LoadFrom(rows.ChatTemplate, m.Tokenizer.Dir()); err == nil { // chats have loaded it before
+			if slices.ContainsFunc(questions, func(q inputRow) bool { return q.Chat }) {
+				stops = template.StopTokens(m.Tokenizer)
+			} else {
+				notePlainPrompts(rows, m.Tokenizer, "--chat", log)
+			}
 		}
-	}
+		return a.generate(ctx, m, questions, stops, s, seed, emit)
+	})
+}
+
+func (in answerer) generate(ctx context.Context, m *Ready, questions []inputRow, stops []int32, s Sample, seed uint64, emit func(data.Question, Reply) error) (err error) {
 	g, requests := newGenerator(m.Engine, m.Tokenizer, stops, s), make([]decode.Request, len(questions))
 	own, ended := in.ownRows(questions), map[int]Reply{}
 	for _, i := range own {
@@ -86,7 +108,7 @@ func (in Inference) Answer(ctx context.Context, rows data.Settings, batch int, s
 	}
 	next := 0
 	g.Proceed = func([]decode.Reply) (_ bool, err error) {
-		if in.Ranks != nil {
+		if in.sharing != nil {
 			for i := range ended {
 				err = cmp.Or(err, deliver(i))
 			}
@@ -96,20 +118,20 @@ func (in Inference) Answer(ctx context.Context, rows data.Settings, batch int, s
 		}
 		return true, err
 	}
-	if _, err = g.Run(ctx, requests); err == nil && in.Ranks == nil && !slices.ContainsFunc(questions, inputRow.ok) {
+	if _, err = g.Run(ctx, requests); err == nil && in.sharing == nil && !slices.ContainsFunc(questions, inputRow.ok) {
 		return questions[0].err
 	}
 	return err
 }
 
 // ownRows returns the rows that this rank answers. Ranks take turns, so replies end roughly in order.
-func (in Inference) ownRows(rows []inputRow) (own []int) {
+func (in answerer) ownRows(rows []inputRow) (own []int) {
 	turn := 0
 	for i, r := range rows {
-		if in.Ranks != nil && in.Ranks.Answered(i) {
+		if in.sharing != nil && in.sharing.Answered(i) {
 			continue
 		}
-		if in.Ranks == nil || turn%in.Place.Ranks == in.Place.Rank {
+		if in.sharing == nil || turn%in.Place.Ranks == in.Place.Rank {
 			own = append(own, i)
 		}
 		if r.ok() {
@@ -152,7 +174,7 @@ func (r *inputRow) fail(err error) {
 // is sized for the longest prompt, so that one row could exhaust the memory. fitRows therefore
 // lowers the batch as needed, and fails the rows that do not fit even alone, unless none does.
 // With Ranks, their Plan lowers the batch.
-func (in Inference) fitRows(o fsdp.Options, rows []inputRow, batch, newTokens int, log func(string, ...any)) fsdp.Decoding {
+func (in answerer) fitRows(o fsdp.Options, rows []inputRow, batch, newTokens int, log func(string, ...any)) fsdp.Decoding {
 	var lengths []int
 	for _, r := range rows {
 		if r.ok() {
@@ -164,8 +186,8 @@ func (in Inference) fitRows(o fsdp.Options, rows []inputRow, batch, newTokens in
 		return TaskSettings{Batch: batch}.decoding(prompt + min(newTokens, o.Model.MaxPositions-prompt))
 	}
 	fits := func(batch, prompt int) bool {
-		if o.Decoding = shape(batch, prompt); in.Ranks != nil {
-			return in.Ranks.Fits(o)
+		if o.Decoding = shape(batch, prompt); in.sharing != nil {
+			return in.sharing.Fits(o)
 		}
 		plan, err := fsdp.NewPlan(o)
 		return err == nil && in.Place.fit(plan, in.Device.Info()) == nil
@@ -184,7 +206,7 @@ func (in Inference) fitRows(o fsdp.Options, rows []inputRow, batch, newTokens in
 		}
 	}
 	fitting := batch
-	if in.Ranks == nil && !fits(batch, longest) { // half of the largest batch leaves memory for other processes
+	if in.sharing == nil && !fits(batch, longest) { // half of the largest batch leaves memory for other processes
 		fitting = max(sort.Search(batch, func(i int) bool { return !fits(i+1, longest) })/2, 1)
 		log("note: answering %s at once instead of %d, so that the KV caches for the longest prompt (%d tokens) fit in memory", Number(fitting, "row"), batch, longest)
 	}

@@ -22,7 +22,7 @@ const defaultEvalLength = 512
 // plan sized for its input, and frees it before it returns.
 type Inference struct {
 	Model     string // a directory or a cached Hub name
-	Precision string // "f32" or "bf16"
+	Precision string // "f32", "bf16", or "auto" for bf16 on GPUs
 	Place     Place
 	Device    device.Device
 	Base      string // replaces the base that an adapter records; may be empty
@@ -103,29 +103,45 @@ func (in Inference) Generate(ctx context.Context, p Prompt, s Sample, seed uint6
 }
 
 // Complete is Generate, and also returns the new text and why it ended.
-func (in Inference) Complete(ctx context.Context, p Prompt, s Sample, seed uint64, emit func([]byte)) (_ Reply, err error) {
+func (in Inference) Complete(ctx context.Context, p Prompt, s Sample, seed uint64, emit func([]byte)) (reply Reply, _ error) {
+	pass, err := in.PreparePrompt(p, s, seed, emit, &reply)
+	if err == nil {
+		err = pass.Execute(ctx)
+	}
+	return reply, err
+}
+
+// PreparePrompt returns the pass of Complete, which sets reply.
+func (in Inference) PreparePrompt(p Prompt, s Sample, seed uint64, emit func([]byte), reply *Reply) (*Pass, error) {
 	var ids, stops []int32
-	m, err := in.open(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
+	return in.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
 		ids, stops, err = p.encode(input, o.Model.MaxPositions, o.Model.Vocab)
 		o.Decoding = Decoding(len(ids) + min(s.Tokens, o.Model.MaxPositions-len(ids)))
 		*d = Demand{Rows: 1, PromptTokens: len(ids), ReplyTokens: s.Tokens, Digest: fmt.Sprint(ids)}
 		return err
+	}, func(ctx context.Context, m *Ready) (err error) {
+		if !p.Chat {
+			emit([]byte(p.Text))
+		}
+		*reply, err = newGenerator(m.Engine, m.Tokenizer, stops, s).stream(ctx, ids, seed, emit)
+		return err
 	})
-	if err != nil {
-		return Reply{}, err
-	}
-	defer func() { err = in.close(m, err) }()
-	if !p.Chat {
-		emit([]byte(p.Text))
-	}
-	return newGenerator(m.Engine, m.Tokenizer, stops, s).stream(ctx, ids, seed, emit)
 }
 
 // Loss evaluates all of a dataset, and also returns the bytes of text that it
 // scored. A SequenceLength of 0 means 512 and room for any images, or the model's limit if that is less.
 func (in Inference) Loss(ctx context.Context, s data.Settings, log func(string, ...any)) (ev Evaluation, textBytes int64, err error) {
+	pass, err := in.PrepareLoss(ctx, s, log, &ev, &textBytes)
+	if err == nil {
+		err = pass.Execute(ctx)
+	}
+	return ev, textBytes, err
+}
+
+// PrepareLoss returns the pass of Loss, which sets ev and textBytes.
+func (in Inference) PrepareLoss(ctx context.Context, s data.Settings, log func(string, ...any), ev *Evaluation, textBytes *int64) (*Pass, error) {
 	var set *data.Data
-	m, err := in.open(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
+	return in.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
 		if s.SequenceLength == 0 {
 			s.SequenceLength = min(input.defaultLossLength(ctx, s), o.Model.MaxPositions)
 		}
@@ -134,24 +150,19 @@ func (in Inference) Loss(ctx context.Context, s data.Settings, log func(string, 
 		}
 		planEvaluation(o, s.SequenceLength)
 		if set, err = openHeldOut(ctx, input.settings(s), o.Model, input.tok, log); err == nil {
-			input.images = set.Images
+			input.dataset, input.images = set, set.Images
 			o.SharePrefixes, *d = set.HeldOut.SharesPrefixes(), Demand{Sequences: set.HeldOut.Packs(), Digest: set.Fingerprint}
 			err = checkVocabulary(input.tok, set.MaxID, o.Model.Vocab)
 		}
 		return err
+	}, func(ctx context.Context, m *Ready) (err error) {
+		if set.Stats.PlainPrompts {
+			notePlainPrompts(s, m.Tokenizer, evalChatFlag, log)
+		}
+		*ev, err = Evaluate(ctx, m.Engine, set.HeldOut, 0)
+		*textBytes = set.HeldOut.TargetBytes()
+		return err
 	})
-	if set != nil {
-		defer func() { err = errors.Join(err, set.Close()) }()
-	}
-	if err != nil {
-		return ev, 0, err
-	}
-	defer func() { err = in.close(m, err) }()
-	if set.Stats.PlainPrompts {
-		notePlainPrompts(s, m.Tokenizer, evalChatFlag, log)
-	}
-	ev, err = Evaluate(ctx, m.Engine, set.HeldOut, 0)
-	return ev, set.HeldOut.TargetBytes(), err
 }
 
 // Task measures accuracy on the files of s, whose format and templates are those
@@ -162,8 +173,17 @@ func (in Inference) Task(ctx context.Context, s TaskSettings, rows data.Settings
 
 // TaskWithReplies is Task, and also writes the reply to each example as a line of JSON.
 func (in Inference) TaskWithReplies(ctx context.Context, s TaskSettings, rows data.Settings, replies io.Writer, log func(string, ...any)) (result *record.Task, err error) {
+	pass, err := in.PrepareTask(ctx, s, rows, replies, log, func(t *record.Task) { result = t })
+	if err == nil {
+		err = pass.Execute(ctx)
+	}
+	return result, err
+}
+
+// PrepareTask returns the pass of TaskWithReplies, which gives its result to deliver.
+func (in Inference) PrepareTask(ctx context.Context, s TaskSettings, rows data.Settings, replies io.Writer, log func(string, ...any), deliver func(*record.Task)) (*Pass, error) {
 	var t *task.Task
-	m, err := in.open(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
+	return in.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
 		if t, err = s.load(ctx, rows, input.tok, input.newTable(rows), o.Model.Vocab, nil, "", log); err != nil {
 			return err
 		}
@@ -175,24 +195,22 @@ func (in Inference) TaskWithReplies(ctx context.Context, s TaskSettings, rows da
 			d.Rows, d.PromptTokens, d.ReplyTokens = t.Size()
 		}
 		return t.CheckLength(o.Model.MaxPositions, "the model's max_position_embeddings")
+	}, func(ctx context.Context, m *Ready) error {
+		log = orDiscard(log)
+		if !t.HasChats() {
+			notePlainPrompts(rows, m.Tokenizer, evalChatFlag, log)
+		}
+		log("task: %v", t)
+		t.SelfCheck().Warn(log)
+		outcome, err := t.Evaluate(ctx, m.Engine, true, log)
+		if err != nil {
+			return err
+		}
+		result := t.Result(nil, outcome, s.MinAccuracy)
+		task.Print(result, log)
+		deliver(result)
+		return t.WriteReplies(replies, outcome)
 	})
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = in.close(m, err) }()
-	log = orDiscard(log)
-	if !t.HasChats() {
-		notePlainPrompts(rows, m.Tokenizer, evalChatFlag, log)
-	}
-	log("task: %v", t)
-	t.SelfCheck().Warn(log)
-	outcome, err := t.Evaluate(ctx, m.Engine, true, log)
-	if err != nil {
-		return nil, err
-	}
-	result = t.Result(nil, outcome, s.MinAccuracy)
-	task.Print(result, log)
-	return result, t.WriteReplies(replies, outcome)
 }
 
 func planEvaluation(o *fsdp.Options, seqLen int) {

@@ -13,9 +13,10 @@ import (
 
 // inferenceInput is what an Inference reads its input with.
 type inferenceInput struct {
-	tok    *tokenizer.Tokenizer
-	src    model.Source
-	images *data.ImageTable // that the input's ids refer to; nil or empty for text
+	tok     *tokenizer.Tokenizer
+	src     model.Source
+	dataset *data.Data       // that the pass closes; may be nil
+	images  *data.ImageTable // that the input's ids refer to; nil or empty for text
 }
 
 // settings returns s with images enabled, if the model supports them. Without a limit in s, that of the model's training applies.

@@ -2,7 +2,6 @@ package train
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 
@@ -34,40 +33,19 @@ func OpenForUse(name, precision string, place Place, dev device.Device, shape fu
 	})
 }
 
-// open loads the model with a plan that shape has sized for the input. shape also describes that input.
-func (in Inference) open(shape func(*fsdp.Options, *inferenceInput, *Demand) error) (m *Ready, err error) {
-	src, a, err := adapter.Resolve(in.Model, in.Base)
+// open loads the model for a caller that keeps it.
+func (in Inference) open(shape shapeFunc) (*Ready, error) {
+	p, err := in.prepare(shape, nil)
 	if err != nil {
-		return nil, exit.User(err)
+		return nil, err
 	}
-	tok, weights, err := in.openFiles(src, a)
-	if weights != nil {
-		defer weights.Close() // only read
-	}
-	o, input, demand := in.options(src, a), inferenceInput{tok: tok, src: src}, Demand{}
-	if err == nil {
-		err = shape(&o, &input, &demand)
-	}
-	if err == nil {
-		err = input.planImages(&o, demand)
-	}
-	if err == nil && weights != nil && o.Images.MaxTokens > 0 {
-		_, err = weights.Vision(o.Images.Vision, o.Model.Hidden)
+	if err = p.planAndLoad(); err == nil {
+		err = p.model.Engine.Refresh()
 	}
 	if err != nil {
-		return nil, exit.User(err)
+		return nil, errors.Join(err, p.Close())
 	}
-	if in.Ranks == nil {
-		m, err = in.openAlone(o, &input, weights, a)
-		err = exit.User(err)
-	} else {
-		m, err = in.openOnRanks(o, demand, &input, weights, a)
-	}
-	if err != nil {
-		return nil, in.close(m, err)
-	}
-	m.Tokenizer = tok
-	return m, nil
+	return p.model, nil
 }
 
 func (in Inference) openFiles(src model.Source, a *adapter.Adapter) (tok *tokenizer.Tokenizer, weights *checkpoint.Weights, err error) {
@@ -103,55 +81,6 @@ func (in Inference) options(src model.Source, a *adapter.Adapter) fsdp.Options {
 	return o
 }
 
-// openAlone may return a model with its error.
-func (in Inference) openAlone(o fsdp.Options, input *inferenceInput, weights *checkpoint.Weights, a *adapter.Adapter) (*Ready, error) {
-	plan, err := fsdp.NewPlan(o)
-	if err == nil {
-		err = in.checkFit(plan)
-	}
-	if err == nil {
-		plan, err = in.Place.widenPrefill(plan, in.Device.Info())
-	}
-	if err != nil {
-		return nil, err
-	}
-	e, err := fsdp.NewEngine(plan, in.Device, fsdp.Comms{})
-	if err != nil {
-		return nil, err
-	}
-	m := &Ready{Engine: e}
-	return m, in.load(m, input, weights, a)
-}
-
-// openOnRanks may return a model with its error.
-func (in Inference) openOnRanks(o fsdp.Options, d Demand, input *inferenceInput, weights *checkpoint.Weights, a *adapter.Adapter) (*Ready, error) {
-	plan, err := in.Ranks.Plan(o, d)
-	if err != nil {
-		return nil, err
-	}
-	comms, err := in.Place.Join(plan)
-	if err != nil {
-		return nil, err
-	}
-	e, err := cmp.Or(in.Place.Flight, fsdp.NewFlight()).NewEngine(plan, in.Device, comms)
-	if err != nil {
-		return nil, err
-	}
-	m := &Ready{Engine: e}
-	return m, in.load(m, input, weights, a)
-}
-
-// close frees m, which may be nil, after a method has ended with err. It returns the method's error.
-func (in Inference) close(m *Ready, err error) error {
-	if m == nil {
-		return err
-	}
-	if in.Ranks != nil {
-		err = in.Ranks.Done(err)
-	}
-	return errors.Join(err, m.Close())
-}
-
 // CheckSize returns an error if the model's weights are yet to be downloaded, and would not fit on the device.
 func (in Inference) CheckSize() error {
 	src, a, err := adapter.Resolve(in.Model, in.Base)
@@ -181,45 +110,6 @@ func (in Inference) checkFit(plan *fsdp.Plan) error {
 		fix = "halve that with --precision bf16, or " + fix
 	}
 	return fmt.Errorf("the model does not fit on one device: with its input it needs %s of memory, and %s has %s; %s", Bytes(need), info.Name, Bytes(info.Memory), fix)
-}
-
-// load fills an engine with a model's weights and, unless it is nil, the adapter a.
-// The adapter stays separate, because rounding a merge to bf16 loses much of it.
-func (in Inference) load(m *Ready, input *inferenceInput, weights *checkpoint.Weights, a *adapter.Adapter) error {
-	e, src := m.Engine, input.src
-	params, read, tick := src.Config.Params(), adapter.ReadFunc(weights.Read), in.Place.Progress
-	if tick == nil {
-		tick = func() {}
-	}
-	if a != nil {
-		tensors, err := a.Load()
-		if err == nil && in.Ranks == nil {
-			err = a.VerifyBase(context.Background(), src.Dir, weights)
-		}
-		if err == nil && e.Plan.Adapter != nil {
-			err = writeAdapter(e, tensors)
-		}
-		if err != nil {
-			return err
-		}
-		frozen, done, err := a.Overlay(weights.Read, tensors)
-		if err != nil {
-			return err
-		}
-		defer done()
-		params, read = a.Config.Params(), frozen
-	}
-	err := writeShards(e, params, read, tick)
-	if err == nil {
-		m.images, err = loadImages(e, weights, input.images, tick)
-	}
-	if err == nil && in.Ranks != nil {
-		err = in.Ranks.Loaded()
-	}
-	if err != nil {
-		return err
-	}
-	return e.Refresh()
 }
 
 // Close frees the engine's memory. The device stays open.

@@ -42,6 +42,9 @@ func openHeldOut(ctx context.Context, s data.Settings, cfg model.Config, tok *to
 // DataSettings returns d with the row layout that the objective needs. Each error begins with its key.
 func (s Settings) DataSettings(d data.Settings) (data.Settings, error) {
 	d, pairs := s.withRowLayout(d), s.objective().pairs
+	if s.Infers() { // any layout can be evaluated
+		return d, nil
+	}
 	for i, source := range d.Sources {
 		if !pairs && source.Template.Chosen != "" {
 			return d, fmt.Errorf("data.sources.%d.template.chosen: preference pairs need train.objective: dpo", i)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/bench"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/benchrun"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/infer"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -58,7 +59,7 @@ type benchHardware struct {
 func (c *benchHardware) machine(a *app, ranks, threads, defaultThreads int) (*benchrun.Machine, error) {
 	m, err := benchrun.Select(config.Scaling{Device: c.Device, Workers: ranks, Threads: threads, ISA: c.ISA}, a.err)
 	if err != nil || m.GPUs == nil {
-		return m, byFlag(err)
+		return m, infer.FlagError(err)
 	}
 	if threads != defaultThreads {
 		err = fmt.Errorf("--threads: %d is for CPUs only; remove it or use --device cpu", threads)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/benchrun"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/infer"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 )
 
@@ -26,7 +27,7 @@ func (c *benchRunCommand) Run(a *app) error {
 	}
 	err := suite.Run(a.ctx)
 	if exit.Code(a.ctx, err) == exit.Usage {
-		return byFlag(err)
+		return infer.FlagError(err)
 	}
 	return err
 }

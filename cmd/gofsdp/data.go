@@ -4,11 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
-	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/infer"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
@@ -24,33 +21,6 @@ import (
 type dataCommand struct {
 	Inspect   inspectCommand   `cmd:"" help:"Prepare a config's data, and show examples with their loss masks and a histogram of lengths."`
 	Tokenizer tokenizerCommand `cmd:"" help:"Train a byte-level BPE tokenizer on text and write it as a tokenizer.json."`
-}
-
-// dataFlags tell commands without a config how to read their files.
-type dataFlags struct {
-	Format string   `default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet,arrow" help:"File format (data.format): auto, text, jsonl, json, csv, tsv, parquet or arrow."`
-	Set    []string `sep:"none" placeholder:"KEY=VALUE" help:"Set a config key that controls how rows are read, such as data.text_key=body; may be repeated."`
-}
-
-// readingKeys are the keys of the data section that dataFlags.Set accepts.
-var readingKeys = []string{"format", "rows", "text_key", "template.text", "template.prompt", "template.completion", "template.chosen", "template.rejected", "template.chat", "chat_template", "chat_rendering", "system", "loss", "long_rows", "whole_rows", "bad_rows", "include", "images.max_tokens", "images.column", "images.root", "images.link_target"}
-
-func (f dataFlags) dataSettings(a *app, paths []string) (data.Settings, error) {
-	var cfg config.Config
-	b := config.Bind(&cfg)
-	cfg.Data.Path, cfg.Data.Format = paths, f.Format
-	for _, s := range f.Set {
-		if key, _, _ := strings.Cut(s, "="); !slices.Contains(readingKeys, strings.TrimPrefix(key, "data.")) {
-			return cfg.Data, exit.User(fmt.Errorf("--set %s: this command accepts only data.%s", key, strings.Join(readingKeys, ", data.")))
-		}
-		b.Set(s)
-	}
-	if cfg.Data.Template.Chosen != "" {
-		b.Set("train.objective=dpo") // which pairs need to pass the check
-	}
-	escapes.Warn(cfg, a.notef)
-	err := b.Check()
-	return cfg.Data, exit.User(err)
 }
 
 // notef prints a line to standard error, which keeps standard output for the result.
@@ -104,7 +74,7 @@ type tokenizerCommand struct {
 	VocabSize int      `default:"4096" help:"Vocabulary size, including the end-of-text token."`
 	Pattern   string   `default:"qwen2" enum:"qwen2,gpt2,llama3" help:"Pre-tokenizer pattern: qwen2, gpt2 or llama3."`
 	MaxBytes  int64    `default:"0" help:"Maximum bytes of text to train on; 0 uses all."`
-	dataFlags
+	infer.DataFlags
 }
 
 // Run trains the tokenizer and writes it.
@@ -118,17 +88,17 @@ func (c *tokenizerCommand) Run(a *app) error {
 	if c.VocabSize < 257 {
 		return exit.User(fmt.Errorf("--vocab-size: %d is less than 257: the 256 bytes and end-of-text", c.VocabSize))
 	}
-	text, err := c.dataSettings(a, c.Text)
+	text, err := c.Settings(a.console(), c.Text)
 	if err != nil {
 		return err
 	}
 	text.MaxBytes = c.MaxBytes
 	if err := fetch.Data(a.ctx, &text, nil, a.notef); err != nil {
-		return a.textError(err)
+		return a.console().InputError(err)
 	}
 	texts, err := data.TextsWithLog(a.ctx, text, a.notef)
 	if err != nil {
-		return a.textError(err)
+		return a.console().InputError(err)
 	}
 	tok, err := tokenizer.Train(texts, tokenizer.Options{VocabSize: c.VocabSize, Pattern: tokenizer.Pattern(c.Pattern)})
 	if err != nil {

@@ -1,13 +1,10 @@
 package main
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
@@ -25,29 +22,4 @@ func (a *app) complain(err error) {
 		}
 		fmt.Fprintf(a.err, "gofsdp: %s\n", strings.Join(lines, "\n  "))
 	}
-}
-
-// byFlags words remedies for those who have flags and no configuration.
-var byFlags = strings.NewReplacer("data.cache_dir", "--cache-dir", "data.sequence_length", "--sequence-length", hfcache.FreshHint, "",
-	" or extend data.include", "", " by data.include", "", "scaling.device: ", "--device ")
-
-// byFlag is asUser for errors about what flags ask for.
-func byFlag(err error) error {
-	if err == nil || errors.Is(err, context.Canceled) {
-		return err
-	}
-	return exit.User(exit.Reword(err, byFlags.Replace))
-}
-
-// textError is asUser for errors about a text that was named on the command
-// line: it leaves out the configuration's key, or names the flag instead. After an interruption whatever
-// the reading of the text says is of what it was doing.
-func (a *app) textError(err error) error {
-	if a.ctx.Err() != nil {
-		return a.ctx.Err()
-	}
-	return exit.User(exit.Reword(err, func(text string) string {
-		text = strings.TrimPrefix(text, "data.path: ")
-		return byFlags.Replace(strings.TrimPrefix(text, "cannot read: "))
-	}))
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/alecthomas/kong"
 	"golang.org/x/term"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/infer"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 )
@@ -21,15 +22,15 @@ import (
 // commands is the command line. Its flags are frozen by a test. The help lists the
 // commands and their groups in the order of these fields.
 type commands struct {
-	Init     initCommand     `cmd:"" group:"start" help:"Write a configuration: a short one for --model and --data, or one with all defaults."`
-	Train    trainCommand    `cmd:"" group:"start" help:"Train or fine-tune a model."`
-	Generate generateCommand `cmd:"" group:"start" help:"Continue a prompt, hold a conversation, or answer every row of a dataset."`
+	Init     initCommand    `cmd:"" group:"start" help:"Write a configuration: a short one for --model and --data, or one with all defaults."`
+	Train    trainCommand   `cmd:"" group:"start" help:"Train or fine-tune a model."`
+	Generate infer.Generate `cmd:"" group:"start" help:"Continue a prompt, hold a conversation, or answer every row of a dataset."`
 
 	Plan   planCommand   `cmd:"" group:"prepare" help:"Check whether a run fits in memory, and predict its speed."`
 	Data   dataCommand   `cmd:"" group:"prepare" help:"Prepare data."`
 	Config configCommand `cmd:"" group:"prepare" help:"Inspect the configuration format."`
 
-	Eval       evalCommand       `cmd:"" group:"results" help:"Measure a model's loss on a dataset, or its accuracy on a task."`
+	Eval       infer.Eval        `cmd:"" group:"results" help:"Measure a model's loss on a dataset, or its accuracy on a task."`
 	Report     reportCommand     `cmd:"" group:"results" help:"Summarize what a run showed, and write its report.html."`
 	Diff       diffCommand       `cmd:"" group:"results" help:"List the inputs and results that differ between two runs."`
 	Runs       runsCommand       `cmd:"" group:"results" help:"List runs with their results and the settings that differ."`
@@ -75,6 +76,8 @@ func (a *app) printf(format string, args ...any) {
 	}
 }
 
+func (a *app) console() infer.Console { return infer.Console{Context: a.ctx, Out: a.out, Err: a.err} }
+
 func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 
 // run parses and executes a command line and returns the exit code.
@@ -86,7 +89,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 		a.terminal = term.IsTerminal(int(f.Fd()))
 	}
 	code := -1
-	parser := newParser(kong.Writers(stdout, stderr), kong.Exit(func(c int) { code = c }), kong.Bind(a))
+	parser := newParser(kong.Writers(stdout, stderr), kong.Exit(func(c int) { code = c }), kong.Bind(a, a.console()))
 	if len(args) == 0 { // to be shown what there is, but no success
 		parser.Stdout = stderr
 		parser.Parse([]string{"--help"})

@@ -59,9 +59,9 @@ var parts = map[string]part{
 	"bench/report":   {[]string{"bench/scenario"}, "it draws what was measured, and measures nothing"},
 	"doctor":         {[]string{"cuda", "cuda/nvml", "record"}, "it says what a machine has, whatever is to run there"},
 	"gpucheck":       {[]string{"bench/scenario", "cuda/nvml", "internal/run/selftest"}, "it takes GPUs from who calls it, so that tests run it on the simulator"},
-	"cmd/gofsdp":     {[]string{"runner", "cmd/gofsdp/internal/export", "cmd/gofsdp/internal/submit", "cmd/gofsdp/internal/benchcluster", "cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/planreport", "cmd/gofsdp/internal/complete", "cmd/gofsdp/internal/workload", "internal/remote/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray", "cmd/gofsdp/internal/rayjob", "cmd/gofsdp/internal/starter", "internal/run/answer", "cmd/gofsdp/internal/escapes"}, "the simulator is for tests"},
+	"cmd/gofsdp":     {[]string{"runner", "cmd/gofsdp/internal/infer", "cmd/gofsdp/internal/export", "cmd/gofsdp/internal/submit", "cmd/gofsdp/internal/benchcluster", "cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/planreport", "cmd/gofsdp/internal/complete", "cmd/gofsdp/internal/workload", "internal/remote/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray", "cmd/gofsdp/internal/rayjob", "cmd/gofsdp/internal/starter", "internal/run/answer", "cmd/gofsdp/internal/escapes"}, "the simulator is for tests"},
 
-	"cmd/gofsdp/internal/submit":    {[]string{"runner", "ray", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it connects a run to Ray, and parses no flags"},
+	"cmd/gofsdp/internal/submit":    {[]string{"runner", "ray", "cmd/gofsdp/internal/parts", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it connects a run to Ray, and parses no flags"},
 	"cmd/gofsdp/internal/workload":  {[]string{"internal/planner/derive", "deploy", "internal/run/trainstate", "internal/run/backend", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it describes a configuration to deploy, offline"},
 	"e2e/kube":                      {nil, "it has only tests"},
 	"e2e/ray":                       {nil, "it has only tests"},
@@ -69,6 +69,8 @@ var parts = map[string]part{
 	"internal/testutil/testcluster": {nil, "it isolates processes, for end-to-end tests"},
 
 	"cmd/gofsdp/internal/rayjob":  {[]string{"cmd/gofsdp/internal/checkreport", "cmd/gofsdp/internal/kube", "cmd/gofsdp/internal/planreport", "cmd/gofsdp/internal/results", "cmd/gofsdp/internal/submit", "cmd/gofsdp/internal/workload"}, "it drives a RayJob from the client, and parses no flags"},
+	"cmd/gofsdp/internal/infer":   {[]string{"cmd/gofsdp/internal/rayjob", "cmd/gofsdp/internal/escapes"}, "it turns flags into an inference job, and computes nothing"},
+	"cmd/gofsdp/internal/parts":   {[]string{"cmd/gofsdp/internal/results"}, "it moves large inputs, and knows neither Ray nor Kubernetes"},
 	"cmd/gofsdp/internal/kube":    {nil, "it calls Kubernetes, and knows neither Ray's APIs nor training"},
 	"cmd/gofsdp/internal/results": {[]string{"record", "internal/remote/store"}, "it copies run directories, and knows neither Ray nor Kubernetes"},
 	"cmd/gofsdp/internal/inputs":  {[]string{"config", "internal/remote/fetch", "internal/planner/hardware"}, "it lists a configuration's files, and runs none"},

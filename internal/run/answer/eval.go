@@ -2,9 +2,7 @@ package answer
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
-	"io"
 	"math"
 	"os"
 	"path/filepath"
@@ -46,9 +44,6 @@ func (l Loss) Print(log func(string, ...any)) {
 		log("  source %d: loss %.4f over %d tokens of %q", s.Source, *cmp.Or(s.Loss, new(math.NaN())), s.Tokens, s.Files)
 	}
 }
-
-// WriteJSON writes the figures of Print as one JSON object.
-func (l Loss) WriteJSON(w io.Writer) error { return json.NewEncoder(w).Encode(l.report()) }
 
 func (l Loss) report() lossReport {
 	report := lossReport{Loss: finite(l.Loss), Tokens: l.Targets, BitsPerByte: finite(l.BitsPerByte), Bytes: l.bytes, Sources: l.sources}

@@ -66,28 +66,27 @@ type Generator struct {
 
 func (g Generator) notef(format string, args ...any) { fmt.Fprintf(g.Err, format+"\n", args...) }
 
-// Prompt prints a prompt and its continuation, or the reply to one chat message.
-func (g Generator) Prompt(ctx context.Context, p train.Prompt) error {
-	return g.stream(false, func(emit func([]byte)) (train.Reply, error) {
-		return g.Model.Complete(ctx, p, g.Sample, g.Seed, emit)
-	})
+// textStream prints text as it is generated.
+type textStream struct {
+	out     *bufio.Writer // keeps the first write error
+	printed bool
 }
 
-// stream prints text as it is generated, and says if it was cut off. Unless emptyLine is
-// set, no text prints nothing.
-func (g Generator) stream(emptyLine bool, generate func(emit func([]byte)) (train.Reply, error)) error {
-	out, printed := bufio.NewWriter(g.Out), false // out keeps the first write error
-	reply, err := generate(func(token []byte) {
-		out.Write(token)
-		out.Flush()
-		printed = true
-	})
-	if printed || emptyLine && err == nil {
-		out.WriteByte('\n')
+func newTextStream(w io.Writer) *textStream { return &textStream{out: bufio.NewWriter(w)} }
+
+func (s *textStream) emit(token []byte) {
+	s.out.Write(token)
+	s.out.Flush()
+	s.printed = true
+}
+
+// end ends the line, if there is one, and says if the reply was cut off at a limit such as that many tokens.
+func (s *textStream) end(reply train.Reply, err error, tokens int, log func(string, ...any)) error {
+	if s.printed {
+		s.out.WriteByte('\n')
 	}
-	err = errors.Join(err, out.Flush())
-	if err == nil && reply.FinishReason != train.FinishStop {
-		g.notef("note: the output was cut off %s", describeLimit(reply.FinishReason, g.Sample.Tokens))
+	if err = errors.Join(err, s.out.Flush()); err == nil && reply.FinishReason != train.FinishStop {
+		log("note: the output was cut off %s", describeLimit(reply.FinishReason, tokens))
 	}
 	return err
 }
@@ -126,10 +125,10 @@ func (g Generator) Converse(ctx context.Context, system string, in io.Reader, te
 			continue
 		}
 		turns++
-		err = g.stream(true, func(emit func([]byte)) (train.Reply, error) {
-			return c.Send(ctx, strings.TrimRight(line, "\r\n"), emit)
-		})
-		if err != nil {
+		out := newTextStream(g.Out)
+		reply, err := c.Send(ctx, strings.TrimRight(line, "\r\n"), out.emit)
+		out.printed = out.printed || err == nil // an empty reply has its line too
+		if err := out.end(reply, err, g.Sample.Tokens, g.notef); err != nil {
 			return err
 		}
 	}
@@ -156,7 +155,7 @@ func readLine(ctx context.Context, r *bufio.Reader) (string, error) {
 	}
 }
 
-// rowReply is one line of the output of Dataset.
+// rowReply is one line of RepliesFile.
 type rowReply struct {
 	Where        string          `json:"where"`
 	Prompt       string          `json:"prompt"`
@@ -184,24 +183,7 @@ func encodeReply(q data.Question, r train.Reply) ([]byte, error) {
 	return line.Bytes(), err
 }
 
-// Dataset prints the reply to every row as JSON Lines, in the order of the rows.
-func (g Generator) Dataset(ctx context.Context, rows data.Settings, batch int) error {
-	var tally Tally
-	err := g.Model.Answer(ctx, rows, batch, g.Sample, g.Seed, g.notef, func(q data.Question, r train.Reply) error {
-		line, err := encodeReply(q, r)
-		if err == nil {
-			tally.Add(line)
-			_, err = g.Out.Write(line)
-		}
-		return err
-	})
-	if err == nil {
-		tally.Print(g.Sample.Tokens, g.notef)
-	}
-	return err
-}
-
-// Tally counts the lines of Dataset by how their replies ended.
+// Tally counts the lines of RepliesFile by how their replies ended.
 type Tally struct {
 	total        int
 	finished     map[string]int // by finish reason

@@ -2,10 +2,12 @@ package answer
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/config"
@@ -56,92 +58,126 @@ type Output struct {
 	Task   *record.Task `json:",omitempty"` // with the Result of a task
 }
 
-// ErrPlanned is returned by a train.Ranks that only checks and plans a job.
-var ErrPlanned = errors.New("the job was only planned")
-
-// Job is one rank's part of a run without training steps. It does what generate and eval do on one device.
+// Job is generate or eval, on one device or as one rank's part of a run without training steps.
 type Job struct {
 	Config   *config.Config
-	Explicit []string        // see ExplicitKeys; they win over the settings of the model's training
-	Rows     data.Settings   // Config.Data with local paths
-	Model    train.Inference // with Ranks
+	Explicit []string      // see ExplicitKeys; they win over the settings of the model's training
+	Rows     data.Settings // Config.Data with local paths
+	Model    train.Inference
+	Sharing  train.RowSharing // nil on one device
 	Log      func(string, ...any)
-	Send     func(Output) error
+	// Send receives this rank's replies to the rows, and on rank 0 all other output.
+	Send func(Output) error
+
+	// For a single prompt.
+	Images []string
+	Stream io.Writer // if not nil, it receives the text as it is generated, in place of Send
 }
 
-// Run is collective. Each rank sends its own replies to the rows, and rank 0 sends all other output.
-func (j Job) Run(ctx context.Context) error {
+// Work is a job whose input has been read.
+type Work struct {
+	Passes []*train.Pass
+	// Finish sends the results, unless the passes have ended with an error, which it then returns.
+	Finish func(error) error
+}
+
+// Close closes all passes.
+func (w Work) Close() (err error) {
+	for _, p := range w.Passes {
+		err = errors.Join(err, p.Close())
+	}
+	return err
+}
+
+// RunAlone runs the job on the model's one device.
+func (j Job) RunAlone(ctx context.Context) error {
+	w, err := j.Prepare(ctx)
+	if err != nil {
+		return err
+	}
+	for _, p := range w.Passes {
+		if err == nil {
+			err = p.Execute(ctx)
+		}
+	}
+	return errors.Join(w.Finish(err), w.Close())
+}
+
+// Prepare reads the input. It needs no device or weights.
+func (j Job) Prepare(ctx context.Context) (Work, error) {
 	t := j.Config.Train
-	in := Input{Args: j.Config.Data.Path, Rows: &j.Rows, ForLoss: t.Inference == train.InferLoss, Log: j.Log}
-	for _, key := range j.Explicit {
-		in.Set = append(in.Set, key+"=")
-	}
-	if t.Inference == train.InferGenerate {
-		return j.generate(ctx, in)
-	}
-	if !in.isExplicit("data.sequence_length") {
-		j.Rows.SequenceLength = 0 // follows the model
+	in := Input{Args: j.Config.Data.Path, Explicit: j.Explicit, Rows: &j.Rows, ForLoss: t.Inference == train.InferLoss, Log: j.Log}
+	if AnswersRows(j.Config) {
+		return j.prepareRows(ctx, in)
 	}
 	if j.Model.Place.Rank != 0 {
 		j.Send = func(Output) error { return nil }
 	}
-	if !in.ForLoss {
-		return j.score(ctx, in)
+	if !in.isExplicit("data.sequence_length") {
+		j.Rows.SequenceLength = 0 // follows the model
 	}
-	loss, err := in.Loss(ctx, j.Config.Model, j.Model)
-	if err != nil {
-		return err
+	switch t.Inference {
+	case train.InferGenerate:
+		return j.preparePrompt(in)
+	case train.InferTask:
+		return j.prepareTask(ctx, in)
 	}
-	var result bytes.Buffer
-	loss.Print(j.report)
-	return errors.Join(loss.WriteJSON(&result), j.Send(Output{Result: result.Bytes()}))
+	return j.prepareLoss(ctx, in)
 }
 
 func (j Job) report(format string, args ...any) {
 	_ = j.Send(Output{Report: fmt.Sprintf(format+"\n", args...)}) // the result follows, and would fail too
 }
 
-func (j Job) generate(ctx context.Context, in Input) error {
-	t := j.Config.Train
-	if AnswersRows(j.Config) {
-		in.FollowTraining(ctx, j.Config.Model, j.Model)
-		return j.Model.Answer(ctx, *in.Rows, t.Task.Batch, t.Sample, uint64(t.Seed), j.Log, func(q data.Question, r train.Reply) error {
-			line, err := encodeReply(q, r)
-			if err != nil {
-				return err
-			}
-			return j.Send(Output{Row: r.Row, Reply: line})
-		})
-	}
-	var out, notes bytes.Buffer
-	g := Generator{Model: j.Model, Sample: t.Sample, Seed: uint64(t.Seed), Out: &out, Err: &notes}
-	err := g.Prompt(ctx, train.Prompt{Text: t.Sample.Prompts[0], Chat: j.Rows.Template.Chat, System: j.Rows.System})
-	if err != nil || j.Model.Place.Rank != 0 {
+func (j Job) sendResult(result any, task *record.Task) error {
+	line, err := json.Marshal(result)
+	if err != nil {
 		return err
 	}
-	if notes.Len() > 0 {
-		j.Log("%s", bytes.TrimSpace(notes.Bytes()))
-	}
-	return j.Send(Output{Result: out.Bytes()})
+	return j.Send(Output{Result: append(line, '\n'), Task: task})
 }
 
-func (j Job) score(ctx context.Context, in Input) error {
+func (j Job) prepareRows(ctx context.Context, in Input) (Work, error) {
+	t := j.Config.Train
+	in.FollowTraining(ctx, j.Config.Model, j.Model)
+	pass, err := j.Model.PrepareAnswers(ctx, *in.Rows, t.Task.Batch, t.Sample, uint64(t.Seed), j.Sharing, j.Log, func(q data.Question, r train.Reply) error {
+		line, err := encodeReply(q, r)
+		if err != nil {
+			return err
+		}
+		return j.Send(Output{Row: r.Row, Reply: line})
+	})
+	return Work{[]*train.Pass{pass}, func(err error) error { return err }}, err
+}
+
+func (j Job) preparePrompt(in Input) (Work, error) {
+	var whole bytes.Buffer
+	var reply train.Reply
+	t, out := j.Config.Train, newTextStream(cmp.Or[io.Writer](j.Stream, &whole))
+	prompt := train.Prompt{Text: t.Sample.Prompts[0], Chat: j.Rows.Template.Chat, System: j.Rows.System, Images: &j.Images, ImageTokens: in.ImageLimit(j.Model)}
+	pass, err := j.Model.PreparePrompt(prompt, t.Sample, uint64(t.Seed), out.emit, &reply)
+	return Work{[]*train.Pass{pass}, func(err error) error {
+		if err = out.end(reply, err, t.Sample.Tokens, j.Log); err != nil || j.Stream != nil {
+			return err
+		}
+		return j.Send(Output{Result: whole.Bytes()})
+	}}, err
+}
+
+func (j Job) prepareTask(ctx context.Context, in Input) (Work, error) {
 	in.Task = new(j.Config.Train.Task)
 	in.Task.Path = in.Rows.Path
 	in.FollowTraining(ctx, j.Config.Model, j.Model)
 	var replies bytes.Buffer
-	task, err := j.Model.TaskWithReplies(ctx, *in.Task, *in.Rows, &replies, j.report)
-	if err != nil {
-		return err
-	}
-	for row, line := range slices.Collect(bytes.Lines(replies.Bytes())) {
-		if err := j.Send(Output{Row: row, Reply: line}); err != nil {
+	var result *record.Task
+	pass, err := j.Model.PrepareTask(ctx, *in.Task, *in.Rows, &replies, j.report, func(t *record.Task) { result = t })
+	return Work{[]*train.Pass{pass}, func(err error) error {
+		for row, line := range slices.Collect(bytes.Lines(replies.Bytes())) {
+			err = cmp.Or(err, j.Send(Output{Row: row, Reply: line}))
+		}
+		if err != nil {
 			return err
 		}
-	}
-	result, err := json.Marshal(task)
-	if err != nil {
-		return err
-	}
-	return j.Send(Output{Result: append(result, '\n'), Task: task})
+		return j.sendResult(result, result)
+	}}, err
 }

@@ -24,28 +24,38 @@ type sourceReport struct {
 	lossReport
 }
 
-// Loss evaluates the files as the model was trained. Those of different data.sources are evaluated
-// separately, each with its own settings. name is the model as the user named it.
-func (in Input) Loss(ctx context.Context, name string, model train.Inference) (total Loss, err error) {
-	parts, sources := in.bySource(ctx, name)
+// prepareLoss evaluates the files as the model was trained. Those of different data.sources are evaluated
+// separately, each with its own settings.
+func (j Job) prepareLoss(ctx context.Context, in Input) (w Work, _ error) {
+	parts, sources := in.bySource(ctx, j.Config.Model)
 	if len(parts) < 2 {
-		return in.evaluate(ctx, name, model)
+		parts = []Input{in}
 	}
+	losses := make([]Loss, len(parts))
 	for i, part := range parts {
-		loss, err := part.evaluate(ctx, name, model)
-		if err != nil && !errors.Is(err, ErrPlanned) { // a plan covers all parts
-			return total, err
+		part.FollowTraining(ctx, j.Config.Model, j.Model)
+		pass, err := j.Model.PrepareLoss(ctx, *part.Rows, j.Log, &losses[i].Evaluation, &losses[i].bytes)
+		if err != nil {
+			return w, errors.Join(err, w.Close())
 		}
-		total.add(loss)
-		total.sources = append(total.sources, sourceReport{sources[i], part.Args, loss.report()})
+		w.Passes = append(w.Passes, pass)
 	}
-	return total, nil
-}
-
-func (in Input) evaluate(ctx context.Context, name string, model train.Inference) (l Loss, err error) {
-	in.FollowTraining(ctx, name, model)
-	l.Evaluation, l.bytes, err = model.Loss(ctx, *in.Rows, in.Log)
-	return l, err
+	w.Finish = func(err error) error {
+		if err != nil {
+			return err
+		}
+		total := losses[0]
+		if len(parts) > 1 {
+			total = Loss{}
+			for i, loss := range losses {
+				total.add(loss)
+				total.sources = append(total.sources, sourceReport{sources[i], parts[i].Args, loss.report()})
+			}
+		}
+		total.Print(j.report)
+		return j.sendResult(total.report(), nil)
+	}
+	return w, nil
 }
 
 // bySource groups the files by the source of the model's run that they follow. It returns nothing

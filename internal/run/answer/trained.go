@@ -30,12 +30,12 @@ const ImageLimitKey = "data.images.max_tokens"
 
 // Input is the dataset of eval or generate --input.
 type Input struct {
-	Args    []string            // the files as the user named them
-	Set     []string            // the KEY=VALUE settings of the flags
-	Rows    *data.Settings      // from those flags, with local paths
-	ForLoss bool                // the loss is evaluated, and nothing is generated
-	Task    *train.TaskSettings // from the flags of eval --task, or nil
-	Log     func(string, ...any)
+	Args     []string            // the files as the user named them
+	Explicit []string            // the keys that flags have set
+	Rows     *data.Settings      // from those flags, with local paths
+	ForLoss  bool                // the loss is evaluated, and nothing is generated
+	Task     *train.TaskSettings // from the flags of eval --task, or nil
+	Log      func(string, ...any)
 }
 
 // FollowTraining completes Rows and Task with the settings that the model was trained with, and
@@ -110,7 +110,7 @@ func (in Input) findRun(ctx context.Context, name string, record rowrecord.Recor
 }
 
 func (in Input) isExplicit(key string) bool {
-	return slices.ContainsFunc(in.Set, func(s string) bool { return strings.HasPrefix(s, key+"=") })
+	return slices.Contains(in.Explicit, key)
 }
 
 // mayChat is false if the flags ask for plain text.

@@ -3,7 +3,6 @@ package planreport
 import (
 	"cmp"
 	"context"
-	"errors"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -29,18 +28,15 @@ type InputError struct{ error }
 
 func (e InputError) Unwrap() error { return e.error }
 
-// inferencePlanner is a train.Ranks that ends each method once it has a plan.
+// inferencePlanner plans the passes of a new job. It implements train.RowSharing.
 type inferencePlanner struct {
-	train.Ranks // its other methods need a device
 	autoplan.Inference
 	unread bool // the job's rows are replaced by a prompt
-	plans  []autoplan.InferencePlan
-	err    error
 }
 
-func (p *inferencePlanner) Fits(o fsdp.Options) bool { return p.Inference.Fits(o) }
+func (*inferencePlanner) Answered(int) bool { return false }
 
-func (p *inferencePlanner) Plan(o fsdp.Options, d train.Demand) (*fsdp.Plan, error) {
+func (p *inferencePlanner) plan(o fsdp.Options, d train.Demand) (autoplan.InferencePlan, error) {
 	switch t, limit := p.Config.Train, o.Model.MaxPositions; {
 	case !p.unread:
 	case t.Inference == train.InferLoss:
@@ -53,9 +49,7 @@ func (p *inferencePlanner) Plan(o fsdp.Options, d train.Demand) (*fsdp.Plan, err
 		o.Decoding = train.Decoding(min(assumedTokens+min(d.ReplyTokens, limit), limit))
 		o.Decoding.Seqs = t.Task.Batch
 	}
-	plan, err := p.Choose(o, d)
-	p.plans, p.err = append(p.plans, plan), cmp.Or(p.err, err)
-	return nil, answer.ErrPlanned
+	return p.Choose(o, d)
 }
 
 // estimateInference is EstimateJob for a run without training steps. It reads the rows as the ranks
@@ -79,22 +73,26 @@ func estimateInference(ctx context.Context, cfg *config.Config, sources map[stri
 	p := &inferencePlanner{Inference: autoplan.Inference{Problem: r.problem, FixedBatch: slices.Contains(explicit, autoplan.BatchKey)}}
 	job := answer.Job{
 		Config: new(*cfg), Explicit: explicit, Rows: cfg.Data, Log: func(string, ...any) {}, Send: func(answer.Output) error { return nil },
-		Model: train.Inference{Model: name, Base: cfg.Train.LoRA.BaseModel, Precision: cfg.Train.Precision, Ranks: p},
+		Model: train.Inference{Model: name, Base: cfg.Train.LoRA.BaseModel, Precision: cfg.Train.Precision}, Sharing: p,
 	}
-	p.unread = slices.ContainsFunc(append([]string{cfg.Data.ChatTemplate}, cfg.Data.Path...), func(p string) bool { return filepath.IsAbs(p) || strings.Contains(p, "://") })
+	p.unread = slices.ContainsFunc(append([]string{cfg.Data.ChatTemplate, cfg.Data.Images.Root}, cfg.Data.Path...), func(p string) bool { return filepath.IsAbs(p) || strings.Contains(p, "://") })
 	if p.unread {
 		job.Config.Train.Inference, job.Config.Train.Sample.Prompts, job.Rows.Template.Chat = train.InferGenerate, []string{"."}, false
 	} else if err := fetch.EvalData(ctx, &job.Rows, nil); err != nil { // the chat template
 		return e, err
 	}
-	if err := job.Run(ctx); err != nil && !errors.Is(err, answer.ErrPlanned) {
+	work, err := job.Prepare(ctx)
+	if err != nil {
 		return e, cmp.Or(ctx.Err(), error(InputError{err}))
-	} else if p.err != nil {
-		return e, p.err
 	}
+	defer work.Close() // only read
 	var seconds float64
 	var parts []string
-	for _, plan := range p.plans {
+	for _, pass := range work.Passes {
+		plan, err := p.plan(pass.Options, pass.Demand)
+		if err != nil {
+			return e, err
+		}
 		seconds, parts, r.plan = seconds+plan.Seconds, append(parts, plan.String()), plan.Plan
 	}
 	if p.unread {

@@ -1,13 +1,14 @@
-package main
+package infer
 
 import (
-	"context"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/signal"
+	"path"
 	"reflect"
 	"slices"
 	"strings"
@@ -16,9 +17,10 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/rayjob"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/runner"
 )
 
@@ -29,6 +31,7 @@ var inferenceKeys = map[string]string{
 	"temperature": "train.sample.temperature", "top-p": "train.sample.top_p", "batch": "train.task.batch",
 	"limit": "train.task.limit", "min-accuracy": "train.task.min_accuracy", "answer-marker": "train.task.answer_marker",
 	"answer-pattern": "train.task.answer_pattern", "aliases": "train.task.aliases", "max-new-tokens": "train.task.max_new_tokens", "think": "train.task.think",
+	"ranks": "scaling.num_workers", "nodes": "scaling.nodes", "mesh": "scaling.sharding.mesh", "strategy": "scaling.sharding.strategy",
 }
 
 // inferenceDefaults apply to such a run unless a flag sets their key.
@@ -45,6 +48,9 @@ type inferenceJob struct {
 	deliver func(dir string) error
 }
 
+// assignment is the KEY=VALUE that a flag sets.
+type assignment struct{ flag, text string }
+
 // listAssignment sets a key to a list whose items may contain commas.
 func listAssignment(flag, key string, items []string) assignment {
 	list, _ := json.Marshal(items) // strings always encode
@@ -52,7 +58,7 @@ func listAssignment(flag, key string, items []string) assignment {
 }
 
 // config returns the run's configuration. cluster is the file of --cluster, or "".
-func (j inferenceJob) config(a *app, k *kong.Context, cluster string, ranks spread) (*config.Config, *config.Binding, error) {
+func (j inferenceJob) config(a Console, k *kong.Context, cluster string) (*config.Config, *config.Binding, error) {
 	var cfg config.Config
 	b := config.Bind(&cfg)
 	if cluster != "" {
@@ -70,17 +76,17 @@ func (j inferenceJob) config(a *app, k *kong.Context, cluster string, ranks spre
 		}
 		b.Set(s)
 	}
-	flags := []assignment{{"model", "model=" + j.model}, {"command", "train.inference=" + j.mode}, {"command", "train.weights=load"}, listAssignment("input", "data.path", j.inputs)}
+	flags := []assignment{{"model", "model=" + j.model}, {"command", "train.inference=" + j.mode}, {"command", "train.weights=load"}}
 	for _, p := range k.Path {
 		// As on one device, a switch that is off leaves the choice to the model's training.
 		if p.Flag != nil && inferenceKeys[p.Flag.Name] != "" && !(p.Flag.IsBool() && p.Flag.Target.IsZero()) {
 			flags = append(flags, assignment{"--" + p.Flag.Name, fmt.Sprint(inferenceKeys[p.Flag.Name], "=", reflect.Indirect(p.Flag.Target))})
 		}
 	}
-	if cfg.Data.Template.Chosen != "" {
-		flags = append(flags, assignment{"--set", "train.objective=dpo"}) // which pairs need to pass the check
+	if j.inputs != nil {
+		flags = append(flags, listAssignment("input", "data.path", j.inputs))
 	}
-	for _, x := range slices.Concat(flags, j.flags, ranks.assignments()) {
+	for _, x := range slices.Concat(flags, j.flags) {
 		b.SetBy(x.flag, x.text)
 	}
 	escapes.Warn(cfg, a.notef)
@@ -101,10 +107,10 @@ func (f rankFlags) check() error {
 }
 
 // run runs a job on this machine. Its run directory is temporary unless run.storage_path is set.
-func (f rankFlags) run(a *app, k *kong.Context, j inferenceJob) (err error) {
+func (rankFlags) run(a Console, k *kong.Context, j inferenceJob) (err error) {
 	signal.Ignore(syscall.SIGPIPE) // a closed pipe is then a write error, which stops the ranks
-	a.ctx = exit.HandleHangup(a.ctx)
-	cfg, b, err := j.config(a, k, "", spread{Ranks: f.Ranks, Strategy: f.Strategy})
+	a.Context = exit.HandleHangup(a.Context)
+	cfg, b, err := j.config(a, k, "")
 	if err != nil {
 		return err
 	}
@@ -115,14 +121,14 @@ func (f rankFlags) run(a *app, k *kong.Context, j inferenceJob) (err error) {
 		}
 		b.SetBy("default", "run.storage_path="+temp)
 		defer func() {
-			if code := exit.Code(a.ctx, err); code != exit.Hung && code != exit.Lost { // those leave logs that explain them
+			if code := exit.Code(a.Context, err); code != exit.Hung && code != exit.Lost { // those leave logs that explain them
 				os.RemoveAll(temp)
 			}
 		}()
 	}
-	result, err := runner.Train(a.ctx, *cfg, runner.Options{Name: j.mode, Binding: b, Stdout: a.err, Stderr: a.err, Output: j.output})
-	if exit.Code(a.ctx, err) == exit.Usage {
-		return a.textError(err)
+	result, err := runner.Train(a.Context, *cfg, runner.Options{Name: j.mode, Binding: b, Stdout: a.Err, Stderr: a.Err, Output: j.output})
+	if exit.Code(a.Context, err) == exit.Usage {
+		return a.InputError(err)
 	}
 	if result.Record != nil && !result.Record.Resumable {
 		return errors.Join(err, j.deliver(result.Dir))
@@ -130,9 +136,48 @@ func (f rankFlags) run(a *app, k *kong.Context, j inferenceJob) (err error) {
 	return err
 }
 
-// printResult copies a file of a run directory to standard output.
-func (a *app) printResult(dir, name string) error {
-	content, err := store.ReadFile(context.WithoutCancel(a.ctx), store.Join(dir, name))
-	a.printf("%s", content)
-	return err
+// deploy takes a job from its creation to its results. The RayJob is named after the command and its first input.
+func (j inferenceJob) deploy(a Console, k *kong.Context, command string, d Deployment) (err error) {
+	r, input := d.Request, "prompt"
+	if r.Config, r.Binding, err = j.config(a, k, d.Cluster); err != nil {
+		return err
+	}
+	if j.inputs != nil {
+		input = path.Base(j.inputs[0])
+	}
+	r.Render.Name, r.Deliver = cmp.Or(r.Render.Name, workload.JobName(command+"-"+input)), j.deliver
+	if d.DryRun {
+		return a.explain(rayjob.Preview(a.Context, r, a.Out, a.Err))
+	}
+	return a.explain(rayjob.Run(a.Context, r, j.output, a.Err))
+}
+
+// Deployment has the flags of a RayJob.
+type Deployment struct {
+	Request rayjob.Request // without its config
+	Cluster string         // the file of --cluster
+	DryRun  bool
+}
+
+// Deploy runs deploy generate. tokens is the flag, or nil.
+func (c *GenerateFlags) Deploy(a Console, k *kong.Context, tokens *int, d Deployment) error {
+	if err := c.check(tokens, true); err != nil {
+		return exit.User(err)
+	}
+	j, err := c.job(a, tokens)
+	if err != nil {
+		return err
+	}
+	if c.Input == nil {
+		j.output = a.Err // standard output has only the reply
+	}
+	return j.deploy(a, k, "generate", d)
+}
+
+// Deploy runs deploy eval.
+func (c *EvalFlags) Deploy(a Console, k *kong.Context, d Deployment) error {
+	if err := c.check(); err != nil {
+		return exit.User(err)
+	}
+	return c.job(a).deploy(a, k, "eval", d)
 }

@@ -1,4 +1,4 @@
-package main
+package infer
 
 import (
 	"cmp"
@@ -14,56 +14,13 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/answer"
-	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// modelFlags are the flags that eval and generate share.
-type modelFlags struct {
-	Model     string `arg:"" help:"Directory with weights or an adapter, such as runs/quickstart-0001/model, or a Hub name or s3:// URI, which is downloaded if necessary."`
-	Base      string `placeholder:"MODEL" help:"The base of an adapter, in place of the one that it records."`
-	Precision string `default:"auto" enum:"auto,f32,bf16" help:"Compute precision: f32 or bf16; auto is bf16 on GPUs and f32 on CPUs."`
-	Threads   int    `default:"0" help:"CPU threads; 0 uses all cores."`
-	Device    string `default:"auto" enum:"auto,cpu,cuda,sim" help:"Device: auto, cpu, cuda or sim (see scaling.device)."`
-}
-
-// open opens the device.
-func (f modelFlags) open(a *app) (device.Device, train.Place, error) {
-	s := config.Scaling{Workers: 1, Nodes: 1, Threads: f.Threads, ISA: backend.Auto, Device: f.Device, Graphs: "auto"}
-	on, err := backend.Choose(s, a.err)
-	if err != nil {
-		return nil, train.Place{}, byFlag(err)
-	}
-	on.OnRefusedGraph(func(err error) { a.notef("warning: %v; continuing without CUDA graphs", err) })
-	dev, err := on.Open(s)
-	return dev, train.Place{Apart: on.Limits(s, fsdp.Mesh{})}, err
-}
-
-// withModel calls use with the model on an open device, and rewords input errors
-// in terms of flags.
-func (f modelFlags) withModel(a *app, cacheDir string, use func(train.Inference) error) error {
-	dev, place, err := f.open(a)
-	if err != nil {
-		return err
-	}
-	model := train.Inference{Model: f.Model, Base: f.Base, Precision: f.Precision, Place: place, Device: dev}
-	if model.Model, err = answer.Download(a.ctx, model, cacheDir, a.notef); err != nil {
-		return errors.Join(byFlag(err), dev.Close())
-	}
-	err = use(model)
-	if exit.Code(a.ctx, err) == exit.Usage {
-		err = a.textError(err)
-	}
-	return errors.Join(err, dev.Close())
-}
-
-// generateFlags are the flags that generate and deploy generate share.
-type generateFlags struct {
+// GenerateFlags are the flags that generate and deploy generate share.
+type GenerateFlags struct {
 	modelFlags
 	Prompt      []string `short:"p" sep:"none" placeholder:"TEXT" help:"Text to continue; - reads standard input."`
 	Chat        bool     `help:"Send prompts as user messages through the model's chat template, and print only the replies. Without -p or --input, hold a conversation with one message per line of standard input."`
@@ -74,18 +31,19 @@ type generateFlags struct {
 
 	Input []string `sep:"none" placeholder:"FILE" help:"Answer every row of this file, directory or dataset, and print JSON Lines; may be repeated."`
 	Batch *uint16  `placeholder:"N" help:"With --input: replies to generate at once, each with its own KV cache; by default 16 or, on the GPUs of --ranks and deploy, as many per rank as fit."`
-	dataFlags
+	DataFlags
 }
 
-type generateCommand struct {
-	generateFlags
+// Generate is the command generate.
+type Generate struct {
+	GenerateFlags
 	Tokens *int     `short:"n" placeholder:"N" help:"Maximum number of new tokens; by default 128 for a single prompt, and 2048 in a conversation and with --input."`
 	Image  []string `sep:"none" placeholder:"FILE" help:"With --chat and --prompt: an image to put before the text, or at its <image> tag; may be repeated."`
 	rankFlags
 }
 
 // check returns what is wrong with the flags. asRun means that they are for several ranks.
-func (c *generateFlags) check(tokens *int, asRun bool) error {
+func (c *GenerateFlags) check(tokens *int, asRun bool) error {
 	var errs []error
 	if asRun && c.Input == nil && c.Prompt == nil {
 		errs = append(errs, errors.New("give --input or --prompt; a conversation runs only on one device of this machine"))
@@ -116,13 +74,13 @@ func (c *generateFlags) check(tokens *int, asRun bool) error {
 }
 
 // job describes the command as a run. tokens is the flag, or nil.
-func (c *generateFlags) job(a *app, tokens *int) (j inferenceJob, err error) {
-	j = inferenceJob{mode: train.InferGenerate, model: c.Model, inputs: c.Input, set: answer.WithoutAnswers(c.Set), output: a.out}
+func (c *GenerateFlags) job(a Console, tokens *int) (j inferenceJob, err error) {
+	j = inferenceJob{mode: train.InferGenerate, model: c.Model, inputs: c.Input, set: answer.WithoutAnswers(c.Set), output: a.Out}
 	j.deliver = func(string) error { return nil }
 	if c.Input == nil {
 		var prompt string
 		prompt, err = answer.ReadPrompt(c.Prompt, os.Stdin, a.notef)
-		j.inputs, tokens = []string{data.RandomTokens}, cmp.Or(tokens, new(answer.PromptTokens)) // a run must name data
+		tokens = cmp.Or(tokens, new(answer.PromptTokens))
 		j.flags = []assignment{listAssignment("--prompt", "train.sample.prompts", []string{prompt})}
 		j.deliver = func(dir string) error { return a.printResult(dir, answer.TextFile) }
 	}
@@ -133,46 +91,41 @@ func (c *generateFlags) job(a *app, tokens *int) (j inferenceJob, err error) {
 }
 
 // Run answers a dataset, holds a conversation or answers one prompt.
-func (c *generateCommand) Run(a *app, k *kong.Context) error {
-	shared := c.generateFlags
+func (c *Generate) Run(a Console, k *kong.Context) error {
+	shared := c.GenerateFlags
 	if c.Image != nil { // then this key needs no --input
 		shared.Set = slices.DeleteFunc(slices.Clone(c.Set), func(s string) bool { return strings.HasPrefix(s, answer.ImageLimitKey+"=") })
 	}
 	if err := errors.Join(shared.check(c.Tokens, c.Ranks != nil), c.rankFlags.check(), c.checkImages()); err != nil {
 		return exit.User(err)
 	}
-	if c.Ranks == nil { // a run warns of its own settings
-		escapes.WarnText("--system", c.System, a.notef)
-	}
-	switch {
-	case c.Ranks != nil:
+	if c.Ranks != nil {
 		j, err := c.job(a, c.Tokens)
 		if err != nil {
 			return err
 		}
-		return c.rankFlags.run(a, k, j)
+		return c.run(a, k, j)
+	}
+	escapes.WarnText("--system", c.System, a.notef)
+	sample := train.Sample{Tokens: *cmp.Or(c.Tokens, new(answer.LongTokens)), Temperature: c.Temperature, TopP: c.TopP}
+	switch {
 	case c.Input != nil:
-		return c.answerDataset(a)
 	case c.Chat && c.Prompt == nil:
-		return c.withGenerator(a, answer.LongTokens, func(g answer.Generator) error {
-			return g.Converse(a.ctx, c.System, os.Stdin, term.IsTerminal(int(os.Stdin.Fd())))
+		return c.withModel(a, "", func(model train.Inference) error {
+			g := answer.Generator{Model: model, Sample: sample, Seed: c.Seed, Out: a.Out, Err: a.Err}
+			return g.Converse(a.Context, c.System, os.Stdin, term.IsTerminal(int(os.Stdin.Fd())))
 		})
+	default:
+		prompt, err := answer.ReadPrompt(c.Prompt, os.Stdin, a.notef)
+		if err != nil {
+			return err
+		}
+		sample.Prompts, sample.Tokens = []string{prompt}, *cmp.Or(c.Tokens, new(answer.PromptTokens))
 	}
-	text, err := answer.ReadPrompt(c.Prompt, os.Stdin, a.notef)
-	if err != nil {
-		return err
-	}
-	rows, err := c.dataSettings(a, []string{data.RandomTokens})
-	if err != nil {
-		return err
-	}
-	return c.withGenerator(a, answer.PromptTokens, func(g answer.Generator) error {
-		limit := answer.Input{Set: c.Set, Rows: &rows, Log: a.notef}.ImageLimit(g.Model)
-		return g.Prompt(a.ctx, train.Prompt{Text: text, Chat: c.Chat, System: c.System, Images: &c.Image, ImageTokens: limit})
-	})
+	return c.generateAlone(a, sample)
 }
 
-func (c *generateCommand) checkImages() error {
+func (c *Generate) checkImages() error {
 	switch {
 	case c.Image == nil:
 	case c.Input != nil || c.Ranks != nil:
@@ -183,31 +136,30 @@ func (c *generateCommand) checkImages() error {
 	return nil
 }
 
-func (c *generateCommand) answerDataset(a *app) error {
-	if c.Chat {
+func (c *Generate) generateAlone(a Console, sample train.Sample) error {
+	if c.Set = answer.WithoutAnswers(c.Set); c.Chat {
 		c.Set = append(c.Set, "data.template.chat=true")
 	}
-	c.Set = answer.WithoutAnswers(c.Set)
-	rows, err := c.dataSettings(a, c.Input)
+	job, err := c.localJob(a, func(cfg *config.Config) {
+		t := &cfg.Train
+		cfg.Data.Path, t.Inference, t.Sample, t.Seed = c.Input, train.InferGenerate, sample, int64(c.Seed)
+		t.Task.Batch = int(*cmp.Or(c.Batch, new(uint16(answer.DefaultBatch))))
+	})
 	if err != nil {
 		return err
 	}
 	if c.System != "" {
-		rows.System, c.Set = c.System, append(c.Set, "data.system="+c.System)
+		job.Config.Data.System, job.Explicit = c.System, append(job.Explicit, "data.system")
 	}
-	if err := fetch.EvalData(a.ctx, &rows, a.notef); err != nil {
-		return a.textError(err)
+	var tally answer.Tally
+	job.Images, job.Stream = c.Image, a.Out
+	job.Send = func(o answer.Output) error {
+		tally.Add(o.Reply)
+		_, err := a.Out.Write(o.Reply)
+		return err
 	}
-	batch := *cmp.Or(c.Batch, new(uint16(answer.DefaultBatch)))
-	return c.withGenerator(a, answer.LongTokens, func(g answer.Generator) error {
-		answer.Input{Args: c.Input, Set: c.Set, Rows: &rows, Log: a.notef}.FollowTraining(a.ctx, c.Model, g.Model)
-		return g.Dataset(a.ctx, rows, int(batch))
-	})
-}
-
-func (c *generateCommand) withGenerator(a *app, defaultTokens int, use func(answer.Generator) error) error {
-	sample := train.Sample{Tokens: *cmp.Or(c.Tokens, &defaultTokens), Temperature: c.Temperature, TopP: c.TopP}
-	return c.withModel(a, "", func(model train.Inference) error {
-		return use(answer.Generator{Model: model, Sample: sample, Seed: c.Seed, Out: a.out, Err: a.err})
-	})
+	if err = c.runAlone(a, job); err == nil {
+		tally.Print(sample.Tokens, a.notef)
+	}
+	return err
 }

@@ -1,33 +1,32 @@
-package main
+package infer
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"strings"
 
 	"github.com/alecthomas/kong"
 
-	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/answer"
 	"github.com/gofsdp/gofsdp/train"
 )
 
-type evalCommand struct {
-	evalFlags
+// Eval is the command eval.
+type Eval struct {
+	EvalFlags
 	rankFlags
 }
 
-// evalFlags are the flags that eval and deploy eval share.
-type evalFlags struct {
+// EvalFlags are the flags that eval and deploy eval share.
+type EvalFlags struct {
 	modelFlags
-	dataFlags
+	DataFlags
 	Text           []string `arg:"" help:"Files, directories or globs to evaluate."`
 	CacheDir       string   `placeholder:"DIR" help:"Directory for tokenized data; empty uses gofsdp in the user's cache directory."`
 	SequenceLength int      `default:"0" help:"Context length for the loss; 0 uses 512 and room for any images, or the model's limit if that is less. A model in its run directory uses the run's for the run's own files, and for examples if it is longer. So does any export that was trained with data.whole_rows."`
@@ -46,7 +45,7 @@ type evalFlags struct {
 	Think         bool   `help:"With --task: let the model reason even where the chat template would add an empty think block."`
 }
 
-func (c *evalFlags) check() error {
+func (c *EvalFlags) check() error {
 	switch {
 	case c.SequenceLength != 0 && c.SequenceLength < 2:
 		return fmt.Errorf("--sequence-length: %d is below the minimum, 2", c.SequenceLength)
@@ -66,27 +65,27 @@ func (c *evalFlags) check() error {
 			return fmt.Errorf("--replies: %w", err)
 		}
 	}
-	if err := errors.Join(c.taskSettings(nil).Check()...); err != nil {
+	if err := errors.Join(c.taskSettings().Check()...); err != nil {
 		return errors.New(strings.Replace(err.Error(), "train.task.answer_pattern", "--answer-pattern", 1))
 	}
 	return nil
 }
 
-func (c *evalFlags) taskSettings(paths []string) train.TaskSettings {
+func (c *EvalFlags) taskSettings() train.TaskSettings {
 	return train.TaskSettings{
-		Path: paths, Limit: int(c.Limit), Batch: int(c.Batch), MinAccuracy: c.MinAccuracy,
+		Limit: int(c.Limit), Batch: int(c.Batch), MinAccuracy: c.MinAccuracy,
 		AnswerMarker: c.AnswerMarker, Aliases: c.Aliases, AnswerPattern: c.AnswerPattern, MaxNewTokens: int(c.MaxNewTokens), Think: c.Think,
 	}
 }
 
 // job describes the command as a run.
-func (c *evalFlags) job(a *app) inferenceJob {
-	j := inferenceJob{mode: train.InferLoss, model: c.Model, inputs: c.Text, set: c.Set, output: a.out}
+func (c *EvalFlags) job(a Console) inferenceJob {
+	j := inferenceJob{mode: train.InferLoss, model: c.Model, inputs: c.Text, set: c.Set, output: a.Out}
 	if c.Task {
 		j.mode = train.InferTask
 	}
 	if c.JSON {
-		j.output = a.err
+		j.output = a.Err
 	}
 	if c.SequenceLength > 0 {
 		j.flags = []assignment{{"--sequence-length", fmt.Sprint("data.sequence_length=", c.SequenceLength)}}
@@ -98,7 +97,7 @@ func (c *evalFlags) job(a *app) inferenceJob {
 		if err != nil || c.Replies == "" {
 			return err
 		}
-		replies, err := store.ReadFile(a.ctx, store.Join(dir, answer.RepliesFile))
+		replies, err := store.ReadFile(a.Context, store.Join(dir, answer.RepliesFile))
 		if err != nil {
 			return err
 		}
@@ -108,51 +107,34 @@ func (c *evalFlags) job(a *app) inferenceJob {
 }
 
 // Run prints the loss and bits per byte, or the task accuracy.
-func (c *evalCommand) Run(a *app, k *kong.Context) error {
-	if err := errors.Join(c.evalFlags.check(), c.rankFlags.check()); err != nil {
+func (c *Eval) Run(a Console, k *kong.Context) error {
+	if err := errors.Join(c.EvalFlags.check(), c.rankFlags.check()); err != nil {
 		return exit.User(err)
 	}
 	if c.Ranks != nil {
-		return c.rankFlags.run(a, k, c.job(a))
+		return c.run(a, k, c.job(a))
 	}
-	rows, err := c.dataSettings(a, c.Text)
+	job, err := c.localJob(a, func(cfg *config.Config) {
+		cfg.Data.Path, cfg.Data.CacheDir, cfg.Train.Inference, cfg.Train.Task = c.Text, c.CacheDir, c.job(a).mode, c.taskSettings()
+	})
 	if err != nil {
 		return err
 	}
-	rows.SequenceLength, rows.CacheDir = c.SequenceLength, c.CacheDir
-	if err := fetch.EvalData(a.ctx, &rows, a.notef); err != nil {
-		return a.textError(err)
-	}
-	log := func(format string, args ...any) { a.printf(format+"\n", args...) }
-	if c.JSON {
-		log = a.notef
-	}
-	return c.withModel(a, c.CacheDir, func(model train.Inference) error {
-		input := answer.Input{Args: c.Text, Set: c.Set, Rows: &rows, ForLoss: !c.Task, Log: a.notef}
-		if c.Task {
-			input.Task = new(c.taskSettings(rows.Path))
-			input.FollowTraining(a.ctx, c.Model, model)
-			return c.printTask(a, model, *input.Task, rows, log)
-		}
-		loss, err := input.Loss(a.ctx, c.Model, model)
-		if err != nil {
-			return err
-		}
-		if loss.Print(log); c.JSON {
-			return loss.WriteJSON(a.out)
+	job.Config.Data.SequenceLength, job.Explicit = c.SequenceLength, append(job.Explicit, "data.sequence_length")
+	var replies []byte // a failed evaluation must not replace the file
+	var result answer.Output
+	var writeErr error
+	job.Send = func(o answer.Output) error {
+		if replies, result = append(replies, o.Reply...), o; o.Report != "" {
+			_, writeErr = io.WriteString(c.job(a).output, o.Report)
 		}
 		return nil
-	})
-}
-
-func (c *evalCommand) printTask(a *app, model train.Inference, task train.TaskSettings, rows data.Settings, log func(string, ...any)) error {
-	var replies bytes.Buffer // a failed evaluation must not replace the file
-	result, err := model.TaskWithReplies(a.ctx, task, rows, &replies, log)
-	if err == nil && c.JSON {
-		err = json.NewEncoder(a.out).Encode(result)
+	}
+	if err = c.runAlone(a, job); err == nil && c.JSON {
+		_, err = a.Out.Write(result.Result)
 	}
 	if err == nil && c.Replies != "" {
-		err = os.WriteFile(c.Replies, replies.Bytes(), 0o666)
+		err = os.WriteFile(c.Replies, replies, 0o666)
 	}
-	return cmp.Or(err, result.Err())
+	return cmp.Or(err, result.Task.Err(), writeErr)
 }

@@ -1,0 +1,161 @@
+package train
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+)
+
+// Pass is a method of Inference that has read its input, but has not loaded the model. Execute runs it. The owner
+// of several ranks instead plans it from Options and Demand, and calls Load, Run and Close on each rank.
+type Pass struct {
+	Options fsdp.Options // for one device
+	Demand  Demand
+
+	in      Inference
+	input   inferenceInput
+	adapter *adapter.Adapter    // may be nil
+	weights *checkpoint.Weights // nil without a device, and after Load
+	model   *Ready              // nil before Load
+	run     func(context.Context, *Ready) error
+}
+
+// shapeFunc reads the input of a pass, sizes the options for it, and describes it.
+type shapeFunc func(*fsdp.Options, *inferenceInput, *Demand) error
+
+func (in Inference) prepare(shape shapeFunc, run func(context.Context, *Ready) error) (*Pass, error) {
+	src, a, err := adapter.Resolve(in.Model, in.Base)
+	if err != nil {
+		return nil, exit.User(err)
+	}
+	p := &Pass{Options: in.options(src, a), in: in, input: inferenceInput{src: src}, adapter: a, run: run}
+	o := &p.Options
+	if p.input.tok, p.weights, err = in.openFiles(src, a); err == nil {
+		err = shape(o, &p.input, &p.Demand)
+	}
+	if err == nil {
+		err = p.input.planImages(o, p.Demand)
+	}
+	if err == nil && p.weights != nil && o.Images.MaxTokens > 0 {
+		_, err = p.weights.Vision(o.Images.Vision, o.Model.Hidden)
+	}
+	if err != nil {
+		return nil, errors.Join(exit.User(err), p.Close())
+	}
+	return p, nil
+}
+
+// Execute loads the model on the Inference's device or Ranks, runs the pass and closes it.
+func (p *Pass) Execute(ctx context.Context) error {
+	ranks := p.in.Ranks
+	err := p.planAndLoad()
+	if err == nil {
+		err = p.Run(ctx)
+	}
+	if ranks != nil && p.model != nil {
+		err = ranks.Done(err)
+	}
+	return errors.Join(err, p.Close())
+}
+
+func (p *Pass) planAndLoad() error {
+	in := p.in
+	if in.Ranks == nil {
+		return exit.User(p.loadAlone())
+	}
+	plan, err := in.Ranks.Plan(p.Options, p.Demand)
+	if err != nil {
+		return err
+	}
+	comms, err := in.Place.Join(plan)
+	if err == nil {
+		err = p.Load(plan, comms)
+	}
+	if err != nil {
+		return err
+	}
+	return in.Ranks.Loaded()
+}
+
+func (p *Pass) loadAlone() error {
+	plan, err := fsdp.NewPlan(p.Options)
+	if err == nil {
+		err = p.in.checkFit(plan)
+	}
+	if err == nil {
+		plan, err = p.in.Place.widenPrefill(plan, p.in.Device.Info())
+	}
+	if err == nil && p.adapter != nil {
+		err = p.adapter.VerifyBase(context.Background(), p.input.src.Dir, p.weights)
+	}
+	if err != nil {
+		return err
+	}
+	return p.Load(plan, fsdp.Comms{})
+}
+
+// Load fills an engine with the weights. The caller checks that the base of an adapter is the recorded one.
+// The adapter stays separate, because rounding a merge to bf16 loses much of it.
+func (p *Pass) Load(plan *fsdp.Plan, comms fsdp.Comms) error {
+	defer p.closeWeights()
+	e, err := cmp.Or(p.in.Place.Flight, fsdp.NewFlight()).NewEngine(plan, p.in.Device, comms)
+	if err != nil {
+		return err
+	}
+	p.model = &Ready{Engine: e, Tokenizer: p.input.tok}
+	params, read, tick := p.input.src.Config.Params(), adapter.ReadFunc(p.weights.Read), p.in.Place.Progress
+	if tick == nil {
+		tick = func() {}
+	}
+	if a := p.adapter; a != nil {
+		tensors, err := a.Load()
+		if err == nil && plan.Adapter != nil {
+			err = writeAdapter(e, tensors)
+		}
+		if err != nil {
+			return err
+		}
+		frozen, done, err := a.Overlay(p.weights.Read, tensors)
+		if err != nil {
+			return err
+		}
+		defer done()
+		params, read = a.Config.Params(), frozen
+	}
+	if err = writeShards(e, params, read, tick); err == nil {
+		p.model.images, err = loadImages(e, p.weights, p.input.images, tick)
+	}
+	return err
+}
+
+// Run is collective, and delivers the results. Call it once all ranks have loaded.
+func (p *Pass) Run(ctx context.Context) error {
+	if err := p.model.Engine.Refresh(); err != nil {
+		return err
+	}
+	return p.run(ctx, p.model)
+}
+
+// Close frees the input and the engine. It may be repeated.
+func (p *Pass) Close() (err error) {
+	if p.closeWeights(); p.model != nil {
+		err = p.model.Close()
+	}
+	if p.input.dataset != nil {
+		err = errors.Join(err, p.input.dataset.Close())
+	}
+	p.model, p.input.dataset = nil, nil
+	return err
+}
+
+func (p *Pass) closeWeights() {
+	if p.weights != nil {
+		_ = p.weights.Close() // only read
+		p.weights = nil
+	}
+}
