@@ -5,6 +5,9 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
@@ -47,6 +50,27 @@ func (s Settings) ImagePaths(ctx context.Context) []string {
 	return slices.Sorted(maps.Keys(found))
 }
 
+// VisitFileNames calls visit with every text in the local rows of s.Path that could be the path of an image,
+// under these or other settings. It reports whether s.Path has any file.
+func (s Settings) VisitFileNames(ctx context.Context, visit func(string)) bool {
+	s.eachImage(ctx, func(_ imageref.Root, source imageref.Source) { visit(source.Name) }) // a template may build the path
+	files := s.listImageRows(ctx).files
+	for _, f := range files {
+		for row := range rows.Read(f.path, rows.Options{Select: peekAll}) {
+			if ctx.Err() != nil {
+				break
+			}
+			value := gjson.Parse(row.JSON())
+			for _, name := range append(columns.Texts(value), imageref.InText(value)...) {
+				visit(name)
+			}
+		}
+	}
+	return len(files) > 0
+}
+
+func peekAll(names []string) (use, peek []string) { return nil, names }
+
 // HasImages reports whether a local row of s.Path has an image that a run would read.
 func (s Settings) HasImages(ctx context.Context) (found bool) {
 	ctx, stop := context.WithCancel(ctx)
@@ -67,7 +91,6 @@ func (s Settings) eachImage(ctx context.Context, visit func(root imageref.Root, 
 
 // mentionsImages is false if no row of a file can have a tag or a part. It is faster than decoding them.
 func mentionsImages(f file) bool {
-	peekAll := func(columns []string) (use, peek []string) { return nil, columns }
 	for row := range rows.Read(f.path, rows.Options{Select: peekAll}) {
 		if imageref.MayBeIn(row.JSON()) {
 			return true

@@ -31,7 +31,7 @@ func (o Options) headBytes(w Workload) int64 {
 }
 
 func (o Options) headDisk(w Workload) resource.Quantity {
-	return diskRequest(o.HeadDisk, o.headBytes(w)+w.packageBytes())
+	return diskRequest(o.HeadDisk, o.headBytes(w)+w.packageBytes()+2*w.UploadBytes)
 }
 
 func (o Options) workerDisk(w Workload) resource.Quantity {
@@ -89,7 +89,7 @@ func diskWarnings(w Workload, o Options) (warnings []string) {
 		need, exampleDisk    int64
 		fix                  string
 	}{
-		{"the head", "--head-disk", o.HeadDisk, o.headDisk(w), o.headBytes(w), exampleHeadDisk, headDiskFix(w)},
+		{"the head", "--head-disk", o.HeadDisk, o.headDisk(w), o.headBytes(w) + 2*w.UploadBytes, exampleHeadDisk, headDiskFix(w)},
 		{"each worker", "--worker-disk", o.WorkerDisk, o.workerDisk(w), w.InputBytes, exampleWorkerDisk, "put HF_HOME and data.cache_dir on --volume-claim"},
 	} {
 		usable := pod.exampleDisk * 9 / 10 // the kubelet evicts pods beyond this
@@ -110,7 +110,7 @@ func diskWarnings(w Workload, o Options) (warnings []string) {
 		}
 	}
 	if len(unknown) > 0 {
-		warnings = append(warnings, "the disk requests leave out the model, because its config.json is not on this machine; run gofsdp plan on the config first, or set "+strings.Join(unknown, " and "))
+		warnings = append(warnings, "the disk requests leave out the model, because its config.json is not on this machine; let this machine read it (gofsdp plan downloads that of a config), or set "+strings.Join(unknown, " and "))
 	}
 	return warnings
 }

@@ -21,6 +21,8 @@ type Workload struct {
 	StoragePath string
 	// RelativePaths are the model and data files expected in the working directory.
 	RelativePaths []string
+	// UploadBytes is the size of the local inputs if they may be uploaded in parts, which the head also unpacks.
+	UploadBytes int64
 	// Pip are the lines of a requirements file, which Ray installs on every node before the job starts there.
 	Pip []string
 

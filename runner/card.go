@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
@@ -53,6 +55,12 @@ func (r *preparedRank) describeTraining(sum train.Summary, finished bool) modelc
 // exportWithCard writes an export that includes the model card and the license files.
 func (r *preparedRank) exportWithCard(dir exportDir, kind modelcard.Kind, t modelcard.Training, stream exportStream) error {
 	if r.start.Rank == 0 {
+		if r.run.Plan.Images.MaxTokens > 0 {
+			r.base.ImageTokens = r.run.Work.Data.Images.MaxTokens
+		}
+		if spec := r.run.Plan.Adapter; spec != nil {
+			r.base.AdaptsExperts = slices.ContainsFunc(spec.Modules, func(m lora.Module) bool { return m.Experts > 0 })
+		}
 		r.run.ExportExtra = modelcard.Files(kind, r.base, t)
 	}
 	return r.storage.export(dir, stream)

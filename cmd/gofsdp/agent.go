@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/parts"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/runner"
@@ -18,10 +19,17 @@ func (c *agentCommand) Run(a *app) error {
 	if err == nil && c.Join != "" {
 		err = os.Setenv(launcher.JoinVariable, c.Join)
 	}
-	if err == nil {
-		os.Exit(runner.Agent(exit.HandleHangup(a.ctx), []string{self, "rank"}))
+	if err != nil {
+		return err
 	}
-	return err
+	release, err := parts.Fetch(a.ctx)
+	if err != nil {
+		return err
+	}
+	code := runner.Agent(exit.HandleHangup(a.ctx), []string{self, "rank"})
+	release()
+	os.Exit(code)
+	return nil
 }
 
 type rankCommand struct{}

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/parts"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/rayjob"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/results"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
@@ -124,4 +125,15 @@ func (c *serveResultsCommand) Run(a *app) error {
 		dir = results.FindWorkDir(os.TempDir(), c.Name, c.Job)
 	}
 	return results.Serve(a.ctx, "", dir, c.TokenDigest, a.out)
+}
+
+// receiveInputsCommand is the Ray job that deploy run starts on the head for a large upload.
+type receiveInputsCommand struct {
+	Dir         string `required:"" help:"The directory for the parts."`
+	TokenDigest string `required:"" help:"SHA-256 of the client's token."`
+}
+
+// Run stores the parts until the client is done.
+func (c *receiveInputsCommand) Run(a *app) error {
+	return parts.Receive(a.ctx, "", c.Dir, c.TokenDigest, a.out)
 }

@@ -50,10 +50,11 @@ type commands struct {
 	Completion completionCommand `cmd:"" group:"other" help:"Print a shell completion script. Load it with: source <(gofsdp completion bash)"`
 	Version    versionCommand    `cmd:"" group:"other" help:"Print the version."`
 
-	Launch       launchCommand       `cmd:"" group:"internal" help:"Train as the entrypoint of a Ray job or RayJob."`
-	Agent        agentCommand        `cmd:"" group:"internal" help:"Join this machine to a run started with train --manual."`
-	Rank         rankCommand         `cmd:"" group:"internal" hidden:"" help:"Run one rank; started by an agent."`
-	ServeResults serveResultsCommand `cmd:"" group:"internal" hidden:"" help:"Serve a run directory; started by deploy fetch."`
+	Launch        launchCommand        `cmd:"" group:"internal" help:"Train as the entrypoint of a Ray job or RayJob."`
+	Agent         agentCommand         `cmd:"" group:"internal" help:"Join this machine to a run started with train --manual."`
+	Rank          rankCommand          `cmd:"" group:"internal" hidden:"" help:"Run one rank; started by an agent."`
+	ReceiveInputs receiveInputsCommand `cmd:"" group:"internal" hidden:"" help:"Store large inputs; started by deploy run."`
+	ServeResults  serveResultsCommand  `cmd:"" group:"internal" hidden:"" help:"Serve a run directory; started by deploy fetch."`
 
 	VersionFlag versionFlag `name:"version" help:"Print the version."`
 }

@@ -78,7 +78,7 @@ var parts = map[string]part{
 	"internal/dataformat/dataset": {nil, "it assigns files to splits, and reads no rows"},
 
 	"internal/remote/store":        {nil, "it moves files to and from S3, and does not know their contents"},
-	"internal/remote/fetch":        {[]string{"internal/remote/store", "internal/remote/hub", "data", "internal/modelfile/adapter"}, "it downloads inputs, and reads none"},
+	"internal/remote/fetch":        {[]string{"internal/remote/store", "internal/remote/hub", "data", "internal/modelfile/adapter"}, "it downloads inputs, and does not know their use"},
 	"internal/remote/store/s3test": {[]string{"internal/remote/store"}, "it runs an S3 server for tests"},
 
 	"runner/internal/metrics": {[]string{"train"}, "it serves a run's state, and controls nothing"},

@@ -254,3 +254,14 @@ func parquetScalar(f *parquetField, hint arrow.Field, inStruct bool) (s scalar, 
 	}
 	return floatScalar, physical == format.Float
 }
+
+// binaryLeaves reports for each leaf whether it holds bytes that are not text.
+func (f *parquetField) binaryLeaves() (isBinary []bool) {
+	if f.isLeaf() {
+		return []bool{f.Type.V == format.ByteArray && f.logicalType() == nil}
+	}
+	for _, child := range f.children {
+		isBinary = append(isBinary, child.binaryLeaves()...)
+	}
+	return isBinary
+}

@@ -18,12 +18,15 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 )
 
-const parallelFiles = 4
+const (
+	parallelLargeFiles = 4
+	smallFileSize      = 4 << 20
+)
 
 // download returns a directory that holds exactly these objects, as BUCKET/KEY. Nothing in
 // the cache changes once it exists, so processes share it without locks:
 //
-//	s3/objects/DIGEST     one version of an object
+//	s3/objects/DIGEST     one version of an object; a small one is in a subdirectory, since each write lists its own
 //	s3/DIGEST/BUCKET/KEY  hard links to one set of versions
 func download(ctx context.Context, cacheDir string, objects []store.Object, log func(string, ...any)) (root string, _ error) {
 	if cacheDir == "" {
@@ -36,7 +39,13 @@ func download(ctx context.Context, cacheDir string, objects []store.Object, log 
 	slices.SortFunc(objects, func(a, b store.Object) int { return strings.Compare(a.URI, b.URI) })
 	objects = slices.CompactFunc(objects, func(a, b store.Object) bool { return a.URI == b.URI })
 	root = filepath.Join(cacheDir, "s3", digest(objects...))
-	blob := func(o store.Object) string { return filepath.Join(cacheDir, "s3", "objects", digest(o)) }
+	blob := func(o store.Object) string {
+		name := digest(o)
+		if o.Size <= smallFileSize {
+			name = name[:2] + "/" + name
+		}
+		return filepath.Join(cacheDir, "s3", "objects", name)
+	}
 	var missing int
 	var size int64
 	for _, o := range objects {
@@ -48,9 +57,16 @@ func download(ctx context.Context, cacheDir string, objects []store.Object, log 
 		log("downloading %s (%s) from S3", text.Count(missing, "file"), text.Bytes(size))
 	}
 	files, ctx := errgroup.WithContext(ctx)
-	files.SetLimit(parallelFiles)
+	files.SetLimit(store.ParallelRequests)
+	large := make(chan struct{}, parallelLargeFiles)
 	for _, o := range objects {
-		files.Go(func() error { return cacheObject(ctx, o, blob(o), localPath(root, o.URI)) })
+		files.Go(func() error {
+			if o.Size > smallFileSize {
+				large <- struct{}{}
+				defer func() { <-large }()
+			}
+			return cacheObject(ctx, o, blob(o), localPath(root, o.URI))
+		})
 	}
 	return root, files.Wait()
 }

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"iter"
 	"path"
 	"slices"
 	"strings"
@@ -128,15 +127,15 @@ func fetchData(ctx context.Context, s *data.Settings, lists []pathList, pins Rev
 		}
 	}
 	add("data.tokenizer", &s.Tokenizer, tokenizerObjects)
-	for key, root := range ImageRoots(s) {
-		add(key, root, imageObjects)
+	if err = errors.Join(errs...); err == nil && len(uris) > 0 {
+		var root string
+		root, err = download(ctx, s.CacheDir, objects, log)
+		for _, uri := range uris {
+			*uri = localPath(root, *uri)
+		}
 	}
-	if len(errs) > 0 || len(uris) == 0 {
-		return exit.User(errors.Join(errs...))
-	}
-	root, err := download(ctx, s.CacheDir, objects, log)
-	for _, uri := range uris {
-		*uri = localPath(root, *uri)
+	if err == nil {
+		err = fetchImages(ctx, s, lists, log)
 	}
 	return exit.User(err)
 }
@@ -173,35 +172,6 @@ func (includes dataSelector) objects(ctx context.Context, uri string) ([]store.O
 		return nil, fmt.Errorf("%s matches no data file; name other files or extend data.include", uri)
 	}
 	return objects, nil
-}
-
-// ImageRoots yields the key and the address of each root of images that s sets.
-func ImageRoots(s *data.Settings) iter.Seq2[string, *string] {
-	return func(yield func(string, *string) bool) {
-		more := s.Images.Root == "" || yield("data.images.root", &s.Images.Root)
-		for i := range s.Sources {
-			if root := &s.Sources[i].Images.Root; more && *root != "" {
-				more = yield(fmt.Sprintf("data.sources.%d.images.root", i), root)
-			}
-		}
-	}
-}
-
-// ImageRootPaths returns the values of ImageRoots.
-func ImageRootPaths(s data.Settings) (paths []string) {
-	for _, root := range ImageRoots(&s) {
-		paths = append(paths, *root)
-	}
-	return paths
-}
-
-// imageObjects returns all objects below a prefix, since the name of an image need not show its format.
-func imageObjects(ctx context.Context, uri string) ([]store.Object, error) {
-	objects, err := store.List(ctx, uri)
-	if err == nil && len(objects) == 0 {
-		err = fmt.Errorf("%s does not exist; name the prefix that the images' paths start at", uri)
-	}
-	return objects, err
 }
 
 // tokenizerObjects returns a tokenizer file and, for a tokenizer.json, the settings beside it.

@@ -2,9 +2,17 @@ package fetch
 
 import (
 	"context"
+	"path"
+	"regexp"
+	"slices"
+	"time"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
+	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 )
 
@@ -13,7 +21,19 @@ type Download struct {
 	Key, Path string           // the setting, and its value or one of its entries
 	Repo      string           // of a Hub dataset, as OWNER/NAME@REVISION
 	Files     map[string]int64 // sizes, by path in Repo or by URI; empty if they are unknown
+
+	ImageShare float64 // of the bytes of its Parquet files
+	Local      string  // the name of a model whose description has been downloaded
 }
+
+// imageFeature matches a column of images in a dataset's card, which does not give its size.
+var imageFeature = regexp.MustCompile(`(?m)^[ -]*(dtype|sequence|list):\s+image\b`)
+
+const (
+	assumedImageShare = 0.98
+	// listTimeout bounds the requests to a bucket that perhaps only the nodes can reach.
+	listTimeout = 30 * time.Second
+)
 
 // HubDatasets checks the Hub datasets in s and task, and lists their files. It downloads only
 // their descriptions. After an error it returns the datasets before the one that failed.
@@ -27,7 +47,12 @@ func HubDatasets(ctx context.Context, s data.Settings, task []string) (all []Dow
 				if err != nil {
 					return nil, err
 				}
-				d := Download{l.key, p, u.Repo(), map[string]int64{}}
+				d := Download{Key: l.key, Path: p, Repo: u.Repo(), Files: map[string]int64{}}
+				if slices.Contains(repo.Names(), hfcache.CardFile) {
+					if card, _ := repo.Read(ctx, hfcache.CardFile); imageFeature.Match(card) { // without a card, it counts as text
+						d.ImageShare = assumedImageShare
+					}
+				}
 				for _, name := range selection.Files {
 					if repo.Unlisted == nil {
 						d.Files[name] = repo.Size(name)
@@ -44,30 +69,61 @@ func HubDatasets(ctx context.Context, s data.Settings, task []string) (all []Dow
 	return all, nil
 }
 
-// S3Inputs lists the objects of a model with its weights, and of the data in s and task,
-// where these are on S3. It leaves out a path that this machine cannot list, since the
-// nodes have credentials of their own.
-func S3Inputs(ctx context.Context, model string, s data.Settings, task []string) (all []Download) {
-	add := func(key, uri string, list func(context.Context, string) ([]store.Object, error)) {
-		if !store.IsURI(uri) {
-			return
-		}
-		if objects, err := list(ctx, uri); err == nil {
-			d := Download{Key: key, Path: uri, Files: map[string]int64{}}
-			for _, o := range objects {
-				d.Files[o.URI] = o.Size
-			}
-			all = append(all, d)
+// listS3 returns nothing for a path that is not on S3, or that this machine cannot list: the nodes have credentials of their own.
+func listS3(ctx context.Context, key, uri string, list func(context.Context, string) ([]store.Object, error)) []Download {
+	if !store.IsURI(uri) {
+		return nil
+	}
+	objects, err := list(ctx, uri)
+	if err != nil {
+		return nil
+	}
+	d := Download{Key: key, Path: uri, Files: map[string]int64{}}
+	for _, o := range objects {
+		d.Files[o.URI] = o.Size
+	}
+	if i := slices.IndexFunc(objects, func(o store.Object) bool { return path.Ext(o.URI) == ".parquet" }); i >= 0 {
+		d.ImageShare = rows.BinaryShare(objects[i].ReaderAt(ctx), objects[i].Size)
+	}
+	return []Download{d}
+}
+
+// S3Model lists a model and an adapter's base where they are on S3, and then downloads their descriptions.
+// base may be empty.
+func S3Model(ctx context.Context, name, base string) []Download {
+	list := func(uri string) []Download {
+		ctx, cancel := context.WithTimeout(ctx, listTimeout)
+		defer cancel()
+		return listS3(ctx, "model", uri, func(ctx context.Context, uri string) ([]store.Object, error) { return modelObjects(ctx, uri, true) })
+	}
+	all := append(list(name), list(base)...)
+	if all == nil {
+		return nil
+	}
+	local, err := ModelWithBase(ctx, name, base, "", hub.Options{})
+	if err != nil { // the job's estimate reports it
+		return all
+	}
+	if all[0].Local = local; base == "" {
+		if f, err := adapter.OpenFolder(local); err == nil {
+			all = append(all, list(f.Base.Name)...)
 		}
 	}
-	add("model", model, func(ctx context.Context, uri string) ([]store.Object, error) { return modelObjects(ctx, uri, true) })
-	for key, root := range ImageRoots(&s) {
-		add(key, *root, imageObjects)
-	}
-	for _, l := range pathLists(&s, &task) {
+	return all
+}
+
+// S3Data lists the objects of the data in s and task, where these are on S3.
+func S3Data(ctx context.Context, s data.Settings, task []string) (all []Download) {
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	lists := pathLists(&s, &task)
+	for _, l := range lists {
 		for _, p := range *l.paths {
-			add(l.key, p, dataSelector(l.settings.Includes).objects)
+			all = append(all, listS3(ctx, l.key, p, dataSelector(l.settings.Includes).objects)...)
 		}
+	}
+	for key, root := range ImageRoots(&s) {
+		all = append(all, listS3(ctx, key, *root, func(ctx context.Context, uri string) ([]store.Object, error) { return imageObjects(ctx, uri, lists) })...)
 	}
 	return all
 }

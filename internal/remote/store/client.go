@@ -29,6 +29,9 @@ const (
 	requestTimeout = 3 * time.Minute
 )
 
+// ParallelRequests is the number of small objects that are worth downloading at once.
+const ParallelRequests = 64
+
 // shared is the process's client, which caches credentials and connections.
 var shared struct {
 	sync.Mutex
@@ -62,7 +65,7 @@ func connect(ctx context.Context, uri string) (*s3.Client, address, error) {
 
 func newClient(ctx context.Context) (*s3.Client, error) {
 	transport := awshttp.NewBuildableClient().WithTimeout(requestTimeout).WithTransportOptions(func(t *http.Transport) {
-		t.ResponseHeaderTimeout = headerTimeout
+		t.ResponseHeaderTimeout, t.MaxIdleConnsPerHost = headerTimeout, ParallelRequests
 	})
 	cfg, err := config.LoadDefaultConfig(ctx, config.WithHTTPClient(transport), config.WithDefaultRegion("us-east-1"), config.WithLogger(logging.Nop{}))
 	if err != nil {

@@ -157,6 +157,16 @@ func (r *reader) Read(dst []byte) (int, error) {
 	return n, nil
 }
 
+// ReaderAt returns a reader that sends a request for each read.
+func (o Object) ReaderAt(ctx context.Context) io.ReaderAt { return &reader{ctx: ctx, object: o} }
+
+func (r *reader) ReadAt(dst []byte, offset int64) (int, error) {
+	if err := r.object.readAt(r.ctx, offset, dst); err != nil {
+		return 0, err
+	}
+	return len(dst), nil
+}
+
 // Download copies o to a local file, atomically, with parallel range requests.
 func (o Object) Download(ctx context.Context, path string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {

@@ -59,6 +59,9 @@ func Files(kind Kind, b Base, t Training) map[string][]byte {
 		BaseModel: cmp.Or(b.id, b.ancestor), LicenseName: b.licenseName, LicenseLink: b.licenseLink,
 		Datasets: t.datasets, Library: "transformers", Pipeline: "text-generation", Tags: []string{ownTag},
 	}
+	if b.ImageTokens > 0 {
+		m.Pipeline = "image-text-to-text"
+	}
 	if len(b.licenses) == 1 {
 		m.License = b.licenses[0]
 	} else if len(b.licenses) > 1 {
@@ -81,7 +84,7 @@ func Files(kind Kind, b Base, t Training) map[string][]byte {
 	}
 	var card bytes.Buffer
 	front, _ := yaml.Marshal(m) // strings always encode
-	fmt.Fprintf(&card, "---\n%s---\n\n# %s\n\n%s, trained with gofsdp from %s.%s%s\n%s", front, b.title(), descriptions[kind], b.origin(), b.parts(kind), b.terms(), t.sections)
+	fmt.Fprintf(&card, "---\n%s---\n\n# %s\n\n%s, trained with gofsdp from %s.%s%s\n%s", front, b.title(), descriptions[kind], b.origin(), b.parts(kind)+b.serving(kind), b.terms(), t.sections)
 	files := map[string][]byte{hfcache.CardFile: card.Bytes()}
 	maps.Copy(files, b.files)
 	return files
@@ -118,6 +121,21 @@ func (b Base) parts(kind Kind) string {
 		return "\n\nNote: " + notice + "."
 	}
 	return ""
+}
+
+// serving returns paragraphs on what servers need, or "".
+func (b Base) serving(kind Kind) (s string) {
+	if b.ImageTokens > 0 {
+		s = fmt.Sprintf("\n\nIt was trained on images of at most %d tokens each, and the processor files here have that limit. "+
+			"llama.cpp needs the encoder in a second file (`--mmproj`), and `--image-max-tokens %[1]d`.", b.ImageTokens)
+		if kind == Adapter {
+			s += " vLLM uses the base's limit: pass `--mm-processor-kwargs` with the `size` in these files."
+		}
+	}
+	if kind == Adapter && b.AdaptsExperts {
+		s += "\n\nIt adapts routed experts. PEFT loads that, but llama.cpp and SGLang do not, and vLLM may need flags. To serve it, merge it first: `gofsdp checkpoint export ADAPTER merged --precision bf16`."
+	}
+	return s
 }
 
 // terms returns a paragraph on the license.

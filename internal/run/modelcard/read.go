@@ -44,6 +44,10 @@ type Base struct {
 
 	// Layout is that of the base's files. The card names the parts that were not trained.
 	Layout layout.Layout
+	// ImageTokens is the limit per image of a run that had images, or 0.
+	ImageTokens int
+	// AdaptsExperts is set if an adapter changes routed experts.
+	AdaptsExperts bool
 }
 
 // ReadBase describes pretrained weights that were loaded from weightsDir, which need not

@@ -132,6 +132,27 @@ func (p Package) CheckWheel(dir string) error {
 	return err
 }
 
+// CheckTags returns an error if the package is a wheel that CPython 3.python cannot install on x86-64 with glibc.
+func (p Package) CheckTags(python int) error {
+	if p.Wheel == "" {
+		return nil
+	}
+	tags := strings.Split(strings.TrimSuffix(path.Base(p.Wheel), ".whl"), "-")
+	tags, own := tags[len(tags)-3:], fmt.Sprint("cp3", python)
+	has := func(i int, tag string) bool { return slices.Contains(strings.Split(tags[i], "."), tag) }
+	runs := has(0, own) && has(1, own) || (has(0, "py3") || has(0, own)) && has(1, "none")
+	for minor := range python + 1 {
+		runs = runs || has(0, fmt.Sprint("cp3", minor)) && has(1, "abi3") || has(0, fmt.Sprint("py3", minor)) && has(1, "none")
+	}
+	if runs && nodePlatform.MatchString(tags[2]) {
+		return nil
+	}
+	return fmt.Errorf("it is built for %s, but the image has Python 3.%d on x86-64; list the package's name, or the wheel from: pip download --no-deps --python-version 3.%[2]d --platform manylinux_2_28_x86_64 --platform manylinux2014_x86_64 %s",
+		strings.Join(tags, "-"), python, p.Name)
+}
+
+var nodePlatform = regexp.MustCompile(`\b(any|(many)?linux[\d_]*x86_64)\b`)
+
 // wheelModules returns the top-level modules in a wheel.
 func wheelModules(file string) (modules []string, _ error) {
 	archive, err := zip.OpenReader(file)

@@ -201,3 +201,15 @@ func TestMissingPackageNamesTheCommand(t *testing.T) {
 		t.Errorf("under Ray, got %q, want %q", got, want)
 	}
 }
+
+func TestWheelTags(t *testing.T) {
+	for tags, want := range map[string]bool{
+		"py3-none-any": true, "py2.py3-none-any": true, "cp39-abi3-manylinux_2_17_x86_64.manylinux2014_x86_64": true, "cp313-cp313-linux_x86_64": true, "1-py311-none-any": true,
+		"cp311-cp311-manylinux2014_x86_64": false, "cp313-cp313-manylinux2014_aarch64": false, "cp313-cp313-musllinux_1_2_x86_64": false,
+		"cp313-cp313t-linux_x86_64": false, "cp314-abi3-linux_x86_64": false, "py2-none-any": false,
+	} {
+		if err := (Package{Wheel: "dist/a-1.0-" + tags + ".whl"}).CheckTags(13); (err == nil) != want {
+			t.Errorf("%s: %v", tags, err)
+		}
+	}
+}

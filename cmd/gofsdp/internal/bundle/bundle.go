@@ -84,9 +84,29 @@ func New(o Options) (*Bundle, error) {
 	}
 	b.files[BinaryName] = binary
 	for name, content := range o.Files {
-		b.files[name] = file{content: content, size: int64(len(content)), mode: 0o644}
+		b.Add(name, content)
 	}
 	return b, nil
+}
+
+// Add adds a generated file.
+func (b *Bundle) Add(name string, content []byte) {
+	b.files[name] = file{content: content, size: int64(len(content)), mode: 0o644}
+}
+
+// Remove removes the user's files that selects accepts. It visits them in the order of their names.
+func (b *Bundle) Remove(selects func(name, path string, size int64, mode fs.FileMode) bool) {
+	for _, name := range slices.Sorted(maps.Keys(b.files)) {
+		if f := b.files[name]; name != BinaryName && f.path != "" && selects(name, f.path, f.size, f.mode) {
+			delete(b.files, name)
+		}
+	}
+}
+
+// InputBytes returns the size of all files but the binary.
+func (b *Bundle) InputBytes() int64 {
+	_, total := b.Entries()
+	return total - b.files[BinaryName].size
 }
 
 // Contains reports whether the bundle has a file or directory with this clean,

@@ -1,12 +1,14 @@
 package export
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"os"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
@@ -31,7 +33,19 @@ func checkpointCard(ctx context.Context, kind modelcard.Kind, dir string, m *tra
 		o.warnOfLicense(err)
 	}
 	base.Layout = l
-	return modelcard.Files(kind, base, modelcard.Describe(m.CardSettings(), rec))
+	return modelcard.Files(kind, withServing(ctx, base, dir), modelcard.Describe(m.CardSettings(), rec))
+}
+
+// withServing adds what the files of a checkpoint or an adapter say about serving it. Either may be absent.
+func withServing(ctx context.Context, base modelcard.Base, dir string) modelcard.Base {
+	read := func(name string) (fields map[string]json.RawMessage) {
+		content, _ := store.ReadFile(ctx, store.Join(dir, name))
+		_ = json.Unmarshal(content, &fields)
+		return fields
+	}
+	base.ImageTokens, _ = strconv.Atoi(string(read("tokenizer_config.json")[hfcache.ImageTokensKey]))
+	base.AdaptsExperts = bytes.Contains(read(hfcache.AdapterConfigFile)["target_parameters"], []byte("experts"))
+	return base
 }
 
 // checkpointBase reads the license in a checkpoint. If that has none, as from an earlier release, it asks the Hub.
@@ -101,7 +115,7 @@ func adapterCard(ctx context.Context, f *adapter.Folder, source string, src mode
 		}
 	}
 	base.Layout = l
-	return modelcard.Files(o.adapterKind(), base, training)
+	return modelcard.Files(o.adapterKind(), withServing(ctx, base, f.Dir), training)
 }
 
 // exportedTraining describes the export of a finished run, for which an earlier release wrote

@@ -44,8 +44,8 @@ func Images(cfg *config.Config, dir string) (names []string) {
 	return slices.Compact(names)
 }
 
-// hasRemoteRows reports whether a dataset of the config is not uploaded, so that Images cannot read it.
-func hasRemoteRows(cfg *config.Config) bool {
+// HasRemoteRows reports whether a dataset of the config is not uploaded, so that Images cannot read it.
+func HasRemoteRows(cfg *config.Config) bool {
 	return slices.ContainsFunc(slices.Concat(cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Train.Task.Path), func(p string) bool {
 		return filepath.IsAbs(p) || strings.Contains(p, "://")
 	})

@@ -143,7 +143,7 @@ func Upload(cfg *config.Config, dir string) []string {
 	names := append([]string{}, RunFiles(cfg, dir)...)
 	for _, in := range List(cfg, dir) {
 		// The cluster's storage has a checkpoint, and local rows tell which images are needed.
-		if in.Kind != Checkpoint && (in.Kind != ImageRoot || hasRemoteRows(cfg)) {
+		if in.Kind != Checkpoint && (in.Kind != ImageRoot || HasRemoteRows(cfg)) {
 			names = append(names, in.Expand(dir)...)
 			names = append(names, in.Companions(dir)...)
 		}

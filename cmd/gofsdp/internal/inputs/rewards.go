@@ -60,3 +60,6 @@ func (in Input) SyntaxWarnings(dir string) []string {
 	}
 	return nil
 }
+
+// CheckWheelTags is reward.Package.CheckTags for an input that is a wheel.
+func (in Input) CheckWheelTags(python int) error { return in.wheel.CheckTags(python) }

@@ -13,6 +13,8 @@ import (
 // The phases outside a run's record. The others have the names in package progress.
 const (
 	ColdStart = "cold_start"
+	Inputs    = "inputs" // their upload
+	Data      = "data"   // its download
 	Upload    = "upload"
 	Fetch     = "fetch"
 )

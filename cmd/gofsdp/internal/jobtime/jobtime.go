@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 )
 
@@ -43,6 +44,10 @@ type Job struct {
 	Source      Storage // of the weights
 	WeightBytes int64   // 0 if they are random
 	InMemory    bool    // they are downloaded into RAM
+
+	UploadBytes int64 // of local inputs, unless they are small
+	DataFiles   int   // that each node downloads from S3
+	DataBytes   int64
 
 	Results                                 Storage
 	CheckpointBytes, ExportBytes, PeakBytes int64
@@ -94,12 +99,30 @@ func (e *estimator) start() {
 	if e.Cluster {
 		e.add(ColdStart, e.out.rate(coldStartTime), "image pull, Ray and the upload of the inputs")
 	}
+	if e.UploadBytes > 0 {
+		e.add(Inputs, float64(e.UploadBytes)/e.out.rate(uploadRate), "%s", DescribeUpload(e.UploadBytes))
+	}
 	if e.out.GPUs > 0 {
 		e.add(progress.Startup, e.out.rate(gpuStartTime), "planning, kernel compilation and NCCL")
 	}
 }
 
+// DescribeUpload says how long the workers wait for local inputs of this size, and names S3 if that is long.
+func DescribeUpload(bytes int64) string {
+	const longSeconds = 120
+	seconds := float64(bytes) / (uploadRate.Value * uploadRate.scale)
+	s := fmt.Sprintf("%s from this machine, for which the workers wait %s at %g %s", text.Bytes(bytes), predict.FormatSeconds(seconds), uploadRate.Value, uploadRate.Unit)
+	if seconds > longSeconds {
+		s += "; inputs on S3 avoid that (docs/storage.md)"
+	}
+	return s
+}
+
 func (e *estimator) download() {
+	if e.DataFiles > 0 {
+		requests := math.Ceil(float64(e.DataFiles)/store.ParallelRequests) * e.out.rate(s3Latency)
+		e.add(Data, max(requests, float64(e.DataBytes)/e.out.rate(diskRate)), "%s in %s per node from S3", text.Bytes(e.DataBytes), text.Count(e.DataFiles, "file"))
+	}
 	if e.WeightBytes == 0 || e.Source == Disk {
 		return
 	}

@@ -54,7 +54,7 @@ func (p *inferencePlanner) plan(o fsdp.Options, d train.Demand) (autoplan.Infere
 
 // estimateInference is EstimateJob for a run without training steps. It reads the rows as the ranks
 // will, unless they are remote or in the pods.
-func estimateInference(ctx context.Context, cfg *config.Config, sources map[string]config.Source, o deploy.Options) (e jobtime.Estimate, _ error) {
+func estimateInference(ctx context.Context, cfg *config.Config, sources map[string]config.Source, o deploy.Options, onS3 []fetch.Download) (e jobtime.Estimate, _ error) {
 	name, err := fetch.ModelWithBase(ctx, cfg.Model, cfg.Train.LoRA.BaseModel, cfg.Data.CacheDir, hub.Options{})
 	if err != nil {
 		return e, err
@@ -65,6 +65,7 @@ func estimateInference(ctx context.Context, cfg *config.Config, sources map[stri
 	}
 	r := newReport(*cfg, sources, src)
 	r.OnCluster(o)
+	r.upload, r.onS3 = workload.UploadBytes(cfg, o), onS3
 	profile, err := workload.Profile(cfg.Scaling, o)
 	if err = cmp.Or(err, r.setTarget(&profile, 0)); err != nil {
 		return e, err

@@ -13,21 +13,23 @@ import (
 	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/model"
 )
 
 // EstimateJob predicts a RayJob by phase. cfg has been through workload.Render. It fails if the
 // model cannot be read on this machine, or the run does not fit its hardware profile.
-func EstimateJob(ctx context.Context, cfg *config.Config, sources map[string]config.Source, o deploy.Options) (jobtime.Estimate, error) {
+func EstimateJob(ctx context.Context, cfg *config.Config, sources map[string]config.Source, o deploy.Options, onS3 ...fetch.Download) (jobtime.Estimate, error) {
 	if cfg.Train.Infers() {
-		return estimateInference(ctx, cfg, sources, o)
+		return estimateInference(ctx, cfg, sources, o, onS3)
 	}
 	r, err := open(ctx, cfg, sources, func(string, ...any) {})
 	if err != nil {
 		return jobtime.Estimate{}, err
 	}
 	r.OnCluster(o)
+	r.upload, r.onS3 = workload.UploadBytes(cfg, o), onS3
 	job, err := r.clusterJob(ctx, r.deriveFromFiles, predict.Search.Best)
 	if err != nil {
 		return jobtime.Estimate{}, err
@@ -79,6 +81,14 @@ func (r *Report) job() jobtime.Job {
 	j := jobtime.Job{
 		Problem: r.problem, Chosen: r.chosen, Cluster: r.cluster != nil, CPUs: runtime.GOMAXPROCS(0),
 		RAM: cmp.Or(host.limit, r.problem.Hardware.HostMemory), UsedRAM: host.need, Source: jobtime.Disk, Results: jobtime.Disk,
+		UploadBytes: r.upload,
+	}
+	for _, d := range r.onS3 {
+		for _, size := range d.Files {
+			if d.Key != "model" {
+				j.DataFiles, j.DataBytes = j.DataFiles+1, j.DataBytes+size
+			}
+		}
 	}
 	if j.Cluster {
 		j.CPUs, j.KeepsWorkers = r.ranksPerNode()*max(r.cfg.Scaling.Threads, 1), r.cluster.KeepCluster || r.cluster.RayCluster != ""

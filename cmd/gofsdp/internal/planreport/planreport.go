@@ -8,8 +8,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -22,6 +24,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
@@ -40,11 +43,13 @@ type Report struct {
 	budgets []budget // the device's memory first
 	notes   []string
 
-	steps        int           // of the run; 0 if unknown
-	defaultSize  bool          // neither ranks nor nodes are configured
-	download     int64         // bytes of weights that each node downloads
-	alternatives []alternative // if the run does not fit
-	longest      int           // then the longest sequence that would; 0 if none
+	steps        int              // of the run; 0 if unknown
+	defaultSize  bool             // neither ranks nor nodes are configured
+	download     int64            // bytes of weights that each node downloads
+	upload       int64            // bytes of large local inputs
+	onS3         []fetch.Download // the listed inputs
+	alternatives []alternative    // if the run does not fit
+	longest      int              // then the longest sequence that would; 0 if none
 
 	open    derive.Open
 	derived stepsize.Choice     // of open.Omitted; zero if the data was not read
@@ -91,6 +96,9 @@ func New(ctx context.Context, cfg *config.Config, sources map[string]config.Sour
 	}
 	if gpus := r.device.GPUs; cfg.Scaling.Nodes > 1 || gpus != nil && (profile != nil || len(gpus.Report.Devices) == 0) {
 		r.OnCluster(deploy.Options{})
+		if r.upload = workload.UploadBytes(cfg, deploy.Options{}); slices.ContainsFunc(fetch.ImageRootPaths(cfg.Data), store.IsURI) {
+			r.onS3 = fetch.S3Data(ctx, cfg.Data, cfg.Train.Task.Path)
+		}
 	}
 	r.readCheckpoint(ctx)
 	if err := r.deriveSettings(ctx, r.deriveFromFiles); err != nil {

@@ -70,9 +70,7 @@ func checkRemoteInputs(ctx context.Context, r Request) ([]fetch.Download, error)
 	if err != nil {
 		return nil, cmp.Or(ctx.Err(), fmt.Errorf("%w; %s", err, skipChecksFix))
 	}
-	probe, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	return fetch.S3Inputs(probe, cmp.Or(base, cfg.Model), cfg.Data, cfg.Train.Task.Path), ctx.Err()
+	return append(fetch.S3Model(ctx, cfg.Model, base), fetch.S3Data(ctx, cfg.Data, cfg.Train.Task.Path)...), ctx.Err()
 }
 
 // hubFile is a file that the pods download from the Hub.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/parts"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
@@ -39,6 +40,7 @@ type follower struct {
 	forwarded bool      // the port-forward was announced
 	headSeen  time.Time // when the cluster last had a head pod
 	restoring bool      // the last poll waited for the workers of a retry that KubeRay does not track
+	uploading bool      // the last poll has uploaded a part
 	diskWait  diskWait
 	holdTimer holdTimer
 	end       ending
@@ -51,9 +53,11 @@ func (f *follower) follow(ctx context.Context) (ending, error) {
 	for {
 		var h *head
 		err := f.await(ctx, func() (reasons []string, err error) {
-			f.restoring = false
+			f.restoring, f.uploading = false, false
 			if h, reasons, err = f.start(ctx); err == nil {
 				err = f.checkStartTimeout(ctx, reasons)
+			} else if f.uploading && exit.Code(ctx, err) == exit.Failure { // the outage has only now begun
+				return []string{err.Error()}, nil
 			}
 			return reasons, err
 		})
@@ -134,7 +138,7 @@ func (f *follower) start(ctx context.Context) (*head, []string, error) {
 func submission(j *job, r Request) submit.Request {
 	text, cfg := []byte(j.configText()), j.config()
 	request := submit.Request{
-		Config: cfg, File: submit.ConfigFile{Name: "run.yaml", Text: text},
+		Config: cfg, File: submit.ConfigFile{Name: "run.yaml", Text: text}, PartsDir: j.partsDir(),
 		Files: bundle.Options{Binary: r.Binary, Target: j.binaryTarget(cfg), WorkingDir: ".", Only: inputs.Upload(cfg, "."), Exclude: r.Exclude},
 	}
 	if l := j.location(); !l.named {
@@ -174,6 +178,7 @@ func (f *follower) upload(ctx context.Context, h *head) (err error) {
 			return err
 		}
 	}
+	request.SendParts = func(m *parts.Manifest) error { return f.sendParts(ctx, h, m) }
 	if _, err = submit.Submit(ctx, h.dashboard, request, logFilter{out: f.out, head: h}); errors.Is(err, submit.ErrJobExists) {
 		return nil
 	}

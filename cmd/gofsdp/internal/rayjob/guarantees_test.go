@@ -50,6 +50,8 @@ func newUser(t *testing.T, storage string) *user {
 	switch storage {
 	case "small head":
 		u.useSmallHeadNode()
+	case "large upload":
+		writeNoise(t, "rows.jsonl")
 	case "claim":
 		u.options.VolumeClaim = "shared"
 	case "s3":
@@ -214,7 +216,7 @@ func TestFaultInjection(t *testing.T) {
 	const sample = 3 // cases per scenario
 	faults := []string{"401", "403", "429", "503", "lost", "killed"}
 	random := rand.New(rand.NewPCG(testtier.Seed(t), 0))
-	for _, s := range slices.Concat([]scenario{{"small head", false, false}, {"small head", true, false}}, scenarios, inferenceScenarios) {
+	for _, s := range slices.Concat([]scenario{{"small head", false, false}, {"small head", true, false}, {"large upload", false, false}}, scenarios, inferenceScenarios) {
 		var requests []string
 		t.Run(fmt.Sprint(s, "/undisturbed"), func(t *testing.T) {
 			u, code := s.start(t)

@@ -132,7 +132,7 @@ func (s *session) dropCheckpoints(ctx context.Context, r Request, m *manifest, r
 	if err != nil || !smaller.job.ownsCluster() || diskRequest(smaller.job.Spec.RayClusterSpec.HeadGroupSpec.Template.Spec).Cmp(*rejected) >= 0 {
 		return "it would request no less without checkpoints"
 	}
-	switch estimate, err := r.estimate(ctx); {
+	switch estimate, err := r.estimate(ctx, m.onS3); {
 	case err != nil || !estimate.Complete:
 		return "the run may need its checkpoints, since its length cannot be predicted on this machine"
 	case estimate.Seconds >= maxTimeWithoutCheckpoints.Seconds():

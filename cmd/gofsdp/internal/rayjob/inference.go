@@ -29,7 +29,7 @@ func Preview(ctx context.Context, r Request, out, warn io.Writer) error {
 	for _, warning := range m.Warnings {
 		fmt.Fprintln(warn, "warning:", warning)
 	}
-	if estimate, err := r.estimate(ctx); err == nil {
+	if estimate, err := r.estimate(ctx, onS3); err == nil {
 		estimate.Write(warn)
 	} else if err := r.explainEstimate(ctx, err, warn); err != nil {
 		return err

@@ -1,16 +1,15 @@
 package rayjob
 
 import (
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/parts"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/ray"
 )
 
 // generateSuffix, after a scenario's storage, makes its job that of deploy generate.
@@ -68,11 +67,10 @@ func TestInferenceJobIsCheckedBeforeItIsCreated(t *testing.T) {
 		t.Errorf("the run's config is not uploaded (%v)", err)
 	}
 
-	noise := make([]byte, ray.MaxPackageSize+1)
-	rand.NewChaCha8([32]byte{}).Read(noise)
-	check(t, os.WriteFile("runs/first/model/more.safetensors", noise, 0o666))
-	u.expect(u.run(), exit.Usage, `S3: +aws s3 sync .* runs/first s3://BUCKET/first, then name s3://BUCKET/first/model\n`,
-		`a claim: kubectl cp runs/first \S+/fsx/first, then name /fsx/first/model with --volume-claim\n`, `the Hub: hf upload .* runs/first/model, then name OWNER/NAME `)
+	writeNoise(t, "runs/first/model/more.safetensors")
+	check(t, os.Truncate("runs/first/model/more.safetensors", parts.MaxBytes))
+	u.expect(u.run(), exit.Usage, `aws s3 cp runs/first/config.yaml s3://BUCKET/runs/first/config.yaml\n`, `aws s3 sync .* runs/first/model s3://BUCKET/runs/first/model\n`,
+		`write s3://BUCKET/runs/first/model for runs/first/model\n`, `--service-account`, `--volume-claim`)
 	if u.workers > 0 || u.jobsLeft() > 0 {
 		t.Errorf("%d clusters had workers, and %d RayJobs are left", u.workers, u.jobsLeft())
 	}

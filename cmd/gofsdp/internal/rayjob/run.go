@@ -182,7 +182,10 @@ func (s *session) check(ctx context.Context, r Request, m *manifest, warn io.Wri
 	if err := checkLocal(ctx, r, m, warn); err != nil {
 		return nil, err
 	}
-	if estimate, err := r.estimate(ctx); err == nil {
+	if size := workload.UploadBytes(r.Config, r.Render); size > 0 {
+		s.printf("inputs: %s", jobtime.DescribeUpload(size))
+	}
+	if estimate, err := r.estimate(ctx, m.onS3); err == nil {
 		s.printf("%s", estimate.Summary())
 	} else if err := r.explainEstimate(ctx, err, s.out); err != nil {
 		return nil, err
@@ -191,7 +194,7 @@ func (s *session) check(ctx context.Context, r Request, m *manifest, warn io.Wri
 }
 
 // estimate predicts the job's time. Call it after render, which completes the config.
-func (r Request) estimate(ctx context.Context) (jobtime.Estimate, error) {
+func (r Request) estimate(ctx context.Context, onS3 []fetch.Download) (jobtime.Estimate, error) {
 	cfg := *r.Config
 	if cfg.Run.Checkpoint.Final == "auto" { // resolveCheckpoints has kept it
 		cfg.Run.Checkpoint.Final = "always"
@@ -208,7 +211,7 @@ func (r Request) estimate(ctx context.Context) (jobtime.Estimate, error) {
 		ctx = hub.CacheOnly(ctx)
 	}
 	cfg.Data.CacheDir = "" // the configured one is in the pods
-	return planreport.EstimateJob(ctx, &cfg, r.Binding.Sources(), r.Render)
+	return planreport.EstimateJob(ctx, &cfg, r.Binding.Sources(), r.Render, onS3...)
 }
 
 // checkLocal runs the checks that need no cluster.

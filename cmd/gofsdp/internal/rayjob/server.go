@@ -40,12 +40,20 @@ func (s *session) startServer(ctx context.Context, l location, jobID, binary str
 		return server, "", err
 	}
 	s.printf("starting the results server on %s", h.pod)
-	token := rand.Text()
-	args := []string{"serve-results", "--storage=" + l.storage, "--name=" + l.name, "--job=" + jobID, "--token-digest=" + results.TokenDigest(token)}
+	args := []string{"serve-results", "--storage=" + l.storage, "--name=" + l.name, "--job=" + jobID}
 	if l.onS3() {
 		args = append(args, "--work-dir")
 	}
-	rayJob, err := submit.Command(ctx, h.dashboard, args, bundle.Options{Binary: binary}, nil, io.Discard)
+	if server, name, err = s.runServer(ctx, h, binary, args...); err != nil {
+		err = fmt.Errorf("starting the results server on %s: %w", h.pod, err)
+	}
+	return server, name, err
+}
+
+// runServer runs a command of results.ServeClient on the head, and connects to it.
+func (s *session) runServer(ctx context.Context, h *head, binary string, args ...string) (server results.Remote, name string, _ error) {
+	token := rand.Text()
+	rayJob, err := submit.Command(ctx, h.dashboard, append(args, "--token-digest="+results.TokenDigest(token)), bundle.Options{Binary: binary}, nil, io.Discard)
 	var port int
 	if err == nil {
 		name, port, err = awaitServer(ctx, rayJob)
@@ -54,7 +62,7 @@ func (s *session) startServer(ctx context.Context, l location, jobID, binary str
 		err = checkDirName(name)
 	}
 	if err != nil {
-		return server, "", fmt.Errorf("starting the results server on %s: %w", h.pod, err)
+		return server, "", err
 	}
 	endpoint, err := s.kube.Connect(ctx, h.pod, port, results.ProbePath)
 	return results.Remote{URL: endpoint.URL, HTTP: endpoint.HTTP, Token: token}, name, err

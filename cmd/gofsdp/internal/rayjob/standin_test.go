@@ -1,13 +1,12 @@
 package rayjob
 
 import (
+	"bytes"
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"io"
-	"io/fs"
 	"maps"
 	"net/http"
 	"net/http/httptest"
@@ -25,10 +24,12 @@ import (
 
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/parts"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/results"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/remote/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/ray"
 	"github.com/gofsdp/gofsdp/record"
@@ -175,7 +176,7 @@ func (c *standIn) serve(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if strings.HasPrefix(r.URL.Path, "/bucket") {
-		c.serveS3(w, r)
+		s3test.Dir(filepath.Join(c.dir, "s3")).ServeHTTP(w, r)
 		return
 	}
 	body, _ := io.ReadAll(r.Body)
@@ -238,6 +239,7 @@ func (c *standIn) serve(w http.ResponseWriter, r *http.Request) {
 		proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, err error) {
 			reject(w, http.StatusServiceUnavailable, err.Error())
 		}
+		r.Body = io.NopCloser(bytes.NewReader(body))
 		proxy.ServeHTTP(w, r)
 	default:
 		reject(w, http.StatusNotFound, r.URL.Path+" not found")
@@ -403,7 +405,7 @@ func (c *standIn) serveRay(w http.ResponseWriter, r *http.Request, cluster *fake
 		reply(object{"ray_version": "2.58.0"})
 	case spec.ID != "" && rayJob != nil:
 		http.Error(w, "ValueError: Job with submission_id "+spec.ID+" already exists.", http.StatusBadRequest)
-	case strings.Contains(spec.Entrypoint, "serve-results"):
+	case strings.Contains(spec.Entrypoint, "--token-digest"):
 		c.serveResults(cluster, spec)
 		reply(object{"submission_id": spec.ID})
 	case spec.ID != "":
@@ -435,12 +437,17 @@ func (c *standIn) serveResults(cluster *fakeCluster, spec ray.JobSpec) {
 	flag := func(name string) string {
 		return regexp.MustCompile(`--` + name + `=([^ ']*)`).FindStringSubmatch(spec.Entrypoint)[1]
 	}
-	dir := results.FindRun(c.path(cluster, flag("storage")), flag("name"), flag("job"))
-	if strings.Contains(spec.Entrypoint, "--work-dir") {
-		dir = results.FindWorkDir(c.path(cluster, "/tmp"), flag("name"), flag("job"))
-	}
 	r, w := io.Pipe()
-	c.servers.Go(func() { results.Serve(c.ctx, "127.0.0.1", dir, flag("token-digest"), w) })
+	c.servers.Go(func() {
+		switch {
+		case strings.Contains(spec.Entrypoint, "receive-inputs"):
+			parts.Receive(c.ctx, "127.0.0.1", c.path(cluster, flag("dir")), flag("token-digest"), w)
+		case strings.Contains(spec.Entrypoint, "--work-dir"):
+			results.Serve(c.ctx, "127.0.0.1", results.FindWorkDir(c.path(cluster, "/tmp"), flag("name"), flag("job")), flag("token-digest"), w)
+		default:
+			results.Serve(c.ctx, "127.0.0.1", results.FindRun(c.path(cluster, flag("storage")), flag("name"), flag("job")), flag("token-digest"), w)
+		}
+	})
 	line := make([]byte, 256)
 	n, _ := r.Read(line)
 	cluster.jobs[spec.ID] = &fakeJob{Job: ray.Job{Status: ray.Running}, log: string(line[:n])}
@@ -520,29 +527,4 @@ func (c *standIn) launch(cluster *fakeCluster, id string) {
 			}
 		}
 	}
-}
-
-// serveS3 answers ListObjectsV2, HeadObject and GetObject.
-func (c *standIn) serveS3(w http.ResponseWriter, r *http.Request) {
-	bucket := os.DirFS(filepath.Join(c.dir, "s3", "bucket"))
-	etag := func(content []byte) string { return fmt.Sprintf(`"%.8x"`, sha256.Sum256(content)) }
-	if r.FormValue("list-type") != "" {
-		io.WriteString(w, "<ListBucketResult>")
-		fs.WalkDir(bucket, ".", func(key string, _ fs.DirEntry, _ error) error {
-			if content, err := fs.ReadFile(bucket, key); err == nil && strings.HasPrefix(key, r.FormValue("prefix")) {
-				fmt.Fprintf(w, "<Contents><Key>%s</Key><Size>%d</Size><ETag>%s</ETag></Contents>", key, len(content), etag(content))
-			}
-			return nil
-		})
-		io.WriteString(w, "</ListBucketResult>")
-		return
-	}
-	key := strings.TrimPrefix(r.URL.Path, "/bucket/")
-	content, err := fs.ReadFile(bucket, key)
-	if err != nil {
-		http.Error(w, "<Error><Code>NoSuchKey</Code></Error>", http.StatusNotFound)
-		return
-	}
-	w.Header().Set("ETag", etag(content))
-	http.ServeFileFS(w, r, bucket, key)
 }

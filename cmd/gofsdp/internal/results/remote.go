@@ -31,12 +31,12 @@ type Remote struct {
 
 // Close asks the server to exit.
 func (r Remote) Close(ctx context.Context) {
-	_ = r.request(ctx, http.MethodPost, "/stop", 0, io.Discard) // otherwise it exits when idle
+	_ = r.Do(ctx, http.MethodPost, "/stop", nil, io.Discard) // otherwise it exits when idle
 }
 
 func (r Remote) list(ctx context.Context) (files []File, _ error) {
 	var body bytes.Buffer
-	if err := r.request(ctx, http.MethodGet, "/index", 0, &body); err != nil {
+	if err := r.Do(ctx, http.MethodGet, "/index", nil, &body); err != nil {
 		return nil, err
 	}
 	return files, json.Unmarshal(body.Bytes(), &files)
@@ -65,7 +65,7 @@ func (r Remote) download(ctx context.Context, f File, current, staged string, m 
 		return err
 	}
 	if m.skip(have); have < f.Size {
-		if err := r.request(ctx, http.MethodGet, "/file"+query, have, io.MultiWriter(file, h, m)); err != nil {
+		if err := r.request(ctx, http.MethodGet, "/file"+query, nil, have, io.MultiWriter(file, h, m)); err != nil {
 			return err
 		}
 	}
@@ -81,7 +81,7 @@ func (r Remote) download(ctx context.Context, f File, current, staged string, m 
 // mismatch, which would discard the download.
 func (r Remote) digest(ctx context.Context, query string) (string, error) {
 	var body strings.Builder
-	err := r.request(ctx, http.MethodGet, "/sha256"+query, 0, &body)
+	err := r.Do(ctx, http.MethodGet, "/sha256"+query, nil, &body)
 	digest := strings.TrimSpace(body.String())
 	if err == nil && len(digest) != 2*sha256.Size {
 		err = fmt.Errorf("the server sent %.200q instead of a SHA-256", digest)
@@ -100,13 +100,19 @@ func hasDigest(path string, size int64, want string) bool {
 	return err == nil && n == size && fmt.Sprintf("%x", h.Sum(nil)) == want
 }
 
+// Do sends a request with a body of a few megabytes or none, and copies that of the response to w.
+func (r Remote) Do(ctx context.Context, method, path string, body []byte, w io.Writer) error {
+	return r.request(ctx, method, path, body, 0, w)
+}
+
 // request copies a response's body, from offset on, to w.
-func (r Remote) request(ctx context.Context, method, path string, offset int64, w io.Writer) error {
+func (r Remote) request(ctx context.Context, method, path string, body []byte, offset int64, w io.Writer) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stall := time.AfterFunc(stallTimeout, func() { cancel(fmt.Errorf("no data for %v", stallTimeout)) })
+	timeout := stallTimeout * time.Duration(1+len(body)>>20)
+	stall := time.AfterFunc(timeout, func() { cancel(fmt.Errorf("no data for %v", timeout)) })
 	defer stall.Stop()
-	request, err := http.NewRequestWithContext(ctx, method, r.URL+path, nil)
+	request, err := http.NewRequestWithContext(ctx, method, r.URL+path, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}

@@ -6,20 +6,17 @@ package results
 import (
 	"context"
 	"crypto/sha256"
-	"crypto/subtle"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/remote/store"
@@ -99,63 +96,13 @@ func FindWorkDir(temp, name, jobID string) string {
 // Serve offers dir, read-only, to the client that has the token. It listens on a free port
 // of host, prints ReadyLine to out, and returns when ctx ends or the client is done or idle.
 func Serve(ctx context.Context, host, dir, tokenDigest string, out io.Writer) error {
-	listener, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
-	if err != nil {
-		return err
-	}
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	s := &server{dir: dir, tokenDigest: tokenDigest, idle: time.AfterFunc(idleTimeout, stop)}
-	defer s.idle.Stop()
-	routes := http.NewServeMux()
-	routes.HandleFunc("GET /index", s.handle(s.index))
-	routes.HandleFunc("GET /file", s.handle(s.content))
-	routes.HandleFunc("GET /sha256", s.handle(s.digest))
-	routes.HandleFunc("POST /stop", s.handle(func(http.ResponseWriter, *http.Request) error {
-		stop()
-		return nil
-	}))
-	httpServer := &http.Server{Handler: routes, ReadHeaderTimeout: time.Minute}
-	context.AfterFunc(ctx, func() { httpServer.Close() })
-	fmt.Fprintf(out, ReadyLine, filepath.Base(dir), listener.Addr().(*net.TCPAddr).Port)
-	if err := httpServer.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-		return err
-	}
-	return nil
+	s := &server{dir: dir}
+	return ServeClient(ctx, host, filepath.Base(dir), tokenDigest, out, Routes{"GET /index": s.index, "GET /file": s.content, "GET /sha256": s.digest})
 }
 
 type server struct {
-	dir, tokenDigest string
-	digests          digestCache
-
-	mu     sync.Mutex
-	active int // requests in progress
-	idle   *time.Timer
-}
-
-func (s *server) handle(serve func(http.ResponseWriter, *http.Request) error) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		if subtle.ConstantTimeCompare([]byte(TokenDigest(r.Header.Get(tokenHeader))), []byte(s.tokenDigest)) != 1 {
-			http.Error(w, "wrong token", http.StatusUnauthorized)
-			return
-		}
-		s.track(1)
-		defer s.track(-1)
-		w.Header().Set("Content-Type", "application/octet-stream") // the pod proxy rewrites HTML
-		if err := serve(w, r); err != nil {
-			http.Error(w, err.Error(), http.StatusUnprocessableEntity) // a 5xx would be retried as the API server's
-		}
-	}
-}
-
-func (s *server) track(change int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.active += change; s.active == 0 {
-		s.idle.Reset(idleTimeout)
-	} else {
-		s.idle.Stop()
-	}
+	dir     string
+	digests digestCache
 }
 
 // index lists the results. A directory that does not exist has none.

@@ -20,7 +20,7 @@ import (
 // Launch trains on the Ray cluster in which this process is a job's entrypoint.
 // An empty address means that cluster's dashboard on its default port. Launch
 // adapts cfg to the cluster in place, so that o.Binding records the values used.
-func Launch(ctx context.Context, address string, cfg *config.Config, o runner.Options) error {
+func Launch(ctx context.Context, address string, cfg *config.Config, o runner.Options) (err error) {
 	c, err := OpenCluster(ctx, address)
 	if err != nil {
 		return err
@@ -28,7 +28,13 @@ func Launch(ctx context.Context, address string, cfg *config.Config, o runner.Op
 	if c.job.RuntimeEnv, err = withPackages(c.job.RuntimeEnv, cfg.Train.GRPO.RewardPackages); err != nil {
 		return exit.User(err)
 	}
-	o.Placer = c.Placer(cfg, "agent")
+	placer := c.Placer(cfg, "agent")
+	done, err := offerLargeInputs(ctx, placer)
+	if err != nil {
+		return err
+	}
+	defer func() { done(err == nil) }()
+	o.Placer = placer
 	if !filepath.IsAbs(cfg.Run.StoragePath) && !store.IsURI(cfg.Run.StoragePath) {
 		cfg.Run.StoragePath = filepath.Join(StorageRoot, cfg.Run.StoragePath)
 	}

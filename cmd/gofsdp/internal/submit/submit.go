@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/parts"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
@@ -42,6 +43,10 @@ type Request struct {
 	Files bundle.Options
 	Env   []string // NAME=value, for the launcher and all nodes
 
+	// PartsDir, unless it is empty, is the directory on the head to which SendParts uploads inputs beyond Ray's limit.
+	PartsDir  string
+	SendParts func(*parts.Manifest) error
+
 	Warn io.Writer // receives the warnings of Check and Submit; may be nil
 }
 
@@ -54,7 +59,8 @@ func (r Request) Check() error {
 	if err != nil {
 		return exit.User(err)
 	}
-	return exit.User(explainLargeImages(r.Config, r.Files.WorkingDir, explainLargeModel(r.Config, checkSize(files))))
+	_, err = r.largeInputs(files)
+	return exit.User(err)
 }
 
 // Submit uploads the run and starts its launcher as a Ray job.
@@ -62,6 +68,9 @@ func Submit(ctx context.Context, c *ray.Client, r Request, out io.Writer) (Job, 
 	spec, files, err := r.prepare()
 	if err != nil {
 		return Job{}, exit.User(err)
+	}
+	if err := r.sendLargeInputs(ctx, files); err != nil {
+		return Job{}, err
 	}
 	return start(ctx, c, spec, files, out)
 }

@@ -133,6 +133,5 @@ func explainTooLarge(b *bundle.Bundle, err error) error {
 		largest = append(largest, fmt.Sprintf("%s (%s)", e.Name, text.Bytes(e.Size)))
 	}
 	return fmt.Errorf("%w; the largest entries are %s\n"+
-		"Leave files out with --exclude PATH. Stage large data on every worker, on a shared volume or with\n"+
-		"kubectl cp DATA WORKER_POD:/tmp/data, and give its absolute path in data.path or model", err, strings.Join(largest, ", "))
+		"Leave files out with --exclude PATH, or put large inputs on S3 or a shared volume, and name them there", err, strings.Join(largest, ", "))
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 )
 
 const (
@@ -100,7 +101,7 @@ func setDefaultSize(cfg *config.Config, b *config.Binding, gpusPerNode int) {
 
 // forCluster describes a config, after filling in what follows from the workers' instance type.
 // b is bound to cfg.
-func forCluster(cfg *config.Config, b *config.Binding, o deploy.Options) (deploy.Workload, error) {
+func forCluster(cfg *config.Config, b *config.Binding, o deploy.Options, onS3 ...fetch.Download) (deploy.Workload, error) {
 	s, ranksUnset, nodesUnset := &cfg.Scaling, isUnset(b, ranksKey), isUnset(b, nodesKey)
 	i, known := Instance(*s, o)
 	setDefaultSize(cfg, b, i.GPUs)
@@ -110,10 +111,10 @@ func forCluster(cfg *config.Config, b *config.Binding, o deploy.Options) (deploy
 	if i.EFA == 0 && s.Nodes > 1 && s.NCCL.Require == "auto" && (o.EFA == nil || *o.EFA == 0) {
 		b.SetBy(defaultSource, requireKey+"=any") // Lint warns about TCP
 	}
-	w, err := describe(cfg, b)
+	w, err := describe(cfg, b, onS3...)
 	if err != nil && nodesUnset && i.GPUs > publishedGPUsPerNode { // such as a sharding that needs two pods
 		b.SetBy(defaultSource, fmt.Sprintf("%s=%d", nodesKey, fewestNodes(s.Workers, publishedGPUsPerNode)))
-		w, err = describe(cfg, b)
+		w, err = describe(cfg, b, onS3...)
 	}
 	if err != nil && ranksUnset && b.Check() == nil && cfg.Train.ExamplesPerStep == 0 && cfg.Train.Batch%s.Workers != 0 {
 		err = fmt.Errorf("%w (the default for a RayJob); change the batch or set %s", err, ranksKey)

@@ -20,6 +20,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
+	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
@@ -78,6 +79,7 @@ type inputSize struct {
 	estimated  int64    // token caches, and the allowance for data of unknown size
 	unmeasured []string // remote datasets of unknown size
 
+	packaged            int64 // the size of the local inputs that the config names
 	hubWeights, hubData int64 // the parts of files that are in the Hub cache
 }
 
@@ -108,6 +110,7 @@ func measureInputs(cfg *config.Config, o deploy.Options, onS3 []fetch.Download) 
 	for _, in := range inputs.List(cfg, ".") {
 		packaged, cache := localBytes(in)
 		size.files += 2 * packaged // Ray unpacks a downloaded zip
+		size.packaged += packaged
 		tokens[in.Key] += cache
 	}
 	onHub, _ := inputs.HubDatasets(hub.CacheOnly(context.Background()), cfg) // the rest is unmeasured
@@ -120,8 +123,8 @@ func measureInputs(cfg *config.Config, o deploy.Options, onS3 []fetch.Download) 
 					size.hubData += bytes
 				}
 			}
-			if d.Key != "model" && d.Key != "data.images.root" {
-				tokens[d.Key] += tokenBytes(name, bytes)
+			if d.Key != "model" && !strings.HasSuffix(d.Key, ".images.root") {
+				tokens[d.Key] += tokenBytes(name, bytes, d.ImageShare)
 			}
 			measured[d.Path], counted[id] = true, true
 		}
@@ -135,14 +138,14 @@ func measureInputs(cfg *config.Config, o deploy.Options, onS3 []fetch.Download) 
 	for key, bytes := range tokens {
 		training := key == "data.path" || strings.HasPrefix(key, "data.sources.")
 		if limit := cfg.Data.MaxBytes; training && limit > 0 && limit < bytes { // it does not limit the download
-			bytes = min(bytes, tokenBytes("", limit))
+			bytes = min(bytes, tokenBytes("", limit, 0))
 		}
 		if !cacheShared {
 			size.estimated += bytes
 		}
 	}
 	var allowance int64
-	for _, p := range slices.Concat(cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Train.Task.Path) {
+	for _, p := range slices.Concat(cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Train.Task.Path, slices.DeleteFunc(fetch.ImageRootPaths(cfg.Data), filepath.IsAbs)) {
 		if remote := strings.Contains(p, "://"); remote && !measured[p] && (isLocal(p) || !cacheShared) {
 			size.unmeasured, allowance = append(size.unmeasured, p), remoteDataBytes
 		} else if filepath.IsAbs(p) && !cacheShared {
@@ -200,12 +203,25 @@ func copiedBytes(cfg *config.Config, source model.Source) int64 {
 var compressedFile = regexp.MustCompile(`\.(gz|zstd?|parquet)$`)
 
 // tokenBytes estimates the token cache of a data file: twice the size of its text, which is
-// taken to compress fourfold.
-func tokenBytes(name string, size int64) int64 {
+// taken to compress fourfold. The share of a file that is images is only copied.
+func tokenBytes(name string, size int64, imageShare float64) int64 {
 	if compressedFile.MatchString(name) {
-		return 8 * size
+		images := int64(imageShare * float64(size))
+		return images + 8*(size-images)
 	}
 	return 2 * size
+}
+
+func imageShare(name string, size int64) float64 {
+	if filepath.Ext(name) != ".parquet" || size == 0 { // or it may be a pipe
+		return 0
+	}
+	f, err := os.Open(name)
+	if err != nil {
+		return 0
+	}
+	defer f.Close()
+	return rows.BinaryShare(f, size)
 }
 
 // localBytes returns the size of a relative input, and an estimate of its token cache.
@@ -218,7 +234,7 @@ func localBytes(in inputs.Input) (size, tokens int64) {
 			}
 			size += info.Size()
 			if in.Kind == inputs.Dataset {
-				tokens += tokenBytes(name, info.Size())
+				tokens += tokenBytes(name, info.Size(), imageShare(name, info.Size()))
 			}
 			return nil
 		})

@@ -11,6 +11,8 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
 )
 
 // relativePaths returns the files that a run expects in its working directory.
@@ -45,7 +47,11 @@ func checkInputs(cfg *config.Config, o deploy.Options) (warnings []string, _ err
 		case o.Package != "" && within(in.Path, "runs"):
 			problem, certain = "is below runs, which gofsdp deploy package leaves out; copy it to another directory", false
 		case len(in.Expand(".")) > 0:
-			if err := in.CheckContent("."); err != nil {
+			err := in.CheckContent(".")
+			if err == nil && o.Image == "" && o.RayCluster == "" {
+				err = in.CheckWheelTags(imagePython)
+			}
+			if err != nil {
 				problem, certain = "is unusable: "+err.Error(), certain && o.Package == ""
 			}
 		case o.Package != "":
@@ -64,10 +70,25 @@ func checkInputs(cfg *config.Config, o deploy.Options) (warnings []string, _ err
 			warnings = append(warnings, message)
 		}
 	}
+	warnings = append(warnings, credentialWarnings(cfg, o)...)
 	if uploads := o.Attended && o.Package == "" && o.BinaryPath == ""; !uploads { // the upload's check has these warnings
 		warnings = append(warnings, inputs.PackageWarnings(cfg, ".")...)
 	}
 	return warnings, errors.Join(errs...)
+}
+
+// imagePython is the minor version of Python 3 in the default image.
+const imagePython = 13
+
+// credentialWarnings names the inputs on S3 of pods that have no service account.
+func credentialWarnings(cfg *config.Config, o deploy.Options) []string {
+	d := cfg.Data
+	paths := slices.Concat([]string{cfg.Model, inputs.BaseOf(cfg), d.Tokenizer, d.ChatTemplate, cfg.Run.Checkpoint.ResumeFrom, o.Package},
+		d.TrainingPaths(), d.Validation, cfg.Train.Task.Path, fetch.ImageRootPaths(d))
+	if paths = slices.DeleteFunc(paths, func(p string) bool { return !store.IsURI(p) }); len(paths) == 0 || o.ServiceAccount+o.RayCluster != "" {
+		return nil
+	}
+	return []string{fmt.Sprintf("the pods need credentials for %q; pass --service-account with an IAM role that can read there", strings.Join(paths, ", "))}
 }
 
 func volumeFix(o deploy.Options) string {

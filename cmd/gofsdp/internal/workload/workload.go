@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/deploy"
@@ -40,7 +41,7 @@ func Render(cfg *config.Config, b *config.Binding, o deploy.Options, onS3 ...fet
 	if o.VolumeClaim != "" {
 		b.SetBy("--volume-claim", "run.storage_path="+o.StoragePath(cfg.Run.StoragePath))
 	}
-	w, err := forCluster(cfg, b, o)
+	w, err := forCluster(cfg, b, o, onS3...)
 	if err != nil {
 		return deploy.Manifest{}, err
 	}
@@ -53,7 +54,9 @@ func Render(cfg *config.Config, b *config.Binding, o deploy.Options, onS3 ...fet
 	}
 	setDefault(b, "run.failure.max_failures", defaultMaxFailures)
 	setDefault(b, startWithinKey, defaultStartWithin)
-	size := measureInputs(cfg, o, onS3)
+	size := measureInputs(withLocalModel(*cfg, onS3), o, onS3)
+	w.UploadBytes = UploadBytes(cfg, o)
+	size.files += max(w.UploadBytes-size.packaged, 0) // the images
 	placeHubCache(cfg, o, &w, &size)
 	w.Config, w.InputBytes = marshal(b), size.files+size.estimated
 	warnings, inputErr := checkInputs(cfg, o)
@@ -73,6 +76,22 @@ func Render(cfg *config.Config, b *config.Binding, o deploy.Options, onS3 ...fet
 	return m, nil
 }
 
+// withLocalModel returns cfg with the description of a model on S3 that has been downloaded.
+func withLocalModel(cfg config.Config, onS3 []fetch.Download) *config.Config {
+	for _, d := range onS3 {
+		cfg.Model = cmp.Or(d.Local, cfg.Model)
+	}
+	return &cfg
+}
+
+// UploadBytes returns the size of the inputs that deploy run uploads, or 0 if they are small.
+func UploadBytes(cfg *config.Config, o deploy.Options) int64 {
+	if o.Package != "" || o.BinaryPath != "" {
+		return 0
+	}
+	return inputs.LargeUpload(cfg)
+}
+
 // Parse describes a config that is embedded in a manifest.
 func Parse(text []byte) (deploy.Workload, error) {
 	var cfg config.Config
@@ -81,7 +100,7 @@ func Parse(text []byte) (deploy.Workload, error) {
 	return describe(&cfg, b)
 }
 
-func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
+func describe(cfg *config.Config, b *config.Binding, onS3 ...fetch.Download) (deploy.Workload, error) {
 	if err := b.Check(); err != nil {
 		return deploy.Workload{}, err
 	}
@@ -93,7 +112,7 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 	if err != nil {
 		return deploy.Workload{}, err
 	}
-	resolved := derived.Config // the embedded config leaves these values to the run
+	resolved := *withLocalModel(derived.Config, onS3) // the embedded config leaves these values to the run
 	s := resolved.Scaling
 	w := deploy.Workload{
 		Config:        marshal(b),

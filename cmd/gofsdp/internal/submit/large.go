@@ -1,0 +1,146 @@
+package submit
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/bmatcuk/doublestar/v4"
+
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/parts"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/ray"
+)
+
+// largeInputs removes the inputs that go in parts from files, and returns them. It returns none if
+// Ray accepts all files, and an error if they are too large for this request.
+func (r Request) largeInputs(files *bundle.Bundle) ([]parts.File, error) {
+	err := checkSize(files)
+	if !errors.Is(err, errTooLarge) {
+		return nil, err
+	}
+	if r.PartsDir == "" {
+		return nil, r.explainLargeInputs(errTooLarge, err, "The cluster's nodes need AWS credentials that can read the bucket. On Kubernetes, gofsdp deploy run uploads up to 4 GiB itself")
+	}
+	var large []parts.File
+	files.Remove(func(name, local string, size int64, mode fs.FileMode) bool {
+		if ext := path.Ext(name); ext == ".whl" || ext == ".py" { // they are read before the job starts
+			return false
+		}
+		large = append(large, parts.File{Name: name, Path: local, Size: size, Mode: mode})
+		return true
+	})
+	if size := parts.Size(large); size > parts.MaxBytes {
+		err := fmt.Errorf("the inputs have %s, and the limit of an upload is %s", text.Bytes(size), text.Bytes(parts.MaxBytes))
+		return nil, r.explainLargeInputs(err, err, "Also pass --service-account NAME, whose IAM role can read the bucket.\n"+
+			"For a claim, copy each with kubectl cp PATH POD_WITH_THE_CLAIM:/fsx/PATH, write /fsx for s3://BUCKET, and pass --volume-claim NAME")
+	}
+	return large, checkSize(files)
+}
+
+// explainLargeInputs adds the commands that put the inputs on S3 to cause. If all are small, it returns otherwise.
+func (r Request) explainLargeInputs(cause, otherwise error, credentials string) error {
+	const worthMoving = 8 << 20
+	cfg, dir := r.Config, cmp.Or(r.Files.WorkingDir, ".")
+	var commands, changes []string
+	onS3 := func(name string) string { return "s3://" + path.Join("BUCKET", name) }
+	copyToS3 := func(name string) {
+		if local := filepath.Join(dir, name); isDir(local) {
+			commands = append(commands, text.ShellJoin("aws", "s3", "sync", "--exclude", checkpoints, local, onS3(name)))
+		} else {
+			commands = append(commands, text.ShellJoin("aws", "s3", "cp", local, onS3(name)))
+		}
+	}
+	list, settable := inputs.List(cfg, dir), func(key string) bool { return !strings.HasPrefix(key, "data.sources.") }
+	for _, in := range list {
+		if in.Kind != inputs.Model && in.Kind != inputs.Base && in.Kind != inputs.Dataset || inputs.Size(dir, in.Expand(dir)) < worthMoving {
+			continue
+		}
+		name, _ := doublestar.SplitPattern(path.Clean(in.Path) + "/")    // the whole folder of a glob
+		if in.Kind == inputs.Model && inputs.RunFiles(cfg, dir) != nil { // the run tells how the model was trained
+			for _, file := range inputs.RunFiles(cfg, dir) {
+				copyToS3(file)
+			}
+		}
+		copyToS3(name)
+		isOnlyPath := !slices.ContainsFunc(list, func(other inputs.Input) bool { return other.Key == in.Key && other.Path != in.Path })
+		switch {
+		case in.Kind == inputs.Base && cfg.Train.Infers():
+			changes = append(changes, "add "+text.ShellJoin("--base", onS3(in.Path)))
+		case in.Kind == inputs.Base:
+			changes = append(changes, "add "+text.ShellJoin("--set", "train.lora.base_model="+onS3(in.Path)))
+		case !cfg.Train.Infers() && isOnlyPath && settable(in.Key) && (in.Kind == inputs.Model || !inputs.HasRemoteRows(cfg)):
+			changes = append(changes, "add "+text.ShellJoin("--set", in.Key+"="+onS3(in.Path)))
+		default:
+			changes = append(changes, fmt.Sprintf("write %s for %s", text.ShellJoin(onS3(in.Path)), text.ShellJoin(in.Path)))
+		}
+	}
+	if images := inputs.Images(cfg, dir); inputs.Size(dir, images) >= worthMoving {
+		for _, in := range list {
+			key, root := in.Key, in.Path
+			if in.Key == "data.path" && cfg.Data.Images.Root == "" && !isDir(filepath.Join(dir, in.Path)) {
+				key, root = "data.images.root", path.Dir(in.Path)
+			} else if in.Kind != inputs.ImageRoot {
+				continue
+			}
+			if copyToS3(root); settable(key) {
+				changes = append(changes, "add "+text.ShellJoin("--set", key+"="+onS3(root)))
+			} else {
+				changes = append(changes, fmt.Sprintf("set %s to %s", key, onS3(root)))
+			}
+		}
+	}
+	if commands == nil {
+		return otherwise
+	}
+	return fmt.Errorf("%w; leave files out with --exclude PATH, or copy the large inputs to S3:\n%s\nThen %s\n%s",
+		cause, strings.Join(slices.Compact(commands), "\n"), strings.Join(slices.Compact(changes), " and "), credentials)
+}
+
+// sendLargeInputs replaces the large inputs in files by their manifest.
+func (r Request) sendLargeInputs(ctx context.Context, files *bundle.Bundle) error {
+	if files.InputBytes() < inputs.SmallUpload { // which saves compressing the binary twice
+		return nil
+	}
+	large, err := r.largeInputs(files)
+	if err != nil || large == nil {
+		return exit.User(err)
+	}
+	m, err := parts.NewManifest(ctx, r.PartsDir, large)
+	if err != nil {
+		return err
+	}
+	content, err := json.Marshal(m)
+	if err != nil {
+		return err
+	}
+	files.Add(parts.ManifestFile, content)
+	return r.SendParts(m)
+}
+
+// offerLargeInputs unpacks a job's large inputs, if it has any, and lets the placer's agents fetch them.
+// After a success, done also deletes the parts; a retry would need them.
+func offerLargeInputs(ctx context.Context, placer *ray.Placer) (done func(succeeded bool), _ error) {
+	m, err := parts.ReadManifest()
+	if err != nil || m == nil {
+		return func(bool) {}, err
+	}
+	source, release, err := m.Offer(ctx, nodeIP())
+	placer.RuntimeEnv.EnvVars[parts.SourceVariable] = source
+	return func(succeeded bool) {
+		if release(); succeeded {
+			_ = os.RemoveAll(m.Dir) // the client tries again
+		}
+	}, err
+}

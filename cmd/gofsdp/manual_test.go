@@ -1,0 +1,191 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+)
+
+var (
+	manualBlock   = regexp.MustCompile("(?s)```(sh|console)\n(.*?)```")
+	manualCommand = regexp.MustCompile(`(?m)^(?:\$ | *)((?:gofsdp|aws s3 sync) .*?)(?: +[#|] .*)?$`)
+	shellWord     = regexp.MustCompile(`(?:[^\s'"]|'[^']*'|"[^"]*")+`)
+	quotedText    = regexp.MustCompile(`'([^']*)'|"([^"]*)"`)
+	resultPath    = regexp.MustCompile(`^runs/[^/]+/(model|adapter|replies.jsonl)$`)
+	// unfitJob matches the warnings of a job that would not start or finish.
+	unfitJob = regexp.MustCompile(`stays Pending|may write|need credentials|leave out the model|cannot be predicted|is not known on this machine`)
+)
+
+// manualCommands returns the words of a page's commands, or of those in its first example.
+func manualCommands(page string, onlyFirst bool) (commands [][]string) {
+	for _, block := range manualBlock.FindAllStringSubmatch(strings.ReplaceAll(page, "\\\n", ""), -1) {
+		if strings.Contains(block[2], "\ngofsdp: ") { // it shows an error
+			continue
+		}
+		for _, line := range manualCommand.FindAllStringSubmatch(block[2], -1) {
+			words := shellWord.FindAllString(line[1], -1)
+			for i := range words {
+				words[i] = quotedText.ReplaceAllString(words[i], "$1$2")
+			}
+			commands = append(commands, words)
+		}
+		if onlyFirst && commands != nil {
+			break
+		}
+	}
+	return commands
+}
+
+// TestManualAtRealSize runs the commands of the README, the recipes and each guide's first example, with the shapes
+// of the models that they name. A command that would compute goes as far as its plan or its RayJob, and then gets
+// the results that its config promises.
+func TestManualAtRealSize(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	site := newManualSite(t)
+	recipes, _ := filepath.Glob("../../docs/recipes/*.md")
+	guides, _ := filepath.Glob("../../docs/*.md")
+	for _, file := range slices.Concat([]string{"../../README.md"}, recipes, guides) {
+		page, err := os.ReadFile(file)
+		mustSucceed(t, err)
+		commands := manualCommands(string(page), slices.Contains(guides, file))
+		if commands == nil {
+			continue
+		}
+		t.Run(strings.TrimPrefix(file, "../../"), func(t *testing.T) {
+			r := site.newReader(t)
+			if !slices.ContainsFunc(commands, func(words []string) bool { return words[1] == "init" }) {
+				r.continueEarlierRun(fmt.Sprint(commands))
+			}
+			for _, words := range commands {
+				r.follow(words[1:])
+			}
+		})
+	}
+}
+
+func mustSucceed(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// manualReader follows one page in a directory of its own.
+type manualReader struct {
+	*manualSite
+	t   *testing.T
+	dir string
+}
+
+// continueEarlierRun provides the config and the run that a guide takes for granted.
+func (r manualReader) continueEarlierRun(commands string) {
+	r.write("run.yaml", "{model: Qwen/Qwen2.5-1.5B, data: {path: [chats.jsonl]}, train: {precision: auto, lora: {rank: 16}}}")
+	if !strings.Contains(commands, "/model") && !strings.Contains(commands, "/adapter") {
+		return
+	}
+	if r.writeResults("run.yaml", nil); strings.Contains(commands, "s3://BUCKET/runs/") {
+		r.follow([]string{"s3", "sync", "runs/run-0001", "s3://BUCKET/runs/NAME"})
+	}
+}
+
+func (r manualReader) follow(args []string) {
+	r.t.Log(text.ShellJoin(args...))
+	if args[0] == "s3" {
+		mustSucceed(r.t, os.CopyFS(filepath.Join(r.buckets, strings.TrimPrefix(args[3], "s3://")), os.DirFS(filepath.Join(r.dir, args[2]))))
+		return
+	}
+	var output string
+	if i := slices.Index(args, ">"); i >= 0 {
+		args, output = args[:i], args[i+1]
+	}
+	for i, arg := range args {
+		if _, err := os.Stat(filepath.Join(r.dir, arg)); err != nil && resultPath.MatchString(arg) {
+			r.t.Fatalf("no earlier command writes %s", arg)
+		}
+		args[i] = cmp.Or(map[string]string{"MODEL": "Qwen/Qwen2.5-1.5B-Instruct", "NAME": "name"}[arg], arg)
+	}
+	parsed, err := newParser().Parse(args)
+	mustSucceed(r.t, err)
+	var printed string
+	switch command, _, _ := strings.Cut(parsed.Command(), " <"); command {
+	case "init":
+		mustSucceed(r.t, os.RemoveAll(filepath.Join(r.dir, args[1]))) // a page may show alternatives
+		r.run(args...)
+	case "plan", "data inspect", "deploy render", "deploy lint", "deploy rbac", "completion":
+		printed = r.run(args...)
+	case "train", "submit":
+		r.run(append([]string{"plan", args[1], "--hardware=g6.12xlarge", "--ranks=8", "--nodes=2"}, flagsNamed(args, "--set")...)...)
+		r.writeResults(args[1], args)
+	case "deploy run":
+		r.createJob(args)
+		r.writeResults(args[2], args)
+	case "deploy eval":
+		r.createJob(args)
+	case "deploy generate":
+		r.createJob(args)
+		r.write("runs/NAME/replies.jsonl", manualRows(generatedRow))
+	case "eval", "generate":
+		if printed = manualRows(generatedRow); command == "eval" || slices.Contains(args, "--input") {
+			r.run(slices.Concat([]string{"deploy"}, args, []string{"--dry-run"})...)
+		}
+	}
+	if output != "" {
+		r.write(output, printed)
+	}
+}
+
+func flagsNamed(args []string, name string) (flags []string) {
+	for i, arg := range args {
+		if arg == name {
+			flags = append(flags, name+"="+args[i+1])
+		}
+	}
+	return flags
+}
+
+func (r manualReader) execute(args []string) (stdout, all string, _ error) {
+	var stderr strings.Builder
+	command := exec.Command("gofsdp", args...)
+	command.Dir, command.Env, command.Stderr = r.dir, r.env, &stderr
+	out, err := command.Output()
+	if all = string(out) + stderr.String(); args[0] == "deploy" && unfitJob.MatchString(all) {
+		r.t.Errorf("the job would not run:\n%s", all)
+	}
+	return string(out), all, err
+}
+
+func (r manualReader) run(args ...string) string {
+	out, all, err := r.execute(args)
+	if err != nil {
+		r.t.Fatalf("%v: %v\n%s", args, err, all)
+	}
+	return out
+}
+
+// createJob expects a RayJob whose pods fit the nodes of the published example.
+func (r manualReader) createJob(args []string) {
+	_, all, _ := r.execute(append(args, "--binary", r.binary)) // the stand-in ends it after the creation
+	job := r.created.Swap(nil)
+	if job == nil {
+		r.t.Fatalf("no RayJob was created:\n%s", all)
+	}
+	fits := func(pod corev1.PodTemplateSpec, cpus, memoryGiB, diskGiB int64) {
+		if q := pod.Spec.Containers[0].Resources.Requests; q.Cpu().Value() >= cpus || q.Memory().Value() >= memoryGiB<<30 || q.StorageEphemeral().Value() > diskGiB<<30*9/10 {
+			r.t.Errorf("a pod requests %v CPUs, %v of memory and %v of disk", q.Cpu(), q.Memory(), q.StorageEphemeral())
+		}
+	}
+	fits(job.Spec.RayClusterSpec.HeadGroupSpec.Template, 4, 16, 80)
+	fits(job.Spec.RayClusterSpec.WorkerGroupSpecs[0].Template, 48, 192, 200)
+}
