@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -99,6 +100,31 @@ func TestSlowTransferExtendsEveryRanksTimeout(t *testing.T) {
 				return fmt.Errorf("got %v, want a timeout", err)
 			}
 			return nil
+		})...)
+	})
+}
+
+func TestExtendTimeoutsOnOneNode(t *testing.T) {
+	t.Parallel()
+	withTimeout(t, func(timeout time.Duration) error {
+		setTimeout := func(_ int, s *ConnectSettings) { s.Deadline = timeout }
+		return errors.Join(runWorld(t, World{Ranks: 2, Sharing: 2, Groups: [][]int{{0, 1}}}, setTimeout, func(rank int, g *Groups, dev device.Device) error {
+			steps, err := g.Comms[0].Bind(&Barrier{})
+			if err != nil {
+				return err
+			}
+			var reports sync.WaitGroup
+			defer reports.Wait()
+			reports.Go(func() {
+				for range 30 {
+					g.ExtendTimeouts()
+					time.Sleep(timeout / 10)
+				}
+			})
+			if rank == 1 { // it computes for three timeouts
+				reports.Wait()
+			}
+			return launch(dev.NewStream("comm"), steps)
 		})...)
 	})
 }

@@ -298,7 +298,7 @@ func (q *Question) dropEncodedImages(images []rowImage) {
 	}
 	gjson.Parse(q.Row).ForEach(visit)
 	q.Row = row.String() + rest
-	for _, s := range []*string{&q.Message, &q.Answer, &q.Reply, &q.ToolCalls, &q.Tools} {
+	for _, s := range []*string{&q.UserText, &q.Answer, &q.Reply, &q.ToolCalls, &q.Tools} {
 		*s = strings.Clone(*s)
 	}
 }

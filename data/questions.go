@@ -22,7 +22,7 @@ type Question struct {
 	PromptIDs []int32 // tokenized as in training
 	Answer    string  // the completion or the last assistant message
 	Reply     string  // for a chat, what the template prints after Prompt, with any reasoning; may be empty
-	Message   string  // the last user message without the template's tokens, or a plain prompt
+	UserText  string  // the last user message without the template's tokens, or a plain prompt
 	Chat      bool
 	Row       string // all columns, as a JSON object; an embedded image is "<binary>"
 	// Images are those of the prompt. Its text has one pad token for each; see ExpandImages.
@@ -164,7 +164,7 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 			}
 			return q, nil
 		}
-		q.PromptIDs, q.Message = t.EncodeDocument(nil, q.Prompt), q.Prompt
+		q.PromptIDs, q.UserText = t.EncodeDocument(nil, q.Prompt), q.Prompt
 		return q, nil
 	}
 	if d.images == nil && readRendered(c, d, t, &q) {
@@ -186,7 +186,7 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 			d.chat.Messages = messages[:i+1]
 			for _, earlier := range messages[:i] {
 				if earlier.Role == chat.User {
-					q.Message = strings.TrimSpace(earlier.Text())
+					q.UserText = strings.TrimSpace(earlier.Text())
 				}
 			}
 			split, err := template.Question(d.chat, chat.Style{Trained: chat.Thinking(r.TrainedThinking), Scored: r.Scored, Think: r.Think, Choices: r.hasChoices})

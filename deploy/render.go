@@ -231,6 +231,9 @@ func newPod(w Workload, o Options, nodeSelector string, c corev1.Container) core
 	c.Image = o.image()
 	c.Env = append(c.Env, corev1.EnvVar{Name: provenance.ImageVariable, Value: c.Image})
 	c.Lifecycle = &corev1.Lifecycle{PreStop: &corev1.LifecycleHandler{Exec: &corev1.ExecAction{Command: []string{"/bin/bash", "-c", preStopScript}}}}
+	if !o.TokenAuth { // Ray 2.61 requires a token by default, and the pods share none
+		c.Env = append(c.Env, corev1.EnvVar{Name: "RAY_AUTH_MODE", Value: "disabled"})
+	}
 	for _, entry := range o.Env {
 		name, value, _ := strings.Cut(entry, "=")
 		c.Env = slices.DeleteFunc(c.Env, func(v corev1.EnvVar) bool { return v.Name == name })
@@ -242,8 +245,6 @@ func newPod(w Workload, o Options, nodeSelector string, c corev1.Container) core
 			SecretKeyRef: &corev1.SecretKeySelector{LocalObjectReference: corev1.LocalObjectReference{Name: o.HFTokenSecret}, Key: "HF_TOKEN"},
 		}})
 	}
-	// Ray 2.61 requires a token by default, and the pods share none.
-	c.Env = append(c.Env, corev1.EnvVar{Name: "RAY_AUTH_MODE", Value: "disabled"})
 	pod := corev1.PodSpec{ServiceAccountName: o.ServiceAccount, TerminationGracePeriodSeconds: new(w.graceSeconds()), Containers: []corev1.Container{c}}
 	labels, _ := parseNodeSelector(nodeSelector) // checked by validate
 	pod.NodeSelector = map[string]string{corev1.LabelArchStable: podArch}

@@ -47,6 +47,7 @@ func TestRenderDefaultsFollowPublishedExample(t *testing.T) {
 	}
 	want := map[string]string{
 		"kind": "RayJob", "head image": defaultImage, "worker image": defaultImage,
+		"head env RAY_AUTH_MODE": "disabled", "worker env RAY_AUTH_MODE": "disabled",
 		"head cpu": "4 (request 2)", "head memory": "16Gi (request 8Gi)", "head num-cpus": "0",
 		"head nodeSelector": "kubernetes.io/arch=amd64,role=system", "worker nodeSelector": "kubernetes.io/arch=amd64,role=gpu-worker",
 		"worker env RAY_memory_monitor_refresh_ms": "0",

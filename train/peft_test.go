@@ -109,10 +109,13 @@ func (c *peftCase) stepper(t *testing.T, clip float64) (s *optstep.Stepper, targ
 	noError(t, err)
 	dev, err := cpu.New(cpu.Options{Threads: 1})
 	noError(t, err)
-	e, err := fsdp.NewEngine(plan, dev, fsdp.Comms{})
+	weights, err := checkpoint.OpenWeights(c.base.Dir, c.base.Config)
 	noError(t, err)
-	t.Cleanup(func() { noError(t, errors.Join(e.Close(), dev.Close())) })
-	noError(t, Inference{}.load(&Ready{Engine: e}, &inferenceInput{src: c.base}, c.weights, c.adapter))
+	pass := &Pass{in: Inference{Device: dev}, input: inferenceInput{src: c.base}, weights: weights, adapter: c.adapter}
+	t.Cleanup(func() { noError(t, errors.Join(pass.Close(), dev.Close())) })
+	noError(t, pass.Load(plan, fsdp.Comms{}))
+	e := pass.model.Engine
+	noError(t, e.Refresh())
 	rows := seqs * c.Length
 	return &optstep.Stepper{Engine: e, MicroBatches: 2, Clip: clip, Batch: func(step, micro int) fsdp.Batch {
 		ids := c.Batches[step%len(c.Batches)][micro*rows:][:rows]

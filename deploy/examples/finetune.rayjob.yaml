@@ -6,7 +6,7 @@ metadata:
   name: gofsdp-finetune
   namespace: ray-train
   annotations:
-    gofsdp-manifest-digest: sha256:ec683395cab244c9efa3b88d3ea81c71ea05d82fa55b8f49511b0dcac2d23d0d
+    gofsdp-manifest-digest: sha256:83634d9bf2ef1712c6cc8c146ac8a69314a813f4a95e776d6e16bd8ea7215446
 spec:
   submissionMode: HTTPMode
   entrypoint: ./gofsdp launch env:GOFSDP_CONFIG
@@ -49,7 +49,7 @@ spec:
             max_failures: 3
           processes:
             start_within: 30m
-      GOFSDP_MANIFEST_DIGEST: sha256:ec683395cab244c9efa3b88d3ea81c71ea05d82fa55b8f49511b0dcac2d23d0d
+      GOFSDP_MANIFEST_DIGEST: sha256:83634d9bf2ef1712c6cc8c146ac8a69314a813f4a95e776d6e16bd8ea7215446
       RAY_JOB_STOP_WAIT_TIME_S: "600"
   backoffLimit: 2
   shutdownAfterJobFinishes: true
@@ -80,6 +80,8 @@ spec:
                   value: void
                 - name: GOFSDP_IMAGE
                   value: public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0
+                - name: RAY_AUTH_MODE
+                  value: disabled
                 - name: HF_HOME
                   value: /fsx/hf_cache
               lifecycle:
@@ -182,6 +184,8 @@ spec:
                     value: "0"
                   - name: GOFSDP_IMAGE
                     value: public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0
+                  - name: RAY_AUTH_MODE
+                    value: disabled
                   - name: HF_HOME
                     value: /fsx/hf_cache
                   - name: GOFSDP_NODE

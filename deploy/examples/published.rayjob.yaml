@@ -33,7 +33,7 @@ metadata:
           max_failures: 3
         processes:
           start_within: 30m
-    gofsdp-manifest-digest: sha256:97fc0b62c20e74ab130f56e52dcd2bc89013c30f41776a7e6c7279c52f70e251
+    gofsdp-manifest-digest: sha256:6b35e0b913263e2fca75d035f0bb22d1a46f27b9f8c1d54652ead08140085551
 spec:
   submissionMode: InteractiveMode
   rayClusterSpec:
@@ -62,6 +62,8 @@ spec:
                   value: void
                 - name: GOFSDP_IMAGE
                   value: public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0
+                - name: RAY_AUTH_MODE
+                  value: disabled
               lifecycle:
                 preStop:
                   exec:
@@ -157,6 +159,8 @@ spec:
                     value: "0"
                   - name: GOFSDP_IMAGE
                     value: public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0
+                  - name: RAY_AUTH_MODE
+                    value: disabled
                   - name: HF_HUB_CACHE
                     value: /tmp/hub-cache
                   - name: GOFSDP_CACHE_MEMORY

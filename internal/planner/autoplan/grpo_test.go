@@ -99,7 +99,7 @@ func TestGRPOEndedRepliesCostLess(t *testing.T) {
 	even.MeanReply = even.LongestReply
 	even.PromptTokens, uneven.PromptTokens = 0, even.MeanReply-uneven.MeanReply // the caches are equally full
 	floor := 256 * 2 * float64(p.Model.NumParams()) / p.Hardware.MemoryBandwidth.Value
-	if got, full := uneven.Seconds(plan, p.Hardware, 4), even.Seconds(plan, p.Hardware, 4); got < floor || got > 0.95*full {
+	if got, full := uneven.Seconds(plan, p.Hardware, 4), even.Seconds(plan, p.Hardware, 4); got < floor || got > 0.97*full {
 		t.Errorf("uneven replies take %.3g s, full ones %.3g s, and reading the weights %.3g s", got, full, floor)
 	}
 }

@@ -61,6 +61,7 @@ func TestAutoChoosesPipelineOnlyWhereItCanRun(t *testing.T) {
 
 func TestAutoRequiresPipelineGain(t *testing.T) {
 	p := smallSteps(t, "scaling.nodes=1", "data.sequence_length=512")
+	p.Hardware.BF16.Measured, p.Hardware.F32.Measured = true, true // only the links widen the ranges
 	var chosen, chosenByMidpoints, fasterButNotChosen bool
 	for rate := &p.Hardware.IntraNode.Value; *rate < 60e9; *rate *= 1.1 {
 		search, _ := p.Search()

@@ -94,7 +94,7 @@ func TestWeightsAreOffloadedOnlyIfThatWinsAtHalfTheAssumedRate(t *testing.T) {
 	offloaded.Offload = fsdp.OffloadParameters
 	plan := mustPlan(t, offloaded)
 	s.Fill = within(gpuBytes(mustPlan(t, s.Free.Smallest(s.Base)[0])) * 11 / 10)
-	s.Hardware.HostBandwidth.Value = 24e9
+	s.Hardware.HostBandwidth.Value, s.Hardware.BF16.Measured, s.Hardware.F32.Measured = 24e9, true, true
 	for measured, want := range map[bool]fsdp.Offload{true: fsdp.OffloadParameters, false: fsdp.OffloadNone} {
 		s.Hardware.HostBandwidth.Measured = measured
 		if c := best(t, s); !c.headroom || c.Plan.Offload != want {

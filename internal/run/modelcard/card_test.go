@@ -131,3 +131,14 @@ func TestForeignCardGivesOnlyItsLicense(t *testing.T) {
 		t.Errorf("the card is\n%s", card)
 	}
 }
+
+func TestCardSaysHowToServe(t *testing.T) {
+	for _, kind := range []Kind{Adapter, Merged} {
+		card := string(Files(kind, Base{ImageTokens: 300, AdaptsExperts: true}, Training{})["README.md"])
+		for text, want := range map[string]bool{"pipeline_tag: image-text-to-text": true, "--image-max-tokens 300": true, "merge it first": kind == Adapter} {
+			if strings.Contains(card, text) != want {
+				t.Errorf("kind %d has %q: want %t", kind, text, want)
+			}
+		}
+	}
+}

@@ -41,7 +41,7 @@ func (t *Task) readAnswers(o Options) error {
 			return fmt.Errorf("%s: %w", x.Where, err)
 		}
 		if score.IsLetter(x.Answer) {
-			x.options = columns.Options(x.Message, x.Row)
+			x.options = columns.Options(x.UserText, x.Row)
 		}
 		for _, option := range x.options {
 			longestAnswer = max(longestAnswer, len(t.tok.Encode(nil, option)))

@@ -59,7 +59,7 @@ func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, advise bool, log fu
 		i := wrong[k*len(wrong)/len(o.wrong)] // spread over the file
 		x := t.examples[i]
 		o.wrong[k] = record.WrongAnswer{
-			Where: x.Where, Prompt: abbreviate(cmp.Or(x.Message, t.withoutTemplateTokens(x))), Expected: abbreviate(x.Answer),
+			Where: x.Where, Prompt: abbreviate(cmp.Or(x.UserText, t.withoutTemplateTokens(x))), Expected: abbreviate(x.Answer),
 			Got: abbreviate(o.answers[i].text),
 		}
 	}

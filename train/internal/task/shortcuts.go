@@ -41,8 +41,8 @@ func (t *Task) shortcuts() []shortcut {
 	}
 	common, _ := score.MostFrequent(accepted)
 	all := []shortcut{
-		{"repeating the prompt", verify, func(x example) string { return x.Message }},
-		{"repeating the prompt", verify, func(x example) string { return marked(x, x.Message) }},
+		{"repeating the prompt", verify, func(x example) string { return x.UserText }},
+		{"repeating the prompt", verify, func(x example) string { return marked(x, x.UserText) }},
 		{fmt.Sprintf("always answering %q", abbreviate(common)), "balance the answers, and shuffle any options", func(x example) string { return marked(x, common) }},
 	}
 	for _, format := range []string{"%[1]c", "(%c) %s", "%[2]s"} {
@@ -59,7 +59,7 @@ func (t *Task) shortcuts() []shortcut {
 	}
 	for i := -copiedNumbers; i < copiedNumbers; i++ {
 		all = append(all, shortcut{"copying a number from the prompt", verify, func(x example) string {
-			numbers := promptNumber.FindAllString(x.Message, -1)
+			numbers := promptNumber.FindAllString(x.UserText, -1)
 			if i < -len(numbers) || i >= len(numbers) {
 				return ""
 			}

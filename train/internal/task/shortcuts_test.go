@@ -22,7 +22,7 @@ func TestSelfCheckFindsShortcuts(t *testing.T) {
 		var questions []data.Question
 		for i := range 20 {
 			fill := strings.NewReplacer("Name", "Name", "N", fmt.Sprint(10+i)).Replace
-			questions = append(questions, data.Question{Message: fill(c.message), PromptIDs: []int32(fill(c.message)), Answer: fill(c.answer)})
+			questions = append(questions, data.Question{UserText: fill(c.message), PromptIDs: []int32(fill(c.message)), Answer: fill(c.answer)})
 		}
 		s, _ := newScorer(t, Options{Marker: score.LastNumber}, questions...)
 		var got string
@@ -51,7 +51,7 @@ func TestEquivalentReplies(t *testing.T) {
 		{Options{Pattern: regexp.MustCompile(`(?im)answer is:?\s*(.+)`)}, "", "B", "The answer is plum. The answer is (B).", "The answer is (B). The answer is (C)."},
 		{Options{Aliases: true}, "", `[["May 2", "2 May"], []]`, "2 May", "[]"},
 	} {
-		s, _ := newScorer(t, c.options, data.Question{Message: c.message, Answer: c.answer})
+		s, _ := newScorer(t, c.options, data.Question{UserText: c.message, Answer: c.answer})
 		if right, wrong := s.task.isRight(s.task.examples[0], c.right), s.task.isRight(s.task.examples[0], c.wrong); !right || wrong {
 			t.Errorf("%+v: got %t and %t", c, right, wrong)
 		}

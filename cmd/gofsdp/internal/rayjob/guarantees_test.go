@@ -234,7 +234,9 @@ func TestFaultInjection(t *testing.T) {
 		indices := withoutRepeatedPolls(requests)
 		cases := random.Perm(len(indices) * len(faults))
 		if os.Getenv("FULL") == "" {
-			cases = cases[:min(sample, len(cases))]
+			if cases = cases[:min(sample, len(cases))]; s.storage == "large upload" { // each takes seconds, so one loses the reply to a part
+				cases = []int{len(faults)*slices.IndexFunc(requests, func(r string) bool { return strings.Contains(r, "/part/") }) + slices.Index(faults, "lost")}
+			}
 		}
 		for _, c := range cases {
 			fault, index := faults[c%len(faults)], indices[c/len(faults)]

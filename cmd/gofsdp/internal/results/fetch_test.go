@@ -128,7 +128,7 @@ func TestServerRejectsOtherTokensAndFiles(t *testing.T) {
 	dir, remote := serve(t, map[string]string{"run.json": "{}", "control.json": "secret", "../outside": "secret"})
 	check(t, os.Symlink("../outside", filepath.Join(dir, "link")))
 	for _, name := range []string{"control.json", "../outside", "link", "./control.json"} {
-		if err := remote.request(t.Context(), http.MethodGet, "/file?size=6&name="+name, 0, io.Discard); err == nil {
+		if err := remote.Do(t.Context(), http.MethodGet, "/file?size=6&name="+name, nil, io.Discard); err == nil {
 			t.Errorf("served %s", name)
 		}
 	}

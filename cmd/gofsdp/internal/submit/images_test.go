@@ -56,7 +56,7 @@ func TestCheckExplainsImagesThatCannotBeUploaded(t *testing.T) {
 	if err := os.Truncate("w/images/a.png", ray.MaxPackageSize); err != nil {
 		t.Fatal(err)
 	}
-	if err := explainLargeImages(request(t, "").Config, "w", errTooLarge); !strings.Contains(err.Error(), "1 image of 100") || !strings.Contains(err.Error(), "data.images.root=s3://") {
+	if err := request(t, "").explainLargeInputs(errTooLarge, errTooLarge, ""); !strings.Contains(err.Error(), " w s3://BUCKET\nThen add --set data.images.root=s3://BUCKET\n") {
 		t.Errorf("got %v", err)
 	}
 

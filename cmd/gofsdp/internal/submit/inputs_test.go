@@ -199,7 +199,7 @@ func TestCheckAppliesLimitAfterCompression(t *testing.T) {
 	}
 	rand.NewChaCha8([32]byte{}).Read(content)
 	writeFile(t, "w/rows.jsonl", content)
-	wantError(t, request(t, "").Check(), exit.Usage, "limit of 100 MiB after compression; the largest entries are rows.jsonl")
+	wantError(t, request(t, "").Check(), exit.Usage, "aws s3 cp w/rows.jsonl s3://BUCKET/rows.jsonl\nThen add --set data.path=s3://BUCKET/rows.jsonl\n")
 }
 
 // submitTo submits to a dashboard that answers uploads and submissions with the given status.

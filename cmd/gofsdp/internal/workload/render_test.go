@@ -8,7 +8,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/parquet-go/parquet-go"
+
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -138,7 +142,7 @@ func TestRenderSizesDisks(t *testing.T) {
 		{"run.checkpoint.num_to_keep=5", deploy.Options{}, "48Gi", "4Gi"}, // auto can keep one instead
 		{"run.checkpoint.num_to_keep=5 run.checkpoint.every=100", deploy.Options{}, "117Gi", "4Gi"},
 		{"run.storage_path=s3://bucket/runs train.weights=fresh", deploy.Options{}, "7Gi", "2Gi"},
-		{"data.path=large.jsonl", deploy.Options{}, "48Gi", "8Gi"},
+		{"data.path=large.jsonl", deploy.Options{}, "50Gi", "8Gi"},
 		{"data.path=s3://bucket/rows.jsonl", deploy.Options{}, "48Gi", "8Gi"},
 		{"data.path=/fsx/rows.jsonl data.cache_dir=/fsx/cache", deploy.Options{VolumeClaim: "v", Env: []string{"HF_HOME=/fsx/hf"}}, "1Gi", "1Gi"},
 		{"model=owner/cached", deploy.Options{}, "25Gi", "4Gi"}, // 0.566e9 parameters, stored in f32
@@ -220,5 +224,40 @@ func TestContinuedAdapterKeepsQuantizedBase(t *testing.T) {
 	want, wantErr := Parse([]byte("{model: Qwen/Qwen2.5-0.5B, data: {path: [random]}, train: {lora: {rank: 16, base: nf4}}}"))
 	if err != nil || wantErr != nil || got.GPUMemory != want.GPUMemory || got.GPUMemory == 0 {
 		t.Errorf("planned %d bytes (%v), want %d (%v)", got.GPUMemory, err, want.GPUMemory, wantErr)
+	}
+}
+
+func TestRenderWarnsOfRemoteInputs(t *testing.T) {
+	inProject(t, map[string]string{"rows.jsonl": ""})
+	for _, account := range []string{"", "trainer"} {
+		m, err := render("model: tiny\ndata: {path: [rows.jsonl], images: {root: 's3://b/scans'}}"+tunedSettings, deploy.Options{ServiceAccount: account})
+		if all := fmt.Sprint(m.Warnings); err != nil || strings.Contains(all, "need credentials") != (account == "") || !strings.Contains(all, "the size of s3://b/scans is not known") {
+			t.Errorf("%q: %s, %v", account, all, err)
+		}
+	}
+}
+
+func TestImagesInParquetAreOnlyCopied(t *testing.T) {
+	inProject(t, nil)
+	type row struct {
+		Text  string
+		Image struct{ Bytes []byte }
+	}
+	rows := make([]row, 100)
+	for i := range rows {
+		rows[i].Text, rows[i].Image.Bytes = "a", hubmodel.PNG(100, 100, uint64(i))
+	}
+	err := parquet.WriteFile("a.parquet", rows, parquet.SkipPageBounds("Image", "Bytes"))
+	if size, cache := localBytes(inputs.Input{Path: "a.parquet", Kind: inputs.Dataset}); err != nil || size == 0 || cache < size || cache > size*5/4 {
+		t.Errorf("%d bytes get a cache of %d, %v", size, cache, err)
+	}
+}
+
+func TestRenderNeverDisablesRequestedToken(t *testing.T) {
+	for i, o := range []deploy.Options{{}, {TokenAuth: true}, {Env: []string{"RAY_AUTH_MODE=token"}}} {
+		m, err := render("model: tiny\ndata: {path: [random]}"+tunedSettings, o)
+		if err != nil || strings.Contains(string(m.YAML), "value: disabled") != (i == 0) {
+			t.Errorf("%v\n%s", err, m.YAML)
+		}
 	}
 }
