@@ -121,15 +121,15 @@ func (s *manualSite) newReader(t *testing.T) manualReader {
 	r := manualReader{s, t, t.TempDir()}
 	const chat = `{"messages": [{"role": "user", "content": "What follows N?"}, {"role": "assistant", "content": "1N"}]`
 	for names, row := range map[string]string{
-		"chats test orders-test tools-train": chat + "}",
-		"tools-test":                         strings.ReplaceAll(chat, "follows", "precedes") + "}",
+		"chats test orders-test tools-train":                 chat + "}",
+		"tools-test":                                         strings.ReplaceAll(chat, "follows", "precedes") + "}",
 		"receipts/train receipts/test digits/train held-out": chat + `, "images": ["N.png"]}`,
-		"prompts words":  `{"prompt": "Write a sentence with wordN.", "word": "wordN"}`,
-		"questions math": `{"question": "What is N plus 100?", "answer": "1N"}`,
-		"pairs":          `{"prompt": "Say N.", "chosen": "It is N.", "rejected": "I refuse."}`,
-		"exam":           `{"question": "Which is N?", "options": {"A": "N", "B": "none"}, "answer_idx": "A"}`,
-		"train":          `{"text": "My card N is lost.", "intent": "card_N"}`,
-		"charts":         `{"imgname": "N.png", "total": "N"}`,
+		"prompts words":                                      `{"prompt": "Write a sentence with wordN.", "word": "wordN"}`,
+		"questions math":                                     `{"question": "What is N plus 100?", "answer": "1N"}`,
+		"pairs":                                              `{"prompt": "Say N.", "chosen": "It is N.", "rejected": "I refuse."}`,
+		"exam":                                               `{"question": "Which is N?", "options": {"A": "N", "B": "none"}, "answer_idx": "A"}`,
+		"train":                                              `{"text": "My card N is lost.", "intent": "card_N"}`,
+		"charts":                                             `{"imgname": "N.png", "total": "N"}`,
 	} {
 		for _, name := range strings.Fields(names) {
 			r.write(name+".jsonl", manualRows(row))

@@ -103,14 +103,12 @@ func (r *run) inputs() inputSet {
 	if resolved != nil && attempt.Auto != nil {
 		maps.Copy(resolved, attempt.Auto.Settings)
 	}
+	var fallbacks []string
 	for _, f := range r.Fallbacks {
-		if resolved == nil {
-			break
-		}
-		resolved["fallback for "+f.Kind] = f.Change
-		if key, value, setsKey := strings.Cut(f.Change, ": "); setsKey && resolved[key] == "auto" {
-			resolved[key] = value
-		}
+		fallbacks = append(fallbacks, f.Change)
+	}
+	if resolved != nil {
+		resolved["fallbacks"] = cmp.Or(strings.Join(fallbacks, "; "), "none")
 	}
 	// A run records the choice only if it was not full. The first release had only basic.
 	const overlap = "scaling.sharding.overlap"

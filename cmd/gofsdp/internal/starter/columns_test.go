@@ -70,8 +70,11 @@ func TestColumns(t *testing.T) {
 		"odd names":       {`{"it's": "Q", "a.b": {"items": 7}, "if": false}`, names("if", "it's", "a.b.items"), "u:Q\n\n7|a:false"},
 		"optional column": {`{"q": "Q", "a": "A"}` + "\n" + `{"hint": "H", "q": "R", "a": "B"}`, names("a", "hint", "q"), "u:Q|a:A"},
 		"instruction":     {`{"q": "Q", "a": "A"}`, columns.Names{Instruction: `{{ a }} it's \n`, Prompt: []string{"q"}, Answer: "a"}, `u:{{ a }} it's \n` + "\n\nQ|a:A"},
-		"messages": {`{"m": [{"from": "system", "value": "S"}, ` + user + `], "x": "X", "a": 3}`,
-			columns.Names{Instruction: "I", Prompt: []string{"m", "x"}, Answer: "a"}, "s:S|u:I\n\nQ\n\nX|a:3"},
+		"messages": {
+			`{"m": [{"from": "system", "value": "S"}, ` + user + `], "x": "X", "a": 3}`,
+			columns.Names{Instruction: "I", Prompt: []string{"m", "x"}, Answer: "a"},
+			"s:S|u:I\n\nQ\n\nX|a:3",
+		},
 		"answer alone":   {`{"messages": [` + user + `, {"role": "assistant", "content": "old"}], "r": {"n": "new"}}`, names("r.n"), "u:Q|a:new"},
 		"Alpaca's input": {`{"instruction": "I", "input": "X", "output": "old", "n": "new"}`, names("n"), "u:I\n\nX|a:new"},
 		"system":         {rows: `{"system_prompt": "S", "question": "Q", "response": "A"}`, want: "s:S|u:Q|a:A"},
@@ -81,8 +84,10 @@ func TestColumns(t *testing.T) {
 		"transcript":     {rows: `{"text": "### Human: Q### Assistant: A"}`, want: "u:Q|a:A"},
 		"pair":           {`{"q": "Q", "good": "A", "bad": "B"}`, columns.Names{Prompt: []string{"q"}, Answer: "good", Rejected: "bad"}, "u:Q|a:A"},
 		"transcripts":    {rows: `{"chosen": "\n\nHuman: Q\n\nAssistant: A", "rejected": "\n\nHuman: Q\n\nAssistant: B"}`, want: "u:Q|a:A"},
-		"xLAM": {rows: `{"query": "Q", "tools": "[{\"name\": \"f\", \"parameters\": {\"n\": {\"type\": \"int\"}}}]", "answers": "[{\"name\": \"f\", \"arguments\": {\"n\": 1}}]"}`,
-			want: `"properties": {"n": {"type": "integer"}}, "required": ["n"]}}}]u:Q|a:[{"name":"f","arguments":{"n": 1}}]`},
+		"xLAM": {
+			rows: `{"query": "Q", "tools": "[{\"name\": \"f\", \"parameters\": {\"n\": {\"type\": \"int\"}}}]", "answers": "[{\"name\": \"f\", \"arguments\": {\"n\": 1}}]"}`,
+			want: `"properties": {"n": {"type": "integer"}}, "required": ["n"]}}}]u:Q|a:[{"name":"f","arguments":{"n": 1}}]`,
+		},
 		"missing column": {`{"q": {"stem": "Q"}, "a": "A"}`, names("a", "stem"), `q.stem  "Q"`},
 		"references":     {rows: `{"question": "Q", "answers": ["a", "b"]}`, want: "--prompt-column question --answer-column answers.0"},
 	} {
