@@ -3,6 +3,7 @@
 package columns
 
 import (
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -90,10 +91,10 @@ func scalarText(v gjson.Result) string {
 	return v.Raw
 }
 
-// integer also reads a string, and a whole number that a data frame has saved as 2.0.
+// integer also reads a string, and a whole number that a data frame has saved as 2.0 or 2E+00.
 func integer(v gjson.Result) (int, bool) {
-	n, err := strconv.Atoi(strings.TrimSuffix(strings.TrimSpace(scalarText(v)), ".0"))
-	return n, err == nil
+	n, err := strconv.ParseFloat(strings.TrimSpace(scalarText(v)), 64)
+	return int(n), err == nil && n == math.Trunc(n) && math.Abs(n) <= 1<<53
 }
 
 func jsonString(s string) gjson.Result {
