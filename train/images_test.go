@@ -232,7 +232,11 @@ func TestImageRunChecksTheModel(t *testing.T) {
 	} {
 		w := imageWork(t, imageChats)
 		change(&w)
-		if _, err := Check(context.Background(), w, Place{}, cpuDevice(t).Info(), nil); err == nil || !strings.Contains(err.Error(), want) {
+		r, err := Check(context.Background(), w, Place{}, cpuDevice(t).Info(), nil)
+		if err == nil && w.Train.Weights == "fresh" { // data is checked without weights, so only Start can tell
+			err = errors.Join(r.Start(Place{}, cpuDevice(t)), r.Close())
+		}
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error with %q", err, want)
 		}
 	}
