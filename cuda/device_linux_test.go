@@ -100,7 +100,7 @@ func TestAllocReturnsZeroedAlignedMemoryAndRejectsDoubleFree(t *testing.T) {
 	}
 	c.fail("cuMemAlloc_v2", 2, 0)
 	_, err := d.Alloc(5<<30, device.Local)
-	const want = "device 0: cuMemAlloc: CUDA_ERROR_OUT_OF_MEMORY (2): out of memory: 5368709120 bytes of local memory; the device has 1048576 free of 25769803776; another process may hold the memory; nvidia-smi shows which"
+	const want = "device 0: cuMemAlloc: CUDA_ERROR_OUT_OF_MEMORY (2): out of memory: 5368709120 bytes of local memory; the device has 1048576 free of 25769803776; the plan may leave too little for the libraries, or another process may hold the memory; nvidia-smi shows which"
 	if err == nil || err.Error() != want {
 		t.Errorf("%v\nwant %s", err, want)
 	}

@@ -161,7 +161,7 @@ func TestRenderSettings(t *testing.T) {
 	head, pod := job.Spec.RayClusterSpec.HeadGroupSpec.Template.Spec, job.Spec.RayClusterSpec.WorkerGroupSpecs[0].Template.Spec
 	c := pod.Containers[0]
 	got := []any{
-		job.Name, job.Namespace, c.Image, pod.ServiceAccountName, c.Env[5].ValueFrom.SecretKeyRef.Name, head.Volumes[1].PersistentVolumeClaim.ClaimName,
+		job.Name, job.Namespace, c.Image, pod.ServiceAccountName, c.Env[6].ValueFrom.SecretKeyRef.Name, head.Volumes[1].PersistentVolumeClaim.ClaimName,
 		job.Labels[queueLabel], c.Resources.Limits.Memory().String(), group{container: c}.limit(efaResource), pod.NodeSelector, len(head.NodeSelector),
 	}
 	want := []any{
@@ -191,7 +191,7 @@ func TestRenderKeepsValuesAsText(t *testing.T) {
 		value := strings.Join(rapid.SliceOfN(pieces, 0, 5).Draw(t, "value"), "")
 		o := Options{Env: []string{"NOTE=" + value}}
 		_, job := mustRender(t, testWorkload(o), o)
-		got := job.Spec.RayClusterSpec.HeadGroupSpec.Template.Spec.Containers[0].Env[2].Value
+		got := job.Spec.RayClusterSpec.HeadGroupSpec.Template.Spec.Containers[0].Env[3].Value
 		if want := strings.ReplaceAll(value, "$", "$$"); got != want {
 			t.Fatalf("got %q, want %q", got, want)
 		}
