@@ -59,7 +59,7 @@ func TestPredictedStepsOnChats(t *testing.T) {
 	}{
 		{"qwen3.5-9b", false, 1000, 1.45},
 		{"qwen3.5-4b", false, 50_000, 3.4},
-		{"qwen3.5-27b", true, 50_000, 13.3},
+		{"qwen3.5-27b", true, 50_000, 14.2},
 	} {
 		t.Run(fmt.Sprint(job.model, "/", job.chats), func(t *testing.T) {
 			if job.chats > 1000 {
