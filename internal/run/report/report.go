@@ -176,7 +176,7 @@ type section struct {
 func (r *Report) sections() (learning, infrastructure section) {
 	learning.Results, infrastructure.Results = r.run.learningResults(), r.run.performanceResults()
 	for _, c := range r.Claims {
-		if c.ID == "learning" || c.ID == "task" {
+		if c.ID == "learning" || c.ID == "task" || c.ID == "images" {
 			learning.Claims = append(learning.Claims, c)
 		} else {
 			infrastructure.Claims = append(infrastructure.Claims, c)
