@@ -252,7 +252,7 @@ func (s *session) compare(m *manifest, warn io.Writer) error {
 	changed, unknown := j.changedInputs(s.inputs)
 	differs := j.configText() != m.job.configText()
 	switch {
-	case differs && (m.earlierConfig == "" || j.configText() != m.earlierConfig):
+	case differs && !j.isEarlierFormOf(m.job) && (m.earlierConfig == "" || j.configText() != m.earlierConfig):
 		return exit.User(fmt.Errorf("%v exists with another config; to attach to it, use its config and flags. Otherwise pass another --name, or start with: %s", j, s.command("status")))
 	case j.runtimeEnv().WorkingDir != m.job.runtimeEnv().WorkingDir && !j.hasRetry():
 		changed = append(changed, "--package")
