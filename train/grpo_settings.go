@@ -31,6 +31,13 @@ type GRPO struct {
 	Epsilon                  float64 `yaml:"epsilon" default:"0.2" min:"0.000001" max:"1" help:"With several updates per rollout, the probability ratio is clipped below at 1 - epsilon."`
 	EpsilonHigh              float64 `yaml:"epsilon_high" default:"0" min:"0" max:"100" help:"The ratio is clipped above at 1 + epsilon_high; 0 uses epsilon."`
 	MaskTruncatedCompletions bool    `yaml:"mask_truncated_completions" default:"false" help:"Leave completions that reach max_completion_length out of the loss. Their rewards still count in their group's mean."`
+	Beta                     float64 `yaml:"beta" default:"0" min:"0" max:"100" help:"Weight of the KL term, which keeps the policy near the initial model. It needs train.lora, and costs one more forward pass."`
+
+	Tools                    []string      `yaml:"tools" default:"[]" help:"Python functions that the model may call, written for TRL, as FILE.py:FUNCTION. They run the model's arguments without a sandbox."`
+	EnvironmentFactory       string        `yaml:"environment_factory" default:"" help:"An environment written for TRL, as FILE.py:NAME: a class, a function that returns an instance, or a dictionary of those. Its public methods are tools."`
+	MaxToolCallingIterations int           `yaml:"max_tool_calling_iterations" default:"-1" min:"-1" help:"Maximum turns of an episode whose calls are run; -1 leaves only the limit of max_completion_length, and 0 runs no tool."`
+	ToolTimeout              time.Duration `yaml:"tool_timeout" default:"1m" min:"1ms" help:"Time after which one call of a tool is interrupted, and gives an error as its result."`
+	MaxPromptLength          int           `yaml:"max_prompt_length" default:"0" min:"0" help:"With tools, the maximum tokens of a prompt with their schemas and the text from reset. It sizes the KV caches; 0 uses data.sequence_length - max_completion_length."`
 
 	// LongestPrompt is no key of a configuration. Check sets it from the data, so that a KV cache
 	// can be shorter than a sequence. 0 means unknown.
@@ -51,6 +58,9 @@ func (s Settings) IsGRPO() bool { return s.Objective == objectiveGRPO }
 
 // updates returns UpdatesPerRollout, which settings built in Go may leave 0.
 func (g GRPO) updates() int { return max(g.UpdatesPerRollout, 1) }
+
+// hasTools reports whether completions are episodes of several turns.
+func (g GRPO) hasTools() bool { return len(g.Tools) > 0 || g.EnvironmentFactory != "" }
 
 // masks reports whether the loss leaves out a completion, given whether a stop token ended it.
 func (g GRPO) masks(stopped bool) bool { return g.MaskTruncatedCompletions && !stopped }
@@ -85,9 +95,15 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 		unused("mask_truncated_completions", g.MaskTruncatedCompletions)
 		unused("generation_batch", g.GenerationBatch > 0)
 		unused("enable_thinking", isSet(g.EnableThinking, "auto"))
+		unused("beta", g.Beta > 0)
+		unused("tools", len(g.Tools) > 0)
+		unused("environment_factory", g.EnvironmentFactory != "")
+		unused("max_tool_calling_iterations", g.MaxToolCallingIterations > 0)
+		unused("tool_timeout", isSet(g.ToolTimeout, time.Minute))
+		unused("max_prompt_length", g.MaxPromptLength > 0)
 		return errs
 	}
-	reject(len(g.Rewards) == 0, "grpo.rewards", "is empty; name at least one reward, such as answer or rewards.py:FUNCTION")
+	reject(len(g.Rewards) == 0 && g.EnvironmentFactory == "", "grpo.rewards", "is empty; name at least one reward, such as answer or rewards.py:FUNCTION")
 	for _, entry := range g.Rewards {
 		spec, err := reward.Parse(entry)
 		err = cmp.Or(err, spec.CheckLength(g.MaxCompletionLength))
@@ -100,6 +116,12 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 	if n := len(g.RewardWeights); n > 0 {
 		reject(n != len(g.Rewards), "grpo.reward_weights", "has %s for %s; give one for each, or none", Number(n, "weight"), Number(len(g.Rewards), "reward"))
 		reject(slices.Equal(g.RewardWeights, make([]float64, n)), "grpo.reward_weights", "all are 0, which leaves nothing to learn; give a reward another weight")
+	}
+	if !g.hasTools() {
+		const needsTools = "has no effect without train.grpo.tools or environment_factory; remove it"
+		reject(g.MaxToolCallingIterations > 0, "grpo.max_tool_calling_iterations", needsTools)
+		reject(isSet(g.ToolTimeout, time.Minute), "grpo.tool_timeout", needsTools)
+		reject(g.MaxPromptLength > 0, "grpo.max_prompt_length", needsTools)
 	}
 	const notForGRPO = "does not apply to train.objective: grpo; remove it, and "
 	reject(isSet(s.Batch, 8), "batch", notForGRPO+"set train.grpo.prompts_per_step")
