@@ -85,6 +85,12 @@ func (s Settings) isForRewards(column string) bool {
 	return true
 }
 
+// isForEnvironment reports whether a column needs no warning because reset receives it.
+func (s Settings) isForEnvironment(column string) bool {
+	role := roleOf(column)
+	return s.Environment && role != mediaColumn && role != splitColumn
+}
+
 func (x *decoder) hasExpectedAnswer() bool {
 	answer, _ := x.expectedAnswer() // addAnswer reports the error
 	return answer != ""

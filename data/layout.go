@@ -52,7 +52,7 @@ func newDecoder(s Settings, dir string) (*decoder, error) {
 	if len(errs) > 0 {
 		return nil, errors.Join(errs...)
 	}
-	s.Template.Chat = s.Template.Chat || s.System != ""
+	s.Template.Chat = s.Template.Chat || s.System != "" || s.Tools
 	if s.hasPairs() {
 		s.Rows = preferenceRows
 	}
@@ -109,7 +109,7 @@ func (x *decoder) detect(row rows.Row) ([]layout, error) {
 		if l.name == transcriptRows && !isTranscript || l.name == "text" && isTranscript {
 			continue
 		}
-		if hasImages && l.name == "text" || slices.ContainsFunc(found, func(other layout) bool { return other.name == l.name || l.isTask() }) {
+		if hasImages && l.name == "text" || l.name == environmentRows && len(found) > 0 || slices.ContainsFunc(found, func(other layout) bool { return other.name == l.name || l.isTask() }) {
 			continue
 		}
 		if !slices.ContainsFunc(l.columns, func(c string) bool { return !row.Get(c).Exists() }) {
@@ -285,7 +285,7 @@ func (x *decoder) setInstruction(d *document, instruction, output string) error 
 		options = x.readPython(chat.AppendColumns(nil, row))
 	}
 	c.ReadOptions(options)
-	if _, err := x.chat(); !errors.Is(err, chat.ErrNoTemplate) || x.settings.System != "" {
+	if _, err := x.chat(); !errors.Is(err, chat.ErrNoTemplate) || x.settings.System != "" || x.settings.Tools {
 		d.kind = conversation
 		return nil
 	}

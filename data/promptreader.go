@@ -29,13 +29,14 @@ type promptReader struct {
 	tooLong   []*Prompt // that data.long_rows does not drop
 	// Prompts by their thinking mode: the run's, or the one that their row sets.
 	runModes, rowModes map[chat.Thinking]int
-	hasRendered        bool // a row's prompt was already rendered
+	hasRendered        bool           // a row's prompt was already rendered
+	copies             map[uint64]int // with an environment: rows so far, by the hash of their columns
 }
 
 type promptRow struct {
 	*Prompt
 	file   *file
-	words  uint64  // hash of the prompt, regardless of white space and the chat template
+	words  uint64  // hash of the prompt, regardless of white space and the chat template; with an environment, of the row
 	images uint64  // hash of its images, or 0
 	draw   float64 // a function of the images, or else of words; see turn.splitKey
 }
@@ -43,7 +44,7 @@ type promptRow struct {
 // preparePrompts is cache.prepare for Settings.ForPrompts.
 func preparePrompts(ctx context.Context, c *corpus, t *tokenizer.Tokenizer, tokenizerDigest [32]byte) (*Data, error) {
 	began, s := time.Now(), c.settings
-	r := &promptReader{corpus: c, tokenizer: t, runModes: map[chat.Thinking]int{}, rowModes: map[chat.Thinking]int{}}
+	r := &promptReader{corpus: c, tokenizer: t, runModes: map[chat.Thinking]int{}, rowModes: map[chat.Thinking]int{}, copies: map[uint64]int{}}
 	if err := r.read(ctx); err != nil {
 		return nil, err
 	}
@@ -198,8 +199,13 @@ func (r *promptReader) render(d *document, s *Settings) (promptRow, error) {
 		}
 		r.countThinking(q, d.chat)
 	}
-	if empty || len(q.PromptIDs) == 0 {
+	if empty && !s.Environment || len(q.PromptIDs) == 0 {
 		return promptRow{}, d.row.Bad(errors.New("the prompt is empty"))
+	}
+	if s.Environment { // even equal rows are different tasks if reset draws one
+		row := wordHash{}.with(gjson.Get(q.Row, "@ugly").Raw).sum
+		r.copies[row]++
+		words.sum = mix(row + mix(uint64(r.copies[row])))
 	}
 	r.chats, r.stats.PlainPrompts = r.chats || q.Chat, r.stats.PlainPrompts || !q.Chat
 	q.DirectPrompt, q.ThinkingPrompt = "", "" // saves memory

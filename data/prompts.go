@@ -21,7 +21,8 @@ type Prompt struct {
 	Expected string
 }
 
-// Prompts are the rows of data that was opened with Settings.ForPrompts. No prompt is in both splits.
+// Prompts are the rows of data that was opened with Settings.ForPrompts. No prompt is in both splits,
+// except with an environment, where each row counts as a prompt of its own.
 type Prompts struct {
 	Train   []*Prompt // in file order, with the copies of a repeated source; never empty
 	HeldOut []*Prompt // distinct and shuffled, so that the first few are a fair sample

@@ -36,6 +36,10 @@ type Question struct {
 	// ToolCalls are those of the answer, as a JSON list of objects with "name" and "arguments", and
 	// Tools is the chat's JSON list of tool definitions, or the <tools> of its system message. Each is empty if there are none.
 	ToolCalls, Tools string
+
+	// Conversation is an opaque value from which the prompt is rendered again with tools. It is nil unless the
+	// settings are from ForTools, and for a prompt that its row has already rendered.
+	Conversation any `json:"-"`
 }
 
 // HasAnswer reports whether q has an expected text or tool call.
@@ -103,7 +107,7 @@ func (r QuestionReader) Read(ctx context.Context, s Settings, t *tokenizer.Token
 						return fatal
 					}
 				}
-				if r.Scored && !c.readsChoices {
+				if r.Scored && !c.readsChoices && !s.Tools {
 					q.Row = "{}" // a task would score its "choices" by likelihood
 				}
 				if !yield(q, err) {
@@ -174,7 +178,7 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 	if err != nil {
 		return q, err
 	}
-	if c.settings.promptsOnly() { // the model never trained on a written answer, so that must not shape the prompt
+	if c.settings.promptsOnly() || c.settings.Tools { // the model never trained on a written answer, so that must not shape the prompt
 		r.Scored = false
 	}
 	messages := d.chat.Messages
@@ -199,7 +203,9 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 			if q.PromptIDs, q.Images, err = c.images.expandPrompt(t, q.PromptIDs, d.images[:d.chat.Images()]); err != nil {
 				return q, d.row.Bad(err)
 			}
-			q.dropEncodedImages(d.images)
+			if q.dropEncodedImages(d.images); c.settings.Tools {
+				q.Conversation = split.History
+			}
 			return q, nil
 		}
 	}

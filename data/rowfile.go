@@ -88,7 +88,7 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		return nil, row.Bad(err)
 	}
 	best := found[0]
-	if len(found) > 1 && !(p.settings.promptsOnly() && (best.name == "templated" || best.name == "prompt")) {
+	if len(found) > 1 && !((p.settings.promptsOnly() || p.settings.Tools) && (best.name == "templated" || best.name == "prompt")) {
 		p.logOnce("warning: %s has both %s and %s columns; using %[2]s (set data.rows to choose)", f.path, best.name, found[1].name)
 	}
 	f.detected = fmt.Sprintf("%s with %s rows", format, best.name)
@@ -112,7 +112,7 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 			best.name == "alpaca" && strings.EqualFold(column, "history")
 		switch {
 		case p.isNamedColumn(column), p.readsChoices && strings.EqualFold(column, "choices"), p.settings.promptsOnly() && p.settings.isForRewards(column),
-			p.wholeRows && containsFold(answerColumns, column):
+			p.wholeRows && containsFold(answerColumns, column), p.settings.isForEnvironment(column):
 			return true
 		case best.name == generatedRows:
 			whole = slices.Contains(otherGeneratedColumns, column)
@@ -221,6 +221,9 @@ func (x *decoder) normalize(d *document) error {
 	}
 	if d.rejected == nil && template.MatchThinking(&d.chat) || d.rejected != nil && template.MatchThinking(&d.chat, &d.rejected.chat) {
 		x.correctTokens(matchedThinking)
+	}
+	if x.settings.Tools && !chat.IsEmpty(gjson.Parse(d.chat.Tools)) {
+		d.chat.Ignored = append(d.chat.Ignored, "the row's tool definitions, which those of the Python tools replace")
 	}
 	d.usesVariables = template.UsesVariables(&d.chat)
 	// The cache key depends on this. Rendering is slow, so of plain chats only the first are examined.

@@ -80,6 +80,9 @@ type Settings struct {
 	Thinking         string `yaml:"-" json:"-"`
 	// BuiltinRewards is set if no reward reads the other columns of a prompt's row, so that those with content are named.
 	BuiltinRewards bool `yaml:"-" json:"-"`
+	// Tools and Environment are no keys; see ForTools.
+	Tools       bool `yaml:"-" json:"-"`
+	Environment bool `yaml:"-" json:"-"`
 }
 
 // ForPrompts returns a copy of s that reads the rows as prompts, into Data.Prompts. Each must leave
@@ -89,6 +92,14 @@ func (s Settings) ForPrompts(completionLength int, thinking string) Settings {
 	if s.CompletionLength, s.Thinking = max(completionLength, 1), thinking; isAuto(thinking) {
 		s.Thinking = ""
 	}
+	return s
+}
+
+// ForTools returns a copy of s that reads prompts for episodes with tools: each is a chat, and its Question
+// keeps the Conversation. With an environment, which may supply the prompt itself, rows need no column
+// "prompt", and are split by row.
+func (s Settings) ForTools(environment bool) Settings {
+	s.Tools, s.Environment = true, environment
 	return s
 }
 

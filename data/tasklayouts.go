@@ -28,7 +28,7 @@ func (x *decoder) addLayout(l layout) {
 
 // expectQuestions replaces the plain-text layout with those of common task files.
 func (x *decoder) expectQuestions(unanswered bool) {
-	x.wholeRows, x.unanswered = true, unanswered || x.settings.promptsOnly()
+	x.wholeRows, x.unanswered = true, unanswered || x.settings.promptsOnly() || x.settings.Tools
 	x.layouts = slices.DeleteFunc(x.layouts, func(l layout) bool { return l.name == "text" || l.isTask() || l.name == generatedRows && x.unanswered })
 	x.addTaskLayouts("answer")
 	for i, l := range x.layouts {
@@ -56,10 +56,30 @@ func (x *decoder) expectQuestions(unanswered bool) {
 		x.addLayout(layout{"alpaca", []string{"instruction"}, x.decodeAlpaca})
 		x.addLayout(layout{xlamRows, []string{"query", "tools"}, x.decodeXLAM})
 	}
-	if s := x.settings; s.promptsOnly() && isAuto(s.Rows) && !s.Template.isSet() { // as in TRL, "prompt" wins over all other columns
+	if s := x.settings; (s.promptsOnly() || s.Tools) && isAuto(s.Rows) && !s.Template.isSet() { // as in TRL, "prompt" wins over all other columns
 		x.layouts = slices.DeleteFunc(x.layouts, func(l layout) bool { return l.columns[0] == "prompt" })
 		x.layouts = slices.Insert(x.layouts, 0, layout{"prompt", []string{"prompt"}, func(d *document) error { return x.decodeTaskRow(d, "prompt") }})
+		if s.Environment {
+			x.expectEnvironmentRows()
+		}
 	}
+}
+
+// environmentRows is the layout of rows that have only arguments for an environment's reset.
+const environmentRows = "environment"
+
+// expectEnvironmentRows leaves columns such as "question" to reset, as TRL does. It may return them, or keep
+// them from the model. A row without a prompt or a chat gets an empty user message.
+func (x *decoder) expectEnvironmentRows() {
+	decode := func(d *document) error {
+		if x.cells.Get("prompt").Type != gjson.Null {
+			return x.decodeTaskRow(d, "prompt")
+		}
+		x.setPair(d, "", "")
+		return nil
+	}
+	chats := slices.DeleteFunc(x.layouts, func(l layout) bool { return l.name != "messages" && l.name != "sharegpt" })
+	x.layouts = slices.Concat([]layout{{"prompt", []string{"prompt"}, decode}}, chats, []layout{{environmentRows, nil, decode}})
 }
 
 func (x *decoder) expectTrainingPrompts() {

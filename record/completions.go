@@ -32,6 +32,10 @@ type Completion struct {
 	Reward    *float64            `json:"reward"`    // the weighted sum
 	Rewards   map[string]*float64 `json:"rewards"`   // by function, without weights
 	Advantage *float64            `json:"advantage"`
+
+	// Messages is the JSON list of an episode's assistant and tool messages. It is empty in a run without tools.
+	Messages json.RawMessage `json:"messages,omitempty"`
+	Limit    string          `json:"limit,omitempty"` // that ended an episode: "tokens", "iterations" or "results"
 }
 
 // CompletionsFile returns the path of a GRPO run's saved groups.

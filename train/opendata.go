@@ -74,5 +74,8 @@ func (s Settings) withRowLayout(d data.Settings) data.Settings {
 // promptRows is the row layout of an objective that generates.
 func (s Settings) promptRows(d data.Settings) data.Settings {
 	d.BuiltinRewards = !slices.ContainsFunc(s.GRPO.Rewards, isPythonReward)
+	if s.GRPO.hasTools() {
+		d = d.ForTools(s.GRPO.EnvironmentFactory != "")
+	}
 	return d.ForPrompts(s.GRPO.MaxCompletionLength, s.GRPO.EnableThinking)
 }

@@ -43,6 +43,17 @@ func (e *encoder) encode(dst []int32, text string) []int32 {
 	return dst
 }
 
+func (e *encoder) encodePlain(dst []int32, text string) []int32 {
+	if e.dst = dst; e.t.nfc {
+		text = composed(text)
+	}
+	if text != "" {
+		e.addPlain(text)
+	}
+	dst, e.dst = e.dst, nil
+	return dst
+}
+
 // addNormalized takes the text between added tokens.
 func (e *encoder) addNormalized(text string) {
 	if e.t.nfc {

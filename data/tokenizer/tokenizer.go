@@ -84,9 +84,16 @@ func (t *Tokenizer) finish() {
 func (t *Tokenizer) Encode(dst []int32, text string) []int32 {
 	e := t.takeEncoder()
 	dst = e.encode(dst, text)
-	t.mu.Lock()
-	t.idle = append(t.idle, e)
-	t.mu.Unlock()
+	t.returnEncoder(e)
+	return dst
+}
+
+// EncodePlain is Encode for untrusted text: where that spells an added token,
+// special or not, the result has the ordinary tokens of the spelling.
+func (t *Tokenizer) EncodePlain(dst []int32, text string) []int32 {
+	e := t.takeEncoder()
+	dst = e.encodePlain(dst, text)
+	t.returnEncoder(e)
 	return dst
 }
 
@@ -110,6 +117,12 @@ func (t *Tokenizer) takeEncoder() *encoder {
 		return e
 	}
 	return newEncoder(t)
+}
+
+func (t *Tokenizer) returnEncoder(e *encoder) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.idle = append(t.idle, e)
 }
 
 // Decode appends the bytes of ids to dst and returns the extended slice.

@@ -34,7 +34,7 @@ var parts = map[string]part{
 	"fsdp":       {[]string{"model", "internal/vision", "collective", "device", "internal/numformat/nf4", "internal/numformat/floats"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
 	"checkpoint": {[]string{"fsdp", "model", "collective", "safetensors", "record", "internal/numformat/floats", "internal/layout", "internal/dataformat/pixels"}, "it stores layouts and names, and knows no training"},
 	"data":       {[]string{"record", "internal/dataformat/imageref", "internal/dataformat/boxes", "internal/dataformat/dataset", "internal/dataformat/pixels", "internal/base/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
-	"train":      {[]string{"internal/training/imagefeed", "internal/training/learningrate", "internal/training/reward", "internal/modelfile/rowrecord", "internal/training/samplelimit", "internal/modelfile/adapter", "internal/training/optstep", "train/internal/rollout", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
+	"train":      {[]string{"internal/training/imagefeed", "internal/training/learningrate", "internal/training/reward", "internal/training/toolchat", "internal/modelfile/rowrecord", "internal/training/samplelimit", "internal/modelfile/adapter", "internal/training/optstep", "train/internal/rollout", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
 	"launcher":   {[]string{"record"}, "it starts processes, and knows no tensors"},
 	"ray":        {[]string{"launcher"}, "it is one way to place agents"},
 	"config": {
@@ -147,6 +147,7 @@ var parts = map[string]part{
 	"internal/training/samplelimit":  {nil, "training and the planner share it"},
 	"internal/training/learningrate": {nil, "init and training share it"},
 	"internal/training/score":        {[]string{"record", "internal/dataformat/chat", "internal/dataformat/boxes"}, "it compares texts, and knows no model"},
+	"internal/training/toolchat":     {[]string{"internal/training/score", "data"}, "it renders and parses the turns of an episode, and runs no tool or model"},
 	"internal/training/reward":       {[]string{"internal/training/score"}, "it scores completions, and knows no model or training"},
 	"internal/base/progress":         {nil, "any part may report progress"},
 	"internal/testutil/testtier":     {nil, "it marks long tests and seeds random ones in any part"},

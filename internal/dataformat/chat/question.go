@@ -25,6 +25,7 @@ type Question struct {
 	Reply    string // what the template prints after Prompt; may be empty
 	// Direct and Thinking are the prompt without and with room for reasoning. Each may be empty.
 	Direct, Thinking string
+	History          *History // that Prompt was rendered from
 }
 
 // Question splits a chat whose last message is the answer, which is empty if it is unknown.
@@ -45,6 +46,7 @@ func (t *Template) Question(c Conversation, s Style) (q Question, err error) {
 	if q.Prompt, preamble, err = t.trainedPrompt(history, mode); err != nil {
 		return q, err
 	}
+	q.History = &History{Template: t, conversation: history, mode: mode}
 	q.Direct, q.Thinking = t.switchedPrompts(history)
 	full, _ := t.Render(c, false)
 	for _, prompt := range []string{q.Thinking, q.Prompt} {

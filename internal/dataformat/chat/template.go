@@ -22,6 +22,7 @@ type Template struct {
 	copying       func() *copyRules
 	replyHeader   func() string
 	printsImages  func() error
+	printsTools   func() error
 	outlines      outlineCache
 	notes         []string
 	thinking      Thinking // of the model's fine-tuning
@@ -35,7 +36,7 @@ func newTemplate(source string, special map[string]string) (*Template, error) {
 	t := &Template{source: source, special: special, compiled: compiled}
 	t.framing, t.dialect = sync.OnceValues(t.probeFraming), sync.OnceValue(t.probeDialect)
 	t.copying, t.replyHeader = sync.OnceValue(t.probeCopying), sync.OnceValue(t.probeReplyHeader)
-	t.printsImages = sync.OnceValue(t.probeImages)
+	t.printsImages, t.printsTools = sync.OnceValue(t.probeImages), sync.OnceValue(t.probeTools)
 	return t, err
 }
 

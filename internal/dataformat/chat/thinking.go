@@ -76,7 +76,7 @@ func (t *Template) Thinking() Thinking {
 // HistoryText returns a generated reply as a chat's history keeps it. If the prompt opened a think
 // block that the template cannot handle in a message, that is the answer alone.
 func (t *Template) HistoryText(prompt, reply string) string {
-	if d := t.dialect(); len(d.reasoning) == 0 && !d.thinking.strips && strings.HasSuffix(strings.TrimSpace(prompt), thinkStart) {
+	if d := t.dialect(); len(d.reasoning) == 0 && !d.thinking.strips && OpensReasoning(prompt) {
 		return withoutThinkBlock(reply)
 	}
 	return reply

@@ -110,24 +110,31 @@ func callFromJSON(value any) (c call, ok bool) {
 
 // parseParameters reads the arguments of the XML form, through </function>.
 func parseParameters(text string) (arguments map[string]any, rest string, ok bool) {
-	texts := map[string]string{}
+	parameters, rest, ok := cutParameters(text)
+	arguments = map[string]any{}
+	for _, p := range parameters {
+		arguments[p.name] = untyped{p.text, parseLiteral(p.text)}
+	}
+	return arguments, rest, ok
+}
+
+type parameter struct{ name, text string }
+
+// cutParameters returns the arguments of the XML form as they are written, and the text after </function>.
+func cutParameters(text string) (parameters []parameter, rest string, ok bool) {
 	for {
 		if rest, ok = cutTag(text, functionClose); ok {
-			break
+			return parameters, rest, true
 		}
-		name, body, ok := cutNamedTag(text, parameterOpen)
-		if ok {
-			texts[name], text, ok = cutParameterValue(body)
+		var p parameter
+		if p.name, text, ok = cutNamedTag(text, parameterOpen); ok {
+			p.text, text, ok = cutParameterValue(text)
 		}
 		if !ok {
 			return nil, "", false
 		}
+		parameters = append(parameters, p)
 	}
-	arguments = map[string]any{}
-	for name, text := range texts {
-		arguments[name] = untyped{text, parseLiteral(text)}
-	}
-	return arguments, rest, true
 }
 
 // cutParameterValue splits text at the first </parameter> that another tag of the call follows.

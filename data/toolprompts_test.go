@@ -1,0 +1,41 @@
+package data
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestOnlyToolsKeepTheConversation(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, roleTemplate)}
+	s := rowSettings(t, "a.jsonl", `{"question":"Q","answer":"A"}`+"\n").ForPrompts(8, "auto")
+	plain, _ := openLogged(t, s, o)
+	tools, _ := openLogged(t, s.ForTools(false), o)
+	if p, q := plain.Prompts.Train[0], tools.Prompts.Train[0]; p.Conversation != nil || q.Conversation == nil || q.Prompt != "user:Q<|im_end|>assistant:" {
+		t.Errorf("without tools %+v, with tools %+v", p, q)
+	}
+	checkCommandsAgree(t, s.ForTools(false), tools, "")
+}
+
+func TestEnvironmentRows(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, roleTemplate)}
+	for name, c := range map[string]struct{ file, rows, prompt string }{
+		"one prompt":  {"a.jsonl", strings.Repeat(`{"prompt":"Play.","answer":"A"}`+"\n", 100), "Play."},
+		"no prompt":   {"a.jsonl", numbered(`{"question":"a secret of row %d","context":"more of it","label":false,"answer":"A"}`, 100), ""},
+		"null prompt": {"a.jsonl", numbered(`{"prompt":null,"seed":%d,"answer":"A"}`, 100), ""},
+		"CSV":         {"a.csv", "seed,answer\n" + numbered("%d,A", 100), ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := rowSettings(t, c.file, c.rows).ForTools(true)
+			s.Holdout = 0.2
+			d, log := openLogged(t, s.ForPrompts(8, "auto"), o)
+			p := d.Prompts
+			if n := len(p.HeldOut); n < 10 || n > 30 || n+len(p.Train) != 100 || strings.Contains(log, "warning") {
+				t.Errorf("%d training and %d held-out rows; log:\n%s", len(p.Train), n, log)
+			}
+			if q := p.Train[0]; q.Prompt != "user:"+c.prompt+"<|im_end|>assistant:" || q.Answer != "A" {
+				t.Errorf("got %+v", *q)
+			}
+			checkCommandsAgree(t, s, d, "")
+		})
+	}
+}

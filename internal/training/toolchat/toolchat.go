@@ -1,0 +1,137 @@
+// Package toolchat is the text side of an episode with tools: its prompt, the calls of each sampled turn, and the
+// tokens of their results. An episode only grows, so sampled turns are never rendered or tokenized again.
+package toolchat
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/training/score"
+)
+
+// Chat is the messages of one episode. It is not safe for concurrent use.
+type Chat struct {
+	Question data.Question // its Prompt and PromptIDs have the tools and the observation
+	Input    string        // the prompt's messages as JSON, as TRL gives them to reward functions
+
+	tok     *tokenizer.Tokenizer
+	history *chat.History
+	schemas string
+	tools   score.Tools
+	stop    string // the token that ends a turn; empty without tools
+
+	messages    []chat.Message // after the prompt
+	lastTurn    []int32
+	calls       []score.ToolCall // that await their results
+	inReasoning bool             // the next turn begins in a think block
+}
+
+const templateFix = "use a model that was trained to call tools, such as Qwen3, or set data.chat_template to a template like examples/tools/template.jinja"
+
+// Open renders q's prompt again, with the JSON list schemas as its tools and with observation appended to its
+// last message. q must have been read with data.Settings.ForTools.
+func Open(q data.Question, tok *tokenizer.Tokenizer, schemas, observation string) (*Chat, error) {
+	history, ok := q.Conversation.(*chat.History)
+	if !ok {
+		return nil, fmt.Errorf("%s: tools and environments need a chat, but the prompt is already rendered; give its messages, or the plain question, in the column \"prompt\"", q.Where)
+	}
+	tools, err := score.ParseTools(schemas)
+	if err != nil {
+		return nil, err
+	}
+	c := &Chat{tok: tok, schemas: schemas, tools: tools}
+	if len(tools) == 0 {
+		schemas = ""
+	}
+	c.history = history.WithTools(schemas, validText(observation))
+	if err := c.checkTemplate(); err != nil {
+		return nil, fmt.Errorf("%w; %s", err, templateFix)
+	}
+	if c.Question, err = c.renderPrompt(q); err != nil {
+		return nil, fmt.Errorf("%s: %w", q.Where, err)
+	}
+	c.Input, c.inReasoning = chat.MessagesJSON(c.history.Messages()), chat.OpensReasoning(c.Question.Prompt)
+	return c, nil
+}
+
+// checkTemplate sets c.stop, unless the template cannot render calls and results.
+func (c *Chat) checkTemplate() error {
+	if len(c.tools) == 0 {
+		return nil
+	}
+	if err := c.history.Template.CheckTools(); err != nil {
+		return err
+	}
+	stop := c.history.Template.StopTokens(c.tok)
+	if len(stop) == 0 {
+		return errors.New("the chat template does not end a turn with a stop token")
+	}
+	c.stop = string(c.tok.TokenBytes(stop[0]))
+	_, err := c.history.ResultsText([]chat.Message{chat.ResultMessage("tool", "result")}, c.stop)
+	return err
+}
+
+func (c *Chat) renderPrompt(q data.Question) (_ data.Question, err error) {
+	messages := c.history.Messages()
+	if !slices.ContainsFunc(messages, func(m chat.Message) bool { return strings.TrimSpace(m.Content) != "" }) {
+		return q, errors.New(`the prompt is empty; give the row a column "prompt", set data.template.prompt, or return the task from the environment's reset`)
+	}
+	if q.Prompt, err = c.history.Prompt(); err != nil {
+		return q, err
+	}
+	if last := messages[len(messages)-1]; last.Role == chat.User {
+		q.UserText = strings.TrimSpace(last.Text())
+	}
+	if q.Reply, q.DirectPrompt, q.ThinkingPrompt, q.Tools = "", "", "", ""; len(c.tools) > 0 {
+		q.Tools = c.schemas
+	}
+	q.PromptIDs, err = data.ExpandImages(c.tok, c.tok.Encode(nil, q.Prompt), q.Images)
+	return q, err
+}
+
+// AddTurn appends the assistant message of a sampled turn, given without its stop token, and returns its calls.
+// One malformed call makes the whole turn plain text, without calls.
+func (c *Chat) AddTurn(ids []int32) (calls []score.ToolCall, malformed bool) {
+	turn, ok := c.tools.ParseTurn(c.decode(ids), c.inReasoning)
+	if !ok {
+		turn.Content = c.decode(slices.DeleteFunc(slices.Clone(ids), func(id int32) bool {
+			return c.tok.Special(id) && !score.IsTurnTag(string(c.tok.TokenBytes(id)))
+		}))
+	} else if len(c.tools) > 0 && !c.history.Template.PrintsJSONCalls() { // TRL trims only with Qwen3.5's syntax
+		turn.Content = strings.TrimSpace(turn.Content)
+	}
+	m := chat.Message{Role: chat.Assistant, Content: turn.Content}
+	if turn.Reasoning != "" {
+		m.Extra = append(m.Extra, chat.ReasoningField(turn.Reasoning))
+	}
+	var items []string
+	for _, call := range turn.Calls {
+		items = append(items, chat.Call(call.Name, call.Arguments))
+	}
+	if items != nil {
+		m.Extra = append(m.Extra, chat.CallsField(items))
+	}
+	c.messages, c.lastTurn, c.calls = append(c.messages, m), slices.Clone(ids), turn.Calls
+	return slices.Clone(turn.Calls), !ok
+}
+
+func (c *Chat) decode(ids []int32) string { return validText(string(c.tok.Decode(nil, ids))) }
+
+// validText makes text fit for JSON. It also removes the marks of images, which are not UTF-8.
+func validText(text string) string { return strings.ToValidUTF8(text, "\uFFFD") }
+
+// Completion returns the messages after the prompt as a JSON list, as TRL gives them to reward functions.
+func (c *Chat) Completion() string { return chat.MessagesJSON(c.messages) }
+
+// Transcript returns the columns "messages" and "tools" of a row for supervised training. Each is a JSON list.
+func (c *Chat) Transcript() (messages, tools string) {
+	return chat.MessagesJSON(slices.Concat(c.history.Messages(), c.messages)), c.schemas
+}
+
+// LastTurn returns the ids that AddTurn was last given.
+func (c *Chat) LastTurn() []int32 { return c.lastTurn }
