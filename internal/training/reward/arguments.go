@@ -49,12 +49,17 @@ func (s *Set) DescribeInput(i int, c Completion) string {
 		if add("reply", reply); c.Answer != "" {
 			add("answer", strconv.Quote(c.Answer))
 		}
+	case spec.ofEnvironment:
+		add("reply", reply)
+		parts[0] = "get_reward takes no arguments, and reads the environment after the " + parts[0]
 	case spec.hasVerlSignature():
 		add("solution_str", reply)
 		add("ground_truth", pythonValue(c.groundTruth()))
 		parts[len(parts)-1] += ", for the prompt " + shorten(pythonValue(c.Prompt))
 	default:
-		if gjson.Parse(c.Prompt).IsArray() {
+		if c.Messages != "" {
+			reply = pythonValue(c.Messages)
+		} else if gjson.Parse(c.Prompt).IsArray() {
 			reply = `[{"role": "assistant", "content": ` + reply + "}]"
 		}
 		add("prompts[i]", pythonValue(c.Prompt))

@@ -19,6 +19,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
 var (
@@ -37,14 +38,14 @@ const (
 	cleanupGrace = 10 * time.Second // for the supervisor to kill all descendants
 )
 
-// request loads a function if it has a Module, lists the installed packages if Inspect is set, and
-// otherwise calls the function.
+// request is a message to the worker, which may answer requests in any order.
 type request struct {
-	Inspect bool `json:"inspect"`
+	ID int    `json:"id"`
+	Op string `json:"op"` // inspect, load_reward, score, or a method of Toolbox in tools.py
 
 	Function string `json:"function"` // FILE.py:FUNCTION
 	Module   string `json:"module"`
-	// Ambiguous says that another reward's file has the same module name.
+	// Ambiguous says that another entry's file has the same module name.
 	Ambiguous bool `json:"ambiguous"`
 	// Path and LastPath are the directories to import from before and after the installed packages.
 	Path     []string `json:"path"`
@@ -58,9 +59,17 @@ type request struct {
 	Quiet bool         `json:"quiet"` // print no traceback
 	// GroundTruths has a JSON value for each completion if the function has verl's signature.
 	GroundTruths []string `json:"ground_truths"`
+
+	ToolSources []string         `json:"tool_sources"` // toolschema.py and tools.py, when loading tools
+	Factory     string           `json:"factory"`      // the key in a dictionary of environments
+	Episode     int              `json:"episode"`
+	Calls       []score.ToolCall `json:"calls"`
+	MaxBytes    int              `json:"max_bytes"` // of each result
+	Timeout     float64          `json:"timeout"`   // seconds for each call
 }
 
 type response struct {
+	ID         int
 	Values     []*float64
 	Logged     Logged
 	Parameters []string // of a function that was loaded
@@ -69,6 +78,15 @@ type response struct {
 	Exit       string // from the supervisor: how the worker ended
 
 	Environment environment
+
+	Step                *step             // not a response, but a report on a tool
+	Schemas             map[string]string // JSON lists, by the factory's key
+	ByColumn, HasReward bool
+	Observation         string
+	Results             []struct {
+		Result
+		Image bool
+	}
 }
 
 // functionError is an exception or a wrong result. The child remains usable.
@@ -86,10 +104,17 @@ func (e *functionError) Error() string { return text.Safef("%s", e.Message) }
 // child is a Python process that exchanges JSON lines on descriptors 3 and 4. Descriptor 5 is
 // its lifeline: when that closes, even because this process was killed, it kills its process tree.
 type child struct {
-	cmd                *exec.Cmd
-	requests, lifeline *os.File
-	responses          chan response // closed when the child has ended
-	stopOnce           sync.Once
+	cmd                 *exec.Cmd
+	requests, lifeline  *os.File
+	ended               chan struct{} // closed when the child has ended
+	exit                string        // how it ended; valid after that
+	stopOnce, stackOnce sync.Once
+	tools               toolWatch
+
+	mu          sync.Mutex
+	lastID      int
+	pending     map[int]chan response
+	toolFailure error // why the child was stopped during calls of tools
 }
 
 func startChild(output io.Writer) (_ *child, err error) {
@@ -118,7 +143,7 @@ func startChild(output io.Writer) (_ *child, err error) {
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
-	c := &child{cmd: cmd, requests: write[0], lifeline: write[2], responses: make(chan response, 2)}
+	c := &child{cmd: cmd, requests: write[0], lifeline: write[2], ended: make(chan struct{}), exit: "ended", pending: map[int]chan response{}}
 	go c.readResponses(read[1])
 	return c, nil
 }
@@ -139,7 +164,7 @@ func childEnvironment() []string {
 }
 
 func (c *child) readResponses(pipe *os.File) {
-	defer close(c.responses)
+	defer close(c.ended)
 	defer pipe.Close()
 	for decoder := json.NewDecoder(pipe); ; {
 		var r response
@@ -147,41 +172,102 @@ func (c *child) readResponses(pipe *os.File) {
 			io.Copy(io.Discard, pipe)
 			return
 		}
-		c.responses <- r
+		switch {
+		case r.Exit != "":
+			c.exit = r.Exit
+		case r.Step != nil:
+			c.tools.record(*r.Step)
+		default:
+			c.mu.Lock()
+			if waiter, ok := c.pending[r.ID]; ok {
+				waiter <- r
+				delete(c.pending, r.ID)
+			}
+			c.mu.Unlock()
+		}
 	}
 }
 
-// call sends a request and waits for its response. Any error but a functionError stops the child.
-func (c *child) call(ctx context.Context, r request, timeout time.Duration) (_ response, err error) {
+// send numbers and writes a request, and returns the channel of its response.
+func (c *child) send(r request) (<-chan response, error) {
+	waiter := make(chan response, 1)
+	c.mu.Lock()
+	c.lastID++
+	r.ID, c.pending[c.lastID] = c.lastID, waiter
+	c.mu.Unlock()
 	line, err := json.Marshal(r)
+	if err != nil {
+		return nil, err
+	}
+	c.tools.expectStep()
+	go c.requests.Write(append(line, '\n')) // writes to a file do not interleave; a failed one shows as a missing response
+	return waiter, nil
+}
+
+// call sends a request and waits for its response. If the request has calls of tools, the timeout applies to
+// each of them. Any error but a functionError stops the child. It is safe for concurrent use.
+func (c *child) call(ctx context.Context, r request, timeout time.Duration) (response, error) {
+	waiter, err := c.send(r)
 	if err != nil {
 		return response{}, err
 	}
-	go c.requests.Write(append(line, '\n')) // a failed write shows as a missing response
-	expired, ticks := time.After(timeout), time.Tick(100*time.Millisecond)
+	start, ticks := time.Now(), time.Tick(100*time.Millisecond)
 	for err == nil {
 		select {
+		case result := <-waiter:
+			if result.Error != nil {
+				return result, result.Error
+			}
+			return result, nil
 		case <-ticks:
 			progress.Tick(ctx)
+			if len(waiter) == 0 {
+				err = c.enforceTimeout(r, time.Since(start), timeout)
+			}
 		case <-ctx.Done():
 			c.lifeline.Close()
 			err = context.Cause(ctx)
-		case <-expired:
-			c.lifeline.WriteString("\n") // asks for the worker's stack
-			err = fmt.Errorf("no result after %v, so python3 was killed; fix the function, or raise train.grpo.reward_timeout", timeout)
-		case result, open := <-c.responses:
-			switch {
-			case !open || result.Exit != "":
-				err = errors.New("python3 " + cmp.Or(result.Exit, "ended") + " without a result; see its output in the log")
-			case result.Error != nil:
-				return result, result.Error
-			default:
-				return result, nil
+		case <-c.ended:
+			if len(waiter) == 0 {
+				err = c.exitError(r)
 			}
 		}
 	}
+	if r.Calls != nil { // all pending calls report the first cause
+		c.mu.Lock()
+		c.toolFailure = cmp.Or(c.toolFailure, err)
+		err = c.toolFailure
+		c.mu.Unlock()
+	}
 	c.stop()
 	return response{}, err
+}
+
+// enforceTimeout interrupts an overdue tool. It returns an error if the child must be killed.
+func (c *child) enforceTimeout(r request, elapsed, timeout time.Duration) (err error) {
+	if r.Calls != nil {
+		var interrupt bool
+		if interrupt, err = c.tools.check(r.Calls, timeout); interrupt {
+			c.lifeline.WriteString("i")
+		}
+	} else if elapsed > timeout {
+		key := "train.grpo.reward_timeout"
+		if r.Op == "reset" {
+			key = "train.grpo.tool_timeout"
+		}
+		err = fmt.Errorf("no result after %v, so python3 was killed; fix the function, or raise %s", timeout, key)
+	}
+	if err != nil {
+		c.stackOnce.Do(func() { c.lifeline.WriteString("\n") }) // asks for the worker's stack
+	}
+	return err
+}
+
+func (c *child) exitError(r request) error {
+	if r.Calls != nil {
+		return fmt.Errorf("python3 %s in the tool %s; see its output in the log", c.exit, c.tools.suspect(r.Calls))
+	}
+	return errors.New("python3 " + c.exit + " without a result; see its output in the log")
 }
 
 // stop asks the worker to exit, then has the supervisor kill it, and finally kills the process group.
@@ -197,12 +283,8 @@ func (c *child) stop() {
 }
 
 func (c *child) awaitExit(timeout time.Duration) {
-	expired := time.After(timeout)
-	for open := true; open; {
-		select {
-		case _, open = <-c.responses:
-		case <-expired:
-			return
-		}
+	select {
+	case <-c.ended:
+	case <-time.After(timeout):
 	}
 }

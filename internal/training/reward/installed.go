@@ -32,7 +32,7 @@ type distribution struct {
 }
 
 func (c *child) inspect(ctx context.Context) (environment, error) {
-	result, err := c.call(ctx, request{Inspect: true}, minImportTimeout)
+	result, err := c.call(ctx, request{Op: "inspect"}, minImportTimeout)
 	for i, d := range result.Environment.Distributions {
 		result.Environment.Distributions[i].Name = normalizeName(d.Name)
 	}
@@ -56,7 +56,7 @@ type Versions struct {
 	Packages map[string]string
 }
 
-// Versions returns the installed versions, or nothing if all rewards are built in. Call it after Try,
+// Versions returns the installed versions, or nothing if no Python code is loaded. Call it after Try,
 // since functions may import packages. It warns of each listed version that is not the installed one.
 func (s *Set) Versions(ctx context.Context) (Versions, error) {
 	if s == nil || s.python == nil {

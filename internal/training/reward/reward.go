@@ -1,5 +1,6 @@
 // Package reward scores completions for GRPO, with built-in rewards and with Python
-// functions that run in a child process. It must not know models, ranks or training.
+// functions that run in a child process. That process also runs the tools and environments
+// of multi-turn episodes, whose state rewards can read. The package must not know models, ranks or training.
 //
 // Open runs the code that its options name. They must come from the config that the user
 // passed, never from a stored run, a checkpoint, a model or a dataset.
@@ -35,6 +36,10 @@ type Options struct {
 	Timeout             time.Duration // of one call; 0 means DefaultTimeout
 	MaxCompletionLength int
 
+	Tools       []string      // train.grpo.tools
+	Environment string        // train.grpo.environment_factory
+	ToolTimeout time.Duration // of one call; 0 means DefaultToolTimeout
+
 	// Seed, Rank and the step seed Python's random number generators before each call.
 	Seed uint64
 	Rank int
@@ -57,6 +62,10 @@ type Completion struct {
 	Row    string  `json:"row"`    // all columns, as a JSON object
 	Text   string  `json:"text"`   // without special tokens
 	IDs    []int32 `json:"ids"`    // with the stop token
+	// Messages is the JSON list of an episode's messages, or empty for a single reply. Episode is its index in
+	// the last call of Reset.
+	Messages string `json:"messages"`
+	Episode  int    `json:"episode"`
 	// Rendered is the prompt as the model saw it, and Answer the expected answer as data inspect shows it.
 	Rendered string `json:"-"`
 	Answer   string `json:"-"`
@@ -66,24 +75,31 @@ type Completion struct {
 	Overlap *float64 `json:"-"`
 }
 
-// Set is an open list of rewards. It is not safe for concurrent use, except for Close.
+// Set is an open list of rewards and tools. Only Call, Schemas and Close are safe for concurrent use.
 type Set struct {
 	options Options
 	specs   []Spec
 	run     Run
 	logged  Logged
-	python  *child // nil if all rewards are built in
+	python  *child // nil without Python code
+
+	schemas  map[string]string // by the key of the environment's factory; nil without tools
+	byColumn bool              // the environment is a dictionary of factories
 }
 
 // Open imports the Python functions, if there are any. ctx limits only the call itself.
 func Open(ctx context.Context, o Options) (*Set, error) {
-	o.Timeout = cmp.Or(o.Timeout, DefaultTimeout)
+	o.Timeout, o.ToolTimeout = cmp.Or(o.Timeout, DefaultTimeout), cmp.Or(o.ToolTimeout, DefaultToolTimeout)
 	s := &Set{options: o}
 	for _, spec := range o.Specs {
 		if err := s.add(ctx, spec); err != nil {
 			s.Close()
 			return nil, exit.User(fmt.Errorf("train.grpo.rewards: %w", err))
 		}
+	}
+	if err := s.loadTools(ctx); err != nil {
+		s.Close()
+		return nil, exit.User(err)
 	}
 	return s, nil
 }
@@ -93,32 +109,45 @@ func (s *Set) add(ctx context.Context, entry string) error {
 	if err != nil {
 		return err
 	}
-	if s.specs = append(s.specs, spec); spec.Kind != Python {
+	if spec.entry = entry; spec.Kind != Python {
+		s.specs = append(s.specs, spec)
 		return spec.CheckLength(s.options.MaxCompletionLength)
 	}
-	if err := CheckSource(".", entry); err != nil {
-		return err
-	}
-	if s.python == nil {
-		if s.python, err = startChild(s.options.Output); err != nil {
-			return fmt.Errorf("%s needs python3 on the PATH of every node; install it, or use a built-in reward: %w", entry, err)
-		}
-	}
-	load := request{Function: entry, Ambiguous: hasNamesake(spec.File, s.options.Specs), Seed: s.options.Seed}
-	_, load.Module = moduleOf(".", spec.File)
-	load.Path, load.LastPath = splitImportPath(entry, spec.File, s.options.Files)
-	result, err := s.callPython(ctx, load, max(s.options.Timeout, minImportTimeout))
-	if err != nil {
-		return fmt.Errorf("cannot load %s: %w", entry, err)
-	}
-	s.specs[len(s.specs)-1].parameters = result.Parameters
-	s.logWarning(entry, result)
-	return nil
+	result, err := s.load(ctx, request{Op: "load_reward", Function: entry})
+	spec.parameters = result.Parameters
+	s.specs = append(s.specs, spec)
+	return err
 }
 
-func (s *Set) logWarning(function string, result response) {
+// load completes and sends a request that imports r.Function, a valid FILE.py:NAME. It starts Python if necessary.
+func (s *Set) load(ctx context.Context, r request) (result response, err error) {
+	o, entry := s.options, r.Function
+	if err := CheckSource(".", entry); err != nil {
+		return result, err
+	}
+	role, alternative := "reward ", ", or use a built-in reward"
+	if r.ToolSources != nil {
+		role, alternative = "", ""
+	}
+	if s.python == nil {
+		if s.python, err = startChild(o.Output); err != nil {
+			return result, fmt.Errorf("%s needs python3 on the PATH of every node; install it%s: %w", entry, alternative, err)
+		}
+	}
+	spec, _ := Parse(entry)
+	r.Ambiguous, r.Seed = hasNamesake(spec.File, Entries(o.Specs, o.Tools, o.Environment)), o.Seed
+	_, r.Module = moduleOf(".", spec.File)
+	r.Path, r.LastPath = splitImportPath(entry, spec.File, o.Files)
+	if result, err = s.callPython(ctx, r, max(o.Timeout, minImportTimeout)); err != nil {
+		return result, fmt.Errorf("cannot load %s: %w", entry, err)
+	}
+	s.logWarning(role+entry, result)
+	return result, nil
+}
+
+func (s *Set) logWarning(subject string, result response) {
 	if result.Warning != "" {
-		s.warnf("reward %s %s", function, result.Warning)
+		s.warnf("%s %s", subject, result.Warning)
 	}
 }
 
@@ -128,16 +157,27 @@ func (s *Set) warnf(format string, args ...any) {
 	}
 }
 
-// Names returns the rewards' names for metrics.
-func (s *Set) Names() []string { return Names(s.options.Specs) }
+// Names returns the rewards' names for metrics. The environment's get_reward, if it has one, is the last.
+func (s *Set) Names() []string {
+	var entries []string
+	for _, spec := range s.specs {
+		entries = append(entries, spec.entry)
+	}
+	return Names(entries)
+}
 
 // Describe sets what later calls pass to Python functions about the run.
 func (s *Set) Describe(r Run) { s.run = r }
 
 // Try calls every reward on one group, so that a broken function fails before the weights load.
+// With an environment, call Reset for the group first.
 func (s *Set) Try(ctx context.Context, group ...Completion) error {
 	if _, err := s.Score(ctx, 0, group); err != nil {
-		return exit.User(fmt.Errorf("train.grpo.rewards: in a trial call before training, %w", err))
+		key := RewardsKey
+		if len(s.options.Specs) == 0 {
+			key = EnvironmentKey
+		}
+		return exit.User(fmt.Errorf("%s: in a trial call before training, %w", key, err))
 	}
 	return nil
 }
@@ -155,12 +195,15 @@ func (s *Set) Score(ctx context.Context, step int, batch []Completion) ([][]floa
 			}
 			continue
 		}
-		r := request{Function: s.options.Specs[i], Seed: s.options.Seed, Rank: s.options.Rank, Step: step, Run: s.run, Batch: batch}
+		r := request{Op: "score", Function: spec.entry, Seed: s.options.Seed, Rank: s.options.Rank, Step: step, Run: s.run, Batch: batch}
+		if spec.ofEnvironment {
+			r.Op = "get_reward"
+		}
 		result, err := s.call(ctx, spec, r)
 		if err != nil {
 			return nil, fmt.Errorf("reward %s failed on %s: %w", r.Function, describeRows(s.isolate(ctx, spec, r, err)), err)
 		}
-		s.logWarning(r.Function, result)
+		s.logWarning("reward "+r.Function, result)
 		s.logged.Add(result.Logged)
 		for _, v := range result.Values {
 			values[i] = append(values[i], *cmp.Or(v, new(math.NaN())))

@@ -22,8 +22,8 @@ var (
 	dynamicNames = regexp.MustCompile(`import\s*\*|\b(globals|locals|vars|setattr|exec|__getattr__|__dict__)\b`)
 )
 
-// CheckSource checks, without running it, that a Python reward's file exists in dir and can
-// define the function. It accepts built-in rewards.
+// CheckSource checks, without running it, that the file of a Python reward, tool or environment
+// exists in dir and can define the name. It accepts built-in rewards.
 func CheckSource(dir, spec string) error {
 	s, err := Parse(spec)
 	if err != nil || s.Kind != Python {
@@ -51,7 +51,7 @@ except SyntaxError as e: print(e, "in Python %d.%d" % sys.version_info[:2], end=
 	return string(out)
 }
 
-// Sources returns the files of the Python rewards, followed by the local modules that their
+// Sources returns the files of the Python entries in specs, followed by the local modules that their
 // import statements reach. files is train.grpo.reward_files, and relative paths resolve in dir.
 func Sources(dir string, specs, files []string) []string {
 	var sources, roots []string
@@ -170,7 +170,7 @@ func Digest(specs, files []string) (string, error) {
 	var sums bytes.Buffer
 	for _, name := range append(Sources(".", specs, files), files...) {
 		if err := hashTree(&sums, name); err != nil {
-			return "", fmt.Errorf("cannot read the files of train.grpo.rewards and reward_files: %w", err)
+			return "", fmt.Errorf("cannot read the Python files of train.grpo, or its reward_files: %w", err)
 		}
 	}
 	if sums.Len() == 0 {

@@ -35,9 +35,11 @@ type Spec struct {
 	Name string // of the built-in or the Python function
 	File string // of a Python function, as written
 
-	pattern    *regexp.Regexp
-	freeTokens int      // the longest completion without a length penalty; negative for the default
-	parameters []string // of a Python function, once it is loaded
+	entry         string // as written, once it is loaded
+	ofEnvironment bool   // it is the environment's get_reward
+	pattern       *regexp.Regexp
+	freeTokens    int      // the longest completion without a length penalty; negative for the default
+	parameters    []string // of a Python function, once it is loaded
 }
 
 // Parse reads one reward. It does no I/O.

@@ -1,7 +1,7 @@
 """Starts the reward worker, and kills all its descendants when it or the rank ends.
 
 The supervisor runs no user code, so it responds even while a function hangs with the GIL held.
-Its arguments are the worker's. Both scripts must run on Python 3.9, which macOS ships.
+Its arguments are the worker's. All scripts must run on Python 3.9, which macOS ships.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ import signal
 import sys
 
 RESPONSES, LIFELINE = 4, 5
+INTERRUPT = b"i"  # on the lifeline; any other byte asks for the worker's stack
 PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
 
 
@@ -53,9 +54,9 @@ def watch(worker: int) -> None:
             os.write(RESPONSES, json.dumps({"exit": ending}).encode())
             return
         if pid == 0 and select.select([LIFELINE], [], [], 0.1)[0]:
-            if not os.read(LIFELINE, 1):
+            if not (command := os.read(LIFELINE, 1)):
                 return
-            os.kill(worker, signal.SIGUSR2)
+            os.kill(worker, signal.SIGUSR1 if command == INTERRUPT else signal.SIGUSR2)
 
 
 def supervise(worker: int, scratch: str) -> None:

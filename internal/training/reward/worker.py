@@ -1,7 +1,7 @@
 """Loads reward functions, and calls them as TRL's GRPOTrainer or verl does. child.go defines the messages.
 
-Functions run on the main thread, which signal.alarm needs. The argument is a path at which the worker may
-create a directory, which the supervisor removes.
+Functions run on the main thread, which signal.alarm needs. tools.py handles tools and environments. The argument
+is a path at which the worker may create a directory, which the supervisor removes.
 """
 
 from __future__ import annotations
@@ -20,11 +20,12 @@ import reprlib
 import signal
 import sys
 import traceback
-from collections.abc import Iterable, Mapping, Set
+from collections.abc import Iterable, Iterator, Mapping, Set
 from types import ModuleType, SimpleNamespace
 from typing import Any
 
 REQUESTS, RESPONSES = 3, 4
+PID = os.getpid()
 MAX_FLOAT32 = 3.4e38
 MAX_METRICS, MAX_METRIC_NAME = 32, 64  # each name becomes a column
 ALIAS = """import importlib.util, sys
@@ -38,8 +39,16 @@ class RewardError(Exception):
     """A wrong result or an unusable function. Its arguments are a format and the values for it."""
 
 
-def seed_generators(request: dict[str, Any]) -> None:
-    random.seed("{seed} {rank} {step} {name}".format(name=request["function"].rpartition(":")[2], **request))
+def send(message: dict[str, Any]) -> None:
+    if os.getpid() != PID:  # a fork by a function must not respond too
+        os._exit(0)
+    data = memoryview(json.dumps(message).encode() + b"\n")
+    while data:
+        data = data[os.write(RESPONSES, data) :]
+
+
+def seed_generators(key: str) -> None:
+    random.seed(key)
     seed = random.getrandbits(32)
     if "numpy" in sys.modules:
         sys.modules["numpy"].random.seed(seed)
@@ -85,7 +94,9 @@ def describe_hidden_packages(directories: list[str]) -> str:
             if "." not in name and os.path.isfile(file) and getattr(module, "__file__", None) == file:
                 spec = importlib.machinery.PathFinder.find_spec(name, installed)
                 if spec and spec.origin and spec.origin != file:
-                    hiding.append(f"{file} hides the installed package {name}; rename the file if you need that package")
+                    hiding.append(
+                        f"{file} hides the installed package {name}; rename the file if you need that package"
+                    )
     return "; ".join(hiding)
 
 
@@ -127,11 +138,19 @@ def to_number(value: Any) -> float | None:
     raise RewardError("it returned {}; expected a finite number or None", reprlib.repr(value))
 
 
+def to_completion(completion: dict[str, Any], prompt: Any) -> Any:
+    """Returns a completion in TRL's form: text after a plain prompt, and otherwise messages."""
+    if completion["messages"]:
+        return json.loads(completion["messages"])
+    return completion["text"] if isinstance(prompt, str) else [{"role": "assistant", "content": completion["text"]}]
+
+
 class Worker:
     def __init__(self) -> None:
         self.directory = os.getcwd()  # a module may change it
         self.functions: dict[str, Any] = {}
         self.event_loop: Any = None  # one for all calls, since clients and locks bind to it
+        self.toolbox: Any = None  # from tools.py, if there are tools or an environment
         self.preloaded = set(sys.modules)
         self.metric_names: set[str] = set()
         self.logged: dict[str, dict[str, float]] = {}  # by the current call
@@ -141,7 +160,8 @@ class Worker:
     def resolve(self, paths: list[str] | None) -> list[str]:
         return [os.path.realpath(os.path.join(self.directory, path)) for path in paths or []]
 
-    def load(self, request: dict[str, Any]) -> dict[str, Any]:
+    def import_object(self, request: dict[str, Any]) -> tuple[str, Any]:
+        """Returns the name and the value that FILE.py:NAME refers to."""
         file, _, name = request["function"].rpartition(":")
         path, *first = self.resolve([file, *(request["path"] or [])])
         extend_import_path(first, self.resolve(request["last_path"]))
@@ -151,7 +171,10 @@ class Worker:
             if hidden := describe_hidden_packages(first):
                 raise RewardError("{}; {}", describe_exception(error, request), hidden) from error
             raise
-        function = functools.reduce(getattr, name.split("."), module)
+        return name, functools.reduce(getattr, name.split("."), module)
+
+    def load_reward(self, request: dict[str, Any]) -> dict[str, Any]:
+        name, function = self.import_object(request)
         is_model = "torch" in sys.modules and isinstance(function, sys.modules["torch"].nn.Module)
         if is_model or isinstance(function, str):
             raise RewardError("{} is not a function, and reward models are not supported", name)
@@ -159,8 +182,15 @@ class Worker:
             raise RewardError("{} is {}; name a function or a callable instance", name, reprlib.repr(function))
         self.functions[request["function"]] = function
         names = [*inspect.signature(function).parameters, *inspect.signature(function, follow_wrapped=False).parameters]
-        hidden = describe_hidden_packages(first)
-        return {"parameters": names, "warning": hidden and f"may import the wrong module: {hidden}"}
+        return {"parameters": names}
+
+    def open_toolbox(self, sources: list[str]) -> None:
+        """Imports toolschema.py and tools.py. Rewards are loaded before, but not called, so they share its event loop."""
+        for name, source in (("gofsdp_toolschema", sources[0]), ("gofsdp_tools", sources[1])):
+            module = sys.modules[name] = ModuleType(name)
+            exec(compile(source, f"<{name}>", "exec"), vars(module))
+        self.toolbox = module.Toolbox(self)
+        self.event_loop = self.toolbox.scheduler
 
     def invoke(self, function: Any, arguments: dict[str, Any]) -> Any:
         """Calls a function with the keyword arguments that it accepts, and awaits its result."""
@@ -210,10 +240,7 @@ class Worker:
         prompts = [json.loads(c["prompt"]) for c in batch]
         arguments.update(
             prompts=prompts,
-            completions=[
-                c["text"] if isinstance(prompts[i], str) else [{"role": "assistant", "content": c["text"]}]
-                for i, c in enumerate(batch)
-            ],
+            completions=[to_completion(c, prompts[i]) for i, c in enumerate(batch)],
             completion_ids=[c["ids"] or [] for c in batch],
             trainer_state=SimpleNamespace(
                 global_step=request["step"],
@@ -227,6 +254,8 @@ class Worker:
             log_extra=self.log_extra,
             log_metric=self.log_metric,
         )
+        if self.toolbox and self.toolbox.factories:
+            arguments["environments"] = [self.toolbox.instance(c["episode"]) for c in batch]
         result = self.invoke(function, arguments)
         if hasattr(result, "tolist"):
             result = result.tolist()
@@ -263,13 +292,38 @@ class Worker:
         imported = [name for name in list(sys.modules) if "." not in name and name not in self.preloaded]
         return {"python": sys.version.split()[0], "imported": imported, "distributions": list_distributions()}
 
-    def handle(self, request: dict[str, Any]) -> dict[str, Any]:
+    def dispatch(self, request: dict[str, Any]) -> Any:
+        op = request["op"]
+        if op == "inspect":
+            return {"environment": self.describe_environment()}
+        if request["tool_sources"] and not self.toolbox:
+            self.open_toolbox(request["tool_sources"])
+        if op not in ("reset", "call"):  # these have seeds that do not depend on the rank
+            seed_generators(
+                "{seed} {rank} {step} {name}".format(name=request["function"].rpartition(":")[2], **request)
+            )
+        response = getattr(self if op in ("load_reward", "score") else self.toolbox, op)(request)
+        if request["module"] and (hidden := describe_hidden_packages(self.resolve(request["path"]))):
+            response["warning"] = f"may import the wrong module: {hidden}"
+        return response
+
+    def read_requests(self) -> Iterator[dict[str, Any]]:
+        buffer = bytearray()
+        while True:
+            if self.toolbox:
+                self.toolbox.scheduler.run_until_request()
+            if not (chunk := os.read(REQUESTS, 1 << 16)):
+                return
+            buffer += chunk
+            if b"\n" in chunk:
+                *lines, buffer = buffer.split(b"\n")
+                yield from map(json.loads, lines)
+
+    def handle(self, request: dict[str, Any]) -> Any:
+        """Returns the response, or None for calls of tools, which the scheduler answers when they finish."""
         self.index, missing = None, {}
         try:
-            if request["inspect"]:
-                return {"environment": self.describe_environment()}
-            seed_generators(request)
-            return self.load(request) if request["module"] else self.score(request)
+            return self.dispatch(request)
         except RewardError as error:
             signature, message = error.args[0], str.format(*error.args)
         except BaseException as error:  # including SystemExit
@@ -321,13 +375,10 @@ def main() -> None:
     faulthandler.enable()
     faulthandler.register(signal.SIGUSR2)  # sent at a timeout
     os.environ.pop("PYTHONSAFEPATH", None)  # scripts that a function starts import as usual
-    worker, pid = Worker(), os.getpid()
-    with open(REQUESTS, "rb") as requests, open(RESPONSES, "w") as responses:
-        for line in requests:
-            response = worker.handle(json.loads(line))
-            if os.getpid() != pid:  # a fork by the function must not respond too
-                os._exit(0)
-            print(json.dumps(response), file=responses, flush=True)
+    worker = Worker()
+    for request in worker.read_requests():
+        if (response := worker.handle(request)) is not None:
+            send(response | {"id": request["id"]})
 
 
 if __name__ == "__main__":

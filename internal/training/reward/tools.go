@@ -1,0 +1,171 @@
+package reward
+
+import (
+	"cmp"
+	"context"
+	_ "embed"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/training/score"
+)
+
+// The config keys that name Python code.
+const (
+	RewardsKey     = "train.grpo.rewards"
+	ToolsKey       = "train.grpo.tools"
+	EnvironmentKey = "train.grpo.environment_factory"
+)
+
+// DefaultToolTimeout limits one call of a tool.
+const DefaultToolTimeout = time.Minute
+
+var (
+	//go:embed tools.py
+	toolsSource string
+	//go:embed toolschema.py
+	toolSchemaSource string
+)
+
+// Start is the row with which an episode begins.
+type Start struct {
+	Where, Prompt, Row string // as in Completion
+	Seed               uint64 // of Python's random number generators
+}
+
+// Result is the outcome of one call of a tool.
+type Result struct {
+	Content string // valid UTF-8; empty if TooLong
+	Failed  bool   // the tool raised an exception, timed out or does not exist; Content has the error
+	TooLong bool
+}
+
+// CheckToolSpec checks the syntax of an entry of train.grpo.tools or environment_factory. It does no I/O.
+func CheckToolSpec(entry string) error {
+	if spec, _ := Parse(entry); spec.Kind != Python {
+		return fmt.Errorf("%q: expected a local Python file and a name that it defines, as FILE.py:NAME", entry)
+	}
+	return nil
+}
+
+// Entries joins the values of the three keys that name code. The result can be passed as specs to Sources,
+// Digest, MissingImports and PackageWarnings.
+func Entries(rewards, tools []string, environment string) []string {
+	entries := slices.Concat(rewards, tools)
+	if environment != "" {
+		entries = append(entries, environment)
+	}
+	return entries
+}
+
+// EnvironmentName returns the metric name of an environment's get_reward, which differs from Names(specs).
+func EnvironmentName(specs []string, environment string) string {
+	return Names(append(slices.Clip(specs), environment))[len(specs)]
+}
+
+// loadTools imports the tools, and then the environment, whose schemas include theirs.
+func (s *Set) loadTools(ctx context.Context) error {
+	load := func(op, entry string) (response, error) {
+		if err := CheckToolSpec(entry); err != nil {
+			return response{}, err
+		}
+		result, err := s.load(ctx, request{Op: op, Function: entry, ToolSources: []string{toolSchemaSource, toolsSource}})
+		s.schemas, s.byColumn = result.Schemas, result.ByColumn
+		return result, err
+	}
+	for _, entry := range s.options.Tools {
+		if _, err := load("load_tool", entry); err != nil {
+			return fmt.Errorf("%s: %w", ToolsKey, err)
+		}
+	}
+	if entry := s.options.Environment; entry != "" {
+		result, err := load("load_environment", entry)
+		if err != nil {
+			return fmt.Errorf("%s: %w", EnvironmentKey, err)
+		}
+		if result.HasReward {
+			s.specs = append(s.specs, Spec{Kind: Python, entry: entry, ofEnvironment: true})
+		}
+	}
+	return nil
+}
+
+// factoryOf returns the name of a row's environment, which is empty unless there is a dictionary of factories.
+func (s *Set) factoryOf(row string) (string, error) {
+	if !s.byColumn {
+		return "", nil
+	}
+	column := gjson.Get(row, "environment")
+	if _, ok := s.schemas[column.String()]; ok && column.Type != gjson.Null {
+		return column.String(), nil
+	}
+	return "", exit.User(fmt.Errorf(`%s is a dictionary, so the column "environment" must be one of %s, but it is %s`, s.options.Environment,
+		text.Safef("%s", strings.Join(slices.Sorted(maps.Keys(s.schemas)), ", ")), text.Safef("%.80s", cmp.Or(column.Raw, "missing"))))
+}
+
+// Schemas returns the definitions of the tools that a row's episodes can call, as a JSON list. row is a JSON
+// object. It does not call Python, and is safe for concurrent use.
+func (s *Set) Schemas(row string) (string, error) {
+	factory, err := s.factoryOf(row)
+	if err != nil {
+		return "", err
+	}
+	return cmp.Or(s.schemas[factory], "[]"), nil
+}
+
+// Reset ends all earlier episodes and begins episode i with starts[i], on an instance of the environment that
+// it reuses if it can. It returns the text from each reset, which is empty for None or without an environment.
+func (s *Set) Reset(ctx context.Context, starts []Start) (observations []string, err error) {
+	observations = make([]string, len(starts))
+	if s.options.Environment == "" {
+		return observations, nil
+	}
+	for i, start := range starts {
+		r := request{Op: "reset", Function: s.options.Environment, Episode: i, Seed: start.Seed, Run: s.run, Batch: []Completion{{Prompt: start.Prompt, Row: start.Row}}}
+		if r.Factory, err = s.factoryOf(start.Row); err != nil {
+			return nil, fmt.Errorf("%s: %w", start.Where, err)
+		}
+		// A new instance may start a server or load data, as an import does.
+		result, err := s.callPython(ctx, r, max(s.options.ToolTimeout, minImportTimeout))
+		if err != nil {
+			return nil, fmt.Errorf("reset of %s failed on %s: %w", r.Function, start.Where, err)
+		}
+		observations[i] = result.Observation
+	}
+	return observations, nil
+}
+
+// Call runs the calls of one turn of an episode, and returns their results in order. A result of more than
+// maxBytes is TooLong. Call blocks, and ticks ctx's watchdog meanwhile. Many calls of Call may run at once,
+// but not together with Reset or Score.
+//
+// An error means that a tool returned an image, could not be interrupted or crashed Python, or that ctx ended.
+// After any but the first of these, all pending and later calls of Python fail.
+func (s *Set) Call(ctx context.Context, episode int, calls []score.ToolCall, seed uint64, maxBytes int) ([]Result, error) {
+	if len(calls) == 0 {
+		return nil, nil
+	}
+	if s.schemas == nil {
+		return nil, fmt.Errorf("cannot call the tool %.80q without %s or %s", calls[0].Name, ToolsKey, EnvironmentKey)
+	}
+	r := request{Op: "call", Episode: episode, Calls: calls, Seed: seed, MaxBytes: maxBytes, Timeout: s.options.ToolTimeout.Seconds()}
+	response, err := s.python.call(ctx, r, s.options.ToolTimeout)
+	if err != nil {
+		return nil, err
+	}
+	results := make([]Result, len(calls))
+	for i, result := range response.Results {
+		if result.Image {
+			return nil, exit.User(fmt.Errorf("the tool %s returned an image, which is not supported; return text", calls[i].Name))
+		}
+		results[i] = result.Result
+	}
+	return results, nil
+}
