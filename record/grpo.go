@@ -2,7 +2,7 @@ package record
 
 // GRPO is what a run with train.objective: grpo adds to its record.
 type GRPO struct {
-	Rewards []string `json:"rewards"`                // the functions' names in the metrics
+	Rewards []string `json:"rewards"`                // the functions' names in the metrics; those of environments come last
 	Digest  string   `json:"files_digest,omitempty"` // of their code and train.grpo.reward_files
 	// Fingerprint identifies the functions, their weights, the length limit and the scorer of the
 	// reward "answer". Rewards are comparable only where it is equal.
@@ -49,7 +49,9 @@ type HeldOutReplies struct {
 
 // RewardWarning says that the rewards gave training little to learn from.
 type RewardWarning struct {
-	Kind     string `json:"kind"`               // "cut_off", "unscored", "all_wrong", "all_right" or "tied"; with Function, "constant" or "no_score"
+	// Kind is "cut_off", "unscored", "all_wrong", "all_right" or "tied"; with Function, "constant" or "no_score";
+	// with tools, also "no_calls", "tool_errors" or "dropped_results".
+	Kind     string `json:"kind"`
 	Function string `json:"function,omitempty"` // one of GRPO.Rewards
 	Step     int    `json:"step"`
 	Message  string `json:"message"` // with the remedy; its wording may change

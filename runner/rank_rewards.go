@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/run/losswatch"
@@ -26,7 +28,11 @@ func describeRewards(s train.Settings, digest string) record.GRPO {
 	if scorer > 0 { // other runs keep the fingerprint of v0.5.0
 		identity = fmt.Appendln(identity, scorer, cmp.Or(s.Task.AnswerMarker, "auto"), s.Task.Aliases)
 	}
-	return record.GRPO{Rewards: reward.Names(g.Rewards), Digest: digest, Fingerprint: record.Hash(identity), ScorerVersion: scorer}
+	if len(g.Tools) > 0 || g.EnvironmentFactory != "" {
+		identity = fmt.Appendln(identity, portableRewards(append(slices.Clip(g.Tools), g.EnvironmentFactory)), g.MaxToolCallingIterations)
+	}
+	names := append([]string{}, reward.Names(g.Rewards)...) // nil would mean another objective
+	return record.GRPO{Rewards: names, Digest: digest, Fingerprint: record.Hash(identity), ScorerVersion: scorer}
 }
 
 // checkResumedRewards rejects other reward files than the checkpoint's, unless they are allowed or follow a failure.
@@ -116,27 +122,48 @@ type rewardCheck struct {
 	console   *train.Console
 	watch     losswatch.RewardWatch
 	functions losswatch.FunctionWatch
+	tools     losswatch.ToolWatch
 }
 
 func (r *preparedRank) newRewardCheck(console *train.Console) *rewardCheck {
-	g, score := r.cfg.Train.GRPO, "reward"
-	// The function that tells right from wrong is answer, or else the first that is not the length penalty.
-	for _, name := range r.rec.GRPO.Rewards {
+	g := r.cfg.Train.GRPO
+	return &rewardCheck{
+		preparedRank: r, console: console,
+		watch:     losswatch.RewardWatch{Groups: g.PromptsPerStep, MaxLength: g.MaxCompletionLength},
+		functions: losswatch.FunctionWatch{Groups: g.PromptsPerStep, Specs: g.Rewards, Satisfied: reward.Satisfied(g.Rewards)},
+		tools:     losswatch.ToolWatch{Groups: g.PromptsPerStep, GroupSize: g.NumGenerations, MaxLength: g.MaxCompletionLength},
+	}
+}
+
+// scoreMetric returns the mean of the function that tells right from wrong: answer, or else the first that is
+// not the length penalty.
+func scoreMetric(names []string) string {
+	score := "reward"
+	for _, name := range names {
 		if name == string(reward.Answer) || score == "reward" && name != string(reward.Length) {
 			score = "rewards/" + name + "/mean"
 		}
 	}
-	return &rewardCheck{
-		preparedRank: r, console: console,
-		watch:     losswatch.RewardWatch{Groups: g.PromptsPerStep, MaxLength: g.MaxCompletionLength, Score: score},
-		functions: losswatch.FunctionWatch{Groups: g.PromptsPerStep, Specs: g.Rewards, Satisfied: reward.Satisfied(g.Rewards)},
+	return score
+}
+
+// addEnvironmentRewards records the functions that only the metrics name. An environment's reward is named
+// after its class, which the settings do not give.
+func addEnvironmentRewards(g *record.GRPO, m record.Metrics) {
+	for _, key := range slices.Sorted(maps.Keys(m)) {
+		name, isReward := strings.CutPrefix(key, "rewards/")
+		if name, isMean := strings.CutSuffix(name, "/mean"); isReward && isMean && !slices.Contains(g.Rewards, name) {
+			g.Rewards = append(slices.Clip(g.Rewards), name)
+		}
 	}
 }
 
 func (c *rewardCheck) Step(s train.StepReport) error {
 	g := &c.rec.GRPO
+	addEnvironmentRewards(g, *s.Metrics)
+	c.watch.Score = scoreMetric(g.Rewards)
 	found, withdrawn := c.functions.Step(g, s.Step, s.Steps, *s.Metrics, *s.RewardInputs)
-	for _, w := range c.watch.Step(s.Step, s.Steps, *s.Metrics) {
+	for _, w := range append(c.tools.Step(s.Step, s.Steps, *s.Metrics), c.watch.Step(s.Step, s.Steps, *s.Metrics)...) {
 		if !slices.ContainsFunc(g.Warnings, func(given record.RewardWarning) bool { return given.Kind == w.Kind }) {
 			g.Warnings, found = append(slices.Clip(g.Warnings), w), append(found, w)
 		}
@@ -155,6 +182,9 @@ func (c *rewardCheck) Step(s train.StepReport) error {
 }
 
 func (c *rewardCheck) Evaluated(step int, e train.Evaluation) error {
+	if e.Metrics != nil {
+		addEnvironmentRewards(&c.rec.GRPO, *e.Metrics)
+	}
 	if step == 0 {
 		c.rec.GRPO.Before = e.HeldOutReward(0)
 	}

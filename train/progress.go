@@ -136,6 +136,9 @@ func rewardProgress(m record.Metrics, byFunction bool) string {
 		line += " (" + strings.Join(means, ", ") + ")"
 	}
 	line += fmt.Sprintf("  length %.1f  cut off %.0f%%", m["completions/mean_length"], 100*m["completions/clipped_ratio"])
+	if calls, ok := m["tools/call_frequency"]; ok {
+		line += fmt.Sprintf("  calls %.1f", calls)
+	}
 	if tied, ok := m["frac_reward_zero_std"]; ok {
 		line += fmt.Sprintf("  tied %.0f%%", 100*tied)
 	}

@@ -11,7 +11,7 @@ import (
 // misses those as long as another function breaks the ties.
 type FunctionWatch struct {
 	Groups int      // per step
-	Specs  []string // train.grpo.rewards
+	Specs  []string // train.grpo.rewards; the functions after these are environments' get_reward
 	// Satisfied has the score at which a function is expected to stay while replies are good, such
 	// as a length penalty's 0. Other functions have no entry.
 	Satisfied map[string]float64
@@ -49,13 +49,14 @@ func (w *FunctionWatch) Step(g *record.GRPO, step, steps int, m record.Metrics, 
 		if !scored {
 			kind, finding = "no_score", "never gave a score: it was None for every reply"
 		}
-		label := name
-		if w.Specs[f] != name {
+		label, fix := name, "check it against what it received for "+inputs[name]
+		if f >= len(w.Specs) {
+			fix = "check the environment's get_reward against the episodes in completions.jsonl"
+		} else if w.Specs[f] != name {
 			label += " (" + w.Specs[f] + ")"
 		}
 		found = append(found, record.RewardWarning{Kind: kind, Function: name, Step: step, Message: fmt.Sprintf(
-			"the reward %s %s in %d groups, so it teaches nothing; check it against what it received for %s",
-			label, finding, w.groups, inputs[name])})
+			"the reward %s %s in %d groups, so it teaches nothing; %s", label, finding, w.groups, fix)})
 	}
 	g.Warnings = append(slices.Clip(g.Warnings), found...)
 	return found, withdrawn

@@ -14,6 +14,9 @@ const (
 	firstWindow, largestWindow = 16, 256 // groups
 )
 
+// windowGroups returns the size of the window that follows seen of a run's total groups.
+func windowGroups(seen, total int) int { return min(max(seen, firstWindow), largestWindow, total) }
+
 // RewardWatch detects GRPO steps that have little to learn from.
 type RewardWatch struct {
 	Groups    int    // per step
@@ -33,7 +36,7 @@ func (w *RewardWatch) Step(step, steps int, m record.Metrics) (found []record.Re
 	}
 	w.tied, w.cutOff, w.score = w.tied+m["frac_reward_zero_std"], w.cutOff+m["completions/clipped_ratio"], w.score+m[w.Score]
 	groups := int(w.steps) * w.Groups
-	if groups < min(max(w.seen, firstWindow), largestWindow, steps*w.Groups) {
+	if groups < windowGroups(w.seen, steps*w.Groups) {
 		return nil
 	}
 	warn := func(kind, format string, args ...any) {

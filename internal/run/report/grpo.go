@@ -11,6 +11,18 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
+type grpoMetric struct{ name, unit, meaning string }
+
+// optionalGRPOMetrics are those of runs with the KL term or with tools.
+var optionalGRPOMetrics = []grpoMetric{
+	{"kl", "nats", "from the initial model, per token"},
+	{callsMetric, "calls", "calls per episode"},
+	{"tools/failure_frequency", "fraction", "failed calls"},
+	{"tools/malformed_frequency", "fraction", "episodes that end on a malformed call"},
+	{"tools/iteration_limit_frequency", "fraction", "episodes at the iteration limit"},
+	{"tools/result_limit_frequency", "fraction", "episodes whose results did not fit"},
+}
+
 func (r *run) isGRPO() bool { return r.GRPO.Rewards != nil || r.grpo != nil }
 
 // addGRPORow adds the cells of a valid row, which begins with the step, to their columns' series.
@@ -60,7 +72,13 @@ func (r *run) grpoCharts() (charts []chart) {
 		partial[p.step] = p.value < float64(orZero(r.Data.HeldOutDocuments))
 	}
 	glosses := map[string]string{"frac_reward_zero_std": " (tied groups)", "completions/clipped_ratio": " (cut off)"}
-	for _, name := range slices.Concat([]string{"reward"}, r.functionMetrics(), []string{"frac_reward_zero_std", "completions/mean_length", "completions/clipped_ratio", "entropy"}) {
+	names := slices.Concat([]string{"reward"}, r.functionMetrics(), []string{"frac_reward_zero_std", "completions/mean_length", "completions/clipped_ratio", "entropy"})
+	for _, m := range optionalGRPOMetrics {
+		if r.grpo[m.name] != nil {
+			names, glosses[m.name] = append(names, m.name), " ("+m.meaning+")"
+		}
+	}
+	for _, name := range names {
 		heldOut := map[bool]series{}
 		for _, p := range r.grpo["eval_"+name] {
 			heldOut[partial[p.step]] = append(heldOut[partial[p.step]], p)
@@ -97,12 +115,12 @@ func (r *run) grpoResults() (all []Result) {
 			all = append(all, Result{"eval_" + name, mean, "reward", nil, basis})
 		}
 	}
-	for _, m := range []struct{ name, unit, meaning string }{
+	for _, m := range append([]grpoMetric{
 		{"reward", "reward", "sampled replies"},
 		{"frac_reward_zero_std", "fraction", "tied groups"},
 		{"completions/mean_length", "tokens", "tokens"},
 		{"completions/clipped_ratio", "fraction", "cut-off replies"},
-	} {
+	}, optionalGRPOMetrics...) {
 		s := r.grpo[m.name].after(before.Step)
 		for _, result := range median(m.name, m.unit, s[len(s)*9/10:], 1) {
 			result.Basis = m.meaning + ", " + result.Basis

@@ -22,7 +22,7 @@ var (
 )
 
 // nameSegment matches a part of a metric's name, after which a line may break.
-var nameSegment = regexp.MustCompile(`frac_reward_|[^/]+/?|/`)
+var nameSegment = regexp.MustCompile(`frac_reward_|[a-z]+_limit_|(?:call|failure|malformed)_|[^/]+/?|/`)
 
 func (r *Report) html() ([]byte, error) {
 	t, err := template.New(pageFile).Funcs(template.FuncMap{
@@ -42,11 +42,12 @@ func (r *Report) html() ([]byte, error) {
 		Style                    template.CSS
 		Learning, Infrastructure section
 		Replies                  *replyTable
+		Episodes                 []episodeGroup
 		Charts                   []chart
 		Throughput               chart
 		Bars                     []barChart
 		Groups                   []string
-	}{r, &r.run.Run, template.CSS(pageStyle), learning, infrastructure, r.run.replyTable(pageExcerpt), r.run.learningCharts(), r.run.throughputChart(), r.run.barCharts(), groups})
+	}{r, &r.run.Run, template.CSS(pageStyle), learning, infrastructure, r.run.replyTable(pageExcerpt), r.run.episodeGroups(pageExcerpt), r.run.learningCharts(), r.run.throughputChart(), r.run.barCharts(), groups})
 	return page.Bytes(), err
 }
 

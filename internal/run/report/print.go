@@ -178,3 +178,11 @@ func truncate(s string, limit int) string {
 	}
 	return s
 }
+
+// lastCharacters is truncate for a prompt, whose question is at its end.
+func lastCharacters(s string, limit int) string {
+	if runes := []rune(s); len(runes) > limit {
+		return "…" + string(runes[len(runes)-limit:])
+	}
+	return s
+}

@@ -108,11 +108,8 @@ func (r *run) replyTable(limit int) *replyTable {
 		if before := r.GRPO.Before; before != nil && before.Step > 0 { // other functions may have scored it
 			s.Base.Reward = nil
 		}
-		prompt := []rune(s.Prompt[len(prefix) : len(s.Prompt)-len(suffix)])
-		if len(prompt) > limit { // the question is at the end
-			prompt = append([]rune("…"), prompt[len(prompt)-limit:]...)
-		}
-		t.Rows = append(t.Rows, replyRow{string(prompt), replyImages(s), [3]replyCell{
+		prompt := lastCharacters(s.Prompt[len(prefix):len(s.Prompt)-len(suffix)], limit)
+		t.Rows = append(t.Rows, replyRow{prompt, replyImages(s), [3]replyCell{
 			{Text: truncate(s.Expected, limit)},
 			r.newReplyCell(s.Base, limit, "not recorded: the run resumed from a checkpoint without it"),
 			r.newReplyCell(s.Tuned, limit, "not recorded: the run did not reach its final samples"),

@@ -162,6 +162,9 @@ func (r *Report) print(p *printer) {
 	if replies := r.run.replyTable(terminalExcerpt); replies != nil {
 		replies.print(p)
 	}
+	if groups := r.run.episodeGroups(terminalExcerpt); groups != nil {
+		groups[len(groups)-1].print(p)
+	}
 	infrastructure.print(p)
 	p.table([]string{"Phase", "Time", "Share"}, phaseRows(r.PhaseTimes))
 }

@@ -32,6 +32,7 @@ type run struct {
 	name     string
 	config   map[string]string // by dotted key; nil if unreadable
 	problems []Problem
+	episodes []record.CompletionGroup // of the first and the last saved step
 }
 
 // Problem describes a missing or damaged file.
@@ -70,6 +71,7 @@ func readRun(read store.ReadFunc, name string) (*run, error) {
 		err = errors.New("it changed after the run wrote it (config_hash differs)")
 	}
 	r.addProblem(configFile, err)
+	r.readEpisodes(read)
 	return r, nil
 }
 
