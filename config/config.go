@@ -72,7 +72,7 @@ func (c Config) Check() []error {
 	// The data section reports its own errors. These arise from the objective.
 	if d, err := c.Train.DataSettings(c.Data); err != nil {
 		errs = append(errs, err)
-	} else if err := d.CheckAnswers(); err != nil {
+	} else if err := d.CheckAnswers(); err != nil && c.Train.Inference != train.InferGenerate {
 		errs = append(errs, err)
 	} else if len(c.Data.Check()) == 0 {
 		errs = append(errs, d.Check()...)

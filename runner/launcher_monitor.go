@@ -36,7 +36,7 @@ func (c *coordinator) describeLaunch() {
 		d.Scheduler = "manual"
 	}
 	c.rec.Deployment, c.rec.BinaryDigest, c.rec.Note = record.Known(d), provenance.ThisBinary().Digest, cfg.Run.Note
-	c.rec.Model.Source, c.rec.InfrastructureOnly = record.Known(cfg.Model), cfg.Data.Random() && !cfg.Train.Infers()
+	c.rec.Model.Source, c.rec.InfrastructureOnly = record.Known(cfg.Model), cfg.Data.Random()
 }
 
 // serveMetrics starts the Prometheus endpoint, if there is one. The caller calls stop.

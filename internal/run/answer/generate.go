@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
@@ -25,9 +24,6 @@ const (
 	PromptTokens = 128
 	LongTokens   = 2048
 )
-
-// DefaultBatch is the number of rows that are answered at once.
-const DefaultBatch = 16
 
 // ReadPrompt returns the text that the values of -p give, and warns about input that it ignores.
 func ReadPrompt(values []string, stdin *os.File, log func(string, ...any)) (string, error) {
@@ -46,25 +42,6 @@ func ReadPrompt(values []string, stdin *os.File, log func(string, ...any)) (stri
 	prompt, err := io.ReadAll(stdin)
 	return string(prompt), err
 }
-
-// WithoutAnswers completes KEY=VALUE settings that have a template for the prompt with a default
-// for the completion, which renders no text.
-func WithoutAnswers(set []string) []string {
-	if !slices.ContainsFunc(set, func(s string) bool { return strings.HasPrefix(s, "data.template.prompt=") }) {
-		return set
-	}
-	return append([]string{"data.template.completion={% if row %}{% endif %}"}, set...)
-}
-
-// Generator writes generated text to Out, and notices to Err.
-type Generator struct {
-	Model    train.Inference
-	Sample   train.Sample
-	Seed     uint64
-	Out, Err io.Writer
-}
-
-func (g Generator) notef(format string, args ...any) { fmt.Fprintf(g.Err, format+"\n", args...) }
 
 // textStream prints text as it is generated.
 type textStream struct {
@@ -98,25 +75,26 @@ func describeLimit(finishReason string, tokens int) string {
 	return fmt.Sprintf("after %s; --tokens raises the limit", text.Count(tokens, "token"))
 }
 
-// Converse replies to each line of in that is not blank, until its end. It prompts for
-// the lines if they come from a terminal.
-func (g Generator) Converse(ctx context.Context, system string, in io.Reader, terminal bool) (err error) {
-	c, err := g.Model.Chat(system, g.Sample, g.Seed)
+// Converse replies to each line of in that is not blank, until its end. If the lines come
+// from a terminal, it prompts for them on errOut.
+func (j Job) Converse(ctx context.Context, system string, in io.Reader, errOut io.Writer, terminal bool) (err error) {
+	t := j.Config.Train
+	c, err := j.Model.Chat(system, t.Sample, uint64(t.Seed))
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
 	if terminal {
-		g.notef("Type a message and press Enter. Ctrl-D ends the conversation.")
+		j.Log("Type a message and press Enter. Ctrl-D ends the conversation.")
 	}
 	lines, turns := bufio.NewReader(in), 0
 	for ended := false; !ended; {
 		if terminal {
-			fmt.Fprint(g.Err, "> ")
+			fmt.Fprint(errOut, "> ")
 		}
 		line, err := readLine(ctx, lines)
 		if terminal && err != nil {
-			fmt.Fprintln(g.Err)
+			fmt.Fprintln(errOut)
 		}
 		if ended = err == io.EOF; err != nil && !ended {
 			return err
@@ -125,15 +103,15 @@ func (g Generator) Converse(ctx context.Context, system string, in io.Reader, te
 			continue
 		}
 		turns++
-		out := newTextStream(g.Out)
+		out := newTextStream(j.Stream)
 		reply, err := c.Send(ctx, strings.TrimRight(line, "\r\n"), out.emit)
 		out.printed = out.printed || err == nil // an empty reply has its line too
-		if err := out.end(reply, err, g.Sample.Tokens, g.notef); err != nil {
+		if err := out.end(reply, err, t.Sample.Tokens, j.Log); err != nil {
 			return err
 		}
 	}
 	if turns == 0 && !terminal {
-		g.notef("warning: standard input had no message; give one per line, or use -p")
+		j.Log("warning: standard input had no message; give one per line, or use -p")
 	}
 	return nil
 }

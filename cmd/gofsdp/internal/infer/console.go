@@ -13,7 +13,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/remote/store"
 )
 
 // Console is what a command runs with.
@@ -23,15 +22,6 @@ type Console struct {
 }
 
 func (c Console) notef(format string, args ...any) { fmt.Fprintln(c.Err, text.Safef(format, args...)) }
-
-// printResult copies a file of a run directory to standard output.
-func (c Console) printResult(dir, name string) error {
-	content, err := store.ReadFile(context.WithoutCancel(c.Context), store.Join(dir, name))
-	if err == nil {
-		_, err = c.Out.Write(content)
-	}
-	return err
-}
 
 // byFlags words remedies for those who have flags and no configuration.
 var byFlags = strings.NewReplacer("data.cache_dir", "--cache-dir", "data.sequence_length", "--sequence-length", hfcache.FreshHint, "",

@@ -1,20 +1,24 @@
 package infer
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
+
+	"github.com/alecthomas/kong"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/answer"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
+	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -27,27 +31,32 @@ type DataFlags struct {
 // readingKeys are the keys of the data section that DataFlags.Set accepts.
 var readingKeys = []string{"format", "rows", "text_key", "template.text", "template.prompt", "template.completion", "template.chosen", "template.rejected", "template.chat", "chat_template", "chat_rendering", "system", "loss", "long_rows", "whole_rows", "bad_rows", "include", "images.max_tokens", "images.column", "images.root", "images.link_target"}
 
-// Settings returns the settings for these files.
-func (f DataFlags) Settings(a Console, paths []string) (data.Settings, error) {
-	job, err := f.localJob(a, func(cfg *config.Config) { cfg.Data.Path, cfg.Train.Inference = paths, train.InferLoss })
-	return job.Config.Data, err
-}
-
-// localJob returns a job for one device, without its model. fill applies the other flags, which unlike their keys have no upper limits.
-func (f DataFlags) localJob(a Console, fill func(*config.Config)) (answer.Job, error) {
-	job := answer.Job{Config: new(config.Config), Log: a.notef}
-	b := config.Bind(job.Config)
-	job.Config.Data.Format = f.Format
-	fill(job.Config)
-	for _, s := range f.Set {
-		if key, _, _ := strings.Cut(s, "="); !slices.Contains(readingKeys, strings.TrimPrefix(key, "data.")) {
-			return job, exit.User(fmt.Errorf("--set %s: this command accepts only data.%s", key, strings.Join(readingKeys, ", data.")))
+// setKeys applies the values of --set, which may name readingKeys and the keys of those sections.
+func setKeys(b *config.Binding, set []string, sections ...string) error {
+	accepted := "data." + strings.Join(readingKeys, ", data.")
+	if sections != nil {
+		accepted = "the keys of " + strings.Join(sections, " and ") + ", and " + accepted
+	}
+	for _, s := range set {
+		key, _, _ := strings.Cut(s, "=")
+		if section, _, _ := strings.Cut(key, "."); !slices.Contains(sections, section) && !slices.Contains(readingKeys, strings.TrimPrefix(key, "data.")) {
+			return exit.User(fmt.Errorf("--set %s: this command accepts only %s", key, accepted))
 		}
 		b.Set(s)
 	}
-	escapes.Warn(config.Config{Data: job.Config.Data}, a.notef)
-	job.Explicit = answer.ExplicitKeys(b.Sources())
-	return job, exit.User(b.Check())
+	return nil
+}
+
+// Settings returns the settings for these files.
+func (f DataFlags) Settings(a Console, paths []string) (data.Settings, error) {
+	var cfg struct {
+		Data data.Settings `yaml:"data"`
+	}
+	b := config.Bind(&cfg)
+	cfg.Data.Path, cfg.Data.Format = paths, f.Format
+	err := setKeys(b, f.Set)
+	escapes.Warn(config.Config{Data: cfg.Data}, a.notef)
+	return cfg.Data, exit.User(cmp.Or(err, b.Check(), cfg.Data.CheckAnswers()))
 }
 
 // modelFlags are the flags that eval and generate share.
@@ -59,40 +68,61 @@ type modelFlags struct {
 	Device    string `default:"auto" enum:"auto,cpu,cuda,sim" help:"Device: auto, cpu, cuda or sim (see scaling.device)."`
 }
 
-// open opens the device.
-func (f modelFlags) open(a Console) (device.Device, train.Place, error) {
-	s := config.Scaling{Workers: 1, Nodes: 1, Threads: f.Threads, ISA: backend.Auto, Device: f.Device, Graphs: "auto"}
-	on, err := backend.Choose(s, a.Err)
-	if err != nil {
-		return nil, train.Place{}, FlagError(err)
-	}
-	on.OnRefusedGraph(func(err error) { a.notef("warning: %v; continuing without CUDA graphs", err) })
-	dev, err := on.Open(s)
-	return dev, train.Place{Apart: on.Limits(s, fsdp.Mesh{})}, err
-}
-
-// withModel calls use with the model on an open device, and rewords input errors
-// in terms of flags.
-func (f modelFlags) withModel(a Console, cacheDir string, use func(train.Inference) error) error {
-	dev, place, err := f.open(a)
-	if err != nil {
-		return err
-	}
-	model := train.Inference{Model: f.Model, Base: f.Base, Precision: f.Precision, Place: place, Device: dev}
-	if model.Model, err = answer.Download(a.Context, model, cacheDir, a.notef); err != nil {
-		return errors.Join(FlagError(err), dev.Close())
-	}
-	return errors.Join(a.explain(use(model)), dev.Close())
-}
-
-// runAlone runs a job of localJob.
-func (f modelFlags) runAlone(a Console, job answer.Job) error {
-	job.Config.Model, job.Rows = f.Model, job.Config.Data
+// withModel calls use with a job whose model is on one device, and rewords input errors in terms of flags.
+func (f modelFlags) withModel(a Console, cfg *config.Config, b *config.Binding, use func(answer.Job) error) (err error) {
+	job := answer.Job{Config: cfg, Explicit: answer.ExplicitKeys(b.Sources()), Rows: cfg.Data, Log: a.notef}
 	if err := fetch.EvalData(a.Context, &job.Rows, a.notef); err != nil {
 		return a.InputError(err)
 	}
-	return f.withModel(a, job.Rows.CacheDir, func(model train.Inference) error {
-		job.Model = model
+	s := config.Scaling{Workers: 1, Nodes: 1, Threads: f.Threads, ISA: backend.Auto, Device: f.Device, Graphs: "auto"}
+	on, err := backend.Choose(s, a.Err)
+	if err != nil {
+		return FlagError(err)
+	}
+	on.OnRefusedGraph(func(err error) { a.notef("warning: %v; continuing without CUDA graphs", err) })
+	dev, err := on.Open(s)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, dev.Close()) }()
+	job.Model = train.Inference{Model: f.Model, Base: f.Base, Precision: f.Precision, Place: train.Place{Apart: on.Limits(s, fsdp.Mesh{})}, Device: dev}
+	if job.Model.Model, err = answer.Download(a.Context, job.Model, cfg.Data.CacheDir, a.notef); err != nil {
+		return FlagError(err)
+	}
+	return a.explain(use(job))
+}
+
+// runAlone runs a job on one device, without a run directory.
+func (f modelFlags) runAlone(a Console, k *kong.Context, j inferenceJob) error {
+	cfg, b, err := j.config(a, k, "")
+	if err != nil {
+		return err
+	}
+	files := map[string][]byte{}
+	var tally answer.Tally
+	var task *record.Task
+	var reportErr error // which must not cost the replies
+	err = f.withModel(a, cfg, b, func(job answer.Job) error {
+		job.Images, job.Stream = j.images, a.Out
+		job.Send = func(o answer.Output) (err error) {
+			switch {
+			case o.Report != "":
+				_, reportErr = io.WriteString(j.output, o.Report)
+			case o.Result != nil:
+				files[answer.ResultFile(cfg)], task = o.Result, o.Task
+			case answer.AnswersRows(cfg):
+				tally.Add(o.Reply)
+				_, err = j.output.Write(o.Reply)
+			default:
+				files[answer.RepliesFile] = append(files[answer.RepliesFile], o.Reply...)
+			}
+			return err
+		}
 		return job.RunAlone(a.Context)
 	})
+	if err != nil {
+		return err
+	}
+	tally.Print(cfg.Train.Sample.Tokens, a.notef)
+	return cmp.Or(j.deliver(a, func(name string) ([]byte, error) { return files[name], nil }), task.Err(), reportErr)
 }

@@ -1,18 +1,13 @@
 package infer
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"strings"
 
 	"github.com/alecthomas/kong"
 
-	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/answer"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -65,43 +60,22 @@ func (c *EvalFlags) check() error {
 			return fmt.Errorf("--replies: %w", err)
 		}
 	}
-	if err := errors.Join(c.taskSettings().Check()...); err != nil {
+	if err := errors.Join(train.TaskSettings{AnswerPattern: c.AnswerPattern}.Check()...); err != nil {
 		return errors.New(strings.Replace(err.Error(), "train.task.answer_pattern", "--answer-pattern", 1))
 	}
 	return nil
 }
 
-func (c *EvalFlags) taskSettings() train.TaskSettings {
-	return train.TaskSettings{
-		Limit: int(c.Limit), Batch: int(c.Batch), MinAccuracy: c.MinAccuracy,
-		AnswerMarker: c.AnswerMarker, Aliases: c.Aliases, AnswerPattern: c.AnswerPattern, MaxNewTokens: int(c.MaxNewTokens), Think: c.Think,
-	}
-}
-
-// job describes the command as a run.
 func (c *EvalFlags) job(a Console) inferenceJob {
-	j := inferenceJob{mode: train.InferLoss, model: c.Model, inputs: c.Text, set: c.Set, output: a.Out}
+	j := inferenceJob{mode: train.InferLoss, model: c.Model, inputs: c.Text, set: c.Set, output: a.Out, replies: c.Replies}
 	if c.Task {
 		j.mode = train.InferTask
 	}
 	if c.JSON {
-		j.output = a.Err
+		j.output, j.result = a.Err, answer.ScoreFile
 	}
 	if c.SequenceLength > 0 {
 		j.flags = []assignment{{"--sequence-length", fmt.Sprint("data.sequence_length=", c.SequenceLength)}}
-	}
-	j.deliver = func(dir string) (err error) {
-		if c.JSON {
-			err = a.printResult(dir, answer.ScoreFile)
-		}
-		if err != nil || c.Replies == "" {
-			return err
-		}
-		replies, err := store.ReadFile(a.Context, store.Join(dir, answer.RepliesFile))
-		if err != nil {
-			return err
-		}
-		return os.WriteFile(c.Replies, replies, 0o666)
 	}
 	return j
 }
@@ -111,30 +85,10 @@ func (c *Eval) Run(a Console, k *kong.Context) error {
 	if err := errors.Join(c.EvalFlags.check(), c.rankFlags.check()); err != nil {
 		return exit.User(err)
 	}
+	j := c.job(a)
 	if c.Ranks != nil {
-		return c.run(a, k, c.job(a))
+		return c.run(a, k, j)
 	}
-	job, err := c.localJob(a, func(cfg *config.Config) {
-		cfg.Data.Path, cfg.Data.CacheDir, cfg.Train.Inference, cfg.Train.Task = c.Text, c.CacheDir, c.job(a).mode, c.taskSettings()
-	})
-	if err != nil {
-		return err
-	}
-	job.Config.Data.SequenceLength, job.Explicit = c.SequenceLength, append(job.Explicit, "data.sequence_length")
-	var replies []byte // a failed evaluation must not replace the file
-	var result answer.Output
-	var writeErr error
-	job.Send = func(o answer.Output) error {
-		if replies, result = append(replies, o.Reply...), o; o.Report != "" {
-			_, writeErr = io.WriteString(c.job(a).output, o.Report)
-		}
-		return nil
-	}
-	if err = c.runAlone(a, job); err == nil && c.JSON {
-		_, err = a.Out.Write(result.Result)
-	}
-	if err == nil && c.Replies != "" {
-		err = os.WriteFile(c.Replies, replies, 0o666)
-	}
-	return cmp.Or(err, result.Task.Err(), writeErr)
+	j.alone = func(t *train.Settings) { t.Task.Batch = int(c.Batch) }
+	return c.runAlone(a, k, j)
 }

@@ -12,7 +12,6 @@ import (
 	"golang.org/x/term"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
-	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/run/answer"
@@ -73,22 +72,31 @@ func (c *GenerateFlags) check(tokens *int, asRun bool) error {
 	return errors.Join(errs...)
 }
 
-// job describes the command as a run. tokens is the flag, or nil.
-func (c *GenerateFlags) job(a Console, tokens *int) (j inferenceJob, err error) {
-	j = inferenceJob{mode: train.InferGenerate, model: c.Model, inputs: c.Input, set: answer.WithoutAnswers(c.Set), output: a.Out}
-	j.deliver = func(string) error { return nil }
-	if c.Input == nil {
+// job reads any single prompt. tokens is the flag, or nil. alone means one device.
+func (c *GenerateFlags) job(a Console, tokens *int, alone bool) (j inferenceJob, err error) {
+	escapes.WarnText("--system", c.System, a.notef)
+	j = inferenceJob{mode: train.InferGenerate, model: c.Model, inputs: c.Input, set: c.Set, output: a.Out}
+	var prompts []string
+	if c.Input == nil && !c.converses() {
 		var prompt string
 		prompt, err = answer.ReadPrompt(c.Prompt, os.Stdin, a.notef)
-		tokens = cmp.Or(tokens, new(answer.PromptTokens))
-		j.flags = []assignment{listAssignment("--prompt", "train.sample.prompts", []string{prompt})}
-		j.deliver = func(dir string) error { return a.printResult(dir, answer.TextFile) }
+		prompts, tokens = []string{prompt}, cmp.Or(tokens, new(answer.PromptTokens))
 	}
-	j.flags = append(j.flags,
-		assignment{"--tokens", fmt.Sprint("train.sample.tokens=", *cmp.Or(tokens, new(answer.LongTokens)))},
-		assignment{"--seed", fmt.Sprint("train.seed=", int64(c.Seed))})
+	j.flags = []assignment{
+		{"--tokens", fmt.Sprint("train.sample.tokens=", *cmp.Or(tokens, new(answer.LongTokens)))},
+		{"--seed", fmt.Sprint("train.seed=", int64(c.Seed))},
+	}
+	if alone {
+		j.alone = func(t *train.Settings) {
+			t.Sample.Prompts, t.Task.Batch = prompts, int(*cmp.Or(c.Batch, new(uint16(t.Task.Batch))))
+		}
+	} else if prompts != nil {
+		j.flags, j.result = append(j.flags, listAssignment("--prompt", "train.sample.prompts", prompts)), answer.TextFile
+	}
 	return j, err
 }
+
+func (c *GenerateFlags) converses() bool { return c.Chat && c.Prompt == nil && c.Input == nil }
 
 // Run answers a dataset, holds a conversation or answers one prompt.
 func (c *Generate) Run(a Console, k *kong.Context) error {
@@ -99,30 +107,23 @@ func (c *Generate) Run(a Console, k *kong.Context) error {
 	if err := errors.Join(shared.check(c.Tokens, c.Ranks != nil), c.rankFlags.check(), c.checkImages()); err != nil {
 		return exit.User(err)
 	}
-	if c.Ranks != nil {
-		j, err := c.job(a, c.Tokens)
-		if err != nil {
-			return err
-		}
+	j, err := c.job(a, c.Tokens, c.Ranks == nil)
+	switch j.images = c.Image; {
+	case err != nil:
+		return err
+	case c.Ranks != nil:
 		return c.run(a, k, j)
+	case !c.converses():
+		return c.runAlone(a, k, j)
 	}
-	escapes.WarnText("--system", c.System, a.notef)
-	sample := train.Sample{Tokens: *cmp.Or(c.Tokens, new(answer.LongTokens)), Temperature: c.Temperature, TopP: c.TopP}
-	switch {
-	case c.Input != nil:
-	case c.Chat && c.Prompt == nil:
-		return c.withModel(a, "", func(model train.Inference) error {
-			g := answer.Generator{Model: model, Sample: sample, Seed: c.Seed, Out: a.Out, Err: a.Err}
-			return g.Converse(a.Context, c.System, os.Stdin, term.IsTerminal(int(os.Stdin.Fd())))
-		})
-	default:
-		prompt, err := answer.ReadPrompt(c.Prompt, os.Stdin, a.notef)
-		if err != nil {
-			return err
-		}
-		sample.Prompts, sample.Tokens = []string{prompt}, *cmp.Or(c.Tokens, new(answer.PromptTokens))
+	cfg, b, err := j.config(a, k, "")
+	if err != nil {
+		return err
 	}
-	return c.generateAlone(a, sample)
+	return c.withModel(a, cfg, b, func(job answer.Job) error {
+		job.Stream = a.Out
+		return job.Converse(a.Context, c.System, os.Stdin, a.Err, term.IsTerminal(int(os.Stdin.Fd())))
+	})
 }
 
 func (c *Generate) checkImages() error {
@@ -134,32 +135,4 @@ func (c *Generate) checkImages() error {
 		return errors.New("--image needs --chat and --prompt")
 	}
 	return nil
-}
-
-func (c *Generate) generateAlone(a Console, sample train.Sample) error {
-	if c.Set = answer.WithoutAnswers(c.Set); c.Chat {
-		c.Set = append(c.Set, "data.template.chat=true")
-	}
-	job, err := c.localJob(a, func(cfg *config.Config) {
-		t := &cfg.Train
-		cfg.Data.Path, t.Inference, t.Sample, t.Seed = c.Input, train.InferGenerate, sample, int64(c.Seed)
-		t.Task.Batch = int(*cmp.Or(c.Batch, new(uint16(answer.DefaultBatch))))
-	})
-	if err != nil {
-		return err
-	}
-	if c.System != "" {
-		job.Config.Data.System, job.Explicit = c.System, append(job.Explicit, "data.system")
-	}
-	var tally answer.Tally
-	job.Images, job.Stream = c.Image, a.Out
-	job.Send = func(o answer.Output) error {
-		tally.Add(o.Reply)
-		_, err := a.Out.Write(o.Reply)
-		return err
-	}
-	if err = c.runAlone(a, job); err == nil {
-		tally.Print(sample.Tokens, a.notef)
-	}
-	return err
 }

@@ -2,6 +2,7 @@ package infer
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -21,7 +22,10 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/run/answer"
 	"github.com/gofsdp/gofsdp/runner"
+	"github.com/gofsdp/gofsdp/train"
 )
 
 // inferenceKeys maps the flags of generate and eval to the keys of a run without training steps.
@@ -37,15 +41,48 @@ var inferenceKeys = map[string]string{
 // inferenceDefaults apply to such a run unless a flag sets their key.
 var inferenceDefaults = []string{"train.precision=auto", "scaling.sharding.strategy=auto", "run.failure.max_failures=3", "run.checkpoint.every=off"}
 
-// inferenceJob is generate or eval as a run.
+// inferenceJob is generate or eval as a configuration, and where its results go.
 type inferenceJob struct {
 	mode, model string
 	inputs      []string     // the files of rows
 	set         []string     // --set
 	flags       []assignment // besides those of inferenceKeys
-	// output receives replies and reports as they arrive, and deliver the run directory of a finished job.
-	output  io.Writer
-	deliver func(dir string) error
+
+	// On one device, --batch, --threads and --prompt lack the limits of their keys, so alone sets them. It is nil for ranks.
+	alone  func(*train.Settings)
+	images []string // of a single prompt on one device
+
+	output  io.Writer // receives replies and reports as they arrive
+	result  string    // the file to print at the end, or ""
+	replies string    // the path of --replies, or ""
+}
+
+// deliver prints and saves the results of a finished job.
+func (j inferenceJob) deliver(a Console, read func(name string) ([]byte, error)) error {
+	if j.result != "" {
+		content, err := read(j.result)
+		if err == nil {
+			_, err = a.Out.Write(content)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if j.replies == "" {
+		return nil
+	}
+	content, err := read(answer.RepliesFile)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(j.replies, content, 0o666)
+}
+
+// deliverFrom is deliver for a run directory.
+func (j inferenceJob) deliverFrom(a Console, dir string) error {
+	return j.deliver(a, func(name string) ([]byte, error) {
+		return store.ReadFile(context.WithoutCancel(a.Context), store.Join(dir, name))
+	})
 }
 
 // assignment is the KEY=VALUE that a flag sets.
@@ -69,18 +106,23 @@ func (j inferenceJob) config(a Console, k *kong.Context, cluster string) (*confi
 			b.SetBy("default", s)
 		}
 	}
-	for _, s := range j.set {
-		key, _, _ := strings.Cut(s, "=")
-		if section, _, _ := strings.Cut(key, "."); !slices.Contains(config.Cluster, section) && !slices.Contains(readingKeys, strings.TrimPrefix(key, "data.")) {
-			return nil, nil, exit.User(fmt.Errorf("--set %s: this command accepts only the keys of scaling and run, and data.%s", key, strings.Join(readingKeys, ", data.")))
-		}
-		b.Set(s)
+	sections := config.Cluster
+	if j.alone != nil {
+		sections = nil
+		j.alone(&cfg.Train)
 	}
+	if err := setKeys(b, j.set, sections...); err != nil {
+		return nil, nil, err
+	}
+	escapes.Warn(cfg, a.notef)
 	flags := []assignment{{"model", "model=" + j.model}, {"command", "train.inference=" + j.mode}, {"command", "train.weights=load"}}
 	for _, p := range k.Path {
-		// As on one device, a switch that is off leaves the choice to the model's training.
-		if p.Flag != nil && inferenceKeys[p.Flag.Name] != "" && !(p.Flag.IsBool() && p.Flag.Target.IsZero()) {
-			flags = append(flags, assignment{"--" + p.Flag.Name, fmt.Sprint(inferenceKeys[p.Flag.Name], "=", reflect.Indirect(p.Flag.Target))})
+		f := p.Flag
+		if f == nil || inferenceKeys[f.Name] == "" || j.alone != nil && (f.Name == "batch" || f.Name == "threads") {
+			continue
+		}
+		if value := fmt.Sprint(reflect.Indirect(f.Target)); value != "" && !(f.IsBool() && value == "false") { // those leave the choice to the model's training
+			flags = append(flags, assignment{"--" + f.Name, inferenceKeys[f.Name] + "=" + value})
 		}
 	}
 	if j.inputs != nil {
@@ -89,7 +131,9 @@ func (j inferenceJob) config(a Console, k *kong.Context, cluster string) (*confi
 	for _, x := range slices.Concat(flags, j.flags) {
 		b.SetBy(x.flag, x.text)
 	}
-	escapes.Warn(cfg, a.notef)
+	if j.inputs == nil && cfg.Train.Sample.Prompts == nil { // a conversation, which no run could hold
+		return &cfg, b, nil
+	}
 	return &cfg, b, exit.User(b.Check())
 }
 
@@ -131,7 +175,7 @@ func (rankFlags) run(a Console, k *kong.Context, j inferenceJob) (err error) {
 		return a.InputError(err)
 	}
 	if result.Record != nil && !result.Record.Resumable {
-		return errors.Join(err, j.deliver(result.Dir))
+		return errors.Join(err, j.deliverFrom(a, result.Dir))
 	}
 	return err
 }
@@ -145,7 +189,8 @@ func (j inferenceJob) deploy(a Console, k *kong.Context, command string, d Deplo
 	if j.inputs != nil {
 		input = path.Base(j.inputs[0])
 	}
-	r.Render.Name, r.Deliver = cmp.Or(r.Render.Name, workload.JobName(command+"-"+input)), j.deliver
+	r.Render.Name = cmp.Or(r.Render.Name, workload.JobName(command+"-"+input))
+	r.Deliver = func(dir string) error { return j.deliverFrom(a, dir) }
 	if d.DryRun {
 		return a.explain(rayjob.Preview(a.Context, r, a.Out, a.Err))
 	}
@@ -164,7 +209,7 @@ func (c *GenerateFlags) Deploy(a Console, k *kong.Context, tokens *int, d Deploy
 	if err := c.check(tokens, true); err != nil {
 		return exit.User(err)
 	}
-	j, err := c.job(a, tokens)
+	j, err := c.job(a, tokens, false)
 	if err != nil {
 		return err
 	}

@@ -73,16 +73,18 @@ func estimateInference(ctx context.Context, cfg *config.Config, sources map[stri
 	explicit := answer.ExplicitKeys(sources)
 	p := &inferencePlanner{Inference: autoplan.Inference{Problem: r.problem, FixedBatch: slices.Contains(explicit, autoplan.BatchKey)}}
 	job := answer.Job{
-		Config: new(*cfg), Explicit: explicit, Rows: cfg.Data, Log: func(string, ...any) {}, Send: func(answer.Output) error { return nil },
+		Config: cfg, Explicit: explicit, Rows: cfg.Data, Log: func(string, ...any) {}, Send: func(answer.Output) error { return nil },
 		Model: train.Inference{Model: name, Base: cfg.Train.LoRA.BaseModel, Precision: cfg.Train.Precision}, Sharing: p,
 	}
 	p.unread = slices.ContainsFunc(append([]string{cfg.Data.ChatTemplate, cfg.Data.Images.Root}, cfg.Data.Path...), func(p string) bool { return filepath.IsAbs(p) || strings.Contains(p, "://") })
-	if p.unread {
-		job.Config.Train.Inference, job.Config.Train.Sample.Prompts, job.Rows.Template.Chat = train.InferGenerate, []string{"."}, false
-	} else if err := fetch.EvalData(ctx, &job.Rows, nil); err != nil { // the chat template
+	work := answer.Work{Passes: make([]*train.Pass, 1)}
+	if p.unread { // only the model's options are needed, and plan gives them a shape
+		work.Passes[0], err = job.Model.PreparePrompt(train.Prompt{Text: "."}, cfg.Train.Sample, 0, nil, nil)
+	} else if err = fetch.EvalData(ctx, &job.Rows, nil); err != nil { // the chat template
 		return e, err
+	} else {
+		work, err = job.Prepare(ctx)
 	}
-	work, err := job.Prepare(ctx)
 	if err != nil {
 		return e, cmp.Or(ctx.Err(), error(InputError{err}))
 	}

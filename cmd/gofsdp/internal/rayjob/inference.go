@@ -75,8 +75,8 @@ func (s *session) printOutput(got fetched) {
 }
 
 // isEarlierFormOf reports whether j is the inference job that v0.6.0 created for the same command. That release
-// added random data to a single prompt, and DPO to a template for pairs.
+// added random data to a single prompt, DPO to a template for pairs, and an empty completion to a template for prompts.
 func (j *job) isEarlierFormOf(asked *job) bool {
-	added := regexp.MustCompile(`(?m)^(data:|  path: \[random\]|  objective: dpo)\n`)
+	added := regexp.MustCompile(`(?m)^(data:|  path: \[random\]|  objective: dpo|    completion: .\{% if row %\}\{% endif %\}.)\n`)
 	return asked.config().Train.Infers() && added.ReplaceAllString(j.configText(), "") == added.ReplaceAllString(asked.configText(), "")
 }

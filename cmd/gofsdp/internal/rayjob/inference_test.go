@@ -79,8 +79,9 @@ func TestInferenceJobIsCheckedBeforeItIsCreated(t *testing.T) {
 
 func TestAttachToInferenceJobOfEarlierRelease(t *testing.T) {
 	for added, settings := range map[string][]string{
-		"data.path=random":    {"train.sample.prompts=Hello"},
-		"train.objective=dpo": {"data.path=rows.jsonl", "data.template.chosen={{ a }}", "data.template.rejected={{ b }}"},
+		"data.path=random": {"train.sample.prompts=Hello"},
+		"data.template.completion={% if row %}{% endif %}": {"data.path=rows.jsonl", "data.template.prompt={{ prompt }}"},
+		"train.objective=dpo":                              {"data.path=rows.jsonl", "data.template.chosen={{ a }}", "data.template.rejected={{ b }}"},
 	} {
 		u := newUser(t, "head"+generateSuffix)
 		now := slices.Concat(slices.DeleteFunc(u.settings, func(s string) bool { return s == "data.path=rows.jsonl" }), settings)
