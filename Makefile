@@ -412,7 +412,7 @@ test-peft: need-go need-cc .venv/model/ready .venv/lora/ready .venv/pixels/ready
 
 .PHONY: test-trl
 test-trl: need-go need-cc .venv/model/ready $(TRL_VENVS:%=%/ready) $(FULL_MODELS) ## Compare DPO and GRPO with TRL (network, Python, 6 GB)
-	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_TRL=$(TRL) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run 'MatchesTRL|StopsAfterDPO' ./train ./internal/training/reward $(ARGS)
+	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_TRL=$(TRL) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run 'MatchesTRL|StopsAfterDPO' ./train ./internal/training/reward ./internal/training/toolchat $(ARGS)
 
 # ---- Kubernetes and releases
 
