@@ -130,7 +130,7 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 				d.reads = append(d.reads, master[i])
 			}
 		}
-	case &p.Evaluation:
+	case &p.Evaluation, &p.tempered:
 		d.reads = append(weights(), batch()...)
 		d.writes = []span{p.span(p.loss)}
 		upload(p.letterOf(p.in.IDs))

@@ -58,11 +58,14 @@ func (e *Engine) runBatches(prompts [][]int32, proceed func() bool, runPass func
 	e.Forget()
 	e.gen.ready = false
 	b := newBatcher(e, prompts)
-	for proceed() {
+	for b.resumeParked(); proceed(); b.resumeParked() {
 		b.admit()
 		i, err := e.maxOverRanks(b.choosePass())
-		if err != nil || i < 0 {
+		if err != nil || i == passFinished {
 			return err
+		} else if i == passWaiting {
+			e.turns.Idle()
+			continue
 		}
 		if err := e.copySlots(b.copies); err != nil {
 			return err
@@ -96,10 +99,11 @@ type sequence struct {
 	// While original is set, the sequence is its duplicate: it computes nothing, and gets the
 	// original's logits and caches at the end of their prompt.
 	original *sequence
+	parked   bool // between two turns; see Turns
 }
 
 // isReady reports whether s has tokens to compute in the next pass.
-func (s *sequence) isReady() bool { return s.source == nil && s.original == nil }
+func (s *sequence) isReady() bool { return s.source == nil && s.original == nil && !s.parked }
 
 // batcher assigns prompts to cache slots, and tokens to passes.
 type batcher struct {
@@ -190,12 +194,16 @@ func (b *batcher) advance(c chunk, notFinite bool) *sequence {
 	return s
 }
 
-// extend appends a token to s, or releases its slot if it has ended.
+// extend appends a token to s, or parks it or releases its slot if it has ended.
 func (b *batcher) extend(s *sequence, id int32, more bool) {
 	if more && s.cached < b.engine.Plan.Decoding.CacheLen {
 		s.tokens = append(s.tokens, id)
-		return
+	} else if s.parked = b.engine.turns != nil; !s.parked {
+		b.release(s)
 	}
+}
+
+func (b *batcher) release(s *sequence) {
 	i := slices.Index(b.active, s)
 	b.active, b.free = slices.Delete(b.active, i, i+1), append(b.free, s)
 }
@@ -208,7 +216,13 @@ func (b *batcher) pending(s *sequence) []int32 {
 	return s.tokens[s.cached:]
 }
 
-// choosePass returns the index of the pass that suits this rank, or -1 if it has finished.
+// The results of choosePass that are no pass. All ranks follow the greatest result of any.
+const (
+	passFinished = -2
+	passWaiting  = -1 // all unfinished sequences are parked
+)
+
+// choosePass returns the index of the pass that suits this rank, passWaiting or passFinished.
 // It prefers a full pass to a padded one, unless the padding saves a pass at the end.
 func (b *batcher) choosePass() int {
 	ready, tokens := 0, 0
@@ -219,8 +233,10 @@ func (b *batcher) choosePass() int {
 			ready++ // it may need a row of logits
 		}
 	}
-	if ready == 0 {
-		return -1
+	if len(b.active) == 0 {
+		return passFinished
+	} else if ready == 0 {
+		return passWaiting
 	}
 	gen, allowed := &b.engine.Plan.gen, 0
 	if b.started == len(b.prompts) || b.group.leader != nil {

@@ -37,6 +37,7 @@ type Engine struct {
 	weigh   func(losses, weights []float32)
 
 	gen    generationState
+	turns  Turns // may be nil
 	images imageState
 }
 
@@ -264,7 +265,7 @@ func (e *Engine) run(p *Program) error {
 		e.stale = true
 	case &plan.Micro[0], &plan.Gather, &plan.Refresh:
 		e.stale = false
-	case &plan.Evaluation:
+	case &plan.Evaluation, &plan.tempered:
 		if err := e.GatherWeights(); err != nil {
 			return err
 		}
@@ -379,12 +380,25 @@ func (e *Engine) micro(first bool) *Program {
 }
 
 // Evaluate runs the forward alone; Losses holds each row's loss afterwards.
-func (e *Engine) Evaluate(b Batch) error {
+func (e *Engine) Evaluate(b Batch) error { return e.evaluate(&e.Plan.Evaluation, b) }
+
+// EvaluateAtTemperature is Evaluate with the logits divided by Options.Temperature, as in MicroBatch.
+// It needs Options.EvalAtTemperature.
+func (e *Engine) EvaluateAtTemperature(b Batch) error {
+	if !e.Plan.EvalAtTemperature {
+		panic("fsdp: EvaluateAtTemperature for a plan without EvalAtTemperature")
+	} else if len(e.Plan.tempered.Steps) == 0 { // the temperature is 1
+		return e.Evaluate(b)
+	}
+	return e.evaluate(&e.Plan.tempered, b)
+}
+
+func (e *Engine) evaluate(prog *Program, b Batch) error {
 	if err := e.feed(b, 0); err != nil {
 		return err
 	}
-	e.skipPadding(&e.Plan.Evaluation, e.usedRows(b))
-	return e.runBatch(&e.Plan.Evaluation)
+	e.skipPadding(prog, e.usedRows(b))
+	return e.runBatch(prog)
 }
 
 // Losses returns the loss of each row of the last batch in nats, 0 where the

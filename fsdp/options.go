@@ -85,6 +85,8 @@ type Options struct {
 	KnownRowWeights bool
 	// Temperature divides the logits in training, but not in evaluation. 0 means 1.
 	Temperature float64
+	// EvalAtTemperature adds Engine.EvaluateAtTemperature to a plan with Eval.
+	EvalAtTemperature bool
 	// Adapter, if set, freezes the model and adds LoRA adapters. Strategy then says only
 	// whether the frozen weights are replicated or sharded. It must not be changed.
 	Adapter *AdapterSpec

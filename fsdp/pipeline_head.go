@@ -38,16 +38,18 @@ func (c headChunk) of(t device.Tensor, width int) device.Tensor {
 func (r ringBuilder) splitHeadLoss(x device.Tensor, backward bool) (dx device.Tensor) {
 	p := r.plan
 	forward := func(loss device.Tensor) { r.headChunks(x, loss, device.Tensor{}) }
-	if !backward {
-		forward(p.loss)
-		return dx
-	}
 	applyTemperature := func(cut string, t device.Tensor) {
 		if factor := 1 / cmp.Or(p.Temperature, 1); factor != 1 {
 			r.Emit(cut, &device.Scale{X: t, N: int(t.Len), Factor: float32(factor)})
 		}
 	}
-	applyTemperature("head.temperature", x)
+	if backward || r.tempered {
+		applyTemperature("head.temperature", x)
+	}
+	if !backward {
+		forward(p.loss)
+		return dx
+	}
 	weigh := r.WeightRows(forward)
 	dx = r.Value("head.dx", x.Type, int(x.Len))
 	r.headChunks(x, p.loss, dx)

@@ -1,6 +1,7 @@
 package fsdp
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 
@@ -106,19 +107,20 @@ type Plan struct {
 	// each sequence; see model.Decoder.Decode.
 	Prefill, Decode Program
 
-	sketch  bool // made by Sketch
-	slots   map[string]Slot
-	rows    strategy       // how things are spread on this mesh
-	states  []unitState    // by unit
-	trained []*trainedUnit // those that are neither frozen nor remote
-	in      model.Inputs
-	loss    device.Tensor // [T] F32
-	loads   device.Tensor // [layers,experts] I32, if the plan trains a mixture of experts; in a ring, one term per stage and half
-	norms   device.Tensor // [units] F64
-	agreed  device.Tensor // F64; see Engine.agree
-	hyper   device.Tensor // [HyperLen] F32
-	gen     generation
-	tower   towerPlan
+	sketch   bool // made by Sketch
+	slots    map[string]Slot
+	rows     strategy       // how things are spread on this mesh
+	states   []unitState    // by unit
+	trained  []*trainedUnit // those that are neither frozen nor remote
+	in       model.Inputs
+	loss     device.Tensor // [T] F32
+	loads    device.Tensor // [layers,experts] I32, if the plan trains a mixture of experts; in a ring, one term per stage and half
+	norms    device.Tensor // [units] F64
+	agreed   device.Tensor // F64; see Engine.agree
+	hyper    device.Tensor // [HyperLen] F32
+	gen      generation
+	tempered Program // see Engine.EvaluateAtTemperature
+	tower    towerPlan
 
 	unsharded        []device.Buf  // by unit: where Whole gathers to
 	unorderedTargets device.Tensor // [T] I32: the rows that count in the last block's loads, in a ring
@@ -215,6 +217,12 @@ func emitPlan(o Options, sketch bool) (*Plan, error) {
 	}
 	if o.Eval && !(sketch && o.Train) { // it needs less memory than training
 		p.Evaluation = p.program("evaluation", p.evaluation)
+		if o.EvalAtTemperature && cmp.Or(o.Temperature, 1) != 1 {
+			p.tempered = p.program("evaluation at the temperature", func(b *builder) {
+				b.tempered = true
+				p.evaluation(b)
+			})
+		}
 	}
 	p.decodePrograms()
 	p.towerPrograms()
@@ -238,7 +246,7 @@ func (p *Plan) addUnit(mu model.Unit) {
 // the order in which it runs them.
 func (p *Plan) Programs() []*Program {
 	var list []*Program
-	for _, prog := range []*Program{&p.Micro[0], &p.Micro[1], &p.LastMicro, &p.Reduce, &p.Norm, &p.Agree, &p.Update, &p.Gather, &p.Refresh, &p.Evaluation, &p.gen.gather} {
+	for _, prog := range []*Program{&p.Micro[0], &p.Micro[1], &p.LastMicro, &p.Reduce, &p.Norm, &p.Agree, &p.Update, &p.Gather, &p.Refresh, &p.Evaluation, &p.tempered, &p.gen.gather} {
 		if len(prog.Steps) > 0 {
 			list = append(list, prog)
 		}

@@ -20,6 +20,7 @@ type builder struct {
 	stream   Stream // of the steps being emitted
 	rows     extent // of the steps being emitted; see OnRows
 	padded   bool   // of the steps being emitted; see inBlock
+	tempered bool   // the program is Plan.tempered
 
 	oneGroup device.Tensor // see fuseNF4
 
@@ -46,6 +47,9 @@ func (p *Plan) program(name string, emit func(*builder)) Program {
 	}
 	return prog
 }
+
+// AppliesTemperature implements model.temperatureEmitter.
+func (b *builder) AppliesTemperature() bool { return b.tempered }
 
 // Weight implements model.Emitter.
 func (b *builder) Weight(param string) device.Tensor {

@@ -171,13 +171,15 @@ func (d *Decoder) HeadLoss(e Emitter, in Inputs, s Stream, loss device.Tensor, b
 		}
 	}
 	forward := func(loss device.Tensor) { chunks(loss, device.Tensor{}, x) }
+	// The temperature is applied to x, which is much smaller than the logits.
+	inverseTemperature := 1 / cmp.Or(d.Temperature, 1)
+	if t, ok := e.(temperatureEmitter); backward || ok && t.AppliesTemperature() {
+		scale(e, "head.temperature", x, inverseTemperature)
+	}
 	if !backward {
 		forward(loss)
 		return device.Tensor{}
 	}
-	// The temperature is applied to x, which is much smaller than the logits.
-	inverseTemperature := 1 / cmp.Or(d.Temperature, 1)
-	scale(e, "head.temperature", x, inverseTemperature)
 	// A row's weight belongs on its logits' gradient. Both GEMMs that read that are linear in
 	// each row, so it is applied to their much smaller operands x and dx instead.
 	weigh := func(_ string, t device.Tensor) device.Tensor { return t }

@@ -13,6 +13,9 @@ type rowEmitter interface {
 	OnRows(first, n int) (end func())
 }
 
+// temperatureEmitter is an Emitter that can ask for Decoder.Temperature without a backward pass.
+type temperatureEmitter interface{ AppliesTemperature() bool }
+
 // weightEmitter is an Emitter that can weight each row's loss once all losses are known.
 type weightEmitter interface {
 	// WeightRows calls forward to emit the losses, [T] F32. The result emits a copy of a
