@@ -16,13 +16,14 @@ func bindGRPO(c *Config) *Binding {
 
 func TestGRPORejectsUnsupportedSettings(t *testing.T) {
 	for _, c := range []struct{ key, value, want string }{
-		{"grpo.beta", "0.04", "no KL term"},
-		{"beta", "0.04", "no KL term"},
-		{"kl_loss_coef", "0.001", "no KL term"},
-		{"dpo.beta", "0.04", "no KL term"},
+		{"grpo.beta", "0.04", "needs train.lora"},
+		{"beta", "0.04", "train.grpo.beta"},
+		{"kl_loss_coef", "0.001", "train.grpo.beta"},
+		{"dpo.beta", "0.04", "train.grpo.beta"},
 		{"grpo.reward_model", "org/model", "reward models are not supported"},
 		{"grpo.rewards", "[org/model]", "reward models are not supported"},
-		{"grpo.tools", "[search]", "runs no tools"},
+		{"grpo.tools", "[search]", "FILE.py:"},
+		{"grpo.rollout_func", "f", "train.grpo.environment_factory"},
 		{"grpo.use_vllm", "true", "without vLLM"},
 		{"grpo.vllm_mode", "colocate", "without vLLM"},
 		{"grpo.epsilon", "0", "below the minimum"},
@@ -70,7 +71,7 @@ func TestUnquotedRewardGetsAdvice(t *testing.T) {
 }
 
 func TestGRPOKeysNeedTheObjective(t *testing.T) {
-	values := map[string]string{"reward_timeout": "1s", "scale_rewards": "none", "enable_thinking": "true", "epsilon": "0.1", "mask_truncated_completions": "true"}
+	values := map[string]string{"reward_timeout": "1s", "tool_timeout": "1s", "scale_rewards": "none", "enable_thinking": "true", "epsilon": "0.1", "mask_truncated_completions": "true"}
 	for _, f := range Bind(new(Config)).byKey["train.grpo"].fields {
 		b := Bind(new(Config))
 		b.Set("data.path=rows.jsonl")

@@ -14,7 +14,7 @@ func (w Work) CheckData(ctx context.Context, src model.Source, d *data.Data, log
 	if err := checkVocabulary(d.Tokenizer, d.MaxID, src.Config.Vocab); err != nil {
 		return fmt.Errorf("data.tokenizer: %w", err)
 	}
-	check, err := newGrader(w.Train, d).checkAnswers()
+	check, err := w.Train.checkAnswers(w.newGrader(d), d)
 	if check.Print(orDiscard(log)); err != nil || len(w.Train.Task.Path) == 0 {
 		return err
 	}
@@ -25,7 +25,7 @@ func (w Work) CheckData(ctx context.Context, src model.Source, d *data.Data, log
 // TryRewards returns the error that Run.OpenRewards would find with the prompts of d. It runs the code
 // that the settings name.
 func (w Work) TryRewards(ctx context.Context, d *data.Data) error {
-	g := newGrader(w.Train, d)
-	defer g.close()
-	return g.open(ctx, 0, nil)
+	g := w.newGrader(d)
+	defer g.Close()
+	return w.Train.openGrader(ctx, g, d, 0, nil)
 }

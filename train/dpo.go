@@ -49,7 +49,7 @@ var dpoObjective = objective{
 func (s Settings) checkDPO(selected bool) (errs []error) {
 	unused := "has no effect, because train.objective is " + s.objective().name + "; set that to dpo, or remove the key"
 	if s.IsGRPO() {
-		unused = "does not apply to train.objective: grpo, which has no KL term and no supervised term; remove the key"
+		unused = "does not apply to train.objective: grpo, whose KL term is train.grpo.beta, and which has no supervised term; remove the key"
 	}
 	if selected && !(s.DPO.Beta > 0) {
 		errs = append(errs, fmt.Errorf("train.dpo.beta: %g would leave nothing to learn; use a positive value, such as %g", s.DPO.Beta, defaultBeta))

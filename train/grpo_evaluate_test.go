@@ -14,6 +14,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/train/internal/episode"
 )
 
 // The run learns to write a capital from fixed completions. Then it is trained, but not evaluated, on the opposite reward.
@@ -24,9 +25,9 @@ func TestGRPOBestStepAndSamplesFollowReward(t *testing.T) {
 	s.Steps, s.EvalEvery, s.EvalPacks, s.Patience, s.ExportBest, s.Sample.HeldOut = 100, 15, 5, 2, true, 3
 	var log strings.Builder
 	r := openOn(t, w, cpuDevice(t))
-	grpoOf(r).afterSampling = func(step int, _ []decode.Request, replies []decode.Reply) {
+	grpoOf(r).AfterSampling = func(step int, _ []episode.Start, replies []episode.Episode) {
 		for i := range replies {
-			replies[i] = decode.Reply{IDs: r.Data.Tokenizer.Encode(nil, []string{"AAA", "ooo"}[i%2]), Finish: decode.Length}
+			replies[i].Reply = decode.Reply{IDs: r.Data.Tokenizer.Encode(nil, []string{"AAA", "ooo"}[i%2]), Finish: decode.Length}
 		}
 		if step >= s.EvalEvery {
 			s.GRPO.RewardWeights[0] = -2
@@ -103,9 +104,9 @@ func TestGRPOAnswerReward(t *testing.T) {
 	noError(t, os.WriteFile(w.Data.Validation[0], []byte(`{"prompt":[{"role":"user","content":"why"}]}`), 0o666))
 	r := openOn(t, w, cpuDevice(t))
 	stop, _ := r.Data.Tokenizer.EndOfText()
-	grpoOf(r).afterSampling = func(_ int, _ []decode.Request, replies []decode.Reply) {
+	grpoOf(r).AfterSampling = func(_ int, _ []episode.Start, replies []episode.Episode) {
 		for i := range replies {
-			replies[i] = decode.Reply{IDs: append(r.Data.Tokenizer.Encode(nil, []string{"o", "x"}[i%2]), stop), Finish: decode.Stop}
+			replies[i].Reply = decode.Reply{IDs: append(r.Data.Tokenizer.Encode(nil, []string{"o", "x"}[i%2]), stop), Finish: decode.Stop}
 		}
 	}
 	var saw seen

@@ -10,7 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/train/internal/episode"
 )
 
 // Rank 1's reward returns only after rank 0 has completed several collectives and ticked its watchdog.
@@ -18,27 +18,27 @@ func TestGRPORanksPollDuringSlowReward(t *testing.T) {
 	polled, polls := make(chan struct{}), 0
 	noError(t, errors.Join(onRanks(grpoWork(t), 2, sharded(fsdp.FullShard), func(ctx context.Context, _ func(), r *Run) error {
 		if r.Plan.Rank == 1 {
-			return awaitRewards(ctx, r.Engine, 0, func(context.Context) error { <-polled; return nil })
+			return episode.Await(ctx, r.Engine, func(context.Context) error { <-polled; return nil })
 		}
 		ctx = progress.With(ctx, func() {
 			if polls++; polls == 3 {
 				close(polled)
 			}
 		})
-		return awaitRewards(ctx, r.Engine, 0, func(context.Context) error { return nil })
+		return episode.Await(ctx, r.Engine, func(context.Context) error { return nil })
 	})...))
 }
 
 func TestGRPORewardFailureEndsAllRanks(t *testing.T) {
 	cause, errs := errors.New("division by zero"), make([]error, 3)
 	noError(t, errors.Join(onRanks(grpoWork(t), len(errs), sharded(fsdp.FullShard), func(ctx context.Context, _ func(), r *Run) error {
-		errs[r.Plan.Rank] = awaitRewards(ctx, r.Engine, 5, func(ctx context.Context) error {
+		errs[r.Plan.Rank] = asRewardError(episode.Await(ctx, r.Engine, func(ctx context.Context) error {
 			if r.Plan.Rank == 0 { // still running when the others fail
 				<-ctx.Done()
 				return ctx.Err()
 			}
 			return cause
-		})
+		}), 5)
 		_, err := r.Evaluate(ctx, 1) // the ranks are still in lockstep
 		return err
 	})...))
@@ -65,7 +65,7 @@ func TestGRPOStopAbandonsStep(t *testing.T) {
 					cancel()
 				}
 			}
-			grpoOf(r).afterSampling = func(step int, _ []decode.Request, _ []decode.Reply) { cancelIn("scoring", step) }
+			grpoOf(r).AfterSampling = func(step int, _ []episode.Start, _ []episode.Episode) { cancelIn("scoring", step) }
 			sum, err := r.Train(ctx, &seen{stop: func(step int) { completed = weights(t, r.Engine); cancelIn("generation", step) }})
 			if !sum.Interrupted || sum.Steps != 1 || !slices.Equal(completed, weights(t, r.Engine)) {
 				t.Errorf("%s: rank %d did not stop with the weights of step 1: %+v", phase, r.Plan.Rank, sum)
@@ -89,7 +89,7 @@ func TestGRPONotFinite(t *testing.T) {
 					spoil(t, r.Engine, model.EmbedName, 0) // the head is tied to it
 				}
 			}
-			grpoOf(r).afterSampling = func(step int, _ []decode.Request, _ []decode.Reply) { spoilIf(phase == "training" && step == 1) }
+			grpoOf(r).AfterSampling = func(step int, _ []episode.Start, _ []episode.Episode) { spoilIf(phase == "training" && step == 1) }
 			_, errs[r.Plan.Rank] = r.Train(ctx, &seen{stop: func(step int) {
 				spoilIf(phase == "sampling" && step == 1 || phase == "evaluation" && step == 3)
 			}})

@@ -10,6 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/pairwise"
+	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
 
 // grpoFamilyWork is grpoWork on a random model of a family, with the method full, lora or nf4. Its
@@ -51,7 +52,7 @@ func checkGRPOSteps(t *testing.T, got, want []StepReport) {
 		if g.Loss != w.Loss || (*g.Metrics)["reward"] != (*w.Metrics)["reward"] || !(math.Abs(g.Norm/w.Norm-1) < 1e-3) {
 			t.Errorf("got %+v, want %+v", g, w)
 		}
-		if gap, ok := (*g.Metrics)[logProbGapMetric]; !ok || gap > 2e-5 {
+		if gap, ok := (*g.Metrics)[grpo.LogProbGapMetric]; !ok || gap > 2e-5 {
 			t.Errorf("step %d: the sampled and trained log-probabilities differ by %g", g.Step, gap)
 		}
 	}

@@ -2,17 +2,16 @@ package train
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"math"
 	"reflect"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/train/internal/episode"
+	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
 
 // With weights that hardly move, a rollout has the completions of single steps, and all ratios are 1.
@@ -22,7 +21,7 @@ func TestGRPORolloutOfUnchangedWeightsEqualsSingleSteps(t *testing.T) {
 	run := func(updates int) (steps []StepReport, rollouts []int) {
 		w.Train.GRPO.UpdatesPerRollout = updates
 		r, saw := openOn(t, w, cpuDevice(t)), seen{}
-		grpoOf(r).afterSampling = func(_ int, requests []decode.Request, _ []decode.Reply) {
+		grpoOf(r).AfterSampling = func(_ int, requests []episode.Start, _ []episode.Episode) {
 			rollouts = append(rollouts, len(requests)/w.Train.GRPO.PromptsPerStep/w.Train.GRPO.NumGenerations)
 		}
 		_, err := r.Train(t.Context(), &saw)
@@ -45,7 +44,7 @@ func TestGRPORolloutOfUnchangedWeightsEqualsSingleSteps(t *testing.T) {
 			if g.Tokens != w.Tokens || m["reward"] != (*w.Metrics)["reward"] || math.Abs(g.Loss-w.Loss*scale) > 1e-5 || math.Abs(g.Norm/w.Norm/scale-1) > 1e-4 {
 				t.Errorf("got %+v, want %+v times %g", g, w, scale)
 			}
-			if clipped, ok := m[clipMetric]; !ok || clipped != 0 || (m["generation_time"] > 0) != (i == 0) {
+			if clipped, ok := m[grpo.ClipMetric]; !ok || clipped != 0 || (m["generation_time"] > 0) != (i == 0) {
 				t.Errorf("step %d has the metrics %v", g.Step, m)
 			}
 		}
@@ -56,7 +55,7 @@ func TestGRPOMaskedCompletionsAreNotTrained(t *testing.T) {
 	w := grpoWork(t)
 	w.Train.Steps, w.Train.GRPO.MaskTruncatedCompletions = 2, true
 	r, saw, tokens := openOn(t, w, cpuDevice(t)), seen{}, 0
-	grpoOf(r).afterSampling = func(step int, _ []decode.Request, replies []decode.Reply) {
+	grpoOf(r).AfterSampling = func(step int, _ []episode.Start, replies []episode.Episode) {
 		for i := range replies {
 			if replies[i].Finish = decode.Length; step == 1 && i%2 == 0 {
 				replies[i].Finish, tokens = decode.Stop, tokens+len(replies[i].IDs)
@@ -65,8 +64,8 @@ func TestGRPOMaskedCompletionsAreNotTrained(t *testing.T) {
 	}
 	_, err := r.Train(t.Context(), &saw)
 	noError(t, err)
-	if first, second := saw.steps[0], saw.steps[1]; first.Norm != 0 || first.Loss != 0 || (*first.Metrics)["reward_std"] == 0 || second.Norm == 0 || grpoOf(r).terms != tokens {
-		t.Errorf("got %+v and %+v, divided by %d tokens instead of %d", first, second, grpoOf(r).terms, tokens)
+	if first, second := saw.steps[0], saw.steps[1]; first.Norm != 0 || first.Loss != 0 || (*first.Metrics)["reward_std"] == 0 || second.Norm == 0 || grpoOf(r).Rollout.Terms != tokens {
+		t.Errorf("got %+v and %+v, divided by %d tokens instead of %d", first, second, grpoOf(r).Rollout.Terms, tokens)
 	}
 }
 
@@ -74,64 +73,39 @@ func TestGRPORolloutRestoresOnAnotherMesh(t *testing.T) {
 	w := grpoWork(t)
 	w.Train.GRPO.UpdatesPerRollout, w.Train.GRPO.PromptsPerStep = 3, 3
 	var description []byte
-	tensors, saved := make([]map[string][]float32, 2), make([]*sampledRollout, 2)
+	tensors, saved := make([]map[string][]float32, 2), make([]*grpo.Rollout, 2)
 	noError(t, errors.Join(onRanks(w, 2, sharded(fsdp.NoShard), func(ctx context.Context, _ func(), r *Run) error {
 		_, err := r.Train(ctx, &seen{stop: func(step int) {
 			if d, own := r.Rollout(step); (d == nil) != (step == 3) {
 				t.Errorf("after step %d, the description is %q", step, d)
 			} else if step == 1 {
-				if tensors[r.Plan.Rank], saved[r.Plan.Rank] = own, r.rollout; r.Plan.Rank == 0 {
+				if tensors[r.Plan.Rank], saved[r.Plan.Rank] = own, grpoOf(r).Rollout; r.Plan.Rank == 0 {
 					description = d
 				}
 			}
 		}})
 		return err
 	})...))
-	restore := func(w Work) *sampledRollout {
+	restore := func(w Work) *grpo.Rollout {
 		r := openOn(t, w, cpuDevice(t))
 		r.Resume = &Resume{Rollout: description, ReadRollout: func(name string, dst []float32) error {
 			copy(dst, append(tensors[0][name], tensors[1][name]...))
 			return nil
 		}}
 		noError(t, r.restoreRollout())
-		return r.rollout
+		return grpoOf(r).Rollout
 	}
-	var want []decode.Reply
+	var want []episode.Episode
 	for group, size := 0, w.Train.GRPO.NumGenerations; group < 9; group++ {
-		want = append(want, saved[group%2].replies[group/2*size:][:size]...)
+		want = append(want, saved[group%2].Episodes[group/2*size:][:size]...)
 	}
-	if got := restore(w); got.first != 0 || got.end != 3 || !reflect.DeepEqual(got.replies, want) {
+	same := func(a, b episode.Episode) bool {
+		return reflect.DeepEqual(a.Reply, b.Reply) && slices.Equal(a.PromptIDs, b.PromptIDs)
+	}
+	if got := restore(w); got.First != 0 || got.End != 3 || !slices.EqualFunc(got.Episodes, want, same) {
 		t.Errorf("restored %+v, want %+v", got, want)
 	}
 	if w.Train.GRPO.Temperature = 0.5; restore(w) != nil {
 		t.Error("completions of another temperature were restored")
-	}
-}
-
-func TestSavedCompletionsStayWithinFileSizeLimit(t *testing.T) {
-	for _, rollouts := range []int{1, 500, 4096, 4097, 1_000_000} {
-		total, saved := 0, 0
-		for i := range rollouts {
-			total, saved = total+groupBudget(i, rollouts), saved+min(groupBudget(i, rollouts), 1)
-		}
-		if total > runGroupBytes || rollouts <= 4096 && saved != rollouts || saved < min(rollouts, 2048) {
-			t.Errorf("%d of %d rollouts save %d bytes", saved, rollouts, total)
-		}
-	}
-}
-
-func TestShortenGroupKeepsBothEnds(t *testing.T) {
-	text := "First " + strings.Repeat("<é\x00>", 5000) + " the answer is 42"
-	for _, size := range []int{2, 8, 1024} {
-		g := record.CompletionGroup{Prompt: text, Completions: slices.Repeat([]record.Completion{{Text: text}}, size)}
-		short := shortenGroup(g, minRolloutGroupBytes)
-		line, err := json.Marshal(short)
-		noError(t, err)
-		if len(line) >= minRolloutGroupBytes || len(short.Completions)+short.Omitted != size || size <= 8 && short.Omitted > 0 || g.Completions[0].Text != text {
-			t.Errorf("%d completions: got %d bytes, without %d of them", size, len(line), short.Omitted)
-		}
-		if got := short.Completions[0].Text; !strings.HasPrefix(got, "First") || !strings.HasSuffix(got, "answer is 42") || !strings.Contains(got, "bytes omitted") {
-			t.Errorf("%d completions: the text is %q", size, got)
-		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
+	"github.com/gofsdp/gofsdp/train/internal/grpo"
 	"github.com/gofsdp/gofsdp/train/internal/rollout"
 )
 
@@ -45,8 +46,7 @@ type GRPO struct {
 }
 
 const (
-	objectiveGRPO  = "grpo"
-	defaultEpsilon = 0.2
+	objectiveGRPO = "grpo"
 	// maxAutoGenerationBatch bounds the memory of the KV caches unless generation_batch is set.
 	maxAutoGenerationBatch = 64
 	// grpoPrefill is the prompt tokens per KV cache in one pass. Few suffice, since a group shares its prompt.
@@ -56,14 +56,8 @@ const (
 // IsGRPO reports whether the objective is grpo. To learn what an objective does, ask Generates or UsesRewards.
 func (s Settings) IsGRPO() bool { return s.Objective == objectiveGRPO }
 
-// updates returns UpdatesPerRollout, which settings built in Go may leave 0.
-func (g GRPO) updates() int { return max(g.UpdatesPerRollout, 1) }
-
-// hasTools reports whether completions are episodes of several turns.
-func (g GRPO) hasTools() bool { return len(g.Tools) > 0 || g.EnvironmentFactory != "" }
-
-// masks reports whether the loss leaves out a completion, given whether a stop token ended it.
-func (g GRPO) masks(stopped bool) bool { return g.MaskTruncatedCompletions && !stopped }
+func (g GRPO) updates() int   { return grpo.Settings(g).Updates() }
+func (g GRPO) hasTools() bool { return grpo.Settings(g).HasTools() }
 
 // isSet reports whether v is neither its key's default nor, as in settings built in Go, zero.
 func isSet[T comparable](v, byDefault T) bool { return v != byDefault && v != *new(T) }
@@ -90,7 +84,7 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 		unused("temperature", isSet(g.Temperature, 1))
 		unused("scale_rewards", isSet(g.ScaleRewards, "group"))
 		unused("updates_per_rollout", g.updates() > 1)
-		unused("epsilon", isSet(g.Epsilon, defaultEpsilon))
+		unused("epsilon", isSet(g.Epsilon, grpo.DefaultEpsilon))
 		unused("epsilon_high", g.EpsilonHigh > 0)
 		unused("mask_truncated_completions", g.MaskTruncatedCompletions)
 		unused("generation_batch", g.GenerationBatch > 0)
@@ -117,7 +111,19 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 		reject(n != len(g.Rewards), "grpo.reward_weights", "has %s for %s; give one for each, or none", Number(n, "weight"), Number(len(g.Rewards), "reward"))
 		reject(slices.Equal(g.RewardWeights, make([]float64, n)), "grpo.reward_weights", "all are 0, which leaves nothing to learn; give a reward another weight")
 	}
-	if !g.hasTools() {
+	for _, entry := range g.Tools {
+		err := reward.CheckToolSpec(entry)
+		reject(err != nil, "grpo.tools", "%w", err)
+	}
+	if g.EnvironmentFactory != "" {
+		err := reward.CheckToolSpec(g.EnvironmentFactory)
+		reject(err != nil, "grpo.environment_factory", "%w", err)
+	}
+	reject(g.Beta > 0 && s.LoRA.Rank == 0, "grpo.beta", "needs train.lora, because with all weights the reference would be a second copy of the model; set train.lora.rank, or remove the key")
+	reject(g.Beta > 0 && s.Optimizer.Stochastic, "grpo.beta", "cannot be combined with train.optimizer.stochastic_rounding, which the reference's pass would undo; remove one of them")
+	if g.hasTools() {
+		reject(s.Task.enabled(), "task", "cannot be combined with tools, because its replies would call none; evaluate on data.validation, or run gofsdp eval on the export")
+	} else {
 		const needsTools = "has no effect without train.grpo.tools or environment_factory; remove it"
 		reject(g.MaxToolCallingIterations > 0, "grpo.max_tool_calling_iterations", needsTools)
 		reject(isSet(g.ToolTimeout, time.Minute), "grpo.tool_timeout", needsTools)
@@ -143,9 +149,17 @@ func (s Settings) StepsOverPrompts(prompts int) int {
 func (s Settings) planGRPO(o *fsdp.Options, ranks int) {
 	g, length := s.GRPO, min(o.SeqLen, o.Model.MaxPositions)
 	o.SharePrefixes, o.VariableBatch, o.Temperature = true, true, g.Temperature
-	o.KnownRowWeights, o.RowWeights = g.updates() == 1, g.updates() > 1 // a probability ratio depends on the row's loss
+	o.RowWeights = g.updates() > 1 || g.Beta > 0 // a probability ratio and the KL term depend on the row's loss
+	o.KnownRowWeights, o.EvalAtTemperature = !o.RowWeights, g.Beta > 0
 	groups, longest := (g.PromptsPerStep+ranks-1)/ranks, cmp.Or(g.LongestPrompt, max(o.SeqLen-g.MaxCompletionLength, 1))
-	o.MicroBatches = (rollout.MaxSequences(groups, g.NumGenerations, longest, g.MaxCompletionLength, o.SeqLen) + o.Seqs - 1) / o.Seqs
+	if g.hasTools() { // the rows lack the schemas
+		longest = grpo.Settings(g).PromptLimit(o.SeqLen)
+	}
+	shared := longest
+	if g.EnvironmentFactory != "" { // reset can give each member of a group its own prompt
+		shared = 1
+	}
+	o.MicroBatches = (rollout.MaxSequences(groups, g.NumGenerations, shared, longest-shared+g.MaxCompletionLength, o.SeqLen) + o.Seqs - 1) / o.Seqs
 	if !s.Task.enabled() && len(s.Sample.Prompts) == 0 { // those have prompts of their own
 		length = min(length, longest+g.MaxCompletionLength)
 	}

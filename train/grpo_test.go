@@ -13,7 +13,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/train/internal/episode"
+	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
 
 const grpoHeldOutPrompts = 7
@@ -43,9 +44,9 @@ func grpoOf(r *Run) *grpoTrainer { return r.trainer.(*grpoTrainer) }
 
 // tieGroups makes the groups whose prompts match repeat their first completion.
 func tieGroups(r *Run, matches func(step int, prompt []int32) bool) {
-	grpoOf(r).afterSampling = func(step int, requests []decode.Request, replies []decode.Reply) {
+	grpoOf(r).AfterSampling = func(step int, requests []episode.Start, replies []episode.Episode) {
 		for i, q := range requests {
-			if matches(step, q.Prompt) {
+			if matches(step, q.Prompt.PromptIDs) {
 				replies[i] = replies[i-i%r.Work.Train.GRPO.NumGenerations]
 			}
 		}
@@ -110,7 +111,7 @@ func TestGRPOSeveralRanksEqualOne(t *testing.T) {
 		}
 		one, oneSum, want := run(1, fsdp.NoShard)
 		several, sums, got := run(c.ranks, c.strategy)
-		if m := *one[0].steps[2].Metrics; c.updates > 1 && (m[lowClipMetric] == 0 || m[highClipMetric] == 0) {
+		if m := *one[0].steps[2].Metrics; c.updates > 1 && (m[grpo.LowClipMetric] == 0 || m[grpo.HighClipMetric] == 0) {
 			t.Errorf("%s: a bound clips nothing: %v", c.name, m)
 		}
 		for rank, saw := range several {
@@ -141,7 +142,7 @@ func TestGRPOSampledLogProbsEqualTrained(t *testing.T) {
 		var saw seen
 		r := openOn(t, w, cpuDevice(t))
 		offset := []float32{0, 0, 0.25} // by step; the last shows that the metric detects a gap
-		grpoOf(r).afterSampling = func(step int, _ []decode.Request, replies []decode.Reply) {
+		grpoOf(r).AfterSampling = func(step int, _ []episode.Start, replies []episode.Episode) {
 			for _, reply := range replies {
 				for i := range reply.LogProbs {
 					reply.LogProbs[i] += offset[step]
@@ -151,7 +152,7 @@ func TestGRPOSampledLogProbsEqualTrained(t *testing.T) {
 		_, err := r.Train(t.Context(), &saw)
 		noError(t, err)
 		for i, step := range saw.steps {
-			if gap, ok := (*step.Metrics)[logProbGapMetric]; !ok || math.Abs(gap-float64(offset[i])) > 5e-6 {
+			if gap, ok := (*step.Metrics)[grpo.LogProbGapMetric]; !ok || math.Abs(gap-float64(offset[i])) > 5e-6 {
 				t.Errorf("temperature %g, step %d: the gap is %g, want %g", w.Train.GRPO.Temperature, step.Step, gap, offset[i])
 			}
 		}
@@ -183,7 +184,7 @@ func TestGRPOCompletionsHaveDistinctSeeds(t *testing.T) {
 	w, seeds := grpoWork(t), map[uint64]bool{}
 	for _, w.Train.Seed = range []int64{0, 1, 0} {
 		r := openOn(t, w, cpuDevice(t))
-		grpoOf(r).afterSampling = func(_ int, requests []decode.Request, _ []decode.Reply) {
+		grpoOf(r).AfterSampling = func(_ int, requests []episode.Start, _ []episode.Episode) {
 			for _, q := range requests {
 				seeds[q.Seed] = true
 			}

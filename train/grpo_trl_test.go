@@ -14,6 +14,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/train/internal/episode"
+	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
 
 // grpoResult is what either trainer computes from the same completions.
@@ -30,10 +32,10 @@ const tiedStep, cutOffStep = 2, 3
 func gradientStep(g GRPO) int { return min(g.updates()-1, 1) }
 
 // rescoreLastTokens sets the log-probability of each reply's last token, which recordGRPO may have replaced.
-func rescoreLastTokens(t *testing.T, r *Run, requests []decode.Request, replies []decode.Reply) {
+func rescoreLastTokens(t *testing.T, r *Run, replies []episode.Episode) {
 	var prefixes [][]int32
-	for i, reply := range replies {
-		prefixes = append(prefixes, slices.Concat(requests[i].Prompt, reply.IDs[:len(reply.IDs)-1]))
+	for _, reply := range replies {
+		prefixes = append(prefixes, slices.Concat(reply.PromptIDs, reply.IDs[:len(reply.IDs)-1]))
 	}
 	noError(t, r.Engine.Generate(prefixes, func(i int, logits []float32) (int32, bool) {
 		last, sum := len(replies[i].IDs)-1, 0.0
@@ -54,7 +56,7 @@ func recordGRPO(t *testing.T, w Work, adapterDir, dir string) (got grpoResult) {
 	r, completions := openOn(t, w, cpuDevice(t)), make([][][]int32, s.Steps/updates)
 	stop, _ := r.Data.Tokenizer.EndOfText()
 	got.Prompts = make([][][]int32, len(completions))
-	grpoOf(r).afterSampling = func(first int, requests []decode.Request, replies []decode.Reply) {
+	grpoOf(r).AfterSampling = func(first int, requests []episode.Start, replies []episode.Episode) {
 		for i := range replies {
 			step, rollout := first+i/s.GRPO.NumGenerations/s.GRPO.PromptsPerStep, first/updates
 			// The toy model rarely stops. Replacing only a last token keeps the entropies valid.
@@ -67,10 +69,10 @@ func recordGRPO(t *testing.T, w Work, adapterDir, dir string) (got grpoResult) {
 				reply.IDs, reply.Finish = append(reply.IDs[:n-1], stop), decode.Stop
 				reply.LogProbs, reply.Entropies = reply.LogProbs[:n], reply.Entropies[:n]
 			}
-			got.Prompts[rollout] = append(got.Prompts[rollout], requests[i].Prompt)
+			got.Prompts[rollout] = append(got.Prompts[rollout], replies[i].PromptIDs)
 			completions[rollout] = append(completions[rollout], slices.Clone(replies[i].IDs))
 		}
-		rescoreLastTokens(t, r, requests, replies)
+		rescoreLastTokens(t, r, replies)
 	}
 	var rows []json.RawMessage
 	var decayed map[string][]float32
@@ -87,7 +89,7 @@ func recordGRPO(t *testing.T, w Work, adapterDir, dir string) (got grpoResult) {
 			}
 		}
 		if step%updates == 0 {
-			got.Advantages = append(got.Advantages, slices.Clone(grpoOf(r).advantages))
+			got.Advantages = append(got.Advantages, slices.Clone(grpoOf(r).Rollout.Advantages))
 		}
 		for _, p := range r.Data.Prompts.Step(step-1, s.GRPO.PromptsPerStep) {
 			rows = append(rows, json.RawMessage(p.Row))
@@ -111,7 +113,7 @@ func recordGRPO(t *testing.T, w Work, adapterDir, dir string) (got grpoResult) {
 
 // compareGRPOMetrics requires equal names and values, except for the differences in docs/grpo.md.
 func compareGRPOMetrics(t *testing.T, step int, got, want map[string]float64) {
-	for _, name := range []string{"generation_time", "reward_time", logProbGapMetric} { // TRL has the last only with vLLM
+	for _, name := range []string{"generation_time", "reward_time", grpo.LogProbGapMetric} { // TRL has the last only with vLLM
 		delete(got, name)
 	}
 	maps.DeleteFunc(want, func(name string, value float64) bool {
@@ -129,17 +131,17 @@ func compareGRPOMetrics(t *testing.T, step int, got, want map[string]float64) {
 
 // compareClippedSteps compares the metrics of each update. TRL logs the others once per rollout.
 func compareClippedSteps(t *testing.T, got, want []map[string]float64, compared int) {
-	if m := want[compared]; m[lowClipMetric] < 0.02 || m[highClipMetric] < 0.02 || m[clipMetric] > 0.9 {
+	if m := want[compared]; m[grpo.LowClipMetric] < 0.02 || m[grpo.HighClipMetric] < 0.02 || m[grpo.ClipMetric] > 0.9 {
 		t.Errorf("the compared gradient needs both clipped and unclipped tokens: %v", m)
 	}
 	for step := range want {
-		for _, name := range append([]string{"loss", "grad_norm"}, clipMetrics...) {
+		for _, name := range append([]string{"loss", "grad_norm"}, grpo.ClipMetrics...) {
 			ours, inOurs := got[step][name]
 			if theirs, inTheirs := want[step][name]; inOurs != inTheirs || !(math.Abs(ours-theirs) <= 1e-4*max(math.Abs(theirs), 1)) {
 				t.Errorf("step %d: %s is %.8g, and in TRL %.8g", step+1, name, ours, theirs)
 			}
 		}
-		t.Logf("step %d: %s is %.6f, and in TRL %.6f", step+1, clipMetric, got[step][clipMetric], want[step][clipMetric])
+		t.Logf("step %d: %s is %.6f, and in TRL %.6f", step+1, grpo.ClipMetric, got[step][grpo.ClipMetric], want[step][grpo.ClipMetric])
 	}
 }
 

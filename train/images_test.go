@@ -19,6 +19,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/train/internal/episode"
+	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
 
 // imageWork trains a random Qwen3.5 on chats whose rows are made from format, an image's number and its file.
@@ -93,8 +95,8 @@ func TestImageRunsOnSeveralRanksEqualOne(t *testing.T) {
 
 // The gap is 0 only if generation and training give the image rows the same features and positions.
 func TestGRPOWithImagesTrainsTheSampledPolicy(t *testing.T) {
-	w, grpo := imageWork(t, imagePrompts), grpoWork(t)
-	w.Train, w.Data.Validation = grpo.Train, nil
+	w, rl := imageWork(t, imagePrompts), grpoWork(t)
+	w.Train, w.Data.Validation = rl.Train, nil
 	_, saw, errs, _ := together(t, w, 2, sharded(fsdp.FullShard), nil, nil)
 	noError(t, errors.Join(errs...))
 	trained := 0
@@ -103,7 +105,7 @@ func TestGRPOWithImagesTrainsTheSampledPolicy(t *testing.T) {
 			continue
 		}
 		trained++
-		if gap, ok := (*step.Metrics)[logProbGapMetric]; !ok || math.Abs(gap) > 2e-5 {
+		if gap, ok := (*step.Metrics)[grpo.LogProbGapMetric]; !ok || math.Abs(gap) > 2e-5 {
 			t.Errorf("step %d: the sampled and trained log-probabilities differ by %g", step.Step, gap)
 		}
 	}
@@ -247,9 +249,9 @@ func TestGRPOTrainsSampledImageTokensAsText(t *testing.T) {
 	w.Train, w.Data.Validation = grpoWork(t).Train, nil
 	r := openOn(t, w, cpuDevice(t))
 	image := r.Data.Tokenizer.Encode(nil, "<|vision_start|><|image_pad|><|image_pad|>a")
-	grpoOf(r).afterSampling = func(_ int, _ []decode.Request, replies []decode.Reply) {
+	grpoOf(r).AfterSampling = func(_ int, _ []episode.Start, replies []episode.Episode) {
 		for i := 0; i < len(replies); i += 2 {
-			replies[i] = decode.Reply{IDs: image, Finish: decode.Length, LogProbs: make([]float32, len(image)), Entropies: make([]float32, len(image))}
+			replies[i].Reply = decode.Reply{IDs: image, Finish: decode.Length, LogProbs: make([]float32, len(image)), Entropies: make([]float32, len(image))}
 		}
 	}
 	var saw seen

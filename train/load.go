@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
 
 // Start allocates the engine of a checked run on dev and sets its weights. It is
@@ -64,6 +65,13 @@ func (r *Run) setWeights() error {
 		if err := writeShards(e, cfg.Params(), read, r.tick); err != nil {
 			return err
 		}
+	}
+	if r.Work.Train.GRPO.Beta > 0 {
+		tensors, err := r.initialAdapter()
+		if err != nil {
+			return err
+		}
+		r.klReference = grpo.NewReference(e, tensors)
 	}
 	if r.restoresAtStart() {
 		return r.restorer().weights()

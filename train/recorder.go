@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
 
 // stepColumns are the columns that progress.csv has with every objective.
@@ -201,7 +202,7 @@ func (r *Recorder) Evaluated(step int, e Evaluation) error {
 func (r *Recorder) addLoggedColumns(m record.Metrics) error {
 	var added []string
 	for name := range m {
-		if _, seen := r.last[name]; !seen && isLoggedMetric(name) {
+		if _, seen := r.last[name]; !seen && grpo.IsLoggedMetric(name) {
 			added = append(added, name)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
 
 // Work is what a run does, wherever it runs.
@@ -94,13 +95,12 @@ type Run struct {
 	thinking  thinkingMode
 	task      taskEvaluation
 	samples   sampleSet
-	grader    *grader    // nil unless the objective uses rewards
-	reference *reference // nil unless it reads preference pairs
+	grader    *grpo.Grader // nil unless the objective uses rewards
+	reference *reference   // nil unless it reads preference pairs
 
 	trainer trainer // set by Start
 	best    bestStep
-	rollout *sampledRollout // the latest, if the objective generates
-	step    int             // of the engine's weights
+	step    int // of the engine's weights
 }
 
 // Open prepares a run on dev, as Check does, takes its memory and sets the
@@ -196,11 +196,11 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 		log("warning: train.export_best and train.patience have no effect without held-out data; set data.holdout or data.validation")
 	}
 	objective := w.Train.objective()
-	if r.grader = newGrader(r.Work.Train, r.Data); objective.pairs {
+	if r.grader = r.newGrader(r.Data); objective.pairs {
 		r.reference = newReference(r.Data)
 	}
 	r.samples = sampleSet{Sample: w.Train.Sample, data: r.Data, grader: r.grader}
-	selfCheck, answersErr := r.grader.checkAnswers()
+	selfCheck, answersErr := w.Train.checkAnswers(r.grader, r.Data)
 	selfCheck.Warn(orDiscard(log))
 	if err = errors.Join(r.samples.checkPrompts(w.Model, r.Plan), w.Train.checkSteps(r.size()), answersErr); err != nil {
 		return r, err
@@ -240,7 +240,7 @@ func (s Settings) checkSteps(size runSize) error {
 
 // Close gives back what Open took. The device stays open.
 func (r *Run) Close() error {
-	r.grader.close()
+	r.grader.Close()
 	r.images.Close()
 	var errs []error
 	if r.Engine != nil {
@@ -449,8 +449,8 @@ func (r *Run) Describe(rec *record.Run) {
 		LeakedHeldOutRows: d.Stats.LeakedHeldOut, TaskRows: d.Stats.TaskRows, LeakedTaskRows: d.Stats.LeakedTask,
 	}
 	if p := d.Prompts; p != nil {
-		rec.Data.Documents, rec.Data.Tokens = record.Known(int64(len(p.Train))), record.Known(promptTokenCount(p.Train))
-		rec.Data.HeldOutDocuments, rec.Data.HeldOutTokens = record.Known(int64(len(p.HeldOut))), record.Known(promptTokenCount(p.HeldOut))
+		rec.Data.Documents, rec.Data.Tokens = record.Known(int64(len(p.Train))), record.Known(grpo.PromptTokens(p.Train))
+		rec.Data.HeldOutDocuments, rec.Data.HeldOutTokens = record.Known(int64(len(p.HeldOut))), record.Known(grpo.PromptTokens(p.HeldOut))
 	} else if d.Train.SharesPrefixes() && r.Work.Data.SharePrefixes {
 		rec.Data.SavedTokens = record.Known(d.Train.SavedTokens())
 	}

@@ -17,7 +17,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/record"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/train/internal/episode"
+	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
 
 // sampleBatch is the most held-out prompts that all ranks together answer at once. Each needs a KV cache.
@@ -28,13 +29,14 @@ type heldOutPrompt struct {
 	record.HeldOutSample
 	ids       []int32
 	maxTokens int
-	row       *data.Prompt // for reward functions; nil without GRPO
-	images    []data.Image // set by sampleSet.choose
+	start     episode.Start // zero without GRPO
+	task      string        // with tools, it identifies the prompt, which reset completes
+	images    []data.Image  // set by sampleSet.choose
 }
 
 // digest identifies the prompt. Its text does not tell images apart.
 func (p heldOutPrompt) digest() string {
-	identity := []byte(p.Prompt)
+	identity := []byte(cmp.Or(p.task, p.Prompt))
 	for _, m := range p.images {
 		identity = fmt.Append(identity, " ", m.FirstID)
 	}
@@ -67,7 +69,7 @@ func (s Sample) decoding(length, ranks int) fsdp.Decoding {
 type sampleSet struct {
 	Sample
 	data    *data.Data
-	grader  *grader // nil: replies get no reward
+	grader  *grpo.Grader // nil: replies get no reward
 	heldOut []heldOutPrompt
 	timers  sampleTimers
 }
@@ -90,9 +92,14 @@ func (s *sampleSet) checkPrompts(model string, p *fsdp.Plan) error {
 func (s *sampleSet) candidates(w Work, thinking thinkingMode) iter.Seq[heldOutPrompt] {
 	return func(yield func(heldOutPrompt) bool) {
 		tok, set, stops := s.data.Tokenizer, s.data.HeldOut, s.data.StopTokens()
-		for _, p := range heldOutPrompts(s.data, 0) {
-			sample := record.HeldOutSample{Prompt: validText(tok, p.PromptIDs), Expected: p.Answer + p.ToolCalls}
-			if !yield(heldOutPrompt{HeldOutSample: sample, ids: p.PromptIDs, maxTokens: w.Train.GRPO.MaxCompletionLength, row: p}) {
+		for _, start := range episode.RowStarts(grpo.HeldOut(s.data, 0), w.Train.GRPO.MaxCompletionLength) {
+			row := start.Prompt
+			sample := record.HeldOutSample{Prompt: validText(tok, row.PromptIDs), Expected: row.Answer + row.ToolCalls}
+			p := heldOutPrompt{HeldOutSample: sample, ids: row.PromptIDs, maxTokens: start.MaxTokens, start: start}
+			if s.grader.HasTools() {
+				p.task = fmt.Sprint(start.ResetSeed)
+			}
+			if !yield(p) {
 				return
 			}
 		}
@@ -113,7 +120,7 @@ func (s *sampleSet) candidates(w Work, thinking thinkingMode) iter.Seq[heldOutPr
 
 // choose takes distinct held-out prompts whose expected answers differ, and warns if there are too few prompts.
 func (s *sampleSet) choose(w Work, thinking thinkingMode, log func(string, ...any)) {
-	s.heldOut = samplelimit.Choose(s.candidates(w, thinking), s.HeldOut, func(p heldOutPrompt) (string, string) { return fmt.Sprint(p.ids), p.Expected })
+	s.heldOut = samplelimit.Choose(s.candidates(w, thinking), s.HeldOut, func(p heldOutPrompt) (string, string) { return fmt.Sprint(p.task, p.ids), p.Expected })
 	for i, p := range s.heldOut {
 		s.heldOut[i].images = imagefeed.InPrompt(s.data.Images, p.ids)
 		s.heldOut[i].Images = imagefeed.Describe(s.heldOut[i].images, len(s.heldOut))
@@ -215,16 +222,13 @@ func (s *sampleSet) answer(ctx context.Context, e *fsdp.Engine, step int, when s
 		return nil
 	}
 	log("samples: answering %s %s", Number(len(s.heldOut), "held-out prompt"), when)
-	requests := make([]decode.Request, len(s.heldOut))
-	for i, p := range s.heldOut {
-		limit, _ := p.tokenLimit()
-		requests[i] = decode.Request{Prompt: p.ids, MaxTokens: limit}
+	g, generate := newGenerator(e, s.data.Tokenizer, s.data.StopTokens(), Sample{}), s.generateReplies
+	if timer.attach(g); s.grader != nil && s.grader.HasTools() {
+		generate = s.generateEpisodes
 	}
-	g := newGenerator(e, s.data.Tokenizer, s.data.StopTokens(), Sample{})
-	timer.attach(g)
-	replies, err := g.RunSharded(ctx, requests)
+	replies, rewards, err := generate(ctx, g.Generator, step)
 	if err != nil {
-		return fmt.Errorf("train.sample.held_out: %w", err)
+		return fmt.Errorf("train.sample.held_out: %w", asRewardError(err, step))
 	}
 	shortened, longest := 0, 0
 	for i, reply := range replies {
@@ -236,36 +240,13 @@ func (s *sampleSet) answer(ctx context.Context, e *fsdp.Engine, step int, when s
 			shortened, longest = shortened+1, max(longest, len(ids))
 		}
 		*field(&s.heldOut[i]) = record.Reply{Text: validText(g.tok, ids), Tokens: len(ids), FinishReason: reason}
+		if value, scored := rewards[i]; scored && finite(value) {
+			field(&s.heldOut[i]).Reward = &value
+		}
 	}
 	if shortened > 0 {
 		log("samples: shortened %d of %d replies to %s or fewer, because samples take at most %s; for whole replies, run gofsdp generate on the export",
 			shortened, len(replies), Number(longest, "token"), samplelimit.Rule)
 	}
-	return s.score(ctx, e, step, replies, field)
-}
-
-// score stores the reward of each reply in its field, unless a time
-// limit has shortened it. All ranks pass all replies.
-func (s *sampleSet) score(ctx context.Context, e *fsdp.Engine, step int, replies []decode.Reply, field func(*heldOutPrompt) *record.Reply) error {
-	var prompts []*data.Prompt
-	var indexes []int // of prompts in s.heldOut
-	for i, p := range s.heldOut {
-		if reason := field(&p).FinishReason; p.row != nil && (reason == FinishStop || reason == FinishLength) {
-			prompts, indexes = append(prompts, p.row), append(indexes, i)
-		}
-	}
-	if len(prompts) == 0 || s.grader == nil {
-		return nil
-	}
-	var own []decode.Reply
-	for _, k := range ownIndexes(e.Plan, len(prompts), 1) {
-		own = append(own, replies[indexes[k]])
-	}
-	scores, err := s.grader.score(ctx, e, step, prompts, 1, own)
-	for k, value := range scores.rewards {
-		if finite(value) {
-			field(&s.heldOut[indexes[k]]).Reward = &value
-		}
-	}
-	return err
+	return nil
 }

@@ -61,6 +61,14 @@ func (r Reply) Content() []int32 {
 	return r.IDs
 }
 
+// Append continues an ended reply with tokens that were not sampled. Their log-probabilities and entropies are 0.
+func (r *Reply) Append(ids []int32) {
+	if r.IDs, r.Finish = append(r.IDs, ids...), ""; r.LogProbs != nil {
+		zeros := make([]float32, len(ids))
+		r.LogProbs, r.Entropies = append(r.LogProbs, zeros...), append(r.Entropies, zeros...)
+	}
+}
+
 // Generator continues prompts on an engine whose plan includes decoding.
 type Generator struct {
 	Engine  *fsdp.Engine
@@ -73,6 +81,11 @@ type Generator struct {
 	// Proceed, if set, is called before each forward pass and at the end, with this rank's replies
 	// before the first unfinished one. False or an error ends generation; all ranks must agree on that.
 	Proceed func(finished []Reply) (bool, error)
+	// Turns, if set on all ranks, may continue the replies that have ended.
+	Turns Turns
+	// Choose, if set, replaces the sampler, so that tests can script a reply. It returns the next token
+	// of r, and appends to r.LogProbs and r.Entropies.
+	Choose func(q Request, r *Reply, logits []float32) int32
 }
 
 // Run answers this rank's requests by continuous batching. It is collective, and ranks may pass
@@ -80,19 +93,25 @@ type Generator struct {
 // It samples on the device if the plan has Decoding.Sample, and the sampler is greedy or has a TopP of 1.
 func (g Generator) Run(ctx context.Context, requests []Request) ([]Reply, error) {
 	replies := make([]Reply, len(requests))
-	var indexes []int // of the requests to compute
+	ended := make([]bool, len(requests)) // a reply has a Finish also between its turns
+	var indexes []int                    // of the requests to compute
 	for i, q := range requests {
 		if q.MaxTokens > 0 {
 			indexes = append(indexes, i)
 		} else {
-			replies[i].Finish = Length
+			replies[i].Finish, ended[i] = Length, true
 		}
 	}
 	var failure error
 	finished, more := 0, true
-	err := g.generate(requests, replies, indexes, func() bool {
+	end := func(i int) {
+		if ended[i] = true; g.OnFinish != nil {
+			g.OnFinish(i, &replies[i])
+		}
+	}
+	err := g.generate(requests, replies, indexes, end, func() bool {
 		progress.Tick(ctx)
-		for finished < len(replies) && replies[finished].Finish != "" {
+		for finished < len(replies) && ended[finished] {
 			finished++
 		}
 		if g.Proceed != nil {
@@ -103,21 +122,30 @@ func (g Generator) Run(ctx context.Context, requests []Request) ([]Reply, error)
 		}
 		return more && failure == nil
 	})
+	for i := range replies {
+		if !ended[i] {
+			replies[i].Finish = ""
+		}
+	}
 	return replies, cmp.Or(err, failure)
 }
 
-// generate fills the replies at the given indexes.
-func (g *Generator) generate(requests []Request, replies []Reply, indexes []int, proceed func() bool) error {
+// generate fills the replies at the given indexes, and calls end with the index of each that is final.
+func (g *Generator) generate(requests []Request, replies []Reply, indexes []int, end func(int), proceed func() bool) error {
 	prompts := make([][]int32, len(indexes))
 	for k, i := range indexes {
 		prompts[k] = requests[i].Prompt
 	}
 	report := func(i int) {
-		if g.OnFinish != nil && replies[i].Finish != "" {
-			g.OnFinish(i, &replies[i])
+		if g.Turns == nil && replies[i].Finish != "" {
+			end(i)
 		}
 	}
-	if !g.Engine.Plan.Decoding.Sample || g.Sampler.Temperature > 0 && g.Sampler.TopP < 1 {
+	if g.Turns != nil {
+		g.Engine.SetTurns(engineTurns{g, requests, replies, indexes, end})
+		defer g.Engine.SetTurns(nil)
+	}
+	if g.Choose != nil || !g.Engine.Plan.Decoding.Sample || g.Sampler.Temperature > 0 && g.Sampler.TopP < 1 {
 		return g.Engine.Generate(prompts, func(k int, logits []float32) (int32, bool) {
 			i := indexes[k]
 			defer report(i)
@@ -143,6 +171,10 @@ func (g *Generator) generate(requests []Request, replies []Reply, indexes []int,
 // Next draws a token from logits and appends it to r, the reply to request number i. It returns
 // false if r has ended. It is for callers that run the forward passes themselves.
 func (g *Generator) Next(i int, q Request, r *Reply, logits []float32) (id int32, more bool) {
+	if g.Choose != nil {
+		id = g.Choose(q, r, logits)
+		return id, g.appendToken(i, q, r, id)
+	}
 	id, isFinite := g.Sampler.draw(logits, q.Seed, q.FirstDraw+uint64(len(r.IDs)))
 	if !isFinite {
 		r.Finish = NotFinite
@@ -158,12 +190,25 @@ func (g *Generator) appendToken(i int, q Request, r *Reply, id int32) (more bool
 		r.Finish = Stop
 	case g.OnToken != nil && g.OnToken(i, id):
 		r.Finish = Complete
-	case len(r.IDs) >= q.MaxTokens:
-		r.Finish = Length
-	case len(q.Prompt)+len(r.IDs) > g.Engine.Plan.Decoding.CacheLen: // the last token needs no position
-		r.Finish = Context
+	default:
+		r.Finish = g.limitReached(q, len(r.IDs))
 	}
 	return r.Finish == ""
+}
+
+// MaxLength returns the most tokens that a reply to q can have. The last one needs no position in the cache.
+func (g *Generator) MaxLength(q Request) int {
+	return min(q.MaxTokens, g.Engine.Plan.Decoding.CacheLen-len(q.Prompt)+1)
+}
+
+// limitReached returns the Finish of a reply to q with n tokens, or "" if it may have more.
+func (g *Generator) limitReached(q Request, n int) string {
+	if n >= q.MaxTokens {
+		return Length
+	} else if n >= g.MaxLength(q) {
+		return Context
+	}
+	return ""
 }
 
 // Ranks take turns at runs of requests. Long runs keep the common prefixes of sorted prompts
@@ -189,13 +234,13 @@ func (g Generator) RunSharded(ctx context.Context, requests []Request) ([]Reply,
 		if progress.Tick(ctx); !isOwn(i) {
 			replies[i] = Reply{}
 		}
-		err = replies[i].broadcast(e)
+		err = replies[i].Broadcast(e)
 	}
 	return replies, err
 }
 
-// broadcast copies r's ids and finish from the one rank on which it is not zero to all others.
-func (r *Reply) broadcast(e *fsdp.Engine) error {
+// Broadcast copies r's ids and finish from the one rank on which it is not zero to all others.
+func (r *Reply) Broadcast(e *fsdp.Engine) error {
 	header := []float64{float64(len(r.IDs)), float64(slices.Index(finishCodes, r.Finish))}
 	if err := e.Sum(header); err != nil {
 		return err

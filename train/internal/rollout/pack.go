@@ -18,19 +18,66 @@ type Group struct {
 	Completions []Completion
 }
 
-// Completion is one sampled reply.
+// Completion is the tokens that follow a group's prompt.
 type Completion struct {
 	IDs      []int32   // with the stop token, if one was sampled
 	LogProbs []float32 // of IDs when they were sampled; optional
 	Weights  []float32 // of each token's cross-entropy, such as the completion's advantage
+	// Masked marks the tokens that were not sampled, such as a tool's results. Later tokens attend to them,
+	// but they have no loss. It is nil if there are none.
+	Masked []bool
+	KL     float32 // the weight of each sampled token's KL term; see MicroBatch.AddKL
 }
 
 // Trained reports whether any token has a weight.
 func (c Completion) Trained() bool {
-	return slices.ContainsFunc(c.Weights, func(w float32) bool { return w != 0 })
+	return c.KL != 0 || slices.ContainsFunc(c.Weights, func(w float32) bool { return w != 0 })
 }
 
-// Leaf is a completion in a micro-batch.
+// NewGroup returns the group of completions that each have their own prompt. The group's prompt is their
+// common prefix, and the remainders are masked.
+func NewGroup(prompts [][]int32, completions []Completion) Group {
+	g := Group{Prompt: prompts[0]}
+	for _, p := range prompts {
+		g.Prompt = p[:commonPrefix(p, g.Prompt)]
+	}
+	for i, c := range completions {
+		if rest := prompts[i][len(g.Prompt):]; len(rest) > 0 {
+			zeros, masked := make([]float32, len(rest)), slices.Repeat([]bool{true}, len(rest))
+			c.Masked = append(masked, make([]bool, len(c.IDs))...)
+			copy(c.Masked[len(rest):], completions[i].Masked)
+			c.IDs, c.LogProbs, c.Weights = slices.Concat(rest, c.IDs), slices.Concat(zeros, c.LogProbs), slices.Concat(zeros, c.Weights)
+		}
+		g.Completions = append(g.Completions, c)
+	}
+	return g
+}
+
+// MaskedRows counts the prompt's rows and the masked tokens of the trained completions, or is 0 if none is trained.
+func (g Group) MaskedRows() (n int) {
+	trunk := 0
+	for _, c := range g.Completions {
+		if c.Trained() {
+			trunk, n = len(g.Prompt)-1, n+len(c.IDs)-len(unmasked(c.IDs, c.Masked))
+		}
+	}
+	return trunk + n
+}
+
+// unmasked returns the values of the tokens that are not masked.
+func unmasked[T any](values []T, masked []bool) (kept []T) {
+	if masked == nil {
+		return values
+	}
+	for i, v := range values {
+		if !masked[i] {
+			kept = append(kept, v)
+		}
+	}
+	return kept
+}
+
+// Leaf is the sampled tokens of a completion in a micro-batch.
 type Leaf struct {
 	Completion
 	Rows []int // whose targets are IDs; other leaves may share the first ones
@@ -39,9 +86,10 @@ type Leaf struct {
 // MicroBatch is a batch for a plan with SharePrefixes and row weights.
 type MicroBatch struct {
 	fsdp.Batch
-	Weights  []float32 // by row: its target's weights, summed over the completions that contain it
-	LogProbs []float32 // by row: of its target when it was sampled
-	Leaves   []Leaf
+	Weights   []float32 // by row: its target's weights, summed over the completions that contain it
+	LogProbs  []float32 // by row: of its target when it was sampled
+	Leaves    []Leaf
+	Reference []float32 // by row: its target's cross-entropy under the reference of the KL term
 }
 
 // LogProbGap returns the summed absolute difference between the sampled and the trained
@@ -223,7 +271,9 @@ func (p *packer) addTree(prompt []int32, leaves []Completion, rows int) {
 		}
 		inputs := slices.Concat(prompt, c.IDs)[depth : trunk+len(c.IDs)]
 		copy(m.IDs[seq.offset+seq.Branch(depth, len(inputs)):], inputs)
-		leaf := Leaf{c, seq.Path(trunk, trunk+len(c.IDs))}
+		rows := unmasked(seq.Path(trunk, trunk+len(c.IDs)), c.Masked)
+		c = Completion{IDs: unmasked(c.IDs, c.Masked), LogProbs: unmasked(c.LogProbs, c.Masked), Weights: unmasked(c.Weights, c.Masked), KL: c.KL}
+		leaf := Leaf{c, rows}
 		for k := range leaf.Rows {
 			leaf.Rows[k] += seq.offset
 			row := leaf.Rows[k]

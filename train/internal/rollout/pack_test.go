@@ -92,7 +92,9 @@ func TestPackMatchesSeparateCompletions(t *testing.T) {
 func TestPackSharesRowsAndSkipsTies(t *testing.T) {
 	tied := Group{[]int32{1, 2}, []Completion{{IDs: []int32{3}}, {IDs: []int32{4}}}}
 	g := Group{[]int32{1, 2, 3}, []Completion{
-		{[]int32{4, 5}, []float32{-1, -2}, []float32{1, 1}}, {[]int32{7}, []float32{-3}, []float32{-3}}, {[]int32{4, 6}, []float32{-1, -4}, []float32{2, 2}},
+		{IDs: []int32{4, 5}, LogProbs: []float32{-1, -2}, Weights: []float32{1, 1}},
+		{IDs: []int32{7}, LogProbs: []float32{-3}, Weights: []float32{-3}},
+		{IDs: []int32{4, 6}, LogProbs: []float32{-1, -4}, Weights: []float32{2, 2}},
 	}}
 	m := checkPack(t, Shape{1, 7}, tied, g)[0]
 	if want := []int32{1, 2, 3, 3, 4, 4, 0}; !slices.Equal(m.IDs, want) {
@@ -129,4 +131,21 @@ func TestPackLimitsSavedStates(t *testing.T) {
 // weighted returns a completion whose tokens all have that weight.
 func weighted(weight float32, ids ...int32) Completion {
 	return Completion{IDs: ids, Weights: slices.Repeat([]float32{weight}, len(ids))}
+}
+
+// The second completion has a longer prompt, whose remainder equals tokens that the first one sampled.
+func TestPackGivesMaskedTokensNoTarget(t *testing.T) {
+	g := NewGroup([][]int32{{1, 2}, {1, 2, 3}}, []Completion{
+		{IDs: []int32{3, 4, 5}, LogProbs: []float32{-1, 0, -2}, Weights: []float32{1, 1, 1}, Masked: []bool{false, true, false}},
+		{IDs: []int32{6}, LogProbs: []float32{-3}, Weights: []float32{-2}},
+	})
+	batches, err := Shape{Seqs: 1, SeqLen: 5}.Pack([]Group{g})
+	if err != nil || len(batches) != 1 {
+		t.Fatalf("got %d micro-batches and %v", len(batches), err)
+	}
+	m := batches[0]
+	if !slices.Equal(m.IDs, []int32{1, 2, 3, 4, 3}) || !slices.Equal(m.Targets, []int32{data.Masked, 3, data.Masked, 5, 6}) ||
+		!slices.Equal(m.Weights, []float32{0, 1, 0, 1, -2}) || !slices.Equal(m.LogProbs, []float32{0, -1, 0, -2, -3}) || !slices.Equal(m.Leaves[0].Rows, []int{1, 3}) {
+		t.Errorf("got %+v", m)
+	}
 }

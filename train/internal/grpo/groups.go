@@ -1,9 +1,10 @@
-package train
+package grpo
 
 import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -35,15 +36,15 @@ func groupBudget(index, rollouts int) int {
 
 // chooseGroups returns some of this rank's groups of a scored rollout: the one whose rewards differ most,
 // shortened if need be, and then the first others that fit the budget. Prompts are shuffled, so those are a random sample.
-func (t *grpoTrainer) chooseGroups(r *sampledRollout) (groups []record.CompletionGroup) {
-	n := t.updates()
-	budget := groupBudget(r.first/n, (t.steps+n-1)/n)
+func (t *Trainer) chooseGroups(r *Rollout) (groups []record.CompletionGroup) {
+	n := t.Updates()
+	budget := groupBudget(r.First/n, (t.Steps+n-1)/n)
 	if budget == 0 {
 		return nil
 	}
-	own, widest, maxStd := ownIndexes(t.engine.Plan, len(r.prompts), 1), 0, 0.0
+	own, widest, maxStd := OwnIndexes(t.Generator.Engine.Plan, len(r.prompts), 1), 0, 0.0
 	for k, prompt := range own {
-		if _, std := rollout.MeanStd(t.scores.rewards[prompt*t.NumGenerations:][:t.NumGenerations]); std > maxStd {
+		if _, std := rollout.MeanStd(r.scores.Rewards[prompt*t.NumGenerations:][:t.NumGenerations]); std > maxStd {
 			widest, maxStd = k, std
 		}
 	}
@@ -63,7 +64,7 @@ func (t *grpoTrainer) chooseGroups(r *sampledRollout) (groups []record.Completio
 }
 
 // describeGroup returns the group of a prompt of r, which is this rank's group number k.
-func (t *grpoTrainer) describeGroup(r *sampledRollout, prompt, k int) record.CompletionGroup {
+func (t *Trainer) describeGroup(r *Rollout, prompt, k int) record.CompletionGroup {
 	orNull := func(x float64) *float64 {
 		if !finite(x) {
 			return nil
@@ -71,15 +72,25 @@ func (t *grpoTrainer) describeGroup(r *sampledRollout, prompt, k int) record.Com
 		return &x
 	}
 	p := r.prompts[prompt]
-	g := record.CompletionGroup{Step: r.first + prompt/t.PromptsPerStep + 1, Row: redact.Text(p.Where), Prompt: p.Prompt, Answer: cmp.Or(p.Answer, p.ToolCalls)}
-	for member, reply := range r.replies[k*t.NumGenerations:][:t.NumGenerations] {
+	g := record.CompletionGroup{Step: r.First + prompt/t.PromptsPerStep + 1, Row: redact.Text(p.Where), Prompt: p.Prompt, Answer: cmp.Or(p.Answer, p.ToolCalls)}
+	episodes := r.Episodes[k*t.NumGenerations:][:t.NumGenerations]
+	if t.HasTools() {
+		g.Prompt = strings.ToValidUTF8(string(t.Tokenizer.Decode(nil, episodes[0].PromptIDs)), "\uFFFD")
+		if chat := episodes[0].Chat; chat != nil { // a restored episode has none
+			g.Prompt = chat.Question.Prompt
+		}
+	}
+	for member, e := range episodes {
 		i := prompt*t.NumGenerations + member
 		c := record.Completion{
-			Text: t.grader.text(reply), Tokens: len(reply.IDs), Truncated: t.scores.stopped[i] == 0,
-			Reward: orNull(t.scores.rewards[i]), Rewards: map[string]*float64{}, Advantage: orNull(t.advantages[i]),
+			Text: t.text(e.Reply), Tokens: e.SampledTokens(), Truncated: !e.Stopped(), Limit: e.Limit,
+			Reward: orNull(r.scores.Rewards[i]), Rewards: map[string]*float64{}, Advantage: orNull(r.Advantages[i]),
 		}
-		for f, name := range t.grader.rewards.Names() {
-			c.Rewards[name] = orNull(t.scores.byFunction[f][i])
+		if e.Chat != nil {
+			c.Text, c.Messages = t.text(e.LastTurn()), json.RawMessage(e.Chat.Completion())
+		}
+		for f, name := range t.functions.Names() {
+			c.Rewards[name] = orNull(r.scores.ByFunction[f][i])
 		}
 		g.Completions = append(g.Completions, c)
 	}
@@ -98,7 +109,7 @@ func shortenGroup(g record.CompletionGroup, budget int) record.CompletionGroup {
 	for limit := budget; lineBytes(short) > budget && limit >= minTextBytes; limit = limit * 3 / 4 {
 		short.Prompt, short.Answer, short.Completions = omitMiddle(g.Prompt, limit), omitMiddle(g.Answer, limit), slices.Clone(g.Completions)
 		for i, c := range g.Completions {
-			short.Completions[i].Text = omitMiddle(c.Text, limit)
+			short.Completions[i].Text, short.Completions[i].Messages = omitMiddle(c.Text, limit), shortenStrings(c.Messages, limit)
 		}
 	}
 	for lineBytes(short) > budget && len(short.Completions) > 1 {
@@ -106,6 +117,20 @@ func shortenGroup(g record.CompletionGroup, budget int) record.CompletionGroup {
 		short.Omitted = len(g.Completions) - len(short.Completions)
 	}
 	return short
+}
+
+// jsonString matches the strings of a JSON document.
+var jsonString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+
+// shortenStrings applies omitMiddle to each string of a JSON document, and keeps the order of its keys.
+func shortenStrings(document []byte, limit int) []byte {
+	return jsonString.ReplaceAllFunc(document, func(quoted []byte) []byte {
+		var text string
+		if len(quoted) > limit && json.Unmarshal(quoted, &text) == nil {
+			quoted, _ = json.Marshal(omitMiddle(text, limit))
+		}
+		return quoted
+	})
 }
 
 // omitMiddle keeps about limit bytes of a text. Both ends matter, since an answer is usually at the end.

@@ -1,4 +1,4 @@
-package train
+package grpo
 
 import (
 	"slices"
@@ -9,14 +9,15 @@ import (
 
 // TRL's names of the shares of clipped tokens.
 const (
-	lowClipMetric     = "clip_ratio/low_mean"
+	LowClipMetric     = "clip_ratio/low_mean"
 	minLowClipMetric  = "clip_ratio/low_min"
-	highClipMetric    = "clip_ratio/high_mean"
+	HighClipMetric    = "clip_ratio/high_mean"
 	maxHighClipMetric = "clip_ratio/high_max"
-	clipMetric        = "clip_ratio/region_mean"
+	ClipMetric        = "clip_ratio/region_mean"
 )
 
-var clipMetrics = []string{lowClipMetric, minLowClipMetric, highClipMetric, maxHighClipMetric, clipMetric}
+// ClipMetrics are those of a step with several updates per rollout.
+var ClipMetrics = []string{LowClipMetric, minLowClipMetric, HighClipMetric, maxHighClipMetric, ClipMetric}
 
 // clipSums holds the clipped loss of a step and its statistics, in a form that ranks can sum. The
 // entries below are followed by two for each rank: the largest share of a completion's tokens that is
@@ -54,10 +55,10 @@ func (s clipSums) add(c rollout.Clip, m rollout.MicroBatch, losses []float32, ra
 	}
 }
 
-// addMetrics adds clipMetrics to m, for a step whose loss covers these completions and tokens.
+// addMetrics adds ClipMetrics to m, for a step whose loss covers these completions and tokens.
 func (s clipSums) addMetrics(m record.Metrics, completions, tokens int) {
 	low, high, n := s[lowClippedTokens], s[highClippedTokens], float64(max(tokens, 1))
-	m[lowClipMetric], m[highClipMetric], m[clipMetric] = low/n, high/n, (low+high)/n
+	m[LowClipMetric], m[HighClipMetric], m[ClipMetric] = low/n, high/n, (low+high)/n
 	maxNotLow, maxHigh := s.byRank()
 	m[minLowClipMetric], m[maxHighClipMetric] = 0, slices.Max(maxHigh)
 	if completions > 0 && int(s[lowClippedCompletions]) == completions { // otherwise one has no such token, and may not have been packed

@@ -1,4 +1,4 @@
-package train
+package grpo
 
 import (
 	"bytes"
@@ -9,13 +9,13 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // loggedPrefix keeps the names that reward functions pass to log_metric apart from all other metrics.
 const loggedPrefix = "logged/"
 
-func isLoggedMetric(name string) bool {
+// IsLoggedMetric reports whether a metric, with or without "eval_", is from log_metric.
+func IsLoggedMetric(name string) bool {
 	return strings.HasPrefix(strings.TrimPrefix(name, "eval_"), loggedPrefix)
 }
 
@@ -31,9 +31,9 @@ func encodeLogged(l reward.Logged) (words []float64) {
 	return words
 }
 
-// gatherLogged returns the mean of each metric that any rank has logged. own is from encodeLogged, and
+// gatherLogged returns what all ranks have logged. own is from encodeLogged, and
 // sizes has its length on each rank. It is collective, and communicates only if a rank has logged anything.
-func gatherLogged(e *fsdp.Engine, own, sizes []float64) (record.Metrics, error) {
+func gatherLogged(e *fsdp.Engine, own, sizes []float64) (reward.Logged, error) {
 	words := make([]float64, int(total(sizes)))
 	copy(words[int(total(sizes[:e.Plan.Rank])):], own)
 	if err := e.Sum(words); err != nil {
@@ -51,9 +51,5 @@ func gatherLogged(e *fsdp.Engine, own, sizes []float64) (record.Metrics, error) 
 		}
 		all.Add(ofRank)
 	}
-	means := record.Metrics{}
-	for name, v := range all {
-		means[loggedPrefix+name] = v.Sum / v.Count
-	}
-	return means, nil
+	return all, nil
 }

@@ -1,0 +1,149 @@
+package train
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
+)
+
+// callsOnFirstGroup returns a script in which only the first group of step 0 calls the tool, once.
+func callsOnFirstGroup(r *Run) func(decode.Request, int) string {
+	first := r.Data.Prompts.Step(0, 1)[0].UserText
+	return func(q decode.Request, turn int) string {
+		if turn == 0 && strings.Contains(validText(r.Data.Tokenizer, q.Prompt), first) {
+			return callF
+		}
+		return "ok"
+	}
+}
+
+// Rank 0's tool returns only after rank 1 has gone through many more collectives than it has passes.
+func TestEpisodeRanksPollDuringSlowTool(t *testing.T) {
+	polled := filepath.Join(t.TempDir(), "polled")
+	w := agentWork(t, "qwen3", "BODY", fmt.Sprintf("while not os.path.exists(%q): time.sleep(0.01)", polled))
+	w.Train.Steps = 1
+	noError(t, errors.Join(onRanks(w, 2, sharded(fsdp.FullShard), func(ctx context.Context, _ func(), r *Run) error {
+		polls, saw := 0, seen{}
+		ctx = progress.With(ctx, func() {
+			if r.Plan.Rank == 1 {
+				if polls++; polls == 100 {
+					noError(t, os.WriteFile(polled, nil, 0o666))
+				}
+			}
+		})
+		scriptTurns(r, callsOnFirstGroup(r))
+		_, err := r.Train(ctx, &saw)
+		if m := *saw.steps[0].Metrics; m["tools/call_frequency"] != 0.5 || m["tools/failure_frequency"] != 0 {
+			t.Errorf("got %v", m)
+		}
+		return err
+	})...))
+}
+
+func TestEpisodeTimeoutIsAResult(t *testing.T) {
+	w := agentWork(t, "qwen3", "BODY", "while True: pass")
+	w.Train.Steps, w.Train.GRPO.PromptsPerStep, w.Train.GRPO.NumGenerations, w.Train.GRPO.ToolTimeout = 1, 1, 2, 20*time.Millisecond
+	a := trainAgent(t, w, func(_ decode.Request, turn int) string { return []string{callF, "ok"}[turn] })
+	if got := a.transcript(a.episodes[0]); !strings.Contains(got, "error") || !strings.HasSuffix(got, "]ok<|im_end|>") || a.metric("tools/failure_frequency") != 1 {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestEpisodeFailureEndsAllRanks(t *testing.T) {
+	for name, c := range map[string]struct{ replace, with, want string }{
+		"a failed reset":          {"RESET", `1 / (next(self.resets) < 5)  and None`, `rows.jsonl:\d.*ZeroDivisionError|ZeroDivisionError.*rows.jsonl:\d`},
+		"a long prompt":           {"RESET", `"x" * 50 * (next(self.resets) >= 5)`, `rows.jsonl:\d: .* raise data.sequence_length to at least 2\d\d`},
+		"a crash":                 {"BODY", "os._exit(3)", `code 3 in the tool f`},
+		"an uninterruptible call": {"BODY", "signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals()); time.sleep(600)", `\bf\b.*interrupt`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w, errs := agentWork(t, "qwen3", c.replace, c.with), make([]error, 2)
+			if name == "an uninterruptible call" {
+				testtier.Long(t)
+				w.Train.GRPO.ToolTimeout = 20 * time.Millisecond
+			}
+			noError(t, errors.Join(onRanks(w, len(errs), sharded(fsdp.FullShard), func(ctx context.Context, _ func(), r *Run) error {
+				scriptTurns(r, callsOnFirstGroup(r))
+				_, errs[r.Plan.Rank] = r.Train(ctx, &seen{})
+				_, err := r.Engine.Total(0) // the ranks are still in lockstep
+				return err
+			})...))
+			own, isOwn := errors.AsType[*RewardError](errs[0])
+			other, isOther := errors.AsType[*RewardError](errs[1])
+			if !isOwn || !isOther || own.Step != 0 || !other.Elsewhere || !regexp.MustCompile(c.want).MatchString(own.Error()) {
+				t.Errorf("got %q, want %q on rank 0", errs, c.want)
+			}
+		})
+	}
+}
+
+// A resumed run has no instances to score the rollout with, and another adapter than the KL term's reference.
+func TestEpisodeRolloutResumesBitIdentically(t *testing.T) {
+	w := agentWork(t, "qwen3_5", "RESET", `f" number {next(self.resets)}"`)
+	w.Train.Steps, w.Train.GRPO.UpdatesPerRollout, w.Train.GRPO.Beta, w.Train.LoRA = 3, 3, 0.5, LoRA{Rank: 4, Base: "full"}
+	whole, states := openOn(t, w, cpuDevice(t)), map[fsdp.State]map[string][]float32{}
+	scriptTurns(whole, randomCalls)
+	var want, got seen
+	resume := &Resume{Read: func(s fsdp.State, param string, first int, dst []float32) error {
+		copy(dst, states[s][param][first:])
+		return nil
+	}}
+	whole.AfterStep = func(sum Summary) error {
+		if sum.Steps > 1 {
+			return nil
+		}
+		for _, s := range whole.Plan.States() {
+			states[s] = readStates(t, whole, s, 1)
+		}
+		description, tensors := whole.Rollout(sum.Steps)
+		resume.Summary, resume.Rollout = sum, description
+		resume.ReadRollout = func(name string, dst []float32) error { copy(dst, tensors[name]); return nil }
+		return nil
+	}
+	_, err := whole.Train(t.Context(), &want)
+	noError(t, err)
+
+	dev := cpuDevice(t)
+	r, err := Check(t.Context(), w, Place{}, dev.Info(), nil)
+	noError(t, err)
+	defer r.Close()
+	r.Resume = resume
+	noError(t, r.Start(Place{}, dev))
+	_, err = r.Train(t.Context(), &got)
+	noError(t, err)
+	same := func(a, b StepReport) bool {
+		return a.Loss == b.Loss && a.Norm == b.Norm && (*a.Metrics)["kl"] == (*b.Metrics)["kl"] && (*a.Metrics)["kl"] > 0 && a.Tokens == b.Tokens
+	}
+	if !slices.EqualFunc(got.steps, want.steps[1:], same) || !reflect.DeepEqual(readStates(t, r, fsdp.MasterWeights, 1), readStates(t, whole, fsdp.MasterWeights, 1)) {
+		t.Errorf("resumed with %+v, want %+v", got.steps, want.steps[1:])
+	}
+}
+
+func TestGRPOSettingsOfToolsAndKL(t *testing.T) {
+	for want, change := range map[string]func(*Settings){
+		"train.grpo.beta: needs train.lora":               func(s *Settings) { s.GRPO.Beta = 0.04 },
+		"train.grpo.tools: ":                              func(s *Settings) { s.GRPO.Tools = []string{"search"} },
+		"train.grpo.max_prompt_length: has no effect":     func(s *Settings) { s.GRPO.MaxPromptLength = 9 },
+		"train.task: cannot be combined with tools":       func(s *Settings) { s.GRPO.Tools, s.Task.HeldOut = []string{"a.py:f"}, true },
+		"train.grpo.environment_factory: has no effect, ": func(s *Settings) { s.Objective, s.GRPO = "sft", GRPO{EnvironmentFactory: "a.py:A"} },
+	} {
+		s := Settings{Objective: objectiveGRPO, GRPO: GRPO{Rewards: []string{"json"}}}
+		change(&s)
+		if errs := s.checkGRPO(s.IsGRPO()); len(errs) != 1 || !strings.HasPrefix(errs[0].Error(), want) {
+			t.Errorf("got %q, want %q", errs, want)
+		}
+	}
+}

@@ -1,0 +1,56 @@
+package train
+
+import (
+	"context"
+	"errors"
+	"math"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+)
+
+func klWork(t *testing.T) Work {
+	w := grpoFamilyWork(t, grpoWork(t), "qwen3", "lora")
+	w.Train.Steps, w.Train.LR = 4, 0.05
+	return w
+}
+
+// The initial adapter is the reference, so the term is 0 in the first step, at any temperature. A negligible weight
+// must leave all bits alone, although each step swaps the adapter.
+func TestKLReferenceIsInitialAdapter(t *testing.T) {
+	w := klWork(t)
+	for name, sharding := range map[string]fsdp.Sharding{
+		"full_shard": sharded(fsdp.FullShard), "pipeline": sharded(fsdp.Pipeline), "shard_optimizer": sharded(fsdp.ShardOptimizer),
+	} {
+		run := func(beta float64) []StepReport {
+			var saw [2]seen
+			w.Train.GRPO.Beta, sharding.Overlap = beta, "full"
+			noError(t, errors.Join(onRanks(w, len(saw), sharding, func(ctx context.Context, _ func(), r *Run) error {
+				_, err := r.Train(ctx, &saw[r.Plan.Rank])
+				return err
+			})...))
+			return saw[1].steps
+		}
+		without := run(0)
+		for i, s := range run(1e-30) {
+			kl, ok := (*s.Metrics)["kl"]
+			if !ok || (i == 0) != (kl < 1e-10) || (*s.Metrics)["reward"] != (*without[i].Metrics)["reward"] || math.Abs(s.Norm/without[i].Norm-1) > 1e-4 {
+				t.Errorf("%s, step %d: kl is %g, and the norm %g instead of %g", name, s.Step, kl, s.Norm, without[i].Norm)
+			}
+		}
+	}
+}
+
+// With tied groups, only the KL term has a gradient.
+func TestKLPullsPolicyToReference(t *testing.T) {
+	w := klWork(t)
+	w.Train.Steps, w.Train.GRPO.Beta, w.Train.LR, w.Train.Optimizer = 14, 1, 0.01, fsdp.Optimizer{Beta2: 0.95, Eps: 1e-3}
+	r, saw := openOn(t, w, cpuDevice(t)), seen{}
+	tieGroups(r, func(step int, _ []int32) bool { return step >= 4 })
+	_, err := r.Train(t.Context(), &saw)
+	noError(t, err)
+	first, last := saw.steps[4], saw.steps[len(saw.steps)-1]
+	if before, after := (*first.Metrics)["kl"], (*last.Metrics)["kl"]; !(after < before/2) || first.Norm == 0 || math.Abs(first.Loss-before) > 1e-9 {
+		t.Errorf("kl went from %g to %g, and the first tied step is %+v", before, after, first)
+	}
+}

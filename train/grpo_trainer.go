@@ -1,0 +1,111 @@
+package train
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/train/internal/grpo"
+	"github.com/gofsdp/gofsdp/train/internal/rollout"
+)
+
+// grpoTrainer makes a grpo.Trainer the trainer and the batchSource of a run.
+type grpoTrainer struct {
+	*grpo.Trainer
+	data        *data.Data
+	evalPrompts int   // train.eval_packs
+	tokens      int64 // of all completed steps
+}
+
+func newGRPOTrainer(r *Run) trainer {
+	g := newGenerator(r.Engine, r.Data.Tokenizer, r.Data.StopTokens(), Sample{TopP: 1})
+	t := &grpo.Trainer{Grader: r.grader, Generator: g.Generator, Steps: r.Steps(), Reference: r.klReference}
+	return &grpoTrainer{Trainer: t, data: r.Data, evalPrompts: r.Work.Train.EvalPacks}
+}
+
+func (t *grpoTrainer) source(j *Job) (batchSource, error) {
+	if t.Phase, t.tokens = j.trace.phase, 0; j.run.Resume != nil {
+		t.tokens = j.run.Resume.Summary.Tokens
+	}
+	j.Engine.SetRowWeights(t.WeighRows)
+	return t, nil
+}
+
+func (t *grpoTrainer) prepare(ctx context.Context, step int) (size stepSize, err error) {
+	size.microBatches, size.terms, err = t.Prepare(ctx, step)
+	if errors.Is(err, decode.ErrNotFinite) {
+		return size, &NotFinite{Step: step + 1, Where: err, Elsewhere: t.Generator.Engine.Plan.Rank > 0}
+	} else if err != nil {
+		return size, fmt.Errorf("step %d: %w", step+1, asRewardError(err, step))
+	}
+	return size, nil
+}
+
+func (t *grpoTrainer) microBatch(m int) fsdp.Batch { return t.MicroBatch(m) }
+
+func (t *grpoTrainer) describe(r StepReport) StepReport {
+	s := t.Report(r.Seconds, t.tokens)
+	t.tokens += s.Tokens
+	r.Tokens, r.Targets, r.Examples, r.Loss, r.FLOPs = s.Tokens, s.Targets, s.Examples, s.Loss, s.FLOPs
+	if r.Metrics, r.RewardInputs = &s.Metrics, &s.RewardInputs; len(s.Groups) > 0 {
+		r.Groups = &s.Groups
+	}
+	return r
+}
+
+// observations are prompts.
+func (t *grpoTrainer) observations() []float64 {
+	return slices.Repeat([]float64{1}, len(grpo.HeldOut(t.data, t.evalPrompts)))
+}
+
+// evaluate scores one greedy episode of each prompt. A loss is a negated reward.
+func (t *grpoTrainer) evaluate(ctx context.Context, step, n int, losses []float64) (Evaluation, error) {
+	prompts := grpo.HeldOut(t.data, n)
+	if len(prompts) == 0 {
+		return Evaluation{}, nil
+	}
+	s, err := t.Evaluate(ctx, step, prompts)
+	if errors.Is(err, decode.ErrNotFinite) { // Summary.Finite needs targets
+		return Evaluation{Loss: math.NaN(), BitsPerByte: math.NaN(), Targets: int64(len(prompts)), Prompts: len(prompts), Metrics: &record.Metrics{}}, nil
+	} else if err != nil {
+		return Evaluation{}, fmt.Errorf("evaluation at step %d: %w", step, asRewardError(err, step))
+	}
+	mean, _ := rollout.MeanStd(s.Rewards[:len(losses)])
+	for _, i := range grpo.OwnIndexes(t.Generator.Engine.Plan, len(losses), 1) {
+		if losses[i] = -s.Rewards[i]; math.IsNaN(losses[i]) {
+			losses[i] = -mean // which leaves the mean unchanged
+		}
+	}
+	ev := Evaluation{Loss: -s.Metrics["reward"], Targets: s.Tokens, Prompts: len(prompts), Metrics: &s.Metrics, Replies: s.Replies}
+	if s.Replies == nil {
+		ev.BitsPerByte = math.NaN()
+	}
+	return ev, nil
+}
+
+// Rollout returns what a checkpoint after that many steps must keep of an unfinished GRPO rollout, or nil
+// if there is none; see Resume.Rollout. All ranks have the same description, and each has its own tensors, by name.
+func (r *Run) Rollout(steps int) (description []byte, tensors map[string][]float32) {
+	if t, ok := r.trainer.(*grpoTrainer); ok {
+		return t.Save(steps)
+	}
+	return nil, nil
+}
+
+// restoreRollout reads this rank's part of the checkpoint's rollout, if it has one.
+func (r *Run) restoreRollout() error {
+	t, ok := r.trainer.(*grpoTrainer)
+	if !ok || r.Resume.Rollout == nil {
+		return nil
+	}
+	return t.Restore(r.Resume.Rollout, func(tensor string, dst []float32) error {
+		r.tick()
+		return r.Resume.ReadRollout(tensor, dst)
+	})
+}

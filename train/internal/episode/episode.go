@@ -1,0 +1,93 @@
+// Package episode generates completions of several turns: it parses each sampled turn, runs its tool
+// calls, and appends their results. It knows no rewards and no training.
+package episode
+
+import (
+	"hash/fnv"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/training/toolchat"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
+)
+
+// Start describes an episode to generate.
+type Start struct {
+	Prompt    *data.Prompt
+	MaxTokens int    // of all turns and results
+	Seed      uint64 // of sampling, and of Python's generators in each call
+	ResetSeed uint64 // of Python's generators in the environment's reset
+}
+
+// RowStarts returns a start for each prompt of an evaluation. Its seeds depend only on the row's content
+// and on the number of its earlier copies, so every evaluation of these rows poses the same tasks.
+func RowStarts(prompts []*data.Prompt, maxTokens int) (starts []Start) {
+	copies := map[uint64]uint64{}
+	for _, p := range prompts {
+		h := fnv.New64a()
+		h.Write([]byte(p.Row))
+		seed := device.Random(h.Sum64(), 0, copies[h.Sum64()])
+		copies[h.Sum64()]++
+		starts = append(starts, Start{p, maxTokens, seed, seed})
+	}
+	return starts
+}
+
+// Episode is a completion: sampled turns, and the results of their calls. Without tools it is one reply.
+type Episode struct {
+	Prompt    *data.Prompt
+	PromptIDs []int32 // with the tools' schemas and the text from reset
+	decode.Reply
+	Masked []bool // marks the IDs that were not sampled; nil if there are none
+
+	Chat            *toolchat.Chat // nil without tools
+	Calls, Failures int
+	Malformed       bool   // the last turn has a call that could not be parsed
+	Limit           string // that ended it, if any; set only with tools
+}
+
+// The values of Episode.Limit.
+const (
+	TokenLimit     = "tokens"     // it was cut off
+	IterationLimit = "iterations" // the calls of its last turn were not run
+	ResultLimit    = "results"    // the results of its last turn did not fit, and were dropped
+)
+
+// Single returns the episode of one reply to p.
+func Single(p *data.Prompt, r decode.Reply) Episode {
+	return Episode{Prompt: p, PromptIDs: p.PromptIDs, Reply: r}
+}
+
+// Stopped reports whether a stop token ended e.
+func (e *Episode) Stopped() bool { return e.Finish == decode.Stop }
+
+// IsSampled reports whether the model chose token i.
+func (e *Episode) IsSampled(i int) bool { return e.Masked == nil || !e.Masked[i] }
+
+// SampledTokens counts the tokens that the model chose, with its stop tokens.
+func (e *Episode) SampledTokens() (n int) {
+	for i := range e.IDs {
+		if e.IsSampled(i) {
+			n++
+		}
+	}
+	return n
+}
+
+// LastTurn returns the last assistant message, which has the answer.
+func (e *Episode) LastTurn() decode.Reply {
+	end := len(e.IDs)
+	for end > 0 && !e.IsSampled(end-1) {
+		end--
+	}
+	begin := end
+	for begin > 0 && e.IsSampled(begin-1) {
+		begin--
+	}
+	turn := decode.Reply{IDs: slices.Clip(e.IDs[begin:end]), Finish: e.Finish}
+	if end < len(e.IDs) { // results filled the episode
+		turn.Finish = decode.Stop
+	}
+	return turn
+}

@@ -1,0 +1,119 @@
+package episode
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/training/reward"
+	"github.com/gofsdp/gofsdp/internal/training/toolchat"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
+)
+
+// Runner generates episodes. The zero value has no tools.
+type Runner struct {
+	Tools           *reward.Set // nil on all ranks, or on none
+	Tokenizer       *tokenizer.Tokenizer
+	MaxIterations   int // turns whose calls are run; negative for no limit
+	MaxPromptTokens int // with the schemas and the text from reset
+}
+
+// PromptLengthError reports a prompt that exceeds Runner.MaxPromptTokens.
+type PromptLengthError struct {
+	Where         string
+	Tokens, Limit int
+	Advice        string // set by the caller, which knows the settings
+}
+
+func (e *PromptLengthError) Error() string {
+	return fmt.Sprintf("%s: with the tools' schemas and any text from reset, the prompt has %d tokens, and there is room for %d; %s",
+		e.Where, e.Tokens, e.Limit, cmp.Or(e.Advice, "shorten it"))
+}
+
+// Begin resets environment instance i for starts[i], and returns the episodes with only their prompts.
+// It is not collective.
+func (r *Runner) Begin(ctx context.Context, starts []Start) ([]Episode, error) {
+	episodes, resets := make([]Episode, len(starts)), make([]reward.Start, len(starts))
+	for i, s := range starts {
+		episodes[i] = Single(s.Prompt, decode.Reply{})
+		resets[i] = reward.Start{Where: s.Prompt.Where, Prompt: s.Prompt.Input, Row: s.Prompt.Row, Seed: s.ResetSeed}
+	}
+	if r.Tools == nil || len(starts) == 0 {
+		return episodes, nil
+	}
+	observations, err := r.Tools.Reset(ctx, resets)
+	if err != nil {
+		return nil, err
+	}
+	for i := range episodes {
+		e := &episodes[i]
+		schemas, err := r.Tools.Schemas(e.Prompt.Row)
+		if err == nil {
+			e.Chat, err = toolchat.Open(e.Prompt.Question, r.Tokenizer, schemas, observations[i])
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", e.Prompt.Where, err)
+		}
+		if e.PromptIDs = e.Chat.Question.PromptIDs; len(e.PromptIDs) > r.MaxPromptTokens {
+			return nil, &PromptLengthError{Where: e.Prompt.Where, Tokens: len(e.PromptIDs), Limit: r.MaxPromptTokens}
+		}
+	}
+	return episodes, nil
+}
+
+// Run generates this rank's episodes with g. Episode i keeps environment instance i until the next call.
+// Run is collective, and ranks may pass different starts, or none. A failed reset and a call that cannot be
+// interrupted give all ranks a CodeError.
+func (r *Runner) Run(ctx context.Context, g decode.Generator, starts []Start) (episodes []Episode, err error) {
+	begin := func(ctx context.Context) (err error) {
+		episodes, err = r.Begin(ctx, starts)
+		return err
+	}
+	if r.Tools == nil {
+		err = begin(ctx)
+	} else {
+		err = Await(ctx, g.Engine, begin)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return episodes, r.generate(ctx, g, starts, episodes)
+}
+
+// generate completes the result of Begin.
+func (r *Runner) generate(ctx context.Context, g decode.Generator, starts []Start, episodes []Episode) error {
+	requests := make([]decode.Request, len(starts))
+	for i, s := range starts {
+		requests[i] = decode.Request{Prompt: episodes[i].PromptIDs, MaxTokens: s.MaxTokens, Seed: s.Seed}
+	}
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	var t *turns
+	if r.Tools != nil {
+		t = newTurns(running, stop, r, &g, requests, episodes)
+		g.Turns = t
+	}
+	replies, err := g.Run(running, requests)
+	for i, reply := range replies {
+		if t != nil {
+			t.addUnfinishedTurn(i, reply)
+		}
+		episodes[i].setReply(reply)
+	}
+	if t == nil || err != nil && !errors.Is(err, context.Canceled) {
+		return err
+	}
+	// A failure looks like a cancellation until the ranks have exchanged their states.
+	return cmp.Or(Await(ctx, g.Engine, t.finish), err)
+}
+
+func (e *Episode) setReply(r decode.Reply) {
+	if e.Reply = r; e.Masked != nil {
+		e.Masked = append(e.Masked, make([]bool, len(r.IDs)-len(e.Masked))...)
+	}
+	if e.Chat != nil && (r.Finish == decode.Length || r.Finish == decode.Context) {
+		e.Limit = TokenLimit
+	}
+}

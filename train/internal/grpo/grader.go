@@ -1,0 +1,162 @@
+package grpo
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/training/reward"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/train/internal/episode"
+	"github.com/gofsdp/gofsdp/train/internal/task"
+)
+
+// Grader owns one rank's tools, environment and reward functions. It generates episodes and scores them.
+type Grader struct {
+	Settings
+	Seed            uint64
+	Prompts         *data.Prompts // Train must not be empty
+	Tokenizer       *tokenizer.Tokenizer
+	MaxPromptTokens int // with tools
+
+	functions *reward.Set  // nil before Open
+	scorer    *task.Scorer // nil unless a reward compares answers
+}
+
+// Close ends Python. g may be nil.
+func (g *Grader) Close() {
+	if g != nil {
+		g.functions.Close()
+	}
+}
+
+// Functions returns the opened rewards and tools.
+func (g *Grader) Functions() *reward.Set { return g.functions }
+
+func (g *Grader) uses(kind reward.Kind) bool { return slices.Contains(g.Rewards, string(kind)) }
+
+// ComparesAnswers reports whether one of the rewards is "answer" or "iou". g may be nil.
+func (g *Grader) ComparesAnswers() bool {
+	return g != nil && (g.uses(reward.Answer) || g.uses(reward.IoU))
+}
+
+// CheckAnswers builds the scorer of the rewards that compare answers, and returns its self-check.
+func (g *Grader) CheckAnswers(o task.Options) (check task.SelfCheck, err error) {
+	if g.uses(reward.Answer) && !slices.ContainsFunc(g.Prompts.Train, (*data.Prompt).HasAnswer) {
+		return check, errors.New("train.grpo.rewards: answer needs expected answers, but no training row has one; name its column with gofsdp init --answer-column, or set data.template.completion")
+	}
+	g.scorer, err = task.NewScorer(g.Prompts, g.Tokenizer, o)
+	if err == nil && g.uses(reward.IoU) && !g.scorer.HasBoxes() {
+		err = errors.New(`train.grpo.rewards: iou needs answers with the corners of boxes, such as [{"bbox_2d": [x1, y1, x2, y2], "label": "cat"}]; name their column with gofsdp init --answer-column`)
+	}
+	if err != nil || !g.uses(reward.Answer) {
+		return check, err
+	}
+	return g.scorer.SelfCheck(), nil
+}
+
+// Open loads the code that the settings name on that rank, and tries it on a group of the first
+// row. It is not collective, and does nothing if g is open. log may be nil.
+func (g *Grader) Open(ctx context.Context, rank int, run reward.Run, log func(string, ...any)) (err error) {
+	if g.functions != nil {
+		return nil
+	}
+	g.functions, err = reward.Open(ctx, reward.Options{
+		Specs: g.Rewards, Files: g.RewardFiles, Packages: g.RewardPackages, Timeout: g.RewardTimeout, MaxCompletionLength: g.MaxCompletionLength,
+		Tools: g.Tools, Environment: g.EnvironmentFactory, ToolTimeout: g.ToolTimeout, Seed: g.Seed, Rank: rank, Log: log,
+	})
+	if err != nil {
+		return err
+	} else if len(g.functions.Names()) == 0 {
+		return exit.User(fmt.Errorf("train.grpo.rewards: is empty, and %s has no method get_reward; add one, or name a reward such as answer or rewards.py:FUNCTION", g.EnvironmentFactory))
+	}
+	run.Columns = g.Prompts.Columns()
+	g.functions.Describe(run)
+	return g.try(ctx)
+}
+
+// try finds faults of the rewards and the environment before the weights load. It calls no tool.
+func (g *Grader) try(ctx context.Context) error {
+	p := g.Prompts.Train[0]
+	longest := slices.MaxFunc(slices.Concat(g.Prompts.Train, g.Prompts.HeldOut), func(a, b *data.Prompt) int { return len(a.PromptIDs) - len(b.PromptIDs) })
+	size := max(g.NumGenerations, 1)
+	if _, err := g.runner().Begin(ctx, []episode.Start{{Prompt: longest}}); err != nil {
+		return exit.User(g.advise(err))
+	}
+	group, err := g.runner().Begin(ctx, slices.Repeat([]episode.Start{{Prompt: p}}, size))
+	if err != nil {
+		return exit.User(g.advise(err))
+	}
+	for i := range group {
+		e := &group[i]
+		if e.Reply = (decode.Reply{IDs: g.Tokenizer.Encode(nil, cmp.Or(p.Answer, "This is a trial.")), Finish: decode.Complete}); e.Chat != nil {
+			e.Chat.AddTurn(e.IDs)
+		}
+	}
+	return g.functions.Try(ctx, g.completions(group)...)
+}
+
+func (g *Grader) runner() *episode.Runner {
+	if !g.HasTools() {
+		return &episode.Runner{}
+	}
+	return &episode.Runner{Tools: g.functions, Tokenizer: g.Tokenizer, MaxIterations: g.MaxToolCallingIterations, MaxPromptTokens: g.MaxPromptTokens}
+}
+
+// Generate is episode.Runner.Run with the settings' tools. Score the episodes before the next call.
+func (g *Grader) Generate(ctx context.Context, generator decode.Generator, starts []episode.Start) ([]episode.Episode, error) {
+	episodes, err := g.runner().Run(ctx, generator, starts)
+	return episodes, g.advise(err)
+}
+
+// advise adds the settings that make room to the error of a prompt that is too long.
+func (g *Grader) advise(err error) error {
+	if long, ok := errors.AsType[*episode.PromptLengthError](err); ok {
+		long.Advice = fmt.Sprintf("raise data.sequence_length to at least %d", long.Tokens+g.MaxCompletionLength)
+		if g.MaxPromptLength > 0 {
+			long.Advice = fmt.Sprintf("set train.grpo.max_prompt_length to at least %d, and data.sequence_length to at least %d", long.Tokens, long.Tokens+g.MaxCompletionLength)
+		}
+	}
+	return err
+}
+
+// text returns a reply without its special tokens.
+func (g *Grader) text(reply decode.Reply) string {
+	ids := slices.DeleteFunc(slices.Clone(reply.Content()), g.Tokenizer.Special)
+	return strings.ToValidUTF8(string(g.Tokenizer.Decode(nil, ids)), "\uFFFD")
+}
+
+// completions returns the result of Generate as reward functions receive it. Built-in rewards read the last turn.
+func (g *Grader) completions(episodes []episode.Episode) []reward.Completion {
+	batch := make([]reward.Completion, len(episodes))
+	for i, e := range episodes {
+		p, last := e.Prompt, e.LastTurn()
+		c := reward.Completion{Where: p.Where, Prompt: p.Input, Row: p.Row, Text: g.text(last), IDs: e.IDs, Rendered: p.Prompt, Answer: cmp.Or(p.Answer, p.ToolCalls)}
+		if e.Chat != nil {
+			c.Prompt, c.Rendered, c.Messages, c.Episode = e.Chat.Input, e.Chat.Question.Prompt, e.Chat.Completion(), i
+		}
+		if g.scorer != nil && g.uses(reward.IoU) {
+			c.Overlap = g.scorer.Overlap(p, last)
+		}
+		if g.scorer != nil && g.uses(reward.Answer) {
+			c.Correct = g.scorer.Correct(p, last)
+		}
+		batch[i] = c
+	}
+	return batch
+}
+
+// describeInputs returns an episode as each reward function receives it, by the function's name.
+func (g *Grader) describeInputs(e episode.Episode) map[string]string {
+	c, inputs := g.completions([]episode.Episode{e})[0], map[string]string{}
+	for i, name := range g.functions.Names() {
+		inputs[name] = g.functions.DescribeInput(i, c)
+	}
+	return inputs
+}

@@ -1,0 +1,109 @@
+// Package grpo is Group Relative Policy Optimization (Shao et al., arXiv 2402.03300): it samples episodes,
+// scores them, and turns them into the weighted micro-batches of each step. It knows no optimizer or run.
+package grpo
+
+import (
+	"math"
+	"time"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/fsdp"
+)
+
+// Settings has the fields of train.GRPO, which documents them and converts to it.
+type Settings struct {
+	Rewards        []string
+	RewardWeights  []float64
+	RewardFiles    []string
+	RewardPackages []string
+	RewardTimeout  time.Duration
+
+	PromptsPerStep      int
+	NumGenerations      int
+	MaxCompletionLength int
+	Temperature         float64
+	ScaleRewards        string
+	GenerationBatch     int
+	EnableThinking      string
+
+	UpdatesPerRollout        int
+	Epsilon                  float64
+	EpsilonHigh              float64
+	MaskTruncatedCompletions bool
+	Beta                     float64
+
+	Tools                    []string
+	EnvironmentFactory       string
+	MaxToolCallingIterations int
+	ToolTimeout              time.Duration
+	MaxPromptLength          int
+
+	LongestPrompt int
+}
+
+// DefaultEpsilon is the clipping bound of settings that have none.
+const DefaultEpsilon = 0.2
+
+// Updates returns UpdatesPerRollout, which settings built in Go may leave 0.
+func (s Settings) Updates() int { return max(s.UpdatesPerRollout, 1) }
+
+// HasTools reports whether completions are episodes of several turns.
+func (s Settings) HasTools() bool { return len(s.Tools) > 0 || s.EnvironmentFactory != "" }
+
+// PromptLimit returns the most tokens of a prompt with tools, in sequences of that length.
+func (s Settings) PromptLimit(sequenceLength int) int {
+	room := max(sequenceLength-s.MaxCompletionLength, 1)
+	if s.MaxPromptLength > 0 {
+		return min(s.MaxPromptLength, room)
+	}
+	return room
+}
+
+// masks reports whether the loss leaves out a completion, given whether a stop token ended it.
+func (s Settings) masks(stopped bool) bool { return s.MaskTruncatedCompletions && !stopped }
+
+// OwnIndexes returns which of the completions of some prompts this rank generates, scores and trains.
+// Ranks take turns at prompts, so that a group stays on one rank.
+func OwnIndexes(p *fsdp.Plan, prompts, groupSize int) (own []int) {
+	for i := range prompts * groupSize {
+		if i/groupSize%p.Mesh.Size() == p.Rank {
+			own = append(own, i)
+		}
+	}
+	return own
+}
+
+// OwnShare returns this rank's part of a list that has one entry for each prompt.
+func OwnShare[T any](p *fsdp.Plan, all []T) (own []T) {
+	for _, i := range OwnIndexes(p, len(all), 1) {
+		own = append(own, all[i])
+	}
+	return own
+}
+
+// HeldOut returns the first n held-out prompts of d, or all if n is 0. A stored dataset has none.
+func HeldOut(d *data.Data, n int) []*data.Prompt {
+	if d.Prompts == nil {
+		return nil
+	} else if all := d.Prompts.HeldOut; n > 0 && n < len(all) {
+		return all[:n]
+	}
+	return d.Prompts.HeldOut
+}
+
+// PromptTokens counts the tokens of prompts as their rows have them.
+func PromptTokens(prompts []*data.Prompt) (n int64) {
+	for _, p := range prompts {
+		n += int64(len(p.PromptIDs))
+	}
+	return n
+}
+
+func total(x []float64) (sum float64) {
+	for _, v := range x {
+		sum += v
+	}
+	return sum
+}
+
+func finite(x float64) bool { return !math.IsNaN(x) && !math.IsInf(x, 0) }

@@ -1,0 +1,96 @@
+package grpo
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/training/reward"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train/internal/rollout"
+)
+
+const (
+	// LogProbGapMetric is the mean absolute difference between sampled and trained log-probabilities.
+	LogProbGapMetric = "sampling/sampling_logp_difference/mean"
+	klMetric         = "kl"
+)
+
+// toolMetrics has the metric of each column of Scores.counts from toolCalls on.
+var toolMetrics = []string{
+	"tools/call_frequency", "tools/failure_frequency", "tools/malformed_frequency", "tools/iteration_limit_frequency", "tools/result_limit_frequency",
+}
+
+// MetricNames is train.GRPO.MetricNames.
+func (s Settings) MetricNames() (steps, evaluations []string) {
+	names, rewards := []string{"reward", "reward_std"}, reward.Names(s.Rewards)
+	if s.EnvironmentFactory != "" {
+		rewards = append(rewards, reward.EnvironmentName(s.Rewards, s.EnvironmentFactory))
+	}
+	for _, name := range rewards {
+		names = append(names, "rewards/"+name+"/mean", "rewards/"+name+"/std")
+	}
+	for _, kind := range []string{"length", "terminated_length"} {
+		names = append(names, "completions/mean_"+kind, "completions/min_"+kind, "completions/max_"+kind)
+	}
+	if names = append(names, "completions/clipped_ratio"); s.HasTools() {
+		names = append(names, toolMetrics...)
+	}
+	steps = slices.Concat(names, []string{"frac_reward_zero_std", "entropy", LogProbGapMetric, "num_tokens", "step_time", "generation_time", "reward_time"})
+	if s.Updates() > 1 {
+		steps = append(steps, ClipMetrics...)
+	}
+	if s.Beta > 0 {
+		steps = append(steps, klMetric)
+	}
+	return steps, names
+}
+
+// Metrics returns what steps and evaluations both report of some scores, without undefined values.
+func (g *Grader) Metrics(s Scores) record.Metrics {
+	n, lengths := float64(len(s.Rewards)), s.counts[sampledTokens]
+	m := record.Metrics{"completions/clipped_ratio": 1 - total(s.counts[stopped])/n}
+	for name, v := range s.logged {
+		m[loggedPrefix+name] = v.Sum / v.Count
+	}
+	m["reward"], m["reward_std"] = rollout.MeanStd(s.Rewards)
+	for f, name := range g.functions.Names() {
+		m["rewards/"+name+"/mean"], m["rewards/"+name+"/std"] = rollout.MeanStd(s.ByFunction[f])
+	}
+	var terminated []float64
+	for i, length := range lengths {
+		if s.isStopped(i) {
+			terminated = append(terminated, length)
+		}
+	}
+	if terminated == nil {
+		terminated = []float64{0} // as in TRL
+	}
+	for kind, x := range map[string][]float64{"length": lengths, "terminated_length": terminated} {
+		m["completions/mean_"+kind], m["completions/min_"+kind], m["completions/max_"+kind] = total(x)/float64(len(x)), slices.Min(x), slices.Max(x)
+	}
+	for c := toolCalls; c < len(s.counts); c++ {
+		per := n
+		if c == toolFailures {
+			per = max(total(s.counts[toolCalls]), 1)
+		}
+		m[toolMetrics[c-toolCalls]] = total(s.counts[c]) / per
+	}
+	return finiteMetrics(m)
+}
+
+// tiedShare returns the share of groups without two different rewards, from which nothing is learned.
+func (s Scores) tiedShare(groupSize int) float64 {
+	tied := 0
+	for group := range slices.Chunk(s.Rewards, groupSize) {
+		if _, std := rollout.MeanStd(group); !(std > 0) {
+			tied += groupSize
+		}
+	}
+	return float64(tied) / float64(len(s.Rewards))
+}
+
+// finiteMetrics removes undefined values from m, because reports travel as JSON.
+func finiteMetrics(m record.Metrics) record.Metrics {
+	maps.DeleteFunc(m, func(_ string, v float64) bool { return !finite(v) })
+	return m
+}

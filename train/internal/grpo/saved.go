@@ -1,0 +1,157 @@
+package grpo
+
+import (
+	"encoding/json"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/train/internal/episode"
+)
+
+// savedRollout describes a rollout in a checkpoint.
+type savedRollout struct {
+	First  int    `json:"first_step"` // counted from 0
+	End    int    `json:"end_step"`
+	Digest string `json:"digest"`
+	// Scores has the bits of Scores.columns, if the run has tools. Their episodes cannot be scored again,
+	// because the environments' instances are gone.
+	Scores [][]uint64 `json:"scores,omitempty"`
+}
+
+// digest identifies the prompts and the settings that decided the episodes and their saved scores.
+func (t *Trainer) digest(r *Rollout) string {
+	identity := fmt.Appendln(nil, int64(t.Seed), t.Updates(), t.NumGenerations, t.MaxCompletionLength, t.Temperature)
+	for _, p := range r.prompts {
+		if identity = fmt.Appendln(identity, p.PromptIDs); t.HasTools() {
+			schemas, _ := t.functions.Schemas(p.Row) // an error ends the next rollout
+			identity = fmt.Appendln(identity, p.Row, schemas)
+		}
+	}
+	if t.HasTools() {
+		identity = fmt.Appendln(identity, t.MaxToolCallingIterations, t.MaxPromptTokens, t.functions.Names())
+	}
+	return record.Hash(identity)
+}
+
+// A group is saved as one tensor, so that any mesh can read it. Each episode in it has its length, its index in
+// savedFinishes, and then three arrays of MaxCompletionLength: ids, log-probabilities and entropies. With tools, these
+// follow: an array with 1 for each masked token, the prompt's length, and MaxPromptTokens pairs with the high and low
+// half of its ids, since those of images can exceed 2²⁴.
+const savedHeader = 2
+
+var savedFinishes = []string{decode.Stop, decode.Length, decode.Context}
+
+func (t *Trainer) savedLen() int {
+	if t.HasTools() {
+		return savedHeader + 4*t.MaxCompletionLength + 1 + 2*t.MaxPromptTokens
+	}
+	return savedHeader + 3*t.MaxCompletionLength
+}
+
+// savedArray returns array k of a saved episode, and all that follows it.
+func (t *Trainer) savedArray(saved []float32, k int) []float32 {
+	return saved[savedHeader+k*t.MaxCompletionLength:]
+}
+
+func groupTensor(group int) string { return fmt.Sprint("rollout/group_", group) }
+
+func (t *Trainer) encodeEpisode(e episode.Episode, dst []float32) {
+	dst[0], dst[1] = float32(len(e.IDs)), float32(slices.Index(savedFinishes, e.Finish))
+	for i, id := range e.IDs {
+		if t.savedArray(dst, 0)[i] = float32(id); !e.IsSampled(i) { // exact below 2²⁴
+			t.savedArray(dst, 3)[i] = 1
+		}
+	}
+	copy(t.savedArray(dst, 1), e.LogProbs)
+	copy(t.savedArray(dst, 2), e.Entropies)
+	if t.HasTools() {
+		prompt := t.savedArray(dst, 4)
+		prompt[0] = float32(len(e.PromptIDs))
+		for i, id := range e.PromptIDs {
+			prompt[1+2*i], prompt[2+2*i] = float32(id>>16), float32(uint16(id))
+		}
+	}
+}
+
+func (t *Trainer) decodeEpisode(p *data.Prompt, src []float32) episode.Episode {
+	n := int(src[0])
+	e := episode.Single(p, decode.Reply{Finish: savedFinishes[int(src[1])], LogProbs: t.savedArray(src, 1)[:n], Entropies: t.savedArray(src, 2)[:n]})
+	for _, id := range t.savedArray(src, 0)[:n] {
+		e.IDs = append(e.IDs, int32(id))
+	}
+	if !t.HasTools() {
+		return e
+	}
+	for _, masked := range t.savedArray(src, 3)[:n] {
+		e.Masked = append(e.Masked, masked > 0)
+	}
+	prompt := t.savedArray(src, 4)
+	e.PromptIDs = make([]int32, int(prompt[0]))
+	for i := range e.PromptIDs {
+		e.PromptIDs[i] = int32(prompt[1+2*i])<<16 | int32(prompt[2+2*i])
+	}
+	return e
+}
+
+// Save is train.Run.Rollout.
+func (t *Trainer) Save(steps int) (description []byte, tensors map[string][]float32) {
+	r := t.Rollout
+	if !r.covers(steps) || steps == r.First {
+		return nil, nil
+	}
+	tensors, size := map[string][]float32{}, t.savedLen()
+	for k, i := range OwnIndexes(t.Generator.Engine.Plan, len(r.prompts), t.NumGenerations) {
+		name, member := groupTensor(i/t.NumGenerations), i%t.NumGenerations
+		if member == 0 {
+			tensors[name] = make([]float32, t.NumGenerations*size)
+		}
+		t.encodeEpisode(r.Episodes[k], tensors[name][member*size:][:size])
+	}
+	saved := savedRollout{First: r.First, End: r.End, Digest: t.digest(r)}
+	if t.HasTools() {
+		saved.Scores = mapCells(r.scores.columns(), math.Float64bits)
+	}
+	description, _ = json.Marshal(saved) // it has no floats
+	return description, tensors
+}
+
+// Restore reads this rank's part of the rollout that Save described. After a change to the prompts, to
+// sampling or to the tools' schemas it reads nothing, and the next step begins a new rollout.
+func (t *Trainer) Restore(description []byte, read func(tensor string, dst []float32) error) error {
+	var saved savedRollout
+	if err := json.Unmarshal(description, &saved); err != nil {
+		return fmt.Errorf("reading the checkpoint's rollout: %w", err)
+	}
+	r := t.newRollout(saved.First, saved.End)
+	if t.digest(r) != saved.Digest {
+		return nil
+	}
+	for _, group := range OwnIndexes(t.Generator.Engine.Plan, len(r.prompts), 1) {
+		values := make([]float32, t.NumGenerations*t.savedLen())
+		if err := read(groupTensor(group), values); err != nil {
+			return err
+		}
+		for saved := range slices.Chunk(values, t.savedLen()) {
+			r.Episodes = append(r.Episodes, t.decodeEpisode(r.prompts[group], saved))
+		}
+	}
+	if saved.Scores != nil {
+		r.scores = t.newScores(mapCells(saved.Scores, math.Float64frombits))
+	}
+	t.Rollout = r
+	return nil
+}
+
+func mapCells[From, To any](table [][]From, convert func(From) To) [][]To {
+	converted := make([][]To, len(table))
+	for i, column := range table {
+		for _, cell := range column {
+			converted[i] = append(converted[i], convert(cell))
+		}
+	}
+	return converted
+}

@@ -1,0 +1,197 @@
+package grpo
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/training/optstep"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train/internal/rollout"
+)
+
+// stepState is this rank's part of a step.
+type stepState struct {
+	number              int // counted from 0
+	batches             []rollout.MicroBatch
+	current             rollout.MicroBatch
+	sums                []float64
+	clipped             clipSums // the end of sums; empty with one update per rollout
+	generating, scoring time.Duration
+}
+
+// The indices of stepState.sums.
+const (
+	entropySum = iota
+	logProbGapSum
+	trainedTargets
+	maskedRows // of prompts and results
+	klSum
+	numStepSums
+)
+
+// Prepare begins a step, counted from 0. It returns the micro-batches of each rank, and the number by which
+// the step divides its loss. It is collective. Rollouts end at multiples of updates_per_rollout, and with the run.
+func (t *Trainer) Prepare(ctx context.Context, step int) (microBatches, terms int, err error) {
+	s, n := &t.step, t.Updates()
+	if *s = (stepState{number: step, sums: make([]float64, numStepSums)}); n > 1 {
+		s.sums = make([]float64, numStepSums+clipSumsLen(t.Generator.Engine.Plan.Mesh.Size()))
+		s.clipped = s.sums[numStepSums:]
+	}
+	if began := time.Now(); !t.Rollout.covers(step) {
+		t.Phase("generate")
+		if t.Rollout, err = t.sample(ctx, step, min((step/n+1)*n, t.Steps)); err != nil {
+			return 0, 0, err
+		}
+		s.generating = time.Since(began)
+	}
+	if began := time.Now(); t.Rollout.Advantages == nil {
+		t.Phase("reward")
+		if err := t.weigh(ctx, t.Rollout); err != nil {
+			return 0, 0, err
+		}
+		s.scoring = time.Since(began)
+	}
+	if err = t.pack(); err == nil && t.Beta > 0 {
+		t.Phase("reference")
+		err = t.Reference.evaluate(ctx, t.Generator.Engine, s.batches)
+	}
+	return len(s.batches), t.Rollout.Terms, err
+}
+
+// onPolicy reports whether the step's episodes were sampled with the current weights.
+func (t *Trainer) onPolicy() bool { return t.step.number == t.Rollout.First }
+
+// stepGroups returns this rank's groups of the step, and adds their entropies to the sums. As in TRL, a step divides
+// its loss by the mean number of tokens in the rollout's steps. That need not be an integer, so the weights are
+// multiplied by the steps instead.
+func (t *Trainer) stepGroups() (groups []rollout.Group) {
+	r, size := t.Rollout, t.NumGenerations
+	from, to := r.groupsOf(t.step.number)
+	steps := float64(r.End - r.First)
+	for n, prompt := range OwnIndexes(t.Generator.Engine.Plan, len(r.prompts), 1) {
+		if prompt < from || prompt >= to {
+			continue
+		}
+		prompts, completions := make([][]int32, size), make([]rollout.Completion, size)
+		for member, e := range r.Episodes[n*size:][:size] {
+			c, weight := rollout.Completion{IDs: e.IDs, LogProbs: e.LogProbs, Masked: e.Masked}, float32(0)
+			if !t.masks(e.Stopped()) {
+				weight, c.KL = float32(r.Advantages[prompt*size+member]*steps), float32(t.Beta*steps)
+				t.step.sums[entropySum] += optstep.Total(e.Entropies)
+			}
+			c.Weights = slices.Repeat([]float32{weight}, len(e.IDs))
+			prompts[member], completions[member] = e.PromptIDs, c
+		}
+		groups = append(groups, rollout.NewGroup(prompts, completions))
+	}
+	return groups
+}
+
+// pack builds this rank's micro-batches, and pads them to the largest number on any rank. If no
+// token has a weight, one empty micro-batch gives AdamW a zero gradient, as in TRL. It is collective.
+func (t *Trainer) pack() (err error) {
+	s, e, groups := &t.step, t.Generator.Engine, t.stepGroups()
+	for _, g := range groups {
+		s.sums[maskedRows] += float64(g.MaskedRows())
+	}
+	shape := rollout.Shape{Seqs: e.Plan.Seqs, SeqLen: e.Plan.SeqLen}
+	if s.batches, err = shape.Pack(groups); err != nil {
+		return err
+	}
+	counts := make([]float64, e.Plan.Mesh.Size())
+	counts[e.Plan.Rank] = float64(max(len(s.batches), 1))
+	err = e.Sum(counts)
+	for len(s.batches) < int(slices.Max(counts)) {
+		s.batches = append(s.batches, shape.Empty())
+	}
+	return err
+}
+
+// MicroBatch returns this rank's micro-batch m of the step, to which WeighRows and Add then apply.
+func (t *Trainer) MicroBatch(m int) fsdp.Batch {
+	t.step.current = t.step.batches[m]
+	return t.step.current.Batch
+}
+
+// WeighRows is for fsdp.Engine.SetRowWeights.
+func (t *Trainer) WeighRows(losses, weights []float32) {
+	m := t.step.current
+	if t.onPolicy() {
+		copy(weights, m.Weights)
+	} else {
+		t.clip().Weigh(m, losses, weights)
+	}
+	if t.Beta > 0 {
+		m.AddKL(losses, t.onPolicy(), weights)
+	}
+}
+
+// Add implements optstep.Loss. It returns the unweighted cross-entropy, which serves only to detect a NaN.
+// Report has the loss.
+func (t *Trainer) Add(losses []float32) float64 {
+	s := &t.step
+	gap, rows := s.current.LogProbGap(losses)
+	s.sums[logProbGapSum] += gap
+	s.sums[trainedTargets] += float64(rows)
+	if !t.onPolicy() {
+		s.clipped.add(t.clip(), s.current, losses, t.Generator.Engine.Plan.Rank)
+	}
+	if t.Beta > 0 {
+		s.sums[klSum] += s.current.SumKL(losses, t.onPolicy())
+	}
+	return optstep.Total(losses)
+}
+
+// Sums implements optstep.Loss.
+func (t *Trainer) Sums() []float64 { return t.step.sums }
+
+// StepReport describes a completed step over all ranks, as train.StepReport defines it.
+type StepReport struct {
+	Tokens            int64
+	Targets, Examples int
+	Loss, FLOPs       float64
+	Metrics           record.Metrics
+	RewardInputs      map[string]string
+	Groups            []record.CompletionGroup
+}
+
+// Report describes the step, which took that long and followed that many tokens. Its loss is TRL's: for
+// probability ratios of 1 and without the KL term, the negated mean advantage per token.
+func (t *Trainer) Report(seconds float64, earlierTokens int64) StepReport {
+	r, s, size := t.Rollout, &t.step, t.NumGenerations
+	from, to := r.groupsOf(s.number)
+	scores, divisor := r.scores.slice(from*size, to*size), float64(r.Terms)/float64(r.End-r.First)
+	out := StepReport{Targets: int(total(scores.counts[sampledTokens])), Examples: len(scores.Rewards), Metrics: t.Metrics(scores), RewardInputs: r.inputs}
+	if out.Tokens = int64(out.Targets); t.HasTools() {
+		out.Tokens += int64(total(scores.counts[promptTokens]))
+	} else {
+		out.Tokens += PromptTokens(r.prompts[from:to]) * int64(size)
+	}
+	out.FLOPs = t.Generator.Engine.Plan.ModelFLOPs(s.sums[maskedRows]+s.sums[trainedTargets], s.sums[trainedTargets])
+	out.Groups = slices.DeleteFunc(slices.Clone(r.groups), func(g record.CompletionGroup) bool { return g.Step != s.number+1 })
+
+	lossEpisodes, lossTokens := 0, 0
+	for i, length := range scores.counts[sampledTokens] {
+		if !t.masks(scores.isStopped(i)) {
+			out.Loss -= r.Advantages[from*size+i] * length / divisor
+			lossEpisodes, lossTokens = lossEpisodes+1, lossTokens+int(length)
+		}
+	}
+	if !t.onPolicy() {
+		out.Loss = s.clipped[clippedLoss] * optstep.Scale(r.Terms)
+	}
+	m := out.Metrics
+	if t.Beta > 0 && lossTokens > 0 {
+		out.Loss, m[klMetric] = out.Loss+t.Beta*s.sums[klSum]/divisor, s.sums[klSum]/float64(lossTokens)
+	}
+	m["frac_reward_zero_std"], m["num_tokens"] = scores.tiedShare(size), float64(earlierTokens+out.Tokens)
+	m["entropy"], m[LogProbGapMetric] = s.sums[entropySum]/float64(lossTokens), s.sums[logProbGapSum]/s.sums[trainedTargets]
+	m["step_time"], m["generation_time"], m["reward_time"] = seconds, s.generating.Seconds(), s.scoring.Seconds()
+	if s.clipped != nil {
+		s.clipped.addMetrics(m, lossEpisodes, lossTokens)
+	}
+	finiteMetrics(m)
+	return out
+}

@@ -1,0 +1,125 @@
+package grpo
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/train/internal/episode"
+	"github.com/gofsdp/gofsdp/train/internal/rollout"
+)
+
+// Trainer supplies the steps of a run. The first step of a rollout samples and scores the episodes of all its
+// steps. That step's gradient is the one of cross-entropy with the episode's advantage as the weight of each
+// sampled token. The later steps multiply each weight by a clipped probability ratio.
+type Trainer struct {
+	*Grader                     // opened
+	Generator decode.Generator  // greedy
+	Steps     int               // of the run
+	Reference Reference         // needed if Beta is not 0
+	Phase     func(name string) // is called as each phase of a step begins
+
+	// AfterSampling lets tests read or replace this rank's episodes of the rollout that begins at step.
+	AfterSampling func(step int, starts []episode.Start, episodes []episode.Episode)
+
+	Rollout *Rollout // the latest; may be nil
+	step    stepState
+}
+
+// Rollout holds the episodes of the steps [First,End), which were all sampled with the weights
+// before step First. Those weights are gone after that step, so a checkpoint within the rollout keeps the episodes.
+type Rollout struct {
+	First, End int
+	Episodes   []episode.Episode // of this rank, in the order of OwnIndexes
+
+	// Of all ranks, step after step.
+	prompts    []*data.Prompt
+	scores     Scores    // zero until it is scored
+	Advantages []float64 // nil until it is weighed
+	Terms      int       // the tokens with a loss
+
+	// Set on rank 0.
+	inputs map[string]string
+	groups []record.CompletionGroup
+}
+
+func (t *Trainer) newRollout(first, end int) *Rollout {
+	r := &Rollout{First: first, End: end}
+	for step := first; step < end; step++ {
+		r.prompts = append(r.prompts, t.Prompts.Step(step, t.PromptsPerStep)...)
+	}
+	return r
+}
+
+// covers reports whether r, which may be nil, has the episodes of a step.
+func (r *Rollout) covers(step int) bool { return r != nil && r.First <= step && step < r.End }
+
+// groupsOf returns the range of r.prompts that a step trains on.
+func (r *Rollout) groupsOf(step int) (from, to int) {
+	perStep := len(r.prompts) / (r.End - r.First)
+	return (step - r.First) * perStep, (step - r.First + 1) * perStep
+}
+
+// rolloutStream separates the random numbers of episodes from other uses of train.seed.
+const rolloutStream = 0x6772706f
+
+// sample generates a group for each prompt of the steps [first,end). A random draw depends only on the seed, the step,
+// the prompt's place in it, the group member and the position, so neither the ranks nor a resume change it.
+// The members of a group share the seed of reset, and so a random task.
+func (t *Trainer) sample(ctx context.Context, first, end int) (_ *Rollout, err error) {
+	const resetMember = 1 << 32 // no group is that large
+	r := t.newRollout(first, end)
+	var starts []episode.Start
+	for _, i := range OwnIndexes(t.Generator.Engine.Plan, len(r.prompts), t.NumGenerations) {
+		prompt, member := i/t.NumGenerations, i%t.NumGenerations
+		stepSeed, place := device.Random(t.Seed, rolloutStream, uint64(first+prompt/t.PromptsPerStep)), uint64(prompt%t.PromptsPerStep)
+		starts = append(starts, episode.Start{
+			Prompt: r.prompts[prompt], MaxTokens: t.MaxCompletionLength,
+			Seed: device.Random(stepSeed, place, uint64(member)), ResetSeed: device.Random(stepSeed, place, resetMember),
+		})
+	}
+	g := t.Generator
+	g.Sampler = decode.Sampler{Temperature: t.Temperature, TopP: 1}
+	if r.Episodes, err = t.Generate(ctx, g, starts); err != nil {
+		return nil, err
+	}
+	if t.AfterSampling != nil {
+		t.AfterSampling(first, starts, r.Episodes)
+	}
+	return r, nil
+}
+
+// weigh computes the advantages of r. It first scores r, unless a checkpoint has kept its scores.
+func (t *Trainer) weigh(ctx context.Context, r *Rollout) (err error) {
+	e := t.Generator.Engine
+	if r.scores.Rewards == nil {
+		if r.scores, err = t.Score(ctx, e, r.First, len(r.prompts), t.NumGenerations, r.Episodes); err != nil {
+			return err
+		}
+	}
+	r.Advantages = rollout.Advantages(r.scores.Rewards, t.NumGenerations, t.ScaleRewards)
+	for i, length := range r.scores.counts[sampledTokens] {
+		if !t.masks(r.scores.isStopped(i)) {
+			r.Terms += int(length)
+		}
+	}
+	if e.Plan.Rank > 0 {
+		return nil
+	}
+	own, best := OwnIndexes(e.Plan, len(r.prompts), t.NumGenerations), 0
+	for k, i := range own { // the reply that the other functions prefer shows best why one does not pay
+		if r.scores.Rewards[i] > r.scores.Rewards[own[best]] {
+			best = k
+		}
+	}
+	r.inputs, r.groups = t.describeInputs(r.Episodes[best]), t.chooseGroups(r)
+	return nil
+}
+
+func (t *Trainer) clip() rollout.Clip {
+	low := cmp.Or(t.Epsilon, DefaultEpsilon)
+	return rollout.Clip{Low: low, High: cmp.Or(t.EpsilonHigh, low)}
+}

@@ -1,0 +1,80 @@
+package train
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/train/internal/episode"
+	"github.com/gofsdp/gofsdp/train/internal/grpo"
+)
+
+// isWhole reports whether a reply to p ended by itself or at its usual length, and so can be scored.
+func (p heldOutPrompt) isWhole(r decode.Reply) bool {
+	_, atLength := p.tokenLimit()
+	return r.Finish == FinishStop || r.Finish == FinishLength && atLength == FinishLength
+}
+
+// generateReplies returns a reply to each held-out prompt, and with GRPO the rewards of the whole ones, by index.
+// It is collective, and all ranks get all results.
+func (s *sampleSet) generateReplies(ctx context.Context, g decode.Generator, step int) ([]decode.Reply, map[int]float64, error) {
+	requests := make([]decode.Request, len(s.heldOut))
+	for i, p := range s.heldOut {
+		limit, _ := p.tokenLimit()
+		requests[i] = decode.Request{Prompt: p.ids, MaxTokens: limit}
+	}
+	replies, err := g.RunSharded(ctx, requests)
+	var whole []episode.Episode
+	var indexes []int // of whole in s.heldOut
+	for i, p := range s.heldOut {
+		if s.grader != nil && p.isWhole(replies[i]) {
+			whole, indexes = append(whole, episode.Single(p.start.Prompt, replies[i])), append(indexes, i)
+		}
+	}
+	if err != nil || whole == nil {
+		return replies, nil, err
+	}
+	scores, err := s.grader.Score(ctx, g.Engine, step, len(whole), 1, grpo.OwnShare(g.Engine.Plan, whole))
+	rewards := map[int]float64{}
+	for k, value := range scores.Rewards {
+		rewards[indexes[k]] = value
+	}
+	return replies, rewards, err
+}
+
+// generateEpisodes is generateReplies with tools. A reply has all turns and results, and each prompt becomes
+// the one that the model saw.
+func (s *sampleSet) generateEpisodes(ctx context.Context, g decode.Generator, step int) ([]decode.Reply, map[int]float64, error) {
+	e, n := g.Engine, len(s.heldOut)
+	starts, prompts, replies := make([]episode.Start, n), make([]decode.Reply, n), make([]decode.Reply, n)
+	for i, p := range s.heldOut {
+		starts[i] = p.start
+		starts[i].MaxTokens, _ = p.tokenLimit()
+	}
+	own, err := s.grader.Generate(ctx, g, grpo.OwnShare(e.Plan, starts))
+	if err != nil {
+		return nil, nil, err
+	}
+	for k, i := range grpo.OwnIndexes(e.Plan, n, 1) {
+		prompts[i].IDs, replies[i] = slices.Clone(own[k].PromptIDs), decode.Reply{IDs: slices.Clone(own[k].IDs), Finish: own[k].Finish}
+	}
+	for i := range n {
+		if err := cmp.Or(prompts[i].Broadcast(e), replies[i].Broadcast(e)); err != nil {
+			return nil, nil, err
+		}
+		s.heldOut[i].Prompt = validText(s.data.Tokenizer, prompts[i].IDs)
+	}
+	scores, err := s.grader.Score(ctx, e, step, n, 1, own)
+	if errors.Is(err, decode.ErrNotFinite) {
+		return replies, nil, nil
+	}
+	rewards := map[int]float64{}
+	for i, value := range scores.Rewards {
+		if s.heldOut[i].isWhole(replies[i]) {
+			rewards[i] = value
+		}
+	}
+	return replies, rewards, err
+}
