@@ -162,6 +162,22 @@ func agentSteps(t *testing.T, w Work, ranks int, sharding fsdp.Sharding, script 
 	return saw[ranks-1].steps
 }
 
+// checkAgentSteps compares the losses, gradient norms and metrics of two runs.
+func checkAgentSteps(t *testing.T, got, want []StepReport) {
+	t.Helper()
+	for i, a := range want {
+		b := got[i]
+		if !(math.Abs(a.Loss-b.Loss) < 1e-5 && math.Abs(b.Norm/a.Norm-1) < 1e-3) || a.Tokens != b.Tokens {
+			t.Errorf("got %+v, want %+v", b, a)
+		}
+		for name, v := range *a.Metrics {
+			if !strings.HasSuffix(name, "_time") && !(math.Abs((*b.Metrics)[name]-v) < 1e-4) {
+				t.Errorf("step %d: %s is %g, want %g", a.Step, name, (*b.Metrics)[name], v)
+			}
+		}
+	}
+}
+
 func TestEpisodeHasSampledTurnsAndMaskedResults(t *testing.T) {
 	for _, family := range []string{"qwen3", "qwen3_5"} {
 		w := agentWork(t, family, "BODY", `return "<|im_end|>"`)
@@ -316,18 +332,7 @@ func TestEpisodesOnThreeRanksEqualOne(t *testing.T) {
 			if calls := (*want[0].Metrics)["tools/call_frequency"]; calls < 1.5 || calls > 2 {
 				t.Fatalf("the episodes have %g calls on average", calls)
 			}
-			got := agentSteps(t, w, ranks, sharded(strategy), uneven)
-			for i, a := range want {
-				b := got[i]
-				if !(math.Abs(a.Loss-b.Loss) < 1e-5 && math.Abs(b.Norm/a.Norm-1) < 1e-3) || a.Tokens != b.Tokens {
-					t.Errorf("got %+v, want %+v", b, a)
-				}
-				for name, v := range *a.Metrics {
-					if !strings.HasSuffix(name, "_time") && !(math.Abs((*b.Metrics)[name]-v) < 1e-4) {
-						t.Errorf("step %d: %s is %g, want %g", a.Step, name, (*b.Metrics)[name], v)
-					}
-				}
-			}
+			checkAgentSteps(t, agentSteps(t, w, ranks, sharded(strategy), uneven), want)
 		})
 	}
 }

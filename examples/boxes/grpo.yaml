@@ -1,5 +1,5 @@
 # Teaches the adapter of warm.yaml to follow an item from box to box, from rewards alone. docs/agents.md explains it.
-model: runs/boxes-warm-0001/adapter
+model: runs/boxes-warm/adapter
 run: {name: boxes}
 data:
   path: [boxes-train.jsonl] # from examples/boxes/boxes.py

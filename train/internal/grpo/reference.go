@@ -2,7 +2,6 @@ package grpo
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -31,13 +30,9 @@ func (r Reference) evaluate(ctx context.Context, e *fsdp.Engine, batches []rollo
 	if err := e.GatherWeights(); err != nil {
 		return err
 	}
-	master, err := r.read(e, fsdp.MasterWeights)
-	compute := master
-	if err == nil && slices.Contains(e.Plan.States(), fsdp.ComputeWeights) {
-		compute, err = r.read(e, fsdp.ComputeWeights)
-	}
+	policy, err := r.read(e)
 	if err == nil {
-		err = errors.Join(r.write(e), e.Refresh())
+		err = r.load(e)
 	}
 	for i := 0; i < len(batches) && err == nil; i++ {
 		progress.Tick(ctx)
@@ -45,7 +40,7 @@ func (r Reference) evaluate(ctx context.Context, e *fsdp.Engine, batches []rollo
 		batches[i].Reference = slices.Clone(e.Losses())
 	}
 	if err == nil {
-		err = errors.Join(compute.write(e), e.Refresh(), master.write(e)) // see fsdp.ComputeWeights
+		err = policy.load(e)
 	}
 	if err != nil {
 		return fmt.Errorf("evaluating the reference of the KL term: %w", err)
@@ -54,25 +49,25 @@ func (r Reference) evaluate(ctx context.Context, e *fsdp.Engine, batches []rollo
 }
 
 // read returns the engine's values in the ranges of r.
-func (r Reference) read(e *fsdp.Engine, s fsdp.State) (Reference, error) {
+func (r Reference) read(e *fsdp.Engine) (Reference, error) {
 	values := Reference{}
 	for name := range r {
 		first, n := e.Owned(name)
 		values[name] = make([]float32, n)
-		if err := e.ReadState(s, name, first, values[name]); err != nil {
+		if err := e.ReadOwned(name, first, values[name]); err != nil {
 			return nil, err
 		}
 	}
 	return values, nil
 }
 
-// write makes r the master weights.
-func (r Reference) write(e *fsdp.Engine) error {
+// load makes r the engine's adapter. It is collective.
+func (r Reference) load(e *fsdp.Engine) error {
 	for name, values := range r {
 		first, _ := e.Owned(name)
-		if err := e.WriteState(fsdp.MasterWeights, name, first, values); err != nil {
+		if err := e.WriteOwned(name, first, values); err != nil {
 			return err
 		}
 	}
-	return nil
+	return e.Refresh()
 }
