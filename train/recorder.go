@@ -33,7 +33,10 @@ func recordedSettings(config any) Settings {
 	grpo, _ := section["grpo"].(map[string]any)
 	rewards, _ := grpo["rewards"].([]string)
 	updates, _ := grpo["updates_per_rollout"].(int)
-	return Settings{Objective: name, GRPO: GRPO{Rewards: rewards, UpdatesPerRollout: updates}}
+	tools, _ := grpo["tools"].([]string)
+	environment, _ := grpo["environment_factory"].(string)
+	beta, _ := grpo["beta"].(float64)
+	return Settings{Objective: name, GRPO: GRPO{Rewards: rewards, UpdatesPerRollout: updates, Tools: tools, EnvironmentFactory: environment, Beta: beta}}
 }
 
 func columnsFor(config any) []string {
