@@ -130,7 +130,7 @@ func PackageWarnings(dir string, specs, files, packages []string) (warnings []st
 		if name, ok := knownPackages()[m.Module]; ok {
 			fix = "add " + name + " to " + PackagesKey
 		}
-		warnings = append(warnings, fmt.Sprintf("train.grpo.rewards: %s imports %s, which is not local, standard, in AWS's Ray image or listed; unless the nodes get it otherwise, %s", m.File, m.Module, fix))
+		warnings = append(warnings, fmt.Sprintf("train.grpo: %s imports %s, which is not local, standard, in AWS's Ray image or listed; unless the nodes get it otherwise, %s", m.File, m.Module, fix))
 	}
 	return warnings
 }

@@ -46,7 +46,7 @@ type Input struct {
 	Kind Kind
 
 	rows    data.Settings  // how a Dataset is read
-	specs   []string       // the rewards that a Python file defines
+	specs   []string       // the rewards, tools and environment that a Python file defines
 	modules []string       // the local files that it imports
 	wheel   reward.Package // if it is one
 }

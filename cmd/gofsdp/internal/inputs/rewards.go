@@ -9,16 +9,22 @@ import (
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 )
 
-// listRewards returns one input for each Python file of the rewards, each entry of reward_files and each local wheel.
+// listRewards returns one input for each Python file of the rewards, tools and environment, each entry of reward_files and each local wheel.
 func listRewards(cfg *config.Config, dir string) (list []Input) {
 	grpo := cfg.Train.GRPO
-	for _, spec := range grpo.Rewards {
+	for n, spec := range reward.Entries(grpo.Rewards, grpo.Tools, grpo.EnvironmentFactory) {
+		key := reward.EnvironmentKey
+		if n < len(grpo.Rewards) {
+			key = reward.RewardsKey
+		} else if n < len(grpo.Rewards)+len(grpo.Tools) {
+			key = reward.ToolsKey
+		}
 		s, _ := reward.Parse(spec) // the config's check reports errors
 		if i := slices.IndexFunc(list, func(in Input) bool { return in.Path == s.File }); i >= 0 {
 			list[i].specs = append(list[i].specs, spec)
 		} else if s.Kind == reward.Python {
 			modules := slices.DeleteFunc(reward.Sources(dir, []string{spec}, grpo.RewardFiles)[1:], func(name string) bool { return !filepath.IsLocal(name) })
-			list = append(list, Input{Key: "train.grpo.rewards", Path: s.File, Kind: Reward, specs: []string{spec}, modules: modules})
+			list = append(list, Input{Key: key, Path: s.File, Kind: Reward, specs: []string{spec}, modules: modules})
 		}
 	}
 	for _, name := range grpo.RewardFiles {
@@ -32,13 +38,13 @@ func listRewards(cfg *config.Config, dir string) (list []Input) {
 	return list
 }
 
-// PackageWarnings names the rewards' imports that a cluster may lack. It runs no code.
+// PackageWarnings names the imports of rewards and tools that a cluster may lack. It runs no code.
 func PackageWarnings(cfg *config.Config, dir string) []string {
 	grpo := cfg.Train.GRPO
-	return reward.PackageWarnings(dir, grpo.Rewards, grpo.RewardFiles, grpo.RewardPackages)
+	return reward.PackageWarnings(dir, reward.Entries(grpo.Rewards, grpo.Tools, grpo.EnvironmentFactory), grpo.RewardFiles, grpo.RewardPackages)
 }
 
-// CheckContent returns an error if the input is a Python file that lacks one of its rewards, or a wheel
+// CheckContent returns an error if the input is a Python file that lacks one of its names, or a wheel
 // that the nodes cannot install. It imports nothing, because the cluster's packages are unknown.
 func (in Input) CheckContent(dir string) error {
 	for _, spec := range in.specs {
@@ -49,7 +55,7 @@ func (in Input) CheckContent(dir string) error {
 	return in.wheel.CheckWheel(dir)
 }
 
-// SyntaxWarnings describes a syntax error in a reward's Python file. It is only a warning,
+// SyntaxWarnings describes a syntax error in a Python file. It is only a warning,
 // because the cluster's Python may be newer than this machine's.
 func (in Input) SyntaxWarnings(dir string) []string {
 	if len(in.specs) == 0 {

@@ -36,6 +36,23 @@ func TestUploadHasRewardsAndTheirModules(t *testing.T) {
 	}
 }
 
+func TestUploadHasToolsAndTheirModules(t *testing.T) {
+	enterRewardProject(t)
+	writeFile(t, "w/shop.py", []byte("import prices\nclass Shop: ..."))
+	writeFile(t, "w/prices.py", nil)
+	r := request(t, "train.objective=grpo train.grpo.tools=r.py:f train.grpo.environment_factory=shop.py:Shop train.grpo.reward_packages=only-on-the-cluster")
+	var warnings strings.Builder
+	r.Files.Only, r.Warn = inputs.Upload(r.Config, "w"), &warnings
+	_, files, err := r.prepare()
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := slices.DeleteFunc(slices.Sorted(maps.Keys(files.Below("."))), func(name string) bool { return strings.Contains(name, "gofsdp") })
+	if want := "helper.py prices.py r.py rows.jsonl shop.py"; strings.Join(got, " ") != want || strings.Contains(warnings.String(), "train.grpo") {
+		t.Errorf("uploaded %q, want %q; warnings: %s", got, want, &warnings)
+	}
+}
+
 func TestCheckOfRewards(t *testing.T) {
 	enterRewardProject(t)
 	writeFile(t, "w/a-1-py3-none-any.whl", []byte("truncated"))
@@ -45,8 +62,12 @@ func TestCheckOfRewards(t *testing.T) {
 		"../r.py:f":                            "error: train.grpo.rewards: ../r.py is not in the upload",
 		"r.py:f --exclude=*.py":                "error: train.grpo.rewards: r.py is not in the upload",
 		"r.py:f train.grpo.reward_files=a.txt": "error: train.grpo.reward_files: a.txt does not exist in",
-		"r.py:f --exclude=helper.py":           "such as helper.py\nwarning: train.grpo.rewards: r.py imports only_on_the_cluster",
+		"r.py:f --exclude=helper.py":           "such as helper.py\nwarning: train.grpo: r.py imports only_on_the_cluster",
 		"r.py:f":                               "or your own module to train.grpo.reward_files\nerror: <nil>",
+
+		"json train.grpo.tools=r.py:f,r.py:h":                "error: train.grpo.tools: cannot load r.py:h: r.py does not define h",
+		"json train.grpo.environment_factory=absent.py:Shop": "error: train.grpo.environment_factory: absent.py does not exist in",
+		"json train.grpo.environment_factory=r.py:f":         "r.py imports only_on_the_cluster",
 
 		"r.py:f train.grpo.reward_packages=" + testWheel:         "error: train.grpo.reward_packages: " + testWheel + " does not exist in",
 		"r.py:f train.grpo.reward_packages=a-1-py3-none-any.whl": "error: train.grpo.reward_packages: cannot read w/a-1-py3-none-any.whl as a wheel",
