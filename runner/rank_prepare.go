@@ -28,7 +28,7 @@ import (
 type inputs struct {
 	Config, Weights, Data, Task string    // digests
 	ChatTemplate                string    // digest of data.chat_template
-	Rewards                     string    // digest of the reward files
+	Rewards                     string    // digest of the files of rewards and tools
 	DataIndex                   []byte    // lets the node's other ranks open the token cache
 	Checkpoints                 retention // rank 0's decision
 	Paths                       inputPaths
@@ -186,7 +186,8 @@ func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, place
 	}
 	in = inputs{Data: run.Data.Fingerprint, Task: run.TaskDigest(), ChatTemplate: chatTemplateDigest(run), DataIndex: run.Data.Index()}
 	in.Paths = inputPaths{work.Model, work.Data.Tokenizer, work.Data.ChatTemplate, work.Data.Path, work.Data.Validation, work.Train.Task.Path, work.Data.Sources, work.Data.Images.Root}
-	if in.Rewards, err = reward.Digest(work.Train.GRPO.Rewards, work.Train.GRPO.RewardFiles); err != nil {
+	g := work.Train.GRPO
+	if in.Rewards, err = reward.Digest(reward.Entries(g.Rewards, g.Tools, g.EnvironmentFactory), g.RewardFiles); err != nil {
 		return run, in, err
 	}
 	if in.Config, in.Weights, err = run.ModelDigests(ctx); err != nil {
@@ -233,7 +234,7 @@ func (r *registeredRank) compareInputs(all []inputs) error {
 			{"data.chat_template: the template differs", in.ChatTemplate, first.ChatTemplate},
 			{pathKey(r.cfg) + ": the dataset or its tokenizer differs", in.Data, first.Data},
 			{"train.task.path: the task differs", in.Task, first.Task},
-			{rewardsKey + ": their code or files differ", in.Rewards, first.Rewards},
+			{codeKey(r.cfg) + ": their code or files differ", in.Rewards, first.Rewards},
 		} {
 			if d.got != d.want {
 				return fmt.Errorf("%s between %s and %s (%.19s, %.19s); put the same files on all nodes",

@@ -38,11 +38,11 @@ func describeRewards(s train.Settings, digest string) record.GRPO {
 // checkResumedRewards rejects other reward files than the checkpoint's, unless they are allowed or follow a failure.
 func (r *rank) checkResumedRewards(digest string) error {
 	switch from := &r.spec.Resume; {
-	case from.Step == 0 || from.GRPO.Digest == digest || changeAllowed(r.cfg, rewardsKey):
+	case from.Step == 0 || from.GRPO.Digest == digest || codeChangeAllowed(r.cfg):
 	case from.RewardFailed:
-		r.logf("note: continuing with the reward files that changed after the failure; if they give other scores than before, list %s in run.checkpoint.allow_changes to choose the best step anew", rewardsKey)
+		r.logf("note: continuing with the reward files that changed after the failure; if they give other scores than before, list %s in run.checkpoint.allow_changes to choose the best step anew", codeKey(r.cfg))
 	default:
-		return fmt.Errorf("%s: their code or train.grpo.reward_files has changed since %s; restore it, list %[1]s in run.checkpoint.allow_changes, or start a new run", rewardsKey, from.Dir)
+		return fmt.Errorf("%s: their code or train.grpo.reward_files has changed since %s; restore it, list %[1]s in run.checkpoint.allow_changes, or start a new run", codeKey(r.cfg), from.Dir)
 	}
 	return nil
 }
@@ -50,7 +50,7 @@ func (r *rank) checkResumedRewards(digest string) error {
 // restoreRewards keeps the checkpoint's evaluations only if later ones are comparable with them.
 func (r *preparedRank) restoreRewards(m *trainstate.Manifest, _ tensorReader, to *train.Resume) {
 	digest := m.GRPO.Digest // the fix of a failure counts as the same code
-	if changeAllowed(r.cfg, rewardsKey) {
+	if codeChangeAllowed(r.cfg) {
 		digest = r.rec.GRPO.Digest
 	}
 	const restart = "so earlier scores are not compared with new ones; the Learning claim and the best step start from here"
@@ -67,6 +67,7 @@ func (r *preparedRank) restoreRewards(m *trainstate.Manifest, _ tensorReader, to
 		r.printf("note: each held-out prompt now counts once, %s\n", restart)
 	default:
 		g.Before, g.Warnings, g.Varied = was.Before, was.Warnings, was.Varied
+		g.Rewards = was.Rewards // with the environment's, which only metrics reveal
 	}
 }
 

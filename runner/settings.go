@@ -18,7 +18,7 @@ import (
 
 // trainingKey matches the keys that decide what a run learns, as opposed to where it
 // runs and what it reports.
-var trainingKey = regexp.MustCompile(`^(model|scaling\.sharding\.(reduce_dtype|compress\..*)|data\..*|train\.(objective|dpo\..*|grpo\.(rewards|reward_weights|prompts_per_step|num_generations|max_completion_length|temperature|scale_rewards|updates_per_rollout|epsilon|epsilon_high|mask_truncated_completions|enable_thinking)|steps|epochs|(max_)?examples_per_step|batch|precision|lr|min_lr|schedule|warmup|decay_steps|clip|seed|optimizer\..*|lora\.(rank|alpha|targets|base)))$`)
+var trainingKey = regexp.MustCompile(`^(model|scaling\.sharding\.(reduce_dtype|compress\..*)|data\..*|train\.(objective|dpo\..*|grpo\.(rewards|reward_weights|prompts_per_step|num_generations|max_completion_length|temperature|scale_rewards|updates_per_rollout|epsilon|epsilon_high|mask_truncated_completions|enable_thinking|beta|tools|environment_factory|max_tool_calling_iterations)|steps|epochs|(max_)?examples_per_step|batch|precision|lr|min_lr|schedule|warmup|decay_steps|clip|seed|optimizer\..*|lora\.(rank|alpha|targets|base)))$`)
 
 // inputKeys are the training keys that name files. A checkpoint identifies the contents of
 // those, so the ranks compare the contents and the names may change.
@@ -36,14 +36,33 @@ func trainingSettings(cfg config.Config) map[string]string {
 			}
 		}
 	}
-	cfg.Train.GRPO.Rewards = portableRewards(cfg.Train.GRPO.Rewards)
+	g := &cfg.Train.GRPO
+	g.Rewards, g.Tools, g.EnvironmentFactory = portableRewards(g.Rewards), portableRewards(g.Tools), portableRewards([]string{g.EnvironmentFactory})[0]
+	if len(g.Tools) == 0 && g.EnvironmentFactory == "" {
+		g.MaxToolCallingIterations = -1 // the default, which settings built in Go lack
+	}
 	walk("", cfg.Tree())
 	// The other keys of the sources are compared through the data's fingerprint.
 	settings["data.sources"] = redact.Text(fmt.Sprint(cfg.Data.TrainingPaths()[len(cfg.Data.Path):]))
 	return settings
 }
 
-const rewardsKey = "train.grpo.rewards"
+const rewardsKey = reward.RewardsKey
+
+// codeKey returns the key by which messages refer to a run's Python code. One digest covers the files of all three keys.
+func codeKey(cfg *config.Config) string {
+	switch g := cfg.Train.GRPO; {
+	case g.EnvironmentFactory != "":
+		return reward.EnvironmentKey
+	case len(g.Tools) > 0:
+		return reward.ToolsKey
+	}
+	return rewardsKey
+}
+
+func codeChangeAllowed(cfg *config.Config) bool {
+	return changeAllowed(cfg, rewardsKey) || changeAllowed(cfg, reward.ToolsKey) || changeAllowed(cfg, reward.EnvironmentKey)
+}
 
 // portableRewards drops the directories of Python files. Those are compared by their contents, and may move.
 func portableRewards(specs []string) []string {

@@ -29,6 +29,7 @@ var (
 var shownSettings = []string{
 	"train.objective", "train.dpo.beta", "train.dpo.sft_weight",
 	"train.grpo.prompts_per_step", "train.grpo.num_generations", "train.grpo.max_completion_length", "train.grpo.temperature", "train.grpo.scale_rewards",
+	"train.grpo.beta", "train.grpo.max_tool_calling_iterations",
 	"train.lora.rank", "train.lora.alpha", "train.lora.targets", "train.lora.base",
 	"train.epochs", "train.steps", "train.batch", "data.sequence_length",
 	"train.lr", "train.schedule", "train.warmup", "train.optimizer.weight_decay", "train.precision", "train.seed",
@@ -127,7 +128,9 @@ func settingsTable(settings map[string]string, r *record.Run) string {
 			shown[key] = value
 		}
 	}
-	if grpo {
+	if grpo && (len(list(settings["train.grpo.tools"])) > 0 || settings["train.grpo.environment_factory"] != "") {
+		return formatSettings(shown) + "\nThe model was trained on episodes in which it called tools. Their code is not included; give it the same tools.\n"
+	} else if grpo {
 		return formatSettings(shown)
 	}
 	return formatSettings(shown) + "\nThe batch counts packed sequences.\n"
