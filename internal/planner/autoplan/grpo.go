@@ -15,6 +15,10 @@ const (
 	// maxGPUSlots bounds train.grpo.generation_batch on GPUs. Wider passes gain little, and
 	// dequantize an NF4 base in full.
 	maxGPUSlots = 128
+	// assumedToolTokens is what the schemas and the text from reset add to a prompt. Planning runs no Python.
+	assumedToolTokens = 256
+	// assumedResultShare is the part of an episode's tokens that are tool results.
+	assumedResultShare = 0.5
 )
 
 // Prompts describes the data of a GRPO run.
@@ -55,11 +59,18 @@ func (p Problem) Rollout() predict.Rollout {
 	}
 	g, ranks := p.Config.Train.GRPO, p.Config.Scaling.Workers
 	updates := max(g.UpdatesPerRollout, 1)
-	return predict.Rollout{
+	r := predict.Rollout{
 		Prompts: (g.PromptsPerStep + ranks - 1) / ranks, Generations: g.NumGenerations, PromptTokens: p.prompts().MeanTokens,
 		MeanReply: (g.MaxCompletionLength + 1) / 2, LongestReply: g.MaxCompletionLength,
-		Updates: updates, RolloutPrompts: (updates*g.PromptsPerStep + ranks - 1) / ranks,
+		Updates: updates, RolloutPrompts: (updates*g.PromptsPerStep + ranks - 1) / ranks, Reference: g.Beta > 0,
 	}
+	if len(g.Tools) > 0 || g.EnvironmentFactory != "" {
+		limit := cmp.Or(g.MaxPromptLength, p.Config.Data.SequenceLength-g.MaxCompletionLength)
+		if r.PromptTokens = max(min(r.PromptTokens+assumedToolTokens, limit), 1); g.MaxToolCallingIterations != 0 {
+			r.ResultShare = assumedResultShare
+		}
+	}
+	return r
 }
 
 // RewardSeconds predicts a GRPO evaluation, which generates one reply to each of that many prompts.

@@ -92,6 +92,24 @@ func TestGRPORolloutSharesGeneration(t *testing.T) {
 	}
 }
 
+func TestGRPOPricesToolResultsAndReference(t *testing.T) {
+	predicted := func(settings ...string) (generation, training float64) {
+		p := grpoChoice(t, grpoProblem(t, 8192, append(settings, replicated, "train.grpo.updates_per_rollout=2", "train.micro_batch=1")...)).Prediction
+		return p.Rollout, p.Step - p.Rollout
+	}
+	const tools, prompt = "train.grpo.tools=t.py:f", "train.grpo.max_prompt_length=100" // the same prompts as without tools
+	generation, training := predicted()
+	if g, tr := predicted(tools, prompt); g <= generation/2 || g >= generation || math.Abs(tr/training-1) > 0.01 {
+		t.Errorf("with tools: %g s of generation and %g s of training; without: %g and %g", g, tr, generation, training)
+	}
+	if g, _ := predicted(tools, prompt, "train.grpo.max_tool_calling_iterations=0"); math.Abs(g/generation-1) > 0.01 {
+		t.Errorf("with no turns: %g s of generation, want %g", g, generation)
+	}
+	if g, tr := predicted("train.grpo.beta=0.04"); g != generation || tr < 1.25*training || tr > 1.6*training {
+		t.Errorf("with the KL term: %g s of generation and %g s of training; without: %g and %g", g, tr, generation, training)
+	}
+}
+
 func TestGRPOEndedRepliesCostLess(t *testing.T) {
 	p := grpoProblem(t, 8192, replicated)
 	plan, uneven := grpoChoice(t, p).Plan, p.Rollout()

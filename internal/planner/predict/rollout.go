@@ -20,6 +20,11 @@ type Rollout struct {
 	// If Updates is above 1, that many steps share one generation, of RolloutPrompts prompts.
 	Updates        int `json:"updates_per_rollout"`
 	RolloutPrompts int `json:"rollout_prompts_per_rank"`
+
+	// ResultShare is the part of a completion's tokens that are tool results, which are prefilled and not sampled.
+	ResultShare float64 `json:"assumed_tool_result_share,omitempty"`
+	// Reference adds the KL term's forward pass to each micro-batch.
+	Reference bool `json:"reference_pass,omitempty"`
 }
 
 // Generated returns the prompts whose completions are generated together.
@@ -60,6 +65,9 @@ func (r Rollout) Seconds(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int)
 
 func (m *costModel) wholeStep(stages []*fsdp.Plan) Prediction {
 	total, generation := m.step(stages), m.replayRollout(stages)
+	if m.workload.Reference { // only here, because the sketches that tuners compare have no evaluation
+		total.add(m.replay(stages, &m.plan.Evaluation), m.workload.MicroBatches(&m.plan.Options))
+	}
 	total.add(generation, 1)
 	total.Rollout = generation.Step
 	return total
@@ -78,8 +86,10 @@ func (m *costModel) replayRollout(stages []*fsdp.Plan) (total Prediction) {
 	replies, perStep := r.Generated()*r.Generations, 1/float64(max(r.Updates, 1))
 	busy, shortest := min(replies, slots), min(max(2*r.MeanReply-r.LongestReply, 0), r.LongestReply)
 	full, draining := float64((replies-busy)*r.MeanReply)/float64(slots)+float64(shortest), float64(r.LongestReply-shortest)
+	full, draining = full*(1-r.ResultShare), draining*(1-r.ResultShare)
+	prefilled := float64(r.Generated()*r.PromptTokens) + float64(replies*r.MeanReply)*r.ResultShare
 	total.add(m.replayGather(stages), perStep)
-	total.add(m.replay(stages, &m.plan.Prefill), perStep*float64(r.Generated()*r.PromptTokens)/float64(slots*m.plan.Decoding.Prefill))
+	total.add(m.replay(stages, &m.plan.Prefill), perStep*prefilled/float64(slots*m.plan.Decoding.Prefill))
 	total.add(m.replayVision(stages, r.Generated()*r.PromptTokens), perStep)
 	if full > 0 {
 		total.add(m.replayDecode(stages, busy), perStep*full)

@@ -18,6 +18,7 @@ type grpoSummary struct {
 	GathersPerToken bool    `json:"gathers_per_token"`
 	Generation      float64 `json:"rollout_seconds"`
 	Training        float64 `json:"training_seconds"`
+	Instances       int     `json:"environment_instances,omitempty"` // on the busiest rank, in a rollout
 }
 
 // grpo returns nil for another objective.
@@ -26,7 +27,11 @@ func (r *Report) grpo() *grpoSummary {
 		return nil
 	}
 	d, p := r.plan.Decoding, r.chosen.Prediction
-	return &grpoSummary{r.problem.Rollout(), r.problem.Volume().Measured, d.Seqs, d.CacheLen, predict.GathersPerToken(r.plan), p.Rollout, p.Step - p.Rollout}
+	g := &grpoSummary{r.problem.Rollout(), r.problem.Volume().Measured, d.Seqs, d.CacheLen, predict.GathersPerToken(r.plan), p.Rollout, p.Step - p.Rollout, 0}
+	if r.cfg.Train.GRPO.EnvironmentFactory != "" {
+		g.Instances = g.Generated() * g.Generations
+	}
+	return g
 }
 
 func (r *Report) writeGRPO(w io.Writer, g *grpoSummary) {
@@ -37,8 +42,17 @@ func (r *Report) writeGRPO(w io.Writer, g *grpoSummary) {
 	}
 	fmt.Fprintf(w, "predicted step: %s of generation + %s of training, in %s of %d × %d tokens per rank\n",
 		predict.FormatSeconds(g.Generation), predict.FormatSeconds(g.Training), text.Count(r.microBatches(), "micro-batch"), r.plan.Seqs, r.plan.SeqLen)
+	settings := r.cfg.Train.GRPO
+	if g.Reference {
+		fmt.Fprintln(w, "KL term: training includes one more forward pass, with the initial adapter")
+	}
+	if g.Instances > 0 {
+		fmt.Fprintf(w, "environment: %s in a rollout, up to %d on a rank\n", text.Count(g.Updates*settings.PromptsPerStep*g.Generations, "instance"), g.Instances)
+	}
 	fmt.Fprintf(w, "assumed: completions of %d tokens on average and %d at most, no tied groups, and rewards that take no time\n", g.MeanReply, g.LongestReply)
-	if !g.PromptsMeasured {
+	if len(settings.Tools) > 0 || g.Instances > 0 {
+		fmt.Fprintf(w, "assumed for tools: results are %.0f%% of those tokens, calls take no time, and a prompt has %d tokens with the schemas\n", 100*g.ResultShare, g.PromptTokens)
+	} else if !g.PromptsMeasured {
 		fmt.Fprintf(w, "assumed, because the data was not read: prompts of %d tokens on average\n", g.PromptTokens)
 	}
 }
