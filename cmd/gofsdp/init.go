@@ -27,6 +27,8 @@ type initCommand struct {
 	ChatTemplate   string   `placeholder:"SOURCE" help:"Jinja file, or a model whose chat template to use (default: the model's own, or else that of its instruct version)."`
 	LoRA           bool     `name:"lora" help:"Train LoRA adapters instead of all weights, which needs far less memory."`
 	Reward         []string `sep:"none" placeholder:"REWARD" help:"Train on prompts with GRPO, with this reward: answer, json, pattern:REGEX, length, iou or FILE.py:FUNCTION. May be repeated."`
+	Tool           []string `sep:"none" placeholder:"FILE.py:FUNCTION" help:"Python function that the model may call, without a sandbox; selects GRPO. May be repeated."`
+	Environment    string   `placeholder:"FILE.py:NAME" help:"Environment written for TRL, whose methods the model may call; selects GRPO. With get_reward, it needs no --reward."`
 	Format         string   `default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet,arrow" help:"File format (data.format): auto, text, jsonl, json, csv, tsv, parquet or arrow."`
 	Set            []string `sep:"none" placeholder:"KEY=VALUE" help:"Set a config key, such as data.text_key=body or train.epochs=1; init chooses the others to suit it. May be repeated."`
 	Force          bool     `help:"Overwrite the output file if it exists."`
@@ -40,7 +42,7 @@ func (c *initCommand) Run(a *app) error {
 		}
 	}
 	if c.Model != "" || c.Data != nil || c.ChatTemplate != "" || c.LoRA || c.Reward != nil || c.Set != nil || c.Format != data.FormatAuto ||
-		c.columns().ShapesText() || c.ImageColumn != "" {
+		c.Tool != nil || c.Environment != "" || c.columns().ShapesText() || c.ImageColumn != "" {
 		return c.writeStarter(a)
 	}
 	if err := c.write(a, autoplan.Template()); err != nil || c.File == "-" {
@@ -60,6 +62,7 @@ func (c *initCommand) writeStarter(a *app) error {
 	}
 	cfg, err := starter.New(a.ctx, starter.Options{
 		File: c.File, Model: c.Model, Data: c.Data, Format: c.Format, ChatTemplate: c.ChatTemplate, LoRA: c.LoRA, Rewards: c.Reward, Set: c.Set, Columns: c.columns(),
+		Tools: c.Tool, Environment: c.Environment,
 	}, a.notef)
 	if err != nil {
 		return err

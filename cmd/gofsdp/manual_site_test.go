@@ -100,6 +100,11 @@ func writeHubModel(in manualReader, shape model.Config) {
 		in.write("config.json", fmt.Sprintf(`{"model_type": "qwen3_5", "tie_word_embeddings": %t, "text_config": %s, "vision_config": {"out_hidden_size": %d}}`, shape.Tied, shape.JSON(), shape.Hidden))
 		in.write("preprocessor_config.json", `{"size": {"shortest_edge": 1048576, "longest_edge": 16777216},
 			"patch_size": 16, "merge_size": 2, "temporal_patch_size": 2, "image_mean": [0.5, 0.5, 0.5], "image_std": [0.5, 0.5, 0.5]}`)
+		template, err := os.ReadFile(in.dir + "/chat_template.jinja")
+		mustSucceed(in.t, err)
+		const tools = `{% if tools %}{{ '<|im_start|>system\n' + tools | tojson + '<|im_end|>\n' }}{% endif %}`
+		const calls = `{% for call in m.tool_calls or [] %}<tool_call>{{ call.function | tojson }}</tool_call>{% endfor %}`
+		in.write("chat_template.jinja", tools+strings.Replace(string(template), "{{ content(m) + ", "{{ content(m) }}"+calls+"{{ ", 1))
 	}
 }
 
@@ -121,15 +126,17 @@ func (s *manualSite) newReader(t *testing.T) manualReader {
 	r := manualReader{s, t, t.TempDir()}
 	const chat = `{"messages": [{"role": "user", "content": "What follows N?"}, {"role": "assistant", "content": "1N"}]`
 	for names, row := range map[string]string{
-		"chats test orders-test tools-train":                 chat + "}",
-		"tools-test":                                         strings.ReplaceAll(chat, "follows", "precedes") + "}",
+		"chats test orders-test tools-train sql-warm": chat + "}",
+		"tools-test": strings.ReplaceAll(chat, "follows", "precedes") + "}",
 		"receipts/train receipts/test digits/train held-out": chat + `, "images": ["N.png"]}`,
-		"prompts words":                                      `{"prompt": "Write a sentence with wordN.", "word": "wordN"}`,
-		"questions math":                                     `{"question": "What is N plus 100?", "answer": "1N"}`,
-		"pairs":                                              `{"prompt": "Say N.", "chosen": "It is N.", "rejected": "I refuse."}`,
-		"exam":                                               `{"question": "Which is N?", "options": {"A": "N", "B": "none"}, "answer_idx": "A"}`,
-		"train":                                              `{"text": "My card N is lost.", "intent": "card_N"}`,
-		"charts":                                             `{"imgname": "N.png", "total": "N"}`,
+		"prompts words":   `{"prompt": "Write a sentence with wordN.", "word": "wordN"}`,
+		"questions math":  `{"question": "What is N plus 100?", "answer": "1N"}`,
+		"sql-train tasks": `{"prompt": "What is N?", "query": "SELECT N"}`,
+		"sql-test":        `{"prompt": "Is N odd?", "query": "SELECT N % 2"}`,
+		"pairs":           `{"prompt": "Say N.", "chosen": "It is N.", "rejected": "I refuse."}`,
+		"exam":            `{"question": "Which is N?", "options": {"A": "N", "B": "none"}, "answer_idx": "A"}`,
+		"train":           `{"text": "My card N is lost.", "intent": "card_N"}`,
+		"charts":          `{"imgname": "N.png", "total": "N"}`,
 	} {
 		for _, name := range strings.Fields(names) {
 			r.write(name+".jsonl", manualRows(row))
@@ -140,6 +147,7 @@ func (s *manualSite) newReader(t *testing.T) manualReader {
 	}
 	r.write("test.csv", "text,category\n"+manualRows("Card N,lost"))
 	r.write("rewards.py", "def brevity(completions, **kwargs): return [1 / (1 + len(str(c))) for c in completions]\n")
+	r.write("shop.py", "class Shop:\n    def reset(self): pass\n    def get_reward(self): return 1\n    def buy(self): 'Buys.'\n")
 	for _, dir := range []string{"examples", "deploy/examples"} {
 		mustSucceed(t, os.CopyFS(filepath.Join(r.dir, dir), os.DirFS("../../"+dir)))
 	}
@@ -166,6 +174,10 @@ func (r manualReader) writeResults(file string, args []string) {
 	run.write("config.yaml", string(b.Marshal()))
 	run.write("run.json", "{}")
 	mustSucceed(r.t, errors.Join(b.Check(), os.RemoveAll(r.dir+"/runs/NAME"), os.Symlink(filepath.Base(run.dir), r.dir+"/runs/NAME")))
+	if resultPath.MatchString(cfg.Model) { // an adapter that is trained further keeps its shape
+		mustSucceed(r.t, os.CopyFS(run.dir+"/adapter", os.DirFS(filepath.Join(r.dir, cfg.Model))))
+		return
+	}
 	base, shape := filepath.Join(r.models, cfg.Model), manualModels()[cfg.Model]
 	if cfg.Train.ExportsModel() {
 		mustSucceed(r.t, os.CopyFS(run.dir+"/model", os.DirFS(base)))
@@ -183,4 +195,7 @@ func (r manualReader) writeResults(file string, args []string) {
 	}
 	mustSucceed(r.t, os.Mkdir(run.dir+"/adapter", 0o777))
 	mustSucceed(r.t, x.Stream(func(name string) (io.WriteCloser, error) { return os.Create(filepath.Join(run.dir, "adapter", name)) }))
+	if template, err := os.ReadFile(filepath.Join(r.dir, cfg.Data.ChatTemplate)); err == nil {
+		run.write("adapter/chat_template.jinja", string(template))
+	}
 }

@@ -105,7 +105,7 @@ func (c *Config) checkColumnFlags() error {
 	case slices.Contains(n.Prompt, ""):
 		return errors.New("--prompt-column: is empty; name a column")
 	case n.Rejected != "" && c.cfg.Train.Generates():
-		return errors.New("--rejected-column: selects DPO, but --reward selects GRPO; leave out one of them")
+		return fmt.Errorf("--rejected-column: selects DPO, but %s selects GRPO; leave out one of them", c.grpoFlag())
 	case n.Answer != "" && (n.Answer == n.Rejected || slices.Contains(n.Prompt, n.Answer)):
 		return fmt.Errorf("--answer-column: %.40q is also named by another flag; give each column one role", n.Answer)
 	}
@@ -226,6 +226,8 @@ func (c *Config) nameColumns(ctx context.Context, set *rowSet) error {
 	isXLAM := slices.Contains(keys, "query") && slices.Contains(keys, "tools")
 	switch generates := c.cfg.Train.Generates(); {
 	case slices.Contains(keys, "finish_reason") && slices.Contains(keys, "where"), generates && isXLAM: // the output of generate
+		return nil
+	case c.hasEnvironment() && (!g.OwnPrompt || !c.needsAnswers()): // reset gets all columns
 		return nil
 	case generates && g.OwnPrompt && g.Needed == nil && (!c.needsAnswers() || g.OwnAnswer):
 		return nil

@@ -37,7 +37,7 @@ const (
 // measurePrompts is measure for GRPO.
 func (c *Config) measurePrompts(ctx context.Context, m *baseModel, log func(string, ...any)) error {
 	if c.cfg.Data.Tokenizer == data.TokenizerTrain {
-		return exit.User(errors.New("--reward: GRPO needs a pretrained model with its own tokenizer; name one with --model"))
+		return exit.User(errors.New(c.grpoFlag() + ": GRPO needs a pretrained model with its own tokenizer; name one with --model"))
 	}
 	probe := c.cfg.Train
 	probe.GRPO.MaxCompletionLength = 1 // the lengths are chosen from this reading
@@ -68,9 +68,15 @@ func (c *Config) measurePrompts(ctx context.Context, m *baseModel, log func(stri
 		}
 		prompts = slices.Concat(d.Prompts.Train, d.Prompts.HeldOut)
 	}
-	c.chooseLengths(m, d, prompts)
+	added := 0
+	if c.hasTools() {
+		if added, err = c.measureEpisodes(ctx, d, prompts); err != nil {
+			return err
+		}
+	}
+	c.chooseLengths(m, d, prompts, added)
 	if len(c.cfg.Data.Validation) == 0 {
-		c.set("data.holdout", fmt.Sprintf("%.2g", promptHoldout(prompts)), "the share of the prompts that is kept for evaluation")
+		c.set("data.holdout", fmt.Sprintf("%.2g", promptHoldout(prompts, c.hasEnvironment())), "the share of the prompts that is kept for evaluation")
 	}
 	s, chosen := &r.settings, c.cfg.Data
 	s.SequenceLength, s.Holdout, s.LongRows, s.CompletionLength = chosen.SequenceLength, chosen.Holdout, chosen.LongRows, c.cfg.Train.GRPO.MaxCompletionLength
@@ -115,11 +121,11 @@ func (c *Config) openPrompts(ctx context.Context, r *reader) (*data.Data, error)
 	return r.open(ctx, nil)
 }
 
-// chooseLengths sets the length of a completion and of a sequence.
-func (c *Config) chooseLengths(m *baseModel, d *data.Data, prompts []*data.Prompt) {
+// chooseLengths sets the length of a completion and of a sequence. Tools make a prompt longer by up to added tokens.
+func (c *Config) chooseLengths(m *baseModel, d *data.Data, prompts []*data.Prompt, added int) {
 	lengths := make([]int64, len(prompts))
 	for i, p := range prompts {
-		lengths[i] = int64(len(p.PromptIDs))
+		lengths[i] = int64(len(p.PromptIDs) + added)
 	}
 	limit, g := min(m.Config.MaxPositions, maxLength), &c.cfg.Train.GRPO
 	if c.fixed["data.sequence_length"] {
@@ -127,13 +133,21 @@ func (c *Config) chooseLengths(m *baseModel, d *data.Data, prompts []*data.Promp
 	}
 	prompt := surveyOf(lengths, true, limit).needed
 	completion, reason := c.completionLength(m, d, prompts)
+	longest := d.Prompts.Longest + added
+	if c.hasTools() { // data.long_rows does not count the added tokens, so it cannot drop the outliers
+		prompt = cmp.Or(g.MaxPromptLength, min(roundUp(longest, directLength), limit))
+		completion, reason = c.episodeLength(completion)
+	}
 	if room := max(limit-prompt, limit/4, 1); completion > room {
 		completion, reason = room, fmt.Sprintf("what the prompts leave of %d tokens", limit)
 	}
 	c.set("train.grpo.max_completion_length", completion, "%s; raise it if many replies are cut off", reason)
 	group := max(g.MaxCompletionLength, min(g.NumGenerations*g.MaxCompletionLength, maxGroupTokens))
 	c.set("data.sequence_length", min(roundUp(prompt+group, lengthUnit), limit),
-		"holds a prompt (median %d, longest %d tokens) and the completions that share it", lengths[len(lengths)/2], d.Prompts.Longest)
+		"holds a prompt (median %d, longest %d tokens) and the completions that share it", lengths[len(lengths)/2], longest)
+	if c.hasTools() {
+		c.set("train.grpo.max_prompt_length", max(min(prompt, c.cfg.Data.SequenceLength-g.MaxCompletionLength), 1), "the longest prompt, and %d tokens for the schemas and any text from reset", added)
+	}
 	if d.Prompts.Longest+g.MaxCompletionLength > c.cfg.Data.SequenceLength {
 		c.set("data.long_rows", "drop", "leaves out prompts without room for a completion")
 	}

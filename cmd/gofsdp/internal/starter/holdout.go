@@ -75,8 +75,11 @@ func (c *Config) splitAndPack(ctx context.Context, r *reader, s *survey, n promp
 }
 
 // promptHoldout returns the share of a GRPO run's prompts to hold out. Copies of a prompt are held out
-// together and evaluated once, so they count once.
-func promptHoldout(prompts []*data.Prompt) float64 {
+// together and evaluated once, so they count once, unless an environment splits the data byRow.
+func promptHoldout(prompts []*data.Prompt, byRow bool) float64 {
+	if byRow {
+		return min(maxPromptHoldout, maxHeldOutPrompts/float64(len(prompts)))
+	}
 	distinct := map[string]bool{}
 	for _, p := range prompts {
 		distinct[p.Prompt+fmt.Sprint(p.Images)] = true

@@ -35,6 +35,13 @@ func (c *Config) WriteNextSteps(w io.Writer, file string) error {
 		if c.data != nil && c.data.Images.Len() > 0 {
 			chat += " --image FILE"
 		}
+		for _, tool := range c.cfg.Train.GRPO.Tools {
+			chat += " --tool " + shellWord(tool)
+		}
+		prompt := " -p 'Hello'"
+		if c.hasEnvironment() { // reset needs a row
+			chat, prompt = strings.TrimPrefix(chat, " --chat")+" --environment "+shellWord(c.cfg.Train.GRPO.EnvironmentFactory), " --input ROWS.jsonl"
+		}
 		if system := c.cfg.Data.System; system != "" {
 			chat += " --system " + text.ShellJoin(system)
 		}
@@ -42,8 +49,8 @@ func (c *Config) WriteNextSteps(w io.Writer, file string) error {
   gofsdp data inspect %[1]s  # show the tokens that are trained
   gofsdp train %[1]s         # on this machine
   gofsdp deploy run %[1]s    # or as a RayJob on Kubernetes
-  gofsdp generate runs/NAME/%[3]s%[2]s -p 'Hello'
-`, shellWord(file), chat, c.result())
+  gofsdp generate runs/NAME/%[3]s%[2]s
+`, shellWord(file), chat+prompt, c.result())
 		if c.result() == "adapter" && !c.cfg.Train.LoRA.Merge {
 			fmt.Fprintf(&b, "  %s  # merge the adapter into its base, without a GPU\n", mergeCommand)
 		}
@@ -86,6 +93,8 @@ func (c *Config) command(n columns.Names, set ...string) string {
 	}
 	add("--chat-template", o.ChatTemplate)
 	add("--reward", o.Rewards...)
+	add("--tool", o.Tools...)
+	add("--environment", o.Environment)
 	add("--set", slices.Concat(o.Set, set)...)
 	if !c.fixed["data.images.column"] {
 		add("--image-column", n.Image)
@@ -98,11 +107,11 @@ func (c *Config) command(n columns.Names, set ...string) string {
 }
 
 // firstExample shortens what data inspect shows of the first example of each source. It is empty while
-// the data is read with stand-ins.
+// the data is read with stand-ins, and with tools, which only a run adds to the prompts.
 func (c *Config) firstExample() string {
 	const maxLines, head, tail = 8, 240, 360
 	var report, out strings.Builder
-	if c.data == nil || c.scratch != "" || c.data.Inspect(&report, 1) != nil {
+	if c.data == nil || c.scratch != "" || c.hasTools() || c.data.Inspect(&report, 1) != nil {
 		return ""
 	}
 	for _, section := range strings.Split(report.String(), "\n\n")[1:] {

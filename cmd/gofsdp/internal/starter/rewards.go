@@ -26,19 +26,35 @@ func most(prompts []*data.Prompt, condition func(*data.Prompt) bool) bool {
 	return 2*len(slices.DeleteFunc(slices.Clone(prompts), condition)) < len(prompts)
 }
 
-// applyRewards selects GRPO if --reward or --set names any reward. It runs no code.
+// code returns all entries that may name Python code.
+func (c *Config) code() []string { return slices.Concat(c.cfg.Train.GRPO.Rewards, c.toolCode()) }
+
+// grpoFlag returns the flag that selected GRPO, for errors.
+func (c *Config) grpoFlag() string {
+	if len(c.cfg.Train.GRPO.Rewards) == 0 {
+		return "--environment"
+	}
+	return "--reward"
+}
+
+// applyRewards selects GRPO if there is a reward, or an environment, which may have its own. It runs no code.
 func (c *Config) applyRewards(specs []string) error {
 	t := &c.cfg.Train
-	if t.GRPO.Rewards = append(t.GRPO.Rewards, specs...); len(t.GRPO.Rewards) == 0 {
-		if t.IsGRPO() {
-			return errors.New("--set train.objective=grpo: needs a reward; add --reward answer or --reward FILE.py:FUNCTION")
+	if t.GRPO.Rewards = append(t.GRPO.Rewards, specs...); len(t.GRPO.Rewards) == 0 && !c.hasEnvironment() {
+		const needsReward = "needs a reward; add --reward answer or --reward FILE.py:FUNCTION"
+		if c.hasTools() {
+			return errors.New("--tool: " + needsReward)
+		} else if t.IsGRPO() {
+			return errors.New("--set train.objective=grpo: " + needsReward)
 		}
 		return nil
 	}
 	if c.set("train.objective", "grpo", "learns from the rewards of its own replies"); !t.IsGRPO() {
-		return fmt.Errorf("--reward: selects GRPO, but --set makes train.objective %s; leave out one of them", t.Objective)
+		return fmt.Errorf("%s: selects GRPO, but --set makes train.objective %s; leave out one of them", c.grpoFlag(), t.Objective)
 	}
-	c.explain("train.grpo.rewards", "a reply's reward is their sum; reward_weights changes their shares")
+	if len(t.GRPO.Rewards) > 0 {
+		c.explain("train.grpo.rewards", "a reply's reward is their sum; reward_weights changes their shares")
+	}
 	for _, entry := range t.GRPO.Rewards {
 		spec, err := reward.Parse(entry)
 		if err = cmp.Or(err, reward.CheckSource(".", entry)); err != nil {
@@ -46,7 +62,7 @@ func (c *Config) applyRewards(specs []string) error {
 		}
 		c.rewards = append(c.rewards, spec)
 	}
-	if !slices.ContainsFunc(c.rewards, func(s reward.Spec) bool { return s.Kind != reward.Length }) {
+	if !c.hasEnvironment() && !slices.ContainsFunc(c.rewards, func(s reward.Spec) bool { return s.Kind != reward.Length }) {
 		c.notes = append(c.notes, "a length penalty alone does not reward good replies; add another --reward")
 	}
 	return nil
@@ -62,13 +78,13 @@ func (c *Config) checkRewards(ctx context.Context, m *baseModel, local config.Co
 	return exit.User(train.Work{Model: m.local, Data: local.Data, Train: local.Train}.CheckData(ctx, m.Source, c.data, log))
 }
 
-// listPackages adds the packages that the Python rewards import and a cluster lacks, as far as it can identify them.
+// listPackages adds the packages that the Python code imports and a cluster lacks, as far as it can identify them.
 func (c *Config) listPackages(ctx context.Context) {
 	g := &c.cfg.Train.GRPO
-	missing := reward.MissingImports(".", g.Rewards, g.RewardFiles, g.RewardPackages)
+	missing := reward.MissingImports(".", c.code(), g.RewardFiles, g.RewardPackages)
 	if !c.fixed[reward.PackagesKey] {
 		if g.RewardPackages, missing = reward.IdentifyPackages(ctx, missing); len(g.RewardPackages) > 0 {
-			c.explain(reward.PackagesKey, "imported by the rewards, and not in AWS's Ray image; Ray installs them")
+			c.explain(reward.PackagesKey, "imported by the Python code, and not in AWS's Ray image; Ray installs them")
 		}
 	}
 	for _, m := range missing {
@@ -80,7 +96,14 @@ func (c *Config) listPackages(ctx context.Context) {
 // because this machine may lack packages that the cluster has.
 func (c *Config) tryRewards(ctx context.Context) {
 	c.listPackages(ctx)
-	if err := (train.Work{Train: c.cfg.Train}).TryRewards(ctx, c.data); err != nil {
-		c.todo = append(c.todo, text.Safef("a reward fails on this machine: %v", err))
+	err, subject := c.codeFailure, "a reward"
+	if c.hasTools() {
+		subject = "the Python code"
+	}
+	if err == nil && !(c.hasTools() && c.scratch != "") { // the stand-in for a chat template cannot call tools
+		err = train.Work{Data: c.cfg.Data, Train: c.cfg.Train}.TryRewards(ctx, c.data)
+	}
+	if err != nil {
+		c.todo = append(c.todo, text.Safef("%s fails on this machine: %v", subject, err))
 	}
 }

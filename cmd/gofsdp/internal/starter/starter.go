@@ -35,15 +35,16 @@ type Config struct {
 	reasons map[string]string // by key; these keys are written even if they have their defaults
 	fixed   map[string]bool   // the keys of --set
 
-	summary   string
-	notes     []string
-	todo      []string // what the user must fill in before training
-	undecided error    // the todo about the columns, if there is one
-	chats     bool
-	rewards   []reward.Spec
-	model     *baseModel
-	volume    autoplan.Volume
-	derived   []string // comment lines with what the run derives from train.examples_per_step
+	summary     string
+	notes       []string
+	todo        []string // what the user must fill in before training
+	undecided   error    // the todo about the columns, if there is one
+	chats       bool
+	rewards     []reward.Spec
+	codeFailure error // of the tools or the environment on this machine
+	model       *baseModel
+	volume      autoplan.Volume
+	derived     []string // comment lines with what the run derives from train.examples_per_step
 
 	data     *data.Data
 	examples *stepsize.Examples // of data, if it has supervised examples
@@ -70,6 +71,8 @@ type Options struct {
 	ChatTemplate string
 	LoRA         bool
 	Rewards      []string // any selects GRPO
+	Tools        []string // likewise
+	Environment  string   // likewise
 	Set          []string // KEY=VALUE; these values are kept, and the others are chosen around them
 	Columns      columns.Names
 }
@@ -132,7 +135,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 			return nil, exit.User(err)
 		}
 	}
-	if c.usesReward(reward.Python) {
+	if c.usesReward(reward.Python) || c.hasTools() {
 		c.tryRewards(ctx)
 	}
 	c.noteLongSequences(backend.HostMemory())
@@ -161,7 +164,7 @@ func (c *Config) apply(o Options) error {
 		c.explain(key, "from --set")
 	}
 	c.cfg.Data.ChatTemplate = cmp.Or(o.ChatTemplate, c.cfg.Data.ChatTemplate)
-	if err := cmp.Or(c.applyRewards(o.Rewards), c.checkColumnFlags()); err != nil {
+	if err := cmp.Or(c.applyTools(o), c.applyRewards(o.Rewards), c.checkColumnFlags()); err != nil {
 		return err
 	}
 	// Keys of other sections may depend on values that are not chosen yet, so they are checked last.
@@ -252,7 +255,7 @@ func (c *Config) choosePortable() {
 
 // inputs returns the paths and names of what the run reads. Some may be empty.
 func (c *Config) inputs() []string {
-	return slices.Concat(c.cfg.Data.TrainingPaths(), []string{c.cfg.Data.ChatTemplate, c.cfg.Model}, fetch.ImageRootPaths(c.cfg.Data), reward.Sources(".", c.cfg.Train.GRPO.Rewards, nil))
+	return slices.Concat(c.cfg.Data.TrainingPaths(), []string{c.cfg.Data.ChatTemplate, c.cfg.Model}, fetch.ImageRootPaths(c.cfg.Data), reward.Sources(".", c.code(), nil))
 }
 
 // notePaths names an input that a cluster would not receive.

@@ -1,0 +1,119 @@
+package starter
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/training/reward"
+	"github.com/gofsdp/gofsdp/internal/training/toolchat"
+)
+
+const (
+	triedRows = 8 // evenly spaced rows on which the environment is reset
+	// assumedAddedTokens stands for the schemas and the text from reset if the code fails on this machine.
+	assumedAddedTokens = 512
+	// init calls no tool, so it leaves room for this many turns, each with this many tokens for calls and results.
+	assumedTurns, turnLength = 4, 192
+)
+
+// toolCode returns the entries of the tools and the environment. It is empty for single-turn runs.
+func (c *Config) toolCode() []string {
+	return reward.Entries(nil, c.cfg.Train.GRPO.Tools, c.cfg.Train.GRPO.EnvironmentFactory)
+}
+
+func (c *Config) hasTools() bool       { return len(c.toolCode()) > 0 }
+func (c *Config) hasEnvironment() bool { return c.cfg.Train.GRPO.EnvironmentFactory != "" }
+
+// applyTools puts --tool and --environment into the configuration. It runs no code.
+func (c *Config) applyTools(o Options) error {
+	g := &c.cfg.Train.GRPO
+	if o.Environment != "" && c.fixed[reward.EnvironmentKey] {
+		return fmt.Errorf("--environment: cannot be combined with --set %s; leave out one of them", reward.EnvironmentKey)
+	}
+	g.Tools, g.EnvironmentFactory = append(g.Tools, o.Tools...), cmp.Or(o.Environment, g.EnvironmentFactory)
+	for i, entry := range c.toolCode() {
+		flag, key, reason := "--tool", reward.ToolsKey, "they run the model's arguments without a sandbox"
+		if i == len(g.Tools) {
+			flag, key, reason = "--environment", reward.EnvironmentKey, "its methods run the model's arguments without a sandbox"
+		}
+		if err := cmp.Or(reward.CheckToolSpec(entry), reward.CheckSource(".", entry)); err != nil {
+			return fmt.Errorf("%s: %w", flag, err)
+		}
+		c.explain(key, "%s", reason)
+	}
+	return nil
+}
+
+// measureEpisodes returns the tokens to allow beyond a row's prompt for the schemas and the text from reset. It
+// runs the code on a few rows. If that fails, it sets c.codeFailure and guesses, as tryRewards explains.
+func (c *Config) measureEpisodes(ctx context.Context, d *data.Data, prompts []*data.Prompt) (added int, _ error) {
+	g := c.cfg.Train.GRPO
+	set, err := reward.Open(ctx, reward.Options{
+		Tools: g.Tools, Environment: g.EnvironmentFactory, Files: g.RewardFiles, Packages: g.RewardPackages, ToolTimeout: g.ToolTimeout,
+	})
+	if c.codeFailure = err; err != nil {
+		return assumedAddedTokens, ctx.Err()
+	}
+	defer set.Close()
+	if len(g.Rewards)+len(set.Names()) == 0 {
+		return 0, exit.User(fmt.Errorf("--environment: %s has no method get_reward; add one, or add --reward answer or --reward FILE.py:FUNCTION", g.EnvironmentFactory))
+	}
+	set.Describe(reward.Run{Columns: d.Prompts.Columns()})
+	sample, err := sampleForTools(set, prompts)
+	if err != nil {
+		return 0, err
+	}
+	for i, p := range sample {
+		observations, err := set.Reset(ctx, []reward.Start{{Where: p.Where, Prompt: p.Input, Row: p.Row, Seed: uint64(i)}})
+		if c.codeFailure = err; err != nil {
+			return max(added, assumedAddedTokens), ctx.Err()
+		}
+		schemas, _ := set.Schemas(p.Row) // sampleForTools has checked the row
+		episode, err := toolchat.Open(p.Question, d.Tokenizer, schemas, observations[0])
+		if err != nil && c.scratch != "" { // the user has yet to supply a chat template
+			return assumedAddedTokens, nil
+		} else if err != nil {
+			return 0, exit.User(errors.New(strings.NewReplacer("set data.chat_template to", "repeat init with --chat-template and", "set data.template.prompt", "name its column with --prompt-column").Replace(err.Error())))
+		}
+		// Other rows and seeds may give a longer text, so it counts twice.
+		added = max(added, len(episode.Question.PromptIDs)-len(p.PromptIDs)+len(d.Tokenizer.Encode(nil, observations[0])))
+	}
+	return added, nil
+}
+
+// sampleForTools returns evenly spaced prompts, and the longest row of each set of tools.
+func sampleForTools(set *reward.Set, prompts []*data.Prompt) (sample []*data.Prompt, _ error) {
+	longest := map[string]int{} // the index in sample, by the schemas
+	for _, p := range prompts {
+		schemas, err := set.Schemas(p.Row)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", p.Where, err)
+		}
+		if i, ok := longest[schemas]; !ok {
+			longest[schemas], sample = len(sample), append(sample, p)
+		} else if len(p.Row) > len(sample[i].Row) {
+			sample[i] = p
+		}
+	}
+	for i := range triedRows {
+		sample = append(sample, prompts[i*len(prompts)/triedRows])
+	}
+	return slices.Compact(sample), nil
+}
+
+// episodeLength adds room for calls and results to that for the last reply.
+func (c *Config) episodeLength(reply int) (tokens int, reason string) {
+	turns := assumedTurns
+	if limit := c.cfg.Train.GRPO.MaxToolCallingIterations; limit >= 0 {
+		turns = limit
+	}
+	tokens = max(reply, min(reply+turns*turnLength, maxCompletionLength))
+	return tokens, fmt.Sprintf("room for %s with results, and a reply of %d tokens", text.Count(turns, "call"), reply)
+}
