@@ -47,6 +47,9 @@ func (c Config) checkGRPO() (errs []error) {
 	}
 	if n := c.Train.GRPO.MaxCompletionLength; n >= c.Data.SequenceLength {
 		errs = append(errs, fmt.Errorf("train.grpo.max_completion_length: %d tokens leave no room for a prompt in data.sequence_length (%d); lower it, or raise that", n, c.Data.SequenceLength))
+	} else if prompt := c.Train.GRPO.MaxPromptLength; prompt+n > c.Data.SequenceLength {
+		errs = append(errs, fmt.Errorf("train.grpo.max_prompt_length: %d tokens and max_completion_length (%d) exceed data.sequence_length (%d); lower one of them, or raise that to %d",
+			prompt, n, c.Data.SequenceLength, prompt+n))
 	}
 	return errs
 }

@@ -70,6 +70,16 @@ func TestUnquotedRewardGetsAdvice(t *testing.T) {
 	}
 }
 
+func TestGRPOPromptAndCompletionMustFitSequence(t *testing.T) {
+	for tokens, fits := range map[string]bool{"256": true, "257": false} {
+		b := bindGRPO(new(Config))
+		b.Load("more.yaml", []byte(`train: {grpo: {tools: ["a.py:f"], max_prompt_length: `+tokens+"}}"))
+		if err := b.Check(); (err == nil) != fits || !fits && !strings.Contains(err.Error(), "raise that to 513") {
+			t.Errorf("%s: got %v", tokens, err)
+		}
+	}
+}
+
 func TestGRPOKeysNeedTheObjective(t *testing.T) {
 	values := map[string]string{"reward_timeout": "1s", "tool_timeout": "1s", "scale_rewards": "none", "enable_thinking": "true", "epsilon": "0.1", "mask_truncated_completions": "true"}
 	for _, f := range Bind(new(Config)).byKey["train.grpo"].fields {
