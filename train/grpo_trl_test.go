@@ -23,13 +23,19 @@ type grpoResult struct {
 	trlResult
 	Prompts    [][][]int32 // by rollout and completion
 	Advantages [][]float64
+	Episodes   [][]trlEpisode // only with tools
 }
 
 // The zero-based steps of recordGRPO in which all groups tie, and in which no completion stops.
 const tiedStep, cutOffStep = 2, 3
 
-// gradientStep returns the zero-based step whose gradients are compared: the first that can clip, if any can.
-func gradientStep(g GRPO) int { return min(g.updates()-1, 1) }
+// gradientStep returns the zero-based step whose gradients are compared: the first that can clip or has a KL term, if any.
+func gradientStep(g GRPO) int {
+	if g.updates() > 1 || g.Beta > 0 {
+		return 1
+	}
+	return 0
+}
 
 // rescoreLastTokens sets the log-probability of each reply's last token, which recordGRPO may have replaced.
 func rescoreLastTokens(t *testing.T, r *Run, replies []episode.Episode) {
@@ -47,13 +53,10 @@ func rescoreLastTokens(t *testing.T, r *Run, replies []episode.Episode) {
 	}, func() bool { return true }))
 }
 
-// recordGRPO trains, and writes the case.json from which replay.py repeats the run.
-func recordGRPO(t *testing.T, w Work, adapterDir, dir string) (got grpoResult) {
-	baseDir, s, updates := w.Model, w.Train, w.Train.GRPO.updates()
-	if adapterDir != "" {
-		w.Model = adapterDir
-	}
-	r, completions := openOn(t, w, cpuDevice(t)), make([][][]int32, s.Steps/updates)
+// scriptReplies is the script of recordGRPO for single turns. It returns each rollout's completions.
+func scriptReplies(t *testing.T, r *Run, got *grpoResult) any {
+	s, updates := r.Work.Train, r.Work.Train.GRPO.updates()
+	completions := make([][][]int32, s.Steps/updates)
 	stop, _ := r.Data.Tokenizer.EndOfText()
 	got.Prompts = make([][][]int32, len(completions))
 	grpoOf(r).AfterSampling = func(first int, requests []episode.Start, replies []episode.Episode) {
@@ -74,6 +77,18 @@ func recordGRPO(t *testing.T, w Work, adapterDir, dir string) (got grpoResult) {
 		}
 		rescoreLastTokens(t, r, replies)
 	}
+	return completions
+}
+
+// recordGRPO trains, and writes the case.json from which replay.py repeats the run. script sets the hooks of the opened
+// run, and returns what they will fill with its samples.
+func recordGRPO(t *testing.T, w Work, adapterDir, dir string, script func(*testing.T, *Run, *grpoResult) any) (got grpoResult) {
+	baseDir, s, updates := w.Model, w.Train, w.Train.GRPO.updates()
+	if adapterDir != "" {
+		w.Model = adapterDir
+	}
+	r := openOn(t, w, cpuDevice(t))
+	completions := script(t, r, &got)
 	var rows []json.RawMessage
 	var decayed map[string][]float32
 	saw := seen{stop: func(step int) {
@@ -109,6 +124,15 @@ func recordGRPO(t *testing.T, w Work, adapterDir, dir string) (got grpoResult) {
 	})
 	noError(t, errors.Join(err, os.WriteFile(filepath.Join(dir, "case.json"), encoded, 0o666)))
 	return got
+}
+
+// readGRPOResult returns what replay.py has written into dir.
+func readGRPOResult(t *testing.T, dir string, got grpoResult) (want grpoResult) {
+	content, err := os.ReadFile(filepath.Join(dir, "result.json"))
+	if noError(t, errors.Join(err, json.Unmarshal(content, &want))); len(got.Steps) != len(want.Steps) {
+		t.Fatalf("%d steps, and in TRL %d", len(got.Steps), len(want.Steps))
+	}
+	return want
 }
 
 // compareGRPOMetrics requires equal names and values, except for the differences in docs/grpo.md.
@@ -198,16 +222,15 @@ func TestGRPOMatchesTRL(t *testing.T) {
 			PromptsPerStep: len(kinds), NumGenerations: groupSize, MaxCompletionLength: 6, Temperature: c.temperature,
 			UpdatesPerRollout: c.updates, Epsilon: 0.02, EpsilonHigh: c.epsilonHigh, MaskTruncatedCompletions: c.mask,
 		}
-		results[c.name] = recordGRPO(t, w, c.adapter, dir)
+		results[c.name] = recordGRPO(t, w, c.adapter, dir, scriptReplies)
 	}
+	compareEpisodes := recordEpisodes(t, root)
 	runTRL(t, "grpo/replay.py", root)
+	t.Run("episodes", compareEpisodes)
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			got, want := results[c.name], grpoResult{}
-			content, err := os.ReadFile(filepath.Join(root, c.name, "result.json"))
-			if noError(t, errors.Join(err, json.Unmarshal(content, &want))); len(got.Steps) != len(want.Steps) {
-				t.Fatalf("%d steps, and in TRL %d", len(got.Steps), len(want.Steps))
-			}
+			got := results[c.name]
+			want := readGRPOResult(t, filepath.Join(root, c.name), got)
 			const clipped = "completions/clipped_ratio"
 			if s := want.Steps; s[0][clipped] == 0 || s[0][clipped] == 1 || got.Steps[cutOffStep][clipped] != 1 || s[tiedStep]["grad_norm"] != 0 {
 				t.Errorf("the steps do not cover ties and cut-off replies: %v", s)

@@ -3,19 +3,23 @@
     replay.py DIR
         Train each DIR/CASE/case.json on the completions that it lists. Write each rollout's prompt tokens and
         advantages, each step's metrics, one step's gradients and the final weights to DIR/CASE/result.json.
+        In a case with tools, a completion is a list of turns, and the result also has the episodes' tokens and masks.
 """
 
 import json
 import logging
+import os
+import runpy
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import datasets
-import rewards
 import torch
 import transformers
 from trl import GRPOConfig, GRPOTrainer
+from trl.chat_template_utils import qwen3_template
 from trl.trainer import grpo_trainer
 
 sys.path.append(str(Path(__file__).parents[1] / "dpo"))
@@ -50,10 +54,38 @@ class ReplayTrainer(GRPOTrainer):
         return batch
 
 
+class EpisodeReplayTrainer(ReplayTrainer):
+    """Replays scripted turns. Parsing them, the calls, the results' tokens and the limits are TRL's too."""
+
+    def _generate(self, prompts: Any) -> Any:
+        self.remaining: list[tuple[list[int], Iterator[list[int]]]] = []  # each episode's start, and its later turns
+        result = super()._generate(prompts)
+        episodes = [{"IDs": ids, "Mask": mask} for ids, mask in zip(result[1], result[2], strict=True)]
+        self.recorded.setdefault("Episodes", []).append(episodes)
+        return result
+
+    def _generate_single_turn(self, prompt_ids: list[list[int]], *args: Any, **kwargs: Any) -> Any:
+        if self.remaining:
+            later = [next(turns) for ids in prompt_ids for start, turns in self.remaining if ids[: len(start)] == start]
+            return later, None, None
+        scripts = super()._generate_single_turn(prompt_ids)[0]
+        self.remaining = [(ids + turns[0], iter(turns[1:])) for ids, turns in zip(prompt_ids, scripts, strict=True)]
+        return [turns[0] for turns in scripts], None, None
+
+
+def definition(spec: str) -> Any:
+    file, _, name = spec.rpartition(":")
+    return runpy.run_path(file)[name]
+
+
 def replay(directory: Path) -> None:
     case = json.loads((directory / "case.json").read_text())
     grpo, adam, completions = case["GRPO"], case["Optimizer"], case["Completions"]
     updates, compared = grpo["UpdatesPerRollout"], StepGradients(case["GradientStep"])
+    iterations, tools = grpo["MaxToolCallingIterations"], [definition(spec) for spec in grpo["Tools"] or []]
+    tokenizer = transformers.AutoTokenizer.from_pretrained(case["Model"])
+    if tools:  # TRL does not know the test's chat template, whose calls are Qwen3's
+        tokenizer.response_template = qwen3_template | {"start_anchor": "<|im_start|>a"}
     args = GRPOConfig(
         output_dir=str(directory), use_cpu=True, bf16=False, activation_checkpointing=False, report_to=[],
         save_strategy="no", disable_tqdm=True, logging_steps=1, shuffle_dataset=False,
@@ -62,16 +94,19 @@ def replay(directory: Path) -> None:
         mask_truncated_completions=grpo["MaskTruncatedCompletions"],
         num_generations=grpo["NumGenerations"], max_completion_length=grpo["MaxCompletionLength"],
         temperature=grpo["Temperature"], scale_rewards=grpo["ScaleRewards"], reward_weights=grpo["RewardWeights"],
+        beta=grpo["Beta"], max_tool_calling_iterations=iterations if iterations >= 0 else None,
         learning_rate=case["LR"], lr_scheduler_type="constant", max_grad_norm=case["Clip"], optim="adamw_torch",
         adam_beta1=adam["Beta1"], adam_beta2=adam["Beta2"], adam_epsilon=adam["Eps"], weight_decay=adam["WeightDecay"],
     )  # fmt: skip
-    trainer = ReplayTrainer(
+    trainer = (EpisodeReplayTrainer if tools else ReplayTrainer)(
         completions,
         model=load(case, True),
-        reward_funcs=[rewards.checksum, rewards.brevity],
+        reward_funcs=[definition(spec) for spec in grpo["Rewards"]],
+        tools=tools,
+        environment_factory=definition(grpo["EnvironmentFactory"]) if grpo["EnvironmentFactory"] else None,
         args=args,
         train_dataset=datasets.Dataset.from_list(case["Rows"]),
-        processing_class=transformers.AutoTokenizer.from_pretrained(case["Model"]),
+        processing_class=tokenizer,
         callbacks=[compared],
     )
     trainer.remove_callback(transformers.PrinterCallback)
@@ -87,6 +122,7 @@ def replay(directory: Path) -> None:
 
 if __name__ == "__main__":
     torch.set_num_threads(1)
+    os.environ["TRL_EXPERIMENTAL_SILENCE"] = "1"  # environments are experimental
     # TRL deals a rollout's completions to its steps at random, and gofsdp in order.
     vars(grpo_trainer)["shuffle_sequence_dict"] = lambda batch: batch
     logging.getLogger("trl").setLevel(logging.ERROR)  # it warns of every step with an unscored completion
