@@ -148,8 +148,8 @@ func scoreMetric(names []string) string {
 	return score
 }
 
-// addEnvironmentRewards records the functions that only the metrics name. An environment's reward is named
-// after its class, which the settings do not give.
+// addEnvironmentRewards records the functions that only the metrics name. The settings do not say whether an
+// environment has get_reward.
 func addEnvironmentRewards(g *record.GRPO, m record.Metrics) {
 	for _, key := range slices.Sorted(maps.Keys(m)) {
 		name, isReward := strings.CutPrefix(key, "rewards/")

@@ -32,6 +32,8 @@ func (r *run) taskClaim() Claim {
 		return notTested.because("The run did not reach its final task evaluation.").next(finishRun)
 	case t == nil && onHeldOut:
 		return notTested.because("No held-out row was scored.").next("See the run's output for the reason; train.task.limit scores that many rows whatever their time.")
+	case t == nil && r.grpo[callsMetric] != nil:
+		return notTested.because("A run with tools has no task.").next("Score other prompts with gofsdp eval and its --tool or --environment.")
 	case t == nil:
 		return notTested.because("No task was evaluated.").next("Set train.task.path to prompts with known answers.")
 	}
