@@ -185,6 +185,10 @@ finetune-steps: build .venv/model/ready $(DATA)/train.csv $(DATA)/test.csv ## Co
 finetune-grpo: build .venv/model/ready $(TRL_VENVS:%=%/ready) ## Compare GRPO's speed, memory and reward with TRL's; ARGS='--parts speed' runs one part (network, Python; resumable)
 	HF_HUB_DISABLE_TELEMETRY=1 PYTHONPATH=$(TRL) .venv/model/bin/python bench/finetune/grpo.py $(ARGS)
 
+.PHONY: finetune-agents
+finetune-agents: build .venv/model/ready $(TRL_VENVS:%=%/ready) ## Compare the time of a GRPO step with tool calls with TRL's (network, Python)
+	HF_HUB_DISABLE_TELEMETRY=1 PYTHONPATH=$(TRL) .venv/model/bin/python bench/finetune/agents.py $(ARGS)
+
 .PHONY: finetune-digits
 finetune-digits: build .venv/model/ready .venv/pixels/ready .venv/digits/ready ## Compare the accuracy of training on images of digits with PyTorch's (network, Python)
 	HF_HUB_DISABLE_TELEMETRY=1 PYTHONPATH=$(PIXELS) .venv/model/bin/python bench/finetune/digits.py \
@@ -411,7 +415,7 @@ test-peft: need-go need-cc .venv/model/ready .venv/lora/ready .venv/pixels/ready
 	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_PEFT=$(PEFT) GOFSDP_PIXELS=$(PIXELS) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run PEFT ./train ./cmd/gofsdp
 
 .PHONY: test-trl
-test-trl: need-go need-cc .venv/model/ready $(TRL_VENVS:%=%/ready) $(FULL_MODELS) ## Compare DPO and GRPO with TRL (network, Python, 6 GB)
+test-trl: need-go need-cc .venv/model/ready $(TRL_VENVS:%=%/ready) $(FULL_MODELS) ## Compare DPO, GRPO and episodes with TRL (network, Python, 6 GB)
 	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_TRL=$(TRL) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run 'MatchesTRL|StopsAfterDPO' ./train ./internal/training/reward ./internal/training/toolchat $(ARGS)
 
 # ---- Kubernetes and releases

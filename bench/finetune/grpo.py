@@ -46,8 +46,8 @@ def without_evaluation(config: Record) -> Record:
     return config | {"data": data, "train": config["train"] | {"eval_first": False, "sample": {}}}
 
 
-def step_metrics(steps: list[Record]) -> Record:
-    return {name: [round(float(step[name]), 4) for step in steps] for name in STEP_METRICS}
+def step_metrics(steps: list[Record], others: tuple[str, ...] = ()) -> Record:
+    return {name: [round(float(step[name]), 4) for step in steps] for name in STEP_METRICS + others}
 
 
 def read_steps(run: Path) -> list[Record]:
@@ -205,15 +205,21 @@ class Benchmark(Runs):
         args, config = self.args, without_evaluation(example(variant))
         grpo = config["train"]["grpo"] | {"max_completion_length": args.reply_tokens, "reward_weights": [1]}
         grpo["rewards"] = ["bench/finetune/grpo_stories.py:variety"]
-        # At this rate TRL's weights hardly move, so that all rounds sample from the same distribution.
-        config = with_training(config, grpo=grpo, lr=1e-8, steps=2 * args.rounds + 2)
+        config = with_training(config, grpo=grpo)
         config["data"]["sequence_length"] = 128 + grpo["num_generations"] * args.reply_tokens
         options = {"per_device_train_batch_size": args.micro_batches[0]} | args.trl
+        return self.alternate_steps(config, grpo_stories.rows(), options, compiled=not args.eager)
+
+    def alternate_steps(self, config: Record, rows: list[Record], options: Record, compiled: bool, metrics: tuple[str, ...] = ()) -> Record:
+        """Times the trainers in turns. options are arguments of GRPOConfig, and metrics are recorded besides STEP_METRICS."""
+        args = self.args
+        # At this rate TRL's weights hardly move, so that all rounds sample from the same distribution.
+        config = with_training(config, lr=1e-8, steps=2 * args.rounds + 2)
         rounds: dict[str, list[Record]] = {"gofsdp": [], "trl": []}
         with tempfile.TemporaryDirectory() as directory:
             work = Path(directory)
-            config["data"]["path"] = [str(banking77.write(work / "stories.jsonl", grpo_stories.rows()))]
-            job = {"config": config, "threads": args.threads, "options": options, "compiled": not args.eager}
+            config["data"]["path"] = [str(banking77.write(work / "rows.jsonl", rows))]
+            job = {"config": config, "threads": args.threads, "options": options, "compiled": compiled}
             with self.paused_trl(work / "trl", job) as trl_step:
                 for seed in range(args.rounds):
                     run, data = work / f"run-{seed}", config["data"] | {"seed": seed}
@@ -223,7 +229,7 @@ class Benchmark(Runs):
                     rounds["gofsdp"].append(ours | {"seconds": ours["step_time"]})
                     rounds["trl"].append(trl_step())
                     print(f"round {seed + 1}:", {name: round(float(rounds[name][-1]["seconds"]), 1) for name in rounds}, flush=True)
-        steps = {name: step_metrics(rounds[name]) | {"seconds": [float(s["seconds"]) for s in rounds[name]]} for name in rounds}
+        steps = {name: step_metrics(rounds[name], metrics) | {"seconds": [float(s["seconds"]) for s in rounds[name]]} for name in rounds}
         steps["gofsdp"]["generation_seconds"] = [float(step["generation_time"]) for step in rounds["gofsdp"]]
         summary = ratio(steps["trl"]["seconds"], steps["gofsdp"]["seconds"], args.rounds) | {
             "seconds": {name: mean(steps[name]["seconds"]) for name in steps},
@@ -232,8 +238,8 @@ class Benchmark(Runs):
             "prompt_tokens": record["data"]["tokens"] / record["data"]["documents"],
         }
         hardware = {"cpu": record["host"]["cpu"], "isa": record["isa"], "threads": args.threads}
-        trl = {"trl_options": grpo_peer.TUNED | options, "trl_compiled": not args.eager}
-        return {"summary": summary, "steps": steps, "grpo": grpo, "hardware": hardware} | trl
+        trl = {"trl_options": grpo_peer.TUNED | options, "trl_compiled": compiled}
+        return {"summary": summary, "steps": steps, "grpo": config["train"]["grpo"], "hardware": hardware} | trl
 
     def speed(self, variant: str) -> Record:
         """Times the first steps of init's config after a warm-up step, and measures peak RSS."""
@@ -302,15 +308,18 @@ def parse_arguments() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def main() -> None:
-    args = parse_arguments()
-    benchmark = Benchmark(args)
-    args.out.mkdir(parents=True, exist_ok=True)
-    header = {
+def describe_software(gofsdp: Path) -> Record:
+    return {
         "date": time.strftime("%Y-%m-%d", time.gmtime()),
-        "gofsdp": call([args.gofsdp, "version"]).splitlines()[0],
+        "gofsdp": call([gofsdp, "version"]).splitlines()[0],
         "versions": {name: metadata.version(name) for name in ("torch", "transformers", "peft", "trl")},
     }
+
+
+def main() -> None:
+    args = parse_arguments()
+    benchmark, header = Benchmark(args), describe_software(args.gofsdp)
+    args.out.mkdir(parents=True, exist_ok=True)
     for part in args.parts:
         for variant in args.variants:
             result, path = PARTS[part](benchmark, variant), args.out / f"grpo-{part}-{variant}.json"

@@ -37,8 +37,8 @@ def answer(completions: list[list[Record]], answer: list[str], **kwargs: object)
     return [float(reply == expected) for reply, expected in zip(replies, answer, strict=True)]
 
 
-def load_rewards(config: Record) -> list[Any]:
-    specs = (spec.rpartition(":") for spec in config["train"]["grpo"]["rewards"])
+def load_functions(config: Record, key: str = "rewards") -> list[Any]:
+    specs = (spec.rpartition(":") for spec in config["train"]["grpo"].get(key, []))
     return [runpy.run_path(str(ROOT / file))[name] if file else {"answer": answer}[name] for file, _, name in specs]
 
 
@@ -58,7 +58,7 @@ def held_out_rewards(model: str, config: Record) -> dict[str, float]:
         replies = scorer.tokenizer.batch_decode(ids[:, inputs["input_ids"].shape[1] :], skip_special_tokens=True)
         completions += [[{"role": "assistant", "content": reply}] for reply in replies]
     columns = {"prompts": [row["prompt"] for row in rows], "answer": [row["answer"] for row in rows]}
-    means = {f.__name__: mean(f(completions=completions, **columns)) for f in load_rewards(config)}
+    means = {f.__name__: mean(f(completions=completions, **columns)) for f in load_functions(config)}
     return means | {"reward": sum(w * value for w, value in zip(grpo["reward_weights"], means.values(), strict=True))}
 
 
@@ -108,7 +108,7 @@ def train(
     """options overrides the arguments of GRPOConfig. The export is directory/model, merged and in fp32."""
     import datasets
     import peft
-    import trl
+    import trl.chat_template_utils
 
     torch.set_num_threads(threads)
     seed = config["data"].get("seed", 0)
@@ -116,6 +116,10 @@ def train(
     settings, options, log = config["train"], TUNED | options, StepLog()
     grpo, lora, adam = settings["grpo"], settings.get("lora"), settings["optimizer"]
     completions = grpo["prompts_per_step"] * grpo["num_generations"]
+    tokenizer = None
+    if tools := load_functions(config, "tools"):  # TRL does not know examples/tools/template.jinja, whose calls are Qwen3's
+        tokenizer = transformers.AutoTokenizer.from_pretrained(config["model"], padding_side="left")
+        tokenizer.response_template = trl.chat_template_utils.qwen3_template
     args = trl.GRPOConfig(
         output_dir=str(directory), use_cpu=True, report_to=[], save_strategy="no", disable_tqdm=True, logging_steps=1,
         seed=seed, max_steps=settings["steps"], learning_rate=float(settings["lr"]),
@@ -125,7 +129,9 @@ def train(
     )  # fmt: skip
     trainer = trl.GRPOTrainer(
         model=config["model"],
-        reward_funcs=load_rewards(config),
+        reward_funcs=load_functions(config),
+        tools=tools,
+        processing_class=tokenizer,
         args=args,
         train_dataset=datasets.Dataset.from_list(read_rows(config["data"]["path"][0])),
         peft_config=peft.LoraConfig("CAUSAL_LM", r=lora["rank"], lora_alpha=lora["alpha"], target_modules="all-linear") if lora else None,
