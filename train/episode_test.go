@@ -372,3 +372,10 @@ func TestEpisodeSamplesAreWholeEpisodes(t *testing.T) {
 		t.Errorf("one rank samples %q, and two %q", samples[0], samples[1])
 	}
 }
+
+func TestEnvironmentWithoutToolsHasNoToolMetrics(t *testing.T) {
+	a := trainAgent(t, agentWork(t, "qwen3", "def f(", "def _f("), func(decode.Request, int) string { return "ok" })
+	if _, has := (*a.steps[0].Metrics)["tools/call_frequency"]; has || !strings.Contains(validText(a.Data.Tokenizer, a.episodes[0].PromptIDs), " from ") {
+		t.Errorf("got the metrics %v", *a.steps[0].Metrics)
+	}
+}

@@ -120,6 +120,11 @@ func (s *Set) Schemas(row string) (string, error) {
 	return cmp.Or(s.schemas[factory], "[]"), nil
 }
 
+// HasTools reports whether any episode can call a tool. An environment may have only reset and get_reward.
+func (s *Set) HasTools() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(s.schemas)), func(schemas string) bool { return schemas != "[]" })
+}
+
 // Reset ends all earlier episodes and begins episode i with starts[i], on an instance of the environment that
 // it reuses if it can. It returns the text from each reset, which is empty for None or without an environment.
 func (s *Set) Reset(ctx context.Context, starts []Start) (observations []string, err error) {

@@ -54,7 +54,11 @@ class Call:
         self.deadline = self.next_cancel = 0.0
         self.task: asyncio.Task[None] | None = None
         self.content: str | None = ""
+        self.original: list[Any] | None = None  # the result, if it is a list
         self.failed = self.timed_out = False
+
+    def succeed(self, value: Any) -> None:
+        self.content, self.original = to_text(value), list(value) if isinstance(value, list) else None
 
     def running(self) -> bool:
         return self.task is not None and not self.task.done()
@@ -67,7 +71,7 @@ class Call:
     async def finish(self, awaitable: Any) -> None:
         try:
             seed_generators(self.seed)
-            self.content = to_text(await awaitable)
+            self.succeed(await awaitable)
         except BaseException as error:
             self.fail(error)
 
@@ -87,6 +91,7 @@ class Scheduler(asyncio.SelectorEventLoop):
         self.busy = 0.0  # seconds in all steps so far
         self.current: tuple[Call, float] | None = None  # the step's call, and when it may be interrupted
         self.turns: list[tuple[dict[str, Any], list[Call]]] = []  # the unanswered requests
+        self.lists: dict[str, list[Any]] = {}  # the results that were lists, by their text
         super().__init__()
 
     def clock(self) -> float:
@@ -129,7 +134,7 @@ class Scheduler(asyncio.SelectorEventLoop):
                 raise LookupError(f"Tool {call.name} not found.")
             result = function(**json.loads(arguments or "{}"))
             if not inspect.isawaitable(result):
-                call.content = to_text(result)
+                call.succeed(result)
                 return
             context = contextvars.copy_context()
             context.run(CALL.set, call)
@@ -154,7 +159,11 @@ class Scheduler(asyncio.SelectorEventLoop):
             if any(call.running() for call in calls):
                 self.turns.append((request, calls))
             else:
-                send({"id": request["id"], "results": [call.result(request["max_bytes"]) for call in calls]})
+                results = [call.result(request["max_bytes"]) for call in calls]
+                for i, call in enumerate(calls):
+                    if call.original is not None and results[i].get("content"):
+                        self.lists[results[i]["content"]] = call.original
+                send({"id": request["id"], "results": results})
 
     def cancel_overdue_calls(self) -> float:
         """Returns the seconds until it must be called again."""
@@ -209,6 +218,7 @@ class Toolbox:
         self.by_column = False
         self.free: dict[str, list[Any]] = {}  # the instances of each factory that no episode has
         self.episodes: list[tuple[str, Any]] = []  # the factory's name and the instance
+        self.scored = False  # since the last call
 
     def tools_of(self, instance: Any) -> dict[str, Any]:
         methods = {name: m for name, m in methods_of(instance).items() if name not in ("reset", "get_reward")}
@@ -272,7 +282,16 @@ class Toolbox:
             raise RewardError("episode {} has not been reset", episode)
         return self.episodes[episode][1]
 
+    def restore_lists(self, completions: list[Any]) -> None:
+        """Gives rewards a result that was a list as that list, as TRL does. The model saw its text."""
+        self.scored = True
+        for message in (m for messages in completions if isinstance(messages, list) for m in messages):
+            if message["role"] == "tool":
+                message["content"] = self.scheduler.lists.get(message["content"], message["content"])
+
     def call(self, request: dict[str, Any]) -> None:
+        if self.scored:  # these are new episodes
+            self.scored, self.scheduler.lists = False, {}
         tools = self.tools_of(self.instance(request["episode"])) if self.factories else self.tools
         self.scheduler.start_turn(request, tools)
 

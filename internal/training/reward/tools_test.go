@@ -417,3 +417,18 @@ func TestToolSchemaMatchesTRL(t *testing.T) {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }
+
+func TestRewardsGetListResultsAsLists(t *testing.T) {
+	s := openTools(t, Options{Specs: []string{"t.py:count_rows"}}, `
+def query(): return [(1, "a"), (2, "b")]
+def count_rows(completions, **_): return [len(c[0]["content"]) if isinstance(c[0]["content"], list) else -1 for c in completions]
+`)
+	text := resultsOf(t, s, 0, 0, "query")[0].Content
+	message := func(content string) Completion {
+		return Completion{Prompt: "[]", Messages: fmt.Sprintf(`[{"role": "tool", "content": %q}]`, content)}
+	}
+	values, err := s.Score(t.Context(), 0, []Completion{message(text), message("other")})
+	if err != nil || text != "[(1, 'a'), (2, 'b')]" || !slices.Equal(values[0], []float64{2, -1}) {
+		t.Errorf("the result is %q, and the rewards are %v, %v", text, values, err)
+	}
+}

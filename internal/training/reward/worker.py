@@ -254,6 +254,8 @@ class Worker:
             log_extra=self.log_extra,
             log_metric=self.log_metric,
         )
+        if self.toolbox:
+            self.toolbox.restore_lists(arguments["completions"])
         if self.toolbox and self.toolbox.factories:
             arguments["environments"] = [self.toolbox.instance(c["episode"]) for c in batch]
         result = self.invoke(function, arguments)

@@ -68,7 +68,7 @@ func (g *Grader) Metrics(s Scores) record.Metrics {
 	for kind, x := range map[string][]float64{"length": lengths, "terminated_length": terminated} {
 		m["completions/mean_"+kind], m["completions/min_"+kind], m["completions/max_"+kind] = total(x)/float64(len(x)), slices.Min(x), slices.Max(x)
 	}
-	for c := toolCalls; c < len(s.counts); c++ {
+	for c := toolCalls; c < len(s.counts) && g.functions.HasTools(); c++ {
 		per := n
 		if c == toolFailures {
 			per = max(total(s.counts[toolCalls]), 1)
