@@ -126,7 +126,11 @@ func (r manualReader) follow(args []string) {
 	case "plan", "data inspect", "deploy render", "deploy lint", "deploy rbac", "completion":
 		printed = r.run(args...)
 	case "train", "submit":
-		r.run(append([]string{"plan", args[1], "--hardware=g6.12xlarge", "--ranks=8", "--nodes=2"}, flagsNamed(args, "--set")...)...)
+		layout := flagsNamed(args, "--ranks")
+		if !slices.Contains(layout, "--ranks=1") { // such a config need not suit a cluster
+			layout = []string{"--ranks=8", "--nodes=2"}
+		}
+		r.run(slices.Concat([]string{"plan", args[1], "--hardware=g6.12xlarge"}, layout, flagsNamed(args, "--set"))...)
 		r.writeResults(args[1], args)
 	case "deploy run":
 		r.createJob(args)

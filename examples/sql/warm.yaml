@@ -1,0 +1,15 @@
+# Teaches SmolLM2 the form of a call, as the start of GRPO. docs/recipes/sql-agent.md explains it.
+model: HuggingFaceTB/SmolLM2-135M-Instruct
+data:
+  path: [sql-warm.jsonl] # from examples/sql/staff.py
+  chat_template: examples/tools/template.jinja
+  holdout: 0
+  sequence_length: 512
+train:
+  lora: {rank: 16, alpha: 32, merge: false}
+  batch: 1
+  steps: 14
+  lr: 2e-3
+  warmup: 0
+  schedule: constant
+  optimizer: {weight_decay: 0}
