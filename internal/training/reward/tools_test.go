@@ -34,7 +34,7 @@ func openTools(t *testing.T, o Options, source string) *Set {
 	if o.Output == nil {
 		o.Output = io.Discard
 	}
-	return open(t, o)
+	return open(t, o, o.Specs...)
 }
 
 // toolCalls parses calls of the form NAME or NAME{ARGUMENTS}.
@@ -329,14 +329,14 @@ func TestEnvironmentEpisodes(t *testing.T) {
 		if got != `[{(1, {'rare': None}) false false} {4 false false} {{'error': 'Tool get_reward not found.'} true false}] [{(2, {'rare': None, 'prompt': 'Go'}) false false}]` {
 			t.Errorf("got the results %s", got)
 		}
-		batch := []Completion{{Prompt: "[]", Episode: 2}, {Prompt: "[]", Messages: `[{}, {}, {}]`}, {Prompt: "[]", Episode: 1}}
+		batch := []Completion{{Prompt: "[]", Episode: 2}, {Prompt: "[]", Messages: `[{"role": "assistant"}, {"role": "tool", "content": "4"}, {"role": "assistant"}]`}, {Prompt: "[]", Episode: 1}}
 		if got := scoresOf(t, s, 0, batch); got != "[[103 301 102] [NaN 2 4]]" {
 			t.Errorf("got the rewards %s", got)
 		}
 	}
-	c := Completion{Where: "q.jsonl:4", Prompt: "[]", Messages: `[{"role": "tool"}]`, Episode: 3}
+	c := Completion{Where: "q.jsonl:4", Prompt: "[]", Messages: `[{"role": "assistant"}]`, Episode: 3}
 	wantError(t, s.Try(t.Context(), Completion{Prompt: "[]"}, c), `reward e.py:Counter failed on q.jsonl:4 .*ZeroDivisionError.*e.py, line`)
-	if got := s.DescribeInput(0, c) + s.DescribeInput(1, c); !strings.Contains(got, `completions[i] = [{"role":"tool"}]`) || !strings.Contains(got, "get_reward") {
+	if got := s.DescribeInput(0, c) + s.DescribeInput(1, c); !strings.Contains(got, `completions[i] = [{"role":"assistant"}]`) || !strings.Contains(got, "get_reward") {
 		t.Errorf("got the descriptions %s", got)
 	}
 	_, err = s.Reset(t.Context(), []Start{starts[0], {Where: "q.jsonl:2", Row: `{"start": 1, "self": 1}`}})
