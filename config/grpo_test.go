@@ -16,7 +16,6 @@ func bindGRPO(c *Config) *Binding {
 
 func TestGRPORejectsUnsupportedSettings(t *testing.T) {
 	for _, c := range []struct{ key, value, want string }{
-		{"grpo.beta", "0.04", "needs train.lora"},
 		{"beta", "0.04", "train.grpo.beta"},
 		{"kl_loss_coef", "0.001", "train.grpo.beta"},
 		{"dpo.beta", "0.04", "train.grpo.beta"},

@@ -134,7 +134,6 @@ func TestEpisodeRolloutResumesBitIdentically(t *testing.T) {
 
 func TestGRPOSettingsOfToolsAndKL(t *testing.T) {
 	for want, change := range map[string]func(*Settings){
-		"train.grpo.beta: needs train.lora":               func(s *Settings) { s.GRPO.Beta = 0.04 },
 		"train.grpo.tools: ":                              func(s *Settings) { s.GRPO.Tools = []string{"search"} },
 		"train.grpo.max_prompt_length: has no effect":     func(s *Settings) { s.GRPO.MaxPromptLength = 9 },
 		"train.task: cannot be combined with tools":       func(s *Settings) { s.GRPO.Tools, s.Task.HeldOut = []string{"a.py:f"}, true },

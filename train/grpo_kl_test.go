@@ -3,7 +3,11 @@ package train
 import (
 	"context"
 	"errors"
+	"io"
 	"math"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -51,5 +55,26 @@ func TestKLPullsPolicyToReference(t *testing.T) {
 	first, last := saw.steps[4], saw.steps[len(saw.steps)-1]
 	if before, after := (*first.Metrics)["kl"], (*last.Metrics)["kl"]; !(after < before/2) || first.Norm == 0 || math.Abs(first.Loss-before) > 1e-9 {
 		t.Errorf("kl went from %g to %g, and the first tied step is %+v", before, after, first)
+	}
+}
+
+func TestKLNeedsAdapter(t *testing.T) {
+	w := klWork(t)
+	w.Train.Steps = 2
+	r, dir := openOn(t, w, cpuDevice(t)), t.TempDir()
+	_, err := r.Train(t.Context(), &seen{})
+	noError(t, err)
+	noError(t, r.ExportAdapterTo(func(name string) (io.WriteCloser, error) { return os.Create(filepath.Join(dir, name)) }))
+
+	w.Train.LoRA, w.Train.GRPO.Beta = LoRA{}, 0.04
+	if _, err := Check(t.Context(), w, Place{}, r.info, nil); err == nil || !strings.Contains(err.Error(), "train.grpo.beta: needs train.lora") {
+		t.Errorf("with all weights: got %v", err)
+	}
+	var saw seen
+	w.Model = dir // a continued adapter is the reference, and not the base
+	_, err = openOn(t, w, cpuDevice(t)).Train(t.Context(), &saw)
+	noError(t, err)
+	if first, second := (*saw.steps[0].Metrics)["kl"], (*saw.steps[1].Metrics)["kl"]; first > 1e-10 || second < 1e-10 {
+		t.Errorf("with a continued adapter, kl is %g and then %g", first, second)
 	}
 }

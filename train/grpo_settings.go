@@ -2,6 +2,7 @@ package train
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -119,7 +120,6 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 		err := reward.CheckToolSpec(g.EnvironmentFactory)
 		reject(err != nil, "grpo.environment_factory", "%w", err)
 	}
-	reject(g.Beta > 0 && s.LoRA.Rank == 0, "grpo.beta", "needs train.lora, because with all weights the reference would be a second copy of the model; set train.lora.rank, or remove the key")
 	reject(g.Beta > 0 && s.Optimizer.Stochastic, "grpo.beta", "cannot be combined with train.optimizer.stochastic_rounding, which the reference's pass would undo; remove one of them")
 	if g.hasTools() {
 		reject(s.Task.enabled(), "task", "cannot be combined with tools, because its replies would call none; evaluate on data.validation, or run gofsdp eval on the export")
@@ -137,6 +137,14 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 	reject(s.Baseline == "beat", "baseline", notForGRPO+"use train.task.min_accuracy to fail a run that learns too little")
 	reject(s.InitStopTokens, "init_stop_tokens", notForGRPO+"begin with a model that ends its replies, such as the result of supervised training")
 	return errs
+}
+
+// checkKLTerm needs the resolved model, since an adapter that is continued sets train.lora.rank.
+func (s Settings) checkKLTerm() error {
+	if s.GRPO.Beta > 0 && s.LoRA.Rank == 0 {
+		return errors.New("train.grpo.beta: needs train.lora, because with all weights the reference would be a second copy of the model; set train.lora.rank, or remove the key")
+	}
+	return nil
 }
 
 // StepsOverPrompts returns the number of steps of a GRPO run with that many training prompts.

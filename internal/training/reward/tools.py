@@ -284,13 +284,12 @@ class Toolbox:
 
     def restore_lists(self, completions: list[Any]) -> None:
         """Gives rewards a result that was a list as that list, as TRL does. The model saw its text."""
-        self.scored = True
         for message in (m for messages in completions if isinstance(messages, list) for m in messages):
             if message["role"] == "tool":
                 message["content"] = self.scheduler.lists.get(message["content"], message["content"])
 
     def call(self, request: dict[str, Any]) -> None:
-        if self.scored:  # these are new episodes
+        if self.scored or not self.worker.functions:  # no reward will read the earlier lists
             self.scored, self.scheduler.lists = False, {}
         tools = self.tools_of(self.instance(request["episode"])) if self.factories else self.tools
         self.scheduler.start_turn(request, tools)

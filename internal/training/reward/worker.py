@@ -280,6 +280,8 @@ class Worker:
     def score(self, request: dict[str, Any]) -> dict[str, Any]:
         function, batch, warned = self.functions[request["function"]], request["batch"], len(self.warnings)
         self.logged = {}
+        if self.toolbox:
+            self.toolbox.scored = True
         rows = [json.loads(c["row"] or "{}") for c in batch]
         truths = request["ground_truths"]  # only for verl's signature
         results = [] if truths else self.score_trl(function, request, rows)

@@ -58,7 +58,10 @@ func (g *Grader) CheckAnswers(o task.Options) (check task.SelfCheck, err error) 
 	if err != nil || !g.uses(reward.Answer) {
 		return check, err
 	}
-	return g.scorer.SelfCheck(), nil
+	if check = g.scorer.SelfCheck(); g.EnvironmentFactory != "" { // reset completes the prompts
+		check = check.AllowingEqualPrompts()
+	}
+	return check, nil
 }
 
 // Open loads the code that the settings name on that rank, and tries it on a group of the first

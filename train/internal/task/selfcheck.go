@@ -37,6 +37,12 @@ func (t *Task) SelfCheck() SelfCheck {
 	return t.selfCheck()
 }
 
+// AllowingEqualPrompts returns c without its warning about rows that have one prompt and different answers.
+func (c SelfCheck) AllowingEqualPrompts() SelfCheck {
+	c.conflicts = ""
+	return c
+}
+
 func (t *Task) selfCheck() SelfCheck {
 	n := len(t.examples)
 	c := SelfCheck{rows: min(n, maxCheckedRows), format: t.format, shortcut: t.findShortcut(), conflicts: t.findConflicts()}
