@@ -16,7 +16,7 @@ const generatedRows = text.GeneratedRows
 
 var (
 	generatedColumns      = []string{"prompt", "reply", "finish_reason", "where"}
-	otherGeneratedColumns = []string{"expected", "tokens", "error", "row"}
+	otherGeneratedColumns = []string{"expected", "tokens", "error", "row", "messages", "tools", "calls", "failed_calls", "reward", "rewards"}
 )
 
 var (
@@ -28,7 +28,7 @@ var (
 )
 
 func isUnfinished(finishReason string) bool {
-	return finishReason == "length" || finishReason == "context" || finishReason == "error"
+	return finishReason == "length" || finishReason == "context" || finishReason == "tool_calls" || finishReason == "error"
 }
 
 // decodeGenerated reads a prompt and its reply as they are.
@@ -40,7 +40,9 @@ func (x *decoder) decodeGenerated(d *document) error {
 	case isUnfinished(finish):
 		return errUnfinished
 	case finish != "stop":
-		return fmt.Errorf(`column "finish_reason" is %.40q; generate writes stop, length, context or error`, finish)
+		return fmt.Errorf(`column "finish_reason" is %.40q; generate writes stop, length, context, tool_calls or error`, finish)
+	case !chat.IsEmpty(x.cells.Get("messages")): // an episode, whose reply is only the last of them
+		return x.decodeChat(d)
 	}
 	var promptErr error
 	d.prompt, promptErr = x.text(d, "prompt")

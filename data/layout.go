@@ -113,6 +113,9 @@ func (x *decoder) detect(row rows.Row) ([]layout, error) {
 			continue
 		}
 		if !slices.ContainsFunc(l.columns, func(c string) bool { return !row.Get(c).Exists() }) {
+			if l.name == generatedRows { // it reads an episode's messages itself
+				found = slices.DeleteFunc(found, func(other layout) bool { return other.name == "messages" })
+			}
 			found = append(found, l)
 		}
 		if !l.isAlias() {

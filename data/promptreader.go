@@ -185,17 +185,13 @@ func (r *promptReader) render(d *document, s *Settings) (promptRow, error) {
 		return promptRow{}, err
 	}
 	r.noteRendered(d, q)
-	input, words, empty := string(rows.AppendString(nil, d.prompt)), wordHash{}.with(d.prompt), strings.TrimSpace(d.prompt) == ""
+	words, empty := wordHash{}.with(d.prompt), strings.TrimSpace(d.prompt) == ""
 	var images wordHash
 	if q.Chat {
 		history := d.chat.Messages[:len(d.chat.Messages)-1]
 		for _, m := range history {
 			images = images.withImages(m)
 			words, empty = words.with(m.Content), empty && (m.Role == chat.System && len(history) > 1 || strings.TrimSpace(m.Content) == "")
-		}
-		input = chat.MessagesJSON(history)
-		if cell := d.row.Get("prompt"); !empty && cell.Type == gjson.String && cell.Str == history[len(history)-1].Content && !s.Template.isSet() {
-			input = string(rows.AppendString(nil, cell.Str))
 		}
 		r.countThinking(q, d.chat)
 	}
@@ -209,7 +205,19 @@ func (r *promptReader) render(d *document, s *Settings) (promptRow, error) {
 	}
 	r.chats, r.stats.PlainPrompts = r.chats || q.Chat, r.stats.PlainPrompts || !q.Chat
 	q.DirectPrompt, q.ThinkingPrompt = "", "" // saves memory
-	return promptRow{&Prompt{Question: q, Input: input}, d.file, words.sum, images.sum, r.draw(cmp.Or(images.sum, words.sum))}, nil
+	return promptRow{&Prompt{Question: q, Input: d.promptInput(q, *s)}, d.file, words.sum, images.sum, r.draw(cmp.Or(images.sum, words.sum))}, nil
+}
+
+// promptInput returns the Prompt.Input of d's question q.
+func (d *document) promptInput(q Question, s Settings) string {
+	if !q.Chat || len(d.chat.Messages) == 0 {
+		return string(rows.AppendString(nil, d.prompt))
+	}
+	history := d.chat.Messages[:len(d.chat.Messages)-1]
+	if cell := d.row.Get("prompt"); strings.TrimSpace(cell.Str) != "" && len(history) > 0 && cell.Str == history[len(history)-1].Content && !s.Template.isSet() {
+		return string(rows.AppendString(nil, cell.Str))
+	}
+	return chat.MessagesJSON(history)
 }
 
 func (r *promptReader) countThinking(q Question, c chat.Conversation) {

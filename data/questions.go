@@ -76,18 +76,25 @@ type QuestionReader struct {
 
 // Read streams the questions of s.Path.
 func (r QuestionReader) Read(ctx context.Context, s Settings, t *tokenizer.Tokenizer) iter.Seq2[Question, error] {
+	return func(yield func(Question, error) bool) {
+		r.Prompts(ctx, s, t)(func(p Prompt, err error) bool { return yield(p.Question, err) })
+	}
+}
+
+// Prompts is Read, with the Input that reward functions and environments receive.
+func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.Tokenizer) iter.Seq2[Prompt, error] {
 	s.Sources, s.Validation, s.MaxBytes, s.Holdout = nil, nil, 0, holdOutAll
 	if s.Template.Completion != "" {
 		s.Template.Chosen, s.Template.Rejected = "", ""
 	}
-	return func(yield func(Question, error) bool) {
+	return func(yield func(Prompt, error) bool) {
 		s, yieldsBadRows := s, r.Unanswered && s.BadRows != skipBadRows
 		if yieldsBadRows {
 			s.BadRows = skipBadRows
 		}
 		c, err := newCorpus(ctx, s, t.Dir(), nil)
 		if err != nil {
-			yield(Question{}, err)
+			yield(Prompt{}, err)
 			return
 		}
 		c.expectQuestions(r.Unanswered)
@@ -95,7 +102,7 @@ func (r QuestionReader) Read(ctx context.Context, s Settings, t *tokenizer.Token
 		if yieldsBadRows {
 			c.onBadRow = func(row rows.Row, err error) bool {
 				bad, _ := errors.AsType[*rows.BadRowError](err)
-				return yield(Question{Where: bad.Where, Row: cmp.Or(row.JSON(), "null")}, err)
+				return yield(Prompt{Question: Question{Where: bad.Where, Row: cmp.Or(row.JSON(), "null")}}, err)
 			}
 		}
 		err = c.each(ctx, func(d *document) error {
@@ -110,7 +117,7 @@ func (r QuestionReader) Read(ctx context.Context, s Settings, t *tokenizer.Token
 				if r.Scored && !c.readsChoices && !s.Tools {
 					q.Row = "{}" // a task would score its "choices" by likelihood
 				}
-				if !yield(q, err) {
+				if !yield(Prompt{Question: q, Input: d.promptInput(q, s)}, err) {
 					return errStop
 				}
 			}
@@ -120,7 +127,7 @@ func (r QuestionReader) Read(ctx context.Context, s Settings, t *tokenizer.Token
 			err = fmt.Errorf("%w (correct or remove the row: a task skips none, because that would change its score)", bad.cause)
 		}
 		if err != nil {
-			yield(Question{}, err)
+			yield(Prompt{}, err)
 		} else if c.log = r.Log; r.Log != nil {
 			c.reportColumns()
 		}

@@ -71,7 +71,7 @@ func (r *registeredRank) infer(ctx context.Context) (err error) {
 		if errors.Is(err, context.Canceled) && r.session.Context().Err() == nil {
 			return stopCause(ctx)
 		}
-		return work.Finish(err)
+		return work.Finish(r.endAfterRewardFailure(err))
 	})
 }
 

@@ -200,13 +200,13 @@ func rewardFailure(err error) *train.RewardError {
 
 // endAfterRewardFailure returns err. After a reward failure it first waits for all ranks' shards, and
 // picks an exit code without a restart, which would sample the same completions.
-func (r *preparedRank) endAfterRewardFailure(err error) error {
+func (r *rank) endAfterRewardFailure(err error) error {
 	failure := rewardFailure(err)
 	if failure == nil {
 		return err
 	}
-	r.flight.disarm()  // no operation is at fault
-	_ = r.place.Meet() // err matters more
+	r.flight.disarm() // no operation is at fault
+	_ = r.meet()      // err matters more
 	if failure.Elsewhere {
 		return exit.WithCode(err, exit.Stopped)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
@@ -48,21 +49,14 @@ type answerer struct {
 // PrepareAnswers returns the pass of Answer. sharing is nil on one device.
 func (in Inference) PrepareAnswers(ctx context.Context, rows data.Settings, batch int, s Sample, seed uint64, sharing RowSharing, log func(string, ...any), emit func(data.Question, Reply) error) (*Pass, error) {
 	a := answerer{in, sharing}
+	if in.GRPO.hasTools() {
+		a.Log = log
+		return (&episodeRows{answerer: a, task: TaskSettings{Batch: batch}, sample: s, seed: seed, emit: emit}).newPass(ctx, rows)
+	}
 	var questions []inputRow
-	return in.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) error {
-		for q, err := range (data.QuestionReader{Unanswered: true, Log: log, Images: input.newTable(rows)}).Read(ctx, rows, input.tok) {
-			if err != nil && q.Where == "" {
-				return err
-			}
-			row := inputRow{q, err}
-			row.fail(checkPrompt(input.tok, q.PromptIDs, len(q.Images) > 0, o.Model.MaxPositions, o.Model.Vocab))
-			questions = append(questions, row)
-		}
-		if len(questions) == 0 {
-			return errors.New("the dataset has no rows")
-		}
-		if !slices.ContainsFunc(questions, inputRow.ok) {
-			return questions[0].err
+	return in.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
+		if questions, err = readRows(ctx, rows, false, input, o.Model, log); err != nil {
+			return err
 		}
 		if err := input.planImages(o, *d); err != nil {
 			return err
@@ -73,7 +67,7 @@ func (in Inference) PrepareAnswers(ctx context.Context, rows data.Settings, batc
 	}, func(ctx context.Context, m *Ready) error {
 		var stops []int32
 		if template, err := chat.LoadFrom(rows.ChatTemplate, m.Tokenizer.Dir()); err == nil { // chats have loaded it before
-			if slices.ContainsFunc(questions, func(q inputRow) bool { return q.Chat }) {
+			if slices.ContainsFunc(questions, inputRow.isChat) {
 				stops = template.StopTokens(m.Tokenizer)
 			} else {
 				notePlainPrompts(rows, m.Tokenizer, "--chat", log)
@@ -81,6 +75,24 @@ func (in Inference) PrepareAnswers(ctx context.Context, rows data.Settings, batc
 		}
 		return a.generate(ctx, m, questions, stops, s, seed, emit)
 	})
+}
+
+// readRows returns all rows, of which at least one is ok. think lets the model reason in any case.
+func readRows(ctx context.Context, s data.Settings, think bool, input *inferenceInput, cfg model.Config, log func(string, ...any)) (rows []inputRow, _ error) {
+	for p, err := range (data.QuestionReader{Unanswered: true, Think: think, Log: log, Images: input.newTable(s)}).Prompts(ctx, s, input.tok) {
+		if err != nil && p.Where == "" {
+			return nil, err
+		}
+		row := inputRow{&p, err}
+		row.fail(checkPrompt(input.tok, p.PromptIDs, len(p.Images) > 0, cfg.MaxPositions, cfg.Vocab))
+		rows = append(rows, row)
+	}
+	if len(rows) == 0 {
+		return nil, errors.New("the dataset has no rows")
+	} else if !slices.ContainsFunc(rows, inputRow.ok) {
+		return nil, rows[0].err
+	}
+	return rows, nil
 }
 
 func (in answerer) generate(ctx context.Context, m *Ready, questions []inputRow, stops []int32, s Sample, seed uint64, emit func(data.Question, Reply) error) (err error) {
@@ -146,7 +158,7 @@ func demandOf(rows []inputRow, s Sample, seed uint64) Demand {
 	h, tokens, ok := sha256.New(), 0, 0
 	fmt.Fprintln(h, s.Tokens, s.Temperature, s.TopP, seed)
 	for _, r := range rows {
-		if fmt.Fprintf(h, "%q %q\n", r.Prompt, r.Row); r.ok() {
+		if fmt.Fprintf(h, "%q %q\n", r.Question.Prompt, r.Row); r.ok() {
 			tokens, ok = tokens+len(r.PromptIDs), ok+1
 		}
 		for _, image := range r.Images {
@@ -158,11 +170,13 @@ func demandOf(rows []inputRow, s Sample, seed uint64) Demand {
 
 // inputRow is a row of Answer with its first error.
 type inputRow struct {
-	data.Question
+	*data.Prompt
 	err error
 }
 
 func (r inputRow) ok() bool { return r.err == nil }
+
+func (r inputRow) isChat() bool { return r.Chat }
 
 func (r *inputRow) fail(err error) {
 	if r.ok() && err != nil {

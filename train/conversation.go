@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
@@ -28,6 +29,7 @@ type Conversation struct {
 	draws    uint64 // of seed, in earlier replies
 	history  []chat.Message
 	cached   []int32 // the tokens in the KV cache
+	agent    agent   // zero without tools, and before the first message
 }
 
 // Chat loads the model for a conversation. system may be empty. The caller closes the result.
@@ -44,7 +46,7 @@ func (in Inference) Chat(system string, s Sample, seed uint64) (*Conversation, e
 
 // load opens the model with an empty KV cache of up to cacheLen tokens.
 func (c *Conversation) load(cacheLen int) (err error) {
-	if err := c.Close(); err != nil {
+	if err := c.closeModel(); err != nil {
 		return err
 	}
 	c.model, err = c.in.open(func(o *fsdp.Options, input *inferenceInput, _ *Demand) (err error) {
@@ -55,8 +57,13 @@ func (c *Conversation) load(cacheLen int) (err error) {
 	return exit.User(err)
 }
 
-// Close frees the model.
+// Close frees the model, and ends any tools.
 func (c *Conversation) Close() error {
+	c.agent.close()
+	return c.closeModel()
+}
+
+func (c *Conversation) closeModel() error {
 	m := c.model
 	if c.model, c.cached = nil, nil; m == nil {
 		return nil
@@ -65,7 +72,8 @@ func (c *Conversation) Close() error {
 }
 
 // Send adds a user message and the model's reply to the history, and passes each token
-// of the reply to emit. After an error, the history is unchanged.
+// of the reply to emit. After an error, the history is unchanged. With tools, emit receives a description of each
+// message instead, and the environment is reset only for the first message.
 func (c *Conversation) Send(ctx context.Context, message string, emit func([]byte)) (Reply, error) {
 	if c.model == nil {
 		return Reply{}, errors.New("the conversation is closed")
@@ -87,17 +95,48 @@ func (c *Conversation) Send(ctx context.Context, message string, emit func([]byt
 	if err := checkPrompt(tok, ids, false, config.MaxPositions, config.Vocab); err != nil {
 		return Reply{}, exit.User(err)
 	}
-	need := len(ids) + min(c.sample.Tokens, config.MaxPositions-len(ids))
-	if have := c.model.Engine.Plan.Decoding.CacheLen; need > have {
-		if err := c.load(max(need, 2*have)); err != nil {
-			return Reply{}, err
-		}
+	if c.in.GRPO.hasTools() {
+		return c.sendWithTools(ctx, asked.Messages, ids, emit)
+	}
+	if err := c.reserve(len(ids)); err != nil {
+		return Reply{}, err
 	}
 	reply, err := c.decode(ctx, ids, emit)
 	if err == nil {
 		c.history = append(history, chat.Message{Role: chat.Assistant, Content: c.template.HistoryText(text, reply.Text), NoLoss: true})
 	}
 	return reply, err
+}
+
+// reserve makes room in the KV cache for a prompt of that many tokens and its reply.
+func (c *Conversation) reserve(prompt int) error {
+	plan := c.model.Engine.Plan
+	if need := prompt + min(c.sample.Tokens, plan.Model.MaxPositions-prompt); need > plan.Decoding.CacheLen {
+		return c.load(max(need, 2*plan.Decoding.CacheLen))
+	}
+	return nil
+}
+
+// sendWithTools runs an episode after the messages, which have those ids without the tools. It computes them all again.
+func (c *Conversation) sendWithTools(ctx context.Context, messages []chat.Message, ids []int32, emit func([]byte)) (Reply, error) {
+	a, tok, contextLen := &c.agent, c.model.Tokenizer, c.model.Engine.Plan.Model.MaxPositions
+	p, err := chatPrompt(c.template, messages, ids, nil)
+	if err == nil && a.Tools == nil {
+		err = exit.User(a.open(ctx, c.in, tok, []*data.Prompt{p}, contextLen))
+	}
+	if a.MaxPromptTokens = min(len(ids)+a.room, contextLen-1); err == nil {
+		err = c.reserve(a.MaxPromptTokens)
+	}
+	if err != nil {
+		return Reply{}, err
+	}
+	g := newGenerator(c.model.Engine, tok, c.template.StopTokens(tok), c.sample)
+	e, err := a.stream(ctx, g, p, c.seed+c.draws, emit)
+	if err != nil {
+		return Reply{}, err
+	}
+	c.history, c.draws, a.SkipReset = e.Chat.Messages(), c.draws+1, true
+	return episodeReply(g, e), nil
 }
 
 // decode continues prompt. It keeps the KV cache if the prompt extends it, which is not so

@@ -33,6 +33,8 @@ type Reply struct {
 	FinishReason string
 	Err          error // with FinishError: the row's place and what went wrong
 	Row          int   // from Inference.Answer: the number of the row, from 0
+	// Episode is nil without tools and rewards. With tools, Text is the last message, and Tokens counts all turns and results.
+	Episode *Episode
 }
 
 // The values of Reply.FinishReason.
@@ -41,6 +43,8 @@ const (
 	FinishLength  = decode.Length  // cut off at Sample.Tokens
 	FinishContext = decode.Context // cut off at the context length
 	FinishError   = "error"        // Inference.Answer could not answer this row
+	// FinishToolCalls ends an episode at GRPO.MaxToolCallingIterations, with calls that were not run.
+	FinishToolCalls = "tool_calls"
 )
 
 // generator is a decode.Generator whose replies are text.

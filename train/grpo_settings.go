@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -72,13 +73,9 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 	}
 	if !selected {
 		unused := func(key string, set bool) {
-			reject(set, "grpo."+key, "has no effect, because train.objective is %s; set that to grpo, or remove the key", s.objective().name)
+			reject(set && s.Infers(), "grpo."+key, "has no effect with train.inference: %s; remove the key", s.Inference)
+			reject(set && !s.Infers(), "grpo."+key, "has no effect, because train.objective is %s; set that to grpo, or remove the key", s.objective().name)
 		}
-		unused("rewards", len(g.Rewards) > 0)
-		unused("reward_weights", len(g.RewardWeights) > 0)
-		unused("reward_files", len(g.RewardFiles) > 0)
-		unused("reward_packages", len(g.RewardPackages) > 0)
-		unused("reward_timeout", isSet(g.RewardTimeout, 5*time.Minute))
 		unused("prompts_per_step", isSet(g.PromptsPerStep, 8))
 		unused("num_generations", isSet(g.NumGenerations, 8))
 		unused("max_completion_length", isSet(g.MaxCompletionLength, 256))
@@ -91,17 +88,51 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 		unused("generation_batch", g.GenerationBatch > 0)
 		unused("enable_thinking", isSet(g.EnableThinking, "auto"))
 		unused("beta", g.Beta > 0)
-		unused("tools", len(g.Tools) > 0)
-		unused("environment_factory", g.EnvironmentFactory != "")
-		unused("max_tool_calling_iterations", g.MaxToolCallingIterations > 0)
-		unused("tool_timeout", isSet(g.ToolTimeout, time.Minute))
-		unused("max_prompt_length", g.MaxPromptLength > 0)
-		return errs
+		scores, callsTools := s.Inference == InferTask, s.Inference == InferTask || s.Inference == InferGenerate
+		if !scores {
+			unused("rewards", len(g.Rewards) > 0)
+			unused("reward_weights", len(g.RewardWeights) > 0)
+			unused("reward_timeout", isSet(g.RewardTimeout, 5*time.Minute))
+		}
+		if !callsTools {
+			unused("reward_files", len(g.RewardFiles) > 0)
+			unused("reward_packages", len(g.RewardPackages) > 0)
+			unused("tools", len(g.Tools) > 0)
+			unused("environment_factory", g.EnvironmentFactory != "")
+			unused("max_tool_calling_iterations", g.MaxToolCallingIterations > 0)
+			unused("tool_timeout", isSet(g.ToolTimeout, time.Minute))
+			unused("max_prompt_length", g.MaxPromptLength > 0)
+			return errs
+		}
+		reject(scores && len(g.Tools) > 0 && len(g.Rewards) == 0 && g.EnvironmentFactory == "", "grpo.rewards", "is empty; name a reward for the episodes, such as answer")
+		return append(errs, g.checkCode(math.MaxInt)...) // the job's limit is checked when it is known
 	}
 	reject(len(g.Rewards) == 0 && g.EnvironmentFactory == "", "grpo.rewards", "is empty; name at least one reward, such as answer or rewards.py:FUNCTION")
+	errs = append(errs, g.checkCode(g.MaxCompletionLength)...)
+	reject(g.Beta > 0 && s.Optimizer.Stochastic, "grpo.beta", "cannot be combined with train.optimizer.stochastic_rounding, which the reference's pass would undo; remove one of them")
+	if g.hasTools() {
+		reject(s.Task.enabled(), "task", "cannot be combined with tools, because its replies would call none; evaluate on data.validation, or run gofsdp eval on the export")
+	}
+	const notForGRPO = "does not apply to train.objective: grpo; remove it, and "
+	reject(isSet(s.Batch, 8), "batch", notForGRPO+"set train.grpo.prompts_per_step")
+	reject(s.MaxExamplesPerStep > 0, "max_examples_per_step", notForGRPO+"set train.grpo.prompts_per_step")
+	reject(s.ExamplesPerStep > 0, "examples_per_step", notForGRPO+"set train.grpo.prompts_per_step and train.lr")
+	reject(isSet(s.Task.Batch, 16), "task.batch", notForGRPO+"set train.grpo.generation_batch")
+	reject(s.Baseline == "beat", "baseline", notForGRPO+"use train.task.min_accuracy to fail a run that learns too little")
+	reject(s.InitStopTokens, "init_stop_tokens", notForGRPO+"begin with a model that ends its replies, such as the result of supervised training")
+	return errs
+}
+
+// checkCode checks the keys of rewards and tools, which inference jobs also use.
+func (g GRPO) checkCode(maxCompletionLength int) (errs []error) {
+	reject := func(wrong bool, key, format string, args ...any) {
+		if wrong {
+			errs = append(errs, fmt.Errorf("train."+key+": "+format, args...))
+		}
+	}
 	for _, entry := range g.Rewards {
 		spec, err := reward.Parse(entry)
-		err = cmp.Or(err, spec.CheckLength(g.MaxCompletionLength))
+		err = cmp.Or(err, spec.CheckLength(maxCompletionLength))
 		reject(err != nil, "grpo.rewards", "%w", err)
 	}
 	for _, entry := range g.RewardPackages {
@@ -120,22 +151,12 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 		err := reward.CheckToolSpec(g.EnvironmentFactory)
 		reject(err != nil, "grpo.environment_factory", "%w", err)
 	}
-	reject(g.Beta > 0 && s.Optimizer.Stochastic, "grpo.beta", "cannot be combined with train.optimizer.stochastic_rounding, which the reference's pass would undo; remove one of them")
-	if g.hasTools() {
-		reject(s.Task.enabled(), "task", "cannot be combined with tools, because its replies would call none; evaluate on data.validation, or run gofsdp eval on the export")
-	} else {
+	if !g.hasTools() {
 		const needsTools = "has no effect without train.grpo.tools or environment_factory; remove it"
 		reject(g.MaxToolCallingIterations > 0, "grpo.max_tool_calling_iterations", needsTools)
 		reject(isSet(g.ToolTimeout, time.Minute), "grpo.tool_timeout", needsTools)
 		reject(g.MaxPromptLength > 0, "grpo.max_prompt_length", needsTools)
 	}
-	const notForGRPO = "does not apply to train.objective: grpo; remove it, and "
-	reject(isSet(s.Batch, 8), "batch", notForGRPO+"set train.grpo.prompts_per_step")
-	reject(s.MaxExamplesPerStep > 0, "max_examples_per_step", notForGRPO+"set train.grpo.prompts_per_step")
-	reject(s.ExamplesPerStep > 0, "examples_per_step", notForGRPO+"set train.grpo.prompts_per_step and train.lr")
-	reject(isSet(s.Task.Batch, 16), "task.batch", notForGRPO+"set train.grpo.generation_batch")
-	reject(s.Baseline == "beat", "baseline", notForGRPO+"use train.task.min_accuracy to fail a run that learns too little")
-	reject(s.InitStopTokens, "init_stop_tokens", notForGRPO+"begin with a model that ends its replies, such as the result of supervised training")
 	return errs
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/task"
 )
@@ -29,6 +30,10 @@ type Inference struct {
 	// Ranks, if not nil, plans for several ranks, whose Place needs Join. Chat does not support it.
 	// Without a Device, the weights are not needed, and a method ends with the error of Ranks.Plan.
 	Ranks Ranks
+	// GRPO names the tools that Answer, Chat and the methods for a chat's Prompt run, and the rewards of PrepareRewards.
+	// Its settings for training have no effect. Log receives the warnings about that code; it may be nil.
+	GRPO GRPO
+	Log  func(string, ...any)
 }
 
 // Prompt is the input of generation.
@@ -40,6 +45,25 @@ type Prompt struct {
 	// nil; a pointer keeps Prompt comparable.
 	Images      *[]string
 	ImageTokens int // the most per image; 0 uses the limit of the model's training
+}
+
+func (p Prompt) conversation() (c chat.Conversation, _ error) {
+	if p.System != "" {
+		c.Messages = append(c.Messages, chat.Message{Role: chat.System, Content: p.System})
+	}
+	content, err := chat.PlaceImages(p.Text, len(*cmp.Or(p.Images, new([]string))))
+	c.Messages = append(c.Messages, chat.Message{Role: chat.User, Content: content})
+	return c, err
+}
+
+// forTools returns a chat that encode has turned into ids.
+func (p Prompt) forTools(input *inferenceInput, ids []int32) (*data.Prompt, error) {
+	c, _ := p.conversation() // encode has checked it
+	template, err := loadChatTemplate(input.tok)
+	if err != nil {
+		return nil, err
+	}
+	return chatPrompt(template, c.Messages, ids, imagefeed.InPrompt(input.images, ids))
 }
 
 // encode also returns the token that ends a chat's reply, which the generation
@@ -61,15 +85,10 @@ func (p Prompt) encode(input *inferenceInput, contextLen, vocab int) (ids, stops
 	if err != nil {
 		return nil, nil, err
 	}
-	var c chat.Conversation
-	if p.System != "" {
-		c.Messages = append(c.Messages, chat.Message{Role: "system", Content: p.System})
-	}
-	content, err := chat.PlaceImages(p.Text, len(images))
+	c, err := p.conversation()
 	if err != nil {
 		return nil, nil, err
 	}
-	c.Messages = append(c.Messages, chat.Message{Role: "user", Content: content})
 	if len(images) > 0 {
 		if err := template.CheckImages(c); err != nil {
 			return nil, nil, err
@@ -104,7 +123,7 @@ func (in Inference) Generate(ctx context.Context, p Prompt, s Sample, seed uint6
 
 // Complete is Generate, and also returns the new text and why it ended.
 func (in Inference) Complete(ctx context.Context, p Prompt, s Sample, seed uint64, emit func([]byte)) (reply Reply, _ error) {
-	pass, err := in.PreparePrompt(p, s, seed, emit, &reply)
+	pass, err := in.PreparePrompt(ctx, p, s, seed, emit, &reply)
 	if err == nil {
 		err = pass.Execute(ctx)
 	}
@@ -112,18 +131,31 @@ func (in Inference) Complete(ctx context.Context, p Prompt, s Sample, seed uint6
 }
 
 // PreparePrompt returns the pass of Complete, which sets reply.
-func (in Inference) PreparePrompt(p Prompt, s Sample, seed uint64, emit func([]byte), reply *Reply) (*Pass, error) {
+func (in Inference) PreparePrompt(ctx context.Context, p Prompt, s Sample, seed uint64, emit func([]byte), reply *Reply) (*Pass, error) {
 	var ids, stops []int32
+	var a agent
+	var withTools *data.Prompt
 	return in.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
-		ids, stops, err = p.encode(input, o.Model.MaxPositions, o.Model.Vocab)
-		o.Decoding = Decoding(len(ids) + min(s.Tokens, o.Model.MaxPositions-len(ids)))
+		if ids, stops, err = p.encode(input, o.Model.MaxPositions, o.Model.Vocab); err == nil && p.Chat && in.GRPO.hasTools() {
+			if withTools, err = p.forTools(input, ids); err == nil {
+				input.agent, err = &a, a.open(ctx, in, input.tok, []*data.Prompt{withTools}, o.Model.MaxPositions)
+			}
+		}
+		n := len(ids) + a.room
+		o.Decoding = Decoding(n + min(s.Tokens, o.Model.MaxPositions-n))
 		*d = Demand{Rows: 1, PromptTokens: len(ids), ReplyTokens: s.Tokens, Digest: fmt.Sprint(ids)}
 		return err
 	}, func(ctx context.Context, m *Ready) (err error) {
+		g := newGenerator(m.Engine, m.Tokenizer, stops, s)
+		if withTools != nil {
+			e, err := a.stream(ctx, g, withTools, seed, emit)
+			*reply = episodeReply(g, e)
+			return err
+		}
 		if !p.Chat {
 			emit([]byte(p.Text))
 		}
-		*reply, err = newGenerator(m.Engine, m.Tokenizer, stops, s).stream(ctx, ids, seed, emit)
+		*reply, err = g.stream(ctx, ids, seed, emit)
 		return err
 	})
 }

@@ -149,6 +149,9 @@ func (p *Pass) Close() (err error) {
 	if p.input.dataset != nil {
 		err = errors.Join(err, p.input.dataset.Close())
 	}
+	if p.input.agent != nil {
+		p.input.agent.close()
+	}
 	p.model, p.input.dataset = nil, nil
 	return err
 }

@@ -36,7 +36,7 @@ type Settings struct {
 	Optimizer fsdp.Optimizer `yaml:"optimizer" help:"AdamW hyperparameters."`
 
 	Objective string `yaml:"objective" default:"sft" enum:"sft,dpo,grpo" help:"sft is next-token cross-entropy. dpo is Direct Preference Optimization, on rows with a chosen and a rejected answer. grpo is Group Relative Policy Optimization, on prompts and reward functions."`
-	Inference string `yaml:"inference" default:"none" enum:"none,generate,loss,task" help:"Take no training steps: answer the rows of data.path (or the prompt of train.sample), or evaluate their loss or task accuracy. generate and eval set it with --ranks and under deploy. precision: auto is then bf16 only if one GPU cannot hold the model in f32."`
+	Inference string `yaml:"inference" default:"none" enum:"none,generate,loss,task" help:"Take no training steps: answer the rows of data.path (or the prompt of train.sample), or evaluate their loss or task accuracy. generate and eval set it with --ranks and under deploy. Both generate and task run the tools of train.grpo, and task its rewards."`
 	DPO       DPO    `yaml:"dpo" help:"Settings of objective: dpo."`
 	GRPO      GRPO   `yaml:"grpo" help:"Settings of objective: grpo."`
 

@@ -30,7 +30,7 @@ func (f inferenceJobFlags) deployment() infer.Deployment {
 
 type deployGenerateCommand struct {
 	Flags  infer.GenerateFlags `embed:"" group:"inference"`
-	Tokens *int                `group:"inference" placeholder:"N" help:"Maximum number of new tokens; by default 128 for a single prompt, and 2048 with --input."`
+	Tokens *int                `group:"inference" placeholder:"N" help:"Maximum number of new tokens; by default 128 for a single prompt, and 2048 with --input and with tools, whose results count too."`
 	inferenceJobFlags
 }
 

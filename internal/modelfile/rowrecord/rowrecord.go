@@ -21,7 +21,8 @@ type Record struct {
 	// Settings are the keys of Fields that were set, sorted. Only the run's config has their values.
 	Settings []string `json:"settings,omitempty"`
 	// CompletionLength is train.grpo.max_completion_length if the rows were prompts, or else 0.
-	CompletionLength int `json:"max_completion_length,omitempty"`
+	CompletionLength int  `json:"max_completion_length,omitempty"`
+	Tools            bool `json:"tools,omitempty"` // the completions were episodes with tools or an environment
 	// WholeRows is data.whole_rows. With it, SequenceLength is the run's, up to which rows were not cut.
 	WholeRows      bool `json:"whole_rows,omitempty"`
 	SequenceLength int  `json:"sequence_length,omitempty"`
@@ -78,7 +79,7 @@ func Fields(s *data.Settings) []Field {
 
 // Of returns the record of a run's settings, without Plain, which depends on the rows.
 func Of(s data.Settings) (r Record) {
-	if r.CompletionLength = s.CompletionLength; s.WholeRows {
+	if r.CompletionLength, r.Tools = s.CompletionLength, s.Tools; s.WholeRows {
 		r.WholeRows, r.SequenceLength = true, s.SequenceLength
 	}
 	for i := range max(len(s.Sources), 1) {

@@ -71,15 +71,18 @@ func (s *textStream) end(reply train.Reply, err error, tokens int, log func(stri
 func describeLimit(finishReason string, tokens int) string {
 	if finishReason == train.FinishContext {
 		return "at the model's context length"
+	} else if finishReason == train.FinishToolCalls {
+		return "at train.grpo.max_tool_calling_iterations, so the last calls were not run"
 	}
 	return fmt.Sprintf("after %s; --tokens raises the limit", text.Count(tokens, "token"))
 }
 
 // Converse replies to each line of in that is not blank, until its end. If the lines come
 // from a terminal, it prompts for them on errOut.
-func (j Job) Converse(ctx context.Context, system string, in io.Reader, errOut io.Writer, terminal bool) (err error) {
+func (j Job) Converse(ctx context.Context, in io.Reader, errOut io.Writer, terminal bool) (err error) {
 	t := j.Config.Train
-	c, err := j.Model.Chat(system, t.Sample, uint64(t.Seed))
+	j.setCode()
+	c, err := j.Model.Chat(j.Rows.System, t.Sample, uint64(t.Seed))
 	if err != nil {
 		return err
 	}
@@ -135,19 +138,20 @@ func readLine(ctx context.Context, r *bufio.Reader) (string, error) {
 
 // rowReply is one line of RepliesFile.
 type rowReply struct {
-	Where        string          `json:"where"`
-	Prompt       string          `json:"prompt"`
-	Expected     string          `json:"expected,omitempty"`
-	Reply        string          `json:"reply"`
-	Tokens       int             `json:"tokens"`
-	FinishReason string          `json:"finish_reason"`
-	Error        string          `json:"error,omitempty"`
-	Row          json.RawMessage `json:"row"`
+	Where        string `json:"where"`
+	Prompt       string `json:"prompt"`
+	Expected     string `json:"expected,omitempty"`
+	Reply        string `json:"reply"`
+	Tokens       int    `json:"tokens"`
+	FinishReason string `json:"finish_reason"`
+	Error        string `json:"error,omitempty"`
+	*train.Episode
+	Row json.RawMessage `json:"row"`
 }
 
 // encodeReply returns a row's line of JSON.
 func encodeReply(q data.Question, r train.Reply) ([]byte, error) {
-	reply := rowReply{Where: q.Where, Prompt: q.Prompt, Expected: cmp.Or(q.ToolCalls, q.Answer), Reply: r.Text, Tokens: r.Tokens, FinishReason: r.FinishReason}
+	reply := rowReply{Where: q.Where, Prompt: q.Prompt, Expected: cmp.Or(q.ToolCalls, q.Answer), Reply: r.Text, Tokens: r.Tokens, FinishReason: r.FinishReason, Episode: r.Episode}
 	if r.Err != nil {
 		reply.Error = r.Err.Error()
 	}
@@ -193,7 +197,7 @@ func (t *Tally) Print(tokens int, log func(string, ...any)) {
 	if n := t.finished[train.FinishError]; n > 0 {
 		log(`warning: %d of %s could not be answered (finish_reason "error"); the first: %s`, n, rows, t.firstFailure)
 	}
-	for _, reason := range []string{train.FinishLength, train.FinishContext} {
+	for _, reason := range []string{train.FinishLength, train.FinishContext, train.FinishToolCalls} {
 		if n := t.finished[reason]; n > 0 {
 			log("note: %d of %s cut off %s", n, rows, describeLimit(reason, tokens))
 		}

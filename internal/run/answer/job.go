@@ -107,9 +107,11 @@ func (j Job) RunAlone(ctx context.Context) error {
 func (j Job) Prepare(ctx context.Context) (Work, error) {
 	t := j.Config.Train
 	in := Input{Args: j.Config.Data.Path, Explicit: j.Explicit, Rows: &j.Rows, ForLoss: t.Inference == train.InferLoss, Log: j.Log}
+	j.setCode()
 	if AnswersRows(j.Config) {
 		return j.prepareRows(ctx, in)
 	}
+	sendReply := j.Send
 	if j.Model.Place.Rank != 0 {
 		j.Send = func(Output) error { return nil }
 	}
@@ -118,12 +120,25 @@ func (j Job) Prepare(ctx context.Context) (Work, error) {
 	}
 	switch t.Inference {
 	case train.InferGenerate:
-		return j.preparePrompt(in)
+		return j.preparePrompt(ctx, in)
 	case train.InferTask:
-		return j.prepareTask(ctx, in)
+		return j.prepareTask(ctx, in, sendReply)
 	}
 	return j.prepareLoss(ctx, in)
 }
+
+// setCode gives the model the tools and rewards of the job's own config, and says if those of its training are missing.
+func (j *Job) setCode() {
+	t := j.Config.Train
+	if j.Model.GRPO, j.Model.Log = t.GRPO, j.Log; t.UsesRewards() && !hasTools(j.Model.GRPO) {
+		j.Model.GRPO = train.GRPO{} // a training config's task is scored as in its run, without the rewards
+	}
+	if record, _ := readRecord(j.Model); record.Tools && !hasTools(j.Model.GRPO) && t.Inference != train.InferLoss {
+		j.Log("note: the model was trained with tools, and has none here; name them with --tool or --environment")
+	}
+}
+
+func hasTools(g train.GRPO) bool { return len(g.Tools) > 0 || g.EnvironmentFactory != "" }
 
 func (j Job) report(format string, args ...any) {
 	_ = j.Send(Output{Report: fmt.Sprintf(format+"\n", args...)}) // the result follows, and would fail too
@@ -139,6 +154,9 @@ func (j Job) sendResult(result any, task *record.Task) error {
 
 func (j Job) prepareRows(ctx context.Context, in Input) (Work, error) {
 	t := j.Config.Train
+	if hasTools(j.Model.GRPO) {
+		in.GRPO = &j.Model.GRPO
+	}
 	in.FollowTraining(ctx, j.Config.Model, j.Model)
 	pass, err := j.Model.PrepareAnswers(ctx, *in.Rows, t.Task.Batch, t.Sample, uint64(t.Seed), j.Sharing, j.Log, func(q data.Question, r train.Reply) error {
 		line, err := encodeReply(q, r)
@@ -150,12 +168,12 @@ func (j Job) prepareRows(ctx context.Context, in Input) (Work, error) {
 	return Work{[]*train.Pass{pass}, func(err error) error { return err }}, err
 }
 
-func (j Job) preparePrompt(in Input) (Work, error) {
+func (j Job) preparePrompt(ctx context.Context, in Input) (Work, error) {
 	var whole bytes.Buffer
 	var reply train.Reply
 	t, out := j.Config.Train, newTextStream(cmp.Or[io.Writer](j.Stream, &whole))
-	prompt := train.Prompt{Text: t.Sample.Prompts[0], Chat: j.Rows.Template.Chat, System: j.Rows.System, Images: &j.Images, ImageTokens: in.ImageLimit(j.Model)}
-	pass, err := j.Model.PreparePrompt(prompt, t.Sample, uint64(t.Seed), out.emit, &reply)
+	prompt := train.Prompt{Text: t.Sample.Prompts[0], Chat: j.Rows.Template.Chat || hasTools(j.Model.GRPO), System: j.Rows.System, Images: &j.Images, ImageTokens: in.ImageLimit(j.Model)}
+	pass, err := j.Model.PreparePrompt(ctx, prompt, t.Sample, uint64(t.Seed), out.emit, &reply)
 	return Work{[]*train.Pass{pass}, func(err error) error {
 		if err = out.end(reply, err, t.Sample.Tokens, j.Log); err != nil || j.Stream != nil {
 			return err
@@ -164,10 +182,15 @@ func (j Job) preparePrompt(in Input) (Work, error) {
 	}}, err
 }
 
-func (j Job) prepareTask(ctx context.Context, in Input) (Work, error) {
+func (j Job) prepareTask(ctx context.Context, in Input, sendReply func(Output) error) (Work, error) {
 	in.Task = new(j.Config.Train.Task)
 	in.Task.Path = in.Rows.Path
-	in.FollowTraining(ctx, j.Config.Model, j.Model)
+	if hasTools(j.Model.GRPO) || len(j.Model.GRPO.Rewards) > 0 {
+		in.GRPO = &j.Model.GRPO
+	}
+	if in.FollowTraining(ctx, j.Config.Model, j.Model); in.GRPO != nil {
+		return j.prepareRewards(ctx, in, sendReply)
+	}
 	var replies bytes.Buffer
 	var result *record.Task
 	pass, err := j.Model.PrepareTask(ctx, *in.Task, *in.Rows, &replies, j.report, func(t *record.Task) { result = t })

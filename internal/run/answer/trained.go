@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -35,20 +36,15 @@ type Input struct {
 	Rows     *data.Settings      // from those flags, with local paths
 	ForLoss  bool                // the loss is evaluated, and nothing is generated
 	Task     *train.TaskSettings // from the flags of eval --task, or nil
+	GRPO     *train.GRPO         // from the flags for tools and rewards, or nil
 	Log      func(string, ...any)
 }
 
 // FollowTraining completes Rows and Task with the settings that the model was trained with, and
 // says which. Flags win. name is the model as the user named it.
 func (in Input) FollowTraining(ctx context.Context, name string, model train.Inference) {
-	src, a, err := adapter.Resolve(model.Model, model.Base)
-	if err != nil {
-		return // opening the model reports it
-	} else if a != nil {
-		src.Dir = a.Dir
-	}
 	in.Rows.Images.MaxTokens = in.ImageLimit(model)
-	record, recorded := rowrecord.Read(src.Dir)
+	record, recorded := readRecord(model)
 	if !in.ForLoss {
 		in.Rows.CompletionLength = record.CompletionLength
 	}
@@ -61,6 +57,40 @@ func (in Input) FollowTraining(ctx context.Context, name string, model train.Inf
 	}
 	if len(followed) > 0 {
 		in.Log("note: reading the rows as in training, from %s: %s", from, strings.Join(followed, ", "))
+	}
+}
+
+// readRecord returns what the model's own files say about its training rows.
+func readRecord(model train.Inference) (_ rowrecord.Record, found bool) {
+	src, a, err := adapter.Resolve(model.Model, model.Base)
+	if err != nil {
+		return rowrecord.Record{}, false // opening the model reports it
+	} else if a != nil {
+		src.Dir = a.Dir
+	}
+	return rowrecord.Read(src.Dir)
+}
+
+// followEpisodes takes the run's limits of episodes, and the weights of the same rewards. It never takes code.
+func (in Input) followEpisodes(followed *[]string, run config.Config) {
+	own, trained := in.GRPO, run.Train.GRPO
+	if own == nil {
+		return
+	}
+	if run.Data.Tools && hasTools(*own) {
+		override(in, followed, "train.grpo.max_tool_calling_iterations", &own.MaxToolCallingIterations, trained.MaxToolCallingIterations)
+		override(in, followed, "train.grpo.tool_timeout", &own.ToolTimeout, trained.ToolTimeout)
+		own.MaxPromptLength = max(own.MaxPromptLength, cmp.Or(trained.MaxPromptLength, run.Data.SequenceLength-trained.MaxCompletionLength))
+	}
+	if len(own.RewardWeights) == 0 && len(trained.RewardWeights) > 0 && slices.Equal(reward.Names(own.Rewards), reward.Names(trained.Rewards)) {
+		own.RewardWeights, *followed = trained.RewardWeights, append(*followed, fmt.Sprint("train.grpo.reward_weights=", trained.RewardWeights))
+	}
+}
+
+// override is inherit for a key whose default is not zero.
+func override[T comparable](in Input, followed *[]string, key string, own *T, run T) {
+	if !in.isExplicit(key) && *own != run {
+		*own, *followed = run, append(*followed, fmt.Sprint(key, "=", run))
 	}
 }
 
@@ -163,7 +193,7 @@ func (in Input) followRecord(ctx context.Context, record rowrecord.Record) (foll
 	}
 	followed = in.followChat(record.Chat)
 	in.followWholeRows(&followed, record)
-	if in.Task != nil && !slices.Contains(in.Rows.ReadingOf(ctx, in.Rows.Path, in.Rows.Format, false).Columns, "choices") {
+	if in.Task != nil && (in.GRPO != nil || !slices.Contains(in.Rows.ReadingOf(ctx, in.Rows.Path, in.Rows.Format, false).Columns, "choices")) {
 		in.followScoring(&followed, record.Scoring)
 		inherit(&followed, "train.grpo.max_completion_length", &in.Task.MaxNewTokens, record.CompletionLength)
 	}
@@ -216,10 +246,11 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 		}
 	}
 	in.followWholeRows(&followed, rowrecord.Of(run.Data))
+	in.followEpisodes(&followed, run)
 	if in.Task != nil && isTask {
 		inherit(&followed, "train.task.limit", &in.Task.Limit, task.Limit)
 	}
-	if in.Task != nil && (isTask || !slices.Contains(r.Columns, "choices")) {
+	if in.Task != nil && (isTask || in.GRPO != nil || !slices.Contains(r.Columns, "choices")) {
 		in.followScoring(&followed, rowrecord.ScoringOf(task.AnswerMarker, task.AnswerPattern, task.Aliases))
 		inherit(&followed, "train.task.max_new_tokens", &in.Task.MaxNewTokens, task.MaxNewTokens)
 		if !isTask {

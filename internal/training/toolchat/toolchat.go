@@ -130,8 +130,11 @@ func (c *Chat) Completion() string { return chat.MessagesJSON(c.messages) }
 
 // Transcript returns the columns "messages" and "tools" of a row for supervised training. Each is a JSON list.
 func (c *Chat) Transcript() (messages, tools string) {
-	return chat.MessagesJSON(slices.Concat(c.history.Messages(), c.messages)), c.schemas
+	return chat.MessagesJSON(c.Messages()), c.schemas
 }
+
+// Messages returns those of the prompt and of the completion.
+func (c *Chat) Messages() []chat.Message { return slices.Concat(c.history.Messages(), c.messages) }
 
 // LastTurn returns the ids that AddTurn was last given.
 func (c *Chat) LastTurn() []int32 { return c.lastTurn }

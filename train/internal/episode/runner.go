@@ -18,6 +18,10 @@ type Runner struct {
 	Tokenizer       *tokenizer.Tokenizer
 	MaxIterations   int // turns whose calls are run; negative for no limit
 	MaxPromptTokens int // with the schemas and the text from reset
+	// SkipReset continues with the instances of the last Run, as a conversation does.
+	SkipReset bool
+	// OnMessage, if set, is called after a turn or its results are added to an episode's Chat.
+	OnMessage func(*Episode)
 }
 
 // PromptLengthError reports a prompt that exceeds Runner.MaxPromptTokens.
@@ -43,9 +47,12 @@ func (r *Runner) Begin(ctx context.Context, starts []Start) ([]Episode, error) {
 	if r.Tools == nil || len(starts) == 0 {
 		return episodes, nil
 	}
-	observations, err := r.Tools.Reset(ctx, resets)
-	if err != nil {
-		return nil, err
+	observations := make([]string, len(starts))
+	if !r.SkipReset {
+		var err error
+		if observations, err = r.Tools.Reset(ctx, resets); err != nil {
+			return nil, err
+		}
 	}
 	for i := range episodes {
 		e := &episodes[i]

@@ -77,6 +77,12 @@ func (t *turns) Resume(i int, r *decode.Reply) (wait bool) {
 	}
 }
 
+func (t *turns) reportMessage(e *Episode) {
+	if t.OnMessage != nil {
+		t.OnMessage(e)
+	}
+}
+
 // room returns the tokens that episode i can still take.
 func (t *turns) room(i int, r *decode.Reply) int {
 	return t.generator.MaxLength(t.requests[i]) - len(r.IDs)
@@ -87,6 +93,7 @@ func (t *turns) room(i int, r *decode.Reply) int {
 func (t *turns) startCalls(i int, r *decode.Reply) bool {
 	e := &t.episodes[i]
 	calls, malformed := e.Chat.AddTurn(r.Content()[len(e.Masked):])
+	t.reportMessage(e)
 	if e.Malformed, t.parsed[i] = malformed, len(r.IDs); len(calls) == 0 {
 		return false
 	} else if t.iterations[i] == t.MaxIterations {
@@ -127,6 +134,7 @@ func (t *turns) appendResults(i int, r *decode.Reply, results []reward.Result) e
 	}
 	e.Masked = slices.Concat(e.Masked, make([]bool, len(r.IDs)-len(e.Masked)), slices.Repeat([]bool{true}, len(suffix)))
 	r.Append(suffix)
+	t.reportMessage(e)
 	return nil
 }
 

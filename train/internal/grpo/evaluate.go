@@ -78,8 +78,14 @@ func (t *Trainer) summarizeReplies(prompts []*data.Prompt, replies []episode.Epi
 	for f, name := range t.functions.Names() {
 		summary.ScoredByFunction[name] = len(slices.DeleteFunc(slices.Clone(s.ByFunction[f]), math.IsNaN))
 	}
-	if t.scorer != nil && t.uses(reward.Answer) {
-		summary.ConstantAnswer = t.scorer.BestConstant(prompts)
-	}
+	summary.ConstantAnswer = t.ConstantAnswer(prompts)
 	return summary, nil
+}
+
+// ConstantAnswer returns the accuracy of the best constant reply, or 0 without the reward "answer".
+func (g *Grader) ConstantAnswer(prompts []*data.Prompt) float64 {
+	if g.scorer == nil || !g.uses(reward.Answer) {
+		return 0
+	}
+	return g.scorer.BestConstant(prompts)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/training/reward"
 )
 
 // Console is what a command runs with.
@@ -25,7 +26,9 @@ func (c Console) notef(format string, args ...any) { fmt.Fprintln(c.Err, text.Sa
 
 // byFlags words remedies for those who have flags and no configuration.
 var byFlags = strings.NewReplacer("data.cache_dir", "--cache-dir", "data.sequence_length", "--sequence-length", hfcache.FreshHint, "",
-	" or extend data.include", "", " by data.include", "", "scaling.device: ", "--device ")
+	" or extend data.include", "", " by data.include", "", "scaling.device: ", "--device ",
+	reward.ToolsKey, "--tool", reward.EnvironmentKey, "--environment", reward.RewardsKey+": is empty", "--reward is missing", reward.RewardsKey, "--reward",
+	"a trial call before training", "a trial call")
 
 // FlagError marks err as the user's, and names flags in place of config keys.
 func FlagError(err error) error {

@@ -31,15 +31,24 @@ type DataFlags struct {
 // readingKeys are the keys of the data section that DataFlags.Set accepts.
 var readingKeys = []string{"format", "rows", "text_key", "template.text", "template.prompt", "template.completion", "template.chosen", "template.rejected", "template.chat", "chat_template", "chat_rendering", "system", "loss", "long_rows", "whole_rows", "bad_rows", "include", "images.max_tokens", "images.column", "images.root", "images.link_target"}
 
-// setKeys applies the values of --set, which may name readingKeys and the keys of those sections.
-func setKeys(b *config.Binding, set []string, sections ...string) error {
-	accepted := "data." + strings.Join(readingKeys, ", data.")
+// setKeys applies the values of --set, which may name readingKeys, the keys of those sections and, with tools or rewards, codeKeys.
+func setKeys(b *config.Binding, set []string, hasCode bool, sections ...string) error {
+	var keys []string
+	for _, key := range readingKeys {
+		keys = append(keys, "data."+key)
+	}
+	for _, key := range codeKeys {
+		if hasCode {
+			keys = append(keys, "train.grpo."+key)
+		}
+	}
+	accepted := strings.Join(keys, ", ")
 	if sections != nil {
 		accepted = "the keys of " + strings.Join(sections, " and ") + ", and " + accepted
 	}
 	for _, s := range set {
 		key, _, _ := strings.Cut(s, "=")
-		if section, _, _ := strings.Cut(key, "."); !slices.Contains(sections, section) && !slices.Contains(readingKeys, strings.TrimPrefix(key, "data.")) {
+		if section, _, _ := strings.Cut(key, "."); !slices.Contains(sections, section) && !slices.Contains(keys, key) {
 			return exit.User(fmt.Errorf("--set %s: this command accepts only %s", key, accepted))
 		}
 		b.Set(s)
@@ -54,7 +63,7 @@ func (f DataFlags) Settings(a Console, paths []string) (data.Settings, error) {
 	}
 	b := config.Bind(&cfg)
 	cfg.Data.Path, cfg.Data.Format = paths, f.Format
-	err := setKeys(b, f.Set)
+	err := setKeys(b, f.Set, false)
 	escapes.Warn(config.Config{Data: cfg.Data}, a.notef)
 	return cfg.Data, exit.User(cmp.Or(err, b.Check(), cfg.Data.CheckAnswers()))
 }

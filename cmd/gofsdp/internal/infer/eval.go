@@ -3,12 +3,14 @@ package infer
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/alecthomas/kong"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/run/answer"
+	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -36,9 +38,23 @@ type EvalFlags struct {
 	AnswerMarker  string `default:"auto" enum:"auto,none,boxed,tags,hashes,line,phrase,last_number" help:"With --task: where a reply gives its answer (train.task.answer_marker): none, boxed, tags, hashes, line, phrase or last_number. auto follows the model's training."`
 	AnswerPattern string `placeholder:"REGEXP" help:"With --task: compare only the last match, or its group, in the reply and in the expected text."`
 	Aliases       bool   `help:"With --task: an expected answer that is a list accepts each of its items."`
-	MaxNewTokens  uint16 `placeholder:"N" help:"With --task: maximum tokens of a reply, including its reasoning; by default at least 256 for reasoning."`
+	MaxNewTokens  uint16 `aliases:"tokens" placeholder:"N" help:"With --task: maximum tokens of a reply, including its reasoning; by default at least 256 for reasoning. With tools or rewards, those of the whole episode; by default as in training, or 2048. Also --tokens."`
 	Think         bool   `help:"With --task: let the model reason even where the chat template would add an empty think block."`
+
+	toolFlags
+	Reward []string `sep:"none" placeholder:"REWARD" help:"Score a greedy reply to each row with this reward, as GRPO does: answer, json, pattern:REGEX, length, iou or FILE.py:FUNCTION. May be repeated. The flags that need --task also apply with this or --environment."`
 }
+
+// rewards returns those of --reward. With any tool or reward, --task stands for the reward "answer".
+func (c *EvalFlags) rewards() []string {
+	if byAnswer := string(reward.Answer); c.Task && (c.hasTools() || c.Reward != nil) && !slices.Contains(c.Reward, byAnswer) {
+		return append(slices.Clip(c.Reward), byAnswer)
+	}
+	return c.Reward
+}
+
+// generates reports whether replies are scored, and not the loss.
+func (c *EvalFlags) generates() bool { return c.Task || c.Reward != nil || c.Environment != "" }
 
 func (c *EvalFlags) check() error {
 	switch {
@@ -48,11 +64,15 @@ func (c *EvalFlags) check() error {
 		return errors.New("--batch: 0 is below the minimum, 1")
 	case !(c.MinAccuracy >= 0 && c.MinAccuracy <= 1):
 		return fmt.Errorf("--min-accuracy: %v is not between 0 and 1", c.MinAccuracy)
-	case !c.Task && (c.Limit > 0 || c.MinAccuracy > 0 || c.Replies != ""):
+	case !c.generates() && c.Tool != nil:
+		return errors.New("--tool needs --task or --reward, to score the episodes")
+	case c.generates() && !c.Task && c.MinAccuracy > 0 && !slices.Contains(c.Reward, string(reward.Answer)):
+		return errors.New("--min-accuracy needs --task or --reward answer")
+	case !c.generates() && (c.Limit > 0 || c.MinAccuracy > 0 || c.Replies != ""):
 		return errors.New("--limit, --min-accuracy and --replies need --task")
-	case !c.Task && (c.AnswerPattern != "" || c.MaxNewTokens > 0 || c.Think):
+	case !c.generates() && (c.AnswerPattern != "" || c.MaxNewTokens > 0 || c.Think):
 		return errors.New("--answer-pattern, --max-new-tokens and --think need --task")
-	case !c.Task && (c.AnswerMarker != "auto" || c.Aliases):
+	case !c.generates() && (c.AnswerMarker != "auto" || c.Aliases):
 		return errors.New("--answer-marker and --aliases need --task")
 	}
 	if c.Replies != "" {
@@ -68,7 +88,7 @@ func (c *EvalFlags) check() error {
 
 func (c *EvalFlags) job(a Console) inferenceJob {
 	j := inferenceJob{mode: train.InferLoss, model: c.Model, inputs: c.Text, set: c.Set, output: a.Out, replies: c.Replies}
-	if c.Task {
+	if c.generates() {
 		j.mode = train.InferTask
 	}
 	if c.JSON {
@@ -77,10 +97,11 @@ func (c *EvalFlags) job(a Console) inferenceJob {
 	if c.SequenceLength > 0 {
 		j.flags = []assignment{{"--sequence-length", fmt.Sprint("data.sequence_length=", c.SequenceLength)}}
 	}
+	c.addCode(&j, c.rewards())
 	return j
 }
 
-// Run prints the loss and bits per byte, or the task accuracy.
+// Run prints the loss and bits per byte, the task accuracy, or the mean reward.
 func (c *Eval) Run(a Console, k *kong.Context) error {
 	if err := errors.Join(c.EvalFlags.check(), c.rankFlags.check()); err != nil {
 		return exit.User(err)

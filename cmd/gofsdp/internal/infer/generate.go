@@ -31,12 +31,13 @@ type GenerateFlags struct {
 	Input []string `sep:"none" placeholder:"FILE" help:"Answer every row of this file, directory or dataset, and print JSON Lines; may be repeated."`
 	Batch *uint16  `placeholder:"N" help:"With --input: replies to generate at once, each with its own KV cache; by default 16 or, on the GPUs of --ranks and deploy, as many per rank as fit."`
 	DataFlags
+	toolFlags
 }
 
 // Generate is the command generate.
 type Generate struct {
 	GenerateFlags
-	Tokens *int     `short:"n" placeholder:"N" help:"Maximum number of new tokens; by default 128 for a single prompt, and 2048 in a conversation and with --input."`
+	Tokens *int     `short:"n" placeholder:"N" help:"Maximum number of new tokens; by default 128 for a single prompt, and 2048 in a conversation, with --input and with tools, whose results count too."`
 	Image  []string `sep:"none" placeholder:"FILE" help:"With --chat and --prompt: an image to put before the text, or at its <image> tag; may be repeated."`
 	rankFlags
 }
@@ -56,13 +57,13 @@ func (c *GenerateFlags) check(tokens *int, asRun bool) error {
 	if !(c.TopP >= 0 && c.TopP <= 1) {
 		errs = append(errs, fmt.Errorf("--top-p: %v is not between 0 and 1", c.TopP))
 	}
-	if c.System != "" && !c.Chat {
+	if c.System != "" && !c.isChat() {
 		errs = append(errs, errors.New("--system needs --chat"))
 	}
 	if c.Batch != nil && *c.Batch < 1 {
 		errs = append(errs, errors.New("--batch: 0 is below the minimum, 1"))
 	}
-	setsRows := slices.ContainsFunc(c.Set, func(s string) bool { return !asRun || strings.HasPrefix(s, "data.") })
+	setsRows := slices.ContainsFunc(c.Set, func(s string) bool { return !asRun && !c.hasTools() || strings.HasPrefix(s, "data.") })
 	switch {
 	case c.Input == nil && (c.Batch != nil || c.Format != data.FormatAuto || setsRows):
 		errs = append(errs, errors.New("--batch, --format and --set need --input"))
@@ -80,13 +81,15 @@ func (c *GenerateFlags) job(a Console, tokens *int, alone bool) (j inferenceJob,
 	if c.Input == nil && !c.converses() {
 		var prompt string
 		prompt, err = answer.ReadPrompt(c.Prompt, os.Stdin, a.notef)
-		prompts, tokens = []string{prompt}, cmp.Or(tokens, new(answer.PromptTokens))
+		if prompts = []string{prompt}; !c.hasTools() {
+			tokens = cmp.Or(tokens, new(answer.PromptTokens))
+		}
 	}
 	j.flags = []assignment{
 		{"--tokens", fmt.Sprint("train.sample.tokens=", *cmp.Or(tokens, new(answer.LongTokens)))},
 		{"--seed", fmt.Sprint("train.seed=", int64(c.Seed))},
 	}
-	if alone {
+	if c.addCode(&j, nil); alone {
 		j.alone = func(t *train.Settings) {
 			t.Sample.Prompts, t.Task.Batch = prompts, int(*cmp.Or(c.Batch, new(uint16(t.Task.Batch))))
 		}
@@ -96,7 +99,9 @@ func (c *GenerateFlags) job(a Console, tokens *int, alone bool) (j inferenceJob,
 	return j, err
 }
 
-func (c *GenerateFlags) converses() bool { return c.Chat && c.Prompt == nil && c.Input == nil }
+func (c *GenerateFlags) isChat() bool { return c.Chat || c.hasTools() }
+
+func (c *GenerateFlags) converses() bool { return c.isChat() && c.Prompt == nil && c.Input == nil }
 
 // Run answers a dataset, holds a conversation or answers one prompt.
 func (c *Generate) Run(a Console, k *kong.Context) error {
@@ -122,7 +127,7 @@ func (c *Generate) Run(a Console, k *kong.Context) error {
 	}
 	return c.withModel(a, cfg, b, func(job answer.Job) error {
 		job.Stream = a.Out
-		return job.Converse(a.Context, c.System, os.Stdin, a.Err, term.IsTerminal(int(os.Stdin.Fd())))
+		return job.Converse(a.Context, os.Stdin, a.Err, term.IsTerminal(int(os.Stdin.Fd())))
 	})
 }
 
@@ -131,7 +136,7 @@ func (c *Generate) checkImages() error {
 	case c.Image == nil:
 	case c.Input != nil || c.Ranks != nil:
 		return errors.New("--image cannot be combined with --input or --ranks; give the images in the rows of --input")
-	case !c.Chat || c.Prompt == nil:
+	case !c.isChat() || c.Prompt == nil:
 		return errors.New("--image needs --chat and --prompt")
 	}
 	return nil

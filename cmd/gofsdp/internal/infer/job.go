@@ -36,6 +36,7 @@ var inferenceKeys = map[string]string{
 	"limit": "train.task.limit", "min-accuracy": "train.task.min_accuracy", "answer-marker": "train.task.answer_marker",
 	"answer-pattern": "train.task.answer_pattern", "aliases": "train.task.aliases", "max-new-tokens": "train.task.max_new_tokens", "think": "train.task.think",
 	"ranks": "scaling.num_workers", "nodes": "scaling.nodes", "mesh": "scaling.sharding.mesh", "strategy": "scaling.sharding.strategy",
+	"environment": "train.grpo.environment_factory",
 }
 
 // inferenceDefaults apply to such a run unless a flag sets their key.
@@ -47,6 +48,7 @@ type inferenceJob struct {
 	inputs      []string     // the files of rows
 	set         []string     // --set
 	flags       []assignment // besides those of inferenceKeys
+	hasCode     bool         // the flags name tools or rewards
 
 	// On one device, --batch, --threads and --prompt lack the limits of their keys, so alone sets them. It is nil for ranks.
 	alone  func(*train.Settings)
@@ -111,7 +113,7 @@ func (j inferenceJob) config(a Console, k *kong.Context, cluster string) (*confi
 		sections = nil
 		j.alone(&cfg.Train)
 	}
-	if err := setKeys(b, j.set, sections...); err != nil {
+	if err := setKeys(b, j.set, j.hasCode, sections...); err != nil {
 		return nil, nil, err
 	}
 	escapes.Warn(cfg, a.notef)
@@ -131,10 +133,11 @@ func (j inferenceJob) config(a Console, k *kong.Context, cluster string) (*confi
 	for _, x := range slices.Concat(flags, j.flags) {
 		b.SetBy(x.flag, x.text)
 	}
-	if j.inputs == nil && cfg.Train.Sample.Prompts == nil { // a conversation, which no run could hold
-		return &cfg, b, nil
+	err := b.Check()
+	if joined, ok := err.(interface{ Unwrap() []error }); ok && j.inputs == nil { // a conversation has neither rows nor a prompt
+		err = errors.Join(slices.DeleteFunc(joined.Unwrap(), func(err error) bool { return err.(*config.Mistake).Key == "data.path" })...)
 	}
-	return &cfg, b, exit.User(b.Check())
+	return &cfg, b, exit.User(err)
 }
 
 // rankFlags spread generate and eval over the devices of this machine.

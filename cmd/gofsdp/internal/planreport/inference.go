@@ -79,7 +79,7 @@ func estimateInference(ctx context.Context, cfg *config.Config, sources map[stri
 	p.unread = slices.ContainsFunc(append([]string{cfg.Data.ChatTemplate, cfg.Data.Images.Root}, cfg.Data.Path...), func(p string) bool { return filepath.IsAbs(p) || strings.Contains(p, "://") })
 	work := answer.Work{Passes: make([]*train.Pass, 1)}
 	if p.unread { // only the model's options are needed, and plan gives them a shape
-		work.Passes[0], err = job.Model.PreparePrompt(train.Prompt{Text: "."}, cfg.Train.Sample, 0, nil, nil)
+		work.Passes[0], err = job.Model.PreparePrompt(ctx, train.Prompt{Text: "."}, cfg.Train.Sample, 0, nil, nil)
 	} else if err = fetch.EvalData(ctx, &job.Rows, nil); err != nil { // the chat template
 		return e, err
 	} else {

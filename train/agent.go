@@ -1,0 +1,128 @@
+package train
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/training/reward"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/train/internal/episode"
+	"github.com/gofsdp/gofsdp/train/internal/grpo"
+)
+
+// promptMargin is the tokens by which a prompt with tools may exceed the one that sized the KV caches.
+const promptMargin = 1024
+
+// agent runs the tools of an Inference with the loop of training, and owns their Python process.
+type agent struct {
+	episode.Runner
+	grader *grpo.Grader // nil unless the episodes are scored
+	room   int          // for the schemas and the text from reset, in tokens
+}
+
+// open loads the code, unless there is no device, and resets the environment for the longest prompt to measure it.
+// contextLen is the model's. The caller closes a, also after an error.
+func (a *agent) open(ctx context.Context, in Inference, tok *tokenizer.Tokenizer, prompts []*data.Prompt, contextLen int) (err error) {
+	g, longest := in.GRPO, slices.MaxFunc(prompts, func(p, q *data.Prompt) int { return len(p.PromptIDs) - len(q.PromptIDs) })
+	a.Runner = episode.Runner{Tokenizer: tok, MaxIterations: g.MaxToolCallingIterations, MaxPromptTokens: contextLen - 1}
+	run := reward.Run{Steps: 1, StepsPerEpoch: 1, Columns: (&data.Prompts{Train: prompts}).Columns()}
+	switch {
+	case in.Device == nil:
+	case a.grader != nil:
+		a.grader.MaxPromptTokens = a.MaxPromptTokens
+		if err = a.grader.Open(ctx, in.Place.Rank, run, in.Log); g.hasTools() {
+			a.Tools = a.grader.Functions()
+		}
+	default:
+		a.Tools, err = reward.Open(ctx, reward.Options{
+			Tools: g.Tools, Environment: g.EnvironmentFactory, ToolTimeout: g.ToolTimeout, Files: g.RewardFiles, Packages: g.RewardPackages, Rank: in.Place.Rank, Log: in.Log,
+		})
+		if err == nil {
+			a.Tools.Describe(run)
+		}
+	}
+	var first []episode.Episode
+	if err == nil {
+		first, err = a.Begin(ctx, []episode.Start{{Prompt: longest}})
+	}
+	if err != nil {
+		return adviseOnLength(err, contextLen)
+	}
+	if g.hasTools() {
+		a.MaxPromptTokens = min(max(len(first[0].PromptIDs)+promptMargin, g.MaxPromptLength), contextLen-1)
+		a.room = a.MaxPromptTokens - len(longest.PromptIDs)
+	}
+	return nil
+}
+
+// close may be repeated.
+func (a *agent) close() {
+	a.grader.Close()
+	a.Tools.Close()
+}
+
+// adviseOnLength replaces the advice of an episode.PromptLengthError, which is for training.
+func adviseOnLength(err error, contextLen int) error {
+	if long, ok := errors.AsType[*episode.PromptLengthError](err); ok {
+		if long.Advice = "shorten it"; long.Tokens < contextLen {
+			long.Advice = fmt.Sprint("pass --set train.grpo.max_prompt_length=N, with at least ", long.Tokens)
+		}
+	}
+	return err
+}
+
+// run is episode.Runner.Run. A failure of the code gives a RewardError.
+func (a *agent) run(ctx context.Context, g *generator, starts []episode.Start) ([]episode.Episode, error) {
+	a.MaxPromptTokens = min(a.MaxPromptTokens, g.Engine.Plan.Decoding.CacheLen-1) // a lack of memory may have shortened the caches
+	episodes, err := a.Run(ctx, g.Generator, starts)
+	return episodes, asRewardError(adviseOnLength(err, g.Engine.Plan.Model.MaxPositions), 0)
+}
+
+// episodeReply returns the reply of an episode, whose text is that of its last message.
+func episodeReply(g *generator, e *episode.Episode) Reply {
+	r := g.text(e.LastTurn())
+	r.Tokens, r.FinishReason, r.Episode = len(e.Content()), e.Finish, &Episode{Calls: e.Calls, FailedCalls: e.Failures}
+	if e.Chat != nil {
+		messages, tools := e.Chat.Transcript()
+		r.Episode.Messages, r.Episode.Tools = []byte(messages), []byte(tools)
+	}
+	if e.Limit == episode.IterationLimit {
+		r.FinishReason = FinishToolCalls
+	} else if e.Limit == episode.ResultLimit {
+		r.FinishReason = FinishLength
+	}
+	return r
+}
+
+// chatPrompt returns the prompt of a chat that comes from no row.
+func chatPrompt(template *chat.Template, messages []chat.Message, ids []int32, images []data.Image) (*data.Prompt, error) {
+	q, err := template.Question(chat.Conversation{Messages: append(slices.Clip(messages), chat.Message{Role: chat.Assistant})}, chat.Style{})
+	return &data.Prompt{
+		Question: data.Question{Where: "the prompt", Row: "{}", Chat: true, PromptIDs: ids, Images: images, Conversation: q.History},
+		Input:    chat.MessagesJSON(messages),
+	}, exit.User(err)
+}
+
+// stream runs one episode on rank 0, and passes its text, calls and results to emit as each message ends. It is collective.
+func (a *agent) stream(ctx context.Context, g *generator, p *data.Prompt, seed uint64, emit func([]byte)) (*episode.Episode, error) {
+	shown := 0
+	a.OnMessage = func(e *episode.Episode) {
+		text := e.Chat.Describe()
+		if emit != nil && len(text) > shown {
+			emit([]byte(text[shown:]))
+		}
+		shown = len(text)
+	}
+	episodes, err := a.run(ctx, g, grpo.OwnShare(g.Engine.Plan, []episode.Start{{Prompt: p, MaxTokens: g.maxTokens, Seed: seed, ResetSeed: seed}}))
+	if len(episodes) == 0 {
+		return &episode.Episode{Reply: decode.Reply{Finish: decode.Complete}}, err
+	}
+	return &episodes[0], cmp.Or(err, episodes[0].Err())
+}

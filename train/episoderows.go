@@ -1,0 +1,233 @@
+package train
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/training/reward"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train/internal/episode"
+	"github.com/gofsdp/gofsdp/train/internal/grpo"
+)
+
+// episodesPerCache limits the episodes that a rank begins together, each of which has an instance of the environment.
+const episodesPerCache = 4
+
+// Episode is what tools and rewards add to a Reply.
+type Episode struct {
+	// Messages, with the prompt's, and Tools are the columns of a row for supervised training. They are nil without tools.
+	Messages    json.RawMessage `json:"messages,omitempty"`
+	Tools       json.RawMessage `json:"tools,omitempty"`
+	Calls       int             `json:"calls,omitempty"`
+	FailedCalls int             `json:"failed_calls,omitempty"`
+	// Reward is the weighted sum of Rewards, which lacks the functions that returned None. It is nil if all did.
+	Reward  *float64           `json:"reward,omitempty"`
+	Rewards map[string]float64 `json:"rewards,omitempty"`
+}
+
+// RewardScores is the result of Inference.PrepareRewards. NaN stands for None.
+type RewardScores struct {
+	Rewards    []float64      // by row
+	Names      []string       // of the functions
+	ByFunction [][]float64    // unweighted, by function and row
+	Metrics    record.Metrics // as in a run's evaluation
+	// ConstantAnswer is the accuracy of the best constant reply, if a function is "answer".
+	ConstantAnswer float64
+}
+
+// episodeRows generates an episode for each row, and may score it.
+type episodeRows struct {
+	answerer
+	agent
+	task   TaskSettings
+	sample Sample
+	seed   uint64
+	emit   func(data.Question, Reply) error
+	result *RewardScores // nil unless the episodes are scored
+
+	rows   []inputRow
+	starts []episode.Start // by row
+	stops  []int32
+}
+
+// PrepareRewards returns a pass that scores one greedy episode of each row with in.GRPO, as a run scores its held-out
+// rows, and sets result. s.MaxNewTokens bounds an episode. emit receives this rank's replies. A bad row is an error.
+func (in Inference) PrepareRewards(ctx context.Context, s TaskSettings, rows data.Settings, sharing RowSharing, emit func(data.Question, Reply) error, result *RewardScores) (*Pass, error) {
+	in.GRPO.MaxCompletionLength, in.GRPO.NumGenerations, rows.BadRows = s.MaxNewTokens, 1, "error"
+	e := &episodeRows{answerer: answerer{in, sharing}, task: s, sample: Sample{Tokens: s.MaxNewTokens, TopP: 1}, emit: emit, result: result}
+	return e.newPass(ctx, Settings{GRPO: in.GRPO}.promptRows(rows))
+}
+
+func (e *episodeRows) newPass(ctx context.Context, rows data.Settings) (*Pass, error) {
+	g := e.GRPO
+	if g.hasTools() {
+		rows = rows.ForTools(g.EnvironmentFactory != "")
+	}
+	return e.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
+		input.agent = &e.agent
+		if e.rows, err = readRows(ctx, rows, e.task.Think, input, o.Model, e.Log); err != nil {
+			return err
+		}
+		if template, err := chat.LoadFrom(rows.ChatTemplate, input.tok.Dir()); err == nil && slices.ContainsFunc(e.rows, inputRow.isChat) {
+			e.stops = template.StopTokens(input.tok)
+		}
+		if err = e.chooseStarts(); err == nil && e.result != nil {
+			err = e.newGrader(input)
+		}
+		if err == nil {
+			err = e.agent.open(ctx, e.Inference, input.tok, e.prompts(), o.Model.MaxPositions)
+		}
+		if err = cmp.Or(err, input.planImages(o, *d)); err != nil {
+			return err
+		}
+		o.Decoding = e.fitRows(*o, e.rows, e.task.Batch, e.room+min(e.sample.Tokens, o.Model.MaxPositions), orDiscard(e.Log))
+		if err := e.firstError(); err != nil {
+			return err
+		}
+		code, err := reward.Digest(reward.Entries(g.Rewards, g.Tools, g.EnvironmentFactory), g.RewardFiles)
+		*d = demandOf(e.rows, e.sample, e.seed)
+		d.Digest += fmt.Sprint(code, g.Tools, g.EnvironmentFactory, g.MaxToolCallingIterations)
+		if e.Device == nil { // the files may be only in the pods
+			return nil
+		}
+		return err
+	}, e.generate)
+}
+
+// firstError returns the error of a row that an evaluation would have to leave out.
+func (e *episodeRows) firstError() error {
+	for _, row := range e.rows {
+		if !row.ok() && e.result != nil {
+			return row.err
+		}
+	}
+	return nil
+}
+
+// prompts returns those of the rows that are ok.
+func (e *episodeRows) prompts() (prompts []*data.Prompt) {
+	for _, row := range e.rows {
+		if row.ok() {
+			prompts = append(prompts, row.Prompt)
+		}
+	}
+	return prompts
+}
+
+// chooseStarts seeds the rows as a run's evaluation does, and then applies the task's limit.
+func (e *episodeRows) chooseStarts() error {
+	if err := e.firstError(); err != nil {
+		return err
+	}
+	all := make([]*data.Prompt, len(e.rows))
+	for i, row := range e.rows {
+		all[i] = row.Prompt
+	}
+	starts, rows, order := episode.RowStarts(all, e.sample.Tokens), e.rows, rand.New(rand.NewPCG(0, 0)).Perm(len(all))
+	e.rows = nil
+	for i, start := range starts {
+		if e.task.Limit == 0 || order[i] < e.task.Limit {
+			start.Seed, start.ResetSeed = start.Seed+e.seed, start.ResetSeed+e.seed
+			e.rows, e.starts = append(e.rows, rows[i]), append(e.starts, start)
+		}
+	}
+	return nil
+}
+
+func (e *episodeRows) newGrader(input *inferenceInput) error {
+	prompts := e.prompts()
+	if e.grader = (&grpo.Grader{Settings: grpo.Settings(e.GRPO), Prompts: &data.Prompts{Train: prompts}, Tokenizer: input.tok}); !e.grader.ComparesAnswers() {
+		return nil
+	} else if !slices.ContainsFunc(prompts, (*data.Prompt).HasAnswer) {
+		return errors.New(`no row has an expected answer; give the rows a column "answer", or set data.template.completion`)
+	}
+	o, err := e.task.options(e.stops)
+	if err != nil {
+		return err
+	}
+	check, err := e.grader.CheckAnswers(o)
+	check.Warn(orDiscard(e.Log))
+	return err
+}
+
+// generate works in chunks, because the next Run reuses the instances that rewards read.
+func (e *episodeRows) generate(ctx context.Context, m *Ready) error {
+	g, plan := newGenerator(m.Engine, m.Tokenizer, e.stops, e.sample), m.Engine.Plan
+	var pending []int
+	for i := range e.rows {
+		if e.sharing == nil || e.result != nil || !e.sharing.Answered(i) {
+			pending = append(pending, i)
+		}
+	}
+	var scores grpo.Scores
+	for chunk := range slices.Chunk(pending, episodesPerCache*plan.Decoding.Seqs*plan.Mesh.Size()) {
+		more, err := e.generateChunk(ctx, g, chunk)
+		if err != nil {
+			return err
+		}
+		scores = scores.Append(more)
+	}
+	if e.result != nil {
+		*e.result = RewardScores{scores.Rewards, e.grader.Functions().Names(), scores.ByFunction, e.grader.Metrics(scores), e.grader.ConstantAnswer(e.prompts())}
+	} else if e.sharing == nil && len(e.prompts()) == 0 {
+		return e.rows[0].err
+	}
+	return nil
+}
+
+// generateChunk emits this rank's share of some rows, and returns any scores of all of them.
+func (e *episodeRows) generateChunk(ctx context.Context, g *generator, chunk []int) (scores grpo.Scores, err error) {
+	own := grpo.OwnIndexes(g.Engine.Plan, len(chunk), 1)
+	var starts []episode.Start
+	for _, k := range own {
+		if e.rows[chunk[k]].ok() {
+			starts = append(starts, e.starts[chunk[k]])
+		}
+	}
+	episodes, err := e.run(ctx, g, starts)
+	if err == nil && e.result != nil {
+		scores, err = e.grader.Score(ctx, g.Engine, 1, len(chunk), 1, episodes)
+	}
+	if err != nil {
+		return scores, asRewardError(err, 0)
+	}
+	for _, k := range own {
+		row, reply := &e.rows[chunk[k]], Reply{}
+		q := row.Question
+		if row.ok() {
+			row.fail(episodes[0].Err())
+			if reply = episodeReply(g, &episodes[0]); episodes[0].Chat != nil {
+				q = episodes[0].Chat.Question
+			}
+			episodes = episodes[1:]
+		}
+		if reply.Row = chunk[k]; !row.ok() {
+			reply.FinishReason, reply.Err = FinishError, row.err
+		} else if e.result != nil {
+			reply.Episode.setRewards(e.grader.Functions().Names(), scores, k)
+		}
+		if err := e.emit(q, reply); err != nil {
+			return scores, err
+		}
+	}
+	return scores, nil
+}
+
+func (e *Episode) setRewards(names []string, scores grpo.Scores, i int) {
+	if e.Rewards = map[string]float64{}; finite(scores.Rewards[i]) {
+		e.Reward = &scores.Rewards[i]
+	}
+	for f, name := range names {
+		if value := scores.ByFunction[f][i]; finite(value) {
+			e.Rewards[name] = value
+		}
+	}
+}
