@@ -62,14 +62,16 @@ static void attend_block(const head *h, const memory_forward *m, int from, int t
   const int padded = h->padded, keys = (int)(h->keys - base < KEYS ? h->keys - base : KEYS);
   const int in_place = h->type == GK_F32 && h->size == padded && to - from <= BAND;
   float *packed_keys = m->blocks, *packed_values = packed_keys + KEYS * padded;
-  pack_across(h, h->k, base, packed_keys);
+  const int unpacked_keys = keys_in_place(h, to - from);
+  if (!unpacked_keys) pack_across(h, h->k, base, packed_keys);
   if (!in_place) pack_along(h, h->v, base, packed_values);
   const float *values = in_place ? at(h->v, GK_F32, base * h->stride) : packed_values;
   for (int i = from; i < to; i += STRIP) {
     const int rows = to - i < STRIP ? to - i : STRIP, scored = (keys + LANES - 1) / LANES * LANES;
     memory_forward strip = *m;
     strip.q += i * padded, strip.out += i * padded, strip.max += i, strip.sum += i * LANES, strip.first += i, strip.end += i;
-    score_strip(&strip, 0, rows, base, 0, scored, packed_keys, h->size, padded);
+    if (unpacked_keys) score_in_place(h, &strip, rows, base, scored, packed_keys);
+    else score_strip(&strip, 0, rows, base, 0, scored, packed_keys, h->size, padded);
     weigh_strip(&strip, 0, rows, 0, scored, padded, base > 0);
     // product may overwrite the rows after these, which are other sequences'. The tile's last strip is free to keep them.
     float *after = strip.out + rows * padded, *kept = m->out + (FORWARD_ROWS - STRIP / 2) * padded;

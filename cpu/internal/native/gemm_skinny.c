@@ -12,6 +12,7 @@ enum {
   MAX_SMALL = 1 << 17, // elements of the small matrix, which is read again and again and so must stay in L2
   MIN_ROWS = 32,       // of the large matrix
   BLOCK_K = 64,        // rows of the large matrix that a weight gradient reads side by side
+  SHORT_K = 256,       // up to this many rows are still in the cache, and are read as one block
   AHEAD = 128,         // bytes from where such a row is read to where it is prefetched
   SERIAL = 1 << 18,    // multiply-adds that are not worth a second thread
 };
@@ -24,9 +25,9 @@ typedef struct {
 
 static int64_t least(int64_t a, int64_t b) { return a < b ? a : b; }
 
-// run_tile computes the tile at row i and column j of C, whose operands are set in t. The first block of k
+// place_tile makes t the tile at row i and column j of C. The first block of k
 // starts from zero unless the product accumulates.
-static void run_tile(const plan *p, gk_tile *t, int64_t i, int64_t j, int first) {
+static void place_tile(const plan *p, gk_tile *t, int64_t i, int64_t j, int first) {
   static const float zeros[32];
   const gk_matmul_args *x = p->args;
   const int zero = first && !x->accumulate;
@@ -35,7 +36,6 @@ static void run_tile(const plan *p, gk_tile *t, int64_t i, int64_t j, int first)
   t->init = zero ? (const char *)zeros : t->out;
   t->init_row = zero ? 0 : t->out_row;
   t->next = t->out + (x->trans_a && x->m < x->n ? p->tile->cols * 4 : p->tile->rows * t->out_row);
-  p->tile->streamed[least(p->tile->rows, x->m - i)](t);
 }
 
 // small_weight is one thread's rows of a product whose B is small: A or C is the large matrix.
@@ -53,9 +53,13 @@ static void small_weight(void *arg, int thread, int threads) {
   for (int64_t i = begin; i < end; i += rows) {
     t.a = (const char *)x->a + i * t.a_row;
     t.ahead = t.a + rows * t.a_row; // the next tile's rows
-    for (int64_t j = 0; j < x->n; j += cols) {
-      t.b = packed + j * x->k * 4;
-      run_tile(p, &t, i, j, 1);
+    t.b = packed;
+    place_tile(p, &t, i, 0, 1);
+    // A tile of a wide C has only a rank's steps, so its setup matters, and its small A needs no prefetching.
+    const gk_tile_func func = (x->k > MAX_RANK ? p->tile->streamed : p->tile->strided)[least(rows, x->m - i)];
+    for (int64_t j = 0; j < x->n; j += cols, t.b += cols * t.a_row, t.out += cols * 4, t.next += cols * 4) {
+      if (x->accumulate) t.init = t.out;
+      func(&t);
     }
   }
 }
@@ -69,8 +73,9 @@ static void small_gradient(void *arg, int thread, int threads) {
   int64_t begin, end;
   gk_split(tall ? x->m : x->n, long_step, thread, threads, &begin, &end);
   gk_tile t = {.a_row = 4, .a_step = x->m * 4, .b_step = x->n * 4, .ahead_step = (tall ? x->m : x->n) * 4};
-  for (int64_t k = 0; k < x->k; k += BLOCK_K) {
-    t.units = least(BLOCK_K, x->k - k);
+  const int64_t block_k = x->k <= SHORT_K ? x->k : BLOCK_K;
+  for (int64_t k = 0; k < x->k; k += block_k) {
+    t.units = least(block_k, x->k - k);
     for (int64_t along = begin; along < end; along += long_step)
       for (int64_t across = 0; across < least(x->m, x->n); across += short_step) {
         const int64_t i = tall ? along : across, j = tall ? across : along;
@@ -78,7 +83,8 @@ static void small_gradient(void *arg, int thread, int threads) {
         t.b = (const char *)x->b + k * t.b_step + j * 4;
         // A tile prefetches one line per row, so the tiles that share a wider piece of B take turns.
         t.ahead = (tall ? t.a : t.b + across / rows * 64 % (cols * 4)) + AHEAD;
-        run_tile(p, &t, i, j, k == 0);
+        place_tile(p, &t, i, j, k == 0);
+        p->tile->streamed[least(rows, x->m - i)](&t);
       }
   }
 }
