@@ -135,6 +135,11 @@ bench-data: build .venv/model/ready ## Measure data preparation, and transformer
 bench-sampling: need-go need-cc .cache/smollm2/ready ## Measure sampling against greedy generation on SmolLM2 (network once, Python)
 	GOFSDP_MODELS=$(CURDIR)/.cache go test ./train -run '^$$' -bench Sampling -benchtime=3x $(ARGS)
 
+.PHONY: bench-int8
+bench-int8: need-go need-cc .cache/smollm2/ready ## Measure an int8 base's KL divergence and speed against f32 on SmolLM2 (network once, Python)
+	GOFSDP_MODELS=$(CURDIR)/.cache go test ./train -run '^$$' -bench Int8KL -benchtime=1x $(ARGS)
+	GOFSDP_MODELS=$(CURDIR)/.cache go test ./train -run '^$$' -bench 'Int8(Step|Decoding)' -benchtime=5x $(ARGS)
+
 .PHONY: bench-replies
 bench-replies: build ## Measure multi-turn chats as trees against one row per reply (network, Python)
 	$(PYTHON) bench/peers/replies.py bin/gofsdp $(ARGS)
@@ -198,7 +203,7 @@ finetune-digits: build .venv/model/ready .venv/pixels/ready .venv/digits/ready #
 LLAMA_CPP := .cache/llama-cpp-python-0.3.38
 
 .PHONY: finetune-generation
-finetune-generation: build .venv/model/ready .cache/smollm2/ready $(addprefix $(LLAMA_CPP)/,build/decode smollm2-f16.gguf smollm2-f32.gguf) ## Compare the speed of generation with llama.cpp (network once, Python, CMake, g++)
+finetune-generation: build .venv/model/ready .cache/smollm2/ready $(addprefix $(LLAMA_CPP)/,build/decode smollm2-f16.gguf smollm2-f32.gguf smollm2-q8_0.gguf) ## Compare the speed of generation with llama.cpp (network once, Python, CMake, g++)
 	.venv/model/bin/python bench/finetune/generation.py .cache/smollm2 $(LLAMA_CPP) $(ARGS)
 
 $(LLAMA_CPP)/llama.cpp:
@@ -287,6 +292,7 @@ test-arm64: need-go ## Test the NEON kernels under emulation (needs aarch64-linu
 		{ echo "on Debian or Ubuntu: apt-get install gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user" >&2; exit 1; }
 	GOFSDP_MEDIUM=$(FULL) GOARCH=arm64 CGO_ENABLED=1 CC=aarch64-linux-gnu-gcc $(GO_TEST) -short -skip '^Test(PoolStress|Bind|Measured|NonTemporal)' \
 		-exec 'qemu-aarch64 -cpu cortex-a72 -L /usr/aarch64-linux-gnu' $(ARGS) ./cpu
+	GOARCH=arm64 CGO_ENABLED=1 CC=aarch64-linux-gnu-gcc $(GO_TEST) -short -run Int8 -exec 'qemu-aarch64 -cpu neoverse-n1 -L /usr/aarch64-linux-gnu' ./cpu
 
 .PHONY: test-nocgo
 test-nocgo: need-go ## Test the build without cgo, which uses the Go reference kernels

@@ -301,7 +301,7 @@ func (b *bench) operations(w *Workload, typ device.DType, dev device.Device, l L
 		decode.endRun(meanRates(after, before))
 		decodeTimes = append(decodeTimes, d)
 	}
-	extra := extraOperations(step)
+	extra := extraOperations(step, onGPU(dev.Info()))
 	stream := dev.NewStream("bench")
 	for _, c := range []*collection{step, decode, extra} {
 		if err := measureAlone(b.ctx, dev, stream, e.Plan, c.list, g, b.Rounds); err != nil {

@@ -231,7 +231,7 @@ func TestDecodingAfterAPrefillIsAttentionOverTheWhole(t *testing.T) {
 func TestALaunchAllocatesNothing(t *testing.T) {
 	rng := optest.Rand(t)
 	k := pool(t, 2, Detect())
-	for _, c := range optest.Cases(t, rng, device.F32) {
+	for _, c := range optest.AllCases(t, rng, device.F32) {
 		if n := testing.AllocsPerRun(3, func() {
 			if err := k.Run(c.Op); err != nil {
 				t.Fatal(err)

@@ -50,7 +50,9 @@ func newPool(threads int, isa ISA) (*kernels, error) {
 	if ctx == nil {
 		return nil, fmt.Errorf("cpu: cannot create a pool of %d threads; use fewer threads", threads)
 	}
-	return &kernels{ctx: ctx}, nil
+	k := &kernels{ctx: ctx}
+	k.useByteDot(hasByteDot())
+	return k, nil
 }
 
 // close ends the threads and frees the scratch. No operation may be running.

@@ -17,9 +17,10 @@ const codesPerWord = 8
 type frozenUnit struct {
 	Unit
 	placed spread
-	// vectors are this rank's shards: of the compute weights, or of NF4 codes and of absmax
-	// values. Alignment keeps NF4 blocks within shards.
-	vectors []device.Tensor
+	// vectors are this rank's shards: of the compute weights, of NF4 codes and of absmax
+	// values, or those of int8.go. Alignment keeps NF4 blocks within shards.
+	vectors   []device.Tensor
+	scaleSpan int // the weights for each int8 scale; 0 in other formats
 	// plain holds, by name, the parameters of a quantized unit that stay in the compute type.
 	// They are small, and replicated.
 	plain map[string]device.Tensor
@@ -32,8 +33,7 @@ func (p *Plan) freezeModel() {
 	}
 }
 
-// freeze adds the buffers of a frozen unit, placed as the strategy's weights. Only the blocks'
-// linears are quantized.
+// freeze adds the buffers of a frozen unit, placed as the strategy's weights.
 func (p *Plan) freeze(u Unit) unitState {
 	index := u.Slots[0].Unit
 	if p.isRemote(index) {
@@ -47,22 +47,25 @@ func (p *Plan) freeze(u Unit) unitState {
 		p.offload(p.Offload.parameters() || hostLookup, t)
 		f.vectors = append(f.vectors, t)
 	}
-	if p.Adapter == nil || !p.Adapter.NF4 || index == 0 || index > p.Model.Layers {
+	quantized := p.quantizedMatrices(index)
+	switch {
+	case len(quantized) == 0:
 		shard("frozen weights", p.Type, 1)
 		return f
-	}
-	shard("NF4 codes", device.I32, codesPerWord)
-	scales := device.F32
-	if p.Adapter.BF16Scales {
-		scales = device.BF16
-	}
-	shard("NF4 absmax", scales, nf4.BlockLen)
-	slots, length := slices.Clone(u.Slots), u.Len
-	for _, l := range p.Model.Linears(index - 1) {
-		if l.Quantize {
-			slots = slices.DeleteFunc(slots, func(s Slot) bool { return s.Name == l.Weight() })
-			length -= roundUp(p.slot(l.Weight()).Len(), paramAlign)
+	case p.Int8:
+		f.addInt8Vectors(p, quantized, shard)
+	default:
+		shard("NF4 codes", device.I32, codesPerWord)
+		scales := device.F32
+		if p.Adapter.BF16Scales {
+			scales = device.BF16
 		}
+		shard("NF4 absmax", scales, nf4.BlockLen)
+	}
+	slots, length := slices.Clone(u.Slots), u.Len
+	for _, name := range quantized {
+		slots = slices.DeleteFunc(slots, func(s Slot) bool { return s.Name == name })
+		length -= roundUp(p.slot(name).Len(), paramAlign)
 	}
 	all, off := p.keep(u.Name+" norms and biases", ComputeCopy, p.Type, length), 0
 	f.plain = map[string]device.Tensor{}
@@ -70,6 +73,22 @@ func (p *Plan) freeze(u Unit) unitState {
 		f.plain[s.Name], off = all.Slice(int64(off), int64(s.Len())), off+roundUp(s.Len(), paramAlign)
 	}
 	return f
+}
+
+// quantizedMatrices returns the parameters of a frozen unit that are stored in NF4 or int8.
+func (p *Plan) quantizedMatrices(unit int) (names []string) {
+	if unit == p.Model.HeadUnit() && p.quantizesHead() {
+		return []string{p.Model.HeadName()}
+	}
+	if unit == 0 || unit > p.Model.Layers || !p.Int8 && (p.Adapter == nil || !p.Adapter.NF4) {
+		return nil
+	}
+	for _, l := range p.Model.Linears(unit - 1) {
+		if l.Quantize {
+			names = append(names, l.Weight())
+		}
+	}
+	return names
 }
 
 func (f *frozenUnit) shards(*Plan) []device.Tensor { return f.vectors }
@@ -94,11 +113,14 @@ func (f *frozenUnit) gather(b *builder) {
 	b.replaceTokenRows()
 }
 
-// weight dequantizes a matrix for every use, so that only one at a time exists in the compute type.
+// weight dequantizes an NF4 matrix for every use, so that only one at a time exists in the compute type.
 func (f *frozenUnit) weight(b *builder, s Slot) device.Tensor {
 	stored := f.locate(s, b.vectors(s))
 	if len(stored) == 1 {
 		return stored[0]
+	}
+	if f.isInt8(s) {
+		return stored[2] // a tied table; GEMMs use builder.Int8
 	}
 	w := b.Value("dequantized weights", b.plan.Type, s.Len())
 	b.Emit("dequantize", &device.DequantizeNF4{Codes: stored[0], Absmax: stored[1], Dst: w, N: s.Len()})
@@ -130,7 +152,18 @@ func (f *frozenUnit) grad(b *builder, s Slot) (device.Tensor, bool) {
 	return b.Value("discarded gradient", device.F32, s.Len()), false
 }
 
+// owned extends an int8 matrix's range to whole rows, on which the codes at a shard's edges depend.
 func (f *frozenUnit) owned(p *Plan, s Slot) (first, n int) {
+	if first, n = f.stored(p, s); n == 0 || !f.isInt8(s) {
+		return first, n
+	}
+	granule := int8Granule(s)
+	begin := first / granule * granule
+	return begin, min(roundUp(first+n, granule), s.Len()) - begin
+}
+
+// stored returns the range of a parameter that is in this rank's memory.
+func (f *frozenUnit) stored(p *Plan, s Slot) (first, n int) {
 	if !f.plain[s.Name].Absent() {
 		return 0, s.Len()
 	}
@@ -142,7 +175,7 @@ func (f *frozenUnit) locate(s Slot, vectors []device.Tensor) []device.Tensor {
 }
 
 // locateRange returns n elements of a parameter from element first on: the weights, or
-// their codes and absmax values. shards begin at element origin of the unit.
+// their codes and scales. shards begin at element origin of the unit.
 func (f *frozenUnit) locateRange(s Slot, shards []device.Tensor, origin, first, n int) []device.Tensor {
 	at := int64(s.Off + first - origin)
 	switch {
@@ -150,6 +183,8 @@ func (f *frozenUnit) locateRange(s Slot, shards []device.Tensor, origin, first, 
 		return []device.Tensor{shards[0].Slice(at, int64(n))}
 	case !f.plain[s.Name].Absent():
 		return []device.Tensor{f.plain[s.Name].Slice(int64(first), int64(n))}
+	case f.isInt8(s):
+		return f.locateInt8(shards, at, int64(n))
 	case first%nf4.BlockLen != 0 || n%nf4.BlockLen != 0 && first+n != s.Len():
 		panic(fmt.Sprintf("fsdp: the elements %d to %d of %s split an NF4 block", first, first+n, s.Name))
 	}
@@ -164,10 +199,13 @@ func (f *frozenUnit) locateOwned(p *Plan, s Slot, first, n int) []device.Tensor 
 	return f.locateRange(s, f.vectors, p.held(f.Len, f.placed).from, first, n)
 }
 
-// write rounds or quantizes src on the host, and stores it from element first on.
+// write rounds or quantizes src, and stores it from element first on.
 func (f *frozenUnit) write(e *Engine, s Slot, first int, src []float32) error {
 	if len(src) == 0 {
 		return nil
+	}
+	if f.isInt8(s) {
+		return f.writeInt8(e, s, first, src)
 	}
 	dst := f.locateOwned(e.Plan, s, first, len(src))
 	if len(dst) == 1 {
@@ -202,7 +240,7 @@ func (e *Engine) writeRounded(t device.Tensor, src []float32) error {
 // forwardAccess lets trained token rows overwrite the embedding and the LM head.
 func (f *frozenUnit) forwardAccess(p *Plan) (reads, mayWrite []span) {
 	for _, s := range f.Slots {
-		first, n := f.owned(p, s)
+		first, n := f.stored(p, s)
 		if n == 0 {
 			continue
 		}

@@ -85,7 +85,7 @@ func (p *Plan) replicatedWeights() map[string][]device.Tensor {
 			for _, s := range u.Slots {
 				// A forward pass, which a rank may run alone, overwrites the rows of trained tokens.
 				_, tokens := p.tokenRows(s.Name)
-				if first, n := u.owned(p, s); n > 0 && len(tokens) == 0 {
+				if first, n := u.stored(p, s); n > 0 && len(tokens) == 0 {
 					tensors = append(tensors, u.locateOwned(p, s, first, n)...)
 				}
 			}

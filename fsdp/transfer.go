@@ -7,7 +7,8 @@ import (
 )
 
 // Owned returns the range of a parameter's master weights that this rank holds: n elements starting
-// at first. The range may be empty. Of a frozen parameter it is the range of the compute weights.
+// at first. The range may be empty. Of a frozen parameter it is the range of the compute weights,
+// which with Options.Int8 is extended to whole rows.
 func (e *Engine) Owned(param string) (first, n int) {
 	s := e.Plan.slot(param)
 	return e.Plan.states[s.Unit].owned(e.Plan, s)
@@ -47,7 +48,7 @@ func (e *Engine) ReadOwned(param string, first int, dst []float32) error {
 
 // WriteOwned copies src to a parameter's master weights, starting at element first. The range must
 // be within Owned. Call Refresh after the last write. A frozen parameter is rounded or quantized
-// as it is written, and cannot be read back. With NF4, first must be a multiple of 64.
+// as it is written, and cannot be read back. It may then be written only in pieces of WriteGranule.
 func (e *Engine) WriteOwned(param string, first int, src []float32) error {
 	return e.WriteState(MasterWeights, param, first, src)
 }

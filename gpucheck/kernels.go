@@ -48,7 +48,7 @@ func kernels(ctx context.Context, c *check) (err error) {
 	types, covered := []device.DType{device.F32, device.BF16}, map[[2]string]bool{}
 	done := func() bool {
 		return slices.ContainsFunc(results, func(r CaseResult) bool { return r.Wrong != "" }) ||
-			len(covered) == len(types)*len(device.Ops()) && time.Since(began) >= c.Kernels
+			len(covered) == len(types)*len(opcheck.GPUOps()) && time.Since(began) >= c.Kernels
 	}
 	for round := 0; round < maxRounds && !done(); round++ {
 		for _, typ := range types {

@@ -35,6 +35,7 @@ type call struct {
 	endRows    func()        // ends the operations on those rows
 	skipOutput bool          // nothing reads the block's output
 	kept       sublayer      // the forward pass's mixer, if the results of its core replace a recomputation
+	quantized  int8Rows      // see multiplyInt8
 }
 
 func (d *Decoder) newCall(e Emitter, layer int, in Inputs, a Acts) *call {

@@ -59,5 +59,5 @@ func (d *Decoder) DecodeHead(e Emitter, in DecodeInputs, s Stream, logits device
 	x, _, _ := d.norm(e, "head.norm", NormName, s, rows)
 	last := e.Value("head.last", d.Type, wanted*d.Hidden)
 	e.Emit("head.last", &device.GatherRows{Src: x, Index: in.Last, Dst: last, Rows: wanted, Dim: d.Hidden, SrcRows: rows})
-	e.Emit("head.logits", &device.MatMul{A: last, B: e.Weight(d.HeadName()), C: logits, M: wanted, N: d.Vocab, K: d.Hidden, TransB: true})
+	d.logits(e, last, logits)
 }

@@ -57,6 +57,10 @@ func (l *linear) value(c *call, suffix string, typ device.DType, width int) devi
 
 // multiply emits op with a parameter as its B. Experts stay quantized, so that only the chosen ones are read.
 func (l *linear) multiply(c *call, cut, param string, op device.MatMul) {
+	op.M = l.rows(c)
+	if multiplyInt8(c.Emitter, cut, param, op, &c.quantized) {
+		return
+	}
 	var absmax device.Tensor
 	if q, ok := c.Emitter.(quantizedEmitter); ok && l.Experts > 0 {
 		op.B, absmax = q.NF4(param)
@@ -64,7 +68,6 @@ func (l *linear) multiply(c *call, cut, param string, op device.MatMul) {
 	if absmax.Absent() {
 		op.B = c.Weight(param)
 	}
-	op.M = l.rows(c)
 	l.emit(c, cut, &op, absmax)
 }
 

@@ -202,7 +202,7 @@ func (d *Decoder) headChunk(e Emitter, in Inputs, x, weighted, loss, dx device.T
 		return t.Slice(int64(first*width), int64(rows*width))
 	}
 	x, logits := chunk(x, d.Hidden), e.Value("head.logits", d.Type, rows*d.Vocab)
-	e.Emit("head.logits", &device.MatMul{A: x, B: e.Weight(d.HeadName()), C: logits, M: rows, N: d.Vocab, K: d.Hidden, TransB: true})
+	d.logits(e, x, logits)
 	op := &device.HeadLoss{Logits: logits, Targets: chunk(in.Targets, 1), Loss: chunk(loss, 1), Rows: rows, Vocab: d.Vocab}
 	if dx.Absent() {
 		e.Emit("head.loss", op)

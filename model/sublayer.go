@@ -48,7 +48,7 @@ type Linear struct {
 	Role     Role
 	In, Out  int
 	Bias     bool
-	Quantize bool // an NF4 base holds W in 4 bits
+	Quantize bool // an NF4 or int8 base quantizes W
 	Router   bool // y is the F32 logits that weight experts; new adapters leave it out unless they name it
 
 	// With Experts, W is that many matrices, [Experts,Out,In], of which a token uses Chosen.

@@ -105,8 +105,11 @@ func (r *inferenceRank) prepareJob() (job answer.Job, err error) {
 
 	job = answer.Job{
 		Config: r.cfg, Explicit: r.spec.Explicit, Rows: cfg.Data, Sharing: r, Log: r.printLine,
-		Model: train.Inference{Model: r.inputs.Model, Base: cfg.Train.LoRA.BaseModel, Precision: cfg.Train.Precision, Place: place, Device: r.backend.Device},
-		Send:  func(o answer.Output) error { return r.session.send(event{Output: &o}) },
+		Model: train.Inference{
+			Model: r.inputs.Model, Base: cfg.Train.LoRA.BaseModel, Precision: cfg.Train.Precision, Int8: cfg.Train.LoRA.Base == adapter.Int8,
+			Place: place, Device: r.backend.Device,
+		},
+		Send: func(o answer.Output) error { return r.session.send(event{Output: &o}) },
 	}
 	job.Rows.Path, job.Rows.ChatTemplate, job.Rows.Images.Root = r.inputs.Data, r.inputs.ChatTemplate, r.inputs.ImageRoot
 	return job, nil

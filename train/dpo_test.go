@@ -49,7 +49,7 @@ func cpuDevice(t *testing.T) device.Device {
 func TestDPOStartsAtLn2AndLearns(t *testing.T) {
 	w := pairWork(t)
 	w.Train.Steps = 12
-	for _, adapters := range []LoRA{{}, {Rank: 2}, {Rank: 2, Base: "nf4"}} {
+	for _, adapters := range []LoRA{{}, {Rank: 2}, {Rank: 2, Base: "nf4"}, {Rank: 2, Base: "int8"}} {
 		for _, precision := range []string{"f32", "bf16"} {
 			w.Train.LoRA, w.Train.Precision = adapters, precision
 			var saw seen

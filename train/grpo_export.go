@@ -15,10 +15,10 @@ import (
 // EvaluateExport returns the held-out reward of the exported weights of a finished GRPO run, because
 // rounding to bf16 can undo small updates. It gives the engine the file's values, so it must be the run's
 // last use. It is collective. The result is zero for other objectives, without held-out prompts, and for
-// an adapter merged with an NF4 base, which the engine cannot hold.
+// an adapter merged with a quantized base, which the engine cannot hold.
 func (r *Run) EvaluateExport(ctx context.Context, sum Summary) (_ Evaluation, err error) {
 	switch s := r.Work.Train; {
-	case !s.objective().evaluatesExport || r.size().heldOut == 0 || s.LoRA.mergesNF4():
+	case !s.objective().evaluatesExport || r.size().heldOut == 0 || s.LoRA.mergesQuantized():
 		return Evaluation{}, nil
 	case !s.EvaluatesExport(): // nothing is rounded
 		return sum.HeldOut, nil

@@ -27,6 +27,7 @@ type Inference struct {
 	Place     Place
 	Device    device.Device
 	Base      string // replaces the base that an adapter records; may be empty
+	Int8      bool   // quantizes the projections and the LM head of a dense model
 	// Ranks, if not nil, plans for several ranks, whose Place needs Join. Chat does not support it.
 	// Without a Device, the weights are not needed, and a method ends with the error of Ranks.Plan.
 	Ranks Ranks

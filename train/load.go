@@ -95,9 +95,10 @@ func (r *Run) setWeights() error {
 func writeShards(e *fsdp.Engine, params []model.Param, read adapter.ReadFunc, tick func()) error {
 	var uploads floats.Pipeline[float32]
 	defer uploads.Wait() // if read panics, the engine is closed
-	chunk := floats.ChunkLen()
 	for _, p := range params {
 		begin, n := e.Owned(p.Name)
+		granule := e.WriteGranule(p.Name)
+		chunk := max(floats.ChunkLen()/granule, 1) * granule
 		for first := begin; first < begin+n; first += chunk {
 			values := uploads.Buffer(min(chunk, begin+n-first))
 			read(p.Name, first, values)

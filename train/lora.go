@@ -17,7 +17,7 @@ type LoRA struct {
 	Rank      int      `yaml:"rank" default:"0" min:"0" max:"4096" help:"Rank of the adapters, such as 16. 0 trains all weights, unless the model is an adapter, which is then trained further."`
 	Alpha     float64  `yaml:"alpha" default:"0" min:"0" help:"The adapters' output is scaled by alpha / rank. 0 uses twice the rank."`
 	Targets   []string `yaml:"targets" default:"[]" help:"Projections that get adapters, such as q_proj, k_proj, v_proj, o_proj, gate_proj, up_proj and down_proj; in Qwen3.5's DeltaNet blocks, in_proj_qkv, in_proj_z, in_proj_b, in_proj_a and out_proj. In a mixture of experts, experts.gate_up_proj and experts.down_proj. An empty list, like all-linear, means every linear layer of the blocks except the routers, gate and shared_expert_gate."`
-	Base      string   `yaml:"base" default:"auto" enum:"auto,full,nf4" help:"How the frozen weights are held: full is train.precision, and nf4 quantizes the projections to 4 bits (QLoRA). auto is full, or for a model that is an adapter, what it was trained with."`
+	Base      string   `yaml:"base" default:"auto" enum:"auto,full,int8,nf4" help:"How the frozen weights are held: full is train.precision; int8 quantizes a dense model's projections to 8 bits and multiplies in integers, on CPUs only; nf4 quantizes them to 4 bits (QLoRA). auto is full, or nf4 for an adapter that was trained with it."`
 	BaseModel string   `yaml:"base_model" default:"" help:"For a model that is an adapter: its base, in place of the one that it records. A directory, a Hub name or an s3:// URI."`
 	Merge     bool     `yaml:"merge" default:"true" help:"Besides adapter/, export the merged model/ if the disk has space for it."`
 
@@ -44,8 +44,18 @@ func (l LoRA) spec(cfg model.Config) *lora.Spec {
 	return spec
 }
 
-// mergesNF4 reports whether the export is an adapter merged with a quantized base.
-func (l LoRA) mergesNF4() bool { return l.Rank > 0 && l.Merge && l.Base == adapter.NF4 }
+func (l LoRA) quantized() bool { return l.Base == adapter.NF4 || l.Base == adapter.Int8 }
+
+// mergesQuantized reports whether the export is an adapter merged with a base that the engine holds quantized.
+func (l LoRA) mergesQuantized() bool { return l.Rank > 0 && l.Merge && l.quantized() }
+
+// checkInt8 rejects an int8 base for a mixture of experts. key is the setting that selects it.
+func checkInt8(key string, cfg model.Config) error {
+	if cfg.Experts.Count > 0 {
+		return fmt.Errorf("%s: int8 needs a dense model, because there is no grouped integer GEMM for experts; leave it out, or train adapters on an nf4 base", key)
+	}
+	return nil
+}
 
 // ResolveModel is model.Resolve for the model of a run, which may be an adapter. It then
 // returns the adapter's base, and sets s.LoRA to plan an adapter that is at least as large.
@@ -60,7 +70,7 @@ func (s *Settings) resolveModel(name string) (model.Source, *adapter.Adapter, er
 	switch {
 	case err != nil:
 	case a == nil:
-		err = errors.Join(s.LoRA.checkUnused(src.Config), s.checkKLTerm())
+		err = errors.Join(s.LoRA.checkUnused(src.Config, s.Infers()), s.checkKLTerm())
 	case s.Weights == "fresh":
 		err = fmt.Errorf("train.weights: fresh would discard the adapter %s and its base; set it to auto, or name the base as the model", name)
 	default:
@@ -68,13 +78,16 @@ func (s *Settings) resolveModel(name string) (model.Source, *adapter.Adapter, er
 			err = s.LoRA.adopt(a, src.Config)
 		}
 	}
+	if err == nil && s.LoRA.Base == adapter.Int8 {
+		err = checkInt8("train.lora.base", src.Config)
+	}
 	s.LoRA.bf16Scales = err == nil && hasBF16Scales(src, s.Weights == "fresh")
 	return src, a, err
 }
 
 // checkUnused rejects adapter settings in a run that trains all weights, and targets that only
-// other models have.
-func (l LoRA) checkUnused(cfg model.Config) error {
+// other models have. Inference can use an int8 base without an adapter.
+func (l LoRA) checkUnused(cfg model.Config, infers bool) error {
 	var errs []error
 	check := func(key string, set bool) {
 		if set && l.Rank == 0 {
@@ -83,7 +96,7 @@ func (l LoRA) checkUnused(cfg model.Config) error {
 	}
 	check("alpha", l.Alpha != 0)
 	check("targets", len(l.Targets) > 0)
-	check("base", l.Base == adapter.NF4)
+	check("base", l.Base == adapter.NF4 || l.Base == adapter.Int8 && !infers)
 	present := adapter.ProjectionsOf(adapter.NewSpec(cfg, 1, 1, model.LinearNames()))
 	for _, target := range l.Targets {
 		if slices.Contains(model.LinearNames(), target) && !slices.Contains(present, target) {
@@ -143,7 +156,7 @@ func (l *LoRA) adopt(a *adapter.Adapter, cfg model.Config) error {
 	if len(l.Targets) > 0 && !slices.Equal(adapter.ProjectionsOf(adapter.NewSpec(cfg, 1, 1, l.Targets)), targets) {
 		conflict("targets", l.Targets, targets)
 	}
-	if l.Base != "full" && a.Spec.NF4 {
+	if l.Base != "full" && l.Base != adapter.Int8 && a.Spec.NF4 {
 		l.Base = adapter.NF4
 	}
 	l.Rank, l.Targets = slices.Max(ranks), targets

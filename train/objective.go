@@ -57,9 +57,9 @@ func (s Settings) Generates() bool { return s.objective().generates }
 func (s Settings) UsesRewards() bool { return s.objective().usesRewards }
 
 // EvaluatesExport reports whether Run.EvaluateExport evaluates the held-out data again, if there is any.
-// That needs an export that is rounded, and that the engine can hold, unlike one merged with an NF4 base.
+// That needs an export that is rounded, and that the engine can hold, unlike one merged with a quantized base.
 func (s Settings) EvaluatesExport() bool {
-	return s.objective().evaluatesExport && s.roundsExport() && !s.LoRA.mergesNF4()
+	return s.objective().evaluatesExport && s.roundsExport() && !s.LoRA.mergesQuantized()
 }
 
 // heldOutScore is the measure by which steps are compared.

@@ -67,7 +67,7 @@ func (in Inference) openFiles(src model.Source, a *adapter.Adapter) (tok *tokeni
 
 // options returns a plan's options for the model on one device, without a shape.
 func (in Inference) options(src model.Source, a *adapter.Adapter) fsdp.Options {
-	o := fsdp.Options{Model: src.Config, Type: Settings{Precision: in.Precision}.Type(), GPU: in.Device != nil && isGPU(in.Device.Info()), FrozenWeights: true}
+	o := fsdp.Options{Model: src.Config, Type: Settings{Precision: in.Precision}.Type(), GPU: in.Device != nil && isGPU(in.Device.Info()), FrozenWeights: true, Int8: in.Int8}
 	if o.GPU && in.Precision == "auto" {
 		o.Type = device.BF16
 	}
@@ -81,11 +81,25 @@ func (in Inference) options(src model.Source, a *adapter.Adapter) fsdp.Options {
 	return o
 }
 
-// CheckSize returns an error if the model's weights are yet to be downloaded, and would not fit on the device.
+// checkInt8 rejects Inference.Int8 for a model that cannot use it.
+func (in Inference) checkInt8(src model.Source, a *adapter.Adapter) error {
+	switch {
+	case !in.Int8:
+		return nil
+	case a != nil && a.Spec.NF4:
+		return fmt.Errorf("--quantize: the adapter %s was trained on an NF4 base, and needs it; leave the flag out, or name the merged model", a.Dir)
+	}
+	return checkInt8("--quantize", src.Config)
+}
+
+// CheckSize returns an error if the model's weights are yet to be downloaded, and it could not run on the device.
 func (in Inference) CheckSize() error {
 	src, a, err := adapter.Resolve(in.Model, in.Base)
 	if err != nil || src.HasWeights || src.Dir == "" {
 		return nil // loading the model reports what is wrong
+	}
+	if err := in.checkInt8(src, a); err != nil {
+		return exit.User(err)
 	}
 	o := in.options(src, a)
 	o.Decoding = Decoding(1)
@@ -106,7 +120,13 @@ func (in Inference) checkFit(plan *fsdp.Plan) error {
 		return in.Place.fit(plan, info)
 	}
 	fix := "spread it over this machine's GPUs with generate --ranks N or eval --ranks N, or over a cluster's with gofsdp deploy generate or gofsdp deploy eval"
-	if plan.Type == device.F32 {
+	if o := plan.Options; !o.GPU && !o.Int8 {
+		o.Int8 = true
+		if smaller, err := fsdp.Sketch(o); err == nil && smaller.Bytes() <= info.Memory {
+			fix = "add --quantize int8, or " + fix
+		}
+	}
+	if plan.Type == device.F32 && !plan.Int8 {
 		fix = "halve that with --precision bf16, or " + fix
 	}
 	return fmt.Errorf("the model does not fit on one device: with its input it needs %s of memory, and %s has %s; %s", Bytes(need), info.Name, Bytes(info.Memory), fix)

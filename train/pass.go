@@ -30,6 +30,9 @@ type shapeFunc func(*fsdp.Options, *inferenceInput, *Demand) error
 
 func (in Inference) prepare(shape shapeFunc, run func(context.Context, *Ready) error) (*Pass, error) {
 	src, a, err := adapter.Resolve(in.Model, in.Base)
+	if err == nil {
+		err = in.checkInt8(src, a)
+	}
 	if err != nil {
 		return nil, exit.User(err)
 	}

@@ -410,7 +410,13 @@ func (r *Run) Outline() string {
 	}
 	adapters := ""
 	if p.Adapter != nil {
-		adapters = fmt.Sprintf(" (%s in adapters%s)", count(float64(r.TrainableParams())), map[bool]string{true: ", on an NF4 base"}[p.Adapter.NF4])
+		base := ""
+		if p.Adapter.NF4 {
+			base = ", on an NF4 base"
+		} else if p.Int8 {
+			base = ", on an int8 base"
+		}
+		adapters = fmt.Sprintf(" (%s in adapters%s)", count(float64(r.TrainableParams())), base)
 	}
 	return fmt.Sprintf("%s parameters%s in %s, %s of %s, %s of memory%s, %s",
 		count(float64(p.Model.NumParams())), adapters, s.Precision, Number(size.steps, "step"), size.shape, Bytes(p.Bytes()), of, r.place())

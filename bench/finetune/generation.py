@@ -87,9 +87,9 @@ class Gofsdp:
 
     def decode(self, shape: Shape, precision: str, *samplers: tuple[str, ...]) -> list[float]:
         """Returns the seconds of the timed steps with each sampler's flags."""
-        flag = f"--precision={precision}"
-        start = self.run(shape, 1, (flag, *GREEDY))
-        return [self.run(shape, 1 + shape.steps, (flag, *sampler)) - start for sampler in samplers]
+        flags = [f"--precision={precision}", *(["--quantize=int8"] if self.args.int8 else [])]
+        start = self.run(shape, 1, (*flags, *GREEDY))
+        return [self.run(shape, 1 + shape.steps, (*flags, *sampler)) - start for sampler in samplers]
 
     def trial(self, shape: Shape) -> dict[str, float]:
         """Returns the median seconds of three short runs in each precision. One run would carry the noise of loading."""
@@ -118,8 +118,10 @@ class LlamaCpp:
     def trial(self, shape: Shape) -> dict[PeerSettings, float]:
         """Changes one setting at a time, and keeps each change that is faster. Returns the seconds of all runs."""
         short = replace(shape, steps=min(shape.steps, max(8, 64 // shape.batch)))
-        first = PeerSettings(unified_cache=shape.shared)
-        changes: list[Record] = [{"flash_attention": True}, {"cache": "f32"}, {"weights": "f32"}]
+        first = PeerSettings(weights="q8_0" if self.args.int8 else "f16", unified_cache=shape.shared)
+        changes: list[Record] = [{"flash_attention": True}, {"cache": "f32"}]
+        if not self.args.int8:
+            changes.append({"weights": "f32"})
         if shape.shared:  # in the other rows, a unified cache would share prompts that stand for different ones
             changes.insert(1, {"unified_cache": False})
         seconds = {first: self.decode(short, first)}
@@ -160,12 +162,16 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("model", type=Path, help="the directory of SmolLM2-135M-Instruct")
     parser.add_argument("llama_cpp", type=Path, help="the directory with llama.cpp's build and the GGUF files")
     parser.add_argument("--rows", nargs="+", choices=SHAPES, default=list(SHAPES))
+    parser.add_argument("--int8", action="store_true", help="compare --quantize int8 with Q8_0")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--steps", type=int, help="timed tokens of each sequence, in place of the row's")
     parser.add_argument("--threads", type=int, default=os.cpu_count())
     parser.add_argument("--gofsdp", type=Path, default=ROOT / "bin/gofsdp")
-    parser.add_argument("--out", type=Path, default=ROOT / "bench/finetune/results/generation.json")
-    return parser.parse_args()
+    parser.add_argument("--out", type=Path, help="the JSON result; by default in bench/finetune/results")
+    args = parser.parse_args()
+    name = "generation-int8.json" if args.int8 else "generation.json"
+    args.out = args.out or ROOT / "bench/finetune/results" / name
+    return args
 
 
 def main() -> None:

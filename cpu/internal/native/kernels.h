@@ -14,6 +14,7 @@ typedef struct gk_ctx {
   gk_pool *pool;
   int isa;   // enum gk_isa, at most the level that Detect returns
   void *own; // if set, a GEMM is part of a task: it runs on the calling thread, with this scratch
+  int byte_dot; // the CPU has the dot product of bytes: AVX-512 VNNI, or NEON's sdot
 } gk_ctx;
 
 enum gk_dtype { GK_F32 = 0, GK_BF16 = 1 };
@@ -24,6 +25,8 @@ enum gk_dtype { GK_F32 = 0, GK_BF16 = 1 };
 #define GK_TARGET_AVX512 __attribute__((target("avx512f,avx512bw,avx512dq,avx512vl,avx2,fma")))
 #define GK_TARGET_AVX512BF16 \
   __attribute__((target("avx512f,avx512bw,avx512dq,avx512vl,avx512bf16,avx2,fma")))
+#define GK_TARGET_AVX512VNNI \
+  __attribute__((target("avx512f,avx512bw,avx512dq,avx512vl,avx512vnni,avx2,fma")))
 #define GK_INLINE static inline __attribute__((always_inline, unused))
 
 // GK_UNROLL before a loop of constant length unrolls it completely, at -O2 too, so that an array

@@ -28,6 +28,8 @@ GK_OP(scale)
 GK_OP(dequantize_nf4)
 GK_OP(quantize)
 GK_OP(dequantize)
+GK_OP(quantize_int8)
+GK_OP(matmul_int8)
 GK_OP(copy_rows)
 GK_OP(scale_rows)
 GK_OP(copy_columns)
@@ -52,6 +54,7 @@ GK_OP(gelu)
 #include "pointwise.h"
 #include "lora.h"
 #include "quantize.h"
+#include "int8.h"
 #include "reduce.h"
 #include "headshard.h"
 #include "adamw.h"

@@ -17,6 +17,9 @@ import (
 // NF4 is the only Base.Quantization.
 const NF4 = "nf4"
 
+// Int8 is the other quantized train.lora.base. It is close enough to the original that adapters do not record it.
+const Int8 = "int8"
+
 // BaseLink, in an adapter's directory, is a link to a local copy of a base on S3.
 const BaseLink = ".base_model"
 

@@ -96,6 +96,8 @@ func GatherWarning(cfg config.Config, plan *fsdp.Plan) string {
 		remedy = "set scaling.sharding.strategy=auto or pipeline"
 	case plan.Adapter == nil:
 		remedy = "set train.lora.rank=16, or " + remedy
+	case !plan.Adapter.NF4 && !plan.Int8 && !plan.GPU && plan.Model.Experts.Count == 0:
+		remedy = "set train.lora.base=int8 or nf4, or " + remedy
 	case !plan.Adapter.NF4:
 		remedy = "set train.lora.base=nf4, or " + remedy
 	}

@@ -22,6 +22,10 @@ const (
 // launchSeconds is the fixed cost of a kernel.
 const launchSeconds = 2e-6
 
+// int8Speedup is a CPU's rate of int8 GEMMs over that of fp32 ones, as measured with AVX2. Profiles do not say
+// whether a CPU has dot products of bytes, which are faster.
+const int8Speedup = 1.5
+
 // cost is what an operation takes when it runs alone: a latency, and then seconds of
 // work on each resource, in parallel.
 type cost struct {
@@ -84,6 +88,11 @@ func (m *costModel) kernelSeconds(op device.Op) float64 {
 	}
 	if gemm, ok := op.(*device.MatMul); ok && gemm.Accumulate {
 		work.Bytes += gemm.C.Bytes() // read as well as written
+	}
+	if gemm, ok := op.(*device.MatMulInt8); ok {
+		if rate.Value = int8Speedup * m.hw.F32.Value; gemm.Accumulate {
+			work.Bytes += gemm.C.Bytes()
+		}
 	}
 	if gemm, ok := op.(*device.GroupedMatMul); ok {
 		if gemm.Accumulate {

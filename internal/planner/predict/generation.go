@@ -93,6 +93,8 @@ func (s Search) holdsUnshardedWeights(p *fsdp.Plan) bool {
 	bytes := p.Model.NumParams() * p.Type.Size()
 	if p.Adapter != nil && p.Adapter.NF4 {
 		bytes = p.Model.NumParams() / 2
+	} else if p.Int8 {
+		bytes = p.Model.NumParams()
 	}
 	used, _ := p.Apart()
 	return s.hasHeadroomWithout(p, used-bytes)

@@ -120,7 +120,7 @@ func (m *costModel) replayDecode(stages []*fsdp.Plan, replies int) Prediction {
 func (o occupancy) withoutEnded(op device.Op, work device.Cost) device.Cost {
 	scale := func(n int64, removed float64) int64 { return n - int64(float64(n)*removed) }
 	switch op := op.(type) {
-	case *device.MatMul:
+	case *device.MatMul, *device.MatMulInt8:
 		work.FLOPs = scale(work.FLOPs, o.dropped)
 	case *device.AttentionDecode, *device.DeltaRuleDecode:
 		work.FLOPs, work.Bytes = scale(work.FLOPs, o.ended), scale(work.Bytes, o.ended)

@@ -70,11 +70,12 @@ func (f DataFlags) Settings(a Console, paths []string) (data.Settings, error) {
 
 // modelFlags are the flags that eval and generate share.
 type modelFlags struct {
-	Model     string `arg:"" help:"Directory with weights or an adapter, such as runs/quickstart-0001/model, or a Hub name or s3:// URI, which is downloaded if necessary."`
-	Base      string `placeholder:"MODEL" help:"The base of an adapter, in place of the one that it records."`
-	Precision string `default:"auto" enum:"auto,f32,bf16" help:"Compute precision: f32 or bf16; auto is bf16 on GPUs and f32 on CPUs."`
-	Threads   int    `default:"0" help:"CPU threads; 0 uses all cores."`
-	Device    string `default:"auto" enum:"auto,cpu,cuda,sim" help:"Device: auto, cpu, cuda or sim (see scaling.device)."`
+	Model     string  `arg:"" help:"Directory with weights or an adapter, such as runs/quickstart-0001/model, or a Hub name or s3:// URI, which is downloaded if necessary."`
+	Base      string  `placeholder:"MODEL" help:"The base of an adapter, in place of the one that it records."`
+	Precision string  `default:"auto" enum:"auto,f32,bf16" help:"Compute precision: f32 or bf16; auto is bf16 on GPUs and f32 on CPUs."`
+	Quantize  *string `enum:"int8" placeholder:"int8" help:"Quantize a dense model's projections and LM head to 8 bits as they load, and multiply in integers. It is faster and slightly less exact, and needs a CPU."`
+	Threads   int     `default:"0" help:"CPU threads; 0 uses all cores."`
+	Device    string  `default:"auto" enum:"auto,cpu,cuda,sim" help:"Device: auto, cpu, cuda or sim (see scaling.device)."`
 }
 
 // withModel calls use with a job whose model is on one device, and rewords input errors in terms of flags.
@@ -94,7 +95,7 @@ func (f modelFlags) withModel(a Console, cfg *config.Config, b *config.Binding, 
 		return err
 	}
 	defer func() { err = errors.Join(err, dev.Close()) }()
-	job.Model = train.Inference{Model: f.Model, Base: f.Base, Precision: f.Precision, Place: train.Place{Apart: on.Limits(s, fsdp.Mesh{})}, Device: dev}
+	job.Model = train.Inference{Model: f.Model, Base: f.Base, Precision: f.Precision, Int8: f.Quantize != nil, Place: train.Place{Apart: on.Limits(s, fsdp.Mesh{})}, Device: dev}
 	if job.Model.Model, err = answer.Download(a.Context, job.Model, cfg.Data.CacheDir, a.notef); err != nil {
 		return FlagError(err)
 	}

@@ -74,7 +74,7 @@ func estimateInference(ctx context.Context, cfg *config.Config, sources map[stri
 	p := &inferencePlanner{Inference: autoplan.Inference{Problem: r.problem, FixedBatch: slices.Contains(explicit, autoplan.BatchKey)}}
 	job := answer.Job{
 		Config: cfg, Explicit: explicit, Rows: cfg.Data, Log: func(string, ...any) {}, Send: func(answer.Output) error { return nil },
-		Model: train.Inference{Model: name, Base: cfg.Train.LoRA.BaseModel, Precision: cfg.Train.Precision}, Sharing: p,
+		Model: train.Inference{Model: name, Base: cfg.Train.LoRA.BaseModel, Precision: cfg.Train.Precision, Int8: cfg.Train.LoRA.Base == adapter.Int8}, Sharing: p,
 	}
 	p.unread = slices.ContainsFunc(append([]string{cfg.Data.ChatTemplate, cfg.Data.Images.Root}, cfg.Data.Path...), func(p string) bool { return filepath.IsAbs(p) || strings.Contains(p, "://") })
 	work := answer.Work{Passes: make([]*train.Pass, 1)}

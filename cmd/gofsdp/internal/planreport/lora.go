@@ -3,6 +3,7 @@ package planreport
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
@@ -18,7 +19,7 @@ const suggestedRank = 16
 
 // alternative is a kind of training that needs less memory than the configured one.
 type alternative struct {
-	Name   string   `json:"name"`     // LoRA or QLoRA
+	Name   string   `json:"name"`     // LoRA, LoRA on an int8 base, or QLoRA
 	Set    []string `json:"settings"` // arguments of --set
 	Needed int64    `json:"memory_needed_bytes"`
 	Fits   bool     `json:"fits"`
@@ -39,8 +40,8 @@ func (a alternative) String() string {
 	return fmt.Sprintf("%s would fit, in %s: --set %s", a.Name, memory, strings.Join(a.Set, " --set "))
 }
 
-// findAlternatives tries LoRA and then QLoRA for a run that does not fit, until one does
-// without offloading.
+// findAlternatives tries LoRA, an int8 base and QLoRA for a run that does not fit, until one does
+// without offloading. An int8 base is listed only if it fits.
 func (r *Report) findAlternatives() {
 	other, set := *r, []string(nil)
 	lora := &other.problem.Config.Train.LoRA
@@ -49,6 +50,13 @@ func (r *Report) findAlternatives() {
 		if r.tryAlternative(other, "LoRA", set) {
 			return
 		}
+	}
+	if lora.Base != adapter.NF4 && lora.Base != adapter.Int8 && r.device.GPUs == nil {
+		lora.Base = adapter.Int8
+		if r.tryAlternative(other, "LoRA on an int8 base", append(slices.Clip(set), "train.lora.base=int8")) {
+			return
+		}
+		r.alternatives = slices.DeleteFunc(r.alternatives, func(a alternative) bool { return !a.Fits && slices.Contains(a.Set, "train.lora.base=int8") })
 	}
 	if lora.Base != adapter.NF4 {
 		lora.Base = adapter.NF4

@@ -75,6 +75,9 @@ func (r *Report) writeRun(w io.Writer) {
 	}
 	if p.Adapter != nil {
 		base := map[bool]string{false: r.cfg.Train.Precision, true: "NF4"}[p.Adapter.NF4]
+		if p.Int8 {
+			base = "int8"
+		}
 		fmt.Fprintf(w, "LoRA: %d trainable parameters at rank %d, on a frozen base in %s\n", r.trainable(), r.cfg.Train.LoRA.Rank, base)
 	}
 	if s.Workers > 1 {

@@ -1,0 +1,39 @@
+package train
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/train/internal/grpo"
+)
+
+func TestGRPOOnInt8BaseRunsUnderEveryStrategy(t *testing.T) {
+	w := grpoFamilyWork(t, grpoWork(t), "qwen2", "full")
+	w.Train.LoRA = LoRA{Rank: 4, Base: "int8"}
+	run := func(ranks int, s fsdp.Strategy) []StepReport {
+		saw := make([]seen, ranks)
+		noError(t, errors.Join(onRanks(w, ranks, sharded(s), func(ctx context.Context, _ func(), r *Run) error {
+			if !r.Plan.Int8 {
+				return errors.New("the base is not in int8")
+			}
+			_, err := r.Train(ctx, &saw[r.Plan.Rank])
+			return err
+		})...))
+		return saw[ranks-1].steps
+	}
+	want := run(1, fsdp.NoShard)[0]
+	for _, s := range append(fsdp.Strategies(), fsdp.Pipeline) {
+		// Only the first rollout is comparable, because quantization amplifies the rounding of the first update.
+		steps := run(2, s)
+		if got := steps[0]; got.Loss != want.Loss || (*got.Metrics)["reward"] != (*want.Metrics)["reward"] || !(got.Norm/want.Norm > 0.98 && got.Norm/want.Norm < 1.02) {
+			t.Errorf("%s: got %+v, want %+v", s, got, want)
+		}
+		for _, step := range steps {
+			if gap, ok := (*step.Metrics)[grpo.LogProbGapMetric]; !ok || gap > 0.005 {
+				t.Errorf("%s, step %d: the sampled and trained log-probabilities differ by %g", s, step.Step, gap)
+			}
+		}
+	}
+}
