@@ -146,3 +146,36 @@ func TestGRPOSettingsOfToolsAndKL(t *testing.T) {
 		}
 	}
 }
+
+// expiringContext ends with DeadlineExceeded when its parent is canceled.
+type expiringContext struct{ context.Context }
+
+func (c expiringContext) Value(any) any { return nil } // or children would copy the parent's error
+
+func (c expiringContext) Err() error {
+	if c.Context.Err() != nil {
+		return context.DeadlineExceeded
+	}
+	return nil
+}
+
+func TestEpisodeDeadlineOnOneRankKeepsLockstep(t *testing.T) {
+	noError(t, errors.Join(onRanks(agentWork(t, "qwen3"), 2, sharded(fsdp.FullShard), func(ctx context.Context, _ func(), r *Run) error {
+		ctx, expire := context.WithCancel(ctx)
+		defer expire()
+		scriptTurns(r, func(decode.Request, int) string {
+			if r.Plan.Rank == 0 {
+				expire()
+			}
+			return callF
+		})
+		if summary, err := r.Train(expiringContext{ctx}, &seen{}); err != nil || summary.Steps != 0 {
+			t.Errorf("rank %d: got %v after %d steps, want a stop before the first", r.Plan.Rank, err, summary.Steps)
+		}
+		sum, err := r.Engine.Total(1)
+		if sum != 2 {
+			t.Errorf("rank %d: the next collective gave %g, want 2", r.Plan.Rank, sum)
+		}
+		return err
+	})...))
+}

@@ -109,7 +109,7 @@ func (r *Runner) generate(ctx context.Context, g decode.Generator, starts []Star
 		}
 		episodes[i].setReply(reply)
 	}
-	if t == nil || err != nil && !errors.Is(err, context.Canceled) {
+	if t == nil || err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
 	// A failure looks like a cancellation until the ranks have exchanged their states.
