@@ -179,3 +179,25 @@ func TestEpisodeDeadlineOnOneRankKeepsLockstep(t *testing.T) {
 		return err
 	})...))
 }
+
+func TestTrialFindsLongResetAndNamesOnlyTheKeysToRaise(t *testing.T) {
+	w := agentWork(t, "qwen3", "RESET", `row["task"]`)
+	rows := strings.Repeat(`{"task":"a"}`+"\n", 20) + `{"task":"` + strings.Repeat("a", 50) + `"}` + "\n" + strings.Repeat(`{"task":"a"}`+"\n", 20)
+	noError(t, os.WriteFile(w.Data.Path[0], []byte(rows), 0o666))
+	for _, c := range []struct {
+		prompt, sequence int
+		want             string
+	}{
+		{30, 400, `raise train.grpo.max_prompt_length to at least \d\d$`},
+		{30, 240, `raise train.grpo.max_prompt_length to at least \d\d, and data.sequence_length to at least 2\d\d$`},
+		{100, 240, `raise data.sequence_length to at least 2\d\d$`},
+	} {
+		w.Train.GRPO.MaxPromptLength, w.Data.SequenceLength = c.prompt, c.sequence
+		r, err := Check(t.Context(), w, Place{}, cpuDevice(t).Info(), nil)
+		noError(t, err)
+		if err := r.OpenRewards(t.Context(), nil); !regexp.MustCompile(`rows.jsonl:21: .*; ` + c.want).MatchString(fmt.Sprint(err)) {
+			t.Errorf("got %v, want %s", err, c.want)
+		}
+		noError(t, r.Close())
+	}
+}

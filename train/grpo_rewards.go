@@ -38,7 +38,10 @@ func (w Work) newGrader(d *data.Data) *grpo.Grader {
 		return nil
 	}
 	s := grpo.Settings(w.Train.GRPO)
-	return &grpo.Grader{Settings: s, Seed: uint64(w.Train.Seed), Prompts: d.Prompts, Tokenizer: d.Tokenizer, MaxPromptTokens: s.PromptLimit(w.Data.SequenceLength)}
+	return &grpo.Grader{
+		Settings: s, Seed: uint64(w.Train.Seed), Prompts: d.Prompts, Tokenizer: d.Tokenizer,
+		MaxPromptTokens: s.PromptLimit(w.Data.SequenceLength), SequenceLength: w.Data.SequenceLength,
+	}
 }
 
 // checkAnswers is grpo.Grader.CheckAnswers if g, which may be nil, compares answers.

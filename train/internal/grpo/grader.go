@@ -24,6 +24,7 @@ type Grader struct {
 	Prompts         *data.Prompts // Train must not be empty
 	Tokenizer       *tokenizer.Tokenizer
 	MaxPromptTokens int // with tools
+	SequenceLength  int // for advice
 
 	functions *reward.Set  // nil before Open
 	scorer    *task.Scorer // nil unless a reward compares answers
@@ -87,9 +88,12 @@ func (g *Grader) Open(ctx context.Context, rank int, run reward.Run, log func(st
 // try finds faults of the rewards and the environment before the weights load. It calls no tool.
 func (g *Grader) try(ctx context.Context) error {
 	p := g.Prompts.Train[0]
-	longest := slices.MaxFunc(slices.Concat(g.Prompts.Train, g.Prompts.HeldOut), func(a, b *data.Prompt) int { return len(a.PromptIDs) - len(b.PromptIDs) })
-	size := max(g.NumGenerations, 1)
-	if _, err := g.runner().Begin(ctx, []episode.Start{{Prompt: longest}}); err != nil {
+	all, size := slices.Concat(g.Prompts.Train, g.Prompts.HeldOut), max(g.NumGenerations, 1)
+	longest := []episode.Start{
+		{Prompt: slices.MaxFunc(all, func(a, b *data.Prompt) int { return len(a.PromptIDs) - len(b.PromptIDs) })},
+		{Prompt: slices.MaxFunc(all, func(a, b *data.Prompt) int { return len(a.Row) - len(b.Row) })}, // reset may return any column
+	}
+	if _, err := g.runner().Begin(ctx, slices.Compact(longest)); err != nil {
 		return exit.User(g.advise(err))
 	}
 	group, err := g.runner().Begin(ctx, slices.Repeat([]episode.Start{{Prompt: p}}, size))
@@ -121,10 +125,14 @@ func (g *Grader) Generate(ctx context.Context, generator decode.Generator, start
 // advise adds the settings that make room to the error of a prompt that is too long.
 func (g *Grader) advise(err error) error {
 	if long, ok := errors.AsType[*episode.PromptLengthError](err); ok {
-		long.Advice = fmt.Sprintf("raise data.sequence_length to at least %d", long.Tokens+g.MaxCompletionLength)
-		if g.MaxPromptLength > 0 {
-			long.Advice = fmt.Sprintf("set train.grpo.max_prompt_length to at least %d, and data.sequence_length to at least %d", long.Tokens, long.Tokens+g.MaxCompletionLength)
+		var keys []string
+		if g.MaxPromptLength > 0 && g.MaxPromptLength < long.Tokens {
+			keys = append(keys, fmt.Sprintf("train.grpo.max_prompt_length to at least %d", long.Tokens))
 		}
+		if needed := long.Tokens + g.MaxCompletionLength; g.SequenceLength < needed {
+			keys = append(keys, fmt.Sprintf("data.sequence_length to at least %d", needed))
+		}
+		long.Advice = "raise " + strings.Join(keys, ", and ")
 	}
 	return err
 }
