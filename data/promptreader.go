@@ -154,6 +154,8 @@ func (r *promptReader) read(ctx context.Context) error {
 			return nil
 		}
 		switch r.stats.Documents++; {
+		case own.LongRows == dropLongRows && s.limitsPrompts() && len(row.PromptIDs) > s.PromptLength:
+			r.stats.Dropped++
 		case len(row.PromptIDs)+s.CompletionLength <= s.SequenceLength:
 			r.rows = append(r.rows, row)
 			check.add(d, r.isHeldOut(row))
@@ -241,9 +243,15 @@ func (r *promptReader) checkLengths() error {
 		return fmt.Errorf("data.sequence_length: %d is too short for %d of %s with train.grpo.max_completion_length (%d); the longest, %s, has %d tokens; raise it to %d, or set data.long_rows to drop",
 			s.SequenceLength, len(r.tooLong), of, s.CompletionLength, longest.Where, len(longest.PromptIDs), len(longest.PromptIDs)+s.CompletionLength)
 	}
-	if r.stats.Dropped > 0 && len(r.rows) == 0 {
+	switch {
+	case r.stats.Dropped == 0:
+	case s.limitsPrompts() && len(r.rows) == 0:
+		return fmt.Errorf("train.grpo.max_prompt_length: %d is too short for any prompt; raise it", s.PromptLength)
+	case s.limitsPrompts():
+		r.log("warning: dropped %d of %s: they are longer than train.grpo.max_prompt_length (%d)", r.stats.Dropped, of, s.PromptLength)
+	case len(r.rows) == 0:
 		return fmt.Errorf("data.sequence_length: %d is too short for any prompt with train.grpo.max_completion_length (%d); raise it", s.SequenceLength, s.CompletionLength)
-	} else if r.stats.Dropped > 0 {
+	default:
 		r.log("warning: dropped %d of %s: with a completion of %d tokens, "+text.TooLong+" (%d)", r.stats.Dropped, of, s.CompletionLength, s.SequenceLength)
 	}
 	return nil

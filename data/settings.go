@@ -83,6 +83,8 @@ type Settings struct {
 	// Tools and Environment are no keys; see ForTools.
 	Tools       bool `yaml:"-" json:"-"`
 	Environment bool `yaml:"-" json:"-"`
+	// PromptLength is train.grpo.max_prompt_length, or 0. If LongRows drops rows, it also drops longer prompts.
+	PromptLength int `yaml:"-" json:"-"`
 }
 
 // ForPrompts returns a copy of s that reads the rows as prompts, into Data.Prompts. Each must leave
@@ -104,6 +106,11 @@ func (s Settings) ForTools(environment bool) Settings {
 }
 
 func (s Settings) promptsOnly() bool { return s.CompletionLength > 0 }
+
+// limitsPrompts reports whether PromptLength, and not SequenceLength, decides which prompts are too long.
+func (s Settings) limitsPrompts() bool {
+	return s.PromptLength > 0 && s.PromptLength+s.CompletionLength <= s.SequenceLength
+}
 
 // CheckAnswers rejects a prompt template without one for the answer, unless s is from ForPrompts.
 // Check accepts it, since generation needs no answers.

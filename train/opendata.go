@@ -76,6 +76,7 @@ func (s Settings) promptRows(d data.Settings) data.Settings {
 	d.BuiltinRewards = !slices.ContainsFunc(s.GRPO.Rewards, isPythonReward)
 	if s.GRPO.hasTools() {
 		d = d.ForTools(s.GRPO.EnvironmentFactory != "")
+		d.PromptLength = s.GRPO.MaxPromptLength
 	}
 	return d.ForPrompts(s.GRPO.MaxCompletionLength, s.GRPO.EnableThinking)
 }

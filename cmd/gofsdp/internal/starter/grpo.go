@@ -70,7 +70,7 @@ func (c *Config) measurePrompts(ctx context.Context, m *baseModel, log func(stri
 	}
 	added := 0
 	if c.hasTools() {
-		if added, err = c.measureEpisodes(ctx, d, prompts); err != nil {
+		if added, err = c.measureEpisodes(ctx, d, prompts, log); err != nil {
 			return err
 		}
 	}
@@ -80,6 +80,7 @@ func (c *Config) measurePrompts(ctx context.Context, m *baseModel, log func(stri
 	}
 	s, chosen := &r.settings, c.cfg.Data
 	s.SequenceLength, s.Holdout, s.LongRows, s.CompletionLength = chosen.SequenceLength, chosen.Holdout, chosen.LongRows, c.cfg.Train.GRPO.MaxCompletionLength
+	s.PromptLength = c.cfg.Train.GRPO.MaxPromptLength
 	if c.data, err = r.open(ctx, r.logOnce); err != nil {
 		return err
 	}
@@ -134,8 +135,11 @@ func (c *Config) chooseLengths(m *baseModel, d *data.Data, prompts []*data.Promp
 	prompt := surveyOf(lengths, true, limit).needed
 	completion, reason := c.completionLength(m, d, prompts)
 	longest := d.Prompts.Longest + added
-	if c.hasTools() { // data.long_rows does not count the added tokens, so it cannot drop the outliers
-		prompt = cmp.Or(g.MaxPromptLength, min(roundUp(longest, directLength), limit))
+	if c.hasTools() {
+		if c.fixed["data.long_rows"] && c.cfg.Data.LongRows != "drop" {
+			prompt = longest
+		}
+		prompt = cmp.Or(g.MaxPromptLength, min(episodePromptLength(lengths, prompt, added), limit))
 		completion, reason = c.episodeLength(completion)
 	}
 	if room := max(limit-prompt, limit/4, 1); completion > room {
@@ -146,9 +150,11 @@ func (c *Config) chooseLengths(m *baseModel, d *data.Data, prompts []*data.Promp
 	c.set("data.sequence_length", min(roundUp(prompt+group, lengthUnit), limit),
 		"holds a prompt (median %d, longest %d tokens) and the completions that share it", lengths[len(lengths)/2], longest)
 	if c.hasTools() {
-		c.set("train.grpo.max_prompt_length", max(min(prompt, c.cfg.Data.SequenceLength-g.MaxCompletionLength), 1), "the longest prompt, and %d tokens for the schemas and any text from reset", added)
+		c.set("train.grpo.max_prompt_length", max(min(prompt, c.cfg.Data.SequenceLength-g.MaxCompletionLength), 1), "the longest prompt that is kept, and %d tokens for the schemas and any text from reset", added)
 	}
-	if d.Prompts.Longest+g.MaxCompletionLength > c.cfg.Data.SequenceLength {
+	if c.hasTools() && d.Prompts.Longest > g.MaxPromptLength {
+		c.set("data.long_rows", "drop", "leaves out prompts that exceed train.grpo.max_prompt_length")
+	} else if d.Prompts.Longest+g.MaxCompletionLength > c.cfg.Data.SequenceLength {
 		c.set("data.long_rows", "drop", "leaves out prompts without room for a completion")
 	}
 }

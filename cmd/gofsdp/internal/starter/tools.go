@@ -53,7 +53,7 @@ func (c *Config) applyTools(o Options) error {
 
 // measureEpisodes returns the tokens to allow beyond a row's prompt for the schemas and the text from reset. It
 // runs the code on a few rows. If that fails, it sets c.codeFailure and guesses, as tryRewards explains.
-func (c *Config) measureEpisodes(ctx context.Context, d *data.Data, prompts []*data.Prompt) (added int, _ error) {
+func (c *Config) measureEpisodes(ctx context.Context, d *data.Data, prompts []*data.Prompt, log func(string, ...any)) (added int, _ error) {
 	g := c.cfg.Train.GRPO
 	set, err := reward.Open(ctx, reward.Options{
 		Tools: g.Tools, Environment: g.EnvironmentFactory, Files: g.RewardFiles, Packages: g.RewardPackages, ToolTimeout: g.ToolTimeout,
@@ -70,6 +70,7 @@ func (c *Config) measureEpisodes(ctx context.Context, d *data.Data, prompts []*d
 	if err != nil {
 		return 0, err
 	}
+	var resetLengths []int
 	for i, p := range sample {
 		observations, err := set.Reset(ctx, []reward.Start{{Where: p.Where, Prompt: p.Input, Row: p.Row, Seed: uint64(i)}})
 		if c.codeFailure = err; err != nil {
@@ -83,9 +84,27 @@ func (c *Config) measureEpisodes(ctx context.Context, d *data.Data, prompts []*d
 			return 0, exit.User(errors.New(strings.NewReplacer("set data.chat_template to", "repeat init with --chat-template and", "set data.template.prompt", "name its column with --prompt-column").Replace(err.Error())))
 		}
 		// Other rows and seeds may give a longer text, so it counts twice.
-		added = max(added, len(episode.Question.PromptIDs)-len(p.PromptIDs)+len(d.Tokenizer.Encode(nil, observations[0])))
+		resetLengths = append(resetLengths, len(d.Tokenizer.Encode(nil, observations[0])))
+		added = max(added, len(episode.Question.PromptIDs)-len(p.PromptIDs)+resetLengths[i])
+	}
+	longest, median := slices.Max(resetLengths), slices.Sorted(slices.Values(resetLengths))[len(sample)/2]
+	if longest > max(2*median, packedLength) {
+		log("warning: %s: reset returns %d tokens, but %d for a typical row; every KV cache and sequence must hold that, and data.long_rows cannot drop it; remove or shorten such rows, and repeat init",
+			sample[slices.Index(resetLengths, longest)].Where, longest, median)
 	}
 	return added, nil
+}
+
+// episodePromptLength returns a max_prompt_length of at least needed. lengths ascend, and include the added
+// tokens. data.long_rows does not count those, so the limit grows until each prompt either fits or is dropped.
+func episodePromptLength(lengths []int64, needed, added int) int {
+	limit := roundUp(needed, directLength)
+	for _, n := range lengths {
+		if int(n)-added <= limit {
+			limit = max(limit, roundUp(int(n), directLength))
+		}
+	}
+	return limit
 }
 
 // sampleForTools returns evenly spaced prompts, and the longest row of each set of tools.

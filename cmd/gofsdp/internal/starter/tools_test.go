@@ -1,6 +1,7 @@
 package starter
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"slices"
@@ -63,6 +64,34 @@ func TestInitSizesEpisodes(t *testing.T) {
 	must(t, err)
 	if g := cfg.Train.GRPO; g.MaxCompletionLength != smallModelLength+turnLength || g.MaxPromptLength < 100 || g.MaxPromptLength > 200 {
 		t.Errorf("with one turn, a prompt has %d tokens and an episode %d", g.MaxPromptLength, g.MaxCompletionLength)
+	}
+}
+
+func TestInitDropsOutlierPromptsWithTools(t *testing.T) {
+	enterToolProject(t)
+	rows := repeatRow(`{"prompt": "Task %d", "size": 1}`, 100) + `{"prompt": "` + strings.Repeat("long ", 500) + `", "size": 1}`
+	cfg, steps, err := initGRPO(t, rows, Options{Environment: "e.py:Game", Tools: []string{"e.py:look"}})
+	must(t, err)
+	if n := cfg.Train.GRPO.MaxPromptLength; n > 300 || cfg.Data.LongRows != "drop" || strings.Contains(steps, "before training") {
+		t.Errorf("max_prompt_length is %d and long_rows %s, with the next steps:\n%s", n, cfg.Data.LongRows, steps)
+	}
+	// With 100 added tokens, the prompts of 120 and 200 would be neither dropped nor short enough.
+	if n := episodePromptLength([]int64{110, 220, 300, 900}, 110, 100); n != 320 {
+		t.Errorf("got the limit %d, want 320", n)
+	}
+}
+
+func TestInitWarnsOfOutlierResets(t *testing.T) {
+	enterToolProject(t)
+	writeFile(t, "rows.jsonl", sizeRows+"\n"+`{"size": 1000}`)
+	var log strings.Builder
+	c, err := New(t.Context(), Options{Model: "model", Data: []string{"rows.jsonl"}, Environment: "e.py:Game"}, func(format string, args ...any) {
+		fmt.Fprintf(&log, format+"\n", args...)
+	})
+	must(t, err)
+	defer c.Close()
+	if !strings.Contains(log.String(), "warning: rows.jsonl:102: reset returns 3010 tokens") {
+		t.Errorf("the log is:\n%s", &log)
 	}
 }
 
