@@ -303,6 +303,19 @@ func TestEpisodesKeepTheirOwnResets(t *testing.T) {
 	}
 }
 
+func TestRewardsSeeResetTextAndEarlierReasoning(t *testing.T) {
+	const reward = `def sees(prompts, completions, environments, **kwargs):
+    return [float(p[-1]["content"].endswith(f" from {e.start}") and c[0].get("reasoning_content") == "why") for p, c, e in zip(prompts, completions, environments)]
+
+class Counter:`
+	w, first := agentWork(t, "qwen3", "class Counter:", reward), "<think>why</think>"+callF
+	w.Train.Steps, w.Train.GRPO.Rewards = 1, []string{strings.TrimSuffix(w.Train.GRPO.EnvironmentFactory, "Counter") + "sees"}
+	a := trainAgent(t, w, func(_ decode.Request, turn int) string { return []string{first, "ok"}[turn] })
+	if got := a.transcript(a.episodes[0]); a.metric("rewards/sees/mean") != 1 || !strings.HasPrefix(got, first+"<|im_end|>[") {
+		t.Errorf("got %q and %v", got, *a.steps[0].Metrics)
+	}
+}
+
 func TestEpisodesOnThreeRanksEqualOne(t *testing.T) {
 	// Group 0 calls four times, and the next one never. With two groups, the third rank has none.
 	var busy []int32
