@@ -31,7 +31,7 @@ func (r *run) failure() *Failure {
 	case f.Cause == exit.CauseInvalidInput:
 		f.Class, f.Next = "input", "Correct the configuration, model or data that the error names."
 	case f.Cause == exit.CauseReward:
-		f.Class, f.Next = "input", "Fix the reward function that the error names, and resume the run."
+		f.Class, f.Next = "input", "Fix the reward function, tool or environment that the error names, and resume the run."
 	case f.Cause == exit.CauseSelfTest:
 		f.Class, f.Next = "infrastructure", examineGPU
 	case f.Cause == exit.CauseReplicasDiverged:
