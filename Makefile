@@ -194,6 +194,10 @@ finetune-grpo: build .venv/model/ready $(TRL_VENVS:%=%/ready) ## Compare GRPO's 
 finetune-agents: build .venv/model/ready $(TRL_VENVS:%=%/ready) ## Compare the time of a GRPO step with tool calls with TRL's (network, Python)
 	HF_HUB_DISABLE_TELEMETRY=1 PYTHONPATH=$(TRL) .venv/model/bin/python bench/finetune/agents.py $(ARGS)
 
+.PHONY: finetune-boxes
+finetune-boxes: build ## Measure what GRPO teaches an agent with a tool, with three seeds (network, Python; resumable)
+	$(PYTHON) bench/finetune/boxes.py $(ARGS)
+
 .PHONY: finetune-digits
 finetune-digits: build .venv/model/ready .venv/pixels/ready .venv/digits/ready ## Compare the accuracy of training on images of digits with PyTorch's (network, Python)
 	HF_HUB_DISABLE_TELEMETRY=1 PYTHONPATH=$(PIXELS) .venv/model/bin/python bench/finetune/digits.py \

@@ -261,7 +261,7 @@ func TestEpisodeLimits(t *testing.T) {
 			g := &w.Train.GRPO
 			w.Train.Steps, g.PromptsPerStep, g.NumGenerations, g.MaxToolCallingIterations, g.MaxCompletionLength = 1, 1, 2, c.iterations, cmp.Or(c.tokens, 200)
 			a := trainAgent(t, w, c.script)
-			if e := a.episodes[0]; e.Calls != c.calls || e.Failures != c.failures || e.Limit != c.limit || e.Stopped() != c.stopped || len(e.IDs) > g.MaxCompletionLength || a.metric(c.metric) != 1 {
+			if e := a.episodes[0]; e.Calls != c.calls || e.Failures != c.failures || e.Limit != c.limit || e.Stopped() != c.stopped || len(e.IDs) > g.MaxCompletionLength || a.metric(c.metric) != 1 || e.Malformed != (c.limit == "") {
 				t.Errorf("got %q with %d calls, %d failures, the limit %q and %v", a.transcript(e), e.Calls, e.Failures, e.Limit, *a.steps[0].Metrics)
 			}
 		})

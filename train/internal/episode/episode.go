@@ -43,7 +43,7 @@ type Episode struct {
 
 	Chat            *toolchat.Chat // nil without tools
 	Calls, Failures int
-	Malformed       bool   // the last turn has a call that could not be parsed
+	Malformed       bool   // the last turn is complete, and has a call that could not be parsed
 	Limit           string // that ended it, if any; set only with tools
 }
 

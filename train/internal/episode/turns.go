@@ -94,7 +94,7 @@ func (t *turns) startCalls(i int, r *decode.Reply) bool {
 	e := &t.episodes[i]
 	calls, malformed := e.Chat.AddTurn(r.Content()[len(e.Masked):])
 	t.reportMessage(e)
-	if e.Malformed, t.parsed[i] = malformed, len(r.IDs); len(calls) == 0 {
+	if e.Malformed, t.parsed[i] = malformed && r.Finish == decode.Stop, len(r.IDs); len(calls) == 0 {
 		return false
 	} else if t.iterations[i] == t.MaxIterations {
 		e.Limit = IterationLimit
