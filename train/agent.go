@@ -27,10 +27,10 @@ type agent struct {
 	room   int          // for the schemas and the text from reset, in tokens
 }
 
-// open loads the code, unless there is no device, and resets the environment for the longest prompt to measure it.
+// open loads the code, unless there is no device, and resets the environment for the longest prompts to measure them.
 // contextLen is the model's. The caller closes a, also after an error.
 func (a *agent) open(ctx context.Context, in Inference, tok *tokenizer.Tokenizer, prompts []*data.Prompt, contextLen int) (err error) {
-	g, longest := in.GRPO, slices.MaxFunc(prompts, func(p, q *data.Prompt) int { return len(p.PromptIDs) - len(q.PromptIDs) })
+	g, longest := in.GRPO, episode.LongestStarts(prompts)
 	a.Runner = episode.Runner{Tokenizer: tok, MaxIterations: g.MaxToolCallingIterations, MaxPromptTokens: contextLen - 1}
 	run := reward.Run{Steps: 1, StepsPerEpoch: 1, Columns: (&data.Prompts{Train: prompts}).Columns()}
 	switch {
@@ -50,14 +50,15 @@ func (a *agent) open(ctx context.Context, in Inference, tok *tokenizer.Tokenizer
 	}
 	var first []episode.Episode
 	if err == nil {
-		first, err = a.Begin(ctx, []episode.Start{{Prompt: longest}})
+		first, err = a.Begin(ctx, longest)
 	}
 	if err != nil {
 		return adviseOnLength(err, contextLen)
 	}
 	if g.hasTools() {
-		a.MaxPromptTokens = min(max(len(first[0].PromptIDs)+promptMargin, g.MaxPromptLength), contextLen-1)
-		a.room = a.MaxPromptTokens - len(longest.PromptIDs)
+		tokens := max(len(first[0].PromptIDs), len(first[len(first)-1].PromptIDs))
+		a.MaxPromptTokens = min(max(tokens+promptMargin, g.MaxPromptLength), contextLen-1)
+		a.room = a.MaxPromptTokens - len(longest[0].Prompt.PromptIDs)
 	}
 	return nil
 }

@@ -34,6 +34,15 @@ func RowStarts(prompts []*data.Prompt, maxTokens int) (starts []Start) {
 	return starts
 }
 
+// LongestStarts returns the starts whose prompts are likely to be longest after reset: that of the longest prompt
+// and, if it is another, that of the longest row, since reset may return any column.
+func LongestStarts(prompts []*data.Prompt) []Start {
+	return slices.Compact([]Start{
+		{Prompt: slices.MaxFunc(prompts, func(a, b *data.Prompt) int { return len(a.PromptIDs) - len(b.PromptIDs) })},
+		{Prompt: slices.MaxFunc(prompts, func(a, b *data.Prompt) int { return len(a.Row) - len(b.Row) })},
+	})
+}
+
 // Episode is a completion: sampled turns, and the results of their calls. Without tools it is one reply.
 type Episode struct {
 	Prompt    *data.Prompt

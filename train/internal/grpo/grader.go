@@ -89,11 +89,7 @@ func (g *Grader) Open(ctx context.Context, rank int, run reward.Run, log func(st
 func (g *Grader) try(ctx context.Context) error {
 	p := g.Prompts.Train[0]
 	all, size := slices.Concat(g.Prompts.Train, g.Prompts.HeldOut), max(g.NumGenerations, 1)
-	longest := []episode.Start{
-		{Prompt: slices.MaxFunc(all, func(a, b *data.Prompt) int { return len(a.PromptIDs) - len(b.PromptIDs) })},
-		{Prompt: slices.MaxFunc(all, func(a, b *data.Prompt) int { return len(a.Row) - len(b.Row) })}, // reset may return any column
-	}
-	if _, err := g.runner().Begin(ctx, slices.Compact(longest)); err != nil {
+	if _, err := g.runner().Begin(ctx, episode.LongestStarts(all)); err != nil {
 		return exit.User(g.advise(err))
 	}
 	group, err := g.runner().Begin(ctx, slices.Repeat([]episode.Start{{Prompt: p}}, size))
