@@ -3,6 +3,7 @@ package train
 import (
 	"context"
 	"errors"
+	"math"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -34,6 +35,19 @@ func TestGRPOOnInt8BaseRunsUnderEveryStrategy(t *testing.T) {
 			if gap, ok := (*step.Metrics)[grpo.LogProbGapMetric]; !ok || gap > 0.005 {
 				t.Errorf("%s, step %d: the sampled and trained log-probabilities differ by %g", s, step.Step, gap)
 			}
+		}
+	}
+}
+
+// The reference probabilities come from an evaluation pass, which must quantize exactly as training does.
+func TestDPOOnInt8BaseStartsAtLn2UnderEveryStrategy(t *testing.T) {
+	w := pairWork(t)
+	w.Train.Steps, w.Train.LoRA = 2, LoRA{Rank: 2, Base: "int8"}
+	for _, s := range append(fsdp.Strategies(), fsdp.Pipeline) {
+		_, saw, errs, _ := together(t, w, 2, sharded(s), nil, nil)
+		noError(t, errors.Join(errs...))
+		if first := saw[1].steps[0]; math.Abs(first.Loss-math.Ln2) > 1e-12 || !(first.Norm > 0) {
+			t.Errorf("%s: the first step is %+v", s, first)
 		}
 	}
 }
