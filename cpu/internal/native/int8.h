@@ -22,14 +22,14 @@ typedef struct {
 
 #ifdef GK_LEVEL
 enum {
-  HADAMARD = 64,          // the largest block of the transform
+  HADAMARD = 64, // the largest block of the transform
   INT8_GROUP = GK_INT8_GROUP,
   INT8_CHUNK = GK_INT8_CHUNK,
-  INT8_BLOCK_CHUNKS = 12, // along k: the packed group takes at most 96 KiB of L2, and a tile's rows stay in L1
-  INT8_MAX_ROWS = 512,    // of A that are prepared at a time
-  INT8_ROW_GRANULE = 8,   // whole tiles of all kernels
-  INT8_PREPARED = 8 << 20, // bytes for those rows
-  INT8_MAX_LOOKAHEAD = 24, // lines prefetched at once; more would wait for the core's miss buffers
+  INT8_BLOCK_CHUNKS = 12,   // along k: the packed group takes at most 96 KiB of L2, and a tile's rows stay in L1
+  INT8_MAX_ROWS = 512,      // of A that are prepared at a time
+  INT8_PREPARED = 13 << 20, // bytes for those rows; it holds few_rows of the largest k
+  INT8_ROW_GRANULE = 8,     // whole tiles of all kernels
+  INT8_MAX_LOOKAHEAD = 24,  // lines prefetched at once; more would wait for the core's miss buffers
 };
 
 INLINED int64_t round_up_to(int64_t n, int64_t to) { return (n + to - 1) / to * to; }
