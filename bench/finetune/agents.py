@@ -59,7 +59,7 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("--rounds", type=int, default=5, help="each has one step of each trainer")
     add("--prompts", type=int, default=1, help="per step")
-    add("--generations", type=int, default=2, help="episodes per prompt")
+    add("--generations", type=int, default=8, help="episodes per prompt")
     add("--turns", type=int, choices=range(2, agents_task.TURNS + 1), default=agents_task.TURNS, help="per episode")
     add("--threads", type=int, default=os.cpu_count(), help="of each trainer")
     add("--micro-batch", type=int, default=0, help="of TRL, in episodes; 0 is the whole step")
