@@ -19,6 +19,7 @@ from transformers.utils import get_json_schema
 CALLS = "tools/call_frequency"
 TEMPERATURE = 0.5  # at which the warm start's turns rarely go astray
 MAX_PROMPT_LENGTH, MAX_COMPLETION_LENGTH = 128, 576
+EPISODES_PER_SEQUENCE = 2  # longer sequences take more memory, and are slower on a CPU
 
 
 def warm_start(benchmark: Benchmark) -> Path:
@@ -46,7 +47,7 @@ def measure(args: argparse.Namespace) -> Record:
         "max_completion_length": MAX_COMPLETION_LENGTH,
     }
     config = with_training(without_evaluation(example()), grpo=grpo) | {"model": str(warm_start(benchmark))}
-    config["data"]["sequence_length"] = MAX_PROMPT_LENGTH + args.generations * MAX_COMPLETION_LENGTH
+    config["data"]["sequence_length"] = MAX_PROMPT_LENGTH + EPISODES_PER_SEQUENCE * MAX_COMPLETION_LENGTH
     options = shared | {"per_device_train_batch_size": args.micro_batch or args.prompts * args.generations} | args.trl
     result: Record = benchmark.alternate_steps(config, agents_task.rows(), options, args.compile, (CALLS,))
     result["summary"]["calls"] = {name: mean(steps[CALLS]) for name, steps in result["steps"].items()}
