@@ -91,9 +91,16 @@ func TestEpisodeFailureEndsAllRanks(t *testing.T) {
 }
 
 // A resumed run has no instances to score the rollout with, and another adapter than the KL term's reference.
+// On an int8 base, it also lacks the weights that gave the old log-probabilities.
 func TestEpisodeRolloutResumesBitIdentically(t *testing.T) {
+	for _, base := range []string{"full", "int8"} {
+		t.Run(base, func(t *testing.T) { testEpisodeRolloutResume(t, base) })
+	}
+}
+
+func testEpisodeRolloutResume(t *testing.T, base string) {
 	w := agentWork(t, "qwen3_5", "RESET", `f" number {next(self.resets)}"`)
-	w.Train.Steps, w.Train.GRPO.UpdatesPerRollout, w.Train.GRPO.Beta, w.Train.LoRA = 3, 3, 0.5, LoRA{Rank: 4, Base: "full"}
+	w.Train.Steps, w.Train.GRPO.UpdatesPerRollout, w.Train.GRPO.Beta, w.Train.LoRA = 3, 3, 0.5, LoRA{Rank: 4, Base: base}
 	whole, states := openOn(t, w, cpuDevice(t)), map[fsdp.State]map[string][]float32{}
 	scriptTurns(whole, randomCalls)
 	var want, got seen

@@ -25,6 +25,19 @@ type Rollout struct {
 	ResultShare float64 `json:"assumed_tool_result_share,omitempty"`
 	// Reference adds the KL term's forward pass to each micro-batch.
 	Reference bool `json:"reference_pass,omitempty"`
+	// OldPolicy adds a forward pass for the old log-probabilities to each micro-batch of a rollout's later steps.
+	OldPolicy bool `json:"old_policy_pass,omitempty"`
+}
+
+// extraForwardPasses returns the mean number of times that a micro-batch is evaluated before it is trained.
+func (r Rollout) extraForwardPasses() (n float64) {
+	if r.OldPolicy {
+		n = 1 - 1/float64(r.Updates)
+	}
+	if r.Reference {
+		n++
+	}
+	return n
 }
 
 // Generated returns the prompts whose completions are generated together.
@@ -65,8 +78,8 @@ func (r Rollout) Seconds(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int)
 
 func (m *costModel) wholeStep(stages []*fsdp.Plan) Prediction {
 	total, generation := m.step(stages), m.replayRollout(stages)
-	if m.workload.Reference { // only here, because the sketches that tuners compare have no evaluation
-		total.add(m.replay(stages, &m.plan.Evaluation), m.workload.MicroBatches(&m.plan.Options))
+	if passes := m.workload.extraForwardPasses(); passes > 0 { // only here, because the sketches that tuners compare have no evaluation
+		total.add(m.replay(stages, &m.plan.Evaluation), passes*m.workload.MicroBatches(&m.plan.Options))
 	}
 	total.add(generation, 1)
 	total.Rollout = generation.Step

@@ -53,7 +53,19 @@ func (t *Trainer) Prepare(ctx context.Context, step int) (microBatches, terms in
 		}
 		s.scoring = time.Since(began)
 	}
-	if err = t.pack(); err == nil && t.Beta > 0 {
+	if t.onPolicy() && t.RecomputesLogProbs(t.Generator.Engine.Plan.Int8) {
+		t.Phase("old policy")
+		if err := t.recomputeLogProbs(ctx); err != nil {
+			return 0, 0, err
+		}
+	}
+	groups, entropy := t.stepGroups(step)
+	s.sums[entropySum] = entropy
+	for _, g := range groups {
+		s.sums[maskedRows] += float64(g.MaskedRows())
+	}
+	// If no token has a weight, one empty micro-batch gives AdamW a zero gradient, as in TRL.
+	if s.batches, err = t.pack(groups, 1); err == nil && t.Beta > 0 {
 		t.Phase("reference")
 		err = t.Reference.evaluate(ctx, t.Generator.Engine, s.batches)
 	}
@@ -63,12 +75,12 @@ func (t *Trainer) Prepare(ctx context.Context, step int) (microBatches, terms in
 // onPolicy reports whether the step's episodes were sampled with the current weights.
 func (t *Trainer) onPolicy() bool { return t.step.number == t.Rollout.First }
 
-// stepGroups returns this rank's groups of the step, and adds their entropies to the sums. As in TRL, a step divides
+// stepGroups returns this rank's groups of a step, and the sum of their entropies. As in TRL, a step divides
 // its loss by the mean number of tokens in the rollout's steps. That need not be an integer, so the weights are
 // multiplied by the steps instead.
-func (t *Trainer) stepGroups() (groups []rollout.Group) {
+func (t *Trainer) stepGroups(step int) (groups []rollout.Group, entropy float64) {
 	r, size := t.Rollout, t.NumGenerations
-	from, to := r.groupsOf(t.step.number)
+	from, to := r.groupsOf(step)
 	steps := float64(r.End - r.First)
 	for n, prompt := range OwnIndexes(t.Generator.Engine.Plan, len(r.prompts), 1) {
 		if prompt < from || prompt >= to {
@@ -76,37 +88,34 @@ func (t *Trainer) stepGroups() (groups []rollout.Group) {
 		}
 		prompts, completions := make([][]int32, size), make([]rollout.Completion, size)
 		for member, e := range r.Episodes[n*size:][:size] {
-			c, weight := rollout.Completion{IDs: e.IDs, LogProbs: e.LogProbs, Masked: e.Masked}, float32(0)
+			c, weight := rollout.Completion{IDs: e.IDs, LogProbs: e.LogProbs, Masked: e.Masked, Episode: n*size + member}, float32(0)
 			if !t.masks(e.Stopped()) {
 				weight, c.KL = float32(r.Advantages[prompt*size+member]*steps), float32(t.Beta*steps)
-				t.step.sums[entropySum] += optstep.Total(e.Entropies)
+				entropy += optstep.Total(e.Entropies)
 			}
 			c.Weights = slices.Repeat([]float32{weight}, len(e.IDs))
 			prompts[member], completions[member] = e.PromptIDs, c
 		}
 		groups = append(groups, rollout.NewGroup(prompts, completions))
 	}
-	return groups
+	return groups, entropy
 }
 
-// pack builds this rank's micro-batches, and pads them to the largest number on any rank. If no
-// token has a weight, one empty micro-batch gives AdamW a zero gradient, as in TRL. It is collective.
-func (t *Trainer) pack() (err error) {
-	s, e, groups := &t.step, t.Generator.Engine, t.stepGroups()
-	for _, g := range groups {
-		s.sums[maskedRows] += float64(g.MaskedRows())
-	}
+// pack builds this rank's micro-batches, and pads them to the largest number on any rank, or to atLeast. It is collective.
+func (t *Trainer) pack(groups []rollout.Group, atLeast int) ([]rollout.MicroBatch, error) {
+	e := t.Generator.Engine
 	shape := rollout.Shape{Seqs: e.Plan.Seqs, SeqLen: e.Plan.SeqLen}
-	if s.batches, err = shape.Pack(groups); err != nil {
-		return err
+	batches, err := shape.Pack(groups)
+	if err != nil {
+		return nil, err
 	}
 	counts := make([]float64, e.Plan.Mesh.Size())
-	counts[e.Plan.Rank] = float64(max(len(s.batches), 1))
+	counts[e.Plan.Rank] = float64(max(len(batches), atLeast))
 	err = e.Sum(counts)
-	for len(s.batches) < int(slices.Max(counts)) {
-		s.batches = append(s.batches, shape.Empty())
+	for len(batches) < int(slices.Max(counts)) {
+		batches = append(batches, shape.Empty())
 	}
-	return err
+	return batches, err
 }
 
 // MicroBatch returns this rank's micro-batch m of the step, to which WeighRows and Add then apply.

@@ -27,6 +27,8 @@ type Completion struct {
 	// but they have no loss. It is nil if there are none.
 	Masked []bool
 	KL     float32 // the weight of each sampled token's KL term; see MicroBatch.AddKL
+
+	Episode int // the caller's index, by which it recognizes the Leaf
 }
 
 // Trained reports whether any token has a weight.
@@ -272,7 +274,7 @@ func (p *packer) addTree(prompt []int32, leaves []Completion, rows int) {
 		inputs := slices.Concat(prompt, c.IDs)[depth : trunk+len(c.IDs)]
 		copy(m.IDs[seq.offset+seq.Branch(depth, len(inputs)):], inputs)
 		rows := unmasked(seq.Path(trunk, trunk+len(c.IDs)), c.Masked)
-		c = Completion{IDs: unmasked(c.IDs, c.Masked), LogProbs: unmasked(c.LogProbs, c.Masked), Weights: unmasked(c.Weights, c.Masked), KL: c.KL}
+		c.IDs, c.LogProbs, c.Weights, c.Masked = unmasked(c.IDs, c.Masked), unmasked(c.LogProbs, c.Masked), unmasked(c.Weights, c.Masked), nil
 		leaf := Leaf{c, rows}
 		for k := range leaf.Rows {
 			leaf.Rows[k] += seq.offset

@@ -46,6 +46,9 @@ func (r *Report) writeGRPO(w io.Writer, g *grpoSummary) {
 	if g.Reference {
 		fmt.Fprintln(w, "KL term: training includes one more forward pass, with the initial adapter")
 	}
+	if g.OldPolicy {
+		fmt.Fprintf(w, "int8 base: training includes one more forward pass for %d of a rollout's %d steps, for their old probabilities\n", g.Updates-1, g.Updates)
+	}
 	if g.Instances > 0 {
 		fmt.Fprintf(w, "environment: %s in a rollout, up to %d on a rank\n", text.Count(g.Updates*settings.PromptsPerStep*g.Generations, "instance"), g.Instances)
 	}
