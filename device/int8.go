@@ -57,6 +57,7 @@ type QuantizeInt8 struct {
 	ColumnScales Tensor `op:"r"`             // [Dim,ScaleStride] F32 or absent; see MatMulInt8.BScales
 	Codes        Tensor `op:"w" rows:"Rows"` // [Rows,⌈Dim/4⌉] I32: one code per byte, and zeros after a row's last
 	Scales       Tensor `op:"w" rows:"Rows"` // [Rows] F32
+	Scratch      Tensor `op:"scratch"`       // [Dim] F32 or absent; GPUs need it with ColumnScales
 
 	Rows, Dim   int
 	ScaleStride int // with ColumnScales
@@ -71,6 +72,7 @@ func (o *QuantizeInt8) Check() error {
 	c.tensor("ColumnScales", o.ColumnScales, true, o.Dim*o.ScaleStride, F32)
 	c.tensor("Codes", o.Codes, false, o.Rows*codeWords(o.Dim), I32)
 	c.tensor("Scales", o.Scales, false, o.Rows, F32)
+	c.tensor("Scratch", o.Scratch, true, o.Dim, F32)
 	if !o.ColumnScales.Absent() {
 		c.positive("ScaleStride", o.ScaleStride)
 	}
@@ -134,6 +136,9 @@ type MatMulInt8 struct {
 	BScales Tensor `op:"r"`            // [N,ScaleStride] F32; only with TransB
 	Bias    Tensor `op:"r"`            // [N] or absent; the type of C; only with TransB, and not with Accumulate
 	C       Tensor `op:"acc" rows:"M"` // [M,N]
+	// GPUs need Scratch, and compute as many columns at once as it holds. For the minimum of 128 columns,
+	// 128·max(M,32) + 160·⌈K/4⌉ elements suffice.
+	Scratch Tensor `op:"scratch"` // [any] I32 or absent
 
 	M, N, K     int
 	ScaleStride int // with TransB
@@ -153,6 +158,7 @@ func (o *MatMulInt8) Check() error {
 	c.tensor("BScales", o.BScales, !o.TransB, o.N*o.ScaleStride, F32)
 	c.tensor("Bias", o.Bias, true, o.N, o.C.Type)
 	c.tensor("C", o.C, false, o.M*o.N, F32, BF16, F64)
+	c.tensor("Scratch", o.Scratch, true, int(o.Scratch.Len), I32)
 	if o.TransB {
 		c.positive("ScaleStride", o.ScaleStride)
 	} else if !o.BScales.Absent() || !o.Bias.Absent() {

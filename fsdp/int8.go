@@ -6,6 +6,7 @@ import (
 	"unsafe"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/int8gemm"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -74,6 +75,21 @@ func (b *builder) Int8(param string) (codes, scales device.Tensor) {
 		return stored[0], stored[1]
 	}
 	return codes, scales
+}
+
+// EmitInt8 implements model.int8Emitter.
+func (b *builder) EmitInt8(cut string, op device.Op) {
+	switch o := op.(type) {
+	case *device.MatMulInt8:
+		if b.plan.GPU {
+			o.Scratch = b.Value(cut+".scratch", device.I32, int8gemm.ScratchLen(o))
+		}
+	case *device.QuantizeInt8:
+		if b.plan.GPU && !o.ColumnScales.Absent() {
+			o.Scratch = b.Value(cut+".scratch", device.F32, o.Dim)
+		}
+	}
+	b.Emit(cut, op)
 }
 
 // int8Granule returns the elements of a matrix that are written together: whole rows, which also fill whole words.

@@ -4,8 +4,11 @@ import "github.com/gofsdp/gofsdp/device"
 
 // int8Emitter is an Emitter whose frozen weights may be stored in int8.
 type int8Emitter interface {
+	Emitter
 	// Int8 returns a matrix as the B and BScales of a device.MatMulInt8. They are absent unless it is stored that way.
 	Int8(param string) (codes, scales device.Tensor)
+	// EmitInt8 is Emit for the int8 operations. It adds the scratch memory that the device needs.
+	EmitInt8(cut string, op device.Op)
 }
 
 // int8Rows is the result of a device.QuantizeInt8.
@@ -26,25 +29,25 @@ func multiplyInt8(e Emitter, cut, param string, op device.MatMul, last *int8Rows
 	rows := *last
 	if op.TransB {
 		if rows.source != op.A {
-			rows = quantizeRows(e, cut, op.A, op.M, device.Tensor{})
+			rows = quantizeRows(q, cut, op.A, op.M, device.Tensor{})
 		}
 		*last, gemm.BScales, gemm.ScaleStride = rows, scales, int(scales.Len)/op.N
 	} else { // the weight's scales vary along the sum, so they are applied before it
-		rows = quantizeRows(e, cut, op.A, op.M, scales)
+		rows = quantizeRows(q, cut, op.A, op.M, scales)
 	}
 	gemm.A, gemm.AScales = rows.codes, rows.scales
-	e.Emit(cut, gemm)
+	q.EmitInt8(cut, gemm)
 	return true
 }
 
 // quantizeRows emits a device.QuantizeInt8. columnScales may be absent.
-func quantizeRows(e Emitter, cut string, x device.Tensor, rows int, columnScales device.Tensor) int8Rows {
+func quantizeRows(e int8Emitter, cut string, x device.Tensor, rows int, columnScales device.Tensor) int8Rows {
 	width := int(x.Len) / rows
 	op := &device.QuantizeInt8{
 		X: x, ColumnScales: columnScales, Rows: rows, Dim: width, ScaleStride: int(columnScales.Len) / width,
 		Codes: e.Value(cut+".codes", device.I32, rows*((width+3)/4)), Scales: e.Value(cut+".scales", device.F32, rows),
 	}
-	e.Emit(cut, op)
+	e.EmitInt8(cut, op)
 	return int8Rows{x, op.Codes, op.Scales}
 }
 

@@ -110,19 +110,25 @@ func (in Inference) CheckSize() error {
 	return exit.User(in.checkFit(plan))
 }
 
+// deviceBytes returns the device memory that plan needs.
+func (in Inference) deviceBytes(plan *fsdp.Plan) int64 {
+	if gpu := in.Place.Apart; gpu != nil {
+		need, _ := gpu.Needs(plan)
+		return need
+	}
+	return plan.Bytes()
+}
+
 // checkFit returns an error if one device cannot run plan.
 func (in Inference) checkFit(plan *fsdp.Plan) error {
-	info, need := in.Device.Info(), plan.Bytes()
-	if gpu := in.Place.Apart; gpu != nil {
-		need, _ = gpu.Needs(plan)
-	}
+	info, need := in.Device.Info(), in.deviceBytes(plan)
 	if info.Memory == 0 || need <= info.Memory {
 		return in.Place.fit(plan, info)
 	}
 	fix := "spread it over this machine's GPUs with generate --ranks N or eval --ranks N, or over a cluster's with gofsdp deploy generate or gofsdp deploy eval"
-	if o := plan.Options; !o.GPU && !o.Int8 {
+	if o := plan.Options; !o.Int8 {
 		o.Int8 = true
-		if smaller, err := fsdp.Sketch(o); err == nil && smaller.Bytes() <= info.Memory {
+		if smaller, err := fsdp.Sketch(o); err == nil && in.deviceBytes(smaller) <= info.Memory {
 			fix = "add --quantize int8, or " + fix
 		}
 	}

@@ -2,7 +2,6 @@ package backend
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"runtime"
 	"strings"
@@ -204,9 +203,6 @@ func HostMemory() int64 {
 	return dev.Info().Memory
 }
 
-// ErrInt8OnGPU rejects an int8 base, for which there are no CUDA kernels.
-var ErrInt8OnGPU = errors.New("train.lora.base: int8 runs only on CPUs; remove it, or set scaling.device: cpu")
-
 // noKernel says why GPUs cannot do an operation of a plan.
 func noKernel(op device.Op) error {
 	err := cuda.Runs(op)
@@ -215,8 +211,6 @@ func noKernel(op device.Op) error {
 	}
 	remedy := "use a supported model"
 	switch op.(type) {
-	case *device.QuantizeInt8, *device.MatMulInt8:
-		return ErrInt8OnGPU
 	case *device.Attention, *device.AttentionBackward, *device.AttentionDecode:
 		remedy += " (head_dim of its config.json, or hidden_size / num_attention_heads where that is left out)"
 	case *device.DeltaRule, *device.DeltaRuleBackward, *device.DeltaRuleDecode:

@@ -73,7 +73,7 @@ type modelFlags struct {
 	Model     string  `arg:"" help:"Directory with weights or an adapter, such as runs/quickstart-0001/model, or a Hub name or s3:// URI, which is downloaded if necessary."`
 	Base      string  `placeholder:"MODEL" help:"The base of an adapter, in place of the one that it records."`
 	Precision string  `default:"auto" enum:"auto,f32,bf16" help:"Compute precision: f32 or bf16; auto is bf16 on GPUs and f32 on CPUs."`
-	Quantize  *string `enum:"int8" placeholder:"int8" help:"Quantize a dense model's projections and LM head to 8 bits as they load, and multiply in integers. It is faster and slightly less exact, and needs a CPU."`
+	Quantize  *string `enum:"int8" placeholder:"int8" help:"Quantize a dense model's projections and LM head to 8 bits as they load, and multiply in integers. It is faster and slightly less exact."`
 	Threads   int     `default:"0" help:"CPU threads; 0 uses all cores."`
 	Device    string  `default:"auto" enum:"auto,cpu,cuda,sim" help:"Device: auto, cpu, cuda or sim (see scaling.device)."`
 }

@@ -129,9 +129,6 @@ func describe(cfg *config.Config, b *config.Binding, onS3 ...fetch.Download) (de
 		RunName:       cfg.Run.Name,
 		Checkpoints:   cfg.Run.Checkpoint.Every != "off",
 	}
-	if w.GPU && cfg.Train.LoRA.Base == adapter.Int8 {
-		return w, backend.ErrInt8OnGPU
-	}
 	source, known, err := resolveModel(&resolved)
 	if !known {
 		return w, err
