@@ -22,10 +22,6 @@ const (
 // launchSeconds is the fixed cost of a kernel.
 const launchSeconds = 2e-6
 
-// int8Speedup is a CPU's rate of int8 GEMMs over that of fp32 ones, as measured with AVX2. Profiles do not say
-// whether a CPU has dot products of bytes, which are faster.
-const int8Speedup = 1.5
-
 // cost is what an operation takes when it runs alone: a latency, and then seconds of
 // work on each resource, in parallel.
 type cost struct {
@@ -59,6 +55,16 @@ func (m *costModel) of(s *fsdp.Step) (c cost) {
 		return m.collective(s.Axis, op.Data, 2)
 	case *collective.Shift:
 		return m.shift(op.Data)
+	case *device.QuantizeInt8:
+		if m.gpu() {
+			c.work[processor] = m.quantizeInt8Seconds(op)
+			return c
+		}
+	case *device.MatMulInt8:
+		if m.gpu() {
+			c.work[processor] = m.matMulInt8Seconds(*op)
+			return c
+		}
 	case *device.Embed:
 		if m.gpu() && m.onHost(op.Table) {
 			c.work[hostToDevice] = float64(op.Out.Bytes()) / m.hw.HostBandwidth.Value
@@ -90,7 +96,7 @@ func (m *costModel) kernelSeconds(op device.Op) float64 {
 		work.Bytes += gemm.C.Bytes() // read as well as written
 	}
 	if gemm, ok := op.(*device.MatMulInt8); ok {
-		if rate.Value = int8Speedup * m.hw.F32.Value; gemm.Accumulate {
+		if rate.Value = cpuInt8Speedup * m.hw.F32.Value; gemm.Accumulate {
 			work.Bytes += gemm.C.Bytes()
 		}
 	}
