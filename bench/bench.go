@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/gofsdp/gofsdp/cuda"
@@ -301,7 +302,10 @@ func (b *bench) operations(w *Workload, typ device.DType, dev device.Device, l L
 		decode.endRun(meanRates(after, before))
 		decodeTimes = append(decodeTimes, d)
 	}
-	extra := extraOperations(step, onGPU(dev.Info()))
+	extra := extraOperations(step)
+	if gpu, ok := dev.(*GPU); ok { // cuBLASLt may lack integer GEMMs
+		extra.list = slices.DeleteFunc(extra.list, func(o *operation) bool { return gpu.Runs(o.op) != nil })
+	}
 	stream := dev.NewStream("bench")
 	for _, c := range []*collection{step, decode, extra} {
 		if err := measureAlone(b.ctx, dev, stream, e.Plan, c.list, g, b.Rounds); err != nil {

@@ -94,7 +94,7 @@ func operands(op device.Op) string {
 
 // extraOperations returns the operations that a training step does not launch, so that they are
 // benchmarked too. They reuse the buffers of an AdamW launch and so corrupt its state.
-func extraOperations(step *collection, gpu bool) *collection {
+func extraOperations(step *collection) *collection {
 	var of *device.AdamW
 	seen, largest := map[string]bool{}, 0
 	for _, o := range step.list {
@@ -108,7 +108,7 @@ func extraOperations(step *collection, gpu bool) *collection {
 		return c
 	}
 	for _, op := range opcheck.LargeCases(opcheck.Vectors{X: of.Param, Y: of.M, Z: of.V, N: of.N}) {
-		if !seen[device.Name(op)] && !(gpu && opcheck.CPUOnly(op)) {
+		if !seen[device.Name(op)] {
 			c.add(op, 0)
 		}
 	}

@@ -90,7 +90,7 @@ func TestOperationFasterThanRooflineReportsNoLostTime(t *testing.T) {
 func TestExtraOperationsAreSkippedWithoutAdamWBuffers(t *testing.T) {
 	c := newCollection(InStep)
 	c.add(matMul(1, 1, 1), 1)
-	if got := extraOperations(c, false).list; len(got) != 0 {
+	if got := extraOperations(c).list; len(got) != 0 {
 		t.Errorf("%d extra operations without AdamW buffers, want 0", len(got))
 	}
 }

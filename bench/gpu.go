@@ -58,7 +58,12 @@ func OnGPU(d device.Device, s GPUSizes) (*GPU, error) {
 }
 
 // Runs returns an error if the GPU does not support op. Package fsdp calls it to validate plans.
-func (g *GPU) Runs(op device.Op) error { return cuda.Runs(op) }
+func (g *GPU) Runs(op device.Op) error {
+	if d, ok := g.Device.(interface{ Runs(device.Op) error }); ok {
+		return d.Runs(op)
+	}
+	return cuda.Runs(op)
+}
 
 // Room reports the GPU's memory usage.
 func (g *GPU) Room() (cuda.Room, error) {

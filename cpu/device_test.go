@@ -61,7 +61,7 @@ func TestEveryOperationIsItsReferenceAndTheSameAtEveryLevelAndNumberOfThreads(t 
 		}
 	}
 	for _, typ := range []device.DType{device.F32, device.BF16} {
-		for _, c := range optest.AllCases(t, rng, typ) {
+		for _, c := range optest.Cases(t, rng, typ) {
 			t.Run(fmt.Sprintf("%v/%s", typ, c.Name), func(t *testing.T) {
 				memory := optest.NewMemory(t, rng)
 				want := memory.Clone(c.Op)

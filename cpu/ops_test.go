@@ -34,6 +34,9 @@ func TestWhatIsNotFiniteIsNeverLost(t *testing.T) {
 					continue
 				}
 				poison := poisons[rng.IntN(len(poisons))]
+				if o.Name == "Stats" && poison < 0 { // a sum of exponentials is never negative
+					poison = -poison
+				}
 				poisoned := memory.Clone(c.Op)
 				optest.Set(*device.Operands(poisoned)[i].T, rng.IntN(int(o.T.Len)), poison)
 				want := memory.Clone(poisoned)
@@ -231,7 +234,7 @@ func TestDecodingAfterAPrefillIsAttentionOverTheWhole(t *testing.T) {
 func TestALaunchAllocatesNothing(t *testing.T) {
 	rng := optest.Rand(t)
 	k := pool(t, 2, Detect())
-	for _, c := range optest.AllCases(t, rng, device.F32) {
+	for _, c := range optest.Cases(t, rng, device.F32) {
 		if n := testing.AllocsPerRun(3, func() {
 			if err := k.Run(c.Op); err != nil {
 				t.Fatal(err)

@@ -80,7 +80,7 @@ typedef struct {
 #undef BLAS_FIELD
 
 // Reusable arguments of a column-major GEMM: C = op(A)·op(B) + beta·C. The optional bias has one
-// element per row and is added to every column; lt.h implements that case.
+// element per row and is added to every column; lt.h implements that case, and integer GEMMs.
 typedef struct {
   int transa, transb, m, n, k, lda, ldb, ldc, type, ctype, compute;
   CUdeviceptr a, b, c, bias;
@@ -92,6 +92,10 @@ static inline cublasStatus_t gofsdp_gemm(const gofsdp_blas *blas, cublasHandle_t
   return blas->cublasGemmEx(handle, p->transa, p->transb, p->m, p->n, p->k, &one, (const void *)(size_t)p->a, p->type,
                             p->lda, (const void *)(size_t)p->b, p->type, p->ldb, &p->beta, (void *)(size_t)p->c,
                             p->ctype, p->ldc, p->compute, -1 /* the default algorithm */);
+}
+
+static inline cublasStatus_t gofsdp_blas_create(const gofsdp_blas *blas, cublasHandle_t *handle) {
+  return blas->cublasCreate(handle);
 }
 
 // Creates a stream's cuBLAS handle with its own workspace. Streams must not share a workspace, and

@@ -48,20 +48,20 @@ type gpu struct {
 	recycled sync.Map // idle streams by name, which NewStream returns instead of new ones
 
 	// Only the device thread accesses the remaining fields.
-	setupStream    C.CUstream // zeroes new allocations
-	memInfo        Room       // memory use measured when the device was opened
-	priority       struct{ least, greatest C.int }
-	modules        []C.CUmodule
-	functions      map[string]C.CUfunction
-	gemmShapes     map[C.gofsdp_gemm_args]bool         // GEMM shapes that have been launched before
-	biasAlgorithms map[C.gofsdp_gemm_args]*ltAlgorithm // by GEMM shape; nil if cuBLASLt has no algorithm
-	lowered        map[device.Op]*loweredOp
-	graphs         map[graphKey]*graph
-	buffers        map[device.Addr]device.Buffer
-	ones           device.Buffer // vectors of ones that broadcast a bias; empty without cuBLAS
-	workspace      C.size_t      // size of each stream's cuBLAS workspace
-	streams        []*stream
-	events         []*event
+	setupStream  C.CUstream // zeroes new allocations
+	memInfo      Room       // memory use measured when the device was opened
+	priority     struct{ least, greatest C.int }
+	modules      []C.CUmodule
+	functions    map[string]C.CUfunction
+	gemmShapes   map[C.gofsdp_gemm_args]bool         // GEMM shapes that have been launched before
+	ltAlgorithms map[C.gofsdp_gemm_args]*ltAlgorithm // by GEMM shape; nil if cuBLASLt has no algorithm
+	lowered      map[device.Op]*loweredOp
+	graphs       map[graphKey]*graph
+	buffers      map[device.Addr]device.Buffer
+	ones         device.Buffer // vectors of ones that broadcast a bias; empty without cuBLAS
+	workspace    C.size_t      // size of each stream's cuBLAS workspace
+	streams      []*stream
+	events       []*event
 }
 
 // command is a request to the device thread. If call is set, the thread runs it. Otherwise the
@@ -99,7 +99,7 @@ func New(d *Driver, o Options) (device.Device, error) {
 		driver: d, options: o, name: fmt.Sprintf("device %d", o.Ordinal),
 		info:  p.Info(),
 		queue: make(chan command, queueLen), ended: make(chan struct{}),
-		functions: map[string]C.CUfunction{}, gemmShapes: map[C.gofsdp_gemm_args]bool{}, biasAlgorithms: map[C.gofsdp_gemm_args]*ltAlgorithm{}, lowered: map[device.Op]*loweredOp{}, graphs: map[graphKey]*graph{},
+		functions: map[string]C.CUfunction{}, gemmShapes: map[C.gofsdp_gemm_args]bool{}, ltAlgorithms: map[C.gofsdp_gemm_args]*ltAlgorithm{}, lowered: map[device.Op]*loweredOp{}, graphs: map[graphKey]*graph{},
 		buffers: map[device.Addr]device.Buffer{},
 	}
 	go g.serve()
@@ -113,7 +113,18 @@ func New(d *Driver, o Options) (device.Device, error) {
 func (g *gpu) Info() device.Info { return g.info }
 
 // Runs returns why the device cannot run op, or nil if it can. The operands need not be allocated.
-func (g *gpu) Runs(op device.Op) error { return Runs(op) }
+// For an integer GEMM it asks cuBLASLt, which may wait for the GPU.
+func (g *gpu) Runs(op device.Op) error {
+	o, isInteger := op.(*device.MatMulInt8)
+	if err := Runs(op); err != nil || !isInteger {
+		return err
+	}
+	return g.Do(func() error {
+		gemms, err := g.integerGEMMs(o, nil)
+		freeCalls(gemms)
+		return err
+	})
+}
 
 // serve is the device thread's main loop. It never unlocks its OS thread, so the thread exits with
 // the goroutine and no thread is left with the context current.

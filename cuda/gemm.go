@@ -36,9 +36,12 @@ type gemm struct {
 // Values of cudaDataType and cublasComputeType_t.
 const (
 	typeF32         = 0
+	typeI8          = 3
+	typeI32         = 10
 	typeBF16        = 14
 	computeF32      = 68
 	computePedantic = 69 // true fp32, without TF32, regardless of environment variables
+	computeI32      = 72
 )
 
 // lowerMatMul converts a MatMul to cuBLAS calls. cuBLAS is column-major and so sees a row-major
@@ -88,7 +91,7 @@ func (g *gpu) lowerMatMul(o *device.MatMul, s *stream) ([]driverCall, error) {
 	if o.C.Type == o.A.Type { // cuBLASLt requires the bias to have C's type
 		fused := p
 		fused.bias = C.CUdeviceptr(o.Bias.Addr)
-		switch b, err := newBiasGEMM(fused, s); {
+		switch b, err := g.newLtGEMM(fused, s.blas.handle); {
 		case err != nil && isStickyError(err.Code):
 			return nil, err // earlier asynchronous work caused this, not o
 		case err != nil:

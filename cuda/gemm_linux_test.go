@@ -91,7 +91,7 @@ func TestGEMMBiasIsAddedToEveryRow(t *testing.T) {
 			}
 		}
 		parts := d.(*gpu).lowered[op].calls
-		if _, fused := parts[0].(*biasGEMM); fused != c.fused || fused != (len(parts) == 1) {
+		if _, fused := parts[0].(*ltGEMM); fused != c.fused || fused != (len(parts) == 1) {
 			t.Errorf("%v: made by %d calls, the first a %T", c, len(parts), parts[0])
 		}
 	}

@@ -29,8 +29,7 @@ func Workspace(major int) int64 {
 // is supported. It needs neither a GPU nor operand addresses, so plans can be checked in advance
 // and on machines without GPUs.
 func Runs(op device.Op) error {
-	switch op.(type) {
-	case *device.MatMul, *device.MatMulInt8, *device.QuantizeInt8:
+	if _, isGEMM := op.(*device.MatMul); isGEMM {
 		return nil // cuBLAS handles all GEMMs
 	}
 	_, err := kernels.Lower(op)

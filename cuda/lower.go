@@ -106,8 +106,10 @@ func (w *loweredOp) matches(op device.Op) bool {
 	return true
 }
 
-func (w *loweredOp) free() {
-	for _, p := range w.calls {
+func (w *loweredOp) free() { freeCalls(w.calls) }
+
+func freeCalls(calls []driverCall) {
+	for _, p := range calls {
 		p.free()
 	}
 }
@@ -139,6 +141,8 @@ func (g *gpu) lower(op device.Op, s *stream) ([]driverCall, error) {
 	switch o := op.(type) {
 	case *device.MatMul:
 		return g.lowerMatMul(o, s)
+	case *device.MatMulInt8:
+		return g.lowerMatMulInt8(o, s)
 	case *device.Copy:
 		if p := g.lowerCopy(o); p != nil {
 			return []driverCall{p}, nil
@@ -148,6 +152,11 @@ func (g *gpu) lower(op device.Op, s *stream) ([]driverCall, error) {
 			return []driverCall{p}, nil
 		}
 	}
+	return g.lowerKernels(op)
+}
+
+// lowerKernels returns a kernelLaunch for each of op's launches.
+func (g *gpu) lowerKernels(op device.Op) ([]driverCall, error) {
 	launches, err := kernels.Lower(op)
 	if err != nil {
 		return nil, err

@@ -1,5 +1,5 @@
-// GEMMs with a bias epilogue, through cuBLASLt. The enum values come from cublasLt.h of cuBLAS
-// 13.1, and are the same in CUDA 12.
+// Integer GEMMs and GEMMs with a bias epilogue, through cuBLASLt. The enum values come from
+// cublasLt.h of cuBLAS 13.1, and are the same in CUDA 12.
 #ifndef GOFSDP_CUDA_LT_H
 #define GOFSDP_CUDA_LT_H
 
@@ -11,6 +11,9 @@ typedef struct {
   cublasLtMatrixLayout_t a, b, c;
   cublasLtMatmulAlgo_t algorithm;
 } gofsdp_lt_plan;
+
+// Values of cudaDataType. alpha and beta are int32 if C is, and otherwise fp32.
+enum { GOFSDP_R_32F = 0, GOFSDP_R_32I = 10 };
 
 // Calls a cuBLASLt function unless an earlier call failed, and stores its name in *call if it
 // fails.
@@ -25,11 +28,13 @@ static inline cublasStatus_t gofsdp_create_descriptors(const gofsdp_blas *blas, 
   const uint32_t bias = 4; // CUBLASLT_EPILOGUE_BIAS; the bias has C's type
   const void *at = (const void *)(size_t)p->bias;
   cublasStatus_t s = 0;
-  LT(cublasLtMatmulDescCreate, &d->operation, p->compute, 0 /* alpha and beta in fp32: CUDA_R_32F */);
+  LT(cublasLtMatmulDescCreate, &d->operation, p->compute, p->ctype == GOFSDP_R_32I ? GOFSDP_R_32I : GOFSDP_R_32F);
   LT(cublasLtMatmulDescSetAttribute, d->operation, TRANSA, &transa, sizeof transa);
   LT(cublasLtMatmulDescSetAttribute, d->operation, TRANSB, &transb, sizeof transb);
-  LT(cublasLtMatmulDescSetAttribute, d->operation, EPILOGUE, &bias, sizeof bias);
-  LT(cublasLtMatmulDescSetAttribute, d->operation, BIAS_POINTER, &at, sizeof at);
+  if (at != NULL) {
+    LT(cublasLtMatmulDescSetAttribute, d->operation, EPILOGUE, &bias, sizeof bias);
+    LT(cublasLtMatmulDescSetAttribute, d->operation, BIAS_POINTER, &at, sizeof at);
+  }
   LT(cublasLtMatrixLayoutCreate, &d->a, p->type, p->transa ? p->k : p->m, p->transa ? p->m : p->k, p->lda);
   LT(cublasLtMatrixLayoutCreate, &d->b, p->type, p->transb ? p->n : p->k, p->transb ? p->k : p->n, p->ldb);
   LT(cublasLtMatrixLayoutCreate, &d->c, p->ctype, p->m, p->n, p->ldc);
@@ -82,9 +87,11 @@ static inline cublasStatus_t gofsdp_select_algorithm(const gofsdp_blas *blas, cu
 static inline cublasStatus_t gofsdp_lt_matmul(const gofsdp_blas *blas, cublasHandle_t handle, const gofsdp_gemm_args *p,
                                               const gofsdp_lt_plan *d, CUdeviceptr workspace, size_t bytes,
                                               CUstream stream) {
-  const float one = 1, zero = 0;
+  const float one = 1, zero = 0; // zero has the same bits in int32
+  const int32_t integerOne = 1;
+  const void *alpha = p->ctype == GOFSDP_R_32I ? (const void *)&integerOne : &one;
   void *c = (void *)(size_t)p->c;
-  return blas->cublasLtMatmul(handle, d->operation, &one, (const void *)(size_t)p->a, d->a,
+  return blas->cublasLtMatmul(handle, d->operation, alpha, (const void *)(size_t)p->a, d->a,
                               (const void *)(size_t)p->b, d->b, &zero, c, d->c, c, d->c, &d->algorithm,
                               (void *)(size_t)workspace, bytes, stream);
 }

@@ -183,7 +183,7 @@ func TestOperationsMatchReferenceOnSimulatedGPU(t *testing.T) {
 			})
 		}
 	}
-	for _, op := range optest.GPUOps() {
+	for _, op := range device.Ops() {
 		switch name := device.Name(op); {
 		case ran[name] == 0:
 			t.Errorf("no %s ran, and %d were refused", name, rejected[name])

@@ -46,7 +46,7 @@ func TestOpsListsEveryTypeThatHasAReference(t *testing.T) {
 
 func TestRandomCasesMakeEveryOperation(t *testing.T) {
 	made := map[string]bool{}
-	for _, c := range optest.AllCases(t, optest.Rand(t), F32) {
+	for _, c := range optest.Cases(t, optest.Rand(t), F32) {
 		made[Name(c.Op)] = true
 	}
 	for _, op := range Ops() {

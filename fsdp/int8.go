@@ -136,7 +136,7 @@ func (f *frozenUnit) writeInt8(e *Engine, s Slot, first int, src []float32) erro
 	return e.writeRounded(dst[2], src[skipped:])
 }
 
-// quantizeRows returns the codes and scales of a matrix's rows. The device computes them in the staging buffer.
+// quantizeRows returns the codes and scales of a matrix's rows. The device writes them to the staging buffer.
 func (e *Engine) quantizeRows(src []float32, width int) (codes []byte, scales []float32, _ error) {
 	staging, queue := e.at(e.Plan.staging), e.queues[Computing]
 	words := (width + int8PerWord - 1) / int8PerWord
@@ -147,6 +147,11 @@ func (e *Engine) quantizeRows(src []float32, width int) (codes []byte, scales []
 		op.Codes = staging.Slice(op.X.Len, int64(rows*words))
 		op.Scales, op.Codes.Type = staging.Slice(op.X.Len+op.Codes.Len, int64(rows)), device.I32
 		src = src[copy(op.X.F32(), src):]
+		if local := e.Plan.unquantized; !local.Absent() { // the kernel would read the rows over PCIe twice
+			upload := &device.Copy{Src: op.X, Dst: e.at(local.Slice(0, op.X.Len)), N: rows * width}
+			queue.Launch(upload)
+			op.X = upload.Dst
+		}
 		queue.Launch(op)
 		if err := queue.Sync(); err != nil {
 			return nil, nil, err

@@ -144,3 +144,21 @@ func TestInt8RejectsUnsupportedOptions(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyGPUsHaveInt8ScratchAndLimitsSeesEveryBucket(t *testing.T) {
+	for _, gpu := range []bool{false, true} {
+		c, rows := twoBlocks(true), map[int]bool{}
+		plan := mustPlan(t, Options{Model: c, Type: device.F32, Train: true, Seqs: 1, SeqLen: 24, GPU: gpu, Int8: true, Adapter: everyFeature(c, false)})
+		err := plan.Limits(func(op device.Op) error {
+			if o, ok := op.(*device.MatMulInt8); ok {
+				if rows[o.M] = true; o.Scratch.Absent() == gpu {
+					return fmt.Errorf("wrong scratch in %s", device.Format(o))
+				}
+			}
+			return nil
+		})
+		if err != nil || len(rows) != 3 || plan.unquantized.Absent() == gpu {
+			t.Errorf("GPU %v: rows %v, loading buffer %v, error %v", gpu, rows, plan.unquantized, err)
+		}
+	}
+}

@@ -22,9 +22,26 @@ func (p *Plan) Limits(runs func(op device.Op) error) error {
 			if _, ok := s.Op.(collective.Op); ok {
 				continue
 			}
-			if err := runs(s.Op); err != nil {
+			if err := p.checkStep(s, runs); err != nil {
 				return fmt.Errorf("fsdp: program %s, %s, %s: %w", prog.Name, p.Units[s.Unit].Name, s.Cut, err)
 			}
+		}
+	}
+	return nil
+}
+
+// checkStep calls runs for a step's operation. cuBLASLt offers integer GEMMs by shape, so those are
+// checked for every row-count bucket.
+func (p *Plan) checkStep(s Step, runs func(op device.Op) error) error {
+	if _, ok := s.Op.(*device.MatMulInt8); !ok || s.rows.len() == 0 {
+		return runs(s.Op)
+	}
+	for _, op := range p.byBucket(s.Op, s.rows) {
+		if op == nil {
+			continue
+		}
+		if err := runs(op); err != nil {
+			return err
 		}
 	}
 	return nil

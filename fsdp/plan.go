@@ -140,6 +140,8 @@ type Plan struct {
 	mailed  int64    // bytes of the mailbox that they take
 	mailbox device.Buf
 	staging device.Tensor // F32, for what no program moves
+	// unquantized is where a GPU holds the rows of an int8 matrix while it quantizes them.
+	unquantized device.Tensor
 }
 
 // NewPlan plans what o asks for and verifies the result.

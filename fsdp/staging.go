@@ -58,6 +58,9 @@ func (p *Plan) pinned() {
 		n = max(n, u.Len)
 	}
 	p.staging = p.keep("staging", Mailbox, device.F32, min(n, stagingLen))
+	if p.Int8 && p.GPU {
+		p.unquantized = p.keep("unquantized rows", Frozen, device.F32, int(p.staging.Len))
+	}
 	p.mailbox = p.keep("mailbox", Mailbox, device.I32, int(p.mailed/device.I32.Size())).Buf
 	for _, b := range []device.Buf{p.staging.Buf, p.mailbox} {
 		p.Buffers[b-1].In = device.Pinned

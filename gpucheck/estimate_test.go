@@ -132,6 +132,9 @@ func (e estimator) parts() map[string]float64 {
 		}
 		seconds["shares"] += e.train(plan.Options, 1+timedLaunches) + float64(len(distinct))*e.Reading.Seconds()/8
 	}
+	for _, name := range e.quantized { // three operations in NF4, and in each of int8's three passes
+		seconds["shares"] += float64(12*len(distinctLinears(e.config(Shape{Model: name})))) * e.Reading.Seconds() / 8
+	}
 	return seconds
 }
 

@@ -6,10 +6,12 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/int8gemm"
 	"github.com/gofsdp/gofsdp/internal/opcheck"
 )
 
@@ -48,7 +50,7 @@ func kernels(ctx context.Context, c *check) (err error) {
 	types, covered := []device.DType{device.F32, device.BF16}, map[[2]string]bool{}
 	done := func() bool {
 		return slices.ContainsFunc(results, func(r CaseResult) bool { return r.Wrong != "" }) ||
-			len(covered) == len(types)*len(opcheck.GPUOps()) && time.Since(began) >= c.Kernels
+			len(covered) == len(types)*len(device.Ops()) && time.Since(began) >= c.Kernels
 	}
 	for round := 0; round < maxRounds && !done(); round++ {
 		for _, typ := range types {
@@ -62,7 +64,9 @@ func kernels(ctx context.Context, c *check) (err error) {
 				}
 				if err := g.compareOp(rng, x.Op); errors.As(err, &notRunError{}) {
 					r.Refused = err.Error()
-				} else if covered[key] = true; err != nil {
+				} else if covered[key] = true; errors.As(err, new(*int8gemm.NoAlgorithmError)) {
+					r.Refused = err.Error()
+				} else if err != nil {
 					r.Wrong = err.Error()
 				}
 				results = append(results, r)
@@ -128,7 +132,7 @@ func (g *gpu) compareOp(rng *rand.Rand, op device.Op) (err error) {
 // misalignment returns an operand's offset in its buffer, in elements. Some kernels need
 // aligned operands. So may cuBLAS, whose fault would leave the GPU unusable for the later cases.
 func misalignment(op device.Op, rng *rand.Rand) int64 {
-	if opcheck.NeedsAlignment(op) || device.Name(op) == "MatMul" {
+	if opcheck.NeedsAlignment(op) || strings.HasPrefix(device.Name(op), "MatMul") {
 		return 0
 	}
 	return int64(rng.IntN(2))
@@ -162,7 +166,7 @@ func (c *check) reportCases(results []CaseResult) {
 		}
 	}
 	t := c.table("Random operations against their Go reference", Column{"operation", Text}, Column{"type", Text}, Column{"within tolerance", Count}, Column{"wrong", Count}, Column{"unsupported", Count})
-	t.Note = "Unsupported cases, such as unusual head sizes, have no kernel and are rejected with an error."
+	t.Note = "Unsupported cases, such as unusual head sizes, have no kernel and are rejected with an error. For MatMulInt8, cuBLASLt has no algorithm for them."
 	for _, name := range slices.Sorted(maps.Keys(by)) {
 		for _, typ := range types {
 			n := by[name][typ]
@@ -170,7 +174,7 @@ func (c *check) reportCases(results []CaseResult) {
 				n = &counts{}
 			}
 			t.add(name, typ, n.right, n.wrong, n.unsupported)
-			if n.right == 0 && n.wrong == 0 {
+			if n.right == 0 && n.wrong == 0 && name != "MatMulInt8" { // only an int8 base needs it, and checks for it
 				c.fail("no case of %s in %s ran: all were unsupported, or none was generated", name, typ)
 			}
 		}

@@ -18,34 +18,19 @@ func timeNF4Decoding(ctx context.Context, c *check, g *gpu, name string) error {
 	}
 	t := c.table("NF4 GEMMs of one token of "+name, Column{"matrix", Text}, Column{"time", Second}, Column{"dequantization and cuBLAS", Second}, Column{"ratio", Times})
 	t.Note = "Generation decodes NF4 inside the GEMM, which pays if the ratio is below 1. A matrix that fits the L2 cache is faster here than in a model."
-	seen := map[string]bool{}
-	for _, l := range src.Config.Linears(src.Config.Layers - 1) {
-		shape := fmt.Sprintf("%d x %d", l.Out, l.In)
-		if seen[shape] {
-			continue
-		}
-		seen[shape] = true
+	for _, l := range distinctLinears(src.Config) {
 		fused, separate, err := g.timeNF4(c, l.Out, l.In)
 		if err = errors.Join(err, g.Release(), ctx.Err()); err != nil {
 			return err
 		}
-		t.add(shape, fused, separate, fused/separate)
+		t.add(fmt.Sprintf("%d x %d", l.Out, l.In), fused, separate, fused/separate)
 	}
 	return nil
 }
 
 // timeNF4 times both ways to multiply one row by an n × k matrix. The caller releases the memory.
 func (g *gpu) timeNF4(c *check, n, k int) (fused, separate float64, err error) {
-	random := func(typ device.DType, length int) (t device.Tensor) {
-		if err == nil {
-			t, err = g.Local(device.BF16, length*int(typ.Size())/2)
-		}
-		if err == nil {
-			err = g.Random(t)
-		}
-		t.Type, t.Len = typ, int64(length)
-		return t
-	}
+	random := g.randomTensors(&err)
 	o := &device.GroupedMatMul{
 		A: random(device.BF16, k), B: random(device.I32, (n*k+7)/8), Absmax: random(device.BF16, (n*k+63)/64),
 		Offsets: random(device.I32, 2), C: random(device.BF16, n), M: 1, N: n, K: k, Groups: 1, TransB: true,
@@ -57,15 +42,12 @@ func (g *gpu) timeNF4(c *check, n, k int) (fused, separate float64, err error) {
 	for i := range int64(2) {
 		g.Stream.Launch(&device.Fill{Dst: o.Offsets.Slice(i, 1), N: 1, Value: float32(i)})
 	}
-	var seconds [3]float64
-	for i, op := range []device.Op{
-		o,
+	seconds, err := g.timeEach(c, o,
 		&device.DequantizeNF4{Codes: o.B, Absmax: o.Absmax, Dst: weights, N: n * k},
 		&device.MatMul{A: o.A, B: weights, C: o.C, M: 1, N: n, K: k, TransB: true},
-	} {
-		if seconds[i], err = g.Seconds(op, c.Reading/8); err != nil {
-			return 0, 0, err
-		}
+	)
+	if err != nil {
+		return 0, 0, err
 	}
 	return seconds[0], seconds[1] + seconds[2], nil
 }

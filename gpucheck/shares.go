@@ -10,6 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 // shares times every operation of a training step at the models' shapes.
@@ -42,8 +43,44 @@ func shares(ctx context.Context, c *check) (err error) {
 		if err := timeNF4Decoding(ctx, c, g, name); err != nil {
 			return err
 		}
+		if err := timeInt8Projections(ctx, c, g, name); err != nil {
+			return err
+		}
 	}
 	return timeSampling(ctx, c, g, l)
+}
+
+// distinctLinears returns one projection of each shape in a model's last block.
+func distinctLinears(m model.Config) (list []model.Linear) {
+	for _, l := range m.Linears(m.Layers - 1) {
+		if !slices.ContainsFunc(list, func(seen model.Linear) bool { return seen.In == l.In && seen.Out == l.Out }) {
+			list = append(list, l)
+		}
+	}
+	return list
+}
+
+// randomTensors returns a function that allocates tensors with the bits of random bf16 values, until it sets *err.
+func (g *gpu) randomTensors(err *error) func(typ device.DType, length int) device.Tensor {
+	return func(typ device.DType, length int) (t device.Tensor) {
+		if *err == nil {
+			t, *err = g.Local(device.BF16, length*int(typ.Size())/2)
+		}
+		if *err == nil {
+			*err = g.Random(t)
+		}
+		t.Type, t.Len = typ, int64(length)
+		return t
+	}
+}
+
+// timeEach returns the seconds that each operation takes alone.
+func (g *gpu) timeEach(c *check, ops ...device.Op) (seconds []float64, err error) {
+	seconds = make([]float64, len(ops))
+	for i := 0; i < len(ops) && err == nil; i++ {
+		seconds[i], err = g.Seconds(ops[i], c.Reading/8)
+	}
+	return seconds, err
 }
 
 // timeOperations records the operations of one training step, then times each alone on the buffers that the engine

@@ -35,7 +35,8 @@ type Sizes struct {
 
 	Rounds, Warm, Timed int // training benchmarks: runs per variant, and warm-up and timed steps per run
 
-	quantized []string // models whose generation GEMMs are timed in NF4
+	quantized []string // models whose GEMMs are timed in NF4 and int8
+	int8Rows  int      // of the int8 GEMMs of training
 	sampling  []samplingShape
 }
 
@@ -63,7 +64,7 @@ func Full() Sizes {
 		Collectives: []int64{64 << 10, 1 << 20, 16 << 20, 256 << 20},
 		Engine:      Shape{"tiny", "tiny", 128, []int{4}}, EngineSteps: 10,
 		Rounds: 2, Warm: 2, Timed: 8,
-		quantized: []string{"qwen3.5-27b"}, sampling: []samplingShape{{1, 248320}, {64, 248320}},
+		quantized: []string{"qwen3.5-27b"}, int8Rows: 2048, sampling: []samplingShape{{1, 248320}, {64, 248320}},
 	}
 }
 
@@ -75,7 +76,7 @@ func Short() Sizes {
 		GraphOps: 5, Collectives: []int64{4 << 10, 40 << 10},
 		Engine: Shape{"tiny", "tiny", 24, []int{2}}, EngineSteps: 3,
 		Rounds: 2, Warm: 1, Timed: 2,
-		quantized: []string{"tiny"}, sampling: []samplingShape{{2, 2100}},
+		quantized: []string{"tiny"}, int8Rows: 2, sampling: []samplingShape{{2, 2100}},
 	}
 }
 

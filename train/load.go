@@ -39,7 +39,7 @@ func (r *Run) Start(place Place, dev device.Device) (err error) {
 		return err
 	}
 	if r.Engine, err = r.flight.NewEngine(r.Plan, dev, comms); err != nil {
-		return err
+		return explainIntegerGEMM(err, "train.lora.base", "set it to full or nf4")
 	}
 	if r.images, err = loadImages(r.Engine, r.weights, r.Data.Images, r.tick); err != nil {
 		return err

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/int8gemm"
 	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/model"
@@ -55,6 +57,14 @@ func checkInt8(key string, cfg model.Config) error {
 		return fmt.Errorf("%s: int8 needs a dense model, because there is no grouped integer GEMM for experts; leave it out, or train adapters on an nf4 base", key)
 	}
 	return nil
+}
+
+// explainIntegerGEMM makes a GPU's lack of an integer GEMM a usage error of the setting key. It returns other errors unchanged.
+func explainIntegerGEMM(err error, key, fix string) error {
+	if missing, ok := errors.AsType[*int8gemm.NoAlgorithmError](err); ok {
+		return exit.User(fmt.Errorf("%s: int8 cannot run, because %w; %s, or try a newer cuBLAS", key, missing, fix))
+	}
+	return err
 }
 
 // ResolveModel is model.Resolve for the model of a run, which may be an adapter. It then

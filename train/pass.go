@@ -108,7 +108,7 @@ func (p *Pass) Load(plan *fsdp.Plan, comms fsdp.Comms) error {
 	defer p.closeWeights()
 	e, err := cmp.Or(p.in.Place.Flight, fsdp.NewFlight()).NewEngine(plan, p.in.Device, comms)
 	if err != nil {
-		return err
+		return explainIntegerGEMM(err, "--quantize", "leave the flag out")
 	}
 	p.model = &Ready{Engine: e, Tokenizer: p.input.tok}
 	params, read, tick := p.input.src.Config.Params(), adapter.ReadFunc(p.weights.Read), p.in.Place.Progress

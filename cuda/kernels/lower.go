@@ -20,6 +20,8 @@ func registerOp[O device.Op](lower func(O) ([]Launch, error)) {
 
 // Lower returns the kernel launches that compute op, to be run in order on one stream. It captures the operands'
 // current addresses. op must pass its Check. An error names the operation and what the kernels do not support.
+//
+// The launches of a MatMulInt8 lack its GEMMs, which package cuda inserts.
 func Lower(op device.Op) ([]Launch, error) {
 	launches, err := lower(op)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 )
 
 func TestEveryOperationHasALowering(t *testing.T) {
-	for _, op := range optest.GPUOps() {
+	for _, op := range device.Ops() {
 		if _, usesCuBLAS := op.(*device.MatMul); !usesCuBLAS && lowerings[reflect.TypeOf(op)] == nil {
 			t.Errorf("%s has no CUDA kernel; call registerOp in its family's file", device.Name(op))
 		}

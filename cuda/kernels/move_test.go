@@ -30,6 +30,7 @@ func TestElementwiseKernelsHandlePartialLastBlock(t *testing.T) {
 			}
 			for _, op := range []device.Op{
 				&device.SwiGLU{Gate: normal(), Up: normal(), Out: memory.Blank(typ, n), N: n},
+				&device.SwiGLU{Gate: normal(), Up: normal(), Out: memory.Blank(typ, n), N: n, Sigmoid: true},
 				&device.SwiGLUBackward{
 					Gate: normal(), Up: normal(), DOut: normal(), DGate: memory.Blank(typ, n), DUp: memory.Blank(typ, n), N: n,
 				},

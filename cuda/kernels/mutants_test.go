@@ -126,6 +126,7 @@ var verifying = []func(*testing.T){
 	TestRecurrentDecodingOfRunsAndPadding, TestRecurrentKernelsTrapOnBadIndices,
 	TestPrefillAtRunBoundaries, TestPrefillMatchesTrainingAttentionBitwise, TestSampleEdgeCases,
 	TestShardKernelsAtShardAndLoopBoundaries, TestShardKernelsTrapOnTargetOutsideVocabulary,
+	TestQuantizeInt8AtEveryWidth, TestQuantizeInt8AtExtremeMagnitudes, TestMatMulInt8AtTileAndChunkBoundaries, TestMatMulInt8RoundsLargeSumsToNearest,
 }
 
 const numRandomTests = 4

@@ -64,7 +64,11 @@ func execute(op device.Op, how ptx.Launch, find func(name string) (*ptx.Kernel, 
 		return err
 	}
 	memory, outputs := regionsOf(op)
+	multiply := integerGEMMs(op, memory)
 	for _, l := range launches {
+		if err := multiply(l); err != nil {
+			return err
+		}
 		k, err := find(l.Kernel)
 		if err != nil {
 			return err

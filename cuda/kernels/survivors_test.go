@@ -30,6 +30,26 @@ var arithmetic = []mutate.Kind{
 
 var survivors = []survivor{
 	{
+		"a word's first byte is never beyond its row",
+		[]mutate.Kind{mutate.ComparisonMoved},
+		[]linePattern{{"int8.cu", "if (row < a.rows && first + k < a.columns)"}},
+	},
+	{
+		"values beyond a row are multiplied by zero, too small to count, or not stored",
+		[]mutate.Kind{mutate.ImmediateChanged},
+		[]linePattern{{"int8.cu", "k == 0 || k < left"}, {"int8.cu", "if (first < a.dim) {"}, {"int8.cu", "if (vector) return load("}, {"int8.cu", "scales[k] = a.column_scales &&"}},
+	},
+	{
+		"a magnitude below the floor gives zero codes with either factor, and a NaN's payload is unspecified",
+		[]mutate.Kind{mutate.ImmediateChanged},
+		[]linePattern{{"int8.cu", "return largest < FLOOR_BITS"}, {"int8.cu", "largest : NAN_BITS"}},
+	},
+	{
+		"the compiler tests the loop's condition before the first round, which every launched warp runs",
+		[]mutate.Kind{mutate.ImmediateChanged, mutate.ComparisonMoved},
+		[]linePattern{{"int8.cu", "first / 128 * 128 < a.dim"}, {"int8.cu", "row < end; row++"}, {"int8.cu", "i < 32 && top + i"}},
+	},
+	{
 		"erff's polynomials agree where they meet, and their last bits are below the rounding of 1 + erf",
 		[]mutate.Kind{mutate.ComparisonMoved, mutate.ImmediateChanged},
 		[]linePattern{{"vision.cu", "fmaf(erff("}},

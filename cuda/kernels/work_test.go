@@ -35,7 +35,11 @@ func TestInstructionAndByteCountsMatchGoldenWorkFile(t *testing.T) {
 			t.Fatal(err)
 		}
 		memory, _ := regionsOf(c.op)
+		multiply := integerGEMMs(c.op, memory)
 		for _, l := range launches {
+			if err := multiply(l); err != nil {
+				t.Fatal(err)
+			}
 			k, err := interpreted(l.Kernel)
 			if err != nil {
 				t.Fatal(err)

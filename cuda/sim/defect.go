@@ -9,8 +9,10 @@ import "strings"
 type Defect struct {
 	// Every occurrence of Instruction in the PTX that the device loads is compiled as Replacement.
 	Instruction, Replacement string
-	// GEMM adds 1 to the last element of every product of cuBLAS and cuBLASLt.
+	// GEMM adds 1 to the last element of every product of cuBLAS and cuBLASLt, or 2¹⁶ to the first of an integer one.
 	GEMM bool
+	// NoIntegerGEMM makes cuBLASLt's heuristic find no algorithm for integers.
+	NoIntegerGEMM bool
 	// Collective names an NCCL function, such as ncclAllReduce or ncclRecv. One bit of the last
 	// element that the device receives from it is flipped.
 	Collective string

@@ -97,7 +97,7 @@ func sim_cublasLtMatmulAlgoGetHeuristic(handle, op, a, b, c, d, by C.uintptr_t, 
 		if err != nil {
 			return err
 		}
-		w, ok, err := p.choose(preference)
+		w, ok, err := p.choose(preference, h.ctx.device.Defect)
 		if err != nil || !ok {
 			none, *found = err == nil, 0
 			return err

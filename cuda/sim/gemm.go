@@ -25,9 +25,12 @@ type gemmOp struct {
 // Values of cudaDataType and cublasComputeType_t.
 const (
 	typeF32         = 0
+	typeI8          = 3
+	typeI32         = 10
 	typeBF16        = 14
 	compute32F      = 68
 	computePedantic = 69 // CUBLAS_COMPUTE_32F_PEDANTIC
+	compute32I      = 72
 	computeFast16F  = 74 // first of the reduced-precision compute types, which end with TF32
 	computeFastTF32 = 77
 )
@@ -36,12 +39,13 @@ const (
 type gemmArguments struct {
 	transA, transB      int
 	m, n, k             int
-	alpha, beta         *float32 // host pointers, as in the default pointer mode
+	alpha, beta         *float32 // host pointers, as in the default pointer mode; to int32 if integer is set
 	a, b, c             uint64
 	typeA, typeB, typeC int
 	ldA, ldB, ldC       int
 	compute, algorithm  int
 	mode                int
+	integer             bool // a cuBLASLt GEMM with compute32I
 }
 
 // check validates the arguments and returns the GEMM, or the status that the cublasGemmEx reference
@@ -78,6 +82,9 @@ func (g *gemmArguments) check() (*gemmOp, error) {
 		}
 	}
 	p.alpha, p.beta = *g.alpha, *g.beta
+	if g.integer {
+		return p, g.supportedInteger(p)
+	}
 	return p, g.supported(p)
 }
 
@@ -158,6 +165,10 @@ func (k *gemmRunner) multiply(v memory, p *gemmOp, workspace *span) error {
 	}
 	defer k.mu.Unlock()
 	if v.m.config.NoArithmetic {
+		return nil
+	}
+	if p.compute == compute32I {
+		p.multiplyIntegers(ins[&p.a], ins[&p.b], out, v.device.Defect)
 		return nil
 	}
 	k.c = sized(k.c, p.m*p.n)

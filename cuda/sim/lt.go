@@ -5,6 +5,7 @@ package sim
 import (
 	"fmt"
 	"hash/fnv"
+	"math"
 	"slices"
 	"unsafe"
 
@@ -153,7 +154,7 @@ func (p *problem) gemm(alpha, beta *float32, a, b, d uint64) (*gemmOp, error) {
 	g := gemmArguments{
 		transA: int(p.transA), transB: int(p.transB), m: int(ld.rows), n: int(ld.cols), k: int(la.cols),
 		alpha: alpha, beta: beta, a: a, b: b, c: d, typeA: la.typ, typeB: lb.typ, typeC: ld.typ,
-		ldA: int(la.ld), ldB: int(lb.ld), ldC: int(ld.ld), compute: p.compute, algorithm: -1,
+		ldA: int(la.ld), ldB: int(lb.ld), ldC: int(ld.ld), compute: p.compute, algorithm: -1, integer: p.compute == compute32I,
 	}
 	if g.transA != 0 {
 		g.k = int(la.rows)
@@ -163,12 +164,17 @@ func (p *problem) gemm(alpha, beta *float32, a, b, d uint64) (*gemmOp, error) {
 		return nil, err
 	}
 	for i, want := range []matrix{x.a, x.b} {
+		if g.integer {
+			want.rows = x.k // in codes, not words
+		}
 		if l := p.layouts[i]; int(l.rows) != want.rows || int(l.cols) != want.cols {
 			return nil, decline(BLASInvalidValue, "%s is described as %d × %d, and the product needs %d × %d", want.name, l.rows, l.cols, want.rows, want.cols)
 		}
 	}
 	switch {
-	case p.scale != typeF32:
+	case g.integer && (p.scale != typeI32 || p.epilogue != epilogueDefault):
+		return nil, decline(BLASNotSupported, "an integer GEMM with scale type %d and epilogue %d, want int32 (10) and the default (1)", p.scale, p.epilogue)
+	case !g.integer && p.scale != typeF32:
 		return nil, decline(BLASNotSupported, "alpha and beta of type %d: the simulator has fp32 (0)", p.scale)
 	case x.m == 0 || x.n == 0:
 		return nil, decline(BLASInvalidValue, "a product of %d × %d × %d", x.m, x.n, x.k)
@@ -204,15 +210,19 @@ func (p *problem) hash() uint64 {
 }
 
 // choose implements cublasLtMatmulAlgoGetHeuristic for one result: the fastest reduction scheme that the
-// preferences allow. It finds none unless A, B, the output and the bias are 16-byte aligned.
-func (p *problem) choose(by *preference) (ltAlgorithm, bool, error) {
-	one := float32(1)
+// preferences allow. It finds none unless A, B, the output and the bias are 16-byte aligned, or
+// 4-byte aligned for integers.
+func (p *problem) choose(by *preference, defect Defect) (ltAlgorithm, bool, error) {
+	one, alignment, integer := float32(1), operandAlignment, p.compute == compute32I
+	if integer {
+		one, alignment = math.Float32frombits(1), integerAlignment
+	}
 	x, err := p.gemm(&one, new(float32), 0, 0, 0)
-	if err != nil {
+	if err != nil || integer && defect.NoIntegerGEMM {
 		return ltAlgorithm{}, false, err
 	}
 	for _, n := range []uint64{uint64(by.alignments[0]), uint64(by.alignments[1]), uint64(by.alignments[3]), p.bias} {
-		if n%operandAlignment != 0 {
+		if n%alignment != 0 {
 			return ltAlgorithm{}, false, nil
 		}
 	}

@@ -125,7 +125,7 @@ func (x *matrix) load(to []float32, s span) []float32 {
 
 // elements returns a column's elements without copying. Addresses were already checked for alignment, and
 // the backing host memory has the same alignment.
-func elements[E uint16 | float32](s span) []E {
+func elements[E int8 | int32 | uint16 | float32](s span) []E {
 	var e E
 	return unsafe.Slice((*E)(unsafe.Pointer(&s.Bytes[s.off])), s.n/uint64(unsafe.Sizeof(e)))
 }

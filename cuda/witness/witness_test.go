@@ -340,7 +340,7 @@ func TestKernelResultsAreBitIdenticalThroughBinding(t *testing.T) {
 				cases = append(cases, deltaRules(t, memory, cases)...)
 			}
 			for _, c := range cases {
-				if kind := device.Name(c.Op); kind != "MatMul" && !optest.UnsupportedDeltaRule(c.Op) { // MatMul runs in cuBLAS, not in our kernels
+				if !strings.HasPrefix(device.Name(c.Op), "MatMul") && !optest.UnsupportedDeltaRule(c.Op) { // the binding has no cuBLAS
 					s.compare(t, fmt.Sprintf("%v/%s", typ, c.Name), memory, c.Op, compute, theirs)
 				}
 			}
@@ -355,7 +355,8 @@ func TestKernelResultsAreBitIdenticalThroughBinding(t *testing.T) {
 // unlaunchedKernels lists the kernels that the independent binding has not launched yet.
 func (s *fixture) unlaunchedKernels() (names []string) {
 	for _, k := range kernels.All() {
-		if s.theirs.Started[k.Name] == 0 {
+		needsCuBLAS := k.Name == "transpose_bytes" || strings.HasPrefix(k.Name, "rescale_int8") // only MatMulInt8 launches them
+		if s.theirs.Started[k.Name] == 0 && !needsCuBLAS {
 			names = append(names, k.Name)
 		}
 	}

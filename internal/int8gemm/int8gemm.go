@@ -4,7 +4,7 @@
 package int8gemm
 
 import (
-	"errors"
+	"fmt"
 
 	"github.com/gofsdp/gofsdp/device"
 )
@@ -21,8 +21,15 @@ const (
 // RescaleKernel is the prefix of the kernels that read a chunk's sums. The chunk's GEMM runs just before one.
 const RescaleKernel = "rescale_int8"
 
-// ErrNoAlgorithm reports that a GPU cannot run a MatMulInt8.
-var ErrNoAlgorithm = errors.New("cuBLASLt has no algorithm for an integer GEMM")
+// NoAlgorithmError reports that a GPU cannot run a MatMulInt8. The GPU remains usable.
+type NoAlgorithmError struct {
+	M, N, K int
+	GPU     string
+}
+
+func (e *NoAlgorithmError) Error() string {
+	return fmt.Sprintf("cuBLASLt has no algorithm for an integer GEMM of %d × %d × %d on %s", e.M, e.N, e.K, e.GPU)
+}
 
 // Layout lists the GEMMs of a MatMulInt8: Sums = A·Bᵀ for each chunk.
 type Layout struct {

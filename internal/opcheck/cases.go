@@ -12,20 +12,12 @@ type Case struct {
 	Op   device.Op
 }
 
-// Cases returns some random operations of every kind in GPUOps on tensors of typ (F32,
+// Cases returns some random operations of every kind on tensors of typ (F32,
 // BF16 or F64), each with inputs that its Check and its contract allow. What a
 // backward needs of its forward comes from the forward's reference.
-func (m Memory) Cases(typ device.DType) ([]Case, error) { return m.cases(typ, false) }
-
-// CPUOnlyCases is Cases for the operations that are CPUOnly.
-func (m Memory) CPUOnlyCases(typ device.DType) ([]Case, error) { return m.cases(typ, true) }
-
-func (m Memory) cases(typ device.DType, cpuOnly bool) ([]Case, error) {
+func (m Memory) Cases(typ device.DType) ([]Case, error) {
 	var cases []Case
 	for _, b := range caseBuilders {
-		if b.cpuOnly != cpuOnly {
-			continue
-		}
 		for i := range 4 {
 			op := b.build(m.generator(typ))
 			if err := op.Check(); err != nil {

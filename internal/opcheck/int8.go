@@ -4,12 +4,13 @@ import (
 	"math"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/int8gemm"
 )
 
 func init() {
-	// A NaN scale's payload is unspecified.
-	registerCPUOnly(func(*device.QuantizeInt8) contract { return contract{anyNaN: true} }, generator.quantizeInt8)
-	registerCPUOnly(bitExact[*device.MatMulInt8], generator.matMulInt8)
+	// A NaN's payload is unspecified.
+	register(func(*device.QuantizeInt8) contract { return contract{anyNaN: true} }, generator.quantizeInt8)
+	register(func(*device.MatMulInt8) contract { return contract{anyNaN: true} }, generator.matMulInt8)
 	registerLarge(func(v Vectors) device.Op {
 		dim := largeInt8Width(v)
 		rows := v.N / dim / 2
@@ -22,6 +23,7 @@ func init() {
 		return &device.MatMulInt8{
 			A: view(v.X, device.I32, n*n/4), AScales: view(v.X, device.F32, n), B: view(v.Y, device.I32, n*n/4), BScales: view(v.X, device.F32, n),
 			C: view(v.Z, device.F32, n*n), M: n, N: n, K: n, ScaleStride: 1, TransB: true,
+			Scratch: view(v.Y, device.I32, v.N).Slice(int64(n*n/4), int64(v.N-n*n/4)),
 		}
 	})
 }
@@ -61,7 +63,7 @@ func (m Memory) QuantizeInt8(typ device.DType, rows, dim int, columnScales bool)
 	})
 	if columnScales {
 		o.ScaleStride = 1 + m.rng.IntN(3)
-		o.ColumnScales = m.int8Scales(dim * o.ScaleStride)
+		o.ColumnScales, o.Scratch = m.int8Scales(dim*o.ScaleStride), m.Blank(device.F32, dim)
 	}
 	return o
 }
@@ -79,6 +81,7 @@ func (m Memory) MatMulInt8(o device.MatMulInt8, typ device.DType, bias bool) *de
 	if o.C = m.Blank(typ, o.M*o.N); o.Accumulate {
 		o.C = m.Normal(typ, o.M*o.N, 0, 1)
 	}
+	o.Scratch = m.Blank(device.I32, int8gemm.ScratchLen(&o))
 	return &o
 }
 

@@ -2,7 +2,6 @@ package opcheck
 
 import (
 	"reflect"
-	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/device"
@@ -34,9 +33,8 @@ func bitExact[O device.Op](O) contract { return contract{} }
 
 // caseBuilder makes random cases of one kind of operation.
 type caseBuilder struct {
-	kind    reflect.Type
-	build   func(generator) device.Op
-	cpuOnly bool
+	kind  reflect.Type
+	build func(generator) device.Op
 }
 
 // Each family's file fills these from init.
@@ -50,23 +48,9 @@ var (
 func register[O device.Op](describe func(O) contract, builders ...func(generator) device.Op) {
 	contracts[reflect.TypeFor[O]()] = func(op device.Op) contract { return describe(op.(O)) }
 	for _, build := range builders {
-		caseBuilders = append(caseBuilders, caseBuilder{kind: reflect.TypeFor[O](), build: build})
+		caseBuilders = append(caseBuilders, caseBuilder{reflect.TypeFor[O](), build})
 	}
 }
-
-// registerCPUOnly is register for an operation that has no CUDA kernel.
-func registerCPUOnly[O device.Op](describe func(O) contract, build func(generator) device.Op) {
-	register(describe, build)
-	caseBuilders[len(caseBuilders)-1].cpuOnly = true
-}
-
-// CPUOnly reports whether GPUs lack op's kind of operation.
-func CPUOnly(op device.Op) bool {
-	return slices.ContainsFunc(caseBuilders, func(b caseBuilder) bool { return b.cpuOnly && b.kind == reflect.TypeOf(op) })
-}
-
-// GPUOps is device.Ops without those that are CPUOnly.
-func GPUOps() []device.Op { return slices.DeleteFunc(device.Ops(), CPUOnly) }
 
 func contractOf(op device.Op) contract { return contracts[reflect.TypeOf(op)](op) }
 

@@ -23,7 +23,6 @@ var (
 	At           = opcheck.At
 	Bytes        = opcheck.Bytes
 	Compare      = opcheck.Compare
-	GPUOps       = opcheck.GPUOps
 	KeepsPoison  = opcheck.KeepsPoison
 	Set          = opcheck.Set
 	SharedPrefix = opcheck.SharedPrefix
@@ -47,7 +46,7 @@ func NewMemory(t testing.TB, rng *rand.Rand) Memory {
 	return m
 }
 
-// Cases returns random operations of every kind in GPUOps on tensors of typ; see opcheck.Memory.Cases.
+// Cases returns random operations of every kind on tensors of typ; see opcheck.Memory.Cases.
 func Cases(t testing.TB, rng *rand.Rand, typ device.DType) []Case {
 	t.Helper()
 	cases, err := NewMemory(t, rng).Cases(typ)
@@ -55,15 +54,4 @@ func Cases(t testing.TB, rng *rand.Rand, typ device.DType) []Case {
 		t.Fatalf("optest: %v", err)
 	}
 	return cases
-}
-
-// AllCases is Cases, followed by those of the operations that only CPUs have.
-func AllCases(t testing.TB, rng *rand.Rand, typ device.DType) []Case {
-	t.Helper()
-	cases := Cases(t, rng, typ)
-	more, err := NewMemory(t, rng).CPUOnlyCases(typ)
-	if err != nil {
-		t.Fatalf("optest: %v", err)
-	}
-	return append(cases, more...)
 }

@@ -114,6 +114,11 @@ func (d simulatedDevice) Room() (cuda.Room, error) {
 	return d.Device.(interface{ Room() (cuda.Room, error) }).Room()
 }
 
+// Runs forwards to the GPU.
+func (d simulatedDevice) Runs(op device.Op) error {
+	return d.Device.(interface{ Runs(device.Op) error }).Runs(op)
+}
+
 // Recycle forwards to the GPU.
 func (d simulatedDevice) Recycle(s device.Stream) {
 	d.Device.(interface{ Recycle(device.Stream) }).Recycle(s)

@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/int8gemm"
 	"github.com/gofsdp/gofsdp/internal/opcheck"
 )
 
@@ -42,7 +43,11 @@ func Operations(dev device.Device, plan *fsdp.Plan) (r Result, err error) {
 			bounds, want := memory.Bounds(c.Op), memory.Clone(c.Op)
 			want.Reference()
 			widen(bounds, want)
-			if err := w.compute(c.Op, hostTable); err != nil {
+			err := w.compute(c.Op, hostTable)
+			if errors.As(err, new(*int8gemm.NoAlgorithmError)) { // not a fault; the engine checks the plan's own shapes
+				r.Untested = append(r.Untested, c.Name)
+				continue
+			} else if err != nil {
 				r.add(describe(c.Op), err)
 				return errDeviceFailed
 			}

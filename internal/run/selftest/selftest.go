@@ -17,7 +17,7 @@ import (
 type Result struct {
 	Checks     int
 	Mismatches []Mismatch
-	Untested   []string // variants of the plan's operations for which there is no case
+	Untested   []string // variants of the plan's operations for which there is no case that the device supports
 }
 
 // Mismatch is a check that failed.

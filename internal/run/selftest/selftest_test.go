@@ -37,6 +37,8 @@ func randomPlan(t *testing.T, rng *rand.Rand) *fsdp.Plan {
 	if coin() {
 		o.Adapter = adapter.NewSpec(o.Model, 16, 32, nil)
 		o.Adapter.NF4, o.Adapter.EmbedRows = coin(), oneOf(rng, nil, []int32{5, 9})
+		o.Int8 = !o.Adapter.NF4 && o.Overlap
+		o.GPU = o.Int8
 	}
 	plan, err := fsdp.NewPlan(o)
 	if err != nil {

@@ -51,6 +51,7 @@ func TestRealSizesOnSimulatedGPUs(t *testing.T) {
 		{"qwen2.5-1.5b", false, ""},
 		{"qwen3.5-27b", true, "scaling.sharding.strategy=hybrid_full_shard train.recompute=block"},
 		{"qwen3.5-27b", true, nf4},
+		{"qwen3.5-27b", true, "train.lora.base=int8"},
 		{"qwen3.5-0.8b", false, short},
 		{"qwen3-30b-a3b", true, short},
 		{"qwen3.5-4b", false, long},

@@ -9,8 +9,8 @@ import "C"
 
 import "unsafe"
 
-// biasGEMM is a cuBLASLt GEMM whose epilogue adds a bias to the accumulator before rounding.
-type biasGEMM struct {
+// ltGEMM is a cuBLASLt GEMM: one of integers, or one whose epilogue adds a bias to the accumulator before rounding.
+type ltGEMM struct {
 	*gemm
 	blas *C.gofsdp_blas
 	lt   *C.gofsdp_lt_plan
@@ -19,11 +19,11 @@ type biasGEMM struct {
 // ltAlgorithm is a GEMM algorithm chosen by cuBLASLt's heuristic.
 type ltAlgorithm C.cublasLtMatmulAlgo_t
 
-// newBiasGEMM prepares a cuBLASLt GEMM with a bias epilogue. It returns nil if cuBLASLt has no
-// algorithm for it.
-func newBiasGEMM(p C.gofsdp_gemm_args, s *stream) (*biasGEMM, *Error) {
-	b := &biasGEMM{newGEMM(p), s.gpu.driver.blas, (*C.gofsdp_lt_plan)(C.calloc(1, C.sizeof_gofsdp_lt_plan))}
-	algo, err := b.selectAlgorithm(s)
+// newLtGEMM prepares a cuBLASLt GEMM. It returns nil if cuBLASLt has no algorithm for it. Without
+// a handle, as before the first stream exists, it uses a temporary one.
+func (g *gpu) newLtGEMM(p C.gofsdp_gemm_args, handle C.cublasHandle_t) (*ltGEMM, *Error) {
+	b := &ltGEMM{newGEMM(p), g.driver.blas, (*C.gofsdp_lt_plan)(C.calloc(1, C.sizeof_gofsdp_lt_plan))}
+	algo, err := b.selectAlgorithm(g, handle)
 	if algo == nil {
 		b.free()
 		return nil, err
@@ -36,32 +36,38 @@ func newBiasGEMM(p C.gofsdp_gemm_args, s *stream) (*biasGEMM, *Error) {
 // or nil if there is none. The heuristic runs once per shape, on any stream's handle. Its result
 // depends only on the library, GPU and shape, so all layers, streams and ranks use the same
 // algorithm. The heuristic may load kernels, so this first waits for the GPU; see syncForNewShape.
-func (b *biasGEMM) selectAlgorithm(s *stream) (*ltAlgorithm, *Error) {
-	g, shape := s.gpu, b.shape()
+func (b *ltGEMM) selectAlgorithm(g *gpu, handle C.cublasHandle_t) (*ltAlgorithm, *Error) {
+	shape := b.shape()
 	var call *C.char
 	if r := C.gofsdp_create_descriptors(b.blas, b.call, b.lt, &call); r != 0 {
 		return nil, b.failure(r, C.GoString(call), g.name)
 	}
-	algo, cached := g.biasAlgorithms[shape]
+	algo, cached := g.ltAlgorithms[shape]
 	if cached {
 		return algo, nil
 	}
 	if err := g.synchronize(); err != nil {
 		return nil, err
 	}
+	if handle == nil {
+		if r := C.gofsdp_blas_create(b.blas, &handle); r != 0 {
+			return nil, blasFailure(r, "cublasCreate", g.name)
+		}
+		defer C.gofsdp_blas_close(b.blas, handle)
+	}
 	var found C.int
-	if r := C.gofsdp_select_algorithm(b.blas, s.blas.handle, b.call, b.lt, g.workspace, &found, &call); r != 0 {
+	if r := C.gofsdp_select_algorithm(b.blas, handle, b.call, b.lt, g.workspace, &found, &call); r != 0 {
 		return nil, b.failure(r, C.GoString(call), g.name)
 	}
 	if found > 0 {
 		chosen := ltAlgorithm(b.lt.algorithm)
 		algo = &chosen
 	}
-	g.biasAlgorithms[shape] = algo
+	g.ltAlgorithms[shape] = algo
 	return algo, nil
 }
 
-func (b *biasGEMM) start(s *stream) *Error {
+func (b *ltGEMM) start(s *stream) *Error {
 	if err := b.syncIfNewShape(s); err != nil {
 		return err
 	}
@@ -71,7 +77,7 @@ func (b *biasGEMM) start(s *stream) *Error {
 	return nil
 }
 
-func (b *biasGEMM) free() {
+func (b *ltGEMM) free() {
 	C.gofsdp_destroy_descriptors(b.blas, b.lt)
 	C.free(unsafe.Pointer(b.lt))
 	b.gemm.free()
@@ -81,10 +87,12 @@ func (b *biasGEMM) free() {
 // bias, and those for which it has no algorithm.
 func (g *gpu) Epilogues() (fused, unfused int, err error) {
 	err = g.Do(func() error {
-		for _, algo := range g.biasAlgorithms {
-			if algo != nil {
+		for shape, algo := range g.ltAlgorithms {
+			switch {
+			case shape.bias == 0:
+			case algo != nil:
 				fused++
-			} else {
+			default:
 				unfused++
 			}
 		}
