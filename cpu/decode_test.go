@@ -5,6 +5,7 @@ package cpu
 import (
 	"bytes"
 	"errors"
+	"math"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
@@ -39,6 +40,49 @@ func TestAttentionDecodeRaggedBatch(t *testing.T) {
 			op.Slot.I32()[1] = caches
 			if err, index := k.Run(op), (*device.IndexError)(nil); !errors.As(err, &index) || index.Operand != "Slot" {
 				t.Errorf("%v, %v: error %v, want an index error of Slot", isa, typ, err)
+			}
+		}
+	}
+}
+
+// Single rows read their caches in place, several heads at a time. Rows of a prefill pack them.
+func TestAttentionDecodeInPlaceMatchesPrefill(t *testing.T) {
+	const cacheLen = 263
+	memory, cached := optest.NewMemory(t, optest.Rand(t)), []int{0, 15, 16, 127, 128, 200, cacheLen - 1}
+	seqs := len(cached)
+	for i, shape := range [][3]int{{9, 3, 64}, {32, 32, 16}, {64, 8, 16}, {10, 2, 48}, {12, 2, 32}, {7, 1, 128}} {
+		heads, kvHeads, size, typ := shape[0], shape[1], shape[2], []device.DType{device.F32, device.BF16}[i%2]
+		cache := func() device.Tensor { // rows beyond a sequence's end must not affect it
+			c, width := memory.Normal(typ, seqs*cacheLen*kvHeads*size, 0, 1), kvHeads*size
+			for s, n := range cached {
+				for j := n * width; j < min(n+16, cacheLen)*width; j++ {
+					optest.Set(c, s*cacheLen*width+j, math.NaN())
+				}
+			}
+			return c
+		}
+		f, _ := attention(memory, typ, seqs, 2, heads, kvHeads, size, func(int) int { return 0 })
+		prefill := &device.AttentionDecode{
+			Q: f.Q, K: f.K, V: f.V, Out: f.Out, KCache: cache(), VCache: cache(), Cached: memory.Ints(seqs, func(s int) int { return cached[s] }),
+			Seqs: seqs, SeqLen: 2, CacheLen: cacheLen, Heads: heads, KVHeads: kvHeads, HeadSize: size, Scale: f.Scale,
+		}
+		firstRows := func(x device.Tensor) device.Tensor {
+			width := x.Len / int64(2*seqs)
+			rows := memory.Blank(typ, seqs*int(width))
+			for s := range int64(seqs) {
+				copy(optest.Bytes(rows.Slice(s*width, width)), optest.Bytes(x.Slice(2*s*width, width)))
+			}
+			return rows
+		}
+		single := memory.Clone(prefill).(*device.AttentionDecode)
+		single.Q, single.K, single.V, single.SeqLen = firstRows(f.Q), firstRows(f.K), firstRows(f.V), 1
+		for _, isa := range levels() {
+			for _, threads := range []int{1, 5} {
+				single.Out = memory.Blank(typ, seqs*heads*size)
+				k := pool(t, threads, isa)
+				if err := errors.Join(k.Run(prefill), k.Run(single)); err != nil || !bytes.Equal(optest.Bytes(single.Out), optest.Bytes(firstRows(f.Out))) {
+					t.Errorf("shape %v, %v, %v, %d threads: the outputs differ (error %v)", shape, typ, isa, threads, err)
+				}
 			}
 		}
 	}

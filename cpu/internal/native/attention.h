@@ -9,9 +9,6 @@
 
 #include "attention_head.h"
 #include "gemm_parts.h"
-#if GK_SIMD
-#include "gemm_units.h"
-#endif
 
 enum {
   STRIP = 8,                       // rows of one micro-kernel
@@ -286,83 +283,6 @@ static __attribute__((noinline)) void score_strip(const memory_forward *m, int i
   }
 }
 
-// keys_in_place reports whether that many rows of a head score its keys without packing them. In decoding, each
-// key is used once by a few rows, so packing would be a second pass over the cache.
-INLINED int keys_in_place(const head *h, int64_t rows) {
-  return GK_SIMD && h->args->k_cache != NULL && rows <= STRIP && h->size % LANES == 0;
-}
-
-#if GK_SIMD
-// score_transposed computes the scores of up to 4 rows and 16 keys, which are stride bytes apart. It transposes them in
-// registers, and keeps score's order of sums. Meanwhile it prefetches 16 vectors of h from each of the addresses in ahead.
-INLINED void score_transposed(const head *h, float *scores, const float *q, const char *keys, ptrdiff_t stride,
-                              const char *const ahead[2], int rows, int type) {
-  const int bytes = type == GK_BF16 ? 2 : 4, size = h->size;
-  const ptrdiff_t ahead_stride = h->stride * bytes;
-  floats8 s[4][2] = {0};
-  for (int at = 0; at < size * bytes; at += 16) {
-    const ptrdiff_t line = at % 64 / 4 * ahead_stride + at / 64 * 64; // four steps cover one line of all 16
-    EACH_OF(4) __builtin_prefetch(ahead[0] + line + k * ahead_stride), __builtin_prefetch(ahead[1] + line + k * ahead_stride, 0, 2);
-    GK_UNROLL
-    for (int half = 0; half < 2; half++) {
-      units8 x[4];
-      load_transposed(keys + 8 * half * stride + at, stride, x);
-      EACH_OF(16 / bytes) {
-        const units8 key = type == GK_BF16 ? widen_half(x[k / 2], k % 2) : x[k % 4];
-        GK_UNROLL
-        for (int r = 0; r < rows; r++) s[r][half] = muladd_f32(s[r][half], gk_load_i32(q + r * size + at / bytes + k), key);
-      }
-    }
-  }
-  GK_UNROLL
-  for (int r = 0; r < rows; r++) EACH_OF(2) store_floats(scores + r * SCORES + 8 * k, s[r][k]);
-}
-#endif
-
-// score_in_place is score_strip from the tile's first row and the block's first key, if keys_in_place. It overwrites spare.
-static __attribute__((noinline)) void score_in_place(const head *h, const memory_forward *m, int rows, int64_t base, int to, void *spare) {
-#if GK_SIMD
-  const size_t bytes = h->type == GK_BF16 ? 2 : 4, key_bytes = (size_t)h->size * bytes;
-  for (int key = 0; key < to; key += LANES) {
-    const int64_t first = (base + key) * h->stride, left = h->keys - base - key;
-    const char *keys = at(h->k, h->type, first);
-    const char *const ahead[2] = {at(h->k, h->type, first + LANES * h->stride), at(h->v, h->type, first)};
-    ptrdiff_t stride = h->stride * (ptrdiff_t)bytes;
-    if (left < LANES) { // the cache may end here
-      memset(spare, 0, LANES * key_bytes);
-      for (int j = 0; j < left; j++) memcpy((char *)spare + j * key_bytes, keys + j * stride, key_bytes);
-      keys = spare, stride = (ptrdiff_t)key_bytes;
-    }
-    for (int r = 0; r < rows; r += 4) {
-      float *scores = m->scores + r * SCORES + key;
-      const float *q = m->q + r * h->size;
-#define SCORE(many)                                                                        \
-  (h->type == GK_BF16 ? score_transposed(h, scores, q, keys, stride, ahead, many, GK_BF16) \
-                      : score_transposed(h, scores, q, keys, stride, ahead, many, GK_F32))
-      if (rows - r > 3) SCORE(4);
-      else if (rows - r == 3) SCORE(3);
-      else if (rows - r == 2) SCORE(2);
-      else SCORE(1);
-#undef SCORE
-    }
-  }
-#else
-  (void)h, (void)spare;
-#endif
-  for (int r = 0; r < rows; r++) {
-    vf top = v_set(-INFINITY);
-    for (int key = 0; key < to; key += LANES) {
-      float *scores = m->scores + r * SCORES + key;
-      vf s = v_load(scores);
-      if (base + key + LANES > m->end[r]) v_store(scores, s = keep_seen(s, 0, m->end[r], base + key, -INFINITY));
-      top = v_max(top, s);
-    }
-    v_store(m->top + r * LANES, top);
-  }
-  // product also reads the rows that fill its tile. Leftovers there could be denormal, which is slow on Intel cores.
-  if (rows > 2) memset(m->scores + rows * SCORES, 0, (size_t)(-rows & 3) * SCORES * sizeof *m->scores);
-}
-
 // weigh_strip turns scores of keys [from, to) into weights, powers of two, and keeps each row's maximum and sum
 // (a lane each). Where keys came before, it scales down what the rows have summed so far.
 static __attribute__((noinline)) void weigh_strip(const memory_forward *m, int i, int rows, int from, int to, int padded,
@@ -447,7 +367,6 @@ static void attend(const head *h, memory_forward *m, int64_t begin, int64_t end)
   for (int i = 0; i < (many + STRIP - 1) / STRIP * STRIP; i++) start_row(m, i, padded, i < many ? h : NULL, begin + i);
   // Values that a single tile reads are not worth a copy.
   int in_place = h->type == GK_F32 && h->size == padded && h->rows <= BAND;
-  const int unpacked_keys = keys_in_place(h, h->rows);
   int64_t lo, hi;
   span(h, begin, end, &lo, &hi);
   unsigned begun = 0; // a bit for each strip whose Out holds a sum
@@ -458,7 +377,7 @@ static void attend(const head *h, memory_forward *m, int64_t begin, int64_t end)
     load_ends(h, base, KEYS, m->ends);
     float *keys = m->blocks + slot * 2 * KEYS * padded, *values = keys + KEYS * padded;
     if (m->packed[slot] != block) {
-      if (!unpacked_keys) pack_across(h, h->k, base, keys);
+      pack_across(h, h->k, base, keys);
       if (!in_place) pack_along(h, h->v, base, values);
       m->packed[slot] = block;
     }
@@ -482,8 +401,7 @@ static void attend(const head *h, memory_forward *m, int64_t begin, int64_t end)
       int sees = visible.lo, from = sees / PANEL * PANEL, began = begun >> i / STRIP & 1;
       int end = visible.hi, to = (end + LANES - 1) / LANES * LANES;
       begun |= 1u << i / STRIP;
-      if (unpacked_keys) score_in_place(h, m, rows, base, to, keys);
-      else score_strip(m, i, rows, base, from, to, keys, h->size, padded);
+      score_strip(m, i, rows, base, from, to, keys, h->size, padded);
       weigh_strip(m, i, rows, from, to, padded, began);
       const float *v = in_place ? at(h->v, GK_F32, (base + sees) * h->stride) : values + sees * padded;
       product(m->out + i * padded, padded, m->scores + sees, SCORES, 1, v, in_place ? h->stride : padded, PANEL, end - sees,

@@ -3,6 +3,7 @@
 // Sequences whose caches begin alike, such as the replies to one prompt, form a group. A block of keys that several
 // of them share is read and packed once, for all of their rows. Each row still takes its blocks in order, with its own
 // running sums, so its result has the same bits in any group or alone.
+#include "attention_in_place.h"
 
 // cache_row is the first row of a sequence's cache.
 INLINED int64_t cache_row(const gk_attention_args *o, int64_t seq) { return (o->slot ? o->slot[seq] : seq) * o->cache_len; }
@@ -62,16 +63,18 @@ static void attend_block(const head *h, const memory_forward *m, int from, int t
   const int padded = h->padded, keys = (int)(h->keys - base < KEYS ? h->keys - base : KEYS);
   const int in_place = h->type == GK_F32 && h->size == padded && to - from <= BAND;
   float *packed_keys = m->blocks, *packed_values = packed_keys + KEYS * padded;
-  const int unpacked_keys = keys_in_place(h, to - from);
-  if (!unpacked_keys) pack_across(h, h->k, base, packed_keys);
+  if (reads_in_place(h->args, to - from)) {
+    const memory_forward strip = strip_at(m, from, padded);
+    attend_in_place(h, &strip, 1, to - from, base);
+    return;
+  }
+  pack_across(h, h->k, base, packed_keys);
   if (!in_place) pack_along(h, h->v, base, packed_values);
   const float *values = in_place ? at(h->v, GK_F32, base * h->stride) : packed_values;
   for (int i = from; i < to; i += STRIP) {
     const int rows = to - i < STRIP ? to - i : STRIP, scored = (keys + LANES - 1) / LANES * LANES;
-    memory_forward strip = *m;
-    strip.q += i * padded, strip.out += i * padded, strip.max += i, strip.sum += i * LANES, strip.first += i, strip.end += i;
-    if (unpacked_keys) score_in_place(h, &strip, rows, base, scored, packed_keys);
-    else score_strip(&strip, 0, rows, base, 0, scored, packed_keys, h->size, padded);
+    const memory_forward strip = strip_at(m, i, padded);
+    score_strip(&strip, 0, rows, base, 0, scored, packed_keys, h->size, padded);
     weigh_strip(&strip, 0, rows, 0, scored, padded, base > 0);
     // product may overwrite the rows after these, which are other sequences'. The tile's last strip is free to keep them.
     float *after = strip.out + rows * padded, *kept = m->out + (FORWARD_ROWS - STRIP / 2) * padded;
@@ -101,18 +104,48 @@ static void attend_group(const gk_attention_args *o, const memory_forward *m, in
   for (int i = 0; i < seqs * group; i++) finish_row(m, i, &heads[i / group], i % group);
 }
 
+// is_unshared_row says whether a sequence is a single row that shares no block with its neighbors.
+INLINED int is_unshared_row(const gk_attention_args *o, int64_t seq) {
+  if (o->shared != NULL && ((seq > 0 && shares_block(o, seq, 0)) || (seq + 1 < o->seqs && shares_block(o, seq + 1, 0)))) return 0;
+  return is_single_row(o, seq);
+}
+
+// adjacent_heads returns how many heads of an unshared row a thread takes at once. It leaves each thread two turns.
+static int64_t adjacent_heads(const gk_attention_args *o, const grouping *g) {
+  int64_t heads = o->kv_heads < MAX_ADJACENT_HEADS ? o->kv_heads : MAX_ADJACENT_HEADS;
+  while (heads > 1 && (o->kv_heads % heads != 0 || 2 * heads > g->share || heads * (o->heads / o->kv_heads) > BAND)) heads--;
+  return heads;
+}
+
+// attend_heads computes `count` adjacent heads of a single row. It overwrites the first packed block.
+static void attend_heads(const gk_attention_args *o, const memory_forward *m, int type, int64_t seq, int64_t kv_head, int count) {
+  const int group = (int)(o->heads / o->kv_heads);
+  head heads[count];
+  for (int i = 0; i < count; i++) heads[i] = cached_head(o, type, seq, kv_head + i, 1);
+  for (int i = 0; i < count * group; i++) start_row(m, i, heads[0].padded, &heads[i / group], i % group);
+  for (int64_t base = 0; base < heads[0].keys; base += KEYS) attend_in_place(heads, m, count, group, base);
+  for (int i = 0; i < count * group; i++) finish_row(m, i, &heads[i / group], i % group);
+}
+
 // attend_caches hands out the heads of groups, runs and other sequences to the threads.
 static void attend_caches(const gk_call *c, int thread, int threads, int type) {
   const gk_attention_args *o = c->args;
   const grouping g = new_grouping(o, threads);
+  const int in_place = reads_in_place(o, o->heads / o->kv_heads);
+  const int64_t adjacent = adjacent_heads(o, &g);
   tiling t = new_tiling(o, threads);
   memory_forward m = forward_memory(c, thread, (int)((o->head_size + LANES - 1) / LANES * LANES));
   for (int64_t item; (item = gk_next(c)) < t.heads * t.cut;) {
     const int64_t seq = item / t.cut / o->kv_heads, kv_head = item / t.cut % o->kv_heads;
     if (continues(o, seq) || joins(o, &g, seq, kv_head)) continue;
+    if (in_place && is_unshared_row(o, seq)) {
+      if (item % (t.cut * adjacent) == 0) attend_heads(o, &m, type, seq, kv_head, (int)adjacent);
+      t.holds = -1;
+      continue;
+    }
     int64_t end = seq + 1;
     while (joins(o, &g, end, kv_head)) end++;
-    if (end > seq + 1) {
+    if (end > seq + 1 || (in_place && is_single_row(o, seq))) {
       if (item % t.cut == 0) attend_group(o, &m, type, seq, end, kv_head);
       t.holds = -1;
       continue;
@@ -145,7 +178,7 @@ static void attention_decode(const gk_call *c, int thread, int threads, int type
   }
 }
 
-// decode_work includes reading and packing the caches, which for a single row takes longer than the arithmetic.
+// decode_work includes reading the caches, which for a single row takes longer than the arithmetic.
 static int64_t decode_work(const gk_attention_args *o) {
   return attention_work(o, o->cache_len) + o->seqs * o->cache_len * o->kv_heads * o->head_size;
 }

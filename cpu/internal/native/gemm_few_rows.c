@@ -36,6 +36,27 @@ TARGET8 static void widen(char *to, const char *from, int64_t n) {
   for (; i < n; i++) write_float(to + 4 * i, 0, read_float(from + 2 * i, 1));
 }
 
+// store_chunk transposes sums [panels][cols][width] into C's columns from `left` on.
+TARGET8 static void store_chunk(const gk_matmul_args *x, const float *sums, int64_t width, int64_t left, int64_t cols) {
+  const int half = x->dtype_c == GK_BF16;
+  const int64_t size = half ? 2 : 4, stride = x->n * size, vector_cols = half ? 0 : cols / 8 * 8;
+  for (int64_t i = 0; i < x->m; i += 4) {
+    const int64_t rows = least(4, x->m - i);
+    char *c = (char *)x->c + i * stride + left * size;
+    const float *from = sums + i / width * cols * width + i % width;
+    for (int64_t j = 0; j < vector_cols; j += 8) {
+      units8 y[4];
+      load_transposed((const char *)(from + j * width), 4 * width, y);
+      GK_UNROLL for (int r = 0; r < 4; r++)
+        if (r < rows) store_units(c + r * stride + 4 * j, y[r], 8);
+    }
+    for (int64_t r = 0; r < rows; r++, c += stride) {
+      if (half) for (int64_t j = 0; j < cols; j++) write_float(c + 2 * j, 1, from[j * width + r]);
+      else for (int64_t j = vector_cols; j < cols; j++) write_float(c + 4 * j, 0, from[j * width + r]);
+    }
+  }
+}
+
 // multiply_chunk computes `cols` columns of C from column `left` on.
 static void multiply_chunk(const plan *p, float *packed, int64_t left, int64_t cols) {
   const gk_matmul_args *x = p->args;
@@ -63,6 +84,8 @@ static void multiply_chunk(const plan *p, float *packed, int64_t left, int64_t c
     const char *weights = (const char *)x->b + (left + j) * x->k * size;
     if (half) widen(widened, weights, rows * x->k);
     t.a = half ? widened : weights;
+    for (int64_t i = j * x->m / CHUNK; i < (j + rows) * x->m / CHUNK; i++) // each tile prefetches its share of C's rows
+      for (int64_t at = 0; at < cols * size_c; at += 64) __builtin_prefetch((char *)x->c + (i * x->n + left) * size_c + at, 1);
     for (int64_t panel = 0; panel < panels; panel++) {
       t.b = (const char *)(packed + panel * width * x->k);
       t.next = t.init = t.out = (char *)&sums[(panel * cols + j) * width];
@@ -70,12 +93,7 @@ static void multiply_chunk(const plan *p, float *packed, int64_t left, int64_t c
       p->tile->streamed[rows](&t);
     }
   }
-  for (int64_t i = 0; i < x->m; i++) {
-    char *c = (char *)x->c + (i * x->n + left) * size_c;
-    const float *row = sums + i / width * cols * width + i % width;
-    if (half_c) for (int64_t j = 0; j < cols; j++) write_float(c + 2 * j, 1, row[j * width]);
-    else for (int64_t j = 0; j < cols; j++) write_float(c + 4 * j, 0, row[j * width]);
-  }
+  store_chunk(x, sums, width, left, cols);
 }
 
 // multiply is one thread's columns of C.
