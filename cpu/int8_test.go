@@ -45,9 +45,9 @@ func checkInt8(t *testing.T, memory optest.Memory, pools map[string]*kernels, op
 func TestInt8GEMMMatchesReferenceOnEveryPath(t *testing.T) {
 	memory := optest.NewMemory(t, optest.Rand(t))
 	shapes := [][3]int{
-		{1, 68, 128}, {2, 8, 64}, {3, 132, 64}, {14, 20, 192}, {32, 64, 64}, // B is read in place if it is transposed
-		{1, 67, 64}, {49, 192, 100}, {9, 64, 1600}, {5, 130, 837}, // edges, and several blocks of K
-		{530, 64, 8}, {50, 320, 64}, // several blocks of rows, and groups that threads divide by rows
+		{1, 68, 128}, {2, 8, 64}, {3, 132, 64}, {9, 20, 192}, // B is read in place if it is transposed
+		{1, 67, 64}, {49, 192, 100}, {33, 96, 64}, {33, 64, 1600}, {5, 130, 3101}, // edges, and several blocks of K
+		{530, 64, 8}, {50, 320, 64}, // several blocks of rows, and columns that threads divide by rows
 	}
 	for _, threads := range []int{1, 3} {
 		pools := int8Pools(t, threads)
@@ -60,7 +60,7 @@ func TestInt8GEMMMatchesReferenceOnEveryPath(t *testing.T) {
 	}
 }
 
-// The longest sums of the largest codes fit an int32, although VNNI's intermediate ones do not.
+// The longest sums of the largest codes fit an int32, although the intermediate ones of x86-64 do not.
 func TestInt8GEMMDoesNotSaturate(t *testing.T) {
 	memory, pools := optest.NewMemory(t, optest.Rand(t)), int8Pools(t, 1)
 	for _, transB := range []bool{false, true} {
@@ -72,6 +72,26 @@ func TestInt8GEMMDoesNotSaturate(t *testing.T) {
 			b[i] = 127
 		}
 		checkInt8(t, memory, pools, o)
+	}
+}
+
+// Without VNNI, x86-64 treats adjacent codes of A separately if they sum to more than 128.
+func TestInt8GEMMIsExactForEveryPairOfCodes(t *testing.T) {
+	const codes = 255
+	memory := optest.NewMemory(t, optest.Rand(t))
+	for _, at := range []int{0, 2} { // the pair's place among four codes
+		o := memory.MatMulInt8(device.MatMulInt8{M: codes, N: 2, K: 4 * codes, TransB: true}, device.F32, false)
+		a, b := optest.Bytes(o.A), optest.Bytes(o.B)
+		clear(a)
+		for first := range codes {
+			for second := range codes {
+				copy(a[first*o.K+4*second+at:], []byte{byte(first - 127), byte(second - 127)})
+			}
+		}
+		for i := range b {
+			b[i] = byte(127 - 254*(i/o.K))
+		}
+		checkInt8(t, memory, int8Pools(t, 1), o)
 	}
 }
 
@@ -105,6 +125,7 @@ func BenchmarkInt8(b *testing.B) {
 						shape.N, shape.K = out, in
 					}
 					quantize, gemm := memory.QuantizeInt8(device.F32, rows, shape.K, !forward), memory.MatMulInt8(shape, device.F32, false)
+					gemm.A = quantize.Codes // uniform codes would have far more residuals
 					for b.Loop() {
 						if !k.quantizeInt8(quantize) || !k.matMulInt8(gemm) {
 							b.Skip("no kernel")

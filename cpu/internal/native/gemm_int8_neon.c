@@ -44,18 +44,17 @@ GK_INLINE void store_sums(uint32_t *p, const int32x4_t *c) {
 #define STORE(p, x) vst1q_s8((int8_t *)(p), vreinterpretq_s8_s32(x))
 #define BROADCAST vdupq_n_s32
 #define STORE_SUMS4 store_sums
+#define PACK8(x) (x)
 
 #define INT8_(x) neon_##x
 #define INT8_TARGET
 #define ROWS 4
 #define VECS 4
 #define FEW_ROWS 32
-#define PARTS 1
-#define IN_PLACE_COLS 2
+#define PREPARE_ROW NULL
+#define IN_PLACE_ROWS 2
 #define DOT widening_dot
-#define PART(x, part) (x)
-#define OFFSET_B(x) (x)
-#define PACK8(x, part) (x)
+#define PACKED_DOT widening_dot
 #include "gemm_int8_tile.h"
 
 #define INT8_(x) sdot_##x
@@ -63,12 +62,10 @@ GK_INLINE void store_sums(uint32_t *p, const int32x4_t *c) {
 #define ROWS 4
 #define VECS 4
 #define FEW_ROWS 32
-#define PARTS 1
-#define IN_PLACE_COLS 4
+#define PREPARE_ROW NULL
+#define IN_PLACE_ROWS 4
 #define DOT sdot
-#define PART(x, part) (x)
-#define OFFSET_B(x) (x)
-#define PACK8(x, part) (x)
+#define PACKED_DOT sdot
 #include "gemm_int8_tile.h"
 
 const gk_int8_kernels *gk_select_int8(const gk_ctx *ctx) { return ctx->byte_dot ? &sdot_kernels : &neon_kernels; }

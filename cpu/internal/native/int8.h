@@ -25,11 +25,11 @@ enum {
   HADAMARD = 64, // the largest block of the transform
   INT8_GROUP = GK_INT8_GROUP,
   INT8_CHUNK = GK_INT8_CHUNK,
-  INT8_BLOCK_CHUNKS = 12,   // along k: the packed group takes at most 96 KiB of L2, and a tile's rows stay in L1
-  INT8_MAX_ROWS = 512,      // of A that are prepared at a time
-  INT8_PREPARED = 13 << 20, // bytes for those rows; it holds few_rows of the largest k
-  INT8_ROW_GRANULE = 8,     // whole tiles of all kernels
-  INT8_MAX_LOOKAHEAD = 24,  // lines prefetched at once; more would wait for the core's miss buffers
+  INT8_BLOCK_CHUNKS = 24,  // along k: the packed group takes at most 96 KiB of L2, and a tile's rows stay in L1
+  INT8_MAX_ROWS = 512,     // of A that are prepared at a time
+  INT8_PREPARED = 4 << 20, // bytes for those rows; it holds several tiles' rows of the largest k
+  INT8_ROW_GRANULE = 8,    // whole tiles of all kernels
+  INT8_COL_GRANULE = 32,   // likewise
 };
 
 INLINED int64_t round_up_to(int64_t n, int64_t to) { return (n + to - 1) / to * to; }
@@ -138,9 +138,11 @@ INLINED void quantize_int8(const gk_call *c, int thread, int threads, int type) 
 typedef struct {
   uint32_t sums[INT8_MAX_ROWS][INT8_GROUP], excess[INT8_MAX_ROWS];
   float b_scales[INT8_GROUP];
-  char panels[2 * INT8_BLOCK_CHUNKS * INT8_CHUNK * INT8_GROUP];
+  char panels[INT8_BLOCK_CHUNKS * INT8_CHUNK * INT8_GROUP];
   int8_t edge[INT8_BLOCK_CHUNKS * INT8_CHUNK * INT8_GROUP]; // a block of B that needs padding
-  char a[INT8_PREPARED];
+  const gk_int8_residual *first_residual[INT8_MAX_ROWS], *next_residual[INT8_MAX_ROWS];
+  int8_t a[INT8_PREPARED];
+  gk_int8_residual residuals[INT8_PREPARED / 4 + INT8_MAX_ROWS]; // each row's end with a unit beyond k
 } int8_scratch;
 
 // int8_part is the rectangle of C that a thread is working on: prepared rows, and at most a group of columns.
@@ -155,8 +157,16 @@ typedef struct {
 static void prepare_rows(int8_part *p, int64_t row, int64_t rows) {
   const gk_matmul_int8_args *o = p->args;
   p->row = row, p->rows = rows;
-  for (int64_t i = 0; i < rows; i++)
-    p->memory->excess[i] = p->kernels->prepare_row(p->memory->a + i * p->a_row, o->a + (row + i) * round_up_to(o->k, 4), o->k);
+  int8_scratch *m = p->memory;
+  gk_int8_residual *end = m->residuals;
+  for (int64_t i = 0; i < rows; i++) {
+    int8_t *codes = m->a + i * p->a_row;
+    memset(codes + (p->chunks - 1) * INT8_CHUNK, 0, INT8_CHUNK);
+    memcpy(codes, o->a + (row + i) * round_up_to(o->k, 4), (size_t)o->k);
+    m->first_residual[i] = end;
+    m->excess[i] = p->kernels->prepare_row != NULL ? p->kernels->prepare_row(codes, p->chunks, &end) : 0;
+    *end++ = (gk_int8_residual){.unit = INT32_MAX};
+  }
 }
 
 static void select_columns(int8_part *p, int64_t col, int64_t end) {
@@ -168,11 +178,9 @@ static void select_columns(int8_part *p, int64_t col, int64_t end) {
   }
 }
 
-// rescale_rows turns the sums of the part's rows [from, to) into C.
-static void rescale_rows(const int8_part *p, int64_t from, int64_t to, int type) {
+INLINED void rescale_columns(const int8_part *p, int64_t from, int64_t to, int64_t cols, int type) {
   const gk_matmul_int8_args o = *p->args;
   const int8_scratch *m = p->memory;
-  const int64_t cols = p->cols;
   for (int64_t i = from; i < to; i++) {
     _Alignas(64) float y[INT8_GROUP];
     const float scale = o.a_scales[p->row + i];
@@ -189,52 +197,57 @@ static void rescale_rows(const int8_part *p, int64_t from, int64_t to, int type)
   }
 }
 
-// b_block is a group of B's columns over a block of k, as it is stored.
-typedef struct {
-  const int8_t *first;
-  int64_t rows, bytes, stride;
-} b_block;
-
-static b_block block_of_b(const gk_matmul_int8_args *o, int64_t col, int64_t chunk, int64_t chunks) {
-  const int64_t k = chunk * INT8_CHUNK, terms = smaller(chunks * INT8_CHUNK, o->k - k), cols = smaller(INT8_GROUP, o->n - col);
-  if (o->trans_b) return (b_block){o->b + col * o->k + k, cols, terms, o->k};
-  return (b_block){o->b + k * o->n + col, cols > 0 ? terms : 0, cols, o->n};
+// rescale_rows turns the sums of the part's rows [from, to) into C. Whole groups get code without bounds checks.
+static void rescale_rows(const int8_part *p, int64_t from, int64_t to, int type) {
+  if (p->cols < INT8_GROUP) rescale_columns(p, from, to, p->cols, type);
+  else if (type == GK_BF16) rescale_columns(p, from, to, INT8_GROUP, GK_BF16);
+  else rescale_columns(p, from, to, INT8_GROUP, GK_F32);
 }
 
-static void pack_block(const int8_part *p, b_block b, int64_t chunks) {
-  const int trans_b = p->args->trans_b;
-  const int64_t size = chunks * INT8_CHUNK * INT8_GROUP;
-  if (b.rows * b.bytes < size) {
-    int8_t *edge = memset(p->memory->edge, 0, (size_t)size);
-    const int64_t stride = trans_b ? chunks * INT8_CHUNK : INT8_GROUP;
-    for (int64_t i = 0; i < b.rows; i++) memcpy(edge + i * stride, b.first + i * b.stride, (size_t)b.bytes);
-    b.first = edge, b.stride = stride;
+static const int8_t *b_at(const gk_matmul_int8_args *o, int64_t col, int64_t chunk) {
+  return o->b + (o->trans_b ? col * o->k + chunk * INT8_CHUNK : chunk * INT8_CHUNK * o->n + col);
+}
+
+// pack_block packs the part's columns of B over a block of k.
+static void pack_block(const int8_part *p, int64_t chunk, int64_t chunks) {
+  const gk_matmul_int8_args *o = p->args;
+  const int64_t terms = smaller(chunks * INT8_CHUNK, o->k - chunk * INT8_CHUNK);
+  const int64_t cols = round_up_to(p->cols, o->trans_b ? INT8_COL_GRANULE : INT8_GROUP);
+  const int8_t *b = b_at(o, p->col, chunk);
+  int64_t stride = o->trans_b ? o->k : o->n;
+  if (terms < chunks * INT8_CHUNK || p->cols < cols) {
+    int8_t *edge = memset(p->memory->edge, 0, (size_t)(chunks * INT8_CHUNK * cols));
+    const int64_t padded = o->trans_b ? chunks * INT8_CHUNK : cols, bytes = o->trans_b ? terms : p->cols;
+    for (int64_t i = 0; i < (o->trans_b ? p->cols : terms); i++) memcpy(edge + i * padded, b + i * stride, (size_t)bytes);
+    b = edge, stride = padded;
   }
-  p->kernels->pack(p->memory->panels, b.first, b.stride, chunks, trans_b);
+  p->kernels->pack(p->memory->panels, b, stride, chunks, cols, o->trans_b);
 }
 
-// multiply_packed computes the part. B comes from main memory, so the tiles prefetch its next block.
+// multiply_packed computes the part. B comes from main memory, so the tiles prefetch its next block. In either
+// layout, a chunk of a group is one line from each of INT8_GROUP rows, which the tiles divide among them.
 static void multiply_packed(const int8_part *p, int type) {
   const gk_matmul_int8_args *o = p->args;
   const gk_int8_kernels *kernels = p->kernels;
   int8_scratch *m = p->memory;
   const int64_t blocks = (p->chunks + INT8_BLOCK_CHUNKS - 1) / INT8_BLOCK_CHUNKS, per_block = (p->chunks + blocks - 1) / blocks;
-  const int64_t tiles = (p->rows + kernels->rows - 1) / kernels->rows * (INT8_GROUP / kernels->cols);
-  const int64_t lines = smaller(INT8_MAX_LOOKAHEAD, (per_block * INT8_GROUP + tiles - 1) / tiles), chunk_bytes = INT8_CHUNK * kernels->parts;
+  const int64_t tiles = (p->rows + kernels->rows - 1) / kernels->rows * (INT8_GROUP / kernels->cols), lines = (INT8_GROUP + tiles - 1) / tiles;
   for (int64_t chunk = 0; chunk < p->chunks; chunk += per_block) {
     const int64_t chunks = smaller(per_block, p->chunks - chunk);
     const int last = chunk + chunks == p->chunks;
-    pack_block(p, block_of_b(o, p->col, chunk, chunks), chunks);
-    b_block next = last ? block_of_b(o, p->col + p->cols, 0, per_block) : block_of_b(o, p->col, chunk + chunks, per_block);
-    for (int64_t i = 0, offset = 0; i < p->rows; i += kernels->rows) {
+    pack_block(p, chunk, chunks);
+    gk_int8_lookahead ahead = {.first = last ? b_at(o, p->col + p->cols, 0) : b_at(o, p->col, chunk + chunks),
+                               .stride = o->trans_b ? o->k : o->n, .chunk_step = b_at(o, 0, 1) - o->b};
+    for (int64_t i = 0, unfetched = INT8_GROUP; i < p->rows; i += kernels->rows) {
       const int64_t end = smaller(i + kernels->rows, p->rows);
       for (int64_t r = i; last && r < end; r++) prefetch(at(o->c, type, (p->row + r) * o->n + p->col), p->cols * (type == GK_BF16 ? 2 : 4));
-      for (int64_t j = 0; j < p->cols; j += kernels->cols) {
-        for (int64_t line = 0; line < lines && next.rows > 0; line++) {
-          __builtin_prefetch(next.first + offset, 0, 2);
-          if ((offset += 64) >= next.bytes) offset = 0, next.first += next.stride, next.rows--;
-        }
-        kernels->tile(&m->sums[i][j], m->a + i * p->a_row + chunk * chunk_bytes, p->a_row, m->panels + j * chunks * chunk_bytes, chunks, chunk > 0);
+      for (int64_t j = 0; j < p->cols; j += kernels->cols, ahead.first += ahead.lines * ahead.stride, unfetched -= ahead.lines) {
+        ahead.lines = smaller(lines, unfetched);
+        kernels->tile(&m->sums[i][j], m->a + i * p->a_row + chunk * INT8_CHUNK, p->a_row, m->panels + j * chunks * INT8_CHUNK, chunks, chunk > 0, &ahead);
+      }
+      for (int64_t r = i; r < end; r++) {
+        if (m->first_residual[r]->unit == INT32_MAX) continue;
+        m->next_residual[r] = kernels->add_residuals(m->sums[r], chunk == 0 ? m->first_residual[r] : m->next_residual[r], m->panels, chunk, chunks);
       }
       if (last) rescale_rows(p, i, end, type);
     }
@@ -246,44 +259,46 @@ static void multiply_in_place(int8_part *p, int thread, int threads, int type) {
   const gk_matmul_int8_args *o = p->args;
   int64_t col, end;
   gk_split(o->n, LANES, thread, threads, &col, &end);
-  if (col < end) prepare_rows(p, 0, o->m);
+  p->rows = o->m;
+  memset(p->memory->excess, 0, (size_t)o->m * sizeof *p->memory->excess);
   for (; col < end; col += INT8_GROUP) {
     select_columns(p, col, end);
-    p->kernels->in_place(p->memory->sums[0], p->memory->a, p->a_row, o->b + col * o->k, p->rows, p->cols, p->chunks);
+    p->kernels->in_place(p->memory->sums[0], o->a, o->b + col * o->k, p->rows, p->cols, p->chunks);
     rescale_rows(p, 0, p->rows, type);
   }
 }
 
-// multiply_groups computes groups [first, end) of C's columns for the rows [row, row_end).
+// multiply_groups computes C's columns [first, end) for the rows [row, row_end).
 static void multiply_groups(int8_part *p, int64_t first, int64_t end, int64_t row, int64_t row_end, int type) {
   const int64_t max_rows = smaller(INT8_MAX_ROWS, INT8_PREPARED / p->a_row / INT8_ROW_GRANULE * INT8_ROW_GRANULE);
   for (; first < end && row < row_end; row += max_rows) {
     prepare_rows(p, row, smaller(max_rows, row_end - row));
-    for (int64_t group = first; group < end; group++) {
-      select_columns(p, group * INT8_GROUP, p->args->n);
+    for (int64_t col = first; col < end; col += INT8_GROUP) {
+      select_columns(p, col, smaller(end, p->args->n));
       multiply_packed(p, type);
     }
   }
 }
 
-// matmul_int8 gives each thread equally many whole groups of columns, so that they are packed only once. The
-// threads divide the remaining groups by rows.
+// matmul_int8 gives each thread equally many stripes of columns, so that they are packed only once. The threads
+// divide the remaining stripes by rows. In the backward pass, a stripe holds a whole Hadamard transform.
 static void matmul_int8(const gk_call *c, int thread, int threads, int type) {
   const gk_matmul_int8_args *o = c->args;
   int8_part p = {.args = o, .kernels = gk_select_int8(c->ctx), .memory = gk_pool_scratch(c->ctx->pool, thread)};
   p.chunks = (o->k + INT8_CHUNK - 1) / INT8_CHUNK;
-  p.a_row = (p.chunks * p.kernels->parts | 1) * INT8_CHUNK; // an odd number of lines spreads the rows over the cache's sets
+  p.a_row = (p.chunks | 1) * INT8_CHUNK; // an odd number of lines spreads the rows over the cache's sets
   if (o->trans_b && o->m <= p.kernels->few_rows && o->k % INT8_CHUNK == 0 && o->n % 4 == 0) {
     multiply_in_place(&p, thread, threads, type);
     return;
   }
-  const int64_t groups = (o->n + INT8_GROUP - 1) / INT8_GROUP, each = groups / threads, rows = round_up_to(o->m, INT8_ROW_GRANULE);
+  const int64_t width = o->trans_b ? INT8_COL_GRANULE : INT8_GROUP, stripes = (o->n + width - 1) / width;
+  const int64_t each = stripes / threads * width, rows = round_up_to(o->m, INT8_ROW_GRANULE);
   multiply_groups(&p, thread * each, (thread + 1) * each, 0, o->m, type);
-  int64_t begin, end; // in the rows of all remaining groups
-  gk_split(groups % threads * rows, INT8_ROW_GRANULE, thread, threads, &begin, &end);
+  int64_t begin, end; // in the rows of all remaining stripes
+  gk_split(stripes % threads * rows, INT8_ROW_GRANULE, thread, threads, &begin, &end);
   for (; begin < end; begin += rows - begin % rows) {
-    const int64_t group = threads * each + begin / rows;
-    multiply_groups(&p, group, group + 1, begin % rows, smaller(o->m, begin % rows + end - begin), type);
+    const int64_t col = threads * each + begin / rows * width;
+    multiply_groups(&p, col, col + width, begin % rows, smaller(o->m, begin % rows + end - begin), type);
   }
 }
 
