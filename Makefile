@@ -190,6 +190,10 @@ finetune-steps: build .venv/model/ready $(DATA)/train.csv $(DATA)/test.csv ## Co
 finetune-grpo: build .venv/model/ready $(TRL_VENVS:%=%/ready) ## Compare GRPO's speed, memory and reward with TRL's; ARGS='--parts speed' runs one part (network, Python; resumable)
 	HF_HUB_DISABLE_TELEMETRY=1 PYTHONPATH=$(TRL) .venv/model/bin/python bench/finetune/grpo.py $(ARGS)
 
+.PHONY: finetune-int8
+finetune-int8: build .venv/model/ready $(TRL_VENVS:%=%/ready) $(DATA)/train.csv $(DATA)/test.csv ## Compare LoRA's accuracy, speed and memory on an int8 and an f32 base (network, Python; resumable)
+	HF_HUB_DISABLE_TELEMETRY=1 PYTHONPATH=$(TRL) .venv/model/bin/python bench/finetune/int8.py $(DATA) $(ARGS)
+
 .PHONY: finetune-agents
 finetune-agents: build .venv/model/ready $(TRL_VENVS:%=%/ready) ## Compare the time of a GRPO step with tool calls with TRL's (network, Python)
 	HF_HUB_DISABLE_TELEMETRY=1 PYTHONPATH=$(TRL) .venv/model/bin/python bench/finetune/agents.py $(ARGS)

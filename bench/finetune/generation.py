@@ -57,14 +57,14 @@ def output_of(command: list[object]) -> str:
 
 
 class Gofsdp:
-    def __init__(self, args: argparse.Namespace, work: Path) -> None:
-        self.args, self.model, self.input = args, work / "model", work / "prompts.jsonl"
+    def __init__(self, args: argparse.Namespace, binary: Path, work: Path) -> None:
+        self.args, self.binary, self.model, self.input = args, binary, work / "model", work / "prompts.jsonl"
         self.tokenizer = Tokenizer.from_file(str(args.model / "tokenizer.json"))
         vocabulary = self.tokenizer.get_vocab()
         # These words are one token, with or without the leading space that the vocabulary writes as Ġ.
         words = (word for word in vocabulary if re.fullmatch("[a-z]{4,}", word) and "Ġ" + word in vocabulary)
         self.words = sorted(word for word in words if len(self.tokenizer.encode(f"{word} {word}").ids) == 2)
-        self.model.mkdir()
+        self.model.mkdir(parents=True)
         for name in ("model.safetensors", "tokenizer.json"):
             (self.model / name).symlink_to((args.model / name).resolve())
         stop = {"eos_token_id": vocabulary[UNUSED_TOKEN]}
@@ -76,7 +76,7 @@ class Gofsdp:
         seeds = [0 if shape.shared else row for row in range(shape.batch)]
         prompts = [" ".join(random.Random(seed).choices(self.words, k=shape.prompt)) for seed in seeds]
         self.input.write_text("".join(json.dumps({"prompt": prompt}) + "\n" for prompt in prompts))
-        command = [self.args.gofsdp, "generate", self.model, f"--input={self.input}", "--device=cpu", *flags]
+        command = [self.binary, "generate", self.model, f"--input={self.input}", "--device=cpu", *flags]
         start = time.perf_counter()
         output = output_of([*command, f"--threads={self.args.threads}", f"--batch={shape.batch}", f"--tokens={tokens}"])
         seconds = time.perf_counter() - start
@@ -131,13 +131,18 @@ class LlamaCpp:
         return seconds
 
 
-def measure(name: str, shape: Shape, rounds: int, gofsdp: Gofsdp, peer: LlamaCpp) -> Record:
+def measure(name: str, shape: Shape, rounds: int, gofsdp: Gofsdp, peer: LlamaCpp | Gofsdp) -> Record:
     our_trial = gofsdp.trial(shape)
     precision = min(our_trial, key=our_trial.__getitem__)
     result: Record = asdict(shape) | {"gofsdp": {"precision": precision, "trial_seconds": our_trial}}
     if name == SAMPLING:
         names = ("default sampling", "greedy")
         pairs = [gofsdp.decode(shape, precision, (), GREEDY) for _ in range(rounds)]
+    elif isinstance(peer, Gofsdp):
+        names, old_trial = ("gofsdp", "baseline"), peer.trial(shape)
+        old_precision = min(old_trial, key=old_trial.__getitem__)
+        result["baseline"] = {"precision": old_precision, "trial_seconds": old_trial}
+        pairs = [gofsdp.decode(shape, precision, GREEDY) + peer.decode(shape, old_precision, GREEDY) for _ in range(rounds)]
     else:
         names, trial = ("gofsdp", "llama.cpp"), peer.trial(shape)
         settings = min(trial, key=trial.__getitem__)
@@ -163,29 +168,34 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("llama_cpp", type=Path, help="the directory with llama.cpp's build and the GGUF files")
     parser.add_argument("--rows", nargs="+", choices=SHAPES, default=list(SHAPES))
     parser.add_argument("--int8", action="store_true", help="compare --quantize int8 with Q8_0")
+    parser.add_argument("--baseline", type=Path, help="compare with this gofsdp binary instead of llama.cpp")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--steps", type=int, help="timed tokens of each sequence, in place of the row's")
     parser.add_argument("--threads", type=int, default=os.cpu_count())
     parser.add_argument("--gofsdp", type=Path, default=ROOT / "bin/gofsdp")
     parser.add_argument("--out", type=Path, help="the JSON result; by default in bench/finetune/results")
     args = parser.parse_args()
-    name = "generation-int8.json" if args.int8 else "generation.json"
+    name = "generation" + "-int8" * args.int8 + "-baseline" * bool(args.baseline) + ".json"
     args.out = args.out or ROOT / "bench/finetune/results" / name
     return args
 
 
 def main() -> None:
     args = parse_arguments()
-    peer, rows = LlamaCpp(args), {}
-    header = {
+    rows = {}
+    header: Record = {
         "date": time.strftime("%Y-%m-%d", time.gmtime()),
         "gofsdp": call([args.gofsdp, "version"]).splitlines()[0],
-        "llama.cpp": {"source": args.llama_cpp.name, "features": peer.features},
         "hardware": {"cpu": processor(), "threads": args.threads},
     }
     args.out.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as work:
-        gofsdp = Gofsdp(args, Path(work))
+        gofsdp = Gofsdp(args, args.gofsdp, Path(work))
+        peer = Gofsdp(args, args.baseline, Path(work) / "baseline") if args.baseline else LlamaCpp(args)
+        if isinstance(peer, LlamaCpp):
+            header["llama.cpp"] = {"source": args.llama_cpp.name, "features": peer.features}
+        else:
+            header["baseline"] = call([args.baseline, "version"]).splitlines()[0]
         for name in args.rows:
             shape = replace(SHAPES[name], steps=args.steps or SHAPES[name].steps)
             row = rows[name] = measure(name, shape, args.rounds, gofsdp, peer)

@@ -46,6 +46,15 @@ def without_evaluation(config: Record) -> Record:
     return config | {"data": data, "train": config["train"] | {"eval_first": False, "sample": {}}}
 
 
+def stories_config(variant: str, reply_tokens: int) -> Record:
+    """Returns the config for grpo_stories.rows."""
+    config = without_evaluation(example(variant))
+    rewards = {"rewards": ["bench/finetune/grpo_stories.py:variety"], "reward_weights": [1]}
+    config["train"]["grpo"] |= {"max_completion_length": reply_tokens} | rewards
+    config["data"]["sequence_length"] = 128 + config["train"]["grpo"]["num_generations"] * reply_tokens
+    return config
+
+
 def step_metrics(steps: list[Record], others: tuple[str, ...] = ()) -> Record:
     return {name: [round(float(step[name]), 4) for step in steps] for name in STEP_METRICS + others}
 
@@ -202,11 +211,7 @@ class Benchmark(Runs):
 
     def long_replies(self, variant: str) -> Record:
         """Times one step of each trainer in every round. gofsdp's is the first of a new process, so it has no warm-up."""
-        args, config = self.args, without_evaluation(example(variant))
-        grpo = config["train"]["grpo"] | {"max_completion_length": args.reply_tokens, "reward_weights": [1]}
-        grpo["rewards"] = ["bench/finetune/grpo_stories.py:variety"]
-        config = with_training(config, grpo=grpo)
-        config["data"]["sequence_length"] = 128 + grpo["num_generations"] * args.reply_tokens
+        args, config = self.args, stories_config(variant, self.args.reply_tokens)
         options = {"per_device_train_batch_size": args.micro_batches[0]} | args.trl
         return self.alternate_steps(config, grpo_stories.rows(), options, compiled=not args.eager)
 

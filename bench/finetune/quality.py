@@ -217,7 +217,6 @@ class Quality(Runs):
 ROWS: dict[str, Callable[[Quality], Summary]] = {
     "labels": lambda quality: quality.labels(INSTRUCT),
     "labels-lora": lambda quality: quality.labels(INSTRUCT, "--lora"),
-    "labels-lora-int8": lambda quality: quality.labels(INSTRUCT, "--lora", "--set=train.lora.base=int8"),
     "labels-lora-1.7b": lambda quality: quality.labels(LARGE, "--lora"),
     "instructions": Quality.instructions,
     "instructions-lora": lambda quality: quality.instructions("--lora"),

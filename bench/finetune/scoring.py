@@ -1,4 +1,7 @@
-"""Scores a model directory in transformers, on one thread in fp32, with the tokenizer and chat template that it holds."""
+"""Scores a model directory in transformers, on one thread in fp32, with the tokenizer and chat template that it holds.
+
+An adapter's directory needs PEFT, and is scored on the base model that it names.
+"""
 
 import copy
 import os

@@ -80,9 +80,6 @@ class Speed:
         job = CHATS | LORA | {"train.batch": 1}
         return self.step_time({base: (job | {"train.lora.base": base}, None) for base in ("nf4", "full")}, 2)
 
-    def int8(self) -> Record:
-        return self.step_time({base: (INIT_LORA | {"train.lora.base": base}, None) for base in ("full", "int8")}, 2)
-
     def memory(self) -> Record:
         job = UNSHARED | {"train.micro_batch": 1, "scaling.sharding.strategy": "no_shard"}
         jobs = {"lora": job | LORA, "full": job}
@@ -145,7 +142,6 @@ ROWS: dict[str, Callable[[Speed], Record]] = {
     "lora-unshared": lambda speed: speed.against_pytorch(INIT_LORA | NO_SHARING, 2),
     "lora-memory": Speed.memory,
     "nf4": Speed.nf4,
-    "int8": Speed.int8,
     "dpo": lambda speed: dpo.speed(speed.harness),
     "dpo-memory": lambda speed: dpo.memory(speed.harness),
     "keep-attention": lambda speed: recompute.kept_attention(speed.harness),
