@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
+	"github.com/gofsdp/gofsdp/internal/training/toolchat"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 	"github.com/gofsdp/gofsdp/train/internal/episode"
 	"github.com/gofsdp/gofsdp/train/internal/grpo"
@@ -106,7 +107,7 @@ func episodeReply(g *generator, e *episode.Episode) Reply {
 func chatPrompt(template *chat.Template, messages []chat.Message, ids []int32, images []data.Image) (*data.Prompt, error) {
 	q, err := template.Question(chat.Conversation{Messages: append(slices.Clip(messages), chat.Message{Role: chat.Assistant})}, chat.Style{})
 	return &data.Prompt{
-		Question: data.Question{Where: "the prompt", Row: "{}", Chat: true, PromptIDs: ids, Images: images, Conversation: q.History},
+		Question: data.Question{Where: toolchat.SinglePrompt, Row: "{}", Chat: true, PromptIDs: ids, Images: images, Conversation: q.History},
 		Input:    chat.MessagesJSON(messages),
 	}, exit.User(err)
 }

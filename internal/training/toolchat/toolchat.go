@@ -31,7 +31,17 @@ type Chat struct {
 	inReasoning bool             // the next turn begins in a think block
 }
 
-const templateFix = "use a model that was trained to call tools, such as Qwen3, or set data.chat_template to a template like examples/tools/template.jinja"
+// SinglePrompt is the Where of a question that is not a row of data.
+const SinglePrompt = "the prompt"
+
+// templateFix is the remedy for a template without tools. data.chat_template applies only to rows.
+func templateFix(q data.Question) string {
+	const otherModel, template = "use a model that was trained to call tools, such as Qwen3", "a template like examples/tools/template.jinja"
+	if q.Where == SinglePrompt {
+		return otherModel + ", or copy " + template + " to chat_template.jinja in the model's directory"
+	}
+	return otherModel + ", or set data.chat_template to " + template
+}
 
 // Open renders q's prompt again, with the JSON list schemas as its tools and with observation appended to its
 // last message. q must have been read with data.Settings.ForTools.
@@ -50,7 +60,7 @@ func Open(q data.Question, tok *tokenizer.Tokenizer, schemas, observation string
 	}
 	c.history = history.WithTools(schemas, validText(observation))
 	if err := c.checkTemplate(); err != nil {
-		return nil, fmt.Errorf("%w; %s", err, templateFix)
+		return nil, fmt.Errorf("%w; %s", err, templateFix(q))
 	}
 	if c.Question, err = c.renderPrompt(q); err != nil {
 		return nil, fmt.Errorf("%s: %w", q.Where, err)
