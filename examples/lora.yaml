@@ -1,5 +1,5 @@
 # LoRA for Qwen2.5-7B-Instruct on a file of chats, on two nodes of four GPUs.
-# For the 32B model, change only its name. For 72B, also set train.lora.base to nf4.
+# For the 32B model, change only its name. For 72B, also set train.lora.base to int8 or nf4.
 model: Qwen/Qwen2.5-7B-Instruct
 data:
   path: [chats.jsonl]

@@ -23,7 +23,8 @@ import (
 // layout is how a rank's part of the run is placed.
 type layout struct {
 	place    train.Place
-	slowPlan string // rank 0's speed warning, held back until all checks have passed
+	memory   autoplan.Memory // of the smallest rank
+	slowPlan string          // rank 0's speed warning, held back until all checks have passed
 }
 
 // chooseSettings fills in the free settings of work and place. Rank 0 chooses for all
@@ -33,6 +34,7 @@ func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, p
 	if err != nil {
 		return l, err
 	}
+	l.memory = memory
 	stepSize, err := r.deriveSettings(ctx, work, memory)
 	if err != nil {
 		return l, err

@@ -92,7 +92,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	}
 	var mine inputs
 	if r.start.LocalRank == 0 {
-		if run, mine, err = r.prepareNode(ctx, work, layout.place, use); err != nil {
+		if run, mine, err = r.prepareNode(ctx, work, layout, use); err != nil {
 			return nil, r.inputError(err)
 		}
 	}
@@ -159,7 +159,7 @@ func (r *registeredRank) newPlace() train.Place {
 	return place
 }
 
-func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, place train.Place, use modelUse) (run *train.Run, in inputs, err error) {
+func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, l layout, use modelUse) (run *train.Run, in inputs, err error) {
 	if err := r.storage.checkAccess(ctx); err != nil {
 		return run, in, fmt.Errorf("run.storage_path: %w", err)
 	}
@@ -175,11 +175,12 @@ func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, place
 	if r.start.Rank != 0 {
 		logf = nil // every node would print the same lines
 	}
-	if run, err = train.Check(ctx, work, place, r.backend.Device.Info(), logf); err != nil {
+	if run, err = train.Check(ctx, work, l.place, r.backend.Device.Info(), logf); err != nil {
 		return run, in, err
 	}
-	need, limit := r.hostNeed(run.Plan, place)
-	for _, warning := range []string{autoplan.UnusedWarning(run.Plan), autoplan.GatherWarning(*r.cfg, run.Plan), rayMemoryWarning(os.Getenv, need, limit)} {
+	need, limit := r.hostNeed(run.Plan, l.place)
+	problem := autoplan.Problem{Config: *r.cfg, Free: r.spec.Open.Free, Hardware: r.hardwareProfile(), Memory: l.memory}
+	for _, warning := range []string{autoplan.UnusedWarning(run.Plan), problem.GatherWarning(run.Plan), rayMemoryWarning(os.Getenv, need, limit)} {
 		if warning != "" && logf != nil {
 			logf("warning: %s", warning)
 		}

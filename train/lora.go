@@ -51,14 +51,6 @@ func (l LoRA) quantized() bool { return l.Base == adapter.NF4 || l.Base == adapt
 // mergesQuantized reports whether the export is an adapter merged with a base that the engine holds quantized.
 func (l LoRA) mergesQuantized() bool { return l.Rank > 0 && l.Merge && l.quantized() }
 
-// checkInt8 rejects an int8 base for a mixture of experts. key is the setting that selects it.
-func checkInt8(key string, cfg model.Config) error {
-	if cfg.Experts.Count > 0 {
-		return fmt.Errorf("%s: int8 needs a dense model, because there is no grouped integer GEMM for experts; leave it out, or train adapters on an nf4 base", key)
-	}
-	return nil
-}
-
 // explainIntegerGEMM makes a GPU's lack of an integer GEMM a usage error of the setting key. It returns other errors unchanged.
 func explainIntegerGEMM(err error, key, fix string) error {
 	if missing, ok := errors.AsType[*int8gemm.NoAlgorithmError](err); ok {
@@ -89,7 +81,7 @@ func (s *Settings) resolveModel(name string) (model.Source, *adapter.Adapter, er
 		}
 	}
 	if err == nil && s.LoRA.Base == adapter.Int8 {
-		err = checkInt8("train.lora.base", src.Config)
+		err = adapter.CheckInt8("train.lora.base", src.Config)
 	}
 	s.LoRA.bf16Scales = err == nil && hasBF16Scales(src, s.Weights == "fresh")
 	return src, a, err

@@ -89,7 +89,7 @@ func (in Inference) checkInt8(src model.Source, a *adapter.Adapter) error {
 	case a != nil && a.Spec.NF4:
 		return fmt.Errorf("--quantize: the adapter %s was trained on an NF4 base, and needs it; leave the flag out, or name the merged model", a.Dir)
 	}
-	return checkInt8("--quantize", src.Config)
+	return adapter.CheckInt8("--quantize", src.Config)
 }
 
 // CheckSize returns an error if the model's weights are yet to be downloaded, and it could not run on the device.

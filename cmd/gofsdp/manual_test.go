@@ -130,10 +130,7 @@ func (r manualReader) follow(args []string) {
 		if !slices.Contains(layout, "--ranks=1") { // such a config need not suit a cluster
 			layout = []string{"--ranks=8", "--nodes=2"}
 		}
-		if layout = append(layout, "--hardware=g6.12xlarge"); slices.Contains(args, "scaling.device=cpu") {
-			layout = nil
-		}
-		r.run(slices.Concat([]string{"plan", args[1]}, layout, flagsNamed(args, "--set"))...)
+		r.run(slices.Concat([]string{"plan", args[1], "--hardware=g6.12xlarge"}, layout, flagsNamed(args, "--set"))...)
 		r.writeResults(args[1], args)
 	case "deploy run":
 		r.createJob(args)
@@ -144,9 +141,6 @@ func (r manualReader) follow(args []string) {
 		r.createJob(args)
 		r.write("runs/NAME/replies.jsonl", manualRows(generatedRow))
 	case "eval", "generate":
-		if slices.Contains(args, "--quantize") { // GPUs do not support it
-			args = append(args, "--set=scaling.device=cpu")
-		}
 		if printed = manualRows(generatedRow); command == "eval" || slices.Contains(args, "--input") {
 			r.run(slices.Concat([]string{"deploy"}, args, []string{"--dry-run"})...)
 		}

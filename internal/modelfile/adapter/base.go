@@ -20,6 +20,14 @@ const NF4 = "nf4"
 // Int8 is the other quantized train.lora.base. It is close enough to the original that adapters do not record it.
 const Int8 = "int8"
 
+// CheckInt8 rejects an int8 base for a mixture of experts. key is the setting that selects it.
+func CheckInt8(key string, cfg model.Config) error {
+	if cfg.Experts.Count > 0 {
+		return fmt.Errorf("%s: int8 needs a dense model, because there is no grouped integer GEMM for experts; leave it out, or train adapters on an nf4 base", key)
+	}
+	return nil
+}
+
 // BaseLink, in an adapter's directory, is a link to a local copy of a base on S3.
 const BaseLink = ".base_model"
 

@@ -113,7 +113,7 @@ func (p Problem) Warnings(unset predict.Setting) string {
 	if err != nil || !current.Fits {
 		return ""
 	}
-	return strings.Trim(GatherWarning(p.Config, current.Plan)+"; "+p.SpeedWarningFor(current, unset), "; ")
+	return strings.Trim(p.GatherWarning(current.Plan)+"; "+p.SpeedWarningFor(current, unset), "; ")
 }
 
 // SpeedWarningFor is SpeedWarning for a caller that has already searched for the run's plan.

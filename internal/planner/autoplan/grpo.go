@@ -83,8 +83,9 @@ func (p Problem) RewardSeconds(plan *fsdp.Plan, prompts int) float64 {
 }
 
 // GatherWarning gives the remedy if the plan of a GRPO run gathers its weights for every token,
-// and otherwise returns "". cfg is the configuration before Apply.
-func GatherWarning(cfg config.Config, plan *fsdp.Plan) string {
+// and otherwise returns "". It uses p's Config, from before Apply, and its Free, Hardware and Memory.
+func (p Problem) GatherWarning(plan *fsdp.Plan) string {
+	cfg := p.Config
 	if !cfg.Train.Generates() || !predict.GathersPerToken(plan) {
 		return ""
 	}
@@ -98,7 +99,7 @@ func GatherWarning(cfg config.Config, plan *fsdp.Plan) string {
 		remedy = "set scaling.sharding.strategy=auto or pipeline"
 	case plan.Adapter == nil:
 		remedy = "set train.lora.rank=16, or " + remedy
-	case !plan.Adapter.NF4 && !plan.Int8 && !plan.GPU && plan.Model.Experts.Count == 0:
+	case !plan.Int8 && p.holdsInt8Copy(plan.Options):
 		remedy = "set train.lora.base=int8 or nf4, or " + remedy
 	case !plan.Adapter.NF4:
 		remedy = "set train.lora.base=nf4, or " + remedy
@@ -107,4 +108,14 @@ func GatherWarning(cfg config.Config, plan *fsdp.Plan) string {
 		remedy = "remove " + slotsKey + ", or " + remedy
 	}
 	return warning + "a rank has no memory for a full copy of them; " + remedy
+}
+
+// holdsInt8Copy reports whether o can have an int8 base, and a rank then has room for all of it.
+func (p Problem) holdsInt8Copy(o fsdp.Options) bool {
+	o.Int8, o.Decoding.GatherOnce = true, true
+	if p.Free.Has(predict.Recompute) {
+		o.RecomputeBlocks, o.KeepAttention = 0, 0
+	}
+	plan, err := fsdp.FullestPlan(p.Free.Smallest(o)[0])
+	return err == nil && p.fill(plan) <= predict.MaxFill(p.Hardware)
 }

@@ -122,6 +122,20 @@ func TestGRPOEndedRepliesCostLess(t *testing.T) {
 	}
 }
 
+func TestGRPOPricesOldPolicyPassOnInt8(t *testing.T) {
+	const int8Base, updates = "train.lora.base=int8", "train.grpo.updates_per_rollout=4"
+	if grpoProblem(t, 0, int8Base).Rollout().OldPolicy || grpoProblem(t, 0, updates).Rollout().OldPolicy {
+		t.Error("the pass needs both an int8 base and several updates")
+	}
+	p := grpoProblem(t, 0, int8Base, updates, strategyKey+"=shard_optimizer")
+	c, without := grpoChoice(t, p), predict.Workload{Rollout: p.Rollout()}
+	without.OldPolicy = false
+	want := 0.75 * without.MicroBatches(&c.Plan.Options) * without.Evaluation(c.Plan, p.Hardware, 4).Step
+	if got := c.Prediction.Step - without.Replay(c.Plan, p.Hardware, 4).Step; !(got > 0.999*want && got < 1.001*want) {
+		t.Errorf("the pass adds %g s, want %g", got, want)
+	}
+}
+
 func TestGRPOAutoUsesPipelineForOversizedModel(t *testing.T) {
 	if p := grpoChoice(t, grpoProblem(t, 700)).Plan; p.Strategy != fsdp.Pipeline || predict.GathersPerToken(p) {
 		t.Errorf("chose %s with %+v", p.Strategy, p.Decoding)
@@ -140,10 +154,12 @@ func TestGRPOGatherWarning(t *testing.T) {
 		{1400, sharded + slotsKey + "=96", "remove " + slotsKey},
 		{8192, sharded + gatherKey + "=per_token", gatherKey + "=auto"},
 		{700, sharded, "strategy=auto or pipeline"},
-		{700, "train.offload_activations=true", "base=nf4"}, // it rules out the pipeline
+		{700, "train.offload_activations=true", "base=int8 or nf4"}, // it rules out the pipeline
+		{700, "train.offload_activations=true train.lora.base=int8", ""},
+		{450, "train.offload_activations=true", "base=nf4"},
 	} {
 		p := grpoProblem(t, c.mib, strings.Fields(c.settings)...)
-		if got := GatherWarning(p.Config, grpoChoice(t, p).Plan); !strings.Contains(got, c.remedy) || (got == "") != (c.remedy == "") {
+		if got := p.GatherWarning(grpoChoice(t, p).Plan); !strings.Contains(got, c.remedy) || (got == "") != (c.remedy == "") {
 			t.Errorf("%d MiB, %s: got %q, want the remedy %q", c.mib, c.settings, got, c.remedy)
 		}
 	}

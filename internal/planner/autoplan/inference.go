@@ -41,7 +41,11 @@ func (c InferencePlan) String() string {
 		work = fmt.Sprintf("%s of %s with replies of up to %d", text.Count(d.Rows, "prompt"), text.Count(d.PromptTokens, "token"), d.ReplyTokens)
 		batch = c.Decoding.Seqs
 	}
-	return fmt.Sprintf("%s, in %s on %s as %v (%s), %d at once per rank", work, c.Type, text.Count(c.Mesh.Size(), "rank"), c.Mesh, c.Strategy, batch)
+	precision := c.Type.String()
+	if c.Int8 {
+		precision += " with int8 weights"
+	}
+	return fmt.Sprintf("%s, in %s on %s as %v (%s), %d at once per rank", work, precision, text.Count(c.Mesh.Size(), "rank"), c.Mesh, c.Strategy, batch)
 }
 
 // layouts returns o, which is for one rank, under each strategy that the configuration allows. The
@@ -144,7 +148,7 @@ func (p Inference) Choose(o fsdp.Options, d train.Demand) (InferencePlan, error)
 		p.AvoidPipeline = false
 		return p.Choose(o, d)
 	} else if p.Memory.Withheld = 0; p.fill(plan) > 1 {
-		return InferencePlan{}, p.tooLarge(plan)
+		return InferencePlan{}, p.tooLarge(o, plan)
 	}
 	return p.price(plan, d), nil
 }
@@ -183,7 +187,7 @@ func (p Inference) price(plan *fsdp.Plan, d train.Demand) InferencePlan {
 	return InferencePlan{plan, d, r.Seconds(plan, p.Hardware, node)}
 }
 
-func (p Inference) tooLarge(smallest *fsdp.Plan) error {
+func (p Inference) tooLarge(o fsdp.Options, smallest *fsdp.Plan) error {
 	m, fix := p.Memory, "use more ranks, on several nodes with gofsdp deploy generate or gofsdp deploy eval"
 	gpu, host := smallest.Apart()
 	need, size, kind := gpu+m.GPUOverheadOn(smallest.Mesh, smallest.Strategy), m.GPU, "GPU memory"
@@ -191,6 +195,9 @@ func (p Inference) tooLarge(smallest *fsdp.Plan) error {
 		need, size, kind = smallest.Bytes()+m.HostOverhead, m.Host, "RAM"
 	} else if need <= size {
 		need, size, kind = host+m.HostOverhead, m.Host, "RAM"
+	}
+	if o.Int8 = true; !smallest.Int8 && p.Fits(o) {
+		fix = "add --quantize int8, or " + fix
 	}
 	if smallest.Type == device.F32 {
 		fix = "pass --precision bf16, or " + fix

@@ -5,7 +5,6 @@ import (
 	"io"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 )
 
@@ -74,5 +73,5 @@ func (r *Report) GatherWarning() string {
 	if r.Err() != nil {
 		return ""
 	}
-	return autoplan.GatherWarning(*r.cfg, r.plan)
+	return r.problem.GatherWarning(r.plan)
 }

@@ -31,11 +31,12 @@ func TestPredictedGenerationFrom27B(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	predict := func(ranks int) (seconds float64, summary string, _ error) {
+	predict := func(ranks int, base string) (seconds float64, summary string, _ error) {
 		var cfg config.Config
 		b := config.Bind(&cfg)
 		b.Load("run.yaml", fmt.Appendf(nil, `{model: ./large, data: {path: [rows.jsonl]}, train: {inference: generate, precision: auto, sample: {tokens: 512}},
 			scaling: {num_workers: %d, sharding: {strategy: auto}}}`, ranks))
+		b.Set("train.lora.base=" + base)
 		workload.SetDefaultSize(&cfg, b, deploy.Options{})
 		if err := b.Check(); err != nil {
 			t.Fatal(err)
@@ -43,11 +44,15 @@ func TestPredictedGenerationFrom27B(t *testing.T) {
 		e, err := EstimateJob(t.Context(), &cfg, b.Sources(), deploy.Options{})
 		return e.Phase(progress.Samples), e.Summary(), err
 	}
-	seconds, summary, err := predict(8)
+	seconds, summary, err := predict(8, "auto")
 	if t.Log(summary); err != nil || seconds <= 0 || seconds > 175 || !strings.Contains(summary, "256 prompts of 256 tokens with replies of up to 512, in bf16") {
 		t.Errorf("predicted %.0f s (%v), want at most 175", seconds, err)
 	}
-	if _, _, err := predict(2); err == nil || errors.As(err, new(InputError)) || !strings.Contains(err.Error(), "does not fit on 2 ranks") {
+	quantized, summary, err := predict(8, "int8")
+	if t.Log(summary); err != nil || seconds < 1.4*quantized || seconds > 2*quantized {
+		t.Errorf("predicted %.0f s in int8 (%v) and %.0f s in bf16, want a gain of 1.4 to 2", quantized, err, seconds)
+	}
+	if _, _, err := predict(2, "auto"); err == nil || errors.As(err, new(InputError)) || !strings.Contains(err.Error(), "does not fit on 2 ranks") {
 		t.Errorf("on two L4s: %v", err)
 	}
 }

@@ -51,7 +51,7 @@ func (r *Report) findAlternatives() {
 			return
 		}
 	}
-	if lora.Base != adapter.NF4 && lora.Base != adapter.Int8 && r.device.GPUs == nil {
+	if lora.Base != adapter.NF4 && lora.Base != adapter.Int8 {
 		lora.Base = adapter.Int8
 		if r.tryAlternative(other, "LoRA on an int8 base", append(slices.Clip(set), "train.lora.base=int8")) {
 			return

@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
 )
 
 // An alternative is a way to train that may be much faster, but changes the result.
@@ -25,31 +26,40 @@ type alternative struct {
 	minCompute float64
 }
 
+const setInt8, setNF4 = "train.lora.base=" + adapter.Int8, "train.lora.base=" + adapter.NF4
+
+// smallerBases lists the quantized bases that are smaller than the configured one, from the mildest on.
+func (c *Config) smallerBases() (list []alternative) {
+	base := c.cfg.Train.LoRA.Base
+	if base == adapter.NF4 {
+		return nil
+	}
+	if base != adapter.Int8 && c.model.Config.Experts.Count == 0 {
+		list = append(list, alternative{"--set " + setInt8, []string{setInt8}, "an 8-bit base, which changes results slightly", 0.5})
+	}
+	return append(list, alternative{"--set " + setNF4, []string{setNF4}, "a 4-bit base, whose effect on quality is unmeasured", 0.5})
+}
+
 // alternatives lists those that apply, from the mildest on.
 func (c *Config) alternatives() []alternative {
-	const (
-		nf4      = "train.lora.base=" + adapter.NF4
-		unproven = ", whose effect on quality is unmeasured"
-		// Adapters save the weights' gradients and any recomputation.
-		adapterCompute = 0.25
-	)
-	if l := c.cfg.Train.LoRA; l.Rank > 0 || c.model.isAdapter {
-		if l.Base == adapter.NF4 || c.model.isAdapter {
-			return nil
-		}
-		return []alternative{{"--set " + nf4, []string{nf4}, "a 4-bit base" + unproven, 0.5}}
+	const adapterCompute = 0.25 // adapters save the weights' gradients and any recomputation
+	switch {
+	case c.model.isAdapter:
+		return nil
+	case c.cfg.Train.LoRA.Rank > 0:
+		return c.smallerBases()
+	case !c.model.pretrained || c.fixed["train.lora.rank"]: // --lora would not override a rank of 0
+		return nil
 	}
-	if c.model.pretrained && !c.fixed["train.lora.rank"] { // --lora would not override a rank of 0
-		lora := []string{fmt.Sprint("train.lora.rank=", loraRank)}
-		if c.defersMerge() {
-			lora = append(lora, "train.lora.merge=false")
-		}
-		return []alternative{
-			{"--lora", lora, "adapters instead of all weights", adapterCompute},
-			{"--lora --set " + nf4, slices.Concat(lora, []string{nf4}), "adapters on a 4-bit base" + unproven, adapterCompute},
-		}
+	lora := []string{fmt.Sprint("train.lora.rank=", loraRank)}
+	if c.defersMerge() {
+		lora = append(lora, "train.lora.merge=false")
 	}
-	return nil
+	list := []alternative{{"--lora", lora, "adapters instead of all weights", adapterCompute}}
+	for _, base := range c.smallerBases() {
+		list = append(list, alternative{"--lora " + base.flags, slices.Concat(lora, base.set), "adapters on " + base.caveat, adapterCompute})
+	}
+	return list
 }
 
 // clusterJob plans the job that deploy run would create from the file, after these assignments.
@@ -83,11 +93,26 @@ func (c *Config) noteMemoryShortage(ctx context.Context, job jobtime.Job, shorta
 	c.notes = append(c.notes, note)
 }
 
+// noteInt8Fits names an int8 base if init chose NF4 for a dense model, and the job does not need it.
+func (c *Config) noteInt8Fits(ctx context.Context) {
+	if c.cfg.Train.LoRA.Base != adapter.NF4 || c.fixed["train.lora.base"] || c.model.isAdapter || c.model.Config.Experts.Count > 0 {
+		return
+	}
+	if job, err := c.clusterJob(ctx, setInt8); err == nil && !(c.cfg.Train.Generates() && predict.GathersPerToken(job.Chosen.Plan)) {
+		c.notes = append(c.notes, fmt.Sprintf("on %d × %s, an 8-bit base fits too, and changes the model less than the chosen 4-bit one; to use it, repeat init with --set %s",
+			job.Config.Scaling.Nodes, job.Hardware.Name, setInt8))
+	}
+}
+
 // NoteClusterJob names what would keep the RayJob from starting, or make it much faster.
 // A job that cannot be planned gets no note; gofsdp plan gives the reason.
 func (c *Config) NoteClusterJob(ctx context.Context) {
+	if len(c.todo) > 0 {
+		return
+	}
+	c.noteInt8Fits(ctx)
 	defaultCluster := c.cfg.Scaling.Hardware == "" && !c.fixed["scaling.num_workers"]
-	if len(c.todo) > 0 || defaultCluster && c.result() == "adapter" && len(c.alternatives()) == 0 {
+	if defaultCluster && c.result() == "adapter" && len(c.alternatives()) == 0 {
 		return
 	}
 	job, err := c.clusterJob(ctx)
@@ -122,6 +147,9 @@ func (c *Config) NoteClusterJob(ctx context.Context) {
 	for _, a := range c.alternatives() {
 		if !canGain(a.minCompute) {
 			break
+		}
+		if slices.Contains(a.set, setInt8) { // it seldom gains that much, and a search can take half a minute
+			continue
 		}
 		// A 4-bit base saves only the gathering of frozen weights.
 		if other, err := c.clusterJob(ctx, a.set...); err == nil && (noteIfFaster(a.flags, a.caveat, other) || other.Chosen.Prediction.Bottleneck() == "compute") {

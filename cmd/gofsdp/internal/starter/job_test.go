@@ -177,3 +177,15 @@ func TestInitNotesJobThatDoesNotFit(t *testing.T) {
 		})
 	}
 }
+
+func TestInitNamesInt8WhereItChoseNF4(t *testing.T) {
+	testtier.Long(t)
+	enterTempDir(t)
+	writeChats(t, 100, 290)
+	for name, fits := range map[string]bool{"qwen2.5-72b": true, "qwen3-30b-a3b": false} {
+		c, printed := initFromHub(t, name, Options{})
+		if c.cfg.Train.LoRA.Base != "nf4" || strings.Contains(printed, "repeat init with --set train.lora.base=int8") != fits {
+			t.Errorf("%s: init chose the base %s, and printed %s", name, c.cfg.Train.LoRA.Base, printed)
+		}
+	}
+}

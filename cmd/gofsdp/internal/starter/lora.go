@@ -43,6 +43,11 @@ func (c *Config) defersMerge() bool {
 
 // useLoRA changes the configuration to train adapters. asked is false if needsLoRA decided it.
 func (c *Config) useLoRA(asked bool) error {
+	if c.cfg.Train.LoRA.Base == adapter.Int8 {
+		if err := adapter.CheckInt8("train.lora.base", c.model.Config); err != nil {
+			return exit.User(err)
+		}
+	}
 	if c.defersMerge() {
 		c.set("train.lora.merge", false, "saves exporting and fetching %s; to merge later: %s", text.Bytes(2*c.model.Config.NumParams()), mergeCommand)
 	}

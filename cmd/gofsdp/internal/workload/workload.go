@@ -62,6 +62,11 @@ func Render(cfg *config.Config, b *config.Binding, o deploy.Options, onS3 ...fet
 	warnings, inputErr := checkInputs(cfg, o)
 	diskWarnings, diskErr := checkDisks(cfg, w, o, size)
 	m, err := deploy.Render(w, o)
+	if advice := int8Advice(*cfg, b, o, w, onS3); advice != "" && err != nil {
+		err = errors.Join(err, errors.New(advice))
+	} else if advice != "" {
+		m.Warnings = append(m.Warnings, advice)
+	}
 	if err := errors.Join(err, inputErr, diskErr); err != nil {
 		return deploy.Manifest{}, err
 	}
@@ -135,6 +140,9 @@ func describe(cfg *config.Config, b *config.Binding, onS3 ...fetch.Download) (de
 	}
 	if errors.Is(source.WeightsErr, hfcache.ErrCheckpoint) && cfg.Train.Weights != "fresh" {
 		return w, source.WeightsErr
+	}
+	if err := checkInt8(cfg.Train, source.Config); err != nil {
+		return w, err
 	}
 	shape, images := source.Config, imagefeed.Assume(source, cfg.Data)
 	if w.GPU { // the data is not read, so take the smallest images
