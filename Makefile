@@ -136,9 +136,9 @@ bench-sampling: need-go need-cc .cache/smollm2/ready ## Measure sampling against
 	GOFSDP_MODELS=$(CURDIR)/.cache go test ./train -run '^$$' -bench Sampling -benchtime=3x $(ARGS)
 
 .PHONY: bench-int8
-bench-int8: need-go need-cc .cache/smollm2/ready ## Measure an int8 base's KL divergence and speed against f32 on SmolLM2 (network once, Python)
+bench-int8: need-go need-cc .cache/smollm2/ready ## Measure an int8 base's KL divergence and decoding speed against f32 on SmolLM2 (network once, Python)
 	GOFSDP_MODELS=$(CURDIR)/.cache go test ./train -run '^$$' -bench Int8KL -benchtime=1x $(ARGS)
-	GOFSDP_MODELS=$(CURDIR)/.cache go test ./train -run '^$$' -bench 'Int8(Step|Decoding)' -benchtime=5x $(ARGS)
+	GOFSDP_MODELS=$(CURDIR)/.cache go test ./train -run '^$$' -bench Int8Decoding -benchtime=5x $(ARGS)
 
 .PHONY: bench-replies
 bench-replies: build ## Measure multi-turn chats as trees against one row per reply (network, Python)

@@ -2,7 +2,6 @@ package train
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -141,36 +140,6 @@ func compareSpeed(b *testing.B, both [2]*Ready, work func(*Ready)) {
 		b.ReportMetric(xs[len(xs)/2], name)
 	}
 	b.ReportMetric(float64(both[1].Engine.Plan.Bytes())/float64(both[0].Engine.Plan.Bytes()), "memory-ratio")
-}
-
-// BenchmarkInt8Step times a LoRA step of rank 16 on one sequence, a quarter of whose tokens have a target.
-func BenchmarkInt8Step(b *testing.B) {
-	for _, rows := range []int{160, 512} {
-		b.Run(fmt.Sprint("rows=", rows), func(b *testing.B) {
-			both := openBoth(b, func(o *fsdp.Options) {
-				withAdapters(o)
-				o.Train, o.Seqs, o.SeqLen, o.MicroBatches, o.Optimizer = true, 1, rows, 1, fsdp.Optimizer{Beta1: 0.9, Beta2: 0.95, Eps: 1e-8}
-			})
-			batch := fsdp.Batch{IDs: make([]int32, rows), Targets: make([]int32, rows), Start: make([]int32, rows), Pos: make([]int32, rows)}
-			for i := range int32(rows) {
-				if batch.IDs[i], batch.Pos[i], batch.Targets[i] = 1000+i, i, -1; i%4 == 0 {
-					batch.Targets[i] = 1001 + i
-				}
-			}
-			for _, m := range both {
-				if err := errors.Join(writeAdapter(m.Engine, adapter.Initialize(m.Engine.Plan.Adapter, 1)), m.Engine.Refresh()); err != nil {
-					b.Fatal(err)
-				}
-			}
-			compareSpeed(b, both, func(m *Ready) {
-				err := m.Engine.MicroBatch(batch, 4/float32(rows), true)
-				_, agreeErr := m.Engine.Agree(0, false)
-				if err = errors.Join(err, agreeErr, m.Engine.Update(fsdp.Hyper{LR: 1e-4, GradScale: 1, Step: 1})); err != nil {
-					b.Fatal(err)
-				}
-			})
-		})
-	}
 }
 
 // BenchmarkInt8Decoding times 8 tokens for each sequence, after prompts of 128 tokens.
