@@ -18,7 +18,7 @@ func init() {
 			X: view(v.X, device.F32, rows*dim), Codes: view(v.Y, device.I32, rows*dim/4), Scales: view(v.Z, device.F32, rows), Rows: rows, Dim: dim,
 		}
 	})
-	registerLarge(func(v Vectors) device.Op { // any bytes take equally long
+	registerLarge(func(v Vectors) device.Op { // arbitrary bytes are slower than real codes on x86-64 without VNNI
 		n := largeInt8Width(v)
 		return &device.MatMulInt8{
 			A: view(v.X, device.I32, n*n/4), AScales: view(v.X, device.F32, n), B: view(v.Y, device.I32, n*n/4), BScales: view(v.X, device.F32, n),

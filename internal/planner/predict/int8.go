@@ -10,7 +10,7 @@ import (
 const (
 	// cpuInt8Speedup is a CPU's rate of int8 GEMMs over that of fp32 ones, as measured with AVX2. Profiles do not say
 	// whether a CPU has dot products of bytes, which are faster.
-	cpuInt8Speedup = 1.5
+	cpuInt8Speedup = 1.7
 	// gpuInt8Speedup is the assumed rate of cuBLASLt's integer GEMM over that of bf16. The peak rates have a ratio of 2.
 	gpuInt8Speedup = 1.45
 	// stridedScaleBytes is the memory sector that a GPU reads for each scale of the weights.
