@@ -47,9 +47,9 @@ func TestInt8GEMMMatchesReferenceOnEveryPath(t *testing.T) {
 	shapes := [][3]int{
 		{1, 68, 128}, {2, 8, 64}, {3, 132, 64}, {9, 20, 192}, // B is read in place if it is transposed
 		{1, 67, 64}, {49, 192, 100}, {33, 96, 64}, {33, 64, 1600}, {5, 130, 3101}, // edges, and several blocks of K
-		{530, 64, 8}, {50, 320, 64}, // several blocks of rows, and columns that threads divide by rows
+		{530, 64, 8}, {50, 448, 64}, {131, 256, 16}, // several blocks of rows, and one or several teams of threads
 	}
-	for _, threads := range []int{1, 3} {
+	for _, threads := range []int{1, 6} {
 		pools := int8Pools(t, threads)
 		for i, s := range shapes {
 			for _, transB := range []bool{false, true} {

@@ -30,6 +30,7 @@ enum {
   INT8_PREPARED = 4 << 20, // bytes for those rows; it holds several tiles' rows of the largest k
   INT8_ROW_GRANULE = 8,    // whole tiles of all kernels
   INT8_COL_GRANULE = 32,   // likewise
+  INT8_TEAM_ROWS = 64,     // with this many rows, packing B takes under a tenth of the time
 };
 
 INLINED int64_t round_up_to(int64_t n, int64_t to) { return (n + to - 1) / to * to; }
@@ -280,8 +281,23 @@ static void multiply_groups(int8_part *p, int64_t first, int64_t end, int64_t ro
   }
 }
 
-// matmul_int8 gives each thread equally many stripes of columns, so that they are packed only once. The threads
-// divide the remaining stripes by rows. In the backward pass, a stripe holds a whole Hadamard transform.
+// multiply_rows is a thread's share of the rows [row, row_end). Each thread gets equally many stripes of columns, so
+// that they are packed only once, and the remaining stripes are divided by rows. In the backward pass, a stripe
+// holds a whole Hadamard transform.
+static void multiply_rows(int8_part *p, int64_t row, int64_t row_end, int thread, int threads, int type) {
+  const int64_t width = p->args->trans_b ? INT8_COL_GRANULE : INT8_GROUP, stripes = (p->args->n + width - 1) / width;
+  const int64_t each = stripes / threads * width, rows = round_up_to(row_end - row, INT8_ROW_GRANULE);
+  multiply_groups(p, thread * each, (thread + 1) * each, row, row_end, type);
+  int64_t begin, end; // in the rows of all remaining stripes
+  gk_split(stripes % threads * rows, INT8_ROW_GRANULE, thread, threads, &begin, &end);
+  for (; begin < end; begin += rows - begin % rows) {
+    const int64_t col = threads * each + begin / rows * width, first = row + begin % rows;
+    multiply_groups(p, col, col + width, first, smaller(row_end, first + end - begin), type);
+  }
+}
+
+// matmul_int8 divides the rows among as many teams of threads as packing allows. The operations before and after it
+// divide by rows too, so A and C then stay in the same cores' caches.
 static void matmul_int8(const gk_call *c, int thread, int threads, int type) {
   const gk_matmul_int8_args *o = c->args;
   int8_part p = {.args = o, .kernels = gk_select_int8(c->ctx), .memory = gk_pool_scratch(c->ctx->pool, thread)};
@@ -291,15 +307,11 @@ static void matmul_int8(const gk_call *c, int thread, int threads, int type) {
     multiply_in_place(&p, thread, threads, type);
     return;
   }
-  const int64_t width = o->trans_b ? INT8_COL_GRANULE : INT8_GROUP, stripes = (o->n + width - 1) / width;
-  const int64_t each = stripes / threads * width, rows = round_up_to(o->m, INT8_ROW_GRANULE);
-  multiply_groups(&p, thread * each, (thread + 1) * each, 0, o->m, type);
-  int64_t begin, end; // in the rows of all remaining stripes
-  gk_split(stripes % threads * rows, INT8_ROW_GRANULE, thread, threads, &begin, &end);
-  for (; begin < end; begin += rows - begin % rows) {
-    const int64_t col = threads * each + begin / rows * width;
-    multiply_groups(&p, col, col + width, begin % rows, smaller(o->m, begin % rows + end - begin), type);
-  }
+  int team = 1; // its threads
+  while (team < threads && (threads % team != 0 || o->m * team < INT8_TEAM_ROWS * threads)) team++;
+  int64_t row, row_end;
+  gk_split(o->m, p.kernels->rows, thread / team, threads / team, &row, &row_end);
+  multiply_rows(&p, row, row_end, thread % team, team, type);
 }
 
 GK_PLAN(quantize_int8, gk_quantize_int8_args, .work = o->rows * o->dim, .scratch = 2 * sizeof(float) * (size_t)round_up_to(o->dim, QUANT_BLOCK))
