@@ -1,12 +1,10 @@
 """Compares LoRA on an int8 base with the same job on an f32 base. README.md describes the method."""
 
 import argparse
-import csv
 import json
 import os
 import tempfile
-from collections.abc import Callable
-from itertools import pairwise
+from contextlib import ExitStack
 from pathlib import Path
 from statistics import mean
 
@@ -14,9 +12,12 @@ import banking77
 import grpo
 import grpo_stories
 import scoring
+import yaml
 from banking77 import Record
+from generation import processor
 from harness import ROOT, ratio
 from quality import INSTRUCT, LARGE, describe, label_rows, with_training
+from timeslice import PausedRun, time_rounds
 
 BASES = ("full", "int8")
 JOBS = {"10-intents": (10, 300), "77-intents": (77, 1000)}  # numbers of intents and of training chats
@@ -32,13 +33,6 @@ def first_steps(config: Record, steps: int) -> Record:
     """Shortens a run, and turns off all evaluation but the final held-out loss, which is not timed."""
     short: Record = with_training(config, steps=steps, eval_first=False, eval_every=0, patience=0, export_best=False)
     return short
-
-
-def warm_step_seconds(run: Path) -> list[float]:
-    """Omits the first step, which pages in the memory."""
-    with (run / "progress.csv").open(newline="") as file:
-        steps = [row for row in csv.DictReader(file) if row["tokens_per_second"]]
-    return [(float(b["tokens"]) - float(a["tokens"])) / float(b["tokens_per_second"]) for a, b in pairwise(steps)]
 
 
 class Benchmark(grpo.Benchmark):
@@ -64,27 +58,27 @@ class Benchmark(grpo.Benchmark):
         summary = {base: mean(run["accuracy"] for run in runs[base]) for base in BASES}
         return {"summary": summary, "test_rows": len(test), "runs": runs, "train": config["train"]}
 
-    def alternate(self, config: Record, step_seconds: Callable[[Path], list[float]]) -> Record:
-        """Runs both bases in every round, each time with a new seed."""
-        seconds: dict[str, list[float]] = {base: [] for base in BASES}
-        tokens: dict[str, list[int]] = {base: [] for base in BASES}
-        for seed in range(self.args.rounds):
+    def alternate(self, config: Record, steps: int) -> Record:
+        """Times rounds of that many steps, in which a run of each base takes turns on the CPU."""
+        args, runs = self.args, {}
+        settings = ["scaling.device=cpu", f"scaling.threads={args.threads}", "run.checkpoint.every=off"]
+        with ExitStack() as cleanup:
             for base in BASES:
-                with tempfile.TemporaryDirectory() as work:
-                    record = self.train_timed(Path(work) / "run", variant(config, base, seed))
-                    seconds[base] += step_seconds(Path(work) / "run")
-                tokens[base].append(record["figures"]["tokens"])
-        means = {"seconds": {base: mean(seconds[base]) for base in BASES}}
+                path = self.work / f"{base}.yaml"
+                path.write_text(yaml.safe_dump(variant(first_steps(config, 2 + args.rounds * steps), base, 0)))
+                runs[base] = PausedRun([args.gofsdp, "train", path, *(f"--set={s}" for s in settings)], self.work, cleanup)
+            seconds = time_rounds(runs, args.rounds, steps)
+            tokens = {base: float(runs[base].finished_steps()[-1]["tokens"]) for base in BASES}
+        means = {"step_seconds": {base: mean(seconds[base]) / steps for base in BASES}, "tokens": tokens}
         return {
-            "summary": ratio(seconds["full"], seconds["int8"], self.args.rounds) | means,
-            "step_seconds": seconds,
-            "tokens": tokens,
-            "derived_settings": record.get("derived_settings", {}),
-            "hardware": {"cpu": record["host"]["cpu"], "isa": record["isa"], "threads": self.args.threads},
+            "summary": ratio(seconds["full"], seconds["int8"], args.rounds) | means,
+            "round_seconds": seconds,
+            "steps_per_round": steps,
+            "hardware": {"cpu": processor(), "threads": args.threads},
         }
 
     def step(self, job: str) -> Record:
-        return self.alternate(first_steps(self.job(job)[0], 1 + self.args.steps), warm_step_seconds)
+        return self.alternate(self.job(job)[0], self.args.steps)
 
     def memory(self, job: str) -> Record:
         """Compares the peak RSS of short runs with SmolLM2-1.7B, from loading through the export."""
@@ -96,10 +90,10 @@ class Benchmark(grpo.Benchmark):
         return {"summary": {"ratio": peaks["int8"] / peaks["full"], "peak_memory_bytes": peaks}}
 
     def grpo_step(self, _: str) -> Record:
-        """Times the second step of grpo.py's job with long replies; the first pages in the memory."""
-        config = with_training(grpo.stories_config("lora", REPLY_TOKENS), steps=2)
+        """Times grpo.py's job with long replies, at a learning rate that leaves their lengths as they are."""
+        config = with_training(grpo.stories_config("lora", REPLY_TOKENS), lr=1e-8)
         config["data"]["path"] = [str(banking77.write(self.work / "stories.jsonl", grpo_stories.rows()))]
-        return self.alternate(config, lambda run: [float(grpo.read_steps(run)[1]["step_time"])])
+        return self.alternate(config, 1)
 
 
 PARTS = {"accuracy": Benchmark.accuracy, "step": Benchmark.step, "memory": Benchmark.memory, "grpo": Benchmark.grpo_step}
@@ -114,8 +108,8 @@ def parse_arguments() -> argparse.Namespace:
     add("--gofsdp", type=Path, default=ROOT / "bin/gofsdp", help="the binary to measure")
     add("--out", type=Path, default=ROOT / "bench/finetune/results", help="directory of the JSON results")
     add = parser.add_argument_group("step, memory and grpo").add_argument
-    add("--rounds", type=int, default=5, help="alternations of the two bases")
-    add("--steps", type=int, default=8, help="timed steps per round of step")
+    add("--rounds", type=int, default=5, help="of step and grpo")
+    add("--steps", type=int, default=20, help="timed steps per round of step")
     add("--threads", type=int, default=os.cpu_count(), help="of each run")
     add = parser.add_argument_group("accuracy").add_argument
     add("--seeds", type=int, nargs="+", default=[0, 1, 2], help="of the data order and the adapters")
