@@ -20,7 +20,7 @@ type ltGEMM struct {
 type ltAlgorithm C.cublasLtMatmulAlgo_t
 
 // newLtGEMM prepares a cuBLASLt GEMM. It returns nil if cuBLASLt has no algorithm for it. Without
-// a handle, as before the first stream exists, it uses a temporary one.
+// a handle, as before the first stream exists, an integer GEMM uses a temporary one.
 func (g *gpu) newLtGEMM(p C.gofsdp_gemm_args, handle C.cublasHandle_t) (*ltGEMM, *Error) {
 	b := &ltGEMM{newGEMM(p), g.driver.blas, (*C.gofsdp_lt_plan)(C.calloc(1, C.sizeof_gofsdp_lt_plan))}
 	algo, err := b.selectAlgorithm(g, handle)
@@ -49,7 +49,7 @@ func (b *ltGEMM) selectAlgorithm(g *gpu, handle C.cublasHandle_t) (*ltAlgorithm,
 	if err := g.synchronize(); err != nil {
 		return nil, err
 	}
-	if handle == nil {
+	if handle == nil && shape.compute == computeI32 {
 		if r := C.gofsdp_blas_create(b.blas, &handle); r != 0 {
 			return nil, blasFailure(r, "cublasCreate", g.name)
 		}
