@@ -535,7 +535,7 @@ ifneq ($(ON_LINUX),)
 	@# The simulator's functions are called from C, which deadcode does not see.
 	@# With -trimpath, cached cgo output carries the paths of whichever checkout built it first.
 	@set -e; dead=$$(GOFLAGS= PATH="$(CURDIR)/tools/lint:$$PATH" REAL_CC="$(CC)" CC=empty-c.sh $(TOOLS)/deadcode -test -tags $(TAGS) ./...); \
-		dead=$$(echo "$$dead" | sed '/^cuda\/sim\/[a-z_]*\.go:/d'); if [ -n "$$dead" ]; then \
+		dead=$$(echo "$$dead" | sed '/^cuda\/sim\/[a-z0-9_]*\.go:/d'); if [ -n "$$dead" ]; then \
 		echo "unreachable functions:"; echo "$$dead"; exit 1; fi
 endif
 
