@@ -49,7 +49,7 @@ func TestTransformersReadsWhatIsWritten(t *testing.T) {
 	}
 
 	ours := filepath.Join("..", "data", "tokenizer", "testdata", "trained.tokenizer.json")
-	for _, family := range []string{"qwen2", "qwen3", "llama"} {
+	for _, family := range []string{"qwen2", "qwen3", "llama", "smollm3"} {
 		cfg := tiny(true)
 		cfg.Family = family
 		cfg.QKVBias = family == "qwen2"

@@ -6,7 +6,7 @@ import "slices"
 func (p *Plan) ringAccess(prog *Program, d accessRules) accessRules {
 	micro := p.isMicroBatch(prog)
 	skipped := map[span]bool{}
-	if !p.stageAttends() && !p.hasImages() {
+	if !p.stageRotates() && !p.hasImages() {
 		skipped[p.span(p.in.Cos)], skipped[p.span(p.in.Sin)] = true, true
 	}
 	for _, s := range p.remoteAdapters() {
@@ -32,10 +32,10 @@ func (p *Plan) isMicroBatch(prog *Program) bool {
 	return prog == &p.Micro[0] || prog == &p.Micro[1] || prog == &p.LastMicro
 }
 
-// stageAttends reports whether any of this stage's blocks has attention, and so reads the rotary tables.
-func (p *Plan) stageAttends() bool {
+// stageRotates reports whether any of this stage's blocks applies RoPE, and so reads the rotary tables.
+func (p *Plan) stageRotates() bool {
 	for l := p.stage(); l < p.Model.Layers; l += p.stages() {
-		if p.Model.Sublayers(l)[0].CacheWidth > 0 {
+		if p.Model.Sublayers(l)[0].Rotary {
 			return true
 		}
 	}

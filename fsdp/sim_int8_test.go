@@ -55,9 +55,10 @@ func TestInt8StepOnSimulatedGPUsIsIndependentOfStrategy(t *testing.T) {
 }
 
 func TestInt8DecodingOnSimulatedGPUsIsIndependentOfStrategy(t *testing.T) {
-	for _, tied := range []bool{false, true} {
+	for _, family := range []string{"qwen2", "smollm3"} {
+		tied := family == "smollm3"
 		o := Options{
-			Model:         forGPUs("qwen2", tied),
+			Model:         forGPUs(family, tied),
 			Type:          device.BF16,
 			FrozenWeights: true,
 			GPU:           true,

@@ -23,6 +23,7 @@ func TestPipelineGradientsOnSimulatedGPUsMatchOneCPU(t *testing.T) {
 		{forGPUs("qwen3", false), Mesh{1, 3}, 4, false},
 		{forGPUs("qwen2", false), Mesh{2, 2}, 2, true},
 		{forGPUs("llama", true), Mesh{1, 8}, 9, false},
+		{forGPUs("smollm3", true), Mesh{1, 2}, 2, true},
 	} {
 		t.Run(fmt.Sprint(c.model.Family, " on ", c.mesh), func(t *testing.T) {
 			o := pipelineOptions(c.model, c.mesh.Within, c.layers)

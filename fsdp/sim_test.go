@@ -113,6 +113,8 @@ func forGPUs(family string, tied bool) model.Config {
 		c.QKVBias = true
 	case "qwen3":
 		c.QKNorm, c.HeadSize = true, 128
+	case "smollm3":
+		c.RopePattern = "RN"
 	}
 	return c
 }

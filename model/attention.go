@@ -8,12 +8,13 @@ import (
 
 func init() { sublayerKinds = append(sublayerKinds, newAttention) }
 
-// attention is the mixer of grouped-query attention with RoPE, and optionally with biases and
+// attention is the mixer of grouped-query attention, optionally with RoPE, biases and
 // RMS norms of queries and keys. Most of its activations are fields of Acts.
 type attention struct {
 	q, k, v, o   linear
 	qNorm, kNorm Param // without a name unless Config.QKNorm
 	headSize     int
+	rotary       bool // it applies RoPE
 
 	// If gated, q projects each head to a query and a gate, and o reads attention times sigmoid(gate).
 	gated bool
@@ -29,7 +30,7 @@ func newAttention(c Config, layer int) sublayer {
 		k:        newLinear(RoleAttention, "attn.qkv", module+"k_proj", c.Hidden, kv, c.QKVBias),
 		v:        newLinear(RoleAttention, "attn.qkv", module+"v_proj", c.Hidden, kv, c.QKVBias),
 		o:        newLinear(RoleAttention, "attn.out", module+"o_proj", q, c.Hidden, false),
-		headSize: c.HeadSize, gated: c.hybrid(),
+		headSize: c.HeadSize, rotary: c.rotates(layer), gated: c.hybrid(),
 	}
 	if s.gated {
 		s.q.Out *= 2
@@ -44,7 +45,7 @@ func (s *attention) describe() Sublayer {
 	d := Sublayer{
 		Linears:      []Linear{s.q.Linear, s.k.Linear, s.v.Linear, s.o.Linear},
 		ContextFLOPs: 2 * s.o.In, // two GEMMs, each over half of the sequence on average
-		CacheWidth:   s.k.Out, HeadSize: s.headSize, SupportsTrees: true,
+		CacheWidth:   s.k.Out, HeadSize: s.headSize, Rotary: s.rotary, SupportsTrees: true,
 		SavedWidth: 2*s.q.Out + 2*s.k.Out, CoreWidth: s.o.In, CoreF32Width: s.o.In / max(s.headSize, 1),
 	}
 	if s.qNorm.Name != "" {
@@ -105,12 +106,15 @@ func (s *attention) scale() float32 { return float32(1 / math.Sqrt(float64(s.hea
 // pass then does not read the inputs.
 func (s *attention) rotate(c *call) {
 	a, rows := &c.acts, c.Rows()
+	a.Q, a.K = a.QRaw, a.KRaw
+	if !s.rotary {
+		return
+	}
 	op := &device.QKNormRoPE{
 		Q: a.QRaw, K: a.KRaw, Pos: c.in.Pos, Cos: c.in.Cos, Sin: c.in.Sin,
 		Rows: rows, Heads: c.Heads, KVHeads: c.KVHeads, HeadSize: s.headSize, Positions: c.Positions, Eps: float32(c.NormEps),
 		RotarySize: c.RotarySize, UnitOffset: c.hybrid(),
 	}
-	a.Q, a.K = a.QRaw, a.KRaw
 	if s.qNorm.Name != "" {
 		a.Q, a.K = c.value("attn.rope.q", s.o.In), c.value("attn.rope.k", s.k.Out)
 		a.QRStd = c.Value("attn.rope.qrstd", device.F32, rows*c.Heads)
@@ -152,7 +156,9 @@ func (s *attention) backward(c *call, x, dy device.Tensor) device.Tensor {
 		D: c.Value("attn.core.d", device.F32, rows*c.Heads), Parts: parts, DQ: dq, DK: dk, DV: dv,
 		Seqs: c.Seqs, SeqLen: c.SeqLen, Heads: c.Heads, KVHeads: c.KVHeads, HeadSize: s.headSize, Scale: s.scale(),
 	})
-	s.rotateBackward(c, dq, dk)
+	if s.rotary {
+		s.rotateBackward(c, dq, dk)
+	}
 	if s.gated {
 		both := c.value("attn.dq.both", s.q.Out)
 		c.Emit("attn.split.back", &device.JoinColumns{Left: dq, Right: dgate, Dst: both, Rows: rows * c.Heads, Dim: s.headSize})

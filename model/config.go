@@ -34,6 +34,9 @@ type Config struct {
 	DeltaNet   DeltaNet `json:",omitzero"`
 	YaRN       YaRN     `json:",omitzero"`
 	Experts    Experts  `json:",omitzero"`
+	// RopePattern has an R for each layer with RoPE and an N for each without. It repeats through
+	// the layers. If it is empty, all attention has RoPE.
+	RopePattern string `json:",omitzero"`
 }
 
 func (c Config) rotarySize() int { return cmp.Or(c.RotarySize, c.HeadSize) }
@@ -124,7 +127,7 @@ func (c Config) check() []mistake {
 			wrong("rope_scaling.original_max_position_embeddings", "%d is not between 1 and %d", s.OriginalMaxPositions, mostPositions)
 		}
 	}
-	return slices.Concat(mistakes, c.checkFeedForward(of), c.checkYaRN(), c.checkHybrid())
+	return slices.Concat(mistakes, c.checkFeedForward(of), c.checkYaRN(), c.checkHybrid(), c.checkRopePattern(of))
 }
 
 // JSON writes the config.json that transformers loads as this model and that ParseConfig reads back
@@ -169,6 +172,9 @@ func (c Config) JSON() []byte {
 	if c.hybrid() {
 		file.hybridFile = c.hybridFile()
 	}
+	if of.nope {
+		file.RopeFlags = c.ropeFlags()
+	}
 	if of.experts {
 		file.expertsFile = c.expertsFile()
 	}
@@ -204,6 +210,7 @@ type configFile struct {
 	MaxPositions     int       `json:"max_position_embeddings"`
 	MLPBias          *bool     `json:"mlp_bias,omitempty"`
 	Family           string    `json:"model_type"`
+	RopeFlags        []int     `json:"no_rope_layers,omitempty"`
 	Heads            int       `json:"num_attention_heads"`
 	Layers           int       `json:"num_hidden_layers"`
 	KVHeads          int       `json:"num_key_value_heads"`

@@ -62,6 +62,9 @@ func parseConfig(text []byte, name string) (_ Config, unused [][]string, _ error
 	if c.hybrid() {
 		readDeltaNet(f, &c)
 	}
+	if of.nope {
+		readRopePattern(f, &c)
+	}
 	refuseUnsupported(f, of, c)
 	f.collectUnused()
 	for _, m := range c.check() {
@@ -132,7 +135,7 @@ func readSizes(f *fields, of family, c *Config) {
 	c.MaxPositions = f.integer("max_position_embeddings", of.positions)
 	c.NormEps = f.number("rms_norm_eps", 1e-6)
 	c.InitStd = f.number("initializer_range", 0.02)
-	c.Tied = f.boolean("tie_word_embeddings", false)
+	c.Tied = f.boolean("tie_word_embeddings", of.tied)
 	c.QKVBias, c.QKNorm = of.qkvBias, of.qkNorm
 }
 

@@ -18,6 +18,8 @@ type family struct {
 	// hybrid is set if the model mixes DeltaNet and attention blocks. Its attention then has an
 	// output gate and partial RoPE, and its norms multiply by 1 + weight.
 	hybrid bool
+	// nope is set if some layers may have no position encoding (NoPE). It excludes qkNorm, which shares RoPE's operation.
+	nope bool
 
 	packaging Packaging
 
@@ -29,6 +31,7 @@ type family struct {
 	headSize  int     // of head_dim; 0: hidden_size / num_attention_heads
 	kvHeads   bool    // num_key_value_heads is num_attention_heads; false: a file must say it
 	ropeTheta float64 // of rope_theta; 0 means 10000
+	tied      bool    // of tie_word_embeddings
 
 	window    window // how a file says that sliding-window attention is not implemented
 	evenHeads bool   // transformers wants hidden_size to be a multiple of num_attention_heads
@@ -92,6 +95,10 @@ var families = []family{
 	{
 		name: hybridExpertsFamily, class: "Qwen3_5MoeForCausalLM", qkNorm: true, experts: true, normalized: true, hybrid: true,
 		positions: 32768, headSize: 256, window: layered, packaging: qwen35Packaging,
+	},
+	{
+		name: "smollm3", class: "SmolLM3ForCausalLM", nope: true,
+		positions: 32768, ropeTheta: 2e6, tied: true, window: switched, mlpBias: true, omitsHeadSize: true,
 	},
 	{name: "llama", class: "LlamaForCausalLM", positions: 2048, kvHeads: true, window: absent, evenHeads: true, mlpBias: true},
 }

@@ -1,4 +1,4 @@
-// Package model describes the decoder families (Qwen2 to Qwen3.5, dense or with experts, and Llama) as
+// Package model describes the decoder families (Qwen2 to Qwen3.5, dense or with experts, Llama and SmolLM3) as
 // data: a configuration, the parameters under their Hugging Face names, and the
 // device operations of the forward pass, backward pass and decoding.
 //

@@ -24,6 +24,7 @@ type Sublayer struct {
 	ConvState     int  // elements per sequence in Cache.Conv
 	State         int  // elements per sequence in Cache.State; not 0 in a recurrent mixer, which reads Inputs.Links
 	HeadSize      int  // elements of a query or key head; 0 without heads
+	Rotary        bool // it applies RoPE, and so reads Inputs.Pos, Cos and Sin
 	SupportsTrees bool // it honors Inputs.End, or its rows are independent
 }
 

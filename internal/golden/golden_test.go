@@ -30,7 +30,7 @@ func names(t *testing.T) []string {
 }
 
 func TestTheCasesAreThoseTheScriptMakes(t *testing.T) {
-	want := []string{"llama", "llama-scaled", "packed", "qwen2-tied", "qwen2-untied", "qwen3", "qwen3-moe", "qwen3-moe-unnormalized", "qwen3-yarn", "qwen3.5", "qwen3.5-moe", "qwen3.5-moe-real-eps", "qwen3.5-real-eps"}
+	want := []string{"llama", "llama-scaled", "packed", "qwen2-tied", "qwen2-untied", "qwen3", "qwen3-moe", "qwen3-moe-unnormalized", "qwen3-yarn", "qwen3.5", "qwen3.5-moe", "qwen3.5-moe-real-eps", "qwen3.5-real-eps", "smollm3"}
 	if got := names(t); !slices.Equal(got, want) {
 		t.Fatalf("cases %q, want %q", got, want)
 	}
