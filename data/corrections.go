@@ -21,6 +21,7 @@ const (
 	exactTemplate   = "the chat template is rendered as Jinja2 renders it"
 	trainedOpening  = "the start of a reply that the generation prompt lacks, such as <think>, is trained on"
 	matchedThinking = "enable_thinking follows whether a chat has reasoning"
+	rewrittenReply  = "reasoning and calls are written into a reply whose template prints only its content"
 )
 
 // correct records a correction that changes the documents. The key is a hash of

@@ -152,7 +152,7 @@ func TestReplyPromptsMatchTransformers(t *testing.T) {
 	}
 	o, chats := qwenOptions(t), hubmodel.RandomChats(rand.New(rand.NewPCG(testtier.Seed(t), 1)), 60, 5)
 	s := rowSettings(t, "a.jsonl", hubmodel.JSONL(chats))
-	var templates []string
+	templates := []string{chatSettings(t, hubmodel.ContentOnlyTemplate, "").ChatTemplate}
 	for _, kind := range hubmodel.ThinkingKinds {
 		templates = append(templates, chatSettings(t, kind, "").ChatTemplate)
 	}
@@ -190,7 +190,7 @@ func TestReplyPromptsMatchTransformers(t *testing.T) {
 
 func TestChatTreesEqualOneRowPerReply(t *testing.T) {
 	o, r := qwenOptions(t), rand.New(rand.NewPCG(testtier.Seed(t), 2))
-	for _, kind := range hubmodel.ThinkingKinds {
+	for _, kind := range append(slices.Clip(hubmodel.ThinkingKinds), hubmodel.ContentOnlyTemplate) {
 		chats := hubmodel.RandomChats(r, 30, 5)
 		rows := mustOpen(t, chatSettings(t, kind, hubmodel.JSONL(hubmodel.RowPerReply(chats))), o)
 		want, _ := trainedReplies(t, rows, showReply)

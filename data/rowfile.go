@@ -226,6 +226,9 @@ func (x *decoder) normalize(d *document) error {
 	if d.rejected == nil && template.MatchThinking(&d.chat) || d.rejected != nil && template.MatchThinking(&d.chat, &d.rejected.chat) {
 		x.correctTokens(matchedThinking)
 	}
+	if template.RewritesReplies(d.chat) {
+		x.correctTokens(rewrittenReply)
+	}
 	if x.settings.Tools && !chat.IsEmpty(gjson.Parse(d.chat.Tools)) {
 		d.chat.Ignored = append(d.chat.Ignored, "the row's tool definitions, which those of the Python tools replace")
 	}

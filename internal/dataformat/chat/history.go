@@ -31,10 +31,13 @@ func (h *History) WithTools(tools, text string) *History {
 	return &History{h.Template, c, h.mode}
 }
 
-// Prompt renders the history as Template.Question does.
+// Prompt renders the history as Template.Question does. It fails if a flag hides the tools from the model.
 func (h *History) Prompt() (string, error) {
 	prompt, _, err := h.Template.trainedPrompt(h.conversation, h.mode)
-	return prompt, err
+	if err != nil {
+		return "", err
+	}
+	return prompt, h.Template.checkToolsListed(h.conversation, prompt)
 }
 
 // probeCall is the name of a call that stands for those of a real turn.
@@ -47,6 +50,9 @@ func (h *History) ResultsText(results []Message, stop string) (string, error) {
 	call := CallsField([]string{Call(probeCall, "{}")})
 	c := Conversation{Variables: h.conversation.Variables, thinking: h.mode}
 	c.Messages = append([]Message{{Role: User, Content: "Q"}, {Role: Assistant, Extra: []Field{call}}}, results...)
+	if flag := h.Template.thinkingFlag(h.conversation); flag.mode != "" {
+		c.Messages = slices.Insert(c.Messages, 0, Message{Role: System, Content: flag.word})
+	}
 	text, err := h.Template.Render(c, true)
 	if err != nil {
 		return "", err
@@ -88,17 +94,20 @@ func (t *Template) PrintsJSONCalls() bool { return t.dialect().jsonCalls }
 // CheckTools reports why the template cannot render an episode with tools.
 func (t *Template) CheckTools() error { return t.printsTools() }
 
+const probeTool = "probe_tool"
+
+var probeToolList = "[" + wrapFunction(`{"name":"`+probeTool+`","description":"d","parameters":{"type":"object","properties":{}}}`) + "]"
+
 func (t *Template) probeTools() error {
-	const tool, result = "probe_tool", "PROBE-RESULT"
-	tools := "[" + wrapFunction(`{"name":"`+tool+`","description":"d","parameters":{"type":"object","properties":{}}}`) + "]"
-	c := Conversation{Tools: tools, Messages: []Message{{Role: User, Content: "Q"}}}
+	const result = "PROBE-RESULT"
+	c := Conversation{Tools: probeToolList, Messages: []Message{{Role: User, Content: "Q"}}}
 	prompt, _ := t.Render(c, true) // empty after an error
 	c.Messages = append(c.Messages, Message{
 		Role: Assistant, Extra: []Field{CallsField([]string{Call(probeCall, "{}")})},
 	}, ResultMessage(probeCall, result))
 	episode, _ := t.Render(c, true)
 	switch d := t.dialect(); {
-	case !strings.Contains(prompt, tool):
+	case !strings.Contains(prompt, probeTool):
 		return errors.New("the chat template does not print the definitions of tools")
 	case d.printedCall == "":
 		return errors.New("the chat template does not print tool calls")

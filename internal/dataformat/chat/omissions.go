@@ -30,6 +30,9 @@ func (r Rendering) Omitted() (parts []string) {
 	var reply haystack // the last assistant turn, in which some templates print the results of its calls
 	for i, m := range r.c.Messages {
 		m.Content = m.Text()
+		if m.Role == System {
+			m.Content = r.t.withoutFlags(m.Content)
+		}
 		turn := r.Text[r.turns[i].Start:r.turns[i].End] + r.generated[i]
 		if m.Role == Assistant {
 			reply = haystack{text: turn}

@@ -11,7 +11,7 @@ import (
 )
 
 func TestOutlineEqualsRendering(t *testing.T) {
-	usesOutline := map[string]bool{}
+	usesOutline := map[string]bool{hubmodel.ContentOnlyTemplate: true}
 	for _, kind := range hubmodel.ThinkingKinds {
 		usesOutline[hubmodel.ThinkingTemplate(kind)] = true
 	}

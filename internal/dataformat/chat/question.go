@@ -84,6 +84,9 @@ func (c Conversation) OfferedTools() string {
 	if !IsEmpty(gjson.Parse(c.Tools)) {
 		return c.Tools
 	}
+	if tools := (Message{Extra: c.Variables}).field("xml_tools"); !IsEmpty(gjson.Parse(tools)) { // SmolLM3's other name
+		return tools
+	}
 	if len(c.Messages) > 0 && c.Messages[0].Role == System {
 		if match := systemTools.FindStringSubmatch(c.Messages[0].Content); match != nil {
 			return match[1]

@@ -49,7 +49,7 @@ func (r Rendering) Spans() ([]Span, error) {
 		if m.Role != Assistant || m.NoLoss {
 			continue
 		}
-		if m.callsTools() && !strings.Contains(t.source, "tool_calls") {
+		if m.callsTools() && !t.content.calls && !strings.Contains(t.source, "tool_calls") {
 			return nil, fmt.Errorf("message %d %w", r.c.messageNumber(i), ErrDropsCalls)
 		}
 		if s := r.turns[i]; s.Start == s.End {
@@ -66,6 +66,9 @@ func (r Rendering) span(i int) Span {
 	frame, _ := r.t.framing()
 	s := r.turns[i]
 	s.Start += frame.headerLength(r.Text[s.Start:s.End])
+	if block := r.t.content.emptyBlock; r.t.addsEmptyBlocks(r.c) && strings.HasPrefix(r.Text[s.Start:s.End], block) {
+		s.Start += len(block)
+	}
 	if strings.HasSuffix(r.Text[s.Start:s.End], frame.separator) {
 		s.End -= len(frame.separator)
 	}
@@ -77,7 +80,7 @@ func (r Rendering) span(i int) Span {
 
 // Trace renders a conversation for training, and notes where each message went.
 func (t *Template) Trace(c Conversation) (Rendering, error) {
-	v, err := c.values()
+	v, err := t.values(c)
 	if err != nil {
 		return Rendering{}, err
 	}

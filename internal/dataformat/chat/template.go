@@ -17,6 +17,8 @@ type Template struct {
 	source        string
 	special       map[string]string // bos_token and the like
 	compiled      *jinja.Template
+	content       contentRules
+	flags         []systemFlag
 	framing       func() (framing, error)
 	dialect       func() dialect
 	copying       func() *copyRules
@@ -37,6 +39,10 @@ func newTemplate(source string, special map[string]string) (*Template, error) {
 	t.framing, t.dialect = sync.OnceValues(t.probeFraming), sync.OnceValue(t.probeDialect)
 	t.copying, t.replyHeader = sync.OnceValue(t.probeCopying), sync.OnceValue(t.probeReplyHeader)
 	t.printsImages, t.printsTools = sync.OnceValue(t.probeImages), sync.OnceValue(t.probeTools)
+	if err == nil {
+		t.content = t.probeContentRules()
+		t.flags = t.probeFlags()
+	}
 	return t, err
 }
 
@@ -54,9 +60,10 @@ func (t *Template) Digest() [32]byte {
 	return sha256.Sum256(fmt.Appendf(nil, "%q %q", t.source, t.special))
 }
 
-// Render returns the text that transformers' apply_chat_template returns.
+// Render returns the text that transformers' apply_chat_template returns, once contentRules have
+// written into the replies what the template would drop.
 func (t *Template) Render(c Conversation, addGenerationPrompt bool) (string, error) {
-	v, err := c.values()
+	v, err := t.values(c)
 	if err != nil {
 		return "", err
 	}
@@ -66,17 +73,30 @@ func (t *Template) Render(c Conversation, addGenerationPrompt bool) (string, err
 // values are a conversation's messages and tools in the template's types.
 type values struct {
 	messages []jinja.Value
+	direct   []jinja.Value // the messages for a rendering with empty think blocks; see addsEmptyBlocks
 	indexOf  map[jinja.Value]int
 	tools    jinja.Value
 }
 
-func (c Conversation) values() (v values, err error) {
+func (t *Template) values(c Conversation) (v values, err error) {
 	v = values{messages: make([]jinja.Value, len(c.Messages)), indexOf: make(map[jinja.Value]int, len(c.Messages))}
 	for i, m := range c.Messages {
+		direct := m
+		if m.Content, direct.Content, err = t.content.contents(m); err != nil {
+			return v, err
+		}
 		if v.messages[i], err = m.value(); err != nil {
 			return v, err
 		}
 		v.indexOf[v.messages[i]] = i
+		if t.content.emptyBlock != "" {
+			value, err := direct.value()
+			if err != nil {
+				return v, err
+			}
+			v.direct = append(v.direct, value)
+			v.indexOf[value] = i
+		}
 	}
 	v.tools, err = jinja.FromJSON(gjson.Parse(c.Tools))
 	return v, err
@@ -85,6 +105,9 @@ func (c Conversation) values() (v values, err error) {
 // render calls mark, if not nil, wherever a top-level loop moves on: with the
 // index of the next message, or -1 for anything else. v may have more messages than c.
 func (t *Template) render(c Conversation, v values, addGenerationPrompt bool, mark func(message int) string) (text string, err error) {
+	if t.addsEmptyBlocks(c) {
+		v.messages = v.direct
+	}
 	n := len(c.Messages)
 	vars := map[string]jinja.Value{
 		"messages": jinja.NewList(v.messages[:n:n]), "tools": v.tools, "documents": nil,

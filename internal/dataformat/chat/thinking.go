@@ -119,14 +119,14 @@ func (m Message) reasoning() string {
 }
 
 // ReplyThinking returns the mode in which message i is generated: the one that the conversation's
-// variables set, or else on if the message has reasoning. It is empty if the template has no
+// flags or variables set, or else on if the message has reasoning. It is empty if the template has no
 // switch, or if the variables leave the choice to the template.
 func (t *Template) ReplyThinking(c Conversation, i int) Thinking {
 	if !t.SwitchesThinking() {
 		return ""
 	}
 	variables := Message{Extra: c.Variables}
-	switch set := Thinking(variables.field(thinkingVariable)); {
+	switch set := t.requestedThinking(c); {
 	case set == ThinkingOn || set == ThinkingOff:
 		return set
 	case set != "" || variables.field("reasoning_effort") != "":

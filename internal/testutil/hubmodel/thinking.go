@@ -11,6 +11,12 @@ import (
 //go:embed thinking.jinja
 var thinkingTemplate string
 
+// ContentOnlyTemplate has the traits of SmolLM3's: it prints neither reasoning fields nor tool_calls,
+// takes flags from the system message, and prints the date and the thinking mode there.
+//
+//go:embed contentonly.jinja
+var ContentOnlyTemplate string
+
 // ThinkingKinds are the ways in which published templates place think blocks.
 var ThinkingKinds = []string{
 	"optional", // Qwen3: in the last reply, and in those with reasoning since the last question; the model opens it

@@ -5,10 +5,24 @@ Prints JSON: by template, a list with the prompt's tokens and the target's text 
 
 import json
 import sys
+from datetime import datetime
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 from transformers import PreTrainedTokenizerFast
+
+
+def as_content(message: dict[str, Any], thinking: bool) -> dict[str, Any]:
+    """Write a message's reasoning and calls into its text, as the users of SmolLM3's template must."""
+    text = message["content"]
+    if thinking and "reasoning_content" in message:
+        text = f"<think>\n{message['reasoning_content']}\n</think>\n" + text.lstrip("\n")
+    for call in message.get("tool_calls", []):
+        if text and not text.endswith("\n"):
+            text += "\n"
+        text += f"<tool_call>\n{json.dumps(call['function'])}\n</tool_call>"
+    return {"role": message["role"], "content": text}
 
 
 def replies(tokenizer: Any, template: str, chat: dict[str, Any]) -> list[dict[str, Any]]:
@@ -18,9 +32,12 @@ def replies(tokenizer: Any, template: str, chat: dict[str, Any]) -> list[dict[st
             continue
         reasoning = message.get("reasoning_content", "")
         options = {"tools": chat.get("tools"), "chat_template": template, "enable_thinking": bool(reasoning), "return_dict": False}
-        ids = tokenizer.apply_chat_template(chat["messages"][:i], add_generation_prompt=True, **options)
+        messages = chat["messages"]
+        if "tool_calls" not in template:
+            messages = [as_content(m, bool(reasoning)) for m in messages]
+        ids = tokenizer.apply_chat_template(messages[:i], add_generation_prompt=True, **options)
         prompt = tokenizer.decode(ids)
-        full = tokenizer.decode(tokenizer.apply_chat_template(chat["messages"][: i + 1], **options)).removesuffix("\n")
+        full = tokenizer.decode(tokenizer.apply_chat_template(messages[: i + 1], **options)).removesuffix("\n")
         target = full[len(prompt) :]
         if not full.startswith(prompt):  # only the prompt has a think block
             target = reasoning + "\n</think>\n\n" + full.removeprefix(prompt.removesuffix("<think>\n")).lstrip("\n")
@@ -32,7 +49,9 @@ def main(directory: str, rows: str, *templates: str) -> None:
     tokenizer = PreTrainedTokenizerFast.from_pretrained(directory)
     chats = [json.loads(line) for line in Path(rows).read_bytes().splitlines()]
     sources = [Path(path).read_text(encoding="utf-8") for path in templates]
-    json.dump([[reply for chat in chats for reply in replies(tokenizer, source, chat)] for source in sources], sys.stdout)
+    with mock.patch("transformers.utils.chat_template_utils.datetime") as clock:
+        clock.now.return_value = datetime(2024, 7, 26)  # gofsdp's fixed date
+        json.dump([[reply for chat in chats for reply in replies(tokenizer, source, chat)] for source in sources], sys.stdout)
 
 
 if __name__ == "__main__":
