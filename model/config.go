@@ -174,6 +174,7 @@ func (c Config) JSON() []byte {
 	}
 	if of.nope {
 		file.RopeFlags = c.ropeFlags()
+		file.NoRopeInterval = c.noRopeInterval()
 	}
 	if of.experts {
 		file.expertsFile = c.expertsFile()
@@ -210,6 +211,7 @@ type configFile struct {
 	MaxPositions     int       `json:"max_position_embeddings"`
 	MLPBias          *bool     `json:"mlp_bias,omitempty"`
 	Family           string    `json:"model_type"`
+	NoRopeInterval   int       `json:"no_rope_layer_interval,omitempty"`
 	RopeFlags        []int     `json:"no_rope_layers,omitempty"`
 	Heads            int       `json:"num_attention_heads"`
 	Layers           int       `json:"num_hidden_layers"`

@@ -51,6 +51,14 @@ func (c Config) checkRopePattern(of family) []mistake {
 	return nil
 }
 
+// noRopeInterval returns the no_rope_layer_interval that gives RopePattern, or 0 if the pattern is irregular or empty.
+func (c Config) noRopeInterval() int {
+	if strings.TrimLeft(c.RopePattern, "R") != "N" {
+		return 0
+	}
+	return len(c.RopePattern)
+}
+
 // ropeFlags returns the value of no_rope_layers.
 func (c Config) ropeFlags() []int {
 	flags := make([]int, c.Layers)
