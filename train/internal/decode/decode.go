@@ -29,6 +29,8 @@ type Reply struct {
 	// For each of IDs, its log-probability and the entropy of its distribution, in nats, at the
 	// sampler's temperature (1 if greedy). Only Run sets them, and only if it samples on the device.
 	LogProbs, Entropies []float32
+	// LogProb is the sum over the sampled IDs at temperature 1, whatever the sampler. It needs Generator.SumLogProb.
+	LogProb float64
 }
 
 // The values of Reply.Finish.
@@ -76,6 +78,8 @@ type Generator struct {
 	Engine  *fsdp.Engine
 	Sampler Sampler
 	IsStop  func(id int32) bool
+	// SumLogProb sets Reply.LogProb. When sampling on the host, that costs a softmax per token.
+	SumLogProb bool
 	// OnToken, if set, receives this rank's tokens, except stop tokens, and may end their reply.
 	OnToken func(request int, id int32) (complete bool)
 	// OnFinish, if set, receives each of this rank's computed replies as it ends.
@@ -92,7 +96,6 @@ type Generator struct {
 
 // Run answers this rank's requests by continuous batching. It is collective, and ranks may pass
 // different requests, or none. If ctx ends on any rank, all return a context error.
-// It samples on the device if the plan has Decoding.Sample, and the sampler is greedy or has a TopP of 1.
 func (g Generator) Run(ctx context.Context, requests []Request) ([]Reply, error) {
 	replies := make([]Reply, len(requests))
 	ended := make([]bool, len(requests)) // a reply has a Finish also between its turns
@@ -148,7 +151,7 @@ func (g *Generator) generate(requests []Request, replies []Reply, indexes []int,
 		g.Engine.SetTurns(engineTurns{g, requests, replies, indexes, end})
 		defer g.Engine.SetTurns(nil)
 	}
-	if g.Choose != nil || !g.Engine.Plan.Decoding.Sample || g.Sampler.Temperature > 0 && g.Sampler.TopP < 1 {
+	if !g.samplesOnDevice() {
 		return g.Engine.Generate(prompts, func(k int, logits []float32) (int32, bool) {
 			i := indexes[k]
 			defer report(i)
@@ -167,21 +170,38 @@ func (g *Generator) generate(requests []Request, replies []Reply, indexes []int,
 			return false
 		}
 		r.LogProbs, r.Entropies = append(r.LogProbs, d.LogProb), append(r.Entropies, d.Entropy)
+		if g.SumLogProb {
+			r.LogProb += float64(d.LogProb)
+		}
 		return g.appendToken(i, requests[i], r, d.Token)
 	}, proceed)
+}
+
+// samplesOnDevice reports whether Run can leave the logits on the device, which has no top-p, and gives
+// log-probabilities only at the sampler's temperature.
+func (g *Generator) samplesOnDevice() bool {
+	if g.Choose != nil || !g.Engine.Plan.Decoding.Sample {
+		return false
+	}
+	needsHost := g.Sampler.TopP < 1 || g.SumLogProb && g.Sampler.Temperature != 1
+	return g.Sampler.Temperature <= 0 || !needsHost
 }
 
 // Next draws a token from logits and appends it to r, the reply to request number i. It returns
 // false if r has ended. It is for callers that run the forward passes themselves.
 func (g *Generator) Next(i int, q Request, r *Reply, logits []float32) (id int32, more bool) {
+	isFinite := true
 	if g.Choose != nil {
 		id = g.Choose(q, r, logits)
-		return id, g.appendToken(i, q, r, id)
+	} else {
+		id, isFinite = g.Sampler.draw(logits, q.Seed, q.FirstDraw+uint64(len(r.IDs)))
 	}
-	id, isFinite := g.Sampler.draw(logits, q.Seed, q.FirstDraw+uint64(len(r.IDs)))
 	if !isFinite {
 		r.Finish = NotFinite
 		return 0, false
+	}
+	if g.SumLogProb {
+		r.LogProb += logProb(logits, id)
 	}
 	return id, g.appendToken(i, q, r, id)
 }
@@ -244,9 +264,9 @@ func (g Generator) RunSharded(ctx context.Context, requests []Request) ([]Reply,
 	return replies, err
 }
 
-// Broadcast copies r's ids and finish from the one rank on which it is not zero to all others.
+// Broadcast copies r's IDs, Finish and LogProb from the one rank on which r is not zero to all others.
 func (r *Reply) Broadcast(e *fsdp.Engine) error {
-	header := []float64{float64(len(r.IDs)), float64(slices.Index(finishCodes, r.Finish))}
+	header := []float64{float64(len(r.IDs)), float64(slices.Index(finishCodes, r.Finish)), r.LogProb}
 	if err := e.Sum(header); err != nil {
 		return err
 	}
@@ -255,7 +275,7 @@ func (r *Reply) Broadcast(e *fsdp.Engine) error {
 		ids[i] = float64(id)
 	}
 	err := e.Sum(ids)
-	*r = Reply{IDs: r.IDs[:0], Finish: finishCodes[int(header[1])]}
+	*r = Reply{IDs: r.IDs[:0], Finish: finishCodes[int(header[1])], LogProb: header[2]}
 	for _, id := range ids {
 		r.IDs = append(r.IDs, int32(id))
 	}
