@@ -7,7 +7,7 @@ import (
 )
 
 func generatedRow(prompt, reply, finish string) string {
-	return fmt.Sprintf(`{"where": "in.jsonl:1", "prompt": %q, "expected": "a crate of figs", "reply": %q, "tokens": 3, "finish_reason": %q, "row": {"question": "What is in the lot?"}}`+"\n",
+	return fmt.Sprintf(`{"where": "in.jsonl:1", "prompt": %q, "expected": "a crate of figs", "reply": %q, "tokens": 3, "logprob": -0.5, "finish_reason": %q, "row": {"question": "What is in the lot?"}}`+"\n",
 		prompt, reply, finish)
 }
 

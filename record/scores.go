@@ -11,6 +11,26 @@ type TaskDetails struct {
 	Boxes  *BoxScore   `json:"boxes,omitempty"`
 	// Repeated is set if nearly all replies are equal although the expected answers differ.
 	Repeated *RepeatedReply `json:"repeated_reply,omitempty"`
+	// Confidence is set if the answers are short.
+	Confidence *ConfidenceScore `json:"confidence,omitempty"`
+}
+
+// ConfidenceScore relates accuracy to the probability of a reply, with its stop token.
+type ConfidenceScore struct {
+	Thresholds []ConfidenceGroup `json:"thresholds"` // each has all replies above its probability
+	Bins       []ConfidenceGroup `json:"bins"`       // each ends where the next begins
+	CutOff     int               `json:"cut_off"`    // replies that a limit ended, which are in no group
+}
+
+// ConfidenceGroup covers the replies in a range of probabilities. Its pointers are nil if there are none.
+type ConfidenceGroup struct {
+	Above           float64     `json:"above"` // the exclusive lower bound
+	Examples        int         `json:"examples"`
+	Share           float64     `json:"share"` // of all examples
+	Correct         int         `json:"correct"`
+	Accuracy        *float64    `json:"accuracy"`
+	Interval        *[2]float64 `json:"interval"` // 95%, Wilson
+	MeanProbability *float64    `json:"mean_probability"`
 }
 
 // TextScore covers the examples whose expected answer is free text.

@@ -40,7 +40,7 @@ type TaskScore struct {
 	Correct  int           `json:"correct"`
 	Accuracy float64       `json:"accuracy"`
 	Interval [2]float64    `json:"interval"` // 95%, Wilson
-	Wrong    []WrongAnswer `json:"wrong"`    // a sample
+	Wrong    []WrongAnswer `json:"wrong"`    // a few, with the most probable reply first
 	// Advice names the settings that explain most wrong answers, such as a token limit.
 	Advice []string `json:"advice,omitempty"`
 	TaskDetails
@@ -62,6 +62,9 @@ type WrongAnswer struct {
 	Prompt   string `json:"prompt"`
 	Expected string `json:"expected"`
 	Got      string `json:"got"`
+	// LogProb is that of the whole reply, with its stop token. It is nil with CutOff, and in older records.
+	LogProb *float32 `json:"logprob,omitempty"`
+	CutOff  bool     `json:"cut_off,omitempty"` // a limit ended the reply
 }
 
 // Err returns an error if the accuracy is below MinAccuracy. A nil Task passes.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
@@ -79,7 +80,7 @@ func wantSameResults(t *testing.T, got, want Result) {
 	results := func(r *record.Run) []any {
 		return []any{r.Samples, r.HeldOutSamples, r.Task, fmt.Sprint(r.ExportedStep)}
 	}
-	if diff := cmp.Diff(results(storedRecord(t, want)), results(storedRecord(t, got))); diff != "" {
+	if diff := cmp.Diff(results(storedRecord(t, want)), results(storedRecord(t, got)), cmpopts.EquateApprox(1e-3, 0)); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}
 }

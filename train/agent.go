@@ -104,6 +104,7 @@ func episodeReply(g *generator, e *episode.Episode) Reply {
 	r := g.text(e.LastTurn())
 	r.Tokens = len(e.Content())
 	r.FinishReason = e.Finish
+	r.LogProb = e.LogProb
 	r.Episode = &Episode{Calls: e.Calls, FailedCalls: e.Failures, Malformed: e.Malformed}
 	if e.Chat != nil {
 		messages, tools := e.Chat.Transcript()

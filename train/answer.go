@@ -107,6 +107,7 @@ func (in answerer) generate(
 	ctx context.Context, m *Ready, questions []inputRow, stops []int32, s Sample, seed uint64, emit func(data.Question, Reply) error,
 ) (err error) {
 	g, requests := newGenerator(m.Engine, m.Tokenizer, stops, s), make([]decode.Request, len(questions))
+	g.SumLogProb = true
 	own, ended := in.ownRows(questions), map[int]Reply{}
 	for _, i := range own {
 		if q := questions[i]; q.ok() {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/data"
@@ -53,11 +54,12 @@ func TestMultipleChoiceWithDeepPrefixesOnRecurrentModel(t *testing.T) {
 		return results[0]
 	}
 	want := inRun(1, false)
-	if diff := cmp.Diff(want, inRun(2, true)); diff != "" {
+	rounding := cmpopts.EquateApprox(1e-4, 0)
+	if diff := cmp.Diff(want, inRun(2, true), rounding); diff != "" {
 		t.Errorf("train.task (-unshared +shared):\n%s", diff)
 	}
 	got, err := inferenceOnCPU(t, w.Model).Task(t.Context(), w.Train.Task, w.Data, nil)
-	if diff := cmp.Diff(want, got); err != nil || diff != "" {
+	if diff := cmp.Diff(want, got, rounding); err != nil || diff != "" {
 		t.Errorf("eval: %v (-unshared +shared):\n%s", err, diff)
 	}
 }

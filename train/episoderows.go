@@ -174,6 +174,7 @@ func (e *episodeRows) newGrader(input *inferenceInput) error {
 // generate works in chunks, because the next Run reuses the instances that rewards read.
 func (e *episodeRows) generate(ctx context.Context, m *Ready) error {
 	g, plan := newGenerator(m.Engine, m.Tokenizer, e.stops, e.sample), m.Engine.Plan
+	g.SumLogProb = true
 	var pending []int
 	for i := range e.rows {
 		if e.sharing == nil || e.result != nil || !e.sharing.Answered(i) {

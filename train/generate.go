@@ -35,6 +35,9 @@ type Reply struct {
 	Row          int   // from Inference.Answer: the number of the row, from 0
 	// Episode is nil without tools and rewards. With tools, Text is the last message, and Tokens counts all turns and results.
 	Episode *Episode
+	// LogProb is set for the replies to rows. It is the sum over the generated tokens of all turns, with any
+	// stop token, in nats at temperature 1.
+	LogProb float64
 }
 
 // The values of Reply.FinishReason.
@@ -78,7 +81,7 @@ func (g *generator) stream(ctx context.Context, prompt []int32, seed uint64, emi
 }
 
 func (g *generator) text(r decode.Reply) Reply {
-	return Reply{Text: validText(g.tok, r.Content()), Tokens: len(r.Content()), FinishReason: r.Finish}
+	return Reply{Text: validText(g.tok, r.Content()), Tokens: len(r.Content()), FinishReason: r.Finish, LogProb: r.LogProb}
 }
 
 func validText(tok *tokenizer.Tokenizer, ids []int32) string {

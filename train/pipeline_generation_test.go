@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -79,7 +80,7 @@ func TestPipelineTasksAndSamplesMatchSingleRank(t *testing.T) {
 			}
 			for _, ranks := range []int{2, 3, 8} {
 				for rank, got := range generateInPipeline(t, w, ranks) {
-					if diff := cmp.Diff(want, got); diff != "" {
+					if diff := cmp.Diff(want, got, cmpopts.EquateApprox(1e-4, 0)); diff != "" {
 						t.Fatalf("rank %d of %d differs from the single rank:\n%s", rank, ranks, diff)
 					}
 				}

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -84,9 +85,9 @@ func TestTaskResultIsIndependentOfRanksAndBatch(t *testing.T) {
 				want.MajorityBaseline != 4.0/7 || want.Score.Wrong[0].Got != "red" {
 				t.Fatalf("result %+v with %d correct before; want 0 before and 6 after", want, want.Before.Correct)
 			}
-			// Seven examples leave two of the three ranks idle in the last round.
+			// Seven examples leave two of the three ranks idle in the last round. The weights differ by rounding.
 			for rank, got := range trainWithTask(t, w, 3, 2) {
-				if diff := cmp.Diff(want, got); diff != "" {
+				if diff := cmp.Diff(want, got, cmpopts.EquateApprox(0, 0.01)); diff != "" {
 					t.Errorf("rank %d differs from the single rank:\n%s", rank, diff)
 				}
 			}

@@ -2,10 +2,8 @@ package main
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
 	"maps"
-	"math"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -14,6 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
@@ -95,10 +95,8 @@ func (w workDir) gofsdp(args ...string) (stdout, stderr string) {
 // equal requires a value, so that a renamed field cannot pass.
 func (w workDir) equal(what string, got, want gjson.Result) {
 	w.Helper()
-	a, _ := json.Marshal(got.Value())
-	b, _ := json.Marshal(want.Value())
-	if !want.Exists() || !bytes.Equal(a, b) && !(want.Type == gjson.Number && math.Abs(got.Num-want.Num) <= 1e-5*want.Num) {
-		w.Errorf("%s: got %s, want %s", what, a, b)
+	if !want.Exists() || !cmp.Equal(got.Value(), want.Value(), cmpopts.EquateApprox(1e-5, 1e-6)) {
+		w.Errorf("%s: got %s, want %s", what, got.Raw, want.Raw)
 	}
 }
 

@@ -54,7 +54,8 @@ var Layouts = []Layout{
 	{
 		Name: GeneratedRows, Prompt: "prompt", Answer: "reply", Marks: []string{"finish_reason", "where"},
 		Optional: []string{
-			"expected", "tokens", "error", "row", "messages", "tools", "calls", "failed_calls", "malformed", "observation", "reward", "rewards",
+			"expected", "tokens", "logprob", "error", "row",
+			"messages", "tools", "calls", "failed_calls", "malformed", "observation", "reward", "rewards",
 		},
 	},
 	{Name: XLAMRows, Prompt: "query", Answer: "answers", Marks: []string{"tools"}, Optional: chat.OptionalColumns},

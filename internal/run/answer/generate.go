@@ -138,13 +138,14 @@ func readLine(ctx context.Context, r *bufio.Reader) (string, error) {
 
 // rowReply is one line of RepliesFile.
 type rowReply struct {
-	Where        string `json:"where"`
-	Prompt       string `json:"prompt"`
-	Expected     string `json:"expected,omitempty"`
-	Reply        string `json:"reply"`
-	Tokens       int    `json:"tokens"`
-	FinishReason string `json:"finish_reason"`
-	Error        string `json:"error,omitempty"`
+	Where        string   `json:"where"`
+	Prompt       string   `json:"prompt"`
+	Expected     string   `json:"expected,omitempty"`
+	Reply        string   `json:"reply"`
+	Tokens       int      `json:"tokens"`
+	FinishReason string   `json:"finish_reason"`
+	Error        string   `json:"error,omitempty"`
+	LogProb      *float32 `json:"logprob"` // nil with Error
 	*train.Episode
 	Row json.RawMessage `json:"row"`
 }
@@ -157,6 +158,8 @@ func encodeReply(q data.Question, r train.Reply) ([]byte, error) {
 	}
 	if r.Err != nil {
 		reply.Error = r.Err.Error()
+	} else {
+		reply.LogProb = new(float32(r.LogProb))
 	}
 	if row := []byte(q.Row); json.Valid(row) {
 		reply.Row = row

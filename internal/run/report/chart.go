@@ -12,10 +12,11 @@ import (
 // with a band from minimum to maximum so that spikes stay visible.
 const maxChartPoints = 400
 
-// chart is a line chart over steps. Positions are percentages from the top left, so the
+// chart is a line chart. Positions are percentages from the top left, so the
 // page can stretch the plot without scaling its labels.
 type chart struct {
 	Title    string
+	XLabel   string
 	Curves   []curve
 	X, Y     []tick
 	Restarts []float64
@@ -64,7 +65,7 @@ func (a axis) ticks(minStep float64) (ticks []tick) {
 }
 
 func (r *run) newChart(title string, fromZero bool, curves ...curve) chart {
-	c := chart{Title: title, Curves: slices.DeleteFunc(curves, func(c curve) bool { return len(c.points) == 0 })}
+	c := chart{Title: title, XLabel: "step", Curves: slices.DeleteFunc(curves, func(c curve) bool { return len(c.points) == 0 })}
 	if len(c.Curves) == 0 {
 		return c
 	}
@@ -119,9 +120,12 @@ func (c *curve) draw(x, y axis) {
 		slices.Reverse(lows)
 		c.Band = "M" + strings.Join(append(highs, lows...), " ") + "Z"
 	} else if len(means) <= 30 {
-		c.Dots = "M" + strings.Join(means, "h0M") + "h0" // round caps turn empty segments into dots
+		c.Dots = dotsPath(means)
 	}
 }
+
+// dotsPath returns an empty segment at each point, which round caps turn into a dot.
+func dotsPath(points []string) string { return "M" + strings.Join(points, "h0M") + "h0" }
 
 func (r *run) learningCharts() []chart {
 	loss := r.newChart("Loss", false,

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -26,10 +27,11 @@ var nameSegment = regexp.MustCompile(`frac_reward_|[a-z]+_limit_|(?:call|failure
 
 func (r *Report) html() ([]byte, error) {
 	t, err := template.New(pageFile).Funcs(template.FuncMap{
-		"class":     func(s any) string { return strings.ReplaceAll(fmt.Sprint(s), " ", "-") },
-		"excerpt":   func(s string) string { return truncate(s, pageExcerpt) },
-		"segments":  func(s string) []string { return nameSegment.FindAllString(s, -1) },
-		"timestamp": timestamp,
+		"class":      func(s any) string { return strings.ReplaceAll(fmt.Sprint(s), " ", "-") },
+		"confidence": score.DescribeConfidence,
+		"excerpt":    func(s string) string { return truncate(s, pageExcerpt) },
+		"segments":   func(s string) []string { return nameSegment.FindAllString(s, -1) },
+		"timestamp":  timestamp,
 	}).Parse(pageTemplate)
 	if err != nil {
 		return nil, err
@@ -44,12 +46,13 @@ func (r *Report) html() ([]byte, error) {
 		Replies                  *replyTable
 		Episodes                 []episodeGroup
 		Charts                   []chart
+		Confidence               *chart
 		Throughput               chart
 		Bars                     []barChart
 		Groups                   []string
 	}{
 		r, &r.run.Run, template.CSS(pageStyle), learning, infrastructure, r.run.replyTable(pageExcerpt),
-		r.run.episodeGroups(pageExcerpt), r.run.learningCharts(), r.run.throughputChart(), r.run.barCharts(), groups,
+		r.run.episodeGroups(pageExcerpt), r.run.learningCharts(), r.run.confidenceChart(), r.run.throughputChart(), r.run.barCharts(), groups,
 	})
 	return page.Bytes(), err
 }

@@ -89,6 +89,9 @@ func TaskTables(t *record.Task) (tables []Table) {
 		title := fmt.Sprintf("Free text in %s; chrF of the best constant reply is %s", text.Count(s.Examples, "example"), Format(ChrF, s.Baseline))
 		tables = append(tables, beforeAndAfter(title, "metric", before.Text, s, textRows))
 	}
+	if s := after.Confidence; s != nil {
+		tables = append(tables, confidenceTable(s))
+	}
 	return tables
 }
 

@@ -9,12 +9,14 @@ func roomFor(answerTokens int) int { return 2*answerTokens + replySlack }
 
 // LimitReplies ends each reply at about twice the expected length, so that Sizes bounds the time of
 // Evaluate. Otherwise JSON and tool calls may take all tokens, and free text twice the longest answer's.
-func (t *Task) LimitReplies() {
+func (t *Task) LimitReplies() { t.typicalAnswer = max(t.typicalAnswerLen(), 1) }
+
+func (t *Task) typicalAnswerLen() int {
 	lengths := make([]int, len(t.examples))
 	for i, x := range t.examples {
 		lengths[i] = x.answerLen
 	}
-	t.typicalAnswer = max(typical(lengths), 1)
+	return typical(lengths)
 }
 
 // typical returns the upper quartile or the mean, if that is more, since a batch waits for its long replies.
@@ -26,7 +28,7 @@ func typical(lengths []int) int {
 	return max(slices.Sorted(slices.Values(lengths))[3*len(lengths)/4], total/len(lengths))
 }
 
-// generationFormat returns the format that ends a reply to x. chrF needs more of it than exact match does.
+// generationFormat returns the format that ends the scored part of a reply to x. chrF needs more of it than exact match does.
 func (t *Task) generationFormat(f replyFormat, x example) replyFormat {
 	longest := f.maxAnswerTokens // 0 if the user's settings limit the reply
 	f = f.forExample(x)
@@ -48,6 +50,7 @@ func (t *Task) generationFormat(f replyFormat, x example) replyFormat {
 func (t *Task) Sizes() (shared, prompt, reply, tuned int) {
 	first, total := t.examples[0].PromptIDs, 0
 	shared = len(first)
+	common := t.commonLimit(t.format).answerTokens
 	limits, expected := make([]int, len(t.examples)), make([]int, len(t.examples))
 	for i, x := range t.examples {
 		for shared >= len(x.PromptIDs) || !slices.Equal(first[:shared], x.PromptIDs[:shared]) {
@@ -58,8 +61,8 @@ func (t *Task) Sizes() (shared, prompt, reply, tuned int) {
 		if t.format.extracts() || x.HasReasoning || x.Prompt == x.ThinkingPrompt || openThinkTag(x.Prompt) != "" {
 			continue
 		}
-		if n := t.generationFormat(t.format, x).maxAnswerTokens; n > 0 {
-			limits[i] = min(n, limits[i])
+		if common > 0 {
+			limits[i] = min(max(common, t.generationFormat(t.format, x).maxAnswerTokens), limits[i])
 		}
 		expected[i] = min(x.answerLen+answerSlack, limits[i])
 	}

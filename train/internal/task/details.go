@@ -109,6 +109,9 @@ func (t *Task) summarize(o *Outcome, want, got []score.Answer) {
 		o.influence = append(o.influence, float32(x))
 	}
 	o.details.Repeated = repeatedReply(o, want, got)
+	if t.hasShortAnswers() {
+		o.details.Confidence = o.confidenceScore()
+	}
 }
 
 // repeatedReply returns nil unless nearly all replies are equal, also most of those to other expected answers.

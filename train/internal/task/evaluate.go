@@ -30,7 +30,7 @@ type Outcome struct {
 	digest  []byte // of all replies
 	// influence is how much the task's graded score falls without each example; nil if it has none.
 	influence []float32
-	// replies are whole, and answers are what was compared. Both are nil after DecodeOutcome.
+	// answers are the parts of the replies that were compared. Both are nil after DecodeOutcome.
 	replies, answers []reply
 }
 
@@ -55,15 +55,7 @@ func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, advise bool, log fu
 			wrong = append(wrong, i)
 		}
 	}
-	o.wrong = make([]record.WrongAnswer, min(len(wrong), wrongSamples))
-	for k := range o.wrong {
-		i := wrong[k*len(wrong)/len(o.wrong)] // spread over the file
-		x := t.examples[i]
-		o.wrong[k] = record.WrongAnswer{
-			Where: x.Where, Prompt: abbreviate(cmp.Or(x.UserText, t.withoutTemplateTokens(x))), Expected: abbreviate(x.Answer),
-			Got: abbreviate(o.answers[i].text),
-		}
-	}
+	o.wrong = t.mostConfident(o, wrong)
 	if advise && (t.graded == score.ChrF || t.graded == score.BoxF1) { // no setting makes a sentence or a box match exactly
 		o.advice = t.adviseOnLimits(g, o.answers, wrong)
 	} else if advise && !t.MultipleChoice() {

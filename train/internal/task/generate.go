@@ -15,15 +15,17 @@ func (t *Task) generate(ctx context.Context, g *group, examples []example, f rep
 	if g.err != nil {
 		return replies
 	}
+	limit := t.commonLimit(f)
+	trackers := make([]replyTracker, len(examples))
 	for k, i := range order {
-		requests[k], replies[i].text = decode.Request{Prompt: examples[i].PromptIDs, MaxTokens: f.maxTokens}, openThinkTag(examples[i].Prompt)
+		requests[k] = decode.Request{Prompt: examples[i].PromptIDs, MaxTokens: f.maxTokens}
+		trackers[k] = t.newTracker(f, limit, examples[i])
 	}
 	generated, err := decode.Generator{
-		Engine: g.Engine,
-		IsStop: t.isStop,
-		OnToken: func(k int, id int32) bool {
-			return t.generationFormat(f, examples[order[k]]).extend(&replies[order[k]], t.tok.TokenBytes(id))
-		},
+		Engine:     g.Engine,
+		IsStop:     t.isStop,
+		SumLogProb: true,
+		OnToken:    func(k int, id int32) bool { return trackers[k].add(t.tok.TokenBytes(id)) },
 		Proceed: func(finished []decode.Reply) (bool, error) {
 			g.logProgress(len(finished), len(requests))
 			return true, nil
@@ -31,10 +33,26 @@ func (t *Task) generate(ctx context.Context, g *group, examples []example, f rep
 	}.RunSharded(ctx, requests)
 	g.fail(err)
 	for k, i := range order {
-		replies[i] = t.newReply(f, examples[i], generated[k])
+		replies[i] = t.splitReply(f, limit, examples[i], generated[k])
 		g.fail(generated[k].Err())
 	}
 	return replies
+}
+
+// splitReply returns the part of a reply that is scored, with the whole reply attached.
+// It tracks the tokens again, because another rank may have generated them.
+func (t *Task) splitReply(f replyFormat, limit commonLimit, x example, generated decode.Reply) reply {
+	tracker := t.newTracker(f, limit, x)
+	for _, id := range generated.Content() {
+		tracker.add(t.tok.TokenBytes(id))
+	}
+	r := t.newReply(f, x, generated)
+	whole := wholeReply{text: r.text, logProb: float32(generated.LogProb), cutOff: tracker.cutOff || generated.Finish != decode.Stop}
+	if tracker.scored.complete() {
+		r = t.newReply(f, x, decode.Reply{IDs: generated.IDs[:tracker.scored.tokens], Finish: decode.Complete})
+	}
+	r.whole = whole
+	return r
 }
 
 // newReply decodes a reply to x. If it ends inside a think block that the prompt opened, it may be a direct

@@ -98,7 +98,9 @@ func (t *Task) choose(ctx context.Context, g *group) []reply {
 	}
 	answers := make([]reply, len(t.examples))
 	for i, x := range t.examples {
-		answers[i].text = x.choices[slices.Index(losses[i], slices.Min(losses[i]))].text
+		loss := slices.Min(losses[i])
+		text := x.choices[slices.Index(losses[i], loss)].text
+		answers[i] = reply{text: text, whole: wholeReply{text: text, logProb: float32(-loss)}}
 	}
 	return answers
 }

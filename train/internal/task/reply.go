@@ -76,12 +76,13 @@ func dropUnusedTag(prompt, text string) string {
 	return text
 }
 
-// reply is the text generated for one example.
+// reply is the text generated for one example, up to where it can be scored.
 type reply struct {
 	text         string
 	tokens       int
 	answerTokens int    // those after the think block
 	finish       string // as in decode.Reply
+	whole        wholeReply
 }
 
 // cutOff reports whether a limit ended the reply before its answer was complete.

@@ -76,11 +76,11 @@ func formatScore(s record.TaskScore, examples int) string {
 // Print writes a result for the user, one line per call of log.
 func Print(r *record.Task, log func(string, ...any)) {
 	if len(r.Score.Wrong) > 0 {
-		log("wrong answers (%d of %d):", len(r.Score.Wrong), r.Examples-r.Score.Correct)
+		log("wrong answers (%d of %d), most confident first:", len(r.Score.Wrong), r.Examples-r.Score.Correct)
 	}
 	for _, w := range r.Score.Wrong {
 		log("  %s: %q", w.Where, w.Prompt)
-		log("    expected %q, got %q", w.Expected, w.Got)
+		log("    expected %q, got %q (%s)", w.Expected, w.Got, score.DescribeConfidence(w))
 	}
 	log("task accuracy: %s", formatScore(r.Score, r.Examples))
 	if c := r.Change; c != nil {
@@ -108,13 +108,14 @@ func Print(r *record.Task, log func(string, ...any)) {
 
 // savedReply is one line of the output of WriteReplies.
 type savedReply struct {
-	Where    string `json:"where"`
-	Prompt   string `json:"prompt"`
-	Expected string `json:"expected"`
-	Reply    string `json:"reply"`
-	Answer   string `json:"answer"` // the part of Reply that was compared
-	Correct  bool   `json:"correct"`
-	CutOff   bool   `json:"cut_off"`
+	Where    string  `json:"where"`
+	Prompt   string  `json:"prompt"`
+	Expected string  `json:"expected"`
+	Reply    string  `json:"reply"`
+	Answer   string  `json:"answer"` // the part of Reply that was compared
+	Correct  bool    `json:"correct"`
+	CutOff   bool    `json:"cut_off"` // Reply and LogProb lack a stop token
+	LogProb  float32 `json:"logprob"`
 }
 
 // WriteReplies writes each example's reply as a line of JSON. o must come from Evaluate.
@@ -122,8 +123,8 @@ func (t *Task) WriteReplies(w io.Writer, o *Outcome) error {
 	out := json.NewEncoder(w)
 	out.SetEscapeHTML(false)
 	for i, x := range t.examples {
-		r := o.replies[i]
-		if err := out.Encode(savedReply{x.Where, x.Prompt, x.Answer, r.text, o.answers[i].text, o.correct[i], r.cutOff()}); err != nil {
+		r := o.replies[i].whole
+		if err := out.Encode(savedReply{x.Where, x.Prompt, x.Answer, r.text, o.answers[i].text, o.correct[i], r.cutOff, r.logProb}); err != nil {
 			return err
 		}
 	}
