@@ -99,9 +99,9 @@ func (c Config) needsNoAnswers() bool {
 		c.Train.Inference == train.InferTask && (len(g.Rewards) > 0 || g.EnvironmentFactory != "")
 }
 
-// needsNoRows reports whether the run only continues a prompt.
+// needsNoRows reports whether the run only continues a prompt, or measures drift.
 func (c Config) needsNoRows() bool {
-	return c.Train.Inference == train.InferGenerate && len(c.Train.Sample.Prompts) > 0
+	return c.Train.Inference == train.InferGenerate && len(c.Train.Sample.Prompts) > 0 || c.Train.Inference == train.InferDrift
 }
 
 // Check returns what is wrong with the mesh of ranks and their nodes.

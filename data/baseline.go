@@ -45,7 +45,7 @@ func (t *trigram) feed(ctx context.Context, set *Dataset, use func(text []byte, 
 		}
 		use(text, target)
 	}
-	for doc := range set.file.entries(set.docs) {
+	for doc := range set.file.entries(set.ownDocs()) {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}

@@ -70,6 +70,7 @@ type Dataset struct {
 	bounds  []int32 // pack k has bounds[k+1]-bounds[k] examples; nil for plain text
 
 	laterPieces int     // of split trees, among docs
+	replays     int     // the last of docs; see addReplay
 	mixture     mixture // of a held-out set
 
 	mu     sync.Mutex
@@ -119,7 +120,7 @@ func newDataset(file *tokenFile, docs []int32, length int, seed uint64, shuffle 
 	return d, nil
 }
 
-// Documents is the number of documents, with the copies of a repeated source.
+// Documents is the number of documents, with the copies of a repeated source and those that are Replayed.
 func (d *Dataset) Documents() int { return len(d.docs) - d.laterPieces }
 
 // Tokens is the number of tokens of all documents, end-of-texts included.

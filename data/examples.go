@@ -18,11 +18,9 @@ type omissions struct {
 	rejected  int // by the chat template, or for a damaged image
 }
 
-// newExampleSet is newDataset for a token file of examples. It takes over docs
+// newExampleSet is newDataset for a token file of examples, and is followed by packExamples. It takes over docs
 // and adds what it leaves out to omitted.
-func newExampleSet(
-	file *tokenFile, docs []int32, s Settings, m mixture, encoder documentEncoder, shuffle bool, omitted *omissions,
-) *Dataset {
+func newExampleSet(file *tokenFile, docs []int32, s Settings, m mixture, shuffle bool, omitted *omissions) *Dataset {
 	d := &Dataset{file: file, docs: docs[:0], length: s.SequenceLength, seed: uint64(s.Seed), shuffle: shuffle}
 	for doc, e := range file.entries(docs) {
 		rules := m[m.rangeOf(doc)]
@@ -48,6 +46,12 @@ func newExampleSet(
 		d.docs = m.withCopies(d.docs)
 	}
 	d.laterPieces = len(d.docs) - file.countExamples(d.docs)
+	return d
+}
+
+// packExamples plans the packs of d.
+func (d *Dataset) packExamples(s Settings, encoder documentEncoder) {
+	file := d.file
 	longest := 0
 	for doc := range file.entries(d.docs) {
 		d.tokens, longest = d.tokens+int64(d.size(doc)), max(longest, d.size(doc))
@@ -58,7 +62,6 @@ func newExampleSet(
 		d.packSeparately(longest)
 	}
 	d.packs = len(d.bounds) - 1
-	return d
 }
 
 // packSeparately gives d an examplePacker.

@@ -15,7 +15,7 @@ func (d *Dataset) Exchanges() iter.Seq2[[]int32, []int32] {
 		}
 		for _, doc := range d.shuffledDocs(0) {
 			from, to := d.lastReply(doc)
-			if from == 0 || d.file.isLaterPiece(doc) {
+			if from == 0 || d.file.isLaterPiece(doc) || d.file.replayed(doc) != nil {
 				continue
 			}
 			b := d.file.branches(doc)

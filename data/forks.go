@@ -106,7 +106,7 @@ func (b branches) split(pieces []treePiece, length int64) []treePiece {
 }
 
 func (t *tokenFile) piece(doc int32) treePiece {
-	if t.pieces == nil {
+	if int(doc) >= len(t.pieces) {
 		return treePiece{}
 	}
 	return t.pieces[doc]

@@ -1,6 +1,7 @@
 package data
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -74,6 +75,10 @@ func (c cache) openIndex(ctx context.Context, s Settings, o Options) (*Data, err
 	}
 	images, err := c.loadImages(s, x.Images)
 	if err != nil {
+		return nil, err
+	}
+	x.Findings = cmp.Or(x.Findings, &findings{})
+	if x.Findings.replay, err = readReplayPrompts(ctx, s, t, orDiscard(nil)); err != nil {
 		return nil, err
 	}
 	file, err := openTokenFile(ctx, c.tokensPath(x.Key), x.Key)

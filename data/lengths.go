@@ -10,7 +10,7 @@ import "iter"
 func (d *Dataset) Lengths() iter.Seq[int64] {
 	return func(yield func(int64) bool) {
 		const textPart = 512
-		for doc, e := range d.file.entries(d.docs) {
+		for doc, e := range d.file.entries(d.ownDocs()) {
 			if d.file.isLaterPiece(doc) {
 				continue
 			}

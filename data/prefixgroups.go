@@ -167,7 +167,7 @@ func (f *groupFinder) commonPrefix(keys []uint64, known int32) int32 {
 func (f *groupFinder) visit(k uint64, tokens int32) int32 {
 	const faultAround = 64 << 10 // bytes that Linux maps per page fault
 	file, doc := f.set.file, f.set.docs[k&f.indexMask]
-	at := file.starts[doc] * int64(file.width)
+	at := file.offset(doc)
 	f.mapped += min(max(at-f.lastRead, f.lastRead-at), faultAround+int64(tokens)*int64(file.width))
 	f.lastRead = at
 	if f.mapped > residentBytes {

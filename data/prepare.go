@@ -60,7 +60,8 @@ type findings struct {
 
 	ThinkingOn, ThinkingOff int
 
-	mixture mixture // set by divide
+	mixture mixture        // set by divide
+	replay  []ReplayPrompt // all that divide may use
 }
 
 func (d *Data) found() *findings { return cmp.Or(d.findings, &findings{}) }
@@ -161,6 +162,7 @@ func PrepareHeldOut(ctx context.Context, s Settings, t *tokenizer.Tokenizer, log
 		return nil, err
 	}
 	s.Holdout, s.Validation, s.Sources, s.Tokenizer, s.CompletionLength = holdOutAll, nil, nil, TokenizerModel, 0
+	s.Replay = 0
 	d, err := c.openFiles(ctx, s, t, TaskRows{})
 	if errors.Is(err, errPreference) && isAuto(s.Rows) && s.Loss != lossOnAll {
 		s.Rows = preferenceRows
@@ -206,6 +208,9 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 		return nil, err
 	}
 	docs.missingBytes = t.MissingBytes()
+	if docs.replay, err = readReplayPrompts(ctx, s, t, c.log); err != nil {
+		return nil, err
+	}
 	var d *Data
 	if s.promptsOnly() {
 		d, err = c.preparePrompts(ctx, docs, t, sha256.Sum256(json))
@@ -242,6 +247,7 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	d.TokenizerDigest, d.TemplateDigest = fmt.Sprintf("sha256:%x", fingerprint), b.templateDigest(docs.settings.Template)
 	d.findings = &findings{StopTokens: b.stopTokens(file), Corrections: docs.corrections.names, SourceEnds: docs.sourceEnds()}
 	d.findings.ThinkingOn, d.findings.ThinkingOff = docs.replies.thinkingOn, docs.replies.thinkingOff
+	d.findings.replay = docs.replay
 	d.Stats.Incomplete = b.notes.Omitted.Chats
 	b.notes.Omitted.report(d.Stats.Documents, c.log)
 	omitted, err := d.divide(docs.settings, e, docs.held)
@@ -253,6 +259,9 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 		return nil, errors.Join(err, d.Close())
 	}
 	d.findings.Sources = d.measureSources(docs.settings.Sources, c.log)
+	if line := d.describeReplay(); line != "" {
+		c.log("%s", line)
+	}
 	if docs.threshold == holdOutAll {
 		d.warnOfCutRows(d.HeldOut, c.log)
 	} else {
@@ -302,7 +311,13 @@ func (d *Data) divide(s Settings, e documentEncoder, heldOut bitset) (omitted om
 		if s.SharePrefixes {
 			fmt.Fprint(h, " prefix trees 1") // a change to the grouping or the plan needs a new number
 		}
-		d.Train, d.HeldOut = newExampleSet(d.file, train, s, m, e, true, &omitted), newExampleSet(d.file, held, s, m, e, false, &omitted)
+		d.Train, d.HeldOut = newExampleSet(d.file, train, s, m, true, &omitted), newExampleSet(d.file, held, s, m, false, &omitted)
+		if err := d.packWithReplay(s, e, h); err != nil {
+			return omitted, err
+		}
+		d.HeldOut.packExamples(s, e)
+	} else if len(d.findings.replay) > 0 {
+		return omitted, errReplayNeedsExamples
 	} else {
 		if d.Train, err = newDataset(d.file, m.withCopies(train), s.SequenceLength, uint64(s.Seed), true); err != nil {
 			return omitted, err

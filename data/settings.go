@@ -68,6 +68,8 @@ type Settings struct {
 	SequenceLength int           `yaml:"sequence_length" default:"512" min:"2" help:"Tokens per packed sequence."`
 	WholeRows      bool          `yaml:"whole_rows" default:"false" help:"Pack plain text like examples: a row or file that fits a sequence is never cut, and a longer one is split. Otherwise the text is joined and cut at every sequence boundary."`
 	SharePrefixes  bool          `yaml:"share_prefixes" default:"false" help:"Compute a prefix that chats or prompt/completion pairs have in common, such as a system prompt, once per sequence. Each example keeps its loss and gradient, but a step holds more examples and an epoch has fewer steps."`
+	Replay         float64       `yaml:"replay" default:"0" help:"Share of the supervised examples that are the initial weights' own replies to general prompts, such as 0.1. It keeps a chat model from forgetting how to answer those; 0 disables it."`
+	ReplayPrompts  []string      `yaml:"replay_prompts" accepts:"string" help:"Prompts for replay, in place of the built-in English ones: text files with one per line, or datasets of prompts or chats, whose answers are not used."`
 	Images         ImageSettings `yaml:"images" help:"Images in chats, for models that read them."`
 	Tokenizer      string        `yaml:"tokenizer" default:"model" help:"model uses the model's tokenizer; train trains one on the training split; anything else is the path of a tokenizer.json."`
 	VocabSize      int           `yaml:"vocab_size" default:"4096" min:"257" help:"Vocabulary size for tokenizer: train, including the end-of-text token."`
@@ -201,6 +203,8 @@ func (s Settings) Check() []error {
 	}
 	checkPaths("path", s.Path)
 	checkPaths("validation", s.Validation)
+	checkPaths("replay_prompts", s.ReplayPrompts)
+	s.checkReplay(bad)
 	for field, value := range reflect.ValueOf(s).Fields() {
 		if enum := field.Tag.Get("enum"); enum != "" && !value.IsZero() && !slices.Contains(strings.Split(enum, ","), value.String()) {
 			bad(field.Tag.Get("yaml"), "%q is not one of %s", value, enum)

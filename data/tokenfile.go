@@ -172,6 +172,7 @@ type tokenFile struct {
 	pieces  []treePiece // by document; nil unless it split a tree
 
 	wholeText bool // see presentAsExamples
+	replay    []replayDocument
 }
 
 // stored returns a document's number in the index.
@@ -267,6 +268,9 @@ func (t *tokenFile) release() {
 }
 
 func (t *tokenFile) storedEntry(doc int32) entry {
+	if r := t.replayed(doc); r != nil {
+		return r.entry()
+	}
 	le, b := binary.LittleEndian, t.index[int(t.stored(doc))*indexEntry:]
 	size := le.Uint64(b[8:])
 	e := entry{int64(le.Uint64(b)), int64(size & (1<<sizeBits - 1)), int64(le.Uint32(b[16:])), int64(le.Uint32(b[20:])), int64(size >> sizeBits)}
@@ -302,7 +306,7 @@ func (t *tokenFile) entries(docs []int32) iter.Seq2[int32, entry] {
 	return func(yield func(int32, entry) bool) {
 		var released int64
 		for _, doc := range docs {
-			if passed := int64(doc)*indexEntry + t.starts[doc]*int64(t.width); passed-released > residentBytes {
+			if passed := int64(doc)*indexEntry + t.offset(doc); passed-released > residentBytes {
 				released = passed
 				t.release()
 			}
@@ -313,23 +317,40 @@ func (t *tokenFile) entries(docs []int32) iter.Seq2[int32, entry] {
 	}
 }
 
+// offset returns the bytes of the token section before a document. For one of replay, those are all.
+func (t *tokenFile) offset(doc int32) int64 {
+	return t.starts[min(uint64(doc), t.documents)] * int64(t.width)
+}
+
+// tokensFrom returns the stored tokens from a document's first one on, and the bytes of each.
+func (t *tokenFile) tokensFrom(doc int32) (ids []byte, width int64) {
+	if r := t.replayed(doc); r != nil {
+		return r.ids, replayWidth
+	}
+	return t.ids[t.starts[doc]*int64(t.width):], int64(t.width)
+}
+
 // token returns one token of a document, with its noLoss flag.
 func (t *tokenFile) token(doc int32, at int64) int32 {
-	if at += t.starts[doc]; t.width == 2 {
-		return int32(binary.LittleEndian.Uint16(t.ids[2*at:]))
+	ids, width := t.tokensFrom(doc)
+	if width == 2 {
+		return int32(binary.LittleEndian.Uint16(ids[2*at:]))
 	}
-	return int32(binary.LittleEndian.Uint32(t.ids[4*at:]))
+	return int32(binary.LittleEndian.Uint32(ids[4*at:]))
 }
 
 // raw returns the stored bytes of the tokens [from, to) of a document.
 func (t *tokenFile) raw(doc, from, to int32) []byte {
-	start, width := t.starts[doc], int64(t.width)
-	return t.ids[(start+int64(from))*width : (start+int64(to))*width]
+	ids, width := t.tokensFrom(doc)
+	return ids[int64(from)*width : int64(to)*width]
 }
 
 // length is the number of tokens of document doc, end-of-text included. A piece of a tree
 // has that of the tree.
 func (t *tokenFile) length(doc int32) int64 {
+	if r := t.replayed(doc); r != nil {
+		return r.entry().tokens
+	}
 	if t.forked {
 		if e := t.storedEntry(doc); e.forks > 0 {
 			return e.tokens
@@ -344,15 +365,15 @@ func (t *tokenFile) length(doc int32) int64 {
 
 // copy fills dst with the tokens of document doc from its token at.
 func (t *tokenFile) copy(dst []int32, doc int32, at int64) {
-	from := t.starts[doc] + at
-	if t.width == 2 {
-		src := t.ids[2*from : 2*(from+int64(len(dst)))]
+	ids, width := t.tokensFrom(doc)
+	if width == 2 {
+		src := ids[2*at : 2*(at+int64(len(dst)))]
 		for i := range dst {
 			dst[i] = int32(binary.LittleEndian.Uint16(src[2*i:]))
 		}
 		return
 	}
-	src := t.ids[4*from : 4*(from+int64(len(dst)))]
+	src := ids[4*at : 4*(at+int64(len(dst)))]
 	for i := range dst {
 		dst[i] = int32(binary.LittleEndian.Uint32(src[4*i:]))
 	}

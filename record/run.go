@@ -52,6 +52,7 @@ type Run struct {
 	// HeldOutSamples are those of train.sample.held_out.
 	HeldOutSamples []HeldOutSample `json:"held_out_samples,omitempty"`
 
+	Drift         *Drift        `json:"drift,omitempty"`
 	GRPO          GRPO          `json:"grpo,omitzero"`
 	Instabilities []Instability `json:"instabilities,omitempty"`
 	EarlierStages []Stage       `json:"earlier_stages,omitempty"` // oldest first
@@ -91,11 +92,15 @@ type Data struct {
 	HeldOutTokens    Value[int64]  `json:"held_out_tokens"`
 	TokenizerDigest  Value[string] `json:"tokenizer_digest"`
 	TemplateDigest   Value[string] `json:"template_digest"` // of the chat template and data.template
-	// SavedTokens are those of Tokens that data.share_prefixes does not compute.
+	// SavedTokens are those of Tokens and ReplayTokens that data.share_prefixes does not compute.
 	SavedTokens Value[int64] `json:"saved_tokens,omitzero"`
 	// EnableThinking is the mode of the trained replies: "true", "false" or "mixed". It is empty if the
 	// chat template has no such switch.
 	EnableThinking string `json:"enable_thinking,omitempty"`
+
+	ReplayExamples int   `json:"replay_examples,omitempty"` // in an epoch, besides Documents
+	ReplayTokens   int64 `json:"replay_tokens,omitempty"`   // besides Tokens, with replies of the greatest length
+	ReplayPrompts  int   `json:"replay_prompts,omitempty"`  // distinct
 
 	SkippedRows   int `json:"skipped_rows,omitempty"`   // malformed
 	TruncatedRows int `json:"truncated_rows,omitempty"` // cut at the sequence length

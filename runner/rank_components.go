@@ -64,6 +64,16 @@ func (r *preparedRank) components() []component {
 		{ // DPO's reference log-probabilities, and the origin of the KL term's reference
 			phase: progress.Training, before: r.computeReference, save: r.saveReference, restore: r.restoreReference,
 		},
+		{ // the base's replies that data.replay trains on
+			phase: progress.Training, before: func(ctx context.Context, _ float64) error { return r.run.PrepareReplay(ctx, r.printLine) },
+			save:    func(s *savedState) { s.Replay = r.run.ReplayReplies() },
+			restore: func(m *trainstate.Manifest, _ tensorReader, to *train.Resume) { to.Replay = m.Replay },
+		},
+		{ // drift
+			phase: progress.Evaluation, before: r.driftBefore, after: r.reportDrift,
+			save:    func(s *savedState) { s.Drift = r.run.DriftReplies() },
+			restore: func(m *trainstate.Manifest, _ tensorReader, to *train.Resume) { to.Drift = m.Drift },
+		},
 		{ // task accuracy
 			phase: progress.Evaluation, before: r.evaluateTaskBefore, after: r.evaluateTask,
 			save:    func(s *savedState) { s.TaskBefore = r.run.TaskBefore() },

@@ -40,6 +40,7 @@ type inputPaths struct {
 	Data, Validation, Task         []string
 	Sources                        []data.Source
 	ImageRoot                      string
+	ReplayPrompts                  []string
 }
 
 // preparedRank is a rank whose inputs have passed all checks.
@@ -124,6 +125,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 		work.Data.Images.Root = node.Paths.ImageRoot
 		work.Data.Path = node.Paths.Data
 		work.Data.Validation = node.Paths.Validation
+		work.Data.ReplayPrompts = node.Paths.ReplayPrompts
 		work.Train.Task.Path = node.Paths.Task
 		if run, err = train.Check(ctx, work, layout.place, r.backend.Device.Info(), nil); err != nil {
 			return nil, r.inputError(err)
@@ -205,7 +207,7 @@ func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, l lay
 	in = inputs{Data: run.Data.Fingerprint, Task: run.TaskDigest(), ChatTemplate: chatTemplateDigest(run), DataIndex: run.Data.Index()}
 	in.Paths = inputPaths{
 		work.Model, work.Data.Tokenizer, work.Data.ChatTemplate, work.Data.Path,
-		work.Data.Validation, work.Train.Task.Path, work.Data.Sources, work.Data.Images.Root,
+		work.Data.Validation, work.Train.Task.Path, work.Data.Sources, work.Data.Images.Root, work.Data.ReplayPrompts,
 	}
 	g := work.Train.GRPO
 	if in.Rewards, err = reward.Digest(reward.Entries(g.Rewards, g.Tools, g.EnvironmentFactory), g.RewardFiles); err != nil {
@@ -270,7 +272,7 @@ func (r *registeredRank) compareInputs(all []inputs) error {
 // and a resumed run keeps those of its checkpoint.
 func (r *rank) pinDatasets(ctx context.Context) (err error) {
 	d, task := r.cfg.Data, r.cfg.Train.Task.Path
-	if !slices.ContainsFunc(slices.Concat(d.TrainingPaths(), d.Validation, task), dataset.IsURI) {
+	if !slices.ContainsFunc(slices.Concat(d.TrainingPaths(), d.Validation, d.ReplayPrompts, task), dataset.IsURI) {
 		return nil
 	}
 	saved := fetch.Revisions{}

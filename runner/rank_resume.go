@@ -72,6 +72,9 @@ func (p *resumePoint) dataSettings(cfg *config.Config) data.Settings {
 	if p.keepsWholeChats(cfg) {
 		s.ChatRendering = wholeChats
 	}
+	if p.Replay == nil && p.Settings["data.replay"] == fmt.Sprint(s.Replay) { // the first attempt has skipped it
+		s.Replay = 0
+	}
 	return s
 }
 
@@ -175,7 +178,7 @@ func (r *rank) checkResumedData(ctx context.Context, run *train.Run) error {
 		return slices.ContainsFunc(changes, func(c change) bool { return c.key == key })
 	}
 	if from.DataFingerprint == run.Data.Fingerprint || allowed(pathKey(r.cfg)) || allowed("data.validation") ||
-		changed("data.include") && allowed("data.include") || sameFiles(ctx, run, changes, from.DataFingerprint) {
+		allowed(replayPromptsKey) || changed("data.include") && allowed("data.include") || sameFiles(ctx, run, changes, from.DataFingerprint) {
 		return nil
 	}
 	corrections := r.newCorrections(run)
@@ -199,13 +202,16 @@ func (r *rank) checkResumedData(ctx context.Context, run *train.Run) error {
 		return fmt.Errorf("%s: %s was trained without a correction that now applies to this dataset (%s); list %[1]s in run.checkpoint.allow_changes to continue on the corrected data, or start a new run",
 			pathKey(r.cfg), from.Dir, strings.Join(corrections, "; "))
 	}
-	for _, key := range []string{"data.include", "data.validation"} {
+	for _, key := range []string{"data.include", "data.validation", replayPromptsKey} {
 		if changed(key) && !changed(pathKey(r.cfg)) {
 			return reject(key, "the dataset")
 		}
 	}
 	if len(r.cfg.Data.Sources) > 0 {
 		return reject("data.sources", "a source's rows or keys, the tokenizer or the model's chat template")
+	}
+	if len(r.cfg.Data.ReplayPrompts) > 0 {
+		return reject("data.path", "the dataset, data.replay_prompts, the tokenizer or the model's chat template")
 	}
 	return reject("data.path", "the dataset, its tokenizer or the model's chat template")
 }

@@ -22,7 +22,9 @@ var trainingKey = regexp.MustCompile(`^(model|scaling\.sharding\.(reduce_dtype|c
 
 // inputKeys are the training keys that name files. A checkpoint identifies the contents of
 // those, so the ranks compare the contents and the names may change.
-var inputKeys = []string{"model", "data.path", "data.sources", "data.validation", "data.include", "data.images.root", "data.images.link_target", "data.tokenizer", "data.chat_template"}
+var inputKeys = []string{"model", "data.path", "data.sources", "data.validation", "data.include", "data.images.root", "data.images.link_target", "data.tokenizer", "data.chat_template", replayPromptsKey}
+
+const replayPromptsKey = "data.replay_prompts"
 
 func trainingSettings(cfg config.Config) map[string]string {
 	settings := map[string]string{}

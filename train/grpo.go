@@ -22,6 +22,7 @@ var grpoObjective = objective{
 	check:           Settings.checkGRPO,
 	rows:            Settings.promptRows,
 	plan:            Settings.planGRPO,
+	driftRemedy:     "raise train.grpo.beta, which needs LoRA, or lower train.lr",
 	size:            rolloutSize,
 	advise:          adviseGRPO,
 	columns:         grpoColumns,

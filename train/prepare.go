@@ -42,6 +42,8 @@ func (s Settings) planOptions(cfg model.Config, seqLen, ranks int) fsdp.Options 
 		o.Decoding = s.Sample.decoding(min(seqLen, cfg.MaxPositions), ranks)
 	} else if len(s.Sample.Prompts) > 0 {
 		o.Decoding = Decoding(min(seqLen, cfg.MaxPositions))
+	} else if s.Drift {
+		o.Decoding = generalDecoding(cfg.MaxPositions, ranks)
 	}
 	if plan := s.objective().plan; plan != nil {
 		plan(s, &o, ranks)
@@ -72,6 +74,7 @@ func (w Work) newPlan(ranks, rank int, sharding fsdp.Sharding, cfg model.Config,
 	if sharding.Overlap == "auto" {
 		sharding.Overlap = "basic"
 	}
+	w.Train.Drift = w.Train.Drift || w.Data.Replay > 0 // replay needs the same decoding
 	o, err := w.Train.OptionsOver(ranks, rank, sharding, cfg, w.Data.SequenceLength)
 	if err != nil {
 		return nil, err

@@ -8,6 +8,7 @@ const (
 	InferGenerate = "generate"
 	InferLoss     = "loss"
 	InferTask     = "task"
+	InferDrift    = "drift"
 )
 
 // Infers reports whether the run only generates or evaluates, and has no training steps.

@@ -95,6 +95,7 @@ type Run struct {
 	thinking  thinkingMode
 	task      taskEvaluation
 	samples   sampleSet
+	general   generalPrompts
 	grader    *grpo.Grader // nil unless the objective uses rewards
 	reference *reference   // nil unless it reads preference pairs
 
@@ -185,7 +186,8 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if w.Data.Tokenizer == data.TokenizerTrain && weights != nil {
 		log("the weights of %s do not match the newly trained tokenizer; set data.tokenizer: model to use their tokenizer, or train.weights: fresh", w.Model)
 	}
-	if r.Data, err = w.OpenData(ctx, src.Config, tok, log); err != nil {
+	r.checkGeneralPrompts(ctx, tok, log)
+	if r.Data, err = r.Work.OpenData(ctx, src.Config, tok, log); err != nil {
 		return r, err
 	}
 	if err := r.planForData(place); err != nil {
@@ -230,6 +232,9 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if err := r.planAdapter(place, log); err != nil {
 		return r, err
 	}
+	if err := r.planGeneralPrompts(place, log); err != nil {
+		return r, err
+	}
 	objective.advise(r.Work, r.Data, r.Plan, r.weights != nil, log)
 	r.Plan, err = place.widenPrefill(r.Plan, info)
 	return r, err
@@ -264,7 +269,11 @@ func (r *Run) Close() error {
 
 // Train runs all steps and the last evaluation; see Job. RestoreBest follows it.
 func (r *Run) Train(ctx context.Context, report Reporter) (Summary, error) {
-	if err := r.ComputeReference(ctx, nil); errors.Is(err, context.Canceled) {
+	err := r.ComputeReference(ctx, nil)
+	if err == nil {
+		err = r.PrepareReplay(ctx, nil)
+	}
+	if errors.Is(err, context.Canceled) {
 		return Summary{Interrupted: true}, nil
 	} else if err != nil {
 		return Summary{}, err
@@ -461,9 +470,11 @@ func (r *Run) Describe(rec *record.Run) {
 		rec.Threads = record.Unknown[int]("the run uses GPUs")
 	}
 	r.describeModel(&rec.Model)
+	replayExamples, replayTokens := d.Train.Replayed()
 	rec.Data = record.Data{
 		Fingerprint: record.Known(d.Fingerprint),
-		Documents:   record.Known(int64(d.Train.Documents())), Tokens: record.Known(d.Train.Tokens()),
+		Documents:   record.Known(int64(d.Train.Documents() - replayExamples)), Tokens: record.Known(d.Train.Tokens() - replayTokens),
+		ReplayExamples: replayExamples, ReplayTokens: replayTokens, ReplayPrompts: len(d.ReplayPrompts()),
 		HeldOutDocuments: record.Known(int64(d.HeldOut.Documents())), HeldOutTokens: record.Known(d.HeldOut.Tokens()),
 		SkippedRows: d.Stats.Skipped, TruncatedRows: d.Stats.Truncated, DroppedRows: d.Stats.Dropped,
 		IncompleteRows: d.Stats.Incomplete, MarkedWrongRows: d.Stats.MarkedWrong, EnableThinking: string(r.thinking.trained()),

@@ -36,7 +36,7 @@ type Settings struct {
 	Optimizer fsdp.Optimizer `yaml:"optimizer" help:"AdamW hyperparameters."`
 
 	Objective string `yaml:"objective" default:"sft" enum:"sft,dpo,grpo" help:"sft is next-token cross-entropy. dpo is Direct Preference Optimization, on rows with a chosen and a rejected answer. grpo is Group Relative Policy Optimization, on prompts and reward functions."`
-	Inference string `yaml:"inference" default:"none" enum:"none,generate,loss,task" help:"Take no training steps: answer the rows of data.path (or the prompt of train.sample), or evaluate their loss or task accuracy. generate and eval set it with --ranks and under deploy. Both generate and task run the tools of train.grpo, and task its rewards."`
+	Inference string `yaml:"inference" default:"none" enum:"none,generate,loss,task,drift" help:"Take no training steps: answer the rows of data.path (or the prompt of train.sample), or evaluate their loss or task accuracy, or an adapter's drift. generate and eval set it with --ranks and under deploy. Both generate and task run the tools of train.grpo, and task its rewards."`
 	DPO       DPO    `yaml:"dpo" help:"Settings of objective: dpo."`
 	GRPO      GRPO   `yaml:"grpo" help:"Settings of objective: grpo."`
 
@@ -57,6 +57,8 @@ type Settings struct {
 	ExportRounding string `yaml:"export_rounding" default:"auto" enum:"auto,nearest,stochastic" help:"How a bf16 export is rounded. nearest removes updates below half a bf16 step, which is most of what DPO and LoRA learn; stochastic keeps them on average. auto is stochastic, except after full training in bf16 or from fresh weights."`
 
 	Baseline string `yaml:"baseline" default:"show" enum:"none,show,beat" help:"Compare the final model with a byte trigram model fitted to the training data: skip it, print its bits per byte, or also fail the run unless the model beats it."`
+
+	Drift bool `yaml:"drift" default:"false" help:"Measure how much less likely training makes a chat model's own replies to built-in general prompts, and warn if it may have forgotten them. It takes at most a tenth of the training time or one minute."`
 
 	Task   TaskSettings `yaml:"task" help:"Accuracy on prompts with known answers, measured before and after training."`
 	Sample Sample       `yaml:"sample" help:"Text that the run generates for its report."`

@@ -33,8 +33,8 @@ var parts = map[string]part{
 
 	"fsdp":       {[]string{"model", "internal/vision", "collective", "device", "internal/int8gemm", "internal/rowshape", "internal/numformat/nf4", "internal/numformat/floats"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
 	"checkpoint": {[]string{"fsdp", "model", "collective", "safetensors", "record", "internal/numformat/floats", "internal/layout", "internal/dataformat/pixels"}, "it stores layouts and names, and knows no training"},
-	"data":       {[]string{"record", "internal/dataformat/literal", "internal/dataformat/promptfile", "internal/dataformat/imageref", "internal/dataformat/boxes", "internal/dataformat/dataset", "internal/dataformat/pixels", "internal/base/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
-	"train":      {[]string{"internal/training/imagefeed", "internal/training/learningrate", "internal/training/reward", "internal/training/toolchat", "internal/modelfile/rowrecord", "internal/training/samplelimit", "internal/modelfile/adapter", "internal/training/optstep", "train/internal/grpo", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
+	"data":       {[]string{"record", "internal/dataformat/generalprompts", "internal/dataformat/literal", "internal/dataformat/promptfile", "internal/dataformat/imageref", "internal/dataformat/boxes", "internal/dataformat/dataset", "internal/dataformat/pixels", "internal/base/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
+	"train":      {[]string{"internal/training/imagefeed", "internal/training/learningrate", "internal/training/reward", "internal/training/toolchat", "internal/modelfile/rowrecord", "internal/training/samplelimit", "internal/modelfile/adapter", "internal/training/optstep", "train/internal/grpo", "train/internal/probe", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
 	"launcher":   {[]string{"record"}, "it starts processes, and knows no tensors"},
 	"ray":        {[]string{"launcher"}, "it is one way to place agents"},
 	"config": {
@@ -89,7 +89,7 @@ var parts = map[string]part{
 	"internal/run/provenance": {[]string{"record"}, "it describes this process, and knows no training"},
 	"internal/base/redact":    {nil, "any part may remove credentials from text"},
 	"internal/run/fallback":   {[]string{"internal/planner/autoplan"}, "it chooses settings, and starts no process"},
-	"internal/run/report":     {[]string{"internal/run/losswatch", "internal/training/score", "record", "internal/remote/store"}, "it reads run directories alone"},
+	"internal/run/report":     {[]string{"internal/training/drift", "internal/run/losswatch", "internal/training/score", "record", "internal/remote/store"}, "it reads run directories alone"},
 
 	"cmd/gofsdp/internal/benchcluster": {[]string{"cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/submit", "internal/planner/hardware"}, "it benchmarks a Ray cluster, and parses no flags"},
 
@@ -102,13 +102,15 @@ var parts = map[string]part{
 	"internal/dataformat/boxes":    {nil, "it reads and matches boxes, and knows no images"},
 	"internal/dataformat/chat":     {[]string{"internal/dataformat/jinja"}, "it renders conversations as text, and knows no tokens"},
 
-	"internal/dataformat/promptfile": {nil, "it is a file format, and neither reads rows nor splits them"},
+	"internal/dataformat/generalprompts": {[]string{"internal/dataformat/chat"}, "it renders the built-in prompts, and knows no tokens"},
+	"internal/dataformat/promptfile":     {nil, "it is a file format, and neither reads rows nor splits them"},
 
 	"internal/base/hfcache":  {nil, "it describes file layouts, and knows neither the network nor models"},
 	"train/internal/rollout": {[]string{"fsdp", "data", "internal/base/rowtree"}, "it turns rewards into weighted batches, and knows no text or reward functions"},
 
 	"train/internal/grpo":    {[]string{"train/internal/episode", "train/internal/rollout", "train/internal/task", "internal/training/optstep"}, "it supplies weighted batches, and knows no optimizer or run"},
 	"train/internal/episode": {[]string{"train/internal/decode", "internal/training/toolchat", "internal/training/reward"}, "it generates turns and calls tools, and knows no training"},
+	"train/internal/probe":   {[]string{"internal/training/drift", "train/internal/decode", "data"}, "it measures drift, and knows no training"},
 	"train/internal/decode":  {[]string{"fsdp"}, "it generates token ids, and knows no text or training"},
 	"train/internal/task":    {[]string{"internal/training/score", "train/internal/decode", "fsdp", "data", "record"}, "it scores answers, and knows no training"},
 	"internal/remote/hub":    {[]string{"internal/base/hfcache", "internal/base/exit", "internal/base/progress"}, "it downloads files, and knows no model families"},
@@ -151,6 +153,7 @@ var parts = map[string]part{
 	"internal/base/stats":            {nil, "every part may import it"},
 	"internal/base/exit":             {nil, "any part may attach an exit code to an error"},
 	"internal/modelfile/rowrecord":   {[]string{"data"}, "exports and evaluation share it"},
+	"internal/training/drift":        {[]string{"record"}, "training and the report share it"},
 	"internal/training/samplelimit":  {nil, "training and the planner share it"},
 	"internal/training/learningrate": {nil, "init and training share it"},
 	"internal/training/score":        {[]string{"record", "internal/dataformat/chat", "internal/dataformat/boxes"}, "it compares texts, and knows no model"},

@@ -87,6 +87,7 @@ func Profile(s config.Scaling) (*hardware.Profile, error) {
 
 // baseOptions is options without the hardware and the volume.
 func (p Problem) baseOptions(cfg config.Config) (fsdp.Options, error) {
+	cfg.Train.Drift = cfg.Train.Drift || cfg.Data.Replay > 0 // replay needs the same decoding
 	o, err := cfg.Train.OptionsOver(cfg.Scaling.Workers, 0, cfg.Scaling.Layout(), p.Model, cfg.Data.SequenceLength)
 	o.SharePrefixes, o.Images = o.SharePrefixes || cfg.Data.SharePrefixes, p.Images
 	// If auto turns out to be a CPU, the total memory is the same.

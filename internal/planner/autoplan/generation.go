@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"sort"
 
+	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
 )
@@ -12,7 +13,7 @@ import (
 // At 1 it would never prefer them to shortened ones, and without a bound they could double a job.
 const shortenedWeight = 3
 
-// GenerationTime is the predicted time of a run's task and samples, in seconds.
+// GenerationTime is the predicted time of a run's task, samples and general prompts, in seconds.
 type GenerationTime struct {
 	Task        float64 // all evaluations of train.task
 	Samples     float64 // within their time limit
@@ -21,6 +22,10 @@ type GenerationTime struct {
 
 	HeldOutRows int     // of train.task.held_out, within the same limit
 	LeftOut     float64 // what its other rows would add to Task
+
+	Replay    float64 // the replies of data.replay
+	Drift     float64 // within a time limit of its own
+	FullDrift float64 // if nothing shortened it
 }
 
 // Generation predicts the task and the samples under a full plan.
@@ -54,6 +59,12 @@ func (p Problem) Generation(c predict.Candidate, v Volume) (t GenerationTime) {
 		t.Task = h.Seconds(t.HeldOutRows, ranks, g.Seconds)
 		t.LeftOut = h.Seconds(h.Rows, ranks, g.Seconds) - t.Task
 	}
+	t.Replay = seconds(v.Replay)
+	if settings.Drift { // two rounds, and the quoted reply
+		probes := generalprompts.Probes()
+		t.FullDrift = 2*seconds(generalRequests(probes)) + seconds(generalRequests(probes[:1]))
+		t.Drift = min(t.FullDrift, samplelimit.Seconds(training))
+	}
 	round := seconds(v.Samples)
 	t.FullSamples, t.Samples = 2*round+prompts, 2*min(round, limit.Base)+min(prompts, limit.Prompts)
 	t.ReplyTokens = sort.Search(v.Samples.ReplyTokens, func(n int) bool {
@@ -62,9 +73,9 @@ func (p Problem) Generation(c predict.Candidate, v Volume) (t GenerationTime) {
 	return t
 }
 
-// generationPerStep is predict.Search.Generation.
+// generationPerStep is predict.Search.Generation. It leaves out drift, so that measuring it does not change the strategy.
 func (p Problem) generationPerStep(c predict.Candidate) float64 {
 	v := p.Volume()
 	t, steps := p.Generation(c, v), float64(cmp.Or(v.Steps, AssumedSteps))
-	return (t.Task + min(t.FullSamples+t.LeftOut, shortenedWeight*samplelimit.Seconds(steps*c.Prediction.Step))) / steps
+	return (t.Task + t.Replay + min(t.FullSamples+t.LeftOut, shortenedWeight*samplelimit.Seconds(steps*c.Prediction.Step))) / steps
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
@@ -24,6 +25,7 @@ const (
 	assumedTaskRows     = 1000
 	assumedAnswerTokens = 32 // labels, JSON or tool calls
 	assumedReplyTokens  = 96 // of an untrained model, which runs to the limit for such answers
+	generalPromptTokens = 16 // of a built-in prompt, beyond the system prompt that all share
 	bytesPerToken       = 4
 	// reasoningTokens is a task's default room for reasoning.
 	reasoningTokens = 256
@@ -38,6 +40,7 @@ type Volume struct {
 	Prompts                  Prompts          // of GRPO, in place of sequences
 	Samples                  Requests
 	Task                     Requests
+	Replay                   Requests
 	HeldOutTask              samplelimit.Task // in place of Task
 	// TaskChoices is the mean number of choices in a row of the task; 0 if its answers are generated.
 	TaskChoices int
@@ -55,6 +58,9 @@ func AssumeVolume(cfg config.Config) Volume {
 	if !cfg.Data.Random() {
 		v.HeldOutPacks = int(float64(v.TrainPacks) * cfg.Data.Holdout)
 		v.Samples = Requests{t.Sample.HeldOut, prompt, max(t.Sample.Tokens, samplelimit.LongReplyTokens)}
+	}
+	if cfg.Data.Replay > 0 {
+		v.Replay = generalRequests(generalprompts.Replay())
 	}
 	if t.Generates() {
 		v.setPrompts(cfg, assumePrompts(cfg))
@@ -125,6 +131,7 @@ func openData(ctx context.Context, cfg *config.Config) (src model.Source, d *dat
 func MeasureVolume(ctx context.Context, cfg config.Config, d *data.Data) Volume {
 	v := Volume{Steps: cfg.Train.StepsOver(d.Train), TrainPacks: d.Train.Packs(), HeldOutPacks: d.HeldOut.Packs(), Measured: true}
 	v.MeanContext = MeanContext(d.Train)
+	v.Replay = measureReplay(d.ReplayPrompts())
 	v.Lengths = SampleLengths(d.Train, cfg.Train)
 	if rows, err := cfg.Train.DataSettings(cfg.Data); err == nil {
 		v.HeldOutTask = samplelimit.Task(cfg.Train.HeldOutTaskSize(ctx, rows, d))
@@ -152,6 +159,29 @@ func MeasureVolume(ctx context.Context, cfg config.Config, d *data.Data) Volume 
 		v.Task, v.Measured = AssumeVolume(cfg).Task, false
 	}
 	return v
+}
+
+func generalRequests(prompts []string) Requests {
+	return Requests{len(prompts), generalPromptTokens, generalprompts.ReplyTokens}
+}
+
+// measureReplay sorts the prompts, as the run does, and counts their common prefixes once.
+func measureReplay(prompts []data.ReplayPrompt) Requests {
+	if len(prompts) == 0 {
+		return Requests{}
+	}
+	slices.SortFunc(prompts, func(a, b data.ReplayPrompt) int { return slices.Compare(a.IDs, b.IDs) })
+	var previous []int32
+	tokens := 0
+	for _, p := range prompts {
+		shared := 0
+		for shared < min(len(previous), len(p.IDs)) && previous[shared] == p.IDs[shared] {
+			shared++
+		}
+		tokens += len(p.IDs) - shared
+		previous = p.IDs
+	}
+	return Requests{len(prompts), tokens / len(prompts), generalprompts.ReplyTokens}
 }
 
 // MeanContext estimates the number of keys that the mean row of a set attends to: those of its own

@@ -38,6 +38,7 @@ func pathLists(s *data.Settings, task *[]string) []pathList {
 		lists = append(lists, pathList{fmt.Sprintf("data.sources.%d.path", i), &source.Path, dataset.Training, s.OfSource(i)})
 	}
 	lists = append(lists, pathList{"data.validation", &s.Validation, dataset.Validation, *s})
+	lists = append(lists, pathList{"data.replay_prompts", &s.ReplayPrompts, dataset.Training, data.Settings{}})
 	if task != nil {
 		lists = append(lists, pathList{"train.task.path", task, dataset.Testing, data.Settings{}})
 	}

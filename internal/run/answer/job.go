@@ -69,6 +69,8 @@ type Job struct {
 	// Send receives this rank's replies to the rows, and on rank 0 all other output.
 	Send func(Output) error
 
+	DriftBase string // see DownloadForDrift
+
 	// For a single prompt.
 	Images []string
 	Stream io.Writer // if not nil, it receives the text as it is generated, in place of Send
@@ -121,6 +123,8 @@ func (j Job) Prepare(ctx context.Context) (Work, error) {
 	switch t.Inference {
 	case train.InferGenerate:
 		return j.preparePrompt(ctx, in)
+	case train.InferDrift:
+		return j.prepareDrift()
 	case train.InferTask:
 		return j.prepareTask(ctx, in, sendReply)
 	}
@@ -135,7 +139,8 @@ func (j *Job) setCode() {
 	if t.UsesRewards() && !hasTools(j.Model.GRPO) {
 		j.Model.GRPO = train.GRPO{} // a training config's task is scored as in its run, without the rewards
 	}
-	if record, _ := readRecord(j.Model); record.Tools && !hasTools(j.Model.GRPO) && t.Inference != train.InferLoss {
+	callsTools := t.Inference != train.InferLoss && t.Inference != train.InferDrift
+	if record, _ := readRecord(j.Model); record.Tools && !hasTools(j.Model.GRPO) && callsTools {
 		j.Log("note: the model was trained with tools, and has none here; name them with --tool or --environment")
 	}
 }

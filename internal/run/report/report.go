@@ -27,6 +27,7 @@ type Report struct {
 	EarlierStages  []string               `json:"earlier_stages,omitempty"`
 
 	Task    *record.Task         `json:"task,omitempty"`
+	Drift   *record.Drift        `json:"drift,omitempty"`
 	Sources *[]record.DataSource `json:"sources,omitempty"`
 
 	run      *run
@@ -70,6 +71,10 @@ func newReport(r *run) *Report {
 	}
 	if warning := r.damageWarning(); warning != "" {
 		report.Caveats = append(report.Caveats, warning)
+	}
+	report.Drift = r.Drift
+	if d := r.Drift; d != nil && d.Warning != "" {
+		report.Caveats = append(report.Caveats, "After training, "+d.Warning+".")
 	}
 	for _, f := range r.Fallbacks {
 		report.Caveats = append(report.Caveats, fmt.Sprintf("The run fell back to %s, after this error in attempt %d: %s.", f.Change, f.Attempt, f.Error))
@@ -164,6 +169,9 @@ func (r *Report) print(p *printer) {
 	}
 	if replies := r.run.replyTable(terminalExcerpt); replies != nil {
 		replies.print(p)
+	}
+	if drift := r.DriftSection(); drift != nil {
+		drift.print(p)
 	}
 	if groups := r.run.episodeGroups(terminalExcerpt); groups != nil {
 		groups[len(groups)-1].print(p)

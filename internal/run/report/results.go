@@ -132,7 +132,7 @@ func (r *run) performanceResults() []Result {
 	}
 	if saved, ok := r.Data.SavedTokens.Get(); ok && orZero(r.Data.Tokens) > 0 {
 		all = append(all, Result{
-			"shared-prefix saving", float64(saved) / float64(orZero(r.Data.Tokens)), "fraction", nil, "of the training tokens",
+			"shared-prefix saving", float64(saved) / float64(orZero(r.Data.Tokens)+r.Data.ReplayTokens), "fraction", nil, "of the training tokens",
 		})
 	}
 

@@ -65,6 +65,9 @@ type Manifest struct {
 	SourcesBefore json.RawMessage `json:"sources_before,omitempty"`
 	// BaseReplies are the replies to held-out prompts before step 1, if there were any.
 	BaseReplies json.RawMessage `json:"base_replies,omitempty"`
+	// Drift and Replay have the tokens with which the initial weights answered the prompts of train.drift and data.replay.
+	Drift  json.RawMessage `json:"drift,omitempty"`
+	Replay json.RawMessage `json:"replay,omitempty"`
 	// Settings are the config values that determine the result of training.
 	Settings        map[string]string `json:"settings"`
 	DataFingerprint string            `json:"data_fingerprint"`

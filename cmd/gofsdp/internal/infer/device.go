@@ -103,7 +103,12 @@ func (f modelFlags) withModel(a Console, cfg *config.Config, b *config.Binding, 
 		Place:     train.Place{Apart: on.Limits(s, fsdp.Mesh{})},
 		Device:    dev,
 	}
-	if job.Model.Model, err = answer.Download(a.Context, job.Model, cfg.Data.CacheDir, a.notef); err != nil {
+	if cfg.Train.Inference == train.InferDrift {
+		err = job.DownloadForDrift(a.Context)
+	} else {
+		job.Model.Model, err = answer.Download(a.Context, job.Model, cfg.Data.CacheDir, a.notef)
+	}
+	if err != nil {
 		return FlagError(err)
 	}
 	return a.explain(use(job))

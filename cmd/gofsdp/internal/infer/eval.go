@@ -24,9 +24,11 @@ type Eval struct {
 type EvalFlags struct {
 	modelFlags
 	DataFlags
-	Text           []string `arg:"" help:"Files, directories or globs to evaluate."`
+	Text           []string `arg:"" optional:"" help:"Files, directories or globs to evaluate; none with --drift."`
 	CacheDir       string   `placeholder:"DIR" help:"Directory for tokenized data; empty uses gofsdp in the user's cache directory."`
 	SequenceLength int      `default:"0" help:"Context length for the loss; 0 uses 512 and room for any images, or the model's limit if that is less. A model in its run directory uses the run's for the run's own files, and for examples if it is longer. So does any export that was trained with data.whole_rows."`
+
+	Drift bool `help:"Measure how the replies to built-in general prompts differ from those of the base. The model may also be a run directory. A full model outside its run directory needs --base."`
 
 	Task        bool    `help:"Measure accuracy on prompts and answers instead of the loss: multiple choice if the rows have a choices column, otherwise exact match."`
 	Limit       uint32  `placeholder:"N" help:"With --task: evaluate a fixed random sample of N rows."`
@@ -56,8 +58,14 @@ func (c *EvalFlags) rewards() []string {
 // generates reports whether replies are scored, and not the loss.
 func (c *EvalFlags) generates() bool { return c.Task || c.Reward != nil || c.Environment != "" }
 
+func setsData(assignment string) bool { return strings.HasPrefix(assignment, "data.") }
+
 func (c *EvalFlags) check() error {
 	switch {
+	case !c.Drift && c.Text == nil:
+		return errors.New("name the files to evaluate after the model, or add --drift")
+	case c.Drift && (c.Text != nil || c.generates() || c.Tool != nil || c.SequenceLength != 0 || slices.ContainsFunc(c.Set, setsData)):
+		return errors.New("--drift has built-in prompts, so it takes no files, --task, tools, rewards or settings of data; run eval twice")
 	case c.SequenceLength != 0 && c.SequenceLength < 2:
 		return fmt.Errorf("--sequence-length: %d is below the minimum, 2", c.SequenceLength)
 	case c.Batch < 1:
@@ -90,6 +98,9 @@ func (c *EvalFlags) job(a Console) inferenceJob {
 	j := inferenceJob{mode: train.InferLoss, model: c.Model, inputs: c.Text, set: c.Set, output: a.Out, replies: c.Replies}
 	if c.generates() {
 		j.mode = train.InferTask
+	} else if c.Drift {
+		c.Model = answer.ExportOf(a.Context, c.Model)
+		j.mode, j.model = train.InferDrift, c.Model
 	}
 	if c.JSON {
 		j.output, j.result = a.Err, answer.ScoreFile
@@ -101,7 +112,7 @@ func (c *EvalFlags) job(a Console) inferenceJob {
 	return j
 }
 
-// Run prints the loss and bits per byte, the task accuracy, or the mean reward.
+// Run prints the loss and bits per byte, the task accuracy, the mean reward, or the drift.
 func (c *Eval) Run(a Console, k *kong.Context) error {
 	if err := errors.Join(c.EvalFlags.check(), c.rankFlags.check()); err != nil {
 		return exit.User(err)

@@ -192,6 +192,8 @@ func (j inferenceJob) deploy(a Console, k *kong.Context, command string, d Deplo
 	}
 	if j.inputs != nil {
 		input = path.Base(j.inputs[0])
+	} else if j.mode == train.InferDrift {
+		input = j.mode
 	}
 	r.Render.Name = cmp.Or(r.Render.Name, workload.JobName(command+"-"+input))
 	r.Deliver = func(dir string) error { return j.deliverFrom(a, dir) }

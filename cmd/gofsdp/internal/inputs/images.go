@@ -15,7 +15,7 @@ import (
 func Images(cfg *config.Config, dir string) (names []string) {
 	ctx := context.Background()
 	for _, in := range List(cfg, dir) {
-		if in.Kind != Dataset {
+		if in.Kind != Dataset || in.Key == "data.replay_prompts" {
 			continue
 		}
 		var paths []string

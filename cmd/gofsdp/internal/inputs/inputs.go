@@ -92,6 +92,7 @@ func List(cfg *config.Config, dir string) []Input {
 			addDataset(fmt.Sprintf("data.sources.%d.path", i), source.Path, cfg.Data.OfSource(i))
 		}
 		addDataset("data.validation", cfg.Data.Validation, cfg.Data)
+		addDataset("data.replay_prompts", cfg.Data.ReplayPrompts, data.Settings{})
 		addDataset("train.task.path", cfg.Train.Task.Path, data.Settings{})
 		for key, root := range fetch.ImageRoots(&cfg.Data) {
 			add(Input{Key: key, Path: *root, Kind: ImageRoot})

@@ -74,7 +74,7 @@ func (j Job) Estimate() Estimate {
 	e.start()
 	e.download()
 	e.load()
-	e.training()
+	e.training(generation)
 	e.evaluation(generation)
 	e.samples(generation)
 	e.checkpoints()
@@ -175,13 +175,16 @@ func (e *estimator) forwardOn(w predict.Workload, sequences int) float64 {
 	return passes * w.Evaluation(e.Chosen.Plan, e.Hardware, e.ranksPerNode()).Step
 }
 
-func (e *estimator) training() {
+func (e *estimator) training(g autoplan.GenerationTime) {
 	seconds, detail := float64(e.steps)*e.out.Step, ""
 	if r := e.Rollout(); r.Prompts > 0 {
 		e.out.meanReply, detail = r.MeanReply, fmt.Sprintf(", including %s of generation", predict.FormatSeconds(e.Chosen.Prediction.Rollout))
 	} else if e.Chosen.Plan.RowWeights {
 		reference := e.forwardOn(e.Workload(), e.volume.TrainPacks) + e.forward(e.volume.HeldOutPacks)
 		seconds, detail = seconds+reference, fmt.Sprintf(", and %s for DPO's reference pass", Format(reference))
+	} else if g.Replay > 0 {
+		seconds += g.Replay
+		detail = fmt.Sprintf(", and %s to answer %s for replay", Format(g.Replay), text.Count(e.volume.Replay.Count, "prompt"))
 	}
 	e.add(progress.Training, seconds, "%s of %s%s", text.Count(e.steps, "step"), predict.FormatSeconds(e.out.Step), detail)
 }
@@ -222,8 +225,13 @@ func (e *estimator) evaluation(g autoplan.GenerationTime) {
 		parts = append(parts, fmt.Sprintf("%s to score %d of %s with replies of up to %s",
 			Format(g.Task), g.HeldOutRows, text.Count(h.Rows, "held-out row"), text.Count(h.Reply, "token")))
 	}
+	if g.Drift < g.FullDrift {
+		parts = append(parts, fmt.Sprintf("%s for the drift, shortened from %s", Format(g.Drift), Format(g.FullDrift)))
+	} else if g.Drift > 0 {
+		parts = append(parts, Format(g.Drift)+" for the drift")
+	}
 	loss := float64(full)*e.forward(packs) + float64(periodic)*e.forward(min(cmp.Or(t.EvalPacks, packs), packs))
-	e.add(progress.Evaluation, loss+rewards+g.Task, "%s", strings.Join(parts, ", and "))
+	e.add(progress.Evaluation, loss+rewards+g.Task+g.Drift, "%s", strings.Join(parts, ", and "))
 }
 
 func (e *estimator) samples(g autoplan.GenerationTime) {

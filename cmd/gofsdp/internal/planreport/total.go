@@ -61,7 +61,7 @@ func readsSameData(a, b config.Config) bool {
 func (r *Report) readVolume(ctx context.Context) autoplan.Volume {
 	t := r.local.Train
 	if t.Steps > 0 && !imagefeed.Supports(r.source) && !t.Generates() && t.Sample.HeldOut == 0 &&
-		len(t.Task.Path) == 0 && !t.Task.HeldOut {
+		len(t.Task.Path) == 0 && !t.Task.HeldOut && r.local.Data.Replay == 0 {
 		return autoplan.AssumeVolume(r.local)
 	}
 	return r.readData(ctx).volume
@@ -70,7 +70,7 @@ func (r *Report) readVolume(ctx context.Context) autoplan.Volume {
 // findData replaces the Hub datasets of cfg by their cached files, and reports whether all data is then small and local.
 func findData(ctx context.Context, cfg *config.Config) bool {
 	paths := func() []string {
-		return slices.Concat(cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Train.Task.Path)
+		return slices.Concat(cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Data.ReplayPrompts, cfg.Train.Task.Path)
 	}
 	return !slices.ContainsFunc(paths(), store.IsURI) && !slices.ContainsFunc(fetch.ImageRootPaths(cfg.Data), store.IsURI) &&
 		fetch.Data(hub.CacheOnly(ctx), &cfg.Data, &cfg.Train.Task.Path, func(string, ...any) {}) == nil && smallAndLocal(paths())

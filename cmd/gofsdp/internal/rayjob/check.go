@@ -167,7 +167,7 @@ func (s *session) readSecret(ctx context.Context, flag, name string) (*corev1.Se
 // or is a Hub dataset, which may be large.
 func checkData(ctx context.Context, cfg *config.Config, sources map[string]config.Source, out io.Writer) error {
 	paths := slices.Concat([]string{cfg.Model, cfg.Data.Tokenizer, cfg.Data.ChatTemplate},
-		fetch.ImageRootPaths(cfg.Data), cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Train.Task.Path)
+		fetch.ImageRootPaths(cfg.Data), cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Data.ReplayPrompts, cfg.Train.Task.Path)
 	if slices.ContainsFunc(paths, func(p string) bool { return filepath.IsAbs(p) || strings.Contains(p, "://") }) || hasRemoteBase(cfg) {
 		return nil
 	}

@@ -44,7 +44,7 @@ func digestInputs(ctx context.Context, j *job, r Request) (_ inputDigests, err e
 	}
 	for _, uri := range slices.Concat([]string{
 		j.runtimeEnv().WorkingDir, from, cfg.Model, cfg.Train.LoRA.BaseModel, cfg.Data.Tokenizer, cfg.Data.ChatTemplate,
-	}, fetch.ImageRootPaths(cfg.Data), cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Train.Task.Path) {
+	}, fetch.ImageRootPaths(cfg.Data), cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Data.ReplayPrompts, cfg.Train.Task.Path) {
 		if store.IsURI(uri) && !r.NoCheck {
 			if digest, err := digestObjects(limited, uri); err == nil { // only the pods may have access
 				digests[uri] = digest

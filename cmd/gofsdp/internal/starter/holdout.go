@@ -67,7 +67,7 @@ func (c *Config) splitAndPack(ctx context.Context, r *reader, s *survey, n promp
 		if err != nil {
 			return nil, err
 		}
-		if held := d.HeldOut.Documents(); float64(held) <= (r.settings.Holdout+maxExtraHoldout)*float64(held+d.Train.Documents()) {
+		if held := d.HeldOut.Documents(); float64(held) <= (r.settings.Holdout+maxExtraHoldout)*float64(held+ownDocuments(d)) {
 			c.set(holdoutByKey, data.HoldoutByPrompt, "%s; no held-out one is trained on", repeats)
 			return d, nil
 		}

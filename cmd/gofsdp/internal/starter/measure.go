@@ -104,6 +104,7 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 		return s, exit.User(errors.New("--data: random tokens have nothing to measure; name a dataset, or run gofsdp init without flags"))
 	}
 	r := &reader{model: m, settings: c.cfg.Data, log: log, logged: map[string]bool{}}
+	r.settings.Replay = 0 // see addReplay
 	if c.fixed["train.objective"] {
 		r.objective = c.cfg.Train.Objective
 	}
@@ -135,6 +136,9 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	}
 	prompts, err := c.countPrompts(ctx, d)
 	if err := cmp.Or(err, d.Close()); err != nil {
+		return s, err
+	}
+	if err := c.addReplay(ctx, r, &s); err != nil {
 		return s, err
 	}
 	s.estimated = r.scratch != ""
@@ -198,7 +202,7 @@ func (r *reader) pack(ctx context.Context, s *survey) (*data.Data, error) {
 			return nil, err
 		}
 		s.packs = d.Train.Packs()
-		s.trained = d.Train.Documents()
+		s.trained = ownDocuments(d)
 		s.heldOut = d.HeldOut.Packs()
 		if !s.pairs || s.length <= s.minLength || s.stepExamples(minBatch) <= maxStepExamples {
 			for _, line := range lines {

@@ -89,6 +89,9 @@ func (c *Config) command(n columns.Names, set ...string) string {
 	if o.Format != data.FormatAuto {
 		add("--format", o.Format)
 	}
+	if o.Replay {
+		line += " --replay"
+	}
 	if o.LoRA {
 		line += " --lora"
 	}

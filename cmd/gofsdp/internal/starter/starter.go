@@ -70,6 +70,7 @@ type Options struct {
 	Format       string
 	ChatTemplate string
 	LoRA         bool
+	Replay       bool
 	Rewards      []string // any selects GRPO
 	Tools        []string // likewise
 	Environment  string   // likewise
@@ -96,6 +97,9 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 		return nil, err
 	}
 	c.describeModel(m)
+	if err := c.chooseDriftAndReplay(m); err != nil {
+		return nil, err
+	}
 	defer func() {
 		if err != nil {
 			c.Close()
@@ -257,7 +261,7 @@ func (c *Config) choosePortable() {
 
 // inputs returns the paths and names of what the run reads. Some may be empty.
 func (c *Config) inputs() []string {
-	return slices.Concat(c.cfg.Data.TrainingPaths(), []string{c.cfg.Data.ChatTemplate, c.cfg.Model},
+	return slices.Concat(c.cfg.Data.TrainingPaths(), c.cfg.Data.ReplayPrompts, []string{c.cfg.Data.ChatTemplate, c.cfg.Model},
 		fetch.ImageRootPaths(c.cfg.Data), reward.Sources(".", c.code(), nil))
 }
 

@@ -21,6 +21,8 @@ func (c *Config) chooseWholeRows(s *survey, d *data.Data, maxPositions int) bool
 	fitting, _ := slices.BinarySearch(lengths, int64(limit)+1)
 	if 2*fitting > len(lengths) && 2*d.Stats.TextRows > len(lengths) {
 		c.set(wholeRowsKey, true, "a row of text that fits a sequence is not cut; longer ones are split")
+	} else if c.cfg.Data.Replay > 0 && !s.examples {
+		c.set(wholeRowsKey, true, "packs the text as examples, which replay needs")
 	}
 	if c.cfg.Data.WholeRows {
 		s.fitWholeRows(lengths, limit)

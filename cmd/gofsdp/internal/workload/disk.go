@@ -151,7 +151,7 @@ func measureInputs(cfg *config.Config, o deploy.Options, local inputs.Files, onS
 		}
 	}
 	var allowance int64
-	for _, p := range slices.Concat(cfg.Data.TrainingPaths(), cfg.Data.Validation,
+	for _, p := range slices.Concat(cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Data.ReplayPrompts,
 		cfg.Train.Task.Path, slices.DeleteFunc(fetch.ImageRootPaths(cfg.Data), filepath.IsAbs)) {
 		if remote := strings.Contains(p, "://"); remote && !measured[p] && (isLocal(p) || !cacheShared) {
 			size.unmeasured, allowance = append(size.unmeasured, p), remoteDataBytes

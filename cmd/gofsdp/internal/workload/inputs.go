@@ -84,7 +84,7 @@ const imagePython = 13
 func credentialWarnings(cfg *config.Config, o deploy.Options) []string {
 	d := cfg.Data
 	paths := slices.Concat([]string{cfg.Model, inputs.BaseOf(cfg), d.Tokenizer, d.ChatTemplate, cfg.Run.Checkpoint.ResumeFrom, o.Package},
-		d.TrainingPaths(), d.Validation, cfg.Train.Task.Path, fetch.ImageRootPaths(d))
+		d.TrainingPaths(), d.Validation, d.ReplayPrompts, cfg.Train.Task.Path, fetch.ImageRootPaths(d))
 	paths = slices.DeleteFunc(paths, func(p string) bool { return !store.IsURI(p) })
 	if len(paths) == 0 || o.ServiceAccount+o.RayCluster != "" {
 		return nil

@@ -1,0 +1,133 @@
+package starter
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/internal/training/score"
+)
+
+const (
+	replayKey   = "data.replay"
+	replayShare = 0.1
+)
+
+var errReplayObjective = exit.User(errors.New("--replay and data.replay apply only to supervised training; leave them out, " +
+	"and limit the drift with train.dpo.beta or train.grpo.beta"))
+
+// chooseDriftAndReplay sets the keys that need a chat model. The run skips them if the weights turn out to be a base model's.
+func (c *Config) chooseDriftAndReplay(m *baseModel) error {
+	if !m.pretrained || !m.hasChatTemplate() || c.cfg.Train.Weights == "fresh" {
+		if c.options.Replay {
+			c.notes = append(c.notes, "--replay is left out, because "+m.Name+" is not a trained chat model, and so has no replies to keep")
+		}
+		return nil
+	}
+	c.set("train.drift", true, "measures how the replies to general prompts change")
+	if c.options.Replay {
+		c.set(replayKey, replayShare, "share of examples that are the base's own replies, against forgetting")
+	}
+	if c.cfg.Data.Replay > 0 && c.cfg.Train.Generates() {
+		return errReplayObjective
+	}
+	return nil
+}
+
+// addReplay turns on replay in r, which has surveyed the user's rows without it, and makes a sequence hold its examples.
+func (c *Config) addReplay(ctx context.Context, r *reader, s *survey) error {
+	if c.cfg.Data.Replay == 0 {
+		return nil
+	} else if s.pairs {
+		return errReplayObjective
+	}
+	r.settings.Replay = c.cfg.Data.Replay
+	all := *r
+	all.settings.Holdout = 0 // the most rows need the most prompts
+	d, err := all.open(ctx, nil)
+	if err != nil {
+		return err
+	}
+	for _, p := range d.ReplayPrompts() {
+		if !c.fixed[stepsize.LengthKey] {
+			s.length = max(s.length, min(roundUp(len(p.IDs)+p.MaxTokens, stepsize.LengthUnit), r.model.Config.MaxPositions))
+		}
+	}
+	if len(d.ReplayPrompts()) > 0 && teachesStyle(sampleExchanges(r.settings, d)) {
+		r.log("warning: the rows answer ordinary prompts in free text, and no system prompt or instruction marks them as a task; " +
+			"if they teach a style or persona for every reply, replay works against it, so leave out --replay")
+	}
+	return d.Close()
+}
+
+// ownDocuments counts the training documents without those of replay.
+func ownDocuments(d *data.Data) int {
+	replayed, _ := d.Train.Replayed()
+	return d.Train.Documents() - replayed
+}
+
+// exchange is a training example. message is its first user message, or "" if more than the template's default precedes that.
+type exchange struct{ message, answer string }
+
+// sampleExchanges returns nothing for plain text, and for data with images, which mark their task themselves.
+func sampleExchanges(s data.Settings, d *data.Data) (sample []exchange) {
+	const mark = "MESSAGE"
+	tok := d.Tokenizer
+	template, err := chat.LoadFrom(s.ChatTemplate, tok.Dir())
+	if err != nil || d.Images.Len() > 0 {
+		return nil
+	}
+	var openings []string
+	for _, think := range []bool{false, true} {
+		rendered, _ := generalprompts.Render(template, mark, think) // replay has rendered others
+		opening, _, _ := strings.Cut(rendered, mark)
+		openings = append(openings, opening)
+	}
+	untilSpecial := func(ids []int32) string {
+		if end := slices.IndexFunc(ids, tok.Special); end >= 0 {
+			ids = ids[:end]
+		}
+		return string(tok.Decode(nil, ids))
+	}
+	for prompt, reply := range d.Train.Exchanges() {
+		x := exchange{answer: untilSpecial(reply)}
+		for _, opening := range openings {
+			if rest, found := strings.CutPrefix(string(tok.Decode(nil, prompt)), opening); found {
+				x.message = untilSpecial(tok.Encode(nil, rest))
+			}
+		}
+		sample = append(sample, x)
+		if len(sample) == classifiedRows {
+			break
+		}
+	}
+	return sample
+}
+
+// teachesStyle reports whether most examples answer in free text, and have prompts that a model cannot tell from
+// general ones: short, without a system prompt, and without an instruction that most begin or end with.
+func teachesStyle(sample []exchange) bool {
+	const maxWords, instructionWords = 80, 3
+	var answers, starts, ends []string
+	for _, x := range sample {
+		answers = append(answers, x.answer)
+		if words := strings.Fields(x.message); 0 < len(words) && len(words) <= maxWords {
+			n := min(len(words), instructionWords)
+			start, _, _ := strings.Cut(strings.Join(words[:n], " "), ":")
+			starts = append(starts, start)
+			ends = append(ends, strings.Join(words[len(words)-n:], " "))
+		}
+	}
+	if 2*len(starts) <= len(sample) {
+		return false
+	}
+	_, sameStart := score.MostFrequent(starts)
+	_, sameEnd := score.MostFrequent(ends)
+	return 2*max(sameStart, sameEnd) <= len(starts) && score.Classify(answers, make([]string, len(answers))) == score.Text
+}

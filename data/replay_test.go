@@ -1,0 +1,155 @@
+package data
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
+)
+
+func replaySettings(t *testing.T, template string, rows int) Settings {
+	s := fixture(t, template, "a.jsonl", repeatRows(rows, func(i int) string { return chatLine("", fmt.Sprint("q", i), "a") }))
+	s.SequenceLength, s.Replay = 128, 0.1
+	return s
+}
+
+func replayTexts(d *Data) (texts []string) {
+	for _, p := range d.ReplayPrompts() {
+		texts = append(texts, string(d.Tokenizer.Decode(nil, p.IDs)))
+	}
+	return texts
+}
+
+func allPredictions(t *testing.T, d *Dataset, epoch int) (all []string) {
+	for k := range d.Packs() {
+		p := readWithEnds(d, epoch, k)
+		if got := d.Valid(epoch, k); got != valid(p) {
+			t.Errorf("pack %d: Valid is %d, want %d", k, got, valid(p))
+		}
+		all = append(all, predictions(t, p)...)
+	}
+	slices.Sort(all)
+	return all
+}
+
+func TestReplayAddsExactlyItsRepliesAsTargets(t *testing.T) {
+	const forking = "{% for m in messages %}{{ m.role }}:{{ m.content if loop.last or m.role == 'user' else '-' }}" + eot +
+		"\n{% endfor %}{{ 'assistant:' if add_generation_prompt }}"
+	long := strings.Repeat("x", 60)
+	for name, c := range map[string]struct {
+		template string
+		row      func(int) string
+		shared   bool
+	}{
+		"separate":   {testTemplate, func(i int) string { return chatLine("", fmt.Sprint(i), "a") }, false},
+		"shared":     {"system" + eot + testTemplate, func(i int) string { return chatLine("", fmt.Sprint(i), "a") }, true},
+		"split tree": {forking, func(i int) string { return chatLine("", fmt.Sprint(i), long, "b", long, "c", long) }, true},
+		"split text": {testTemplate, func(i int) string { return fmt.Sprintf(`{"text": "%d%s"}`+"\n", i, strings.Repeat(long, i%4)) }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := fixture(t, c.template, "a.jsonl", repeatRows(20, c.row))
+			s.SequenceLength, s.Holdout = 128, 0.2
+			s.SharePrefixes, s.WholeRows = c.shared, true
+			s.TextKey = "text"
+			plain := mustOpen(t, s, Options{})
+			s.Replay = 0.1
+			first := mustOpen(t, s, Options{})
+			d := mustOpen(t, s, Options{Index: first.Index()})
+			d.Train.LimitExamples(2)
+			want := allPredictions(t, plain.Train, 0)
+			for i, p := range d.ReplayPrompts() {
+				reply := slices.Repeat([]int32{int32(i)}, i+1)
+				d.SetReplayReply(i, reply)
+				for n := range min(len(reply), generalprompts.ReplyTokens) {
+					want = append(want, string(slices.Concat(p.IDs, reply[:n+1])))
+				}
+			}
+			slices.Sort(want)
+			for epoch := range 2 {
+				if got := allPredictions(t, d.Train, epoch); !slices.Equal(got, want) {
+					t.Errorf("epoch %d has other targets: %d, want %d", epoch, len(got), len(want))
+				}
+			}
+			if !slices.Equal(allPredictions(t, d.HeldOut, 0), allPredictions(t, plain.HeldOut, 0)) ||
+				!slices.Equal(slices.Collect(d.Train.Lengths()), slices.Collect(plain.Train.Lengths())) {
+				t.Error("replay changed the held-out set or the lengths of the user's rows")
+			}
+			if d.Fingerprint == plain.Fingerprint || len(d.ReplayPrompts()) != 36 {
+				t.Errorf("got %d prompts and the fingerprint %s", len(d.ReplayPrompts()), d.Fingerprint)
+			}
+			must(t, d.Inspect(&strings.Builder{}, 100))
+		})
+	}
+}
+
+func TestReplayShare(t *testing.T) {
+	for rows, want := range map[int]string{
+		64:    "36 of the 100 examples of an epoch (36%) are the base's own replies to 36 prompts, which is the minimum",
+		900:   "100 of the 1000 examples of an epoch (10%) are the base's own replies to 100 prompts",
+		2700:  "300 of the 3000 examples of an epoch (10%) are the base's own replies to 137 prompts",
+		20000: "1096 of the 21096 examples of an epoch (5.2%) are the base's own replies to 137 prompts; each is used at most 8 times",
+	} {
+		var l lines
+		mustOpen(t, replaySettings(t, testTemplate, rows), Options{Log: l.log})
+		if !strings.Contains(l.String(), want) {
+			t.Errorf("%d rows: want %q in:\n%s", rows, want, &l)
+		}
+	}
+}
+
+func TestReplayIgnoresSystemPromptAndUsesBothThinkingModes(t *testing.T) {
+	s := replaySettings(t, "{{ 'off ' if enable_thinking is false else 'on ' }}"+testTemplate, 10)
+	s.System = "Label it."
+	d := mustOpen(t, s, Options{})
+	for i, got := range replayTexts(d) {
+		if want := []string{"off", "on"}[i%2] + " user:" + generalprompts.Replay()[i] + eot + "\nassistant:"; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+	if on, off := d.ThinkingReplies(); on != 0 || off != 10 {
+		t.Errorf("got %d replies with thinking and %d without, want 0 and 10", on, off)
+	}
+}
+
+func TestReplayPromptFiles(t *testing.T) {
+	for name, content := range map[string]string{
+		"lines.txt":   "\uFEFFWie spät?\r\n\r\nWie spät?\r\n Hallo \r\n",
+		"table.csv":   "prompt\nWie spät?\nHallo\n",
+		"chats.jsonl": chatLine("", "Wie spät?", "unused") + chatLine("", "Hallo"),
+	} {
+		var l lines
+		s := replaySettings(t, testTemplate, 900)
+		s.ReplayPrompts = []string{filepath.Join(writeFiles(t, map[string]string{name: content}), name)}
+		got := replayTexts(mustOpen(t, s, Options{Log: l.log}))
+		slices.Sort(got[:2])
+		want := []string{"user:Hallo" + eot + "\nassistant:", "user:Wie spät?" + eot + "\nassistant:"}
+		if len(got) != 36 || !slices.Equal(got[:2], want) || !strings.Contains(l.String(), "only 2 distinct prompts") {
+			t.Errorf("%s: got %d prompts, from %q, and:\n%s", name, len(got), got[:3], &l)
+		}
+	}
+}
+
+func TestReplayErrors(t *testing.T) {
+	dir := writeFiles(t, map[string]string{"empty.txt": "\n", "latin.txt": "a\nsp\xe4t\n", "other.csv": "a,b\n1,2\n", "text.txt": "Some text."})
+	prompts := func(name string) func(*Settings) {
+		return func(s *Settings) { s.ReplayPrompts = []string{filepath.Join(dir, name)} }
+	}
+	for want, change := range map[string]func(*Settings){
+		"empty.txt has no prompts":       prompts("empty.txt"),
+		"latin.txt:2 is not UTF-8":       prompts("latin.txt"),
+		`give it a column "prompt"`:      prompts("other.csv"),
+		"data.replay_prompts: ":          prompts("missing.txt"),
+		"less than 1":                    func(s *Settings) { s.Replay = 10 },
+		"only to train.objective: sft":   func(s *Settings) { s.Rows = preferenceRows },
+		"--set data.sequence_length=115": func(s *Settings) { s.SequenceLength = 64 },
+		"set data.whole_rows":            func(s *Settings) { s.Path = []string{filepath.Join(dir, "text.txt")} },
+	} {
+		s := replaySettings(t, testTemplate, 10)
+		change(&s)
+		_, err := Open(t.Context(), s, Options{})
+		wantError(t, err, want)
+	}
+}

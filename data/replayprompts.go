@@ -1,0 +1,178 @@
+package data
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
+	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
+)
+
+const (
+	// minReplayPrompts is the fewest distinct prompts that were seen to keep a model's general answers.
+	minReplayPrompts = 36
+	// maxReplayPrompts bounds the time before step 1, and the replies that each checkpoint keeps.
+	maxReplayPrompts = 2000
+)
+
+// ReplayPrompt is a prompt whose reply by the initial weights is trained on; see Settings.Replay.
+type ReplayPrompt struct {
+	Key       string // identifies the prompt and its thinking mode in a checkpoint
+	IDs       []int32
+	MaxTokens int // of the reply, with any stop token
+}
+
+// replayReader collects distinct prompts. Every second one asks a model to think, if its template has that switch.
+type replayReader struct {
+	tok      *tokenizer.Tokenizer
+	template *chat.Template
+	seen     map[string]bool
+	prompts  []ReplayPrompt
+}
+
+// readReplayPrompts returns all prompts that replay may use, in the order in which it takes them.
+// There are none without replay, or for a model without a chat template of its own.
+func readReplayPrompts(ctx context.Context, s Settings, tok *tokenizer.Tokenizer, log func(string, ...any)) ([]ReplayPrompt, error) {
+	if s.Replay == 0 {
+		return nil, nil
+	}
+	if _, err := chat.Load(tok.Dir()); errors.Is(err, chat.ErrNoTemplate) {
+		log("note: data.replay is skipped, because the model has no chat template")
+		return nil, nil
+	}
+	template, err := chat.LoadFrom(s.ChatTemplate, tok.Dir())
+	if err != nil {
+		return nil, err
+	}
+	r := &replayReader{tok: tok, template: template, seen: map[string]bool{}}
+	limit := maxReplayPrompts
+	if len(s.ReplayPrompts) > 0 {
+		if err := r.readFiles(ctx, s, log); err != nil {
+			return nil, fmt.Errorf("data.replay_prompts: %w", reword(err, strings.NewReplacer("data.path: ", "").Replace))
+		}
+		limit = minReplayPrompts
+	}
+	for _, message := range generalprompts.Replay() {
+		if len(r.prompts) >= limit {
+			break
+		}
+		if err := r.addMessage(message); err != nil {
+			return nil, fmt.Errorf("data.replay: %w", err)
+		}
+	}
+	return r.prompts, nil
+}
+
+// readFiles reads the user's prompts and shuffles them, because a file may be sorted by topic.
+func (r *replayReader) readFiles(ctx context.Context, s Settings, log func(string, ...any)) error {
+	for _, path := range s.ReplayPrompts {
+		isText, err := r.readLines(path)
+		if !isText {
+			err = r.readRows(ctx, s, path, log)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	switch n := len(r.prompts); {
+	case n == 0:
+		return fmt.Errorf("%s has no prompts; write one per line", strings.Join(s.ReplayPrompts, ", "))
+	case n < minReplayPrompts:
+		log("warning: data.replay_prompts has only %s, so built-in English ones make up the minimum of %d",
+			text.Count(n, "distinct prompt"), minReplayPrompts)
+	case r.isFull():
+		log("note: replay draws from the first %d distinct prompts of data.replay_prompts", n)
+	}
+	order := identity(len(r.prompts))
+	generator := random{key(uint64(s.Seed), useDocuments, 0)}
+	generator.shuffle(order)
+	shuffled := make([]ReplayPrompt, len(order))
+	for i, from := range order {
+		shuffled[i] = r.prompts[from]
+	}
+	r.prompts = shuffled
+	return nil
+}
+
+// readLines takes each line of a text file as a user message. It leaves other paths, and their errors, to readRows.
+func (r *replayReader) readLines(path string) (isText bool, _ error) {
+	file, err := rows.Open(path)
+	if err != nil {
+		return false, nil
+	}
+	defer file.Close()
+	if format, _ := file.Format(""); format != rows.Text {
+		return false, nil
+	}
+	lines, number := bufio.NewScanner(file), 1
+	lines.Buffer(nil, rows.MaxRowBytes)
+	for ; !r.isFull() && lines.Scan(); number++ {
+		if !utf8.Valid(lines.Bytes()) {
+			return true, fmt.Errorf("%s:%d is not UTF-8; convert the file", path, number)
+		}
+		for message := range strings.SplitSeq(lines.Text(), "\r") {
+			if err := r.addMessage(strings.TrimSpace(message)); err != nil {
+				return true, fmt.Errorf("%s:%d: %w", path, number, err)
+			}
+		}
+	}
+	if err := lines.Err(); err != nil {
+		return true, fmt.Errorf("%s:%d: %w", path, number, err)
+	}
+	return true, nil
+}
+
+// readRows reads prompts as generate --input does. The keys that describe the training rows do not apply.
+func (r *replayReader) readRows(ctx context.Context, s Settings, path string, log func(string, ...any)) error {
+	own := Settings{
+		Path: []string{path}, Format: FormatAuto, TextKey: "text", Template: Template{Chat: true}, ChatTemplate: s.ChatTemplate,
+		BadRows: s.BadRows, SequenceLength: s.SequenceLength, Tokenizer: TokenizerModel,
+	}
+	for q, err := range (QuestionReader{Unanswered: true, Log: log}).Read(ctx, own, r.tok) {
+		if err != nil && strings.Contains(err.Error(), "data.template") { // that advice would not help
+			return fmt.Errorf(`%s has no prompts; give it a column "prompt" or "messages", or name a text file with one prompt per line`, path)
+		} else if err != nil || r.isFull() {
+			return err
+		}
+		switched := q.DirectPrompt
+		if r.nextThinks() {
+			switched = q.ThinkingPrompt
+		}
+		r.add(q.Prompt, cmp.Or(switched, q.Prompt))
+	}
+	return nil
+}
+
+func (r *replayReader) isFull() bool { return len(r.prompts) == maxReplayPrompts }
+
+func (r *replayReader) nextThinks() bool { return len(r.prompts)%2 == 1 }
+
+func (r *replayReader) addMessage(message string) error {
+	if message == "" {
+		return nil
+	}
+	rendered, err := generalprompts.Render(r.template, message, r.nextThinks())
+	if err == nil {
+		r.add(message, rendered)
+	}
+	return err
+}
+
+// add ignores a prompt whose content, which is the same in both thinking modes, it has seen before.
+func (r *replayReader) add(content, rendered string) {
+	if r.seen[content] || r.isFull() {
+		return
+	}
+	r.seen[content] = true
+	digest := sha256.Sum256(fmt.Append(nil, content, r.nextThinks() && r.template.SwitchesThinking()))
+	r.prompts = append(r.prompts, ReplayPrompt{Key: fmt.Sprintf("%x", digest[:8]), IDs: r.tok.Encode(nil, rendered)})
+}

@@ -1,0 +1,37 @@
+// Package generalprompts holds the built-in prompts of train.drift and data.replay, which are short, model-written
+// and in English. The two lists have no prompt in common, so replay never trains on what drift measures.
+package generalprompts
+
+import (
+	_ "embed"
+	"strconv"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+)
+
+// ReplyTokens is the length at which replies are cut. A model that forgets goes wrong at their start.
+const ReplyTokens = 32
+
+var (
+	//go:embed probes.txt
+	probes string
+	//go:embed replay.txt
+	replay string
+)
+
+// Probes returns the prompts on which drift is measured.
+func Probes() []string { return strings.Split(strings.TrimSpace(probes), "\n") }
+
+// Replay returns the prompts for replay. Checkpoints refer to them, so new ones would break a resume.
+func Replay() []string { return strings.Split(strings.TrimSpace(replay), "\n") }
+
+// Render returns the generation prompt for one user message, under the template's default system prompt.
+// think has no effect unless the template has the switch enable_thinking.
+func Render(t *chat.Template, message string, think bool) (string, error) {
+	c := chat.Conversation{Messages: []chat.Message{{Role: chat.User, Content: message}}}
+	if t.SwitchesThinking() {
+		c.Variables = []chat.Field{{Name: "enable_thinking", JSON: strconv.FormatBool(think)}}
+	}
+	return t.Prompt(c)
+}

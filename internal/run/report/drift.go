@@ -1,0 +1,39 @@
+package report
+
+import (
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/internal/training/drift"
+)
+
+// driftSection shows how the replies to general prompts changed. It supports no claim, because the change may be wanted.
+type driftSection struct {
+	Figures, Thinking, Replay string
+	Prompt, Base, Tuned       string // the most changed reply
+}
+
+// DriftSection returns nil if the run did not measure its drift.
+func (r *Report) DriftSection() *driftSection {
+	d := r.Drift
+	if d == nil {
+		return nil
+	}
+	s := &driftSection{
+		Figures: drift.Describe(*d), Thinking: drift.DescribeThinking(*d),
+		Prompt: d.MostChanged.Prompt, Base: drift.Quote(d.MostChanged.Base), Tuned: drift.Quote(d.MostChanged.Tuned),
+	}
+	if n := r.run.Data.ReplayExamples; n > 0 {
+		own, _ := r.run.Data.Documents.Get()
+		s.Replay = fmt.Sprintf("%.3g%% of the examples were the base's replies to %d other prompts",
+			100*float64(n)/float64(own+int64(n)), r.run.Data.ReplayPrompts)
+	}
+	return s
+}
+
+func (s *driftSection) print(p *printer) {
+	p.heading("Replies to general prompts")
+	p.item("Drift", s.Figures)
+	p.item("Thinking", s.Thinking)
+	p.item("Replay", s.Replay)
+	p.wrappedTable([]string{"Most changed", "Base", "Tuned"}, [][]string{{s.Prompt, s.Base, s.Tuned}})
+}

@@ -1,0 +1,147 @@
+package runner
+
+import (
+	"bytes"
+	"fmt"
+	"math"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// driftConfigs trains a base that gives this reply to any prompt. Its configs then teach it the reply "a".
+func driftConfigs(t *testing.T, reply string) (base string, _ func(settings ...string) config.Config) {
+	cfg := chatConfig(t)
+	writeFile(t, "general.jsonl", chatRows(reply, generalprompts.Replay()...))
+	writeFile(t, "probes.jsonl", chatRows(reply, generalprompts.Probes()...))
+	cfg.Data.Path, cfg.Data.SequenceLength = []string{"general.jsonl"}, 112
+	cfg.Train.Steps, cfg.Train.LR = 100, 0.01
+	cfg.Run.Checkpoint.Every = "off"
+	base = filepath.Join(mustTrain(t, cfg).Dir, "model")
+	return base, func(settings ...string) config.Config {
+		return testConfig(t, "", append([]string{
+			"model=" + base, "data.tokenizer=model", "data.path=chats.jsonl", "data.holdout=0", "data.sequence_length=112",
+			"train.batch=2", "train.steps=30", "train.lr=0.005", "train.drift=true",
+		}, settings...)...)
+	}
+}
+
+func wantDrift(t *testing.T, name any, got, want *record.Drift) {
+	t.Helper()
+	if got == nil {
+		t.Fatalf("%v: no drift", name)
+	}
+	if diff := cmp.Diff(want, got, cmpopts.EquateApprox(0, 2e-3), cmpopts.IgnoreFields(record.Drift{}, "Warning", "MostChanged")); diff != "" {
+		t.Errorf("%v: the drift differs (-want +got):\n%s", name, diff)
+	}
+}
+
+func TestDriftIsTheRiseInLossOnTheBaseReplies(t *testing.T) {
+	base, configure := driftConfigs(t, "xyz")
+	const short = "data.sequence_length=16" // the probes need longer KV caches
+	r := mustTrain(t, configure(short, "train.sample.held_out=1"))
+	if weightsOf(t, r) != weightsOf(t, mustTrain(t, configure(short, "train.drift=false"))) {
+		t.Error("measuring the drift changed the weights")
+	}
+	loss := func(model string) float64 {
+		in := train.Inference{Model: model, Precision: "f32", Device: device.NewReference()}
+		e, _, err := in.Loss(t.Context(), configure("data.path=probes.jsonl").Data, nil)
+		must(t, err)
+		return e.Loss
+	}
+	d, want := storedRecord(t, r).Drift, loss(filepath.Join(r.Dir, "model"))-loss(base)
+	if d.Prompts != 30 || d.Tokens != 120 || math.Abs(d.PerToken.Mean-want) > 1e-4 || !strings.Contains(d.Warning, "data.replay: 0.1") ||
+		d.MostChanged.Base.Text != "xyz" || d.MostChanged.Tuned.Text != "a" {
+		t.Errorf("got %+v, want a drift of %g", d, want)
+	}
+	if d := mustTrain(t, configure("train.lr=0", "train.steps=1")).Record.Drift; d.PerToken != (record.LossRise{}) || d.Warning != "" {
+		t.Errorf("unchanged weights have %+v", d)
+	}
+}
+
+func TestReplayKeepsThinking(t *testing.T) {
+	_, configure := driftConfigs(t, "<think>xyzw")
+	for replay, want := range map[string]bool{"0": false, "0.1": true} {
+		d := mustTrain(t, configure("data.replay="+replay)).Record.Drift
+		if d.ThinkingBefore != 30 || (d.ThinkingAfter >= 27) != want || strings.Contains(d.Warning, "think") == want {
+			t.Errorf("with a replay of %s: got %+v", replay, d)
+		}
+	}
+}
+
+func TestResumeKeepsReplayAndDrift(t *testing.T) {
+	_, configure := driftConfigs(t, "xyz")
+	for _, rank := range []int{0, 4} {
+		settings := []string{"data.replay=0.1", fmt.Sprint("train.lora.rank=", rank)}
+		want, cfg := mustTrain(t, configure(settings...)), configure(settings...)
+		if data := want.Record.Data; data.Documents != record.Known[int64](16) || data.ReplayExamples != 36 {
+			t.Errorf("got %+v", data)
+		}
+		interruptAt(t, cfg, 4)
+		cfg.Train.Drift = false // its checkpoint must pass the replies on
+		interruptAt(t, cfg, 8)
+		cfg.Train.Drift = true
+		got := mustTrain(t, cfg)
+		if metricsOf(t, got) != metricsOf(t, want) || *got.Record.Drift != *want.Record.Drift {
+			t.Errorf("LoRA rank %d: the resumed run differs: got %+v, want %+v", rank, got.Record.Drift, want.Record.Drift)
+		}
+	}
+	cfg := configure("run.checkpoint.allow_changes=data.replay")
+	interruptAt(t, cfg, 4)
+	cfg.Data.Replay = 0.1
+	_, err := Train(t.Context(), cfg, Options{})
+	wantError(t, err, exit.Usage, "data.replay: .* already trained; start a new run")
+}
+
+func TestReplayAndDriftUnderEveryStrategy(t *testing.T) {
+	testtier.Long(t)
+	_, configure := driftConfigs(t, "xyz")
+	writeFile(t, "own.txt", "Wie spät ist es?\n")
+	common := []string{"data.replay=0.1", "data.replay_prompts=own.txt", "data.share_prefixes=true", "train.steps=12"}
+	want := mustTrain(t, configure(common...)).Record.Drift
+	for _, strategy := range []string{"no_shard", "full_shard", "hybrid_shard", "pipeline", "auto"} {
+		got := mustTrain(t, configure(append(common, "scaling.num_workers=2", "scaling.sharding.strategy="+strategy)...))
+		wantDrift(t, strategy, got.Record.Drift, want)
+	}
+}
+
+func TestDriftOfEveryObjective(t *testing.T) {
+	_, configure := driftConfigs(t, "xyz")
+	writeFile(t, "pairs.jsonl", `{"question": "q", "chosen": "a", "rejected": "xyz"}`)
+	d := mustTrain(t, configure("train.objective=dpo", "data.path=pairs.jsonl")).Record.Drift
+	if d.Tokens != 120 || !strings.Contains(d.Warning, "train.dpo.beta") {
+		t.Errorf("DPO: got %+v", d)
+	}
+	d = mustTrain(t, configure("train.objective=grpo", "train.grpo.rewards=pattern:z", "train.grpo.max_completion_length=4",
+		"train.grpo.temperature=2", "train.steps=2")).Record.Drift
+	if d.Tokens != 120 || d.PerToken.Mean == 0 {
+		t.Errorf("GRPO: got %+v", d)
+	}
+}
+
+func TestRandomWeightsSkipReplayAndDrift(t *testing.T) {
+	_, configure := sampleConfigs(t)
+	cfg := configure("train.weights=fresh", "data.replay=0.1", "train.drift=true")
+	var out bytes.Buffer
+	want, err := Train(t.Context(), cfg, Options{Stdout: &out, Stderr: &out})
+	must(t, err)
+	if strings.Count(out.String(), "is skipped: the initial weights are random") != 2 {
+		t.Errorf("want two notes in:\n%s", &out)
+	}
+	cfg = configure("train.weights=fresh", "data.replay=0.1", "train.drift=true")
+	interruptAt(t, cfg, 4)
+	if got := mustTrain(t, cfg); got.Record.Drift != nil || weightsOf(t, got) != weightsOf(t, want) {
+		t.Errorf("the resumed run differs, with the drift %+v", got.Record.Drift)
+	}
+}
