@@ -36,8 +36,8 @@ func allPredictions(t *testing.T, d *Dataset, epoch int) (all []string) {
 }
 
 func TestReplayAddsExactlyItsRepliesAsTargets(t *testing.T) {
-	const forking = "{% for m in messages %}{{ m.role }}:{{ m.content if loop.last or m.role == 'user' else '-' }}" + eot +
-		"\n{% endfor %}{{ 'assistant:' if add_generation_prompt }}"
+	const forking = "{% for m in messages %}{{ m.role }}:{{ '>' if loop.last and m.role != 'user' }}{{ m.content }}" + eot +
+		"\n{% endfor %}{{ 'assistant:>' if add_generation_prompt }}"
 	long := strings.Repeat("x", 60)
 	for name, c := range map[string]struct {
 		template string
@@ -46,7 +46,7 @@ func TestReplayAddsExactlyItsRepliesAsTargets(t *testing.T) {
 	}{
 		"separate":   {testTemplate, func(i int) string { return chatLine("", fmt.Sprint(i), "a") }, false},
 		"shared":     {"system" + eot + testTemplate, func(i int) string { return chatLine("", fmt.Sprint(i), "a") }, true},
-		"split tree": {forking, func(i int) string { return chatLine("", fmt.Sprint(i), long, "b", long, "c", long) }, true},
+		"split tree": {forking, func(i int) string { return chatLine("", fmt.Sprint(i), long, "b", "c") }, true},
 		"split text": {testTemplate, func(i int) string { return fmt.Sprintf(`{"text": "%d%s"}`+"\n", i, strings.Repeat(long, i%4)) }, false},
 	} {
 		t.Run(name, func(t *testing.T) {

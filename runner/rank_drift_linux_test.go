@@ -21,8 +21,11 @@ import (
 )
 
 // driftConfigs trains a base that gives this reply to any prompt. Its configs then teach it the reply "a".
-func driftConfigs(t *testing.T, reply string) (base string, _ func(settings ...string) config.Config) {
+// replace has pairs of texts that change testModel.
+func driftConfigs(t *testing.T, reply string, replace ...string) (base string, _ func(settings ...string) config.Config) {
 	cfg := chatConfig(t)
+	replace = append(replace, `"num_hidden_layers": 1`, `"num_hidden_layers": 2`)
+	writeFile(t, "model/config.json", strings.NewReplacer(replace...).Replace(testModel))
 	writeFile(t, "general.jsonl", chatRows(reply, generalprompts.Replay()...))
 	writeFile(t, "probes.jsonl", chatRows(reply, generalprompts.Probes()...))
 	cfg.Data.Path, cfg.Data.SequenceLength = []string{"general.jsonl"}, 112
@@ -108,12 +111,22 @@ func TestReplayAndDriftUnderEveryStrategy(t *testing.T) {
 	testtier.Long(t)
 	_, configure := driftConfigs(t, "xyz")
 	writeFile(t, "own.txt", "Wie spät ist es?\n")
-	common := []string{"data.replay=0.1", "data.replay_prompts=own.txt", "data.share_prefixes=true", "train.steps=12"}
+	common := []string{"data.replay=0.1", "data.replay_prompts=own.txt", "data.share_prefixes=true", "train.steps=12", "train.batch=4"}
 	want := mustTrain(t, configure(common...)).Record.Drift
-	for _, strategy := range []string{"no_shard", "full_shard", "hybrid_shard", "pipeline", "auto"} {
+	for _, strategy := range []string{"no_shard", "full_shard", "pipeline", "auto"} {
 		got := mustTrain(t, configure(append(common, "scaling.num_workers=2", "scaling.sharding.strategy="+strategy)...))
 		wantDrift(t, strategy, got.Record.Drift, want)
 	}
+	c := newTestCluster(t)
+	c.cfg = configure(append(common, "scaling.num_workers=4", "scaling.nodes=2", "scaling.sharding.strategy=hybrid_shard")...)
+	for _, dir := range c.dirs {
+		for _, name := range []string{"chats.jsonl", "own.txt"} {
+			writeFile(t, filepath.Join(dir, name), readFile(t, name))
+		}
+	}
+	got, err := c.train(t)
+	must(t, err)
+	wantDrift(t, "two nodes", got.Record.Drift, want)
 }
 
 func TestDriftOfEveryObjective(t *testing.T) {
@@ -123,8 +136,10 @@ func TestDriftOfEveryObjective(t *testing.T) {
 	if d.Tokens != 120 || !strings.Contains(d.Warning, "train.dpo.beta") {
 		t.Errorf("DPO: got %+v", d)
 	}
-	d = mustTrain(t, configure("train.objective=grpo", "train.grpo.rewards=pattern:z", "train.grpo.max_completion_length=4",
-		"train.grpo.temperature=2", "train.steps=2")).Record.Drift
+	cfg := configure("train.steps=2")
+	cfg.Train.Objective, cfg.Train.GRPO.Rewards = "grpo", []string{"pattern:z"}
+	cfg.Train.GRPO.MaxCompletionLength, cfg.Train.GRPO.Temperature = 4, 2
+	d = mustTrain(t, cfg).Record.Drift
 	if d.Tokens != 120 || d.PerToken.Mean == 0 {
 		t.Errorf("GRPO: got %+v", d)
 	}

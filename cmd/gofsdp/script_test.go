@@ -102,7 +102,7 @@ func runScripts(t *testing.T, dir string) {
 			"same-settings": sameSettings, "json": jsonValue, "held-out": heldOut,
 			"model": completeModel, "hub": serveHub, "s3": s3Command,
 			"qwen35": writeQwen35, "experts": writeExperts, "vl": writeVL,
-			"images": writeImages, "same-layout": sameLayout, "python": runPython, "loss": wantLoss,
+			"images": writeImages, "same-layout": sameLayout, "python": runPython, "loss": wantLoss, "same-drift": sameDrift,
 		},
 	})
 }
