@@ -117,7 +117,7 @@ func TestReplayIgnoresSystemPromptAndUsesBothThinkingModes(t *testing.T) {
 func TestReplayPromptFiles(t *testing.T) {
 	for name, content := range map[string]string{
 		"lines.txt":   "\uFEFFWie spät?\r\n\r\nWie spät?\r\n Hallo \r\n",
-		"table.csv":   "prompt\nWie spät?\nHallo\n",
+		"table.csv":   "id,prompt\n1,Wie spät?\n2,\n3,Hallo\n",
 		"chats.jsonl": chatLine("", "Wie spät?", "unused") + chatLine("", "Hallo"),
 	} {
 		var l lines

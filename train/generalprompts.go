@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
@@ -32,8 +33,8 @@ func (r *Run) chatModelTemplate(ctx context.Context, tok *tokenizer.Tokenizer) (
 	if r.weights == nil && !r.Work.Resuming && !hfcache.SkipsWeights(ctx) {
 		return nil, errors.New("the initial weights are random")
 	}
-	if tok == nil {
-		return nil, errors.New("the model has no tokenizer")
+	if tok == nil || r.Work.Data.Tokenizer == data.TokenizerTrain {
+		return nil, errors.New("the run does not use the model's tokenizer")
 	}
 	if _, err := chat.Load(tok.Dir()); errors.Is(err, chat.ErrNoTemplate) {
 		return nil, errors.New("the model has no chat template of its own")
