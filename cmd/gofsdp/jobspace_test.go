@@ -35,6 +35,7 @@ type drawnJob struct {
 	gpus    int
 	// sizedAtInit tells init the number of GPUs. Otherwise only plan and deploy run get it.
 	sizedAtInit bool
+	replay      bool
 	rows        int
 	writer      rowWriter
 }
@@ -58,12 +59,13 @@ func drawJob(seed uint64, n int) drawnJob {
 	}
 	const maxWords = 150_000 // keeps the test quick
 	j.rows = min(logUniform(40, 10_000), maxWords/j.writer.median)
+	j.replay = n%2 == 1 && (j.kind == "chats" || j.kind == "images")
 	return j
 }
 
 func (j drawnJob) String() string {
-	return fmt.Sprintf("%s from %s, %s, %d rows of %s (median %d words, skew %.1f), on %d GPUs (told to init: %t)",
-		j.model, j.start, j.weights, j.rows, j.kind, j.writer.median, j.writer.skew, j.gpus, j.sizedAtInit)
+	return fmt.Sprintf("%s from %s, %s, %d rows of %s (median %d words, skew %.1f), on %d GPUs (told to init: %t), replay: %t",
+		j.model, j.start, j.weights, j.rows, j.kind, j.writer.median, j.writer.skew, j.gpus, j.sizedAtInit, j.replay)
 }
 
 // TestDrawnJobsStart takes random jobs through init, plan and deploy run. Each must start on pods that fit the
@@ -118,6 +120,9 @@ func (u *jobUser) writeInputs() {
 	case "tools":
 		u.write("shop.py", shopEnvironment)
 		u.initFlags = append(u.initFlags, "--environment", "shop.py:Shop")
+	}
+	if j.replay {
+		u.initFlags = append(u.initFlags, "--replay")
 	}
 	if j.weights != "all" {
 		u.initFlags = append(u.initFlags, "--lora")
