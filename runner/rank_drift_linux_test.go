@@ -65,8 +65,14 @@ func TestDriftIsTheRiseInLossOnTheBaseReplies(t *testing.T) {
 	}
 	d, want := storedRecord(t, r).Drift, loss(filepath.Join(r.Dir, "model"))-loss(base)
 	if d.Prompts != 30 || d.Tokens != 120 || math.Abs(d.PerToken.Mean-want) > 1e-4 || !strings.Contains(d.Warning, "data.replay: 0.1") ||
-		d.MostChanged.Base.Text != "xyz" || d.MostChanged.Tuned.Text != "a" {
+		d.MostChanged.Base.Text != "xyz" {
 		t.Errorf("got %+v, want a drift of %g", d, want)
+	}
+	in := train.Inference{Model: filepath.Join(r.Dir, "model"), Precision: "f32", Device: device.NewReference()}
+	reply, err := in.Complete(t.Context(), train.Prompt{Text: d.MostChanged.Prompt, Chat: true}, train.Sample{Tokens: 32}, 0, nil)
+	must(t, err)
+	if d.MostChanged.Tuned.Text != reply.Text {
+		t.Errorf("the run quotes %q, but the model replies %q", d.MostChanged.Tuned.Text, reply.Text)
 	}
 	if d := mustTrain(t, configure("train.lr=0", "train.steps=1")).Record.Drift; d.PerToken != (record.LossRise{}) || d.Warning != "" {
 		t.Errorf("unchanged weights have %+v", d)
@@ -136,7 +142,7 @@ func TestDriftOfEveryObjective(t *testing.T) {
 	if d.Tokens != 120 || !strings.Contains(d.Warning, "train.dpo.beta") {
 		t.Errorf("DPO: got %+v", d)
 	}
-	cfg := configure("train.steps=2")
+	cfg := configure("train.steps=2", "train.batch=8")
 	cfg.Train.Objective, cfg.Train.GRPO.Rewards = "grpo", []string{"pattern:z"}
 	cfg.Train.GRPO.MaxCompletionLength, cfg.Train.GRPO.Temperature = 4, 2
 	d = mustTrain(t, cfg).Record.Drift

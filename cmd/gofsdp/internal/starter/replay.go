@@ -114,10 +114,13 @@ func sampleExchanges(s data.Settings, d *data.Data) (sample []exchange) {
 // general ones: short, without a system prompt, and without an instruction that most begin or end with.
 func teachesStyle(sample []exchange) bool {
 	const maxWords, instructionWords = 80, 3
+	const minAnswerWords, minAnswerBytes = 4, 40 // some languages have no spaces
 	var answers, starts, ends []string
 	for _, x := range sample {
 		answers = append(answers, x.answer)
-		if words := strings.Fields(x.message); 0 < len(words) && len(words) <= maxWords {
+		words := strings.Fields(x.message)
+		isProse := len(strings.Fields(x.answer)) >= minAnswerWords || len(x.answer) >= minAnswerBytes
+		if isProse && 0 < len(words) && len(words) <= maxWords {
 			n := min(len(words), instructionWords)
 			start, _, _ := strings.Cut(strings.Join(words[:n], " "), ":")
 			starts = append(starts, start)
