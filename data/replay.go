@@ -48,7 +48,7 @@ func (r *replayDocument) set(prompt, reply []int32, padding int32) {
 
 // replayed returns nil for a document of the file itself.
 func (t *tokenFile) replayed(doc int32) *replayDocument {
-	if uint64(doc) < t.documents {
+	if t.replay == nil || uint64(doc) < t.documents {
 		return nil
 	}
 	return &t.replay[uint64(doc)-t.documents]

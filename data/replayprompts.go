@@ -140,7 +140,7 @@ func (r *replayReader) readRows(ctx context.Context, s Settings, path string, lo
 	empty, _ := r.template.Prompt(chat.Conversation{Messages: []chat.Message{{Role: chat.User}}}) // a row reports any error
 	r.seen[empty] = true                                                                          // an empty cell is skipped like an empty line
 	for q, err := range (QuestionReader{Unanswered: true, Log: log}).Read(ctx, own, r.tok) {
-		if err != nil && strings.Contains(err.Error(), "data.template") { // that advice would not help
+		if errors.As(err, new(rows.UnknownColumns)) { // its advice is for the training rows
 			return fmt.Errorf(`%s has no prompts; give it a column "prompt" or "messages", or name a text file with one prompt per line`, path)
 		} else if err != nil || r.isFull() {
 			return err
