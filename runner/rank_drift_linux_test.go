@@ -111,6 +111,13 @@ func TestResumeKeepsReplayAndDrift(t *testing.T) {
 	cfg.Data.Replay = 0.1
 	_, err := Train(t.Context(), cfg, Options{})
 	wantError(t, err, exit.Usage, "data.replay: .* already trained; start a new run")
+
+	cfg = configure("run.checkpoint.allow_changes=data.replay", "data.replay=0.1")
+	interruptAt(t, cfg, 4)
+	cfg.Data.Replay = 0
+	if n := mustTrain(t, cfg).Record.Data.ReplayExamples; n != 0 {
+		t.Errorf("a resume without replay has %d of its examples", n)
+	}
 }
 
 func TestReplayAndDriftUnderEveryStrategy(t *testing.T) {

@@ -150,6 +150,7 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 			t.Errorf("%s: %v", key, err)
 		}
 	}
+	delete(untested, "data.replay") // needs a chat model; see TestResumeKeepsReplayAndDrift
 	if len(untested) > 0 {
 		t.Errorf("no case changes %v", slices.Sorted(maps.Keys(untested)))
 	}
