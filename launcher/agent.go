@@ -203,10 +203,10 @@ func (a *agent) run(interrupt context.Context, received <-chan *pb.ToAgent, lost
 		case paused > 0 && err == nil:
 			err = fmt.Errorf("this agent was stopped for %v, longer than the heartbeat timeout", paused.Round(time.Millisecond))
 		case checkPeers:
-			if age := a.launcher.age(); age > a.timing.timeout && err == nil {
+			if age := a.launcher.age(pauses.last); age > a.timing.timeout && err == nil {
 				err = fmt.Errorf("the launcher sent no heartbeat for %v: it is suspended, its machine is down, or the network is partitioned", age.Round(time.Millisecond))
 			}
-			a.checkHeartbeats()
+			a.checkHeartbeats(pauses.last)
 		}
 		if err != nil {
 			a.markLauncherLost(err)
@@ -297,9 +297,9 @@ func (a *agent) kill() {
 }
 
 // checkHeartbeats kills the ranks that have exceeded the heartbeat timeout, and reports them to the launcher.
-func (a *agent) checkHeartbeats() {
+func (a *agent) checkHeartbeats(tick time.Time) {
 	for _, r := range a.ranks {
-		age := r.heartbeat.age()
+		age := r.heartbeat.age(tick)
 		if r.gone || r.killed.Load() || age <= a.timing.timeout {
 			continue
 		}

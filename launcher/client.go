@@ -293,8 +293,9 @@ func (c *Client) watchAgent() {
 			return
 		case <-ticks.C:
 		}
-		if _, checkPeers := pauses.tick(); checkPeers && c.agent.age() > c.timing.timeout {
-			c.lost(fmt.Errorf("its agent sent no heartbeat for %v", c.agent.age().Round(time.Millisecond)))
+		_, checkPeers := pauses.tick()
+		if age := c.agent.age(pauses.last); checkPeers && age > c.timing.timeout {
+			c.lost(fmt.Errorf("its agent sent no heartbeat for %v", age.Round(time.Millisecond)))
 			return
 		}
 	}

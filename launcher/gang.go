@@ -116,7 +116,7 @@ func (g *gang) run(ctx context.Context, events <-chan event) Outcome {
 		}
 		act()
 		if checkPeers {
-			g.checkHeartbeats()
+			g.checkHeartbeats(pauses.last)
 		}
 	}
 	if g.stop != nil && interrupted != nil {
@@ -351,7 +351,7 @@ func (g *gang) finished(node int) bool {
 
 // checkHeartbeats fails the run if an agent exceeds the heartbeat timeout. A local agent is checked from the start of
 // its process; one on a cluster has until start_within to register.
-func (g *gang) checkHeartbeats() {
+func (g *gang) checkHeartbeats(tick time.Time) {
 	for i, n := range g.nodes {
 		if n == nil || n.gone || n.left || n.abandoned {
 			continue
@@ -362,7 +362,7 @@ func (g *gang) checkHeartbeats() {
 		if n.heartbeat == nil {
 			continue
 		}
-		if age := n.heartbeat.age(); age > g.timing.timeout {
+		if age := n.heartbeat.age(tick); age > g.timing.timeout {
 			g.fail(rootCause, -1, exit.Hung, exit.CauseHeartbeatTimeout, "the agent of %s sent no heartbeat for %v: it is suspended, its machine is down, or the network is partitioned", g.nodeName(i), age.Round(time.Millisecond))
 			n.abandoned = true
 			n.placement.Kill()

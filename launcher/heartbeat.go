@@ -30,11 +30,13 @@ func (p *heartbeat) whileBusy(f func()) {
 	p.busy.Add(-1)
 }
 
-func (p *heartbeat) age() time.Duration {
+// age returns how long the peer had been silent at a tick of the pauseDetector. The current time would not do:
+// if this process was paused since that tick, the pause would count as the peer's silence.
+func (p *heartbeat) age(tick time.Time) time.Duration {
 	if p.busy.Load() > 0 {
 		return 0
 	}
-	return time.Since(processStart) - time.Duration(p.last.Load())
+	return tick.Sub(processStart) - time.Duration(p.last.Load())
 }
 
 // pauseDetector detects that this process itself was not running for a while, as after SIGSTOP.
