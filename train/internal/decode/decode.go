@@ -89,8 +89,8 @@ type Generator struct {
 	Proceed func(finished []Reply) (bool, error)
 	// Turns, if set on all ranks, may continue the replies that have ended.
 	Turns Turns
-	// Choose, if set, replaces the sampler, so that tests can script a reply. It returns the next token
-	// of r, and appends to r.LogProbs and r.Entropies.
+	// Choose, if set, replaces the sampler, so that the caller can force a reply. It returns the next token
+	// of r, and may append to r.LogProbs and r.Entropies.
 	Choose func(q Request, r *Reply, logits []float32) int32
 }
 
@@ -201,7 +201,7 @@ func (g *Generator) Next(i int, q Request, r *Reply, logits []float32) (id int32
 		return 0, false
 	}
 	if g.SumLogProb {
-		r.LogProb += logProb(logits, id)
+		r.LogProb += LogProb(logits, id)
 	}
 	return id, g.appendToken(i, q, r, id)
 }

@@ -2,10 +2,10 @@ package decode
 
 import "math"
 
-// logProb returns log(softmax(logits)[id]) within 1e-5. No logit may be NaN, and the greatest must be finite.
+// LogProb returns log(softmax(logits)[id]) within 1e-5. No logit may be NaN, and the greatest must be finite.
 // It runs on the host for each generated token, so it uses the tables of nucleus in place of math.Exp,
 // and makes one pass, which rescales the sum at each new maximum.
-func logProb(logits []float32, id int32) float64 {
+func LogProb(logits []float32, id int32) float64 {
 	best := logits[id]
 	var sum float64 // of the weights relative to best
 	for rest := logits; len(rest) > 0; {

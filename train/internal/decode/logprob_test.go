@@ -26,7 +26,7 @@ func normalLogits(n int, std float64) []float32 {
 func TestLogProbMatchesSoftmax(t *testing.T) {
 	for _, std := range []float64{0, 3, 30} {
 		logits := append(normalLogits(5000, std), float32(math.Inf(-1)))
-		if got, want := logProb(logits, 7), referenceLogProb(logits, 7); !(math.Abs(got-want) < 5e-5) {
+		if got, want := LogProb(logits, 7), referenceLogProb(logits, 7); !(math.Abs(got-want) < 5e-5) {
 			t.Errorf("standard deviation %v: got %v, want %v", std, got, want)
 		}
 	}
@@ -58,6 +58,6 @@ func TestReplyLogProbIsAtTemperatureOne(t *testing.T) {
 func BenchmarkLogProb(b *testing.B) {
 	logits := normalLogits(151936, 3)
 	for b.Loop() {
-		logProb(logits, 0)
+		LogProb(logits, 0)
 	}
 }

@@ -19,6 +19,23 @@ type Sampler struct {
 // draw returns draw n of a seed, or false if a logit is NaN or the greatest is infinite.
 // Greedy decoding takes the first of equal logits.
 func (s *Sampler) draw(logits []float32, seed, n uint64) (id int32, isFinite bool) {
+	id, isFinite = Argmax(logits)
+	if !isFinite || !(s.Temperature > 0) {
+		return id, isFinite
+	}
+	best := logits[id]
+	uniform := func(stream uint64) float64 { return float64(device.Random(seed, stream, n+1)>>11) / (1 << 53) }
+	if s.TopP >= 1 {
+		return s.fromAll(logits, best, uniform), true
+	}
+	if s.nucleus == nil {
+		s.nucleus = new(nucleus)
+	}
+	return s.nucleus.draw(logits, best, s.Temperature, s.TopP, uniform(0)), true
+}
+
+// Argmax returns the first of the greatest logits. isFinite is false if that is infinite, or if any logit is NaN.
+func Argmax(logits []float32) (id int32, isFinite bool) {
 	best := float32(math.Inf(-1))
 	for i, l := range logits {
 		if l <= best {
@@ -30,17 +47,7 @@ func (s *Sampler) draw(logits []float32, seed, n uint64) (id int32, isFinite boo
 			return 0, false
 		}
 	}
-	if isFinite = !math.IsInf(float64(best), 0); !isFinite || !(s.Temperature > 0) {
-		return id, isFinite
-	}
-	uniform := func(stream uint64) float64 { return float64(device.Random(seed, stream, n+1)>>11) / (1 << 53) }
-	if s.TopP >= 1 {
-		return s.fromAll(logits, best, uniform), true
-	}
-	if s.nucleus == nil {
-		s.nucleus = new(nucleus)
-	}
-	return s.nucleus.draw(logits, best, s.Temperature, s.TopP, uniform(0)), true
+	return id, !math.IsInf(float64(best), 0)
 }
 
 // maxHalvings keeps a token's upper bound in fromAll a normal float64.

@@ -37,12 +37,15 @@ func run(ctx context.Context, g decode.Generator, requests []request) ([]scoredR
 	losses, greedy := sums[:len(sums)/2], sums[len(sums)/2:]
 	g.Choose = func(q decode.Request, r *decode.Reply, logits []float32) int32 {
 		at := int(q.Seed)*stride + len(r.IDs)
-		id, logSum := logSumExp(logits)
+		id, isFinite := decode.Argmax(logits)
 		greedy[at] = float64(id)
 		if forced := requests[q.Seed].forced; forced != nil {
 			id = forced[len(r.IDs)]
 		}
-		losses[at] = logSum - float64(logits[id])
+		losses[at] = math.NaN()
+		if isFinite {
+			losses[at] = -decode.LogProb(logits, id)
+		}
 		return id
 	}
 	isIdle := func(q decode.Request) bool { return q.MaxTokens == 0 }
@@ -70,18 +73,4 @@ func run(ctx context.Context, g decode.Generator, requests []request) ([]scoredR
 		}
 	}
 	return scored, nil
-}
-
-// logSumExp also returns the index of the largest logit. The sum is NaN if a logit is.
-func logSumExp(logits []float32) (best int32, logSum float64) {
-	for i, x := range logits {
-		if x > logits[best] {
-			best = int32(i)
-		}
-	}
-	var sum float64
-	for _, x := range logits {
-		sum += math.Exp(float64(x - logits[best]))
-	}
-	return best, float64(logits[best]) + math.Log(sum)
 }
