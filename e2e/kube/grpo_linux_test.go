@@ -41,7 +41,8 @@ func (s *suite) grpoOnNewClusters(t *testing.T) {
 func (s *suite) grpo(t *testing.T, flags string) {
 	s.initGRPO(t)
 	const home = grpoHome
-	command := home + "gofsdp deploy run rl.yaml" + flags
+	// With every: auto, pods save no checkpoint if the host's disk has under 10% free.
+	command := home + "gofsdp deploy run rl.yaml --set run.checkpoint.every=100" + flags
 	expect(t, s.start(t, command+" --set train.grpo.rewards=rewards.py:brevty").wait(t, exit.Usage), `rewards.py does not define brevty`)
 	expect(t, s.start(t, command).wait(t, exit.Failure), `reward rewards.py:brevity failed on questions.jsonl:\d+.*IndexError`, `--retry`)
 
