@@ -132,6 +132,19 @@ func TestReplayPromptFiles(t *testing.T) {
 	}
 }
 
+func TestReplayPromptDirectoriesAndGlobs(t *testing.T) {
+	texts := writeFiles(t, map[string]string{"a.txt": "eins\n", "b.txt": "zwei\n"})
+	splits := writeFiles(t, map[string]string{"train.csv": "id,prompt\n1,eins\n2,zwei\n", "test.csv": "id,prompt\n3,drei\n"})
+	for _, path := range []string{texts, filepath.Join(texts, "*.txt"), splits} {
+		s := replaySettings(t, testTemplate, 10)
+		s.ReplayPrompts = []string{path}
+		got := strings.Join(replayTexts(mustOpen(t, s, Options{})), "")
+		if !strings.Contains(got, "user:eins") || !strings.Contains(got, "user:zwei") || strings.Contains(got, "user:drei") {
+			t.Errorf("%s: got the prompts %.200q", path, got)
+		}
+	}
+}
+
 func TestReplayErrors(t *testing.T) {
 	dir := writeFiles(t, map[string]string{"empty.txt": "\n", "latin.txt": "a\nsp\xe4t\n", "other.csv": "a,b\n1,2\n", "text.txt": "Some text."})
 	prompts := func(name string) func(*Settings) {

@@ -75,11 +75,7 @@ func readReplayPrompts(ctx context.Context, s Settings, tok *tokenizer.Tokenizer
 // readFiles reads the user's prompts and shuffles them, because a file may be sorted by topic.
 func (r *replayReader) readFiles(ctx context.Context, s Settings, log func(string, ...any)) error {
 	for _, path := range s.ReplayPrompts {
-		isText, err := r.readLines(path)
-		if !isText {
-			err = r.readRows(ctx, s, path, log)
-		}
-		if err != nil {
+		if err := r.readPath(ctx, s, path, log); err != nil {
 			return err
 		}
 	}
@@ -100,6 +96,28 @@ func (r *replayReader) readFiles(ctx context.Context, s Settings, log func(strin
 		shuffled[i] = r.prompts[from]
 	}
 	r.prompts = shuffled
+	return nil
+}
+
+// readPath reads a file, directory or glob. The keys that describe the training rows do not apply.
+func (r *replayReader) readPath(ctx context.Context, s Settings, path string, log func(string, ...any)) error {
+	own := Settings{
+		Path: []string{path}, Format: FormatAuto, TextKey: "text", Template: Template{Chat: true}, ChatTemplate: s.ChatTemplate,
+		BadRows: s.BadRows, SequenceLength: s.SequenceLength, Tokenizer: TokenizerModel,
+	}
+	listed, err := newCorpus(ctx, own, r.tok.Dir(), nil) // selects the training split; QuestionReader would take the test split
+	if err != nil {
+		return err
+	}
+	for _, f := range listed.files {
+		isText, err := r.readLines(f.path)
+		if !isText {
+			err = r.readRows(ctx, own, f.path, log)
+		}
+		if err != nil || r.isFull() {
+			return err
+		}
+	}
 	return nil
 }
 
@@ -131,15 +149,12 @@ func (r *replayReader) readLines(path string) (isText bool, _ error) {
 	return true, nil
 }
 
-// readRows reads prompts as generate --input does. The keys that describe the training rows do not apply.
+// readRows reads prompts as generate --input does.
 func (r *replayReader) readRows(ctx context.Context, s Settings, path string, log func(string, ...any)) error {
-	own := Settings{
-		Path: []string{path}, Format: FormatAuto, TextKey: "text", Template: Template{Chat: true}, ChatTemplate: s.ChatTemplate,
-		BadRows: s.BadRows, SequenceLength: s.SequenceLength, Tokenizer: TokenizerModel,
-	}
+	s.Path = []string{path}
 	empty, _ := r.template.Prompt(chat.Conversation{Messages: []chat.Message{{Role: chat.User}}}) // a row reports any error
 	r.seen[empty] = true                                                                          // an empty cell is skipped like an empty line
-	for q, err := range (QuestionReader{Unanswered: true, Log: log}).Read(ctx, own, r.tok) {
+	for q, err := range (QuestionReader{Unanswered: true, Log: log}).Read(ctx, s, r.tok) {
 		if errors.As(err, new(rows.UnknownColumns)) { // its advice is for the training rows
 			return fmt.Errorf(`%s has no prompts; give it a column "prompt" or "messages", or name a text file with one prompt per line`, path)
 		} else if err != nil || r.isFull() {
