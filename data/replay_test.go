@@ -145,6 +145,20 @@ func TestReplayPromptDirectoriesAndGlobs(t *testing.T) {
 	}
 }
 
+func TestReplayDropsUnusuallyLongPrompts(t *testing.T) {
+	for _, usual := range []int{10, 600} {
+		content := strings.Repeat("y", 2000) + "\n" + repeatRows(40, func(i int) string { return fmt.Sprintln(i, strings.Repeat("x", usual)) })
+		s := replaySettings(t, testTemplate, 900)
+		s.SequenceLength = usual + 64
+		s.ReplayPrompts = []string{filepath.Join(writeFiles(t, map[string]string{"prompts.txt": content}), "prompts.txt")}
+		var l lines
+		d := mustOpen(t, s, Options{Log: l.log})
+		if n := len(d.ReplayPrompts()); n != 40 || !strings.Contains(l.String(), "leaves out 1 prompt of") {
+			t.Errorf("prompts of %d bytes: got %d, want 40 and a note in:\n%s", usual, n, &l)
+		}
+	}
+}
+
 func TestReplayErrors(t *testing.T) {
 	dir := writeFiles(t, map[string]string{"empty.txt": "\n", "latin.txt": "a\nsp\xe4t\n", "other.csv": "a,b\n1,2\n", "text.txt": "Some text."})
 	prompts := func(name string) func(*Settings) {

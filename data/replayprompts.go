@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -79,14 +80,16 @@ func (r *replayReader) readFiles(ctx context.Context, s Settings, log func(strin
 			return err
 		}
 	}
-	switch n := len(r.prompts); {
-	case n == 0:
+	if len(r.prompts) == 0 {
 		return fmt.Errorf("%s has no prompts; write one per line", strings.Join(s.ReplayPrompts, ", "))
-	case n < minReplayPrompts:
+	}
+	if r.isFull() {
+		log("note: replay draws from the first %d distinct prompts of data.replay_prompts", maxReplayPrompts)
+	}
+	r.dropLongPrompts(log)
+	if n := len(r.prompts); n < minReplayPrompts {
 		log("warning: data.replay_prompts has only %s, so built-in English ones make up the minimum of %d",
 			text.Count(n, "distinct prompt"), minReplayPrompts)
-	case r.isFull():
-		log("note: replay draws from the first %d distinct prompts of data.replay_prompts", n)
 	}
 	order := identity(len(r.prompts))
 	generator := random{key(uint64(s.Seed), useDocuments, 0)}
@@ -97,6 +100,22 @@ func (r *replayReader) readFiles(ctx context.Context, s Settings, log func(strin
 	}
 	r.prompts = shuffled
 	return nil
+}
+
+// dropLongPrompts removes outliers, because every sequence and KV cache must hold the longest prompt.
+// The limit ignores data.sequence_length, so that repacking keeps the same prompts.
+func (r *replayReader) dropLongPrompts(log func(string, ...any)) {
+	const minLimit, timesMedian = 512, 2
+	lengths := make([]int, len(r.prompts))
+	for i, p := range r.prompts {
+		lengths[i] = len(p.IDs)
+	}
+	slices.Sort(lengths)
+	limit := max(minLimit, timesMedian*lengths[len(lengths)/2])
+	r.prompts = slices.DeleteFunc(r.prompts, func(p ReplayPrompt) bool { return len(p.IDs) > limit })
+	if dropped := len(lengths) - len(r.prompts); dropped > 0 {
+		log("note: replay leaves out %s of data.replay_prompts with more than %d tokens", text.Count(dropped, "prompt"), limit)
+	}
 }
 
 // readPath reads a file, directory or glob. The keys that describe the training rows do not apply.
