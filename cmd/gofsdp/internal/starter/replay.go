@@ -55,9 +55,10 @@ func (c *Config) addReplay(ctx context.Context, r *reader, s *survey) error {
 		return err
 	}
 	for _, p := range d.ReplayPrompts() {
-		if !c.fixed[stepsize.LengthKey] {
-			s.length = max(s.length, min(roundUp(len(p.IDs)+p.MaxTokens, stepsize.LengthUnit), r.model.Config.MaxPositions))
-		}
+		s.longestReplay = max(s.longestReplay, len(p.IDs)+p.MaxTokens)
+	}
+	if !c.fixed[stepsize.LengthKey] && s.longestReplay > 0 {
+		s.length = max(s.length, min(roundUp(s.longestReplay, stepsize.LengthUnit), r.model.Config.MaxPositions))
 	}
 	if len(d.ReplayPrompts()) > 0 && teachesStyle(sampleExchanges(r.settings, d)) {
 		r.log("warning: the rows answer ordinary prompts in free text, and no system prompt or instruction marks them as a task; " +

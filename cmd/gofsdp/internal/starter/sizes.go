@@ -42,6 +42,8 @@ type survey struct {
 
 	fixed schedule // the batch, epochs and steps that the user set, or 0
 	ranks int      // among which a batch must divide; 0 or 1 if the user set none
+
+	longestReplay int // tokens of an example of data.replay
 }
 
 func newSurvey(d *data.Data, maxPositions int, fixed schedule) survey {
@@ -156,6 +158,9 @@ func (s survey) about() string {
 func (s survey) lengthReason() string {
 	sizes := fmt.Sprintf("median %s%d, longest %[1]s%[3]d tokens", s.about(),
 		s.lengths[s.documents/2], max(s.lengths[s.documents-1], int64(s.needed)))
+	if s.longestReplay > 0 {
+		sizes += fmt.Sprintf("; replay has up to %d", s.longestReplay)
+	}
 	switch {
 	case !s.examples:
 		return "text is packed and split to this length (" + sizes + ")"
