@@ -21,7 +21,7 @@ const (
 
 const (
 	driftLater   = "run gofsdp eval --drift on the export instead"
-	replayRemedy = "train again with data.replay: 0.1, which gofsdp init --replay sets"
+	replayRemedy = "repeat gofsdp init with --replay --force, which sets data.replay: 0.1, and train again"
 )
 
 // DriftBefore answers the prompts of train.drift with the initial weights, within a limit that follows from the

@@ -34,7 +34,7 @@ func (in Inference) PrepareDrift(base string, batch int, result *record.Drift) (
 		d, err := c.probes.Compare(ctx, c.tok, g, func() decode.Generator { return g })
 		if err == nil {
 			*result = *d
-			result.Warning = drift.Warning(*d, replayRemedy+"; with DPO or GRPO, raise beta or lower train.lr")
+			result.Warning = drift.Warning(*d, replayRemedy+"; if the run had replay, raise its share; with DPO or GRPO, raise beta or lower train.lr")
 		}
 		return err
 	})
