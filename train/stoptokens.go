@@ -8,6 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/train/internal/tokenrow"
 )
 
 // A base model never saw the token that ends a chat turn. Its row of the LM head is then
@@ -33,22 +34,11 @@ func (h head) row(id int32) []float32 {
 	return row
 }
 
-// untrained reports whether a token's row is within a tenth of its norm of another one.
-// Unused tokens have adjacent ids, so it reads only the rows nearby.
-func (h head) untrained(id int32) bool {
-	const window, tolerance = 64, 0.1
-	row := h.row(id)
-	for other := max(0, id-window); other < min(id+window, int32(h.config.Vocab)); other++ {
-		var distance, norm float32 // squared
-		for i, v := range h.row(other) {
-			distance, norm = distance+(v-row[i])*(v-row[i]), norm+row[i]*row[i]
-		}
-		if other != id && distance <= tolerance*tolerance*norm {
-			return true
-		}
-	}
-	return false
+func (h head) table() tokenrow.Table {
+	return tokenrow.Table{Vocab: int32(h.config.Vocab), Row: h.row}
 }
+
+func (h head) untrained(id int32) bool { return h.table().NearUnused(id) }
 
 // rowCopies maps rows of the LM head to the rows that they start from.
 type rowCopies map[int32]int32
@@ -110,6 +100,10 @@ func (r *Run) untrainedTokens(log func(string, ...any)) (ids []int32) {
 		return nil
 	}
 	read, predicted := usedTokens(r.Data.Train, h.config.Vocab)
+	untrained := tokenrow.Table.NearUnused
+	if stops := r.Data.StopTokens(); len(stops) > 0 && !slices.ContainsFunc(stops, h.untrained) {
+		untrained = tokenrow.Table.AmongUnused // a chat model, since it has learned to end a turn
+	}
 	var names []string
 	needed := false
 	for id := range int32(h.config.Vocab) {
@@ -117,9 +111,9 @@ func (r *Run) untrainedTokens(log func(string, ...any)) (ids []int32) {
 		if !stop && !tok.Added(id) {
 			continue
 		}
-		output := (stop || predicted[id]) && h.untrained(id)
+		output := (stop || predicted[id]) && untrained(h.table(), id)
 		needed = needed || output
-		if output || read[id] && h.embedding().untrained(id) {
+		if output || read[id] && untrained(h.embedding().table(), id) {
 			ids, names = append(ids, id), append(names, string(tok.TokenBytes(id)))
 		}
 	}

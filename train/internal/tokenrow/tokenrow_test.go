@@ -1,0 +1,46 @@
+package tokenrow
+
+import (
+	"math"
+	"testing"
+)
+
+func TestUnusedRows(t *testing.T) {
+	const vocab, firstUnused, token = 100, 70, 75
+	for _, c := range []struct {
+		name           string
+		spacing, moved float32 // among unused rows; of the token's row from their center
+		near, among    bool
+	}{
+		{"equal rows", 0, 0, true, true},
+		{"equal but for rounding", 0, 0.005, true, true},
+		{"in a loose cluster", 0.06, 0.05, true, true},
+		{"learned in post-training", 0.01, 0.035, true, false},
+		{"pretrained", 0.01, 0.5, false, false},
+	} {
+		// Each row leaves a common center in a direction of its own.
+		table := Table{Vocab: vocab, Row: func(id int32) []float32 {
+			row := make([]float32, vocab+1)
+			row[vocab] = 1
+			switch {
+			case id == token:
+				row[id] = c.moved
+			case id >= firstUnused:
+				row[id] = c.spacing / math.Sqrt2
+			default:
+				row[id] = 1
+			}
+			return row
+		}}
+		if near, among := table.NearUnused(token), table.AmongUnused(token); near != c.near || among != c.among {
+			t.Errorf("%s: NearUnused is %t and AmongUnused %t, want %t and %t", c.name, near, among, c.near, c.among)
+		}
+	}
+}
+
+func TestZeroRowsAreUnused(t *testing.T) {
+	table := Table{Vocab: 2, Row: func(int32) []float32 { return make([]float32, 4) }}
+	if !table.NearUnused(0) || !table.AmongUnused(1) {
+		t.Error("a row of zeros counts as trained")
+	}
+}
