@@ -59,7 +59,8 @@ func (c *Console) Step(r StepReport) error {
 	c.recent.add(r)
 	if c.PeakFLOPS > 0 && r.FLOPs > c.PeakFLOPS*r.Seconds {
 		c.PeakFLOPS = 0
-		if err := c.print(fmt.Sprintf("note: step %d exceeded the peak FLOP/s measured at the start, probably on a busy machine, so MFU is left out", r.Step), true); err != nil {
+		note := fmt.Sprintf("note: step %d exceeded the peak FLOP/s measured at the start, so MFU is left out; an int8 base can do that, or the machine was busy then", r.Step)
+		if err := c.print(note, true); err != nil {
 			return err
 		}
 	}
