@@ -11,8 +11,10 @@ import (
 )
 
 // The drifts, in nats, above which a run warns. docs/benchmarks.md has runs on both sides of them.
+// A model that only words its answers differently drifts about 0.25 per token. One that starts to answer
+// with labels may drift no more, and shows on the first token.
 const (
-	maxPerToken   = 0.15
+	maxPerToken   = 0.4
 	maxFirstToken = 1.5
 )
 

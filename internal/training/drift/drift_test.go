@@ -55,3 +55,23 @@ func TestWarning(t *testing.T) {
 		}
 	}
 }
+
+// The figures are those of LoRA adapters on SmolLM2 and SmolLM3, some of them with a scaled alpha.
+func TestWarningSeparatesMeasuredModels(t *testing.T) {
+	for _, c := range []struct {
+		perToken, firstToken float64
+		keptPercent          int // of the base's right answers to general questions
+	}{
+		{0.26, 0.84, 100},
+		{0.22, 0.55, 88},
+		{0.49, 0.54, 80},
+		{0.56, 1.0, 63},
+		{0.24, 2.72, 49},
+		{1.86, 9.81, 2},
+	} {
+		d := record.Drift{PerToken: record.LossRise{Mean: c.perToken}, FirstToken: record.LossRise{Mean: c.firstToken}}
+		if warns := Warning(d, "") != ""; warns != (c.keptPercent < 85) {
+			t.Errorf("%+v: warns is %t", c, warns)
+		}
+	}
+}
