@@ -1,8 +1,10 @@
 package train
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -54,7 +56,10 @@ func untrainedStopWork(t *testing.T, twin bool) (w Work, stop int32) {
 }
 
 // makeUntrained sets a token's row of the head to that of a token nearby.
-func makeUntrained(t *testing.T, base string, id int32) {
+func makeUntrained(t *testing.T, base string, id int32) { copyHeadRow(t, base, id, id-5, 1) }
+
+// copyHeadRow sets a token's row of the f32 head to a multiple of another.
+func copyHeadRow(t *testing.T, base string, id, source int32, scale float32) {
 	files, err := safetensors.OpenDir(base)
 	if err != nil {
 		t.Fatal(err)
@@ -63,8 +68,13 @@ func makeUntrained(t *testing.T, base string, id int32) {
 	tensor, _ := files.Tensor(shape.HeadName())
 	size := len(tensor.Data) / shape.Vocab
 	row := func(id int32) string { return string(tensor.Data[int(id)*size:][:size]) }
+	scaled := []byte(row(source))
+	for element := range slices.Chunk(scaled, 4) {
+		value := math.Float32frombits(binary.LittleEndian.Uint32(element))
+		binary.LittleEndian.PutUint32(element, math.Float32bits(scale*value))
+	}
 	content, err := os.ReadFile(filepath.Join(base, "model.safetensors"))
-	patched := strings.Replace(string(content), row(id), row(id-5), 1)
+	patched := strings.Replace(string(content), row(id), string(scaled), 1)
 	if err := errors.Join(err, os.WriteFile(filepath.Join(base, "model.safetensors"), []byte(patched), 0o666)); err != nil {
 		t.Fatal(err)
 	}
@@ -170,5 +180,25 @@ func TestLoRATrainsUntrainedAddedTokensOfTheData(t *testing.T) {
 	r := open(t, w)
 	if got := r.TrainedTokens(); !slices.Equal(got, []int32{think}) {
 		t.Errorf("the trained tokens are %v, want only <think>, %d", got, think)
+	}
+}
+
+func TestLoRATrainsSlightlyMovedRowOnlyInBaseModel(t *testing.T) {
+	for _, isBase := range []bool{true, false} {
+		w, stop := untrainedStopWork(t, isBase)
+		think, unused := stop+1, stop-20
+		path := filepath.Join(w.Model, "tokenizer_config.json")
+		content, err := os.ReadFile(path)
+		noError(t, err)
+		added := fmt.Sprintf(`{"added_tokens_decoder": {"%d": {"content": "<|end|>", "special": true}, "%d": {"content": "<think>"}},`, stop, think)
+		noError(t, os.WriteFile(path, append([]byte(added), content[1:]...), 0o666))
+		copyHeadRow(t, w.Model, unused+1, unused, 1)
+		copyHeadRow(t, w.Model, think, unused, 1.05)
+		chat := `{"messages": [{"role": "user", "content": "Ping?"}, {"role": "assistant", "content": "<think>Pong."}]}`
+		noError(t, os.WriteFile(w.Data.Path[0], []byte(chat), 0o666))
+		w.Train.LoRA = LoRA{Rank: 2}
+		if got := open(t, w).TrainedTokens(); slices.Contains(got, think) != isBase {
+			t.Errorf("base model %t: the trained tokens are %v, and <think> is %d", isBase, got, think)
+		}
 	}
 }
