@@ -34,7 +34,7 @@ func (c driverControl) file() []byte {
 func newTestDriver(t *testing.T) testDriver {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("it compiles C")
+		t.Skip("compiles C, which is too slow for -short")
 	}
 	dir := t.TempDir()
 	compile := func(name, source string, arguments ...string) string {

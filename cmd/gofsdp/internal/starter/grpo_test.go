@@ -137,7 +137,7 @@ func TestGRPOErrors(t *testing.T) {
 
 func TestGRPOTriesPythonRewards(t *testing.T) {
 	if _, err := exec.LookPath("python3"); err != nil {
-		t.Skip(err)
+		t.Skip("needs python3")
 	}
 	enterTempDir(t)
 	writeModel(t, "model", chatML)

@@ -86,7 +86,7 @@ func TestProbeRejectsOtherServers(t *testing.T) {
 
 func TestSubmitRejectsBadRequestOffline(t *testing.T) {
 	if runtime.GOOS != "linux" || runtime.GOARCH != "amd64" {
-		t.Skip("bundles the test binary")
+		t.Skip("needs linux/amd64, because it bundles the test binary")
 	}
 	for want, change := range map[string]func(*Request){
 		"not a valid job ID":                   func(r *Request) { r.ID = "../x" },
