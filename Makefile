@@ -9,10 +9,14 @@ ON_LINUX := $(filter Linux,$(shell uname -s))
 export GOTOOLCHAIN := local
 
 # With -trimpath, all targets, clones and the release share one set of compiled packages. Stripped binaries link
-# faster, and leave 20 MiB more of Ray's upload limit. The user's flags win: GOFLAGS=-ldflags= keeps the symbols.
-DEFAULT_GOFLAGS := -trimpath -ldflags=-s
+# faster, and leave 20 MiB more of Ray's upload limit. They have no DWARF, so the compiler need not generate it.
+# The user's flags win: GOFLAGS='-ldflags= -gcflags=all=' keeps the symbols and DWARF.
+DEFAULT_GOFLAGS := -trimpath -ldflags=-s -gcflags=all=-dwarf=false
 GOFLAGS := $(DEFAULT_GOFLAGS) $(filter-out $(DEFAULT_GOFLAGS),$(shell go env GOFLAGS 2>/dev/null))
 export GOFLAGS
+
+# The compiler and the linters otherwise spend much of their time collecting garbage. Runs and benchmarks keep Go's default.
+build build-linux build-sim cross cross-build tools lint-packages lint-deadcode api-check: export GOGC ?= 300
 
 # Enable cgo explicitly: without a C compiler, Go would silently build the slow reference kernels.
 CGO_ENABLED ?= 1
@@ -519,9 +523,6 @@ lint-format: $(TOOLS)/built
 	@set -e; unformatted=$$($(TOOLS)/gofumpt -l */); if [ -n "$$unformatted" ]; then \
 		echo "not formatted; run make fmt:"; echo "$$unformatted"; exit 1; fi
 
-# The linters otherwise spend much of their time collecting garbage.
-lint-packages lint-deadcode api-check: export GOGC ?= 300
-
 .PHONY: lint-packages
 lint-packages: need-go need-cc $(TOOLS)/built
 	go vet $(PACKAGES)
@@ -534,7 +535,7 @@ lint-deadcode: need-go need-cc $(TOOLS)/built
 ifneq ($(ON_LINUX),)
 	@# The simulator's functions are called from C, which deadcode does not see.
 	@# With -trimpath, cached cgo output carries the paths of whichever checkout built it first.
-	@set -e; dead=$$(GOFLAGS= PATH="$(CURDIR)/tools/lint:$$PATH" REAL_CC="$(CC)" CC=empty-c.sh $(TOOLS)/deadcode -test -tags $(TAGS) ./...); \
+	@set -e; dead=$$(GOFLAGS=-gcflags=all=-dwarf=false PATH="$(CURDIR)/tools/lint:$$PATH" REAL_CC="$(CC)" CC=empty-c.sh $(TOOLS)/deadcode -test -tags $(TAGS) ./...); \
 		dead=$$(echo "$$dead" | sed '/^cuda\/sim\/[a-z0-9_]*\.go:/d'); if [ -n "$$dead" ]; then \
 		echo "unreachable functions:"; echo "$$dead"; exit 1; fi
 endif

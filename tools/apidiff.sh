@@ -4,8 +4,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 apidiff=$PWD/.cache/tools/apidiff
 module=$(go list -m)
-# -trimpath lets all trees share the build cache. The tag includes the simulator's API.
-export GOFLAGS='-trimpath -tags=sim'
+# The Makefile's compiler flags let all trees share the build cache. The tag includes the simulator's API.
+export GOFLAGS='-trimpath -gcflags=all=-dwarf=false -tags=sim'
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
