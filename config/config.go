@@ -19,11 +19,11 @@ import (
 // the work; Scaling and Run say where and how it runs, and --cluster replaces
 // those two alone.
 type Config struct {
-	Model   string         `yaml:"model" default:"tiny" help:"A directory in Hugging Face format, or a LoRA adapter's; a Hub name such as Qwen/Qwen2.5-1.5B, which is downloaded into the Hugging Face cache; or a built-in architecture with random weights (tiny, smollm2-135m; qwen2.5-0.5b, -1.5b, -3b, -7b, -14b, -32b, -72b; qwen3-0.6b, -1.7b, -4b, -8b, -14b, -32b, -30b-a3b; qwen3.5-0.8b, -2b, -4b, -9b, -27b, -35b-a3b)."`
-	Data    data.Settings  `yaml:"data" help:"The dataset and how it is packed into sequences."`
+	Model   string         `yaml:"model" input:"model" resume:"content" default:"tiny" help:"A directory in Hugging Face format, or a LoRA adapter's; a Hub name such as Qwen/Qwen2.5-1.5B, which is downloaded into the Hugging Face cache; or a built-in architecture with random weights (tiny, smollm2-135m; qwen2.5-0.5b, -1.5b, -3b, -7b, -14b, -32b, -72b; qwen3-0.6b, -1.7b, -4b, -8b, -14b, -32b, -30b-a3b; qwen3.5-0.8b, -2b, -4b, -9b, -27b, -35b-a3b)."`
+	Data    data.Settings  `yaml:"data" resume:"fixed" help:"The dataset and how it is packed into sequences."`
 	Train   train.Settings `yaml:"train" help:"Batch size, optimizer, schedule and evaluation."`
-	Scaling Scaling        `yaml:"scaling" help:"Ranks, nodes, devices and sharding."`
-	Run     Run            `yaml:"run" help:"The run directory and process supervision."`
+	Scaling Scaling        `yaml:"scaling" resume:"free" help:"Ranks, nodes, devices and sharding."`
+	Run     Run            `yaml:"run" resume:"free" help:"The run directory and process supervision."`
 }
 
 // Cluster names the sections that --cluster replaces.
@@ -36,7 +36,7 @@ type Scaling struct {
 	MinNodes  int           `yaml:"min_nodes" default:"0" min:"0" help:"Fewest nodes on which to restart after a failure if the lost ones are not replaced; 0 means nodes."`
 	Sharding  fsdp.Sharding `yaml:"sharding" help:"How parameters, gradients and optimizer state are sharded."`
 	Device    string        `yaml:"device" default:"auto" enum:"auto,cpu,cuda,sim" help:"cpu; cuda, one NVIDIA GPU per rank; or sim, simulated GPUs for tests (needs go build -tags sim). auto uses GPUs if every rank has one and CPUs if none has, and rejects a mix."`
-	Hardware  string        `yaml:"hardware" default:"" help:"Hardware profile for strategy: auto and gofsdp plan: a built-in name such as g6.12xlarge, or a JSON file. Empty picks a built-in one by the device."`
+	Hardware  string        `yaml:"hardware" input:"hardware" default:"" help:"Hardware profile for strategy: auto and gofsdp plan: a built-in name such as g6.12xlarge, or a JSON file. Empty picks a built-in one by the device."`
 	Graphs    string        `yaml:"graphs" default:"auto" enum:"auto,on,off" help:"Launch kernels as CUDA graphs, which reduces host overhead. auto enables them on GPUs, except with drivers before R550, where they can exhaust memory; on also rejects a run on CPUs."`
 	SelfTest  bool          `yaml:"self_test" default:"true" help:"Before step 1 on GPUs, check small cases of the run's kernels, GEMMs and collectives against known results, and stop on a mismatch. It has no effect on CPUs."`
 	NCCL      nccl.Settings `yaml:"nccl" help:"NCCL settings, for collectives between GPUs."`

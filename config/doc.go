@@ -33,6 +33,11 @@
 //   - accepts: "integer" lets a string be written as a number without quotes, and "string" a
 //     list as its only item.
 //   - min, max: inclusive bounds of a number or duration.
+//   - resume: "fixed" if the key decides what a run learns, so that a resume rejects a change;
+//     "content" if it selects files whose contents a resume compares; otherwise "free".
+//     Every key needs a rule, which it may inherit from its section.
+//   - input: the kind of files that the key names, such as "model", "training" or "images".
+//     Uploads, downloads and disk estimates find their keys by it. internal/base/configkey lists the kinds.
 //
 // A field is a string, bool, int, int64, float64, []string, time.Duration, or a
 // struct of such fields, which becomes a section.

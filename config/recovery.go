@@ -12,7 +12,7 @@ type Checkpoint struct {
 	NumToKeep      int    `yaml:"num_to_keep" default:"2" min:"0" help:"Number of checkpoints to keep; 0 keeps all."`
 	ScoreAttribute string `yaml:"checkpoint_score_attribute" default:"none" enum:"none,loss,eval_loss" help:"Keep the best checkpoints by this metric, plus the newest; none keeps the most recent."`
 	ScoreOrder     string `yaml:"checkpoint_score_order" default:"min" enum:"min,max" help:"Whether the lowest or the highest score is best."`
-	ResumeFrom     string `yaml:"resume_from" default:"" help:"Checkpoint or run directory, local or s3://, to start from if this run has no checkpoint of its own."`
+	ResumeFrom     string `yaml:"resume_from" input:"checkpoint" default:"" help:"Checkpoint or run directory, local or s3://, to start from if this run has no checkpoint of its own."`
 	AllowChanges   string `yaml:"allow_changes" default:"" help:"Comma-separated keys that may differ from the checkpoint's, such as train.lr,train.steps."`
 	Final          string `yaml:"final" default:"always" enum:"always,auto,never" help:"Whether a finished run saves its last step, which is needed only to train it for longer. auto saves it, unless deploy run would delete it with the cluster."`
 }

@@ -16,7 +16,7 @@ import (
 // unless they are zero.
 type Source struct {
 	Name   string   `yaml:"-"` // for reports; empty uses Path
-	Path   []string `yaml:"path" accepts:"string" help:"As data.path."`
+	Path   []string `yaml:"path" input:"training" accepts:"string" help:"As data.path."`
 	Limit  int      `yaml:"limit" min:"0" help:"Read a sample of this many rows, seeded by data.seed; 0 reads all."`
 	Repeat int      `yaml:"repeat" min:"1" max:"1000" help:"Copies of each training row per epoch."`
 
@@ -36,7 +36,7 @@ type Source struct {
 // SourceImages are the ImageSettings that a Source may override.
 type SourceImages struct {
 	Column string `yaml:"column"`
-	Root   string `yaml:"root"`
+	Root   string `yaml:"root" input:"images"`
 }
 
 // SourceTemplate is the Template of a Source. If it has any template, it inherits none.

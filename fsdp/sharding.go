@@ -19,11 +19,11 @@ type Sharding struct {
 	Offload             string `yaml:"offload" default:"none" enum:"none,optimizer,parameters,all" help:"CPU offload: keep master weights and optimizer state (optimizer), compute weights (parameters) or both (all) in host memory. Only useful on GPUs."`
 	ReduceEachMicro     bool   `yaml:"reduce_each_micro_batch" default:"true" help:"Reduce gradients after every micro-batch. false accumulates unsharded gradients and reduces once per step, like PyTorch's no_sync: fewer collectives, more memory."`
 	KeepGathered        bool   `yaml:"keep_gathered" default:"false" help:"Keep unsharded weights for the whole step: one all-gather per step instead of up to two per micro-batch, and a full copy of the compute weights on every rank."`
-	ReduceDType         string `yaml:"reduce_dtype" default:"f32" enum:"f32,bf16,auto" help:"Type in which ranks exchange gradients. bf16 halves that traffic; gradients still accumulate over micro-batches in fp32. auto is train.precision on GPUs and f32 on CPUs; a resumed run keeps what it had."`
+	ReduceDType         string `yaml:"reduce_dtype" resume:"fixed" default:"f32" enum:"f32,bf16,auto" help:"Type in which ranks exchange gradients. bf16 halves that traffic; gradients still accumulate over micro-batches in fp32. auto is train.precision on GPUs and f32 on CPUs; a resumed run keeps what it had."`
 	Overlap             string `yaml:"overlap" default:"auto" enum:"auto,full,basic" help:"Communication schedule. full also overlaps the last reductions and the all-gathers after the update with computation, and pipelines the mesh axes, for a few percent more memory. In a pipeline, it sends a micro-batch in two halves. basic only prefetches and reduces per unit. auto is full unless memory is short or basic is predicted to be faster."`
 	GenerationGather    string `yaml:"generation_gather" default:"auto" enum:"auto,once,per_token" help:"When generation during training all-gathers sharded or offloaded weights: once per evaluation, into a full copy that shares memory with the activations, or per_token. auto is once if that fits."`
 
-	Compress Compression `yaml:"compress" help:"Quantization of what ranks exchange. It changes results slightly, and helps when a step waits for the links."`
+	Compress Compression `yaml:"compress" resume:"fixed" help:"Quantization of what ranks exchange. It changes results slightly, and helps when a step waits for the links."`
 }
 
 // AutoStrategy is the Sharding.Strategy that package runner replaces with the fastest

@@ -133,7 +133,7 @@ func (k *checkpoints) firstIntact(ctx context.Context, dirs []string) (resumePoi
 			}
 			architecture, err := trainstate.Model(ctx, dir)
 			p := resumePoint{Manifest: *m, Dir: dir, Model: architecture, RewardFailed: rewardFailedSince(ctx, dir, m)}
-			return p, cmp.Or(err, k.spec.compareSettings(m.Settings, dir, inputKeys...))
+			return p, cmp.Or(err, k.spec.compareSettings(m.Settings, dir, contentKeys()...))
 		case ctx.Err() != nil || errors.Is(err, trainstate.ErrNewerFormat) || store.IsRequestError(err): // not damage
 			return resumePoint{}, err
 		case i == len(dirs)-1:

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
@@ -32,15 +32,6 @@ type inputs struct {
 	DataIndex                   []byte    // lets the node's other ranks open the token cache
 	Checkpoints                 retention // rank 0's decision
 	Paths                       inputPaths
-}
-
-// inputPaths are a run's inputs on one node, with downloads in place of remote names.
-type inputPaths struct {
-	Model, Tokenizer, ChatTemplate string
-	Data, Validation, Task         []string
-	Sources                        []data.Source
-	ImageRoot                      string
-	ReplayPrompts                  []string
 }
 
 // preparedRank is a rank whose inputs have passed all checks.
@@ -118,15 +109,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	if r.start.LocalRank != 0 {
 		node := all[r.start.Rank-r.start.LocalRank]
 		work.DataIndex = node.DataIndex
-		work.Model = node.Paths.Model
-		work.Data.Tokenizer = node.Paths.Tokenizer
-		work.Data.ChatTemplate = node.Paths.ChatTemplate
-		work.Data.Sources = node.Paths.Sources
-		work.Data.Images.Root = node.Paths.ImageRoot
-		work.Data.Path = node.Paths.Data
-		work.Data.Validation = node.Paths.Validation
-		work.Data.ReplayPrompts = node.Paths.ReplayPrompts
-		work.Train.Task.Path = node.Paths.Task
+		node.Paths.apply(&work)
 		if run, err = train.Check(ctx, work, layout.place, r.backend.Device.Info(), nil); err != nil {
 			return nil, r.inputError(err)
 		}
@@ -205,10 +188,7 @@ func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, l lay
 		}
 	}
 	in = inputs{Data: run.Data.Fingerprint, Task: run.TaskDigest(), ChatTemplate: chatTemplateDigest(run), DataIndex: run.Data.Index()}
-	in.Paths = inputPaths{
-		work.Model, work.Data.Tokenizer, work.Data.ChatTemplate, work.Data.Path,
-		work.Data.Validation, work.Train.Task.Path, work.Data.Sources, work.Data.Images.Root, work.Data.ReplayPrompts,
-	}
+	in.Paths = pathsOf(work)
 	g := work.Train.GRPO
 	if in.Rewards, err = reward.Digest(reward.Entries(g.Rewards, g.Tools, g.EnvironmentFactory), g.RewardFiles); err != nil {
 		return run, in, err
@@ -272,7 +252,7 @@ func (r *registeredRank) compareInputs(all []inputs) error {
 // and a resumed run keeps those of its checkpoint.
 func (r *rank) pinDatasets(ctx context.Context) (err error) {
 	d, task := r.cfg.Data, r.cfg.Train.Task.Path
-	if !slices.ContainsFunc(slices.Concat(d.TrainingPaths(), d.Validation, d.ReplayPrompts, task), dataset.IsURI) {
+	if !slices.ContainsFunc(configkey.Values(r.cfg, configkey.Datasets), dataset.IsURI) {
 		return nil
 	}
 	saved := fetch.Revisions{}

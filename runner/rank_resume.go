@@ -134,7 +134,7 @@ func (r *rank) checkResumedModel(run *train.Run, use modelUse) error {
 	case from.Layout.NeedsSource() && !from.Layout.SameSource(run.Layout()):
 		return r.missingSource(errors.New("its vision or mtp tensors are missing or differ"))
 	case from.Origin == nil && use.renamed: // nothing identifies the weights but their name
-		return compareSettings(r.cfg, from.Settings, from.Dir, inputKeys[1:]...)
+		return compareSettings(r.cfg, from.Settings, from.Dir, contentKeys("model")...)
 	case from.Origin != nil && !sameDigest(from.Origin.Model.WeightsDigest, r.rec.Model.WeightsDigest):
 		return fmt.Errorf("model: %s has other weights than %s had when %s was trained from it; restore them, list model in run.checkpoint.allow_changes to continue with the checkpoint's weights, or start a new run",
 			r.cfg.Model, from.Settings["model"], from.Dir)
@@ -177,8 +177,8 @@ func (r *rank) checkResumedData(ctx context.Context, run *train.Run) error {
 	changed := func(key string) bool {
 		return slices.ContainsFunc(changes, func(c change) bool { return c.key == key })
 	}
-	if from.DataFingerprint == run.Data.Fingerprint || allowed(pathKey(r.cfg)) || allowed("data.validation") ||
-		allowed(replayPromptsKey) || changed("data.include") && allowed("data.include") || sameFiles(ctx, run, changes, from.DataFingerprint) {
+	if from.DataFingerprint == run.Data.Fingerprint || allowed(pathKey(r.cfg)) || slices.ContainsFunc(secondaryDatasetKeys(r.cfg), allowed) ||
+		changed("data.include") && allowed("data.include") || sameFiles(ctx, run, changes, from.DataFingerprint) {
 		return nil
 	}
 	corrections := r.newCorrections(run)
@@ -202,7 +202,7 @@ func (r *rank) checkResumedData(ctx context.Context, run *train.Run) error {
 		return fmt.Errorf("%s: %s was trained without a correction that now applies to this dataset (%s); list %[1]s in run.checkpoint.allow_changes to continue on the corrected data, or start a new run",
 			pathKey(r.cfg), from.Dir, strings.Join(corrections, "; "))
 	}
-	for _, key := range []string{"data.include", "data.validation", replayPromptsKey} {
+	for _, key := range append([]string{"data.include"}, secondaryDatasetKeys(r.cfg)...) {
 		if changed(key) && !changed(pathKey(r.cfg)) {
 			return reject(key, "the dataset")
 		}

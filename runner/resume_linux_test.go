@@ -94,7 +94,7 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 	text, pairs := []string{"data.rows=text"}, []string{"data.template.prompt={{ prompt }}", "data.template.completion={{ completion }}"}
 	untested := trainingSettings(config.Config{})
 	maps.DeleteFunc(untested, func(key, _ string) bool { return strings.HasPrefix(key, "train.grpo.") }) // see TestGRPOResumeComparesSettings
-	for _, key := range slices.Concat(inputKeys, []string{"train.lora.rank", "train.lora.targets", "train.objective", "train.dpo.beta", "train.dpo.sft_weight"}) {
+	for _, key := range slices.Concat(contentKeys(), []string{"train.lora.rank", "train.lora.targets", "train.objective", "train.dpo.beta", "train.dpo.sft_weight"}) {
 		delete(untested, key)
 	}
 	for _, c := range []struct{ base, changes []string }{

@@ -10,21 +10,32 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 )
 
-// trainingKey matches the keys that decide what a run learns, as opposed to where it
-// runs and what it reports.
-var trainingKey = regexp.MustCompile(`^(model|scaling\.sharding\.(reduce_dtype|compress\..*)|data\..*|train\.(objective|dpo\..*|grpo\.(rewards|reward_weights|prompts_per_step|num_generations|max_completion_length|temperature|scale_rewards|updates_per_rollout|epsilon|epsilon_high|mask_truncated_completions|enable_thinking|beta|tools|environment_factory|max_tool_calling_iterations|done_attribute)|steps|epochs|(max_)?examples_per_step|batch|precision|lr|min_lr|schedule|warmup|decay_steps|clip|seed|optimizer\..*|lora\.(rank|alpha|targets|base)))$`)
+var resumeRules = configkey.ResumeRules[config.Config]()
 
-// inputKeys are the training keys that name files. A checkpoint identifies the contents of
+// contentKeys returns the keys that select files. A checkpoint identifies the contents of
 // those, so the ranks compare the contents and the names may change.
-var inputKeys = []string{"model", "data.path", "data.sources", "data.validation", "data.include", "data.images.root", "data.images.link_target", "data.tokenizer", "data.chat_template", replayPromptsKey}
+func contentKeys(except ...string) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(resumeRules)), func(key string) bool {
+		return resumeRules[key] != configkey.Content || slices.Contains(except, key)
+	})
+}
 
-const replayPromptsKey = "data.replay_prompts"
+// secondaryDatasetKeys returns the keys of the datasets that the data's fingerprint covers besides the training rows.
+func secondaryDatasetKeys(cfg *config.Config) (keys []string) {
+	for _, in := range configkey.Inputs(cfg, configkey.Datasets&^configkey.Training) {
+		if resumeRules[in.Key] == configkey.Content {
+			keys = append(keys, in.Key)
+		}
+	}
+	return keys
+}
 
 func trainingSettings(cfg config.Config) map[string]string {
 	settings := map[string]string{}
@@ -33,15 +44,15 @@ func trainingSettings(cfg config.Config) map[string]string {
 		for name, v := range tree {
 			if section, ok := v.(map[string]any); ok {
 				walk(prefix+name+".", section)
-			} else if key := prefix + name; trainingKey.MatchString(key) && key != "data.cache_dir" {
+			} else if key := prefix + name; resumeRules[key] != configkey.Free {
 				settings[key] = redact.Text(fmt.Sprint(v))
 			}
 		}
 	}
+	for _, in := range configkey.Inputs(&cfg, configkey.Code) {
+		in.Set(portableRewards(in.Values()))
+	}
 	g := &cfg.Train.GRPO
-	g.Rewards = portableRewards(g.Rewards)
-	g.Tools = portableRewards(g.Tools)
-	g.EnvironmentFactory = portableRewards([]string{g.EnvironmentFactory})[0]
 	if len(g.Tools) == 0 && g.EnvironmentFactory == "" {
 		g.MaxToolCallingIterations = -1 // the default, which settings built in Go lack
 	}
@@ -65,7 +76,7 @@ func codeKey(cfg *config.Config) string {
 }
 
 func codeChangeAllowed(cfg *config.Config) bool {
-	return changeAllowed(cfg, rewardsKey) || changeAllowed(cfg, reward.ToolsKey) || changeAllowed(cfg, reward.EnvironmentKey)
+	return slices.ContainsFunc(configkey.Inputs(cfg, configkey.Code), func(in configkey.Input) bool { return changeAllowed(cfg, in.Key) })
 }
 
 // portableRewards drops the directories of Python files. Those are compared by their contents, and may move.
@@ -97,7 +108,7 @@ type change struct{ key, was, now string }
 
 // ofReading reports whether the key says how the data is read, rather than which files.
 func (c change) ofReading() bool {
-	return strings.HasPrefix(c.key, "data.") && !slices.Contains(inputKeys, c.key)
+	return strings.HasPrefix(c.key, "data.") && resumeRules[c.key] != configkey.Content
 }
 
 // hubQuery matches the query of a Hub dataset, which an earlier release saved redacted.
@@ -120,7 +131,7 @@ func changesSince(cfg *config.Config, saved map[string]string) (all []change) {
 			continue
 		}
 		if c.was != c.now && !autoplan.KeepsSaved(key, c.now) &&
-			!(slices.Contains(inputKeys, key) && slices.Equal(cleanPaths(c.was), cleanPaths(c.now))) {
+			!(resumeRules[key] == configkey.Content && slices.Equal(cleanPaths(c.was), cleanPaths(c.now))) {
 			all = append(all, c)
 		}
 	}

@@ -16,33 +16,33 @@ import (
 
 // GRPO holds the settings of Group Relative Policy Optimization. Keys that TRL has keep its meaning.
 type GRPO struct {
-	Rewards        []string      `yaml:"rewards" default:"[]" help:"Reward functions: built-in names, such as answer, or Python functions written for TRL, as FILE.py:FUNCTION."`
-	RewardWeights  []float64     `yaml:"reward_weights" default:"[]" help:"Weight of each reward function in the sum; empty gives each a weight of 1."`
-	RewardFiles    []string      `yaml:"reward_files" default:"[]" help:"Modules, data files and directories that the Python rewards need. They are uploaded with the job."`
-	RewardPackages []string      `yaml:"reward_packages" default:"[]" help:"pip requirements and local wheels that Ray installs for the Python rewards. Wheels are uploaded with the job. A local run installs nothing."`
-	RewardTimeout  time.Duration `yaml:"reward_timeout" default:"5m" min:"1ms" help:"Time after which one call of a Python reward function is killed."`
+	Rewards        []string      `yaml:"rewards" input:"code" resume:"fixed" default:"[]" help:"Reward functions: built-in names, such as answer, or Python functions written for TRL, as FILE.py:FUNCTION."`
+	RewardWeights  []float64     `yaml:"reward_weights" resume:"fixed" default:"[]" help:"Weight of each reward function in the sum; empty gives each a weight of 1."`
+	RewardFiles    []string      `yaml:"reward_files" input:"code_files" resume:"free" default:"[]" help:"Modules, data files and directories that the Python rewards need. They are uploaded with the job."`
+	RewardPackages []string      `yaml:"reward_packages" input:"packages" resume:"free" default:"[]" help:"pip requirements and local wheels that Ray installs for the Python rewards. Wheels are uploaded with the job. A local run installs nothing."`
+	RewardTimeout  time.Duration `yaml:"reward_timeout" resume:"free" default:"5m" min:"1ms" help:"Time after which one call of a Python reward function is killed."`
 
-	PromptsPerStep      int     `yaml:"prompts_per_step" default:"8" min:"1" max:"65536" help:"Prompts per optimizer step, summed over all ranks. It replaces train.batch. A multiple of the ranks keeps all of them busy."`
-	NumGenerations      int     `yaml:"num_generations" default:"8" min:"2" max:"1024" help:"Completions sampled for each prompt. They form a group, within which rewards are compared."`
-	MaxCompletionLength int     `yaml:"max_completion_length" default:"256" min:"1" help:"Maximum tokens of a completion, with its stop token. The prompt and this many tokens must fit in data.sequence_length."`
-	Temperature         float64 `yaml:"temperature" default:"1" min:"0.01" max:"100" help:"Temperature of sampling, and of the log-probabilities that are trained."`
-	ScaleRewards        string  `yaml:"scale_rewards" default:"group" enum:"group,batch,none" help:"Divide advantages by the standard deviation of the rewards of their group, of the whole rollout, or by nothing."`
-	GenerationBatch     int     `yaml:"generation_batch" default:"0" min:"0" max:"1024" help:"Completions that each rank generates at once; each needs a KV cache. 0 chooses as many as memory allows, up to the rank's share of a rollout (at most 64 on CPUs and 128 on GPUs)."`
-	EnableThinking      string  `yaml:"enable_thinking" default:"auto" enum:"auto,true,false" help:"The chat template's enable_thinking, for models such as Qwen3; auto uses the model's default."`
+	PromptsPerStep      int     `yaml:"prompts_per_step" resume:"fixed" default:"8" min:"1" max:"65536" help:"Prompts per optimizer step, summed over all ranks. It replaces train.batch. A multiple of the ranks keeps all of them busy."`
+	NumGenerations      int     `yaml:"num_generations" resume:"fixed" default:"8" min:"2" max:"1024" help:"Completions sampled for each prompt. They form a group, within which rewards are compared."`
+	MaxCompletionLength int     `yaml:"max_completion_length" resume:"fixed" default:"256" min:"1" help:"Maximum tokens of a completion, with its stop token. The prompt and this many tokens must fit in data.sequence_length."`
+	Temperature         float64 `yaml:"temperature" resume:"fixed" default:"1" min:"0.01" max:"100" help:"Temperature of sampling, and of the log-probabilities that are trained."`
+	ScaleRewards        string  `yaml:"scale_rewards" resume:"fixed" default:"group" enum:"group,batch,none" help:"Divide advantages by the standard deviation of the rewards of their group, of the whole rollout, or by nothing."`
+	GenerationBatch     int     `yaml:"generation_batch" resume:"free" default:"0" min:"0" max:"1024" help:"Completions that each rank generates at once; each needs a KV cache. 0 chooses as many as memory allows, up to the rank's share of a rollout (at most 64 on CPUs and 128 on GPUs)."`
+	EnableThinking      string  `yaml:"enable_thinking" resume:"fixed" default:"auto" enum:"auto,true,false" help:"The chat template's enable_thinking, for models such as Qwen3; auto uses the model's default."`
 
-	UpdatesPerRollout        int     `yaml:"updates_per_rollout" default:"1" min:"1" max:"64" help:"Steps whose completions are generated together, which is faster on GPUs. Each completion is still trained once; the later steps use the clipped ratio to the sampling policy."`
-	Epsilon                  float64 `yaml:"epsilon" default:"0.2" min:"0.000001" max:"1" help:"With several updates per rollout, the probability ratio is clipped below at 1 - epsilon."`
-	EpsilonHigh              float64 `yaml:"epsilon_high" default:"0" min:"0" max:"100" help:"The ratio is clipped above at 1 + epsilon_high; 0 uses epsilon."`
-	MaskTruncatedCompletions bool    `yaml:"mask_truncated_completions" default:"false" help:"Leave completions that reach max_completion_length out of the loss. Their rewards still count in their group's mean."`
-	Beta                     float64 `yaml:"beta" default:"0" min:"0" max:"100" help:"Weight of the KL term, which keeps the policy near the initial model. It needs train.lora, and costs one more forward pass."`
+	UpdatesPerRollout        int     `yaml:"updates_per_rollout" resume:"fixed" default:"1" min:"1" max:"64" help:"Steps whose completions are generated together, which is faster on GPUs. Each completion is still trained once; the later steps use the clipped ratio to the sampling policy."`
+	Epsilon                  float64 `yaml:"epsilon" resume:"fixed" default:"0.2" min:"0.000001" max:"1" help:"With several updates per rollout, the probability ratio is clipped below at 1 - epsilon."`
+	EpsilonHigh              float64 `yaml:"epsilon_high" resume:"fixed" default:"0" min:"0" max:"100" help:"The ratio is clipped above at 1 + epsilon_high; 0 uses epsilon."`
+	MaskTruncatedCompletions bool    `yaml:"mask_truncated_completions" resume:"fixed" default:"false" help:"Leave completions that reach max_completion_length out of the loss. Their rewards still count in their group's mean."`
+	Beta                     float64 `yaml:"beta" resume:"fixed" default:"0" min:"0" max:"100" help:"Weight of the KL term, which keeps the policy near the initial model. It needs train.lora, and costs one more forward pass."`
 
-	Tools                    []string      `yaml:"tools" default:"[]" help:"Python functions that the model may call, written for TRL, as FILE.py:FUNCTION. They run the model's arguments without a sandbox."`
-	EnvironmentFactory       string        `yaml:"environment_factory" default:"" help:"An environment written for TRL, as FILE.py:NAME: a class, a function that returns an instance, or a dictionary of those. Its public methods are tools."`
-	MaxToolCallingIterations int           `yaml:"max_tool_calling_iterations" default:"-1" min:"-1" help:"Maximum turns of an episode whose calls are run; -1 leaves only the limit of max_completion_length, and 0 runs no tool."`
-	ToolTimeout              time.Duration `yaml:"tool_timeout" default:"1m" min:"1ms" help:"Time after which one call of a tool is interrupted, and gives an error as its result."`
-	MaxPromptLength          int           `yaml:"max_prompt_length" default:"0" min:"0" help:"With tools, the maximum tokens of a prompt with their schemas and the text from reset. It sizes the KV caches; 0 uses data.sequence_length - max_completion_length."`
-	MaxFailedEpisodes        float64       `yaml:"max_failed_episodes" default:"0" min:"0" max:"1" help:"Share of a rollout's episodes whose environment may fail in reset or get_reward. They are left out; beyond this share, the run saves and stops."`
-	DoneAttribute            string        `yaml:"done_attribute" default:"" help:"Attribute or property of the environment, such as done. An episode ends when it is true after a call."`
+	Tools                    []string      `yaml:"tools" input:"code" resume:"fixed" default:"[]" help:"Python functions that the model may call, written for TRL, as FILE.py:FUNCTION. They run the model's arguments without a sandbox."`
+	EnvironmentFactory       string        `yaml:"environment_factory" input:"code" resume:"fixed" default:"" help:"An environment written for TRL, as FILE.py:NAME: a class, a function that returns an instance, or a dictionary of those. Its public methods are tools."`
+	MaxToolCallingIterations int           `yaml:"max_tool_calling_iterations" resume:"fixed" default:"-1" min:"-1" help:"Maximum turns of an episode whose calls are run; -1 leaves only the limit of max_completion_length, and 0 runs no tool."`
+	ToolTimeout              time.Duration `yaml:"tool_timeout" resume:"free" default:"1m" min:"1ms" help:"Time after which one call of a tool is interrupted, and gives an error as its result."`
+	MaxPromptLength          int           `yaml:"max_prompt_length" resume:"free" default:"0" min:"0" help:"With tools, the maximum tokens of a prompt with their schemas and the text from reset. It sizes the KV caches; 0 uses data.sequence_length - max_completion_length."`
+	MaxFailedEpisodes        float64       `yaml:"max_failed_episodes" resume:"free" default:"0" min:"0" max:"1" help:"Share of a rollout's episodes whose environment may fail in reset or get_reward. They are left out; beyond this share, the run saves and stops."`
+	DoneAttribute            string        `yaml:"done_attribute" resume:"fixed" default:"" help:"Attribute or property of the environment, such as done. An episode ends when it is true after a call."`
 
 	// LongestPrompt is no key of a configuration. Check sets it from the data, so that a KV cache
 	// can be shorter than a sequence. 0 means unknown.

@@ -16,12 +16,12 @@ import (
 
 // LoRA selects the training of low-rank adapters on a frozen model.
 type LoRA struct {
-	Rank      int      `yaml:"rank" default:"0" min:"0" max:"4096" help:"Rank of the adapters, such as 16. 0 trains all weights, unless the model is an adapter, which is then trained further."`
-	Alpha     float64  `yaml:"alpha" default:"0" min:"0" help:"The adapters' output is scaled by alpha / rank. 0 uses twice the rank."`
-	Targets   []string `yaml:"targets" default:"[]" help:"Projections that get adapters, such as q_proj, k_proj, v_proj, o_proj, gate_proj, up_proj and down_proj; in Qwen3.5's DeltaNet blocks, in_proj_qkv, in_proj_z, in_proj_b, in_proj_a and out_proj. In a mixture of experts, experts.gate_up_proj and experts.down_proj. An empty list, like all-linear, means every linear layer of the blocks except the routers, gate and shared_expert_gate."`
-	Base      string   `yaml:"base" default:"auto" enum:"auto,full,int8,nf4" help:"How the frozen weights are held: full is train.precision; int8 quantizes a dense model's projections to 8 bits and multiplies in integers; nf4 quantizes them to 4 bits (QLoRA). auto is full, or nf4 for an adapter that was trained with it."`
-	BaseModel string   `yaml:"base_model" default:"" help:"For a model that is an adapter: its base, in place of the one that it records. A directory, a Hub name or an s3:// URI."`
-	Merge     bool     `yaml:"merge" default:"true" help:"Besides adapter/, export the merged model/ if the disk has space for it."`
+	Rank      int      `yaml:"rank" resume:"fixed" default:"0" min:"0" max:"4096" help:"Rank of the adapters, such as 16. 0 trains all weights, unless the model is an adapter, which is then trained further."`
+	Alpha     float64  `yaml:"alpha" resume:"fixed" default:"0" min:"0" help:"The adapters' output is scaled by alpha / rank. 0 uses twice the rank."`
+	Targets   []string `yaml:"targets" resume:"fixed" default:"[]" help:"Projections that get adapters, such as q_proj, k_proj, v_proj, o_proj, gate_proj, up_proj and down_proj; in Qwen3.5's DeltaNet blocks, in_proj_qkv, in_proj_z, in_proj_b, in_proj_a and out_proj. In a mixture of experts, experts.gate_up_proj and experts.down_proj. An empty list, like all-linear, means every linear layer of the blocks except the routers, gate and shared_expert_gate."`
+	Base      string   `yaml:"base" resume:"fixed" default:"auto" enum:"auto,full,int8,nf4" help:"How the frozen weights are held: full is train.precision; int8 quantizes a dense model's projections to 8 bits and multiplies in integers; nf4 quantizes them to 4 bits (QLoRA). auto is full, or nf4 for an adapter that was trained with it."`
+	BaseModel string   `yaml:"base_model" input:"base" resume:"free" default:"" help:"For a model that is an adapter: its base, in place of the one that it records. A directory, a Hub name or an s3:// URI."`
+	Merge     bool     `yaml:"merge" resume:"free" default:"true" help:"Besides adapter/, export the merged model/ if the disk has space for it."`
 
 	bf16Scales bool `yaml:"-"` // see lora.Spec; ResolveModel sets it
 }

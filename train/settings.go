@@ -8,60 +8,60 @@ import (
 
 // Settings are the training's part of the configuration.
 type Settings struct {
-	Steps  int `yaml:"steps" default:"0" min:"0" help:"Number of optimizer steps; 0 derives it from epochs."`
-	Epochs int `yaml:"epochs" default:"1" min:"1" help:"Passes over the training data; used when steps is 0."`
+	Steps  int `yaml:"steps" resume:"fixed" default:"0" min:"0" help:"Number of optimizer steps; 0 derives it from epochs."`
+	Epochs int `yaml:"epochs" resume:"fixed" default:"1" min:"1" help:"Passes over the training data; used when steps is 0."`
 
 	// ExamplesPerStep is resolved by runner.Train. In this package it only allows a Batch that needs padding.
-	ExamplesPerStep int `yaml:"examples_per_step" default:"0" min:"0" max:"65536" help:"Chats or prompt/completion pairs per optimizer step; 0 disables it. Unless batch is set, the run chooses it for its ranks, and raises data.sequence_length as memory permits. It also derives those of lr, warmup, eval_every and patience that are not set."`
+	ExamplesPerStep int `yaml:"examples_per_step" resume:"fixed" default:"0" min:"0" max:"65536" help:"Chats or prompt/completion pairs per optimizer step; 0 disables it. Unless batch is set, the run chooses it for its ranks, and raises data.sequence_length as memory permits. It also derives those of lr, warmup, eval_every and patience that are not set."`
 	// MaxExamplesPerStep is applied by Work.OpenData; see StepLimits.
-	MaxExamplesPerStep int `yaml:"max_examples_per_step" default:"0" min:"0" help:"Upper bound on the examples or preference pairs of an optimizer step; 0 disables it. Each sequence of the batch gets an equal share, and stays partly empty if it could hold more."`
+	MaxExamplesPerStep int `yaml:"max_examples_per_step" resume:"fixed" default:"0" min:"0" help:"Upper bound on the examples or preference pairs of an optimizer step; 0 disables it. Each sequence of the batch gets an equal share, and stays partly empty if it could hold more."`
 
-	Batch      int    `yaml:"batch" default:"8" min:"1" help:"Global batch size: sequences per optimizer step, summed over all ranks."`
-	MicroBatch int    `yaml:"micro_batch" default:"0" min:"0" help:"Sequences per forward pass on each rank; must divide batch. Gradient accumulation covers the rest. 0 picks the largest size within 2,048 tokens (with grpo, 1) or, with strategy: auto, the fastest that fits."`
-	Precision  string `yaml:"precision" default:"f32" enum:"f32,bf16,auto" help:"Compute precision of weights and activations (bf16 is mixed precision). auto is bf16 on GPUs and f32 on CPUs; a resumed run keeps what it had. Master weights, optimizer state and accumulated gradients are always f32."`
-	Recompute  string `yaml:"recompute" default:"none" enum:"none,selective,block" help:"Activation checkpointing: selective recomputes norms and SwiGLU in the backward pass, block recomputes each transformer block. Saves memory without changing results."`
-	HeadRows   int    `yaml:"head_rows" default:"0" min:"0" help:"Tokens per chunk of the LM head and loss; 0 picks as many as fit in 128 MiB of logits or, on GPUs with enough memory, up to 2,048."`
+	Batch      int    `yaml:"batch" resume:"fixed" default:"8" min:"1" help:"Global batch size: sequences per optimizer step, summed over all ranks."`
+	MicroBatch int    `yaml:"micro_batch" resume:"free" default:"0" min:"0" help:"Sequences per forward pass on each rank; must divide batch. Gradient accumulation covers the rest. 0 picks the largest size within 2,048 tokens (with grpo, 1) or, with strategy: auto, the fastest that fits."`
+	Precision  string `yaml:"precision" resume:"fixed" default:"f32" enum:"f32,bf16,auto" help:"Compute precision of weights and activations (bf16 is mixed precision). auto is bf16 on GPUs and f32 on CPUs; a resumed run keeps what it had. Master weights, optimizer state and accumulated gradients are always f32."`
+	Recompute  string `yaml:"recompute" resume:"free" default:"none" enum:"none,selective,block" help:"Activation checkpointing: selective recomputes norms and SwiGLU in the backward pass, block recomputes each transformer block. Saves memory without changing results."`
+	HeadRows   int    `yaml:"head_rows" resume:"free" default:"0" min:"0" help:"Tokens per chunk of the LM head and loss; 0 picks as many as fit in 128 MiB of logits or, on GPUs with enough memory, up to 2,048."`
 
-	RecomputeBlocks     int  `yaml:"recompute_blocks" default:"0" min:"0" help:"Recompute only this many blocks whole. The others follow recompute, where block then means selective. With 0, all blocks follow recompute."`
-	KeepAttentionBlocks int  `yaml:"keep_attention_blocks" default:"0" min:"0" help:"Number of recomputed blocks that keep the output of attention (or of the delta rule) instead of computing it again. It saves the most time on long sequences."`
-	OffloadActivations  bool `yaml:"offload_activations" default:"false" help:"Keep each block's input in pinned host memory until its backward pass, and prefetch it one block ahead. Only useful on GPUs."`
+	RecomputeBlocks     int  `yaml:"recompute_blocks" resume:"free" default:"0" min:"0" help:"Recompute only this many blocks whole. The others follow recompute, where block then means selective. With 0, all blocks follow recompute."`
+	KeepAttentionBlocks int  `yaml:"keep_attention_blocks" resume:"free" default:"0" min:"0" help:"Number of recomputed blocks that keep the output of attention (or of the delta rule) instead of computing it again. It saves the most time on long sequences."`
+	OffloadActivations  bool `yaml:"offload_activations" resume:"free" default:"false" help:"Keep each block's input in pinned host memory until its backward pass, and prefetch it one block ahead. Only useful on GPUs."`
 
-	LR         float64 `yaml:"lr" default:"3e-4" min:"0" help:"Peak learning rate."`
-	MinLR      float64 `yaml:"min_lr" default:"0" min:"0" help:"Learning rate at the end of the schedule."`
-	Schedule   string  `yaml:"schedule" default:"cosine" enum:"cosine,linear,constant,wsd" help:"Learning rate schedule after warmup: cosine or linear decay to min_lr, constant, or wsd (warmup-stable-decay: constant, then linear decay over the last decay_steps)."`
-	Warmup     int     `yaml:"warmup" default:"0" min:"0" help:"Number of linear warmup steps."`
-	DecaySteps int     `yaml:"decay_steps" default:"0" min:"0" help:"Length of the final decay of the wsd schedule; 0 uses 20% of the steps."`
-	Clip       float64 `yaml:"clip" default:"1" min:"0" help:"Maximum global gradient norm; 0 disables gradient clipping."`
+	LR         float64 `yaml:"lr" resume:"fixed" default:"3e-4" min:"0" help:"Peak learning rate."`
+	MinLR      float64 `yaml:"min_lr" resume:"fixed" default:"0" min:"0" help:"Learning rate at the end of the schedule."`
+	Schedule   string  `yaml:"schedule" resume:"fixed" default:"cosine" enum:"cosine,linear,constant,wsd" help:"Learning rate schedule after warmup: cosine or linear decay to min_lr, constant, or wsd (warmup-stable-decay: constant, then linear decay over the last decay_steps)."`
+	Warmup     int     `yaml:"warmup" resume:"fixed" default:"0" min:"0" help:"Number of linear warmup steps."`
+	DecaySteps int     `yaml:"decay_steps" resume:"fixed" default:"0" min:"0" help:"Length of the final decay of the wsd schedule; 0 uses 20% of the steps."`
+	Clip       float64 `yaml:"clip" resume:"fixed" default:"1" min:"0" help:"Maximum global gradient norm; 0 disables gradient clipping."`
 
-	Optimizer fsdp.Optimizer `yaml:"optimizer" help:"AdamW hyperparameters."`
+	Optimizer fsdp.Optimizer `yaml:"optimizer" resume:"fixed" help:"AdamW hyperparameters."`
 
-	Objective string `yaml:"objective" default:"sft" enum:"sft,dpo,grpo" help:"sft is next-token cross-entropy. dpo is Direct Preference Optimization, on rows with a chosen and a rejected answer. grpo is Group Relative Policy Optimization, on prompts and reward functions."`
-	Inference string `yaml:"inference" default:"none" enum:"none,generate,loss,task,drift" help:"Take no training steps: answer the rows of data.path (or the prompt of train.sample), or evaluate their loss or task accuracy, or an adapter's drift. generate and eval set it with --ranks and under deploy. Both generate and task run the tools of train.grpo, and task its rewards."`
-	DPO       DPO    `yaml:"dpo" help:"Settings of objective: dpo."`
+	Objective string `yaml:"objective" resume:"fixed" default:"sft" enum:"sft,dpo,grpo" help:"sft is next-token cross-entropy. dpo is Direct Preference Optimization, on rows with a chosen and a rejected answer. grpo is Group Relative Policy Optimization, on prompts and reward functions."`
+	Inference string `yaml:"inference" resume:"free" default:"none" enum:"none,generate,loss,task,drift" help:"Take no training steps: answer the rows of data.path (or the prompt of train.sample), or evaluate their loss or task accuracy, or an adapter's drift. generate and eval set it with --ranks and under deploy. Both generate and task run the tools of train.grpo, and task its rewards."`
+	DPO       DPO    `yaml:"dpo" resume:"fixed" help:"Settings of objective: dpo."`
 	GRPO      GRPO   `yaml:"grpo" help:"Settings of objective: grpo."`
 
 	LoRA LoRA `yaml:"lora" help:"Train low-rank adapters instead of all weights (LoRA, QLoRA)."`
 
-	Weights   string `yaml:"weights" default:"auto" enum:"auto,load,fresh" help:"Initial weights: the model's pretrained weights, or fresh (random, from the seed). auto uses pretrained weights if the model has them."`
-	Seed      int64  `yaml:"seed" default:"0" help:"Seed for weight initialization, stochastic rounding and text sampling."`
-	EvalFirst bool   `yaml:"eval_first" default:"false" help:"Also evaluate on all held-out data before step 1, so that the report can compare the final loss with the initial one."`
-	EvalEvery int    `yaml:"eval_every" default:"0" min:"0" help:"Steps between evaluations on the held-out (validation) data; 0 evaluates only at the end. The final evaluation always uses all held-out data."`
-	EvalPacks int    `yaml:"eval_packs" default:"32" min:"0" help:"Held-out sequences (with grpo, prompts) per intermediate evaluation; 0 uses all."`
+	Weights   string `yaml:"weights" resume:"free" default:"auto" enum:"auto,load,fresh" help:"Initial weights: the model's pretrained weights, or fresh (random, from the seed). auto uses pretrained weights if the model has them."`
+	Seed      int64  `yaml:"seed" resume:"fixed" default:"0" help:"Seed for weight initialization, stochastic rounding and text sampling."`
+	EvalFirst bool   `yaml:"eval_first" resume:"free" default:"false" help:"Also evaluate on all held-out data before step 1, so that the report can compare the final loss with the initial one."`
+	EvalEvery int    `yaml:"eval_every" resume:"free" default:"0" min:"0" help:"Steps between evaluations on the held-out (validation) data; 0 evaluates only at the end. The final evaluation always uses all held-out data."`
+	EvalPacks int    `yaml:"eval_packs" resume:"free" default:"32" min:"0" help:"Held-out sequences (with grpo, prompts) per intermediate evaluation; 0 uses all."`
 
-	ExportBest bool `yaml:"export_best" default:"false" help:"Export the evaluated step with the lowest held-out loss (with grpo, the highest reward) if the last step is clearly worse. Needs eval_every, and host memory for a copy of the trainable weights."`
-	Patience   int  `yaml:"patience" default:"0" min:"0" help:"Stop after this many evaluations without a lower held-out loss (with grpo, a higher reward); 0 never stops early. Needs eval_every."`
+	ExportBest bool `yaml:"export_best" resume:"free" default:"false" help:"Export the evaluated step with the lowest held-out loss (with grpo, the highest reward) if the last step is clearly worse. Needs eval_every, and host memory for a copy of the trainable weights."`
+	Patience   int  `yaml:"patience" resume:"free" default:"0" min:"0" help:"Stop after this many evaluations without a lower held-out loss (with grpo, a higher reward); 0 never stops early. Needs eval_every."`
 
-	InitStopTokens bool `yaml:"init_stop_tokens" default:"false" help:"If replies end with a token that the model was not pretrained on, as in a base model, start its row of the LM head from that of the end-of-text token, so that the model learns to stop."`
+	InitStopTokens bool `yaml:"init_stop_tokens" resume:"free" default:"false" help:"If replies end with a token that the model was not pretrained on, as in a base model, start its row of the LM head from that of the end-of-text token, so that the model learns to stop."`
 
-	Export         string `yaml:"export" default:"f32" enum:"f32,bf16" help:"Data type of the weights exported at the end of the run."`
-	ExportRounding string `yaml:"export_rounding" default:"auto" enum:"auto,nearest,stochastic" help:"How a bf16 export is rounded. nearest removes updates below half a bf16 step, which is most of what DPO and LoRA learn; stochastic keeps them on average. auto is stochastic, except after full training in bf16 or from fresh weights."`
+	Export         string `yaml:"export" resume:"free" default:"f32" enum:"f32,bf16" help:"Data type of the weights exported at the end of the run."`
+	ExportRounding string `yaml:"export_rounding" resume:"free" default:"auto" enum:"auto,nearest,stochastic" help:"How a bf16 export is rounded. nearest removes updates below half a bf16 step, which is most of what DPO and LoRA learn; stochastic keeps them on average. auto is stochastic, except after full training in bf16 or from fresh weights."`
 
-	Baseline string `yaml:"baseline" default:"show" enum:"none,show,beat" help:"Compare the final model with a byte trigram model fitted to the training data: skip it, print its bits per byte, or also fail the run unless the model beats it."`
+	Baseline string `yaml:"baseline" resume:"free" default:"show" enum:"none,show,beat" help:"Compare the final model with a byte trigram model fitted to the training data: skip it, print its bits per byte, or also fail the run unless the model beats it."`
 
-	Drift bool `yaml:"drift" default:"false" help:"Measure how much less likely training makes a chat model's own replies to built-in general prompts, and warn if it may have forgotten them. It takes at most a tenth of the training time or one minute."`
+	Drift bool `yaml:"drift" resume:"free" default:"false" help:"Measure how much less likely training makes a chat model's own replies to built-in general prompts, and warn if it may have forgotten them. It takes at most a tenth of the training time or one minute."`
 
-	Task   TaskSettings `yaml:"task" help:"Accuracy on prompts with known answers, measured before and after training."`
-	Sample Sample       `yaml:"sample" help:"Text that the run generates for its report."`
+	Task   TaskSettings `yaml:"task" resume:"free" help:"Accuracy on prompts with known answers, measured before and after training."`
+	Sample Sample       `yaml:"sample" resume:"free" help:"Text that the run generates for its report."`
 }
 
 // Sample says what text a run generates.

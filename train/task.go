@@ -25,7 +25,7 @@ import (
 
 // TaskSettings configure the measurement of accuracy on prompts with known answers.
 type TaskSettings struct {
-	Path        []string `yaml:"path" default:"[]" help:"Files of prompts and answers; empty disables task evaluation, unless held_out is set. Rows with a choices column are scored by likelihood, others by exact match."`
+	Path        []string `yaml:"path" input:"task" default:"[]" help:"Files of prompts and answers; empty disables task evaluation, unless held_out is set. Rows with a choices column are scored by likelihood, others by exact match."`
 	Prompt      string   `yaml:"prompt" default:"" help:"Jinja template of the prompt; empty uses data.template.prompt."`
 	Answer      string   `yaml:"answer" default:"" help:"Jinja template of the answer; empty uses data.template.completion."`
 	Limit       int      `yaml:"limit" default:"0" min:"0" help:"Evaluate a fixed random sample of this many rows; 0 evaluates all."`

@@ -149,6 +149,7 @@ var parts = map[string]part{
 	"internal/base/atomicfile":       {nil, "every part may import it"},
 	"cmd/gofsdp/internal/escapes":    {[]string{"config"}, "it examines a configuration's text"},
 	"cmd/gofsdp/internal/complete":   {nil, "it completes any command line that kong describes"},
+	"internal/base/configkey":        {nil, "every part may import it"},
 	"internal/base/text":             {nil, "every part may import it"},
 	"internal/base/imageid":          {nil, "every part may import it"},
 	"internal/base/stats":            {nil, "every part may import it"},
@@ -165,7 +166,7 @@ var parts = map[string]part{
 }
 
 // utilityParts depend on the standard library only, and every part may import them.
-var utilityParts = []string{"internal/base/imageid", "internal/base/version", "internal/base/diskspace", "internal/base/nvdriver", "internal/base/rss", "internal/base/thirdparty", "internal/base/redact", "internal/base/hfcache", "internal/base/exit", "internal/base/progress", "internal/base/atomicfile", "internal/base/text", "internal/base/stats"}
+var utilityParts = []string{"internal/base/configkey", "internal/base/imageid", "internal/base/version", "internal/base/diskspace", "internal/base/nvdriver", "internal/base/rss", "internal/base/thirdparty", "internal/base/redact", "internal/base/hfcache", "internal/base/exit", "internal/base/progress", "internal/base/atomicfile", "internal/base/text", "internal/base/stats"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what internal/run/backend has under its build tag.
 var testOnlyParts = []string{"internal/remote/store/s3test", "internal/testutil/testcluster", "internal/golden", "internal/optest", "internal/testutil/allocs", "internal/testutil/hubmodel", "internal/testutil/pairwise", "internal/rules", "internal/testutil/testtier", "cuda/sim"}

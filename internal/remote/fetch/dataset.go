@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
@@ -27,18 +28,36 @@ type pathList struct {
 	settings data.Settings // that select files in directories
 }
 
-// pathLists returns the settings that name data. task is train.task.path or nil. It gives s a
-// copy of its sources, which keep their names when their paths are replaced.
-func pathLists(s *data.Settings, task *[]string) []pathList {
-	lists := []pathList{{"data.path", &s.Path, dataset.Training, *s}}
+// NameSources gives s a copy of its sources, which keep their names when their paths are replaced.
+func NameSources(s *data.Settings) {
 	s.Sources = slices.Clone(s.Sources)
 	for i := range s.Sources {
 		source := &s.Sources[i]
 		source.Name = cmp.Or(source.Name, strings.Join(source.Path, ", "))
-		lists = append(lists, pathList{fmt.Sprintf("data.sources.%d.path", i), &source.Path, dataset.Training, s.OfSource(i)})
 	}
-	lists = append(lists, pathList{"data.validation", &s.Validation, dataset.Validation, *s})
-	lists = append(lists, pathList{"data.replay_prompts", &s.ReplayPrompts, dataset.Training, data.Settings{}})
+}
+
+// RowSettings returns the settings that select the files of a dataset and read its rows.
+func RowSettings(s data.Settings, in configkey.Input) data.Settings {
+	switch {
+	case in.Entry >= 0:
+		return s.OfSource(in.Entry)
+	case in.Kind == configkey.Training, in.Kind == configkey.Validation:
+		return s
+	}
+	return data.Settings{}
+}
+
+// pathLists returns the settings that name data. task is train.task.path or nil. It calls NameSources.
+func pathLists(s *data.Settings, task *[]string) (lists []pathList) {
+	NameSources(s)
+	for _, in := range configkey.Inputs(s, configkey.Datasets) {
+		use := dataset.Training
+		if in.Kind == configkey.Validation {
+			use = dataset.Validation
+		}
+		lists = append(lists, pathList{"data." + in.Key, in.List, use, RowSettings(*s, in)})
+	}
 	if task != nil {
 		lists = append(lists, pathList{"train.task.path", task, dataset.Testing, data.Settings{}})
 	}

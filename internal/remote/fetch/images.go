@@ -3,46 +3,27 @@ package fetch
 import (
 	"context"
 	"fmt"
-	"iter"
 	"os"
 	"path"
 	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 )
-
-// ImageRoots yields the key and the address of each root of images that s sets.
-func ImageRoots(s *data.Settings) iter.Seq2[string, *string] {
-	return func(yield func(string, *string) bool) {
-		more := s.Images.Root == "" || yield("data.images.root", &s.Images.Root)
-		for i := range s.Sources {
-			if root := &s.Sources[i].Images.Root; more && *root != "" {
-				more = yield(fmt.Sprintf("data.sources.%d.images.root", i), root)
-			}
-		}
-	}
-}
-
-// ImageRootPaths returns the values of ImageRoots.
-func ImageRootPaths(s data.Settings) (paths []string) {
-	for _, root := range ImageRoots(&s) {
-		paths = append(paths, *root)
-	}
-	return paths
-}
 
 // fetchImages downloads the images that the rows refer to, for each image folder of s that is on S3, and points that
 // setting at the local copy. The data files in lists must already be on this machine.
 func fetchImages(ctx context.Context, s *data.Settings, lists []pathList, log func(string, ...any)) error {
-	for key, uri := range ImageRoots(s) {
+	for _, in := range configkey.Inputs(s, configkey.Images) {
+		uri := in.One
 		if !store.IsURI(*uri) {
 			continue
 		}
 		objects, err := imageObjects(ctx, *uri, lists)
 		if err != nil {
-			return fmt.Errorf("%s: %w", key, err)
+			return fmt.Errorf("data.%s: %w", in.Key, err)
 		}
 		root, err := download(ctx, s.CacheDir, objects, log)
 		*uri = localPath(root, *uri)

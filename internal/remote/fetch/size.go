@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
@@ -151,8 +152,8 @@ func S3Data(ctx context.Context, s data.Settings, task []string) (all []Download
 			all = append(all, listS3(ctx, l.key, p, l.settings.Images.Column, dataSelector(l.settings.Includes).objects)...)
 		}
 	}
-	for key, root := range ImageRoots(&s) {
-		all = append(all, listS3(ctx, key, *root, "", func(ctx context.Context, uri string) ([]store.Object, error) {
+	for _, in := range configkey.Inputs(&s, configkey.Images) {
+		all = append(all, listS3(ctx, "data."+in.Key, *in.One, "", func(ctx context.Context, uri string) ([]store.Object, error) {
 			return imageObjects(ctx, uri, lists)
 		})...)
 	}

@@ -8,14 +8,18 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/configkey"
 )
+
+// imageDatasets are the datasets whose rows may have images.
+const imageDatasets = configkey.Datasets &^ configkey.Replay
 
 // Images returns the image files that the rows of a config's relative datasets name. They are
 // slash-separated and relative to dir, unless a row gives an absolute path. It reads all rows.
 func Images(cfg *config.Config, dir string) (names []string) {
 	ctx := context.Background()
 	for _, in := range List(cfg, dir) {
-		if in.Kind != Dataset || in.Key == "data.replay_prompts" {
+		if in.tag&imageDatasets == 0 {
 			continue
 		}
 		var paths []string
@@ -23,7 +27,7 @@ func Images(cfg *config.Config, dir string) (names []string) {
 			paths = append(paths, filepath.Join(dir, name))
 		}
 		s, task := in.rows, cfg.Train.Task
-		if in.Key == "train.task.path" {
+		if in.tag == configkey.Task {
 			s = data.TaskRows{Path: paths, Prompt: task.Prompt, Answer: task.Answer}.Settings(ctx, cfg.Data)
 		}
 		root := s.Images.Root
@@ -50,7 +54,7 @@ func (in Input) ImageColumn() string { return in.rows.Images.Column }
 
 // HasRemoteRows reports whether a dataset of the config is not uploaded, so that Images cannot read it.
 func HasRemoteRows(cfg *config.Config) bool {
-	return slices.ContainsFunc(slices.Concat(cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Train.Task.Path), func(p string) bool {
+	return slices.ContainsFunc(configkey.Values(cfg, imageDatasets), func(p string) bool {
 		return filepath.IsAbs(p) || strings.Contains(p, "://")
 	})
 }

@@ -4,7 +4,6 @@ package inputs
 
 import (
 	"cmp"
-	"fmt"
 	"io/fs"
 	"os"
 	"path"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
@@ -45,6 +45,7 @@ type Input struct {
 	Path string // as written: absolute or relative, and for a Dataset possibly a glob
 	Kind Kind
 
+	tag     configkey.Kind // as its key declares
 	rows    data.Settings  // how a Dataset is read
 	weights []string       // the files with the weights of a Model or Base that the job loads
 	specs   []string       // the rewards, tools and environment that a Python file defines
@@ -56,57 +57,57 @@ type Input struct {
 // name such as a/b is a Hub name unless it exists in dir, where relative paths resolve.
 func List(cfg *config.Config, dir string) []Input {
 	var list []Input
-	add := func(in Input, keywords ...string) {
-		if in.Path != "" && !strings.Contains(in.Path, "://") && !slices.Contains(keywords, in.Path) {
+	add := func(in Input) {
+		if in.Path != "" && !strings.Contains(in.Path, "://") {
 			if in.Kind == Base || in.Kind == Model && cfg.Train.Weights != "fresh" {
 				in.weights = weightFiles(filepath.Join(dir, in.Path))
 			}
 			list = append(list, in)
 		}
 	}
-	addDataset := func(key string, paths []string, s data.Settings) {
-		for _, p := range paths {
-			add(Input{Key: key, Path: p, Kind: Dataset, rows: s}, data.RandomTokens, data.GoSource, data.Stories)
+	kinds := configkey.Downloadable | configkey.Hardware | configkey.Checkpoint
+	if cfg.Data.Random() {
+		kinds &^= configkey.Data
+	}
+	for _, key := range configkey.Inputs(cfg, kinds) {
+		for _, value := range key.Values() {
+			kind, isPath := classify(key.Kind, value, dir)
+			if !isPath {
+				continue
+			}
+			add(Input{Key: key.Key, Path: value, Kind: kind, tag: key.Kind, rows: fetch.RowSettings(cfg.Data, key)})
+			if key.Kind == configkey.Model && cfg.Train.LoRA.BaseModel == "" {
+				add(Input{Key: path.Join(value, hfcache.AdapterConfigFile) + ": base_model_name_or_path", Path: basePath(value, dir), Kind: Base})
+			}
 		}
 	}
-	if _, builtin := model.Builtin(cfg.Model); !builtin && (!hfcache.IsHubName(cfg.Model) || exists(dir, cfg.Model)) {
-		add(Input{Key: "model", Path: cfg.Model, Kind: Model})
-		if cfg.Train.LoRA.BaseModel == "" {
-			add(Input{
-				Key:  path.Join(cfg.Model, hfcache.AdapterConfigFile) + ": base_model_name_or_path",
-				Path: basePath(cfg.Model, dir),
-				Kind: Base,
-			})
-		}
-	}
-	if base := cfg.Train.LoRA.BaseModel; !hfcache.IsHubName(base) || exists(dir, base) {
-		kind := Base
-		if filepath.IsAbs(base) { // it is on the cluster, like a model with such a path
-			kind = Model
-		}
-		add(Input{Key: "train.lora.base_model", Path: base, Kind: kind})
-	}
-	if !cfg.Data.Random() {
-		addDataset("data.path", cfg.Data.Path, cfg.Data)
-		for i, source := range cfg.Data.Sources {
-			addDataset(fmt.Sprintf("data.sources.%d.path", i), source.Path, cfg.Data.OfSource(i))
-		}
-		addDataset("data.validation", cfg.Data.Validation, cfg.Data)
-		addDataset("data.replay_prompts", cfg.Data.ReplayPrompts, data.Settings{})
-		addDataset("train.task.path", cfg.Train.Task.Path, data.Settings{})
-		for key, root := range fetch.ImageRoots(&cfg.Data) {
-			add(Input{Key: key, Path: *root, Kind: ImageRoot})
-		}
-	}
-	add(Input{Key: "data.tokenizer", Path: cfg.Data.Tokenizer, Kind: Metadata}, data.TokenizerModel, data.TokenizerTrain)
-	if t := cfg.Data.ChatTemplate; !fetch.IsHubTemplate(t) || exists(dir, t) {
-		add(Input{Key: "data.chat_template", Path: t, Kind: Metadata})
-	}
-	if hardware.IsFile(cfg.Scaling.Hardware) {
-		add(Input{Key: "scaling.hardware", Path: cfg.Scaling.Hardware, Kind: File})
-	}
-	add(Input{Key: "run.checkpoint.resume_from", Path: cfg.Run.Checkpoint.ResumeFrom, Kind: Checkpoint})
 	return append(list, listRewards(cfg, dir)...)
+}
+
+// classify returns how a key's value is read. isPath is false for a keyword, a built-in name or a Hub name.
+func classify(tag configkey.Kind, value, dir string) (_ Kind, isPath bool) {
+	onHub := hfcache.IsHubName(value) && !exists(dir, value)
+	switch tag {
+	case configkey.Model:
+		_, builtin := model.Builtin(value)
+		return Model, !builtin && !onHub
+	case configkey.Base:
+		if filepath.IsAbs(value) { // it is on the cluster, like a model with such a path
+			return Model, true
+		}
+		return Base, !onHub
+	case configkey.Images:
+		return ImageRoot, true
+	case configkey.Tokenizer:
+		return Metadata, value != data.TokenizerModel && value != data.TokenizerTrain
+	case configkey.Template:
+		return Metadata, !onHub || !fetch.IsHubTemplate(value)
+	case configkey.Hardware:
+		return File, hardware.IsFile(value)
+	case configkey.Checkpoint:
+		return Checkpoint, true
+	}
+	return Dataset, value != data.RandomTokens && value != data.GoSource && value != data.Stories
 }
 
 // BaseOf returns the base of a run's adapter, or "" if its model is no adapter or the base is unknown.

@@ -6,35 +6,35 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 )
 
 // listRewards returns one input for each Python file of the rewards, tools and environment, each entry of reward_files and
 // each local wheel.
 func listRewards(cfg *config.Config, dir string) (list []Input) {
-	grpo := cfg.Train.GRPO
-	for n, spec := range reward.Entries(grpo.Rewards, grpo.Tools, grpo.EnvironmentFactory) {
-		key := reward.EnvironmentKey
-		if n < len(grpo.Rewards) {
-			key = reward.RewardsKey
-		} else if n < len(grpo.Rewards)+len(grpo.Tools) {
-			key = reward.ToolsKey
-		}
-		s, _ := reward.Parse(spec) // the config's check reports errors
-		if i := slices.IndexFunc(list, func(in Input) bool { return in.Path == s.File }); i >= 0 {
-			list[i].specs = append(list[i].specs, spec)
-		} else if s.Kind == reward.Python {
-			modules := slices.DeleteFunc(reward.Sources(dir, []string{spec}, grpo.RewardFiles)[1:],
-				func(name string) bool { return !filepath.IsLocal(name) })
-			list = append(list, Input{Key: key, Path: s.File, Kind: Reward, specs: []string{spec}, modules: modules})
+	for _, key := range configkey.Inputs(cfg, configkey.Code) {
+		for _, spec := range key.Values() {
+			s, _ := reward.Parse(spec) // the config's check reports errors
+			if i := slices.IndexFunc(list, func(in Input) bool { return in.Path == s.File }); i >= 0 {
+				list[i].specs = append(list[i].specs, spec)
+			} else if s.Kind == reward.Python {
+				modules := slices.DeleteFunc(reward.Sources(dir, []string{spec}, cfg.Train.GRPO.RewardFiles)[1:],
+					func(name string) bool { return !filepath.IsLocal(name) })
+				list = append(list, Input{Key: key.Key, Path: s.File, Kind: Reward, specs: []string{spec}, modules: modules})
+			}
 		}
 	}
-	for _, name := range grpo.RewardFiles {
-		list = append(list, Input{Key: "train.grpo.reward_files", Path: name, Kind: Reward})
+	for _, key := range configkey.Inputs(cfg, configkey.CodeFiles) {
+		for _, name := range key.Values() {
+			list = append(list, Input{Key: key.Key, Path: name, Kind: Reward})
+		}
 	}
-	for _, p := range reward.ParsePackages(grpo.RewardPackages) {
-		if p.Wheel != "" {
-			list = append(list, Input{Key: reward.PackagesKey, Path: p.Wheel, Kind: Reward, wheel: p})
+	for _, key := range configkey.Inputs(cfg, configkey.Packages) {
+		for _, p := range reward.ParsePackages(key.Values()) {
+			if p.Wheel != "" {
+				list = append(list, Input{Key: key.Key, Path: p.Wheel, Kind: Reward, wheel: p})
+			}
 		}
 	}
 	return list

@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
@@ -102,7 +103,7 @@ func New(
 	if gpus := r.device.GPUs; cfg.Scaling.Nodes > 1 || gpus != nil && (profile != nil || len(gpus.Report.Devices) == 0) {
 		r.OnCluster(deploy.Options{})
 		r.upload = workload.LocalFiles(cfg, deploy.Options{}, nil).LargeBytes()
-		if slices.ContainsFunc(fetch.ImageRootPaths(cfg.Data), store.IsURI) {
+		if slices.ContainsFunc(configkey.Values(cfg, configkey.Images), store.IsURI) {
 			r.onS3 = fetch.S3Data(ctx, cfg.Data, cfg.Train.Task.Path)
 		}
 	}

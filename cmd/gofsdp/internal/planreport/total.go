@@ -16,6 +16,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
@@ -69,11 +70,9 @@ func (r *Report) readVolume(ctx context.Context) autoplan.Volume {
 
 // findData replaces the Hub datasets of cfg by their cached files, and reports whether all data is then small and local.
 func findData(ctx context.Context, cfg *config.Config) bool {
-	paths := func() []string {
-		return slices.Concat(cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Data.ReplayPrompts, cfg.Train.Task.Path)
-	}
-	return !slices.ContainsFunc(paths(), store.IsURI) && !slices.ContainsFunc(fetch.ImageRootPaths(cfg.Data), store.IsURI) &&
-		fetch.Data(hub.CacheOnly(ctx), &cfg.Data, &cfg.Train.Task.Path, func(string, ...any) {}) == nil && smallAndLocal(paths())
+	return !slices.ContainsFunc(configkey.Values(cfg, configkey.Data), store.IsURI) &&
+		fetch.Data(hub.CacheOnly(ctx), &cfg.Data, &cfg.Train.Task.Path, func(string, ...any) {}) == nil &&
+		smallAndLocal(configkey.Values(cfg, configkey.Datasets))
 }
 
 // CheckData returns the usage error with which the run would reject its data, if that is small and

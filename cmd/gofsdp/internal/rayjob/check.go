@@ -23,6 +23,7 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/text"
@@ -166,8 +167,7 @@ func (s *session) readSecret(ctx context.Context, flag, name string) (*corev1.Se
 // before any node is allocated. It does nothing if an input is in the pods or in a bucket,
 // or is a Hub dataset, which may be large.
 func checkData(ctx context.Context, cfg *config.Config, sources map[string]config.Source, out io.Writer) error {
-	paths := slices.Concat([]string{cfg.Model, cfg.Data.Tokenizer, cfg.Data.ChatTemplate},
-		fetch.ImageRootPaths(cfg.Data), cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Data.ReplayPrompts, cfg.Train.Task.Path)
+	paths := configkey.Values(cfg, configkey.Downloadable&^configkey.Base)
 	if slices.ContainsFunc(paths, func(p string) bool { return filepath.IsAbs(p) || strings.Contains(p, "://") }) || hasRemoteBase(cfg) {
 		return nil
 	}

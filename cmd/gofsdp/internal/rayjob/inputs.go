@@ -16,8 +16,8 @@ import (
 	"github.com/bmatcuk/doublestar/v4"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
+	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 )
 
@@ -42,9 +42,7 @@ func digestInputs(ctx context.Context, j *job, r Request) (_ inputDigests, err e
 	if strings.HasPrefix(from+"/", j.location().path()+"/") { // the job itself changes that
 		from = ""
 	}
-	for _, uri := range slices.Concat([]string{
-		j.runtimeEnv().WorkingDir, from, cfg.Model, cfg.Train.LoRA.BaseModel, cfg.Data.Tokenizer, cfg.Data.ChatTemplate,
-	}, fetch.ImageRootPaths(cfg.Data), cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Data.ReplayPrompts, cfg.Train.Task.Path) {
+	for _, uri := range append(configkey.Values(cfg, configkey.Downloadable), j.runtimeEnv().WorkingDir, from) {
 		if store.IsURI(uri) && !r.NoCheck {
 			if digest, err := digestObjects(limited, uri); err == nil { // only the pods may have access
 				digests[uri] = digest

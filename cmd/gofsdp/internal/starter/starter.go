@@ -16,12 +16,12 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
-	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
@@ -259,10 +259,10 @@ func (c *Config) choosePortable() {
 	c.set("run.checkpoint.final", "auto", "skips the last checkpoint where deploy run would delete it with the cluster")
 }
 
-// inputs returns the paths and names of what the run reads. Some may be empty.
+// inputs returns the paths and names of what the run reads.
 func (c *Config) inputs() []string {
-	return slices.Concat(c.cfg.Data.TrainingPaths(), c.cfg.Data.ReplayPrompts, []string{c.cfg.Data.ChatTemplate, c.cfg.Model},
-		fetch.ImageRootPaths(c.cfg.Data), reward.Sources(".", c.code(), nil))
+	return slices.Concat(configkey.Values(&c.cfg, configkey.Data), // first, since only one is named
+		configkey.Values(&c.cfg, ^(configkey.Data|configkey.Code|configkey.Packages)), reward.Sources(".", c.code(), nil))
 }
 
 // notePaths names an input that a cluster would not receive.

@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
@@ -151,8 +152,7 @@ func measureInputs(cfg *config.Config, o deploy.Options, local inputs.Files, onS
 		}
 	}
 	var allowance int64
-	for _, p := range slices.Concat(cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Data.ReplayPrompts,
-		cfg.Train.Task.Path, slices.DeleteFunc(fetch.ImageRootPaths(cfg.Data), filepath.IsAbs)) {
+	for _, p := range slices.Concat(configkey.Values(cfg, configkey.Datasets), slices.DeleteFunc(configkey.Values(cfg, configkey.Images), filepath.IsAbs)) {
 		if remote := strings.Contains(p, "://"); remote && !measured[p] && (isLocal(p) || !cacheShared) {
 			size.unmeasured, allowance = append(size.unmeasured, p), remoteDataBytes
 		} else if filepath.IsAbs(p) && !cacheShared {

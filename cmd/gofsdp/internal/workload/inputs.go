@@ -10,8 +10,8 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
-	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 )
 
@@ -82,9 +82,9 @@ const imagePython = 13
 
 // credentialWarnings names the inputs on S3 of pods that have no service account.
 func credentialWarnings(cfg *config.Config, o deploy.Options) []string {
-	d := cfg.Data
-	paths := slices.Concat([]string{cfg.Model, inputs.BaseOf(cfg), d.Tokenizer, d.ChatTemplate, cfg.Run.Checkpoint.ResumeFrom, o.Package},
-		d.TrainingPaths(), d.Validation, d.ReplayPrompts, cfg.Train.Task.Path, fetch.ImageRootPaths(d))
+	resolved := *cfg
+	resolved.Train.LoRA.BaseModel = inputs.BaseOf(cfg)
+	paths := append(configkey.Values(&resolved, configkey.Downloadable|configkey.Checkpoint), o.Package)
 	paths = slices.DeleteFunc(paths, func(p string) bool { return !store.IsURI(p) })
 	if len(paths) == 0 || o.ServiceAccount+o.RayCluster != "" {
 		return nil
