@@ -47,8 +47,7 @@ type partialBlob struct {
 
 // openPartial creates a partial file for the blob at path. It starts as a copy of the longest
 // other one, whose writer may be dead or still at work.
-func openPartial(ctx context.Context, path string, f remoteFile) (*partialBlob, error) {
-	others := partials(path)
+func openPartial(ctx context.Context, path string, f remoteFile, others []fs.FileInfo) (*partialBlob, error) {
 	file, err := openOrCreate(path + ".gofsdp-" + rand.Text() + partialSuffix)
 	if err != nil {
 		return nil, err
@@ -69,12 +68,16 @@ func openPartial(ctx context.Context, path string, f remoteFile) (*partialBlob, 
 }
 
 // partials returns the partial files of the blob at path, including an earlier release's.
-func partials(path string) (found []fs.FileInfo) {
-	entries, _ := os.ReadDir(filepath.Dir(path)) // a missing directory has none
+func partials(path string) []fs.FileInfo { return allPartials(filepath.Dir(path))[filepath.Base(path)] }
+
+// allPartials returns the partial files in a directory of blobs, by the name of their blob.
+func allPartials(dir string) map[string][]fs.FileInfo {
+	found := map[string][]fs.FileInfo{}
+	entries, _ := os.ReadDir(dir) // a missing directory has none
 	for _, e := range entries {
-		if rest, ok := strings.CutPrefix(e.Name(), filepath.Base(path)); ok && (rest == partialSuffix || strings.HasPrefix(rest, ".gofsdp-")) {
+		if blob, rest, _ := strings.Cut(e.Name(), "."); "."+rest == partialSuffix || strings.HasPrefix(rest, "gofsdp-") {
 			if info, err := e.Info(); err == nil {
-				found = append(found, info)
+				found[blob] = append(found[blob], info)
 			}
 		}
 	}

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -27,7 +29,8 @@ type downloader struct {
 	repo   hfcache.Repo
 	commit string
 
-	damaged []string // stamp paths of the blobs that failed verification
+	damaged         sync.Map                 // has the stamp paths of the blobs that failed verification
+	earlierPartials map[string][]fs.FileInfo // set during fetchInParallel
 }
 
 func (d *downloader) blobPath(f remoteFile) string {
@@ -104,7 +107,8 @@ func (d *downloader) fetchWeights(ctx context.Context, files map[string]remoteFi
 	return d.fetchAll(ctx, "weights", shards)
 }
 
-// fetchAll checks that the files fit the disk, then downloads them in order.
+// fetchAll checks that the files fit the disk, then downloads them: a dataset's in parallel, and a model's in order,
+// since each of its shards already uses all Connections.
 func (d *downloader) fetchAll(ctx context.Context, what string, files []remoteFile) error {
 	var need int64
 	for _, f := range files {
@@ -117,6 +121,9 @@ func (d *downloader) fetchAll(ctx context.Context, what string, files []remoteFi
 			return err
 		}
 		d.client.log("downloading %s of %s@%.8s (%s) to %s", what, d.repo.ID, d.commit, text.Bytes(need), filepath.Dir(d.repo.Dir))
+	}
+	if d.client.kind == "dataset" {
+		return d.fetchInParallel(ctx, files)
 	}
 	for _, f := range files {
 		if err := d.fetchFile(ctx, f); err != nil {
@@ -149,7 +156,7 @@ func (d *downloader) fetchFile(ctx context.Context, f remoteFile) error {
 		if err := d.download(ctx, f); err != nil && !d.intact(ctx, blob) && !d.intact(ctx, link) {
 			return fmt.Errorf("downloading %s: %w", f.Path, err)
 		}
-		removePartials(blob, partials(blob))
+		removePartials(blob, d.partialsOf(f))
 	}
 	if err := os.MkdirAll(filepath.Dir(link), 0o777); err != nil {
 		return err
@@ -183,6 +190,9 @@ func (d *downloader) lock(ctx context.Context, f remoteFile) (*os.File, error) {
 		if waited == time.Second {
 			d.client.log("waiting for another process to download %s", f.Path)
 		}
+		if waited < time.Second && d.earlierPartials != nil { // most small files take less than a listing
+			continue
+		}
 		for _, p := range partials(d.blobPath(f)) {
 			if p.ModTime().After(seen) {
 				seen = p.ModTime()
@@ -198,7 +208,7 @@ var flock = syscall.Flock
 
 // download completes and verifies a blob.
 func (d *downloader) download(ctx context.Context, f remoteFile) error {
-	blob, err := openPartial(ctx, d.blobPath(f), f)
+	blob, err := openPartial(ctx, d.blobPath(f), f, d.partialsOf(f))
 	if err != nil {
 		return err
 	}

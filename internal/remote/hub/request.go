@@ -20,7 +20,7 @@ var transport http.RoundTripper = newTransport()
 func newTransport() *http.Transport {
 	t := &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
-		MaxIdleConnsPerHost: Connections,
+		MaxIdleConnsPerHost: maxRequests,
 		IdleConnTimeout:     time.Minute,
 		Protocols:           new(http.Protocols),
 	}

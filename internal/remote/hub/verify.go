@@ -51,10 +51,11 @@ func (d *downloader) intact(ctx context.Context, path string) bool {
 		digest = filepath.Base(target)
 	}
 	stamps := d.stampPaths(digest, info)
+	_, damaged := d.damaged.Load(stamps[0])
 	switch {
 	case !blobName.MatchString(digest), slices.ContainsFunc(stamps, hfcache.Exists):
 		return true
-	case slices.Contains(d.damaged, stamps[0]):
+	case damaged:
 		return false
 	}
 	switch got, err := hashFile(ctx, path, newHash(digest, info.Size())); {
@@ -64,7 +65,7 @@ func (d *downloader) intact(ctx context.Context, path string) bool {
 		d.stamp(digest, info)
 	case !d.edited(path):
 		d.client.log("warning: %s is damaged: its content does not match its hash", path)
-		d.damaged = append(d.damaged, stamps[0])
+		d.damaged.Store(stamps[0], true)
 		return false
 	}
 	return true
