@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"strings"
 
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
@@ -11,6 +12,9 @@ import (
 func (s *fileService) Read(ctx context.Context, r *pb.Extent) (*pb.Chunk, error) {
 	if !s.control.authenticated(ctx) {
 		return nil, errUnauthenticated
+	}
+	if name, ok := strings.CutPrefix(r.Name, requestPrefix); ok {
+		return s.answer(ctx, name, r.Offset)
 	}
 	if s.served == "" || r.Length < 0 || r.Length > maxMessage/2 {
 		return nil, fmt.Errorf("%d bytes of %s are not served", r.Length, r.Name)

@@ -27,6 +27,8 @@ type fileService struct {
 	control control
 	dir     string
 	served  string // Job.Serve
+
+	onRequest func(context.Context, string) ([]byte, error)
 }
 
 var errUnauthenticated = status.Error(codes.Unauthenticated, "transfers need the run's secret")

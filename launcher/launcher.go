@@ -37,6 +37,9 @@ type Job struct {
 	// OnReport, if set, receives each Client.Report. Calls are never concurrent, and keep each rank's order. It must
 	// not block for long.
 	OnReport func(rank int, kind, text string)
+	// OnRequest, if set, answers Client.Request. Calls may be concurrent. It is called for each MiB of an answer,
+	// and must then return the same bytes. Use it for what is too large for Config, of which each rank gets a copy.
+	OnRequest func(ctx context.Context, name string) ([]byte, error)
 	// OnEnd, if set, gets the outcome before Run waits for uploads and output, which a
 	// hung disk can block.
 	OnEnd func(Outcome)
@@ -115,7 +118,7 @@ func Run(ctx context.Context, job Job) (Outcome, error) {
 		grpc.ConnectionTimeout(job.Deadline), grpc.WaitForHandlers(true),
 	)
 	pb.RegisterControlServer(server, service)
-	pb.RegisterFilesServer(server, &fileService{control: ctl, dir: job.Dir, served: job.Serve})
+	pb.RegisterFilesServer(server, &fileService{control: ctl, dir: job.Dir, served: job.Serve, onRequest: job.OnRequest})
 	var serving sync.WaitGroup
 	serving.Go(func() { server.Serve(listener) }) // returns when server.Stop is called
 	defer func() {
