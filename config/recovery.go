@@ -19,7 +19,7 @@ type Checkpoint struct {
 
 // Failure controls automatic recovery.
 type Failure struct {
-	MaxFailures int `yaml:"max_failures" default:"0" min:"-1" help:"Number of restarts from the last checkpoint after a lost process, node or link, or a hang; -1 means no limit."`
+	MaxFailures int `yaml:"max_failures" default:"0" min:"-1" help:"Number of restarts from the last checkpoint after a lost process, node or link, or a hang. The count starts again at each checkpoint of a later step. 0 means none, and -1 no limit."`
 }
 
 // Interval returns Every as steps or as a duration. Both are zero if it is off or invalid.

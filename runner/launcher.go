@@ -33,6 +33,8 @@ type coordinator struct {
 
 	storage     storage
 	checkpoints *checkpoints
+	restarts    restarts
+	listing     []byte // see requestListing
 
 	rec         *record.Run
 	dir         *runDir          // nil until it is created
@@ -168,11 +170,14 @@ func (c *coordinator) handle(rank int, e event) error {
 			nodes[n] = *e.Node
 		}
 		return c.writeRecord()
+	case e.Listing != nil:
+		return c.keepListing(e.Listing)
 	case e.Damaged:
 		c.checkpoints.sawDamage = true
 	case e.Shard != nil:
 		c.collectShard(e.Shard)
 	case e.Exported:
+		c.restarts.exportSkipped = false
 		c.dir.removeExportsUpTo(e.Trained)
 		_ = c.writeRecord() // finish writes it again, with the reserved space
 	case e.Output != nil:
@@ -263,6 +268,8 @@ func (c *coordinator) collectShard(shard *savedShard) {
 		}
 		return
 	}
+	c.checkpoints.newest, c.checkpoints.ofAdapter = shard.Step, whole.Adapter != nil
+	c.restarts.reached(shard.Step)
 	if times := &c.attempt().CheckpointSeconds; !shard.Final || times.Save == 0 { // periodic saves say more about the pause
 		times.Save, times.Pause = time.Since(start).Seconds(), shard.Pause.Seconds()
 	}

@@ -27,11 +27,11 @@ const maxRetryPause = 15 * time.Second
 
 // run makes attempts until one ends for a reason that a restart cannot fix.
 func (c *coordinator) run(ctx context.Context) error {
-	limit := c.spec.Config.Run.Failure.MaxFailures
+	c.restarts.limit = c.spec.Config.Run.Failure.MaxFailures
 	var cause error // of the last restart
-	for failures := 1; ; failures++ {
+	for restarted := false; ; {
 		err := c.runWithFallback(ctx)
-		for failures > 1 && exit.Code(ctx, err) == exit.NoResources && c.shrink() {
+		for restarted && exit.Code(ctx, err) == exit.NoResources && c.shrink() {
 			c.attempt().End(outcomeOf(exit.NoResources, err, nil))
 			c.warnf("%s; trying %s", oneLine(err), text.Count(c.spec.Config.Scaling.Nodes, "node"))
 			err = c.runWithFallback(ctx)
@@ -48,15 +48,17 @@ func (c *coordinator) run(ctx context.Context) error {
 		if err != nil && !isFailure && ctx.Err() == nil && c.rec.Resumable && c.canRepeatAttempt() {
 			c.attempt().End(outcomeOf(code, err, nil))
 			c.warnf("%s; restarting%s", next[0].Error, c.fallBack(next))
-			failures--
 			continue
 		}
-		transient := code == exit.Hung || code == exit.Lost || failures > 1 && exit.Cause(code, err) == exit.CauseHubUnavailable
-		if !transient || ctx.Err() != nil || limit >= 0 && failures > limit || !c.rec.Resumable {
+		transient := code == exit.Hung || code == exit.Lost || restarted && exit.Cause(code, err) == exit.CauseHubUnavailable
+		c.restarts.reached(c.inference.replies.Count)
+		if !transient || ctx.Err() != nil || !c.restarts.allowed() || !c.rec.Resumable {
 			return err
 		}
 		c.attempt().End(outcomeOf(code, err, nil))
-		c.warnf("%s; restarting%s (failure %d, run.failure.max_failures: %d)", oneLine(err), c.fallBack(next), failures, limit)
+		restarted = true
+		c.restarts.used++
+		c.warnf("%s; restarting%s (failure %d, run.failure.max_failures: %d)", oneLine(err), c.fallBack(next), c.restarts.used, c.restarts.limit)
 		if progress.Sleep(ctx, restartPause) != nil {
 			return stopCause(ctx)
 		}
@@ -116,6 +118,8 @@ func (c *coordinator) runAttempt(ctx context.Context) (err error) {
 		return exit.User(err)
 	}
 	c.inheritFallbacks()
+	c.inheritListing()
+	c.restarts.reached(c.spec.Resume.Step) // its commit may have succeeded only on a retry
 	s, number := c.spec.Config.Scaling, len(c.rec.Attempts)
 	c.rec.Attempts = append(c.rec.Attempts, record.NewAttempt(number, s.Nodes, s.Workers/s.Nodes))
 	c.attempt().ResumedStep, c.attempt().ResumedFrom = c.spec.Resume.Step, c.spec.Resume.Dir

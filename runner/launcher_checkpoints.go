@@ -26,6 +26,8 @@ type checkpoints struct {
 	warnf      warner
 	verifyData bool // before loading, because the attempt cannot be repeated
 
+	newest    int                   // the step of the last one that was committed to this run or loaded from it
+	ofAdapter bool                  // they hold only an adapter
 	sawDamage bool                  // a rank found damage, so checkpoints are now verified before loading
 	shards    map[int][]*savedShard // of the attempt's uncommitted checkpoints, by step
 	failed    []record.FailedSave   // of all of this launcher's attempts
@@ -50,6 +52,7 @@ func (k *checkpoints) choose(ctx context.Context, own []string, restart bool) (p
 		if err := k.checkOwn(&p, restart); err != nil {
 			return resumePoint{}, err
 		}
+		k.newest, k.ofAdapter = p.Step, p.Adapter != nil
 		damaged, p.OwnBytes = own[:slices.Index(own, p.Dir)], int64(len(own))*p.Bytes()
 	}
 	return p, k.storage.clear(ctx, damaged)
@@ -149,7 +152,8 @@ func (k *checkpoints) firstIntact(ctx context.Context, dirs []string) (resumePoi
 func (k *checkpoints) add(shard *savedShard, ranks int) (whole savedShard, complete bool) {
 	others := k.shards[shard.Step]
 	if len(others)+1 < ranks {
-		k.shards[shard.Step] = append(others, shard)
+		// The rest is the same on all ranks, and can be megabytes.
+		k.shards[shard.Step] = append(others, &savedShard{Manifest: trainstate.Manifest{Files: shard.Files}, Error: shard.Error})
 		return whole, false
 	}
 	delete(k.shards, shard.Step)

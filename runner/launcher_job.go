@@ -38,34 +38,43 @@ func (c *coordinator) launch(ctx context.Context) error {
 	}
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	type report struct {
-		rank int
-		data string
+	state, err := compressJSON(c.spec.savedWork)
+	if err != nil {
+		return err
 	}
-	reports := make(chan report, eventBacklog)
-	job.OnReport = func(rank int, _, data string) { reports <- report{rank, data} }
 	started := make(chan struct{})
 	job.Gate, job.GateKey = started, exportBarrier
 	var recordErr error
+	recordEvent := func(rank int, encoded []byte) {
+		var e event
+		err := json.Unmarshal(encoded, &e)
+		if err == nil {
+			err = c.handle(rank, e)
+		}
+		if e.Started {
+			close(started)
+		}
+		if err != nil && recordErr == nil {
+			recordErr = err
+			stop(err)
+		}
+	}
+	queue := make(chan func(), eventBacklog)
+	job.OnReport = joinParts(func(rank int, encoded []byte) { queue <- func() { recordEvent(rank, encoded) } })
+	job.OnRequest = func(call context.Context, request string) ([]byte, error) {
+		if request == requestState {
+			return state, nil
+		}
+		return c.answerAfter(ctx, call, queue, request)
+	}
 	var writer sync.WaitGroup
 	writer.Go(func() {
-		for r := range reports {
-			var e event
-			err := json.Unmarshal([]byte(r.data), &e)
-			if err == nil {
-				err = c.handle(r.rank, e)
-			}
-			if e.Started {
-				close(started)
-			}
-			if err != nil && recordErr == nil {
-				recordErr = err
-				stop(err)
-			}
+		for work := range queue {
+			work()
 		}
 	})
 	outcome, err := runJob(ctx, job, func() {
-		close(reports)
+		close(queue)
 		writer.Wait()
 	})
 	if err != nil {

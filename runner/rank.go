@@ -183,7 +183,7 @@ func allGather[T any](r *rank, key string, value T) ([]T, error) {
 	if err != nil {
 		return nil, err
 	}
-	parts, err := r.Exchange(r.session.Context(), key, data)
+	parts, err := exchangeInParts(r, key, data)
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package runner
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
@@ -55,4 +56,27 @@ func (s *saver) saveAfterFailedExport(sum train.Summary, exportErr error) error 
 		s.printf("note: that checkpoint has the weights of step %d (train.export_best)\n", sum.Restored)
 	}
 	return errors.Join(exportErr, s.save(sum, false))
+}
+
+// restartFollows reports whether a stopped run restarts from a checkpoint of this step, and so needs no export.
+// It is collective.
+func (r *rank) restartFollows(step int) (bool, error) {
+	if r.cfg.Run.Failure.MaxFailures == 0 || step == 0 {
+		return false, nil
+	}
+	if err := r.meet(); err != nil { // all shards are now reported
+		return false, err
+	}
+	var answer []byte
+	if r.start.Rank == 0 {
+		r.watchdog.enter("checkpoint") // the answer waits for its commit
+		defer r.watchdog.enter("")
+		answer, _ = r.session.Request(fmt.Sprint(requestRestart, " ", step)) // when in doubt, export
+	}
+	restarts, err := allGather(r, "restart", len(answer) > 0)
+	if err != nil || !restarts[0] {
+		return false, err
+	}
+	r.printf("stopped after step %d; the run restarts from its checkpoint\n", step)
+	return true, nil
 }

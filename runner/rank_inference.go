@@ -91,16 +91,17 @@ func (r *inferenceRank) prepareJob() (job answer.Job, err error) {
 	if err := r.pinModel(r.ctx, &work, use); err != nil {
 		return job, err
 	}
+	if r.ctx, err = r.pinInputs(r.ctx); err != nil {
+		return job, err
+	}
 	if r.start.LocalRank == 0 {
 		if r.inputs, err = r.download(work, use); err != nil {
 			return job, r.inputError(err)
 		}
 	}
-	all, err := allGather(r.rank, "inputs", r.inputs)
-	if err != nil {
+	if r.inputs, err = shareInNode(r.rank, "inputs", r.inputs); err != nil {
 		return job, err
 	}
-	r.inputs = all[r.start.Rank-r.start.LocalRank]
 	r.rec.Model = record.Model{
 		Source:        record.Known(cfg.Model),
 		Weights:       "loaded",

@@ -5,14 +5,11 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
-	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
@@ -29,9 +26,9 @@ type inputs struct {
 	Config, Weights, Data, Task string    // digests
 	ChatTemplate                string    // digest of data.chat_template
 	Rewards                     string    // digest of the files of rewards and tools
-	DataIndex                   []byte    // lets the node's other ranks open the token cache
 	Checkpoints                 retention // rank 0's decision
-	Paths                       inputPaths
+
+	node nodeInputs // not exchanged
 }
 
 // preparedRank is a rank whose inputs have passed all checks.
@@ -70,7 +67,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	if err := r.pinModel(ctx, &work, use); err != nil {
 		return nil, err
 	}
-	if err := r.pinDatasets(ctx); err != nil {
+	if ctx, err = r.pinInputs(ctx); err != nil {
 		return nil, err
 	}
 	layout, err := r.chooseSettings(ctx, &work, r.newPlace())
@@ -106,8 +103,11 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	if err := r.compareInputs(all); err != nil {
 		return nil, exit.User(err)
 	}
+	node, err := shareInNode(r.rank, "inputs", mine.node)
+	if err != nil {
+		return nil, err
+	}
 	if r.start.LocalRank != 0 {
-		node := all[r.start.Rank-r.start.LocalRank]
 		work.DataIndex = node.DataIndex
 		node.Paths.apply(&work)
 		if run, err = train.Check(ctx, work, layout.place, r.backend.Device.Info(), nil); err != nil {
@@ -187,8 +187,8 @@ func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, l lay
 			logf("warning: %s", warning)
 		}
 	}
-	in = inputs{Data: run.Data.Fingerprint, Task: run.TaskDigest(), ChatTemplate: chatTemplateDigest(run), DataIndex: run.Data.Index()}
-	in.Paths = pathsOf(work)
+	in = inputs{Data: run.Data.Fingerprint, Task: run.TaskDigest(), ChatTemplate: chatTemplateDigest(run)}
+	in.node = nodeInputs{DataIndex: run.Data.Index(), Paths: pathsOf(work)}
 	g := work.Train.GRPO
 	if in.Rewards, err = reward.Digest(reward.Entries(g.Rewards, g.Tools, g.EnvironmentFactory), g.RewardFiles); err != nil {
 		return run, in, err
@@ -246,23 +246,4 @@ func (r *registeredRank) compareInputs(all []inputs) error {
 		}
 	}
 	return nil
-}
-
-// pinDatasets records the commits of the Hub datasets. Rank 0 resolves them for all nodes,
-// and a resumed run keeps those of its checkpoint.
-func (r *rank) pinDatasets(ctx context.Context) (err error) {
-	d, task := r.cfg.Data, r.cfg.Train.Task.Path
-	if !slices.ContainsFunc(configkey.Values(r.cfg, configkey.Datasets), dataset.IsURI) {
-		return nil
-	}
-	saved := fetch.Revisions{}
-	for key, commit := range r.spec.Resume.Settings {
-		if name, ok := strings.CutPrefix(key, revisionPrefix); ok {
-			saved[name] = commit
-		}
-	}
-	r.rec.DatasetRevisions, err = broadcast(r, "dataset revisions", func() (fetch.Revisions, error) {
-		return fetch.PinData(ctx, d, task, saved, r.logf)
-	})
-	return err
 }

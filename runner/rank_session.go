@@ -26,6 +26,8 @@ type session interface {
 	Context() context.Context
 
 	send(event) error
+	// Request returns the result of coordinator.answer.
+	Request(name string) ([]byte, error)
 	// openDevice returns the rank's device. Ranks of one machine share its cores.
 	openDevice(backend.Choice, backend.RankOptions) (*backend.Rank, error)
 	// watch runs a watchdog until ctx ends, unless stalls cannot end this process.
@@ -64,6 +66,10 @@ func (s localSession) send(e event) error {
 	return s.c.handle(0, e)
 }
 
+func (s localSession) Request(name string) ([]byte, error) {
+	return s.c.answer(context.Background(), name)
+}
+
 func (localSession) Exchange(_ context.Context, _ string, value []byte) ([][]byte, error) {
 	return [][]byte{value}, nil
 }
@@ -81,7 +87,7 @@ func (s remoteSession) send(e event) error {
 	if err != nil {
 		return err
 	}
-	return s.Report("event", string(data))
+	return reportInParts(data, s.Report)
 }
 
 func (remoteSession) openDevice(c backend.Choice, o backend.RankOptions) (*backend.Rank, error) {

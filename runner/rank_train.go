@@ -97,6 +97,11 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 		}
 		sum, err = r.run.RestoreBest(restoring, sum, r.printLine)
 	}
+	if err == nil && sum.Interrupted {
+		if restarts, err := r.restartFollows(sum.Steps); restarts || err != nil {
+			return cmp.Or(err, stopCause(ctx))
+		}
+	}
 	if err := r.export(sum, saver, err); err != nil {
 		return err
 	}

@@ -94,7 +94,7 @@ func Train(ctx context.Context, cfg config.Config, o Options) (result Result, er
 	if cfg.Train.Infers() {
 		return result, c.concludeInference(c.run(ctx))
 	}
-	return result, c.run(ctx)
+	return result, c.withExportHint(ctx, c.run(ctx))
 }
 
 // Agent runs a node's agent and returns the exit code for its process. rankCommand
@@ -124,6 +124,9 @@ func Rank(ctx context.Context) int {
 	}()
 	s := remoteSession{client}
 	job, err := decodeSpec(client.Start())
+	if err == nil {
+		err = job.requestSavedWork(s)
+	}
 	if err == nil {
 		err = runRank(stop, s, job, os.Stdout)
 	}

@@ -42,9 +42,11 @@ type spec struct {
 
 	// With train.inference.
 	Explicit []string // the keys that a file or flag has set
-	Replies  answeredRows
 
-	Resume resumePoint
+	savedWork `json:"-"`
+	Continues bool // savedWork is not empty, so the ranks request it
+	Listed    bool // an earlier attempt has listed the remote inputs
+
 	Binary *provenance.Binary // the launcher's; nil on a cluster, where each node hashes its own
 
 	// URI is the run directory if it is on S3, and LeaseID identifies the launcher's lock on it.
@@ -56,6 +58,26 @@ type spec struct {
 	Dir      string   // the run directory, as the launcher sees it
 	Launcher string   // its host name
 	Defaults []string // NAME=value, for variables that a node does not set
+}
+
+// savedWork is what an attempt continues from. It grows with the ranks and the rows, and would not fit a start message.
+type savedWork struct {
+	Resume  resumePoint
+	Replies answeredRows // with train.inference
+}
+
+func (w *savedWork) hasSavedWork() bool { return w.Resume.Step > 0 || w.Replies.Count > 0 }
+
+// requestSavedWork completes a decoded spec.
+func (s *spec) requestSavedWork(from session) error {
+	if !s.Continues {
+		return nil
+	}
+	content, err := from.Request(requestState)
+	if err != nil {
+		return err
+	}
+	return decompressJSON(content, &s.savedWork)
 }
 
 // resumePoint is the checkpoint that an attempt loads. The zero value is a start from step 0.
@@ -77,6 +99,7 @@ func (s *spec) encode() ([]byte, error) {
 	b := config.Bind(&sent.Config)
 	sent.Config = s.Config
 	sent.YAML = string(b.Marshal())
+	sent.Continues = s.hasSavedWork()
 	return json.Marshal(sent)
 }
 
@@ -151,6 +174,7 @@ type event struct {
 	Node     *record.Node      `json:",omitempty"`
 	Record   *record.Run       `json:",omitempty"` // the ranks' part of run.json
 	Derived  derive.Values     `json:",omitzero"`
+	Listing  []byte            `json:",omitempty"` // see requestListing
 	Started  bool              `json:",omitempty"` // all checks have passed and step 1 is next
 	Step     *train.StepReport `json:",omitempty"`
 	Eval     *evaluation       `json:",omitempty"`

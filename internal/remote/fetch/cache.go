@@ -48,7 +48,11 @@ func download(ctx context.Context, cacheDir string, objects []store.Object, log 
 	}
 	var missing int
 	var size int64
+	stale := listingOf(ctx).Stale
 	for _, o := range objects {
+		if what, ok := stale[o.URI]; ok {
+			return "", staleError(o.URI, what)
+		}
 		if !hfcache.Exists(blob(o)) {
 			missing, size = missing+1, size+o.Size
 		}
@@ -74,6 +78,9 @@ func download(ctx context.Context, cacheDir string, objects []store.Object, log 
 func cacheObject(ctx context.Context, o store.Object, blob, link string) (err error) {
 	if !hfcache.Exists(blob) {
 		err = o.Download(ctx, blob)
+		if missing, ok := errors.AsType[*fs.PathError](err); ok && missing.Path == o.URI {
+			return fmt.Errorf("%s was deleted before its download; restore it, or try again", o.URI)
+		}
 	}
 	if err == nil {
 		err = os.MkdirAll(filepath.Dir(link), 0o777)

@@ -53,7 +53,7 @@ func modelFiles(ctx context.Context, name, cacheDir string, o hub.Options) (stri
 }
 
 func modelObjects(ctx context.Context, uri string, weights bool) ([]store.Object, error) {
-	objects, err := store.List(ctx, uri)
+	objects, err := listPrefix(ctx, uri)
 	has := func(name string) bool {
 		return slices.ContainsFunc(objects, func(o store.Object) bool { return o.Name == name })
 	}
@@ -98,7 +98,7 @@ func PinnedData(ctx context.Context, s *data.Settings, task *[]string, pins Revi
 
 // EvalData is Data for an s.Path that is only evaluated, and so means a dataset's test split.
 func EvalData(ctx context.Context, s *data.Settings, log func(string, ...any)) error {
-	return fetchData(ctx, s, []pathList{{"data.path", &s.Path, dataset.Testing, *s}}, nil, log)
+	return fetchData(ctx, s, []pathList{{"data.path", &s.Path, dataset.Testing, *s}}, listingOf(ctx).Revisions, log)
 }
 
 func fetchData(ctx context.Context, s *data.Settings, lists []pathList, pins Revisions, log func(string, ...any)) (err error) {
@@ -147,7 +147,7 @@ type dataSelector func(baseName string) bool
 
 // objects expands an object, a prefix or a glob.
 func (includes dataSelector) objects(ctx context.Context, uri string) ([]store.Object, error) {
-	if o, err := store.Head(ctx, store.Join(uri)); err == nil {
+	if o, err := headObject(ctx, store.Join(uri)); err == nil {
 		return []store.Object{o}, nil
 	}
 	// If Head failed for another reason than absence, List gives the better error.
@@ -156,7 +156,7 @@ func (includes dataSelector) objects(ctx context.Context, uri string) ([]store.O
 		i = strings.LastIndex(uri[:i], "/") + 1
 		dir, pattern = uri[:i], path.Clean(uri[i:])
 	}
-	objects, err := store.List(ctx, dir)
+	objects, err := listPrefix(ctx, dir)
 	if err != nil {
 		return nil, err
 	}
@@ -179,14 +179,14 @@ func (includes dataSelector) objects(ctx context.Context, uri string) ([]store.O
 
 // tokenizerObjects returns a tokenizer file and, for a tokenizer.json, the settings beside it.
 func tokenizerObjects(ctx context.Context, uri string) ([]store.Object, error) {
-	tokenizer, err := store.Head(ctx, uri)
+	tokenizer, err := headObject(ctx, uri)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%s does not exist; name a tokenizer.json", uri)
 	}
 	if err != nil || path.Base(uri) != hfcache.TokenizerFile {
 		return []store.Object{tokenizer}, err
 	}
-	objects, err := store.List(ctx, store.Join(uri, ".."))
+	objects, err := listPrefix(ctx, store.Join(uri, ".."))
 	return slices.DeleteFunc(objects, func(o store.Object) bool { return !isMetadata(o.Name) }), err
 }
 

@@ -39,7 +39,7 @@ func fetchImages(ctx context.Context, s *data.Settings, lists []pathList, log fu
 
 // imageObjects returns the objects below a prefix that rows name, or all if some rows are not on this machine.
 func imageObjects(ctx context.Context, uri string, lists []pathList) ([]store.Object, error) {
-	objects, err := store.List(ctx, uri)
+	objects, err := listPrefix(ctx, uri)
 	if err != nil {
 		return nil, err
 	} else if len(objects) == 0 {

@@ -52,10 +52,10 @@ func ChatTemplate(ctx context.Context, name, cacheDir string, log func(string, .
 
 // templateObjects returns a template file, or the template files of a model's prefix.
 func templateObjects(ctx context.Context, uri string) ([]store.Object, error) {
-	if o, err := store.Head(ctx, store.Join(uri)); err == nil {
+	if o, err := headObject(ctx, store.Join(uri)); err == nil {
 		return []store.Object{o}, nil
 	}
-	objects, err := store.List(ctx, uri)
+	objects, err := listPrefix(ctx, uri)
 	objects = slices.DeleteFunc(objects, func(o store.Object) bool { return !slices.Contains(hub.TemplateFiles, o.Name) })
 	if err == nil && len(objects) == 0 {
 		err = fmt.Errorf("%s is neither an object nor a prefix with chat_template.jinja or tokenizer_config.json; name a Jinja file or a model", uri)
