@@ -37,7 +37,7 @@ type corpus struct {
 	onImagePath func(root imageref.Root, name string)
 
 	missingBytes []byte // that the tokenizer has no token for
-	replay       []ReplayPrompt
+	replay       replayPool
 	// onBadRow, if set, sees each skipped row, and ends the pass by returning false.
 	onBadRow func(rows.Row, error) bool
 }

@@ -78,7 +78,12 @@ func (c cache) openIndex(ctx context.Context, s Settings, o Options) (*Data, err
 		return nil, err
 	}
 	x.Findings = cmp.Or(x.Findings, &findings{})
-	if x.Findings.replay, err = readReplayPrompts(ctx, s, t, orDiscard(nil)); err != nil {
+	pool, err := readReplayPrompts(ctx, s, t, orDiscard(nil))
+	if err != nil {
+		return nil, err
+	}
+	pool.matches = x.Findings.ReplayMatches
+	if x.Findings.replay, err = pool.choose(s, orDiscard(nil)); err != nil {
 		return nil, err
 	}
 	file, err := openTokenFile(ctx, c.tokensPath(x.Key), x.Key)

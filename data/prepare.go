@@ -59,6 +59,7 @@ type findings struct {
 	Sources      []SourceStats
 
 	ThinkingOn, ThinkingOff int
+	ReplayMatches bitset // see replayPool
 
 	mixture mixture        // set by divide
 	replay  []ReplayPrompt // all that divide may use
@@ -247,7 +248,10 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	d.TokenizerDigest, d.TemplateDigest = fmt.Sprintf("sha256:%x", fingerprint), b.templateDigest(docs.settings.Template)
 	d.findings = &findings{StopTokens: b.stopTokens(file), Corrections: docs.corrections.names, SourceEnds: docs.sourceEnds()}
 	d.findings.ThinkingOn, d.findings.ThinkingOff = docs.replies.thinkingOn, docs.replies.thinkingOff
-	d.findings.replay = docs.replay
+	d.findings.ReplayMatches = docs.replay.matches
+	if d.findings.replay, err = docs.replay.choose(docs.settings, c.log); err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
 	d.Stats.Incomplete = b.notes.Omitted.Chats
 	b.notes.Omitted.report(d.Stats.Documents, c.log)
 	omitted, err := d.divide(docs.settings, e, docs.held)

@@ -73,6 +73,7 @@ type QuestionReader struct {
 	Images *ImageTable
 
 	hasChoices bool // the current row is a multiple-choice question
+	onQuestion func(*document) // if set, it sees the row of each question before that is yielded
 }
 
 // Read streams the questions of s.Path.
@@ -120,6 +121,9 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 				}
 				if r.Scored && !c.readsChoices && !s.Tools {
 					q.Row = "{}" // a task would score its "choices" by likelihood
+				}
+				if r.onQuestion != nil {
+					r.onQuestion(d)
 				}
 				if !yield(Prompt{Question: q, Input: d.promptInput(q, s)}, err) {
 					return errStop

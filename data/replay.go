@@ -155,6 +155,8 @@ func (d *Data) describeReplay() string {
 	line := fmt.Sprintf("replay: %d of the %d examples of an epoch (%.3g%%) are the base's own replies to %s",
 		n, all, 100*float64(n)/float64(all), text.Count(len(d.file.replay), "prompt"))
 	switch wanted := wantedReplay(d.settings.Replay, all-n); {
+	case len(d.settings.ReplayKeys) > 0:
+		line += ", from the checkpoint"
 	case n > wanted:
 		line += ", which is the minimum"
 	case n < wanted && len(d.file.replay) < maxReplayPrompts:

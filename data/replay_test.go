@@ -126,7 +126,7 @@ func TestReplayPromptFiles(t *testing.T) {
 		got := replayTexts(mustOpen(t, s, Options{Log: l.log}))
 		slices.Sort(got[:2])
 		want := []string{"user:Hallo" + eot + "\nassistant:", "user:Wie spät?" + eot + "\nassistant:"}
-		if len(got) != 36 || !slices.Equal(got[:2], want) || !strings.Contains(l.String(), "only 2 distinct prompts") {
+		if len(got) != 36 || !slices.Equal(got[:2], want) || !strings.Contains(l.String(), "has 2 distinct prompts") {
 			t.Errorf("%s: got %d prompts, from %q, and:\n%s", name, len(got), got[:3], &l)
 		}
 	}
@@ -179,4 +179,54 @@ func TestReplayErrors(t *testing.T) {
 		_, err := Open(t.Context(), s, Options{})
 		wantError(t, err, want)
 	}
+}
+
+func replayKeys(d *Data) (keys []string) {
+	for _, p := range d.ReplayPrompts() {
+		keys = append(keys, p.Key)
+	}
+	return keys
+}
+
+func TestReplayLeavesOutPromptsOfDataAndTask(t *testing.T) {
+	s := replaySettings(t, testTemplate, 100)
+	s.Holdout, s.System = 0.2, "Label it."
+	dir := writeFiles(t, map[string]string{
+		"task.jsonl": chatLine("", "q first", "a", "q second", "b") + chatLine("", generalprompts.Replay()[0], "a"),
+		"lines.txt":  "q7\nHallo\n",
+		"table.csv":  "id,prompt\n1,q8\n2,q9\n3,Hallo\n",
+	})
+	task := filepath.Join(dir, "task.jsonl")
+	// Each count includes the built-in prompt that the task has.
+	for path, matches := range map[string]int{s.Path[0]: 101, task: 3, filepath.Join(dir, "lines.txt"): 2, filepath.Join(dir, "table.csv"): 3} {
+		var l lines
+		s.ReplayPrompts = []string{path}
+		d := mustOpen(t, s, Options{Log: l.log, Task: TaskRows{Path: []string{task}}})
+		got := replayTexts(d)
+		all := strings.Join(got, "")
+		if len(got) != 36 || strings.Contains(all, "user:q") || strings.Contains(all, generalprompts.Replay()[0]) ||
+			!strings.Contains(l.String(), fmt.Sprintf("leaves out %d prompts", matches)) {
+			t.Errorf("%s: got %d prompts, from %q, and:\n%s", path, len(got), got[:3], &l)
+		}
+		if other := replayTexts(mustOpen(t, s, Options{Index: d.Index()})); !slices.Equal(other, got) {
+			t.Errorf("%s: the index gives the prompts %q", path, other)
+		}
+	}
+}
+
+func TestReplayRepeatsSavedPrompts(t *testing.T) {
+	s := replaySettings(t, testTemplate, 400)
+	first := mustOpen(t, s, Options{})
+	s.ReplayKeys = replayKeys(first)
+	if mustOpen(t, s, Options{}).Fingerprint != first.Fingerprint {
+		t.Error("the saved keys change the fingerprint")
+	}
+	s.Path = replaySettings(t, testTemplate, 420).Path
+	grown := mustOpen(t, s, Options{})
+	if n, _ := grown.Train.Replayed(); n != 47 || len(s.ReplayKeys) != 44 || !slices.Equal(replayKeys(grown), s.ReplayKeys) {
+		t.Errorf("got %d examples of %d prompts, want 47 of the 44 saved ones", n, len(replayKeys(grown)))
+	}
+	s.ReplayPrompts = []string{writeFiles(t, map[string]string{"new.txt": "Hallo\n"})}
+	_, err := Open(t.Context(), s, Options{})
+	wantError(t, err, "replies to 44 other prompts")
 }

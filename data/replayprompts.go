@@ -1,6 +1,7 @@
 package data
 
 import (
+	"math"
 	"bufio"
 	"cmp"
 	"context"
@@ -25,7 +26,7 @@ const (
 	maxReplayPrompts = 2000
 )
 
-// ReplayPrompt is a prompt whose reply by the initial weights is trained on; see Settings.Replay.
+// ReplayPrompt is a prompt whose reply by the base is trained on; see Settings.Replay.
 type ReplayPrompt struct {
 	Key       string // identifies the prompt and its thinking mode in a checkpoint
 	IDs       []int32
@@ -37,40 +38,36 @@ type replayReader struct {
 	tok      *tokenizer.Tokenizer
 	template *chat.Template
 	seen     map[string]bool
-	prompts  []ReplayPrompt
+	prompts  []replayCandidate
+	limit int // of len(prompts)
 }
 
-// readReplayPrompts returns all prompts that replay may use, in the order in which it takes them.
-// There are none without replay, or for a model without a chat template of its own.
-func readReplayPrompts(ctx context.Context, s Settings, tok *tokenizer.Tokenizer, log func(string, ...any)) ([]ReplayPrompt, error) {
+// readReplayPrompts returns all prompts that replay may use. There are none without replay, or without a chat template.
+func readReplayPrompts(ctx context.Context, s Settings, tok *tokenizer.Tokenizer, log func(string, ...any)) (pool replayPool, _ error) {
 	if s.Replay == 0 {
-		return nil, nil
-	}
-	if _, err := chat.Load(tok.Dir()); errors.Is(err, chat.ErrNoTemplate) {
-		log("note: data.replay is skipped, because the model has no chat template")
-		return nil, nil
+		return pool, nil
 	}
 	template, err := chat.LoadFrom(s.ChatTemplate, tok.Dir())
-	if err != nil {
-		return nil, err
+	if errors.Is(err, chat.ErrNoTemplate) {
+		log("warning: %s", generalprompts.ReplayNeedsTemplate)
+		return pool, nil
+	} else if err != nil {
+		return pool, err
 	}
-	r := &replayReader{tok: tok, template: template, seen: map[string]bool{}}
-	limit := maxReplayPrompts
+	r := &replayReader{tok: tok, template: template, seen: map[string]bool{}, limit: maxReplayPrompts}
 	if len(s.ReplayPrompts) > 0 {
 		if err := r.readFiles(ctx, s, log); err != nil {
-			return nil, fmt.Errorf("data.replay_prompts: %w", reword(err, strings.NewReplacer("data.path: ", "").Replace))
+			return pool, fmt.Errorf("data.replay_prompts: %w", reword(err, strings.NewReplacer("data.path: ", "").Replace))
 		}
-		limit = minReplayPrompts
 	}
+	own := len(r.prompts)
+	r.limit = math.MaxInt
 	for _, message := range generalprompts.Replay() {
-		if len(r.prompts) >= limit {
-			break
-		}
 		if err := r.addMessage(message); err != nil {
-			return nil, fmt.Errorf("data.replay: %w", err)
+			return pool, fmt.Errorf("data.replay: %w", err)
 		}
 	}
-	return r.prompts, nil
+	return newReplayPool(r.prompts, own), nil
 }
 
 // readFiles reads the user's prompts and shuffles them, because a file may be sorted by topic.
@@ -87,14 +84,10 @@ func (r *replayReader) readFiles(ctx context.Context, s Settings, log func(strin
 		log("note: replay draws from the first %d distinct prompts of data.replay_prompts", maxReplayPrompts)
 	}
 	r.dropLongPrompts(log)
-	if n := len(r.prompts); n < minReplayPrompts {
-		log("warning: data.replay_prompts has only %s, so built-in English ones make up the minimum of %d",
-			text.Count(n, "distinct prompt"), minReplayPrompts)
-	}
 	order := identity(len(r.prompts))
 	generator := random{key(uint64(s.Seed), useDocuments, 0)}
 	generator.shuffle(order)
-	shuffled := make([]ReplayPrompt, len(order))
+	shuffled := make([]replayCandidate, len(order))
 	for i, from := range order {
 		shuffled[i] = r.prompts[from]
 	}
@@ -112,7 +105,7 @@ func (r *replayReader) dropLongPrompts(log func(string, ...any)) {
 	}
 	slices.Sort(lengths)
 	limit := max(minLimit, timesMedian*lengths[len(lengths)/2])
-	r.prompts = slices.DeleteFunc(r.prompts, func(p ReplayPrompt) bool { return len(p.IDs) > limit })
+	r.prompts = slices.DeleteFunc(r.prompts, func(p replayCandidate) bool { return len(p.IDs) > limit })
 	if dropped := len(lengths) - len(r.prompts); dropped > 0 {
 		log("note: replay leaves out %s of data.replay_prompts with more than %d tokens", text.Count(dropped, "prompt"), limit)
 	}
@@ -173,7 +166,9 @@ func (r *replayReader) readRows(ctx context.Context, s Settings, path string, lo
 	s.Path = []string{path}
 	empty, _ := r.template.Prompt(chat.Conversation{Messages: []chat.Message{{Role: chat.User}}}) // a row reports any error
 	r.seen[empty] = true                                                                          // an empty cell is skipped like an empty line
-	for q, err := range (QuestionReader{Unanswered: true, Log: log}).Read(ctx, s, r.tok) {
+	var question content
+	reader := QuestionReader{Unanswered: true, Log: log, onQuestion: func(d *document) { question = d.lastTurn().question() }}
+	for q, err := range reader.Read(ctx, s, r.tok) {
 		if errors.As(err, new(rows.UnknownColumns)) { // its advice is for the training rows
 			return fmt.Errorf(`%s has no prompts; give it a column "prompt" or "messages", or name a text file with one prompt per line`, path)
 		} else if err != nil || r.isFull() {
@@ -183,12 +178,12 @@ func (r *replayReader) readRows(ctx context.Context, s Settings, path string, lo
 		if r.nextThinks() {
 			switched = q.ThinkingPrompt
 		}
-		r.add(q.Prompt, cmp.Or(switched, q.Prompt))
+		r.add(q.Prompt, cmp.Or(switched, q.Prompt), question)
 	}
 	return nil
 }
 
-func (r *replayReader) isFull() bool { return len(r.prompts) == maxReplayPrompts }
+func (r *replayReader) isFull() bool { return len(r.prompts) == r.limit }
 
 func (r *replayReader) nextThinks() bool { return len(r.prompts)%2 == 1 }
 
@@ -198,17 +193,18 @@ func (r *replayReader) addMessage(message string) error {
 	}
 	rendered, err := generalprompts.Render(r.template, message, r.nextThinks())
 	if err == nil {
-		r.add(message, rendered)
+		r.add(message, rendered, turn{prompt: wordHash{}.with(message).sum}.question())
 	}
 	return err
 }
 
-// add ignores a prompt whose content, which is the same in both thinking modes, it has seen before.
-func (r *replayReader) add(content, rendered string) {
-	if r.seen[content] || r.isFull() {
+// add ignores a prompt whose source, which is the same in both thinking modes, it has seen before.
+func (r *replayReader) add(source, rendered string, question content) {
+	if r.seen[source] || r.isFull() {
 		return
 	}
-	r.seen[content] = true
-	digest := sha256.Sum256(fmt.Append(nil, content, r.nextThinks() && r.template.SwitchesThinking()))
-	r.prompts = append(r.prompts, ReplayPrompt{Key: fmt.Sprintf("%x", digest[:8]), IDs: r.tok.Encode(nil, rendered)})
+	r.seen[source] = true
+	digest := sha256.Sum256(fmt.Append(nil, source, r.nextThinks() && r.template.SwitchesThinking()))
+	prompt := ReplayPrompt{Key: fmt.Sprintf("%x", digest[:8]), IDs: r.tok.Encode(nil, rendered)}
+	r.prompts = append(r.prompts, replayCandidate{prompt, question})
 }

@@ -68,7 +68,7 @@ type Settings struct {
 	SequenceLength int           `yaml:"sequence_length" default:"512" min:"2" help:"Tokens per packed sequence."`
 	WholeRows      bool          `yaml:"whole_rows" default:"false" help:"Pack plain text like examples: a row or file that fits a sequence is never cut, and a longer one is split. Otherwise the text is joined and cut at every sequence boundary."`
 	SharePrefixes  bool          `yaml:"share_prefixes" default:"false" help:"Compute a prefix that chats or prompt/completion pairs have in common, such as a system prompt, once per sequence. Each example keeps its loss and gradient, but a step holds more examples and an epoch has fewer steps."`
-	Replay         float64       `yaml:"replay" default:"0" help:"Share of the supervised examples that are the initial weights' own replies to general prompts, such as 0.1. It keeps a chat model from forgetting how to answer those; 0 disables it."`
+	Replay         float64       `yaml:"replay" default:"0" help:"Share of the supervised examples that are the base model's own replies to general prompts, such as 0.1. It keeps a chat model from forgetting how to answer those; 0 disables it."`
 	ReplayPrompts  []string      `yaml:"replay_prompts" input:"replay" resume:"content" accepts:"string" help:"Prompts for replay, in place of the built-in English ones: text files with one per line, or datasets of prompts or chats, whose answers are not used."`
 	Images         ImageSettings `yaml:"images" help:"Images in chats, for models that read them."`
 	Tokenizer      string        `yaml:"tokenizer" input:"tokenizer" resume:"content" default:"model" help:"model uses the model's tokenizer; train trains one on the training split; anything else is the path of a tokenizer.json."`
@@ -88,6 +88,8 @@ type Settings struct {
 	Environment bool `yaml:"-" json:"-"`
 	// PromptLength is train.grpo.max_prompt_length, or 0. If LongRows drops rows, it also drops longer prompts.
 	PromptLength int `yaml:"-" json:"-"`
+	// ReplayKeys is set for a resumed run. It limits replay to the prompts, by ReplayPrompt.Key, to which the checkpoint has replies.
+	ReplayKeys []string `yaml:"-" json:"-"`
 }
 
 // ForPrompts returns a copy of s that reads the rows as prompts, into Data.Prompts. Each must leave

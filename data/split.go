@@ -152,6 +152,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 			return err
 		}
 		check.add(d, held)
+		c.replay.matchRow(d)
 		if held {
 			c.held.set(c.stats.Documents)
 			c.heldDocs++
@@ -189,6 +190,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	c.stats.TrainBytes = c.stats.TextBytes - c.stats.HeldOutBytes
 	digest.Sum(c.digest[:0])
 	c.leaks = check.finish()
+	c.replay.matchTask(c.task)
 	c.logFormats()
 	return nil
 }

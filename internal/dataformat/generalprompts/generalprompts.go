@@ -13,6 +13,9 @@ import (
 // ReplyTokens is the length at which replies are cut. A model that forgets goes wrong at their start.
 const ReplyTokens = 32
 
+// ReplayNeedsTemplate is the warning of a run that cannot render the prompts.
+const ReplayNeedsTemplate = "data.replay has no effect, because the model has no chat template; train a chat model, or remove the key"
+
 var (
 	//go:embed probes.txt
 	probes string
