@@ -33,6 +33,8 @@ type HeldOutReward struct {
 	Metrics Metrics `json:"metrics"` // by TRL's names, without eval_; always has "reward"
 
 	Replies *HeldOutReplies `json:"replies,omitempty"` // nil in records of v0.5.0
+	// TooManyFailed says that more episodes failed than train.grpo.max_failed_episodes allows.
+	TooManyFailed bool `json:"too_many_failed,omitempty"`
 }
 
 // HeldOutReplies is what a claim of learning needs to know about an evaluation, beyond its means.
@@ -50,7 +52,7 @@ type HeldOutReplies struct {
 // RewardWarning says that the rewards gave training little to learn from.
 type RewardWarning struct {
 	// Kind is "cut_off", "unscored", "all_wrong", "all_right" or "tied"; with Function, "constant" or "no_score";
-	// with tools, also "no_calls", "tool_errors" or "dropped_results".
+	// with tools, also "no_calls", "tool_errors" or "dropped_results"; of an evaluation, "failed_episodes" or "failed_evaluation".
 	Kind     string `json:"kind"`
 	Function string `json:"function,omitempty"` // one of GRPO.Rewards
 	Step     int    `json:"step"`

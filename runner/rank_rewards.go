@@ -105,11 +105,15 @@ func (r *preparedRank) summarizeRewards(ctx context.Context, sum train.Summary) 
 			r.logf("warning: the exported file was not scored: %s", oneLine(failure))
 		}
 	}
+	if e.TooManyFailed && r.cfg.Train.EvaluatesExport() {
+		r.printLine("warning: the exported file was not scored: %d of its %d episodes failed", e.Failed, e.Prompts)
+		e = train.Evaluation{}
+	}
 	line := fmt.Sprintf("held-out reward on %s: ", train.Number(after.Prompts, "prompt"))
 	if s := after.Replies; s != nil && s.Scored < after.Prompts {
 		line = fmt.Sprintf("held-out reward on the %d of %d prompts that had a score: ", s.Scored, after.Prompts)
 	}
-	if g.Before != nil {
+	if g.Before != nil && !g.Before.TooManyFailed {
 		line += fmt.Sprintf("%.4f at step %d, ", g.Before.Metrics["reward"], g.Before.Step)
 	}
 	line += fmt.Sprintf("%.4f at step %d", after.Metrics["reward"], after.Step)
@@ -193,7 +197,27 @@ func (c *rewardCheck) Evaluated(step int, e train.Evaluation) error {
 	if step == 0 {
 		c.rec.GRPO.Before = e.HeldOutReward(0)
 	}
-	return nil
+	return c.warnOfFailedEpisodes(step, e)
+}
+
+// warnOfFailedEpisodes reports each evaluation that does not count, and the first other one with failures.
+func (c *rewardCheck) warnOfFailedEpisodes(step int, e train.Evaluation) error {
+	failed := fmt.Sprintf("%d of %s failed", e.Failed, train.Number(e.Prompts, "held-out episode"))
+	w := record.RewardWarning{Kind: "failed_episodes", Step: step, Message: failed + ", so two steps are compared on the prompts that both scored"}
+	if e.TooManyFailed {
+		w.Kind = "failed_evaluation"
+		w.Message = fmt.Sprintf("%s, which is too many (%s), so this evaluation counts neither for the best step nor for train.patience; "+
+			"check the environment's errors in the log", failed, reward.MaxFailedKey)
+	}
+	g := &c.rec.GRPO
+	isSame := func(given record.RewardWarning) bool { return given.Kind == w.Kind && (given.Step == step || !e.TooManyFailed) }
+	if e.Failed == 0 || slices.ContainsFunc(g.Warnings, isSame) {
+		return nil
+	}
+	g.Warnings = append(slices.Clip(g.Warnings), w)
+	c.outErr = cmp.Or(c.outErr, c.console.End())
+	c.printf("warning: at step %d, %s\n", step, w.Message)
+	return c.send(event{Record: &c.rec})
 }
 
 // rewardFailure returns nil unless a reward function failed, which all ranks learn at once.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"math"
 
 	"github.com/gofsdp/gofsdp/fsdp"
 )
@@ -16,15 +15,20 @@ import (
 type bestStep struct {
 	Sequences string    `json:"sequences"` // identifies them
 	Step      int       `json:"step"`      // 0 until a step was evaluated
-	Losses    []float64 `json:"losses"`    // at Step, summed by observation
+	Losses    lossList `json:"losses"`    // at Step
 	Saved     bool      `json:"saved"`     // the engine's snapshot holds the weights of Step
-	Evaluated int       `json:"evaluated"` // the last step that was compared
-	Stale     int       `json:"stale"`     // evaluations since Step
+	Evaluated int       `json:"evaluated"` // the last step that was evaluated
+	Stale     int       `json:"stale"`     // evaluations that were compared since Step
 	Initial   float64   `json:"initial"`   // the sum of the losses at step 0; 0 if it was not evaluated
 
 	HasInitial bool `json:"has_initial,omitempty"` // Initial is valid even if it is 0, as a reward can be
 
-	terms, latest []float64 // by observation: the loss's terms, and its sum at Evaluated
+	// Checkpoints keep these only for rewards, since other evaluations always score every observation.
+	First      lossList `json:"first,omitempty"`  // at step 0
+	Latest     lossList `json:"latest,omitempty"` // at LatestStep
+	LatestStep int      `json:"latest_step,omitempty"` // the last step that was compared
+
+	terms []float64 // of each observation's loss
 }
 
 func (s Settings) checkBest() (errs []error) {
@@ -50,32 +54,51 @@ func newBestStep(terms []float64, fingerprint string, from *Resume, snapshot boo
 	return b
 }
 
-// observe compares a step's losses with the best ones. They are NaN if no prompt got a reward,
-// which is worse than any reward. It is collective.
-func (b *bestStep) observe(e *fsdp.Engine, step int, losses []float64) error {
+// observe records an evaluation, given this rank's part of its losses. It is collective.
+func (b *bestStep) observe(e *fsdp.Engine, step int, ev Evaluation, losses lossList) error {
+	if ev.TooManyFailed {
+		b.Evaluated = step
+		return nil
+	}
 	if err := e.Sum(losses); err != nil { // exact, since one rank has each sequence
 		return err
 	}
+	if !b.update(step, losses) || !e.Plan.Snapshot {
+		return nil
+	}
+	b.Saved = true
+	return e.SaveSnapshot()
+}
+
+// update compares a step with the best one on the observations that both scored, and reports whether it is the new best.
+// A step at which every reward is None is worse than any other.
+func (b *bestStep) update(step int, losses lossList) bool {
 	again := step == b.Evaluated
-	b.latest = losses
 	b.Evaluated = step
+	p := pairLosses(b.Losses, losses, b.terms)
+	if b.Step > 0 && losses.scored() > 0 && len(p.terms) == 0 {
+		return false
+	}
+	b.Latest = losses
+	b.LatestStep = step
 	switch {
-	case b.Step == 0 && math.IsNaN(total(losses)):
+	case b.Step == 0 && losses.scored() == 0:
 	case step == 0:
-		b.Initial, b.HasInitial = total(losses), true
+		b.First = losses
+		if losses.scored() == len(losses) {
+			b.Initial, b.HasInitial = total(losses), true
+		}
 	case again:
-	case b.Step > 0 && !(total(losses) < total(b.Losses)):
-		b.Stale++
-	default:
+	// Of two equal steps, the one with more scores wins. Otherwise nothing could beat a step that scored only solved prompts.
+	case b.Step == 0 || p.rise() < 0 || p.rise() == 0 && losses.scored() > b.Losses.scored():
 		b.Step = step
 		b.Losses = losses
 		b.Stale = 0
-		b.Saved = e.Plan.Snapshot
-		if b.Saved {
-			return e.SaveSnapshot()
-		}
+		return true
+	default:
+		b.Stale++
 	}
-	return nil
+	return false
 }
 
 func total(x []float64) (sum float64) {
@@ -85,24 +108,24 @@ func total(x []float64) (sum float64) {
 	return sum
 }
 
-// chosen returns the last evaluated step, unless it is worse than the best by more than one
-// standard error of their paired difference.
+// chosen returns the last evaluated step, unless the last one that was compared is worse than the best
+// by more than one standard error of their paired difference.
 func (b *bestStep) chosen() int {
-	if b.latest == nil || b.Step == 0 {
+	if b.Latest == nil || b.Step == 0 {
 		return b.Evaluated
 	}
-	rise := total(b.latest) - total(b.Losses)
-	n := float64(len(b.latest))
-	squares := 0.0
-	perTerm := rise / total(b.terms)
-	for i, terms := range b.terms {
-		residual := b.latest[i] - b.Losses[i] - perTerm*terms
-		squares += residual * residual
-	}
-	if math.IsNaN(rise) || rise > math.Sqrt(squares*n/max(n-1, 1)) {
+	if p := pairLosses(b.Losses, b.Latest, b.terms); len(p.terms) == 0 || p.rise() > p.standardError() {
 		return b.Step
 	}
 	return b.Evaluated
+}
+
+// sinceStart pairs step 0 with the best step. The result is empty if step 0 was not evaluated.
+func (b *bestStep) sinceStart() lossPairs {
+	if b.First == nil && (b.HasInitial || b.Initial != 0) { // the checkpoint has only the sum
+		return pairLosses(lossList{b.Initial}, lossList{total(b.Losses)}, []float64{total(b.terms)})
+	}
+	return pairLosses(b.First, b.Losses, b.terms)
 }
 
 // outOfPatience reports whether that value of train.patience ends the run.
@@ -113,7 +136,12 @@ func (r *Run) Best() []byte {
 	if r.best.Step == 0 {
 		return nil
 	}
-	state, _ := json.Marshal(r.best) // its numbers are finite
+	b := r.best
+	if !r.Work.Train.UsesRewards() {
+		b.First, b.Latest = nil, nil
+		b.LatestStep = 0
+	}
+	state, _ := json.Marshal(b) // no number is infinite
 	return state
 }
 
@@ -128,16 +156,16 @@ func (r *Run) RestoreBest(ctx context.Context, sum Summary, log func(string, ...
 	score, compared := r.Work.Train.objective().score, r.size().heldOut
 	measure, unit := score.name, Number(min(cmp.Or(r.Work.Train.EvalPacks, compared), compared), score.unit)
 	better, best, worsened := "lower", "lowest", "rose"
-	mean := func(sum float64) float64 { return sum / total(b.terms) }
+	mean := func(losses, terms []float64) float64 { return total(losses) / total(terms) }
 	if score.higherIsBetter {
 		better, best, worsened = "higher", "highest", "fell"
-		mean = func(sum float64) float64 { return (0 - sum) / total(b.terms) } // not -0
+		mean = func(losses, terms []float64) float64 { return (0 - total(losses)) / total(terms) } // not -0
 	}
 	if sum.StoppedEarly {
 		log("stopped early after step %d: %s without a %s held-out %s (train.patience)", sum.Steps, Number(b.Stale, "evaluation"), better, measure)
 	}
-	if (b.HasInitial || b.Initial != 0) && b.Initial < total(b.Losses) {
-		log("warning: the held-out %s was %s before training, %.4f against %.4f at the best step; lower train.lr, or check the data", measure, best, mean(b.Initial), mean(total(b.Losses)))
+	if p := b.sinceStart(); p.rise() > 0 {
+		log("warning: the held-out %s was %s before training, %.4f against %.4f at the best step; lower train.lr, or check the data", measure, best, mean(p.earlier, p.terms), mean(p.later, p.terms))
 	}
 	if sum.diverged && b.Saved {
 		log("training diverged, so step %d, the best, is exported (train.export_best)", b.Step)
@@ -147,13 +175,21 @@ func (r *Run) RestoreBest(ctx context.Context, sum Summary, log func(string, ...
 		return sum, nil
 	}
 	if sum.diverged {
-		log("note: step %d had the %s held-out %s, %.4f; with train.export_best, a run that diverges exports that step", b.Step, best, measure, mean(total(b.Losses)))
+		p := pairLosses(b.Losses, b.Losses, b.terms)
+		log("note: step %d had the %s held-out %s, %.4f; with train.export_best, a run that diverges exports that step", b.Step, best, measure, mean(p.later, p.terms))
 		return sum, nil
 	}
+	p := pairLosses(b.Losses, b.Latest, b.terms)
+	if n := len(p.terms); 0 < n && n < len(b.terms) {
+		unit = fmt.Sprintf("the %d of %s that both steps scored", n, unit)
+	}
 	rose := fmt.Sprintf("the %s on %s %s from %.4f at step %d to %.4f at step %d",
-		measure, unit, worsened, mean(total(b.Losses)), b.Step, mean(total(b.latest)), sum.Steps)
-	if math.IsNaN(total(b.latest)) {
-		rose = fmt.Sprintf("the reward was None for %s at step %d", unit, sum.Steps)
+		measure, unit, worsened, mean(p.earlier, p.terms), b.Step, mean(p.later, p.terms), b.LatestStep)
+	if len(p.terms) == 0 {
+		rose = fmt.Sprintf("the reward was None for %s at step %d", unit, b.LatestStep)
+	}
+	if b.LatestStep < sum.Steps {
+		rose += fmt.Sprintf(", and could not be compared at step %d", sum.Steps)
 	}
 	if !b.Saved {
 		log("warning: %s, which is exported; set train.export_best to true, or train for fewer steps", rose)

@@ -19,7 +19,7 @@ func TestLastStepIsKeptWithinOneStandardError(t *testing.T) {
 		{[]float64{14, 18, 9, 20}, 9},  // worse by 1, with a standard error of about 5
 		{[]float64{10, 20, 10, 20}, 9},
 	} {
-		b := bestStep{Step: 3, Losses: []float64{10, 20, 10, 20}, Evaluated: 9, latest: c.latest, terms: []float64{1, 2, 1, 2}}
+		b := bestStep{Step: 3, Losses: []float64{10, 20, 10, 20}, Evaluated: 9, Latest: c.latest, terms: []float64{1, 2, 1, 2}}
 		if got := b.chosen(); got != c.want {
 			t.Errorf("losses %v: step %d is chosen, want %d", c.latest, got, c.want)
 		}

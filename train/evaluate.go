@@ -24,6 +24,12 @@ type Evaluation struct {
 	Metrics *record.Metrics        `json:",omitzero"`
 	Prompts int                    `json:",omitzero"`
 	Replies *record.HeldOutReplies `json:",omitzero"` // only if those are all held-out prompts
+	// Unscored counts the Prompts without a reward, and Failed those of them whose environment failed.
+	Unscored int `json:",omitzero"`
+	Failed int `json:",omitzero"`
+	// TooManyFailed says that the failures exceed GRPO.MaxFailedEpisodes, or leave no episode. Such an
+	// evaluation counts neither for the best step nor for Settings.Patience.
+	TooManyFailed bool `json:",omitzero"`
 }
 
 // Evaluate computes the loss of the first packs sequences of set, of all where

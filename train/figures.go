@@ -43,7 +43,7 @@ func (e Evaluation) HeldOutReward(step int) *record.HeldOutReward {
 	if !hasMetric(e.Metrics, "reward") {
 		return nil
 	}
-	return &record.HeldOutReward{Step: step, Prompts: e.Prompts, Metrics: *e.Metrics, Replies: e.Replies}
+	return &record.HeldOutReward{Step: step, Prompts: e.Prompts, Metrics: *e.Metrics, Replies: e.Replies, TooManyFailed: e.TooManyFailed}
 }
 
 // Figures records the results; held-out figures only if they are those of the engine's

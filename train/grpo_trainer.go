@@ -12,7 +12,6 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 	"github.com/gofsdp/gofsdp/train/internal/grpo"
-	"github.com/gofsdp/gofsdp/train/internal/rollout"
 )
 
 // grpoTrainer makes a grpo.Trainer the trainer and the batchSource of a run.
@@ -72,7 +71,7 @@ func (t *grpoTrainer) observations() []float64 {
 	return slices.Repeat([]float64{1}, len(grpo.HeldOut(t.data, t.evalPrompts)))
 }
 
-// evaluate scores one greedy episode of each prompt. A loss is a negated reward.
+// evaluate scores one greedy episode of each prompt. A loss is a negated reward, or NaN if there is none.
 func (t *grpoTrainer) evaluate(ctx context.Context, step, n int, losses []float64) (Evaluation, error) {
 	prompts := grpo.HeldOut(t.data, n)
 	if len(prompts) == 0 {
@@ -90,13 +89,13 @@ func (t *grpoTrainer) evaluate(ctx context.Context, step, n int, losses []float6
 	} else if err != nil {
 		return Evaluation{}, fmt.Errorf("evaluation at step %d: %w", step, asRewardError(err, step))
 	}
-	mean, _ := rollout.MeanStd(s.Rewards[:len(losses)])
 	for _, i := range grpo.OwnIndexes(t.Generator.Engine.Plan, len(losses), 1) {
-		if losses[i] = -s.Rewards[i]; math.IsNaN(losses[i]) {
-			losses[i] = -mean // which leaves the mean unchanged
-		}
+		losses[i] = -s.Rewards[i]
 	}
 	ev := Evaluation{Loss: -s.Metrics["reward"], Targets: s.Tokens, Prompts: len(prompts), Metrics: &s.Metrics, Replies: s.Replies}
+	ev.Unscored = len(prompts) - lossList(s.Rewards).scored()
+	ev.Failed = s.Failures()
+	ev.TooManyFailed = t.TooManyFailed(s.Scores, len(prompts)) || t.TooManyFailed(s.Scores, len(losses))
 	if s.Replies == nil {
 		ev.BitsPerByte = math.NaN()
 	}

@@ -244,7 +244,7 @@ func (j *Job) evaluate(ctx context.Context, step, packs int, sum *Summary) error
 	}
 	ev, err := j.trainer.evaluate(ctx, step, packs, losses)
 	if err == nil && j.run != nil && finite(ev.Loss) {
-		err = j.run.best.observe(j.Engine, step, losses)
+		err = j.run.best.observe(j.Engine, step, ev, losses)
 	}
 	if isCanceled(err) {
 		sum.Interrupted = true

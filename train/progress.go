@@ -151,7 +151,11 @@ func (c *Console) Evaluated(step int, e Evaluation) error { return c.print(e.lin
 
 func (e Evaluation) line(step int) string {
 	if e.Prompts > 0 {
-		return fmt.Sprintf("step %d  held-out %s  on %s", step, rewardProgress(*e.Metrics, true), Number(e.Prompts, "prompt"))
+		prompts := Number(e.Prompts, "prompt")
+		if e.Unscored > 0 {
+			prompts = fmt.Sprintf("%d of %s", e.Prompts-e.Unscored, prompts)
+		}
+		return fmt.Sprintf("step %d  held-out %s  on %s", step, rewardProgress(*e.Metrics, true), prompts)
 	}
 	line := fmt.Sprintf("step %d  held-out loss %.4f%s", step, e.Loss, lossProgress(e.Metrics))
 	if !math.IsNaN(e.BitsPerByte) {

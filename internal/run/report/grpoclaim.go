@@ -62,6 +62,8 @@ func (r *run) rewardClaim() Claim {
 		return notTested.because("The run did not reach its final evaluation of the held-out prompts.").next(finishRun)
 	case after == nil || before == nil || min(totalReward(before).prompts, totalReward(after).prompts) < 2:
 		return notTested.because("Too few held-out prompts had a reward before and after training.").next("Hold out more prompts, and check that the rewards score them.")
+	case before.TooManyFailed || after.TooManyFailed:
+		return notTested.because("Too many held-out episodes failed before or after training.").next("Fix the environment, and score the base and the export with gofsdp eval.")
 	}
 	from, to := totalReward(before), totalReward(after)
 	gain := to.mean - from.mean

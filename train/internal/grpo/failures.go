@@ -45,6 +45,16 @@ func (s Scores) withoutFailures() Scores {
 	return rest
 }
 
+func (s Settings) allowedFailures(episodes int) int {
+	const rounding = 1e-9
+	return int(math.Floor(s.MaxFailedEpisodes*float64(episodes) + rounding))
+}
+
+// TooManyFailed reports whether the failures among the first n episodes exceed MaxFailedEpisodes, or leave none.
+func (s Settings) TooManyFailed(scores Scores, n int) bool {
+	return n > 0 && scores.slice(0, n).Failures() > min(s.allowedFailures(n), n-1)
+}
+
 // FailureBudget enforces MaxFailedEpisodes on a number of episodes, which all ranks generate together.
 type FailureBudget struct {
 	Settings
@@ -70,8 +80,7 @@ func (b *FailureBudget) Charge(e *fsdp.Engine, own []episode.Episode) error {
 		return fmt.Errorf("counting failed episodes: %w", err)
 	}
 	b.failures += int(total(byRank))
-	const rounding = 1e-9
-	if b.failures <= int(math.Floor(b.MaxFailedEpisodes*float64(b.Episodes)+rounding)) {
+	if b.failures <= b.allowedFailures(b.Episodes) {
 		return nil
 	}
 	if slices.IndexFunc(byRank, func(n float64) bool { return n > 0 }) != e.Plan.Rank {
