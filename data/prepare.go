@@ -59,7 +59,7 @@ type findings struct {
 	Sources      []SourceStats
 
 	ThinkingOn, ThinkingOff int
-	ReplayMatches bitset // see replayPool
+	ReplayMatches           bitset // see replayPool
 
 	mixture mixture        // set by divide
 	replay  []ReplayPrompt // all that divide may use

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 )
@@ -78,6 +79,15 @@ func TestPromptCacheKey(t *testing.T) {
 		}, true},
 		"system":        {func(s *Settings, _ *Options) { s.System = "S" }, false},
 		"chat template": {func(_ *Settings, o *Options) { o.Tokenizer = baseTokenizer(t, "x"+roleTemplate) }, false},
+		"tokenizer": {func(_ *Settings, o *Options) {
+			path := filepath.Join(baseTokenizer(t, roleTemplate).Dir(), "tokenizer.json")
+			content, err := os.ReadFile(path)
+			must(t, err)
+			swapped := strings.NewReplacer(`"q":`, `"z":`, `"z":`, `"q":`).Replace(string(content))
+			must(t, os.WriteFile(path, []byte(swapped), 0o644))
+			o.Tokenizer, err = tokenizer.Load(path)
+			must(t, err)
+		}, false},
 		"rows with the same size and time": {func(s *Settings, _ *Options) {
 			info, err := os.Stat(s.Path[0])
 			must(t, err)

@@ -72,7 +72,7 @@ type QuestionReader struct {
 	// HeldOut uses Data.Images in its place.
 	Images *ImageTable
 
-	hasChoices bool // the current row is a multiple-choice question
+	hasChoices bool            // the current row is a multiple-choice question
 	onQuestion func(*document) // if set, it sees the row of each question before that is yielded
 }
 

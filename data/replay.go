@@ -15,8 +15,6 @@ import (
 // longest reply, and gets its tokens later. Steps, plans and the fingerprint then need no weights.
 
 const (
-	// maxReplayCopies is the most often that an epoch has one prompt. More copies would teach those replies by heart.
-	maxReplayCopies = 8
 	// minReplayTokens is the shortest reply for which a sequence must have room.
 	minReplayTokens = 8
 	replayWidth     = 4 // bytes of a token with its noLoss flag
@@ -79,7 +77,7 @@ func (d *Dataset) addReplay(prompts []ReplayPrompt, share float64, placeholder i
 	if len(prompts) == 0 || len(d.docs) == 0 {
 		return nil
 	}
-	d.replays = min(max(wantedReplay(share, d.Documents()), minReplayPrompts), maxReplayCopies*len(prompts))
+	d.replays = min(max(wantedReplay(share, d.Documents()), minReplayPrompts), generalprompts.MaxReplayCopies*len(prompts))
 	prompts = prompts[:min(d.replays, len(prompts))]
 	longest := len(slices.MaxFunc(prompts, func(a, b ReplayPrompt) int { return len(a.IDs) - len(b.IDs) }).IDs)
 	if longest+minReplayTokens > d.length {
@@ -160,7 +158,7 @@ func (d *Data) describeReplay() string {
 	case n > wanted:
 		line += ", which is the minimum"
 	case n < wanted && len(d.file.replay) < maxReplayPrompts:
-		line += fmt.Sprintf("; each is used at most %d times, so a higher share needs more in data.replay_prompts", maxReplayCopies)
+		line += fmt.Sprintf("; each is used at most %d times, so a higher share needs more in data.replay_prompts", generalprompts.MaxReplayCopies)
 	case n < wanted:
 		line += ", which is the maximum"
 	}

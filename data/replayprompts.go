@@ -1,13 +1,13 @@
 package data
 
 import (
-	"math"
 	"bufio"
 	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -39,7 +39,7 @@ type replayReader struct {
 	template *chat.Template
 	seen     map[string]bool
 	prompts  []replayCandidate
-	limit int // of len(prompts)
+	limit    int // of len(prompts)
 }
 
 // readReplayPrompts returns all prompts that replay may use. There are none without replay, or without a chat template.

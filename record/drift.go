@@ -2,6 +2,8 @@ package record
 
 // Drift is how much less likely training has made the base's own replies to general prompts.
 type Drift struct {
+	Reference DriftReference `json:"reference,omitzero"` // absent from records of v0.8.0
+
 	Prompts int `json:"prompts"`
 	Tokens  int `json:"tokens"` // of the replies that both models have scored
 	// Shortened says that the time limit left out prompts or tokens.
@@ -17,7 +19,14 @@ type Drift struct {
 	ThinkingUntested int `json:"thinking_untested,omitempty"`
 
 	MostChanged ChangedReply `json:"most_changed"`
-	Warning     string       `json:"warning,omitempty"` // with the remedy
+	Warning     string       `json:"warning,omitempty"` // each further line is a remedy
+}
+
+// DriftReference is the base whose replies a Drift is measured on, and which data.replay trains on.
+type DriftReference struct {
+	Name          string `json:"name"`                     // a directory, a Hub name or a URI
+	WeightsDigest string `json:"weights_digest,omitempty"` // as in Model; empty if it is unknown
+	Quantization  string `json:"quantization,omitempty"`   // "nf4" or "int8"
 }
 
 // LossRise is the tuned model's loss minus the base's, in nats.

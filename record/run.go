@@ -53,6 +53,7 @@ type Run struct {
 	HeldOutSamples []HeldOutSample `json:"held_out_samples,omitempty"`
 
 	Drift         *Drift        `json:"drift,omitempty"`
+	DriftSkipped  string        `json:"drift_skipped,omitempty"` // why train.drift gave no Drift
 	GRPO          GRPO          `json:"grpo,omitzero"`
 	Instabilities []Instability `json:"instabilities,omitempty"`
 	EarlierStages []Stage       `json:"earlier_stages,omitempty"` // oldest first
@@ -101,6 +102,8 @@ type Data struct {
 	ReplayExamples int   `json:"replay_examples,omitempty"` // in an epoch, besides Documents
 	ReplayTokens   int64 `json:"replay_tokens,omitempty"`   // besides Tokens, with replies of the greatest length
 	ReplayPrompts  int   `json:"replay_prompts,omitempty"`  // distinct
+	// ReplayWarning says why data.replay had no effect, or may have done harm.
+	ReplayWarning string `json:"replay_warning,omitempty"`
 
 	SkippedRows   int `json:"skipped_rows,omitempty"`   // malformed
 	TruncatedRows int `json:"truncated_rows,omitempty"` // cut at the sequence length

@@ -66,8 +66,7 @@ func (r *preparedRank) components() []component {
 		},
 		{ // the base's replies that data.replay trains on
 			phase: progress.Training, before: func(ctx context.Context, _ float64) error { return r.run.PrepareReplay(ctx, r.printLine) },
-			save:    func(s *savedState) { s.Replay = r.run.ReplayReplies() },
-			restore: func(m *trainstate.Manifest, _ tensorReader, to *train.Resume) { to.Replay = m.Replay },
+			save: r.saveReplay, restore: r.restoreReplay,
 		},
 		{ // drift
 			phase: progress.Evaluation, before: r.driftBefore, after: r.reportDrift,

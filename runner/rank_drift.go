@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -24,13 +25,16 @@ func (r *preparedRank) reportDrift(ctx context.Context, sum train.Summary) error
 	case errors.Is(err, context.Canceled):
 		return err
 	case err != nil:
-		r.printLine("warning: the drift was not measured: %s", oneLine(err))
+		r.rec.DriftSkipped = oneLine(err)
+		r.printLine("warning: the drift was not measured: %s", r.rec.DriftSkipped)
 	case d != nil:
+		if d.Reference.WeightsDigest == "" && r.run.Plan.Adapter == nil { // such a run resumes without its initial weights
+			d.Reference.WeightsDigest, _ = r.rec.Model.WeightsDigest.Get()
+		}
 		r.rec.Drift = d
 		drift.Print(*d, r.printLine)
-		if d.Warning != "" {
-			r.printLine("warning: %s", d.Warning)
-		}
+	case r.cfg.Train.Drift:
+		r.rec.DriftSkipped = cmp.Or(r.rec.DriftSkipped, drift.ErrNoReplies.Error())
 	}
 	return nil
 }

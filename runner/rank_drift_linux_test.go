@@ -158,18 +158,63 @@ func TestDriftOfEveryObjective(t *testing.T) {
 	}
 }
 
-func TestRandomWeightsSkipReplayAndDrift(t *testing.T) {
+func TestRandomWeightsReplayWithWarningAndSkipDrift(t *testing.T) {
 	_, configure := sampleConfigs(t)
-	cfg := configure("train.weights=fresh", "data.replay=0.1", "train.drift=true")
+	cfg := configure("train.weights=fresh", "data.replay=0.1", "train.drift=true", "data.sequence_length=112")
 	var out bytes.Buffer
 	want, err := Train(t.Context(), cfg, Options{Stdout: &out, Stderr: &out})
 	must(t, err)
-	if strings.Count(out.String(), "is skipped: the initial weights are random") != 2 {
-		t.Errorf("want two notes in:\n%s", &out)
+	if strings.Count(out.String(), "the initial weights are random") != 2 || want.Record.Data.ReplayExamples != 36 {
+		t.Errorf("want replay, a warning and a note in:\n%s", &out)
 	}
-	cfg = configure("train.weights=fresh", "data.replay=0.1", "train.drift=true")
+	cfg = configure("train.weights=fresh", "data.replay=0.1", "train.drift=true", "data.sequence_length=112")
 	interruptAt(t, cfg, 4)
-	if got := mustTrain(t, cfg); got.Record.Drift != nil || weightsOf(t, got) != weightsOf(t, want) {
+	got := mustTrain(t, cfg)
+	if page := readFile(t, got.Dir, "report.html"); !strings.Contains(page, "may teach poor replies") || !strings.Contains(page, "</b> not measured: ") {
+		t.Error("the report lacks replay's warning or the skipped drift")
+	}
+	if got.Record.Drift != nil || weightsOf(t, got) != weightsOf(t, want) {
 		t.Errorf("the resumed run differs, with the drift %+v", got.Record.Drift)
+	}
+}
+
+func TestResumeWithMoreRowsRepeatsReplay(t *testing.T) {
+	_, configure := sampleConfigs(t)
+	cfg := configure("data.replay=0.7", "data.sequence_length=112", "train.steps=4", "run.checkpoint.allow_changes=data.path")
+	interruptAt(t, cfg, 2)
+	writeFile(t, "chats.jsonl", readFile(t, "chats.jsonl")+chatRows("a", "r1", "r2"))
+	if d := mustTrain(t, cfg).Record.Data; d.ReplayExamples != 42 || d.ReplayPrompts != 37 {
+		t.Errorf("got %d examples of %d prompts, want 42 of 37", d.ReplayExamples, d.ReplayPrompts)
+	}
+}
+
+// v0.8.0 wrote the committed checkpoints from the configs beside them, and went on to these results. In "saved", a
+// continued adapter answered the prompts, which include those of the data. A new run would differ in both cases.
+func TestReplayCheckpointsOfV080Resume(t *testing.T) {
+	t.Chdir(filepath.Join("testdata", "replay-v0.8.0"))
+	for name, want := range map[string]struct {
+		loss, drift float64
+		examples    int
+		output      string
+	}{
+		"saved":   {0.388311, -0.011478, 36, "over the replies of ./adapter to 30"},
+		"skipped": {5.489398, 0, 0, "the checkpoint was trained without it"},
+	} {
+		var cfg config.Config
+		config.Bind(&cfg).LoadFile(name + ".yaml")
+		cfg.Run.StoragePath, cfg.Data.CacheDir = t.TempDir(), t.TempDir()
+		cfg.Run.Checkpoint.ResumeFrom = filepath.Join(name, "checkpoint_000002")
+		var out bytes.Buffer
+		r, err := Train(t.Context(), cfg, Options{Stdout: &out, Stderr: &out})
+		must(t, err)
+		loss, _ := r.Record.Figures.Loss.Get()
+		drift := 0.0
+		if d := r.Record.Drift; d != nil {
+			drift = d.PerToken.Mean
+		}
+		if math.Abs(loss-want.loss) > 1e-4 || math.Abs(drift-want.drift) > 1e-4 || r.Record.Data.ReplayExamples != want.examples ||
+			!strings.Contains(out.String(), want.output) {
+			t.Errorf("%s: got the loss %g and the drift %g, want %+v in:\n%s", name, loss, drift, want, &out)
+		}
 	}
 }

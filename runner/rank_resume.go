@@ -72,10 +72,7 @@ func (p *resumePoint) dataSettings(cfg *config.Config) data.Settings {
 	if p.keepsWholeChats(cfg) {
 		s.ChatRendering = wholeChats
 	}
-	if p.Replay == nil && p.Settings["data.replay"] == fmt.Sprint(s.Replay) { // the first attempt has skipped it
-		s.Replay = 0
-	}
-	return s
+	return p.limitReplay(s)
 }
 
 // settingsToSave returns the settings for the checkpoints of a run that starts from p.

@@ -210,7 +210,9 @@ func (c *rewardCheck) warnOfFailedEpisodes(step int, e train.Evaluation) error {
 			"check the environment's errors in the log", failed, reward.MaxFailedKey)
 	}
 	g := &c.rec.GRPO
-	isSame := func(given record.RewardWarning) bool { return given.Kind == w.Kind && (given.Step == step || !e.TooManyFailed) }
+	isSame := func(given record.RewardWarning) bool {
+		return given.Kind == w.Kind && (given.Step == step || !e.TooManyFailed)
+	}
 	if e.Failed == 0 || slices.ContainsFunc(g.Warnings, isSame) {
 		return nil
 	}

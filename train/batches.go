@@ -7,6 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/training/generalshape"
 )
 
 // batch is a micro-batch with its sequences as packs.
@@ -33,13 +34,15 @@ func newBatchOf(set *data.Dataset, p *fsdp.Plan) (batch, error) {
 
 // planForData plans the run again if its chats have turned out to be trees, or for the length of its prompts.
 func (r *Run) planForData(place Place) (err error) {
+	r.Work.generalTokens = generalshape.Tokens(r.Data, r.Work.Data.ChatTemplate, r.Work.Train.Drift)
+	trees := r.Plan.SharePrefixes || r.Data.Train.SharesPrefixes()
 	if r.Work.Train.Generates() {
 		r.Work.Train.GRPO.LongestPrompt = r.Data.Prompts.Longest
-	} else if r.Plan.SharePrefixes || !r.Data.Train.SharesPrefixes() {
+	} else if trees == r.Plan.SharePrefixes && r.Work.generalTokens <= r.Plan.Decoding.CacheLen {
 		return nil
 	}
 	w := r.Work
-	w.Data.SharePrefixes = true
+	w.Data.SharePrefixes = trees
 	if r.Plan, err = w.newPlan(max(place.Ranks, 1), place.Rank, place.Sharding, r.Model.Config, isGPU(r.info)); err != nil {
 		return err
 	}

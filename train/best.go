@@ -13,19 +13,19 @@ import (
 // observations of a periodic evaluation, and all ranks hold the same values. A score that should
 // rise, such as a reward, is negated.
 type bestStep struct {
-	Sequences string    `json:"sequences"` // identifies them
-	Step      int       `json:"step"`      // 0 until a step was evaluated
+	Sequences string   `json:"sequences"` // identifies them
+	Step      int      `json:"step"`      // 0 until a step was evaluated
 	Losses    lossList `json:"losses"`    // at Step
-	Saved     bool      `json:"saved"`     // the engine's snapshot holds the weights of Step
-	Evaluated int       `json:"evaluated"` // the last step that was evaluated
-	Stale     int       `json:"stale"`     // evaluations that were compared since Step
-	Initial   float64   `json:"initial"`   // the sum of the losses at step 0; 0 if it was not evaluated
+	Saved     bool     `json:"saved"`     // the engine's snapshot holds the weights of Step
+	Evaluated int      `json:"evaluated"` // the last step that was evaluated
+	Stale     int      `json:"stale"`     // evaluations that were compared since Step
+	Initial   float64  `json:"initial"`   // the sum of the losses at step 0; 0 if it was not evaluated
 
 	HasInitial bool `json:"has_initial,omitempty"` // Initial is valid even if it is 0, as a reward can be
 
 	// Checkpoints keep these only for rewards, since other evaluations always score every observation.
-	First      lossList `json:"first,omitempty"`  // at step 0
-	Latest     lossList `json:"latest,omitempty"` // at LatestStep
+	First      lossList `json:"first,omitempty"`       // at step 0
+	Latest     lossList `json:"latest,omitempty"`      // at LatestStep
 	LatestStep int      `json:"latest_step,omitempty"` // the last step that was compared
 
 	terms []float64 // of each observation's loss

@@ -1,13 +1,13 @@
 package train
 
 import (
-	"path/filepath"
-	"os"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -45,10 +45,11 @@ func TestBestStepComparesPromptsThatBothScored(t *testing.T) {
 // The reward rises with each step. In one evaluation, all episodes fail but one, whose reward is extreme.
 func TestFailedEvaluationChoosesNoBestStep(t *testing.T) {
 	for outage, survivor := range map[int]int{1: 1000, 3: -1000} {
-		const scoresPerStep = 4 + 4 // of a rank's rollout and of its evaluation
-		w := agentWork(t, "qwen3", "RESET", `setattr(self, "task", str(row["prompt"]))`, "return self.total - self.start", fmt.Sprintf(
-			`step, i = divmod(next(globals().setdefault("scores", iter(range(999)))), %d)
-        return %d / ("Task 0" in self.task) if step == %d and i < 4 else step`, scoresPerStep, survivor, outage))
+		getReward := fmt.Sprintf(`if "Held" not in self.task:
+            return 0
+        step = next(globals().setdefault("scored", iter(range(999)))) // 4  # a rank has 4 held-out prompts
+        return %d / ("Task 0" in self.task) if step == %d else step`, survivor, outage)
+		w := agentWork(t, "qwen3", "RESET", `setattr(self, "task", str(row["prompt"]))`, "return self.total - self.start", getReward)
 		validation := filepath.Join(t.TempDir(), "held.jsonl")
 		rows, err := os.ReadFile(w.Data.Path[0])
 		noError(t, errors.Join(err, os.WriteFile(validation, []byte(strings.ReplaceAll(string(rows), "Task", "Held Task")), 0o666)))

@@ -35,11 +35,10 @@ var dpoObjective = objective{
 		}
 		return d
 	},
-	plan:        func(_ Settings, o *fsdp.Options, _ int) { o.SharePrefixes, o.RowWeights = true, true },
-	driftRemedy: "raise train.dpo.beta, or lower train.lr",
-	size:        datasetSize,
-	advise:      adviseEpochs(2),
-	columns:     func(Settings) []string { return lossColumns(dpoMetrics[:]...) },
+	plan:    func(_ Settings, o *fsdp.Options, _ int) { o.SharePrefixes, o.RowWeights = true, true },
+	size:    datasetSize,
+	advise:  adviseEpochs(2),
+	columns: func(Settings) []string { return lossColumns(dpoMetrics[:]...) },
 	start: func(r *Run) trainer {
 		return newDatasetTrainer(r.Work.Train, r.Engine, r.Data.HeldOut, func(set *data.Dataset) packLoss {
 			return &dpoLoss{DPO: r.Work.Train.DPO, set: set, reference: r.reference.of(set)}

@@ -1,15 +1,19 @@
 package train
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 
+	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
+	"github.com/gofsdp/gofsdp/internal/lora"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/training/drift"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
@@ -23,10 +27,13 @@ type driftComparison struct {
 	vocab  int
 	stops  []int32
 	probes probe.Set
+
+	reference record.DriftReference
 }
 
 // PrepareDrift returns two passes that set result when they are run in order: the base answers general prompts, and
 // the model is scored on those replies. base is the local name of what a full model was trained from, or "" for an adapter.
+// For a merged model, an adapter stands for its base, with any quantization.
 func (in Inference) PrepareDrift(base string, batch int, result *record.Drift) ([]*Pass, error) {
 	c := &driftComparison{batch: batch}
 	tuned, err := in.prepare(c.shapeTuned, func(ctx context.Context, m *Ready) error {
@@ -34,31 +41,69 @@ func (in Inference) PrepareDrift(base string, batch int, result *record.Drift) (
 		d, err := c.probes.Compare(ctx, c.tok, g, func() decode.Generator { return g })
 		if err == nil {
 			*result = *d
-			result.Warning = drift.Warning(*d, replayRemedy+"; if the run had replay, raise its share; with DPO or GRPO, raise beta or lower train.lr")
+			result.Reference = c.reference
+			result.Warning = drift.Warning(*d, drift.Training{})
 		}
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	// The base of an NF4 adapter is quantized, which must not count as drift.
-	quantized := tuned.adapter != nil && tuned.adapter.Spec.NF4
-	switch {
-	case quantized:
-	case tuned.adapter != nil:
-		in.Model, in.Base = tuned.input.src.Dir, ""
-	case base != "":
-		in.Model = base
-	default:
-		err := fmt.Errorf("%s is not an adapter, so its drift is measured on one device, by gofsdp eval --drift without --ranks", in.Model)
+	before, err := c.prepareReference(in, tuned, base)
+	if err != nil {
 		return nil, errors.Join(exit.User(err), tuned.Close())
 	}
-	before, err := in.prepare(c.shapeBase, func(ctx context.Context, m *Ready) error { return c.probes.Answer(ctx, c.generator(m)) })
-	if err != nil {
-		return nil, errors.Join(err, tuned.Close())
-	}
-	before.zeroAdapter = quantized
 	return []*Pass{before, tuned}, nil
+}
+
+// prepareReference returns the pass in which the base answers.
+func (c *driftComparison) prepareReference(in Inference, tuned *Pass, base string) (_ *Pass, err error) {
+	src, a := tuned.input.src, tuned.adapter
+	if a == nil && base == "" {
+		return nil, fmt.Errorf("%s is not an adapter, so its drift is measured on one device, by gofsdp eval --drift without --ranks", in.Model)
+	} else if a == nil {
+		if src, a, err = adapter.Resolve(base, ""); err != nil {
+			return nil, err
+		}
+	}
+	identity := adapter.BaseOf(src)
+	in.Model, in.Base = base, ""
+	var quantized *lora.Spec
+	switch {
+	case a == nil:
+	case tuned.adapter == nil && !checkpoint.IsMerged(tuned.input.src.Dir): // the caller compares with the adapter itself
+		identity.Name = base
+	default:
+		in.Model = src.Dir
+		identity.Digest = a.Base.Digest
+		if spec := in.options(src, a).Adapter; spec != nil && spec.NF4 { // quantizing must not count as drift
+			quantized = new(*spec)
+			quantized.EmbedRows, quantized.HeadRows = nil, nil
+			in.Int8 = false
+		}
+	}
+	shape := func(o *fsdp.Options, input *inferenceInput, d *Demand) error {
+		o.Adapter = cmp.Or(quantized, o.Adapter)
+		c.reference = driftReference(identity, *o)
+		return c.shapeBase(o, input, d)
+	}
+	return in.prepare(shape, func(ctx context.Context, m *Ready) error {
+		if quantized != nil {
+			if err := clearAdapter(m.Engine); err != nil {
+				return err
+			}
+		}
+		return c.probes.Answer(ctx, c.generator(m))
+	})
+}
+
+// clearAdapter zeroes an adapter that a plan has only to quantize its base. It is collective.
+func clearAdapter(e *fsdp.Engine) error {
+	zeros := func(_ string, _ int, dst []float32) { clear(dst) }
+	if err := writeShards(e, e.Plan.Trainable(), zeros, func() {}); err != nil {
+		return err
+	}
+	return e.Refresh()
 }
 
 func (c *driftComparison) generator(m *Ready) decode.Generator {

@@ -26,7 +26,7 @@ type Evaluation struct {
 	Replies *record.HeldOutReplies `json:",omitzero"` // only if those are all held-out prompts
 	// Unscored counts the Prompts without a reward, and Failed those of them whose environment failed.
 	Unscored int `json:",omitzero"`
-	Failed int `json:",omitzero"`
+	Failed   int `json:",omitzero"`
 	// TooManyFailed says that the failures exceed GRPO.MaxFailedEpisodes, or leave no episode. Such an
 	// evaluation counts neither for the best step nor for Settings.Patience.
 	TooManyFailed bool `json:",omitzero"`

@@ -22,7 +22,6 @@ var grpoObjective = objective{
 	check:           Settings.checkGRPO,
 	rows:            Settings.promptRows,
 	plan:            Settings.planGRPO,
-	driftRemedy:     "raise train.grpo.beta, which needs LoRA, or lower train.lr",
 	size:            rolloutSize,
 	advise:          adviseGRPO,
 	columns:         grpoColumns,

@@ -46,6 +46,7 @@ func (r *Run) Start(place Place, dev device.Device) (err error) {
 	if r.images, err = loadImages(r.Engine, r.weights, r.Data.Images, r.tick); err != nil {
 		return err
 	}
+	r.attachForgetting()
 	if err = errors.Join(r.setWeights(), r.closeWeights()); err != nil {
 		return err
 	}

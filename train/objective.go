@@ -16,7 +16,6 @@ type objective struct {
 	usesRewards     bool // see Settings.UsesRewards
 	evaluatesExport bool // its updates are so small that rounding can undo them; see Settings.EvaluatesExport
 	score           heldOutScore
-	driftRemedy     string // ends the warning of train.drift
 
 	// check validates the objective's own keys, which must be unset unless it is selected. It may be nil.
 	check func(s Settings, selected bool) []error

@@ -9,6 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/training/generalshape"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -79,6 +80,7 @@ func (w Work) newPlan(ranks, rank int, sharding fsdp.Sharding, cfg model.Config,
 	if err != nil {
 		return nil, err
 	}
+	generalshape.Demand{Tokens: w.generalTokens, Replay: w.Data.Replay > 0, Batch: w.Train.Task.Batch}.Apply(&o)
 	o.SharePrefixes, o.GPU = o.SharePrefixes || w.Data.SharePrefixes, gpu
 	return fsdp.NewPlan(o)
 }
@@ -164,6 +166,13 @@ const prefill = 64
 // Decoding returns the plan of generating one sequence of up to length tokens.
 func Decoding(length int) fsdp.Decoding {
 	return fsdp.Decoding{Seqs: 1, CacheLen: length, Prefill: min(prefill, length)}
+}
+
+// generalDecoding is the shape of generation on one of that many ranks, if only general prompts are answered.
+// Its caches suit most chat templates; see package generalshape for the others.
+func generalDecoding(maxPositions, ranks int) fsdp.Decoding {
+	const batch, length = 16, 96
+	return TaskSettings{Batch: (batch + ranks - 1) / ranks}.decoding(min(length, maxPositions))
 }
 
 // CheckMemory returns an error where the plans of so many ranks, which share the

@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train/internal/forgetting"
 	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
 
@@ -33,6 +34,8 @@ type Work struct {
 	Resuming bool
 	// TokenRows is the Run.TrainedTokens of the LoRA run that is resumed.
 	TokenRows []int32
+
+	generalTokens int // see generalshape.Tokens; Check sets it
 }
 
 // Place describes this process's rank within a run. The zero value is a run with a single rank.
@@ -92,12 +95,12 @@ type Run struct {
 	images    *imagefeed.Source   // set by Start if the plan has images
 	adapterRun
 
-	thinking  thinkingMode
-	task      taskEvaluation
-	samples   sampleSet
-	general   generalPrompts
-	grader    *grpo.Grader // nil unless the objective uses rewards
-	reference *reference   // nil unless it reads preference pairs
+	thinking   thinkingMode
+	task       taskEvaluation
+	samples    sampleSet
+	forgetting forgetting.Tracker
+	grader     *grpo.Grader // nil unless the objective uses rewards
+	reference  *reference   // nil unless it reads preference pairs
 
 	trainer trainer // set by Start
 	best    bestStep
@@ -186,7 +189,6 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if w.Data.Tokenizer == data.TokenizerTrain && weights != nil {
 		log("the weights of %s do not match the newly trained tokenizer; set data.tokenizer: model to use their tokenizer, or train.weights: fresh", w.Model)
 	}
-	r.checkGeneralPrompts(ctx, tok, log)
 	if r.Data, err = r.Work.OpenData(ctx, src.Config, tok, log); err != nil {
 		return r, err
 	}
@@ -232,9 +234,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if err := r.planAdapter(place, log); err != nil {
 		return r, err
 	}
-	if err := r.planGeneralPrompts(place, log); err != nil {
-		return r, err
-	}
+	r.checkGeneralPrompts(ctx, log)
 	objective.advise(r.Work, r.Data, r.Plan, r.weights != nil, log)
 	r.Plan, err = place.widenPrefill(r.Plan, info)
 	return r, err
@@ -294,7 +294,7 @@ func (r *Run) Generate(ctx context.Context, prompt string, emit func([]byte)) er
 		return err
 	}
 	g := newGenerator(r.Engine, tok, r.Data.StopTokens(), r.Work.Train.Sample)
-	r.samples.timers.prompts.attach(g)
+	r.samples.timers.prompts.Attach(&g.Generator)
 	reply, err := g.stream(ctx, ids, uint64(r.Work.Train.Seed), emit)
 	if err == nil && reply.FinishReason == "" {
 		return ErrSampleShortened
@@ -480,6 +480,7 @@ func (r *Run) Describe(rec *record.Run) {
 		IncompleteRows: d.Stats.Incomplete, MarkedWrongRows: d.Stats.MarkedWrong, EnableThinking: string(r.thinking.trained()),
 		LeakedHeldOutRows: d.Stats.LeakedHeldOut, TaskRows: d.Stats.TaskRows, LeakedTaskRows: d.Stats.LeakedTask,
 	}
+	r.forgetting.Describe(rec)
 	if p := d.Prompts; p != nil {
 		rec.Data.Documents, rec.Data.Tokens = record.Known(int64(len(p.Train))), record.Known(grpo.PromptTokens(p.Train))
 		rec.Data.HeldOutDocuments, rec.Data.HeldOutTokens = record.Known(int64(len(p.HeldOut))), record.Known(grpo.PromptTokens(p.HeldOut))

@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
 	"github.com/gofsdp/gofsdp/train/internal/episode"
 	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
@@ -223,7 +224,7 @@ func (s *sampleSet) recorded() (all []record.HeldOutSample) {
 // answer generates greedily with the weights after step, and stores each prompt's reply in its field on all ranks.
 // Logits that are not finite are no error, because the losses decide whether a run has diverged.
 func (s *sampleSet) answer(
-	ctx context.Context, e *fsdp.Engine, step int, when string, timer *passTimer,
+	ctx context.Context, e *fsdp.Engine, step int, when string, timer *decode.Timer,
 	log func(string, ...any), field func(*heldOutPrompt) *record.Reply,
 ) error {
 	if len(s.heldOut) == 0 {
@@ -231,7 +232,7 @@ func (s *sampleSet) answer(
 	}
 	log("samples: answering %s %s", Number(len(s.heldOut), "held-out prompt"), when)
 	g, generate := newGenerator(e, s.data.Tokenizer, s.data.StopTokens(), Sample{}), s.generateReplies
-	timer.attach(g)
+	timer.Attach(&g.Generator)
 	if s.grader != nil && s.grader.HasTools() {
 		generate = s.generateEpisodes
 	}

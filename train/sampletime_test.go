@@ -11,14 +11,15 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // withHourPerPass makes each generation pass appear to take an hour, so real time does not matter.
 func withHourPerPass(ctx context.Context, r *Run) context.Context {
 	return progress.With(ctx, func() {
-		for _, t := range []*passTimer{&r.samples.timers.base, &r.samples.timers.tuned, &r.samples.timers.prompts} {
-			if !t.last.IsZero() {
-				t.last = t.last.Add(-time.Hour)
+		for _, t := range []*decode.Timer{&r.samples.timers.base, &r.samples.timers.tuned, &r.samples.timers.prompts} {
+			if !t.Last.IsZero() {
+				t.Last = t.Last.Add(-time.Hour)
 			}
 		}
 	})
@@ -61,7 +62,7 @@ func TestSampleTimeLimitFollowsSlowestRank(t *testing.T) {
 					t.Errorf("%s, rank %d: got %+v, want two replies of %d tokens (%s)", c.name, r.Plan.Rank, s, c.tokens[i], c.reason)
 				}
 			}
-			if spent := (r.samples.timers.base.spent + r.samples.timers.tuned.spent) / hour; spent > c.measured/10 {
+			if spent := (r.samples.timers.base.Spent + r.samples.timers.tuned.Spent) / hour; spent > c.measured/10 {
 				t.Errorf("%s: the samples took %.1f hours", c.name, spent)
 			}
 			if strings.Contains(printed.String(), "shortened 2 of 2") != (c.reason == finishTimeLimit) {

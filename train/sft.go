@@ -7,12 +7,11 @@ import (
 
 // sftObjective is supervised training.
 var sftObjective = objective{
-	name:        "sft",
-	score:       heldOutLoss,
-	driftRemedy: replayRemedy,
-	size:        datasetSize,
-	advise:      adviseEpochs(3),
-	columns:     func(Settings) []string { return lossColumns() },
+	name:    "sft",
+	score:   heldOutLoss,
+	size:    datasetSize,
+	advise:  adviseEpochs(3),
+	columns: func(Settings) []string { return lossColumns() },
 	start: func(r *Run) trainer {
 		return newDatasetTrainer(r.Work.Train, r.Engine, r.Data.HeldOut, newSupervised)
 	},

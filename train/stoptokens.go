@@ -1,12 +1,14 @@
 package train
 
 import (
+	"errors"
 	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train/internal/tokenrow"
 )
@@ -34,11 +36,17 @@ func (h head) row(id int32) []float32 {
 	return row
 }
 
-func (h head) table() tokenrow.Table {
-	return tokenrow.Table{Vocab: int32(h.config.Vocab), Row: h.row}
+// tokenRowsOf compares the rows that h reads. stops end replies, besides the model's and the data's stop tokens.
+func (r *Run) tokenRowsOf(h head, stops ...int32) tokenrow.Table {
+	stops = slices.Concat(stops, r.Data.StopTokens())
+	isStop := func(id int32) bool { return r.Data.Tokenizer.IsStop(id) || slices.Contains(stops, id) }
+	return tokenrow.Table{Vocab: int32(h.config.Vocab), Row: h.row, IsStop: isStop, PretrainedOnly: !hasChatTemplate(r.Model.Dir)}
 }
 
-func (h head) untrained(id int32) bool { return h.table().NearUnused(id) }
+func hasChatTemplate(dir string) bool {
+	_, err := chat.Load(dir)
+	return !errors.Is(err, chat.ErrNoTemplate)
+}
 
 // rowCopies maps rows of the LM head to the rows that they start from.
 type rowCopies map[int32]int32
@@ -62,9 +70,10 @@ func (r *Run) checkStopTokens(log func(string, ...any)) {
 		log = orDiscard(nil)
 	}
 	h, tok := head{r.weights, r.Model.Config}, r.Data.Tokenizer
-	untrained := slices.DeleteFunc(slices.Clone(r.Data.StopTokens()), func(id int32) bool { return !h.untrained(id) || r.hasTrainedRow(id) })
+	rows := r.tokenRowsOf(h)
+	untrained := slices.DeleteFunc(slices.Clone(r.Data.StopTokens()), func(id int32) bool { return !rows.Untrained(id) || r.hasTrainedRow(id) })
 	for source := range int32(min(tok.VocabSize(), h.config.Vocab)) {
-		if len(untrained) == 0 || !tok.IsStop(source) || h.untrained(source) {
+		if len(untrained) == 0 || !tok.IsStop(source) || rows.Untrained(source) {
 			continue
 		}
 		r.rowCopies = rowCopies{}
@@ -100,10 +109,7 @@ func (r *Run) untrainedTokens(log func(string, ...any)) (ids []int32) {
 		return nil
 	}
 	read, predicted := usedTokens(r.Data.Train, h.config.Vocab)
-	untrained := tokenrow.Table.NearUnused
-	if stops := r.Data.StopTokens(); len(stops) > 0 && !slices.ContainsFunc(stops, h.untrained) {
-		untrained = tokenrow.Table.AmongUnused // a chat model, since it has learned to end a turn
-	}
+	inputs, outputs := r.tokenRowsOf(h.embedding()), r.tokenRowsOf(h)
 	var names []string
 	needed := false
 	for id := range int32(h.config.Vocab) {
@@ -111,9 +117,9 @@ func (r *Run) untrainedTokens(log func(string, ...any)) (ids []int32) {
 		if !stop && !tok.Added(id) {
 			continue
 		}
-		output := (stop || predicted[id]) && untrained(h.table(), id)
+		output := (stop || predicted[id]) && outputs.Untrained(id)
 		needed = needed || output
-		if output || read[id] && untrained(h.embedding().table(), id) {
+		if output || read[id] && inputs.Untrained(id) {
 			ids, names = append(ids, id), append(names, string(tok.TokenBytes(id)))
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
@@ -192,6 +193,9 @@ func TestLoRATrainsSlightlyMovedRowOnlyInBaseModel(t *testing.T) {
 		noError(t, err)
 		added := fmt.Sprintf(`{"added_tokens_decoder": {"%d": {"content": "<|end|>", "special": true}, "%d": {"content": "<think>"}},`, stop, think)
 		noError(t, os.WriteFile(path, append([]byte(added), content[1:]...), 0o666))
+		if isBase {
+			moveTemplateToData(t, &w)
+		}
 		copyHeadRow(t, w.Model, unused+1, unused, 1)
 		copyHeadRow(t, w.Model, think, unused, 1.05)
 		chat := `{"messages": [{"role": "user", "content": "Ping?"}, {"role": "assistant", "content": "<think>Pong."}]}`
@@ -199,6 +203,37 @@ func TestLoRATrainsSlightlyMovedRowOnlyInBaseModel(t *testing.T) {
 		w.Train.LoRA = LoRA{Rank: 2}
 		if got := open(t, w).TrainedTokens(); slices.Contains(got, think) != isBase {
 			t.Errorf("base model %t: the trained tokens are %v, and <think> is %d", isBase, got, think)
+		}
+	}
+}
+
+// moveTemplateToData leaves the model of untrainedStopWork without a chat template of its own.
+func moveTemplateToData(t *testing.T, w *Work) {
+	path := filepath.Join(w.Model, "tokenizer_config.json")
+	content, err := os.ReadFile(path)
+	noError(t, err)
+	template, err := chat.Load(w.Model)
+	noError(t, err)
+	w.Data.ChatTemplate = filepath.Join(t.TempDir(), "chat.jinja")
+	noError(t, os.WriteFile(w.Data.ChatTemplate, []byte(template.Source()), 0o666))
+	noError(t, os.WriteFile(path, []byte(strings.Replace(string(content), "chat_template", "unused", 1)), 0o666))
+}
+
+func TestLearnedStopTokenKeepsItsRow(t *testing.T) {
+	for name, c := range map[string]struct {
+		offset int32 // from the stop token to the row that it is near
+		scale  float32
+	}{"initialized from the end-of-text token": {-1, 1.017}, "near the unused rows": {-20, 1.08}} {
+		w, stop := untrainedStopWork(t, false)
+		copyHeadRow(t, w.Model, stop-19, stop-20, 1)
+		copyHeadRow(t, w.Model, stop, stop+c.offset, c.scale)
+		w.Train.InitStopTokens = true
+		w.Train.LoRA = LoRA{Rank: 2}
+		r, err := Check(t.Context(), w, Place{}, device.Info{}, nil)
+		noError(t, err)
+		defer r.Close()
+		if doubt := r.checkChatBase(t.Context(), []int32{stop}); len(r.rowCopies) > 0 || r.TrainedTokens() != nil || doubt != nil {
+			t.Errorf("%s: the rows %v are copied and %v trained; %v", name, r.rowCopies, r.TrainedTokens(), doubt)
 		}
 	}
 }

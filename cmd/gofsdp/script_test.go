@@ -103,6 +103,7 @@ func runScripts(t *testing.T, dir string) {
 			"model": completeModel, "hub": serveHub, "s3": s3Command,
 			"qwen35": writeQwen35, "experts": writeExperts, "vl": writeVL,
 			"images": writeImages, "same-layout": sameLayout, "python": runPython, "loss": wantLoss, "same-drift": sameDrift,
+			"same-memory": sameMemory,
 		},
 	})
 }

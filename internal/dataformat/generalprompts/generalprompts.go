@@ -13,6 +13,9 @@ import (
 // ReplyTokens is the length at which replies are cut. A model that forgets goes wrong at their start.
 const ReplyTokens = 32
 
+// MaxReplayCopies is the most often that an epoch has one prompt. More copies would teach those replies by heart.
+const MaxReplayCopies = 8
+
 // ReplayNeedsTemplate is the warning of a run that cannot render the prompts.
 const ReplayNeedsTemplate = "data.replay has no effect, because the model has no chat template; train a chat model, or remove the key"
 
@@ -25,6 +28,13 @@ var (
 
 // Probes returns the prompts on which drift is measured.
 func Probes() []string { return strings.Split(strings.TrimSpace(probes), "\n") }
+
+// ProbeThinks reports whether probe i asks the model to think. Several consecutive ones have the same mode,
+// so that they share their system prompt, and a set that runs out of time still has both modes.
+func ProbeThinks(t *chat.Template, i int) bool {
+	const consecutive = 5
+	return t.SwitchesThinking() && i/consecutive%2 == 1
+}
 
 // Replay returns the prompts for replay. Checkpoints refer to them, so new ones would break a resume.
 func Replay() []string { return strings.Split(strings.TrimSpace(replay), "\n") }

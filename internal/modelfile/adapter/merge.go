@@ -64,6 +64,19 @@ func Merge(base ReadFunc, cfg model.Config, spec *lora.Spec, tensors Tensors) Re
 	}
 }
 
+// BaseRows returns the base's values of an adapter's token rows. With them, and with zeros in all other
+// tensors, the adapter is off.
+func BaseRows(base ReadFunc, cfg model.Config, spec *lora.Spec) Tensors {
+	read := func(table string, ids []int32) []float32 {
+		rows := make([]float32, len(ids)*cfg.Hidden)
+		for i, id := range ids {
+			base(table, int(id)*cfg.Hidden, rows[i*cfg.Hidden:][:cfg.Hidden])
+		}
+		return rows
+	}
+	return Tensors{lora.EmbedRowsName: read(model.EmbedName, spec.EmbedRows), lora.HeadRowsName: read(cfg.HeadName(), spec.HeadRows)}
+}
+
 // readDequantized reads a range of a matrix with size elements. Each value depends on its whole block.
 func readDequantized(base ReadFunc, param string, size, first int, dst []float32) {
 	const block = nf4.BlockLen

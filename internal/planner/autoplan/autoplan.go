@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/training/generalshape"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -50,8 +51,8 @@ type Problem struct {
 	Hardware hardware.Profile
 	Memory   Memory
 	// Volume lets strategy: auto weigh generation against training. It is called only when
-	// needed, but then repeatedly. If it is nil, plans are ranked by their step. GRPO always
-	// needs it, for the lengths of the prompts, and otherwise assumes them.
+	// needed, but then repeatedly. If it is nil, plans are ranked by their step. GRPO, drift and replay
+	// always need it, for the lengths of their prompts, and otherwise assume them.
 	Volume func() Volume
 	// MeanContext is Volume.MeanContext if the caller has read the data. It changes predictions, but no choice.
 	MeanContext float64
@@ -85,10 +86,11 @@ func Profile(s config.Scaling) (*hardware.Profile, error) {
 	return &p, nil
 }
 
-// baseOptions is options without the hardware and the volume.
-func (p Problem) baseOptions(cfg config.Config) (fsdp.Options, error) {
+// baseOptions is options without the hardware and the volume. generalTokens is Volume.GeneralTokens, or 0.
+func (p Problem) baseOptions(cfg config.Config, generalTokens int) (fsdp.Options, error) {
 	cfg.Train.Drift = cfg.Train.Drift || cfg.Data.Replay > 0 // replay needs the same decoding
 	o, err := cfg.Train.OptionsOver(cfg.Scaling.Workers, 0, cfg.Scaling.Layout(), p.Model, cfg.Data.SequenceLength)
+	generalshape.Demand{Tokens: generalTokens, Replay: cfg.Data.Replay > 0, Batch: cfg.Train.Task.Batch}.Apply(&o)
 	o.SharePrefixes, o.Images = o.SharePrefixes || cfg.Data.SharePrefixes, p.Images
 	// If auto turns out to be a CPU, the total memory is the same.
 	o.GPU = cfg.Scaling.Device != hardware.CPU
@@ -103,7 +105,11 @@ func (p Problem) options(cfg config.Config) (fsdp.Options, error) {
 	if cfg.Train.Generates() {
 		cfg.Train.GRPO.LongestPrompt = p.prompts().LongestTokens
 	}
-	o, err := p.baseOptions(cfg)
+	generalTokens := 0
+	if p.Volume != nil && (cfg.Train.Drift || cfg.Data.Replay > 0) {
+		generalTokens = p.Volume().GeneralTokens
+	}
+	o, err := p.baseOptions(cfg, generalTokens)
 	o.GPU = p.Hardware.Device == hardware.CUDA
 	return o, err
 }

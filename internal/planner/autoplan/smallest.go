@@ -12,7 +12,7 @@ import (
 // SmallestPlan returns the plan that decides whether a run can fit at all: with
 // strategy: auto, the smallest one that it need not offload for. It ignores Hardware, Memory and Volume.
 func (p Problem) SmallestPlan() (*fsdp.Plan, error) {
-	o, err := p.baseOptions(p.Config)
+	o, err := p.baseOptions(p.Config, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +42,7 @@ func (p Problem) SmallestPlanWithin(gpuBytes int64) (*fsdp.Plan, error) {
 	if err != nil || gpuBytes <= 0 || onGPU(plain) <= gpuBytes {
 		return plain, err
 	}
-	base, err := p.baseOptions(p.Config)
+	base, err := p.baseOptions(p.Config, 0)
 	if err != nil {
 		return nil, err
 	}

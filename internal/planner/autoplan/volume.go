@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/training/generalshape"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
 	"github.com/gofsdp/gofsdp/model"
@@ -41,6 +42,7 @@ type Volume struct {
 	Samples                  Requests
 	Task                     Requests
 	Replay                   Requests
+	GeneralTokens            int              // see generalshape.Tokens; 0 if unknown
 	HeldOutTask              samplelimit.Task // in place of Task
 	// TaskChoices is the mean number of choices in a row of the task; 0 if its answers are generated.
 	TaskChoices int
@@ -132,6 +134,7 @@ func MeasureVolume(ctx context.Context, cfg config.Config, d *data.Data) Volume 
 	v := Volume{Steps: cfg.Train.StepsOver(d.Train), TrainPacks: d.Train.Packs(), HeldOutPacks: d.HeldOut.Packs(), Measured: true}
 	v.MeanContext = MeanContext(d.Train)
 	v.Replay = measureReplay(d.ReplayPrompts())
+	v.GeneralTokens = generalshape.Tokens(d, cfg.Data.ChatTemplate, cfg.Train.Drift)
 	v.Lengths = SampleLengths(d.Train, cfg.Train)
 	if rows, err := cfg.Train.DataSettings(cfg.Data); err == nil {
 		v.HeldOutTask = samplelimit.Task(cfg.Train.HeldOutTaskSize(ctx, rows, d))

@@ -274,6 +274,7 @@ func (e *Examples) fastestShape(ctx context.Context, r Run, s shape, maxBatch in
 // stableSearch returns the search that decides a shape. Its plans keep adapters separate and compute all rows,
 // because anything else changes predicted times and memory, and an existing config must keep its batches.
 func (r Run) stableSearch() (predict.Search, error) {
+	r.Volume = nil // it depends on the step size
 	search, err := r.Search()
 	search.Base.Adapter = lora.Separate(search.Base.Adapter)
 	search.Base.SkipPadding = false
@@ -302,7 +303,7 @@ type predictedStep struct {
 }
 
 func (r Run) predictStep(s shape) (predictedStep, error) {
-	r.Config, r.Volume = s.apply(r.Config), nil
+	r.Config = s.apply(r.Config)
 	search, err := r.stableSearch()
 	if err != nil {
 		return predictedStep{}, err

@@ -1,48 +1,91 @@
 package answer
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"path/filepath"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/training/drift"
 	"github.com/gofsdp/gofsdp/record"
 )
 
-func (j Job) prepareDrift() (Work, error) {
+const noDigestNote = "note: %s has no recorded digest of its base, so it is not verified that %s has the weights that it was trained from"
+
+// driftInputs is what DownloadForDrift has found.
+type driftInputs struct {
+	export string // the model, as the user named it
+	// The rest is set only for a full model.
+	base         string // for train.Inference.PrepareDrift
+	name, digest string // of the base, where the passes cannot know them
+}
+
+func (j Job) prepareDrift(ctx context.Context) (Work, error) {
 	var result record.Drift
-	passes, err := j.Model.PrepareDrift(j.DriftBase, j.Config.Train.Task.Batch, &result)
+	passes, err := j.Model.PrepareDrift(j.drift.base, j.Config.Train.Task.Batch, &result)
 	return Work{passes, func(err error) error {
 		if err != nil {
 			return err
 		}
-		drift.Print(result, j.report)
-		if result.Warning != "" {
-			j.report("warning: %s", result.Warning)
+		export := cmp.Or(j.drift.export, j.Config.Model)
+		ref := &result.Reference
+		ref.Name = cmp.Or(j.drift.name, ref.Name)
+		ref.WeightsDigest = cmp.Or(j.drift.digest, ref.WeightsDigest)
+		if ref.WeightsDigest == "" && j.drift.base == "" {
+			j.Log(noDigestNote, export, ref.Name)
 		}
+		result.Warning = drift.Warning(result, j.trainingOf(ctx, export))
+		drift.Print(result, j.report)
 		return j.sendResult(result, nil)
 	}}, err
 }
 
-// readRunModel returns what the record in a run directory says of its model.
-func readRunModel(ctx context.Context, dir string) (_ record.Model, found bool) {
-	var run struct{ Model record.Model }
+// trainingOf describes the run that holds an export, if there is one.
+func (j Job) trainingOf(ctx context.Context, export string) drift.Training {
+	cfg, _ := Input{Log: j.Log}.findRun(ctx, export, rowrecord.Record{}, false)
+	run, found := readRun(ctx, runDirOf(export))
+	if cfg == nil || !found {
+		return drift.Training{}
+	}
+	return drift.Training{
+		Objective: cfg.Train.Objective, LoRA: run.Model.AdapterParameters > 0, ContinuesAdapter: adapter.Find(cfg.Model) != "",
+		ReplayExamples: run.Data.ReplayExamples, ReplayPrompts: run.Data.ReplayPrompts,
+	}
+}
+
+// runInputs is a part of record.Run.
+type runInputs struct {
+	Model record.Model
+	Data  record.Data
+}
+
+func readRun(ctx context.Context, dir string) (run runInputs, found bool) {
 	content, err := store.ReadFile(ctx, store.Join(dir, "run.json"))
 	found = err == nil && json.Unmarshal(content, &run) == nil
-	return run.Model, found
+	return run, found
+}
+
+func runDirOf(export string) string {
+	if !store.IsURI(export) {
+		return filepath.Join(export, "..")
+	}
+	dir, _ := filepath.Split(strings.TrimRight(export, "/"))
+	return dir
 }
 
 // ExportOf returns the adapter or else the model of a run directory. Any other name stays as it is.
 func ExportOf(ctx context.Context, name string) string {
-	switch m, isRun := readRunModel(ctx, name); {
+	switch run, isRun := readRun(ctx, name); {
 	case !isRun:
 		return name
-	case m.AdapterParameters > 0:
+	case run.Model.AdapterParameters > 0:
 		return store.Join(name, "adapter")
 	}
 	return store.Join(name, "model")
@@ -52,6 +95,7 @@ func ExportOf(ctx context.Context, name string) string {
 // Model.Base, or else the initial model of its run.
 func (j *Job) DownloadForDrift(ctx context.Context) (err error) {
 	name, cacheDir := j.Model.Model, j.Config.Data.CacheDir
+	j.drift.export = name
 	if j.Model.Model, err = Download(ctx, j.Model, cacheDir, j.Log); err != nil || adapter.Find(j.Model.Model) != "" {
 		return err
 	}
@@ -61,22 +105,71 @@ func (j *Job) DownloadForDrift(ctx context.Context) (err error) {
 	if _, _, err := adapter.Resolve(j.Model.Model, ""); err != nil {
 		return err
 	}
-	if base.Model == "" {
-		if base.Model, err = initialModel(ctx, name); err != nil {
+	run, _ := readRun(ctx, runDirOf(name))
+	chosen := base.Model != ""
+	if !chosen {
+		if base.Model, err = initialModel(ctx, name, run.Model, checkpoint.IsMerged(j.Model.Model)); err != nil {
 			return err
 		}
 	}
-	j.DriftBase, err = Download(ctx, base, cacheDir, j.Log)
-	return err
+	if j.drift.base, err = Download(ctx, base, cacheDir, j.Log); err != nil {
+		return err
+	}
+	recorded, _ := run.Model.WeightsDigest.Get()
+	return j.verifyDriftBase(ctx, base.Model, recorded, chosen)
 }
 
-// initialModel returns the model from which the run that holds an export began.
-func initialModel(ctx context.Context, export string) (string, error) {
-	dir, _ := filepath.Split(strings.TrimRight(export, "/"))
-	if !store.IsURI(export) {
-		dir = filepath.Join(export, "..")
+// verifyDriftBase compares the downloaded base of a full model with the digest that its run recorded, which may be empty.
+// A base that the user has chosen may differ.
+func (j *Job) verifyDriftBase(ctx context.Context, name, recorded string, chosen bool) error {
+	src, a, err := adapter.Resolve(j.drift.base, "")
+	merged := checkpoint.IsMerged(j.Model.Model)
+	if err != nil || src.WeightsErr != nil || !src.HasWeights || a != nil && !merged {
+		return err // loading reports missing weights, and verifies the base of an adapter that stays on
 	}
-	m, _ := readRunModel(ctx, dir)
+	weights, err := checkpoint.OpenWeights(src.Dir, src.Config)
+	if err != nil {
+		return err
+	}
+	defer weights.Close() // only read
+	digest, err := weights.Digest(ctx)
+	if err != nil {
+		return err
+	}
+	j.drift.digest = "sha256:" + digest
+	switch {
+	case a != nil && a.Base.Digest != "":
+		return a.CheckDigest(src.Dir, digest)
+	case a != nil:
+		name = src.Name
+	case merged:
+		j.Log("note: if the adapter merged into %s was trained on an NF4 base, quantizing counts as drift; name that adapter with --base", j.drift.export)
+	}
+	if store.IsURI(name) {
+		j.drift.name = name
+	}
+	differs := fmt.Sprintf("the weights in %s differ from those that %s was trained from (%.19s, expected %.19s)", name, j.drift.export, j.drift.digest, recorded)
+	switch {
+	case recorded == j.drift.digest:
+	case recorded == "":
+		j.Log(noDigestNote, j.drift.export, name)
+	case chosen:
+		j.Log("note: %s", differs)
+	default:
+		return fmt.Errorf("%s; restore them, or name a model to compare with by --base", differs)
+	}
+	return nil
+}
+
+// initialModel returns the model from which an export's run began, given its record. For a merged
+// model, it prefers the run's adapter, which identifies the base and its quantization.
+func initialModel(ctx context.Context, export string, m record.Model, merged bool) (string, error) {
+	if merged && m.AdapterParameters > 0 && m.Weights != "fresh" {
+		dir := store.Join(runDirOf(export), "adapter")
+		if _, err := store.ReadFile(ctx, store.Join(dir, hfcache.AdapterConfigFile)); err == nil {
+			return dir, nil
+		}
+	}
 	switch source, known := m.Source.Get(); {
 	case !known:
 		return "", fmt.Errorf("%s is neither an adapter nor in its run directory, so its base is unknown; name it with --base", export)

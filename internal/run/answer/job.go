@@ -69,7 +69,7 @@ type Job struct {
 	// Send receives this rank's replies to the rows, and on rank 0 all other output.
 	Send func(Output) error
 
-	DriftBase string // see DownloadForDrift
+	drift driftInputs // see DownloadForDrift
 
 	// For a single prompt.
 	Images []string
@@ -124,7 +124,7 @@ func (j Job) Prepare(ctx context.Context) (Work, error) {
 	case train.InferGenerate:
 		return j.preparePrompt(ctx, in)
 	case train.InferDrift:
-		return j.prepareDrift()
+		return j.prepareDrift(ctx)
 	case train.InferTask:
 		return j.prepareTask(ctx, in, sendReply)
 	}

@@ -30,6 +30,8 @@ type Report struct {
 	Drift   *record.Drift        `json:"drift,omitempty"`
 	Sources *[]record.DataSource `json:"sources,omitempty"`
 
+	DriftSkipped string `json:"drift_skipped,omitempty"`
+
 	run      *run
 	location string
 }
@@ -73,9 +75,8 @@ func newReport(r *run) *Report {
 		report.Caveats = append(report.Caveats, warning)
 	}
 	report.Drift = r.Drift
-	if d := r.Drift; d != nil && d.Warning != "" {
-		report.Caveats = append(report.Caveats, "After training, "+d.Warning+".")
-	}
+	report.DriftSkipped = r.DriftSkipped
+	report.Caveats = append(report.Caveats, r.forgettingCaveats()...)
 	for _, f := range r.Fallbacks {
 		report.Caveats = append(report.Caveats, fmt.Sprintf("The run fell back to %s, after this error in attempt %d: %s.", f.Change, f.Attempt, f.Error))
 	}

@@ -65,9 +65,11 @@ type Manifest struct {
 	SourcesBefore json.RawMessage `json:"sources_before,omitempty"`
 	// BaseReplies are the replies to held-out prompts before step 1, if there were any.
 	BaseReplies json.RawMessage `json:"base_replies,omitempty"`
-	// Drift and Replay have the tokens with which the initial weights answered the prompts of train.drift and data.replay.
+	// Drift and Replay have the tokens with which the base answered the prompts of train.drift and data.replay.
 	Drift  json.RawMessage `json:"drift,omitempty"`
 	Replay json.RawMessage `json:"replay,omitempty"`
+	// ReplayWarning is that of record.Data, which depends on the initial weights.
+	ReplayWarning string `json:"replay_warning,omitempty"`
 	// Settings are the config values that determine the result of training.
 	Settings        map[string]string `json:"settings"`
 	DataFingerprint string            `json:"data_fingerprint"`

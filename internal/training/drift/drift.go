@@ -3,7 +3,10 @@
 package drift
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/stats"
 	"github.com/gofsdp/gofsdp/internal/base/text"
@@ -17,6 +20,12 @@ const (
 	maxPerToken   = 0.4
 	maxFirstToken = 1.5
 )
+
+// MeasureLater is the advice for a run that could not measure its drift.
+const MeasureLater = "run gofsdp eval --drift on the export instead"
+
+// ErrNoReplies keeps a resumed run from measuring its drift.
+var ErrNoReplies = errors.New("the checkpoint has no replies of the base; " + MeasureLater)
 
 // MinPrompts is the fewest prompts that give a usable interval.
 const MinPrompts = 5
@@ -52,8 +61,8 @@ func Summarize(rises [][]float64) record.Drift {
 	return d
 }
 
-// Warning returns "" unless d is above a threshold, or the model has mostly stopped thinking.
-func Warning(d record.Drift, remedy string) string {
+// Warning returns "" unless d is above a threshold, or the model has mostly stopped thinking. Each remedy has a line.
+func Warning(d record.Drift, t Training) string {
 	const changed = "the replies to general prompts have changed, so the model may have lost what it could answer"
 	var finding string
 	switch {
@@ -66,14 +75,40 @@ func Warning(d record.Drift, remedy string) string {
 	default:
 		return ""
 	}
-	return finding + "; unless you want that, " + remedy
+	return finding + remediesIntro + strings.Join(t.remedies(), remedyPrefix)
+}
+
+const (
+	remedyPrefix  = "\n  - "
+	remediesIntro = "; unless you want that:" + remedyPrefix
+)
+
+// SplitWarning returns the parts of a Warning. In one of v0.8.0, the finding includes the remedies.
+func SplitWarning(warning string) (finding string, remedies []string) {
+	finding, rest, found := strings.Cut(warning, remediesIntro)
+	if found {
+		remedies = strings.Split(rest, remedyPrefix)
+	}
+	return finding, remedies
+}
+
+// Name identifies a reference for the user.
+func Name(r record.DriftReference) string {
+	name := cmp.Or(r.Name, "the initial weights")
+	if r.Quantization != "" {
+		name += " in " + r.Quantization
+	}
+	if r.WeightsDigest != "" {
+		name += fmt.Sprintf(" (%.19s)", r.WeightsDigest)
+	}
+	return name
 }
 
 // Describe states the figures of d.
 func Describe(d record.Drift) string {
 	all, first := d.PerToken, d.FirstToken
-	s := fmt.Sprintf("%.2f nats per token (95%% interval %.2f to %.2f) and %.2f on the first token (%.2f to %.2f), over the base's replies to %s",
-		all.Mean, all.Interval[0], all.Interval[1], first.Mean, first.Interval[0], first.Interval[1], text.Count(d.Prompts, "general prompt"))
+	s := fmt.Sprintf("%.2f nats per token (95%% interval %.2f to %.2f) and %.2f on the first token (%.2f to %.2f), over the replies of %s to %s",
+		all.Mean, all.Interval[0], all.Interval[1], first.Mean, first.Interval[0], first.Interval[1], Name(d.Reference), text.Count(d.Prompts, "general prompt"))
 	if d.Shortened {
 		s += fmt.Sprintf("; the time limit left %s of them, and gofsdp eval --drift scores all", text.Count(d.Tokens, "token"))
 	}
@@ -99,7 +134,7 @@ func Quote(r record.Reply) string {
 	return r.Text
 }
 
-// Print passes the lines for the console to log, without the warning.
+// Print passes the lines for the console to log.
 func Print(d record.Drift, log func(string, ...any)) {
 	log("drift: %s", Describe(d))
 	if thinking := DescribeThinking(d); thinking != "" {
@@ -108,4 +143,9 @@ func Print(d record.Drift, log func(string, ...any)) {
 	log("  most changed: %q", d.MostChanged.Prompt)
 	log("  before:       %q", Quote(d.MostChanged.Base))
 	log("  after:        %q", Quote(d.MostChanged.Tuned))
+	if d.Warning != "" {
+		for line := range strings.SplitSeq("warning: "+d.Warning, "\n") {
+			log("%s", line)
+		}
+	}
 }

@@ -49,8 +49,8 @@ func TestWarning(t *testing.T) {
 		{record.Drift{ThinkingBefore: 15, ThinkingAfter: 14}, ""},
 		{record.Drift{ThinkingBefore: 15, ThinkingAfter: 7}, "no longer starts to think"},
 	} {
-		got := Warning(c.drift, "REMEDY")
-		if !strings.Contains(got, c.want) || strings.HasSuffix(got, "REMEDY") != (c.want != "") {
+		got := Warning(c.drift, Training{Objective: "sft"})
+		if !strings.Contains(got, c.want) || strings.HasSuffix(got, "train again") != (c.want != "") {
 			t.Errorf("%+v: got %q, want %q", c.drift, got, c.want)
 		}
 	}
@@ -70,8 +70,25 @@ func TestWarningSeparatesMeasuredModels(t *testing.T) {
 		{1.86, 9.81, 2},
 	} {
 		d := record.Drift{PerToken: record.LossRise{Mean: c.perToken}, FirstToken: record.LossRise{Mean: c.firstToken}}
-		if warns := Warning(d, "") != ""; warns != (c.keptPercent < 85) {
+		if warns := Warning(d, Training{}) != ""; warns != (c.keptPercent < 85) {
 			t.Errorf("%+v: warns is %t", c, warns)
+		}
+	}
+}
+
+func TestWarningListsTheRemediesThatApply(t *testing.T) {
+	for training, want := range map[Training][]string{
+		{}:                 {"supervised", "DPO or GRPO"},
+		{Objective: "sft"}: {"--replay"},
+		{Objective: "sft", ReplayExamples: 36, ReplayPrompts: 36}:    {"raise data.replay", "train.lr"},
+		{Objective: "sft", ReplayExamples: 1096, ReplayPrompts: 137}: {"data.replay_prompts", "train.lr"},
+		{Objective: "dpo", ContinuesAdapter: true}:                   {"earlier stage", "train.dpo.beta", "train.lr"},
+		{Objective: "grpo"}:             {"train.lr"},
+		{Objective: "grpo", LoRA: true}: {"train.grpo.beta", "train.lr"},
+	} {
+		_, got := SplitWarning(Warning(record.Drift{ThinkingBefore: 1}, training))
+		if !slices.EqualFunc(got, want, strings.Contains) {
+			t.Errorf("%+v: got %q, want %q", training, got, want)
 		}
 	}
 }

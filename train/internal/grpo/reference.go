@@ -14,34 +14,50 @@ import (
 // The frozen base is the policy's own, so the reference needs no second model.
 type Reference map[string][]float32
 
-// NewReference keeps the range of each of an adapter's tensors that e owns.
+// NewReference keeps the range of each of an adapter's tensors that e owns. A missing tensor is zero.
 func NewReference(e *fsdp.Engine, adapter map[string][]float32) Reference {
 	r := Reference{}
 	for _, p := range e.Plan.Trainable() {
 		if first, n := e.Owned(p.Name); n > 0 {
-			r[p.Name] = slices.Clone(adapter[p.Name][first:][:n])
+			r[p.Name] = make([]float32, n)
+			if values, ok := adapter[p.Name]; ok {
+				copy(r[p.Name], values[first:])
+			}
 		}
 	}
 	return r
 }
 
-// evaluate sets the Reference of each batch. It swaps the adapter for r, and restores it bit for bit. It is collective.
-func (r Reference) evaluate(ctx context.Context, e *fsdp.Engine, batches []rollout.MicroBatch) error {
+// Use swaps the engine's adapter for r while use runs. Unless that fails, it restores the adapter bit for bit. It is collective.
+func (r Reference) Use(e *fsdp.Engine, use func() error) error {
 	if err := e.GatherWeights(); err != nil {
 		return err
 	}
 	policy, err := r.read(e)
-	if err == nil {
-		err = r.load(e)
+	if err != nil {
+		return err
 	}
-	for i := 0; i < len(batches) && err == nil; i++ {
-		progress.Tick(ctx)
-		err = e.EvaluateAtTemperature(batches[i].Batch)
-		batches[i].Reference = slices.Clone(e.Losses())
+	if err := r.load(e); err != nil {
+		return err
 	}
-	if err == nil {
-		err = policy.load(e)
+	if err := use(); err != nil {
+		return err
 	}
+	return policy.load(e)
+}
+
+// evaluate sets the Reference of each batch. It is collective.
+func (r Reference) evaluate(ctx context.Context, e *fsdp.Engine, batches []rollout.MicroBatch) error {
+	err := r.Use(e, func() error {
+		for i := range batches {
+			progress.Tick(ctx)
+			if err := e.EvaluateAtTemperature(batches[i].Batch); err != nil {
+				return err
+			}
+			batches[i].Reference = slices.Clone(e.Losses())
+		}
+		return nil
+	})
 	if err != nil {
 		return fmt.Errorf("evaluating the reference of the KL term: %w", err)
 	}

@@ -30,14 +30,10 @@ type Probe struct {
 // Set is the probes of one model.
 type Set []Probe
 
-// modeRun is the number of consecutive prompts in one thinking mode. They share their system prompt, and
-// a set that runs out of time still has both modes.
-const modeRun = 5
-
 // NewSet renders the built-in prompts, half in each thinking mode if the template has that switch.
 func NewSet(tok *tokenizer.Tokenizer, template *chat.Template) (s Set, _ error) {
 	for i, message := range generalprompts.Probes() {
-		think := template.SwitchesThinking() && i/modeRun%2 == 1
+		think := generalprompts.ProbeThinks(template, i)
 		rendered, err := generalprompts.Render(template, message, think)
 		if err != nil {
 			return nil, err

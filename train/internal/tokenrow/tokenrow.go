@@ -20,44 +20,46 @@ const (
 type Table struct {
 	Vocab int32
 	Row   func(id int32) []float32
+	// IsStop marks rows that never count as unused, because train.init_stop_tokens makes one a copy of another.
+	IsStop func(id int32) bool
+	// PretrainedOnly says that the model has had no post-training, so that no row near the unused ones is learned.
+	// SmolLM2-360M's <|im_end|> is 0.07 from the next row, although its unused rows are equal.
+	PretrainedOnly bool
 }
 
-// NearUnused reports whether a token's row is near another one, which means that pretraining did not see it.
-func (t Table) NearUnused(id int32) bool {
-	return t.nearest(id) <= nearDistance
-}
-
-// AmongUnused is a stricter NearUnused, for chat models. Post-training teaches a token while moving its row very
-// little: SmolLM3's <tool_call> is 0.035 from the next row, and its unused rows are 0.01 apart. So a row must
-// also be about as near to another one as the unused rows are to each other.
-func (t Table) AmongUnused(id int32) bool {
-	nearest := t.nearest(id)
-	return nearest <= nearDistance && nearest <= max(equalDistance, 2*t.unusedSpacing(id))
-}
-
-// nearest returns the smallest distance from a token's row to another in its window.
-func (t Table) nearest(id int32) float64 {
+// Untrained reports whether a token's row is about as near to an unused one as those are to each other.
+// Post-training can teach a token while moving its row very little: SmolLM3's <tool_call> is 0.035 from
+// the next row, and its unused rows are 0.01 apart.
+func (t Table) Untrained(id int32) bool {
 	row := t.Row(id)
-	nearest := math.Inf(1)
+	others := t.neighbors(id)
+	limit := nearDistance
+	if !t.PretrainedOnly {
+		limit = min(limit, max(equalDistance, 2*unusedSpacing(others)))
+	}
+	return slices.ContainsFunc(others, func(other []float32) bool { return distance(row, other) <= limit })
+}
+
+// neighbors returns the rows in a token's window that may be unused.
+func (t Table) neighbors(id int32) (rows [][]float32) {
 	for other := max(0, id-window); other < min(id+window, t.Vocab); other++ {
-		if other != id {
-			nearest = min(nearest, distance(row, t.Row(other)))
+		if other != id && !t.IsStop(other) {
+			rows = append(rows, t.Row(other))
 		}
 	}
-	return nearest
+	return rows
 }
 
-// unusedSpacing returns the median distance of the consecutive rows in a token's window that are near
-// each other, or nearDistance if none are.
-func (t Table) unusedSpacing(id int32) float64 {
+// unusedSpacing returns the median distance of the consecutive rows that are near each other, or 0 if none are.
+func unusedSpacing(rows [][]float32) float64 {
 	var gaps []float64
-	for other := max(1, id-window); other < min(id+window, t.Vocab); other++ {
-		if gap := distance(t.Row(other), t.Row(other-1)); gap <= nearDistance {
+	for i := 1; i < len(rows); i++ {
+		if gap := distance(rows[i], rows[i-1]); gap <= nearDistance {
 			gaps = append(gaps, gap)
 		}
 	}
 	if len(gaps) == 0 {
-		return nearDistance
+		return 0
 	}
 	slices.Sort(gaps)
 	return gaps[len(gaps)/2]

@@ -5,12 +5,14 @@ import (
 	"testing"
 )
 
+func noStops(int32) bool { return false }
+
 func TestUnusedRows(t *testing.T) {
 	const vocab, firstUnused, token = 100, 70, 75
 	for _, c := range []struct {
 		name           string
 		spacing, moved float32 // among unused rows; of the token's row from their center
-		near, among    bool
+		inBase, inChat bool    // it is untrained
 	}{
 		{"equal rows", 0, 0, true, true},
 		{"equal but for rounding", 0, 0.005, true, true},
@@ -19,7 +21,7 @@ func TestUnusedRows(t *testing.T) {
 		{"pretrained", 0.01, 0.5, false, false},
 	} {
 		// Each row leaves a common center in a direction of its own.
-		table := Table{Vocab: vocab, Row: func(id int32) []float32 {
+		table := Table{Vocab: vocab, IsStop: noStops, Row: func(id int32) []float32 {
 			row := make([]float32, vocab+1)
 			row[vocab] = 1
 			switch {
@@ -32,15 +34,18 @@ func TestUnusedRows(t *testing.T) {
 			}
 			return row
 		}}
-		if near, among := table.NearUnused(token), table.AmongUnused(token); near != c.near || among != c.among {
-			t.Errorf("%s: NearUnused is %t and AmongUnused %t, want %t and %t", c.name, near, among, c.near, c.among)
+		for pretrainedOnly, want := range map[bool]bool{true: c.inBase, false: c.inChat} {
+			table.PretrainedOnly = pretrainedOnly
+			if table.Untrained(token) != want {
+				t.Errorf("%s, PretrainedOnly %t: Untrained should be %t", c.name, pretrainedOnly, want)
+			}
 		}
 	}
 }
 
 func TestZeroRowsAreUnused(t *testing.T) {
-	table := Table{Vocab: 2, Row: func(int32) []float32 { return make([]float32, 4) }}
-	if !table.NearUnused(0) || !table.AmongUnused(1) {
+	table := Table{Vocab: 2, IsStop: noStops, Row: func(int32) []float32 { return make([]float32, 4) }}
+	if !table.Untrained(0) {
 		t.Error("a row of zeros counts as trained")
 	}
 }

@@ -62,7 +62,7 @@ func readsSameData(a, b config.Config) bool {
 func (r *Report) readVolume(ctx context.Context) autoplan.Volume {
 	t := r.local.Train
 	if t.Steps > 0 && !imagefeed.Supports(r.source) && !t.Generates() && t.Sample.HeldOut == 0 &&
-		len(t.Task.Path) == 0 && !t.Task.HeldOut && r.local.Data.Replay == 0 {
+		len(t.Task.Path) == 0 && !t.Task.HeldOut && r.local.Data.Replay == 0 && !t.Drift {
 		return autoplan.AssumeVolume(r.local)
 	}
 	return r.readData(ctx).volume

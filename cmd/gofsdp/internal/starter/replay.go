@@ -22,7 +22,8 @@ const (
 var errReplayObjective = exit.User(errors.New("--replay and data.replay apply only to supervised training; leave them out, " +
 	"and limit the drift with train.dpo.beta or train.grpo.beta"))
 
-// chooseDriftAndReplay sets the keys that need a chat model. The run skips them if the weights turn out to be a base model's.
+// chooseDriftAndReplay sets the keys that need a chat model. If the weights turn out to be a base model's,
+// the run skips drift, and warns of replay.
 func (c *Config) chooseDriftAndReplay(m *baseModel) error {
 	if !m.pretrained || !m.hasChatTemplate() || c.cfg.Train.Weights == "fresh" {
 		if c.options.Replay {
