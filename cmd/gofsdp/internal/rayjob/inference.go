@@ -33,6 +33,7 @@ func Preview(ctx context.Context, r Request, out, warn io.Writer) error {
 	}
 	if estimate, err := r.estimate(ctx, onS3); err == nil {
 		estimate.Write(warn)
+		r.warnOfDuration(estimate, warn)
 	} else if err := r.explainEstimate(ctx, err, warn); err != nil {
 		return err
 	}
