@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 )
 
 const (
@@ -22,6 +23,8 @@ const (
 // headBytes returns the space that the results take on the head's own disk.
 func (o Options) headBytes(w Workload) int64 {
 	switch {
+	case isS3(w.StoragePath) && w.ExportBytes > hardware.ExampleHeadRoom && w.CheckpointBytes > 0: // a model, not replies
+		return 0 // rank 0 uploads it
 	case isS3(w.StoragePath):
 		return w.ExportBytes // until it is uploaded
 	case o.onVolume(w.StoragePath):
@@ -72,7 +75,10 @@ func describeDisk(w Workload, o Options) string {
 
 // headDiskFix names the ways to write less on the head.
 func headDiskFix(w Workload) string {
-	if isS3(w.StoragePath) || !w.Checkpoints { // the export passes through the head on its way to S3
+	if !isS3(w.StoragePath) && !w.Checkpoints && w.ExportBytes > hardware.ExampleHeadRoom {
+		return "put the results on S3 (run.storage_path) or --volume-claim, or export only an adapter (init --lora)"
+	}
+	if isS3(w.StoragePath) || !w.Checkpoints { // such an export passes through the head on its way to S3
 		return "put the results on --volume-claim, or export only an adapter (init --lora)"
 	}
 	return "put the results on S3 (run.storage_path) or --volume-claim, train an adapter (init --lora), or set run.checkpoint.every: off"

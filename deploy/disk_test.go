@@ -13,3 +13,12 @@ func TestWorkerDiskWarning(t *testing.T) {
 		}
 	}
 }
+
+func TestHeadNeedsNoDiskForLargeExportToS3(t *testing.T) {
+	for gib, want := range map[int64]string{17: "18Gi", 136: "1Gi"} {
+		w := Workload{StoragePath: "s3://bucket/runs", ExportBytes: gib << 30, CheckpointBytes: 6 * gib << 30}
+		if got, warnings := (Options{}).headDisk(w), diskWarnings(w, Options{}); got.String() != want || warnings != nil {
+			t.Errorf("a model of %d GiB: the head requests %s, want %s; warnings: %q", gib, &got, want, warnings)
+		}
+	}
+}

@@ -89,7 +89,7 @@ func (s *s3Run) uploadCards(ctx context.Context) error {
 	for ; len(s.staleCards) > 0; s.staleCards = s.staleCards[1:] {
 		name := s.staleCards[0].name
 		card := store.Mirror{
-			Dir:     filepath.Join(s.dir, name),
+			Dir:     s.cardDir(s.staleCards[0]),
 			URI:     store.Join(s.uri, name),
 			Lease:   s.lease,
 			Marker:  hfcache.CardFile,

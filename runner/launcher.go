@@ -156,7 +156,7 @@ func (c *coordinator) handle(rank int, e event) error {
 		c.adoptDerived(e.Derived)
 	}
 	if e.Exported { // before anything writes run.json
-		c.storage.exported(e.Trained)
+		c.storage.exported(e.Trained, e.Uploaded)
 	}
 	c.monitor.timer.observe(time.Now(), rank, e)
 	c.track(e)

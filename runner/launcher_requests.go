@@ -12,6 +12,7 @@ const (
 	requestState   = "state"   // the attempt's savedWork, compressed
 	requestListing = "listing" // the first attempt's fetch.Listing, compressed
 	requestRestart = "restart" // not empty if a restart from the checkpoint of that step follows this attempt
+	requestVacate  = "vacate"  // empties model/ for the export of that step
 )
 
 // answer serves a rank's request, once all earlier events are recorded. ctx ends when the launcher is asked to stop.
@@ -23,6 +24,8 @@ func (c *coordinator) answer(ctx context.Context, request string) ([]byte, error
 	switch name {
 	case requestListing:
 		return c.listing, nil
+	case requestVacate:
+		return nil, c.storage.vacate(context.WithoutCancel(ctx), modelDir, step)
 	case requestRestart:
 		// The ranks were stopped, and not by the launcher: that is an eviction.
 		if ctx.Err() != nil || !c.restarts.allowed() || c.checkpoints.newest != step {

@@ -225,7 +225,7 @@ func (c *coordinator) reopen(ctx context.Context) error {
 // Failures before step 1 are checked again instead: their cause, such as a missing file or
 // an S3 outage, can go away without a change to the manifest.
 func repeatsFailure(rec *record.Run) bool {
-	return sameManifest(rec) && rec.Outcome.ExitCode == record.Known(exit.Failure) &&
+	return sameManifest(rec) && rec.Outcome.ExitCode == record.Known(exit.Failure) && rec.Outcome.Cause != exit.CauseS3Unavailable &&
 		len(rec.Attempts) > 0 && reached(rec.Attempts[len(rec.Attempts)-1], "train")
 }
 

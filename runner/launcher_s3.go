@@ -20,6 +20,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/answer"
 	"github.com/gofsdp/gofsdp/internal/run/provenance"
@@ -28,7 +29,7 @@ import (
 )
 
 // s3Run is a run on S3. The launcher works in a temporary run directory and mirrors it,
-// including the exported model. Checkpoints bypass that directory.
+// including the exports. Checkpoints and a large model bypass that directory.
 type s3Run struct {
 	uri, dir string
 	run      config.Run
@@ -42,16 +43,21 @@ type s3Run struct {
 
 	mu            sync.Mutex // held during a sync
 	records       store.Mirror
+	isEnding      bool                 // no upload is postponed any more
 	hasRecord     bool                 // a sync has written run.json
 	uncommitted   *trainstate.Manifest // the last checkpoint, if its commit failed
 	exportPending bool                 // the local model awaits upload
 	hasReplies    bool                 // or a score, which finalSync protects like a model
+	modelBypassed bool                 // rank 0 has uploaded the last model
 	exportStep    int
 	storedStep    int         // of the model on S3; 0 if unknown
 	vacated       []exportDir // no longer hold storedStep's export
 	uploaded      []exportDir // by the last upload
 	staleCards    []exportDir // whose local model card is newer than that on S3
 }
+
+// testHookOpenS3 lets a test shrink the launcher's disk.
+var testHookOpenS3 = func(*spec) {}
 
 // openS3 locks the run, downloads its records, and tells the ranks in job where it is.
 func openS3(ctx context.Context, job *spec, o Options, warnf warner, stop context.CancelCauseFunc) (storage, error) {
@@ -72,6 +78,8 @@ func openS3(ctx context.Context, job *spec, o Options, warnf warner, stop contex
 	}
 	s.run.StoragePath, s.run.Name = filepath.Split(s.dir)
 	s.records = store.Mirror{Dir: s.dir, URI: uri, Lease: lease, Exclude: notRecord, Marker: runFile, Replaced: replacedRecord}
+	s.records.Postpone = s.postponeReplies
+	job.MaxRelayedBytes = hardware.ExampleHeadRoom
 	job.URI, job.LeaseID = uri, lease.ID()
 	if job.FreeBytes, err = record.FreeSpace(temp); err == nil {
 		err = s.records.Download(ctx)
@@ -85,6 +93,7 @@ func openS3(ctx context.Context, job *spec, o Options, warnf warner, stop contex
 		s.storedStep = rec.ExportedStep
 	}
 	s.isNew = !hfcache.Exists(s.dir)
+	testHookOpenS3(job)
 	s.syncInBackground()
 	return s, nil
 }
@@ -164,6 +173,9 @@ func (s *s3Run) close(ctx context.Context, result Result, runErr error) (Result,
 		return result, runErr
 	}
 	s.staleCards = addTaskToCards(result, s.warnf)
+	if s.modelBypassed {
+		_ = os.Rename(filepath.Join(s.dir, modelDir.name), s.cardDir(modelDir)) // ending may not have got it
+	}
 	s.hasReplies = slices.ContainsFunc([]string{answer.RepliesFile, answer.TextFile, answer.ScoreFile}, hfcache.In(s.dir))
 	err := s.finalSync(ctx)
 	result.SharedStorage = err == nil
@@ -232,7 +244,7 @@ func (s *s3Run) finalSync(ctx context.Context) error {
 	return s.warnf.retry(uninterrupted, timeout, "the results are in "+s.dir+text.UploadPending,
 		func() error { return s.sync(uninterrupted) },
 		func(err error, timedOut bool) bool {
-			onlyCopy := (s.exportPending || s.hasReplies) && ctx.Err() == nil
+			onlyCopy := (s.exportPending && (!s.modelBypassed || len(exportsIn(s.dir)) > 0) || s.hasReplies) && ctx.Err() == nil
 			switch {
 			case !timedOut && (store.IsRequestError(err) || errors.Is(err, store.ErrConflict)):
 				return true

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/run/answer"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 )
 
@@ -45,6 +46,43 @@ func replacedRecord(missing string, present []string) bool {
 		}
 		return false
 	})
+}
+
+// repliesGrowth is the inverse of the share by which the replies grow between uploads.
+const repliesGrowth = 8
+
+// postponeReplies keeps the uploads of a growing file linear in its size, since S3 cannot append. They add up to
+// at most repliesGrowth+2 times the file, and a lost launcher loses at most 1/(repliesGrowth+1) of it.
+func (s *s3Run) postponeReplies(name string, stored, local int64) bool {
+	return name == answer.RepliesFile && !s.isEnding && local > stored && local < stored+stored/repliesGrowth
+}
+
+// ending waits for a sync that has postponed the replies, which must not upload a finished run.json.
+// Of a model that has bypassed the launcher, it fetches all but the weights, for the card and the serving files.
+func (s *s3Run) ending(ctx context.Context) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.isEnding = true
+	if !s.modelBypassed {
+		return
+	}
+	metadata := store.Mirror{
+		Dir: filepath.Join(s.dir, modelDir.name), URI: store.Join(s.uri, modelDir.name),
+		Exclude: func(name string) bool { return path.Ext(name) == ".safetensors" },
+	}
+	if err := metadata.Download(ctx); err != nil {
+		os.RemoveAll(metadata.Dir)
+		s.warnf("the model is stored, but its card and serving files may be incomplete: %s", oneLine(err))
+	}
+}
+
+// cardDir returns the local directory with an export's card during the final sync. One without
+// weights is hidden then, since deploy fetch would take it for the model.
+func (s *s3Run) cardDir(x exportDir) string {
+	if x == modelDir && s.modelBypassed {
+		return filepath.Join(s.dir, "."+x.name)
+	}
+	return filepath.Join(s.dir, x.name)
 }
 
 func (s *s3Run) syncInBackground() {
@@ -81,10 +119,11 @@ func (s *s3Run) recordsChanged() {
 
 // exported schedules the upload of the local model. The caller records the export in
 // run.json only afterwards, so that S3 never has a finished run without its model.
-func (s *s3Run) exported(step int) {
+func (s *s3Run) exported(step int, uploaded bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.exportPending, s.exportStep = true, step
+	s.modelBypassed = uploaded
 	s.recordsChanged()
 }
 
@@ -128,7 +167,16 @@ func (s *s3Run) createRecord(ctx context.Context) error {
 
 // vacate empties an export's directory on S3. As in a directory, the export of a later step
 // is kept as NAME.step_N until one supersedes it.
-func (s *s3Run) vacate(ctx context.Context, x exportDir) error {
+func (s *s3Run) vacate(ctx context.Context, x exportDir, step int) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.createRecord(ctx); err != nil {
+		return err
+	}
+	return s.vacateLocked(ctx, x, step)
+}
+
+func (s *s3Run) vacateLocked(ctx context.Context, x exportDir, step int) error {
 	uri := store.Join(s.uri, x.name)
 	earlier, err := store.List(ctx, uri) // before the renewal, so it cannot be a successor's
 	if err != nil {
@@ -139,7 +187,7 @@ func (s *s3Run) vacate(ctx context.Context, x exportDir) error {
 	}
 	switch {
 	case len(earlier) == 0:
-	case s.storedStep > s.exportStep && !slices.Contains(s.vacated, x):
+	case s.storedStep > step && !slices.Contains(s.vacated, x):
 		err = store.MoveDir(ctx, uri, store.Join(s.uri, x.earlier(s.storedStep)), x.marker)
 	default:
 		err = store.DeleteDir(ctx, uri, x.marker)
@@ -157,8 +205,10 @@ func (s *s3Run) uploadExport(ctx context.Context) (err error) {
 	}
 	local := exportsIn(s.dir)
 	for _, x := range exportDirs {
-		vacate := func() error { return s.vacate(ctx, x) }
-		if x == modelDir && slices.Equal(local, []exportDir{adapterDir}) {
+		vacate := func() error { return s.vacateLocked(ctx, x, s.exportStep) }
+		if x == modelDir && s.modelBypassed {
+			local = append(local, x)
+		} else if x == modelDir && slices.Equal(local, []exportDir{adapterDir}) {
 			err = vacate() // an earlier merge would not match the adapter
 		} else if x == modelDir || slices.Contains(local, x) {
 			err = store.ReplaceDir(ctx, filepath.Join(s.dir, x.name), store.Join(s.uri, x.name), x.marker, vacate)

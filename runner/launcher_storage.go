@@ -19,7 +19,12 @@ type storage interface {
 	locate(text string) string
 	recordsChanged()
 	// exported announces the model of a step, before run.json records it.
-	exported(step int)
+	// uploaded means that it has bypassed the local directory.
+	exported(step int, uploaded bool)
+	// vacate frees the name of an export for that of a step.
+	vacate(ctx context.Context, x exportDir, step int) error
+	// ending announces that run.json is about to record the run's outcome.
+	ending(context.Context)
 	// flush finishes the previous attempt's writes.
 	flush(context.Context) error
 	// clear frees the names of damaged and incomplete checkpoints for the next attempt.
@@ -63,8 +68,12 @@ type dirStorage struct {
 func (s dirStorage) local() config.Run         { return s.run }
 func (dirStorage) locate(text string) string   { return text }
 func (dirStorage) recordsChanged()             {}
-func (dirStorage) exported(int)                {}
+func (dirStorage) ending(context.Context)      {}
+func (dirStorage) exported(int, bool)          {}
 func (dirStorage) flush(context.Context) error { return nil }
+
+// vacate has nothing to do, because each attempt sets the earlier exports aside.
+func (dirStorage) vacate(context.Context, exportDir, int) error { return nil }
 
 func (s dirStorage) close(_ context.Context, r Result, err error) (Result, error) {
 	addTaskToCards(r, s.warnf)

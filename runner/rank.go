@@ -35,6 +35,10 @@ type rank struct {
 	flight   *flightRecorder
 	tempDir  string     // removed at the end, if set
 	rec      record.Run // the ranks' part of run.json; rank 0 sends it
+
+	stopping     <-chan struct{} // closed by a stop request
+	route        modelRoute
+	trainedSteps int // set for the export
 }
 
 // runRank is the lifecycle of every rank. Canceling ctx requests a stop, which all
@@ -44,7 +48,7 @@ func runRank(ctx context.Context, s session, job *spec, out io.Writer) (err erro
 		job = new(*job)
 		job.Fallbacks.Apply(&job.Config.Scaling, &job.Open.Free)
 	}
-	r := &rank{session: s, start: s.Start(), spec: job, cfg: &job.Config, out: io.Discard, log: out}
+	r := &rank{session: s, start: s.Start(), spec: job, cfg: &job.Config, out: io.Discard, log: out, stopping: ctx.Done()}
 	if r.start.Rank == 0 {
 		r.out = out
 	}

@@ -13,15 +13,21 @@ import (
 // meetKey names the barrier that precedes each collective of loading and export.
 const meetKey = "weights"
 
+// uploadFailed is rank 0's value at that barrier if it ends only one try of the export; see modelUpload.
+const uploadFailed = "upload failed"
+
 var errExportAbandoned = errors.New("rank 0 could not write the export")
 
 // meet implements train.Place.Meet. Rank 0 may end an export here; see saveAfterFailedExport.
 func (r *rank) meet() error {
 	values, err := r.Exchange(r.session.Context(), meetKey, nil)
-	if err == nil && len(values[0]) > 0 {
-		return errExportAbandoned
+	switch {
+	case err != nil || len(values[0]) == 0:
+		return err
+	case string(values[0]) == uploadFailed:
+		return errUploadFailed
 	}
-	return err
+	return errExportAbandoned
 }
 
 // skipFinal reports whether a run that finished training leaves its last step unsaved. After a stop

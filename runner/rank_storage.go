@@ -102,7 +102,7 @@ func (s launcherDisk) export(dir exportDir, stream exportStream) error {
 	return err
 }
 
-// s3Bucket is a run on S3. Checkpoints go there directly, and the model through the launcher.
+// s3Bucket is a run on S3. Checkpoints and a large model go there directly, and other exports through the launcher.
 type s3Bucket struct {
 	*rank
 	rankStorage // the launcher's working directory, which takes the exports
@@ -115,6 +115,10 @@ func (s s3Bucket) checkAccess(ctx context.Context) error {
 	if !s.spec.Cluster || s.cfg.Run.Checkpoint.Every == "off" {
 		return nil
 	}
+	return s.probe(ctx)
+}
+
+func (s s3Bucket) probe(ctx context.Context) error {
 	probe := s.location(fmt.Sprint(lockFile, ".probe-", s.start.Node))
 	if err := store.WriteFile(ctx, probe, nil); err != nil {
 		return err
@@ -132,7 +136,12 @@ func (s s3Bucket) writeCheckpointFile(step int, name string, fill func(io.Writer
 }
 
 // describe leaves the result to the launcher.
-func (s3Bucket) describe([]exportDir) string { return "uploading the weights" }
+func (s s3Bucket) describe([]exportDir) string {
+	if s.route.direct {
+		return "uploading the remaining results"
+	}
+	return "uploading the weights"
+}
 
 // Shards pass through a small window of the page cache. Allocating gigabytes of it can
 // take longer than the I/O, and counts against a pod's memory.
@@ -197,14 +206,6 @@ const (
 	keepNewest                      // the disk has no space for more
 	keepConfigured                  // as run.checkpoint says
 )
-
-func (s s3Bucket) checkSpace(run *train.Run) (retention, error) {
-	s.skipMergeUnlessFree(run, s.spec.FreeBytes-s.spec.ReservedBytes)
-	if need, free := run.DiskBytes(), s.spec.FreeBytes; need > free {
-		return keepNone, exit.WithCause(fmt.Errorf("run.storage_path: the exported model needs %s in the launcher's temporary directory until it is uploaded, but %s is free; set TMPDIR to a larger disk", text.Bytes(need), text.Bytes(free)), exit.CauseDiskFull)
-	}
-	return keepConfigured, nil
-}
 
 func (s sharedDir) checkSpace(run *train.Run) (_ retention, err error) {
 	free, reserved := s.spec.FreeBytes, s.spec.ReservedBytes

@@ -151,7 +151,7 @@ func (r *preparedRank) export(sum train.Summary, saver *saver, err error) error 
 		}
 		if exportErr == nil { // reported at once, so that a later failure cannot restart a finished run
 			r.rec.ExportedStep, r.rec.Resumable = cmp.Or(sum.Restored, sum.Steps), err != nil || sum.Interrupted
-			exportErr = r.send(event{Record: &r.rec, Exported: true, Trained: sum.Steps})
+			exportErr = r.send(event{Record: &r.rec, Exported: true, Trained: sum.Steps, Uploaded: r.route.uploaded})
 		}
 		if exportErr == nil { // no rank may report err, and so abort the run, before the commit
 			exportErr = r.place.Meet()
@@ -184,6 +184,7 @@ func (r *preparedRank) writeExports(sum train.Summary, finished bool) (where str
 	if note := modelcard.ThinkingNote(r.rec.Data); note != "" {
 		r.printf("note: %s\n", note)
 	}
+	r.trainedSteps = sum.Steps
 	dirs := []exportDir{modelDir}
 	kind := modelcard.Full
 	training := r.describeTraining(sum, finished)

@@ -28,7 +28,6 @@ type disturbedRun struct {
 }
 
 func newDisturbedRun(t *testing.T, settings ...string) *disturbedRun {
-	testtier.Long(t)
 	inputs := newInputs(t)
 	server := httptest.NewServer(s3test.Dir(inputs))
 	t.Cleanup(server.Close)
@@ -62,6 +61,7 @@ func (d *disturbedRun) train(t *testing.T, before func(attempt int), signals ...
 }
 
 func TestAdvancingRunSurvivesEvictionsAndNewObjects(t *testing.T) {
+	testtier.Long(t)
 	d := newDisturbedRun(t)
 	r, err := d.train(t, func(attempt int) {
 		writeFile(t, filepath.Join(d.corpus, fmt.Sprint("new", attempt, ".go")), "more text")
@@ -78,6 +78,7 @@ func TestAdvancingRunSurvivesEvictionsAndNewObjects(t *testing.T) {
 }
 
 func TestRayJobRetryKeepsListing(t *testing.T) {
+	testtier.Long(t)
 	d := newDisturbedRun(t)
 	t.Setenv(provenance.ManifestVariable, "sha256:1")
 	for range 2 {
@@ -90,6 +91,7 @@ func TestRayJobRetryKeepsListing(t *testing.T) {
 }
 
 func TestCrashLoopEndsAndNamesCheckpoint(t *testing.T) {
+	testtier.Long(t)
 	d := newDisturbedRun(t)
 	r, err := d.train(t, func(int) {}, syscall.SIGUSR1, syscall.SIGKILL)
 	saved := filepath.Join(r.Dir, trainstate.Name(r.Record.Attempts[0].LastStep))
@@ -99,6 +101,7 @@ func TestCrashLoopEndsAndNamesCheckpoint(t *testing.T) {
 }
 
 func TestEvictionExportsIfNoRestartFollows(t *testing.T) {
+	testtier.Long(t)
 	d := newDisturbedRun(t, "run.failure.max_failures=0", "scaling.num_workers=2")
 	r, err := d.train(t, func(int) {}, syscall.SIGUSR1)
 	wantError(t, err, exit.Lost, `evicted \(SIGUSR1\)$`)
@@ -108,13 +111,16 @@ func TestEvictionExportsIfNoRestartFollows(t *testing.T) {
 }
 
 func TestRestartNamesStaleObject(t *testing.T) {
+	testtier.Long(t)
 	for want, edit := range map[string]func(string) error{
 		"has changed":      func(file string) error { return os.WriteFile(file, []byte("edited"), 0o666) },
 		"has been deleted": os.Remove,
 	} {
-		d := newDisturbedRun(t)
-		_, err := d.train(t, func(int) { must(t, edit(filepath.Join(d.corpus, "3.go"))) }, syscall.SIGUSR1)
-		wantError(t, err, exit.Usage, "^s3://src/3.go "+want+" since .*gofsdp checkpoint export ")
+		t.Run(want, func(t *testing.T) {
+			d := newDisturbedRun(t)
+			_, err := d.train(t, func(int) { must(t, edit(filepath.Join(d.corpus, "3.go"))) }, syscall.SIGUSR1)
+			wantError(t, err, exit.Usage, "^s3://src/3.go "+want+" since .*gofsdp checkpoint export ")
+		})
 	}
 }
 

@@ -2,6 +2,7 @@ package runner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -78,6 +79,9 @@ func Train(ctx context.Context, cfg config.Config, o Options) (result Result, er
 			err = exit.WithCause(fmt.Errorf("panic: %v", p), exit.CauseCrashed)
 		}
 		c.tracker.Stop()
+		if !errors.Is(err, errLauncherBlocked) {
+			c.storage.ending(context.WithoutCancel(ctx))
+		}
 		result, err = c.finish(ctx, err)
 		result, err = c.storage.close(ctx, result, err)
 		c.finishMLflow(ctx, result, err)

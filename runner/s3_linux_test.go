@@ -49,6 +49,9 @@ func TestS3Run(t *testing.T) {
 		"KilledLauncher":             (*s3Fixture).testKilledLauncher,
 		"StaleLauncher":              (*s3Fixture).testStaleLauncher, "Cluster": (*s3Fixture).testCluster,
 		"CommitRetry": (*s3Fixture).testCommitRetry, "Eviction": (*s3Fixture).testEviction, "TempCleaner": (*s3Fixture).testTempCleaner,
+		"DirectExport": (*s3Fixture).testDirectExport, "DirectExportOutage": (*s3Fixture).testDirectExportOutage,
+		"DirectExportGivesUp": (*s3Fixture).testDirectExportGivesUp, "DirectMerge": (*s3Fixture).testDirectMerge,
+		"DirectExportInParts": (*s3Fixture).testDirectExportInParts, "GrowingReplies": (*s3Fixture).testGrowingReplies,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("TMPDIR", t.TempDir())

@@ -50,9 +50,10 @@ type spec struct {
 	Binary *provenance.Binary // the launcher's; nil on a cluster, where each node hashes its own
 
 	// URI is the run directory if it is on S3, and LeaseID identifies the launcher's lock on it.
-	URI, LeaseID  string
-	FreeBytes     int64 // on the launcher's disk; set on a cluster and with S3
-	ReservedBytes int64 // of FreeBytes, see evictionReserve; set on a cluster
+	URI, LeaseID    string
+	FreeBytes       int64 // on the launcher's disk; set on a cluster and with S3
+	ReservedBytes   int64 // of FreeBytes, see evictionReserve; set on a cluster
+	MaxRelayedBytes int64 // of exports that pass through that disk on their way to S3
 
 	// The rest is set on a cluster only.
 	Dir      string   // the run directory, as the launcher sees it
@@ -180,6 +181,7 @@ type event struct {
 	Eval     *evaluation       `json:",omitempty"`
 	Exported bool              `json:",omitempty"` // the model is in the run directory
 	Trained  int               `json:",omitempty"` // with Exported: the completed steps, by which exports supersede each other
+	Uploaded bool              `json:",omitempty"` // with Exported: rank 0 has put the model on S3 itself
 	Shard    *savedShard       `json:",omitempty"`
 	Damaged  bool              `json:",omitempty"` // the rank could not load its part of the checkpoint
 	Errors   []string          `json:",omitempty"` // the rank's input errors

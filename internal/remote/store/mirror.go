@@ -25,6 +25,8 @@ type Mirror struct {
 	// Replaced, if set, reports whether one of the present files replaces a missing one. Only
 	// then is its copy deleted, because a temp cleaner may also remove local files.
 	Replaced func(missing string, present []string) bool
+	// Postpone, if set, reports whether the upload of a changed file can wait, given its sizes on S3 and here.
+	Postpone func(name string, stored, local int64) bool
 
 	synced map[string]fs.FileInfo // the local files as S3 has them
 }
@@ -131,6 +133,9 @@ func (m *Mirror) upload(ctx context.Context, name, etag string) error {
 		return err
 	}
 	if old := m.synced[name]; etag != "" && os.SameFile(old, info) && old.Size() == info.Size() && old.ModTime().Equal(info.ModTime()) {
+		return nil
+	}
+	if old := m.synced[name]; etag != "" && old != nil && m.Postpone != nil && m.Postpone(name, old.Size(), info.Size()) {
 		return nil
 	}
 	err = Upload(ctx, Join(m.URI, name), IfMatch(etag), func(w io.Writer) error {

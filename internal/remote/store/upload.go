@@ -104,6 +104,7 @@ type Writer struct {
 	at       address
 	cond     Condition
 	metadata map[string]string
+	parallel int // the limit of parts in flight
 	buffer   []byte
 	etag     string
 	err      error
@@ -118,10 +119,10 @@ type Writer struct {
 // NewWriter starts an upload. The object appears at Close, unless ctx is canceled first.
 func NewWriter(ctx context.Context, uri string, cond Condition) *Writer {
 	client, at, err := connect(ctx, uri)
-	return &Writer{ctx: ctx, uri: uri, client: client, at: at, err: err, cond: cond, metadata: map[string]string{writeIDKey: rand.Text()}}
+	return &Writer{ctx: ctx, uri: uri, client: client, at: at, err: err, cond: cond, parallel: parallelParts, metadata: map[string]string{writeIDKey: rand.Text()}}
 }
 
-// Write blocks while parallelParts parts are in flight.
+// Write blocks while the limit of parts is in flight.
 func (w *Writer) Write(data []byte) (written int, _ error) {
 	for w.err == nil && written < len(data) {
 		size := partSize * (1 + len(w.parts)/1000) // S3 allows 10,000 parts
@@ -150,9 +151,9 @@ func (w *Writer) sendPart() error {
 		if err != nil {
 			return w.explain(err)
 		}
-		w.uploadID, w.free = out.UploadId, make(chan []byte, parallelParts+1)
+		w.uploadID, w.free = out.UploadId, make(chan []byte, w.parallel+1)
 		w.group, w.groupCtx = errgroup.WithContext(w.ctx)
-		w.group.SetLimit(parallelParts)
+		w.group.SetLimit(w.parallel)
 	}
 	data, part := w.buffer, &types.CompletedPart{PartNumber: new(int32(len(w.parts) + 1))}
 	w.parts = append(w.parts, part)

@@ -16,6 +16,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 )
 
 const (
@@ -154,7 +156,7 @@ func (j *job) headDiskFixes() (fixes []string) {
 			"put the checkpoints on S3: --set run.storage_path=s3://BUCKET/runs --service-account NAME",
 			"train without checkpoints: set run.checkpoint.every: off")
 	} else if l.claim == "" {
-		fixes = append(fixes, "put the results on --volume-claim; with S3, the model still passes through the head")
+		fixes = append(fixes, "put the results on --volume-claim; with S3, a model of up to "+text.Bytes(hardware.ExampleHeadRoom)+" still passes through the head")
 	}
 	if lora := cfg.Train.LoRA; l.claim == "" && lora.Rank == 0 {
 		fixes = append(fixes, "train an adapter: gofsdp init --lora")

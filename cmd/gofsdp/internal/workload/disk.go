@@ -22,6 +22,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 	"github.com/gofsdp/gofsdp/internal/layout"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
@@ -29,9 +30,7 @@ import (
 )
 
 const (
-	// exampleResults is the room for results on the published example's head node: its disk,
-	// less the kubelet's eviction threshold and an estimate for the system and the image.
-	exampleResults = (80 - 8 - 20) << 30
+	exampleResults = hardware.ExampleHeadRoom
 	// remoteDataBytes is an allowance for datasets whose size is unknown offline.
 	remoteDataBytes = 4 << 30
 	// rayPackageBytes is the largest zip that Ray accepts as an upload.
@@ -170,7 +169,7 @@ func checkDisks(cfg *config.Config, w deploy.Workload, o deploy.Options, size in
 	if cfg.Train.LoRA.Rank == 0 && !cfg.Train.Infers() { // a merge is skipped if it does not fit, and replies are only estimated
 		results = w.ExportBytes
 	}
-	if onVolume(o, w.StoragePath) {
+	if onVolume(o, w.StoragePath) || store.IsURI(w.StoragePath) && results > exampleResults { // it bypasses the head
 		results = 0
 	} else if w.Checkpoints && !store.IsURI(w.StoragePath) {
 		results += w.CheckpointBytes
