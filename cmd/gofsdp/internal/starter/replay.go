@@ -1,6 +1,7 @@
 package starter
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/training/score"
+	"github.com/gofsdp/gofsdp/train"
 )
 
 const (
@@ -49,11 +51,14 @@ func (c *Config) addReplay(ctx context.Context, r *reader, s *survey) error {
 		return errReplayObjective
 	}
 	r.settings.Replay = c.cfg.Data.Replay
-	all := *r
-	all.settings.Holdout = 0 // the most rows need the most prompts
-	d, err := all.open(ctx, nil)
+	all := train.Work{Data: r.settings}
+	all.Data.Holdout = 0                              // the most rows need the most prompts
+	if task := c.cfg.Train.Task; len(task.Path) > 0 { // longer prompts may replace those that the task has
+		all.Train.Task = task
+	}
+	d, err := all.OpenData(ctx, r.model.Config, r.model.tokenizer, nil)
 	if err != nil {
-		return err
+		return cmp.Or(ctx.Err(), exit.User(err))
 	}
 	for _, p := range d.ReplayPrompts() {
 		s.longestReplay = max(s.longestReplay, len(p.IDs)+p.MaxTokens)
