@@ -128,6 +128,21 @@ func classAt(s string, i int) (class, int) {
 	return classOf(r), size
 }
 
+// wideRuneAt decodes a character of three bytes at s[i] without a call. It returns 0 if there is none.
+func wideRuneAt(s string, i int) rune {
+	if i+2 >= len(s) {
+		return 0
+	}
+	x := rune(s[i])<<16 | rune(s[i+1])<<8 | rune(s[i+2])
+	if x&0xF0C0C0 != 0xE08080 {
+		return 0
+	}
+	return x>>4&0xF000 | x>>2&0xFC0 | x&0x3F
+}
+
+// isIdeograph reports whether r is in the main block of Chinese characters, which are all letters.
+func isIdeograph(r rune) bool { return 0x4E00 <= r && r <= 0x9FFF }
+
 // isMark reports whether s starts with a combining mark, \p{M}. c is the class of that character.
 func isMark(s string, c class) bool {
 	if c != other || s[0] < utf8.RuneSelf {

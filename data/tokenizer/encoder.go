@@ -2,7 +2,6 @@ package tokenizer
 
 import (
 	"cmp"
-	"hash/maphash"
 	"slices"
 	"strings"
 )
@@ -11,27 +10,20 @@ import (
 type encoder struct {
 	t     *Tokenizer
 	m     merger
-	seed  maphash.Seed
-	cache []cachedWord
-	word  func(string) // e.addWord, made once
+	cache wordCache
+	word  func(from, to int) // e.addWord, made once
 	dst   []int32
-}
 
-// A cachedWord is a short word with its ids, 64 bytes in all. Longer words are
-// rare and merged anew each time.
-type cachedWord struct {
-	bytes  [22]byte
-	length uint8 // 0 marks a free slot
-	count  uint8
-	ids    [10]int32
+	// The state of addPlain.
+	text       string
+	pending    [batchWords]pendingWord
+	queued     int
+	batchIDs   []int32
+	prefetched int32 // keeps the compiler from dropping flush's loads
 }
-
-// cacheSlots bounds the cache to 2 MiB. A word overwrites the one that was in
-// its slot: text repeats its frequent words so soon that this is enough.
-const cacheSlots = 1 << 15
 
 func newEncoder(t *Tokenizer) *encoder {
-	e := &encoder{t: t, seed: maphash.MakeSeed(), cache: make([]cachedWord, cacheSlots)}
+	e := &encoder{t: t, cache: newWordCache()}
 	e.word = e.addWord
 	return e
 }
@@ -64,30 +56,10 @@ func (e *encoder) addNormalized(text string) {
 
 func (e *encoder) addToken(id int32) { e.dst = append(e.dst, id) }
 
-func (e *encoder) addPlain(text string) { e.t.eachWord(text, e.word) }
-
-func (e *encoder) addWord(word string) {
-	if len(word) > len(cachedWord{}.bytes) {
-		e.dst = append(e.dst, e.merged(word)...)
-		return
-	}
-	slot := &e.cache[maphash.String(e.seed, word)%cacheSlots]
-	if string(slot.bytes[:slot.length]) == word {
-		e.dst = append(e.dst, slot.ids[:slot.count]...)
-		return
-	}
-	ids := e.merged(word)
-	e.dst = append(e.dst, ids...)
-	if len(ids) <= len(slot.ids) {
-		slot.length = uint8(copy(slot.bytes[:], word))
-		slot.count = uint8(copy(slot.ids[:], ids))
-	}
-}
-
-// merged returns the ids of a word, valid until the next call.
-func (e *encoder) merged(word string) []int32 {
+// merged returns the ids of a word or of a part of one, valid until the next call.
+func (e *encoder) merged(word string, isPart bool) []int32 {
 	e.m.ids = e.m.ids[:0]
-	if id, ok := e.t.words[word]; ok {
+	if id, ok := e.t.words[word]; ok && !isPart {
 		e.m.ids = append(e.m.ids, id)
 		return e.m.ids
 	}

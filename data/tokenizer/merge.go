@@ -31,6 +31,8 @@ type mergeTable struct {
 	slots []mergeSlot
 	shift uint
 	count int
+	// present is a Bloom filter with four bits per slot. It stays in the CPU's cache, and rules out most absent pairs.
+	present []uint64
 }
 
 type mergeSlot struct {
@@ -40,17 +42,25 @@ type mergeSlot struct {
 
 func newMergeTable(capacity int) mergeTable {
 	logSize := uint(max(4, bits.Len(uint(capacity+capacity/2))))
-	t := mergeTable{slots: make([]mergeSlot, 1<<logSize), shift: 64 - logSize}
+	t := mergeTable{slots: make([]mergeSlot, 1<<logSize), shift: 64 - logSize, present: make([]uint64, 1<<logSize/16)}
 	for i := range t.slots {
 		t.slots[i].merge = noMerge
 	}
 	return t
 }
 
+// hash multiplies by 2^64 divided by the golden ratio (Knuth, volume 3, 6.4).
+func (p pair) hash() uint64 { return uint64(p) * 0x9E3779B97F4A7C15 }
+
+// filterBits returns the word of t.present that has the pair's two bits, and those bits.
+func (t *mergeTable) filterBits(p pair) (*uint64, uint64) {
+	h := p.hash()
+	return &t.present[h>>(t.shift&63)>>4], 1<<(h>>32&63) | 1<<(h>>38&63)
+}
+
 // slot returns the slot of the pair, or the free one where it belongs.
-// The multiplier is 2^64 divided by the golden ratio (Knuth, volume 3, 6.4).
 func (t *mergeTable) slot(p pair) *mergeSlot {
-	for i := uint64(p) * 0x9E3779B97F4A7C15 >> t.shift; ; i++ {
+	for i := p.hash() >> (t.shift & 63); ; i++ {
 		s := &t.slots[i&uint64(len(t.slots)-1)]
 		if s.pair == p || s.merge == noMerge {
 			return s
@@ -67,11 +77,19 @@ func (t *mergeTable) add(p pair, m merge) bool {
 	}
 	*s = mergeSlot{p, m}
 	t.count++
+	word, mask := t.filterBits(p)
+	*word |= mask
 	return true
 }
 
 // find returns noMerge for a pair without a merge.
-func (t *mergeTable) find(left, right int32) merge { return t.slot(pairOf(left, right)).merge }
+func (t *mergeTable) find(left, right int32) merge {
+	p := pairOf(left, right)
+	if word, mask := t.filterBits(p); *word&mask != mask {
+		return noMerge
+	}
+	return t.slot(p).merge
+}
 
 // ranked lists the slots in use by rank.
 func (t *mergeTable) ranked() []mergeSlot {
@@ -91,11 +109,14 @@ type merger struct {
 	next   []int32 // for long words: the index of the right neighbour
 	prev   []int32
 	queue  heap[merge] // for long words: rank and index of the left id
+
+	ranks   [longWord]merge // for short words
+	results [longWord]int32
 }
 
 // longWord is the number of bytes from which a heap beats scanning for the
 // least merge.
-const longWord = 128
+const longWord = 64
 
 // apply merges m.ids, one id per byte at first, until no rule is left: the
 // lowest rank first, and the leftmost place of it. It returns the merged ids,
@@ -107,34 +128,58 @@ func (m *merger) apply(table *mergeTable) []int32 {
 	return m.long(table)
 }
 
-// scan looks through all pairs of the word for each merge.
+// scan looks through all pairs of a word of fewer than longWord bytes for each merge. Merged ids stay in
+// their places, and a bit mask gives their neighbors.
 func (m *merger) scan(table *mergeTable) []int32 {
 	ids := m.ids
-	merges := m.merges[:0]
-	for i := 1; i < len(ids); i++ {
-		merges = append(merges, table.find(ids[i-1], ids[i]))
+	// ranks[i] has the rank of the pair that starts at i, and then i, so that the minimum tells both.
+	ranks := m.ranks[:len(ids)]
+	look := func(i, j int) {
+		x := table.find(ids[i], ids[j])
+		ranks[i] = x>>32<<32 | merge(i)
+		m.results[i] = x.id()
 	}
-	m.merges = merges
+	for i := range ids {
+		ranks[i] = noMerge
+		if i > 0 {
+			look(i-1, i)
+		}
+	}
+	alive := uint64(1)<<len(ids) - 1
 	for {
-		at, least := 0, noMerge
-		for i, x := range merges {
-			if x < least {
-				at, least = i, x
-			}
+		least := leastOf(ranks)
+		if least>>32 == noMerge>>32 {
+			break
 		}
-		if least == noMerge {
-			return ids
+		i := int(least % longWord)
+		after := alive &^ (2<<i - 1)
+		j := bits.TrailingZeros64(after)
+		ids[i] = m.results[i]
+		ranks[i], ranks[j] = noMerge, noMerge
+		alive &^= 1 << j
+		if rest := after & alive; rest != 0 {
+			look(i, bits.TrailingZeros64(rest))
 		}
-		ids[at] = least.id()
-		ids = append(ids[:at+1], ids[at+2:]...)
-		merges = append(merges[:at], merges[at+1:]...)
-		if at > 0 {
-			merges[at-1] = table.find(ids[at-1], ids[at])
-		}
-		if at < len(merges) {
-			merges[at] = table.find(ids[at], ids[at+1])
+		if i > 0 {
+			look(bits.Len64(alive&(1<<i-1))-1, i)
 		}
 	}
+	kept := ids[:0]
+	for ; alive != 0; alive &= alive - 1 {
+		kept = append(kept, ids[bits.TrailingZeros64(alive)])
+	}
+	return kept
+}
+
+// leastOf is not inlined, because the compiler uses no conditional move for a value that becomes an index.
+//
+//go:noinline
+func leastOf(ranks []merge) merge {
+	least := noMerge
+	for _, x := range ranks {
+		least = min(least, x)
+	}
+	return least
 }
 
 // long does the same with a linked list and a heap, in time n log n.

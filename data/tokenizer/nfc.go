@@ -69,7 +69,7 @@ const youngComposite = "\U00011938"
 // composed returns text in normalization form C. Text that is composed
 // already, nearly all there is, is returned as it is.
 func composed(text string) string {
-	if norm.NFC.IsNormalString(text) {
+	if isInert(text) || norm.NFC.IsNormalString(text) {
 		return text
 	}
 	// Nothing composes across the end of a line, so only the lines that need
@@ -83,6 +83,27 @@ func composed(text string) string {
 		}
 	}
 	return string(out)
+}
+
+// isInert is a quick test for text in which nothing can compose or decompose. It accepts only
+// characters below U+0300, common Chinese ones, and the usual punctuation of both.
+func isInert(text string) bool {
+	for i := 0; i < len(text); {
+		switch {
+		case i+8 <= len(text) && load64(text[i:])&highBits == 0:
+			i += 8
+		case text[i] < 0xCC:
+			i++
+		default:
+			r := wideRuneAt(text, i)
+			isPunctuation := 0x2010 <= r && r <= 0x2027 || 0x3000 <= r && r <= 0x3020 || 0xFF01 <= r && r <= 0xFF5E
+			if !isIdeograph(r) && !isPunctuation {
+				return false
+			}
+			i += 3
+		}
+	}
+	return true
 }
 
 func appendComposed(out []byte, text string) []byte {

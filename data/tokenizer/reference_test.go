@@ -107,7 +107,7 @@ func TestBothWaysToMergeAWordDoWhatTheReferenceDoes(t *testing.T) {
 		}
 		want := referenceMerge(&tok.merges, slices.Clone(ids))
 		m := merger{ids: slices.Clone(ids)}
-		if got := m.scan(&tok.merges); !slices.Equal(got, want) {
+		if got := m.apply(&tok.merges); !slices.Equal(got, want) {
 			t.Fatalf("%q scanned: %v, want %v", word, got, want)
 		}
 		m.ids = slices.Clone(ids)

@@ -1,6 +1,9 @@
 package tokenizer
 
-import "strings"
+import (
+	"math/bits"
+	"strings"
+)
 
 // A Pattern names the regular expression that cuts text into words. Merges
 // never cross a cut.
@@ -108,6 +111,17 @@ func nextGPT2(s string, i int) int {
 // run returns the end of the characters of class c from s[i] on. With marks, combining marks are letters.
 func run(s string, i int, c class, marks bool) int {
 	for i < len(s) {
+		if b := s[i]; b < 0x80 {
+			if ascii[b] != c {
+				break
+			}
+			i++
+			continue
+		}
+		if c == letter && isIdeograph(wideRuneAt(s, i)) {
+			i += 3
+			continue
+		}
 		c2, size := classAt(s, i)
 		if marks && isMark(s[i:], c2) {
 			c2 = letter
@@ -184,6 +198,19 @@ func cutDigits(s string, i int) int {
 		return i
 	}
 	for i < len(s) {
+		if i+8 <= len(s) { // skip ASCII characters that are no digits
+			x := load64(s[i:])
+			stops := bytesWithin(x, '0', '9') | x&highBits
+			if stops == 0 {
+				i += 8
+				continue
+			}
+			i += bits.TrailingZeros64(stops) / 8
+		}
+		if isIdeograph(wideRuneAt(s, i)) {
+			i += 3
+			continue
+		}
 		is, size := digitAt(s, i)
 		if is {
 			break
@@ -196,17 +223,60 @@ func cutDigits(s string, i int) int {
 // eachWord calls f with the words of text, which holds no added token and is
 // normalized.
 func (r *rules) eachWord(text string, f func(word string)) {
-	for text != "" {
-		end := len(text)
+	r.eachSpan(text, func(from, to int) { f(text[from:to]) })
+}
+
+// eachSpan is eachWord with the words' positions.
+func (r *rules) eachSpan(text string, f func(from, to int)) {
+	for i := 0; i < len(text); {
+		piece := text
 		if r.digits {
-			end = cutDigits(text, 0)
+			piece = text[:cutDigits(text, i)]
 		}
-		piece := text[:end]
-		text = text[end:]
-		for i := 0; i < len(piece); {
-			j := r.pattern.next(piece, i)
-			f(piece[i:j])
+		for i < len(piece) {
+			j := nextASCIIWord(piece, i)
+			if j == 0 {
+				j = r.pattern.next(piece, i)
+			}
+			f(i, j)
 			i = j
 		}
 	}
+}
+
+const (
+	eachByte = 0x0101010101010101
+	highBits = 0x80 * eachByte
+)
+
+// bytesWithin sets the high bit of each byte of x that is between two ASCII characters, inclusive.
+func bytesWithin(x, first, last uint64) uint64 {
+	low := x &^ highBits
+	return (low + (0x80-first)*eachByte) &^ (low + (0x7F-last)*eachByte) &^ x & highBits
+}
+
+// leadingLetters counts the ASCII letters with which the eight bytes of x begin.
+func leadingLetters(x uint64) int {
+	return bits.TrailingZeros64(bytesWithin(x|0x20*eachByte, 'a', 'z')^highBits) / 8
+}
+
+// nextASCIIWord is Pattern.next for the commonest words, on which all patterns agree: ASCII letters
+// after an optional space. It needs no branch per letter. For other words, it returns 0.
+func nextASCIIWord(s string, i int) int {
+	if i+17 >= len(s) {
+		return 0
+	}
+	space := 0
+	if s[i] == ' ' {
+		space = 1
+	}
+	i += space
+	n := leadingLetters(load64(s[i:]))
+	if n == 8 {
+		n += leadingLetters(load64(s[i+8:]))
+	}
+	if n == 0 || n == 16 || s[i+n] >= 0x80 {
+		return 0
+	}
+	return i + n
 }

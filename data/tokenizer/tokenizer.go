@@ -25,6 +25,7 @@ type Tokenizer struct {
 	rules
 	vocab  vocabulary
 	merges mergeTable
+	joins  *joinFilter // may be nil
 	// words gives the id of a whole word, nil unless ignoreMerges is set.
 	words map[string]int32
 
@@ -69,6 +70,7 @@ func (t *Tokenizer) finish() {
 	if t.ignoreMerges {
 		t.words = t.vocab.byBytes()
 	}
+	t.joins = newJoinFilter(t)
 	t.beginOfText, t.endOfText = -1, -1
 	for _, name := range endOfTextNames {
 		if id, ok := t.vocab.ids[name]; ok {
