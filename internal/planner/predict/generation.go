@@ -37,12 +37,7 @@ func (m *costModel) replayGather(stages []*fsdp.Plan) Prediction {
 
 // gatherProgram returns the program of Decoding.GatherOnce, or nil if it has nothing to gather.
 func gatherProgram(plan *fsdp.Plan) *fsdp.Program {
-	for _, prog := range plan.Programs() {
-		if prog.Name == "gather for generation" {
-			return prog
-		}
-	}
-	return nil
+	return programNamed(plan, "gather for generation")
 }
 
 // Seconds predicts one call of Engine.Generate in which a rank answers that many prompts.

@@ -7,13 +7,15 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
+var smallVision = model.Vision{
+	Layers: 2, Hidden: 1024, Heads: 16, MLP: 4096, Channels: 3, PatchSize: 16, TemporalPatchSize: 2, MergeSize: 2,
+	PositionGrid: 48, RopeTheta: 10000, RopeSections: [3]int{24, 20, 20},
+}
+
 func TestPredictionsIncludeTheVisionEncoder(t *testing.T) {
 	s := shallowSearch(t, 512, 1)
 	s.Base.Decoding = fsdp.Decoding{Seqs: 4, CacheLen: 512, Prefill: 256}
-	s.Base.Images = fsdp.Images{MaxTokens: 256, Vision: model.Vision{
-		Layers: 2, Hidden: 1024, Heads: 16, MLP: 4096, Channels: 3, PatchSize: 16, TemporalPatchSize: 2, MergeSize: 2,
-		PositionGrid: 48, RopeTheta: 10000, RopeSections: [3]int{24, 20, 20},
-	}}
+	s.Base.Images = fsdp.Images{MaxTokens: 256, Vision: smallVision}
 	without := mustPlan(t, s.Base)
 	s.Base.Images.RowShare = 0.5
 	with := mustPlan(t, s.Base)

@@ -2,24 +2,33 @@ package predict
 
 import (
 	"math"
-	"slices"
 
 	"github.com/gofsdp/gofsdp/fsdp"
 )
 
-// replay predicts prog, one of m.plan's programs. stages is m.plan.Stages().
+// replay predicts prog, one of m.plan's programs. stages is m.plan.Stages(). They may lack generation's
+// smaller passes, so prog must not be one of those, and its position differs from that in m.plan.
 func (m *costModel) replay(stages []*fsdp.Plan, prog *fsdp.Program) Prediction {
 	if len(stages) == 1 || len(prog.Steps) == 0 {
 		return newTimeline(m, prog.Steps).run()
 	}
-	index := slices.Index(m.plan.Programs(), prog) // all stages have the same programs
 	var timelines []*timeline
 	for _, plan := range stages {
 		model := *m
 		model.plan = plan
-		timelines = append(timelines, newTimeline(&model, plan.Programs()[index].Steps))
+		timelines = append(timelines, newTimeline(&model, programNamed(plan, prog.Name).Steps))
 	}
 	return runStages(timelines)
+}
+
+// programNamed returns nil if the plan has no such program, or one without steps.
+func programNamed(plan *fsdp.Plan, name string) *fsdp.Program {
+	for _, prog := range plan.Programs() {
+		if prog.Name == name {
+			return prog
+		}
+	}
+	return nil
 }
 
 // runStages simulates the stages of a pipeline together. The busy and idle times of the result are

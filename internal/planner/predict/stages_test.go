@@ -68,3 +68,23 @@ func TestPipelinePredictionCoversAllStages(t *testing.T) {
 		t.Errorf("the sketch has %.3f of the fullest rank's memory", share)
 	}
 }
+
+// A rank's own plan has smaller passes for generation, which the stages that are priced lack.
+func TestPipelineGenerationIsPricedAlikeFromEveryPlan(t *testing.T) {
+	s := shallowSearch(t, 512, 1)
+	o := s.Base
+	o.Strategy = fsdp.Pipeline
+	o.Mesh = fsdp.Mesh{Across: 1, Within: 2}
+	o.Decoding = fsdp.Decoding{Seqs: 16, CacheLen: 512, Prefill: 32}
+	o.Images = fsdp.Images{MaxTokens: 256, RowShare: 0.5, Vision: smallVision}
+	fullest, err := fsdp.FullestPlan(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := NewGeneration(fullest, s.Hardware, 2)
+	for o.Rank = range 2 {
+		if got := NewGeneration(mustPlan(t, o), s.Hardware, 2); got != want {
+			t.Errorf("rank %d predicts %+v, and the fullest plan %+v", o.Rank, got, want)
+		}
+	}
+}
