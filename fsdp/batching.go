@@ -28,8 +28,23 @@ const (
 // Generate is collective. Ranks may pass different prompts, or none, but proceed must
 // return the same on all. It discards the sequences of Extend.
 func (e *Engine) Generate(prompts [][]int32, next func(prompt int, logits []float32) (token int32, more bool), proceed func() bool) error {
+	return e.GenerateFrom(sourceOf(prompts), next, proceed)
+}
+
+// sourceOf returns a source for GenerateFrom that gives all prompts in its first call.
+func sourceOf(prompts [][]int32) func() [][]int32 {
+	return func() [][]int32 {
+		all := prompts
+		prompts = nil
+		return all
+	}
+}
+
+// GenerateFrom is Generate for more prompts than memory holds. Whenever all prompts have started, it calls
+// source for the next ones, until that returns none. Prompts are numbered consecutively across the calls.
+func (e *Engine) GenerateFrom(source func() [][]int32, next func(prompt int, logits []float32) (token int32, more bool), proceed func() bool) error {
 	vocab := e.Plan.Model.Vocab
-	return e.runBatches(prompts, proceed, func(b *batcher, pass int, chunks []chunk) error {
+	return e.runBatches(source, proceed, func(b *batcher, pass int, chunks []chunk) error {
 		logits, err := e.forwardLogits(pass, chunks)
 		if err != nil {
 			return err
@@ -45,21 +60,20 @@ func (e *Engine) Generate(prompts [][]int32, next func(prompt int, logits []floa
 }
 
 // runBatches is the loop of Generate and Sample. runPass computes the chunks and advances their sequences.
-func (e *Engine) runBatches(prompts [][]int32, proceed func() bool, runPass func(b *batcher, pass int, chunks []chunk) error) error {
-	d := e.Plan.Decoding
-	if d.Seqs == 0 {
+func (e *Engine) runBatches(source func() [][]int32, proceed func() bool, runPass func(b *batcher, pass int, chunks []chunk) error) error {
+	if e.Plan.Decoding.Seqs == 0 {
 		return errors.New("fsdp: the plan has no Decoding")
 	}
-	for i, p := range prompts {
-		if len(p) == 0 || len(p) > d.CacheLen {
-			return fmt.Errorf("fsdp: prompt %d has %d tokens, want 1 to %d, which the KV cache holds", i, len(p), d.CacheLen)
-		}
+	b := newBatcher(e, source)
+	if err := b.refill(); err != nil {
+		return err
 	}
 	e.Forget()
 	e.gen.ready = false
-	b := newBatcher(e, prompts)
 	for b.resumeParked(); proceed(); b.resumeParked() {
-		b.admit()
+		if err := b.admit(); err != nil {
+			return err
+		}
 		i, err := e.maxOverRanks(b.choosePass())
 		if err != nil || i == passFinished {
 			return err
@@ -108,8 +122,10 @@ func (s *sequence) isReady() bool { return s.source == nil && s.original == nil 
 // batcher assigns prompts to cache slots, and tokens to passes.
 type batcher struct {
 	engine       *Engine
-	prompts      [][]int32
-	started      int // prompts that have had a slot
+	source       func() [][]int32
+	prompts      [][]int32 // of the latest call of source
+	earlier      int       // the number of prompts before those
+	started      int       // of prompts, those that have had a slot
 	slots        []sequence
 	active, free []*sequence // active in the order of their prompts
 	newest       *sequence   // not counting duplicates
@@ -117,8 +133,8 @@ type batcher struct {
 	copies       []slotCopy  // that must precede the next pass
 }
 
-func newBatcher(e *Engine, prompts [][]int32) *batcher {
-	b := &batcher{engine: e, prompts: prompts, slots: make([]sequence, e.Plan.Decoding.Seqs)}
+func newBatcher(e *Engine, source func() [][]int32) *batcher {
+	b := &batcher{engine: e, source: source, slots: make([]sequence, e.Plan.Decoding.Seqs)}
 	for i := range b.slots {
 		b.slots[i].slot = i
 		b.free = append(b.free, &b.slots[i])
@@ -126,14 +142,32 @@ func newBatcher(e *Engine, prompts [][]int32) *batcher {
 	return b
 }
 
+// refill takes the next prompts from the source once all others have started.
+func (b *batcher) refill() error {
+	if b.started < len(b.prompts) {
+		return nil
+	}
+	b.earlier += len(b.prompts)
+	b.prompts = b.source()
+	b.started = 0
+	b.group.end = 0
+	limit := b.engine.Plan.Decoding.CacheLen
+	for i, p := range b.prompts {
+		if len(p) == 0 || len(p) > limit {
+			return fmt.Errorf("fsdp: prompt %d has %d tokens, want 1 to %d, which the KV cache holds", b.earlier+i, len(p), limit)
+		}
+	}
+	return nil
+}
+
 // admit lists the copies of prefixes that have become ready, and starts prompts in the free slots.
 // The copies come first, because their source may have ended and lose its slot here.
-func (b *batcher) admit() {
+func (b *batcher) admit() error {
 	b.snapshotPrefix()
 	for _, s := range b.active {
 		b.inherit(s)
 	}
-	for ; len(b.free) > 0 && b.started < len(b.prompts); b.started++ {
+	for len(b.free) > 0 && b.started < len(b.prompts) {
 		s, prompt := b.free[0], b.prompts[b.started]
 		reusable := prompt[:len(prompt)-1] // the last token is computed for its logits
 		s.cached = commonPrefix(s.tokens[:s.cached], reusable)
@@ -141,12 +175,12 @@ func (b *batcher) admit() {
 			s.original = b.newest
 		} else if b.engine.Plan.Model.Recurrent() {
 			if !b.joinGroup(s) {
-				return
+				return nil
 			}
 		} else if b.newest != nil && b.newest != s {
 			s.source, s.shared = b.newest, commonPrefix(b.newest.tokens, reusable)
 		}
-		s.prompt = b.started
+		s.prompt = b.earlier + b.started
 		s.tokens = append(s.tokens[:0], prompt...)
 		s.recomputed = false
 		b.inherit(s)
@@ -154,7 +188,12 @@ func (b *batcher) admit() {
 		b.free = b.free[1:]
 		b.active = append(b.active, s)
 		b.newest = cmp.Or(s.original, s)
+		b.started++
+		if err := b.refill(); err != nil {
+			return err
+		}
 	}
+	return nil
 }
 
 // isDuplicate reports whether prompt can use the next logits of the newest sequence.

@@ -28,7 +28,7 @@ func (e *Engine) Sample(
 	}
 	gen := &e.Plan.gen
 	e.mail(gen.temperature).F32()[0] = temperature
-	return e.runBatches(prompts, proceed, func(b *batcher, pass int, chunks []chunk) error {
+	return e.runBatches(sourceOf(prompts), proceed, func(b *batcher, pass int, chunks []chunk) error {
 		for k, c := range chunks {
 			e.mail(gen.uniform).F32()[k] = uniform(b.slots[c.slot].prompt)
 		}

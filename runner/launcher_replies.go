@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"encoding/json"
@@ -41,12 +42,20 @@ type answeredRows struct {
 
 func (a answeredRows) has(row int) bool { return row/8 < len(a.Bits) && a.Bits[row/8]>>(row%8)&1 == 1 }
 
+// mark adds a row that a does not have yet.
+func (a *answeredRows) mark(row int) {
+	a.Bits = append(a.Bits, make([]byte, max(row/8+1-len(a.Bits), 0))...)
+	a.Bits[row/8] |= 1 << (row % 8)
+	a.Count++
+}
+
 // replyLog writes each row's reply exactly once and in the order of the rows, whichever rank and
 // attempt it comes from. A reply waits in memory until all earlier ones have arrived.
 type replyLog struct {
 	answeredRows
 	pending map[int][]byte
 	written int      // rows
+	resumed int64    // bytes of the lines that read has found
 	file    *os.File // nil until open
 	echo    io.Writer
 	tally   answer.Tally
@@ -60,9 +69,8 @@ func (l *replyLog) add(row int, line []byte) error {
 	if l.pending == nil {
 		l.pending = map[int][]byte{}
 	}
-	l.Bits = append(l.Bits, make([]byte, max(row/8+1-len(l.Bits), 0))...)
-	l.Bits[row/8] |= 1 << (row % 8)
-	l.pending[row], l.Count = line, l.Count+1
+	l.mark(row)
+	l.pending[row] = line
 	return l.flush()
 }
 
@@ -76,32 +84,40 @@ func (l *replyLog) flush() error {
 	return l.err
 }
 
-// read takes over the whole lines that an earlier launcher has written.
+// read takes over the whole lines that an earlier launcher has written, without keeping them in memory.
 func (l *replyLog) read(path string) error {
-	content, err := os.ReadFile(path)
+	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
+	} else if err != nil {
+		return err
 	}
-	for line := range bytes.Lines(content) {
-		if !bytes.HasSuffix(line, []byte("\n")) || !json.Valid(line) {
-			break
+	defer f.Close() // only read
+	for lines := bufio.NewReader(f); ; l.written++ {
+		line, err := lines.ReadBytes('\n')
+		if err != nil && err != io.EOF {
+			return err
 		}
-		err = cmp.Or(err, l.add(l.Count, line))
+		if err == io.EOF || !json.Valid(line) {
+			return nil
+		}
+		l.mark(l.written)
+		l.tally.Add(line)
+		l.resumed += int64(len(line))
 	}
-	return err
 }
 
-// open starts writing. The lines of read overwrite themselves, so that a crash loses none.
+// open starts writing after the lines of read, which it echoes first.
 func (l *replyLog) open(path string, echo io.Writer) (err error) {
-	var size int64
-	for _, line := range l.pending {
-		size += int64(len(line))
-	}
-	if l.file, err = os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o666); err != nil {
+	if l.file, err = os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o666); err != nil {
 		return err
 	}
 	l.echo = echo
-	return errors.Join(l.file.Truncate(size), l.flush())
+	if err := l.file.Truncate(l.resumed); err != nil {
+		return err
+	}
+	_, l.err = io.Copy(echo, l.file)
+	return l.flush()
 }
 
 func (l *replyLog) close() error {

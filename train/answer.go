@@ -3,9 +3,7 @@ package train
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"errors"
-	"fmt"
+	"maps"
 	"slices"
 	"sort"
 
@@ -13,7 +11,6 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
-	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
@@ -59,158 +56,160 @@ func (in Inference) PrepareAnswers(
 		a.Log = log
 		return (&episodeRows{answerer: a, task: TaskSettings{Batch: batch}, sample: s, seed: seed, emit: emit}).newPass(ctx, rows)
 	}
-	var questions []inputRow
-	return in.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
-		if questions, err = readRows(ctx, rows, false, input, o.Model, log); err != nil {
+	summary := newRowSummary(s, seed)
+	stream := &rowStream{queue: newRowQueue(rows.CacheDir), ordered: sharing == nil, tokens: s.Tokens, seed: seed, emit: emit}
+	return in.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) error {
+		input.queue = stream.queue
+		isOwn := a.rowFilter()
+		err := readRows(ctx, rows, false, input, o.Model, log, func(row inputRow) error {
+			summary.add(row)
+			if !isOwn(row) {
+				return nil
+			}
+			return stream.queue.push(row)
+		})
+		if err != nil {
 			return err
+		}
+		if err := stream.queue.Seal(); err != nil {
+			return queueError(err)
 		}
 		if err := input.planImages(o, *d); err != nil {
 			return err
 		}
-		o.Decoding = a.fitRows(*o, questions, batch, s.Tokens, orDiscard(log))
-		*d = demandOf(questions, s, seed)
+		o.Decoding, stream.longest = a.fitRows(*o, summary, batch, s.Tokens, orDiscard(log))
+		*d = summary.demand(stream.longest)
 		return nil
 	}, func(ctx context.Context, m *Ready) error {
 		var stops []int32
 		if template, err := chat.LoadFrom(rows.ChatTemplate, m.Tokenizer.Dir()); err == nil { // chats have loaded it before
-			if slices.ContainsFunc(questions, inputRow.isChat) {
+			if summary.hasChats {
 				stops = template.StopTokens(m.Tokenizer)
 			} else {
 				notePlainPrompts(rows, m.Tokenizer, "--chat", log)
 			}
 		}
-		return a.generate(ctx, m, questions, stops, s, seed, emit)
+		return stream.run(ctx, newGenerator(m.Engine, m.Tokenizer, stops, s))
 	})
 }
 
-// readRows returns all rows, of which at least one is ok. think lets the model reason in any case.
-func readRows(
-	ctx context.Context, s data.Settings, think bool, input *inferenceInput, cfg model.Config, log func(string, ...any),
-) (rows []inputRow, _ error) {
-	for p, err := range (data.QuestionReader{Unanswered: true, Think: think, Log: log, Images: input.newTable(s)}).Prompts(ctx, s, input.tok) {
-		if err != nil && p.Where == "" {
-			return nil, err
+// rowFilter returns a function that receives all rows in order, and reports which of them this rank answers.
+// Ranks take turns, so replies end roughly in order.
+func (in answerer) rowFilter() func(inputRow) bool {
+	turn := 0
+	return func(row inputRow) bool {
+		switch {
+		case in.Device == nil: // the job is only being planned
+			return false
+		case in.sharing == nil:
+			return true
+		case in.sharing.Answered(row.index):
+			return false
 		}
-		row := inputRow{&p, err}
-		row.fail(checkPrompt(input.tok, p.PromptIDs, len(p.Images) > 0, cfg.MaxPositions, cfg.Vocab))
-		rows = append(rows, row)
+		isOwn := turn%in.Place.Ranks == in.Place.Rank
+		if row.ok() {
+			turn++
+		}
+		return isOwn
 	}
-	if len(rows) == 0 {
-		return nil, errors.New("the dataset has no rows")
-	} else if !slices.ContainsFunc(rows, inputRow.ok) {
-		return nil, rows[0].err
-	}
-	return rows, nil
 }
 
-func (in answerer) generate(
-	ctx context.Context, m *Ready, questions []inputRow, stops []int32, s Sample, seed uint64, emit func(data.Question, Reply) error,
-) (err error) {
-	g, requests := newGenerator(m.Engine, m.Tokenizer, stops, s), make([]decode.Request, len(questions))
+// rowStream takes a rank's rows from their queue through generation to emit.
+type rowStream struct {
+	queue   *rowQueue
+	ordered bool // the rank has all rows, and emits them in order
+	longest int  // of the prompts that fit
+	tokens  int  // per reply
+	seed    uint64
+	emit    func(data.Question, Reply) error
+
+	requested int
+	running   map[int]inputRow    // by request
+	ended     map[int]answeredRow // by row, until it is emitted
+	emitted   int
+	anyOK     bool
+	firstErr  error // of an emitted row
+	queueErr  error
+}
+
+type answeredRow struct {
+	question data.Question
+	reply    Reply
+}
+
+func (s *rowStream) run(ctx context.Context, g *generator) error {
+	s.running = map[int]inputRow{}
+	s.ended = map[int]answeredRow{}
 	g.SumLogProb = true
-	own, ended := in.ownRows(questions), map[int]Reply{}
-	for _, i := range own {
-		if q := questions[i]; q.ok() {
-			requests[i] = decode.Request{Prompt: q.PromptIDs, MaxTokens: s.Tokens, Seed: device.Random(seed, 1, uint64(i))}
-		}
-		if requests[i].MaxTokens <= 0 { // nothing is computed
-			ended[i] = Reply{FinishReason: FinishLength}
-		}
+	g.OnFinish = func(request int, r *decode.Reply) {
+		row := s.running[request]
+		delete(s.running, request)
+		row.fail(r.Err())
+		s.end(row, g.text(*r))
 	}
-	g.OnFinish = func(i int, r *decode.Reply) {
-		questions[i].fail(r.Err())
-		ended[i], r.IDs = g.text(*r), nil // frees them
-	}
-	deliver := func(i int) error {
-		q, reply := questions[i], ended[i]
-		reply.Row = i
-		if !q.ok() {
-			reply.FinishReason, reply.Err = FinishError, q.err
-		}
-		delete(ended, i)
-		return emit(q.Question, reply)
-	}
-	next := 0
-	g.Proceed = func([]decode.Reply) (_ bool, err error) {
-		if in.sharing != nil {
-			for i := range ended {
-				err = cmp.Or(err, deliver(i))
-			}
-		}
-		for ; err == nil && ended[next].FinishReason != ""; next++ {
-			err = deliver(next)
-		}
-		return true, err
-	}
-	if _, err = g.Run(ctx, requests); err == nil && in.sharing == nil && !slices.ContainsFunc(questions, inputRow.ok) {
-		return questions[0].err
+	err := g.Stream(ctx, s.nextRequests, s.emitEnded)
+	if err == nil && s.ordered && !s.anyOK {
+		return s.firstErr
 	}
 	return err
 }
 
-// ownRows returns the rows that this rank answers. Ranks take turns, so replies end roughly in order.
-func (in answerer) ownRows(rows []inputRow) (own []int) {
-	turn := 0
-	for i, r := range rows {
-		if in.sharing != nil && in.sharing.Answered(i) {
+// nextRequests takes rows from the queue, and ends those for which nothing is computed.
+func (s *rowStream) nextRequests() (requests []decode.Request) {
+	for len(requests) < rowsInMemory && s.queue.Len() > 0 {
+		row, err := s.queue.pop()
+		if err != nil {
+			s.queueErr = err
+			return nil
+		}
+		row.checkLength(s.longest)
+		if !row.ok() || s.tokens <= 0 {
+			s.end(row, Reply{FinishReason: FinishLength})
 			continue
 		}
-		if in.sharing == nil || turn%in.Place.Ranks == in.Place.Rank {
-			own = append(own, i)
+		s.running[s.requested] = row
+		s.requested++
+		requests = append(requests, decode.Request{Prompt: row.PromptIDs, MaxTokens: s.tokens, Seed: device.Random(s.seed, 1, uint64(row.index))})
+	}
+	return requests
+}
+
+func (s *rowStream) end(row inputRow, reply Reply) {
+	reply.Row = row.index
+	if row.ok() {
+		s.anyOK = true
+	} else {
+		reply.FinishReason, reply.Err = FinishError, row.err
+	}
+	s.ended[row.index] = answeredRow{row.Question, reply}
+}
+
+// emitEnded emits the replies that need not wait for an earlier row.
+func (s *rowStream) emitEnded() error {
+	if _, hasNext := s.ended[s.emitted]; s.ordered && !hasNext {
+		return s.queueErr
+	}
+	for _, index := range slices.Sorted(maps.Keys(s.ended)) {
+		if s.ordered && index != s.emitted {
+			break
 		}
-		if r.ok() {
-			turn++
+		row := s.ended[index]
+		delete(s.ended, index)
+		s.emitted++
+		s.firstErr = cmp.Or(s.firstErr, row.reply.Err)
+		if err := s.emit(row.question, row.reply); err != nil {
+			return err
 		}
 	}
-	return own
+	return s.queueErr
 }
 
-// demandOf describes rows, of which at least one is ok.
-func demandOf(rows []inputRow, s Sample, seed uint64) Demand {
-	h := sha256.New()
-	tokens := 0
-	ok := 0
-	fmt.Fprintln(h, s.Tokens, s.Temperature, s.TopP, seed)
-	for _, r := range rows {
-		fmt.Fprintf(h, "%q %q\n", r.Question.Prompt, r.Row)
-		if r.ok() {
-			tokens, ok = tokens+len(r.PromptIDs), ok+1
-		}
-		for _, image := range r.Images {
-			h.Write(image.Hash[:])
-		}
-	}
-	return Demand{Rows: len(rows), PromptTokens: tokens / ok, ReplyTokens: s.Tokens, Digest: string(h.Sum(nil))}
-}
-
-// inputRow is a row of Answer with its first error.
-type inputRow struct {
-	*data.Prompt
-	err error
-}
-
-func (r inputRow) ok() bool { return r.err == nil }
-
-func (r inputRow) isChat() bool { return r.Chat }
-
-func (r *inputRow) fail(err error) {
-	if r.ok() && err != nil {
-		r.err = fmt.Errorf("%s: %w", r.Where, err)
-	}
-}
-
-// fitRows returns the shape of generation for rows, of which at least one is ok. Every KV cache
-// is sized for the longest prompt, so that one row could exhaust the memory. fitRows therefore
-// lowers the batch as needed, and fails the rows that do not fit even alone, unless none does.
+// fitRows returns the shape of generation for rows, of which at least one is ok, and the longest prompt
+// that it holds. Every KV cache is sized for that prompt, so that one row could exhaust the memory. fitRows
+// therefore lowers the batch as needed, and leaves out the rows that do not fit even alone.
 // With Ranks, their Plan lowers the batch.
-func (in answerer) fitRows(o fsdp.Options, rows []inputRow, batch, newTokens int, log func(string, ...any)) fsdp.Decoding {
-	var lengths []int
-	for _, r := range rows {
-		if r.ok() {
-			lengths = append(lengths, len(r.PromptIDs))
-		}
-	}
-	slices.Sort(lengths)
+func (in answerer) fitRows(o fsdp.Options, rows *rowSummary, batch, newTokens int, log func(string, ...any)) (_ fsdp.Decoding, longest int) {
+	lengths := slices.Sorted(maps.Keys(rows.lengths))
 	shape := func(batch, prompt int) fsdp.Decoding {
 		return TaskSettings{Batch: batch}.decoding(prompt + min(newTokens, o.Model.MaxPositions-prompt))
 	}
@@ -222,23 +221,21 @@ func (in answerer) fitRows(o fsdp.Options, rows []inputRow, batch, newTokens int
 		plan, err := fsdp.NewPlan(o)
 		return err == nil && in.Place.fit(plan, in.Device.Info()) == nil
 	}
-	n := len(lengths)
-	if batch = min(batch, n); fits(batch, lengths[n-1]) {
-		return shape(batch, lengths[n-1])
+	longest = lengths[len(lengths)-1]
+	usable, _ := rows.upTo(longest)
+	batch = min(batch, usable)
+	if fits(batch, longest) {
+		return shape(batch, longest), longest
 	}
-	if n = sort.Search(n, func(i int) bool { return !fits(1, lengths[i]) }); n == 0 {
-		return shape(1, lengths[0]) // loading the model reports why
+	n := sort.Search(len(lengths), func(i int) bool { return !fits(1, lengths[i]) })
+	if n == 0 {
+		return shape(1, lengths[0]), longest // loading the model reports why
 	}
-	longest := lengths[n-1]
-	for i, r := range rows {
-		if len(r.PromptIDs) > longest {
-			rows[i].fail(fmt.Errorf("the prompt has %d tokens, whose KV cache does not fit in memory; shorten it", len(r.PromptIDs)))
-		}
-	}
+	longest = lengths[n-1]
 	fitting := batch
 	if in.sharing == nil && !fits(batch, longest) { // half of the largest batch leaves memory for other processes
 		fitting = max(sort.Search(batch, func(i int) bool { return !fits(i+1, longest) })/2, 1)
 		log("note: answering %s at once instead of %d, so that the KV caches for the longest prompt (%d tokens) fit in memory", Number(fitting, "row"), batch, longest)
 	}
-	return shape(fitting, longest)
+	return shape(fitting, longest), longest
 }

@@ -105,6 +105,46 @@ func TestAnswerIsolatesBadRows(t *testing.T) {
 	}
 }
 
+// Rows beyond rowsInMemory come from a file, and join the batch in several refills.
+func TestAnswerStreamsManyRows(t *testing.T) {
+	for _, family := range []string{"qwen3", "qwen3_5"} {
+		in := Inference{Model: t.TempDir(), Precision: "f32", Device: inferenceOnCPU(t, "").Device}
+		noError(t, hubmodel.WriteForGPU(in.Model, family))
+		const count, period = 2*rowsInMemory + 100, 7
+		var rows []byte
+		for i := range count {
+			if i%period == 3 {
+				rows = append(rows, "{broken\n"...)
+			} else {
+				rows = fmt.Appendf(rows, "{\"prompt\": \"prefix %d\", \"id\": %d}\n", i%period, i)
+			}
+		}
+		s := data.Settings{Path: []string{filepath.Join(t.TempDir(), "rows.jsonl")}, CacheDir: t.TempDir()}
+		noError(t, os.WriteFile(s.Path[0], rows, 0o666))
+		var replies []Reply
+		emit := func(q data.Question, r Reply) error {
+			i := len(replies)
+			replies = append(replies, r)
+			first := replies[i%period]
+			if r.Row != i || !strings.HasSuffix(q.Where, fmt.Sprint(":", i+1)) || (r.Err != nil) != (i%period == 3) {
+				t.Fatalf("%s: reply %d is %+v, for %s", family, i, r, q.Where)
+			}
+			if r.Text != first.Text || r.LogProb != first.LogProb {
+				t.Fatalf("%s: row %d got %+v, and the same prompt earlier %+v", family, i, r, first)
+			}
+			return nil
+		}
+		noError(t, in.Answer(t.Context(), s, 5, Sample{Tokens: 2, TopP: 1}, 1, nil, emit))
+		if left, _ := os.ReadDir(s.CacheDir); len(replies) != count || len(left) > 0 {
+			t.Errorf("%s: got %d of %d replies, and the files %v are left", family, len(replies), count, left)
+		}
+		s.CacheDir = s.Path[0] // no directory
+		if err := in.Answer(t.Context(), s, 5, Sample{Tokens: 2, TopP: 1}, 1, nil, emit); !strings.Contains(fmt.Sprint(err), "set data.cache_dir") {
+			t.Errorf("%s: without a place for the rows, got %v", family, err)
+		}
+	}
+}
+
 type deviceWithMemory struct {
 	device.Device
 	memory int64

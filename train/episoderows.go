@@ -83,10 +83,16 @@ func (e *episodeRows) newPass(ctx context.Context, rows data.Settings) (*Pass, e
 	}
 	return e.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
 		input.agent = &e.agent
-		if e.rows, err = readRows(ctx, rows, e.task.Think, input, o.Model, e.Log); err != nil {
+		hasChats := false
+		err = readRows(ctx, rows, e.task.Think, input, o.Model, e.Log, func(row inputRow) error {
+			hasChats = hasChats || row.Chat
+			e.rows = append(e.rows, row)
+			return nil
+		})
+		if err != nil {
 			return err
 		}
-		if template, err := chat.LoadFrom(rows.ChatTemplate, input.tok.Dir()); err == nil && slices.ContainsFunc(e.rows, inputRow.isChat) {
+		if template, err := chat.LoadFrom(rows.ChatTemplate, input.tok.Dir()); err == nil && hasChats {
 			e.stops = template.StopTokens(input.tok)
 		}
 		if err = e.chooseStarts(); err == nil && e.result != nil {
@@ -98,18 +104,30 @@ func (e *episodeRows) newPass(ctx context.Context, rows data.Settings) (*Pass, e
 		if err = cmp.Or(err, input.planImages(o, *d)); err != nil {
 			return err
 		}
-		o.Decoding = e.fitRows(*o, e.rows, e.task.Batch, e.room+min(e.sample.Tokens, o.Model.MaxPositions), orDiscard(e.Log))
+		o.Decoding, *d = e.fit(*o)
 		if err := e.firstError(); err != nil {
 			return err
 		}
 		code, err := reward.Digest(reward.Entries(g.Rewards, g.Tools, g.EnvironmentFactory), g.RewardFiles)
-		*d = demandOf(e.rows, e.sample, e.seed)
 		d.Digest += fmt.Sprint(code, g.Tools, g.EnvironmentFactory, g.MaxToolCallingIterations) + g.DoneAttribute
 		if e.Device == nil { // the files may be only in the pods
 			return nil
 		}
 		return err
 	}, e.generate)
+}
+
+// fit chooses the shape of generation, and fails the rows that are too long for it.
+func (e *episodeRows) fit(o fsdp.Options) (fsdp.Decoding, Demand) {
+	summary := newRowSummary(e.sample, e.seed)
+	for _, row := range e.rows {
+		summary.add(row)
+	}
+	shape, longest := e.fitRows(o, summary, e.task.Batch, e.room+min(e.sample.Tokens, o.Model.MaxPositions), orDiscard(e.Log))
+	for i := range e.rows {
+		e.rows[i].checkLength(longest)
+	}
+	return shape, summary.demand(longest)
 }
 
 // firstError returns the error of a row that an evaluation would have to leave out.

@@ -18,6 +18,7 @@ type inferenceInput struct {
 	dataset *data.Data       // that the pass closes; may be nil
 	images  *data.ImageTable // that the input's ids refer to; nil or empty for text
 	agent   *agent           // that the pass closes; may be nil
+	queue   *rowQueue        // likewise
 }
 
 // settings returns s with images enabled, if the model supports them. Without a limit in s, that of the model's training applies.

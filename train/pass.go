@@ -165,6 +165,9 @@ func (p *Pass) Close() (err error) {
 	if p.input.agent != nil {
 		p.input.agent.close()
 	}
+	if p.input.queue != nil {
+		p.input.queue.Close()
+	}
 	p.model, p.input.dataset = nil, nil
 	return err
 }

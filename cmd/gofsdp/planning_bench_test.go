@@ -16,7 +16,7 @@ import (
 )
 
 var (
-	planningBinary    = flag.String("binary", "gofsdp", "the gofsdp that BenchmarkInitAndPlan measures")
+	planningBinary    = flag.String("binary", "gofsdp", "the gofsdp that the benchmarks measure")
 	planningBaseline  = flag.String("baseline", "", "absolute path of an earlier gofsdp to compare with")
 	planningTokenizer = flag.String("tokenizer", "", "absolute path of a real tokenizer.json for BenchmarkInitAndPlan")
 )
@@ -85,11 +85,7 @@ func initAndPlan(b *testing.B, binary, dir, flags string) (c planningCost) {
 		if state == nil || state.Exited() && err != nil {
 			b.Fatalf("%s %s: %v", binary, args, err)
 		}
-		peak := float64(state.SysUsage().(*syscall.Rusage).Maxrss) / 1024
-		if runtime.GOOS == "darwin" { // it counts bytes
-			peak /= 1024
-		}
-		c.peakMiB = max(c.peakMiB, peak)
+		c.peakMiB = max(c.peakMiB, peakMiB(state))
 		return out, min((state.UserTime() + state.SystemTime()).Seconds(), commandCPULimit)
 	}
 	_, c.initSeconds = run("init run.yaml --force --lora " + flags) // it writes the file before it searches
@@ -108,4 +104,12 @@ func initAndPlan(b *testing.B, binary, dir, flags string) (c planningCost) {
 		}
 	}
 	return c
+}
+
+func peakMiB(state *os.ProcessState) float64 {
+	peak := float64(state.SysUsage().(*syscall.Rusage).Maxrss) / 1024
+	if runtime.GOOS == "darwin" { // it counts bytes
+		peak /= 1024
+	}
+	return peak
 }

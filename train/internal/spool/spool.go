@@ -1,0 +1,95 @@
+// Package spool is a queue that overflows to a compressed file, so that its memory does not grow with its length.
+package spool
+
+import (
+	"bufio"
+	"compress/flate"
+	"encoding/gob"
+	"io"
+	"os"
+)
+
+// Queue is filled completely, and then emptied in the same order. T must survive encoding/gob.
+type Queue[T any] struct {
+	InMemory int    // the number of values that need no file
+	Dir      string // of the file; empty means the system's temporary directory
+
+	head       []T
+	file       *os.File // unlinked, so that a killed process leaves nothing
+	inFile     int      // values that Pop has not read
+	buffer     *bufio.Writer
+	compressor *flate.Writer
+	encoder    *gob.Encoder
+	decoder    *gob.Decoder
+}
+
+const bufferSize = 256 << 10
+
+// Len returns the number of values that are left.
+func (q *Queue[T]) Len() int { return len(q.head) + q.inFile }
+
+// Push appends a value. It must not follow a Pop.
+func (q *Queue[T]) Push(value T) error {
+	if len(q.head) < q.InMemory {
+		q.head = append(q.head, value)
+		return nil
+	}
+	if q.file == nil {
+		if err := q.createFile(); err != nil {
+			return err
+		}
+	}
+	q.inFile++
+	return q.encoder.Encode(&value)
+}
+
+func (q *Queue[T]) createFile() (err error) {
+	if q.Dir != "" {
+		if err := os.MkdirAll(q.Dir, 0o755); err != nil {
+			return err
+		}
+	}
+	if q.file, err = os.CreateTemp(q.Dir, "gofsdp-spool-"); err != nil {
+		return err
+	}
+	q.buffer = bufio.NewWriterSize(q.file, bufferSize)
+	q.compressor, _ = flate.NewWriter(q.buffer, flate.BestSpeed) // the level is valid
+	q.encoder = gob.NewEncoder(q.compressor)
+	return os.Remove(q.file.Name())
+}
+
+// Seal must be called between the last Push and the first Pop.
+func (q *Queue[T]) Seal() error {
+	if q.file == nil {
+		return nil
+	}
+	if err := q.compressor.Close(); err != nil {
+		return err
+	}
+	if err := q.buffer.Flush(); err != nil {
+		return err
+	}
+	q.decoder = gob.NewDecoder(flate.NewReader(bufio.NewReaderSize(q.file, bufferSize)))
+	_, err := q.file.Seek(0, io.SeekStart)
+	return err
+}
+
+// Pop removes the oldest value. The queue must not be empty.
+func (q *Queue[T]) Pop() (value T, err error) {
+	if len(q.head) > 0 {
+		value = q.head[0]
+		clear(q.head[:1])
+		q.head = q.head[1:]
+		return value, nil
+	}
+	q.inFile--
+	err = q.decoder.Decode(&value)
+	return value, err
+}
+
+// Close frees the disk space.
+func (q *Queue[T]) Close() {
+	if q.file != nil {
+		_ = q.file.Close() // its content is no longer needed
+	}
+}
