@@ -12,7 +12,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"sync"
 
@@ -58,8 +57,8 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 	}
 	c.tokenizer, _ = e.(literal.Tokenizer)
 	prefix := binary.LittleEndian.AppendUint32(fmt.Appendf(nil, "gofsdp tokens %d\n%s", textFormat, fingerprint[:]), uint32(eot))
-	err := c.split(ctx, digestOf{prefix: prefix})
-	if c.stats.MarkedWrong = c.reportColumns(); err != nil {
+	err := c.scanOrRestore(ctx, prefix)
+	if err != nil {
 		return nil, err
 	}
 	if c.settings.System != "" && !c.chats {
@@ -201,13 +200,16 @@ type batch struct {
 const (
 	batchDocuments = 1024
 	batchImages    = 4  // each is decoded
-	maxWorkers     = 16 // more would outrun the single reader
+	maxWorkers     = 64 // more would outrun the single reader
 )
 
 // encodeAll tokenizes batches in parallel and passes them to take in order, and
 // sets b.notes. A fixed pool of batches bounds the memory.
 func (b *builder) encodeAll(ctx context.Context, take func(*batch) error) error {
-	pool := min(runtime.GOMAXPROCS(0), maxWorkers) + 2
+	if err := b.corpus.drawSamples(ctx); err != nil { // a restored scan has not drawn them
+		return err
+	}
+	pool := workerCount() + 2
 	free, ordered := make(chan *batch, pool), make(chan *batch, pool)
 	for range pool {
 		free <- &batch{done: make(chan error, 1)}

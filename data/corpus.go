@@ -30,6 +30,11 @@ type corpus struct {
 	task      taskIndex
 	summary   // of the last scan
 
+	cacheDir    string      // for scan files; "" keeps none
+	scanFile    string      // the name of the one that has the summary, or ""
+	heldOutRows *scanWriter // during a scan that is being stored
+	checksLeaks bool        // the current pass needs document.hashWords
+
 	images *ImageTable // nil makes a row with an image bad
 	// onImage, if set, sees each image in place of images, and none is opened.
 	onImage func(root imageref.Root, s imageref.Source)
@@ -132,6 +137,8 @@ type pass struct {
 	used     int64  // bytes counted against data.max_bytes
 	checksum uint64 // of the current file's documents
 	buf      []byte
+	layout   *layout     // of the current file, once it is chosen
+	decoded  *decodedRow // see decodeAhead
 }
 
 // each calls visit for every document in order. The pointer is valid during the
@@ -263,7 +270,7 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 	if p.images != nil || p.onImage != nil {
 		options.KeepBinary = p.mayHoldImages
 	}
-	for row, err := range p.items(f, in, options) {
+	for row, err := range p.decodeAhead(f, p.items(f, in, options)) {
 		if seen++; (seen%pollRows == 1 || len(row.JSON()) > pieceBytes || d.images != nil) && p.poll() != nil {
 			return p.aborted
 		}
@@ -282,7 +289,11 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 			good++
 			continue
 		}
-		if d = (document{file: f, row: row}); err == nil {
+		d = document{file: f, row: row}
+		if p.decoded != nil {
+			d = p.decoded.doc
+		}
+		if err == nil {
 			err = decodeRow(&d, decode)
 		}
 		if errors.Is(err, errMarkedWrong) || errors.Is(err, errUnfinished) {
@@ -302,7 +313,9 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 			return err
 		}
 		good++
-		p.buf = d.hashRow(p.buf)
+		if p.decoded == nil {
+			p.buf = d.hashRow(p.buf)
+		}
 		if err := p.emit(&d); err != nil {
 			return err
 		}

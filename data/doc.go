@@ -3,9 +3,10 @@
 //
 // A document is a text file or one row of a dataset. A first pass over the files
 // validates and hashes the documents and splits off the held-out (validation)
-// set. Unless the cache already has the result, a second pass tokenizes them
-// into a token file, which is memory-mapped. A Dataset packs one split of that
-// file, and a Sampler selects the packs of a training step.
+// set. A second pass tokenizes them into a token file, which is memory-mapped.
+// Both decode rows in parallel (decodeahead.go), and the cache keeps the results of
+// both (scancache.go, cache.go). A Dataset packs one split of the token file, and a
+// Sampler selects the packs of a training step.
 //
 // Plain text is concatenated and cut at the sequence length (cuts.go), unless
 // Settings.WholeRows packs it like examples (wholerows.go). Examples, meaning

@@ -45,6 +45,10 @@ type document struct {
 	episode     bool   // a row of generate --input with tools
 	observation string // of an episode: the text from its reset
 
+	// Set by hashWords, if a worker has called it.
+	hashedTurns []turn
+	hashedWords uint64
+
 	continued, more bool // pieces precede, follow
 
 	// Set in the last piece.

@@ -57,7 +57,7 @@ func (d *Dataset) packExamples(s Settings, encoder documentEncoder) {
 		d.tokens, longest = d.tokens+int64(d.size(doc)), max(longest, d.size(doc))
 	}
 	if s.SharePrefixes || file.pairs || file.forked {
-		d.packAsTrees(s.maxNesting(file.header), encoder.Special)
+		d.packAsTrees(s.maxNesting(file.header), specialTokens(encoder))
 	} else {
 		d.packSeparately(longest)
 	}

@@ -3,6 +3,7 @@ package data
 import (
 	"context"
 	"iter"
+	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -44,8 +45,27 @@ func (r QuestionReader) HeldOut(ctx context.Context, s Settings, d *Data) iter.S
 	}
 }
 
-// eachHeldOut reads the files again, since the token cache has no messages or tool calls.
+// eachHeldOut visits the held-out rows of the scan file, since the token file has no messages or tool calls.
 func (d *Data) eachHeldOut(ctx context.Context, s Settings, visit func(*corpus, *document) error) error {
+	name := d.found().ScanFile
+	if name == "" {
+		return d.rereadHeldOut(ctx, s, visit)
+	}
+	f, err := openScanFile(ctx, filepath.Join(d.cacheDir, name))
+	if err != nil {
+		return d.rereadHeldOut(ctx, s, visit)
+	}
+	defer f.Close()
+	x, err := newDecoder(s, d.Tokenizer.Dir())
+	if err != nil {
+		return err
+	}
+	c := &corpus{decoder: x, images: d.Images}
+	return f.eachRow(ctx, d.Images, func(doc *document) error { return visit(c, doc) })
+}
+
+// rereadHeldOut is eachHeldOut without a scan file, as in a read-only cache.
+func (d *Data) rereadHeldOut(ctx context.Context, s Settings, visit func(*corpus, *document) error) error {
 	c, err := newCorpus(ctx, s, d.Tokenizer.Dir(), nil)
 	if err != nil {
 		return err

@@ -109,6 +109,16 @@ func (t *ImageTable) find(id int32) *imageFile {
 	return all[i]
 }
 
+// numberedByHash returns the image with this content if it has ids, or nil.
+func (t *ImageTable) numberedByHash(hash [sha256.Size]byte) *imageFile {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	if f := t.byHash[hash]; f != nil && f.FirstID != 0 {
+		return f
+	}
+	return nil
+}
+
 func (m Image) lastID() int32 { return m.FirstID + int32(m.Tokens()-1) }
 
 // Tokens returns the sum of the images' tokens.

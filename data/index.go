@@ -86,7 +86,7 @@ func (c cache) openIndex(ctx context.Context, s Settings, o Options) (*Data, err
 	if x.Findings.replay, err = pool.choose(s, orDiscard(nil)); err != nil {
 		return nil, err
 	}
-	file, err := openTokenFile(ctx, c.tokensPath(x.Key), x.Key)
+	file, err := mapTokenFile(ctx, c.tokensPath(x.Key), x.Key, true)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +111,7 @@ func (d *Data) Repack(ctx context.Context, sequenceLength int) (*Data, error) {
 	if d.cacheDir == "" {
 		return nil, errors.New("data.path: random tokens cannot be repacked")
 	}
-	file, err := openTokenFile(ctx, cache{dir: d.cacheDir}.tokensPath(d.file.key), d.file.key)
+	file, err := mapTokenFile(ctx, cache{dir: d.cacheDir}.tokensPath(d.file.key), d.file.key, true)
 	if err != nil {
 		return nil, fmt.Errorf("data.cache_dir: cannot open the prepared data: %w; do not clear the cache while a run starts", err)
 	}

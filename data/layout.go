@@ -45,10 +45,14 @@ type decoder struct {
 	audits         map[string]*columnAudit // of the last pass, by file path
 	chatsSeen      int
 	sawImageColumn bool
+
+	configured  Settings // as newDecoder received them
+	idleBatches []*decodeBatch
 }
 
 // newDecoder looks for the chat template in dir, which may be empty.
 func newDecoder(s Settings, dir string) (*decoder, error) {
+	configured := s
 	s.TextKey = cmp.Or(s.TextKey, "text")
 	templates, errs := s.compileTemplates()
 	if len(errs) > 0 {
@@ -59,9 +63,10 @@ func newDecoder(s Settings, dir string) (*decoder, error) {
 		s.Rows = preferenceRows
 	}
 	x := &decoder{
-		settings:  s,
-		templates: templates,
-		chat:      sync.OnceValues(func() (*chat.Template, error) { return chat.LoadFrom(s.ChatTemplate, dir) }),
+		settings:   s,
+		configured: configured,
+		templates:  templates,
+		chat:       sync.OnceValues(func() (*chat.Template, error) { return chat.LoadFrom(s.ChatTemplate, dir) }),
 	}
 	x.audits = map[string]*columnAudit{}
 	if s.Template.isSet() {

@@ -65,8 +65,21 @@ type turn struct {
 	images uint64 // those in the prompt; zero if it has none
 }
 
+// hashWords computes ahead what a leakCheck needs of a row.
+func (d *document) hashWords() {
+	if d.kind == plainText {
+		d.hashedWords = wordHash{}.with(d.text).sum
+	} else {
+		d.hashedTurns = slices.Collect(d.turns)
+	}
+}
+
 // turns yields a turn for each answer of a pair or chat that is trained on.
 func (d *document) turns(yield func(turn) bool) {
+	if d.hashedTurns != nil {
+		slices.Values(d.hashedTurns)(yield)
+		return
+	}
 	var system, h, images wordHash
 	if d.kind == promptCompletion {
 		prompt := d.prompt
@@ -293,6 +306,8 @@ func (l *leakCheck) add(d *document, held bool) {
 	case d.kind == plainText && d.more:
 		l.text.write(d.text)
 		return
+	case d.hashedWords != 0:
+		row.words = d.hashedWords
 	case d.kind == plainText:
 		row.words, l.text = l.text.with(d.text).sum, wordHash{}
 	case held:

@@ -39,16 +39,26 @@ const (
 type groupFinder struct {
 	grouping
 	set       *Dataset
-	special   func(id int32) bool
+	special   bitset
 	shareable []int32 // by example: its positions before the first one with a target or a sibling
 	indexMask uint64
 
 	lastRead, mapped int64 // a byte offset in the token file; bytes mapped since the last release
 }
 
+// specialTokens returns the ids of e's special tokens, as a set that is quick to test.
+func specialTokens(e documentEncoder) (special bitset) {
+	for id := range e.VocabSize() {
+		if e.Special(int32(id)) {
+			special.set(id)
+		}
+	}
+	return special
+}
+
 // findGroups groups the examples of d, in at most maxNesting levels below the root.
 // special identifies the tokens that end messages.
-func findGroups(d *Dataset, maxNesting int, special func(id int32) bool) grouping {
+func findGroups(d *Dataset, maxNesting int, special bitset) grouping {
 	n := len(d.docs)
 	f := groupFinder{
 		grouping: grouping{groups: []prefixGroup{{parent: -1}}, group: make([]int32, n), rows: make([]int32, 0, n)},
@@ -134,10 +144,13 @@ func (f *groupFinder) hashNext(k uint64, depth int32) (hash uint64, ok bool) {
 		return 0, false
 	}
 	doc := f.visit(k, end)
-	for i := depth; i < end; i++ {
-		id := f.set.file.token(doc, int64(i)) &^ noLoss
+	var buf [longPrefix]int32
+	ids := buf[:end-depth]
+	f.set.file.copy(ids, doc, int64(depth))
+	for _, id := range ids {
+		id &^= noLoss
 		hash = mix(hash + golden + uint64(id))
-		if f.special(id) {
+		if f.special.has(int(id)) {
 			return hash, true
 		}
 	}

@@ -57,6 +57,7 @@ type findings struct {
 	Corrections  []string
 	SourceEnds   []int // stored documents up to the end of each source
 	Sources      []SourceStats
+	ScanFile     string // its name in the cache, or ""
 
 	ThinkingOn, ThinkingOff int
 	ReplayMatches           bitset // see replayPool
@@ -208,6 +209,7 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 	if err != nil {
 		return nil, err
 	}
+	docs.cacheDir = c.dir
 	docs.missingBytes = t.MissingBytes()
 	if docs.replay, err = readReplayPrompts(ctx, s, t, c.log); err != nil {
 		return nil, err
@@ -252,6 +254,7 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	if d.findings.replay, err = docs.replay.choose(docs.settings, c.log); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
+	d.findings.ScanFile = docs.scanFile
 	d.Stats.Incomplete = b.notes.Omitted.Chats
 	b.notes.Omitted.report(d.Stats.Documents, c.log)
 	omitted, err := d.divide(docs.settings, e, docs.held)

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"runtime"
 	"slices"
 	"strings"
 
@@ -16,7 +15,6 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
-	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/promptfile"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
@@ -98,14 +96,7 @@ func (r *promptReader) read(ctx context.Context, out *promptfile.Writer) error {
 	if err := r.drawSamples(ctx); err != nil {
 		return err
 	}
-	var references []imageReference
-	seen := map[imageReference]bool{}
-	r.onImagePath = func(root imageref.Root, name string) {
-		if reference := (imageReference{root, strings.Clone(name)}); !seen[reference] {
-			seen[reference] = true
-			references = append(references, reference)
-		}
-	}
+	references := r.collectImagePaths()
 	err := r.renderAll(ctx, func(p *pendingPrompt) error { return r.store(p, out) })
 	for _, m := range r.messages {
 		r.logOnce(m.about, m.format, m.where)
@@ -121,7 +112,7 @@ func (r *promptReader) read(ctx context.Context, out *promptfile.Writer) error {
 	r.stats.Skipped = r.notes.Skipped
 	r.logFormats()
 	r.reportColumns()
-	r.notes.Images = r.images.describeFiles(ctx, references)
+	r.notes.Images = r.images.describeFiles(ctx, *references)
 	return nil
 }
 
@@ -130,7 +121,7 @@ func (r *promptReader) read(ctx context.Context, out *promptfile.Writer) error {
 func (r *promptReader) renderAll(ctx context.Context, take func(*pendingPrompt) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	ordered := make(chan *promptBatch, min(runtime.GOMAXPROCS(0), maxWorkers))
+	ordered := make(chan *promptBatch, workerCount())
 	var decodeErr, takeErr error
 	go func() {
 		defer close(ordered)

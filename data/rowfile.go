@@ -82,6 +82,7 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		return nil, row.Bad(err)
 	}
 	best := found[0]
+	p.layout = &best
 	if len(found) > 1 && !((p.settings.promptsOnly() || p.settings.Tools) && (best.name == "templated" || best.name == "prompt")) {
 		p.logOnce("warning: %s has both %s and %s columns; using %[2]s (set data.rows to choose)", f.path, best.name, found[1].name)
 	}
@@ -130,21 +131,12 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		return whole || slices.ContainsFunc(found, func(l layout) bool { return slices.Contains(l.columns, column) })
 	}
 	return func(d *document) error {
-		p.cells = chat.AppendColumns(p.cells[:0], d.row)
 		audit.empty.observe(d.row)
-		err := best.decode(d)
+		err := p.decodeExample(d, best)
 		if err == errUnfinished {
 			audit.unfinished.add(p.cells.Get("finish_reason").Str)
 		}
-		if err == nil && p.wholeRows {
-			d.untrained, err = best.isTask() || p.settings.promptsOnly(), p.addAnswer(d)
-		}
-		if err == nil {
-			err = p.readImages(d)
-		}
-		if isChat = d.kind == conversation; err == nil && isChat {
-			err = p.normalize(d)
-		}
+		isChat = d.kind == conversation
 		for _, name := range d.chat.Corrections {
 			p.correct(name)
 		}
@@ -164,6 +156,28 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 	}, nil
 }
 
+// decodeExample completes d from its row, and sets p.cells.
+func (p *pass) decodeExample(d *document, l layout) error {
+	if p.decoded != nil {
+		p.cells = append(p.cells[:0], p.decoded.cells...)
+		p.promptColumn = p.decoded.promptColumn
+		return nil
+	}
+	p.cells = chat.AppendColumns(p.cells[:0], d.row)
+	p.promptColumn = ""
+	err := l.decode(d)
+	if err == nil && p.wholeRows {
+		d.untrained, err = l.isTask() || p.settings.promptsOnly(), p.addAnswer(d)
+	}
+	if err == nil {
+		err = p.readImages(d)
+	}
+	if err == nil && d.kind == conversation {
+		err = p.normalize(d)
+	}
+	return err
+}
+
 // auditedText returns a decoder of plain-text rows. With warn, it names a column, such as
 // an answer, which suggests that the rows are not plain text.
 func (p *pass) auditedText(f *file, audit *columnAudit, warn, projected bool) func(*document) error {
@@ -173,12 +187,19 @@ func (p *pass) auditedText(f *file, audit *columnAudit, warn, projected bool) fu
 		role columns.Role
 	}
 	var previous []column
+	var cells chat.Columns
 	return func(d *document) (err error) {
 		var text gjson.Result
 		n := 0
 		p.cells = p.cells[:0] // only those that may be content
-		for key, value := range gjson.Parse(d.row.JSON()).ForEach {
-			if key.Str == p.settings.TextKey {
+		if p.decoded != nil {
+			cells = append(cells[:0], p.decoded.cells...)
+		} else {
+			cells = chat.AppendColumns(cells[:0], d.row)
+		}
+		for _, cell := range cells {
+			name, value := cell.Name, cell.Value
+			if name == p.settings.TextKey {
 				text = value
 				continue
 			}
@@ -187,8 +208,8 @@ func (p *pass) auditedText(f *file, audit *columnAudit, warn, projected bool) fu
 			}
 			c := &previous[n]
 			n++
-			if c.name != key.Str {
-				*c = column{strings.Clone(key.Str), columns.RoleOf(key.Str)}
+			if c.name != name {
+				*c = column{strings.Clone(name), columns.RoleOf(name)}
 			}
 			if c.role == columns.SplitName {
 				audit.splits.add(chat.Column{Name: c.name, Value: value})
@@ -209,6 +230,9 @@ func (p *pass) auditedText(f *file, audit *columnAudit, warn, projected bool) fu
 		return err
 	}
 }
+
+// plainChats is the number of chats without reasoning or calls whose rendering normalize examines.
+const plainChats = 16
 
 // normalize adds data.system to a chat and adapts it to the template. A missing template is
 // reported later, once.
@@ -234,7 +258,6 @@ func (x *decoder) normalize(d *document) error {
 	}
 	d.usesVariables = template.UsesVariables(&d.chat)
 	// The cache key depends on this. Rendering is slow, so of plain chats only the first are examined.
-	const plainChats = 16
 	if template.HeaderMayVary() && x.settings.Loss != lossOnAll && !slices.Contains(x.salts, trainedOpening) {
 		special := func(m chat.Message) bool { return len(m.Extra) > 0 || strings.Contains(m.Content, "</think>") }
 		if x.chatsSeen++; (x.chatsSeen <= plainChats || slices.ContainsFunc(d.chat.Messages, special)) && template.TrainsOnHeader(d.chat) {

@@ -88,6 +88,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 		return err
 	}
 	c.summary = summary{lowest: 1}
+	c.heldOutRows.reset()
 	for _, s := range c.sources {
 		s.scanned = sourceCounts{}
 	}
@@ -95,6 +96,8 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	digest.Write(of.prefix)
 	holdsOut := c.threshold > 0 || slices.ContainsFunc(c.files, func(f file) bool { return f.validation || f.tailAt > 0 })
 	check := &leakCheck{task: c.task, active: c.threshold != holdOutAll && (holdsOut || c.task.rows != nil)}
+	c.checksLeaks = check.active
+	defer func() { c.checksLeaks = false }()
 	var common openings
 	if c.splitsByPrompt() || c.settings.hasPairs() && c.images != nil && c.threshold > 0 && c.threshold != holdOutAll {
 		common = c.findOpenings(ctx)
@@ -156,6 +159,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 		if held {
 			c.held.set(c.stats.Documents)
 			c.heldDocs++
+			c.heldOutRows.add(d)
 			c.stats.HeldOutBytes += size
 		}
 		if !held || !of.trainingOnly {

@@ -10,6 +10,7 @@ import (
 	"math"
 	"os"
 	"slices"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -168,6 +169,8 @@ type tokenFile struct {
 	starts []int64 // start of each document in tokens, and the end of the last
 	index  []byte
 
+	verified bool // see mapTokenFile
+
 	origins []int32     // by document, the stored one that it is a piece of; nil unless cutLong cut any
 	pieces  []treePiece // by document; nil unless it split a tree
 
@@ -192,6 +195,25 @@ func (t *tokenFile) continues(doc int32) bool {
 // wanted one, its sizes agree and its checksums are right. A missing file gives
 // an error that is fs.ErrNotExist.
 func openTokenFile(ctx context.Context, path string, key [32]byte) (*tokenFile, error) {
+	stamp, err := stampOf(path)
+	if err != nil {
+		return nil, err
+	}
+	reliable := stamp.untilReliable() <= 0
+	last, _ := verifiedFiles.Load(path)
+	t, err := mapTokenFile(ctx, path, key, last == stamp)
+	if err == nil && reliable {
+		verifiedFiles.Store(path, stamp)
+	}
+	return t, err
+}
+
+// verifiedFiles maps the paths of the token files that this process has verified to their stamps.
+// A run opens its data several times, and the tokens may exceed the page cache.
+var verifiedFiles sync.Map
+
+// mapTokenFile is openTokenFile, without the tokens' checksum if that was just verified on this machine.
+func mapTokenFile(ctx context.Context, path string, key [32]byte, verified bool) (*tokenFile, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
@@ -208,7 +230,7 @@ func openTokenFile(ctx context.Context, path string, key [32]byte) (*tokenFile, 
 	if err != nil {
 		return nil, fmt.Errorf("%s: cannot be mapped: %w", path, err)
 	}
-	t := &tokenFile{mapped: mapped}
+	t := &tokenFile{mapped: mapped, verified: verified}
 	err = t.parse(ctx, mapped)
 	if err == nil && t.key != key {
 		err = fmt.Errorf("%w: its key is %x", errDamaged, t.key[:8])
@@ -236,8 +258,10 @@ func (t *tokenFile) parse(ctx context.Context, b []byte) (err error) {
 	if got := checksum(t.index); got != t.indexSum {
 		return fmt.Errorf("%w: the index's checksum is %08x, expected %08x", errDamaged, got, t.indexSum)
 	}
-	if got := checksum(b[headerSize:t.indexAt()]); got != t.tokensSum {
-		return fmt.Errorf("%w: the tokens' checksum is %08x, expected %08x", errDamaged, got, t.tokensSum)
+	if !t.verified {
+		if got := checksum(b[headerSize:t.indexAt()]); got != t.tokensSum {
+			return fmt.Errorf("%w: the tokens' checksum is %08x, expected %08x", errDamaged, got, t.tokensSum)
+		}
 	}
 	t.starts = make([]int64, t.documents+1)
 	for doc := range int32(t.documents) {

@@ -37,7 +37,7 @@ func (s Settings) maxNesting(file header) int {
 }
 
 // packAsTrees gives d a treePacker. With a maxNesting of 0, each example is a tree of its own.
-func (d *Dataset) packAsTrees(maxNesting int, special func(id int32) bool) {
+func (d *Dataset) packAsTrees(maxNesting int, special bitset) {
 	g := findGroups(d, maxNesting, special)
 	plan := planTrees(d, g)
 	var ungrouped int64

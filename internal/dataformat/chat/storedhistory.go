@@ -78,3 +78,11 @@ func (s StoredHistory) decode() *History {
 	}
 	return h
 }
+
+// Encode returns what a template needs of c, for DecodeConversation.
+func (c Conversation) Encode() string { return (&History{conversation: c}).Encode() }
+
+// DecodeConversation is the inverse of Conversation.Encode.
+func DecodeConversation(encoded string) Conversation {
+	return StoredHistory{Encoded: encoded}.decode().conversation
+}

@@ -37,6 +37,18 @@ func (r Row) Where() string {
 	return fmt.Sprintf("%s:%d", r.path, r.line)
 }
 
+// Position is the place of a row, in a form that can be stored.
+type Position struct {
+	Path, Item string
+	Line       int
+}
+
+// Position returns the place that Where describes.
+func (r Row) Position() Position { return Position{r.path, r.item, r.line} }
+
+// EmptyRow returns a row without columns at p.
+func (p Position) EmptyRow() Row { return Row{path: p.Path, line: p.Line, item: p.Item, object: "{}"} }
+
 // Path returns the name of the row's file.
 func (r Row) Path() string { return r.path }
 

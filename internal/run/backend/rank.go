@@ -75,6 +75,8 @@ type Rank struct {
 		ExtendTimeouts()
 		Close() error
 	}
+	// bindCores, if set, runs in Connect: until then, a node's first rank prepares the data on all cores.
+	bindCores func() (bool, error)
 }
 
 // Ordinal returns the index of the rank's GPU among those that the process sees.
@@ -103,9 +105,7 @@ func (c Choice) OpenRank(o RankOptions) (r *Rank, err error) {
 		return r, err
 	}
 	if s.BindCores && count == o.Start.LocalRanks {
-		if _, err := cpu.Bind(index, count, s.Threads); err != nil {
-			return nil, err
-		}
+		r.bindCores = func() (bool, error) { return cpu.Bind(index, count, s.Threads) }
 	}
 	if r.node, err = worldOf(s, o.Start, o.Groups).OpenNode(o.Start.Rank, files, o.Timeout); err != nil {
 		return nil, err
@@ -134,6 +134,11 @@ func (r *Rank) SetGroups(groups [][]int) { r.options.Groups = groups }
 
 // Connect creates the rank's communicators. All ranks must call it.
 func (r *Rank) Connect(ctx context.Context, x Exchanger) error {
+	if r.bindCores != nil {
+		if _, err := r.bindCores(); err != nil {
+			return err
+		}
+	}
 	o, start := r.options, r.options.Start
 	name := fmt.Sprintf("run %s, attempt %d", start.Run, start.Attempt)
 	exchange := func(ctx context.Context, value []byte) ([][]byte, error) { return x.Exchange(ctx, "rendezvous", value) }
