@@ -23,6 +23,7 @@ import (
 type corpus struct {
 	*decoder
 	files     []file // of data.path or of each source, then of data.validation
+	listed    []file // files, before any sample was taken
 	sources   []*sourceReader
 	log       func(string, ...any)
 	logged    map[string]bool
@@ -70,11 +71,16 @@ func newTrainingCorpus(ctx context.Context, s Settings, task taskIndex, template
 		}
 	}
 	if len(s.Sources) > 0 {
-		return c, c.listSources(ctx, s, validation)
+		err = c.listSources(ctx, s, validation)
+	} else {
+		c.files, err = c.listTraining(ctx, validation)
+		c.files = append(c.files, validation...)
 	}
-	c.files, err = c.listTraining(ctx, validation)
-	c.files = append(c.files, validation...)
-	return c, err
+	if err != nil {
+		return c, err
+	}
+	c.listed = c.files
+	return c, c.takeSample(ctx)
 }
 
 // listTraining returns the files of data.path, without those of the validation set and the task.
@@ -204,7 +210,7 @@ func (p *pass) reserve(f *file, size int64) error {
 }
 
 func (p *pass) readFile(f *file) error {
-	in, err := rows.Open(f.path)
+	in, err := f.contents().Open()
 	if err != nil {
 		return fmt.Errorf("cannot read: %w", err)
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -113,7 +114,7 @@ func TestTheSourceOfGoIsTheSameEveryTime(t *testing.T) {
 	must(t, err)
 	second, err := listPath(t, s)
 	must(t, err)
-	if !slices.Equal(first, second) {
+	if !reflect.DeepEqual(first, second) {
 		t.Error("two listings differ")
 	}
 	var total int64

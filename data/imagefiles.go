@@ -17,6 +17,7 @@ import (
 // listImageRows returns a corpus of all files of s.Path, in any split, that opens no image. It ignores
 // errors, which opening the data reports.
 func (s Settings) listImageRows(ctx context.Context) *corpus {
+	maxBytes := s.MaxBytes
 	s.Sources = nil
 	s.Validation = nil
 	s.MaxBytes = 0
@@ -33,6 +34,13 @@ func (s Settings) listImageRows(ctx context.Context) *corpus {
 		for _, use := range []dataset.Use{dataset.Validation, dataset.Testing} {
 			others, _ := listFiles(ctx, s, "", s.Path, use, c.log)
 			c.files = append(c.files, others...)
+		}
+	}
+	if c.needsSample(ctx) {
+		c.files = c.selectSplits(c.files, dataset.Training) // whose sample the client reads anyway
+		c.settings.MaxBytes = maxBytes
+		if c.takeSample(ctx) != nil {
+			c.files = nil
 		}
 	}
 	c.expectQuestions(true) // which accepts the most layouts
@@ -61,7 +69,7 @@ func (s Settings) VisitFileNames(ctx context.Context, visit func(string)) bool {
 	s.eachImage(ctx, func(_ imageref.Root, source imageref.Source) { visit(source.Name) }) // a template may build the path
 	files := s.listImageRows(ctx).files
 	for _, f := range files {
-		for row := range rows.Read(f.path, rows.Options{Select: peekAll, Sheet: s.Sheet, SheetOptional: true}) {
+		for row := range f.contents().Read(rows.Options{Select: peekAll, Sheet: s.Sheet, SheetOptional: true}) {
 			if ctx.Err() != nil {
 				break
 			}
@@ -89,14 +97,16 @@ func (s Settings) HasImages(ctx context.Context) (found bool) {
 
 func (s Settings) eachImage(ctx context.Context, visit func(root imageref.Root, source imageref.Source)) {
 	c := s.listImageRows(ctx)
-	c.files = slices.DeleteFunc(c.files, func(f file) bool { return s.Images.Column == "" && !mentionsImages(f) })
+	if len(c.files) > 0 && c.settings.MaxBytes == 0 { // mentionsImages knows no limit
+		c.files = slices.DeleteFunc(c.files, func(f file) bool { return s.Images.Column == "" && !mentionsImages(f) })
+	}
 	c.onImage = visit
 	_ = c.each(ctx, func(*document) error { return nil })
 }
 
 // mentionsImages is false if no row of a file can have a tag or a part. It is faster than decoding them.
 func mentionsImages(f file) bool {
-	for row := range rows.Read(f.path, rows.Options{Select: peekAll}) {
+	for row := range f.contents().Read(rows.Options{Select: peekAll}) {
 		if imageref.MayBeIn(row.JSON()) {
 			return true
 		}
@@ -109,7 +119,7 @@ func mentionsImages(f file) bool {
 func (s Settings) ClassNames(ctx context.Context, column string) []string {
 	s.Images.Column = anyImageColumn
 	if files := s.listImageRows(ctx).files; len(files) > 0 {
-		return rows.ClassNames(files[0].path, column)
+		return files[0].contents().ClassNames(column)
 	}
 	return nil
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
-	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
 const (
@@ -51,7 +50,7 @@ type imageProbe struct {
 
 // probeImages examines all columns of a file, or only one. It ignores the errors that reading the file reports.
 func (c *corpus) probeImages(f *file, only string) (found imageProbe) {
-	in, err := rows.Open(f.path)
+	in, err := f.contents().Open()
 	if err != nil {
 		return found
 	}

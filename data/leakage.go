@@ -227,7 +227,7 @@ func indexTask(ctx context.Context, s Settings, task TaskRows, templateDir strin
 		return x
 	}
 	c.log = orDiscard(nil)
-	x.files = c.files
+	x.files = c.listed
 	x.words = map[uint64]bool{}
 	c.expectQuestions(false)
 	numbers := map[string]int{}

@@ -192,6 +192,9 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 	if err != nil {
 		return nil, err
 	}
+	if err := docs.scaleSample(ctx); err != nil {
+		return nil, err
+	}
 	var chatTemplate string
 	if s.ChatTemplate != "" {
 		template, err := docs.chat()

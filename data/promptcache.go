@@ -185,7 +185,9 @@ func promptCacheKey(ctx context.Context, c *corpus, tokenizerDigest [32]byte) (k
 	}
 	for _, f := range c.files {
 		fmt.Fprintf(h, "%q %q %q %d %v %v %#v\n", f.name, f.path, f.imageDir, f.size, f.validation, f.source.prefix(), f.origin)
-		if s.MaxBytes > 0 && f.size > s.MaxBytes && !f.validation { // hashing it could take far longer than reading the rows
+		if f.scale > 0 {
+			fmt.Fprintln(h, statFile(f.path), f.parts, f.scale)
+		} else if s.MaxBytes > 0 && f.size > s.MaxBytes && !f.validation { // hashing it could take far longer than reading the rows
 			fmt.Fprintln(h, statFile(f.path))
 		} else {
 			fmt.Fprintln(h, copyFile(ctx, h, f.path)) // reading the rows reports an error

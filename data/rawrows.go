@@ -29,15 +29,15 @@ func (s Settings) RawRows(ctx context.Context, columns ...string) iter.Seq[strin
 		}
 		p := &pass{corpus: c, decoder: c.decoder}
 		for _, f := range c.files {
-			if !f.validation && !f.knownText && !p.yieldRawRows(ctx, f.path, columns == nil, yield) {
+			if !f.validation && !f.knownText && !p.yieldRawRows(ctx, f.contents(), columns == nil, yield) {
 				return
 			}
 		}
 	}
 }
 
-func (p *pass) yieldRawRows(ctx context.Context, path string, needsHeader bool, yield func(string) bool) bool {
-	in, err := rows.Open(path)
+func (p *pass) yieldRawRows(ctx context.Context, contents rows.Source, needsHeader bool, yield func(string) bool) bool {
+	in, err := contents.Open()
 	if err != nil {
 		return true
 	}

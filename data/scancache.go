@@ -122,7 +122,7 @@ func (c *corpus) scanFileName(ctx context.Context, prefix []byte) (name string, 
 	}
 	for _, f := range c.files {
 		progress.Tick(ctx)
-		fmt.Fprintf(h, "%q %q %v %q %d\n", f.name, f.path, f.validation, f.source.prefix(), f.tailAt)
+		fmt.Fprintf(h, "%q %q %v %q %d %v %v\n", f.name, f.path, f.validation, f.source.prefix(), f.tailAt, f.parts, f.scale)
 		if f.imageDir != "" { // each listing writes it again, under a hash of its content
 			continue
 		}

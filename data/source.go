@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -17,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
 // file is one input file.
@@ -30,6 +32,12 @@ type file struct {
 	imageDir   string // the folder of classes that it lists, or ""
 	origin
 	source *sourceReader // nil unless it is from data.sources
+
+	// These are set only for a client's sample; see sampled.go.
+	remote   *io.SectionReader
+	parts    rows.Parts
+	scale    float64 // the bytes that its sample was drawn from, over those of the sample
+	maxScale float64 // the same for all files, whatever data.max_bytes is
 
 	// Results of the last pass.
 	checksum     uint64 // 0 before the first
@@ -75,6 +83,7 @@ func listFiles(ctx context.Context, s Settings, key string, paths []string, use 
 		}
 		files = append(files, found...)
 	}
+	findRemote(ctx, files)
 	slices.SortStableFunc(files, func(a, b file) int { return cmp.Or(cmp.Compare(a.name, b.name), a.precedence()-b.precedence()) })
 	return slices.CompactFunc(files, func(a, b file) bool { return a.path == b.path }), errors.Join(errs...)
 }

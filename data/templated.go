@@ -12,7 +12,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/jinja"
-	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
 // rowTemplates is a compiled Template. Unset parts are nil.
@@ -179,7 +178,7 @@ func (p *pass) warnOfClassNumbers(f *file) {
 	if m == nil {
 		return
 	}
-	if names := rows.ClassNames(f.path, m[1]); len(names) > 0 && names[0] != "0" {
+	if names := f.contents().ClassNames(m[1]); len(names) > 0 && names[0] != "0" {
 		p.logOnce("warning: data.template.completion prints the number of a class, and not its name, such as %.40q; for the names, use gofsdp init --answer-column %s", names[0], m[1])
 	}
 }

@@ -7,8 +7,8 @@ const featuresKey = "huggingface"
 
 // ClassNames returns the names that the numbers in a ClassLabel column of the datasets library stand for.
 // It returns nil for any other column or format, and if the file cannot be read.
-func ClassNames(path, column string) (names []string) {
-	f, err := Open(path)
+func (s Source) ClassNames(column string) (names []string) {
+	f, err := s.Open()
 	if err != nil {
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/klauspost/compress/gzip"
@@ -47,11 +48,15 @@ type File struct {
 	Compression string // "gzip", "zstd" or empty
 	HadBOM      bool   // a UTF-8 byte order mark was removed
 
-	path string
-	size int64
-	file *os.File
-	zstd *zstd.Decoder
-	text *bufio.Reader
+	path     string
+	size     int64
+	modified time.Time
+	source   Source
+	file     io.ReaderAt
+	local    *os.File // nil for a remote file
+	utf16    bool
+	zstd     *zstd.Decoder
+	text     *bufio.Reader
 
 	binaries    map[string][][]byte
 	corrections []string
@@ -59,27 +64,11 @@ type File struct {
 }
 
 // Open opens a file. The caller closes it.
-func Open(path string) (*File, error) {
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	f := &File{path: path, file: file}
-	if err := f.decode(); err != nil {
-		f.Close()
-		return nil, fmt.Errorf("%s: %w", path, err)
-	}
-	return f, nil
-}
+func Open(path string) (*File, error) { return Source{Path: path}.Open() }
 
 // decode stacks the decoders that the first bytes call for.
-func (f *File) decode() error {
-	info, err := f.file.Stat()
-	if err != nil {
-		return err
-	}
-	f.size = info.Size()
-	f.text = bufio.NewReaderSize(f.file, int(min(f.size+1, sniffBytes)))
+func (f *File) decode() (err error) {
+	f.text = bufio.NewReaderSize(f.stream(), int(min(f.size+1, sniffBytes)))
 	var r io.Reader
 	switch {
 	case f.startsWith("\x1f\x8b"):
@@ -97,6 +86,7 @@ func (f *File) decode() error {
 		f.text = bufio.NewReaderSize(&decompressor{r: r, left: expansionLimit(f.size)}, sniffBytes)
 	}
 	if f.startsWith("\xff\xfe") || f.startsWith("\xfe\xff") {
+		f.utf16 = true
 		utf16 := unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM)
 		f.text = bufio.NewReaderSize(utf16.NewDecoder().Reader(f.text), sniffBytes)
 	}
@@ -118,7 +108,9 @@ func (f *File) Close() {
 	if f.zstd != nil {
 		f.zstd.Close()
 	}
-	f.file.Close()
+	if f.local != nil {
+		f.local.Close()
+	}
 }
 
 // decompressor enforces the expansion limit. Its errors are sticky, so one that

@@ -13,7 +13,7 @@ func (f *File) wrappedList(o Options) (string, error) {
 	if o.ChooseList == nil {
 		return "", nil
 	}
-	again, err := Open(f.path)
+	again, err := f.source.Open()
 	if err != nil {
 		return "", err
 	}

@@ -28,12 +28,16 @@ type parquetReader struct {
 	leaves []*parquetLeaf    // of the selected columns
 }
 
-func readParquet(r io.ReaderAt, size int64, o Options, out *emitter) error {
+// readParquet emits the rows of spans, which are Parts.Groups, or all rows if there are none.
+func readParquet(r io.ReaderAt, size int64, o Options, out *emitter, spans ...Span) error {
 	p := &parquetReader{r: r, size: size, budget: newBudget(size)}
 	defer p.codecs.close()
 	var e *encoder
 	if err := guardFormat("Parquet", func() (err error) { e, err = p.open(o, out); return err }); err != nil {
 		return err
+	}
+	if spans != nil {
+		return e.emitAll(p.nextRowIn(spans, out))
 	}
 	return e.emitAll(p.nextRow)
 }

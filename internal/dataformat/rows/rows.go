@@ -150,21 +150,10 @@ func (f *File) LacksHeader() bool { return f.lacksHeader }
 func (f *File) Corrections() []string { return f.corrections }
 
 // Read opens a file and streams its rows; see File.Rows.
-func Read(path string, o Options) iter.Seq2[Row, error] {
-	return func(yield func(Row, error) bool) {
-		f, err := Open(path)
-		if err != nil {
-			yield(Row{}, err)
-			return
-		}
-		defer f.Close()
-		f.Rows(o)(yield)
-	}
-}
+func Read(path string, o Options) iter.Seq2[Row, error] { return Source{Path: path}.Read(o) }
 
-// Rows streams the rows, leaving out blank ones. Any error other than a
-// BadRowError ends the sequence.
-func (f *File) Rows(o Options) iter.Seq2[Row, error] {
+// readRows is Rows without Parts.Lines and Parts.Rows.
+func (f *File) readRows(o Options) iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
 		format, err := f.Format(o.Format)
 		if err != nil {
@@ -187,7 +176,7 @@ func (f *File) Rows(o Options) iter.Seq2[Row, error] {
 			f.lacksHeader = lacksHeader(head, layout)
 			err = readCSV(f.text, layout, o.Columns, out)
 		case Parquet:
-			err = readParquet(f.file, f.size, o, out)
+			err = readParquet(f.file, f.size, o, out, f.source.Parts.Groups...)
 		case Arrow:
 			err = readArrow(f.file, f.size, o, out)
 		case XLSX:

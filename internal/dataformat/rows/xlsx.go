@@ -51,11 +51,7 @@ var lastSheet struct {
 }
 
 func (f *File) sheet(o Options) (*sheet, error) {
-	info, err := f.file.Stat()
-	if err != nil {
-		return nil, err
-	}
-	key := sheetKey{f.path, o.Sheet, o.SheetOptional, info.Size(), info.ModTime()}
+	key := sheetKey{f.path, o.Sheet, o.SheetOptional, f.size, f.modified}
 	lastSheet.Lock()
 	defer lastSheet.Unlock()
 	if lastSheet.key == key {

@@ -1,0 +1,121 @@
+// Package sample lets a client estimate a large dataset from a bounded part of it. Under a context from With,
+// package fetch registers large remote files instead of downloading them, and package data reads only the parts
+// that Choose returns. A run never has such a context.
+package sample
+
+import (
+	"context"
+	"io"
+	"math"
+	"sync"
+)
+
+// Limits are sizes in stored bytes.
+type Limits struct {
+	Remote, Local int64 // larger data is sampled
+	Sample        int64 // the rows of a dataset's sample
+}
+
+// Default are the limits of the commands.
+var Default = Limits{Remote: 256 << 20, Local: 1 << 30, Sample: 32 << 20}
+
+// Sampler has the remote files and the samples of one configuration. A nil Sampler samples nothing.
+type Sampler struct {
+	Limits
+	maxRead int64 // for one dataset
+
+	mu      sync.Mutex
+	remote  map[string]*io.SectionReader
+	samples map[[32]byte]Sample
+	scale   Scale
+}
+
+type (
+	samplerKey struct{}
+	limitsKey  struct{}
+)
+
+// WithLimits returns a context under which New uses l in place of Default.
+func WithLimits(ctx context.Context, l Limits) context.Context {
+	return context.WithValue(ctx, limitsKey{}, l)
+}
+
+// New returns a sampler that divides its budget among this many datasets.
+func New(ctx context.Context, datasets int) *Sampler {
+	const maxShares = 16
+	l, ok := ctx.Value(limitsKey{}).(Limits)
+	if !ok {
+		l = Default
+	}
+	shares := int64(min(max(datasets, 1), maxShares))
+	l.Sample /= (shares + 1) / 2
+	return &Sampler{Limits: l, maxRead: l.Remote * 3 / 4 / shares, remote: map[string]*io.SectionReader{}, samples: map[[32]byte]Sample{}}
+}
+
+// With returns a context under which large data is sampled by s.
+func With(ctx context.Context, s *Sampler) context.Context {
+	return context.WithValue(ctx, samplerKey{}, s)
+}
+
+// From returns the sampler of ctx, or nil.
+func From(ctx context.Context) *Sampler {
+	s, _ := ctx.Value(samplerKey{}).(*Sampler)
+	return s
+}
+
+// AddRemote makes the empty file at path stand for these contents.
+func (s *Sampler) AddRemote(path string, contents *io.SectionReader) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.remote[path] = contents
+}
+
+// RemoteAt returns the contents that a path stands for, or nil if it is an ordinary file.
+func (s *Sampler) RemoteAt(path string) *io.SectionReader {
+	if s == nil {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.remote[path]
+}
+
+// Factor converts a count in a sample to an estimate for all data. Zero means that all data was read.
+type Factor float64
+
+// Times returns the estimate for a count of n.
+func Times[T int | int64](f Factor, n T) T {
+	if f == 0 {
+		return n
+	}
+	return T(math.Round(float64(f) * float64(n)))
+}
+
+// Scale has the factors of both splits, or is zero.
+type Scale struct{ Train, HeldOut Factor }
+
+// Sampled reports whether counts are estimates.
+func (s Scale) Sampled() bool { return s != Scale{} }
+
+// Total returns the estimate for the sum of both splits.
+func Total[T int | int64](s Scale, train, heldOut T) T {
+	return Times(s.Train, train) + Times(s.HeldOut, heldOut)
+}
+
+// SetScale records the scale of the data that is being opened.
+func (s *Sampler) SetScale(scale Scale) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.scale = scale
+}
+
+// ScaleOf returns the scale of the data that was last opened under ctx.
+func ScaleOf(ctx context.Context) Scale {
+	s := From(ctx)
+	if s == nil {
+		return Scale{}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.scale
+}
