@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/literal"
 )
@@ -163,7 +164,7 @@ func (b *builder) write(ctx context.Context, f *os.File) error {
 		return err
 	}
 	if rejected != nil {
-		b.corpus.log("data: skipping rows such as %v", rejected)
+		progress.Log(ctx, b.corpus.log)("data: skipping rows such as %v", rejected)
 	}
 	_, err = tokens.Write(make([]byte, h.indexAt()-headerSize-int64(h.tokens)*int64(b.width)))
 	if err := cmp.Or(err, index.Flush()); err != nil {

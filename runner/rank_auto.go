@@ -9,13 +9,10 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
-	"github.com/gofsdp/gofsdp/internal/remote/fetch"
-	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -116,7 +113,7 @@ func (r *registeredRank) solve(
 	r.spec.Fallbacks.Restrict(&problem) // after the step's size, which must stay
 	problem.MeanContext = stepSize.MeanContext
 	problem.Lengths, problem.RankByLengths = stepSize.Lengths, true
-	problem.Volume = sync.OnceValue(func() autoplan.Volume { return r.readVolume(ctx, work) })
+	problem.Volume = sync.OnceValue(func() autoplan.Volume { return r.readVolume(ctx) })
 	defer debug.FreeOSMemory() // steps allocate nothing, so the search's garbage would stay resident
 	// A resumed run cannot change its precision, and a restarted one has already warned.
 	if r.spec.Advise && !work.Resuming && r.start.Attempt == 0 {
@@ -153,23 +150,12 @@ func (r *registeredRank) solve(
 
 // readVolume downloads and tokenizes the data ahead of prepareNode, which finds it cached and
 // reports any error.
-func (r *registeredRank) readVolume(ctx context.Context, work train.Work) autoplan.Volume {
-	cfg, err := r.fetchInputs(ctx, *r.cfg, work)
+func (r *registeredRank) readVolume(ctx context.Context) autoplan.Volume {
+	cfg, err := r.prefetch.localInputs(*r.cfg)
 	if err != nil {
 		return autoplan.AssumeVolume(cfg)
 	}
 	return autoplan.ReadVolume(ctx, cfg)
-}
-
-// fetchInputs downloads all inputs but the weights, and returns cfg with their local names.
-func (r *registeredRank) fetchInputs(ctx context.Context, cfg config.Config, work train.Work) (config.Config, error) {
-	name, err := fetch.ModelWithBase(ctx, work.Model, cfg.Train.LoRA.BaseModel,
-		cfg.Data.CacheDir, hub.Options{Revision: work.Revision, Log: r.logf, NoFileNotes: true})
-	if err == nil {
-		cfg.Model = hfcache.AtRevision(name, work.Revision)
-		err = fetch.PinnedData(ctx, &cfg.Data, &cfg.Train.Task.Path, r.rec.DatasetRevisions, r.logf)
-	}
-	return cfg, err
 }
 
 // checkFit makes the memory check of train.Check before any weights or data are downloaded,

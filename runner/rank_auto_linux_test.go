@@ -65,7 +65,9 @@ func TestRunnerResolvesAutoOverlap(t *testing.T) {
 			},
 			backend: &backend.Rank{Device: fakeDevice{room: cuda.Room{Total: 24 << 30}}},
 		}
-		l, err := r.chooseSettings(t.Context(), &train.Work{Model: cfg.Model}, train.Place{HostRanks: 2, Sharding: cfg.Scaling.Layout()})
+		work := train.Work{Model: cfg.Model, Data: cfg.Data}
+		r.prefetch = r.newPrefetcher(t.Context(), work, modelUse{})
+		l, err := r.chooseSettings(t.Context(), &work, train.Place{HostRanks: 2, Sharding: cfg.Scaling.Layout()})
 		must(t, err)
 		if got := l.place.Sharding.Overlap; got != want {
 			t.Errorf("overlap %s resolved to %s, want %s", overlap, got, want)

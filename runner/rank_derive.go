@@ -56,7 +56,7 @@ func (r *registeredRank) chooseStepSize(
 	if err != nil {
 		return stepsize.Choice{}, err
 	}
-	local, err := r.fetchInputs(ctx, cfg, work)
+	local, err := r.prefetch.localInputs(cfg)
 	if err != nil {
 		return stepsize.Choice{}, err
 	}

@@ -65,14 +65,24 @@ func (r *rank) pinModel(ctx context.Context, work *train.Work, use modelUse) (er
 
 // fetchModel returns the local name of the model. If a resumed run's model is gone or
 // unreachable, the checkpoint's copies of its config and tokenizer replace it.
-func (r *rank) fetchModel(ctx context.Context, work train.Work, use modelUse) (name string, err error) {
+func (r *rank) fetchModel(ctx context.Context, work train.Work, use modelUse) (string, error) {
+	return r.modelOrCopy(ctx, work, use, func() (string, error) { return r.downloadModel(ctx, work, use) })
+}
+
+// downloadModel may run in the background.
+func (r *rank) downloadModel(ctx context.Context, work train.Work, use modelUse) (string, error) {
+	return fetch.ModelWithBase(ctx, work.Model, work.Train.LoRA.BaseModel, work.Data.CacheDir, hub.Options{
+		Revision: work.Revision, Weights: use.weights, Log: r.logf, NoFileNotes: r.start.Rank != 0,
+	})
+}
+
+// modelOrCopy is fetchModel with the function that returns the result of downloadModel.
+func (r *rank) modelOrCopy(ctx context.Context, work train.Work, use modelUse, download func() (string, error)) (name string, err error) {
 	replaceable := use.known && !use.weights
 	if replaceable && work.Revision == "" && hfcache.IsHubName(work.Model) {
 		err = fs.ErrNotExist // it was a directory
 	} else {
-		name, err = fetch.ModelWithBase(ctx, work.Model, work.Train.LoRA.BaseModel, work.Data.CacheDir, hub.Options{
-			Revision: work.Revision, Weights: use.weights, Log: r.logf, NoFileNotes: r.start.Rank != 0,
-		})
+		name, err = download()
 	}
 	if from := &r.spec.Resume; from.Adapter == nil && r.resumeNeedsWeights() && ctx.Err() == nil {
 		if err == nil {

@@ -11,7 +11,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
-	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/losswatch"
 	"github.com/gofsdp/gofsdp/internal/run/modelcard"
@@ -70,6 +69,8 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	if ctx, err = r.pinInputs(ctx); err != nil {
 		return nil, err
 	}
+	r.prefetch = r.newPrefetcher(ctx, work, use)
+	defer r.prefetch.stop()
 	layout, err := r.chooseSettings(ctx, &work, r.newPlace())
 	if err != nil {
 		return nil, err
@@ -161,14 +162,9 @@ func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, l lay
 	if err := r.storage.checkAccess(ctx); err != nil {
 		return run, in, fmt.Errorf("run.storage_path: %w", err)
 	}
-	downloaded := r.timeDownload()
-	if err := fetch.PinnedData(ctx, &work.Data, &work.Train.Task.Path, r.rec.DatasetRevisions, r.logf); err != nil {
+	if err := r.fetchInputs(ctx, &work); err != nil {
 		return run, in, err
 	}
-	if work.Model, err = r.fetchModel(ctx, work, use); err != nil {
-		return run, in, err
-	}
-	downloaded()
 	logf := r.logf
 	if r.start.Rank != 0 {
 		logf = nil // every node would print the same lines
@@ -176,6 +172,7 @@ func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, l lay
 	if run, err = train.Check(ctx, work, l.place, r.backend.Device.Info(), logf); err != nil {
 		return run, in, err
 	}
+	r.prefetch.creditPreparation(&run.Data.Stats)
 	need, limit := r.hostNeed(run.Plan, l.place)
 	problem := autoplan.Problem{Config: *r.cfg, Free: r.spec.Open.Free, Hardware: r.hardwareProfile(), Memory: l.memory}
 	for _, warning := range []string{

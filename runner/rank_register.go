@@ -28,6 +28,7 @@ type registeredRank struct {
 	nodeNames []string
 	choice    backend.Choice
 	backend   *backend.Rank
+	prefetch  *prefetcher // during the phase prepare of a training run
 }
 
 // register negotiates the device with the other ranks and opens it.
@@ -63,7 +64,7 @@ func (r *rank) register() (*registeredRank, error) {
 	opened, err := r.session.openDevice(choice, backend.RankOptions{
 		Scaling: scaling, Start: start, Groups: meshOf(scaling).Groups(), Ordinal: slot.Ordinal, Timeout: r.collectiveTimeout(),
 	})
-	return &registeredRank{r, nodeNames, choice, opened}, err
+	return &registeredRank{rank: r, nodeNames: nodeNames, choice: choice, backend: opened}, err
 }
 
 // describeNode probes the host. Each node's first rank also reports it to the launcher.
