@@ -94,7 +94,7 @@ func (c *deployRenderCommand) Run(a *app, k *kong.Context) error {
 	if err != nil {
 		return err
 	}
-	m, err := workload.Render(cfg, binding, deploy.Options(c.renderFlags))
+	m, err := workload.RenderOffline(a.ctx, cfg, binding, deploy.Options(c.renderFlags))
 	if err != nil {
 		return exit.User(err)
 	}

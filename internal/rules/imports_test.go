@@ -33,7 +33,7 @@ var parts = map[string]part{
 
 	"fsdp":       {[]string{"model", "internal/vision", "collective", "device", "internal/int8gemm", "internal/rowshape", "internal/numformat/nf4", "internal/numformat/floats"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
 	"checkpoint": {[]string{"fsdp", "model", "collective", "safetensors", "record", "internal/numformat/floats", "internal/layout", "internal/dataformat/pixels"}, "it stores layouts and names, and knows no training"},
-	"data":       {[]string{"record", "internal/dataformat/generalprompts", "internal/dataformat/literal", "internal/dataformat/promptfile", "internal/dataformat/imageref", "internal/dataformat/boxes", "internal/dataformat/dataset", "internal/dataformat/pixels", "internal/base/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
+	"data":       {[]string{"record", "internal/dataformat/sample", "internal/dataformat/generalprompts", "internal/dataformat/literal", "internal/dataformat/promptfile", "internal/dataformat/imageref", "internal/dataformat/boxes", "internal/dataformat/dataset", "internal/dataformat/pixels", "internal/base/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
 	"train":      {[]string{"internal/training/imagefeed", "internal/training/learningrate", "internal/training/reward", "internal/training/toolchat", "internal/modelfile/rowrecord", "internal/training/samplelimit", "internal/modelfile/adapter", "internal/training/optstep", "train/internal/grpo", "train/internal/forgetting", "internal/training/generalshape", "train/internal/tokenrow", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
 	"launcher":   {[]string{"record"}, "it starts processes, and knows no tensors"},
 	"ray":        {[]string{"launcher"}, "it is one way to place agents"},
@@ -95,6 +95,7 @@ var parts = map[string]part{
 
 	"internal/dataformat/pixels":   {nil, "it turns image files into patches, and knows no rows or tokens"},
 	"internal/dataformat/rows":     {nil, "it reads file formats, and does not interpret columns"},
+	"internal/dataformat/sample":   {[]string{"internal/dataformat/rows"}, "it chooses parts of files, and knows neither columns nor stores"},
 	"internal/dataformat/jinja":    {[]string{"internal/dataformat/rows"}, "it renders templates, and knows no chats"},
 	"internal/dataformat/columns":  {[]string{"internal/dataformat/chat"}, "it maps columns to prompts and answers, and reads no files"},
 	"internal/dataformat/imageref": {[]string{"internal/dataformat/columns", "internal/dataformat/pixels", "internal/base/atomicfile"}, "it finds the images that values name, and knows no layouts"},
@@ -192,7 +193,7 @@ var libraries = map[string]library{
 	"golang.org/x/term":                 {[]string{"cmd/gofsdp", "cmd/gofsdp/internal/infer"}, "only the command line knows terminals"},
 	"golang.org/x/text":                 {[]string{"data", "internal/dataformat/rows", "internal/dataformat/jinja"}, "only the tokenizer, the file readers and templates convert text"},
 	"golang.org/x/image":                {[]string{"internal/dataformat/pixels"}, "images are decoded in one place"},
-	"golang.org/x/sync":                 {[]string{"data", "internal/dataformat/pixels", "internal/run/trainstate", "internal/remote/hub", "internal/remote/store", "internal/remote/fetch", "internal/run/report", "cmd/gofsdp/internal/parts"}, "it is for worker pools"},
+	"golang.org/x/sync":                 {[]string{"data", "internal/dataformat/sample", "internal/dataformat/pixels", "internal/run/trainstate", "internal/remote/hub", "internal/remote/store", "internal/remote/fetch", "internal/run/report", "cmd/gofsdp/internal/parts"}, "it is for worker pools"},
 	"github.com/aws":                    {[]string{"internal/remote/store", "internal/remote/mlflow"}, "S3 is accessed in one place, and SageMaker's MLflow in another"},
 	"github.com/bmatcuk/doublestar/v4":  {[]string{"data", "internal/remote/fetch", "cmd/gofsdp/internal/bundle", "internal/dataformat/dataset", "cmd/gofsdp/internal/inputs", "cmd/gofsdp/internal/rayjob", "cmd/gofsdp/internal/planreport", "cmd/gofsdp/internal/submit"}, "only data paths and exclusions are globs"},
 	"github.com/klauspost/compress":     {[]string{"internal/dataformat/rows", "cmd/gofsdp/internal/bundle"}, "data files are decompressed in one place, and uploads compressed in another"},

@@ -76,9 +76,8 @@ func (s *Sampler) choose(ctx context.Context, files []File, format string) (Samp
 				return err
 			})
 		}
-		if err := group.Wait(); ctx.Err() != nil {
-			return nil, context.Cause(ctx)
-		} else if err != nil {
+		err := group.Wait()
+		if err := cmp.Or(context.Cause(ctx), err); err != nil {
 			return nil, err
 		}
 		for _, i := range order[done : done+n] {

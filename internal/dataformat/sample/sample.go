@@ -70,6 +70,13 @@ func (s *Sampler) AddRemote(path string, contents *io.SectionReader) {
 	s.remote[path] = contents
 }
 
+// HasRemote reports whether AddRemote was called.
+func (s *Sampler) HasRemote() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.remote) > 0
+}
+
 // RemoteAt returns the contents that a path stands for, or nil if it is an ordinary file.
 func (s *Sampler) RemoteAt(path string) *io.SectionReader {
 	if s == nil {

@@ -6,12 +6,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
+	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/training/generalshape"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
@@ -48,6 +50,56 @@ type Volume struct {
 	TaskChoices int
 	Images      fsdp.Images // only from ReadVolume
 	Measured    bool        // false if the sizes are assumed
+	Sampled     bool        // they are estimated from a sample of the data
+	Text        TextSize
+}
+
+// TextSize is the data that each node prepares before step 1. It is zero if unknown.
+type TextSize struct {
+	Rows       int64
+	Bytes      int64 // of their text
+	CacheBytes int64 // at most, of their tokens and the held-out rows
+}
+
+func measureText(d *data.Data, scale sample.Scale) TextSize {
+	const bytesPerID, bytesPerRow = 4, 48
+	s := d.Stats
+	size := TextSize{Rows: sample.Times(scale.Train, int64(s.Documents)), Bytes: sample.Total(scale, s.TrainBytes, s.HeldOutBytes)}
+	if d.Prompts != nil {
+		return size
+	}
+	// The cache has the tokens of long rows in full.
+	stored := func(set *data.Dataset) (n int64) {
+		for length := range set.Lengths() {
+			n += length
+		}
+		return max(n, set.Tokens())
+	}
+	tokens := sample.Total(scale, stored(d.Train), stored(d.HeldOut))
+	if s.Dropped > 0 { // their tokens are stored, but not counted
+		tokens = max(tokens, size.Bytes/2)
+	}
+	size.CacheBytes = bytesPerID*tokens + bytesPerRow*size.Rows + sample.Times(scale.HeldOut, s.HeldOutBytes)
+	return size
+}
+
+// scaleUp converts the counts of a sample to estimates.
+func (v *Volume) scaleUp(t train.Settings, d *data.Data, scale sample.Scale) {
+	v.Sampled = true
+	v.TrainPacks = sample.Times(scale.Train, v.TrainPacks)
+	v.HeldOutPacks = sample.Times(scale.HeldOut, v.HeldOutPacks)
+	v.Prompts.HeldOut = sample.Times(scale.HeldOut, v.Prompts.HeldOut)
+	if h := &v.HeldOutTask; h.Fixed {
+		h.Rows = min(sample.Times(scale.HeldOut, h.Rows), cmp.Or(t.Task.Limit, math.MaxInt))
+	} else {
+		h.Rows = min(sample.Times(scale.HeldOut, h.Rows), samplelimit.MaxTaskRows)
+	}
+	if d.Prompts != nil {
+		v.Steps = t.StepsOverPrompts(sample.Times(scale.Train, len(d.Prompts.Train)))
+	} else {
+		sequences, _ := t.StepLimits()
+		v.Steps = cmp.Or(t.Steps, max(t.Epochs*v.TrainPacks/sequences, 1))
+	}
 }
 
 // Requests are prompts with the typical sizes of one prompt and its reply.
@@ -129,7 +181,7 @@ func openData(ctx context.Context, cfg *config.Config) (src model.Source, d *dat
 	return src, d, nil
 }
 
-// MeasureVolume is ReadVolume for data that is already open.
+// MeasureVolume is ReadVolume for the data that was last opened under ctx.
 func MeasureVolume(ctx context.Context, cfg config.Config, d *data.Data) Volume {
 	v := Volume{Steps: cfg.Train.StepsOver(d.Train), TrainPacks: d.Train.Packs(), HeldOutPacks: d.HeldOut.Packs(), Measured: true}
 	v.MeanContext = MeanContext(d.Train)
@@ -157,6 +209,11 @@ func MeasureVolume(ctx context.Context, cfg config.Config, d *data.Data) Volume 
 	if d.Prompts != nil {
 		v.Steps = cfg.Train.StepsOverPrompts(len(d.Prompts.Train))
 		v.setPrompts(cfg, measurePrompts(d.Prompts))
+	}
+	scale := sample.ScaleOf(ctx)
+	v.Text = measureText(d, scale)
+	if scale.Sampled() {
+		v.scaleUp(cfg.Train, d, scale)
 	}
 	if len(cfg.Train.Task.Path) > 0 && v.measureTask(ctx, cfg, d) != nil {
 		v.Task, v.Measured = AssumeVolume(cfg).Task, false

@@ -6,6 +6,7 @@ import (
 	"math"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/train"
@@ -20,6 +21,7 @@ var ErrPlainText = errors.New(Key + ": the data has no chats or prompt/completio
 // Examples measures how a dataset packs into sequences of any length.
 type Examples struct {
 	data     *data.Data
+	scale    sample.Scale
 	shortest packing
 	packings map[packingKey]packing
 }
@@ -38,11 +40,12 @@ type packing struct {
 }
 
 // NewExamples measures d, which was opened with that sequence length and without MaxKey, and must stay open.
-func NewExamples(d *data.Data, length int) (*Examples, error) {
+// If d is a sample, all counts are scaled up.
+func NewExamples(d *data.Data, length int, scale sample.Scale) (*Examples, error) {
 	if !d.Train.HasExamples() {
 		return nil, ErrPlainText
 	}
-	e := &Examples{data: d}
+	e := &Examples{data: d, scale: scale}
 	e.shortest = e.measure(d)
 	e.packings = map[packingKey]packing{{length, 0}: e.shortest}
 	return e, nil
@@ -58,7 +61,8 @@ func (e *Examples) measure(d *data.Data) packing {
 		targets += set.Valid(0, pack)
 	}
 	return packing{
-		length: set.Length(), packs: set.Packs(), heldOutPacks: d.HeldOut.Packs(), padsLastStep: set.SharesPrefixes(),
+		length: set.Length(), padsLastStep: set.SharesPrefixes(),
+		packs: sample.Times(e.scale.Train, set.Packs()), heldOutPacks: sample.Times(e.scale.HeldOut, d.HeldOut.Packs()),
 		examples: examples / float64(set.Packs()), targets: float64(targets) / float64(sampled),
 		savedPerExample: float64(set.SavedTokens()) / examples,
 		fill:            float64(set.Tokens()-set.SavedTokens()) / float64(set.Packs()*set.Length()), meanContext: autoplan.MeanContext(set),

@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
@@ -42,14 +43,18 @@ type Choice struct {
 	TrainPacks, HeldOutPacks int
 	MeanContext              float64 // see autoplan.MeanContext
 	Note                     string  // why the steps are far from the requested size, or ""
+	Sampled                  bool    `json:"-"` // the counts are estimates
 	// Lengths is nil for full sequences, or if the run has no hardware profile.
 	Lengths *predict.Lengths
 }
 
 // String states the choice in a line.
 func (c Choice) String() string {
-	return fmt.Sprintf("%v (%s of about %s)", c.Values, text.Count(c.Steps, "step"),
-		text.Count(max(int(math.Round(c.Examples)), 1), "example"))
+	steps := text.Count(c.Steps, "step")
+	if c.Sampled {
+		steps = "an estimated " + steps
+	}
+	return fmt.Sprintf("%v (%s of about %s)", c.Values, steps, text.Count(max(int(math.Round(c.Examples)), 1), "example"))
 }
 
 // Resize returns v with the steps and sequences of the choice, unless that is the zero value.
@@ -81,7 +86,7 @@ func Read(ctx context.Context, p autoplan.Problem, omitted Keys, local config.Co
 		return Choice{}, err
 	}
 	defer d.Close() // only read
-	e, err := NewExamples(d, local.Data.SequenceLength)
+	e, err := NewExamples(d, local.Data.SequenceLength, sample.ScaleOf(ctx))
 	if err != nil {
 		return Choice{}, err
 	}
@@ -125,13 +130,14 @@ func (e *Examples) Choose(ctx context.Context, r Run) (Choice, error) {
 	if r.Omitted.Has(evalKey) && (s.heldOutPacks > 0 || t.ExportBest || t.Patience > 0) {
 		t.EvalEvery = EvalEvery(steps)
 	}
-	if r.Omitted.Has(patienceKey) && t.EvalEvery > 0 && e.data.HeldOut.Documents() >= minPatienceExamples(t.MaxExamplesPerStep > 0) {
+	heldOut := sample.Times(e.scale.HeldOut, e.data.HeldOut.Documents())
+	if r.Omitted.Has(patienceKey) && t.EvalEvery > 0 && heldOut >= minPatienceExamples(t.MaxExamplesPerStep > 0) {
 		t.Patience = Patience(steps, s.packs/sequences, t.EvalEvery)
 	}
 	examples := float64(sequences) * s.examples
 	choice := Choice{
 		Values: r.Omitted.Select(ValuesOf(cfg)), Steps: steps, Examples: examples, TrainPacks: s.packs, HeldOutPacks: s.heldOutPacks,
-		MeanContext: s.meanContext, Note: r.explain(s, examples),
+		MeanContext: s.meanContext, Note: r.explain(s, examples), Sampled: e.scale.Sampled(),
 	}
 	if r.Hardware.Device != "" && s.fill < autoplan.FullEnough {
 		if choice.Lengths, err = e.sampleLengths(ctx, s.length, cfg.Train); err != nil {

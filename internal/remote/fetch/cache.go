@@ -29,12 +29,9 @@ const (
 //	s3/objects/DIGEST     one version of an object; a small one is in a subdirectory, since each write lists its own
 //	s3/DIGEST/BUCKET/KEY  hard links to one set of versions
 func download(ctx context.Context, cacheDir string, objects []store.Object, log func(string, ...any)) (root string, _ error) {
-	if cacheDir == "" {
-		user, err := os.UserCacheDir()
-		if err != nil {
-			return "", fmt.Errorf("no directory for downloads: %w; set XDG_CACHE_HOME", err)
-		}
-		cacheDir = filepath.Join(user, "gofsdp")
+	cacheDir, err := orUserCache(cacheDir)
+	if err != nil {
+		return "", err
 	}
 	slices.SortFunc(objects, func(a, b store.Object) int { return strings.Compare(a.URI, b.URI) })
 	objects = slices.CompactFunc(objects, func(a, b store.Object) bool { return a.URI == b.URI })
@@ -73,6 +70,17 @@ func download(ctx context.Context, cacheDir string, objects []store.Object, log 
 		})
 	}
 	return root, files.Wait()
+}
+
+func orUserCache(cacheDir string) (string, error) {
+	if cacheDir != "" {
+		return cacheDir, nil
+	}
+	user, err := os.UserCacheDir()
+	if err != nil {
+		return "", fmt.Errorf("no directory for downloads: %w; set XDG_CACHE_HOME", err)
+	}
+	return filepath.Join(user, "gofsdp"), nil
 }
 
 func cacheObject(ctx context.Context, o store.Object, blob, link string) (err error) {

@@ -106,6 +106,9 @@ func fetchData(ctx context.Context, s *data.Settings, lists []pathList, pins Rev
 		return err
 	}
 	h := newHubReader(pins, log)
+	if err := sampleLarge(ctx, s.CacheDir, lists, h); err != nil {
+		return err
+	}
 	if err := eachURI(ctx, lists, func(l pathList, u dataset.URI) ([]string, error) { return h.download(ctx, l, u) }); err != nil {
 		return err
 	}

@@ -25,6 +25,7 @@ type Download struct {
 
 	ImageShare float64 // of the bytes of its Parquet files
 	Local      string  // the name of a model whose description has been downloaded
+	TokenCache int64   // the bytes that all data is estimated to add, in an entry without files
 }
 
 // imageFeature matches a column of images in a dataset's card, which does not give its size.

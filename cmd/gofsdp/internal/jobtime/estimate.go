@@ -35,6 +35,7 @@ type Estimate struct {
 	GPUSeconds float64 `json:"gpu_held_seconds"` // wall-clock time, not multiplied by GPUs
 	// Complete is false if the number of steps is unknown. All times are then for autoplan.AssumedSteps.
 	Complete bool    `json:"steps_known"`
+	Sampled  bool    `json:"data_sampled,omitempty"` // the data's sizes are estimates
 	Storage  Storage `json:"storage"`
 	HeadDisk int64   `json:"head_disk_bytes"` // the peak size of the results there
 	Rates    []Rate  `json:"assumed_rates"`   // those that the phases use
@@ -67,6 +68,9 @@ func (e Estimate) Summary() string {
 	}
 	if e.work != "" {
 		s += ", including " + e.work
+	}
+	if e.Sampled {
+		s += "; the data's size is estimated from a sample"
 	}
 	if !e.Complete {
 		s += fmt.Sprintf(", if it has %d steps; the data was not read", autoplan.AssumedSteps)

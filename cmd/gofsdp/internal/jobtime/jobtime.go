@@ -15,7 +15,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
-	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 )
 
@@ -45,9 +44,10 @@ type Job struct {
 	WeightBytes int64   // 0 if they are random
 	InMemory    bool    // they are downloaded into RAM
 
-	UploadBytes int64 // of local inputs, unless they are small
-	DataFiles   int   // that each node downloads from S3
-	DataBytes   int64
+	UploadBytes  int64 // of local inputs, unless they are small
+	DataFiles    int   // that each node downloads from S3
+	DataBytes    int64
+	HubDataBytes int64
 
 	Results                                 Storage
 	CheckpointBytes, ExportBytes, PeakBytes int64
@@ -66,6 +66,7 @@ func (j Job) Estimate() Estimate {
 	v := j.Volume()
 	e := &estimator{Job: j, volume: v, steps: cmp.Or(v.Steps, autoplan.AssumedSteps)}
 	e.out = Estimate{Complete: v.Steps > 0, Storage: j.Results, Step: j.Chosen.Prediction.Step, Hardware: j.Hardware.Name}
+	e.out.Sampled = v.Sampled
 	e.out.measured = v.Measured || v.HeldOutPacks+v.Prompts.HeldOut+v.Samples.Count+v.Task.Count+v.HeldOutTask.Rows == 0
 	if j.Hardware.Device == hardware.CUDA {
 		e.out.GPUs = j.Config.Scaling.Workers
@@ -73,6 +74,7 @@ func (j Job) Estimate() Estimate {
 	generation := j.Generation(j.Chosen, v)
 	e.start()
 	e.download()
+	e.prepare()
 	e.load()
 	e.training(generation)
 	e.evaluation(generation)
@@ -121,11 +123,7 @@ func DescribeUpload(bytes int64) string {
 }
 
 func (e *estimator) download() {
-	if e.DataFiles > 0 {
-		requests := math.Ceil(float64(e.DataFiles)/store.ParallelRequests) * e.out.rate(s3Latency)
-		e.add(Data, max(requests, float64(e.DataBytes)/e.out.rate(diskRate)),
-			"%s in %s per node from S3", text.Bytes(e.DataBytes), text.Count(e.DataFiles, "file"))
-	}
+	e.downloadData()
 	if e.WeightBytes == 0 || e.Source == Disk {
 		return
 	}

@@ -30,12 +30,12 @@ func EstimateJob(
 	if cfg.Train.Infers() {
 		return estimateInference(ctx, cfg, sources, o, files, onS3)
 	}
-	r, err := open(ctx, cfg, sources, func(string, ...any) {})
+	r, err := open(ctx, cfg, sources, func(string, ...any) {}, onS3...)
 	if err != nil {
 		return jobtime.Estimate{}, err
 	}
 	r.OnCluster(o)
-	r.upload, r.onS3 = workload.UploadBytes(files, o), onS3
+	r.upload = workload.UploadBytes(files, o)
 	job, err := r.clusterJob(ctx, r.deriveFromFiles, predict.Search.Best)
 	if errors.As(err, new(ShortageError)) {
 		r.findRemedies()
@@ -107,6 +107,7 @@ func (r *Report) job() jobtime.Job {
 		}
 	}
 	if j.Cluster {
+		j.HubDataBytes = r.hubBytes
 		j.CPUs, j.KeepsWorkers = r.ranksPerNode()*max(r.cfg.Scaling.Threads, 1), r.cluster.KeepCluster || r.cluster.RayCluster != ""
 		if r.device.GPUs != nil {
 			instance, known := workload.Instance(r.cfg.Scaling, *r.cluster)

@@ -8,25 +8,24 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
-	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
@@ -50,9 +49,11 @@ type Report struct {
 	download     int64            // bytes of weights that each node downloads
 	upload       int64            // bytes of large local inputs
 	onS3         []fetch.Download // the listed inputs
-	alternatives []alternative    // if the run does not fit
-	longest      int              // then the longest sequence that would; 0 if none
-	remedy       string           // then the end of the error; see findRemedies
+	hubBytes     int64            // of the datasets on the Hub
+	hubListed    bool
+	alternatives []alternative // if the run does not fit
+	longest      int           // then the longest sequence that would; 0 if none
+	remedy       string        // then the end of the error; see findRemedies
 
 	open    derive.Open
 	derived stepsize.Choice     // of open.Omitted; zero if the data was not read
@@ -63,7 +64,9 @@ type Report struct {
 	chosen      predict.Candidate // plan, with its prediction
 	predictions []prediction      // nil without a profile or strategy: auto
 	compression []compressionGain
-	lastReading *dataReading // see readData
+	lastReading *dataReading    // see readData
+	findOnce    sync.Once       // see findData
+	sampler     *sample.Sampler // nil unless the data was found
 }
 
 // budget compares the need for one kind of memory with its size.
@@ -89,7 +92,7 @@ func (b budget) String() string {
 func New(
 	ctx context.Context, cfg *config.Config, sources map[string]config.Source, memory int64, log func(string, ...any),
 ) (*Report, error) {
-	r, err := open(ctx, cfg, sources, log)
+	r, err := open(ctx, cfg, sources, log, fetch.S3Data(ctx, cfg.Data, cfg.Train.Task.Path)...)
 	if err != nil {
 		return nil, err
 	}
@@ -103,9 +106,6 @@ func New(
 	if gpus := r.device.GPUs; cfg.Scaling.Nodes > 1 || gpus != nil && (profile != nil || len(gpus.Report.Devices) == 0) {
 		r.OnCluster(deploy.Options{})
 		r.upload = workload.LocalFiles(cfg, deploy.Options{}, nil).LargeBytes()
-		if slices.ContainsFunc(configkey.Values(cfg, configkey.Images), store.IsURI) {
-			r.onS3 = fetch.S3Data(ctx, cfg.Data, cfg.Train.Task.Path)
-		}
 	}
 	r.readCheckpoint(ctx)
 	if err := r.deriveSettings(ctx, r.deriveFromFiles); err != nil {
@@ -128,7 +128,9 @@ func New(
 }
 
 // open reads the model of a report. Its data is read when it is first needed.
-func open(ctx context.Context, cfg *config.Config, sources map[string]config.Source, log func(string, ...any)) (*Report, error) {
+func open(
+	ctx context.Context, cfg *config.Config, sources map[string]config.Source, log func(string, ...any), onS3 ...fetch.Download,
+) (*Report, error) {
 	name, err := fetch.ModelWithBase(ctx, cfg.Model, cfg.Train.LoRA.BaseModel, cfg.Data.CacheDir, hub.Options{Log: log})
 	if err != nil {
 		return nil, err
@@ -147,6 +149,9 @@ func open(ctx context.Context, cfg *config.Config, sources map[string]config.Sou
 	}
 	r := newReport(planned, sources, src, predict.NewBuilder(ctx, progress.Log(ctx, log)))
 	r.local.Model, r.local.Data.ChatTemplate = name, template
+	onHub, err := inputs.HubDatasets(ctx, cfg)
+	r.hubListed = err == nil // the run reports the error
+	r.onS3, r.hubBytes = onS3, workload.DataBytes(onHub)
 	r.problem.Volume = sync.OnceValue(func() autoplan.Volume { return r.readVolume(ctx) })
 	if imagefeed.Supports(src) {
 		// Volume keeps its first result, so it must not be called before the batch is derived.

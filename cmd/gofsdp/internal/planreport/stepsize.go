@@ -40,10 +40,11 @@ func (r *Report) deriveSettings(ctx context.Context, choose Deriver) error {
 	return nil
 }
 
-// deriveFromFiles is the Deriver for data that is small and local.
+// deriveFromFiles is the Deriver for data that this machine can read.
 func (r *Report) deriveFromFiles(ctx context.Context, p autoplan.Problem, omitted stepsize.Keys) (stepsize.Choice, error) {
+	ctx, found := r.findData(ctx)
 	local := r.local
-	if !local.Data.Random() && !findData(ctx, &local) {
+	if !local.Data.Random() && !found {
 		return stepsize.Choice{}, nil
 	}
 	choice, err := stepsize.Read(ctx, p, omitted, local, nil)

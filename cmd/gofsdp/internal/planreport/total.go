@@ -15,19 +15,18 @@ import (
 	"github.com/bmatcuk/doublestar/v4"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
-	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
-
-// maxCountedBytes bounds the data that is tokenized to count the steps, which keeps planning quick.
-const maxCountedBytes = 256 << 20
 
 // dataReading is the result of opening the data with some settings.
 type dataReading struct {
@@ -36,15 +35,16 @@ type dataReading struct {
 	err    error
 }
 
-// readData measures and checks data that is small, and local or in the Hub cache. It opens the data
-// again only if the settings have changed, since that parses the tokenizer and every row.
+// readData measures and checks the data, or a sample of it, if this machine can read it. It opens the data
+// again only if the settings have changed, since that parses the tokenizer and packs every row.
 func (r *Report) readData(ctx context.Context) *dataReading {
+	ctx, found := r.findData(ctx)
 	cfg := r.local
 	if last := r.lastReading; last != nil && readsSameData(last.cfg, cfg) {
 		return last
 	}
 	reading := &dataReading{cfg: cfg, volume: autoplan.AssumeVolume(cfg)}
-	if findData(ctx, &cfg) {
+	if found {
 		reading.volume, reading.err = autoplan.ReadAndCheck(ctx, cfg)
 	}
 	r.lastReading = reading
@@ -62,21 +62,40 @@ func readsSameData(a, b config.Config) bool {
 func (r *Report) readVolume(ctx context.Context) autoplan.Volume {
 	t := r.local.Train
 	if t.Steps > 0 && !imagefeed.Supports(r.source) && !t.Generates() && t.Sample.HeldOut == 0 &&
-		len(t.Task.Path) == 0 && !t.Task.HeldOut && r.local.Data.Replay == 0 && !t.Drift {
+		len(t.Task.Path) == 0 && !t.Task.HeldOut && r.local.Data.Replay == 0 && !t.Drift && !r.hasLargeData() {
 		return autoplan.AssumeVolume(r.local)
 	}
 	return r.readData(ctx).volume
 }
 
-// findData replaces the Hub datasets of cfg by their cached files, and reports whether all data is then small and local.
-func findData(ctx context.Context, cfg *config.Config) bool {
-	return !slices.ContainsFunc(configkey.Values(cfg, configkey.Data), store.IsURI) &&
-		fetch.Data(hub.CacheOnly(ctx), &cfg.Data, &cfg.Train.Task.Path, func(string, ...any) {}) == nil &&
-		smallAndLocal(configkey.Values(cfg, configkey.Datasets))
+// hasLargeData reports whether preparing the data may take a noticeable part of the job.
+func (r *Report) hasLargeData() bool {
+	const largeBytes = 64 << 20
+	return r.upload+r.hubBytes+workload.DataBytes(r.onS3) > largeBytes
 }
 
-// CheckData returns the usage error with which the run would reject its data, if that is small and
-// local. A file that cannot be opened here is no error, because the run may be for another machine.
+// findData gives r.local its data on this machine, or placeholders from which a sample is read. It reports
+// whether there is any to read, and returns the context for that.
+func (r *Report) findData(ctx context.Context) (_ context.Context, found bool) {
+	r.findOnce.Do(func() {
+		local := r.local
+		sampler := fetch.NewSampler(ctx, local.Data)
+		fetching, listed := sample.With(ctx, sampler), r.onS3
+		if local.Train.Infers() { // its estimate needs no rows
+			fetching, listed = hub.CacheOnly(fetching), nil
+		}
+		if sampler == nil || !r.hubListed || !workload.ListsAllData(&local, listed) ||
+			fetch.Data(fetching, &local.Data, &local.Train.Task.Path, nil) != nil || !allExist(configkey.Values(&local, configkey.Datasets)) {
+			return
+		}
+		r.local = local
+		r.sampler = sampler
+	})
+	return sample.With(ctx, r.sampler), r.sampler != nil
+}
+
+// CheckData returns the usage error with which the run would reject the rows that were
+// read. A file that cannot be opened here is no error, because the run may be for another machine.
 func (r *Report) CheckData(ctx context.Context) error {
 	err := r.readData(ctx).err
 	if ctx.Err() != nil || errors.As(err, new(*fs.PathError)) {
@@ -85,25 +104,9 @@ func (r *Report) CheckData(ctx context.Context) error {
 	return exit.User(err)
 }
 
-// smallAndLocal reports whether paths are files, directories or globs of at most maxCountedBytes in total.
-func smallAndLocal(paths []string) bool {
-	var total int64
-	for _, path := range expandGlobs(paths) {
-		err := filepath.WalkDir(path, func(name string, _ fs.DirEntry, _ error) error {
-			info, err := os.Stat(name)
-			if err != nil {
-				return err
-			}
-			if total += info.Size(); total > maxCountedBytes {
-				return fs.SkipAll
-			}
-			return nil
-		})
-		if err != nil {
-			return false
-		}
-	}
-	return total <= maxCountedBytes
+// allExist reports whether paths are files, directories or globs of this machine.
+func allExist(paths []string) bool {
+	return !slices.ContainsFunc(expandGlobs(paths), func(path string) bool { return !hfcache.Exists(path) })
 }
 
 // expandGlobs replaces each pattern by its matches. One that has none is kept.
@@ -139,8 +142,12 @@ func (r *Report) writeTotal(w io.Writer) {
 		if r.cfg.Train.Generates() {
 			scope = "of their generation and training alone"
 		}
+		steps := text.Count(r.steps, "step")
+		if r.problem.Volume().Sampled && r.cfg.Train.Steps == 0 {
+			steps = "an estimated " + steps
+		}
 		fmt.Fprintf(w, "Predicted time: %s for %s (hardware profile %s), %s\n",
-			jobtime.Format(r.totalSeconds()), text.Count(r.steps, "step"), profile, scope)
+			jobtime.Format(r.totalSeconds()), steps, profile, scope)
 	}
 	fmt.Fprintln(w)
 	r.job().Estimate().Write(w)

@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"math"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -22,11 +23,13 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
@@ -53,7 +56,7 @@ func (j *job) binaryTarget(cfg *config.Config) *bundle.Target {
 
 // checkRemoteInputs checks that the inputs on the Hub exist, and downloads what describes
 // them: configs, tokenizers and file listings, which size the pods and let checkData run.
-// It returns the sizes of the inputs on S3.
+// It returns the sizes of the inputs on S3, and of the token cache of large data.
 func checkRemoteInputs(ctx context.Context, r Request) ([]fetch.Download, error) {
 	if r.NoCheck {
 		return nil, nil
@@ -73,7 +76,8 @@ func checkRemoteInputs(ctx context.Context, r Request) ([]fetch.Download, error)
 	if err != nil {
 		return nil, cmp.Or(ctx.Err(), fmt.Errorf("%w; %s", err, skipChecksFix))
 	}
-	return append(fetch.S3Model(ctx, cfg.Model, base), fetch.S3Data(ctx, cfg.Data, cfg.Train.Task.Path)...), ctx.Err()
+	onS3 := append(fetch.S3Model(ctx, cfg.Model, base), fetch.S3Data(ctx, cfg.Data, cfg.Train.Task.Path)...)
+	return workload.AddTokenCache(ctx, cfg, r.localFiles, onS3), ctx.Err()
 }
 
 // hubFile is a file that the pods download from the Hub.
@@ -173,6 +177,11 @@ func checkData(ctx context.Context, cfg *config.Config, sources map[string]confi
 	}
 	local := config.Config{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}
 	local.Data.CacheDir = "" // the configured one is in the pods
+	if sampler := fetch.NewSampler(ctx, local.Data); workload.LocalFiles(cfg, deploy.Options{}, nil).Bytes() > sampler.Local {
+		ctx = sample.With(ctx, sampler)
+		// A sample has fewer steps than the run, which must not fail the check of the schedule.
+		local.Train.Steps = cmp.Or(local.Train.Steps, math.MaxInt32)
+	}
 	if err := fetch.Data(ctx, &local.Data, &local.Train.Task.Path, nil); err != nil {
 		return cmp.Or(ctx.Err(), fmt.Errorf("%w; %s", err, skipChecksFix))
 	}

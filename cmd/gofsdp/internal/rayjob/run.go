@@ -216,9 +216,11 @@ func (r Request) estimate(ctx context.Context, onS3 []fetch.Download) (jobtime.E
 		if r.NoCheck {
 			return jobtime.Estimate{}, errors.New("--no-check skips the inputs on S3")
 		}
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, probeTimeout)
-		defer cancel()
+		if !slices.ContainsFunc(onS3, func(d fetch.Download) bool { return d.Files != nil }) { // S3 may be out of reach
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, probeTimeout)
+			defer cancel()
+		}
 	}
 	if r.NoCheck {
 		ctx = hub.CacheOnly(ctx)

@@ -12,8 +12,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
@@ -74,9 +74,10 @@ func (c *Config) measurePrompts(ctx context.Context, m *baseModel, log func(stri
 			return err
 		}
 	}
-	c.chooseLengths(m, d, prompts, added)
+	scale := sample.ScaleOf(ctx)
+	c.chooseLengths(m, d, prompts, added, scale)
 	if len(c.cfg.Data.Validation) == 0 {
-		c.set("data.holdout", fmt.Sprintf("%.2g", promptHoldout(prompts, c.hasEnvironment())), "the share of the prompts that is kept for evaluation")
+		c.set("data.holdout", fmt.Sprintf("%.2g", promptHoldout(prompts, c.hasEnvironment(), scale.Train)), "the share of the prompts that is kept for evaluation")
 	}
 	s, chosen := &r.settings, c.cfg.Data
 	s.SequenceLength = chosen.SequenceLength
@@ -95,9 +96,9 @@ func (c *Config) measurePrompts(ctx context.Context, m *baseModel, log func(stri
 	if len(s.Sources) > 0 {
 		key = "data.sources"
 	}
-	c.explain(key, "%s", text.Count(d.Stats.Documents, "prompt"))
+	c.explain(key, "%s", describePrompts(c.data, sample.ScaleOf(ctx)))
 	c.describeImages(c.data)
-	c.chooseGRPOSteps(c.data.Prompts)
+	c.chooseGRPOSteps(c.data.Prompts, sample.ScaleOf(ctx))
 	local := c.cfg
 	local.Data = *s
 	c.volume = autoplan.MeasureVolume(ctx, local, c.data)
@@ -127,7 +128,7 @@ func (c *Config) openPrompts(ctx context.Context, r *reader) (*data.Data, error)
 }
 
 // chooseLengths sets the length of a completion and of a sequence. Tools make a prompt longer by up to added tokens.
-func (c *Config) chooseLengths(m *baseModel, d *data.Data, prompts []*data.Prompt, added int) {
+func (c *Config) chooseLengths(m *baseModel, d *data.Data, prompts []*data.Prompt, added int, scale sample.Scale) {
 	lengths := make([]int64, len(prompts))
 	for i, p := range prompts {
 		lengths[i] = int64(len(p.PromptIDs) + added)
@@ -136,7 +137,7 @@ func (c *Config) chooseLengths(m *baseModel, d *data.Data, prompts []*data.Promp
 	if c.fixed["data.sequence_length"] {
 		limit = c.cfg.Data.SequenceLength
 	}
-	prompt := surveyOf(lengths, true, limit).needed
+	prompt := withMargin(surveyOf(lengths, true, limit).needed, scale)
 	completion, reason := c.completionLength(m, d, prompts)
 	longest := d.Prompts.Longest + added
 	if c.hasTools() {
@@ -158,7 +159,7 @@ func (c *Config) chooseLengths(m *baseModel, d *data.Data, prompts []*data.Promp
 	}
 	if c.hasTools() && d.Prompts.Longest > g.MaxPromptLength {
 		c.set("data.long_rows", "drop", "leaves out prompts that exceed train.grpo.max_prompt_length")
-	} else if d.Prompts.Longest+g.MaxCompletionLength > c.cfg.Data.SequenceLength {
+	} else if scale.Sampled() || d.Prompts.Longest+g.MaxCompletionLength > c.cfg.Data.SequenceLength {
 		c.set("data.long_rows", "drop", "leaves out prompts without room for a completion")
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 )
 
 const holdoutByKey = "data.holdout_by"
@@ -56,7 +57,11 @@ func (c *Config) splitAndPack(ctx context.Context, r *reader, s *survey, n promp
 	}
 	repeats := fmt.Sprintf("%d rows have %s", n.rows, text.Count(n.distinct, "distinct "+n.noun))
 	leaks := "; rows are held out instead, so the held-out scores do not show how the model does on new " + n.noun + "s"
-	switch share := holdoutOf(int64(s.documents - n.rows + n.distinct)); {
+	units := s.documents - n.rows + n.distinct
+	if s.scale.Sampled() {
+		repeats = "in a sample, " + repeats
+	}
+	switch share := holdoutOf(int64(units)); {
 	case n.distinct == n.rows:
 	case c.fixed[holdoutByKey]:
 		return pack(data.HoldoutByPrompt, share)
@@ -81,13 +86,13 @@ func (c *Config) splitAndPack(ctx context.Context, r *reader, s *survey, n promp
 
 // promptHoldout returns the share of a GRPO run's prompts to hold out. Copies of a prompt are held out
 // together and evaluated once, so they count once, unless an environment splits the data byRow.
-func promptHoldout(prompts []*data.Prompt, byRow bool) float64 {
+func promptHoldout(prompts []*data.Prompt, byRow bool, scale sample.Factor) float64 {
 	if byRow {
-		return min(maxPromptHoldout, maxHeldOutPrompts/float64(len(prompts)))
+		return min(maxPromptHoldout, maxHeldOutPrompts/float64(sample.Times(scale, len(prompts))))
 	}
 	distinct := map[string]bool{}
 	for _, p := range prompts {
 		distinct[p.Prompt+fmt.Sprint(p.Images)] = true
 	}
-	return min(maxPromptHoldout, maxHeldOutPrompts/float64(len(distinct)))
+	return min(maxPromptHoldout, maxHeldOutPrompts/float64(sample.Times(scale, len(distinct))))
 }

@@ -3,15 +3,21 @@ package starter
 import (
 	"fmt"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 )
 
 const (
 	loraRank = 16
 	// Above this size, a bf16 base leaves no room on eight 24 GB GPUs.
 	maxUnquantizedParams = 40e9
+	// nf4Gain is how many times more parameters fit in NF4.
+	nf4Gain = 3.5
 	// Above this size, a bf16 base is too large for each 24 GB GPU to hold a copy.
 	maxReplicatedParams = 9e9
 	// Above this size, a merged model takes over five minutes to export and fetch.
@@ -20,13 +26,14 @@ const (
 	// The default cluster is two g6.12xlarge. With the optimizer offloaded, each of their GPUs and its
 	// share of the RAM hold this many trained parameters.
 	defaultGPUs, maxTrainedParamsPerGPU = 8, 2.5e9
+	defaultHardware                     = "g6.12xlarge"
 )
 
 // needsLoRA reports whether full fine-tuning cannot fit the target cluster. It leaves the choice
 // to a user who has set the rank, or named other hardware.
 func (c *Config) needsLoRA(m *baseModel) bool {
 	s := c.cfg.Scaling
-	return m.pretrained && !c.fixed["train.lora.rank"] && (s.Hardware == "" || s.Hardware == "g6.12xlarge") &&
+	return m.pretrained && !c.fixed["train.lora.rank"] && (s.Hardware == "" || s.Hardware == defaultHardware) &&
 		float64(m.Config.NumParams()) > maxTrainedParamsPerGPU*float64(max(s.Workers, defaultGPUs))
 }
 
@@ -64,14 +71,45 @@ func (c *Config) useLoRA(asked bool) error {
 	}
 	c.set("train.lora.alpha", 2*c.cfg.Train.LoRA.Rank, "twice the rank")
 	c.set("train.lora.targets", "["+adapter.AllLinear+"]", "all projections of each block")
-	if c.model.Config.NumParams() > maxUnquantizedParams {
-		c.set("train.lora.base", adapter.NF4, "4-bit frozen weights (QLoRA), so that the model fits eight 24 GB GPUs")
-	} else if c.model.gathersExperts() && c.cfg.Train.Generates() {
-		c.set("train.lora.base", adapter.NF4, "4-bit frozen weights, whose effect on quality is unmeasured; full (bf16) is predicted to generate several times slower")
-	} else if c.model.gathersExperts() {
-		c.set("train.lora.base", adapter.NF4, "4-bit frozen weights, whose effect on quality is unmeasured; full (bf16) is predicted to be only a little slower on eight L4s, unless sequences are long")
-	}
+	c.chooseBase()
 	return nil
+}
+
+// chooseBase quantizes the frozen weights if the target cluster needs that.
+func (c *Config) chooseBase() {
+	const key, unmeasured = "train.lora.base", "4-bit frozen weights, whose effect on quality is unmeasured; full (bf16) is predicted to "
+	gpus, profile, memory := c.targetGPUs()
+	params := float64(c.model.Config.NumParams())
+	room := maxUnquantizedParams * memory * float64(gpus) / defaultGPUs
+	isDefault := gpus == defaultGPUs && profile.Name == defaultHardware
+	switch gathers := c.model.gathersExperts() && params > memory*maxReplicatedParams; {
+	case params > room && isDefault && params <= nf4Gain*room:
+		c.set(key, adapter.NF4, "4-bit frozen weights (QLoRA), so that the model fits eight 24 GB GPUs")
+	case params > room:
+		c.set(key, adapter.NF4, "4-bit frozen weights (QLoRA), because full ones (bf16) leave too little memory on %s of %s",
+			text.Count(gpus, "GPU"), profile.Name)
+	case gathers && c.cfg.Train.Generates():
+		c.set(key, adapter.NF4, unmeasured+"generate several times slower")
+	case gathers && isDefault:
+		c.set(key, adapter.NF4, unmeasured+"be only a little slower on eight L4s, unless sequences are long")
+	}
+}
+
+// targetGPUs returns the GPUs that deploy run would use, with the memory of one relative to the default cluster's.
+// A config for CPUs gets the default cluster.
+func (c *Config) targetGPUs() (count int, profile hardware.Profile, memory float64) {
+	var cfg config.Config
+	b := config.Bind(&cfg)
+	for _, assignment := range c.options.Set {
+		b.Set(assignment)
+	}
+	workload.SetDefaultSize(&cfg, b, deploy.Options{})
+	standard, _ := hardware.Load(defaultHardware) // built in
+	profile, err := workload.Profile(cfg.Scaling, deploy.Options{})
+	if err != nil || profile.Device != hardware.CUDA || profile.Memory == 0 {
+		return defaultGPUs, standard, 1
+	}
+	return cfg.Scaling.Workers, profile, float64(profile.Memory) / float64(standard.Memory)
 }
 
 // result returns the directory of a run that the user should try first.

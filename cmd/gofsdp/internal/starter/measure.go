@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
@@ -127,7 +128,7 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	} else if err != nil {
 		return s, err
 	}
-	s = newSurvey(d, m.Config.MaxPositions, c.fixedSchedule())
+	s = newSurvey(d, m.Config.MaxPositions, c.fixedSchedule(), sample.ScaleOf(ctx))
 	r.settings.WholeRows = c.chooseWholeRows(&s, d, m.Config.MaxPositions)
 	if c.fixed["data.sequence_length"] {
 		s.length, s.minLength = c.cfg.Data.SequenceLength, c.cfg.Data.SequenceLength
@@ -147,7 +148,7 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	}
 	c.data = d
 	if s.supervised() || !s.pairs && c.cfg.Train.ExamplesPerStep > 0 {
-		if c.examples, err = stepsize.NewExamples(d, r.settings.SequenceLength); err != nil {
+		if c.examples, err = stepsize.NewExamples(d, r.settings.SequenceLength, s.scale); err != nil {
 			return s, exit.User(err)
 		}
 	}
@@ -176,7 +177,7 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	c.describeData(d, s)
 	c.describeImages(d)
 	c.set("data.sequence_length", s.length, "%s", s.lengthReason())
-	c.set("data.holdout", r.settings.Holdout, "keeps %s for evaluation", s.count(d.HeldOut.Documents()))
+	c.set("data.holdout", r.settings.Holdout, "keeps %s for evaluation", s.count(sample.Times(s.scale.HeldOut, d.HeldOut.Documents())))
 	return s, nil
 }
 
@@ -201,9 +202,10 @@ func (r *reader) pack(ctx context.Context, s *survey) (*data.Data, error) {
 		if err != nil {
 			return nil, err
 		}
-		s.packs = d.Train.Packs()
-		s.trained = ownDocuments(d)
-		s.heldOut = d.HeldOut.Packs()
+		s.scale = sample.ScaleOf(ctx)
+		s.packs = sample.Times(s.scale.Train, d.Train.Packs())
+		s.trained = sample.Times(s.scale.Train, ownDocuments(d))
+		s.heldOut = sample.Times(s.scale.HeldOut, d.HeldOut.Packs())
 		if !s.pairs || s.length <= s.minLength || s.stepExamples(minBatch) <= maxStepExamples {
 			for _, line := range lines {
 				r.logOnce("%s", line)

@@ -3,9 +3,11 @@ package starter
 import (
 	"fmt"
 	"slices"
+	"strconv"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
@@ -21,12 +23,15 @@ const (
 
 // survey is the size of a dataset.
 type survey struct {
-	examples  bool // chats, pairs or whole rows, rather than a stream of text
-	pairs     bool // preference pairs, which are examples too
-	estimated bool // measured with a stand-in for a template
-	documents int
-	tokens    int64
-	lengths   []int64 // of the documents, ascending
+	examples  bool         // chats, pairs or whole rows, rather than a stream of text
+	pairs     bool         // preference pairs, which are examples too
+	estimated bool         // measured with a stand-in for a template
+	scale     sample.Scale // if the data was sampled, documents, tokens, packs, trained and heldOut are scaled up
+	// tokensPerDocument is set for a sample of text files. It has only parts of them, so tokens are reported in their place.
+	tokensPerDocument float64
+	documents         int
+	tokens            int64
+	lengths           []int64 // of the documents that were read, ascending
 	// The mean example shares prefix tokens with others and adds own, in a long sequence.
 	prefix, own float64
 
@@ -46,7 +51,7 @@ type survey struct {
 	longestReplay int // tokens of an example of data.replay
 }
 
-func newSurvey(d *data.Data, maxPositions int, fixed schedule) survey {
+func newSurvey(d *data.Data, maxPositions int, fixed schedule, scale sample.Scale) survey {
 	lengths := slices.AppendSeq(slices.Collect(d.Train.Lengths()), d.HeldOut.Lengths())
 	s := surveyOf(lengths, d.Train.HasExamples(), maxPositions)
 	s.fixed = fixed
@@ -55,6 +60,9 @@ func newSurvey(d *data.Data, maxPositions int, fixed schedule) survey {
 		n, saved := float64(d.Train.Documents()), float64(d.Train.SavedTokens())
 		s.prefix, s.own = saved/n, (float64(d.Train.Tokens())-saved)/n
 		s.tokens = max(s.tokens, d.Train.Tokens()+d.HeldOut.Tokens()) // a large tree has more than its length
+	}
+	if scale.Sampled() {
+		s.scaleUp(d, scale, maxPositions)
 	}
 	if s.pairs {
 		s.growForPairs(maxPositions)
@@ -70,7 +78,7 @@ func (s survey) supervised() bool { return s.examples && !s.pairs }
 // longer counts the documents that exceed a sequence.
 func (s survey) longer() int {
 	fitting, _ := slices.BinarySearch(s.lengths, int64(s.length)+1)
-	return s.documents - fitting
+	return (len(s.lengths) - fitting) * s.documents / len(s.lengths)
 }
 
 // surveyOf chooses the sequence length for at least one document; for examples, the
@@ -127,6 +135,9 @@ func (s survey) holdout() float64 {
 	return holdoutOf(units)
 }
 
+// maxHeldOutUnits bounds the held-out set, all of which is evaluated before and after even a short run.
+const maxHeldOutUnits = 2000
+
 // holdoutOf returns the share to hold out of this many independent units.
 func holdoutOf(units int64) float64 {
 	switch {
@@ -135,10 +146,18 @@ func holdoutOf(units int64) float64 {
 	case units < 2000:
 		return 0.05
 	}
-	return 0.02
+	share, _ := strconv.ParseFloat(fmt.Sprintf("%.2g", maxHeldOutUnits/float64(units)), 64) // two digits
+	return min(share, 0.02)
 }
 
 func (s survey) count(documents int) string {
+	if s.tokensPerDocument > 0 {
+		return fmt.Sprintf("about %.0f tokens", s.tokensPerDocument*float64(documents))
+	}
+	if s.scale.Sampled() {
+		s.scale = sample.Scale{}
+		return "about " + s.count(documents)
+	}
 	if s.pairs {
 		return text.Count(documents, "pair")
 	}
@@ -149,22 +168,28 @@ func (s survey) count(documents int) string {
 }
 
 func (s survey) about() string {
-	if s.estimated {
+	if s.estimated || s.scale.Sampled() {
 		return "about "
 	}
 	return ""
 }
 
 func (s survey) lengthReason() string {
+	median, longest := s.lengths[len(s.lengths)/2], s.lengths[len(s.lengths)-1]
 	sizes := fmt.Sprintf("median %s%d, longest %[1]s%[3]d tokens", s.about(),
-		s.lengths[s.documents/2], max(s.lengths[s.documents-1], int64(s.needed)))
+		median, max(longest, int64(s.needed)))
+	if s.scale.Sampled() {
+		sizes = fmt.Sprintf("in a sample, median %d, longest %d tokens", median, longest)
+	}
 	if s.longestReplay > 0 {
 		sizes += fmt.Sprintf("; replay has up to %d", s.longestReplay)
 	}
 	switch {
 	case !s.examples:
 		return "text is packed and split to this length (" + sizes + ")"
-	case s.longer() > 0:
+	case s.scale.Sampled() && s.longer() == 0 && int64(s.length) > longest:
+		return "leaves a margin for longer examples (" + sizes + ")"
+	case s.longer() > 0 || s.scale.Sampled():
 		return fmt.Sprintf("holds %d of %s whole (%s)", s.documents-s.longer(), s.count(s.documents), sizes)
 	}
 	return "holds every example (" + sizes + ")"

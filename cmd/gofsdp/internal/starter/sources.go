@@ -36,6 +36,9 @@ func (c *Config) switchToSources(ctx context.Context, r *reader) error {
 // describeData explains data.path, or each source.
 func (c *Config) describeData(d *data.Data, s survey) {
 	size := fmt.Sprintf("%s, %s%d tokens", s.count(s.documents), s.about(), s.tokens)
+	if s.tokensPerDocument > 0 {
+		size = s.count(s.documents)
+	}
 	if len(c.cfg.Data.Sources) == 0 {
 		c.explain("data.path", "%s", size)
 		return

@@ -20,8 +20,10 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
+	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
@@ -105,6 +107,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 			c.Close()
 		}
 	}()
+	ctx = sample.With(ctx, fetch.NewSampler(ctx, c.cfg.Data))
 	var s survey
 	if c.cfg.Train.Generates() {
 		err = c.measurePrompts(ctx, m, log)
@@ -143,6 +146,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 	if c.usesReward(reward.Python) || c.hasTools() {
 		c.tryRewards(ctx)
 	}
+	c.noteSample(s)
 	c.noteLongSequences(backend.HostMemory())
 	c.noteValidationFile()
 	c.notePaths()

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
@@ -162,7 +163,7 @@ func (c *Config) limitPairs(s survey) survey {
 	t.Batch = batch
 	if sequences, limit := t.StepLimits(); limit > 0 {
 		c.data.Train.LimitExamples(limit)
-		s.fixed.batch, s.packs = sequences, c.data.Train.Packs()
+		s.fixed.batch, s.packs = sequences, sample.Times(s.scale.Train, c.data.Train.Packs())
 		c.volume.TrainPacks = s.packs
 	}
 	return s
@@ -173,8 +174,9 @@ func (c *Config) summarize(s survey, steps int) {
 }
 
 // chooseGRPOSteps sets the size and number of steps, and the evaluations.
-func (c *Config) chooseGRPOSteps(p *data.Prompts) {
-	t, prompts := &c.cfg.Train, len(p.Train)
+func (c *Config) chooseGRPOSteps(p *data.Prompts, scale sample.Scale) {
+	t, prompts := &c.cfg.Train, sample.Times(scale.Train, len(p.Train))
+	heldOut := sample.Times(scale.HeldOut, len(p.HeldOut))
 	c.set("train.grpo.prompts_per_step", promptsPerStep(prompts, c.cfg.Scaling.Workers), "over all ranks; a multiple of the ranks keeps them busy")
 	c.set("train.grpo.num_generations", t.GRPO.NumGenerations, "replies per prompt; raise it if most groups tie")
 	perStep := t.GRPO.PromptsPerStep
@@ -190,14 +192,14 @@ func (c *Config) chooseGRPOSteps(p *data.Prompts) {
 		c.set("train.grpo.updates_per_rollout", updatesPerRollout, "steps whose replies are generated together, which is faster on GPUs")
 	}
 	c.summary = fmt.Sprintf("%s, %s of %d prompts × %d completions",
-		text.Count(c.data.Stats.Documents, "prompt"), text.Count(steps, "step"), perStep, t.GRPO.NumGenerations)
+		describePrompts(c.data, scale), text.Count(steps, "step"), perStep, t.GRPO.NumGenerations)
 	if len(p.HeldOut) == 0 {
 		return
 	}
 	c.set("train.eval_first", true, "held-out reward before training, so that the report can show learning")
 	c.set("train.eval_every", stepsize.EvalEvery(steps), "steps")
-	c.set("train.eval_packs", min(len(p.HeldOut), evalPrompts), "held-out prompts in each of those evaluations")
-	c.set("train.sample.held_out", min(len(p.HeldOut), maxSamples), samplesReason)
+	c.set("train.eval_packs", min(heldOut, evalPrompts), "held-out prompts in each of those evaluations")
+	c.set("train.sample.held_out", min(heldOut, maxSamples), samplesReason)
 	if t.EvalEvery > 0 && len(p.HeldOut) > 1 {
 		c.set("train.export_best", true, "exports an earlier step if the last has a clearly lower held-out reward")
 	}

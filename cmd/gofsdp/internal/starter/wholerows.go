@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
 
@@ -47,7 +48,7 @@ func (c *Config) wholeRowLimit(tokens int64, maxPositions int) int {
 func (s *survey) fitWholeRows(lengths []int64, limit int) {
 	needed := 0
 	if fitting, _ := slices.BinarySearch(lengths, int64(limit)+1); fitting > 0 {
-		needed = longestOrdinary(lengths[:fitting])
+		needed = min(withMargin(longestOrdinary(lengths[:fitting]), s.scale), limit)
 	}
 	length := min(roundUp(needed, stepsize.LengthUnit), limit)
 	// Documents that are split keep the context that they would have without whole rows.
@@ -61,6 +62,6 @@ func (s *survey) fitWholeRows(lengths []int64, limit int) {
 		for _, n := range lengths {
 			pieces += (n + int64(length) - 1) / int64(length)
 		}
-		s.examples, s.own = true, float64(s.tokens)/float64(pieces)
+		s.examples, s.own = true, float64(s.tokens)/float64(sample.Times(s.scale.Train, pieces))
 	}
 }

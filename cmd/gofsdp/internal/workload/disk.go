@@ -150,6 +150,9 @@ func measureInputs(cfg *config.Config, o deploy.Options, local inputs.Files, onS
 			size.estimated += bytes
 		}
 	}
+	if bytes := SampledTokenCache(onS3); bytes > 0 && !cacheShared {
+		size.estimated = bytes
+	}
 	var allowance int64
 	for _, p := range slices.Concat(configkey.Values(cfg, configkey.Datasets), slices.DeleteFunc(configkey.Values(cfg, configkey.Images), filepath.IsAbs)) {
 		if remote := strings.Contains(p, "://"); remote && !measured[p] && (isLocal(p) || !cacheShared) {

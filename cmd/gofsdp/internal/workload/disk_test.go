@@ -5,7 +5,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
+	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -48,6 +51,19 @@ func TestRenderCountsHubDatasetsAndRejectsSmallDisks(t *testing.T) {
 		}
 		if !strings.Contains(got, c.want) {
 			t.Errorf("%q with %+v: %q is not in %s", c.settings, c.options, c.want, got)
+		}
+	}
+}
+
+func TestSampledTokenCacheReplacesTheRuleOfThumb(t *testing.T) {
+	var cfg config.Config
+	config.Bind(&cfg).Load("run.yaml", []byte("model: tiny\ndata: {path: [s3://bucket/rows]}"))
+	listed := fetch.Download{Key: "data.path", Path: "s3://bucket/rows", Files: map[string]int64{"s3://bucket/rows/a.parquet": 30 << 30}}
+	for sampled, want := range map[int64]int64{0: 240 << 30, 56 << 30: 56 << 30} {
+		var none inputs.Files
+		size := measureInputs(&cfg, deploy.Options{}, none, []fetch.Download{listed, {TokenCache: sampled}})
+		if size.files != 30<<30 || size.estimated != want {
+			t.Errorf("with a sampled cache of %d bytes: %+v", sampled, size)
 		}
 	}
 }

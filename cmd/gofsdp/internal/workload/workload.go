@@ -19,6 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
@@ -93,6 +94,9 @@ func RenderWithFiles(
 	}
 	if warning := SpeedWarning(planned, b.Sources(), w.GPU); warning != "" {
 		warnings = append(warnings, warning)
+	}
+	if bytes := SampledTokenCache(onS3); bytes > 0 {
+		m.Instructions += fmt.Sprintf("\n# The token cache, %s, is estimated from a sample of the data.\n", text.Bytes(bytes))
 	}
 	m.Warnings = slices.Concat(warnings, diskWarnings, m.Warnings)
 	return Rendered{m, w}, nil
