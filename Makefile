@@ -376,9 +376,9 @@ test-zig: build build-linux ## Test that the binary of build-linux trains, and f
 	$(MAKE) --no-print-directory e2e-image IMAGE_PROGRAM=bin/gofsdp-linux-amd64
 
 .PHONY: e2e-ray
-e2e-ray: build build-sim .venv/ray/ready .venv/model/ready $(FULL_MODELS) ## Train and inject failures on a real three-node Ray cluster (root, iproute2, Python, network once)
+e2e-ray: build build-sim .cache/s3/ready .venv/ray/ready .venv/model/ready $(FULL_MODELS) ## Train and inject failures on a real three-node Ray cluster (root, iproute2, micromamba, Python, network once)
 	GOFSDP_RAY_VENV=$(CURDIR)/.venv/ray GOFSDP_RAY_MODEL=$(CURDIR)/.cache/smollm2 GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
-		$(GO_TEST) -count=1 -timeout=30m ./e2e/ray $(ARGS)
+		GOFSDP_WEED=$(CURDIR)/.cache/s3/bin/weed $(GO_TEST) -count=1 -timeout=40m ./e2e/ray $(ARGS)
 
 .cache/smollm2/ready: MODEL := HuggingFaceTB/SmolLM2-135M-Instruct
 .cache/smollm2-base/ready: MODEL := HuggingFaceTB/SmolLM2-135M

@@ -26,7 +26,7 @@ type suite struct {
 
 // TestRay shares one cluster among its subtests, each of which can run alone.
 func TestRay(t *testing.T) {
-	s := &suite{smolLM: requireEnv(t, "GOFSDP_RAY_MODEL"), cluster: startCluster(t)}
+	s := &suite{smolLM: requireEnv(t, "GOFSDP_RAY_MODEL"), cluster: startCluster(t, s3Environment()...)}
 	s.writeProject(t)
 	s.serveHub(t)
 
@@ -55,6 +55,7 @@ func TestRay(t *testing.T) {
 	t.Run("Partition", s.partition)
 	// The rest destroy nodes.
 	t.Run("ReplacedPod", s.replacedPod)
+	t.Run("EvictionsOnS3", s.evictionsOnS3)
 	t.Run("KilledPod", s.killedPod)
 	t.Run("DeadHead", s.deadHead)
 }
