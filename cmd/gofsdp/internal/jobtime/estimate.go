@@ -45,6 +45,8 @@ type Estimate struct {
 	measured  bool    // see autoplan.Volume
 	meanReply int     // the assumed tokens of a GRPO completion
 	work      string  // of an inference job, with its time
+
+	bypassesHead bool // the model goes straight to S3
 }
 
 // Phase returns the seconds of the named phase, or 0 if the job does not have it.
@@ -93,6 +95,10 @@ func (e Estimate) Write(w io.Writer) {
 	case Head:
 		fmt.Fprintf(w, "Head's disk: up to %s of results\n", text.Bytes(e.HeadDisk))
 	case S3:
+		if e.bypassesHead {
+			fmt.Fprintln(w, "Head's disk: not needed for the model, which goes straight to S3")
+			break
+		}
 		fmt.Fprintf(w, "Head's disk: %s, until the export is on S3\n", text.Bytes(e.HeadDisk))
 	case Claim:
 		fmt.Fprintln(w, "Head's disk: not used, because the results are on the volume claim")

@@ -291,6 +291,11 @@ func (e *estimator) checkpoints() {
 	e.add(progress.Checkpoints, seconds, "%s each: %s", text.Bytes(e.CheckpointBytes), strings.Join(parts, ", and "))
 }
 
+// bypassesHead reports whether rank 0 uploads the model itself.
+func (e *estimator) bypassesHead() bool {
+	return e.Results == S3 && e.ExportBytes > hardware.ExampleHeadRoom && !e.Config.Train.Infers()
+}
+
 // export overlaps computing with writing.
 func (e *estimator) export() {
 	bytes := float64(e.ExportBytes)
@@ -306,7 +311,13 @@ func (e *estimator) export() {
 			cost = exportNF4Cost
 		}
 	}
-	seconds := max(bytes/e.out.rate(diskRate), bytes*e.out.rate(cost)/float64(e.CPUs))
+	write := diskRate
+	if e.bypassesHead() {
+		e.out.bypassesHead = true
+		write = s3Rate
+		what = strings.Replace(what, ", if the disk has room,", "", 1) + ", straight to S3"
+	}
+	seconds := max(bytes/e.out.rate(write), bytes*e.out.rate(cost)/float64(e.CPUs))
 	e.add(progress.Export, seconds, "%s: %s", text.Bytes(e.ExportBytes), what)
 }
 
@@ -314,17 +325,17 @@ func (e *estimator) export() {
 func (e *estimator) deliver() {
 	bytes := float64(e.ExportBytes)
 	read := bytes / e.out.rate(diskRate)
-	if e.Results == S3 {
+	if e.Results == S3 && !e.bypassesHead() {
 		e.add(Upload, max(read, bytes/e.out.rate(s3Rate)), "the export to S3, limited by the disk")
 	}
 	if !e.Cluster {
 		e.out.Storage = Disk // there is no head
 		return
 	}
-	switch e.Results {
-	case S3:
+	switch {
+	case e.Results == S3 && !e.bypassesHead():
 		e.out.HeadDisk = e.ExportBytes
-	case Head:
+	case e.Results == Head:
 		e.out.HeadDisk = e.PeakBytes
 	}
 	detail := "the export to this machine, after the workers are released"

@@ -92,6 +92,15 @@ func TestPhaseTimes(t *testing.T) {
 	}
 }
 
+func TestLargeExportBypassesHead(t *testing.T) {
+	j := newJob(t, "")
+	j.Results = S3
+	j.ExportBytes = 1000 * diskSecond
+	if e := j.Estimate(); e.HeadDisk != 0 || e.Phase(Upload) != 0 || e.Phase(progress.Export) >= 1000 {
+		t.Errorf("the head needs %d bytes, in the phases %+v", e.HeadDisk, e.Phases)
+	}
+}
+
 func TestKeptWorkersAreHeldDuringFetch(t *testing.T) {
 	j := newJob(t, "")
 	j.KeepsWorkers = true
