@@ -78,7 +78,7 @@ func (s *suite) killedPod(t *testing.T) {
 	testtier.Full(t) // replacedPod kills a pod too
 	run := s.startTraining(t)
 	s.workers[len(s.workers)-1].Kill()
-	run.expectCause(t, 5, `node 1.*was lost`)
+	run.expectCause(t, 5, s.workers[len(s.workers)-1].Name+`.*was lost`)
 }
 
 func (s *suite) deadHead(t *testing.T) {
