@@ -71,6 +71,8 @@ type QuestionReader struct {
 	// Images receives the images of the prompts. If it is nil, a row with an image is a bad row.
 	// HeldOut uses Data.Images in its place.
 	Images *ImageTable
+	// Conversations sets Question.Conversation with any settings, so that the messages can be sent to a server.
+	Conversations bool
 
 	hasChoices bool            // the current row is a multiple-choice question
 	onQuestion func(*document) // if set, it sees the row of each question before that is yielded
@@ -235,6 +237,8 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 			q.dropEncodedImages(d.images)
 			if c.settings.Tools {
 				q.Conversation = split.History
+			} else if r.Conversations {
+				q.Conversation = split.History.Detach(d.chat.Messages[:i])
 			}
 			return q, nil
 		}

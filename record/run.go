@@ -98,6 +98,8 @@ type Data struct {
 	// EnableThinking is the mode of the trained replies: "true", "false" or "mixed". It is empty if the
 	// chat template has no such switch.
 	EnableThinking string `json:"enable_thinking,omitempty"`
+	// Serving is zero for plain text, and in older records.
+	Serving Serving `json:"serving,omitzero"`
 
 	ReplayExamples int   `json:"replay_examples,omitempty"` // in an epoch, besides Documents
 	ReplayTokens   int64 `json:"replay_tokens,omitempty"`   // besides Tokens, with replies of the greatest length

@@ -21,6 +21,8 @@ type Task struct {
 	DistinctPrompts int `json:"distinct_prompts,omitempty"` // among the examples; 0 in older records
 	// Graded is set if the answers are sentences or lists, which a good reply need not match exactly.
 	Graded *GradedScore `json:"graded,omitempty"`
+	// Server is set if a server gave the replies.
+	Server *ServerCheck `json:"server,omitempty"`
 }
 
 // GradedScore is the main score of a task with partial credit. Its intervals are at 95%, by a

@@ -81,6 +81,19 @@ func (s TaskSettings) load(
 	if tok == nil {
 		return nil, errors.New("task evaluation needs a tokenizer, and the model has none")
 	}
+	reader := s.reader(thinking, log)
+	reader.Images = images
+	t, err := s.read(ctx, reader, rows, tok, stops, trained)
+	if err != nil {
+		return nil, err
+	}
+	return t, checkVocabulary(tok, t.MaxID(), vocab)
+}
+
+// read is load with the caller's reader, and without the check of the vocabulary.
+func (s TaskSettings) read(
+	ctx context.Context, reader data.QuestionReader, rows data.Settings, tok *tokenizer.Tokenizer, stops []int32, trained []string,
+) (*task.Task, error) {
 	rows.Path, rows.BadRows = s.Path, "error" // a skipped row would change the score unnoticed
 	rows.Template.Prompt = cmp.Or(s.Prompt, rows.Template.Prompt)
 	rows.Template.Completion = cmp.Or(s.Answer, rows.Template.Completion)
@@ -89,13 +102,7 @@ func (s TaskSettings) load(
 	if !answered && rows.Template.Prompt != "" && rows.Template.Completion == "" {
 		return nil, errors.New("set both train.task.prompt and train.task.answer, or neither")
 	}
-	reader := s.reader(thinking, log)
-	reader.Images = images
-	t, err := s.newTask(reader.Read(ctx, rows, tok), rows, tok, stops, trained)
-	if err != nil {
-		return nil, err
-	}
-	return t, checkVocabulary(tok, t.MaxID(), vocab)
+	return s.newTask(reader.Read(ctx, rows, tok), rows, tok, stops, trained)
 }
 
 func (s TaskSettings) reader(thinking chat.Thinking, log func(string, ...any)) data.QuestionReader {

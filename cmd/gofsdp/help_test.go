@@ -18,8 +18,8 @@ func TestEveryCommandHasAGroup(t *testing.T) {
 	}
 }
 
-func TestEveryRayJobFlagHasAGroup(t *testing.T) {
-	paths := []string{"deploy run", "deploy generate", "deploy eval", "deploy render", "deploy status", "deploy fetch", "deploy delete"}
+func TestLongFlagListsAreGrouped(t *testing.T) {
+	paths := []string{"eval", "deploy run", "deploy generate", "deploy eval", "deploy render", "deploy status", "deploy fetch", "deploy delete"}
 	checked := 0
 	for _, command := range newParser().Model.Leaves(true) {
 		if !slices.Contains(paths, command.Path()) {

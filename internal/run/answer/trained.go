@@ -62,6 +62,9 @@ func (in Input) FollowTraining(ctx context.Context, name string, model train.Inf
 
 // readRecord returns what the model's own files say about its training rows.
 func readRecord(model train.Inference) (_ rowrecord.Record, found bool) {
+	if adapter.HasOwnTokenizer(model.Model) {
+		return rowrecord.Read(model.Model)
+	}
 	src, a, err := adapter.Resolve(model.Model, model.Base)
 	if err != nil {
 		return rowrecord.Record{}, false // opening the model reports it

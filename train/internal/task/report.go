@@ -75,12 +75,20 @@ func formatScore(s record.TaskScore, examples int) string {
 
 // Print writes a result for the user, one line per call of log.
 func Print(r *record.Task, log func(string, ...any)) {
+	order := ", most confident first"
+	if r.Server != nil {
+		order = ""
+	}
 	if len(r.Score.Wrong) > 0 {
-		log("wrong answers (%d of %d), most confident first:", len(r.Score.Wrong), r.Examples-r.Score.Correct)
+		log("wrong answers (%d of %d)%s:", len(r.Score.Wrong), r.Examples-r.Score.Correct, order)
 	}
 	for _, w := range r.Score.Wrong {
 		log("  %s: %q", w.Where, w.Prompt)
-		log("    expected %q, got %q (%s)", w.Expected, w.Got, score.DescribeConfidence(w))
+		confidence := score.DescribeConfidence(w)
+		if confidence != "" {
+			confidence = " (" + confidence + ")"
+		}
+		log("    expected %q, got %q%s", w.Expected, w.Got, confidence)
 	}
 	log("task accuracy: %s", formatScore(r.Score, r.Examples))
 	if c := r.Change; c != nil {

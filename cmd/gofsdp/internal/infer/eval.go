@@ -1,6 +1,7 @@
 package infer
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -17,34 +18,35 @@ import (
 // Eval is the command eval.
 type Eval struct {
 	EvalFlags
-	rankFlags
+	serverFlags `group:"server"`
+	rankFlags `group:"ranks"`
 }
 
 // EvalFlags are the flags that eval and deploy eval share.
 type EvalFlags struct {
-	modelFlags
-	DataFlags
+	modelFlags `group:"inference"`
+	DataFlags `group:"inference"`
 	Text           []string `arg:"" optional:"" help:"Files, directories or globs to evaluate; none with --drift."`
-	CacheDir       string   `placeholder:"DIR" help:"Directory for tokenized data; empty uses gofsdp in the user's cache directory."`
-	SequenceLength int      `default:"0" help:"Context length for the loss; 0 uses 512 and room for any images, or the model's limit if that is less. A model in its run directory uses the run's for the run's own files, and for examples if it is longer. So does any export that was trained with data.whole_rows."`
+	CacheDir       string   `group:"inference" placeholder:"DIR" help:"Directory for tokenized data; empty uses gofsdp in the user's cache directory."`
+	SequenceLength int      `group:"measure" default:"0" help:"Tokens per sequence when measuring the loss. 0 chooses 512 plus room for images, within the model's limit. It chooses the training length instead for the run's own files and, if that is longer, for examples that training kept whole."`
 
-	Drift bool `help:"Measure how the replies to built-in general prompts differ from those of the base. The model may also be a run directory. A full model outside its run directory needs --base."`
+	Drift bool `group:"measure" help:"Measure how the replies to built-in general prompts differ from those of the base. The model may also be a run directory. A full model outside its run directory needs --base."`
 
-	Task        bool    `help:"Measure accuracy on prompts and answers instead of the loss: multiple choice if the rows have a choices column, otherwise exact match."`
-	Limit       uint32  `placeholder:"N" help:"With --task: evaluate a fixed random sample of N rows."`
-	Batch       uint16  `default:"16" help:"With --task: answers to generate at once. The GPUs of --ranks and deploy take as many per rank as fit, unless this is given."`
-	MinAccuracy float64 `placeholder:"FRACTION" help:"With --task: exit with code 1 if the accuracy is below this."`
-	JSON        bool    `help:"Print the result as JSON, and the report to standard error."`
-	Replies     string  `placeholder:"FILE" help:"With --task: save every reply to this file, as JSON Lines."`
+	Task        bool    `group:"measure" help:"Measure accuracy on prompts and answers instead of the loss: multiple choice if the rows have a choices column, otherwise exact match."`
+	Limit       uint32  `group:"task" placeholder:"N" help:"Evaluate a fixed random sample of N rows."`
+	Batch       uint16  `group:"task" default:"16" help:"Answers to generate, or requests to send, at once. The GPUs of --ranks and deploy take as many per rank as fit, unless this is given."`
+	MinAccuracy float64 `group:"task" placeholder:"FRACTION" help:"Exit with code 1 if the accuracy is below this."`
+	JSON        bool    `group:"measure" help:"Print the result as JSON, and the report to standard error."`
+	Replies     string  `group:"task" placeholder:"FILE" help:"Save every reply to this file, as JSON Lines."`
 
-	AnswerMarker  string `default:"auto" enum:"auto,none,boxed,tags,hashes,line,phrase,last_number" help:"With --task: where a reply gives its answer (train.task.answer_marker): none, boxed, tags, hashes, line, phrase or last_number. auto follows the model's training."`
-	AnswerPattern string `placeholder:"REGEXP" help:"With --task: compare only the last match, or its group, in the reply and in the expected text."`
-	Aliases       bool   `help:"With --task: an expected answer that is a list accepts each of its items."`
-	MaxNewTokens  uint16 `aliases:"tokens" placeholder:"N" help:"With --task: maximum tokens of a reply, including its reasoning; by default at least 256 for reasoning. With tools or rewards, those of the whole episode; by default as in training, or 2048. Also --tokens."`
-	Think         bool   `help:"With --task: let the model reason even where the chat template would add an empty think block."`
+	AnswerMarker  string `group:"task" default:"auto" enum:"auto,none,boxed,tags,hashes,line,phrase,last_number" help:"Where a reply gives its answer (train.task.answer_marker): none, boxed, tags, hashes, line, phrase or last_number. auto follows the model's training."`
+	AnswerPattern string `group:"task" placeholder:"REGEXP" help:"Compare only the last match, or its group, in the reply and in the expected text."`
+	Aliases       bool   `group:"task" help:"An expected answer that is a list accepts each of its items."`
+	MaxNewTokens  uint16 `group:"task" aliases:"tokens" placeholder:"N" help:"Maximum tokens of a reply, including its reasoning; by default at least 256 for reasoning. With tools or rewards, those of the whole episode; by default as in training, or 2048. Also --tokens."`
+	Think         bool   `group:"task" help:"Let the model reason even where the chat template would add an empty think block."`
 
-	toolFlags
-	Reward []string `sep:"none" placeholder:"REWARD" help:"Score a greedy reply to each row with this reward, as GRPO does: answer, json, pattern:REGEX, length, iou or FILE.py:FUNCTION. May be repeated. The flags that need --task also apply with this or --environment."`
+	toolFlags `group:"episodes"`
+	Reward []string `group:"episodes" sep:"none" placeholder:"REWARD" help:"Score a greedy reply to each row with this reward, as GRPO does: answer, json, pattern:REGEX, length, iou or FILE.py:FUNCTION. May be repeated. The flags that need --task also apply with this or --environment."`
 }
 
 // rewards returns those of --reward. With any tool or reward, --task stands for the reward "answer".
@@ -114,7 +116,7 @@ func (c *EvalFlags) job(a Console) inferenceJob {
 
 // Run prints the loss and bits per byte, the task accuracy, the mean reward, or the drift.
 func (c *Eval) Run(a Console, k *kong.Context) error {
-	if err := errors.Join(c.EvalFlags.check(), c.rankFlags.check()); err != nil {
+	if err := cmp.Or(c.checkServer(k), errors.Join(c.EvalFlags.check(), c.rankFlags.check())); err != nil {
 		return exit.User(err)
 	}
 	j := c.job(a)
@@ -122,5 +124,8 @@ func (c *Eval) Run(a Console, k *kong.Context) error {
 		return c.run(a, k, j)
 	}
 	j.alone = func(t *train.Settings) { t.Task.Batch = int(c.Batch) }
+	if c.Server != nil {
+		return c.runOnServer(a, k, j)
+	}
 	return c.runAlone(a, k, j)
 }

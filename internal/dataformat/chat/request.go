@@ -1,0 +1,113 @@
+package chat
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidwall/gjson"
+)
+
+type jsonObject = map[string]any
+
+// Detach returns a copy of h with other messages, such as the unescaped ones. It shares no memory with them.
+func (h *History) Detach(messages []Message) StoredHistory {
+	detached := *h
+	detached.conversation.Messages = messages
+	return StoredHistory{h.Template, detached.Encode()}
+}
+
+// RequestMessages returns the messages in the form of OpenAI's API. imageURLs has one URL for each image.
+func (h *History) RequestMessages(imageURLs []string) (json.RawMessage, error) {
+	var messages []jsonObject
+	var unanswered []string // the ids of the latest calls
+	for i, m := range h.conversation.Messages {
+		message := jsonObject{"role": m.Role, "content": m.Content}
+		if n := m.Images(); n > 0 {
+			message["content"] = m.requestParts(imageURLs[:n])
+			imageURLs = imageURLs[n:]
+		}
+		if m.callsTools() {
+			message[toolCallsField], unanswered = m.requestCalls(i)
+		}
+		if m.Role == Tool {
+			message["tool_call_id"] = cmp.Or(cmp.Or(unanswered...), callID(i, 0))
+			unanswered = unanswered[min(1, len(unanswered)):]
+		}
+		for _, name := range []string{"name", "tool_call_id", reasoningField} {
+			if value := gjson.Parse(m.field(name)).Str; value != "" {
+				message[name] = value
+			}
+		}
+		messages = append(messages, message)
+	}
+	return json.Marshal(messages)
+}
+
+func (m Message) requestParts(imageURLs []string) (parts []jsonObject) {
+	for part, isImage := range m.Parts() {
+		if isImage {
+			parts = append(parts, jsonObject{"type": "image_url", "image_url": jsonObject{"url": imageURLs[0]}})
+			imageURLs = imageURLs[1:]
+		} else if part != "" {
+			parts = append(parts, jsonObject{"type": "text", "text": part})
+		}
+	}
+	return parts
+}
+
+// requestCalls gives each call an id, and its arguments as a string, as the API requires.
+func (m Message) requestCalls(message int) (calls []jsonObject, ids []string) {
+	for i, call := range gjson.Parse(m.field(toolCallsField)).Array() {
+		function := innerFunction(call)
+		ids = append(ids, cmp.Or(call.Get("id").Str, callID(message, i)))
+		calls = append(calls, jsonObject{"id": ids[i], "type": "function", "function": jsonObject{
+			"name": function.Get("name").Str, "arguments": cmp.Or(function.Get("arguments").String(), "{}"),
+		}})
+	}
+	return calls, ids
+}
+
+func callID(message, call int) string { return fmt.Sprintf("call_%d_%d", message, call) }
+
+// innerFunction returns the function of a tool or a call, which may lack that level.
+func innerFunction(v gjson.Result) gjson.Result {
+	if function := v.Get("function"); function.IsObject() {
+		return function
+	}
+	return v
+}
+
+// RequestTools returns the tools in the form of OpenAI's API, or nil. rebuilt reports that servers will
+// print a schema differently: they keep only its standard keys, in the standard order.
+func (h *History) RequestTools() (tools json.RawMessage, rebuilt bool) {
+	var list []string
+	for _, tool := range gjson.Parse(h.conversation.Tools).Array() {
+		function := innerFunction(tool)
+		list = append(list, wrapFunction(function.Raw))
+		rebuilt = rebuilt || !hasKeysInOrder(tool, "type", "function") || !hasKeysInOrder(function, "name", "description", "parameters")
+	}
+	if list == nil {
+		return nil, false
+	}
+	return json.RawMessage("[" + strings.Join(list, ",") + "]"), rebuilt
+}
+
+func hasKeysInOrder(object gjson.Result, keys ...string) bool {
+	return slices.EqualFunc(object.Get("@keys").Array(), keys, func(got gjson.Result, want string) bool { return got.Str == want })
+}
+
+// RequestVariables returns the chat_template_kwargs that a client must send: the row's own, and the
+// thinking mode unless the model was trained only in that one, which is then the server's to set.
+func (h *History) RequestVariables() map[string]json.RawMessage {
+	variables := map[string]json.RawMessage{}
+	if (h.mode == ThinkingOn || h.mode == ThinkingOff) && h.mode != h.Template.Thinking() && h.Template.SwitchesThinking() {
+		variables[thinkingVariable] = json.RawMessage(h.mode)
+	}
+	for _, f := range h.conversation.Variables {
+		variables[f.Name] = json.RawMessage(f.JSON)
+	}
+	return variables
+}

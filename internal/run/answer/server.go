@@ -1,0 +1,33 @@
+package answer
+
+import (
+	"context"
+	"io"
+
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// RunOnServer evaluates the job's task with train.Inference.TaskOnServer. It downloads the rows, and the model without its weights.
+func (j Job) RunOnServer(ctx context.Context, server train.Server, replies io.Writer, report func(string, ...any)) (*record.Task, error) {
+	err := fetch.EvalData(ctx, &j.Rows, j.Log)
+	if err == nil && !adapter.HasOwnTokenizer(j.Model.Model) {
+		j.Model.Model, err = fetch.ModelWithBase(ctx, j.Model.Model, j.Model.Base, j.Rows.CacheDir, hub.Options{Log: j.Log})
+	}
+	if err != nil {
+		return nil, exit.User(err)
+	}
+	j.Rows.SequenceLength = 0 // as in Prepare
+	task := j.Config.Train.Task
+	task.Path = j.Rows.Path
+	in := Input{Args: j.Config.Data.Path, Explicit: j.Explicit, Rows: &j.Rows, Task: &task, Log: j.Log}
+	in.FollowTraining(ctx, j.Config.Model, j.Model)
+	if trained, _ := readRecord(j.Model); trained.Tools {
+		j.Log("note: the model was trained on episodes, and --server scores single replies, with only the tools that the rows list")
+	}
+	return j.Model.TaskOnServer(ctx, server, task, j.Rows, replies, report)
+}

@@ -1,0 +1,39 @@
+package record
+
+// Serving is what a sample of the training rows shows about how to serve the model.
+type Serving struct {
+	// Answers names the kind of the replies, such as "labels". All but "free text" are decoded greedily.
+	Answers string `json:"answers,omitempty"`
+	System  string `json:"system,omitempty"` // the system prompt that the chats share
+	// ToolFormat is how the chat template prints calls: "json", "xml", "llama" or "other". It is empty without tools.
+	ToolFormat string `json:"tool_format,omitempty"`
+	Tools      string `json:"tools,omitempty"`     // those of one row, as a JSON list
+	Reasoning  bool   `json:"reasoning,omitempty"` // replies begin with a think block that has text
+}
+
+// ServerCheck describes the server whose replies a Task has scored.
+type ServerCheck struct {
+	URL   string `json:"url"`
+	Model string `json:"model"`
+	// Unanswered rows failed or were not sent. They are not among the task's examples.
+	Unanswered int `json:"unanswered"`
+	// SamePromptTokens counts the rows for which the server reports the expected number of prompt tokens.
+	SamePromptTokens int               `json:"same_prompt_tokens"`
+	Against          *ServerComparison `json:"against,omitempty"`
+	Warnings         []ServerFinding   `json:"warnings"`
+	Notes            []ServerFinding   `json:"notes"` // differences that a correct deployment may have
+}
+
+// ServerComparison pairs a server's replies with saved ones. The change is from the saved to the served.
+type ServerComparison struct {
+	Rows         int `json:"rows"`
+	SameAnswers  int `json:"same_answers"`
+	SavedCorrect int `json:"saved_correct"`
+	TaskChange
+}
+
+// ServerFinding is the likely cause of a difference.
+type ServerFinding struct {
+	Cause   string `json:"cause"`   // a stable code, such as "sampling"; docs/serving.md lists them
+	Message string `json:"message"` // the evidence and the remedy
+}

@@ -1,0 +1,97 @@
+package task
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
+	"github.com/gofsdp/gofsdp/internal/training/openai"
+	"github.com/gofsdp/gofsdp/internal/training/score"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
+)
+
+// Question returns example i. Its Answer is the part that is compared.
+func (t *Task) Question(i int) *data.Question { return &t.examples[i].Question }
+
+// IsFreeText reports whether most answers are sentences, which a good reply need not match.
+func (t *Task) IsFreeText() bool { return t.graded == score.ChrF }
+
+// Verdict is a scored reply, with the field names of WriteReplies.
+type Verdict struct {
+	Reply   string `json:"reply"`
+	Answer  string `json:"answer"`
+	Correct bool   `json:"correct"`
+	CutOff  bool   `json:"cut_off"`
+}
+
+// SameAnswer compares two replies to one example by value, since servers reformat tool calls.
+func (v *Verdict) SameAnswer(other *Verdict) bool {
+	if v.Answer == other.Answer {
+		return true
+	}
+	a, b := parseAnswer(v.Answer), parseAnswer(other.Answer)
+	return a.Kind() != score.Text && (score.Match(a, b) || score.Match(b, a))
+}
+
+// PairedChange compares which examples two sets of replies got right.
+func PairedChange(before, after []bool) record.TaskChange { return *pairedChange(before, after) }
+
+// ScoreServed scores a server's replies to the examples with these indices, of which there is at least one.
+// The result has no probabilities.
+func (t *Task) ScoreServed(indices []int, served []openai.Reply) (*record.Task, []Verdict) {
+	answered := *t
+	answered.examples = make([]example, len(indices))
+	replies := make([]reply, len(indices))
+	limit := t.commonLimit(t.format)
+	for k, i := range indices {
+		x := t.examples[i]
+		answered.examples[k] = x
+		generated := decode.Reply{IDs: t.tok.Encode(nil, generatedText(x, served[k])), Finish: decode.Length}
+		if !served[k].CutOff {
+			generated.IDs = append(generated.IDs, 0) // stands for the stop token, which is never decoded
+			generated.Finish = decode.Stop
+		}
+		replies[k] = t.splitReply(t.format, limit, x, generated)
+	}
+	o := answered.compare(replies)
+	o.details.Confidence = nil
+	verdicts := make([]Verdict, len(indices))
+	var wrong []int
+	for k, r := range replies {
+		verdicts[k] = Verdict{r.whole.text, strings.ToValidUTF8(o.answers[k].text, "\uFFFD"), o.correct[k], r.whole.cutOff}
+		if !o.correct[k] {
+			wrong = append(wrong, k)
+		}
+	}
+	o.wrong = answered.mostConfident(o, wrong)
+	for k := range o.wrong {
+		o.wrong[k].LogProb = nil
+	}
+	return answered.Result(nil, o, 0), verdicts
+}
+
+// generatedText undoes a server's parsing of reasoning and calls. Reasoning never becomes the answer.
+func generatedText(x example, r openai.Reply) string {
+	text := r.Content
+	for _, call := range r.Calls {
+		if text != "" {
+			text += "\n"
+		}
+		text += fmt.Sprintf("<tool_call>\n{\"name\": %s, \"arguments\": %s}\n</tool_call>", rows.AppendString(nil, call.Name), call.Arguments)
+	}
+	if x.ToolCalls != "" && x.want.Kind() != score.Calls { // the template has its own form of calls
+		if want, err := score.ParseCallList(x.ToolCalls); err == nil && score.Match(want, parseAnswer(text)) {
+			text = x.expected
+		}
+	}
+	opened := openThinkTag(x.Prompt)
+	tag := thinkTags[max(0, slices.IndexFunc(thinkTags, func(tag struct{ open, close string }) bool { return tag.open == opened }))]
+	reasoningIsHidden := opened != "" && !r.CutOff && !strings.Contains(text, tag.close)
+	if r.Reasoning == "" && !reasoningIsHidden {
+		return text
+	}
+	return strings.TrimPrefix(tag.open, opened) + r.Reasoning + tag.close + text
+}

@@ -1,0 +1,80 @@
+package train
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"path/filepath"
+	"time"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/training/openai"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train/internal/served"
+)
+
+// Server is an OpenAI-compatible server to evaluate.
+type Server struct {
+	URL     string        // such as http://127.0.0.1:8000/v1
+	Model   string        // may be empty if the server lists only one
+	Key     string        // may be empty
+	Timeout time.Duration // of one request; 0 is five minutes
+	Against string        // a file from TaskWithReplies to compare with; may be empty
+}
+
+// TaskOnServer is TaskWithReplies with the replies of a server, to which it sends s.Batch requests at once. It needs
+// neither a device nor the weights. If only some requests fail, it returns the result of the others, and an error.
+func (in Inference) TaskOnServer(
+	ctx context.Context, server Server, s TaskSettings, rows data.Settings, replies io.Writer, log func(string, ...any),
+) (*record.Task, error) {
+	client, err := openai.New(server.URL, server.Key, server.Timeout)
+	if err != nil {
+		return nil, exit.User(err)
+	}
+	defer client.Close()
+	tok, images, err := in.openWithoutWeights(rows)
+	if err != nil {
+		return nil, exit.User(err)
+	}
+	reader := s.reader("", log)
+	reader.Images = images
+	reader.Conversations = true
+	t, err := s.read(ctx, reader, rows, tok, nil, nil)
+	if err != nil {
+		return nil, exit.User(err)
+	}
+	if !t.HasChats() {
+		notePlainPrompts(rows, tok, evalChatFlag, log)
+	}
+	return served.Check{
+		Task: t, Tokenizer: tok, Client: client, URL: server.URL, Model: server.Model, Against: server.Against,
+		Parallel: s.Batch, MinAccuracy: s.MinAccuracy, Log: orDiscard(log),
+	}.Run(ctx, replies)
+}
+
+// openWithoutWeights returns the model's tokenizer, and a table for images unless it reads only text.
+func (in Inference) openWithoutWeights(rows data.Settings) (*tokenizer.Tokenizer, *data.ImageTable, error) {
+	if adapter.HasOwnTokenizer(in.Model) {
+		tok, err := tokenizer.Load(filepath.Join(in.Model, hfcache.TokenizerFile))
+		if err != nil {
+			return nil, nil, err
+		}
+		rows.Images.MaxTokens = cmp.Or(rows.Images.MaxTokens, imagefeed.TrainedLimit(in.Model))
+		return tok, data.NewImageTable(rows.ForImages(in.Model, tok.VocabSize())), nil
+	}
+	src, a, err := adapter.Resolve(in.Model, in.Base)
+	if err != nil {
+		return nil, nil, err
+	}
+	in.Device = nil
+	input := inferenceInput{src: src}
+	if input.tok, _, err = in.openFiles(src, a); err != nil {
+		return nil, nil, err
+	}
+	return input.tok, input.newTable(rows), nil
+}
