@@ -7,8 +7,7 @@ type Serving struct {
 	System  string `json:"system,omitempty"` // the system prompt that the chats share
 	// ToolFormat is how the chat template prints calls: "json", "xml", "llama" or "other". It is empty without tools.
 	ToolFormat string `json:"tool_format,omitempty"`
-	Tools      string `json:"tools,omitempty"`     // those of one row, as a JSON list
-	Reasoning  bool   `json:"reasoning,omitempty"` // replies begin with a think block that has text
+	Tools      string `json:"tools,omitempty"` // those of one row, as a JSON list
 }
 
 // ServerCheck describes the server whose replies a Task has scored.

@@ -64,6 +64,7 @@ func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
 	c.rec.End(outcomeOf(exit.Code(ctx, err), err, c.sources))
 	if !c.spec.Config.Train.Infers() {
 		defer c.writeReport(ctx) // after Conclude
+		defer c.writeServingFiles(ctx)
 	}
 	shared, _ := c.rec.SharedStorage.Get()
 	return Result{Dir: c.dir.Path(), SharedStorage: shared, Record: c.rec}, errors.Join(err, c.dir.Conclude(c.rec, c.rec.Attempts))

@@ -214,6 +214,7 @@ func (r *rank) recordInputs(run *train.Run, in inputs, use modelUse) error {
 	}
 	run.Model.Name = r.cfg.Model // not its download
 	run.Describe(&r.rec)
+	r.rec.Data.Serving = surveyRows(run)
 	r.rec.Resumable, r.rec.InfrastructureOnly = true, r.cfg.Data.Random()
 	r.rec.Model.ConfigDigest = record.Known(in.Config)
 	r.rec.Model.WeightsDigest = digest(in.Weights, "the weights are randomly initialized")

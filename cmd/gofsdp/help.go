@@ -25,11 +25,11 @@ var helpGroups = kong.Groups{
 
 	// Flags.
 	"inference": "Model and rows:",
-	"measure": "What to measure (by default, the loss):",
-	"task": "With --task:",
-	"episodes": "Tools and rewards:",
-	"server": "Checking a server:",
-	"ranks": "Several devices:",
+	"measure":   "What to measure (by default, the loss):",
+	"task":      "With --task:",
+	"episodes":  "Tools and rewards:",
+	"server":    "Checking a server:",
+	"ranks":     "Several devices:",
 	"config":    "Config overrides:",
 	"cluster":   "Job and cluster:",
 	"upload":    "Binary and inputs:",

@@ -8,6 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/mlflow"
 	"github.com/gofsdp/gofsdp/internal/run/report"
+	"github.com/gofsdp/gofsdp/internal/run/servingfiles"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -18,7 +19,7 @@ type reportFormat struct {
 type reportCommand struct {
 	Location string `arg:"" name:"run" help:"Run directory or s3:// URI."`
 	reportFormat
-	Out    string `placeholder:"FILE" help:"Write the page here instead of RUN/report.html."`
+	Out    string `placeholder:"FILE" help:"Write the page here instead of RUN/report.html, and leave the run directory unchanged."`
 	MLflow bool   `name:"mlflow" help:"Also upload the run to the MLflow server that MLFLOW_TRACKING_URI names."`
 }
 
@@ -47,7 +48,27 @@ func (c *reportCommand) Run(a *app) error {
 	if c.Format == "text" {
 		a.printf("\nwrote %s\n", report.EscapeControls(page))
 	}
+	if c.Out == "" {
+		c.writeServingFiles(a)
+	}
 	return nil
+}
+
+// writeServingFiles only warns of a failure, because a damaged run still has a report.
+func (c *reportCommand) writeServingFiles(a *app) {
+	written, kept, err := servingfiles.Write(a.ctx, c.Location, false)
+	if err != nil {
+		fmt.Fprintf(a.console().Err, "warning: the serving files were not written: %s\n", report.EscapeControls(err.Error()))
+	}
+	if c.Format != "text" {
+		return
+	}
+	for _, file := range written {
+		a.printf("wrote %s\n", report.EscapeControls(file))
+	}
+	for _, file := range kept {
+		a.printf("kept %s, which was edited; delete it to get a new one\n", report.EscapeControls(file))
+	}
 }
 
 type diffCommand struct {

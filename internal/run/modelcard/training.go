@@ -50,7 +50,8 @@ func Describe(settings map[string]string, r *record.Run) (t Training) {
 	}
 	earlier := t.describeEarlier(r.EarlierStages)
 	data := t.describeData(settings, r)
-	t.sections = earlier + "\n## Data\n\n" + data + "\n## Settings\n\n" + settingsTable(settings, r) + "\n## Results\n\n" + t.results(r)
+	t.sections = earlier + "\n## Data\n\n" + data + "\n## Settings\n\n" + settingsTable(settings, r) +
+		servingSection(settings, r) + "\n## Results\n\n" + t.results(r)
 	return t
 }
 
@@ -94,14 +95,14 @@ func (t *Training) describeData(settings map[string]string, r *record.Run) strin
 	return out + "\n"
 }
 
-// ThinkingNote says how to serve a model in the thinking mode of its data, or returns "" if it has none.
+// ThinkingNote names the thinking mode of a model's data, or returns "" if it has none.
 func ThinkingNote(d record.Data) string {
-	const single = "the model was trained with `enable_thinking` set to %s, which is the default of its chat template"
+	const single = "the model was trained with `enable_thinking` set to %s, which is the default of its chat template; servers need a flag for it"
 	switch d.EnableThinking {
 	case "true":
 		return fmt.Sprintf(single, "true")
 	case "false":
-		return fmt.Sprintf(single, "false") + "; llama.cpp overrides that default unless it gets `--reasoning off`"
+		return fmt.Sprintf(single, "false")
 	case "mixed":
 		return "the model was trained with and without reasoning; choose with `enable_thinking` in its chat template"
 	}

@@ -19,13 +19,13 @@ import (
 type Eval struct {
 	EvalFlags
 	serverFlags `group:"server"`
-	rankFlags `group:"ranks"`
+	rankFlags   `group:"ranks"`
 }
 
 // EvalFlags are the flags that eval and deploy eval share.
 type EvalFlags struct {
-	modelFlags `group:"inference"`
-	DataFlags `group:"inference"`
+	modelFlags     `group:"inference"`
+	DataFlags      `group:"inference"`
 	Text           []string `arg:"" optional:"" help:"Files, directories or globs to evaluate; none with --drift."`
 	CacheDir       string   `group:"inference" placeholder:"DIR" help:"Directory for tokenized data; empty uses gofsdp in the user's cache directory."`
 	SequenceLength int      `group:"measure" default:"0" help:"Tokens per sequence when measuring the loss. 0 chooses 512 plus room for images, within the model's limit. It chooses the training length instead for the run's own files and, if that is longer, for examples that training kept whole."`
@@ -46,7 +46,7 @@ type EvalFlags struct {
 	Think         bool   `group:"task" help:"Let the model reason even where the chat template would add an empty think block."`
 
 	toolFlags `group:"episodes"`
-	Reward []string `group:"episodes" sep:"none" placeholder:"REWARD" help:"Score a greedy reply to each row with this reward, as GRPO does: answer, json, pattern:REGEX, length, iou or FILE.py:FUNCTION. May be repeated. The flags that need --task also apply with this or --environment."`
+	Reward    []string `group:"episodes" sep:"none" placeholder:"REWARD" help:"Score a greedy reply to each row with this reward, as GRPO does: answer, json, pattern:REGEX, length, iou or FILE.py:FUNCTION. May be repeated. The flags that need --task also apply with this or --environment."`
 }
 
 // rewards returns those of --reward. With any tool or reward, --task stands for the reward "answer".

@@ -21,6 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/run/serving"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -292,6 +293,9 @@ func (s *session) printResults(got fetched, succeeded bool) {
 	}
 	if !succeeded && got.dir != "" {
 		s.printf("logs:   %s", filepath.Join(got.dir, "logs"))
+	}
+	if got.has(serving.GuideFile) {
+		s.printf("serving: %s", filepath.Join(got.dir, serving.GuideFile))
 	}
 	if got.has("report.html") {
 		s.printf("report: %s", filepath.Join(got.dir, "report.html"))

@@ -108,6 +108,7 @@ func (m *Mirror) fetchOnce(ctx context.Context, source Source, checkpoints bool,
 		return nil, fmt.Errorf("listing the results: %w", err)
 	}
 	files := slices.DeleteFunc(slices.Clone(all), func(f File) bool { return !isResult(f.Name) || f.IsCheckpoint() && !checkpoints })
+	files = slices.DeleteFunc(files, m.isEdited)
 	if len(files) == 0 {
 		return all, nil
 	}

@@ -9,7 +9,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
+	"github.com/gofsdp/gofsdp/internal/run/serving"
 )
 
 // WriteNextSteps prints what the user must know and do once the configuration is in file.
@@ -46,6 +48,9 @@ func (c *Config) WriteNextSteps(w io.Writer, file string) error {
 		if system := c.cfg.Data.System; system != "" {
 			chat += " --system " + text.ShellJoin(system)
 		}
+		if c.decodesGreedily() {
+			prompt += " --temperature 0"
+		}
 		fmt.Fprintf(&b, `next, from this directory:
   gofsdp data inspect %[1]s  # show the tokens that are trained
   gofsdp train %[1]s         # on this machine
@@ -58,6 +63,19 @@ func (c *Config) WriteNextSteps(w io.Writer, file string) error {
 	}
 	_, err := io.WriteString(w, b.String()+c.firstExample())
 	return err
+}
+
+// decodesGreedily reports whether the run's serving commands will.
+func (c *Config) decodesGreedily() bool {
+	if c.data == nil || c.data.Tokenizer == nil {
+		return false
+	}
+	template, _ := chat.Load(c.data.Tokenizer.Dir()) // nil if the model has none
+	if source := c.data.ChatTemplate(); source != "" {
+		template, _ = chat.New(source, c.data.Tokenizer.Dir()) // the data was rendered with it
+	}
+	episodes := len(c.cfg.Train.GRPO.Tools) > 0 || c.hasEnvironment()
+	return serving.IsGreedy(serving.Survey(serving.Sample(c.data), template, episodes))
 }
 
 // shellWord quotes a file name for a command line.

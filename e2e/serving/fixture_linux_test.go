@@ -1,0 +1,159 @@
+package serving
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+const (
+	llamaURL  = "http://127.0.0.1:8000/v1"
+	ollamaURL = "http://127.0.0.1:11434/v1"
+
+	modelConfig = `{"architectures": ["Qwen3ForCausalLM"], "model_type": "qwen3", "vocab_size": 49152, "eos_token_id": 2,
+		"hidden_size": 32, "intermediate_size": 64, "num_hidden_layers": 2, "num_attention_heads": 2, "num_key_value_heads": 1,
+		"head_dim": 32, "max_position_embeddings": 1024, "rms_norm_eps": 1e-6, "rope_theta": 10000, "tie_word_embeddings": true}`
+	runConfig = `model: ./base
+data: {path: train.jsonl, validation: test.jsonl, sequence_length: 384, share_prefixes: true}
+train: {weights: fresh, steps: %d, batch: 1, lr: 1e-2, warmup: 5, baseline: none, export: bf16}
+scaling: {threads: 1}
+run: {name: tiny, checkpoint: {every: "off"}}
+`
+)
+
+// fixture is a trained run in a network namespace that has no route.
+type fixture struct {
+	*testing.T
+	network *testcluster.Network
+	dir     string // in which commands run
+	rows    int    // of TEST_FILE
+}
+
+// train trains a tiny Qwen3 with Qwen's chat template, saves its replies to the test rows, and converts it as serving.md says.
+// It has SmolLM2's tokenizer, which the converter recognizes.
+func train(t *testing.T, steps int, trainRows, testRows []string) fixture {
+	if os.Getenv("GOFSDP_SERVING_PATH") == "" {
+		t.Skip("needs the servers: run make e2e-serving")
+	}
+	f := fixture{T: t, network: testcluster.New(t), dir: t.TempDir(), rows: len(testRows)}
+	f.run(`mkdir base; cp "$GOFSDP_MODELS"/smollm2/tokenizer*.json base; cp "$GOFSDP_CHAT_TEMPLATES/qwen3.jinja" base/chat_template.jinja`)
+	f.write("base/config.json", modelConfig)
+	f.write("run.yaml", fmt.Sprintf(runConfig, steps))
+	f.write("train.jsonl", strings.Join(trainRows, "\n"))
+	f.write("test.jsonl", strings.Join(testRows, "\n"))
+	f.run(`gofsdp train run.yaml; mv runs/tiny moved; ln -s "$GOFSDP_LLAMA_CPP" moved/llama.cpp`)
+	f.dir = filepath.Join(f.dir, "moved")
+	local, _ := f.checkCommands()
+	f.run(local + " --threads 1 --min-accuracy 0.75")
+	f.run(f.block("GGUF"))
+	return f
+}
+
+func (f fixture) must(err error) {
+	f.Helper()
+	if err != nil {
+		f.Fatal(err)
+	}
+}
+
+func (f fixture) write(name, content string) {
+	f.must(os.WriteFile(filepath.Join(f.dir, name), []byte(content), 0o666))
+}
+
+func (f fixture) read(name string) string {
+	content, err := os.ReadFile(filepath.Join(f.dir, name))
+	f.must(err)
+	return string(content)
+}
+
+// block returns the first code block under a heading of serving.md.
+func (f fixture) block(heading string) string {
+	_, section, _ := strings.Cut(f.read("serving.md"), "\n## "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	parts := strings.Split(section, "\n```")
+	if len(parts) < 3 {
+		f.Fatalf("serving.md has no command for %s:\n%s", heading, section)
+	}
+	_, code, _ := strings.Cut(parts[1], "\n")
+	return code
+}
+
+func (f fixture) checkCommands() (local, served string) {
+	local, served, _ = strings.Cut(strings.ReplaceAll(f.block("Check"), "TEST_FILE", "../test.jsonl"), "\n")
+	return local, served
+}
+
+func (f fixture) command(script string) *exec.Cmd {
+	cmd := f.network.Command("bash", "-ec", script)
+	cmd.Dir = f.dir
+	cmd.Env = append(os.Environ(), "PATH="+os.Getenv("GOFSDP_SERVING_PATH")+":"+os.Getenv("PATH"), "HOME="+f.dir, "XDG_CACHE_HOME=", "no_proxy=*",
+		"OLLAMA_NO_CLOUD=1", "OLLAMA_HOST=", "OLLAMA_MODELS=", "HF_HUB_OFFLINE=1", "LLAMA_ARG_THREADS=1", "OMP_NUM_THREADS=1")
+	return cmd
+}
+
+// run returns the standard output of a script that must succeed.
+func (f fixture) run(script string) string {
+	f.Helper()
+	var stderr strings.Builder
+	cmd := f.command(script)
+	cmd.Stderr = &stderr
+	stdout, err := cmd.Output()
+	if err != nil {
+		f.Fatalf("%s: %v\n%s\n%s", script, err, stdout, &stderr)
+	}
+	return string(stdout)
+}
+
+// serve starts a server and waits until it is ready.
+func (f fixture) serve(command, url string) (stop func()) {
+	cmd := f.command("exec >server.log 2>&1 " + command)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	f.must(cmd.Start())
+	stop = func() {
+		if cmd.ProcessState == nil {
+			_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
+			_ = cmd.Wait() // it was killed
+		}
+	}
+	f.Cleanup(stop)
+	f.run(`for _ in {1..600}; do wget -qO- ` + url + `/models && exit; sleep 0.2; done; cat server.log; false`)
+	return stop
+}
+
+// request runs the example request with a message, and returns what it prints.
+func (f fixture) request(url, message string) string {
+	f.write("request.py", strings.NewReplacer(llamaURL, url, "YOUR MESSAGE", message).Replace(f.block("Request")))
+	return strings.TrimSpace(f.run(`"$GOFSDP_OPENAI_PYTHON" request.py`))
+}
+
+func (f fixture) check(url, flags string) *record.ServerCheck {
+	_, served := f.checkCommands()
+	var result record.Task
+	f.must(json.Unmarshal([]byte(f.run(strings.ReplaceAll(served, llamaURL, url)+" --json "+flags)), &result))
+	f.Logf("%+v, %+v", *result.Server, *result.Server.Against)
+	return result.Server
+}
+
+func (f fixture) wantSameAsEval(url string) {
+	f.Helper()
+	if s := f.check(url, ""); s.SamePromptTokens != f.rows || s.Against.SameAnswers != f.rows || len(s.Warnings)+len(s.Notes) > 0 {
+		f.Errorf("want equal prompts and answers in all %d rows, and no findings", f.rows)
+	}
+}
+
+func (f fixture) wantWarning(url, cause string) {
+	f.Helper()
+	warnings := f.check(url, "--max-new-tokens 8").Warnings
+	if !slices.ContainsFunc(warnings, func(w record.ServerFinding) bool { return w.Cause == cause }) {
+		f.Errorf("want a warning with the cause %q", cause)
+	}
+}

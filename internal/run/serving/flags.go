@@ -1,0 +1,52 @@
+package serving
+
+import (
+	"slices"
+
+	"github.com/gofsdp/gofsdp/record"
+)
+
+var (
+	vllmToolParsers = map[string]string{jsonCalls: "hermes", xmlCalls: "qwen3_coder", llamaCalls: "llama3_json"}
+	vllmRanks       = []int{8, 16, 32, 64, 128, 256, 320, 512} // of --max-lora-rank
+)
+
+// VLLMFlags returns the flags for decoding, thinking and tools, quoted for a shell. They contain no text from d.
+func VLLMFlags(d record.Data) (flags []string) {
+	if IsGreedy(d.Serving) {
+		flags = append(flags, `--override-generation-config '{"temperature": 0, "repetition_penalty": 1}'`)
+	}
+	if d.EnableThinking == "true" || d.EnableThinking == "false" {
+		flags = append(flags, `--default-chat-template-kwargs '{"enable_thinking": `+d.EnableThinking+`}'`)
+	}
+	if d.EnableThinking == "true" || d.EnableThinking == "mixed" {
+		flags = append(flags, "--reasoning-parser qwen3")
+	}
+	if parser := vllmToolParsers[d.Serving.ToolFormat]; parser != "" {
+		flags = append(flags, "--enable-auto-tool-choice --tool-call-parser "+parser)
+	}
+	return flags
+}
+
+// LlamaFlags is VLLMFlags for llama-server.
+func LlamaFlags(d record.Data) []string {
+	flags := []string{"--jinja"}
+	if IsGreedy(d.Serving) {
+		flags = append(flags, "--temp 0 --repeat-penalty 1")
+	}
+	switch d.EnableThinking {
+	case "true":
+		flags = append(flags, "--reasoning on")
+	case "false":
+		flags = append(flags, "--reasoning off")
+	}
+	return flags
+}
+
+// MaxLoRARank returns vLLM's smallest --max-lora-rank that holds an adapter, or 0 if there is none.
+func MaxLoRARank(rank int) int {
+	if i, _ := slices.BinarySearch(vllmRanks, rank); i < len(vllmRanks) {
+		return vllmRanks[i]
+	}
+	return 0
+}

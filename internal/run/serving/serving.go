@@ -1,0 +1,62 @@
+// Package serving derives the commands with which vLLM, llama-server and Ollama give a model the prompt and
+// the decoding that it was scored with. All paths are relative to the run directory, so that it can be moved.
+package serving
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// The files in a run directory. They may hold prompts, so they are no part of an export.
+const (
+	GuideFile = "serving.md"
+	Modelfile = "Modelfile"
+)
+
+// Model is what serving needs to know of a run and its export.
+type Model struct {
+	Data     record.Data
+	Family   string
+	Template *chat.Template // nil if the prompts were plain text
+	Adapter  *Adapter       // nil if the run has model/
+
+	PromptFormats    []string // the distinct values of data.template.prompt
+	SequenceLength   int
+	TrainedTokenizer bool
+
+	ImageTokens          int // the limit per image; 0 without images
+	MinPixels, MaxPixels int
+}
+
+// Adapter describes a run's adapter/.
+type Adapter struct {
+	Base, Revision string // Base is a Hub name or an absolute path, or "" if a server could not find it
+	Rank           int
+
+	Experts, TokenRows, PerModuleSettings bool
+	HasTemplateFile, HasGenerationConfig  bool
+}
+
+// Files returns the guide and the Modelfile, by name.
+func Files(m Model) map[string][]byte {
+	return map[string][]byte{GuideFile: withChecksum(GuideFile, m.guide()), Modelfile: withChecksum(Modelfile, m.modelfile())}
+}
+
+// withChecksum appends the comment from which IsEdited recognizes the content.
+func withChecksum(name, content string) []byte {
+	comment := fmt.Sprintf("gofsdp rewrites this file unless you edit it. Checksum: %.8x", sha256.Sum256([]byte(content)))
+	if name == GuideFile {
+		return []byte(content + "\n<!-- " + comment + " -->\n")
+	}
+	return []byte(content + "\n# " + comment + "\n")
+}
+
+// IsEdited reports whether one of the two files has content that Files did not write.
+func IsEdited(name string, content []byte) bool {
+	end := len(content) - len(withChecksum(name, ""))
+	return end < 0 || !bytes.Equal(content, withChecksum(name, string(content[:end])))
+}

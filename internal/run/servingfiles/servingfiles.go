@@ -1,0 +1,178 @@
+// Package servingfiles reads a run directory, and writes its serving.md and Modelfile.
+package servingfiles
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/run/serving"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/training/score"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// metadataFiles are those that are read from a run on S3.
+const metadataFiles = "{run.json,config.yaml,{model,adapter}/*.{json,jinja}}"
+
+// Write writes both files of the run in a directory or on S3, but keeps any that the user has edited. A run without an
+// exported tokenizer gets none. With portable, the files name no path outside the run, for use on another machine.
+func Write(ctx context.Context, run string, portable bool) (written, kept []string, _ error) {
+	dir, err := fetch.Dir(ctx, run, metadataFiles)
+	if err != nil {
+		return nil, nil, err
+	}
+	exports := []string{filepath.Join(dir, "model"), filepath.Join(dir, "adapter")}
+	i := slices.IndexFunc(exports, func(export string) bool { return hfcache.In(export)(hfcache.TokenizerFile) })
+	if i < 0 {
+		return nil, nil, nil
+	}
+	m, err := readModel(dir, exports[i])
+	if err == nil && i > 0 {
+		m.Adapter, err = readAdapter(exports[i], portable || store.IsURI(run))
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	files := serving.Files(m)
+	for _, name := range []string{serving.GuideFile, serving.Modelfile} {
+		location := store.Join(run, name)
+		old, err := store.ReadFile(ctx, location)
+		if err == nil && serving.IsEdited(name, old) {
+			kept = append(kept, location)
+			continue
+		}
+		if err == nil || errors.Is(err, fs.ErrNotExist) {
+			err = store.WriteFile(ctx, location, files[name])
+		}
+		if err != nil {
+			return written, kept, err
+		}
+		written = append(written, location)
+	}
+	return written, kept, nil
+}
+
+func readModel(dir, export string) (m serving.Model, _ error) {
+	rec, err := record.LoadRun(record.At(dir).RunFile())
+	if err != nil {
+		return m, err
+	}
+	cfg, err := readConfig(filepath.Join(dir, "config.yaml"))
+	if err != nil {
+		return m, err
+	}
+	m = serving.Model{
+		Data: rec.Data, SequenceLength: cfg.Data.SequenceLength, TrainedTokenizer: cfg.Data.Tokenizer == "train",
+		PromptFormats: promptFormats(cfg), ImageTokens: imagefeed.TrainedLimit(export),
+	}
+	m.Family, _ = rec.Model.Family.Get()
+	rows, _ := rowrecord.Read(export)
+	if rows.Chat || !rows.Plain {
+		if m.Template, err = chat.Load(export); err != nil && !errors.Is(err, chat.ErrNoTemplate) {
+			return m, err
+		}
+	}
+	if m.Template != nil {
+		m.Data.EnableThinking = cmp.Or(m.Data.EnableThinking, string(m.Template.Thinking()))
+	}
+	m.Data.Serving = completeSurvey(rec, m.Template, rows)
+	m.Data.Serving.System = cmp.Or(m.Data.Serving.System, cfg.Data.System)
+	if m.ImageTokens > 0 {
+		p, err := pixels.LoadProcessor(export)
+		if err != nil {
+			return m, err
+		}
+		m.MinPixels, m.MaxPixels = p.MinPixels, p.MaxPixels
+		m.ImageTokens = p.MaxTokens()
+	}
+	return m, nil
+}
+
+func readConfig(file string) (cfg config.Config, _ error) {
+	content, err := os.ReadFile(file)
+	if err != nil {
+		return cfg, err
+	}
+	b := config.Bind(&cfg)
+	b.Load(file, content)
+	return cfg, b.Check()
+}
+
+func promptFormats(cfg config.Config) (formats []string) {
+	for i := range max(len(cfg.Data.Sources), 1) {
+		s := cfg.Data
+		if len(s.Sources) > 0 {
+			s = s.OfSource(i)
+		}
+		if format := s.Template.Prompt; format != "" && !slices.Contains(formats, format) {
+			formats = append(formats, format)
+		}
+	}
+	return formats
+}
+
+// completeSurvey adds what the run's task showed. An older record has no survey, so its held-out samples stand in for the rows.
+func completeSurvey(rec *record.Run, template *chat.Template, rows rowrecord.Record) record.Serving {
+	s := rec.Data.Serving
+	if s == (record.Serving{}) {
+		var sample []serving.Exchange
+		for _, x := range rec.HeldOutSamples {
+			sample = append(sample, serving.Exchange{Prompt: x.Prompt, Reply: x.Expected})
+		}
+		s = serving.Survey(sample, template, rows.Tools)
+	}
+	task := rec.Task
+	if task != nil && task.Score.Calls != nil && template != nil && template.CheckTools() == nil {
+		s.ToolFormat = serving.ToolFormat(template)
+	}
+	matchesExactly := task != nil && task.Metric == "exact_match" && (task.Graded == nil || task.Graded.Metric != score.ChrF)
+	if matchesExactly && !serving.IsGreedy(s) {
+		s.Answers = serving.ExactAnswers
+	}
+	return s
+}
+
+func readAdapter(dir string, portable bool) (*serving.Adapter, error) {
+	f, err := adapter.OpenFolder(dir)
+	if err != nil {
+		return nil, err
+	}
+	var fields map[string]json.RawMessage
+	content, err := os.ReadFile(filepath.Join(dir, hfcache.AdapterConfigFile))
+	if err := cmp.Or(err, json.Unmarshal(content, &fields)); err != nil {
+		return nil, fmt.Errorf("%s: %w", dir, err)
+	}
+	has := hfcache.In(dir)
+	a := &serving.Adapter{
+		Rank:                f.Rank(),
+		Experts:             fields["target_parameters"] != nil,
+		TokenRows:           fields["trainable_token_indices"] != nil,
+		PerModuleSettings:   fields["rank_pattern"] != nil || fields["alpha_pattern"] != nil,
+		HasTemplateFile:     has("chat_template.jinja"),
+		HasGenerationConfig: has("generation_config.json"),
+	}
+	switch base, _, err := f.LocateBase(); {
+	case err != nil || store.IsURI(base): // the merge finds the base, or says what is missing
+	case hfcache.IsHubName(base):
+		a.Base, a.Revision, _ = strings.Cut(base, "@")
+	case !portable:
+		a.Base, _ = filepath.Abs(base) // empty after an error
+	}
+	return a, nil
+}

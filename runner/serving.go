@@ -1,0 +1,34 @@
+package runner
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/run/serving"
+	"github.com/gofsdp/gofsdp/internal/run/servingfiles"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// surveyRows returns what the serving files need to know of the rows, which the launcher never reads.
+func surveyRows(run *train.Run) record.Serving {
+	sample := serving.Sample(run.Data)
+	if sample == nil {
+		return record.Serving{}
+	}
+	template, _ := chat.LoadFrom(run.Work.Data.ChatTemplate, run.Data.Tokenizer.Dir()) // nil if the model has none
+	return serving.Survey(sample, template, run.Work.Data.Tools)
+}
+
+// writeServingFiles writes serving.md and the Modelfile of a concluded run. It never changes the run's outcome.
+func (c *coordinator) writeServingFiles(ctx context.Context) {
+	portable := c.spec.Cluster || c.location() != c.dir.Path()
+	written, _, err := servingfiles.Write(context.WithoutCancel(ctx), c.dir.Path(), portable)
+	if err != nil {
+		c.warnf("%s was not written: %s", serving.GuideFile, oneLine(err))
+	} else if written != nil && c.rec.Outcome.State == record.Succeeded && c.rec.Data.Serving.Answers != "" {
+		fmt.Fprintln(c.options.Stdout, text.Safef("serving: %s", c.location(serving.GuideFile)))
+	}
+}
