@@ -19,11 +19,11 @@ const (
 	llamaURL  = "http://127.0.0.1:8000/v1"
 	ollamaURL = "http://127.0.0.1:11434/v1"
 
-	modelConfig = `{"architectures": ["Qwen3ForCausalLM"], "model_type": "qwen3", "vocab_size": 49152, "eos_token_id": 2,
+	modelConfig = `{"architectures": ["Qwen3ForCausalLM"], "model_type": "qwen3", "vocab_size": 49156, "eos_token_id": 2,
 		"hidden_size": 32, "intermediate_size": 64, "num_hidden_layers": 2, "num_attention_heads": 2, "num_key_value_heads": 1,
 		"head_dim": 32, "max_position_embeddings": 1024, "rms_norm_eps": 1e-6, "rope_theta": 10000, "tie_word_embeddings": true}`
 	runConfig = `model: ./base
-data: {path: train.jsonl, validation: test.jsonl, sequence_length: 384, share_prefixes: true}
+data: {path: [train.jsonl], validation: [test.jsonl], sequence_length: 512, share_prefixes: true}
 train: {weights: fresh, steps: %d, batch: 1, lr: 1e-2, warmup: 5, baseline: none, export: bf16}
 scaling: {threads: 1}
 run: {name: tiny, checkpoint: {every: "off"}}
@@ -39,13 +39,19 @@ type fixture struct {
 }
 
 // train trains a tiny Qwen3 with Qwen's chat template, saves its replies to the test rows, and converts it as serving.md says.
-// It has SmolLM2's tokenizer, which the converter recognizes.
+// It has SmolLM2's tokenizer, which the converter recognizes, with Qwen's tags.
 func train(t *testing.T, steps int, trainRows, testRows []string) fixture {
 	if os.Getenv("GOFSDP_SERVING_PATH") == "" {
 		t.Skip("needs the servers: run make e2e-serving")
 	}
 	f := fixture{T: t, network: testcluster.New(t), dir: t.TempDir(), rows: len(testRows)}
-	f.run(`mkdir base; cp "$GOFSDP_MODELS"/smollm2/tokenizer*.json base; cp "$GOFSDP_CHAT_TEMPLATES/qwen3.jinja" base/chat_template.jinja`)
+	f.run(`mkdir base; cp "$GOFSDP_MODELS"/smollm2/tokenizer.json base; cp "$GOFSDP_CHAT_TEMPLATES/qwen3.jinja" base/chat_template.jinja`)
+	var added string
+	for i, tag := range []string{"<think>", "</think>", "<tool_call>", "</tool_call>"} {
+		added += fmt.Sprintf(`{"id": %d, "content": %q, "single_word": false, "lstrip": false, "rstrip": false, "normalized": false, "special": false},`, 49152+i, tag)
+	}
+	f.write("base/tokenizer.json", strings.Replace(f.read("base/tokenizer.json"), `"added_tokens": [`, `"added_tokens": [`+added, 1))
+	f.write("base/tokenizer_config.json", `{"tokenizer_class": "PreTrainedTokenizerFast", "eos_token": "<|im_end|>", "add_bos_token": false}`)
 	f.write("base/config.json", modelConfig)
 	f.write("run.yaml", fmt.Sprintf(runConfig, steps))
 	f.write("train.jsonl", strings.Join(trainRows, "\n"))

@@ -3,14 +3,16 @@ package serving
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-// system has what a shell, a Modelfile, a template or Python could take for syntax.
-const system = "It's \"\"\"\n{{ .Prompt }} $(id) \\n \"color\""
+// system has what a shell, a Modelfile, a template or Python could take for syntax. SmolLM2's
+// pre-tokenizer splits it as Qwen's does, which Ollama uses for any Qwen3.
+const system = "It's \"\"\" a\n{{ .Prompt }} $(id) \\n \"color\""
 
 var (
 	things = []string{"grass", "sky", "blood", "snow"}
@@ -20,16 +22,16 @@ var (
 // trainClassifier trains on labels of which two in five are wrong, so that sampling changes many replies.
 func trainClassifier(t *testing.T) fixture {
 	row := func(i, offset int) string {
-		return fmt.Sprintf(`{"messages": [{"role": "system", "content": %q}, {"role": "user", "content": "%d %s"}, {"role": "assistant", "content": %q}]}`,
-			system, i/4%10, things[i%4], colors[(i+offset)%4])
+		return fmt.Sprintf(`{"messages": [{"role": "system", "content": %q}, {"role": "user", "content": %q}, {"role": "assistant", "content": %q}]}`,
+			system, things[i], colors[(i+offset)%4])
 	}
 	var rows []string
 	for _, offset := range []int{0, 0, 0, 1, 2} {
-		for i := range 40 {
+		for i := range things {
 			rows = append(rows, row(i, offset))
 		}
 	}
-	return train(t, 200, rows, rows[:40])
+	return train(t, 120, rows, slices.Repeat(rows[:len(things)], 10))
 }
 
 func TestOllama(t *testing.T) {
@@ -42,7 +44,7 @@ func TestOllama(t *testing.T) {
 	}
 	create()
 	f.wantSameAsEval(ollamaURL)
-	if got := f.request(ollamaURL, "0 sky"); got != "blue" {
+	if got := f.request(ollamaURL, "sky"); got != "blue" {
 		t.Errorf("the example request printed %q", got)
 	}
 
@@ -53,7 +55,7 @@ func TestOllama(t *testing.T) {
 		} `json:"_debug_info"`
 	}
 	var saved struct{ Prompt string }
-	f.write("body.json", `{"model": "tuned", "messages": [{"role": "user", "content": "0 grass"}], "_debug_render_only": true}`)
+	f.write("body.json", `{"model": "tuned", "messages": [{"role": "user", "content": "grass"}], "_debug_render_only": true}`)
 	f.must(json.Unmarshal([]byte(f.run("wget -qO- --post-file body.json "+ollamaURL+"/chat/completions")), &rendered))
 	f.must(json.NewDecoder(strings.NewReader(f.read("replies.jsonl"))).Decode(&saved))
 	if rendered.Info.Prompt != saved.Prompt {
@@ -74,7 +76,7 @@ func TestLlamaServer(t *testing.T) {
 	command := f.block("llama-server")
 	stop := f.serve(command, llamaURL)
 	f.wantSameAsEval(llamaURL)
-	if got := f.request(llamaURL, "0 sky"); got != "blue" {
+	if got := f.request(llamaURL, "sky"); got != "blue" {
 		t.Errorf("the example request printed %q", got)
 	}
 	for _, fault := range []struct{ cause, old, new string }{

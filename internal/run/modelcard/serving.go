@@ -13,7 +13,7 @@ import (
 // It returns "" for a model that was trained on plain text.
 func servingSection(settings map[string]string, r *record.Run) string {
 	d := r.Data
-	if d.Serving == (record.Serving{}) && d.EnableThinking == "" && r.Task == nil {
+	if d.Serving == (record.Serving{}) && d.EnableThinking == "" && settings["data.system"] == "" && !hasPromptFormat(settings) {
 		return ""
 	}
 	out := "\n## Serving\n\nScores of generated replies are from greedy decoding without a repetition penalty. Servers sample by default, which can lower them."

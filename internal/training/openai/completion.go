@@ -61,10 +61,10 @@ func (c *Client) Complete(ctx context.Context, r Request) (Reply, error) {
 	choice := response.Get("choices.0")
 	message := choice.Get("message")
 	finish := choice.Get("finish_reason").Str
-	if !message.IsObject() && choice.Get("text").Type != gjson.String || finish == "abort" || finish == "error" {
+	content := cmp.Or(message.Get("content").Str, choice.Get("text").Str)
+	if finish == "" && content == "" && !message.Get("tool_calls.0").Exists() || finish == "abort" || finish == "error" {
 		return Reply{}, fmt.Errorf("%s%s: the response has no finished reply: %s", c.url, path, c.excerpt(response.Raw))
 	}
-	content := cmp.Or(message.Get("content").Str, choice.Get("text").Str)
 	for _, part := range message.Get("content.#.text").Array() {
 		content += part.Str
 	}

@@ -1,0 +1,212 @@
+package served_test
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// promptTokens is the length of the prompts of chats, without thinking.
+const promptTokens = 24
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// setUp writes rows, and a model without weights, to a new working directory.
+func setUp(t *testing.T, rows string) {
+	t.Chdir(t.TempDir())
+	must(t, errors.Join(hubmodel.Write("model", 2), hubmodel.AddImageSupport("model"), os.Remove("model/model.safetensors")))
+	must(t, os.WriteFile("rows.jsonl", []byte(rows), 0o666))
+}
+
+// chats returns ten rows whose answer is the prefix and the user's digit.
+func chats(prefix string) (rows string) {
+	for i := range 10 {
+		rows += fmt.Sprintf(`{"messages": [{"role": "user", "content": "%d"}, {"role": "assistant", "content": "%s%[1]d"}]}`+"\n", i, prefix)
+	}
+	return rows
+}
+
+// response is a mock server's. Its zero fields are those of a correct one.
+type response struct {
+	status, extraTokens    int
+	content, field, finish string
+}
+
+type responder func(request gjson.Result) response
+
+func digit(request gjson.Result) string { return request.Get("messages.0.content").Str }
+
+// evaluate writes replies.jsonl.
+func evaluate(t *testing.T, s train.Server, respond responder) (*record.Task, error) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/models" {
+			fmt.Fprint(w, `{"data": [{"id": "base"}, {"id": "tuned"}]}`)
+			return
+		}
+		body, _ := io.ReadAll(r.Body)
+		x := respond(gjson.ParseBytes(body))
+		w.WriteHeader(cmp.Or(x.status, http.StatusOK))
+		fmt.Fprintf(w, `{"choices": [{"message": {%s "content": %q}, "finish_reason": %q}], "usage": {"prompt_tokens": %d}}`,
+			x.field, x.content, cmp.Or(x.finish, "stop"), promptTokens+x.extraTokens)
+	}))
+	defer server.Close()
+	var cfg config.Config
+	config.Bind(&cfg)
+	cfg.Data.CacheDir = "cache"
+	s.URL = server.URL + "/v1"
+	var replies bytes.Buffer
+	task := train.TaskSettings{Path: []string{"rows.jsonl"}, Batch: 4, MinAccuracy: 0.5}
+	result, err := train.Inference{Model: "./model"}.TaskOnServer(t.Context(), s, task, cfg.Data, &replies, t.Logf)
+	must(t, os.WriteFile("replies.jsonl", replies.Bytes(), 0o666))
+	return result, err
+}
+
+func causes(findings []record.ServerFinding) (all string) {
+	for _, f := range findings {
+		all += f.Cause
+	}
+	return all
+}
+
+func TestDiagnosis(t *testing.T) {
+	const label, sentence = "class_", "The digit that you have written is "
+	sample := func(prefix string) responder {
+		return func(r gjson.Result) response {
+			if !r.Get("temperature").Exists() && digit(r) < "4" {
+				return response{content: "other"}
+			}
+			return response{content: prefix + digit(r)}
+		}
+	}
+	always := func(x response) responder { return func(gjson.Result) response { return x } }
+	for name, c := range map[string]struct {
+		prefix        string
+		respond       responder
+		correct       int
+		warning, note string
+	}{
+		"sampled labels": {label, sample(label), 6, "sampling", ""},
+		"sampled text":   {sentence, sample(sentence), 6, "", "sampling"},
+		"thinking":       {label, always(response{extraTokens: -2}), 0, "thinking", ""},
+		"template":       {label, always(response{extraTokens: 9}), 0, "template", ""},
+		"reasoning":      {label, always(response{field: `"reasoning": "class_1",`}), 0, "reasoning", ""},
+		"no stop":        {label, always(response{content: "class_1class_1", finish: "length"}), 0, "no_stop", ""},
+		"other weights":  {label, always(response{content: "class_1"}), 1, "model", ""},
+		"no usage":       {label, always(response{content: "class_1", extraTokens: -promptTokens}), 1, "model", "no_usage"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			setUp(t, chats(c.prefix))
+			result, err := evaluate(t, train.Server{Model: "tuned"}, func(r gjson.Result) response { return response{content: c.prefix + digit(r)} })
+			must(t, err)
+			if s := result.Server; result.Score.Correct != 10 || causes(s.Warnings)+causes(s.Notes) != "" {
+				t.Fatalf("a correct server got %+v", s)
+			}
+			result, err = evaluate(t, train.Server{Model: "tuned", Against: "replies.jsonl"}, c.respond)
+			must(t, err)
+			s := result.Server
+			if causes(s.Warnings) != c.warning || causes(s.Notes) != c.note || s.Against.SameAnswers != c.correct ||
+				s.Against.Regressed != 10-c.correct || (result.Err() == nil) != (c.correct >= 5) {
+				t.Errorf("got %+v, %+v", s, s.Against)
+			}
+		})
+	}
+}
+
+func TestFailedRequestsAreNotScored(t *testing.T) {
+	setUp(t, chats("class_"))
+	result, err := evaluate(t, train.Server{Model: "tuned"}, func(r gjson.Result) response {
+		if digit(r) < "3" {
+			return response{status: http.StatusBadRequest}
+		}
+		return response{content: "class_" + digit(r)}
+	})
+	if exit.Code(t.Context(), err) != 1 || result.Examples != 7 || result.Score.Accuracy != 1 || result.Server.Unanswered != 3 {
+		t.Fatalf("got %+v, %v", result, err)
+	}
+	saved, _ := os.ReadFile("replies.jsonl")
+	if bytes.Count(saved, []byte(`"correct":`)) != 7 || bytes.Count(saved, []byte(`"error":`)) != 3 {
+		t.Errorf("saved %s", saved)
+	}
+}
+
+func TestUsageErrors(t *testing.T) {
+	for want, c := range map[string]struct {
+		rows   string
+		server train.Server
+	}{
+		`--server-model: ["base" "tuned"]`: {rows: chats("a")},
+		"scored by their likelihood":       {rows: `{"prompt": "Q", "choices": ["x", "y"], "answer": "y"}`},
+		"rows.jsonl:1: not a scored reply": {chats("a"), train.Server{Against: "rows.jsonl"}},
+		"has none of these prompts":        {chats("a"), train.Server{Against: os.DevNull}},
+	} {
+		setUp(t, c.rows)
+		if _, err := evaluate(t, c.server, nil); exit.Code(t.Context(), err) != exit.Usage || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}
+
+func TestImagesAreSentAsDataURLs(t *testing.T) {
+	setUp(t, `{"images": ["a.png"], "messages": [{"role": "user", "content": "Is <image> red?"}, {"role": "assistant", "content": "yes"}]}`)
+	image := hubmodel.PNG(16, 12, 1)
+	must(t, os.WriteFile("a.png", image, 0o666))
+	result, err := evaluate(t, train.Server{Model: "tuned"}, func(r gjson.Result) response {
+		if r.Get("messages.0.content.1.image_url.url").Str != "data:image/png;base64,"+base64.StdEncoding.EncodeToString(image) {
+			t.Errorf("request %s", r)
+		}
+		return response{content: "yes"}
+	})
+	must(t, err)
+	if result.Score.Correct != 1 || causes(result.Server.Warnings) != "image_size" {
+		t.Errorf("got %+v", result.Server)
+	}
+}
+
+func TestToolCallsWithRebuiltSchema(t *testing.T) {
+	template, err := os.ReadFile("../../../examples/tools/template.jinja")
+	must(t, err)
+	setUp(t, `{"tools": [{"description": "d", "name": "f", "parameters": {"properties": {}}}], "messages": [{"role": "user", "content": "Q"}, `+
+		`{"role": "assistant", "tool_calls": [{"name": "f", "arguments": {"n": 1}}]}, {"role": "tool", "content": "2"}, {"role": "assistant", "content": "Two."}]}`)
+	must(t, os.WriteFile("model/chat_template.jinja", template, 0o666))
+	for warning, call := range map[string]response{
+		"":            {field: `"tool_calls": [{"function": {"name": "f", "arguments": "{\"n\":1}"}}],`},
+		"tool_parser": {content: `<tool_call>{"name": "f", "arguments": {"n": 1}}</tool_call>`},
+	} {
+		result, err := evaluate(t, train.Server{Model: "tuned"}, func(r gjson.Result) response {
+			earlier := r.Get("messages.1.tool_calls.0")
+			if !earlier.Exists() {
+				return call
+			}
+			if r.Get("tools.0.function.name").Str != "f" || earlier.Get("function.arguments").Type != gjson.String ||
+				earlier.Get("id").Str != r.Get("messages.2.tool_call_id").Str {
+				t.Errorf("request %s", r)
+			}
+			return response{content: "Two."}
+		})
+		must(t, err)
+		if s := result.Server; result.Score.Correct != 2 || causes(s.Warnings) != warning || causes(s.Notes) != "tool_schema" {
+			t.Errorf("got %+v", s)
+		}
+	}
+}
