@@ -178,7 +178,7 @@ func (s *suite) chats(t *testing.T) {
 		t.Errorf("the fetched weights have the digest %s, want %s", got, original)
 	}
 	check(t, hubmodel.CheckExport(source, s.laptop.Path("/root/chats/"+dir+"/model")))
-	expect(t, s.run(t, home+"test -s "+dir+"/report.html; gofsdp report "+dir), `(?m)^.*shown.*[lL]earn|[lL]earn.*shown`)
+	expect(t, s.run(t, home+"test -s "+dir+"/report.html; test -s "+dir+"/Modelfile; gofsdp report "+dir), `(?m)^.*shown.*[lL]earn|[lL]earn.*shown`)
 	// The default sampling shows whether the model is sure of the end of its turn.
 	if got := s.run(t, home+"for seed in {1..6}; do gofsdp generate "+dir+"/model --chat --seed $seed -p '"+question+"'; done"); got != strings.Repeat(answer+"\n", 6) {
 		t.Errorf("gofsdp replies %q, want %q each time", got, answer)

@@ -62,7 +62,8 @@ func (m Model) fullModel() (dir string, commands []string) {
 	if m.Adapter == nil {
 		return "model", nil
 	}
-	return "merged", []string{"test -d merged || gofsdp checkpoint export adapter merged --precision bf16"}
+	dir = fmt.Sprint("merged-", m.Step) // a resumed run must not serve an earlier merge
+	return dir, []string{fmt.Sprintf("test -d %s || gofsdp checkpoint export adapter %[1]s --precision bf16", dir)}
 }
 
 // vllmObstacle returns why vLLM cannot apply the adapter, or "".

@@ -20,6 +20,7 @@ const (
 // Model is what serving needs to know of a run and its export.
 type Model struct {
 	Data     record.Data
+	Step     int // of the export
 	Family   string
 	Template *chat.Template // nil if the prompts were plain text
 	Adapter  *Adapter       // nil if the run has model/

@@ -79,12 +79,14 @@ func Survey(sample []Exchange, t *chat.Template, episodes bool) (s record.Servin
 	}
 	s.System = sharedSystem(sample, t)
 	instruction := toolInstruction(t)
-	withTools := slices.IndexFunc(sample, func(x Exchange) bool { return instruction != "" && strings.Contains(x.Prompt, instruction) })
-	if withTools >= 0 {
-		s.Tools = toolsIn(sample[withTools].Prompt)
+	withTools := slices.DeleteFunc(slices.Clone(sample), func(x Exchange) bool { return instruction == "" || !strings.Contains(x.Prompt, instruction) })
+	if len(withTools) > 0 {
+		s.Tools = toolsIn(withTools[0].Prompt)
 	}
-	if withTools >= 0 || episodes {
+	if len(withTools) > 0 || episodes {
 		s.ToolFormat = ToolFormat(t)
+	}
+	if 2*len(withTools) > len(sample) || episodes { // the sample has only last replies, which follow the calls
 		s.Answers = string(score.Calls)
 	}
 	return s

@@ -78,7 +78,7 @@ func readModel(dir, export string) (m serving.Model, _ error) {
 		return m, err
 	}
 	m = serving.Model{
-		Data: rec.Data, SequenceLength: cfg.Data.SequenceLength, TrainedTokenizer: cfg.Data.Tokenizer == "train",
+		Data: rec.Data, Step: rec.ExportedStep, SequenceLength: cfg.Data.SequenceLength, TrainedTokenizer: cfg.Data.Tokenizer == "train",
 		PromptFormats: promptFormats(cfg), ImageTokens: imagefeed.TrainedLimit(export),
 	}
 	m.Family, _ = rec.Model.Family.Get()

@@ -6,8 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-
-	"github.com/tidwall/gjson"
 )
 
 // Request is a chat completion if it has Messages, and otherwise a text completion of Prompt.

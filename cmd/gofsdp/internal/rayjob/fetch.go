@@ -294,10 +294,10 @@ func (s *session) printResults(got fetched, succeeded bool) {
 	if !succeeded && got.dir != "" {
 		s.printf("logs:   %s", filepath.Join(got.dir, "logs"))
 	}
-	if got.has(serving.GuideFile) {
-		s.printf("serving: %s", filepath.Join(got.dir, serving.GuideFile))
-	}
 	if got.has("report.html") {
 		s.printf("report: %s", filepath.Join(got.dir, "report.html"))
+	}
+	if got.has(serving.GuideFile) {
+		s.printf("serving: %s", filepath.Join(got.dir, serving.GuideFile))
 	}
 }
