@@ -23,8 +23,6 @@ type Pass struct {
 	weights *checkpoint.Weights // nil without a device, and after Load
 	model   *Ready              // nil before Load
 	run     func(context.Context, *Ready) error
-
-	zeroAdapter bool // leaves out the low-rank updates
 }
 
 // shapeFunc reads the input of a pass, sizes the options for it, and describes it.
@@ -122,11 +120,6 @@ func (p *Pass) Load(plan *fsdp.Plan, comms fsdp.Comms) error {
 	if a := p.adapter; a != nil {
 		tensors, err := a.Load()
 		if err == nil && plan.Adapter != nil {
-			for _, m := range plan.Adapter.Modules {
-				if p.zeroAdapter {
-					clear(tensors[m.B()])
-				}
-			}
 			err = writeAdapter(e, tensors)
 		}
 		if err != nil {
