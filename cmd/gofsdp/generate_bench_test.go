@@ -15,7 +15,7 @@ import (
 // BenchmarkGenerateMemory compares the peak memory of generate --input for 200,000 and 20,000 prompts.
 // They share most of their text, so that the model computes little. Run it with -benchtime=1x.
 func BenchmarkGenerateMemory(b *testing.B) {
-	prefix := rowWriter{rand.New(rand.NewPCG(1, 1)), 45, 0}.words(1)
+	prefix := rowWriter{rand.New(rand.NewPCG(1, 1)), 22, 0}.words(1)
 	dir := b.TempDir()
 	mustSucceed(b, os.CopyFS(dir+"/model", os.DirFS(plainModel)))
 	var files []string

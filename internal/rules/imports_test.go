@@ -34,7 +34,7 @@ var parts = map[string]part{
 	"fsdp":       {[]string{"model", "internal/vision", "collective", "device", "internal/int8gemm", "internal/rowshape", "internal/numformat/nf4", "internal/numformat/floats"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
 	"checkpoint": {[]string{"fsdp", "model", "collective", "safetensors", "record", "internal/numformat/floats", "internal/layout", "internal/dataformat/pixels"}, "it stores layouts and names, and knows no training"},
 	"data":       {[]string{"record", "internal/dataformat/sample", "internal/dataformat/generalprompts", "internal/dataformat/literal", "internal/dataformat/promptfile", "internal/dataformat/imageref", "internal/dataformat/boxes", "internal/dataformat/dataset", "internal/dataformat/pixels", "internal/base/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
-	"train":      {[]string{"train/internal/served", "internal/training/imagefeed", "internal/training/learningrate", "internal/training/reward", "internal/training/toolchat", "internal/modelfile/rowrecord", "internal/training/samplelimit", "internal/modelfile/adapter", "internal/training/optstep", "train/internal/grpo", "train/internal/forgetting", "internal/training/generalshape", "train/internal/tokenrow", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
+	"train":      {[]string{"train/internal/served", "internal/training/imagefeed", "internal/training/learningrate", "internal/training/reward", "internal/training/toolchat", "internal/modelfile/rowrecord", "internal/training/samplelimit", "internal/modelfile/adapter", "internal/training/optstep", "train/internal/grpo", "train/internal/forgetting", "internal/training/generalshape", "train/internal/tokenrow", "train/internal/spool", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
 	"launcher":   {[]string{"record"}, "it starts processes, and knows no tensors"},
 	"ray":        {[]string{"launcher"}, "it is one way to place agents"},
 	"config": {
@@ -111,6 +111,7 @@ var parts = map[string]part{
 
 	"train/internal/grpo":     {[]string{"train/internal/episode", "train/internal/rollout", "train/internal/task", "internal/training/optstep"}, "it supplies weighted batches, and knows no optimizer or run"},
 	"train/internal/episode":  {[]string{"train/internal/decode", "internal/training/toolchat", "internal/training/reward"}, "it generates turns and calls tools, and knows no training"},
+	"train/internal/spool":    {nil, "it queues values of any type"},
 	"train/internal/tokenrow": {nil, "it compares rows, and knows no files"},
 	"train/internal/probe":    {[]string{"internal/training/drift", "train/internal/decode", "data"}, "it measures drift, and knows no training"},
 	"train/internal/decode":   {[]string{"fsdp"}, "it generates token ids, and knows no text or training"},
