@@ -18,6 +18,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle/bundletest"
+	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
@@ -70,10 +71,12 @@ func (j drawnJob) String() string {
 
 // TestDrawnJobsStart takes random jobs through init, plan and deploy run. Each must start on pods that fit the
 // example's nodes, if necessary after following the advice that it gets, or be told that no setting would help.
+// With FULL=1 or -jobs, the twin of each job that starts also runs.
 func TestDrawnJobsStart(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	site := newManualSite(t)
+	bases := newTwinBases(t)
 	seed := testtier.Seed(t)
 	count := 6
 	mustSucceed(t, os.WriteFile(site.binary, bundletest.Program{}.Bytes(), 0o666)) // without padding, which is slow to compress
@@ -87,7 +90,19 @@ func TestDrawnJobsStart(t *testing.T) {
 			t.Log(job)
 			user := jobUser{manualReader: manualReader{site, t, t.TempDir()}, job: job, namespace: fmt.Sprint("job-", n)}
 			user.writeInputs()
-			user.startJob()
+			if !user.startJob() {
+				return
+			}
+			twin := newTwin(t, job, user.config(), user.plan)
+			line, err := json.Marshal(twin)
+			mustSucceed(t, err)
+			t.Logf("twin: %s", line)
+			t.Run("twin", func(t *testing.T) {
+				if *drawnJobs == 0 {
+					testtier.Full(t) // the gate has TestTwinsFinish
+				}
+				twin.run(t, bases, "cpu")
+			})
 		})
 	}
 }
@@ -100,6 +115,17 @@ type jobUser struct {
 	initFlags []string
 	runFlags  []string // of plan and deploy run
 	hasConfig bool     // init has succeeded
+	plan      string   // the latest output of plan --json
+}
+
+// config returns run.yaml with the advice that the user has followed.
+func (u *jobUser) config() (cfg config.Config) {
+	binding := config.Bind(&cfg)
+	binding.LoadFile(filepath.Join(u.dir, "run.yaml"))
+	for _, flag := range flagsNamed(u.runFlags, "--set") {
+		binding.Set(strings.TrimPrefix(flag, "--set="))
+	}
+	return cfg
 }
 
 func (u *jobUser) writeInputs() {
@@ -168,18 +194,18 @@ var (
 	hopeless  = regexp.MustCompile(`no setting makes it fit`)
 )
 
-func (u *jobUser) startJob() {
+func (u *jobUser) startJob() (started bool) {
 	const maxRemedies = 3
 	var outputs []string
 	for range 1 + maxRemedies {
 		obstacle := u.try()
 		if obstacle == "" {
 			u.t.Logf("job %s starts after %d remedies: %q", u.namespace, len(outputs), outputs)
-			return
+			return true
 		}
 		if hopeless.MatchString(obstacle) {
 			u.t.Logf("job %s cannot fit: %s", u.namespace, obstacle)
-			return
+			return false
 		}
 		outputs = append(outputs, obstacle)
 		if !u.followAdvice(obstacle) {
@@ -187,6 +213,7 @@ func (u *jobUser) startJob() {
 		}
 	}
 	u.t.Errorf("the job does not start after init %q and %q:\n%s", u.initFlags, u.runFlags, strings.Join(outputs, "\n-- then --\n"))
+	return false
 }
 
 // try runs the three commands, and returns the lines that tell why the job would not run, or "".
@@ -198,6 +225,7 @@ func (u *jobUser) try() (obstacle string) {
 		u.hasConfig = true
 	}
 	out, all, planErr := u.output(slices.Concat([]string{"plan", "run.yaml", "--json", "--hardware", "g6.12xlarge"}, u.runFlags))
+	u.plan = out
 	if out != "" {
 		var plan struct{ Built predict.Counts }
 		mustSucceed(u.t, json.Unmarshal([]byte(out), &plan))

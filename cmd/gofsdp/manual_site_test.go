@@ -113,11 +113,7 @@ func writeHubModel(in manualReader, shape model.Config) {
 		in.write("config.json", fmt.Sprintf(layout, strings.TrimSuffix(shape.Family, "_text"), shape.Tied, shape.JSON(), shape.Hidden))
 		in.write("preprocessor_config.json", `{"size": {"shortest_edge": 1048576, "longest_edge": 16777216},
 			"patch_size": 16, "merge_size": 2, "temporal_patch_size": 2, "image_mean": [0.5, 0.5, 0.5], "image_std": [0.5, 0.5, 0.5]}`)
-		template, err := os.ReadFile(in.dir + "/chat_template.jinja")
-		mustSucceed(in.t, err)
-		const tools = `{% if tools %}{{ '<|im_start|>system\n' + tools | tojson + '<|im_end|>\n' }}{% endif %}`
-		const calls = `{% for call in m.tool_calls or [] %}<tool_call>{{ call.function | tojson }}</tool_call>{% endfor %}`
-		in.write("chat_template.jinja", tools+strings.Replace(string(template), "{{ content(m) + ", "{{ content(m) }}"+calls+"{{ ", 1))
+		in.write("chat_template.jinja", hubmodel.ToolTemplate())
 	}
 }
 

@@ -75,6 +75,7 @@ func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus, bucket *
 	t.Run("LoRA", func(t *testing.T) { s.loraOnGPUs(t, owner.RayClusterName) })
 	t.Run("GRPO", func(t *testing.T) { s.grpo(t, cluster) })
 	t.Run("Replay", func(t *testing.T) { s.replay(t, cluster) })
+	t.Run("TwinOf27B", func(t *testing.T) { s.twinOf27B(t, owner.RayClusterName) })
 	t.Run("LargeInputs", func(t *testing.T) { s.largeInputs(t, cluster) })
 	t.Run("Images", func(t *testing.T) { s.images(t, cluster) })
 	t.Run("FailureAndRetry", func(t *testing.T) { s.failureAndRetry(t, cluster) })

@@ -117,21 +117,27 @@ func write(dir, config string, side int) error {
 
 // tokenizerFile has the bytes, a token for two newlines, and Qwen's added tokens.
 func tokenizerFile() ([]byte, error) {
-	texts := func(yield func(string, error) bool) { yield("a\n\nb\n\nc\n\n", nil) }
-	added := []string{"<|endoftext|>", "<|im_start|>", "<|im_end|>", "<think>", "</think>"}
-	t, err := tokenizer.Train(texts, tokenizer.Options{VocabSize: 257 + len(added), Pattern: tokenizer.Qwen35, SpecialTokens: added})
+	_, content, err := trainTokenizer("a\n\nb\n\nc\n\n", 262, []string{"<|endoftext|>", "<|im_start|>", "<|im_end|>"}, []string{"<think>", "</think>"})
+	return content, err
+}
+
+// trainTokenizer returns a tokenizer and its file. Its last ids are added tokens: the special ones, and then the plain ones.
+func trainTokenizer(text string, size int, special, plain []string) (*tokenizer.Tokenizer, []byte, error) {
+	texts := func(yield func(string, error) bool) { yield(text, nil) }
+	t, err := tokenizer.Train(texts, tokenizer.Options{VocabSize: size, Pattern: tokenizer.Qwen35, SpecialTokens: slices.Concat(special, plain)})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	content, err := t.MarshalJSON()
 	var file map[string]any
 	if err := errors.Join(err, json.Unmarshal(content, &file)); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	for _, token := range file["added_tokens"].([]any)[3:] {
+	for _, token := range file["added_tokens"].([]any)[len(special):] {
 		token.(map[string]any)["special"] = false
 	}
-	return json.Marshal(file)
+	content, err = json.Marshal(file)
+	return t, content, err
 }
 
 // tensors lists the decoder and, where the family has them, the vision encoder and a part of the mtp layer.

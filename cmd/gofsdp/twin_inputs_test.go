@@ -1,0 +1,129 @@
+package main
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/remote/hub/hubtest"
+	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+)
+
+// twinEnvironment rewards a call of its tool.
+const twinEnvironment = `class Shop:
+    def reset(self, **row): self.bought = 0
+    def get_reward(self): return self.bought
+    def buy(self):
+        "Buys."
+        self.bought = 1
+        return "ok"
+`
+
+// twinBases makes each narrow model once. A random model would neither stop nor ever earn a reward,
+// so each is briefly trained to think, and then to give a number or to call the tool.
+type twinBases struct {
+	dir string
+	mu  sync.Mutex
+}
+
+func newTwinBases(t *testing.T) *twinBases { return &twinBases{dir: t.TempDir()} }
+
+// isolatedReader runs commands in dir, with caches of their own.
+func isolatedReader(t *testing.T, dir string) manualReader {
+	env := append(os.Environ(), "XDG_CACHE_HOME="+dir+"/.cache", "HF_HOME="+dir+"/.hf", "HF_HUB_CACHE="+dir+"/.hf/hub", "PYTHONDONTWRITEBYTECODE=1")
+	env = append(env, "GOMAXPROCS=1") // with more ranks than cores, idle threads only spin
+	return manualReader{&manualSite{env: env}, t, dir}
+}
+
+// mustRun returns the standard output of a command that has to succeed.
+func (r manualReader) mustRun(args ...string) string {
+	r.t.Helper()
+	out, all, err := r.output(args)
+	if err != nil {
+		r.t.Fatalf("gofsdp %q: %v\n%s", args, err, all)
+	}
+	return out
+}
+
+// get returns the directory of a twin's base.
+func (b *twinBases) get(t *testing.T, w twin) string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	shape := manualModels()[w.Model]
+	r := isolatedReader(t, filepath.Join(b.dir, fmt.Sprint(shape.Family, "-", shape.Tied, "-", w.layers())))
+	base := r.dir + "/runs/base/model"
+	if _, err := os.Stat(base); err == nil {
+		return base
+	}
+	writer := twinRowWriter()
+	rows := repeatRows(300, func() string {
+		reply := []string{
+			`"content": "1"`, `"content": "2"`, `"content": "1"`, `"content": "2"`,
+			`"content": "", "tool_calls": [{"type": "function", "function": {"name": "buy", "arguments": {}}}]`,
+		}[writer.random.IntN(5)]
+		return fmt.Sprintf(`{"messages": [{"role": "user", "content": %q}, {"role": "assistant", "reasoning_content": "so", %s}]}`, writer.words(0.5), reply)
+	})
+	r.write("rows.jsonl", rows)
+	mustSucceed(t, hubmodel.WriteTwin(r.dir+"/random", shape, w.layers(), rows))
+	r.write("base.yaml", `{model: random, data: {path: [rows.jsonl], sequence_length: 64, holdout: 0}, scaling: {threads: 1},
+  train: {steps: 30, batch: 2, lr: 0.01, warmup: 3, export: bf16, baseline: none}, run: {name: base, checkpoint: {every: "off"}}}`)
+	r.mustRun("train", "base.yaml")
+	return base
+}
+
+func twinRowWriter() rowWriter { return rowWriter{rand.New(rand.NewPCG(1, 1)), 10, 0.3} }
+
+// writeRows writes rows.jsonl and what it refers to, and returns the flags that init needs for them.
+func (r *twinRun) writeRows() (flags []string) {
+	const images = 24
+	w := twinRowWriter()
+	row := func() string { return fmt.Sprintf(`{"prompt": %q, "answer": "%d"}`, w.words(0.5), 1+w.random.IntN(2)) }
+	switch r.Kind {
+	case "chats":
+		row = w.chat
+	case "images":
+		row = func() string { return w.chatAboutImage(images) }
+		for i := range images {
+			r.write(fmt.Sprint(i, ".png"), string(hubmodel.PNG(4+w.random.IntN(8), 4+w.random.IntN(8), uint64(i))))
+		}
+	case "dpo":
+		row = w.pair
+	case "grpo":
+		flags = []string{"--reward", "answer", "--set", "train.grpo.max_completion_length=12"}
+	case "tools":
+		r.write("shop.py", twinEnvironment)
+		flags = []string{"--environment", "shop.py:Shop", "--set", "train.grpo.max_completion_length=28"}
+	}
+	if r.isGRPO() {
+		flags = append(flags, "--set", "train.grpo.num_generations=4")
+	}
+	r.write("rows.jsonl", repeatRows(max(40, 2*r.batch()), row))
+	return append(flags, "--data", "rows.jsonl")
+}
+
+// provideModel puts the base where the real job had it, and returns the name of the model to start from.
+func (r *twinRun) provideModel(base string) string {
+	if r.Start == "local" {
+		mustSucceed(r.t, os.CopyFS(r.dir+"/base", os.DirFS(base)))
+		return "base"
+	}
+	const name = "twins/narrow" // the real name would imply its shape
+	hub := new(hubtest.Hub)
+	_, err := hub.Add(name, base, "")
+	mustSucceed(r.t, err)
+	server := httptest.NewServer(hub)
+	r.t.Cleanup(server.Close)
+	r.env = append(r.env, "HF_ENDPOINT="+server.URL, "HF_HUB_OFFLINE=0")
+	if r.Start == "hub" {
+		return name
+	}
+	r.write("first.jsonl", repeatRows(8, twinRowWriter().chat))
+	r.write("first.yaml", `{model: `+name+`, data: {path: [first.jsonl], sequence_length: 64, holdout: 0}, scaling: {threads: 1},
+  train: {steps: 2, batch: 1, baseline: none, lora: {rank: 8, merge: false}}, run: {name: first}}`)
+	r.mustRun("train", "first.yaml")
+	return "runs/first/adapter"
+}

@@ -1,0 +1,249 @@
+package main
+
+import (
+	"bufio"
+	"encoding/json"
+	"fmt"
+	"math"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// twinRun is a twin in its user's directory.
+type twinRun struct {
+	twin
+	manualReader
+	device string
+	base   string        // the directory of the narrow model
+	cfg    config.Config // as the run resolved it
+	record *record.Run
+}
+
+// run takes the twin from init through an interruption to its export and report, and checks their figures.
+func (w twin) run(t *testing.T, bases *twinBases, device string) {
+	r := &twinRun{twin: w, manualReader: isolatedReader(t, t.TempDir()), device: device, base: bases.get(t, w)}
+	initArgs := r.initArgs()
+	trainArgs := slices.Concat([]string{"train", "run.yaml"}, w.layoutFlags(), r.placeFlags("twin", device))
+	r.env = append(r.env, `GOFSDP_SIM={"efa":true}`)
+	// A short run can end before the signal arrives. It is then repeated with more steps.
+	const minSteps, maxSteps = 3, 48
+	for steps := minSteps; ; steps *= 2 {
+		r.mustRun(append(initArgs, "--set", fmt.Sprint("train.steps=", steps))...)
+		if stopped := r.interrupt(trainArgs); stopped > 0 && stopped < steps {
+			break
+		} else if steps == maxSteps {
+			t.Fatal("the run did not stop before its last step")
+		}
+		mustSucceed(t, os.RemoveAll(r.dir+"/runs/twin"))
+	}
+	t.Log(r.mustRun(trainArgs...))
+	r.checkRecord()
+	r.checkExport()
+	if device == "cpu" || !w.isGRPO() { // rounding changes GRPO's samples
+		r.compareWithOneRank()
+	}
+}
+
+// initArgs writes the inputs. Its flags repeat the choices that depend on the real sizes.
+func (r *twinRun) initArgs() []string {
+	args := slices.Concat([]string{"init", "run.yaml", "--force", "--model", r.provideModel(r.base)}, r.writeRows())
+	settings := map[string]string{}
+	if r.Replay {
+		args = append(args, "--replay")
+	}
+	if r.Base != "" {
+		args = append(args, "--lora")
+		settings["train.lora.base"] = r.Base
+		settings["train.lora.merge"] = fmt.Sprint(r.Merge)
+	}
+	if r.SizedAtInit {
+		settings["scaling.num_workers"] = fmt.Sprint(r.ranks())
+		settings["scaling.nodes"] = fmt.Sprint(r.nodes())
+	}
+	if r.Kind == "chats" || r.Kind == "images" {
+		settings[stepsize.Key] = fmt.Sprint(max(r.batch(), 8))
+	}
+	if r.Kind == "dpo" || !r.isGRPO() && r.MicroBatches > 1 { // a derived batch of short rows would need no accumulation
+		settings[stepsize.BatchKey] = fmt.Sprint(r.batch())
+	}
+	return append(args, setFlags(settings)...)
+}
+
+func (r *twinRun) placeFlags(name, device string) []string {
+	return setFlags(map[string]string{"run.name": name, "scaling.device": device, "scaling.threads": "1", "run.processes.deadline": "10m"})
+}
+
+var (
+	trainedStep = regexp.MustCompile(`^step +\d+/\d+ `)
+	stoppedStep = regexp.MustCompile(`stopped after step (\d+)`)
+)
+
+// interrupt sends SIGTERM after the first step, and returns the step at which the run stopped, or 0.
+func (r *twinRun) interrupt(args []string) (step int) {
+	command := exec.CommandContext(r.t.Context(), "gofsdp", args...)
+	command.Dir = r.dir
+	command.Env = r.env
+	pipe, err := command.StdoutPipe()
+	mustSucceed(r.t, err)
+	command.Stderr = command.Stdout
+	mustSucceed(r.t, command.Start())
+	var output strings.Builder
+	signaled := false
+	for lines := bufio.NewScanner(pipe); lines.Scan(); {
+		fmt.Fprintln(&output, lines.Text())
+		if !signaled && trainedStep.Match(lines.Bytes()) {
+			command.Process.Signal(syscall.SIGTERM) // fails only if the run has ended
+			signaled = true
+		}
+	}
+	r.t.Log(&output)
+	err = command.Wait()
+	status := command.ProcessState.Sys().(syscall.WaitStatus)
+	if err != nil && status.ExitStatus() != exit.Terminated && status.Signal() != syscall.SIGTERM {
+		r.t.Fatalf("gofsdp %q: %v", args, err)
+	}
+	if match := stoppedStep.FindStringSubmatch(output.String()); match != nil {
+		step, _ = strconv.Atoi(match[1])
+	}
+	return step
+}
+
+// checkRecord expects a result of everything that the config turns on.
+func (r *twinRun) checkRecord() {
+	binding := config.Bind(&r.cfg)
+	binding.LoadFile(r.dir + "/runs/twin/config.yaml")
+	mustSucceed(r.t, binding.Check())
+	run, err := record.LoadRun(r.dir + "/runs/twin/run.json")
+	mustSucceed(r.t, err)
+	r.record = run
+	strategy, _ := run.Strategy.Get()
+	_, pageErr := os.Stat(r.dir + "/runs/twin/report.html")
+	settings := r.cfg.Train
+	for what, holds := range map[string]bool{
+		"a success":         run.Outcome.State == record.Succeeded,
+		"one resume":        len(run.Attempts) == 2 && run.Attempts[1].ResumedStep > 0,
+		"its strategy":      r.ranks() == 1 || strategy == r.strategy(),
+		"its task's scores": !settings.Task.HeldOut || run.Task != nil && run.Task.Before != nil,
+		"its samples":       settings.Sample.HeldOut == 0 || len(run.HeldOutSamples) > 0,
+		"its drift":         !settings.Drift || run.Drift != nil,
+		"its replay":        !r.Replay || run.Data.ReplayExamples > 0,
+		"a report":          pageErr == nil && strings.Contains(r.mustRun("report", "runs/twin"), "held-out"),
+	} {
+		if !holds {
+			r.t.Errorf("the run lacks %s", what)
+		}
+	}
+}
+
+// tolerance bounds the relative rounding error of a loss.
+func (r *twinRun) tolerance() float64 {
+	if r.device != "cpu" || r.Base == "int8" {
+		return 0.02
+	}
+	return 1e-4
+}
+
+func (r *twinRun) expectClose(what string, got, want, tolerance float64) {
+	r.t.Helper()
+	if !(math.Abs(got-want) <= tolerance*max(math.Abs(want), 1)) {
+		r.t.Errorf("%s is %v, want %v", what, got, want)
+	}
+}
+
+// checkExport evaluates the export on the held-out rows.
+func (r *twinRun) checkExport() {
+	r.writeHeldOutRows("held-out.jsonl")
+	export := "runs/twin/model"
+	if r.Base != "" {
+		export = "runs/twin/adapter"
+	}
+	args := []string{"eval", export, "held-out.jsonl", "--json", "--threads", "1"}
+	switch r.Kind {
+	case "grpo":
+		args = append(args, "--reward", "answer")
+	case "tools":
+		args = append(args, "--environment", "shop.py:Shop")
+	}
+	if r.isGRPO() { // rounding can change a greedy reply
+		args = append(args, "--device", r.device, "--precision", r.cfg.Train.Precision)
+	}
+	var got struct {
+		BitsPerByte float64 `json:"bits_per_byte"` // unlike the loss, DPO's needs no reference
+		Reward      struct{ Mean float64 }
+	}
+	mustSucceed(r.t, json.Unmarshal([]byte(r.mustRun(args...)), &got))
+	if r.isGRPO() {
+		want := r.record.GRPO.Exported
+		if want == nil {
+			want = r.record.GRPO.After
+		}
+		r.expectClose("the export's reward", got.Reward.Mean, want.Metrics["reward"], 1e-6)
+		return
+	}
+	tolerance := r.tolerance()
+	if r.Base == "" {
+		tolerance = max(tolerance, 5e-3) // the export is rounded to bf16
+	}
+	want, _ := r.record.Figures.BitsPerByte.Get()
+	r.expectClose("the export's bits per byte", got.BitsPerByte, want, tolerance)
+}
+
+// writeHeldOutRows repeats the run's split of rows.jsonl.
+func (r *twinRun) writeHeldOutRows(name string) {
+	settings, err := r.cfg.Train.DataSettings(r.cfg.Data)
+	mustSucceed(r.t, err)
+	src, tok, _, err := new(train.Settings).LoRA.OpenModel(r.base, "fresh")
+	mustSucceed(r.t, err)
+	settings.Path = []string{filepath.Join(r.dir, "rows.jsonl")}
+	settings.CacheDir = r.t.TempDir()
+	settings = imagefeed.Enable(settings, src)
+	d, err := train.Work{Data: settings, Train: r.cfg.Train}.OpenData(r.t.Context(), src.Config, tok, nil)
+	mustSucceed(r.t, err)
+	defer d.Close()
+	content, err := os.ReadFile(settings.Path[0])
+	mustSucceed(r.t, err)
+	lines := slices.Collect(strings.Lines(string(content)))
+	var heldOut strings.Builder
+	for q, err := range (data.QuestionReader{}).HeldOut(r.t.Context(), settings, d) {
+		mustSucceed(r.t, err)
+		line, err := strconv.Atoi(q.Where[strings.LastIndex(q.Where, ":")+1:])
+		mustSucceed(r.t, err)
+		heldOut.WriteString(lines[line-1])
+	}
+	r.write(name, heldOut.String())
+}
+
+// compareWithOneRank repeats the run on one CPU rank, without the choices of auto or an interruption.
+func (r *twinRun) compareWithOneRank() {
+	settings := map[string]string(stepsize.ValuesOf(r.cfg))
+	if r.isGRPO() {
+		clear(settings) // it derives none
+	}
+	settings["train.precision"] = r.cfg.Train.Precision
+	plain := []string{"train", "run.yaml", "--ranks", "1", "--nodes", "1", "--strategy", "no_shard"}
+	r.mustRun(slices.Concat(plain, setFlags(settings), r.placeFlags("plain", "cpu"))...)
+	losses, norms := progressOf(r.t, r.dir+"/runs/twin")
+	wantLosses, wantNorms := progressOf(r.t, r.dir+"/runs/plain")
+	if len(losses) != len(wantLosses) || slices.Max(wantNorms) == 0 {
+		r.t.Fatalf("the gradient norms are %v, and on one rank %v", norms, wantNorms)
+	}
+	for i := range losses {
+		r.expectClose(fmt.Sprint("the loss of step ", i+1), losses[i], wantLosses[i], r.tolerance())
+		r.expectClose(fmt.Sprint("the gradient norm of step ", i+1), norms[i], wantNorms[i], 10*r.tolerance())
+	}
+}

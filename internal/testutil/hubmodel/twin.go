@@ -1,0 +1,91 @@
+package hubmodel
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// ToolTemplate returns a chat template of Qwen3.5's kind that also prints images, tools and calls.
+func ToolTemplate() string {
+	const tools = `{% if tools %}{{ '<|im_start|>system\n' + tools | tojson + '<|im_end|>\n' }}{% endif %}`
+	const calls = `{% for call in m.tool_calls or [] %}<tool_call>{{ call.function | tojson }}</tool_call>{% endfor %}`
+	return tools + strings.Replace(WithImages(template), "{{ content(m) + ", "{{ content(m) }}"+calls+"{{ ", 1)
+}
+
+const twinVocab = 768
+
+var (
+	twinSpecialTokens = strings.Fields("<|endoftext|> <|im_start|> <|im_end|> <|image_pad|> <|video_pad|> <|vision_start|> <|vision_end|>")
+	// With a whole call as one token, a twin learns it in a few steps, and generates it in a few passes.
+	twinPlainTokens = []string{"<think>", "</think>", "<tool_call>", "</tool_call>", `{"name": "buy", "arguments": {}}`}
+)
+
+// WriteTwin writes a random model with the family, the pattern of blocks and the tying of a real Qwen3.5,
+// but that many blocks, and the smallest widths that the GPU kernels support. It reads images and calls tools.
+// Its tokenizer is trained on text and on the built-in general prompts, which keeps their rows short.
+func WriteTwin(dir string, shape model.Config, layers int, text string) error {
+	tok, vocabulary, err := twinTokenizer(text)
+	if err != nil {
+		return err
+	}
+	var outer map[string]any
+	if err := json.Unmarshal(fmt.Appendf(nil, config, 4), &outer); err != nil {
+		return err
+	}
+	var inner map[string]any
+	if err := json.Unmarshal(narrow(shape, layers).JSON(), &inner); err != nil {
+		return err
+	}
+	inner["rope_parameters"] = json.RawMessage(
+		`{"rope_type": "default", "rope_theta": 10000000, "partial_rotary_factor": 0.25, "mrope_interleaved": true, "mrope_section": [4, 2, 2]}`)
+	inner["eos_token_id"], _ = tok.ID("<|endoftext|>")
+	outer["text_config"] = inner
+	outer["model_type"] = strings.TrimSuffix(shape.Family, "_text")
+	outer["tie_word_embeddings"] = shape.Tied
+	delete(outer, "architectures")
+	for key, name := range map[string]string{"image": "image_pad", "video": "video_pad", "vision_start": "vision_start", "vision_end": "vision_end"} {
+		outer[key+"_token_id"], _ = tok.ID("<|" + name + "|>")
+	}
+	content, err := json.Marshal(outer)
+	if err != nil {
+		return err
+	}
+	return errors.Join(
+		write(dir, string(content), 2),
+		AddImageSupport(dir),
+		os.WriteFile(filepath.Join(dir, "tokenizer.json"), vocabulary, 0o666),
+		os.WriteFile(filepath.Join(dir, "chat_template.jinja"), []byte(ToolTemplate()), 0o666),
+	)
+}
+
+func narrow(c model.Config, layers int) model.Config {
+	c.Layers = layers
+	c.Vocab = twinVocab
+	c.Hidden = 64
+	c.Heads = 1
+	c.KVHeads = 1
+	c.HeadSize = 64
+	c.RotarySize = 16
+	c.DeltaNet = model.DeltaNet{Pattern: c.DeltaNet.Pattern, KeyHeads: 1, ValueHeads: 2, KeySize: 32, ValueSize: 32}
+	if c.Experts.Count == 0 {
+		c.MLP = 64
+	} else {
+		c.Experts = model.Experts{Count: 4, Chosen: 2, Width: 64, SharedWidth: 64, Normalize: c.Experts.Normalize}
+	}
+	return c
+}
+
+// twinTokenizer leaves some rows of the embedding unused, as Qwen's does.
+func twinTokenizer(text string) (*tokenizer.Tokenizer, []byte, error) {
+	all := strings.Join(slices.Concat([]string{text}, generalprompts.Probes(), generalprompts.Replay()), "\n")
+	return trainTokenizer(all, twinVocab-8, twinSpecialTokens, twinPlainTokens)
+}
