@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"context"
 	"maps"
 	"net/http/httptest"
 	"path/filepath"
@@ -52,12 +53,19 @@ func TestAutoChoosesAgainOnFewerNodes(t *testing.T) {
 	}
 }
 
+// mirrorSession has a second rank that sends the same values as the first.
+type mirrorSession struct{ localSession }
+
+func (mirrorSession) Exchange(_ context.Context, _ string, value []byte) ([][]byte, error) {
+	return [][]byte{value, value}, nil
+}
+
 func TestRunnerResolvesAutoOverlap(t *testing.T) {
 	for overlap, want := range map[string]string{"auto": "full", "basic": "basic"} {
 		cfg := testConfig(t, newInputs(t), "scaling.num_workers=2", "scaling.sharding.overlap="+overlap)
 		r := registeredRank{
 			rank: &rank{
-				session: localSession{},
+				session: mirrorSession{},
 				start:   launcher.Start{World: 2},
 				cfg:     &cfg,
 				spec:    &spec{Open: derive.FindOpen(cfg, nil)},
@@ -113,7 +121,7 @@ func TestAutoBudgetIsCappedByFreeGPUMemory(t *testing.T) {
 	cfg := testConfig(t, "")
 	for free, want := range map[int64]int64{total - overhead/2: total, total / 2: total/2 + overhead} {
 		r := registeredRank{
-			rank:    &rank{session: localSession{}, cfg: &cfg},
+			rank:    &rank{session: localSession{}, start: launcher.Start{World: 1}, cfg: &cfg},
 			choice:  backend.ForProfile(backend.CUDA, "NVIDIA L4", 8),
 			backend: &backend.Rank{Device: fakeDevice{room: cuda.Room{Total: total, Unused: free}}},
 		}

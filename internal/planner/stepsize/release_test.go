@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
@@ -73,7 +74,7 @@ func gridExamples(t *testing.T) *Examples {
 	d, err := data.Prepare(t.Context(), cfg.Data, tok, nil)
 	must(t, err)
 	t.Cleanup(func() { must(t, d.Close()) })
-	examples, err := NewExamples(d, gridLength)
+	examples, err := NewExamples(d, gridLength, sample.Scale{})
 	must(t, err)
 	return examples
 }
