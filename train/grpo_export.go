@@ -15,10 +15,10 @@ import (
 // EvaluateExport returns the held-out reward of the exported weights of a finished GRPO run, because
 // rounding to bf16 can undo small updates. It gives the engine the file's values, so it must be the run's
 // last use. It is collective. The result is zero for other objectives, without held-out prompts, and for
-// an adapter merged with a quantized base, which the engine cannot hold.
+// exports that the engine cannot hold: a merge with a quantized base, and an int8 run's adapter, which is for the original base.
 func (r *Run) EvaluateExport(ctx context.Context, sum Summary) (_ Evaluation, err error) {
 	switch s := r.Work.Train; {
-	case !s.objective().evaluatesExport || r.size().heldOut == 0 || s.LoRA.mergesQuantized():
+	case !s.objective().evaluatesExport || r.size().heldOut == 0 || s.LoRA.mergesQuantized() || r.Plan.Int8:
 		return Evaluation{}, nil
 	case !s.EvaluatesExport(): // nothing is rounded
 		return sum.HeldOut, nil

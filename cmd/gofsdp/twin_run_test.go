@@ -188,11 +188,7 @@ func (r *twinRun) checkExport() {
 	}
 	mustSucceed(r.t, json.Unmarshal([]byte(r.mustRun(args...)), &got))
 	if r.isGRPO() {
-		want := r.record.GRPO.Exported
-		if want == nil {
-			want = r.record.GRPO.After
-		}
-		r.expectClose("the export's reward", got.Reward.Mean, want.Metrics["reward"], 1e-6)
+		r.checkExportedReward(got.Reward.Mean)
 		return
 	}
 	tolerance := r.tolerance()
@@ -201,6 +197,21 @@ func (r *twinRun) checkExport() {
 	}
 	want, _ := r.record.Figures.BitsPerByte.Get()
 	r.expectClose("the export's bits per byte", got.BitsPerByte, want, tolerance)
+}
+
+// checkExportedReward allows a few other replies only where the run makes no claim about its export.
+func (r *twinRun) checkExportedReward(got float64) {
+	rewards := r.record.GRPO
+	switch {
+	case r.Base == "int8" && rewards.Exported != nil:
+		r.t.Error("the reward on the int8 base is recorded as that of the export")
+	case r.Base == "int8":
+		r.expectClose("the reward on the original base", got, rewards.After.Metrics["reward"], 0.2)
+	case r.Merge: // eval has scored the adapter, and Exported is of the merged model
+		r.expectClose("the adapter's reward", got, rewards.After.Metrics["reward"], 1e-6)
+	default:
+		r.expectClose("the export's reward", got, rewards.Exported.Metrics["reward"], 1e-6)
+	}
 }
 
 // writeHeldOutRows repeats the run's split of rows.jsonl.
