@@ -133,6 +133,18 @@ func TestDiagnosis(t *testing.T) {
 	}
 }
 
+func TestEqualRepliesMatchInASubsetOfRows(t *testing.T) {
+	setUp(t, chats("a")+chats("a_longer_label_"))
+	respond := func(gjson.Result) response { return response{content: "a_long_wrong_label"} }
+	_, err := evaluate(t, train.Server{Model: "tuned"}, respond)
+	must(t, errors.Join(err, os.WriteFile("rows.jsonl", []byte(chats("a")), 0o666)))
+	result, err := evaluate(t, train.Server{Model: "tuned", Against: "replies.jsonl"}, respond)
+	must(t, err)
+	if a := result.Server.Against; a.SameAnswers != 10 {
+		t.Errorf("got %+v", a)
+	}
+}
+
 func TestFailedRequestsAreNotScored(t *testing.T) {
 	setUp(t, chats("class_"))
 	result, err := evaluate(t, train.Server{Model: "tuned"}, func(r gjson.Result) response {

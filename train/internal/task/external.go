@@ -29,7 +29,9 @@ type Verdict struct {
 
 // SameAnswer compares two replies to one example by value, since servers reformat tool calls.
 func (v *Verdict) SameAnswer(other *Verdict) bool {
-	if v.Answer == other.Answer {
+	// A long wrong answer is cut where the task's longest right one ends, which depends on the sample of rows.
+	sameReply := v.Reply == other.Reply || other.CutOff && other.Reply != "" && strings.HasPrefix(v.Reply, other.Reply)
+	if v.Answer == other.Answer || sameReply && !v.Correct && !other.Correct {
 		return true
 	}
 	a, b := parseAnswer(v.Answer), parseAnswer(other.Answer)
