@@ -21,7 +21,7 @@ func (s *suite) twinOf27B(t *testing.T, cluster string) {
 		sed '1~2s/No/Yes/' base.jsonl >chats.jsonl`)
 	log := s.start(t, home+`gofsdp init twin.yaml --model ./base --data chats.jsonl --lora --set train.steps=3 --set train.lora.merge=false
 		gofsdp deploy run twin.yaml --ranks 8 --nodes 2 --strategy pipeline --set train.micro_batch=1 \
-			--set train.recompute=block --set train.recompute_blocks=10 \
+			--set train.recompute=selective --set train.head_rows=800 \
 			--set scaling.device=cpu --set scaling.threads=1 --ray-cluster `+cluster).wait(t, 0)
 	expect(t, log, `8 ranks as 1x8 \(pipeline\)`, `task accuracy: \d`, `samples: answering`, `(?m)^adapter: +runs/twin-\S+/adapter$`)
 	s.run(t, home+"test -s runs/*/report.html")
