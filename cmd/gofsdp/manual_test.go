@@ -144,7 +144,7 @@ func (r manualReader) follow(args []string) {
 		r.write("runs/NAME/replies.jsonl", manualRows(generatedRow))
 	case "eval", "generate":
 		printed = manualRows(generatedRow)
-		if command == "eval" || slices.Contains(args, "--input") {
+		if command == "eval" && !slices.Contains(args, "--server") || slices.Contains(args, "--input") { // e2e/serving has the servers
 			r.run(slices.Concat([]string{"deploy"}, args, []string{"--dry-run"})...)
 		}
 	}
