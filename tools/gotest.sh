@@ -10,6 +10,9 @@ set -euo pipefail
 # Property tests follow testtier.Seed.
 [ -n "${FULL:-}" ] || export RAPID_SEED=${RAPID_SEED:-${GOFSDP_SEED:-1}}
 
+# No test may ask a cloud's metadata service for credentials.
+export AWS_EC2_METADATA_DISABLED=true
+
 # The linker and the tests are short-lived, so memory is cheaper for them than garbage collection.
 export GOGC=${GOGC:-300}
 
