@@ -6,9 +6,11 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
 	"github.com/gofsdp/gofsdp/internal/remote/hub/hubtest"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 )
@@ -68,7 +70,8 @@ func (b *twinBases) get(t *testing.T, w twin) string {
 		return fmt.Sprintf(`{"messages": [{"role": "user", "content": %q}, {"role": "assistant", "reasoning_content": "so", %s}]}`, writer.words(0.5), reply)
 	})
 	r.write("rows.jsonl", rows)
-	mustSucceed(t, hubmodel.WriteTwin(r.dir+"/random", shape, w.layers(), rows))
+	texts := slices.Concat([]string{rows}, generalprompts.Probes(), generalprompts.Replay())
+	mustSucceed(t, hubmodel.WriteTwin(r.dir+"/random", shape, w.layers(), texts))
 	r.write("base.yaml", `{model: random, data: {path: [rows.jsonl], sequence_length: 64, holdout: 0}, scaling: {threads: 1},
   train: {steps: 30, batch: 2, lr: 0.01, warmup: 3, export: bf16, baseline: none}, run: {name: base, checkpoint: {every: "off"}}}`)
 	r.mustRun("train", "base.yaml")

@@ -6,11 +6,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -31,9 +28,10 @@ var (
 
 // WriteTwin writes a random model with the family, the pattern of blocks and the tying of a real Qwen3.5,
 // but that many blocks, and the smallest widths that the GPU kernels support. It reads images and calls tools.
-// Its tokenizer is trained on text and on the built-in general prompts, which keeps their rows short.
-func WriteTwin(dir string, shape model.Config, layers int, text string) error {
-	tok, vocabulary, err := twinTokenizer(text)
+// Its tokenizer is trained on texts, which keeps their rows short.
+func WriteTwin(dir string, shape model.Config, layers int, texts []string) error {
+	const unusedRows = 8 // Qwen's embedding has some too
+	tok, vocabulary, err := trainTokenizer(strings.Join(texts, "\n"), twinVocab-unusedRows, twinSpecialTokens, twinPlainTokens)
 	if err != nil {
 		return err
 	}
@@ -82,10 +80,4 @@ func narrow(c model.Config, layers int) model.Config {
 		c.Experts = model.Experts{Count: 4, Chosen: 2, Width: 64, SharedWidth: 64, Normalize: c.Experts.Normalize}
 	}
 	return c
-}
-
-// twinTokenizer leaves some rows of the embedding unused, as Qwen's does.
-func twinTokenizer(text string) (*tokenizer.Tokenizer, []byte, error) {
-	all := strings.Join(slices.Concat([]string{text}, generalprompts.Probes(), generalprompts.Replay()), "\n")
-	return trainTokenizer(all, twinVocab-8, twinSpecialTokens, twinPlainTokens)
 }
