@@ -65,7 +65,7 @@ type Report struct {
 	predictions []prediction      // nil without a profile or strategy: auto
 	compression []compressionGain
 	lastReading *dataReading    // see readData
-	findOnce    sync.Once       // see findData
+	dataSought  bool            // see findData
 	sampler     *sample.Sampler // nil unless the data was found
 }
 

@@ -77,21 +77,27 @@ func (r *Report) hasLargeData() bool {
 // findData gives r.local its data on this machine, or placeholders from which a sample is read. It reports
 // whether there is any to read, and returns the context for that.
 func (r *Report) findData(ctx context.Context) (_ context.Context, found bool) {
-	r.findOnce.Do(func() {
-		local := r.local
-		sampler := fetch.NewSampler(ctx, local.Data)
-		fetching, listed := sample.With(ctx, sampler), r.onS3
-		if local.Train.Infers() { // its estimate needs no rows
-			fetching, listed = hub.CacheOnly(fetching), nil
-		}
-		if sampler == nil || !r.hubListed || !workload.ListsAllData(&local, listed) ||
-			fetch.Data(fetching, &local.Data, &local.Train.Task.Path, nil) != nil || !allExist(configkey.Values(&local, configkey.Datasets)) {
-			return
-		}
-		r.local = local
-		r.sampler = sampler
-	})
+	if !r.dataSought {
+		r.dataSought = true
+		r.fetchData(ctx)
+	}
 	return sample.With(ctx, r.sampler), r.sampler != nil
+}
+
+// fetchData sets r.local and r.sampler, or neither if the data is not available.
+func (r *Report) fetchData(ctx context.Context) {
+	local := r.local
+	sampler := fetch.NewSampler(ctx, local.Data)
+	fetching, listed := sample.With(ctx, sampler), r.onS3
+	if local.Train.Infers() { // its estimate needs no rows
+		fetching, listed = hub.CacheOnly(fetching), nil
+	}
+	if sampler == nil || !r.hubListed || !workload.ListsAllData(&local, listed) ||
+		fetch.Data(fetching, &local.Data, &local.Train.Task.Path, nil) != nil || !allExist(configkey.Values(&local, configkey.Datasets)) {
+		return
+	}
+	r.local = local
+	r.sampler = sampler
 }
 
 // CheckData returns the usage error with which the run would reject the rows that were
