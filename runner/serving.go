@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
@@ -24,6 +25,10 @@ func surveyRows(run *train.Run) record.Serving {
 
 // writeServingFiles writes serving.md and the Modelfile of a concluded run. It never changes the run's outcome.
 func (c *coordinator) writeServingFiles(ctx context.Context) {
+	// A cleaner of TMPDIR may have removed the working copy of a long run on S3.
+	if c.rec.Outcome.State == record.Succeeded && !hfcache.Exists(c.dir.ConfigFile()) {
+		_, _ = c.dir.WriteConfig(c.configFile.Marshal()) // reading it reports a failure
+	}
 	portable := c.spec.Cluster || c.location() != c.dir.Path()
 	written, _, err := servingfiles.Write(context.WithoutCancel(ctx), c.dir.Path(), portable)
 	if err != nil {
