@@ -2,6 +2,7 @@ package kube
 
 import (
 	"regexp"
+	"slices"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
@@ -14,7 +15,8 @@ import (
 func (s *suite) twinOf27B(t *testing.T, cluster string) {
 	const home = "cd ~/twin\n"
 	shape, _ := model.Builtin("qwen3.5-27b")
-	check(t, hubmodel.WriteTwin(s.laptop.Path("/root/twin/random"), shape, 16, append(generalprompts.Probes(), generalprompts.Replay()...)))
+	texts := slices.Repeat(append(generalprompts.Probes(), generalprompts.Replay()...), 2) // a merge must occur twice
+	check(t, hubmodel.WriteTwin(s.laptop.Path("/root/twin/random"), shape, 16, texts))
 	s.run(t, home+`printf '{"messages": [{"role": "user", "content": "%s?"}, {"role": "assistant", "content": "No"}]}\n' {1..60} >base.jsonl
 		echo '{model: random, data: {path: [base.jsonl], sequence_length: 64, holdout: 0},
   train: {steps: 20, batch: 1, lr: 0.01, baseline: none}, scaling: {threads: 1}}' >base.yaml
