@@ -80,7 +80,7 @@ func (c *Config) chooseBase() {
 	const key, unmeasured = "train.lora.base", "4-bit frozen weights, whose effect on quality is unmeasured; full (bf16) is predicted to "
 	gpus, profile, memory := c.targetGPUs()
 	params := float64(c.model.Config.NumParams())
-	room := maxUnquantizedParams * memory * float64(gpus) / defaultGPUs
+	room := memory * max(maxUnquantizedParams*float64(gpus)/defaultGPUs, maxReplicatedParams)
 	isDefault := gpus == defaultGPUs && profile.Name == defaultHardware
 	switch gathers := c.model.gathersExperts() && params > memory*maxReplicatedParams; {
 	case params > room && isDefault && params <= nf4Gain*room:

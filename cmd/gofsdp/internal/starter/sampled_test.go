@@ -140,6 +140,7 @@ func TestNF4FollowsTheNamedHardware(t *testing.T) {
 		{"qwen2.5-72b", h100 + "scaling.num_workers=2", "2 GPUs of p5.48xlarge"},
 		{"qwen3-32b", "scaling.num_workers=4", "4 GPUs of g6.12xlarge"},
 		{"qwen3-32b", "scaling.device=cpu scaling.num_workers=1", ""},
+		{"qwen3.5-9b", "scaling.hardware=g6.xlarge", ""},
 		{"qwen3.5-35b-a3b", h100, ""},
 	} {
 		got := &Config{options: Options{Set: strings.Fields(c.set)}, reasons: map[string]string{}, model: &baseModel{}}
