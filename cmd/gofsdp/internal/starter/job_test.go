@@ -165,9 +165,9 @@ func TestInitNotesJobThatDoesNotFit(t *testing.T) {
 	testtier.Long(t)
 	enterTempDir(t)
 	writeChats(t, 100, 290)
-	for name, flags := range map[string]string{"qwen3.5-4b": "--lora", "qwen3.5-27b": "--lora --set train.lora.base=nf4"} {
+	for name, flags := range map[string]string{"qwen3.5-4b": "--lora", "qwen3-14b": "--lora --set train.lora.base=int8"} {
 		t.Run(name, func(t *testing.T) {
-			if name == "qwen3.5-27b" {
+			if name == "qwen3-14b" {
 				testtier.Full(t)
 			}
 			_, printed := initFromHub(t, name, Options{Set: []string{"scaling.hardware=g6.xlarge"}})
