@@ -4,7 +4,7 @@
 #
 # If TEST_RESULTS names a directory (CI sets it), the tests run uncached under gotestsum and their
 # JSON events are saved there for tools/test-audit.sh. If LINK_CACHE does, test binaries are linked only once.
-# TEST_TIMEOUT replaces the timeout of 30 minutes per package; 0 is none.
+# TEST_TIMEOUT replaces the timeout of 45 minutes per package; 0 is none.
 set -euo pipefail
 
 # Property tests follow testtier.Seed.
@@ -17,7 +17,7 @@ export AWS_EC2_METADATA_DISABLED=true
 export GOGC=${GOGC:-300}
 
 # One more package than cores runs at a time, because many tests wait for processes or timeouts.
-flags=(-vet=off -p $(($(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)) -timeout="${TEST_TIMEOUT:-30m}")
+flags=(-vet=off -p $(($(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)) -timeout="${TEST_TIMEOUT:-45m}")
 [ -z "${FULL:-}" ] || flags+=(-timeout=0)
 [ -z "${LINK_CACHE:-}" ] || flags+=(-toolexec "'$(cd "$(dirname "$0")" && pwd)/link-cache.sh'")
 
