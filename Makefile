@@ -8,10 +8,13 @@ ON_LINUX := $(filter Linux,$(shell uname -s))
 # Never download another Go toolchain during a build.
 export GOTOOLCHAIN := local
 
+# This tag keeps a second JSON library out of Arrow. A -tags flag replaces that of GOFLAGS, so it must repeat the tag.
+BASE_TAGS := arrow_json_stdlib
+
 # With -trimpath, all targets, clones and the release share one set of compiled packages. Stripped binaries link
 # faster, and leave 20 MiB more of Ray's upload limit. They have no DWARF, so the compiler need not generate it.
 # The user's flags win: GOFLAGS='-ldflags= -gcflags=all=' keeps the symbols and DWARF.
-DEFAULT_GOFLAGS := -trimpath -ldflags=-s -gcflags=all=-dwarf=false
+DEFAULT_GOFLAGS := -trimpath -ldflags=-s -gcflags=all=-dwarf=false -tags=$(BASE_TAGS)
 GOFLAGS := $(DEFAULT_GOFLAGS) $(filter-out $(DEFAULT_GOFLAGS),$(shell go env GOFLAGS 2>/dev/null))
 export GOFLAGS
 
@@ -95,7 +98,7 @@ endif
 .PHONY: build-sim
 build-sim: need-go need-cc ## Build bin/gofsdp-sim, which includes the GPU simulator
 	@mkdir -p bin
-	go build -buildvcs=auto -tags sim -o bin/gofsdp-sim ./cmd/gofsdp
+	go build -buildvcs=auto -tags sim,$(BASE_TAGS) -o bin/gofsdp-sim ./cmd/gofsdp
 
 # ---- Benchmarks
 
@@ -313,7 +316,7 @@ test-nocgo: need-go ## Test the build without cgo, which uses the Go reference k
 
 .PHONY: test-sim
 test-sim: need-go need-cc ## Run the tests that need the GPU simulator (build tag sim)
-	tools/test-tagged.sh sim ./...
+	tools/test-tagged.sh sim,$(BASE_TAGS) ./...
 
 .PHONY: fuzz
 fuzz: need-go need-cc ## Fuzz every target for FUZZTIME
@@ -348,13 +351,13 @@ endif
 
 .PHONY: witness
 witness: need-go need-cc .cache/witness/libcuda.a ## Cross-check the CUDA binding against a third-party one, on the simulator (network once, Python)
-	$(in-witness) go vet -tags cu,sim ./...
-	$(in-witness) $(GO_TEST) -tags cu,sim ./...
+	$(in-witness) go vet -tags cu,sim,$(BASE_TAGS) ./...
+	$(in-witness) $(GO_TEST) -tags cu,sim,$(BASE_TAGS) ./...
 
 .PHONY: witness-binary
 witness-binary: need-go need-cc .cache/witness/libcuda.a ## Build that cross-check as bin/witness.test; its -gpu flag uses a real GPU
 	@mkdir -p bin
-	$(in-witness) go test -c -tags cu,sim -ldflags '-s -w' -o $(CURDIR)/bin/witness.test .
+	$(in-witness) go test -c -tags cu,sim,$(BASE_TAGS) -ldflags '-s -w' -o $(CURDIR)/bin/witness.test .
 
 .cache/witness/libcuda.a: .venv/witness/ready cuda/witness/libcuda.sh
 	sh cuda/witness/libcuda.sh "$(WITNESS_HEADERS)" $(@D)
@@ -546,16 +549,16 @@ lint-format: $(TOOLS)/built
 .PHONY: lint-packages
 lint-packages: need-go need-cc $(TOOLS)/built
 	go vet $(PACKAGES)
-	go vet -tags $(TAGS) $(PACKAGES)
+	go vet -tags $(TAGS),$(BASE_TAGS) $(PACKAGES)
 	$(STATICCHECK) $(PACKAGES)
-	$(STATICCHECK) -tags $(TAGS) $(PACKAGES)
+	$(STATICCHECK) -tags $(TAGS),$(BASE_TAGS) $(PACKAGES)
 
 .PHONY: lint-deadcode
 lint-deadcode: need-go need-cc $(TOOLS)/built
 ifneq ($(ON_LINUX),)
 	@# The simulator's functions are called from C, which deadcode does not see.
 	@# With -trimpath, cached cgo output carries the paths of whichever checkout built it first.
-	@set -e; dead=$$(GOFLAGS=-gcflags=all=-dwarf=false PATH="$(CURDIR)/tools/lint:$$PATH" REAL_CC="$(CC)" CC=empty-c.sh $(TOOLS)/deadcode -test -tags $(TAGS) ./...); \
+	@set -e; dead=$$(GOFLAGS=-gcflags=all=-dwarf=false PATH="$(CURDIR)/tools/lint:$$PATH" REAL_CC="$(CC)" CC=empty-c.sh $(TOOLS)/deadcode -test -tags $(TAGS),$(BASE_TAGS) ./...); \
 		dead=$$(echo "$$dead" | sed '/^cuda\/sim\/[a-z0-9_]*\.go:/d'); if [ -n "$$dead" ]; then \
 		echo "unreachable functions:"; echo "$$dead"; exit 1; fi
 endif

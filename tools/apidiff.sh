@@ -4,8 +4,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 apidiff=$PWD/.cache/tools/apidiff
 module=$(go list -m)
-# The Makefile's compiler flags let all trees share the build cache. The tag includes the simulator's API.
-export GOFLAGS='-trimpath -gcflags=all=-dwarf=false -tags=sim'
+# The Makefile's compiler flags let all trees share the build cache. The tag sim includes the simulator's API.
+export GOFLAGS='-trimpath -gcflags=all=-dwarf=false -tags=sim,arrow_json_stdlib'
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs exactly the tests that a build tag adds: tools/test-tagged.sh TAG PACKAGE...
+# Runs exactly the tests that build tags add: tools/test-tagged.sh TAG[,TAG] PACKAGE...
 # Tests are selected by their file's build constraint, so renaming one cannot drop it.
 set -euo pipefail
 cd "$(dirname "$0")/.."

@@ -93,7 +93,9 @@ func runScripts(t *testing.T, dir string) {
 				return testtier.IsFull(), nil
 			}
 			if name == "sim" { // whether the program has the simulator
-				return slices.ContainsFunc(build.Settings, func(s debug.BuildSetting) bool { return s.Key == "-tags" && s.Value == "sim" }), nil
+				return slices.ContainsFunc(build.Settings, func(s debug.BuildSetting) bool {
+					return s.Key == "-tags" && slices.Contains(strings.Split(s.Value, ","), "sim")
+				}), nil
 			}
 			return false, fmt.Errorf("unknown condition %q", name)
 		},

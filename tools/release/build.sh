@@ -5,7 +5,7 @@ set -euo pipefail
 mkdir -p "$1"
 out=$(realpath "$1")
 cd "$(dirname "$0")/../.."
-export LC_ALL=C CGO_ENABLED=1 GOAMD64=v1 GOFLAGS='-trimpath -gcflags=all=-dwarf=false' CGO_CFLAGS='-O2 -Wno-deprecated-declarations'
+export LC_ALL=C CGO_ENABLED=1 GOAMD64=v1 GOFLAGS='-trimpath -gcflags=all=-dwarf=false -tags=arrow_json_stdlib' CGO_CFLAGS='-O2 -Wno-deprecated-declarations'
 name=gofsdp-$(go env GOOS)-$(go env GOARCH)
 tar=$(command -v gtar || echo tar)
 max_glibc=2.34 # Amazon Linux 2023, the base of the AWS image
