@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/literal"
@@ -66,12 +67,12 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 		return nil, errNoChats
 	}
 	if !c.examples {
-		if b.key = c.correctedKey(c.digest); len(b.lengths) <= 1<<16 {
+		if b.key = c.CorrectedKey(c.digest); len(b.lengths) <= 1<<16 {
 			b.width = 2
 		}
 		return b, nil
 	}
-	if slices.Contains(c.salts, literalResults) {
+	if slices.Contains(c.Corrections.Salts, literalResults) {
 		b.encoder = literalEncoder{e, c.tokenizer}
 	}
 	var template [32]byte
@@ -79,18 +80,18 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 		if c.settings.Tokenizer == TokenizerTrain {
 			return nil, errors.New("data.tokenizer: chats need a chat template, which a newly trained tokenizer lacks; use an instruct model's tokenizer")
 		}
-		if b.template, err = c.chat(); err != nil {
+		if b.template, err = c.ChatTemplate(); err != nil {
 			return nil, fmt.Errorf("data.path: the rows are chats: %w", err)
 		}
 		b.replyEnd = sync.OnceValue(func() int32 { return append(b.template.StopTokens(e), eot)[0] })
 		if template = b.template.Digest(); b.template.Corrected() {
-			c.correctTokens(exactTemplate)
+			c.CorrectTokens(rowdecode.ExactTemplate)
 		}
 		for _, note := range b.template.Notes() {
 			c.log("warning: data.chat_template: %s", note)
 		}
 	}
-	b.key = c.correctedKey(sha256.Sum256(fmt.Appendf(nil, "gofsdp tokens %d\n%x %x %v %v%s%s",
+	b.key = c.CorrectedKey(sha256.Sum256(fmt.Appendf(nil, "gofsdp tokens %d\n%x %x %v %v%s%s",
 		exampleFormat, c.digest, template, c.settings.Loss == lossOnAll, c.settings.BadRows == skipBadRows, c.sourceSalt(), c.images.salt())))
 	if c.chats && c.settings.ChatRendering != wholeChats {
 		b.replyKey = sha256.Sum256(fmt.Appendf(nil, "gofsdp replies 1\n%x %x", b.key, c.replies.variables))
@@ -140,7 +141,7 @@ func (b *builder) write(ctx context.Context, f *os.File) error {
 	}
 	tokensSum, indexSum := crc32.New(castagnoli), crc32.New(castagnoli)
 	tokens, index := io.MultiWriter(f, tokensSum), bufio.NewWriterSize(io.MultiWriter(spill, indexSum), 64<<10)
-	h := header{examples: b.corpus.examples, pairs: b.corpus.settings.Rows == preferenceRows, width: uint32(b.width), key: b.key, endOfText: uint32(b.endOfText), maxID: uint32(b.endOfText)}
+	h := header{examples: b.corpus.examples, pairs: b.corpus.settings.Rows == rowdecode.PreferenceRows, width: uint32(b.width), key: b.key, endOfText: uint32(b.endOfText), maxID: uint32(b.endOfText)}
 	meter := newMeter(ctx, "tokenized", b.corpus.stats.TextBytes, b.corpus.log)
 	var doc entry // sum of the current document's pieces
 	var rejected error
@@ -224,8 +225,8 @@ func (b *builder) encodeAll(ctx context.Context, take func(*batch) error) error 
 		defer close(ordered)
 		x, retained := <-free, 0
 		err := b.corpus.each(groupCtx, func(d *document) error {
-			x.docs, x.size = append(x.docs, *d), x.size+d.size()
-			if retained += len(d.row.JSON()) + len(d.text) + len(d.images)*pieceBytes/batchImages; retained < pieceBytes && len(x.docs) < batchDocuments {
+			x.docs, x.size = append(x.docs, *d), x.size+d.Size()
+			if retained += len(d.Row.JSON()) + len(d.Text) + len(d.images)*pieceBytes/batchImages; retained < pieceBytes && len(x.docs) < batchDocuments {
 				return nil
 			}
 			submit(x)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
@@ -22,54 +23,6 @@ var (
 	// errPreference is never a reason to skip a row, since a dataset has only such rows.
 	errPreference = chat.ErrPairs
 )
-
-func preferenceError(chosen, rejected string) error {
-	mapping := ""
-	if !slices.ContainsFunc(columns.PairLayouts, func(l columns.Layout) bool { return l.Answer == chosen && l.Rejected == rejected }) {
-		mapping = fmt.Sprintf(`, with gofsdp init --answer-column %.40s --rejected-column %.40s`, chosen, rejected)
-	}
-	return fmt.Errorf("columns %.40q and %.40q: %w%s; to fine-tune on the preferred answers alone, use gofsdp init --answer-column %[1]q, "+
-		`or set data.template.completion to "{{ %[1]s }}"`, chosen, rejected, errPreference, mapping)
-}
-
-// findPreference returns an error if the columns are those of a preference pair,
-// unless the document is that pair or its answer is the chosen one.
-func findPreference(cells chat.Columns, d *document) error {
-	var chosen, rejected *chat.Column
-	for i, c := range cells {
-		if _, flag := chat.Flag(c.Value); flag && c.Value.Type != gjson.String {
-			continue
-		}
-		if role := columns.RoleOf(c.Name); role == columns.Chosen {
-			chosen = &cells[i]
-		} else if role == columns.Rejected {
-			rejected = &cells[i]
-		}
-	}
-	if chosen == nil || rejected == nil || d != nil && d.rejected != nil {
-		return nil
-	}
-	if d != nil {
-		final := chat.EmbeddedJSON(chosen.Value)
-		if list := final.Array(); final.IsArray() && len(list) > 0 {
-			final = list[len(list)-1]
-		}
-		for _, v := range []gjson.Result{chosen.Value, final.Get("content"), final.Get("value")} {
-			if v.Str != "" && strings.TrimSpace(v.Str) == d.answer() {
-				return nil
-			}
-		}
-	}
-	return preferenceError(chosen.Name, rejected.Name)
-}
-
-// answer returns the completion or the final reply, trimmed.
-func (d *document) answer() string {
-	if n := len(d.chat.Messages); n > 0 && d.chat.Messages[n-1].Role == chat.Assistant {
-		return strings.TrimSpace(d.chat.Messages[n-1].Content)
-	}
-	return strings.TrimSpace(d.text)
-}
 
 // columnAudit finds the parts of one file's rows that are not trained on.
 type columnAudit struct {
@@ -126,10 +79,10 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 	}
 	a.coordinates.add(d)
 	a.prompts.add(cells, a.read, d)
-	for _, part := range d.chat.Ignored {
+	for _, part := range d.Chat.Ignored {
 		a.count(part)
 	}
-	if a.templated && isUnfinished(cells.Get("finish_reason").Str) {
+	if a.templated && rowdecode.IsUnfinished(cells.Get("finish_reason").Str) {
 		a.count(`column "finish_reason", which marks the reply as cut off or failed`)
 	}
 	var preference bool
@@ -148,8 +101,8 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 			a.splits.add(*c)
 		case role == columns.Label && number > 1:
 			a.classes = c.Name
-		case role == columns.Label && strings.EqualFold(strings.TrimSpace(c.Value.String()), d.answer()): // a class
-		case role == columns.Label && isFalse && !a.templated && !strings.EqualFold(strings.TrimSuffix(d.answer(), "."), "no"):
+		case role == columns.Label && strings.EqualFold(strings.TrimSpace(c.Value.String()), d.Answer()): // a class
+		case role == columns.Label && isFalse && !a.templated && !strings.EqualFold(strings.TrimSuffix(d.Answer(), "."), "no"):
 			a.wrong, a.label = a.wrong+1, c.Name
 			return errMarkedWrong
 		case role == columns.Label && chat.MarksWrong(1, c.Value) && (isFalse || !a.templated),
@@ -158,7 +111,7 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 		case role == columns.Label, role == columns.Verdict && isFlag:
 		case role == columns.Mask:
 			matters = slices.ContainsFunc(chat.EmbeddedJSON(c.Value).Array(), func(v gjson.Result) bool { return chat.MarksWrong(1, v) })
-		case role == columns.Media && (d.contains("<image") || d.contains("<audio") || d.contains("<video") || d.contains("<|vision_start|>")):
+		case role == columns.Media && (d.Contains("<image") || d.Contains("<audio") || d.Contains("<video") || d.Contains("<|vision_start|>")):
 			return fmt.Errorf("column %.40q: %w", c.Name, errMedia)
 		case role == columns.Media && chat.IsImage(c.Name) && a.readsImages && d.images == nil:
 			a.count(fmt.Sprintf("column %.40q, whose images need <image> tags or data.images.column", c.Name))
@@ -171,7 +124,7 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 		case role == columns.Rejected && (isFlag || preference), role == columns.Chosen && preference:
 		case role == columns.Chosen:
 			preference = true
-			if err := findPreference(cells, d); err != nil {
+			if err := rowdecode.FindPreference(cells, &d.Document); err != nil {
 				return err
 			}
 			matters = !isFlag && !d.repeats(c.Value, false, new(int))
@@ -193,23 +146,12 @@ const mediaCorrection = "rows with images, audio or video are bad rows"
 // isRestatedIn reports whether text is the whole example in another format, as
 // the text column of the Alpaca dataset is.
 func (d *document) isRestatedIn(text string) bool {
-	prompt, answer := d.prompt, d.text
-	if n := len(d.chat.Messages); n > 1 {
-		prompt, answer = d.chat.Messages[n-2].Content, d.chat.Messages[n-1].Content
+	prompt, answer := d.Prompt, d.Text
+	if n := len(d.Chat.Messages); n > 1 {
+		prompt, answer = d.Chat.Messages[n-2].Content, d.Chat.Messages[n-1].Content
 	}
-	prompt, _, _ = strings.Cut(strings.TrimPrefix(prompt, alpacaHeadings[chat.User]), "\n")
+	prompt, _, _ = strings.Cut(strings.TrimPrefix(prompt, rowdecode.AlpacaHeadings[chat.User]), "\n")
 	return strings.Contains(text, prompt) && strings.Contains(text, answer)
-}
-
-func (d *document) contains(s string) bool {
-	for text := range d.texts {
-		if strings.Contains(text, s) {
-			return true
-		}
-	}
-	return slices.ContainsFunc(d.chat.Messages, func(m chat.Message) bool {
-		return slices.ContainsFunc(m.Extra, func(f chat.Field) bool { return gjson.Parse(f.JSON).Str == s })
-	})
 }
 
 // repeats reports whether the document has the values in v, or with proseOnly
@@ -223,7 +165,7 @@ func (d *document) repeats(v gjson.Result, proseOnly bool, examined *int) bool {
 		s := strings.TrimSpace(v.String())
 		// Chinese and Japanese have no spaces, and three bytes per character.
 		prose := strings.Count(s, " ") >= proseSpaces || len(s)-utf8.RuneCountInString(s) >= 2*proseRunes
-		return proseOnly && !prose || d.contains(s)
+		return proseOnly && !prose || d.Contains(s)
 	}
 	for key, member := range v.ForEach {
 		describes := slices.Contains([]string{"role", "from", "type", "id"}, key.Str) || proseOnly && v.IsObject() && chat.IsMetadata(key.Str)
@@ -293,7 +235,7 @@ func (c *corpus) reportAudits() (wrong int) {
 	unfinished.report(total, c.log)
 	of := text.Count(total, "row")
 	include := ", name it with gofsdp init --prompt-column, or build them with data.template"
-	if c.settings.Rows == preferenceRows && ignored[`column "system"`] > 0 {
+	if c.settings.Rows == rowdecode.PreferenceRows && ignored[`column "system"`] > 0 {
 		include += `; plain pairs read "system" only with data.template.chat: true`
 	}
 	coordinates.report(of, c.log)

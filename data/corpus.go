@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
@@ -143,8 +144,8 @@ type pass struct {
 	used     int64  // bytes counted against data.max_bytes
 	checksum uint64 // of the current file's documents
 	buf      []byte
-	layout   *layout     // of the current file, once it is chosen
-	decoded  *decodedRow // see decodeAhead
+	layout   *rowdecode.Layout // of the current file, once it is chosen
+	decoded  *decodedRow       // see decodeAhead
 }
 
 // each calls visit for every document in order. The pointer is valid during the
@@ -221,9 +222,9 @@ func (p *pass) readFile(f *file) error {
 		return err
 	case format != FormatText:
 		return p.readRows(f, in, format)
-	case p.settings.Rows == preferenceRows:
+	case p.settings.Rows == rowdecode.PreferenceRows:
 		return fmt.Errorf("%w, but %s is read as plain text; set data.format to its format, or train.objective to sft", chat.ErrNoPairs, f.path)
-	case p.trainsOnPrompts:
+	case p.TrainsOnPrompts:
 		return fmt.Errorf(`%s is read as plain text, but GRPO needs rows such as {"prompt": "..."}; save it as JSONL, or set data.format to its format`, f.path)
 	case p.settings.Template.isSet() || !isAuto(p.settings.Rows) && p.settings.Rows != "text":
 		return fmt.Errorf("%s is read as plain text, which has no columns; set data.format to its format", f.path)
@@ -269,19 +270,19 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 	delete(p.audits, f.path)
 	defer func() {
 		for _, name := range in.Corrections() {
-			p.correct(name)
+			p.Correct(name)
 		}
 	}()
-	options := rows.Options{Format: format, Columns: p.columns, Select: p.selectColumns, ChooseList: p.chooseList}
+	options := rows.Options{Format: format, Columns: p.Columns, Select: p.SelectColumns, ChooseList: p.chooseList}
 	if p.images != nil || p.onImage != nil {
-		options.KeepBinary = p.mayHoldImages
+		options.KeepBinary = p.MayHoldImages
 	}
 	for row, err := range p.decodeAhead(f, p.items(f, in, options)) {
 		if seen++; (seen%pollRows == 1 || len(row.JSON()) > pieceBytes || d.images != nil) && p.poll() != nil {
 			return p.aborted
 		}
 		// Each row that awaits a reply has its own layout, so that no row can make the others fail.
-		if err == nil && (decode == nil || p.unanswered) {
+		if err == nil && (decode == nil || p.Unanswered) {
 			decode, err = p.chooseLayout(f, row, strings.TrimSpace(in.Compression+" "+format))
 			if _, unknown := errors.AsType[rows.UnknownColumns](err); unknown && in.LacksHeader() {
 				return missingHeaderError(f, row)
@@ -295,14 +296,14 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 			good++
 			continue
 		}
-		d = document{file: f, row: row}
+		d = rowDocument(f, row)
 		if p.decoded != nil {
 			d = p.decoded.doc
 		}
 		if err == nil {
 			err = decodeRow(&d, decode)
 		}
-		if errors.Is(err, errMarkedWrong) || errors.Is(err, errUnfinished) {
+		if errors.Is(err, errMarkedWrong) || errors.Is(err, rowdecode.ErrUnfinished) {
 			continue
 		} else if err != nil {
 			if err := p.settings.rejectRow(err); err != nil {
@@ -315,7 +316,7 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 			}
 			continue
 		}
-		if err := p.reserve(f, d.size()); err != nil {
+		if err := p.reserve(f, d.Size()); err != nil {
 			return err
 		}
 		good++
@@ -339,11 +340,11 @@ func missingHeaderError(f *file, row rows.Row) error {
 
 func decodeRow(d *document, decode func(*document) error) error {
 	if err := decode(d); err != nil {
-		return d.row.Bad(err)
+		return d.Row.Bad(err)
 	}
-	for text := range d.texts {
+	for text := range d.Texts {
 		if longWord(text) >= 0 {
-			return d.row.Bad(errLongWord)
+			return d.Row.Bad(errLongWord)
 		}
 	}
 	return nil
@@ -355,13 +356,13 @@ func (s Settings) rejectRow(err error) error {
 	if cause, ok := errors.AsType[processorError](err); ok {
 		return cause.error
 	}
-	if _, ok := errors.AsType[*rows.BadRowError](err); !ok || jinja.IsFatal(err) || errors.Is(err, errPreference) || errors.Is(err, errOtherTemplate) ||
+	if _, ok := errors.AsType[*rows.BadRowError](err); !ok || jinja.IsFatal(err) || errors.Is(err, errPreference) || errors.Is(err, rowdecode.ErrOtherTemplate) ||
 		errors.Is(err, errImageChanged) || errors.Is(err, errImageCache) || errors.Is(err, chat.ErrDropsImages) {
 		return err
 	}
 	if s.BadRows == skipBadRows {
 		return nil
-	} else if errors.Is(err, chat.ErrDropsCalls) || errors.Is(err, errNestedPrompt) {
+	} else if errors.Is(err, chat.ErrDropsCalls) || errors.Is(err, rowdecode.ErrNestedPrompt) {
 		return err
 	}
 	return skippableError{err}

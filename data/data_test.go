@@ -14,6 +14,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 )
 
@@ -124,7 +125,7 @@ func documentsOf(t testing.TB, heldOut int, texts ...string) []file {
 }
 
 func corpusOf(s Settings, files []file) *corpus {
-	return &corpus{decoder: &decoder{settings: s}, files: slices.Clone(files), log: orDiscard(nil), logged: map[string]bool{}, threshold: s.Holdout}
+	return &corpus{decoder: &decoder{Decoder: &rowdecode.Decoder{}, settings: s}, files: slices.Clone(files), log: orDiscard(nil), logged: map[string]bool{}, threshold: s.Holdout}
 }
 
 func builderOf(t testing.TB, files []file, p *pairs) *builder {

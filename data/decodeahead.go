@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
@@ -47,7 +48,7 @@ type decodeBatch struct {
 
 // canDecodeAhead reports whether the rows of the current source are independent, and all of them are decoded.
 func (p *pass) canDecodeAhead() bool {
-	return workerCount() > 1 && !p.wholeRows && p.templates.each == nil && p.settings.Images.Column == "" &&
+	return workerCount() > 1 && !p.WholeRows && p.Templates.Each == nil && p.settings.Images.Column == "" &&
 		(p.source == nil || p.source.lastRow == 0)
 }
 
@@ -102,7 +103,7 @@ func (x *decoder) emptyBatch() *decodeBatch {
 		return b
 	}
 	own, _ := newDecoder(x.configured, "") // x was made from the same settings
-	own.chat = x.chat
+	own.ChatTemplate = x.ChatTemplate
 	return &decodeBatch{decoder: own, done: make(chan struct{}, 1)}
 }
 
@@ -110,8 +111,8 @@ func (x *decoder) emptyBatch() *decodeBatch {
 func (q *decodeQueue) flush(keep int) bool {
 	p := q.pass
 	if b := q.filling; b != nil {
-		b.decoder.corrections = corrections{slices.Clip(slices.Clone(p.names)), slices.Clip(slices.Clone(p.salts))}
-		b.decoder.chatsSeen = p.chatsSeen
+		b.decoder.Corrections = p.Corrections
+		b.decoder.ChatsSeen = p.ChatsSeen
 		go b.decode(q.file, *p.layout, p.checksLeaks)
 		q.started = append(q.started, b)
 		q.bytes += b.bytes
@@ -156,46 +157,23 @@ func (b *decodeBatch) reset() {
 	}
 }
 
-func (b *decodeBatch) decode(f *file, chosen layout, hashWords bool) {
+func (b *decodeBatch) decode(f *file, chosen rowdecode.Layout, hashWords bool) {
 	defer func() { b.done <- struct{}{} }()
 	x := b.decoder
-	own := slices.IndexFunc(x.layouts, func(l layout) bool { return l.name == chosen.name && slices.Equal(l.columns, chosen.columns) })
+	own := slices.IndexFunc(x.Layouts, func(l rowdecode.Layout) bool { return l.Name == chosen.Name && slices.Equal(l.Columns, chosen.Columns) })
 	for i := range b.rows {
 		r := &b.rows[i]
-		r.doc = document{file: f, row: r.row}
-		r.ok = r.err == nil && x.decodeOrdinary(&r.doc, x.layouts[own])
+		r.doc = rowDocument(f, r.row)
+		r.ok = r.err == nil && x.DecodeOrdinary(&r.doc.Document, x.Layouts[own])
 		if !r.ok {
 			continue
 		}
-		b.cells = append(b.cells, x.cells...)
-		r.cells = b.cells[len(b.cells)-len(x.cells):]
-		r.promptColumn = x.promptColumn
+		b.cells = append(b.cells, x.Cells...)
+		r.cells = b.cells[len(b.cells)-len(x.Cells):]
+		r.promptColumn = x.PromptColumn
 		b.buf = r.doc.hashRow(b.buf)
 		if hashWords {
 			r.doc.hashWords()
 		}
 	}
-}
-
-// decodeOrdinary decodes a row, and reports whether that needs nothing from the pass and changes nothing in it.
-func (x *decoder) decodeOrdinary(d *document, l layout) bool {
-	x.cells = chat.AppendColumns(x.cells[:0], d.row)
-	if l.name == "text" {
-		text := x.cells.Get(x.settings.TextKey)
-		d.text = text.Str
-		return isDecoded(text)
-	}
-	known, seen := x.corrections, x.chatsSeen
-	x.promptColumn = ""
-	ok := l.decode(d) == nil && !d.mayHaveImages() && (d.kind != conversation || x.normalize(d) == nil)
-	ok = ok && len(x.names) == len(known.names) && len(x.salts) == len(known.salts) && (seen >= plainChats || x.chatsSeen == seen)
-	x.corrections = known
-	x.chatsSeen = seen
-	return ok
-}
-
-// mayHaveImages is false if readImages would do nothing, given that data.images.column is not set.
-func (d *document) mayHaveImages() bool {
-	return d.chat.Images() > 0 || d.rejected != nil && d.rejected.mayHaveImages() ||
-		slices.ContainsFunc([]string{chat.ImageTag, chat.ImagePad, "</img>", "<|vision_end|>"}, d.contains)
 }

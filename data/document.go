@@ -7,43 +7,21 @@ import (
 	"strconv"
 	"unicode"
 
-	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
-)
-
-type documentKind uint8
-
-const (
-	plainText documentKind = iota
-	promptCompletion
-	conversation
 )
 
 // document is a row or a text file. A long text file arrives in several pieces.
 type document struct {
+	rowdecode.Document
 	file   *file
-	row    rows.Row // zero for a text file
-	number int      // among the rows and text files of its source, from 1
-	kind   documentKind
-	prompt string
-	text   string // the plain text or the completion
-	chat   chat.Conversation
+	number int // among the rows and text files of its source, from 1
 
-	images      []rowImage // of chat, in order
-	imageColumn string     // that readImages has read
+	images         []rowImage // of the chat, in order
+	rejectedImages []rowImage // of the rejected side of a pair
+	imageColumn    string     // that readImages has read
 
-	// A preference pair is its chosen example, with the other one in rejected.
-	rejected    *document
-	implicit    bool // prompt is the common prefix of the pair's two texts
-	emptyPrompt bool // if implicit: the row has a column for the prompt
-
-	untrained     bool // the row's layout is not for supervised training, so its prompt need not match that
-	rendered      bool // QuestionReader.question has found the prompt to be rendered already
-	generatedChat bool // a row of generate --input whose prompt has the chat template
-	usesVariables bool // chat.Variables change the text
-
-	episode     bool   // a row of generate --input with tools
-	observation string // of an episode: the text from its reset
+	rendered bool // QuestionReader.question has found the prompt to be rendered already
 
 	// Set by hashWords, if a worker has called it.
 	hashedTurns []turn
@@ -57,33 +35,24 @@ type document struct {
 	tail     bool              // the held-out end of a text file
 }
 
-// texts yields the document's contents, without template text.
-func (d *document) texts(yield func(string) bool) {
-	if d.prompt != "" && !yield(d.prompt) || d.kind != conversation && !yield(d.text) {
-		return
-	}
-	for _, m := range d.chat.Messages {
-		if !yield(m.Text()) {
-			return
-		}
-	}
-	if d.rejected != nil {
-		d.rejected.texts(yield)
-	}
+// rowDocument returns the document that a row is decoded into.
+func rowDocument(f *file, row rows.Row) document {
+	return document{Document: rowdecode.Document{Row: row}, file: f}
 }
 
-func (d *document) size() (n int64) {
-	for text := range d.texts {
-		n += int64(len(text))
-	}
-	return n
+// rejectedSide returns the rejected example of a pair. It shares its messages with d.
+func (d *document) rejectedSide() document {
+	return document{Document: *d.Rejected, file: d.file, images: d.rejectedImages}
 }
 
 // hashRow sets hash and splitKey and returns the scratch buffer. Only the
 // contents count, so a dataset splits the same way in every file format.
 func (d *document) hashRow(b []byte) []byte {
-	if d.rejected != nil {
-		b = d.rejected.hashRow(b)
+	var rejectedHash [sha256.Size]byte
+	if d.Rejected != nil {
+		rejected := d.rejectedSide()
+		b = rejected.hashRow(b)
+		rejectedHash = rejected.hash
 	}
 	b = b[:0]
 	add := func(fields ...string) {
@@ -91,37 +60,37 @@ func (d *document) hashRow(b []byte) []byte {
 			b = append(binary.AppendUvarint(b, uint64(len(s))), s...)
 		}
 	}
-	switch d.kind {
-	case plainText:
-		b = append(b, d.text...)
-	case promptCompletion:
-		add("pair", d.prompt, d.text)
-		if d.generatedChat {
+	switch d.Kind {
+	case rowdecode.PlainText:
+		b = append(b, d.Text...)
+	case rowdecode.PromptCompletion:
+		add("pair", d.Prompt, d.Text)
+		if d.GeneratedChat {
 			add("generated chat")
 		}
 		for _, image := range d.images {
 			add(string(image.Hash[:]))
 		}
-	case conversation:
-		add("chat", d.chat.Tools)
-		for _, m := range d.chat.Messages {
+	case rowdecode.Conversation:
+		add("chat", d.Chat.Tools)
+		for _, m := range d.Chat.Messages {
 			add(m.Role, m.Content, strconv.FormatBool(m.NoLoss), strconv.Itoa(len(m.Extra)))
 			for _, f := range m.Extra {
 				add(f.Name, f.JSON)
 			}
 		}
-		if d.usesVariables {
-			for _, f := range d.chat.Variables {
+		if d.UsesVariables {
+			for _, f := range d.Chat.Variables {
 				add("variable", f.Name, f.JSON)
 			}
 		}
 	}
-	if d.rejected != nil {
-		add("rejected", string(d.rejected.hash[:]), strconv.FormatBool(d.implicit))
+	if d.Rejected != nil {
+		add("rejected", string(rejectedHash[:]), strconv.FormatBool(d.Implicit))
 	}
 	d.hash = sha256.Sum256(b)
 	d.splitKey = binary.LittleEndian.Uint64(d.hash[:])
-	if d.rejected != nil { // the pairs of one prompt stay in one split
+	if d.Rejected != nil { // the pairs of one prompt stay in one split
 		if t := d.lastTurn(); t.prompt != 0 {
 			d.splitKey = t.splitKey()
 		}

@@ -13,20 +13,6 @@ import (
 // A template may treat a column as optional, but a file without any value is probably not the intended one.
 type emptyColumns []string
 
-// templateColumns returns the paths that the templates read. An answer's do not count where rows need none.
-func (x *decoder) templateColumns() (paths emptyColumns) {
-	t := x.settings.Template
-	sources := []string{t.Text, t.Prompt}
-	if !x.unanswered || x.trainsOnPrompts {
-		sources = append(sources, t.Completion, t.Chosen, t.Rejected)
-	}
-	for _, source := range sources {
-		paths = append(paths, columns.PathsIn(source)...)
-	}
-	slices.Sort(paths)
-	return slices.Compact(paths)
-}
-
 func (e *emptyColumns) observe(row rows.Row) {
 	*e = slices.DeleteFunc(*e, func(path string) bool {
 		v := columns.Get(gjson.Parse(row.JSON()), path)

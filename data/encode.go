@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
@@ -43,23 +44,23 @@ func (b *builder) encodeBatch(x *batch) error {
 		var first, branch int
 		images := d.allImages()
 		err := verifyImages(images)
-		if err == nil && d.rejected != nil {
+		if err == nil && d.Rejected != nil {
 			ids, first, branch, err = b.encodePair(x, d)
 		} else if err == nil {
 			ids, err = b.encode(x, d)
 		}
 		if errors.Is(err, errRepliesDiffer) {
 			return err
-		} else if errors.Is(err, chat.ErrNoSpans) && d.rejected != nil {
+		} else if errors.Is(err, chat.ErrNoSpans) && d.Rejected != nil {
 			return fmt.Errorf("data.chat_template: %w; set another template", err)
 		} else if errors.Is(err, chat.ErrNoSpans) {
 			return d.file.source.prefix().reword(fmt.Errorf("data.loss: %w; set data.loss to all", err))
 		}
 		if err != nil {
-			if err := b.settingsOf(d).rejectRow(d.row.Bad(err)); err != nil {
+			if err := b.settingsOf(d).rejectRow(d.Row.Bad(err)); err != nil {
 				return d.file.blame(err)
 			}
-			ids, x.rejected = append(ids[:0], b.endOfText), d.row.Bad(err)
+			ids, x.rejected = append(ids[:0], b.endOfText), d.Row.Bad(err)
 			x.replies, x.forks = x.replies[:0], nil
 		}
 		e := entry{tokens: int64(len(ids)), forks: int64(len(x.forks))}
@@ -81,9 +82,9 @@ func (b *builder) encodeBatch(x *batch) error {
 		for _, reply := range x.replies {
 			b.addEnding(&x.endings, ids[reply.Start:reply.End])
 		}
-		if d.rejected != nil {
+		if d.Rejected != nil {
 			e.first, e.branch = int64(first), int64(branch)
-		} else if d.kind != plainText {
+		} else if d.Kind != rowdecode.PlainText {
 			e.first = int64(1 + slices.IndexFunc(ids[1:], func(id int32) bool { return id&noLoss == 0 }))
 		} else if b.corpus.examples {
 			e.branch = plainMark
@@ -109,7 +110,7 @@ func (b *builder) settingsOf(d *document) *Settings {
 // masked. It sets x.replies and x.forks.
 func (b *builder) encode(x *batch, d *document) ([]int32, error) {
 	ids := x.scratch[:0]
-	text := d.text
+	text := d.Text
 	ended := false
 	x.replies = x.replies[:0]
 	x.forks = nil
@@ -117,20 +118,20 @@ func (b *builder) encode(x *batch, d *document) ([]int32, error) {
 		text, ended = cutAfterEnd(text, b.corpus.endToken)
 	}
 	switch {
-	case d.kind == conversation:
+	case d.Kind == rowdecode.Conversation:
 		c, _ := d.escapedChat(b.corpus.tokenizer)
 		ids, err := b.encodeChat(x, c, b.settingsOf(d).Loss == lossOnAll)
 		if err != nil || d.images == nil {
 			return ids, err
 		}
 		return b.expandTree(x, ids, d.images)
-	case d.generatedChat && d.images != nil:
+	case d.GeneratedChat && d.images != nil:
 		return b.expandTree(x, b.encodeGeneratedChat(x, d), d.images)
-	case d.generatedChat:
+	case d.GeneratedChat:
 		return b.encodeGeneratedChat(x, d), nil
-	case d.kind == promptCompletion:
+	case d.Kind == rowdecode.PromptCompletion:
 		// The prompt is tokenized on its own, as it is at inference time.
-		ids = b.encoder.EncodeDocument(ids, d.prompt)
+		ids = b.encoder.EncodeDocument(ids, d.Prompt)
 		prompt := len(ids)
 		if b.settingsOf(d).Loss != lossOnAll {
 			for i := range ids {
@@ -247,14 +248,14 @@ func (b *builder) encodePair(x *batch, d *document) (ids []int32, first, branch 
 	dropped := []int32{b.endOfText | noLoss, b.endOfText | noLoss}
 	x.replies = x.replies[:0]
 	x.forks = nil
-	if d.hasNoAnswer() || d.rejected.hasNoAnswer() {
+	if d.HasNoAnswer() || d.Rejected.HasNoAnswer() {
 		return dropped, 0, 0, nil
 	}
 	var sides, plain [2][]int32 // plain has no mask
 	batches, before := [2]*batch{x, {}}, x.omitted
-	for i, side := range []document{*d, *d.rejected} {
-		if d.implicit { // the prompt may end inside a token
-			side.prompt, side.text = "", side.prompt+side.text
+	for i, side := range []document{*d, d.rejectedSide()} {
+		if d.Implicit { // the prompt may end inside a token
+			side.Prompt, side.Text = "", side.Prompt+side.Text
 		}
 		if ids, err = b.encode(batches[i], &side); err != nil {
 			return ids, 0, 0, err
@@ -273,7 +274,7 @@ func (b *builder) encodePair(x *batch, d *document) (ids []int32, first, branch 
 	x.omitted.Unprompted = min(x.omitted.Unprompted+batches[1].omitted.Unprompted, before.Unprompted+1)
 	chosen, rejected := sides[0], sides[1]
 	first = commonPrefixLen(plain[0], plain[1])
-	if !d.implicit {
+	if !d.Implicit {
 		isTarget := func(id int32) bool { return id&noLoss == 0 }
 		first = min(first, slices.IndexFunc(chosen, isTarget), slices.IndexFunc(rejected, isTarget))
 	}

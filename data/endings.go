@@ -112,3 +112,10 @@ func cutAfterEnd(text, endToken string) (string, bool) {
 	}
 	return text, false
 }
+
+func insertSorted(set []int32, v int32) []int32 {
+	if i, found := slices.BinarySearch(set, v); !found {
+		return slices.Insert(set, i, v)
+	}
+	return set
+}

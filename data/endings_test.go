@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 )
 
@@ -130,7 +131,7 @@ func TestSingleEndToken(t *testing.T) {
 		s := rowSettings(t, c.name, c.content)
 		s.SequenceLength = 4
 		d, _ := openLogged(t, s, Options{Tokenizer: baseTokenizer(t, "")})
-		if got := markedText(d); got != c.want || slices.Contains(d.Corrections(), singleEndToken) != c.corrected {
+		if got := markedText(d); got != c.want || slices.Contains(d.Corrections(), rowdecode.SingleEndToken) != c.corrected {
 			t.Errorf("%s: got %q with corrections %q, want %q", c.content, got, d.Corrections(), c.want)
 		}
 	}
@@ -149,7 +150,7 @@ func TestThinkBlockInEveryTurn(t *testing.T) {
 	} {
 		tok := baseTokenizer(t, turns+"{% if add_generation_prompt %}"+c.prompt+"{% endif %}")
 		d, _ := openLogged(t, rowSettings(t, "a.jsonl", c.row), Options{Tokenizer: tok})
-		if got := markedText(d); !strings.Contains(got, c.want) || slices.Contains(d.Corrections(), trainedOpening) != c.corrected {
+		if got := markedText(d); !strings.Contains(got, c.want) || slices.Contains(d.Corrections(), rowdecode.TrainedOpening) != c.corrected {
 			t.Errorf("got %q with corrections %q, want %q", got, d.Corrections(), c.want)
 		}
 	}

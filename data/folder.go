@@ -147,7 +147,7 @@ func (c *corpus) selectSplits(files []file, use dataset.Use) []file {
 	leaveOut := func(other func(file) bool) {
 		before := len(files)
 		if files = slices.DeleteFunc(files, other); len(files) < before {
-			c.correct("only one split of a folder is read")
+			c.Correct("only one split of a folder is read")
 		}
 	}
 	leaveOut(func(f file) bool { return f.otherSplit })

@@ -64,8 +64,8 @@ func TestFolderSelection(t *testing.T) {
 				}
 				got = append(got, f.path)
 			}
-			if strings.Join(got, " ") != c.want || (docs.corrections.names != nil) != c.corrected {
-				t.Errorf("got %s with the corrections %q, want %s", got, docs.corrections.names, c.want)
+			if strings.Join(got, " ") != c.want || (docs.Corrections.Names != nil) != c.corrected {
+				t.Errorf("got %s with the corrections %q, want %s", got, docs.Corrections.Names, c.want)
 			}
 			if log := l.String(); strings.Contains(log, "warning") != (c.warning != "") || !strings.Contains(log, c.warning) {
 				t.Errorf("logged %q, want the warning %q", log, c.warning)

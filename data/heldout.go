@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 )
 
 // HeldOut streams the held-out rows of d that have a prompt and an answer, and are not longer than a
@@ -28,7 +30,7 @@ func (r QuestionReader) HeldOut(ctx context.Context, s Settings, d *Data) iter.S
 		err := d.eachHeldOut(ctx, s, func(c *corpus, doc *document) error {
 			for q, err := range r.questions(c, doc, d.Tokenizer) { // preparing d has reported bad rows
 				if err != nil || len(q.PromptIDs) == 0 || !q.HasAnswer() ||
-					doc.kind == conversation && doc.chat.Messages[len(doc.chat.Messages)-1].NoLoss {
+					doc.Kind == rowdecode.Conversation && doc.Chat.Messages[len(doc.Chat.Messages)-1].NoLoss {
 					continue
 				}
 				reply := max(len(d.Tokenizer.Encode(nil, strings.TrimSpace(q.Reply))), len(d.Tokenizer.Encode(nil, q.Answer)))
@@ -89,7 +91,7 @@ func (d *Data) rereadHeldOut(ctx context.Context, s Settings, visit func(*corpus
 			next = starts[slices.Index(c.sources, doc.file.source)]
 			known = true
 		}
-		if next, known = next+1, known && doc.row.JSON() != ""; known && d.held.has(next-1) {
+		if next, known = next+1, known && doc.Row.JSON() != ""; known && d.held.has(next-1) {
 			return visit(c, doc)
 		}
 		return nil

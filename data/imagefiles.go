@@ -43,7 +43,7 @@ func (s Settings) listImageRows(ctx context.Context) *corpus {
 			c.files = nil
 		}
 	}
-	c.expectQuestions(true) // which accepts the most layouts
+	c.ExpectQuestions(true) // which accepts the most layouts
 	return c
 }
 

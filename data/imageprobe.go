@@ -76,13 +76,13 @@ func (c *corpus) probeImages(f *file, only string) (found imageProbe) {
 			}
 			return err == nil
 		}
-		p.cells = chat.AppendColumns(p.cells[:0], row)
-		for _, column := range imageref.Candidates(p.cells, only) {
+		p.Cells = chat.AppendColumns(p.Cells[:0], row)
+		for _, column := range imageref.Candidates(p.Cells, only) {
 			if sources, _ := p.columnImages(column); len(sources) > 0 && isImage(column, sources[0]) {
 				found.columns = append(found.columns, strings.Clone(column))
 			}
 		}
-		for _, cell := range p.cells {
+		for _, cell := range p.Cells {
 			found.inText = found.inText || only == "" && slices.ContainsFunc(imageref.InText(cell.Value), func(name string) bool {
 				return isImage(cell.Name, imageref.Source{Name: name})
 			})

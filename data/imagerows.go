@@ -10,9 +10,9 @@ import (
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
-	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
@@ -47,88 +47,38 @@ type rowImage struct {
 	encoded string // the data URL, if the row has the image as text
 }
 
-// mayHoldImages reports whether a column's images are read if a row refers to them.
-func (x *decoder) mayHoldImages(column string) bool {
-	return x.isNamedColumn(column) || chat.IsImage(column)
-}
-
-// isNamedColumn reports whether data.images.column is that column, or a path that starts at it.
-func (x *decoder) isNamedColumn(column string) bool {
-	rest, ok := strings.CutPrefix(x.settings.Images.Column, column)
-	return column != "" && ok && (rest == "" || rest[0] == '.')
-}
-
-// cellAt returns the value of a column or a dotted path in the current row, and the column that has it.
-func (x *decoder) cellAt(path string) (top chat.Column, value gjson.Result) {
-	for _, c := range x.cells {
-		if c.Name == path {
-			top, value = c, c.Value
-		} else if rest, ok := strings.CutPrefix(path, c.Name+"."); ok && !value.Exists() {
-			top, value = c, columns.Get(c.Value, rest)
-		}
-	}
-	return top, value
-}
-
-// excludesText reports whether rows are not detected as plain text, which would lose the images of
-// data.images.column. A caption is often in a column "text".
-func (x *decoder) excludesText(hasColumn bool) bool {
-	return hasColumn && x.settings.Images.Column != "" && isAuto(x.settings.Rows)
-}
-
-// imageColumn returns the current row's column of images, or "". Without data.images.column in the row, it
-// prefers one with a value, and then the usual names.
-func (x *decoder) imageColumn() (best string) {
-	bestRank := -1
-	for _, c := range x.cells {
-		if x.isNamedColumn(c.Name) {
-			return x.settings.Images.Column
-		} else if !chat.IsImage(c.Name) {
-			continue
-		}
-		rank := 1 + slices.Index([]string{"image", "images"}, strings.ToLower(c.Name))
-		if !chat.IsEmpty(c.Value) {
-			rank += 3
-		}
-		if rank > bestRank {
-			best, bestRank = c.Name, rank
-		}
-	}
-	return best
-}
-
 // columnImages returns the images in a column of the current row.
 func (p *pass) columnImages(column string) (sources []imageref.Source, err error) {
 	if column == "" {
 		return nil, nil
 	}
-	top, value := p.cellAt(column)
+	top, value := p.CellAt(column)
 	binaries := p.input.Binaries(top.Name)
 	return imageref.InCell(column, top.Value, value, binaries)
 }
 
 // readImages finds the images of a decoded example, and opens them.
 func (p *pass) readImages(d *document) error {
-	if d.generatedChat && strings.Contains(d.prompt, chat.ImagePad) {
+	if d.GeneratedChat && strings.Contains(d.Prompt, chat.ImagePad) {
 		return p.readGeneratedImages(d)
 	}
-	p.readInlineImages(d)
-	p.readInlineImages(d.rejected)
-	if p.images != nil && d.contains(chat.ImagePad) {
-		p.correct("rows with a literal image token are bad rows")
+	p.readInlineImages(d.file, &d.Document)
+	p.readInlineImages(d.file, d.Rejected)
+	if p.images != nil && d.Contains(chat.ImagePad) {
+		p.Correct("rows with a literal image token are bad rows")
 		return fmt.Errorf(`the text has the token %s, which only the chat template may add; write %s, and give the image in the column "images"`, chat.ImagePad, chat.ImageTag)
 	}
-	hasParts := d.chat.Images() > 0 || d.rejected != nil && d.rejected.chat.Images() > 0
+	hasParts := d.Chat.Images() > 0 || d.Rejected != nil && d.Rejected.Chat.Images() > 0
 	named := p.settings.Images.Column != ""
 	if named {
-		_, value := p.cellAt(p.settings.Images.Column)
+		_, value := p.CellAt(p.settings.Images.Column)
 		named = value.Exists()
 	}
 	p.sawImageColumn = p.sawImageColumn || named
-	if !named && !hasParts && !d.contains(chat.ImageTag) {
+	if !named && !hasParts && !d.Contains(chat.ImageTag) {
 		return nil
 	}
-	column := p.imageColumn()
+	column := p.ImageColumn()
 	if p.images == nil && p.onImage == nil {
 		return p.refuseImages(hasParts, column)
 	}
@@ -136,40 +86,45 @@ func (p *pass) readImages(d *document) error {
 	if err != nil {
 		return err
 	}
-	if column == "" && d.contains(chat.ImageTag) {
-		d.chat.Ignored = append(d.chat.Ignored, `the tag <image>, which stays text because the row has no column "images" and none that data.images.column names`)
+	if column == "" && d.Contains(chat.ImageTag) {
+		d.Chat.Ignored = append(d.Chat.Ignored, `the tag <image>, which stays text because the row has no column "images" and none that data.images.column names`)
 	}
-	if (hasParts || len(listed) > 0) && !chat.IsEmpty(p.cells.Get("objects")) && (d.contains("<bbox>") || d.contains("<ref-object>")) {
+	if (hasParts || len(listed) > 0) && !chat.IsEmpty(p.Cells.Get("objects")) && (d.Contains("<bbox>") || d.Contains("<ref-object>")) {
 		return errors.New(`ms-swift's <bbox> and <ref-object> are not filled in from column "objects"; write the names and coordinates in the text`)
 	}
-	for _, side := range []*document{d, d.rejected} {
-		if side == nil || side.size() == 0 && side.chat.Messages == nil { // the pair is dropped
-			continue
-		}
-		switch {
-		case side.kind == conversation:
-			if err := p.placeImages(side, column, listed); err != nil {
-				return err
-			}
-		case p.onImage != nil: // without a chat template, some layouts give no chat
-			for _, s := range listed {
-				p.onImage(p.imageRoot(d.file), s)
-			}
-		case len(listed) > 0:
-			return errors.New("the row has an image, which needs a chat; set data.template.chat to true")
-		}
-	}
 	d.imageColumn = column
+	if err := p.attachImages(d, column, listed); err != nil || d.Rejected == nil {
+		return err
+	}
+	rejected := d.rejectedSide()
+	err = p.attachImages(&rejected, column, listed)
+	d.rejectedImages = rejected.images
+	return err
+}
+
+// attachImages gives the images of a column to an example, or to one side of a pair.
+func (p *pass) attachImages(d *document, column string, listed []imageref.Source) error {
+	switch {
+	case d.Size() == 0 && d.Chat.Messages == nil: // the pair is dropped
+	case d.Kind == rowdecode.Conversation:
+		return p.placeImages(d, column, listed)
+	case p.onImage != nil: // without a chat template, some layouts give no chat
+		for _, s := range listed {
+			p.onImage(p.imageRoot(d.file), s)
+		}
+	case len(listed) > 0:
+		return errors.New("the row has an image, which needs a chat; set data.template.chat to true")
+	}
 	return nil
 }
 
 // refuseImages makes a row with an image bad.
 func (p *pass) refuseImages(hasParts bool, column string) error {
 	const reason = "an image, but this model or command reads only text"
-	if _, value := p.cellAt(column); !hasParts && (column == "" || chat.IsEmpty(value)) {
+	if _, value := p.CellAt(column); !hasParts && (column == "" || chat.IsEmpty(value)) {
 		return nil
 	}
-	p.correct(mediaCorrection)
+	p.Correct(mediaCorrection)
 	if hasParts {
 		return errors.New("the content has " + reason)
 	}
@@ -179,7 +134,7 @@ func (p *pass) refuseImages(hasParts bool, column string) error {
 // placeImages puts the images of a column at a chat's tags and at its parts without a source. If it has no
 // images at all, they go before the first user message. Each image is then named by its hash.
 func (p *pass) placeImages(d *document, column string, listed []imageref.Source) error {
-	messages, wanted := d.chat.Messages, 0
+	messages, wanted := d.Chat.Messages, 0
 	for i := range messages {
 		m := &messages[i]
 		if column != "" {
@@ -193,19 +148,19 @@ func (p *pass) placeImages(d *document, column string, listed []imageref.Source)
 	}
 	user := slices.IndexFunc(messages, func(m chat.Message) bool { return m.Role == chat.User })
 	switch {
-	case d.chat.Images() == 0 && len(listed) == 0:
+	case d.Chat.Images() == 0 && len(listed) == 0:
 		return nil
-	case d.chat.Images() == 0 && user >= 0:
+	case d.Chat.Images() == 0 && user >= 0:
 		messages[user].Content = strings.Repeat(chat.ImagePart(""), len(listed)) + messages[user].Content
 	case wanted > 0 && column == "":
 		return fmt.Errorf("an image part has no path, and the row has no column %q; add it, or set data.images.column", cmp.Or(p.settings.Images.Column, "images"))
-	case wanted != len(listed) && (wanted > 0 || d.chat.Images() == 0):
+	case wanted != len(listed) && (wanted > 0 || d.Chat.Images() == 0):
 		return fmt.Errorf("the messages refer to %s, but column %.40q has %d; write one %s or image part for each", text.Count(wanted, "image"), column, len(listed), chat.ImageTag)
 	}
 	if p.onImage == nil {
-		template, err := p.chat()
+		template, err := p.ChatTemplate()
 		if err == nil {
-			err = template.CheckImages(d.chat)
+			err = template.CheckImages(d.Chat)
 		}
 		if err != nil {
 			return err
@@ -232,7 +187,7 @@ func (p *pass) placeImages(d *document, column string, listed []imageref.Source)
 		}
 		messages[i].Content = content.String()
 	}
-	p.correct("images are read")
+	p.Correct("images are read")
 	return nil
 }
 
@@ -308,10 +263,10 @@ func (q *Question) dropEncodedImages(images []rowImage) {
 
 // allImages returns the images of an example, or of both sides of a pair.
 func (d *document) allImages() []rowImage {
-	if d.rejected == nil {
+	if d.Rejected == nil {
 		return d.images
 	}
-	return slices.Concat(d.images, d.rejected.images)
+	return slices.Concat(d.images, d.rejectedImages)
 }
 
 // verifyImages decodes images, to find damage that their headers do not show.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/parquet-go/parquet-go"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 )
@@ -230,7 +231,7 @@ func TestImagesInTreesMatchText(t *testing.T) {
 			s.SequenceLength = 560
 			s.SharePrefixes = trial%3 > 0
 			if trial%4 == 3 {
-				s.Rows = preferenceRows
+				s.Rows = rowdecode.PreferenceRows
 			} else if trial%4 == 2 {
 				s.ChatRendering = wholeChats
 			}
@@ -285,7 +286,7 @@ func TestImagesAreNeverCut(t *testing.T) {
 	}
 	pair := fmt.Sprintf(`{"prompt": "q", "chosen": %s, "rejected": %s, "images": ["D.png"]}`, messageList(1, "a", "<image>", "b"), messageList(1, "c", "<image>", "d"))
 	s := imageSettings(t, o, "a.jsonl", pair)
-	s.SequenceLength, s.Rows = 120, preferenceRows
+	s.SequenceLength, s.Rows = 120, rowdecode.PreferenceRows
 	_, err := Open(t.Context(), s, o)
 	wantError(t, err, "data.sequence_length", "never cut", "data.images.max_tokens")
 }
@@ -499,7 +500,7 @@ func TestSplitByPromptKeepsAnImageTogether(t *testing.T) {
 	for name, d := range map[string]*Data{
 		"chats": open(prompt+`, "completion": `+fmt.Sprintf(reply, "a")+"}", func(s *Settings) { s.HoldoutBy = HoldoutByPrompt }),
 		"pairs": open(prompt+`, "chosen": `+fmt.Sprintf(reply, "a")+`, "rejected": `+fmt.Sprintf(reply, "b")+"}",
-			func(s *Settings) { s.Rows = preferenceRows }),
+			func(s *Settings) { s.Rows = rowdecode.PreferenceRows }),
 	} {
 		if train, held := count(d.Train), count(d.HeldOut); train+held != images || held < 2 {
 			t.Errorf("%s: %d of %d images are trained on, and %d held out", name, train, images, held)

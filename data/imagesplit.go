@@ -19,7 +19,7 @@ func (r *promptSet) splitCommonImages() {
 	for i, row := range r.rows {
 		if common != 0 && row.images == common && r.threshold > 0 {
 			r.rows[i].draw = r.draw(row.words)
-			r.correct(commonImageCorrection)
+			r.Correct(commonImageCorrection)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/boxes"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
@@ -18,8 +19,8 @@ import (
 
 // readInlineImages makes parts of the paths in a chat's prompts. d may be nil. A question about HTML may
 // have such a tag too, so a missing file makes the row bad only once the file is known to have images.
-func (p *pass) readInlineImages(d *document) {
-	if d == nil || !d.contains("</img>") && !d.contains("<|vision_end|>") {
+func (p *pass) readInlineImages(f *file, d *rowdecode.Document) {
+	if d == nil || !d.Contains("</img>") && !d.Contains("<|vision_end|>") {
 		return
 	}
 	replace := func(tagged string) string {
@@ -30,23 +31,23 @@ func (p *pass) readInlineImages(d *document) {
 			return tagged
 		case p.images == nil && p.onImage == nil:
 			reason = "this model or command reads only text"
-		case d.kind != conversation:
+		case d.Kind != rowdecode.Conversation:
 			reason = "it needs data.template.chat: true"
-		case match[1] != "" && !p.audits[d.file.path].hasImages && p.onImage == nil &&
-			p.imageRoot(d.file).Check(imageref.Source{Name: name}) != nil:
+		case match[1] != "" && !p.audits[f.path].hasImages && p.onImage == nil &&
+			p.imageRoot(f).Check(imageref.Source{Name: name}) != nil:
 			reason = "no such image is in data.images.root"
 		default:
 			return chat.ImagePart(name)
 		}
-		if part := "the image between tags, whose path stays text because " + reason; !slices.Contains(d.chat.Ignored, part) {
-			d.chat.Ignored = append(d.chat.Ignored, part)
+		if part := "the image between tags, whose path stays text because " + reason; !slices.Contains(d.Chat.Ignored, part) {
+			d.Chat.Ignored = append(d.Chat.Ignored, part)
 		}
 		return tagged
 	}
-	d.prompt = imageref.Inline.ReplaceAllStringFunc(d.prompt, replace)
-	for i, m := range d.chat.Messages {
+	d.Prompt = imageref.Inline.ReplaceAllStringFunc(d.Prompt, replace)
+	for i, m := range d.Chat.Messages {
 		if m.Role == chat.User || m.Role == chat.Tool {
-			d.chat.Messages[i].Content = imageref.Inline.ReplaceAllStringFunc(m.Content, replace)
+			d.Chat.Messages[i].Content = imageref.Inline.ReplaceAllStringFunc(m.Content, replace)
 		}
 	}
 }
@@ -54,14 +55,14 @@ func (p *pass) readInlineImages(d *document) {
 // readGeneratedImages opens the images of a generated reply, whose prompt has a pad token for each. The
 // column "row" has their paths.
 func (p *pass) readGeneratedImages(d *document) error {
-	p.correct("a generated reply is trained with its images")
+	p.Correct("a generated reply is trained with its images")
 	if p.images == nil && p.onImage == nil {
 		return errors.New("the reply was generated about an image, but this model or command reads only text")
 	}
-	wanted := strings.Count(d.prompt, chat.ImagePad)
+	wanted := strings.Count(d.Prompt, chat.ImagePad)
 	var names []string
-	for key, value := range columns.Parse(p.cells.Get("row")).ForEach {
-		found, isNamed := imageref.InText(value), p.isNamedColumn(key.Str)
+	for key, value := range columns.Parse(p.Cells.Get("row")).ForEach {
+		found, isNamed := imageref.InText(value), p.IsNamedColumn(key.Str)
 		if found == nil {
 			found = slices.DeleteFunc(columns.Texts(value), func(name string) bool {
 				return !isNamed && !chat.IsImage(key.Str) && !pixels.HasExtension(name) && name != rows.Binary
@@ -100,9 +101,9 @@ func (o *outsideCoordinates) add(d *document) {
 	if d.images == nil {
 		return
 	}
-	for text := range d.texts {
+	for text := range d.Texts {
 		if x := boxes.Outside(text); x != 0 {
-			o.rows, o.first = o.rows+1, cmp.Or(o.first, fmt.Sprintf("%g in %s", x, d.row.Where()))
+			o.rows, o.first = o.rows+1, cmp.Or(o.first, fmt.Sprintf("%g in %s", x, d.Row.Where()))
 			return
 		}
 	}

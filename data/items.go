@@ -3,15 +3,10 @@ package data
 import (
 	"fmt"
 	"iter"
-	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/dataformat/jinja"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
-
-// errNoAnswer is returned for an item that is left out on purpose, as an unfinished reply is.
-var errNoAnswer = fmt.Errorf("the item has no answer: %w", errUnfinished)
 
 // itemCounts describes the lists of data.template.each in one file.
 type itemCounts struct {
@@ -24,7 +19,7 @@ type itemCounts struct {
 func (p *pass) items(f *file, in *rows.File, options rows.Options) iter.Seq2[rows.Row, error] {
 	// A workbook that is only evaluated need not name its sheet as that of the training data does.
 	options.Sheet, options.SheetOptional = p.settings.Sheet, f.validation || p.settings.Holdout == holdOutAll
-	each := p.templates.each
+	each := p.Templates.Each
 	if each == nil {
 		return in.Rows(options)
 	}
@@ -63,14 +58,6 @@ func (p *pass) items(f *file, in *rows.File, options rows.Options) iter.Seq2[row
 			yield(rows.Row{}, err)
 		}
 	}
-}
-
-// lacksAnswer reports whether an item is left out, given the result of its answer's template.
-func (x *decoder) lacksAnswer(answer pairPart, err error) bool {
-	if x.templates.each == nil || x.templates.completion == nil || x.unanswered && !x.trainsOnPrompts {
-		return false
-	}
-	return jinja.IsMissing(err) || err == nil && strings.TrimSpace(answer.text) == ""
 }
 
 // keepItemsTogether gives the items of a row the split of its first.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
@@ -67,8 +68,8 @@ type turn struct {
 
 // hashWords computes ahead what a leakCheck needs of a row.
 func (d *document) hashWords() {
-	if d.kind == plainText {
-		d.hashedWords = wordHash{}.with(d.text).sum
+	if d.Kind == rowdecode.PlainText {
+		d.hashedWords = wordHash{}.with(d.Text).sum
 	} else {
 		d.hashedTurns = slices.Collect(d.turns)
 	}
@@ -81,13 +82,13 @@ func (d *document) turns(yield func(turn) bool) {
 		return
 	}
 	var system, h, images wordHash
-	if d.kind == promptCompletion {
-		prompt := d.prompt
-		if strings.HasSuffix(prompt, alpacaHeadings[chat.Assistant]) {
-			if before, after, ok := strings.Cut(prompt, alpacaHeadings[chat.User]); ok {
+	if d.Kind == rowdecode.PromptCompletion {
+		prompt := d.Prompt
+		if strings.HasSuffix(prompt, rowdecode.AlpacaHeadings[chat.Assistant]) {
+			if before, after, ok := strings.Cut(prompt, rowdecode.AlpacaHeadings[chat.User]); ok {
 				system, prompt = system.with(before), after
 			}
-			for _, heading := range alpacaHeadings {
+			for _, heading := range rowdecode.AlpacaHeadings {
 				prompt = strings.ReplaceAll(prompt, heading, " ")
 			}
 		}
@@ -96,10 +97,10 @@ func (d *document) turns(yield func(turn) bool) {
 			name := fmt.Sprintf("%x", image.Hash)
 			h, images = h.with(name), images.with(name)
 		}
-		yield(turn{h.sum, h.with(d.text).sum, system.sum, len(d.text), false, images.sum})
+		yield(turn{h.sum, h.with(d.Text).sum, system.sum, len(d.Text), false, images.sum})
 		return
 	}
-	for _, m := range d.chat.Messages {
+	for _, m := range d.Chat.Messages {
 		if m.Role == chat.System {
 			system = system.with(m.Content)
 			continue
@@ -229,10 +230,10 @@ func indexTask(ctx context.Context, s Settings, task TaskRows, templateDir strin
 	c.log = orDiscard(nil)
 	x.files = c.listed
 	x.words = map[uint64]bool{}
-	c.expectQuestions(false)
+	c.ExpectQuestions(false)
 	numbers := map[string]int{}
 	add := func(d *document) {
-		n, known := numbers[d.row.Where()]
+		n, known := numbers[d.Row.Where()]
 		if !known {
 			return
 		}
@@ -241,10 +242,10 @@ func indexTask(ctx context.Context, s Settings, task TaskRows, templateDir strin
 		}
 	}
 	_ = c.each(ctx, func(d *document) error {
-		if d.kind == plainText || len(x.rows) == maxTaskRows {
+		if d.Kind == rowdecode.PlainText || len(x.rows) == maxTaskRows {
 			return errStop
 		}
-		numbers[d.row.Where()], x.rows = len(x.rows), append(x.rows, taskRow{where: d.row.Where()})
+		numbers[d.Row.Where()], x.rows = len(x.rows), append(x.rows, taskRow{where: d.Row.Where()})
 		add(d)
 		return nil
 	})
@@ -263,14 +264,14 @@ func indexTask(ctx context.Context, s Settings, task TaskRows, templateDir strin
 // so their prompts count too.
 func (d *document) taskContents() []content {
 	var joined wordHash
-	joined.write(d.prompt)
-	if d.kind == plainText {
-		return []content{{words: joined.with(d.text).sum}}
+	joined.write(d.Prompt)
+	if d.Kind == rowdecode.PlainText {
+		return []content{{words: joined.with(d.Text).sum}}
 	}
 	t := d.lastTurn()
 	contents := []content{t.question(), {t.whole, t.system}}
-	if d.kind == promptCompletion {
-		contents = append(contents, content{words: joined.with(d.text).sum})
+	if d.Kind == rowdecode.PromptCompletion {
+		contents = append(contents, content{words: joined.with(d.Text).sum})
 	}
 	for earlier := range d.turns {
 		if earlier.calls && earlier != t {
@@ -303,16 +304,16 @@ func (l *leakCheck) add(d *document, held bool) {
 	addImages(&l.images, d.images, held)
 	var row content
 	switch {
-	case d.kind == plainText && d.more:
-		l.text.write(d.text)
+	case d.Kind == rowdecode.PlainText && d.more:
+		l.text.write(d.Text)
 		return
 	case d.hashedWords != 0:
 		row.words = d.hashedWords
-	case d.kind == plainText:
-		row.words, l.text = l.text.with(d.text).sum, wordHash{}
+	case d.Kind == rowdecode.PlainText:
+		row.words, l.text = l.text.with(d.Text).sum, wordHash{}
 	case held:
 		if row = d.lastTurn().row(); l.task.heldOut && row.words != 0 && len(l.task.rows) < maxTaskRows {
-			l.task.rows = append(l.task.rows, taskRow{d.row.Where(), d.taskContents()})
+			l.task.rows = append(l.task.rows, taskRow{d.Row.Where(), d.taskContents()})
 		}
 	default:
 		l.addTrained(d.turns)
@@ -449,6 +450,6 @@ func (c *corpus) withoutTaskFiles(files []file) []file {
 		return files
 	}
 	c.log("data: not training on the task's %s", dataset.List(names))
-	c.correct("the files of train.task.path are not trained on")
+	c.Correct("the files of train.task.path are not trained on")
 	return kept
 }

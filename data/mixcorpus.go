@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
@@ -35,7 +36,7 @@ type sourceCounts struct {
 func (s *sourceCounts) add(d *document, size int64, held bool) {
 	s.documents = s.documents + 1
 	s.bytes = s.bytes + size
-	s.chats = s.chats || d.kind == conversation
+	s.chats = s.chats || d.Kind == rowdecode.Conversation
 	if held {
 		s.held, s.heldBytes = s.held+1, s.heldBytes+size
 	}
@@ -84,7 +85,7 @@ func (s *sourceReader) list(ctx context.Context, settings Settings, c *corpus, v
 	if s.decoder, err = newDecoder(settings, ""); err != nil {
 		return nil, err
 	}
-	s.decoder.chat = c.chat
+	s.decoder.ChatTemplate = c.ChatTemplate
 	alone := corpus{decoder: s.decoder, log: s.key.logger(c.log), task: c.task}
 	files, err = alone.listTraining(ctx, validation)
 	for i := range files {
@@ -106,7 +107,7 @@ func (c *corpus) drawSamples(ctx context.Context) error {
 		var usable bitset
 		remaining, last := 0, 0
 		err := alone.each(ctx, func(d *document) error {
-			meter.add(d.size())
+			meter.add(d.Size())
 			if !d.more {
 				remaining, last = remaining+1, d.number
 				usable.set(d.number)
@@ -158,11 +159,11 @@ func (p *pass) nextRow() (sampled bool, err error) {
 func (c *corpus) finishSources() error {
 	var errs []error
 	for _, s := range c.sources {
-		for _, name := range s.decoder.names {
-			c.correct(name)
+		for _, name := range s.decoder.Corrections.Names {
+			c.Correct(name)
 		}
-		for _, name := range s.decoder.salts {
-			c.correctTokens(name)
+		for _, name := range s.decoder.Corrections.Salts {
+			c.CorrectTokens(name)
 		}
 		switch system := s.config.System; {
 		case s.scanned.bytes == 0:

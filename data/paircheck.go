@@ -31,25 +31,14 @@ var promptWarnings = [numPromptFaults]string{
 
 const mapPair = "build the pair with data.template.prompt, data.template.chosen and data.template.rejected"
 
-// promptAndReply returns the messages before the first trained reply, and that reply.
-// Plain text counts as a user's and an assistant's message.
-func (d *document) promptAndReply() (prompt []chat.Message, reply string) {
-	messages := d.chat.Messages
-	if d.kind != conversation {
-		messages = exchange(d.prompt, d.text)
-	}
-	i := slices.IndexFunc(messages, func(m chat.Message) bool { return m.Role == chat.Assistant && !m.NoLoss })
-	return messages[:i], strings.TrimSpace(messages[i].Content)
-}
-
 // checkPrompt examines a preference pair. A fault that is not certain also occurs by chance,
 // as when both answers start with "The", so it matters only if many rows have it.
 func (d *document) checkPrompt() (fault promptFault, certain bool) {
-	if d.rejected == nil || d.hasNoAnswer() || d.rejected.hasNoAnswer() {
+	if d.Rejected == nil || d.HasNoAnswer() || d.Rejected.HasNoAnswer() {
 		return soundPrompt, false // the pair is dropped
 	}
-	prompt, chosen := d.promptAndReply()
-	other, rejected := d.rejected.promptAndReply()
+	prompt, chosen := d.PromptAndReply()
+	other, rejected := d.Rejected.PromptAndReply()
 	same := func(a, b chat.Message) bool {
 		return a.Role == b.Role && strings.TrimSpace(a.Content) == strings.TrimSpace(b.Content)
 	}
@@ -62,11 +51,11 @@ func (d *document) checkPrompt() (fault promptFault, certain bool) {
 	last := prompt[len(prompt)-1]
 	switch text := strings.TrimSpace(last.Content); {
 	case text == "":
-	case d.implicit && !readsLikePrompt(last.Content):
-		return noPrompt, d.emptyPrompt
+	case d.Implicit && !readsLikePrompt(last.Content):
+		return noPrompt, d.EmptyPrompt
 	case last.Role == chat.Assistant && chosen != "": // a tool call may follow a reply
 		return revealingPrompt, true
-	case d.implicit:
+	case d.Implicit:
 	case chosen != "" && strings.HasSuffix(text, chosen) && !strings.Contains(text, rejected):
 		return revealingPrompt, false
 	case strings.HasPrefix(chosen, text) && strings.HasPrefix(rejected, text):
@@ -96,7 +85,7 @@ func (p *promptCounts) add(columns chat.Columns, isRead func(column string) bool
 	}
 	count := &p[fault]
 	if count.first == "" || certain && count.certain == 0 {
-		count.first = d.row.Where()
+		count.first = d.Row.Where()
 		i := slices.IndexFunc(columns, func(c chat.Column) bool { return !isRead(c.Name) && !d.repeats(c.Value, true, new(int)) })
 		if fault == noPrompt && i >= 0 {
 			count.first += fmt.Sprintf(", whose column %.40q may be it", columns[i].Name)

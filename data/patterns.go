@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
@@ -61,7 +62,7 @@ func (s Settings) patternGroups() [][]string {
 		{workbookPattern},
 	}
 	// The objective sets preferenceRows in place of auto, which must not select other files.
-	if s.Template.isSet() || !isAuto(s.Rows) && s.Rows != preferenceRows {
+	if s.Template.isSet() || !isAuto(s.Rows) && s.Rows != rowdecode.PreferenceRows {
 		return groups[1:]
 	}
 	return groups

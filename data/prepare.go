@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
@@ -167,7 +168,7 @@ func PrepareHeldOut(ctx context.Context, s Settings, t *tokenizer.Tokenizer, log
 	s.Replay = 0
 	d, err := c.openFiles(ctx, s, t, TaskRows{})
 	if errors.Is(err, errPreference) && isAuto(s.Rows) && s.Loss != lossOnAll {
-		s.Rows = preferenceRows
+		s.Rows = rowdecode.PreferenceRows
 		if pairs, pairsErr := c.openFiles(ctx, s, t, TaskRows{}); !errors.Is(pairsErr, chat.ErrNoPairs) {
 			d, err = pairs, pairsErr
 		}
@@ -197,7 +198,7 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 	}
 	var chatTemplate string
 	if s.ChatTemplate != "" {
-		template, err := docs.chat()
+		template, err := docs.ChatTemplate()
 		if err != nil {
 			return nil, err
 		}
@@ -251,7 +252,7 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	d := &Data{MaxID: int32(file.maxID), Stats: docs.stats, file: file, cacheDir: c.dir}
 	d.Stats.Cached, d.Stats.ScanTime, d.Stats.TokenTime = cached, scanned.Sub(began), time.Since(scanned)
 	d.TokenizerDigest, d.TemplateDigest = fmt.Sprintf("sha256:%x", fingerprint), b.templateDigest(docs.settings.Template)
-	d.findings = &findings{StopTokens: b.stopTokens(file), Corrections: docs.corrections.names, SourceEnds: docs.sourceEnds()}
+	d.findings = &findings{StopTokens: b.stopTokens(file), Corrections: docs.Corrections.Names, SourceEnds: docs.sourceEnds()}
 	d.findings.ThinkingOn, d.findings.ThinkingOff = docs.replies.thinkingOn, docs.replies.thinkingOff
 	d.findings.ReplayMatches = docs.replay.matches
 	if d.findings.replay, err = docs.replay.choose(docs.settings, c.log); err != nil {

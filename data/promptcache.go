@@ -174,7 +174,7 @@ func promptCacheKey(ctx context.Context, c *corpus, tokenizerDigest [32]byte) (k
 
 	h := sha256.New()
 	fmt.Fprintf(h, "gofsdp prompt file\n%s\n%x\n%#v\n%s\n", programIdentity(), tokenizerDigest, s, sources)
-	if template, err := c.chat(); err == nil {
+	if template, err := c.ChatTemplate(); err == nil {
 		fmt.Fprintln(h, template.CacheKey())
 	} else {
 		fmt.Fprintln(h, err)

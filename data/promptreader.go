@@ -89,9 +89,9 @@ func writePrompts(ctx context.Context, c *corpus, t *tokenizer.Tokenizer, key [3
 
 // read makes one pass over the files, and completes the notes.
 func (r *promptReader) read(ctx context.Context, out *promptfile.Writer) error {
-	r.expectTrainingPrompts()
+	r.ExpectTrainingPrompts()
 	for _, s := range r.sources {
-		s.decoder.expectTrainingPrompts()
+		s.decoder.ExpectTrainingPrompts()
 	}
 	if err := r.drawSamples(ctx); err != nil {
 		return err
@@ -149,9 +149,9 @@ func (r *promptReader) eachBatch(ctx context.Context, submit func(*promptBatch))
 	}
 	x, meter := newBatch(), newMeter(ctx, "read", 0, r.log)
 	err := r.each(ctx, func(d *document) error {
-		meter.add(d.size())
+		meter.add(d.Size())
 		x.rows = append(x.rows, pendingPrompt{document: *d, followsSkipped: d.file.skipped > 0})
-		x.size += len(d.row.JSON()) + len(d.images)*promptBatchBytes/batchImages
+		x.size += len(d.Row.JSON()) + len(d.images)*promptBatchBytes/batchImages
 		if x.size >= promptBatchBytes || len(x.rows) == promptBatchRows {
 			submit(x)
 			x = newBatch()
@@ -182,10 +182,10 @@ func (r *promptReader) render(p *pendingPrompt) {
 		return
 	}
 	q := &p.question
-	words, empty := wordHash{}.with(d.prompt), strings.TrimSpace(d.prompt) == ""
+	words, empty := wordHash{}.with(d.Prompt), strings.TrimSpace(d.Prompt) == ""
 	var images wordHash
 	if q.Chat {
-		history := d.chat.Messages[:len(d.chat.Messages)-1]
+		history := d.Chat.Messages[:len(d.Chat.Messages)-1]
 		for _, m := range history {
 			images = images.withImages(m)
 			words = words.with(m.Content)
@@ -223,10 +223,10 @@ func (r *promptReader) store(p *pendingPrompt, out *promptfile.Writer) error {
 	q := &p.question
 	r.noteRendered(&p.document, q.Where)
 	if q.Chat {
-		r.countThinking(q, p.chat)
+		r.countThinking(q, p.Chat)
 	}
 	if p.record == nil {
-		return r.skip(p, p.row.Bad(errors.New("the prompt is empty")))
+		return r.skip(p, p.Row.Bad(errors.New("the prompt is empty")))
 	}
 	r.notes.Rows++
 	r.notes.HasChats = r.notes.HasChats || q.Chat
@@ -256,11 +256,11 @@ func (r *promptReader) logAfterPass(about keyPrefix, format, where string) {
 
 // promptInput returns the Prompt.Input of d's question q.
 func (d *document) promptInput(q Question, s Settings) string {
-	if !q.Chat || len(d.chat.Messages) == 0 {
-		return string(rows.AppendString(nil, d.prompt))
+	if !q.Chat || len(d.Chat.Messages) == 0 {
+		return string(rows.AppendString(nil, d.Prompt))
 	}
-	history := d.chat.Messages[:len(d.chat.Messages)-1]
-	cell := d.row.Get("prompt")
+	history := d.Chat.Messages[:len(d.Chat.Messages)-1]
+	cell := d.Row.Get("prompt")
 	if strings.TrimSpace(cell.Str) != "" && len(history) > 0 && cell.Str == history[len(history)-1].Content && !s.Template.isSet() {
 		return string(rows.AppendString(nil, cell.Str))
 	}
@@ -268,7 +268,7 @@ func (d *document) promptInput(q Question, s Settings) string {
 }
 
 func (r *promptReader) countThinking(q *Question, c chat.Conversation) {
-	switch template, _ := r.chat(); {
+	switch template, _ := r.ChatTemplate(); {
 	case q.ThinkingPrompt == "":
 	case q.ThinkingPrompt == q.DirectPrompt:
 		r.notes.RowModes[template.ReplyThinking(c, len(c.Messages)-1)]++

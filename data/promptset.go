@@ -60,7 +60,7 @@ func (c cache) preparePrompts(ctx context.Context, docs *corpus, t *tokenizer.To
 	d.findings = &findings{ThinkingOn: modes[chat.ThinkingOn], ThinkingOff: modes[chat.ThinkingOff]}
 	b := builder{corpus: docs}
 	if stored.notes.HasChats {
-		b.template, _ = docs.chat() // it has rendered the prompts
+		b.template, _ = docs.ChatTemplate() // it has rendered the prompts
 		d.findings.StopTokens = b.template.StopTokens(t)
 		if d.findings.StopTokens == nil {
 			b.warnOfEndlessReplies()
@@ -70,7 +70,7 @@ func (c cache) preparePrompts(ctx context.Context, docs *corpus, t *tokenizer.To
 	if stored.notes.HasRendered {
 		d.findings.Corrections = []string{renderedCorrection}
 	}
-	if slices.Contains(docs.names, commonImageCorrection) {
+	if slices.Contains(docs.Corrections.Names, commonImageCorrection) {
 		d.findings.Corrections = append(d.findings.Corrections, commonImageCorrection)
 	}
 	d.summarizePrompts(ctx)
@@ -184,7 +184,7 @@ func (r *promptSet) newPrompt(row promptfile.Row) Prompt {
 		q.Images = append(q.Images, image)
 	}
 	if row.History != "" {
-		template, _ := r.chat() // it has rendered the prompt
+		template, _ := r.ChatTemplate() // it has rendered the prompt
 		q.Conversation = chat.StoredHistory{Template: template, Encoded: row.History}
 	}
 	return Prompt{Question: q, Input: row.Input}

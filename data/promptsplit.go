@@ -48,7 +48,7 @@ func (c *corpus) findOpenings(ctx context.Context) openings {
 	}
 	if key := imageref.Common(images, rows); key != 0 {
 		found[content{key, anySystem}] = true
-		c.correct(commonImageCorrection)
+		c.Correct(commonImageCorrection)
 	}
 	return found
 }

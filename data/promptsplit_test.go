@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 )
 
 // Row i has prompt i % 30, and one of four answers to it.
@@ -55,7 +57,7 @@ func TestHoldoutByPrompt(t *testing.T) {
 			if c.second != nil {
 				s.Path, s.Sources = nil, []Source{{Path: s.Path, Repeat: 2}, {Path: rowSettings(t, "b.jsonl", files[1]).Path}}
 			} else if name == "preference pairs" {
-				s.Rows = preferenceRows
+				s.Rows = rowdecode.PreferenceRows
 			}
 			// divided counts the held-out rows whose prompt also starts a training row.
 			divided := func(d *Data) (n int) {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
@@ -104,8 +105,8 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 			yield(Prompt{}, err)
 			return
 		}
-		c.expectQuestions(r.Unanswered)
-		c.readsChoices, c.images = r.Scored && !c.templates.listsOptions(), r.Images
+		c.ExpectQuestions(r.Unanswered)
+		c.readsChoices, c.images = r.Scored && !c.Templates.ListsOptions(), r.Images
 		if yieldsBadRows {
 			c.onBadRow = func(row rows.Row, err error) bool {
 				bad, _ := errors.AsType[*rows.BadRowError](err)
@@ -113,7 +114,7 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 			}
 		}
 		err = c.each(ctx, func(d *document) error {
-			_, choices := c.cells.Find("choices")
+			_, choices := c.Cells.Find("choices")
 			r.hasChoices = c.readsChoices && !chat.IsEmpty(choices)
 			for q, err := range r.questions(c, d, t) {
 				if err != nil {
@@ -149,16 +150,16 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 func (r QuestionReader) questions(c *corpus, d *document, t *tokenizer.Tokenizer) iter.Seq2[Question, error] {
 	return func(yield func(Question, error) bool) {
 		var turns []chat.Turn
-		if r.ToolTurns && d.kind != plainText && d.kind != promptCompletion && !r.hasChoices && !c.settings.promptsOnly() {
-			turns = d.chat.ToolTurns()
+		if r.ToolTurns && d.Kind != rowdecode.PlainText && d.Kind != rowdecode.PromptCompletion && !r.hasChoices && !c.settings.promptsOnly() {
+			turns = d.Chat.ToolTurns()
 		}
 		if len(turns) < 2 {
 			yield(r.question(c, d, t))
 			return
 		}
-		messages := d.chat.Messages
+		messages := d.Chat.Messages
 		for _, turn := range turns {
-			d.chat.Messages = messages[:turn.Message+1]
+			d.Chat.Messages = messages[:turn.Message+1]
 			q, err := r.question(c, d, t)
 			q.Where = fmt.Sprintf("%s, reply %d", q.Where, turn.Number)
 			if !yield(q, err) {
@@ -170,22 +171,22 @@ func (r QuestionReader) questions(c *corpus, d *document, t *tokenizer.Tokenizer
 
 // question is the one way from a row to its prompt. It uses the decoder and the rendering of training.
 func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer) (Question, error) {
-	q := Question{Where: d.row.Where(), Row: d.row.JSON(), Prompt: d.prompt, Answer: d.text}
-	switch d.kind {
-	case plainText:
+	q := Question{Where: d.Row.Where(), Row: d.Row.JSON(), Prompt: d.Prompt, Answer: d.Text}
+	switch d.Kind {
+	case rowdecode.PlainText:
 		return q, fmt.Errorf("%s has plain text, not prompts and answers; %s, or set data.template.prompt and data.template.completion", d.file.path, columns.Hint)
-	case promptCompletion:
-		if d.implicit { // the common start may include a part of the answer
-			return q, d.row.Bad(errors.New(`a task needs the prompt of a plain preference pair in the column "prompt"`))
+	case rowdecode.PromptCompletion:
+		if d.Implicit { // the common start may include a part of the answer
+			return q, d.Row.Bad(errors.New(`a task needs the prompt of a plain preference pair in the column "prompt"`))
 		}
-		if d.generatedChat {
+		if d.GeneratedChat {
 			q.PromptIDs = t.Encode(nil, q.Prompt)
 			q.Chat = true
-			q.Reply = d.text
-			q.Answer, q.HasReasoning = generatedAnswer(d.text)
+			q.Reply = d.Text
+			q.Answer, q.HasReasoning = generatedAnswer(d.Text)
 			var err error
 			if q.PromptIDs, q.Images, err = c.images.expandPrompt(t, q.PromptIDs, d.images); err != nil {
-				return q, d.row.Bad(err)
+				return q, d.Row.Bad(err)
 			}
 			return q, nil
 		}
@@ -195,20 +196,20 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 	if d.images == nil && readRendered(c, d, t, &q) {
 		return q, nil
 	}
-	template, err := c.chat()
+	template, err := c.ChatTemplate()
 	if err != nil {
 		return q, err
 	}
 	if c.settings.promptsOnly() || c.settings.Tools { // the model never trained on a written answer, so that must not shape the prompt
 		r.Scored = false
 	}
-	messages := d.chat.Messages
-	if c.unanswered && messages[len(messages)-1].Role != chat.Assistant {
+	messages := d.Chat.Messages
+	if c.Unanswered && messages[len(messages)-1].Role != chat.Assistant {
 		messages = append(messages, chat.Message{Role: chat.Assistant})
 	}
 	for i, m := range slices.Backward(messages) {
 		if m.Role == chat.Assistant {
-			d.chat.Messages = messages[:i+1]
+			d.Chat.Messages = messages[:i+1]
 			for _, earlier := range messages[:i] {
 				if earlier.Role == chat.User {
 					q.UserText = strings.TrimSpace(earlier.Text())
@@ -216,10 +217,10 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 			}
 			escaped, _ := d.escapedChat(t)
 			split, err := template.Question(escaped, chat.Style{
-				Trained: chat.Thinking(r.TrainedThinking), Scored: r.Scored, Think: r.Think, Choices: r.hasChoices, Many: c.trainsOnPrompts,
+				Trained: chat.Thinking(r.TrainedThinking), Scored: r.Scored, Think: r.Think, Choices: r.hasChoices, Many: c.TrainsOnPrompts,
 			})
 			if err != nil {
-				return q, d.row.Bad(err)
+				return q, d.Row.Bad(err)
 			}
 			q.Prompt = literal.Unescape(split.Prompt) + split.Preamble
 			q.Reply = split.Reply
@@ -230,18 +231,18 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 			q.Answer = m.Content
 			q.HasReasoning = m.HasReasoning()
 			q.ToolCalls = m.Calls()
-			q.Tools = d.chat.OfferedTools()
-			if q.PromptIDs, q.Images, err = c.images.expandPrompt(t, q.PromptIDs, d.images[:d.chat.Images()]); err != nil {
-				return q, d.row.Bad(err)
+			q.Tools = d.Chat.OfferedTools()
+			if q.PromptIDs, q.Images, err = c.images.expandPrompt(t, q.PromptIDs, d.images[:d.Chat.Images()]); err != nil {
+				return q, d.Row.Bad(err)
 			}
 			q.dropEncodedImages(d.images)
 			if c.settings.Tools {
 				q.Conversation = split.History
 			} else if r.Conversations {
-				q.Conversation = split.History.Detach(d.chat.Messages[:i])
+				q.Conversation = split.History.Detach(d.Chat.Messages[:i])
 			}
 			return q, nil
 		}
 	}
-	return q, d.row.Bad(errors.New("the chat has no assistant message"))
+	return q, d.Row.Bad(errors.New("the chat has no assistant message"))
 }

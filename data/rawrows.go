@@ -25,7 +25,7 @@ func (s Settings) RawRows(ctx context.Context, columns ...string) iter.Seq[strin
 		}
 		for _, path := range columns {
 			top, _, _ := strings.Cut(path, ".")
-			c.columns = append(c.columns, path, top)
+			c.Columns = append(c.Columns, path, top)
 		}
 		p := &pass{corpus: c, decoder: c.decoder}
 		for _, f := range c.files {
@@ -52,7 +52,7 @@ func (p *pass) yieldRawRows(ctx context.Context, contents rows.Source, needsHead
 
 // allColumns returns the options that read every column of a file.
 func (p *pass) allColumns() rows.Options {
-	o := rows.Options{Columns: p.columns, ChooseList: p.chooseList, Select: func(all []string) (use, peek []string) { return nil, all }}
+	o := rows.Options{Columns: p.Columns, ChooseList: p.chooseList, Select: func(all []string) (use, peek []string) { return nil, all }}
 	o.Sheet = p.settings.Sheet
 	if !isAuto(p.settings.Format) {
 		o.Format = p.settings.Format

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
@@ -97,14 +98,14 @@ func (s Settings) firstRow(ctx context.Context, forLoss bool) (shape rowShape) {
 		return shape
 	}
 	if !forLoss {
-		c.expectQuestions(true)
+		c.ExpectQuestions(true)
 	}
 	c.onImage = func(imageref.Root, imageref.Source) {}
 	bad := 0
 	c.onBadRow = func(rows.Row, error) bool { bad++; return bad < maxProbedRows }
 	_ = c.each(ctx, func(d *document) error { // reading the files reports errors
-		shape = rowShape{true, d.kind == plainText, slices.Sorted(slices.Values(d.row.Keys()))}
-		if c.templates.listsOptions() {
+		shape = rowShape{true, d.Kind == rowdecode.PlainText, slices.Sorted(slices.Values(d.Row.Keys()))}
+		if c.Templates.ListsOptions() {
 			shape.columns = slices.DeleteFunc(shape.columns, func(name string) bool { return name == "choices" })
 		}
 		return errStop
@@ -138,4 +139,11 @@ func (t TaskRows) Settings(ctx context.Context, s Settings) Settings {
 		own.Template.Rejected = ""
 	}
 	return own
+}
+
+func commonPrefixLen[T comparable](a, b []T) (n int) {
+	for n < min(len(a), len(b)) && a[n] == b[n] {
+		n++
+	}
+	return n
 }

@@ -5,18 +5,15 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
 const renderedCorrection = "a prompt that is already rendered is not templated again"
 
-var (
-	// plainDialogue is R1-Zero's prompt for base models, which opens the assistant's reasoning.
-	plainDialogue = regexp.MustCompile(`(?s)(^|\s)User: .*\sAssistant:[^\n]*\s*<think>\s*$`)
-	// otherRendering is a chat in the markup of any common template.
-	otherRendering = regexp.MustCompile(`(?is)^\s*<[|｜].*[|｜]>?assistant(\n|<\||[|｜]>)`)
-)
+// plainDialogue is R1-Zero's prompt for base models, which opens the assistant's reasoning.
+var plainDialogue = regexp.MustCompile(`(?s)(^|\s)User: .*\sAssistant:[^\n]*\s*<think>\s*$`)
 
 // onlyUserMessage returns the text of a chat's one user message, if nothing but system messages precede
 // it and nothing but the answer follows.
@@ -34,11 +31,11 @@ func onlyUserMessage(messages []chat.Message) (content string, answer chat.Messa
 // readRendered completes q if d's user message holds a whole prompt up to the assistant's turn, as TinyZero's
 // rows do. The chat template would wrap that in a second chat.
 func readRendered(c *corpus, d *document, t *tokenizer.Tokenizer, q *Question) bool {
-	content, answer, ok := onlyUserMessage(d.chat.Messages)
-	if !ok || !d.untrained {
+	content, answer, ok := onlyUserMessage(d.Chat.Messages)
+	if !ok || !d.Untrained {
 		return false
 	}
-	template, err := c.chat()
+	template, err := c.ChatTemplate()
 	switch {
 	case strings.Contains(content, "<think>") && plainDialogue.MatchString(content):
 		q.PromptIDs = t.EncodeDocument(nil, content)
@@ -51,10 +48,10 @@ func readRendered(c *corpus, d *document, t *tokenizer.Tokenizer, q *Question) b
 	q.Chat = err == nil
 	q.Answer = answer.Content
 	q.ToolCalls = answer.Calls()
-	if n := len(d.chat.Messages); d.chat.Messages[n-1].Role != chat.Assistant { // as question leaves any chat
-		d.chat.Messages = append(d.chat.Messages, chat.Message{Role: chat.Assistant})
+	if n := len(d.Chat.Messages); d.Chat.Messages[n-1].Role != chat.Assistant { // as question leaves any chat
+		d.Chat.Messages = append(d.Chat.Messages, chat.Message{Role: chat.Assistant})
 	}
-	d.prompt, d.rendered = content, true
+	d.Prompt, d.rendered = content, true
 	return true
 }
 
@@ -65,34 +62,24 @@ func isRenderedChat(content string, template *chat.Template, t *tokenizer.Tokeni
 	if !strings.HasPrefix(content, "<") && !strings.HasPrefix(content, "[") || !t.Added(t.Encode(nil, content)[0]) {
 		return false
 	}
-	at := assistantTurn(content, template)
+	at := rowdecode.AssistantTurn(content, template)
 	return at >= 0 && !slices.ContainsFunc(t.Encode(nil, content[at:]), func(id int32) bool {
 		return t.Special(id) && !strings.Contains(string(t.TokenBytes(id)), "think")
 	})
-}
-
-// assistantTurn returns the offset after the last header with which the template opens a reply, or -1.
-func assistantTurn(content string, template *chat.Template) int {
-	header := template.ReplyHeader()
-	i := strings.LastIndex(content, header)
-	if header == "" || i < 0 {
-		return -1
-	}
-	return i + len(header)
 }
 
 // noteRendered tells the user how a prompt that was already rendered is treated.
 func (r *promptReader) noteRendered(d *document, where string) {
 	about := d.file.source.prefix()
 	if !d.rendered {
-		if content, _, _ := onlyUserMessage(d.chat.Messages); otherRendering.MatchString(content) {
+		if content, _, _ := onlyUserMessage(d.Chat.Messages); rowdecode.OtherRendering.MatchString(content) {
 			r.logAfterPass(about, "warning: the user message of %s looks like a rendered chat, but not like a prompt of this model's template, which wraps it again; give the plain messages instead", where)
 		}
 		return
 	}
 	r.notes.HasRendered = true
 	r.logAfterPass(about, "data: prompts that are already rendered get no chat template; the first is %s", where)
-	if d.chat.Messages[0].Role == chat.System || d.chat.Tools != "" {
+	if d.Chat.Messages[0].Role == chat.System || d.Chat.Tools != "" {
 		r.logAfterPass(about, "warning: the prompt of %s is already rendered, so it gets no system message or tools; put them into its text", where)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
 )
 
@@ -170,7 +171,7 @@ func TestReplayErrors(t *testing.T) {
 		`give it a column "prompt"`:      prompts("other.csv"),
 		"data.replay_prompts: ":          prompts("missing.txt"),
 		"less than 1":                    func(s *Settings) { s.Replay = 10 },
-		"only to train.objective: sft":   func(s *Settings) { s.Rows = preferenceRows },
+		"only to train.objective: sft":   func(s *Settings) { s.Rows = rowdecode.PreferenceRows },
 		"--set data.sequence_length=115": func(s *Settings) { s.SequenceLength = 64 },
 		"set data.whole_rows":            func(s *Settings) { s.Path = []string{filepath.Join(dir, "text.txt")} },
 	} {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
@@ -40,7 +41,7 @@ func (p *replayPool) match(question content) {
 }
 
 func (p *replayPool) matchRow(d *document) {
-	if len(p.candidates) == 0 || d.kind == plainText {
+	if len(p.candidates) == 0 || d.Kind == rowdecode.PlainText {
 		return
 	}
 	for t := range d.turns {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/rowtree"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
@@ -304,7 +305,7 @@ func TestPairsAreTrainedPerReply(t *testing.T) {
 		row := fmt.Sprintf(`{"prompt":%s,"chosen":%s,"rejected":%s}`+"\n", messageList(0, "q"),
 			messageList(1, strings.Fields(c[0])...), messageList(1, strings.Fields(c[1])...))
 		s := chatSettings(t, "latest", row+row)
-		s.Rows = preferenceRows
+		s.Rows = rowdecode.PreferenceRows
 		for _, s.SharePrefixes = range []bool{false, true} {
 			d := mustOpen(t, s, o)
 			p := readWithEnds(d.Train, 0, 0)

@@ -4,77 +4,24 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
-// optionalColumns returns the columns that a layout reads if they exist, in any case.
-func (l layout) optionalColumns() []string {
-	if l.isTask() {
-		return chat.OptionalColumns
-	}
-	return columns.LayoutNamed(l.name).Optional
-}
-
-// chatOptionColumns are passed to the chat template beside the messages.
-var chatOptionColumns = []string{"tools", "functions", "chat_template_kwargs"}
-
-func containsFold(names []string, name string) bool {
-	return slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, name) })
-}
-
-// reads reports whether the layout needs a column.
-func (x *decoder) reads(l layout, column string) bool {
-	if l.name == "templated" {
-		return x.templateReads(column) || (x.templates.chosen != nil || x.templates.keepsPrompt()) &&
-			containsFold(slices.Concat(columns.LayoutNamed(preferenceRows).Optional, columns.OwnPrompts), column)
-	}
-	return slices.Contains(l.columns, column) || containsFold(l.optionalColumns(), column)
-}
-
-func (x *decoder) templateReads(column string) bool {
-	return x.templates.wholeRow || slices.Contains(x.templates.names, column)
-}
-
-// selectColumns is rows.Options.Select: it uses the columns of the layout, and
-// peeks at those that may change a row's meaning.
-func (x *decoder) selectColumns(names []string) (use, peek []string) {
-	hasImages := x.excludesText(slices.Contains(names, x.settings.Images.Column))
-	i := slices.IndexFunc(x.layouts, func(l layout) bool {
-		return !(hasImages && l.name == "text") && !slices.ContainsFunc(l.columns, func(c string) bool { return !slices.Contains(names, c) })
-	})
-	if i < 0 {
-		return nil, nil
-	}
-	l := x.layouts[i]
-	for _, column := range names {
-		switch role := columns.RoleOf(column); {
-		case l.name != "text" && x.mayHoldImages(column) && (x.isNamedColumn(column) || !slices.Contains(x.templates.names, column)):
-			peek = append(peek, column)
-		case x.reads(l, column):
-			use = append(use, column)
-		case x.wholeRows || role == columns.SplitName || l.name == "templated" && containsFold(chat.OptionalColumns, column):
-			peek = append(peek, column)
-		case l.name == "text" || role == columns.Unknown || role == columns.Metadata:
-		case l.name != "templated" || role != columns.Content && role != columns.Chosen && role != columns.Rejected:
-			peek = append(peek, column)
-		}
-	}
-	return use, peek
-}
-
 // chooseLayout decides from a row, usually a file's first, how the rows from there on are read.
 func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*document) error, error) {
-	found, err := p.detect(row)
-	if p.settings.Rows != preferenceRows && (err != nil || found[0].name == "text" && columns.RoleOf(p.settings.TextKey) != columns.Chosen) {
-		if preference := findPreference(chat.AppendColumns(nil, row), nil); preference != nil {
+	found, err := p.Detect(row)
+	if p.settings.Rows != rowdecode.PreferenceRows && (err != nil || found[0].Name == "text" && columns.RoleOf(p.settings.TextKey) != columns.Chosen) {
+		if preference := rowdecode.FindPreference(chat.AppendColumns(nil, row), nil); preference != nil {
 			err = preference
 		}
 	}
@@ -83,22 +30,22 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 	}
 	best := found[0]
 	p.layout = &best
-	if len(found) > 1 && !((p.settings.promptsOnly() || p.settings.Tools) && (best.name == "templated" || best.name == "prompt")) {
-		p.logOnce("warning: %s has both %s and %s columns; using %[2]s (set data.rows to choose)", f.path, best.name, found[1].name)
+	if len(found) > 1 && !((p.settings.promptsOnly() || p.settings.Tools) && (best.Name == "templated" || best.Name == "prompt")) {
+		p.logOnce("warning: %s has both %s and %s columns; using %[2]s (set data.rows to choose)", f.path, best.Name, found[1].Name)
 	}
-	f.detected = fmt.Sprintf("%s with %s rows", format, best.name)
+	f.detected = fmt.Sprintf("%s with %s rows", format, best.Name)
 	var empty emptyColumns
 	if p.audits[f.path] == nil {
 		p.warnOfClassNumbers(f)
-		empty = p.templateColumns()
+		empty = p.TemplateColumns()
 	}
 	audit := cmp.Or(p.audits[f.path], &columnAudit{
-		templated: best.name == "templated", readsImages: p.images != nil, ignored: map[string]int{}, empty: empty,
+		templated: best.Name == "templated", readsImages: p.images != nil, ignored: map[string]int{}, empty: empty,
 	})
 	p.audits[f.path], audit.roles = audit, map[string]columns.Role{}
-	if best.name == "text" {
+	if best.Name == "text" {
 		if keys := row.Keys(); len(keys) > 1 {
-			f.detected += fmt.Sprintf(" ("+text.OnlyColumn+"%q of %d is used)", best.columns[0], len(keys))
+			f.detected += fmt.Sprintf(" ("+text.OnlyColumn+"%q of %d is used)", best.Columns[0], len(keys))
 		}
 		// A Parquet or Arrow column that is not in use is null.
 		projected := strings.HasSuffix(format, "parquet") || strings.HasSuffix(format, "arrow")
@@ -107,73 +54,71 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 	var isChat bool // the current row
 	audit.read = func(column string) bool {
 		// The text of the other optional columns is looked for in each example.
-		whole := isChat && containsFold(chatOptionColumns, column) ||
-			best.name == "alpaca" && strings.EqualFold(column, "history")
+		whole := isChat && columns.ContainsFold(rowdecode.ChatOptionColumns, column) ||
+			best.Name == "alpaca" && strings.EqualFold(column, "history")
 		switch {
-		case p.isNamedColumn(column), p.readsChoices &&
+		case p.IsNamedColumn(column), p.readsChoices &&
 			strings.EqualFold(column, "choices"), p.settings.promptsOnly() && p.settings.isForRewards(column),
-			p.wholeRows && containsFold(columns.TaskAnswers, column), p.settings.isForEnvironment(column):
+			p.WholeRows && columns.ContainsFold(columns.TaskAnswers, column), p.settings.isForEnvironment(column):
 			return true
-		case best.name == generatedRows:
-			whole = slices.Contains(best.optionalColumns(), column)
-		case best.isTask(): // a column such as label says nothing about the answer
+		case best.Name == rowdecode.GeneratedRows:
+			whole = slices.Contains(best.OptionalColumns(), column)
+		case best.IsTask(): // a column such as label says nothing about the answer
 			whole = whole || !slices.Contains([]columns.Role{columns.Unknown, columns.Content, columns.Media}, columns.RoleOf(column))
 		case audit.templated:
-			whole = whole || p.templateReads(column) || p.templates.keepsPrompt() && column == p.promptColumn ||
-				(p.templates.chosen != nil || p.templates.keepsPrompt() || p.templates.prompt.UsesFilter(columns.ChatFilter)) &&
-					isChat && containsFold(chat.OptionalColumns, column)
-		case best.name == preferenceRows && containsFold(columns.PairPrompts, column):
-			parsed, _, _ := parseCell(column, p.cells.Get(column))
+			whole = whole || p.TemplateReads(column) || p.Templates.KeepsPrompt() && column == p.PromptColumn ||
+				(p.Templates.Chosen != nil || p.Templates.KeepsPrompt() || p.Templates.Prompt.UsesFilter(columns.ChatFilter)) &&
+					isChat && columns.ContainsFold(chat.OptionalColumns, column)
+		case best.Name == rowdecode.PreferenceRows && columns.ContainsFold(columns.PairPrompts, column):
+			parsed, _, _ := rowdecode.ParseCell(column, p.Cells.Get(column))
 			whole = parsed.Type == gjson.JSON &&
-				(hasMessageKeys(chat.EmbeddedJSON(parsed.Get("0"))) || hasMessageKeys(parsed) || column == p.promptColumn)
+				(rowdecode.HasMessageKeys(chat.EmbeddedJSON(parsed.Get("0"))) || rowdecode.HasMessageKeys(parsed) || column == p.PromptColumn)
 		}
 		// The columns of a second layout are named in the warning above.
-		return whole || slices.ContainsFunc(found, func(l layout) bool { return slices.Contains(l.columns, column) })
+		return whole || slices.ContainsFunc(found, func(l rowdecode.Layout) bool { return slices.Contains(l.Columns, column) })
 	}
 	return func(d *document) error {
-		audit.empty.observe(d.row)
+		audit.empty.observe(d.Row)
 		err := p.decodeExample(d, best)
-		if err == errUnfinished {
-			audit.unfinished.add(p.cells.Get("finish_reason").Str)
+		if err == rowdecode.ErrUnfinished {
+			audit.unfinished.add(p.Cells.Get("finish_reason").Str)
 		}
-		isChat = d.kind == conversation
-		for _, name := range d.chat.Corrections {
-			p.correct(name)
+		isChat = d.Kind == rowdecode.Conversation
+		for _, name := range d.Chat.Corrections {
+			p.Correct(name)
 		}
 		if err != nil {
 			return err
 		}
 		if audit.templated && audit.inPython == "" {
-			audit.inPython = p.columnInPython(d)
+			audit.inPython = p.ColumnInPython(&d.Document)
 		}
-		switch err = audit.check(p.cells, d); {
+		switch err = audit.check(p.Cells, d); {
 		case err == errMarkedWrong:
-			p.correct("rows whose answer is marked as wrong are left out")
+			p.Correct("rows whose answer is marked as wrong are left out")
 		case errors.Is(err, errMedia):
-			p.correct(mediaCorrection)
+			p.Correct(mediaCorrection)
 		}
 		return err
 	}, nil
 }
 
 // decodeExample completes d from its row, and sets p.cells.
-func (p *pass) decodeExample(d *document, l layout) error {
+func (p *pass) decodeExample(d *document, l rowdecode.Layout) error {
 	if p.decoded != nil {
-		p.cells = append(p.cells[:0], p.decoded.cells...)
-		p.promptColumn = p.decoded.promptColumn
+		p.Cells = append(p.Cells[:0], p.decoded.cells...)
+		p.PromptColumn = p.decoded.promptColumn
 		return nil
 	}
-	p.cells = chat.AppendColumns(p.cells[:0], d.row)
-	p.promptColumn = ""
-	err := l.decode(d)
-	if err == nil && p.wholeRows {
-		d.untrained, err = l.isTask() || p.settings.promptsOnly(), p.addAnswer(d)
+	err := p.Decode(&d.Document, l)
+	if err == rowdecode.ErrNoAnswer {
+		d.file.items.addUnanswered(d.Row)
 	}
 	if err == nil {
 		err = p.readImages(d)
 	}
-	if err == nil && d.kind == conversation {
-		err = p.normalize(d)
+	if err == nil && d.Kind == rowdecode.Conversation {
+		err = p.Normalize(&d.Document)
 	}
 	return err
 }
@@ -191,11 +136,11 @@ func (p *pass) auditedText(f *file, audit *columnAudit, warn, projected bool) fu
 	return func(d *document) (err error) {
 		var text gjson.Result
 		n := 0
-		p.cells = p.cells[:0] // only those that may be content
+		p.Cells = p.Cells[:0] // only those that may be content
 		if p.decoded != nil {
 			cells = append(cells[:0], p.decoded.cells...)
 		} else {
-			cells = chat.AppendColumns(cells[:0], d.row)
+			cells = chat.AppendColumns(cells[:0], d.Row)
 		}
 		for _, cell := range cells {
 			name, value := cell.Name, cell.Value
@@ -214,14 +159,14 @@ func (p *pass) auditedText(f *file, audit *columnAudit, warn, projected bool) fu
 			if c.role == columns.SplitName {
 				audit.splits.add(chat.Column{Name: c.name, Value: value})
 			} else if c.role == columns.Content && warn && (projected || !chat.IsEmpty(value)) {
-				p.cells = append(p.cells, chat.Column{Name: c.name, Value: value})
+				p.Cells = append(p.Cells, chat.Column{Name: c.name, Value: value})
 			}
 		}
-		d.text = text.Str
-		if !isDecoded(text) {
-			err = p.decodeText(d)
+		d.Text = text.Str
+		if !rowdecode.IsDecoded(text) {
+			err = p.DecodeText(&d.Document)
 		}
-		for _, c := range p.cells {
+		for _, c := range p.Cells {
 			if err == nil && (projected || !d.repeats(c.Value, false, new(int))) {
 				p.logOnce("warning: %s is read as plain text, without its column %.40q; if that matters, %s", f.path, c.Name, columns.Hint)
 				warn = false
@@ -231,49 +176,44 @@ func (p *pass) auditedText(f *file, audit *columnAudit, warn, projected bool) fu
 	}
 }
 
-// plainChats is the number of chats without reasoning or calls whose rendering normalize examines.
-const plainChats = 16
-
-// normalize adds data.system to a chat and adapts it to the template. A missing template is
-// reported later, once.
-func (x *decoder) normalize(d *document) error {
-	if x.settings.System != "" && !slices.ContainsFunc(d.chat.Messages, func(m chat.Message) bool { return m.Role == chat.System }) {
-		d.chat.Messages = slices.Insert(d.chat.Messages, 0, chat.Message{Role: chat.System, Content: x.settings.System})
-	}
-	template, err := x.chat()
-	if err != nil {
-		return nil
-	}
-	if err := template.Normalize(&d.chat); err != nil {
-		return err
-	}
-	if d.rejected == nil && template.MatchThinking(&d.chat) || d.rejected != nil && template.MatchThinking(&d.chat, &d.rejected.chat) {
-		x.correctTokens(matchedThinking)
-	}
-	if template.RewritesReplies(d.chat) {
-		x.correctTokens(rewrittenReply)
-	}
-	if x.settings.Tools && !chat.IsEmpty(gjson.Parse(d.chat.Tools)) {
-		d.chat.Ignored = append(d.chat.Ignored, "the row's tool definitions, which those of the Python tools replace")
-	}
-	d.usesVariables = template.UsesVariables(&d.chat)
-	// The cache key depends on this. Rendering is slow, so of plain chats only the first are examined.
-	if template.HeaderMayVary() && x.settings.Loss != lossOnAll && !slices.Contains(x.salts, trainedOpening) {
-		special := func(m chat.Message) bool { return len(m.Extra) > 0 || strings.Contains(m.Content, "</think>") }
-		if x.chatsSeen++; (x.chatsSeen <= plainChats || slices.ContainsFunc(d.chat.Messages, special)) && template.TrainsOnHeader(d.chat) {
-			x.correctTokens(trainedOpening)
-		}
-	}
-	return nil
-}
-
 // observe sees every document of a pass, in order.
 func (p *pass) observe(d *document) {
 	// A completion that ends exactly with the token never got a second one.
-	if text, ended := cutAfterEnd(d.text, p.corpus.endToken); ended && !d.more && (d.kind == plainText || text != d.text) {
-		p.correctTokens(singleEndToken)
+	if text, ended := cutAfterEnd(d.Text, p.corpus.endToken); ended && !d.more && (d.Kind == rowdecode.PlainText || text != d.Text) {
+		p.CorrectTokens(rowdecode.SingleEndToken)
 	}
 	if _, changed := d.escapedChat(p.corpus.tokenizer); changed {
-		p.correctTokens(literalResults)
+		p.CorrectTokens(literalResults)
+	}
+}
+
+// isForRewards reports whether a column that is not part of the prompt needs no warning. A Python
+// reward may read any, but the built-in rewards leave options and facts unread.
+func (s Settings) isForRewards(column string) bool {
+	switch role := columns.RoleOf(column); {
+	case role == columns.Media || role == columns.SplitName || columns.BelongsInPrompt(column):
+		return false
+	case s.BuiltinRewards && (role == columns.Unknown || role == columns.Content):
+		return columns.IsSolution(column)
+	}
+	return true
+}
+
+// isForEnvironment reports whether a column needs no warning because reset receives it.
+func (s Settings) isForEnvironment(column string) bool {
+	role := columns.RoleOf(column)
+	return s.Environment && role != columns.Media && role != columns.SplitName
+}
+
+var bareColumn = regexp.MustCompile(`^\s*\{\{\s*(\w+)\s*\}\}\s*$`)
+
+// warnOfClassNumbers names an answer that is the number of a class whose name the file has.
+func (p *pass) warnOfClassNumbers(f *file) {
+	m := bareColumn.FindStringSubmatch(p.settings.Template.Completion)
+	if m == nil {
+		return
+	}
+	if names := f.contents().ClassNames(m[1]); len(names) > 0 && names[0] != "0" {
+		p.logOnce("warning: data.template.completion prints the number of a class, and not its name, such as %.40q; for the names, use gofsdp init --answer-column %s", names[0], m[1])
 	}
 }

@@ -178,15 +178,15 @@ func (c *corpus) estimateRows(ctx context.Context, files []file) (sampled, all f
 			return 0, 0, err
 		}
 		alone.settings.MaxBytes = x.settings.MaxBytes
-		alone.decoder.chat = c.chat
-		alone.expectTrainingPrompts()
+		alone.decoder.ChatTemplate = c.ChatTemplate
+		alone.ExpectTrainingPrompts()
 		for i := range alone.files {
 			alone.files[i].source = nil
 		}
 	}
 	var bytes int64
 	err = alone.each(ctx, func(d *document) error {
-		bytes += d.size()
+		bytes += d.Size()
 		if !d.more {
 			sampled++
 		}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
@@ -106,12 +107,12 @@ func (c *corpus) scanFileName(ctx context.Context, prefix []byte) (name string, 
 	s.ReplayKeys = nil
 
 	h := sha256.New()
-	fmt.Fprintf(h, "gofsdp scan\n%s\n%x\n%#v\n%s\n%v %q\n", programIdentity(), prefix, s, sources, c.threshold, c.names)
+	fmt.Fprintf(h, "gofsdp scan\n%s\n%x\n%#v\n%s\n%v %q\n", programIdentity(), prefix, s, sources, c.threshold, c.Corrections.Names)
 	fmt.Fprintln(h, c.task.heldOut, c.task.rows)
 	for _, candidate := range c.replay.candidates {
 		fmt.Fprintln(h, candidate.question)
 	}
-	if template, err := c.chat(); err == nil {
+	if template, err := c.ChatTemplate(); err == nil {
 		fmt.Fprintln(h, template.CacheKey())
 	} else {
 		fmt.Fprintln(h, errors.Is(err, chat.ErrNoTemplate))
@@ -154,7 +155,7 @@ func (c *corpus) record(ctx context.Context, scan func(context.Context) error) (
 	r := scanResult{
 		Stats: c.stats, Held: c.held, HeldDocs: c.heldDocs, Threshold: c.threshold, Examples: c.examples, Chats: c.chats, Digest: c.digest,
 		ThinkingOn: c.replies.thinkingOn, ThinkingOff: c.replies.thinkingOff, Variables: c.replies.variables,
-		DroppedBytes: c.dropped.count, DroppedExample: c.dropped.example, Corrections: c.names, Salts: c.salts,
+		DroppedBytes: c.dropped.count, DroppedExample: c.dropped.example, Corrections: c.Corrections.Names, Salts: c.Corrections.Salts,
 		LeakedHeldOut: c.leaks.heldOut, LeakedTask: c.leaks.task, LeakedImages: c.leaks.images,
 		TaskRows: c.leaks.taskRows, ImageRows: c.leaks.imageRows, FirstTaskRow: c.leaks.firstTaskRow,
 		ReplayMatches: c.replay.matches, Images: c.images.describeFiles(ctx, *references), Log: lines,
@@ -195,7 +196,7 @@ func (c *corpus) restore(r scanResult) {
 	}
 	c.threshold = r.Threshold
 	c.replay.matches = r.ReplayMatches
-	c.corrections = corrections{r.Corrections, r.Salts}
+	c.Corrections = rowdecode.Corrections{Names: r.Corrections, Salts: r.Salts}
 	c.images = r.Images.newTable(c.settings)
 	for i, s := range c.sources {
 		s.scanned.documents = r.SourceDocuments[i]

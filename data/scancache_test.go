@@ -8,6 +8,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 )
 
 // variedChats returns n rows, of which a few are bad, marked as wrong, or have parts that cause warnings and corrections.
@@ -153,7 +155,7 @@ func TestParallelDecodingEqualsSerial(t *testing.T) {
 		"max_bytes":   {variedChats(1500), func(s *Settings) { s.MaxBytes = 3000 }},
 		"text":        {repeat(`{"text":"line\n%d","split":"train"}`) + `{"text":7,"split":"test"}`, func(*Settings) {}},
 		"completions": {repeat(`{"prompt":"p%d","completion":"c"}`) + late, func(s *Settings) { s.System = "S" }},
-		"pairs":       {repeat(`{"prompt":"p%d","chosen":"a","rejected":"b"}`), func(s *Settings) { s.Rows = preferenceRows }},
+		"pairs":       {repeat(`{"prompt":"p%d","chosen":"a","rejected":"b"}`), func(s *Settings) { s.Rows = rowdecode.PreferenceRows }},
 		"template":    {repeat(`{"q":"p%d","a":[1],"b":"x"}`), func(s *Settings) { s.Template = Template{Prompt: "{{ q }}", Completion: "{{ a }}"} }},
 	} {
 		s := variedSettings(t, c.rows)

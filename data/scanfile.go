@@ -13,6 +13,7 @@ import (
 	"io"
 	"os"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
@@ -30,7 +31,7 @@ var errDamagedScan = errors.New("damaged scan file")
 // heldOutRow is the part of a document from which QuestionReader makes its questions.
 type heldOutRow struct {
 	Position                         rows.Position
-	Kind                             documentKind
+	Kind                             rowdecode.Kind
 	Prompt, Text, Chat, Observation  string
 	Implicit, GeneratedChat, Episode bool
 	Images                           [][sha256.Size]byte
@@ -59,12 +60,12 @@ func (w *scanWriter) reset() {
 }
 
 func (w *scanWriter) add(d *document) {
-	if w == nil || w.err != nil || d.kind == plainText {
+	if w == nil || w.err != nil || d.Kind == rowdecode.PlainText {
 		return
 	}
 	row := heldOutRow{
-		Position: d.row.Position(), Kind: d.kind, Prompt: d.prompt, Text: d.text, Chat: d.chat.Encode(), Observation: d.observation,
-		Implicit: d.implicit, GeneratedChat: d.generatedChat, Episode: d.episode,
+		Position: d.Row.Position(), Kind: d.Kind, Prompt: d.Prompt, Text: d.Text, Chat: d.Chat.Encode(), Observation: d.Observation,
+		Implicit: d.Implicit, GeneratedChat: d.GeneratedChat, Episode: d.Episode,
 	}
 	for _, image := range d.images {
 		row.Images = append(row.Images, image.Hash)
@@ -155,10 +156,10 @@ func (f *scanReader) eachRow(ctx context.Context, images *ImageTable, visit func
 }
 
 func (r *heldOutRow) document(images *ImageTable) *document {
-	d := &document{
-		row: r.Position.EmptyRow(), kind: r.Kind, prompt: r.Prompt, text: r.Text, chat: chat.DecodeConversation(r.Chat),
-		observation: r.Observation, implicit: r.Implicit, generatedChat: r.GeneratedChat, episode: r.Episode,
-	}
+	d := &document{Document: rowdecode.Document{
+		Row: r.Position.EmptyRow(), Kind: r.Kind, Prompt: r.Prompt, Text: r.Text, Chat: chat.DecodeConversation(r.Chat),
+		Observation: r.Observation, Implicit: r.Implicit, GeneratedChat: r.GeneratedChat, Episode: r.Episode,
+	}}
 	for _, hash := range r.Images {
 		f := images.numberedByHash(hash)
 		if f == nil {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 )
 
@@ -123,7 +124,7 @@ func (s Settings) CheckAnswers() error {
 	if t := s.Template; t.Prompt != "" && t.Completion+t.Chosen+t.Rejected+t.Text == "" && !s.promptsOnly() {
 		return errors.New("data.template.prompt: needs data.template.completion too, or chosen and rejected")
 	}
-	if t, errs := s.compileTemplates(); s.Template.Each != "" && t.each == nil && errs == nil {
+	if t, errs := s.rowOptions().CompileTemplates(); s.Template.Each != "" && t.Each == nil && errs == nil {
 		return fmt.Errorf("data.template.each: no template reads the column of %.80q; check the path", s.Template.Each)
 	}
 	for i := range s.Sources {
@@ -176,7 +177,9 @@ type Template struct {
 func (t Template) isSet() bool { return t != Template{Chat: t.Chat} }
 
 // hasPairs reports whether the rows are read as preference pairs.
-func (s Settings) hasPairs() bool { return s.Rows == preferenceRows || s.Template.Chosen != "" }
+func (s Settings) hasPairs() bool {
+	return s.Rows == rowdecode.PreferenceRows || s.Template.Chosen != ""
+}
 
 // Check returns all errors that can be found without reading a file. Each
 // begins with its config key.
@@ -212,7 +215,7 @@ func (s Settings) Check() []error {
 			bad(field.Tag.Get("yaml"), "%q is not one of %s", value, enum)
 		}
 	}
-	_, templateErrs := s.compileTemplates()
+	_, templateErrs := s.rowOptions().CompileTemplates()
 	errs = append(errs, templateErrs...)
 	if s.hasPairs() {
 		if s.Template.isSet() && s.Template.Chosen == "" && len(templateErrs) == 0 {

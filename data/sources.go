@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
@@ -71,7 +72,7 @@ func (s Settings) OfSource(i int) Settings {
 	s.BadRows = cmp.Or(source.BadRows, s.BadRows)
 	s.Sheet = cmp.Or(source.Sheet, s.Sheet)
 	if pairs && isAuto(s.Rows) {
-		s.Rows = preferenceRows
+		s.Rows = rowdecode.PreferenceRows
 	}
 	t := source.Template
 	if own := (Template{t.Text, t.Prompt, t.Completion, false, t.Chosen, t.Rejected, t.Each}); own.isSet() || source.Rows != "" {
@@ -97,7 +98,7 @@ func (s Settings) checkSources() (errs []error) {
 		if own.Random() && !own.hasPairs() {
 			found = append(found, errors.New("data.path: random tokens cannot be mixed; name a dataset"))
 		}
-		if s.hasPairs() && own.Rows != preferenceRows {
+		if s.hasPairs() && own.Rows != rowdecode.PreferenceRows {
 			found = append(found, fmt.Errorf("data.rows: %s rows are not preference pairs; remove the key, or set train.objective to sft", own.Rows))
 		}
 		for _, err := range found {

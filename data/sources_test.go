@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 )
 
 func numbered(format string, n int) string {
@@ -221,7 +223,7 @@ func TestSourcesOfPairs(t *testing.T) {
 		Template: SourceTemplate{Prompt: "{{ q }}", Chosen: "{{ a }}", Rejected: "{{ a | upper }}"},
 	}
 	s := mixSettings(t, map[string]string{"a.jsonl": `{"prompt":"Q","chosen":"a","rejected":"b"}`}, Source{Path: []string{"a.jsonl"}}, mapped)
-	s.Rows = preferenceRows
+	s.Rows = rowdecode.PreferenceRows
 	d := mustOpen(t, s, Options{Tokenizer: baseTokenizer(t, "")})
 	if got := packedPairs(t, d, 0); got[0] != "Q[a$] Q[b$]" || strings.Count(got[1], "[NO$]") != 2 || d.Sources()[1].TrainedTokens != 4*6 {
 		t.Errorf("got %q and %+v", got, d.Sources())
@@ -241,7 +243,7 @@ func TestSourceErrorsNameTheSource(t *testing.T) {
 		"data.sources.1.path: random tokens cannot be mixed":                  {Path: []string{"random"}},
 		"data.sources.1.system: the rows are neither":                         {Path: []string{"book.txt"}, System: new("S")},
 		"data.sources.1.template.prompt: needs data.sources.1.template.compl": {Path: []string{"qa.csv"}, Template: SourceTemplate{Prompt: "{{ q }}"}},
-		"data.sources.1: preference pairs need train.objective: dpo":          {Path: []string{"qa.csv"}, Rows: preferenceRows},
+		"data.sources.1: preference pairs need train.objective: dpo":          {Path: []string{"qa.csv"}, Rows: rowdecode.PreferenceRows},
 	} {
 		s.Sources = []Source{chatSource, source}
 		if _, err := Open(t.Context(), s, o); err == nil || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "\n") {

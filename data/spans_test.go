@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 )
 
@@ -26,7 +27,7 @@ func TestSourceSpansCoverEachTarget(t *testing.T) {
 		s.SequenceLength = 160
 		s.ChatTemplate = "t.jinja"
 		if name == "pairs" {
-			s.Rows = preferenceRows
+			s.Rows = rowdecode.PreferenceRows
 		}
 		for _, s.SharePrefixes = range []bool{false, name != "text"} {
 			d, p := mustOpen(t, s, o).HeldOut, NewPack(s.SequenceLength)

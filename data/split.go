@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
@@ -39,18 +40,18 @@ type replySummary struct {
 
 func (c *corpus) summarizeReplies(d *document, held bool) {
 	s := &c.replies
-	if len(d.chat.Variables) > 0 {
-		s.variables = sha256.Sum256(fmt.Appendf(nil, "%x %d %q", s.variables, c.stats.Documents, d.chat.Variables))
+	if len(d.Chat.Variables) > 0 {
+		s.variables = sha256.Sum256(fmt.Appendf(nil, "%x %d %q", s.variables, c.stats.Documents, d.Chat.Variables))
 	}
-	template, err := c.chat() // newBuilder reports the error
+	template, err := c.ChatTemplate() // newBuilder reports the error
 	if err != nil || held || !template.SwitchesThinking() {
 		return
 	}
-	for i, m := range d.chat.Messages {
+	for i, m := range d.Chat.Messages {
 		if m.Role != chat.Assistant || m.NoLoss {
 			continue
 		}
-		if mode := template.ReplyThinking(d.chat, i); mode == chat.ThinkingOn || mode == "" && m.HasReasoning() {
+		if mode := template.ReplyThinking(d.Chat, i); mode == chat.ThinkingOn || mode == "" && m.HasReasoning() {
 			s.thinkingOn++
 		} else {
 			s.thinkingOff++
@@ -65,7 +66,7 @@ type droppedBytes struct {
 }
 
 func (b *droppedBytes) add(d *document, missing *[256]bool) {
-	for text := range d.texts {
+	for text := range d.Texts {
 		for i := range len(text) {
 			if missing[text[i]] {
 				b.count, b.example = b.count+1, text[i]
@@ -111,7 +112,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	var previous rows.Row
 	var previousKey uint64
 	err := c.each(ctx, func(d *document) error {
-		example := d.kind != plainText
+		example := d.Kind != rowdecode.PlainText
 		if first == nil {
 			first, c.examples = d.file, example
 		} else if example != c.examples && c.sources == nil {
@@ -122,7 +123,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 		if len(c.missingBytes) > 0 {
 			c.dropped.add(d, &missing)
 		}
-		n := d.size()
+		n := d.Size()
 		meter.add(n)
 		size += n
 		if d.more {
@@ -133,15 +134,15 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 			return errors.New("data.path: more than 2^31-1 documents; set data.max_bytes")
 		}
 		splitKey := d.splitKey
-		if common != nil && (d.rejected == nil || common.hasImages(d.lastTurn())) {
+		if common != nil && (d.Rejected == nil || common.hasImages(d.lastTurn())) {
 			if prompt, ok := common.promptKey(d); ok {
 				splitKey = prompt
 			}
 		}
-		if d.row.IsItem() && rows.AreSiblings(d.row.Where(), previous.Where()) { // the items of a row follow its first
+		if d.Row.IsItem() && rows.AreSiblings(d.Row.Where(), previous.Where()) { // the items of a row follow its first
 			splitKey = previousKey
 		}
-		previous, previousKey = d.row, splitKey
+		previous, previousKey = d.Row, splitKey
 		draw := unit(key(uint64(c.settings.Seed), useHoldout, splitKey))
 		if size > 0 {
 			c.lowest = min(c.lowest, draw)
@@ -165,14 +166,14 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 		if !held || !of.trainingOnly {
 			digest.Write(d.hash[:])
 		}
-		if d.kind == conversation {
+		if d.Kind == rowdecode.Conversation {
 			c.chats = true
 			c.summarizeReplies(d, held)
-		} else if d.kind == plainText && d.row.JSON() != "" {
+		} else if d.Kind == rowdecode.PlainText && d.Row.JSON() != "" {
 			c.stats.TextRows++
 		}
-		c.chats = c.chats || d.generatedChat
-		c.stats.PlainPrompts = c.stats.PlainPrompts || d.kind == promptCompletion && !d.generatedChat && !d.file.validation
+		c.chats = c.chats || d.GeneratedChat
+		c.stats.PlainPrompts = c.stats.PlainPrompts || d.Kind == rowdecode.PromptCompletion && !d.GeneratedChat && !d.file.validation
 		c.stats.Documents++
 		c.stats.TextBytes += size
 		size = 0

@@ -3,6 +3,8 @@ package data
 import (
 	"strings"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 )
 
 func TestSystemPromptEqualsOneInTheRows(t *testing.T) {
@@ -11,7 +13,7 @@ func TestSystemPromptEqualsOneInTheRows(t *testing.T) {
 		s := fixture(t, testTemplate, "a.jsonl", row)
 		s.System = system
 		if strings.Contains(row, "chosen") {
-			s.Rows = preferenceRows
+			s.Rows = rowdecode.PreferenceRows
 			return strings.Join(packedPairs(t, mustOpen(t, s, Options{}), 0), "\n")
 		}
 		return mustOpen(t, s, Options{}).Fingerprint

@@ -39,12 +39,12 @@ func (p *pass) readText(f *file, in *rows.File) error {
 		piece := p.buf[:n]
 		end = last && !beforeTail
 		d.more = !last && !beforeTail
-		d.text = string(piece)
-		lineAt := func(at int) int { return line + strings.Count(d.text[:at], "\n") }
+		d.Text = string(piece)
+		lineAt := func(at int) int { return line + strings.Count(d.Text[:at], "\n") }
 		if at := rows.InvalidUTF8(piece); at >= 0 {
 			return fmt.Errorf("%s is not UTF-8 at byte %d (0x%02x), line %d; convert it or leave it out", f.path, f.textBytes+int64(at), piece[at], lineAt(at))
 		}
-		if at := longWord(d.text); at >= 0 {
+		if at := longWord(d.Text); at >= 0 {
 			return fmt.Errorf("%s:%d: %w", f.path, lineAt(at), errLongWord)
 		}
 		contents.Write(piece)

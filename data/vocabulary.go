@@ -109,7 +109,7 @@ func trainingTexts(ctx context.Context, c *corpus) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		number := 0
 		err := c.each(ctx, func(d *document) error {
-			for text := range d.texts {
+			for text := range d.Texts {
 				if !c.held.has(number) && !yield(text, nil) {
 					return errStop
 				}

@@ -19,7 +19,7 @@ const (
 	XLAMRows       = "xlam"
 )
 
-// Layout is a set of columns that is read without a template. Package data has a decoder for each Name.
+// Layout is a set of columns that is read without a template. Package rowdecode has a decoder for each Name.
 type Layout struct {
 	Name     string
 	Prompt   string   // the column with the prompt or the whole chat; "" for pairs, which have one of PairPrompts

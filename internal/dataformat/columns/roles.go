@@ -109,3 +109,8 @@ func hasWord(name, words []string) bool {
 		return slices.Contains(words, w) || slices.Contains(words, strings.TrimSuffix(w, "s"))
 	})
 }
+
+// ContainsFold reports whether names has name, in any case.
+func ContainsFold(names []string, name string) bool {
+	return slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, name) })
+}

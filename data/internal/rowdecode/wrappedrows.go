@@ -1,4 +1,4 @@
-package data
+package rowdecode
 
 import (
 	"fmt"
@@ -14,15 +14,15 @@ import (
 // turnListNames are keys under which one chat keeps its turns, in whatever form.
 var turnListNames = []string{"messages", "conversation", "conversations", "dialog", "dialogue", "turns", "utterances", "chat", "history"}
 
-// chooseList is rows.Options.ChooseList: it returns the key of the rows in a file that is one JSON object,
+// ChooseList is rows.Options.ChooseList: it returns the key of the rows in a file that is one JSON object,
 // rows.Members if it has a row under each id, or "" if that object is itself a row.
-func (p *pass) chooseList(outline rows.Row) (string, error) {
+func (x *Decoder) ChooseList(outline rows.Row, log func(string, ...any)) (string, error) {
 	members := chat.AppendColumns(nil, outline)
 	isRow := func(m chat.Column) bool {
-		return m.Value.IsObject() && !slices.Contains(p.columns, m.Name) && columns.RoleOf(m.Name) != columns.Content
+		return m.Value.IsObject() && !slices.Contains(x.Columns, m.Name) && columns.RoleOf(m.Name) != columns.Content
 	}
 	if len(members) > 2 && !slices.ContainsFunc(members, func(m chat.Column) bool { return !isRow(m) }) {
-		p.logOnce("data: reading the members of the object in %s as rows", outline.Path())
+		log("data: reading the members of the object in %s as rows", outline.Path())
 		return rows.Members, nil
 	}
 	var best []string // the lists whose rows have the most expected columns
@@ -32,7 +32,7 @@ func (p *pass) chooseList(outline rows.Row) (string, error) {
 		if !m.Value.IsArray() || !first.IsObject() {
 			continue
 		}
-		n := p.expectedColumns(first)
+		n := x.expectedColumns(first)
 		if isTurn(m.Name, first, n) {
 			return "", nil
 		}
@@ -45,12 +45,12 @@ func (p *pass) chooseList(outline rows.Row) (string, error) {
 		}
 	}
 	switch {
-	case best == nil, p.readsAsRow(outline, most, long), p.resemblesRow(members, most, long):
+	case best == nil, x.readsAsRow(outline, most, long), x.resemblesRow(members, most, long):
 		return "", nil
 	case len(best) > 1:
 		return "", fmt.Errorf("the JSON object has several lists of rows, %.40q; save the one to read as a file of its own, as with jq '.[%.40q]'", best, best[0])
 	}
-	p.logOnce("data: reading the list %.40q of %s", best[0], outline.Path())
+	log("data: reading the list %.40q of %s", best[0], outline.Path())
 	var ignored []string
 	for _, m := range members {
 		if m.Name != best[0] && !chat.IsEmpty(m.Value) &&
@@ -59,7 +59,7 @@ func (p *pass) chooseList(outline rows.Row) (string, error) {
 		}
 	}
 	if ignored != nil {
-		p.logOnce("warning: %s: ignored beside that list: %.40q; if it matters, add it to the rows", outline.Path(), ignored[:min(len(ignored), maxWarnings)])
+		log("warning: %s: ignored beside that list: %.40q; if it matters, add it to the rows", outline.Path(), ignored[:min(len(ignored), maxNamed)])
 	}
 	return best[0], nil
 }
@@ -67,41 +67,44 @@ func (p *pass) chooseList(outline rows.Row) (string, error) {
 // isTurn reports whether item, the first of the list under key, is part of one chat and not a row.
 func isTurn(key string, item gjson.Result, expectedColumns int) bool {
 	holdsChat := slices.ContainsFunc(item.Get("@values").Array(), func(v gjson.Result) bool { return v.IsArray() && v.Get("0").IsObject() })
-	return isMessage(item) || containsFold(turnListNames, key) && !holdsChat && expectedColumns < 2
+	return isMessage(item) || columns.ContainsFold(turnListNames, key) && !holdsChat && expectedColumns < 2
 }
 
 // readsAsRow reports whether the settings can read the object as a row. inList is the number of expected
 // columns in the rows of its lists, and long is set if one of those has many.
-func (x *decoder) readsAsRow(outline rows.Row, inList int, long bool) bool {
+func (x *Decoder) readsAsRow(outline rows.Row, inList int, long bool) bool {
 	own := x.expectedColumns(gjson.Parse(outline.JSON()))
-	if x.settings.Template.isSet() {
+	if x.Options.Template.isSet() {
 		return own >= max(inList, 1)
 	} else if long && inList > own {
 		return false
 	}
-	found, err := x.detect(outline)
+	found, err := x.Detect(outline)
 	// isTurn has accepted a list of messages, so a list under that name holds chats.
-	return err == nil && !(inList > 0 && containsFold(turnListNames, found[0].columns[0]) && len(found[0].columns) == 1)
+	return err == nil && !(inList > 0 && columns.ContainsFold(turnListNames, found[0].Columns[0]) && len(found[0].Columns) == 1)
 }
 
 // resemblesRow reports whether an object is an example, although these settings have no layout for it.
-func (x *decoder) resemblesRow(members chat.Columns, inList int, long bool) bool {
+func (x *Decoder) resemblesRow(members chat.Columns, inList int, long bool) bool {
 	hasAny := func(names ...string) bool {
-		return slices.ContainsFunc(members, func(m chat.Column) bool { return !chat.IsEmpty(m.Value) && containsFold(names, m.Name) })
+		return slices.ContainsFunc(members, func(m chat.Column) bool { return !chat.IsEmpty(m.Value) && columns.ContainsFold(names, m.Name) })
 	}
 	asks := hasAny(columns.TaskPrompts...) || hasAny("instruction", "query")
 	answers := hasAny(columns.TaskAnswers...) || hasAny("answers", "completion", "response", "output")
 	hasContent := slices.ContainsFunc(members, func(m chat.Column) bool {
 		return m.Value.Str != "" && columns.RoleOf(m.Name) == columns.Content
 	})
-	return asks && answers || inList == 0 && (hasContent && !long || members.Get(x.settings.TextKey).Str != "" && !x.settings.Template.isSet())
+	return asks && answers || inList == 0 && (hasContent && !long || members.Get(x.Options.TextKey).Str != "" && !x.Options.Template.isSet())
 }
 
-func (x *decoder) expectedColumns(object gjson.Result) (n int) {
+func (x *Decoder) expectedColumns(object gjson.Result) (n int) {
 	for key := range object.ForEach {
-		if slices.Contains(x.columns, key.Str) {
+		if slices.Contains(x.Columns, key.Str) {
 			n++
 		}
 	}
 	return n
 }
+
+// maxNamed bounds the members that a warning names.
+const maxNamed = 10

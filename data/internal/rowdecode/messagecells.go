@@ -1,4 +1,4 @@
-package data
+package rowdecode
 
 import (
 	"fmt"
@@ -8,10 +8,12 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 )
 
+// Corrections in how cells are parsed.
 const (
-	pythonCorrection = "lists in Python's notation are read"
+	PythonCorrection = "lists in Python's notation are read"
 	textCorrection   = "an answer that only looks like JSON is text"
 )
 
@@ -19,12 +21,12 @@ const (
 var structuredColumns = []string{"messages", "conversations", "history", "tools", "functions", "chat_template_kwargs"}
 
 // readPython parses those of the structuredColumns that are in Python's notation.
-func (x *decoder) readPython(cells chat.Columns) chat.Columns {
+func (x *Decoder) readPython(cells chat.Columns) chat.Columns {
 	for i, c := range cells {
-		if c.Value.Type == gjson.String && containsFold(structuredColumns, c.Name) {
+		if c.Value.Type == gjson.String && columns.ContainsFold(structuredColumns, c.Name) {
 			if parsed, ok := chat.FromPython(c.Value); ok {
 				cells[i].Value = parsed
-				x.correct(pythonCorrection)
+				x.Correct(PythonCorrection)
 			}
 		}
 	}
@@ -33,8 +35,8 @@ func (x *decoder) readPython(cells chat.Columns) chat.Columns {
 
 var pythonMessages = regexp.MustCompile(`(?s)^\s*\[\s*\{\s*'.*(role|from)'\s*:\s*'(system|user|human|assistant|gpt)'`)
 
-// parseCell returns the JSON or Python literal that a string holds, and any other value as it is.
-func parseCell(column string, v gjson.Result) (parsed gjson.Result, python bool, err error) {
+// ParseCell returns the JSON or Python literal that a string holds, and any other value as it is.
+func ParseCell(column string, v gjson.Result) (parsed gjson.Result, python bool, err error) {
 	if parsed = chat.EmbeddedJSON(v); parsed.Type != gjson.String {
 		return parsed, false, nil
 	}
@@ -44,52 +46,53 @@ func parseCell(column string, v gjson.Result) (parsed gjson.Result, python bool,
 	return parsed, python, err
 }
 
-func hasMessageKeys(m gjson.Result) bool {
+// HasMessageKeys reports whether m has a role, known or not, and content.
+func HasMessageKeys(m gjson.Result) bool {
 	return m.IsObject() && (m.Get("role").Exists() && (m.Get("content").Exists() || m.Get("tool_calls").Exists()) ||
 		m.Get("from").Exists() && m.Get("value").Exists())
 }
 
 // isMessage is false for a record such as {"from": "savings", "value": 20}.
 func isMessage(m gjson.Result) bool {
-	return hasMessageKeys(m) && chat.RoleOf(m) != "" && m.Get("value").Type != gjson.Number
+	return HasMessageKeys(m) && chat.RoleOf(m) != "" && m.Get("value").Type != gjson.Number
 }
 
 // messagesIn returns the messages in a column of the current row, or nil if it has text or nothing.
 // They may be a list, one message, or an object with "messages", whose other members become
 // columns. A string may hold any of these; with mayBeJSON, only if it has a known role.
-func (x *decoder) messagesIn(column string, mayBeJSON bool) ([]gjson.Result, error) {
-	v := x.cells.Get(column)
+func (x *Decoder) messagesIn(column string, mayBeJSON bool) ([]gjson.Result, error) {
+	v := x.Cells.Get(column)
 	if turns := x.transcript(v.Str); turns != nil {
 		return turns, nil
 	}
-	parsed, python, err := parseCell(column, v)
+	parsed, python, err := ParseCell(column, v)
 	if err != nil || parsed.Type != gjson.JSON || chat.IsEmpty(parsed) {
 		return nil, err
 	}
 	messages := parsed.Array() // of an object, the object itself
-	wrapped := parsed.IsObject() && !hasMessageKeys(parsed) && parsed.Get("messages").IsArray()
+	wrapped := parsed.IsObject() && !HasMessageKeys(parsed) && parsed.Get("messages").IsArray()
 	if wrapped {
 		messages = parsed.Get("messages").Array()
 	}
 	switch inString := v.Type == gjson.String; {
-	case len(messages) == 0, inString && !hasMessageKeys(messages[0]):
+	case len(messages) == 0, inString && !HasMessageKeys(messages[0]):
 		return nil, nil
 	case !inString && mayBeJSON && parsed.IsObject() && !wrapped && chat.RoleOf(parsed) == "" && !parsed.Get("content").Exists():
 		return nil, nil // a record
 	case inString && mayBeJSON && !slices.ContainsFunc(messages, isMessage):
 		if !python && !wrapped {
-			x.correct(textCorrection)
+			x.Correct(textCorrection)
 		}
 		return nil, nil
 	case python:
-		x.correct(pythonCorrection)
+		x.Correct(PythonCorrection)
 	case inString && wrapped:
-		x.correct(`an object with "messages" in a string is read as a chat`)
+		x.Correct(`an object with "messages" in a string is read as a chat`)
 	}
 	if wrapped {
 		for key, value := range parsed.ForEach {
-			if key.Str != "messages" && !x.cells.Get(key.Str).Exists() {
-				x.cells = append(x.cells, chat.Column{Name: key.Str, Value: value})
+			if key.Str != "messages" && !x.Cells.Get(key.Str).Exists() {
+				x.Cells = append(x.Cells, chat.Column{Name: key.Str, Value: value})
 			}
 		}
 	}

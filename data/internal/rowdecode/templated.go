@@ -1,9 +1,8 @@
-package data
+package rowdecode
 
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -14,15 +13,16 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/jinja"
 )
 
-// rowTemplates is a compiled Template. Unset parts are nil.
-type rowTemplates struct {
-	text, prompt, completion, chosen, rejected *jinja.Template
+// Templates is a compiled Template. Unset parts are nil.
+type Templates struct {
+	text, Prompt, completion, Chosen, rejected *jinja.Template
 	wholeRow                                   bool         // they may read any column
 	names                                      []string     // of the columns that they read
-	each                                       columns.Each // nil unless they read the column of Template.Each, which those of a task need not
+	Each                                       columns.Each // nil unless they read the column of Template.Each, which those of a task need not
 }
 
-func (s Settings) compileTemplates() (c rowTemplates, errs []error) {
+// CompileTemplates returns the templates, and all errors in them.
+func (s Options) CompileTemplates() (c Templates, errs []error) {
 	t := s.Template
 	switch pair := t.Chosen != "" || t.Rejected != ""; {
 	case pair && (t.Text != "" || t.Completion != ""):
@@ -43,7 +43,7 @@ func (s Settings) compileTemplates() (c rowTemplates, errs []error) {
 		}
 		compiled, err := columns.Compile(source)
 		// Images may all have one prompt.
-		if err == nil && !compiled.ReadsVariable() && (key != "prompt" || s.Images.Column == "" && len(s.Sources) == 0) {
+		if err == nil && !compiled.ReadsVariable() && (key != "prompt" || !s.AllowFixedPrompt) {
 			err = errors.New("uses no column; " + columns.Hint + ", or write a column as {{ name }}")
 		}
 		if err != nil {
@@ -51,62 +51,61 @@ func (s Settings) compileTemplates() (c rowTemplates, errs []error) {
 		}
 		return compiled
 	}
-	c = rowTemplates{text: compile("text", t.Text), prompt: compile("prompt", t.Prompt), completion: compile("completion", t.Completion)}
-	c.chosen, c.rejected = compile("chosen", t.Chosen), compile("rejected", t.Rejected)
+	c = Templates{text: compile("text", t.Text), Prompt: compile("prompt", t.Prompt), completion: compile("completion", t.Completion)}
+	c.Chosen, c.rejected = compile("chosen", t.Chosen), compile("rejected", t.Rejected)
 	if each := columns.ParseEach(t.Each); each != nil {
 		readsList := func(t *jinja.Template) bool {
 			return t != nil && (t.UsesWholeRow() || slices.Contains(t.Names(), each.Column()))
 		}
-		if slices.ContainsFunc([]*jinja.Template{c.text, c.prompt, c.completion, c.chosen, c.rejected}, readsList) {
-			c.each = each
+		if slices.ContainsFunc([]*jinja.Template{c.text, c.Prompt, c.completion, c.Chosen, c.rejected}, readsList) {
+			c.Each = each
 		}
 	}
 	return c, errs
 }
 
-// keepsPrompt reports whether the row's own columns give the prompt, if the answer needs one.
-func (t rowTemplates) keepsPrompt() bool { return t.prompt == nil && t.text == nil }
+// KeepsPrompt reports whether the row's own columns give the prompt, if the answer needs one.
+func (t Templates) KeepsPrompt() bool { return t.Prompt == nil && t.text == nil }
 
-// listsOptions reports whether the prompt has the row's options, so that the answer is a letter to generate.
-func (t rowTemplates) listsOptions() bool { return t.prompt.UsesFilter(columns.LetteredFilter) }
+// ListsOptions reports whether the prompt has the row's options, so that the answer is a letter to generate.
+func (t Templates) ListsOptions() bool { return t.Prompt.UsesFilter(columns.LetteredFilter) }
 
-func (x *decoder) decodeTemplated(d *document) error {
-	t := &x.templates
-	if t.chosen != nil {
-		if err := x.decodePreference(d); err == nil || !x.unanswered || t.prompt == nil {
+func (x *Decoder) decodeTemplated(d *Document) error {
+	t := &x.Templates
+	if t.Chosen != nil {
+		if err := x.decodePreference(d); err == nil || !x.Unanswered || t.Prompt == nil {
 			return err
 		}
-		*d = document{file: d.file, row: d.row}
+		*d = Document{Row: d.Row}
 	}
 	if t.text != nil {
 		text, err := x.renderPart(d, "text", t.text)
-		d.text = text.text
+		d.Text = text.text
 		return err
 	}
-	prompt, err := x.renderPart(d, "prompt", t.prompt)
+	prompt, err := x.renderPart(d, "prompt", t.Prompt)
 	if err != nil {
 		return err
 	}
 	answer, err := x.renderPart(d, "completion", t.completion)
 	if x.lacksAnswer(answer, err) {
-		d.file.items.addUnanswered(d.row)
-		return errNoAnswer
+		return ErrNoAnswer
 	}
-	if err != nil && (!x.unanswered || x.trainsOnPrompts) { // otherwise the row may lack the answer's columns
+	if err != nil && (!x.Unanswered || x.TrainsOnPrompts) { // otherwise the row may lack the answer's columns
 		return err
 	}
-	if t.prompt != nil && prompt.messages == nil && answer.messages == nil {
+	if t.Prompt != nil && prompt.messages == nil && answer.messages == nil {
 		x.setPair(d, prompt.text, answer.text)
 		return nil
 	}
-	x.cells = x.readPython(chat.AppendColumns(x.cells[:0], d.row.WithoutPadding()))
-	if t.prompt == nil {
+	x.Cells = x.readPython(chat.AppendColumns(x.Cells[:0], d.Row.WithoutPadding()))
+	if t.Prompt == nil {
 		if prompt, err = x.ownPrompt(d, answer); err != nil {
 			return err
 		}
 	}
 	n := len(prompt.messages)
-	if n > 1 && (t.prompt == nil || x.settings.promptsOnly()) && chat.RoleOf(prompt.messages[n-1]) == chat.Assistant {
+	if n > 1 && (t.Prompt == nil || x.Options.PromptsOnly) && chat.RoleOf(prompt.messages[n-1]) == chat.Assistant {
 		if t.completion == nil {
 			answer.messages = prompt.messages[n-1:]
 		}
@@ -119,12 +118,12 @@ func (x *decoder) decodeTemplated(d *document) error {
 
 // renderPart renders the template of a key, which may be nil. Messages that the template prints
 // with tojson stay text, as in the prompt of a model that judges chats.
-func (x *decoder) renderPart(d *document, key string, t *jinja.Template) (part pairPart, err error) {
+func (x *Decoder) renderPart(d *Document, key string, t *jinja.Template) (part pairPart, err error) {
 	part.column = key
 	if t == nil {
 		return part, nil
 	}
-	row, printsChat := d.row, t.UsesFilter(columns.ChatFilter)
+	row, printsChat := d.Row, t.UsesFilter(columns.ChatFilter)
 	if printsChat {
 		row = row.WithoutPadding()
 	}
@@ -137,7 +136,7 @@ func (x *decoder) renderPart(d *document, key string, t *jinja.Template) (part p
 		if list := columns.Parse(gjson.Result{Type: gjson.String, Str: part.text}); list.IsArray() && isMessage(list.Get("0")) {
 			part.messages = list.Array()
 			if !printsChat {
-				x.correct("messages that data.template prints are read as a chat")
+				x.Correct("messages that data.template prints are read as a chat")
 			}
 		}
 	} else if key == "prompt" {
@@ -147,22 +146,22 @@ func (x *decoder) renderPart(d *document, key string, t *jinja.Template) (part p
 }
 
 // ownPrompt returns the prompt that the row's layout has. An answer that is a whole chat needs none.
-func (x *decoder) ownPrompt(d *document, answer pairPart) (pairPart, error) {
+func (x *Decoder) ownPrompt(d *Document, answer pairPart) (pairPart, error) {
 	if answer.messages != nil && chat.RoleOf(answer.messages[0]) != chat.Assistant {
 		return pairPart{}, nil
 	}
 	prompt, err := x.pairPrompt(d, "")
 	if err == nil && prompt.column == "" {
-		err = fmt.Errorf("data.template.completion: the row has no prompt among its columns %.40q; %s, or set data.template.prompt", d.row.Keys(), columns.Hint)
+		err = fmt.Errorf("data.template.completion: the row has no prompt among its columns %.40q; %s, or set data.template.prompt", d.Row.Keys(), columns.Hint)
 	}
 	return prompt, err
 }
 
-// columnInPython returns a column whose list or object a row template has printed as Python does, or "".
-func (x *decoder) columnInPython(d *document) string {
+// ColumnInPython returns a column whose list or object a row template has printed as Python does, or "".
+func (x *Decoder) ColumnInPython(d *Document) string {
 	for _, start := range []string{"{'", "['"} {
-		for _, c := range x.cells {
-			if c.Value.Type == gjson.JSON && x.templateReads(c.Name) && d.contains(start) && !strings.Contains(d.row.JSON(), start) {
+		for _, c := range x.Cells {
+			if c.Value.Type == gjson.JSON && x.TemplateReads(c.Name) && d.Contains(start) && !strings.Contains(d.Row.JSON(), start) {
 				return strings.Clone(c.Name)
 			}
 		}
@@ -170,15 +169,13 @@ func (x *decoder) columnInPython(d *document) string {
 	return ""
 }
 
-var bareColumn = regexp.MustCompile(`^\s*\{\{\s*(\w+)\s*\}\}\s*$`)
+// ErrNoAnswer is returned for an item that is left out on purpose, as an unfinished reply is.
+var ErrNoAnswer = fmt.Errorf("the item has no answer: %w", ErrUnfinished)
 
-// warnOfClassNumbers names an answer that is the number of a class whose name the file has.
-func (p *pass) warnOfClassNumbers(f *file) {
-	m := bareColumn.FindStringSubmatch(p.settings.Template.Completion)
-	if m == nil {
-		return
+// lacksAnswer reports whether an item is left out, given the result of its answer's template.
+func (x *Decoder) lacksAnswer(answer pairPart, err error) bool {
+	if x.Templates.Each == nil || x.Templates.completion == nil || x.Unanswered && !x.TrainsOnPrompts {
+		return false
 	}
-	if names := f.contents().ClassNames(m[1]); len(names) > 0 && names[0] != "0" {
-		p.logOnce("warning: data.template.completion prints the number of a class, and not its name, such as %.40q; for the names, use gofsdp init --answer-column %s", names[0], m[1])
-	}
+	return jinja.IsMissing(err) || err == nil && strings.TrimSpace(answer.text) == ""
 }
