@@ -219,8 +219,13 @@ func (d *Dataset) Read(epoch, pack int, dst Pack) {
 		panic(fmt.Sprintf("data: Pack.End has %d positions, but the data set needs %d", len(dst.End), d.length))
 	}
 	e := d.epoch(epoch)
-	filled := d.packer.read(e, e.pack(pack), dst)
-	if dst.Pad(filled, d.EndOfText()); dst.End != nil {
+	d.finishPack(dst, d.packer.read(e, e.pack(pack), dst))
+}
+
+// finishPack pads dst after its filled positions, and sets End.
+func (d *Dataset) finishPack(dst Pack, filled int) {
+	dst.Pad(filled, d.EndOfText())
+	if dst.End != nil {
 		rowtree.SetEnds(dst.End, dst.Pos[:filled])
 	}
 }

@@ -149,14 +149,19 @@ func (p *examplePacker) valid(e *epoch, pack int) (n int) {
 
 func (p *examplePacker) read(e *epoch, pack int, dst Pack) (filled int) {
 	for _, doc := range e.docs[p.bounds[pack]:p.bounds[pack+1]] {
-		from, to := p.window(doc)
-		n := int(to - from)
-		p.file.copy(dst.IDs[filled:filled+n], doc, from)
-		dst.setDocument(filled, n)
-		filled += n
+		filled += p.readExample(doc, filled, dst)
 	}
 	dst.applyMask(filled)
 	return filled
+}
+
+// readExample writes an example that shares no prefix from position at on, and returns its length.
+func (d *Dataset) readExample(doc int32, at int, dst Pack) int {
+	from, to := d.window(doc)
+	n := int(to - from)
+	d.file.copy(dst.IDs[at:at+n], doc, from)
+	dst.setDocument(at, n)
+	return n
 }
 
 // applyMask turns the noLoss flags of the first n positions into masked targets.

@@ -6,7 +6,29 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/base/packed"
+	"github.com/gofsdp/gofsdp/internal/training/deal"
 )
+
+// dealtPredictions is epochPredictions for steps of six packs that are dealt to three ranks.
+func dealtPredictions(t *testing.T, set *Dataset) (all []string) {
+	source := packed.SourceOf(set)
+	var packs []packed.Sequence
+	for k := range set.Packs() {
+		packs = append(packs, source.Pack(0, k))
+	}
+	grid := deal.Grid{Ranks: 3, MicroBatches: 1, Seqs: 2, SeqLen: set.Length()}
+	dst := readWithEnds(set, 0, 0)
+	for step := range slices.Chunk(packs, 6) {
+		for _, examples := range slices.Concat(grid.Packs(step, true)...) {
+			source.Read(examples, dst)
+			all = append(all, predictions(t, dst)...)
+		}
+	}
+	slices.Sort(all)
+	return all
+}
 
 func TestLimitExamplesKeepsEveryPrediction(t *testing.T) {
 	r := rand.New(rand.NewPCG(6, 7))
@@ -48,6 +70,9 @@ func TestLimitExamplesKeepsEveryPrediction(t *testing.T) {
 				set.LimitExamples(limit)
 				if !slices.Equal(epochPredictions(t, set, limit), want) {
 					t.Errorf("%s, sharing %v: a limit of %d changes the predictions", name, s.SharePrefixes, limit)
+				}
+				if !slices.Equal(dealtPredictions(t, set), want) {
+					t.Errorf("%s, sharing %v, limit %d: dealing changes the predictions", name, s.SharePrefixes, limit)
 				}
 				var filled int64
 				for k := range set.Packs() {

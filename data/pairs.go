@@ -68,14 +68,20 @@ func (d *Dataset) AppendPairs(dst []Pair, epoch, pack int) []Pair {
 	e := d.epoch(epoch)
 	at := 0
 	for _, m := range p.slots(e.pack(pack)) {
-		doc := e.docs[m]
-		s := d.shapeOf(d.file.entry(doc))
-		pair := Pair{Start: at + int(s.trunk) - int(p.plan.shared[m])}
-		pair.Index, _ = slices.BinarySearch(d.docs, doc)
-		pair.Branch = pair.Start + int(s.leaves[0].rows)
-		pair.End = pair.Branch + int(s.leaves[1].rows)
-		pair.ChosenTargets = d.file.countTargets(doc, s.trunk, s.trunk+s.leaves[0].rows+1)
-		dst, at = append(dst, pair), pair.End
+		pair := d.locatePair(e.docs[m], at-int(p.plan.shared[m]))
+		dst = append(dst, pair)
+		at = pair.End
 	}
 	return dst
+}
+
+// locatePair returns a pair that would start at that position if its whole prompt preceded its answers.
+func (d *Dataset) locatePair(doc int32, at int) Pair {
+	s := d.shapeOf(d.file.entry(doc))
+	pair := Pair{Start: at + int(s.trunk)}
+	pair.Index, _ = slices.BinarySearch(d.docs, doc)
+	pair.Branch = pair.Start + int(s.leaves[0].rows)
+	pair.End = pair.Branch + int(s.leaves[1].rows)
+	pair.ChosenTargets = d.file.countTargets(doc, s.trunk, s.trunk+s.leaves[0].rows+1)
+	return pair
 }

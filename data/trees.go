@@ -100,19 +100,23 @@ func (p *treePacker) valid(e *epoch, pack int) (n int) {
 func (p *treePacker) read(e *epoch, pack int, dst Pack) (filled int) {
 	w := rowtree.Writer{Start: dst.Start, Pos: dst.Pos}
 	for _, m := range p.slots(pack) {
-		doc, shared := e.docs[m], int64(p.plan.shared[m])
-		if shared == 0 {
-			w.NewTree()
-		}
-		if p.file.pairs {
-			p.readPair(doc, shared, dst, &w)
-		} else {
-			from, to := p.neededRows(doc)
-			p.readRows(doc, from+shared, to, shared+p.readHistory(doc, dst, &w), dst, &w)
-		}
+		p.readSubtree(e.docs[m], int64(p.plan.shared[m]), dst, &w)
 	}
 	dst.applyMask(w.Rows())
 	return w.Rows()
+}
+
+// readSubtree adds an example without the first positions, which it shares with the previous one.
+func (d *Dataset) readSubtree(doc int32, shared int64, dst Pack, w *rowtree.Writer) {
+	if shared == 0 {
+		w.NewTree()
+	}
+	if d.file.pairs {
+		d.readPair(doc, shared, dst, w)
+		return
+	}
+	from, to := d.neededRows(doc)
+	d.readRows(doc, from+shared, to, shared+d.readHistory(doc, dst, w), dst, w)
 }
 
 // readHistory adds what a piece of a split tree repeats, and returns its length. Such a piece shares

@@ -6,6 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/training/deal"
 	"github.com/gofsdp/gofsdp/internal/training/optstep"
 )
 
@@ -24,7 +25,7 @@ type batchSource interface {
 // stepSize is the number of micro-batches of each rank, and of loss terms on all ranks.
 type stepSize struct{ microBatches, terms int }
 
-// datasetSource is the batchSource of a stored dataset. Without MaxExamplesPerStep or images, it allocates only where
+// datasetSource is the batchSource of a stored dataset. Without a dealer or images, it allocates only where
 // an epoch begins.
 type datasetSource struct {
 	packLoss
@@ -32,7 +33,7 @@ type datasetSource struct {
 	sampler      *data.Sampler
 	buffer       batch
 	microBatches int
-	compactor    *compactor // nil without MaxExamplesPerStep
+	dealer       *dealer // may be nil
 
 	tokenFLOPs, targetFLOPs float64 // the coefficients of Plan.ModelFLOPs, which allocates
 
@@ -42,6 +43,7 @@ type datasetSource struct {
 	step              int
 	packs             []data.PackRef // of the step, over all ranks
 	targets, examples int            // in packs
+	layout            deal.Layout    // of packs, with a dealer
 }
 
 func newDatasetSource(j *Job, loss packLoss) (d *datasetSource, err error) {
@@ -62,9 +64,7 @@ func newDatasetSource(j *Job, loss packLoss) (d *datasetSource, err error) {
 	}); ok {
 		j.Engine.SetRowWeights(w.weigh)
 	}
-	if j.Settings.MaxExamplesPerStep > 0 {
-		d.compactor = newCompactor(j.Train, p)
-	}
+	d.dealer = newDealer(j.Settings, j.Train, p)
 	if p.Images.MaxTokens > 0 { // the other call reports the error
 		d.nextSampler, _ = data.NewSampler(j.Train, j.Settings.stepSequences())
 		d.nextPack = data.NewPack(j.Train.Length())
@@ -74,24 +74,35 @@ func newDatasetSource(j *Job, loss packLoss) (d *datasetSource, err error) {
 	return d, err
 }
 
-func (d *datasetSource) prepare(_ context.Context, step int) (stepSize, error) {
+// packsOf returns the packs of a step, without those beyond the last epoch.
+func (d *datasetSource) packsOf(sampler *data.Sampler, step int) []data.PackRef {
 	s, set := &d.job.Settings, d.job.Train
-	d.step, d.packs = step, d.sampler.Step(step)
+	packs := sampler.Step(step)
 	if s.Steps == 0 && s.padsLastStep(set) {
-		d.packs = d.packs[:min(len(d.packs), s.Epochs*set.Packs()-step*s.stepSequences())]
+		left := max(s.Epochs*set.Packs()-step*s.stepSequences(), 0)
+		return packs[:min(len(packs), left)]
 	}
-	d.targets, d.examples = countTargets(set, d.packs)
-	terms := d.terms(d.targets, d.examples)
-	d.begin(d.packs, terms)
-	if d.compactor != nil {
-		return stepSize{d.compactor.arrange(d.packs, d.microBatches), terms}, nil
+	return packs
+}
+
+func (d *datasetSource) prepare(_ context.Context, step int) (stepSize, error) {
+	d.step = step
+	d.packs = d.packsOf(d.sampler, step)
+	d.targets, d.examples = countTargets(d.job.Train, d.packs)
+	size := stepSize{d.microBatches, d.terms(d.targets, d.examples)}
+	d.begin(d.packs, size.terms)
+	if d.dealer != nil {
+		d.layout = d.dealer.arrange(d.packs)
+		if d.job.Engine.Plan.VariableBatch {
+			size.microBatches = d.dealer.grid.UsedMicroBatches(d.layout)
+		}
 	}
-	return stepSize{d.microBatches, terms}, nil
+	return size, nil
 }
 
 func (d *datasetSource) microBatch(m int) (b fsdp.Batch) {
-	if d.compactor != nil {
-		b = d.compactor.read(d.buffer, m, d.packLoss)
+	if d.dealer != nil {
+		b = d.dealer.read(d.buffer, d.layout, m, d.packLoss)
 	} else {
 		packs := share(d.job.Engine.Plan, d.packs, m)
 		d.batch(packs)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/packed"
 	"github.com/gofsdp/gofsdp/internal/training/optstep"
 )
 
@@ -18,8 +19,8 @@ type packLoss interface {
 	begin(packs []data.PackRef, terms int)
 	// batch starts a micro-batch. Its first sequences are packs, and the rest are padding.
 	batch(packs []data.PackRef)
-	// place adds a pack to the micro-batch, from that row on.
-	place(pack data.PackRef, row int)
+	// place adds examples to the micro-batch, from that row on.
+	place(examples packed.Sequence, row int)
 	optstep.Loss
 	// describe returns r with the loss's own metrics of a completed step.
 	describe(r StepReport) StepReport
@@ -108,10 +109,15 @@ func (d *datasetSource) prefetchImages(current fsdp.Batch, m int) {
 		return
 	}
 	e.PrefetchImages(current.IDs)
+	if d.dealer != nil {
+		for _, examples := range d.dealtAfter(m) {
+			d.dealer.source.Read(examples, d.nextPack)
+			e.PrefetchImages(d.nextPack.IDs)
+		}
+		return
+	}
 	var next []data.PackRef
-	if d.compactor != nil {
-		next = d.compactor.packs(m + 1)
-	} else if m+1 < d.microBatches {
+	if m+1 < d.microBatches {
 		next = share(e.Plan, d.packs, m+1)
 	}
 	if len(next) == 0 {
@@ -121,4 +127,12 @@ func (d *datasetSource) prefetchImages(current fsdp.Batch, m int) {
 		d.job.Train.Read(ref.Epoch, ref.Pack, d.nextPack)
 		e.PrefetchImages(d.nextPack.IDs)
 	}
+}
+
+// dealtAfter returns the sequences of the micro-batch that follows micro-batch m, which may be the next step's first.
+func (d *datasetSource) dealtAfter(m int) []packed.Sequence {
+	if m+1 < d.dealer.grid.UsedMicroBatches(d.layout) {
+		return d.dealer.sequences(d.layout, m+1)
+	}
+	return d.dealer.sequences(d.dealer.arrange(d.packsOf(d.nextSampler, d.step+1)), 0)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/packed"
 	"github.com/gofsdp/gofsdp/internal/training/optstep"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -142,18 +143,24 @@ func (l *dpoLoss) begin(packs []data.PackRef, pairs int) {
 func (l *dpoLoss) batch(packs []data.PackRef) {
 	l.pairs = l.pairs[:0]
 	for seq, ref := range packs {
-		l.place(ref, seq*l.set.Length())
+		first := len(l.pairs)
+		l.pairs = l.set.AppendPairs(l.pairs, ref.Epoch, ref.Pack)
+		row := seq * l.set.Length()
+		for i := first; i < len(l.pairs); i++ {
+			p := &l.pairs[i]
+			p.Start += row
+			p.Branch += row
+			p.End += row
+		}
 	}
 }
 
-func (l *dpoLoss) place(ref data.PackRef, row int) {
-	first := len(l.pairs)
-	l.pairs = l.set.AppendPairs(l.pairs, ref.Epoch, ref.Pack)
-	for i := first; i < len(l.pairs); i++ {
-		p := &l.pairs[i]
-		p.Start = row + p.Start
-		p.Branch = row + p.Branch
-		p.End = row + p.End
+func (l *dpoLoss) place(examples packed.Sequence, row int) {
+	source := packed.SourceOf(l.set)
+	for _, x := range examples {
+		pair := source.Pair(x, row)
+		l.pairs = append(l.pairs, pair)
+		row = pair.End
 	}
 }
 

@@ -50,14 +50,16 @@ func (r *Run) ComputeReference(ctx context.Context, log func(string, ...any)) er
 	if r.reference == nil || r.reference.ready {
 		return nil
 	}
-	if err := r.reference.compute(ctx, r.Engine, r.Steps()*r.Work.Train.stepSequences(), orDiscard(log)); err != nil || r.Resume == nil {
+	steps := newDealer(r.Work.Train, r.Data.Train, r.Engine.Plan)
+	if err := r.reference.compute(ctx, r.Engine, steps, r.Steps()*r.Work.Train.stepSequences(), orDiscard(log)); err != nil || r.Resume == nil {
 		return err
 	}
 	return r.replaceInitialWeights()
 }
 
 // compute runs the engine's weights over all pairs. Training will read used sequences. It is collective.
-func (ref *reference) compute(ctx context.Context, e *fsdp.Engine, used int, log func(string, ...any)) error {
+// With a dealer, the training pairs run in its layouts, so that they round as in the first step.
+func (ref *reference) compute(ctx context.Context, e *fsdp.Engine, steps *dealer, used int, log func(string, ...any)) error {
 	train, heldOut := ref.train, ref.heldOut
 	pairs := train.Documents() + heldOut.Documents()
 	log("reference: computing the log-probabilities of %s with the initial weights", Number(pairs, "pair"))
@@ -72,7 +74,7 @@ func (ref *reference) compute(ctx context.Context, e *fsdp.Engine, used int, log
 	counts := sums[2*pairs:]
 	for i, set := range []*data.Dataset{train, heldOut} {
 		l, first := &dpoLoss{set: set}, i*train.Documents()
-		err := forward(ctx, e, set, firstPacks(set, 0), l, func(_ []data.PackRef, packs int) {
+		visit := func(packs int) {
 			for _, p := range l.pairs {
 				for side, logProb := range pairLogProbs(p, e.Losses()) {
 					sums[2*(first+p.Index)+side] += float64(logProb)
@@ -84,7 +86,13 @@ func (ref *reference) compute(ctx context.Context, e *fsdp.Engine, used int, log
 				logged = time.Now()
 				log("reference: %d%%  left %s", 100*done/all, short(time.Since(began).Seconds()*float64(all-done)/float64(done)))
 			}
-		})
+		}
+		var err error
+		if set == train && steps != nil {
+			err = steps.forward(ctx, e, set, l, visit)
+		} else {
+			err = forward(ctx, e, set, firstPacks(set, 0), l, func(_ []data.PackRef, packs int) { visit(packs) })
+		}
 		if err != nil {
 			return err
 		}

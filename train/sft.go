@@ -2,6 +2,7 @@ package train
 
 import (
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/packed"
 	"github.com/gofsdp/gofsdp/internal/training/optstep"
 )
 
@@ -28,7 +29,7 @@ func newSupervised(set *data.Dataset) packLoss { return supervised{set: set} }
 func (supervised) terms(targets, _ int) int         { return targets }
 func (supervised) begin([]data.PackRef, int)        {}
 func (supervised) batch([]data.PackRef)             {}
-func (supervised) place(data.PackRef, int)          {}
+func (supervised) place(packed.Sequence, int)       {}
 func (supervised) describe(r StepReport) StepReport { return r }
 
 func (s supervised) evaluation(sum float64, targets, packs int) Evaluation {

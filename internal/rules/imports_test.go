@@ -42,6 +42,7 @@ var parts = map[string]part{
 		"it composes settings, those of nccl too, and chooses no implementation",
 	},
 
+	"internal/training/deal":    {[]string{"fsdp"}, "runs and the planner share it, so it knows only the sizes of examples"},
 	"internal/training/optstep": {[]string{"fsdp"}, "it runs one optimizer step, and knows no data or schedule"},
 	"internal/run/selftest":     {[]string{"fsdp", "internal/opcheck"}, "it checks any device, and knows neither CUDA nor runs"},
 	"internal/int8gemm":         {[]string{"device"}, "plans, kernels and cuBLAS calls share its layout, and it knows none of them"},
@@ -53,7 +54,7 @@ var parts = map[string]part{
 	"internal/planner/stepsize": {[]string{"internal/planner/autoplan", "internal/training/learningrate", "internal/remote/store"}, "it sizes steps for init, plan and the run alike"},
 	"internal/planner/derive":   {[]string{"internal/planner/stepsize"}, "it derives settings for the run, plan and deploy alike, and probes no hardware"},
 	"internal/planner/hardware": {nil, "it is a file format and a table, and measures nothing"},
-	"internal/planner/predict":  {[]string{"fsdp", "internal/planner/hardware"}, "it prices plans, and knows neither configurations nor devices"},
+	"internal/planner/predict":  {[]string{"fsdp", "internal/training/deal", "internal/planner/hardware"}, "it prices plans, and knows neither configurations nor devices"},
 	"runner":                    {[]string{"internal/run/servingfiles", "internal/run/fallback", "internal/run/answer", "internal/run/selftest", "internal/planner/derive", "internal/run/backend", "internal/remote/fetch", "internal/run/trainstate", "runner/internal/metrics", "internal/run/provenance", "doctor", "internal/run/report", "internal/remote/mlflow", "internal/run/modelcard"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
 
 	"bench":          {[]string{"internal/opcheck", "internal/planner/predict", "config", "train", "cpu", "cuda", "nccl", "collective", "ray"}, "it measures everything but the command line"},
@@ -108,7 +109,7 @@ var parts = map[string]part{
 	"internal/dataformat/promptfile":     {nil, "it is a file format, and neither reads rows nor splits them"},
 
 	"internal/base/hfcache":  {nil, "it describes file layouts, and knows neither the network nor models"},
-	"train/internal/rollout": {[]string{"fsdp", "data", "internal/base/rowtree"}, "it turns rewards into weighted batches, and knows no text or reward functions"},
+	"train/internal/rollout": {[]string{"fsdp", "data", "internal/training/deal", "internal/base/rowtree"}, "it turns rewards into weighted batches, and knows no text or reward functions"},
 
 	"train/internal/grpo":     {[]string{"train/internal/episode", "train/internal/rollout", "train/internal/task", "internal/training/optstep"}, "it supplies weighted batches, and knows no optimizer or run"},
 	"train/internal/episode":  {[]string{"train/internal/decode", "internal/training/toolchat", "internal/training/reward"}, "it generates turns and calls tools, and knows no training"},
@@ -158,6 +159,7 @@ var parts = map[string]part{
 	"cmd/gofsdp/internal/escapes":    {[]string{"config"}, "it examines a configuration's text"},
 	"cmd/gofsdp/internal/complete":   {nil, "it completes any command line that kong describes"},
 	"internal/base/configkey":        {nil, "every part may import it"},
+	"internal/base/packed":           {nil, "every part may import it"},
 	"internal/base/text":             {nil, "every part may import it"},
 	"internal/base/imageid":          {nil, "every part may import it"},
 	"internal/base/stats":            {nil, "every part may import it"},
@@ -176,7 +178,7 @@ var parts = map[string]part{
 }
 
 // utilityParts depend on the standard library only, and every part may import them.
-var utilityParts = []string{"internal/base/configkey", "internal/base/imageid", "internal/base/version", "internal/base/diskspace", "internal/base/nvdriver", "internal/base/rss", "internal/base/thirdparty", "internal/base/redact", "internal/base/hfcache", "internal/base/exit", "internal/base/progress", "internal/base/atomicfile", "internal/base/text", "internal/base/stats"}
+var utilityParts = []string{"internal/base/packed", "internal/base/configkey", "internal/base/imageid", "internal/base/version", "internal/base/diskspace", "internal/base/nvdriver", "internal/base/rss", "internal/base/thirdparty", "internal/base/redact", "internal/base/hfcache", "internal/base/exit", "internal/base/progress", "internal/base/atomicfile", "internal/base/text", "internal/base/stats"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what internal/run/backend has under its build tag.
 var testOnlyParts = []string{"internal/remote/store/s3test", "internal/testutil/testcluster", "internal/golden", "internal/optest", "internal/testutil/allocs", "internal/testutil/hubmodel", "internal/testutil/pairwise", "internal/rules", "internal/testutil/testtier", "cuda/sim"}

@@ -15,7 +15,7 @@ import (
 var uncheckedStatements = []string{
 	"config/binding.go",
 	"data/build.go",
-	"data/dataset.go",
+
 	"data/prepare.go",
 	"data/settings.go",
 	"data/tokenfile.go",

@@ -3,23 +3,30 @@ package predict
 import (
 	"cmp"
 	"slices"
+	"sync"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/packed"
+	"github.com/gofsdp/gofsdp/internal/training/deal"
 )
 
 // Lengths is a sample of a run's steps, from which predictions take the rows that the blocks run on.
 type Lengths struct {
-	SeqLen int     // the sample says nothing about plans of another length
-	Steps  [][]int // the filled rows of each sequence of each step
+	SeqLen int                 // the sample says nothing about plans of another length
+	Steps  [][]packed.Sequence // the packs of each step
 	// Compacted says that a rank joins its sequences of a step where they fit, before it forms micro-batches.
 	Compacted bool
+
+	dealt sync.Map // the results of filledRows by grid, since a search prices many plans with each
 }
 
 // Fill returns the share of the sampled sequences' rows that are not padding.
 func (l *Lengths) Fill() float64 {
 	filled, all := 0, 0
 	for _, step := range l.Steps {
-		filled += sum(step)
+		for _, pack := range step {
+			filled += pack.Rows()
+		}
 		all += len(step) * l.SeqLen
 	}
 	return float64(filled) / float64(all)
@@ -27,34 +34,32 @@ func (l *Lengths) Fill() float64 {
 
 func (l *Lengths) describes(o *fsdp.Options) bool { return l != nil && l.SeqLen == o.SeqLen }
 
-// blockRows returns fsdp.Options.BlockRows of each micro-batch of the sampled steps. The ranks take
-// turns at a step's sequences, as in package train.
+// blockRows returns fsdp.Options.BlockRows of each micro-batch of the sampled steps.
 func (l *Lengths) blockRows(o *fsdp.Options) (rows [][]int) {
-	ranks, micros := o.Mesh.Size(), max(o.MicroBatches, 1)
-	for _, step := range l.Steps {
-		filled := make([]int, micros*ranks*o.Seqs)
-		copy(filled, step)
-		for rank := 0; l.Compacted && rank < ranks; rank++ {
-			compact(micros*o.Seqs, l.SeqLen, func(i int) *int { return &filled[(i/o.Seqs*ranks+rank)*o.Seqs+i%o.Seqs] })
-		}
-		for micro := range slices.Chunk(filled, ranks*o.Seqs) {
-			rows = append(rows, o.BlockRows(micro))
-		}
+	g := deal.GridOf(o, max(o.MicroBatches, 1))
+	for micro := range slices.Chunk(l.filledRows(g), g.Ranks*g.Seqs) {
+		rows = append(rows, o.BlockRows(micro))
 	}
 	return rows
 }
 
-// compact joins consecutive ones of n sequences as far as they fit. at returns a sequence's filled rows.
-func compact(n, seqLen int, at func(i int) *int) {
-	to := 0
-	for from := 1; from < n; from++ {
-		rows := *at(from)
-		*at(from) = 0
-		if *at(to)+rows > seqLen {
-			to++
-		}
-		*at(to) += rows
+// filledRows deals the steps as a run does. It returns the sequences' rows by step, micro-batch and rank.
+func (l *Lengths) filledRows(g deal.Grid) (filled []int) {
+	if cached, ok := l.dealt.Load(g); ok {
+		return cached.([]int)
 	}
+	for _, packs := range l.Steps {
+		layout := g.Packs(packs[:min(len(packs), g.Ranks*g.MicroBatches*g.Seqs)], l.Compacted)
+		for m := range g.MicroBatches {
+			for _, sequences := range layout {
+				for _, examples := range sequences[m*g.Seqs:][:g.Seqs] {
+					filled = append(filled, examples.Rows())
+				}
+			}
+		}
+	}
+	l.dealt.Store(g, filled)
+	return filled
 }
 
 // blockRows returns a sample of the busiest rank's rows in a micro-batch, or nil if all rows are taken to run.

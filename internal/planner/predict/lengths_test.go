@@ -8,19 +8,26 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/packed"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/model"
 )
 
-func TestLengthsGiveTheBusiestRanksRows(t *testing.T) {
-	o := &fsdp.Options{Seqs: 1, SeqLen: 1024, MicroBatches: 2, Mesh: fsdp.Mesh{Across: 1, Within: 2}, GPU: true, SkipPadding: true}
-	l := Lengths{SeqLen: 1024, Steps: [][]int{{100, 600, 300, 10}, {900, 1, 200}}}
-	if got, want := slices.Concat(l.blockRows(o)...), []int{640, 320, 960, 256}; !slices.Equal(got, want) {
-		t.Errorf("the micro-batches run on %v rows, want %v", got, want)
+// singleExamples returns packs that have one example each.
+func singleExamples(rows ...int) (packs []packed.Sequence) {
+	for _, n := range rows {
+		packs = append(packs, packed.Sequence{{Rows: n}})
 	}
-	l.Compacted = true
-	if got, want := slices.Concat(l.blockRows(o)...), []int{640, 64, 960, 256}; !slices.Equal(got, want) {
-		t.Errorf("compacted micro-batches run on %v rows, want %v", got, want)
+	return packs
+}
+
+func TestLengthsGiveTheBusiestRanksRows(t *testing.T) {
+	l := Lengths{SeqLen: 1024, Compacted: true, Steps: [][]packed.Sequence{singleExamples(100, 600, 300, 10), singleExamples(900, 1, 200)}}
+	for ranks, want := range map[int][]int{1: {1024, 64, 64, 64, 960, 256, 64, 64}, 2: {640, 64, 960, 64}, 4: {640, 960}} {
+		o := &fsdp.Options{Seqs: 1, SeqLen: 1024, MicroBatches: 4 / ranks, Mesh: fsdp.Mesh{Across: 1, Within: ranks}, GPU: true, SkipPadding: true}
+		if got := slices.Concat(l.blockRows(o)...); !slices.Equal(got, want) {
+			t.Errorf("the micro-batches of %d ranks run on %v rows, want %v", ranks, got, want)
+		}
 	}
 }
 
@@ -59,7 +66,7 @@ func TestPaddedStepIsPricedAsAShortOne(t *testing.T) {
 			}
 			return w.Replay(plan, hw, 2).Compute
 		}
-		w := Workload{Lengths: &Lengths{SeqLen: 2048, Steps: [][]int{{500, 90}}}}
+		w := Workload{Lengths: &Lengths{SeqLen: 2048, Steps: [][]packed.Sequence{singleExamples(500, 90)}}}
 		if got, want := seconds(2048, w), seconds(512, w); math.Abs(got/want-1) > 0.02 {
 			t.Errorf("%s: 500 of 2,048 rows compute for %.3g s, and a plan for 512 rows for %.3g s", strategy, got, want)
 		}

@@ -6,6 +6,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -14,8 +15,10 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/packed"
 	"github.com/gofsdp/gofsdp/internal/rowshape"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+	"github.com/gofsdp/gofsdp/internal/training/deal"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -30,7 +33,7 @@ func BenchmarkComputedRows(b *testing.B) {
 	}
 	r := planOnEightGPUs(b, file)
 	rows, tokens := countLaunchedRows(b, r)
-	b.ReportMetric(float64(r.plan.SeqLen)/tokens, "planned-rows/token")
+	b.ReportMetric(float64(r.plan.MicroBatches*r.plan.Seqs*r.plan.SeqLen)/tokens, "planned-rows/token")
 	b.ReportMetric(rows/tokens, "computed-rows/token")
 	b.ReportMetric(r.chosen.Prediction.Step, "predicted-s/step")
 }
@@ -38,8 +41,8 @@ func BenchmarkComputedRows(b *testing.B) {
 func TestPlanPricesTheRowsThatTheEngineLaunches(t *testing.T) {
 	dir := t.TempDir()
 	var lines strings.Builder
-	for i := range 64 {
-		fmt.Fprintf(&lines, `{"prompt": "%d", "completion": "%s"}`+"\n", i, strings.Repeat("q", 1+i*i/50))
+	for i := range 192 {
+		fmt.Fprintf(&lines, `{"prompt": "%d", "completion": "%s"}`+"\n", i, strings.Repeat("q", 1+i*i*i/200000))
 	}
 	path := filepath.Join(t.TempDir(), "rows.jsonl")
 	stopOn(t, hubmodel.Write(dir, 2))
@@ -47,10 +50,10 @@ func TestPlanPricesTheRowsThatTheEngineLaunches(t *testing.T) {
 	shape, _ := model.Builtin("smollm2-135m")
 	stopOn(t, os.WriteFile(filepath.Join(dir, "config.json"), shape.JSON(), 0o666))
 	r := planOnEightGPUs(t, fmt.Appendf(nil, `{model: %q, data: {path: [%q], cache_dir: %q, sequence_length: 128, holdout: 0},
- train: {batch: 8, max_examples_per_step: 8, epochs: 1, precision: bf16}}`, dir, path, t.TempDir()))
-	rows, _ := countLaunchedRows(t, r)
-	if p := r.padding(); p == nil || math.Abs(float64(p.MeanRows)-rows) > 4 || rows > 96 {
-		t.Errorf("the plan has %+v, and the engine launches %.1f of 128 rows", p, rows)
+ train: {batch: 8, max_examples_per_step: 24, epochs: 1, precision: bf16}}`, dir, path, t.TempDir()))
+	rows, tokens := countLaunchedRows(t, r)
+	if p := r.padding(); p == nil || math.Abs(float64(p.MeanRows)-rows) > 4 || rows > 1.35*tokens {
+		t.Errorf("the plan has %+v, and the engine launches %.1f rows for %.1f tokens", p, rows, tokens)
 	}
 }
 
@@ -93,24 +96,23 @@ func (c *rowCounter) Launch(op device.Op) {
 }
 
 // countLaunchedRows gives all of a run's batches to an engine with a tiny model, one rank after the other.
-// It returns the means over the steps of the busiest rank's rows, and of the mean rank's tokens.
+// It returns the means over the steps of the busiest rank's rows, and of the mean rank's tokens before dealing,
+// so a prefix that dealing repeats adds no tokens.
 func countLaunchedRows(t testing.TB, r *Report) (rows, tokens float64) {
-	if r.plan.Seqs*r.plan.MicroBatches != 1 {
-		t.Fatal("the count needs one sequence per rank and step")
-	}
 	cfg, ranks := r.local, r.plan.Mesh.Size()
 	src, tok, _, err := cfg.Train.LoRA.OpenModel(cfg.Model, "fresh")
 	stopOn(t, err)
 	d, err := train.Work{Data: cfg.Data, Train: cfg.Train}.OpenData(t.Context(), src.Config, tok, nil)
 	stopOn(t, err)
 	defer d.Close()
-	sampler, err := data.NewSampler(d.Train, ranks)
+	sequences, limit := cfg.Train.StepLimits()
+	sampler, err := data.NewSampler(d.Train, sequences)
 	stopOn(t, err)
 
 	tiny, _ := model.Builtin("tiny")
 	tiny.MaxPositions = r.plan.SeqLen
 	plan, err := fsdp.NewPlan(fsdp.Options{
-		Model: tiny, Type: r.plan.Type, Train: true, Seqs: 1, SeqLen: r.plan.SeqLen, Optimizer: r.plan.Optimizer,
+		Model: tiny, Type: r.plan.Type, Train: true, Seqs: r.plan.Seqs, SeqLen: r.plan.SeqLen, Optimizer: r.plan.Optimizer,
 		GPU: r.plan.GPU, SkipPadding: r.plan.SkipPadding, SharePrefixes: true,
 	})
 	stopOn(t, err)
@@ -121,15 +123,33 @@ func countLaunchedRows(t testing.TB, r *Report) (rows, tokens float64) {
 	e, err := fsdp.NewEngine(plan, counter, fsdp.Comms{})
 	stopOn(t, err)
 
-	pack, steps := data.NewPack(plan.SeqLen), cfg.Train.StepsOver(d.Train)
-	pack.End = make([]int32, plan.SeqLen)
+	batch := data.NewPack(plan.Seqs * plan.SeqLen)
+	batch.End = make([]int32, len(batch.IDs))
+	sequence := func(seq int) data.Pack {
+		part := func(all []int32) []int32 { return all[seq*plan.SeqLen:][:plan.SeqLen] }
+		return data.Pack{IDs: part(batch.IDs), Targets: part(batch.Targets), Start: part(batch.Start), Pos: part(batch.Pos), End: part(batch.End)}
+	}
+	source := packed.SourceOf(d.Train)
+	grid := deal.GridOf(&r.plan.Options, r.plan.MicroBatches)
+	steps := cfg.Train.StepsOver(d.Train)
 	for step := range steps {
-		busiest := 0
+		var packs []packed.Sequence
 		for _, ref := range sampler.Step(step) {
-			d.Train.Read(ref.Epoch, ref.Pack, pack)
-			stopOn(t, e.MicroBatch(fsdp.Batch(pack), 1, true))
-			busiest = max(busiest, counter.rows)
-			tokens += float64(rowshape.Filled(pack.Targets))
+			packs = append(packs, source.Pack(ref.Epoch, ref.Pack))
+			d.Train.Read(ref.Epoch, ref.Pack, sequence(0))
+			tokens += float64(rowshape.Filled(sequence(0).Targets))
+		}
+		busiest := 0
+		for _, own := range grid.Packs(packs, limit > 0) {
+			launched := 0
+			for micro := range slices.Chunk(own, plan.Seqs) {
+				for seq, examples := range micro {
+					source.Read(examples, sequence(seq))
+				}
+				stopOn(t, e.MicroBatch(fsdp.Batch(batch), 1, true))
+				launched += counter.rows
+			}
+			busiest = max(busiest, launched)
 		}
 		rows += float64(busiest)
 	}

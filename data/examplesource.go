@@ -1,0 +1,65 @@
+package data
+
+import (
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/base/packed"
+	"github.com/gofsdp/gofsdp/internal/base/rowtree"
+)
+
+func init() {
+	packed.SourceOf = func(dataset any) packed.Source { return exampleSource{dataset.(*Dataset)} }
+}
+
+// exampleSource implements packed.Source. An example's ID is its document, and a prefix's ID its group.
+type exampleSource struct{ set *Dataset }
+
+func (s exampleSource) Pack(epoch, pack int) packed.Sequence {
+	d := s.set
+	e := d.epoch(epoch)
+	k := e.pack(pack)
+	examples := make(packed.Sequence, 0, d.bounds[k+1]-d.bounds[k])
+	trees, ok := d.packer.(*treePacker)
+	if !ok {
+		for _, doc := range e.docs[d.bounds[k]:d.bounds[k+1]] {
+			examples = append(examples, packed.Example{ID: int(doc), Rows: d.size(doc)})
+		}
+		return examples
+	}
+	for _, m := range trees.slots(k) {
+		class := trees.plan.classOf(m)
+		examples = append(examples, packed.Example{
+			ID: int(e.docs[m]), Rows: int(class.rows), Shared: int(trees.plan.shared[m]), Prefixes: trees.plan.prefixesOf(class.group),
+		})
+	}
+	return examples
+}
+
+// prefixesOf returns the prefixes of a group and of those that contain it, the shortest first.
+func (p *treePlan) prefixesOf(group int32) (prefixes []packed.Prefix) {
+	for ; group > 0; group = p.prefixes[group].parent {
+		prefixes = append(prefixes, packed.Prefix{ID: int(group), Rows: int(p.prefixes[group].depth)})
+	}
+	slices.Reverse(prefixes)
+	return prefixes
+}
+
+func (s exampleSource) Read(examples packed.Sequence, buffer packed.Buffer) {
+	d, dst := s.set, Pack(buffer)
+	w := rowtree.Writer{Start: dst.Start, Pos: dst.Pos}
+	filled := 0
+	for _, x := range examples {
+		if d.SharesPrefixes() {
+			d.readSubtree(int32(x.ID), int64(x.Shared), dst, &w)
+		} else {
+			d.readExample(int32(x.ID), filled, dst)
+		}
+		filled += x.Rows - x.Shared
+	}
+	dst.applyMask(filled)
+	d.finishPack(dst, filled)
+}
+
+func (s exampleSource) Pair(x packed.Example, row int) packed.Pair {
+	return s.set.locatePair(int32(x.ID), row-x.Shared)
+}

@@ -1,0 +1,80 @@
+package train
+
+import (
+	"context"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/packed"
+	"github.com/gofsdp/gofsdp/internal/training/deal"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
+)
+
+// dealer rearranges the examples of a step's packs, so that the ranks compute about equally many rows.
+// Every rank knows all lengths, so nothing is sent.
+type dealer struct {
+	source   packed.Source
+	grid     deal.Grid
+	rank     int
+	stepSize int  // in packs
+	join     bool // see deal.Grid.Packs
+}
+
+// newDealer returns nil if the packs of a training set run as they are.
+func newDealer(s Settings, set *data.Dataset, p *fsdp.Plan) *dealer {
+	ranks := p.Mesh.Size()
+	limited := s.MaxExamplesPerStep > 0
+	if !set.HasExamples() || !limited && (ranks == 1 || !p.SkipPadding) {
+		return nil
+	}
+	microBatches := s.paddedBatch(p.Seqs*ranks) / p.Seqs / ranks
+	return &dealer{source: packed.SourceOf(set), grid: deal.GridOf(&p.Options, microBatches), rank: p.Rank, stepSize: s.stepSequences(), join: limited}
+}
+
+// arrange returns the layout of the step that has these packs.
+func (d *dealer) arrange(refs []data.PackRef) deal.Layout {
+	packs := make([]packed.Sequence, len(refs))
+	for i, ref := range refs {
+		packs[i] = d.source.Pack(ref.Epoch, ref.Pack)
+	}
+	return d.grid.Packs(packs, d.join)
+}
+
+// sequences returns this rank's micro-batch m.
+func (d *dealer) sequences(l deal.Layout, m int) []packed.Sequence {
+	return l[d.rank][m*d.grid.Seqs:][:d.grid.Seqs]
+}
+
+// read fills b with this rank's micro-batch m, and tells loss where its examples are.
+func (d *dealer) read(b batch, l deal.Layout, m int, loss packLoss) fsdp.Batch {
+	loss.batch(nil)
+	for seq, examples := range d.sequences(l, m) {
+		d.source.Read(examples, b.pack(seq))
+		loss.place(examples, seq*b.length)
+	}
+	return b.Batch
+}
+
+// forward runs the forward pass on the micro-batches of the first epoch's steps. After each it calls visit
+// with the number of packs that it completes. It is collective.
+func (d *dealer) forward(ctx context.Context, e *fsdp.Engine, set *data.Dataset, loss packLoss, visit func(packs int)) error {
+	b, err := newBatchOf(set, e.Plan)
+	if err != nil {
+		return err
+	}
+	for packs := range slices.Chunk(firstPacks(set, 0), d.stepSize) {
+		layout := d.arrange(packs)
+		used := d.grid.UsedMicroBatches(layout)
+		for m := range used {
+			if err := decode.Canceled(ctx, e); err != nil {
+				return err
+			}
+			if err := e.Evaluate(d.read(b, layout, m, loss)); err != nil {
+				return err
+			}
+			visit(len(packs)*(m+1)/used - len(packs)*m/used)
+		}
+	}
+	return nil
+}

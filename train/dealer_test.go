@@ -1,0 +1,87 @@
+package train
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+)
+
+// rowReporter notes the filled rows that an engine has trained on in each step.
+type rowReporter struct {
+	seen
+	engine *fsdp.Engine
+	total  int64
+	rows   []int64
+}
+
+func (r *rowReporter) Step(s StepReport) error {
+	filled := r.engine.TrainedRows().Filled
+	r.rows = append(r.rows, filled-r.total)
+	r.total = filled
+	return r.seen.Step(s)
+}
+
+// trainAndCountRows returns a run's steps, and the busiest rank's rows over the mean rank's.
+func trainAndCountRows(t *testing.T, w Work, ranks int, strategy fsdp.Strategy) (steps []StepReport, imbalance float64) {
+	reporters := make([]rowReporter, ranks)
+	noError(t, errors.Join(onRanks(w, ranks, sharded(strategy), func(ctx context.Context, _ func(), r *Run) error {
+		reporters[r.Plan.Rank].engine = r.Engine
+		_, err := r.Train(ctx, &reporters[r.Plan.Rank])
+		return err
+	})...))
+	var busiest, all float64
+	for step := range reporters[0].rows {
+		var rows []float64
+		for rank := range reporters {
+			rows = append(rows, float64(reporters[rank].rows[step]))
+		}
+		busiest += slices.Max(rows)
+		all += total(rows)
+	}
+	return reporters[0].steps, busiest * float64(ranks) / all
+}
+
+func TestDealtStepsAreBalancedAndMatchOneRank(t *testing.T) {
+	for objective, row := range map[string]string{
+		"sft": `{"prompt":"the red %d","completion":"a%s"}`,
+		"dpo": `{"prompt":"the red %d","chosen":"a%s","rejected":"the"}`,
+	} {
+		w := pairWork(t)
+		if objective != objectiveDPO {
+			w.Train.Objective = objective
+			w.Train.DPO = DPO{}
+		}
+		var rows strings.Builder
+		for i := range 48 {
+			fmt.Fprintf(&rows, row+"\n", i, strings.Repeat("z", i*i*i/6000))
+		}
+		noError(t, os.WriteFile(w.Data.Path[0], []byte(rows.String()), 0o666))
+		w.Data.Validation = nil
+		w.Data.Holdout = 0
+		w.Data.SharePrefixes = true
+		w.Train.Steps = 6
+		w.Train.Batch = 3 // so one of two ranks would get twice the examples
+		w.Train.MaxExamplesPerStep = 9
+		want, _ := trainAndCountRows(t, w, 1, fsdp.NoShard)
+		for _, strategy := range []fsdp.Strategy{fsdp.FullShard, fsdp.Pipeline} {
+			got, imbalance := trainAndCountRows(t, w, 2, strategy)
+			if imbalance > 1.1 {
+				t.Errorf("%s, %s: the busiest rank has %.2f times the mean rows", objective, strategy, imbalance)
+			}
+			if r := got[0].Rewards; r.Chosen != 0 || r.Rejected != 0 {
+				t.Errorf("%s: the initial weights have the rewards %+v", strategy, r)
+			}
+			for i, step := range got {
+				if step.Tokens != want[i].Tokens || off(step.Loss, want[i].Loss) > 1e-5 || off(step.Norm, want[i].Norm) > 1e-4 {
+					t.Errorf("%s, %s: got %+v, and on one rank %+v", objective, strategy, step, want[i])
+				}
+			}
+		}
+	}
+}
