@@ -37,7 +37,7 @@ func (k *kernels) causalConvBackward(o *device.CausalConvBackward) (bool, error)
 }
 
 func (k *kernels) causalConvDecode(o *device.CausalConvDecode) (bool, error) {
-	batch, err := validRagged("CausalConvDecode", o.Cached, o.Slot, o.Slots, o.CacheLen)
+	batch, err := validRagged("CausalConvDecode", o.Cached, o.Slot, o.Draft, o.Slots, o.CacheLen)
 	args := C.gk_causal_conv_args{
 		x: o.X.Pointer(), weight: o.Weight.Pointer(), batch: batch, state: o.State.Pointer(), out: o.Out.Pointer(),
 		channels: C.int64_t(o.Channels),

@@ -43,7 +43,7 @@ func (k *kernels) deltaRuleBackward(o *device.DeltaRuleBackward) (bool, error) {
 }
 
 func (k *kernels) deltaRuleDecode(o *device.DeltaRuleDecode) (bool, error) {
-	batch, err := validRagged("DeltaRuleDecode", o.Cached, o.Slot, o.Slots, o.CacheLen)
+	batch, err := validRagged("DeltaRuleDecode", o.Cached, o.Slot, o.Draft, o.Slots, o.CacheLen)
 	args := C.gk_delta_rule_decode_args{
 		in:    deltaInputs(o.QKV, o.A, o.B, o.ALog, o.DTBias, o.KeyHeads, o.KeySize, o.ValueSize),
 		batch: batch, state: floatsAt(o.State), out: o.Out.Pointer(),

@@ -21,10 +21,12 @@ func validLinks(op string, links device.Tensor, seqLen, depth int) (*C.gk_link, 
 }
 
 // validRagged returns the rows of a decoding operation, or an error if a kernel cannot index by them.
-func validRagged(op string, cached, slot device.Tensor, slots, cacheLen int) (C.gk_ragged, error) {
+func validRagged(op string, cached, slot, draft device.Tensor, slots, cacheLen int) (C.gk_ragged, error) {
 	err := inside(op, "Cached", cached, 0, math.MaxInt32)
 	if err == nil {
 		err = inside(op, "Slot", slot, 0, slots-1)
 	}
-	return C.gk_ragged{cached: intsAt(cached), slot: intsAt(slot), rows: C.int64_t(slot.Len), cache_len: C.int64_t(cacheLen)}, err
+	return C.gk_ragged{
+		cached: intsAt(cached), slot: intsAt(slot), draft: intsAt(draft), rows: C.int64_t(slot.Len), cache_len: C.int64_t(cacheLen),
+	}, err
 }

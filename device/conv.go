@@ -128,11 +128,15 @@ func (o *CausalConvBackward) Reference() {
 // sequence in slot Slot[t], as in a ragged AttentionDecode. The rows of one slot are adjacent and have
 // consecutive positions. At position 0 the state counts as zero. A row at or beyond CacheLen is
 // padding: its Out is zero, and it touches no state.
+//
+// A row whose Draft is not 0 gets its Out as usual, but leaves State unchanged, so that it can be
+// rejected. Such rows are the last ones of their slot, and never its first.
 type CausalConvDecode struct {
 	X      Tensor `op:"r"`  // [Rows,Channels]
 	Weight Tensor `op:"r"`  // [Channels,ConvWidth]
 	Cached Tensor `op:"r"`  // [Rows] I32
 	Slot   Tensor `op:"r"`  // [Rows] I32
+	Draft  Tensor `op:"r"`  // [Rows] I32, optional
 	State  Tensor `op:"rw"` // [Slots,ConvWidth−1,Channels]: the latest rows of X, oldest first
 	Out    Tensor `op:"w"`  // as X
 
@@ -142,7 +146,7 @@ type CausalConvDecode struct {
 // Check implements Op.
 func (o *CausalConvDecode) Check() error {
 	c := check(o)
-	checkSlots(c, o.Cached, o.Slot, o.Rows, o.Slots, o.CacheLen)
+	checkSlots(c, o.Cached, o.Slot, o.Draft, o.Rows, o.Slots, o.CacheLen)
 	checkConv(c, o.X, o.Weight, o.Rows, o.Channels)
 	c.tensor("State", o.State, false, o.Slots*(ConvWidth-1)*o.Channels, o.X.Type)
 	c.tensor("Out", o.Out, false, o.Rows*o.Channels, o.X.Type)
@@ -161,7 +165,7 @@ func (o *CausalConvDecode) Reference() {
 	states := load(o.State)
 	n := o.Channels
 	out := make([]float64, len(x))
-	eachDecoded(o, o.Cached, o.Slot, o.Slots, o.CacheLen, states, func(t int, state []float64) {
+	eachDecoded(o, o.Cached, o.Slot, o.Draft, o.Slots, o.CacheLen, states, func(t int, state []float64) {
 		window := append(state[:len(state):len(state)], x[t*n:][:n]...)
 		for c := range n {
 			y := 0.0

@@ -307,6 +307,7 @@ type DeltaRuleDecode struct {
 	DTBias Tensor `op:"r"`
 	Cached Tensor `op:"r"`  // [Rows] I32
 	Slot   Tensor `op:"r"`  // [Rows] I32
+	Draft  Tensor `op:"r"`  // [Rows] I32, optional
 	State  Tensor `op:"rw"` // [Slots,ValueHeads,KeySize,ValueSize] F32
 	Out    Tensor `op:"w"`  // [Rows,ValueHeads,ValueSize]
 
@@ -320,7 +321,7 @@ func (o *DeltaRuleDecode) shape() deltaShape {
 // Check implements Op.
 func (o *DeltaRuleDecode) Check() error {
 	c := check(o)
-	checkSlots(c, o.Cached, o.Slot, o.Rows, o.Slots, o.CacheLen)
+	checkSlots(c, o.Cached, o.Slot, o.Draft, o.Rows, o.Slots, o.CacheLen)
 	o.shape().check(c, o.Rows, o.QKV, o.A, o.B, o.ALog, o.DTBias)
 	c.tensor("State", o.State, false, o.Slots*o.shape().stateLen(), wide(o.QKV.Type)...)
 	c.tensor("Out", o.Out, false, o.Rows*o.ValueHeads*o.ValueSize, o.QKV.Type)
@@ -337,7 +338,7 @@ func (o *DeltaRuleDecode) Cost() Cost {
 func (o *DeltaRuleDecode) Reference() {
 	in, states := o.shape().load(o.QKV, o.A, o.B, o.ALog, o.DTBias), load(o.State)
 	out, size := make([]float64, o.Out.Len), o.KeySize*o.ValueSize
-	eachDecoded(o, o.Cached, o.Slot, o.Slots, o.CacheLen, states, func(t int, state []float64) {
+	eachDecoded(o, o.Cached, o.Slot, o.Draft, o.Slots, o.CacheLen, states, func(t int, state []float64) {
 		for h := range o.ValueHeads {
 			in.advance(state[h*size:][:size], t, h, in.value(out, t, h), make([]float64, o.ValueSize))
 		}

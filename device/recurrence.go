@@ -2,6 +2,7 @@ package device
 
 import (
 	"math"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/rowtree"
 )
@@ -29,25 +30,31 @@ func loadParents(op Op, links Tensor, seqLen, depth int) []int {
 	return parents
 }
 
-func checkSlots(c *checker, cached, slot Tensor, rows, slots, cacheLen int) {
+func checkSlots(c *checker, cached, slot, draft Tensor, rows, slots, cacheLen int) {
 	c.positive("Rows", rows)
 	c.positive("Slots", slots)
 	c.positive("CacheLen", cacheLen)
 	c.tensor("Cached", cached, false, rows, I32)
 	c.tensor("Slot", slot, false, rows, I32)
+	c.tensor("Draft", draft, true, rows, I32)
 }
 
 // eachDecoded visits the rows of a decoding operation that are not padding, in order, with their
-// slot's part of states. It clears the state of a sequence that starts.
-func eachDecoded(op Op, cached, slot Tensor, slots, cacheLen int, states []float64, visit func(t int, state []float64)) {
+// slot's part of states. It clears the state of a sequence that starts. Draft rows get a copy.
+func eachDecoded(op Op, cached, slot, draft Tensor, slots, cacheLen int, states []float64, visit func(t int, state []float64)) {
 	size := len(states) / slots
+	var state []float64
 	for t, position := range cached.I32() {
 		mustIndex(op, "Cached", t, position, 0, math.MaxInt32)
 		mustIndex(op, "Slot", t, slot.I32()[t], 0, int32(slots-1))
 		if int(position) >= cacheLen {
 			continue
 		}
-		state := states[int(slot.I32()[t])*size:][:size]
+		if draft.Absent() || draft.I32()[t] == 0 {
+			state = states[int(slot.I32()[t])*size:][:size]
+		} else {
+			state = slices.Clone(state)
+		}
 		if position == 0 {
 			clear(state)
 		}

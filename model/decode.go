@@ -16,6 +16,7 @@ type DecodeInputs struct {
 	Cached device.Tensor // [Seqs] I32: rows that the caches hold
 	Slot   device.Tensor // [Seqs] I32, optional: the cache of each sequence; see device.AttentionDecode
 	Shared device.Tensor // [Seqs] I32, optional: cached rows that equal those of the sequence before
+	Draft  device.Tensor // [Seqs] I32, optional: rows that leave recurrent states unchanged; see device.CausalConvDecode
 	Last   device.Tensor // I32: the rows whose logits are wanted
 	Cos    device.Tensor
 	Sin    device.Tensor

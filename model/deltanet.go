@@ -98,12 +98,12 @@ func (s *deltaNet) decode(c *call) {
 	}
 	slots, qkv := int(d.cache.State.Len)/(s.z.Out*s.KeySize), c.value("delta.conv.out", s.qkv.Out)
 	c.Emit("delta.conv", &device.CausalConvDecode{
-		X: a.raw, Weight: c.Weight(s.conv), Cached: d.Cached, Slot: d.Slot, State: d.cache.Conv, Out: qkv,
+		X: a.raw, Weight: c.Weight(s.conv), Cached: d.Cached, Slot: d.Slot, Draft: d.Draft, State: d.cache.Conv, Out: qkv,
 		Rows: c.Seqs, Channels: s.qkv.Out, Slots: slots, CacheLen: d.cacheLen,
 	})
 	c.Emit("delta.core", &device.DeltaRuleDecode{
 		QKV: qkv, A: a.a, B: a.b, ALog: c.Weight(s.aLog), DTBias: c.Weight(s.dtBias),
-		Cached: d.Cached, Slot: d.Slot, State: d.cache.State, Out: a.o,
+		Cached: d.Cached, Slot: d.Slot, Draft: d.Draft, State: d.cache.State, Out: a.o,
 		Rows: c.Seqs, KeyHeads: s.KeyHeads, ValueHeads: s.ValueHeads,
 		KeySize: s.KeySize, ValueSize: s.ValueSize, Slots: slots, CacheLen: d.cacheLen,
 	})

@@ -143,7 +143,9 @@ INLINED void causal_conv_decode(const gk_call *c, int thread, int threads, int t
   const gk_causal_conv_args *o = c->args;
   const conv_part p = conv_begin(c, thread, threads, type);
   const size_t bytes = p.n * (type == GK_BF16 ? 2 : 4);
+  int64_t drafts = 0; // the adjacent draft rows that end at the current one
   for (int64_t row = 0; row < o->batch.rows; row++) {
+    drafts = gk_is_draft(&o->batch, row) ? drafts + 1 : 0;
     void *out = at_w(o->out, type, row * o->channels + p.first), *state[TAPS];
     if (gk_is_padding(&o->batch, row)) {
       memset(out, 0, bytes);
@@ -154,7 +156,10 @@ INLINED void causal_conv_decode(const gk_call *c, int thread, int threads, int t
       x[j] = state[j] = at_w(o->state, type, ((o->batch.slot[row] + 1) * (TAPS - 1) - j) * o->channels + p.first);
       if (o->batch.cached[row] == 0) memset(state[j], 0, bytes);
     }
+    if (drafts > 0) // the state ends before the first draft
+      for (int j = 1; j < TAPS; j++) x[j] = j < drafts ? at(o->x, type, (row - j) * o->channels + p.first) : state[j - drafts + 1];
     conv_row(out, &p, x, type);
+    if (drafts > 0) continue;
     for (int j = TAPS - 1; j > 0; j--) memcpy(state[j], x[j - 1], bytes);
   }
 }

@@ -222,6 +222,8 @@ INLINED void delta_rule_decode(const gk_call *c, int thread, int threads, int ty
   int64_t item = 0;
   for (int64_t row = 0, end; row < o->batch.rows; row = end) {
     end = gk_run_end(&o->batch, row);
+    int64_t first_draft = row + 1;
+    while (first_draft < end && !gk_is_draft(&o->batch, first_draft)) first_draft++;
     for (int64_t h = 0; h < in->value_heads; h++) {
       if (item++ % threads != thread) continue;
       if (gk_is_padding(&o->batch, row)) {
@@ -232,8 +234,9 @@ INLINED void delta_rule_decode(const gk_call *c, int thread, int threads, int ty
       float *state = o->state + (o->batch.slot[row] * in->value_heads + h) * in->key_size * in->value_size;
       if (o->batch.cached[row] == 0) memset(t.states, 0, t.state_len * sizeof(float));
       else load_strips(t.states, state, in->key_size, in->value_size);
-      delta_forward(&t, in, type, NULL, row, end - row, h, o->out, NULL);
+      delta_forward(&t, in, type, NULL, row, first_draft - row, h, o->out, NULL);
       store_strips(state, t.states, in->key_size, in->value_size);
+      delta_forward(&t, in, type, NULL, first_draft, end - first_draft, h, o->out, NULL);
     }
   }
 }

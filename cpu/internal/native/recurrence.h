@@ -11,11 +11,13 @@ typedef struct {
 
 // gk_ragged is the rows of a decoding operation.
 typedef struct {
-  const int32_t *cached, *slot;
+  const int32_t *cached, *slot, *draft; // draft may be NULL
   int64_t rows, cache_len;
 } gk_ragged;
 
 GK_INLINE int gk_is_padding(const gk_ragged *b, int64_t row) { return b->cached[row] >= b->cache_len; }
+
+GK_INLINE int gk_is_draft(const gk_ragged *b, int64_t row) { return b->draft != NULL && b->draft[row] != 0; }
 
 // gk_run_end returns the end of the adjacent rows that continue the same sequence as row.
 GK_INLINE int64_t gk_run_end(const gk_ragged *b, int64_t row) {
