@@ -23,7 +23,7 @@ struct ConvWeightSumArgs {
 
 struct ConvDecodeArgs {
   const void *x, *weight;
-  const int *cached, *slot;
+  const int *cached, *slot, *draft; // draft may be null
   void *state, *out;
   int rows, channels, slots, cache_len;
   u32 vector;
@@ -211,12 +211,14 @@ template <typename T, int N> __device__ __forceinline__ void conv_decode(const C
   store(static_cast<T *>(a.out), f.at(row), y);
 }
 
-// conv_decode_state runs after conv_decode, on the same grid. The last row of each slot replaces its state.
+// conv_decode_state runs after conv_decode, on the same grid. The last row of each slot that is no draft replaces its state.
 template <typename T, int N> __device__ __forceinline__ void conv_decode_state(const ConvDecodeArgs &a) {
   Filter<T, N> f;
   if (!f.init(a)) return;
   const int row = blockIdx.x, slot = decode_slot(a, row);
-  if (slot < 0 || (row + 1 < a.rows && decode_slot(a, row + 1) == slot)) return;
+  const auto is_draft = [&](int t) { return a.draft && a.draft[t]; };
+  if (slot < 0 || is_draft(row)) return;
+  if (row + 1 < a.rows && decode_slot(a, row + 1) == slot && !is_draft(row + 1)) return;
   float x[TAPS][N] = {};
   decode_window(x, a, f, row, slot);
 #pragma unroll

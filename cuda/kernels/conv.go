@@ -35,9 +35,9 @@ type convWeightSumArgs struct {
 }
 
 type convDecodeArgs struct {
-	x, weight, cached, slot, state, out uint64
-	rows, channels, slots, cacheLen     int32
-	vector                              uint32
+	x, weight, cached, slot, draft, state, out uint64
+	rows, channels, slots, cacheLen            int32
+	vector                                     uint32
 }
 
 // convGrid returns a grid of tiles × channels × sequences, and whether its threads use vector accesses.
@@ -78,7 +78,7 @@ func causalConvBackward(o *device.CausalConvBackward) ([]Launch, error) {
 func causalConvDecode(o *device.CausalConvDecode) ([]Launch, error) {
 	grid, vector := convGrid(ceilDiv(o.Rows, 1), o.Channels, 1, o.X, o.Weight, o.State, o.Out)
 	args := packArgs(convDecodeArgs{
-		addr(o.X), addr(o.Weight), addr(o.Cached), addr(o.Slot), addr(o.State), addr(o.Out),
+		addr(o.X), addr(o.Weight), addr(o.Cached), addr(o.Slot), addr(o.Draft), addr(o.State), addr(o.Out),
 		int32(o.Rows), int32(o.Channels), int32(o.Slots), int32(o.CacheLen), vector,
 	})
 	return []Launch{convLaunch("conv_decode", o.X.Type, grid, args), convLaunch("conv_decode_state", o.X.Type, grid, args)}, nil

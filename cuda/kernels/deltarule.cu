@@ -6,7 +6,7 @@ struct DeltaRuleArgs {
   void *out;
   const void *links; // DeltaRule only, like the next line
   float *u, *stack;
-  const int *cached, *slot; // DeltaRuleDecode only, like the next line
+  const int *cached, *slot, *draft; // DeltaRuleDecode only, like the next line; draft may be null
   float *state;
   int key_heads, value_heads, key_size, value_size;
   float query_scale;
@@ -114,8 +114,15 @@ template <typename T, int D> __device__ __forceinline__ void delta_rule_decode(c
   float *state = a.state + (i64(slot) * a.value_heads + blockIdx.y) * (a.key_size * a.value_size) + strip;
   Strip<D> s;
   if (a.cached[first] > 0) s.each(state, a.key_size, a.value_size, [](float (&pair)[2], float *at) { load(pair, at, 0); });
-  advance<T, D, false>(a, s, first, rows);
-  s.save(state, a.key_size, a.value_size);
+  int part = a.draft ? 1 : rows; // the rows before the drafts, and then the drafts
+#pragma unroll 1
+  while (part < rows && !a.draft[first + part]) part++;
+#pragma unroll 1
+  for (int done = 0; done < rows; part = rows - done) {
+    advance<T, D, false>(a, s, first + done, part);
+    if (done == 0) s.save(state, a.key_size, a.value_size);
+    done += part;
+  }
 }
 
 #define KERNELS(T, type, D)                                                                                          \

@@ -34,7 +34,7 @@ const (
 type deltaRuleArgs struct {
 	qkv, gateA, gateB, aLog, dtBias, out     uint64
 	links, u, stack                          uint64
-	cached, slot, state                      uint64
+	cached, slot, draft, state               uint64
 	keyHeads, valueHeads, keySize, valueSize int32
 	queryScale                               float32
 	seqLen, depth                            int32
@@ -96,7 +96,7 @@ func deltaRuleDecode(o *device.DeltaRuleDecode) ([]Launch, error) {
 	}
 	return []Launch{stripLaunch("delta_rule_decode", o.QKV.Type, o.KeySize, o.ValueSize, o.ValueHeads, o.Slots+1, packArgs(deltaRuleArgs{
 		qkv: addr(o.QKV), gateA: addr(o.A), gateB: addr(o.B), aLog: addr(o.ALog), dtBias: addr(o.DTBias), out: addr(o.Out),
-		cached: addr(o.Cached), slot: addr(o.Slot), state: addr(o.State),
+		cached: addr(o.Cached), slot: addr(o.Slot), draft: addr(o.Draft), state: addr(o.State),
 		keyHeads: int32(o.KeyHeads), valueHeads: int32(o.ValueHeads), keySize: int32(o.KeySize), valueSize: int32(o.ValueSize),
 		queryScale: queryScale(o.KeySize), rows: int32(o.Rows), slots: int32(o.Slots), cacheLen: int32(o.CacheLen),
 	}))}, nil

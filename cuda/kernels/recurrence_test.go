@@ -3,6 +3,7 @@ package kernels
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -225,6 +226,27 @@ func TestRecurrentDecodingOfRunsAndPadding(t *testing.T) {
 			}
 		}
 	}
+	for _, op := range draftOps(m) {
+		if err := verify(m, rng, op, raceSchedules...); err != nil {
+			t.Errorf("%s: %v", device.Format(op), err)
+		}
+	}
+}
+
+// draftOps returns decoding operations whose slots have one draft row, none, and more than a tile.
+func draftOps(m optest.Memory) (all []device.Op) {
+	runs := []decodeRun{{6, 0, 2}, {0, 1, 2}, {2, 5, 21}}
+	flags := slices.Concat([]int{0, 1}, []int{0, 0}, []int{0, 0, 0}, slices.Repeat([]int{1}, 18))
+	draft := m.Ints(len(flags), func(i int) int { return flags[i] })
+	for _, typ := range floatTypes {
+		for i, h := range []deltaHeads{oneHead, {1, 1, 128, 32}} {
+			ops := decodeOps(m, typ, 3+i, h, runs...)
+			ops[0].(*device.CausalConvDecode).Draft = draft
+			ops[1].(*device.DeltaRuleDecode).Draft = draft
+			all = append(all, ops...)
+		}
+	}
+	return all
 }
 
 func TestRecurrentKernelsTrapOnBadIndices(t *testing.T) {

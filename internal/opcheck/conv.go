@@ -38,7 +38,7 @@ func (g generator) causalConvBackward(rows forest) device.Op {
 func (g generator) causalConvDecode() device.Op {
 	b, n := g.raggedBatch(), g.channels()
 	return &device.CausalConvDecode{
-		X: g.normal(b.rows * n), Weight: g.normal(n * device.ConvWidth), Cached: b.cached, Slot: b.slot,
+		X: g.normal(b.rows * n), Weight: g.normal(n * device.ConvWidth), Cached: b.cached, Slot: b.slot, Draft: b.draft,
 		State: g.normal(b.slots * (device.ConvWidth - 1) * n), Out: g.out(b.rows * n),
 		Rows: b.rows, Channels: n, Slots: b.slots, CacheLen: b.cacheLen,
 	}

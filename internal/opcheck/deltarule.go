@@ -87,7 +87,7 @@ func (g generator) deltaRuleDecode() device.Op {
 	b := g.raggedBatch()
 	f := g.deltaInputs(b.rows)
 	return &device.DeltaRuleDecode{
-		QKV: f.QKV, A: f.A, B: f.B, ALog: f.ALog, DTBias: f.DTBias, Cached: b.cached, Slot: b.slot,
+		QKV: f.QKV, A: f.A, B: f.B, ALog: f.ALog, DTBias: f.DTBias, Cached: b.cached, Slot: b.slot, Draft: b.draft,
 		State: g.Normal(g.stat, b.slots*f.ValueHeads*f.KeySize*f.ValueSize, 0, 0.3), Out: f.Out,
 		Rows: b.rows, KeyHeads: f.KeyHeads, ValueHeads: f.ValueHeads, KeySize: f.KeySize, ValueSize: f.ValueSize,
 		Slots: b.slots, CacheLen: b.cacheLen,

@@ -46,7 +46,7 @@ func (g generator) trees() forest {
 // raggedBatch is the rows of a recurrent decoding operation.
 type raggedBatch struct {
 	rows, slots, cacheLen int
-	cached, slot          device.Tensor
+	cached, slot, draft   device.Tensor
 }
 
 // raggedBatch returns runs of rows that start or continue sequences, then padding. One slot is unused.
@@ -64,5 +64,13 @@ func (g generator) raggedBatch() raggedBatch {
 	}
 	b.rows = len(cached)
 	b.cached, b.slot = g.Ints(b.rows, func(t int) int { return cached[t] }), g.Ints(b.rows, func(t int) int { return slot[t] })
+	if b.rows%3 != 0 { // the other cases have no drafts
+		b.draft = g.Ints(b.rows, func(t int) int {
+			if kept := 1 + slot[t]; cached[t] < b.cacheLen && t >= kept && slot[t-kept] == slot[t] {
+				return 1
+			}
+			return 0
+		})
+	}
 	return b
 }
