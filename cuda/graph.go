@@ -68,6 +68,11 @@ func (s *stream) launchList(ops []device.Op) {
 			}
 			return
 		}
+		// Instantiating a graph may take the context lock; see syncForNewShape.
+		if r := C.call_cuCtxSynchronize(g.driver.table); r != 0 {
+			s.err = s.driverError(r, "cuCtxSynchronize", s.describePending())
+			return
+		}
 		if err := l.capture(s, ops); err != nil {
 			s.launchRefused(ops, err)
 			return

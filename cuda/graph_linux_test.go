@@ -39,7 +39,7 @@ func TestLaunchAllCapturesAndReplaysCUDAGraph(t *testing.T) {
 	const (
 		first   = "LaunchKernel CtxSynchronize MemsetD32Async" // a new GEMM shape synchronizes first
 		plain   = "LaunchKernel MemsetD32Async"
-		capture = "StreamBeginCapture_v2 " + plain + " StreamEndCapture GraphInstantiateWithFlags GraphDestroy GraphLaunch"
+		capture = "CtxSynchronize StreamBeginCapture_v2 " + plain + " StreamEndCapture GraphInstantiateWithFlags GraphDestroy GraphLaunch"
 		destroy = "GraphExecDestroy "
 	)
 	c.calls()

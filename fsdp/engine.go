@@ -8,7 +8,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/rowshape"
 )
 
 // Engine executes a Plan on a device. Of the device's memory it reads and writes
@@ -32,8 +31,7 @@ type Engine struct {
 	bucket int       // of the current batch's trained rows
 	losses []float32 // of the last batch, in its order
 
-	layout              rowLayout
-	keptOps, maxKeptOps int // see keepsShape
+	layout rowLayout
 
 	loads []int64 // by layer and expert: the rows of all training micro-batches
 
@@ -119,7 +117,6 @@ func (f *Flight) NewEngine(p *Plan, dev device.Device, comms Comms) (e *Engine, 
 	}()
 	e = made
 	e.layout = newRowLayout(p)
-	e.maxKeptOps = rowshape.MaxKeptOps
 	e.weights, e.loads = make([]float32, p.rowWeights.weights.Len), make([]int64, p.Model.Layers*p.Model.Experts.Count)
 	for m, a := range p.Arenas {
 		if a.Bytes == 0 {

@@ -10,15 +10,14 @@ import (
 )
 
 // A program is bound for its full shape. For another shape, the engine resizes one reusable copy of the
-// operations, which a GPU launches one by one. The smallest shapes are too quick to hide that cost, so on
-// first use they get copies and lists of their own, which the GPU captures as graphs.
+// operations, which a GPU launches one by one. Graphs for each shape would take memory outside the plan.
 
 // sizedOps are the operations of a bound program that run in the shape of one part.
 type sizedOps struct {
 	indices []int // in program.ops; the slices below are parallel to it
 	current rowshape.Shape
 
-	kept     map[rowshape.Shape][]boundOp // includes the full shape
+	full     []boundOp
 	reusable []boundOp
 	shifts   map[int][]device.Op // by rows: the operations of all shifts, in order
 }
@@ -27,17 +26,15 @@ type sizedOps struct {
 func (b *program) findSizedOps(parts []stagedPart) {
 	for i, part := range parts {
 		sized := &b.sized[i]
-		var full []boundOp
 		for index, o := range b.ops {
 			if s := &b.plan.Steps[o.step]; s.sized && int(s.part) == i {
 				sized.indices = append(sized.indices, index)
-				full = append(full, o)
+				sized.full = append(sized.full, o)
 			}
 		}
 		sized.current = part.Full
-		sized.kept = map[rowshape.Shape][]boundOp{part.Full: full}
 		sized.shifts = map[int][]device.Op{}
-		sized.reusable = cloneUnlisted(full)
+		sized.reusable = cloneUnlisted(sized.full)
 	}
 }
 
@@ -80,57 +77,22 @@ func (e *Engine) resize(prog *Program) error {
 
 // opsInShape returns the operations for a part's shape.
 func (e *Engine) opsInShape(prog *Program, sized *sizedOps, part *stagedPart) ([]boundOp, error) {
-	if ops, ok := sized.kept[part.shape]; ok {
-		return ops, nil
+	if part.shape == part.Full {
+		return sized.full, nil
 	}
 	shifts, err := e.bindShifts(prog, sized, part)
 	if err != nil {
 		return nil, err
 	}
-	full, ops := sized.kept[part.Full], sized.reusable
-	if e.keepsShape(part, len(full)) {
-		ops = cloneUnlisted(full)
-		copyLists(ops, full)
-		sized.kept[part.shape] = ops
-		e.keptOps += len(ops)
-	}
+	ops := sized.reusable
 	for i := range ops {
 		if ops[i].collective {
 			ops[i].Op, shifts = shifts[0], shifts[1:]
 		} else {
-			rowshape.Resize(ops[i].Op, full[i].Op, part.Full.Rows(), part.shape)
+			rowshape.Resize(ops[i].Op, sized.full[i].Op, part.Full.Rows(), part.shape)
 		}
 	}
 	return ops, nil
-}
-
-// keepsShape reports whether that many operations are kept for a part's shape: it is among the smallest
-// shapes that rowshape.MaxKeptOps allows all programs to keep.
-func (e *Engine) keepsShape(part *stagedPart, ops int) bool {
-	if _, ok := e.queues[Computing].(batchLauncher); !ok {
-		return false
-	}
-	perShape := 0
-	for _, b := range e.bound {
-		for i := range b.sized {
-			perShape += len(b.sized[i].indices)
-		}
-	}
-	return max(part.shape.Rows()/part.Step*perShape, e.keptOps+ops) <= e.maxKeptOps
-}
-
-// copyLists groups ops into lists as the operations of full are grouped.
-func copyLists(ops, full []boundOp) {
-	var run []*boundOp
-	for i := range full {
-		if full[i].batched {
-			run = append(run, &ops[i])
-		}
-		if full[i].lists != nil {
-			makeLists(run)
-			run = nil
-		}
-	}
 }
 
 // bindShifts returns the operations of a part's shifts, which it binds when their size first occurs.
@@ -140,7 +102,7 @@ func (e *Engine) bindShifts(prog *Program, sized *sizedOps, part *stagedPart) ([
 	if ok || !e.Plan.usesRing() {
 		return shifts, nil
 	}
-	for _, o := range sized.kept[part.Full] {
+	for _, o := range sized.full {
 		if !o.collective || o.parts == 0 {
 			continue
 		}

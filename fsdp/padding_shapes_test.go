@@ -110,7 +110,6 @@ func TestFilledRowsGiveTheResultsOfAllRows(t *testing.T) {
 	type variant struct {
 		Options
 		adapter string
-		maxKept int
 	}
 	models := map[string]model.Config{"dense": twoBlocks(true), "hybrid": hybrid("DA", false), "experts": mixture(true)}
 	for _, c := range pairwise.Cover([]pairwise.Factor[variant]{
@@ -127,7 +126,6 @@ func TestFilledRowsGiveTheResultsOfAllRows(t *testing.T) {
 		pairwise.Of("weights", func(v *variant, k string) { v.RowWeights, v.KnownRowWeights = k == "late", k == "known" }, "none", "late", "known"),
 		pairwise.Of("trees", func(v *variant, x bool) { v.SharePrefixes = x }, false, true),
 		pairwise.Of("gpu", func(v *variant, x bool) { v.GPU = x }, false, true),
-		pairwise.Of("kept", func(v *variant, n int) { v.maxKept = n }, 0, 500, 1<<16),
 	}, func(v variant) bool { return v.Mesh.Across < 2 || v.adapter != "none" }, 0) {
 		t.Run(c.Name, func(t *testing.T) {
 			o := toTrain(c.It.Options)
@@ -139,13 +137,7 @@ func TestFilledRowsGiveTheResultsOfAllRows(t *testing.T) {
 			}
 			want := runSkewedSteps(t, o, nil, len(skewedFills), poisonScratch)
 			o.SkipPadding = true
-			got := runSkewedSteps(t, o, listed(inProcess(o.Mesh), make([]*listing, o.Mesh.Size())), len(skewedFills), func(e *Engine) {
-				poisonScratch(e)
-				e.maxKeptOps = c.It.maxKept
-				if e.keptOps > e.maxKeptOps {
-					t.Errorf("the engine keeps %d operations, want at most %d", e.keptOps, e.maxKeptOps)
-				}
-			})
+			got := runSkewedSteps(t, o, listed(inProcess(o.Mesh), make([]*listing, o.Mesh.Size())), len(skewedFills), poisonScratch)
 			checkSkewedResults(t, got, want)
 		})
 	}

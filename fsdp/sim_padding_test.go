@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Sizes change with every step, and repeat. Only some of them get CUDA graphs.
+// Sizes change with every step, and repeat. Only the full size gets CUDA graphs.
 func TestSimulatedGPUsSkipPadding(t *testing.T) {
 	grouped := forGPUs("qwen3", true)
 	grouped.Heads = 4 // attention's backward pass runs in parts
@@ -30,7 +30,7 @@ func TestSimulatedGPUsSkipPadding(t *testing.T) {
 			o.SkipPadding = true
 			var got []skewedResult
 			onGPUs(t, o.Mesh.Size(), sim.Config{}, cuda.Options{Graphs: true}, func(g *gpus) {
-				got = runSkewedSteps(t, o, g.setup(t, o.Mesh), steps, func(e *Engine) { e.maxKeptOps = 250 })
+				got = runSkewedSteps(t, o, g.setup(t, o.Mesh), steps, func(*Engine) {})
 			})
 			if o.Type == device.F32 {
 				checkSkewedResults(t, got, want)

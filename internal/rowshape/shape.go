@@ -5,9 +5,6 @@ package rowshape
 // MaxSizes bounds the number of lengths of a Grid with a coarse step, and any Grid's numbers of sequences.
 const MaxSizes = 32
 
-// MaxKeptOps bounds the operations that a rank keeps, with their CUDA graphs, for shapes other than the full one.
-const MaxKeptOps = 1 << 16
-
 // Shape is Seqs consecutive sequences of Len rows each.
 type Shape struct{ Seqs, Len int }
 

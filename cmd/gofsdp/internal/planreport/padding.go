@@ -3,20 +3,14 @@ package planreport
 import (
 	"fmt"
 	"io"
-
-	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/rowshape"
 )
-
-// graphBytesPerOp is the assumed GPU memory of one operation in a CUDA graph.
-const graphBytesPerOp = 4 << 10
 
 // paddingSummary describes the rows that a run's blocks skip.
 type paddingSummary struct {
 	PlannedRows int `json:"micro_batch_rows"`
 	MeanRows    int `json:"mean_computed_rows"` // on the busiest rank
-	// GraphBytes estimates the most GPU memory that the graphs of short sizes take. A run can do without them.
-	GraphBytes int64 `json:"graph_bytes,omitempty"`
+	// GraphBytes is always 0, because short sizes run without CUDA graphs. It stays for compatibility.
+	GraphBytes int64 `json:"graph_bytes"`
 }
 
 // padding returns nil if the sequences are full, or their lengths are unknown.
@@ -24,9 +18,6 @@ func (r *Report) padding() *paddingSummary {
 	p := &paddingSummary{PlannedRows: r.plan.Seqs * r.plan.SeqLen, MeanRows: r.problem.Workload().MeanRows(&r.plan.Options)}
 	if p.MeanRows == p.PlannedRows {
 		return nil
-	}
-	if r.plan.GPU && r.cfg.Scaling.Graphs != "off" {
-		p.GraphBytes = rowshape.MaxKeptOps * graphBytesPerOp
 	}
 	return p
 }
@@ -37,7 +28,4 @@ func (r *Report) writePadding(w io.Writer) {
 		return
 	}
 	fmt.Fprintf(w, "padding is skipped: on average, the busiest rank computes %d of a micro-batch's %d rows\n", p.MeanRows, p.PlannedRows)
-	if p.GraphBytes > 0 {
-		fmt.Fprintf(w, "CUDA graphs for short micro-batches use up to %s of the GPU's spare memory (estimated)\n", text.Bytes(p.GraphBytes))
-	}
 }
