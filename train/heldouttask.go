@@ -112,10 +112,12 @@ func (t *taskEvaluation) fit(ctx context.Context, e *fsdp.Engine, from *Resume, 
 	cost samplelimit.GenerationCost, log func(string, ...any),
 ) (share float64, err error) {
 	all, slowdown := t.rows.Len(), 1.0
+	slowed := func(n, prompt, reply int) float64 { return slowdown * cost(n, prompt, reply) }
 	fit := func() (rows int, err error) {
-		rows, share = size.Fit(trainingSeconds, e.Plan.Mesh.Size(), func(n, prompt, reply int) float64 {
-			return slowdown * cost(n, prompt, reply)
-		})
+		rows, share = size.Fit(trainingSeconds, e.Plan.Mesh.Size(), slowed)
+		if e.Plan.GPU {
+			rows = max(rows, size.RowsOnGPUs(trainingSeconds, e.Plan.Mesh.Size(), slowed))
+		}
 		if e.Plan.Rank > 0 {
 			rows = 0
 		} else if from != nil {
@@ -133,8 +135,12 @@ func (t *taskEvaluation) fit(ctx context.Context, e *fsdp.Engine, from *Resume, 
 	if err != nil || rows >= all {
 		return share, err
 	}
+	rule := samplelimit.Rule
+	if e.Plan.GPU {
+		rule += ", and " + samplelimit.GPURule
+	}
 	log("task: scoring %d of %s, because the task and the samples take at most %s; train.task.limit sets the number",
-		rows, Number(all, "held-out row"), samplelimit.Rule)
+		rows, Number(all, "held-out row"), rule)
 	t.rows.Keep(rows)
 	if rows == 0 {
 		t.rows = nil

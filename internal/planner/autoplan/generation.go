@@ -20,8 +20,9 @@ type GenerationTime struct {
 	FullSamples float64 // if nothing shortened them
 	ReplyTokens int     // that a held-out reply may reach within the limit
 
-	HeldOutRows int     // of train.task.held_out, within the same limit
+	HeldOutRows int     // of train.task.held_out, within its limit
 	LeftOut     float64 // what its other rows would add to Task
+	overLimit   float64 // the part of Task that only GPUs allow
 
 	Replay    float64 // the replies of data.replay
 	Drift     float64 // within a time limit of its own
@@ -55,8 +56,13 @@ func (p Problem) Generation(c predict.Candidate, v Volume) (t GenerationTime) {
 	limit := samplelimit.Split(training, v.Samples.Count, len(settings.Sample.Prompts))
 	if h := v.HeldOutTask; h.Rows > 0 {
 		rows, share := h.Fit(training, ranks, g.Seconds)
+		usual := h.Seconds(rows, ranks, g.Seconds)
+		if c.Plan.GPU {
+			rows = max(rows, h.RowsOnGPUs(training, ranks, g.Seconds))
+		}
 		t.HeldOutRows, limit = rows, limit.BesideTask(share)
 		t.Task = h.Seconds(t.HeldOutRows, ranks, g.Seconds)
+		t.overLimit = t.Task - usual
 		t.LeftOut = h.Seconds(h.Rows, ranks, g.Seconds) - t.Task
 	}
 	t.Replay = seconds(v.Replay)
@@ -77,5 +83,6 @@ func (p Problem) Generation(c predict.Candidate, v Volume) (t GenerationTime) {
 func (p Problem) generationPerStep(c predict.Candidate) float64 {
 	v := p.Volume()
 	t, steps := p.Generation(c, v), float64(cmp.Or(v.Steps, AssumedSteps))
-	return (t.Task + t.Replay + min(t.FullSamples+t.LeftOut, shortenedWeight*samplelimit.Seconds(steps*c.Prediction.Step))) / steps
+	optional := t.FullSamples + t.LeftOut + t.overLimit // so that a plan gains nothing by scoring no row
+	return (t.Task - t.overLimit + t.Replay + min(optional, shortenedWeight*samplelimit.Seconds(steps*c.Prediction.Step))) / steps
 }

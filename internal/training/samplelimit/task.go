@@ -66,3 +66,18 @@ func (t Task) Fit(trainingSeconds float64, ranks int, cost GenerationCost) (rows
 	}
 	return 0, 0
 }
+
+const (
+	// GPURule describes to the user what RowsOnGPUs adds to Rule.
+	GPURule = "the first 100 rows may take a quarter of the job"
+	gpuRows = 100
+	// gpuStartSeconds is the assumed time for which a job holds its GPUs before it trains.
+	gpuStartSeconds = 600
+)
+
+// RowsOnGPUs returns the rows that a run on GPUs scores even if Fit allows fewer. A GPU answers many rows in
+// the time of one, but that may exceed a tenth of a short training. So this limit follows the whole job.
+func (t Task) RowsOnGPUs(trainingSeconds float64, ranks int, cost GenerationCost) int {
+	limit := (gpuStartSeconds + trainingSeconds) / 4
+	return sort.Search(min(t.Rows, gpuRows), func(n int) bool { return t.Seconds(n+1, ranks, cost) > limit })
+}

@@ -20,3 +20,13 @@ func TestShortAnswersAreAlwaysScored(t *testing.T) {
 		}
 	}
 }
+
+func TestGPULimitFollowsWholeJob(t *testing.T) {
+	task := Task{Rows: 400, TunedReply: 500, Before: true, BesideSamples: true}
+	batchesOfFour := func(n, _, _ int) float64 { return 80 * float64((n+3)/4) }
+	for training, want := range map[float64]int{0: 0, 120: 32, 700: 64, 5000: 100} {
+		if got := task.RowsOnGPUs(training, 8, batchesOfFour); got != want {
+			t.Errorf("after %g s of training: got %d rows, want %d", training, got, want)
+		}
+	}
+}
