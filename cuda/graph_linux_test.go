@@ -134,7 +134,7 @@ func TestGraphCaptureSurvivesLoweringCacheFlush(t *testing.T) {
 	}
 	c.Silent = 0
 	ops[1] = fill()
-	if got := run(); !strings.HasPrefix(got, "GraphExecDestroy StreamBeginCapture_v2 ") || !strings.HasSuffix(got, "GraphLaunch") {
+	if got := run(); !strings.HasPrefix(got, "GraphExecDestroy CtxSynchronize StreamBeginCapture_v2 ") || !strings.HasSuffix(got, "GraphLaunch") {
 		t.Error(got)
 	}
 	if got := run(); got != "GraphLaunch" {
@@ -147,8 +147,8 @@ func TestGraphCaptureSurvivesLoweringCacheFlush(t *testing.T) {
 func TestGraphCaptureFailureIsReportedAndRecoverable(t *testing.T) {
 	for call, where := range map[string]string{
 		"cuStreamBeginCapture_v2": "1 operations, SwiGLU to SwiGLU", "cuStreamEndCapture": "1 operations, SwiGLU to SwiGLU",
-		"cuGraphInstantiateWithFlags": "1 operations, SwiGLU to SwiGLU",
-		"cuLaunchKernel":              "SwiGLU: cuLaunchKernel", "cuGraphLaunch": "this stream had started SwiGLU",
+		"cuGraphInstantiateWithFlags": "1 operations, SwiGLU to SwiGLU", "cuCtxSynchronize": "stream compute",
+		"cuLaunchKernel": "SwiGLU: cuLaunchKernel", "cuGraphLaunch": "this stream had started SwiGLU",
 	} {
 		d, c := testDevice(t, Options{Graphs: true})
 		s := d.NewStream("compute").(lister)

@@ -98,6 +98,7 @@ func (c *corpus) scanFileName(ctx context.Context, prefix []byte) (name string, 
 	s.Images.ModelDir = ""
 	// These only affect packing.
 	s.SequenceLength = 0
+	s.MaxSequenceLength = 0
 	s.LongRows = ""
 	s.WholeRows = false
 	s.SharePrefixes = false

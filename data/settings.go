@@ -47,34 +47,38 @@ func isAuto(value string) bool { return value == "" || value == FormatAuto }
 
 // Settings select the data and how it is packed. An empty enum field means its default.
 type Settings struct {
-	Path           []string      `yaml:"path" input:"training" resume:"content" help:"Training files, directories or globs, local or s3://, or Hub datasets as hf://datasets/OWNER/NAME[@REVISION][?config=NAME&split=NAME]. Of a dataset with splits, train is read. gosource is the source of Go's standard library; builtin:stories is generated sample text; random is random token ids, for checking infrastructure."`
-	Sources        []Source      `yaml:"sources" resume:"content" help:"Datasets to mix, in place of path. An entry may override format, sheet, rows, text_key, template, system, loss, long_rows, bad_rows, include, images.column and images.root."`
-	Validation     []string      `yaml:"validation" input:"validation" resume:"content" help:"Validation files, directories, globs or Hub datasets; of a dataset with splits, validation or else test. If set, holdout is ignored."`
-	Format         string        `yaml:"format" default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet,arrow,xlsx" help:"File format; auto detects it per file. With text each file is one document, otherwise each row is. gzip and zstd are always detected."`
-	Sheet          string        `yaml:"sheet" help:"Sheet of an Excel workbook; needed only if several have rows."`
-	Rows           string        `yaml:"rows" default:"auto" enum:"auto,text,messages,sharegpt,prompt_completion,alpaca,preference" help:"Row layout; auto detects it from the columns of each file's first row, and means preference for train.objective: dpo."`
-	TextKey        string        `yaml:"text_key" default:"text" help:"Column that holds the text of plain-text rows."`
-	Template       Template      `yaml:"template" help:"Jinja templates that build a document from any columns. They take precedence over rows."`
-	ChatTemplate   string        `yaml:"chat_template" input:"template" resume:"content" help:"Chat template to train with and export: a Jinja file, or a model (directory or Hub name) whose template to use. Empty uses the model's own."`
-	ChatRendering  string        `yaml:"chat_rendering" default:"per_reply" enum:"per_reply,whole" help:"per_reply trains each reply of a chat after the prompt that generation gives it. whole renders a chat once, which differs if the template prints earlier turns otherwise, as those of thinking models do."`
-	System         string        `yaml:"system" help:"System prompt for chats that have none, also those of train.task. It makes prompt/completion rows chats."`
-	Loss           string        `yaml:"loss" default:"completion" enum:"completion,all" help:"Tokens of chats and prompt/completion pairs that the loss covers: assistant messages and completions with their end token, or all."`
-	LongRows       string        `yaml:"long_rows" default:"truncate" enum:"truncate,drop" help:"What to do with a chat or prompt/completion pair longer than sequence_length: cut its end (and the start of a prompt that leaves no room for the answer), or leave it out."`
-	BadRows        string        `yaml:"bad_rows" default:"error" enum:"error,skip" help:"What to do with a malformed row: fail with its file and line, or skip and count it."`
-	Include        []string      `yaml:"include" resume:"content" help:"File name patterns to read inside directories; empty selects the usual extensions of the format."`
-	MaxBytes       int64         `yaml:"max_bytes" default:"0" min:"0" help:"Read whole documents of path, in order, up to this many bytes of text; 0 reads all."`
-	Holdout        float64       `yaml:"holdout" default:"0.02" help:"Fraction of the documents held out for validation, below 1; 0 trains without validation."`
-	HoldoutBy      string        `yaml:"holdout_by" default:"row" enum:"row,prompt" help:"What holdout draws: row keeps only identical rows in one split, and prompt all rows with the same prompt or, if it has images, with the same images. Preference pairs and GRPO's rows are always split by prompt."`
-	Seed           int64         `yaml:"seed" default:"0" help:"Seed for the held-out split and for shuffling."`
-	SequenceLength int           `yaml:"sequence_length" default:"512" min:"2" help:"Tokens per packed sequence."`
-	WholeRows      bool          `yaml:"whole_rows" default:"false" help:"Pack plain text like examples: a row or file that fits a sequence is never cut, and a longer one is split. Otherwise the text is joined and cut at every sequence boundary."`
-	SharePrefixes  bool          `yaml:"share_prefixes" default:"false" help:"Compute a prefix that chats or prompt/completion pairs have in common, such as a system prompt, once per sequence. Each example keeps its loss and gradient, but a step holds more examples and an epoch has fewer steps."`
-	Replay         float64       `yaml:"replay" default:"0" help:"Share of the supervised examples that are the base model's own replies to general prompts, such as 0.1. It keeps a chat model from forgetting how to answer those; 0 disables it."`
-	ReplayPrompts  []string      `yaml:"replay_prompts" input:"replay" resume:"content" accepts:"string" help:"Prompts for replay, in place of the built-in English ones: text files with one per line, or datasets of prompts or chats, whose answers are not used."`
-	Images         ImageSettings `yaml:"images" help:"Images in chats, for models that read them."`
-	Tokenizer      string        `yaml:"tokenizer" input:"tokenizer" resume:"content" default:"model" help:"model uses the model's tokenizer; train trains one on the training split; anything else is the path of a tokenizer.json."`
-	VocabSize      int           `yaml:"vocab_size" default:"4096" min:"257" help:"Vocabulary size for tokenizer: train, including the end-of-text token."`
-	CacheDir       string        `yaml:"cache_dir" resume:"free" help:"Directory for tokenized data and trained tokenizers; empty uses gofsdp in the user's cache directory."`
+	Path           []string `yaml:"path" input:"training" resume:"content" help:"Training files, directories or globs, local or s3://, or Hub datasets as hf://datasets/OWNER/NAME[@REVISION][?config=NAME&split=NAME]. Of a dataset with splits, train is read. gosource is the source of Go's standard library; builtin:stories is generated sample text; random is random token ids, for checking infrastructure."`
+	Sources        []Source `yaml:"sources" resume:"content" help:"Datasets to mix, in place of path. An entry may override format, sheet, rows, text_key, template, system, loss, long_rows, bad_rows, include, images.column and images.root."`
+	Validation     []string `yaml:"validation" input:"validation" resume:"content" help:"Validation files, directories, globs or Hub datasets; of a dataset with splits, validation or else test. If set, holdout is ignored."`
+	Format         string   `yaml:"format" default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet,arrow,xlsx" help:"File format; auto detects it per file. With text each file is one document, otherwise each row is. gzip and zstd are always detected."`
+	Sheet          string   `yaml:"sheet" help:"Sheet of an Excel workbook; needed only if several have rows."`
+	Rows           string   `yaml:"rows" default:"auto" enum:"auto,text,messages,sharegpt,prompt_completion,alpaca,preference" help:"Row layout; auto detects it from the columns of each file's first row, and means preference for train.objective: dpo."`
+	TextKey        string   `yaml:"text_key" default:"text" help:"Column that holds the text of plain-text rows."`
+	Template       Template `yaml:"template" help:"Jinja templates that build a document from any columns. They take precedence over rows."`
+	ChatTemplate   string   `yaml:"chat_template" input:"template" resume:"content" help:"Chat template to train with and export: a Jinja file, or a model (directory or Hub name) whose template to use. Empty uses the model's own."`
+	ChatRendering  string   `yaml:"chat_rendering" default:"per_reply" enum:"per_reply,whole" help:"per_reply trains each reply of a chat after the prompt that generation gives it. whole renders a chat once, which differs if the template prints earlier turns otherwise, as those of thinking models do."`
+	System         string   `yaml:"system" help:"System prompt for chats that have none, also those of train.task. It makes prompt/completion rows chats."`
+	Loss           string   `yaml:"loss" default:"completion" enum:"completion,all" help:"Tokens of chats and prompt/completion pairs that the loss covers: assistant messages and completions with their end token, or all."`
+	LongRows       string   `yaml:"long_rows" default:"truncate" enum:"truncate,drop" help:"What to do with a chat or prompt/completion pair longer than sequence_length: cut its end (and the start of a prompt that leaves no room for the answer), or leave it out."`
+	BadRows        string   `yaml:"bad_rows" default:"error" enum:"error,skip" help:"What to do with a malformed row: fail with its file and line, or skip and count it."`
+	Include        []string `yaml:"include" resume:"content" help:"File name patterns to read inside directories; empty selects the usual extensions of the format."`
+	MaxBytes       int64    `yaml:"max_bytes" default:"0" min:"0" help:"Read whole documents of path, in order, up to this many bytes of text; 0 reads all."`
+	Holdout        float64  `yaml:"holdout" default:"0.02" help:"Fraction of the documents held out for validation, below 1; 0 trains without validation."`
+	HoldoutBy      string   `yaml:"holdout_by" default:"row" enum:"row,prompt" help:"What holdout draws: row keeps only identical rows in one split, and prompt all rows with the same prompt or, if it has images, with the same images. Preference pairs and GRPO's rows are always split by prompt."`
+	Seed           int64    `yaml:"seed" default:"0" help:"Seed for the held-out split and for shuffling."`
+	SequenceLength int      `yaml:"sequence_length" default:"512" min:"2" help:"Tokens per packed sequence."`
+
+	// MaxSequenceLength is resolved by runner.Train. This package does not read it.
+	MaxSequenceLength int `yaml:"max_sequence_length" default:"0" min:"0" help:"The most to which train.examples_per_step lengthens sequences; beyond it, a step gets more sequences. With 0, predicted times and memory decide, so the batches can differ between machines."`
+
+	WholeRows     bool          `yaml:"whole_rows" default:"false" help:"Pack plain text like examples: a row or file that fits a sequence is never cut, and a longer one is split. Otherwise the text is joined and cut at every sequence boundary."`
+	SharePrefixes bool          `yaml:"share_prefixes" default:"false" help:"Compute a prefix that chats or prompt/completion pairs have in common, such as a system prompt, once per sequence. Each example keeps its loss and gradient, but a step holds more examples and an epoch has fewer steps."`
+	Replay        float64       `yaml:"replay" default:"0" help:"Share of the supervised examples that are the base model's own replies to general prompts, such as 0.1. It keeps a chat model from forgetting how to answer those; 0 disables it."`
+	ReplayPrompts []string      `yaml:"replay_prompts" input:"replay" resume:"content" accepts:"string" help:"Prompts for replay, in place of the built-in English ones: text files with one per line, or datasets of prompts or chats, whose answers are not used."`
+	Images        ImageSettings `yaml:"images" help:"Images in chats, for models that read them."`
+	Tokenizer     string        `yaml:"tokenizer" input:"tokenizer" resume:"content" default:"model" help:"model uses the model's tokenizer; train trains one on the training split; anything else is the path of a tokenizer.json."`
+	VocabSize     int           `yaml:"vocab_size" default:"4096" min:"257" help:"Vocabulary size for tokenizer: train, including the end-of-text token."`
+	CacheDir      string        `yaml:"cache_dir" resume:"free" help:"Directory for tokenized data and trained tokenizers; empty uses gofsdp in the user's cache directory."`
 
 	// Recurrent is no key of a configuration; it comes from the model. A recurrent model keeps a state for
 	// each shared prefix that encloses a token, so prefixes then nest only as deep as it has states.

@@ -130,7 +130,7 @@ func (g group) leastMemoryGiB(need int64) int64 {
 func (w Workload) lengthAdvice(h Hardware) string {
 	if w.LongestSequence != nil {
 		if longest := w.LongestSequence(h); longest > 0 {
-			return fmt.Sprintf("; the longest data.sequence_length that fits is %d", longest)
+			return fmt.Sprintf("; the longest data.sequence_length that fits is %d, which data.max_sequence_length must not exceed either", longest)
 		}
 	}
 	return ""

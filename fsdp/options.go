@@ -125,6 +125,8 @@ type Options struct {
 	SkipPadding bool
 	// PaddedSums makes a CPU sum the gradients of the norms' weights as if it computed the padding, so that
 	// skipping trailing padding changes no bit. A Pipeline always does.
+	//
+	// Deprecated: it only reproduces the rounding of earlier releases. Leave it false.
 	PaddedSums bool
 	// LateReduce adds up whole gradients over the micro-batches of a step and
 	// reduces them once at its end: fewer collectives, more memory.

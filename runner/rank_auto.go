@@ -179,7 +179,7 @@ func (r *registeredRank) checkFit(problem autoplan.Problem, settings map[string]
 		return nil
 	}
 	if longest := problem.LongestSequence(); longest > 0 {
-		return fmt.Errorf("%w; the longest data.sequence_length that fits is %d", err, longest)
+		return fmt.Errorf("%w; %s", err, problem.DescribeLongest(longest))
 	}
 	return err
 }

@@ -43,6 +43,9 @@ func (r *registeredRank) deriveSettings(ctx context.Context, work *train.Work, m
 	}
 	r.cfg = &derived.Config
 	work.Train, work.Data.SequenceLength = r.cfg.Train, r.cfg.Data.SequenceLength
+	if warning := stepsize.MaxLengthWarning(*r.cfg); warning != "" {
+		r.printf("warning: %s\n", warning)
+	}
 	if sizesSteps || r.cfg.Train.MaxExamplesPerStep > 0 {
 		r.warnOfPaddedSteps()
 	}

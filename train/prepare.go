@@ -49,7 +49,8 @@ func (s Settings) planOptions(cfg model.Config, seqLen, ranks int) fsdp.Options 
 	if plan := s.objective().plan; plan != nil {
 		plan(s, &o, ranks)
 	}
-	o.PaddedSums = s.MaxExamplesPerStep == 0 && !o.VariableBatch // the other runs have always skipped padding, and keep their bits
+	//lint:ignore SA1019 these runs keep the bits that they had when padding was computed
+	o.PaddedSums = s.MaxExamplesPerStep == 0 && !o.VariableBatch
 	return o
 }
 

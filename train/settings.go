@@ -12,7 +12,7 @@ type Settings struct {
 	Epochs int `yaml:"epochs" resume:"fixed" default:"1" min:"1" help:"Passes over the training data; used when steps is 0."`
 
 	// ExamplesPerStep is resolved by runner.Train. In this package it only allows a Batch that needs padding.
-	ExamplesPerStep int `yaml:"examples_per_step" resume:"fixed" default:"0" min:"0" max:"65536" help:"Chats or prompt/completion pairs per optimizer step; 0 disables it. Unless batch is set, the run chooses it for its ranks, and raises data.sequence_length as memory permits. It also derives those of lr, warmup, eval_every and patience that are not set."`
+	ExamplesPerStep int `yaml:"examples_per_step" resume:"fixed" default:"0" min:"0" max:"65536" help:"Chats or prompt/completion pairs per optimizer step; 0 disables it. Unless batch is set, the run chooses it for its ranks, and raises data.sequence_length up to data.max_sequence_length. It also derives those of lr, warmup, eval_every and patience that are not set."`
 	// MaxExamplesPerStep is applied by Work.OpenData; see StepLimits.
 	MaxExamplesPerStep int `yaml:"max_examples_per_step" resume:"fixed" default:"0" min:"0" help:"Upper bound on the examples or preference pairs of an optimizer step; 0 disables it. Each sequence of the batch gets an equal share, and stays partly empty if it could hold more."`
 

@@ -21,6 +21,8 @@ type Spec struct {
 	// exact for a base that is stored in bf16.
 	BF16Scales bool
 	// Separate gives each adapter its own GEMMs on GPUs too, and recomputes them with their block.
+	//
+	// Deprecated: it only reproduces the slower plans of earlier releases. Leave it false.
 	Separate bool `json:",omitempty"`
 }
 

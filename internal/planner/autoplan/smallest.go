@@ -1,6 +1,7 @@
 package autoplan
 
 import (
+	"fmt"
 	"slices"
 	"sort"
 
@@ -152,4 +153,13 @@ func (p Problem) LongestSequence() int {
 		return 0
 	}
 	return longest * lengthStep
+}
+
+// DescribeLongest states a result of LongestSequence as advice.
+func (p Problem) DescribeLongest(length int) string {
+	advice := fmt.Sprint("the longest data.sequence_length that fits is ", length)
+	if p.Config.Data.MaxSequenceLength > length {
+		advice += ", which data.max_sequence_length must not exceed either"
+	}
+	return advice
 }

@@ -102,17 +102,33 @@ func (e *Examples) sampleLengths(ctx context.Context, length int, s train.Settin
 	return lengths, d.Close()
 }
 
-// longest returns the packing beyond which longer sequences cost memory and save little.
-func (e *Examples) longest(ctx context.Context, maxPositions int) (packing, error) {
-	const usualLimit, prefixesPerSequence = 4096, 4
+// usualLength is a length at which a micro-batch of one sequence keeps a GPU busy, in tokens.
+const usualLength = 1024
+
+// MaxLength proposes a value for MaxLengthKey, beyond which sequences cost memory and save little.
+func (e *Examples) MaxLength(ctx context.Context, maxPositions int) (int, error) {
+	return e.lengthForPrefixes(ctx, usualLength, maxPositions)
+}
+
+// lengthForPrefixes returns the largest of least, the data's sequence length and four shared prefixes.
+func (e *Examples) lengthForPrefixes(ctx context.Context, least, maxPositions int) (int, error) {
+	const prefixesPerSequence = 4
 	bounded := func(length int) int {
-		return max(min(max(length, usualLimit)/LengthUnit*LengthUnit, maxPositions), e.shortest.length)
+		return max(min(max(length, least)/LengthUnit*LengthUnit, maxPositions), e.shortest.length)
 	}
 	p, err := e.pack(ctx, bounded(2*e.shortest.length)) // holds two examples, so it reveals their prefix
-	if err != nil {
-		return p, err
+	return bounded(int(prefixesPerSequence * p.savedPerExample)), err
+}
+
+// longest returns the packing at the greatest length that r may choose.
+func (e *Examples) longest(ctx context.Context, r Run) (_ packing, err error) {
+	length := r.Config.Data.MaxSequenceLength
+	if length == 0 {
+		if length, err = e.lengthForPrefixes(ctx, legacyLength, r.Model.MaxPositions); err != nil {
+			return packing{}, err
+		}
 	}
-	return e.pack(ctx, bounded(int(prefixesPerSequence*p.savedPerExample)))
+	return e.pack(ctx, max(min(length, r.Model.MaxPositions), e.shortest.length))
 }
 
 // tolerance is the relative difference in examples, padding or time that is not worth another sequence or search.

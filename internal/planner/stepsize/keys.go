@@ -11,12 +11,13 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 )
 
-// Key turns the choice on. BatchKey and LengthKey are chosen together, within MaxKey.
+// Key turns the choice on. BatchKey and LengthKey are chosen together, within MaxKey and MaxLengthKey.
 const (
-	Key       = "train.examples_per_step"
-	MaxKey    = "train.max_examples_per_step"
-	BatchKey  = "train.batch"
-	LengthKey = "data.sequence_length"
+	Key          = "train.examples_per_step"
+	MaxKey       = "train.max_examples_per_step"
+	BatchKey     = "train.batch"
+	LengthKey    = "data.sequence_length"
+	MaxLengthKey = "data.max_sequence_length"
 
 	rateKey     = "train.lr"
 	warmupKey   = "train.warmup"
@@ -89,6 +90,7 @@ func (k Keys) Kept(cfg config.Config, saved map[string]string, mayChange func(ke
 	// The launcher rejects any of these changes that is not allowed.
 	resized := mayChange(BatchKey) || saved[Key] != strconv.Itoa(cfg.Train.ExamplesPerStep) ||
 		saved[LengthKey] != strconv.Itoa(cfg.Data.SequenceLength) ||
+		cmp.Or(saved[MaxLengthKey], "0") != strconv.Itoa(cfg.Data.MaxSequenceLength) ||
 		cmp.Or(saved[MaxKey], "0") != strconv.Itoa(cfg.Train.MaxExamplesPerStep)
 	stale := Check(cfg) != nil
 	maps.DeleteFunc(kept, func(key, _ string) bool {

@@ -73,3 +73,15 @@ func EmptySequencesWarning(cfg config.Config) string {
 	}
 	return fmt.Sprintf("%s leaves examples for only %d of the batch's %d sequences%s; set it to %[3]d for larger and fewer steps", MaxKey, sequences, cfg.Train.Batch, idle)
 }
+
+// MaxLengthWarning returns a warning if MaxLengthKey seems to be mistaken for the length of rows, or "".
+func MaxLengthWarning(cfg config.Config) string {
+	switch d := cfg.Data; {
+	case d.MaxSequenceLength == 0:
+	case cfg.Train.ExamplesPerStep == 0:
+		return fmt.Sprintf("%s has no effect without %s; remove it, and set the length with %s, which is %d", MaxLengthKey, Key, LengthKey, d.SequenceLength)
+	case d.MaxSequenceLength < d.SequenceLength:
+		return fmt.Sprintf("%s (%d) is below %s (%d), which decides; set both to the length that you want", MaxLengthKey, d.MaxSequenceLength, LengthKey, d.SequenceLength)
+	}
+	return ""
+}

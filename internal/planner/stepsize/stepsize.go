@@ -1,5 +1,5 @@
 // Package stepsize implements train.examples_per_step. It chooses the batch and the sequence
-// length for a run's ranks and memory, and derives the settings that depend on the number of steps.
+// length for a run's ranks, and derives the settings that depend on the number of steps.
 package stepsize
 
 import (
@@ -8,16 +8,13 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
@@ -27,7 +24,7 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// Run is a run whose omitted keys are to be derived. Without a memory size, it needs no hardware profile.
+// Run is a run whose omitted keys are to be derived. With MaxLengthKey or without a memory size, it needs no hardware profile.
 type Run struct {
 	autoplan.Problem
 	Omitted    Keys
@@ -192,16 +189,15 @@ func (s shape) steps(cfg config.Config) int {
 	return cmp.Or(cfg.Train.Steps, max(packs/sequences, 1))
 }
 
-// chooseShape returns the fewest sequences that hold a step's examples. If those do not fit in
-// memory, or only with recomputation or offloading, it doubles their number while that is faster.
-// With MaxKey, fastestShape searches further.
+// chooseShape returns the fewest sequences that hold a step's examples. With MaxLengthKey, they
+// depend only on the configuration, the data and the ranks.
 // The packing of the result is the one without MaxKey.
 func (e *Examples) chooseShape(ctx context.Context, r Run) (shape, error) {
 	t := r.Config.Train
 	if !r.Omitted.Has(LengthKey) {
 		return shape{e.shortest, t.Batch}, nil
 	}
-	longest, err := e.longest(ctx, r.Model.MaxPositions)
+	longest, err := e.longest(ctx, r)
 	if err != nil {
 		return shape{}, err
 	}
@@ -217,112 +213,13 @@ func (e *Examples) chooseShape(ctx context.Context, r Run) (shape, error) {
 	maxBatch := unit * max(int(math.Round(wanted/e.shortest.examples/float64(unit))), 1)
 	batch := unit * int(math.Ceil((1-tolerance)*wanted/longest.examples/float64(unit)))
 	batch = r.batchWithinLimit(batch, unit, maxBatch, wanted, longest)
-	best, bestSeconds := shape{e.shortest, maxBatch}, math.Inf(1)
-	for last := false; !last; batch *= 2 {
-		s := shape{batch: min(batch, maxBatch)}
-		if s.packing, err = e.nearest(ctx, r.perSequence(wanted, s.batch), longest); err != nil {
-			return s, err
-		}
-		if r.Memory.GPU == 0 && r.Memory.Host == 0 || math.IsInf(bestSeconds, 1) && (s == best || r.fitsEasily(s)) {
-			return s, nil
-		}
-		if t.MaxExamplesPerStep > 0 {
-			return e.fastestShape(ctx, r, s, maxBatch, wanted, longest)
-		}
-		step, err := r.predictStep(s)
-		if err != nil || step.seconds > (1-tolerance)*bestSeconds {
-			return best, err
-		}
-		if step.seconds < bestSeconds {
-			best, bestSeconds = s, step.seconds
-		}
-		last = !step.tight || s.batch == maxBatch
+	if r.Config.Data.MaxSequenceLength == 0 {
+		return e.searchShape(ctx, r, batch, maxBatch, wanted, longest)
 	}
-	return best, nil
-}
-
-// fastestShape doubles the sequences of s, up to maxBatch, while memory limits the speed or a pipeline
-// lacks a second sequence to overlap its shifts with. It continues after a doubling without gain.
-// Configurations without MaxKey do not use it, because they must keep their batches.
-func (e *Examples) fastestShape(ctx context.Context, r Run, s shape, maxBatch int, wanted float64, longest packing) (shape, error) {
-	best := shape{e.shortest, maxBatch}
-	bestSeconds := math.Inf(1)
-	bestExamples := 0.0
-	for {
-		sequences, limit := r.limits(s.batch)
-		limited, err := e.packLimited(ctx, s.length, limit)
-		if err != nil {
-			return best, err
-		}
-		step := predictedStep{tight: true}
-		// The limit may divide unevenly among more sequences, and a smaller step is no gain.
-		if examples := float64(sequences) * limited.examples; examples >= enoughExamples*bestExamples {
-			r.MeanContext = limited.meanContext
-			if step, err = r.predictStep(s); err != nil {
-				return best, err
-			}
-			if perExample := step.seconds / examples; perExample < (1-tolerance)*bestSeconds {
-				best = s
-				bestSeconds = perExample
-				bestExamples = max(examples, bestExamples)
-			}
-		}
-		if s.batch == maxBatch || !step.tight && !step.lacksHalves {
-			return best, nil
-		}
-		s.batch = min(2*s.batch, maxBatch)
-		if s.packing, err = e.nearest(ctx, r.perSequence(wanted, s.batch), longest); err != nil {
-			return best, err
-		}
+	batch = min(batch, maxBatch)
+	if t.MaxExamplesPerStep > 0 { // it keeps further sequences from making the step too large
+		batch = r.batchWithinLimit(batch, unit, maxBatch+unit, wanted, longest)
 	}
-}
-
-// stableSearch returns the search that decides a shape. Its plans keep adapters separate and compute all rows,
-// because anything else changes predicted times and memory, and an existing config must keep its batches.
-func (r Run) stableSearch() (predict.Search, error) {
-	r.Volume = nil // it depends on the step size
-	search, err := r.Search()
-	search.Base.Adapter = lora.Separate(search.Base.Adapter)
-	search.Base.SkipPadding = false
-	search.Lengths = nil
-	return search, err
-}
-
-// fitsEasily reports whether a shape fits on GPUs, and is too short for them to gain from dividing
-// it. That saves a search, which takes seconds for a large model.
-func (r Run) fitsEasily(s shape) bool {
-	const shortSequence, safeFill = 1024, 0.85
-	r.Config = s.apply(r.Config)
-	search, err := r.stableSearch()
-	return err == nil && r.Memory.GPU > 0 && s.length <= shortSequence &&
-		slices.ContainsFunc(search.Usable().Smallest(search.Base), func(o fsdp.Options) bool {
-			sketch, err := fsdp.Sketch(o)
-			return err == nil && search.Fill(sketch) <= safeFill
-		})
-}
-
-// predictedStep describes the best plan for a shape.
-type predictedStep struct {
-	seconds     float64 // +Inf if it does not fit
-	tight       bool    // memory limits its speed
-	lacksHalves bool    // it waits for transfers, and a pipeline would have only one sequence in flight
-}
-
-func (r Run) predictStep(s shape) (predictedStep, error) {
-	r.Config = s.apply(r.Config)
-	search, err := r.stableSearch()
-	if err != nil {
-		return predictedStep{}, err
-	}
-	c, err := search.Rough()
-	if err != nil || !c.Fits {
-		return predictedStep{seconds: math.Inf(1), tight: true}, err
-	}
-	base, chosen := &search.Base, &c.Plan.Options
-	mayPipeline := chosen.Strategy == fsdp.Pipeline || search.Free.Has(predict.Strategy) && len(search.PipelineMeshes) > 0
-	return predictedStep{
-		seconds:     c.Prediction.Step,
-		tight:       chosen.Recompute != base.Recompute || chosen.RecomputeBlocks != base.RecomputeBlocks || predict.AddsOffloading(base, chosen),
-		lacksHalves: mayPipeline && s.batch <= r.Config.Scaling.Workers && c.Prediction.Compute < (1-tolerance)*c.Prediction.Step,
-	}, nil
+	p, err := e.nearest(ctx, r.perSequence(wanted, batch), longest)
+	return shape{p, batch}, err
 }

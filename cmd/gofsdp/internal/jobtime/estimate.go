@@ -40,6 +40,8 @@ type Estimate struct {
 	HeadDisk int64   `json:"head_disk_bytes"` // the peak size of the results there
 	Rates    []Rate  `json:"assumed_rates"`   // those that the phases use
 
+	OneNode *OneNode `json:"one_node,omitempty"` // if that is nearly as fast
+
 	Step      float64 `json:"-"` // seconds
 	Hardware  string  `json:"-"`
 	measured  bool    // see autoplan.Volume
@@ -88,6 +90,9 @@ func (e Estimate) Write(w io.Writer) {
 		fmt.Fprintf(table, "  %s\t%6.1f min\t%s\n", strings.ReplaceAll(p.Name, "_", " "), p.Seconds/60, p.Detail)
 	}
 	table.Flush()
+	if e.OneNode != nil {
+		fmt.Fprintln(w, e.OneNodeNote())
+	}
 	if e.Complete && !e.measured {
 		fmt.Fprintln(w, "The sizes of the evaluations and samples are assumed, because their data was not read.")
 	}

@@ -44,7 +44,9 @@ func EstimateJob(
 	if err != nil {
 		return jobtime.Estimate{}, err
 	}
-	return job.Estimate(), ctx.Err()
+	estimate := job.Estimate()
+	estimate.OneNode = r.compareOneNode(ctx)
+	return estimate, ctx.Err()
 }
 
 // RoughJob plans the RayJob of EstimateJob from sketches alone, for a caller that has read the
@@ -74,6 +76,13 @@ func (r *Report) clusterJob(
 	if err := r.setTarget(&profile, 0); err != nil {
 		return job, err
 	}
+	return r.planJob(ctx, derive, choose)
+}
+
+// planJob derives the settings and chooses a plan. It follows setTarget.
+func (r *Report) planJob(
+	ctx context.Context, derive Deriver, choose func(predict.Search) (predict.Candidate, error),
+) (job jobtime.Job, err error) {
 	if err := r.deriveSettings(ctx, derive); err != nil {
 		return job, err
 	}

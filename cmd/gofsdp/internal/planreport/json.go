@@ -65,7 +65,7 @@ func (r *Report) WriteJSON(out io.Writer) error {
 		report.Fits = &fits
 	}
 	if r.Err() == nil {
-		report.Job = new(r.job().Estimate())
+		report.Job = new(r.estimate())
 	}
 	if r.predictions != nil {
 		report.Hardware = &r.problem.Hardware

@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
@@ -35,6 +36,7 @@ import (
 // Report describes the fullest rank's plan and the memory that it must fit in.
 type Report struct {
 	cfg     *config.Config
+	written config.Config // cfg before any setting was derived
 	local   config.Config // with the downloads of the model and the chat template
 	name    string        // of the model
 	source  model.Source
@@ -64,6 +66,7 @@ type Report struct {
 	chosen      predict.Candidate // plan, with its prediction
 	predictions []prediction      // nil without a profile or strategy: auto
 	compression []compressionGain
+	oneNode     *jobtime.OneNode
 	lastReading *dataReading    // see readData
 	dataSought  bool            // see findData
 	sampler     *sample.Sampler // nil unless the data was found
@@ -124,6 +127,7 @@ func New(
 		return r, ctx.Err()
 	}
 	r.steps = r.problem.Volume().Steps
+	r.oneNode = r.compareOneNode(ctx)
 	return r, ctx.Err()
 }
 
@@ -161,7 +165,7 @@ func open(
 }
 
 func newReport(cfg config.Config, sources map[string]config.Source, src model.Source, builder *predict.Builder) *Report {
-	r := &Report{name: cfg.Model, source: src, local: cfg, open: derive.FindOpen(cfg, sources)}
+	r := &Report{name: cfg.Model, source: src, written: cfg, local: cfg, open: derive.FindOpen(cfg, sources)}
 	r.defaultSize = sources["scaling.num_workers"] == config.Source{} && sources["scaling.nodes"] == config.Source{}
 	r.problem = autoplan.Problem{Config: cfg, Free: r.open.Free, Model: src.Config, Builder: builder}
 	r.cfg = &r.problem.Config
@@ -234,7 +238,7 @@ func (r *Report) Err() error {
 	for _, b := range r.budgets {
 		if b.exceeded() {
 			if r.longest > 0 {
-				fix += fmt.Sprintf("; the longest data.sequence_length that fits is %d", r.longest)
+				fix += "; " + r.problem.DescribeLongest(r.longest)
 			}
 			return exit.User(ShortageError{fmt.Errorf("the run does not fit: it needs %v; %s%s", b, fix, r.remedy)})
 		}

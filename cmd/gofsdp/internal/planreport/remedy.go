@@ -36,7 +36,7 @@ func (r *Report) shorterSequences() []string {
 	p := r.problem
 	if !p.Config.Train.Generates() {
 		if length := p.LongestSequence(); length > 0 {
-			return []string{fmt.Sprint("data.sequence_length=", length)}
+			return r.limitLength(length)
 		}
 		return nil
 	}
@@ -54,6 +54,18 @@ func (r *Report) shorterSequences() []string {
 			return nil
 		}
 	}
+}
+
+// limitLength returns the assignments that keep stored sequences within length.
+func (r *Report) limitLength(length int) (set []string) {
+	d := r.written.Data
+	if d.SequenceLength > length || d.MaxSequenceLength <= length {
+		set = append(set, fmt.Sprint("data.sequence_length=", length))
+	}
+	if d.MaxSequenceLength > length {
+		set = append(set, fmt.Sprint("data.max_sequence_length=", length))
+	}
+	return set
 }
 
 // longestPrompt returns the room that a GRPO run keeps for a prompt, given the longest in its data.

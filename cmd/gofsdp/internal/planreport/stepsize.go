@@ -79,6 +79,9 @@ func (r *Report) writeDerived(w io.Writer) {
 	if note := r.derived.Note; note != "" {
 		fmt.Fprintf(w, "note: %s\n", note)
 	}
+	if warning := stepsize.MaxLengthWarning(*r.cfg); warning != "" {
+		fmt.Fprintf(w, "warning: %s\n", warning)
+	}
 	if warning := stepsize.EmptySequencesWarning(*r.cfg); warning != "" && (r.derived.Values != nil || !open.Has(stepsize.BatchKey)) {
 		fmt.Fprintf(w, "warning: %s\n", warning)
 	}

@@ -156,5 +156,5 @@ func (r *Report) writeTotal(w io.Writer) {
 			jobtime.Format(r.totalSeconds()), steps, profile, scope)
 	}
 	fmt.Fprintln(w)
-	r.job().Estimate().Write(w)
+	r.estimate().Write(w)
 }

@@ -194,6 +194,9 @@ func (s *session) check(ctx context.Context, r Request, m *manifest, warn io.Wri
 	}
 	if estimate, err := r.estimate(withProgress(ctx, warn), m.onS3); err == nil {
 		s.printf("%s", estimate.Summary())
+		if estimate.OneNode != nil {
+			s.printf("%s", estimate.OneNodeNote())
+		}
 		r.warnOfDuration(estimate, warn)
 	} else if err := r.explainEstimate(ctx, err, s.out); err != nil {
 		return nil, err

@@ -29,6 +29,11 @@ func (c *Config) chooseSteps(ctx context.Context, s survey) error {
 	if t.ExamplesPerStep > 0 && !c.fixed[stepsize.BatchKey] {
 		limit, reason := s.maxExamplesPerStep(perStep, c.cfg.Scaling.Workers)
 		c.set(stepsize.MaxKey, limit, "%s", reason)
+		length, err := c.examples.MaxLength(ctx, c.model.Config.MaxPositions)
+		if err != nil {
+			return err
+		}
+		c.set(stepsize.MaxLengthKey, length, "sequences grow up to this length to hold a step's examples")
 	}
 	limit := float64(cmp.Or(t.MaxExamplesPerStep, math.MaxInt))
 	visits := minExampleSteps * min(max(float64(min(perStep, s.trained)), s.stepExamples(s.fixed.batch)), limit)

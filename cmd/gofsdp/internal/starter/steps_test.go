@@ -110,7 +110,7 @@ func TestExamplesPerStepRule(t *testing.T) {
 	}
 }
 
-func TestLessMemoryGivesShorterSequences(t *testing.T) {
+func TestMemoryChangesBatchesOnlyWithoutMaxLength(t *testing.T) {
 	enterTempDir(t)
 	writeModel(t, "model", chatML)
 	writeFile(t, "chats.jsonl", repeatRow(chatRow, 400))
@@ -124,6 +124,12 @@ func TestLessMemoryGivesShorterSequences(t *testing.T) {
 	plan, err := autoplan.Problem{Config: cfg, Free: p.Free, Model: p.Model}.SmallestPlan()
 	must(t, err)
 	p.Memory.Host = plan.Bytes() * 19 / 20
+	bounded, err := stepsize.Read(t.Context(), p, stepsize.Omitted(file, nil), file, nil)
+	must(t, err)
+	if file.Data.MaxSequenceLength != 1024 || bounded.String() != ample.String() {
+		t.Errorf("up to %d tokens: got %v, and with ample memory %v", file.Data.MaxSequenceLength, bounded, ample)
+	}
+	p.Config.Data.MaxSequenceLength = 0
 	tight, err := stepsize.Read(t.Context(), p, stepsize.Omitted(file, nil), file, nil)
 	must(t, err)
 	if got := tight.Values.Apply(file); got.Data.SequenceLength >= cfg.Data.SequenceLength || math.Abs(tight.Examples-16) > 2 {
