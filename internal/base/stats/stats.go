@@ -14,9 +14,17 @@ func Wilson(successes, trials int) [2]float64 {
 	return [2]float64{max(center-half, 0), min(center+half, 1)}
 }
 
-// T95 is Z95 for Student's t distribution, by its Cornish-Fisher expansion (Abramowitz and Stegun, 26.7.5).
-// It is within 2% from 4 degrees of freedom on.
+// T95 is Z95 for Student's t distribution with a whole number of degrees of freedom. From 4 on, it uses the
+// Cornish-Fisher expansion (Abramowitz and Stegun, 26.7.5), which is then within 2%.
 func T95(df float64) float64 {
+	switch df {
+	case 1:
+		return 12.7062
+	case 2:
+		return 4.3027
+	case 3:
+		return 3.1824
+	}
 	const z = Z95
 	return z + (z*z*z+z)/(4*df) + (5*z*z*z*z*z+16*z*z*z+3*z)/(96*df*df)
 }
