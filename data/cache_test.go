@@ -257,7 +257,8 @@ func (endless) EndOfText() (int32, bool) { return 0, false }
 func (narrow) VocabSize() int            { return pairsEnd + 1 }
 
 func TestALongTokenisationTellsItsProgress(t *testing.T) {
-	t.Setenv(progress.TestVariable, "1")
+	progress.Muted.Store(false)
+	defer progress.Muted.Store(true)
 	shared, separate, other := new(lines), new(lines), new(lines)
 	for l, m := range map[*lines]*meter{
 		shared:   newMeter(t.Context(), "tokenized", 400e6, shared.log),

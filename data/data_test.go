@@ -15,10 +15,14 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
+	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	progress.Muted.Store(true)
+	goleak.VerifyTestMain(m)
+}
 
 // pairs is a small tokenizer for tests: ids below 256 are bytes, 256 is
 // end-of-text, the others stand for the listed pairs of bytes, taken greedily.

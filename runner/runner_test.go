@@ -15,6 +15,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/launcher"
@@ -23,6 +24,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	progress.Muted.Store(true)
 	provenance.CacheBinaryDigest()
 	if len(os.Args) > 1 {
 		switch os.Args[1] {

@@ -25,6 +25,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/cuda"
+	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
@@ -34,6 +35,7 @@ import (
 var rewrite = flag.Bool("rewrite", false, "write what the program says now into testdata")
 
 func TestMain(m *testing.M) {
+	progress.Muted.Store(true)
 	if signal.Ignored(os.Interrupt) { // in a shell's background; the programs of the tests must not inherit it
 		signal.Notify(make(chan os.Signal, 1), os.Interrupt)
 	}

@@ -1,19 +1,12 @@
 package progress
 
 import (
-	"os"
-	"testing"
+	"sync/atomic"
 	"time"
 )
 
-// TestVariable names the environment variable that a test sets to 1 to get timed progress lines.
-const TestVariable = "GOFSDP_TEST_PROGRESS"
+// Muted turns timed progress lines off. A TestMain sets it, so that output does not depend on the machine's load.
+var Muted atomic.Bool
 
 // Due reports whether a progress line that is scheduled for the given time should be printed now.
-// In a test binary, none is due without TestVariable, so that output does not depend on the machine's load.
-func Due(scheduled time.Time) bool {
-	if testing.Testing() && os.Getenv(TestVariable) != "1" {
-		return false
-	}
-	return !time.Now().Before(scheduled)
-}
+func Due(scheduled time.Time) bool { return !Muted.Load() && !time.Now().Before(scheduled) }

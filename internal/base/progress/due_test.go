@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-func TestProgressLinesAreOptInUnderTest(t *testing.T) {
+func TestProgressLinesAreDueUnlessMuted(t *testing.T) {
 	past := time.Now().Add(-time.Hour)
-	t.Setenv(TestVariable, "")
+	Muted.Store(true)
 	if Due(past) {
-		t.Error("a line is due in a test that did not ask for any")
+		t.Error("a line is due although lines are muted")
 	}
-	t.Setenv(TestVariable, "1")
+	Muted.Store(false)
 	if !Due(past) {
 		t.Error("a line is not due after its time")
 	}

@@ -96,7 +96,6 @@ func TestChoiceDependsOnNeitherCoresNorEarlierSearches(t *testing.T) {
 }
 
 func TestLongSearchReportsProgress(t *testing.T) {
-	t.Setenv(progress.TestVariable, "1")
 	s := shallowSearch(t, 128, 2)
 	s.Free &^= Strategy
 	for buildTime, wantLine := range map[time.Duration]bool{0: false, 3 * time.Second: true} {
