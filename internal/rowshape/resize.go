@@ -63,7 +63,8 @@ func (c Scratch) Resized(op device.Op, rows int, s Shape) device.Op {
 func resizeScratch(dst, op device.Op) {
 	switch o := dst.(type) {
 	case *device.AttentionBackward:
-		// Fewer rows ask for more parts, and get as many as fit.
+		// Choose the number of partial sums again. A shorter batch needs more to keep the GPU busy, but the
+		// planned scratch buffer limits them.
 		planned, partLen := op.(*device.AttentionBackward).Parts, 2*o.K.Len
 		parts := min(int64(device.AttentionParts(o.Q.Type, o.Seqs, o.SeqLen, o.Heads, o.KVHeads)), planned.Len/partLen)
 		o.Parts = device.Tensor{}

@@ -76,7 +76,7 @@ func TestBestAssignmentEqualsExhaustiveSearch(t *testing.T) {
 	}
 }
 
-func TestClustersEqualOneAssignment(t *testing.T) {
+func TestIndexScoresMatchOptimalAssignmentOfAllBoxes(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	draw := func() []Box {
 		all := make([]Box, r.IntN(25))

@@ -68,8 +68,9 @@ func (s Set) Answer(ctx context.Context, g decode.Generator) error {
 // ErrNoTime reports that a generator's Proceed has left too few replies.
 var ErrNoTime = errors.New("too few prompts were answered in time")
 
-// Compare scores the engine's weights on the replies of Answer. It is collective. quoting returns the
-// generator for the most changed reply, which may have a time limit of its own.
+// Compare measures the drift: how much less likely the engine's weights make the replies that Answer saved.
+// It also answers the most changed prompt again, with the generator that quoting returns, which may have its
+// own time limit. It is collective.
 func (s Set) Compare(ctx context.Context, tok *tokenizer.Tokenizer, g decode.Generator, quoting func() decode.Generator) (*record.Drift, error) {
 	// Each probe has two requests: its base reply and, if that thinks, the start of a reply of the model's own.
 	requests := make([]request, 2*len(s))

@@ -28,7 +28,7 @@ type EvalFlags struct {
 	DataFlags      `group:"inference"`
 	Text           []string `arg:"" optional:"" help:"Files, directories or globs to evaluate; none with --drift."`
 	CacheDir       string   `group:"inference" placeholder:"DIR" help:"Directory for tokenized data; empty uses gofsdp in the user's cache directory."`
-	SequenceLength int      `group:"measure" default:"0" help:"Tokens per sequence when measuring the loss. 0 chooses 512 plus room for images, within the model's limit. It chooses the training length instead for the run's own files and, if that is longer, for examples that training kept whole."`
+	SequenceLength int      `group:"measure" default:"0" help:"Tokens per sequence when measuring the loss. With 0, a run's own files use its training length. Other files use 512 plus room for images, within the model's limit, or the training length if that is longer and the run kept its examples whole."`
 
 	Drift bool `group:"measure" help:"Measure how the replies to built-in general prompts differ from those of the base. The model may also be a run directory. A full model outside its run directory needs --base."`
 

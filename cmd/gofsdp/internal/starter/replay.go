@@ -120,24 +120,40 @@ func sampleExchanges(s data.Settings, d *data.Data) (sample []exchange) {
 // teachesStyle reports whether most examples answer in free text, and have prompts that a model cannot tell from
 // general ones: short, without a system prompt, and without an instruction that most begin or end with.
 func teachesStyle(sample []exchange) bool {
-	const maxWords, instructionWords = 80, 3
-	const minAnswerWords, minAnswerBytes = 4, 40 // some languages have no spaces
-	var answers, starts, ends []string
+	const maxPromptWords = 80
+	var answers []string
+	var shortPrompts [][]string // the words of those that are answered in prose
 	for _, x := range sample {
 		answers = append(answers, x.answer)
 		words := strings.Fields(x.message)
-		isProse := len(strings.Fields(x.answer)) >= minAnswerWords || len(x.answer) >= minAnswerBytes
-		if isProse && 0 < len(words) && len(words) <= maxWords {
-			n := min(len(words), instructionWords)
-			start, _, _ := strings.Cut(strings.Join(words[:n], " "), ":")
-			starts = append(starts, start)
-			ends = append(ends, strings.Join(words[len(words)-n:], " "))
+		if isProse(x.answer) && 0 < len(words) && len(words) <= maxPromptWords {
+			shortPrompts = append(shortPrompts, words)
 		}
 	}
-	if 2*len(starts) <= len(sample) {
+	if 2*len(shortPrompts) <= len(sample) || shareInstruction(shortPrompts) {
 		return false
+	}
+	noCalls := make([]string, len(answers))
+	return score.Classify(answers, noCalls) == score.Text
+}
+
+// isProse reports whether an answer is longer than a label.
+func isProse(answer string) bool {
+	const minWords, minBytes = 4, 40 // some languages have no spaces
+	return len(strings.Fields(answer)) >= minWords || len(answer) >= minBytes
+}
+
+// shareInstruction reports whether most prompts begin with the same words, up to a colon, or end with them.
+func shareInstruction(prompts [][]string) bool {
+	const instructionWords = 3
+	var starts, ends []string
+	for _, words := range prompts {
+		n := min(len(words), instructionWords)
+		start, _, _ := strings.Cut(strings.Join(words[:n], " "), ":")
+		starts = append(starts, start)
+		ends = append(ends, strings.Join(words[len(words)-n:], " "))
 	}
 	_, sameStart := score.MostFrequent(starts)
 	_, sameEnd := score.MostFrequent(ends)
-	return 2*max(sameStart, sameEnd) <= len(starts) && score.Classify(answers, make([]string, len(answers))) == score.Text
+	return 2*max(sameStart, sameEnd) > len(prompts)
 }
