@@ -91,8 +91,9 @@ func (p *resumePoint) settingsToSave(cfg *config.Config) map[string]string {
 func (r *rank) warnOfWholeChats(ctx context.Context, run *train.Run) {
 	perReply := []change{{key: chatRenderingKey, was: "per_reply"}}
 	if r.spec.Resume.keepsWholeChats(r.cfg) && run.Data.Train.HasExamples() && !sameFiles(ctx, run, perReply, run.Data.Fingerprint) {
-		r.logf("warning: %s was trained on whole renderings of its chats, so the run continues with %s: whole, although this template then trains replies otherwise than they are generated; "+
-			"start a new run, or list %[2]s in run.checkpoint.allow_changes to continue per reply", r.spec.Resume.Dir, chatRenderingKey)
+		r.logf("warning: the run continues with %[2]s: whole, as %[1]s was trained. This chat template rewrites earlier replies, "+
+			"so the model learns them in a form that it never generates; to train each reply as it is generated:\n"+
+			"  - start a new run\n  - or list %[2]s in run.checkpoint.allow_changes", r.spec.Resume.Dir, chatRenderingKey)
 	}
 }
 
