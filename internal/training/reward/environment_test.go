@@ -121,15 +121,22 @@ func events(t *testing.T) string {
 	return strings.ReplaceAll(strings.TrimSpace(string(text)), "\n", ",")
 }
 
+// callHanging makes a turn's calls with a short timeout, which healthy calls on a busy machine could miss.
+func (s *sandboxSet) callHanging(episode int, calls ...string) []Result {
+	s.options.ToolTimeout = 300 * time.Millisecond
+	defer func() { s.options.ToolTimeout = DefaultToolTimeout }()
+	return resultsOf(s.t, s.Set, episode, 0, calls...)
+}
+
 // The reply to an interrupted call may still arrive, and the instance's next call would take it for its own.
 func TestInterruptedInstanceGetsNoFurtherCalls(t *testing.T) {
-	s := openSandboxes(t, Options{ToolTimeout: 300 * time.Millisecond}, "Sandbox")
+	s := openSandboxes(t, Options{}, "Sandbox")
 	s.begin(`{}`, `{}`, `{}`)
 	refused := failure("The environment is unavailable, because a call timed out.")
-	if got := resultsOf(t, s.Set, 0, 0, "hang", "finish")[1]; got != refused {
+	if got := s.callHanging(0, "hang", "finish")[1]; got != refused {
 		t.Errorf("a later call of the same turn got %+v", got)
 	}
-	resultsOf(t, s.Set, 1, 0, "wait")
+	s.callHanging(1, "wait")
 	if got := resultsOf(t, s.Set, 1, 0, "finish")[0]; got != refused {
 		t.Errorf("a call of the next turn got %+v", got)
 	}
@@ -143,11 +150,11 @@ func TestInterruptedInstanceGetsNoFurtherCalls(t *testing.T) {
 }
 
 func TestInterruptedInstanceIsScoredReleasedAndReplaced(t *testing.T) {
-	s := openSandboxes(t, Options{ToolTimeout: 300 * time.Millisecond}, "Sandbox")
+	s := openSandboxes(t, Options{}, "Sandbox")
 	s.begin(`{"fault": "kept"}`, `{}`, `{"fault": "cycle"}`)
-	resultsOf(t, s.Set, 0, 0, "hang")
+	s.callHanging(0, "hang")
 	resultsOf(t, s.Set, 1, 0, "absent")
-	resultsOf(t, s.Set, 2, 0, "wait")
+	s.callHanging(2, "wait")
 	scores := scoresOf(t, s.Set, 0, episodeBatch(3))
 	if next := s.begin(`{}`, `{}`, `{}`); scores != "[[0 1 2]]" || next != "1,3,4" {
 		t.Errorf("got the rewards %s, and then the instances %s", scores, next)
@@ -317,8 +324,9 @@ func TestTimeoutEndsOnlyTheProcessesOfItsCall(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux marks all processes")
 	}
-	s := openTools(t, Options{ToolTimeout: 500 * time.Millisecond}, processStarters)
+	s := openTools(t, Options{}, processStarters)
 	resultsOf(t, s, 0, 0, "finished")
+	s.options.ToolTimeout = 500 * time.Millisecond
 	hanging := strings.Fields("shell thread executor run communicate system daemon forked pool")
 	var wg sync.WaitGroup
 	for _, name := range append(hanging, "concurrent") {
@@ -329,6 +337,7 @@ func TestTimeoutEndsOnlyTheProcessesOfItsCall(t *testing.T) {
 		})
 	}
 	wg.Wait()
+	s.options.ToolTimeout = DefaultToolTimeout
 	for want, names := range map[string][]string{"dead": hanging, "alive": {"imported", "background", "finished", "concurrent"}} {
 		for _, name := range names {
 			if got := resultsOf(t, s, 0, 0, fmt.Sprintf(`state{"x": %q}`, name))[0].Content; got != want {
