@@ -1,6 +1,7 @@
 package stepsize
 
 import (
+	"context"
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/config"
@@ -39,6 +40,26 @@ func (r Run) batchWithinLimit(batch, unit, maxBatch int, wanted float64, longest
 		}
 	}
 	return batch
+}
+
+// withEnoughExamples returns s, unless its steps are much too small: a sequence of long examples holds fewer than
+// its share of MaxKey, and no other may make up for that. It then tries the longest sequences, and a few more of them.
+func (e *Examples) withEnoughExamples(ctx context.Context, r Run, s shape, unit int, wanted float64, longest packing) (shape, error) {
+	best, most := s, 0.0
+	for _, candidate := range []shape{s, {longest, s.batch}, {longest, s.batch + unit}, {longest, s.batch + 2*unit}} {
+		sequences, limit := r.limits(candidate.batch)
+		limited, err := e.packLimited(ctx, candidate.length, limit)
+		if err != nil {
+			return s, err
+		}
+		if examples := float64(sequences) * limited.examples; (1-tolerance)*examples > most {
+			best, most = candidate, examples
+		}
+		if most >= enoughExamples*wanted {
+			break
+		}
+	}
+	return best, nil
 }
 
 // fewSteps is the share of the requested number of steps below which a choice gives its reason.

@@ -217,9 +217,10 @@ func (e *Examples) chooseShape(ctx context.Context, r Run) (shape, error) {
 		return e.searchShape(ctx, r, batch, maxBatch, wanted, longest)
 	}
 	batch = min(batch, maxBatch)
-	if t.MaxExamplesPerStep > 0 { // it keeps further sequences from making the step too large
-		batch = r.batchWithinLimit(batch, unit, maxBatch+unit, wanted, longest)
-	}
 	p, err := e.nearest(ctx, r.perSequence(wanted, batch), longest)
-	return shape{p, batch}, err
+	maxLengthMatters := batch > unit || p.length == longest.length
+	if err != nil || t.MaxExamplesPerStep == 0 || !maxLengthMatters {
+		return shape{p, batch}, err
+	}
+	return e.withEnoughExamples(ctx, r, shape{p, batch}, unit, wanted, longest)
 }
