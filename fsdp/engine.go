@@ -369,7 +369,7 @@ func (e *Engine) MicroBatch(b Batch, scale float32, first bool) error {
 		return err
 	}
 	e.addLoads()
-	e.layout.countTrained()
+	e.layout.countTrained(b)
 	return nil
 }
 

@@ -35,3 +35,15 @@ func (o *Options) ModelFLOPs(tokens, targets float64) float64 {
 	}
 	return tokens*all - (tokens-targets)*targetsOnly
 }
+
+// flopRates splits ModelFLOPs into those of a row without context, of a target, and of each key that a row attends to.
+type flopRates struct{ row, target, key float64 }
+
+func (o *Options) flopRates() flopRates {
+	short := *o
+	short.SeqLen = 0
+	rates := flopRates{row: short.ModelFLOPs(1, 0), target: short.ModelFLOPs(0, 1)}
+	short.SeqLen = 2 // the mean row attends to half of its sequence
+	rates.key = short.ModelFLOPs(1, 0) - rates.row
+	return rates
+}

@@ -12,7 +12,9 @@ type rowLayout struct {
 	origin []int32 // by staged row: its row in the batch, or −1 for added padding
 	order  []int32 // origin, in the order of model.Inputs.Order
 
-	trained RowCounts
+	trained       RowCounts
+	targets, keys int64 // of the trained rows: those with a target, and the earlier rows that each attends to
+	flops         flopRates
 }
 
 // stagedPart is a part of the current batch.
@@ -35,10 +37,17 @@ type RowCounts struct {
 // TrainedRows returns the rows of this rank's training micro-batches so far.
 func (e *Engine) TrainedRows() RowCounts { return e.layout.trained }
 
+// TrainedFLOPs returns the model FLOPs of the Computed rows of TrainedRows, with each row's real context.
+// Ranks with unequal batches differ in it.
+func (e *Engine) TrainedFLOPs() float64 {
+	l := &e.layout
+	return l.flops.row*float64(l.trained.Computed) + l.flops.target*float64(l.targets) + l.flops.key*float64(l.keys)
+}
+
 func newRowLayout(p *Plan) rowLayout {
 	byRow := func() []int32 { return make([]int32, p.loss.Len) }
 	l := rowLayout{
-		filled: make([]int, p.Seqs), origin: byRow(), order: byRow(),
+		filled: make([]int, p.Seqs), origin: byRow(), order: byRow(), flops: p.flopRates(),
 		staged: Batch{IDs: byRow(), Targets: byRow(), Start: byRow(), Pos: byRow(), End: byRow()},
 	}
 	for i, g := range p.grids() {
@@ -182,8 +191,12 @@ func (l *rowLayout) isComputed(row int) bool {
 	return row-part.firstRow() < part.shape.Rows()
 }
 
-// countTrained adds the current batch to Engine.TrainedRows.
-func (l *rowLayout) countTrained() {
+// countTrained adds the current batch to Engine.TrainedRows and TrainedFLOPs.
+func (l *rowLayout) countTrained(b Batch) {
+	l.targets += int64(countTargets(b.Targets))
+	for _, pos := range b.Pos {
+		l.keys += int64(pos)
+	}
 	for _, part := range l.parts {
 		l.trained.Planned += int64(part.Full.Rows())
 		l.trained.Computed += int64(part.shape.Rows())

@@ -16,10 +16,12 @@ type RankStats struct {
 	// the same on all of them.
 	StepSeconds Value[float64] `json:"step_seconds"`
 	// ComputeSeconds is the mean time per step in kernels, excluding collectives and
-	// waits for them. A straggler has the highest.
+	// waits for them.
 	ComputeSeconds Value[float64] `json:"compute_seconds"`
-	HostMemory     Memory         `json:"host_memory"`         // measured as peak RSS
-	GPUMemory      Memory         `json:"gpu_memory,omitzero"` // measured by the driver; zero on CPUs
+	// ComputeFLOPs is the rank's mean training work in the steps that ComputeSeconds covers. Older records lack it.
+	ComputeFLOPs float64 `json:"compute_flops,omitempty"`
+	HostMemory   Memory  `json:"host_memory"`         // measured as peak RSS
+	GPUMemory    Memory  `json:"gpu_memory,omitzero"` // measured by the driver; zero on CPUs
 	// Blocks describes the work of a pipeline's stage, and is empty under other strategies.
 	// ComputeSeconds is comparable only between ranks with equal Blocks.
 	Blocks string `json:"blocks,omitempty"`

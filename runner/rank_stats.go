@@ -17,23 +17,25 @@ type statsReporter struct {
 	rank          *preparedRank
 	saver         *saver
 	step, compute stepMean
+	flops         stepMean      // of the steps in compute
+	flopsBefore   float64       // the engine's total when the step began
 	computeBefore time.Duration // the flight recorder's total when the step began
 	gpuPeak       int64
 	sent          time.Time
 }
 
-// stepMean averages durations. The first, which includes warm-up, counts only while it
+// stepMean averages a value of each step. The first, which includes warm-up, counts only while it
 // is the only one.
 type stepMean struct {
 	n   int
 	sum float64
 }
 
-func (m *stepMean) add(seconds float64) {
+func (m *stepMean) add(value float64) {
 	if m.n++; m.n == 2 {
 		m.sum = 0
 	}
-	m.sum += seconds
+	m.sum += value
 }
 
 func (m stepMean) value() record.Value[float64] {
@@ -53,9 +55,12 @@ func (s *statsReporter) lap() time.Duration {
 // Step implements train.Reporter.
 func (s *statsReporter) Step(r train.StepReport) error {
 	s.step.add(r.Seconds)
+	flops := s.rank.run.Engine.TrainedFLOPs()
 	if d := s.lap(); d > 0 { // GPUs time only a sample of the steps
 		s.compute.add(d.Seconds())
+		s.flops.add(flops - s.flopsBefore)
 	}
+	s.flopsBefore = flops
 	if s.step.n == 1 || r.Step == r.Steps || time.Since(s.sent) >= statsInterval {
 		s.sampleGPU()
 		s.send()
@@ -93,6 +98,7 @@ func (s *statsReporter) send() {
 		Blocks:     r.run.Plan.DescribeStage(),
 		HostMemory: record.Memory{Planned: r.run.Plan.Bytes() + r.choice.HostOverhead(r.cfg.Scaling), Measured: peakMemory()},
 	}
+	stats.ComputeFLOPs, _ = s.flops.value().Get()
 	if gpu := r.place.Apart; gpu != nil {
 		stats.GPUMemory.Planned, stats.HostMemory.Planned = gpu.Needs(r.run.Plan)
 	} else if s := r.cfg.Scaling; backend.SharesMemory(s.Transport) {

@@ -15,7 +15,6 @@ import (
 var uncheckedStatements = []string{
 	"config/binding.go",
 	"data/build.go",
-
 	"data/prepare.go",
 	"data/settings.go",
 	"data/tokenfile.go",

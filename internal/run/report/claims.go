@@ -218,7 +218,7 @@ func (r *run) efficiencyClaim() Claim {
 	worst, unique := 0.0, 0
 	var slowest record.RankStats
 	for _, s := range attempt.RankStats {
-		if ratio := slowdown(s, attempt.RankStats); ratio > worst {
+		if ratio := r.slowdown(s); ratio > worst {
 			slowest, worst = s, ratio
 		} else if ratio == 0 && s.Blocks != "" && orZero(s.ComputeSeconds) > 0 {
 			unique++
@@ -228,6 +228,9 @@ func (r *run) efficiencyClaim() Claim {
 	case worst > stragglerRatio:
 		return notShown.because("%s Rank %d is a straggler, with %.2f times the median compute time.", speed, slowest.Rank, worst).
 			next(r.advice("Check this machine", fmt.Sprint("Check node ", slowest.Node)) + " for throttling and competing processes.")
+	case mfu < minMFU && r.hasUnevenSteps():
+		return notShown.because("%s A step has few examples for each rank, so the ranks get uneven rows and wait for the longest example.", speed).
+			next("Use fewer ranks, or more examples per step; gofsdp plan predicts the time of each.")
 	case mfu < minMFU:
 		return notShown.because("%s", speed).
 			next(r.advice("Close other programs, and profile with --trace 3.", "Profile with --trace 3, and compare strategies with gofsdp plan."))
@@ -236,7 +239,7 @@ func (r *run) efficiencyClaim() Claim {
 	case worst > 0:
 		speed += " No rank is a straggler."
 	case attempt.Ranks > 1:
-		speed += " Compute time per rank was not recorded."
+		speed += " Compute time or work per rank was not recorded."
 	}
 	return shown.because("%s", speed).next(r.advice("Check gofsdp plan for faster settings.", "Check gofsdp plan for a faster strategy."))
 }

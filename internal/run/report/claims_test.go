@@ -27,6 +27,18 @@ func slowStages(blocks ...string) func(*fixture) {
 	}
 }
 
+// unevenWork is slowNode with one example per rank and step, and these FLOPs.
+func unevenWork(flops ...float64) func(*fixture) {
+	return func(f *fixture) {
+		slowNode(f)
+		f.Figures.PaddingShare = record.Known(0.6)
+		f.Figures.Examples = record.Known(int64(4 * f.steps))
+		for rank, n := range flops {
+			f.attempt.RankStats[rank].ComputeFLOPs = n
+		}
+	}
+}
+
 func TestClaims(t *testing.T) {
 	for _, c := range reportWith(t).Claims {
 		if c.Status != shown {
@@ -63,6 +75,13 @@ func TestClaims(t *testing.T) {
 		{"efficiency", notShown, "Rank 3 is a straggler, with 1.50 times", slowNode},
 		{"efficiency", shown, "No rank is a straggler", slowStages("2", "2", "3", "3")},
 		{"efficiency", notShown, "Rank 2 is a straggler, with 1.40 times", slowStages("2", "2", "2", "3")},
+		{"efficiency", shown, "No rank is a straggler", unevenWork(1, 10, 14, 15)},
+		{"efficiency", notShown, "Rank 2 is a straggler, with 1.40 times", unevenWork(10, 10, 9, 15)},
+		{"efficiency", shown, "work per rank was not recorded", unevenWork()},
+		{"efficiency", notShown, "uneven rows", func(f *fixture) {
+			unevenWork(10, 10, 14, 15)(f)
+			f.rate = 550
+		}},
 		{"efficiency", shown, "left out 2 pipeline stages", slowStages("2", "2", "3", "4")},
 		{"efficiency", shown, "per rank was not recorded", func(f *fixture) { f.attempt.RankStats = nil }},
 

@@ -117,7 +117,7 @@ func (r *run) barCharts() []barChart {
 		if b.Value > 0 {
 			b.Text = seconds(b.Value)
 		}
-		if slowdown(s, stats) > stragglerRatio {
+		if r.slowdown(s) > stragglerRatio {
 			b.Flag = "straggler"
 		}
 		if b.Reference > 0 {

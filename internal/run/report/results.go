@@ -3,10 +3,8 @@ package report
 import (
 	"fmt"
 	"math"
-	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // Result is one measured outcome of a run.
@@ -120,7 +118,7 @@ func (r *run) learningResults() []Result {
 func (r *run) performanceResults() []Result {
 	steady := r.steadyThroughput()
 	all := append(median("tokens/s", "tokens/s", steady, 1), median("MFU", "fraction", steady, r.mfuScale())...)
-	if share := orZero(r.Figures.PaddingShare); share >= 0.05 {
+	if share := orZero(r.Figures.PaddingShare); share >= notablePadding {
 		basis := fmt.Sprintf("of rank 0's computed rows; its batches had %.0f%%", 100*share)
 		all = append(all, Result{"padding", orZero(r.Figures.ComputedPaddingShare), "fraction", nil, basis})
 	}
@@ -149,21 +147,4 @@ func (r *run) performanceResults() []Result {
 		all = append(all, Result{"host memory", float64(host), "bytes", nil, "peak RSS of rank 0"})
 	}
 	return all
-}
-
-// slowdown returns a rank's compute time over the median of the ranks with the same work,
-// or 0 if fewer than two of those were timed.
-func slowdown(rank record.RankStats, stats []record.RankStats) float64 {
-	var times []float64
-	for _, s := range stats {
-		if t := orZero(s.ComputeSeconds); t > 0 && s.Blocks == rank.Blocks {
-			times = append(times, t)
-		}
-	}
-	if len(times) < 2 {
-		return 0
-	}
-	slices.Sort(times)
-	// The lower median also finds a slow node that has half of all ranks.
-	return orZero(rank.ComputeSeconds) / times[(len(times)-1)/2]
 }

@@ -102,6 +102,7 @@ func (s *Server) collect(out chan<- prometheus.Metric) {
 		rank := prometheus.Labels{"rank": strconv.Itoa(r.Rank)}
 		if seconds, ok := r.ComputeSeconds.Get(); ok {
 			emit("rank_compute_seconds", "Mean kernel time per step, excluding collectives.", seconds, rank)
+			emit("rank_compute_flops", "Mean training FLOPs of the steps in rank_compute_seconds.", r.ComputeFLOPs, rank)
 		}
 		if n, ok := r.HostMemory.Measured.Get(); ok {
 			emit("rank_host_memory_peak_bytes", "Peak resident set size.", float64(n), rank)
