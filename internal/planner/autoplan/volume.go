@@ -39,6 +39,7 @@ type Volume struct {
 	Steps                    int              // 0 if unknown
 	TrainPacks, HeldOutPacks int              // sequences
 	MeanContext              float64          // see the function of that name; 0 if unknown
+	Fill                     float64          // the share of the training sequences' rows that are not padding; 0 if unknown
 	Lengths                  *predict.Lengths // of the training steps; see SampleLengths
 	Prompts                  Prompts          // of GRPO, in place of sequences
 	Samples                  Requests
@@ -188,6 +189,9 @@ func MeasureVolume(ctx context.Context, cfg config.Config, d *data.Data) Volume 
 	v.Replay = measureReplay(d.ReplayPrompts())
 	v.GeneralTokens = generalshape.Tokens(d, cfg.Data.ChatTemplate, cfg.Train.Drift)
 	v.Lengths = SampleLengths(d.Train, cfg.Train)
+	if rows := d.Train.Packs() * d.Train.Length(); rows > 0 {
+		v.Fill = min(float64(d.Train.Tokens()-d.Train.SavedTokens())/float64(rows), 1)
+	}
 	if rows, err := cfg.Train.DataSettings(cfg.Data); err == nil {
 		v.HeldOutTask = samplelimit.Task(cfg.Train.HeldOutTaskSize(ctx, rows, d))
 	}

@@ -62,13 +62,23 @@ func (r *Report) writeGRPO(w io.Writer, g *grpoSummary) {
 	}
 }
 
-// stepTokens returns the tokens of a step on all ranks; for GRPO, those of the completions.
+// stepTokens returns the mean of train.StepReport.Tokens, so that predicted and measured rates are comparable.
 func (r *Report) stepTokens() float64 {
 	if g := r.problem.Rollout(); g.Prompts > 0 {
-		return float64(r.cfg.Train.GRPO.PromptsPerStep * g.Generations * g.MeanReply)
+		return float64(r.cfg.Train.GRPO.PromptsPerStep * g.Generations * (g.PromptTokens + g.MeanReply))
 	}
-	sequences, _ := r.cfg.Train.StepLimits()
-	return float64(sequences) * float64(r.plan.SeqLen)
+	sequences, limit := r.cfg.Train.StepLimits()
+	rows := float64(sequences) * float64(r.plan.SeqLen)
+	if limit == 0 {
+		return rows
+	}
+	if lengths := r.problem.Lengths; lengths != nil { // the steps that were priced
+		return rows * lengths.Fill()
+	}
+	if fill := r.problem.Volume().Fill; fill > 0 {
+		return rows * fill
+	}
+	return rows
 }
 
 // GatherWarning gives the remedy if a GRPO run fits only by gathering weights for every token, or returns "".

@@ -50,10 +50,13 @@ func TestPlanPricesTheRowsThatTheEngineLaunches(t *testing.T) {
 	shape, _ := model.Builtin("smollm2-135m")
 	stopOn(t, os.WriteFile(filepath.Join(dir, "config.json"), shape.JSON(), 0o666))
 	r := planOnEightGPUs(t, fmt.Appendf(nil, `{model: %q, data: {path: [%q], cache_dir: %q, sequence_length: 128, holdout: 0},
- train: {batch: 8, max_examples_per_step: 24, epochs: 1, precision: bf16}}`, dir, path, t.TempDir()))
+ train: {batch: 8, max_examples_per_step: 24, steps: 8, precision: bf16}}`, dir, path, t.TempDir()))
 	rows, tokens := countLaunchedRows(t, r)
 	if p := r.padding(); p == nil || math.Abs(float64(p.MeanRows)-rows) > 4 || rows > 1.35*tokens {
 		t.Errorf("the plan has %+v, and the engine launches %.1f rows for %.1f tokens", p, rows, tokens)
+	}
+	if got, want := r.stepTokens(), 8*(tokens+1); math.Abs(got-want) > 0.01 { // a run also counts each sequence's last token
+		t.Errorf("the plan counts %.1f tokens per step, want %.1f", got, want)
 	}
 }
 

@@ -61,7 +61,7 @@ func readsSameData(a, b config.Config) bool {
 // readVolume reads the data only if the prediction depends on it.
 func (r *Report) readVolume(ctx context.Context) autoplan.Volume {
 	t := r.local.Train
-	if t.Steps > 0 && !imagefeed.Supports(r.source) && !t.Generates() && t.Sample.HeldOut == 0 &&
+	if t.Steps > 0 && t.MaxExamplesPerStep == 0 && !imagefeed.Supports(r.source) && !t.Generates() && t.Sample.HeldOut == 0 &&
 		len(t.Task.Path) == 0 && !t.Task.HeldOut && r.local.Data.Replay == 0 && !t.Drift && !r.hasLargeData() {
 		return autoplan.AssumeVolume(r.local)
 	}
