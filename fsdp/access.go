@@ -117,6 +117,9 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 	case &p.Agree:
 		upload(p.agreed)
 		download(p.agreed)
+	case &p.bulkSum:
+		upload(p.bulk)
+		download(p.bulk)
 	case &p.Update:
 		d.reads, d.writes = append(gradients(p.rows.end), p.span(p.hyper)), slices.Concat(master, moments, pending)
 		for _, u := range p.trained {
@@ -201,7 +204,7 @@ func (p *Plan) transientGradients(prog *Program) (found, left []device.Tensor) {
 			left = append(left, p.gradient(u.index, p.held(u.Len, p.placementOf(u.index, p.gradientsAfter(prog)))))
 		case &p.Reduce:
 			found, left = append(found, between), append(left, end)
-		case &p.Norm, &p.Agree:
+		case &p.Norm, &p.Agree, &p.bulkSum:
 			found, left = append(found, end), append(left, end)
 		case &p.Update:
 			found = append(found, end)

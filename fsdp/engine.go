@@ -264,7 +264,7 @@ func (e *Engine) GatherWeights() error {
 
 // run executes a program and waits for it.
 func (e *Engine) run(p *Program) error {
-	e.gen.ready = e.gen.ready && (p == &e.Plan.Agree || e.Plan.towerPassOf(p) != nil)
+	e.gen.ready = e.gen.ready && (e.Plan.sumsHostValues(p) || e.Plan.towerPassOf(p) != nil)
 	b := e.bound[p]
 	if b == nil {
 		return nil // nothing to do on this mesh
@@ -325,7 +325,7 @@ func (e *Engine) pass(p *Program) {
 	switch p {
 	case &e.Plan.Micro[0]:
 		e.passing = true
-	case &e.Plan.Reduce, &e.Plan.Norm, &e.Plan.Agree:
+	case &e.Plan.Reduce, &e.Plan.Norm, &e.Plan.Agree, &e.Plan.bulkSum:
 	case &e.Plan.Update:
 		if !e.passing {
 			panic("fsdp: an update whose gradients are gone: it comes behind its micro-batch, and nothing but Agree between them")
@@ -453,11 +453,12 @@ func (e *Engine) Sum(x []float64) error {
 	if e.Plan.Mesh.Size() == 1 {
 		return nil
 	}
-	staged := e.mail(e.Plan.agreed).F64()
+	prog, chunk := e.Plan.sumProgram(len(x))
+	staged := e.mail(chunk).F64()
 	for len(x) > 0 {
 		clear(staged)
 		copy(staged, x)
-		if err := e.run(&e.Plan.Agree); err != nil {
+		if err := e.run(prog); err != nil {
 			return err
 		}
 		x = x[copy(x, staged):]

@@ -118,8 +118,10 @@ type Plan struct {
 	loads    device.Tensor // [layers,experts] I32, if the plan trains a mixture of experts; in a ring, one term per stage and half
 	norms    device.Tensor // [units] F64
 	agreed   device.Tensor // F64; see Engine.agree
+	bulk     device.Tensor // F64; see sumsInBulk
 	hyper    device.Tensor // [HyperLen] F32
 	gen      generation
+	bulkSum  Program // see sumsInBulk
 	tempered Program // see Engine.EvaluateAtTemperature
 	tower    towerPlan
 
@@ -201,7 +203,10 @@ func emitPlan(o Options, level detail) (*Plan, error) {
 		p.Update = p.program("update", p.update)
 	}
 	if o.Mesh.Size() > 1 {
-		p.Agree = p.program("agree", p.agree)
+		p.Agree = p.program("agree", func(b *builder) { b.sumHostValues(p.agreed, "agreement") })
+	}
+	if o.sumsInBulk() {
+		p.bulkSum = p.program("bulk sum", func(b *builder) { b.sumHostValues(p.bulk, "host values") })
 	}
 	if !(sketch && o.Train) { // it needs less memory than the update
 		p.Refresh = p.program("refresh", p.refresh)
@@ -250,7 +255,7 @@ func (p *Plan) addUnit(mu model.Unit) {
 // the order in which it runs them.
 func (p *Plan) Programs() []*Program {
 	var list []*Program
-	for _, prog := range []*Program{&p.Micro[0], &p.Micro[1], &p.LastMicro, &p.Reduce, &p.Norm, &p.Agree, &p.Update, &p.Gather, &p.Refresh, &p.Evaluation, &p.tempered, &p.gen.gather} {
+	for _, prog := range []*Program{&p.Micro[0], &p.Micro[1], &p.LastMicro, &p.Reduce, &p.Norm, &p.Agree, &p.Update, &p.Gather, &p.Refresh, &p.Evaluation, &p.tempered, &p.bulkSum, &p.gen.gather} {
 		if len(prog.Steps) > 0 {
 			list = append(list, prog)
 		}
@@ -357,6 +362,9 @@ func (p *Plan) inputs() {
 	}
 	if n := p.Mesh.Size(); n > 1 {
 		p.agreed = alone("agreement", Inputs, device.F64, agreeLen(n))
+	}
+	if p.sumsInBulk() {
+		p.bulk = alone("bulk sum", Inputs, device.F64, bulkSumLen)
 	}
 	if d := p.Decoding; d.Seqs > 0 {
 		p.positions = max(p.positions, d.CacheLen)

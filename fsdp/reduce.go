@@ -154,15 +154,15 @@ func (b *builder) cast(src, dst device.Tensor) device.Tensor {
 	return dst
 }
 
-// agree emits the all-reduce of a step's gradient norms, losses and stop requests.
-func (p *Plan) agree(b *builder) {
-	b.upload(p.agreed)
+// sumHostValues emits the all-reduce of values that the host stages, such as a step's gradient norms, losses and stop requests.
+func (b *builder) sumHostValues(values device.Tensor, name string) {
+	b.upload(values)
 	for _, a := range []Axis{Within, Across} {
-		if p.Mesh.Along(a) > 1 {
-			b.step(Step{Op: &collective.AllReduce{Data: p.agreed, Name: "agreement"}, Cut: "agree", Axis: a})
+		if b.plan.Mesh.Along(a) > 1 {
+			b.step(Step{Op: &collective.AllReduce{Data: values, Name: name}, Cut: "agree", Axis: a})
 		}
 	}
-	b.download(p.agreed)
+	b.download(values)
 }
 
 // agreeLen is the length of the step's scalar all-reduce: a squared gradient norm and a loss per

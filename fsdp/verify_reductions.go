@@ -16,7 +16,7 @@ func (p *Plan) verifyReductions(prog *Program) error {
 		begin, end = p.unreduced(), p.gradientsAfter(prog)
 	case &p.Reduce:
 		begin, end = p.rows.between, p.rows.end
-	case &p.Agree:
+	case &p.Agree, &p.bulkSum:
 		begin = p.unreduced()
 	}
 	left := make([]spread, len(p.Units))
@@ -46,11 +46,11 @@ func (p *Plan) verifyReductions(prog *Program) error {
 		left[s.Unit][s.Axis] = to
 	}
 	for u, sp := range left {
-		if prog == &p.Agree && u > 0 {
-			break // Agree belongs to no unit; its steps are labeled with unit 0
+		if p.sumsHostValues(prog) && u > 0 {
+			break // the program belongs to no unit; its steps are labeled with unit 0
 		}
 		needsNone := p.isFrozen(u) || p.hasOwner(u) || p.isSplitTable(u)
-		if sp != end && (prog == &p.Agree || !needsNone) {
+		if sp != end && (p.sumsHostValues(prog) || !needsNone) {
 			return fmt.Errorf("fsdp: program %s does not add up %s along every axis", prog.Name, p.Units[u].Name)
 		}
 	}

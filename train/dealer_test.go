@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"slices"
 	"strings"
@@ -83,5 +84,49 @@ func TestDealtStepsAreBalancedAndMatchOneRank(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// A step has one group, so all rows of the second rank were sampled by the first.
+func TestGRPODealsCompletionsWithImagesAndOldLogProbs(t *testing.T) {
+	text := grpoWork(t)
+	text.Train.GRPO.PromptsPerStep = 1
+	text.Train.GRPO.NumGenerations = 12
+	text.Train.GRPO.UpdatesPerRollout = 3
+	images := imageWork(t, imagePrompts)
+	images.Train = text.Train
+	images.Data.Validation = nil
+	images.Data.Holdout = 0
+	for name, w := range map[string]Work{"text": text, "images": images} {
+		want, _ := trainAndCountRows(t, w, 1, fsdp.NoShard)
+		got, imbalance := trainAndCountRows(t, w, 2, fsdp.ShardOptimizer)
+		if !(imbalance < 1.25) {
+			t.Errorf("%s: the busiest rank has %.2f times the mean rows", name, imbalance)
+		}
+		for i, step := range got {
+			if math.Abs(step.Loss-want[i].Loss) > 1e-5 || off(step.Norm, want[i].Norm) > 1e-4 {
+				t.Errorf("%s: got %+v, and on one rank %+v", name, step, want[i])
+			}
+		}
+	}
+}
+
+func TestTrainedFLOPsCountRowsTargetsAndContext(t *testing.T) {
+	e := open(t, work(t)).Engine
+	o := e.Plan.Options
+	const rows, targets = 9, 3
+	b := newBatch(o.Seqs, o.SeqLen)
+	for seq := range o.Seqs {
+		b.pack(seq).Pad(0, 0)
+	}
+	for i := range int32(rows) {
+		b.Start[i] = 0
+		b.Pos[i] = i
+	}
+	clear(b.Targets[rows-targets : rows])
+	noError(t, e.MicroBatch(b.Batch, 1, true))
+	o.SeqLen = rows - 1 // twice the mean number of earlier rows
+	if got, want := e.TrainedFLOPs(), o.ModelFLOPs(rows, targets); off(got, want) > 1e-12 {
+		t.Errorf("got %g FLOPs, want %g", got, want)
 	}
 }

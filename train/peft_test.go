@@ -29,7 +29,7 @@ import (
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
-func noError(t *testing.T, err error) {
+func noError(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

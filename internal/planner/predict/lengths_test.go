@@ -2,7 +2,6 @@ package predict
 
 import (
 	"math"
-	"math/rand/v2"
 	"slices"
 	"testing"
 
@@ -27,24 +26,6 @@ func TestLengthsGiveTheBusiestRanksRows(t *testing.T) {
 		o := &fsdp.Options{Seqs: 1, SeqLen: 1024, MicroBatches: 4 / ranks, Mesh: fsdp.Mesh{Across: 1, Within: ranks}, GPU: true, SkipPadding: true}
 		if got := slices.Concat(l.blockRows(o)...); !slices.Equal(got, want) {
 			t.Errorf("the micro-batches of %d ranks run on %v rows, want %v", ranks, got, want)
-		}
-	}
-}
-
-func TestExcessTokensMatchRandomRollouts(t *testing.T) {
-	const steps = 1000
-	r, random := Rollout{Prompts: 4, Generations: 8, MeanReply: 256, LongestReply: 512}, rand.New(rand.NewPCG(1, 2))
-	for _, ranks := range []int{1, 2, 8} {
-		want := -32 * 256.0
-		for range steps {
-			tokens := make([]int, ranks)
-			for i := range 32 * ranks {
-				tokens[i%ranks] += random.IntN(513)
-			}
-			want += float64(slices.Max(tokens)) / steps
-		}
-		if got := r.excessTokens(ranks); math.Abs(got-want) > 90 {
-			t.Errorf("the busiest of %d ranks has %.0f more tokens, want about %.0f", ranks, got, want)
 		}
 	}
 }

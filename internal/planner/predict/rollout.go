@@ -80,21 +80,13 @@ func (r Rollout) MicroBatches(o *fsdp.Options) float64 {
 	return n
 }
 
-// excessTokens returns by how many tokens the busiest of that many ranks is expected to exceed the mean one.
-// A rank's sum of uniform lengths is nearly normal, and the largest of n samples is near the quantile 1 − 0.625/(n + 0.25).
-func (r Rollout) excessTokens(ranks int) float64 {
-	halfRange := float64(max(min(r.MeanReply, r.LongestReply-r.MeanReply), 0))
-	deviation := halfRange * math.Sqrt(float64(r.Prompts*r.Generations)/3)
-	return deviation * math.Sqrt2 * math.Erfinv(1-1.25/(float64(ranks)+0.25))
-}
-
 // blockRows returns fsdp.Options.BlockRows of each of those micro-batches, or nil if they count as full.
+// The completions are dealt by tokens, so every rank has the mean.
 func (r Rollout) blockRows(o *fsdp.Options) (rows [][]int) {
 	if pricedByTokens(o) {
 		return nil
 	}
 	tokens, sequences := r.packed(o.SeqLen)
-	tokens += r.excessTokens(o.Mesh.Size())
 	filled := make([]int, int(r.MicroBatches(o))*o.Seqs)
 	used := min(int(math.Ceil(sequences)), len(filled))
 	for i := range used {

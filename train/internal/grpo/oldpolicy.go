@@ -3,6 +3,7 @@ package grpo
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/train/internal/episode"
@@ -17,6 +18,7 @@ func (s Settings) RecomputesLogProbs(int8Base bool) bool { return int8Base && s.
 // give ratios of exactly 1. It must precede the rollout's first update, and is collective.
 func (t *Trainer) recomputeLogProbs(ctx context.Context) error {
 	r, e := t.Rollout, t.Generator.Engine
+	var computed []oldLogProbs
 	for step := r.First + 1; step < r.End; step++ {
 		groups, _ := t.stepGroups(step)
 		batches, err := t.pack(groups, 0)
@@ -29,19 +31,40 @@ func (t *Trainer) recomputeLogProbs(ctx context.Context) error {
 				return fmt.Errorf("computing the old log-probabilities: %w", err)
 			}
 			for _, leaf := range m.Leaves {
-				setLogProbs(&r.Episodes[leaf.Episode], leaf.Rows, e.Losses())
+				old := oldLogProbs{Episode: leaf.Episode}
+				for _, row := range leaf.Rows {
+					old.Sampled = append(old.Sampled, -e.Losses()[row])
+				}
+				computed = append(computed, old)
 			}
+		}
+	}
+	byRank, err := allGather(e, computed) // an episode stays with the rank that sampled it
+	if err != nil {
+		return err
+	}
+	own := OwnIndexes(e.Plan, len(r.prompts), t.NumGenerations)
+	for _, old := range slices.Concat(byRank...) {
+		if k, isOwn := slices.BinarySearch(own, old.Episode); isOwn {
+			setLogProbs(&r.Episodes[k], old.Sampled)
 		}
 	}
 	return nil
 }
 
-// setLogProbs gives each sampled token of e the negated loss of its row.
-func setLogProbs(e *episode.Episode, rows []int, losses []float32) {
+// oldLogProbs is the result of recomputeLogProbs for one episode.
+type oldLogProbs struct {
+	Episode int       // among those of all ranks
+	Sampled []float32 // by sampled token
+}
+
+// setLogProbs replaces the log-probabilities of the sampled tokens of e.
+func setLogProbs(e *episode.Episode, sampled []float32) {
 	e.LogProbs = make([]float32, len(e.IDs))
 	for i := range e.LogProbs {
 		if e.IsSampled(i) {
-			e.LogProbs[i], rows = -losses[rows[0]], rows[1:]
+			e.LogProbs[i] = sampled[0]
+			sampled = sampled[1:]
 		}
 	}
 }

@@ -95,7 +95,7 @@ func (t *Trainer) stepGroups(step int) (groups []rollout.Group, entropy float64)
 			if r.scores.Failed(prompt*size + member) {
 				continue
 			}
-			c, weight := rollout.Completion{IDs: e.IDs, LogProbs: e.LogProbs, Masked: e.Masked, Episode: n*size + member}, float32(0)
+			c, weight := rollout.Completion{IDs: e.IDs, LogProbs: e.LogProbs, Masked: e.Masked, Episode: prompt*size + member}, float32(0)
 			if !t.masks(r.scores, prompt*size+member) {
 				weight, c.KL = float32(r.Advantages[prompt*size+member]*steps), float32(t.Beta*steps)
 				entropy += optstep.Total(e.Entropies)
@@ -104,25 +104,23 @@ func (t *Trainer) stepGroups(step int) (groups []rollout.Group, entropy float64)
 			prompts, completions = append(prompts, e.PromptIDs), append(completions, c)
 		}
 		if completions != nil {
-			groups = append(groups, rollout.NewGroup(prompts, completions))
+			groups = append(groups, rollout.NewGroup(prompts, completions).OnlyTrained())
 		}
 	}
 	return groups, entropy
 }
 
-// pack builds this rank's micro-batches, and pads them to the largest number on any rank, or to atLeast. It is collective.
-func (t *Trainer) pack(groups []rollout.Group, atLeast int) ([]rollout.MicroBatch, error) {
+// pack deals the completions of all ranks' groups by their tokens, and returns this rank's micro-batches. All
+// ranks get equally many, and no fewer than atLeast. It is collective.
+func (t *Trainer) pack(own []rollout.Group, atLeast int) ([]rollout.MicroBatch, error) {
 	e := t.Generator.Engine
-	shape := rollout.Shape{Seqs: e.Plan.Seqs, SeqLen: e.Plan.SeqLen}
-	batches, err := shape.Pack(groups)
+	byRank, err := allGather(e, own)
 	if err != nil {
 		return nil, err
 	}
-	counts := make([]float64, e.Plan.Mesh.Size())
-	counts[e.Plan.Rank] = float64(max(len(batches), atLeast))
-	err = e.Sum(counts)
-	for len(batches) < int(slices.Max(counts)) {
-		batches = append(batches, shape.Empty())
+	batches, err := rollout.Deal(&e.Plan.Options, byRank)
+	for len(batches) < atLeast {
+		batches = append(batches, rollout.Shape{Seqs: e.Plan.Seqs, SeqLen: e.Plan.SeqLen}.Empty())
 	}
 	return batches, err
 }

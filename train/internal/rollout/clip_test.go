@@ -11,7 +11,7 @@ func TestClipTreatsCompletionsOfSharedRowSeparately(t *testing.T) {
 		return Completion{IDs: ids, LogProbs: []float32{-2, -2}, Weights: []float32{advantage, advantage}}
 	}
 	// Both begin with token 7, so one row has the advantages 3 and -1.
-	batches, err := Shape{Seqs: 1, SeqLen: 8}.Pack([]Group{
+	batches, err := Shape{Seqs: 1, SeqLen: 8}.pack([]Group{
 		{Prompt: []int32{1, 2}, Completions: []Completion{completion(3, 7, 8), completion(-1, 7, 9)}},
 	})
 	if err != nil {

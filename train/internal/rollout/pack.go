@@ -29,6 +29,7 @@ type Completion struct {
 	KL     float32 // the weight of each sampled token's KL term; see MicroBatch.AddKL
 
 	Episode int // the caller's index, by which it recognizes the Leaf
+	id      int // see catalog
 }
 
 // Trained reports whether any token has a weight.
@@ -54,6 +55,12 @@ func NewGroup(prompts [][]int32, completions []Completion) Group {
 		}
 		g.Completions = append(g.Completions, c)
 	}
+	return g
+}
+
+// OnlyTrained returns a copy of g without the completions that are not Trained.
+func (g Group) OnlyTrained() Group {
+	g.Completions = slices.DeleteFunc(slices.Clone(g.Completions), func(c Completion) bool { return !c.Trained() })
 	return g
 }
 
@@ -128,38 +135,43 @@ func (s Shape) Empty() MicroBatch {
 // saved states for; see sortDepthFirst. The prompts' common prefix takes one more.
 const maxLeaves = 1 << (rowtree.MaxDepth - 1)
 
-// Pack lays groups out as prefix trees, and omits completions that are not Trained. A tree's trunk is
+// arrange lays groups out as prefix trees, each in the first sequence that can hold it. A tree's trunk is
 // the prompt without its last token. Completions also share the rows of their common prefixes, which
 // leaves the gradient unchanged because it is linear in the weights. The trees of a sequence share the
 // prefix that all prompts have in common, such as a system prompt.
 //
 // A group is split only if it exceeds a whole sequence, and each part then repeats the trunk.
-func (s Shape) Pack(groups []Group) ([]MicroBatch, error) {
-	p := packer{Shape: s, common: commonTrunk(groups)}
+func (s Shape) arrange(groups []Group) (arrangement, error) {
+	a := arrangement{common: commonTrunk(groups)}
+	var filled []int // by sequence, without the common rows
 	for _, g := range groups {
 		if len(g.Prompt) == 0 {
-			return nil, errors.New("a prompt has no tokens")
+			return a, errors.New("a prompt has no tokens")
 		}
-		trained := slices.DeleteFunc(slices.Clone(g.Completions), func(c Completion) bool { return !c.Trained() })
+		trained := slices.Clone(g.Completions)
 		for len(trained) > 0 {
 			leaves := trained[:min(len(trained), maxLeaves)]
 			sortDepthFirst(leaves, 0)
 			n, rows := s.fit(g.Prompt, leaves)
 			if n == 0 {
-				return nil, fmt.Errorf("a prompt of %d tokens and its completion of %d do not fit a sequence of %d; raise data.sequence_length",
+				return a, fmt.Errorf("a prompt of %d tokens and its completion of %d do not fit a sequence of %d; raise data.sequence_length",
 					len(g.Prompt), len(leaves[0].IDs), s.SeqLen)
 			}
-			p.addTree(g.Prompt, leaves[:n], rows)
+			seq := slices.IndexFunc(filled, func(n int) bool { return n+rows <= s.SeqLen })
+			if seq < 0 {
+				seq = len(filled)
+				filled = append(filled, 0)
+				a.sequences = append(a.sequences, nil)
+			}
+			filled[seq] += rows - a.common
+			a.sequences[seq] = append(a.sequences[seq], tree{g.Prompt, leaves[:n]})
 			trained = trained[n:]
 		}
 	}
-	for _, seq := range p.sequences {
-		rowtree.SetEnds(p.batches[seq.batch].End[seq.offset:], seq.Pos[:seq.Rows()])
-	}
-	return p.batches, nil
+	return a, nil
 }
 
-// MaxSequences returns an upper bound of the sequences that Pack fills, if prompts and completions
+// MaxSequences returns an upper bound of the sequences that a rank's own groups fill, if prompts and completions
 // have at most these lengths.
 func MaxSequences(groups, groupSize, promptLen, completionLen, seqLen int) int {
 	perTree := min(max((seqLen-promptLen+1)/completionLen, 1), maxLeaves)
@@ -236,46 +248,58 @@ func (s Shape) fit(prompt []int32, leaves []Completion) (n, rows int) {
 	return n, rows
 }
 
-// packer places trees in micro-batches.
-type packer struct {
-	Shape
+// arrangement is the trees of each of a rank's sequences.
+type arrangement struct {
 	common    int // rows at the start of each sequence that all its trees share
-	batches   []MicroBatch
-	sequences []sequence
+	sequences [][]tree
 }
+
+// tree is a prompt with completions in the order of sortDepthFirst.
+type tree struct {
+	prompt []int32
+	leaves []Completion
+}
+
+// trunk returns the rows before the first one with a target.
+func (t tree) trunk() int { return len(t.prompt) - 1 }
 
 // sequence is the rows of a micro-batch from offset on.
 type sequence struct {
 	rowtree.Writer
-	batch, offset int
+	offset int
 }
 
-// firstFit returns the first sequence that has room for a tree of this many rows.
-func (p *packer) firstFit(rows int) *sequence {
-	i := slices.IndexFunc(p.sequences, func(s sequence) bool { return max(s.Rows()-p.common, 0)+rows <= p.SeqLen })
-	if i < 0 {
-		m := p.Empty()
-		i = len(p.sequences)
-		for offset := 0; offset < len(m.IDs); offset += p.SeqLen {
-			p.sequences = append(p.sequences, sequence{rowtree.Writer{Start: m.Start[offset:], Pos: m.Pos[offset:]}, len(p.batches), offset})
-		}
-		p.batches = append(p.batches, m)
+// write returns n micro-batches, which must hold all trees of a.
+func (s Shape) write(a arrangement, n int) []MicroBatch {
+	batches := make([]MicroBatch, n)
+	for i := range batches {
+		batches[i] = s.Empty()
 	}
-	return &p.sequences[i]
+	for i, trees := range a.sequences {
+		if len(trees) == 0 {
+			continue
+		}
+		m, offset := &batches[i/s.Seqs], i%s.Seqs*s.SeqLen
+		seq := sequence{rowtree.Writer{Start: m.Start[offset:][:s.SeqLen], Pos: m.Pos[offset:][:s.SeqLen]}, offset}
+		for _, t := range trees {
+			m.addTree(&seq, t, min(seq.Rows(), a.common))
+		}
+		rowtree.SetEnds(m.End[offset:], seq.Pos[:seq.Rows()])
+	}
+	return batches
 }
 
-// addTree writes a tree that has this many rows.
-func (p *packer) addTree(prompt []int32, leaves []Completion, rows int) {
-	seq, trunk := p.firstFit(rows), len(prompt)-1
-	m, depth := &p.batches[seq.batch], min(seq.Rows(), p.common)
-	for i, c := range leaves {
+// addTree writes a tree whose first depth rows are already in seq.
+func (m *MicroBatch) addTree(seq *sequence, t tree, depth int) {
+	trunk := t.trunk()
+	for i, c := range t.leaves {
 		if i > 0 {
-			depth = trunk + sharedTokens(leaves, i)
+			depth = trunk + sharedTokens(t.leaves, i)
 		}
 		if depth == 0 {
 			seq.NewTree()
 		}
-		inputs := slices.Concat(prompt, c.IDs)[depth : trunk+len(c.IDs)]
+		inputs := slices.Concat(t.prompt, c.IDs)[depth : trunk+len(c.IDs)]
 		copy(m.IDs[seq.offset+seq.Branch(depth, len(inputs)):], inputs)
 		rows := unmasked(seq.Path(trunk, trunk+len(c.IDs)), c.Masked)
 		c.IDs = unmasked(c.IDs, c.Masked)

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/fsdp"
 
 	"github.com/gofsdp/gofsdp/internal/base/rowtree"
 )
@@ -43,7 +44,31 @@ func trainedWeights(t *testing.T, s Shape, batches []MicroBatch) map[string]floa
 	return weights
 }
 
-// checkPack compares the trees with one sequence per completion.
+// pack returns the micro-batches of a single rank.
+func (s Shape) pack(groups []Group) ([]MicroBatch, error) {
+	return Deal(&fsdp.Options{Seqs: s.Seqs, SeqLen: s.SeqLen}, [][]Group{groups})
+}
+
+// dealToRanks returns the micro-batches of each rank, if the ranks have sampled the groups in turn.
+func dealToRanks(t testing.TB, s Shape, ranks int, groups []Group) (dealt [][]MicroBatch) {
+	byRank := make([][]Group, ranks)
+	for i, g := range groups {
+		byRank[i%ranks] = append(byRank[i%ranks], g)
+	}
+	for rank := range ranks {
+		batches, err := Deal(&fsdp.Options{Seqs: s.Seqs, SeqLen: s.SeqLen, Mesh: fsdp.Mesh{Across: 1, Within: ranks}, Rank: rank}, byRank)
+		if err != nil {
+			t.Fatal(err)
+		}
+		dealt = append(dealt, batches)
+		if len(batches) != len(dealt[0]) {
+			t.Fatalf("rank %d has %d micro-batches, and rank 0 has %d", rank, len(batches), len(dealt[0]))
+		}
+	}
+	return dealt
+}
+
+// checkPack compares the trees of three ranks, and those of one, with one sequence per completion. It returns those of one.
 func checkPack(t *testing.T, s Shape, groups ...Group) []MicroBatch {
 	t.Helper()
 	want := map[string]float32{}
@@ -54,12 +79,12 @@ func checkPack(t *testing.T, s Shape, groups ...Group) []MicroBatch {
 			}
 		}
 	}
-	batches, err := s.Pack(groups)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := trainedWeights(t, s, batches); !maps.Equal(got, want) {
-		t.Fatalf("%v in %v: the weights are %v, want %v", groups, s, got, want)
+	var batches []MicroBatch
+	for _, ranks := range []int{3, 1} {
+		batches = slices.Concat(dealToRanks(t, s, ranks, groups)...)
+		if got := trainedWeights(t, s, batches); !maps.Equal(got, want) {
+			t.Fatalf("%v in %v on %d ranks: the weights are %v, want %v", groups, s, ranks, got, want)
+		}
 	}
 	return batches
 }
@@ -117,7 +142,7 @@ func TestPackSharesRowsAndSkipsTies(t *testing.T) {
 	if n := len(checkPack(t, Shape{1, 7}, tied)); n != 0 {
 		t.Errorf("a tied group takes %d micro-batches", n)
 	}
-	if _, err := (Shape{1, 3}).Pack([]Group{g}); err == nil || !strings.Contains(err.Error(), "data.sequence_length") {
+	if _, err := (Shape{1, 3}).pack([]Group{g}); err == nil || !strings.Contains(err.Error(), "data.sequence_length") {
 		t.Errorf("a completion that does not fit: %v", err)
 	}
 }
@@ -144,7 +169,7 @@ func TestPackGivesMaskedTokensNoTarget(t *testing.T) {
 		{IDs: []int32{3, 4, 5}, LogProbs: []float32{-1, 0, -2}, Weights: []float32{1, 1, 1}, Masked: []bool{false, true, false}},
 		{IDs: []int32{6}, LogProbs: []float32{-3}, Weights: []float32{-2}},
 	})
-	batches, err := Shape{Seqs: 1, SeqLen: 5}.Pack([]Group{g})
+	batches, err := Shape{Seqs: 1, SeqLen: 5}.pack([]Group{g})
 	if err != nil || len(batches) != 1 {
 		t.Fatalf("got %d micro-batches and %v", len(batches), err)
 	}

@@ -1,9 +1,11 @@
 package rollout
 
 import (
+	"encoding/json"
+	"flag"
 	"fmt"
 	"math/rand/v2"
-	"slices"
+	"os"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/cpu"
@@ -44,7 +46,7 @@ var tinyHybrid = model.Config{
 }
 
 // newCountingEngine returns an engine with a GPU's plan for GRPO, and its device.
-func newCountingEngine(t *testing.T, s Shape, microBatches int) (*fsdp.Engine, *rowCounter) {
+func newCountingEngine(t testing.TB, s Shape, microBatches int) (*fsdp.Engine, *rowCounter) {
 	plan, err := fsdp.NewPlan(fsdp.Options{
 		Model: tinyHybrid, Type: device.F32, GPU: true, Train: true, Seqs: s.Seqs, SeqLen: s.SeqLen, MicroBatches: microBatches,
 		SharePrefixes: true, VariableBatch: true, Optimizer: fsdp.Optimizer{Beta1: 0.9, Beta2: 0.95, Eps: 1e-8},
@@ -65,9 +67,15 @@ func newCountingEngine(t *testing.T, s Shape, microBatches int) (*fsdp.Engine, *
 	return e, counter
 }
 
-// assumedGroups returns a rank's four groups of a step, and their tokens with each prompt counted once. As
-// gofsdp plan assumes, no group is tied, and completions have 256 tokens on average and 512 at most.
-func assumedGroups(r *rand.Rand) (groups []Group, tokens int) {
+// groupLengths describes a sampled group in tokens.
+type groupLengths struct {
+	Prompt      int
+	Completions []int
+	Tied        bool
+}
+
+// group returns random tokens of these lengths, and the number that are trained, with the prompt counted once.
+func (l groupLengths) group(r *rand.Rand) (g Group, tokens int) {
 	randomIDs := func(n int) []int32 {
 		ids := make([]int32, n)
 		for i := range ids {
@@ -76,69 +84,78 @@ func assumedGroups(r *rand.Rand) (groups []Group, tokens int) {
 		tokens += n
 		return ids
 	}
-	for range 4 {
-		g := Group{Prompt: randomIDs(30 + r.IntN(160))}
-		for range 8 {
-			ids := randomIDs(1 + r.IntN(512))
-			g.Completions = append(g.Completions, Completion{IDs: ids, Weights: slices.Repeat([]float32{1}, len(ids))})
-		}
-		groups = append(groups, g)
+	g.Prompt = randomIDs(l.Prompt)
+	if l.Tied {
+		return g, 0
 	}
-	return groups, tokens
+	for _, n := range l.Completions {
+		g.Completions = append(g.Completions, weighted(1, randomIDs(n)...))
+	}
+	return g, tokens
 }
 
-// The sizes are those of init's job for Qwen3.5-4B on eight GPUs. Data-parallel ranks choose their rows
+// rowsPerToken returns the busiest rank's rows over the mean rank's tokens, for steps of 32 groups that are drawn
+// from pool. The sizes are those of init's job for Qwen3.5-4B on eight GPUs. Data-parallel ranks choose their rows
 // independently, so one engine runs the micro-batches of all.
-func TestBusiestRankComputesLittlePadding(t *testing.T) {
-	const ranks, steps, seqLen, maxSequences = 8, 20, 2240, 8
-	for _, seqs := range []int{8, 4, 2, 1} {
-		t.Run(fmt.Sprint("micro_batch=", seqs), func(t *testing.T) {
-			shape, r := Shape{seqs, seqLen}, rand.New(rand.NewPCG(1, 2))
-			e, counter := newCountingEngine(t, shape, maxSequences/seqs)
-			rows, tokens := 0, 0
-			for range steps {
-				var byRank [][]MicroBatch
-				for range ranks {
-					groups, n := assumedGroups(r)
-					batches, err := shape.Pack(groups)
-					if err != nil {
-						t.Fatal(err)
-					}
-					byRank = append(byRank, batches)
-					tokens += n
+func rowsPerToken(t testing.TB, pool []groupLengths, seqs, steps int) float64 {
+	const ranks, prompts, seqLen, maxSequences = 8, 32, 2240, 8
+	shape, r := Shape{seqs, seqLen}, rand.New(rand.NewPCG(1, 2))
+	e, counter := newCountingEngine(t, shape, maxSequences/seqs)
+	rows, tokens := 0, 0
+	for range steps {
+		var groups []Group
+		for range prompts {
+			g, n := pool[r.IntN(len(pool))].group(r)
+			groups = append(groups, g)
+			tokens += n
+		}
+		busiest := 0
+		for _, batches := range dealToRanks(t, shape, ranks, groups) {
+			before := counter.forward
+			for i, m := range batches {
+				if err := e.MicroBatch(m.Batch, 1, i == 0); err != nil {
+					t.Fatal(err)
 				}
-				rows += busiestRows(t, e, counter, byRank)
 			}
-			ratio := float64(rows*ranks) / float64(tokens)
-			t.Logf("the busiest rank computes %.3f rows per token of the mean rank", ratio)
-			if ratio < 1 || ratio > 1.3 {
-				t.Error("want a ratio between 1 and 1.3")
-			}
-			if counter.backward != counter.forward {
-				t.Errorf("the backward passes have %d rows, and the forward passes %d", counter.backward, counter.forward)
-			}
-		})
+			busiest = max(busiest, counter.forward-before)
+		}
+		rows += busiest
+	}
+	if counter.backward != counter.forward {
+		t.Errorf("the backward passes have %d rows, and the forward passes %d", counter.backward, counter.forward)
+	}
+	return float64(rows*ranks) / float64(tokens)
+}
+
+func TestBusiestRankComputesLittlePadding(t *testing.T) {
+	r := rand.New(rand.NewPCG(3, 4))
+	pool := make([]groupLengths, 100)
+	for i := range pool {
+		pool[i] = groupLengths{Prompt: 30 + r.IntN(160), Tied: i%2 == 0}
+		for range 8 {
+			pool[i].Completions = append(pool[i].Completions, 1+r.IntN(512))
+		}
+	}
+	for _, seqs := range []int{8, 4, 2, 1} {
+		if ratio := rowsPerToken(t, pool, seqs, 10); ratio < 1 || ratio > 1.2 {
+			t.Errorf("micro_batch=%d: the busiest rank computes %.3f rows per token of the mean rank, want 1 to 1.2", seqs, ratio)
+		}
 	}
 }
 
-// busiestRows runs a step's micro-batches, and returns the most rows of any rank. As in a run, empty
-// micro-batches give all ranks equally many.
-func busiestRows(t *testing.T, e *fsdp.Engine, counter *rowCounter, byRank [][]MicroBatch) (rows int) {
-	count := 0
-	for _, batches := range byRank {
-		count = max(count, len(batches))
+var lengthsFile = flag.String("lengths", "", "the file for BenchmarkDealtRows, from bench/finetune/reply_lengths.py")
+
+// BenchmarkDealtRows counts the rows per token for the lengths and ties of real replies.
+func BenchmarkDealtRows(b *testing.B) {
+	file, err := os.ReadFile(*lengthsFile)
+	if err != nil {
+		b.Skip("needs -lengths; see docs/benchmarks.md")
 	}
-	for _, batches := range byRank {
-		for len(batches) < count {
-			batches = append(batches, Shape{e.Plan.Seqs, e.Plan.SeqLen}.Empty())
-		}
-		before := counter.forward
-		for i, m := range batches {
-			if err := e.MicroBatch(m.Batch, 1, i == 0); err != nil {
-				t.Fatal(err)
-			}
-		}
-		rows = max(rows, counter.forward-before)
+	var pool []groupLengths
+	if err := json.Unmarshal(file, &pool); err != nil {
+		b.Fatal(err)
 	}
-	return rows
+	for _, seqs := range []int{1, 2, 4, 8} {
+		b.ReportMetric(rowsPerToken(b, pool, seqs, 50), fmt.Sprint("rows/token/micro_batch=", seqs))
+	}
 }
