@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"math"
 	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/base/draft"
 )
 
 const (
@@ -24,6 +26,7 @@ const (
 // next receives the logits that follow a prompt and its tokens so far, and must not keep
 // them. It returns the token to append, or false to end that sequence; a full cache also
 // ends it. proceed is called before each pass and at the end; false ends all sequences.
+// With Decoding.LogitRows, one pass may yield several tokens of a sequence.
 //
 // Generate is collective. Ranks may pass different prompts, or none, but proceed must
 // return the same on all. It discards the sequences of Extend.
@@ -44,27 +47,28 @@ func sourceOf(prompts [][]int32) func() [][]int32 {
 // source for the next ones, until that returns none. Prompts are numbered consecutively across the calls.
 func (e *Engine) GenerateFrom(source func() [][]int32, next func(prompt int, logits []float32) (token int32, more bool), proceed func() bool) error {
 	vocab := e.Plan.Model.Vocab
-	return e.runBatches(source, proceed, func(b *batcher, pass int, chunks []chunk) error {
-		logits, err := e.forwardLogits(pass, chunks)
-		if err != nil {
-			return err
-		}
-		for k, c := range chunks {
-			if s := b.advance(c, math.IsNaN(float64(logits[k*vocab]))); s != nil {
-				id, more := next(s.prompt, logits[k*vocab:][:vocab])
-				b.extend(s, id, more)
+	return e.runBatches(source, e.gen.drafts.drafter, proceed, func(b *batcher, pass int, chunks []chunk) error {
+		all, err := e.forwardLogits(pass, chunks)
+		for k := 0; k < len(chunks) && err == nil; k++ {
+			logits := all[k*vocab:][:vocab]
+			load := func(result int) bool {
+				if result != k {
+					err = e.downloadLogits(result, k)
+				}
+				return err == nil && !math.IsNaN(float64(logits[0]))
 			}
+			b.consume(k, chunks[k], load, func(prompt int) (int32, bool) { return next(prompt, logits) })
 		}
-		return nil
+		return err
 	})
 }
 
-// runBatches is the loop of Generate and Sample. runPass computes the chunks and advances their sequences.
-func (e *Engine) runBatches(source func() [][]int32, proceed func() bool, runPass func(b *batcher, pass int, chunks []chunk) error) error {
+// runBatches is the loop of Generate and Sample. runPass computes the chunks and advances their sequences. d may be nil.
+func (e *Engine) runBatches(source func() [][]int32, d drafter, proceed func() bool, runPass func(b *batcher, pass int, chunks []chunk) error) error {
 	if e.Plan.Decoding.Seqs == 0 {
 		return errors.New("fsdp: the plan has no Decoding")
 	}
-	b := newBatcher(e, source)
+	b := newBatcher(e, source, d)
 	if err := b.refill(); err != nil {
 		return err
 	}
@@ -114,6 +118,9 @@ type sequence struct {
 	// original's logits and caches at the end of their prompt.
 	original *sequence
 	parked   bool // between two turns; see Turns
+
+	drafts []int32 // in the current pass
+	replay int     // accepted drafts after the cached tokens, which the recurrent states still lack
 }
 
 // isReady reports whether s has tokens to compute in the next pass.
@@ -131,10 +138,17 @@ type batcher struct {
 	newest       *sequence   // not counting duplicates
 	group        promptGroup // of newest, in a recurrent model
 	copies       []slotCopy  // that must precede the next pass
+
+	drafter    drafter       // may be nil
+	candidates []candidate   // for the next pass
+	proposed   []draft.Token // scratch
 }
 
-func newBatcher(e *Engine, source func() [][]int32) *batcher {
-	b := &batcher{engine: e, source: source, slots: make([]sequence, e.Plan.Decoding.Seqs)}
+func newBatcher(e *Engine, source func() [][]int32, d drafter) *batcher {
+	if d != nil {
+		d.Reset() // text from an earlier call would give a resumed run other passes
+	}
+	b := &batcher{engine: e, source: source, drafter: d, slots: make([]sequence, e.Plan.Decoding.Seqs)}
 	for i := range b.slots {
 		b.slots[i].slot = i
 		b.free = append(b.free, &b.slots[i])
@@ -183,6 +197,10 @@ func (b *batcher) admit() error {
 		s.prompt = b.earlier + b.started
 		s.tokens = append(s.tokens[:0], prompt...)
 		s.recomputed = false
+		s.replay = 0
+		if b.drafter != nil {
+			b.drafter.Start(s.slot, prompt)
+		}
 		b.inherit(s)
 		b.engine.PrefetchImages(prompt[s.cached:])
 		b.free = b.free[1:]
@@ -198,7 +216,8 @@ func (b *batcher) admit() error {
 
 // isDuplicate reports whether prompt can use the next logits of the newest sequence.
 func (b *batcher) isDuplicate(prompt []int32) bool {
-	return b.engine.Plan.Decoding.Sample && b.newest != nil && b.newest.cached < len(prompt) && slices.Equal(b.newest.tokens, prompt)
+	s := b.newest
+	return b.engine.Plan.Decoding.Sample && s != nil && s.cached+s.replay < len(prompt) && slices.Equal(s.tokens, prompt)
 }
 
 // inherit copies as much of the shared prefix as the source has, and stops waiting if little is left.
@@ -215,6 +234,20 @@ func (b *batcher) inherit(s *sequence) {
 	}
 }
 
+// consume advances the sequence of c, which is chunk k of a finished pass, by one token and by each draft that
+// was right. load reads a row of the pass's result, and reports whether it is finite. next then chooses the token.
+func (b *batcher) consume(k int, c chunk, load func(result int) (finite bool), next func(prompt int) (token int32, more bool)) {
+	s := b.advance(c, !load(k))
+	for i := 0; s != nil; i++ {
+		id, more := next(s.prompt)
+		// A draft whose result is not finite is computed again as an ordinary token.
+		if !b.extend(s, id, more) || i == len(c.drafts) || id != c.drafts[i] || !load(c.draftResult+i) {
+			return
+		}
+		b.accept(s)
+	}
+}
+
 // advance records that a pass has computed c. It returns c's sequence if that needs its next token.
 func (b *batcher) advance(c chunk, notFinite bool) *sequence {
 	s := &b.slots[c.slot]
@@ -225,6 +258,7 @@ func (b *batcher) advance(c chunk, notFinite bool) *sequence {
 		}
 		s.cached, s.original = len(s.tokens), nil
 	}
+	s.replay = max(s.replay-len(c.tokens), 0)
 	if s.cached += len(c.tokens); s.cached < len(s.tokens) {
 		return nil
 	}
@@ -237,13 +271,20 @@ func (b *batcher) advance(c chunk, notFinite bool) *sequence {
 	return s
 }
 
-// extend appends a token to s, or parks it or releases its slot if it has ended.
-func (b *batcher) extend(s *sequence, id int32, more bool) {
-	if more && s.cached < b.engine.Plan.Decoding.CacheLen {
+// extend appends a token to s. If s has ended, it instead parks it or releases its slot, and returns false.
+func (b *batcher) extend(s *sequence, id int32, more bool) bool {
+	if more && len(s.tokens) < b.engine.Plan.Decoding.CacheLen {
 		s.tokens = append(s.tokens, id)
-	} else if s.parked = b.engine.turns != nil; !s.parked {
+		if b.drafter != nil {
+			b.drafter.Observe(s.slot, s.tokens)
+		}
+		return true
+	}
+	s.parked = b.engine.turns != nil
+	if !s.parked {
 		b.release(s)
 	}
+	return false
 }
 
 func (b *batcher) release(s *sequence) {
@@ -289,10 +330,14 @@ func (b *batcher) choosePass() int {
 	if gen.passes[i].rows-tokens > allowed {
 		i--
 	}
-	return max(i, gen.passFor(ready))
+	i = max(i, gen.passFor(ready))
+	if b.drafter == nil {
+		return i
+	}
+	return b.widenForDrafts(i, tokens, ready)
 }
 
-// fill gives one row to each sequence that is ready, and the other rows to the oldest prompts.
+// fill gives one row to each sequence that is ready, and the other rows to the oldest prompts and then to drafts.
 // An image gets only such other rows, so that the passes take one image after the other.
 // The chunk that ends a prompt is followed by an empty one for each of its duplicates.
 func (b *batcher) fill(rows int) []chunk {
@@ -313,7 +358,10 @@ func (b *batcher) fill(rows int) []chunk {
 			if n == 0 {
 				continue
 			}
-			chunks = append(chunks, chunk{s.slot, s.cached, b.pending(s)[:n], b.sharedTokens(previous, s), b.engine.shiftAfter(s.tokens[:s.cached])})
+			chunks = append(chunks, chunk{
+				slot: s.slot, pos: s.cached, tokens: b.pending(s)[:n],
+				shared: b.sharedTokens(previous, s), shift: b.engine.shiftAfter(s.tokens[:s.cached]),
+			})
 			previous, spare = s, spare+reserved(s)-n
 			if s.cached+n == len(s.tokens) {
 				completed = s
@@ -322,6 +370,7 @@ func (b *batcher) fill(rows int) []chunk {
 			chunks = append(chunks, chunk{slot: s.slot})
 		}
 	}
+	b.addDrafts(chunks, rows, spare)
 	return chunks
 }
 

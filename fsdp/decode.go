@@ -23,7 +23,14 @@ type Decoding struct {
 	// to the host only for Generate and Extend. Such a plan also suits many replies to one prompt:
 	// consecutive identical prompts share all their tokens, and CPU passes have more sizes.
 	Sample bool
+	// LogitRows, unless 0, turns on speculative decoding: Generate and SampleAhead fill idle rows with drafts that
+	// they look up in the prompts and replies. It is the most sequences and drafts in one pass, from Seqs to
+	// Seqs × Prefill. Each takes a row of logits. Results are the same, except for a GPU's rounding.
+	LogitRows int
 }
+
+// resultRows returns the most rows of a pass that get logits.
+func (d Decoding) resultRows() int { return max(d.Seqs, d.LogitRows) }
 
 // gpuPrefillRows is the rows of a pass that keeps a GPU busy. On an L4, reading the weights bounds
 // GEMMs of fewer than about 200 rows, and attention has only one thread block per head and 128 rows.
@@ -41,7 +48,7 @@ func (d Decoding) ForGPU() Decoding {
 // generation is the part of a plan that generates text.
 type generation struct {
 	in     model.DecodeInputs // of the largest pass; the others use its first rows
-	logits device.Tensor      // [Decoding.Seqs,Vocab] F32
+	logits device.Tensor      // [Decoding.resultRows(),Vocab] F32; the mailbox has only the first Decoding.Seqs rows
 	caches [][]model.Cache    // by home stage (one outside a ring) and block, with a slot for each of Decoding.Seqs sequences
 	cached []device.Tensor    // the keys and values in caches
 	states []device.Tensor    // the recurrent states in caches, which have one more slot for a shared prefix
@@ -60,7 +67,7 @@ type decodePass struct {
 	rows   int
 	in     model.DecodeInputs
 	logits device.Tensor
-	result device.Tensor // what it downloads: the logits, or with Decoding.Sample the draws
+	result device.Tensor // what it downloads: Plan.hostLogits, or with Decoding.Sample the draws
 }
 
 // minPrefillRows is the smallest pass of more than one row per sequence. A smaller one
@@ -76,15 +83,20 @@ func (p *Plan) decodeBuffers() {
 		ints("new positions", rows),
 		ints("cached rows", rows),
 		ints("cache slots", rows),
-		ints("last rows", d.Seqs),
+		ints("last rows", d.resultRows()),
 	}
 	if d.Sample {
-		fields = append(fields, field{name: "temperature", typ: device.F32, n: 1}, field{name: "uniform numbers", typ: device.F32, n: d.Seqs})
+		fields = append(fields, field{name: "temperature", typ: device.F32, n: 1}, field{name: "uniform numbers", typ: device.F32, n: d.resultRows()})
 	}
 	imageFields := len(fields)
 	if p.hasImages() {
 		floats := func(name string, n int) field { return field{name: name, typ: device.F32, n: n} }
 		fields = append(fields, floats("text rows", rows), floats("cosines", rows*p.ropePairs()), floats("sines", rows*p.ropePairs()))
+	}
+	draftField := len(fields)
+	marksDrafts := d.LogitRows > 0 && c.Recurrent()
+	if marksDrafts {
+		fields = append(fields, ints("draft rows", rows))
 	}
 	findsShared := !p.GPU && d.Seqs > 1 // GPU kernels read every sequence's own cache
 	if findsShared {
@@ -93,7 +105,7 @@ func (p *Plan) decodeBuffers() {
 	in := p.exchange("new tokens", Inputs, fields...)
 	if d.Sample {
 		p.gen.temperature, p.gen.uniform = in[5], in[6]
-		p.gen.draws = p.exchange("sampled tokens", Outputs, ints("sampled tokens", drawFields*d.Seqs))[0]
+		p.gen.draws = p.exchange("sampled tokens", Outputs, ints("sampled tokens", drawFields*d.resultRows()))[0]
 	}
 	p.gen.in = model.DecodeInputs{IDs: in[0], Pos: in[1], Cached: in[2], Slot: in[3], Last: in[4]}
 	if p.hasImages() {
@@ -101,10 +113,15 @@ func (p *Plan) decodeBuffers() {
 		p.gen.in.Cos = in[imageFields+1]
 		p.gen.in.Sin = in[imageFields+2]
 	}
+	if marksDrafts {
+		p.gen.in.Draft = in[draftField]
+	}
 	if findsShared {
 		p.gen.in.Shared = in[len(in)-1]
 	}
 	p.gen.logits = p.exchange("logits", Outputs, field{name: "logits", typ: device.F32, n: d.Seqs * c.Vocab})[0]
+	p.gen.logits.Len = int64(d.resultRows() * c.Vocab) // the further rows exist only on the device
+	p.Buffers[p.gen.logits.Buf-1].Bytes = p.gen.logits.Bytes()
 	if !p.usesRing() {
 		p.addCaches("")
 		return
@@ -184,13 +201,20 @@ func (d Decoding) otherPassRows(gpu bool) (sizes []int) {
 		rows = max(rows/4, 1)
 		sizes = append(sizes, rows)
 	}
+	if d.LogitRows > 0 && !gpu {
+		for _, rows := range []int{4, 8} { // drafts pay only in small passes
+			if rows != d.Seqs && rows < largest && !slices.Contains(sizes, rows) {
+				sizes = append(sizes, rows)
+			}
+		}
+	}
 	return sizes
 }
 
 func (p *Plan) addPass(name string, rows int) Program {
 	all := p.gen.in
 	n := int64(rows)
-	wanted := int64(min(rows, p.Decoding.Seqs))
+	wanted := int64(min(rows, p.Decoding.resultRows()))
 	in := model.DecodeInputs{
 		IDs: all.IDs.Slice(0, n), Pos: all.Pos.Slice(0, n), Cached: all.Cached.Slice(0, n), Slot: all.Slot.Slice(0, n),
 		Last: all.Last.Slice(0, wanted), Cos: p.in.Cos, Sin: p.in.Sin,
@@ -198,13 +222,16 @@ func (p *Plan) addPass(name string, rows int) Program {
 	if !all.Shared.Absent() {
 		in.Shared = all.Shared.Slice(0, n)
 	}
+	if !all.Draft.Absent() {
+		in.Draft = all.Draft.Slice(0, n)
+	}
 	if p.hasImages() {
 		angles := n * int64(p.ropePairs())
 		in.Cos, in.Sin = all.Cos.Slice(0, angles), all.Sin.Slice(0, angles)
 		in.Images, in.Pos = p.imageRows(all.Images.Text.Slice(0, n))
 	}
 	logits := p.gen.logits.Slice(0, wanted*int64(p.Model.Vocab))
-	result := logits
+	result := p.hostLogits(logits)
 	prog := p.program(name, func(b *builder) {
 		if p.usesRing() {
 			ringBuilder{b}.decode(in, logits)
@@ -220,6 +247,11 @@ func (p *Plan) addPass(name string, rows int) Program {
 	})
 	p.gen.passes = append(p.gen.passes, decodePass{prog, rows, in, logits, result})
 	return prog
+}
+
+// hostLogits returns the rows of a pass's logits that the mailbox holds, which include those of all chunks.
+func (p *Plan) hostLogits(logits device.Tensor) device.Tensor {
+	return logits.Slice(0, min(logits.Len, int64(p.Decoding.Seqs*p.Model.Vocab)))
 }
 
 // passProgram returns the program of pass i. Programs are identified by their address,
@@ -247,6 +279,9 @@ type chunk struct {
 	tokens    []int32
 	shared    int // cached tokens that it has in common with the sequence of the row before it
 	shift     int // of the images before it; see Engine.placeRow
+
+	drafts      []int32 // in the rows after tokens
+	draftResult int     // the row of the pass's result that follows the first draft
 }
 
 // forward runs a pass over chunks, which must fit in it and have different slots. All ranks
@@ -258,25 +293,41 @@ func (e *Engine) forward(index int, chunks []chunk) error {
 	pos := e.mail(e.Plan.gen.in.Pos).I32()
 	cached := e.mail(in.Cached).I32()
 	slot, last := e.mail(in.Slot).I32(), e.mail(in.Last).I32()
-	var shared []int32
+	var shared, isDraft []int32
+	if !in.Draft.Absent() {
+		isDraft = e.mail(in.Draft).I32()
+	}
 	if !in.Shared.Absent() {
 		shared = e.mail(in.Shared).I32()
 	}
 	clear(last)
 	clear(shared)
+	clear(isDraft)
 	row := 0
+	place := func(id int32, position, inSlot int) {
+		ids[row] = id
+		pos[row] = int32(position)
+		cached[row] = int32(position)
+		slot[row] = int32(inSlot)
+		row++
+	}
+	var lastToken int32
 	for i, c := range chunks {
 		if c.shared > 0 {
 			shared[row] = int32(c.shared)
 		}
 		for k, id := range c.tokens {
-			ids[row] = id
-			pos[row] = int32(c.pos + k)
-			cached[row] = int32(c.pos + k)
-			slot[row] = int32(c.slot)
-			row++
+			lastToken = int32(row)
+			place(id, c.pos+k, c.slot)
 		}
-		last[i] = int32(row - 1)
+		last[i] = lastToken
+		for k, id := range c.drafts {
+			last[c.draftResult+k] = int32(row)
+			if isDraft != nil {
+				isDraft[row] = 1
+			}
+			place(id, c.pos+len(c.tokens)+k, c.slot)
+		}
 	}
 	for ; row < pass.rows; row++ { // mixers skip rows beyond the cache
 		ids[row] = 0
@@ -299,11 +350,19 @@ func (e *Engine) forward(index int, chunks []chunk) error {
 
 // forwardLogits is forward for callers that need the logits on the host.
 func (e *Engine) forwardLogits(index int, chunks []chunk) ([]float32, error) {
-	logits, err := e.Plan.gen.passes[index].logits, e.forward(index, chunks)
+	logits := e.Plan.hostLogits(e.Plan.gen.passes[index].logits)
+	err := e.forward(index, chunks)
 	if err == nil && e.Plan.Decoding.Sample {
 		err = e.move(e.at(logits), e.mail(logits))
 	}
 	return e.mail(logits).F32(), err
+}
+
+// downloadLogits copies a row of the last pass's logits over a row of forwardLogits's result.
+// Only accepted drafts need it, so the others cost no transfer.
+func (e *Engine) downloadLogits(from, to int) error {
+	logits, vocab := e.Plan.gen.logits, int64(e.Plan.Model.Vocab)
+	return e.move(e.at(logits.Slice(int64(from)*vocab, vocab)), e.mail(logits.Slice(int64(to)*vocab, vocab)))
 }
 
 // slotCopy copies a shared prefix between two cache slots: the keys and values at positions

@@ -153,7 +153,7 @@ func (f *Flight) NewEngine(p *Plan, dev device.Device, comms Comms) (e *Engine, 
 	} else if err := errors.Join(e.write(p.in.Cos, cos), e.write(p.in.Sin, sin)); err != nil {
 		return nil, fmt.Errorf("fsdp: writing rotary tables: %w", err)
 	}
-	e.gen = newGenerationState(p)
+	e.gen = newGenerationState(p, dev.Info().ISA)
 	if err := e.writeIndexTables(); err != nil {
 		return nil, fmt.Errorf("fsdp: writing index tables: %w", err)
 	}

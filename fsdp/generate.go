@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/base/draft"
 )
 
 // generationState is what Extend keeps between calls.
@@ -13,11 +15,16 @@ type generationState struct {
 	shifts []int     // of each sequence's images; see Engine.placeRow
 	chunks []chunk   // scratch
 	ready  bool      // only generation has run since prepareGeneration
+	drafts draftState
 }
 
-func newGenerationState(p *Plan) generationState {
+func newGenerationState(p *Plan, isa string) generationState {
 	n := p.Decoding.Seqs
-	return generationState{logits: make([]float32, n*p.Model.Vocab), cached: make([]int, n), shifts: make([]int, n), chunks: make([]chunk, 0, n)}
+	s := generationState{logits: make([]float32, n*p.Model.Vocab), cached: make([]int, n), shifts: make([]int, n), chunks: make([]chunk, 0, n)}
+	if p.Decoding.LogitRows > 0 {
+		s.drafts = draftState{drafter: draft.NewIndex(n, p.Decoding.CacheLen), ridgeRows: p.ridgeRows(isa)}
+	}
+	return s
 }
 
 // Forget empties all key-value caches, so that new sequences may begin.

@@ -234,7 +234,7 @@ func (e *Engine) feedImages(b Batch) error {
 func (e *Engine) feedPassImages(in model.DecodeInputs, chunks []chunk) (err error) {
 	to, row := e.beginRows(in.IDs, in.Images, in.Cos, in.Sin), 0
 	for _, c := range chunks {
-		for k := 0; k < len(c.tokens) && err == nil; k, row = k+1, row+1 {
+		for k := 0; k < len(c.tokens)+len(c.drafts) && err == nil; k, row = k+1, row+1 {
 			c.shift, err = e.placeRow(to, row, c.pos+k, c.shift)
 		}
 	}

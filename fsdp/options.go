@@ -216,6 +216,9 @@ func (o *Options) check() error {
 		if d.Seqs < 1 || d.CacheLen < 1 || d.Prefill < 1 {
 			bad("decoding needs at least one sequence, one cached token and a prefill of one token: %+v", d)
 		}
+		if d.LogitRows != 0 && (d.LogitRows < d.Seqs || d.LogitRows > d.Seqs*d.Prefill) {
+			bad("Decoding.LogitRows is %d, want 0, or %d to %d", d.LogitRows, d.Seqs, d.Seqs*d.Prefill)
+		}
 		if d.CacheLen > o.Model.MaxPositions {
 			bad("generating up to %d tokens goes beyond the model's %d positions (max_position_embeddings)", d.CacheLen, o.Model.MaxPositions)
 		}

@@ -20,7 +20,7 @@ func (r ringBuilder) decode(in model.DecodeInputs, logits device.Tensor) {
 	x := r.forward([]device.Tensor{r.lookUp(d, in.IDs, in.Images)}, func(t task, x device.Tensor) device.Tensor {
 		inputs := model.DecodeInputs{
 			Pos: of(t.home, in.Pos), Cached: of(t.home, in.Cached), Slot: of(t.home, in.Slot), Shared: of(t.home, in.Shared),
-			Cos: in.Cos, Sin: in.Sin,
+			Draft: of(t.home, in.Draft), Cos: in.Cos, Sin: in.Sin,
 		}
 		if p.hasImages() {
 			inputs.Pos = in.Pos

@@ -17,8 +17,23 @@ type Draw struct {
 //
 // uniform returns the number in [0,1) that selects a prompt's next token, and may be called more than
 // once for it. next receives that token, and returns false to end the sequence; a Token of −1 also ends it.
+// Sample uses no drafts; see SampleAhead.
 func (e *Engine) Sample(
 	prompts [][]int32, temperature float32, uniform func(prompt int) float32, next func(prompt int, d Draw) (more bool), proceed func() bool,
+) error {
+	return e.sample(prompts, temperature, nil, func(prompt, _ int) float32 { return uniform(prompt) }, next, proceed)
+}
+
+// SampleAhead is Sample with the drafts of Decoding.LogitRows. uniform returns the number for
+// the token that comes ahead positions after a prompt's next one.
+func (e *Engine) SampleAhead(
+	prompts [][]int32, temperature float32, uniform func(prompt, ahead int) float32, next func(prompt int, d Draw) (more bool), proceed func() bool,
+) error {
+	return e.sample(prompts, temperature, e.gen.drafts.drafter, uniform, next, proceed)
+}
+
+func (e *Engine) sample(
+	prompts [][]int32, temperature float32, drafts drafter, uniform func(prompt, ahead int) float32, next func(int, Draw) bool, proceed func() bool,
 ) error {
 	if !e.Plan.Decoding.Sample {
 		return errors.New("fsdp: the plan has no Decoding.Sample")
@@ -28,19 +43,26 @@ func (e *Engine) Sample(
 	}
 	gen := &e.Plan.gen
 	e.mail(gen.temperature).F32()[0] = temperature
-	return e.runBatches(sourceOf(prompts), proceed, func(b *batcher, pass int, chunks []chunk) error {
+	numbers := e.mail(gen.uniform).F32()
+	return e.runBatches(sourceOf(prompts), drafts, proceed, func(b *batcher, pass int, chunks []chunk) error {
 		for k, c := range chunks {
-			e.mail(gen.uniform).F32()[k] = uniform(b.slots[c.slot].prompt)
+			prompt := b.slots[c.slot].prompt
+			numbers[k] = uniform(prompt, 0)
+			for i := range c.drafts {
+				numbers[c.draftResult+i] = uniform(prompt, 1+i)
+			}
 		}
 		if err := e.forward(pass, chunks); err != nil {
 			return err
 		}
 		token, logProb, entropy := splitDraws(e.mail(gen.passes[pass].result))
+		var d Draw
+		load := func(result int) bool {
+			d = Draw{token.I32()[result], logProb.F32()[result], entropy.F32()[result]}
+			return d.Token >= 0
+		}
 		for k, c := range chunks {
-			d := Draw{token.I32()[k], logProb.F32()[k], entropy.F32()[k]}
-			if s := b.advance(c, d.Token < 0); s != nil {
-				b.extend(s, d.Token, next(s.prompt, d) && d.Token >= 0)
-			}
+			b.consume(k, c, load, func(prompt int) (int32, bool) { return d.Token, next(prompt, d) && d.Token >= 0 })
 		}
 		return nil
 	})

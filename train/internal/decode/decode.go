@@ -158,11 +158,11 @@ func (g *Generator) generate(requests []Request, replies []Reply, indexes []int,
 			return g.Next(i, requests[i], &replies[i], logits)
 		}, proceed)
 	}
-	uniform := func(k int) float32 {
+	uniform := func(k, ahead int) float32 {
 		q, r := requests[indexes[k]], replies[indexes[k]]
-		return float32(device.Random(q.Seed, 0, q.FirstDraw+uint64(len(r.IDs))+1)>>40) / (1 << 24)
+		return float32(device.Random(q.Seed, 0, q.FirstDraw+uint64(len(r.IDs)+ahead)+1)>>40) / (1 << 24)
 	}
-	return g.Engine.Sample(prompts, float32(g.Sampler.Temperature), uniform, func(k int, d fsdp.Draw) bool {
+	return g.Engine.SampleAhead(prompts, float32(g.Sampler.Temperature), uniform, func(k int, d fsdp.Draw) bool {
 		i, r := indexes[k], &replies[indexes[k]]
 		defer report(i)
 		if d.Token < 0 {
