@@ -44,6 +44,8 @@ type Scaling struct {
 	Threads   int           `yaml:"threads" default:"0" min:"0" max:"1024" help:"Compute threads per CPU rank; 0 divides a machine's cores among its ranks. It does not affect results."`
 	BindCores bool          `yaml:"bind_cores" default:"true" help:"Pin each rank to its own cores when a node's threads equal its cores. Turn it off on a busy machine."`
 	ISA       string        `yaml:"isa" default:"auto" enum:"auto,generic,avx2,avx512,avx512bf16" help:"Instruction set of the CPU kernels; auto uses the best one that all nodes support."`
+
+	Speculation string `yaml:"speculation" default:"auto" enum:"auto,off" help:"Speculative decoding: fill the idle rows of a generation pass with drafts, looked up in the prompts and replies. auto does so if memory allows. Replies stay the same, except for a GPU's rounding."`
 }
 
 // Run says where a run leaves its files. Its names are Ray Train's.

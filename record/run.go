@@ -46,6 +46,7 @@ type Run struct {
 	Fallbacks          []Fallback        `json:"fallbacks,omitempty"`
 	Derived            map[string]string `json:"derived_settings,omitempty"` // by train.examples_per_step, by configuration key
 	SelfTest           *SelfTest         `json:"self_test,omitempty"`        // of the latest attempt, on GPUs
+	Drafts             *Drafts           `json:"drafts,omitempty"`           // nil if the plan has none
 	Task               *Task             `json:"task,omitempty"`
 	Samples            []Sample          `json:"samples,omitempty"`
 

@@ -152,6 +152,7 @@ func (c *coordinator) handle(rank int, e event) error {
 	if e.Record != nil {
 		c.adopt(*e.Record)
 	}
+	c.rec.Drafts = cmp.Or(e.Drafts, c.rec.Drafts)
 	if !e.Derived.IsZero() {
 		c.adoptDerived(e.Derived)
 	}

@@ -14,6 +14,8 @@ func (c *coordinator) watchFaults(e event) {
 		c.faults.Step(e.Step.Step)
 	case e.Output != nil && e.Output.Reply != nil:
 		c.faults.Reply()
+	case e.Record != nil:
+		c.faults.Drafting = e.Record.Drafts != nil
 	case e.Fault == nil:
 	case e.Fault.Kind == fallback.Graphs:
 		if next := fallback.List(c.rec.Fallbacks).ForGraphs(e.Fault.Error); next != nil {

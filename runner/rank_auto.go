@@ -40,6 +40,7 @@ func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, p
 	if r.cfg.Scaling.Workers > 1 {
 		place.Sharding = r.cfg.Scaling.Layout() // with the derived reduce_dtype
 	}
+	place.DraftsFit = autoplan.Problem{Config: *r.cfg, Hardware: r.hardwareProfile(), Memory: memory}.DraftsFit()
 	l.place = place
 	if place.Sharding.Overlap == "auto" {
 		l.place.Sharding.Overlap = "full" // unless the search finds memory short

@@ -164,7 +164,7 @@ func (r *inferenceRank) plan(o fsdp.Options, d train.Demand) (*fsdp.Plan, error)
 			return o, err
 		}
 		r.printLine("%s: %v; predicted to take %s (hardware profile %s)", r.cfg.Model, c, predict.FormatSeconds(c.Seconds), r.Hardware.Name)
-		layout := c.Options
+		layout := r.WithDrafts(c.Plan).Options
 		layout.Model, layout.Adapter = model.Config{}, nil // each rank has them
 		return layout, nil
 	})
@@ -190,6 +190,7 @@ func (r *inferenceRank) plan(o fsdp.Options, d train.Demand) (*fsdp.Plan, error)
 	r.rec.Device = record.Known(r.choice.Kind)
 	r.rec.Mesh = record.Known(plan.Mesh.String())
 	r.rec.Strategy = record.Known(string(plan.Strategy))
+	r.recordDrafts(plan, 0, 0)
 	return plan, cmp.Or(r.send(event{Record: &r.rec}), r.endPhase(r.ctx, "prepare"))
 }
 
@@ -225,6 +226,11 @@ func (r *inferenceRank) runPass(pass *train.Pass, plan *fsdp.Plan, isFirst bool)
 		err = pass.Run(r.ctx)
 	}
 	r.releaseTools(r.ctx, err, pass.ReleaseTools)
+	if err == nil && r.rec.Drafts != nil {
+		computed, accepted := pass.Drafts()
+		r.recordDrafts(plan, computed, accepted)
+		err = r.send(event{Drafts: r.rec.Drafts})
+	}
 	if err == nil {
 		err = r.meet()
 	}

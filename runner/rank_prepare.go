@@ -125,6 +125,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	r.rec.Device = record.Known(r.choice.Kind)
 	r.rec.Mesh = record.Known(run.Plan.Mesh.String())
 	r.rec.Strategy = record.Known(string(cmp.Or(run.Plan.Strategy, fsdp.NoShard)))
+	r.recordDrafts(run.Plan, 0, 0)
 	if err := r.send(event{Record: &r.rec}); err != nil {
 		return nil, err
 	}

@@ -75,6 +75,8 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 		if load := r.run.Engine.BusiestExpertLoad(); load > 0 {
 			r.rec.Figures.BusiestExpertLoad = record.Known(load)
 		}
+		computed, accepted := r.run.Engine.Drafts()
+		r.recordDrafts(r.run.Plan, computed, accepted)
 		err = r.endDivergedRun(errors.Join(err, r.send(event{Record: &r.rec})), saver)
 	}()
 	if saver.enabled() && r.inLockstep(err) {

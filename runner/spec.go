@@ -187,6 +187,7 @@ type event struct {
 	Errors   []string          `json:",omitempty"` // the rank's input errors
 	Fault    *fallback.Fault   `json:",omitempty"`
 	Output   *answer.Output    `json:",omitempty"`
+	Drafts   *record.Drafts    `json:",omitempty"` // after an inference pass, when a whole Record would erase the Task of an Output
 
 	TimedPhase string `json:",omitempty"` // the one of progress.Phases that the rank enters
 	ended      bool   // from the launcher itself: the attempt is over

@@ -6,6 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/training/speculation"
 )
 
 // Apart is what is to be known of a device whose memory is apart from the
@@ -56,6 +57,28 @@ func (a *Apart) Check(p *fsdp.Plan, info device.Info) error {
 }
 
 func isGPU(info device.Info) bool { return info.Kind == "cuda" }
+
+// planWithDrafts returns the plan of o with drafts and a GPU's wide prefill passes, or nil if drafts are off or do not fit.
+func (p Place) planWithDrafts(o fsdp.Options) (*fsdp.Plan, error) {
+	if p.DraftsFit == nil {
+		return nil, nil
+	}
+	if o.GPU {
+		o.Decoding = o.Decoding.ForGPU()
+	}
+	fits := func(plan *fsdp.Plan) bool {
+		return p.DraftsFit(plan) && (p.Apart == nil || p.Apart.Supports(plan) == nil)
+	}
+	if o.Strategy != fsdp.Pipeline {
+		return speculation.Fit(o, fsdp.NewPlan, fits), nil
+	}
+	fullest := speculation.Fit(o, fsdp.FullestPlan, fits)
+	if fullest == nil {
+		return nil, nil
+	}
+	o.Decoding = fullest.Decoding
+	return fsdp.NewPlan(o)
+}
 
 // widenPrefill returns plan with a GPU's wide prefill passes, or plan itself if they do not fit.
 // The stages of a pipeline differ in memory but must choose the same width, so the fullest decides.

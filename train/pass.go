@@ -85,14 +85,22 @@ func (p *Pass) planAndLoad() error {
 	return in.Ranks.Loaded()
 }
 
-func (p *Pass) loadAlone() error {
+func (p *Pass) planAlone() (*fsdp.Plan, error) {
+	if plan, err := p.in.Place.planWithDrafts(p.Options); plan != nil || err != nil {
+		return plan, err
+	}
 	plan, err := fsdp.NewPlan(p.Options)
 	if err == nil {
 		err = p.in.checkFit(plan)
 	}
-	if err == nil {
-		plan, err = p.in.Place.widenPrefill(plan, p.in.Device.Info())
+	if err != nil {
+		return nil, err
 	}
+	return p.in.Place.widenPrefill(plan, p.in.Device.Info())
+}
+
+func (p *Pass) loadAlone() error {
+	plan, err := p.planAlone()
 	if err == nil && p.adapter != nil {
 		err = p.adapter.VerifyBase(context.Background(), p.input.src.Dir, p.weights)
 	}
@@ -145,6 +153,9 @@ func (p *Pass) Run(ctx context.Context) error {
 	}
 	return p.run(ctx, p.model)
 }
+
+// Drafts is that method of the pass's engine. Call it between Load and Close.
+func (p *Pass) Drafts() (computed, accepted int64) { return p.model.Engine.Drafts() }
 
 // Close frees the input and the engine. It may be repeated.
 func (p *Pass) Close() (err error) {

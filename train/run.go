@@ -55,6 +55,9 @@ type Place struct {
 	HostRanks int
 	// Progress, if not nil, is called as weights are loaded and exported.
 	Progress func()
+	// DraftsFit, if not nil, turns on speculative decoding. It reports whether a plan with drafts leaves enough
+	// memory free, and must give the same answer on all ranks.
+	DraftsFit func(*fsdp.Plan) bool
 }
 
 // fit returns an error where a plan cannot run on the devices of a place.
@@ -236,6 +239,10 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	}
 	r.checkGeneralPrompts(ctx, log)
 	objective.advise(r.Work, r.Data, r.Plan, r.weights != nil, log)
+	if plan, err := place.planWithDrafts(r.Plan.Options); plan != nil || err != nil {
+		r.Plan = cmp.Or(plan, r.Plan)
+		return r, err
+	}
 	r.Plan, err = place.widenPrefill(r.Plan, info)
 	return r, err
 }

@@ -59,6 +59,9 @@ def output_of(command: list[object]) -> str:
 class Gofsdp:
     def __init__(self, args: argparse.Namespace, binary: Path, work: Path) -> None:
         self.args, self.binary, self.model, self.input = args, binary, work / "model", work / "prompts.jsonl"
+        # Replies to random words repeat themselves, so drafts would flatter gofsdp. Older binaries have none.
+        has_drafts = b"scaling.speculation" in binary.read_bytes()
+        self.flags = ["--device=cpu", *(["--set=scaling.speculation=off"] if has_drafts else [])]
         self.tokenizer = Tokenizer.from_file(str(args.model / "tokenizer.json"))
         vocabulary = self.tokenizer.get_vocab()
         # These words are one token, with or without the leading space that the vocabulary writes as Ġ.
@@ -76,7 +79,7 @@ class Gofsdp:
         seeds = [0 if shape.shared else row for row in range(shape.batch)]
         prompts = [" ".join(random.Random(seed).choices(self.words, k=shape.prompt)) for seed in seeds]
         self.input.write_text("".join(json.dumps({"prompt": prompt}) + "\n" for prompt in prompts))
-        command = [self.binary, "generate", self.model, f"--input={self.input}", "--device=cpu", *flags]
+        command = [self.binary, "generate", self.model, f"--input={self.input}", *self.flags, *flags]
         start = time.perf_counter()
         output = output_of([*command, f"--threads={self.args.threads}", f"--batch={shape.batch}", f"--tokens={tokens}"])
         seconds = time.perf_counter() - start

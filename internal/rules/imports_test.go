@@ -31,10 +31,10 @@ var parts = map[string]part{
 	"cuda/nvml":  {[]string{"record"}, "it tells facts of GPUs, and nothing that computes depends on them"},
 	"cuda/sim":   {[]string{"cuda", "nccl", "collective", "cpu"}, "it stands in for what is below cuda and nccl"},
 
-	"fsdp":       {[]string{"model", "internal/vision", "collective", "device", "internal/int8gemm", "internal/rowshape", "internal/numformat/nf4", "internal/numformat/floats"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
+	"fsdp":       {[]string{"internal/base/draft", "model", "internal/vision", "collective", "device", "internal/int8gemm", "internal/rowshape", "internal/numformat/nf4", "internal/numformat/floats"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
 	"checkpoint": {[]string{"fsdp", "model", "collective", "safetensors", "record", "internal/numformat/floats", "internal/layout", "internal/dataformat/pixels"}, "it stores layouts and names, and knows no training"},
 	"data":       {[]string{"record", "data/internal/rowdecode", "internal/dataformat/sample", "internal/dataformat/generalprompts", "internal/dataformat/literal", "internal/dataformat/promptfile", "internal/dataformat/imageref", "internal/dataformat/boxes", "internal/dataformat/dataset", "internal/dataformat/pixels", "internal/base/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
-	"train":      {[]string{"train/internal/served", "internal/training/imagefeed", "internal/training/learningrate", "internal/training/reward", "internal/training/toolchat", "internal/modelfile/rowrecord", "internal/training/samplelimit", "internal/modelfile/adapter", "internal/training/optstep", "train/internal/grpo", "train/internal/forgetting", "internal/training/generalshape", "train/internal/tokenrow", "train/internal/spool", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
+	"train":      {[]string{"train/internal/served", "internal/training/speculation", "internal/training/imagefeed", "internal/training/learningrate", "internal/training/reward", "internal/training/toolchat", "internal/modelfile/rowrecord", "internal/training/samplelimit", "internal/modelfile/adapter", "internal/training/optstep", "train/internal/grpo", "train/internal/forgetting", "internal/training/generalshape", "train/internal/tokenrow", "train/internal/spool", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
 	"launcher":   {[]string{"record"}, "it starts processes, and knows no tensors"},
 	"ray":        {[]string{"launcher"}, "it is one way to place agents"},
 	"config": {
@@ -142,6 +142,7 @@ var parts = map[string]part{
 	"internal/modelfile/adapter":  {[]string{"checkpoint", "data"}, "it is a file format, and knows no training"},
 	"cmd/gofsdp/internal/export":  {[]string{"internal/modelfile/adapter", "internal/run/trainstate", "internal/remote/fetch", "internal/run/modelcard"}, "it converts stored weights, and opens no device"},
 	"internal/remote/mlflow":      {[]string{"record", "internal/remote/store"}, "it reads run directories, and knows no training"},
+	"internal/base/draft":         {nil, "it looks up token ids, and knows no model"},
 	"internal/base/rss":           {nil, "any part may measure its memory"},
 	"internal/base/nvdriver":      {nil, "any part may read the kernel driver's release"},
 	"internal/base/version":       {nil, "any part may identify a build"},
@@ -166,6 +167,7 @@ var parts = map[string]part{
 	"internal/base/exit":             {nil, "any part may attach an exit code to an error"},
 	"internal/modelfile/rowrecord":   {[]string{"data"}, "exports and evaluation share it"},
 	"train/internal/forgetting":      {[]string{"train/internal/probe", "internal/training/samplelimit"}, "it answers general prompts, and knows no training"},
+	"internal/training/speculation":  {[]string{"fsdp"}, "training and the planner share it"},
 	"internal/training/generalshape": {[]string{"data", "fsdp"}, "training and the planner share it"},
 	"internal/training/drift":        {[]string{"record", "internal/dataformat/generalprompts"}, "training and the report share it"},
 	"internal/training/samplelimit":  {nil, "training and the planner share it"},

@@ -19,6 +19,8 @@ const (
 	Memory   = "memory"
 	Overlap  = "overlap"
 	Pipeline = "pipeline"
+	// Drafts is taken only if no other fallback is possible, because each of the others also turns drafts off.
+	Drafts = "drafts"
 )
 
 // Hang is the Fault.Kind of a collective's timeout or a sticky error. The others are Graphs and Memory.
@@ -47,6 +49,9 @@ func (l List) count(kinds ...string) (n int) {
 
 // Apply changes the keys that are still open, and takes them out of the search for a plan.
 func (l List) Apply(s *config.Scaling, free *predict.Setting) {
+	if len(l) > 0 {
+		s.Speculation = "off"
+	}
 	if l.count(Graphs) > 0 && s.Graphs == auto {
 		s.Graphs = "off"
 	}
@@ -77,6 +82,8 @@ func (l List) ForGraphs(cause string) List {
 
 // Watch follows the faults and the progress of a run's attempts.
 type Watch struct {
+	Drafting bool // the current attempt's plan has drafts
+
 	fault    Fault // that ended the current attempt
 	hangs    int   // since the last progress
 	furthest int   // step
@@ -106,6 +113,9 @@ func (w *Watch) End(taken List, s config.Scaling, strategy string) (next List, i
 	w.fault = Fault{}
 	if n := taken.count(Memory); fault.Kind == Memory && chosen && n < maxMemorySteps {
 		return List{{Kind: Memory, Change: fmt.Sprintf("a plan with %d GiB less GPU memory", n+1), Error: fault.Error}}, false
+	} else if fault.Kind == Memory {
+		next = w.withoutDrafts(taken, fault)
+		return next, next == nil
 	} else if fault.Kind != Hang {
 		return nil, true
 	}
@@ -121,5 +131,16 @@ func (w *Watch) End(taken List, s config.Scaling, strategy string) (next List, i
 	if next == nil && chosen && strategy == string(fsdp.Pipeline) && taken.count(Pipeline) == 0 {
 		next = List{{Kind: Pipeline, Change: "a plan without the pipeline, if one fits", Error: fault.Error}}
 	}
+	if next == nil {
+		next = w.withoutDrafts(taken, fault)
+	}
 	return next, true
+}
+
+// withoutDrafts returns the fallback that only turns drafts off, if the attempt had any.
+func (w *Watch) withoutDrafts(taken List, fault Fault) List {
+	if !w.Drafting || taken.count(Drafts) > 0 {
+		return nil
+	}
+	return List{{Kind: Drafts, Change: autoplan.SpeculationKey + ": off", Error: fault.Error}}
 }

@@ -43,3 +43,26 @@ func TestRepeatedGPUFaultsSelectFallbacks(t *testing.T) {
 		}
 	}
 }
+
+func TestFallbacksTurnDraftsOff(t *testing.T) {
+	s := config.Scaling{Workers: 1, Graphs: "off", Speculation: auto} // no other fallback is possible
+	for _, kind := range []string{Memory, Hang} {
+		w := Watch{Drafting: true}
+		var taken List
+		for range 3 {
+			w.Fault(Fault{Kind: kind})
+			next, _ := w.End(taken, s, "no_shard")
+			taken = append(taken, next...)
+		}
+		if len(taken) != 1 || taken[0].Change != "scaling.speculation: off" {
+			t.Errorf("three faults of kind %s led to %+v", kind, taken)
+		}
+	}
+	for _, taken := range []List{nil, {{Kind: Drafts}}, {{Kind: Graphs}}, {{Kind: Memory}}} {
+		changed := s
+		taken.Apply(&changed, nil)
+		if (changed.Speculation == auto) != (taken == nil) {
+			t.Errorf("after %+v, scaling.speculation is %s", taken, changed.Speculation)
+		}
+	}
+}

@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/answer"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
@@ -31,17 +32,13 @@ type DataFlags struct {
 // readingKeys are the keys of the data section that DataFlags.Set accepts.
 var readingKeys = []string{"format", "sheet", "rows", "text_key", "template.text", "template.prompt", "template.completion", "template.chosen", "template.rejected", "template.each", "template.chat", "chat_template", "chat_rendering", "system", "loss", "long_rows", "whole_rows", "bad_rows", "include", "images.max_tokens", "images.column", "images.root", "images.link_target"}
 
-// setKeys applies the values of --set, which may name readingKeys, the keys of those sections and, with tools or rewards, codeKeys.
-func setKeys(b *config.Binding, set []string, hasCode bool, sections ...string) error {
+// setKeys applies the values of --set, which may name readingKeys, the other keys, and the keys of those sections.
+func setKeys(b *config.Binding, set, others []string, sections ...string) error {
 	var keys []string
 	for _, key := range readingKeys {
 		keys = append(keys, "data."+key)
 	}
-	for _, key := range codeKeys {
-		if hasCode {
-			keys = append(keys, "train.grpo."+key)
-		}
-	}
+	keys = append(keys, others...)
 	accepted := strings.Join(keys, ", ")
 	if sections != nil {
 		accepted = "the keys of " + strings.Join(sections, " and ") + ", and " + accepted
@@ -63,7 +60,7 @@ func (f DataFlags) Settings(a Console, paths []string) (data.Settings, error) {
 	}
 	b := config.Bind(&cfg)
 	cfg.Data.Path, cfg.Data.Format = paths, f.Format
-	err := setKeys(b, f.Set, false)
+	err := setKeys(b, f.Set, nil)
 	escapes.Warn(config.Config{Data: cfg.Data}, a.notef)
 	return cfg.Data, exit.User(cmp.Or(err, b.Check(), cfg.Data.CheckAnswers()))
 }
@@ -95,12 +92,20 @@ func (f modelFlags) withModel(a Console, cfg *config.Config, b *config.Binding, 
 		return err
 	}
 	defer func() { err = errors.Join(err, dev.Close()) }()
+	limits := on.Limits(s, fsdp.Mesh{})
+	memory := autoplan.Memory{Host: dev.Info().Memory, HostOverhead: on.HostOverhead(s)}
+	if limits != nil {
+		memory.GPU = dev.Info().Memory
+		memory.GPUOverhead = limits.Besides
+		memory.Host = limits.Host
+	}
+	problem := autoplan.Problem{Config: *cfg, Hardware: on.Profile(s), Memory: memory}
 	job.Model = train.Inference{
 		Model:     f.Model,
 		Base:      f.Base,
 		Precision: f.Precision,
 		Int8:      f.Quantize != nil,
-		Place:     train.Place{Apart: on.Limits(s, fsdp.Mesh{})},
+		Place:     train.Place{Apart: limits, DraftsFit: problem.DraftsFit()},
 		Device:    dev,
 	}
 	if cfg.Train.Inference == train.InferDrift {
@@ -147,4 +152,19 @@ func (f modelFlags) runAlone(a Console, k *kong.Context, j inferenceJob) error {
 	}
 	tally.Print(cfg.Train.Sample.Tokens, a.notef)
 	return cmp.Or(j.deliver(a, func(name string) ([]byte, error) { return files[name], nil }), task.Err(), reportErr)
+}
+
+// otherKeys returns the keys outside the data section that --set accepts even on one device.
+func (j inferenceJob) otherKeys() []string {
+	keys := []string{autoplan.SpeculationKey}
+	if j.hasCode {
+		for _, key := range codeKeys {
+			keys = append(keys, "train.grpo."+key)
+		}
+	}
+	return keys
+}
+
+func setsSpeculation(assignment string) bool {
+	return strings.HasPrefix(assignment, autoplan.SpeculationKey+"=")
 }

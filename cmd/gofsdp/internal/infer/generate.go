@@ -63,7 +63,7 @@ func (c *GenerateFlags) check(tokens *int, asRun bool) error {
 	if c.Batch != nil && *c.Batch < 1 {
 		errs = append(errs, errors.New("--batch: 0 is below the minimum, 1"))
 	}
-	setsRows := slices.ContainsFunc(c.Set, func(s string) bool { return !asRun && !c.hasTools() || strings.HasPrefix(s, "data.") })
+	setsRows := slices.ContainsFunc(c.Set, func(s string) bool { return !asRun && !c.hasTools() && !setsSpeculation(s) || setsData(s) })
 	switch {
 	case c.Input == nil && (c.Batch != nil || c.Format != data.FormatAuto || setsRows):
 		errs = append(errs, errors.New("--batch, --format and --set need --input"))

@@ -113,7 +113,7 @@ func (j inferenceJob) config(a Console, k *kong.Context, cluster string) (*confi
 		sections = nil
 		j.alone(&cfg.Train)
 	}
-	if err := setKeys(b, j.set, j.hasCode, sections...); err != nil {
+	if err := setKeys(b, j.set, j.otherKeys(), sections...); err != nil {
 		return nil, nil, err
 	}
 	escapes.Warn(cfg, a.notef)

@@ -22,7 +22,8 @@ type jsonReport struct {
 	MicroBatches int           `json:"micro_batches"`
 	Needed       int64         `json:"memory_needed_bytes"`
 	Available    int64         `json:"memory_available_bytes,omitempty"`
-	Fits         *bool         `json:"fits"` // nil if the memory size is unknown
+	Drafts       int64         `json:"draft_bytes,omitempty"` // per rank, beyond Needed
+	Fits         *bool         `json:"fits"`                  // nil if the memory size is unknown
 
 	Pipeline *pipelineSummary `json:"pipeline,omitempty"` // if that is the strategy
 	GRPO     *grpoSummary     `json:"grpo,omitempty"`     // if that is the objective
@@ -59,6 +60,7 @@ func (r *Report) WriteJSON(out io.Writer) error {
 		Steps: r.steps, TotalSeconds: r.totalSeconds(), Longest: r.longest, Derived: r.derivedValues(), Pipeline: r.pipeline(), GRPO: r.grpo(),
 	}
 	report.Padding = r.padding()
+	report.Drafts = r.draftBytes()
 	report.Built = r.problem.Builder.Built()
 	if memory.limit > 0 {
 		fits := r.Err() == nil

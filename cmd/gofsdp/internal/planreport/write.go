@@ -125,7 +125,11 @@ func (r *Report) writeMemory(w io.Writer) {
 	if rest > 0 {
 		row(rest, "more on another rank (host)")
 	}
-	row(r.plan.Bytes(), "total buffers")
+	drafts := r.draftBytes()
+	if drafts > 0 {
+		row(drafts, "drafts (only if they fit; the predictions assume no gain)")
+	}
+	row(r.plan.Bytes()+drafts, "total buffers")
 	if r.device.GPUs != nil {
 		for _, o := range r.device.GPUOverhead(s, r.plan.Mesh) {
 			if !o.Exact {
@@ -166,4 +170,12 @@ func (r *Report) writeTraffic(w io.Writer) {
 		}
 		fmt.Fprintf(w, "%15d  %9s  %s %v%s\n", t.Count, text.Bytes(t.Bytes), t.Kind, t.Axis, link)
 	}
+}
+
+// draftBytes returns the memory that the run adds to its plan for drafts.
+func (r *Report) draftBytes() int64 {
+	if r.Err() != nil {
+		return 0
+	}
+	return max(r.problem.WithDrafts(r.plan).Bytes()-r.plan.Bytes(), 0)
 }

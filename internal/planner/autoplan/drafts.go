@@ -1,0 +1,32 @@
+package autoplan
+
+import (
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/training/speculation"
+)
+
+// SpeculationKey turns drafts on and off.
+const SpeculationKey = "scaling.speculation"
+
+// draftFill is the share of memory that drafts may take from the headroom. Without it they would
+// never fit beside KV caches that have taken all other memory.
+const draftFill = 0.01
+
+// DraftsFit returns train.Place.DraftsFit, which is nil if drafts are off. It uses the Config, Hardware and Memory.
+func (p Problem) DraftsFit() func(*fsdp.Plan) bool {
+	if p.Config.Scaling.Speculation == "off" {
+		return nil
+	}
+	return func(plan *fsdp.Plan) bool { return p.fill(plan) <= predict.MaxFill(p.Hardware)+draftFill }
+}
+
+// WithDrafts returns the fullest rank's plan with the drafts that a run would add, or else plan itself.
+func (p Problem) WithDrafts(plan *fsdp.Plan) *fsdp.Plan {
+	if fits := p.DraftsFit(); fits != nil {
+		if drafting := speculation.Fit(plan.Options, fsdp.FullestPlan, fits); drafting != nil {
+			return drafting
+		}
+	}
+	return plan
+}
