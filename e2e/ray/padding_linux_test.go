@@ -1,44 +1,59 @@
 package e2e
 
 import (
-	"encoding/json"
 	"fmt"
 	"math"
 	"os"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/record"
 )
 
-// skewedChats trains adapters on simulated GPUs that skip most rows, and compares the losses with one CPU's.
+// skewedChats trains adapters on simulated GPUs that skip most rows and deal the others by tokens, with supervised
+// training and with GRPO. It compares the steps with one CPU's.
 func (s *suite) skewedChats(t *testing.T) {
 	var chats strings.Builder
-	for i := range 24 {
+	for i := range 48 {
 		const row = `{"messages": [{"role": "user", "content": "%d"}, {"role": "assistant", "content": "%s"}]}` + "\n"
-		fmt.Fprintf(&chats, row, i, strings.Repeat("z", 1+i*i*i/200))
+		fmt.Fprintf(&chats, row, i, strings.Repeat("z", 1+i*i*i/2400))
 	}
 	writeFile(t, s.client, "/root/project/skewed.jsonl", chats.String())
-	for _, job := range [][2]string{{"qwen.yaml", "skewed-base"}, {"skewed.yaml", "skewed-cpu"}} {
-		start(t, s.client.Command("env", "--chdir=project", "/opt/gofsdp/gofsdp", "train", job[0],
-			"--nodes=1", "--ranks=1", "--set=scaling.device=cpu", "--set=run.storage_path=trained", "--set=run.name="+job[1])).expect(t, 0)
-	}
-	defer os.RemoveAll(s.client.Path("/root/project/trained/skewed-base")) // later jobs would upload them
-	defer os.RemoveAll(s.client.Path("/root/project/trained/skewed-cpu"))
-	s.submit(t, "skewed.yaml", simBinary).expect(t, 0)
+	s.trainOnOneCPU(t, "qwen.yaml", "skewed-base")
+	t.Run("Supervised", func(t *testing.T) {
+		figures := s.compareWithOneCPU(t, "skewed.yaml").Figures
+		padding, _ := figures.PaddingShare.Get()
+		computed, _ := figures.ComputedPaddingShare.Get()
+		if computed > min(padding-0.1, 0.35) {
+			t.Errorf("%.2f of the batches and %.2f of the computed rows are padding, want most of it skipped", padding, computed)
+		}
+	})
+	t.Run("GRPO", func(t *testing.T) { s.compareWithOneCPU(t, "skewed-grpo.yaml") })
+}
 
-	got, want := losses(t, s.head.Path(runDir(t))), losses(t, s.client.Path("/root/project/trained/skewed-cpu"))
-	t.Logf("losses on simulated GPUs %v, on a CPU %v", got, want)
-	if len(got) != 3 || !slices.EqualFunc(got, want, func(a, b float64) bool { return math.Abs(a-b) <= lossTolerance*b }) {
-		t.Errorf("want three losses that agree within %g", lossTolerance)
-	}
-	var record struct {
-		Figures struct {
-			Padding  float64 `json:"padding_share"`
-			Computed float64 `json:"computed_padding_share"`
+// trainOnOneCPU runs a config on the client, and returns its run directory, which lasts until the test ends.
+func (s *suite) trainOnOneCPU(t *testing.T, config, name string) string {
+	dir := s.client.Path("/root/project/trained/" + name)
+	t.Cleanup(func() { check(t, os.RemoveAll(dir)) }) // later jobs would upload it
+	start(t, s.client.Command("env", "--chdir=project", "/opt/gofsdp/gofsdp", "train", config,
+		"--nodes=1", "--ranks=1", "--set=scaling.device=cpu", "--set=run.storage_path=trained", "--set=run.name="+name)).expect(t, 0)
+	return dir
+}
+
+// compareWithOneCPU runs a config of three steps on the cluster and on the client, and returns the cluster's record.
+func (s *suite) compareWithOneCPU(t *testing.T, config string) *record.Run {
+	s.submit(t, config, simBinary).expect(t, 0)
+	onGPUs, onCPU := s.head.Path(runDir(t)), s.trainOnOneCPU(t, config, "skewed-cpu")
+	for column, tolerance := range map[string]float64{"tokens": 0, "loss": lossTolerance, "grad_norm": 10 * lossTolerance} {
+		got, want := stepValues(t, onGPUs, column), stepValues(t, onCPU, column)
+		t.Logf("%s on simulated GPUs %v, on a CPU %v", column, got, want)
+		agree := func(a, b float64) bool { return math.Abs(a-b) <= tolerance*max(b, 0.1) } // GRPO's loss is near 0
+		if len(got) != 3 || got[2] == 0 || !slices.EqualFunc(got, want, agree) {
+			t.Errorf("want three values of %s that agree within %g", column, tolerance)
 		}
 	}
-	check(t, json.Unmarshal([]byte(readFile(t, s.head.Path(runDir(t)+"/run.json"))), &record))
-	if f := record.Figures; f.Computed > min(f.Padding-0.1, 0.35) {
-		t.Errorf("%.2f of the batches and %.2f of the computed rows are padding, want most of it skipped", f.Padding, f.Computed)
-	}
+	run, err := record.At(onGPUs).ReadRun()
+	check(t, err)
+	return run
 }

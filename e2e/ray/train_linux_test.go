@@ -36,14 +36,17 @@ func (s *suite) eightSimulatedGPUs(t *testing.T) {
 	}
 }
 
-func losses(t *testing.T, dir string) (list []float64) {
+func losses(t *testing.T, dir string) []float64 { return stepValues(t, dir, "loss") }
+
+// stepValues returns a column of progress.csv.
+func stepValues(t *testing.T, dir, column string) (list []float64) {
 	rows, err := csv.NewReader(strings.NewReader(readFile(t, dir+"/progress.csv"))).ReadAll()
 	check(t, err)
 	for _, row := range rows[1:] {
-		if cell := row[slices.Index(rows[0], "loss")]; cell != "" { // empty for an evaluation
-			loss, err := strconv.ParseFloat(cell, 64)
+		if cell := row[slices.Index(rows[0], column)]; cell != "" { // empty for an evaluation
+			value, err := strconv.ParseFloat(cell, 64)
 			check(t, err)
-			list = append(list, loss)
+			list = append(list, value)
 		}
 	}
 	return list

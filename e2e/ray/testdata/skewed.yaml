@@ -1,4 +1,4 @@
-# LoRA on chats of very different lengths, one for each of eight simulated GPUs.
+# LoRA on chats of very different lengths, two for each of eight simulated GPUs.
 model: trained/skewed-base/model
 data:
   path: [skewed.jsonl]
@@ -9,7 +9,7 @@ data:
 train:
   steps: 3
   batch: 8
-  max_examples_per_step: 8
+  max_examples_per_step: 16
   lr: 1e-2
   baseline: none
   lora:
