@@ -107,7 +107,7 @@ func (b *builder) gatherMaster(unit int) {
 	whole := b.Value("unsharded weights", device.F32, b.plan.Units[unit].Len)
 	b.plan.unsharded[unit] = whole.Buf
 	if b.plan.hasOwner(unit) {
-		b.broadcastMaster(whole, (unit-1)%b.plan.stages())
+		b.broadcastMaster(whole, b.plan.ownerOf(unit-1))
 		return
 	}
 	if b.plan.isSplitTable(unit) {

@@ -103,6 +103,9 @@ type Options struct {
 	Mesh     Mesh
 	Rank     int
 	Strategy Strategy // empty: no_shard
+	// SpreadBlocks gives the stages of a Pipeline equal shares of a hybrid model's attention blocks, and
+	// thus of its KV caches, for a few more ticks per pass. It needs a frozen model, and changes no bit.
+	SpreadBlocks bool
 	// KeepWeights keeps gathered weights from the forward for the backward
 	// (reshard_after_forward: false).
 	KeepWeights bool

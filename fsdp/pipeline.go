@@ -9,11 +9,11 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// The Pipeline strategy arranges the ranks of the Within axis in a ring of stages. Block l, with its
-// gradient and optimizer state, is stored only on stage l mod stages. Plan.rows describes the
+// The Pipeline strategy arranges the ranks of the Within axis in a ring of stages. A block, with its
+// gradient and optimizer state, is stored only on one stage; see pipeline_placement.go. Plan.rows describes the
 // rest: the adapters, which stay data-parallel, or else the tables of pipeline_tables.go.
 //
-// This file has the placement; pipeline_schedule.go has the programs.
+// This file has the units' storage; pipeline_schedule.go has the programs.
 
 // usesRing reports whether the plan is a Pipeline of several stages. On one rank, all strategies
 // have the same plan.
@@ -30,7 +30,7 @@ func (o *Options) hasOwner(unit int) bool { return o.usesRing() && 1 <= unit && 
 
 // isRemote reports whether another stage owns a unit.
 func (o *Options) isRemote(unit int) bool {
-	return o.hasOwner(unit) && (unit-1)%o.stages() != o.stage()
+	return o.hasOwner(unit) && o.ownerOf(unit-1) != o.stage()
 }
 
 // placementOf returns a unit's placement when the data-parallel units are placed as sp.
@@ -68,6 +68,8 @@ func (o *Options) CheckPipeline() error {
 	case layers == 0:
 	case layers < o.stages():
 		return fmt.Errorf("strategy: pipeline needs a block for each of its %d stages, but the model has %d; use fewer ranks, or the strategy auto", o.stages(), layers)
+	case o.SpreadBlocks && o.splitsTables():
+		return errors.New("block_placement: spread needs a frozen base; set it to auto, or set train.lora.rank")
 	case o.Adapter == nil && !o.FrozenWeights && o.Mesh.Along(Across) > 1:
 		return fmt.Errorf("mesh: %v %s without LoRA, because the blocks' gradients would cross nodes; set it to 1x%d, or the strategy to auto", o.Mesh, conflict, o.Mesh.Size())
 	}

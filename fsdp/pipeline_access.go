@@ -34,7 +34,7 @@ func (p *Plan) isMicroBatch(prog *Program) bool {
 
 // stageRotates reports whether any of this stage's blocks applies RoPE, and so reads the rotary tables.
 func (p *Plan) stageRotates() bool {
-	for l := p.stage(); l < p.Model.Layers; l += p.stages() {
+	for _, l := range p.blocksOf(p.stage()) {
 		if p.Model.Sublayers(l)[0].Rotary {
 			return true
 		}

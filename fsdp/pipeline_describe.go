@@ -16,7 +16,7 @@ func (p *Plan) DescribeStage() string {
 	counts := map[string]int{}
 	recompute := p.recomputeKinds()
 	first := p.firstTrainedBlock()
-	for layer := p.stage(); layer < p.Model.Layers; layer += p.stages() {
+	for _, layer := range p.blocksOf(p.stage()) {
 		kind := "attention"
 		if p.Model.Sublayers(layer)[0].State > 0 {
 			kind = "recurrent"

@@ -10,8 +10,14 @@ import (
 )
 
 func TestPipelineScheduleRunsBlocksInOrderAndReturnsHome(t *testing.T) {
+	t.Run("cyclic", func(t *testing.T) { checkSchedule(t, false) })
+	t.Run("spread", func(t *testing.T) { checkSchedule(t, true) })
+}
+
+func checkSchedule(t *testing.T, spread bool) {
 	for n := 2; n <= 16; n++ {
-		o := Options{Mesh: Mesh{1, n}, Strategy: Pipeline}
+		o := Options{Mesh: Mesh{1, n}, Strategy: Pipeline, SpreadBlocks: spread}
+		o.Model.DeltaNet.Pattern = "DDDA"
 		for o.Model.Layers = n; o.Model.Layers <= 80; o.Model.Layers++ {
 			for home := range n {
 				next := 0

@@ -20,7 +20,7 @@ const (
 //
 // Each micro-batch has a home stage, which gets its embedded rows and its losses. In between,
 // its residual stream moves on by one stage per tick, and runs one block per tick from when it
-// first reaches stage 0. The backward pass retraces that route.
+// first reaches stage 0, except at idle hops. The backward pass retraces that route.
 //
 // All stages emit the same collectives in the same order.
 type ringBuilder struct{ *builder }
@@ -32,14 +32,14 @@ type task struct{ layer, home, half int }
 type blockFunc func(t task, x device.Tensor) device.Tensor
 
 // ticks returns the number of ticks in a forward pass. The last micro-batch starts stages−1 ticks late.
-func (o *Options) ticks() int { return o.Model.Layers + o.stages() - 1 }
+func (o *Options) ticks() int { return o.hopOf(o.Model.Layers-1) + o.stages() }
 
 // workAt returns the home of the micro-batch that this stage holds at a tick, and the block to run
-// on it. The stage is idle if the model has no such block.
+// on it, or −1 if the stage is idle.
 func (o *Options) workAt(tick int) (layer, home int) {
 	n := o.stages()
 	start := (tick + n - o.stage()) % n // the tick at which this micro-batch runs block 0
-	return tick - start, (n - start) % n
+	return o.blockAt(tick - start), (n - start) % n
 }
 
 // wayHome returns the fewest shifts that take every micro-batch home after the last tick, and their direction.
@@ -82,14 +82,15 @@ func (r ringBuilder) backward(dxs []device.Tensor, first int, block blockFunc) [
 		return dxs
 	}
 	by := r.plan.directions()
-	for tick := len(by); tick >= first; tick-- {
+	firstTick := r.plan.hopOf(first)
+	for tick := len(by); tick >= firstTick; tick-- {
 		for half := range dxs {
 			emitDeferred := func() {}
 			if t, ok := r.beginTask(tick, half, first); ok {
 				r.onFilledRows(half, func() { dxs[half] = block(t, dxs[half]) })
 				emitDeferred = r.deferWeightGradients()
 			}
-			if tick > first {
+			if tick > firstTick {
 				r.onFilledRows(half, func() { dxs[half] = r.shift(dxs[half], -by[tick-1], "activation gradients", tick-1) })
 			}
 			emitDeferred()
@@ -102,7 +103,7 @@ func (r ringBuilder) backward(dxs []device.Tensor, first int, block blockFunc) [
 // first. It returns false if the stage is idle.
 func (r ringBuilder) beginTask(tick, half, first int) (t task, ok bool) {
 	layer, home := r.plan.workAt(tick)
-	if layer < first || layer >= r.plan.Model.Layers {
+	if layer < first {
 		return t, false
 	}
 	r.enter(1 + layer)

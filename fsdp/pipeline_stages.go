@@ -24,7 +24,7 @@ func FullestPlan(o Options) (*Plan, error) {
 	if !o.usesRing() {
 		return unverifiedPlan(o, complete)
 	}
-	stages := o.distinctStages()
+	stages := o.distinctStages(true)
 	if o.stages() <= maxPlannedStages {
 		stages = stages[:0]
 		for stage := range o.stages() {
@@ -64,7 +64,7 @@ func (p *Plan) MaxSavedParams() int64 {
 	owned := make([]int64, p.stages())
 	for _, param := range p.Trainable() {
 		if s := p.slot(param.Name); p.hasOwner(s.Unit) {
-			owned[(s.Unit-1)%p.stages()] += int64(s.Len())
+			owned[p.ownerOf(s.Unit-1)] += int64(s.Len())
 		} else {
 			divided += int64(s.Len())
 		}
@@ -73,16 +73,20 @@ func (p *Plan) MaxSavedParams() int64 {
 }
 
 // distinctStages returns stage 0, which starts first and recomputes the most, and the last stage
-// with each sequence of block types, which ends last and keeps the most activations.
-func (o *Options) distinctStages() []int {
+// with each sequence of block types, which ends last and keeps the most activations. Unless ordered is set,
+// sequences that differ only in their order count as one.
+func (o *Options) distinctStages(ordered bool) []int {
 	last := map[string]int{}
 	for stage := range o.stages() {
-		var types []byte
-		for l := stage; l < o.Model.Layers; l += o.stages() {
+		var types []string
+		for _, l := range o.blocksOf(stage) {
 			s := o.Model.Sublayers(l)
-			types = fmt.Appendln(types, s[0].ContextFLOPs, s[0].SavedWidth, s[1].SavedWidth)
+			types = append(types, fmt.Sprint(s[0].ContextFLOPs, s[0].SavedWidth, s[1].SavedWidth))
 		}
-		last[string(types)] = stage
+		if !ordered {
+			slices.Sort(types)
+		}
+		last[fmt.Sprint(types)] = stage
 	}
 	return slices.Compact(append([]int{0}, slices.Sorted(maps.Values(last))...))
 }

@@ -145,6 +145,8 @@ type Plan struct {
 	staging device.Tensor // F32, for what no program moves
 	// unquantized is where a GPU holds the rows of an int8 matrix while it quantizes them.
 	unquantized device.Tensor
+
+	trainingBuffers int // later Buffers belong to generation and the vision encoder
 }
 
 // NewPlan plans what o asks for and verifies the result.
@@ -186,7 +188,9 @@ func emitPlan(o Options, level detail) (*Plan, error) {
 	p.inputs()
 	p.pinned()
 	if o.Train {
-		p.Micro[0] = p.program("micro-batch (first)", p.micro(&p.Micro[0]))
+		if !p.omitsFirstMicro() {
+			p.Micro[0] = p.program("micro-batch (first)", p.micro(&p.Micro[0]))
+		}
 		if o.accumulates() && p.microProgram(1) == &p.Micro[1] {
 			p.Micro[1] = p.program("micro-batch", p.micro(&p.Micro[1]))
 		}
@@ -233,6 +237,7 @@ func emitPlan(o Options, level detail) (*Plan, error) {
 			})
 		}
 	}
+	p.trainingBuffers = len(p.Buffers)
 	p.decodePrograms(level)
 	p.towerPrograms()
 	p.spare = nil
@@ -287,6 +292,9 @@ func (p *Plan) StepCounts(microBatches int) iter.Seq2[*Program, int] {
 			agreements += microBatches
 		}
 		counts := []int{min(microBatches, 1), microBatches - 1 - last, last, 1, 1, agreements, 1}
+		if p.omitsFirstMicro() {
+			counts[1] += counts[0]
+		}
 		for i, prog := range []*Program{&p.Micro[0], &p.Micro[1], &p.LastMicro, &p.Reduce, &p.Norm, &p.Agree, &p.Update} {
 			if counts[i] > 0 && len(prog.Steps) > 0 && !yield(prog, counts[i]) {
 				return

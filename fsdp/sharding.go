@@ -14,6 +14,7 @@ import (
 type Sharding struct {
 	Mesh                string `yaml:"mesh" default:"" help:"Device mesh as AxB: A groups across nodes, each of B ranks within a node, such as 2x4. Empty uses nodes x ranks per node, or 1 x ranks with strategy: pipeline, where B is the number of stages."`
 	Strategy            string `yaml:"strategy" default:"full_shard" enum:"auto,no_shard,shard_optimizer,shard_grad_op,full_shard,hybrid_shard,hybrid_full_shard,pipeline" help:"Sharding strategy: no_shard is DDP, shard_optimizer ZeRO-1, shard_grad_op ZeRO-2 and full_shard FSDP (ZeRO-3). hybrid_shard (HSDP) shards within a node and replicates across nodes; hybrid_full_shard also shards optimizer state across nodes. pipeline gives each rank whole blocks and sends activations instead of weights, which suits small steps on slow links; it excludes compress, keep_gathered, offloaded parameters and train.offload_activations. auto picks the fastest that fits, along with train.micro_batch, train.recompute (with recompute_blocks, keep_attention_blocks and offload_activations), reshard_after_forward, keep_gathered, reduce_each_micro_batch, prefetch and, on GPUs, offload and mesh, unless those keys are set."`
+	BlockPlacement      string `yaml:"block_placement" default:"auto" enum:"auto,cyclic,spread" help:"Which of a pipeline's p stages stores block i. cyclic uses stage i mod p. spread skips a stage now and then, so that all stages share the KV caches of a hybrid model such as Qwen3.5; it needs a frozen base. auto is spread where GRPO or an inference job is predicted to be faster with it."`
 	ReshardAfterForward bool   `yaml:"reshard_after_forward" default:"true" help:"Free unsharded weights after the forward pass and all-gather them again for the backward pass."`
 	Prefetch            int    `yaml:"prefetch" default:"1" min:"0" help:"Number of FSDP units (a transformer block, the embedding or the head) to all-gather ahead of use. With overlap: full, the forward pass may gather more into idle memory."`
 	Offload             string `yaml:"offload" default:"none" enum:"none,optimizer,parameters,all" help:"CPU offload: keep master weights and optimizer state (optimizer), compute weights (parameters) or both (all) in host memory. Only useful on GPUs."`
@@ -56,6 +57,7 @@ func (s Sharding) Over(ranks int, o *Options) error {
 		o.Mesh = m
 	}
 	o.Strategy = Strategy(s.Strategy)
+	o.SpreadBlocks = s.BlockPlacement == "spread"
 	o.KeepWeights = !s.ReshardAfterForward
 	o.Prefetch = s.Prefetch
 	o.LateReduce = !s.ReduceEachMicro

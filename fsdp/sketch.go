@@ -10,7 +10,7 @@ import (
 // NewPlan, for comparing many options. It cannot be run: buffers have no addresses, and
 // steps wait for their inputs but not for reused memory. Its arena sizes are lower
 // bounds, usually within 2% of the plan's. For a Pipeline it outlines FullestPlan, from only
-// the stages that differ in their blocks.
+// the stages that differ in their blocks. With adapters and rollouts, Micro[1] also stands for an empty Micro[0].
 func Sketch(o Options) (*Plan, error) { return sketchStages(o, sketched) }
 
 // SketchTraining is a quicker Sketch for comparing training settings. It omits the passes of generation,
@@ -28,10 +28,35 @@ const (
 )
 
 func sketchStages(o Options, level detail) (*Plan, error) {
-	if o.usesRing() {
-		return fullestStage(o, o.distinctStages(), func(o Options) (*Plan, error) { return sketchRank(o, level) })
+	if !o.usesRing() {
+		return sketchRank(o, level)
 	}
-	return sketchRank(o, level)
+	// Stages whose spread blocks differ only in order train about equally fast. With long caches, however,
+	// a decoding tick takes as long as its attention block, so the others are sketched without training.
+	training := o.distinctStages(!o.SpreadBlocks)
+	stages := training
+	if level != sketchedTraining && o.Decoding.Seqs > 0 {
+		stages = o.distinctStages(true)
+	}
+	return fullestStage(o, stages, func(o Options) (*Plan, error) {
+		if !slices.Contains(training, o.Rank) {
+			o.Train = false
+			o.Eval = false
+		}
+		return sketchRank(o, level)
+	})
+}
+
+// sketchesRollouts reports whether p is a sketch of training on its own samples. Other sketches decide
+// the batches of existing configurations, so they must keep their figures.
+func (p *Plan) sketchesRollouts() bool {
+	return p.sketch && p.Decoding.Sample && (p.RowWeights || p.KnownRowWeights)
+}
+
+// omitsFirstMicro reports whether Micro[1] stands for Micro[0], which halves the cost of a sketch.
+// They differ only in how they gather the adapters and begin their gradients.
+func (p *Plan) omitsFirstMicro() bool {
+	return p.sketchesRollouts() && p.Adapter != nil && p.VariableBatch && p.accumulates()
 }
 
 func sketchRank(o Options, level detail) (*Plan, error) {
@@ -40,10 +65,15 @@ func sketchRank(o Options, level detail) (*Plan, error) {
 		return nil, err
 	}
 	p.placePersistent()
-	for m, lives := range p.lives() {
+	all := p.lives()
+	for m, lives := range all {
 		p.Arenas[m].Bytes += mostAlive(lives)
 	}
-	p.placeTransient(p.Arenas[device.Local].Scratch)
+	top := p.Arenas[device.Local].Scratch
+	if p.sketchesRollouts() { // their caches fill the memory, so the passes' activations below them count
+		top += mostAlive(slices.DeleteFunc(all[device.Local], func(l life) bool { return int(l.buf) <= p.trainingBuffers }))
+	}
+	p.placeTransient(top)
 	p.orderByDataFlow()
 	return p, nil
 }

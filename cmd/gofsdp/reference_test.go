@@ -163,7 +163,7 @@ var expertKeys = []string{
 	"train.export_rounding", "train.optimizer.stochastic_rounding", "train.grpo.generation_batch",
 	"scaling.graphs", "scaling.transport", "scaling.bind_cores", "scaling.isa",
 	"scaling.sharding.reshard_after_forward", "scaling.sharding.prefetch", "scaling.sharding.reduce_each_micro_batch",
-	"scaling.sharding.keep_gathered", "scaling.sharding.overlap", "scaling.sharding.generation_gather",
+	"scaling.sharding.keep_gathered", "scaling.sharding.overlap", "scaling.sharding.generation_gather", "scaling.sharding.block_placement",
 	"run.checkpoint.checkpoint_score_attribute", "run.checkpoint.checkpoint_score_order",
 	"run.processes.heartbeat_timeout", "run.processes.collective_timeout", "run.processes.kill_grace",
 	"run.processes.listen", "run.processes.advertise", "run.processes.interface",

@@ -160,6 +160,9 @@ func (p Problem) SpeedWarningFor(current predict.Candidate, unset predict.Settin
 
 // UnusedWarning names a setting that has no effect in the plan, or returns "".
 func UnusedWarning(p *fsdp.Plan) string {
+	if p.SpreadBlocks && !predict.CanSpread(&p.Options) {
+		return placementKey + ": spread has no effect, because the run is not a pipeline of a frozen hybrid model; remove the key"
+	}
 	if p.KeepAttention == 0 || p.RecomputeBlocks > 0 || p.Recompute == fsdp.RecomputeBlock {
 		return ""
 	}

@@ -244,6 +244,11 @@ func (p Problem) keep(saved *record.Auto) (c predict.Candidate, ok bool) {
 	if slots, ok := saved.Settings[slotsKey]; ok && p.Free.Has(predict.Slots) {
 		settings[slotsKey] = slots
 	}
+	// The saved slots may fit only with the saved placement. A choice that names none is cyclic.
+	staysPipeline := pipeline || search.Base.Strategy == fsdp.Pipeline
+	if placement, ok := saved.Settings[placementKey]; ok && p.Free.Has(predict.SpreadBlocks) && staysPipeline {
+		settings[placementKey] = placement
+	}
 	// A saved copy of the weights stays even if it no longer leaves headroom.
 	if gather, ok := saved.Settings[gatherKey]; ok && p.Free.Has(predict.GatherOnce) && p.Config.Train.Generates() {
 		settings[gatherKey] = gather

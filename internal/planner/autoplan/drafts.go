@@ -1,6 +1,7 @@
 package autoplan
 
 import (
+	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/training/speculation"
@@ -29,4 +30,22 @@ func (p Problem) WithDrafts(plan *fsdp.Plan) *fsdp.Plan {
 		}
 	}
 	return plan
+}
+
+// DraftBytes returns the memory that WithDrafts would add. Planning a pipeline again takes seconds, so with
+// adapters, whose LM head is not split, it counts only the rows of logits.
+func (p Problem) DraftBytes(plan *fsdp.Plan) int64 {
+	fits := p.DraftsFit()
+	if fits == nil || plan.Strategy != fsdp.Pipeline || plan.Adapter == nil {
+		return max(p.WithDrafts(plan).Bytes()-plan.Bytes(), 0)
+	}
+	withLogits := func(o fsdp.Options) (*fsdp.Plan, error) {
+		larger := &fsdp.Plan{Options: o, Arenas: plan.Arenas}
+		larger.Arenas[device.Local].Bytes += int64((o.Decoding.LogitRows-o.Decoding.Seqs)*o.Model.Vocab) * device.F32.Size()
+		return larger, nil
+	}
+	if drafting := speculation.Fit(plan.Options, withLogits, fits); drafting != nil {
+		return drafting.Bytes() - plan.Bytes()
+	}
+	return 0
 }

@@ -59,7 +59,7 @@ func TestGRPOSlotsFollowMemory(t *testing.T) {
 	if d := wide.Plan.Decoding; d.Seqs != 96 || d.CacheLen != 500+256 {
 		t.Errorf("with ample memory: %+v", d)
 	}
-	if n := narrow.Plan.Decoding.Seqs; n != 48 || narrow.Prediction.Rollout <= wide.Prediction.Rollout { // a slot takes 5.9 MiB
+	if n := narrow.Plan.Decoding.Seqs; n != 49 || narrow.Prediction.Rollout <= wide.Prediction.Rollout { // a slot takes 5.9 MiB
 		t.Errorf("%d slots take %v s, and 96 take %v s", n, narrow.Prediction.Rollout, wide.Prediction.Rollout)
 	}
 	if d := grpoChoice(t, grpoProblem(t, 8192, slotsKey+"=5")).Plan.Decoding; d.Seqs != 5 {

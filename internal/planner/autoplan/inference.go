@@ -47,8 +47,12 @@ func (c InferencePlan) String() string {
 	if c.Int8 {
 		precision += " with int8 weights"
 	}
+	layout := string(c.Strategy)
+	if c.SpreadBlocks && predict.CanSpread(&c.Options) {
+		layout += " with spread blocks"
+	}
 	return fmt.Sprintf("%s, in %s on %s as %v (%s), %d at once per rank", work,
-		precision, text.Count(c.Mesh.Size(), "rank"), c.Mesh, c.Strategy, batch)
+		precision, text.Count(c.Mesh.Size(), "rank"), c.Mesh, layout, batch)
 }
 
 // layouts returns o, which is for one rank, under each strategy that the configuration allows. The
@@ -62,14 +66,14 @@ func (p Inference) layouts(o fsdp.Options) (list []fsdp.Options, _ error) {
 		return nil, fmt.Errorf("scaling.sharding.%w", err)
 	}
 	if s.Sharding.Strategy != fsdp.AutoStrategy {
-		return []fsdp.Options{o}, nil
+		return p.placements(o), nil
 	}
 	add := func(strategy fsdp.Strategy, mesh fsdp.Mesh) {
 		variant := o
 		variant.Strategy = strategy
 		variant.Mesh = mesh
 		if variant.CheckPipeline() == nil {
-			list = append(list, variant)
+			list = append(list, p.placements(variant)...)
 		}
 	}
 	add(fsdp.NoShard, o.Mesh)
@@ -83,6 +87,16 @@ func (p Inference) layouts(o fsdp.Options) (list []fsdp.Options, _ error) {
 		add(fsdp.FullShard, o.Mesh)
 	}
 	return list, nil
+}
+
+// placements returns o and, if that could make room for more caches, o with spread blocks.
+func (p Inference) placements(o fsdp.Options) []fsdp.Options {
+	if o.Eval || p.Config.Scaling.Sharding.BlockPlacement != auto || !predict.CanSpread(&o) {
+		return []fsdp.Options{o}
+	}
+	spread := o
+	spread.SpreadBlocks = true
+	return []fsdp.Options{o, spread}
 }
 
 // withBatch returns o with that many sequences in a pass.
@@ -173,16 +187,24 @@ func (p Inference) widest(o fsdp.Options, batch int) (*fsdp.Plan, error) {
 	if plan, err := fsdp.Sketch(withBatch(o, 1)); err != nil || p.fill(plan) > limit {
 		return nil, err
 	}
-	for ; batch > 0; batch = batch * 3 / 4 {
+	var widest *fsdp.Plan
+	fits, tooLarge := 0, batch+1
+	for ; batch > fits; batch = (fits + tooLarge) / 2 {
 		plan, err := fsdp.Sketch(withBatch(o, batch))
 		if err == nil && p.fill(plan) <= limit {
 			plan, err = fsdp.FullestPlan(plan.Options)
 		}
-		if err != nil || p.fill(plan) <= limit {
-			return plan, err
+		if err != nil {
+			return nil, err
 		}
+		if p.fill(plan) > limit {
+			tooLarge = batch
+			continue
+		}
+		widest = plan
+		fits = batch
 	}
-	return nil, nil
+	return widest, nil
 }
 
 // perRank returns the busiest rank's prompts or sequences.

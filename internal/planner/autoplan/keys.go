@@ -34,14 +34,15 @@ var keys = []key{
 }
 
 const (
-	overlapKey = "scaling.sharding.overlap"
-	meshKey    = "scaling.sharding.mesh"
-	gatherKey  = "scaling.sharding.generation_gather"
-	slotsKey   = "train.grpo.generation_batch"
+	overlapKey   = "scaling.sharding.overlap"
+	meshKey      = "scaling.sharding.mesh"
+	gatherKey    = "scaling.sharding.generation_gather"
+	placementKey = "scaling.sharding.block_placement"
+	slotsKey     = "train.grpo.generation_batch"
 )
 
 // optionalKeys are recorded only if a search departs from their defaults.
-var optionalKeys = []string{meshKey, gatherKey, slotsKey}
+var optionalKeys = []string{meshKey, placementKey, gatherKey, slotsKey}
 
 // prefetch returns the key's default for a single rank, which ignores it.
 func prefetch(o *fsdp.Options) any {
@@ -102,6 +103,9 @@ func Unset(cfg config.Config, sources map[string]config.Source) (unset predict.S
 	if cfg.Train.Generates() && cfg.Train.GRPO.GenerationBatch == 0 {
 		unset |= predict.Slots
 	}
+	if cfg.Train.Generates() && cfg.Scaling.Sharding.BlockPlacement == auto {
+		unset |= predict.SpreadBlocks
+	}
 	return unset | predict.Strategy
 }
 
@@ -113,7 +117,7 @@ func Free(cfg config.Config, sources map[string]config.Source) predict.Setting {
 // searched returns the part of unset that a search may change under cfg's strategy.
 func searched(cfg config.Config, unset predict.Setting) predict.Setting {
 	if cfg.Scaling.Sharding.Strategy != fsdp.AutoStrategy {
-		return unset & (predict.HeadRows | predict.Overlap | predict.GatherOnce | predict.Slots)
+		return unset & (predict.HeadRows | predict.Overlap | predict.GatherOnce | predict.Slots | predict.SpreadBlocks)
 	}
 	return unset
 }
@@ -131,6 +135,9 @@ func Settings(o fsdp.Options, selected predict.Setting) map[string]string {
 	}
 	if selected.Has(predict.GatherOnce) && o.Decoding.GatherOnce {
 		settings[gatherKey] = "once"
+	}
+	if selected.Has(predict.SpreadBlocks) && o.SpreadBlocks {
+		settings[placementKey] = "spread"
 	}
 	if selected.Has(predict.Slots) {
 		settings[slotsKey] = fmt.Sprint(o.Decoding.Seqs)

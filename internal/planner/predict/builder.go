@@ -69,14 +69,14 @@ type variant struct {
 	offload                                           fsdp.Offload
 	keepWeights, keepStepWeights, lateReduce, overlap bool
 	recomputeBlocks, keepAttention                    int
-	offloadActivations                                bool
+	offloadActivations, spreadBlocks                  bool
 }
 
 func variantOf(o fsdp.Options) variant {
 	return variant{
 		o.Strategy, o.Mesh, o.Decoding,
 		o.Seqs, o.HeadRows, o.Prefetch, o.Recompute, o.Offload, o.KeepWeights, o.KeepStepWeights, o.LateReduce, o.Overlap,
-		o.RecomputeBlocks, o.KeepAttention, o.OffloadActivations,
+		o.RecomputeBlocks, o.KeepAttention, o.OffloadActivations, o.SpreadBlocks,
 	}
 }
 

@@ -110,9 +110,9 @@ func (t *tuner) withKnownGeneration(c Candidate) Candidate {
 	return t.withFill(c)
 }
 
-func (t *tuner) withFill(c Candidate) Candidate {
-	c.fill = t.fill(c.Plan)
-	c.Fits, c.headroom = c.fill <= 1, c.fill <= t.maxFill()
+func (s Search) withFill(c Candidate) Candidate {
+	c.fill = s.fill(c.Plan)
+	c.Fits, c.headroom = c.fill <= 1, c.fill <= s.maxFill()
 	return c
 }
 

@@ -124,6 +124,38 @@ func (s Search) forPipeline() Search {
 	return s
 }
 
+// Near narrows the search for an estimate, given the choice for a slightly different job. If that is a pipeline
+// and a device still cannot hold the model, it keeps the ring and the micro-batch, because pipelines are slow to sketch.
+func (s Search) Near(chosen fsdp.Options) Search {
+	o := &s.Base
+	if chosen.Strategy != fsdp.Pipeline || s.holdsUnshardedWeights(&fsdp.Plan{Options: *o}) {
+		return s
+	}
+	s.Free &^= Strategy | MicroBatch | HeadRows | Overlap
+	o.Strategy = chosen.Strategy
+	o.Mesh = chosen.Mesh
+	o.MicroBatches = ceilDiv(o.Seqs*o.MicroBatches, chosen.Seqs)
+	o.Seqs = chosen.Seqs
+	o.HeadRows = chosen.HeadRows
+	o.Overlap = chosen.Overlap
+	if o.Int8 == chosen.Int8 && (o.Adapter == nil || o.Adapter.NF4 == chosen.Adapter.NF4) { // training has the same memory
+		s.Free &^= Recompute
+		o.Recompute = chosen.Recompute
+		o.RecomputeBlocks = chosen.RecomputeBlocks
+		o.KeepAttention = chosen.KeepAttention
+	}
+	if chosen.SpreadBlocks {
+		s.Free &^= SpreadBlocks
+		o.SpreadBlocks = true
+	}
+	return s
+}
+
+// CanSpread reports whether o is a pipeline whose caches fsdp.Options.SpreadBlocks may balance.
+func CanSpread(o *fsdp.Options) bool {
+	return o.Strategy == fsdp.Pipeline && o.Mesh.Size() > 1 && (o.Adapter != nil || o.FrozenWeights) && o.Model.Recurrent()
+}
+
 // blockStride returns the step in which counts of blocks are searched. In a pipeline, only a block
 // for every stage relieves the fullest one.
 func blockStride(o *fsdp.Options) int {

@@ -26,7 +26,7 @@ func newRolloutCandidate(s Search) *rolloutCandidate {
 }
 
 // byRolloutTime compares the strategies for steps that begin with a rollout. It ranks sketches first,
-// and then searches the leader's strategy again with full plans, until the leader is one of those.
+// and then plans the leader in full, until the leader is a full plan.
 func (s Search) byRolloutTime() ([]Candidate, error) {
 	var dataParallel, pipelines []*rolloutCandidate
 	one := s
@@ -40,6 +40,11 @@ func (s Search) byRolloutTime() ([]Candidate, error) {
 			pipelines = append(pipelines, newRolloutCandidate(one))
 		}
 	}
+	if s.Quick && s.rough && s.Free.Has(Strategy) {
+		if all, err := s.tuneFavorites(dataParallel, pipelines); err != nil || all != nil {
+			return all, err
+		}
+	}
 	err := s.tuneOffloads(dataParallel, pipelines)
 	group := slices.Concat(dataParallel, pipelines)
 	for err == nil { // each round ends the rough search of one strategy
@@ -48,11 +53,58 @@ func (s Search) byRolloutTime() ([]Candidate, error) {
 		if s.rough || !leader.rough {
 			return all, nil
 		}
-		*leader = *newRolloutCandidate(leader.Search)
-		leader.rough = false
-		err = s.tuneOffloads([]*rolloutCandidate{leader}, nil)
+		err = s.planLeader(leader)
 	}
 	return nil, err
+}
+
+// planLeader replaces r's best sketch by a full plan. Sketches are optimistic, so if the same settings fit and
+// are as fast as their sketch, no others are faster. Otherwise it searches the strategy again with full plans.
+func (s Search) planLeader(r *rolloutCandidate) error {
+	sketch := r.best
+	*r = *newRolloutCandidate(r.Search)
+	r.rough = false
+	if sketch.headroom {
+		t := newTuner(r.Search)
+		c := t.plan(sketch.Plan.Options)
+		t.restorePrograms(c)
+		if t.err != nil {
+			return t.err
+		}
+		if c.Plan != nil && !sketch.beats(c.slowerBy(sketch.Prediction.Rollout)) {
+			c, err := s.withRollout(c)
+			if err != nil || c.headroom {
+				r.best = c
+				return err
+			}
+		}
+	}
+	return s.tuneOffloads([]*rolloutCandidate{r}, nil)
+}
+
+// tuneFavorites shortens a quick search with adapters to the strategies that nearly always win: the pipelines if a
+// device cannot hold the base, and otherwise a replicated base. It returns nil if their memory is too short for that.
+func (s Search) tuneFavorites(dataParallel, pipelines []*rolloutCandidate) ([]Candidate, error) {
+	group, minSlots := pipelines, 1
+	if s.holdsUnshardedWeights(&fsdp.Plan{Options: s.Base}) {
+		group = dataParallel[:1]
+		minSlots = s.Base.Decoding.Seqs / 2
+	}
+	if s.Base.Adapter == nil || len(group) == 0 {
+		return nil, nil
+	}
+	var favorites []*rolloutCandidate
+	for _, r := range group {
+		favorites = append(favorites, newRolloutCandidate(r.Search))
+	}
+	if err := s.tuneOffloads(favorites, nil); err != nil {
+		return nil, err
+	}
+	all := bestOf(favorites)
+	if c := Choose(all); !c.headroom || c.Plan.Decoding.Seqs < minSlots || GathersPerToken(c.Plan) {
+		return nil, nil
+	}
+	return all, nil
 }
 
 // tuneOffloads finds the best plan of each strategy. KV caches share the memory of the activations, so
@@ -148,14 +200,27 @@ func (s Search) tuneRollouts(group []*rolloutCandidate, round []*tuner, rival Ca
 	if err != nil {
 		return err
 	}
-	inParallel(len(list), func(i int) { list[i] = s.withWorkload(list[i]) })
+	errs := make([]error, len(list))
+	inParallel(len(list), func(i int) { list[i], errs[i] = s.withRollout(list[i]) })
+	if err := cmp.Or(errs...); err != nil {
+		return err
+	}
 	for i, c := range list {
-		c = c.slowerBy(c.Prediction.Rollout)
 		if r := tuned[i]; r.best.Plan == nil || Choose([]Candidate{r.best, c}).Plan == c.Plan {
 			r.best = c
 		}
 	}
 	return nil
+}
+
+// withRollout gives a tuned candidate its final slots, and adds their generation to its prediction and rank.
+func (s Search) withRollout(c Candidate) (Candidate, error) {
+	c, err := s.fitSlots(c)
+	if err != nil {
+		return c, err
+	}
+	c = s.withWorkload(c)
+	return c.slowerBy(c.Prediction.Rollout), nil
 }
 
 // mayBeat reports whether t's generation leaves it a chance against rival.
@@ -182,7 +247,8 @@ func (r *rolloutCandidate) newTuner(offload fsdp.Offload, rival Candidate) (*tun
 	if rival.headroom && !r.gainsSlots(offload, s.Free.Has(GatherOnce) && !GathersPerToken(rival.Plan)) {
 		return nil, nil
 	}
-	g, err := r.widestGeneration(offload)
+	g, err := r.fastestGeneration(offload)
+	s.Base.SpreadBlocks = r.Base.SpreadBlocks
 	switch {
 	case err != nil:
 		return nil, err
@@ -196,9 +262,10 @@ func (r *rolloutCandidate) newTuner(offload fsdp.Offload, rival Candidate) (*tun
 		if r.best.headroom && g.seconds*worthwhile > r.best.Prediction.Rollout {
 			return nil, nil
 		}
-		s.Base.Decoding.Seqs, s.Base.Decoding.GatherOnce = g.Seqs, g.GatherOnce
+		s.Base.Decoding.Seqs = r.tuningSlots(g.Seqs)
+		s.Base.Decoding.GatherOnce = g.GatherOnce
 	}
-	s.Free &^= Slots
+	s.Free &^= Slots | SpreadBlocks
 	s.keepsWeights = !s.addsWeightOffload(offload) // the tuner does not see what that costs generation
 	t := newTuner(s)
 	t.rolloutSeconds = g.seconds

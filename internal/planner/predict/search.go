@@ -171,7 +171,11 @@ func (s Search) Best() (Candidate, error) {
 	if !c.sketched {
 		s.keepResult(c.Plan)
 	}
-	return s.withWorkload(c), nil
+	c = s.withWorkload(c)
+	if passes := s.Rollout.extraForwardPasses(); c.sketched && passes > 0 { // a sketch lacks their program
+		c.Prediction.add(s.Workload().Evaluation(c.Plan, s.Hardware, s.RanksPerNode), passes*s.Rollout.MicroBatches(&c.Plan.Options))
+	}
+	return c, nil
 }
 
 // Rough is a quicker Best. It compares only sketches, and plans just the winner in full,

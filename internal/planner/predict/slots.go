@@ -1,51 +1,134 @@
 package predict
 
 import (
+	"math/bits"
+	"strings"
+
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 )
-
-// slotCounts are the values of Decoding.Seqs that a search tries below Base's. A slot is the KV cache
-// and the recurrent state of one sequence.
-var slotCounts = []int{96, 64, 48, 32, 24, 16, 12, 8, 6, 4, 3, 2, 1}
 
 // rolloutGeneration is a way to generate a rollout. The zero value stands for none that fits.
 type rolloutGeneration struct {
 	fsdp.Decoding
 	gathersPerToken bool
-	seconds         float64 // per step
+	seconds         float64    // per step
+	smallest        *fsdp.Plan // a sketch or plan of it with the smallest training settings
 }
 
-// slotMemory describes the memory of a sketch or plan by its number of slots.
+// slotMemory describes the memory of a sketch or plan by its number of slots. A slot is the KV cache
+// and the recurrent state of one sequence.
 type slotMemory struct {
-	plan  *fsdp.Plan // without programs
-	state stateBytes
-	bytes int64 // of all its slots
+	plan   *fsdp.Plan // without programs
+	state  stateBytes
+	stages []stageSlots
+}
+
+// stageSlots is the device memory of one stage during generation, in bytes.
+type stageSlots struct {
+	total   int64
+	perSlot int64
+	prefill int64 // the activations below the caches
 }
 
 func slotMemoryOf(p *fsdp.Plan) slotMemory {
-	m := slotMemory{withoutPrograms(p), stateOf(p), int64(p.Decoding.Seqs*p.Model.Vocab) * device.F32.Size()} // the logits
-	for _, b := range p.Buffers {
-		if b.Kind == fsdp.Caches {
-			m.bytes += b.Bytes
-		}
+	m := slotMemory{plan: withoutPrograms(p), state: stateOf(p)}
+	for _, stage := range p.Stages() {
+		m.stages = append(m.stages, stageSlotsOf(stage))
 	}
 	return m
 }
 
-// slotsWithHeadroom returns the most slots, up to m's own, that leave headroom if that many other bytes are freed,
-// or 0. It is too hopeful where training needs more memory than generation.
-func (s Search) slotsWithHeadroom(m slotMemory, freed int64) int {
-	has := m.plan.Decoding.Seqs
-	if s.hasHeadroomWithout(m.plan, freed) {
-		return has
+func stageSlotsOf(p *fsdp.Plan) stageSlots {
+	local := p.Arenas[device.Local]
+	perSlot := int64(p.Model.Vocab) * device.F32.Size() // the logits
+	start, end := local.Bytes, local.Scratch            // of generation's buffers in the tail
+	for _, b := range p.Buffers {
+		if b.Lasts && b.In == device.Local && b.Off >= local.Scratch {
+			start = min(start, b.Off)
+			end = max(end, b.Off+b.Bytes)
+		}
+		if b.Kind != fsdp.Caches {
+			continue
+		}
+		slots := int64(p.Decoding.Seqs)
+		if strings.Contains(b.Name, " state") { // it has a spare slot
+			slots++
+		}
+		perSlot += b.Bytes / slots
 	}
-	for _, n := range slotCounts {
-		if s.Free.Has(Slots) && n < has && s.hasHeadroomWithout(m.plan, freed+m.bytes*int64(has-n)/int64(has)) {
+	used, _ := p.Apart()
+	return stageSlots{total: used - (local.Bytes - end), perSlot: perSlot, prefill: start - local.Scratch}
+}
+
+// withSlots returns o with that many slots, and the prefill passes for them.
+func (s Search) withSlots(o fsdp.Options, slots int) fsdp.Options {
+	o.Decoding.Seqs = slots
+	o.Decoding.Prefill = s.Base.Decoding.Prefill
+	return withWidePrefill(o)
+}
+
+// slotsWithHeadroom returns the most slots, up to Base's, with which generation leaves headroom if that many
+// other bytes are freed, or 0. Training may need more memory.
+func (s Search) slotsWithHeadroom(m slotMemory, freed int64) int {
+	has := m.plan.Decoding
+	rows := int64(has.Seqs * has.Prefill)
+	used, _ := m.plan.Apart()
+	for n := s.Base.Decoding.Seqs; n > 0; n-- {
+		addedRows := int64(n*s.withSlots(s.Base, n).Decoding.Prefill) - rows
+		var need int64
+		for _, stage := range m.stages {
+			// Only some activations grow with the rows, so fewer rows are not counted on to free any.
+			need = max(need, stage.total+stage.perSlot*int64(n-has.Seqs)+stage.prefill*max(addedRows, 0)/rows)
+		}
+		if s.hasHeadroomWithout(m.plan, used-need+freed) {
 			return n
+		}
+		if !s.Free.Has(Slots) {
+			break
 		}
 	}
 	return 0
+}
+
+// tuningSlots returns the slots beside which training is tuned, given the most that fit beside its smallest settings.
+// Rounding down to 1, 2, 3, 4, 6, 8, 12 and so on leaves room for the buffers of collectives, which do not
+// share the caches' memory, and lets searches reuse their sketches. fitSlots then takes what is left.
+func (s Search) tuningSlots(slots int) int {
+	if slots == s.Base.Decoding.Seqs {
+		return slots
+	}
+	dropped := max(bits.Len(uint(slots))-2, 0)
+	return slots >> dropped << dropped
+}
+
+// fitSlots returns c with the most slots that leave headroom beside its training settings, or c itself
+// if no other number does. The result keeps c's prediction of training.
+func (s Search) fitSlots(c Candidate) (Candidate, error) {
+	const maxBuilds = 3
+	level := fullPlan
+	if c.sketched {
+		level = wholeSketch
+	}
+	p, limit := c.Plan, s.Base.Decoding.Seqs
+	for range maxBuilds {
+		slots := min(s.slotsWithHeadroom(slotMemoryOf(p), 0), limit)
+		has := c.Plan.Decoding.Seqs
+		if slots == 0 || c.headroom && slots <= has || !c.headroom && slots >= has {
+			break
+		}
+		var err error
+		if p, err = s.build(s.withSlots(p.Options, slots), level); err != nil {
+			return c, err
+		}
+		if s.fill(p) > s.maxFill() {
+			limit = slots - 1
+			continue
+		}
+		c.Plan = p
+		c = s.withFill(c)
+	}
+	return c, nil
 }
 
 // gainsSlots reports whether the bytes that offload frees could hold more slots than r has had, beside
@@ -60,11 +143,34 @@ func (r *rolloutCandidate) gainsSlots(offload fsdp.Offload, needsCopy bool) bool
 			freed += m.state.weights
 		}
 		once := m.plan.Decoding.GatherOnce
-		if (once || !needsCopy) && r.slotsWithHeadroom(m, freed) > r.slots[once] {
+		if (once || !needsCopy) && r.tuningSlots(r.slotsWithHeadroom(m, freed)) > r.slots[once] {
 			return true
 		}
 	}
 	return false
+}
+
+// fastestGeneration is widestGeneration, but first settles a free SpreadBlocks in r.Base. A pipeline spreads its
+// blocks if it lacks slots, and the further ones save more than the added ticks cost generation and training.
+func (r *rolloutCandidate) fastestGeneration(offload fsdp.Offload) (rolloutGeneration, error) {
+	maySpread := r.Free.Has(SpreadBlocks) && CanSpread(&r.Base)
+	cyclic, err := r.widestGeneration(offload)
+	if err != nil || !maySpread || cyclic.Seqs == r.Base.Decoding.Seqs {
+		return cyclic, err
+	}
+	r.Free &^= SpreadBlocks
+	r.Base.SpreadBlocks = true
+	spread, err := r.widestGeneration(offload)
+	if err != nil || cyclic.Seqs == 0 || spread.Seqs > cyclic.Seqs && r.stepSeconds(spread)*minGain < r.stepSeconds(cyclic) {
+		return spread, err
+	}
+	r.Base.SpreadBlocks = false
+	return cyclic, nil
+}
+
+// stepSeconds predicts g together with its smallest training settings.
+func (s Search) stepSeconds(g rolloutGeneration) float64 {
+	return g.seconds + s.rankedWorkload().model(g.smallest, s.Hardware, s.RanksPerNode).step(g.smallest.Stages()).Step
 }
 
 // widestGeneration returns the generation with the most slots that leave headroom beside the smallest
@@ -83,7 +189,7 @@ func (r *rolloutCandidate) widestGeneration(offload fsdp.Offload) (g rolloutGene
 		return g, err
 	}
 	r.slots[p.Decoding.GatherOnce] = max(r.slots[p.Decoding.GatherOnce], p.Decoding.Seqs)
-	g = rolloutGeneration{p.Decoding, GathersPerToken(p), r.Rollout.Seconds(p, r.Hardware, r.RanksPerNode)}
+	g = rolloutGeneration{p.Decoding, GathersPerToken(p), r.Rollout.Seconds(p, r.Hardware, r.RanksPerNode), p}
 	if gatherProgram(p) == nil { // the weights are in place anyway
 		g.GatherOnce = r.Base.Decoding.GatherOnce
 	}
@@ -93,10 +199,9 @@ func (r *rolloutCandidate) widestGeneration(offload fsdp.Offload) (g rolloutGene
 // mostSlots returns a sketch or plan of base's smallest training settings with as many slots as leave
 // headroom, or nil. The number follows from the bytes of one sketch, and one plan confirms it.
 func (r *rolloutCandidate) mostSlots(base fsdp.Options) (*fsdp.Plan, error) {
-	for _, o := range r.Free.Smallest(base) {
+	for _, o := range (r.Free &^ SpreadBlocks).Smallest(base) {
 		build := func(slots int, level detail) (*fsdp.Plan, error) {
-			o.Decoding.Seqs = slots
-			return r.build(withWidePrefill(o), level)
+			return r.build(r.withSlots(o, slots), level)
 		}
 		p, err := build(base.Decoding.Seqs, wholeSketch)
 		if err != nil {
@@ -109,8 +214,7 @@ func (r *rolloutCandidate) mostSlots(base fsdp.Options) (*fsdp.Plan, error) {
 		if r.fill(p)*narrowMiss < r.maxFill() {
 			return p, nil
 		}
-		// A sketch omits the activations and gather buffers that lie below the caches, so the full
-		// plan may correct the number once.
+		// A sketch is a lower bound, so the full plan may correct the number once.
 		slots := r.slotsWithHeadroom(memory, 0)
 		if slots > 0 && !r.rough {
 			if p, err = build(slots, fullPlan); err != nil {

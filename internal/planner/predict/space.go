@@ -28,6 +28,7 @@ const (
 	KeepAttention
 	OffloadActivations // on GPUs only
 	Slots              // Decoding.Seqs, with a Rollout: lowered if memory is short
+	SpreadBlocks       // with a Rollout: set if a pipeline gains by the further slots
 
 	// Activations refine Recompute, and are searched only together with it.
 	Activations = RecomputeBlocks | KeepAttention | OffloadActivations
@@ -56,6 +57,9 @@ func (s Setting) Smallest(o fsdp.Options) []fsdp.Options {
 	}
 	if s.Has(Slots) {
 		o.Decoding.Seqs = 1
+	}
+	if s.Has(SpreadBlocks) && CanSpread(&o) {
+		o.SpreadBlocks = true
 	}
 	if s.Has(Prefetch) {
 		o.Prefetch = 0

@@ -14,9 +14,13 @@ func (m *costModel) replay(stages []*fsdp.Plan, prog *fsdp.Program) Prediction {
 	}
 	var timelines []*timeline
 	for _, plan := range stages {
+		own := programNamed(plan, prog.Name)
+		if own == nil { // a sketch of spread blocks has some stages only for generation
+			continue
+		}
 		model := *m
 		model.plan = plan
-		timelines = append(timelines, newTimeline(&model, programNamed(plan, prog.Name).Steps))
+		timelines = append(timelines, newTimeline(&model, own.Steps))
 	}
 	return runStages(timelines)
 }

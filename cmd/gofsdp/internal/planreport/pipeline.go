@@ -15,6 +15,7 @@ type pipelineSummary struct {
 	Stages      int     `json:"stages"`
 	FullestRank int     `json:"fullest_rank"` // the rank that the report describes
 	IdleShare   float64 `json:"idle_share"`   // predicted
+	Spread      bool    `json:"spread_blocks"`
 }
 
 // pipeline returns nil unless the run is a pipeline of several stages.
@@ -22,7 +23,12 @@ func (r *Report) pipeline() *pipelineSummary {
 	if r.plan.Strategy != fsdp.Pipeline || r.plan.Mesh.Size() == 1 {
 		return nil
 	}
-	return &pipelineSummary{r.plan.Mesh.Along(fsdp.Within), r.plan.Rank, r.chosen.Prediction.Idle / r.chosen.Prediction.Step}
+	return &pipelineSummary{
+		Stages:      r.plan.Mesh.Along(fsdp.Within),
+		FullestRank: r.plan.Rank,
+		IdleShare:   r.chosen.Prediction.Idle / r.chosen.Prediction.Step,
+		Spread:      r.plan.SpreadBlocks && predict.CanSpread(&r.plan.Options),
+	}
 }
 
 func (r *Report) writePipeline(w io.Writer) {
@@ -33,6 +39,9 @@ func (r *Report) writePipeline(w io.Writer) {
 	blocks := text.Count(layers/p.Stages, "block")
 	if layers%p.Stages != 0 {
 		blocks = fmt.Sprintf("%d or %d blocks", layers/p.Stages, layers/p.Stages+1)
+	}
+	if p.Spread {
+		blocks += ", spread so that they share the KV caches"
 	}
 	compute := r.chosen.Prediction.Compute / r.chosen.Prediction.Step
 	fmt.Fprintf(w, "pipeline: %d stages of %s; memory is that of rank %d, the fullest\n", p.Stages, blocks, p.FullestRank)

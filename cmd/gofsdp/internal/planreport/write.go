@@ -177,5 +177,5 @@ func (r *Report) draftBytes() int64 {
 	if r.Err() != nil {
 		return 0
 	}
-	return max(r.problem.WithDrafts(r.plan).Bytes()-r.plan.Bytes(), 0)
+	return r.problem.DraftBytes(r.plan)
 }
