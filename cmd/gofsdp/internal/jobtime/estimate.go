@@ -40,7 +40,8 @@ type Estimate struct {
 	HeadDisk int64   `json:"head_disk_bytes"` // the peak size of the results there
 	Rates    []Rate  `json:"assumed_rates"`   // those that the phases use
 
-	OneNode *OneNode `json:"one_node,omitempty"` // if that is nearly as fast
+	OneNode *OneNode  `json:"one_node,omitempty"` // if that is nearly as fast
+	Shorter []Shorter `json:"shorter,omitempty"`  // see Job.ShorterGRPO
 
 	Step      float64 `json:"-"` // seconds
 	Hardware  string  `json:"-"`
@@ -120,6 +121,7 @@ func (e Estimate) Write(w io.Writer) {
 		fmt.Fprintf(w, "%s%s %g %s", separator, r.Name, r.Value, r.Unit)
 	}
 	fmt.Fprintln(w)
+	e.WriteShorter(w)
 }
 
 // Format rounds a duration to the precision that a prediction has.

@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 )
 
@@ -79,6 +81,14 @@ func (r *Report) stepTokens() float64 {
 		return rows * fill
 	}
 	return rows
+}
+
+// shorterGRPO returns what would shorten the job of e. A resumed run gets no advice, because it keeps its settings.
+func (r *Report) shorterGRPO(e jobtime.Estimate) []jobtime.Shorter {
+	if r.resumed.Step > 0 || r.cfg.Run.Checkpoint.ResumeFrom != "" {
+		return nil
+	}
+	return r.job().ShorterGRPO(e.Seconds, adapter.Find(r.local.Model) != "")
 }
 
 // GatherWarning gives the remedy if a GRPO run fits only by gathering weights for every token, or returns "".

@@ -1,10 +1,15 @@
 package planreport
 
 import (
+	"math"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 func TestPlanDescribesEpisodes(t *testing.T) {
@@ -31,6 +36,56 @@ scaling: {num_workers: 2, hardware: g6.12xlarge}
 	for _, want := range []string{"KV caches of 164 tokens", "KL term", "72 instances in a rollout, up to 40 on a rank", "results are 50%", "a prompt has 100 tokens"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("no %q in:\n%s", want, &out)
+		}
+	}
+}
+
+func TestLongGRPOJobGetsAdviceThatHolds(t *testing.T) {
+	testtier.Long(t)
+	configure := func(settings ...string) (*config.Config, map[string]config.Source) {
+		var cfg config.Config
+		b := config.Bind(&cfg)
+		b.Load("run.yaml", []byte(`
+model: qwen2.5-7b
+data: {path: [unread.jsonl], sequence_length: 2560}
+train: {objective: grpo, steps: 300, precision: auto, lora: {rank: 16}, grpo: {rewards: [json], prompts_per_step: 2, max_completion_length: 2048}}
+scaling: {num_workers: 2, hardware: g6.12xlarge, sharding: {strategy: auto}}
+`))
+		for _, s := range settings {
+			b.Set(s)
+		}
+		if err := b.Check(); err != nil {
+			t.Fatal(err)
+		}
+		return &cfg, b.Sources()
+	}
+	cfg, sources := configure()
+	r, err := New(t.Context(), cfg, sources, 0, t.Logf)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	r.writeTotal(&out)
+	var printed []string
+	for _, m := range regexp.MustCompile(`to about .* with --set (\S+)`).FindAllStringSubmatch(out.String(), -1) {
+		printed = append(printed, m[1])
+	}
+	want := []string{"train.grpo.updates_per_rollout=4", "train.lora.base=int8", "train.grpo.max_completion_length=512"}
+	deployed, err := EstimateJob(t.Context(), cfg, sources, deploy.Options{}, nil)
+	if err != nil || !slices.Equal(printed, want) || len(deployed.Shorter) != len(want) {
+		t.Fatalf("deploy run advises %+v (%v), and plan prints:\n%s", deployed.Shorter, err, &out)
+	}
+	for _, advice := range deployed.Shorter {
+		cfg, sources := configure(advice.Set)
+		got, err := EstimateJob(t.Context(), cfg, sources, deploy.Options{}, nil)
+		if err != nil || math.Abs(got.Seconds/advice.Seconds-1) > 0.03 {
+			t.Errorf("%+v: following it gives %.0f s (%v)", advice, got.Seconds, err)
+		}
+	}
+	for _, setting := range []string{"train.steps=20", "run.checkpoint.resume_from=/results/earlier"} {
+		cfg, sources := configure(setting)
+		if got, err := EstimateJob(t.Context(), cfg, sources, deploy.Options{}, nil); err != nil || got.Shorter != nil {
+			t.Errorf("%s: advises %+v (%v)", setting, got.Shorter, err)
 		}
 	}
 }

@@ -46,6 +46,7 @@ func EstimateJob(
 	}
 	estimate := job.Estimate()
 	estimate.OneNode = r.compareOneNode(ctx)
+	estimate.Shorter = r.shorterGRPO(estimate)
 	return estimate, ctx.Err()
 }
 

@@ -15,6 +15,7 @@ const nearlyAsFast = 1.25
 func (r *Report) estimate() jobtime.Estimate {
 	e := r.job().Estimate()
 	e.OneNode = r.oneNode
+	e.Shorter = r.shorterGRPO(e)
 	return e
 }
 

@@ -197,6 +197,7 @@ func (s *session) check(ctx context.Context, r Request, m *manifest, warn io.Wri
 		if estimate.OneNode != nil {
 			s.printf("%s", estimate.OneNodeNote())
 		}
+		estimate.WriteShorter(s.out)
 		r.warnOfDuration(estimate, warn)
 	} else if err := r.explainEstimate(ctx, err, s.out); err != nil {
 		return nil, err
