@@ -14,6 +14,7 @@ import (
 
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
+	"github.com/tidwall/gjson"
 	"golang.org/x/text/encoding/unicode"
 )
 
@@ -224,6 +225,8 @@ func detect(path string, head []byte) string {
 	opens := func(b []byte, c byte) bool { return len(b) > 0 && b[0] == c }
 	switch {
 	case opens(first, '{') && json.Valid(nonFiniteAsNull(first)) && (len(rest) == 0 || opens(rest, '{')):
+		return JSONL
+	case family(named) == JSON && opens(first, '[') && json.Valid(first) && opens(rest, '[') && hasRole(gjson.GetBytes(first, "0")):
 		return JSONL
 	case named == JSONL && (opens(head, '[') || string(first) == "{"):
 		return JSON

@@ -21,13 +21,17 @@ var errRowSize = fmt.Errorf("row exceeds the limit of %d MiB; split it into shor
 
 // Row is one JSON object with its position in a file.
 type Row struct {
-	path   string
-	line   int // row number in Parquet, Arrow and JSON on one line
-	object string
-	schema *Type  // a Struct, cellType, or nil for JSON
-	padded bool   // a struct in it has a null field
-	item   string // its position in the lists of a file's row, or ""; see Item
+	path     string
+	line     int // row number in Parquet, Arrow and JSON on one line
+	object   string
+	schema   *Type  // a Struct, cellType, or nil for JSON
+	padded   bool   // a struct in it has a null field
+	item     string // its position in the lists of a file's row, or ""; see Item
+	noErrors bool   // it is from a workbook, which marks none of its cells as an error
 }
+
+// FromJSON returns a row without a position. object must be a valid JSON object.
+func FromJSON(object string) Row { return Row{object: object} }
 
 // Where returns "file:line", and for an item of a row's list also its position.
 func (r Row) Where() string {
@@ -130,6 +134,10 @@ type Options struct {
 	// OutlineItems, and its other objects are empty. It returns the key of the list of objects that holds
 	// the rows, Members, or "" if the object is itself a row. Nil always chooses the object.
 	ChooseList func(outline Row) (key string, err error)
+
+	// IsMessage is called with the first object of a file that is one JSON array. If it is true, the file is one
+	// row, with the array in the column "messages". It may be nil.
+	IsMessage func(first Row) bool
 }
 
 // Members is the result of Options.ChooseList for an object that has a row under each key. It is no valid key.
@@ -165,7 +173,9 @@ func (f *File) readRows(o Options) iter.Seq2[Row, error] {
 		switch format {
 		case JSONL, JSON:
 			var key string
-			if key, err = f.wrappedList(o); err == nil && key == "" && format == JSONL {
+			if format == JSON && f.isOneChat(o) {
+				err = readChat(f.text, out)
+			} else if key, err = f.wrappedList(o); err == nil && key == "" && format == JSONL {
 				err = readJSONL(f.text, out)
 			} else if err == nil {
 				err = readJSON(f.text, key, out)
@@ -204,6 +214,7 @@ type emitter struct {
 
 	schema      *Type
 	padded      bool                // of the current row
+	noErrors    bool                // of the current row
 	binaries    map[string][][]byte // of the current row, by column
 	corrections *[]string
 }
@@ -220,10 +231,14 @@ func (e *emitter) row(value []byte) bool {
 	if at := InvalidUTF8(value); at >= 0 {
 		return e.bad(fmt.Errorf("not UTF-8 (byte 0x%02x); save the file as UTF-8", value[at]))
 	}
+	if value[0] == '[' && hasRole(gjson.GetBytes(value, "0")) {
+		value = fmt.Appendf(nil, `{"messages":%s}`, value)
+		e.corrected("a bare list of messages is a row")
+	}
 	if value[0] != '{' {
 		return e.bad(errors.New(`not a JSON object; write each row like {"text": "..."}`))
 	}
-	return e.yield(Row{path: e.path, line: e.line, object: string(value), schema: e.schema, padded: e.padded}, nil)
+	return e.yield(Row{path: e.path, line: e.line, object: string(value), schema: e.schema, padded: e.padded, noErrors: e.noErrors}, nil)
 }
 
 func (e *emitter) bad(err error) bool {

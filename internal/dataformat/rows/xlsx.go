@@ -25,14 +25,35 @@ func (e *SheetError) Error() string {
 
 // sheet is the text of a worksheet's cells.
 type sheet struct {
-	rows     []sheetRow     // those that are not blank, in order
-	columns  []int          // that have a value in any row, from 0
-	unsolved map[int]string // by row number, a cell whose formula has no saved result
+	rows        []sheetRow     // those that are not blank, in order
+	columns     []int          // that have a value in any row, from 0
+	unsolved    map[int]string // by row number, a cell whose formula has no saved result
+	hasErrors   map[int]bool   // by row number, whether a cell is an error such as #N/A
+	headerFirst bool           // rows starts with the header, which was joined from two rows
+	corrections []string       // see File.Corrections
 }
 
 type sheetRow struct {
 	number int      // from 1
 	cells  []string // without the empty ones at the end
+}
+
+func (r sheetRow) cell(column int) string {
+	if column < 0 || column >= len(r.cells) {
+		return ""
+	}
+	return r.cells[column]
+}
+
+// findRow returns the index of the row with that number.
+func (s *sheet) findRow(number int) (i int, found bool) {
+	return slices.BinarySearchFunc(s.rows, number, func(row sheetRow, number int) int { return row.number - number })
+}
+
+func (s *sheet) correct(name string) {
+	if !slices.Contains(s.corrections, name) {
+		s.corrections = append(s.corrections, name)
+	}
 }
 
 // sheetKey identifies the result of loadSheet.
@@ -68,9 +89,7 @@ func (f *File) sheet(o Options) (*sheet, error) {
 func (s *sheet) record(row sheetRow) []string {
 	record := make([]string, len(s.columns))
 	for i, column := range s.columns {
-		if column < len(row.cells) {
-			record[i] = row.cells[column]
-		}
+		record[i] = row.cell(column)
 	}
 	return record
 }
@@ -78,6 +97,9 @@ func (s *sheet) record(row sheetRow) []string {
 // headerRow returns the index of the first row that names an expected column beside another, or that has
 // more than half as many cells as most rows. The rows above it are a title.
 func (s *sheet) headerRow(columns []string) int {
+	if s.headerFirst {
+		return 0
+	}
 	head := s.rows[:min(len(s.rows), sniffRecords)]
 	counts, width := map[int]int{}, 0
 	for _, row := range head {
@@ -110,6 +132,9 @@ func (f *File) readSheet(s *sheet, o Options, out *emitter) error {
 	if len(s.rows) == 0 {
 		return nil
 	}
+	for _, name := range s.corrections {
+		out.corrected(name)
+	}
 	start := s.headerRow(o.Columns)
 	out.schema, out.line = cellType, s.rows[start].number
 	var head [][]string
@@ -123,7 +148,7 @@ func (f *File) readSheet(s *sheet, o Options, out *emitter) error {
 	}
 	body := s.rows[start+1:]
 	for i, column := range s.columns { // a column without a name is kept, under its letter
-		hasValue := func(row sheetRow) bool { return column < len(row.cells) && row.cells[column] != "" }
+		hasValue := func(row sheetRow) bool { return row.cell(column) != "" }
 		if header[i] == "" && slices.ContainsFunc(body, hasValue) {
 			letter, _ := excelize.ColumnNumberToName(column + 1)
 			header[i] = "Unnamed " + letter
@@ -132,6 +157,7 @@ func (f *File) readSheet(s *sheet, o Options, out *emitter) error {
 	var object []byte
 	for _, row := range body {
 		out.line = row.number
+		out.noErrors = !s.hasErrors[row.number]
 		record, more := s.record(row), true
 		switch cell := s.unsolved[row.number]; {
 		case cell != "":

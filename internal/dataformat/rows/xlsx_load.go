@@ -165,7 +165,18 @@ func parseSheet(book *excelize.File, name string) (*sheet, error) {
 		return nil, err
 	}
 	s.findUnsolved(source)
-	return s, s.fillMerged(source)
+	if err := s.reviseCells(book, source); err != nil {
+		return nil, fmt.Errorf("sheet %.40q: %w", name, err)
+	}
+	merged, err := mergedRanges(source)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.fillMerged(merged); err != nil {
+		return nil, err
+	}
+	s.joinHeader(merged)
+	return s, nil
 }
 
 // sheetXML returns a sheet's part of the archive. excelize's row iterator leaves out merged ranges, and
@@ -193,13 +204,7 @@ func sheetXML(book *excelize.File, name string) ([]byte, error) {
 			}
 		}
 	}
-	for in := xml.NewDecoder(bytes.NewReader(source)); ; {
-		if _, err := in.Token(); errors.Is(err, io.EOF) {
-			return source, nil
-		} else if err != nil {
-			return nil, fmt.Errorf("sheet %.40q: %w", name, err)
-		}
-	}
+	return source, nil
 }
 
 var (
@@ -222,21 +227,32 @@ func (s *sheet) findUnsolved(source []byte) {
 	}
 }
 
-// fillMerged repeats the value of a merged range in each of its rows, such as a passage beside its questions.
-func (s *sheet) fillMerged(source []byte) error {
-	cells, size := 0, 0
+// cellRange includes its bounds. Columns count from 0, and rows from 1.
+type cellRange struct{ left, right, top, bottom int }
+
+func mergedRanges(source []byte) (merged []cellRange, _ error) {
 	for _, m := range mergedRange.FindAllSubmatch(source, -1) {
-		column, top, err := excelize.CellNameToCoordinates(string(m[1]))
-		_, bottom, bottomErr := excelize.CellNameToCoordinates(string(m[2]))
+		left, top, err := excelize.CellNameToCoordinates(string(m[1]))
+		right, bottom, bottomErr := excelize.CellNameToCoordinates(string(m[2]))
 		if err := errors.Join(err, bottomErr); err != nil {
-			return err
+			return nil, err
 		}
-		i, found := slices.BinarySearchFunc(s.rows, top, func(row sheetRow, number int) int { return row.number - number })
+		merged = append(merged, cellRange{left - 1, right - 1, top, bottom})
+	}
+	return merged, nil
+}
+
+// fillMerged repeats the value of a merged range in each of its rows, such as a passage beside its questions.
+func (s *sheet) fillMerged(merged []cellRange) error {
+	cells, size := 0, 0
+	for _, m := range merged {
+		column := m.left + 1
+		i, found := s.findRow(m.top)
 		if !found || column > len(s.rows[i].cells) {
 			continue
 		}
 		value := s.rows[i].cells[column-1]
-		for i++; i < len(s.rows) && s.rows[i].number <= bottom; i++ {
+		for i++; i < len(s.rows) && s.rows[i].number <= m.bottom; i++ {
 			row := &s.rows[i]
 			missing := max(column-len(row.cells), 0)
 			cells += missing + 1

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -118,5 +119,66 @@ func TestLargeWorkbookIsRejectedUnread(t *testing.T) {
 	must(0, w.Close())
 	if got := readWorkbook(t, out.Bytes(), Options{}); !strings.Contains(got, "limit of 128 MiB") {
 		t.Errorf("got %s", got)
+	}
+}
+
+func TestWorkbookLocalDatesAndLongNumbers(t *testing.T) {
+	for _, c := range []struct {
+		format int
+		value  float64
+		want   string
+	}{
+		{31, 45352, "2024-03-01"},
+		{58, 45352, "2024-03-01"},
+		{56, 45352, "2024-03-01"},
+		{56, 0.75, "18:00"},
+		{32, 45352.5, "12:00"},
+		{0, 200123456789012, "200123456789012"},
+		{11, 2001234567890, "2.00E+12"},
+	} {
+		content := workbook(t, map[string][]any{"Sheet1!A1": {"q", "a"}, "Sheet1!A2": {"Q", c.value}}, func(book *excelize.File) error {
+			return book.SetCellStyle("Sheet1", "B2", "B2", must(book.NewStyle(&excelize.Style{NumFmt: 49})))
+		})
+		content = replacePart(content, `numFmtId="49"`, fmt.Sprintf(`numFmtId="%d"`, c.format))
+		if got := readWorkbook(t, content, Options{}); got != `2 {"q":"Q","a":"`+c.want+`"}` {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+}
+
+func TestWorkbookHeaderOfTwoRows(t *testing.T) {
+	for _, c := range []struct {
+		upper, lower []any
+		merged, want string
+	}{
+		{[]any{"q", "options", nil, nil, "a"}, []any{nil, "A", "B", "C"}, "A1:A2 B1:D1 E1:E2", `3 {"q":"Q","A":"w","B":"x","C":"y","a":"z"}`},
+		{[]any{"q", "old", nil, "new"}, []any{nil, "A", "B", "A", "B"}, "B1:C1 D1:E1", `3 {"q":"Q","old A":"w","old B":"x","new A":"y","new B":"z"}`},
+		{[]any{"q", "b", "c", "d"}, []any{"P?", "s", "t", "u", "v"}, "D1:E1", `2 {"q":"P?","b":"s"`},
+	} {
+		rows := map[string][]any{"Sheet1!A1": c.upper, "Sheet1!A2": c.lower, "Sheet1!A3": {"Q", "w", "x", "y", "z"}, "Sheet1!A4": {"R", 1, 2, 3, 4}}
+		content := workbook(t, rows, func(book *excelize.File) error {
+			for cells := range strings.FieldsSeq(c.merged) {
+				must(0, book.MergeCell("Sheet1", cells[:2], cells[3:]))
+			}
+			return nil
+		})
+		for _, expected := range [][]string{nil, {"q"}} {
+			if got := readWorkbook(t, content, Options{Columns: expected}); !strings.HasPrefix(got, c.want) {
+				t.Errorf("%s, expecting %q: got %s", c.merged, expected, got)
+			}
+		}
+	}
+}
+
+func TestWorkbookErrorCellDiffersFromText(t *testing.T) {
+	content := workbook(t, map[string][]any{"Sheet1!A1": {"q", "a"}, "Sheet1!A2": {"Q", "#N/A"}, "Sheet1!A3": {"R", 777}}, nil)
+	path := filepath.Join(t.TempDir(), "book.xlsx")
+	must(0, os.WriteFile(path, replacePart(content, "><v>777</v>", ` t="e"><v>#N/A</v>`), 0o666))
+	var got []bool
+	for row, err := range Read(path, Options{}) {
+		got = append(got, must(row, err).IsErrorCell(row.Get("a").Str))
+	}
+	if !slices.Equal(got, []bool{false, true}) {
+		t.Errorf("got %v", got)
 	}
 }
