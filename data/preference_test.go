@@ -344,7 +344,7 @@ func TestPreferenceErrors(t *testing.T) {
 		{"a.jsonl", `{"prompt":"Q","chosen":["a"],"rejected":["b"]}`, `column "chosen": message 2: not an object`},
 		{"a.jsonl", `{"prompt":"Q","good":"a","bad":"b"}`, "set data.template.chosen and data.template.rejected"},
 		{"a.csv", "chosen,rejected\n\"[{'role': 'user', 'content': 'cut\",b", `a.csv:2: column "chosen" has messages in Python's notation`},
-		{"a.csv", "chosen,rejected\n" + `"[{""from"":""agent"",""value"":""a""}]",b`, `unknown role "agent"`},
+		{"a.csv", "chosen,rejected\n" + `"[{""from"":""narrator"",""value"":""a""}]",b`, `unknown role "narrator"`},
 		{"a.json", `[{"prompt":"Q","chosen":"a","rejected":"b","score":NaN}]`, "NaN"},
 	} {
 		_, err := Open(t.Context(), pairSettings(t, c.file, c.rows), o)

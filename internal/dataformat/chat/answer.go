@@ -22,7 +22,7 @@ func (m Message) Calls() string {
 			call = function
 		}
 		if !IsEmpty(call) {
-			arguments := cmp.Or(EmbeddedJSON(call.Get("arguments")).Raw, "{}")
+			arguments := cmp.Or(EmbeddedJSON(call.Get("arguments")).Raw, call.Get("input").Raw, "{}")
 			calls = append(calls, `{"name":`+quote(callName(call))+`,"arguments":`+arguments+`}`)
 		}
 	}

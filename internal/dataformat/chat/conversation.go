@@ -101,7 +101,7 @@ func (m *Message) deleteField(name string) {
 func (m Message) callsTools() bool { return !IsEmpty(gjson.Parse(m.field(toolCallsField))) }
 
 // OptionalColumns are the columns that FromColumns reads besides the messages, in any case.
-var OptionalColumns = []string{"system", "system_prompt", "tools", "functions", "chat_template_kwargs"}
+var OptionalColumns = []string{"system", "system_prompt", "system_instruction", "systeminstruction", "tools", "functions", "toolconfig", "chat_template_kwargs"}
 
 // FromColumns joins the message lists in the given columns, of which only the
 // last is trained on, and reads OptionalColumns. Template.Normalize completes the result.
@@ -115,10 +115,11 @@ func FromColumns(all Columns, columns ...string) (c Conversation, err error) {
 		if !list.IsArray() {
 			return c, fmt.Errorf("column %q is not a JSON list of messages, nor one in Python's notation", column)
 		}
-		for _, item := range list.ForEach {
+		listed := items(list)
+		for k, converted := range convertItems(listed) {
 			number++
 			first := len(c.Messages)
-			if err := c.appendMessage(item, i < len(columns)-1); err != nil {
+			if err := c.appendItem(listed[k], converted, i < len(columns)-1); err != nil {
 				return c, fmt.Errorf("message %d: %w", number, err)
 			}
 			for j := first; j < len(c.Messages); j++ {
@@ -130,8 +131,11 @@ func FromColumns(all Columns, columns ...string) (c Conversation, err error) {
 		return c, errors.New("the list of messages is empty")
 	}
 	if tools := EmbeddedJSON(all.Get("tools")); tools.IsArray() {
-		c.Tools = tools.Raw
-	} else if tools.String() != "" && !isTool(tools) {
+		c.Tools = convertTools(tools).Raw
+		if c.Tools != tools.Raw {
+			c.correct(vendorCorrection)
+		}
+	} else if tools.String() != "" && !isTool(tools) && !convertTools(tools).IsArray() {
 		return c, errors.New(`column "tools" is not a JSON list`)
 	}
 	if len(all) > len(columns) {
@@ -140,16 +144,33 @@ func FromColumns(all Columns, columns ...string) (c Conversation, err error) {
 	return c, nil
 }
 
+// appendItem adds the messages that an item of a list was converted to.
+func (c *Conversation) appendItem(item gjson.Result, converted []gjson.Result, context bool) error {
+	if converted == nil || len(converted) == 1 && converted[0].Raw == item.Raw {
+		return c.appendMessage(item, context)
+	}
+	c.correct(formsCorrection)
+	for _, message := range converted {
+		if err := c.appendMessage(message, context); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // ReadOptions adds the values of OptionalColumns to a conversation that has messages.
 func (c *Conversation) ReadOptions(all Columns) {
 	if c.Messages[0].Role != System {
-		if system := c.systemText(c.OptionalText(all, "system", "system_prompt")); system != "" {
+		if system := c.systemText(c.OptionalText(all, "system", "system_prompt", "system_instruction", "systemInstruction")); system != "" {
 			c.Messages = slices.Insert(c.Messages, 0, Message{Role: System, Content: system})
 		}
 	}
-	for _, column := range []string{"tools", "functions"} {
+	for _, column := range []string{"tools", "functions", "toolConfig"} {
 		name, value := all.Find(column)
-		if value = EmbeddedJSON(value); IsEmpty(value) || value.Raw == c.Tools {
+		if column == "toolConfig" {
+			value = EmbeddedJSON(value).Get("tools")
+		}
+		if value = convertTools(EmbeddedJSON(value)); IsEmpty(value) || value.Raw == c.Tools {
 			continue
 		}
 		if !isTool(items(value)[0]) || !IsEmpty(gjson.Parse(c.Tools)) {

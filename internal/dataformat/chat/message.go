@@ -52,7 +52,7 @@ func (c *Conversation) appendMessage(object gjson.Result, context bool) (err err
 		case "role", "from":
 			role = value.String()
 		case "content", "value":
-			content = value
+			content = c.convertParts(value)
 		case "weight":
 			if m.NoLoss = value.Float() == 0; !m.NoLoss && value.Float() != 1 {
 				c.ignore(otherWeight, key.Str)
@@ -86,6 +86,8 @@ func (c *Conversation) appendMessage(object gjson.Result, context bool) (err err
 		m.Content, err = JSONText(content)
 	case content.IsObject():
 		err = errors.New("the content is an object, not a string; write it as a JSON string")
+	case m.Role == Assistant && !content.Exists() && !m.callsTools() && m.field(legacyCallField) == "":
+		err = ErrNullReply
 	case content.Exists() || !m.callsTools() && m.field(legacyCallField) == "":
 		err = errors.New("the content is missing or not a string")
 	}
@@ -94,6 +96,9 @@ func (c *Conversation) appendMessage(object gjson.Result, context bool) (err err
 	}
 	return err
 }
+
+// ErrNullReply marks an assistant message with neither content nor calls.
+var ErrNullReply = errors.New("the content is missing or not a string")
 
 const otherWeight = "message field %.40q with values other than 0 and 1, which count as 1"
 

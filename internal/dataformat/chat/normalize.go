@@ -192,12 +192,11 @@ func (d dialect) normalizeCalls(c *Conversation, m *Message) error {
 // mergeReasoning moves a message that is only reasoning into the reply after it. Logs with one
 // message per content part would otherwise teach the model to stop without an answer.
 func (d dialect) mergeReasoning(c *Conversation) {
-	if len(d.reasoning) == 0 {
-		return
-	}
-	name, merged := d.reasoning[0], c.Messages[:0]
+	name, merged := cmp.Or(cmp.Or(d.reasoning...), reasoningField), c.Messages[:0]
 	for i, m := range c.Messages {
-		if m.Role == Assistant && m.Content == "" && !m.callsTools() && gjson.Parse(m.field(name)).Str != "" && i+1 < len(c.Messages) {
+		// An item of the Responses API is never a turn of its own, even if the template prints no reasoning.
+		mayMove := len(d.reasoning) > 0 || m.field("type") == `"reasoning"`
+		if mayMove && m.Role == Assistant && m.Content == "" && !m.callsTools() && gjson.Parse(m.field(name)).Str != "" && i+1 < len(c.Messages) {
 			next := &c.Messages[i+1]
 			if next.Role == Assistant && next.NoLoss == m.NoLoss && next.Content != "" && !next.HasReasoning() && m.HasReasoning() {
 				next.setField(name, m.field(name))

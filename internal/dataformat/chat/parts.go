@@ -136,8 +136,12 @@ func hasResults(m Message, content gjson.Result) bool {
 	return (m.Role == User || m.Role == Tool) && content.IsArray() && slices.ContainsFunc(content.Array(), isResultPart)
 }
 
-// systemText returns the system prompt in a column, which Anthropic's requests may have as a list of parts.
+// systemText returns the system prompt in a column, which requests may have as a list of parts.
 func (c *Conversation) systemText(column gjson.Result) string {
+	if parts := EmbeddedJSON(column).Get("parts"); parts.Type == gjson.JSON {
+		column = gjson.Get("["+parts.Raw+"]", "@flatten") // one part may stand for a list
+	}
+	column = c.convertParts(column)
 	if column.Type != gjson.JSON || IsEmpty(column) {
 		return column.Str
 	}

@@ -1,0 +1,215 @@
+package chat
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidwall/gjson"
+)
+
+const formsCorrection = "messages in other forms than role and content are read"
+
+// The members in which a message may have its role and its content, in order of precedence.
+var (
+	roleKeys    = []string{"role", "from", "speaker", "sender", "author", "participant", "type"}
+	contentKeys = []string{"content", "value", "parts", "text", "message", "utterance", "refusal"}
+)
+
+// speakers are the names that dialogue datasets use in place of roles.
+var speakers = map[string]string{
+	"usr": User, "prompter": User, "customer": User, "client": User, "patient": User, "student": User, "seeker": User, "speaker": User,
+	"sys": Assistant, "ai": Assistant, "chatbot": Assistant, "agent": Assistant, "counselor": Assistant, "therapist": Assistant,
+	"doctor": Assistant, "teacher": Assistant, "tutor": Assistant, "supporter": Assistant, "listener": Assistant,
+}
+
+// The members of a turn that has both a question and its reply. Separate examples have the latter two as well.
+var (
+	userKeys      = []string{"user", "human"}
+	assistantKeys = []string{"assistant", "gpt", "bot"}
+	questionKeys  = slices.Concat(userKeys, []string{"input", "question", "query", "prompt", "instruction"})
+	replyKeys     = slices.Concat(assistantKeys, []string{"output", "answer", "response", "reply", "completion", "ai", "agent"})
+)
+
+// Messages decides whether v is a chat or a part of one, and returns its messages with a known role and content.
+// v may be a list of messages or turns, one of those, or the request or response of an API. Otherwise the result is nil.
+func Messages(v gjson.Result) (messages []gjson.Result) {
+	if v.Type != gjson.JSON {
+		return nil
+	}
+	list, _ := openEnvelope(v)
+	for _, converted := range convertItems(list.Array()) {
+		if converted == nil {
+			return nil
+		}
+		messages = append(messages, converted...)
+	}
+	return messages
+}
+
+// MayBeExamples reports whether the turns that Messages finds in v name no speaker, so that they may be unrelated.
+func MayBeExamples(v gjson.Result) bool {
+	first, _ := openEnvelope(v)
+	if first.IsArray() {
+		first = first.Get("0")
+	}
+	return convertMessage(first, System) == nil && !namesSpeakers(first)
+}
+
+// convertItems returns the messages of each item of a list, or nil for an item that is no message or turn.
+func convertItems(items []gjson.Result) [][]gjson.Result {
+	// In task-oriented dialogues, such as MultiWOZ, the speaker "system" is the assistant.
+	systemSpeaker := Assistant
+	isAssistant := func(item gjson.Result) bool { return roleNamed(item.Get("speaker").Str) == Assistant }
+	if len(items) > 0 && hasMember(items[0], "speaker") && slices.ContainsFunc(items, isAssistant) {
+		systemSpeaker = System
+	}
+	converted := make([][]gjson.Result, len(items))
+	for i, item := range items {
+		if converted[i] = convertMessage(item, systemSpeaker); converted[i] == nil {
+			converted[i] = convertTurn(item, i == 0)
+		}
+	}
+	return converted
+}
+
+func roleNamed(name string) string {
+	name = strings.ToLower(name)
+	return cmp.Or(roles[name], speakers[name])
+}
+
+// isStandard reports whether appendMessage reads an item as it is.
+func isStandard(item gjson.Result) bool {
+	if RoleOf(item) == "" {
+		return false
+	}
+	return hasMember(item, "content", "value") || !hasMember(item, contentKeys...) && hasMember(item, toolCallsField, legacyCallField)
+}
+
+func hasMember(object gjson.Result, names ...string) bool {
+	return firstOf(object, names...).Type != gjson.Null
+}
+
+// convertMessage returns the one message that item is, or none if it has nothing to train on. The result is nil for any other item.
+func convertMessage(item gjson.Result, systemSpeaker string) []gjson.Result {
+	if !item.IsObject() {
+		return nil
+	} else if isStandard(item) {
+		return []gjson.Result{item}
+	} else if messages := convertResponseItem(item); messages != nil {
+		return messages
+	}
+	if inner := item.Get("message"); inner.IsObject() && isStandard(inner) { // an event of an agent's log
+		return []gjson.Result{inner}
+	} else if inner := item.Get("data"); inner.Get("type").Str != "" && inner.Get("type").Str == item.Get("type").Str { // LangChain
+		item = inner
+	}
+	roleKey, name := findMember(item, roleKeys)
+	contentKey, content := findMember(item, contentKeys)
+	role := roleNamed(name.Str)
+	switch {
+	case contentKey == "parts" && hasMember(content, "0.functionResponse", "0.function_response"),
+		contentKey == "parts" && roleKey == "" && content.Get("0.text").Exists() && len(item.Map()) == 1: // Gemini's role is optional
+		role = User
+	case role == System && strings.EqualFold(roleKey, "speaker"):
+		role = systemSpeaker
+	case role == "", roleKey == "type" && contentKey != "content":
+		return nil
+	case role == Assistant && contentKey == "" && item.Get("content").Exists():
+		return []gjson.Result{item} // appendMessage reports ErrNullReply
+	}
+	if contentKey == "parts" && content.IsObject() {
+		content = gjson.Parse("[" + content.Raw + "]")
+	}
+	if content.Type != gjson.String && !content.IsArray() {
+		return nil
+	}
+	return []gjson.Result{newMessage(role, content.Raw, otherMembers(item, roleKey, contentKey))}
+}
+
+// convertResponseItem reads the items without a role of OpenAI's Responses API.
+func convertResponseItem(item gjson.Result) []gjson.Result {
+	id := quote(item.Get("call_id").Str)
+	switch kind := item.Get("type").Str; {
+	case kind == "function_call" && hasMember(item, "name"):
+		call := fmt.Sprintf(`{"id":%s,"type":"function","function":{"name":%s,"arguments":%s}}`,
+			id, item.Get("name").Raw, cmp.Or(item.Get("arguments").Raw, "{}"))
+		return []gjson.Result{newMessage(Assistant, `""`, `,"tool_calls":[`+call+"]")}
+	case kind == "function_call_output" && hasMember(item, "output"):
+		return []gjson.Result{newMessage(Tool, item.Get("output").Raw, `,"tool_call_id":`+id)}
+	case kind == "reasoning" && item.Get("summary").Exists():
+		texts := item.Get("content.#.text").Array()
+		if len(texts) == 0 {
+			texts = item.Get("summary.#.text").Array()
+		}
+		if len(texts) == 0 { // it is encrypted
+			return []gjson.Result{}
+		}
+		paragraphs := make([]string, len(texts))
+		for i, text := range texts {
+			paragraphs[i] = text.Str
+		}
+		return []gjson.Result{newMessage(Assistant, `""`, `,"type":"reasoning","reasoning_content":`+quote(strings.Join(paragraphs, "\n\n")))}
+	}
+	return nil
+}
+
+// namesSpeakers reports whether a turn is of the form {"user": ..., "assistant": ...}.
+func namesSpeakers(turn gjson.Result) bool {
+	key, _ := findMember(turn, userKeys)
+	return key != ""
+}
+
+// convertTurn returns the messages of a question with its reply, or nil. The first turn may have the system prompt.
+func convertTurn(turn gjson.Result, isFirst bool) (messages []gjson.Result) {
+	questionKey, question := findMember(turn, questionKeys)
+	replyKey, reply := findMember(turn, replyKeys)
+	if pair := turn.Array(); len(pair) == 2 {
+		question, reply = pair[0], pair[1]
+	}
+	if question.Type != gjson.String || reply.Type != gjson.String && (isFirst || reply.Type != gjson.Null) {
+		return nil
+	}
+	if system := turn.Get(System); isFirst && system.Str != "" {
+		messages = append(messages, newMessage(System, system.Raw, ""))
+	}
+	messages = append(messages, newMessage(User, quote(question.Str), ""))
+	if reply.Type == gjson.Null {
+		return messages
+	}
+	var fields string // kept, so that a warning names those that the template leaves out
+	if turn.IsObject() && !namesSpeakers(turn) {
+		fields = otherMembers(turn, questionKey, replyKey, System)
+	}
+	return append(messages, newMessage(Assistant, quote(reply.Str), fields))
+}
+
+// findMember returns the first of the named members that is not null, in any case.
+func findMember(object gjson.Result, names []string) (key string, value gjson.Result) {
+	for own, member := range object.ForEach {
+		i := slices.IndexFunc(names, func(name string) bool { return strings.EqualFold(name, own.Str) })
+		if i >= 0 && member.Type != gjson.Null {
+			key, value = own.Str, member
+			names = names[:i]
+		}
+	}
+	return key, value
+}
+
+// otherMembers prints the members that become a message's further fields, each after a comma.
+func otherMembers(object gjson.Result, used ...string) string {
+	var b strings.Builder
+	used = append(used, "role", "from", "content", "value")
+	for key, value := range object.ForEach {
+		if !slices.Contains(used, key.Str) {
+			b.WriteString("," + key.Raw + ":" + value.Raw)
+		}
+	}
+	return b.String()
+}
+
+// newMessage takes the content as JSON, and fields as otherMembers prints them.
+func newMessage(role, content, fields string) gjson.Result {
+	return gjson.Parse(`{"role":"` + role + `","content":` + content + fields + "}")
+}
