@@ -43,6 +43,7 @@ type columnAudit struct {
 	splits      splitCounts
 	classes     string // a label column with numbers above 1, whose 0 is a class like the others
 	inPython    string // a column that a template prints in Python's notation
+	replyColumn string // an unread column that seems to have the reply which a chat ends without
 }
 
 const seemsWrong = "column %.40q, which seems to mark the answer as wrong"
@@ -120,6 +121,8 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 		case role == columns.Weight:
 			matters = isFlag && number != 1
 		case a.templated:
+		case d.awaitsReply() && columns.IsReply(c.Name):
+			a.replyColumn = strings.Clone(c.Name)
 		case c.Name == "text" && d.isRestatedIn(c.Value.Str):
 		case role == columns.Rejected && (isFlag || preference), role == columns.Chosen && preference:
 		case role == columns.Chosen:
@@ -137,6 +140,11 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 		}
 	}
 	return nil
+}
+
+func (d *document) awaitsReply() bool {
+	n := len(d.Chat.Messages)
+	return n > 0 && !d.Untrained && d.Chat.Messages[n-1].Role != chat.Assistant
 }
 
 var errMedia = errors.New("the text refers to audio or video, or to an image otherwise than as <image>, which cannot be trained on")
@@ -197,13 +205,18 @@ func (c *corpus) reportAudits() (wrong int) {
 	var splits splitCounts
 	var coordinates outsideCoordinates
 	var prompts promptCounts
+	var answers rowCounts
+	var replyColumn string
 	for _, f := range c.files {
 		a := c.audits[f.path]
+		if c.decoderOf(f.source) == c.decoder || c.sources == nil {
+			answers.merge(f.counts)
+		}
 		if a == nil {
 			continue
 		}
 		a.empty.report(f.path, c.log)
-		f.items.report(f.path, c.log)
+		replyColumn = cmp.Or(replyColumn, a.replyColumn)
 		coordinates = outsideCoordinates{coordinates.rows + a.coordinates.rows, cmp.Or(coordinates.first, a.coordinates.first)}
 		inPython = cmp.Or(inPython, a.inPython)
 		unfinished.merge(a.unfinished)
@@ -230,6 +243,11 @@ func (c *corpus) reportAudits() (wrong int) {
 	for _, column := range c.warnOfUnreadImages() {
 		delete(unused, column)
 		maps.DeleteFunc(ignored, func(part string, _ int) bool { return strings.HasPrefix(part, fmt.Sprintf("column %.40q", column)) })
+	}
+	answers.report(c.log)
+	if replyColumn != "" {
+		delete(unused, replyColumn)
+		c.log("warning: chats end without a reply, and column %.40q is not trained on; if it is their reply, use gofsdp init --answer-column %s", replyColumn, text.ShellJoin(replyColumn))
 	}
 	splits.report(c.log)
 	unfinished.report(total, c.log)

@@ -174,7 +174,7 @@ func TestPreferenceRowsAreRefused(t *testing.T) {
 }
 
 func TestRowWithImageIsBad(t *testing.T) {
-	s := rowSettings(t, "a.jsonl", withColumns(strings.Replace(pingRow, "Ping", "<image>", 1), `"image": "1.jpg"`))
+	s := rowSettings(t, "a.jsonl", withColumns(strings.Replace(pingRow, "Ping", "<image>", 1), `"image": "1.jpg"`)+"\n"+pingRow)
 	_, err := Open(t.Context(), s, Options{Tokenizer: baseTokenizer(t, turnTemplate)})
 	wantError(t, err, "a.jsonl:1", `column "image"`, "data.bad_rows")
 }

@@ -35,6 +35,7 @@ type corpus struct {
 	cacheDir    string      // for scan files; "" keeps none
 	scanFile    string      // the name of the one that has the summary, or ""
 	heldOutRows *scanWriter // during a scan that is being stored
+	splitsItems bool        // the dataset is one row, so its items do not stay together
 	checksLeaks bool        // the current pass needs document.hashWords
 
 	images *ImageTable // nil makes a row with an image bad
@@ -128,9 +129,6 @@ var (
 	errFull = errors.New("data.max_bytes reached")
 )
 
-// maxListed is the number of unreadable files that one error lists.
-const maxListed = 10
-
 // pass is one reading of the corpus.
 type pass struct {
 	*corpus
@@ -152,13 +150,15 @@ type pass struct {
 // call; a copy of the document stays valid.
 func (c *corpus) each(ctx context.Context, visit func(*document) error) error {
 	p := &pass{corpus: c, decoder: c.decoder, ctx: ctx, visit: visit}
-	var errs []error
+	results := make([]error, len(c.files))
+	failed := 0
 	full := false
 	for i := range c.files {
 		f := &c.files[i]
 		if f.source != p.source {
 			p.source, p.decoder, p.number, p.used, full = f.source, c.decoderOf(f.source), 0, 0, false
 		}
+		f.counts = rowCounts{}
 		if full && !f.validation {
 			continue
 		}
@@ -172,16 +172,17 @@ func (c *corpus) each(ctx context.Context, visit func(*document) error) error {
 			return nil
 		case p.aborted != nil:
 			return p.aborted
-		case err != nil && len(errs) == maxListed:
-			return errors.Join(append(errs, f.blame(errors.New("more files have errors")))...)
 		case err != nil:
-			errs = append(errs, f.blame(err))
+			results[i] = err
+			if failed++; failed > maxListed {
+				return p.judgeFiles(results[:i+1])
+			}
 		case f.checksum != 0 && f.checksum != p.checksum:
 			return f.blame(fmt.Errorf("%s changed while it was read; start again when nothing writes to it", f.path))
 		}
 		f.checksum = p.checksum
 	}
-	return errors.Join(errs...)
+	return p.judgeFiles(results)
 }
 
 func (p *pass) emit(d *document) error {
@@ -262,10 +263,14 @@ func (p *pass) formatOf(f *file, in *rows.File) (string, error) {
 // pollRows is the number of rows between two polls, unless they are long.
 const pollRows = 64
 
+// rowsAfterFailure are decoded after a bad row, to learn whether skipping such rows would help.
+const rowsAfterFailure = 200
+
 func (p *pass) readRows(f *file, in *rows.File, format string) error {
 	var decode func(*document) error
 	var d document
-	good, seen := 0, 0
+	var failure error // of the first bad row, unless those are skipped
+	seen, probed := 0, 0
 	f.skipped, f.firstSkipped, p.input = 0, nil, in
 	delete(p.audits, f.path)
 	defer func() {
@@ -273,7 +278,7 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 			p.Correct(name)
 		}
 	}()
-	options := rows.Options{Format: format, Columns: p.Columns, Select: p.SelectColumns, ChooseList: p.chooseList}
+	options := rows.Options{Format: format, Columns: p.Columns, Select: p.SelectColumns, ChooseList: p.chooseList, IsMessage: p.IsMessage}
 	if p.images != nil || p.onImage != nil {
 		options.KeepBinary = p.MayHoldImages
 	}
@@ -287,13 +292,13 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 			if _, unknown := errors.AsType[rows.UnknownColumns](err); unknown && in.LacksHeader() {
 				return missingHeaderError(f, row)
 			} else if err != nil && p.settings.BadRows != skipBadRows {
-				return err
+				return cmp.Or(failure, err)
 			}
 		}
 		if sampled, err := p.nextRow(); err != nil {
-			return err
+			return cmp.Or(failure, err)
 		} else if !sampled {
-			good++
+			f.counts.usable++
 			continue
 		}
 		d = rowDocument(f, row)
@@ -303,11 +308,21 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 		if err == nil {
 			err = decodeRow(&d, decode)
 		}
-		if errors.Is(err, errMarkedWrong) || errors.Is(err, rowdecode.ErrUnfinished) {
+		f.counts.add(&d, err)
+		if failure != nil {
+			if probed++; probed == rowsAfterFailure {
+				break
+			}
+			continue
+		}
+		if isLeftOut(err) {
 			continue
 		} else if err != nil {
-			if err := p.settings.rejectRow(err); err != nil {
-				return err
+			failure = p.settings.rejectRow(err)
+			if _, skippable := failure.(skippableError); skippable {
+				continue
+			} else if failure != nil {
+				return failure
 			}
 			f.skipped, f.firstSkipped = f.skipped+1, cmp.Or(f.firstSkipped, err)
 			if p.onBadRow != nil && !p.onBadRow(row, err) {
@@ -319,7 +334,6 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 		if err := p.reserve(f, d.Size()); err != nil {
 			return err
 		}
-		good++
 		if p.decoded == nil {
 			p.buf = d.hashRow(p.buf)
 		}
@@ -327,10 +341,7 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 			return err
 		}
 	}
-	if good == 0 && p.onBadRow == nil {
-		return f.firstSkipped
-	}
-	return nil
+	return failure
 }
 
 func missingHeaderError(f *file, row rows.Row) error {
@@ -365,15 +376,21 @@ func (s Settings) rejectRow(err error) error {
 	} else if errors.Is(err, chat.ErrDropsCalls) || errors.Is(err, rowdecode.ErrNestedPrompt) {
 		return err
 	}
-	return skippableError{err}
+	return skippableError{cause: err}
 }
 
 // skippableError is the error of a row that data.bad_rows could skip.
-type skippableError struct{ cause error }
+type skippableError struct {
+	cause  error
+	futile bool // most rows are bad, so skipping is not advised
+}
 
 func (e skippableError) Unwrap() error { return e.cause }
 
 func (e skippableError) Error() string {
+	if e.futile {
+		return e.cause.Error()
+	}
 	return e.cause.Error() + " (to leave out such rows, set data.bad_rows to skip)"
 }
 

@@ -46,6 +46,7 @@ func (s Settings) rowOptions() rowdecode.Options {
 		Template:         rowdecode.TemplateSources(s.Template),
 		ImageColumn:      s.Images.Column,
 		LossOnAll:        s.Loss == lossOnAll,
+		SkipEmptyAnswers: s.EmptyAnswers == skipEmptyAnswers,
 		AllowFixedPrompt: s.Images.Column != "" || len(s.Sources) > 0,
 		Evaluation:       s.Holdout == holdOutAll,
 		PromptsOnly:      s.promptsOnly(),

@@ -66,8 +66,8 @@ func (o omittedParts) report(total int, log func(string, ...any)) {
 			o.Parts[part], text.Count(total, "example"), part)
 	}
 	if o.Unprompted > 0 {
-		log("warning: in %d of %s, a reply cannot be trained after the prompt that generation gives it, because the chat template rejects that prompt or starts the reply otherwise; "+
-			"it is trained as the template prints it; see `gofsdp data inspect`, and check data.chat_template and the rows' chat_template_kwargs", o.Unprompted, text.Count(total, "example"))
+		log("warning: in %d of %s, a reply is trained after a different prompt than the model will get at inference; "+
+			"check that the rows' chat_template_kwargs match their replies (reasoning needs enable_thinking), or set data.chat_template; `gofsdp data inspect` shows the tokens", o.Unprompted, text.Count(total, "example"))
 	}
 }
 

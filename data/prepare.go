@@ -104,6 +104,8 @@ type Stats struct {
 	Incomplete  int `json:"incomplete_rows,omitempty"`   // chats of which the template leaves out a part
 	MarkedWrong int `json:"marked_wrong_rows,omitempty"` // left out because their label is false
 
+	EmptyAnswers int `json:"empty_answer_rows,omitempty"` // rows that Settings.EmptyAnswers decides about
+
 	LeakedHeldOut int `json:"leaked_held_out_rows,omitempty"` // held-out documents that also occur in training
 	TaskRows      int `json:"task_rows,omitempty"`            // of Options.Task
 	LeakedTask    int `json:"leaked_task_rows,omitempty"`     // those whose prompt occurs in training

@@ -263,7 +263,8 @@ type imageFiles struct {
 	Digest     [32]byte         // of what the references led to
 }
 
-// describeFiles returns the state of t after rows with those references were read. t may be nil.
+// describeFiles returns what a cache entry stores about its images: t's table, the paths that the rows name, and
+// a digest of those files, by which a later run detects changes. t may be nil.
 func (t *ImageTable) describeFiles(ctx context.Context, references []imageReference) imageFiles {
 	files := imageFiles{References: references, Digest: t.digestFiles(ctx, references)}
 	for _, f := range t.all() {

@@ -46,7 +46,7 @@ func manyPromptSettings(t *testing.T) Settings {
 	return s
 }
 
-func TestPromptCacheHitReportsTheSame(t *testing.T) {
+func TestPromptCacheHitKeepsPromptsAndWarnings(t *testing.T) {
 	s, o := manyPromptSettings(t), Options{Tokenizer: baseTokenizer(t, roleTemplate)}
 	first, firstLog := openLogged(t, s, o)
 	second, secondLog := openLogged(t, s, o)

@@ -29,21 +29,28 @@ func (s Settings) RawRows(ctx context.Context, columns ...string) iter.Seq[strin
 		}
 		p := &pass{corpus: c, decoder: c.decoder}
 		for _, f := range c.files {
-			if !f.validation && !f.knownText && !p.yieldRawRows(ctx, f.contents(), columns == nil, yield) {
+			if !f.validation && !f.knownText && !p.yieldRawRows(ctx, f.contents(), columns, yield) {
 				return
 			}
 		}
 	}
 }
 
-func (p *pass) yieldRawRows(ctx context.Context, contents rows.Source, needsHeader bool, yield func(string) bool) bool {
+func (p *pass) yieldRawRows(ctx context.Context, contents rows.Source, named []string, yield func(string) bool) bool {
 	in, err := contents.Open()
 	if err != nil {
 		return true
 	}
 	defer in.Close()
-	for row, err := range in.Rows(p.allColumns()) {
-		if ctx.Err() != nil || needsHeader && in.LacksHeader() || err == nil && !yield(row.JSON()) {
+	options := p.allColumns()
+	options.ChooseList = func(outline rows.Row) (string, error) {
+		if p.IsDocument(outline, named) {
+			return "", nil
+		}
+		return p.chooseList(outline)
+	}
+	for row, err := range in.Rows(options) {
+		if ctx.Err() != nil || named == nil && in.LacksHeader() || err == nil && !yield(row.JSON()) {
 			return false
 		}
 	}
@@ -53,6 +60,7 @@ func (p *pass) yieldRawRows(ctx context.Context, contents rows.Source, needsHead
 // allColumns returns the options that read every column of a file.
 func (p *pass) allColumns() rows.Options {
 	o := rows.Options{Columns: p.Columns, ChooseList: p.chooseList, Select: func(all []string) (use, peek []string) { return nil, all }}
+	o.IsMessage = p.IsMessage
 	o.Sheet = p.settings.Sheet
 	if !isAuto(p.settings.Format) {
 		o.Format = p.settings.Format

@@ -139,7 +139,7 @@ func TestRepliesFollowTheirPrompts(t *testing.T) {
 			if got, _ := trainedReplies(t, d, showReply); strings.Join(got, " ") != c.want || d.Stats.Cached != cached {
 				t.Errorf("%s, %s:\ngot  %q\nwant %q", c.template, c.row, got, c.want)
 			}
-			if n := strings.Count(log, "warning"); n != strings.Count(log, "in 1 of 1 example, a reply cannot") || (n == 1) != c.warns {
+			if n := strings.Count(log, "warning"); n != strings.Count(log, "in 1 of 1 example, a reply is trained after") || (n == 1) != c.warns {
 				t.Errorf("%s, %s logs %s", c.template, c.row, log)
 			}
 		}

@@ -61,6 +61,8 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 			strings.EqualFold(column, "choices"), p.settings.promptsOnly() && p.settings.isForRewards(column),
 			p.WholeRows && columns.ContainsFold(columns.TaskAnswers, column), p.settings.isForEnvironment(column):
 			return true
+		case isChat && audit.templated && column == "instructions" && p.Cells.Get(column).Raw == p.Cells.Get(chat.System).Raw:
+			return true
 		case best.Name == rowdecode.GeneratedRows:
 			whole = slices.Contains(best.OptionalColumns(), column)
 		case best.IsTask(): // a column such as label says nothing about the answer
@@ -111,9 +113,6 @@ func (p *pass) decodeExample(d *document, l rowdecode.Layout) error {
 		return nil
 	}
 	err := p.Decode(&d.Document, l)
-	if err == rowdecode.ErrNoAnswer {
-		d.file.items.addUnanswered(d.Row)
-	}
 	if err == nil {
 		err = p.readImages(d)
 	}

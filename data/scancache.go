@@ -51,6 +51,9 @@ func (c *corpus) scanOrRestore(ctx context.Context, prefix []byte) error {
 	scan := func(ctx context.Context) error {
 		err := c.split(ctx, digestOf{prefix: prefix})
 		c.stats.MarkedWrong = c.reportColumns()
+		if err == nil {
+			c.classes.report(c.log)
+		}
 		return err
 	}
 	if c.cacheDir == "" || c.threshold == holdOutAll {

@@ -61,6 +61,7 @@ type Settings struct {
 	Loss           string   `yaml:"loss" default:"completion" enum:"completion,all" help:"Tokens of chats and prompt/completion pairs that the loss covers: assistant messages and completions with their end token, or all."`
 	LongRows       string   `yaml:"long_rows" default:"truncate" enum:"truncate,drop" help:"What to do with a chat or prompt/completion pair longer than sequence_length: cut its end (and the start of a prompt that leaves no room for the answer), or leave it out."`
 	BadRows        string   `yaml:"bad_rows" default:"error" enum:"error,skip" help:"What to do with a malformed row: fail with its file and line, or skip and count it."`
+	EmptyAnswers   string   `yaml:"empty_answers" default:"train" enum:"train,skip" help:"What to do with an empty answer: train it as an empty reply, or leave it out and count it. skip also leaves out null answers, which are otherwise bad rows."`
 	Include        []string `yaml:"include" resume:"content" help:"File name patterns to read inside directories; empty selects the usual extensions of the format."`
 	MaxBytes       int64    `yaml:"max_bytes" default:"0" min:"0" help:"Read whole documents of path, in order, up to this many bytes of text; 0 reads all."`
 	Holdout        float64  `yaml:"holdout" default:"0.02" help:"Fraction of the documents held out for validation, below 1; 0 trains without validation."`

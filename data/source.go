@@ -45,7 +45,7 @@ type file struct {
 	textBytes    int64 // of a plain-text file
 	skipped      int
 	firstSkipped error
-	items        itemCounts
+	counts       rowCounts
 }
 
 // blame puts the config key that selected the file before err.

@@ -18,16 +18,18 @@ import (
 
 // summary is the result of scanning a corpus.
 type summary struct {
-	stats    Stats
-	held     bitset
-	heldDocs int
-	lowest   float64 // smallest draw of a document that is not empty
-	examples bool    // pairs or chats rather than plain text
-	chats    bool
-	replies  replySummary
-	leaks    leaks
-	dropped  droppedBytes
-	digest   [32]byte // see digestOf
+	stats      Stats
+	held       bitset
+	heldDocs   int
+	laterItems int     // documents that follow the first item of their row into its split
+	lowest     float64 // smallest draw of a document that is not empty
+	examples   bool    // pairs or chats rather than plain text
+	chats      bool
+	replies    replySummary
+	leaks      leaks
+	classes    classSplit
+	dropped    droppedBytes
+	digest     [32]byte // see digestOf
 }
 
 // replySummary records the settings with which a corpus's generation prompts are rendered.
@@ -139,8 +141,9 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 				splitKey = prompt
 			}
 		}
-		if d.Row.IsItem() && rows.AreSiblings(d.Row.Where(), previous.Where()) { // the items of a row follow its first
+		if !c.splitsItems && d.Row.IsItem() && rows.AreSiblings(d.Row.Where(), previous.Where()) { // the items of a row follow its first
 			splitKey = previousKey
+			c.laterItems++
 		}
 		previous, previousKey = d.Row, splitKey
 		draw := unit(key(uint64(c.settings.Seed), useHoldout, splitKey))
@@ -156,6 +159,9 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 			return err
 		}
 		check.add(d, held)
+		if c.threshold > 0 && c.threshold != holdOutAll {
+			c.classes.add(d, held)
+		}
 		c.replay.matchRow(d)
 		if held {
 			c.held.set(c.stats.Documents)
@@ -190,6 +196,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	}
 	for _, f := range c.files {
 		c.stats.Skipped += f.skipped
+		c.stats.EmptyAnswers += f.counts.emptyAnswers()
 	}
 	c.stats.Images = c.images.Len()
 	c.stats.TrainBytes = c.stats.TextBytes - c.stats.HeldOutBytes
@@ -213,6 +220,11 @@ func (c *corpus) split(ctx context.Context, of digestOf) error {
 	bothSplits := func() bool { return 0 < c.heldDocs && c.heldDocs < c.stats.Documents }
 	if err := c.scan(ctx, of); err != nil || c.threshold == 0 || c.threshold == holdOutAll {
 		return err
+	}
+	if c.splitsByPrompt() && c.laterItems > 0 && c.laterItems == c.stats.Documents-1 {
+		c.splitsItems = true
+		c.Correct("data.holdout_by: prompt splits the items of a dataset's only row")
+		return c.split(ctx, of)
 	}
 	if err := c.splitSources(ctx, of); err != nil || bothSplits() {
 		return err

@@ -37,6 +37,8 @@ func TestRowsUnderKey(t *testing.T) {
 		{name: "templated.json", content: `{"name": "lots", "examples":` + rowList(`{"name": "%d", "label": "fig"}`, ",", 3) + `}`, template: Template{Prompt: "{{ name }}", Completion: "{{ label }}"}, documents: 3},
 		{name: "described.json", content: `{"text": "Some lots.", "data":` + rowList(pair, ",", 20) + `}`, documents: 20, logged: `ignored beside that list: ["text"]`},
 		{name: "chat.json", content: `{"messages":` + turns + `, "tools": [{"name": "weigh"}]}`, documents: 1},
+		{name: "bare.json", content: turns, documents: 1},
+		{name: "bare-templated.json", content: turns, template: Template{Text: "{{ content }}"}, documents: 2},
 		{name: "transcript.json", content: `{"text": "One two.", "segments":` + rowList(`{"text": "word %d"}`, ",", 20) + `}`, documents: 1},
 		{name: "loop.json", content: `{"lines":` + rowList(`{"text": "word %d"}`, ",", 20) + `}`, template: Template{Text: "{% for l in lines %}{{ l.text }}{% endfor %}"}, documents: 1},
 	} {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
@@ -16,10 +17,19 @@ const mostLines = 16
 // what belongs to it indented below.
 func (a *app) complain(err error) {
 	for _, s := range exit.Messages(err, a.sources) {
-		lines := strings.Split(text.Safef("%s", s), "\n")
-		if more := len(lines) - mostLines; more > 1 {
-			lines = append(lines[:mostLines], fmt.Sprintf("and %d more", more))
-		}
+		lines := shorten(strings.Split(text.Safef("%s", s), "\n"))
 		fmt.Fprintf(a.err, "gofsdp: %s\n", strings.Join(lines, "\n  "))
 	}
+}
+
+// shorten leaves out the lines beyond mostLines, but keeps all from the one that introduces the first command.
+func shorten(lines []string) []string {
+	end := len(lines)
+	if i := slices.IndexFunc(lines, func(line string) bool { return strings.HasPrefix(strings.TrimSpace(line), "gofsdp ") }); i > 0 {
+		end = i - 1
+	}
+	if more := end - mostLines; more > 1 {
+		return slices.Replace(lines, mostLines, end, fmt.Sprintf("and %d more", more))
+	}
+	return lines
 }

@@ -19,7 +19,7 @@ func (l Layout) OptionalColumns() []string {
 }
 
 // ChatOptionColumns are passed to the chat template beside the messages.
-var ChatOptionColumns = []string{"tools", "functions", "chat_template_kwargs"}
+var ChatOptionColumns = []string{"tools", "functions", "toolConfig", "chat_template_kwargs"}
 
 // reads reports whether the layout needs a column.
 func (x *Decoder) reads(l Layout, column string) bool {
@@ -52,7 +52,7 @@ func (x *Decoder) SelectColumns(names []string) (use, peek []string) {
 			peek = append(peek, column)
 		case x.reads(l, column):
 			use = append(use, column)
-		case x.WholeRows || role == columns.SplitName || l.Name == "templated" && columns.ContainsFold(chat.OptionalColumns, column):
+		case x.WholeRows || role == columns.SplitName || l.Name == "templated" && (columns.ContainsFold(chat.OptionalColumns, column) || column == "instructions"):
 			peek = append(peek, column)
 		case l.Name == "text" || role == columns.Unknown || role == columns.Metadata:
 		case l.Name != "templated" || role != columns.Content && role != columns.Chosen && role != columns.Rejected:

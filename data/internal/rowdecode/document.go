@@ -28,6 +28,8 @@ type Document struct {
 	Text   string // the plain text or the completion
 	Chat   chat.Conversation
 
+	Missing MissingAnswer
+
 	// A preference pair is its chosen example, with the other one in rejected.
 	Rejected    *Document
 	Implicit    bool // prompt is the common prefix of the pair's two texts

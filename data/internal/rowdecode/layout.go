@@ -37,6 +37,7 @@ type Decoder struct {
 
 	Cells        chat.Columns // of the current row
 	PromptColumn string       // of the current row, if it is a preference pair
+	nullAnswer   bool         // the current row has no value for its answer
 	ChatsSeen    int
 }
 
@@ -158,11 +159,13 @@ func (x *Decoder) Detect(row rows.Row) ([]Layout, error) {
 func (x *Decoder) Decode(d *Document, l Layout) error {
 	x.Cells = chat.AppendColumns(x.Cells[:0], d.Row)
 	x.PromptColumn = ""
-	if err := l.decode(d); err != nil || !x.WholeRows {
-		return err
+	x.nullAnswer = false
+	err := l.decode(d)
+	if err == nil && x.WholeRows {
+		d.Untrained = l.IsTask() || x.Options.PromptsOnly
+		err = x.addAnswer(d)
 	}
-	d.Untrained = l.IsTask() || x.Options.PromptsOnly
-	return x.addAnswer(d)
+	return x.checkAnswer(d, err)
 }
 
 // DecodeText reads a row of plain text.
@@ -201,7 +204,14 @@ func (x *Decoder) decodePair(d *Document) error {
 	if x.Unanswered && x.Cells.Get("completion").Type == gjson.Null {
 		return x.decodeTaskRow(d, "prompt")
 	}
-	if x.Cells.Get("prompt").IsArray() {
+	if prompt := x.Cells.Get("prompt"); prompt.IsArray() {
+		reply := x.Cells.Get("completion")
+		x.nullAnswer = reply.Type == gjson.Null
+		if !x.nullAnswer && !columns.Parse(reply).IsArray() && chat.Messages(prompt) != nil {
+			x.Correct("a completion beside a list of messages may be text or a response")
+			answer := pairPart{column: "completion", messages: chat.Messages(reply), text: reply.String()}
+			return x.decodeAnswer(d, pairPart{column: "prompt", messages: chat.Messages(prompt)}, answer)
+		}
 		return x.decodeMessages(d, "prompt", "completion")
 	}
 	if !strings.HasPrefix(x.Cells.Get("prompt").Str, "[") {
@@ -243,6 +253,9 @@ func (x *Decoder) answerText(d *Document, column string) (string, error) {
 	switch v := x.Cells.Get(column); {
 	case v.Type == gjson.Null && (x.Unanswered || x.WholeRows && x.hasExpectedAnswer()):
 		return "", nil
+	case v.Type == gjson.Null:
+		// A row with neither a prompt nor an answer is in another layout, and so is bad.
+		x.nullAnswer = x.Options.Rows != PreferenceRows && slices.ContainsFunc(columns.OwnPrompts, d.Row.Has)
 	case v.Type == gjson.JSON && !slices.ContainsFunc(v.Array(), isMessage):
 		x.Correct(chat.JSONAnswerCorrection)
 		return chat.JSONText(v)
@@ -340,15 +353,14 @@ func (x *Decoder) setInstruction(d *Document, instruction, output string) error 
 
 // DecodeOrdinary decodes a row, and reports whether that needs no images and leaves the decoder's state unchanged.
 func (x *Decoder) DecodeOrdinary(d *Document, l Layout) bool {
-	x.Cells = chat.AppendColumns(x.Cells[:0], d.Row)
 	if l.Name == "text" {
+		x.Cells = chat.AppendColumns(x.Cells[:0], d.Row)
 		text := x.Cells.Get(x.Options.TextKey)
 		d.Text = text.Str
 		return IsDecoded(text)
 	}
 	known, seen := x.Corrections, x.ChatsSeen
-	x.PromptColumn = ""
-	ok := l.decode(d) == nil && !d.mayHaveImages() && (d.Kind != Conversation || x.Normalize(d) == nil)
+	ok := x.Decode(d, l) == nil && !d.mayHaveImages() && (d.Kind != Conversation || x.Normalize(d) == nil)
 	ok = ok && len(x.Names) == len(known.Names) && len(x.Salts) == len(known.Salts) && (seen >= plainChats || x.ChatsSeen == seen)
 	x.Corrections = known
 	x.ChatsSeen = seen

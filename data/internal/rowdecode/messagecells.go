@@ -18,7 +18,7 @@ const (
 )
 
 // structuredColumns never hold free text.
-var structuredColumns = []string{"messages", "conversations", "history", "tools", "functions", "chat_template_kwargs"}
+var structuredColumns = []string{"messages", "conversations", "history", "tools", "functions", "toolConfig", "systemInstruction", "chat_template_kwargs"}
 
 // readPython parses those of the structuredColumns that are in Python's notation.
 func (x *Decoder) readPython(cells chat.Columns) chat.Columns {

@@ -8,6 +8,7 @@ type Options struct {
 	Template              TemplateSources
 	ImageColumn           string // data.images.column
 	LossOnAll             bool   // data.loss is all
+	SkipEmptyAnswers      bool   // data.empty_answers is skip
 
 	AllowFixedPrompt   bool // the prompt's template need not read a column
 	Evaluation         bool // no row is trained on

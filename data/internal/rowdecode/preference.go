@@ -52,6 +52,7 @@ func (x *Decoder) decodePreference(d *Document) error {
 			return err
 		}
 	}
+	x.addRequestOptions()
 	prompt, answers, err := x.pairParts(d)
 	if err != nil {
 		return err

@@ -112,7 +112,7 @@ func (x *Decoder) decodeTaskRow(d *Document, prompt string) error {
 	history, _, err := ParseCell(prompt, x.Cells.Get(prompt))
 	if err != nil {
 		return err
-	} else if !history.IsArray() || !HasMessageKeys(history.Get("0")) {
+	} else if !history.IsArray() || !HasMessageKeys(history.Get("0")) && chat.Messages(x.Cells.Get(prompt)) == nil {
 		return x.decodeColumns(d, prompt, answer)
 	}
 	if turns := history.Array(); x.TrainsOnPrompts && chat.RoleOf(turns[len(turns)-1]) == chat.Assistant {

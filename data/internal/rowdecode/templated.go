@@ -19,6 +19,9 @@ type Templates struct {
 	wholeRow                                   bool         // they may read any column
 	names                                      []string     // of the columns that they read
 	Each                                       columns.Each // nil unless they read the column of Template.Each, which those of a task need not
+
+	answerPaths []string // that completion reads, in the order of its text
+	chatPaths   []string // that the templates with the filter chat read
 }
 
 // CompileTemplates returns the templates, and all errors in them.
@@ -53,6 +56,14 @@ func (s Options) CompileTemplates() (c Templates, errs []error) {
 	}
 	c = Templates{text: compile("text", t.Text), Prompt: compile("prompt", t.Prompt), completion: compile("completion", t.Completion)}
 	c.Chosen, c.rejected = compile("chosen", t.Chosen), compile("rejected", t.Rejected)
+	c.answerPaths = columns.PathsIn(t.Completion)
+	slices.SortStableFunc(c.answerPaths, func(a, b string) int { return positionOf(a, t.Completion) - positionOf(b, t.Completion) })
+	if c.Prompt.UsesFilter(columns.ChatFilter) {
+		c.chatPaths = columns.PathsIn(t.Prompt)
+	}
+	if c.completion.UsesFilter(columns.ChatFilter) {
+		c.chatPaths = append(c.chatPaths, c.answerPaths...)
+	}
 	if each := columns.ParseEach(t.Each); each != nil {
 		readsList := func(t *jinja.Template) bool {
 			return t != nil && (t.UsesWholeRow() || slices.Contains(t.Names(), each.Column()))
@@ -62,6 +73,12 @@ func (s Options) CompileTemplates() (c Templates, errs []error) {
 		}
 	}
 	return c, errs
+}
+
+// positionOf returns where a template first names the column of a path.
+func positionOf(path, source string) int {
+	column, _, _ := strings.Cut(path, ".")
+	return strings.Index(source, column)
 }
 
 // KeepsPrompt reports whether the row's own columns give the prompt, if the answer needs one.
@@ -88,8 +105,8 @@ func (x *Decoder) decodeTemplated(d *Document) error {
 		return err
 	}
 	answer, err := x.renderPart(d, "completion", t.completion)
-	if x.lacksAnswer(answer, err) {
-		return ErrNoAnswer
+	if err := x.noteMissingCompletion(answer, err); err != nil {
+		return err
 	}
 	if err != nil && (!x.Unanswered || x.TrainsOnPrompts) { // otherwise the row may lack the answer's columns
 		return err
@@ -112,8 +129,11 @@ func (x *Decoder) decodeTemplated(d *Document) error {
 		prompt.messages = prompt.messages[:n-1]
 	}
 	prompt.messages = x.withoutAnswer(prompt.messages, [2]pairPart{answer, answer})
+	x.addRequestOptions()
 	x.convertTools()
-	return x.decodeAnswer(d, prompt, answer)
+	err = x.decodeAnswer(d, prompt, answer)
+	x.noteCutOff(d)
+	return err
 }
 
 // renderPart renders the template of a key, which may be nil. Messages that the template prints
@@ -133,7 +153,7 @@ func (x *Decoder) renderPart(d *Document, key string, t *jinja.Template) (part p
 		return part, nil
 	}
 	if printsChat || pythonMessages.MatchString(part.text) {
-		if list := columns.Parse(gjson.Result{Type: gjson.String, Str: part.text}); list.IsArray() && isMessage(list.Get("0")) {
+		if list := columns.Parse(gjson.Result{Type: gjson.String, Str: part.text}); list.IsArray() && (isMessage(list.Get("0")) || printsChat && chat.RoleOf(list.Get("0")) != "") {
 			part.messages = list.Array()
 			if !printsChat {
 				x.Correct("messages that data.template prints are read as a chat")
@@ -151,7 +171,8 @@ func (x *Decoder) ownPrompt(d *Document, answer pairPart) (pairPart, error) {
 		return pairPart{}, nil
 	}
 	prompt, err := x.pairPrompt(d, "")
-	if err == nil && prompt.column == "" {
+	opensWithGreeting := slices.ContainsFunc(answer.messages, func(m gjson.Result) bool { return chat.RoleOf(m) == chat.User })
+	if err == nil && prompt.column == "" && !opensWithGreeting {
 		err = fmt.Errorf("data.template.completion: the row has no prompt among its columns %.40q; %s, or set data.template.prompt", d.Row.Keys(), columns.Hint)
 	}
 	return prompt, err
@@ -167,15 +188,4 @@ func (x *Decoder) ColumnInPython(d *Document) string {
 		}
 	}
 	return ""
-}
-
-// ErrNoAnswer is returned for an item that is left out on purpose, as an unfinished reply is.
-var ErrNoAnswer = fmt.Errorf("the item has no answer: %w", ErrUnfinished)
-
-// lacksAnswer reports whether an item is left out, given the result of its answer's template.
-func (x *Decoder) lacksAnswer(answer pairPart, err error) bool {
-	if x.Templates.Each == nil || x.Templates.completion == nil || x.Unanswered && !x.TrainsOnPrompts {
-		return false
-	}
-	return jinja.IsMissing(err) || err == nil && strings.TrimSpace(answer.text) == ""
 }

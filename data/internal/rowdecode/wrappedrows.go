@@ -2,7 +2,9 @@ package rowdecode
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/tidwall/gjson"
 
@@ -11,13 +13,13 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
-// turnListNames are keys under which one chat keeps its turns, in whatever form.
-var turnListNames = []string{"messages", "conversation", "conversations", "dialog", "dialogue", "turns", "utterances", "chat", "history"}
-
 // ChooseList is rows.Options.ChooseList: it returns the key of the rows in a file that is one JSON object,
 // rows.Members if it has a row under each id, or "" if that object is itself a row.
 func (x *Decoder) ChooseList(outline rows.Row, log func(string, ...any)) (string, error) {
 	members := chat.AppendColumns(nil, outline)
+	if each := x.Templates.Each; each != nil && hasOwnMember(members, each.Column()) {
+		return "", nil
+	}
 	isRow := func(m chat.Column) bool {
 		return m.Value.IsObject() && !slices.Contains(x.Columns, m.Name) && columns.RoleOf(m.Name) != columns.Content
 	}
@@ -54,12 +56,13 @@ func (x *Decoder) ChooseList(outline rows.Row, log func(string, ...any)) (string
 	var ignored []string
 	for _, m := range members {
 		if m.Name != best[0] && !chat.IsEmpty(m.Value) &&
-			(columns.RoleOf(m.Name) == columns.Content || m.Value.IsArray() && m.Value.Get("0").IsObject()) {
+			(columns.RoleOf(m.Name) == columns.Content || columns.IsDocumentText(m.Name, m.Value) || m.Value.IsArray() && m.Value.Get("0").IsObject()) {
 			ignored = append(ignored, m.Name)
 		}
 	}
 	if ignored != nil {
-		log("warning: %s: ignored beside that list: %.40q; if it matters, add it to the rows", outline.Path(), ignored[:min(len(ignored), maxNamed)])
+		log("warning: %s: ignored beside that list: %.40q; if it matters, name it with gofsdp init --prompt-column, and the list's columns as in '%.40s.*.NAME'",
+			outline.Path(), ignored[:min(len(ignored), maxNamed)], best[0])
 	}
 	return best[0], nil
 }
@@ -67,7 +70,8 @@ func (x *Decoder) ChooseList(outline rows.Row, log func(string, ...any)) (string
 // isTurn reports whether item, the first of the list under key, is part of one chat and not a row.
 func isTurn(key string, item gjson.Result, expectedColumns int) bool {
 	holdsChat := slices.ContainsFunc(item.Get("@values").Array(), func(v gjson.Result) bool { return v.IsArray() && v.Get("0").IsObject() })
-	return isMessage(item) || columns.ContainsFold(turnListNames, key) && !holdsChat && expectedColumns < 2
+	return isMessage(item) || expectedColumns == 0 && (!holdsChat || chat.RoleOf(item) != "") && len(chat.Messages(item)) == 1 ||
+		columns.ContainsFold(columns.TurnListNames, key) && !holdsChat && expectedColumns < 2
 }
 
 // readsAsRow reports whether the settings can read the object as a row. inList is the number of expected
@@ -81,7 +85,7 @@ func (x *Decoder) readsAsRow(outline rows.Row, inList int, long bool) bool {
 	}
 	found, err := x.Detect(outline)
 	// isTurn has accepted a list of messages, so a list under that name holds chats.
-	return err == nil && !(inList > 0 && columns.ContainsFold(turnListNames, found[0].Columns[0]) && len(found[0].Columns) == 1)
+	return err == nil && !(inList > 0 && columns.ContainsFold(columns.TurnListNames, found[0].Columns[0]) && len(found[0].Columns) == 1)
 }
 
 // resemblesRow reports whether an object is an example, although these settings have no layout for it.
@@ -108,3 +112,43 @@ func (x *Decoder) expectedColumns(object gjson.Result) (n int) {
 
 // maxNamed bounds the members that a warning names.
 const maxNamed = 10
+
+// hasOwnMember reports whether an object has a member that the items of its lists lack.
+func hasOwnMember(members chat.Columns, name string) bool {
+	return members.Get(name).Exists() && !slices.ContainsFunc(members, func(m chat.Column) bool {
+		return m.Value.IsArray() && columns.Get(m.Value.Get("0"), name).Exists()
+	})
+}
+
+// IsDocument reports whether a file that is one JSON object stays one row while its columns are chosen: because one of
+// the named paths starts at it, or without any, because reading one of its lists would lose text.
+func (x *Decoder) IsDocument(outline rows.Row, named []string) bool {
+	members := chat.AppendColumns(nil, outline)
+	if len(named) > 0 || x.Options.Template.isSet() || !x.Options.detectsLayout() {
+		return slices.ContainsFunc(named, func(path string) bool {
+			top, _, _ := strings.Cut(path, ".")
+			return hasOwnMember(members, top)
+		})
+	}
+	if slices.ContainsFunc(members, func(m chat.Column) bool { return columns.IsDocumentText(m.Name, m.Value) }) {
+		return true
+	}
+	// Lists with the same columns are splits. Others are parts, such as a transcript and the questions about it.
+	shapes := map[string]bool{}
+	for _, m := range members {
+		if first := m.Value.Get("0"); first.IsObject() {
+			shapes[first.Get("@keys").Raw] = true
+		}
+	}
+	_, ambiguous := x.ChooseList(outline, func(string, ...any) {})
+	return ambiguous != nil && len(shapes) > 1
+}
+
+// chatID matches the name of a column that assigns the messages of a table to their chats.
+var chatID = regexp.MustCompile(`(?i)conv|dialog|session|thread|chat|tree|parent`)
+
+// IsMessage is rows.Options.IsMessage. An object that the settings read as a row is none.
+func (x *Decoder) IsMessage(first rows.Row) bool {
+	item := gjson.Parse(first.JSON())
+	return !x.Templates.wholeRow && x.expectedColumns(item) == 0 && chat.Messages(item) != nil && !slices.ContainsFunc(first.Keys(), chatID.MatchString)
+}

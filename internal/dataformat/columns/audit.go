@@ -34,12 +34,17 @@ type Audit struct {
 func (t *Table) Audit(n Names, alsoRead ...string) (a Audit) {
 	a.Lists, a.PerItem = t.partialLists(n)
 	items, own := t.itemsOf(n)
+	isChat := len(own.Prompt) > 0 && items.column(own.Prompt[len(own.Prompt)-1]).holdsMessages()
+	if isChat {
+		alsoRead = slices.Concat(alsoRead, items.optionsBeside(own.Prompt[len(own.Prompt)-1]))
+	}
 	unread := items.unread(slices.Concat(own.Columns(), alsoRead))
 	for _, c := range unread {
 		if c.kind() >= words {
 			a.Unread = append(a.Unread, items.each.withStars(c.path))
 		}
-		if c.kind() == sentences && c.mayBeInput(own) && !(c.hasWord(optionsNames) && c.holdsOptions()) {
+		isAnnotation := isChat && c.rank(inputNames) < 0 // messages already hold what the model saw
+		if c.kind() == sentences && !isAnnotation && c.mayBeInput(own) && !(c.hasWord(optionsNames) && c.holdsOptions()) {
 			a.Likely = append(a.Likely, items.each.withStars(c.path))
 		}
 	}
@@ -127,6 +132,8 @@ func (c *column) mayBeInput(n Names) bool {
 	case c.kind() <= identifiers, c.hasWord(chosenWords), c.hasWord(rejectedWords):
 		return false
 	case n.Answer() != "" && strings.HasPrefix(c.path, n.Answer()+"_"):
+		return false
+	case c.rank(answerNames) >= 0 && slices.Equal(name, chat.NameWords(lastKey(n.Answer()))): // summary2 beside summary1
 		return false
 	case c.kind() == numbers:
 		return !isAnswer && !c.hasWord(keyWords) && !c.hasWord(ratingWords) && chat.Polarity(lastKey(c.path)) == 0

@@ -31,6 +31,11 @@ func (c *column) isMetadata() bool {
 	return chat.IsMetadata(lastKey(c.path)) && (isObject || c.kind() != sentences) || c.parent.isMetadata()
 }
 
+// classifiesRows reports whether the column has recurring values under a name for metadata, as an author's profile has.
+func (c *column) classifiesRows() bool {
+	return chat.IsMetadata(lastKey(c.path)) && c.repeatsValues() && !c.hasWord(questionNames)
+}
+
 // holdsProse reports whether the column has sentences that differ from row to row.
 func (c *column) holdsProse() bool { return c.kind() == sentences && !c.holdsLabels() }
 
@@ -69,6 +74,16 @@ type Guess struct {
 	Question string
 	// HasTask means that the answer is a label or has a usual name, and that the prompt does not contain it.
 	HasTask bool
+	// IsLog means that the prompt is messages that await a reply, which another column has.
+	IsLog bool
+	// Other is a second reading that the rows do not rule out, or nil.
+	Other *Reading
+}
+
+// Reading is a use of the columns, with the condition under which it is the right one.
+type Reading struct {
+	Condition string
+	Names
 }
 
 // guesser assigns roles to the columns that have none yet.
@@ -83,13 +98,35 @@ type guesser struct {
 // Guess completes the names that the user gave. With rewards, the answer is compared and not imitated.
 func (t *Table) Guess(given Names, rewards bool) Guess {
 	each, _ := given.Each()
-	proposed := each == nil && given.Prompt == nil && given.Answers == nil
-	if proposed {
+	if each != nil {
+		return t.guessItems(given, each, rewards)
+	}
+	if g, found := t.guessChat(given); found && !rewards {
+		return g
+	}
+	if given.Prompt == nil && given.Answers == nil {
 		each = t.exampleList()
 	}
-	g := t.items(each).guess(given.rewrite(WithoutStars), rewards)
 	if each == nil {
-		return g
+		return t.guess(given, rewards)
+	}
+	g := t.guessItems(given, each, rewards)
+	g.Sure = false
+	g.OwnPrompt = false
+	g.ForRewards = false
+	if !rewards {
+		t.offerAsChat(&g, each)
+	}
+	return g
+}
+
+// guessItems is Guess with an example for each item of a list.
+func (t *Table) guessItems(given Names, each Each, rewards bool) Guess {
+	items := t.items(each)
+	given = given.rewrite(WithoutStars)
+	g, found := items.guessChat(given)
+	if !found || rewards || g.Other != nil {
+		g = items.guess(given, rewards)
 	}
 	g.Names = g.rewrite(each.withStars)
 	for _, paths := range [][]string{g.Doubtful, g.Possible} {
@@ -97,8 +134,7 @@ func (t *Table) Guess(given Names, rewards bool) Guess {
 			paths[i] = each.withStars(path)
 		}
 	}
-	g.Sure = g.Sure && !proposed
-	g.OwnPrompt, g.OwnAnswer = g.OwnPrompt && !proposed, false
+	g.OwnAnswer = false
 	return g
 }
 
@@ -139,7 +175,7 @@ func (t *Table) guess(given Names, rewards bool) Guess {
 		g.findPrompt()
 	}
 	isChat := g.OwnPrompt && g.question.holdsMessages()
-	g.OwnAnswer = g.Answers == nil || slices.Contains(layoutAnswers, g.Answer()) || isChat && g.question.holdsWholeChats() ||
+	g.OwnAnswer = g.Answers == nil || slices.Contains(layoutAnswers, g.Answer()) || isChat && g.question.endsWithReply() ||
 		g.OwnPrompt && g.question.name == "instruction" && g.Answer() == "output"
 	g.ForRewards = isChat && g.Rejected == "" && (g.OwnAnswer || !g.HasTask)
 	return g.Guess
@@ -213,6 +249,9 @@ func (g *guesser) findQuestion() {
 	if g.question == nil && g.table.each != nil { // the items were chosen for such a column
 		g.question = g.take(func(c *column) bool { return c.hasWord(questionNames) && !c.hasParts && c.kind() == sentences })
 	}
+	if g.question == nil && g.table.each != nil { // a turn of input and output
+		g.question = g.take(func(c *column) bool { return c.name == "input" && c.parent != nil && !c.hasParts })
+	}
 	if g.question != nil {
 		g.Question = g.question.path
 	}
@@ -274,7 +313,7 @@ func (g *guesser) findOptions() {
 }
 
 func (g *guesser) findAnswer(rewards bool) {
-	if g.answer == nil && !rewards && g.question != nil && g.question.holdsWholeChats() {
+	if g.answer == nil && !rewards && g.question != nil && g.question.endsWithReply() {
 		return
 	}
 	if g.answer == nil && g.question != nil && !slices.ContainsFunc(g.free, func(c *column) bool { return c.rank(replyNames) >= 0 }) {
@@ -311,7 +350,7 @@ func (g *guesser) findAnswer(rewards bool) {
 	}
 }
 
-// takeUnnamedAnswer takes the last column with content, as long as that leaves a prompt.
+// takeUnnamedAnswer takes a column whose name has the word for an answer, or else the only one that the prompt leaves.
 func (g *guesser) takeUnnamedAnswer() *column {
 	content := slices.DeleteFunc(slices.Clone(g.free), func(c *column) bool {
 		return c.parent != nil || c.isChatSetting() || c.isMetadata() && c.name != "category" || g.question != nil && c.rank(contextNames) >= 0
@@ -320,16 +359,51 @@ func (g *guesser) takeUnnamedAnswer() *column {
 		return nil
 	}
 	g.Sure = g.Sure && len(content) == 1 && g.question == nil // an image's caption
-	if c := g.take(func(c *column) bool { return c.hasWord(answerNames) && !c.isMetadata() && !c.hasWord(labelNames) }); c != nil {
+	if c := g.take(func(c *column) bool {
+		name := strings.Split(c.name, "_")
+		isMeasure := (c.kind() == numbers || c.kind() == identifiers) && !hasWord(name[len(name)-1:], answerNames) // as response_ms is
+		return c.hasWord(answerNames) && !c.isMetadata() && !c.hasWord(labelNames) && !isMeasure
+	}); c != nil {
 		return c
 	}
 	if c := g.take(func(c *column) bool { return c.hasWord(labelNames) && !c.isMetadata() && !c.holdsProse() }); c != nil {
 		return c
 	}
+	hasPrompt := g.question != nil || g.Image != ""
 	if others := slices.DeleteFunc(slices.Clone(content), func(c *column) bool { return c.rank(inputNames) >= 0 }); len(others) > 0 {
+		hasPrompt = hasPrompt || len(others) < len(content)
 		content = others
 	}
-	return g.take(func(c *column) bool { return c == content[len(content)-1] })
+	// A dialogue whose speakers are unknown probably holds the answers itself.
+	hasDialogue := slices.ContainsFunc(content, func(c *column) bool { return c.hasWord(TurnListNames) && c.most(gjson.Result.IsArray) })
+	answer := onlyAnswer(content, hasPrompt)
+	if answer == nil || hasDialogue {
+		return nil
+	}
+	if q := g.question; q != nil && (answer.kind() == constant && q.kind() != constant || answer.kind() == numbers && q.holdsMessages()) {
+		return nil
+	}
+	return g.take(func(c *column) bool { return c == answer })
+}
+
+// onlyAnswer returns the only candidate, or the only one with text, or with sentences. Without a prompt, that is
+// the second of two. Position is no evidence among more, so the result is then nil.
+func onlyAnswer(candidates []*column, hasPrompt bool) *column {
+	wanted := 2
+	if hasPrompt {
+		wanted = 1
+	}
+	for _, least := range []valueKind{constant, numbers, words, sentences} {
+		candidates = slices.DeleteFunc(candidates, func(c *column) bool { return c.kind() < least })
+		if len(candidates) > wanted {
+			continue
+		}
+		if len(candidates) < wanted || least > constant && candidates[wanted-1].hasParts {
+			return nil
+		}
+		return candidates[wanted-1]
+	}
+	return nil
 }
 
 // narrowAnswer selects the text of an answer that is a list of references or SQuAD's object. A list may
@@ -360,9 +434,16 @@ func (g *guesser) findPrompt() {
 			}
 		}
 	}
-	add(func(c *column) bool { return c.isChatSetting() || c.name == "history" })
+	add(func(c *column) bool {
+		return c.isChatSetting() || c.holdsTools() || c.name == "history" || c.holdsMessages() && c.endsWithReply() && c.hasWord(TurnListNames)
+	})
 	start := len(prompt)
 	add(func(c *column) bool { return c.rank(inputNames) >= 0 })
+	if g.table.each != nil && !slices.ContainsFunc(prompt[start:], (*column).holdsSentences) {
+		n := len(prompt)
+		add((*column).isDocumentText)
+		g.Sure = g.Sure && len(prompt) == n
+	}
 	isInstruction := g.question != nil && g.question.name == "instruction"
 	for _, c := range prompt[start:] {
 		isRead := isInstruction && (c.name == "input" || c.name == "context")
@@ -389,7 +470,7 @@ func (g *guesser) findPrompt() {
 		for _, c := range candidates {
 			path := g.table.contentPath(c)
 			followsAnswer := answerAt >= 0 && slices.Index(g.table.columns, c) > answerAt
-			if g.question != nil && (followsAnswer || chat.IsMetadata(lastKey(c.path)) && c.repeatsValues()) {
+			if g.question != nil && (followsAnswer || c.classifiesRows()) {
 				g.Possible = append(g.Possible, path)
 			} else {
 				prompt, g.Doubtful = append(prompt, c), append(g.Doubtful, path)
@@ -415,7 +496,9 @@ func (g *guesser) findPrompt() {
 		if n > start {
 			addDoubtful()
 		} else {
-			add(func(c *column) bool { return !c.hasParts && c.holdsProse() && c.mayBeInput(g.Names) })
+			add(func(c *column) bool {
+				return !c.hasParts && c.holdsProse() && c.mayBeInput(g.Names) && !c.classifiesRows()
+			})
 		}
 		if len(prompt) == start {
 			add(func(c *column) bool { return !c.hasParts && c.holdsProse() })

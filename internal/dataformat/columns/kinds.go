@@ -100,7 +100,8 @@ func isSpaced(text string) bool {
 	})
 }
 
-// countsRows reports whether the column has a different whole number in each row, under a name for metadata or for none.
+// countsRows reports whether the column numbers the rows: its values are distinct integers, and its name is
+// that of metadata or of a counter, such as "line" or "Unnamed: 0".
 func (c *column) countsRows() bool {
 	seen := map[int]bool{}
 	for _, v := range c.filled {
@@ -139,4 +140,25 @@ func (c *column) holdsKeywords() bool {
 	return c.most(func(v gjson.Result) bool {
 		return isTextList(v) && len(strings.Join(Texts(v), "")) < maxBytes*len(v.Array())
 	})
+}
+
+// holdsSentences reports whether most values have sentences, even if those are the same in every row.
+func (c *column) holdsSentences() bool { return c.most(hasSentences) }
+
+func hasSentences(v gjson.Result) bool {
+	const maxTexts = 16
+	return slices.ContainsFunc(firstTexts(v, maxTexts), func(text string) bool { return kindOfText(strings.TrimSpace(text), false) == sentences })
+}
+
+// aboutDatasetWords name the sentences that describe a file of rows.
+var aboutDatasetWords = strings.Fields("description about canary citation copyright readme keyword metric")
+
+// IsDocumentText reports whether a member beside a list has text that the list's items may be about.
+func IsDocumentText(name string, v gjson.Result) bool {
+	isText := v.Type == gjson.String || isTextList(v)
+	return isText && hasSentences(v) && !chat.IsMetadata(name) && !hasWord(chat.NameWords(name), aboutDatasetWords)
+}
+
+func (c *column) isDocumentText() bool {
+	return c.parent == nil && !c.hasWord(solutionWords) && !c.holdsKeywords() && c.most(func(v gjson.Result) bool { return IsDocumentText(c.path, v) })
 }

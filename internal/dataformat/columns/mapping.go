@@ -43,7 +43,7 @@ type part struct {
 	first                                     string   // value
 	varies                                    bool
 	isOptions                                 bool
-	rows, empty                               int
+	rows                                      int
 	hasNonFlag, hasNonNumber, hasNumberInText bool
 }
 
@@ -69,9 +69,6 @@ func (p *part) observe(row gjson.Result) {
 		p.varies = p.varies || v.Raw != p.first
 		p.hasEmpty = p.hasEmpty || chat.IsEmpty(v)
 		p.hasOther = p.hasOther || v.Type == gjson.JSON || v.IsBool() || c.embedded
-		if scalarText(v) == "" {
-			p.empty++
-		}
 		_, isFlag := flag(v)
 		p.hasNonFlag = p.hasNonFlag || !isFlag
 		p.hasNonNumber = p.hasNonNumber || number(v).Type == gjson.String
@@ -144,11 +141,7 @@ func (t *Table) Map(n Names, use Use) Mapping {
 		m.Rejected = m.answerTemplate(rejected[0], rejected[0].expression(false))
 	case answers != nil:
 		m.Answer = m.answerTemplate(answers[0], answers[0].expression(false))
-		if p := answers[0]; p.empty > 0 && t.each == nil && !use.Rewards {
-			m.Notes = append(m.Notes, fmt.Sprintf("%d of %s have no answer in column %.40q, so they teach an empty reply",
-				p.empty, text.Count(p.rows, "row"), n.Answer()))
-		}
-	case !use.Rewards && len(prompt) > 0 && prompt[len(prompt)-1].columns[0].holdsWholeChats():
+	case !use.Rewards && len(prompt) > 0 && t.CanBeChat(n.Prompt[len(n.Prompt)-1]):
 		m.Prompt, m.Answer = "", m.Prompt
 	}
 	if use.Plain && m.Prompt != "" && !strings.HasSuffix(m.Prompt, ChatFilter+" }}") {
@@ -218,7 +211,10 @@ func (m *mapper) chooseOptions(candidates []*part, answer string) {
 func (m *mapper) promptTemplate(instruction string, parts []*part) string {
 	holdsChat := func(p *part) bool {
 		c := p.columns[0]
-		isJudged := m.hasAnswer && c.holdsWholeChats() // a transcript that ends with a reply is what the answer is about
+		isJudged := m.hasAnswer && c.endsWithReply() // a transcript that ends with a reply is what the answer is about
+		if c.mayHoldTurns() && !m.hasAnswer || c.holdsTools() && !m.Plain && len(parts) > 1 {
+			return true
+		}
 		return c.holdsMessages() || !m.Plain && !isJudged && c.most(func(v gjson.Result) bool { return IsTranscript(v.Str) })
 	}
 	isSetting := func(p *part) bool { return !m.Plain && len(parts) > 1 && p.columns[0].isChatSetting() }
@@ -281,7 +277,7 @@ func (m *mapper) answerTemplate(p *part, x string) string {
 			key = quote(key)
 		}
 		x += fmt.Sprintf(" | letter(%s, %s)", m.options.expression(true), key)
-	case c.holdsMessages(), !m.Plain && (c.holdsWholeChats() || c.holdsCalls() && slices.Contains(m.table.Keys(), "tools")):
+	case c.holdsMessages(), !m.Plain && (c.endsWithReply() || c.holdsCalls() && m.table.hasTools()):
 		x += " | " + ChatFilter
 	case p.hasOther, p.hasEmpty && c.path != p.top[0]: // a missing member would print None
 		x = m.withClassNames(x, p) + " | text"
@@ -308,7 +304,7 @@ func (m *mapper) withClassNames(x string, p *part) string {
 
 var (
 	identifier = regexp.MustCompile(`^[A-Za-z]\w*$`)
-	reserved   = strings.Fields("true false none True False None null if else or and not in is default loop self range dict cycler joiner namespace row")
+	reserved   = strings.Fields("true false none True False None null if else or and not in is default loop self range dict cycler joiner namespace")
 	escaper    = strings.NewReplacer(`\`, `\\`, "'", `\'`, "\n", `\n`, "\r", `\r`)
 )
 
@@ -327,7 +323,7 @@ func (p *part) expressionOr(missing string) string {
 	var items []string
 	for i, c := range p.columns {
 		x := p.top[i]
-		if !identifier.MatchString(x) || slices.Contains(reserved, x) && !p.startsAtRowObject(i) {
+		if !isVariable(x, c) {
 			x = "row[" + quote(x) + "]"
 		}
 		if p.hasEmpty && missing != "" {
@@ -347,7 +343,12 @@ func (p *part) expressionOr(missing string) string {
 	return "[" + strings.Join(items, ", ") + "]"
 }
 
-// startsAtRowObject reports whether a path starts at an object in the column "row", which hides the variable of that name.
-func (p *part) startsAtRowObject(i int) bool {
-	return p.top[i] == "row" && (p.columns[i].path != "row" || p.columns[i].most(gjson.Result.IsObject))
+// isVariable reports whether a template can read the column key, at which c's path starts, by its bare name.
+func isVariable(key string, c *column) bool {
+	if key != "row" {
+		return identifier.MatchString(key) && !slices.Contains(reserved, key)
+	}
+	// The variable row is the whole row, unless a column of that name holds objects.
+	isMember := c.path != key
+	return isMember || c.most(gjson.Result.IsObject)
 }

@@ -15,34 +15,8 @@ func newMessage(role, content string) gjson.Result {
 	return gjson.Parse(fmt.Sprintf(`{"role":%q,"content":%s}`, role, jsonString(content).Raw))
 }
 
-// messagesOf returns the messages that v holds, or nil. Besides a list of messages, it reads one
-// message, and turns such as {"user": ..., "assistant": ...}.
-func messagesOf(v gjson.Result) (messages []gjson.Result) {
-	for _, item := range Parse(v).Array() {
-		user, assistant := firstOf(item, "user", "human"), firstOf(item, "assistant", "gpt", "bot")
-		switch {
-		case item.IsObject() && chat.RoleOf(item) != "" && firstOf(item, "content", "value", "tool_calls", "function_call").Exists():
-			messages = append(messages, item)
-		case user.Type == gjson.String && assistant.Type == gjson.String:
-			messages = append(messages, newMessage(chat.User, user.Str), newMessage(chat.Assistant, assistant.Str))
-		default:
-			return nil
-		}
-	}
-	return messages
-}
-
-// historyOf reads a list of [question, reply] pairs.
-func historyOf(v gjson.Result) (messages []gjson.Result) {
-	for _, item := range Parse(v).Array() {
-		pair := item.Array()
-		if len(pair) != 2 || !isTextList(item) {
-			return nil
-		}
-		messages = append(messages, newMessage(chat.User, pair[0].Str), newMessage(chat.Assistant, pair[1].Str))
-	}
-	return messages
-}
+// messagesOf is chat.Messages for a value that may be stored in a string.
+func messagesOf(v gjson.Result) []gjson.Result { return chat.Messages(Parse(v)) }
 
 // CallMessage returns the assistant's message for a list of calls with "name" and "arguments", or nil.
 func CallMessage(v gjson.Result) []gjson.Result {
@@ -97,10 +71,12 @@ func joinChat(parts gjson.Result) (gjson.Result, error) {
 	for _, part := range parts.Array() {
 		messages := Transcript(part.Str)
 		if part.Type == gjson.JSON {
-			messages = slices.Concat(messagesOf(part), historyOf(part), CallMessage(part))
+			if messages = CallMessage(part); messages == nil {
+				messages = messagesOf(part)
+			}
 		}
 		switch first := slices.IndexFunc(messages, isUser); {
-		case chat.IsEmpty(part):
+		case chat.IsEmpty(part), chat.AreTools(part): // the decoder passes tools beside the messages
 		case messages == nil && part.Type == gjson.JSON:
 			return part, fmt.Errorf("%.60s is no list of messages with known roles", part.Raw)
 		case messages == nil:

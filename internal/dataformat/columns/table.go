@@ -42,6 +42,7 @@ type column struct {
 	hasParts   bool           // other columns are nested in it
 	isList     bool           // of objects; its parts are the members of the first item
 	valueKind  valueKind      // set by kind
+	chats      *chatShape     // set by chatShape
 	texts      []string       // by row; set by textOf
 }
 
@@ -100,7 +101,7 @@ func (t *Table) addColumns(parent *column, prefix string, objects []gjson.Result
 			parent.hasParts = true
 		}
 		switch {
-		case c.holdsMessages() || c.holdsOptions() || c.holdsCalls() || c.isChatSetting():
+		case c.holdsMessages() && !c.mayHoldTurns() || c.holdsTools() || c.holdsOptions() || c.holdsCalls() || c.isChatSetting():
 		case c.most(gjson.Result.IsObject):
 			t.addColumns(c, c.path+".", c.filled, depth+1)
 		case c.most(func(v gjson.Result) bool { return v.IsArray() && v.Get("0").IsObject() }):
@@ -154,20 +155,6 @@ func (c *column) textOf(row int) string {
 	return c.texts[row]
 }
 
-func (c *column) holdsMessages() bool {
-	return c.most(func(v gjson.Result) bool {
-		return messagesOf(v) != nil || c.name == "history" && historyOf(v) != nil
-	})
-}
-
-// holdsWholeChats reports whether the values have both a question and its reply.
-func (c *column) holdsWholeChats() bool {
-	return c.most(func(v gjson.Result) bool {
-		m := append(messagesOf(v), Transcript(v.Str)...)
-		return len(m) > 1 && chat.RoleOf(m[0]) != chat.Assistant && chat.RoleOf(m[len(m)-1]) == chat.Assistant
-	})
-}
-
 func (c *column) holdsCalls() bool {
 	return c.most(func(v gjson.Result) bool { return CallMessage(v) != nil })
 }
@@ -198,6 +185,9 @@ func (c *column) repeatsValues() bool {
 
 // Keys returns the sorted names of the columns that are not nested.
 func (t *Table) Keys() []string { return slices.Sorted(slices.Values(keysOf(t.sample))) }
+
+// HasOneRow reports whether the table has a single row.
+func (t *Table) HasOneRow() bool { return len(t.sample) == 1 }
 
 // Has reports whether any row has a column or a dotted path.
 func (t *Table) Has(path string) bool {

@@ -250,6 +250,9 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 		inherit(&followed, "data.images.root", &rows.Images.Root, root)
 	}
 	if in.ForLoss {
+		if !in.isExplicit("data.empty_answers") {
+			rows.EmptyAnswers = r.Settings.EmptyAnswers
+		}
 		if !in.isExplicit("data.bad_rows") {
 			rows.BadRows = r.Settings.BadRows
 		}

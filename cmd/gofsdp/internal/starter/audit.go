@@ -2,7 +2,6 @@ package starter
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,15 +10,14 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
-	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 )
 
 // triedBytes bounds the text on which a command is tried before it is printed.
 const triedBytes = 16 << 20
 
-// tried returns the command that names n, if it reads the rows, and otherwise "". If only some rows are bad,
-// the command skips them, and a second line counts them.
+// tried returns the command that names n with an example of what it trains, or "" if it cannot read the rows.
+// If only some rows are bad, the command skips them, and a further line counts them.
 func (c chooser) tried(ctx context.Context, n columns.Names) string {
 	m := c.set.table.Map(n, columns.Use{Rewards: c.generates})
 	if m.Err != nil {
@@ -31,10 +29,11 @@ func (c chooser) tried(ctx context.Context, n columns.Names) string {
 		s.Template = data.Template{Each: m.Each, Prompt: m.Prompt, Chosen: m.Answer, Rejected: m.Rejected, Chat: true}
 	}
 	s.Images.Column, s.MaxBytes = m.Image, triedBytes
+	s.EmptyAnswers = c.config.emptyAnswers()
 	_, err := data.Texts(ctx, s)
 	if err == nil {
-		return c.config.command(n)
-	} else if _, isBadRow := errors.AsType[*rows.BadRowError](err); !isBadRow {
+		return c.config.command(n) + c.set.table.Preview(m)
+	} else if !strings.Contains(err.Error(), "data.bad_rows") { // the error names that key only where it helps
 		return ""
 	}
 	s.BadRows = "skip"
@@ -47,7 +46,40 @@ func (c chooser) tried(ctx context.Context, n columns.Names) string {
 	if err != nil {
 		return ""
 	}
-	return c.config.command(n, "data.bad_rows=skip") + skipped
+	return c.config.command(n, "data.bad_rows=skip") + c.set.table.Preview(m) + skipped
+}
+
+// preview returns the lines that follow a command which reads the same columns as n.
+func (c chooser) preview(n columns.Names) string {
+	return c.set.table.Preview(c.set.table.Map(n, columns.Use{Rewards: c.generates}))
+}
+
+// keepLayout returns the command that leaves the rows in their layout.
+func (c chooser) keepLayout() string {
+	return c.config.command(c.config.options.Columns, c.set.key("rows")+"="+data.FormatAuto)
+}
+
+// auditChats checks rows whose layout reads one column of messages, as n does. It stops init if their reply is in another.
+func (c chooser) auditChats(ctx context.Context, n columns.Names) error {
+	g := c.guess(c.set.names)
+	if c.config.isFixed(c.set, "rows") || !slices.Contains(n.Prompt, g.Question) {
+		return nil
+	}
+	if g.Other != nil && strings.HasPrefix(g.Other.Answer(), g.Question+".") {
+		c.notef("each list in column %q is read as the turns of one chat%s", g.Question, c.advice(ctx, g.Other.Condition, g.Other.Names))
+	}
+	if !g.IsLog {
+		return nil
+	}
+	advice := c.advice(ctx, "to train that reply", g.Names)
+	if advice == "" {
+		return nil
+	} else if c.set.table.HoldsWholeChats(g.Question) {
+		advice += "\nif it is no reply, to train those in the messages:\n  " + c.keepLayout() + c.preview(n)
+	} else if slices.Contains(columns.TaskAnswers, g.Answer()) {
+		advice += "\n" + chat.RewardHint
+	}
+	return fmt.Errorf("the messages of %s end without a reply, which column %.40q seems to have%s", c.set.name(), g.Answer(), advice)
 }
 
 // advice returns a purpose with its command, to follow a message, or "" if that command would fail.
@@ -79,7 +111,7 @@ func columnList(paths []string) string {
 func (c chooser) auditLayout(ctx context.Context, n columns.Names, alsoRead ...string) error {
 	a := c.set.table.Audit(n, alsoRead...)
 	if a.Needed != nil && !c.config.isFixed(c.set, "rows") {
-		return c.neededError(ctx, n, a, c.config.command(c.config.options.Columns, c.set.key("rows")+"="+data.FormatAuto))
+		return c.neededError(ctx, n, a, c.keepLayout())
 	} else if c.config.isFixed(c.set, "rows") {
 		a.Needed, a.Likely = nil, nil // the user has chosen
 	}
@@ -91,7 +123,7 @@ func (c chooser) auditLayout(ctx context.Context, n columns.Names, alsoRead ...s
 func (c chooser) neededError(ctx context.Context, n columns.Names, a columns.Audit, without string) error {
 	with := c.advice(ctx, "to add that to the prompt", c.set.table.With(n, a.Needed))
 	return fmt.Errorf("%s of %s would be left out, but %s%s\nto train without it:\n  %s",
-		columnList(a.Needed), c.set.name(), a.Reason, with, without)
+		columnList(a.Needed), c.set.name(), a.Reason, with, without+c.preview(n))
 }
 
 // readBySettings returns the columns that the templates of --set read. They may be all.

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 )
 
@@ -31,7 +32,8 @@ type outcome struct {
 	commands    []Options // that the messages print
 	fingerprint string
 	examples    int
-	first       string // as data inspect shows it
+	first       string      // as data inspect shows it
+	packs       []data.Pack // of the first epoch
 }
 
 var shellWordPattern = regexp.MustCompile(`'[^']*'|\S+`)
@@ -64,6 +66,12 @@ func runInit(t *testing.T, o Options) (out outcome) {
 		log.WriteString(strings.Join(slices.Concat(c.notes, c.todo), "\n"))
 		out.fingerprint, out.examples = c.data.Fingerprint, c.data.Stats.Documents
 		out.first = strings.NewReplacer("<|im_start|>", "", `<|im_end|>\n`, "|", `\n`, " ", `\"`, `"`).Replace(c.firstExample())
+		for i := range c.data.Train.Packs() {
+			pack := data.NewPack(c.data.Train.Length())
+			pack.End = make([]int32, len(pack.IDs))
+			c.data.Train.Read(0, i, pack)
+			out.packs = append(out.packs, pack)
+		}
 	} else {
 		out.stopped = true
 		log.WriteString(err.Error())
@@ -174,6 +182,32 @@ func TestNothingIsLeftOutSilently(t *testing.T) {
 			names:   names("paragraphs.0.qas.0.answers.0.text", "paragraphs.0.context", "paragraphs.0.qas.0.question"),
 			message: "24 of the 144 items of paragraphs.*.qas", commands: 1, examples: 96,
 		},
+		"turns or separate questions": {
+			row: func(i int) object {
+				return object{"conversation": []object{{"input": fmt.Sprint("Lot ", i), "output": fruit(i)}, {"input": "Ripe?", "output": "Yes."}}}
+			},
+			stops: true, commands: 2, examples: 24,
+			message: "conversation\n    prompt: \"Ripe?\", after 2 messages\n    answer: \"Yes.\", and each earlier reply\nor if the items are separate",
+		},
+		"questions as the answer": {
+			row: func(i int) object {
+				return object{"passage": lot("Lot %d has a %s.", i), "qas": []object{{"question": "What?", "answer": fruit(i)}}}
+			},
+			names: names("qas", "passage"), want: `"\[{"answer": "\w+", "question"`,
+		},
+		"an author beside the question": {
+			row: func(i int) object {
+				profile := strings.Repeat("Has long sold the "+fruit(i)+". ", 5)
+				return object{"questionText": fmt.Sprint("What is in lot ", i), "sellerInfo": profile, "answerText": lot("Lot %d has a %s.", i)}
+			},
+			stops: true, commands: 1, message: "questionText --answer-column answerText", want: `user What is in lot \d+\|`,
+		},
+		"a second reference": {
+			row: func(i int) object {
+				return object{"article": lot("Lot %d has a %s.", i), "summary1": lot("In %d is a %s.", i), "summary2": lot("At %d, one %s.", i)}
+			},
+			names: names("summary1", "article"), message: `column "summary2"`,
+		},
 		"unrelated lists": {
 			row: squadRow, names: names("a.*.b", "paragraphs.*.context"), stops: true, message: "unrelated lists",
 		},
@@ -199,7 +233,7 @@ func TestNothingIsLeftOutSilently(t *testing.T) {
 		"a bad row": {
 			row: func(i int) object {
 				if i == 5 {
-					return object{"q": "Where is it?"}
+					return object{"a": "At no pier"}
 				}
 				return object{"q": fmt.Sprint("Where is lot ", i), "a": fmt.Sprint("At the pier ", i)}
 			},

@@ -40,7 +40,7 @@ func (c chooser) isComplete(n columns.Names) bool {
 	if n.Prompt == nil {
 		return n.Image != "" && n.Instruction != "" && (n.Answers != nil || !c.needsAnswers())
 	}
-	return n.Answers != nil || n.Rejected == "" && (!c.needsAnswers() || c.set.table.HoldsWholeChats(n.Prompt[len(n.Prompt)-1]))
+	return n.Answers != nil || n.Rejected == "" && (!c.needsAnswers() || c.set.table.CanBeChat(n.Prompt[len(n.Prompt)-1]))
 }
 
 func (c chooser) needsAnswers() bool {
@@ -86,11 +86,19 @@ func (c chooser) chooseExamples(ctx context.Context) error {
 	layout, own, hasLayout := c.layout()
 	lacksLayout := set.lacksLayout(ctx)
 	if hasLayout && !lacksLayout {
+		if own.Answers == nil {
+			if err := c.auditChats(ctx, own); err != nil {
+				return err
+			}
+		}
 		return c.auditLayout(ctx, own, layout.Marks...)
 	}
 	g := c.guess(set.names)
 	sure := g.Sure && c.isComplete(g.Names)
+	each, _ := g.Each() // a guess passes through one list
 	switch {
+	case !lacksLayout && each != nil && c.isComplete(g.Names) && !slices.Contains(set.table.Keys(), "text") && !c.config.isFixed(set, "rows"):
+		return c.undecidedError(ctx, g) // the file is a document, and a layout would read only its list
 	case lacksLayout:
 		if g.OwnPrompt && !c.isComplete(g.Names) || g.ForRewards {
 			return fmt.Errorf("--data: the rows have prompts, but no completions to imitate (--answer-column can name them); %s, as in --reward answer or --reward FILE.py:FUNCTION", chat.RewardHint)
@@ -142,7 +150,7 @@ func (c chooser) choosePrompts(ctx context.Context) error {
 		return c.undecidedError(ctx, g)
 	}
 	if added := g.Without(c.set.table.PromptOf(g.Question)).Prompt; g.OwnPrompt && len(added) > 0 {
-		c.notef("the prompt also has %s; to leave that out:\n  %s", columnList(added), c.config.command(g.Without(added)))
+		c.notef("the prompt also has %s; to leave that out:\n  %s", columnList(added), c.config.command(g.Without(added))+c.preview(g.Without(added)))
 	}
 	return c.adopt(ctx, g)
 }
@@ -214,6 +222,9 @@ func (c chooser) undecidedError(ctx context.Context, g columns.Guess) error {
 	}
 	if advice != "" {
 		advice = "name them; this is a guess, and --instruction TEXT can add what the model is asked to do:\n  " + advice
+		if g.Other != nil && c.isComplete(g.Other.Names) {
+			advice += c.advice(ctx, g.Other.Condition, g.Other.Names)
+		}
 		if without := n.Without(optional); len(optional) > 0 && c.isComplete(without) {
 			advice += c.advice(ctx, "or without "+columnList(optional), without)
 		}
@@ -221,7 +232,7 @@ func (c chooser) undecidedError(ctx context.Context, g columns.Guess) error {
 			advice += c.advice(ctx, "or with "+columnList(possible), c.set.table.With(n, possible))
 		}
 	} else {
-		if c.isComplete(n) { // the guess fails on the rows
+		if c.isComplete(n) || g.Question == "" && !g.HasTask { // the guess fails on the rows, or has no evidence
 			n = c.config.options.Columns
 			n.Image = g.Image
 		}

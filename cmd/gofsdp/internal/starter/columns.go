@@ -239,6 +239,7 @@ func (c *Config) writeColumns(ctx context.Context, r *reader, set *rowSet) error
 	if m.Err != nil {
 		return exit.User(m.Err)
 	}
+	r.isOneDocument = m.Each != "" && set.source < 0 && set.table.HasOneRow()
 	prompt := "not trained on"
 	answerKey := "template.completion"
 	answer := "what the model learns to write"

@@ -62,6 +62,9 @@ func (c *Config) splitAndPack(ctx context.Context, r *reader, s *survey, n promp
 		repeats = "in a sample, " + repeats
 	}
 	switch share := holdoutOf(int64(units)); {
+	case r.isOneDocument && !c.fixed[holdoutByKey] && len(r.settings.Validation) == 0:
+		c.set(holdoutByKey, data.HoldoutByPrompt, "the data is one row, so some of its items are held out")
+		return pack(data.HoldoutByPrompt, share)
 	case n.distinct == n.rows:
 	case c.fixed[holdoutByKey]:
 		return pack(data.HoldoutByPrompt, share)

@@ -31,6 +31,8 @@ type reader struct {
 	objective string        // from --set, or ""
 	log       func(string, ...any)
 	logged    map[string]bool
+
+	isOneDocument bool // all examples are items of one row
 }
 
 func (r *reader) open(ctx context.Context, log func(string, ...any)) (*data.Data, error) {
@@ -75,7 +77,8 @@ func (r *reader) logOnce(format string, args ...any) {
 func (r *reader) logUnsized(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
 	if !strings.Contains(line, text.TooLong) && !strings.Contains(line, text.HoldingOut) &&
-		!strings.Contains(line, text.Leaked) && !strings.Contains(line, text.CutRows) {
+		!strings.Contains(line, text.Leaked) && !strings.Contains(line, text.CutRows) &&
+		!strings.Contains(line, "data.holdout takes") && !strings.Contains(line, "nothing is held out") {
 		r.logOnce("%s", line)
 	}
 }
@@ -122,6 +125,7 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	r.settings.SequenceLength = min(maxLength, m.Config.MaxPositions)
 	r.settings.SharePrefixes = c.cfg.Data.SharePrefixes || !c.fixed["data.share_prefixes"]
 	r.settings.WholeRows = false // the survey needs the lengths of documents, not of their pieces
+	r.settings.EmptyAnswers = c.emptyAnswers()
 	d, err := c.openWithTemplates(ctx, r)
 	if err != nil && c.undecided != nil && ctx.Err() == nil {
 		return s, c.undecided // the user has never seen the guess that failed
@@ -129,6 +133,7 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 		return s, err
 	}
 	s = newSurvey(d, m.Config.MaxPositions, c.fixedSchedule(), sample.ScaleOf(ctx))
+	c.chooseEmptyAnswers(r, d, s)
 	r.settings.WholeRows = c.chooseWholeRows(&s, d, m.Config.MaxPositions)
 	if c.fixed["data.sequence_length"] {
 		s.length, s.minLength = c.cfg.Data.SequenceLength, c.cfg.Data.SequenceLength

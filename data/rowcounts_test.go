@@ -1,0 +1,93 @@
+package data
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestEmptyAnswers(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
+	for row, template := range map[string]Template{
+		`{"prompt": "Q", "completion": %s}`:  {},
+		`{"instruction": "Q", "output": %s}`: {},
+		`{"q": "Q", "a": %s}`:                {Prompt: "{{ q }}", Completion: " {{ a }}"},
+		`{"messages": [{"role": "user", "content": "Q"}, {"role": "assistant", "content": %s}]}`: {},
+	} {
+		open := func(last, value string) (*Data, string) {
+			// Workers decode the rows after the first serialRows.
+			content := strings.Repeat(fmt.Sprintf(row+"\n", `"A"`), 99)
+			if last != "" {
+				content += fmt.Sprintf(row, last)
+			}
+			s := rowSettings(t, "rows.jsonl", content)
+			s.Template = template
+			s.EmptyAnswers = value
+			return openLogged(t, s, o)
+		}
+		complete, _ := open("", "")
+		for _, last := range []string{`" "`, "null"} {
+			d, log := open(last, skipEmptyAnswers)
+			if d.Fingerprint != complete.Fingerprint || d.Stats.EmptyAnswers != 1 || !strings.Contains(log, "left out 1 of 100 rows") {
+				t.Errorf("%s with %s: %+v\n%s", row, last, d.Stats, log)
+			}
+		}
+		if d, log := open(`""`, ""); d.Stats.Documents != 100 || d.Corrections() != nil || !strings.Contains(log, "an empty reply is trained in 1 of 100 rows") {
+			t.Errorf("%s: %+v, %q\n%s", row, d.Stats, d.Corrections(), log)
+		}
+	}
+}
+
+func TestEmptyReplyAmongOthersIsMasked(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
+	const row = `{"messages": [{"role": "user", "content": "Q"}, {"role": "assistant", "content": ""%s}, {"user": "R", "bot": "A"}]}`
+	want, _ := openLogged(t, rowSettings(t, "rows.jsonl", fmt.Sprintf(row, `, "weight": 0`)), o)
+	s := rowSettings(t, "rows.jsonl", fmt.Sprintf(row, ""))
+	s.EmptyAnswers = skipEmptyAnswers
+	if got, _ := openLogged(t, s, o); markedText(got) != markedText(want) {
+		t.Errorf("got %q, want %q", markedText(got), markedText(want))
+	}
+}
+
+func TestErrorCellsAreNeverAnswers(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
+	for _, template := range []Template{{}, {Prompt: "{{ prompt }}", Completion: "It is {{ completion }}."}} {
+		s := rowSettings(t, "rows.csv", "prompt,completion,price\nQ,#N/A,1\nR,Fig,#REF!\nS,#1,2\n")
+		s.Template = template
+		if d, log := openLogged(t, s, o); d.Stats.Documents != 2 || len(d.Corrections()) != 1 || !strings.Contains(log, "1 of 3 rows whose answer is an error") {
+			t.Errorf("%+v: %+v, %q\n%s", template, d.Stats, d.Corrections(), log)
+		}
+	}
+}
+
+func TestSkippingIsAdvisedOnlyIfItHelps(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
+	const good, bad = `{"messages": [{"user": "Q", "bot": "A"}]}` + "\n", `{"messages": null}` + "\n"
+	for _, c := range []struct {
+		first, second string
+		helps         bool
+	}{{bad, good, true}, {bad + good + good, bad, true}, {bad, bad, false}, {good + bad + bad, bad, false}} {
+		s := rowSettings(t, "unused", "")
+		s.Path = []string{writeFiles(t, map[string]string{"1.jsonl": c.first, "2.jsonl": c.second})}
+		if _, err := Open(t.Context(), s, o); err == nil || strings.Contains(err.Error(), "bad_rows") != c.helps {
+			t.Errorf("%+v: %v", c, err)
+		}
+		if s.BadRows = skipBadRows; c.helps {
+			if d, _ := openLogged(t, s, o); d.Stats.Documents != strings.Count(c.first+c.second, good) {
+				t.Errorf("%+v: %+v", c, d.Stats)
+			}
+		}
+	}
+}
+
+func TestHoldoutNamesTheClassesThatItTakes(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
+	const rows = `{"prompt": "A%[1]d", "completion": "fig"}` + "\n" + `{"prompt": "B%[1]d", "completion": "pear"}`
+	for content, warns := range map[string]bool{numbered(rows, 20): false, strings.Repeat(numbered(rows, 1), 20): true} {
+		s := rowSettings(t, "rows.jsonl", content)
+		s.Holdout = 0.1
+		if _, log := openLogged(t, s, o); strings.Contains(log, "out of training") != warns || strings.Contains(log, "(20 of 20 rows)") != warns {
+			t.Errorf("log:\n%s", log)
+		}
+	}
+}

@@ -1,0 +1,80 @@
+package columns
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
+)
+
+// Preview returns indented lines with a short prompt and answer that m makes of a sampled row, each after
+// a line break. It is empty if no such row has both.
+func (t *Table) Preview(m Mapping) string {
+	for _, row := range t.items(ParseEach(m.Each)).sample {
+		messages := renderMessages(m.Prompt, row, chat.User)
+		start := len(messages)
+		messages = append(messages, renderMessages(m.Answer, row, chat.Assistant)...)
+		if m.Answer == "" && start > 0 {
+			return previewPrompt(messages)
+		}
+		for i := len(messages) - 1; i >= max(start, 1); i-- {
+			if messages[i].Role != chat.Assistant || messageText(messages[i]) == "" {
+				continue
+			}
+			preview := previewPrompt(messages[:i]) + "\n    answer: " + excerpt(messages[i])
+			if slices.ContainsFunc(messages[start:i], func(m chat.Message) bool { return m.Role == chat.Assistant }) {
+				preview += ", and each earlier reply"
+			}
+			if rejected := renderMessages(m.Rejected, row, chat.Assistant); rejected != nil {
+				preview += "\n    rejected: " + excerpt(rejected[len(rejected)-1])
+			}
+			return preview
+		}
+	}
+	return ""
+}
+
+func previewPrompt(messages []chat.Message) string {
+	earlier := len(messages) - 1
+	line := "\n    prompt: " + excerpt(messages[earlier])
+	if earlier > 0 {
+		line += ", after " + text.Count(earlier, "message")
+	}
+	return line
+}
+
+// renderMessages returns the messages that a template prints, or its text as a message of that role. It is nil after an error.
+func renderMessages(source string, row gjson.Result, role string) []chat.Message {
+	template, err := Compile(source)
+	if err != nil || source == "" {
+		return nil
+	}
+	content, err := template.RenderRow(rows.FromJSON(row.Raw))
+	if err != nil {
+		return nil
+	} else if !template.UsesFilter(ChatFilter) {
+		return []chat.Message{{Role: role, Content: content}}
+	}
+	c, err := chat.FromColumns(chat.Columns{{Name: role, Value: gjson.Parse(content)}}, role)
+	if err != nil {
+		return nil
+	}
+	return c.Messages
+}
+
+func messageText(m chat.Message) string { return strings.TrimSpace(m.Text() + " " + m.Calls()) }
+
+// excerpt quotes the start and the end of a message.
+func excerpt(m chat.Message) string {
+	const head, tail = 45, 45
+	runes := []rune(messageText(m))
+	if len(runes) > head+tail {
+		runes = slices.Concat(runes[:head], []rune(" ... "), runes[len(runes)-tail:])
+	}
+	return strconv.Quote(string(runes))
+}
