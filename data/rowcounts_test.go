@@ -72,7 +72,8 @@ func TestSkippingIsAdvisedOnlyIfItHelps(t *testing.T) {
 		if _, err := Open(t.Context(), s, o); err == nil || strings.Contains(err.Error(), "bad_rows") != c.helps {
 			t.Errorf("%+v: %v", c, err)
 		}
-		if s.BadRows = skipBadRows; c.helps {
+		s.BadRows = skipBadRows
+		if c.helps {
 			if d, _ := openLogged(t, s, o); d.Stats.Documents != strings.Count(c.first+c.second, good) {
 				t.Errorf("%+v: %+v", c, d.Stats)
 			}
@@ -88,6 +89,21 @@ func TestHoldoutNamesTheClassesThatItTakes(t *testing.T) {
 		s.Holdout = 0.1
 		if _, log := openLogged(t, s, o); strings.Contains(log, "out of training") != warns || strings.Contains(log, "(20 of 20 rows)") != warns {
 			t.Errorf("log:\n%s", log)
+		}
+	}
+}
+
+func TestLogsWarnOfUnreadAndCutOffReplies(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
+	s := rowSettings(t, "log.jsonl", `{"messages": [{"user": "Q", "bot": "A"}, {"role": "user", "content": "R"}], `+
+		`"response": "{\"role\": \"assistant\", \"content\": \"B\", \"stop_reason\": \"max_tokens\"}"}`)
+	for want, template := range map[string]Template{
+		"--answer-column response":   {},
+		"marks the reply as cut off": {Completion: "{{ response | parse | chat }}"},
+	} {
+		s.Template = template
+		if _, log := openLogged(t, s, o); !strings.Contains(log, want) {
+			t.Errorf("the log lacks %q:\n%s", want, log)
 		}
 	}
 }

@@ -47,7 +47,7 @@ func (x *Decoder) optionsAt(path string) chat.Columns {
 // noteCutOff names a logged response whose reply is incomplete.
 func (x *Decoder) noteCutOff(d *Document) {
 	for _, path := range x.Templates.answerPaths {
-		if _, response := x.CellAt(path); response.IsObject() && chat.IsCutOff(response) {
+		if _, response := x.CellAt(path); chat.IsCutOff(columns.Parse(response)) {
 			d.Chat.Ignored = append(d.Chat.Ignored, fmt.Sprintf("the finish reason in column %.40q, which marks the reply as cut off", path))
 		}
 	}

@@ -74,6 +74,9 @@ func RequestOptions(request gjson.Result) (options Columns) {
 
 // IsCutOff reports whether a response says that its reply reached the limit on tokens.
 func IsCutOff(response gjson.Result) bool {
+	if !response.IsObject() {
+		return false
+	}
 	if body := firstOf(response, "body", "outputBodyJson"); body.IsObject() {
 		response = body
 	}

@@ -75,7 +75,7 @@ func convertItems(items []gjson.Result) [][]gjson.Result {
 }
 
 func roleNamed(name string) string {
-	name = strings.ToLower(name)
+	name = strings.ToLower(strings.TrimSpace(name))
 	return cmp.Or(roles[name], speakers[name])
 }
 

@@ -131,6 +131,8 @@ func (c *column) mayBeInput(n Names) bool {
 	switch {
 	case c.kind() <= identifiers, c.hasWord(chosenWords), c.hasWord(rejectedWords):
 		return false
+	case c.isList && c.mayHoldTurns() && !c.holdsMessages(): // further questions with their answers
+		return false
 	case n.Answer() != "" && strings.HasPrefix(c.path, n.Answer()+"_"):
 		return false
 	case c.rank(answerNames) >= 0 && slices.Equal(name, chat.NameWords(lastKey(n.Answer()))): // summary2 beside summary1

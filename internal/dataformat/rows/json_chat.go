@@ -3,6 +3,7 @@ package rows
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"io"
 
 	"github.com/tidwall/gjson"
@@ -28,6 +29,9 @@ func readChat(r io.Reader, out *emitter) error {
 	} else if len(list) > MaxRowBytes {
 		return errRowSize
 	} else if err := json.Unmarshal(list, new(json.RawMessage)); err != nil {
+		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+			out.line += bytes.Count(list[:min(int(syntax.Offset), len(list))], []byte("\n"))
+		}
 		return jsonError(err)
 	}
 	out.row(bytes.TrimSpace(list))

@@ -10,7 +10,7 @@ import (
 func (s *sheet) joinHeader(merged []cellRange) {
 	at := s.headerRow(nil) // either of the two, or the first row below them if both are sparse
 	for i := max(at-2, 0); i <= at && i+2 < len(s.rows); i++ {
-		if groups, ok := headerGroups(s.rows[i], s.rows[i+1], merged); ok {
+		if groups, ok := headerGroups(s.rows[i], s.rows[i+1], slices.Concat(merged, impliedGroups(s.rows[i], s.rows[i+1], s.rows[i+2]))); ok {
 			s.rows[i+1].cells = joinNames(groups, s.rows[i+1])
 			s.rows = s.rows[i+1:]
 			s.headerFirst = true
@@ -18,6 +18,28 @@ func (s *sheet) joinHeader(merged []cellRange) {
 			return
 		}
 	}
+}
+
+// impliedGroups returns the names of upper that span the blank cells after them, as if those were merged. That needs
+// a first column whose name has a blank below it, and then a value.
+func impliedGroups(upper, lower, firstRow sheetRow) (groups []cellRange) {
+	first := slices.IndexFunc(upper.cells, func(name string) bool { return name != "" })
+	if lower.cell(first) != "" || firstRow.cell(first) == "" {
+		return nil
+	}
+	for left, name := range upper.cells {
+		if name == "" || lower.cell(left) == "" {
+			continue
+		}
+		right := left
+		for upper.cell(right+1) == "" && lower.cell(right+1) != "" {
+			right++
+		}
+		if right > left {
+			groups = append(groups, cellRange{left, right, upper.number, upper.number})
+		}
+	}
+	return groups
 }
 
 // headerGroups returns the name above each cell of lower. ok is set if merged cells show that both rows are the

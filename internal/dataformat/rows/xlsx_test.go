@@ -152,6 +152,7 @@ func TestWorkbookHeaderOfTwoRows(t *testing.T) {
 		merged, want string
 	}{
 		{[]any{"q", "options", nil, nil, "a"}, []any{nil, "A", "B", "C"}, "A1:A2 B1:D1 E1:E2", `3 {"q":"Q","A":"w","B":"x","C":"y","a":"z"}`},
+		{[]any{"q", "options", nil, nil, "a"}, []any{nil, "A", "B", "C"}, "", `3 {"q":"Q","A":"w","B":"x","C":"y","a":"z"}`},
 		{[]any{"q", "old", nil, "new"}, []any{nil, "A", "B", "A", "B"}, "B1:C1 D1:E1", `3 {"q":"Q","old A":"w","old B":"x","new A":"y","new B":"z"}`},
 		{[]any{"q", "b", "c", "d"}, []any{"P?", "s", "t", "u", "v"}, "D1:E1", `2 {"q":"P?","b":"s"`},
 	} {

@@ -249,10 +249,10 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 	if root := r.Settings.Images.Root; hfcache.Exists(root) && (isRunData || isTask || in.sharesImages(ctx, run.Data)) {
 		inherit(&followed, "data.images.root", &rows.Images.Root, root)
 	}
+	if !in.isExplicit("data.empty_answers") {
+		rows.EmptyAnswers = r.Settings.EmptyAnswers
+	}
 	if in.ForLoss {
-		if !in.isExplicit("data.empty_answers") {
-			rows.EmptyAnswers = r.Settings.EmptyAnswers
-		}
 		if !in.isExplicit("data.bad_rows") {
 			rows.BadRows = r.Settings.BadRows
 		}

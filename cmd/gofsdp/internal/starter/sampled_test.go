@@ -68,6 +68,9 @@ func TestInitPlanAndDisksShareASample(t *testing.T) {
 		var cfg config.Config
 		b := config.Bind(&cfg)
 		b.Load("run.yaml", c.YAML())
+		if cfg.Data.EmptyAnswers != "skip" {
+			t.Errorf("%s: data.empty_answers is %s after a sample", path, cfg.Data.EmptyAnswers)
+		}
 		local := cfg
 		local.Data.Path = []string{"rows"}
 		steps, err := checkRun(t, local, 1) // no example is cut
