@@ -22,7 +22,7 @@ func TestDraftsInPipelineOfSimulatedGPUsMatchCPUWithoutDrafts(t *testing.T) {
 		o.Decoding.LogitRows = 6
 		onGPUs(t, 2, randomSimConfig(1, i), cuda.Options{Graphs: true}, func(g *gpus) {
 			var computed, accepted int64
-			for rank, got := range runEpisodes(t, o, g.setup(t, o.Mesh), prompts, true, scripted(o, want, 0.3)) {
+			for rank, got := range runEpisodes(t, o, g.setup(t, o.Mesh), prompts, true, scripted(o, want, 0.55)) {
 				if !reflect.DeepEqual(got.Tokens, want[rank].Tokens) {
 					t.Errorf("rank %d generated %v, want %v", rank, got.Tokens, want[rank].Tokens)
 				} else if d := relative(slices.Concat(got.Values...), slices.Concat(want[rank].Values...), 0); !(d < 1e-4) {
