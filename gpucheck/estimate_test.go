@@ -138,6 +138,11 @@ func (e estimator) parts() map[string]float64 {
 	for _, name := range e.quantized { // three operations in NF4, and in each of int8's three passes
 		seconds["shares"] += float64(12*len(distinctLinears(e.config(Shape{Model: name})))) * e.Reading.Seconds() / 8
 	}
+	for _, s := range e.passes { // a training step on as many tokens bounds the setup and the passes
+		o, err := s.options(e.Sizes)
+		e.must(err)
+		seconds["shares"] += e.train(Shape{Length: o.Decoding.CacheLen}.options(o.Model, s.slots), 1)
+	}
 	return seconds
 }
 

@@ -47,6 +47,11 @@ func shares(ctx context.Context, c *check) (err error) {
 			return err
 		}
 	}
+	for _, s := range c.passes {
+		if err := timePasses(ctx, c, g, s); err != nil {
+			return err
+		}
+	}
 	return timeSampling(ctx, c, g, l)
 }
 
