@@ -44,7 +44,7 @@ func (t *Table) Audit(n Names, alsoRead ...string) (a Audit) {
 			a.Unread = append(a.Unread, items.each.withStars(c.path))
 		}
 		isAnnotation := isChat && c.rank(inputNames) < 0 // messages already hold what the model saw
-		if c.kind() == sentences && !isAnnotation && c.mayBeInput(own) && !(c.hasWord(optionsNames) && c.holdsOptions()) {
+		if c.kind() == sentences && !isAnnotation && !c.describesAuthors() && c.mayBeInput(own) && !(c.hasWord(optionsNames) && c.holdsOptions()) {
 			a.Likely = append(a.Likely, items.each.withStars(c.path))
 		}
 	}
@@ -248,6 +248,11 @@ func (t *Table) hashExamples(n Names) (h exampleHashes) {
 	return h
 }
 
+// authorWords name columns about who wrote an answer.
+var authorWords = strings.Fields("author annotator worker writer info")
+
+func (c *column) describesAuthors() bool { return c.hasWord(authorWords) && c.repeatsValues() }
+
 // tellingApart returns the fewest columns that explain why equal prompts have different answers. Large datasets
 // have a few such rows by accident, and noise that no column explains.
 func (t *Table) tellingApart(n Names, unread []*column) (needed []*column, reason string) {
@@ -261,6 +266,10 @@ func (t *Table) tellingApart(n Names, unread []*column) (needed []*column, reaso
 		return nil, ""
 	}
 	unread = slices.Clone(unread)
+	// Answers by different authors differ anyway, and so do their counts of views or votes.
+	if slices.ContainsFunc(unread, (*column).describesAuthors) && t.column(n.Answer()).holdsProse() {
+		unread = slices.DeleteFunc(unread, func(c *column) bool { return c.describesAuthors() || c.kind() == numbers })
+	}
 	slices.SortStableFunc(unread, func(a, b *column) int { return int(b.kind() - a.kind()) })
 	values := make([][]uint64, len(unread))
 	for row := range t.examined {

@@ -198,7 +198,7 @@ func TestNothingIsLeftOutSilently(t *testing.T) {
 		"an author beside the question": {
 			row: func(i int) object {
 				profile := strings.Repeat("Has long sold the "+fruit(i)+". ", 5)
-				return object{"questionText": fmt.Sprint("What is in lot ", i), "sellerInfo": profile, "answerText": lot("Lot %d has a %s.", i)}
+				return object{"questionText": fmt.Sprint("What is in lot ", min(i, 20)), "sellerInfo": profile, "views": 7 * i, "answerText": lot("Lot %d has a %s.", i)}
 			},
 			stops: true, commands: 1, message: "questionText --answer-column answerText", want: `user What is in lot \d+\|`,
 		},
