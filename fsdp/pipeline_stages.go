@@ -78,17 +78,22 @@ func (p *Plan) MaxSavedParams() int64 {
 func (o *Options) distinctStages(ordered bool) []int {
 	last := map[string]int{}
 	for stage := range o.stages() {
-		var types []string
-		for _, l := range o.blocksOf(stage) {
-			s := o.Model.Sublayers(l)
-			types = append(types, fmt.Sprint(s[0].ContextFLOPs, s[0].SavedWidth, s[1].SavedWidth))
-		}
+		types := o.blockTypes(stage)
 		if !ordered {
 			slices.Sort(types)
 		}
 		last[fmt.Sprint(types)] = stage
 	}
 	return slices.Compact(append([]int{0}, slices.Sorted(maps.Values(last))...))
+}
+
+// blockTypes returns a key for each of a stage's blocks. Blocks with equal keys have the same cost.
+func (o *Options) blockTypes(stage int) (types []string) {
+	for _, l := range o.blocksOf(stage) {
+		s := o.Model.Sublayers(l)
+		types = append(types, fmt.Sprint(s[0].ContextFLOPs, s[0].SavedWidth, s[1].SavedWidth))
+	}
+	return types
 }
 
 // fullestStage plans the given stages concurrently, and returns the result that FullestPlan describes.

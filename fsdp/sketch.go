@@ -36,7 +36,9 @@ func sketchStages(o Options, level detail) (*Plan, error) {
 	training := o.distinctStages(!o.SpreadBlocks)
 	stages := training
 	if level != sketchedTraining && o.Decoding.Seqs > 0 {
-		stages = o.distinctStages(true)
+		stages = slices.DeleteFunc(o.distinctStages(true), func(stage int) bool {
+			return !slices.Contains(training, stage) && slices.Equal(o.blockTypes(stage), o.blockTypes(0))
+		})
 	}
 	return fullestStage(o, stages, func(o Options) (*Plan, error) {
 		if !slices.Contains(training, o.Rank) {

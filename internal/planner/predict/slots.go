@@ -95,7 +95,8 @@ func (s Search) slotsWithHeadroom(m slotMemory, freed int64) int {
 // Rounding down to 1, 2, 3, 4, 6, 8, 12 and so on leaves room for the buffers of collectives, which do not
 // share the caches' memory, and lets searches reuse their sketches. fitSlots then takes what is left.
 func (s Search) tuningSlots(slots int) int {
-	if slots == s.Base.Decoding.Seqs {
+	fixedShifts := s.Base.Strategy == fsdp.Pipeline && !s.Free.Has(MicroBatch|Overlap)
+	if slots == s.Base.Decoding.Seqs || s.Quick && fixedShifts {
 		return slots
 	}
 	dropped := max(bits.Len(uint(slots))-2, 0)
