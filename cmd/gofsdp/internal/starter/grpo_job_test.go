@@ -46,7 +46,7 @@ func TestPredictedGRPOJobs(t *testing.T) {
 		{"qwen2.5-1.5b", true, "scaling.sharding.strategy=full_shard scaling.sharding.generation_gather=per_token", false, 1, 32, 320, 0, "generation_gather=auto", ""},
 		{"qwen3.5-27b", true, "", true, 1, 32, 183, 0, "", "repeat init with --set train.lora.base=nf4"},
 		{"qwen3.5-27b", true, "", true, 4, 55, 110, 9 * 60, "", ""},
-		{"qwen3.5-27b", true, thinking, true, 4, 38, 528, 36 * 60, "", ""},
+		{"qwen3.5-27b", true, thinking, true, 4, 38, 510, 36 * 60, "", ""},
 		{"qwen3.5-9b", true, thinking, false, 4, 39, 134, 0, "", ""},
 		{"qwen3.5-4b", false, "", false, 1, 32, 31, 0, "", "head's disk"},
 		{"qwen3.5-4b", false, "", false, 4, 128, 17, 0, "", "head's disk"},
@@ -54,7 +54,7 @@ func TestPredictedGRPOJobs(t *testing.T) {
 		{"qwen3.5-9b", true, "", false, 1, 32, 50, 0, "", ""},
 		{"qwen3.5-9b", true, "", false, 4, 66, 28, 0, "", ""},
 		{"qwen3-30b-a3b", true, "", false, 1, 32, 39, 0, "", "generate several times slower"},
-		{"qwen3-30b-a3b", true, "", false, 4, 47, 24, 0, "", "generate several times slower"},
+		{"qwen3-30b-a3b", true, "", true, 4, 128, 20, 0, "", "generate several times slower"},
 	} {
 		t.Run(fmt.Sprint(job.model, "/", job.updates), func(t *testing.T) {
 			if i > 0 {
