@@ -46,11 +46,11 @@ func BenchmarkDraftsOnRecordedReplies(b *testing.B) {
 		model    string
 		strategy fsdp.Strategy
 		slots    int
-	}{{"qwen3.5-9b", fsdp.NoShard, 32}, {"qwen3.5-27b", fsdp.Pipeline, 38}} {
+	}{{"qwen3.5-9b", fsdp.NoShard, 39}, {"qwen3.5-27b", fsdp.Pipeline, 38}} {
 		shape, _ := model.Builtin(job.model)
 		o := fsdp.Options{
 			Model: shape, Type: device.BF16, GPU: true, Adapter: adapterFor(shape, false), Mesh: fsdp.Mesh{Within: rolloutRanks},
-			Strategy: job.strategy,
+			Strategy: job.strategy, SpreadBlocks: job.strategy == fsdp.Pipeline,
 			Decoding: fsdp.Decoding{Seqs: job.slots, CacheLen: promptLimit + replyLimit, Prefill: 8, Sample: true}.ForGPU(),
 		}
 		plain := planAllPasses(b, o)
