@@ -23,7 +23,13 @@ func (r *registeredRank) deriveSettings(ctx context.Context, work *train.Work, m
 	derived, err := derive.Settings(derive.Request{
 		Config: *r.cfg, Open: r.spec.Open, GPU: r.choice.GPUs != nil, Saved: r.spec.Resume.Settings,
 		Choose: func(cfg config.Config, omitted stepsize.Keys) (stepsize.Choice, error) {
-			return broadcast(r.rank, "step size", func() (stepsize.Choice, error) { return r.chooseStepSize(ctx, cfg, omitted, *work, memory) })
+			var own stepsize.Choice
+			choice, err := broadcast(r.rank, "step size", func() (_ stepsize.Choice, err error) {
+				own, err = r.chooseStepSize(ctx, cfg, omitted, *work, memory)
+				return own, err
+			})
+			choice.Lengths = own.Lengths
+			return choice, err
 		},
 	})
 	if len(derived.Kept) > 0 {

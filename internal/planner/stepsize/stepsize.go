@@ -41,8 +41,9 @@ type Choice struct {
 	MeanContext              float64 // see autoplan.MeanContext
 	Note                     string  // why the steps are far from the requested size, or ""
 	Sampled                  bool    `json:"-"` // the counts are estimates
-	// Lengths is nil for full sequences, or if the run has no hardware profile.
-	Lengths *predict.Lengths
+	// Lengths is nil for full sequences, or if the run has no hardware profile. It grows with a step's
+	// examples, so it stays on the rank that plans.
+	Lengths *predict.Lengths `json:"-"`
 }
 
 // String states the choice in a line.
