@@ -83,6 +83,11 @@ func (p Problem) Generation(c predict.Candidate, v Volume) (t GenerationTime) {
 func (p Problem) generationPerStep(c predict.Candidate) float64 {
 	v := p.Volume()
 	t, steps := p.Generation(c, v), float64(cmp.Or(v.Steps, AssumedSteps))
-	optional := t.FullSamples + t.LeftOut + t.overLimit // so that a plan gains nothing by scoring no row
-	return (t.Task - t.overLimit + t.Replay + min(optional, shortenedWeight*samplelimit.Seconds(steps*c.Prediction.Step))) / steps
+	training := steps * c.Prediction.Step
+	optional := t.FullSamples + t.LeftOut + t.overLimit
+	seconds := t.Task - t.overLimit + t.Replay + min(optional, shortenedWeight*samplelimit.Seconds(training))
+	if c.Plan.GPU && v.HeldOutTask.Rows > 0 && t.HeldOutRows == 0 { // a score is worth the time that it may take
+		seconds += samplelimit.GPUSeconds(training)
+	}
+	return seconds / steps
 }

@@ -75,9 +75,12 @@ const (
 	gpuStartSeconds = 600
 )
 
+// GPUSeconds returns the time limit of RowsOnGPUs.
+func GPUSeconds(trainingSeconds float64) float64 { return (gpuStartSeconds + trainingSeconds) / 4 }
+
 // RowsOnGPUs returns the rows that a run on GPUs scores even if Fit allows fewer. A GPU answers many rows in
 // the time of one, but that may exceed a tenth of a short training. So this limit follows the whole job.
 func (t Task) RowsOnGPUs(trainingSeconds float64, ranks int, cost GenerationCost) int {
-	limit := (gpuStartSeconds + trainingSeconds) / 4
+	limit := GPUSeconds(trainingSeconds)
 	return sort.Search(min(t.Rows, gpuRows), func(n int) bool { return t.Seconds(n+1, ranks, cost) > limit })
 }
