@@ -26,10 +26,10 @@ var speakers = map[string]string{
 
 // The members of a turn that has both a question and its reply. Separate examples have the latter two as well.
 var (
-	userKeys      = []string{"user", "human"}
+	userKeys      = []string{"user", "human", "usr"}
 	assistantKeys = []string{"assistant", "gpt", "bot"}
 	questionKeys  = slices.Concat(userKeys, []string{"input", "question", "query", "prompt", "instruction"})
-	replyKeys     = slices.Concat(assistantKeys, []string{"output", "answer", "response", "reply", "completion", "ai", "agent"})
+	replyKeys     = slices.Concat(assistantKeys, []string{"output", "answer", "response", "reply", "completion", "ai", "agent", "sys"})
 )
 
 // Messages decides whether v is a chat or a part of one, and returns its messages with a known role and content.
@@ -51,6 +51,9 @@ func Messages(v gjson.Result) (messages []gjson.Result) {
 // MayBeExamples reports whether the turns that Messages finds in v name no speaker, so that they may be unrelated.
 func MayBeExamples(v gjson.Result) bool {
 	first, _ := openEnvelope(v)
+	if areRolePairs(first.Array()) {
+		return false
+	}
 	if first.IsArray() {
 		first = first.Get("0")
 	}
@@ -59,6 +62,9 @@ func MayBeExamples(v gjson.Result) bool {
 
 // convertItems returns the messages of each item of a list, or nil for an item that is no message or turn.
 func convertItems(items []gjson.Result) [][]gjson.Result {
+	if areRolePairs(items) {
+		return convertRolePairs(items)
+	}
 	// In task-oriented dialogues, such as MultiWOZ, the speaker "system" is the assistant.
 	systemSpeaker := Assistant
 	isAssistant := func(item gjson.Result) bool { return roleNamed(item.Get("speaker").Str) == Assistant }
@@ -69,6 +75,28 @@ func convertItems(items []gjson.Result) [][]gjson.Result {
 	for i, item := range items {
 		if converted[i] = convertMessage(item, systemSpeaker); converted[i] == nil {
 			converted[i] = convertTurn(item, i == 0)
+		}
+	}
+	return converted
+}
+
+// areRolePairs reports whether most items are of the form ["user", "Hi"], and so no questions with their replies.
+func areRolePairs(items []gjson.Result) bool {
+	n := 0
+	for _, item := range items {
+		if item.IsArray() && roleNamed(item.Get("0").Str) != "" {
+			n++
+		}
+	}
+	return 2*n > len(items)
+}
+
+// convertRolePairs is convertItems for such a list.
+func convertRolePairs(items []gjson.Result) [][]gjson.Result {
+	converted := make([][]gjson.Result, len(items))
+	for i, item := range items {
+		if pair := item.Array(); len(pair) == 2 {
+			converted[i] = convertMessage(gjson.Parse(`{"role":`+pair[0].Raw+`,"content":`+pair[1].Raw+"}"), System)
 		}
 	}
 	return converted

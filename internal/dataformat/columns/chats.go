@@ -11,7 +11,7 @@ import (
 )
 
 // TurnListNames are keys under which one chat keeps its turns, in whatever form.
-var TurnListNames = []string{"messages", "conversation", "conversations", "dialog", "dialogue", "turns", "utterances", "chat", "history"}
+var TurnListNames = []string{"messages", "conversation", "conversations", "conv", "dialog", "dialogue", "turns", "utterances", "chat", "history"}
 
 // chatShape counts the sampled values of a column by what chat.Messages finds in them.
 type chatShape struct {
@@ -189,7 +189,9 @@ func findReply(c *column, others []*column) *column {
 		},
 		func(other *column) bool { return other.rank(replyNames) >= 0 && isCandidate(other) },
 		func(other *column) bool {
-			return other.hasWord(append([]string{"ideal", "assistant"}, replyNames...)) && other.holdsProse() && isText(other) && isCandidate(other)
+			asks := strings.HasSuffix(other.name, "_question") // as a judge's target_question does
+			return other.hasWord(append([]string{"ideal", "assistant"}, replyNames...)) && !asks &&
+				other.holdsProse() && isText(other) && isCandidate(other)
 		},
 		func(other *column) bool { // as in response.text
 			return other.parent != nil && other.parent.rank(replyNames) >= 0 && other.rank([]string{"text", "content"}) >= 0 && isText(other)

@@ -174,11 +174,22 @@ func (t *Table) guess(given Names, rewards bool) Guess {
 	if given.Prompt == nil {
 		g.findPrompt()
 	}
+	if given.Prompt == nil && given.Answers == nil && g.isImplausible(rewards) {
+		return Guess{Names: given}
+	}
 	isChat := g.OwnPrompt && g.question.holdsMessages()
 	g.OwnAnswer = g.Answers == nil || slices.Contains(layoutAnswers, g.Answer()) || isChat && g.question.endsWithReply() ||
 		g.OwnPrompt && g.question.name == "instruction" && g.Answer() == "output"
 	g.ForRewards = isChat && g.Rejected == "" && (g.OwnAnswer || !g.HasTask)
 	return g.Guess
+}
+
+// isImplausible reports whether the prompt contains the answer's column, or a doubtful column would have to be a chat.
+func (g *guesser) isImplausible(rewards bool) bool {
+	if g.Answers == nil {
+		return !rewards && g.question == nil && g.Doubtful != nil
+	}
+	return slices.ContainsFunc(g.Prompt, func(path string) bool { return strings.HasPrefix(g.Answer(), path+".") })
 }
 
 // take removes the first free column that satisfies a condition, and its parts. It returns nil if there is none.
@@ -423,6 +434,28 @@ func (g *guesser) narrowAnswer(rewards bool) {
 	}
 }
 
+func (g *guesser) followsAnswer(c *column) bool {
+	at := slices.Index(g.table.columns, g.answer)
+	return at >= 0 && slices.Index(g.table.columns, c) > at
+}
+
+// takeUnnamedPrompt takes the columns of prose, for rows in which no name suggests a prompt. Those that most rows
+// lack, or that the answer separates from the first, are likelier to be annotations, and go to Possible.
+func (g *guesser) takeUnnamedPrompt() (prompt []*column) {
+	isProse := func(c *column) bool {
+		return !c.hasParts && c.holdsProse() && c.mayBeInput(g.Names) && !c.classifiesRows()
+	}
+	for c := g.take(isProse); c != nil; c = g.take(isProse) {
+		isSparse := 2*len(c.filled) < len(c.values)
+		if prompt != nil && (isSparse || g.followsAnswer(c) && !g.followsAnswer(prompt[0])) {
+			g.Possible = append(g.Possible, g.table.contentPath(c))
+		} else {
+			prompt = append(prompt, c)
+		}
+	}
+	return prompt
+}
+
 // findPrompt lists the context before the question, but an instruction before its input.
 func (g *guesser) findPrompt() {
 	var prompt []*column
@@ -464,13 +497,11 @@ func (g *guesser) findPrompt() {
 		add(func(c *column) bool {
 			return hasContent(c) && c.holdsProse() && c.mayBeInput(g.Names) && !c.holdsKeywords() && c.outerList() == nil
 		})
-		answerAt := slices.Index(g.table.columns, g.answer)
 		candidates := slices.Clone(prompt[n:])
 		prompt = prompt[:n]
 		for _, c := range candidates {
 			path := g.table.contentPath(c)
-			followsAnswer := answerAt >= 0 && slices.Index(g.table.columns, c) > answerAt
-			if g.question != nil && (followsAnswer || c.classifiesRows()) {
+			if g.question != nil && (g.followsAnswer(c) || c.classifiesRows()) {
 				g.Possible = append(g.Possible, path)
 			} else {
 				prompt, g.Doubtful = append(prompt, c), append(g.Doubtful, path)
@@ -496,9 +527,7 @@ func (g *guesser) findPrompt() {
 		if n > start {
 			addDoubtful()
 		} else {
-			add(func(c *column) bool {
-				return !c.hasParts && c.holdsProse() && c.mayBeInput(g.Names) && !c.classifiesRows()
-			})
+			prompt = append(prompt, g.takeUnnamedPrompt()...)
 		}
 		if len(prompt) == start {
 			add(func(c *column) bool { return !c.hasParts && c.holdsProse() })

@@ -30,7 +30,7 @@ var (
 // Words in the names of columns.
 var (
 	keyWords       = strings.Fields("answer ans label correct gold target key cop solution completion output response truth")
-	reasoningWords = strings.Fields("rationale reasoning explanation thinking thought cot equation")
+	reasoningWords = strings.Fields("rationale reasoning explanation justification thinking thought cot equation")
 	// solutionWords name answers and worked solutions, which a prompt must not have.
 	solutionWords = slices.Concat(reasoningWords, strings.Fields("solution step response completion output generation answer target formula"))
 	chosenWords   = strings.Fields("chosen selected preferred accepted better winner")

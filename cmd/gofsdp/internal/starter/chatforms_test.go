@@ -232,6 +232,9 @@ func TestChatFormsGiveTheSameTokensAndMasks(t *testing.T) {
 		{`{"conversation":[%[1]s]}`, `{"input":%q,"output":%q,"system":%q}`},
 		{`{"conversations":[%[1]s]}`, `{"input":%q,"output":%q,"system":%q}`},
 		{`{"conversations":[%s],"system":%q}`, `{"from":"human","value":%[1]q},{"from":"gpt","value":%[2]q}`},
+		{`{"messages":[%s],"system":%q}`, `["human",%[1]q],["ai",%[2]q]`},
+		{`{"original":[%s],"system":%q}`, `["customer",%[1]q],["agent",%[2]q]`},
+		{`{"conv":[%s],"system":%q}`, `{"user":%[1]q,"sys":%[2]q}`},
 		{`{"texts":[%s],"system":%q}`, `{"Human":%[1]q,"Assistant":%[2]q}`},
 		{`{"history":[%s],"system":%q}`, `[%[1]q,%[2]q]`},
 		{`{"turns":[%s],"system":%q}`, `{"speaker":"USER","utterance":%[1]q},{"speaker":"SYSTEM","utterance":%[2]q}`},
@@ -290,10 +293,48 @@ func TestNoGuessWithoutEvidence(t *testing.T) {
 		func(i int) object {
 			return object{"scene": note(i), "dialog": []object{{"who": "Ann", "says": note(i + 50)}}}
 		},
+		func(i int) object { // these pairs are no turns
+			return object{"chat_logs": []object{{"who": "Ann", "text": note(i)}}, "remarks": [][]string{{note(i), "calm"}, {note(i + 1), "rude"}}}
+		},
+		func(i int) object { // the prompt would contain the answer
+			step := object{"who": "Ann", "text": note(i), "targets": []any{"lot", i}}
+			return object{"scene": note(i + 50), "moves": []object{step, step}}
+		},
 	} {
 		writeRows(t, 24, row)
 		if out := runInit(t, Options{}); !out.stopped || !strings.HasSuffix(out.messages, "--prompt-column COLUMN --answer-column COLUMN") {
 			t.Errorf("%v: %s", row(0), out.messages)
 		}
+	}
+}
+
+func TestAnnotationsStayOutOfGuessedPrompt(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	// The columns are written in alphabetical order, so one precedes the answer and one follows it.
+	for name, every := range map[string]int{"b_spans": 4, "d_spans": 1} {
+		writeRows(t, 24, func(i int) object {
+			row := object{"a_enquiry": fmt.Sprint("What is in lot ", i), "c_response": fmt.Sprint("Figs are in lot ", i), name: ""}
+			if i%every == 0 {
+				row[name] = fmt.Sprint("wrong about lot ", i)
+			}
+			return row
+		})
+		first, others, _ := strings.Cut(runInit(t, Options{}).messages, "or with ")
+		if !strings.Contains(first, "--prompt-column a_enquiry --answer-column c_response") || !strings.Contains(others, name) {
+			t.Errorf("%s: %s%s", name, first, others)
+		}
+	}
+}
+
+func TestQuestionBesideChatIsNoReply(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	writeRows(t, 24, func(i int) object {
+		turns := [][]string{{"user", fmt.Sprint("Weigh lot ", i)}, {"assistant", "It has 5 kg."}, {"user", "And in grams?"}}
+		return object{"conversation": turns, "target_question": fmt.Sprint("Is the reply about lot ", i)}
+	})
+	if out := runInit(t, Options{}); out.examples != 24 || strings.Contains(out.messages, "--answer-column target_question") {
+		t.Errorf("%d examples, and:\n%s", out.examples, out.messages)
 	}
 }
