@@ -64,7 +64,7 @@ func (g generator) raggedBatch() raggedBatch {
 	}
 	b.rows = len(cached)
 	b.cached, b.slot = g.Ints(b.rows, func(t int) int { return cached[t] }), g.Ints(b.rows, func(t int) int { return slot[t] })
-	if b.rows%3 != 0 { // the other cases have no drafts
+	if g.size(b.rows%3, 0, 1) != 0 { // the other cases have no drafts
 		b.draft = g.Ints(b.rows, func(t int) int {
 			if kept := 1 + slot[t]; cached[t] < b.cacheLen && t >= kept && slot[t-kept] == slot[t] {
 				return 1
