@@ -391,7 +391,7 @@ func (e skippableError) Error() string {
 	if e.futile {
 		return e.cause.Error()
 	}
-	return e.cause.Error() + " (to leave out such rows, set data.bad_rows to skip)"
+	return e.cause.Error() + " (to leave out such rows, " + text.SkipAdvice + ")"
 }
 
 // logFormats reports what the last pass detected and skipped.

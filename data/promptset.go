@@ -304,7 +304,7 @@ func (r *promptSet) adjustThreshold() {
 	switch {
 	case r.threshold == 0 || lowest < r.threshold && r.threshold <= highest:
 	case lowest == highest:
-		r.log("warning: there is only one distinct prompt, so nothing is held out")
+		r.log("warning: there is only one distinct prompt, " + text.NoHoldout)
 		r.threshold = 0
 	default:
 		r.threshold = math.Nextafter(lowest, 1)

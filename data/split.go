@@ -249,9 +249,9 @@ func (c *corpus) split(ctx context.Context, of digestOf) error {
 		return nil
 	}
 	if c.splitsByPrompt() && c.examples {
-		c.log("warning: there is only one distinct prompt, so nothing is held out; set data.holdout_by to row")
+		c.log("warning: there is only one distinct prompt, " + text.NoHoldout + "; set data.holdout_by to row")
 	} else {
-		c.log("warning: there is only one distinct row, so nothing is held out")
+		c.log("warning: there is only one distinct row, " + text.NoHoldout)
 	}
 	c.threshold = 0
 	return c.scan(ctx, of)

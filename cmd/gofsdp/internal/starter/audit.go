@@ -33,7 +33,7 @@ func (c chooser) tried(ctx context.Context, n columns.Names) string {
 	_, err := data.Texts(ctx, s)
 	if err == nil {
 		return c.config.command(n) + c.set.table.Preview(m)
-	} else if !strings.Contains(err.Error(), "data.bad_rows") { // the error names that key only where it helps
+	} else if !strings.Contains(err.Error(), text.SkipAdvice) { // the error has it only where it helps
 		return ""
 	}
 	s.BadRows = "skip"

@@ -78,7 +78,7 @@ func (r *reader) logUnsized(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
 	if !strings.Contains(line, text.TooLong) && !strings.Contains(line, text.HoldingOut) &&
 		!strings.Contains(line, text.Leaked) && !strings.Contains(line, text.CutRows) &&
-		!strings.Contains(line, "data.holdout takes") && !strings.Contains(line, "nothing is held out") {
+		!strings.Contains(line, text.HeldOutClasses) && !strings.Contains(line, text.NoHoldout) {
 		r.logOnce("%s", line)
 	}
 }
