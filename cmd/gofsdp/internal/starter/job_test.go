@@ -98,7 +98,7 @@ func TestPredictedGPUOverhead(t *testing.T) {
 		weightGB, maxMinutes float64
 	}{
 		{"qwen2.5-1.5b", Options{}, 3, 2},
-		{"qwen3.5-9b", Options{LoRA: true}, 19, 3},
+		{"qwen3.5-9b", Options{LoRA: true}, 19, 4}, // of which scoring takes 1.5
 		{"qwen3.5-27b", Options{Set: []string{"train.lora.base=nf4"}}, 56, 8},
 		{"qwen3.5-35b-a3b", Options{}, 72, 8},
 	} {
