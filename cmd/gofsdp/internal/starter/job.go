@@ -145,8 +145,11 @@ func (c *Config) NoteClusterJob(ctx context.Context) {
 	canGain := func(compute float64) bool {
 		return gain*(fixed+compute*float64(job.Volume().Steps)*job.Chosen.Prediction.Compute) < now.Seconds
 	}
+	// Without rollouts, a smaller base cannot halve a step that is mostly compute.
+	step := job.Chosen.Prediction
+	computeBound := job.Chosen.Plan.Adapter != nil && !c.cfg.Train.Generates() && 3*step.Compute > 2*step.Step
 	for _, a := range c.alternatives() {
-		if !canGain(a.minCompute) {
+		if computeBound || !canGain(a.minCompute) {
 			break
 		}
 		if slices.Contains(a.set, setInt8) { // it seldom gains that much, and a search can take half a minute
