@@ -51,10 +51,10 @@ func (s exampleSource) Read(examples packed.Sequence, buffer packed.Buffer) {
 	for _, x := range examples {
 		if d.SharesPrefixes() {
 			d.readSubtree(int32(x.ID), int64(x.Shared), dst, &w)
+			filled = w.Rows() // a replayed reply may be shorter than its planned rows
 		} else {
-			d.readExample(int32(x.ID), filled, dst)
+			filled += d.readExample(int32(x.ID), filled, dst)
 		}
-		filled += x.Rows - x.Shared
 	}
 	dst.applyMask(filled)
 	d.finishPack(dst, filled)
