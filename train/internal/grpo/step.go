@@ -25,6 +25,7 @@ type stepState struct {
 const (
 	entropySum = iota
 	logProbGapSum
+	logProbGapTokens
 	trainedTargets
 	maskedRows // of prompts and results
 	klSum
@@ -148,9 +149,10 @@ func (t *Trainer) WeighRows(losses, weights []float32) {
 // Report has the loss.
 func (t *Trainer) Add(losses []float32) float64 {
 	s := &t.step
-	gap, rows := s.current.LogProbGap(losses)
+	gap, tokens := s.current.LogProbGap(losses)
 	s.sums[logProbGapSum] += gap
-	s.sums[trainedTargets] += float64(rows)
+	s.sums[logProbGapTokens] += float64(tokens)
+	s.sums[trainedTargets] += float64(s.current.TargetRows())
 	if !t.onPolicy() {
 		s.clipped.add(t.clip(), s.current, losses, t.Generator.Engine.Plan.Rank)
 	}
@@ -211,7 +213,7 @@ func (t *Trainer) Report(seconds float64, earlierTokens int64) StepReport {
 		out.Loss, m[klMetric] = out.Loss+t.Beta*s.sums[klSum]/divisor, s.sums[klSum]/float64(lossTokens)
 	}
 	m["frac_reward_zero_std"], m["num_tokens"] = scores.tiedShare(size), float64(earlierTokens+out.Tokens)
-	m["entropy"], m[LogProbGapMetric] = s.sums[entropySum]/float64(lossTokens), s.sums[logProbGapSum]/s.sums[trainedTargets]
+	m["entropy"], m[LogProbGapMetric] = s.sums[entropySum]/float64(lossTokens), s.sums[logProbGapSum]/s.sums[logProbGapTokens]
 	m["step_time"] = seconds
 	m["generation_time"] = s.generating.Seconds()
 	m["reward_time"] = s.scoring.Seconds()

@@ -103,15 +103,26 @@ type MicroBatch struct {
 	Reference []float32 // by row: its target's cross-entropy under the reference of the KL term
 }
 
-// LogProbGap returns the summed absolute difference between the sampled and the trained
-// log-probabilities, and the number of rows with a target. losses are the engine's for this batch.
-func (m MicroBatch) LogProbGap(losses []float32) (sum float64, rows int) {
-	for i, target := range m.Targets {
+// LogProbGap returns the summed absolute difference between the sampled and the trained log-probabilities, and
+// the number of tokens. A shared row counts for each completion, so the layout does not matter. losses are the engine's.
+func (m MicroBatch) LogProbGap(losses []float32) (sum float64, tokens int) {
+	for _, leaf := range m.Leaves {
+		for _, row := range leaf.Rows {
+			sum += math.Abs(float64(m.LogProbs[row] + losses[row]))
+		}
+		tokens += len(leaf.Rows)
+	}
+	return sum, tokens
+}
+
+// TargetRows counts the rows with a target.
+func (m MicroBatch) TargetRows() (rows int) {
+	for _, target := range m.Targets {
 		if target != data.Masked {
-			sum, rows = sum+math.Abs(float64(m.LogProbs[i]+losses[i])), rows+1
+			rows++
 		}
 	}
-	return sum, rows
+	return rows
 }
 
 // Shape is the size of a plan's micro-batches.

@@ -130,8 +130,8 @@ func TestPackSharesRowsAndSkipsTies(t *testing.T) {
 	if want := []int32{1, 2, 3, 3, 4, 4, 0}; !slices.Equal(m.IDs, want) {
 		t.Errorf("the rows are %v, want %v", m.IDs, want)
 	}
-	if sum, rows := m.LogProbGap([]float32{0, 0, 3, 1.5, 2, 3.75, 0}); sum != 0.75 || rows != 4 {
-		t.Errorf("the gap is %v over %d rows, want 0.75 over 4", sum, rows)
+	if sum, tokens := m.LogProbGap([]float32{0, 0, 3, 1.5, 2, 3.75, 0}); sum != 1.25 || tokens != 5 || m.TargetRows() != 4 {
+		t.Errorf("the gap is %v over %d tokens in %d rows, want 1.25 over 5 in 4", sum, tokens, m.TargetRows())
 	}
 	if n := len(checkPack(t, Shape{1, 5}, g)); n != 2 {
 		t.Errorf("the split group takes %d micro-batches, want 2", n)
