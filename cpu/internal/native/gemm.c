@@ -403,8 +403,6 @@ void gk_matmul(gk_ctx *ctx, const gk_matmul_args *x) {
   }
   if (gk_matmul_skinny(ctx, x, p.tile) || gk_matmul_few_rows(ctx, x, p.tile)) return;
 #ifdef __x86_64__
-  // The AVX2 tile is half as wide and gives the same bits, so it serves rank 16 under AVX-512.
-  if (p.tile != &gk_tile_avx2 && gk_matmul_skinny(ctx, x, &gk_tile_avx2)) return;
   if (p.tile == &gk_tile_avx512 && gk_matmul_few_rows_avx512(ctx, x)) return;
   // Under AVX-512, the AVX2 tiles pay only while reading the weights bounds the GEMM.
   if (p.tile == &gk_tile_avx2 || x->m <= gk_tile_avx2.cols)

@@ -39,6 +39,16 @@ GK_INLINE GK_TARGET_AVX512 void store_bf16(void *p, __m512 v) {
 #define STORE_BF16(p, v) store_bf16(p, v)
 #include "gemm_tile.h"
 
+// The wide tile reads four lines of B from L2 in each step, too fast for the hardware to prefetch them into L1.
+// Volatile assembly keeps our prefetches between the FMAs, and each sum in its register: with intrinsics, GCC
+// issues the prefetches in bursts, and spills sums.
+enum { B_AHEAD = 768 }; // bytes, or three steps
+
+GK_INLINE GK_TARGET_AVX512 __m512 ordered_muladd(__m512 c, __m512 a, __m512 b) {
+  __asm__ volatile("vfmadd231ps %2, %1, %0" : "+v"(c) : "v"(a), "v"(b));
+  return c;
+}
+
 #define TILE_TABLE gk_tile_avx512_wide
 #define TILE_(x) avx512_wide_##x
 #define TILE_TARGET GK_TARGET_AVX512
@@ -50,7 +60,8 @@ GK_INLINE GK_TARGET_AVX512 void store_bf16(void *p, __m512 v) {
 #define FACTOR __m512
 #define LOAD_UNITS(p) _mm512_loadu_ps(p)
 #define BROADCAST_UNIT(p) _mm512_set1_ps(gk_load_f32(p))
-#define MULADD(c, a, b) _mm512_fmadd_ps(a, b, c)
+#define MULADD(c, a, b) ordered_muladd(c, a, b)
+#define PREFETCH_B(p) __asm__ volatile("prefetcht0 %0" : : "m"((p)[B_AHEAD]))
 #define LOAD(p) _mm512_loadu_ps(p)
 #define STORE(p, v) _mm512_storeu_ps(p, v)
 #define LOAD_BF16(p) load_bf16(p)

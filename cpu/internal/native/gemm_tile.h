@@ -7,6 +7,7 @@
 //   ROWS, VECS      size of the tile; ROWS is 6 or 8
 //   UNROLL_K        optional pragma for the loop over k
 //   WIDE            optional; 1 spreads all prefetches over the loop over k
+//   PREFETCH_B(p)   optional; prefetches ahead of the vector of B at p
 //   VEC, LANES      fp32 vector
 //   FACTOR          vector of units: floats, or pairs of bf16
 //   LOAD_UNITS, BROADCAST_UNIT, MULADD(c, a, b)
@@ -20,6 +21,9 @@
 #ifndef UNROLL_K
 #define UNROLL_K
 #endif
+#ifndef PREFETCH_B
+#define PREFETCH_B(p) (void)(p)
+#endif
 #ifndef WIDE
 #define WIDE 0
 #endif
@@ -29,6 +33,7 @@ GK_INLINE TILE_TARGET void TILE_(step)(VEC c[ROWS][VECS], const char *a, ptrdiff
   FACTOR bv[VECS];
   GK_UNROLL for (int j = 0; j < VECS; j++) bv[j] = LOAD_UNITS(b + j * LANES * 4);
   GK_UNROLL for (int i = 0; i < rows; i++) {
+    if (i < VECS) PREFETCH_B(b + i * LANES * 4);
     FACTOR av = BROADCAST_UNIT(a + i * a_row);
     GK_UNROLL for (int j = 0; j < VECS; j++) c[i][j] = MULADD(c[i][j], av, bv[j]);
   }
@@ -120,6 +125,7 @@ const gk_tile_table TILE_TABLE = {
 #undef TILE_
 #undef TILE_TARGET
 #undef UNROLL_K
+#undef PREFETCH_B
 #undef WIDE
 #undef ROWS
 #undef VECS
