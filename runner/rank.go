@@ -99,6 +99,7 @@ func (r *preparedRank) execute(ctx context.Context) (err error) {
 		if r.slowPlan != "" {
 			r.printf("warning: %s\n", r.slowPlan)
 		}
+		r.suggestBF16()
 		return errors.Join(r.endAfterRewardFailure(r.train(ctx, peakFLOPS, saver, stats)), r.outErr)
 	})
 }

@@ -250,11 +250,14 @@ const (
 // So it gets a rough one, in a tenth of the time.
 const toyModelParams = 500_000
 
+// peakMeter is a device that can measure its peak FLOP/s in about the given time. It returns 0 if that fails.
+type peakMeter interface {
+	PeakFLOPS(device.DType, time.Duration) float64
+}
+
 // measurePeak estimates the FLOP/s of all ranks from this rank's device.
 func (r *preparedRank) measurePeak() (peakFLOPS float64) {
-	dev, ok := r.backend.Device.(interface {
-		PeakFLOPS(device.DType, time.Duration) float64
-	})
+	dev, ok := r.backend.Device.(peakMeter)
 	if !ok {
 		r.rec.Figures.PeakFLOPS = record.Unknown[float64]("the device cannot measure its peak")
 		return 0
