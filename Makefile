@@ -167,6 +167,10 @@ TRL_VENVS := .venv/chat .venv/lora .venv/dpo
 TRL = $$(printf '%s\n' $(TRL_VENVS:%=$(CURDIR)/%/lib/*/site-packages) | paste -sd: -)
 # Pillow and torchvision, likewise.
 PIXELS = $$(echo $(CURDIR)/.venv/pixels/lib/*/site-packages)
+# The version is that of tools/llamacpp/source.txt.
+LLAMA_CPP := .cache/llama-cpp-python-0.3.38
+GENERATION_NEEDS := .cache/smollm2/ready $(addprefix $(LLAMA_CPP)/,build/decode smollm2-f16.gguf smollm2-f32.gguf smollm2-q8_0.gguf)
+GSM8K := .cache/gsm8k/train.jsonl .cache/gsm8k/test.jsonl
 BANKING77_URL := https://raw.githubusercontent.com/PolyAI-LDN/task-specific-datasets/57ec275d8078af65b7731c2a98be812d844a6d6b/banking_data
 finetune-on = bin/gofsdp train examples/banking77.yaml --set data.path=$(1)/train.csv --set train.task.path=$(1)/test.csv
 
@@ -180,13 +184,13 @@ finetune-short: build ## Fine-tune SmolLM2 on 36 bundled rows and require 75% te
 		--set train.task.batch=6 --set train.task.min_accuracy=0.75 --set train.export=bf16 $(ARGS)
 
 .PHONY: finetune-compare
-finetune-compare: build .venv/model/ready .venv/pixels/ready $(TRL_VENVS:%=%/ready) $(DATA)/train.csv $(DATA)/test.csv ## Compare accuracy and training time with PyTorch on the same BANKING77 rows (network, Python)
-	PYTHONPATH=$(TRL):$(PIXELS) .venv/model/bin/python bench/finetune/compare.py $(DATA) $(ARGS)
+finetune-compare: build .venv/model/ready .venv/pixels/ready $(TRL_VENVS:%=%/ready) $(DATA)/train.csv $(DATA)/test.csv .venv/unsloth/ready $(GSM8K) $(GENERATION_NEEDS) ## Measure the README's table against Unsloth, PyTorch, TRL and llama.cpp (network, Python, CMake, g++; under an hour)
+	PYTHONPATH=$(TRL):$(PIXELS) .venv/model/bin/python bench/finetune/compare.py $(DATA) --llama-cpp $(LLAMA_CPP) $(ARGS)
 
 INSTRUCTIONS ?= .cache/alpaca_en_demo.json
 
 .PHONY: finetune-quality
-finetune-quality: build .venv/model/ready $(DATA)/train.csv $(DATA)/test.csv $(INSTRUCTIONS) ## Score the models that init's settings export (network, Python; over two hours on two cores, resumable)
+finetune-quality: build .venv/model/ready $(DATA)/train.csv $(DATA)/test.csv $(INSTRUCTIONS) $(GSM8K) .cache/clinc150.json ## Score the models that init's settings export (network, Python; over two hours on two cores, resumable)
 	HF_HUB_DISABLE_TELEMETRY=1 .venv/model/bin/python bench/finetune/quality.py $(DATA) $(INSTRUCTIONS) $(ARGS)
 
 .PHONY: finetune-steps
@@ -214,11 +218,8 @@ finetune-digits: build .venv/model/ready .venv/pixels/ready .venv/digits/ready #
 	HF_HUB_DISABLE_TELEMETRY=1 PYTHONPATH=$(PIXELS) .venv/model/bin/python bench/finetune/digits.py \
 		.venv/digits/lib/*/site-packages/sklearn/datasets/data/digits.csv.gz $(ARGS)
 
-# The version is that of tools/llamacpp/source.txt.
-LLAMA_CPP := .cache/llama-cpp-python-0.3.38
-
 .PHONY: finetune-generation
-finetune-generation: build .venv/model/ready .cache/smollm2/ready $(addprefix $(LLAMA_CPP)/,build/decode smollm2-f16.gguf smollm2-f32.gguf smollm2-q8_0.gguf) ## Compare the speed of generation with llama.cpp (network once, Python, CMake, g++)
+finetune-generation: build .venv/model/ready $(GENERATION_NEEDS) ## Compare the speed of generation with llama.cpp (network once, Python, CMake, g++)
 	.venv/model/bin/python bench/finetune/generation.py .cache/smollm2 $(LLAMA_CPP) $(ARGS)
 
 $(LLAMA_CPP)/llama.cpp:
@@ -246,7 +247,9 @@ ROLLOUTS := .cache/rollouts/rl_raw.jsonl .cache/rollouts/sft_raw.jsonl
 .cache/mt_bench.jsonl: GITHUB_FILE = lm-sys/FastChat/5ecb45a84e2f5f71a98680d7b82dd31c3e0d73c3/fastchat/llm_judge/data/mt_bench/question.jsonl
 .cache/code_alpaca_2k.json: GITHUB_FILE = sahil280114/codealpaca/2f78ddc5c682ed6738ad092bbbfa59ba915afcb0/data/$(@F)
 $(ROLLOUTS): GITHUB_FILE = UnitedSnakes/rlvr_behavior_probe_runpod/b7c65a35759589f1898b2dcbc5bc7c3299a4779b/results_2048_batched/$(@F)
-.cache/alpaca_en_demo.json $(DRAFT_PROMPTS) $(ROLLOUTS):
+$(GSM8K): GITHUB_FILE = openai/grade-school-math/3101c7d5072418e28b9008a6636bde82a006892c/grade_school_math/data/$(@F)
+.cache/clinc150.json: GITHUB_FILE = clinc/oos-eval/828f8093932c8fe6ca7936c3d2e52903b1c523de/data/data_full.json
+.cache/alpaca_en_demo.json .cache/clinc150.json $(GSM8K) $(DRAFT_PROMPTS) $(ROLLOUTS):
 	curl -fsSL --retry 3 --create-dirs -o $@.part https://raw.githubusercontent.com/$(GITHUB_FILE)
 	mv $@.part $@
 
@@ -451,7 +454,7 @@ test-huggingface: need-go need-cc .venv/model/ready ## Test model import and exp
 		$(GO_TEST) -count=1 -run 'Transformers|HuggingFaceHub' ./checkpoint ./model ./train ./internal/remote/fetch
 
 .venv/chat/ready .venv/lora/ready .venv/pixels/ready .venv/digits/ready: PIP_INSTALL := --no-deps
-.venv/dpo/ready: PIP_INSTALL := --no-deps --no-compile
+.venv/dpo/ready .venv/unsloth/ready: PIP_INSTALL := --no-deps --no-compile
 
 .PHONY: test-chat
 test-chat: need-go .venv/model/ready .venv/chat/ready ## Compare templates with Jinja2, and real models' with transformers (network, Python, 6 GB)

@@ -7,21 +7,29 @@ import argparse
 import json
 from pathlib import Path
 
+from banking77 import Record, write
+
 FILES = {"train": "intents.jsonl", "test": "intents-test.jsonl"}
 
 
-def chat_line(request: str, intent: str) -> str:
+def chat(request: str, intent: str) -> Record:
     turns = {"system": "Name the intent.", "user": request, "assistant": intent}
-    return json.dumps({"messages": [{"role": role, "content": content} for role, content in turns.items()]}) + "\n"
+    return {"messages": [{"role": role, "content": content} for role, content in turns.items()]}
+
+
+def chats(source: Path, split: str) -> list[Record]:
+    """Returns the sample of the split train or test."""
+    rows = json.loads(source.read_bytes())[split]
+    sample = json.loads((Path(__file__).parent / "clinc150-rows.json").read_bytes())
+    return [chat(*rows[index]) for index in sample[split]]
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("source", type=Path)
-    splits = json.loads(parser.parse_args().source.read_bytes())
-    sample = json.loads((Path(__file__).parent / "clinc150-rows.json").read_bytes())
+    source = parser.parse_args().source
     for split, name in FILES.items():
-        Path(name).write_text("".join(chat_line(*splits[split][index]) for index in sample[split]))
+        write(Path(name), chats(source, split))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Compares fine-tuning on BANKING77 in gofsdp and in PyTorch. README.md describes the method."""
+"""Compares gofsdp with its peers; by default it measures the table of the project's README. README.md describes the method."""
 
 import argparse
 import json
@@ -12,11 +12,12 @@ from importlib import metadata
 from pathlib import Path
 
 import accuracy
+import epoch
 import speed
 from banking77 import Record
 from harness import INDUCTOR_ENVIRONMENT, ROOT, Harness
 
-DEFAULT_ROWS = ["chats", "long-chats", "pairs", "task"]
+DEFAULT_ROWS = ["lora-chats", "free-text", "free-text-int8", "fsdp2", "grpo", "generation", "generation-int8"]
 MEANINGS = {
     "text": "the baseline's speed",
     "lora-memory": "the peak memory of full fine-tuning",
@@ -36,15 +37,19 @@ def parse_arguments() -> argparse.Namespace:
     add("--rows", nargs="+", choices=speed.ROWS, default=DEFAULT_ROWS, help="speed and memory comparisons to run")
     add("--accuracy", nargs="+", choices=accuracy.VARIANTS, help="train these for one epoch, instead of --rows")
     add("--gofsdp", type=Path, default=ROOT / "bin/gofsdp", help="the binary to measure")
-    add("--baseline", type=Path, help="another gofsdp binary, for the row text")
+    add("--baseline", type=Path, help="another gofsdp binary, for the rows text and free-text")
     add("--set", action="append", default=[], metavar="KEY=VALUE", help="passed to gofsdp train")
     add("--out", type=Path, default=ROOT / "bench/finetune/results", help="directory of the JSON result")
     add("--train-rows", type=int, default=2688, help="rows of a fixed shuffle of the training set")
     add = parser.add_argument_group("speed").add_argument
-    add("--rounds", type=int, default=2, help="alternations of the two sides")
+    add("--rounds", type=int, default=3, help="alternations of the two sides")
     add("--steps", type=int, default=0, help="timed steps per round; 0 is each row's default")
     add("--micro-batches", type=int, default=0, help="of a PyTorch step to time; 0 times all")
     add("--compile", choices=["auto", "on", "off"], default="auto", help="torch.compile; auto tries both")
+    add("--peers", nargs="+", choices=epoch.PEERS, default=epoch.DEFAULT_PEERS, help="of lora-chats and free-text")
+    add("--gsm8k", type=Path, default=ROOT / ".cache/gsm8k", help="directory with GSM8K's train.jsonl and test.jsonl")
+    add("--free-text-rows", type=int, default=64, help="training rows of free-text")
+    add("--llama-cpp", type=Path, help="directory with llama.cpp's build and the GGUF files, for the generation rows")
     add("--long-tokens", type=int, default=4096, help="sequence length of the rows keep-attention and recompute-half")
     add("--task-model", type=Path, default=ROOT / ".cache/banking77-model", help="for the row task; trained if absent")
     add("--task-blocks", type=int, default=3, help="test rows of the row task, in units of the largest batch size")
@@ -56,6 +61,8 @@ def parse_arguments() -> argparse.Namespace:
     args = parser.parse_args()
     if not args.accuracy and "text" in args.rows and not args.baseline:
         parser.error("the row text needs --baseline")
+    if not args.accuracy and {"generation", "generation-int8"} & set(args.rows) and not args.llama_cpp:
+        parser.error("the generation rows need --llama-cpp, which make finetune-compare supplies")
     return args
 
 
@@ -79,6 +86,8 @@ def describe(name: str, row: Record) -> str:
         loss = f", held-out loss {row['held_out_loss']:.4f}," if "held_out_loss" in row else ""
         return f"{name}: {row['accuracy']:.1%} of {row['test_rows']}{loss} after {row['steps']} steps in {row['seconds']:.0f} s"
     ratio = f"{row['ratio']:.2f}" + (" ({:.2f} to {:.2f})".format(*row["range"]) if "range" in row else "")
+    if "peer" in row:
+        return f"{name}: {ratio} x {row['peer']}{epoch.describe_sides(row)}"
     if name in MEANINGS:
         return f"{name}: {ratio} x {MEANINGS[name]}"
     rates = row["examples_per_second"]
@@ -104,6 +113,7 @@ def main() -> None:
             result = {
                 "command": ["compare.py", *(re.sub(r"(^|=)/.*/", r"\1", word.rstrip("/")) for word in sys.argv[1:])],
                 "started": time.strftime("%Y-%m-%dT%H:%M:%SZ", started),
+                "updated": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
                 "commit": commit,
                 **harness.environment,
                 "versions": {"python": sys.version.split()[0], **{name: metadata.version(name) for name in libraries}},

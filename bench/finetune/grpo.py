@@ -23,7 +23,7 @@ import grpo_peer
 import grpo_stories
 import yaml
 from banking77 import Record
-from harness import INDUCTOR_ENVIRONMENT, ROOT, call, ratio
+from harness import ROOT, call, ratio, tuned_environment
 from quality import Runs, describe, digest, with_training
 
 VARIANTS: dict[str, Record] = {"lora": {}, "full": {"lora": {}, "lr": 1e-5}}
@@ -76,14 +76,7 @@ def mean_seconds(trl_result: Record) -> float:
 class Benchmark(Runs):
     def __init__(self, args: argparse.Namespace) -> None:
         super().__init__(args)
-        sys.path.append(str(ROOT / "bench/peers"))
-        import tuned
-
-        original = dict(os.environ)
-        tuned.tune(keep=True)
-        self.tuned_environment = INDUCTOR_ENVIRONMENT | dict(os.environ)
-        os.environ.clear()
-        os.environ.update(original)
+        self.tuned_environment = tuned_environment()
 
     def train_trl(
         self,

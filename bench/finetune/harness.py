@@ -3,6 +3,7 @@
 import argparse
 import csv
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -26,6 +27,7 @@ INDUCTOR_ENVIRONMENT = {
 }
 
 # A job is a data format, under the key "form", and overrides of the settings in CONFIG.
+# Rows other than BANKING77's must first be written to FORM.jsonl in Harness.work.
 # With the key "init", a list of flags, the config that gofsdp init writes replaces CONFIG.
 Job = dict[str, object]
 
@@ -42,6 +44,7 @@ NO_EVALUATION: Job = {
     "train.export_best": False,
     "train.task.held_out": False,
     "train.sample.held_out": 0,
+    "train.drift": False,
 }
 
 
@@ -67,17 +70,19 @@ class Harness:
         records: list[Record] = banking77.convert(rows, str(form), self.train_rows)
         return records
 
-    def init_config(self, data: Path, flags: list[str]) -> Path:
+    def init_config(self, data: Path, flags: list[str], binary: Path | None = None) -> Path:
         """Returns the config that gofsdp init writes for the data."""
-        path = self.work / f"init-{data.stem}{''.join(flags)}.yaml"
+        path = self.work / f"init-{data.stem}{''.join(flags)}{'-baseline' if binary else ''}.yaml"
         if not path.exists():
-            call([self.args.gofsdp, "init", path, f"--model={MODEL}", f"--data={data}", *flags])
+            call([binary or self.args.gofsdp, "init", path, f"--model={MODEL}", f"--data={data}", *flags])
         return path
 
-    def flags(self, job: Job) -> list[str]:
-        path = banking77.write(self.work / f"{job['form']}.jsonl", self.records(job["form"]))
+    def flags(self, job: Job, binary: Path | None = None) -> list[str]:
+        path = self.work / f"{job['form']}.jsonl"
+        if not path.exists():
+            banking77.write(path, self.records(job["form"]))
         if isinstance(init_flags := job.get("init"), list):
-            config, settings = self.init_config(path, init_flags), dict(NO_EVALUATION)
+            config, settings = self.init_config(path, init_flags, binary), dict(NO_EVALUATION)
         else:
             config = self.config
             settings = {"data.path": path, "data.template.prompt": "", "data.template.completion": ""}
@@ -113,7 +118,11 @@ class Harness:
         """Runs gofsdp train. The run directory, work/run, is kept until the next call."""
         directory = self.work / "run"
         shutil.rmtree(directory, ignore_errors=True)
-        call([binary or self.args.gofsdp, "train", *self.flags(job)])
+        call([binary or self.args.gofsdp, "train", *self.flags(job, binary)])
+        return self.read_run(directory, binary)
+
+    def read_run(self, directory: Path, binary: Path | None = None) -> Run:
+        """Reads the records of a run that has finished at least one step."""
         record = json.loads((directory / "run.json").read_text())
         result, _ = json.JSONDecoder().raw_decode((directory / "result.json").read_text())
         with (directory / "progress.csv").open(newline="") as file:
@@ -160,6 +169,19 @@ class Harness:
         start = next(at for at, line in lines if "task: " in line)
         end = next(at for at, line in lines if "task accuracy" in line)
         return json.loads(output)["score"]["correct"], end - start
+
+
+def tuned_environment() -> dict[str, str]:
+    """Returns the environment of a PyTorch process with the allocator and MKL settings of bench/peers."""
+    sys.path.append(str(ROOT / "bench/peers"))
+    import tuned
+
+    original = dict(os.environ)
+    tuned.tune(keep=True)
+    environment = INDUCTOR_ENVIRONMENT | dict(os.environ)
+    os.environ.clear()
+    os.environ.update(original)
+    return environment
 
 
 def ratio(numerators: list[float], denominators: list[float], rounds: int) -> Record:

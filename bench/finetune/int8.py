@@ -17,7 +17,7 @@ from banking77 import Record
 from generation import processor
 from harness import ROOT, ratio
 from quality import INSTRUCT, LARGE, describe, label_rows, with_training
-from timeslice import PausedRun, time_rounds
+from timeslice import PausedRun, gofsdp_train, time_rounds
 
 BASES = ("full", "int8")
 JOBS = {"10-intents": (10, 300), "77-intents": (77, 1000)}  # numbers of intents and of training chats
@@ -66,7 +66,7 @@ class Benchmark(grpo.Benchmark):
             for base in BASES:
                 path = self.work / f"{base}.yaml"
                 path.write_text(yaml.safe_dump(variant(first_steps(config, 2 + args.rounds * steps), base, 0)))
-                runs[base] = PausedRun([args.gofsdp, "train", path, *(f"--set={s}" for s in settings)], self.work, cleanup)
+                runs[base] = PausedRun(gofsdp_train(args.gofsdp, [str(path), *(f"--set={s}" for s in settings)]), self.work, cleanup)
             seconds = time_rounds(runs, args.rounds, steps)
             tokens = {base: float(runs[base].finished_steps()[-1]["tokens"]) for base in BASES}
         means = {"step_seconds": {base: mean(seconds[base]) / steps for base in BASES}, "tokens": tokens}

@@ -41,6 +41,15 @@ class MicroBatch:
     tokens: int  # token count without padding
 
 
+def encode(tokenizer: Any, record: Record) -> Example:
+    if "messages" in record:
+        text = tokenizer.apply_chat_template(record["messages"][:-1], add_generation_prompt=True, tokenize=False)
+        prompt, answer = tokenizer.encode(text, add_special_tokens=False), record["messages"][-1]["content"]
+    else:
+        prompt, answer = tokenizer.encode(record["prompt"]), record["completion"]
+    return Example(prompt, [*tokenizer.encode(answer, add_special_tokens=False), tokenizer.eos_token_id])
+
+
 def balance(examples: Sequence[Example], count: int) -> list[list[Example]]:
     """Divides examples among count rows of nearly equal length."""
     rows: list[list[Example]] = [[] for _ in range(count)]
@@ -152,14 +161,7 @@ class Peer:
         )
 
     def encode(self, record: Record) -> Example:
-        if "messages" in record:
-            text = self.tokenizer.apply_chat_template(
-                record["messages"][:-1], add_generation_prompt=True, tokenize=False
-            )
-            prompt, answer = self.tokenizer.encode(text, add_special_tokens=False), record["messages"][-1]["content"]
-        else:
-            prompt, answer = self.tokenizer.encode(record["prompt"]), record["completion"]
-        return Example(prompt, [*self.tokenizer.encode(answer, add_special_tokens=False), self.tokenizer.eos_token_id])
+        return encode(self.tokenizer, record)
 
     def blocks(self) -> list[torch.nn.Module]:
         return list(self.model.model.layers)
@@ -211,15 +213,18 @@ class Peer:
             if compiled_graphs() == graphs:
                 return seconds
 
+    def compile(self) -> None:
+        for block in self.blocks():
+            block.compile(dynamic=True)
+        self.compiled = True
+
     def choose_compile(self, mode: str, batch: MicroBatch) -> dict[str, float]:
         """Compiles the blocks if mode is "on", or "auto" and that is faster. Returns the trial's seconds."""
         self.step([batch])  # warmup: allocates the heap and the optimizer state
         if mode == "off":
             return {}
         trial = {"eager": self.step([batch])} if mode == "auto" else {}
-        for block in self.blocks():
-            block.compile(dynamic=True)
-        self.compiled = True
+        self.compile()
         trial["compiled"] = self.warm_step([batch])
         self.compiled = trial["compiled"] < trial.get("eager", math.inf)
         return trial

@@ -1,4 +1,4 @@
-"""Measures the start of a run and init on large data, against an earlier gofsdp. It needs Linux."""
+"""Measures the start of a run and init on large data. It needs Linux."""
 
 import argparse
 import contextlib
@@ -96,29 +96,24 @@ def start(binary: Path, config: Path, cache: Path) -> Record:
     return {**total, "loaded": ready, "loss": step[1]}
 
 
-def compare_starts(binaries: dict[str, Path], work: Path, records: list[Record], padding: int = 0) -> Record:
-    """Starts init's config with each binary: on an empty cache, and then with cached tokens."""
+def compare_starts(binary: Path, work: Path, records: list[Record], padding: int = 0) -> Record:
+    """Starts init's config on an empty cache, and then with cached tokens."""
     data, config = banking77.write(work / "chats.jsonl", records), work / "run.yaml"
-    call([binaries["gofsdp"], "init", config, "--force", f"--model={work / 'model'}", f"--data={data}"])
+    call([binary, "init", config, "--force", f"--model={work / 'model'}", f"--data={data}"])
     with data.open("a") as file:
         file.write((" " * 4095 + "\n") * (padding // 4096))
-    with tempfile.TemporaryDirectory() as caches:
-        return {
-            kind: {name: start(binary, config, Path(caches, name)) for name, binary in binaries.items()} for kind in ("first", "cached")
-        }
+    with tempfile.TemporaryDirectory() as cache:
+        return {kind: start(binary, config, Path(cache)) for kind in ("first", "cached")}
 
 
-def count_readings(binaries: dict[str, Path], work: Path, rows: list[Row]) -> Record:
+def count_readings(binary: Path, work: Path, rows: list[Row]) -> Record:
     """Blank lines after the last row dwarf all else that a run reads, so the bytes read count the complete readings."""
-    starts = compare_starts(binaries, work, chats(rows, 2000, 8), PADDING_BYTES)
-    return {kind: {name: run["bytes_read"] // PADDING_BYTES for name, run in runs.items()} for kind, runs in starts.items()}
+    starts = compare_starts(binary, work, chats(rows, 2000, 8), PADDING_BYTES)
+    return {kind: run["bytes_read"] // PADDING_BYTES for kind, run in starts.items()}
 
 
-def time_starts(binaries: dict[str, Path], work: Path, rows: list[Row]) -> Record:
-    starts = compare_starts(binaries, work, chats(rows, 200_000, 8))
-    for runs in starts.values():
-        runs["speedup"] = {key: runs["baseline"][key] / runs["gofsdp"][key] for key in ("seconds", "cpu_seconds")}
-    return starts
+def time_starts(binary: Path, work: Path, rows: list[Row]) -> Record:
+    return compare_starts(binary, work, chats(rows, 200_000, 8))
 
 
 class Bucket(ThreadingHTTPServer):
@@ -167,7 +162,7 @@ class BucketHandler(BaseHTTPRequestHandler):
         self.server.served.append(len(body))
 
 
-def measure_init(binaries: dict[str, Path], work: Path, rows: list[Row]) -> Record:
+def measure_init(binary: Path, work: Path, rows: list[Row]) -> Record:
     bucket, config = Bucket(rows), work / "large.yaml"
     threading.Thread(target=bucket.serve_forever, daemon=True).start()
     environment = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")} | {
@@ -179,18 +174,13 @@ def measure_init(binaries: dict[str, Path], work: Path, rows: list[Row]) -> Reco
         "AWS_EC2_METADATA_DISABLED": "true",
     }
     arguments = ["init", str(config), "--force", f"--model={work / 'model'}", "--data=s3://bench/chats"]
-    output = subprocess.run([binaries["gofsdp"], *arguments], env=environment, stdout=subprocess.PIPE, text=True, check=True).stdout
+    output = subprocess.run([binary, *arguments], env=environment, stdout=subprocess.PIPE, text=True, check=True).stdout
     fetched, total, text = sum(bucket.served), sum(map(len, bucket.objects)), config.read_text()
     holdout, epochs, per_step = (float(re.findall(rf"^ +{key}: (\S+)", text, re.M)[0]) for key in ("holdout", "epochs", "examples_per_step"))
     steps, true_steps = int(re.findall(r"(\d+) steps on 1 rank", output)[0]), bucket.rows * (1 - holdout) * epochs / per_step
-    bucket.served.clear()
-    with subprocess.Popen([binaries["baseline"], *arguments], env=environment, stdout=subprocess.DEVNULL) as baseline:
-        while baseline.poll() is None and sum(bucket.served) < total:
-            time.sleep(0.2)
-        baseline.kill()  # it would now tokenize everything
     return {
         "bytes": total,
-        "bytes_fetched": {"gofsdp": fetched, "baseline": sum(bucket.served)},
+        "bytes_fetched": fetched,
         "examples": {"estimated": int(re.findall(r"(\d+) examples", output)[0]), "true": bucket.rows},
         "steps": {"estimated": steps, "true": round(true_steps), "error": steps / true_steps - 1},
     }
@@ -203,18 +193,17 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("data", type=Path, help="directory with BANKING77's train.csv")
     parser.add_argument("tokenizer", type=Path, help="directory of SmolLM2-135M-Instruct")
-    parser.add_argument("--baseline", type=Path, required=True, help="the earlier binary")
     parser.add_argument("--gofsdp", type=Path, default=ROOT / "bin/gofsdp")
     parser.add_argument("--rows", nargs="+", choices=ROWS, default=list(ROWS))
     parser.add_argument("--out", type=Path, default=ROOT / "bench/finetune/results/preparation.json")
     args = parser.parse_args()
     results = json.loads(args.out.read_text()) if args.out.exists() else {}
-    binaries, rows = {"gofsdp": args.gofsdp, "baseline": args.baseline}, banking77.read(args.data / "train.csv")
+    rows = banking77.read(args.data / "train.csv")
     with tempfile.TemporaryDirectory() as work:
         os.environ["XDG_CACHE_HOME"] = work
         write_model(Path(work, "model"), args.tokenizer)
         for name in args.rows:
-            results[name] = ROWS[name](binaries, Path(work), rows) | {"cpus": os.cpu_count(), "load": round(os.getloadavg()[0], 1)}
+            results[name] = ROWS[name](args.gofsdp, Path(work), rows) | {"cpus": os.cpu_count(), "load": round(os.getloadavg()[0], 1)}
             print(name, json.dumps(results[name]), flush=True)
             args.out.write_text(json.dumps(results, indent=1) + "\n")
 

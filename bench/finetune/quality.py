@@ -17,6 +17,8 @@ from pathlib import Path
 from typing import Any
 
 import banking77
+import clinc150
+import gsm8k
 import scoring
 import yaml
 from banking77 import Record, Row
@@ -27,6 +29,10 @@ LARGE = "HuggingFaceTB/SmolLM2-1.7B-Instruct"
 INSTRUCTION_ROWS, INSTRUCTION_TEST_ROWS = 150, 100
 LONG_ANSWER_CHARACTERS = range(200, 1000)
 LABEL_ROWS, LABEL_TEST_ROWS, LONG_PROMPT_ROWS = 300, 200, 1000
+FREE_TEXT_ROWS = 100
+FREE_TEXT_TEST_ROWS = 60
+FREE_TEXT_CHARACTERS = 330
+PRECISIONS = ("f32", "bf16")
 PAIR_BYTES, TEST_PAIRS = 300_000, 100  # the bytes are data.max_bytes of examples/dpo.yaml
 
 # A row submits its runs, and returns a function that waits for them and summarizes them.
@@ -213,6 +219,27 @@ class Quality(Runs):
 
         return self.pool.submit(measure).result
 
+    def precisions(self, config: Record, score: Callable[[str, list[Record]], float], test: list[Record]) -> Summary:
+        """Scores a config's export after training in f32 and in bf16. Evaluations are off, so the last step is exported."""
+        config = with_training(config, eval_first=False, eval_every=0, patience=0, export_best=False, drift=False, sample={}, task={})
+
+        def measure(precision: str, seed: int) -> Record:
+            run = self.train(with_training(config, precision=precision, seed=seed) | {"data": config["data"] | {"seed": seed}})
+            facts = {key: value for key, value in describe(run, config).items() if key != "config"}
+            return {"precision": precision, "seed": seed, score.__name__: self.in_transformers(score, run / "model", test)} | facts
+
+        runs = [self.pool.submit(measure, precision, seed) for seed in self.args.seeds for precision in PRECISIONS]
+        return lambda: {"config": {"train": config["train"]}, "test_rows": len(test), "runs": [run.result() for run in runs]}
+
+    def bf16_intents(self, *flags: str) -> Summary:
+        config = self.init(INSTRUCT, clinc150.chats(self.args.clinc150, "train"), "--set=train.epochs=1", *flags)
+        return self.precisions(config, scoring.exact_match, clinc150.chats(self.args.clinc150, "test"))
+
+    def bf16_free_text(self, *flags: str) -> Summary:
+        train, test = (gsm8k.chats(self.args.gsm8k / f"{split}.jsonl", FREE_TEXT_CHARACTERS) for split in ("train", "test"))
+        config = self.init(INSTRUCT, train[:FREE_TEXT_ROWS], "--set=train.epochs=1", *flags)
+        return self.precisions(config, scoring.reply_loss, test[:FREE_TEXT_TEST_ROWS])
+
 
 ROWS: dict[str, Callable[[Quality], Summary]] = {
     "labels": lambda quality: quality.labels(INSTRUCT),
@@ -224,6 +251,9 @@ ROWS: dict[str, Callable[[Quality], Summary]] = {
     "epochs": Quality.epochs,
     "rounding": Quality.rounding,
     "rounding-lora": lambda quality: quality.rounding("--lora"),
+    "bf16-intents": Quality.bf16_intents,
+    "bf16-intents-lora": lambda quality: quality.bf16_intents("--lora"),
+    "bf16-free-text-lora": lambda quality: quality.bf16_free_text("--lora"),
 }
 
 
@@ -263,6 +293,9 @@ def parse_arguments() -> argparse.Namespace:
     add("--rows", nargs="+", choices=ROWS, default=list(ROWS), help="comparisons to run")
     add("--factors", nargs="+", type=float, default=[1, 3, 1 / 3], help="multiples of the learning rate, including 1")
     add("--large-factors", nargs="+", type=float, default=[1], help="the same for 1.7B, at 35 minutes each")
+    add("--seeds", nargs="+", type=int, default=[0, 1], help="of the bf16 rows")
+    add("--clinc150", type=Path, default=ROOT / ".cache/clinc150.json", help="CLINC150's data_full.json")
+    add("--gsm8k", type=Path, default=ROOT / ".cache/gsm8k", help="directory with GSM8K's train.jsonl and test.jsonl")
     add("--gofsdp", type=Path, default=ROOT / "bin/gofsdp", help="the binary to measure")
     add("--intents", type=int, default=10, help="number of labels in the labels rows, up to 77")
     add("--jobs", type=int, default=os.cpu_count(), help="runs at a time; each takes one core and 4 GB")

@@ -6,8 +6,10 @@ from pathlib import Path
 from statistics import mean
 
 import dpo
+import epoch
 import experts
 import images
+import other_suites
 import qwen35
 import recompute
 from banking77 import Record
@@ -132,6 +134,13 @@ class Speed:
 
 
 ROWS: dict[str, Callable[[Speed], Record]] = {
+    "lora-chats": lambda speed: epoch.chats(speed.harness),
+    "free-text": lambda speed: epoch.compare(epoch.free_text(speed.harness), "gofsdp"),
+    "free-text-int8": lambda speed: epoch.compare(epoch.free_text(speed.harness), "gofsdp-int8"),
+    "fsdp2": lambda speed: other_suites.fsdp2(speed.harness),
+    "grpo": lambda speed: other_suites.grpo(speed.harness),
+    "generation": lambda speed: other_suites.generation(speed.harness, "batch-32"),
+    "generation-int8": lambda speed: other_suites.generation(speed.harness, "batch-1", "--int8"),
     "chats": lambda speed: speed.against_pytorch(INIT_CHATS, 2),
     "chats-unshared": lambda speed: speed.against_pytorch(INIT_CHATS | NO_SHARING, 2),
     "long-chats": lambda speed: speed.against_pytorch(INIT_CHATS | {"form": "long-chats"}, 2),
