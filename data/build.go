@@ -189,7 +189,8 @@ type batch struct {
 	ids      []byte  // as in the token file
 	entries  []entry // one per element of docs
 	maxID    int32
-	rejected error // of a skipped row
+	rejected error         // of a skipped row
+	failures map[int]error // of rows that data.bad_rows could skip, by index in docs
 	endings  endings
 	omitted  omittedParts
 	scratch  []int32
@@ -247,9 +248,15 @@ func (b *builder) encodeAll(ctx context.Context, take func(*batch) error) error 
 	b.notes = notes{Format: notesFormat, ReplyKey: b.replyKey}
 	group.Go(func() error {
 		var ends endings
+		var probe skipProbe
 		for x := range ordered {
 			if err := <-x.done; err != nil {
 				return err
+			}
+			for i := range x.docs {
+				if probe.add(x.docs[i].file, x.failures[i]) {
+					return probe.blamedErr()
+				}
 			}
 			if err := take(x); err != nil {
 				return err
@@ -259,7 +266,7 @@ func (b *builder) encodeAll(ctx context.Context, take func(*batch) error) error 
 			free <- x
 		}
 		b.notes.StopTokens = ends.stopTokens()
-		return context.Cause(groupCtx)
+		return cmp.Or(probe.blamedErr(), context.Cause(groupCtx))
 	})
 	return group.Wait()
 }

@@ -37,6 +37,7 @@ func (b *builder) encodeBatch(x *batch) error {
 	x.ids = x.ids[:0]
 	x.entries = x.entries[:0]
 	x.rejected = nil
+	x.failures = map[int]error{}
 	x.omitted = omittedParts{}
 	for i := range x.docs {
 		d := &x.docs[i]
@@ -57,7 +58,9 @@ func (b *builder) encodeBatch(x *batch) error {
 			return d.file.source.prefix().reword(fmt.Errorf("data.loss: %w; set data.loss to all", err))
 		}
 		if err != nil {
-			if err := b.settingsOf(d).rejectRow(d.Row.Bad(err)); err != nil {
+			if err := b.settingsOf(d).rejectRow(d.Row.Bad(err)); isSkippable(err) {
+				x.failures[i] = err
+			} else if err != nil {
 				return d.file.blame(err)
 			}
 			ids, x.rejected = append(ids[:0], b.endOfText), d.Row.Bad(err)

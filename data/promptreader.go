@@ -30,6 +30,7 @@ type promptReader struct {
 	notes    promptNotes
 	skipped  []skippedRows // by file number
 	messages []heldMessage
+	probe    skipProbe
 }
 
 // skippedRows are the rows of a file that were decoded, but could not be rendered.
@@ -97,11 +98,19 @@ func (r *promptReader) read(ctx context.Context, out *promptfile.Writer) error {
 		return err
 	}
 	references := r.collectImagePaths()
-	err := r.renderAll(ctx, func(p *pendingPrompt) error { return r.store(p, out) })
+	err := r.renderAll(ctx, func(p *pendingPrompt) error {
+		err := r.store(p, out)
+		if err != nil && !isSkippable(err) {
+			return err
+		} else if r.probe.add(p.file, err) {
+			return errStop
+		}
+		return nil
+	})
 	for _, m := range r.messages {
 		r.logOnce(m.about, m.format, m.where)
 	}
-	if err := cmp.Or(err, r.checkImageColumn()); err != nil {
+	if err := cmp.Or(r.probe.blamedErr(), err, r.checkImageColumn()); err != nil {
 		return err
 	}
 	for i, skipped := range r.skipped {
@@ -236,7 +245,9 @@ func (r *promptReader) store(p *pendingPrompt, out *promptfile.Writer) error {
 
 // skip counts a bad row, or returns its error if such rows are not skipped.
 func (r *promptReader) skip(p *pendingPrompt, err error) error {
-	if fatal := r.decoderOf(p.file.source).settings.rejectRow(err); fatal != nil {
+	if fatal := r.decoderOf(p.file.source).settings.rejectRow(err); isSkippable(fatal) {
+		return fatal // r.probe names the key
+	} else if fatal != nil {
 		return p.file.blame(fatal)
 	}
 	skipped := &r.skipped[r.fileNumbers[p.file]]

@@ -113,14 +113,22 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 				return yield(Prompt{Question: Question{Where: bad.Where, Row: cmp.Or(row.JSON(), "null")}}, err)
 			}
 		}
+		var probe skipProbe
 		err = c.each(ctx, func(d *document) error {
 			_, choices := c.Cells.Find("choices")
 			r.hasChoices = c.readsChoices && !chat.IsEmpty(choices)
 			for q, err := range r.questions(c, d, t) {
+				var failure error
 				if err != nil {
-					if fatal := s.rejectRow(err); fatal != nil || !yieldsBadRows {
-						return fatal
-					}
+					failure = s.rejectRow(err)
+				}
+				switch {
+				case failure != nil && !isSkippable(failure):
+					return failure
+				case probe.add(d.file, failure):
+					return errStop
+				case probe.failed(), err != nil && !yieldsBadRows:
+					return nil
 				}
 				if r.Scored && !c.readsChoices && !s.Tools {
 					q.Row = "{}" // a task would score its "choices" by likelihood
@@ -134,6 +142,7 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 			}
 			return nil
 		})
+		err = cmp.Or(probe.err(), err)
 		if bad, ok := errors.AsType[skippableError](err); ok && r.Scored {
 			err = fmt.Errorf("%w (correct or remove the row: a task skips none, because that would change its score)", bad.cause)
 		}
