@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 )
@@ -44,8 +46,17 @@ func (x *Decoder) optionsAt(path string) chat.Columns {
 	return nil
 }
 
-// noteCutOff names a logged response whose reply is incomplete.
-func (x *Decoder) noteCutOff(d *Document) {
+// noteIncompleteLog names a logged request that lacks its earlier turns, and a response whose reply is cut off.
+func (x *Decoder) noteIncompleteLog(d *Document) {
+	for _, path := range x.Templates.chatPaths {
+		_, request := x.CellAt(strings.TrimSuffix(path, ".input"))
+		if path == "input" && !request.IsObject() { // the row is the request
+			request = gjson.Parse(d.Row.JSON())
+		}
+		if chat.HasStoredContext(columns.Parse(request)) {
+			d.Chat.Ignored = append(d.Chat.Ignored, fmt.Sprintf("the earlier turns or stored prompt of column %.40q, which the request names only by an id", path))
+		}
+	}
 	for _, path := range x.Templates.answerPaths {
 		if _, response := x.CellAt(path); chat.IsCutOff(columns.Parse(response)) {
 			d.Chat.Ignored = append(d.Chat.Ignored, fmt.Sprintf("the finish reason in column %.40q, which marks the reply as cut off", path))

@@ -132,7 +132,7 @@ func (x *Decoder) decodeTemplated(d *Document) error {
 	x.addRequestOptions()
 	x.convertTools()
 	err = x.decodeAnswer(d, prompt, answer)
-	x.noteCutOff(d)
+	x.noteIncompleteLog(d)
 	return err
 }
 

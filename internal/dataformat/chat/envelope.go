@@ -72,14 +72,26 @@ func RequestOptions(request gjson.Result) (options Columns) {
 	return options
 }
 
-// IsCutOff reports whether a response says that its reply reached the limit on tokens.
+// HasStoredContext reports whether a request of the Responses API refers to earlier turns or a prompt that only the server has.
+func HasStoredContext(request gjson.Result) bool {
+	if !request.IsObject() {
+		return false
+	} else if body := request.Get("body"); body.IsObject() {
+		request = body
+	}
+	return hasMember(request, "previous_response_id", "conversation", "prompt.id") && hasMember(request, "model") && hasMember(request, "input")
+}
+
+var cutOffReasons = []string{"length", "max_tokens", "max_output_tokens", "model_context_window_exceeded", "content_filter", "refusal", "pause_turn"}
+
+// IsCutOff reports whether a response says that a limit or a filter ended its reply.
 func IsCutOff(response gjson.Result) bool {
 	if !response.IsObject() {
 		return false
 	}
-	if body := firstOf(response, "body", "outputBodyJson"); body.IsObject() {
+	if body := firstOf(response, "body", "outputBodyJson", "message"); body.IsObject() && !hasMember(response, "stop_reason", "stopReason") {
 		response = body
 	}
 	reason := firstOf(response, "choices.0.finish_reason", "candidates.0.finishReason", "stop_reason", "stopReason", "incomplete_details.reason")
-	return slices.Contains([]string{"length", "max_tokens", "max_output_tokens"}, strings.ToLower(reason.Str))
+	return slices.Contains(cutOffReasons, strings.ToLower(reason.Str))
 }

@@ -109,10 +109,26 @@ func roleNamed(name string) string {
 
 // isStandard reports whether appendMessage reads an item as it is.
 func isStandard(item gjson.Result) bool {
-	if RoleOf(item) == "" {
+	if hasStandardPrefix(item.Raw) {
+		return true
+	} else if RoleOf(item) == "" {
 		return false
 	}
 	return hasMember(item, "content", "value") || !hasMember(item, contentKeys...) && hasMember(item, toolCallsField, legacyCallField)
+}
+
+// hasStandardPrefix recognizes most messages by their start, {"role": "user", "content": ", without unescaping their text.
+func hasStandardPrefix(raw string) bool {
+	skip := func(tokens ...string) (found bool) {
+		for _, token := range tokens {
+			raw, found = strings.CutPrefix(strings.TrimLeft(raw, " \n"), token)
+			if !found {
+				break
+			}
+		}
+		return found
+	}
+	return skip("{", `"role":`) && (skip(`"user"`) || skip(`"assistant"`) || skip(`"system"`)) && skip(",", `"content":`, `"`)
 }
 
 func hasMember(object gjson.Result, names ...string) bool {
@@ -144,8 +160,8 @@ func convertMessage(item gjson.Result, systemSpeaker string) []gjson.Result {
 		role = systemSpeaker
 	case role == "", roleKey == "type" && contentKey != "content":
 		return nil
-	case role == Assistant && contentKey == "" && item.Get("content").Exists():
-		return []gjson.Result{item} // appendMessage reports ErrNullReply
+	case (role == Assistant || name.Str == legacyResultRole) && contentKey == "" && item.Get("content").Exists():
+		return []gjson.Result{item} // appendMessage handles null content
 	}
 	if contentKey == "parts" && content.IsObject() {
 		content = gjson.Parse("[" + content.Raw + "]")
@@ -155,6 +171,11 @@ func convertMessage(item gjson.Result, systemSpeaker string) []gjson.Result {
 	}
 	return []gjson.Result{newMessage(role, content.Raw, otherMembers(item, roleKey, contentKey))}
 }
+
+// unsupportedItems are the types of the Responses API's items that a chat template cannot print, without the suffix "_output".
+var unsupportedItems = strings.Fields(`web_search_call file_search_call computer_call code_interpreter_call image_generation_call
+	local_shell_call shell_call apply_patch_call custom_tool_call tool_search_call tool_search
+	mcp_call mcp_list_tools mcp_approval_request mcp_approval_response item_reference compaction`)
 
 // convertResponseItem reads the items without a role of OpenAI's Responses API.
 func convertResponseItem(item gjson.Result) []gjson.Result {
@@ -166,6 +187,8 @@ func convertResponseItem(item gjson.Result) []gjson.Result {
 		return []gjson.Result{newMessage(Assistant, `""`, `,"tool_calls":[`+call+"]")}
 	case kind == "function_call_output" && hasMember(item, "output"):
 		return []gjson.Result{newMessage(Tool, item.Get("output").Raw, `,"tool_call_id":`+id)}
+	case slices.Contains(unsupportedItems, strings.TrimSuffix(kind, "_output")):
+		return []gjson.Result{item} // the list is still a chat, and appendMessage reports the item
 	case kind == "reasoning" && item.Get("summary").Exists():
 		texts := item.Get("content.#.text").Array()
 		if len(texts) == 0 {

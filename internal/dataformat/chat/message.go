@@ -63,6 +63,9 @@ func (c *Conversation) appendMessage(object gjson.Result, context bool) (err err
 	}
 	name := strings.ToLower(role)
 	if m.Role = roles[name]; m.Role == "" {
+		if kind := object.Get("type").Str; role == "" && kind != "" {
+			return fmt.Errorf("an item of type %.40q is not a message or a function call; remove it, or rewrite it as one", kind)
+		}
 		return fmt.Errorf("unknown role %.40q; use system, user, assistant or tool", role)
 	}
 	if m.Role == Assistant {
@@ -88,6 +91,8 @@ func (c *Conversation) appendMessage(object gjson.Result, context bool) (err err
 		err = errors.New("the content is an object, not a string; write it as a JSON string")
 	case m.Role == Assistant && !content.Exists() && !m.callsTools() && m.field(legacyCallField) == "":
 		err = ErrNullReply
+	case role == legacyResultRole && !content.Exists() && object.Get("content").Exists():
+		c.correct("a function's null result is empty")
 	case content.Exists() || !m.callsTools() && m.field(legacyCallField) == "":
 		err = errors.New("the content is missing or not a string")
 	}

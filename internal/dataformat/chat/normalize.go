@@ -89,6 +89,7 @@ func (t *Template) probeDialect() (d dialect) {
 // form that the template prints, and drops the variables that it does not know.
 func (t *Template) Normalize(c *Conversation) error {
 	d := t.dialect()
+	c.mergePrefill()
 	for i := range c.Messages {
 		if m := &c.Messages[i]; m.Role == Assistant {
 			d.trimEndToken(c, m)
@@ -106,6 +107,7 @@ func (t *Template) Normalize(c *Conversation) error {
 	d.mergeReasoning(c)
 	d.mergeCalls(c)
 	d.dropRepeatedTools(c)
+	c.dropToolOptions()
 	if c.Tools != "" && !areNormalTools(c.Tools) {
 		if tools, _ := mapList(c.Tools, d.normalizeTool); tools != c.Tools {
 			c.Tools = tools

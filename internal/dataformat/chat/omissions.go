@@ -105,7 +105,7 @@ func (m Message) isMeaningful(field string) bool {
 	case field == "name":
 		return m.Role != Tool // which repeats the call's
 	}
-	return !flag && (!IsMetadata(field) || IsMedia(field))
+	return !flag && (!isMessageMetadata(field) || IsMedia(field))
 }
 
 func (r Rendering) withoutReplies() string {
@@ -188,4 +188,9 @@ func (h *haystack) hasNested(v gjson.Result, function bool, depth int) bool {
 		}
 	}
 	return true
+}
+
+// isMessageMetadata adds to IsMetadata the fields that the APIs of OpenAI and Anthropic put in a reply.
+func isMessageMetadata(name string) bool {
+	return IsMetadata(name) || slices.Contains([]string{"phase", "stop_sequence", "stop_details", "container"}, name)
 }

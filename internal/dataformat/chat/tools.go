@@ -11,6 +11,9 @@ import (
 // legacyCallField holds a single call in OpenAI's older form.
 const legacyCallField = "function_call"
 
+// legacyResultRole is the role of that call's result, whose content may be null.
+const legacyResultRole = "function"
+
 // schemaNames are Anthropic's and MCP's names for a tool's "parameters".
 var schemaNames = []string{"input_schema", "inputSchema"}
 
@@ -101,6 +104,9 @@ func (d dialect) normalizeCall(call gjson.Result) (string, error) {
 	}
 	member := call.Get("function")
 	if member.Type == gjson.Null {
+		if hasMember(call, "custom.name") {
+			return "", errors.New(`a tool call of type "custom" has no arguments for the chat template to print; rewrite it as a function call`)
+		}
 		function, err := d.normalizeArguments(call)
 		if !d.bareCalls && call.Get("name").Exists() {
 			function = wrapFunction(function)
