@@ -72,7 +72,7 @@ func (c *column) holdsMessages() bool {
 	return c.isMajority(c.chatShape().messages) || c.mayHoldTurns() && c.hasWord(TurnListNames)
 }
 
-// holdsWholeChats reports whether the values have a question with its reply, whoever speaks last.
+// holdsWholeChats reports whether most values have a question with its reply. Their last message may have any role.
 func (c *column) holdsWholeChats() bool {
 	return c.isMajority(c.chatShape().answered) && (c.holdsMessages() || !c.mayHoldTurns())
 }
@@ -116,7 +116,7 @@ func (t *Table) guessChat(given Names) (g Guess, found bool) {
 		return other.parent == nil && other.rank(labelNames) >= 0 && other.kind() == words
 	})
 	switch {
-	case reply != nil && !c.endsWithReply():
+	case reply != nil && (!c.endsWithReply() || reply.holdsMessages()): // a request may end with a prefill
 		g.Answers = []string{reply.path}
 		g.Sure = false
 		g.IsLog = true
@@ -259,6 +259,13 @@ func (t *Table) offerAsChat(g *Guess, each Each) {
 		other.Prompt = append(other.Prompt, path)
 		g.offer("or if the items are the turns of one chat", other)
 	}
+}
+
+// IsHalfOfBatch reports whether the rows are only the requests, or only the results, of OpenAI's or Anthropic's batch API.
+func (t *Table) IsHalfOfBatch() bool {
+	hasRequests := t.column("body").holdsRequests() || t.column("params").holdsRequests()
+	hasResults := t.Has("response.body") || t.Has("result.message")
+	return t.Has("custom_id") && hasRequests != hasResults
 }
 
 // IsReply reports whether a column of this name usually holds the reply to a prompt.

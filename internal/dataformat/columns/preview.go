@@ -39,6 +39,16 @@ func (t *Table) Preview(m Mapping) string {
 	return ""
 }
 
+// PreviewText is Preview for a template of plain text. each is the value of data.template.each.
+func (t *Table) PreviewText(each, template string) string {
+	for _, row := range t.items(ParseEach(each)).sample {
+		if messages := renderMessages(template, row, chat.User); messages != nil && messageText(messages[0]) != "" {
+			return "\n    text: " + excerpt(messages[0])
+		}
+	}
+	return ""
+}
+
 func previewPrompt(messages []chat.Message) string {
 	earlier := len(messages) - 1
 	line := "\n    prompt: " + excerpt(messages[earlier])

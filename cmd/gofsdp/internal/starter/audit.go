@@ -49,11 +49,6 @@ func (c chooser) tried(ctx context.Context, n columns.Names) string {
 	return c.config.command(n, "data.bad_rows=skip") + c.set.table.Preview(m) + skipped
 }
 
-// preview returns the lines that follow a command which reads the same columns as n.
-func (c chooser) preview(n columns.Names) string {
-	return c.set.table.Preview(c.set.table.Map(n, columns.Use{Rewards: c.generates}))
-}
-
 // keepLayout returns the command that leaves the rows in their layout.
 func (c chooser) keepLayout() string {
 	return c.config.command(c.config.options.Columns, c.set.key("rows")+"="+data.FormatAuto)

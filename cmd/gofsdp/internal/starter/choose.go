@@ -173,7 +173,7 @@ func (c chooser) learnsBesideText(ctx context.Context, g columns.Guess) bool {
 		return false
 	case g.HasTask:
 		c.notef("the model learns %s; to train on the text alone:\n  %s",
-			columnList(g.Answers), c.config.command(columns.Names{}, c.set.key("rows")+"=text"))
+			columnList(g.Answers), c.config.command(columns.Names{}, c.set.key("rows")+"="+plainText)+c.previewText())
 	default:
 		c.notef("the rows are trained as plain text, without their other columns%s", c.advice(ctx, "to learn "+columnList(g.Answers), g.Names))
 	}
@@ -211,6 +211,9 @@ func (c chooser) completeNames(ctx context.Context) error {
 	return nil
 }
 
+// columnPlaceholder stands in a printed command for a column that the user must name.
+const columnPlaceholder = "COLUMN"
+
 // undecidedError lists the columns, and gives the command for a guess that reads the rows.
 func (c chooser) undecidedError(ctx context.Context, g columns.Guess) error {
 	n, optional := g.Names, g.Doubtful
@@ -237,12 +240,15 @@ func (c chooser) undecidedError(ctx context.Context, g columns.Guess) error {
 			n.Image = g.Image
 		}
 		if n.Prompt == nil {
-			n.Prompt = []string{"COLUMN"}
+			n.Prompt = []string{columnPlaceholder}
 		}
 		if n.Answers == nil {
-			n.Answers = []string{"COLUMN"}
+			n.Answers = []string{columnPlaceholder}
 		}
-		advice = "name them in place of COLUMN:\n  " + c.config.command(n)
+		advice = "name them in place of " + columnPlaceholder + ":\n  " + c.config.command(n)
+		if c.set.table.IsHalfOfBatch() {
+			advice = `a batch has its requests and its results in separate files; merge the rows that have the same "custom_id", and repeat init`
+		}
 	}
 	return fmt.Errorf("cannot tell the prompt and the answer among the columns of %s:\n%s\n%s", c.set.name(), c.set.table, advice)
 }

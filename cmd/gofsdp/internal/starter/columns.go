@@ -198,6 +198,8 @@ func (c *Config) readSets(ctx context.Context, r *reader) (sets []*rowSet, err e
 		}
 		if at := slices.IndexFunc(named.Columns(), func(path string) bool { return !set.table.Has(path) }); at < 0 {
 			set.names, applied = named, true
+		} else if err == nil && named.Columns()[at] == columnPlaceholder {
+			err = fmt.Errorf("%s is a placeholder; replace it with one of the columns of %s:\n%s", columnPlaceholder, set.name(), set.table)
 		} else if err == nil {
 			err = fmt.Errorf("%s has no column %.80q; name one of these:\n%s", set.name(), named.Columns()[at], set.table)
 		}
@@ -225,7 +227,7 @@ func (c *Config) sheetError(ctx context.Context, set *rowSet) error {
 	}
 	var commands strings.Builder
 	for _, name := range choice.Sheets[:min(len(choice.Sheets), maxCommands)] {
-		commands.WriteString("\n  " + c.command(c.options.Columns, set.key("sheet")+"="+name))
+		commands.WriteString("\n  " + c.command(c.options.Columns, set.key("sheet")+"="+name) + c.previewSheet(ctx, *set, name))
 	}
 	return fmt.Errorf("%w:%s", choice, &commands)
 }

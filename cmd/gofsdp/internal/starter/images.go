@@ -50,7 +50,7 @@ func (c *Config) findImages(ctx context.Context, r *reader, set *rowSet) error {
 		names := c.options.Columns
 		names.Image = ""
 		return fmt.Errorf("column %.40q of %s has images, but %s reads only text; name a model such as Qwen/Qwen3.5-4B, or train without them:\n  %s",
-			cmp.Or(column, set.names.Image), set.name(), r.model.Name, c.command(names, "data.images.column="))
+			cmp.Or(column, set.names.Image), set.name(), r.model.Name, c.command(names, "data.images.column=")+c.chooser(set).previewFlags(names))
 	case !supported:
 		set.imageRoot = ""
 	case cause != nil:
@@ -81,14 +81,14 @@ func (c *Config) unreadableImages(ctx context.Context, r *reader, set *rowSet, c
 	}
 	names := set.names
 	if link := linkToImages(set.folder(), cause); link != "" && strings.HasSuffix(setting, "=") {
-		return fmt.Errorf("no image can be read: %w\nanother folder has a file of that name; if those are the images:\n  %s && %s", cause, link, c.command(names))
+		return fmt.Errorf("no image can be read: %w\nanother folder has a file of that name; if those are the images:\n  %s && %s", cause, link, c.command(names)+c.chooser(set).previewFlags(names))
 	} else if strings.HasSuffix(setting, "=") && names.Image != "" {
 		return fmt.Errorf("--image-column: %w", cause)
 	} else if column, _ := set.settings.FindImageColumn(ctx); column != "" && !names.ShapesText() && set.lacksLayout(ctx) {
 		names = c.chooser(set).guess(columns.Names{Image: column}).Names
 		purpose = fmt.Sprintf("%s has the columns\n%s\ncheck this guess, and run it %s", set.name(), set.table, purpose)
 	}
-	return fmt.Errorf("no image can be read: %w\n%s:\n  %s", cause, purpose, c.command(names, setting))
+	return fmt.Errorf("no image can be read: %w\n%s:\n  %s", cause, purpose, c.command(names, setting)+c.chooser(set).previewFlags(names))
 }
 
 // linkToImages returns a command that creates the missing folder of an image as a link to dir, or to the
