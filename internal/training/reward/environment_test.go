@@ -180,11 +180,19 @@ func TestFailedResetIsRepeatedOnceOnNewInstance(t *testing.T) {
 }
 
 func TestFailedEpisodesHaveNoScore(t *testing.T) {
-	s := openSandboxes(t, Options{EpisodesMayFail: true, Timeout: 500 * time.Millisecond, Specs: []string{"json", "e.py:serials"}}, "Sandbox")
+	s := openSandboxes(t, Options{EpisodesMayFail: true, Specs: []string{"json", "e.py:serials"}}, "Sandbox")
 	s.begin(`{"fails": 2}`, `{"fault": "dies"}`, `{}`, `{"fault": "slow reward"}`)
-	if got := scoresOf(t, s.Set, 0, episodeBatch(4)); got != "[[NaN NaN 0 NaN] [NaN NaN 3 NaN] [NaN NaN 3 NaN]]" {
+	batch := episodeBatch(4)
+	if got := scoresOf(t, s.Set, 0, batch[:3]); got != "[[NaN NaN 0] [NaN NaN 3] [NaN NaN 3]]" {
 		t.Errorf("got %s", got)
 	}
+	// Only the hanging get_reward runs with a short timeout, which healthy calls on a busy machine could miss.
+	s.options.Timeout = 500 * time.Millisecond
+	s.specs = s.specs[len(s.specs)-1:]
+	if got := scoresOf(t, s.Set, 0, batch[3:]); got != "[[NaN]]" {
+		t.Errorf("after the timeout: got %s", got)
+	}
+	s.options.Timeout = DefaultTimeout
 	for i, want := range []string{"reset of .* q.jsonl:1: ConnectionError", "q.jsonl:2 .*no server", "<nil>", "no result after 0.5 s.*reward_timeout"} {
 		wantError(t, fmt.Errorf("%v", s.Failure(i)), want)
 	}
