@@ -132,8 +132,9 @@ func (s Search) fitSlots(c Candidate) (Candidate, error) {
 	return c, nil
 }
 
-// gainsSlots reports whether the bytes that offload frees could hold more slots than r has had, beside
-// a copy of the weights or, unless needsCopy is set, without one.
+// gainsSlots reports whether offloading would free enough device memory for more KV cache slots than r's plans
+// have had so far. Plans that keep a full copy of the weights (GatherOnce) are compared only with each other,
+// and so are those that do not. If needsCopy is set, only the former count.
 func (r *rolloutCandidate) gainsSlots(offload fsdp.Offload, needsCopy bool) bool {
 	for _, m := range r.caches {
 		var freed int64

@@ -65,7 +65,7 @@ func (s Set) Answer(ctx context.Context, g decode.Generator) error {
 	return err
 }
 
-// ErrNoTime reports that a generator's Proceed has left too few replies.
+// ErrNoTime reports that the time limit (decode.Generator.Proceed) stopped generation before enough prompts were answered.
 var ErrNoTime = errors.New("too few prompts were answered in time")
 
 // Compare measures the drift: how much less likely the engine's weights make the replies that Answer saved.
