@@ -69,7 +69,7 @@ func (s classSplit) report(log func(string, ...any)) {
 		lost = append(lost[:maxNamed], fmt.Sprintf("and %d more", len(lost)-maxNamed))
 	}
 	if lost != nil {
-		log("warning: "+text.HeldOutClasses+": %s; copies of a row stay together, so add different rows, or set data.holdout to 0",
+		log("warning: "+text.HeldOutClasses+": %s; copies of a row stay together:\n  - add different rows\n  - or set data.holdout to 0",
 			strings.Join(lost, ", "))
 	}
 }

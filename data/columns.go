@@ -252,27 +252,35 @@ func (c *corpus) reportAudits() (wrong int) {
 	splits.report(c.log)
 	unfinished.report(total, c.log)
 	of := text.Count(total, "row")
-	include := ", name it with gofsdp init --prompt-column, or build them with data.template"
-	if c.settings.Rows == rowdecode.PreferenceRows && ignored[`column "system"`] > 0 {
-		include += `; plain pairs read "system" only with data.template.chat: true`
-	}
 	coordinates.report(of, c.log)
 	prompts.report(of, c.log)
 	if inPython != "" {
-		c.log("warning: data.template prints an object or list in Python's notation, such as {'a': None}; "+columns.Hint+", or for JSON, use the filter tojson, as in {{ row[%.40q] | tojson }}", inPython)
+		c.log("warning: data.template prints an object or list in Python's notation, such as {'a': None}:\n  - "+columns.Hint+"\n  - or for JSON, use the filter tojson, as in {{ row[%.40q] | tojson }}", inPython)
 	}
 	if wrong > 0 {
-		c.log("warning: left out %d of %s whose column %q is false, which marks a wrong answer; to keep them, rename the column or set data.template", wrong, of, label)
+		c.log("warning: left out %d of %s whose column %q is false, which marks a wrong answer; to keep them:\n  - rename the column\n  - or set data.template", wrong, of, label)
 	}
 	parts := slices.Sorted(maps.Keys(ignored))
 	for _, part := range parts[:min(len(parts), maxWarnings)] {
-		c.log("warning: ignored in %d of %s: %s; if it matters, change or filter the rows%s", ignored[part], of, part, include)
+		c.log("warning: ignored in %d of %s: %s; if it matters%s", ignored[part], of, part, c.remediesForIgnored(part))
 	}
 	maps.DeleteFunc(unused, func(column string, _ bool) bool { return ignored[fmt.Sprintf("column %.40q", column)] > 0 })
 	if names := slices.Sorted(maps.Keys(unused)); len(names) > 0 {
 		c.log("data: unused columns: %.40q", names[:min(len(names), maxWarnings)])
 	}
 	return wrong
+}
+
+// remediesForIgnored ends the warning about a part of the rows that has no effect.
+func (c *corpus) remediesForIgnored(part string) string {
+	remedies := []string{"change or filter the rows"}
+	if strings.HasPrefix(part, "column ") && strings.HasSuffix(part, `"`) { // no reason follows its name
+		remedies = append(remedies, "name it with gofsdp init --prompt-column")
+	}
+	if c.settings.Rows == rowdecode.PreferenceRows && part == `column "system"` {
+		remedies = append(remedies, `set data.template.chat: true, without which plain pairs do not read "system"`)
+	}
+	return text.Remedies(append(remedies, "build the rows with data.template")...)
 }
 
 // maxWarnings bounds the ignored or omitted parts that are named.

@@ -409,25 +409,25 @@ func (c *corpus) reportLeaks() {
 	if n := c.leaks.heldOut; n > 0 && len(c.settings.Validation) > 0 {
 		c.log("warning: %s, "+text.Leaked+"; remove the rows of data.validation from data.path", trainedOn(n, c.heldDocs, "validation row"))
 	} else if n > 0 {
-		c.log("warning: %s as a near-duplicate or as the start of a longer chat, "+text.Leaked+"; remove the repeats, or set data.validation", trainedOn(n, c.heldDocs, "held-out row"))
+		c.log("warning: %s as a near-duplicate or as the start of a longer chat, "+text.Leaked+":\n  - remove the repeats\n  - or set data.validation", trainedOn(n, c.heldDocs, "held-out row"))
 	}
 	c.reportImageLeaks()
 	if n := c.leaks.task; n > 0 && c.task.heldOut {
-		c.log("warning: train.task.held_out: the prompt of %d of %s is trained on (the first is %s), so the accuracy is too high; %s",
-			n, text.Count(c.leaks.taskRows, "held-out row"), c.leaks.firstTaskRow, c.fixForLeakedPrompts())
+		c.log("warning: train.task.held_out: the prompt of %d of %s is trained on (the first is %s), so the accuracy is too high%s",
+			n, text.Count(c.leaks.taskRows, "held-out row"), c.leaks.firstTaskRow, text.Remedies(c.fixesForLeakedPrompts()...))
 	} else if n > 0 {
 		c.log("warning: %s (the first is %s), so the accuracy is too high; remove the rows of train.task.path from data.path", trainedOn(n, c.leaks.taskRows, "task row"), c.leaks.firstTaskRow)
 	}
 }
 
-func (c *corpus) fixForLeakedPrompts() string {
+func (c *corpus) fixesForLeakedPrompts() []string {
 	switch {
 	case len(c.settings.Validation) > 0:
-		return "remove the prompts of data.validation from data.path"
+		return []string{"remove the prompts of data.validation from data.path"}
 	case c.settings.HoldoutBy == HoldoutByPrompt || c.settings.hasPairs():
-		return "remove the repeats, or set train.task.path"
+		return []string{"remove the repeats", "set train.task.path"}
 	}
-	return "set data.holdout_by to prompt"
+	return []string{"set data.holdout_by to prompt"}
 }
 
 // withoutTaskFiles removes the task's files, unless that leaves nothing to train on but

@@ -62,12 +62,12 @@ func (o *omittedParts) count(part string, chats int) {
 // report warns of each part. total is the number of examples.
 func (o omittedParts) report(total int, log func(string, ...any)) {
 	for _, part := range slices.Sorted(maps.Keys(o.Parts)) {
-		log("warning: the chat template leaves out part of %d of %s: %s; see `gofsdp data inspect`, and if it matters, set data.chat_template or change the rows",
+		log("warning: the chat template leaves out part of %d of %s: %s; see `gofsdp data inspect`, and if it matters:\n  - set data.chat_template\n  - or change the rows",
 			o.Parts[part], text.Count(total, "example"), part)
 	}
 	if o.Unprompted > 0 {
-		log("warning: in %d of %s, a reply is trained after a different prompt than the model will get at inference; "+
-			"check that the rows' chat_template_kwargs match their replies (reasoning needs enable_thinking), or set data.chat_template; `gofsdp data inspect` shows the tokens", o.Unprompted, text.Count(total, "example"))
+		log("warning: in %d of %s, a reply is trained after a different prompt than the model will get at inference (`gofsdp data inspect` shows the tokens):\n"+
+			"  - check that the rows' chat_template_kwargs match their replies (reasoning needs enable_thinking)\n  - or set data.chat_template", o.Unprompted, text.Count(total, "example"))
 	}
 }
 

@@ -24,9 +24,9 @@ const (
 // promptWarnings take the count, as in "2 of 5 rows", and the place of the first such row.
 var promptWarnings = [numPromptFaults]string{
 	noPrompt:         `no prompt in %s (the first is %s): the column "prompt" is missing or empty, and the answers have little or no common start; ` + mapPair,
-	differentPrompts: "the two answers follow different prompts in %s (the first is %s); correct the rows, or " + mapPair,
-	revealingPrompt:  "the prompt ends with a reply, which may reveal the answer, in %s (the first is %s); correct the rows, or " + mapPair,
-	repeatedPrompt:   "both answers repeat the prompt in %s (the first is %s), so it occurs twice; remove the prompt's column, or " + mapPair,
+	differentPrompts: "the two answers follow different prompts in %s (the first is %s):\n  - correct the rows\n  - or " + mapPair,
+	revealingPrompt:  "the prompt ends with a reply, which may reveal the answer, in %s (the first is %s):\n  - correct the rows\n  - or " + mapPair,
+	repeatedPrompt:   "both answers repeat the prompt in %s (the first is %s), so it occurs twice:\n  - remove the prompt's column\n  - or " + mapPair,
 }
 
 const mapPair = "build the pair with data.template.prompt, data.template.chosen and data.template.rejected"

@@ -164,7 +164,7 @@ func TestPreferenceWarnings(t *testing.T) {
 		`{"chosen":"ab","rejected":"cd"}`:                         noPrompt,
 		`{"prompt":"","chosen":" ab","rejected":" cd"}`:           noPrompt,
 		`{"query":"Q",` + replies:                                 noPrompt,
-		`{"system":"S","prompt":"Q","chosen":"a","rejected":"b"}`: "only with data.template.chat: true",
+		`{"system":"S","prompt":"Q","chosen":"a","rejected":"b"}`: "- set data.template.chat: true",
 
 		`{"title":"Why is it blue?","chosen":"The air.","rejected":"The sea."}`:                               `a.jsonl:1, whose column "title" may be it`,
 		sound + sound + `{"prompt":null,"chosen":"It is 4.","rejected":"In Peru."}`:                           "a.jsonl:3): the column",

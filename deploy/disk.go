@@ -73,15 +73,15 @@ func describeDisk(w Workload, o Options) string {
 	return line
 }
 
-// headDiskFix names the ways to write less on the head.
-func headDiskFix(w Workload) string {
+// headDiskFixes names the ways to write less on the head.
+func headDiskFixes(w Workload) []string {
 	if !isS3(w.StoragePath) && !w.Checkpoints && w.ExportBytes > hardware.ExampleHeadRoom {
-		return "put the results on S3 (run.storage_path) or --volume-claim, or export only an adapter (init --lora)"
+		return []string{"put the results on S3 (run.storage_path) or --volume-claim", "export only an adapter (init --lora)"}
 	}
 	if isS3(w.StoragePath) || !w.Checkpoints { // such an export passes through the head on its way to S3
-		return "put the results on --volume-claim, or export only an adapter (init --lora)"
+		return []string{"put the results on --volume-claim", "export only an adapter (init --lora)"}
 	}
-	return "put the results on S3 (run.storage_path) or --volume-claim, train an adapter (init --lora), or set run.checkpoint.every: off"
+	return []string{"put the results on S3 (run.storage_path) or --volume-claim", "train an adapter (init --lora)", "set run.checkpoint.every: off"}
 }
 
 func diskWarnings(w Workload, o Options) (warnings []string) {
@@ -93,31 +93,39 @@ func diskWarnings(w Workload, o Options) (warnings []string) {
 		name, flag, override string
 		request              resource.Quantity
 		need, exampleDisk    int64
-		fix                  string
+		fixes                []string
 	}{
-		{"the head", "--head-disk", o.HeadDisk, o.headDisk(w), o.headBytes(w) + 2*w.UploadBytes, exampleHeadDisk, headDiskFix(w)},
-		{"each worker", "--worker-disk", o.WorkerDisk, o.workerDisk(w), w.InputBytes, exampleWorkerDisk, "put HF_HOME and data.cache_dir on --volume-claim"},
+		{"the head", "--head-disk", o.HeadDisk, o.headDisk(w), o.headBytes(w) + 2*w.UploadBytes, exampleHeadDisk, headDiskFixes(w)},
+		{"each worker", "--worker-disk", o.WorkerDisk, o.workerDisk(w), w.InputBytes, exampleWorkerDisk, []string{"put HF_HOME and data.cache_dir on --volume-claim"}},
 	} {
 		usable := pod.exampleDisk * 9 / 10 // the kubelet evicts pods beyond this
 		allocatable := usable - 2<<30      // less the node's own reservation and file system
 		switch {
 		case pod.override != "":
 			if !pod.request.IsZero() && pod.request.CmpInt64(pod.need) < 0 {
-				warnings = append(warnings, fmt.Sprintf("%s is %s, but %s may write %s; raise it, or %s",
-					pod.flag, pod.override, pod.name, text.Bytes(pod.need), pod.fix))
+				warnings = append(warnings, fmt.Sprintf("%s is %s, but %s may write %s%s",
+					pod.flag, pod.override, pod.name, text.Bytes(pod.need), text.Remedies(append([]string{"raise it"}, pod.fixes...)...)))
 			}
 		case w.ExportBytes == 0:
 			unknown = append(unknown, pod.flag)
 		case pod.request.CmpInt64(allocatable) > 0:
-			warnings = append(warnings, fmt.Sprintf("%s requests %s of disk, and stays Pending on a node with the published example's %d GiB; unless yours is larger, %s",
-				pod.name, &pod.request, pod.exampleDisk>>30, pod.fix))
+			warnings = append(warnings, fmt.Sprintf("%s requests %s of disk, and stays Pending on a node with the published example's %d GiB; %s",
+				pod.name, &pod.request, pod.exampleDisk>>30, unlessLarger(pod.fixes)))
 		case pod.need > usable-imageDisk:
-			warnings = append(warnings, fmt.Sprintf("%s may write %s, but the system and the image leave about %d GiB on a node with the published example's %d GiB; unless yours is larger, %s",
-				pod.name, text.Bytes(pod.need), (usable-imageDisk)>>30, pod.exampleDisk>>30, pod.fix))
+			warnings = append(warnings, fmt.Sprintf("%s may write %s, but the system and the image leave about %d GiB on a node with the published example's %d GiB; %s",
+				pod.name, text.Bytes(pod.need), (usable-imageDisk)>>30, pod.exampleDisk>>30, unlessLarger(pod.fixes)))
 		}
 	}
 	if len(unknown) > 0 {
-		warnings = append(warnings, "the disk requests leave out the model, because its config.json is not on this machine; let this machine read it (gofsdp plan downloads that of a config), or set "+strings.Join(unknown, " and "))
+		warnings = append(warnings, "the disk requests leave out the model, because its config.json is not on this machine:\n  - let this machine read it (gofsdp plan downloads that of a config)\n  - or set "+strings.Join(unknown, " and "))
 	}
 	return warnings
+}
+
+// unlessLarger ends a warning that assumes the published example's disk.
+func unlessLarger(fixes []string) string {
+	if len(fixes) == 1 {
+		return "unless yours is larger, " + fixes[0]
+	}
+	return "unless yours is larger" + text.Remedies(fixes...)
 }

@@ -42,7 +42,7 @@ func storageWarnings(w Workload, o Options) (warnings []string) {
 		warnings = append(warnings, "the pods need credentials for run.storage_path; pass --service-account with an IAM role that can write there")
 	}
 	if o.ActiveDeadline > 0 && o.lifetime(w) == keepCluster && !o.Attended {
-		warnings = append(warnings, "at --active-deadline KubeRay fails the RayJob but does not stop the training, because the cluster is kept; to free the GPUs then, pass --release-workers or put the results on --volume-claim or s3://, without --keep-cluster or --ray-cluster")
+		warnings = append(warnings, "at --active-deadline KubeRay fails the RayJob but does not stop the training, because the cluster is kept; to free the GPUs then, without --keep-cluster or --ray-cluster:\n  - pass --release-workers\n  - or put the results on --volume-claim or s3://")
 	}
 	cost := "the cluster keeps running, and costing money, until you delete the RayJob"
 	fix := "; with --volume-claim it shuts down by itself, and on KubeRay 1.6 --release-workers frees the workers"

@@ -272,7 +272,7 @@ func TestGRPOResumeComparesRewardFiles(t *testing.T) {
 
 func TestGRPOWarnsOnce(t *testing.T) {
 	configure := grpoConfigs(t, "train.grpo.prompts_per_step=8", "train.grpo.max_completion_length=2")
-	for reward, remedy := range map[string]string{"answer": "add easier prompts", `["pattern:(?s).*"]`: "use harder prompts or"} {
+	for reward, remedy := range map[string]string{"answer": "add easier prompts", `["pattern:(?s).*"]`: "use a stricter reward"} {
 		r, out, err := trainWithOutput(t, configure("train.grpo.rewards="+reward))
 		must(t, err)
 		w := r.Record.GRPO.Warnings

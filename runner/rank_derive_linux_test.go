@@ -104,7 +104,7 @@ func TestLargeMicroBatchWarnings(t *testing.T) {
 	wantMatch(t, out, `warning: train.micro_batch \(4\) does not divide a rank's 6 sequences`)
 	_, out, err = run("model="+filepath.Join(base.Dir, "model"), "data.tokenizer=model", "train.micro_batch=12")
 	must(t, err)
-	wantMatch(t, out, "too few to learn; lower train.micro_batch")
+	wantMatch(t, out, "too few to learn:\n  - lower train.micro_batch")
 	if strings.Contains(out, "padded") {
 		t.Errorf("a derived batch needs no padding:\n%s", out)
 	}

@@ -21,12 +21,16 @@ func (r *preparedRank) evaluateSwappedImages(ctx context.Context, _ train.Summar
 	r.printLine("held-out loss per token: %.4f with the rows' own images, %.4f with swapped ones", losses.Own, losses.Swapped)
 	images := text.Count(losses.Images, "distinct image")
 	if losses.Interval == nil {
-		r.printLine("warning: %s cannot show that the replies depend on the images; hold out more, or raise train.eval_packs", images)
+		remedies := []string{"hold out more"}
+		if r.cfg.Train.EvalPacks > 0 {
+			remedies = append(remedies, "raise train.eval_packs")
+		}
+		r.printLine("warning: %s cannot show that the replies depend on the images%s", images, text.Remedies(remedies...))
 		return nil
 	}
 	r.printLine("  paired difference over %s: %+.4f (95%% CI %+.4f to %+.4f)", images, losses.Rise, losses.Interval[0], losses.Interval[1])
 	if !losses.ShowsUse() {
-		r.printLine("warning: swapping the images does not clearly raise the held-out loss, so the replies may not depend on them; check that each row names its own image, or raise data.images.max_tokens")
+		r.printLine("warning: swapping the images does not clearly raise the held-out loss, so the replies may not depend on them:\n  - check that each row names its own image\n  - or raise data.images.max_tokens")
 	}
 	return nil
 }

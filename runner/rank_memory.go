@@ -26,6 +26,6 @@ func rayMemoryWarning(getenv func(string) string, need, limit int64) string {
 	if getenv("RAY_JOB_CONFIG_JSON_ENV_VAR") == "" || limit == 0 || need+provenance.RayMemory <= threshold || threshold == limit {
 		return ""
 	}
-	return fmt.Sprintf("this node's ranks and Ray need up to %s of RAM, and Ray kills jobs at %s; give the node more memory, or start Ray with %s=0",
+	return fmt.Sprintf("this node's ranks and Ray need up to %s of RAM, and Ray kills jobs at %s:\n  - give the node more memory\n  - or start Ray with %s=0",
 		text.Bytes(need+provenance.RayMemory), text.Bytes(threshold), provenance.RayMonitorVariable)
 }

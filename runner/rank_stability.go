@@ -7,6 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/run/losswatch"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/record"
@@ -59,7 +60,7 @@ func (c stabilityCheck) announce() error {
 	if last := c.losses.Found[len(c.losses.Found)-1]; last.RecoveredStep > 0 {
 		c.printf("note: training recovered after step %d\n", last.RecoveredStep)
 	} else {
-		c.printf("warning: %s; %s\n", losswatch.Describe(last), losswatch.Advice(last))
+		c.printf("warning: %s%s\n", losswatch.Describe(last), text.Remedies(losswatch.Advice(last)...))
 	}
 	return c.send(event{Record: &c.rec})
 }
@@ -81,7 +82,7 @@ func (r *preparedRank) restoreStability(m *trainstate.Manifest, _ tensorReader, 
 func (r *preparedRank) warnOfDamage(_ context.Context, sum train.Summary) error {
 	r.rec.BestStep = sum.Best
 	if i, damaged := losswatch.Damage(&r.rec); damaged {
-		r.printf("warning: the exported weights are probably damaged, because %s; %s\n", losswatch.Describe(i), losswatch.Advice(i))
+		r.printf("warning: the exported weights are probably damaged, because %s%s\n", losswatch.Describe(i), text.Remedies(losswatch.Advice(i)...))
 	}
 	return nil
 }

@@ -31,7 +31,7 @@ func (r *Run) planAdapter(place Place, log func(string, ...any)) (err error) {
 	}
 	spec := *r.Plan.Adapter
 	if spec.NF4 && r.initial == nil && r.loadsWeights() && checkpoint.IsMerged(r.Model.Dir) {
-		log("warning: train.lora.base: %s is a merged adapter, and rounding it to NF4 undoes most of what that adapter learned; set model to the adapter to continue it, or train.lora.base to full", r.Model.Name)
+		log("warning: train.lora.base: %s is a merged adapter, and rounding it to NF4 undoes most of what that adapter learned:\n  - set model to the adapter to continue it\n  - or set train.lora.base to full", r.Model.Name)
 	}
 	if r.initial == nil {
 		warnOfSkippedMixers(&spec, r.Model.Config, log)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/training/generalshape"
 )
 
@@ -153,21 +154,22 @@ func (s Settings) warnOfFewSteps(set *data.Dataset, ranks, maxEpochs int, log fu
 		fix = fmt.Sprintf("set train.epochs to %d for at least %d steps", epochs, enough)
 	}
 	examples := s.Batch * set.Documents() / set.Packs()
+	var remedies []string
 	if s.MaxExamplesPerStep > 1 {
-		fix = "lower train.max_examples_per_step, or " + fix
+		remedies = append(remedies, "lower train.max_examples_per_step")
 	} else if s.ExamplesPerStep > 1 && 4*examples <= 5*s.ExamplesPerStep {
-		fix = "lower train.examples_per_step, or " + fix
+		remedies = append(remedies, "lower train.examples_per_step")
 	} else if set.HasExamples() && examples >= 2*s.Batch && s.Batch == ranks && ranks > 1 {
-		fix = fmt.Sprintf("a step has about %d examples, so set train.max_examples_per_step to %d, or %s", examples, s.Batch, fix)
+		remedies = append(remedies, fmt.Sprintf("a step has about %d examples, so set train.max_examples_per_step to %d", examples, s.Batch))
 	} else if s.ExamplesPerStep > 0 && s.Batch > 1 && s.Batch == ranks {
-		fix = "use fewer ranks, or " + fix
+		remedies = append(remedies, "use fewer ranks")
 	} else if s.ExamplesPerStep > 0 && s.MicroBatch > 1 && s.Batch == s.MicroBatch*ranks {
-		fix = "lower train.micro_batch, or " + fix
+		remedies = append(remedies, "lower train.micro_batch")
 	} else if s.Batch > ranks {
-		fix = "lower train.batch, or " + fix
+		remedies = append(remedies, "lower train.batch")
 	} else if set.HasExamples() && 2*slices.Max(slices.Collect(set.Lengths())) <= int64(set.Length()) {
-		fix = "lower data.sequence_length, or " + fix
+		remedies = append(remedies, "lower data.sequence_length")
 	}
-	log("warning: this fine-tune has only %s (%s of %s, in batches of %d), which may be too few to learn; %s",
-		Number(steps, "step"), Number(s.Epochs, "epoch"), Number(set.Packs(), "sequence"), s.Batch, fix)
+	log("warning: this fine-tune has only %s (%s of %s, in batches of %d), which may be too few to learn%s",
+		Number(steps, "step"), Number(s.Epochs, "epoch"), Number(set.Packs(), "sequence"), s.Batch, text.Remedies(append(remedies, fix)...))
 }

@@ -165,7 +165,7 @@ func (r *Run) RestoreBest(ctx context.Context, sum Summary, log func(string, ...
 		log("stopped early after step %d: %s without a %s held-out %s (train.patience)", sum.Steps, Number(b.Stale, "evaluation"), better, measure)
 	}
 	if p := b.sinceStart(); p.rise() > 0 {
-		log("warning: the held-out %s was %s before training, %.4f against %.4f at the best step; lower train.lr, or check the data", measure, best, mean(p.earlier, p.terms), mean(p.later, p.terms))
+		log("warning: the held-out %s was %s before training, %.4f against %.4f at the best step:\n  - lower train.lr\n  - or check the data", measure, best, mean(p.earlier, p.terms), mean(p.later, p.terms))
 	}
 	if sum.diverged && b.Saved {
 		log("training diverged, so step %d, the best, is exported (train.export_best)", b.Step)
@@ -192,7 +192,7 @@ func (r *Run) RestoreBest(ctx context.Context, sum Summary, log func(string, ...
 		rose += fmt.Sprintf(", and could not be compared at step %d", sum.Steps)
 	}
 	if !b.Saved {
-		log("warning: %s, which is exported; set train.export_best to true, or train for fewer steps", rose)
+		log("warning: %s, which is exported:\n  - set train.export_best to true\n  - or train for fewer steps", rose)
 		return sum, nil
 	}
 	log("%s, so step %d is exported (train.export_best)", rose, b.Step)

@@ -119,7 +119,7 @@ func warnOfSkippedMixers(spec *lora.Spec, cfg model.Config, log func(string, ...
 	all := adapter.WithRole(adapter.NewSpec(cfg, 1, 1, nil), cfg, model.RoleDeltaNet)
 	names := adapter.ProjectionsOf(all)
 	if len(names) > 0 && adapts(spec, cfg, model.RoleAttention) && !adapts(spec, cfg, model.RoleDeltaNet) {
-		log("warning: train.lora.targets: %d of the model's %d blocks have Gated DeltaNet in place of attention, and it gets no adapter; add %s, or use %s",
+		log("warning: train.lora.targets: %d of the model's %d blocks have Gated DeltaNet in place of attention, and it gets no adapter:\n  - add %s\n  - or use %s",
 			len(all.Modules)/len(names), cfg.Layers, strings.Join(names, ", "), adapter.AllLinear)
 	}
 }
@@ -128,7 +128,7 @@ func warnOfSkippedMixers(spec *lora.Spec, cfg model.Config, log func(string, ...
 // lists of targets do.
 func warnOfSkippedExperts(spec *lora.Spec, cfg model.Config, log func(string, ...any)) {
 	if adapts(spec, cfg, model.RoleSharedExpert) && !adapts(spec, cfg, model.RoleRoutedExperts) {
-		log("warning: train.lora.targets: only the shared expert gets adapters, not the routed ones; add experts.gate_up_proj and experts.down_proj, or use %s", adapter.AllLinear)
+		log("warning: train.lora.targets: only the shared expert gets adapters, not the routed ones:\n  - add experts.gate_up_proj and experts.down_proj\n  - or use %s", adapter.AllLinear)
 	}
 }
 

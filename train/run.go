@@ -190,7 +190,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 		return r, fmt.Errorf("data.vocab_size: a tokenizer of %d entries is more than the model's vocabulary of %d; lower it", w.Data.VocabSize, src.Config.Vocab)
 	}
 	if w.Data.Tokenizer == data.TokenizerTrain && weights != nil {
-		log("the weights of %s do not match the newly trained tokenizer; set data.tokenizer: model to use their tokenizer, or train.weights: fresh", w.Model)
+		log("the weights of %s do not match the newly trained tokenizer:\n  - set data.tokenizer: model to use their tokenizer\n  - or set train.weights: fresh", w.Model)
 	}
 	if r.Data, err = r.Work.OpenData(ctx, src.Config, tok, log); err != nil {
 		return r, err

@@ -145,7 +145,7 @@ func (s *sampleSet) choose(w Work, thinking thinkingMode, log func(string, ...an
 	case w.Data.Loss == "all":
 		log("%s with data.loss: all, which does not separate prompts from replies; run gofsdp generate --input on the export instead", noEffect)
 	default:
-		log("%s, because every held-out prompt is empty or fills a sequence; check the data, or raise data.sequence_length", noEffect)
+		log("%s, because every held-out prompt is empty or fills a sequence:\n  - check the data\n  - or raise data.sequence_length", noEffect)
 	}
 }
 

@@ -130,12 +130,12 @@ func TestShortFineTuneWarning(t *testing.T) {
 	w := sharingWork(t)
 	w.Train.MicroBatch = 1
 	packs := open(t, w).Data.Train.Packs()
-	const overfit = "lower train.batch, or add data, since many epochs would overfit\n"
+	const overfit = "lower train.batch\n  - or add data, since many epochs would overfit\n"
 	for _, c := range []struct {
 		steps, epochs, batch int
 		weights, fix         string
 	}{
-		{0, 1, packs * 3 / 10, "auto", "lower train.batch, or set train.epochs to 3 for at least 10 steps\n"},
+		{0, 1, packs * 3 / 10, "auto", "lower train.batch\n  - or set train.epochs to 3 for at least 10 steps\n"},
 		{0, 3, packs, "auto", overfit},
 		{0, 10, packs, "auto", ""},
 		{0, 30, 3 * packs, "auto", overfit}, // as many steps, but large ones

@@ -82,7 +82,7 @@ func (r *Run) checkStopTokens(log func(string, ...any)) {
 				r.rowCopies[id] = source
 				log("weights: %s is untrained, so it starts from the LM head's row of %s", tok.TokenBytes(id), tok.TokenBytes(source))
 			} else if r.Work.Train.Generates() {
-				log("warning: the model was not pretrained on %s, which ends the replies, so it may never sample it; use an instruct model, or begin with supervised training", tok.TokenBytes(id))
+				log("warning: the model was not pretrained on %s, which ends the replies, so it may never sample it:\n  - use an instruct model\n  - or begin with supervised training", tok.TokenBytes(id))
 			} else if r.Plan.Adapter == nil { // a LoRA run trains the row
 				log("warning: the model was not pretrained on %s, which ends the replies, so it may not learn to stop reliably; set train.init_stop_tokens to true", tok.TokenBytes(id))
 			}

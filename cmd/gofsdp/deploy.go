@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/alecthomas/kong"
@@ -100,7 +101,7 @@ func (c *deployRenderCommand) Run(a *app, k *kong.Context) error {
 	}
 	a.printf("%s", m.YAML)
 	for _, warning := range m.Warnings {
-		fmt.Fprintf(a.err, "# Warning: %s.\n\n", warning)
+		fmt.Fprintf(a.err, "# Warning: %s.\n\n", strings.ReplaceAll(warning, "\n", "\n# "))
 	}
 	fmt.Fprint(a.err, m.Instructions)
 	return nil

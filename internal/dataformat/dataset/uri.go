@@ -133,7 +133,7 @@ func (u URI) selectFiles(repo Folder, use Use) (Selection, error) {
 
 // GlobWarning is the warning for a pattern in data.path that also matches held-out files.
 func GlobWarning(heldOut []string) string {
-	return fmt.Sprintf("training on %s, named like a validation or test split; to leave such files out, name the directory or narrow the pattern", List(heldOut))
+	return fmt.Sprintf("training on %s, named like a validation or test split; to leave such files out:\n  - name the directory\n  - or narrow the pattern", List(heldOut))
 }
 
 const supportedFormats = "a supported format (Parquet, Arrow, JSON, CSV, TSV or .txt)"

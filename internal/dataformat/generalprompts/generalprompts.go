@@ -17,7 +17,7 @@ const ReplyTokens = 32
 const MaxReplayCopies = 8
 
 // ReplayNeedsTemplate is the warning of a run that cannot render the prompts.
-const ReplayNeedsTemplate = "data.replay has no effect, because the model has no chat template; train a chat model, or remove the key"
+const ReplayNeedsTemplate = "data.replay has no effect, because the model has no chat template:\n  - train a chat model\n  - or remove the key"
 
 var (
 	//go:embed probes.txt

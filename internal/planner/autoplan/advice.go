@@ -114,7 +114,7 @@ func (p Problem) Warnings(unset predict.Setting) string {
 	if err != nil || !current.Fits {
 		return ""
 	}
-	return strings.Trim(p.GatherWarning(current.Plan)+"; "+p.SpeedWarningFor(current, unset), "; ")
+	return strings.Trim(p.GatherWarning(current.Plan)+"\n"+p.SpeedWarningFor(current, unset), "\n")
 }
 
 // SpeedWarningFor is SpeedWarning for a caller that has already searched for the run's plan.
@@ -166,5 +166,5 @@ func UnusedWarning(p *fsdp.Plan) string {
 	if p.KeepAttention == 0 || p.RecomputeBlocks > 0 || p.Recompute == fsdp.RecomputeBlock {
 		return ""
 	}
-	return "train.keep_attention_blocks has no effect, because no block is recomputed whole; set train.recompute: block, or remove the key"
+	return "train.keep_attention_blocks has no effect, because no block is recomputed whole:\n  - set train.recompute: block\n  - or remove the key"
 }

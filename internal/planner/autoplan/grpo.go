@@ -2,10 +2,12 @@ package autoplan
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 )
@@ -98,21 +100,21 @@ func (p Problem) GatherWarning(plan *fsdp.Plan) string {
 	if cfg.Scaling.Sharding.GenerationGather != auto {
 		return warning + "set " + gatherKey + "=auto"
 	}
-	remedy := "use a smaller model, or devices with more memory"
+	remedies := []string{"use a smaller model", "use devices with more memory"}
 	switch {
 	case cfg.Scaling.Sharding.Strategy != fsdp.AutoStrategy && plan.Mesh.Size() > 1:
-		remedy = "set scaling.sharding.strategy=auto or pipeline"
+		remedies = []string{"set scaling.sharding.strategy=auto or pipeline"}
 	case plan.Adapter == nil:
-		remedy = "set train.lora.rank=16, or " + remedy
+		remedies = slices.Insert(remedies, 0, "set train.lora.rank=16")
 	case !plan.Int8 && p.holdsInt8Copy(plan.Options):
-		remedy = "set train.lora.base=int8 or nf4, or " + remedy
+		remedies = slices.Insert(remedies, 0, "set train.lora.base=int8 or nf4")
 	case !plan.Adapter.NF4:
-		remedy = "set train.lora.base=nf4, or " + remedy
+		remedies = slices.Insert(remedies, 0, "set train.lora.base=nf4")
 	}
 	if cfg.Train.GRPO.GenerationBatch > 1 {
-		remedy = "remove " + slotsKey + ", or " + remedy
+		remedies = slices.Insert(remedies, 0, "remove "+slotsKey)
 	}
-	return warning + "a rank has no memory for a full copy of them; " + remedy
+	return warning + "a rank has no memory for a full copy of them" + text.Remedies(remedies...)
 }
 
 // holdsInt8Copy reports whether o can have an int8 base, and a rank then has room for all of it.

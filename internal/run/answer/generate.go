@@ -114,7 +114,7 @@ func (j Job) Converse(ctx context.Context, in io.Reader, errOut io.Writer, termi
 		}
 	}
 	if turns == 0 && !terminal {
-		j.Log("warning: standard input had no message; give one per line, or use -p")
+		j.Log("warning: standard input had no message:\n  - give one per line\n  - or use -p")
 	}
 	return nil
 }

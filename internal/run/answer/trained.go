@@ -201,7 +201,7 @@ func (in Input) followRecord(ctx context.Context, record rowrecord.Record) (foll
 		lacking = append(lacking, chatKey+" (it differed between the sources)")
 	}
 	if lacking != nil {
-		in.Log("warning: the model was trained with settings that only its run's config.yaml holds: %s; give them with --set KEY=VALUE, or use the model in its run directory",
+		in.Log("warning: the model was trained with settings that only its run's config.yaml holds: %s:\n  - give them with --set KEY=VALUE\n  - or use the model in its run directory",
 			strings.Join(lacking, ", "))
 	}
 	followed = in.followChat(record.Chat)

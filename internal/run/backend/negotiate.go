@@ -111,7 +111,7 @@ func graphNotes(s config.Scaling, all []Machine) []string {
 	}
 	cause := fmt.Sprintf("%s has a driver before R550, whose CUDA graphs can take gigabytes of GPU memory beyond the plan", all[i].Host)
 	if s.Graphs == "on" {
-		return []string{"scaling.graphs: on may run out of memory in any step: " + cause + "; update the driver or use auto"}
+		return []string{"scaling.graphs: on may run out of memory in any step: " + cause + ":\n  - update the driver\n  - or use auto"}
 	}
 	return []string{cause + ", so they are off there; update the driver for faster launches (scaling.graphs: off silences this warning)"}
 }

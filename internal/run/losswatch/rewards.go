@@ -3,6 +3,7 @@ package losswatch
 import (
 	"fmt"
 
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -19,9 +20,10 @@ func windowGroups(seen, total int) int { return min(max(seen, firstWindow), larg
 
 // RewardWatch detects GRPO steps that have little to learn from.
 type RewardWatch struct {
-	Groups    int    // per step
-	MaxLength int    // of a completion
-	Score     string // the metric that is taken as 0 for wrong replies and 1 for right ones
+	Groups      int    // per step
+	MaxLength   int    // of a completion
+	Score       string // the metric that is taken as 0 for wrong replies and 1 for right ones
+	ThinkingOff bool   // train.grpo.enable_thinking is false
 
 	seen                int // groups before the window
 	steps, scored       float64
@@ -48,8 +50,11 @@ func (w *RewardWatch) Step(step, steps int, m record.Metrics) (found []record.Re
 	cutOff := w.cutOff / w.steps
 	score := w.score / w.steps
 	if cutOff >= maxCutOff {
-		warn("cut_off", "%.0f%% of the recent replies were cut off, so the rewards score unfinished text; raise train.grpo.max_completion_length above %d, "+
-			"ask for shorter replies, or set train.grpo.enable_thinking to false if the model reasons first", 100*cutOff, w.MaxLength)
+		remedies := []string{fmt.Sprint("raise train.grpo.max_completion_length above ", w.MaxLength), "ask for shorter replies"}
+		if !w.ThinkingOff {
+			remedies = append(remedies, "set train.grpo.enable_thinking to false if the model reasons first")
+		}
+		warn("cut_off", "%.0f%% of the recent replies were cut off, so the rewards score unfinished text%s", 100*cutOff, text.Remedies(remedies...))
 	}
 	ties := fmt.Sprintf("%.0f%% of the last %d groups tied, and replies with equal rewards teach nothing; %s is %.2f", 100*tied, groups, w.Score, score)
 	switch {
@@ -57,13 +62,13 @@ func (w *RewardWatch) Step(step, steps int, m record.Metrics) (found []record.Re
 		warn("unscored", "the rewards were None for all replies of the last %d groups, so nothing is learned; check that the rows have the columns that the functions read", groups)
 	case tied < maxTied:
 	case score <= 0.1:
-		warn("all_wrong", "%s, so nearly all replies seem wrong; check that the reward accepts the format of the model's answers, "+
-			"then give partial credit, add easier prompts, or fine-tune on a few examples first", ties)
+		warn("all_wrong", "%s, so nearly all replies seem wrong:\n  - check that the reward accepts the format of the model's answers\n"+
+			"  - give partial credit\n  - add easier prompts\n  - or fine-tune on a few examples first", ties)
 	case 0.9 <= score && score <= 1:
-		warn("all_right", "%s, so nearly all replies seem right; use harder prompts or a stricter reward, or train for fewer steps", ties)
+		warn("all_right", "%s, so nearly all replies seem right:\n  - use harder prompts\n  - use a stricter reward\n  - or train for fewer steps", ties)
 	default:
-		warn("tied", "%s; if that is near its maximum, use harder prompts; otherwise give partial credit, or raise train.grpo.temperature or train.grpo.num_generations for more varied replies", ties)
+		warn("tied", "%s:\n  - if that is near its maximum, use harder prompts\n  - otherwise give partial credit\n  - or raise train.grpo.temperature or train.grpo.num_generations for more varied replies", ties)
 	}
-	*w = RewardWatch{Groups: w.Groups, MaxLength: w.MaxLength, Score: w.Score, seen: w.seen + groups}
+	*w = RewardWatch{Groups: w.Groups, MaxLength: w.MaxLength, Score: w.Score, ThinkingOff: w.ThinkingOff, seen: w.seen + groups}
 	return found
 }

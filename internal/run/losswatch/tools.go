@@ -47,16 +47,16 @@ func (w *ToolWatch) Step(step, steps int, m record.Metrics) (found []record.Rewa
 		if w.malformed > 0 {
 			malformed = fmt.Sprintf(" (%.0f ended with a malformed call)", w.malformed)
 		}
-		warn("no_calls", "none of the last %.0f episodes called a tool%s, so no reward can teach the model to use one; "+
-			"first fine-tune it on a few chats with tool calls, as a warm start, or ask for the tools in the prompt", episodes, malformed)
+		warn("no_calls", "none of the last %.0f episodes called a tool%s, so no reward can teach the model to use one:\n"+
+			"  - first fine-tune it on a few chats with tool calls, as a warm start\n  - or ask for the tools in the prompt", episodes, malformed)
 	}
 	if w.calls >= minJudgedCalls && w.failures >= maxFailedCalls*w.calls {
-		warn("tool_errors", "%.0f of the last %.0f tool calls failed; read their errors in completions.jsonl, "+
-			"then fix the tool, describe its arguments better in its docstring, or raise train.grpo.tool_timeout", w.failures, w.calls)
+		warn("tool_errors", "%.0f of the last %.0f tool calls failed, and completions.jsonl has their errors:\n"+
+			"  - fix the tool\n  - describe its arguments better in its docstring\n  - or raise train.grpo.tool_timeout", w.failures, w.calls)
 	}
 	if w.dropped >= maxDroppedResults*episodes {
-		warn("dropped_results", "%.0f of the last %.0f episodes ended because their tool results did not fit, so the model never saw those; "+
-			"return shorter results, or raise train.grpo.max_completion_length above %d", w.dropped, episodes, w.MaxLength)
+		warn("dropped_results", "%.0f of the last %.0f episodes ended because their tool results did not fit, so the model never saw those:\n"+
+			"  - return shorter results\n  - or raise train.grpo.max_completion_length above %d", w.dropped, episodes, w.MaxLength)
 	}
 	*w = ToolWatch{Groups: w.Groups, GroupSize: w.GroupSize, MaxLength: w.MaxLength, seen: w.seen + w.groups}
 	return found

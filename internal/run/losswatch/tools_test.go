@@ -33,7 +33,7 @@ func TestToolWatch(t *testing.T) {
 				got += fmt.Sprintf("%s@%d: %s\n", found.Kind, found.Step, found.Message)
 			}
 		}
-		if !strings.HasPrefix(got, c.want) || strings.Count(got, "\n") != min(len(c.want), 1) {
+		if !strings.HasPrefix(got, c.want) || strings.Count(got, "@") != min(len(c.want), 1) {
 			t.Errorf("%v: got %q, want %q", c.metrics, got, c.want)
 		}
 	}

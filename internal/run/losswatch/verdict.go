@@ -40,10 +40,10 @@ func Describe(i record.Instability) string {
 	return fmt.Sprintf("training diverged after step %d", i.Step)
 }
 
-// Advice returns a clause that says how to avoid it.
-func Advice(i record.Instability) string {
+// Advice returns alternative ways to avoid an instability.
+func Advice(i record.Instability) []string {
 	if i.Kind == Collapsed {
-		return "lower train.lr, for example to a tenth, or raise train.dpo.sft_weight or train.dpo.beta"
+		return []string{"lower train.lr, for example to a tenth", "raise train.dpo.sft_weight or train.dpo.beta"}
 	}
-	return "lower train.lr, for example to a tenth, or raise train.warmup"
+	return []string{"lower train.lr, for example to a tenth", "raise train.warmup"}
 }

@@ -3,6 +3,7 @@ package report
 import (
 	"fmt"
 
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/training/drift"
 )
 
@@ -37,7 +38,7 @@ func (r *Report) DriftSection() *driftSection {
 // forgettingCaveats returns the warnings of replay and drift.
 func (r *run) forgettingCaveats() (caveats []string) {
 	if warning := r.Data.ReplayWarning; warning != "" {
-		caveats = append(caveats, warning+".")
+		caveats = append(caveats, text.InlineRemedies(warning)+".")
 	}
 	if r.Drift == nil || r.Drift.Warning == "" {
 		return caveats

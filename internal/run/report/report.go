@@ -81,7 +81,7 @@ func newReport(r *run) *Report {
 		report.Caveats = append(report.Caveats, fmt.Sprintf("The run fell back to %s, after this error in attempt %d: %s.", f.Change, f.Attempt, f.Error))
 	}
 	for _, w := range r.GRPO.Warnings {
-		report.Caveats = append(report.Caveats, fmt.Sprintf("At step %d, %s.", w.Step, w.Message))
+		report.Caveats = append(report.Caveats, fmt.Sprintf("At step %d, %s.", w.Step, text.InlineRemedies(w.Message)))
 	}
 	if r.state() == record.Running {
 		report.Caveats = append(report.Caveats, "The run is still in progress, or its launcher was killed.")

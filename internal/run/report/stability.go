@@ -21,13 +21,13 @@ func (r *run) stableLearningClaim() Claim {
 		return c
 	}
 	if i, damaged := losswatch.Damage(&r.Run); damaged {
-		return notShown.because("%s The weights are probably damaged.", sentence(losswatch.Describe(i))).next(sentence(losswatch.Advice(i)))
+		return notShown.because("%s The weights are probably damaged.", sentence(losswatch.Describe(i))).next(sentence(strings.Join(losswatch.Advice(i), ", or ")))
 	}
 	c.Evidence += " " + sentence(losswatch.Describe(last))
 	if last.RecoveredStep > 0 {
 		c.Evidence += fmt.Sprintf(" Training recovered after step %d.", last.RecoveredStep)
 	}
-	return c.next(sentence(losswatch.Advice(last)))
+	return c.next(sentence(strings.Join(losswatch.Advice(last), ", or ")))
 }
 
 // damageWarning returns a sentence if training damaged the run's weights, and otherwise "".

@@ -127,11 +127,11 @@ func PackageWarnings(dir string, specs, files, packages []string) (warnings []st
 		return []string{PackagesKey + ": all rewards are built in, so installing these packages only delays the job; remove the key"}
 	}
 	for _, m := range MissingImports(dir, specs, files, packages) {
-		fix := "add its package to " + PackagesKey + ", or your own module to train.grpo.reward_files"
+		fix := ":\n  - add its package to " + PackagesKey + "\n  - or add your own module to train.grpo.reward_files"
 		if name, ok := knownPackages()[m.Module]; ok {
-			fix = "add " + name + " to " + PackagesKey
+			fix = ", add " + name + " to " + PackagesKey
 		}
-		warnings = append(warnings, fmt.Sprintf("train.grpo: %s imports %s, which is not local, standard, in AWS's Ray image or listed; unless the nodes get it otherwise, %s", m.File, m.Module, fix))
+		warnings = append(warnings, fmt.Sprintf("train.grpo: %s imports %s, which is not local, standard, in AWS's Ray image or listed; unless the nodes get it otherwise%s", m.File, m.Module, fix))
 	}
 	return warnings
 }

@@ -64,7 +64,7 @@ func New(s Settings, log func(string, ...any)) Tracker {
 	case len(s.Data.ReplayPrompts()) == 0:
 		t.replayWarning = generalprompts.ReplayNeedsTemplate // package data has logged it
 	case s.NotChat != nil && !s.Resuming:
-		t.replayWarning = fmt.Sprintf("data.replay may teach poor replies, because %v; train a chat model, or remove the key", s.NotChat)
+		t.replayWarning = fmt.Sprintf("data.replay may teach poor replies, because %v:\n  - train a chat model\n  - or remove the key", s.NotChat)
 		log("warning: %s", t.replayWarning)
 	}
 	if reason := cmp.Or(s.NotChat, s.ProbesErr); s.Drift && !s.Resuming && reason != nil {

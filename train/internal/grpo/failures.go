@@ -98,7 +98,7 @@ func (g *Grader) warnOfDifferentPrompts(group []episode.Episode) {
 		return
 	}
 	g.promptsDiffered = true
-	g.log("warning: %s: reset of %s gave the members of one group different prompts, so advantages compare different tasks; "+
-		"choose the task from the row, or with the functions of the module random, which are seeded equally within a group",
+	g.log("warning: %s: reset of %s gave the members of one group different prompts, so advantages compare different tasks:\n"+
+		"  - choose the task from the row\n  - or choose it with the functions of the module random, which are seeded equally within a group",
 		group[0].Prompt.Where, g.EnvironmentFactory)
 }

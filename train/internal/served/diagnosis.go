@@ -79,16 +79,16 @@ func (d diagnosis) checkPrompts() {
 		if rows[0].Prompt == rows[0].ThinkingPrompt {
 			mode, flag = "true", "on"
 		}
-		d.warn(causeThinking, `the server uses the other thinking mode: %s; give vLLM --default-chat-template-kwargs '{"enable_thinking": %s}', `+
-			"llama-server --reasoning %s, or Ollama the run's Modelfile", evidence(rows), mode, flag)
+		d.warn(causeThinking, "the server uses the other thinking mode: %s:\n  - "+`give vLLM --default-chat-template-kwargs '{"enable_thinking": %s}'`+
+			"\n  - give llama-server --reasoning %s\n  - or give Ollama the run's Modelfile", evidence(rows), mode, flag)
 	}
 	if rows := byCause[causeTemplate]; rows != nil {
-		d.warn(causeTemplate, "the server uses another chat template or tokenizer, or truncates prompts: %s; "+
-			"give vLLM the export's template with --chat-template, llama-server --jinja, or Ollama the run's Modelfile", evidence(rows))
+		d.warn(causeTemplate, "the server uses another chat template or tokenizer, or truncates prompts: %s:\n"+
+			"  - give vLLM the export's template with --chat-template\n  - give llama-server --jinja\n  - or give Ollama the run's Modelfile", evidence(rows))
 	}
 	if rows := byCause[causeImageSize]; rows != nil {
-		d.warn(causeImageSize, "the server scales images to another size, or uses another chat template: %s; "+
-			"give vLLM --mm-processor-kwargs or llama-server --image-max-tokens, as in the run's serving.md", evidence(rows))
+		d.warn(causeImageSize, "the server scales images to another size, or uses another chat template: %s:\n"+
+			"  - give vLLM --mm-processor-kwargs\n  - or give llama-server --image-max-tokens, as in the run's serving.md", evidence(rows))
 	}
 	if rows := byCause[causeToolSchema]; rows != nil {
 		d.note(causeToolSchema, "servers rebuild tool schemas with only name, description and parameters, in that order, so %s", evidence(rows))
@@ -153,8 +153,8 @@ func (d diagnosis) checkReplies() {
 	})
 	if d.exceedsRounding(len(endless)) && (!d.Task.IsFreeText() || 2*len(endless) > len(d.rows)) {
 		_, _, limit := d.Task.Size()
-		d.warn(causeNoStop, "the reply does not stop within %d tokens in %s; give the server the export's stop tokens and no repetition penalty, "+
-			"as in the run's serving.md, or raise --max-new-tokens", limit, d.explain(endless))
+		d.warn(causeNoStop, "the reply does not stop within %d tokens in %s:\n  - give the server the export's stop tokens and no repetition penalty, "+
+			"as in the run's serving.md\n  - or raise --max-new-tokens", limit, d.explain(endless))
 	}
 }
 
@@ -207,8 +207,12 @@ func (d diagnosis) reportSampling(changed int, greedy []row) {
 		d.note(causeSampling, "the server samples, as is usual for free text, whereas eval decodes greedily: %s", evidence)
 		return
 	}
-	d.warn(causeSampling, `the server samples: %s; send "temperature": 0, or give vLLM --override-generation-config '{"temperature": 0}', `+
-		"llama-server --temp 0, or Ollama PARAMETER top_k 1", evidence)
+	d.warn(causeSampling, "the server samples: %s%s", evidence, text.Remedies(
+		`send "temperature": 0`,
+		`give vLLM --override-generation-config '{"temperature": 0}'`,
+		"give llama-server --temp 0",
+		"give Ollama PARAMETER top_k 1",
+	))
 }
 
 // reportGreedyDifference reports rows that differ even at temperature 0. estimate is their number among all rows.

@@ -107,7 +107,7 @@ func Print(r *record.Task, log func(string, ...any)) {
 		table.Print(log)
 	}
 	if r.Score.Repeated != nil {
-		log("warning: %s; if the model was trained, balance the answers in its data, add rows or train longer", score.DescribeRepetition(r.Score.Repeated, r.Examples))
+		log("warning: %s; if the model was trained:\n  - balance the answers in its data\n  - add rows\n  - or train longer", score.DescribeRepetition(r.Score.Repeated, r.Examples))
 	}
 	for _, advice := range r.Score.Advice {
 		log("warning: %s", advice)

@@ -77,7 +77,7 @@ func (c SelfCheck) Warn(log func(string, ...any)) {
 		log("warning: %s", c.conflicts)
 	}
 	if c.failed > 0 {
-		log("warning: the scorer's self-check failed on %d of %s, with %v: %s; correct those rows, or change %s",
+		log("warning: the scorer's self-check failed on %d of %s, with %v: %s:\n  - correct those rows\n  - or change %s",
 			c.failed, text.Count(c.rows, "row"), c.format, strings.Join(c.failures, "; "), markerSetting)
 	}
 }

@@ -32,19 +32,19 @@ func (r Request) durationWarnings(e jobtime.Estimate, durable bool) (warnings []
 	}
 	if deadline := r.Render.ActiveDeadline; deadline > 0 && deadline.Seconds() < seconds {
 		const margin = 1.5
-		warnings = append(warnings, fmt.Sprintf("%s, but --active-deadline ends it after %s; shorten the job, or pass --active-deadline %.0fh",
+		warnings = append(warnings, fmt.Sprintf("%s, but --active-deadline ends it after %s:\n  - shorten the job\n  - or pass --active-deadline %.0fh",
 			length, jobtime.Format(deadline.Seconds()), math.Ceil(margin*seconds/time.Hour.Seconds())))
 	}
-	const durableFix = "pass --volume-claim CLAIM, or --set run.storage_path=s3://BUCKET/runs --service-account NAME"
+	const durableFix = ":\n  - pass --volume-claim CLAIM\n  - or pass --set run.storage_path=s3://BUCKET/runs --service-account NAME"
 	switch infers := r.Config.Train.Infers(); {
 	case seconds < longJob.Seconds():
 	case !infers && r.Config.Run.Checkpoint.Every == "off":
 		warnings = append(warnings, length+", and saves no checkpoints, so any lost pod loses all of its work; pass --set run.checkpoint.every=auto")
 	case durable:
 	case infers:
-		warnings = append(warnings, length+", and its output is only on the head pod, so it is lost with that pod; "+durableFix)
+		warnings = append(warnings, length+", and its output is only on the head pod, so it is lost with that pod"+durableFix)
 	default:
-		warnings = append(warnings, length+", and its only checkpoints are on the head pod, so all of its work is lost with that pod; "+durableFix)
+		warnings = append(warnings, length+", and its only checkpoints are on the head pod, so all of its work is lost with that pod"+durableFix)
 	}
 	return warnings
 }

@@ -19,8 +19,8 @@ func TestDurationWarnings(t *testing.T) {
 	}{
 		{hours: 3, deadline: 3, want: `^$`},
 		{hours: 45, durable: true, want: `^$`},
-		{hours: 45, deadline: 12, durable: true, want: `^.* 45.0 h, but --active-deadline ends it after 12.0 h; .* --active-deadline 68h$`},
-		{hours: 45, deadline: 68, want: `^.*only checkpoints are on the head pod.*$`},
+		{hours: 45, deadline: 12, durable: true, want: `^.* 45.0 h, but --active-deadline ends it after 12.0 h:\n  - shorten the job\n  - or pass --active-deadline 68h$`},
+		{hours: 45, deadline: 68, want: `^.*only checkpoints are on the head pod.*:\n  - pass --volume-claim CLAIM\n  - or .*$`},
 		{hours: 45, deadline: 12, want: `--active-deadline.*\n.*only checkpoints`},
 		{hours: 5, durable: true, setting: "run.checkpoint.every=off", want: `saves no checkpoints`},
 		{hours: 5, setting: "train.inference=generate", want: `its output is only on the head pod`},

@@ -63,7 +63,7 @@ func TestCheckOfRewards(t *testing.T) {
 		"r.py:f --exclude=*.py":                "error: train.grpo.rewards: r.py is not in the upload",
 		"r.py:f train.grpo.reward_files=a.txt": "error: train.grpo.reward_files: a.txt does not exist in",
 		"r.py:f --exclude=helper.py":           "such as helper.py\nwarning: train.grpo: r.py imports only_on_the_cluster",
-		"r.py:f":                               "or your own module to train.grpo.reward_files\nerror: <nil>",
+		"r.py:f":                               "or add your own module to train.grpo.reward_files\nerror: <nil>",
 
 		"json train.grpo.tools=r.py:f,r.py:h":                "error: train.grpo.tools: cannot load r.py:h: r.py does not define h",
 		"json train.grpo.environment_factory=absent.py:Shop": "error: train.grpo.environment_factory: absent.py does not exist in",

@@ -93,17 +93,17 @@ func TestInstanceTypeMismatches(t *testing.T) {
 		want               string
 	}{
 		{"g6.xlarge", "scaling.num_workers=4 scaling.nodes=1", deploy.Options{}, `^error: .*4 GPUs, but g6.xlarge has 1`},
-		{"", "scaling.hardware=g6.12xlarge scaling.num_workers=8 scaling.nodes=1", deploy.Options{}, `^warning: .*8 GPUs, but g6.12xlarge has 4`},
+		{"", "scaling.hardware=g6.12xlarge scaling.num_workers=8 scaling.nodes=1", deploy.Options{}, `(?s)^warning: .*8 GPUs, but g6.12xlarge has 4`},
 		{"g6.xlarge", "", deploy.Options{WorkerCPU: "10"}, `^error: .*10 CPUs, but g6.xlarge has 4`},
-		{"g6.xlarge", "", deploy.Options{WorkerMemory: "15Gi"}, `^warning: .*only about 88% of the 16 GiB`},
+		{"g6.xlarge", "", deploy.Options{WorkerMemory: "15Gi"}, `(?s)^warning: .*only about 88% of the 16 GiB`},
 		{"g6.xlarge", "", deploy.Options{WorkerMemory: "40Gi"}, `^error: .*40 GiB of memory`},
-		{"g6.xlarge", "scaling.num_workers=2", deploy.Options{}, `^warning: .*falls back to TCP.*which g6.xlarge lacks`},
+		{"g6.xlarge", "scaling.num_workers=2", deploy.Options{}, `(?s)^warning: .*falls back to TCP.*which g6.xlarge lacks`},
 		{"g6.xlarge", "scaling.num_workers=2 scaling.nccl.require=efa", deploy.Options{}, `^error: .*which g6.xlarge lacks`},
 		{"p4d.24xlarge", "scaling.num_workers=16", deploy.Options{EFA: new(32)}, `^error: .*32 EFA adapters, but p4d.24xlarge has 4`},
-		{"p5.48xlarge", "scaling.num_workers=16", deploy.Options{EFA: new(1)}, `^warning: .*1 of the 32 EFA adapters`},
-		{"p5.48xlarge", "scaling.hardware=g6.12xlarge", deploy.Options{}, `^warning: .*set scaling.hardware to p5.48xlarge`},
-		{"p6.48xlarge", "", deploy.Options{}, `^warning: .*sized for g6.12xlarge`},
-		{"g4dn.12xlarge", "", deploy.Options{}, `^warning: .*has T4 GPUs`},
+		{"p5.48xlarge", "scaling.num_workers=16", deploy.Options{EFA: new(1)}, `(?s)^warning: .*1 of the 32 EFA adapters`},
+		{"p5.48xlarge", "scaling.hardware=g6.12xlarge", deploy.Options{}, `(?s)^warning: .*set scaling.hardware to p5.48xlarge`},
+		{"p6.48xlarge", "", deploy.Options{}, `(?s)^warning: .*sized for g6.12xlarge`},
+		{"g4dn.12xlarge", "", deploy.Options{}, `(?s)^warning: .*has T4 GPUs`},
 	} {
 		if c.instance != "" {
 			c.options.WorkerNodeSelector = instanceLabel + c.instance

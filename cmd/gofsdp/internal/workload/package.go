@@ -44,7 +44,7 @@ func NewPackage(o bundle.Options, output string, log io.Writer) (*bundle.Bundle,
 		fmt.Fprintln(log, "warning:", warning)
 	}
 	for _, name := range files.DeadLinks() {
-		fmt.Fprintf(log, "warning: %s is a link whose target is missing, and is left out; restore the target, or pass --exclude\n", name)
+		fmt.Fprintf(log, "warning: %s is a link whose target is missing, and is left out:\n  - restore the target\n  - or pass --exclude\n", name)
 	}
 	const maxListed = 20
 	entries, total := files.Entries()
