@@ -107,3 +107,31 @@ func TestLogsWarnOfUnreadAndCutOffReplies(t *testing.T) {
 		}
 	}
 }
+
+func TestSkipAdviceForRowsThatTheTemplateRejects(t *testing.T) {
+	const rejects = `{% if messages[0].content == 'bad' %}{{ raise_exception('rejected') }}{% endif %}`
+	tok := baseTokenizer(t, rejects+turnTemplate)
+	const good, bad = `{"messages": [{"user": "Q", "bot": "A"}]}` + "\n", `{"messages": [{"user": "bad", "bot": "A"}]}` + "\n"
+	for i, c := range []struct {
+		content string
+		helps   bool
+	}{
+		{bad + good + good, true},
+		{good + bad + bad, false},
+		{strings.Repeat(bad, 2*rowsAfterFailure), false},
+		{strings.Repeat(good, batchDocuments) + bad, true},
+	} {
+		s := rowSettings(t, "rows.jsonl", c.content)
+		errs := map[string]error{}
+		_, errs["examples"] = Open(t.Context(), s, Options{Tokenizer: tok})
+		_, errs["prompts"] = Open(t.Context(), s.ForPrompts(4, "auto"), Options{Tokenizer: tok})
+		for _, err := range (QuestionReader{}).Read(t.Context(), s, tok) {
+			errs["questions"] = err
+		}
+		for name, err := range errs {
+			if err == nil || !strings.Contains(err.Error(), "rejected") || strings.Contains(err.Error(), "bad_rows") != c.helps {
+				t.Errorf("case %d, %s: %v", i, name, err)
+			}
+		}
+	}
+}

@@ -153,7 +153,9 @@ func (x *Decoder) renderPart(d *Document, key string, t *jinja.Template) (part p
 		return part, nil
 	}
 	if printsChat || pythonMessages.MatchString(part.text) {
-		if list := columns.Parse(gjson.Result{Type: gjson.String, Str: part.text}); list.IsArray() && (isMessage(list.Get("0")) || printsChat && chat.RoleOf(list.Get("0")) != "") {
+		list := columns.Parse(gjson.Result{Type: gjson.String, Str: part.text})
+		first := list.Get("0")
+		if list.IsArray() && (isMessage(first) || printsChat && (chat.RoleOf(first) != "" || chat.IsUnsupportedItem(first))) {
 			part.messages = list.Array()
 			if !printsChat {
 				x.Correct("messages that data.template prints are read as a chat")

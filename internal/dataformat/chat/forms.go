@@ -13,7 +13,7 @@ const formsCorrection = "messages in other forms than role and content are read"
 
 // The members in which a message may have its role and its content, in order of precedence.
 var (
-	roleKeys    = []string{"role", "from", "speaker", "sender", "author", "participant", "type"}
+	roleKeys    = []string{"role", "from", "speaker", "sender", "author", "participant", "type", "user"}
 	contentKeys = []string{"content", "value", "parts", "text", "message", "utterance", "refusal"}
 )
 
@@ -32,7 +32,8 @@ var (
 	replyKeys     = slices.Concat(assistantKeys, []string{"output", "answer", "response", "reply", "completion", "ai", "agent", "sys"})
 )
 
-// Messages decides whether v is a chat or a part of one, and returns its messages with a known role and content.
+// Messages decides whether v is a chat or a part of one, and returns its messages with a known role and content,
+// along with any for which IsUnsupportedItem is true.
 // v may be a list of messages or turns, one of those, or the request or response of an API. Otherwise the result is nil.
 func Messages(v gjson.Result) (messages []gjson.Result) {
 	if v.Type != gjson.JSON {
@@ -177,6 +178,11 @@ var unsupportedItems = strings.Fields(`web_search_call file_search_call computer
 	local_shell_call shell_call apply_patch_call custom_tool_call tool_search_call tool_search
 	mcp_call mcp_list_tools mcp_approval_request mcp_approval_response item_reference compaction`)
 
+// IsUnsupportedItem reports whether item has such a type. It is part of a chat, but makes its row bad.
+func IsUnsupportedItem(item gjson.Result) bool {
+	return slices.Contains(unsupportedItems, strings.TrimSuffix(item.Get("type").Str, "_output"))
+}
+
 // convertResponseItem reads the items without a role of OpenAI's Responses API.
 func convertResponseItem(item gjson.Result) []gjson.Result {
 	id := quote(item.Get("call_id").Str)
@@ -187,7 +193,7 @@ func convertResponseItem(item gjson.Result) []gjson.Result {
 		return []gjson.Result{newMessage(Assistant, `""`, `,"tool_calls":[`+call+"]")}
 	case kind == "function_call_output" && hasMember(item, "output"):
 		return []gjson.Result{newMessage(Tool, item.Get("output").Raw, `,"tool_call_id":`+id)}
-	case slices.Contains(unsupportedItems, strings.TrimSuffix(kind, "_output")):
+	case IsUnsupportedItem(item):
 		return []gjson.Result{item} // the list is still a chat, and appendMessage reports the item
 	case kind == "reasoning" && item.Get("summary").Exists():
 		texts := item.Get("content.#.text").Array()

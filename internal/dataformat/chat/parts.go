@@ -41,6 +41,9 @@ func (c *Conversation) readParts(m *Message, parts gjson.Result) error {
 			content.WriteString(part.Str)
 		case kind == "tool_call" && m.Role == Assistant && text.Exists():
 			calls = append(calls, EmbeddedJSON(text).Raw)
+		case kind == "tool_call" && m.Role == Assistant && callName(part) != "":
+			calls = append(calls, part.Raw)
+			c.correct(traceCorrection)
 		case kind == "tool_use" && m.Role == Assistant:
 			if callName(part) == "" {
 				c.correct(partsCorrection)
@@ -78,7 +81,10 @@ func (c *Conversation) readParts(m *Message, parts gjson.Result) error {
 	return m.addCalls(gjson.Parse("[" + strings.Join(calls, ",") + "]"))
 }
 
-const partsCorrection = "Anthropic's content parts are read"
+const (
+	partsCorrection = "Anthropic's content parts are read"
+	traceCorrection = "the tool_call and tool_result parts of agent traces are read"
+)
 
 func isResultPart(part gjson.Result) bool { return part.Get("type").Str == "tool_result" }
 
@@ -91,6 +97,10 @@ func (c *Conversation) appendResults(m Message, parts gjson.Result) error {
 			continue
 		}
 		content := part.Get("content")
+		if other := firstOf(part, "tool_result", "result", "output"); content.Type == gjson.Null && other.Type != gjson.Null {
+			content = gjson.Parse(asText(other))
+			c.correct(traceCorrection)
+		}
 		result := Message{Role: Tool, Content: content.String(), NoLoss: m.NoLoss}
 		if content.IsArray() {
 			if err := c.readParts(&result, content); err != nil {

@@ -84,6 +84,19 @@ func (c *column) endsWithReply() bool {
 // holdsRequests reports whether the values are messages that include the user's.
 func (c *column) holdsRequests() bool { return c.holdsMessages() && c.isMajority(c.chatShape().asked) }
 
+// holdsReplies reports whether the values are messages that include the assistant's, but not the user's.
+func (c *column) holdsReplies() bool {
+	return c.holdsMessages() && !c.holdsRequests() && !c.isChatSetting() &&
+		c.most(func(v gjson.Result) bool { return slices.ContainsFunc(messagesOf(v), hasRole(chat.Assistant)) })
+}
+
+// mayContinuePrefill reports whether the values are responses of Anthropic's API, whose request may end with the start of the reply.
+func (c *column) mayContinuePrefill() bool {
+	return c.most(func(v gjson.Result) bool {
+		return v.Get("stop_reason").Exists() || v.Get("message.stop_reason").Exists()
+	})
+}
+
 func (c *column) holdsTools() bool { return c.most(chat.AreTools) }
 
 // CanBeChat reports whether a column that ends the prompt needs no answer beside it.
@@ -116,7 +129,7 @@ func (t *Table) guessChat(given Names) (g Guess, found bool) {
 		return other.parent == nil && other.rank(labelNames) >= 0 && other.kind() == words
 	})
 	switch {
-	case reply != nil && (!c.endsWithReply() || reply.holdsMessages()): // a request may end with a prefill
+	case reply != nil && (!c.endsWithReply() || reply.mayContinuePrefill()):
 		g.Answers = []string{reply.path}
 		g.Sure = false
 		g.IsLog = true
@@ -153,6 +166,9 @@ func (t *Table) chatColumns(given Names) (chats []*column) {
 		}
 	}
 	slices.SortStableFunc(chats, func(a, b *column) int { return b.chatShape().answered - a.chatShape().answered })
+	if len(chats) > 1 && slices.ContainsFunc(t.columns, (*column).holdsReplies) { // they answer the chat that is unfinished
+		slices.SortStableFunc(chats, func(a, b *column) int { return a.chatShape().finished - b.chatShape().finished })
+	}
 	return chats
 }
 
@@ -183,10 +199,7 @@ func findReply(c *column, others []*column) *column {
 		return !other.isMetadata() && !other.holdsRequests() && (!c.holdsWholeChats() || other.parent == c.parent && isText(other))
 	}
 	for _, matches := range []func(*column) bool{
-		func(other *column) bool {
-			return other.holdsMessages() && !other.holdsRequests() && !other.isChatSetting() &&
-				other.most(func(v gjson.Result) bool { return slices.ContainsFunc(messagesOf(v), hasRole(chat.Assistant)) })
-		},
+		(*column).holdsReplies,
 		func(other *column) bool { return other.rank(replyNames) >= 0 && isCandidate(other) },
 		func(other *column) bool {
 			asks := strings.HasSuffix(other.name, "_question") // as a judge's target_question does

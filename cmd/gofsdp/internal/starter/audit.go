@@ -16,12 +16,12 @@ import (
 // triedBytes bounds the text on which a command is tried before it is printed.
 const triedBytes = 16 << 20
 
-// tried returns the command that names n with an example of what it trains, or "" if it cannot read the rows.
+// tried returns the command that names n with an example of what it trains, or the reason why it cannot read the rows.
 // If only some rows are bad, the command skips them, and a further line counts them.
-func (c chooser) tried(ctx context.Context, n columns.Names) string {
+func (c chooser) tried(ctx context.Context, n columns.Names) (string, error) {
 	m := c.set.table.Map(n, columns.Use{Rewards: c.generates})
 	if m.Err != nil {
-		return ""
+		return "", m.Err
 	}
 	s := c.set.settings
 	s.Template = data.Template{Each: m.Each, Prompt: m.Prompt, Completion: m.Answer, Chat: true}
@@ -32,9 +32,9 @@ func (c chooser) tried(ctx context.Context, n columns.Names) string {
 	s.EmptyAnswers = c.config.emptyAnswers()
 	_, err := data.Texts(ctx, s)
 	if err == nil {
-		return c.config.command(n) + c.set.table.Preview(m)
+		return c.config.command(n) + c.set.table.Preview(m), nil
 	} else if !strings.Contains(err.Error(), text.SkipAdvice) { // the error has it only where it helps
-		return ""
+		return "", err
 	}
 	s.BadRows = "skip"
 	var skipped string
@@ -44,9 +44,9 @@ func (c chooser) tried(ctx context.Context, n columns.Names) string {
 		}
 	})
 	if err != nil {
-		return ""
+		return "", err
 	}
-	return c.config.command(n, "data.bad_rows=skip") + c.set.table.Preview(m) + skipped
+	return c.config.command(n, "data.bad_rows=skip") + c.set.table.Preview(m) + skipped, nil
 }
 
 // keepLayout returns the command that leaves the rows in their layout.
@@ -79,8 +79,8 @@ func (c chooser) auditChats(ctx context.Context, n columns.Names) error {
 
 // advice returns a purpose with its command, to follow a message, or "" if that command would fail.
 func (c chooser) advice(ctx context.Context, purpose string, n columns.Names) string {
-	command := c.tried(ctx, n)
-	if command == "" {
+	command, err := c.tried(ctx, n)
+	if err != nil {
 		return ""
 	}
 	return "\n" + purpose + ":\n  " + command

@@ -105,18 +105,24 @@ var apiForms = map[string]apiForm{
 		`"instructions":%q`, `"tools":[{"type":"function",` + weighTool + `,"parameters":` + weighSchema + `}]`, "input",
 		`{"object":"response","status":"completed","output":[%s]}`,
 		func(t testTurn) []string {
-			return t.parts(`{"type":"message","role":"`+t.role+`","content":[{"type":"output_text","text":%q}]}`,
+			return t.parts(`{"type":"message","phase":"final_answer","role":"`+t.role+`","content":[{"type":"output_text","text":%q}]}`,
 				`{"type":"reasoning","summary":[{"type":"summary_text","text":%q}]}`,
 				`{"type":"function_call","call_id":"c%[1]d","name":"weigh","arguments":"{\"lot\":%[1]d}"}`,
 				`{"type":"function_call_output","call_id":"c%[1]d","output":"{\"kg\": %[1]d}"}`)
 		},
 	},
 	"Anthropic": {
-		`"system":[{"type":"text","text":%q}]`, `"tools":[{` + weighTool + `,"input_schema":` + weighSchema + `}]`, "messages",
+		`"system":[{"type":"text","text":%q}]`, `"tools":[{` + weighTool + `,"input_schema":` + weighSchema + `,"type":"custom","cache_control":{"type":"ephemeral"}}]`, "messages",
 		`{"type":"succeeded","message":%s}`,
 		partsForm("content", "assistant", `{"type":"text","text":%q}`, `{"type":"thinking","thinking":%q,"signature":"x"}`,
 			`{"type":"tool_use","id":"c%[1]d","name":"weigh","input":{"lot":%[1]d}}`,
 			`{"type":"tool_result","tool_use_id":"c%[1]d","content":"{\"kg\": %[1]d}"}`),
+	},
+	"Azure agents": {
+		`"system":%q`, `"tools":[{` + weighTool + `,"parameters":` + weighSchema + `}]`, "messages", `[%s]`,
+		partsForm("content", "assistant", `{"type":"text","text":%q}`, `{"type":"reasoning","text":%q}`,
+			`{"type":"tool_call","tool_call_id":"c%[1]d","name":"weigh","arguments":{"lot":%[1]d}}`,
+			`{"type":"tool_result","tool_result":{"kg":%d}}`),
 	},
 	"Gemini": {
 		`"systemInstruction":{"role":"system","parts":[{"text":%q}]}`,
@@ -239,6 +245,7 @@ func TestChatFormsGiveTheSameTokensAndMasks(t *testing.T) {
 		{`{"history":[%s],"system":%q}`, `[%[1]q,%[2]q]`},
 		{`{"turns":[%s],"system":%q}`, `{"speaker":"USER","utterance":%[1]q},{"speaker":"SYSTEM","utterance":%[2]q}`},
 		{`{"messages":[%s],"system":%q}`, `{"sender":"customer","text":%[1]q},{"sender":"agent","text":%[2]q}`},
+		{`{"lesson":[%s],"system":%q}`, `{"user":"student","text":%[1]q},{"user":"tutor","text":%[2]q}`},
 		{`{"log":[%s],"system":%q}`, `{"type":"human","data":{"type":"human","content":%[1]q}},{"type":"ai","content":%[2]q}`},
 		{`[{"role":"system","content":%[2]q},%[1]s]`, `{"role":"user","content":%[1]q},{"role":"assistant","content":%[2]q}`},
 	} {
@@ -336,5 +343,37 @@ func TestQuestionBesideChatIsNoReply(t *testing.T) {
 	})
 	if out := runInit(t, Options{}); out.examples != 24 || strings.Contains(out.messages, "--answer-column target_question") {
 		t.Errorf("%d examples, and:\n%s", out.examples, out.messages)
+	}
+}
+
+func TestAPILogs(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", callsTemplate)
+	const (
+		ask     = `{"role":"user","content":"Lot %d?"}`
+		reply   = `{"role":"assistant","content":"Figs."}`
+		request = `"request":{"messages":[` + ask + `]}`
+	)
+	for _, c := range []struct{ row, want string }{
+		{`"request":{"messages":[` + ask + `,{"role":"assistant","content":"It has"}]},` +
+			`"response":{"role":"assistant","content":" figs.","stop_reason":"end_turn"}`, "It has figs.<|im_end|>"},
+		{request + `,"response":{"output":[{"type":"web_search_call","id":"w"},` + reply + `]}`, `an item of type "web_search_call" is not`},
+		{request + `,"response":{"choices":[{"message":` + reply + `,"finish_reason":"content_filter"}]}`, "as cut off"},
+		{request + `,"result":{"type":"succeeded","message":{"role":"assistant","content":"Fi","stop_reason":"max_tokens"}}`, "as cut off"},
+		{`"request":{"model":"m","input":"Lot %d?","previous_response_id":"r"},"response":{"output":[` + reply + `]}`, "only by an id"},
+		{`"messages":[` + ask + `,{"role":"function","name":"f","content":null},` + reply + `]`, "|tool |"},
+		{`"messages":[` + ask + `,{"role":"assistant","tool_calls":[{"type":"custom","custom":{"name":"f","input":"x"}}]}]`, `of type "custom"`},
+		{`"a":[{"role":"user","content":"Hi"},` + reply + `],"b":[` + ask + `],"c":[` + reply + `]`, "user Lot 0?|"},
+		{`"custom_id":"a","params":{"messages":[` + ask + `]}`, "in separate files"},
+		{`"custom_id":"a%d","response":{"body":{"choices":[{"message":` + reply + `}]}}`, "in separate files"},
+	} {
+		writeFile(t, "rows.jsonl", repeatRow("{"+c.row+"}", 8))
+		out := runInit(t, Options{})
+		if out.stopped && out.commands != nil && !strings.Contains(out.messages, columnPlaceholder) {
+			out = runInit(t, out.commands[0])
+		}
+		if got := out.messages + out.first; !strings.Contains(got, c.want) {
+			t.Errorf("%s: want %q in:\n%s", c.row, c.want, got)
+		}
 	}
 }

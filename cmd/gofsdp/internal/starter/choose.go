@@ -218,10 +218,11 @@ const columnPlaceholder = "COLUMN"
 func (c chooser) undecidedError(ctx context.Context, g columns.Guess) error {
 	n, optional := g.Names, g.Doubtful
 	var advice string
+	var failure error
 	if c.isComplete(n) {
 		needed := c.set.table.Audit(n).Needed
 		n, optional = c.set.table.With(n, needed), slices.Concat(optional, needed)
-		advice = c.tried(ctx, n)
+		advice, failure = c.tried(ctx, n)
 	}
 	if advice != "" {
 		advice = "name them; this is a guess, and --instruction TEXT can add what the model is asked to do:\n  " + advice
@@ -246,6 +247,9 @@ func (c chooser) undecidedError(ctx context.Context, g columns.Guess) error {
 			n.Answers = []string{columnPlaceholder}
 		}
 		advice = "name them in place of " + columnPlaceholder + ":\n  " + c.config.command(n)
+		if failure != nil && g.IsLog {
+			advice = fmt.Sprintf("the rows look like requests with their replies, but cannot be read as such: %v\n%s", failure, advice)
+		}
 		if c.set.table.IsHalfOfBatch() {
 			advice = `a batch has its requests and its results in separate files; merge the rows that have the same "custom_id", and repeat init`
 		}

@@ -113,6 +113,9 @@ func (c *Config) checkColumnFlags() error {
 		return errors.New("--preference-column: needs the two replies in --answer-column and --rejected-column")
 	}
 	for i, answer := range n.Answers {
+		if answer == columnPlaceholder { // readSets reports it, with the columns
+			continue
+		}
 		if answer == n.Rejected || answer == n.Preference || slices.Contains(n.Prompt, answer) || slices.Contains(n.Answers[:i], answer) {
 			return fmt.Errorf("--answer-column: %.40q is also named by another flag; give each column one role", answer)
 		}

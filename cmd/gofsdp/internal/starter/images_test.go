@@ -73,7 +73,7 @@ func TestImages(t *testing.T) {
 
 	writeFile(t, "other/rows.jsonl", repeatRow(strings.Replace(tagged, "<image>", "", 1), 40))
 	_, err = New(t.Context(), Options{Model: "model", Data: []string{"other/rows.jsonl"}}, t.Logf)
-	if !regexp.MustCompile(`(?s)no image can be read.*rows.jsonl:1: column "images": .*0.png.* --set data.images.root=set$`).MatchString(fmt.Sprint(err)) {
+	if !regexp.MustCompile(`(?s)no image can be read.*rows.jsonl:1: column "images": .*0.png.* --set data.images.root=set\n    prompt: "Q"\n    answer: "0"$`).MatchString(fmt.Sprint(err)) {
 		t.Errorf("for images outside the data's folder, got: %v", err)
 	}
 
