@@ -46,7 +46,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--steps", type=int, default=0, help="timed steps per round; 0 is each row's default")
     add("--micro-batches", type=int, default=0, help="of a PyTorch step to time; 0 times all")
     add("--compile", choices=["auto", "on", "off"], default="auto", help="torch.compile; auto tries both")
-    add("--peers", nargs="+", choices=epoch.PEERS, default=epoch.DEFAULT_PEERS, help="of lora-chats and free-text")
+    add("--peers", nargs="+", choices=epoch.PEERS, help="of lora-chats and free-text, in place of each row's own")
     add("--gsm8k", type=Path, default=ROOT / ".cache/gsm8k", help="directory with GSM8K's train.jsonl and test.jsonl")
     add("--free-text-rows", type=int, default=64, help="training rows of free-text")
     add("--llama-cpp", type=Path, help="directory with llama.cpp's build and the GGUF files, for the generation rows")

@@ -20,13 +20,16 @@ HELD_OUT_ROWS = 16
 PEERS: dict[str, Record] = {
     "unsloth-eager": {"library": "unsloth", "compiled": False},
     "unsloth-compiled": {"library": "unsloth", "compiled": True},
-    "unsloth-halves": {"library": "unsloth", "compiled": True, "accumulation": 2},
     "unsloth-singles": {"library": "unsloth", "compiled": True, "accumulation": 8},
     "unsloth-padded": {"library": "unsloth", "compiled": True, "accumulation": 4, "padding_free": False},
     "peft-eager": {"library": "peft", "compiled": False},
     "peft-compiled": {"library": "peft", "compiled": True},
 }
-DEFAULT_PEERS = ["unsloth-eager", "unsloth-compiled", "peft-compiled"]
+# By data. Compiled Unsloth computes the masked attention between packed examples, so long steps are faster padded.
+DEFAULT_PEERS = {
+    "few-chats": ["unsloth-eager", "unsloth-compiled", "peft-compiled"],
+    "free-text": ["unsloth-eager", "unsloth-padded", "peft-compiled"],
+}
 
 
 def start_peer(harness: Harness, name: str, task: Record, cleanup: ExitStack) -> PausedRun:
@@ -83,7 +86,7 @@ def measure(harness: Harness, form: str, train: list[Record], held_out: list[Rec
         ours = harness.read_run(runs["gofsdp"].directory)
         task = {"model": ours.record["model"]["weights_dir"], "threads": ours.record["threads"], "settings": ours.settings}
         task |= {"train": train, "held_out": held_out}
-        runs |= {name: start_peer(harness, name, task, cleanup) for name in args.peers}
+        runs |= {name: start_peer(harness, name, task, cleanup) for name in args.peers or DEFAULT_PEERS[form]}
         seconds = time_to_end(runs)
         return {name: summarize(run, seconds[name], args.rounds) for name, run in runs.items()}
 
