@@ -19,7 +19,10 @@ GOFLAGS := $(DEFAULT_GOFLAGS) $(filter-out $(DEFAULT_GOFLAGS),$(shell go env GOF
 export GOFLAGS
 
 # The compiler and the linters otherwise spend much of their time collecting garbage. Runs and benchmarks keep Go's default.
-build build-linux build-sim cross cross-build tools lint-packages lint-deadcode api-check: export GOGC ?= 300
+# A build collects only near a soft limit for each process. The linters' heaps would exceed it.
+build build-linux build-sim: export GOGC ?= off
+build build-linux build-sim: export GOMEMLIMIT ?= 1GiB
+cross cross-build tools lint-packages lint-deadcode api-check: export GOGC ?= 300
 
 # Enable cgo explicitly: without a C compiler, Go would silently build the slow reference kernels.
 CGO_ENABLED ?= 1
