@@ -60,7 +60,8 @@ func (o *object) checkAuth() {
 	mode := lookup(o.node, strings.Split(at+".mode", ".")...).Value
 	o.checkChoice(at+".mode", mode, "token", "disabled")
 	if v, err := version.ParseGeneric(o.cluster.RayVersion); mode == "token" && (err != nil || v.LessThan(version.MustParseGeneric(minimum))) {
-		o.fail(rule, at, fmt.Sprintf("token authentication needs Ray %s or later, but rayVersion is %q", minimum, o.cluster.RayVersion), "use a newer image and rayVersion, or a NetworkPolicy instead")
+		o.fail(rule, at, fmt.Sprintf("token authentication needs Ray %s or later, but rayVersion is %q", minimum, o.cluster.RayVersion),
+			"use a newer image and rayVersion", "use a NetworkPolicy instead")
 	}
 }
 

@@ -97,12 +97,12 @@ func (o *object) checkInstance(g group, w *Workload) {
 	} {
 		if n := int(requested(r.name)); n > r.has {
 			o.report(errorIf(selected != "" && r.certain), rule, g.limitPath(r.name),
-				fmt.Sprintf("%s requests %s, but %s has %d", g.name, text.Count(n, r.unit), i.Name, r.has), r.fix+", or choose a larger instance type")
+				fmt.Sprintf("%s requests %s, but %s has %d", g.name, text.Count(n, r.unit), i.Name, r.has), r.fix, "choose a larger instance type")
 		}
 	}
 	if request, has := requested(corev1.ResourceMemory), int64(i.MemoryGiB)<<30; request > has*allocatablePercent/100 {
 		o.report(errorIf(selected != "" && request >= has), rule, g.limitPath(corev1.ResourceMemory),
 			fmt.Sprintf("%s requests %s of memory, but pods get only about %d%% of the %s of %s", g.name, text.Bytes(request), allocatablePercent, text.Bytes(has), i.Name),
-			"request less, or choose a larger instance type")
+			"request less", "choose a larger instance type")
 	}
 }

@@ -37,15 +37,34 @@ func storageName(w Workload, o Options) string {
 	return "the claim " + o.VolumeClaim
 }
 
+// releaseAdvice is the end of a warning about a cluster that is kept after the job.
+func releaseAdvice(w Workload, o Options) string {
+	const goal = "; to free the workers when the job ends"
+	remedies := text.Remedies("put the results on --volume-claim or s3://", "pass --release-workers, which needs KubeRay 1.6")
+	var omit string
+	switch {
+	case o.RayCluster != "":
+		omit = ", omit --ray-cluster"
+	case o.KeepCluster:
+		omit = ", omit --keep-cluster"
+	default:
+		return goal + remedies
+	}
+	if o.durable(w) || o.ReleaseWorkers {
+		return goal + omit
+	}
+	return goal + omit + " and" + remedies
+}
+
 func storageWarnings(w Workload, o Options) (warnings []string) {
 	if isS3(w.StoragePath) && o.ServiceAccount == "" && o.RayCluster == "" {
 		warnings = append(warnings, "the pods need credentials for run.storage_path; pass --service-account with an IAM role that can write there")
 	}
 	if o.ActiveDeadline > 0 && o.lifetime(w) == keepCluster && !o.Attended {
-		warnings = append(warnings, "at --active-deadline KubeRay fails the RayJob but does not stop the training, because the cluster is kept; to free the GPUs then, without --keep-cluster or --ray-cluster:\n  - pass --release-workers\n  - or put the results on --volume-claim or s3://")
+		warnings = append(warnings, "at --active-deadline KubeRay fails the RayJob but does not stop the training, because the cluster is kept"+releaseAdvice(w, o))
 	}
 	cost := "the cluster keeps running, and costing money, until you delete the RayJob"
-	fix := "; with --volume-claim it shuts down by itself, and on KubeRay 1.6 --release-workers frees the workers"
+	fix := releaseAdvice(w, o)
 	if o.lifetime(w) == deleteWorkers {
 		cost, fix = "the head keeps running, and costing money, until you delete the RayJob", ""
 	}

@@ -143,6 +143,25 @@ func TestLintResultsWithoutConfig(t *testing.T) {
 	}
 }
 
+func TestLintListsAlternativeFixes(t *testing.T) {
+	for _, c := range []struct{ from, to, fix, text string }{
+		{"eth0", "lo", "set it to eth0", "\n  fix: set it to eth0\n"},
+		{
+			`"4"`, `"8"`, `set num-gpus to "4", or change the nvidia.com/gpu limit`,
+			"\n  fix:\n    - set num-gpus to \"4\"\n    - or change the nvidia.com/gpu limit\n",
+		},
+		{
+			"2.58.0", `"2\e"`, "set rayVersion to 2.58.0, or pin an image with Ray 2\x1b",
+			`    - or "pin an image with Ray 2\x1b"`,
+		},
+	} {
+		r := Lint([]byte(strings.ReplaceAll(validJob, c.from, c.to)), LintOptions{Workload: &lintWorkload})
+		if text := r.Text("job.yaml"); len(r.Findings) != 1 || r.Findings[0].Fix != c.fix || !strings.Contains(text, c.text) {
+			t.Errorf("got %+v, want the fix %q, and %q in:\n%s", r.Findings, c.fix, c.text, text)
+		}
+	}
+}
+
 func FuzzLint(f *testing.F) {
 	f.Add(validJob)
 	for line := range strings.Lines(startableJob) { // each field missing in turn

@@ -77,7 +77,7 @@ func (o *object) checkImages(groups []group) {
 		switch actual := rayVersionOf(image); {
 		case actual != "" && declared != "" && actual != declared:
 			o.fail("ray-version", at, fmt.Sprintf("rayVersion is %s, but %s has Ray %s", declared, image, actual),
-				fmt.Sprintf("set rayVersion to %s, or pin an image with Ray %s", actual, declared))
+				"set rayVersion to "+actual, "pin an image with Ray "+declared)
 		case !g.head && headImage != "":
 			o.warn("ray-version", g.field("image"), g.name+" and the head use different images, and Ray needs identical Ray and Python versions", "use one image for all pods")
 		}
@@ -98,7 +98,7 @@ func (o *object) checkNumGPUs(g group) {
 	}
 	if n, err := strconv.ParseInt(value, 10, 64); err != nil || n != g.gpus() {
 		o.fail("num-gpus", g.path+".rayStartParams.num-gpus", fmt.Sprintf("num-gpus of %s is %q, but its GPU limit is %d", g.name, value, g.gpus()),
-			fmt.Sprintf("set num-gpus to \"%d\", or change the %s limit", g.gpus(), gpuResource))
+			fmt.Sprintf("set num-gpus to \"%d\"", g.gpus()), fmt.Sprintf("change the %s limit", gpuResource))
 	}
 }
 
@@ -170,11 +170,11 @@ func (o *object) checkEFA(g group, w *Workload) {
 		if required {
 			reason = g.name + " has no EFA adapter, but scaling.nccl.require is efa"
 		}
-		fix := fmt.Sprintf("add %s: %d to its limits and requests", efaResource, share)
+		fixes := []string{fmt.Sprintf("add %s: %d to its limits and requests", efaResource, share)}
 		if share == 0 {
-			fix = "use one node with more GPUs, or an instance type with EFA, which " + instance.Name + " lacks"
+			fixes = []string{"use one node with more GPUs", "use an instance type with EFA, which " + instance.Name + " lacks"}
 		}
-		o.report(errorIf(required || provider == "efa"), "efa-resource", g.limitPath(efaResource), reason, fix)
+		o.report(errorIf(required || provider == "efa"), "efa-resource", g.limitPath(efaResource), reason, fixes...)
 		return
 	}
 	if n := int(g.limit(efaResource)); known && n > 0 && n < instance.EFA {

@@ -98,7 +98,7 @@ func (o *object) checkSubmissionMode() {
 			o.fail(rule, "spec.backoffLimit", "InteractiveMode does not support retries", "remove backoffLimit")
 		}
 		if o.meta.Labels[queueLabel] != "" {
-			o.fail(rule, at, "Kueue's preemption deletes the cluster and the submitted job, and in InteractiveMode nothing submits it again", "use HTTPMode with an entrypoint, or remove the queue label")
+			o.fail(rule, at, "Kueue's preemption deletes the cluster and the submitted job, and in InteractiveMode nothing submits it again", "use HTTPMode with an entrypoint", "remove the queue label")
 		}
 	case sidecarMode:
 		o.warn(rule, at, "SidecarMode needs KubeRay 1.5; version 1.4 never submits the job", "use HTTPMode unless your operator is newer")
@@ -144,7 +144,7 @@ func (o *object) checkEntrypoint() {
 		o.fail(rule, at, "the entrypoint has an unclosed quote or a trailing backslash", "close the quote or remove the backslash")
 	case special != "" && pasted:
 		o.fail(rule, at, fmt.Sprintf("%s pastes the entrypoint into a shell, so %q takes effect in the submitter pod instead of the job", mode, special),
-			"use one plain command, or submissionMode: HTTPMode")
+			"use one plain command", "set submissionMode: HTTPMode")
 	case special != "":
 		o.warn(rule, at, fmt.Sprintf("the head's shell interprets %q in the entrypoint", special), "put it in single quotes if it is meant as text")
 	}
@@ -196,7 +196,7 @@ func (o *object) checkShutdown() {
 		{"ttlSecondsAfterFinished", "spec.ttlSecondsAfterFinished", o.job.TTLSecondsAfterFinished > 0},
 	} {
 		if s.set && !o.job.ShutdownAfterJobFinishes {
-			o.fail("shutdown", s.at, s.name+" requires shutdownAfterJobFinishes", "store the results on a volume claim and set shutdownAfterJobFinishes: true, or remove "+s.name)
+			o.fail("shutdown", s.at, s.name+" requires shutdownAfterJobFinishes", "store the results on a volume claim and set shutdownAfterJobFinishes: true", "remove "+s.name)
 		}
 	}
 }
@@ -208,15 +208,17 @@ func (o *object) checkResults(w *Workload) {
 	}
 	// The launcher runs on the head and collects the results there.
 	head := o.groups()[0]
-	at, fix := "spec."+field, "write the results to s3:// or a volume claim that all pods mount, or remove "+field
+	at := "spec." + field
+	fixes := []string{"write the results to s3:// or a volume claim that all pods mount", "remove " + field}
 	switch {
 	case w != nil:
 		if !head.durable(w.StoragePath) {
-			o.fail("results", at, fmt.Sprintf("%s deletes the results: run.storage_path %q is not on a persistent volume of the head", field, w.StoragePath), fix)
+			o.fail("results", at, fmt.Sprintf("%s deletes the results: run.storage_path %q is not on a persistent volume of the head", field, w.StoragePath), fixes...)
 		}
 	case !slices.ContainsFunc(head.container.VolumeMounts, func(m corev1.VolumeMount) bool { return head.durable(m.MountPath) }):
+		fixes = append(fixes, "pass --config if the results already go to S3")
 		// Another program may upload its results itself.
-		o.report(errorIf(strings.Contains(o.job.Entrypoint, "gofsdp")), "results", at, field+" deletes the cluster, and the head has no persistent volume for results", fix+"; pass --config if they go to S3")
+		o.report(errorIf(strings.Contains(o.job.Entrypoint, "gofsdp")), "results", at, field+" deletes the cluster, and the head has no persistent volume for results", fixes...)
 	case strings.Contains(o.job.Entrypoint, "gofsdp"):
 		o.warn("results", at, field+" deletes the results unless run.storage_path is on the persistent volume", "pass --config to check it")
 	}

@@ -123,7 +123,7 @@ func (o *object) checkDisk(head group, w Workload) {
 		if limit != nil && isTiny(*limit, w.ResultBytes) && !isTiny(*limit, minSize) {
 			o.report(errorIf(isTiny(*limit, w.ExportBytes)), "disk", at,
 				fmt.Sprintf("the head is evicted when it has written %s, and the results need up to %s", byteSize(*limit), text.Bytes(w.ResultBytes)),
-				"raise or remove the limit, or write the results to s3:// or a volume claim")
+				"raise or remove the limit", "write the results to s3:// or a volume claim")
 		}
 	}
 }

@@ -83,7 +83,7 @@ func (o *object) checkMemory(g group, w Workload) {
 		return // checkRayFits reports it
 	}
 	if w.HostMemory == 0 && (limit == 0 || limit > provenance.RayMemory) {
-		o.warn("memory", at, "memory was not checked, because the model's config.json is not on this machine", "run gofsdp plan on the config first, or check where the model is stored")
+		o.warn("memory", at, "memory was not checked, because the model's config.json is not on this machine", "run gofsdp plan on the config first", "check where the model is stored")
 		return
 	}
 	h, selected := w.hardware(g.pod.NodeSelector)
@@ -101,7 +101,7 @@ func (o *object) checkMemory(g group, w Workload) {
 	case need >= threshold: // envFrom may move the threshold
 		o.report(errorIf(len(g.container.EnvFrom) == 0), "memory", at,
 			fmt.Sprintf("Ray kills jobs at %s of the %s of %s, but %s", text.Bytes(threshold), text.Bytes(limit), g.name, podNeed),
-			fmt.Sprintf("set %s=0, or raise the worker memory to at least %dGi", provenance.RayMonitorVariable, g.leastMemoryGiB(need)))
+			"set "+provenance.RayMonitorVariable+"=0", fmt.Sprintf("raise the worker memory to at least %dGi", g.leastMemoryGiB(need)))
 	}
 	instance := h.Name
 	if !selected {
@@ -112,11 +112,11 @@ func (o *object) checkMemory(g group, w Workload) {
 	case h.GPUMemory > 0 && gpuNeed > h.GPUMemory:
 		o.report(errorIf(selected), "memory", g.limitPath(gpuResource),
 			fmt.Sprintf("each rank needs %s of GPU memory, but a GPU of %s has %s", text.Bytes(gpuNeed), instance, text.Bytes(h.GPUMemory)),
-			"run gofsdp plan --hardware for settings that fit, use more ranks, or select larger GPUs"+selectBy+w.lengthAdvice(h))
+			w.memoryFixes(h, "use more ranks", "select larger GPUs"+selectBy)...)
 	case w.GPU && h.HostMemory > 0 && need > h.HostMemory:
 		o.report(errorIf(selected), "memory", at,
 			fmt.Sprintf("%s of RAM with the offloaded state, but %s has %s", podNeed, instance, text.Bytes(h.HostMemory)),
-			"use more nodes or train.lora, or select larger nodes"+selectBy+w.lengthAdvice(h))
+			w.memoryFixes(h, "use more nodes", "select larger nodes"+selectBy)...)
 	}
 }
 
@@ -126,12 +126,13 @@ func (g group) leastMemoryGiB(need int64) int64 {
 	return int64(sort.Search(maxGiB, func(gib int) bool { return provenance.RayKillThreshold(g.getenv, int64(gib)<<30) > need }))
 }
 
-// lengthAdvice is the end of the remedy for a run that does not fit on such a node.
-func (w Workload) lengthAdvice(h Hardware) string {
+// memoryFixes returns the fixes for a run that does not fit on such a node, given those that change the hardware.
+func (w Workload) memoryFixes(h Hardware, hardwareFixes ...string) []string {
+	fixes := append([]string{"run gofsdp plan --hardware for settings that fit"}, hardwareFixes...)
 	if w.LongestSequence != nil {
 		if longest := w.LongestSequence(h); longest > 0 {
-			return fmt.Sprintf("; the longest data.sequence_length that fits is %d, which data.max_sequence_length must not exceed either", longest)
+			fixes = append(fixes, fmt.Sprintf("shorten the sequences: the longest data.sequence_length that fits is %d, which data.max_sequence_length must not exceed either", longest))
 		}
 	}
-	return ""
+	return fixes
 }

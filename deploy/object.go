@@ -63,20 +63,23 @@ func findObjects(n *yaml.Node) []*object {
 
 func (o *object) String() string { return o.kind + "/" + o.meta.Name }
 
-func (o *object) fail(rule, path, reason, fix string) {
-	o.report(SeverityError, rule, path, reason, fix)
+func (o *object) fail(rule, path, reason string, fixes ...string) {
+	o.report(SeverityError, rule, path, reason, fixes...)
 }
 
-func (o *object) warn(rule, path, reason, fix string) {
-	o.report(SeverityWarning, rule, path, reason, fix)
+func (o *object) warn(rule, path, reason string, fixes ...string) {
+	o.report(SeverityWarning, rule, path, reason, fixes...)
 }
 
 // report adds a finding at a field, or at its closest ancestor if the field is absent.
-func (o *object) report(severity Severity, rule, path, reason, fix string) {
+// There must be at least one fix; several are alternatives.
+func (o *object) report(severity Severity, rule, path, reason string, fixes ...string) {
 	for path != "" && o.lines[path] == 0 {
 		path = path[:max(0, strings.LastIndexAny(path, ".["))]
 	}
-	o.findings = append(o.findings, Finding{Line: o.lines[path], Severity: severity, Rule: rule, Reason: reason, Fix: fix})
+	f := Finding{Line: o.lines[path], Severity: severity, Rule: rule, Reason: reason}
+	f.setFixes(fixes)
+	o.findings = append(o.findings, f)
 }
 
 // A group is the head or one worker group of a cluster.

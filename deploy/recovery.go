@@ -95,14 +95,14 @@ func (o *object) checkRetries(w *Workload) {
 	}
 	switch durable := o.groups()[0].durable(w.StoragePath); {
 	case o.job.BackoffLimit == nil && durable && w.Checkpoints:
-		o.warn(rule, at, "without backoffLimit, the job fails if its head pod is evicted", "set backoffLimit and run.name, or backoffLimit: 0 for no retries")
+		o.warn(rule, at, "without backoffLimit, the job fails if its head pod is evicted", "set backoffLimit and run.name", "set backoffLimit: 0 for no retries")
 	case valueOr(o.job.BackoffLimit, 0) == 0:
 	case !durable:
 		o.warn(rule, at, fmt.Sprintf("a retry starts from step 0: run.storage_path %q is deleted with the cluster", w.StoragePath), "use s3:// or a volume claim that all pods mount")
 	case w.RunName == "":
 		o.warn(rule, at, "a retry starts a new run from step 0, because the run has no name", "set run.name")
 	case !w.Checkpoints:
-		o.warn(rule, at, "a retry cannot resume, because run.checkpoint.every is off", "turn checkpoints on, or remove backoffLimit")
+		o.warn(rule, at, "a retry cannot resume, because run.checkpoint.every is off", "turn checkpoints on", "remove backoffLimit")
 	}
 }
 

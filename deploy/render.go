@@ -79,11 +79,11 @@ func Render(w Workload, o Options) (Manifest, error) {
 	}
 	var errs []error
 	for _, f := range Lint(m.YAML, LintOptions{Workload: &w}).Findings {
-		message := f.Reason + "; " + f.Fix
+		inlineFix := "; " + f.Fix
 		if f.Severity == SeverityError {
-			errs = append(errs, errors.New(message))
+			errs = append(errs, errors.New(f.Reason+inlineFix))
 		} else {
-			m.Warnings = append(m.Warnings, message)
+			m.Warnings = append(m.Warnings, f.Reason+cmp.Or(f.fixList, inlineFix))
 		}
 	}
 	if len(errs) > 0 {

@@ -119,6 +119,21 @@ func TestRenderDeletesClusterOnlyWithDurableResults(t *testing.T) {
 	}
 }
 
+func TestReleaseAdviceNamesOnlyNeededChanges(t *testing.T) {
+	const list = ":\n  - put the results on --volume-claim or s3://\n  - or pass --release-workers, which needs KubeRay 1.6"
+	for want, o := range map[string]Options{
+		list:                               {},
+		", omit --keep-cluster":            {KeepCluster: true, VolumeClaim: "v"},
+		", omit --keep-cluster and" + list: {KeepCluster: true},
+		", omit --ray-cluster and" + list:  {RayCluster: "c"},
+	} {
+		w := Workload{StoragePath: o.StoragePath("runs")}
+		if got := releaseAdvice(w, o); !strings.HasSuffix(got, "the job ends"+want) {
+			t.Errorf("got %q, want it to end in %q", got, want)
+		}
+	}
+}
+
 func TestRenderReleasesWorkersAndKeepsUnstoredResults(t *testing.T) {
 	const workers, cluster, shutdown, headKept = "policy: DeleteWorkers", "policy: DeleteCluster", "shutdownAfterJobFinishes: true", "GOFSDP_HEAD_KEPT"
 	digest := regexp.MustCompile(`gofsdp-manifest-digest: .*`)

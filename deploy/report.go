@@ -27,7 +27,26 @@ type Finding struct {
 	Severity Severity `json:"severity"`
 	Rule     string   `json:"rule"`
 	Reason   string   `json:"reason"`
-	Fix      string   `json:"fix"`
+	Fix      string   `json:"fix"` // one line, even if it has alternatives
+
+	// fixList has the alternatives in Fix as text.Remedies lists them, or is empty for a single fix.
+	// It is a string so that findings stay comparable.
+	fixList string
+}
+
+// setFixes sets one fix, or several alternatives.
+func (f *Finding) setFixes(fixes []string) {
+	if len(fixes) == 1 {
+		f.Fix = fixes[0]
+		return
+	}
+	last := len(fixes) - 1
+	f.Fix = strings.Join(fixes[:last], ", ") + ", or " + fixes[last]
+	var lines []string
+	for _, fix := range fixes {
+		lines = append(lines, printable(fix))
+	}
+	f.fixList = text.Remedies(lines...)
 }
 
 // A Difference is a setting that differs from AWS's published Ray Train example. An
@@ -70,7 +89,12 @@ func (r Report) Text(file string) string {
 		out.WriteByte('\n')
 	}
 	for _, f := range r.Findings {
-		fmt.Fprintf(&out, "%s:%d: %s: %s [%s]\n  fix: %s\n", file, f.Line, f.Severity, printable(f.Reason), f.Rule, printable(f.Fix))
+		fmt.Fprintf(&out, "%s:%d: %s: %s [%s]\n", file, f.Line, f.Severity, printable(f.Reason), f.Rule)
+		if f.fixList == "" {
+			fmt.Fprintf(&out, "  fix: %s\n", printable(f.Fix))
+		} else {
+			fmt.Fprintf(&out, "  fix%s\n", strings.ReplaceAll(f.fixList, "\n", "\n  "))
+		}
 	}
 	fmt.Fprintf(&out, "%s: %s, %s\n", file, text.Count(r.Errors(), "error"), text.Count(len(r.Findings)-r.Errors(), "warning"))
 	return out.String()

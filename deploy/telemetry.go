@@ -73,6 +73,6 @@ func addDigest(job *rayv1.RayJob, w Workload, o Options) error {
 func (o *object) checkImageVariable(g group) {
 	if value, at := g.env(provenance.ImageVariable); value != "" && value != g.container.Image {
 		o.warn("image-tag", at, fmt.Sprintf("%s of %s differs from its image, so run.json may name the wrong one", provenance.ImageVariable, g.name),
-			"render again with --image, or update the variable")
+			"render again with --image", "update the variable")
 	}
 }

@@ -93,7 +93,7 @@ func TestInstanceTypeMismatches(t *testing.T) {
 		want               string
 	}{
 		{"g6.xlarge", "scaling.num_workers=4 scaling.nodes=1", deploy.Options{}, `^error: .*4 GPUs, but g6.xlarge has 1`},
-		{"", "scaling.hardware=g6.12xlarge scaling.num_workers=8 scaling.nodes=1", deploy.Options{}, `(?s)^warning: .*8 GPUs, but g6.12xlarge has 4`},
+		{"", "scaling.hardware=g6.12xlarge scaling.num_workers=8 scaling.nodes=1", deploy.Options{}, `(?s)^warning: .*8 GPUs, but g6.12xlarge has 4:\n  - use fewer ranks per node\n  - or choose a larger`},
 		{"g6.xlarge", "", deploy.Options{WorkerCPU: "10"}, `^error: .*10 CPUs, but g6.xlarge has 4`},
 		{"g6.xlarge", "", deploy.Options{WorkerMemory: "15Gi"}, `(?s)^warning: .*only about 88% of the 16 GiB`},
 		{"g6.xlarge", "", deploy.Options{WorkerMemory: "40Gi"}, `^error: .*40 GiB of memory`},
