@@ -55,8 +55,10 @@ type Check struct {
 	Name    string  `json:"name"`
 	Verdict Verdict `json:"verdict"`
 	Found   string  `json:"found"`
-	Remedy  string  `json:"remedy,omitempty"` // the problem and its fix; empty if no action is needed
+	Remedy  string  `json:"remedy,omitempty"` // the problem and its fix, on one line; empty if no action is needed
 	Blocks  bool    `json:"blocks"`           // whether this finding prevents the requested run
+
+	remedyLines string // Remedy with the line breaks of the text report; empty if it has none
 }
 
 // Check compares the machine with a run's requirements.
@@ -70,6 +72,9 @@ func (m Machine) Check(n Needs) Report {
 	r.checkGPUs()
 	r.checkNetwork()
 	r.checkSettings()
+	for i := range r.Checks {
+		r.Checks[i].inlineRemedy()
+	}
 	r.Met = r.Problem() == nil
 	return r
 }
@@ -207,28 +212,28 @@ func (r *Report) checkLimits() {
 	if shm, known := r.Shm.Get(); !known {
 		c := r.add(group, "/dev/shm", Missing, "unknown: "+r.Shm.Reason(), "")
 		if r.multiGPU() {
-			c.Remedy = shmRemedy
+			c.Remedy = r.shmRemedy()
 		}
 	} else {
 		c := r.add(group, "/dev/shm", OK, fmt.Sprintf("%s, %s free", text.Bytes(shm.Size), text.Bytes(shm.Free)), "")
 		if r.multiGPU() && shm.Free < minShmBytes {
-			c.Verdict, c.Remedy = Remedy, shmRemedy
+			c.Verdict, c.Remedy = Remedy, r.shmRemedy()
 		}
 	}
 
 	locked := r.limit(group, "locked memory", r.Locked, text.Bytes)
 	if l, known := r.Locked.Get(); known && l.Soft != Unlimited && r.hasEFA() {
 		locked.Verdict = Remedy
-		locked.Remedy = "EFA needs locked memory; use ulimit -l unlimited, docker run --ulimit memlock=-1, or LimitMEMLOCK=infinity for the Kubernetes container runtime"
+		locked.Remedy = "EFA needs locked memory" + r.limitRemedies(l.Hard == Unlimited, "-l unlimited", "memlock=-1", "LimitMEMLOCK=infinity")
 	}
 	files := r.limit(group, "open files", r.OpenFiles, func(n int64) string { return fmt.Sprint(n) })
 	if l, known := r.OpenFiles.Get(); known && l.Soft != Unlimited && l.Soft < minOpenFiles {
 		files.Verdict = Remedy
-		files.Remedy = fmt.Sprintf("sockets and weight files may need %d descriptors; use ulimit -n %d, or docker run --ulimit nofile=%d", minOpenFiles, minOpenFiles, minOpenFiles)
+		n := fmt.Sprint(minOpenFiles)
+		files.Remedy = "sockets and weight files may need " + n + " descriptors" +
+			r.limitRemedies(l.Hard == Unlimited || l.Hard >= minOpenFiles, "-n "+n, "nofile="+n, "LimitNOFILE="+n)
 	}
 }
-
-const shmRemedy = "NCCL uses up to 9.2 MiB of /dev/shm per channel and direction; use docker run --shm-size=8g, or in Kubernetes mount an emptyDir with medium Memory at /dev/shm"
 
 func (r *Report) limit(group, name string, v record.Value[Limit], format func(int64) string) *Check {
 	l, known := v.Get()

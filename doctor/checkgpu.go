@@ -45,7 +45,8 @@ func (r *Report) checkGPUs() {
 			c.Verdict, c.Remedy = Remedy, problemText(d.Problem)
 		case d.Memory < r.Needs.GPUMemory:
 			c.Verdict = Missing
-			c.Remedy = fmt.Sprintf("each rank of %s needs %s of GPU memory; use more ranks, activation checkpointing (train.recompute), offloading or a smaller micro-batch; run gofsdp plan for a breakdown", r.Needs.By, text.Bytes(r.Needs.GPUMemory))
+			c.Remedy = fmt.Sprintf("each rank of %s needs %s of GPU memory", r.Needs.By, text.Bytes(r.Needs.GPUMemory)) +
+				text.Remedies("run gofsdp plan for a breakdown and for settings that fit", "use more ranks", "use larger GPUs")
 		default:
 			usable++
 		}
@@ -56,7 +57,7 @@ func (r *Report) checkGPUs() {
 	}
 	if g.State != cuda.NoLibrary && g.State != cuda.NoDevice && usable < r.Needs.GPUs && len(g.Devices) > 0 {
 		c := r.add(gpuGroup, "devices", Missing, fmt.Sprintf("%d usable, but %s needs %d", usable, r.Needs.By, r.Needs.GPUs),
-			"use fewer ranks per node, give the container more GPUs, or check CUDA_VISIBLE_DEVICES")
+			r.gpuCountRemedy(usable))
 		c.Blocks = true
 	}
 	for _, l := range []struct {
@@ -149,7 +150,7 @@ func (r *Report) checkGPUStatus(p cuda.Properties) {
 	if len(unknown) > 0 {
 		found = append(found, "unknown: "+strings.Join(unknown, ", "))
 	}
-	line := r.add(gpuGroup, name, OK, strings.Join(found, ", "), strings.Join(warnings, "; "))
+	line := r.add(gpuGroup, name, OK, strings.Join(found, ", "), strings.Join(warnings, "\n"))
 	if len(warnings) > 0 {
 		line.Verdict = Remedy
 	}
@@ -165,7 +166,8 @@ func (r *Report) checkKernelDriver(relevant bool) {
 	case !known:
 		r.add(gpuGroup, name, Missing, "none", "")
 	case len(k.Devices) == 0:
-		r.add(gpuGroup, name, Remedy, k.Release+", but no GPU device files", "the host has NVIDIA's driver; give the container its GPUs (docker run --gpus all, nvidia.com/gpu in Kubernetes)")
+		remedies := r.containerRemedies("use docker run --gpus all", "request nvidia.com/gpu in Kubernetes")
+		r.add(gpuGroup, name, Remedy, k.Release+", but no GPU device files", "the host has NVIDIA's driver, but the container has no GPUs"+text.Remedies(remedies...))
 	default:
 		r.add(gpuGroup, name, OK, k.Release+", device files "+strings.Join(k.Devices, ", "), "")
 	}
@@ -183,14 +185,14 @@ func describeLibrary(l cuda.Library) string {
 	return strings.Join(nonEmpty(version, l.Path), ", ")
 }
 
-// problemText joins an error message into one line and strips prefixes such as "cuda: ".
+// problemText strips prefixes such as "cuda: " from each line of an error message, and lists its remedies.
 func problemText(problem string) string {
 	lines := strings.Split(problem, "\n")
 	for i, line := range lines {
 		for _, prefix := range []string{"cuda: ", "nccl: ", "nvml: ", "no library: ", "no device: "} {
 			line = strings.TrimPrefix(line, prefix)
 		}
-		lines[i] = line
+		lines[i] = listInstallAdvice(line)
 	}
-	return strings.Join(lines, "; ")
+	return strings.Join(lines, "\n")
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
 const networkGroup = "network"
@@ -40,8 +42,9 @@ func (r *Report) checkNetwork() {
 			c.Remedy, c.Blocks = source+" requires EFA; request vpc.amazonaws.com/efa: 1 for the pod, on an instance with EFA", required
 		}
 	case len(n.Verbs) == 0:
+		remedies := r.containerRemedies("use docker run --device /dev/infiniband/uverbs0", "request vpc.amazonaws.com/efa: 1 in Kubernetes")
 		c := r.add(networkGroup, "EFA", Remedy, "no device file /dev/infiniband/uverbs*",
-			"the host has EFA but the container cannot access it; request vpc.amazonaws.com/efa: 1 in Kubernetes, or use docker run --device /dev/infiniband/uverbs0")
+			"the host has EFA but the container cannot access it"+text.Remedies(remedies...))
 		c.Blocks = required
 	default:
 		r.add(networkGroup, "EFA", OK, "device files "+strings.Join(n.Verbs, ", "), "")
@@ -104,7 +107,7 @@ func (r *Report) checkPlugins() {
 	if len(r.Network.Plugins) == 0 {
 		c := r.add(networkGroup, name, Missing, "none", "")
 		if r.hasEFA() || r.Needs.EFA {
-			c.Remedy = "without aws-ofi-nccl, NCCL falls back to TCP; run the EFA installer, or set NCCL_NET_PLUGIN to the plugin's path"
+			c.Remedy = "without aws-ofi-nccl, NCCL falls back to TCP" + text.Remedies("run the EFA installer", "set NCCL_NET_PLUGIN to the plugin's path")
 			c.Blocks = r.Needs.EFA
 		}
 		return
@@ -124,7 +127,7 @@ func (r *Report) checkPlugins() {
 	if requested := len(wantedPlugins(r.setting("NCCL_NET_PLUGIN"))) > 0; !loadable && (requested || r.Needs.EFA) {
 		c := &r.Checks[len(r.Checks)-1]
 		c.Verdict, c.Blocks = Remedy, r.Needs.EFA
-		c.Remedy = "add its directory to LD_LIBRARY_PATH, or set NCCL_NET_PLUGIN to its path; otherwise NCCL falls back to TCP"
+		c.Remedy = "without the plugin, NCCL falls back to TCP" + text.Remedies("add its directory to LD_LIBRARY_PATH", "set NCCL_NET_PLUGIN to its path")
 	}
 }
 
@@ -158,7 +161,7 @@ func (r *Report) advice(name, value string) string {
 	case name == "NVIDIA_DRIVER_CAPABILITIES" && lower != "all" && !slices.Contains(strings.Split(lower, ","), "compute"):
 		return "with this value the container runtime does not mount libcuda; add compute"
 	case name == "NCCL_SOCKET_IFNAME" && len(r.Network.Interfaces) > 0 && !matchesInterface(value, r.Network.Interfaces):
-		return "this matches none of the interfaces ( " + strings.Join(r.Network.Interfaces, ", ") + "), so NCCL will fail to start"
+		return "this matches none of the interfaces (" + strings.Join(r.Network.Interfaces, ", ") + "), so NCCL will fail to start"
 	}
 	return ""
 }

@@ -155,6 +155,11 @@ func TestReportMatchesGoldenForEachMachineFixture(t *testing.T) {
 			if r.Met != (problem == "") {
 				t.Errorf("Met is %v, but Problem returns %q", r.Met, problem)
 			}
+			for _, c := range r.Checks {
+				if strings.Contains(c.Remedy, "\n") {
+					t.Errorf("the remedy of %s has several lines: %q", c.Name, c.Remedy)
+				}
+			}
 			if m.file("json") != "" {
 				text, err := json.MarshalIndent(r, "", "  ")
 				if err != nil {

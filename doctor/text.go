@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -34,8 +35,10 @@ func (r Report) Text(w io.Writer) error {
 		}
 		begin := fmt.Sprintf("  %-*s%-*s  ", verdictWidth, verdict, names, c.Name)
 		var lines []string
-		for _, text := range nonEmpty(c.Found, c.Remedy) {
-			lines = append(lines, wrap(text, lineWidth-len(begin))...)
+		for _, text := range nonEmpty(c.Found, cmp.Or(c.remedyLines, c.Remedy)) {
+			for line := range strings.Lines(text) {
+				lines = append(lines, wrapItem(line, lineWidth-len(begin))...)
+			}
 		}
 		for _, line := range lines {
 			fmt.Fprintln(&out, strings.TrimRight(begin+line, " "))
@@ -67,6 +70,22 @@ func (r Report) Summary() string {
 		return fmt.Sprintf("%s: all requirements are met; ready to compute: %s", r.Needs.By, ready)
 	}
 	return fmt.Sprintf("%s: requirements are not met (see the lines marked MISSING or REMEDY); ready to compute: %s", r.Needs.By, ready)
+}
+
+// wrapItem is wrap with a hanging indent if the line is an item in a list of remedies.
+func wrapItem(line string, width int) []string {
+	const bullet = "  - "
+	item, isItem := strings.CutPrefix(line, bullet)
+	if !isItem {
+		return wrap(line, width)
+	}
+	lines := wrap(item, width-len(bullet))
+	prefix := bullet
+	for i := range lines {
+		lines[i] = prefix + lines[i]
+		prefix = strings.Repeat(" ", len(bullet))
+	}
+	return lines
 }
 
 // wrap breaks text into lines of the given width, between words or after a colon in a list of paths.

@@ -81,7 +81,7 @@ func TestTheDoctorTellsOfDrivers(t *testing.T) {
 		"fewer GPUs than are asked for": {
 			is: driverControl{12040, 0, 1, 8}, args: []string{"--gpus", "4"}, code: 1,
 			out: []string{"ok device 0 Test GPU 0", "MISSING devices 1 usable, but --gpus 4 needs 4"},
-			err: "gofsdp: GPU devices: 1 usable, but --gpus 4 needs 4; use fewer ranks",
+			err: "gofsdp: GPU devices: 1 usable, but --gpus 4 needs 4; each rank needs its own GPU; use fewer ranks",
 		},
 		"no device": {
 			is: driverControl{12040, 100, 0, 8}, args: []string{"--gpus", "1"}, code: 1,
@@ -120,7 +120,7 @@ func TestTheDoctorTellsOfDrivers(t *testing.T) {
 		"an NCCL of a version that is not supported": {
 			is: driverControl{12040, 0, 2, 8}, env: map[string]string{cuda.OverrideNCCL: there.older},
 			args: []string{"quickstart", "--ranks", "2", "--gpus", "2"}, code: 1,
-			out: []string{"REMEDY NCCL 2.26.5, " + there.older, "is NCCL 2.26.5, which is not supported; NCCL 2.27 or newer is needed: install it", ") and 1 GPU\n"},
+			out: []string{"REMEDY NCCL 2.26.5, " + there.older, "is NCCL 2.26.5, which is not supported; NCCL 2.27 or newer is needed: - install it (pip install nvidia-nccl-cu12) - or set", ") and 1 GPU\n"},
 			err: "gofsdp: GPU NCCL: 2.26.5, " + there.older + "; libnccl.so.2.26.5 (" + there.older + ") is NCCL 2.26.5, which is not supported; ",
 		},
 		"an NCCL that lacks what is called": {
