@@ -238,7 +238,7 @@ func (s sharedDir) checkSpace(run *train.Run) (_ retention, err error) {
 	switch {
 	case problem == "" || s.cfg.Run.Checkpoint.Every == "off":
 	case s.cfg.Run.Checkpoint.Every != "auto":
-		return keepNone, exit.WithCause(errors.New("run.checkpoint.every: "+problem), exit.CauseDiskFull)
+		return keepNone, exit.WithCause(errors.New("run.checkpoint.every: "+text.InlineRemedies(problem)), exit.CauseDiskFull)
 	case keep == keepNewest:
 		s.printf("warning: keeping only the newest checkpoint: %s\n", problem)
 	default:
@@ -291,8 +291,14 @@ func (d diskBudget) fit(run config.Run) (_ retention, problem string) {
 	if need <= free {
 		return keepConfigured, ""
 	}
-	problem = fmt.Sprintf("%d checkpoints of %s and the model need %s, but %s has %s free%s; free some space or lower run.checkpoint.num_to_keep",
-		count, text.Bytes(d.checkpoint), text.Bytes(need), run.StoragePath, text.Bytes(free), note)
+	remedies := []string{"free some space"}
+	keepOne := run
+	keepOne.Checkpoint.NumToKeep = 1
+	if int64(checkpointSlots(keepOne))*d.checkpoint+d.exports <= free {
+		remedies = append(remedies, "lower run.checkpoint.num_to_keep")
+	}
+	problem = fmt.Sprintf("%d checkpoints of %s and the model need %s, but %s has %s free%s%s",
+		count, text.Bytes(d.checkpoint), text.Bytes(need), run.StoragePath, text.Bytes(free), note, text.Remedies(remedies...))
 	if 2*d.checkpoint+d.exports <= free {
 		return keepNewest, problem
 	}

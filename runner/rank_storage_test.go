@@ -47,5 +47,8 @@ func TestDiskBudgetRetention(t *testing.T) {
 			problem != "" && strings.Contains(problem, "Kubernetes") != (c.reserved > 0) {
 			t.Errorf("%+v: retention %d, problem %q", c, got, problem)
 		}
+		if strings.Contains(problem, "num_to_keep") != (got == keepNewest) {
+			t.Errorf("%+v: got %q, want num_to_keep only if lowering it helps", c, problem)
+		}
 	}
 }
