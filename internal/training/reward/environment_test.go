@@ -334,18 +334,24 @@ func TestTimeoutEndsOnlyTheProcessesOfItsCall(t *testing.T) {
 	}
 	s := openTools(t, Options{}, processStarters)
 	resultsOf(t, s, 0, 0, "finished")
-	s.options.ToolTimeout = 500 * time.Millisecond
+	// Both sets call the same Python process, but only the hanging calls get a short timeout.
+	shortTimeout := &Set{options: s.options, schemas: s.schemas, python: s.python}
+	shortTimeout.options.ToolTimeout = 500 * time.Millisecond
 	hanging := strings.Fields("shell thread executor run communicate system daemon forked pool")
 	var wg sync.WaitGroup
-	for _, name := range append(hanging, "concurrent") {
+	for _, name := range hanging {
 		wg.Go(func() {
-			if got := resultsOf(t, s, 0, 0, name)[0]; got.Failed != (name != "concurrent") {
+			if got := resultsOf(t, shortTimeout, 0, 0, name)[0]; !got.Failed {
 				t.Errorf("%s: got %+v", name, got)
 			}
 		})
 	}
+	wg.Go(func() {
+		if got := resultsOf(t, s, 0, 0, "concurrent")[0]; got.Failed {
+			t.Errorf("concurrent: got %+v", got)
+		}
+	})
 	wg.Wait()
-	s.options.ToolTimeout = DefaultToolTimeout
 	for want, names := range map[string][]string{"dead": hanging, "alive": {"imported", "background", "finished", "concurrent"}} {
 		for _, name := range names {
 			if got := resultsOf(t, s, 0, 0, fmt.Sprintf(`state{"x": %q}`, name))[0].Content; got != want {

@@ -224,10 +224,12 @@ func TestFatalToolFailuresNameTheTool(t *testing.T) {
 		{"astubborn", "the tool astubborn could not be interrupted"},
 	} {
 		t.Run(c[0], func(t *testing.T) {
+			var options Options
 			if c[0] != "crash" {
 				testtier.Long(t)
+				options.ToolTimeout = 100 * time.Millisecond
 			}
-			s := openTools(t, Options{ToolTimeout: 100 * time.Millisecond}, `
+			s := openTools(t, options, `
 def fine(): return 1
 def crash(): os._exit(7)
 def stubborn():
