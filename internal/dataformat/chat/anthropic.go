@@ -27,8 +27,8 @@ func (c *Conversation) dropToolOptions() {
 	}
 }
 
-// mergePrefill joins a logged response of Anthropic's API to the assistant message that ends its request, which it continues.
-func (c *Conversation) mergePrefill() {
+// MergePrefill joins a logged response of Anthropic's API to the assistant message that ends its request, which it continues.
+func (c *Conversation) MergePrefill() {
 	n := len(c.Messages)
 	if n < 2 {
 		return

@@ -89,7 +89,7 @@ func (t *Template) probeDialect() (d dialect) {
 // form that the template prints, and drops the variables that it does not know.
 func (t *Template) Normalize(c *Conversation) error {
 	d := t.dialect()
-	c.mergePrefill()
+	c.MergePrefill()
 	for i := range c.Messages {
 		if m := &c.Messages[i]; m.Role == Assistant {
 			d.trimEndToken(c, m)

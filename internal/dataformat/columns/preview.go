@@ -16,27 +16,47 @@ import (
 // a line break. It is empty if no such row has both.
 func (t *Table) Preview(m Mapping) string {
 	for _, row := range t.items(ParseEach(m.Each)).sample {
-		messages := renderMessages(m.Prompt, row, chat.User)
-		start := len(messages)
-		messages = append(messages, renderMessages(m.Answer, row, chat.Assistant)...)
-		if m.Answer == "" && start > 0 {
-			return previewPrompt(messages)
+		prompt := renderMessages(m.Prompt, row, chat.User)
+		if m.Answer == "" && prompt != nil {
+			return previewPrompt(prompt)
 		}
-		for i := len(messages) - 1; i >= max(start, 1); i-- {
-			if messages[i].Role != chat.Assistant || messageText(messages[i]) == "" {
-				continue
-			}
-			preview := previewPrompt(messages[:i]) + "\n    answer: " + excerpt(messages[i])
-			if slices.ContainsFunc(messages[start:i], func(m chat.Message) bool { return m.Role == chat.Assistant }) {
-				preview += ", and each earlier reply"
-			}
-			if rejected := renderMessages(m.Rejected, row, chat.Assistant); rejected != nil {
-				preview += "\n    rejected: " + excerpt(rejected[len(rejected)-1])
-			}
-			return preview
+		for i := range prompt {
+			prompt[i].NoLoss = true
 		}
+		c := chat.Conversation{Messages: append(prompt, renderMessages(m.Answer, row, chat.Assistant)...)}
+		c.MergePrefill()
+		context, reply := splitLastReply(c.Messages)
+		if len(context) == 0 {
+			continue
+		}
+		preview := previewPrompt(context) + "\n    answer: " + excerpt(reply...)
+		if slices.ContainsFunc(context, isTrained) {
+			preview += ", and each earlier reply"
+		}
+		if rejected := renderMessages(m.Rejected, row, chat.Assistant); rejected != nil {
+			preview += "\n    rejected: " + excerpt(rejected[len(rejected)-1])
+		}
+		return preview
 	}
 	return ""
+}
+
+func isTrained(m chat.Message) bool { return m.Role == chat.Assistant && !m.NoLoss }
+
+// splitLastReply returns the last trained reply that is not empty, and what precedes it, or nothing.
+// A reply may span messages, as the reasoning, text and calls of the Responses API do.
+func splitLastReply(messages []chat.Message) (context, reply []chat.Message) {
+	for last, m := range slices.Backward(messages) {
+		if !isTrained(m) || messageText(m) == "" {
+			continue
+		}
+		first := last
+		for first > 0 && isTrained(messages[first-1]) {
+			first--
+		}
+		return messages[:first], messages[first : last+1]
+	}
+	return nil, nil
 }
 
 // PreviewText is Preview for a template of plain text. each is the value of data.template.each.
@@ -79,10 +99,14 @@ func renderMessages(source string, row gjson.Result, role string) []chat.Message
 
 func messageText(m chat.Message) string { return strings.TrimSpace(m.Text() + " " + m.Calls()) }
 
-// excerpt quotes the start and the end of a message.
-func excerpt(m chat.Message) string {
+// excerpt quotes the start and the end of consecutive messages.
+func excerpt(messages ...chat.Message) string {
 	const head, tail = 45, 45
-	runes := []rune(messageText(m))
+	var texts []string
+	for _, m := range messages {
+		texts = append(texts, messageText(m))
+	}
+	runes := []rune(strings.TrimSpace(strings.Join(texts, " ")))
 	if len(runes) > head+tail {
 		runes = slices.Concat(runes[:head], []rune(" ... "), runes[len(runes)-tail:])
 	}

@@ -61,3 +61,23 @@ func TestPastedPlaceholderIsExplained(t *testing.T) {
 		}
 	}
 }
+
+func TestPreviewShowsOnlyTrainedTextAsAnswer(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", callsTemplate)
+	const (
+		ask   = `{"role":"user","content":"Lot %d?"}`
+		start = `{"role":"assistant","content":"It has"}`
+	)
+	for _, c := range []struct{ request, response, answer string }{
+		{ask + "," + start, `{"role":"assistant","content":" figs.","stop_reason":"end_turn"}`, "It has figs."},
+		{ask, `{"output":[` + start + `,{"type":"function_call","name":"f"}]}`, `It has [{"name":"f","arguments":{}}]`},
+		{ask, `[` + start + `,{"role":"tool","content":"5"},{"role":"assistant","content":"No.","weight":0}]`, "It has"},
+	} {
+		writeFile(t, "rows.jsonl", repeatRow(`{"request":{"messages":[`+c.request+`]},"response":`+c.response+"}", 8))
+		want := fmt.Sprintf("prompt: \"Lot 0?\"\n    answer: %q\n", c.answer)
+		if got := runInit(t, Options{}).messages + "\n"; !strings.Contains(got, want) {
+			t.Errorf("want %s in:\n%s", want, got)
+		}
+	}
+}
