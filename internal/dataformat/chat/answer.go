@@ -18,6 +18,7 @@ func (m Message) Calls() string {
 	}
 	var calls []string
 	for _, call := range items(gjson.Parse(m.field(field))) {
+		call = customCallAsFunction(call)
 		if function := EmbeddedJSON(call.Get("function")); function.IsObject() {
 			call = function
 		}

@@ -82,7 +82,13 @@ func HasStoredContext(request gjson.Result) bool {
 	return hasMember(request, "previous_response_id", "conversation", "prompt.id") && hasMember(request, "model") && hasMember(request, "input")
 }
 
-var cutOffReasons = []string{"length", "max_tokens", "max_output_tokens", "model_context_window_exceeded", "content_filter", "refusal", "pause_turn"}
+// cutOffReasons are the finish reasons of incomplete replies, in lower case.
+var cutOffReasons = []string{
+	"length", "max_output_tokens", "content_filter", // OpenAI
+	"max_tokens", "model_context_window_exceeded", "refusal", "pause_turn", // Anthropic
+	"safety", "recitation", "blocklist", "prohibited_content", "spii", "model_armor", "malformed_function_call", // Gemini
+	"guardrail_intervened", "content_filtered", "malformed_model_output", "malformed_tool_use", // Bedrock
+}
 
 // IsCutOff reports whether a response says that a limit or a filter ended its reply.
 func IsCutOff(response gjson.Result) bool {
@@ -92,6 +98,7 @@ func IsCutOff(response gjson.Result) bool {
 	if body := firstOf(response, "body", "outputBodyJson", "message"); body.IsObject() && !hasMember(response, "stop_reason", "stopReason") {
 		response = body
 	}
-	reason := firstOf(response, "choices.0.finish_reason", "candidates.0.finishReason", "stop_reason", "stopReason", "incomplete_details.reason")
+	reason := firstOf(response, "choices.0.finish_reason", "candidates.0.finishReason", "candidates.0.finish_reason",
+		"stop_reason", "stopReason", "incomplete_details.reason")
 	return slices.Contains(cutOffReasons, strings.ToLower(reason.Str))
 }

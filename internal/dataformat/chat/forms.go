@@ -2,7 +2,6 @@ package chat
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -175,7 +174,7 @@ func convertMessage(item gjson.Result, systemSpeaker string) []gjson.Result {
 
 // unsupportedItems are the types of the Responses API's items that a chat template cannot print, without the suffix "_output".
 var unsupportedItems = strings.Fields(`web_search_call file_search_call computer_call code_interpreter_call image_generation_call
-	local_shell_call shell_call apply_patch_call custom_tool_call tool_search_call tool_search
+	local_shell_call shell_call apply_patch_call tool_search_call tool_search program
 	mcp_call mcp_list_tools mcp_approval_request mcp_approval_response item_reference compaction`)
 
 // IsUnsupportedItem reports whether item has such a type. It is part of a chat, but makes its row bad.
@@ -185,14 +184,17 @@ func IsUnsupportedItem(item gjson.Result) bool {
 
 // convertResponseItem reads the items without a role of OpenAI's Responses API.
 func convertResponseItem(item gjson.Result) []gjson.Result {
-	id := quote(item.Get("call_id").Str)
+	id := item.Get("call_id").Str
+	callWith := func(arguments string) []gjson.Result {
+		return []gjson.Result{newMessage(Assistant, `""`, `,"tool_calls":[`+newCall(id, item.Get("name").Str, arguments)+"]")}
+	}
 	switch kind := item.Get("type").Str; {
 	case kind == "function_call" && hasMember(item, "name"):
-		call := fmt.Sprintf(`{"id":%s,"type":"function","function":{"name":%s,"arguments":%s}}`,
-			id, item.Get("name").Raw, cmp.Or(item.Get("arguments").Raw, "{}"))
-		return []gjson.Result{newMessage(Assistant, `""`, `,"tool_calls":[`+call+"]")}
-	case kind == "function_call_output" && hasMember(item, "output"):
-		return []gjson.Result{newMessage(Tool, item.Get("output").Raw, `,"tool_call_id":`+id)}
+		return callWith(cmp.Or(item.Get("arguments").Raw, "{}"))
+	case kind == "custom_tool_call" && hasMember(item, "name"):
+		return callWith(customArguments(item))
+	case (kind == "function_call_output" || kind == "custom_tool_call_output") && hasMember(item, "output"):
+		return []gjson.Result{newMessage(Tool, item.Get("output").Raw, `,"tool_call_id":`+quote(id))}
 	case IsUnsupportedItem(item):
 		return []gjson.Result{item} // the list is still a chat, and appendMessage reports the item
 	case kind == "reasoning" && item.Get("summary").Exists():

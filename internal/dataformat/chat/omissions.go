@@ -2,6 +2,7 @@ package chat
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -105,7 +106,15 @@ func (m Message) isMeaningful(field string) bool {
 	case field == "name":
 		return m.Role != Tool // which repeats the call's
 	}
-	return !flag && (!isMessageMetadata(field) || IsMedia(field))
+	return !flag && (!isMessageMetadata(field) || IsMedia(field) || m.listsCallsIn(field))
+}
+
+var callLabel = regexp.MustCompile(`(?i)"(?:api|tool|function|service)_?calls?"`)
+
+// listsCallsIn reports whether a field is a list that records calls in the dataset's own form, as Taskmaster's annotations do.
+func (m Message) listsCallsIn(field string) bool {
+	value := m.field(field)
+	return strings.HasPrefix(value, "[") && !m.callsTools() && callLabel.MatchString(value)
 }
 
 func (r Rendering) withoutReplies() string {

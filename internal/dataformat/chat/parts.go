@@ -21,11 +21,18 @@ func mediaKey(part gjson.Result) string {
 	return ""
 }
 
+// serverCallParts are the calls that Anthropic and Gemini run themselves. A log lacks these tools' definitions, and often their results.
+var serverCallParts = []string{"server_tool_use", "mcp_tool_use", "executableCode", "executable_code"}
+
 // readParts reads content of the form [{"type": "text", "text": ...}, {"type": "image"}].
 func (c *Conversation) readParts(m *Message, parts gjson.Result) error {
 	var content, reasoning strings.Builder
 	var calls []string
-	for _, part := range parts.ForEach {
+	list := parts.Array()
+	if err := c.documentsAsText(list); err != nil {
+		return err
+	}
+	for _, part := range list {
 		text, kind := firstOf(part, "text", "value", "content"), part.Get("type").Str
 		switch media := mediaKey(part); {
 		case isImagePart(part):
@@ -50,6 +57,9 @@ func (c *Conversation) readParts(m *Message, parts gjson.Result) error {
 				return errors.New(`a tool_use part has no "name"`)
 			}
 			calls = append(calls, part.Raw)
+		case slices.Contains(serverCallParts, kind):
+			c.correct(mediaCorrection)
+			return fmt.Errorf("a part of type %q calls a tool of the vendor's server; remove it and its result, or rewrite them as a function call", kind)
 		case kind == "redacted_thinking":
 			c.ignore("content parts of type %q, which are encrypted", kind)
 			c.correct(partsCorrection)

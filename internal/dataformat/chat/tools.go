@@ -66,10 +66,15 @@ func replaceMember(object gjson.Result, old, name, value string) string {
 }
 
 func isTool(v gjson.Result) bool {
-	return v.IsObject() && firstOf(v, "name", "function").Type != gjson.Null
+	return v.IsObject() && firstOf(v, "name", "function", "custom.name").Type != gjson.Null
 }
 
 func wrapFunction(function string) string { return `{"type":"function","function":` + function + `}` }
+
+// newCall prints a call in OpenAI's form. It takes the arguments as JSON.
+func newCall(id, name, arguments string) string {
+	return `{"id":` + quote(id) + `,"type":"function","function":{"name":` + quote(name) + `,"arguments":` + arguments + "}}"
+}
 
 // addCalls appends a call or a list of calls to the message's tool_calls.
 func (m *Message) addCalls(v gjson.Result) error {
@@ -102,11 +107,9 @@ func (d dialect) normalizeCall(call gjson.Result) (string, error) {
 	if !call.IsObject() {
 		return "", errCall
 	}
+	call = customCallAsFunction(call)
 	member := call.Get("function")
 	if member.Type == gjson.Null {
-		if hasMember(call, "custom.name") {
-			return "", errors.New(`a tool call of type "custom" has no arguments for the chat template to print; rewrite it as a function call`)
-		}
 		function, err := d.normalizeArguments(call)
 		if !d.bareCalls && call.Get("name").Exists() {
 			function = wrapFunction(function)
@@ -185,6 +188,7 @@ func (d dialect) normalizeTool(tool gjson.Result) (string, error) {
 	if !tool.IsObject() {
 		return tool.Raw, nil
 	}
+	tool = customToolAsFunction(tool)
 	if member := tool.Get("function"); member.Type != gjson.Null {
 		if function := parseParameters(EmbeddedJSON(member)); function != member.Raw {
 			return replaceMember(tool, "function", "function", function), nil

@@ -56,9 +56,20 @@ func convertPart(part gjson.Result) string {
 			return `{"type":"redacted_thinking"}`
 		case "inlineData", "inline_data", "fileData", "file_data":
 			kind, _, _ := strings.Cut(firstOf(v, "mimeType", "mime_type").Str, "/")
+			if kind == "text" {
+				return `{"document":{"format":"txt","source":{"bytes":` + cmp.Or(v.Get("data").Raw, "null") + "}}}"
+			}
 			return mediaPart(cmp.Or(kind, "file"), v.Get("data"), firstOf(v, "fileUri", "file_uri"))
 		case "image":
 			return convertImage(part)
+		case "executableCode", "executable_code":
+			return `{"type":` + key.Raw + "}"
+		case "citationsContent":
+			var text strings.Builder
+			for _, block := range v.Get("content").Array() {
+				text.WriteString(block.Get("text").Str)
+			}
+			return quote(text.String())
 		case "guardContent":
 			return cmp.Or(v.Get("text.text").Raw, part.Raw)
 		case "cachePoint":

@@ -4,12 +4,37 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 
 	"github.com/tidwall/gjson"
 )
 
 func hasRole(item gjson.Result) bool { return item.Get("role").Str+item.Get("from").Str != "" }
+
+// loggedCall converts [request, response] or [request, response, metadata], as the parallel request script of OpenAI's
+// cookbook writes its lines, to an object with those columns. It returns nil for any other value.
+func loggedCall(value []byte) []byte {
+	if value[0] != '[' {
+		return nil
+	}
+	items := gjson.ParseBytes(value).Array()
+	isRequest := func(v gjson.Result) bool {
+		return v.Get("messages").IsArray() || v.Get("contents").IsArray() || v.Get("input").Exists()
+	}
+	if len(items) < 2 || len(items) > 3 || !isRequest(items[0]) || isRequest(items[1]) {
+		return nil
+	}
+	response := items[1].Raw
+	if items[1].Get("0").Type == gjson.String { // the errors of a failed request
+		response = "null"
+	}
+	row := fmt.Appendf(nil, `{"request":%s,"response":%s`, items[0].Raw, response)
+	if len(items) == 3 {
+		row = fmt.Appendf(row, `,"metadata":%s`, items[2].Raw)
+	}
+	return append(row, '}')
+}
 
 // isOneChat reports whether the file is an array of messages; see Options.IsMessage.
 func (f *File) isOneChat(o Options) bool {

@@ -234,6 +234,9 @@ func (e *emitter) row(value []byte) bool {
 	if value[0] == '[' && hasRole(gjson.GetBytes(value, "0")) {
 		value = fmt.Appendf(nil, `{"messages":%s}`, value)
 		e.corrected("a bare list of messages is a row")
+	} else if row := loggedCall(value); row != nil {
+		value = row
+		e.corrected("a list of a request and its response is a row")
 	}
 	if value[0] != '{' {
 		return e.bad(errors.New(`not a JSON object; write each row like {"text": "..."}`))

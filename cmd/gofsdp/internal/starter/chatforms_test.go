@@ -226,7 +226,7 @@ func TestChatFormsGiveTheSameTokensAndMasks(t *testing.T) {
 		check(name+", nested", traces, wantTraces, func(c testChat) string {
 			return fmt.Sprintf(`{"traj":{%s},"trial":%d}`, f.members(c, f.messages), len(c.turns))
 		})
-		for _, format := range []string{`{%s,"response":%s}`, `{"modelInput":{%s},"modelOutput":%s}`} {
+		for _, format := range []string{`{%s,"response":%s}`, `{"modelInput":{%s},"modelOutput":%s}`, `[{%s},%s]`} {
 			check(name+" in "+format, logs, wantLogs, func(c testChat) string {
 				request, reply := f.splitLast(c, f.messages)
 				return fmt.Sprintf(format, request, fmt.Sprintf(f.response, reply))
@@ -362,7 +362,10 @@ func TestAPILogs(t *testing.T) {
 		{request + `,"result":{"type":"succeeded","message":{"role":"assistant","content":"Fi","stop_reason":"max_tokens"}}`, "as cut off"},
 		{`"request":{"model":"m","input":"Lot %d?","previous_response_id":"r"},"response":{"output":[` + reply + `]}`, "only by an id"},
 		{`"messages":[` + ask + `,{"role":"function","name":"f","content":null},` + reply + `]`, "|tool |"},
-		{`"messages":[` + ask + `,{"role":"assistant","tool_calls":[{"type":"custom","custom":{"name":"f","input":"x"}}]}]`, `of type "custom"`},
+		{`"messages":[` + ask + `,{"role":"assistant","tool_calls":[{"type":"custom","custom":{"name":"f","input":"x"}}]}]`, `<call>f{"input": "x"}`},
+		{request + `,"response":{"candidates":[{"content":` + reply + `,"finish_reason":"SAFETY"}]}`, "as cut off"},
+		{request + `,"response":{"output":{"message":` + reply + `},"stopReason":"guardrail_intervened"}`, "as cut off"},
+		{`"messages":[` + ask + `,{"role":"assistant","content":"Figs.","annotations":[{"name":"api_call","value":"weigh"}]}]`, `"annotations" of assistant`},
 		{`"a":[{"role":"user","content":"Hi"},` + reply + `],"b":[` + ask + `],"c":[` + reply + `]`, "user Lot 0?|"},
 		{`"custom_id":"a","params":{"messages":[` + ask + `]}`, "in separate files"},
 		{`"custom_id":"a%d","response":{"body":{"choices":[{"message":` + reply + `}]}}`, "in separate files"},
@@ -375,5 +378,20 @@ func TestAPILogs(t *testing.T) {
 		if got := out.messages + out.first; !strings.Contains(got, c.want) {
 			t.Errorf("%s: want %q in:\n%s", c.row, c.want, got)
 		}
+	}
+}
+
+func TestFailedRequestInLogIsLeftOut(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	const request = `{"messages":[{"role":"user","content":"Lot %d?"}]}`
+	answered := repeatRow(`[`+request+`,{"choices":[{"message":{"role":"assistant","content":"Figs."}}]},{"row_id":1}]`, 8)
+	writeFile(t, "rows.jsonl", repeatRow(`[`+request+`,["Rate limit reached","Timeout"],{"row_id":2}]`, 2)+answered)
+	out := runInit(t, Options{})
+	if out.commands == nil {
+		t.Fatal(out.messages)
+	}
+	if out = runInit(t, out.commands[0]); out.examples != 8 {
+		t.Errorf("%d examples, and:\n%s", out.examples, out.messages)
 	}
 }
