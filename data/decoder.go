@@ -56,6 +56,6 @@ func (s Settings) rowOptions() rowdecode.Options {
 }
 
 // chooseList is rows.Options.ChooseList.
-func (p *pass) chooseList(outline rows.Row) (string, error) {
+func (p *pass) chooseList(outline rows.Outline) (string, error) {
 	return p.ChooseList(outline, p.logOnce)
 }

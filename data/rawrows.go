@@ -43,7 +43,7 @@ func (p *pass) yieldRawRows(ctx context.Context, contents rows.Source, named []s
 	}
 	defer in.Close()
 	options := p.allColumns()
-	options.ChooseList = func(outline rows.Row) (string, error) {
+	options.ChooseList = func(outline rows.Outline) (string, error) {
 		if p.IsDocument(outline, named) {
 			return "", nil
 		}

@@ -9,9 +9,11 @@ import (
 func TestEmptyAnswers(t *testing.T) {
 	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
 	for row, template := range map[string]Template{
-		`{"prompt": "Q", "completion": %s}`:  {},
-		`{"instruction": "Q", "output": %s}`: {},
-		`{"q": "Q", "a": %s}`:                {Prompt: "{{ q }}", Completion: " {{ a }}"},
+		`{"prompt": "Q", "completion": %s}`:    {},
+		`{"instruction": "Q", "output": %s}`:   {},
+		`{"q": "Q", "a": %s}`:                  {Prompt: "{{ q }}", Completion: " {{ a }}"},
+		`{"q": "Q", "b": %s}`:                  {Prompt: "{{ q }}", Completion: "Yes or no: {{ b | trim }}"},
+		`{"q": "Q", "a": %[1]s, "b c": %[1]s}`: {Prompt: "{{ q }}", Completion: "{{ {'a': a | default(none), 'b': row['b c'] | default(none)} | text }}"},
 		`{"messages": [{"role": "user", "content": "Q"}, {"role": "assistant", "content": %s}]}`: {},
 	} {
 		open := func(last, value string) (*Data, string) {
@@ -32,9 +34,43 @@ func TestEmptyAnswers(t *testing.T) {
 				t.Errorf("%s with %s: %+v\n%s", row, last, d.Stats, log)
 			}
 		}
-		if d, log := open(`""`, ""); d.Stats.Documents != 100 || d.Corrections() != nil || !strings.Contains(log, "an empty reply is trained in 1 of 100 rows") {
+		if d, log := open(`""`, ""); d.Stats.Documents != 100 || len(d.Corrections()) != len(complete.Corrections()) || !strings.Contains(log, "an empty reply is trained in 1 of 100 rows") {
 			t.Errorf("%s: %+v, %q\n%s", row, d.Stats, d.Corrections(), log)
 		}
+	}
+}
+
+func TestBlankWithMeaningIsAnAnswer(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
+	for _, completion := range []string{
+		"{{ a or 'None' }}", "{% if a %}Yes{% else %}No{% endif %}", "{{ {'a': a} | set_names | text }}", "{{ a }}{{ q }}", "{{ a | length }}", "{{ a }}{{ row['q'] }}",
+	} {
+		s := rowSettings(t, "rows.jsonl", `{"q": "Q", "a": ""}`)
+		s.Template = Template{Prompt: "{{ q }}", Completion: completion}
+		s.EmptyAnswers = skipEmptyAnswers
+		if d, log := openLogged(t, s, o); d.Stats.Documents != 1 {
+			t.Errorf("%s: %s", completion, log)
+		}
+	}
+}
+
+func TestFailedResponsesAreMissingAnswers(t *testing.T) {
+	var lines strings.Builder
+	for i, response := range []string{
+		`{"error": {"code": 429}}`, `{"status_code": 500, "body": {"error": "busy"}}`, `{"choices": []}`, `{"type": "expired"}`,
+		`{"candidates": [{"finishReason": "SAFETY"}]}`, `{"promptFeedback": {"blockReason": "OTHER"}}`, `{"role": "assistant", "content": "A"}`,
+	} {
+		question := "Q"
+		if i == 0 { // a line that is longer than the prefix from which the format is detected
+			question = strings.Repeat("Q ", 40_000)
+		}
+		fmt.Fprintf(&lines, `[{"messages": [{"role": "user", "content": %q}]}, %s]`+"\n", question, response)
+	}
+	s := rowSettings(t, "log.jsonl", lines.String())
+	s.Template = Template{Prompt: "{{ request | chat }}", Completion: "{{ response | chat }}"}
+	s.EmptyAnswers = skipEmptyAnswers
+	if _, log := openLogged(t, s, Options{Tokenizer: baseTokenizer(t, turnTemplate)}); !strings.Contains(log, "left out 6 of 7 rows whose answer is missing") {
+		t.Error(log)
 	}
 }
 

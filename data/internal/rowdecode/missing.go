@@ -3,6 +3,7 @@ package rowdecode
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -48,6 +49,8 @@ func (x *Decoder) checkAnswer(d *Document, err error) error {
 		if skip && d.HasNoAnswer() {
 			d.Missing = EmptyLeftOut
 		}
+	case x.answersWithBlanks():
+		d.Missing = x.blankAnswer()
 	case skip:
 		d.Missing = x.skipEmptyReplies(d)
 	case !x.WholeRows && (d.Kind == PromptCompletion && d.HasNoAnswer() || d.emptyReplies() != nil):
@@ -61,6 +64,45 @@ func (x *Decoder) checkAnswer(d *Document, err error) error {
 	}
 	return ErrNoAnswer
 }
+
+// The parts of a template, and the syntax that only prints columns: their names, selectors, and filters that format them.
+var (
+	printedExpression = regexp.MustCompile(`(?s)\{\{-?(.*?)-?\}\}`)
+	printingSyntax    = regexp.MustCompile(`\| *(?:(?:text|number|trim|lower|upper|string|tojson|parse)\b|default\((?:''|none)\)|member\('[^']*'\))|'[^']*':|\['[^']*'\]|[{}]`)
+	listOfNames       = regexp.MustCompile(`^\s*\w+\s*(?:,\s*\w+\s*)*$`)
+)
+
+// onlyPrintsColumns reports whether a template has no logic that could give a blank value a meaning, as {{ label or 'None' }} has.
+func onlyPrintsColumns(source string) bool {
+	for _, match := range printedExpression.FindAllStringSubmatch(source, -1) {
+		if !listOfNames.MatchString(printingSyntax.ReplaceAllString(match[1], "")) {
+			return false
+		}
+	}
+	return !strings.Contains(source, "{%")
+}
+
+// answersWithBlanks reports whether the answer's template prints only blank values, in fixed text such as "Answer: " or in an object.
+func (x *Decoder) answersWithBlanks() bool {
+	t := &x.Templates
+	return t.printsAnswerAsIs && !slices.ContainsFunc(t.answerPaths, func(path string) bool { return !x.isBlank(path) })
+}
+
+// blankAnswer decides about such a row.
+func (x *Decoder) blankAnswer() MissingAnswer {
+	switch {
+	case x.Templates.Each != nil:
+		x.Correct(blankItemCorrection)
+		return UnansweredItem
+	case x.Options.SkipEmptyAnswers:
+		return EmptyLeftOut
+	case x.WholeRows:
+		return Answered
+	}
+	return EmptyTrained
+}
+
+const blankItemCorrection = "an item whose answer is blank is left out, whatever filter reads it"
 
 // emptyReplies returns the trained turns of a chat that have neither text nor calls.
 func (d *Document) emptyReplies() (empty []*chat.Message) {
@@ -117,10 +159,10 @@ func (x *Decoder) noteMissingCompletion(answer pairPart, err error) error {
 	}
 	// Some filters fail on a blank value, and chat prints it as an empty list.
 	if err != nil || answer.text == "[]" && t.completion.UsesFilter(columns.ChatFilter) {
-		x.nullAnswer = jinja.IsMissing(err) || len(t.answerPaths) > 0 && x.isBlank(t.answerPaths[0])
+		x.nullAnswer = jinja.IsMissing(err) || len(t.answerPaths) > 0 && (x.isBlank(t.answerPaths[0]) || x.isFailedResponse(t.answerPaths[0]))
 	}
 	if x.nullAnswer && t.Each != nil {
-		x.Correct("an item whose answer is blank is left out, whatever filter reads it")
+		x.Correct(blankItemCorrection)
 		return ErrNoAnswer
 	}
 	return nil
@@ -129,4 +171,9 @@ func (x *Decoder) noteMissingCompletion(answer pairPart, err error) error {
 func (x *Decoder) isBlank(path string) bool {
 	_, v := x.CellAt(path)
 	return strings.TrimSpace(v.String()) == ""
+}
+
+func (x *Decoder) isFailedResponse(path string) bool {
+	_, v := x.CellAt(path)
+	return chat.IsFailure(columns.Parse(v))
 }

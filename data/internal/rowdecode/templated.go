@@ -22,6 +22,8 @@ type Templates struct {
 
 	answerPaths []string // that completion reads, in the order of its text
 	chatPaths   []string // that the templates with the filter chat read
+
+	printsAnswerAsIs bool // completion only prints the values at answerPaths
 }
 
 // CompileTemplates returns the templates, and all errors in them.
@@ -58,6 +60,7 @@ func (s Options) CompileTemplates() (c Templates, errs []error) {
 	c.Chosen, c.rejected = compile("chosen", t.Chosen), compile("rejected", t.Rejected)
 	c.answerPaths = columns.PathsIn(t.Completion)
 	slices.SortStableFunc(c.answerPaths, func(a, b string) int { return positionOf(a, t.Completion) - positionOf(b, t.Completion) })
+	c.printsAnswerAsIs = c.completion != nil && c.answerPaths != nil && !c.completion.UsesWholeRow() && onlyPrintsColumns(t.Completion)
 	if c.Prompt.UsesFilter(columns.ChatFilter) {
 		c.chatPaths = columns.PathsIn(t.Prompt)
 	}

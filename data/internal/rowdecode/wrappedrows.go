@@ -15,8 +15,8 @@ import (
 
 // ChooseList is rows.Options.ChooseList: it returns the key of the rows in a file that is one JSON object,
 // rows.Members if it has a row under each id, or "" if that object is itself a row.
-func (x *Decoder) ChooseList(outline rows.Row, log func(string, ...any)) (string, error) {
-	members := chat.AppendColumns(nil, outline)
+func (x *Decoder) ChooseList(outline rows.Outline, log func(string, ...any)) (string, error) {
+	members := chat.AppendColumns(nil, outline.Row)
 	if each := x.Templates.Each; each != nil && hasOwnMember(members, each.Column()) {
 		return "", nil
 	}
@@ -47,13 +47,13 @@ func (x *Decoder) ChooseList(outline rows.Row, log func(string, ...any)) (string
 		}
 	}
 	switch {
-	case best == nil, x.readsAsRow(outline, most, long), x.resemblesRow(members, most, long):
+	case best == nil, x.readsAsRow(outline.Row, most, long), x.resemblesRow(members, most, long):
 		return "", nil
 	case len(best) > 1:
 		return "", fmt.Errorf("the JSON object has several lists of rows, %.40q; save the one to read as a file of its own, as with jq '.[%.40q]'", best, best[0])
 	}
 	log("data: reading the list %.40q of %s", best[0], outline.Path())
-	var ignored []string
+	ignored := nestedDocumentTexts(outline)
 	for _, m := range members {
 		if m.Name != best[0] && !chat.IsEmpty(m.Value) &&
 			(columns.RoleOf(m.Name) == columns.Content || columns.IsDocumentText(m.Name, m.Value) || m.Value.IsArray() && m.Value.Get("0").IsObject()) {
@@ -65,6 +65,17 @@ func (x *Decoder) ChooseList(outline rows.Row, log func(string, ...any)) (string
 			outline.Path(), ignored[:min(len(ignored), maxNamed)], best[0])
 	}
 	return best[0], nil
+}
+
+// nestedDocumentTexts returns the paths of the texts in the outline's objects that a list beside them may be about.
+func nestedDocumentTexts(outline rows.Outline) (paths []string) {
+	for _, t := range outline.Texts {
+		text := gjson.Result{Type: gjson.String, Str: t.Start}
+		if columns.IsDocumentText(t.Object, text) && columns.IsDocumentText(t.Member, text) {
+			paths = append(paths, t.Object+"."+t.Member)
+		}
+	}
+	return paths
 }
 
 // isTurn reports whether item, the first of the list under key, is part of one chat and not a row.
@@ -122,8 +133,8 @@ func hasOwnMember(members chat.Columns, name string) bool {
 
 // IsDocument reports whether a file that is one JSON object stays one row while its columns are chosen: because one of
 // the named paths starts at it, or without any, because reading one of its lists would lose text.
-func (x *Decoder) IsDocument(outline rows.Row, named []string) bool {
-	members := chat.AppendColumns(nil, outline)
+func (x *Decoder) IsDocument(outline rows.Outline, named []string) bool {
+	members := chat.AppendColumns(nil, outline.Row)
 	if len(named) > 0 || x.Options.Template.isSet() || !x.Options.detectsLayout() {
 		return slices.ContainsFunc(named, func(path string) bool {
 			top, _, _ := strings.Cut(path, ".")
@@ -139,6 +150,9 @@ func (x *Decoder) IsDocument(outline rows.Row, named []string) bool {
 		if first := m.Value.Get("0"); first.IsObject() {
 			shapes[first.Get("@keys").Raw] = true
 		}
+	}
+	if len(shapes) > 0 && nestedDocumentTexts(outline) != nil {
+		return true
 	}
 	_, ambiguous := x.ChooseList(outline, func(string, ...any) {})
 	return ambiguous != nil && len(shapes) > 1

@@ -18,6 +18,7 @@ const (
 	HoldingOut     = "holding out"
 	HeldOutClasses = "data.holdout takes these answers out of training"
 	NoHoldout      = "so nothing is held out"
+	EmptyHoldout   = "no held-out document has text to predict"
 	SkipAdvice     = "set data.bad_rows to skip"
 	TooLong        = "longer than data.sequence_length"
 	Leaked         = "so the held-out loss is too low"

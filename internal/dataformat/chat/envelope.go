@@ -82,6 +82,17 @@ func HasStoredContext(request gjson.Result) bool {
 	return hasMember(request, "previous_response_id", "conversation", "prompt.id") && hasMember(request, "model") && hasMember(request, "input")
 }
 
+// IsFailure reports whether a response has an error or a filter's verdict in place of a reply.
+func IsFailure(response gjson.Result) bool {
+	if body := firstOf(response, "body", "outputBodyJson"); body.IsObject() {
+		response = body
+	}
+	isBlocked := hasMember(response, "candidates", "promptFeedback", "prompt_feedback") && !hasMember(response, "candidates.0.content.parts.0")
+	hasNoChoice := hasMember(response, "choices") && !hasMember(response, "choices.0")
+	wasNotRun := slices.Contains([]string{"canceled", "expired"}, response.Get("type").Str) // in Anthropic's batches
+	return (isBlocked || hasNoChoice || wasNotRun || hasMember(response, "error")) && Messages(response) == nil
+}
+
 // cutOffReasons are the finish reasons of incomplete replies, in lower case.
 var cutOffReasons = []string{
 	"length", "max_output_tokens", "content_filter", // OpenAI

@@ -23,14 +23,6 @@ var speakers = map[string]string{
 	"doctor": Assistant, "teacher": Assistant, "tutor": Assistant, "supporter": Assistant, "listener": Assistant,
 }
 
-// The members of a turn that has both a question and its reply. Separate examples have the latter two as well.
-var (
-	userKeys      = []string{"user", "human", "usr"}
-	assistantKeys = []string{"assistant", "gpt", "bot"}
-	questionKeys  = slices.Concat(userKeys, []string{"input", "question", "query", "prompt", "instruction"})
-	replyKeys     = slices.Concat(assistantKeys, []string{"output", "answer", "response", "reply", "completion", "ai", "agent", "sys"})
-)
-
 // Messages decides whether v is a chat or a part of one, and returns its messages with a known role and content,
 // along with any for which IsUnsupportedItem is true.
 // v may be a list of messages or turns, one of those, or the request or response of an API. Otherwise the result is nil.
@@ -212,36 +204,6 @@ func convertResponseItem(item gjson.Result) []gjson.Result {
 		return []gjson.Result{newMessage(Assistant, `""`, `,"type":"reasoning","reasoning_content":`+quote(strings.Join(paragraphs, "\n\n")))}
 	}
 	return nil
-}
-
-// namesSpeakers reports whether a turn is of the form {"user": ..., "assistant": ...}.
-func namesSpeakers(turn gjson.Result) bool {
-	key, _ := findMember(turn, userKeys)
-	return key != ""
-}
-
-// convertTurn returns the messages of a question with its reply, or nil. The first turn may have the system prompt.
-func convertTurn(turn gjson.Result, isFirst bool) (messages []gjson.Result) {
-	questionKey, question := findMember(turn, questionKeys)
-	replyKey, reply := findMember(turn, replyKeys)
-	if pair := turn.Array(); len(pair) == 2 {
-		question, reply = pair[0], pair[1]
-	}
-	if question.Type != gjson.String || reply.Type != gjson.String && (isFirst || reply.Type != gjson.Null) {
-		return nil
-	}
-	if system := turn.Get(System); isFirst && system.Str != "" {
-		messages = append(messages, newMessage(System, system.Raw, ""))
-	}
-	messages = append(messages, newMessage(User, quote(question.Str), ""))
-	if reply.Type == gjson.Null {
-		return messages
-	}
-	var fields string // kept, so that a warning names those that the template leaves out
-	if turn.IsObject() && !namesSpeakers(turn) {
-		fields = otherMembers(turn, questionKey, replyKey, System)
-	}
-	return append(messages, newMessage(Assistant, quote(reply.Str), fields))
 }
 
 // findMember returns the first of the named members that is not null, in any case.

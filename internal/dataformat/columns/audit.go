@@ -231,6 +231,11 @@ func (t *Table) hashExamples(n Names) (h exampleHashes) {
 			v := Get(row, path)
 			if messages := messagesOf(v); n.Answers == nil && len(messages) > 1 { // a whole chat
 				last := len(messages) - 1
+				for i, m := range messages {
+					if i > 0 && chat.RoleOf(m) == chat.Assistant { // what follows the last reply is not trained
+						last = i
+					}
+				}
 				answer.WriteString(messages[last].Raw)
 				v = jsonList(messages[:last])
 			}

@@ -128,7 +128,7 @@ func (t *Table) guessChat(given Names) (g Guess, found bool) {
 	label := slices.IndexFunc(others, func(other *column) bool {
 		return other.parent == nil && other.rank(labelNames) >= 0 && other.kind() == words
 	})
-	switch {
+	switch unnamed := unnamedReply(c, others); {
 	case reply != nil && (!c.endsWithReply() || reply.mayContinuePrefill()):
 		g.Answers = []string{reply.path}
 		g.Sure = false
@@ -141,6 +141,11 @@ func (t *Table) guessChat(given Names) (g Guess, found bool) {
 		other := g.Names
 		other.Answers = []string{reply.path}
 		g.offer(fmt.Sprintf("or to learn column %.40q from each chat", reply.path), other)
+	case unnamed != nil:
+		other := g.Names
+		other.Answers = []string{unnamed.path}
+		g.offer(fmt.Sprintf("or if column %.40q is the reply to the last message", unnamed.path), other)
+		g.MayBeLog = true
 	case t.each == nil && c.mayHoldTurns() && c.isList && c.hasSeveralItems():
 		g.offer("or if the items are separate questions", t.guessItems(given, eachOf(c.path+"."+star), false).Names)
 	}
@@ -189,6 +194,22 @@ func isBuiltAround(c, reply *column, others []*column) bool {
 	return side == "" && (c.path != TaskPrompts[0] || reply.holdsMessages() || !slices.Contains(layoutAnswers, reply.path))
 }
 
+// loggedReplyWords are further words for a reply that stands beside its messages.
+var loggedReplyWords = strings.Fields("ideal assistant prediction predicted predict pred generation generated gold golden expected")
+
+// unnamedReply returns the only column of prose beside chats that never end with a reply, or nil.
+func unnamedReply(c *column, others []*column) *column {
+	prose := slices.DeleteFunc(slices.Clone(others), func(other *column) bool {
+		isInput := other.hasWord(inputNames) && other.rank([]string{"text", "content"}) < 0 || other.hasWord(questionNames) || other.isChatSetting()
+		isText := other.most(func(v gjson.Result) bool { return v.Type == gjson.String })
+		return other.parent != c.parent || !isText || !other.holdsProse() || isInput || other.repeats(c)
+	})
+	if len(prose) != 1 || c.chatShape().finished > 0 {
+		return nil
+	}
+	return prose[0]
+}
+
 // findReply returns the column that has the reply to the messages in c, or nil.
 func findReply(c *column, others []*column) *column {
 	isText := func(other *column) bool {
@@ -203,7 +224,7 @@ func findReply(c *column, others []*column) *column {
 		func(other *column) bool { return other.rank(replyNames) >= 0 && isCandidate(other) },
 		func(other *column) bool {
 			asks := strings.HasSuffix(other.name, "_question") // as a judge's target_question does
-			return other.hasWord(append([]string{"ideal", "assistant"}, replyNames...)) && !asks &&
+			return (other.hasWord(replyNames) || other.hasWord(loggedReplyWords)) && !asks &&
 				other.holdsProse() && isText(other) && isCandidate(other)
 		},
 		func(other *column) bool { // as in response.text

@@ -76,6 +76,8 @@ type Guess struct {
 	HasTask bool
 	// IsLog means that the prompt is messages that await a reply, which another column has.
 	IsLog bool
+	// MayBeLog means that Other is such a reading, which no name confirms.
+	MayBeLog bool
 	// Other is a second reading that the rows do not rule out, or nil.
 	Other *Reading
 }
@@ -474,7 +476,7 @@ func (g *guesser) findPrompt() {
 	add(func(c *column) bool { return c.rank(inputNames) >= 0 })
 	if g.table.each != nil && !slices.ContainsFunc(prompt[start:], (*column).holdsSentences) {
 		n := len(prompt)
-		add((*column).isDocumentText)
+		add(g.table.isDocumentText)
 		g.Sure = g.Sure && len(prompt) == n
 	}
 	isInstruction := g.question != nil && g.question.name == "instruction"

@@ -1,6 +1,7 @@
 package columns
 
 import (
+	"cmp"
 	"regexp"
 	"slices"
 	"strings"
@@ -159,6 +160,11 @@ func IsDocumentText(name string, v gjson.Result) bool {
 	return isText && hasSentences(v) && !chat.IsMetadata(name) && !hasWord(chat.NameWords(name), aboutDatasetWords)
 }
 
-func (c *column) isDocumentText() bool {
-	return c.parent == nil && !c.hasWord(solutionWords) && !c.holdsKeywords() && c.most(func(v gjson.Result) bool { return IsDocumentText(c.path, v) })
+// isDocumentText applies IsDocumentText to a column beside the list of a table of items, or to a member of such a column.
+func (t *Table) isDocumentText(c *column) bool {
+	top := cmp.Or(c.parent, c)
+	if top.parent != nil || top.isList || top.path == t.each.Column() || c.hasWord(solutionWords) || top.hasWord(solutionWords) || c.holdsKeywords() {
+		return false
+	}
+	return c.most(func(v gjson.Result) bool { return IsDocumentText(top.path, v) && IsDocumentText(lastKey(c.path), v) })
 }

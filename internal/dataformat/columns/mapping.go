@@ -45,6 +45,7 @@ type part struct {
 	isOptions                                 bool
 	rows                                      int
 	hasNonFlag, hasNonNumber, hasNumberInText bool
+	hasNonText                                bool // that is not empty
 }
 
 // valueOf returns the value of one column in a row, or the list of those of several.
@@ -69,6 +70,7 @@ func (p *part) observe(row gjson.Result) {
 		p.varies = p.varies || v.Raw != p.first
 		p.hasEmpty = p.hasEmpty || chat.IsEmpty(v)
 		p.hasOther = p.hasOther || v.Type == gjson.JSON || v.IsBool() || c.embedded
+		p.hasNonText = p.hasNonText || v.Type != gjson.String && !chat.IsEmpty(v) || c.embedded
 		_, isFlag := flag(v)
 		p.hasNonFlag = p.hasNonFlag || !isFlag
 		p.hasNonNumber = p.hasNonNumber || number(v).Type == gjson.String
@@ -279,6 +281,8 @@ func (m *mapper) answerTemplate(p *part, x string) string {
 		x += fmt.Sprintf(" | letter(%s, %s)", m.options.expression(true), key)
 	case c.holdsMessages(), !m.Plain && (c.endsWithReply() || c.holdsCalls() && m.table.hasTools()):
 		x += " | " + ChatFilter
+	case p.hasOther && !p.hasNonText && c.filled != nil: // among texts, an empty list or object is a missing answer
+		x += " or ''"
 	case p.hasOther, p.hasEmpty && c.path != p.top[0]: // a missing member would print None
 		x = m.withClassNames(x, p) + " | text"
 		if !m.Rewards && c.holdsOnlyTextLists() && !c.holdsTokens() {

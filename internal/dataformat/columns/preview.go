@@ -15,7 +15,7 @@ import (
 // Preview returns indented lines with a short prompt and answer that m makes of a sampled row, each after
 // a line break. It is empty if no such row has both.
 func (t *Table) Preview(m Mapping) string {
-	for _, row := range t.items(ParseEach(m.Each)).sample {
+	for _, row := range answeredFirst(t.items(ParseEach(m.Each)).sample, PathsIn(m.Answer)) {
 		prompt := renderMessages(m.Prompt, row, chat.User)
 		if m.Answer == "" && prompt != nil {
 			return previewPrompt(prompt)
@@ -39,6 +39,22 @@ func (t *Table) Preview(m Mapping) string {
 		return preview
 	}
 	return ""
+}
+
+// answeredFirst moves the rows with a blank or an error at one of the paths to the end, because training may leave them out.
+func answeredFirst(sample []gjson.Result, paths []string) []gjson.Result {
+	var answered, others []gjson.Result
+	for _, row := range sample {
+		if slices.ContainsFunc(paths, func(path string) bool {
+			value := strings.TrimSpace(Get(row, path).String())
+			return value == "" || rows.IsErrorText(value)
+		}) {
+			others = append(others, row)
+		} else {
+			answered = append(answered, row)
+		}
+	}
+	return append(answered, others...)
 }
 
 func isTrained(m chat.Message) bool { return m.Role == chat.Assistant && !m.NoLoss }

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
+	"strings"
 
 	"github.com/tidwall/gjson"
 )
@@ -34,6 +36,22 @@ func loggedCall(value []byte) []byte {
 		row = fmt.Appendf(row, `,"metadata":%s`, items[2].Raw)
 	}
 	return append(row, '}')
+}
+
+// hasLongListPerLine reports whether a .jsonl file has a list on each line, although the first is too long for Format to tell.
+func (f *File) hasLongListPerLine() bool {
+	head, _ := f.text.Peek(sniffBytes)
+	if !strings.Contains(filepath.Base(f.path), ".jsonl") || !bytes.HasPrefix(head, []byte("[")) || bytes.Contains(head, []byte("\n")) {
+		return false
+	}
+	again, err := f.source.Open()
+	if err != nil {
+		return false
+	}
+	defer again.Close()
+	line, err := appendLine(nil, again.text)
+	next, _ := again.text.Peek(1)
+	return err == nil && string(next) == "[" && json.Valid(line)
 }
 
 // isOneChat reports whether the file is an array of messages; see Options.IsMessage.

@@ -1,12 +1,27 @@
 package rows
 
 import (
+	"cmp"
 	"encoding/json"
+	"fmt"
 	"io"
+
+	"github.com/tidwall/gjson"
 )
 
 // OutlineItems is the number of items of each list that Options.ChooseList sees.
 const OutlineItems = 10
+
+// Outline is the only object of a JSON file, with its lists cut to OutlineItems and its other objects emptied.
+type Outline struct {
+	Row
+	Texts []NestedText // the first texts in the emptied objects
+}
+
+// NestedText is the start of a text, or of a list of texts, in an object.
+type NestedText struct{ Object, Member, Start string }
+
+const maxNestedTexts = 100
 
 // wrappedList returns the key under which a JSON file keeps its rows, or "" if they are at the top level.
 func (f *File) wrappedList(o Options) (string, error) {
@@ -18,42 +33,52 @@ func (f *File) wrappedList(o Options) (string, error) {
 		return "", err
 	}
 	defer again.Close()
-	outline := outlineObject(newJSONReader(again.text))
+	outline, texts := outlineObject(newJSONReader(again.text))
 	if outline == nil {
 		return "", nil
 	}
-	return o.ChooseList(Row{path: f.path, line: 1, object: string(outline)})
+	return o.ChooseList(Outline{Row{path: f.path, line: 1, object: string(outline)}, texts})
 }
 
-// outlineObject returns the only value of in if it is an object, with its lists cut to OutlineItems and its
-// other objects emptied. It returns nil for any other input, whose errors reading the rows reports.
-func outlineObject(in *jsonReader) []byte {
+// outlineObject returns the parts of an Outline, if the only value of in is an object.
+// It returns nil for any other input, whose errors reading the rows reports.
+func outlineObject(in *jsonReader) (outline []byte, texts []NestedText) {
 	if open, _ := in.Token(); open != json.Delim('{') {
-		return nil
+		return nil, nil
 	}
-	outline := []byte{'{'}
+	outline = []byte{'{'}
 	for in.More() {
 		key, _ := in.Token()
 		name, ok := key.(string)
 		if !ok || len(outline) > MaxRowBytes {
-			return nil
+			return nil, nil
+		}
+		noteText := func(member string, value []byte) {
+			if len(texts) == maxNestedTexts {
+				return
+			}
+			v := gjson.ParseBytes(value)
+			if start := cmp.Or(v.Str, v.Get("0").Str); start != "" {
+				texts = append(texts, NestedText{name, member, fmt.Sprintf("%.200s", start)})
+			}
 		}
 		var err error
-		if outline, err = in.appendOutline(appendKey(outline, name)); err != nil {
-			return nil
+		if outline, err = in.appendOutline(appendKey(outline, name), noteText); err != nil {
+			return nil, nil
 		}
 	}
 	if _, err := in.Token(); err != nil {
-		return nil
+		return nil, nil
 	}
 	if _, err := in.Token(); err != io.EOF {
-		return nil
+		return nil, nil
 	}
-	return append(outline, '}')
+	return append(outline, '}'), texts
 }
 
 // appendOutline consumes the next value, which may exceed MaxRowBytes if its parts do not.
-func (in *jsonReader) appendOutline(b []byte) ([]byte, error) {
+// If it is an object, onMember gets its members.
+func (in *jsonReader) appendOutline(b []byte, onMember func(key string, value []byte)) ([]byte, error) {
 	token, err := in.Token()
 	if err != nil {
 		return nil, err
@@ -65,8 +90,9 @@ func (in *jsonReader) appendOutline(b []byte) ([]byte, error) {
 	}
 	b = append(b, byte(open))
 	for n := 0; in.More(); n++ {
+		var key json.Token
 		if open == '{' {
-			if _, err := in.Token(); err != nil { // the key
+			if key, err = in.Token(); err != nil {
 				return nil, err
 			}
 		}
@@ -74,7 +100,9 @@ func (in *jsonReader) appendOutline(b []byte) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		if open == '[' && n < OutlineItems {
+		if name, isMember := key.(string); isMember {
+			onMember(name, item)
+		} else if n < OutlineItems {
 			if n > 0 {
 				b = append(b, ',')
 			}
@@ -96,7 +124,7 @@ func (in *jsonReader) seekMember(key string) error {
 		if err != nil || name == key {
 			return err
 		}
-		if _, err := in.appendOutline(nil); err != nil {
+		if _, err := in.appendOutline(nil, func(string, []byte) {}); err != nil {
 			return err
 		}
 	}

@@ -130,10 +130,9 @@ type Options struct {
 	// KeepBinary selects the columns of peek for File.Binaries. Nil selects none.
 	KeepBinary func(column string) bool
 
-	// ChooseList is called for a file that is one JSON object, with an outline of it: its lists are cut to
-	// OutlineItems, and its other objects are empty. It returns the key of the list of objects that holds
+	// ChooseList is called for a file that is one JSON object. It returns the key of the list of objects that holds
 	// the rows, Members, or "" if the object is itself a row. Nil always chooses the object.
-	ChooseList func(outline Row) (key string, err error)
+	ChooseList func(outline Outline) (key string, err error)
 
 	// IsMessage is called with the first object of a file that is one JSON array. If it is true, the file is one
 	// row, with the array in the column "messages". It may be nil.
@@ -173,7 +172,9 @@ func (f *File) readRows(o Options) iter.Seq2[Row, error] {
 		switch format {
 		case JSONL, JSON:
 			var key string
-			if format == JSON && f.isOneChat(o) {
+			if format == JSON && f.hasLongListPerLine() {
+				err = readJSONL(f.text, out)
+			} else if format == JSON && f.isOneChat(o) {
 				err = readChat(f.text, out)
 			} else if key, err = f.wrappedList(o); err == nil && key == "" && format == JSONL {
 				err = readJSONL(f.text, out)

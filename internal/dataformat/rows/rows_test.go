@@ -183,7 +183,7 @@ func FuzzReaders(f *testing.F) {
 		lacksHeader(content, sniffLayout(content, CSV, nil))
 		last = len(content) // rows that share a line are numbered
 		_ = readJSON(in(), "", &emitter{line: 1, yield: check})
-		if outline := outlineObject(newJSONReader(in())); outline != nil {
+		if outline, _ := outlineObject(newJSONReader(in())); outline != nil {
 			if !json.Valid(outline) {
 				t.Fatalf("invalid outline %q", outline)
 			}

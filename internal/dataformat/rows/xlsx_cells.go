@@ -20,8 +20,11 @@ var errorValues = strings.Fields("#N/A #REF! #VALUE! #DIV/0! #NAME? #NUM! #NULL!
 
 // IsErrorCell reports whether a value of the row is a spreadsheet's error, such as #N/A. In a CSV file, only its text shows that.
 func (r Row) IsErrorCell(value string) bool {
-	return r.schema == cellType && !r.noErrors && slices.Contains(errorValues, value)
+	return r.schema == cellType && !r.noErrors && IsErrorText(value)
 }
+
+// IsErrorText reports whether value is spelled like a spreadsheet's error.
+func IsErrorText(value string) bool { return slices.Contains(errorValues, value) }
 
 // numberStyle is a number format that excelize does not print as needed.
 type numberStyle uint8

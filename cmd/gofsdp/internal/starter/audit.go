@@ -63,6 +63,9 @@ func (c chooser) auditChats(ctx context.Context, n columns.Names) error {
 	if g.Other != nil && strings.HasPrefix(g.Other.Answer(), g.Question+".") {
 		c.notef("each list in column %q is read as the turns of one chat%s", g.Question, c.advice(ctx, g.Other.Condition, g.Other.Names))
 	}
+	if g.MayBeLog {
+		c.notef("no chat in column %q ends with a reply; their earlier replies are trained%s", g.Question, c.advice(ctx, g.Other.Condition, g.Other.Names))
+	}
 	if !g.IsLog {
 		return nil
 	}

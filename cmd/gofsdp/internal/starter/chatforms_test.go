@@ -241,6 +241,10 @@ func TestChatFormsGiveTheSameTokensAndMasks(t *testing.T) {
 		{`{"messages":[%s],"system":%q}`, `["human",%[1]q],["ai",%[2]q]`},
 		{`{"original":[%s],"system":%q}`, `["customer",%[1]q],["agent",%[2]q]`},
 		{`{"conv":[%s],"system":%q}`, `{"user":%[1]q,"sys":%[2]q}`},
+		{`{"whole_conv":[%s],"system":%q}`, `{"user prompt":%[1]q,"assistant answer":%[2]q}`},
+		{`{"turns":[%s],"system":%q}`, `{"userUtterance":%[1]q,"systemResponse":%[2]q}`},
+		{`{"turns":[%s],"system":%q}`, `{"utterance":%[1]q,"response":%[2]q}`},
+		{`{"dialogue":[%s],"system":%q}`, `{"model":"m","patient":%[1]q,"doctor":%[2]q}`},
 		{`{"texts":[%s],"system":%q}`, `{"Human":%[1]q,"Assistant":%[2]q}`},
 		{`{"history":[%s],"system":%q}`, `[%[1]q,%[2]q]`},
 		{`{"turns":[%s],"system":%q}`, `{"speaker":"USER","utterance":%[1]q},{"speaker":"SYSTEM","utterance":%[2]q}`},
@@ -393,5 +397,39 @@ func TestFailedRequestInLogIsLeftOut(t *testing.T) {
 	}
 	if out = runInit(t, out.commands[0]); out.examples != 8 {
 		t.Errorf("%d examples, and:\n%s", out.examples, out.messages)
+	}
+}
+
+func TestReplyBesideChatIsOfferedUnderAnyName(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	for name, stops := range map[string]bool{"prediction": true, "antwort": false} {
+		writeRows(t, 24, func(i int) object {
+			turns := [][]string{{"user", "Hi"}, {"assistant", "Hello."}, {"user", fmt.Sprint("Weigh lot ", i)}}
+			return object{"messages": turns, name: fmt.Sprintf("It has %d kg.", i)}
+		})
+		out := runInit(t, Options{})
+		if out.stopped != stops || out.commands == nil || out.commands[0].Columns.Answer() != name {
+			t.Errorf("%s: %s", name, out.messages)
+		}
+	}
+}
+
+func TestDocumentKeepsNestedText(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	qas := []object{{"question": "Who owns lot 99?", "answer": []string{}}} // unanswered
+	for i := range 12 {
+		qas = append(qas, object{"question": fmt.Sprint("What is in lot ", i), "answer": fruit(i)})
+	}
+	writeRows(t, 1, func(int) object {
+		return object{"meeting": object{"minutes": "All lots came in."}, "info": object{"text": "Made for a test."}, "qas": qas}
+	})
+	out := runInit(t, Options{})
+	if out.commands == nil {
+		t.Fatal(out.messages)
+	}
+	if out = runInit(t, out.commands[0]); out.examples != 12 || !strings.Contains(out.first, "user All lots came in.  What") {
+		t.Errorf("%d examples:\n%s\n%s", out.examples, out.first, out.messages)
 	}
 }

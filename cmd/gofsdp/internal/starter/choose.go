@@ -101,7 +101,8 @@ func (c chooser) chooseExamples(ctx context.Context) error {
 		return c.undecidedError(ctx, g) // the file is a document, and a layout would read only its list
 	case lacksLayout:
 		if g.OwnPrompt && !c.isComplete(g.Names) || g.ForRewards {
-			return fmt.Errorf("--data: the rows have prompts, but no completions to imitate (--answer-column can name them); %s, as in --reward answer or --reward FILE.py:FUNCTION", chat.RewardHint)
+			return fmt.Errorf("--data: the rows of %s have prompts, but no completions to imitate:\n%s\n"+
+				"if a column has them, name it with --answer-column\n%s, as in --reward answer or --reward FILE.py:FUNCTION", set.name(), set.table, chat.RewardHint)
 		}
 		if g.OwnPrompt && g.Rejected == "" && (!sure || slices.Contains(g.Prompt, "problem")) {
 			c.notef("%s", chat.RewardHint) // such datasets often have only the final answer

@@ -72,3 +72,21 @@ func TestFrequentPromptIsNotHeldOut(t *testing.T) {
 		t.Errorf("every seed gives %v", seen)
 	}
 }
+
+func TestHoldoutGrowsPastDroppedPairs(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	for useless := range 2 {
+		writeRows(t, 40, func(i int) object {
+			if i%2 == useless {
+				return object{"prompt": fmt.Sprint("Lot ", i), "chosen": "No.", "rejected": "No."}
+			}
+			return object{"prompt": fmt.Sprint("Lot ", i), "chosen": fruit(i), "rejected": "No."}
+		})
+		for seed := range 2 {
+			if out := runInit(t, Options{Set: []string{fmt.Sprint("data.seed=", seed)}}); out.stopped {
+				t.Error(out.messages)
+			}
+		}
+	}
+}

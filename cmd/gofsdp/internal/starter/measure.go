@@ -32,13 +32,20 @@ type reader struct {
 	log       func(string, ...any)
 	logged    map[string]bool
 
-	isOneDocument bool // all examples are items of one row
+	isOneDocument  bool // all examples are items of one row
+	choosesHoldout bool // the user has not set data.holdout
 }
 
 func (r *reader) open(ctx context.Context, log func(string, ...any)) (*data.Data, error) {
 	d, err := train.Work{Data: r.settings}.OpenData(ctx, r.model.Config, r.model.tokenizer, log)
 	if _, tooShort := errors.AsType[*tokenizer.TooLittleError](err); tooShort && r.settings.VocabSize > minVocab {
 		r.settings.VocabSize = max(r.settings.VocabSize/2, minVocab) // the text is too short to train a larger tokenizer
+		return r.open(ctx, log)
+	}
+	// Rows are split before the useless ones are dropped, such as pairs with equal answers.
+	canGrow := r.choosesHoldout && r.settings.Holdout > 0 && r.settings.Holdout < maxExtraHoldout
+	if canGrow && err != nil && strings.Contains(err.Error(), text.EmptyHoldout) {
+		r.settings.Holdout *= 2
 		return r.open(ctx, log)
 	}
 	if err != nil {
@@ -108,6 +115,7 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 		return s, exit.User(errors.New("--data: random tokens have nothing to measure; name a dataset, or run gofsdp init without flags"))
 	}
 	r := &reader{model: m, settings: c.cfg.Data, log: log, logged: map[string]bool{}}
+	r.choosesHoldout = !c.fixed["data.holdout"]
 	r.settings.Replay = 0 // see addReplay
 	if c.fixed["train.objective"] {
 		r.objective = c.cfg.Train.Objective
