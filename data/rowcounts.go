@@ -81,11 +81,11 @@ const keepEmptyAnswers = "if an empty reply is meant, set data.empty_answers to 
 var missingAnswerWarnings = [rowdecode.NumMissingAnswers]string{
 	rowdecode.EmptyTrained: "an empty reply is trained in %s, such as %s; to leave those out, set data.empty_answers to skip",
 	rowdecode.EmptyMasked:  "an empty reply is not trained on in %s, such as %s; " + keepEmptyAnswers,
-	rowdecode.EmptyLeftOut: "left out %s whose answer is empty, such as %s; " + keepEmptyAnswers,
-	rowdecode.NullLeftOut:  "left out %s whose answer is missing or null, such as %s; to train on them, fill it in",
-	rowdecode.UnansweredItem: "left out %s that have no answer, such as %s; " +
+	rowdecode.EmptyLeftOut: text.LeftOutRows + "%s whose answer is empty, such as %s; " + keepEmptyAnswers,
+	rowdecode.NullLeftOut:  text.LeftOutRows + "%s whose answer is missing or null, such as %s; to train on them, fill it in",
+	rowdecode.UnansweredItem: text.LeftOutRows + "%s that have no answer, such as %s; " +
 		"to train on them, give one in data.template.completion, as in {{ ... or 'No answer' }}",
-	rowdecode.ErrorCell: "left out %s whose answer is an error cell like #N/A, such as %s; to train on them, correct their formulas",
+	rowdecode.ErrorCell: text.LeftOutRows + "%s whose answer is an error cell like #N/A, such as %s; to train on them, correct their formulas",
 }
 
 func (n rowCounts) report(log func(string, ...any)) {

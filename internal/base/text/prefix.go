@@ -24,6 +24,7 @@ const (
 	Leaked         = "so the held-out loss is too low"
 	CutRows        = "fit a sequence but are cut in two"
 	OnlyColumn     = "only column "
+	LeftOutRows    = "left out "
 	SkippedRows    = "data: skipped "
 	GeneratedRows  = "generated" // the name of a layout
 )

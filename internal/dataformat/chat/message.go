@@ -44,6 +44,7 @@ func (c *Conversation) appendMessage(object gjson.Result, context bool) (err err
 	var m Message
 	var role string
 	var content gjson.Result
+	var listsTexts bool
 	for key, value := range object.ForEach {
 		if value.Type == gjson.Null {
 			continue // Parquet fills absent fields with null
@@ -53,6 +54,7 @@ func (c *Conversation) appendMessage(object gjson.Result, context bool) (err err
 			role = value.String()
 		case "content", "value":
 			content = c.convertParts(value)
+			listsTexts = value.IsArray() && value.Get("0").Str != "" && value.Get("1").Str != ""
 		case "weight":
 			if m.NoLoss = value.Float() == 0; !m.NoLoss && value.Float() != 1 {
 				c.ignore(otherWeight, key.Str)
@@ -83,6 +85,9 @@ func (c *Conversation) appendMessage(object gjson.Result, context bool) (err err
 	case content.Type == gjson.String:
 		m.Content = content.Str
 	case content.IsArray():
+		if listsTexts && m.Role == Assistant && !m.NoLoss { // they may be alternatives
+			c.ignore("the breaks in a list of texts of the %s, which are joined into one reply", Assistant)
+		}
 		err = c.readParts(&m, content)
 	case m.Role == Assistant && isRecord(content):
 		c.correct(JSONAnswerCorrection)

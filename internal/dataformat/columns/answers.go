@@ -245,7 +245,7 @@ func (g *guesser) takeFlags() bool {
 	var flags []string
 	texts := 0
 	for _, c := range g.free {
-		if c.holdsFlags() && c.outerList() == nil {
+		if c.holdsFlags() && c.outerList() == nil && c.isInMostRows() {
 			flags = append(flags, c.path)
 		} else if c.parent == nil && c.holdsProse() {
 			texts++

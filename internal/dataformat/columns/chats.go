@@ -131,6 +131,9 @@ func (t *Table) guessChat(given Names) (g Guess, found bool) {
 	switch unnamed := unnamedReply(c, others); {
 	case reply != nil && (!c.endsWithReply() || reply.mayContinuePrefill()):
 		g.Answers = []string{reply.path}
+		if reply.holdsOnlyTextLists() && reply.kind() == sentences && !reply.holdsKeywords() { // one text per sampled reply
+			g.Answers[0] += ".0"
+		}
 		g.Sure = false
 		g.IsLog = true
 	case given.Prompt != nil:
@@ -293,13 +296,6 @@ func (t *Table) offerAsChat(g *Guess, each Each) {
 		other.Prompt = append(other.Prompt, path)
 		g.offer("or if the items are the turns of one chat", other)
 	}
-}
-
-// IsHalfOfBatch reports whether the rows are only the requests, or only the results, of OpenAI's or Anthropic's batch API.
-func (t *Table) IsHalfOfBatch() bool {
-	hasRequests := t.column("body").holdsRequests() || t.column("params").holdsRequests()
-	hasResults := t.Has("response.body") || t.Has("result.message")
-	return t.Has("custom_id") && hasRequests != hasResults
 }
 
 // IsReply reports whether a column of this name usually holds the reply to a prompt.

@@ -103,6 +103,9 @@ func (t *Table) Guess(given Names, rewards bool) Guess {
 	if each != nil {
 		return t.guessItems(given, each, rewards)
 	}
+	if given.Answers == nil && !rewards && t.StreamedReplies() != "" {
+		return Guess{Names: given}
+	}
 	if g, found := t.guessChat(given); found && !rewards {
 		return g
 	}
@@ -186,12 +189,22 @@ func (t *Table) guess(given Names, rewards bool) Guess {
 	return g.Guess
 }
 
-// isImplausible reports whether the prompt contains the answer's column, or a doubtful column would have to be a chat.
+// isImplausible reports whether the prompt contains the answer's column,
+// or a doubtful column or numbered objects would have to be a chat.
 func (g *guesser) isImplausible(rewards bool) bool {
 	if g.Answers == nil {
 		return !rewards && g.question == nil && g.Doubtful != nil
 	}
-	return slices.ContainsFunc(g.Prompt, func(path string) bool { return strings.HasPrefix(g.Answer(), path+".") })
+	return g.answersNumberedTurn() || slices.ContainsFunc(g.Prompt, func(path string) bool { return strings.HasPrefix(g.Answer(), path+".") })
+}
+
+// answersNumberedTurn reports whether the answer is in an object such as turn_1, and so only a part of a chat in an unknown form.
+func (g *guesser) answersNumberedTurn() bool {
+	if g.answer == nil || g.answer.parent == nil || g.Rejected != "" {
+		return false
+	}
+	turn := g.answer.parent
+	return slices.ContainsFunc(g.table.members(turn.parent), func(c *column) bool { return c != turn && c.hasParts && c.name == turn.name })
 }
 
 // take removes the first free column that satisfies a condition, and its parts. It returns nil if there is none.

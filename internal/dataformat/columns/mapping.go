@@ -19,6 +19,7 @@ type Mapping struct {
 	Each, Image              string   // the values of data.template.each and data.images.column
 	Notes                    []string // about decisions that the user should check
 	Err                      error    // why the columns give no templates
+	TrainsHistory            bool     // for Preview: it stands for a layout that trains the replies in the prompt too
 }
 
 // Use is what the templates are written for.

@@ -21,7 +21,7 @@ func (t *Table) Preview(m Mapping) string {
 			return previewPrompt(prompt)
 		}
 		for i := range prompt {
-			prompt[i].NoLoss = true
+			prompt[i].NoLoss = !m.TrainsHistory
 		}
 		c := chat.Conversation{Messages: append(prompt, renderMessages(m.Answer, row, chat.Assistant)...)}
 		c.MergePrefill()
@@ -32,6 +32,8 @@ func (t *Table) Preview(m Mapping) string {
 		preview := previewPrompt(context) + "\n    answer: " + excerpt(reply...)
 		if slices.ContainsFunc(context, isTrained) {
 			preview += ", and each earlier reply"
+		} else if slices.ContainsFunc(context, func(m chat.Message) bool { return m.Role == chat.Assistant }) {
+			preview += ", but no earlier reply"
 		}
 		if rejected := renderMessages(m.Rejected, row, chat.Assistant); rejected != nil {
 			preview += "\n    rejected: " + excerpt(rejected[len(rejected)-1])

@@ -141,6 +141,11 @@ func (c *column) most(condition func(gjson.Result) bool) bool {
 	return 2*len(slices.DeleteFunc(slices.Clone(c.filled), condition)) < len(c.filled)
 }
 
+// isInMostRows reports whether more than half of the rows have the column, even if it is empty.
+func (c *column) isInMostRows() bool {
+	return 2*len(slices.DeleteFunc(slices.Clone(c.values), gjson.Result.Exists)) < len(c.values)
+}
+
 // textOf returns all text of the column in a sampled row.
 func (c *column) textOf(row int) string {
 	if c.texts == nil {

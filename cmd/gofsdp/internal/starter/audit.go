@@ -17,7 +17,7 @@ import (
 const triedBytes = 16 << 20
 
 // tried returns the command that names n with an example of what it trains, or the reason why it cannot read the rows.
-// If only some rows are bad, the command skips them, and a further line counts them.
+// If only some rows are bad, the command skips them. Further lines count those, and the rows without an answer.
 func (c chooser) tried(ctx context.Context, n columns.Names) (string, error) {
 	m := c.set.table.Map(n, columns.Use{Rewards: c.generates})
 	if m.Err != nil {
@@ -30,23 +30,31 @@ func (c chooser) tried(ctx context.Context, n columns.Names) (string, error) {
 	}
 	s.Images.Column, s.MaxBytes = m.Image, triedBytes
 	s.EmptyAnswers = c.config.emptyAnswers()
-	_, err := data.Texts(ctx, s)
+	omitted, err := omittedRows(ctx, s)
 	if err == nil {
-		return c.config.command(n) + c.set.table.Preview(m), nil
+		return c.config.command(n) + c.set.table.Preview(m) + omitted, nil
 	} else if !strings.Contains(err.Error(), text.SkipAdvice) { // the error has it only where it helps
 		return "", err
 	}
 	s.BadRows = "skip"
-	var skipped string
-	_, err = data.TextsWithLog(ctx, s, func(format string, args ...any) {
-		if line, ok := strings.CutPrefix(fmt.Sprintf(format, args...), text.SkippedRows); ok {
-			skipped = "\nit skips " + line
-		}
-	})
-	if err != nil {
+	if omitted, err = omittedRows(ctx, s); err != nil {
 		return "", err
 	}
-	return c.config.command(n, "data.bad_rows=skip") + c.set.table.Preview(m) + skipped, nil
+	return c.config.command(n, "data.bad_rows=skip") + c.set.table.Preview(m) + omitted, nil
+}
+
+// omittedRows reads the data, and returns a line for each kind of row that is bad or left out.
+func omittedRows(ctx context.Context, s data.Settings) (lines string, err error) {
+	_, err = data.TextsWithLog(ctx, s, func(format string, args ...any) {
+		line := fmt.Sprintf(format, args...)
+		if rest, ok := strings.CutPrefix(line, text.SkippedRows); ok {
+			lines += "\nit skips " + rest
+		} else if rest, ok := strings.CutPrefix(line, "warning: "+text.LeftOutRows); ok {
+			count, _, _ := strings.Cut(rest, "; ")
+			lines += "\nit leaves out " + count
+		}
+	})
+	return lines, err
 }
 
 // keepLayout returns the command that leaves the rows in their layout.
@@ -62,6 +70,13 @@ func (c chooser) auditChats(ctx context.Context, n columns.Names) error {
 	}
 	if g.Other != nil && strings.HasPrefix(g.Other.Answer(), g.Question+".") {
 		c.notef("each list in column %q is read as the turns of one chat%s", g.Question, c.advice(ctx, g.Other.Condition, g.Other.Names))
+	}
+	if key, unwrapped := c.set.table.WrappedReplies(g.Question); key != "" {
+		advice := "; to train only its text, make that the message's content"
+		if unwrapped != nil {
+			advice = c.advice(ctx, "to train only its text", *unwrapped)
+		}
+		c.notef("each reply is an object, and is trained as JSON, like {%.40q: ...}%s", key, advice)
 	}
 	if g.MayBeLog {
 		c.notef("no chat in column %q ends with a reply; their earlier replies are trained%s", g.Question, c.advice(ctx, g.Other.Condition, g.Other.Names))
@@ -109,7 +124,7 @@ func columnList(paths []string) string {
 func (c chooser) auditLayout(ctx context.Context, n columns.Names, alsoRead ...string) error {
 	a := c.set.table.Audit(n, alsoRead...)
 	if a.Needed != nil && !c.config.isFixed(c.set, "rows") {
-		return c.neededError(ctx, n, a, c.keepLayout())
+		return c.neededError(ctx, n, a, c.keepLayout()+c.previewLayout(n))
 	} else if c.config.isFixed(c.set, "rows") {
 		a.Needed, a.Likely = nil, nil // the user has chosen
 	}
@@ -117,11 +132,11 @@ func (c chooser) auditLayout(ctx context.Context, n columns.Names, alsoRead ...s
 	return nil
 }
 
-// neededError stops init for columns that the task needs. without is the command that leaves them out all the same.
+// neededError stops init for columns that the task needs. without is the command that leaves them out all the same, with its preview.
 func (c chooser) neededError(ctx context.Context, n columns.Names, a columns.Audit, without string) error {
 	with := c.advice(ctx, "to add that to the prompt", c.set.table.With(n, a.Needed))
 	return fmt.Errorf("%s of %s would be left out, but %s%s\nto train without it:\n  %s",
-		columnList(a.Needed), c.set.name(), a.Reason, with, without+c.preview(n))
+		columnList(a.Needed), c.set.name(), a.Reason, with, without)
 }
 
 // readBySettings returns the columns that the templates of --set read. They may be all.

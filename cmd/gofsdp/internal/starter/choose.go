@@ -160,7 +160,7 @@ func (c chooser) choosePrompts(ctx context.Context) error {
 func (c chooser) adopt(ctx context.Context, g columns.Guess) error {
 	a := c.set.table.Audit(g.Names)
 	if a.Needed != nil {
-		return c.neededError(ctx, g.Names, a, c.config.command(g.Names))
+		return c.neededError(ctx, g.Names, a, c.config.command(g.Names)+c.preview(g.Names))
 	}
 	c.set.names = g.Names
 	c.noteOmissions(ctx, g.Names, a)
@@ -206,7 +206,7 @@ func (c chooser) completeNames(ctx context.Context) error {
 	}
 	a := set.table.Audit(read, c.readBySettings()...)
 	if a.Needed != nil && set.names.Prompt == nil && read.Prompt != nil || a.Needed != nil && !hasPrompt { // init chose the prompt
-		return c.neededError(ctx, read, a, c.config.command(read))
+		return c.neededError(ctx, read, a, c.config.command(read)+c.preview(read))
 	}
 	c.noteOmissions(ctx, read, a)
 	return nil
@@ -251,7 +251,9 @@ func (c chooser) undecidedError(ctx context.Context, g columns.Guess) error {
 		if failure != nil && g.IsLog {
 			advice = fmt.Sprintf("the rows look like requests with their replies, but cannot be read as such: %v\n%s", failure, advice)
 		}
-		if c.set.table.IsHalfOfBatch() {
+		if streams := c.set.table.StreamedReplies(); streams != "" {
+			advice = fmt.Sprintf("column %.40q has the replies as streams of events; join each stream into one message, and repeat init", streams)
+		} else if c.set.table.IsHalfOfBatch() {
 			advice = `a batch has its requests and its results in separate files; merge the rows that have the same "custom_id", and repeat init`
 		}
 	}

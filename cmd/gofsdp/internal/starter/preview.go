@@ -13,6 +13,14 @@ func (c chooser) preview(n columns.Names) string {
 	return c.set.table.Preview(c.set.table.Map(n, columns.Use{Rewards: c.generates}))
 }
 
+// previewLayout is preview for a command that leaves the rows in their layout.
+func (c chooser) previewLayout(n columns.Names) string {
+	m := c.set.table.Map(n, columns.Use{Rewards: c.generates})
+	layout, _, _ := c.layout()
+	m.TrainsHistory = layout.Name == columns.AlpacaRows && !c.generates
+	return c.set.table.Preview(m)
+}
+
 // previewFlags is preview for a command whose flags n may leave the columns to --set, a layout or a guess.
 func (c chooser) previewFlags(n columns.Names) string {
 	table := c.set.table
@@ -31,7 +39,7 @@ func (c chooser) previewFlags(n columns.Names) string {
 	case n.ShapesText() && c.isComplete(n):
 		example = c.preview(n)
 	case !n.ShapesText() && hasLayout && s.Rows != plainText:
-		example = c.preview(own)
+		example = c.previewLayout(own)
 	case !n.ShapesText() && n.Image == "" && table.Has(s.TextKey) && (c.set.isMapped() || !g.HasTask):
 		example = c.previewText()
 	case c.isComplete(g.Names):

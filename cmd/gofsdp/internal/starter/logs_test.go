@@ -1,0 +1,39 @@
+package starter
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestInitOnIrregularChatsAndLogs(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	const (
+		ask     = `{"role":"user","content":"What is in lot %[1]d?"}`
+		answer  = `"Lot %[1]d has figs, plums, pears and a few limes."`
+		stream  = `"event: delta\ndata: {\"text\":\"Fi\"}"`
+		turn    = `{"Human":"Weigh lot %[1]d now.","Tool Responses":"It gave %[1]d kg.","Ada":` + answer + `}`
+		history = `{"history":[["Hi","Hello."]],"instruction":"Go on.","input":"","lot":"Weigh lot %[1]d now.","output":` + answer + `}`
+		noGuess = "--answer-column COLUMN"
+	)
+	for _, c := range []struct{ row, last, want string }{
+		{row: `{"messages":[` + ask + `,{"role":"assistant","content":{"answer":` + answer + `}}]}`, want: "--answer-column messages.1.content.answer"},
+		{row: `{"messages":[` + ask + `,{"role":"assistant","content":["Figs.","Plums."]}]}`, want: "joined into one reply"},
+		{`{"messages":[` + ask + `],"output":[` + answer + `]}`, `{"messages":[` + ask + `],"output":[""]}`, "it leaves out 1 of 13 rows"},
+		{row: `{"request":{"messages":[` + ask + `]},"response":` + stream + `}`, want: "streams of events"},
+		{row: `{"request":{"messages":[` + ask + `]},"raw":` + stream + `,"reply":` + answer + `}`, want: "--answer-column reply"},
+		{row: `{"chat":{"turn_1":` + turn + `,"turn_2":` + turn + `}}`, want: noGuess},
+		{`{"message":"Step %d has begun."}`, `{"message":"Step %d has ended.","hidden":false,"cached":true,"success":true}`, noGuess},
+		{row: history, want: ", but no earlier reply\nto train without it"},
+		{row: history, want: ", and each earlier reply"},
+	} {
+		content := repeatRow(c.row, 12)
+		if c.last != "" {
+			content += repeatRow(c.last, 1)
+		}
+		writeFile(t, "rows.jsonl", content)
+		if got := runInit(t, Options{}).messages; !strings.Contains(got, c.want) {
+			t.Errorf("%s: want %q in:\n%s", c.row, c.want, got)
+		}
+	}
+}
