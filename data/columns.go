@@ -147,7 +147,7 @@ func (d *document) awaitsReply() bool {
 	return n > 0 && !d.Untrained && d.Chat.Messages[n-1].Role != chat.Assistant
 }
 
-var errMedia = errors.New("the text refers to audio or video, or to an image otherwise than as <image>, which cannot be trained on")
+var errMedia = errors.New("the text refers to audio or video, or marks an image with a tag other than <image>, which cannot be trained on")
 
 const mediaCorrection = "rows with images, audio or video are bad rows"
 

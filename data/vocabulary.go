@@ -91,7 +91,7 @@ func Texts(ctx context.Context, s Settings) (iter.Seq2[string, error], error) {
 	return TextsWithLog(ctx, s, nil)
 }
 
-// TextsWithLog is Texts, and logs the detected formats and progress.
+// TextsWithLog is Texts, and logs the detected formats, progress and skipped rows.
 func TextsWithLog(ctx context.Context, s Settings, log func(format string, args ...any)) (iter.Seq2[string, error], error) {
 	s.Holdout, s.Validation = 0, nil
 	c, err := newCorpus(ctx, s, "", log)
@@ -100,6 +100,13 @@ func TextsWithLog(ctx context.Context, s Settings, log func(format string, args 
 	}
 	if err := c.scan(ctx, digestOf{}); err != nil {
 		return nil, err
+	}
+	if s.EmptyAnswers == skipEmptyAnswers {
+		var counts rowCounts
+		for _, f := range c.files {
+			counts.merge(f.counts)
+		}
+		counts.report(c.log)
 	}
 	return trainingTexts(ctx, c), nil
 }
