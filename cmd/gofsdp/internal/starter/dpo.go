@@ -1,6 +1,10 @@
 package starter
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/internal/base/text"
+)
 
 const dpo = "dpo"
 
@@ -10,6 +14,7 @@ func (c *Config) chooseDPO(m *baseModel) {
 	c.explain("train.dpo.beta", "higher keeps the model closer to its initial weights")
 	c.explain("train.dpo.sft_weight", "raise it, up to 1, if logps/chosen falls and the replies get worse")
 	if !m.pretrained || c.chats && !m.hasChatTemplate() {
-		c.notes = append(c.notes, fmt.Sprintf("DPO only ranks answers, so it cannot teach %s to reply or to stop; fine-tune it on the chosen answers first, or name an instruct model", m.Name))
+		c.notes = append(c.notes, fmt.Sprintf("DPO only ranks answers, so it cannot teach %s to reply or to stop%s",
+			m.Name, text.Remedies("fine-tune it on the chosen answers first", "name an instruct model")))
 	}
 }

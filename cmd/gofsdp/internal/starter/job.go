@@ -125,8 +125,8 @@ func (c *Config) NoteClusterJob(ctx context.Context) {
 	if job.Chosen.Plan.Adapter == nil && job.Results == jobtime.Head &&
 		c.cfg.Run.Checkpoint.Every != "off" && job.PeakBytes > workload.ExampleHeadRoom {
 		c.notes = append(c.notes, fmt.Sprintf("for deploy run, checkpoints and the model need %s on the head's disk, and AWS's example cluster has room for about %s; "+
-			"unless your head is larger, set run.storage_path to an S3 URI (s3://BUCKET/runs), repeat init with --lora, or set run.checkpoint.every: off",
-			text.Bytes(job.PeakBytes), text.Bytes(workload.ExampleHeadRoom)))
+			"unless your head is larger%s", text.Bytes(job.PeakBytes), text.Bytes(workload.ExampleHeadRoom),
+			text.Remedies("set run.storage_path to an S3 URI (s3://BUCKET/runs)", "repeat init with --lora", "set run.checkpoint.every: off")))
 	}
 	now, gain := job.Estimate(), 2.0
 	if c.cfg.Train.Generates() { // its jobs take hours, so a third is worth a note

@@ -159,8 +159,8 @@ func (c *Config) chooseMarker(prompts []*data.Prompt) error {
 		}
 	}
 	if most(answered, func(p *data.Prompt) bool { return p.ToolCalls == "" && score.Parse(p.Answer).Kind() == score.Text }) {
-		c.notes = append(c.notes, fmt.Sprintf("the answer reward needs the exact text, such as %.40q; if the model never replies with just that, ask for it in data.system, or set %s",
-			answered[0].Answer, answerMarkerKey))
+		c.notes = append(c.notes, fmt.Sprintf("the answer reward needs the exact text, such as %.40q; if the model never replies with just that%s",
+			answered[0].Answer, text.Remedies("ask for it in data.system", "set "+answerMarkerKey)))
 	}
 	return nil
 }
@@ -215,7 +215,8 @@ func (c *Config) noteAmbiguousAnswers(prompts []*data.Prompt) {
 	note(0, func(p *data.Prompt) bool {
 		return gjson.Get(p.Row, "reward_model.ground_truth").IsObject() && strings.HasPrefix(p.Answer, "{")
 	},
-		"objects in verl's ground_truth", "a reply must give the whole object as JSON; select a member with --answer-column reward_model.ground_truth.NAME, or use a Python reward")
+		"objects in verl's ground_truth", "a reply must give the whole object as JSON"+
+			text.Remedies("select a member with --answer-column reward_model.ground_truth.NAME", "use a Python reward"))
 	note(0.1, func(p *data.Prompt) bool { return decimalComma.MatchString(p.Answer) },
 		"read as two numbers", "if that is a decimal comma, replace it with a point")
 }
