@@ -12,6 +12,7 @@ func TestEmptyAnswers(t *testing.T) {
 		`{"prompt": "Q", "completion": %s}`:    {},
 		`{"instruction": "Q", "output": %s}`:   {},
 		`{"q": "Q", "a": %s}`:                  {Prompt: "{{ q }}", Completion: " {{ a }}"},
+		`{"q": "Q", "l": [{"a": %s}]}`:         {Each: "l", Prompt: "{{ q }}", Completion: "{{ {'a': l | member('a')} | text }}"},
 		`{"q": "Q", "b": %s}`:                  {Prompt: "{{ q }}", Completion: "Yes or no: {{ b | trim }}"},
 		`{"q": "Q", "a": %[1]s, "b c": %[1]s}`: {Prompt: "{{ q }}", Completion: "{{ {'a': a | default(none), 'b': row['b c'] | default(none)} | text }}"},
 		`{"messages": [{"role": "user", "content": "Q"}, {"role": "assistant", "content": %s}]}`: {},

@@ -49,11 +49,11 @@ func (x *Decoder) checkAnswer(d *Document, err error) error {
 		if skip && d.HasNoAnswer() {
 			d.Missing = EmptyLeftOut
 		}
-	case x.answersWithBlanks():
-		d.Missing = x.blankAnswer()
+	case skip && x.answersWithBlanks():
+		d.Missing = EmptyLeftOut
 	case skip:
 		d.Missing = x.skipEmptyReplies(d)
-	case !x.WholeRows && (d.Kind == PromptCompletion && d.HasNoAnswer() || d.emptyReplies() != nil):
+	case !x.WholeRows && (d.Kind == PromptCompletion && d.HasNoAnswer() || d.emptyReplies() != nil || x.answersWithBlanks()):
 		d.Missing = EmptyTrained
 	}
 	switch {
@@ -87,22 +87,6 @@ func (x *Decoder) answersWithBlanks() bool {
 	t := &x.Templates
 	return t.printsAnswerAsIs && !slices.ContainsFunc(t.answerPaths, func(path string) bool { return !x.isBlank(path) })
 }
-
-// blankAnswer decides about such a row.
-func (x *Decoder) blankAnswer() MissingAnswer {
-	switch {
-	case x.Templates.Each != nil:
-		x.Correct(blankItemCorrection)
-		return UnansweredItem
-	case x.Options.SkipEmptyAnswers:
-		return EmptyLeftOut
-	case x.WholeRows:
-		return Answered
-	}
-	return EmptyTrained
-}
-
-const blankItemCorrection = "an item whose answer is blank is left out, whatever filter reads it"
 
 // emptyReplies returns the trained turns of a chat that have neither text nor calls.
 func (d *Document) emptyReplies() (empty []*chat.Message) {
@@ -162,7 +146,7 @@ func (x *Decoder) noteMissingCompletion(answer pairPart, err error) error {
 		x.nullAnswer = jinja.IsMissing(err) || len(t.answerPaths) > 0 && (x.isBlank(t.answerPaths[0]) || x.isFailedResponse(t.answerPaths[0]))
 	}
 	if x.nullAnswer && t.Each != nil {
-		x.Correct(blankItemCorrection)
+		x.Correct("an item whose answer is blank is left out, whatever filter reads it")
 		return ErrNoAnswer
 	}
 	return nil

@@ -109,6 +109,11 @@ func FromColumns(all Columns, columns ...string) (c Conversation, err error) {
 	number := 0
 	for i, column := range columns {
 		list := EmbeddedJSON(all.Get(column))
+		if list.IsObject() {
+			if list = listNumberedTurns(list); list.IsArray() {
+				c.correct(formsCorrection)
+			}
+		}
 		if !list.Exists() {
 			return c, fmt.Errorf("no column %q; the row has %.40q", column, all.names())
 		}

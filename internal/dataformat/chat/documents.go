@@ -39,7 +39,7 @@ func documentText(document gjson.Result) (string, error) {
 		}
 		body = append(body, string(text))
 	default:
-		for _, block := range firstOf(document, "source.text", "source.content", "content").Array() {
+		for _, block := range firstOf(document, "source.text", "source.content", "content", "text").Array() {
 			if block.IsObject() {
 				block = block.Get("text")
 			}

@@ -29,7 +29,7 @@ func openEnvelope(v gjson.Result) (messages, holder gjson.Result) {
 		}
 		holder, v = v, inner
 	}
-	return v, holder
+	return listNumberedTurns(v), holder
 }
 
 // firstChoice returns the first reply of OpenAI's choices or Gemini's candidates, and any other list as it is.

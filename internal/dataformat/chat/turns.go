@@ -1,7 +1,10 @@
 package chat
 
 import (
+	"maps"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/tidwall/gjson"
@@ -18,30 +21,62 @@ var (
 // utteranceWords may follow a speaker in the name of a member, as in user_message.
 var utteranceWords = slices.Concat(strings.Fields("message msg text content utterance turn request"), questionKeys, replyKeys)
 
-// findUtterance returns the first text that is named after a speaker with that role, such as "patient" or "assistant answer".
+// utteranceRole returns the role of the speaker that a member such as "patient" or "assistant answer" is named after, or "".
+func utteranceRole(words []string) string {
+	switch {
+	case len(words) == 1 && words[0] != "model" && words[0] != "speaker": // those hold names
+		return roleNamed(words[0])
+	case len(words) != 2 || !slices.Contains(utteranceWords, words[1]):
+		return ""
+	}
+	switch speaker, noun := roleNamed(words[0]), words[1]; {
+	case speaker == System && (noun == "utterance" || slices.Contains(replyKeys, noun)):
+		return Assistant
+	case speaker == Assistant && (noun == "input" || noun == "prompt" || noun == "instruction"): // what it was given
+		return ""
+	default:
+		return speaker
+	}
+}
+
+// findUtterance returns such a member of a turn. Beside "agent_reply" or "text", a member like "agent" holds only a name.
 func findUtterance(turn gjson.Result, role string) (key string, text gjson.Result) {
 	for name, value := range turn.ForEach {
-		words := NameWords(name.Str)
-		if value.Type != gjson.String || len(words) == 0 || len(words) > 2 {
-			continue
-		}
-		speaker := roleNamed(words[0])
-		if len(words) == 1 && (words[0] == "model" || words[0] == "speaker") { // they hold names
-			continue
-		} else if len(words) == 2 && !slices.Contains(utteranceWords, words[1]) {
-			continue
-		}
-		switch last := words[len(words)-1]; {
-		case speaker == System && (last == "utterance" || slices.Contains(replyKeys, last)):
-			speaker = Assistant
-		case speaker == Assistant && (last == "input" || last == "prompt" || last == "instruction"): // what it was given
-			continue
-		}
-		if speaker == role {
+		switch words := NameWords(name.Str); {
+		case value.Type != gjson.String || utteranceRole(words) != role:
+		case len(words) == 2:
 			return name.Str, value
+		case key == "" && !hasMember(turn, contentKeys...):
+			key, text = name.Str, value
 		}
 	}
-	return "", gjson.Result{}
+	return key, text
+}
+
+var turnNumber = regexp.MustCompile(`^(?i:turn|round|message)?[ _-]?(\d+)$`)
+
+// listNumberedTurns returns the members of an object such as {"turn_1": {...}, "turn_2": {...}} as a list, and any other value as it is.
+func listNumberedTurns(v gjson.Result) gjson.Result {
+	turns := map[int]string{}
+	for key, turn := range v.ForEach {
+		match := turnNumber.FindStringSubmatch(key.Str)
+		if match == nil || !turn.IsObject() {
+			return v
+		}
+		number, err := strconv.Atoi(match[1])
+		if err != nil || turns[number] != "" {
+			return v
+		}
+		turns[number] = turn.Raw
+	}
+	if len(turns) == 0 {
+		return v
+	}
+	var list []string
+	for _, number := range slices.Sorted(maps.Keys(turns)) {
+		list = append(list, turns[number])
+	}
+	return gjson.Parse("[" + strings.Join(list, ",") + "]")
 }
 
 // namesSpeakers reports whether a turn is of the form {"user": ..., "assistant": ...}.
@@ -54,13 +89,13 @@ func namesSpeakers(turn gjson.Result) bool {
 func convertTurn(turn gjson.Result, isFirst bool) (messages []gjson.Result) {
 	questionKey, question := findMember(turn, questionKeys)
 	replyKey, reply := findMember(turn, replyKeys)
+	if replyKey == "" || questionKey == "" && roleNamed(replyKey) != "" {
+		replyKey, reply = findUtterance(turn, Assistant)
+	}
 	if questionKey == "" {
 		questionKey, question = findUtterance(turn, User)
 	}
-	if replyKey == "" {
-		replyKey, reply = findUtterance(turn, Assistant)
-	}
-	if questionKey == "" && !hasMember(turn, roleKeys...) {
+	if questionKey == "" && replyKey != "" && roleNamed(replyKey) == "" && !hasMember(turn, roleKeys...) {
 		questionKey, question = findMember(turn, []string{"utterance", "message", "request"})
 	}
 	if pair := turn.Array(); len(pair) == 2 {

@@ -245,7 +245,7 @@ func (g *guesser) takeFlags() bool {
 	var flags []string
 	texts := 0
 	for _, c := range g.free {
-		if c.holdsFlags() && c.outerList() == nil && c.isInMostRows() {
+		if c.holdsFlags() && c.outerList() == nil {
 			flags = append(flags, c.path)
 		} else if c.parent == nil && c.holdsProse() {
 			texts++
@@ -254,7 +254,7 @@ func (g *guesser) takeFlags() bool {
 	if g.question != nil {
 		texts++
 	}
-	if len(flags) < 2 || len(flags) == 2 && texts > 1 {
+	if len(flags) < 2 || len(flags) == 2 && texts > 1 || !g.table.mostRowsHave(flags...) {
 		return false
 	}
 	g.free = slices.DeleteFunc(g.free, func(c *column) bool { return slices.Contains(flags, c.path) })

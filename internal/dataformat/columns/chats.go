@@ -131,7 +131,7 @@ func (t *Table) guessChat(given Names) (g Guess, found bool) {
 	switch unnamed := unnamedReply(c, others); {
 	case reply != nil && (!c.endsWithReply() || reply.mayContinuePrefill()):
 		g.Answers = []string{reply.path}
-		if reply.holdsOnlyTextLists() && reply.kind() == sentences && !reply.holdsKeywords() { // one text per sampled reply
+		if reply.holdsOnlyTextLists() && reply.kind() == sentences && reply.most(func(v gjson.Result) bool { return len(v.Array()) == 1 }) {
 			g.Answers[0] += ".0"
 		}
 		g.Sure = false
@@ -197,8 +197,11 @@ func isBuiltAround(c, reply *column, others []*column) bool {
 	return side == "" && (c.path != TaskPrompts[0] || reply.holdsMessages() || !slices.Contains(layoutAnswers, reply.path))
 }
 
-// loggedReplyWords are further words for a reply that stands beside its messages.
-var loggedReplyWords = strings.Fields("ideal assistant prediction predicted predict pred generation generated gold golden expected")
+// Further names of a reply that stands beside its messages. A reference precedes a model's output.
+var (
+	referenceNames  = strings.Fields("reference gold golden expected")
+	predictionNames = strings.Fields("prediction model_prediction predicted predict pred generation generated generated_text")
+)
 
 // unnamedReply returns the only column of prose beside chats that never end with a reply, or nil.
 func unnamedReply(c *column, others []*column) *column {
@@ -222,14 +225,21 @@ func findReply(c *column, others []*column) *column {
 	isCandidate := func(other *column) bool {
 		return !other.isMetadata() && !other.holdsRequests() && (!c.holdsWholeChats() || other.parent == c.parent && isText(other))
 	}
+	isProseNamed := func(names []string) func(*column) bool {
+		return func(other *column) bool {
+			return other.rank(names) >= 0 && !c.endsWithReply() && other.holdsProse() && isText(other) && isCandidate(other)
+		}
+	}
 	for _, matches := range []func(*column) bool{
 		(*column).holdsReplies,
 		func(other *column) bool { return other.rank(replyNames) >= 0 && isCandidate(other) },
 		func(other *column) bool {
 			asks := strings.HasSuffix(other.name, "_question") // as a judge's target_question does
-			return (other.hasWord(replyNames) || other.hasWord(loggedReplyWords)) && !asks &&
+			return other.hasWord(append([]string{"ideal", "assistant"}, replyNames...)) && !asks &&
 				other.holdsProse() && isText(other) && isCandidate(other)
 		},
+		isProseNamed(referenceNames),
+		isProseNamed(predictionNames),
 		func(other *column) bool { // as in response.text
 			return other.parent != nil && other.parent.rank(replyNames) >= 0 && other.rank([]string{"text", "content"}) >= 0 && isText(other)
 		},

@@ -388,7 +388,8 @@ func (g *guesser) takeUnnamedAnswer() *column {
 	if c := g.take(func(c *column) bool {
 		name := strings.Split(c.name, "_")
 		isMeasure := (c.kind() == numbers || c.kind() == identifiers) && !hasWord(name[len(name)-1:], answerNames) // as response_ms is
-		return c.hasWord(answerNames) && !c.isMetadata() && !c.hasWord(labelNames) && !isMeasure
+		isDetail := c.parent != nil && !g.table.mostRowsHave(c.path)                                               // of one kind of event in a log
+		return c.hasWord(answerNames) && !c.isMetadata() && !c.hasWord(labelNames) && !isMeasure && !isDetail
 	}); c != nil {
 		return c
 	}
@@ -491,6 +492,11 @@ func (g *guesser) findPrompt() {
 		n := len(prompt)
 		add(g.table.isDocumentText)
 		g.Sure = g.Sure && len(prompt) == n
+		for _, c := range prompt[n:] {
+			if c.parent != nil { // it may as well be a setting
+				g.Doubtful = append(g.Doubtful, g.table.contentPath(c))
+			}
+		}
 	}
 	isInstruction := g.question != nil && g.question.name == "instruction"
 	for _, c := range prompt[start:] {

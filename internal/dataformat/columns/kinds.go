@@ -152,7 +152,7 @@ func hasSentences(v gjson.Result) bool {
 }
 
 // aboutDatasetWords name the sentences that describe a file of rows.
-var aboutDatasetWords = strings.Fields("description about canary citation copyright readme keyword metric")
+var aboutDatasetWords = strings.Fields("description about canary citation copyright readme keyword metric statistic arg hyperparameter parameter")
 
 // IsDocumentText reports whether a member beside a list has text that the list's items may be about.
 func IsDocumentText(name string, v gjson.Result) bool {

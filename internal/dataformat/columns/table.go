@@ -141,9 +141,15 @@ func (c *column) most(condition func(gjson.Result) bool) bool {
 	return 2*len(slices.DeleteFunc(slices.Clone(c.filled), condition)) < len(c.filled)
 }
 
-// isInMostRows reports whether more than half of the rows have the column, even if it is empty.
-func (c *column) isInMostRows() bool {
-	return 2*len(slices.DeleteFunc(slices.Clone(c.values), gjson.Result.Exists)) < len(c.values)
+// mostRowsHave reports whether more than half of the rows have one of the columns, even if it is empty.
+func (t *Table) mostRowsHave(paths ...string) bool {
+	n := 0
+	for _, row := range t.sample {
+		if slices.ContainsFunc(paths, func(path string) bool { return Get(row, path).Exists() }) {
+			n++
+		}
+	}
+	return 2*n > len(t.sample)
 }
 
 // textOf returns all text of the column in a sampled row.

@@ -23,7 +23,11 @@ func TestInitOnIrregularChatsAndLogs(t *testing.T) {
 		{row: `{"request":{"messages":[` + ask + `]},"response":` + stream + `}`, want: "streams of events"},
 		{row: `{"request":{"messages":[` + ask + `]},"raw":` + stream + `,"reply":` + answer + `}`, want: "--answer-column reply"},
 		{row: `{"chat":{"turn_1":` + turn + `,"turn_2":` + turn + `}}`, want: noGuess},
-		{`{"message":"Step %d has begun."}`, `{"message":"Step %d has ended.","hidden":false,"cached":true,"success":true}`, noGuess},
+		{`{"message":"Step %d has begun."}`, `{"message":"Step %d has ended.","hidden":false,"cached":true,"success":true,"extras":{"shell_output":"It is done."}}`, noGuess},
+		{row: `{"conversation":{"10":{"user":"And?","bot":"No."},"9":{"user":"Lot %d?","bot":"Fig."}}}`, want: " user And?|"},
+		{row: `{"dialogue":[{"agent":"Ann","message":` + answer + `},{"agent":"Bob","message":"Good."}]}`, want: noGuess},
+		{row: `{"turns":[{"agent":"Ann","user_text":"Lot %d?","agent_text":"Fig."},{"agent":"Bob","user_text":"And?","agent_text":"No."}]}`, want: `answer: "No."`},
+		{row: `{"messages":[` + ask + `],"prediction":"Lot %[1]d is empty.","reference":` + answer + `}`, want: "--answer-column reference"},
 		{row: history, want: ", but no earlier reply\nto train without it"},
 		{row: history, want: ", and each earlier reply"},
 	} {
@@ -32,7 +36,8 @@ func TestInitOnIrregularChatsAndLogs(t *testing.T) {
 			content += repeatRow(c.last, 1)
 		}
 		writeFile(t, "rows.jsonl", content)
-		if got := runInit(t, Options{}).messages; !strings.Contains(got, c.want) {
+		out := runInit(t, Options{})
+		if got := out.messages + out.first; !strings.Contains(got, c.want) {
 			t.Errorf("%s: want %q in:\n%s", c.row, c.want, got)
 		}
 	}
