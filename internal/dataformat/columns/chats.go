@@ -102,7 +102,7 @@ func (c *column) holdsTools() bool { return c.most(chat.AreTools) }
 // CanBeChat reports whether a column that ends the prompt needs no answer beside it.
 func (t *Table) CanBeChat(path string) bool {
 	c := t.items(eachOf(path)).column(WithoutStars(path))
-	return c.holdsWholeChats() || c.mayHoldTurns()
+	return c.holdsWholeChats() || c.mayHoldTurns() || c.holdsUtterances()
 }
 
 // guessChat is guess for supervised rows that are built around a column of messages. Its result is valid if found is set.

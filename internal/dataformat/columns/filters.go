@@ -29,6 +29,7 @@ var filters = map[string]jinja.Filter{
 	"set_names":            func(a []gjson.Result) (gjson.Result, error) { return setNames(a[0]) },
 	"number":               func(a []gjson.Result) (gjson.Result, error) { return number(a[0]), nil },
 	"pick(value, keys)":    func(a []gjson.Result) (gjson.Result, error) { return pick(a[0], a[1], a[2]), nil },
+	"alternating":          func(a []gjson.Result) (gjson.Result, error) { return alternating(a[0]) },
 	LetteredFilter:         func(a []gjson.Result) (gjson.Result, error) { return lettered(a[0]) },
 	ChatFilter:             func(a []gjson.Result) (gjson.Result, error) { return joinChat(a[0]) },
 }

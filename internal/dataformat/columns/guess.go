@@ -113,7 +113,14 @@ func (t *Table) Guess(given Names, rewards bool) Guess {
 		each = t.exampleList()
 	}
 	if each == nil {
-		return t.guess(given, rewards)
+		g := t.guess(given, rewards)
+		if whole, found := t.guessUtterances(given); found && !rewards && given.Answers == nil && g.Rejected == "" && !g.HasTask {
+			if g.Answers == nil {
+				return whole
+			}
+			g.offer("or to train the chat itself", whole.Names)
+		}
+		return g
 	}
 	g := t.guessItems(given, each, rewards)
 	g.Sure = false
@@ -193,7 +200,8 @@ func (t *Table) guess(given Names, rewards bool) Guess {
 // or a doubtful column or numbered objects would have to be a chat.
 func (g *guesser) isImplausible(rewards bool) bool {
 	if g.Answers == nil {
-		return !rewards && g.question == nil && g.Doubtful != nil
+		hasNoSpeakers := g.Prompt != nil && g.table.column(g.Prompt[len(g.Prompt)-1]).holdsUtterances() // see guessUtterances
+		return !rewards && (g.question == nil && g.Doubtful != nil || hasNoSpeakers)
 	}
 	return g.answersNumberedTurn() || slices.ContainsFunc(g.Prompt, func(path string) bool { return strings.HasPrefix(g.Answer(), path+".") })
 }

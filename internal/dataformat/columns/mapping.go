@@ -212,10 +212,13 @@ func (m *mapper) chooseOptions(candidates []*part, answer string) {
 }
 
 func (m *mapper) promptTemplate(instruction string, parts []*part) string {
+	alternates := func(p *part) bool {
+		return !m.hasAnswer && !m.Rewards && p == parts[len(parts)-1] && p.columns[0].holdsUtterances()
+	}
 	holdsChat := func(p *part) bool {
 		c := p.columns[0]
 		isJudged := m.hasAnswer && c.endsWithReply() // a transcript that ends with a reply is what the answer is about
-		if c.mayHoldTurns() && !m.hasAnswer || c.holdsTools() && !m.Plain && len(parts) > 1 {
+		if alternates(p) || c.mayHoldTurns() && !m.hasAnswer || c.holdsTools() && !m.Plain && len(parts) > 1 {
 			return true
 		}
 		return c.holdsMessages() || !m.Plain && !isJudged && c.most(func(v gjson.Result) bool { return IsTranscript(v.Str) })
@@ -227,6 +230,8 @@ func (m *mapper) promptTemplate(instruction string, parts []*part) string {
 	for _, p := range parts {
 		switch x := p.expression(asList); {
 		case isSetting(p): // a chat reads it
+		case alternates(p):
+			items = append(items, x+" | alternating")
 		case holdsChat(p):
 			items = append(items, x)
 		case p.isOptions:

@@ -245,6 +245,8 @@ func TestChatFormsGiveTheSameTokensAndMasks(t *testing.T) {
 		{`{"turns":[%s],"system":%q}`, `{"userUtterance":%[1]q,"systemResponse":%[2]q}`},
 		{`{"turns":[%s],"system":%q}`, `{"utterance":%[1]q,"response":%[2]q}`},
 		{`{"dialogue":[%s],"system":%q}`, `{"model":"m","patient":%[1]q,"doctor":%[2]q}`},
+		{`{"conversations":[%s],"system":%q}`, `%[1]q,%[2]q`},
+		{`{"dialog":[%s],"system":%q}`, `%[1]q,%[2]q`},
 		{`{"texts":[%s],"system":%q}`, `{"Human":%[1]q,"Assistant":%[2]q}`},
 		{`{"history":[%s],"system":%q}`, `[%[1]q,%[2]q]`},
 		{`{"turns":[%s],"system":%q}`, `{"speaker":"USER","utterance":%[1]q},{"speaker":"SYSTEM","utterance":%[2]q}`},

@@ -87,6 +87,9 @@ func (c chooser) chooseExamples(ctx context.Context) error {
 	lacksLayout := set.lacksLayout(ctx)
 	if hasLayout && !lacksLayout {
 		if own.Answers == nil {
+			if set.table.NeedsMapping(layout.Prompt) {
+				return c.unreadChatError(ctx, layout.Prompt)
+			}
 			if err := c.auditChats(ctx, own); err != nil {
 				return err
 			}
@@ -126,6 +129,15 @@ func (c chooser) chooseExamples(ctx context.Context) error {
 	c.config.undecided = exit.User(undecided)
 	c.config.todo = append(c.config.todo, undecided.Error())
 	return nil
+}
+
+// unreadChatError is undecidedError for a column that has the name of a chat, but not its form.
+func (c chooser) unreadChatError(ctx context.Context, column string) error {
+	g := c.guess(c.set.names)
+	if g.Answers == nil && g.Question != column { // it would train only a part of the column
+		g = columns.Guess{Names: c.set.names}
+	}
+	return c.undecidedError(ctx, g)
 }
 
 // choosePrompts is choose for GRPO, without flags.

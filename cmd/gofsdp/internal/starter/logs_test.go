@@ -28,6 +28,10 @@ func TestInitOnIrregularChatsAndLogs(t *testing.T) {
 		{row: `{"dialogue":[{"agent":"Ann","message":` + answer + `},{"agent":"Bob","message":"Good."}]}`, want: noGuess},
 		{row: `{"turns":[{"agent":"Ann","user_text":"Lot %d?","agent_text":"Fig."},{"agent":"Bob","user_text":"And?","agent_text":"No."}]}`, want: `answer: "No."`},
 		{row: `{"messages":[` + ask + `],"prediction":"Lot %[1]d is empty.","reference":` + answer + `}`, want: "--answer-column reference"},
+		{row: `{"data":["What is in lot %[1]d?",` + answer + `]}`, want: "--prompt-column data\n"},
+		{row: `{"turns":["What is in lot %d?","And what is in the one next to it?"]}`, want: noGuess},
+		{row: `{"dialogue":["Ann: What is in lot %[1]d?","Bob: Figs."],"summary":` + answer + `}`, want: "Figs.|assistant"},
+		{row: `{"conversations":{"past":[` + ask + `],"reply":` + answer + `}}`, want: "--answer-column conversations.reply"},
 		{row: history, want: ", but no earlier reply\nto train without it"},
 		{row: history, want: ", and each earlier reply"},
 	} {
