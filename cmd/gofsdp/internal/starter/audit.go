@@ -46,12 +46,11 @@ func (c chooser) tried(ctx context.Context, n columns.Names) (string, error) {
 // omittedRows reads the data, and returns a line for each kind of row that is bad or left out.
 func omittedRows(ctx context.Context, s data.Settings) (lines string, err error) {
 	_, err = data.TextsWithLog(ctx, s, func(format string, args ...any) {
-		line := fmt.Sprintf(format, args...)
+		line := strings.TrimPrefix(fmt.Sprintf(format, args...), text.WarningPrefix)
 		if rest, ok := strings.CutPrefix(line, text.SkippedRows); ok {
 			lines += "\nit skips " + rest
-		} else if rest, ok := strings.CutPrefix(line, "warning: "+text.LeftOutRows); ok {
-			count, _, _ := strings.Cut(rest, "; ")
-			lines += "\nit leaves out " + count
+		} else if rest, ok := strings.CutPrefix(line, text.LeftOutRows); ok {
+			lines += "\nit leaves out " + rest
 		}
 	})
 	return lines, err
