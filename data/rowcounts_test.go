@@ -2,6 +2,7 @@ package data
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -35,7 +36,11 @@ func TestEmptyAnswers(t *testing.T) {
 				t.Errorf("%s with %s: %+v\n%s", row, last, d.Stats, log)
 			}
 		}
-		if d, log := open(`""`, ""); d.Stats.Documents != 100 || len(d.Corrections()) != len(complete.Corrections()) || !strings.Contains(log, "an empty reply is trained in 1 of 100 rows") {
+		var corrections []string
+		if strings.Contains(template.Completion, "{'") { // such a template is a correction whatever the answers are
+			corrections = complete.Corrections()
+		}
+		if d, log := open(`""`, ""); d.Stats.Documents != 100 || !slices.Equal(d.Corrections(), corrections) || !strings.Contains(log, "an empty reply is trained in 1 of 100 rows") {
 			t.Errorf("%s: %+v, %q\n%s", row, d.Stats, d.Corrections(), log)
 		}
 	}
