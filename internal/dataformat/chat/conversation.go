@@ -110,7 +110,8 @@ func FromColumns(all Columns, columns ...string) (c Conversation, err error) {
 	for i, column := range columns {
 		list := EmbeddedJSON(all.Get(column))
 		if list.IsObject() {
-			if list = listNumberedTurns(list); list.IsArray() {
+			list = listNumberedTurns(list)
+			if list.IsArray() {
 				c.correct(formsCorrection)
 			}
 		}

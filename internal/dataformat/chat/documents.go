@@ -57,8 +57,9 @@ func documentText(document gjson.Result) (string, error) {
 	return strings.Join(append(header, body...), "\n"), nil
 }
 
-// documentsAsText replaces each document among parts with its text, as a paragraph of its own.
-func (c *Conversation) documentsAsText(parts []gjson.Result) error {
+// documentsAsText returns the parts of a message's content, with the text of each document as a paragraph of its own.
+func (c *Conversation) documentsAsText(content gjson.Result) ([]gjson.Result, error) {
+	parts := content.Array()
 	atParagraphStart := true
 	for i, part := range parts {
 		document, found := documentIn(part)
@@ -69,7 +70,7 @@ func (c *Conversation) documentsAsText(parts []gjson.Result) error {
 		text, err := documentText(document)
 		if err != nil {
 			c.correct(mediaCorrection)
-			return err
+			return nil, err
 		}
 		if !atParagraphStart {
 			text = "\n\n" + text
@@ -81,5 +82,5 @@ func (c *Conversation) documentsAsText(parts []gjson.Result) error {
 		atParagraphStart = true
 		c.correct(documentCorrection)
 	}
-	return nil
+	return parts, nil
 }

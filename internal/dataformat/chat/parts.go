@@ -28,8 +28,8 @@ var serverCallParts = []string{"server_tool_use", "mcp_tool_use", "executableCod
 func (c *Conversation) readParts(m *Message, parts gjson.Result) error {
 	var content, reasoning strings.Builder
 	var calls []string
-	list := parts.Array()
-	if err := c.documentsAsText(list); err != nil {
+	list, err := c.documentsAsText(parts)
+	if err != nil {
 		return err
 	}
 	for _, part := range list {

@@ -207,8 +207,7 @@ var (
 func unnamedReply(c *column, others []*column) *column {
 	prose := slices.DeleteFunc(slices.Clone(others), func(other *column) bool {
 		isInput := other.hasWord(inputNames) && other.rank([]string{"text", "content"}) < 0 || other.hasWord(questionNames) || other.isChatSetting()
-		isText := other.most(func(v gjson.Result) bool { return v.Type == gjson.String })
-		return other.parent != c.parent || !isText || !other.holdsProse() || isInput || other.repeats(c)
+		return other.parent != c.parent || !other.holdsStrings() || !other.holdsProse() || isInput || other.repeats(c)
 	})
 	if len(prose) != 1 || c.chatShape().finished > 0 {
 		return nil
@@ -218,16 +217,13 @@ func unnamedReply(c *column, others []*column) *column {
 
 // findReply returns the column that has the reply to the messages in c, or nil.
 func findReply(c *column, others []*column) *column {
-	isText := func(other *column) bool {
-		return other.most(func(v gjson.Result) bool { return v.Type == gjson.String })
-	}
 	// A trace often has its outcome in a column such as "outputs", so beside earlier replies only text counts.
 	isCandidate := func(other *column) bool {
-		return !other.isMetadata() && !other.holdsRequests() && (!c.holdsWholeChats() || other.parent == c.parent && isText(other))
+		return !other.isMetadata() && !other.holdsRequests() && (!c.holdsWholeChats() || other.parent == c.parent && other.holdsStrings())
 	}
 	isProseNamed := func(names []string) func(*column) bool {
 		return func(other *column) bool {
-			return other.rank(names) >= 0 && !c.endsWithReply() && other.holdsProse() && isText(other) && isCandidate(other)
+			return other.rank(names) >= 0 && !c.endsWithReply() && other.holdsProse() && other.holdsStrings() && isCandidate(other)
 		}
 	}
 	for _, matches := range []func(*column) bool{
@@ -236,12 +232,12 @@ func findReply(c *column, others []*column) *column {
 		func(other *column) bool {
 			asks := strings.HasSuffix(other.name, "_question") // as a judge's target_question does
 			return other.hasWord(append([]string{"ideal", "assistant"}, replyNames...)) && !asks &&
-				other.holdsProse() && isText(other) && isCandidate(other)
+				other.holdsProse() && other.holdsStrings() && isCandidate(other)
 		},
 		isProseNamed(referenceNames),
 		isProseNamed(predictionNames),
 		func(other *column) bool { // as in response.text
-			return other.parent != nil && other.parent.rank(replyNames) >= 0 && other.rank([]string{"text", "content"}) >= 0 && isText(other)
+			return other.parent != nil && other.parent.rank(replyNames) >= 0 && other.rank([]string{"text", "content"}) >= 0 && other.holdsStrings()
 		},
 	} {
 		for _, other := range others {

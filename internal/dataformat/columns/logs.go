@@ -44,26 +44,32 @@ func (t *Table) StreamedReplies() string {
 // If each chat is one question with that reply, unwrapped reads their texts.
 func (t *Table) WrappedReplies(path string) (key string, unwrapped *Names) {
 	c := t.column(path)
-	areSingleTurns := true
-	areWrapped := c.most(func(v gjson.Result) bool {
-		messages := v.Array()
-		areSingleTurns = areSingleTurns && len(messages) == 2 && v.Get("0.content").Str != ""
-		if len(messages) == 0 || chat.RoleOf(messages[len(messages)-1]) != chat.Assistant {
-			return false
+	var keys []string
+	for _, v := range c.filled {
+		if key := wrapperKey(v.Array()); key != "" {
+			keys = append(keys, key)
 		}
-		members := messages[len(messages)-1].Get("content").Map()
-		for name, text := range members {
-			if len(members) == 1 && text.Type == gjson.String && hasSentences(text) {
-				key = name
-				return true
-			}
-		}
-		return false
-	})
-	if !areWrapped {
+	}
+	if !c.isMajority(len(keys)) {
 		return "", nil
-	} else if !areSingleTurns {
+	}
+	key = keys[len(keys)-1]
+	if slices.ContainsFunc(c.filled, func(v gjson.Result) bool { return len(v.Array()) != 2 || v.Get("0.content").Str == "" }) {
 		return key, nil
 	}
 	return key, &Names{Prompt: t.PromptOf(path + ".0.content"), Answers: []string{fmt.Sprintf("%s.1.content.%s", path, key)}}
+}
+
+// wrapperKey returns that key for one chat, or "".
+func wrapperKey(messages []gjson.Result) string {
+	if len(messages) == 0 || chat.RoleOf(messages[len(messages)-1]) != chat.Assistant {
+		return ""
+	}
+	members := messages[len(messages)-1].Get("content").Map()
+	for key, text := range members {
+		if len(members) == 1 && text.Type == gjson.String && hasSentences(text) {
+			return key
+		}
+	}
+	return ""
 }

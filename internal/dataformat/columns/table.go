@@ -166,6 +166,10 @@ func (c *column) textOf(row int) string {
 	return c.texts[row]
 }
 
+func (c *column) holdsStrings() bool {
+	return c.most(func(v gjson.Result) bool { return v.Type == gjson.String })
+}
+
 func (c *column) holdsCalls() bool {
 	return c.most(func(v gjson.Result) bool { return CallMessage(v) != nil })
 }
