@@ -22,7 +22,7 @@ var (
 
 func manualPages(t *testing.T) map[string]string {
 	t.Helper()
-	return readFiles(t, "../README.md", "../docs/*.md", "../docs/recipes/*.md")
+	return readFiles(t, append(docsFiles(t), "../README.md")...)
 }
 
 // examplesOf returns a page's code blocks, with continued lines joined.

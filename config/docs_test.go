@@ -2,6 +2,7 @@ package config_test
 
 import (
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -38,6 +39,21 @@ func readFiles(t *testing.T, patterns ...string) map[string]string {
 		}
 	}
 	return files
+}
+
+// docsFiles returns the path of every page under docs.
+func docsFiles(t *testing.T) (names []string) {
+	t.Helper()
+	err := filepath.WalkDir("../docs", func(name string, _ fs.DirEntry, err error) error {
+		if filepath.Ext(name) == ".md" {
+			names = append(names, name)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return names
 }
 
 func TestDocExamplesAreValidConfigs(t *testing.T) {
@@ -93,7 +109,7 @@ func TestDocsMentionOnlyExistingKeys(t *testing.T) {
 	b := config.Bind(new(config.Config))
 	b.Set("data.sources=[{}, {}]")
 	keys := b.Keys()
-	for name, page := range readFiles(t, "../*.md", "../docs/*.md", "../docs/recipes/*.md") {
+	for name, page := range readFiles(t, append(docsFiles(t), "../*.md")...) {
 		for _, m := range keyMention.FindAllStringSubmatch(page, -1) {
 			exists := slices.ContainsFunc(keys, func(key string) bool { return strings.HasPrefix(key+".", m[1]+".") })
 			if !exists && !fileName.MatchString(m[1]) {

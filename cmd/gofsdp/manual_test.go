@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -48,6 +49,18 @@ func manualCommands(page string, onlyFirst bool) (commands [][]string) {
 	return commands
 }
 
+// manualFiles returns the README and every page under docs.
+func manualFiles(t *testing.T) []string {
+	files := []string{"../../README.md"}
+	mustSucceed(t, filepath.WalkDir("../../docs", func(name string, _ fs.DirEntry, err error) error {
+		if filepath.Ext(name) == ".md" {
+			files = append(files, name)
+		}
+		return err
+	}))
+	return files
+}
+
 // TestManualAtRealSize runs the commands of the README, the recipes and each guide's first example, with the shapes
 // of the models that they name. A command that would compute goes as far as its plan or its RayJob, and then gets
 // the results that its config promises.
@@ -55,12 +68,11 @@ func TestManualAtRealSize(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	site := newManualSite(t)
-	recipes, _ := filepath.Glob("../../docs/recipes/*.md")
-	guides, _ := filepath.Glob("../../docs/*.md")
-	for _, file := range slices.Concat([]string{"../../README.md"}, recipes, guides) {
+	for _, file := range manualFiles(t) {
 		page, err := os.ReadFile(file)
 		mustSucceed(t, err)
-		commands := manualCommands(string(page), slices.Contains(guides, file))
+		runsInFull := file == "../../README.md" || strings.Contains(file, "/recipes/")
+		commands := manualCommands(string(page), !runsInFull)
 		if commands == nil {
 			continue
 		}
