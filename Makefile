@@ -586,7 +586,7 @@ lint-workflows: .cache/actionlint/actionlint ## Run actionlint on the GitHub wor
 	GOOS= GOARCH= CGO_ENABLED=0 GOBIN="$(CURDIR)/$(@D)" go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
 
 .PHONY: docs
-docs: need-go need-cc ## Regenerate docs/commands.md and docs/configuration.md
+docs: need-go need-cc ## Regenerate docs/reference/commands.md and docs/reference/configuration.md
 	go test ./cmd/gofsdp -run TestReferenceDocs -rewrite
 
 .PHONY: lint-python

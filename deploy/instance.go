@@ -57,7 +57,7 @@ func instanceWarnings(w Workload, o Options) []string {
 	case builtin && planned.Name != name && known:
 		return []string{fmt.Sprintf("the workers select %s and are sized for it, but the run is planned for %s; set scaling.hardware to %[1]s", name, planned.Name)}
 	case !known && o.WorkerCPU == "" && o.WorkerMemory == "" && o.EFA == nil:
-		return []string{fmt.Sprintf("%q is not a built-in instance type, so the workers are sized for %s; for other nodes, see Instance types in docs/manifests.md", name, hardware.DefaultInstance)}
+		return []string{fmt.Sprintf("%q is not a built-in instance type, so the workers are sized for %s; for other nodes, see Instance types in docs/reference/manifests.md", name, hardware.DefaultInstance)}
 	}
 	return nil
 }

@@ -1,5 +1,5 @@
 # Teaches SmolLM2 to prefer the right intent of a bank customer's question to a wrong one.
-# docs/dpo.md explains it, and shows how to build the pairs.
+# docs/guides/dpo.md explains it, and shows how to build the pairs.
 # Data: BANKING77 by PolyAI (Casanueva et al., 2020), CC BY 4.0.
 model: HuggingFaceTB/SmolLM2-135M-Instruct
 data:

@@ -151,7 +151,7 @@ func (e estimator) parts() map[string]float64 {
 func TestFullCheckFitsTimeLimit(t *testing.T) {
 	testtier.Long(t)
 	const limit = 8 * 60 // the default of --within
-	manual, err := os.ReadFile("../docs/gpus.md")
+	manual, err := os.ReadFile("../docs/guides/gpus.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -179,7 +179,7 @@ func TestFullCheckFitsTimeLimit(t *testing.T) {
 			t.Errorf("%s: the check is estimated at %.0f s, and its limit is %d s", name, total, limit)
 		}
 		if claim := fmt.Sprintf("about %.0f minutes on a %s", total/60, name); name == "g6.12xlarge" && !strings.Contains(string(manual), claim) {
-			t.Errorf("docs/gpus.md does not say %q", claim)
+			t.Errorf("docs/guides/gpus.md does not say %q", claim)
 		}
 	}
 }

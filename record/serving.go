@@ -33,6 +33,6 @@ type ServerComparison struct {
 
 // ServerFinding is the likely cause of a difference.
 type ServerFinding struct {
-	Cause   string `json:"cause"`   // a stable code, such as "sampling"; docs/serving.md lists them
+	Cause   string `json:"cause"`   // a stable code, such as "sampling"; docs/guides/serving.md lists them
 	Message string `json:"message"` // the evidence and the remedy
 }

@@ -11,7 +11,7 @@ changed=$(tools/changed.sh "$base")
 packages=$({
 	echo "$changed"
 	echo internal/rules/doc.go # its tests read all sources and pages
-	! grep -qE '^(docs/(commands|configuration)\.md$|examples/|bench/scenarios/)' <<<"$changed" || echo cmd/gofsdp/main.go
+	! grep -qE '^(docs/reference/(commands|configuration)\.md$|examples/|bench/scenarios/)' <<<"$changed" || echo cmd/gofsdp/main.go
 } | tools/affected.sh | paste -sd' ' -)
 
 targets=(lint-format)

@@ -1,4 +1,4 @@
-# Builds the archives of a tag, and attaches them to a draft release. See docs/releasing.md.
+# Builds the archives of a tag, and attaches them to a draft release. See docs/dev/releasing.md.
 name: Release
 
 on:

@@ -10,7 +10,7 @@ To fine-tune a model and talk to it:
 	gofsdp train run.yaml
 	gofsdp generate runs/run-0001/model --chat`
 
-// helpGroups gives the heading of each group tag, in the help and in docs/commands.md.
+// helpGroups gives the heading of each group tag, in the help and in docs/reference/commands.md.
 var helpGroups = kong.Groups{
 	// Commands.
 	"start":      "First steps:",

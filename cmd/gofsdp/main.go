@@ -1,5 +1,5 @@
 // Command gofsdp trains and fine-tunes language models with fully sharded data
-// parallelism. See docs/commands.md for its subcommands.
+// parallelism. See docs/reference/commands.md for its subcommands.
 package main
 
 import (

@@ -1,4 +1,4 @@
-# Teaches the adapter of warm.yaml to follow an item from box to box, from rewards alone. docs/agents.md explains it.
+# Teaches the adapter of warm.yaml to follow an item from box to box, from rewards alone. docs/guides/agents.md explains it.
 model: runs/boxes-warm/adapter
 run: {name: boxes}
 data:

@@ -1,4 +1,4 @@
-# Teaches SmolLM2 the form of a call, as the start of grpo.yaml. docs/agents.md explains both.
+# Teaches SmolLM2 the form of a call, as the start of grpo.yaml. docs/guides/agents.md explains both.
 model: HuggingFaceTB/SmolLM2-135M-Instruct
 run: {name: boxes-warm}
 data:

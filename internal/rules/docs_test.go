@@ -77,7 +77,7 @@ func TestManualIndexListsEveryPage(t *testing.T) {
 
 func TestArchitectureListsEveryPackage(t *testing.T) {
 	pages := markdownPages(t)
-	page, missing := pages["docs/architecture.md"]+pages["CONTRIBUTING.md"], map[string]bool{}
+	page, missing := pages["docs/dev/architecture.md"]+pages["CONTRIBUTING.md"], map[string]bool{}
 	for _, f := range sourceFiles(t) {
 		dir := path.Dir(f.path)
 		short := strings.TrimPrefix(strings.TrimPrefix(dir, "cmd/gofsdp/"), "internal/")
@@ -86,6 +86,6 @@ func TestArchitectureListsEveryPackage(t *testing.T) {
 		}
 	}
 	for dir := range missing {
-		t.Errorf("neither docs/architecture.md nor, for test support, CONTRIBUTING.md lists the package %s", dir)
+		t.Errorf("neither docs/dev/architecture.md nor, for test support, CONTRIBUTING.md lists the package %s", dir)
 	}
 }

@@ -16,7 +16,7 @@ type part struct {
 	why string   // the reason that is given where it imports another
 }
 
-// parts is the map of docs/architecture.md, "Packages". Imports point down. Tests may import any part.
+// parts is the map of docs/dev/architecture.md, "Packages". Imports point down. Tests may import any part.
 var parts = map[string]part{
 	"device":      {[]string{"internal/base/rowtree"}, "the compute seam is what everything else stands on"},
 	"safetensors": {nil, "it is a file format, and knows no models"},

@@ -79,14 +79,14 @@ func TestCheckLayers(t *testing.T) {
 }
 
 func TestArchitectureIsOrderedByLayer(t *testing.T) {
-	rest := markdownPages(t)["docs/architecture.md"]
+	rest := markdownPages(t)["docs/dev/architecture.md"]
 	for _, layer := range layers {
 		_, rest, _ = strings.Cut(rest, "| "+layer.name+" |")
 		table, _, _ := strings.Cut(rest, "\n\n")
 		for _, folder := range layer.folders {
 			at := regexp.MustCompile("`" + folder + "[`/]").FindStringIndex(table)
 			if at == nil {
-				t.Fatalf("docs/architecture.md: the table %q lacks %s, or is out of order", layer.name, folder)
+				t.Fatalf("docs/dev/architecture.md: the table %q lacks %s, or is out of order", layer.name, folder)
 			}
 			table = table[at[1]:]
 		}

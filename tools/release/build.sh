@@ -20,7 +20,7 @@ fail() {
 	fail "an archive is built on its own platform, so unset GOOS and GOARCH; make build-linux cross-compiles the cluster's binary"
 if tag=$(git describe --tags --exact-match --match 'v[0-9]*.*.*' 2>/dev/null); then
 	grep -qF "source = \"$tag\"" internal/base/version/version.go ||
-		fail "the commit is tagged $tag, but internal/base/version/version.go has another version; see docs/releasing.md"
+		fail "the commit is tagged $tag, but internal/base/version/version.go has another version; see docs/dev/releasing.md"
 fi
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT

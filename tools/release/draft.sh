@@ -6,7 +6,7 @@ cd "$(dirname "$0")/../.."
 tag=$(git describe --tags --exact-match --match 'v*')
 notes=$(awk -v tag="$tag" '/^## / { found = $2 == tag; next } found' CHANGELOG.md)
 if [ -z "$notes" ]; then
-	echo "CHANGELOG.md has no entry for $tag; see docs/releasing.md" >&2
+	echo "CHANGELOG.md has no entry for $tag; see docs/dev/releasing.md" >&2
 	exit 1
 fi
 cd dist

@@ -11,7 +11,7 @@ import (
 // Module is the path of gofsdp's Go module.
 const Module = "github.com/gofsdp/gofsdp"
 
-// source is the version of this source tree. Between releases it ends in -dev. See docs/releasing.md.
+// source is the version of this source tree. Between releases it ends in -dev. See docs/dev/releasing.md.
 const source = "v0.10.0-dev"
 
 // archiveCommit is replaced with the commit by git archive (export-subst in .gitattributes).

@@ -72,7 +72,7 @@ func TestChangelogMatchesSourceVersion(t *testing.T) {
 		first = "Unreleased\n"
 	}
 	if !strings.HasPrefix(entries[0], first) || unreleased && strings.HasPrefix(entries[1], next+" ") {
-		t.Errorf("the source is %s, but the first entries are %.20q; see docs/releasing.md", source, entries[:2])
+		t.Errorf("the source is %s, but the first entries are %.20q; see docs/dev/releasing.md", source, entries[:2])
 	}
 	start := regexp.MustCompile(`^(Unreleased|v\d+\.\d+\.\d+\S* \(.+\))\n\n### Upgrading\n`)
 	for _, entry := range entries {

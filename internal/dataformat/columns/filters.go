@@ -17,7 +17,7 @@ const (
 	LetteredFilter = "lettered" // the prompt has the options
 )
 
-// filters are defined in docs/templates.md. Configs store their names, so their results must not change.
+// filters are defined in docs/reference/templates.md. Configs store their names, so their results must not change.
 var filters = map[string]jinja.Filter{
 	"parse":                func(a []gjson.Result) (gjson.Result, error) { return Parse(a[0]), nil },
 	"member(path)":         func(a []gjson.Result) (gjson.Result, error) { return Get(a[0], a[1].String()), nil },

@@ -38,7 +38,7 @@ func init() {
 
 // builtinTable lists the supported builtins with their signatures, from which
 // arguments are checked and bound. Tests compare each entry with Jinja2 and the
-// list with docs/templates.md.
+// list with docs/reference/templates.md.
 func builtinTable() map[string]table {
 	length := func(c *call) Value { return c.length(c.self) }
 	escape := func(c *call) Value { return c.escape(c.self) }

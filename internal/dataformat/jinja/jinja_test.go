@@ -278,7 +278,7 @@ func TestCorrected(t *testing.T) {
 
 // TestManualListsBuiltins compares the table in the manual with the code's.
 func TestManualListsBuiltins(t *testing.T) {
-	manual := string(must(os.ReadFile("../../../docs/templates.md")))
+	manual := string(must(os.ReadFile("../../../docs/reference/templates.md")))
 	lists := map[string][]string{
 		"tag": slices.Sorted(maps.Keys(tags)), "operator": operators(), "loop attribute": slices.Sorted(maps.Keys(loopAttributes)),
 	}
@@ -289,7 +289,7 @@ func TestManualListsBuiltins(t *testing.T) {
 	}
 	for kind, list := range lists {
 		if line := fmt.Sprintf("| %ss | `%s` |\n", kind, strings.Join(list, "`, `")); !strings.Contains(manual, line) {
-			t.Errorf("docs/templates.md lacks the line\n%s", line)
+			t.Errorf("docs/reference/templates.md lacks the line\n%s", line)
 		}
 	}
 }

@@ -51,7 +51,7 @@ func refuse(format string, args ...any) failure {
 }
 
 func unsupported(format string, args ...any) failure {
-	return refuse("%s is not supported; docs/templates.md lists what is", fmt.Sprintf(format, args...))
+	return refuse("%s is not supported; docs/reference/templates.md lists what is", fmt.Sprintf(format, args...))
 }
 
 // rendering is the state of one call of Render.

@@ -12,7 +12,7 @@ import (
 // Kind is the name of a built-in reward, or Python.
 type Kind string
 
-// The kinds of rewards, which docs/rewards.md defines.
+// The kinds of rewards, which docs/guides/rewards.md defines.
 const (
 	Answer  Kind = "answer"
 	IoU     Kind = "iou"
