@@ -40,7 +40,7 @@ func (m Model) modelfile() string {
 	if template := m.ollamaTemplate(); template == "" {
 		lines = append(lines, "REQUIRES "+jinjaOllama)
 	} else {
-		lines = append(lines, `TEMPLATE """`+template+`"""`)
+		lines = append(lines, `TEMPLATE """`+template+`"""`, "# Without a PARSER, Ollama may prefer the GGUF file's template.", "PARSER passthrough")
 		if m.Template != nil {
 			lines = append(lines, "PARAMETER stop "+chatMLEnd)
 		}
