@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/int8gemm"
+	"github.com/gofsdp/gofsdp/internal/kernelchoice"
 	"github.com/gofsdp/gofsdp/internal/opcheck"
 )
 
@@ -136,6 +137,9 @@ func (g *gpu) compareOp(rng *rand.Rand, op device.Op) (err error) {
 // aligned operands. So may cuBLAS, whose fault would leave the GPU unusable for the later cases.
 func misalignment(op device.Op, rng *rand.Rand) int64 {
 	if opcheck.NeedsAlignment(op) || strings.HasPrefix(device.Name(op), "MatMul") {
+		return 0
+	}
+	if o, ok := op.(*device.GroupedMatMul); ok && kernelchoice.AlignedNF4(o) { // misaligned operands would select another kernel
 		return 0
 	}
 	return int64(rng.IntN(2))

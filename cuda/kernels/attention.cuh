@@ -67,7 +67,7 @@ __device__ __forceinline__ void cp_async_4(u32 to, const void *from, bool presen
 template <int D> __device__ __forceinline__ u32 swizzle(int r, int c) { return u32(r * (2 * D) + ((c ^ (r & 7)) << 4)); }
 
 // copy_tile starts the cp.async copies of R rows into a tile. Rows with index ≥ `present` are zero-filled.
-template <int D, int R> __device__ __forceinline__ void copy_tile(u32 tile, const bf16 *from, int stride, int present) {
+template <int D, int R, typename S> __device__ __forceinline__ void copy_tile(u32 tile, const bf16 *from, S stride, int present) {
   constexpr int ACROSS = D / 8, STEP = threads<D> / ACROSS;
   u32 thread = threadIdx.x;
   // At D = 256, rereading the thread's index keeps the addresses from being hoisted out of the caller's loop.
@@ -149,8 +149,8 @@ __device__ __forceinline__ void mma_tile(float (&sum)[M][D / 8][4], const u32 (&
 
 // write_rows scales 16 rows of accumulators, rounds them to bf16, and writes the first `present` rows with 16-byte
 // stores. It stages them in `part`, a region of shared memory that no other warp may be using.
-template <int D>
-__device__ __forceinline__ void write_rows(bf16 *to, i64 stride, int present, const float (&x)[D / 8][4], float scale0,
+template <int D, typename S>
+__device__ __forceinline__ void write_rows(bf16 *to, S stride, int present, const float (&x)[D / 8][4], float scale0,
                                            float scale1, uint4 *part) {
   int l = threadIdx.x % 32;
   char *p = reinterpret_cast<char *>(part);
@@ -165,7 +165,7 @@ __device__ __forceinline__ void write_rows(bf16 *to, i64 stride, int present, co
   for (int i = 0; i < ACROSS / 2; i++) {
     int r = i * (32 / ACROSS) + l / ACROSS, c = l % ACROSS;
     if (r >= present) continue;
-    *reinterpret_cast<Vec16 *>(to + r * stride + c * 8) = *reinterpret_cast<const Vec16 *>(p + swizzle<D>(r, c));
+    *reinterpret_cast<Vec16 *>(to + i64(r) * stride + c * 8) = *reinterpret_cast<const Vec16 *>(p + swizzle<D>(r, c));
   }
 }
 

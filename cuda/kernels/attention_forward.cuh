@@ -1,4 +1,4 @@
-// The bf16 attention forward pass, which training (attention.cu), prefill (decode.cu) and vision.cu share.
+// The bf16 attention forward pass, which training (attention.cu), generation (decode.cu) and vision.cu share.
 #pragma once
 #include "attention.cuh"
 
@@ -12,6 +12,13 @@ struct QueryBlock {
   int seq_len;   // positions from here on are neither read nor written
   int heads, kv_heads;
   float scale;
+
+  __device__ __forceinline__ int kv_head() const { return int(blockIdx.x) / (heads / kv_heads); }
+  // Query p+r begins at origin(Q or Out, first_query(), p) + r·stride(p).
+  template <int D, typename T> __device__ __forceinline__ T *origin(T *all, i64 first, int p) const {
+    return all + (first + p) * (heads * D) + int(blockIdx.x) * D;
+  }
+  template <int D> __device__ __forceinline__ int stride(int) const { return heads * D; }
 };
 
 // forward computes attention for 128 queries of one head per block, 16·M per warp. It iterates over key tiles, from
@@ -29,16 +36,16 @@ struct QueryBlock {
 // otherwise one of 8 warps. Q and the output accumulators take 96 registers, or 192 at D=256.
 //
 // Position p is row first_query()+p of Q, Out and LSE. It is a function, so that its value needs no register in the loop.
-template <int D, bool LSE, typename R, typename F>
-__device__ __forceinline__ void forward(const QueryBlock &a, const R &rows, const Ends &ends, F first_query) {
+template <int D, bool LSE, typename Q, typename R, typename F>
+__device__ __forceinline__ void forward(const Q &a, const R &rows, const Ends &ends, F first_query) {
   constexpr int M = m_tiles<D>, KEYS = forward_tile<D>, BYTES = tile_bytes<D, KEYS>;
   extern __shared__ __align__(1024) uint4 shared[];
   const u32 stages = shared_address(shared);
   const int lane = threadIdx.x % 32, warp = threadIdx.x / 32;
   const int head = blockIdx.x, block = a.block;
-  const int q_stride = a.heads * D, kv_stride = a.kv_heads * D;
-  const bf16 *k = a.k + a.first_key * kv_stride + head / (a.heads / a.kv_heads) * D;
-  const bf16 *v = a.v + a.first_key * kv_stride + head / (a.heads / a.kv_heads) * D;
+  const int kv_stride = a.kv_heads * D;
+  const bf16 *k = a.k + a.first_key * kv_stride + a.kv_head() * D;
+  const bf16 *v = a.v + a.first_key * kv_stride + a.kv_head() * D;
 
   auto fetch = [&](int stage, int tile) {
     i64 at = i64(tile) * KEYS * kv_stride;
@@ -49,7 +56,7 @@ __device__ __forceinline__ void forward(const QueryBlock &a, const R &rows, cons
   };
   int tile = rows.from / KEYS, stage = 0;
   const int last = (rows.end_key(block, a.seq_len) - 1) / KEYS;
-  copy_tile<D, ROWS>(stages + 2 * BYTES, a.q + (first_query() + block) * q_stride + head * D, q_stride,
+  copy_tile<D, ROWS>(stages + 2 * BYTES, a.template origin<D>(a.q, first_query(), block), a.template stride<D>(block),
                      a.seq_len - block);
   cp_async_commit();
   fetch(0, tile);
@@ -152,7 +159,7 @@ __device__ __forceinline__ void forward(const QueryBlock &a, const R &rows, cons
 #pragma unroll
   for (int m = 0; m < M; m++) {
     const int row = rows.first + 16 * m;
-    write_rows<D>(a.out + (first + row) * q_stride + head * D, q_stride, a.seq_len - row, out[m], 1 / sum[2 * m],
+    write_rows<D>(a.template origin<D>(a.out, first, row), a.template stride<D>(row), a.seq_len - row, out[m], 1 / sum[2 * m],
                   1 / sum[2 * m + 1], shared + (warp * M + m) * (16 * D / 8));
   }
 }

@@ -1,5 +1,6 @@
 // Attention for generation: new rows attend to a KV cache. In bf16, long runs of a prompt's rows go to the prefill
-// kernel, which uses tensor cores. All other rows go to the decode kernel.
+// kernel, which uses tensor cores. All other rows go to the group kernel, which uses them too, or in fp32 and in small
+// batches to the decode kernel.
 #include "attention_forward.cuh"
 
 // The KV cache of sequence s holds cached[s] rows and has a capacity of cache_len rows.
@@ -11,6 +12,7 @@ struct AttentionDecodeArgs {
   int rows; // new rows, total over all sequences
   int seq_len, cache_len, heads, kv_heads;
   int slots;
+  u32 group; // query heads per KV head
   int across; // 16-byte vectors per row of K, over all KV heads
   u32 prefill; // whether the prefill kernel is launched
   float scale;
@@ -72,6 +74,68 @@ template <int D> __device__ __forceinline__ void prefill(const AttentionDecodeAr
   forward<D, false>(queries, Rows<m_tiles<D>>(block, seq_len), Ends{}, [&] { return i64(t) - position_of(a, opaque(t)); });
 }
 
+// GroupStride locates the queries of a GroupBlock from query `first` on: r·stride is the offset of query first+r.
+template <int D> struct GroupStride {
+  u32 first, group, heads;
+};
+template <int D> __device__ __forceinline__ u32 operator*(i64 r, const GroupStride<D> &stride) {
+  const u32 query = stride.first + u32(r);
+  return (query / stride.group * stride.heads + query % stride.group) * D;
+}
+
+// GroupBlock is a QueryBlock for all query heads of KV head blockIdx.x. Query i is head i%group of the run's row
+// i/group, and `block` and `seq_len` count such queries.
+struct GroupBlock : QueryBlock {
+  u32 group;
+
+  __device__ __forceinline__ int kv_head() const { return blockIdx.x; }
+  template <int D, typename T> __device__ __forceinline__ T *origin(T *all, i64 first, int) const {
+    return all + (first * heads + blockIdx.x * group) * D;
+  }
+  template <int D> __device__ __forceinline__ GroupStride<D> stride(u32 first) const { return {first, group, u32(heads)}; }
+};
+
+// GroupRows is the causal mask of a GroupBlock whose run has the positions [begin,end). row[] holds positions.
+template <int M> struct GroupRows : Rows<M> {
+  int begin, end;
+
+  __device__ __forceinline__ GroupRows(const GroupBlock &b, int begin, int end) : Rows<M>(b.block, b.seq_len), begin(begin), end(end) {
+#pragma unroll
+    for (int i = 0; i < 2 * M; i++) this->row[i] = begin + this->row[i] / b.group;
+  }
+  __device__ __forceinline__ int keys(int) const { return end; }
+  __device__ __forceinline__ int end_key(int, int) const { return end; }
+  __device__ __forceinline__ bool sees(int, int) const { return this->any; }
+  __device__ __forceinline__ bool sees_all(int key, int n) const { return key + n <= begin + 1; }
+};
+
+// continues_run reports whether new row t belongs to the run of the row before it.
+__device__ __forceinline__ bool continues_run(const AttentionDecodeArgs &a, int t) {
+  const u32 position = position_of(a, t);
+  return t % ROWS != 0 && position < a.cache_len && slot_of(a, t - 1) == slot_of(a, t) && position_of(a, t - 1) + 1 == position;
+}
+
+// attend_group computes one KV head of one short run per block, so it reads that head's cache once for all query heads
+// of the GQA group and all of a reply's drafts. It is memory-bound, and a row has the same bits as in prefill. The grid
+// has a block for every row, and that of a run's first row takes the run. blockIdx.z divides more than ROWS queries.
+template <int D> __device__ __forceinline__ void attend_group(const AttentionDecodeArgs &a) {
+  const int t = blockIdx.y, block = blockIdx.z * ROWS;
+  if (__syncthreads_or(threadIdx.x == 0 && continues_run(a, t))) return;
+  const u32 position = position_of(a, t);
+  if (position >= a.cache_len) { // the new row did not fit in the KV cache, so its output is zero
+    Vec16 *const to = static_cast<Vec16 *>(a.out) + (i64(t) * a.heads + blockIdx.x * a.group) * (D / 8);
+#pragma unroll 1
+    for (u32 i = threadIdx.x; block == 0 && i < a.group * (D / 8); i += threads<D>) to[i] = Vec16{};
+    return;
+  }
+  const int length = run_of(a, t, position).end - t, count = length * a.group;
+  if (length >= MIN_RUN || block >= count) return;
+  const GroupBlock queries{{static_cast<const bf16 *>(a.q), static_cast<const bf16 *>(a.k_cache),
+                            static_cast<const bf16 *>(a.v_cache), static_cast<bf16 *>(a.out), nullptr,
+                            i64(slot_of(a, t)) * a.cache_len, block, count, a.heads, a.kv_heads, a.scale}, a.group};
+  forward<D, false>(queries, GroupRows<m_tiles<D>>(queries, position, position + length), Ends{}, [] { return i64(opaque(blockIdx.y)); });
+}
+
 // append copies the new keys and values into the KV caches, with one warp per row and 16 bytes per lane. Rows beyond a
 // cache's capacity are dropped. Per new row, it reads and writes 2·kv_heads·D elements and computes nothing.
 __device__ __forceinline__ void append(const AttentionDecodeArgs &a) {
@@ -89,13 +153,12 @@ __device__ __forceinline__ void append(const AttentionDecodeArgs &a) {
 
 // decode computes attention for one new row and one query head per block. A team is the group of lanes that holds one
 // row of D elements, 16 bytes per lane; at D=256 in fp32 it is 32 bytes, since a team is at most a warp. Teams take the
-// cached rows round-robin, two at a time to keep four loads in flight. Each team runs its own online softmax, and the
+// cached rows round-robin, two at a time. Each team runs its own online softmax, and the
 // results are merged in order at the end.
 //
-// The kernel is memory-bound. It does 4·D FLOPs per cached row and query head: one FLOP per byte of a bf16 cache and
-// query head of the GQA group. A group's blocks are adjacent and share the cache through L2, so DRAM is read once. The
-// cache is not split across blocks, because the operation has no scratch memory for partial results; eight sequences of
-// twelve heads give 96 blocks of 8 warps, which fill an L4.
+// Every block reads its KV head's cache, from L2 after the first block of a GQA group and run. That gives a small batch
+// more blocks than attend_group would. The cache is not split across blocks, because the operation has no scratch
+// memory for partial results.
 template <typename T, int D> __device__ __forceinline__ void decode(const AttentionDecodeArgs &a) {
   constexpr int N = D == 256 ? 8 : vec_len<T>, TEAM = D / N, TEAMS = THREADS / TEAM;
   __shared__ float parts[TEAMS][D];
@@ -184,10 +247,12 @@ template <typename T, int D> __device__ __forceinline__ void decode(const Attent
 KERNELS(float, f32)
 KERNELS(bf16, bf16)
 
-#define PREFILL(D)                                                          \
-  extern "C" __global__ void __launch_bounds__(threads<D>, D == 64 ? 2 : 1) \
-  attention_prefill_h##D##_bf16(const AttentionDecodeArgs a) { prefill<D>(a); }
+#define TENSOR_CORE_KERNELS(D)                                                  \
+  extern "C" __global__ void __launch_bounds__(threads<D>, D == 64 ? 2 : 1)     \
+  attention_prefill_h##D##_bf16(const AttentionDecodeArgs a) { prefill<D>(a); } \
+  extern "C" __global__ void __launch_bounds__(threads<D>, D == 64 ? 2 : 1)     \
+  attention_group_h##D##_bf16(const AttentionDecodeArgs a) { attend_group<D>(a); }
 
-PREFILL(64)
-PREFILL(128)
-PREFILL(256)
+TENSOR_CORE_KERNELS(64)
+TENSOR_CORE_KERNELS(128)
+TENSOR_CORE_KERNELS(256)

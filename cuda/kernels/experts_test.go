@@ -127,9 +127,11 @@ func TestExpertKernelsTrapOnBadIndices(t *testing.T) {
 		var ops []device.Op
 		for form := range 5 {
 			for _, offsets := range [][]int{{1, 2, 3, 4}, {0, 2, 3, 3}, {0, 3, 2, 4}, {0, 2, 5, 4}, {0, -1, 3, 4}} {
-				o := m.GroupedMatMul(device.GroupedMatMul{TransA: form == 0, TransB: form%2 == 1}, typ, []int{2, 1, 1}, 8, 8, form > 2)
-				o.Offsets = ints(offsets...)
-				ops = append(ops, o)
+				for _, side := range []int{8, 64} {
+					o := m.GroupedMatMul(device.GroupedMatMul{TransA: form == 0, TransB: form%2 == 1}, typ, []int{2, 1, 1}, side, side, form > 2)
+					o.Offsets = ints(offsets...)
+					ops = append(ops, o)
+				}
 			}
 		}
 		for _, wrong := range []int{-1, 2} {

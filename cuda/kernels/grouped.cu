@@ -5,7 +5,7 @@
 // offsets[g]/TILE + g on. That leaves each expert enough tiles for any routing, and the blocks of the others exit.
 //
 // The bf16 kernels use tensor cores. They are compute-bound if experts have several hundred rows, and otherwise bound
-// by reading each chosen expert's weights. NF4 weights are decoded on their way to shared memory.
+// by reading each chosen expert's weights. NF4 weights are decoded in registers, or for odd shapes into shared memory.
 #include "nf4.cuh"
 
 struct GroupedArgs {
@@ -219,6 +219,172 @@ extern "C" __global__ void __launch_bounds__(THREADS, 2) grouped_nn_bf16(const G
 extern "C" __global__ void __launch_bounds__(THREADS, 2) grouped_tn_bf16(const GroupedArgs a) { grouped_mma<true, false, false>(a); }
 extern "C" __global__ void __launch_bounds__(THREADS, 2) grouped_nt_nf4_bf16(const GroupedArgs a) { grouped_mma<false, true, true>(a); }
 extern "C" __global__ void __launch_bounds__(THREADS, 2) grouped_nn_nf4_bf16(const GroupedArgs a) { grouped_mma<false, false, true>(a); }
+
+// ---- bf16 with NF4 weights, for aligned operands and the shapes of kernelchoice.AlignedNF4
+//
+// A warp computes 16 columns of all the tile's rows. So each weight is decoded once, straight into a B fragment, and all
+// warps skip the same MMAs of padding. Column g of the warp's fragment j is its column 2·g+j, which gives a lane both
+// codes of a byte without TRANS_B, and four consecutive results.
+
+// A step along k is as long as a quantization block.
+constexpr int NF4_STEP = 64;
+
+// NF4Stage is one step in shared memory. The codes are oriented as in global memory. Padding avoids bank conflicts.
+template <bool TRANS_B> struct alignas(16) NF4Stage {
+  bf16 a[TILE][NF4_STEP + 8];
+  unsigned char codes[TRANS_B ? TILE : NF4_STEP][TRANS_B ? NF4_STEP / 2 : TILE / 2 + 16];
+  float absmax[TILE]; // by column with TRANS_B; otherwise by half of the columns, and then by k
+};
+
+// gather_bytes returns a word with the given byte of each of four words.
+__device__ __forceinline__ u32 gather_bytes(const Vec16 &from, u32 byte) {
+  const u32 selector = 0x40 + 0x11 * byte;
+  return __byte_perm(__byte_perm(from.w[0], from.w[1], selector), __byte_perm(from.w[2], from.w[3], selector), 0x5410);
+}
+
+// decode_word looks up the two codes of each byte. `table` is a shared address that 256 divides, so one permutation
+// both extracts a code's offset and adds it.
+__device__ __forceinline__ void decode_word(float (&to)[4][2], u32 word, u32 table) {
+  const u32 offsets[2] = {word >> 2 & 0x3c3c3c3c, word << 2 & 0x3c3c3c3c};
+#pragma unroll
+  for (int i = 0; i < 8; i++) {
+    asm volatile("ld.shared.f32 %0, [%1];" : "=f"(to[i / 2][i % 2]) : "r"(__byte_perm(offsets[i % 2], table, 0x7650 + i / 2)));
+  }
+}
+
+// decode_fragments sets b[j][i] to the weights of the tile's column col+j, at 8·i + 2·(lane%4) and the next k.
+__device__ __forceinline__ void decode_fragments(u32 (&b)[2][8], const NF4Stage<true> &stage, u32 col, u32 table) {
+  float absmax[2], x[4][2];
+  load(absmax, stage.absmax + col, 0);
+#pragma unroll
+  for (int part = 0; part < 4; part++) {
+    const int j = part / 2;
+    const Vec16 codes = reinterpret_cast<const Vec16 *>(stage.codes + col)[part];
+    decode_word(x, gather_bytes(codes, threadIdx.x % 4), table);
+#pragma unroll
+    for (int i = 0; i < 4; i++) b[j][part % 2 * 4 + i] = pack_bf16x2(x[i][0] * absmax[j], x[i][1] * absmax[j]);
+  }
+}
+
+__device__ __forceinline__ void decode_fragments(u32 (&b)[2][8], const NF4Stage<false> &stage, u32 col, u32 table) {
+  const u32 k = threadIdx.x % 4 * 2;
+#pragma unroll
+  for (int part = 0; part < 4; part++) {
+    const auto *rows = stage.codes + k + 16 * part;
+    float absmax[2], x[4][2];
+    decode_word(x, gather_bytes({rows[0][col / 2], rows[1][col / 2], rows[8][col / 2], rows[9][col / 2]}, 0), table);
+#pragma unroll
+    for (int i = 0; i < 2; i++) {
+      load(absmax, stage.absmax + col / 64 * NF4_STEP + k, 8 * part + 4 * i);
+#pragma unroll
+      for (int j = 0; j < 2; j++) b[j][2 * part + i] = pack_bf16x2(x[2 * i][j] * absmax[0], x[2 * i + 1][j] * absmax[1]);
+    }
+  }
+}
+
+// NF4Loader is a thread's part of filling the stages: 8 elements of every 32nd row of A, 32 codes, and in even threads
+// their absmax. It computes its addresses once, and advances them by a step.
+template <bool TRANS_B> struct NF4Loader {
+  static constexpr int B_CHUNKS = (TRANS_B ? NF4_STEP : TILE) / 32; // per row of codes
+  const u32 a_row = threadIdx.x / 8, a_col = threadIdx.x % 8 * 8, b_row = threadIdx.x / B_CHUNKS, b_chunk = threadIdx.x % B_CHUNKS;
+  const bf16 *from_a;
+  const char *from_codes, *from_absmax;
+  int rows_left;
+  bool has_codes, has_absmax;
+  u32 absmax = 0;
+
+  __device__ __forceinline__ NF4Loader(const GroupedArgs &a, const Tile &t) {
+    const u64 weight = t.b + u64(b_row) * u32(TRANS_B ? a.k : a.n) + b_chunk * 32;
+    from_a = static_cast<const bf16 *>(a.a) + t.a + u64(a_row) * u32(a.k) + a_col;
+    from_codes = static_cast<const char *>(a.b) + weight / 2;
+    from_absmax = static_cast<const char *>(a.absmax) + weight / 64 * (4 >> a.absmax_bf16);
+    rows_left = t.rows - a_row;
+    has_codes = (TRANS_B ? b_row : b_chunk * 32) < t.cols;
+    has_absmax = has_codes && b_chunk % 2 == 0;
+  }
+
+  // clear_padding zeroes the rows of A that follow the tile's last one, since its MMAs read up to 15 of them.
+  __device__ __forceinline__ void clear_padding(NF4Stage<TRANS_B> &stage, int rows) const {
+    if (rows + a_row < TILE) *reinterpret_cast<Vec16 *>(&stage.a[rows + a_row][a_col]) = Vec16{};
+  }
+
+  // start begins to load the next step, and finish waits for it. The work between them hides the latency.
+  __device__ __forceinline__ void start(const GroupedArgs &a, NF4Stage<TRANS_B> &stage) {
+    const u32 to = shared_address(&stage.a[a_row][a_col]);
+#pragma unroll
+    for (int row = 0; row < TILE; row += 32) {
+      if (row >= rows_left) break;
+      cp_async_16(to + row * sizeof(stage.a[0]), from_a + i64(row) * a.k);
+    }
+    if (has_codes) cp_async_16(shared_address(&stage.codes[b_row][b_chunk * 16]), from_codes);
+    cp_async_commit();
+    if (has_absmax) absmax = load_absmax(from_absmax, a.absmax_bf16, 0);
+    const u64 blocks = TRANS_B ? 1 : u32(a.n);
+    from_a += NF4_STEP;
+    from_codes += blocks * 32;
+    from_absmax += blocks * (4 >> a.absmax_bf16);
+  }
+
+  __device__ __forceinline__ void finish(const GroupedArgs &a, NF4Stage<TRANS_B> &stage) const {
+    if (has_absmax) stage.absmax[b_chunk / 2 * NF4_STEP + b_row] = widen_absmax(absmax, a.absmax_bf16);
+    cp_async_wait<0>();
+  }
+};
+
+// store_columns writes or adds a warp's 16 columns to C, from the tile's column `left` on. Four lanes fill a 32-byte sector.
+__device__ __forceinline__ void store_columns(const GroupedArgs &a, const Tile &t, const float (&sum)[TILE / 16][2][4], int left) {
+  const int row = threadIdx.x % 32 / 4;
+  bf16 *to = static_cast<bf16 *>(a.c) + t.c + i64(row) * a.n + left + threadIdx.x % 4 * 4;
+#pragma unroll
+  for (int i = 0; i < TILE / 8; i++, to += i64(8) * a.n) {
+    if (8 * i >= t.rows - row) return;
+    float x[4] = {};
+    if (a.accumulate) load(x, to, 0);
+#pragma unroll
+    for (int j = 0; j < 4; j++) x[j] += sum[i / 2][j % 2][i % 2 * 2 + j / 2];
+    store(to, 0, x);
+  }
+}
+
+// The loop is double-buffered with one barrier, like that of grouped_mma, and the sums have the same order.
+template <bool TRANS_B> __device__ __forceinline__ void grouped_nf4(const GroupedArgs &a) {
+  __shared__ NF4Stage<TRANS_B> stages[2];
+  __shared__ __align__(256) float table[16];
+  const Tile t = locate<TILE>(a, false, TRANS_B);
+  if (t.rows <= 0) return;
+  fill_nf4_table(table);
+  const u32 lane = threadIdx.x % 32, left = threadIdx.x / 32 * 16;
+  NF4Loader<TRANS_B> loader(a, t);
+  loader.start(a, stages[0]);
+  loader.clear_padding(stages[0], t.rows);
+  loader.clear_padding(stages[1], t.rows);
+  float sum[TILE / 16][2][4] = {};
+#pragma unroll 1
+  for (u32 steps = u32(t.depth) / NF4_STEP, now = 0; steps > 0; steps--, now ^= 1) {
+    loader.finish(a, stages[now]);
+    __syncthreads();
+    if (steps > 1) loader.start(a, stages[now ^ 1]);
+    if (left >= t.cols) continue;
+    u32 b[2][8];
+    decode_fragments(b, stages[now], left + lane / 4 * 2, shared_address(table));
+    const u32 rows = shared_address(&stages[now].a[lane % 16][lane / 16 * 8]);
+#pragma unroll
+    for (int i = 0; i < TILE / 16; i++) {
+      if (16 * i >= t.rows) break;
+#pragma unroll
+      for (int k = 0; k < NF4_STEP / 16; k++) {
+        u32 x[4];
+        ldmatrix(x, rows + 16 * i * sizeof(stages[0].a[0]) + 32 * k);
+#pragma unroll
+        for (int j = 0; j < 2; j++) mma(sum[i][j], x, b[j][2 * k], b[j][2 * k + 1]);
+      }
+    }
+  }
+  if (left < t.cols) store_columns(a, t, sum, left);
+}
+
+extern "C" __global__ void __launch_bounds__(THREADS, 2) grouped_nt_nf4_aligned_bf16(const GroupedArgs a) { grouped_nf4<true>(a); }
+extern "C" __global__ void __launch_bounds__(THREADS, 2) grouped_nn_nf4_aligned_bf16(const GroupedArgs a) { grouped_nf4<false>(a); }
 
 // ---- fp32, without tensor cores or double buffering. A thread computes 4 × 4 elements of a 64 × 64 tile.
 

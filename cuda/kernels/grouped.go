@@ -1,10 +1,13 @@
 package kernels
 
-import "github.com/gofsdp/gofsdp/device"
+import (
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/kernelchoice"
+)
 
 func init() {
 	registerKernels(kernelsOf[groupedArgs]("grouped", "grouped", 256, 2)[:1])
-	for _, form := range []string{"nt", "nn", "tn", "nt_nf4", "nn_nf4"} {
+	for _, form := range []string{"nt", "nn", "tn", "nt_nf4", "nn_nf4", "nt_nf4_aligned", "nn_nf4_aligned"} {
 		registerKernels(kernelsOf[groupedArgs]("grouped", "grouped_"+form, 256, 2)[1:])
 	}
 	registerOp(groupedMatMul)
@@ -35,6 +38,9 @@ func groupedMatMul(o *device.GroupedMatMul) ([]Launch, error) {
 		vectorB &= aligned(o.B)
 	} else {
 		form += "_nf4"
+	}
+	if kernelchoice.AlignedNF4(o) && aligned(o.A, o.B, o.C) != 0 {
+		form += "_aligned"
 	}
 	tile := groupedTile
 	if o.A.Type != device.BF16 {

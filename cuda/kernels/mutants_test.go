@@ -128,6 +128,8 @@ var verifying = []func(*testing.T){
 	TestCausalConvAtTileBoundariesAndBranches, TestDeltaRuleAtTileBoundariesAndBranches, TestDeltaRuleAtEveryHeadSize,
 	TestRecurrentDecodingOfRunsAndPadding, TestRecurrentKernelsTrapOnBadIndices,
 	TestPrefillAtRunBoundaries, TestPrefillMatchesTrainingAttentionBitwise, TestSampleEdgeCases,
+	TestGroupAttentionAtRunBoundaries, TestGroupAttentionMatchesPrefillBitwise,
+	TestAlignedNF4MatMulAtTileBoundaries, TestAlignedNF4MatMulMatchesGeneralKernelBitwise,
 	TestShardKernelsAtShardAndLoopBoundaries, TestShardKernelsTrapOnTargetOutsideVocabulary,
 	TestQuantizeInt8AtEveryWidth, TestQuantizeInt8AtExtremeMagnitudes,
 	TestMatMulInt8AtTileAndChunkBoundaries, TestMatMulInt8RoundsLargeSumsToNearest,

@@ -4,13 +4,14 @@ import (
 	"bytes"
 	"fmt"
 	"math"
+	"slices"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
 )
 
-// decodeOfRuns returns a ragged bf16 operation with two KV caches.
+// decodeOfRuns returns a ragged bf16 operation with two KV caches, or as many as the runs name.
 func decodeOfRuns(memory optest.Memory, heads, kvHeads, size, cacheLen int, runs ...decodeRun) *device.AttentionDecode {
 	var slots, cached []int
 	for _, r := range runs {
@@ -18,12 +19,13 @@ func decodeOfRuns(memory optest.Memory, heads, kvHeads, size, cacheLen int, runs
 			slots, cached = append(slots, r.slot), append(cached, r.position+i)
 		}
 	}
-	rows, cache := len(slots), 2*cacheLen*kvHeads*size
+	caches := max(2, slices.Max(slots)+1)
+	rows, cache := len(slots), caches*cacheLen*kvHeads*size
 	f, _ := attentionShape{device.BF16, rows, 1, heads, kvHeads, size, oneDocument}.operations(memory)
 	return &device.AttentionDecode{
 		Q: f.Q, K: f.K, V: f.V, Out: f.Out, KCache: memory.Normal(device.BF16, cache, 0, 1), VCache: memory.Normal(device.BF16, cache, 0, 1),
 		Cached: memory.Ints(rows, func(i int) int { return cached[i] }), Slot: memory.Ints(rows, func(i int) int { return slots[i] }),
-		Seqs: rows, SeqLen: 1, Slots: 2, CacheLen: cacheLen, Heads: heads, KVHeads: kvHeads, HeadSize: size, Scale: f.Scale,
+		Seqs: rows, SeqLen: 1, Slots: caches, CacheLen: cacheLen, Heads: heads, KVHeads: kvHeads, HeadSize: size, Scale: f.Scale,
 	}
 }
 

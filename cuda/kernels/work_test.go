@@ -65,6 +65,8 @@ func TestInstructionAndByteCountsMatchGoldenWorkFile(t *testing.T) {
 		writeWork(w, s, k.Name)
 	}
 	writeSharedPrefixWork(t, w)
+	writeCacheReadings(t, w)
+	writeNF4Work(t, w)
 	w.Flush()
 	if *update {
 		if err := os.WriteFile("work.txt", table.Bytes(), 0o666); err != nil {

@@ -1,15 +1,18 @@
 package opcheck
 
 import (
+	"cmp"
 	"math"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/kernelchoice"
 )
 
 func init() {
 	register(attentionContract, generator.attention, generator.treeAttention, generator.wideAttention)
 	register(attentionBackwardContract, generator.attentionBackward, generator.treeAttentionBackward, generator.wideAttentionBackward)
-	register(attentionDecodeContract, generator.attentionDecode, generator.wideAttentionDecode, generator.prefill)
+	register(attentionDecodeContract, generator.attentionDecode, generator.wideAttentionDecode, generator.prefill, generator.draftBatch)
 }
 
 // probabilityRounding is the tolerance for rounding probabilities and score gradients to bf16 before
@@ -42,19 +45,19 @@ func attentionBackwardContract(o *device.AttentionBackward) contract {
 	return c
 }
 
-// minPrefillRun is the shortest run of a prompt's rows that GPUs compute in bf16 like Attention.
-const minPrefillRun = 16
-
 func attentionDecodeContract(o *device.AttentionDecode) contract {
-	c, longestRun := contract{terms: max(o.CacheLen, o.HeadSize)}, o.SeqLen
-	if !o.Slot.Absent() {
-		longestRun *= o.Seqs
+	var tensorCoreKernels []string
+	if kernelchoice.Prefill(o) {
+		tensorCoreKernels = append(tensorCoreKernels, "prefill")
 	}
-	if o.Q.Type == device.BF16 && longestRun >= minPrefillRun {
+	if kernelchoice.GroupAttention(o) {
+		tensorCoreKernels = append(tensorCoreKernels, "group")
+	}
+	c := contract{terms: max(o.CacheLen, o.HeadSize), variant: strings.Join(tensorCoreKernels, " ")}
+	if len(tensorCoreKernels) > 0 {
 		c.rounded = []string{"Out"}
 		c.roundingError = probabilityRounding
 		c.correlated = o.HeadSize
-		c.variant = "prefill"
 	}
 	return c
 }
@@ -160,16 +163,7 @@ func (g generator) decode(heads, kvHeads, headSize int) device.Op {
 	o.Heads = heads
 	o.KVHeads = kvHeads
 	o.HeadSize = headSize
-	o.Scale = float32(1 / math.Sqrt(float64(o.HeadSize)))
-	rows := o.Seqs * o.SeqLen
-	q := rows * o.Heads * o.HeadSize
-	k := rows * o.KVHeads * o.HeadSize
-	cache := o.Seqs * o.CacheLen * o.KVHeads * o.HeadSize
-	o.Q = g.normal(q)
-	o.K = g.normal(k)
-	o.V = g.normal(k)
-	o.Out = g.out(q)
-	o.KCache, o.VCache = g.normal(cache), g.normal(cache)
+	o = g.withDecodeOperands(o)
 	o.Cached = g.Ints(o.Seqs, func(int) int { return g.size(g.between(0, o.CacheLen), 5, 17) })
 	if g.small && g.coin() {
 		o.Slots, o.Slot = o.Seqs, g.Ints(o.Seqs, func(i int) int { return o.Seqs - 1 - i })
@@ -179,7 +173,7 @@ func (g generator) decode(heads, kvHeads, headSize int) device.Op {
 
 // prefill returns a ragged batch: a generated token, a chunk of a prompt, and a row of padding.
 func (g generator) prefill() device.Op {
-	run, cached := g.size(g.between(minPrefillRun, 40), 20), g.size(g.between(0, 70), 50)
+	run, cached := g.size(g.between(kernelchoice.MinPrefillRun, 40), 20), g.size(g.between(0, 70), 50)
 	if g.typ != device.BF16 { // only bf16 has a kernel for long runs
 		run /= 8
 	}
@@ -187,17 +181,57 @@ func (g generator) prefill() device.Op {
 		Seqs: run + 2, SeqLen: 1, Slots: 2, CacheLen: cached + run + 1,
 		Heads: g.size(g.between(1, 2), 2), KVHeads: 1, HeadSize: g.size(g.oneOf(64, 128, wideHeadSize), g.headSize),
 	}
+	o = g.withDecodeOperands(o)
+	o.Slot = g.Ints(o.Seqs, func(i int) int { return min(i, 1) })
+	o.Cached = g.Ints(o.Seqs, func(i int) int { return cached + i - 1 })
+	o.Cached.I32()[0], o.Cached.I32()[run+1] = int32(cached/2), int32(o.CacheLen)
+	return o
+}
+
+// draftBatch returns a batch with enough KV caches for kernelchoice.GroupAttention. Only the first two have short runs,
+// and at times the third a prompt. The other rows are padding, which keeps the case cheap.
+func (g generator) draftBatch() device.Op {
+	if g.typ != device.BF16 {
+		return g.attentionDecode()
+	}
+	const caches, kvHeads, cacheLen = 15, 2, 18
+	o := &device.AttentionDecode{
+		Seqs: caches, SeqLen: 1, CacheLen: cacheLen,
+		Heads: kvHeads * g.size(g.between(1, 3), 2), KVHeads: kvHeads, HeadSize: g.size(g.oneOf(64, 128, wideHeadSize), g.headSize),
+	}
+	ragged, runs := g.rng.IntN(3) > 0, []int{1, 1}
+	if ragged {
+		runs = []int{g.between(2, 8), 1, g.oneOf(0, kernelchoice.MinPrefillRun)}
+	}
+	var slots, cached []int
+	for slot, rows := range runs {
+		first := g.between(1, cacheLen-rows)
+		for i := range rows {
+			slots, cached = append(slots, slot), append(cached, first+i)
+		}
+	}
+	for len(slots) < caches {
+		slots, cached = append(slots, 0), append(cached, cacheLen)
+	}
+	if ragged {
+		o.Seqs, o.Slots = len(slots), caches
+		o.Slot = g.Ints(o.Seqs, func(i int) int { return slots[i] })
+	}
+	o.Cached = g.Ints(o.Seqs, func(i int) int { return cached[i] })
+	return g.withDecodeOperands(o)
+}
+
+// withDecodeOperands sets the scale and the floating-point operands for o's sizes.
+func (g generator) withDecodeOperands(o *device.AttentionDecode) *device.AttentionDecode {
 	o.Scale = float32(1 / math.Sqrt(float64(o.HeadSize)))
-	q := o.Seqs * o.Heads * o.HeadSize
-	k := o.Seqs * o.HeadSize
-	cache := o.Slots * o.CacheLen * o.HeadSize
+	rows := o.Seqs * o.SeqLen
+	q := rows * o.Heads * o.HeadSize
+	k := rows * o.KVHeads * o.HeadSize
+	cache := cmp.Or(o.Slots, o.Seqs) * o.CacheLen * o.KVHeads * o.HeadSize
 	o.Q = g.normal(q)
 	o.K = g.normal(k)
 	o.V = g.normal(k)
 	o.Out = g.out(q)
 	o.KCache, o.VCache = g.normal(cache), g.normal(cache)
-	o.Slot = g.Ints(o.Seqs, func(i int) int { return min(i, 1) })
-	o.Cached = g.Ints(o.Seqs, func(i int) int { return cached + i - 1 })
-	o.Cached.I32()[0], o.Cached.I32()[run+1] = int32(cached/2), int32(o.CacheLen)
 	return o
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/kernelchoice"
 )
 
 func init() {
@@ -13,9 +14,16 @@ func init() {
 		return contract{terms: o.Experts, floor: map[string]float64{"DLogits": 1}} // dp and its mean cancel
 	}, generator.routeBackward)
 	register(func(o *device.CombineRows) contract { return contract{terms: o.Count} }, generator.combineRows)
-	register(func(o *device.GroupedMatMul) contract { return contract{terms: o.K} }, generator.groupedMatMul)
+	register(groupedMatMulContract, generator.groupedMatMul, generator.alignedNF4MatMul)
 	register(func(*device.ExpertSwiGLU) contract { return contract{terms: 1} }, generator.expertSwiGLU)
 	register(func(o *device.ExpertSwiGLUBackward) contract { return contract{terms: o.Dim} }, generator.expertSwiGLUBackward)
+}
+
+func groupedMatMulContract(o *device.GroupedMatMul) contract {
+	if kernelchoice.AlignedNF4(o) {
+		return contract{terms: o.K, variant: "aligned"}
+	}
+	return contract{terms: o.K}
 }
 
 // Route returns the routing of logits, [rows,experts], with blank outputs.
@@ -123,6 +131,13 @@ func (g generator) groupedMatMul() device.Op {
 	form := g.rng.IntN(5)
 	flags := device.GroupedMatMul{TransA: form == 0, TransB: form%2 == 1, Accumulate: g.coin()}
 	return g.GroupedMatMul(flags, g.typ, rows, width(), width(), form > 2)
+}
+
+// alignedNF4MatMul has sides that are multiples of the quantization block, as in models.
+func (g generator) alignedNF4MatMul() device.Op {
+	rows := []int{g.size(g.between(0, 3), 0), g.size(g.between(1, 40), 17)}
+	flags := device.GroupedMatMul{TransB: g.coin(), Accumulate: g.coin()}
+	return g.GroupedMatMul(flags, g.typ, rows, g.size(g.oneOf(64, 128), 64), g.size(g.oneOf(64, 192), 128), true)
 }
 
 func (g generator) expertSwiGLU() device.Op {

@@ -25,7 +25,7 @@ var parts = map[string]part{
 
 	"model":      {[]string{"device", "internal/lora"}, "a model is data and operations: it knows no ranks and no hardware"},
 	"cpu":        {[]string{"device"}, "kernels know operations, and neither models nor ranks"},
-	"cuda":       {[]string{"device", "internal/int8gemm"}, "kernels know operations, and neither models nor ranks"},
+	"cuda":       {[]string{"device", "internal/int8gemm", "internal/kernelchoice"}, "kernels know operations, and neither models nor ranks"},
 	"collective": {[]string{"device"}, "it moves bytes between ranks, and has no kernels"},
 	"nccl":       {[]string{"collective", "cuda"}, "it is one implementation of collective"},
 	"cuda/nvml":  {[]string{"record"}, "it tells facts of GPUs, and nothing that computes depends on them"},
@@ -47,7 +47,8 @@ var parts = map[string]part{
 	"internal/run/selftest":     {[]string{"fsdp", "internal/opcheck"}, "it checks any device, and knows neither CUDA nor runs"},
 	"internal/int8gemm":         {[]string{"device"}, "plans, kernels and cuBLAS calls share its layout, and it knows none of them"},
 	"internal/rowshape":         {[]string{"device"}, "it resizes operations, and knows no plans"},
-	"internal/opcheck":          {[]string{"device", "internal/int8gemm"}, "it compares any device with the references, and knows no plans"},
+	"internal/kernelchoice":     {[]string{"device"}, "launches and the self-test share its rules, and it knows neither"},
+	"internal/opcheck":          {[]string{"device", "internal/int8gemm", "internal/kernelchoice"}, "it compares any device with the references, and knows no plans"},
 	"internal/run/backend":      {[]string{"config", "train", "cpu", "cuda", "cuda/nvml", "nccl", "collective", "launcher", "internal/planner/hardware"}, "it opens devices and communicators, and knows no command line"},
 	"internal/run/trainstate":   {[]string{"internal/run/losswatch", "checkpoint", "internal/remote/store", "data"}, "it is a file format, and knows no ranks"},
 	"internal/planner/autoplan": {[]string{"config", "internal/planner/predict"}, "it chooses settings, and probes no hardware"},

@@ -178,7 +178,7 @@ func TestCasesCoverExperts(t *testing.T) {
 			t.Fatal(err)
 		}
 		tested := checkCoverage(t, rng, plan)
-		for _, name := range []string{"route_sort_f32", "combine_rows_" + typ.String(), []string{"grouped_f32", "grouped_tn_bf16", "grouped_nn_nf4_bf16"}[i]} {
+		for _, name := range []string{"route_sort_f32", "combine_rows_" + typ.String(), []string{"grouped_f32", "grouped_tn_bf16", "grouped_nn_nf4_aligned_bf16"}[i]} {
 			if !slices.Contains(tested, name) {
 				t.Errorf("no case launches %s", name)
 			}
@@ -223,6 +223,20 @@ func TestCasesCoverVisionEncoder(t *testing.T) {
 	}
 }
 
+func TestCasesCoverGroupAttention(t *testing.T) {
+	shape, _ := model.Builtin("qwen2.5-7b")
+	shape.Layers = 1
+	for _, seqs := range []int{8, 32} {
+		plan, err := fsdp.NewPlan(fsdp.Options{Model: shape, Type: device.BF16, GPU: true, Decoding: fsdp.Decoding{Seqs: seqs, CacheLen: 256, Prefill: 64}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if tested := checkCoverage(t, rand.New(rand.NewPCG(1, 0)), plan); !slices.Contains(tested, "attention_group_h128_bf16") {
+			t.Errorf("%d sequences: the cases launch only %v", seqs, tested)
+		}
+	}
+}
+
 func TestCasesCoverDenseNF4Generation(t *testing.T) {
 	shape, _ := model.Builtin("qwen2.5-7b")
 	shape.Layers = 1
@@ -235,7 +249,7 @@ func TestCasesCoverDenseNF4Generation(t *testing.T) {
 			t.Fatal(err)
 		}
 		tested := checkCoverage(t, rand.New(rand.NewPCG(1, 8)), plan)
-		if !slices.Contains(tested, "grouped_nt_nf4_bf16") || !slices.Contains(tested, "dequantize_nf4_bf16") {
+		if !slices.Contains(tested, "grouped_nt_nf4_aligned_bf16") || !slices.Contains(tested, "dequantize_nf4_bf16") {
 			t.Errorf("the cases launch only %v", tested)
 		}
 		dev := device.NewReference()
