@@ -387,11 +387,13 @@ type skippableError struct {
 
 func (e skippableError) Unwrap() error { return e.cause }
 
+func (e skippableError) Is(target error) bool { return target == chat.ErrSkippable && !e.futile }
+
 func (e skippableError) Error() string {
 	if e.futile {
 		return e.cause.Error()
 	}
-	return e.cause.Error() + " (to leave out such rows, " + text.SkipAdvice + ")"
+	return e.cause.Error() + " (to leave out such rows, set data.bad_rows to skip)"
 }
 
 // logFormats reports what the last pass detected and skipped.

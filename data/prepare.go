@@ -409,7 +409,7 @@ func (d *Data) checkTargets(docs *corpus, o omissions) error {
 	case len(docs.settings.Validation) > 0:
 		return errors.New("data.validation: the files have no text to predict")
 	}
-	return fmt.Errorf("data.holdout: "+text.EmptyHoldout+" (documents: %d); raise data.holdout, or set it to 0 to train without validation", docs.heldDocs)
+	return fmt.Errorf("data.holdout: %w (documents: %d); raise data.holdout, or set it to 0 to train without validation", chat.ErrEmptyHoldout, docs.heldDocs)
 }
 
 // Close unmaps the tokens. No data set may be read afterwards.

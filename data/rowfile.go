@@ -11,7 +11,6 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
-	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
@@ -45,7 +44,7 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 	p.audits[f.path], audit.roles = audit, map[string]columns.Role{}
 	if best.Name == "text" {
 		if keys := row.Keys(); len(keys) > 1 {
-			f.detected += fmt.Sprintf(" ("+text.OnlyColumn+"%q of %d is used)", best.Columns[0], len(keys))
+			f.detected += fmt.Sprintf(" (only column %q of %d is used)", best.Columns[0], len(keys))
 		}
 		// A Parquet or Arrow column that is not in use is null.
 		projected := strings.HasSuffix(format, "parquet") || strings.HasSuffix(format, "arrow")

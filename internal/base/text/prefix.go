@@ -13,20 +13,16 @@ const (
 // UploadPending is in the launcher's warning that its last upload has failed and is repeated.
 const UploadPending = " until the upload succeeds"
 
-// Phrases in the messages of package data, by which gofsdp init selects them.
+// Phrases in the log lines of package data, by which gofsdp init selects the lines that it shows.
 const (
 	HoldingOut     = "holding out"
 	HeldOutClasses = "data.holdout takes these answers out of training"
 	NoHoldout      = "so nothing is held out"
-	EmptyHoldout   = "no held-out document has text to predict"
-	SkipAdvice     = "set data.bad_rows to skip"
 	TooLong        = "longer than data.sequence_length"
 	Leaked         = "so the held-out loss is too low"
 	CutRows        = "fit a sequence but are cut in two"
-	OnlyColumn     = "only column "
 	LeftOutRows    = "left out "
 	SkippedRows    = "data: skipped "
-	GeneratedRows  = "generated" // the name of a layout
 )
 
 // The beginnings of errors that the receiver of an upload sends. The client recognizes them by this text, and may be

@@ -20,6 +20,12 @@ var ErrPairs = errors.New("preference pairs need train.objective: dpo")
 // RewardHint ends an error about rows that have prompts but no replies to imitate.
 const RewardHint = "to train on prompts with rewards (GRPO), use gofsdp init --reward"
 
+// ErrEmptyHoldout marks a held-out split in which no row has a token to predict. A larger split may have one.
+var ErrEmptyHoldout = errors.New("no held-out document has text to predict")
+
+// ErrSkippable marks the error of a bad row if most other rows are good, so that data.bad_rows=skip would help.
+var ErrSkippable = errors.New("the row can be skipped")
+
 // ErrMixedKinds marks files that can be read together only as data.sources.
 var ErrMixedKinds = errors.New("mix plain text with chats or prompt/completion pairs; to train on both, list them in data.sources")
 

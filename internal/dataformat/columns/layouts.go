@@ -3,7 +3,6 @@ package columns
 import (
 	"slices"
 
-	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
@@ -15,7 +14,7 @@ const (
 	CompletionRows = "prompt_completion"
 	AlpacaRows     = "alpaca"
 	PreferenceRows = "preference"
-	GeneratedRows  = text.GeneratedRows // the output of generate --input
+	GeneratedRows  = "generated" // the output of generate --input
 	XLAMRows       = "xlam"
 )
 

@@ -2,6 +2,7 @@ package starter
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -33,7 +34,7 @@ func (c chooser) tried(ctx context.Context, n columns.Names) (string, error) {
 	omitted, err := omittedRows(ctx, s)
 	if err == nil {
 		return c.config.command(n) + c.set.table.Preview(m) + omitted, nil
-	} else if !strings.Contains(err.Error(), text.SkipAdvice) { // the error has it only where it helps
+	} else if !errors.Is(err, chat.ErrSkippable) {
 		return "", err
 	}
 	s.BadRows = "skip"

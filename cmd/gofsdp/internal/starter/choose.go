@@ -56,7 +56,7 @@ func (c chooser) choose(ctx context.Context) error {
 	case set.isMapped():
 		c.auditSettings()
 		return nil
-	case columns.LayoutNamed(columns.GeneratedRows).IsMarkedIn(keys):
+	case set.isGenerated():
 		return nil
 	case c.generates && columns.LayoutNamed(columns.XLAMRows).IsMarkedIn(keys):
 		return nil

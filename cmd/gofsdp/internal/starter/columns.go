@@ -42,6 +42,14 @@ func (s *rowSet) key(name string) string {
 	return sourceKey(s.source, name)
 }
 
+// isGenerated reports whether the rows are read in the layout that generate --input writes.
+func (s *rowSet) isGenerated() bool {
+	if s.table == nil || s.names.ShapesText() || s.isMapped() {
+		return false
+	}
+	return columns.LayoutNamed(columns.GeneratedRows).IsMarkedIn(s.table.Keys())
+}
+
 func (c *Config) isFixed(s *rowSet, name string) bool {
 	return c.fixed["data."+name] || c.fixed[s.key(name)]
 }
@@ -143,6 +151,7 @@ func (c *Config) chooseColumns(ctx context.Context, r *reader) error {
 			return cmp.Or(ctx.Err(), exit.User(err))
 		}
 	}
+	r.isGenerated = slices.ContainsFunc(sets, (*rowSet).isGenerated)
 	differs := func(s *rowSet) bool {
 		return !reflect.DeepEqual(s.names, sets[0].names) || s.imageRoot != sets[0].imageRoot
 	}

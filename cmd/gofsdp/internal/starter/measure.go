@@ -33,6 +33,7 @@ type reader struct {
 	logged    map[string]bool
 
 	isOneDocument  bool // all examples are items of one row
+	isGenerated    bool // a dataset is the output of generate --input, whose prompts are already rendered
 	choosesHoldout bool // the user has not set data.holdout
 }
 
@@ -44,7 +45,7 @@ func (r *reader) open(ctx context.Context, log func(string, ...any)) (*data.Data
 	}
 	// Rows are split before the useless ones are dropped, such as pairs with equal answers.
 	canGrow := r.choosesHoldout && r.settings.Holdout > 0 && r.settings.Holdout < maxExtraHoldout
-	if canGrow && err != nil && strings.Contains(err.Error(), text.EmptyHoldout) {
+	if canGrow && errors.Is(err, chat.ErrEmptyHoldout) {
 		r.settings.Holdout *= 2
 		return r.open(ctx, log)
 	}
@@ -88,16 +89,6 @@ func (r *reader) logUnsized(format string, args ...any) {
 		!strings.Contains(line, text.HeldOutClasses) && !strings.Contains(line, text.NoHoldout) {
 		r.logOnce("%s", line)
 	}
-}
-
-// hasLogged reports whether a line about the data contains part.
-func (r *reader) hasLogged(part string) bool {
-	for line := range r.logged {
-		if strings.Contains(line, part) {
-			return true
-		}
-	}
-	return false
 }
 
 func (r *reader) useScratch() (err error) {

@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 )
@@ -37,7 +36,7 @@ func (c *Config) openWithTemplates(ctx context.Context, r *reader) (*data.Data, 
 	}
 	needsTemplate := errors.Is(cause, chat.ErrNoTemplate)
 	switch {
-	case cause == nil && (hasTemplate || !wantChats || !d.Train.HasExamples() || r.hasLogged("with "+text.GeneratedRows+" rows")):
+	case cause == nil && (hasTemplate || !wantChats || !d.Train.HasExamples() || r.isGenerated):
 		return d, nil
 	case cause == nil: // plain pairs, which are read again as chats if there is an instruct version
 		if err := d.Close(); err != nil {
