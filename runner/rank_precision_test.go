@@ -25,7 +25,7 @@ func (d ratedDevice) PeakFLOPS(typ device.DType, _ time.Duration) float64 {
 	return d.f32
 }
 
-func TestBF16Note(t *testing.T) {
+func TestBF16IsSuggestedOnlyWhereFaster(t *testing.T) {
 	type run struct {
 		ratedDevice
 		settings train.Settings

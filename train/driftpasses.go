@@ -97,7 +97,8 @@ func (c *driftComparison) prepareReference(in Inference, tuned *Pass, base strin
 	})
 }
 
-// clearAdapter zeroes an adapter that a plan has only to quantize its base. It is collective.
+// clearAdapter zeroes the adapter, so that the engine computes the base model alone. A plan cannot
+// have an NF4 base without an adapter. It is collective.
 func clearAdapter(e *fsdp.Engine) error {
 	zeros := func(_ string, _ int, dst []float32) { clear(dst) }
 	if err := writeShards(e, e.Plan.Trainable(), zeros, func() {}); err != nil {

@@ -99,7 +99,7 @@ func TestDrawnJobsStart(t *testing.T) {
 			t.Logf("twin: %s", line)
 			t.Run("twin", func(t *testing.T) {
 				if *drawnJobs == 0 {
-					testtier.Full(t) // the gate has TestTwinsFinish
+					testtier.Full(t) // the gate has TestScaledDownJobsFinish
 				}
 				twin.run(t, bases, "cpu")
 			})

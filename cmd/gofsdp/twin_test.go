@@ -116,8 +116,9 @@ func setFlags(settings map[string]string) (flags []string) {
 	return flags
 }
 
-// TestTwinsFinish runs a twin for each strategy that auto has chosen for each objective, with and without LoRA.
-func TestTwinsFinish(t *testing.T) {
+// TestScaledDownJobsFinish runs a twin, which is a real job scaled down to a tiny model, for each strategy
+// that auto has chosen for each objective, with and without LoRA.
+func TestScaledDownJobsFinish(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	runTwins(t, "testdata/twins/cpu.jsonl", "cpu")

@@ -24,8 +24,8 @@ const (
 	rewrittenReply  = "reasoning and calls are written into a reply whose template prints only its content"
 )
 
-// Correct records a correction that changes the documents. The key is a hash of
-// the documents, so it changes by itself.
+// Correct records a correction that changes the text of the documents. It adds no salt to the
+// cache key, because that key already hashes their text.
 func (c *Corrections) Correct(name string) { c.Names = withName(c.Names, name) }
 
 // CorrectTokens records a correction that changes how documents are tokenized.

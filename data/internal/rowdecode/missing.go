@@ -65,11 +65,13 @@ func (x *Decoder) checkAnswer(d *Document, err error) error {
 	return ErrNoAnswer
 }
 
-// The parts of a template, and the syntax that only prints columns: their names, selectors, and filters that format them.
 var (
+	// printedExpression matches one {{ expression }} of a template.
 	printedExpression = regexp.MustCompile(`(?s)\{\{-?(.*?)-?\}\}`)
-	printingSyntax    = regexp.MustCompile(`\| *(?:(?:text|number|trim|lower|upper|string|tojson|parse)\b|default\((?:''|none)\)|member\('[^']*'\))|'[^']*':|\['[^']*'\]|[{}]`)
-	listOfNames       = regexp.MustCompile(`^\s*\w+\s*(?:,\s*\w+\s*)*$`)
+	// printingSyntax matches syntax that selects or formats a value without testing it, such as ['name'] or "| trim".
+	printingSyntax = regexp.MustCompile(`\| *(?:(?:text|number|trim|lower|upper|string|tojson|parse)\b|default\((?:''|none)\)|member\('[^']*'\))|'[^']*':|\['[^']*'\]|[{}]`)
+	// listOfNames matches bare column names, separated by commas.
+	listOfNames = regexp.MustCompile(`^\s*\w+\s*(?:,\s*\w+\s*)*$`)
 )
 
 // onlyPrintsColumns reports whether a template has no logic that could give a blank value a meaning, as {{ label or 'None' }} has.

@@ -353,7 +353,8 @@ func (p *part) expressionOr(missing string) string {
 	return "[" + strings.Join(items, ", ") + "]"
 }
 
-// isVariable reports whether a template can read the column key, at which c's path starts, by its bare name.
+// isVariable reports whether a template can write {{ key }} instead of {{ row['key'] }}.
+// key names a top-level column, and c is that column or a value nested in it.
 func isVariable(key string, c *column) bool {
 	if key != "row" {
 		return identifier.MatchString(key) && !slices.Contains(reserved, key)

@@ -103,8 +103,9 @@ func (s Search) tuningSlots(slots int) int {
 	return slots >> dropped << dropped
 }
 
-// fitSlots returns c with the most slots that leave headroom beside its training settings, or c itself
-// if no other number does. The result keeps c's prediction of training.
+// fitSlots resizes c's KV cache to the largest number of slots that leaves memory headroom. That number is
+// estimated from a plan's memory, so it is checked by building the plan, and estimated again from the result.
+// If no better size is found, c is returned unchanged. The prediction of training is not updated.
 func (s Search) fitSlots(c Candidate) (Candidate, error) {
 	const maxBuilds = 3
 	level := fullPlan
@@ -114,8 +115,10 @@ func (s Search) fitSlots(c Candidate) (Candidate, error) {
 	p, limit := c.Plan, s.Base.Decoding.Seqs
 	for range maxBuilds {
 		slots := min(s.slotsWithHeadroom(slotMemoryOf(p), 0), limit)
-		has := c.Plan.Decoding.Seqs
-		if slots == 0 || c.headroom && slots <= has || !c.headroom && slots >= has {
+		current := c.Plan.Decoding.Seqs
+		canGrow := c.headroom && slots > current
+		mustShrink := !c.headroom && slots < current
+		if slots == 0 || !(canGrow || mustShrink) {
 			break
 		}
 		var err error
@@ -123,7 +126,7 @@ func (s Search) fitSlots(c Candidate) (Candidate, error) {
 			return c, err
 		}
 		if s.fill(p) > s.maxFill() {
-			limit = slots - 1
+			limit = slots - 1 // the estimate was too high
 			continue
 		}
 		c.Plan = p

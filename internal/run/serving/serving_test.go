@@ -26,7 +26,7 @@ func compile(t *testing.T, source string) *chat.Template {
 	return compiled
 }
 
-func TestSurvey(t *testing.T) {
+func TestSurveyFindsAnswerKindSystemPromptAndTools(t *testing.T) {
 	const tools = `[{"type": "function", "function": {"name": "f"}}]`
 	tmpl := compile(t, chatML)
 	for _, c := range []struct {

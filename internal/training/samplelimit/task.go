@@ -68,7 +68,7 @@ func (t Task) Fit(trainingSeconds float64, ranks int, cost GenerationCost) (rows
 }
 
 const (
-	// GPURule describes to the user what RowsOnGPUs adds to Rule.
+	// GPURule is the phrase by which messages state the more generous time limit of a task on GPUs.
 	GPURule = "the first 100 rows may take a quarter of the job"
 	gpuRows = 100
 	// gpuStartSeconds is the assumed time for which a job holds its GPUs before it trains.

@@ -11,7 +11,7 @@ import (
 // nearlyAsFast is the factor by which a job may take longer on one node, and still be advised to use one.
 const nearlyAsFast = 1.25
 
-// estimate predicts the job of a report from New.
+// estimate predicts the time of the whole job, and adds the advice on a cheaper or shorter one.
 func (r *Report) estimate() jobtime.Estimate {
 	e := r.job().Estimate()
 	e.OneNode = r.oneNode

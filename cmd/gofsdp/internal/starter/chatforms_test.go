@@ -352,7 +352,7 @@ func TestQuestionBesideChatIsNoReply(t *testing.T) {
 	}
 }
 
-func TestAPILogs(t *testing.T) {
+func TestInitReadsOrRejectsLoggedAPICalls(t *testing.T) {
 	enterTempDir(t)
 	writeModel(t, "model", callsTemplate)
 	const (
