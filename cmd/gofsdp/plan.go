@@ -17,7 +17,8 @@ type planCommand struct {
 	Hardware    string `placeholder:"PROFILE" help:"Predict the speed of each strategy on this hardware: a built-in profile such as g6.12xlarge, or a JSON file (scaling.hardware)."`
 	Memory      string `placeholder:"SIZE" help:"Memory of one GPU (for CPU training, of one node), such as 24GiB; defaults to the profile's or this machine's."`
 	VolumeClaim string `placeholder:"NAME" help:"Predict a RayJob whose results are on a PersistentVolumeClaim, as with this flag of deploy run."`
-	Ops         bool   `xor:"format" help:"Also list every operation, with its stream and dependencies."`
+	Verbose     bool   `help:"Also print the tables of memory, operations and collectives, and the assumed rates."`
+	Ops         bool   `xor:"format" help:"Also list every operation, with its stream and dependencies; implies --verbose."`
 	JSON        bool   `xor:"format" help:"Print the verdict and the predictions as JSON."`
 }
 
@@ -61,5 +62,9 @@ func (c *planCommand) Run(a *app) error {
 	if c.JSON {
 		return errors.Join(report.WriteJSON(a.out), report.Err(), report.CheckData(a.ctx))
 	}
-	return errors.Join(report.Write(a.out, c.Ops), report.Err(), report.CheckData(a.ctx))
+	err = report.Write(a.out, c.Verbose || c.Ops)
+	if err == nil && c.Ops {
+		err = report.WriteOperations(a.out)
+	}
+	return errors.Join(err, report.Err(), report.CheckData(a.ctx))
 }

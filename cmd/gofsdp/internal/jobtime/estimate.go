@@ -83,7 +83,7 @@ func (e Estimate) Summary() string {
 	return s
 }
 
-// Write prints the total, the phases and the assumptions. w keeps the first write error.
+// Write prints the total, the phases and the use of the head's disk. w keeps the first write error.
 func (e Estimate) Write(w io.Writer) {
 	fmt.Fprintln(w, e.Summary())
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
@@ -91,9 +91,6 @@ func (e Estimate) Write(w io.Writer) {
 		fmt.Fprintf(table, "  %s\t%6.1f min\t%s\n", strings.ReplaceAll(p.Name, "_", " "), p.Seconds/60, p.Detail)
 	}
 	table.Flush()
-	if e.OneNode != nil {
-		fmt.Fprintln(w, e.OneNodeNote())
-	}
 	if e.Complete && !e.measured {
 		fmt.Fprintln(w, "The sizes of the evaluations and samples are assumed, because their data was not read.")
 	}
@@ -109,6 +106,10 @@ func (e Estimate) Write(w io.Writer) {
 	case Claim:
 		fmt.Fprintln(w, "Head's disk: not used, because the results are on the volume claim")
 	}
+}
+
+// WriteRates prints the assumed rates. w keeps the first write error.
+func (e Estimate) WriteRates(w io.Writer) {
 	const perLine = 3
 	fmt.Fprint(w, "Assumed for the job:")
 	for i, r := range e.Rates {
@@ -121,7 +122,6 @@ func (e Estimate) Write(w io.Writer) {
 		fmt.Fprintf(w, "%s%s %g %s", separator, r.Name, r.Value, r.Unit)
 	}
 	fmt.Fprintln(w)
-	e.WriteShorter(w)
 }
 
 // Format rounds a duration to the precision that a prediction has.

@@ -146,7 +146,7 @@ func (r *Report) newPrediction(c predict.Candidate) prediction {
 	return p
 }
 
-func (r *Report) writePredictions(w io.Writer) {
+func (r *Report) writePredictions(w io.Writer, verbose bool) {
 	if r.predictions == nil {
 		return
 	}
@@ -172,15 +172,18 @@ func (r *Report) writePredictions(w io.Writer) {
 	free := r.problem.Free
 	if r.auto() {
 		fmt.Fprintf(w, "* strategy: auto chooses %s\n", autoplan.Describe(autoplan.Settings(r.plan.Options, free), free))
-		r.writeRanking(w)
+		if verbose {
+			r.writeRanking(w)
+		}
 		r.writePassedOver(w)
 	} else {
 		fmt.Fprintln(w, "* as configured; --strategy auto also tunes the micro-batch, recomputation and schedule")
 	}
 	r.writeSelected(w, r.predictions[slices.IndexFunc(r.predictions, func(p prediction) bool { return p.Selected })])
-	r.writeCompression(w)
-	r.writeRates(w, "Measured", true)
-	r.writeRates(w, "Assumed", false)
+	if verbose {
+		r.writeRates(w, "Measured", true)
+		r.writeRates(w, "Assumed", false)
+	}
 }
 
 // writeRanking explains a choice that generation has influenced.

@@ -136,9 +136,6 @@ func expandGlobs(paths []string) (expanded []string) {
 func (r *Report) totalSeconds() float64 { return float64(r.steps) * r.chosen.Prediction.Step }
 
 func (r *Report) writeTotal(w io.Writer) {
-	if r.Err() != nil {
-		return
-	}
 	profile := r.problem.Hardware.Name
 	if r.steps == 0 {
 		fmt.Fprintf(w, "Predicted time: %s per %d steps (hardware profile %s); the number of steps depends on data that was not read\n",
@@ -156,5 +153,4 @@ func (r *Report) writeTotal(w io.Writer) {
 			jobtime.Format(r.totalSeconds()), steps, profile, scope)
 	}
 	fmt.Fprintln(w)
-	r.estimate().Write(w)
 }

@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"strings"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
@@ -13,25 +15,60 @@ import (
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 )
 
-// Write prints the report, verdict first. With ops it also lists every operation.
-func (r *Report) Write(out io.Writer, ops bool) error {
+// Write prints the verdict, the job's time, the strategies, and last the advice. verbose adds the tables
+// and the assumed rates. A run that does not fit always gets the table of memory.
+func (r *Report) Write(out io.Writer, verbose bool) error {
 	w := bufio.NewWriter(out) // Flush returns the first write error
 	r.writeVerdict(w)
 	r.writeRun(w)
-	r.writeTotal(w)
-	r.writePredictions(w)
-	r.writeMemory(w)
-	r.writeCompute(w)
-	r.writeTraffic(w)
-	if ops {
-		for _, p := range r.plan.Programs() {
-			fmt.Fprintf(w, "\n%s\n", p.Name)
-			if err := r.plan.Transcript(w, p); err != nil {
-				return err
-			}
+	fits := r.Err() == nil
+	var job jobtime.Estimate
+	if fits {
+		job = r.estimate()
+		r.writeTotal(w)
+		job.Write(w)
+		if verbose {
+			job.WriteRates(w)
+		}
+	}
+	r.writePredictions(w, verbose)
+	if verbose || !fits {
+		r.writeMemory(w)
+	}
+	if verbose {
+		r.writeCompute(w)
+		r.writeTraffic(w)
+	}
+	if advice := r.advice(job); advice != "" {
+		fmt.Fprint(w, "\n", advice)
+	}
+	return w.Flush()
+}
+
+// WriteOperations lists every operation of the plan.
+func (r *Report) WriteOperations(out io.Writer) error {
+	w := bufio.NewWriter(out)
+	for _, p := range r.plan.Programs() {
+		fmt.Fprintf(w, "\n%s\n", p.Name)
+		if err := r.plan.Transcript(w, p); err != nil {
+			return err
 		}
 	}
 	return w.Flush()
+}
+
+// advice returns the lines that name the settings with which the job would fit, finish sooner or cost less.
+func (r *Report) advice(job jobtime.Estimate) string {
+	var w strings.Builder
+	r.writeCompression(&w)
+	job.WriteShorter(&w)
+	if job.OneNode != nil {
+		fmt.Fprintln(&w, job.OneNodeNote())
+	}
+	for _, a := range r.alternatives {
+		fmt.Fprintln(&w, a)
+	}
+	return w.String()
 }
 
 func (r *Report) writeVerdict(w io.Writer) {
@@ -53,9 +90,6 @@ func (r *Report) writeVerdict(w io.Writer) {
 	}
 	for _, b := range others {
 		fmt.Fprintf(w, "%s: %v\n", label, b)
-	}
-	for _, a := range r.alternatives {
-		fmt.Fprintln(w, a)
 	}
 	for _, note := range r.notes {
 		fmt.Fprintln(w, note)
