@@ -65,6 +65,7 @@ func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
 	if !c.spec.Config.Train.Infers() {
 		defer c.writeReport(ctx) // after Conclude
 		defer c.writeServingFiles(ctx)
+		defer c.printSummary()
 	}
 	shared, _ := c.rec.SharedStorage.Get()
 	return Result{Dir: c.dir.Path(), SharedStorage: shared, Record: c.rec}, errors.Join(err, c.dir.Conclude(c.rec, c.rec.Attempts))
