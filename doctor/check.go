@@ -178,7 +178,7 @@ func (r *Report) checkMemory(group string) {
 	switch {
 	case r.Needs.Memory > limit:
 		c.Verdict, c.Blocks = Missing, true
-		c.Remedy = fmt.Sprintf("%s needs %s; run gofsdp plan for a breakdown", r.Needs.By, text.Bytes(r.Needs.Memory))
+		c.Remedy = fmt.Sprintf("%s needs %s; run gofsdp plan --verbose for a breakdown", r.Needs.By, text.Bytes(r.Needs.Memory))
 	case r.Needs.Memory > m.Available:
 		c.Verdict = Remedy
 		c.Remedy = fmt.Sprintf("%s needs %s; stop other programs to free memory", r.Needs.By, text.Bytes(r.Needs.Memory))

@@ -46,7 +46,7 @@ func (r *Report) checkGPUs() {
 		case d.Memory < r.Needs.GPUMemory:
 			c.Verdict = Missing
 			c.Remedy = fmt.Sprintf("each rank of %s needs %s of GPU memory", r.Needs.By, text.Bytes(r.Needs.GPUMemory)) +
-				text.Remedies("run gofsdp plan for a breakdown and for settings that fit", "use more ranks", "use larger GPUs")
+				text.Remedies("run gofsdp plan --verbose for a breakdown and for settings that fit", "use more ranks", "use larger GPUs")
 		default:
 			usable++
 		}

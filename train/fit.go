@@ -45,7 +45,7 @@ func (a *Apart) Check(p *fsdp.Plan, info device.Info) error {
 		if isPipeline(p) {
 			who, offload = fmt.Sprintf("stage %d of the pipeline", p.Mesh.At(p.Rank, fsdp.Within)), " or scaling.sharding.offload=optimizer"
 		}
-		return fmt.Errorf("%s needs %s of GPU memory, including %s of overhead, but %s has %s: shard over more ranks, lower train.micro_batch or data.sequence_length, set train.recompute=block%s, or use a smaller model (gofsdp plan shows the breakdown)",
+		return fmt.Errorf("%s needs %s of GPU memory, including %s of overhead, but %s has %s: shard over more ranks, lower train.micro_batch or data.sequence_length, set train.recompute=block%s, or use a smaller model (gofsdp plan --verbose shows the breakdown)",
 			who, Bytes(need), Bytes(a.Besides), info.Name, Bytes(info.Memory), offload)
 	}
 	ranks := max(a.Ranks, 1)

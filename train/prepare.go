@@ -180,7 +180,7 @@ func generalDecoding(maxPositions, ranks int) fsdp.Decoding {
 // device's memory, cannot fit it.
 func CheckMemory(p *fsdp.Plan, info device.Info, ranks int) error {
 	if need := p.Bytes() * int64(ranks); info.Memory > 0 && need > info.Memory {
-		return fmt.Errorf("the run needs %s of memory and %s has %s: reduce train.micro_batch or data.sequence_length, set train.recompute to block, or use a smaller model (gofsdp plan shows the breakdown)",
+		return fmt.Errorf("the run needs %s of memory and %s has %s: reduce train.micro_batch or data.sequence_length, set train.recompute to block, or use a smaller model (gofsdp plan --verbose shows the breakdown)",
 			Bytes(need), info.Name, Bytes(info.Memory))
 	}
 	return nil

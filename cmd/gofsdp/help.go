@@ -8,7 +8,9 @@ To fine-tune a model and talk to it:
 
 	gofsdp init run.yaml --model MODEL --data chats.jsonl
 	gofsdp train run.yaml
-	gofsdp generate runs/run-0001/model --chat`
+	gofsdp generate runs/run-0001/model --chat
+
+The manual is docs/README.md, in the release archive and at https://github.com/gofsdp/gofsdp.`
 
 // helpGroups gives the heading of each group tag, in the help and in docs/reference/commands.md.
 var helpGroups = kong.Groups{
