@@ -36,9 +36,8 @@ else
 	cp bin/gofsdp-linux-amd64 "$root"
 fi
 
-mkdir "$root/deploy"
-cp -R LICENSE ./*.md docs "$root"
-cp -R deploy/examples "$root/deploy"
+cp LICENSE "$root"
+tools/release/manual.sh "$root" "$(git rev-parse HEAD 2>/dev/null || echo main)"
 {
 	echo "go $(go env GOROOT)"
 	for os in $(printf '%s\n' linux "$(go env GOOS)" | uniq); do
