@@ -1,4 +1,4 @@
-# Run `make` to list the targets.
+# Run `make` to list the everyday targets, and `make help-all` for all.
 # Needs GNU make, the Go version in go.mod and a C compiler; a target's help lists anything else.
 
 .DEFAULT_GOAL := help
@@ -57,15 +57,28 @@ RELEASED := c0d9031 b290857 dfff93f 1fba8dbe d90ce504 7110a703 36b26805 e7633a32
 TAGS = $(shell grep -rh --include='*.go' --exclude-dir=witness '^//go:build ' */ | grep -oE '[a-z0-9_]+' | sort -u | \
 	grep -vxE "go|build|cgo|race|unix|ignore|$$(go tool dist list | tr '/\n' '||')gc" | paste -sd, -)
 
-# A "# ----" line starts a group, and "##" describes a target.
+EVERYDAY := build build-linux train bench bench-short finetune finetune-short finetune-compare kernels \
+	check test test-long test-sim release gpu-check lint docs fmt clean
+
+# Lists the given targets, or all. A "# ----" line starts a group, and "##" describes a target.
+list-targets = awk -F ':.*\#\# ' -v only='$(1)' '/^\# ---- / { heading = "\n" substr($$0, 8) ":\n" } \
+	/^[a-z0-9-]+:.*\#\# / && (only == "" || index(" " only " ", " " $$1 " ")) \
+	{ printf "%s  make %-16s %s\n", heading, $$1, $$2; heading = "" }' $(MAKEFILE_LIST)
+
 .PHONY: help
-help: ## List the targets
-	@awk -F ':.*## ' '/^# ---- / { heading = "\n" substr($$0, 8) ":\n" } \
-		/^[a-z0-9-]+:.*## / { printf "%s  make %-16s %s\n", heading, $$1, $$2; heading = "" }' $(MAKEFILE_LIST)
+help:
+	@$(call list-targets,$(EVERYDAY))
+	@echo
+	@echo 'make help-all also lists the other targets, and the variables.'
+
+.PHONY: help-all
+help-all:
+	@$(call list-targets,)
 	@echo
 	@echo 'Variables:'
 	@echo '  ARGS="..."                  extra flags for train and bench'
 	@echo '  SCENARIO="scaling startup"  scenarios for bench'
+	@echo '  SCRIPT=quality              script for measure: $(SCRIPTS)'
 	@echo '  KERNELS="norm rope"         kernels for kernels and mutate'
 	@echo '  MUTANTS=60                  sample size for mutate'
 	@echo '  FUZZTIME=10s                time per fuzz target'
@@ -128,11 +141,6 @@ bench-network: need-go need-cc .venv/model/ready ## Measure strategies, compress
 bench-peers: .venv/peers/ready ## Install and check the PyTorch and Ray baselines (network, Python, 7 GB)
 	.venv/peers/bin/python bench/peers/check.py
 
-.PHONY: bench-ray
-bench-ray: build .venv/peers/ready ## Measure submit to first step against Ray Train, and launcher memory (root, iproute2, Python, 16 GB of memory)
-	GOFSDP_RAY_VENV=$(CURDIR)/.venv/peers go test -timeout=60m -run '^$$' -bench SubmitToFirstStep -benchtime=5x ./e2e/ray $(ARGS)
-	GOFSDP_RAY_VENV=$(CURDIR)/.venv/peers go test -timeout=60m -run '^$$' -bench LauncherMemory -benchtime=1x ./e2e/ray
-
 .PHONY: bench-mlflow
 bench-mlflow: need-go need-cc .venv/mlflow/ready ## Measure the quickstart's step time with and without run.mlflow (network once, Python)
 	GOFSDP_MLFLOW_VENV=$(CURDIR)/.venv/mlflow go test -timeout=30m -run '^$$' -bench MLflowOverhead -benchtime=5x ./runner $(ARGS)
@@ -141,26 +149,10 @@ bench-mlflow: need-go need-cc .venv/mlflow/ready ## Measure the quickstart's ste
 bench-data: build .venv/model/ready ## Measure data preparation, and transformers on chats (network, Python, 6 GB)
 	.venv/model/bin/python bench/peers/prepare.py bin/gofsdp $(DATA_BENCH)
 
-.PHONY: bench-sampling
-bench-sampling: need-go need-cc .cache/smollm2/ready ## Measure sampling against greedy generation on SmolLM2 (network once, Python)
-	GOFSDP_MODELS=$(CURDIR)/.cache go test ./train -run '^$$' -bench Sampling -benchtime=3x $(ARGS)
-
 .PHONY: bench-int8
 bench-int8: need-go need-cc .cache/smollm2/ready ## Measure an int8 base's KL divergence and decoding speed against f32 on SmolLM2 (network once, Python)
 	GOFSDP_MODELS=$(CURDIR)/.cache go test ./train -run '^$$' -bench Int8KL -benchtime=1x $(ARGS)
 	GOFSDP_MODELS=$(CURDIR)/.cache go test ./train -run '^$$' -bench Int8Decoding -benchtime=5x $(ARGS)
-
-.PHONY: bench-replies
-bench-replies: build ## Measure multi-turn chats as trees against one row per reply (network, Python)
-	$(PYTHON) bench/peers/replies.py bin/gofsdp $(ARGS)
-
-.PHONY: bench-checkpoint
-bench-checkpoint: build .venv/peers/ready ## Measure checkpoints against torch.distributed.checkpoint and the disk (Python, 6 GB of disk, 4 GB of /dev/shm)
-	.venv/peers/bin/python bench/peers/checkpoint.py bin/gofsdp $(ARGS)
-
-.PHONY: bench-download
-bench-download: build ## Measure a 1 GB download from a local server that limits each connection; BASELINE=FILE compares with another gofsdp
-	go test ./internal/remote/hub -run '^$$' -bench Download -benchtime=1x -args -binary $(CURDIR)/bin/gofsdp -baseline '$(abspath $(BASELINE))' $(ARGS)
 
 # ---- Fine-tuning
 
@@ -192,38 +184,31 @@ finetune-compare: build .venv/model/ready .venv/pixels/ready $(TRL_VENVS:%=%/rea
 
 INSTRUCTIONS ?= .cache/alpaca_en_demo.json
 
-.PHONY: finetune-quality
-finetune-quality: build .venv/model/ready $(DATA)/train.csv $(DATA)/test.csv $(INSTRUCTIONS) $(GSM8K) .cache/clinc150.json ## Score the models that init's settings export (network, Python; over two hours on two cores, resumable)
-	HF_HUB_DISABLE_TELEMETRY=1 .venv/model/bin/python bench/finetune/quality.py $(DATA) $(INSTRUCTIONS) $(ARGS)
+# What each script of make measure needs, its arguments, and its PYTHONPATH.
+BANKING77 = $(DATA)/train.csv $(DATA)/test.csv
+quality.needs = $(BANKING77) $(INSTRUCTIONS) $(GSM8K) .cache/clinc150.json
+quality.args = $(DATA) $(INSTRUCTIONS)
+grpo.needs = $(TRL_VENVS:%=%/ready)
+grpo.path = $(TRL)
+agents.needs = $(grpo.needs)
+agents.path = $(TRL)
+int8.needs = $(grpo.needs) $(BANKING77)
+int8.args = $(DATA)
+int8.path = $(TRL)
+digits.needs = .venv/pixels/ready .venv/digits/ready
+digits.args = .venv/digits/lib/*/site-packages/sklearn/datasets/data/digits.csv.gz
+digits.path = $(PIXELS)
+generation.needs = $(GENERATION_NEEDS)
+generation.args = .cache/smollm2 $(LLAMA_CPP)
+SCRIPTS := agents boxes digits generation grpo int8 quality
 
-.PHONY: finetune-steps
-finetune-steps: build .venv/model/ready $(DATA)/train.csv $(DATA)/test.csv ## Compare a small dataset's steps, accuracy and job time on 1 and 8 ranks (network, Python; resumable)
-	HF_HUB_DISABLE_TELEMETRY=1 .venv/model/bin/python bench/finetune/steps.py $(DATA) $(ARGS)
+.PHONY: measure
+measure: need-script build .venv/model/ready $($(SCRIPT).needs) ## Run the benchmark bench/finetune/SCRIPT.py (network, Python)
+	HF_HUB_DISABLE_TELEMETRY=1 PYTHONPATH=$($(SCRIPT).path) .venv/model/bin/python bench/finetune/$(SCRIPT).py $($(SCRIPT).args) $(ARGS)
 
-.PHONY: finetune-grpo
-finetune-grpo: build .venv/model/ready $(TRL_VENVS:%=%/ready) ## Compare GRPO's speed, memory and reward with TRL's; ARGS='--parts speed' runs one part (network, Python; resumable)
-	HF_HUB_DISABLE_TELEMETRY=1 PYTHONPATH=$(TRL) .venv/model/bin/python bench/finetune/grpo.py $(ARGS)
-
-.PHONY: finetune-int8
-finetune-int8: build .venv/model/ready $(TRL_VENVS:%=%/ready) $(DATA)/train.csv $(DATA)/test.csv ## Compare LoRA's accuracy, speed and memory on an int8 and an f32 base (network, Python; resumable)
-	HF_HUB_DISABLE_TELEMETRY=1 PYTHONPATH=$(TRL) .venv/model/bin/python bench/finetune/int8.py $(DATA) $(ARGS)
-
-.PHONY: finetune-agents
-finetune-agents: build .venv/model/ready $(TRL_VENVS:%=%/ready) ## Compare the time of a GRPO step with tool calls with TRL's (network, Python)
-	HF_HUB_DISABLE_TELEMETRY=1 PYTHONPATH=$(TRL) .venv/model/bin/python bench/finetune/agents.py $(ARGS)
-
-.PHONY: finetune-boxes
-finetune-boxes: build ## Measure what GRPO teaches an agent with a tool, with three seeds (network, Python; resumable)
-	$(PYTHON) bench/finetune/boxes.py $(ARGS)
-
-.PHONY: finetune-digits
-finetune-digits: build .venv/model/ready .venv/pixels/ready .venv/digits/ready ## Compare the accuracy of training on images of digits with PyTorch's (network, Python)
-	HF_HUB_DISABLE_TELEMETRY=1 PYTHONPATH=$(PIXELS) .venv/model/bin/python bench/finetune/digits.py \
-		.venv/digits/lib/*/site-packages/sklearn/datasets/data/digits.csv.gz $(ARGS)
-
-.PHONY: finetune-generation
-finetune-generation: build .venv/model/ready $(GENERATION_NEEDS) ## Compare the speed of generation with llama.cpp (network once, Python, CMake, g++)
-	.venv/model/bin/python bench/finetune/generation.py .cache/smollm2 $(LLAMA_CPP) $(ARGS)
+.PHONY: need-script
+need-script:
+	@[ -n "$(filter $(SCRIPT),$(SCRIPTS))" ] || { echo "set SCRIPT to one of: $(SCRIPTS)" >&2; exit 2; }
 
 $(LLAMA_CPP)/llama.cpp:
 	$(PYTHON) -m venv $(@D)/download/.venv

@@ -17,7 +17,7 @@ func BenchmarkSampling(b *testing.B) {
 	const batch, tokens = 32, 16
 	models := os.Getenv("GOFSDP_MODELS")
 	if models == "" {
-		b.Skip("needs SmolLM2: run make bench-sampling")
+		b.Skip("needs SmolLM2: make .cache/smollm2/ready, and set GOFSDP_MODELS to the absolute path of .cache")
 	}
 	dev, err := cpu.New(cpu.Options{})
 	if err != nil {

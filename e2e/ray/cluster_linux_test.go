@@ -43,7 +43,7 @@ func check(t testing.TB, err error) {
 // requireEnv returns a variable that the Makefile sets.
 func requireEnv(t testing.TB, name string) string {
 	if os.Getenv(name) == "" {
-		t.Skipf("%s is not set; run make e2e-ray or make bench-ray", name)
+		t.Skipf("%s is not set; run make e2e-ray", name)
 	}
 	return os.Getenv(name)
 }

@@ -149,7 +149,7 @@ var lengthsFile = flag.String("lengths", "", "the file for BenchmarkDealtRows, f
 func BenchmarkDealtRows(b *testing.B) {
 	file, err := os.ReadFile(*lengthsFile)
 	if err != nil {
-		b.Skip("needs -lengths; see docs/benchmarks.md")
+		b.Skip("needs -lengths; see bench/measurements.md")
 	}
 	var pool []groupLengths
 	if err := json.Unmarshal(file, &pool); err != nil {
