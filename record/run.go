@@ -199,7 +199,7 @@ type Outcome struct {
 	State    State      `json:"state"`
 	ExitCode Value[int] `json:"exit_code"`
 	Reason   string     `json:"reason,omitempty"` // the error, one line; its wording may change
-	// Cause is a stable code for the reason, such as "disk_full"; docs/troubleshooting.md lists
+	// Cause is a stable code for the reason, such as "disk_full"; docs/reference/records.md lists
 	// them. It is empty after a success, and in the records of earlier releases.
 	Cause string `json:"cause,omitempty"`
 }

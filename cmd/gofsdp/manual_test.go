@@ -49,9 +49,9 @@ func manualCommands(page string, onlyFirst bool) (commands [][]string) {
 	return commands
 }
 
-// manualFiles returns the README and every page under docs.
+// manualFiles returns the README, the measurements and every page under docs.
 func manualFiles(t *testing.T) []string {
-	files := []string{"../../README.md"}
+	files := []string{"../../README.md", "../../bench/measurements.md"}
 	mustSucceed(t, filepath.WalkDir("../../docs", func(name string, _ fs.DirEntry, err error) error {
 		if filepath.Ext(name) == ".md" {
 			files = append(files, name)
@@ -63,7 +63,7 @@ func manualFiles(t *testing.T) []string {
 
 // TestManualAtRealSize runs the commands of the README, the recipes and each guide's first example, with the shapes
 // of the models that they name. A command that would compute goes as far as its plan or its RayJob, and then gets
-// the results that its config promises.
+// the results that its config promises. The comment <!-- tested --> starts a further example in a page.
 func TestManualAtRealSize(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
@@ -72,19 +72,21 @@ func TestManualAtRealSize(t *testing.T) {
 		page, err := os.ReadFile(file)
 		mustSucceed(t, err)
 		runsInFull := file == "../../README.md" || strings.Contains(file, "/recipes/")
-		commands := manualCommands(string(page), !runsInFull)
-		if commands == nil {
-			continue
+		for part := range strings.SplitSeq(string(page), "<!-- tested -->") {
+			commands := manualCommands(part, !runsInFull)
+			if commands == nil {
+				continue
+			}
+			t.Run(strings.TrimPrefix(file, "../../"), func(t *testing.T) {
+				r := site.newReader(t)
+				if !slices.ContainsFunc(commands, func(words []string) bool { return words[1] == "init" }) {
+					r.continueEarlierRun(fmt.Sprint(commands))
+				}
+				for _, words := range commands {
+					r.follow(words[1:])
+				}
+			})
 		}
-		t.Run(strings.TrimPrefix(file, "../../"), func(t *testing.T) {
-			r := site.newReader(t)
-			if !slices.ContainsFunc(commands, func(words []string) bool { return words[1] == "init" }) {
-				r.continueEarlierRun(fmt.Sprint(commands))
-			}
-			for _, words := range commands {
-				r.follow(words[1:])
-			}
-		})
 	}
 }
 

@@ -2,6 +2,7 @@ package rules
 
 import (
 	"os"
+	"os/exec"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -75,17 +76,44 @@ func TestManualIndexListsEveryPage(t *testing.T) {
 	}
 }
 
-func TestArchitectureListsEveryPackage(t *testing.T) {
+func TestSourceFilesNameExistingPages(t *testing.T) {
 	pages := markdownPages(t)
-	page, missing := pages["docs/dev/architecture.md"]+pages["CONTRIBUTING.md"], map[string]bool{}
-	for _, f := range sourceFiles(t) {
-		dir := path.Dir(f.path)
-		short := strings.TrimPrefix(strings.TrimPrefix(dir, "cmd/gofsdp/"), "internal/")
-		if !strings.Contains(page, "`"+dir+"`") && !strings.Contains(page, "`"+short+"`") {
-			missing[dir] = true
+	pagePath := regexp.MustCompile(`\b(?:docs|bench)/[\w/-]+\.md\b`)
+	err := walk([]string{".go", ".py", ".sh", ".html", ".yaml"}, func(name string, text []byte) error {
+		for _, page := range pagePath.FindAllString(string(text), -1) {
+			if pages[page] == "" {
+				t.Errorf("%s names the missing page %s", name, page)
+			}
 		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
-	for dir := range missing {
-		t.Errorf("neither docs/dev/architecture.md nor, for test support, CONTRIBUTING.md lists the package %s", dir)
+}
+
+func TestReleasedManualLinksResolve(t *testing.T) {
+	archive := t.TempDir()
+	if out, err := exec.Command(filepath.Join(root, "tools/release/manual.sh"), archive, "COMMIT").CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	for name := range markdownPages(t) {
+		page, err := os.ReadFile(filepath.Join(archive, name))
+		if err != nil && strings.HasPrefix(name, "docs/") {
+			t.Error(err)
+		}
+		prose := inlineCode.ReplaceAllString(fencedCode.ReplaceAllString(string(page), ""), "")
+		for _, m := range linkTarget.FindAllStringSubmatch(prose, -1) {
+			file, _, _ := strings.Cut(m[1], "#")
+			target := filepath.Join(archive, path.Dir(name), file)
+			if source, ok := strings.CutPrefix(file, "https://github.com/gofsdp/gofsdp/blob/COMMIT/"); ok {
+				target = filepath.Join(root, source)
+			} else if strings.Contains(file, "://") {
+				continue
+			}
+			if _, err := os.Stat(target); err != nil {
+				t.Errorf("%s: the archive has a dead link to %s", name, m[1])
+			}
+		}
 	}
 }

@@ -82,13 +82,13 @@ func TestArchitectureIsOrderedByLayer(t *testing.T) {
 	rest := markdownPages(t)["docs/dev/architecture.md"]
 	for _, layer := range layers {
 		_, rest, _ = strings.Cut(rest, "| "+layer.name+" |")
-		table, _, _ := strings.Cut(rest, "\n\n")
+		row, _, _ := strings.Cut(rest, "\n")
 		for _, folder := range layer.folders {
-			at := regexp.MustCompile("`" + folder + "[`/]").FindStringIndex(table)
+			at := regexp.MustCompile("`" + folder + "[`/]").FindStringIndex(row)
 			if at == nil {
-				t.Fatalf("docs/dev/architecture.md: the table %q lacks %s, or is out of order", layer.name, folder)
+				t.Fatalf("docs/dev/architecture.md: the row %q lacks %s, or is out of order", layer.name, folder)
 			}
-			table = table[at[1]:]
+			row = row[at[1]:]
 		}
 	}
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // Cause codes say why a run ended, more exactly than its exit code. They are recorded and
-// never renamed; docs/troubleshooting.md lists them.
+// never renamed; docs/reference/records.md lists them.
 const (
 	// The defaults of the exit codes.
 	CauseError        = "error"

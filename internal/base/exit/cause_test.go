@@ -44,14 +44,14 @@ func TestCauseKeepsJoinedErrorsApart(t *testing.T) {
 
 func TestCausesAreDocumented(t *testing.T) {
 	source, err := os.ReadFile("cause.go")
-	manual, manualErr := os.ReadFile("../../../docs/troubleshooting.md")
+	manual, manualErr := os.ReadFile("../../../docs/reference/records.md")
 	codes := regexp.MustCompile(`Cause\w+ += "(\w+)"`).FindAllStringSubmatch(string(source), -1)
 	if err := errors.Join(err, manualErr); err != nil || codes == nil {
 		t.Fatalf("%d codes, error %v", len(codes), err)
 	}
 	for _, code := range codes {
 		if !strings.Contains(string(manual), "| `"+code[1]+"` |") {
-			t.Errorf("docs/troubleshooting.md has no row for %s", code[1])
+			t.Errorf("docs/reference/records.md has no row for %s", code[1])
 		}
 	}
 }

@@ -41,7 +41,7 @@ func isAdapterGEMM(m *costModel, op device.Op) bool {
 	return ok && isAdapterOp(m, op)
 }
 
-// Run it with -v for the figures of docs/guides/lora.md.
+// Run it with -v for the figures of bench/measurements.md.
 func TestAdapterShareOfPredictedStep(t *testing.T) {
 	testtier.Long(t)
 	s := adapterSearch(t, "qwen3.5-9b", 1504, false)

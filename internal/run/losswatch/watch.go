@@ -1,6 +1,6 @@
 // Package losswatch detects training that damages a model while all numbers stay finite: an
 // exploding loss, or the collapse of DPO's chosen answers. It also detects GRPO rewards that
-// teach nothing. docs/guides/reports.md states the rules.
+// teach nothing. README.md states the rules.
 package losswatch
 
 import (

@@ -12,7 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// Thresholds of the claims. docs/guides/reports.md quotes them.
+// Thresholds of the claims. docs/reference/scoring.md quotes them.
 const (
 	minMFU         = 0.30
 	minTimedSteps  = 10

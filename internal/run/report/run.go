@@ -1,5 +1,5 @@
 // Package report summarizes, compares and lists runs from the files in their run
-// directories. It opens no device and contacts no cluster. docs/guides/reports.md states the
+// directories. It opens no device and contacts no cluster. docs/reference/scoring.md states the
 // rule behind each claim.
 package report
 

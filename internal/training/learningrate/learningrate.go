@@ -1,5 +1,5 @@
 // Package learningrate chooses the peak learning rate from sizes alone; it knows no config or data.
-// docs/guides/learning-rate.md gives the supervised rule, its sources and its limits.
+// docs/reference/learning-rate.md gives the supervised rule, its sources and its limits.
 package learningrate
 
 import (

@@ -117,7 +117,7 @@ func DescribeUpload(bytes int64) string {
 	seconds := float64(bytes) / (uploadRate.Value * uploadRate.scale)
 	s := fmt.Sprintf("%s from this machine, for which the workers wait %s at %g %s", text.Bytes(bytes), predict.FormatSeconds(seconds), uploadRate.Value, uploadRate.Unit)
 	if seconds > longSeconds {
-		s += "; inputs on S3 avoid that (docs/guides/storage.md)"
+		s += "; inputs on S3 avoid that (docs/guides/checkpoints.md)"
 	}
 	return s
 }

@@ -29,7 +29,7 @@ var paddingConfig = flag.String("config", "", "the file for BenchmarkComputedRow
 func BenchmarkComputedRows(b *testing.B) {
 	file, err := os.ReadFile(*paddingConfig)
 	if err != nil {
-		b.Skip("needs -config; see docs/benchmarks.md")
+		b.Skip("needs -config; see bench/measurements.md")
 	}
 	r := planOnEightGPUs(b, file)
 	rows, tokens := countLaunchedRows(b, r)

@@ -17,7 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-// These are the jobs of docs/predictions.md: init, deploy render and plan, on data of GSM8K's size.
+// These are the jobs of bench/measurements.md: init, deploy render and plan, on data of GSM8K's size.
 func TestPredictedGRPOJobs(t *testing.T) {
 	testtier.Long(t)
 	enterTempDir(t)
