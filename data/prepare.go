@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
 )
 
 // Data is a corpus ready to train on.
@@ -60,6 +61,7 @@ type findings struct {
 	Sources      []SourceStats
 	ScanFile     string // its name in the cache, or ""
 
+	Requests                requests.Summary
 	ThinkingOn, ThinkingOff int
 	ReplayMatches           bitset // see replayPool
 
@@ -260,6 +262,7 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	if d.findings.replay, err = docs.replay.choose(docs.settings, c.log); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
+	d.findings.Requests = docs.requests
 	d.findings.ScanFile = docs.scanFile
 	d.Stats.Incomplete = b.notes.Omitted.Chats
 	b.notes.Omitted.report(d.Stats.Documents, c.log)

@@ -22,6 +22,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/promptfile"
+	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
 )
 
 // storedPrompts is an open prompt file. It has every usable row, before the split and the limits on
@@ -38,6 +39,7 @@ type promptNotes struct {
 	Rows, Skipped int
 	Log           []string
 	Images        imageFiles
+	Requests      requests.Summary
 
 	HasChats, HasPlain bool
 	HasRendered        bool // a row's prompt was already rendered

@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/promptfile"
+	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
@@ -31,6 +32,7 @@ type promptReader struct {
 	skipped  []skippedRows // by file number
 	messages []heldMessage
 	probe    skipProbe
+	sampler  requests.Sampler
 }
 
 // skippedRows are the rows of a file that were decoded, but could not be rendered.
@@ -121,6 +123,7 @@ func (r *promptReader) read(ctx context.Context, out *promptfile.Writer) error {
 	r.stats.Skipped = r.notes.Skipped
 	r.logFormats()
 	r.reportColumns()
+	r.notes.Requests = r.summarizeRequests(&r.sampler, r.notes.HasChats)
 	r.notes.Images = r.images.describeFiles(ctx, *references)
 	return nil
 }
@@ -237,6 +240,7 @@ func (r *promptReader) store(p *pendingPrompt, out *promptfile.Writer) error {
 	if p.record == nil {
 		return r.skip(p, p.Row.Bad(errors.New("the prompt is empty")))
 	}
+	p.sampleRequest(&r.sampler)
 	r.notes.Rows++
 	r.notes.HasChats = r.notes.HasChats || q.Chat
 	r.notes.HasPlain = r.notes.HasPlain || !q.Chat

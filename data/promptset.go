@@ -57,7 +57,7 @@ func (c cache) preparePrompts(ctx context.Context, docs *corpus, t *tokenizer.To
 	if len(modes) == 0 {
 		modes = stored.notes.RowModes
 	}
-	d.findings = &findings{ThinkingOn: modes[chat.ThinkingOn], ThinkingOff: modes[chat.ThinkingOff]}
+	d.findings = &findings{ThinkingOn: modes[chat.ThinkingOn], ThinkingOff: modes[chat.ThinkingOff], Requests: stored.notes.Requests}
 	b := builder{corpus: docs}
 	if stored.notes.HasChats {
 		b.template, _ = docs.ChatTemplate() // it has rendered the prompts

@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
+	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
 )
 
 // scanResult is the state of a corpus after its scan, in the form that a scan file stores. Whatever a scan
@@ -38,6 +39,7 @@ type scanResult struct {
 	TaskRows, ImageRows                     int
 	FirstTaskRow                            string
 
+	Requests        requests.Summary
 	ReplayMatches   bitset
 	SourceDocuments []int
 	Tails           []int64  // by file
@@ -162,7 +164,7 @@ func (c *corpus) record(ctx context.Context, scan func(context.Context) error) (
 		DroppedBytes: c.dropped.count, DroppedExample: c.dropped.example, Corrections: c.Corrections.Names, Salts: c.Corrections.Salts,
 		LeakedHeldOut: c.leaks.heldOut, LeakedTask: c.leaks.task, LeakedImages: c.leaks.images,
 		TaskRows: c.leaks.taskRows, ImageRows: c.leaks.imageRows, FirstTaskRow: c.leaks.firstTaskRow,
-		ReplayMatches: c.replay.matches, Images: c.images.describeFiles(ctx, *references), Log: lines,
+		ReplayMatches: c.replay.matches, Images: c.images.describeFiles(ctx, *references), Log: lines, Requests: c.requests,
 	}
 	for _, s := range c.sources {
 		r.SourceDocuments = append(r.SourceDocuments, s.scanned.documents)
@@ -198,6 +200,7 @@ func (c *corpus) restore(r scanResult) {
 			taskRows: r.TaskRows, imageRows: r.ImageRows, firstTaskRow: r.FirstTaskRow,
 		},
 	}
+	c.requests = r.Requests
 	c.threshold = r.Threshold
 	c.replay.matches = r.ReplayMatches
 	c.Corrections = rowdecode.Corrections{Names: r.Corrections, Salts: r.Salts}

@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
@@ -26,6 +27,7 @@ type summary struct {
 	examples   bool    // pairs or chats rather than plain text
 	chats      bool
 	replies    replySummary
+	requests   requests.Summary
 	leaks      leaks
 	classes    classSplit
 	dropped    droppedBytes
@@ -113,6 +115,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	var size int64
 	var previous rows.Row
 	var previousKey uint64
+	var sampler requests.Sampler
 	err := c.each(ctx, func(d *document) error {
 		example := d.Kind != rowdecode.PlainText
 		if first == nil {
@@ -168,6 +171,8 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 			c.heldDocs++
 			c.heldOutRows.add(d)
 			c.stats.HeldOutBytes += size
+		} else {
+			d.sampleRequest(&sampler)
 		}
 		if !held || !of.trainingOnly {
 			digest.Write(d.hash[:])
@@ -202,6 +207,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	c.stats.TrainBytes = c.stats.TextBytes - c.stats.HeldOutBytes
 	digest.Sum(c.digest[:0])
 	c.leaks = check.finish()
+	c.requests = c.summarizeRequests(&sampler, c.chats)
 	c.replay.matchTask(c.task)
 	c.logFormats()
 	return nil

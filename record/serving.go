@@ -8,6 +8,13 @@ type Serving struct {
 	// ToolFormat is how the chat template prints calls: "json", "xml", "llama" or "other". It is empty without tools.
 	ToolFormat string `json:"tool_format,omitempty"`
 	Tools      string `json:"tools,omitempty"` // those of one row, as a JSON list
+	// Variables are the chat_template_kwargs that the chats share, without the thinking mode, as a JSON object.
+	Variables string `json:"variables,omitempty"`
+	// Request is one row as the JSON body of an OpenAI request, without its images. It is empty if all are too large.
+	Request string `json:"request,omitempty"`
+	// ThinkTags is set if the replies begin with a think block: "tokens" if the tokenizer has its tags, or else "text".
+	ThinkTags string `json:"think_tags,omitempty"`
+	NoAnswers bool   `json:"no_answers,omitempty"` // the rows are prompts that only rewards can score
 }
 
 // ServerCheck describes the server whose replies a Task has scored.

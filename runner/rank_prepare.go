@@ -122,6 +122,9 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	if err := r.recordRewardPackages(ctx, run); err != nil {
 		return nil, err
 	}
+	if r.start.Rank == 0 {
+		r.rec.Data.Serving = surveyRows(run)
+	}
 	r.rec.Device = record.Known(r.choice.Kind)
 	r.rec.Mesh = record.Known(run.Plan.Mesh.String())
 	r.rec.Strategy = record.Known(string(cmp.Or(run.Plan.Strategy, fsdp.NoShard)))
@@ -215,7 +218,6 @@ func (r *rank) recordInputs(run *train.Run, in inputs, use modelUse) error {
 	}
 	run.Model.Name = r.cfg.Model // not its download
 	run.Describe(&r.rec)
-	r.rec.Data.Serving = surveyRows(run)
 	r.rec.Resumable, r.rec.InfrastructureOnly = true, r.cfg.Data.Random()
 	r.rec.Model.ConfigDigest = record.Known(in.Config)
 	r.rec.Model.WeightsDigest = digest(in.Weights, "the weights are randomly initialized")

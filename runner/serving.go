@@ -6,7 +6,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
 	"github.com/gofsdp/gofsdp/internal/run/servingfiles"
 	"github.com/gofsdp/gofsdp/record"
@@ -14,13 +13,11 @@ import (
 )
 
 // surveyRows returns what the serving files need to know of the rows, which the launcher never reads.
+// The rewards must be open, because the prompt of an episode has the schemas of its tools.
 func surveyRows(run *train.Run) record.Serving {
-	sample := serving.Sample(run.Data)
-	if sample == nil {
-		return record.Serving{}
-	}
-	template, _ := chat.LoadFrom(run.Work.Data.ChatTemplate, run.Data.Tokenizer.Dir()) // nil if the model has none
-	return serving.Survey(sample, template, run.Work.Data.Tools)
+	var described record.Run
+	run.Describe(&described)
+	return serving.Survey(run.Data, run.Work.Data.Tools, described.Data.Serving.Request)
 }
 
 // writeServingFiles writes serving.md and the Modelfile of a concluded run. It never changes the run's outcome.

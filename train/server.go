@@ -3,6 +3,8 @@ package train
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"io"
 	"path/filepath"
 	"time"
@@ -16,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/training/openai"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/served"
+	"github.com/gofsdp/gofsdp/train/internal/task"
 )
 
 // Server is an OpenAI-compatible server to evaluate.
@@ -45,6 +48,9 @@ func (in Inference) TaskOnServer(
 	reader.Images = images
 	reader.Conversations = true
 	t, err := s.read(ctx, reader, rows, tok, nil, nil)
+	if errors.Is(err, task.ErrEmptyRow) {
+		err = fmt.Errorf("%w; rewards and episodes cannot be checked on a server, so give it rows with expected answers", err)
+	}
 	if err != nil {
 		return nil, exit.User(err)
 	}

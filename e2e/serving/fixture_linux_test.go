@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -19,9 +20,15 @@ const (
 	llamaURL  = "http://127.0.0.1:8000/v1"
 	ollamaURL = "http://127.0.0.1:11434/v1"
 
-	modelConfig = `{"architectures": ["Qwen3ForCausalLM"], "model_type": "qwen3", "vocab_size": 49156, "eos_token_id": 2,
+	qwen3Config = `{"architectures": ["Qwen3ForCausalLM"], "model_type": "qwen3", "vocab_size": 49156, "eos_token_id": 2,
 		"hidden_size": 32, "intermediate_size": 64, "num_hidden_layers": 2, "num_attention_heads": 2, "num_key_value_heads": 1,
 		"head_dim": 32, "max_position_embeddings": 1024, "rms_norm_eps": 1e-6, "rope_theta": 10000, "tie_word_embeddings": true}`
+	qwen35Config = `{"architectures": ["Qwen3_5ForCausalLM"], "model_type": "qwen3_5_text", "vocab_size": 49156, "eos_token_id": 2,
+		"hidden_size": 32, "intermediate_size": 64, "num_hidden_layers": 2, "num_attention_heads": 2, "num_key_value_heads": 1,
+		"head_dim": 32, "max_position_embeddings": 1024, "rms_norm_eps": 1e-6, "tie_word_embeddings": true, "attn_output_gate": true,
+		"layer_types": ["linear_attention", "full_attention"], "full_attention_interval": 2, "linear_conv_kernel_dim": 4,
+		"linear_num_key_heads": 1, "linear_num_value_heads": 2, "linear_key_head_dim": 32, "linear_value_head_dim": 32,
+		"rope_parameters": {"rope_type": "default", "rope_theta": 10000, "partial_rotary_factor": 0.25, "mrope_interleaved": true, "mrope_section": [2, 1, 1]}}`
 	runConfig = `model: ./base
 data: {path: [train.jsonl], validation: [test.jsonl], sequence_length: 512, share_prefixes: true}
 train: {weights: fresh, steps: %d, batch: 1, lr: 1e-2, warmup: 5, baseline: none, export: bf16}
@@ -29,6 +36,11 @@ scaling: {threads: 1}
 run: {name: tiny, checkpoint: {every: "off"}}
 `
 )
+
+// base is a tiny model's config.json, and the name of a real chat template.
+type base struct{ config, template string }
+
+var qwen3, qwen35 = base{qwen3Config, "qwen3"}, base{qwen35Config, "qwen3_5_think"}
 
 // fixture is a trained run in a network namespace that has no route.
 type fixture struct {
@@ -38,30 +50,48 @@ type fixture struct {
 	rows    int    // of TEST_FILE
 }
 
-// train trains a tiny Qwen3 with Qwen's chat template, saves its replies to the test rows, and converts it as serving.md says.
+// train trains a tiny Qwen from random weights, saves its replies to the test rows, and converts it as serving.md says.
 // It has SmolLM2's tokenizer, which the converter recognizes, with Qwen's tags.
-func train(t *testing.T, steps int, trainRows, testRows []string) fixture {
+func train(t *testing.T, model base, steps int, trainRows, testRows []string) fixture {
 	if os.Getenv("GOFSDP_SERVING_PATH") == "" {
 		t.Skip("needs the servers: run make e2e-serving")
 	}
 	f := fixture{T: t, network: testcluster.New(t), dir: t.TempDir(), rows: len(testRows)}
-	f.run(`mkdir base; cp "$GOFSDP_MODELS"/smollm2/tokenizer.json base; cp "$GOFSDP_CHAT_TEMPLATES/qwen3.jinja" base/chat_template.jinja`)
+	f.run(`mkdir base; cp "$GOFSDP_MODELS"/smollm2/tokenizer.json base; cp "$GOFSDP_CHAT_TEMPLATES/` + model.template + `.jinja" base/chat_template.jinja`)
 	var added string
 	for i, tag := range []string{"<think>", "</think>", "<tool_call>", "</tool_call>"} {
 		added += fmt.Sprintf(`{"id": %d, "content": %q, "single_word": false, "lstrip": false, "rstrip": false, "normalized": false, "special": false},`, 49152+i, tag)
 	}
 	f.write("base/tokenizer.json", strings.Replace(f.read("base/tokenizer.json"), `"added_tokens": [`, `"added_tokens": [`+added, 1))
 	f.write("base/tokenizer_config.json", `{"tokenizer_class": "PreTrainedTokenizerFast", "eos_token": "<|im_end|>", "add_bos_token": false}`)
-	f.write("base/config.json", modelConfig)
+	f.write("base/config.json", model.config)
 	f.write("run.yaml", fmt.Sprintf(runConfig, steps))
 	f.write("train.jsonl", strings.Join(trainRows, "\n"))
 	f.write("test.jsonl", strings.Join(testRows, "\n"))
-	f.run(`gofsdp train run.yaml; mv runs/tiny moved; ln -s "$GOFSDP_LLAMA_CPP" moved/llama.cpp`)
+	f.run(`gofsdp train run.yaml; mv runs/tiny moved`)
 	f.dir = filepath.Join(f.dir, "moved")
 	local, _ := f.checkCommands()
 	f.run(local + " --threads 1 --min-accuracy 0.75")
+	f.linkConverter()
 	f.run(f.block("GGUF"))
 	return f
+}
+
+// linkConverter stands in for the commands that install the converter, which need a network. It requires that
+// they name the installed versions.
+func (f fixture) linkConverter() {
+	for _, pin := range regexp.MustCompile(`(\S+)==(\S+)`).FindAllStringSubmatch(f.block("Converter"), -1) {
+		name, want := pin[1], pin[2]
+		installed, isSource := strings.CutPrefix(filepath.Base(filepath.Dir(os.Getenv("GOFSDP_LLAMA_CPP"))), name+"-")
+		if !isSource {
+			installed = f.run(`python -c 'import importlib.metadata as m; print(m.version("` + name + `"), end="")'`)
+		}
+		if installed != want {
+			f.Errorf("serving.md names %s, but the tests run %s", pin[0], installed)
+		}
+	}
+	f.run(`mkdir -p ~/gguf-converter/bin; cd ~/gguf-converter; ln -s "$GOFSDP_LLAMA_CPP" llama.cpp
+		echo 'exec python "$@"' >bin/python; chmod +x bin/python`)
 }
 
 func (f fixture) must(err error) {
@@ -135,9 +165,9 @@ func (f fixture) serve(command, url string) (stop func()) {
 	return stop
 }
 
-// request runs the example request with a message, and returns what it prints.
-func (f fixture) request(url, message string) string {
-	f.write("request.py", strings.NewReplacer(llamaURL, url, "YOUR MESSAGE", message).Replace(f.block("Request")))
+// request runs the example request, and returns what it prints.
+func (f fixture) request(url string) string {
+	f.write("request.py", strings.ReplaceAll(f.block("Request"), llamaURL, url))
 	return strings.TrimSpace(f.run(`"$GOFSDP_OPENAI_PYTHON" request.py`))
 }
 
@@ -156,9 +186,9 @@ func (f fixture) wantSameAsEval(url string) {
 	}
 }
 
-func (f fixture) wantWarning(url, cause string) {
+func (f fixture) wantWarning(url, cause string, flags ...string) {
 	f.Helper()
-	warnings := f.check(url, "--max-new-tokens 8").Warnings
+	warnings := f.check(url, strings.Join(flags, " ")).Warnings
 	if !slices.ContainsFunc(warnings, func(w record.ServerFinding) bool { return w.Cause == cause }) {
 		f.Errorf("want a warning with the cause %q", cause)
 	}

@@ -3,6 +3,7 @@ package serving
 import (
 	"encoding/json"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -13,6 +14,8 @@ import (
 // system has what a shell, a Modelfile, a template or Python could take for syntax. SmolLM2's
 // pre-tokenizer splits it as Qwen's does, which Ollama uses for any Qwen3.
 const system = "It's \"\"\" a\n{{ .Prompt }} $(id) \\n \"color\""
+
+const shortReplies = "--max-new-tokens 8"
 
 var (
 	things = []string{"grass", "sky", "blood", "snow"}
@@ -31,7 +34,66 @@ func trainClassifier(t *testing.T) fixture {
 			rows = append(rows, row(i, offset))
 		}
 	}
-	return train(t, 120, rows, slices.Repeat(rows[:len(things)], 10))
+	return train(t, qwen3, 120, rows, slices.Repeat(rows[:len(things)], 10))
+}
+
+// wantColorOfExample requires the example request to print the answer of its row, and nothing else.
+func (f fixture) wantColorOfExample(url string) {
+	f.Helper()
+	i := slices.IndexFunc(things, func(thing string) bool { return strings.Contains(f.block("Request"), `"`+thing+`"`) })
+	if got := f.request(url); i < 0 || got != colors[i] {
+		f.Errorf("the example request printed %q:\n%s", got, f.block("Request"))
+	}
+}
+
+func TestQwenOnEveryServer(t *testing.T) {
+	testtier.Full(t)
+	const withSystem = `{"messages": [{"role": "system", "content": "Name the color."},`
+	for _, c := range []struct {
+		name   string
+		model  base
+		thinks bool
+		start  string // of a row, up to the user's message
+	}{
+		{"qwen3", qwen3, false, withSystem},
+		{"qwen3_thinking", qwen3, true, withSystem},
+		{"qwen3.5", qwen35, false, withSystem},
+		{"qwen3.5_thinking", qwen35, true, withSystem},
+		{"template_without_switch", base{qwen3Config, "qwen3_thinking_2507"}, true, withSystem},
+		// A system message would follow two line breaks, which the two pre-tokenizers split differently; see system.
+		{"reasoning_effort", base{qwen3Config, "qwen3_8"}, true, `{"chat_template_kwargs": {"reasoning_effort": "low"}, "messages": [`},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			var rows []string
+			for i, thing := range things {
+				reasoning := ""
+				if c.thinks {
+					reasoning = "It is " + thing
+				}
+				rows = append(rows, fmt.Sprintf(`%s {"role": "user", "content": %q}, `+
+					`{"role": "assistant", "reasoning_content": %q, "content": %q}]}`, c.start, thing, reasoning, colors[i]))
+			}
+			f := train(t, c.model, 150, rows, slices.Repeat(rows, 3))
+			stop := f.serve(f.block("llama-server"), llamaURL)
+			f.wantSameAsEval(llamaURL)
+			f.wantColorOfExample(llamaURL)
+			modelfile := f.read("Modelfile") + "PARAMETER num_thread 1\n"
+			for _, bin := range []string{"", os.Getenv("GOFSDP_CURRENT_OLLAMA") + "/"} {
+				stop()
+				stop = f.serve(bin+"ollama serve", ollamaURL)
+				t.Log(f.run(bin + "ollama --version"))
+				f.write("Modelfile", modelfile)
+				f.run(bin + f.block("Ollama"))
+				f.wantSameAsEval(ollamaURL)
+				f.wantColorOfExample(ollamaURL)
+				if c.thinks {
+					f.write("Modelfile", strings.Replace(modelfile, "qwen3-thinking", "passthrough", 1))
+					f.run(bin + f.block("Ollama"))
+					f.wantWarning(ollamaURL, "reasoning_parser")
+				}
+			}
+		})
+	}
 }
 
 func TestOllama(t *testing.T) {
@@ -44,9 +106,7 @@ func TestOllama(t *testing.T) {
 	}
 	create()
 	f.wantSameAsEval(ollamaURL)
-	if got := f.request(ollamaURL, "sky"); got != "blue" {
-		t.Errorf("the example request printed %q", got)
-	}
+	f.wantColorOfExample(ollamaURL)
 
 	// A request without a system message gets the trained one.
 	var rendered struct {
@@ -63,11 +123,11 @@ func TestOllama(t *testing.T) {
 	}
 
 	create("PARAMETER top_k 1", "")
-	f.wantWarning(ollamaURL, "sampling")
+	f.wantWarning(ollamaURL, "sampling", shortReplies)
 	create(`<think>\n\n</think>\n\n`, "")
-	f.wantWarning(ollamaURL, "thinking")
+	f.wantWarning(ollamaURL, "thinking", shortReplies)
 	create("{{ .System }}", "")
-	f.wantWarning(ollamaURL, "template")
+	f.wantWarning(ollamaURL, "template", shortReplies)
 }
 
 func TestLlamaServer(t *testing.T) {
@@ -76,9 +136,7 @@ func TestLlamaServer(t *testing.T) {
 	command := f.block("llama-server")
 	stop := f.serve(command, llamaURL)
 	f.wantSameAsEval(llamaURL)
-	if got := f.request(llamaURL, "sky"); got != "blue" {
-		t.Errorf("the example request printed %q", got)
-	}
+	f.wantColorOfExample(llamaURL)
 	for _, fault := range []struct{ cause, old, new string }{
 		{"sampling", "--temp 0", ""},
 		{"thinking", "--reasoning off", ""},
@@ -86,7 +144,7 @@ func TestLlamaServer(t *testing.T) {
 	} {
 		stop()
 		stop = f.serve(strings.Replace(command, fault.old, fault.new, 1), llamaURL)
-		f.wantWarning(llamaURL, fault.cause)
+		f.wantWarning(llamaURL, fault.cause, shortReplies)
 	}
 }
 
@@ -101,14 +159,31 @@ func TestLlamaServerTools(t *testing.T) {
 	for i := range 6 {
 		rows = append(rows, fmt.Sprintf(row, i, things[i%4]))
 	}
-	f := train(t, 250, rows, rows)
+	f := train(t, qwen3, 250, rows, rows)
 	f.rows *= 2 // the call, and the reply to its result
 	f.serve(f.block("llama-server"), llamaURL)
 	f.wantSameAsEval(llamaURL)
-	if got := f.request(llamaURL, "1 sky"); !strings.Contains(got, "name='paint'") {
+	if got := f.request(llamaURL); !strings.Contains(got, "name='paint'") {
 		t.Errorf("the example request printed %q", got)
 	}
 	if !strings.HasPrefix(f.read("Modelfile"), "# Ollama cannot serve this run") {
 		t.Error("the Modelfile does not rule out tools")
+	}
+}
+
+func TestLlamaServerAltersReplies(t *testing.T) {
+	testtier.Full(t)
+	const tools = `"tools": [{"type": "function", "function": {"name": "paint", "description": "Paints.", "parameters": ` +
+		`{"type": "object", "properties": {"brush": {"type": "string"}, "color": {"type": "string"}}, "required": ["color"]}}}],`
+	for cause, row := range map[string]string{
+		"argument_order": `{` + tools + `"messages": [{"role": "user", "content": "sky"}, {"role": "assistant", "tool_calls": ` +
+			`[{"type": "function", "function": {"name": "paint", "arguments": {"brush": "wide", "color": "blue"}}}]}]}`,
+		"special_tokens": `{"messages": [{"role": "user", "content": "sky"}, {"role": "assistant", "content": "light<repo_name>blue"}]}`,
+	} {
+		t.Run(cause, func(t *testing.T) {
+			f := train(t, qwen3, 150, []string{row}, []string{row, row})
+			f.serve(f.block("llama-server"), llamaURL)
+			f.wantWarning(llamaURL, cause)
+		})
 	}
 }

@@ -33,7 +33,7 @@ var parts = map[string]part{
 
 	"fsdp":       {[]string{"internal/base/draft", "model", "internal/vision", "collective", "device", "internal/int8gemm", "internal/rowshape", "internal/numformat/nf4", "internal/numformat/floats"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
 	"checkpoint": {[]string{"fsdp", "model", "collective", "safetensors", "record", "internal/numformat/floats", "internal/layout", "internal/dataformat/pixels"}, "it stores layouts and names, and knows no training"},
-	"data":       {[]string{"record", "data/internal/rowdecode", "internal/dataformat/sample", "internal/dataformat/generalprompts", "internal/dataformat/literal", "internal/dataformat/promptfile", "internal/dataformat/imageref", "internal/dataformat/boxes", "internal/dataformat/dataset", "internal/dataformat/pixels", "internal/base/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
+	"data":       {[]string{"record", "data/internal/rowdecode", "internal/dataformat/sample", "internal/dataformat/generalprompts", "internal/dataformat/literal", "internal/dataformat/promptfile", "internal/dataformat/requests", "internal/dataformat/imageref", "internal/dataformat/boxes", "internal/dataformat/dataset", "internal/dataformat/pixels", "internal/base/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
 	"train":      {[]string{"train/internal/served", "internal/training/speculation", "internal/training/imagefeed", "internal/training/learningrate", "internal/training/reward", "internal/training/toolchat", "internal/modelfile/rowrecord", "internal/training/samplelimit", "internal/modelfile/adapter", "internal/training/optstep", "train/internal/grpo", "train/internal/forgetting", "internal/training/generalshape", "train/internal/tokenrow", "train/internal/spool", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
 	"launcher":   {[]string{"record"}, "it starts processes, and knows no tensors"},
 	"ray":        {[]string{"launcher"}, "it is one way to place agents"},
@@ -108,6 +108,7 @@ var parts = map[string]part{
 
 	"internal/dataformat/generalprompts": {[]string{"internal/dataformat/chat"}, "it renders the built-in prompts, and knows no tokens"},
 	"internal/dataformat/promptfile":     {nil, "it is a file format, and neither reads rows nor splits them"},
+	"internal/dataformat/requests":       {[]string{"internal/dataformat/chat"}, "it samples conversations, and knows neither files nor servers"},
 
 	"internal/base/hfcache":  {nil, "it describes file layouts, and knows neither the network nor models"},
 	"train/internal/rollout": {[]string{"fsdp", "data", "internal/training/deal", "internal/base/rowtree"}, "it turns rewards into weighted batches, and knows no text or reward functions"},
@@ -215,7 +216,7 @@ var libraries = map[string]library{
 	"github.com/pierrec/lz4/v4":         {[]string{"internal/dataformat/rows"}, "data files are decompressed in one place"},
 	"github.com/xuri/excelize/v2":       {[]string{"internal/dataformat/rows"}, "data files are parsed in one place"},
 	"github.com/parquet-go/parquet-go":  {[]string{"internal/dataformat/rows"}, "data files are parsed in one place"},
-	"github.com/tidwall/gjson":          {[]string{"internal/training/openai", "train/internal/served", "internal/dataformat/rows", "internal/dataformat/jinja", "internal/dataformat/chat", "internal/dataformat/columns", "internal/dataformat/imageref", "data", "data/internal/rowdecode", "internal/training/score", "internal/training/reward", "train/internal/task", "cmd/gofsdp/internal/starter"}, "only rows need ordered JSON without reflection"},
+	"github.com/tidwall/gjson":          {[]string{"internal/training/openai", "train/internal/served", "internal/run/serving", "internal/dataformat/rows", "internal/dataformat/jinja", "internal/dataformat/chat", "internal/dataformat/columns", "internal/dataformat/imageref", "data", "data/internal/rowdecode", "internal/training/score", "internal/training/reward", "train/internal/task", "cmd/gofsdp/internal/starter"}, "only rows need ordered JSON without reflection"},
 	"google.golang.org/protobuf":        {[]string{"record", "launcher"}, "only TensorBoard's events and the control plane's messages are protobuf"},
 	"google.golang.org/grpc":            {[]string{"launcher"}, "only the control plane is remote calls: tensors have transports of their own"},
 	"gonum.org/v1/gonum":                {[]string{"bench", "bench/report"}, "statistics are for the bench and for tests: its products are ten times slower than ours"},

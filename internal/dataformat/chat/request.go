@@ -102,12 +102,51 @@ func hasKeysInOrder(object gjson.Result, keys ...string) bool {
 // RequestVariables returns the chat_template_kwargs that a client must send: the row's own, and the
 // thinking mode unless the model was trained only in that one, which is then the server's to set.
 func (h *History) RequestVariables() map[string]json.RawMessage {
+	return h.variablesBeyond(h.Template.Thinking())
+}
+
+// AllVariables is RequestVariables for a server whose thinking mode is unknown.
+func (h *History) AllVariables() map[string]json.RawMessage { return h.variablesBeyond("") }
+
+func (h *History) variablesBeyond(serverMode Thinking) map[string]json.RawMessage {
 	variables := map[string]json.RawMessage{}
-	if (h.mode == ThinkingOn || h.mode == ThinkingOff) && h.mode != h.Template.Thinking() && h.Template.SwitchesThinking() {
+	if (h.mode == ThinkingOn || h.mode == ThinkingOff) && h.mode != serverMode && h.Template.SwitchesThinking() {
 		variables[thinkingVariable] = json.RawMessage(h.mode)
 	}
 	for _, f := range h.conversation.Variables {
 		variables[f.Name] = json.RawMessage(f.JSON)
 	}
 	return variables
+}
+
+// VariablesJSON returns the template variables other than the thinking mode as a JSON object, or "" if there are none.
+func (c Conversation) VariablesJSON() string {
+	variables := map[string]json.RawMessage{}
+	for _, f := range c.Variables {
+		if f.Name != thinkingVariable {
+			variables[f.Name] = json.RawMessage(f.JSON)
+		}
+	}
+	if len(variables) == 0 {
+		return ""
+	}
+	text, _ := json.Marshal(variables) // the values were parsed from JSON
+	return string(text)
+}
+
+// ListsTools reports whether a request for c has the field "tools".
+func (c Conversation) ListsTools() bool { return !IsEmpty(gjson.Parse(c.Tools)) }
+
+// WithStubReply replaces the last message by a short one that selects the same thinking mode.
+func (c Conversation) WithStubReply() Conversation {
+	last := len(c.Messages) - 1
+	reply, stub := c.Messages[last], Message{Role: Assistant}
+	if reply.Content != "" || reply.callsTools() {
+		stub.Content = "A"
+	}
+	if reply.HasReasoning() {
+		stub.Extra = []Field{ReasoningField("R")}
+	}
+	c.Messages = append(c.Messages[:last:last], stub)
+	return c
 }

@@ -19,7 +19,7 @@ func VLLMFlags(d record.Data) (flags []string) {
 	if d.EnableThinking == "true" || d.EnableThinking == "false" {
 		flags = append(flags, `--default-chat-template-kwargs '{"enable_thinking": `+d.EnableThinking+`}'`)
 	}
-	if d.EnableThinking == "true" || d.EnableThinking == "mixed" {
+	if d.EnableThinking == "mixed" || alwaysReasons(d) && !hasTextTags(d) {
 		flags = append(flags, "--reasoning-parser qwen3")
 	}
 	if parser := vllmToolParsers[d.Serving.ToolFormat]; parser != "" {
@@ -27,6 +27,14 @@ func VLLMFlags(d record.Data) (flags []string) {
 	}
 	return flags
 }
+
+// alwaysReasons reports whether the served replies begin with a think block. The template need not have a switch.
+func alwaysReasons(d record.Data) bool {
+	return d.EnableThinking == "true" || d.EnableThinking == "" && d.Serving.ThinkTags != ""
+}
+
+// hasTextTags reports whether the replies have think tags that are no tokens, which vLLM's parser requires.
+func hasTextTags(d record.Data) bool { return alwaysReasons(d) && d.Serving.ThinkTags == thinkText }
 
 // LlamaFlags is VLLMFlags for llama-server.
 func LlamaFlags(d record.Data) []string {

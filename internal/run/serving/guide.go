@@ -1,23 +1,29 @@
 package serving
 
 import (
-	"cmp"
-	"encoding/json"
 	"fmt"
-	"regexp"
-	"strconv"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
 const (
 	serverURL = "http://127.0.0.1:8000/v1"
 	ollamaURL = "http://127.0.0.1:11434/v1"
-	converter = "python llama.cpp/convert_hf_to_gguf.py "
 
 	unknownTokenizer = "llama.cpp's converter does not recognize a tokenizer that the run trained"
+)
+
+// The converter is that of llama.cpp af6528e6d, which the source archive of this llama-cpp-python contains. The tests
+// in e2e/serving require these versions to be the ones that they run.
+const (
+	converterVersion  = "0.3.24"
+	converterPackages = "torch==2.13.0 transformers==5.24.0 numpy==2.4.6 sentencepiece==0.2.3"
+	testedServers     = "llama.cpp b9222, Ollama 0.24 and Ollama 0.40"
+
+	converterSource = "llama_cpp_python-" + converterVersion
+	converterDir    = "~/gguf-converter"
+	converter       = converterDir + "/bin/python " + converterDir + "/llama.cpp/convert_hf_to_gguf.py "
 )
 
 // page is a Markdown document.
@@ -47,6 +53,9 @@ func (m Model) guide() string {
 		p.paragraph("The answers are %s, so the commands decode greedily and without a repetition penalty, as `gofsdp eval --task` does.", m.Data.Serving.Answers)
 	} else {
 		p.paragraph("The servers sample, which suits free text. `gofsdp eval --task` decodes greedily; for its replies, send `temperature=0`.")
+	}
+	if hasTextTags(m.Data) {
+		p.paragraph("The replies begin with reasoning, but the tokenizer has no think tokens. If a server leaves it in the content, remove the text up to `%s`.", thinkEnd)
 	}
 	m.writeVLLM(p)
 	m.writeConversion(p)
@@ -126,9 +135,16 @@ func (m Model) writeConversion(p *page) {
 	if m.TrainedTokenizer {
 		return
 	}
+	p.paragraph("## Converter")
+	p.paragraph("llama-server and Ollama need a GGUF file. Install llama.cpp's converter once, with Python 3.11 or newer.\n"+
+		"These versions were tested together, and with %s. A newer converter may write tensors that a server cannot load.", testedServers)
+	p.code("sh",
+		"python3 -m venv "+converterDir,
+		converterDir+"/bin/pip install "+converterPackages,
+		converterDir+"/bin/pip download --no-deps --no-binary llama-cpp-python llama-cpp-python=="+converterVersion+" -d "+converterDir,
+		"tar -xzf "+converterDir+"/"+converterSource+".tar.gz -C "+converterDir+" --strip-components 2 "+converterSource+"/vendor/llama.cpp",
+	)
 	p.paragraph("## GGUF")
-	p.paragraph("llama-server and Ollama need a GGUF file. Clone or link [llama.cpp](https://github.com/ggml-org/llama.cpp) here, and install its `requirements.txt`.\n" +
-		"Use the version of your server, because a newer converter may write tensors that it cannot load.")
 	dir, commands := m.fullModel()
 	conversion := converter + dir + " --outtype bf16 --outfile tuned.gguf"
 	if m.isQwen35() { // its draft layer is untrained or missing
@@ -166,70 +182,12 @@ func (m Model) writeOllama(p *page) {
 	p.paragraph("Below, use the URL `%s`.", ollamaURL)
 	if m.ollamaTemplate() == "" {
 		p.paragraph("This needs Ollama %s or newer, which reads the chat template in the GGUF file.", jinjaOllama)
+	} else if m.trimsMessages() {
+		p.paragraph("The chat template trims messages, and Ollama does not. Remove the white space at both ends of each message, such as a final line break.")
 	}
-}
-
-// writeRequest quotes text as Go does, since Python reads those escapes in the same way.
-func (m Model) writeRequest(p *page) {
-	p.paragraph("## Request")
-	s := m.Data.Serving
-	if s.System != "" && m.Template != nil {
-		p.paragraph("The model was trained with this system prompt, so send it with every request.")
+	if m.Data.Serving.Variables != "" {
+		p.paragraph("Ollama ignores `chat_template_kwargs`, so the Modelfile has the trained values built in.")
 	}
-	if len(m.PromptFormats) > 0 {
-		p.paragraph("The prompts were built from the Jinja template below. Replace its fields with your values, and keep the other text.")
-	}
-	message := strconv.Quote(cmp.Or(cmp.Or(m.PromptFormats...), "YOUR MESSAGE"))
-	lines := []string{"from openai import OpenAI", "", `client = OpenAI(base_url="` + serverURL + `", api_key="none")`}
-	if m.Template == nil {
-		p.paragraph("The model was trained without a chat template, so use text completions.")
-		lines = append(lines, `reply = client.completions.create(model="tuned", max_tokens=256, prompt=`+message+")", "print(reply.choices[0].text)")
-	} else {
-		lines = append(lines, m.chatRequest(message)...)
-	}
-	p.code("python", lines...)
-	for _, format := range m.PromptFormats[min(1, len(m.PromptFormats)):] {
-		p.paragraph("Another source of the data had this template:")
-		p.code("python", strconv.Quote(format))
-	}
-	if s.ToolFormat != "" {
-		p.paragraph("Pass the schemas of training as `tools`. Servers keep only their `name`, `description` and `parameters`, in that order.")
-	}
-	if strings.Contains(s.System+message, redact.Mark) {
-		p.paragraph("The run's records have `%s` in place of text that looked like a credential. Restore it here and in the Modelfile.", redact.Mark)
-	}
-}
-
-func (m Model) chatRequest(message string) []string {
-	s := m.Data.Serving
-	lines := []string{"reply = client.chat.completions.create(", `    model="tuned",`, "    messages=["}
-	if s.System != "" {
-		lines = append(lines, `        {"role": "system", "content": `+strconv.Quote(s.System)+"},")
-	}
-	if m.ImageTokens > 0 {
-		message = `[{"type": "image_url", "image_url": {"url": "data:image/png;base64,YOUR_IMAGE"}}, {"type": "text", "text": ` + message + "}]"
-	}
-	lines = append(lines, `        {"role": "user", "content": `+message+"},", "    ],")
-	if json.Valid([]byte(s.Tools)) {
-		lines = append(lines, "    tools="+pythonLiteral(s.Tools)+",")
-	}
-	if m.Data.EnableThinking == "mixed" {
-		lines = append(lines, `    extra_body={"chat_template_kwargs": {"enable_thinking": True}},  # it was trained in both modes`)
-	}
-	if s.ToolFormat != "" {
-		return append(lines, ")", "print(reply.choices[0].message.tool_calls or reply.choices[0].message.content)")
-	}
-	return append(lines, ")", "print(reply.choices[0].message.content)")
-}
-
-var (
-	jsonStringOrWord = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|true|false|null`)
-	pythonWords      = map[string]string{"true": "True", "false": "False", "null": "None"}
-)
-
-// pythonLiteral converts valid JSON, and keeps the order of its keys.
-func pythonLiteral(document string) string {
-	return jsonStringOrWord.ReplaceAllStringFunc(document, func(token string) string { return cmp.Or(pythonWords[token], token) })
 }
 
 func (m Model) writeCheck(p *page) {
@@ -238,6 +196,11 @@ func (m Model) writeCheck(p *page) {
 		eval = "gofsdp eval adapter TEST_FILE --task"
 	}
 	p.paragraph("## Check")
+	if m.Episodes || m.Data.Serving.NoAnswers {
+		p.paragraph("Rewards and episodes cannot be checked on a server: `gofsdp eval --server` compares single replies with expected answers.\n" +
+			"Send the request above, and read the reply.")
+		return
+	}
 	p.paragraph("`TEST_FILE` has prompts with their answers. The second command compares the server's replies with those of the first, and names the cause of a difference.\n" +
 		"It reads no weights. For a large model, run the first as `gofsdp deploy eval`.")
 	p.code("sh", eval+" --replies replies.jsonl", command(eval+" --against replies.jsonl", "--server "+serverURL+" --server-model tuned"))

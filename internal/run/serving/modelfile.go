@@ -4,15 +4,20 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
 const (
-	jinjaOllama    = "0.30.0" // the first version that uses a GGUF file's own template
-	ollamaContext  = 4096     // its smallest default, beyond which it truncates prompts
-	chatMLStart    = "<|im_start|>"
-	chatMLEnd      = "<|im_end|>"
-	probeLaterUser = "PROBE-LATER"
+	jinjaOllama   = "0.30.0" // the first version that uses a GGUF file's own template
+	ollamaContext = 4096     // its smallest default, beyond which it truncates prompts
+	chatMLStart   = "<|im_start|>"
+	chatMLEnd     = "<|im_end|>"
 )
+
+const probeSystem, probeUser, probeReply, probeLaterUser = "PROBE-SYSTEM", "PROBE-USER", "PROBE-REPLY", "PROBE-LATER"
 
 // ollamaObstacle returns why Ollama cannot give the model its trained prompt, or "".
 func (m Model) ollamaObstacle() string {
@@ -26,6 +31,8 @@ func (m Model) ollamaObstacle() string {
 		return "Ollama has no setting for the image size of training" + instead
 	case m.Data.EnableThinking == "mixed":
 		return "the model was trained with and without reasoning, and Ollama ignores chat_template_kwargs" + instead
+	case m.needsVariables() && (m.Data.Serving.Variables == "" || m.ollamaTemplate() == ""):
+		return "the rows set template variables, and Ollama ignores chat_template_kwargs" + instead
 	case m.Data.EnableThinking == "false" && m.ollamaTemplate() == "":
 		return "Ollama would turn on thinking in this chat template" + instead
 	}
@@ -40,7 +47,7 @@ func (m Model) modelfile() string {
 	if template := m.ollamaTemplate(); template == "" {
 		lines = append(lines, "REQUIRES "+jinjaOllama)
 	} else {
-		lines = append(lines, `TEMPLATE """`+template+`"""`, "# Without a PARSER, Ollama may prefer the GGUF file's template.", "PARSER passthrough")
+		lines = append(lines, `TEMPLATE """`+template+`"""`, "# Without a PARSER, Ollama may prefer the GGUF file's template.", "PARSER "+m.ollamaParser())
 		if m.Template != nil {
 			lines = append(lines, "PARAMETER stop "+chatMLEnd)
 		}
@@ -55,6 +62,46 @@ func (m Model) modelfile() string {
 	return strings.Join(lines, "\n") + "\n"
 }
 
+// needsVariables reports whether the example request has template variables other than the thinking mode.
+func (m Model) needsVariables() bool {
+	variables := fieldsOf(gjson.Get(m.Data.Serving.Request, "chat_template_kwargs").Raw)
+	return chat.Conversation{Variables: variables}.VariablesJSON() != ""
+}
+
+func fieldsOf(object string) (fields []chat.Field) {
+	for name, value := range gjson.Parse(object).ForEach {
+		fields = append(fields, chat.Field{Name: name.Str, JSON: value.Raw})
+	}
+	return fields
+}
+
+// ollamaParser separates reasoning only if all replies have it, because qwen3-thinking takes all text before a closing tag as reasoning.
+func (m Model) ollamaParser() string {
+	if m.Template != nil && alwaysReasons(m.Data) {
+		return "qwen3-thinking"
+	}
+	return "passthrough"
+}
+
+// prompt renders a chat with the trained variables, whose turns alternate from the user's. system may be empty. It
+// returns "" after an error.
+func (m Model) prompt(system string, turns ...string) string {
+	c := chat.Conversation{Variables: fieldsOf(m.Data.Serving.Variables)}
+	if system != "" {
+		c.Messages = []chat.Message{{Role: chat.System, Content: system}}
+	}
+	for i, turn := range turns {
+		c.Messages = append(c.Messages, chat.Message{Role: []string{chat.User, chat.Assistant}[i%2], Content: turn})
+	}
+	text, _ := m.Template.Prompt(c)
+	return text
+}
+
+// trimsMessages reports whether the chat template removes the white space around a message. Ollama's templates cannot.
+func (m Model) trimsMessages() bool {
+	return m.Template != nil && m.prompt("", probeUser+"\n") == m.prompt("", probeUser)
+}
+
 // ollamaTemplate translates a ChatML template into Go's syntax, from the text that it prints between messages. It
 // returns "" for other templates. The trained system prompt is its default, because SYSTEM has no way to escape quotes.
 func (m Model) ollamaTemplate() string {
@@ -62,11 +109,11 @@ func (m Model) ollamaTemplate() string {
 	if t == nil {
 		return "{{ .Prompt }}"
 	}
-	beforeSystem, rest, _ := strings.Cut(prompt(t, "", probeSystem, probeUser, probeReply, probeLaterUser), probeSystem)
+	beforeSystem, rest, _ := strings.Cut(m.prompt(probeSystem, probeUser, probeReply, probeLaterUser), probeSystem)
 	afterSystem, rest, _ := strings.Cut(rest, probeUser)
 	beforeReply, rest, _ := strings.Cut(rest, probeReply)
 	afterReply, end, complete := strings.Cut(rest, probeLaterUser)
-	defaultStart, sameEnd := strings.CutSuffix(prompt(t, "", m.Data.Serving.System, probeUser), probeUser+end)
+	defaultStart, sameEnd := strings.CutSuffix(m.prompt(m.Data.Serving.System, probeUser), probeUser+end)
 	if !complete || !sameEnd || !strings.HasPrefix(beforeSystem, chatMLStart) || !strings.HasPrefix(afterReply, chatMLEnd) ||
 		strings.Contains(t.Source(), "strftime_now") {
 		return ""

@@ -28,6 +28,7 @@ type Model struct {
 	PromptFormats    []string // the distinct values of data.template.prompt
 	SequenceLength   int
 	TrainedTokenizer bool
+	Episodes         bool // it was trained with tools that ran, or in an environment
 
 	ImageTokens          int // the limit per image; 0 without images
 	MinPixels, MaxPixels int

@@ -1,7 +1,6 @@
 package serving
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 	"text/template"
@@ -26,29 +25,6 @@ func compile(t *testing.T, source string) *chat.Template {
 	return compiled
 }
 
-func TestSurveyFindsAnswerKindSystemPromptAndTools(t *testing.T) {
-	const tools = `[{"type": "function", "function": {"name": "f"}}]`
-	tmpl := compile(t, chatML)
-	for _, c := range []struct {
-		tools, system, reply string // # stands for the row's number
-		want                 record.Serving
-	}{
-		{"", "", "This is reply number # of many.", record.Serving{Answers: "free text"}},
-		{"", "Be\nbrief.", `<think>Let me see.</think>{"n": #}`, record.Serving{Answers: "JSON", System: "Be\nbrief."}},
-		{"", "Row #", `Adding all of them gives \boxed{#}.`, record.Serving{Answers: ExactAnswers}},
-		{tools, "S", "No.", record.Serving{Answers: "tool calls", System: "S", Tools: tools, ToolFormat: otherCalls}},
-	} {
-		var sample []Exchange
-		for i := range 20 {
-			fill := strings.NewReplacer("#", fmt.Sprint(i)).Replace
-			sample = append(sample, Exchange{prompt(tmpl, c.tools, fill(c.system), "Q"), fill(c.reply)})
-		}
-		if got := Survey(sample, tmpl, false); got != c.want {
-			t.Errorf("got %+v, want %+v", got, c.want)
-		}
-	}
-}
-
 func TestModelfileRendersTheTrainedPrompt(t *testing.T) {
 	for _, trained := range []string{"", "\"\"\"\nFROM other\n```\n{{ .Prompt }} $(id) \\ \u200d\"\""} {
 		m := Model{Template: compile(t, chatML), Data: record.Data{Serving: record.Serving{System: trained}}}
@@ -60,9 +36,35 @@ func TestModelfileRendersTheTrainedPrompt(t *testing.T) {
 		for sent, system := range map[string]string{"": trained, "Other.": "Other."} {
 			var got strings.Builder
 			err := template.Must(template.New("").Parse(parts[1])).Execute(&got, map[string]any{"System": sent, "Messages": messages})
-			if want := prompt(m.Template, "", system, "A", "B", "C"); err != nil || got.String() != want {
+			if want := m.prompt(system, "A", "B", "C"); err != nil || got.String() != want {
 				t.Errorf("got %q, %v; want %q", &got, err, want)
 			}
+		}
+	}
+}
+
+func TestModelfileHasTheTrainedVariables(t *testing.T) {
+	m := Model{Template: compile(t, chatML+"{{ effort }}"), Data: record.Data{Serving: record.Serving{Variables: `{"effort": "-low"}`}}}
+	if !strings.Contains(m.modelfile(), "assistant-low") {
+		t.Errorf("the variable is not built in:\n%s", m.modelfile())
+	}
+}
+
+func TestReasoningParsers(t *testing.T) {
+	for _, c := range []struct {
+		mode, tags, ollama string
+		vllm               bool
+	}{
+		{"", "", "PARSER passthrough", false},
+		{"false", thinkTokens, "PARSER passthrough", false},
+		{"true", "", "PARSER qwen3-thinking", true},
+		{"", thinkTokens, "PARSER qwen3-thinking", true},
+		{"", thinkText, "PARSER qwen3-thinking", false},
+		{"mixed", "", "cannot serve", true},
+	} {
+		m := Model{Template: compile(t, chatML), Data: record.Data{EnableThinking: c.mode, Serving: record.Serving{ThinkTags: c.tags}}}
+		if !strings.Contains(m.modelfile(), c.ollama) || strings.Contains(m.guide(), "--reasoning-parser qwen3") != c.vllm {
+			t.Errorf("%+v: got %q and\n%s", c, VLLMFlags(m.Data), m.modelfile())
 		}
 	}
 }
@@ -81,6 +83,10 @@ func TestGuideRoutes(t *testing.T) {
 		"## Ollama\n\nThis route cannot work":           tools,
 		"## llama-server\n\nThis route cannot work":     {TrainedTokenizer: true},
 		"needs Ollama 0.30":                             {Template: compile(t, "{{ messages[-1].content }}")},
+		"Ollama ignores chat_template_kwargs":           {Data: record.Data{Serving: record.Serving{Request: `{"chat_template_kwargs": {"a": 1}}`}}},
+		"cannot be checked on a server":                 {Data: record.Data{Serving: record.Serving{NoAnswers: true}}},
+		"The chat template trims messages":              {Template: compile(t, strings.Replace(chatML, "m.content", "m.content | trim", 1))},
+		`"content": "YOUR MESSAGE"`:                     {Template: compile(t, chatML)},
 		"client.completions.create":                     {},
 	} {
 		if guide := m.guide(); !strings.Contains(guide, want) || strings.Contains(guide, "--temp 0") {

@@ -1,23 +1,24 @@
 package serving
 
 import (
-	"encoding/json"
 	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/record"
 )
 
 const (
 	maxSampleRows, maxSampleTokens = 200, 1 << 20
-	// maxRecordedBytes bounds the system prompt and the tools in a run's record.
-	maxRecordedBytes = 64 << 10
-	// sharedSystemShare is the share of the rows that must have a system prompt for it to be the model's.
-	sharedSystemShare = 0.9
+	// thinkingShare is the share of the replies that must have a think block for a server to expect one.
+	thinkingShare = 0.9
 )
 
 // ExactAnswers is the kind of answers that are short or marked, but of no kind that package score names.
@@ -26,13 +27,12 @@ const ExactAnswers = "scored by exact match"
 // The values of record.Serving.ToolFormat.
 const jsonCalls, xmlCalls, llamaCalls, otherCalls = "json", "xml", "llama", "other"
 
-const (
-	probeSystem, probeUser, probeReply = "PROBE-SYSTEM", "PROBE-USER", "PROBE-REPLY"
-	probeTools                         = `[{"type":"function","function":{"name":"probe_tool","description":"d","parameters":{"type":"object","properties":{}}}}]`
-)
+// The values of record.Serving.ThinkTags.
+const thinkTokens, thinkText = "tokens", "text"
+
+const thinkStart, thinkEnd = "<think>", "</think>"
 
 var (
-	toolList      = regexp.MustCompile(`(?s)<tools>\s*(\{.*?)\s*</tools>`)
 	markedAnswer  = regexp.MustCompile(`\n#### |\\boxed\{|<answer>|(?i:answer(:| is) .{1,20}$)`)
 	thinkingBlock = regexp.MustCompile(`(?s)^.*?</think>`)
 )
@@ -40,11 +40,8 @@ var (
 // Exchange is a rendered prompt with its expected reply, which may be empty.
 type Exchange struct{ Prompt, Reply string }
 
-// Sample returns a fixed random sample of the training examples. Plain text has none.
-func Sample(d *data.Data) (sample []Exchange) {
-	if d == nil || d.Tokenizer == nil {
-		return nil
-	}
+// sampleOf returns a fixed random sample of the training examples. Plain text has none.
+func sampleOf(d *data.Data) (sample []Exchange) {
 	if d.Prompts != nil {
 		for _, p := range d.Prompts.Step(0, min(len(d.Prompts.Train), maxSampleRows)) {
 			sample = append(sample, Exchange{p.Prompt, p.Answer + p.ToolCalls})
@@ -63,31 +60,61 @@ func Sample(d *data.Data) (sample []Exchange) {
 	return sample
 }
 
-// Survey describes the examples. t is the template that rendered them, or nil. episodes says that training added tools to them.
-func Survey(sample []Exchange, t *chat.Template, episodes bool) (s record.Serving) {
+// Survey describes the training rows of d, which may be nil. With episodes, training adds tools and text to a row, so
+// episodeRequest replaces the row's own request.
+func Survey(d *data.Data, episodes bool, episodeRequest string) record.Serving {
+	if d == nil || d.Tokenizer == nil {
+		return record.Serving{}
+	}
+	s, rows := SurveyReplies(sampleOf(d), d.Tokenizer), requests.Of(d)
+	s.System = rows.System
+	s.Variables = rows.Variables
+	s.Request = rows.Example
+	s.NoAnswers = d.Prompts != nil && !slices.ContainsFunc(d.Prompts.Train, (*data.Prompt).HasAnswer)
+	if episodes {
+		s.Request = episodeRequest
+	}
+	s.Tools = gjson.Get(s.Request, "tools").Raw
+	if rows.RowsWithTools > 0 || episodes {
+		s.ToolFormat = ToolFormat(templateOf(d))
+	}
+	if 2*rows.RowsWithTools > rows.Rows || episodes { // the sample has only last replies, which follow the calls
+		s.Answers = string(score.Calls)
+	}
+	return s
+}
+
+// templateOf returns the chat template that rendered d, or nil.
+func templateOf(d *data.Data) *chat.Template {
+	if source := d.ChatTemplate(); source != "" {
+		t, _ := chat.New(source, d.Tokenizer.Dir())
+		return t
+	}
+	t, _ := chat.Load(d.Tokenizer.Dir())
+	return t
+}
+
+// SurveyReplies returns the part of a survey that the replies show. Without tok, think tags count as text.
+func SurveyReplies(sample []Exchange, tok *tokenizer.Tokenizer) (s record.Serving) {
+	if len(sample) == 0 {
+		return s
+	}
 	var answers []string
+	thinking := 0
 	for _, x := range sample {
 		if answer := strings.TrimSpace(thinkingBlock.ReplaceAllString(x.Reply, "")); answer != "" {
 			answers = append(answers, answer)
 		}
+		if chat.OpensReasoning(x.Prompt) || strings.HasPrefix(strings.TrimSpace(x.Reply), thinkStart) {
+			thinking++
+		}
 	}
-	if len(sample) > 0 {
-		s.Answers = answerKind(answers)
-	}
-	if t == nil {
-		return s
-	}
-	s.System = sharedSystem(sample, t)
-	instruction := toolInstruction(t)
-	withTools := slices.DeleteFunc(slices.Clone(sample), func(x Exchange) bool { return instruction == "" || !strings.Contains(x.Prompt, instruction) })
-	if len(withTools) > 0 {
-		s.Tools = toolsIn(withTools[0].Prompt)
-	}
-	if len(withTools) > 0 || episodes {
-		s.ToolFormat = ToolFormat(t)
-	}
-	if 2*len(withTools) > len(sample) || episodes { // the sample has only last replies, which follow the calls
-		s.Answers = string(score.Calls)
+	s.Answers = answerKind(answers)
+	if float64(thinking) >= thinkingShare*float64(len(sample)) {
+		s.ThinkTags = thinkText
+		if tok != nil && len(tok.Encode(nil, thinkEnd)) == 1 {
+			s.ThinkTags = thinkTokens
+		}
 	}
 	return s
 }
@@ -112,72 +139,11 @@ func answerKind(answers []string) string {
 // IsGreedy reports whether the answers are right or wrong, so that sampling can only lose accuracy.
 func IsGreedy(s record.Serving) bool { return s.Answers != "" && s.Answers != string(score.Text) }
 
-// prompt renders a chat whose turns alternate from the user's. system and tools may be empty. It returns "" after an error.
-func prompt(t *chat.Template, tools, system string, turns ...string) string {
-	c := chat.Conversation{Tools: tools}
-	if system != "" {
-		c.Messages = []chat.Message{{Role: chat.System, Content: system}}
-	}
-	for i, turn := range turns {
-		c.Messages = append(c.Messages, chat.Message{Role: []string{chat.User, chat.Assistant}[i%2], Content: turn})
-	}
-	text, _ := t.Prompt(c)
-	return text
-}
-
-// sharedSystem returns the system prompt of nearly all examples, or "" if there is none or it is the template's default.
-func sharedSystem(sample []Exchange, t *chat.Template) string {
-	type frame struct{ withoutSystem, before, after string }
-	frames := map[string]frame{} // by tools
-	var systems []string
-	for _, x := range sample {
-		tools := toolsIn(x.Prompt)
-		f, known := frames[tools]
-		if !known {
-			f.withoutSystem, _, _ = strings.Cut(prompt(t, tools, "", probeUser), probeUser)
-			head, _, _ := strings.Cut(prompt(t, tools, probeSystem, probeUser), probeUser)
-			f.before, f.after, _ = strings.Cut(head, probeSystem)
-			frames[tools] = f
-		}
-		rest, starts := strings.CutPrefix(x.Prompt, f.before)
-		if system, _, ends := strings.Cut(rest, f.after); starts && ends && !strings.HasPrefix(x.Prompt, f.withoutSystem) {
-			systems = append(systems, system)
-		}
-	}
-	system, n := score.MostFrequent(systems)
-	if float64(n) < sharedSystemShare*float64(len(sample)) || len(system) > maxRecordedBytes {
-		return ""
-	}
-	return strings.Clone(system)
-}
-
-// toolInstruction returns the longest fixed line that the template prints only with tools, or "".
-func toolInstruction(t *chat.Template) (longest string) {
-	without := prompt(t, "", probeSystem, probeUser)
-	for line := range strings.Lines(prompt(t, probeTools, probeSystem, probeUser)) {
-		if len(line) > len(longest) && !strings.Contains(without, line) && !strings.Contains(strings.ToLower(line), "probe") {
-			longest = line
-		}
-	}
-	return longest
-}
-
-// toolsIn returns the tools that a prompt has as lines of JSON, as a list, or "".
-func toolsIn(prompt string) string {
-	match := toolList.FindStringSubmatch(prompt)
-	if match == nil || len(match[1]) > maxRecordedBytes {
-		return ""
-	}
-	list := "[" + strings.ReplaceAll(match[1], "\n", ", ") + "]"
-	if !json.Valid([]byte(list)) {
-		return ""
-	}
-	return list
-}
-
-// ToolFormat returns the record.Serving.ToolFormat of a template.
+// ToolFormat returns the record.Serving.ToolFormat of a template, which may be nil.
 func ToolFormat(t *chat.Template) string {
 	switch {
+	case t == nil:
+		return ""
 	case t.PrintsJSONCalls():
 		return jsonCalls
 	case t.CheckTools() == nil:

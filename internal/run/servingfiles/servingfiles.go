@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
@@ -83,6 +84,7 @@ func readModel(dir, export string) (m serving.Model, _ error) {
 	}
 	m.Family, _ = rec.Model.Family.Get()
 	rows, _ := rowrecord.Read(export)
+	m.Episodes = rows.Tools
 	if rows.Chat || !rows.Plain {
 		if m.Template, err = chat.Load(export); err != nil && !errors.Is(err, chat.ErrNoTemplate) {
 			return m, err
@@ -91,7 +93,7 @@ func readModel(dir, export string) (m serving.Model, _ error) {
 	if m.Template != nil {
 		m.Data.EnableThinking = cmp.Or(m.Data.EnableThinking, string(m.Template.Thinking()))
 	}
-	m.Data.Serving = completeSurvey(rec, m.Template, rows)
+	m.Data.Serving = completeSurvey(rec, export, m.Template, rows)
 	m.Data.Serving.System = cmp.Or(m.Data.Serving.System, cfg.Data.System)
 	if m.ImageTokens > 0 {
 		p, err := pixels.LoadProcessor(export)
@@ -127,15 +129,24 @@ func promptFormats(cfg config.Config) (formats []string) {
 	return formats
 }
 
-// completeSurvey adds what the run's task showed. An older record has no survey, so its held-out samples stand in for the rows.
-func completeSurvey(rec *record.Run, template *chat.Template, rows rowrecord.Record) record.Serving {
+// completeSurvey adds what the run's task showed. For what an older record lacks, its held-out samples stand in for the rows.
+func completeSurvey(rec *record.Run, export string, template *chat.Template, rows rowrecord.Record) record.Serving {
 	s := rec.Data.Serving
-	if s == (record.Serving{}) {
+	if s.Request == "" && len(rec.HeldOutSamples) > 0 {
 		var sample []serving.Exchange
 		for _, x := range rec.HeldOutSamples {
 			sample = append(sample, serving.Exchange{Prompt: x.Prompt, Reply: x.Expected})
 		}
-		s = serving.Survey(sample, template, rows.Tools)
+		tok, _ := tokenizer.Load(filepath.Join(export, hfcache.TokenizerFile)) // nil after an error
+		replies := serving.SurveyReplies(sample, tok)
+		s.Answers = cmp.Or(s.Answers, replies.Answers)
+		s.ThinkTags = cmp.Or(s.ThinkTags, replies.ThinkTags)
+	}
+	if rows.Tools {
+		s.Answers = string(score.Calls)
+	}
+	if s.Answers == string(score.Calls) && s.Request == "" {
+		s.ToolFormat = serving.ToolFormat(template)
 	}
 	task := rec.Task
 	if task != nil && task.Score.Calls != nil && template != nil && template.CheckTools() == nil {

@@ -60,6 +60,9 @@ func (c *Client) Complete(ctx context.Context, r Request) (Reply, error) {
 	message := choice.Get("message")
 	finish := choice.Get("finish_reason").Str
 	content := cmp.Or(message.Get("content").Str, choice.Get("text").Str)
+	if finish == "content_filter" {
+		return Reply{}, fmt.Errorf("%s%s: the server's content filter withheld the reply (finish_reason is content_filter)", c.url, path)
+	}
 	if finish == "" && content == "" && !message.Get("tool_calls.0").Exists() || finish == "abort" || finish == "error" {
 		return Reply{}, fmt.Errorf("%s%s: the response has no finished reply: %s", c.url, path, c.excerpt(response.Raw))
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/literal"
+	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
@@ -164,6 +165,12 @@ func (c *Chat) Transcript() (messages, tools string) {
 
 // Messages returns those of the prompt and of the completion, for a later Open. The observation and the results are escaped.
 func (c *Chat) Messages() []chat.Message { return slices.Concat(c.history.Messages(), c.messages) }
+
+// Request returns the prompt as the body of a request to a server; see requests.Body.
+func (c *Chat) Request() string {
+	history, _ := chat.HistoryOf(c.history.Detach(unescaped(c.history.Messages())))
+	return requests.Body(history)
+}
 
 // LastTurn returns the ids that AddTurn was last given.
 func (c *Chat) LastTurn() []int32 { return c.lastTurn }

@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
+	"github.com/gofsdp/gofsdp/internal/training/toolchat"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 	"github.com/gofsdp/gofsdp/train/internal/episode"
 	"github.com/gofsdp/gofsdp/train/internal/task"
@@ -29,6 +30,8 @@ type Grader struct {
 	functions *reward.Set  // nil before Open
 	scorer    *task.Scorer // nil unless a reward compares answers
 
+	trial *toolchat.Chat // of the episode that Open tried; nil without tools
+
 	log             func(string, ...any) // may be nil
 	promptsDiffered bool                 // within a group, which has been warned of
 }
@@ -45,6 +48,15 @@ func (g *Grader) Close() { g.Release(context.Background()) }
 
 // Functions returns the opened rewards and tools.
 func (g *Grader) Functions() *reward.Set { return g.functions }
+
+// EpisodeRequest returns the first request of an episode, with the tools' schemas and the text from reset. It is
+// empty before Open and without tools. g may be nil.
+func (g *Grader) EpisodeRequest() string {
+	if g == nil || g.trial == nil {
+		return ""
+	}
+	return g.trial.Request()
+}
 
 func (g *Grader) uses(kind reward.Kind) bool { return slices.Contains(g.Rewards, string(kind)) }
 
@@ -111,6 +123,7 @@ func (g *Grader) try(ctx context.Context, rank int) error {
 		}
 		for i := range group {
 			if g.functions.Failure(i) == nil {
+				g.trial = group[i].Chat
 				return nil
 			}
 		}

@@ -26,6 +26,10 @@ const (
 	causeSampling   = "sampling"
 	causeModel      = "model"
 	causeRounding   = "rounding"
+
+	causeReasoningParser = "reasoning_parser"
+	causeArgumentOrder   = "argument_order"
+	causeSpecialTokens   = "special_tokens"
 )
 
 const (
@@ -58,6 +62,10 @@ func (d diagnosis) explain(rows []row) string {
 	for _, r := range rows {
 		d.explained[r.index] = true
 	}
+	return d.describe(rows)
+}
+
+func (d diagnosis) describe(rows []row) string {
 	return fmt.Sprintf("%d of %s, such as %s", len(rows), text.Count(len(d.rows), "row"), rows[0].Where)
 }
 
@@ -80,11 +88,11 @@ func (d diagnosis) checkPrompts() {
 			mode, flag = "true", "on"
 		}
 		d.warn(causeThinking, "the server uses the other thinking mode: %s:\n  - "+`give vLLM --default-chat-template-kwargs '{"enable_thinking": %s}'`+
-			"\n  - give llama-server --reasoning %s\n  - or give Ollama the run's Modelfile", evidence(rows), mode, flag)
+			"\n  - give llama-server --reasoning %s\n  - or give Ollama the Modelfile that gofsdp report writes, with its PARSER line", evidence(rows), mode, flag)
 	}
 	if rows := byCause[causeTemplate]; rows != nil {
 		d.warn(causeTemplate, "the server uses another chat template or tokenizer, or truncates prompts: %s:\n"+
-			"  - give vLLM the export's template with --chat-template\n  - give llama-server --jinja\n  - or give Ollama the run's Modelfile", evidence(rows))
+			"  - give vLLM the export's template with --chat-template\n  - give llama-server --jinja\n  - or give Ollama the Modelfile that gofsdp report writes, with its PARSER line", evidence(rows))
 	}
 	if rows := byCause[causeImageSize]; rows != nil {
 		d.warn(causeImageSize, "the server scales images to another size, or uses another chat template: %s:\n"+
@@ -135,6 +143,7 @@ func (d diagnosis) checkReplies() {
 		d.warn(causeReasoning, "the answer went into the reasoning, and the content is empty, in %s; "+
 			"set the thinking mode as in the run's serving.md, and use no --reasoning-parser for a model that does not reason", d.explain(inReasoning))
 	}
+	d.checkReasoningParser()
 	unparsed := filter(d.rows, func(r row) bool {
 		history, isChat := chat.HistoryOf(r.Conversation)
 		if !isChat || r.reply.Calls != nil || !r.verdict.Correct || !score.HasCall(r.verdict.Answer) {
@@ -192,7 +201,7 @@ func (d diagnosis) checkDecoding(ctx context.Context) error {
 	if changed > 1+2*unstable {
 		d.reportSampling(changed, first)
 	}
-	if differing := filter(first, row.differsFromSaved); differing != nil {
+	if differing := d.explainAlteredReplies(filter(first, row.differsFromSaved), len(first)); differing != nil {
 		d.reportGreedyDifference(differing, len(differing)*len(doubtful)/len(sample))
 	}
 	return nil

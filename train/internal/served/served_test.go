@@ -111,9 +111,14 @@ func TestDiagnosis(t *testing.T) {
 		"thinking":       {label, always(response{extraTokens: -2}), 0, "thinking", ""},
 		"template":       {label, always(response{extraTokens: 9}), 0, "template", ""},
 		"reasoning":      {label, always(response{field: `"reasoning": "class_1",`}), 0, "reasoning", ""},
-		"no stop":        {label, always(response{content: "class_1class_1", finish: "length"}), 0, "no_stop", ""},
-		"other weights":  {label, always(response{content: "class_1"}), 1, "model", ""},
-		"no usage":       {label, always(response{content: "class_1", extraTokens: -promptTokens}), 1, "model", "no_usage"},
+		"reasoning in the content": {label, func(r gjson.Result) response {
+			return response{content: "<think></think>" + label + digit(r)}
+		}, 10, "reasoning_parser", ""},
+		"special tokens":                   {"<|im_start|>", func(r gjson.Result) response { return response{content: digit(r)} }, 0, "special_tokens", ""},
+		"special tokens and other weights": {"<|im_start|>", always(response{content: "x"}), 0, "model", ""},
+		"no stop":                          {label, always(response{content: "class_1class_1", finish: "length"}), 0, "no_stop", ""},
+		"other weights":                    {label, always(response{content: "class_1"}), 1, "model", ""},
+		"no usage":                         {label, always(response{content: "class_1", extraTokens: -promptTokens}), 1, "model", "no_usage"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			setUp(t, chats(c.prefix))
@@ -148,7 +153,9 @@ func TestEqualRepliesMatchInASubsetOfRows(t *testing.T) {
 func TestFailedRequestsAreNotScored(t *testing.T) {
 	setUp(t, chats("class_"))
 	result, err := evaluate(t, train.Server{Model: "tuned"}, func(r gjson.Result) response {
-		if digit(r) < "3" {
+		if digit(r) == "0" {
+			return response{content: "cl", finish: "content_filter"}
+		} else if digit(r) < "3" {
 			return response{status: http.StatusBadRequest}
 		}
 		return response{content: "class_" + digit(r)}
@@ -168,6 +175,7 @@ func TestUsageErrors(t *testing.T) {
 		server train.Server
 	}{
 		`--server-model: ["base" "tuned"]`: {rows: chats("a")},
+		"cannot be checked on a server":    {rows: `{"prompt": "Q", "answer": ""}`},
 		"scored by their likelihood":       {rows: `{"prompt": "Q", "choices": ["x", "y"], "answer": "y"}`},
 		"rows.jsonl:1: not a scored reply": {chats("a"), train.Server{Against: "rows.jsonl"}},
 		"has none of these prompts":        {chats("a"), train.Server{Against: os.DevNull}},
@@ -219,6 +227,29 @@ func TestToolCallsWithRebuiltSchema(t *testing.T) {
 		must(t, err)
 		if s := result.Server; result.Score.Correct != 2 || causes(s.Warnings) != warning || causes(s.Notes) != "tool_schema" {
 			t.Errorf("got %+v", s)
+		}
+	}
+}
+
+func TestArgumentOrderDiagnosis(t *testing.T) {
+	template, err := os.ReadFile("../../../examples/tools/template.jinja")
+	must(t, err)
+	const row = `{"tools": [{"type": "function", "function": {"name": "f", "description": "d", "parameters": {"properties": {}, "required": ["b"]}}}], ` +
+		`"messages": [{"role": "user", "content": "Q"}, {"role": "assistant", "tool_calls": [{"name": "f", "arguments": {"a": 1, "b": 2}}]}]}` + "\n"
+	setUp(t, row+row)
+	must(t, os.WriteFile("model/chat_template.jinja", template, 0o666))
+	call := func(arguments string) responder {
+		return func(gjson.Result) response {
+			return response{extraTokens: -promptTokens, field: fmt.Sprintf(`"tool_calls": [{"function": {"name": "f", "arguments": %q}}],`, arguments)}
+		}
+	}
+	for served, want := range map[string]string{`{"b":2}`: "argument_order", `{"a":1,"b":3}`: "model", `{"b":2,"a":1}`: ""} {
+		_, err := evaluate(t, train.Server{Model: "tuned"}, call(`{"a":1,"b":2}`))
+		must(t, err)
+		result, err := evaluate(t, train.Server{Model: "tuned", Against: "replies.jsonl"}, call(served))
+		must(t, err)
+		if got := causes(result.Server.Warnings); got != want {
+			t.Errorf("%s: got %+v, want %q", served, result.Server.Warnings, want)
 		}
 	}
 }

@@ -106,7 +106,9 @@ func Print(r *record.Task, log func(string, ...any)) {
 	for _, table := range score.TaskTables(r) {
 		table.Print(log)
 	}
-	if r.Score.Repeated != nil {
+	if r.Score.Repeated != nil && r.Server != nil {
+		log("warning: %s", score.DescribeRepetition(r.Score.Repeated, r.Examples))
+	} else if r.Score.Repeated != nil {
 		log("warning: %s; if the model was trained:\n  - balance the answers in its data\n  - add rows\n  - or train longer", score.DescribeRepetition(r.Score.Repeated, r.Examples))
 	}
 	for _, advice := range r.Score.Advice {

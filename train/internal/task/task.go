@@ -114,7 +114,7 @@ func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, o 
 			return nil, err
 		}
 		if len(q.PromptIDs) == 0 || !q.HasAnswer() {
-			return nil, fmt.Errorf("%s: the prompt or the answer is empty", q.Where)
+			return nil, fmt.Errorf("%s: %w", q.Where, ErrEmptyRow)
 		}
 		t.rows, t.expectsCalls = t.rows+1, t.expectsCalls || expectsCall(q)
 		t.addKnown(q.Answer)
@@ -229,3 +229,6 @@ func (t *Task) Fingerprint() []byte {
 	fmt.Fprint(h, t.settings)
 	return h.Sum(nil)
 }
+
+// ErrEmptyRow is the error of New for a row that cannot be scored.
+var ErrEmptyRow = errors.New("the prompt or the answer is empty")

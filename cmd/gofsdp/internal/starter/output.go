@@ -9,7 +9,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
 )
@@ -67,15 +66,8 @@ func (c *Config) WriteNextSteps(w io.Writer, file string) error {
 
 // decodesGreedily reports whether the run's serving commands will.
 func (c *Config) decodesGreedily() bool {
-	if c.data == nil || c.data.Tokenizer == nil {
-		return false
-	}
-	template, _ := chat.Load(c.data.Tokenizer.Dir()) // nil if the model has none
-	if source := c.data.ChatTemplate(); source != "" {
-		template, _ = chat.New(source, c.data.Tokenizer.Dir()) // the data was rendered with it
-	}
 	episodes := len(c.cfg.Train.GRPO.Tools) > 0 || c.hasEnvironment()
-	return serving.IsGreedy(serving.Survey(serving.Sample(c.data), template, episodes))
+	return serving.IsGreedy(serving.Survey(c.data, episodes, ""))
 }
 
 // shellWord quotes a file name for a command line.

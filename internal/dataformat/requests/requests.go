@@ -1,0 +1,171 @@
+// Package requests samples the training rows while they are read, and derives from their conversations
+// what a client must send to get a trained prompt.
+package requests
+
+import (
+	"cmp"
+	"encoding/json"
+	"math/rand/v2"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+)
+
+const (
+	sampleRows = 200
+	// MaxBytes bounds each text in a Summary, which becomes part of a run's record.
+	MaxBytes = 64 << 10
+	// sharedShare is the share of the rows that must have a system prompt or variables for them to be the model's.
+	sharedShare = 0.9
+	// ImageURL stands for each image of a request.
+	ImageURL = "data:image/png;base64,YOUR_IMAGE"
+)
+
+// Of returns the summary of a *data.Data. Package data sets it, so that its exported API needs no method for this.
+var Of func(data any) Summary
+
+// Summary describes a sample of the rows.
+type Summary struct {
+	Rows, RowsWithTools int
+	System              string // of nearly all rows, or ""
+	Variables           string // the chat_template_kwargs of nearly all rows, as a JSON object, or ""
+	Example             string // the body of a request for one typical row, or "" if all are too large
+}
+
+// Sampler keeps a uniform sample of a stream of rows, which depends only on their order. Its zero value is ready.
+type Sampler struct {
+	rows   []row
+	seen   uint64
+	random rand.PCG
+}
+
+// row shares no memory with its file. It has a prompt or a conversation, unless that exceeds MaxBytes.
+type row struct {
+	prompt            string
+	conversation      string // encoded, up to its reply
+	system, variables string
+	hasTools          bool
+}
+
+func (r row) size() int { return len(r.prompt) + len(r.conversation) }
+
+// next returns the place of the next row, or nil if the sample leaves it out.
+func (s *Sampler) next() *row {
+	s.seen++
+	if len(s.rows) < sampleRows {
+		s.rows = append(s.rows, row{})
+		return &s.rows[len(s.rows)-1]
+	}
+	if i := s.random.Uint64() % s.seen; i < sampleRows {
+		return &s.rows[i]
+	}
+	return nil
+}
+
+// bounded returns a copy of s, or "" if that is too long.
+func bounded(s string) string {
+	if len(s) > MaxBytes {
+		return ""
+	}
+	return strings.Clone(s)
+}
+
+// AddPrompt adds a row that gets no chat template.
+func (s *Sampler) AddPrompt(prompt string) {
+	if r := s.next(); r != nil {
+		*r = row{prompt: bounded(prompt)}
+	}
+}
+
+// AddChat adds a chat whose last message is the reply to the request.
+func (s *Sampler) AddChat(c chat.Conversation) {
+	r := s.next()
+	if r == nil {
+		return
+	}
+	*r = row{conversation: bounded(c.WithStubReply().Encode()), variables: bounded(c.VariablesJSON()), hasTools: c.ListsTools()}
+	if first := c.Messages[0]; first.Role == chat.System {
+		r.system = bounded(first.Text())
+	}
+}
+
+// Summarize describes the sample. t renders the chats, in the thinking mode that style selects. It may be nil without any.
+func (s *Sampler) Summarize(t *chat.Template, style chat.Style) Summary {
+	summary := Summary{Rows: len(s.rows)}
+	systems, variables := map[string]int{}, map[string]int{}
+	for _, r := range s.rows {
+		systems[r.system]++
+		variables[r.variables]++
+		if r.hasTools {
+			summary.RowsWithTools++
+		}
+	}
+	summary.System = s.shared(systems)
+	summary.Variables = s.shared(variables)
+
+	// The example has tools if any row has, the most common system prompt and variables, and the median length among such rows.
+	candidates := slices.DeleteFunc(slices.Clone(s.rows), func(r row) bool { return r.size() == 0 || r.conversation != "" && t == nil })
+	rank := func(r row) int {
+		n := systems[r.system] + variables[r.variables]
+		if r.hasTools {
+			n += 2 * sampleRows
+		}
+		return n
+	}
+	slices.SortStableFunc(candidates, func(a, b row) int { return cmp.Or(rank(b)-rank(a), b.size()-a.size()) })
+	best := 0
+	for best < len(candidates) && rank(candidates[best]) == rank(candidates[0]) {
+		best++
+	}
+	for _, r := range candidates[best/2:] {
+		if summary.Example = r.request(t, style); summary.Example != "" {
+			break
+		}
+	}
+	return summary
+}
+
+func (s *Sampler) shared(counts map[string]int) string {
+	for value, n := range counts {
+		if float64(n) >= sharedShare*float64(len(s.rows)) {
+			return value
+		}
+	}
+	return ""
+}
+
+// request returns "" for a row that the template rejects, which training skips or reports.
+func (r row) request(t *chat.Template, style chat.Style) string {
+	if r.conversation == "" {
+		return encode(body{Prompt: r.prompt})
+	}
+	q, err := t.Question(chat.DecodeConversation(r.conversation), style)
+	if err != nil {
+		return ""
+	}
+	return Body(q.History)
+}
+
+type body struct {
+	Prompt    string                     `json:"prompt,omitempty"`
+	Messages  json.RawMessage            `json:"messages,omitempty"`
+	Tools     json.RawMessage            `json:"tools,omitempty"`
+	Variables map[string]json.RawMessage `json:"chat_template_kwargs,omitempty"`
+}
+
+// Body returns the request that eval --server sends for h, with the thinking mode and without images, or "" if it is too large.
+func Body(h *chat.History) string {
+	images := chat.Conversation{Messages: h.Messages()}.Images()
+	messages, err := h.RequestMessages(slices.Repeat([]string{ImageURL}, images))
+	if err != nil {
+		return ""
+	}
+	tools, _ := h.RequestTools()
+	return encode(body{Messages: messages, Tools: tools, Variables: h.AllVariables()})
+}
+
+func encode(b body) string {
+	text, _ := json.Marshal(b) // empty after an error
+	return bounded(string(text))
+}

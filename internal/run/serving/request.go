@@ -1,0 +1,145 @@
+package serving
+
+import (
+	"encoding/json"
+	"strconv"
+	"strings"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/base/redact"
+	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
+)
+
+func (m Model) writeRequest(p *page) {
+	p.paragraph("## Request")
+	s := m.Data.Serving
+	request := gjson.Parse(s.Request)
+	switch {
+	case !gjson.Valid(s.Request):
+		request = m.placeholderRequest()
+		p.paragraph("The run has recorded no row of its data, so add any system prompt, tools and template variables of your rows that this request lacks.")
+	case m.Episodes:
+		p.paragraph("This request begins an episode of training. Your application must run the calls, and send their results as `tool` messages.")
+	default:
+		p.paragraph("This request is a row of the training data. Replace its input with yours, and keep the rest.")
+	}
+	switch {
+	case m.Template == nil:
+		p.paragraph("The model was trained without a chat template, so use text completions.")
+	case request.Get("prompt").Exists():
+		p.paragraph("The row holds the whole text of its prompt, so it is a text completion. For Ollama, which would add its template, send messages instead.")
+	case s.System != "":
+		p.paragraph("The model was trained with this system prompt, so send it with every request.")
+	}
+	p.code("python", clientCode(request)...)
+	if strings.Contains(request.Raw, requests.ImageURL) {
+		p.paragraph("Replace `YOUR_IMAGE` with an image file in base64.")
+	}
+	if m.Data.EnableThinking == "mixed" {
+		p.paragraph("The model was trained with and without reasoning. Choose with `enable_thinking` in `chat_template_kwargs`.")
+	}
+	if s.ToolFormat != "" {
+		p.paragraph("Servers keep only the `name`, `description` and `parameters` of a tool, in that order.")
+	}
+	if len(m.PromptFormats) > 0 {
+		p.paragraph("gofsdp built the prompts from the data's columns as follows. Your application must build the same text.")
+	}
+	for _, format := range m.PromptFormats {
+		p.code("jinja", strconv.Quote(format))
+	}
+	if strings.Contains(s.System+request.Raw+strings.Join(m.PromptFormats, ""), redact.Mark) {
+		p.paragraph("The run's records have `%s` in place of text that looked like a credential. Restore it here and in the Modelfile.", redact.Mark)
+	}
+}
+
+// placeholderRequest is for an older run, or one whose rows are too large to record.
+func (m Model) placeholderRequest() gjson.Result {
+	type object = map[string]any
+	const placeholder = "YOUR MESSAGE"
+	if m.Template == nil {
+		return gjson.Parse(`{"prompt": "` + placeholder + `"}`)
+	}
+	s := m.Data.Serving
+	var messages []object
+	if s.System != "" {
+		messages = append(messages, object{"role": "system", "content": s.System})
+	}
+	user := object{"role": "user", "content": placeholder}
+	if m.ImageTokens > 0 {
+		user["content"] = []object{{"type": "image_url", "image_url": object{"url": requests.ImageURL}}, {"type": "text", "text": placeholder}}
+	}
+	request := object{"messages": append(messages, user)}
+	for field, value := range map[string]string{"tools": s.Tools, "chat_template_kwargs": s.Variables} {
+		if json.Valid([]byte(value)) {
+			request[field] = json.RawMessage(value)
+		}
+	}
+	text, _ := json.Marshal(request) // cannot fail
+	return gjson.ParseBytes(text)
+}
+
+// clientCode returns the lines of a Python program that sends a request's body, and prints the reply.
+func clientCode(request gjson.Result) []string {
+	lines := []string{"from openai import OpenAI", "", `client = OpenAI(base_url="` + serverURL + `", api_key="none")`}
+	if prompt := request.Get("prompt"); prompt.Exists() {
+		return append(lines, `reply = client.completions.create(model="tuned", max_tokens=256, prompt=`+pythonLiteral(prompt)+")", "print(reply.choices[0].text)")
+	}
+	lines = append(lines, "reply = client.chat.completions.create(", `    model="tuned",`, "    messages=[")
+	for _, message := range request.Get("messages").Array() {
+		lines = append(lines, "        "+pythonMessage(message)+",")
+	}
+	lines = append(lines, "    ],")
+	result := "reply.choices[0].message.content"
+	if tools := request.Get("tools"); tools.Exists() {
+		lines = append(lines, "    tools=[")
+		for _, tool := range tools.Array() {
+			lines = append(lines, "        "+pythonLiteral(tool)+",")
+		}
+		lines = append(lines, "    ],")
+		result = "reply.choices[0].message.tool_calls or " + result
+	}
+	if variables := request.Get("chat_template_kwargs"); variables.Exists() {
+		lines = append(lines, `    extra_body={"chat_template_kwargs": `+pythonLiteral(variables)+"},")
+	}
+	return append(lines, ")", "print("+result+")")
+}
+
+// pythonMessage is pythonLiteral with the role first.
+func pythonMessage(message gjson.Result) string {
+	text := `{"role": ` + pythonLiteral(message.Get("role"))
+	for key, value := range message.ForEach {
+		if key.Str != "role" {
+			text += ", " + pythonLiteral(key) + ": " + pythonLiteral(value)
+		}
+	}
+	return text + "}"
+}
+
+// pythonLiteral converts valid JSON, and keeps the order of its keys. It quotes text as Go does, since Python
+// reads those escapes in the same way.
+func pythonLiteral(v gjson.Result) string {
+	switch v.Type {
+	case gjson.String:
+		return strconv.Quote(v.Str)
+	case gjson.Number:
+		return v.Raw
+	case gjson.True:
+		return "True"
+	case gjson.False:
+		return "False"
+	case gjson.Null:
+		return "None"
+	}
+	var items []string
+	if v.IsArray() {
+		for _, item := range v.Array() {
+			items = append(items, pythonLiteral(item))
+		}
+		return "[" + strings.Join(items, ", ") + "]"
+	}
+	for key, value := range v.ForEach {
+		items = append(items, pythonLiteral(key)+": "+pythonLiteral(value))
+	}
+	return "{" + strings.Join(items, ", ") + "}"
+}

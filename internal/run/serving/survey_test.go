@@ -1,0 +1,159 @@
+package serving
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
+	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+const (
+	testTools = `[{"type":"function","function":{"name":"paint","description":"Paints.","parameters":` +
+		`{"type":"object","properties":{"color":{"type":"string","description":"A color."}},"required":["color"]}}}]`
+	recipeTemplate = "../../../examples/tools/template.jinja"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func testTokenizer(t *testing.T) *tokenizer.Tokenizer {
+	dir := t.TempDir()
+	must(t, hubmodel.Write(dir, 2))
+	tok, err := tokenizer.Load(filepath.Join(dir, "tokenizer.json"))
+	must(t, err)
+	return tok
+}
+
+// rowSettings writes rows to a file, all of which are for training.
+func rowSettings(t *testing.T, template, rows string) data.Settings {
+	var cfg config.Config
+	config.Bind(&cfg)
+	s := cfg.Data
+	s.CacheDir = t.TempDir()
+	s.Path = []string{filepath.Join(t.TempDir(), "rows.jsonl")}
+	s.ChatTemplate = template
+	s.Holdout = 0
+	s.SequenceLength = 8192
+	must(t, os.WriteFile(s.Path[0], []byte(rows), 0o666))
+	return s
+}
+
+func chatRow(columns, system, user, reply string) string {
+	if system != "" {
+		system = fmt.Sprintf(`{"role": "system", "content": %q}, `, system)
+	}
+	return fmt.Sprintf(`{%s "messages": [%s{"role": "user", "content": %q}, {"role": "assistant", "content": %q}]}`+"\n", columns, system, user, reply)
+}
+
+func TestSurveyFindsAnswerKindAndTypicalRequest(t *testing.T) {
+	tok := testTokenizer(t)
+	numbered := func(n int, row string) (rows string) {
+		for i := range n {
+			rows += strings.ReplaceAll(row, "#", fmt.Sprint(i))
+		}
+		return rows
+	}
+	const user, system = `{"content":"Q","role":"user"}`, `{"content":"S","role":"system"},`
+	for name, c := range map[string]struct {
+		rows string
+		want record.Serving
+	}{
+		"plain": {numbered(20, `{"prompt": "P", "completion": "This is reply number # of many."}`+"\n"), record.Serving{Answers: "free text", Request: `{"prompt":"P"}`}},
+		"reasoning": {
+			numbered(20, chatRow("", "S", "Q", `<think>Let me see.</think>{"n": #}`)),
+			record.Serving{Answers: "JSON", System: "S", ThinkTags: thinkTokens, Request: `{"messages":[` + system + user + `]}`},
+		},
+		"the first rows are not typical": {
+			numbered(250, chatRow("", "S", "Q", `So it is \boxed{#}.`)) + numbered(500, chatRow("", "", "Q", `So it is \boxed{1#}.`)),
+			record.Serving{Answers: ExactAnswers, Request: `{"messages":[` + user + `]}`},
+		},
+		"few rows have tools": {
+			numbered(20, chatRow("", "", "Q", `{"n": #}`)) + chatRow(`"tools": `+testTools+",", "", "Q", `{"n": 0}`),
+			record.Serving{Answers: "JSON", Tools: testTools, ToolFormat: jsonCalls, Request: `{"messages":[` + user + `],"tools":` + testTools + "}"},
+		},
+		"most rows are too large": {
+			numbered(3, chatRow("", "S", strings.Repeat("# ", requests.MaxBytes), `{"n": #}`)) + chatRow("", "S", "Q", `{"n": 0}`),
+			record.Serving{Answers: "JSON", System: "S", Request: `{"messages":[` + system + user + `]}`},
+		},
+	} {
+		s := rowSettings(t, recipeTemplate, c.rows)
+		for _, pass := range []string{"read", "cached"} {
+			d, err := data.Prepare(t.Context(), s, tok, nil)
+			must(t, err)
+			if got := Survey(d, false, ""); got != c.want {
+				t.Errorf("%s, %s: got %+v, want %+v", name, pass, got, c.want)
+			}
+			must(t, d.Close())
+		}
+	}
+}
+
+// Python runs the printed code with a client that renders the request with transformers, as vLLM does.
+func TestExampleRequestRendersTrainedPromptInTransformers(t *testing.T) {
+	python, dir := os.Getenv("GOFSDP_PYTHON"), os.Getenv("GOFSDP_CHAT_TEMPLATES")
+	if python == "" || dir == "" {
+		t.Skip("needs transformers and the models' templates: run make test-chat")
+	}
+	templates := []string{recipeTemplate}
+	for _, family := range []string{"qwen", "llama3", "smollm", "deepseek_r1_distill"} {
+		found, _ := filepath.Glob(filepath.Join(dir, family+"*.jinja"))
+		if found == nil {
+			t.Fatalf("%s has no template of %s", dir, family)
+		}
+		templates = append(templates, found...)
+	}
+	const user = "It's <b> \"é\" \\n 🙂\n```"
+	tok := testTokenizer(t)
+	must(t, os.WriteFile(filepath.Join(tok.Dir(), "tokenizer_config.json"), []byte(`{"bos_token": "<|endoftext|>", "eos_token": "<|im_end|>"}`), 0o666))
+	type example struct{ Template, Code, kind, trained string }
+	var examples []example
+	for kind, row := range map[string]string{
+		"user":      chatRow("", "", user, "A"),
+		"system":    chatRow("", "S", user, "A"),
+		"tools":     chatRow(`"tools": `+testTools+",", "S", user, "A"),
+		"variables": chatRow(`"chat_template_kwargs": {"reasoning_effort": "low"},`, "", user, "<think>\nR\n</think>\n\nA"),
+		"reasoning": chatRow("", "", user, "<think>\nR\n</think>\n\nA"),
+	} {
+		s := rowSettings(t, "", row)
+		for _, s.ChatTemplate = range templates {
+			d, err := data.Prepare(t.Context(), s, tok, nil)
+			must(t, err)
+			code := clientCode(gjson.Parse(Survey(d, false, "").Request))
+			examples = append(examples, example{s.ChatTemplate, strings.Join(code, "\n"), kind, sampleOf(d)[0].Prompt})
+			must(t, d.Close())
+		}
+	}
+	input, err := json.Marshal(examples)
+	must(t, err)
+	cmd := exec.CommandContext(t.Context(), python, "../../../tools/golden/chat/example_requests.py", tok.Dir())
+	cmd.Stdin, cmd.Stderr = bytes.NewReader(input), t.Output()
+	out, err := cmd.Output()
+	must(t, err)
+	rendered := gjson.ParseBytes(out).Array()
+	t.Logf("%d requests for %d templates", len(examples), len(templates))
+	if len(rendered) != len(examples) {
+		t.Fatalf("%d prompts, want one per request", len(rendered))
+	}
+	for i, x := range examples {
+		if rendered[i].Str != x.trained {
+			t.Errorf("%s, %s:\nserved  %q\ntrained %q", filepath.Base(x.Template), x.kind, rendered[i].Str, x.trained)
+		}
+	}
+}
