@@ -58,6 +58,12 @@ func (a *Apart) Check(p *fsdp.Plan, info device.Info) error {
 
 func isGPU(info device.Info) bool { return info.Kind == "cuda" }
 
+// ignoresWeights reports whether a device computes nothing. Tests run jobs of real size on such a device.
+func ignoresWeights(dev device.Device) bool {
+	_, ok := dev.(interface{ IgnoresWeights() })
+	return ok
+}
+
 // planWithDrafts returns the plan of o with drafts and a GPU's wide prefill passes, or nil if drafts are off or do not fit.
 func (p Place) planWithDrafts(o fsdp.Options) (*fsdp.Plan, error) {
 	if p.DraftsFit == nil {

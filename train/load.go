@@ -43,12 +43,14 @@ func (r *Run) Start(place Place, dev device.Device) (err error) {
 	if r.Engine, err = r.flight.NewEngine(r.Plan, dev, comms); err != nil {
 		return explainIntegerGEMM(err, "train.lora.base", "set it to full or nf4")
 	}
-	if r.images, err = loadImages(r.Engine, r.weights, r.Data.Images, r.tick); err != nil {
-		return err
-	}
 	r.attachForgetting()
-	if err = errors.Join(r.setWeights(), r.closeWeights()); err != nil {
-		return err
+	if !ignoresWeights(dev) {
+		if r.images, err = loadImages(r.Engine, r.weights, r.Data.Images, r.tick); err != nil {
+			return err
+		}
+		if err = errors.Join(r.setWeights(), r.closeWeights()); err != nil {
+			return err
+		}
 	}
 	if err := r.barrier(); err != nil {
 		return err

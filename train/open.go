@@ -53,7 +53,7 @@ func (in Inference) open(shape shapeFunc) (*Ready, error) {
 
 func (in Inference) openFiles(src model.Source, a *adapter.Adapter) (tok *tokenizer.Tokenizer, weights *checkpoint.Weights, err error) {
 	switch {
-	case in.Device == nil:
+	case in.Device == nil, ignoresWeights(in.Device):
 		tok, err = openTokenizer(src, a)
 	case src.WeightsErr != nil:
 		err = src.WeightsErr

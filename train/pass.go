@@ -119,6 +119,9 @@ func (p *Pass) Load(plan *fsdp.Plan, comms fsdp.Comms) error {
 		return explainIntegerGEMM(err, "--quantize", "leave the flag out")
 	}
 	p.model = &Ready{Engine: e, Tokenizer: p.input.tok}
+	if ignoresWeights(p.in.Device) {
+		return nil
+	}
 	params := p.input.src.Config.Params()
 	read := adapter.ReadFunc(p.weights.Read)
 	tick := p.in.Place.Progress

@@ -155,6 +155,7 @@ var parts = map[string]part{
 	"internal/golden":            {nil, "it reads golden files, for the tests of any part"},
 	"internal/optest":            {[]string{"internal/opcheck", "internal/testutil/testtier"}, "it tests any implementation of the compute seam against the reference"},
 	"internal/testutil/hubmodel": {[]string{"model", "internal/numformat/floats", "internal/layout", "data"}, "it writes a small model for the tests of any part"},
+	"internal/testutil/idlegpu":  {[]string{"fsdp"}, "it stands in for GPUs in the tests of any part"},
 	"internal/testutil/allocs":   {nil, "it counts allocations for the tests of any part"},
 	"internal/testutil/pairwise": {nil, "it chooses cases for the tests of any part"},
 
@@ -185,7 +186,7 @@ var parts = map[string]part{
 var utilityParts = []string{"internal/base/packed", "internal/base/configkey", "internal/base/imageid", "internal/base/version", "internal/base/diskspace", "internal/base/nvdriver", "internal/base/rss", "internal/base/thirdparty", "internal/base/redact", "internal/base/hfcache", "internal/base/exit", "internal/base/progress", "internal/base/atomicfile", "internal/base/text", "internal/base/stats"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what internal/run/backend has under its build tag.
-var testOnlyParts = []string{"internal/remote/store/s3test", "internal/testutil/testcluster", "internal/golden", "internal/optest", "internal/testutil/allocs", "internal/testutil/hubmodel", "internal/testutil/pairwise", "internal/rules", "internal/testutil/testtier", "cuda/sim"}
+var testOnlyParts = []string{"internal/remote/store/s3test", "internal/testutil/testcluster", "internal/golden", "internal/optest", "internal/testutil/idlegpu", "internal/testutil/allocs", "internal/testutil/hubmodel", "internal/testutil/pairwise", "internal/rules", "internal/testutil/testtier", "cuda/sim"}
 
 // library is a module of others: which parts may import it, outside tests, and why no others.
 type library struct {

@@ -72,7 +72,7 @@ func TestRealSizesOnSimulatedGPUs(t *testing.T) {
 			}, t.Logf)
 			failOn(t, err)
 			written.Close()
-			cfg := solveForCluster(t, written.YAML(), shape)
+			cfg := solveForCluster(t, written.YAML(), shape).Config
 			if got := cfg.Scaling.Sharding.Strategy; j == (job{"qwen3.5-27b", true, ""}) && got != string(fsdp.Pipeline) {
 				t.Errorf("auto chose %s, want the pipeline", got)
 			}
@@ -81,7 +81,7 @@ func TestRealSizesOnSimulatedGPUs(t *testing.T) {
 	}
 }
 
-func failOn(t *testing.T, err error) {
+func failOn(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -89,7 +89,7 @@ func failOn(t *testing.T, err error) {
 }
 
 // writeShapeAndChats writes a model directory whose weights are placeholders, and 2,000 chats of about 250 tokens.
-func writeShapeAndChats(t *testing.T, dir, name string) model.Config {
+func writeShapeAndChats(t testing.TB, dir, name string) model.Config {
 	shape, ok := model.Builtin(name)
 	if !ok {
 		t.Fatalf("no built-in shape %s", name)
@@ -107,8 +107,8 @@ func writeShapeAndChats(t *testing.T, dir, name string) model.Config {
 	return shape
 }
 
-// solveForCluster returns the config with the choices of strategy: auto on two g6.12xlarge, cut to a few steps.
-func solveForCluster(t *testing.T, yaml []byte, shape model.Config) config.Config {
+// clusterProblem returns the problem of running a config on two g6.12xlarge, and the keys that it leaves to the run.
+func clusterProblem(t testing.TB, yaml []byte, shape model.Config) (autoplan.Problem, stepsize.Keys) {
 	var cfg config.Config
 	b := config.Bind(&cfg)
 	b.Load("run.yaml", yaml)
@@ -135,20 +135,40 @@ func solveForCluster(t *testing.T, yaml []byte, shape model.Config) config.Confi
 		Memory: autoplan.Memory{GPU: profile.Memory, GPUOverhead: overhead(o.Mesh), FlatGPUOverhead: overhead(fsdp.Mesh{Within: simulatedRanks})},
 	}
 	problem.Memory.PipelineGPUOverhead = backend.ForProfile(profile.Device, profile.GPU, profile.GPUMajor).PipelineOverhead(cfg.Scaling)
-	choice, err := stepsize.Read(t.Context(), problem, stepsize.Omitted(cfg, b.Sources()), cfg, nil)
-	failOn(t, err)
-	t.Log(choice)
-	problem.Config = choice.Values.Apply(problem.Config)
+	return problem, stepsize.Omitted(cfg, b.Sources())
+}
+
+// solveForCluster returns that problem with the choices of strategy: auto in its config, which is cut to a few steps.
+func solveForCluster(t testing.TB, yaml []byte, shape model.Config) autoplan.Problem {
+	problem, omitted := clusterProblem(t, yaml, shape)
+	if !problem.Config.Train.Generates() {
+		choice, err := stepsize.Read(t.Context(), problem, omitted, problem.Config, nil)
+		failOn(t, err)
+		t.Log(choice)
+		problem.Config = choice.Values.Apply(problem.Config)
+	}
+	volume := autoplan.ReadVolume(t.Context(), problem.Config)
+	problem.Volume = func() autoplan.Volume { return volume }
+	problem.Images = volume.Images
+	problem.Lengths = volume.Lengths
 	auto, err := problem.Solve(nil)
 	failOn(t, err)
 	t.Log(autoplan.Describe(auto.Settings, problem.Free))
-	cfg, err = autoplan.Apply(problem.Config, auto.Settings)
+	cfg, err := autoplan.Apply(problem.Config, auto.Settings)
 	failOn(t, err)
 	cfg.Train.Steps = simulatedSteps
 	cfg.Train.Warmup = 1
 	cfg.Train.EvalFirst = false
 	cfg.Train.Sample.Tokens = 3
-	return cfg
+	problem.Config = cfg
+	return problem
+}
+
+func placeOnL4(cfg config.Config, rank int) train.Place {
+	place := train.Place{Ranks: simulatedRanks, Rank: rank, Sharding: cfg.Scaling.Layout()}
+	place.Apart = backend.ForProfile(backend.CUDA, "NVIDIA L4", 8).Limits(cfg.Scaling, fsdp.Mesh{Within: simulatedRanks})
+	place.Apart.Host = 192 << 30
+	return place
 }
 
 // simulateJob runs all ranks, and fails on any rejected call, fault or leak.
@@ -169,10 +189,7 @@ func simulateJob(t *testing.T, cfg config.Config) {
 	for rank := range runs {
 		dev, err := cuda.New(driver, cuda.Options{Ordinal: rank, Graphs: true})
 		failOn(t, err)
-		place := train.Place{Ranks: simulatedRanks, Rank: rank, Sharding: cfg.Scaling.Layout()}
-		place.Apart = backend.ForProfile(backend.CUDA, "NVIDIA L4", 8).Limits(cfg.Scaling, fsdp.Mesh{Within: simulatedRanks})
-		place.Apart.Host = 192 << 30
-		runs[rank], err = train.Check(t.Context(), train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}, place, dev.Info(), nil)
+		runs[rank], err = train.Check(t.Context(), train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}, placeOnL4(cfg, rank), dev.Info(), nil)
 		failOn(t, err)
 		devices[rank] = dev.(nccl.Device)
 	}
