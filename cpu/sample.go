@@ -10,7 +10,7 @@ import "github.com/gofsdp/gofsdp/device"
 func init() { bind((*kernels).sample) }
 
 func (k *kernels) sample(o *device.Sample) bool {
-	if !single(o.Logits) {
+	if !single(o.Logits) || !o.TopP.Absent() || !o.ModelLogProb.Absent() { // only plans for GPUs have those
 		return false
 	}
 	args := C.gk_sample_args{

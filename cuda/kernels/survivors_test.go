@@ -67,7 +67,7 @@ var survivors = []survivor{
 			{"sample.cu", "p.max = fmaxf(p.max, x[k]);"},
 			{"sample.cu", "fmaxf(y, MIN_EXPONENT)"},
 			{"sample.cu", "row_max = fmaxf(row_max, parts[i].max);"},
-			{"sample.cu", "auto exponent ="},
+			{"sample.cu", "float exponent(float logit)"},
 			{"sample.cu", "for (int first = 0; first < n; first += 32) {"},
 		},
 	},

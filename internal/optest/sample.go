@@ -3,6 +3,7 @@ package optest
 import (
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
 )
@@ -26,20 +27,41 @@ func (c SampleCase) Check(got device.Op) error {
 	if token != c.token || !near(logProb, c.logProb) || !near(entropy, c.entropy) {
 		return fmt.Errorf("%s: token %d, log-probability %v, entropy %v; want %d, %v, %v", c.Name, token, logProb, entropy, c.token, c.logProb, c.entropy)
 	}
+	if !o.ModelLogProb.Absent() && !near(At(o.ModelLogProb, 0), c.modelLogProb()) {
+		return fmt.Errorf("%s: log-probability %v at temperature 1, want %v", c.Name, At(o.ModelLogProb, 0), c.modelLogProb())
+	}
 	return nil
+}
+
+func (c SampleCase) modelLogProb() float64 {
+	if c.token < 0 {
+		return math.NaN()
+	}
+	own, sum := At(c.Op.Logits, int(c.token)), 0.0
+	for _, x := range c.Op.Logits.F32() {
+		sum += math.Exp(float64(x) - own)
+	}
+	return -math.Log(sum)
+}
+
+// qwen35 is the size of Qwen3.5's vocabulary.
+const qwen35 = 248320
+
+// logitRow returns logits that all equal others, except those in set.
+func logitRow(m Memory, vocab int, others float64, set map[int]float64) device.Tensor {
+	row := m.Floats(device.F32, vocab, func(int) float64 { return others })
+	for i, x := range set {
+		Set(row, i, x)
+	}
+	return row
 }
 
 // SampleCases returns edge cases whose results are known in closed form.
 func SampleCases(m Memory) []SampleCase {
 	type logits = map[int]float64
 	op := func(vocab int, others float64, set logits, temperature, uniform float64) *device.Sample {
-		row := m.Floats(device.F32, vocab, func(int) float64 { return others })
-		for i, x := range set {
-			Set(row, i, x)
-		}
-		return m.Sample(row, temperature, uniform)
+		return m.Sample(logitRow(m, vocab, others, set), temperature, uniform)
 	}
-	const qwen35 = 248320
 	inf := math.Inf(1)
 	nan := math.NaN()
 	ln3 := math.Log(3)
@@ -71,5 +93,42 @@ func SampleCases(m Memory) []SampleCase {
 	for last := 32; last < device.SampleChunk; last += 32 {
 		cases = append(cases, SampleCase{fmt.Sprint("last token ", last), op(last+1, -inf, logits{last: 0}, 1, 0.5), int32(last), 0, 0})
 	}
-	return cases
+	return slices.Concat(cases, nucleusCases(m, 17*device.SampleChunk+100))
+}
+
+// NucleusCases returns the top-p cases of SampleCases at Qwen3.5's vocabulary.
+func NucleusCases(m Memory) []SampleCase { return nucleusCases(m, qwen35) }
+
+// nucleusCases needs a vocabulary that 4 divides.
+func nucleusCases(m Memory, vocab int) []SampleCase {
+	type logits = map[int]float64
+	op := func(others float64, set logits, temperature, topP, uniform float64) *device.Sample {
+		return m.WithTopP(m.Sample(logitRow(m, vocab, others, set), temperature, uniform), topP)
+	}
+	const almost1 = 1 - 0x1p-24
+	inf, nan := math.Inf(1), math.NaN()
+	last, flat := vocab-1, math.Log(float64(vocab))
+	// At temperature 2, the last token has probability 1/2, and four others have 1/8.
+	ties := logits{last: 4 * math.Ln2, 5: 0, 1023: 0, 9000: 0, last - 1: 0}
+	const half, eighth, entropy = -math.Ln2, -3 * math.Ln2, 2 * math.Ln2
+	// Token 777 has probability 0.99, and all others share the rest.
+	dominant := logits{777: math.Log(99 * float64(last))}
+	dominantEntropy := -0.99*math.Log(0.99) - 0.01*math.Log(0.01/float64(last))
+	return []SampleCase{
+		{"the likeliest token comes first", op(-inf, ties, 2, 0.7, 0.666), int32(last), half, entropy},
+		{"first tie at the cut-off", op(-inf, ties, 2, 0.7, 0.667), 5, eighth, entropy},
+		{"second tie at the cut-off", op(-inf, ties, 2, 0.7, 0.834), 1023, eighth, entropy},
+		{"later ties are cut off", op(-inf, ties, 2, 0.7, almost1), 1023, eighth, entropy},
+		{"top-p near 1 skips masked tokens", op(-inf, ties, 2, almost1, almost1), int32(last - 1), eighth, entropy},
+		{"top-p 0 keeps one token", op(-inf, ties, 2, 0, 0.9), int32(last), half, entropy},
+		{"top-p 1 keeps the order of ids", op(-inf, ties, 2, 1, 0.3), 9000, eighth, entropy},
+		{"uniform 0 in a nucleus", op(-inf, ties, 2, 0.7, 0), int32(last), half, entropy},
+		{"one dominant token", op(0, dominant, 1, 0.95, almost1), 777, math.Log(0.99), dominantEntropy},
+		{"flat logits", op(-7, nil, 0.8, 0.75, almost1), int32(vocab/4*3 - 1), -flat, flat},
+		{"greedy ignores top-p", op(3, nil, 0, 0.5, 0.9), 0, -flat, flat},
+		{"adjacent logits", op(-inf, logits{1: 1, 2: 1 + 0x1p-23}, 1, 0.9, 0.6), 1, half, math.Ln2},
+		{"top-p at a tiny temperature", op(4.99, logits{8: 5, last: 5}, 1e-37, 0.9, 0.6), int32(last), half, math.Ln2},
+		{"top-p with a NaN", op(0, logits{last: nan}, 1, 0.9, 0.5), -1, nan, nan},
+		{"top-p with all masked", op(-inf, nil, 1, 0.9, 0.5), -1, nan, nan},
+	}
 }
