@@ -162,8 +162,8 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 				d.writes = append(d.writes, p.span(t))
 			}
 			upload(p.letterOf(in.IDs))
-			if p.Decoding.Sample {
-				d.reads = append(d.reads, p.span(logits), p.span(p.gen.temperature), p.span(p.gen.uniform.Slice(0, in.Last.Len)))
+			if p.samplesOnDevice() {
+				d.reads = append(d.reads, p.span(logits), p.span(p.gen.sampler), p.span(p.gen.uniform.Slice(0, in.Last.Len)))
 				d.writes = append(d.writes, p.span(result))
 			}
 			download(result)

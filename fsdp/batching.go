@@ -78,6 +78,7 @@ func (e *Engine) runBatches(source func() [][]int32, d drafter, proceed func() b
 		if err := b.admit(); err != nil {
 			return err
 		}
+		b.announceImages()
 		i, err := e.maxOverRanks(b.choosePass())
 		if err != nil || i == passFinished {
 			return err
@@ -202,7 +203,6 @@ func (b *batcher) admit() error {
 			b.drafter.Start(s.slot, prompt)
 		}
 		b.inherit(s)
-		b.engine.PrefetchImages(prompt[s.cached:])
 		b.free = b.free[1:]
 		b.active = append(b.active, s)
 		b.newest = cmp.Or(s.original, s)

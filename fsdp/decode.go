@@ -19,7 +19,7 @@ type Decoding struct {
 	// GatherOnce all-gathers sharded or offloaded weights once for each call of Generate,
 	// instead of in every pass. The gathered copy also reuses activation memory, and may enlarge it.
 	GatherOnce bool
-	// Sample ends each pass with sampling on the device, for Engine.Sample. Logits are then copied
+	// Sample ends each pass with sampling on the device, as Options.GPU does. Logits are then copied
 	// to the host only for Generate and Extend. Such a plan also suits many replies to one prompt:
 	// consecutive identical prompts share all their tokens, and CPU passes have more sizes.
 	Sample bool
@@ -54,7 +54,7 @@ type generation struct {
 	states []device.Tensor    // the recurrent states in caches, which have one more slot for a shared prefix
 	passes []decodePass       // by ascending rows
 
-	temperature, uniform, draws device.Tensor // with Decoding.Sample; see builder.sample
+	sampler, uniform, draws device.Tensor // with Plan.samplesOnDevice; see builder.sample
 
 	gather  Program           // see gatherOnce
 	weights [][]device.Tensor // by unit: what gather fills; nil if the passes gather
@@ -67,7 +67,7 @@ type decodePass struct {
 	rows   int
 	in     model.DecodeInputs
 	logits device.Tensor
-	result device.Tensor // what it downloads: Plan.hostLogits, or with Decoding.Sample the draws
+	result device.Tensor // what it downloads: Plan.hostLogits, or the draws
 }
 
 // minPrefillRows is the smallest pass of more than one row per sequence. A smaller one
@@ -85,8 +85,9 @@ func (p *Plan) decodeBuffers() {
 		ints("cache slots", rows),
 		ints("last rows", d.resultRows()),
 	}
-	if d.Sample {
-		fields = append(fields, field{name: "temperature", typ: device.F32, n: 1}, field{name: "uniform numbers", typ: device.F32, n: d.resultRows()})
+	settings, results := p.samplerFields()
+	if p.samplesOnDevice() {
+		fields = append(fields, field{name: "sampler settings", typ: device.F32, n: settings}, field{name: "uniform numbers", typ: device.F32, n: d.resultRows()})
 	}
 	imageFields := len(fields)
 	if p.hasImages() {
@@ -103,9 +104,9 @@ func (p *Plan) decodeBuffers() {
 		fields = append(fields, ints("shared rows", rows))
 	}
 	in := p.exchange("new tokens", Inputs, fields...)
-	if d.Sample {
-		p.gen.temperature, p.gen.uniform = in[5], in[6]
-		p.gen.draws = p.exchange("sampled tokens", Outputs, ints("sampled tokens", drawFields*d.resultRows()))[0]
+	if p.samplesOnDevice() {
+		p.gen.sampler, p.gen.uniform = in[5], in[6]
+		p.gen.draws = p.exchange("sampled tokens", Outputs, ints("sampled tokens", results*d.resultRows()))[0]
 	}
 	p.gen.in = model.DecodeInputs{IDs: in[0], Pos: in[1], Cached: in[2], Slot: in[3], Last: in[4]}
 	if p.hasImages() {
@@ -240,7 +241,7 @@ func (p *Plan) addPass(name string, rows int) Program {
 			b.fuseNF4(rows)
 			p.decoder(rows, 1).Decode(b, in, p.gen.caches[0], p.Decoding.CacheLen, logits, b.enterForDecode)
 		}
-		if p.Decoding.Sample {
+		if p.samplesOnDevice() {
 			result = b.sample(logits)
 		}
 		b.download(result)
@@ -249,7 +250,8 @@ func (p *Plan) addPass(name string, rows int) Program {
 	return prog
 }
 
-// hostLogits returns the rows of a pass's logits that the mailbox holds, which include those of all chunks.
+// hostLogits returns the part of a pass's logits that fits in pinned host memory: one row for each sequence.
+// The rows of drafts come after those, and stay on the device.
 func (p *Plan) hostLogits(logits device.Tensor) device.Tensor {
 	return logits.Slice(0, min(logits.Len, int64(p.Decoding.Seqs*p.Model.Vocab)))
 }
@@ -345,6 +347,7 @@ func (e *Engine) forward(index int, chunks []chunk) error {
 	}
 	err := e.run(e.Plan.passProgram(index))
 	e.gen.ready = err == nil
+	e.gen.copies.used = 0
 	return err
 }
 
@@ -352,8 +355,9 @@ func (e *Engine) forward(index int, chunks []chunk) error {
 func (e *Engine) forwardLogits(index int, chunks []chunk) ([]float32, error) {
 	logits := e.Plan.hostLogits(e.Plan.gen.passes[index].logits)
 	err := e.forward(index, chunks)
-	if err == nil && e.Plan.Decoding.Sample {
-		err = e.move(e.at(logits), e.mail(logits))
+	if err == nil && e.Plan.samplesOnDevice() && len(chunks) > 0 {
+		used := logits.Slice(0, int64(len(chunks)*e.Plan.Model.Vocab))
+		err = e.move(e.at(used), e.mail(used))
 	}
 	return e.mail(logits).F32(), err
 }
@@ -389,7 +393,7 @@ func (e *Engine) launchSlotCopy(caches []model.Cache, c slotCopy) {
 		width := int(t.Len) / (slots * rows)
 		n := (to - from) * width
 		in := func(slot int) device.Tensor { return e.at(t.Slice(int64((slot*rows+from)*width), int64(n))) }
-		e.queues[Computing].Launch(&device.Copy{Src: in(c.src), Dst: in(c.dst), N: n})
+		e.queues[Computing].Launch(e.gen.copies.next(device.Copy{Src: in(c.src), Dst: in(c.dst), N: n}))
 	}
 	d := e.Plan.Decoding
 	for _, cache := range caches {

@@ -103,9 +103,12 @@ func (b *batcher) widenForDrafts(first, tokens, chunks int) int {
 	if fresh == tokens && len(b.candidates) == 0 {
 		return first
 	}
-	ridge := b.engine.gen.drafts.ridgeRows
+	p, ridge := b.engine.Plan, b.engine.gen.drafts.ridgeRows
 	best, bestRate := first, 0.0
-	for i, pass := range b.engine.Plan.gen.passes[first:] {
+	for i, pass := range p.gen.passes[first:] {
+		if p.fusesNF4(pass.rows) != p.fusesNF4(p.gen.passes[first].rows) {
+			break // no drafts pay for dequantizing the weights
+		}
 		expected := float64(fresh) * min(float64(pass.rows)/float64(tokens), 1)
 		for _, c := range b.fitting(pass.rows, tokens, chunks) {
 			expected += float64(c.Probability)

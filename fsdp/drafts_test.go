@@ -12,6 +12,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/base/draft"
+	"github.com/gofsdp/gofsdp/internal/lora"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 // testRidgeRows gives the tests the same passes on every CPU.
@@ -266,6 +268,42 @@ func TestDraftsWidenAPassOnlyWhereRowsAreCheap(t *testing.T) {
 		b.active[0].cached = 29
 		if rows := plan.gen.passes[b.choosePass()].rows; (rows > 1) != wantWider {
 			t.Errorf("%s: the pass has %d rows", isa, rows)
+		}
+	}
+}
+
+// certainDrafter proposes seven tokens for every sequence, so the widest pass would yield the most.
+type certainDrafter struct{ drafter }
+
+func (certainDrafter) Propose(dst []draft.Token, _ int, _ []int32, _ float32) []draft.Token {
+	return append(dst, slices.Repeat([]draft.Token{{Probability: 1}}, 7)...)
+}
+
+func TestDraftsNeverWidenIntoAPassThatDequantizes(t *testing.T) {
+	shape, _ := model.Builtin("qwen3.5-27b")
+	shape.Layers = 4
+	shape.Vocab /= 16 // the head keeps its share
+	bytesOf := func(pass decodePass) (n float64) {
+		for _, s := range pass.prog.Steps {
+			n += float64(s.Op.Cost().Bytes)
+		}
+		return n
+	}
+	for slots, want := range map[int]int{33: 132, 46: 184, 64: 256, 100: 200, 150: 150} {
+		plan := mustPlan(t, Options{
+			Model: shape, Type: device.BF16, GPU: true, Adapter: &lora.Spec{NF4: true, BF16Scales: true, EmbedRows: []int32{0}},
+			Decoding: Decoding{Seqs: slots, CacheLen: 1024, Prefill: 8, LogitRows: 8 * slots},
+		})
+		e := &Engine{Plan: plan, gen: newGenerationState(plan, "sm_89")}
+		b := newBatcher(e, sourceOf(slices.Repeat([][]int32{{1}}, slots)), certainDrafter{e.gen.drafts.drafter})
+		if err := errors.Join(b.refill(), b.admit()); err != nil {
+			t.Fatal(err)
+		}
+		pass := plan.gen.passes[b.choosePass()]
+		ratio := bytesOf(pass) / bytesOf(plan.gen.passes[plan.gen.passFor(slots)])
+		t.Logf("%d slots: %d rows move %.2f times the bytes of a plain pass", slots, pass.rows, ratio)
+		if pass.rows != want || ratio > 1.6 {
+			t.Errorf("%d slots: want %d rows, and at most 1.6 times the bytes", slots, want)
 		}
 	}
 }

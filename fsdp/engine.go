@@ -38,6 +38,8 @@ type Engine struct {
 	weights []float32 // by row, if rows have weights
 	weigh   func(losses, weights []float32)
 
+	moved device.Copy // see move; it is reused, because a GPU caches each operation by its address
+
 	gen    generationState
 	turns  Turns // may be nil
 	images imageState
@@ -447,8 +449,8 @@ func (e *Engine) Total(x float64) (float64, error) {
 	return a.Loss, err
 }
 
-// Sum replaces each element of x by its sum over the ranks. It is for short vectors: an
-// all-reduce carries about two elements per rank.
+// Sum replaces each element of x by its sum over the ranks. With Options.Eval or Decoding, an
+// all-reduce carries thousands of elements, and otherwise about two per rank.
 func (e *Engine) Sum(x []float64) error {
 	if e.Plan.Mesh.Size() == 1 {
 		return nil

@@ -127,15 +127,19 @@ func (f *frozenUnit) weight(b *builder, s Slot) device.Tensor {
 	return w
 }
 
-// maxFusedRows is the largest generation pass that decodes NF4 inside its GEMMs. It is one tile of
-// the grouped kernel, so each weight is decoded once.
-const maxFusedRows = 128
+// maxFusedRows is the largest generation pass that decodes NF4 inside its GEMMs. It is two tiles of
+// the grouped kernel, and holds the most drafts that a run plans.
+const maxFusedRows = 256
 
-// fuseNF4 makes a generation pass of that many rows multiply by NF4 matrices directly, where that
-// is faster: dequantizing moves eight times the stored bytes. The fp32 kernel is too slow to gain.
+// fusesNF4 reports whether a generation pass of that many rows multiplies by NF4 matrices directly.
+// Dequantizing them moves eight times the stored bytes. The fp32 kernel is too slow to gain.
+func (p *Plan) fusesNF4(rows int) bool {
+	return p.GPU && p.Adapter != nil && p.Adapter.NF4 && p.Type == device.BF16 && rows <= maxFusedRows
+}
+
+// fuseNF4 begins a generation pass of that many rows.
 func (b *builder) fuseNF4(rows int) {
-	p := b.plan
-	if !p.GPU || p.Adapter == nil || !p.Adapter.NF4 || p.Type != device.BF16 || rows > maxFusedRows {
+	if !b.plan.fusesNF4(rows) {
 		return
 	}
 	b.oneGroup = b.Value("group offsets", device.I32, 2)

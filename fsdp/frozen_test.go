@@ -112,11 +112,11 @@ func TestOnlySmallGPUPassesDecodeNF4InGEMM(t *testing.T) {
 			Type:     device.BF16,
 			GPU:      gpu,
 			Adapter:  everyFeature(c, true),
-			Decoding: Decoding{Seqs: 16, CacheLen: 16, Prefill: 16},
+			Decoding: Decoding{Seqs: 32, CacheLen: 16, Prefill: 16},
 		})
 		for _, pass := range p.gen.passes {
 			dequantizes := slices.ContainsFunc(pass.prog.Steps, func(s Step) bool { return s.Cut == "dequantize" })
-			if dequantizes != (!gpu || pass.rows > 128) {
+			if dequantizes != (!gpu || pass.rows > 256) {
 				t.Errorf("GPU %v, %d rows: dequantizes is %v", gpu, pass.rows, dequantizes)
 			}
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/base/draft"
 )
 
@@ -16,6 +17,7 @@ type generationState struct {
 	chunks []chunk   // scratch
 	ready  bool      // only generation has run since prepareGeneration
 	drafts draftState
+	copies opPool[device.Copy] // between cache slots, before the next pass
 }
 
 func newGenerationState(p *Plan, isa string) generationState {

@@ -130,11 +130,47 @@ func (e *Engine) findImage(id int32) (g imageGrid, err error) {
 }
 
 // PrefetchImages calls the source's Prefetch, if there is a source. The engine does so itself for a
-// batch as it stages it, and for a prompt as it starts it.
+// batch as it stages it, and for its next prompts before each generation pass.
 func (e *Engine) PrefetchImages(ids []int32) {
 	if e.images.source != nil {
 		e.images.source.Prefetch(ids)
 	}
+}
+
+// announceImages prefetches the images that the sequences have yet to compute, and those of the next prompts.
+func (b *batcher) announceImages() {
+	const maxPrompts = 16 * imageid.Ahead // the replies of a group share their images
+	e := b.engine
+	if !e.Plan.hasImages() {
+		return
+	}
+	var ids []int32
+	seen := map[int32]bool{e.images.encoded: true}
+	add := func(tokens []int32) {
+		for image := range imageid.Runs(tokens, e.Plan.Model.Vocab) {
+			if g, err := e.findImage(image[0]); err == nil && !seen[g.first] { // placeRow reports any error
+				seen[g.first] = true
+				ids = append(ids, image...)
+			}
+		}
+	}
+	for _, s := range b.active {
+		if s.original == nil {
+			add(s.tokens[s.cached:])
+		}
+	}
+	var previous []int32
+	if b.newest != nil {
+		previous = b.newest.tokens
+	}
+	for _, prompt := range b.prompts[b.started:min(b.started+maxPrompts, len(b.prompts))] {
+		if len(seen) > 1+imageid.Ahead {
+			break
+		}
+		add(prompt[commonPrefix(previous, prompt):])
+		previous = prompt
+	}
+	e.PrefetchImages(ids)
 }
 
 // shiftAfter returns the sum of the shifts of the images that end within tokens.

@@ -209,7 +209,7 @@ func emitPlan(o Options, level detail) (*Plan, error) {
 	if o.Mesh.Size() > 1 {
 		p.Agree = p.program("agree", func(b *builder) { b.sumHostValues(p.agreed, "agreement") })
 	}
-	if o.sumsInBulk() {
+	if p.sumsInBulk() {
 		p.bulkSum = p.program("bulk sum", func(b *builder) { b.sumHostValues(p.bulk, "host values") })
 	}
 	if !(sketch && o.Train) { // it needs less memory than the update

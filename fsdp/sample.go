@@ -5,15 +5,34 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/base/parallel"
 )
 
-// Draw is a token that the device has sampled; see device.Sample.
+// Draw is a sampled token; see device.Sample.
 type Draw struct {
 	Token            int32   // −1 if the logits were not finite
 	LogProb, Entropy float32 // in nats
+	// ModelLogProb is the log-probability at temperature 1. The device gives it only with Options.GPU.
+	ModelLogProb float64
 }
 
-// Sample is Generate with sampling on the device, which needs Decoding.Sample. A temperature of 0 is greedy.
+// Sampling says how SampleFrom draws tokens.
+type Sampling struct {
+	Temperature float32 // 0 is greedy
+	TopP        float32 // 1 keeps all tokens; less needs Options.GPU
+	// Uniform returns the number in [0,1) that selects the token ahead positions after a prompt's next one.
+	// It may be called more than once for a token.
+	Uniform func(prompt, ahead int) float32
+	// OnHost, if set, replaces the other fields, and works with any plan. It draws a prompt's next token, and
+	// must not keep the logits. It is called for several prompts at once, but never during another callback.
+	OnHost func(prompt int, logits []float32) Draw
+}
+
+// samplesOnDevice reports whether the passes end with sampling. A sketch leaves it out where it can,
+// because sketches decide the batches of existing configurations.
+func (p *Plan) samplesOnDevice() bool { return p.Decoding.Sample || p.GPU && !p.sketch }
+
+// Sample is Generate with sampling on the device, which needs Decoding.Sample or Options.GPU. A temperature of 0 is greedy.
 //
 // uniform returns the number in [0,1) that selects a prompt's next token, and may be called more than
 // once for it. next receives that token, and returns false to end the sequence; a Token of −1 also ends it.
@@ -21,7 +40,8 @@ type Draw struct {
 func (e *Engine) Sample(
 	prompts [][]int32, temperature float32, uniform func(prompt int) float32, next func(prompt int, d Draw) (more bool), proceed func() bool,
 ) error {
-	return e.sample(prompts, temperature, nil, func(prompt, _ int) float32 { return uniform(prompt) }, next, proceed)
+	s := Sampling{Temperature: temperature, TopP: 1, Uniform: func(prompt, _ int) float32 { return uniform(prompt) }}
+	return e.sample(sourceOf(prompts), s, nil, next, proceed)
 }
 
 // SampleAhead is Sample with the drafts of Decoding.LogitRows. uniform returns the number for
@@ -29,36 +49,47 @@ func (e *Engine) Sample(
 func (e *Engine) SampleAhead(
 	prompts [][]int32, temperature float32, uniform func(prompt, ahead int) float32, next func(prompt int, d Draw) (more bool), proceed func() bool,
 ) error {
-	return e.sample(prompts, temperature, e.gen.drafts.drafter, uniform, next, proceed)
+	return e.SampleFrom(sourceOf(prompts), Sampling{Temperature: temperature, TopP: 1, Uniform: uniform}, next, proceed)
 }
 
-func (e *Engine) sample(
-	prompts [][]int32, temperature float32, drafts drafter, uniform func(prompt, ahead int) float32, next func(int, Draw) bool, proceed func() bool,
-) error {
-	if !e.Plan.Decoding.Sample {
-		return errors.New("fsdp: the plan has no Decoding.Sample")
+// SampleFrom is SampleAhead with any Sampling, and with a source of prompts as in GenerateFrom.
+func (e *Engine) SampleFrom(source func() [][]int32, s Sampling, next func(prompt int, d Draw) (more bool), proceed func() bool) error {
+	if s.OnHost != nil {
+		return e.sampleOnHost(source, s.OnHost, next, proceed)
 	}
-	if !(temperature >= 0) {
-		return fmt.Errorf("fsdp: the temperature is %v, want 0 or more", temperature)
-	}
+	return e.sample(source, s, e.gen.drafts.drafter, next, proceed)
+}
+
+func (e *Engine) sample(source func() [][]int32, s Sampling, drafts drafter, next func(int, Draw) bool, proceed func() bool) error {
 	gen := &e.Plan.gen
-	e.mail(gen.temperature).F32()[0] = temperature
+	switch {
+	case gen.draws.Absent():
+		return errors.New("fsdp: the plan has no Decoding.Sample")
+	case !(s.Temperature >= 0):
+		return fmt.Errorf("fsdp: the temperature is %v, want 0 or more", s.Temperature)
+	case s.Temperature > 0 && s.TopP < 1 && !e.Plan.GPU:
+		return errors.New("fsdp: top-p on the device needs Options.GPU; set Sampling.TopP to 1, or use Sampling.OnHost")
+	}
+	copy(e.mail(gen.sampler).F32(), []float32{s.Temperature, s.TopP})
 	numbers := e.mail(gen.uniform).F32()
-	return e.runBatches(sourceOf(prompts), drafts, proceed, func(b *batcher, pass int, chunks []chunk) error {
+	return e.runBatches(source, drafts, proceed, func(b *batcher, pass int, chunks []chunk) error {
 		for k, c := range chunks {
 			prompt := b.slots[c.slot].prompt
-			numbers[k] = uniform(prompt, 0)
+			numbers[k] = s.Uniform(prompt, 0)
 			for i := range c.drafts {
-				numbers[c.draftResult+i] = uniform(prompt, 1+i)
+				numbers[c.draftResult+i] = s.Uniform(prompt, 1+i)
 			}
 		}
 		if err := e.forward(pass, chunks); err != nil {
 			return err
 		}
-		token, logProb, entropy := splitDraws(e.mail(gen.passes[pass].result))
+		out := e.Plan.sampleOutputs(e.mail(gen.passes[pass].result))
 		var d Draw
 		load := func(result int) bool {
-			d = Draw{token.I32()[result], logProb.F32()[result], entropy.F32()[result]}
+			d = Draw{Token: out.Token.I32()[result], LogProb: out.LogProb.F32()[result], Entropy: out.Entropy.F32()[result]}
+			if e.Plan.GPU {
+				d.ModelLogProb = float64(out.ModelLogProb.F32()[result])
+			}
 			return d.Token >= 0
 		}
 		for k, c := range chunks {
@@ -68,27 +99,81 @@ func (e *Engine) sample(
 	})
 }
 
-// drawFields is the number of 32-bit fields of a Draw.
-const drawFields = 3
+// sampleOnHost draws the first token of all of a pass's sequences in parallel, and those after accepted drafts in turn.
+func (e *Engine) sampleOnHost(source func() [][]int32, draw func(int, []float32) Draw, next func(int, Draw) bool, proceed func() bool) error {
+	vocab, draws := e.Plan.Model.Vocab, make([]Draw, e.Plan.Decoding.Seqs)
+	return e.runBatches(source, e.gen.drafts.drafter, proceed, func(b *batcher, pass int, chunks []chunk) error {
+		logits, err := e.forwardLogits(pass, chunks)
+		if err != nil {
+			return err
+		}
+		drawRow := func(k int) { draws[k] = draw(b.slots[chunks[k].slot].prompt, logits[k*vocab:][:vocab]) }
+		parallel.For(e.dev.Info().Threads, len(chunks), func(k int) {
+			if b.needsToken(chunks[k]) {
+				drawRow(k)
+			}
+		})
+		for k := 0; k < len(chunks) && err == nil; k++ {
+			d := &draws[k]
+			load := func(result int) bool {
+				if result != k {
+					if err = e.downloadLogits(result, k); err != nil {
+						return false
+					}
+					drawRow(k)
+				}
+				return d.Token >= 0
+			}
+			b.consume(k, chunks[k], load, func(prompt int) (int32, bool) { return d.Token, next(prompt, *d) && d.Token >= 0 })
+		}
+		return err
+	})
+}
 
-// splitDraws returns the outputs of device.Sample, which share one tensor so that one copy downloads them.
-func splitDraws(draws device.Tensor) (token, logProb, entropy device.Tensor) {
-	n := draws.Len / drawFields
-	token, logProb, entropy = draws.Slice(0, n), draws.Slice(n, n), draws.Slice(2*n, n)
-	logProb.Type, entropy.Type = device.F32, device.F32
-	return token, logProb, entropy
+// needsToken reports whether c reaches the end of its sequence. Call it before advance.
+func (b *batcher) needsToken(c chunk) bool {
+	s := &b.slots[c.slot]
+	return s.original != nil || s.cached+len(c.tokens) == len(s.tokens)
+}
+
+// samplerFields returns the number of settings of device.Sample, and of its 32-bit results for each row.
+// Only GPUs have TopP and ModelLogProb.
+func (p *Plan) samplerFields() (settings, results int) {
+	if p.GPU {
+		return 2, 4
+	}
+	return 1, 3
+}
+
+// sampleOutputs returns an operation with only its outputs, which share one tensor so that one copy downloads them.
+func (p *Plan) sampleOutputs(draws device.Tensor) device.Sample {
+	_, results := p.samplerFields()
+	n := draws.Len / int64(results)
+	floats := draws
+	floats.Type = device.F32
+	op := device.Sample{Token: draws.Slice(0, n), LogProb: floats.Slice(n, n), Entropy: floats.Slice(2*n, n)}
+	if p.GPU {
+		op.ModelLogProb = floats.Slice(3*n, n)
+	}
+	return op
 }
 
 // sample emits the sampling of a pass's logits, and returns its draws.
 func (b *builder) sample(logits device.Tensor) device.Tensor {
-	gen, vocab := &b.plan.gen, b.plan.Model.Vocab
-	rows := int(logits.Len) / vocab
-	op := &device.Sample{
-		Logits: logits, Temperature: gen.temperature, Uniform: gen.uniform.Slice(0, int64(rows)),
-		Parts: b.Value("head.sample.parts", device.F32, device.SampleParts(rows, vocab)), Rows: rows, Vocab: vocab,
+	p, gen := b.plan, &b.plan.gen
+	rows := int(logits.Len) / p.Model.Vocab
+	_, results := p.samplerFields()
+	draws := gen.draws.Slice(0, int64(results*rows))
+	op := p.sampleOutputs(draws)
+	op.Logits = logits
+	op.Rows = rows
+	op.Vocab = p.Model.Vocab
+	op.Uniform = gen.uniform.Slice(0, int64(rows))
+	op.Parts = b.Value("head.sample.parts", device.F32, device.SampleParts(rows, op.Vocab))
+	op.Temperature = gen.sampler.Slice(0, 1)
+	if p.GPU {
+		op.TopP = gen.sampler.Slice(1, 1)
 	}
-	draws := gen.draws.Slice(0, int64(drawFields*rows))
-	op.Token, op.LogProb, op.Entropy = splitDraws(draws)
-	b.Emit("head.sample", op)
+	b.Emit("head.sample", &op)
 	return draws
 }

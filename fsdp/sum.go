@@ -5,10 +5,10 @@ import "github.com/gofsdp/gofsdp/device"
 // bulkSumLen is the number of values in one all-reduce of Plan.bulkSum.
 const bulkSumLen = 8192
 
-// sumsInBulk reports whether the plan has a second, larger all-reduce for Engine.Sum. Ranks that
-// train on their own samples exchange them with it, which would take thousands of runs of Plan.Agree.
-func (o *Options) sumsInBulk() bool {
-	return o.Train && o.VariableBatch && o.Decoding.Sample && o.Mesh.Size() > 1
+// sumsInBulk reports whether the plan has a second, larger all-reduce for Engine.Sum. Ranks exchange tables of
+// replies and losses with it, which would take thousands of runs of Plan.Agree. For sketches, see sketchesRollouts.
+func (p *Plan) sumsInBulk() bool {
+	return p.Mesh.Size() > 1 && (p.Eval || p.Decoding.Seqs > 0) && (!p.sketch || p.sketchesRollouts())
 }
 
 // sumsHostValues reports whether prog is one of the programs of Engine.Sum.

@@ -135,6 +135,7 @@ func (e *Engine) stage(t device.Tensor, pass func(staged, on device.Tensor, at i
 // move copies src to dst and waits for it.
 func (e *Engine) move(src, dst device.Tensor) error {
 	q := e.queues[Computing]
-	q.Launch(&device.Copy{Src: src, Dst: dst, N: int(src.Len)})
+	e.moved = device.Copy{Src: src, Dst: dst, N: int(src.Len)}
+	q.Launch(&e.moved)
 	return q.Sync()
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/answer"
+	"github.com/gofsdp/gofsdp/internal/training/speculation"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -165,6 +166,9 @@ func (r *inferenceRank) plan(o fsdp.Options, d train.Demand) (*fsdp.Plan, error)
 		}
 		r.printLine("%s: %v; predicted to take %s (hardware profile %s)", r.cfg.Model, c, predict.FormatSeconds(c.Seconds), r.Hardware.Name)
 		layout := r.WithDrafts(c.Plan).Options
+		if r.DraftsFit() != nil && speculation.Lacks(layout) {
+			r.printLine("note: %s", speculation.ShortageNote)
+		}
 		layout.Model, layout.Adapter = model.Config{}, nil // each rank has them
 		return layout, nil
 	})

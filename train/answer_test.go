@@ -29,7 +29,7 @@ func answerPrompts(t *testing.T, in Inference, batch int, prompts ...string) (re
 	if err := os.WriteFile(path, rows, 0o666); err != nil {
 		t.Fatal(err)
 	}
-	sample := Sample{Tokens: 3, Temperature: 1, TopP: 1}
+	sample := Sample{Tokens: 3, Temperature: 0.8, TopP: 0.95}
 	err = in.Answer(t.Context(), data.Settings{Path: []string{path}}, batch, sample, 1, nil, func(_ data.Question, r Reply) error {
 		replies = append(replies, r)
 		return nil

@@ -7,6 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/training/deal"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/optstep"
 )
 
@@ -37,8 +38,7 @@ type datasetSource struct {
 
 	tokenFLOPs, targetFLOPs float64 // the coefficients of Plan.ModelFLOPs, which allocates
 
-	nextSampler *data.Sampler // these two are for prefetchImages
-	nextPack    data.Pack
+	nextSampler *data.Sampler // for upcoming; nil without images
 
 	step              int
 	packs             []data.PackRef // of the step, over all ranks
@@ -67,8 +67,6 @@ func newDatasetSource(j *Job, loss packLoss) (d *datasetSource, err error) {
 	d.dealer = newDealer(j.Settings, j.Train, p)
 	if p.Images.MaxTokens > 0 { // the other call reports the error
 		d.nextSampler, _ = data.NewSampler(j.Train, j.Settings.stepSequences())
-		d.nextPack = data.NewPack(j.Train.Length())
-		d.nextPack.End = make([]int32, j.Train.Length()) // shared prefixes need it
 	}
 	d.buffer, err = newBatchOf(j.Train, p)
 	return d, err
@@ -101,6 +99,9 @@ func (d *datasetSource) prepare(_ context.Context, step int) (stepSize, error) {
 }
 
 func (d *datasetSource) microBatch(m int) (b fsdp.Batch) {
+	if d.nextSampler != nil {
+		imagefeed.Announce(d.job.Engine, d.upcoming(m))
+	}
 	if d.dealer != nil {
 		b = d.dealer.read(d.buffer, d.layout, m, d.packLoss)
 	} else {
@@ -108,7 +109,6 @@ func (d *datasetSource) microBatch(m int) (b fsdp.Batch) {
 		d.batch(packs)
 		b = d.buffer.read(d.job.Train, packs)
 	}
-	d.prefetchImages(b, m)
 	return b
 }
 

@@ -2,10 +2,13 @@ package train
 
 import (
 	"context"
+	"iter"
+	"math"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/packed"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/optstep"
 )
 
@@ -101,38 +104,13 @@ func (t *datasetTrainer) evaluate(ctx context.Context, _, n int, losses []float6
 	})
 }
 
-// prefetchImages announces the images of micro-batch m of the current step and of the one after
-// it, so that they are decoded while the device computes.
-func (d *datasetSource) prefetchImages(current fsdp.Batch, m int) {
-	e := d.job.Engine
-	if e.Plan.Images.MaxTokens == 0 {
-		return
-	}
-	e.PrefetchImages(current.IDs)
+// upcoming yields the token ids of micro-batch m of the current step, and of the later ones. It overwrites d.buffer.
+func (d *datasetSource) upcoming(m int) iter.Seq[[]int32] {
 	if d.dealer != nil {
-		for _, examples := range d.dealtAfter(m) {
-			d.dealer.source.Read(examples, d.nextPack)
-			e.PrefetchImages(d.nextPack.IDs)
-		}
-		return
+		return d.dealer.upcoming(d.buffer, d.layout, m, func(ahead int) []data.PackRef { return d.packsOf(d.nextSampler, d.step+ahead) })
 	}
-	var next []data.PackRef
-	if m+1 < d.microBatches {
-		next = share(e.Plan, d.packs, m+1)
-	}
-	if len(next) == 0 {
-		next = share(e.Plan, d.nextSampler.Step(d.step+1), 0)
-	}
-	for _, ref := range next {
-		d.job.Train.Read(ref.Epoch, ref.Pack, d.nextPack)
-		e.PrefetchImages(d.nextPack.IDs)
-	}
-}
-
-// dealtAfter returns the sequences of the micro-batch that follows micro-batch m, which may be the next step's first.
-func (d *datasetSource) dealtAfter(m int) []packed.Sequence {
-	if m+1 < d.dealer.grid.UsedMicroBatches(d.layout) {
-		return d.dealer.sequences(d.layout, m+1)
-	}
-	return d.dealer.sequences(d.dealer.arrange(d.packsOf(d.nextSampler, d.step+1)), 0)
+	return imagefeed.Batches(m, math.MaxInt, func(m int) []int32 {
+		packs := d.packsOf(d.nextSampler, d.step+m/d.microBatches)
+		return d.buffer.read(d.job.Train, share(d.job.Engine.Plan, packs, m%d.microBatches)).IDs
+	})
 }

@@ -2,12 +2,13 @@ package train
 
 import (
 	"context"
-	"slices"
+	"iter"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/packed"
 	"github.com/gofsdp/gofsdp/internal/training/deal"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
@@ -56,6 +57,29 @@ func (d *dealer) read(b batch, l deal.Layout, m int, loss packLoss) fsdp.Batch {
 	return b.Batch
 }
 
+// upcoming reads this rank's micro-batches into b, from micro-batch m of l on, and yields their token ids.
+// packsAfter returns the packs of the step that many after l's, or none at the end.
+func (d *dealer) upcoming(b batch, l deal.Layout, m int, packsAfter func(steps int) []data.PackRef) iter.Seq[[]int32] {
+	return func(yield func([]int32) bool) {
+		for steps := 1; ; steps++ {
+			for ; m < d.grid.UsedMicroBatches(l); m++ {
+				for seq, examples := range d.sequences(l, m) {
+					d.source.Read(examples, b.pack(seq))
+				}
+				if !yield(b.IDs) {
+					return
+				}
+			}
+			packs := packsAfter(steps)
+			if len(packs) == 0 {
+				return
+			}
+			l = d.arrange(packs)
+			m = 0
+		}
+	}
+}
+
 // forward runs the forward pass on the micro-batches of the first epoch's steps. After each it calls visit
 // with the number of packs that it completes. It is collective.
 func (d *dealer) forward(ctx context.Context, e *fsdp.Engine, set *data.Dataset, loss packLoss, visit func(packs int)) error {
@@ -63,13 +87,19 @@ func (d *dealer) forward(ctx context.Context, e *fsdp.Engine, set *data.Dataset,
 	if err != nil {
 		return err
 	}
-	for packs := range slices.Chunk(firstPacks(set, 0), d.stepSize) {
+	all := firstPacks(set, 0)
+	packsOf := func(step int) []data.PackRef {
+		return all[min(step*d.stepSize, len(all)):min((step+1)*d.stepSize, len(all))]
+	}
+	for step := 0; step*d.stepSize < len(all); step++ {
+		packs := packsOf(step)
 		layout := d.arrange(packs)
 		used := d.grid.UsedMicroBatches(layout)
 		for m := range used {
 			if err := decode.Canceled(ctx, e); err != nil {
 				return err
 			}
+			imagefeed.Announce(e, d.upcoming(b, layout, m, func(ahead int) []data.PackRef { return packsOf(step + ahead) }))
 			if err := e.Evaluate(d.read(b, layout, m, loss)); err != nil {
 				return err
 			}

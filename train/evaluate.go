@@ -7,6 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
@@ -114,10 +115,13 @@ func forward(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs []dat
 		return err
 	}
 	stride := e.Plan.Mesh.Size() * e.Plan.Seqs
-	for m := 0; m*stride < len(packs); m++ {
+	microBatches := (len(packs) + stride - 1) / stride
+	idsOf := func(m int) []int32 { return b.read(set, share(e.Plan, packs, m)).IDs }
+	for m := range microBatches {
 		if err := decode.Canceled(ctx, e); err != nil {
 			return err
 		}
+		imagefeed.Announce(e, imagefeed.Batches(m, microBatches, idsOf))
 		own := share(e.Plan, packs, m)
 		loss.batch(own)
 		if err := e.Evaluate(b.read(set, own)); err != nil {

@@ -86,6 +86,13 @@ func (p Place) planWithDrafts(o fsdp.Options) (*fsdp.Plan, error) {
 	return fsdp.NewPlan(o)
 }
 
+// noteMissingDrafts logs a note if drafts are on, but the final plan had no memory for them.
+func (p Place) noteMissingDrafts(plan *fsdp.Plan, log func(string, ...any)) {
+	if p.DraftsFit != nil && speculation.Lacks(plan.Options) {
+		log("note: %s", speculation.ShortageNote)
+	}
+}
+
 // widenPrefill returns plan with a GPU's wide prefill passes, or plan itself if they do not fit.
 // The stages of a pipeline differ in memory but must choose the same width, so the fullest decides.
 func (p Place) widenPrefill(plan *fsdp.Plan, info device.Info) (*fsdp.Plan, error) {

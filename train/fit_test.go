@@ -3,6 +3,7 @@ package train
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -67,5 +68,23 @@ func TestPipelineMemoryErrorNamesStageAndAllowedSettings(t *testing.T) {
 	err = gpu.Check(plan, device.Info{Memory: 1})
 	if err == nil || !strings.HasPrefix(err.Error(), "stage 1 of the pipeline needs") || strings.Contains(err.Error(), "offload_activations") {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestNoteWhenNoDraftsFit(t *testing.T) {
+	w := work(t)
+	w.Train.Sample = Sample{Prompts: []string{"the"}, Tokens: 4}
+	for name, fits := range map[string]func(*fsdp.Plan) bool{
+		"off":       nil,
+		"halved":    func(p *fsdp.Plan) bool { return p.Decoding.LogitRows <= 2 },
+		"no memory": func(*fsdp.Plan) bool { return false },
+	} {
+		var log strings.Builder
+		r, err := Check(t.Context(), w, Place{DraftsFit: fits}, device.Info{}, func(format string, args ...any) { fmt.Fprintf(&log, format, args...) })
+		noError(t, err)
+		noError(t, r.Close())
+		if strings.Contains(log.String(), "note: no drafts fit") != (name == "no memory") {
+			t.Errorf("%s: the log is %q", name, &log)
+		}
 	}
 }

@@ -107,6 +107,7 @@ func (p *Pass) loadAlone() error {
 	if err != nil {
 		return err
 	}
+	p.in.Place.noteMissingDrafts(plan, orDiscard(p.in.Log))
 	return p.Load(plan, fsdp.Comms{})
 }
 

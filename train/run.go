@@ -239,12 +239,16 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	}
 	r.checkGeneralPrompts(ctx, log)
 	objective.advise(r.Work, r.Data, r.Plan, r.weights != nil, log)
-	if plan, err := place.planWithDrafts(r.Plan.Options); plan != nil || err != nil {
-		r.Plan = cmp.Or(plan, r.Plan)
+	plan, err := place.planWithDrafts(r.Plan.Options)
+	if plan == nil && err == nil {
+		plan, err = place.widenPrefill(r.Plan, info)
+	}
+	if err != nil {
 		return r, err
 	}
-	r.Plan, err = place.widenPrefill(r.Plan, info)
-	return r, err
+	r.Plan = plan
+	place.noteMissingDrafts(plan, log)
+	return r, nil
 }
 
 // checkSteps checks a schedule whose length the text decides.

@@ -62,10 +62,10 @@ func (s *sampleSet) generateEpisodes(ctx context.Context, g decode.Generator, st
 	for k, i := range grpo.OwnIndexes(e.Plan, n, 1) {
 		prompts[i].IDs, replies[i] = slices.Clone(own[k].PromptIDs), decode.Reply{IDs: slices.Clone(own[k].IDs), Finish: own[k].Finish}
 	}
+	if err := cmp.Or(decode.Share(e, prompts), decode.Share(e, replies)); err != nil {
+		return nil, nil, err
+	}
 	for i := range n {
-		if err := cmp.Or(prompts[i].Broadcast(e), replies[i].Broadcast(e)); err != nil {
-			return nil, nil, err
-		}
 		s.heldOut[i].Prompt = validText(s.data.Tokenizer, prompts[i].IDs)
 	}
 	scores, err := s.grader.Score(ctx, e, step, n, 1, own)

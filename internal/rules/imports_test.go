@@ -119,7 +119,7 @@ var parts = map[string]part{
 	"train/internal/tokenrow": {nil, "it compares rows, and knows no files"},
 	"train/internal/probe":    {[]string{"internal/training/drift", "train/internal/decode", "data"}, "it measures drift, and knows no training"},
 	"train/internal/decode":   {[]string{"fsdp"}, "it generates token ids, and knows no text or training"},
-	"train/internal/task":     {[]string{"internal/training/openai", "internal/training/score", "train/internal/decode", "fsdp", "data", "record"}, "it scores answers, and knows no training"},
+	"train/internal/task":     {[]string{"internal/training/imagefeed", "internal/training/openai", "internal/training/score", "train/internal/decode", "fsdp", "data", "record"}, "it scores answers, and knows no training"},
 	"internal/remote/hub":     {[]string{"internal/base/hfcache", "internal/base/exit", "internal/base/progress"}, "it downloads files, and knows no model families"},
 
 	"cmd/gofsdp/internal/checkreport": {nil, "it collects and archives files, and knows neither GPUs nor Kubernetes"},
@@ -178,12 +178,13 @@ var parts = map[string]part{
 	"internal/training/score":        {[]string{"record", "internal/dataformat/chat", "internal/dataformat/boxes"}, "it compares texts, and knows no model"},
 	"internal/training/toolchat":     {[]string{"internal/training/score", "data"}, "it renders and parses the turns of an episode, and runs no tool or model"},
 	"internal/training/reward":       {[]string{"internal/training/score"}, "it scores completions, and knows no model or training"},
+	"internal/base/parallel":         {nil, "every part may import it"},
 	"internal/base/progress":         {nil, "any part may report progress"},
 	"internal/testutil/testtier":     {nil, "it marks long tests and seeds random ones in any part"},
 }
 
 // utilityParts depend on the standard library only, and every part may import them.
-var utilityParts = []string{"internal/base/packed", "internal/base/configkey", "internal/base/imageid", "internal/base/version", "internal/base/diskspace", "internal/base/nvdriver", "internal/base/rss", "internal/base/thirdparty", "internal/base/redact", "internal/base/hfcache", "internal/base/exit", "internal/base/progress", "internal/base/atomicfile", "internal/base/text", "internal/base/stats"}
+var utilityParts = []string{"internal/base/parallel", "internal/base/packed", "internal/base/configkey", "internal/base/imageid", "internal/base/version", "internal/base/diskspace", "internal/base/nvdriver", "internal/base/rss", "internal/base/thirdparty", "internal/base/redact", "internal/base/hfcache", "internal/base/exit", "internal/base/progress", "internal/base/atomicfile", "internal/base/text", "internal/base/stats"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what internal/run/backend has under its build tag.
 var testOnlyParts = []string{"internal/remote/store/s3test", "internal/testutil/testcluster", "internal/golden", "internal/optest", "internal/testutil/idlegpu", "internal/testutil/allocs", "internal/testutil/hubmodel", "internal/testutil/pairwise", "internal/rules", "internal/testutil/testtier", "cuda/sim"}

@@ -28,8 +28,8 @@ const (
 
 var errFileSize = fmt.Errorf("the image exceeds the limit of %d MiB; scale it down", maxFileBytes>>20)
 
-// decoding bounds the pixels that a process decodes at once. A pixel takes 5 to 20 bytes, by format.
-var decoding = semaphore.NewWeighted(maxPixels)
+// decoding bounds the pixels that a process decodes at once: eleven phone photos. A pixel takes 5 to 20 bytes, by format.
+var decoding = semaphore.NewWeighted(2 * maxPixels)
 
 // codec is a supported file format.
 type codec struct {

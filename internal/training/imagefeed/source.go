@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -12,8 +13,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/vision"
 )
 
-// maxAhead is the most images that are decoded before their use. One of 1,024 tokens takes 25 MB.
-const maxAhead = 4
+// cpuAhead replaces imageid.Ahead on CPUs, whose passes are slow and need the cores.
+const cpuAhead = 4
 
 // Table is the part of data.ImageTable that a Source reads.
 type Table interface {
@@ -21,21 +22,25 @@ type Table interface {
 	Patches(id int32, dst []float32) error
 }
 
-// Source is the fsdp.ImageSource of a table. It decodes announced images in the background, and
-// expects them to be used in that order. One goroutine at a time may use it.
+// Source is the fsdp.ImageSource of a table. It decodes the first announced images in the background.
+// One goroutine at a time may use it.
 type Source struct {
 	table    Table
 	vocab    int
 	tokenLen int // patch values per token
-	queue    []*job
+	ahead    int // the most images that are decoded before their use; one of 1,024 tokens takes 25 MB
+
+	queue    []int32        // the first id of an image for each expected use, in order
+	jobs     map[int32]*job // of the first distinct images of queue
+	decoding sync.WaitGroup // also counts the jobs that were dropped
 	free     [][]float32
-	guarded  bool  // see Guard
-	failure  error // the first while guarded
+
+	guarded bool  // see Guard
+	failure error // the first while guarded
 }
 
-// job is an announced image. done is nil until its decoding starts.
+// job is the decoding of an image.
 type job struct {
-	image   data.Image
 	done    chan struct{}
 	patches []float32
 	err     error
@@ -44,7 +49,11 @@ type job struct {
 // NewSource returns the source of a table for the engine of a plan.
 func NewSource(table Table, p *fsdp.Plan) *Source {
 	tower := vision.Tower{Vision: p.Images.Vision}
-	return &Source{table: table, vocab: p.Model.Vocab, tokenLen: tower.Patches(1) * tower.PatchLen()}
+	s := &Source{table: table, vocab: p.Model.Vocab, tokenLen: tower.Patches(1) * tower.PatchLen(), ahead: cpuAhead, jobs: map[int32]*job{}}
+	if p.GPU {
+		s.ahead = imageid.Ahead
+	}
+	return s
 }
 
 // Grid implements fsdp.ImageSource.
@@ -53,8 +62,10 @@ func (s *Source) Grid(id int32) (first int32, rows, columns int, ok bool) {
 	return m.FirstID, m.Rows, m.Columns, ok
 }
 
-// Prefetch implements fsdp.ImageSource.
+// Prefetch implements fsdp.ImageSource. The images replace the queue, unless they only repeat a part of it,
+// as when the engine announces a batch after Announce has.
 func (s *Source) Prefetch(ids []int32) {
+	var images []int32
 	for i := 0; i < len(ids); i++ {
 		if !imageid.Is(ids[i], s.vocab) {
 			continue
@@ -64,36 +75,56 @@ func (s *Source) Prefetch(ids []int32) {
 			continue
 		}
 		i += m.Tokens() - 1 - int(ids[i]-m.FirstID)
-		if s.index(m.FirstID) < 0 {
-			s.queue = append(s.queue, &job{image: m})
+		images = append(images, m.FirstID)
+	}
+	if len(images) >= len(s.queue) || slices.ContainsFunc(images, func(id int32) bool { return !slices.Contains(s.queue, id) }) {
+		s.queue = images
+		s.start()
+	}
+}
+
+// start decodes the first images of the queue, and drops the jobs of all others.
+func (s *Source) start() {
+	var next []int32
+	for _, id := range s.queue {
+		if len(next) < s.ahead && !slices.Contains(next, id) {
+			next = append(next, id)
 		}
 	}
-	s.start()
-}
-
-func (s *Source) index(first int32) int {
-	return slices.IndexFunc(s.queue, func(j *job) bool { return j.image.FirstID == first })
-}
-
-// start decodes the first images of the queue.
-func (s *Source) start() {
-	for _, j := range s.queue[:min(len(s.queue), maxAhead)] {
-		if j.done != nil {
+	for id, j := range s.jobs {
+		if slices.Contains(next, id) {
 			continue
 		}
-		if last := len(s.free) - 1; last >= 0 {
-			j.patches, s.free = s.free[last], s.free[:last]
+		delete(s.jobs, id)
+		select {
+		case <-j.done:
+			s.free = append(s.free, j.patches)
+		default:
 		}
-		n := j.image.Tokens() * s.tokenLen
-		j.patches, j.done = slices.Grow(j.patches[:0], n)[:n], make(chan struct{})
-		go func() {
-			defer close(j.done)
-			j.err = s.table.Patches(j.image.FirstID, j.patches)
-		}()
+	}
+	for _, id := range next {
+		if s.jobs[id] == nil {
+			s.jobs[id] = s.decode(id)
+		}
 	}
 }
 
-// Patches implements fsdp.ImageSource. It drops the images that were announced before this one.
+func (s *Source) decode(id int32) *job {
+	j := &job{done: make(chan struct{})}
+	if last := len(s.free) - 1; last >= 0 {
+		j.patches, s.free = s.free[last], s.free[:last]
+	}
+	image, _ := s.table.Find(id)
+	n := image.Tokens() * s.tokenLen
+	s.decoding.Go(func() {
+		defer close(j.done)
+		j.patches = slices.Grow(j.patches[:0], n)[:n]
+		j.err = s.table.Patches(id, j.patches)
+	})
+	return j
+}
+
+// Patches implements fsdp.ImageSource. It takes one use of the image from the queue.
 func (s *Source) Patches(id int32, dst []float32) error {
 	err := s.patches(id, dst)
 	if err == nil || !s.guarded {
@@ -131,35 +162,25 @@ func Guard[T any](s *Source, e *fsdp.Engine, evaluate func() (T, error)) (none T
 
 func (s *Source) patches(id int32, dst []float32) error {
 	m, _ := s.table.Find(id)
-	i := s.index(m.FirstID)
-	if i < 0 {
+	defer s.start()
+	if i := slices.Index(s.queue, m.FirstID); i >= 0 {
+		s.queue = slices.Delete(s.queue, i, i+1)
+	}
+	j := s.jobs[m.FirstID]
+	if j == nil {
 		return s.table.Patches(id, dst)
 	}
-	s.drop(i)
-	s.start()
-	j := s.queue[0]
 	<-j.done
 	copy(dst, j.patches)
-	s.drop(1)
-	s.start()
 	return j.err
-}
-
-// drop removes the first n images of the queue, and waits for those that are being decoded.
-func (s *Source) drop(n int) {
-	for _, j := range s.queue[:n] {
-		if j.done != nil {
-			<-j.done
-			s.free = append(s.free, j.patches)
-		}
-	}
-	s.queue = slices.Delete(s.queue, 0, n)
 }
 
 // Close waits for the decoding in the background, and frees its memory. s may be nil.
 func (s *Source) Close() {
 	if s != nil {
-		s.drop(len(s.queue))
+		s.decoding.Wait()
+		clear(s.jobs)
+		s.queue = nil
 		s.free = nil
 	}
 }

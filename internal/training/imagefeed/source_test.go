@@ -42,7 +42,7 @@ func (f *fakeTable) Patches(id int32, dst []float32) error {
 func TestSourceDecodesAheadWithinBounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := &fakeTable{}
-		s := &Source{table: table, vocab: vocab, tokenLen: 3}
+		s := &Source{table: table, vocab: vocab, tokenLen: 3, ahead: 4, jobs: map[int32]*job{}}
 		defer s.Close()
 		expect := func(images ...int) {
 			t.Helper()
@@ -66,19 +66,26 @@ func TestSourceDecodesAheadWithinBounds(t *testing.T) {
 			}
 			return err
 		}
-		var ids []int32
-		for _, image := range []int{0, 1, 0, 2, 3, 4, 5, 6, 7, 9} {
-			ids = append(ids, 5, firstID(image), firstID(image)+1)
+		announce := func(images ...int) {
+			var ids []int32
+			for _, image := range images {
+				ids = append(ids, 5, firstID(image), firstID(image)+1)
+			}
+			s.Prefetch(ids)
 		}
-		s.Prefetch(ids)
-		s.Prefetch(ids)
+		announce(0, 1, 0, 2, 3, 4, 5, 6)
+		announce(0) // as the engine does
 		expect(0, 1, 2, 3)
 		err := use(0)
-		expect(4)
+		expect() // it stays for its second use
+		err = errors.Join(err, use(1), use(0))
+		expect(4, 5)
 		err = errors.Join(err, use(20)) // it was not announced
 		expect(20)
-		err = errors.Join(err, use(6)) // 5 is skipped
-		expect(6, 7, 9)
+		err = errors.Join(err, use(4), use(2)) // another order drops nothing
+		expect(6)
+		announce(7, 9, 6, 10, 11) // another loop begins
+		expect(7, 9, 10)
 		if err != nil {
 			t.Error(err)
 		}

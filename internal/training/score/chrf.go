@@ -3,8 +3,10 @@ package score
 import (
 	"slices"
 	"strings"
+	"sync"
 	"unicode"
 
+	"github.com/gofsdp/gofsdp/internal/base/parallel"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -135,18 +137,25 @@ func CompareTexts(want, got []string) (_ *record.TextScore, influence []float64)
 	}
 	var total, mismatched chrfCounts
 	counts := make([]chrfCounts, len(want))
-	for n, i := range scored {
+	var mu sync.Mutex // the totals are integers, so their order does not matter
+	addTo := func(sum *chrfCounts, c chrfCounts) {
+		mu.Lock()
+		defer mu.Unlock()
+		*sum = sum.add(1, c)
+	}
+	parallel.For(0, len(scored), func(n int) {
+		i := scored[n]
 		reference := newNgrams(want[i])
 		counts[i] = newChrfCounts(reference, newNgrams(got[i]))
-		total = total.add(1, counts[i])
+		addTo(&total, counts[i])
 		distant := replies[(n+len(replies)/2)%len(replies)] // neighboring rows often share a topic
-		mismatched = mismatched.add(1, newChrfCounts(reference, newNgrams(distant)))
-		for k, c := range constants {
-			if c.row != i {
-				constants[k].total = c.total.add(1, newChrfCounts(reference, c.ngrams))
+		addTo(&mismatched, newChrfCounts(reference, newNgrams(distant)))
+		for k := range constants {
+			if c := &constants[k]; c.row != i {
+				addTo(&c.total, newChrfCounts(reference, c.ngrams))
 			}
 		}
-	}
+	})
 	s := &record.TextScore{Examples: len(scored), ChrF: total.score(), Mismatched: mismatched.score()}
 	for _, c := range constants {
 		s.Baseline = max(s.Baseline, c.total.score())

@@ -36,3 +36,12 @@ func Fit(o fsdp.Options, build func(fsdp.Options) (*fsdp.Plan, error), fits func
 	}
 	return nil
 }
+
+// ShortageNote is for a run that wants drafts, but for which Lacks holds.
+const ShortageNote = "no drafts fit in memory beside a full batch of replies, so speculative decoding gains little or nothing; " +
+	"shorter replies or fewer at once would leave memory for them"
+
+// Lacks reports whether the options that a run got after Fit have no rows for drafts beside a full batch, although some would suit them.
+func Lacks(o fsdp.Options) bool {
+	return o.Decoding.LogitRows <= o.Decoding.Seqs && LogitRows(o) > o.Decoding.Seqs
+}

@@ -6,9 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 
-	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
@@ -27,7 +25,7 @@ type Reply struct {
 	IDs    []int32 // with the stop token, if there is one
 	Finish string  // empty until the reply has ended
 	// For each of IDs, its log-probability and the entropy of its distribution, in nats, at the
-	// sampler's temperature (1 if greedy). Only Run sets them, and only if it samples on the device.
+	// sampler's temperature (1 if greedy). They need Decoding.Sample, and sampling on the device.
 	LogProbs, Entropies []float32
 	// LogProb is the sum over the sampled IDs at temperature 1, whatever the sampler. It needs Generator.SumLogProb.
 	LogProb float64
@@ -151,40 +149,24 @@ func (g *Generator) generate(requests []Request, replies []Reply, indexes []int,
 		g.Engine.SetTurns(engineTurns{g, requests, replies, indexes, end})
 		defer g.Engine.SetTurns(nil)
 	}
-	if !g.samplesOnDevice() {
+	if g.Choose != nil {
 		return g.Engine.Generate(prompts, func(k int, logits []float32) (int32, bool) {
 			i := indexes[k]
 			defer report(i)
 			return g.Next(i, requests[i], &replies[i], logits)
 		}, proceed)
 	}
-	uniform := func(k, ahead int) float32 {
-		q, r := requests[indexes[k]], replies[indexes[k]]
-		return float32(device.Random(q.Seed, 0, q.FirstDraw+uint64(len(r.IDs)+ahead)+1)>>40) / (1 << 24)
+	source := func() [][]int32 {
+		all := prompts
+		prompts = nil
+		return all
 	}
-	return g.Engine.SampleAhead(prompts, float32(g.Sampler.Temperature), uniform, func(k int, d fsdp.Draw) bool {
-		i, r := indexes[k], &replies[indexes[k]]
+	sampling := g.sampling(func(k int) (Request, int) { return requests[indexes[k]], len(replies[indexes[k]].IDs) })
+	return g.Engine.SampleFrom(source, sampling, func(k int, d fsdp.Draw) bool {
+		i := indexes[k]
 		defer report(i)
-		if d.Token < 0 {
-			r.Finish = NotFinite
-			return false
-		}
-		r.LogProbs, r.Entropies = append(r.LogProbs, d.LogProb), append(r.Entropies, d.Entropy)
-		if g.SumLogProb {
-			r.LogProb += float64(d.LogProb)
-		}
-		return g.appendToken(i, requests[i], r, d.Token)
+		return g.appendDraw(i, requests[i], &replies[i], d)
 	}, proceed)
-}
-
-// samplesOnDevice reports whether Run can leave the logits on the device, which has no top-p, and gives
-// log-probabilities only at the sampler's temperature.
-func (g *Generator) samplesOnDevice() bool {
-	if g.Choose != nil || !g.Engine.Plan.Decoding.Sample {
-		return false
-	}
-	needsHost := g.Sampler.TopP < 1 || g.SumLogProb && g.Sampler.Temperature != 1
-	return g.Sampler.Temperature <= 0 || !needsHost
 }
 
 // Next draws a token from logits and appends it to r, the reply to request number i. It returns
@@ -233,53 +215,6 @@ func (g *Generator) limitReached(q Request, n int) string {
 		return Context
 	}
 	return ""
-}
-
-// Ranks take turns at runs of requests. Long runs keep the common prefixes of sorted prompts
-// on one rank, and many runs balance the work.
-const (
-	runsPerRank = 8
-	maxRun      = 64
-)
-
-// RunSharded is Run for requests that are identical on all ranks. Each rank answers a share of
-// them, and receives all replies. Proceed sees those of other ranks as finished and empty.
-func (g Generator) RunSharded(ctx context.Context, requests []Request) ([]Reply, error) {
-	e, own := g.Engine, make([]Request, len(requests))
-	run := min(max(len(requests)/(runsPerRank*e.Plan.Mesh.Size()), 1), maxRun)
-	isOwn := func(i int) bool { return i/run%e.Plan.Mesh.Size() == e.Plan.Rank }
-	for i, q := range requests {
-		if isOwn(i) {
-			own[i] = q
-		}
-	}
-	replies, err := g.Run(ctx, own)
-	for i := 0; err == nil && i < len(replies); i++ {
-		progress.Tick(ctx)
-		if !isOwn(i) {
-			replies[i] = Reply{}
-		}
-		err = replies[i].Broadcast(e)
-	}
-	return replies, err
-}
-
-// Broadcast copies r's IDs, Finish and LogProb from the one rank on which r is not zero to all others.
-func (r *Reply) Broadcast(e *fsdp.Engine) error {
-	header := []float64{float64(len(r.IDs)), float64(slices.Index(finishCodes, r.Finish)), r.LogProb}
-	if err := e.Sum(header); err != nil {
-		return err
-	}
-	ids := make([]float64, int(header[0]))
-	for i, id := range r.IDs {
-		ids[i] = float64(id)
-	}
-	err := e.Sum(ids)
-	*r = Reply{IDs: r.IDs[:0], Finish: finishCodes[int(header[1])], LogProb: header[2]}
-	for _, id := range ids {
-		r.IDs = append(r.IDs, int32(id))
-	}
-	return err
 }
 
 // Canceled returns a context error on all ranks if ctx has ended on any. It is collective.

@@ -18,6 +18,10 @@ const (
 
 // testGenerator returns a generator on a random model. With corrupt, the last token's embedding is NaN.
 func testGenerator(t *testing.T, s Sampler, seqs int, onDevice, corrupt bool) Generator {
+	return generatorFor(t, s, fsdp.Options{Decoding: fsdp.Decoding{Seqs: seqs, CacheLen: 16, Prefill: 2, Sample: onDevice}}, corrupt)
+}
+
+func generatorFor(t *testing.T, s Sampler, o fsdp.Options, corrupt bool) Generator {
 	t.Helper()
 	must := func(err error) {
 		t.Helper()
@@ -29,13 +33,11 @@ func testGenerator(t *testing.T, s Sampler, seqs int, onDevice, corrupt bool) Ge
 		Family: "llama", Vocab: testVocab, Hidden: 8, Layers: 1, Heads: 1, KVHeads: 1, HeadSize: 8, MLP: 8,
 		MaxPositions: 16, NormEps: 1e-6, RopeTheta: 10000, InitStd: 0.2,
 	}
-	plan, err := fsdp.NewPlan(fsdp.Options{
-		Model:    cfg,
-		Type:     device.F32,
-		Decoding: fsdp.Decoding{Seqs: seqs, CacheLen: 16, Prefill: 2, Sample: onDevice},
-	})
+	o.Model = cfg
+	o.Type = device.F32
+	plan, err := fsdp.NewPlan(o)
 	must(err)
-	dev := device.NewReference()
+	dev := fourThreads{device.NewReference()}
 	t.Cleanup(func() { must(dev.Close()) })
 	e, err := fsdp.NewEngine(plan, dev, fsdp.Comms{})
 	must(err)
@@ -52,6 +54,11 @@ func testGenerator(t *testing.T, s Sampler, seqs int, onDevice, corrupt bool) Ge
 	must(e.Refresh())
 	return Generator{Engine: e, Sampler: s, IsStop: func(id int32) bool { return id == stopToken }}
 }
+
+// fourThreads makes the host draw in parallel.
+type fourThreads struct{ device.Device }
+
+func (fourThreads) Info() device.Info { return device.Info{Kind: "cpu", Threads: 4} }
 
 // runGroup returns n replies to one prompt.
 func runGroup(t *testing.T, g Generator, n, maxTokens int) []Reply {
@@ -116,6 +123,29 @@ func TestDeviceSamplingReportsNonFiniteLogits(t *testing.T) {
 	for i, r := range replies {
 		if isBad := i < 2; (r.Finish == NotFinite) != isBad || (len(r.IDs) == 0) != isBad {
 			t.Errorf("reply %d is %+v", i, r)
+		}
+	}
+}
+
+func TestBatchedDrawsMatchSerialOnes(t *testing.T) {
+	same := func(a, b Reply) bool { return slices.Equal(a.IDs, b.IDs) && math.Abs(a.LogProb-b.LogProb) < 1e-4 }
+	for _, s := range []Sampler{{}, {Temperature: 0.7, TopP: 0.9}, {Temperature: math.Inf(1), TopP: 0.4}, {Temperature: 1.3, TopP: 1}} {
+		serial := testGenerator(t, s, 1, false, false)
+		serial.SumLogProb = true
+		serial.Choose = func(q Request, r *Reply, logits []float32) int32 {
+			id, _ := s.draw(logits, q.Seed, uint64(len(r.IDs)))
+			return id
+		}
+		want := runGroup(t, serial, 30, 12)
+		for _, gpu := range []bool{false, s.TopP < 1} { // without top-p, a GPU maps random numbers to other tokens
+			g := generatorFor(t, s, fsdp.Options{GPU: gpu, Decoding: fsdp.Decoding{Seqs: 5, CacheLen: 16, Prefill: 4, LogitRows: 20}}, false)
+			g.SumLogProb = true
+			if got := runGroup(t, g, 30, 12); !slices.EqualFunc(got, want, same) {
+				t.Errorf("temperature %v, GPU %t: got %v, want %v", s.Temperature, gpu, got, want)
+			}
+			if _, accepted := g.Engine.Drafts(); gpu && s.Temperature > 0 && accepted == 0 {
+				t.Errorf("temperature %v: no draft was accepted", s.Temperature)
+			}
 		}
 	}
 }

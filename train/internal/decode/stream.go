@@ -4,12 +4,13 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 )
 
 // Stream is Run for more requests than memory holds. source returns the next ones, which must have a
 // positive MaxTokens, and none at the end. They are numbered consecutively, and only OnFinish receives
-// their replies. Stream samples on the host, and ignores Turns and Proceed. It calls poll before each
+// their replies. Stream ignores Turns, Choose and Proceed. It calls poll before each
 // forward pass and at the end, and returns its error.
 func (g Generator) Stream(ctx context.Context, source func() []Request, poll func() error) error {
 	type sequence struct {
@@ -26,17 +27,18 @@ func (g Generator) Stream(ctx context.Context, source func() []Request, poll fun
 		}
 		return list
 	}
-	next := func(i int, logits []float32) (int32, bool) {
+	next := func(i int, d fsdp.Draw) bool {
 		s := unfinished[i]
-		id, more := g.Next(i, s.request, &s.reply, logits)
+		more := g.appendDraw(i, s.request, &s.reply, d)
 		if !more {
 			delete(unfinished, i)
 			g.OnFinish(i, &s.reply)
 		}
-		return id, more
+		return more
 	}
+	sampling := g.sampling(func(i int) (Request, int) { return unfinished[i].request, len(unfinished[i].reply.IDs) })
 	var failure error
-	err := g.Engine.GenerateFrom(prompts, next, func() bool {
+	err := g.Engine.SampleFrom(prompts, sampling, next, func() bool {
 		progress.Tick(ctx)
 		failure = poll()
 		if failure == nil {

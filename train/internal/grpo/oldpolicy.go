@@ -25,8 +25,9 @@ func (t *Trainer) recomputeLogProbs(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		for _, m := range batches {
+		for i, m := range batches {
 			progress.Tick(ctx)
+			announceImages(e, batches[i:])
 			if err := e.EvaluateAtTemperature(m.Batch); err != nil {
 				return fmt.Errorf("computing the old log-probabilities: %w", err)
 			}

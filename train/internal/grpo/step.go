@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/optstep"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/rollout"
@@ -128,8 +129,14 @@ func (t *Trainer) pack(own []rollout.Group, atLeast int) ([]rollout.MicroBatch, 
 
 // MicroBatch returns this rank's micro-batch m of the step, to which WeighRows and Add then apply.
 func (t *Trainer) MicroBatch(m int) fsdp.Batch {
+	announceImages(t.Generator.Engine, t.step.batches[m:])
 	t.step.current = t.step.batches[m]
 	return t.step.current.Batch
+}
+
+// announceImages precedes the pass on the first of these batches.
+func announceImages(e *fsdp.Engine, batches []rollout.MicroBatch) {
+	imagefeed.Announce(e, imagefeed.Batches(0, len(batches), func(i int) []int32 { return batches[i].Batch.IDs }))
 }
 
 // WeighRows is for fsdp.Engine.SetRowWeights.

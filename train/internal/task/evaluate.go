@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/parallel"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/record"
@@ -45,7 +46,11 @@ func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, advise bool, log fu
 	}
 	var o *Outcome
 	if t.MultipleChoice() {
-		o = t.compare(t.choose(ctx, g))
+		replies := t.choose(ctx, g)
+		if g.err != nil {
+			return nil, g.err
+		}
+		o = t.compare(replies)
 	} else {
 		o = t.compare(t.generate(ctx, g, t.examples, t.format))
 	}
@@ -76,7 +81,8 @@ func (t *Task) withoutTemplateTokens(x example) string {
 func (t *Task) compare(replies []reply) *Outcome {
 	o := &Outcome{correct: make([]bool, len(replies)), replies: replies, answers: slices.Clone(replies)}
 	want, got := make([]score.Answer, len(replies)), make([]score.Answer, len(replies))
-	for i, x := range t.examples {
+	parallel.For(0, len(replies), func(i int) {
+		x := t.examples[i]
 		want[i] = x.want
 		got[i] = score.Verbatim(replies[i].text)
 		if !t.MultipleChoice() {
@@ -86,13 +92,13 @@ func (t *Task) compare(replies []reply) *Outcome {
 			o.answers[i].text = replyFormat{}.answer(replies[i].text) // chrF reads beyond the first line
 			got[i] = parseAnswer(o.answers[i].text)
 		}
-	}
+	})
 	t.summarize(o, want, got)
 	return o
 }
 
-// group exchanges small values between ranks with the engine's scalar all-reduce,
-// whose cost is negligible beside a forward pass. The first error sticks, and
+// group exchanges small values between ranks with the engine's scalar all-reduce.
+// Each is a round trip, so results by row go into one Sum instead. The first error sticks, and
 // later exchanges return zero.
 type group struct {
 	*fsdp.Engine

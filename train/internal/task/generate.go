@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/internal/base/parallel"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
@@ -32,10 +33,10 @@ func (t *Task) generate(ctx context.Context, g *group, examples []example, f rep
 		},
 	}.RunSharded(ctx, requests)
 	g.fail(err)
-	for k, i := range order {
-		replies[i] = t.splitReply(f, limit, examples[i], generated[k])
-		g.fail(generated[k].Err())
+	for _, r := range generated {
+		g.fail(r.Err())
 	}
+	parallel.For(0, len(order), func(k int) { replies[order[k]] = t.splitReply(f, limit, examples[order[k]], generated[k]) })
 	return replies
 }
 

@@ -2,6 +2,7 @@ package task
 
 import (
 	"context"
+	"iter"
 	"math"
 	"slices"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/rowtree"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
@@ -115,12 +117,13 @@ func (t *Task) choiceLosses(ctx context.Context, g *group) [][]float64 {
 			maxDepth = rowtree.MaxDepth
 		}
 	}
-	sequences, done := t.pack(seqLen, maxDepth), 0
-	losses := make([][]float64, len(t.examples))
-	for i, x := range t.examples {
-		losses[i] = make([]float64, len(x.choices))
+	var own [][][]candidate // by pass: this rank's sequences
+	for round := range slices.Chunk(t.pack(seqLen, maxDepth), g.Plan.Mesh.Size()*seqs) {
+		first := min(g.Plan.Rank*seqs, len(round))
+		own = append(own, round[first:min(first+seqs, len(round))])
 	}
-	for round := range slices.Chunk(sequences, g.Plan.Mesh.Size()*seqs) {
+	table, losses := t.newLossTable()
+	for pass, sequences := range own {
 		progress.Tick(ctx)
 		if g.err == nil {
 			g.err = decode.Canceled(ctx, g.Engine)
@@ -128,7 +131,7 @@ func (t *Task) choiceLosses(ctx context.Context, g *group) [][]float64 {
 		if g.err != nil {
 			break
 		}
-		g.logProgress(done, len(sequences))
+		g.logProgress(pass, len(own))
 		for s := range seqs {
 			part := func(all []int32) []int32 { return all[s*seqLen : (s+1)*seqLen] }
 			p := data.Pack{IDs: part(batch.IDs), Targets: part(batch.Targets), Start: part(batch.Start), Pos: part(batch.Pos)}
@@ -136,24 +139,50 @@ func (t *Task) choiceLosses(ctx context.Context, g *group) [][]float64 {
 				p.End = part(batch.End)
 			}
 			p.Pad(0, 0)
-			if k := g.Plan.Rank*seqs + s; k < len(round) {
-				write(p, round[k])
+			if s < len(sequences) {
+				write(p, sequences[s])
 			}
 		}
+		imagefeed.Announce(g.Engine, promptsOf(own[pass:]))
 		g.fail(g.Evaluate(fsdp.Batch(batch)))
-		for k, sequence := range round {
+		for s, sequence := range sequences {
 			for _, c := range sequence {
-				var loss float64
-				for _, l := range g.Losses()[k%seqs*seqLen+c.offset:][:c.length()] {
-					loss += float64(l)
+				for _, l := range g.Losses()[s*seqLen+c.offset:][:c.length()] {
+					losses[c.example][c.index] += float64(l)
 				}
-				if loss = g.broadcast(k/seqs, loss); math.IsNaN(loss) || math.IsInf(loss, 0) {
-					g.fail(decode.ErrNotFinite)
-				}
-				losses[c.example][c.index] = loss
 			}
 		}
-		done += len(round)
+	}
+	if g.err == nil {
+		g.err = g.Sum(table) // exact, since one rank has each choice
+	}
+	if slices.ContainsFunc(table, func(loss float64) bool { return math.IsNaN(loss) || math.IsInf(loss, 0) }) {
+		g.fail(decode.ErrNotFinite)
 	}
 	return losses
+}
+
+// newLossTable returns a zero for each choice of all examples, and the same values by example.
+func (t *Task) newLossTable() (table []float64, byExample [][]float64) {
+	n := 0
+	for _, x := range t.examples {
+		n += len(x.choices)
+	}
+	table = make([]float64, n)
+	rest := table
+	for _, x := range t.examples {
+		byExample = append(byExample, rest[:len(x.choices)])
+		rest = rest[len(x.choices):]
+	}
+	return table, byExample
+}
+
+// promptsOf yields the prompt tokens that each pass computes.
+func promptsOf(passes [][][]candidate) iter.Seq[[]int32] {
+	return imagefeed.Batches(0, len(passes), func(pass int) (ids []int32) {
+		for _, c := range slices.Concat(passes[pass]...) {
+			ids = append(ids, c.prompt[c.shared:]...)
+		}
+		return ids
+	})
 }
