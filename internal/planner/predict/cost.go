@@ -1,6 +1,8 @@
 package predict
 
 import (
+	"math"
+
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -41,7 +43,8 @@ type costModel struct {
 	meanSizeOnly bool
 	// separateLinks lets traffic between nodes bypass the link within a node, as with GPUDirect RDMA.
 	separateLinks bool
-	throttled     bool // the GPU runs at slowClock
+	throttled     bool // generation also runs at trainingClock
+	generates     bool // the program is a generation pass
 }
 
 func (m *costModel) gpu() bool { return m.hw.Device == hardware.CUDA }
@@ -133,6 +136,12 @@ func (m *costModel) kernelSeconds(op device.Op) float64 {
 	arithmetic, memory := float64(work.FLOPs)/rate.Value, float64(work.Bytes)/m.hw.MemoryBandwidth.Value
 	if _, ok := op.(*device.AttentionDecode); ok {
 		arithmetic, memory = arithmetic*m.cacheShare(), memory*m.cacheShare()
+	}
+	switch op.(type) {
+	case *device.MatMul, *device.GroupedMatMul:
+		if m.gpu() && m.generates { // with a few hundred rows, a GEMM reaches neither limit
+			return math.Hypot(arithmetic, memory) * m.skinnyFactor(op)
+		}
 	}
 	if m.gpu() {
 		return max(arithmetic, memory, m.deltaRuleSeconds(op), m.f32AttentionSeconds(op, work.FLOPs)) * m.skinnyFactor(op)

@@ -46,10 +46,11 @@ func BenchmarkDraftsOnRecordedReplies(b *testing.B) {
 		model    string
 		strategy fsdp.Strategy
 		slots    int
-	}{{"qwen3.5-9b", fsdp.NoShard, 39}, {"qwen3.5-27b", fsdp.Pipeline, 38}} {
+		base     string
+	}{{"qwen3.5-9b", fsdp.NoShard, 39, "bf16"}, {"qwen3.5-27b", fsdp.Pipeline, 38, "bf16"}, {"qwen3.5-27b", fsdp.Pipeline, 46, "nf4"}} {
 		shape, _ := model.Builtin(job.model)
 		o := fsdp.Options{
-			Model: shape, Type: device.BF16, GPU: true, Adapter: adapterFor(shape, false), Mesh: fsdp.Mesh{Within: rolloutRanks},
+			Model: shape, Type: device.BF16, GPU: true, Adapter: adapterFor(shape, job.base == "nf4"), Mesh: fsdp.Mesh{Within: rolloutRanks},
 			Strategy: job.strategy, SpreadBlocks: job.strategy == fsdp.Pipeline,
 			Decoding: fsdp.Decoding{Seqs: job.slots, CacheLen: promptLimit + replyLimit, Prefill: 8, Sample: true}.ForGPU(),
 		}
@@ -57,7 +58,7 @@ func BenchmarkDraftsOnRecordedReplies(b *testing.B) {
 		o.Decoding.LogitRows = speculation.LogitRows(o)
 		drafting := planAllPasses(b, o)
 		for _, name := range []string{"rl", "sft"} {
-			b.Run(job.model+"/"+name, func(b *testing.B) {
+			b.Run(job.model+"/"+job.base+"/"+name, func(b *testing.B) {
 				replies := readRecordedReplies(b, tok, filepath.Join(cache, "rollouts", name+"_raw.jsonl"))
 				for b.Loop() {
 					without, with := priceRollout(b, plain, replies), priceRollout(b, drafting, replies)
@@ -137,13 +138,12 @@ func (r *passRecorder) Run(op device.Op) error {
 // replay generates replies on a small hybrid model with the mesh and decoding of o.
 func (r *passRecorder) replay(b *testing.B, o fsdp.Options, comm collective.Comm, replies []recordedReply) error {
 	o.Strategy = fsdp.NoShard
-	o.Adapter = nil
-	o.FrozenWeights = true
 	o.Model.Layers = 2
 	o.Model.Vocab = 8
-	o.Model.Hidden = 8
-	o.Model.MLP = 8
-	o.Model.DeltaNet = model.DeltaNet{Pattern: "DA", KeyHeads: 1, ValueHeads: 1, KeySize: 4, ValueSize: 4}
+	o.Model.Hidden = 64
+	o.Model.MLP = 64
+	o.Model.DeltaNet = model.DeltaNet{Pattern: "DA", KeyHeads: 1, ValueHeads: 1, KeySize: 4, ValueSize: 64}
+	o.Adapter = adapterFor(o.Model, o.Adapter.NF4) // the batcher prices NF4 differently
 	plan, err := fsdp.NewPlan(o)
 	if err != nil {
 		return err

@@ -8,14 +8,14 @@ import (
 
 // This file prices the CUDA kernels that have too few thread blocks to reach the roofline.
 
-// assumedClock is a GPU's clock under load, in Hz.
-const assumedClock = 1.5e9
+// The assumed clocks of a GPU, in Hz. Under the GEMMs of training, its power limit holds an L4 at 0.9 to 1.15 GHz.
+const trainingClock, generationClock = 1.1e9, 1.5e9
 
 func (m *costModel) clock() float64 {
-	if m.throttled {
-		return slowClock
+	if !m.throttled && (m.generates || m.workload.LegacyClock) {
+		return generationClock
 	}
-	return assumedClock
+	return trainingClock
 }
 
 // f32AttentionSeconds prices attention in f32, whose kernels give each query a warp. It is 0 for other

@@ -9,7 +9,7 @@ import (
 )
 
 // The reference is an estimate from the kernels' assembly and memory traffic, for 32 heads and
-// 2,048 rows on an L4. The roofline alone gives 0.8 ms.
+// 2,048 rows on an L4 at 1.5 GHz. The roofline alone gives 0.8 ms.
 func TestDeltaRulePrice(t *testing.T) {
 	const want = 5.1e-3
 	s := newSearch(t, "qwen3.5-4b", "g6.12xlarge", 2048, 1)
@@ -18,7 +18,7 @@ func TestDeltaRulePrice(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, got := costModel{plan: p, hw: s.Hardware}, 0.0
+	m, got := costModel{plan: p, hw: s.Hardware, workload: Workload{LegacyClock: true}}, 0.0
 	for _, step := range p.Micro[0].Steps {
 		switch step.Op.(type) {
 		case *device.DeltaRule, *device.DeltaRuleBackward:
@@ -28,6 +28,24 @@ func TestDeltaRulePrice(t *testing.T) {
 	t.Logf("forward and backward take %.2f ms", 1e3*got)
 	if math.Abs(got/want-1) > 0.2 {
 		t.Errorf("want %g s within 20%%", want)
+	}
+}
+
+func TestGenerationHasItsOwnClockAndGEMMPrice(t *testing.T) {
+	bf16 := func(n int64) device.Tensor { return device.Tensor{Type: device.BF16, Len: n} }
+	const rows, side = 200, 8192
+	gemm := &device.MatMul{A: bf16(rows * side), B: bf16(side * side), C: bf16(rows * side), M: rows, N: side, K: side}
+	rule := &device.DeltaRule{Seqs: 1, SeqLen: 2048, ValueHeads: 32, KeySize: 128, ValueSize: 128}
+	plan := &fsdp.Plan{Options: fsdp.Options{Type: device.BF16}}
+	m := costModel{plan: plan, hw: profileOf("g6.12xlarge")}
+	m.hw.BF16.Value = float64(gemm.Cost().FLOPs) / float64(gemm.Cost().Bytes) * m.hw.MemoryBandwidth.Value // both limits are equal
+	for op, want := range map[device.Op]float64{gemm: math.Sqrt2, rule: 1.1 / 1.5} {
+		seconds := func(program string) float64 {
+			return m.replay([]*fsdp.Plan{plan}, &fsdp.Program{Name: program, Steps: []fsdp.Step{{Op: op}}}).Step
+		}
+		if got := seconds("prefill (200 rows)") / seconds("evaluation"); math.Abs(got-want) > 0.01 {
+			t.Errorf("%s takes %.3f times as long in generation, want %.3f", device.Name(op), got, want)
+		}
 	}
 }
 

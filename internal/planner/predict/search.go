@@ -64,6 +64,7 @@ type Search struct {
 	// Lengths is that of Workload. It enters the ranking only with RankByLengths.
 	Lengths       *Lengths
 	RankByLengths bool
+	LegacyClock   bool // that of Workload
 	// Builder may be shared with other searches. If it is nil, the search has its own, and is silent.
 	Builder *Builder
 	// Quick makes Rough return a sketch, for a caller that needs only an estimate.
@@ -76,11 +77,13 @@ type Search struct {
 }
 
 // Workload returns the workload for which the candidates are predicted.
-func (s Search) Workload() Workload { return Workload{s.Rollout, s.MeanContext, s.Lengths} }
+func (s Search) Workload() Workload {
+	return Workload{s.Rollout, s.MeanContext, s.Lengths, s.LegacyClock}
+}
 
 // rankedWorkload returns the workload for which the candidates are compared.
 func (s Search) rankedWorkload() Workload {
-	w := Workload{Rollout: s.Rollout}
+	w := Workload{Rollout: s.Rollout, LegacyClock: s.LegacyClock}
 	if s.RankByLengths {
 		w.Lengths = s.Lengths
 	}

@@ -2,6 +2,7 @@ package predict
 
 import (
 	"math"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/fsdp"
 )
@@ -9,6 +10,10 @@ import (
 // replay predicts prog, one of m.plan's programs. stages is m.plan.Stages(). They may lack generation's
 // smaller passes, so prog must not be one of those, and its position differs from that in m.plan.
 func (m *costModel) replay(stages []*fsdp.Plan, prog *fsdp.Program) Prediction {
+	if strings.HasPrefix(prog.Name, "decode") || strings.HasPrefix(prog.Name, "prefill") {
+		m = new(*m)
+		m.generates = true
+	}
 	if len(stages) == 1 || len(prog.Steps) == 0 {
 		return newTimeline(m, prog.Steps).run()
 	}

@@ -12,8 +12,8 @@ import (
 const slowIntraNode = 0.7
 
 // One public measurement of an L4 gives large GEMMs at least 55 TFLOP/s in bf16 and 11 in f32, where 60 and
-// 15 are assumed. That suggests this clock under the power limit.
-const slowBF16, slowF32, slowClock = 55.0 / 60, 11.0 / 15, 1.1e9
+// 15 are assumed.
+const slowBF16, slowF32 = 55.0 / 60, 11.0 / 15
 
 // Range returns the step time of a GPU plan if its two links are independent, and if they never
 // overlap, latencies are twice as long, and the GPU, shifts and the links within a node and to the

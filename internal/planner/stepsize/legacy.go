@@ -88,6 +88,7 @@ func (r Run) stableSearch() (predict.Search, error) {
 	search.Base.Adapter = lora.Separate(search.Base.Adapter)
 	search.Base.SkipPadding = false
 	search.Lengths = nil
+	search.LegacyClock = true
 	return search, err
 }
 
