@@ -143,6 +143,11 @@ func (e estimator) parts() map[string]float64 {
 		e.must(err)
 		seconds["shares"] += e.train(Shape{Length: o.Decoding.CacheLen}.options(o.Model, s.slots), 1)
 	}
+	for _, s := range e.generation {
+		o, err := s.generationOptions(e.Sizes)
+		e.must(err)
+		seconds["shares"] += e.train(Shape{Length: o.Decoding.CacheLen}.options(o.Model, s.slots), 1)
+	}
 	return seconds
 }
 

@@ -46,7 +46,7 @@ func TestSharesTimesGatedDeltaNetAndExperts(t *testing.T) {
 			t.Errorf("the report has no time for %s", name)
 		}
 	}
-	for _, title := range []string{"NF4 GEMMs", "int8 GEMMs", "Generation passes", "Sampling"} {
+	for _, title := range []string{"NF4 GEMMs", "int8 GEMMs", "Generation passes", "Generation from end to end", "Sampling"} {
 		timed := false
 		for _, table := range o.Tables {
 			timed = timed || strings.HasPrefix(table.Title, title) && table.Rows[0][len(table.Columns)-1].(float64) > 0

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -18,26 +19,45 @@ import (
 type passShape struct {
 	model                       string
 	slots, context, rowsPerSlot int
+	nf4                         bool
 }
 
 // passVocab keeps the LM head and the download of its logits from dominating a model of few blocks.
 const passVocab = 1024
 
-func (s passShape) options(sizes Sizes) (fsdp.Options, error) {
+// frozenModel returns the options of a model with each kind of block once.
+func (s passShape) frozenModel() (fsdp.Options, error) {
 	src, err := model.Resolve(s.model)
 	if err != nil {
 		return fsdp.Options{}, err
 	}
 	config := src.Config
 	config.Layers = distinctLayers(config)
-	config.Vocab = min(config.Vocab, passVocab)
-	return fsdp.Options{
-		Model: config, Type: device.BF16, GPU: true, FrozenWeights: true,
-		Decoding: fsdp.Decoding{
-			Seqs: s.slots, CacheLen: s.context + 2*s.rowsPerSlot*(sizes.Warm+sizes.Timed), Prefill: s.rowsPerSlot,
-			LogitRows: s.slots * s.rowsPerSlot,
-		},
-	}, nil
+	o := fsdp.Options{Model: config, Type: device.BF16, GPU: true, FrozenWeights: true}
+	if s.nf4 {
+		o.Adapter = adapter.NewSpec(config, loraRank, 2*loraRank, nil)
+		o.Adapter.NF4 = true
+		o.Adapter.BF16Scales = true
+	}
+	return o, nil
+}
+
+func (s passShape) options(sizes Sizes) (fsdp.Options, error) {
+	o, err := s.frozenModel()
+	o.Model.Vocab = min(o.Model.Vocab, passVocab)
+	o.Decoding = fsdp.Decoding{
+		Seqs: s.slots, CacheLen: s.context + 2*s.rowsPerSlot*(sizes.Warm+sizes.Timed), Prefill: s.rowsPerSlot,
+		LogitRows: s.slots * s.rowsPerSlot,
+	}
+	return o, err
+}
+
+func (s passShape) describe(o fsdp.Options) string {
+	name := s.model
+	if s.nf4 {
+		name += " in NF4"
+	}
+	return fmt.Sprintf("%s of %s, for %s", text.Count(o.Model.Layers, "block"), name, text.Count(s.slots, "sequence"))
 }
 
 // timePasses shows what further rows cost in a generation pass, and so what drafts can gain.
@@ -46,8 +66,7 @@ func timePasses(ctx context.Context, c *check, g *gpu, s passShape) error {
 	if err != nil {
 		return err
 	}
-	title := fmt.Sprintf("Generation passes of %s of %s, for %s", text.Count(o.Model.Layers, "block"), s.model, text.Count(s.slots, "sequence"))
-	table := c.table(title, Column{"rows per sequence", Text}, Column{"time", Second}, Column{"ratio", Times})
+	table := c.table("Generation passes of "+s.describe(o), Column{"rows per sequence", Text}, Column{"time", Second}, Column{"ratio", Times})
 	table.Note = "Drafts assume that further rows cost little. If the ratio at 4 rows is above 1.5, try scaling.speculation: off."
 	return withTrainer(o, g.Device, fsdp.Comms{}, func(t *trainer) error {
 		extend := func(rows int) error {

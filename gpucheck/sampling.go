@@ -17,7 +17,7 @@ func timeSampling(ctx context.Context, c *check, g *gpu, l roofline) error {
 		return nil
 	}
 	t := c.table("Sampling on the GPU", Column{"logits", Text}, Column{"time", Second}, Column{"fraction of roofline", Share})
-	t.Note = "GRPO samples once per generation pass. With few rows, launch latency is the limit."
+	t.Note = "Generation samples once per pass. With few rows, launch latency is the limit."
 	for _, s := range c.sampling {
 		var seconds float64
 		op, err := g.newSample(s)

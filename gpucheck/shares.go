@@ -52,6 +52,11 @@ func shares(ctx context.Context, c *check) (err error) {
 			return err
 		}
 	}
+	for _, s := range c.generation {
+		if err := timeGeneration(ctx, c, g, l, s); err != nil {
+			return err
+		}
+	}
 	return timeSampling(ctx, c, g, l)
 }
 

@@ -35,10 +35,11 @@ type Sizes struct {
 
 	Rounds, Warm, Timed int // training benchmarks: runs per variant, and warm-up and timed steps per run
 
-	quantized []string // models whose GEMMs are timed in NF4 and int8
-	int8Rows  int      // of the int8 GEMMs of training
-	sampling  []samplingShape
-	passes    []passShape
+	quantized  []string // models whose GEMMs are timed in NF4 and int8
+	int8Rows   int      // of the int8 GEMMs of training
+	sampling   []samplingShape
+	passes     []passShape
+	generation []passShape // timed from end to end
 }
 
 // Shape is a model with the sequence length and batch sizes to train it at.
@@ -66,7 +67,11 @@ func Full() Sizes {
 		Engine:      Shape{"tiny", "tiny", 128, []int{4}}, EngineSteps: 10,
 		Rounds: 2, Warm: 2, Timed: 8,
 		quantized: []string{"qwen3.5-27b"}, int8Rows: 2048, sampling: []samplingShape{{1, 248320}, {64, 248320}},
-		passes: []passShape{{model: "qwen3.5-9b", slots: 32, context: 512, rowsPerSlot: 8}},
+		passes: []passShape{
+			{model: "qwen3.5-9b", slots: 32, context: 512, rowsPerSlot: 8},
+			{model: "qwen3.5-9b", slots: 32, context: 512, rowsPerSlot: 8, nf4: true},
+		},
+		generation: []passShape{{model: "qwen3.5-2b", slots: 64, context: 128}, {model: "qwen3.5-2b", slots: 64, context: 128, nf4: true}},
 	}
 }
 
@@ -79,7 +84,8 @@ func Short() Sizes {
 		Engine: Shape{"tiny", "tiny", 24, []int{2}}, EngineSteps: 3,
 		Rounds: 2, Warm: 1, Timed: 2,
 		quantized: []string{"tiny"}, int8Rows: 2, sampling: []samplingShape{{2, 2100}},
-		passes: []passShape{{model: "tiny", slots: 1, context: 1, rowsPerSlot: 2}},
+		passes:     []passShape{{model: "tiny", slots: 1, context: 1, rowsPerSlot: 2}},
+		generation: []passShape{{model: "tiny", slots: 1, context: 2, nf4: true}},
 	}
 }
 
