@@ -35,6 +35,7 @@ func TestRay(t *testing.T) {
 	slow.Go(func() { t.Run("SmolLM2WithSlowNode", s.smolLM2WithSlowNode) })
 	t.Run("EightSimulatedGPUs", s.eightSimulatedGPUs)
 	t.Run("SkewedChats", s.skewedChats)
+	t.Run("InferenceOnSimulatedGPUs", s.inferenceOnSimulatedGPUs)
 	t.Run("PythonReward", s.pythonReward)
 	t.Run("Environment", s.environment)
 	t.Run("FailedInstallation", s.failedInstallation)
