@@ -81,12 +81,13 @@ func trainOnPhotos(t testing.TB, _ int) []hostPhase {
 		failOn(t, os.WriteFile(filepath.Join(dir, name), hubmodel.PNG(32, 32, uint64(row)), 0o666))
 		return fmt.Sprintf(`%s, "images": [%q]`, labelledChat(row), name)
 	})
-	return trainOnIdleGPUs(t, starter.Options{Model: dir, Data: rows}, shape, 8)
+	set := []string{"train.micro_batch=1", "data.holdout=0.05"} // one image at a time is the hardest case for the queue
+	return trainOnIdleGPUs(t, starter.Options{Model: dir, Data: rows, Set: set}, shape, 8)
 }
 
-// trainOnIdleGPUs runs the first steps of the job of init --lora, and each of its other phases once.
+// trainOnIdleGPUs runs the first steps of the job of init --lora, with its replay, evaluation, task and samples.
 func trainOnIdleGPUs(t testing.TB, o starter.Options, shape model.Config, meanReply int) []hostPhase {
-	const steps, node, ampleSeconds = 4, simulatedRanks / 2, 1e9
+	const steps, node = 4, simulatedRanks / 2
 	ctx := t.Context()
 	o.LoRA = true
 	o.Set = append(o.Set, "data.cache_dir="+t.TempDir())
@@ -126,15 +127,9 @@ func trainOnIdleGPUs(t testing.TB, o starter.Options, shape model.Config, meanRe
 		r.beginPhase()
 		r.must(run.PrepareReplay(ctx, nil))
 		r.endPhase("replay", 0)
-		r.must(run.DriftBefore(ctx, ampleSeconds, nil))
-		r.endPhase("drift", 0)
-		_, err := run.Train(ctx, afterStep{do: func(step int) {
-			if step == steps {
-				r.endPhase("steps", steps*stepSeconds)
-			}
-		}})
+		_, err := run.Train(ctx, phaseReporter{r, stepSeconds, passSeconds})
 		r.must(err)
-		r.endPhase("held-out", float64(r.device.Counts.Passes)*passSeconds)
+		r.beginPhase()
 		_, err = run.EvaluateTask(ctx, nil)
 		r.must(err)
 		r.endPhase("task", 0)
@@ -145,14 +140,21 @@ func trainOnIdleGPUs(t testing.TB, o starter.Options, shape model.Config, meanRe
 	})
 }
 
-// afterStep is a train.Reporter of steps alone.
-type afterStep struct {
-	train.Reporters
-	do func(step int)
+// phaseReporter is a train.Reporter that ends the phases of training, with the predictions of a step and a forward pass.
+type phaseReporter struct {
+	*idleRank
+	stepSeconds, passSeconds float64
 }
 
-func (a afterStep) Step(s train.StepReport) error {
-	a.do(s.Step)
+func (r phaseReporter) Step(s train.StepReport) error {
+	if s.Step == s.Steps {
+		r.endPhase("steps", float64(s.Steps)*r.stepSeconds)
+	}
+	return nil
+}
+
+func (r phaseReporter) Evaluated(int, train.Evaluation) error {
+	r.endPhase("held-out", float64(r.device.Counts.Passes)*r.passSeconds)
 	return nil
 }
 
@@ -175,13 +177,14 @@ func evaluateChoices(t testing.TB, _ int) []hostPhase {
 func evaluateOnIdleGPUs(t testing.TB, path []string) []hostPhase {
 	return inferOnIdleGPUs(t, "task", 8, func(in train.Inference, cfg config.Config, _ train.RowSharing) (*train.Pass, error) {
 		cfg.Train.Task.Path = path
+		cfg.Train.Task.MaxNewTokens = 16 // the prediction assumes half of it
 		return in.PrepareTask(t.Context(), cfg.Train.Task, cfg.Data, io.Discard, nil, func(*record.Task) {})
 	})
 }
 
 func generateFromFile(t testing.TB, scale int) []hostPhase {
 	path := writeObjects(t, t.TempDir(), 1000*scale, labelledChat)
-	sample := train.Sample{Tokens: 64 * scale, TopP: 1}
+	sample := train.Sample{Tokens: 64 * scale, Temperature: 0.8, TopP: 0.95}
 	var tokens [simulatedRanks]int
 	phases := inferOnIdleGPUs(t, "replies", sample.Tokens*5/8, func(in train.Inference, cfg config.Config, sharing train.RowSharing) (*train.Pass, error) {
 		cfg.Data.Path = path

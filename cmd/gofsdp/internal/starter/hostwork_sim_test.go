@@ -45,6 +45,9 @@ func TestHostWorkAtRealSize(t *testing.T) {
 			if used > 0 && p.predicted > 0 {
 				first, later := p.images.waits(t, p.predicted)
 				t.Logf("%s, %s: %.2f s predicted; waits %v for the first photo, and %v for the other %d", job.name, p.name, p.predicted, first, later, used-1)
+				if later.Seconds() > 0.1*p.predicted {
+					t.Errorf("%s, %s: on the simulated clock, the GPU waits for over a tenth of its time", job.name, p.name)
+				}
 			}
 		}
 	}
