@@ -241,7 +241,7 @@ func TestCasesCoverDenseNF4Generation(t *testing.T) {
 	shape, _ := model.Builtin("qwen2.5-7b")
 	shape.Layers = 1
 	for _, narrow := range []bool{false, true} {
-		o := fsdp.Options{Model: shape, Type: device.BF16, GPU: true, Decoding: fsdp.Decoding{Seqs: 1, CacheLen: 256, Prefill: 256}}
+		o := fsdp.Options{Model: shape, Type: device.BF16, GPU: true, Decoding: fsdp.Decoding{Seqs: 1, CacheLen: 512, Prefill: 512}}
 		o.Adapter = adapter.NewSpec(shape, 16, 32, nil)
 		o.Adapter.NF4, o.Adapter.BF16Scales = true, narrow
 		plan, err := fsdp.NewPlan(o)

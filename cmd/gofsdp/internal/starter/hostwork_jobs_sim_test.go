@@ -87,7 +87,7 @@ func trainOnPhotos(t testing.TB, _ int) []hostPhase {
 
 // trainOnIdleGPUs runs the first steps of the job of init --lora, with its replay, evaluation, task and samples.
 func trainOnIdleGPUs(t testing.TB, o starter.Options, shape model.Config, meanReply int) []hostPhase {
-	const steps, node = 4, simulatedRanks / 2
+	const node = simulatedRanks / 2
 	ctx := t.Context()
 	o.LoRA = true
 	o.Set = append(o.Set, "data.cache_dir="+t.TempDir())
@@ -96,7 +96,10 @@ func trainOnIdleGPUs(t testing.TB, o starter.Options, shape model.Config, meanRe
 	written.Close()
 	problem := solveForCluster(t, written.YAML(), shape)
 	cfg := problem.Config
-	cfg.Train.Steps = steps
+	cfg.Train.Steps = 4
+	if problem.Images.MaxTokens > 0 {
+		cfg.Train.Steps = 20 // so that the queue is refilled several times
+	}
 
 	ranks := newIdleRanks(meanReply)
 	runs, places := make([]*train.Run, len(ranks)), make([]train.Place, len(ranks))
@@ -117,7 +120,7 @@ func trainOnIdleGPUs(t testing.TB, o starter.Options, shape model.Config, meanRe
 	}
 
 	comms := idlegpu.Connect(plan.Mesh)
-	return runIdleRanks(ranks, func(r *idleRank) {
+	return runIdleRanks(t, ranks, func(r *idleRank) {
 		run, place := runs[r.number], places[r.number]
 		place.Join = func(*fsdp.Plan) (fsdp.Comms, error) { return comms[r.number], nil }
 		r.must(run.Start(place, r.device))
@@ -159,7 +162,7 @@ func (r phaseReporter) Evaluated(int, train.Evaluation) error {
 }
 
 func evaluateLabels(t testing.TB, scale int) []hostPhase {
-	return evaluateOnIdleGPUs(t, writeObjects(t, t.TempDir(), 5*numLabels*scale, labelledChat))
+	return evaluateOnIdleGPUs(t, 16, writeObjects(t, t.TempDir(), 5*numLabels*scale, labelledChat))
 }
 
 func evaluateChoices(t testing.TB, _ int) []hostPhase {
@@ -169,15 +172,16 @@ func evaluateChoices(t testing.TB, _ int) []hostPhase {
 	}
 	choices, err := json.Marshal(labels)
 	failOn(t, err)
-	return evaluateOnIdleGPUs(t, writeObjects(t, t.TempDir(), 4*numLabels, func(row int) string {
+	return evaluateOnIdleGPUs(t, 0, writeObjects(t, t.TempDir(), 4*numLabels, func(row int) string {
 		return fmt.Sprintf(`"prompt": %q, "completion": %q, "choices": %s`, question(row), label(row), choices)
 	}))
 }
 
-func evaluateOnIdleGPUs(t testing.TB, path []string) []hostPhase {
-	return inferOnIdleGPUs(t, "task", 8, func(in train.Inference, cfg config.Config, _ train.RowSharing) (*train.Pass, error) {
+// evaluateOnIdleGPUs draws replies of about half the limit, as the prediction assumes.
+func evaluateOnIdleGPUs(t testing.TB, maxNewTokens int, path []string) []hostPhase {
+	return inferOnIdleGPUs(t, "task", maxNewTokens*5/8, func(in train.Inference, cfg config.Config, _ train.RowSharing) (*train.Pass, error) {
 		cfg.Train.Task.Path = path
-		cfg.Train.Task.MaxNewTokens = 16 // the prediction assumes half of it
+		cfg.Train.Task.MaxNewTokens = maxNewTokens
 		return in.PrepareTask(t.Context(), cfg.Train.Task, cfg.Data, io.Discard, nil, func(*record.Task) {})
 	})
 }
@@ -225,7 +229,7 @@ func inferOnIdleGPUs(
 	t.Log(chosen)
 	layout := planner.WithDrafts(chosen.Plan).Options
 	comms := idlegpu.Connect(layout.Mesh)
-	return runIdleRanks(ranks, func(r *idleRank) {
+	return runIdleRanks(t, ranks, func(r *idleRank) {
 		pass, o := passes[r.number], layout
 		o.Rank = r.number
 		plan, err := fsdp.NewPlan(o)

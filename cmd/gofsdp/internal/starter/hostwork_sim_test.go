@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -110,16 +111,23 @@ func newIdleRanks(meanReply int) (ranks []*idleRank) {
 }
 
 // runIdleRanks gives each rank a thread, and returns the phases of the first.
-func runIdleRanks(ranks []*idleRank, run func(*idleRank)) []hostPhase {
-	var wg sync.WaitGroup
-	for _, r := range ranks {
-		wg.Go(func() {
-			runtime.LockOSThread()
-			defer runtime.UnlockOSThread()
-			run(r)
-		})
+func runIdleRanks(tb testing.TB, ranks []*idleRank, run func(*idleRank)) []hostPhase {
+	runAll := func() {
+		var wg sync.WaitGroup
+		for _, r := range ranks {
+			wg.Go(func() {
+				runtime.LockOSThread()
+				defer runtime.UnlockOSThread()
+				run(r)
+			})
+		}
+		wg.Wait()
 	}
-	wg.Wait()
+	if t, ok := tb.(*testing.T); ok { // on the real clock, a busy machine would add polls for GRPO's rewards
+		synctest.Test(t, func(*testing.T) { runAll() })
+	} else {
+		runAll()
+	}
 	return ranks[0].phases
 }
 
