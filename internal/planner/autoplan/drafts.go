@@ -1,6 +1,8 @@
 package autoplan
 
 import (
+	"cmp"
+
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
@@ -39,13 +41,21 @@ func (p Problem) DraftBytes(plan *fsdp.Plan) int64 {
 	if fits == nil || plan.Strategy != fsdp.Pipeline || plan.Adapter == nil {
 		return max(p.WithDrafts(plan).Bytes()-plan.Bytes(), 0)
 	}
-	withLogits := func(o fsdp.Options) (*fsdp.Plan, error) {
+	return withLogitRows(plan, fits).Bytes() - plan.Bytes()
+}
+
+// LacksDrafts reports whether drafts are on, but not even their rows of logits fit beside plan. It plans nothing.
+func (p Problem) LacksDrafts(plan *fsdp.Plan) bool {
+	fits := p.DraftsFit()
+	return fits != nil && speculation.Lacks(withLogitRows(plan, fits).Options)
+}
+
+// withLogitRows estimates WithDrafts by adding rows of logits to the arenas. The result may have no programs.
+func withLogitRows(plan *fsdp.Plan, fits func(*fsdp.Plan) bool) *fsdp.Plan {
+	enlarge := func(o fsdp.Options) (*fsdp.Plan, error) {
 		larger := &fsdp.Plan{Options: o, Arenas: plan.Arenas}
 		larger.Arenas[device.Local].Bytes += int64((o.Decoding.LogitRows-o.Decoding.Seqs)*o.Model.Vocab) * device.F32.Size()
 		return larger, nil
 	}
-	if drafting := speculation.Fit(plan.Options, withLogits, fits); drafting != nil {
-		return drafting.Bytes() - plan.Bytes()
-	}
-	return 0
+	return cmp.Or(speculation.Fit(plan.Options, enlarge, fits), plan)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/training/speculation"
 )
 
 // Write prints the verdict, the job's time, the strategies, and last the advice. verbose adds the tables
@@ -90,6 +91,9 @@ func (r *Report) writeVerdict(w io.Writer) {
 	}
 	for _, b := range others {
 		fmt.Fprintf(w, "%s: %v\n", label, b)
+	}
+	if r.Err() == nil && r.problem.LacksDrafts(r.plan) {
+		fmt.Fprintln(w, "note:", speculation.ShortageNote)
 	}
 	for _, note := range r.notes {
 		fmt.Fprintln(w, note)
