@@ -49,7 +49,7 @@ func TestPredictedImageJob(t *testing.T) {
 	r, err := planreport.New(t.Context(), &cfg, b.Sources(), 0, func(string, ...any) {})
 	must(t, err)
 	var text, encoded bytes.Buffer
-	must(t, r.Write(&text, false))
+	must(t, r.Write(&text, true))
 	t.Logf("%s\n%s\n%s", c.YAML(), printed, &text)
 	must(t, r.Err())
 	must(t, r.WriteJSON(&encoded))
