@@ -139,8 +139,10 @@ func TestAnswerStreamsManyRows(t *testing.T) {
 			t.Errorf("%s: got %d of %d replies, and the files %v are left", family, len(replies), count, left)
 		}
 		s.CacheDir = s.Path[0] // no directory
-		if err := in.Answer(t.Context(), s, 5, Sample{Tokens: 2, TopP: 1}, 1, nil, emit); !strings.Contains(fmt.Sprint(err), "set data.cache_dir") {
-			t.Errorf("%s: without a place for the rows, got %v", family, err)
+		replies = nil
+		noError(t, in.Answer(t.Context(), s, 5, Sample{Tokens: 2, TopP: 1}, 1, nil, emit))
+		if len(replies) != count {
+			t.Errorf("%s: without a writable directory, got %d of %d replies", family, len(replies), count)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 )
 
 // Queue is filled completely, and then emptied in the same order. T must survive encoding/gob.
+// If no file can be created, as in a read-only container, all values stay in memory.
 type Queue[T any] struct {
 	InMemory int    // the number of values that need no file
 	Dir      string // of the file; empty means the system's temporary directory
@@ -30,32 +31,31 @@ func (q *Queue[T]) Len() int { return len(q.head) + q.inFile }
 
 // Push appends a value. It must not follow a Pop.
 func (q *Queue[T]) Push(value T) error {
-	if len(q.head) < q.InMemory {
-		q.head = append(q.head, value)
-		return nil
+	if q.file == nil && len(q.head) == q.InMemory {
+		q.createFile()
 	}
 	if q.file == nil {
-		if err := q.createFile(); err != nil {
-			return err
-		}
+		q.head = append(q.head, value)
+		return nil
 	}
 	q.inFile++
 	return q.encoder.Encode(&value)
 }
 
-func (q *Queue[T]) createFile() (err error) {
-	if q.Dir != "" {
-		if err := os.MkdirAll(q.Dir, 0o755); err != nil {
-			return err
-		}
+// createFile leaves q.file nil if the directory is not writable.
+func (q *Queue[T]) createFile() {
+	if q.Dir != "" && os.MkdirAll(q.Dir, 0o755) != nil {
+		return
 	}
-	if q.file, err = os.CreateTemp(q.Dir, "gofsdp-spool-"); err != nil {
-		return err
+	file, err := os.CreateTemp(q.Dir, "gofsdp-spool-")
+	if err != nil {
+		return
 	}
+	_ = os.Remove(file.Name()) // a leftover only wastes space
+	q.file = file
 	q.buffer = bufio.NewWriterSize(q.file, bufferSize)
 	q.compressor, _ = flate.NewWriter(q.buffer, flate.BestSpeed) // the level is valid
 	q.encoder = gob.NewEncoder(q.compressor)
-	return os.Remove(q.file.Name())
 }
 
 // Seal must be called between the last Push and the first Pop.

@@ -27,6 +27,8 @@ import (
 type DataFlags struct {
 	Format string   `default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet,arrow,xlsx" help:"File format (data.format): auto, text, jsonl, json, csv, tsv, parquet, arrow or xlsx."`
 	Set    []string `sep:"none" placeholder:"KEY=VALUE" help:"Set a config key that controls how rows are read, such as data.text_key=body; may be repeated."`
+
+	CacheDir string `placeholder:"DIR" help:"Directory for tokenized data, downloads from S3 and queued rows; empty uses gofsdp in the user's cache directory, and TMPDIR for the rows."`
 }
 
 // readingKeys are the keys of the data section that DataFlags.Set accepts.
