@@ -587,6 +587,10 @@ lint-workflows: .cache/actionlint/actionlint ## Run actionlint on the GitHub wor
 docs: need-go need-cc ## Regenerate docs/reference/commands.md and docs/reference/configuration.md
 	go test ./cmd/gofsdp -run TestReferenceDocs -rewrite
 
+.PHONY: vulncheck
+vulncheck: need-go need-cc ## Check the command and this Go's standard library for known vulnerabilities (network)
+	go run golang.org/x/vuln/cmd/govulncheck@v1.9.0 -tags $(BASE_TAGS) $(ARGS) ./cmd/gofsdp
+
 .PHONY: lint-python
 lint-python: .venv/lint/ready ## Run ruff, and mypy outside tests (network once, Python)
 	.venv/lint/bin/ruff check

@@ -22,6 +22,12 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      # The image may lag behind Go's newest patch.
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache: false
       - run: make release
       - uses: actions/upload-artifact@v6
         with:
@@ -39,6 +45,7 @@ jobs:
       - uses: actions/setup-go@v6
         with:
           go-version: "1.26"
+          check-latest: true # the runner's own Go may lack the newest patch
           cache: false
       - run: make release
       - uses: actions/upload-artifact@v6

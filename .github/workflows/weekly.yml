@@ -40,3 +40,18 @@ jobs:
     uses: ./.github/workflows/ci.yml
     with:
       step: audit
+
+  # It is no step of .ci/run, since its result changes with the database of advisories.
+  vulncheck:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          check-latest: true # as for a release
+          cache: false
+      - run: make vulncheck
