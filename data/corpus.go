@@ -81,6 +81,9 @@ func newTrainingCorpus(ctx context.Context, s Settings, task taskIndex, template
 	if err != nil {
 		return c, err
 	}
+	if slices.ContainsFunc(c.files, func(f file) bool { return f.besideUncommitted }) {
+		c.Correct(uncommittedCorrection)
+	}
 	c.listed = c.files
 	return c, c.takeSample(ctx)
 }
@@ -282,7 +285,7 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 	if p.images != nil || p.onImage != nil {
 		options.KeepBinary = p.MayHoldImages
 	}
-	for row, err := range p.decodeAhead(f, p.items(f, in, options)) {
+	for row, err := range p.decodeAhead(f, limitChats(p.items(f, in, options))) {
 		if seen++; (seen%pollRows == 1 || len(row.JSON()) > pieceBytes || d.images != nil) && p.poll() != nil {
 			return p.aborted
 		}

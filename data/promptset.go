@@ -70,8 +70,10 @@ func (c cache) preparePrompts(ctx context.Context, docs *corpus, t *tokenizer.To
 	if stored.notes.HasRendered {
 		d.findings.Corrections = []string{renderedCorrection}
 	}
-	if slices.Contains(docs.Corrections.Names, commonImageCorrection) {
-		d.findings.Corrections = append(d.findings.Corrections, commonImageCorrection)
+	for _, name := range []string{commonImageCorrection, uncommittedCorrection} {
+		if slices.Contains(docs.Corrections.Names, name) {
+			d.findings.Corrections = append(d.findings.Corrections, name)
+		}
 	}
 	d.summarizePrompts(ctx)
 	r.dropHeldOutCopies(d)

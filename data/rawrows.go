@@ -49,7 +49,7 @@ func (p *pass) yieldRawRows(ctx context.Context, contents rows.Source, named []s
 		}
 		return p.chooseList(outline)
 	}
-	for row, err := range in.Rows(options) {
+	for row, err := range limitChats(in.Rows(options)) {
 		if ctx.Err() != nil || named == nil && in.LacksHeader() || err == nil && !yield(row.JSON()) {
 			return false
 		}

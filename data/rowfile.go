@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"iter"
 	"regexp"
 	"slices"
 	"strings"
@@ -213,5 +214,20 @@ func (p *pass) warnOfClassNumbers(f *file) {
 	}
 	if names := f.contents().ClassNames(m[1]); len(names) > 0 && names[0] != "0" {
 		p.logOnce("warning: data.template.completion prints the number of a class, and not its name, such as %.40q; for the names, use gofsdp init --answer-column %s", names[0], m[1])
+	}
+}
+
+// limitChats makes the rows with too many messages bad, before anything parses them.
+func limitChats(all iter.Seq2[rows.Row, error]) iter.Seq2[rows.Row, error] {
+	return func(yield func(rows.Row, error) bool) {
+		for row, err := range all {
+			if tooLong := chat.CheckLength(row.JSON()); err == nil && tooLong != nil {
+				row = row.Position().EmptyRow()
+				err = row.Bad(tooLong)
+			}
+			if !yield(row, err) {
+				return
+			}
+		}
 	}
 }

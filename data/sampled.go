@@ -3,7 +3,9 @@ package data
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"math"
+	"path/filepath"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
@@ -79,7 +81,7 @@ func sampleFiles(ctx context.Context, files []file, s Settings) (kept []file, _ 
 	}
 	var candidates []sample.File
 	var size int64
-	for _, f := range files {
+	for i, f := range files {
 		if limited {
 			left := storedPerTextByte*min(s.MaxBytes, total) - size
 			if left <= 0 {
@@ -87,13 +89,13 @@ func sampleFiles(ctx context.Context, files []file, s Settings) (kept []file, _ 
 			}
 			f.size = min(f.size, max(left, sampler.Sample))
 		}
-		candidates = append(candidates, sample.File{Source: f.contents(), Size: f.size})
+		candidates = append(candidates, sample.File{Source: f.contents(), Size: f.size, IsPrefix: f.size < files[i].size})
 		size += f.size
 	}
 	if isAuto(s.Format) {
 		s.Format = ""
 	}
-	chosen, err := sampler.Choose(ctx, candidates, s.Format)
+	chosen, err := sampler.Choose(ctx, sample.Dataset{Files: candidates, Format: s.Format, Cache: s.extractCache})
 	for i, found := range chosen {
 		if found.Covered > 0 {
 			f := files[i]
@@ -108,6 +110,16 @@ func sampleFiles(ctx context.Context, files []file, s Settings) (kept []file, _ 
 		kept[i].maxScale = float64(total) / covered
 	}
 	return kept, err
+}
+
+// extractCache implements sample.Dataset.Cache. The placeholder of a remote file has its version in its path.
+func (s Settings) extractCache(path string) (dir, version string, _ error) {
+	c, err := newCache(s.CacheDir, nil)
+	if err != nil {
+		return "", "", err
+	}
+	stamp, err := stampOf(path)
+	return filepath.Join(c.dir, "samples", "rows"), fmt.Sprintln(programIdentity(), realPath(path), stamp), err
 }
 
 // scaleSample gives the sampler of ctx, if there is one, the factors from this corpus to all data.

@@ -55,6 +55,7 @@ func TestSampleEstimatesTheWholeDataset(t *testing.T) {
 		"one file":      func(s *Settings) { s.Path = one },
 		"small holdout": func(s *Settings) { s.Holdout = 0.01 },
 		"gzip":          func(s *Settings) { s.Path = writeShards(t, "%03d.jsonl.gz", 200, zipped, promptRowFormat) },
+		"streamed":      func(s *Settings) { s.Path = writeShards(t, "%03d.jsonl.gz", 2, zipped, promptRowFormat) },
 		"text":          func(s *Settings) { s.Path = writeShards(t, "%03d.txt", 3, plain, "é%s") },
 		"max_bytes":     func(s *Settings) { s.MaxBytes = 400_000 },
 		"validation":    func(s *Settings) { s.Validation = one },
@@ -73,8 +74,8 @@ func TestSampleEstimatesTheWholeDataset(t *testing.T) {
 			s.Path = many
 			s.SequenceLength = 256
 			change(&s)
-			ctx := sample.WithLimits(t.Context(), sample.Limits{Remote: 64 << 20, Local: 200_000, Sample: 128 << 10})
-			ctx = sample.With(ctx, sample.New(ctx, 1))
+			ctx := sample.WithLimits(t.Context(), sample.Limits{Remote: 64 << 20, Local: 200_000, Sample: 128 << 10, Stream: 64 << 20})
+			ctx = sample.With(ctx, sample.New(ctx, 1, nil))
 			part, err := Open(ctx, s, Options{})
 			must(t, err)
 			defer part.Close()
@@ -103,6 +104,6 @@ func TestSampleNamesThePlaceOfABadRow(t *testing.T) {
 	s.Path = []string{filepath.Join(t.TempDir(), "a.jsonl")}
 	must(t, os.WriteFile(s.Path[0], []byte(growingRows(promptRowFormat, 0, 2)+growingRows(`{"prompt":%q`, 1, 2)), 0o644))
 	ctx := sample.WithLimits(t.Context(), sample.Limits{Remote: 64 << 20, Sample: 128 << 10})
-	_, err := Open(sample.With(ctx, sample.New(ctx, 1)), s, Options{})
+	_, err := Open(sample.With(ctx, sample.New(ctx, 1, nil)), s, Options{})
 	wantError(t, err, "a.jsonl (from byte ", "invalid JSON")
 }

@@ -33,6 +33,8 @@ type file struct {
 	origin
 	source *sourceReader // nil unless it is from data.sources
 
+	besideUncommitted bool // its path also selects files that are skipped; see tableFilter
+
 	// These are set only for a client's sample; see sampled.go.
 	remote   *io.SectionReader
 	parts    rows.Parts
@@ -116,6 +118,7 @@ func listSource(ctx context.Context, s Settings, p string, use dataset.Use, log 
 		}
 	}
 	var named, searched []file
+	tables := tableFilter{named: p}
 	w := walker{ctx: ctx, include: slices.Concat(s.patternGroups()...), seen: map[string]bool{}}
 	for _, path := range paths {
 		info, err := os.Stat(path)
@@ -146,7 +149,9 @@ func listSource(ctx context.Context, s Settings, p string, use dataset.Use, log 
 			w.fail(fmt.Errorf("%s is not a regular file (%s)", path, info.Mode().Type()))
 		}
 	}
-	return append(named, s.selectGroup(searched, log)...), errors.Join(w.errs...)
+	files := append(tables.apply(named), s.selectGroup(tables.apply(searched), log)...)
+	tables.report(ctx, files, log)
+	return files, errors.Join(w.errs...)
 }
 
 // glob is filepath.Glob, where ** also matches any number of directories.

@@ -38,6 +38,9 @@ var lossWords = []string{"loss", "weight", "weights", "mask", "train", "ignore",
 
 // appendMessage adds a JSON message, which may become several. With context, it is not trained on.
 func (c *Conversation) appendMessage(object gjson.Result, context bool) (err error) {
+	if len(c.Messages) >= maxMessages {
+		return errTooManyMessages
+	}
 	if object = EmbeddedJSON(object); !object.IsObject() {
 		return errors.New(`not an object with "role" and "content"`)
 	}

@@ -20,6 +20,8 @@ type FoundParts struct {
 	Parts
 	Covered int64 // the stored bytes that the rows account for; 0 if there are no rows
 	Read    int64 // the bytes that reading them takes
+
+	StartOnly bool // they are the first rows, since the file has no other place to start reading
 }
 
 // HasLines reports whether the source is JSONL that can be read from any line on.
@@ -31,6 +33,17 @@ func (s Source) HasLines(format string) bool {
 	defer f.Close()
 	found, _ := f.Format(format)
 	return found == JSONL && f.Compression == "" && !f.utf16
+}
+
+// HasRows reports whether the source is in a format other than plain text.
+func (s Source) HasRows(format string) bool {
+	f, err := s.Open()
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	found, err := f.Format(format)
+	return err == nil && found != Text
 }
 
 // FindParts returns about as many rows as the windows hold: from the windows themselves in uncompressed JSONL, from
@@ -134,6 +147,7 @@ func (s Source) findRows(r PartRequest, counter *countingReader) (found FoundPar
 		if _, isBadRow := errors.AsType[*BadRowError](err); err != nil && !isBadRow {
 			return found, err
 		} else if isComplete() {
+			found.StartOnly = true
 			return found, nil
 		}
 		found.Rows++
@@ -163,6 +177,7 @@ func (s Source) findGroups(r PartRequest, counter *countingReader) (found FoundP
 		span := spans[i*len(spans)/n]
 		found.Groups = append(found.Groups, span.rows)
 		found.Covered += span.covered
+		found.StartOnly = span.onlyGroup
 	}
 	counter.n = footer + int64(n)*cost
 	return found, nil
@@ -170,8 +185,9 @@ func (s Source) findGroups(r PartRequest, counter *countingReader) (found FoundP
 
 // groupSpan is a range of rows, with its share of the file's bytes.
 type groupSpan struct {
-	rows    Span
-	covered int64
+	rows      Span
+	covered   int64
+	onlyGroup bool // the file has no other row group
 }
 
 // groupSpans returns the first rows of each row group, in proportion to its overlap with the windows.
@@ -197,7 +213,7 @@ func groupSpans(r *io.SectionReader, windows []Span) (spans []groupSpan, _ error
 		if overlap > 0 && group.NumRows > 0 {
 			rows := min(int64(math.Ceil(overlap/size*float64(group.NumRows))), group.NumRows)
 			covered := math.Ceil(size * float64(rows) / float64(group.NumRows))
-			spans = append(spans, groupSpan{Span{firstRow, rows}, int64(covered)})
+			spans = append(spans, groupSpan{Span{firstRow, rows}, int64(covered), len(sizes) == 1})
 		}
 		start += size
 		firstRow += group.NumRows

@@ -159,7 +159,7 @@ func (f *File) Corrections() []string { return f.corrections }
 // Read opens a file and streams its rows; see File.Rows.
 func Read(path string, o Options) iter.Seq2[Row, error] { return Source{Path: path}.Read(o) }
 
-// readRows is Rows without Parts.Lines and Parts.Rows.
+// readRows is Rows without Parts.Lines, Parts.Rows and Parts.Extract.
 func (f *File) readRows(o Options) iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
 		format, err := f.Format(o.Format)

@@ -27,6 +27,7 @@ type Parts struct {
 	Groups    []Span // rows of Parquet, each from the start of a row group
 	Rows      int64  // the first ones
 	TextBytes int64  // the first ones of plain text
+	Extract   Extract
 }
 
 // Open opens the source. The caller closes the result.
@@ -99,6 +100,12 @@ func (f *File) Rows(o Options) iter.Seq2[Row, error] {
 	switch {
 	case parts.Lines != nil:
 		return f.readLines
+	case parts.Extract.Stride > 0:
+		return func(yield func(Row, error) bool) {
+			if err := f.readExtract(o, yield); err != nil {
+				yield(Row{}, err)
+			}
+		}
 	case parts.Rows == 0:
 		return f.readRows(o)
 	}

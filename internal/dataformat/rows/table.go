@@ -92,8 +92,12 @@ type encoder struct {
 }
 
 func newEncoder(out *emitter, format string, fileSize int64, names []string, o Options) *encoder {
-	e := &encoder{out: out, format: format, left: expansionLimit(fileSize)}
 	out.schema = &Type{Kind: Struct, Name: "row"}
+	return &encoder{out: out, format: format, left: expansionLimit(fileSize), columns: selectColumns(names, o)}
+}
+
+// selectColumns applies Options.Select and Options.KeepBinary.
+func selectColumns(names []string, o Options) (columns []tableColumn) {
 	use, peek := names, []string(nil)
 	if o.Select != nil {
 		use, peek = o.Select(slices.Clone(names))
@@ -108,11 +112,11 @@ func newEncoder(out *emitter, format string, fileSize int64, names []string, o O
 	for _, name := range names {
 		isUsed, decoded := used[name]
 		keep := !isUsed && o.KeepBinary != nil && o.KeepBinary(name)
-		e.columns = append(e.columns, tableColumn{
+		columns = append(columns, tableColumn{
 			name: name, key: append(AppendString(nil, name), ':'), decoded: decoded, peek: !isUsed, keep: keep,
 		})
 	}
-	return e
+	return columns
 }
 
 // bind sets the type and the decoder of a selected column.

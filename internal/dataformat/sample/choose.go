@@ -27,24 +27,36 @@ const (
 // File is a file of a dataset.
 type File struct {
 	rows.Source
-	Size int64
+	Size     int64
+	IsPrefix bool // the file is larger, but only this much of it is sampled
+}
+
+// Dataset is the files that get one sample.
+type Dataset struct {
+	Files  []File
+	Format string // empty detects it
+	// Cache returns the Dir and the Version of a file's rows.Extract.
+	Cache func(path string) (dir, version string, err error)
 }
 
 // Sample has the parts of each file. Those of which nothing is covered are left out.
 type Sample []rows.FoundParts
 
 // Choose returns a sample in which each stored byte has the same chance. The same files always give the
-// same sample, so commands share its downloads and tokens. format may be empty.
-func (s *Sampler) Choose(ctx context.Context, files []File, format string) (Sample, error) {
+// same sample, so commands share its downloads and tokens.
+func (s *Sampler) Choose(ctx context.Context, d Dataset) (Sample, error) {
 	h := sha256.New()
-	for _, f := range files {
-		fmt.Fprintf(h, "%q %d %s\n", f.Path, f.Size, format)
+	for _, f := range d.Files {
+		fmt.Fprintf(h, "%q %d %s\n", f.Path, f.Size, d.Format)
 	}
 	key := [32]byte(h.Sum(nil))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.samples[key] == nil {
-		chosen, err := s.choose(ctx, files, format)
+		chosen, err := s.choose(ctx, d.Files, d.Format)
+		if err == nil {
+			err = s.spread(d, chosen)
+		}
 		if err != nil {
 			return nil, err
 		}

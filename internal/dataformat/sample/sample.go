@@ -8,26 +8,40 @@ import (
 	"io"
 	"math"
 	"sync"
+
+	"github.com/gofsdp/gofsdp/internal/base/progress"
 )
 
 // Limits are sizes in stored bytes.
 type Limits struct {
 	Remote, Local int64 // larger data is sampled
 	Sample        int64 // the rows of a dataset's sample
+	Stream        int64 // the files of a dataset that may be streamed for its sample
 }
 
 // Default are the limits of the commands.
-var Default = Limits{Remote: 256 << 20, Local: 1 << 30, Sample: 32 << 20}
+var Default = Limits{Remote: 256 << 20, Local: 1 << 30, Sample: 32 << 20, Stream: 4 << 30}
 
 // Sampler has the remote files and the samples of one configuration. A nil Sampler samples nothing.
 type Sampler struct {
 	Limits
 	maxRead int64 // for one dataset
 
+	ctx      context.Context      // ends streaming, which outlasts the call of Choose
+	log      func(string, ...any) // for warnings; may be nil
+	progress func(string, ...any)
+	warned   sync.Map // the warnings so far, since the data is opened many times
+
 	mu      sync.Mutex
-	remote  map[string]*io.SectionReader
+	remote  map[string]Remote
 	samples map[[32]byte]Sample
 	scale   Scale
+}
+
+// Remote is the contents of a remote file.
+type Remote struct {
+	Cached *io.SectionReader // keeps what it reads on disk
+	Direct io.ReaderAt       // sends a request for each read
 }
 
 type (
@@ -40,8 +54,9 @@ func WithLimits(ctx context.Context, l Limits) context.Context {
 	return context.WithValue(ctx, limitsKey{}, l)
 }
 
-// New returns a sampler that divides its budget among this many datasets.
-func New(ctx context.Context, datasets int) *Sampler {
+// New returns a sampler that divides its budget among this many datasets. log, which may be nil,
+// receives warnings and progress.
+func New(ctx context.Context, datasets int, log func(string, ...any)) *Sampler {
 	const maxShares = 16
 	l, ok := ctx.Value(limitsKey{}).(Limits)
 	if !ok {
@@ -49,7 +64,30 @@ func New(ctx context.Context, datasets int) *Sampler {
 	}
 	shares := int64(min(max(datasets, 1), maxShares))
 	l.Sample /= (shares + 1) / 2
-	return &Sampler{Limits: l, maxRead: l.Remote * 3 / 4 / shares, remote: map[string]*io.SectionReader{}, samples: map[[32]byte]Sample{}}
+	s := &Sampler{
+		Limits: l, maxRead: l.Remote * 3 / 4 / shares, ctx: ctx, log: log, progress: progress.Log(ctx, log),
+		remote: map[string]Remote{}, samples: map[[32]byte]Sample{},
+	}
+	if s.progress == nil {
+		s.progress = func(string, ...any) {}
+	}
+	return s
+}
+
+// Warn prints a warning about the files of a dataset. A client's sampler prints it once, also for a
+// reading whose other lines are discarded. Without a sampler it goes to log, which may be nil.
+func Warn(ctx context.Context, log func(string, ...any), warning string) {
+	if s := From(ctx); s != nil {
+		s.warn(warning)
+	} else if log != nil {
+		log("warning: %s", warning)
+	}
+}
+
+func (s *Sampler) warn(warning string) {
+	if _, repeated := s.warned.LoadOrStore(warning, true); !repeated && s.log != nil {
+		s.log("warning: %s", warning)
+	}
 }
 
 // With returns a context under which large data is sampled by s.
@@ -64,7 +102,7 @@ func From(ctx context.Context) *Sampler {
 }
 
 // AddRemote makes the empty file at path stand for these contents.
-func (s *Sampler) AddRemote(path string, contents *io.SectionReader) {
+func (s *Sampler) AddRemote(path string, contents Remote) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.remote[path] = contents
@@ -84,7 +122,7 @@ func (s *Sampler) RemoteAt(path string) *io.SectionReader {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.remote[path]
+	return s.remote[path].Cached
 }
 
 // Factor converts a count in a sample to an estimate for all data. Zero means that all data was read.

@@ -47,10 +47,10 @@ func download(ctx context.Context, cacheDir string, objects []store.Object, log 
 	var size int64
 	stale := listingOf(ctx).Stale
 	for _, o := range objects {
-		if what, ok := stale[o.URI]; ok {
+		if what, ok := stale[o.URI]; ok && !isUncommitted(o) {
 			return "", staleError(o.URI, what)
 		}
-		if !hfcache.Exists(blob(o)) {
+		if !hfcache.Exists(blob(o)) && !isUncommitted(o) {
 			missing, size = missing+1, size+o.Size
 		}
 	}

@@ -128,7 +128,11 @@ func fetchData(ctx context.Context, s *data.Settings, lists []pathList, pins Rev
 	for _, l := range lists {
 		*l.paths = slices.Clone(*l.paths)
 		for i := range *l.paths {
-			add(l.key, &(*l.paths)[i], dataSelector(l.settings.Includes).objects)
+			add(l.key, &(*l.paths)[i], func(ctx context.Context, uri string) ([]store.Object, error) {
+				found, err := dataSelector(l.settings.Includes).objects(ctx, uri)
+				warnOfTables(ctx, uri, found, log)
+				return found, err
+			})
 		}
 	}
 	add("data.tokenizer", &s.Tokenizer, tokenizerObjects)
@@ -154,11 +158,7 @@ func (includes dataSelector) objects(ctx context.Context, uri string) ([]store.O
 		return []store.Object{o}, nil
 	}
 	// If Head failed for another reason than absence, List gives the better error.
-	dir, pattern := uri, "."
-	if i := strings.IndexAny(uri, "*?["); i >= 0 {
-		i = strings.LastIndex(uri[:i], "/") + 1
-		dir, pattern = uri[:i], path.Clean(uri[i:])
-	}
+	dir, pattern := splitGlob(uri)
 	objects, err := listPrefix(ctx, dir)
 	if err != nil {
 		return nil, err
@@ -174,10 +174,21 @@ func (includes dataSelector) objects(ctx context.Context, uri string) ([]store.O
 			!strings.Contains("/"+strings.TrimSuffix(o.Name, dataset.HiddenCard), "/.")
 		return !(doublestar.MatchUnvalidated(pattern, o.Name) || inDirectory && includes(path.Base(o.Name)))
 	})
+	objects = filterTableFiles(uri, listingOf(ctx).withoutIgnored(uri, objects))
 	if len(objects) == 0 {
 		return nil, fmt.Errorf("%s matches no data file; name other files or extend data.include", uri)
 	}
 	return objects, nil
+}
+
+// splitGlob returns the prefix to list for uri, and the pattern below it, which is "." if there is none.
+func splitGlob(uri string) (dir, pattern string) {
+	i := strings.IndexAny(uri, "*?[")
+	if i < 0 {
+		return uri, "."
+	}
+	i = strings.LastIndex(uri[:i], "/") + 1
+	return uri[:i], path.Clean(uri[i:])
 }
 
 // tokenizerObjects returns a tokenizer file and, for a tokenizer.json, the settings beside it.

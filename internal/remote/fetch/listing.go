@@ -18,6 +18,7 @@ type Listing struct {
 	Objects   map[string]store.Object   // that are named directly, by URI
 	Prefixes  map[string][]store.Object // by URI
 	Stale     map[string]string         // by URI, what has happened to a listed object since
+	Ignored   map[string][]string       // by the path of a dataset, the sorted URIs that are newer than the run
 
 	recording bool
 }
@@ -29,7 +30,7 @@ const (
 )
 
 func staleError(uri, what string) error {
-	return fmt.Errorf("%s %s since the run listed its inputs; restore it, or resume the run, which lists them again", uri, what)
+	return fmt.Errorf("%s %s since the run listed its inputs; restore it, or resume the run, which compares their contents", uri, what)
 }
 
 type listingKey struct{}
@@ -76,12 +77,14 @@ func ListS3(ctx context.Context, inputs []configkey.Input) (*Listing, error) {
 
 // FindStale compares l with S3. Downloading a stale object then fails even if it is cached, so the
 // result does not depend on which nodes were replaced. A request that fails proves nothing.
-func (l *Listing) FindStale(ctx context.Context) {
+// It returns the current listing of the prefixes.
+func (l *Listing) FindStale(ctx context.Context) *Listing {
+	current := &Listing{Prefixes: map[string][]store.Object{}}
 	l.Stale = map[string]string{}
 	compare := func(was, now store.Object) {
 		if now.URI == "" {
 			l.Stale[was.URI] = objectDeleted
-		} else if now.ETag != was.ETag || now.Size != was.Size {
+		} else if !sameVersion(was, now) {
 			l.Stale[was.URI] = objectChanged
 		}
 	}
@@ -96,6 +99,7 @@ func (l *Listing) FindStale(ctx context.Context) {
 		if err != nil {
 			continue
 		}
+		current.Prefixes[uri] = objects
 		now := make(map[string]store.Object, len(objects))
 		for _, o := range objects {
 			now[o.URI] = o
@@ -104,7 +108,10 @@ func (l *Listing) FindStale(ctx context.Context) {
 			compare(was, now[was.URI])
 		}
 	}
+	return current
 }
+
+func sameVersion(a, b store.Object) bool { return a.ETag == b.ETag && a.Size == b.Size }
 
 // listPrefix is store.List, unless the context's listing has the answer. The caller may change the result.
 func listPrefix(ctx context.Context, uri string) ([]store.Object, error) {

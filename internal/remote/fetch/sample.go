@@ -22,12 +22,12 @@ import (
 )
 
 // NewSampler returns the sampler for the datasets of s. It returns nil if their images are on S3, since
-// those are downloaded for all rows.
-func NewSampler(ctx context.Context, s data.Settings) *sample.Sampler {
+// those are downloaded for all rows. log is as for sample.New.
+func NewSampler(ctx context.Context, s data.Settings, log func(string, ...any)) *sample.Sampler {
 	if slices.ContainsFunc(configkey.Values(&s, configkey.Images), store.IsURI) {
 		return nil
 	}
-	return sample.New(ctx, len(configkey.Values(&s, configkey.Training|configkey.Validation)))
+	return sample.New(ctx, len(configkey.Values(&s, configkey.Training|configkey.Validation)), log)
 }
 
 // remoteFile is one version of a file on S3 or the Hub.
@@ -84,7 +84,8 @@ func sampleLarge(ctx context.Context, cacheDir string, lists []pathList, h hubRe
 	root := filepath.Join(cacheDir, "samples", fmt.Sprintf("%.10x", sha256.Sum256(fmt.Append(nil, ids))))
 	for _, f := range remote.files {
 		blocks := &blockCache{remoteFile: f, dir: filepath.Join(cacheDir, "samples", "blocks", f.id())}
-		if err := addPlaceholder(sampler, filepath.Join(root, f.name), io.NewSectionReader(blocks, 0, f.size)); err != nil {
+		contents := sample.Remote{Cached: io.NewSectionReader(blocks, 0, f.size), Direct: f.reader}
+		if err := addPlaceholder(sampler, filepath.Join(root, f.name), contents); err != nil {
 			return exit.User(fmt.Errorf("sampling the data: %w; check that it is readable, and that data.cache_dir or XDG_CACHE_HOME is writable", err))
 		}
 	}
@@ -126,6 +127,7 @@ func (r *remoteData) addS3(ctx context.Context, l pathList, uri string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", l.key, err)
 	}
+	warnOfTables(ctx, uri, objects, nil)
 	for _, o := range objects {
 		name := localPath("s3", o.URI)
 		r.files[name] = remoteFile{name, o.ETag, o.Size, o.ReaderAt(ctx)}
@@ -155,7 +157,7 @@ func (r *remoteData) addHub(ctx context.Context, l pathList, uri string, h hubRe
 	return err
 }
 
-func addPlaceholder(sampler *sample.Sampler, path string, contents *io.SectionReader) error {
+func addPlaceholder(sampler *sample.Sampler, path string, contents sample.Remote) error {
 	sampler.AddRemote(path, contents)
 	if hfcache.Exists(path) {
 		return nil
@@ -167,7 +169,7 @@ func addPlaceholder(sampler *sample.Sampler, path string, contents *io.SectionRe
 		return os.WriteFile(path, nil, 0o666)
 	}
 	return atomicfile.WriteFunc(path, 0o666, func(f *os.File) error {
-		_, err := io.Copy(f, contents)
+		_, err := io.Copy(f, contents.Cached)
 		return err
 	})
 }

@@ -16,6 +16,9 @@ func (d *Dataset) ReaderAt(ctx context.Context, name string) io.ReaderAt {
 	return rangeReader{ctx, d, d.files[name], source}
 }
 
+// streamedRangeBytes is the size from which a range is not cached, so that streaming a file leaves no copy of it.
+const streamedRangeBytes = 4 << 20
+
 type rangeReader struct {
 	ctx     context.Context
 	dataset *Dataset
@@ -45,6 +48,8 @@ func (r rangeReader) ReadAt(p []byte, offset int64) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	_ = writeFile(cached, string(p)) // the cache may be read-only
+	if len(p) < streamedRangeBytes {
+		_ = writeFile(cached, string(p)) // the cache may be read-only
+	}
 	return len(p), nil
 }

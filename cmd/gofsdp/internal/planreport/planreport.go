@@ -67,9 +67,10 @@ type Report struct {
 	predictions []prediction      // nil without a profile or strategy: auto
 	compression []compressionGain
 	oneNode     *jobtime.OneNode
-	lastReading *dataReading    // see readData
-	dataSought  bool            // see findData
-	sampler     *sample.Sampler // nil unless the data was found
+	lastReading *dataReading         // see readData
+	dataSought  bool                 // see findData
+	sampler     *sample.Sampler      // nil unless the data was found
+	log         func(string, ...any) // for the sampler
 }
 
 // budget compares the need for one kind of memory with its size.
@@ -153,6 +154,7 @@ func open(
 	}
 	r := newReport(planned, sources, src, predict.NewBuilder(ctx, progress.Log(ctx, log)))
 	r.local.Model, r.local.Data.ChatTemplate = name, template
+	r.log = progress.Log(ctx, log)
 	onHub, err := inputs.HubDatasets(ctx, cfg)
 	r.hubListed = err == nil // the run reports the error
 	r.onS3, r.hubBytes = onS3, workload.DataBytes(onHub)

@@ -87,7 +87,7 @@ func (r *Report) findData(ctx context.Context) (_ context.Context, found bool) {
 // fetchData sets r.local and r.sampler, or neither if the data is not available.
 func (r *Report) fetchData(ctx context.Context) {
 	local := r.local
-	sampler := fetch.NewSampler(ctx, local.Data)
+	sampler := fetch.NewSampler(ctx, local.Data, r.log)
 	fetching, listed := sample.With(ctx, sampler), r.onS3
 	if local.Train.Infers() { // its estimate needs no rows
 		fetching, listed = hub.CacheOnly(fetching), nil

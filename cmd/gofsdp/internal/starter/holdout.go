@@ -65,6 +65,9 @@ func (c *Config) splitAndPack(ctx context.Context, r *reader, s *survey, n promp
 	case r.isOneDocument && !c.fixed[holdoutByKey] && len(r.settings.Validation) == 0:
 		c.set(holdoutByKey, data.HoldoutByPrompt, "the data is one row, so some of its items are held out")
 		return pack(data.HoldoutByPrompt, share)
+	case n.distinct == n.rows && n.rows > 0 && s.scale.Sampled():
+		c.set(holdoutByKey, data.HoldoutByPrompt, "only a sample was read, and other rows may repeat its prompts")
+		return pack(data.HoldoutByPrompt, share)
 	case n.distinct == n.rows:
 	case c.fixed[holdoutByKey]:
 		return pack(data.HoldoutByPrompt, share)

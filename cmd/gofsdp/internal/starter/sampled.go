@@ -36,6 +36,13 @@ func describePrompts(d *data.Data, scale sample.Scale) string {
 	return text.Count(d.Stats.Documents, "prompt")
 }
 
+// skipUnseenBadRows keeps a bad row outside the sample from ending the job on its GPUs.
+func (c *Config) skipUnseenBadRows(s survey) {
+	if hasRows := s.tokensPerDocument == 0; c.volume.Sampled && hasRows {
+		c.set("data.bad_rows", "skip", "only a sample was checked; the run and its report count the skipped rows")
+	}
+}
+
 // noteSample says what it means that only a sample was read.
 func (c *Config) noteSample(s survey) {
 	if !c.volume.Sampled {

@@ -107,7 +107,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 			c.Close()
 		}
 	}()
-	ctx = sample.With(ctx, fetch.NewSampler(ctx, c.cfg.Data))
+	ctx = sample.With(ctx, fetch.NewSampler(ctx, c.cfg.Data, log))
 	var s survey
 	if c.cfg.Train.Generates() {
 		err = c.measurePrompts(ctx, m, log)
@@ -146,6 +146,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 	if c.usesReward(reward.Python) || c.hasTools() {
 		c.tryRewards(ctx)
 	}
+	c.skipUnseenBadRows(s)
 	c.noteSample(s)
 	c.noteLongSequences(backend.HostMemory())
 	c.noteValidationFile()

@@ -6,6 +6,7 @@ import (
 	"iter"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 )
@@ -18,7 +19,7 @@ const (
 )
 
 // chooseTask turns on train.task.held_out if d has answers. Free text is scored only if the model
-// is to imitate it, which a supervised run does, and if it varies.
+// is to imitate it, which a supervised run does, and if it varies, or may vary outside a sample.
 func (c *Config) chooseTask(ctx context.Context, s data.Settings, d *data.Data, supervised bool) {
 	task := &c.cfg.Train.Task
 	if len(task.Path) > 0 || c.fixed["train.task.held_out"] {
@@ -47,7 +48,7 @@ func (c *Config) chooseTask(ctx context.Context, s data.Settings, d *data.Data, 
 		}
 		if score.Classify(answers, calls) == score.Labels {
 			kind = score.Labels
-		} else if _, repeats := score.MostFrequent(answers); !supervised || repeats == len(answers) {
+		} else if _, repeats := score.MostFrequent(answers); !supervised || repeats == len(answers) && !sample.ScaleOf(ctx).Sampled() {
 			return
 		}
 	}

@@ -39,7 +39,7 @@ func DataBytes(downloads []fetch.Download) (n int64) {
 // read a sample of it. The caches of images and of GRPO's prompts are not measured.
 func AddTokenCache(ctx context.Context, cfg *config.Config, files inputs.Files, onS3 []fetch.Download) []fetch.Download {
 	const margin = 1.25
-	sampler := fetch.NewSampler(ctx, cfg.Data)
+	sampler := fetch.NewSampler(ctx, cfg.Data, nil)
 	if sampler == nil || cfg.Train.Infers() || cfg.Train.Generates() || !ListsAllData(cfg, onS3) ||
 		len(onS3) == 0 && slices.ContainsFunc(configkey.Values(cfg, configkey.Downloadable), store.IsURI) {
 		return onS3

@@ -1,0 +1,60 @@
+package data
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
+	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
+)
+
+const uncommittedCorrection = "files in _temporary directories are skipped"
+
+// tableFilter removes, from the files that one path selects, the logs and uncommitted files of table writers.
+type tableFilter struct {
+	named       string // the path or pattern
+	uncommitted int
+}
+
+func (t *tableFilter) apply(files []file) []file {
+	hasParquet := slices.ContainsFunc(files, func(f file) bool { return dataset.IsParquet(f.path) })
+	return slices.DeleteFunc(files, func(f file) bool {
+		if dataset.IsUncommitted(t.named, f.path) {
+			t.uncommitted++
+			return true
+		}
+		return hasParquet && dataset.IsTableMetadata(t.named, f.path)
+	})
+}
+
+// report warns of what was removed, and of the tables that the remaining files belong to. It marks those files.
+func (t *tableFilter) report(ctx context.Context, files []file, log func(string, ...any)) {
+	if t.uncommitted > 0 {
+		sample.Warn(ctx, log, fmt.Sprintf("skipping %s in _temporary/, the uncommitted output of a Spark or Hadoop job; check that the job has finished",
+			text.Count(t.uncommitted, "file")))
+	}
+	cwd, _ := os.Getwd() // without it, the tables above it are not found
+	paths := make([]string, len(files))
+	for i, f := range files {
+		files[i].besideUncommitted = t.uncommitted > 0
+		paths[i] = f.path
+		if !filepath.IsAbs(f.path) {
+			paths[i] = filepath.Join(cwd, f.path)
+		}
+	}
+	for _, warning := range dataset.TableWarnings(paths, namesIn) {
+		sample.Warn(ctx, log, warning)
+	}
+}
+
+func namesIn(dir string) (names []string) {
+	entries, _ := os.ReadDir(dir) // it usually does not exist
+	for _, e := range entries {
+		names = append(names, e.Name())
+	}
+	return names
+}
