@@ -56,6 +56,8 @@ type Run struct {
 	Trace       string `yaml:"trace" default:"" accepts:"integer" help:"Steps to record in trace.json, for Perfetto: FIRST-LAST, or a count starting at step 3; empty records none."`
 	MLflow      bool   `yaml:"mlflow" default:"false" help:"Log the settings, metrics and report to the MLflow server that MLFLOW_TRACKING_URI names."`
 
+	S3Encryption string `yaml:"s3_encryption" default:"" help:"Server-side encryption that every write to S3 requests: AES256, aws:kms or a KMS key's ARN. Empty leaves it to the bucket."`
+
 	Checkpoint Checkpoint        `yaml:"checkpoint" help:"Saving and resuming."`
 	Failure    Failure           `yaml:"failure" help:"Automatic recovery."`
 	Metrics    Metrics           `yaml:"metrics" help:"Live metrics for Prometheus."`
@@ -153,11 +155,16 @@ func (r Run) Check() []error {
 	if r.Name == "." || r.Name == ".." || strings.ContainsAny(r.Name, "/\\\x00") {
 		errs = append(errs, fmt.Errorf("run.name: %q is not the name of a single directory; its parents go into run.storage_path", r.Name))
 	}
+	if !s3Encryption.MatchString(r.S3Encryption) { // not quoted, since it may be a secret key
+		errs = append(errs, fmt.Errorf("run.s3_encryption: unsupported value; use AES256, aws:kms, or a KMS key's ARN such as arn:aws:kms:REGION:ACCOUNT:key/ID"))
+	}
 	if _, err := train.ParseWindow(r.Trace); err != nil {
 		errs = append(errs, fmt.Errorf("run.trace: %w", err))
 	}
 	return errs
 }
+
+var s3Encryption = regexp.MustCompile(`^(|AES256|aws:kms|arn:[\w-]+:kms:[\w-]+:\d+:(key|alias)/[\w/-]+)$`)
 
 // Tree returns all values as nested maps, by their keys; durations as texts, such
 // as "10s".

@@ -53,7 +53,7 @@ func (c *flakyCluster) PlaceNodes(ctx context.Context, r launcher.Request) ([]la
 
 func TestHubOutageDuringRestartIsRetried(t *testing.T) {
 	testtier.Long(t)
-	c := &flakyCluster{testCluster: newTestCluster(t, "model=demo/small", "train.weights=fresh", "run.failure.max_failures=2", "run.processes.kill_grace=1s")}
+	c := &flakyCluster{testCluster: newTestCluster(t, "model=demo/small", "train.weights=fresh", "run.failure.max_failures=1", "run.processes.kill_grace=1s")}
 	var hub hubtest.Hub
 	_, err := hub.Add("demo/small", filepath.Join(c.dirs[0], "model"), "")
 	must(t, err)

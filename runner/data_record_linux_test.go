@@ -1,7 +1,9 @@
 package runner
 
 import (
+	"fmt"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/record"
@@ -23,5 +25,21 @@ func TestRecordCountsWrongAndIncompleteRows(t *testing.T) {
 	must(t, err)
 	if rec.Data.MarkedWrongRows != 1 || rec.Data.IncompleteRows != 2 {
 		t.Errorf("got %+v, want 1 row marked as wrong and 2 incomplete ones", rec.Data)
+	}
+}
+
+func TestReportAndCardCountOmittedRows(t *testing.T) {
+	cfg := chatConfig(t)
+	cfg.Data.Holdout = 0
+	cfg.Data.BadRows = "skip"
+	const row = `{"messages": [{"role": "user", "content": %q}, {"role": "assistant", "content": %q}]}` + "\n"
+	long := strings.Repeat("long ", cfg.Data.SequenceLength)
+	writeFile(t, "chats.jsonl", fmt.Sprintf(row+row+row+row, "Q", "A", "R", long, "S", long, long, "B")+strings.Repeat("{broken\n", 3))
+	result := mustTrain(t, cfg)
+	const want = "2 rows cut at the sequence length, 1 row dropped as too long or without a target, 3 bad rows skipped"
+	for _, name := range []string{"report.html", "model/README.md"} {
+		if !strings.Contains(readFile(t, result.Dir, name), want) {
+			t.Errorf("%s lacks %q; the record has %+v", name, want, result.Record.Data)
+		}
 	}
 }

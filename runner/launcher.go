@@ -31,10 +31,11 @@ type coordinator struct {
 	log        launcherLog
 	warnf      warner
 
-	storage     storage
-	checkpoints *checkpoints
-	restarts    restarts
-	listing     []byte // see requestListing
+	storage       storage
+	checkpoints   *checkpoints
+	restarts      restarts
+	listing       []byte // see requestListing
+	listingOrigin listingOrigin
 
 	rec         *record.Run
 	dir         *runDir          // nil until it is created
@@ -172,7 +173,8 @@ func (c *coordinator) handle(rank int, e event) error {
 		}
 		return c.writeRecord()
 	case e.Listing != nil:
-		return c.keepListing(e.Listing)
+		c.listing = e.Listing
+		c.listingOrigin = earlierAttempt
 	case e.Damaged:
 		c.checkpoints.sawDamage = true
 	case e.Shard != nil:
@@ -183,10 +185,8 @@ func (c *coordinator) handle(rank int, e event) error {
 		_ = c.writeRecord() // finish writes it again, with the reserved space
 	case e.Output != nil:
 		return c.collectOutput(e.Output)
-	case e.Started && c.spec.Config.Train.Infers():
-		return c.startInference()
 	case e.Started:
-		return c.startMetrics()
+		return c.startWork()
 	case e.Step != nil:
 		return c.reporters().Step(*e.Step)
 	case e.Eval != nil && c.spec.Resume.Final && c.spec.Resume.OwnBytes > 0 && e.Eval.Step == c.spec.Resume.Step: // already recorded
@@ -217,6 +217,18 @@ func (c *coordinator) adopt(r record.Run) {
 	r.Figures.ReferenceSeconds = cmp.Or(r.Figures.ReferenceSeconds, own.Figures.ReferenceSeconds) // a resume skips the pass
 	*c.rec = r
 	c.attempt().Auto = r.Auto
+}
+
+// startWork prepares the directory for an attempt that has passed its checks.
+func (c *coordinator) startWork() error {
+	start := c.startMetrics
+	if c.spec.Config.Train.Infers() {
+		start = c.startInference
+	}
+	if err := start(); err != nil {
+		return err
+	}
+	return c.saveListing()
 }
 
 // startMetrics makes the directory match the step at which the attempt starts.

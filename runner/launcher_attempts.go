@@ -27,7 +27,8 @@ const maxRetryPause = 15 * time.Second
 
 // run makes attempts until one ends for a reason that a restart cannot fix.
 func (c *coordinator) run(ctx context.Context) error {
-	c.restarts.limit = c.spec.Config.Run.Failure.MaxFailures
+	c.restarts = newRestarts(c.spec.Config.Run)
+	resubmitted := c.previous != nil && sameManifest(c.previous) && c.restarts.limit != 0
 	var cause error // of the last restart
 	for restarted := false; ; {
 		err := c.runWithFallback(ctx)
@@ -50,19 +51,41 @@ func (c *coordinator) run(ctx context.Context) error {
 			c.warnf("%s; restarting%s", next[0].Error, c.fallBack(next))
 			continue
 		}
-		transient := code == exit.Hung || code == exit.Lost || restarted && exit.Cause(code, err) == exit.CauseHubUnavailable
 		c.restarts.reached(c.inference.replies.Count)
+		if (restarted || resubmitted) && isOutage(code, err) && ctx.Err() == nil && c.rec.Resumable {
+			if err := c.awaitOutage(ctx, err); err != nil {
+				return err
+			}
+			continue
+		}
+		transient := code == exit.Hung || code == exit.Lost
 		if !transient || ctx.Err() != nil || !c.restarts.allowed() || !c.rec.Resumable {
 			return err
 		}
 		c.attempt().End(outcomeOf(code, err, nil))
 		restarted = true
 		c.restarts.used++
+		c.restarts.outageBegan = time.Time{}
 		c.warnf("%s; restarting%s (failure %d, run.failure.max_failures: %d)", oneLine(err), c.fallBack(next), c.restarts.used, c.restarts.limit)
 		if progress.Sleep(ctx, restartPause) != nil {
 			return stopCause(ctx)
 		}
 	}
+}
+
+// awaitOutage ends an attempt that an outage has failed, and pauses. It returns nil if another attempt may follow.
+func (c *coordinator) awaitOutage(ctx context.Context, failure error) error {
+	pause, ok := c.restarts.outagePause()
+	if !ok {
+		c.warnf("the outage has lasted more than %v, so the run ends; to wait longer, raise run.processes.stall_timeout", c.restarts.outageTimeout)
+		return failure
+	}
+	c.attempt().End(outcomeOf(exit.Code(ctx, failure), failure, nil))
+	c.warnf("%s; restarting (an outage of up to %v does not count as a failure)", oneLine(failure), c.restarts.outageTimeout)
+	if progress.Sleep(ctx, pause) != nil {
+		return stopCause(ctx)
+	}
+	return nil
 }
 
 // runWithFallback runs an attempt, and another if the ranks find its checkpoint damaged.
@@ -114,11 +137,10 @@ func (c *coordinator) attempt() *record.Attempt { return &c.rec.Attempts[len(c.r
 
 func (c *coordinator) runAttempt(ctx context.Context) (err error) {
 	start := time.Now()
-	if err := cmp.Or(c.chooseCheckpoint(ctx), c.resumeReplies()); err != nil {
+	if err := cmp.Or(c.chooseCheckpoint(ctx), c.resumeReplies(), c.inheritListing(ctx)); err != nil {
 		return exit.User(err)
 	}
 	c.inheritFallbacks()
-	c.inheritListing()
 	c.restarts.reached(c.spec.Resume.Step) // its commit may have succeeded only on a retry
 	s, number := c.spec.Config.Scaling, len(c.rec.Attempts)
 	c.rec.Attempts = append(c.rec.Attempts, record.NewAttempt(number, s.Nodes, s.Workers/s.Nodes))
@@ -164,10 +186,13 @@ func (c *coordinator) chooseCheckpoint(ctx context.Context) error {
 		}
 		return err
 	}
-	return c.warnf.retry(ctx, c.spec.Config.Run.Processes.StallTimeout,
-		"the restart needs the last checkpoint", choose, func(err error, timedOut bool) bool {
-			return c.dir != nil && store.IsOutage(err) && !timedOut
-		})
+	return c.warnf.retry(ctx, 0, "the restart needs the last checkpoint", choose, func(err error, _ bool) bool {
+		if c.dir == nil || !store.IsOutage(err) {
+			return false
+		}
+		_, ok := c.restarts.outagePause() // the launcher and the ranks share one timeout
+		return ok
+	})
 }
 
 // warner prints a warning of the launcher.

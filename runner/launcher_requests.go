@@ -10,7 +10,7 @@ import (
 // What a rank can request from the launcher. Some requests are followed by a space and a step.
 const (
 	requestState   = "state"   // the attempt's savedWork, compressed
-	requestListing = "listing" // the first attempt's fetch.Listing, compressed
+	requestListing = "listing" // the run's fetch.Listing, compressed
 	requestRestart = "restart" // not empty if a restart from the checkpoint of that step follows this attempt
 	requestVacate  = "vacate"  // empties model/ for the export of that step
 )

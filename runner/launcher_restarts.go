@@ -1,18 +1,17 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
+	"time"
 
+	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/remote/fetch"
-	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // restarts applies run.failure.max_failures, which counts only since the run last advanced.
@@ -20,6 +19,9 @@ type restarts struct {
 	limit    int // -1 for none
 	used     int
 	furthest int // the highest step of a checkpoint, or the number of replies
+
+	outageTimeout time.Duration // how long a restart waits for S3 or the Hub
+	outageBegan   time.Time     // zero unless it is waiting
 
 	exportSkipped bool // in favor of a restart, and no export has followed
 }
@@ -31,7 +33,31 @@ func (r *restarts) reached(position int) {
 	if position > r.furthest {
 		r.furthest = position
 		r.used = 0
+		r.outageBegan = time.Time{}
 	}
+}
+
+// defaultOutageTimeout replaces a stall timeout of 0.
+const defaultOutageTimeout = 10 * time.Minute
+
+func newRestarts(r config.Run) restarts {
+	return restarts{limit: r.Failure.MaxFailures, outageTimeout: cmp.Or(r.Processes.StallTimeout, defaultOutageTimeout)}
+}
+
+// outagePause records a failure from an outage. It returns the pause before the next try, which grows with the
+// outage, or false once that has exceeded its timeout.
+func (r *restarts) outagePause() (pause time.Duration, ok bool) {
+	if r.outageBegan.IsZero() {
+		r.outageBegan = time.Now()
+	}
+	lasted := time.Since(r.outageBegan)
+	return min(max(lasted, restartPause), maxRetryPause), lasted <= r.outageTimeout
+}
+
+// isOutage reports whether an attempt has ended because S3 or the Hub was unavailable, and not by a lost node.
+func isOutage(code int, err error) bool {
+	cause := exit.Cause(code, err)
+	return code != exit.Hung && code != exit.Lost && (cause == exit.CauseS3Unavailable || cause == exit.CauseHubUnavailable)
 }
 
 // withExportHint adds to the run's error how to get the model whose export a restart has replaced.
@@ -53,28 +79,4 @@ func (c *coordinator) withExportHint(ctx context.Context, err error) error {
 	hinted := fmt.Errorf("%w; the %s was not exported, but its checkpoint is kept; to export it: %s", errs[last], dir.name, command)
 	code := exit.Code(ctx, err)
 	return exit.WithCode(exit.WithCause(errors.Join(append(errs[:last:last], hinted)...), exit.Cause(code, err)), code)
-}
-
-// listingFile keeps the listing of a RayJob's inputs for KubeRay's retry, which starts a new launcher.
-const listingFile = "logs/inputs.json.gz"
-
-func (c *coordinator) keepListing(listing []byte) error {
-	c.listing = listing
-	if _, rendered := provenance.ManifestDigest().Get(); !rendered || c.dir == nil {
-		return nil
-	}
-	return record.WriteFileAtomic(filepath.Join(c.dir.Path(), listingFile), listing, 0o666)
-}
-
-// inheritListing gives an attempt the listing of the earlier ones. A new launcher lists again, unless
-// it continues the work of the same manifest, which other data would end.
-func (c *coordinator) inheritListing() {
-	cfg := &c.spec.Config
-	if c.listing == nil && c.previous != nil && sameManifest(c.previous) && c.spec.hasSavedWork() && !changeAllowed(cfg, pathKey(cfg)) {
-		saved, err := os.ReadFile(filepath.Join(c.dir.Path(), listingFile))
-		if err == nil && decompressJSON(saved, new(fetch.Listing)) == nil {
-			c.listing = saved
-		}
-	}
-	c.spec.Listed = c.listing != nil
 }

@@ -61,12 +61,14 @@ var testHookOpenS3 = func(*spec) {}
 
 // openS3 locks the run, downloads its records, and tells the ranks in job where it is.
 func openS3(ctx context.Context, job *spec, o Options, warnf warner, stop context.CancelCauseFunc) (storage, error) {
+	store.SetEncryption(store.Join(job.Config.Run.StoragePath, job.Config.Run.Name), job.Config.Run.S3Encryption) // for the lock
 	uri, lease, err := lockS3(ctx, job.Config.Run, o, func() { stop(store.ErrLeaseLost) })
 	if store.IsRequestError(err) {
 		return nil, fmt.Errorf("run.storage_path: %w", err)
 	} else if err != nil {
 		return nil, err
 	}
+	store.SetEncryption(uri, job.Config.Run.S3Encryption)
 	temp, err := os.MkdirTemp("", store.WorkDirPrefix)
 	if err != nil {
 		lease.Release()

@@ -56,6 +56,7 @@ func runRank(ctx context.Context, s session, job *spec, out io.Writer) (err erro
 	defer done()
 	go s.watch(running, &r.watchdog, r.cfg.Run.Processes.StallTimeout)
 	ctx = progress.With(ctx, r.watchdog.tick)
+	store.SetEncryption(job.URI, r.cfg.Run.S3Encryption)
 	r.storage = newRankStorage(r)
 	r.flight = &flightRecorder{
 		Flight: fsdp.NewFlight(),

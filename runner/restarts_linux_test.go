@@ -4,12 +4,19 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"net/http"
 	"net/http/httptest"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
+	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
@@ -25,17 +32,28 @@ type disturbedRun struct {
 	cfg    config.Config
 	corpus string // the directory behind data.path
 	out    bytes.Buffer
+
+	status     atomic.Int32 // with which S3 rejects the downloads of one object
+	rejections atomic.Int32 // that are left
 }
 
 func newDisturbedRun(t *testing.T, settings ...string) *disturbedRun {
 	inputs := newInputs(t)
-	server := httptest.NewServer(s3test.Dir(inputs))
+	d := &disturbedRun{corpus: filepath.Join(inputs, "src")}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if path.Base(r.URL.Path) == "3.go" && d.rejections.Add(-1) >= 0 {
+			w.WriteHeader(int(d.status.Load()))
+			return
+		}
+		s3test.Dir(inputs).ServeHTTP(w, r)
+	}))
 	t.Cleanup(server.Close)
 	for name, value := range s3test.Environment(server.URL) {
 		t.Setenv(name, value)
 	}
 	settings = append([]string{"data.path=s3://src", "train.steps=1000000", "run.checkpoint.every=1h", "run.failure.max_failures=1"}, settings...)
-	return &disturbedRun{cfg: testConfig(t, inputs, settings...), corpus: filepath.Join(inputs, "src")}
+	d.cfg = testConfig(t, inputs, settings...)
+	return d
 }
 
 // train signals the agent at the first step of each attempt, after calling before. It stops the attempt that follows the last signal.
@@ -73,21 +91,97 @@ func TestAdvancingRunSurvivesEvictionsAndNewObjects(t *testing.T) {
 	if a := r.Record.Attempts; len(a) != 3 || r.Record.ExportedStep != a[2].LastStep {
 		t.Errorf("exported step %d after the attempts %+v\n%s", r.Record.ExportedStep, a, &d.out)
 	}
-	_, err = d.train(t, func(int) {}) // a user's resume lists again
-	wantError(t, err, exit.Usage, "^data.path: the dataset.* has changed")
+	if !strings.Contains(d.out.String(), "ignores 2 new files") {
+		t.Errorf("the restarts do not note the new files:\n%s", &d.out)
+	}
 }
 
-func TestRayJobRetryKeepsListing(t *testing.T) {
+func TestResumeReadsTheRunsOwnFiles(t *testing.T) {
 	testtier.Long(t)
-	d := newDisturbedRun(t)
-	t.Setenv(provenance.ManifestVariable, "sha256:1")
-	for range 2 {
-		_, err := d.train(t, func(int) { writeFile(t, filepath.Join(d.corpus, "new.go"), "more text") })
+	d := newDisturbedRun(t, "run.failure.max_failures=0")
+	resume := func(want string) Result {
+		t.Helper()
+		d.out.Reset()
+		r, err := d.train(t, func(int) {})
 		wantError(t, err, exit.Interrupted, "canceled$")
+		if out := d.out.String(); !strings.Contains(out, want) || strings.Contains(out, "new file") != strings.Contains(want, "new file") {
+			t.Fatalf("want %q in:\n%s", want, out)
+		}
+		return r
 	}
-	t.Setenv(provenance.ManifestVariable, "sha256:2")
-	_, err := d.train(t, func(int) {})
-	wantError(t, err, exit.Usage, "^data.path: the dataset.* has changed")
+	reject := func() {
+		t.Helper()
+		_, err := d.train(t, func(int) {})
+		wantError(t, err, exit.Usage, "^data.path: the dataset.* has changed")
+	}
+	writeFile(t, filepath.Join(d.corpus, "_temporary", "0.go"), "uncommitted")
+	first := resume("skipping 1 file in _temporary/")
+	must(t, os.RemoveAll(filepath.Join(d.corpus, "_temporary")))
+	must(t, os.Rename(filepath.Join(d.corpus, "3.go"), filepath.Join(d.corpus, "3moved.go")))
+	resume("s3://src/3.go is gone")
+
+	writeFile(t, filepath.Join(d.corpus, "new.go"), "more text")
+	const ignored = "ignores 1 new file, such as s3://src/new.go"
+	t.Setenv(provenance.ManifestVariable, "sha256:another")
+	resume(ignored)
+
+	own := d.cfg.Data.Path
+	d.cfg.Data.Path = []string{"s3://src/new.go", "s3://src/1.go"}
+	reject() // which must not replace the saved listing
+	d.cfg.Data.Path = own
+	d.cfg.Run.Name = "second"
+	d.cfg.Run.Checkpoint.ResumeFrom = first.Dir
+	second := resume(ignored)
+
+	d.cfg.Run.Checkpoint.AllowChanges = "data.path"
+	if r := resume("resuming"); r.Record.Data.Fingerprint == second.Record.Data.Fingerprint {
+		t.Error("allow_changes did not add the new file")
+	}
+	d.cfg.Run.Checkpoint.AllowChanges = ""
+	writeFile(t, filepath.Join(d.corpus, "newer.go"), "yet more text")
+	resume("ignores 1 new file, such as s3://src/newer.go")
+
+	must(t, os.Remove(filepath.Join(second.Dir, listingFile)))
+	reject()
+}
+
+func TestRestartOutlastsOutageButNotDenial(t *testing.T) {
+	testtier.Long(t)
+	for status, want := range map[int32][]string{
+		http.StatusServiceUnavailable: {exit.CauseShutDown, exit.CauseS3Unavailable, exit.CauseS3Unavailable, exit.CauseInterrupted},
+		http.StatusForbidden:          {exit.CauseShutDown, exit.CauseInvalidInput},
+	} {
+		d := newDisturbedRun(t, "data.cache_dir="+t.TempDir())
+		t.Setenv("AWS_MAX_ATTEMPTS", "1")
+		d.status.Store(status)
+		r, _ := d.train(t, func(int) {
+			must(t, os.RemoveAll(filepath.Join(d.cfg.Data.CacheDir, "s3"))) // as on a new node
+			d.rejections.Store(2)
+		}, syscall.SIGUSR1)
+		if got := attemptCauses(t, r); !slices.Equal(got, want) {
+			t.Errorf("status %d: the attempts' causes are %q, want %q\n%s", status, got, want, &d.out)
+		}
+	}
+}
+
+func TestOutageTimeout(t *testing.T) {
+	for stall, want := range map[time.Duration]time.Duration{0: 10 * time.Minute, time.Hour: time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			var run config.Run
+			run.Processes.StallTimeout = stall
+			r := newRestarts(run)
+			for step := 1; step <= 2; step++ { // a checkpoint renews the timeout
+				began := time.Now()
+				for pause, ok := r.outagePause(); ok; pause, ok = r.outagePause() {
+					time.Sleep(pause)
+				}
+				if waited := time.Since(began); waited < want || waited > want+maxRetryPause {
+					t.Errorf("stall timeout %v: waited %v, want %v", stall, waited, want)
+				}
+				r.reached(step)
+			}
+		})
+	}
 }
 
 func TestCrashLoopEndsAndNamesCheckpoint(t *testing.T) {

@@ -44,8 +44,8 @@ type spec struct {
 	Explicit []string // the keys that a file or flag has set
 
 	savedWork `json:"-"`
-	Continues bool // savedWork is not empty, so the ranks request it
-	Listed    bool // an earlier attempt has listed the remote inputs
+	Continues bool          // savedWork is not empty, so the ranks request it
+	Listed    listingOrigin // of the answer to requestListing
 
 	Binary *provenance.Binary // the launcher's; nil on a cluster, where each node hashes its own
 

@@ -36,7 +36,8 @@ var artifacts = []struct {
 // artifactWriter stores a file under a run's artifact root.
 type artifactWriter func(name string, content []byte) error
 
-func (u *uploader) logArtifacts(ctx context.Context, location string) error {
+func (u *uploader) logArtifacts(ctx context.Context, location, encryption string) error {
+	store.SetEncryption(u.run.Info.Artifacts, encryption)
 	write, err := u.openArtifacts(ctx, strings.TrimRight(u.run.Info.Artifacts, "/"))
 	if err != nil {
 		return fmt.Errorf("the metrics are logged, but not the files: %w", err)
@@ -123,7 +124,9 @@ func s3Writer(ctx context.Context, root string) (artifactWriter, error) {
 	})
 	return func(name string, content []byte) error {
 		bucket, key, _ := strings.Cut(strings.TrimPrefix(store.Join(root, name), "s3://"), "/")
-		if _, err := bucketClient.PutObject(ctx, &s3.PutObjectInput{Bucket: &bucket, Key: &key, Body: bytes.NewReader(content)}); err != nil {
+		input := &s3.PutObjectInput{Bucket: &bucket, Key: &key, Body: bytes.NewReader(content)}
+		input.ServerSideEncryption, input.SSEKMSKeyId = store.Encryption(store.Join(root, name))
+		if _, err := bucketClient.PutObject(ctx, input); err != nil {
 			return fmt.Errorf("%w; check MLFLOW_S3_ENDPOINT_URL and the AWS credentials", err)
 		}
 		return nil

@@ -139,7 +139,7 @@ func (u *uploader) sync(ctx context.Context, location string) error {
 		return err
 	}
 	update["status"], update["end_time"] = statuses[d.Outcome.State], ended.UnixMilli()
-	return cmp.Or(u.post(ctx, "runs/update", update, nil), u.logArtifacts(ctx, location))
+	return cmp.Or(u.post(ctx, "runs/update", update, nil), u.logArtifacts(ctx, location, d.settings["run.s3_encryption"]))
 }
 
 // logSettings logs params and tags. Params cannot change, so a setting that a resume has

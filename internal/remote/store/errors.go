@@ -91,10 +91,14 @@ func explain(ctx context.Context, uri, action string, err error) error {
 	case code == "InvalidAccessKeyId", code == "SignatureDoesNotMatch", code == "ExpiredToken", code == "InvalidToken":
 		return fail("S3 rejected the credentials (%s); renew or correct them", code)
 	case code == "AccessDenied", code == "Forbidden":
-		if thirdparty.AWSNamesDeniedAction(detail) { // it may be a KMS one
-			return fail("access denied: %s", detail)
+		var hint string
+		if action == "s3:PutObject" {
+			hint = "; if the bucket's policy demands an encryption header, set run.s3_encryption to match it"
 		}
-		return fail("access denied; the IAM role or user needs %s", action)
+		if thirdparty.AWSNamesDeniedAction(detail) { // it may be a KMS one
+			return fail("access denied: %s%s", detail, hint)
+		}
+		return fail("access denied; the IAM role or user needs %s%s", action, hint)
 	case code != "":
 		return fail("S3 returned %d %s: %s", status, code, detail)
 	}

@@ -145,8 +145,10 @@ func (w *Writer) explain(err error) error { return explain(w.ctx, w.uri, "s3:Put
 // sendPart uploads the buffer in the background.
 func (w *Writer) sendPart() error {
 	if w.uploadID == nil {
+		algorithm, keyID := Encryption(w.uri)
 		out, err := w.client.CreateMultipartUpload(w.ctx, &s3.CreateMultipartUploadInput{
 			Bucket: w.at.bucket, Key: w.at.key, Metadata: w.metadata, ContentType: w.contentType(), ChecksumAlgorithm: types.ChecksumAlgorithmCrc32,
+			ServerSideEncryption: algorithm, SSEKMSKeyId: keyID,
 		})
 		if err != nil {
 			return w.explain(err)
@@ -237,9 +239,11 @@ func (w *Writer) commit() (err error) {
 
 func (w *Writer) putOrComplete() (etag *string, _ error) {
 	if w.uploadID == nil {
+		algorithm, keyID := Encryption(w.uri)
 		out, err := w.client.PutObject(w.ctx, &s3.PutObjectInput{
 			Bucket: w.at.bucket, Key: w.at.key, Body: bytes.NewReader(w.buffer), Metadata: w.metadata,
 			ContentType: w.contentType(), IfMatch: w.cond.match, IfNoneMatch: w.cond.noneMatch,
+			ServerSideEncryption: algorithm, SSEKMSKeyId: keyID,
 		})
 		if err != nil {
 			return nil, err

@@ -83,6 +83,9 @@ func (t *Training) describeData(settings map[string]string, r *record.Run) strin
 		out += fmt.Sprintf(" The training split has %s and %s; the held-out split has %s.",
 			text.Count(int(n), "example"), text.Count(int(tokens), "token"), text.Count(int(heldOut), "example"))
 	}
+	if note := text.OmittedRows(r.Data.TruncatedRows, r.Data.DroppedRows, r.Data.SkippedRows); note != "" {
+		out += " " + note
+	}
 	if n := r.Data.ReplayExamples; n > 0 {
 		out += fmt.Sprintf(" Each epoch also had %d examples with the base model's own replies to general prompts.", n)
 	}

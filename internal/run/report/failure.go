@@ -36,6 +36,8 @@ func (r *run) failure() *Failure {
 		f.Class, f.Next = "infrastructure", examineGPU
 	case f.Cause == exit.CauseReplicasDiverged:
 		f.Class, f.Next = "infrastructure", "Check the hardware of the ranks that the error names, or replace their nodes, and resume the run."
+	case f.Cause == exit.CauseS3Unavailable:
+		f.Class, f.Next = "infrastructure", r.advice("Check this machine's", "Check the nodes'")+" access to S3, or try again later."
 	case f.Cause == exit.CauseHubUnavailable:
 		f.Class, f.Next = "infrastructure", r.advice("Check this machine's", "Check the nodes'")+" access to the Hub, or try again later."
 	default:

@@ -74,6 +74,9 @@ func newReport(r *run) *Report {
 	if warning := r.damageWarning(); warning != "" {
 		report.Caveats = append(report.Caveats, warning)
 	}
+	if note := text.OmittedRows(r.Data.TruncatedRows, r.Data.DroppedRows, r.Data.SkippedRows); note != "" {
+		report.Caveats = append(report.Caveats, note)
+	}
 	report.Drift = r.Drift
 	report.DriftSkipped = r.DriftSkipped
 	report.Caveats = append(report.Caveats, r.forgettingCaveats()...)
@@ -106,6 +109,7 @@ func (r *Report) WritePage(ctx context.Context, location string) (string, error)
 		return "", err
 	}
 	location = cmp.Or(location, store.Join(r.location, pageFile))
+	store.SetEncryption(store.Join(location, ".."), r.run.config["run.s3_encryption"]) // also for the serving files beside it
 	return location, store.WriteFile(ctx, location, page)
 }
 
