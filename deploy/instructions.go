@@ -63,6 +63,10 @@ func storageWarnings(w Workload, o Options) (warnings []string) {
 	if o.ActiveDeadline > 0 && o.lifetime(w) == keepCluster && !o.Attended {
 		warnings = append(warnings, "at --active-deadline KubeRay fails the RayJob but does not stop the training, because the cluster is kept"+releaseAdvice(w, o))
 	}
+	if retries := o.backoffLimit(w); o.ActiveDeadline > 0 && retries > 0 {
+		warnings = append(warnings, fmt.Sprintf("KubeRay restarts --active-deadline at each retry, so the job may run for up to %.4g hours in all; to lower that, pass a smaller --backoff-limit than %d",
+			o.ActiveDeadline.Hours()*(float64(retries)+1), retries))
+	}
 	cost := "the cluster keeps running, and costing money, until you delete the RayJob"
 	fix := releaseAdvice(w, o)
 	if o.lifetime(w) == deleteWorkers {

@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
@@ -44,7 +45,7 @@ type renderFlags struct {
 	BinaryPath string `group:"upload" placeholder:"PATH" help:"Path of the gofsdp binary on the volume, instead of --package."`
 	Sidecar    bool   `group:"failures" help:"Submit from the head pod (SidecarMode), so that a lost head is retried. Needs KubeRay 1.5, and --package or --binary-path."`
 
-	ActiveDeadline time.Duration `group:"failures" placeholder:"DURATION" help:"Fail the job after this time, such as 12h (default: no limit)."`
+	ActiveDeadline time.Duration `group:"failures" placeholder:"DURATION" help:"Fail the job after this time, such as 12h; each of KubeRay's retries gets it anew (default: no limit)."`
 
 	Arguments []string `kong:"-"`
 	Attended  bool     `kong:"-"`
@@ -95,7 +96,7 @@ func (c *deployRenderCommand) Run(a *app, k *kong.Context) error {
 	if err != nil {
 		return err
 	}
-	m, err := workload.RenderOffline(a.ctx, cfg, binding, deploy.Options(c.renderFlags))
+	m, err := workload.RenderOffline(progress.WithLog(a.ctx, a.notef), cfg, binding, deploy.Options(c.renderFlags))
 	if err != nil {
 		return exit.User(err)
 	}

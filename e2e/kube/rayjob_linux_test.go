@@ -36,7 +36,8 @@ func TestRayJob(t *testing.T) {
 		t.Run("MainJob", s.mainJob) && t.Run("Chats", s.chats) && t.Run("SimulatedGPUs", s.simulatedGPUs) &&
 		t.Run("Recovery", s.recovery) && t.Run("UsedNameOnClaim", s.usedNameOnClaim) &&
 		t.Run("RejectedUploadWithoutClient", s.rejectedUploadWithoutClient) &&
-		t.Run("GRPOOnNewClusters", s.grpoOnNewClusters) && t.Run("LostHeadWithS3", s.lostHeadWithS3)
+		t.Run("GRPOOnNewClusters", s.grpoOnNewClusters) && t.Run("LostHeadWithS3", s.lostHeadWithS3) &&
+		t.Run("OutageAndLostHead", s.outageAndLostHead)
 }
 
 // simulatedGPUs trains on 8 GPUs, as a user who may not use the pod proxy. It keeps the

@@ -100,10 +100,11 @@ func (s *session) checkServerBinary(ctx context.Context, binary string, state ob
 
 // fetched is the outcome of a fetch.
 type fetched struct {
-	dir      string
-	files    []results.File // of the original, whether fetched or not
-	run      *record.Run    // nil if the job has recorded nothing
-	unstored bool           // they came from the head, because S3 lacks them
+	dir         string
+	files       []results.File // of the original, whether fetched or not
+	run         *record.Run    // nil if the job has recorded nothing
+	unstored    bool           // they came from the head, because S3 lacks them
+	remoteModel string         // see results.Mirror
 	// complete means that the job has ended, and that all that it leaves on the head and that
 	// has a use is verified here: the export, and the checkpoints of an unfinished run.
 	complete bool
@@ -225,6 +226,7 @@ func (s *session) fetchOnce(ctx context.Context, o FetchOptions, state observati
 	got = (fetched{dir: mirror.Dir, run: src.Run, unstored: src.unstored})
 	if len(src.Files) > 0 {
 		got.files, err = mirror.Fetch(ctx, src.Source, o.Checkpoints, s.out)
+		got.remoteModel = mirror.RemoteModel
 	}
 	return got, err
 }
@@ -284,7 +286,9 @@ func (s *session) printResults(got fetched, succeeded bool) {
 	if got.has("adapter/adapter_config.json") {
 		s.printf("adapter: %s", filepath.Join(got.dir, "adapter"))
 	}
-	if _, err := os.Stat(filepath.Join(got.dir, "model", "config.json")); err == nil && got.has("model/config.json") {
+	if got.remoteModel != "" {
+		s.printf("model:  %s", got.remoteModel)
+	} else if _, err := os.Stat(filepath.Join(got.dir, "model", "config.json")); err == nil && got.has("model/config.json") {
 		s.printf("model:  %s", filepath.Join(got.dir, "model"))
 	}
 	s.printOutput(got)

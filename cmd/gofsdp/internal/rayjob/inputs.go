@@ -143,3 +143,17 @@ func (j *job) changedInputs(now inputDigests) (changed, unknown []string) {
 	slices.Sort(unknown)
 	return changed, unknown
 }
+
+// splitPinnedData separates, from the changed inputs, the datasets on S3 of a job that has not ended. Their
+// prefixes may grow during a long job, which keeps its own listing.
+func (j *job) splitPinnedData(changed []string) (others, pinned []string) {
+	cfg := j.config()
+	for _, input := range changed {
+		if !j.settled() && slices.Contains(configkey.Values(cfg, configkey.Datasets|configkey.Images), input) {
+			pinned = append(pinned, input)
+		} else {
+			others = append(others, input)
+		}
+	}
+	return others, pinned
+}

@@ -40,6 +40,10 @@ func (r Request) durationWarnings(e jobtime.Estimate, durable bool) (warnings []
 	case seconds < longJob.Seconds():
 	case !infers && r.Config.Run.Checkpoint.Every == "off":
 		warnings = append(warnings, length+", and saves no checkpoints, so any lost pod loses all of its work; pass --set run.checkpoint.every=auto")
+	case durable && !infers && r.Render.Package == "" && r.Render.BinaryPath == "" && r.Render.RayCluster == "":
+		warnings = append(warnings, fmt.Sprintf("%s, and nothing resubmits it: if the head is lost, or a node is missing for %s, it ends until you resume it:\n"+
+			"  - pass --package URI --sidecar, with a zip from gofsdp deploy package, so that KubeRay resubmits it\n  - and to wait longer for a node, raise run.processes.start_within",
+			length, jobtime.Format(r.Config.Run.Processes.StartWithin.Seconds())))
 	case durable:
 	case infers:
 		warnings = append(warnings, length+", and its output is only on the head pod, so it is lost with that pod"+durableFix)

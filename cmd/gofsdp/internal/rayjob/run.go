@@ -65,7 +65,7 @@ func run(ctx context.Context, r Request, out, warn io.Writer) error {
 	r.resolveCheckpoints(s.job)
 	// A RayJob from deploy render has flags that this command may lack, so an error of
 	// rendering does not prevent attaching to it.
-	m, renderErr := render(ctx, r)
+	m, renderErr := render(withProgress(ctx, warn), r)
 	f := &follower{session: s, request: r}
 	switch {
 	case err == nil && s.job != nil && s.job.Annotations[creatorAnnotation] == "":
@@ -271,6 +271,7 @@ func (f *follower) attach(ctx context.Context, m *manifest, warn io.Writer) (err
 func (s *session) compare(m *manifest, warn io.Writer) error {
 	j := s.job
 	changed, unknown := j.changedInputs(s.inputs)
+	changed, changedData := j.splitPinnedData(changed)
 	differs := j.configText() != m.job.configText()
 	switch {
 	case differs && !j.isEarlierFormOf(m.job) && (m.earlierConfig == "" || j.configText() != m.earlierConfig):
@@ -283,6 +284,9 @@ func (s *session) compare(m *manifest, warn io.Writer) error {
 	if len(changed) > 0 {
 		return exit.User(fmt.Errorf("%v exists with other inputs (a difference in %s), so its results would not be of yours; pass another --name, or first delete it: %s. To get its results anyway: %s",
 			j, strings.Join(changed, ", "), s.command("delete"), s.command("fetch")))
+	}
+	if len(changedData) > 0 {
+		fmt.Fprintf(warn, "warning: %s has changed since %v was created; the job reads only the files that it listed at its start\n", strings.Join(changedData, ", "), j)
 	}
 	if len(unknown) > 0 && !j.awaitsUpload() {
 		fmt.Fprintf(warn, "warning: cannot tell whether %v started with today's content of %s\n", j, strings.Join(unknown, ", "))

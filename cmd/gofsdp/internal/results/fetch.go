@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -38,8 +39,9 @@ type Source interface {
 
 // A Mirror is a local directory that one process fetches into.
 type Mirror struct {
-	Dir  string
-	lock *os.File
+	Dir         string
+	RemoteModel string // the URI of a model that the last fetch has left on S3, or ""
+	lock        *os.File
 }
 
 // ErrBusy is in the error of OpenMirror if the mirror is in use.
@@ -112,14 +114,7 @@ func (m *Mirror) fetchOnce(ctx context.Context, source Source, checkpoints bool,
 	if len(files) == 0 {
 		return all, nil
 	}
-	err = m.checkSpace(files)
-	if err != nil && slices.ContainsFunc(files, func(f File) bool { return path.Dir(f.Name) == "adapter" }) {
-		files = slices.DeleteFunc(files, func(f File) bool { return path.Dir(f.Name) == "model" })
-		if err = m.checkSpace(files); err == nil {
-			fmt.Fprintf(transfer.out, "warning: %s has no space for the merged model, so only the adapter is fetched; gofsdp checkpoint export merges it later\n", m.Dir)
-		}
-	}
-	if err != nil {
+	if files, err = m.fitToDisk(source, files, transfer.out); err != nil {
 		return nil, err
 	}
 	transfer.start(files, m.Dir)
@@ -136,6 +131,39 @@ func (m *Mirror) fetchOnce(ctx context.Context, source Source, checkpoints bool,
 	}
 	transfer.finish()
 	return all, nil
+}
+
+// fitToDisk returns the files to fetch. It leaves out a model that does not fit, if nothing is lost by that:
+// S3 keeps it, or it can be merged from the adapter.
+func (m *Mirror) fitToDisk(source Source, files []File, out io.Writer) ([]File, error) {
+	m.RemoteModel = ""
+	err := m.checkSpace(files)
+	uri := modelOnS3(source)
+	if err == nil || uri == "" && !slices.ContainsFunc(files, func(f File) bool { return path.Dir(f.Name) == "adapter" }) {
+		return files, err
+	}
+	files = slices.DeleteFunc(files, func(f File) bool { return path.Dir(f.Name) == "model" })
+	if err := m.checkSpace(files); err != nil {
+		return nil, err
+	}
+	if uri == "" {
+		fmt.Fprintf(out, "warning: %s has no space for the merged model, so only the adapter is fetched; gofsdp checkpoint export merges it later\n", m.Dir)
+	} else {
+		fmt.Fprintf(out, "warning: %s has no space for the model, so it stays in %s; the other results are fetched\n", m.Dir, uri)
+	}
+	m.RemoteModel = uri
+	return files, nil
+}
+
+// modelOnS3 returns the URI from which a listed source would fetch its model, or "".
+func modelOnS3(source Source) string {
+	if overlay, ok := source.(*Overlay); ok && overlay.fromS3["model/config.json"] {
+		source = overlay.S3
+	}
+	if run, ok := source.(S3); ok {
+		return store.Join(string(run), "model")
+	}
+	return ""
 }
 
 func (m *Mirror) staged(name string) string { return filepath.Join(m.Dir, stagingDir, name) }

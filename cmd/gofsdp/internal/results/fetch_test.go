@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -283,6 +284,26 @@ func TestS3Fetch(t *testing.T) {
 		expectTree(t, m.Dir, want)
 		if strings.Contains(out.String(), "1 MiB from an earlier fetch") != reused {
 			t.Errorf("output: %s", &out)
+		}
+	}
+}
+
+func TestModelThatDoesNotFitStaysOnS3(t *testing.T) {
+	files := []File{{"model/config.json", 1}, {"model/model.safetensors", 1 << 60}, {"report.html", 1}}
+	for _, c := range []struct {
+		source Source
+		want   string
+	}{
+		{S3("s3://bucket/run"), "s3://bucket/run/model"},
+		{&Overlay{S3: "s3://bucket/run", fromS3: map[string]bool{"model/config.json": true}}, "s3://bucket/run/model"},
+		{&Overlay{S3: "s3://bucket/run"}, ""}, // the head has the only copy
+		{Remote{}, ""},
+	} {
+		m := openMirror(t)
+		var out bytes.Buffer
+		got, err := m.fitToDisk(c.source, slices.Clone(files), &out)
+		if m.RemoteModel != c.want || IsLocalError(err) != (c.want == "") || err == nil && !slices.Equal(got, files[2:]) || !strings.Contains(out.String(), c.want) {
+			t.Errorf("%+v: fetches %v and leaves %q, with the error %v and the output %q", c.source, got, m.RemoteModel, err, &out)
 		}
 	}
 }
