@@ -34,7 +34,8 @@ func TestReportAndCardCountOmittedRows(t *testing.T) {
 	cfg.Data.BadRows = "skip"
 	const row = `{"messages": [{"role": "user", "content": %q}, {"role": "assistant", "content": %q}]}` + "\n"
 	long := strings.Repeat("long ", cfg.Data.SequenceLength)
-	writeFile(t, "chats.jsonl", fmt.Sprintf(row+row+row+row, "Q", "A", "R", long, "S", long, long, "B")+strings.Repeat("{broken\n", 3))
+	const unanswered = `{"messages": [{"role": "user", "content": "T"}]}` + "\n"
+	writeFile(t, "chats.jsonl", fmt.Sprintf(row+row+row, "Q", "A", "R", long, "S", long)+unanswered+strings.Repeat("{broken\n", 3))
 	result := mustTrain(t, cfg)
 	const want = "2 rows cut at the sequence length, 1 row dropped as too long or without a target, 3 bad rows skipped"
 	for _, name := range []string{"report.html", "model/README.md"} {

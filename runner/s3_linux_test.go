@@ -52,7 +52,7 @@ func TestS3Run(t *testing.T) {
 		"DirectExport": (*s3Fixture).testDirectExport, "DirectExportOutage": (*s3Fixture).testDirectExportOutage,
 		"DirectExportGivesUp": (*s3Fixture).testDirectExportGivesUp, "DirectMerge": (*s3Fixture).testDirectMerge,
 		"DirectExportInParts": (*s3Fixture).testDirectExportInParts, "GrowingReplies": (*s3Fixture).testGrowingReplies,
-		"Encryption": (*s3Fixture).testEncryption,
+		"Encryption": (*s3Fixture).testEncryption, "RestartDuringOutage": (*s3Fixture).testRestartDuringOutage,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("TMPDIR", t.TempDir())
