@@ -39,13 +39,15 @@ func TestGroupAttentionAtRunBoundaries(t *testing.T) {
 		sequences := decodeOfRuns(memory, 6, 2, size, 6, decodeRun{14, 0, 15 * 3})
 		sequences.Seqs, sequences.SeqLen = 15, 3
 		sequences.Slot, sequences.Slots = device.Tensor{}, 0
-		sequences.Cached = memory.Ints(15, func(i int) int { return 2 * i })
+		sequences.Cached = memory.Ints(15, func(i int) int { return []int{0, 3, 4, 6}[min(i, 3)] })
+		inSlots := *sequences
+		inSlots.Slot, inSlots.Slots = memory.Ints(15, func(i int) int { return 14 - i }), 15
 		for _, op := range []device.Op{
-			sequences,
+			sequences, &inSlots,
 			// These runs end at a change of slot, at a jump in the position, at the cache's end, and at row 128. One is a prompt.
 			decodeOfRuns(memory, 1, 1, size, 20, decodeRun{0, 0, 1}, decodeRun{1, 1, 15}, decodeRun{1, 17, 93}, decodeRun{2, 1, 16}, decodeRun{28, 3, 6}),
 			// The first run's queries take two blocks, and the second's fill exactly one.
-			decodeOfRuns(memory, 32, 1, size, 7, decodeRun{0, 1, 5}, decodeRun{28, 3, 24}),
+			decodeOfRuns(memory, 64, 2, size, 7, decodeRun{0, 1, 5}, decodeRun{14, 3, 10}),
 		} {
 			if !launchesKernel(op, "attention_group") {
 				t.Fatalf("%s does not launch the group kernel", device.Format(op))

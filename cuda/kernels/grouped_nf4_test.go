@@ -23,8 +23,8 @@ func TestAlignedNF4MatMulAtTileBoundaries(t *testing.T) {
 			n, k int
 		}{
 			{[]int{0, groupedTile + 1, 0, groupedTile - 1, groupedTile, 3}, narrowest, 64},
-			{[]int{8, 16, 24, 32, 40, 48, 56, 64, 72, 80, 88, 96, 104, 112, 120}, narrowest, 64},
-			{[]int{9, 17, 25, 33, 41, 49, 57, 65, 73, 81, 89, 97, 105, 113, 121}, narrowest, 64},
+			{[]int{8, 16, 24, 32, 40, 48, 56, 64, 72, 80, 88, 96, 104, 112, 120, 121}, narrowest, 64},
+			{[]int{9, 17, 25, 33, 41, 49, 57, 65, 73, 81, 89, 97, 105, 113, 121}, narrowest, 128},
 			{[]int{3, 17}, groupedTile + narrowest, 192},
 			{[]int{1}, groupedTile, 256},
 		} {
@@ -40,8 +40,8 @@ func TestAlignedNF4MatMulAtTileBoundaries(t *testing.T) {
 func TestAlignedNF4MatMulMatchesGeneralKernelBitwise(t *testing.T) {
 	rng := optest.Rand(t)
 	m := optest.NewMemory(t, rng)
-	for _, transB := range []bool{false, true} {
-		op := m.GroupedMatMul(device.GroupedMatMul{TransB: transB, Accumulate: true}, device.BF16, []int{groupedTile}, 64, 128, true)
+	for form := range 4 {
+		op := m.GroupedMatMul(device.GroupedMatMul{TransB: form%2 == 1, Accumulate: form >= 2}, device.BF16, []int{groupedTile}, 64, 128, true)
 		general := misaligned(m, op).(*device.GroupedMatMul)
 		if !launchesKernel(op, "aligned") || launchesKernel(general, "aligned") {
 			t.Fatal("the alignment does not select the kernel")
@@ -52,7 +52,7 @@ func TestAlignedNF4MatMulMatchesGeneralKernelBitwise(t *testing.T) {
 		want := bytes.Clone(optest.Bytes(general.C))
 		check := func(got, _ device.Op) error {
 			if !bytes.Equal(optest.Bytes(got.(*device.GroupedMatMul).C), want) {
-				return fmt.Errorf("TransB %v: the two kernels differ", transB)
+				return fmt.Errorf("%s: the two kernels differ", device.Format(op))
 			}
 			return nil
 		}

@@ -30,6 +30,11 @@ var arithmetic = []mutate.Kind{
 
 var survivors = []survivor{
 	{
+		"the group kernel uses only the end of a run, but the compiler keeps the search for its beginning",
+		[]mutate.Kind{mutate.ComparisonMoved, mutate.OperatorChanged, mutate.IndexShifted, mutate.OperandsSwapped},
+		[]linePattern{{"decode.cu", "const int length = run_of(a, t, position).end - t"}},
+	},
+	{
 		"a word's first byte is never beyond its row",
 		[]mutate.Kind{mutate.ComparisonMoved},
 		[]linePattern{{"int8.cu", "if (row < a.rows && first + k < a.columns)"}},
@@ -115,6 +120,7 @@ var survivors = []survivor{
 		[]linePattern{
 			{"experts.cu", "if (!a.normalize) sum ="},
 			{"experts.cu", "if (chosen[j] == e) counts = true"},
+			{"grouped.cu", "const u64 weight = t.b +"},
 			{"grouped.cu", "top = warp / 4 * 64"},
 			{"grouped.cu", "const bf16 *now_a ="},
 			{"grouped.cu", "if (row % 16 == 0) {"},
