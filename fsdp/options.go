@@ -151,6 +151,8 @@ type Options struct {
 	Overlap bool
 	// Snapshot reserves host memory for a copy of the trainable weights; see Engine.SaveSnapshot.
 	Snapshot bool
+	// Reference reserves host memory for two copies of the trainable weights; see Engine.WithReference.
+	Reference bool
 	// GPU adapts the plan of a frozen model to a GPU: a replicated, untied embedding stays in host
 	// memory, adapters with the same input share GEMMs, and small generation passes decode NF4 inside
 	// their GEMMs. It also pads a vision encoder's heads. Any device can run the result.

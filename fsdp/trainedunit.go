@@ -14,6 +14,7 @@ type trainedUnit struct {
 	copies                    device.Buf    // the compute weights, placed as rows.params; 0 if the master weights compute
 	gradient                  device.Buf    // placed as rows.between
 	pending                   device.Tensor // the weight delta that Update leaves to the next program
+	reference                 referenceBuffers
 }
 
 // addTrainedUnits adds the state of the units that have none yet. out is their offload setting.
@@ -48,6 +49,9 @@ func (p *Plan) addTrainedUnits(out Offload) {
 		p.Buffers[u.gradient-1].Lasts = p.accumulates()
 		u.m = p.offload(out.optimizer(), p.keep(u.Name+" first moment", Moments, device.F32, n))
 		u.v = p.offload(out.optimizer(), p.keep(u.Name+" second moment", Moments, device.F32, n))
+		if p.Reference {
+			u.addReference(p)
+		}
 		if p.Snapshot {
 			u.snapshot = p.offload(true, p.keep(u.Name+" snapshot", Snapshots, device.F32, n))
 		}

@@ -95,3 +95,10 @@ func TestGRPOWithSpreadBlocksResumesOnSimulatedGPUs(t *testing.T) {
 		t.Error("the weights differ after a checkpoint of the cyclic placement was resumed with spread blocks")
 	}
 }
+
+func TestKLReferenceResumesOnSimulatedGPUs(t *testing.T) {
+	configure := klConfigs(t, "scaling.num_workers=2", "scaling.self_test=false", "run.processes.deadline=10m",
+		"train.eval_every=0", "train.sample.held_out=0", "data.holdout=0", "train.grpo.prompts_per_step=2")
+	want := mustTrain(t, configure())
+	wantSameKL(t, mustTrain(t, configure(fromStep2(want), "scaling.device=sim", "scaling.sharding.offload=optimizer")), want)
+}

@@ -45,10 +45,10 @@ func sameHubModel(name, saved, commit string) bool {
 }
 
 // resumeNeedsWeights reports whether the checkpoint lacks weights that the model has: it
-// is a LoRA run's, whose base was not randomly initialized, or the export copies tensors.
+// is a LoRA run's, the export copies tensors, or the KL term needs its reference. Random weights are generated again.
 func (r *rank) resumeNeedsWeights() bool {
 	from := &r.spec.Resume
-	return (from.Adapter != nil || from.Layout.NeedsSource()) && from.Origin != nil && from.Origin.Model.Weights == "loaded"
+	return (from.Adapter != nil || from.Layout.NeedsSource() || r.hasKLTerm()) && from.Origin != nil && from.Origin.Model.Weights == "loaded"
 }
 
 // pinModel sets the Hub commit for all nodes, so that a push to the repository gives neither
@@ -110,6 +110,10 @@ func (r *rank) modelOrCopy(ctx context.Context, work train.Work, use modelUse, d
 // missingSource explains why a resumed run needs its model, although it has all trained weights.
 func (r *rank) missingSource(cause error) error {
 	from := &r.spec.Resume
+	if r.hasKLTerm() {
+		return fmt.Errorf("model: %s has only the trained weights, and the reference of the KL term is %s; restore that model, or set model to a copy: %w",
+			from.Dir, r.cfg.Model, cause)
+	}
 	return fmt.Errorf("model: %s has only the trained decoder, and the export takes %s from %s; restore that model, or set model to a copy: %w",
 		from.Dir, cmp.Or(from.Layout.Copied(), hfcache.ConfigFile), r.cfg.Model, cause)
 }
@@ -117,7 +121,7 @@ func (r *rank) missingSource(cause error) error {
 // keepOrigin makes the record of a resumed run name the weights that training started from.
 func (r *rank) keepOrigin(use modelUse) {
 	origin, m := r.spec.Resume.Origin, &r.rec.Model
-	if origin != nil && (!use.weights || r.spec.Resume.Adapter == nil && changeAllowed(r.cfg, "model")) {
+	if origin != nil && (!use.weights || r.spec.Resume.Adapter == nil && !r.hasKLTerm() && changeAllowed(r.cfg, "model")) {
 		m.Weights = origin.Model.Weights
 		m.WeightsDir = origin.Model.WeightsDir
 		m.WeightsDigest = origin.Model.WeightsDigest

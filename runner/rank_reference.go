@@ -40,6 +40,26 @@ func (r *rank) hasInitialAdapter() bool {
 	return r.spec.Resume.Adapter == nil || cmp.Or(r.spec.Resume.referenceDigest(), now) == now
 }
 
+func (r *rank) hasKLTerm() bool { return r.cfg.Train.GRPO.Beta > 0 }
+
+// checkInitialWeights rejects a resumed run on all weights whose KL term would get another reference.
+// run.checkpoint.allow_changes does not apply.
+func (r *rank) checkInitialWeights() error {
+	from := &r.spec.Resume
+	if !r.hasKLTerm() || from.Adapter != nil || from.Origin == nil {
+		return nil
+	}
+	if !sameDigest(from.Origin.Model.WeightsDigest, r.rec.Model.WeightsDigest) {
+		return fmt.Errorf("model: %s does not have the weights from which %s was trained, which are the reference of the KL term; restore them, or start a new run",
+			r.cfg.Model, from.Dir)
+	}
+	reseeded := slices.ContainsFunc(changesSince(r.cfg, from.Settings), func(c change) bool { return c.key == "train.seed" })
+	if reseeded && from.Origin.Model.Weights == "fresh" {
+		return fmt.Errorf("train.seed: it gave the random weights from which %s was trained, which are the reference of the KL term; restore it, or start a new run", from.Dir)
+	}
+	return nil
+}
+
 // checkResumedReference rejects a run that needs the model from which training began, but has another adapter.
 func (r *rank) checkResumedReference(run *train.Run) error {
 	if r.hasInitialAdapter() {
@@ -47,7 +67,7 @@ func (r *rank) checkResumedReference(run *train.Run) error {
 	}
 	from := &r.spec.Resume
 	problem := fmt.Sprintf("model: %s is no longer the model from which %s was trained", r.cfg.Model, from.Dir)
-	if r.cfg.Train.GRPO.Beta > 0 {
+	if r.hasKLTerm() {
 		return fmt.Errorf("%s, which is the reference of the KL term; restore that, or start a new run", problem)
 	}
 	if key := from.changedBaseKey(r.cfg); key != "" && run.Data.Train.HasPairs() {

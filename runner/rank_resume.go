@@ -30,7 +30,7 @@ func (r *rank) checkResume(ctx context.Context, run *train.Run, use modelUse) er
 	if was, now := cmp.Or(from.Settings["train.objective"], "sft"), cmp.Or(r.cfg.Train.Objective, "sft"); was != now {
 		return fmt.Errorf("train.objective: a run cannot change to or from dpo or grpo, even with run.checkpoint.allow_changes; restore that of %s, or start a new run with model set to its export", from.Dir)
 	}
-	if err := r.checkResumedModel(run, use); err != nil {
+	if err := cmp.Or(r.checkInitialWeights(), r.checkResumedModel(run, use)); err != nil {
 		return err
 	}
 	if err := r.checkResumedReference(run); err != nil {

@@ -11,16 +11,14 @@ import (
 	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
 
 // adapterRun is the state of a LoRA run beyond its plan.
 type adapterRun struct {
-	initial     *adapter.Adapter // the adapter that training continues; nil for a new one
-	baseModel   model.Source     // the base of initial
-	baseDigest  string           // set by ModelDigests
-	tokenRows   []int32
-	klReference grpo.Reference // set by Start if train.grpo.beta is
+	initial    *adapter.Adapter // the adapter that training continues; nil for a new one
+	baseModel  model.Source     // the base of initial
+	baseDigest string           // set by ModelDigests
+	tokenRows  []int32
 }
 
 // planAdapter replans a checked LoRA run if the settings alone do not describe its adapter:

@@ -94,6 +94,7 @@ func recordEpisodes(t *testing.T, root string) (compare func(*testing.T)) {
 		mask                      bool
 	}{
 		"tools":                       {chat, "", "", 0, 1, 2, 1, false},
+		"tools-kl":                    {chat, "", "", 0.04, 1, 2, 1, false},
 		"environment-lora-kl":         {chat, adapterDir, code + "Tally", 0.3, 0.7, -1, 1, false},
 		"no-prompt-kl-clipped-masked": {`{"id":%d,"start":%d}`, adapterDir, code + "Tally", 0.3, 1, 2, 2, true},
 	} {

@@ -50,8 +50,12 @@ func (a *Apart) Check(p *fsdp.Plan, info device.Info) error {
 	}
 	ranks := max(a.Ranks, 1)
 	if all := int64(ranks) * host; a.Host > 0 && all > a.Host {
-		return fmt.Errorf("%s on this machine %s %s of host memory, but it has %s: offload less (scaling.sharding.offload, train.offload_activations) or use more nodes",
-			Number(ranks, "rank"), map[bool]string{true: "needs", false: "need"}[ranks == 1], Bytes(all), Bytes(a.Host))
+		fix := "offload less (scaling.sharding.offload, train.offload_activations) or use more nodes"
+		if p.Reference && p.Adapter == nil {
+			fix = "set train.grpo.beta to 0, which frees two copies of the weights, " + fix
+		}
+		return fmt.Errorf("%s on this machine %s %s of host memory, but it has %s: %s",
+			Number(ranks, "rank"), map[bool]string{true: "needs", false: "need"}[ranks == 1], Bytes(all), Bytes(a.Host), fix)
 	}
 	return nil
 }

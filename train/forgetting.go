@@ -15,7 +15,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/training/drift"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/forgetting"
-	"github.com/gofsdp/gofsdp/train/internal/grpo"
 	"github.com/gofsdp/gofsdp/train/internal/probe"
 )
 
@@ -55,7 +54,7 @@ func (r *Run) checkGeneralPrompts(ctx context.Context, log func(string, ...any))
 	if !s.Replay && !s.Drift {
 		return
 	}
-	s.Training = drift.Training{Objective: w.Train.objective().name, LoRA: r.Plan.Adapter != nil, ContinuesAdapter: r.initial != nil}
+	s.Training = drift.Training{Objective: w.Train.objective().name, ContinuesAdapter: r.initial != nil}
 	if s.Replay {
 		s.Training.ReplayExamples, _ = r.Data.Train.Replayed()
 		s.Training.ReplayPrompts = len(r.Data.ReplayPrompts())
@@ -111,7 +110,7 @@ func (r *Run) attachForgetting() {
 		t.Saved = &forgetting.Saved{Replay: r.Resume.Replay, Drift: r.Resume.Drift}
 	} else if r.initial != nil && (t.Replay || t.Drift) {
 		rows := adapter.BaseRows(r.initialWeights(), r.Model.Config, r.Plan.Adapter)
-		t.Model.WithoutAdapter = func(use func() error) error { return grpo.NewReference(r.Engine, rows).Use(r.Engine, use) }
+		t.Model.WithoutAdapter = func(use func() error) error { return forgetting.WithAdapter(r.Engine, rows, use) }
 	}
 }
 

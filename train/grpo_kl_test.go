@@ -7,7 +7,6 @@ import (
 	"math"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -19,29 +18,72 @@ func klWork(t *testing.T) Work {
 	return w
 }
 
-// The initial adapter is the reference, so the term is 0 in the first step, at any temperature. A negligible weight
-// must not change the run, although each step swaps the adapter.
-func TestKLReferenceIsInitialAdapter(t *testing.T) {
-	w := klWork(t)
-	for _, name := range []fsdp.Strategy{fsdp.FullShard, fsdp.Pipeline} {
-		sharding := sharded(name)
-		run := func(beta float64) []StepReport {
-			var saw [2]seen
-			w.Train.GRPO.Beta, sharding.Overlap = beta, "full"
-			noError(t, errors.Join(onRanks(w, len(saw), sharding, func(ctx context.Context, _ func(), r *Run) error {
-				_, err := r.Train(ctx, &saw[r.Plan.Rank])
-				return err
-			})...))
-			return saw[1].steps
-		}
-		without := run(0)
-		for i, s := range run(1e-30) {
-			kl, ok := (*s.Metrics)["kl"]
-			if !ok || (i == 0) != (kl < 1e-10) || (*s.Metrics)["reward"] != (*without[i].Metrics)["reward"] ||
-				math.Abs(s.Norm/without[i].Norm-1) > 1e-4 {
-				t.Errorf("%s, step %d: kl is %g, and the norm %g instead of %g", name, s.Step, kl, s.Norm, without[i].Norm)
+// The initial weights are the reference, so the term is 0 in the first step, at any temperature. A negligible weight
+// must not change the run, although each step swaps the weights.
+func TestKLReferenceIsInitialModel(t *testing.T) {
+	type variant struct {
+		strategy fsdp.Strategy
+		change   func(*Work, *fsdp.Sharding)
+	}
+	lora := func(w *Work, _ *fsdp.Sharding) { w.Train.LoRA = LoRA{Rank: 4, Base: "full"} }
+	variants := map[string]variant{
+		"LoRA":          {fsdp.FullShard, lora},
+		"LoRA pipeline": {fsdp.Pipeline, lora},
+		"offload":       {fsdp.FullShard, func(_ *Work, s *fsdp.Sharding) { s.Offload = "parameters" }},
+		"weight deltas": {fsdp.ShardGradOp, func(_ *Work, s *fsdp.Sharding) { s.Compress.Weights = "int4" }},
+		"images": {fsdp.FullShard, func(w *Work, _ *fsdp.Sharding) {
+			settings := w.Train
+			*w = imageWork(t, imagePrompts)
+			w.Train, w.Data.Validation = settings, nil
+		}},
+	}
+	for _, strategy := range append(fsdp.Strategies(), fsdp.Pipeline) {
+		variants[string(strategy)] = variant{strategy, func(*Work, *fsdp.Sharding) {}}
+	}
+	base := klWork(t)
+	base.Train.LoRA = LoRA{}
+	base.Train.LR = 0.01
+	for name, v := range variants {
+		t.Run(name, func(t *testing.T) {
+			w, sharding := base, sharded(v.strategy)
+			sharding.Overlap = "full"
+			v.change(&w, &sharding)
+			run := func(beta float64) []StepReport {
+				var saw [2]seen
+				w.Train.GRPO.Beta = beta
+				noError(t, errors.Join(onRanks(w, len(saw), sharding, func(ctx context.Context, _ func(), r *Run) error {
+					_, err := r.Train(ctx, &saw[r.Plan.Rank])
+					return err
+				})...))
+				return saw[1].steps
 			}
-		}
+			without := run(0)
+			for i, s := range run(1e-30) {
+				kl, ok := (*s.Metrics)["kl"]
+				if !ok || (i == 0) != (kl < 1e-10) || (*s.Metrics)["reward"] != (*without[i].Metrics)["reward"] ||
+					math.Abs(s.Norm/without[i].Norm-1) > 1e-4 {
+					t.Errorf("step %d: kl is %g, and the norm %g instead of %g", s.Step, kl, s.Norm, without[i].Norm)
+				}
+			}
+		})
+	}
+}
+
+func TestKLReferenceIsPlannedInHostMemory(t *testing.T) {
+	w := klWork(t)
+	w.Train.LoRA = LoRA{}
+	src, err := w.Train.ResolveModel(w.Model)
+	noError(t, err)
+	hostBytes := func(beta float64) int64 {
+		w.Train.GRPO.Beta = beta
+		plan, err := w.Train.NewPlanOver(2, 0, sharded(fsdp.FullShard), src.Config, w.Data.SequenceLength)
+		noError(t, err)
+		_, host := plan.Apart()
+		return host
+	}
+	want := 2 * 4 * src.Config.NumParams() / 2 // two f32 copies of half the weights
+	if got := hostBytes(0.04) - hostBytes(0); got < want || got > want*11/10 {
+		t.Errorf("the KL term takes %d bytes of host memory, want about %d", got, want)
 	}
 }
 
@@ -64,7 +106,7 @@ func TestKLPullsPolicyToReference(t *testing.T) {
 	}
 }
 
-func TestKLNeedsAdapter(t *testing.T) {
+func TestKLReferenceIsContinuedAdapter(t *testing.T) {
 	w := klWork(t)
 	w.Train.Steps = 2
 	r, dir := openOn(t, w, cpuDevice(t)), t.TempDir()
@@ -73,10 +115,6 @@ func TestKLNeedsAdapter(t *testing.T) {
 	noError(t, r.ExportAdapterTo(func(name string) (io.WriteCloser, error) { return os.Create(filepath.Join(dir, name)) }))
 
 	w.Train.LoRA, w.Train.GRPO.Beta = LoRA{}, 0.04
-	if _, err := Check(t.Context(), w, Place{}, r.info, nil); err == nil ||
-		!strings.Contains(err.Error(), "train.grpo.beta: needs train.lora") {
-		t.Errorf("with all weights: got %v", err)
-	}
 	var saw seen
 	w.Model = dir // a continued adapter is the reference, and not the base
 	_, err = openOn(t, w, cpuDevice(t)).Train(t.Context(), &saw)

@@ -2,7 +2,6 @@ package train
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -34,7 +33,7 @@ type GRPO struct {
 	Epsilon                  float64 `yaml:"epsilon" resume:"fixed" default:"0.2" min:"0.000001" max:"1" help:"With several updates per rollout, the probability ratio is clipped below at 1 - epsilon."`
 	EpsilonHigh              float64 `yaml:"epsilon_high" resume:"fixed" default:"0" min:"0" max:"100" help:"The ratio is clipped above at 1 + epsilon_high; 0 uses epsilon."`
 	MaskTruncatedCompletions bool    `yaml:"mask_truncated_completions" resume:"fixed" default:"false" help:"Leave completions that reach max_completion_length out of the loss. Their rewards still count in their group's mean."`
-	Beta                     float64 `yaml:"beta" resume:"fixed" default:"0" min:"0" max:"100" help:"Weight of the KL term, which keeps the policy near the initial model. It needs train.lora, and costs one more forward pass."`
+	Beta                     float64 `yaml:"beta" resume:"fixed" default:"0" min:"0" max:"100" help:"Weight of the KL term, which keeps the policy near the initial model. It costs one more forward pass, and host memory for two copies of the trainable weights."`
 
 	Tools                    []string      `yaml:"tools" input:"code" resume:"fixed" default:"[]" help:"Python functions that the model may call, written for TRL, as FILE.py:FUNCTION. They run the model's arguments without a sandbox."`
 	EnvironmentFactory       string        `yaml:"environment_factory" input:"code" resume:"fixed" default:"" help:"An environment written for TRL, as FILE.py:NAME: a class, a function that returns an instance, or a dictionary of those. Its public methods are tools."`
@@ -168,14 +167,6 @@ func (g GRPO) checkCode(maxCompletionLength int) (errs []error) {
 	return errs
 }
 
-// checkKLTerm needs the resolved model, since an adapter that is continued sets train.lora.rank.
-func (s Settings) checkKLTerm() error {
-	if s.GRPO.Beta > 0 && s.LoRA.Rank == 0 {
-		return errors.New("train.grpo.beta: needs train.lora, because with all weights the reference would be a second copy of the model; set train.lora.rank, or remove the key")
-	}
-	return nil
-}
-
 // StepsOverPrompts returns the number of steps of a GRPO run with that many training prompts.
 // Prompts of the last epoch that do not fill a step are left out.
 func (s Settings) StepsOverPrompts(prompts int) int {
@@ -188,6 +179,7 @@ func (s Settings) planGRPO(o *fsdp.Options, ranks int) {
 	o.SharePrefixes = true
 	o.VariableBatch = true
 	o.Temperature = g.Temperature
+	o.Reference = g.Beta > 0
 	o.RowWeights = g.updates() > 1 || g.Beta > 0 // a probability ratio and the KL term depend on the row's loss
 	o.KnownRowWeights, o.EvalAtTemperature = !o.RowWeights, g.Beta > 0 || grpo.Settings(g).RecomputesLogProbs(o.Int8)
 	groups, longest := (g.PromptsPerStep+ranks-1)/ranks, cmp.Or(g.LongestPrompt, max(o.SeqLen-g.MaxCompletionLength, 1))

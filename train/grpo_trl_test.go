@@ -201,15 +201,17 @@ func TestGRPOMatchesTRL(t *testing.T) {
 		updates                      int
 		epsilonHigh                  float64
 		mask                         bool
+		beta                         float64
 	}{
-		{"defaults", chat, "", "group", 1, nil, "scored", 1, 0, false},
-		{"batch-plain-cold", plain, "", "batch", 0.7, []float64{2, -0.5}, "unscored", 1, 0, false},
-		{"none-hot", chat, "", "none", 1.5, []float64{0.5, 3}, "scored", 1, 0, false},
-		{"lora-group-cold", chat, adapterDir, "group", 0.7, []float64{1, 0.25}, "unscored", 1, 0, false},
-		{"lora-batch-zero-weight", plain, adapterDir, "batch", 1, []float64{1, 0}, "scored", 1, 0, false},
-		{"masked", chat, "", "group", 1, nil, "scored", 1, 0, true},
-		{"clipped", chat, "", "group", 1, nil, "scored", 3, 0, false},
-		{"clipped-lora-batch-cold-masked", plain, adapterDir, "batch", 0.3, nil, "scored", 3, 0.01, true},
+		{"defaults", chat, "", "group", 1, nil, "scored", 1, 0, false, 0},
+		{"batch-plain-cold", plain, "", "batch", 0.7, []float64{2, -0.5}, "unscored", 1, 0, false, 0},
+		{"none-hot", chat, "", "none", 1.5, []float64{0.5, 3}, "scored", 1, 0, false, 0},
+		{"lora-group-cold", chat, adapterDir, "group", 0.7, []float64{1, 0.25}, "unscored", 1, 0, false, 0},
+		{"lora-batch-zero-weight", plain, adapterDir, "batch", 1, []float64{1, 0}, "scored", 1, 0, false, 0},
+		{"kl", chat, "", "group", 0.7, nil, "scored", 1, 0, false, 0.04},
+		{"masked", chat, "", "group", 1, nil, "scored", 1, 0, true, 0},
+		{"clipped", chat, "", "group", 1, nil, "scored", 3, 0, false, 0},
+		{"clipped-lora-batch-cold-masked", plain, adapterDir, "batch", 0.3, nil, "scored", 3, 0.01, true, 0},
 	}
 	results := map[string]grpoResult{}
 	for _, c := range cases {
@@ -231,7 +233,7 @@ func TestGRPOMatchesTRL(t *testing.T) {
 		w.Train.GRPO = GRPO{
 			Rewards: []string{rewards + "checksum", rewards + "brevity"}, RewardWeights: c.weights, ScaleRewards: c.scale,
 			PromptsPerStep: len(kinds), NumGenerations: groupSize, MaxCompletionLength: 6, Temperature: c.temperature,
-			UpdatesPerRollout: c.updates, Epsilon: 0.02, EpsilonHigh: c.epsilonHigh, MaskTruncatedCompletions: c.mask,
+			UpdatesPerRollout: c.updates, Epsilon: 0.02, EpsilonHigh: c.epsilonHigh, MaskTruncatedCompletions: c.mask, Beta: c.beta,
 		}
 		results[c.name] = recordGRPO(t, w, c.adapter, dir, scriptReplies)
 	}
@@ -243,7 +245,8 @@ func TestGRPOMatchesTRL(t *testing.T) {
 			got := results[c.name]
 			want := readGRPOResult(t, filepath.Join(root, c.name), got)
 			const clipped = "completions/clipped_ratio"
-			if s := want.Steps; s[0][clipped] == 0 || s[0][clipped] == 1 || got.Steps[cutOffStep][clipped] != 1 || s[tiedStep]["grad_norm"] != 0 {
+			if s := want.Steps; s[0][clipped] == 0 || s[0][clipped] == 1 || got.Steps[cutOffStep][clipped] != 1 ||
+				(s[tiedStep]["grad_norm"] != 0) != (c.beta > 0) {
 				t.Errorf("the steps do not cover ties and cut-off replies: %v", s)
 			}
 			for step, advantages := range want.Advantages {

@@ -13,7 +13,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
-	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
 
 // Start allocates the engine of a checked run on dev and sets its weights. It is
@@ -65,24 +64,32 @@ func (r *Run) Start(place Place, dev device.Device) (err error) {
 
 // setWeights sets this rank's part of all weights. A checkpoint has only the trainable ones.
 func (r *Run) setWeights() error {
-	e := r.Engine
-	cfg := r.Model.Config
-	read := r.initialWeights()
 	if r.Plan.Adapter != nil {
-		if err := writeShards(e, cfg.Params(), read, r.tick); err != nil {
+		if err := writeShards(r.Engine, r.Model.Config.Params(), r.initialWeights(), r.tick); err != nil {
 			return err
 		}
 	}
-	if r.Work.Train.GRPO.Beta > 0 {
-		tensors, err := r.initialAdapter()
-		if err != nil {
+	if r.Plan.Reference || !r.restoresAtStart() {
+		if err := r.initTrainable(); err != nil {
 			return err
 		}
-		r.klReference = grpo.NewReference(e, tensors)
+	}
+	if r.Plan.Reference {
+		if err := r.Engine.SaveReference(); err != nil {
+			return err
+		}
 	}
 	if r.restoresAtStart() {
 		return r.restorer().weights()
 	}
+	return nil
+}
+
+// initTrainable gives this rank's part of the trainable weights their values before step 1.
+func (r *Run) initTrainable() error {
+	e := r.Engine
+	cfg := r.Model.Config
+	read := r.initialWeights()
 	if r.Plan.Adapter != nil {
 		tensors, err := r.initialAdapter()
 		if err != nil {

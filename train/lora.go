@@ -72,7 +72,7 @@ func (s *Settings) resolveModel(name string) (model.Source, *adapter.Adapter, er
 	switch {
 	case err != nil:
 	case a == nil:
-		err = errors.Join(s.LoRA.checkUnused(src.Config, s.Infers()), s.checkKLTerm())
+		err = s.LoRA.checkUnused(src.Config, s.Infers())
 	case s.Weights == "fresh":
 		err = fmt.Errorf("train.weights: fresh would discard the adapter %s and its base; set it to auto, or name the base as the model", name)
 	default:

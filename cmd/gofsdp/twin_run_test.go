@@ -66,6 +66,9 @@ func (r *twinRun) initArgs() []string {
 	if r.Replay {
 		args = append(args, "--replay")
 	}
+	if r.Beta > 0 {
+		settings["train.grpo.beta"] = fmt.Sprint(r.Beta)
+	}
 	if r.Base != "" {
 		args = append(args, "--lora")
 		settings["train.lora.base"] = r.Base

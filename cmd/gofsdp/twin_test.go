@@ -22,12 +22,13 @@ var twinsFile = flag.String("twins", "", "file of twins, as TestDrawnJobsStart l
 // twin is a drawn job with what init and strategy: auto chose for it at real size. It runs with those
 // choices on a narrow model, with short rows and few steps.
 type twin struct {
-	Model       string `json:"model"`
-	Start       string `json:"start"`
-	Kind        string `json:"kind"`
-	GPUs        int    `json:"gpus"`
-	SizedAtInit bool   `json:"sized_at_init,omitempty"`
-	Replay      bool   `json:"replay,omitempty"`
+	Model       string  `json:"model"`
+	Start       string  `json:"start"`
+	Kind        string  `json:"kind"`
+	GPUs        int     `json:"gpus"`
+	SizedAtInit bool    `json:"sized_at_init,omitempty"`
+	Replay      bool    `json:"replay,omitempty"`
+	Beta        float64 `json:"beta,omitempty"` // of the KL term
 
 	Base         string            `json:"base,omitempty"` // train.lora.base; empty if all weights are trained
 	Merge        bool              `json:"merge,omitempty"`
@@ -49,7 +50,7 @@ func newTwin(t *testing.T, job drawnJob, cfg config.Config, planJSON string) twi
 	mustSucceed(t, json.Unmarshal([]byte(planJSON), &plan))
 	w := twin{
 		Model: job.model, Start: job.start, Kind: job.kind, GPUs: job.gpus, SizedAtInit: job.sizedAtInit, Replay: job.replay,
-		MicroBatches: plan.MicroBatches,
+		MicroBatches: plan.MicroBatches, Beta: cfg.Train.GRPO.Beta,
 	}
 	if plan.Trainable < plan.Parameters {
 		w.Base = cfg.Train.LoRA.Base
@@ -67,6 +68,9 @@ func (w twin) name() string {
 	weights := "all"
 	if w.Base != "" {
 		weights = strings.TrimSuffix("lora-"+w.Base, "-auto")
+	}
+	if w.Beta > 0 {
+		weights += "-kl"
 	}
 	return fmt.Sprintf("%s-%s-%s-%s-%d", w.Kind, weights, w.strategy(), strings.TrimPrefix(path.Base(w.Model), "Qwen3.5-"), w.GPUs)
 }

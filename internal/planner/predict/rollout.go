@@ -108,6 +108,7 @@ func (m *costModel) wholeStep(stages []*fsdp.Plan) Prediction {
 	if passes := m.workload.extraForwardPasses(); passes > 0 { // only here, because the sketches that tuners compare have no evaluation
 		total.add(m.replayFilled(stages, &m.plan.Evaluation), passes*m.workload.MicroBatches(&m.plan.Options))
 	}
+	total.add(m.referenceSwap(stages), 1)
 	total.add(generation, 1)
 	total.Rollout = generation.Step
 	return total

@@ -83,8 +83,7 @@ func TestWarningListsTheRemediesThatApply(t *testing.T) {
 		{Objective: "sft", ReplayExamples: 36, ReplayPrompts: 36}:    {"raise data.replay", "train.lr"},
 		{Objective: "sft", ReplayExamples: 1096, ReplayPrompts: 137}: {"data.replay_prompts", "train.lr"},
 		{Objective: "dpo", ContinuesAdapter: true}:                   {"earlier stage", "train.dpo.beta", "train.lr"},
-		{Objective: "grpo"}:             {"train.lr"},
-		{Objective: "grpo", LoRA: true}: {"train.grpo.beta", "train.lr"},
+		{Objective: "grpo"}: {"train.grpo.beta", "train.lr"},
 	} {
 		_, got := SplitWarning(Warning(record.Drift{ThinkingBefore: 1}, training))
 		if !slices.EqualFunc(got, want, strings.Contains) {

@@ -5,9 +5,8 @@ import "github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
 // Training is what the remedies for a drift depend on. The zero value is for a model whose run is unknown.
 type Training struct {
 	Objective                     string // as in train.objective
-	LoRA                          bool
-	ContinuesAdapter              bool // the drift then includes that of the earlier stages
-	ReplayExamples, ReplayPrompts int  // as in record.Data
+	ContinuesAdapter              bool   // the drift then includes that of the earlier stages
+	ReplayExamples, ReplayPrompts int    // as in record.Data
 }
 
 func (t Training) remedies() (remedies []string) {
@@ -25,7 +24,7 @@ func (t Training) remedies() (remedies []string) {
 		{t.ReplayExamples > t.ReplayPrompts, "name more prompts in data.replay_prompts"},
 		{t.ContinuesAdapter && (!supervised || replays), "check the earlier stage with gofsdp eval --drift, since this drift includes it; if it warns too, repeat that stage with its remedy"},
 		{t.Objective == "dpo", "raise train.dpo.beta"},
-		{t.Objective == "grpo" && t.LoRA, "raise train.grpo.beta"},
+		{t.Objective == "grpo", "raise train.grpo.beta"},
 		{replays || !supervised && t.Objective != "", "lower train.lr"},
 	} {
 		if r.applies {

@@ -72,7 +72,7 @@ func (t *Trainer) Prepare(ctx context.Context, step int) (microBatches, terms in
 	// If no token has a weight, one empty micro-batch gives AdamW a zero gradient, as in TRL.
 	if s.batches, err = t.pack(groups, 1); err == nil && t.Beta > 0 {
 		t.Phase("reference")
-		err = t.Reference.evaluate(ctx, t.Generator.Engine, s.batches)
+		err = evaluateReference(ctx, t.Generator.Engine, s.batches)
 	}
 	return len(s.batches), t.Rollout.Terms, err
 }

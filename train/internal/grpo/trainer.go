@@ -20,7 +20,6 @@ type Trainer struct {
 	*Grader                     // opened
 	Generator decode.Generator  // greedy
 	Steps     int               // of the run
-	Reference Reference         // needed if Beta is not 0
 	Phase     func(name string) // is called as each phase of a step begins
 
 	// AfterSampling lets tests read or replace this rank's episodes of the rollout that begins at step.

@@ -48,7 +48,7 @@ func (r *Report) writeGRPO(w io.Writer, g *grpoSummary) {
 		text.Count(r.microBatches(), "micro-batch"), r.plan.Seqs, r.plan.SeqLen)
 	settings := r.cfg.Train.GRPO
 	if g.Reference {
-		fmt.Fprintln(w, "KL term: training includes one more forward pass, with the initial adapter")
+		fmt.Fprintln(w, "KL term: training includes one more forward pass, with the initial weights from host memory")
 	}
 	if g.OldPolicy {
 		fmt.Fprintf(w, "int8 base: training includes one more forward pass for %d of a rollout's %d steps, for their old probabilities\n", g.Updates-1, g.Updates)
