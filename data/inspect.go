@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"math"
 	"math/bits"
 	"strings"
 
@@ -13,6 +14,17 @@ import (
 // Inspect writes a report for people: the size of each split and source, the first few
 // training documents of each source with their loss masks and cuts, and a histogram of lengths.
 func (d *Data) Inspect(w io.Writer, documents int) error {
+	const edge = 48
+	return d.inspect(w, documents, edge)
+}
+
+// InspectFull is Inspect without shortening long runs of tokens.
+func (d *Data) InspectFull(w io.Writer, documents int) error {
+	return d.inspect(w, documents, math.MaxInt32)
+}
+
+// inspect shows edge tokens at each end of a long run.
+func (d *Data) inspect(w io.Writer, documents int, edge int64) error {
 	if d.Prompts != nil {
 		return d.Prompts.inspect(w, documents, d.Images)
 	}
@@ -52,7 +64,7 @@ func (d *Data) Inspect(w io.Writer, documents int) error {
 				}
 			}
 			fmt.Fprintf(&b, "\n%s %d%s, %s:\n", shown.noun(), number, of, text.Count(int(d.file.storedEntry(doc).tokens), "token"))
-			shown.writeMask(&b, doc, d.Images)
+			shown.writeMask(&b, doc, d.Images, edge)
 		}
 	}
 	d.file.writeHistogram(&b)
@@ -89,8 +101,7 @@ func (d *Dataset) describe() string {
 
 // writeMask prints a document as runs of tokens that are treated the same, and where its
 // branches start or it is first cut.
-func (d *Dataset) writeMask(b *strings.Builder, doc int32, images *ImageTable) {
-	const edge = 48 // tokens shown at each end of a long run
+func (d *Dataset) writeMask(b *strings.Builder, doc int32, images *ImageTable, edge int64) {
 	length := d.file.length(doc)
 	first, end := d.window(doc)
 	tree := d.file.branches(doc)

@@ -18,6 +18,7 @@ type rowCounts struct {
 	usable, bad int
 	missing     [rowdecode.NumMissingAnswers]tally
 	noAnswer    error // of the first row that was left out for lack of an answer
+	noPrompt    tally // usable rows whose prompt is blank
 	emptyLists  tally // rows without an item of data.template.each
 }
 
@@ -43,6 +44,9 @@ func (n *rowCounts) add(d *document, err error) {
 	switch {
 	case err == nil:
 		n.usable++
+		if d.LacksPrompt() {
+			n.noPrompt.add(d.Row)
+		}
 		n.missing[d.Missing].add(d.Row)
 	case errors.Is(err, rowdecode.ErrNoAnswer):
 		n.noAnswer = cmp.Or(n.noAnswer, err)
@@ -61,6 +65,7 @@ func (n *rowCounts) merge(other rowCounts) {
 	n.usable += other.usable
 	n.bad += other.bad
 	n.noAnswer = cmp.Or(n.noAnswer, other.noAnswer)
+	n.noPrompt.merge(other.noPrompt)
 	n.emptyLists.merge(other.emptyLists)
 	for kind, t := range other.missing {
 		n.missing[kind].merge(t)
@@ -104,6 +109,9 @@ func (n rowCounts) report(log func(string, ...any)) {
 		if warning := missingAnswerWarnings[kind]; warning != "" && t.rows > 0 {
 			log("warning: "+warning, fmt.Sprintf("%d of %s", t.rows, of), t.first)
 		}
+	}
+	if t := n.noPrompt; t.rows > 0 {
+		log("warning: the prompt is blank in %d of %s, such as %s; they are used as they are, so remove them or fill it in", t.rows, of, t.first)
 	}
 	if t := n.emptyLists; t.rows > 0 {
 		log("warning: found %s without an item in the list of data.template.each, such as %s", text.Count(t.rows, "row"), t.first)

@@ -177,3 +177,24 @@ func TestSkipAdviceForRowsThatTheTemplateRejects(t *testing.T) {
 		}
 	}
 }
+
+func TestBlankPromptsAreCounted(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
+	for row, template := range map[string]Template{
+		`{"prompt": %s, "completion": "A"}`:               {},
+		`{"instruction": "", "input": %s, "output": "A"}`: {},
+		`{"q": %s, "c": "", "a": "A"}`:                    {Prompt: "Answer this: {{ c }}{{ q }}", Completion: "{{ a }}", Chat: true},
+		`{"q r": %s, "a": "A"}`:                           {Prompt: "Answer this: {{ row['q r'] }}", Completion: "{{ a }}"},
+		`{"l": [{"q": %s, "a": "A"}]}`:                    {Each: "l", Prompt: "Q: {{ l | member('q') }}", Completion: "{{ l | member('a') }}"},
+		`{"messages": [{"role": "system", "content": "S"}, {"role": "user", "content": %s}, {"role": "assistant", "content": "A"}]}`: {},
+	} {
+		s := rowSettings(t, "rows.jsonl", strings.Repeat(fmt.Sprintf(row+"\n", `"Q"`), 98)+strings.Repeat(fmt.Sprintf(row+"\n", `" "`), 2))
+		s.Template = template
+		for range 2 { // the second time, the tokens are cached
+			d, log := openLogged(t, s, o)
+			if d.Stats.Documents != 100 || !strings.Contains(log, "the prompt is blank in 2 of 100 rows, such as "+s.Path[0]+":99") {
+				t.Errorf("%s: %+v\n%s", row, d.Stats, log)
+			}
+		}
+	}
+}

@@ -106,6 +106,9 @@ func listSource(ctx context.Context, s Settings, p string, use dataset.Use, log 
 		if strings.Contains(p, "://") {
 			return nil, fmt.Errorf("%s is a URL; download the data and give its path%s", p, dataset.Hint(p))
 		}
+		if p == "-" {
+			return nil, errors.New("standard input (-) cannot be read; " + saveToFile)
+		}
 		if !hasMeta(p) {
 			return nil, fmt.Errorf("%w; name an existing directory, file or pattern%s", err, dataset.Hint(p))
 		}
@@ -145,6 +148,8 @@ func listSource(ctx context.Context, s Settings, p string, use dataset.Use, log 
 			}
 		case info.Mode().IsRegular():
 			named = append(named, file{name: path, path: path, size: info.Size(), origin: origin{glob: pattern}})
+		case info.Mode()&fs.ModeNamedPipe != 0:
+			w.fail(fmt.Errorf("%s is a pipe, not a regular file; %s", path, saveToFile))
 		default:
 			w.fail(fmt.Errorf("%s is not a regular file (%s)", path, info.Mode().Type()))
 		}
@@ -153,6 +158,8 @@ func listSource(ctx context.Context, s Settings, p string, use dataset.Use, log 
 	tables.report(ctx, files, log)
 	return files, errors.Join(w.errs...)
 }
+
+const saveToFile = "rows are read several times, so save them to a file and name that"
 
 // glob is filepath.Glob, where ** also matches any number of directories.
 func glob(pattern string) ([]string, error) {

@@ -29,6 +29,7 @@ func (a *app) notef(format string, args ...any) { fmt.Fprintln(a.err, text.Safef
 type inspectCommand struct {
 	configured
 	Examples uint16 `short:"n" default:"3" help:"Number of training examples to show, per source."`
+	Full     bool   `help:"Show each example whole, instead of only the ends of its long spans."`
 }
 
 // Run prepares the data without loading the model's weights.
@@ -67,7 +68,11 @@ func (c *inspectCommand) Run(a *app) error {
 		return cmp.Or(a.ctx.Err(), exit.User(err))
 	}
 	rejected := work.CheckData(a.ctx, src, d, log)
-	return errors.Join(d.Inspect(a.out, int(c.Examples)), cmp.Or(a.ctx.Err(), exit.User(rejected)), d.Close())
+	inspect := d.Inspect
+	if c.Full {
+		inspect = d.InspectFull
+	}
+	return errors.Join(inspect(a.out, int(c.Examples)), cmp.Or(a.ctx.Err(), exit.User(rejected)), d.Close())
 }
 
 type tokenizerCommand struct {

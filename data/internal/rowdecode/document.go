@@ -28,7 +28,8 @@ type Document struct {
 	Text   string // the plain text or the completion
 	Chat   chat.Conversation
 
-	Missing MissingAnswer
+	Missing     MissingAnswer
+	blankPrompt bool // see LacksPrompt
 
 	// A preference pair is its chosen example, with the other one in rejected.
 	Rejected    *Document

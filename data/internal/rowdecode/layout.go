@@ -165,6 +165,7 @@ func (x *Decoder) Decode(d *Document, l Layout) error {
 		d.Untrained = l.IsTask() || x.Options.PromptsOnly
 		err = x.addAnswer(d)
 	}
+	d.blankPrompt = err == nil && x.hasBlankPrompt(d)
 	return x.checkAnswer(d, err)
 }
 
@@ -330,6 +331,7 @@ func (x *Decoder) setInstruction(d *Document, instruction, output string) error 
 		}
 	}
 	c.Messages = append(c.Messages, exchange(instruction, output)...)
+	d.blankPrompt = strings.TrimSpace(instruction) == "" // headings may hide that
 	options := x.Cells
 	if row := d.Row.WithoutPadding(); len(row.JSON()) != len(d.Row.JSON()) {
 		options = x.readPython(chat.AppendColumns(nil, row))

@@ -21,6 +21,7 @@ type Templates struct {
 	Each                                       columns.Each // nil unless they read the column of Template.Each, which those of a task need not
 
 	answerPaths []string // that completion reads, in the order of its text
+	promptPaths []string // that Prompt reads; nil if it may read any column
 	chatPaths   []string // that the templates with the filter chat read
 
 	printsAnswerAsIs bool // completion only prints the values at answerPaths
@@ -61,6 +62,9 @@ func (s Options) CompileTemplates() (c Templates, errs []error) {
 	c.answerPaths = columns.PathsIn(t.Completion)
 	slices.SortStableFunc(c.answerPaths, func(a, b string) int { return positionOf(a, t.Completion) - positionOf(b, t.Completion) })
 	c.printsAnswerAsIs = c.completion != nil && c.answerPaths != nil && !c.completion.UsesWholeRow() && onlyPrintsColumns(t.Completion)
+	if c.Prompt != nil && !c.Prompt.UsesWholeRow() {
+		c.promptPaths = columns.PathsIn(t.Prompt)
+	}
 	if c.Prompt.UsesFilter(columns.ChatFilter) {
 		c.chatPaths = columns.PathsIn(t.Prompt)
 	}

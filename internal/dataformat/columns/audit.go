@@ -18,8 +18,6 @@ import (
 type Audit struct {
 	// Unread are the columns of varying text that are left out, without ids, links and copies of what is read.
 	Unread []string
-	// Likely are those of them that may belong in the prompt.
-	Likely []string
 	// Needed are left-out columns without which the task cannot be learned, and Reason is the evidence.
 	Needed []string
 	Reason string
@@ -42,10 +40,6 @@ func (t *Table) Audit(n Names, alsoRead ...string) (a Audit) {
 	for _, c := range unread {
 		if c.kind() >= words {
 			a.Unread = append(a.Unread, items.each.withStars(c.path))
-		}
-		isAnnotation := isChat && c.rank(inputNames) < 0 // messages already hold what the model saw
-		if c.kind() == sentences && !isAnnotation && !c.describesAuthors() && c.mayBeInput(own) && !(c.hasWord(optionsNames) && c.holdsOptions()) {
-			a.Likely = append(a.Likely, items.each.withStars(c.path))
 		}
 	}
 	if own.Rejected != "" && own.Preference == "" {

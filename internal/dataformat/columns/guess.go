@@ -68,8 +68,8 @@ type Guess struct {
 	// Needed are the columns of options and context, which a layout would leave out.
 	Needed []string
 	// Doubtful are the columns of the prompt that only their sentences suggest. Those that follow the answer
-	// in the rows, or that classify them, are likelier to be annotations. They are among Possible, and not in the prompt.
-	Doubtful, Possible []string
+	// in the rows, or that classify them, are likelier to be annotations, and are not in the prompt.
+	Doubtful []string
 	// Question is the column of the prompt that has a usual name, or "".
 	Question string
 	// HasTask means that the answer is a label or has a usual name, and that the prompt does not contain it.
@@ -141,10 +141,8 @@ func (t *Table) guessItems(given Names, each Each, rewards bool) Guess {
 		g = items.guess(given, rewards)
 	}
 	g.Names = g.rewrite(each.withStars)
-	for _, paths := range [][]string{g.Doubtful, g.Possible} {
-		for i, path := range paths {
-			paths[i] = each.withStars(path)
-		}
+	for i, path := range g.Doubtful {
+		g.Doubtful[i] = each.withStars(path)
 	}
 	g.OwnAnswer = false
 	return g
@@ -464,16 +462,15 @@ func (g *guesser) followsAnswer(c *column) bool {
 }
 
 // takeUnnamedPrompt takes the columns of prose, for rows in which no name suggests a prompt. Those that most rows
-// lack, or that the answer separates from the first, are likelier to be annotations, and go to Possible.
+// lack, or that the answer separates from the first, are likelier to be annotations, and are left out.
 func (g *guesser) takeUnnamedPrompt() (prompt []*column) {
 	isProse := func(c *column) bool {
 		return !c.hasParts && c.holdsProse() && c.mayBeInput(g.Names) && !c.classifiesRows()
 	}
 	for c := g.take(isProse); c != nil; c = g.take(isProse) {
 		isSparse := 2*len(c.filled) < len(c.values)
-		if prompt != nil && (isSparse || g.followsAnswer(c) && !g.followsAnswer(prompt[0])) {
-			g.Possible = append(g.Possible, g.table.contentPath(c))
-		} else {
+		isAnnotation := prompt != nil && (isSparse || g.followsAnswer(c) && !g.followsAnswer(prompt[0]))
+		if !isAnnotation {
 			prompt = append(prompt, c)
 		}
 	}
@@ -529,11 +526,9 @@ func (g *guesser) findPrompt() {
 		candidates := slices.Clone(prompt[n:])
 		prompt = prompt[:n]
 		for _, c := range candidates {
-			path := g.table.contentPath(c)
-			if g.question != nil && (g.followsAnswer(c) || c.classifiesRows()) {
-				g.Possible = append(g.Possible, path)
-			} else {
-				prompt, g.Doubtful = append(prompt, c), append(g.Doubtful, path)
+			if g.question == nil || !g.followsAnswer(c) && !c.classifiesRows() {
+				prompt = append(prompt, c)
+				g.Doubtful = append(g.Doubtful, g.table.contentPath(c))
 			}
 		}
 	}

@@ -126,7 +126,7 @@ func (c chooser) auditLayout(ctx context.Context, n columns.Names, alsoRead ...s
 	if a.Needed != nil && !c.config.isFixed(c.set, "rows") {
 		return c.neededError(ctx, n, a, c.keepLayout()+c.previewLayout(n))
 	} else if c.config.isFixed(c.set, "rows") {
-		a.Needed, a.Likely = nil, nil // the user has chosen
+		a.Needed = nil // the user has chosen
 	}
 	c.noteOmissions(ctx, n, a)
 	return nil
@@ -172,6 +172,9 @@ func (c chooser) auditSettings() {
 	c.noteUnread(c.set.table.Audit(columns.Names{}, append(read, c.set.names.Image)...))
 }
 
+// addColumnAdvice follows a list of unread columns. It is no command, because any of them may hold an answer.
+const addColumnAdvice = "; to add one that does not reveal the answer, give --prompt-column for each column of the prompt"
+
 func (c chooser) noteUnread(a columns.Audit) { c.noteUnreadWith(a, "") }
 
 func (c chooser) noteUnreadWith(a columns.Audit, advice string) {
@@ -188,8 +191,8 @@ func (c chooser) noteOmissions(ctx context.Context, n columns.Names, a columns.A
 	table, advice := c.set.table, ""
 	if a.Needed != nil {
 		c.notef("%s is left out, but %s%s", columnList(a.Needed), a.Reason, c.advice(ctx, "to add that to the prompt", table.With(n, a.Needed)))
-	} else if a.Likely != nil && (n.Prompt != nil || n.Image != "") {
-		advice = c.advice(ctx, "if the model needs "+columnList(a.Likely)+" to answer", table.With(n, a.Likely))
+	} else if n.Prompt != nil || n.Image != "" {
+		advice = addColumnAdvice
 	}
 	c.noteUnreadWith(a, advice)
 	if a.Lists != nil {

@@ -126,7 +126,7 @@ func TestNothingIsLeftOutSilently(t *testing.T) {
 			row: func(i int) object {
 				return object{"instruction": fmt.Sprint("Shorten note ", i), "original_text": lot("Lot %d has a late %s.", i), "output": "Late."}
 			},
-			message: `column "original_text"`, commands: 1, want: `Shorten note \d+  Lot \d+ has a late`,
+			message: `column "original_text"`, want: `Shorten note \d+\|`,
 		},
 		"a word tells equal prompts apart": {
 			row: func(i int) object {
@@ -249,7 +249,7 @@ func TestNothingIsLeftOutSilently(t *testing.T) {
 			row: func(i int) object {
 				return object{"question": fmt.Sprint("Lot ", i), "answer": fruit(i), "checked_by": fmt.Sprint("The night shift of day ", i)}
 			},
-			stops: true, message: `or with column "checked_by"`, commands: 2, want: `user Lot \d+\|`,
+			stops: true, message: `leaves out column "checked_by"`, commands: 1, want: `user Lot \d+\|`,
 		},
 		"initials": {
 			row: func(i int) object {
@@ -385,4 +385,23 @@ func layoutRow(l columns.Layout, i int) object {
 		row["prompt"] = question
 	}
 	return row
+}
+
+func TestNoCommandPutsDraftIntoPrompt(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	for _, draft := range []string{"a_draft", "z_draft"} { // before and after the answer
+		writeRows(t, 24, func(i int) object {
+			return object{
+				"question": fmt.Sprint("What did the clerk find in lot ", i), "answer": fmt.Sprintf("It held %d %ss.", 3*i, fruit(i)),
+				draft: fmt.Sprintf("I make that %d %ss in all.", 3*i, fruit(i)),
+			}
+		})
+		for _, names := range []columns.Names{{}, {Prompt: []string{"question"}, Answers: []string{"answer"}}} {
+			out := runInit(t, Options{Columns: names})
+			if strings.Contains(out.messages, "--prompt-column "+draft) || !strings.Contains(out.messages, draft+`"`+addColumnAdvice) {
+				t.Errorf("with %+v:\n%s", names, out.messages)
+			}
+		}
+	}
 }

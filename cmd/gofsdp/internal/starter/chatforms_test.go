@@ -315,7 +315,7 @@ func TestNoGuessWithoutEvidence(t *testing.T) {
 		},
 	} {
 		writeRows(t, 24, row)
-		if out := runInit(t, Options{}); !out.stopped || !strings.HasSuffix(out.messages, "--prompt-column COLUMN --answer-column COLUMN") {
+		if out := runInit(t, Options{}); !out.stopped || !strings.Contains(out.messages, "--prompt-column COLUMN --answer-column COLUMN\nor convert the rows") {
 			t.Errorf("%v: %s", row(0), out.messages)
 		}
 	}
@@ -333,7 +333,7 @@ func TestAnnotationsStayOutOfGuessedPrompt(t *testing.T) {
 			}
 			return row
 		})
-		first, others, _ := strings.Cut(runInit(t, Options{}).messages, "or with ")
+		first, others, _ := strings.Cut(runInit(t, Options{}).messages, "the guess leaves out ")
 		if !strings.Contains(first, "--prompt-column a_enquiry --answer-column c_response") || !strings.Contains(others, name) {
 			t.Errorf("%s: %s%s", name, first, others)
 		}

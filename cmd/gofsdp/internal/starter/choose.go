@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
@@ -175,8 +176,24 @@ func (c chooser) adopt(ctx context.Context, g columns.Guess) error {
 		return c.neededError(ctx, g.Names, a, c.config.command(g.Names)+c.preview(g.Names))
 	}
 	c.set.names = g.Names
+	c.noteChoice(g.Names)
 	c.noteOmissions(ctx, g.Names, a)
 	return nil
+}
+
+// noteChoice names the columns that init has chosen.
+func (c chooser) noteChoice(n columns.Names) {
+	var parts []string
+	add := func(role string, paths ...string) {
+		if len(paths) > 0 && paths[0] != "" {
+			parts = append(parts, role+" from "+columnList(paths))
+		}
+	}
+	add("the images", n.Image)
+	add("the prompt", n.Prompt...)
+	add("the answer", n.Answers...)
+	add("the rejected one", n.Rejected)
+	c.notef("reading %s: %s", c.set.name(), strings.Join(parts, "; "))
 }
 
 // learnsBesideText reports whether rows with a column "text" are examples, and names the other way to read them.
@@ -212,6 +229,9 @@ func (c chooser) completeNames(ctx context.Context) error {
 		return c.undecidedError(ctx, g)
 	}
 	set.names = n
+	if !hasPrompt || !hasAnswer {
+		c.noteChoice(n)
+	}
 	read := n
 	if n.Prompt == nil && t.Prompt == "" && keepsPrompt && g.OwnPrompt {
 		read.Prompt = set.table.PromptOf(g.Question)
@@ -230,6 +250,11 @@ const columnPlaceholder = "COLUMN"
 // undecidedError lists the columns, and gives the command for a guess that reads the rows.
 func (c chooser) undecidedError(ctx context.Context, g columns.Guess) error {
 	n, optional := g.Names, g.Doubtful
+	// Beside a named question, other prose may be another answer. Only evidence from the rows adds it again.
+	each, _ := g.Each() // the text that a list of questions shares is the answer to none
+	if without := n.Without(optional); each == nil && g.Question != "" && c.isComplete(without) {
+		n, optional = without, nil
+	}
 	var advice string
 	var failure error
 	if c.isComplete(n) {
@@ -245,8 +270,8 @@ func (c chooser) undecidedError(ctx context.Context, g columns.Guess) error {
 		if without := n.Without(optional); len(optional) > 0 && c.isComplete(without) {
 			advice += c.advice(ctx, "or without "+columnList(optional), without)
 		}
-		if possible := slices.DeleteFunc(g.Possible, func(path string) bool { return slices.Contains(n.Prompt, path) }); len(possible) > 0 {
-			advice += c.advice(ctx, "or with "+columnList(possible), c.set.table.With(n, possible))
+		if unread := c.set.table.Audit(n).Unread; unread != nil {
+			advice += "\nthe guess leaves out " + columnList(unread) + addColumnAdvice
 		}
 	} else {
 		if c.isComplete(n) || g.Question == "" && !g.HasTask { // the guess fails on the rows, or has no evidence
@@ -269,5 +294,17 @@ func (c chooser) undecidedError(ctx context.Context, g columns.Guess) error {
 			advice = `a batch has its requests and its results in separate files; merge the rows that have the same "custom_id", and repeat init`
 		}
 	}
-	return fmt.Errorf("cannot tell the prompt and the answer among the columns of %s:\n%s\n%s", c.set.name(), c.set.table, advice)
+	return fmt.Errorf("cannot tell the prompt and the answer among the columns of %s:\n%s\n%s\nor convert the rows to JSON lines like %s",
+		c.set.name(), c.set.table, advice, c.convertedRow(g))
+}
+
+// convertedRow returns a row that the objective reads without any flags.
+func (c chooser) convertedRow(g columns.Guess) string {
+	switch {
+	case c.generates:
+		return `{"prompt": "...", "answer": "..."}`
+	case g.Rejected != "" || c.config.cfg.Train.Objective == dpo:
+		return `{"prompt": "...", "chosen": "...", "rejected": "..."}`
+	}
+	return `{"messages": [{"role": "user", "content": "..."}, {"role": "assistant", "content": "..."}]}`
 }
