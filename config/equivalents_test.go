@@ -28,9 +28,12 @@ func TestErrorsNameEquivalents(t *testing.T) {
 		{"train.learning_rate=1e-4", "train: {learning_rate: 1e-4}", "train.learning_rate: unknown key; use train.lr"},
 		{"train.lora.r=8", "train: {lora: {r: 8}}", "train.lora.r: unknown key; use train.lora.rank"},
 		{"peft.lora_dropout=0.1", "lora_dropout: 0.1", "lora_dropout: unknown key; there is no dropout; against overfitting, lower train.epochs"},
-		{"warmup_ratio=0.1", "warmup_ratio: 0.1", "use train.warmup, which counts steps"},
+		{"warmup_ratio=0.1", "warmup_ratio: 0.1", "use train.warmup_ratio"},
 		{"train.epochs=0.5", "train: {epochs: 1.5}", "; for a part of an epoch, set train.steps"},
-		{"train.warmup=0.03", "train: {warmup: 0.03}", "; it counts steps, not a share of the run"},
+		{"train.warmup=0.03", "train: {warmup: 0.03}", "; for a share of the run, set train.warmup_ratio"},
+		{"train.batch_size=32", "gradient_accumulation_steps: 8", useExamples},
+		{"train.grpo.batch_size=32", "train: {grpo: {per_device_train_batch_size: 8}}", "× GPUs / num_generations"},
+		{"data.max_response_length=9", "data: {max_response_length: 9}", "use train.grpo.max_completion_length"},
 	} {
 		flag, file := Bind(new(Config)), Bind(new(Config))
 		flag.Set(c.set)

@@ -60,7 +60,13 @@ func (b *Binding) Load(name string, text []byte) {
 	if b.file == "" {
 		b.file = name
 	}
-	b.loadSection(name, b.root, b.parse(name, text))
+	pairs := b.parse(name, text)
+	if err := b.recipeError(pairs); err != nil {
+		b.note("", Source{Name: name}, "%w", err)
+		b.unread = true
+		return
+	}
+	b.loadSection(name, b.root, pairs)
 }
 
 // Replace puts the named sections, of the top level, back to their defaults and then takes their values

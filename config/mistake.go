@@ -179,7 +179,8 @@ func (b *Binding) unknown(section *field, name string) string {
 // unknownSet is unknown for a key of --set, written in full: where only the name of a section on its way
 // is misspelt, it gives the whole key.
 func (b *Binding) unknownSet(section *field, name, key string) string {
-	if advice := equivalentOf(key[strings.LastIndex(key, ".")+1:]); advice != "" {
+	last := key[strings.LastIndex(key, ".")+1:]
+	if advice := cmp.Or(b.grpoEquivalentOf(section.key, last), equivalentOf(last)); advice != "" {
 		return advice
 	}
 	var sections []string

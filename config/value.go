@@ -103,6 +103,9 @@ func (boolKind) parse(text string) (reflect.Value, error) {
 }
 
 func (k intKind) parse(text string) (reflect.Value, error) {
+	if whole, fraction, ok := strings.Cut(text, "."); ok && strings.Trim(fraction, "0") == "" {
+		text = whole // other trainers write epochs as 3.0
+	}
 	if leadingZero.MatchString(text) {
 		return reflect.Value{}, fmt.Errorf("%s has a leading zero, which some parsers read as octal; remove it", text)
 	}

@@ -28,6 +28,7 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	}
 	r.start = r.session.Start() // a local session has a directory only now
 	r.flight.arm(r.start.Dir)
+	r.printRunSize()
 	r.printf("%s: %s; results in %s\n", r.run.Model.Name, r.run.Outline(), r.storage.location())
 	if err = r.beforeTraining(ctx, peakFLOPS); errors.Is(err, context.Canceled) {
 		r.printf("stopped before the first step\n")

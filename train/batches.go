@@ -107,7 +107,7 @@ func datasetSize(s Settings, d *data.Data) runSize {
 	s.Batch = s.stepSequences()
 	return runSize{
 		steps: s.StepsOver(d.Train), epochsPerStep: float64(s.Batch) / float64(d.Train.Packs()), heldOut: d.HeldOut.Packs(),
-		batch: fmt.Sprint(s.Batch, " sequences"), shape: fmt.Sprintf("%d × %d tokens", s.Batch, d.Train.Length()),
+		shape: fmt.Sprintf("%d × %d tokens", s.Batch, d.Train.Length()),
 	}
 }
 
@@ -129,8 +129,7 @@ func adviseEpochs(maxEpochs int) func(Work, *data.Data, *fsdp.Plan, bool, func(s
 		set := d.Train
 		w.Train.Batch = w.Train.stepSequences()
 		if set.SharesPrefixes() && w.Data.SharePrefixes {
-			log("data: shared prefixes save %.1f%% of the tokens; a step has about %.0f examples",
-				100*float64(set.SavedTokens())/float64(set.Tokens()), float64(w.Train.Batch)*float64(set.Documents())/float64(set.Packs()))
+			log("data: shared prefixes save %.1f%% of the tokens", 100*float64(set.SavedTokens())/float64(set.Tokens()))
 		} else if w.Data.SharePrefixes {
 			log("data: data.share_prefixes has no effect on plain text")
 		}

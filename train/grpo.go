@@ -33,7 +33,7 @@ func rolloutSize(s Settings, d *data.Data) runSize {
 	prompts, step := len(d.Prompts.Train), s.GRPO.describeStep()
 	return runSize{
 		steps: s.StepsOverPrompts(prompts), epochsPerStep: float64(s.GRPO.PromptsPerStep) / float64(prompts), heldOut: len(d.Prompts.HeldOut),
-		batch: step, shape: step,
+		shape: step,
 	}
 }
 
@@ -62,7 +62,7 @@ func adviseGRPO(w Work, d *data.Data, p *fsdp.Plan, _ bool, log func(string, ...
 		log("warning: train.grpo.prompts_per_step is %d, so only that many of the %d ranks have a prompt; raise it to %d", n, ranks, ranks)
 	}
 	if size := rolloutSize(s, d); s.Steps == 0 && size.steps < minFineTuneSteps/2 {
-		log("warning: this run has only %s of %s, which may be too few to learn:\n  - raise train.epochs\n  - or set train.steps", Number(size.steps, "step"), size.batch)
+		log("warning: this run has only %s of %s, which may be too few to learn:\n  - raise train.epochs\n  - or set train.steps", Number(size.steps, "step"), size.shape)
 	}
 	if g := s.GRPO; g.updates() == 1 && (isSet(g.Epsilon, grpo.DefaultEpsilon) || g.EpsilonHigh > 0) {
 		log("warning: train.grpo.epsilon and epsilon_high have no effect, because nothing is clipped with train.grpo.updates_per_rollout: 1:\n  - raise that\n  - or remove them")

@@ -75,7 +75,7 @@ var heldOutLoss = heldOutScore{name: "loss", unit: "held-out sequence"}
 type runSize struct {
 	steps         int
 	epochsPerStep float64
-	batch, shape  string // of a step, such as "8 sequences" and "8 × 512 tokens"
+	shape         string // of a step, such as "8 × 512 tokens"
 	heldOut       int    // sequences or prompts
 }
 

@@ -215,7 +215,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	r.samples = sampleSet{Sample: w.Train.Sample, data: r.Data, grader: r.grader}
 	selfCheck, answersErr := w.Train.checkAnswers(r.grader, r.Data)
 	selfCheck.Warn(orDiscard(log))
-	if err = errors.Join(r.samples.checkPrompts(w.Model, r.Plan), w.Train.checkSteps(r.size()), answersErr); err != nil {
+	if err = errors.Join(r.samples.checkPrompts(w.Model, r.Plan), w.Train.phases().Check(r.Steps(), w.Train.Epochs), answersErr); err != nil {
 		return r, err
 	}
 	if _, err := data.NewSampler(r.Data.Train, w.Train.Batch); err != nil && !w.Train.Generates() {
@@ -249,19 +249,6 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	r.Plan = plan
 	place.noteMissingDrafts(plan, log)
 	return r, nil
-}
-
-// checkSteps checks a schedule whose length the text decides.
-func (s Settings) checkSteps(size runSize) error {
-	if s.Warmup == 0 && s.DecaySteps > size.steps {
-		return fmt.Errorf("train.decay_steps: %d steps are longer than the run, whose epochs (train.epochs: %d) hold %d steps of %s",
-			s.DecaySteps, s.Epochs, size.steps, size.batch)
-	}
-	if s.Warmup+s.DecaySteps > size.steps {
-		return fmt.Errorf("train.warmup: warm-up (%d) and decay (train.decay_steps: %d) are longer than the run, whose epochs (train.epochs: %d) hold %d steps of %s",
-			s.Warmup, s.DecaySteps, s.Epochs, size.steps, size.batch)
-	}
-	return nil
 }
 
 // Close gives back what Open took. The device stays open.

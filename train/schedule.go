@@ -1,6 +1,14 @@
 package train
 
-import "math"
+import (
+	"math"
+
+	"github.com/gofsdp/gofsdp/internal/training/runsize"
+)
+
+func (s Settings) phases() runsize.Schedule {
+	return runsize.Schedule{Warmup: s.Warmup, WarmupRatio: s.WarmupRatio, DecaySteps: s.DecaySteps}
+}
 
 // Rate returns the learning rate of a step, counted from 0, of a run of steps:
 //
@@ -13,7 +21,7 @@ import "math"
 //	           or a fifth of all, but no more than follow the warm-up
 //	           (Hu et al., MiniCPM, arXiv 2404.06395)
 func (s Settings) Rate(step, steps int) float64 {
-	w := s.Warmup
+	w := s.phases().WarmupSteps(steps)
 	if step < w {
 		return s.LR * float64(step+1) / float64(w)
 	}

@@ -26,12 +26,13 @@ type Settings struct {
 	KeepAttentionBlocks int  `yaml:"keep_attention_blocks" resume:"free" default:"0" min:"0" help:"Number of recomputed blocks that keep the output of attention (or of the delta rule) instead of computing it again. It saves the most time on long sequences."`
 	OffloadActivations  bool `yaml:"offload_activations" resume:"free" default:"false" help:"Keep each block's input in pinned host memory until its backward pass, and prefetch it one block ahead. Only useful on GPUs."`
 
-	LR         float64 `yaml:"lr" resume:"fixed" default:"3e-4" min:"0" help:"Peak learning rate."`
-	MinLR      float64 `yaml:"min_lr" resume:"fixed" default:"0" min:"0" help:"Learning rate at the end of the schedule."`
-	Schedule   string  `yaml:"schedule" resume:"fixed" default:"cosine" enum:"cosine,linear,constant,wsd" help:"Learning rate schedule after warmup: cosine or linear decay to min_lr, constant, or wsd (warmup-stable-decay: constant, then linear decay over the last decay_steps)."`
-	Warmup     int     `yaml:"warmup" resume:"fixed" default:"0" min:"0" help:"Number of linear warmup steps."`
-	DecaySteps int     `yaml:"decay_steps" resume:"fixed" default:"0" min:"0" help:"Length of the final decay of the wsd schedule; 0 uses 20% of the steps."`
-	Clip       float64 `yaml:"clip" resume:"fixed" default:"1" min:"0" help:"Maximum global gradient norm; 0 disables gradient clipping."`
+	LR          float64 `yaml:"lr" resume:"fixed" default:"3e-4" min:"0" help:"Peak learning rate."`
+	MinLR       float64 `yaml:"min_lr" resume:"fixed" default:"0" min:"0" help:"Learning rate at the end of the schedule."`
+	Schedule    string  `yaml:"schedule" resume:"fixed" default:"cosine" enum:"cosine,linear,constant,wsd" help:"Learning rate schedule after warmup: cosine or linear decay to min_lr, constant, or wsd (warmup-stable-decay: constant, then linear decay over the last decay_steps)."`
+	Warmup      int     `yaml:"warmup" resume:"fixed" default:"0" min:"0" help:"Number of linear warmup steps."`
+	WarmupRatio float64 `yaml:"warmup_ratio" resume:"fixed" default:"0" min:"0" max:"1" help:"Share of the run's steps that warm up, such as 0.1, rounded up. It replaces warmup; with 0, that key decides."`
+	DecaySteps  int     `yaml:"decay_steps" resume:"fixed" default:"0" min:"0" help:"Length of the final decay of the wsd schedule; 0 uses 20% of the steps."`
+	Clip        float64 `yaml:"clip" resume:"fixed" default:"1" min:"0" help:"Maximum global gradient norm; 0 disables gradient clipping."`
 
 	Optimizer fsdp.Optimizer `yaml:"optimizer" resume:"fixed" help:"AdamW hyperparameters."`
 
@@ -87,14 +88,17 @@ func (s Settings) Check() []error {
 	if !s.padsSteps() && !s.Generates() && s.MicroBatch > 0 && s.Batch%s.MicroBatch != 0 {
 		bad("train.micro_batch: %d does not divide train.batch (%d)", s.MicroBatch, s.Batch)
 	}
+	if s.Warmup > 0 && s.WarmupRatio > 0 {
+		bad("train.warmup_ratio: cannot be combined with train.warmup (%d); set one of them to 0", s.Warmup)
+	}
 	if s.Steps > 0 && s.Warmup > s.Steps {
 		bad("train.warmup: %d warmup steps do not fit in a run of %d (train.steps)", s.Warmup, s.Steps)
 	}
 	if s.MinLR > s.LR && s.ExamplesPerStep == 0 { // a derived rate is checked later
 		bad("train.min_lr: %g is above train.lr (%g)", s.MinLR, s.LR)
 	}
-	if s.DecaySteps > 0 && s.Steps > 0 && s.Warmup+s.DecaySteps > s.Steps {
-		bad("train.decay_steps: warmup (%d) plus decay (%d) is longer than the run (train.steps: %d)", s.Warmup, s.DecaySteps, s.Steps)
+	if warmup := s.phases().WarmupSteps(s.Steps); s.DecaySteps > 0 && s.Steps > 0 && warmup+s.DecaySteps > s.Steps {
+		bad("train.decay_steps: warmup (%d) plus decay (%d) is longer than the run (train.steps: %d)", warmup, s.DecaySteps, s.Steps)
 	}
 	// As the device has them, in fp32.
 	if float32(s.Optimizer.Beta1) >= 1 {

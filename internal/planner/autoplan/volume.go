@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/training/generalshape"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/training/runsize"
 	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train"
@@ -53,6 +54,7 @@ type Volume struct {
 	Measured    bool        // false if the sizes are assumed
 	Sampled     bool        // they are estimated from a sample of the data
 	Text        TextSize
+	Size        runsize.Size
 }
 
 // TextSize is the data that each node prepares before step 1. It is zero if unknown.
@@ -219,6 +221,7 @@ func MeasureVolume(ctx context.Context, cfg config.Config, d *data.Data) Volume 
 	if scale.Sampled() {
 		v.scaleUp(cfg.Train, d, scale)
 	}
+	v.Size = MeasureSize(cfg.Train, d, scale, v.Steps)
 	if len(cfg.Train.Task.Path) > 0 && v.measureTask(ctx, cfg, d) != nil {
 		v.Task, v.Measured = AssumeVolume(cfg).Task, false
 	}

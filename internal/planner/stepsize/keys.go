@@ -48,6 +48,9 @@ func Omitted(cfg config.Config, sources map[string]config.Source) (omitted Keys)
 	config.Bind(&defaults)
 	values, initial := ValuesOf(cfg), ValuesOf(defaults)
 	for _, key := range allKeys {
+		if key == warmupKey && cfg.Train.WarmupRatio > 0 {
+			continue
+		}
 		decisive := key
 		if key == LengthKey { // a written length is the minimum
 			decisive = BatchKey

@@ -71,6 +71,9 @@ func (r Run) explain(s shape, examples float64) string {
 	if limit := t.MaxExamplesPerStep; limit > 0 && limit < t.ExamplesPerStep {
 		return fmt.Sprintf("%s (%d) keeps the steps smaller than %s (%d); raise it too for larger ones", MaxKey, limit, Key, t.ExamplesPerStep)
 	}
+	if r.Omitted.Has(BatchKey) && t.MaxExamplesPerStep == t.ExamplesPerStep {
+		return r.explainSmallSteps(s, examples)
+	}
 	if !r.Omitted.Has(BatchKey) || fewSteps*examples <= float64(t.ExamplesPerStep) {
 		return ""
 	}
@@ -80,6 +83,26 @@ func (r Run) explain(s shape, examples float64) string {
 	}
 	return note + fmt.Sprintf("it fills %s of %d tokens, the minimum of %s. For more steps, set %s to %d, which leaves them partly empty and takes longer",
 		text.Count(s.batch, "sequence"), s.length, LengthKey, MaxKey, (t.ExamplesPerStep+s.batch-1)/s.batch*s.batch)
+}
+
+// explainSmallSteps is explain for steps that were meant to have exactly MaxKey examples.
+func (r Run) explainSmallSteps(s shape, examples float64) string {
+	const maxExtraSteps, minMissing = 1.15, 1.5
+	wanted, ranks := r.Config.Train.ExamplesPerStep, r.Config.Scaling.Workers
+	sequences, limit := r.limits(s.batch)
+	var reason string
+	switch {
+	case s.examples*float64(s.packs) < 2*float64(wanted): // the dataset is about one step
+		return ""
+	case wanted%ranks != 0 && sequences*limit < wanted:
+		reason = "which does not divide among the ranks"
+	case max(maxExtraSteps*examples, examples+minMissing) < float64(wanted):
+		reason = "because they pack unevenly into its " + text.Count(sequences, "sequence")
+	default:
+		return ""
+	}
+	return fmt.Sprintf("on %s, a step has about %.0f examples instead of %d, %s; for exactly %[3]d, set %[5]s to %[3]d too, which gives each example a sequence and can take longer",
+		text.Count(ranks, "rank"), examples, wanted, reason, BatchKey)
 }
 
 // EmptySequencesWarning returns a warning if MaxKey leaves sequences of the batch without an example, or "".

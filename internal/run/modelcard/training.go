@@ -32,7 +32,7 @@ var shownSettings = []string{
 	"train.grpo.beta", "train.grpo.max_tool_calling_iterations",
 	"train.lora.rank", "train.lora.alpha", "train.lora.targets", "train.lora.base",
 	"train.epochs", "train.steps", "train.batch", "data.sequence_length",
-	"train.lr", "train.schedule", "train.warmup", "train.optimizer.weight_decay", "train.precision", "train.seed",
+	"train.lr", "train.schedule", "train.warmup", "train.warmup_ratio", "train.optimizer.weight_decay", "train.precision", "train.seed",
 }
 
 // Training is the part of a card that describes data, settings and results. It may be empty.

@@ -8,6 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/training/runsize"
 )
 
 // jsonReport is the output of gofsdp plan --json. Memory is that of one GPU or, for CPU
@@ -37,6 +38,8 @@ type jsonReport struct {
 
 	Derived map[string]string `json:"derived_settings,omitempty"` // by train.examples_per_step, if the data or a checkpoint was read
 
+	Schedule runsize.Size `json:"schedule,omitzero"` // if the data was read
+
 	// Both are absent if the steps are unknown or the run does not fit.
 	Steps        int     `json:"steps,omitempty"`
 	TotalSeconds float64 `json:"predicted_total_seconds,omitempty"` // of the steps alone
@@ -59,6 +62,7 @@ func (r *Report) WriteJSON(out io.Writer) error {
 		Trainable: r.trainable(), Download: r.download, Alternatives: r.alternatives, Compression: r.compression,
 		Steps: r.steps, TotalSeconds: r.totalSeconds(), Longest: r.longest, Derived: r.derivedValues(), Pipeline: r.pipeline(), GRPO: r.grpo(),
 	}
+	report.Schedule = r.size
 	report.Padding = r.padding()
 	report.Drafts = r.draftBytes()
 	report.Built = r.problem.Builder.Built()

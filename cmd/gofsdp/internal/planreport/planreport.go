@@ -30,6 +30,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/training/runsize"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -47,6 +48,7 @@ type Report struct {
 	notes   []string
 
 	steps        int              // of the run; 0 if unknown
+	size         runsize.Size     // set by New, if it reads the data
 	defaultSize  bool             // neither ranks nor nodes are configured
 	download     int64            // bytes of weights that each node downloads
 	upload       int64            // bytes of large local inputs
@@ -123,6 +125,7 @@ func New(
 		return r, exit.User(err)
 	}
 	r.noteDownload(r.source)
+	r.size = r.readData(ctx).volume.Size
 	if r.Err() != nil {
 		r.findRemedies()
 		return r, ctx.Err()
@@ -245,6 +248,9 @@ func (r *Report) Err() error {
 			return exit.User(ShortageError{fmt.Errorf("the run does not fit: it needs %v; %s%s", b, fix, r.remedy)})
 		}
 		fix = "offload less (scaling.sharding.offload, train.offload_activations) or use more nodes"
+		if r.plan.Reference && r.plan.Adapter == nil {
+			fix = "set train.grpo.beta to 0, which frees two copies of the weights, " + fix
+		}
 	}
 	return nil
 }

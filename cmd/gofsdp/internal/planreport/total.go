@@ -107,7 +107,7 @@ func (r *Report) CheckData(ctx context.Context) error {
 	if ctx.Err() != nil || errors.As(err, new(*fs.PathError)) {
 		return ctx.Err()
 	}
-	return exit.User(err)
+	return exit.User(errors.Join(err, r.checkSchedule()))
 }
 
 // allExist reports whether paths are files, directories or globs of this machine.

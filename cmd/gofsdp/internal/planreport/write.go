@@ -134,6 +134,7 @@ func (r *Report) writeRun(w io.Writer) {
 		fmt.Fprintf(w, "batch: %s of %d tokens, as %s of %d per rank; %.4g GFLOP per token\n",
 			text.Count(r.cfg.Train.Batch, "sequence"), p.SeqLen, text.Count(r.microBatches(), "micro-batch"), p.Seqs, p.ModelFLOPs(1, 1)/1e9)
 	}
+	r.writeRunSize(w)
 	r.writeDerived(w)
 	r.writePadding(w)
 	if chosen := autoplan.Format(autoplan.Settings(p.Options, r.problem.Free)); chosen != "" && r.predictions == nil {

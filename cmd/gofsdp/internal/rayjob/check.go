@@ -30,6 +30,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
@@ -199,6 +200,13 @@ func checkData(ctx context.Context, cfg *config.Config, sources map[string]confi
 	})
 	if err != nil {
 		return cmp.Or(ctx.Err(), exit.User(explainLocalCache(err)))
+	}
+	note := choice.Note
+	if !sample.ScaleOf(ctx).Sampled() && local.Train.Steps == cfg.Train.Steps {
+		note = cmp.Or(note, autoplan.MeasureSize(local.Train, run.Data, sample.Scale{}, run.Steps()).PackingNote())
+	}
+	if note != "" {
+		fmt.Fprintln(out, "note:", note)
 	}
 	return run.Close()
 }

@@ -49,6 +49,7 @@ type Config struct {
 	derived     []string // comment lines with what the run derives from train.examples_per_step
 
 	data     *data.Data
+	steps    int                // the most on any of the previewed numbers of ranks
 	examples *stepsize.Examples // of data, if it has supervised examples
 	scratch  string             // see reader.scratch
 }
@@ -57,6 +58,7 @@ type Config struct {
 const (
 	warmupReason   = "steps; avoids large first updates"
 	evalReason     = "steps; a rising held-out loss means overfitting"
+	boundReason    = "keeps the steps at the size that --set gives"
 	bestReason     = "exports an earlier step if the last has a clearly higher held-out loss"
 	samplesReason  = "prompts that the report shows answered before and after training"
 	patienceReason = "stops after this many evaluations without a lower held-out loss"
@@ -88,6 +90,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 	if err := c.apply(o); err != nil {
 		return nil, exit.User(err)
 	}
+	c.applyWarmupRatio()
 	escapes.Warn(c.cfg, log)
 	for _, input := range c.inputs() {
 		if !utf8.ValidString(input) {
@@ -139,7 +142,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 		return nil, cmp.Or(ctx.Err(), exit.User(err))
 	}
 	if len(c.todo) == 0 { // a value of --set may conflict with a chosen one
-		if err := c.binding.Check(); err != nil {
+		if err := cmp.Or(c.binding.Check(), c.checkWarmup()); err != nil {
 			return nil, exit.User(err)
 		}
 	}

@@ -105,7 +105,7 @@ func TestStepCountIsSimilarOnAnyRanks(t *testing.T) {
 			}
 			ratio, perStep := float64(steps)/float64(onOne), float64(cfg.Train.ExamplesPerStep)
 			if ratio < 0.6 || ratio > 1/0.6 || steps != choice.Steps ||
-				most > cfg.Train.MaxExamplesPerStep || choice.Examples < 0.6*perStep || choice.Note != "" {
+				most > cfg.Train.MaxExamplesPerStep || choice.Examples < 0.6*perStep || choice.Note != "" && choice.Examples > perStep-1 {
 				t.Errorf("%s: %d steps on 1 rank, and %d of up to %d examples on %d, for %g per step: %+v", name, onOne, steps, most, ranks, perStep, choice)
 			}
 		}

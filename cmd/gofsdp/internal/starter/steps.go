@@ -28,12 +28,18 @@ func (c *Config) chooseSteps(ctx context.Context, s survey) error {
 	perStep = cmp.Or(t.ExamplesPerStep, perStep)
 	if t.ExamplesPerStep > 0 && !c.fixed[stepsize.BatchKey] {
 		limit, reason := s.maxExamplesPerStep(perStep, c.cfg.Scaling.Workers)
+		if c.fixed[stepsize.Key] {
+			limit, reason = perStep, boundReason
+		}
 		c.set(stepsize.MaxKey, limit, "%s", reason)
 		length, err := c.examples.MaxLength(ctx, c.model.Config.MaxPositions)
 		if err != nil {
 			return err
 		}
 		c.set(stepsize.MaxLengthKey, length, "sequences grow up to this length to hold a step's examples")
+	}
+	if t.ExamplesPerStep > 0 && c.fixed[stepsize.BatchKey] {
+		c.set(stepsize.MaxKey, perStep, boundReason)
 	}
 	limit := float64(cmp.Or(t.MaxExamplesPerStep, math.MaxInt))
 	visits := minExampleSteps * min(max(float64(min(perStep, s.trained)), s.stepExamples(s.fixed.batch)), limit)
@@ -53,8 +59,11 @@ func (c *Config) chooseSteps(ctx context.Context, s survey) error {
 	if t.ExamplesPerStep == 0 {
 		return c.writeSteps(ctx, s, perStep)
 	}
+	if err := c.keepGivenStepSize(ctx, s); err != nil {
+		return err
+	}
 	omitted := stepsize.Omitted(c.cfg, c.binding.Sources())
-	for _, ranks := range slices.Compact(slices.Sorted(slices.Values([]int{1, defaultGPUs, c.cfg.Scaling.Workers}))) {
+	for _, ranks := range c.previewedRanks() {
 		choice, err := c.derive(ctx, perStep, ranks, omitted)
 		if err != nil {
 			return err
@@ -63,6 +72,7 @@ func (c *Config) chooseSteps(ctx context.Context, s survey) error {
 		if choice.Note != "" && !slices.Contains(c.notes, choice.Note) {
 			c.notes = append(c.notes, choice.Note)
 		}
+		c.steps = max(c.steps, choice.Steps)
 		if ranks == 1 {
 			c.summary = fmt.Sprintf("%s, %s on 1 rank", s.count(s.documents), text.Count(choice.Steps, "step"))
 		} else {
@@ -70,6 +80,10 @@ func (c *Config) chooseSteps(ctx context.Context, s survey) error {
 		}
 	}
 	return nil
+}
+
+func (c *Config) previewedRanks() []int {
+	return slices.Compact(slices.Sorted(slices.Values([]int{1, defaultGPUs, c.cfg.Scaling.Workers})))
 }
 
 // writeSteps writes the derived keys for a fixed batch, with which they do not depend on the ranks.
@@ -97,6 +111,7 @@ func (c *Config) writeSteps(ctx context.Context, s survey, perStep int) error {
 	}
 	c.volume = choice.Resize(c.volume)
 	c.summarize(s, choice.Steps)
+	c.notePacking(s, choice.Steps, choice.Examples)
 	return nil
 }
 
@@ -154,6 +169,9 @@ func (c *Config) chooseSchedule(s survey) error {
 	}
 	c.volume.Steps = r.steps
 	c.summarize(s, r.steps)
+	if s.pairs {
+		c.notePacking(s, r.steps, s.stepExamples(r.batch))
+	}
 	return nil
 }
 
@@ -175,6 +193,7 @@ func (c *Config) limitPairs(s survey) survey {
 }
 
 func (c *Config) summarize(s survey, steps int) {
+	c.steps = steps
 	c.summary = fmt.Sprintf("%s, %s of %d × %d tokens", s.count(s.documents), text.Count(steps, "step"), c.cfg.Train.Batch, s.length)
 }
 
@@ -193,6 +212,7 @@ func (c *Config) chooseGRPOSteps(p *data.Prompts, scale sample.Scale) {
 		c.set("train.epochs", min((minGRPOSteps*perStep+prompts-1)/prompts, maxGRPOEpochs), "each samples new replies; raise it if the held-out reward still rises")
 	}
 	steps := t.StepsOverPrompts(prompts)
+	c.steps = steps
 	if steps >= targetGRPOSteps {
 		c.set("train.grpo.updates_per_rollout", updatesPerRollout, "steps whose replies are generated together, which is faster on GPUs")
 	}
