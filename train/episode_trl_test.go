@@ -104,6 +104,9 @@ func recordEpisodes(t *testing.T, root string) (compare func(*testing.T)) {
 		noError(t, errors.Join(os.Mkdir(dir, 0o777), os.WriteFile(w.Data.Path[0], rows, 0o666)))
 		w.Train.Steps = 2 * c.updates
 		w.Train.LR = 0.02
+		if c.beta > 0 && c.adapter == "" {
+			w.Train.LR = 0.001 // 0.02 gives a KL term of 5e5, whose exponentials cancel inexactly in TRL's f32 gradient
+		}
 		w.Train.Clip = 1e3
 		w.Train.Schedule = "constant"
 		w.Train.GRPO = GRPO{

@@ -98,6 +98,8 @@ def replay(directory: Path) -> None:
         learning_rate=case["LR"], lr_scheduler_type="constant", max_grad_norm=case["Clip"], optim="adamw_torch",
         adam_beta1=adam["Beta1"], adam_beta2=adam["Beta2"], adam_epsilon=adam["Eps"], weight_decay=adam["WeightDecay"],
     )  # fmt: skip
+    # TRL would load the reference of all weights by the "architectures" that the test models lack.
+    vars(grpo_trainer)["create_model_from_path"] = lambda *_, **__: load(case, False)
     trainer = (EpisodeReplayTrainer if tools else ReplayTrainer)(
         completions,
         model=load(case, True),
