@@ -208,7 +208,7 @@ func TestGRPOMatchesTRL(t *testing.T) {
 		{"none-hot", chat, "", "none", 1.5, []float64{0.5, 3}, "scored", 1, 0, false, 0},
 		{"lora-group-cold", chat, adapterDir, "group", 0.7, []float64{1, 0.25}, "unscored", 1, 0, false, 0},
 		{"lora-batch-zero-weight", plain, adapterDir, "batch", 1, []float64{1, 0}, "scored", 1, 0, false, 0},
-		{"kl", chat, "", "group", 0.7, nil, "scored", 1, 0, false, 0.04},
+		{"kl", plain, "", "group", 1.5, nil, "scored", 1, 0, false, 0.04},
 		{"masked", chat, "", "group", 1, nil, "scored", 1, 0, true, 0},
 		{"clipped", chat, "", "group", 1, nil, "scored", 3, 0, false, 0},
 		{"clipped-lora-batch-cold-masked", plain, adapterDir, "batch", 0.3, nil, "scored", 3, 0.01, true, 0},
