@@ -190,8 +190,8 @@ func (u *jobUser) writeModel() string {
 }
 
 var (
-	// blockedJob matches the lines that say why a job would not start or finish.
-	blockedJob = regexp.MustCompile(`(?m)^.*(` + unfitJob.String() + `|of GPU memory|with the offloaded state).*$`)
+	// blockedJob matches the lines that say why a job would not start or finish, with their lists of remedies.
+	blockedJob = regexp.MustCompile(`(?m)^.*(` + unfitJob.String() + `|of GPU memory|with the offloaded state).*(\n +- .*)*$`)
 	errorLine  = regexp.MustCompile(`(?ms)^gofsdp: .*`)
 	// blamedKey matches the setting with which an error begins.
 	blamedKey = regexp.MustCompile(`(?m)^(?:gofsdp: | +)?(?:run\.yaml:[\d:]+ )?((?:train|data|scaling)\.[a-z_.]+)(?::| \()`)
