@@ -130,6 +130,7 @@ func (s *sequence) isReady() bool { return s.source == nil && s.original == nil 
 // batcher assigns prompts to cache slots, and tokens to passes.
 type batcher struct {
 	engine       *Engine
+	recurrent    bool // of the model
 	source       func() [][]int32
 	prompts      [][]int32 // of the latest call of source
 	earlier      int       // the number of prompts before those
@@ -149,7 +150,7 @@ func newBatcher(e *Engine, source func() [][]int32, d drafter) *batcher {
 	if d != nil {
 		d.Reset() // text from an earlier call would give a resumed run other passes
 	}
-	b := &batcher{engine: e, source: source, drafter: d, slots: make([]sequence, e.Plan.Decoding.Seqs)}
+	b := &batcher{engine: e, recurrent: e.Plan.Model.Recurrent(), source: source, drafter: d, slots: make([]sequence, e.Plan.Decoding.Seqs)}
 	for i := range b.slots {
 		b.slots[i].slot = i
 		b.free = append(b.free, &b.slots[i])
@@ -188,7 +189,7 @@ func (b *batcher) admit() error {
 		s.cached = commonPrefix(s.tokens[:s.cached], reusable)
 		if b.newest != s && b.isDuplicate(prompt) {
 			s.original = b.newest
-		} else if b.engine.Plan.Model.Recurrent() {
+		} else if b.recurrent {
 			if !b.joinGroup(s) {
 				return nil
 			}
@@ -253,7 +254,7 @@ func (b *batcher) advance(c chunk, notFinite bool) *sequence {
 	s := &b.slots[c.slot]
 	if s.original != nil {
 		b.copies = append(b.copies, slotCopy{s.slot, s.original.slot, s.cached, len(s.tokens)})
-		if b.engine.Plan.Model.Recurrent() {
+		if b.recurrent {
 			b.copies = append(b.copies, slotCopy{dst: s.slot, src: s.original.slot})
 		}
 		s.cached, s.original = len(s.tokens), nil

@@ -145,11 +145,15 @@ func (b *batcher) announceImages() {
 		return
 	}
 	var ids []int32
-	seen := map[int32]bool{e.images.encoded: true}
+	seen := map[int32]bool{}
 	add := func(tokens []int32) {
 		for image := range imageid.Runs(tokens, e.Plan.Model.Vocab) {
-			if g, err := e.findImage(image[0]); err == nil && !seen[g.first] { // placeRow reports any error
-				seen[g.first] = true
+			g, err := e.findImage(image[0])
+			if err != nil || seen[g.first] { // placeRow reports the error
+				continue
+			}
+			seen[g.first] = true
+			if len(ids) > 0 || g.first != e.images.encoded { // its features last until the next image
 				ids = append(ids, image...)
 			}
 		}
@@ -164,7 +168,7 @@ func (b *batcher) announceImages() {
 		previous = b.newest.tokens
 	}
 	for _, prompt := range b.prompts[b.started:min(b.started+maxPrompts, len(b.prompts))] {
-		if len(seen) > 1+imageid.Ahead {
+		if len(seen) > imageid.Ahead {
 			break
 		}
 		add(prompt[commonPrefix(previous, prompt):])

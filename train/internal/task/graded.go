@@ -17,7 +17,7 @@ const minJackknifePrompts = 5
 func (t *Task) promptGroups() (group []int, groups int) {
 	numbers := map[string]int{}
 	for _, x := range t.examples {
-		key := fmt.Sprint(x.PromptIDs, x.choices)
+		key := fmt.Sprint(formatIDs(x.PromptIDs), x.choices)
 		if _, known := numbers[key]; !known {
 			numbers[key] = len(numbers)
 		}

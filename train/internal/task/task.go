@@ -12,6 +12,7 @@ import (
 	"math/rand/v2"
 	"regexp"
 	"slices"
+	"strconv"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
@@ -210,6 +211,18 @@ func (t *Task) MaxID() (id int32) {
 	return id
 }
 
+// formatIDs is fmt.Sprint without reflection, which would take half of the host's time in a task of labels.
+func formatIDs(ids []int32) string {
+	text := append(make([]byte, 0, 6*len(ids)+2), '[')
+	for i, id := range ids {
+		if i > 0 {
+			text = append(text, ' ')
+		}
+		text = strconv.AppendInt(text, int64(id), 10)
+	}
+	return string(append(text, ']'))
+}
+
 // Fingerprint identifies the examples and how they are scored.
 func (t *Task) Fingerprint() []byte {
 	h := sha256.New()
@@ -224,7 +237,7 @@ func (t *Task) Fingerprint() []byte {
 				}
 			}
 		}
-		fmt.Fprintln(h, ids, x.Answer, x.choices)
+		fmt.Fprintln(h, formatIDs(ids), x.Answer, x.choices)
 	}
 	fmt.Fprint(h, t.settings)
 	return h.Sum(nil)

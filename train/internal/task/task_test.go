@@ -115,3 +115,12 @@ func TestFingerprintCoversImageContentNotIDs(t *testing.T) {
 		t.Error("the fingerprint ignores an image's content")
 	}
 }
+
+// Checkpoints store fingerprints of this text.
+func TestFormatIDsMatchesFmt(t *testing.T) {
+	for _, ids := range [][]int32{nil, {0}, {248319, -1, 7}} {
+		if got, want := formatIDs(ids), fmt.Sprint(ids); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}

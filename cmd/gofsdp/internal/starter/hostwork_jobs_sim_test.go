@@ -65,11 +65,11 @@ func trainOnChats(t testing.TB, scale int) []hostPhase {
 func trainWithGRPO(t testing.TB, scale int) []hostPhase {
 	dir := t.TempDir()
 	shape := writeShapeAndChats(t, dir, textShape)
-	rows := writeObjects(t, dir, 1000, func(row int) string {
+	rows := writeObjects(t, dir, 7500, func(row int) string {
 		return fmt.Sprintf(`"prompt": [{"role": "user", "content": %q}], "answer": "%d"`, question(row), row%10)
 	})
-	limit := fmt.Sprint("train.grpo.max_completion_length=", 64*scale)
-	return trainOnIdleGPUs(t, starter.Options{Model: dir, Data: rows, Rewards: []string{"answer"}, Set: []string{limit}}, shape, 32*scale)
+	set := []string{"scaling.num_workers=8", "scaling.nodes=2", "scaling.hardware=g6.12xlarge", fmt.Sprint("train.grpo.max_completion_length=", 64*scale)}
+	return trainOnIdleGPUs(t, starter.Options{Model: dir, Data: rows, Rewards: []string{"answer"}, Set: set}, shape, 32*scale)
 }
 
 func trainOnPhotos(t testing.TB, _ int) []hostPhase {
