@@ -27,18 +27,18 @@ func (c SampleCase) Check(got device.Op) error {
 	if token != c.token || !near(logProb, c.logProb) || !near(entropy, c.entropy) {
 		return fmt.Errorf("%s: token %d, log-probability %v, entropy %v; want %d, %v, %v", c.Name, token, logProb, entropy, c.token, c.logProb, c.entropy)
 	}
-	if !o.ModelLogProb.Absent() && !near(At(o.ModelLogProb, 0), c.modelLogProb()) {
-		return fmt.Errorf("%s: log-probability %v at temperature 1, want %v", c.Name, At(o.ModelLogProb, 0), c.modelLogProb())
+	if !o.ModelLogProb.Absent() && !near(At(o.ModelLogProb, 0), c.modelLogProb(o.Logits)) {
+		return fmt.Errorf("%s: log-probability %v at temperature 1, want %v", c.Name, At(o.ModelLogProb, 0), c.modelLogProb(o.Logits))
 	}
 	return nil
 }
 
-func (c SampleCase) modelLogProb() float64 {
+func (c SampleCase) modelLogProb(logits device.Tensor) float64 {
 	if c.token < 0 {
 		return math.NaN()
 	}
-	own, sum := At(c.Op.Logits, int(c.token)), 0.0
-	for _, x := range c.Op.Logits.F32() {
+	own, sum := At(logits, int(c.token)), 0.0
+	for _, x := range logits.F32() {
 		sum += math.Exp(float64(x) - own)
 	}
 	return -math.Log(sum)

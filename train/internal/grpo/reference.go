@@ -15,6 +15,7 @@ func evaluateReference(ctx context.Context, e *fsdp.Engine, batches []rollout.Mi
 	err := e.WithReference(func() error {
 		for i := range batches {
 			progress.Tick(ctx)
+			announceImages(e, batches[i:])
 			if err := e.EvaluateAtTemperature(batches[i].Batch); err != nil {
 				return err
 			}

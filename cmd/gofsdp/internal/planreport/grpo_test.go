@@ -65,7 +65,9 @@ scaling: {num_workers: 2, hardware: g6.12xlarge, sharding: {strategy: auto}}
 		t.Fatal(err)
 	}
 	var out strings.Builder
-	r.writeTotal(&out)
+	if err := r.Write(&out, false); err != nil {
+		t.Fatal(err)
+	}
 	var printed []string
 	for _, m := range regexp.MustCompile(`to about .* with --set (\S+)`).FindAllStringSubmatch(out.String(), -1) {
 		printed = append(printed, m[1])
