@@ -14,6 +14,8 @@ const (
 	stepsPerNat = binsPerNat * stepsPerBin
 	// The histogram covers 40 nats. Less likely tokens are lost in the rounding of a float64 sum.
 	numBins = 40 * binsPerNat
+	// Most of a vocabulary is beyond these bins, and most nuclei end well before.
+	nearBins = 13 * binsPerNat
 )
 
 // The weights at the start of each bin, and of each step relative to its bin.
@@ -47,6 +49,7 @@ type nucleus struct {
 
 	mass     [numBins]float64 // relative to binWeights
 	last     [numBins]int32   // 1 + the id of the bin's last token, or 0
+	counts   [numBins]int32   // of the tokens that were not weighed
 	previous []int32          // by token: last, before the token was added to its bin
 	sorted   []int32          // scratch
 }
@@ -57,27 +60,42 @@ func (n *nucleus) draw(logits []float32, best float32, temperature, topP, u floa
 	n.best = best
 	n.scale = min(stepsPerNat/temperature, math.MaxFloat64)
 	n.previous = slices.Grow(n.previous[:0], len(logits))[:len(logits)]
-	n.fillHistogram()
-	var total float64
-	for bin := range numBins {
-		total += n.mass[bin] * binWeights[bin]
+	mass, certain := n.nucleusMass(topP, nearBins)
+	if !certain {
+		mass, _ = n.nucleusMass(topP, numBins)
 	}
-	_, mass := n.search(topP * total)
 	id, _ := n.search(math.Nextafter(u*mass, mass))
 	return id
 }
 
-func (n *nucleus) fillHistogram() {
+// nucleusMass weighs the tokens of that many bins, and bounds the weight of the others by their counts.
+// certain reports that the nucleus is the same at both bounds.
+func (n *nucleus) nucleusMass(topP float64, weighedBins int) (mass float64, certain bool) {
+	n.fillHistogram(weighedBins)
+	var weighed, counted float64
+	for bin := range numBins {
+		weighed += n.mass[bin] * binWeights[bin]
+		counted += float64(n.counts[bin]) * binWeights[bin]
+	}
+	_, mass = n.search(topP * (weighed + counted*binWeights[1]))
+	return mass, mass >= topP*(weighed+counted)
+}
+
+func (n *nucleus) fillHistogram(weighedBins int) {
 	clear(n.mass[:])
 	clear(n.last[:])
+	clear(n.counts[:])
 	best := n.best
 	scale := n.scale
+	end := float64(weighedBins * stepsPerBin)
 	previous := n.previous[:len(n.logits)]
 	for id, logit := range n.logits {
-		if position := float64(best-logit) * scale; position < numBins*stepsPerBin {
+		if position := float64(best-logit) * scale; position < end {
 			bin, weight := locate(position)
 			n.mass[bin] += weight
 			previous[id], n.last[bin] = n.last[bin], int32(id)+1
+		} else if position < numBins*stepsPerBin {
+			n.counts[uint(int(position))/stepsPerBin]++
 		}
 	}
 }
