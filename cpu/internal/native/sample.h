@@ -5,8 +5,9 @@ typedef struct {
   const float *logits, *uniform;
   int32_t *token;
   float *log_prob, *entropy;
+  float *model_log_prob; // may be null
   int64_t rows, vocab;
-  float temperature;
+  float temperature, top_p;
 } gk_sample_args;
 
 #ifdef GK_LEVEL
@@ -47,6 +48,40 @@ static int64_t sample_search(const float *weights, int64_t n, double *target) {
   return last;
 }
 
+// sample_sorted returns the first token, by descending logit, whose cumulative weight reaches target, and sets target
+// to that weight. It bisects the logits from low on, as the CUDA kernel does. Only plans for GPUs use it, so it is scalar.
+static int64_t sample_sorted(const float *x, int64_t n, float row_max, double scale, float low, double *target) {
+  float high = row_max;
+  double before = 0; // the weight of the logits above high
+  while (low < high) {
+    const double pivot = ((double)low + high) / 2;
+    double upper_weight = 0;
+    float upper_min = high, lower_max = -INFINITY;
+    for (int64_t i = 0; i < n; i++) {
+      if (x[i] >= pivot) {
+        upper_weight += exp2((x[i] - row_max) * scale);
+        upper_min = fminf(upper_min, x[i]);
+      } else {
+        lower_max = fmaxf(lower_max, x[i]);
+      }
+    }
+    if (upper_weight >= *target || lower_max < low) {
+      low = upper_min;
+    } else {
+      high = lower_max;
+      before = upper_weight;
+    }
+  }
+  int64_t token = -1;
+  for (int64_t i = 0; i < n && (token < 0 || before < *target); i++) {
+    if (x[i] != high) continue;
+    token = i;
+    before += exp2((high - row_max) * scale);
+  }
+  *target = before;
+  return token;
+}
+
 // sample reads a row twice, for its maximum and its chunks' sums, and then searches one chunk.
 INLINED void sample(const gk_call *c, int thread, int threads, int type) {
   (void)threads, (void)type;
@@ -65,12 +100,18 @@ INLINED void sample(const gk_call *c, int thread, int threads, int type) {
     for (int64_t j = 0; j < chunks; j++) sum += sums[j] = sample_weights(x, j * SAMPLE_CHUNK, n, row_max, scale, weights, &moment);
     if (!(sum > 0)) {
       o->token[r] = -1, o->log_prob[r] = o->entropy[r] = NAN;
+      if (o->model_log_prob) o->model_log_prob[r] = NAN;
       continue;
     }
     o->entropy[r] = (float)(ln2 * (log2(sum) - moment / sum));
     int64_t token = 0;
     if (greedy) {
       while (x[token] != row_max) token++;
+    } else if (o->top_p < 1) {
+      double target = o->top_p * sum;
+      const int64_t end = sample_sorted(x, n, row_max, scale, fmaxf(row_max - 64 / scale, -FLT_MAX), &target);
+      target *= o->uniform[r];
+      token = sample_sorted(x, n, row_max, scale, x[end], &target);
     } else {
       double target = o->uniform[r] * sum;
       const int64_t first = sample_search(sums, chunks, &target) * SAMPLE_CHUNK;
@@ -79,6 +120,11 @@ INLINED void sample(const gk_call *c, int thread, int threads, int type) {
     }
     o->token[r] = (int32_t)token;
     o->log_prob[r] = (float)(ln2 * ((x[token] - row_max) * scale - log2(sum)));
+    if (o->model_log_prob) {
+      double model_sum = 0;
+      for (int64_t j = 0; j < chunks; j++) model_sum += sample_weights(x, j * SAMPLE_CHUNK, n, row_max, 1.44269504f, weights, &moment);
+      o->model_log_prob[r] = (float)(x[token] - row_max - ln2 * log2(model_sum));
+    }
   }
 }
 

@@ -10,7 +10,7 @@ import (
 // maxTemperature keeps a temperature finite in float32. All tokens are equally likely long before it.
 const maxTemperature = 1e30
 
-// samplesOnDevice reports whether the logits can stay on the device. A CPU's kernel has no top-p, and gives
+// samplesOnDevice reports whether the logits can stay on the device. A plan for CPUs has no top-p, and gives
 // log-probabilities only at the sampler's temperature.
 func (g *Generator) samplesOnDevice() bool {
 	p, s := g.Engine.Plan, &g.Sampler
