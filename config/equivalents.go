@@ -20,7 +20,8 @@ var equivalents = []struct{ names, advice string }{
 	{"train.warmup", "for a share of the run, set train.warmup_ratio"},
 	{"train.eval_every", "it counts steps, not a share of the run"},
 
-	{"model_name model_name_or_path", "use the top-level key model"},
+	{"model_name_or_path", "use the top-level key model"},
+	{"model_name", "use the top-level key model; ms-swift's model_name only fills in its self-cognition rows, so write that name into your data"},
 	{"base_model", "use the top-level key model; train.lora.base_model only replaces the base of an adapter"},
 	{"dataset dataset_name datasets train_file train_files data_files", "use data.path, with files or hf://datasets/OWNER/NAME"},
 	{"max_samples num_samples", "use data.sources, where each entry's limit draws that many rows at random"},
@@ -98,7 +99,7 @@ var equivalents = []struct{ names, advice string }{
 
 	{"output_dir", "use run.storage_path and run.name"},
 	{"run_name", "use run.name"},
-	{"save_steps save_strategy", "use run.checkpoint.every, which is a number of steps or a duration"},
+	{"save_steps save_strategy", "use run.checkpoint.every, which is a number of steps or a duration, not epochs or a share of the run"},
 	{"save_total_limit", "use run.checkpoint.num_to_keep"},
 	{"resume_from_checkpoint", "use run.checkpoint.resume_from"},
 	{"report_to wandb_project", "TensorBoard files are always written; for MLflow, use run.mlflow, and for Weights & Biases, see docs/migrating.md"},
