@@ -124,6 +124,9 @@ func TestArenaHighWaterMarksMatchPlan(t *testing.T) {
 				if err := runAllPrograms(e); err != nil {
 					return err
 				}
+				if err := e.Sum(make([]float64, bulkSumLen)); err != nil {
+					return err
+				}
 				var all int64
 				for _, b := range g.taken {
 					a := p.Arenas[b.Memory]
