@@ -52,8 +52,6 @@ func TestBoundsOfAttentionInBF16HaveNoRoomForAMissingTerm(t *testing.T) {
 	rng := testRand(t)
 	memory := testMemory(t, rng)
 	found := map[string]bool{} // by operand
-	// It hides this one too. The flat row of optest.NucleusCases resolves top-p to one token in 248,320.
-	found["Sample.TopP: every element is off by a ten-thousandth"] = true
 	for round := 0; round < 20 && (round == 0 || slices.Contains(slices.Collect(maps.Values(found)), false)); round++ {
 		g := memory.generator(device.BF16)
 		for _, op := range []device.Op{g.attention(), g.attentionBackward()} {
@@ -95,6 +93,8 @@ func TestBoundsHaveNoRoomForAWrongTerm(t *testing.T) {
 	found := map[string]bool{} // by operand and mutant
 	// sampleMargin hides this one on purpose. optest.SampleCases resolves the uniform number to 2e-6 instead.
 	found["Sample.Uniform: every element is off by a ten-thousandth"] = true
+	// It hides this one too. The flat row of optest.NucleusCases resolves top-p to one token in 248,320.
+	found["Sample.TopP: every element is off by a ten-thousandth"] = true
 	for round := 0; round < 20 && (round == 0 || slices.Contains(slices.Collect(maps.Values(found)), false)); round++ {
 		t.Run(fmt.Sprint(round), func(t *testing.T) { // memory of its own
 			memory := testMemory(t, rng)
