@@ -19,15 +19,18 @@ func (k *kernels) addLayerNorm(o *device.AddLayerNorm) bool {
 		residual: floatsAt(o.Residual), x: o.X.Pointer(), weight: o.Weight.Pointer(), bias: o.Bias.Pointer(),
 		sum: floatsAt(o.Sum), out: o.Out.Pointer(), rows: C.int64_t(o.Rows), dim: C.int64_t(o.Dim), eps: C.float(o.Eps),
 	}
-	return computed(o.Out) && run(k, C.gk_op_add_layer_norm, o.Out.Type, &args)
+	return !o.RMS && computed(o.Out) && run(k, C.gk_op_add_layer_norm, o.Out.Type, &args)
 }
 
 func (k *kernels) gelu(o *device.GELU) bool {
 	args := C.gk_gelu_args{x: o.X.Pointer(), out: o.Out.Pointer(), n: C.int64_t(o.N), approximate: flag(o.Tanh)}
-	return computed(o.X) && run(k, C.gk_op_gelu, o.X.Type, &args)
+	return !o.Quick && computed(o.X) && run(k, C.gk_op_gelu, o.X.Type, &args)
 }
 
 func (k *kernels) attentionBidirectional(o *device.AttentionBidirectional) (bool, error) {
+	if o.Length.Absent() || !o.LSE.Absent() {
+		return false, nil
+	}
 	if err := inside("AttentionBidirectional", "Length", o.Length, 1, o.Rows); err != nil {
 		return false, err
 	}

@@ -206,12 +206,17 @@ func (o *AttentionBackward) Cost() Cost {
 
 // Reference implements Op.
 func (o *AttentionBackward) Reference() {
+	o.referenceWithMask(func(t int) []int { return visibleKeys(o, o.Start, o.End, o.SeqLen, t) })
+}
+
+// referenceWithMask computes the gradients when row t attends to the rows keysOf(t).
+func (o *AttentionBackward) referenceWithMask(keysOf func(t int) []int) {
 	q, k, v, out, lse, dout := load(o.Q), load(o.K), load(o.V), load(o.Out), load(o.LSE), load(o.DOut)
 	dq, dk, dv := make([]float64, len(q)), make([]float64, len(k)), make([]float64, len(v))
 	d := make([]float64, len(lse))
 	h, scale := heads{o.Heads, o.KVHeads, o.HeadSize}, float64(o.Scale)
 	for t := range o.Seqs * o.SeqLen {
-		keys := visibleKeys(o, o.Start, o.End, o.SeqLen, t)
+		keys := keysOf(t)
 		for head := range o.Heads {
 			th := t*o.Heads + head
 			qt, dt, dqt := h.query(q, t, head), h.query(dout, t, head), h.query(dq, t, head)

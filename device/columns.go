@@ -1,6 +1,6 @@
 package device
 
-func init() { register(&SplitColumns{}, &JoinColumns{}) }
+func init() { register(&SplitColumns{}, &JoinColumns{}, &ResizeRows{}) }
 
 // SplitColumns copies the first half of each row of Src to Left, and the second half to Right.
 type SplitColumns struct {
@@ -60,4 +60,35 @@ func checkColumns(op Op, name string, joined, left, right Tensor, rows, dim int)
 	c.tensor("Left", left, false, rows*dim, joined.Type)
 	c.tensor("Right", right, false, rows*dim, joined.Type)
 	return c.err()
+}
+
+// ResizeRows copies each row of Src to Dst, truncated or padded with zeros.
+type ResizeRows struct {
+	Src Tensor `op:"r"` // [Rows,SrcDim]
+	Dst Tensor `op:"w"` // [Rows,DstDim]
+
+	Rows, SrcDim, DstDim int
+}
+
+// Check implements Op.
+func (o *ResizeRows) Check() error {
+	c := check(o)
+	c.positive("Rows", o.Rows)
+	c.positive("SrcDim", o.SrcDim)
+	c.positive("DstDim", o.DstDim)
+	c.tensor("Src", o.Src, false, o.Rows*o.SrcDim, F32, BF16, F64)
+	c.tensor("Dst", o.Dst, false, o.Rows*o.DstDim, o.Src.Type)
+	return c.err()
+}
+
+// Cost implements Op. Truncated columns are not read.
+func (o *ResizeRows) Cost() Cost { return Cost{0, min(o.Src.Bytes(), o.Dst.Bytes()) + o.Dst.Bytes()} }
+
+// Reference implements Op. It copies bits.
+func (o *ResizeRows) Reference() {
+	for t := range o.Rows {
+		row := rawRow(o.Dst, t, o.DstDim)
+		copied := copy(row, rawRow(o.Src, t, o.SrcDim))
+		clear(row[copied:])
+	}
 }

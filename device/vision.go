@@ -2,8 +2,8 @@ package device
 
 import "math"
 
-// The operations of a frozen vision encoder. They have no backward pass.
-func init() { register(&AddLayerNorm{}, &GELU{}, &AttentionBidirectional{}) }
+// The norms and activations of a vision encoder.
+func init() { register(&AddLayerNorm{}, &AddLayerNormBackward{}, &GELU{}, &GELUBackward{}) }
 
 // AddLayerNorm computes, for each row of Dim elements, Sum = Residual + X and
 // Out = (Sum − mean)/√(variance + Eps) · Weight + Bias (Ba et al., arXiv 1607.06450).
@@ -13,12 +13,13 @@ type AddLayerNorm struct {
 	Residual Tensor `op:"r"`                              // [Rows,Dim] F32
 	X        Tensor `op:"r"`                              // [Rows,Dim] or absent; the type of Out
 	Weight   Tensor `op:"r"`                              // [Dim]; the type of Out
-	Bias     Tensor `op:"r"`                              // as Weight
+	Bias     Tensor `op:"r"`                              // as Weight; absent with RMS
 	Sum      Tensor `op:"w" unread:"ok" alias:"Residual"` // as Residual, with X; may be Residual
 	Out      Tensor `op:"w"`                              // [Rows,Dim]
 
 	Rows, Dim int
 	Eps       float32
+	RMS       bool // RMSNorm: the mean is taken to be zero, and there is no Bias
 }
 
 // Check implements Op.
@@ -30,11 +31,14 @@ func (o *AddLayerNorm) Check() error {
 	c.tensor("Residual", o.Residual, false, n, wide(typ)...)
 	c.tensor("X", o.X, true, n, typ)
 	c.tensor("Weight", o.Weight, false, o.Dim, typ)
-	c.tensor("Bias", o.Bias, false, o.Dim, typ)
+	c.tensor("Bias", o.Bias, o.RMS, o.Dim, typ)
 	c.tensor("Sum", o.Sum, o.X.Absent(), n, o.Residual.Type)
 	c.tensor("Out", o.Out, false, n, F32, BF16, F64)
 	if o.X.Absent() && !o.Sum.Absent() {
 		c.failf("Sum without X")
+	}
+	if o.RMS && !o.Bias.Absent() {
+		c.failf("Bias with RMS")
 	}
 	return c.err()
 }
@@ -46,19 +50,19 @@ func (o *AddLayerNorm) Cost() Cost {
 
 // Reference implements Op.
 func (o *AddLayerNorm) Reference() {
-	sum, weight, bias := load(o.Residual), load(o.Weight), load(o.Bias)
+	sum, weight, bias := load(o.Residual), load(o.Weight), make([]float64, o.Dim)
+	if !o.RMS {
+		bias = load(o.Bias)
+	}
 	if !o.X.Absent() {
 		addScaled(sum, 1, load(o.X))
 		store(o.Sum, sum)
 		sum = load(o.Sum) // as stored
 	}
 	for r := range o.Rows {
-		row, mean := sum[r*o.Dim:][:o.Dim], 0.0
-		for _, x := range row {
-			mean += x
-		}
-		for i := range row {
-			row[i] -= mean / float64(o.Dim)
+		row := sum[r*o.Dim:][:o.Dim]
+		if !o.RMS {
+			subtractMean(row)
 		}
 		rstd := 1 / math.Sqrt(dot(row, row)/float64(o.Dim)+float64(o.Eps))
 		for i, x := range row {
@@ -68,14 +72,111 @@ func (o *AddLayerNorm) Reference() {
 	store(o.Out, sum)
 }
 
+func subtractMean(row []float64) {
+	total := 0.0
+	for _, x := range row {
+		total += x
+	}
+	for i := range row {
+		row[i] -= total / float64(len(row))
+	}
+}
+
+// AddLayerNormBackward computes the gradient of AddLayerNorm's Sum, which is also that of its Residual and X.
+// It recomputes the mean and rstd = 1/√(variance + Eps). With n = (Sum − mean)·rstd and g = DOut·Weight:
+//
+//	DResidual = DSum + rstd·(g − mean(g) − n·mean(g·n))
+//	DWeight (+)= Σ over rows of DOut·n
+//	DBias (+)= Σ over rows of DOut
+//
+// With RMS, mean and mean(g) are zero. The order of the sums depends only on the shape.
+type AddLayerNormBackward struct {
+	DOut      Tensor `op:"r"`                          // [Rows,Dim]
+	Sum       Tensor `op:"r"`                          // [Rows,Dim] F32: AddLayerNorm's Sum, or its Residual if it had no X
+	Weight    Tensor `op:"r"`                          // [Dim]; the type of DOut
+	DSum      Tensor `op:"r"`                          // as Sum, or absent: the gradient from the residual stream
+	DResidual Tensor `op:"w" unread:"ok" alias:"DSum"` // as Sum; may be DSum
+	DX        Tensor `op:"w"`                          // as DOut, or absent: DResidual, rounded
+	DWeight   Tensor `op:"acc"`                        // [Dim] F32; absent for a frozen norm
+	DBias     Tensor `op:"acc"`                        // as DWeight, or absent; needs DWeight and no RMS
+	Parts     Tensor `op:"scratch"`                    // [LayerNormScratch(Rows, Dim)] F32, with DWeight
+
+	Rows, Dim  int
+	Eps        float32
+	RMS        bool
+	Accumulate bool // add to DWeight and DBias
+}
+
+// LayerNormScratch returns the length of AddLayerNormBackward.Parts. It holds partial sums of DWeight and DBias
+// for every 32 rows, and then each row's mean and rstd.
+func LayerNormScratch(rows, dim int) int { return (rows+31)/32*2*dim + 2*rows }
+
+// Check implements Op.
+func (o *AddLayerNormBackward) Check() error {
+	c := check(o)
+	n, typ := o.Rows*o.Dim, o.DOut.Type
+	c.positive("Rows", o.Rows)
+	c.positive("Dim", o.Dim)
+	c.tensor("DOut", o.DOut, false, n, F32, BF16, F64)
+	c.tensor("Sum", o.Sum, false, n, wide(typ)...)
+	c.tensor("Weight", o.Weight, false, o.Dim, typ)
+	c.tensor("DSum", o.DSum, true, n, wide(typ)...)
+	c.tensor("DResidual", o.DResidual, false, n, wide(typ)...)
+	c.tensor("DX", o.DX, true, n, typ)
+	c.tensor("DWeight", o.DWeight, o.DBias.Absent() && o.Parts.Absent(), o.Dim, wide(typ)...)
+	c.tensor("DBias", o.DBias, true, o.Dim, wide(typ)...)
+	c.tensor("Parts", o.Parts, o.DWeight.Absent(), LayerNormScratch(o.Rows, o.Dim), wide(typ)...)
+	if o.RMS && !o.DBias.Absent() {
+		c.failf("DBias with RMS")
+	}
+	return c.err()
+}
+
+// Cost implements Op.
+func (o *AddLayerNormBackward) Cost() Cost {
+	return Cost{16 * o.DOut.Len, bytesOf(o.DOut, o.Sum, o.Weight, o.DSum, o.DResidual, o.DX, o.DWeight, o.DBias)}
+}
+
+// Reference implements Op.
+func (o *AddLayerNormBackward) Reference() {
+	dout, sum, weight := load(o.DOut), load(o.Sum), load(o.Weight)
+	dresidual, dweight, dbias := make([]float64, len(sum)), make([]float64, o.Dim), make([]float64, o.Dim)
+	for first := 0; first < len(sum); first += o.Dim {
+		x, dy, dx := sum[first:][:o.Dim], dout[first:][:o.Dim], dresidual[first:][:o.Dim]
+		if !o.RMS {
+			subtractMean(x)
+		}
+		normBackward(dx, dweight, dy, x, weight, 1/math.Sqrt(dot(x, x)/float64(o.Dim)+float64(o.Eps)))
+		if !o.RMS {
+			subtractMean(dx) // centering is its own transpose
+		}
+		addScaled(dbias, 1, dy)
+	}
+	if !o.DSum.Absent() {
+		addScaled(dresidual, 1, load(o.DSum))
+	}
+	store(o.DResidual, dresidual)
+	store(o.DX, load(o.DResidual)[:o.DX.Len])
+	o.storeGradient(o.DWeight, dweight)
+	o.storeGradient(o.DBias, dbias)
+}
+
+func (o *AddLayerNormBackward) storeGradient(t Tensor, gradient []float64) {
+	if !t.Absent() {
+		addScaled(gradient, 1, loadAcc(t, o.Accumulate))
+		store(t, gradient)
+	}
+}
+
 // GELU computes Out = X·Φ(X), where Φ is the standard normal distribution function (Hendrycks and
 // Gimpel, arXiv 1606.08415).
 type GELU struct {
 	X   Tensor `op:"r"`           // [N]
 	Out Tensor `op:"w" alias:"X"` // [N]; may be X
 
-	N    int
-	Tanh bool // Φ(x) is approximated by (1 + tanh(√(2/π)·(x + 0.044715·x³)))/2
+	N     int
+	Tanh  bool // Φ(x) is approximated by (1 + tanh(√(2/π)·(x + 0.044715·x³)))/2
+	Quick bool // Φ(x) is approximated by σ(1.702·x)
 }
 
 // Check implements Op.
@@ -84,6 +185,9 @@ func (o *GELU) Check() error {
 	c.positive("N", o.N)
 	c.tensor("X", o.X, false, o.N, F32, BF16, F64)
 	c.tensor("Out", o.Out, false, o.N, o.X.Type)
+	if o.Tanh && o.Quick {
+		c.failf("Tanh with Quick")
+	}
 	return c.err()
 }
 
@@ -94,59 +198,57 @@ func (o *GELU) Cost() Cost { return Cost{8 * int64(o.N), bytesOf(o.X, o.Out)} }
 func (o *GELU) Reference() {
 	xs := load(o.X)
 	for i, x := range xs {
-		if o.Tanh {
-			xs[i] = x * (1 + math.Tanh(math.Sqrt(2/math.Pi)*(x+0.044715*x*x*x))) / 2
-		} else {
-			xs[i] = x * (1 + math.Erf(x/math.Sqrt2)) / 2
-		}
+		phi, _ := geluGate(x, o.Tanh, o.Quick)
+		xs[i] = x * phi
 	}
 	store(o.Out, xs)
 }
 
-// AttentionBidirectional is Attention over one sequence without the causal mask: every row attends
-// to the first Length[0] rows. The other rows are padding, whose keys and values are not read.
-type AttentionBidirectional struct {
-	Q      Tensor `op:"r"` // [Rows,Heads,HeadSize]
-	K      Tensor `op:"r"` // as Q
-	V      Tensor `op:"r"` // as Q
-	Length Tensor `op:"r"` // [1] I32: from 1 to Rows
-	Out    Tensor `op:"w"` // as Q
+// geluGate returns Φ(x), or one of its approximations, and the derivative.
+func geluGate(x float64, tanh, quick bool) (phi, derivative float64) {
+	switch {
+	case tanh:
+		t := math.Tanh(math.Sqrt(2/math.Pi) * (x + 0.044715*x*x*x))
+		return (1 + t) / 2, (1 - t*t) / 2 * math.Sqrt(2/math.Pi) * (1 + 3*0.044715*x*x)
+	case quick:
+		s := 1 / (1 + math.Exp(-1.702*x))
+		return s, 1.702 * s * (1 - s)
+	}
+	return (1 + math.Erf(x/math.Sqrt2)) / 2, math.Exp(-x*x/2) / math.Sqrt(2*math.Pi)
+}
 
-	Rows, Heads, HeadSize int
-	Scale                 float32
+// GELUBackward computes DX = DOut·(Φ(X) + X·Φ′(X)).
+type GELUBackward struct {
+	X    Tensor `op:"r"`              // [N]
+	DOut Tensor `op:"r"`              // [N]
+	DX   Tensor `op:"w" alias:"DOut"` // [N]; may be DOut
+
+	N           int
+	Tanh, Quick bool // as in GELU
 }
 
 // Check implements Op.
-func (o *AttentionBidirectional) Check() error {
+func (o *GELUBackward) Check() error {
 	c := check(o)
-	checkHeads(c, o.Rows, o.Heads, o.Heads, o.HeadSize)
-	n := o.Rows * o.Heads * o.HeadSize
-	c.tensor("Q", o.Q, false, n, F32, BF16, F64)
-	c.tensor("K", o.K, false, n, o.Q.Type)
-	c.tensor("V", o.V, false, n, o.Q.Type)
-	c.tensor("Length", o.Length, false, 1, I32)
-	c.tensor("Out", o.Out, false, n, o.Q.Type)
+	c.positive("N", o.N)
+	c.tensor("X", o.X, false, o.N, F32, BF16, F64)
+	c.tensor("DOut", o.DOut, false, o.N, o.X.Type)
+	c.tensor("DX", o.DX, false, o.N, o.X.Type)
+	if o.Tanh && o.Quick {
+		c.failf("Tanh with Quick")
+	}
 	return c.err()
 }
 
-// Cost implements Op: two GEMMs, as if there were no padding.
-func (o *AttentionBidirectional) Cost() Cost {
-	return Cost{4 * o.Q.Len * int64(o.Rows), bytesOf(o.Q, o.K, o.V, o.Out)}
-}
+// Cost implements Op.
+func (o *GELUBackward) Cost() Cost { return Cost{14 * int64(o.N), bytesOf(o.X, o.DOut, o.DX)} }
 
 // Reference implements Op.
-func (o *AttentionBidirectional) Reference() {
-	length := o.Length.I32()[0]
-	mustIndex(o, "Length", 0, length, 1, int32(o.Rows))
-	q := load(o.Q)
-	k := load(o.K)
-	v := load(o.V)
-	keys := rowRange(0, int(length))
-	out, h := make([]float64, len(q)), heads{o.Heads, o.Heads, o.HeadSize}
-	for t := range o.Rows {
-		for head := range o.Heads {
-			h.attend(h.query(out, t, head), h.query(q, t, head), k, v, keys, head, float64(o.Scale))
-		}
+func (o *GELUBackward) Reference() {
+	dx := load(o.DOut)
+	for i, x := range load(o.X) {
+		phi, derivative := geluGate(x, o.Tanh, o.Quick)
+		dx[i] *= phi + x*derivative
 	}
-	store(o.Out, out)
+	store(o.DX, dx)
 }
