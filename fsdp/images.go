@@ -23,6 +23,12 @@ type Images struct {
 	// RowShare is the expected share of image rows in a sequence or, for a run on prompts, in a prompt.
 	// Only estimates read it; see Plan.VisionPasses.
 	RowShare float64
+
+	// Train trains the encoder and its mergers: the modules that Options.Adapter has for them, or without
+	// an adapter all their parameters, which are then part of Options.Trainable.
+	Train bool
+	// LRFactor is the encoder's learning rate over Hyper.LR. 0 means 1.
+	LRFactor float64
 }
 
 // The rows of Memory for Options.Images.

@@ -9,17 +9,26 @@ import (
 	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/towers"
 )
 
 // Vision is what a multimodal config.json says about reading images: the sizes of the vision
 // encoder, and the decoder's RoPE for image rows. It is apart from Config, which text alone needs.
 type Vision struct {
+	// Family selects the encoder's design: "qwen2_vl", "qwen2_5_vl", or "" for that of Qwen3-VL and later models.
+	Family string
+
 	Layers, Hidden, Heads, MLP int
 
 	Channels, PatchSize, TemporalPatchSize int
 	MergeSize                              int // a token stands for MergeSize × MergeSize patches
-	PositionGrid                           int // side of the learned table of positions
+	PositionGrid                           int // side of the learned table of positions; 0 if there is none
 	RopeTheta                              float64
+
+	// Window, unless 0, limits attention to squares with sides of that many tokens, except in each block l
+	// for which FullAttention has bit l set.
+	Window        int
+	FullAttention uint64
 
 	// Deepstack has bit l set if the output of the encoder's block l has a merger of its own. The
 	// result of the ith such merger is added to the image rows after the decoder's block i.
@@ -37,6 +46,14 @@ func (v Vision) Outputs() int { return 1 + bits.OnesCount64(v.Deepstack) }
 // RopeAxis returns the position that rotates a pair of the decoder's heads: 0 for time, 1 for the
 // image's row, and 2 for its column.
 func (v Vision) RopeAxis(pair int) int {
+	if towers.Of(v.Family).ConsecutiveRoPE {
+		for axis, n := range v.RopeSections {
+			if pair -= n; pair < 0 {
+				return axis
+			}
+		}
+		return 0
+	}
 	if axis := pair % 3; pair < 3*v.RopeSections[axis] {
 		return axis
 	}

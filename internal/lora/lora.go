@@ -9,7 +9,7 @@ import (
 
 // Spec describes the trainable tensors of a model whose own weights are frozen.
 type Spec struct {
-	Modules []Module // in the order of the model's parameters
+	Modules []Module // in the order of the model's parameters; the vision encoder's come last
 
 	// EmbedRows and HeadRows are the tokens whose rows of the embedding and of the LM
 	// head are trained. The trained rows replace the base's. A tied head shares
@@ -72,7 +72,13 @@ func ShortName(module string, routedExperts bool) string {
 // ShortName returns the module's name in a list of targets.
 func (m Module) ShortName() string { return ShortName(m.Name, m.Experts > 0) }
 
-// Layer returns the index of the module's block.
+// TowerPrefix begins the names of the vision encoder's modules.
+const TowerPrefix = "model.visual."
+
+// InTower reports whether the module belongs to the vision encoder.
+func (m Module) InTower() bool { return strings.HasPrefix(m.Name, TowerPrefix) }
+
+// Layer returns the index of the module's block in the decoder, or 0 if it is InTower.
 func (m Module) Layer() int {
 	index, _, _ := strings.Cut(strings.TrimPrefix(m.Name, "model.layers."), ".")
 	layer, _ := strconv.Atoi(index) // plans check the name against the model

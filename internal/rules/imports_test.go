@@ -23,7 +23,7 @@ var parts = map[string]part{
 	"record":      {nil, "it knows neither tensors nor clusters, so that anything can be recorded"},
 	"deploy":      {[]string{"internal/run/provenance", "internal/planner/hardware"}, "Kubernetes stays here, and here stays out of the rest: cmd hands it what the plan needs"},
 
-	"model":      {[]string{"device", "internal/lora"}, "a model is data and operations: it knows no ranks and no hardware"},
+	"model":      {[]string{"device", "internal/lora", "internal/towers"}, "a model is data and operations: it knows no ranks and no hardware"},
 	"cpu":        {[]string{"device"}, "kernels know operations, and neither models nor ranks"},
 	"cuda":       {[]string{"device", "internal/int8gemm", "internal/kernelchoice"}, "kernels know operations, and neither models nor ranks"},
 	"collective": {[]string{"device"}, "it moves bytes between ranks, and has no kernels"},
@@ -137,6 +137,7 @@ var parts = map[string]part{
 	"internal/base/rowtree":       {nil, "it links rows, and knows no tensors"},
 	"internal/lora":               {[]string{"device"}, "it describes adapters, and knows neither plans nor files"},
 	"internal/training/imagefeed": {[]string{"fsdp", "data"}, "it connects a table of images to the engine, and knows no objective"},
+	"internal/towers":             {nil, "it is a table of the vision encoders' designs"},
 	"internal/vision":             {[]string{"model"}, "it describes the vision encoder, and knows neither plans nor files"},
 	"internal/layout":             {[]string{"model"}, "it describes a model's files, and reads no weights"},
 	"internal/numformat/nf4":      {nil, "it is a number format"},

@@ -5,7 +5,6 @@
 package vision
 
 import (
-	"fmt"
 	"math"
 
 	"github.com/gofsdp/gofsdp/device"
@@ -41,10 +40,6 @@ func (t Tower) Patches(tokens int) int { return tokens * t.MergeSize * t.MergeSi
 // PatchLen returns the number of values in a patch.
 func (t Tower) PatchLen() int { return t.Channels * t.TemporalPatchSize * t.PatchSize * t.PatchSize }
 
-func blockName(layer int) string { return fmt.Sprintf("blocks.%d.", layer) }
-
-func deepstackName(i int) string { return fmt.Sprintf("deepstack_merger_list.%d.", i) }
-
 // pass is the state of one call of Forward.
 type pass struct {
 	Tower
@@ -64,7 +59,7 @@ func (t Tower) Forward(e model.Emitter, weights map[string]device.Tensor, in Inp
 	for l := 0; ; l++ {
 		next := blockName(l) + "norm1"
 		if l == t.Layers {
-			next = "merger.norm"
+			next = mergerName + "norm"
 		}
 		x := p.norm(next, delta) // the residual is now the output of block l−1
 		if l > 0 && t.Deepstack>>(l-1)&1 != 0 {
@@ -73,7 +68,7 @@ func (t Tower) Forward(e model.Emitter, weights map[string]device.Tensor, in Inp
 			p.merge(name, p.norm(name+"norm", device.Tensor{}), outputs[merged])
 		}
 		if l == t.Layers {
-			p.merge("merger.", x, outputs[0])
+			p.merge(mergerName, x, outputs[0])
 			return
 		}
 		x = p.norm(blockName(l)+"norm2", p.attend(blockName(l)+"attn.", x, pos))
@@ -86,7 +81,7 @@ func (p *pass) embed() device.Tensor {
 	n := p.rows * p.Hidden
 	entries := p.Value("vision position entries", device.F32, taps*n)
 	p.Emit("vision.positions", &device.GatherRows{
-		Src: p.weights[positionsName], Index: p.in.Taps, Dst: entries,
+		Src: p.weights[PositionsName], Index: p.in.Taps, Dst: entries,
 		Rows: taps * p.rows, Dim: p.Hidden, SrcRows: p.PositionGrid * p.PositionGrid,
 	})
 	p.Emit("vision.positions", &device.ScaleRows{X: entries, Weights: p.in.TapWeights, Out: entries, Rows: taps * p.rows, Dim: p.Hidden})

@@ -5,46 +5,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/model"
 )
-
-// Prefix begins the published names of the encoder's parameters.
-const Prefix = "model.visual."
-
-const (
-	patchModule   = "patch_embed.proj"
-	positionsName = "pos_embed.weight"
-)
-
-// Params returns the stored parameters of an encoder whose features have out elements.
-func Params(v model.Vision, out int) []model.Param {
-	params := []model.Param{{Name: Prefix + positionsName, Shape: []int{v.PositionGrid * v.PositionGrid, v.Hidden}}}
-	add := func(module string, shape ...int) {
-		params = append(params, model.Param{Name: Prefix + module + ".weight", Shape: shape},
-			model.Param{Name: Prefix + module + ".bias", Shape: shape[:1]})
-	}
-	add(patchModule, v.Hidden, v.Channels, v.TemporalPatchSize, v.PatchSize, v.PatchSize)
-	for l := range v.Layers {
-		b := blockName(l)
-		add(b+"norm1", v.Hidden)
-		add(b+"attn.qkv", 3*v.Hidden, v.Hidden)
-		add(b+"attn.proj", v.Hidden, v.Hidden)
-		add(b+"norm2", v.Hidden)
-		add(b+"mlp.linear_fc1", v.MLP, v.Hidden)
-		add(b+"mlp.linear_fc2", v.Hidden, v.MLP)
-	}
-	merged := v.Hidden * v.MergeSize * v.MergeSize
-	merger := func(name string, normed int) {
-		add(name+"norm", normed)
-		add(name+"linear_fc1", merged, merged)
-		add(name+"linear_fc2", out, merged)
-	}
-	merger("merger.", v.Hidden)
-	for i := range v.Outputs() - 1 {
-		merger(deepstackName(i), merged)
-	}
-	return params
-}
 
 // Weight is a tensor as Tower.Forward reads it: consecutive pieces of a stored parameter, each
 // padded with zeros.
@@ -62,10 +23,10 @@ func (w Weight) Len() int { return w.pieces * w.padded }
 // Weights lists the tensors that Forward reads. It splits the fused qkv, and pads the heads.
 func (t Tower) Weights() (list []Weight) {
 	for _, p := range Params(t.Vision, t.Out) {
-		name := strings.TrimPrefix(p.Name, Prefix)
+		name := p.Name
 		w := Weight{Name: name, Type: t.Type, param: p.Name, pieces: 1, piece: p.Len(), padded: p.Len()}
 		switch {
-		case name == positionsName:
+		case name == PositionsName:
 			w.Type = device.F32
 		case strings.HasSuffix(name, "attn.proj.weight"):
 			w.pieces = t.Hidden * t.Heads
