@@ -54,7 +54,7 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 	}
 	gradients := func(sp spread) (list []span) {
 		for _, u := range p.trained {
-			list = append(list, p.span(p.gradient(u.index, p.held(u.Len, p.placementOf(u.index, sp)))))
+			list = append(list, p.span(p.gradient(u.index, p.held(u.Len, u.placedAs(sp)))))
 		}
 		return list
 	}
@@ -102,7 +102,7 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 		}
 	case &p.Reduce:
 		for i, reduced := range gradients(p.rows.end) {
-			if !p.hasOwner(p.trained[i].index) {
+			if p.trained[i].kind != stageBlock {
 				d.reads = append(d.reads, grads[i])
 				d.writes = append(d.writes, reduced)
 				d.mayWrite = append(d.mayWrite, grads[i])
@@ -201,7 +201,7 @@ func (p *Plan) transientGradients(prog *Program) (found, left []device.Tensor) {
 		between, end := p.gradient(u.index, p.held(u.Len, u.rows.between)), p.gradient(u.index, p.held(u.Len, u.rows.end))
 		switch prog {
 		case &p.Micro[0]:
-			left = append(left, p.gradient(u.index, p.held(u.Len, p.placementOf(u.index, p.gradientsAfter(prog)))))
+			left = append(left, p.gradient(u.index, p.held(u.Len, u.placedAs(p.gradientsAfter(prog)))))
 		case &p.Reduce:
 			found, left = append(found, between), append(left, end)
 		case &p.Norm, &p.Agree, &p.bulkSum:

@@ -88,7 +88,7 @@ func (p *Plan) addAdapter() {
 	}
 	adapter.Strategy = ShardOptimizer
 	p.rows = adapter.row()
-	p.addUnit(model.Unit{Name: "adapter", Params: p.adapterLayout()})
+	p.addUnit(model.Unit{Name: "adapter", Params: p.adapterLayout()}, dataParallel, p.rows)
 	p.adapters = &lora.Operands{Modules: map[string]lora.Module{}, Join: p.joinsAdapters(), KeepLowRank: p.keepsLowRank()}
 	for _, m := range p.Adapter.Modules {
 		p.adapters.Modules[m.Name] = m

@@ -39,7 +39,7 @@ func (p *Plan) freeze(u Unit) unitState {
 	if p.isRemote(index) {
 		return remoteUnit{}
 	}
-	f := &frozenUnit{Unit: u, placed: p.rowsOf(index).params}
+	f := &frozenUnit{Unit: u, placed: u.rows.params}
 	// The lookup reads only one row per token, so it can do that across PCIe.
 	hostLookup := p.GPU && index == 0 && !p.Model.Tied && f.inPlace(p)
 	shard := func(name string, typ device.DType, weightsPerElement int) {

@@ -53,7 +53,7 @@ func (p *Plan) gatheredInUpdate() (first, last int) {
 // after Update. With Overlap, the next forward pass all-gathers the rest.
 func (p *Plan) weightsAfterUpdate(unit int) spread {
 	if p.usesRing() {
-		return p.rowsOf(unit).params
+		return p.Units[unit].rows.params
 	}
 	if !p.Overlap || p.Offload.parameters() || p.Adapter != nil {
 		return p.rows.params
@@ -74,7 +74,7 @@ func (p *Plan) weightsAfterUpdate(unit int) spread {
 func (b *builder) markStale() {
 	b.stale = map[int]bool{}
 	for u := range b.plan.Units {
-		b.stale[u] = b.plan.weightsAfterUpdate(u) != b.plan.rowsOf(u).params
+		b.stale[u] = b.plan.weightsAfterUpdate(u) != b.plan.Units[u].rows.params
 	}
 }
 
@@ -106,17 +106,17 @@ func (b *builder) gatherMaster(unit int) {
 	b.unit = unit
 	whole := b.Value("unsharded weights", device.F32, b.plan.Units[unit].Len)
 	b.plan.unsharded[unit] = whole.Buf
-	if b.plan.hasOwner(unit) {
-		b.broadcastMaster(whole, b.plan.ownerOf(unit-1))
+	if b.plan.Units[unit].kind == stageBlock {
+		b.broadcastMaster(whole, b.plan.Units[unit].owner)
 		return
 	}
-	if b.plan.isSplitTable(unit) {
+	if b.plan.Units[unit].kind == splitTable {
 		b.broadcastShards(whole)
 		return
 	}
 	u := b.plan.trainedUnit(unit)
-	b.copyOrCast(b.part(whole, 0, b.plan.rows.end), u.state(b.plan, MasterWeights))
-	b.allGather(whole, u.Len, 0, b.plan.rows.end, spread{})
+	b.copyOrCast(b.part(whole, 0, u.rows.end), u.state(b.plan, MasterWeights))
+	b.allGather(whole, u.Len, 0, u.rows.end, spread{})
 }
 
 // leave releases the current unit's all-gathered weights, unless keep is set.

@@ -23,6 +23,31 @@ type Unit struct {
 	Slots   []Slot
 	Decayed int // elements [0,Decayed) decay, gaps included
 	Len     int // a multiple of 1,024 for each rank; of whole rows for a pipeline's split table
+
+	kind   unitKind
+	frozen bool     // it has no master weights, gradient or moments
+	rows   strategy // its placements
+	owner  int      // of a stageBlock: the stage that stores it
+}
+
+// unitKind says how a unit takes part in a step.
+type unitKind uint8
+
+const (
+	dataParallel unitKind = iota // every rank uses it in each micro-batch, as its placements say
+	stageBlock                   // a pipeline's block, which only its owner stores
+	splitTable                   // a pipeline's table: operations use this rank's shard in place of the parameter
+)
+
+// Trained reports whether the unit has master weights, which Engine.Whole gathers.
+func (u Unit) Trained() bool { return !u.frozen }
+
+// placedAs returns the unit's placement when the data-parallel units are placed as sp.
+func (u Unit) placedAs(sp spread) spread {
+	if u.kind == stageBlock {
+		return u.rows.end
+	}
+	return sp
 }
 
 // layout places a unit's parameters. Only the tail depends on the ranks.

@@ -25,25 +25,10 @@ func (o *Options) stages() int { return o.Mesh.Along(Within) }
 // stage returns this rank's position in the ring.
 func (o *Options) stage() int { return o.Mesh.At(o.Rank, Within) }
 
-// hasOwner reports whether a unit is stored on a single stage.
-func (o *Options) hasOwner(unit int) bool { return o.usesRing() && 1 <= unit && unit <= o.Model.Layers }
-
 // isRemote reports whether another stage owns a unit.
-func (o *Options) isRemote(unit int) bool {
-	return o.hasOwner(unit) && o.ownerOf(unit-1) != o.stage()
-}
-
-// placementOf returns a unit's placement when the data-parallel units are placed as sp.
-func (o *Options) placementOf(unit int, sp spread) spread {
-	if o.hasOwner(unit) {
-		return spread{Within: singleOwner}
-	}
-	return sp
-}
-
-// rowsOf is Plan.rows for one unit.
-func (p *Plan) rowsOf(unit int) strategy {
-	return strategy{p.placementOf(unit, p.rows.params), p.placementOf(unit, p.rows.between), p.placementOf(unit, p.rows.end)}
+func (p *Plan) isRemote(unit int) bool {
+	u := &p.Units[unit]
+	return u.kind == stageBlock && u.owner != p.stage()
 }
 
 // CheckPipeline returns an error if the strategy is Pipeline and the other options rule that out. The

@@ -23,7 +23,7 @@ func checkSchedule(t *testing.T, spread bool) {
 				next := 0
 				for tick := range o.ticks() {
 					o.Rank = (home + tick) % n
-					if layer, of := o.workAt(tick); of == home && layer == next && next < o.Model.Layers && !o.isRemote(1+layer) {
+					if layer, of := o.workAt(tick); of == home && layer == next && next < o.Model.Layers && o.ownerOf(layer) == o.stage() {
 						next++
 					}
 				}

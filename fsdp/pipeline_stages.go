@@ -63,8 +63,8 @@ func (p *Plan) MaxSavedParams() int64 {
 	var divided int64
 	owned := make([]int64, p.stages())
 	for _, param := range p.Trainable() {
-		if s := p.slot(param.Name); p.hasOwner(s.Unit) {
-			owned[p.ownerOf(s.Unit-1)] += int64(s.Len())
+		if s := p.slot(param.Name); p.Units[s.Unit].kind == stageBlock {
+			owned[p.Units[s.Unit].owner] += int64(s.Len())
 		} else {
 			divided += int64(s.Len())
 		}

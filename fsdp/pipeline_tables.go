@@ -14,9 +14,6 @@ import (
 // splitsTables reports whether the tables are split by vocabulary.
 func (o *Options) splitsTables() bool { return o.usesRing() && o.Adapter == nil && !o.FrozenWeights }
 
-// isSplitTable reports whether a unit is such a table.
-func (o *Options) isSplitTable(unit int) bool { return o.splitsTables() && !o.hasOwner(unit) }
-
 // shardTokens returns the rows of a stage's shard of a table. It is a multiple of 8, as tensor cores
 // need. Rows beyond the vocabulary are the unit's padding, and stay zero.
 func (o *Options) shardTokens() int { return roundUp(o.Model.Vocab, 8*o.stages()) / o.stages() }

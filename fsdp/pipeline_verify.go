@@ -220,8 +220,8 @@ func (t *routeTracer) labelOf(x device.Tensor) (routeLabel, bool) {
 // isStop reports whether a step of this stage belongs to the label's stop.
 func (t *routeTracer) isStop(s Step, label routeLabel) bool {
 	p := t.plan
-	if unit := min(label.stop, 2*p.Model.Layers+2-label.stop); p.hasOwner(unit) {
+	if unit := min(label.stop, 2*p.Model.Layers+2-label.stop); 1 <= unit && unit <= p.Model.Layers {
 		return s.Unit == unit
 	}
-	return !p.hasOwner(s.Unit) && label.home == p.stage()
+	return p.Units[s.Unit].kind != stageBlock && label.home == p.stage()
 }

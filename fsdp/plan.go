@@ -110,7 +110,7 @@ type Plan struct {
 
 	sketch   bool // made by Sketch
 	slots    map[string]Slot
-	rows     strategy       // how things are spread on this mesh
+	rows     strategy       // of the decoder's trained data-parallel units, which decide the schedule
 	states   []unitState    // by unit
 	trained  []*trainedUnit // those that are neither frozen nor remote
 	in       model.Inputs
@@ -174,9 +174,7 @@ func emitPlan(o Options, level detail) (*Plan, error) {
 	}
 	sketch := level >= sketched
 	p := &Plan{Options: o, sketch: sketch, slots: map[string]Slot{}, rows: o.row()}
-	for _, u := range o.modelUnits() {
-		p.addUnit(u)
-	}
+	p.addDecoderUnits()
 	switch {
 	case o.Adapter != nil:
 		p.addAdapter()
@@ -219,11 +217,11 @@ func emitPlan(o Options, level detail) (*Plan, error) {
 		p.Whole, p.unsharded = make([]Program, len(p.Units)), make([]device.Buf, len(p.Units))
 		largest := 0
 		for i, u := range p.Units {
-			if p.isFrozen(i) || sketch && u.Len <= largest { // the largest unit bounds the memory
+			if u.frozen || sketch && u.Len <= largest { // the largest unit bounds the memory
 				continue
 			}
 			p.Whole[i] = p.program("unshard "+u.Name, func(b *builder) { b.gatherMaster(i) })
-			if !p.isSplitTable(i) { // it takes host memory
+			if u.kind != splitTable { // it takes host memory
 				largest = max(largest, u.Len)
 			}
 		}
@@ -244,16 +242,35 @@ func emitPlan(o Options, level detail) (*Plan, error) {
 	return p, nil
 }
 
-func (p *Plan) addUnit(mu model.Unit) {
-	u := layout(len(p.Units), mu, p.Mesh.Size())
-	if p.isSplitTable(len(p.Units)) {
-		u.Len = p.stages() * p.shardTokens() * p.Model.Hidden
-		u.Decayed = u.Len
+// addDecoderUnits adds the units of the model's decoder, and decides their kinds and placements.
+func (p *Plan) addDecoderUnits() {
+	for i, mu := range p.modelUnits() {
+		u := p.addUnit(mu, dataParallel, p.rows)
+		u.frozen = p.Adapter != nil || p.FrozenWeights
+		switch layer := i - 1; {
+		case p.usesRing() && 0 <= layer && layer < p.Model.Layers:
+			owned := spread{Within: singleOwner}
+			u.kind = stageBlock
+			u.rows = strategy{owned, owned, owned}
+			u.owner = p.ownerOf(layer)
+		case p.splitsTables():
+			u.kind = splitTable
+			u.Len = p.stages() * p.shardTokens() * p.Model.Hidden
+			u.Decayed = u.Len
+		}
 	}
+}
+
+// addUnit lays out a unit. The result is valid until the next call.
+func (p *Plan) addUnit(mu model.Unit, kind unitKind, rows strategy) *Unit {
+	u := layout(len(p.Units), mu, p.Mesh.Size())
+	u.kind = kind
+	u.rows = rows
 	p.Units = append(p.Units, u)
 	for _, s := range u.Slots {
 		p.slots[s.Name] = s
 	}
+	return &p.Units[len(p.Units)-1]
 }
 
 // Programs returns those that the plan contains, those of a step first and in
@@ -272,7 +289,7 @@ func (p *Plan) Programs() []*Program {
 		list = append(list, &p.tower.passes[i].prog)
 	}
 	for i := range p.Whole {
-		if !p.isFrozen(i) {
+		if !p.Units[i].frozen {
 			list = append(list, &p.Whole[i])
 		}
 	}

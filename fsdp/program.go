@@ -219,7 +219,7 @@ func (p *Plan) norm(b *builder) {
 }
 
 func (p *Plan) finestGradient(unit int) device.Tensor {
-	return p.gradient(unit, p.held(p.Units[unit].Len, p.placementOf(unit, spread{sharded, sharded})))
+	return p.gradient(unit, p.held(p.Units[unit].Len, p.Units[unit].placedAs(spread{sharded, sharded})))
 }
 
 // update emits AdamW over what of each unit's decayed range this rank holds,

@@ -32,7 +32,7 @@ func (b *builder) gradient(unit int) device.Buf {
 	}
 	p, u := b.plan, b.plan.Units[unit]
 	buf := p.trainedUnit(unit).gradient
-	if p.rowsOf(unit).between.has(sharded) {
+	if p.Units[unit].rows.between.has(sharded) {
 		buf = b.Value("unsharded gradient", device.F32, u.Len).Buf
 	}
 	if !p.Buffers[buf-1].Lasts {
@@ -47,7 +47,7 @@ func (b *builder) gradient(unit int) device.Buf {
 // reduceUnit ends a unit's backward pass. It reduces a temporary gradient into the
 // accumulated shard, and then reduces the accumulated gradient as far as reduceTo.
 func (b *builder) reduceUnit() {
-	if b.plan.isFrozen(b.unit) {
+	if b.plan.Units[b.unit].frozen {
 		return
 	}
 	defer b.on(Computing)()
@@ -67,7 +67,7 @@ func (p *Plan) reduce(b *builder) {
 }
 
 func (b *builder) sumAccumulated(to spread) {
-	if from := b.plan.rowsOf(b.unit).between; from != to {
+	if from := b.plan.Units[b.unit].rows.between; from != to {
 		b.reduceGradient(b.accumulated(from), from, to, false)
 	}
 }

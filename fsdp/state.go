@@ -48,10 +48,10 @@ func (e *Engine) Exclusive(param string) (first, n int) {
 	s := p.slot(param)
 	size := p.Units[s.Unit].Len / p.Mesh.Size()
 	start := p.finestShardIndex(p.Rank) * size
-	if p.isFrozen(s.Unit) {
+	if p.Units[s.Unit].frozen {
 		return 0, 0
 	}
-	if p.hasOwner(s.Unit) {
+	if p.Units[s.Unit].kind == stageBlock {
 		return e.Owned(param)
 	}
 	return s.within(extent{start, start + size})

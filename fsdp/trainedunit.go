@@ -5,9 +5,7 @@ import "github.com/gofsdp/gofsdp/device"
 // trainedUnit is the unitState of parameters that the optimizer updates.
 type trainedUnit struct {
 	Unit
-	index int      // in Plan.Units
-	rows  strategy // its placements
-	split bool     // it is a pipeline's split table: operations use this rank's shard in place of the parameter
+	index int // in Plan.Units
 
 	master, m, v              device.Buf    // placed as rows.end
 	snapshot, computeSnapshot device.Buf    // like master, in host memory
@@ -24,7 +22,7 @@ func (p *Plan) addTrainedUnits(out Offload) {
 			p.states = append(p.states, remoteUnit{})
 			continue
 		}
-		u := &trainedUnit{Unit: p.Units[i], index: i, rows: p.rowsOf(i), split: p.isSplitTable(i)}
+		u := &trainedUnit{Unit: p.Units[i], index: i}
 		computes := u.rows.params != u.rows.end || p.Type != device.F32 && (!u.isGathered() || p.Optimizer.Stochastic)
 		// Where only one of two is offloaded, or what is gathered is smaller than the
 		// master weights, they are two buffers.
@@ -78,7 +76,7 @@ func (u *trainedUnit) shard(p *Plan) device.Tensor {
 func (u *trainedUnit) shards(p *Plan) []device.Tensor { return []device.Tensor{u.shard(p)} }
 
 // isGathered reports whether operations need other ranks' shards of the compute weights.
-func (u *trainedUnit) isGathered() bool { return u.rows.params.has(sharded) && !u.split }
+func (u *trainedUnit) isGathered() bool { return u.rows.params.has(sharded) && u.kind != splitTable }
 
 func (u *trainedUnit) inPlace(p *Plan) bool { return !u.isGathered() && !p.offloaded(u.shard(p)) }
 
@@ -91,7 +89,7 @@ func (u *trainedUnit) gather(b *builder) {
 }
 
 func (u *trainedUnit) locate(s Slot, vectors []device.Tensor) []device.Tensor {
-	if u.split {
+	if u.kind == splitTable {
 		return vectors
 	}
 	return []device.Tensor{vectors[0].Slice(int64(s.Off), int64(s.Len()))}
@@ -100,9 +98,9 @@ func (u *trainedUnit) locate(s Slot, vectors []device.Tensor) []device.Tensor {
 func (u *trainedUnit) weight(b *builder, s Slot) device.Tensor { return u.locate(s, b.vectors(s))[0] }
 
 func (u *trainedUnit) grad(b *builder, s Slot) (device.Tensor, bool) {
-	add := b.written[s.Name] || b.add && (u.split || !u.rows.between.has(sharded))
+	add := b.written[s.Name] || b.add && (u.kind == splitTable || !u.rows.between.has(sharded))
 	b.written[s.Name] = true
-	if u.split {
+	if u.kind == splitTable {
 		return b.plan.finestGradient(u.index), add
 	}
 	return b.plan.flat(b.gradient(u.index), device.F32, s.Off, s.Len()), add

@@ -23,7 +23,7 @@ func (e *Engine) owned(state State, param string, first, count int) device.Tenso
 	if p.isRemote(s.Unit) {
 		return device.Tensor{Type: device.F32} // count is 0
 	}
-	if p.isFrozen(s.Unit) {
+	if p.Units[s.Unit].frozen {
 		panic("fsdp: " + param + " is frozen and has no master weights or moments")
 	}
 	u := p.trainedUnit(s.Unit)
@@ -56,7 +56,7 @@ func (e *Engine) WriteOwned(param string, first int, src []float32) error {
 // Whole all-gathers the master weights of Plan.Units[unit] for ReadWhole. All ranks must call it
 // with the same unit.
 func (e *Engine) Whole(unit int) error {
-	if e.Plan.isFrozen(unit) {
+	if e.Plan.Units[unit].frozen {
 		return fmt.Errorf("fsdp: %s is frozen and has no master weights", e.Plan.Units[unit].Name)
 	}
 	e.gathered = unit

@@ -24,14 +24,6 @@ type unitState interface {
 	forwardAccess(p *Plan) (reads, mayWrite []span)
 }
 
-// isFrozen reports whether a unit lacks master weights, a gradient and moments.
-func (p *Plan) isFrozen(unit int) bool {
-	if p.Adapter != nil {
-		return unit < len(p.Units)-1
-	}
-	return p.FrozenWeights
-}
-
 // trainedUnit returns the state of a unit that is neither frozen nor remote.
 func (p *Plan) trainedUnit(unit int) *trainedUnit { return p.states[unit].(*trainedUnit) }
 

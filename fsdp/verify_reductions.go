@@ -49,7 +49,7 @@ func (p *Plan) verifyReductions(prog *Program) error {
 		if p.sumsHostValues(prog) && u > 0 {
 			break // the program belongs to no unit; its steps are labeled with unit 0
 		}
-		needsNone := p.isFrozen(u) || p.hasOwner(u) || p.isSplitTable(u)
+		needsNone := p.Units[u].frozen || p.Units[u].kind == stageBlock || p.Units[u].kind == splitTable
 		if sp != end && (p.sumsHostValues(prog) || !needsNone) {
 			return fmt.Errorf("fsdp: program %s does not add up %s along every axis", prog.Name, p.Units[u].Name)
 		}
