@@ -44,7 +44,7 @@ func (s Settings) listClassFolder(dir string, w *walker, use dataset.Use, log fu
 	}
 	list := filepath.Join(c.dir, fmt.Sprintf("classes-%.8x.jsonl", sha256.Sum256(append([]byte(realPath(dir)), content...))))
 	if err = os.MkdirAll(c.dir, 0o755); err == nil {
-		err = atomicfile.Write(list, content, 0o644)
+		err = atomicfile.EnsureContent(list, content, 0o644)
 	}
 	return []file{{name: dir, path: list, size: int64(len(content)), imageDir: dir}}, err
 }

@@ -323,7 +323,7 @@ func (c cache) saveImages(t *ImageTable) (name string, err error) {
 	}
 	content, _ := json.Marshal(t.all()) // cannot fail
 	name = fmt.Sprintf("%x.images", sha256.Sum256(content))
-	return name, atomicfile.Write(filepath.Join(c.dir, name), content, 0o644)
+	return name, atomicfile.EnsureContent(filepath.Join(c.dir, name), content, 0o644)
 }
 
 func (c cache) loadImages(s Settings, name string) (*ImageTable, error) {

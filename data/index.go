@@ -41,7 +41,7 @@ func (d *Data) Index() []byte {
 	}
 	c := cache{dir: d.cacheDir}
 	images, err := c.saveImages(d.Images)
-	if err != nil || atomicfile.Write(c.splitPath(d.Fingerprint), *d.held, 0o644) != nil {
+	if err != nil || atomicfile.EnsureContent(c.splitPath(d.Fingerprint), *d.held, 0o644) != nil {
 		return nil
 	}
 	x := index{Key: d.file.key, Trained: d.trained, Fingerprint: d.Fingerprint, Stats: d.Stats, Findings: d.findings, Images: images}

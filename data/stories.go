@@ -1,7 +1,6 @@
 package data
 
 import (
-	"bytes"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -54,9 +53,7 @@ func writeStories(cacheDir string) (string, error) {
 			content = appendStory(content, random)
 		}
 		path := filepath.Join(dir, fmt.Sprintf("%02d.txt", i))
-		if have, _ := os.ReadFile(path); !bytes.Equal(have, content) {
-			err = atomicfile.Write(path, content, 0o644)
-		}
+		err = atomicfile.EnsureContent(path, content, 0o644)
 	}
 	if err != nil {
 		return "", fmt.Errorf("data.cache_dir: cannot write %s: %w", Stories, err)

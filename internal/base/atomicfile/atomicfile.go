@@ -13,7 +13,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"strings"
 	"syscall"
 )
 
@@ -29,6 +28,11 @@ func Write(path string, data []byte, perm fs.FileMode) error {
 // WriteFunc is like Write, with the content produced by fill, which must not
 // close the file. If fill fails or panics, path is left unchanged.
 func WriteFunc(path string, perm fs.FileMode, fill func(*os.File) error) error {
+	return writeTemp(path, perm, fill, func(temp string) error { return rename(temp, path) })
+}
+
+// writeTemp fills and syncs a temporary file for path, and removes it unless commit has renamed it.
+func writeTemp(path string, perm fs.FileMode, fill func(*os.File) error, commit func(temp string) error) error {
 	f, err := CreateTemp(path, perm)
 	if err != nil {
 		return err
@@ -41,37 +45,7 @@ func WriteFunc(path string, perm fs.FileMode, fill func(*os.File) error) error {
 	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	return rename(f.Name(), path)
-}
-
-// WriteShared is WriteFunc for a cache file that several nodes may write at once, with the same
-// content and without working locks. The first to finish wins: on NFS, replacing a file breaks
-// its readers. The winner removes the other writers' temporaries, living or dead.
-func WriteShared(path string, perm fs.FileMode, fill func(*os.File) error) error {
-	before, _ := os.Stat(path) // a damaged file, or nil
-	published := func() bool {
-		now, err := os.Stat(path)
-		return err == nil && !os.SameFile(before, now)
-	}
-	err := WriteFunc(path, perm, func(f *os.File) error {
-		err := fill(f)
-		if err == nil {
-			err = f.Sync()
-		}
-		if err == nil && published() {
-			return fs.ErrExist
-		}
-		return err
-	})
-	switch {
-	case err == nil, errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		removeTemporaries(path)
-	case errors.Is(err, fs.ErrExist), errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ESTALE):
-		if published() {
-			return nil
-		}
-	}
-	return err
+	return commit(f.Name())
 }
 
 // WriteDir calls fill with a new directory and then renames that directory to
@@ -99,17 +73,6 @@ func CreateTemp(path string, perm fs.FileMode) (*os.File, error) {
 		f, err := os.OpenFile(tempName(path), os.O_RDWR|os.O_CREATE|os.O_EXCL, perm)
 		if !errors.Is(err, fs.ErrExist) {
 			return f, err
-		}
-	}
-}
-
-// removeTemporaries removes path's temporaries, on a best-effort basis.
-func removeTemporaries(path string) {
-	dir := filepath.Dir(path)
-	entries, _ := os.ReadDir(dir)
-	for _, e := range entries {
-		if strings.HasPrefix(e.Name(), tempPrefix(path)) {
-			os.RemoveAll(filepath.Join(dir, e.Name()))
 		}
 	}
 }

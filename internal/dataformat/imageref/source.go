@@ -58,7 +58,7 @@ func (r Root) Check(s Source) (err error) {
 // Store copies an embedded image into a cache directory. It does not sync, because every call compares the copy.
 func Store(dir string, content []byte, hash Hash) (string, error) {
 	path, err := filepath.Abs(filepath.Join(dir, "images", fmt.Sprintf("%02x/%x", hash[0], hash)))
-	if stored, _ := os.ReadFile(path); err != nil || bytes.Equal(stored, content) {
+	if err != nil || hasContent(path, content) {
 		return path, err
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
@@ -73,5 +73,13 @@ func Store(dir string, content []byte, hash Hash) (string, error) {
 	if err := cmp.Or(err, temp.Close()); err != nil {
 		return "", err
 	}
+	if atomicfile.RenameNoReplace(temp.Name(), path) == nil || hasContent(path, content) {
+		return path, nil
+	}
 	return path, os.Rename(temp.Name(), path)
+}
+
+func hasContent(path string, content []byte) bool {
+	stored, _ := os.ReadFile(path)
+	return bytes.Equal(stored, content)
 }

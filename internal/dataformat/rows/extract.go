@@ -67,7 +67,7 @@ func (f *File) readExtract(o Options, yield func(Row, error) bool) error {
 		if err := os.MkdirAll(x.Dir, 0o777); err != nil {
 			return err
 		}
-		if err := atomicfile.WriteShared(path, 0o666, func(w *os.File) error { return f.writeExtract(w, o) }); err != nil {
+		if err := atomicfile.CreateShared(path, 0o666, func(w *os.File) error { return f.writeExtract(w, o) }); err != nil {
 			return err
 		}
 	}

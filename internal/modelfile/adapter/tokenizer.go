@@ -238,13 +238,7 @@ func (files companions) store() (string, error) {
 	dir := filepath.Join(cache, "gofsdp", "adapter-tokenizers", fmt.Sprintf("%.10x", h.Sum(nil)))
 	errs := []error{os.MkdirAll(dir, 0o777)}
 	for name, content := range files {
-		path := filepath.Join(dir, name)
-		if stored, err := os.ReadFile(path); err != nil || !bytes.Equal(stored, content) {
-			errs = append(errs, atomicfile.WriteShared(path, 0o666, func(f *os.File) error {
-				_, err := f.Write(content)
-				return err
-			}))
-		}
+		errs = append(errs, atomicfile.EnsureContent(filepath.Join(dir, name), content, 0o666))
 	}
 	return dir, cmp.Or(errs...)
 }

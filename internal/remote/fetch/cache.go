@@ -85,7 +85,7 @@ func orUserCache(cacheDir string) (string, error) {
 
 func cacheObject(ctx context.Context, o store.Object, blob, link string) (err error) {
 	if !hfcache.Exists(blob) {
-		err = o.Download(ctx, blob)
+		err = o.DownloadToCache(ctx, blob)
 		if missing, ok := errors.AsType[*fs.PathError](err); ok && missing.Path == o.URI {
 			return fmt.Errorf("%s was deleted before its download; restore it, or try again", o.URI)
 		}

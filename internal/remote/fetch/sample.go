@@ -168,7 +168,7 @@ func addPlaceholder(sampler *sample.Sampler, path string, contents sample.Remote
 	if !dataset.IsDescription(path) {
 		return os.WriteFile(path, nil, 0o666)
 	}
-	return atomicfile.WriteFunc(path, 0o666, func(f *os.File) error {
+	return atomicfile.CreateShared(path, 0o666, func(f *os.File) error {
 		_, err := io.Copy(f, contents.Cached)
 		return err
 	})

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
@@ -246,5 +247,8 @@ func (d *downloader) publish(ctx context.Context, f remoteFile, blob *partialBlo
 		return err
 	}
 	d.stamp(f.digest(), info)
+	if atomicfile.RenameNoReplace(blob.file.Name(), d.blobPath(f)) == nil || d.intact(ctx, d.blobPath(f)) {
+		return nil
+	}
 	return os.Rename(blob.file.Name(), d.blobPath(f))
 }

@@ -170,10 +170,19 @@ func (r *reader) ReadAt(dst []byte, offset int64) (int, error) {
 
 // Download copies o to a local file, atomically, with parallel range requests.
 func (o Object) Download(ctx context.Context, path string) error {
+	return o.download(ctx, path, atomicfile.WriteShared)
+}
+
+// DownloadToCache is Download for a path that identifies o's version. It never replaces a file.
+func (o Object) DownloadToCache(ctx context.Context, path string) error {
+	return o.download(ctx, path, atomicfile.CreateShared)
+}
+
+func (o Object) download(ctx context.Context, path string, write func(string, os.FileMode, func(*os.File) error) error) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
 		return err
 	}
-	return atomicfile.WriteShared(path, 0o666, func(f *os.File) error {
+	return write(path, 0o666, func(f *os.File) error {
 		parts, ctx := errgroup.WithContext(ctx)
 		parts.SetLimit(parallelParts)
 		for offset := int64(0); offset < o.Size; offset += partSize {
