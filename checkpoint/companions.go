@@ -95,6 +95,12 @@ func (x *Export) copyCompanions(files companions, config jsonObject) error {
 		}
 		files[name] = content
 	}
+	// llama.cpp's converter and AutoTokenizer would take the template that was not trained.
+	if source := hfcache.ProcessorTemplate(hfcache.Reader(x.From)); source != "" {
+		if err := files.setChatTemplate(source); err != nil {
+			return err
+		}
+	}
 	path := x.sourceOf(hfcache.ConfigFile)
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {

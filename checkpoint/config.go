@@ -21,7 +21,7 @@ func (x *Export) keepUnusedFields(config jsonObject) {
 			continue
 		}
 		var source jsonObject
-		if json.Unmarshal(content, &source) != nil || !isUnset(source[textConfigKey]) {
+		if json.Unmarshal(content, &source) != nil || hfcache.IsMultimodalConfig(content) {
 			return
 		}
 		for _, path := range model.UnusedFields(content) {

@@ -214,6 +214,7 @@ func (x *Export) shards(copied []safetensors.Tensor) []shard {
 		}
 	}
 	for _, t := range copied {
+		t.Name = x.Layout.Name(t.Name)
 		add(exported{Tensor: t}, int64(len(t.Data)))
 	}
 	return list

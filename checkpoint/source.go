@@ -34,7 +34,7 @@ func (w *Weights) DigestLayout(ctx context.Context) (l Layout, err error) {
 	if l = w.layout; l.CopiedBytes() > 0 {
 		l.Digest, err = digest(ctx, w.copied)
 	}
-	if err == nil && w.misnamed != nil {
+	if err == nil && w.misnamed != nil && !l.Flat {
 		l.StoredDigest, err = digest(ctx, w.misnamed)
 	}
 	return l, err
@@ -44,7 +44,8 @@ func (w *Weights) DigestLayout(ctx context.Context) (l Layout, err error) {
 func (w *Weights) readLayout(dir, prefix string, packaging model.Packaging) {
 	l := &w.layout
 	l.Multimodal = hfcache.IsMultimodal(dir)
-	l.Nested = l.Multimodal || prefix == layout.MultimodalPrefix
+	l.Flat = packaging.Flat
+	l.Nested = !l.Flat && (l.Multimodal || prefix == layout.MultimodalPrefix)
 	for _, name := range packaging.F32Params {
 		for param, t := range w.tensors {
 			if t.DType == safetensors.F32 && strings.HasSuffix(param, "."+name) {
@@ -63,7 +64,7 @@ func (w *Weights) readLayout(dir, prefix string, packaging model.Packaging) {
 	}
 }
 
-// renameCopied gives the copied tensors their published names, where those are free, and sorts them.
+// renameCopied gives the copied tensors the names of layout.CopiedName, where those are free, and sorts them.
 func (w *Weights) renameCopied() {
 	byName := func(a, b safetensors.Tensor) int { return strings.Compare(a.Name, b.Name) }
 	slices.SortFunc(w.copied, byName)
@@ -142,7 +143,7 @@ func decoderConfig(content []byte) (config jsonObject, _ error) {
 // keepTextOnlyConfig replaces config with source, decoded from content, if that describes the same
 // text-only save of a multimodal model. Servers read fields that model.Config lacks, such as mrope_section.
 func (x *Export) keepTextOnlyConfig(config, source jsonObject, content []byte) {
-	if !x.Config.Packaging().Vision || !isUnset(source[textConfigKey]) {
+	if !x.Config.Packaging().Vision || hfcache.IsMultimodalConfig(content) {
 		return
 	}
 	parsed, err := model.ParseConfig(content, hfcache.ConfigFile)

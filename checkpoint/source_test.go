@@ -85,6 +85,8 @@ func TestHybridExportKeepsSourceLayout(t *testing.T) {
 			}
 			return name
 		}),
+		"Qwen2-VL":              vlSource(t, "qwen2_vl"),
+		"Qwen2.5-VL":            vlSource(t, "qwen2_5_vl"),
 		"Qwen3-VL":              vlSource(t, "qwen3_vl"),
 		"Qwen3-VL with experts": vlSource(t, "qwen3_vl_moe"),
 	} {

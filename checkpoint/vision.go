@@ -29,9 +29,9 @@ func (w *Weights) Vision(v model.Vision, hidden int) (read func(param string, fi
 	for _, p := range vision.Params(v, hidden) {
 		switch t, ok := tensors[p.Name]; {
 		case !ok:
-			errs = append(errs, fmt.Errorf("tensor %s is missing, expected with the shape %v", p.Name, p.Shape))
+			errs = append(errs, fmt.Errorf("tensor %s is missing, expected with the shape %v", w.layout.Name(p.Name), p.Shape))
 		case !slices.Equal(t.Shape, shapeOf(p)) || !floats.Readable(t.DType):
-			errs = append(errs, fmt.Errorf("%s: tensor %s is %s %v, expected F32, BF16 or F16 with the shape %v", t.File, t.Name, t.DType, t.Shape, p.Shape))
+			errs = append(errs, fmt.Errorf("%s: tensor %s is %s %v, expected F32, BF16 or F16 with the shape %v", t.File, w.layout.Name(t.Name), t.DType, t.Shape, p.Shape))
 		}
 	}
 	if len(errs) > 0 {

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/towers"
 )
 
 // builtin is a shape that needs no download. The published ones are the figures of the base models'
@@ -57,6 +58,10 @@ var builtins = []builtin{
 		Vocab: 152064, Hidden: 8192, Layers: 80, Heads: 64, KVHeads: 8, HeadSize: 128, MLP: 29568,
 		MaxPositions: 131072, RopeTheta: 1e6, NormEps: 1e-5,
 	})},
+	{"qwen2.5-vl-3b", qwen25VL(Config{Vocab: 151936, Hidden: 2048, Layers: 36, Heads: 16, KVHeads: 2, MLP: 11008, Tied: true})}, // as qwen2.5-3b
+	{"qwen2.5-vl-7b", qwen25VL(Config{Vocab: 152064, Hidden: 3584, Layers: 28, Heads: 28, KVHeads: 4, MLP: 18944})},             // as qwen2.5-7b
+	{"qwen2.5-vl-32b", qwen25VL(Config{Vocab: 152064, Hidden: 5120, Layers: 64, Heads: 40, KVHeads: 8, MLP: 27648})},            // as qwen2.5-32b
+
 	{"qwen3-0.6b", qwen3(Config{Hidden: 1024, Layers: 28, Heads: 16, MLP: 3072, Tied: true})},                   // 596,049,920
 	{"qwen3-1.7b", qwen3(Config{Hidden: 2048, Layers: 28, Heads: 16, MLP: 6144, Tied: true})},                   // 1,720,574,976
 	{"qwen3-4b", qwen3(Config{Hidden: 2560, Layers: 36, Heads: 32, MLP: 9728, Tied: true})},                     // 4,022,468,096
@@ -89,6 +94,31 @@ func qwen2(c Config) Config {
 	c.Family, c.QKVBias, c.NormEps = "qwen2", true, cmp.Or(c.NormEps, 1e-6)
 	c.InitStd = cmp.Or(c.InitStd, 0.02)
 	return c
+}
+
+// qwen25VL adds what the decoders of all Qwen2.5-VL models have in common.
+func qwen25VL(c Config) Config {
+	c = qwen2(c)
+	c.Family = towers.Qwen25VL + textSuffix
+	c.HeadSize = 128
+	c.MaxPositions = 128000
+	c.RopeTheta = 1e6
+	return c
+}
+
+// builtinEncoders are the vision encoders of built-in shapes. They have no weights, and serve only for planning.
+var builtinEncoders = map[string]Vision{
+	"qwen2.5-vl-3b":  qwen25VLEncoder(3420),
+	"qwen2.5-vl-7b":  qwen25VLEncoder(3420),
+	"qwen2.5-vl-32b": qwen25VLEncoder(3456),
+}
+
+func qwen25VLEncoder(mlp int) Vision {
+	return Vision{
+		Family: towers.Qwen25VL, Layers: 32, Hidden: 1280, Heads: 16, MLP: mlp,
+		Channels: 3, PatchSize: 14, TemporalPatchSize: 2, MergeSize: 2, RopeTheta: 10000,
+		Window: 4, FullAttention: 1<<7 | 1<<15 | 1<<23 | 1<<31, RopeSections: [3]int{16, 24, 24},
+	}
 }
 
 // qwen3 adds what all dense Qwen3 models have in common.

@@ -51,6 +51,10 @@ func TestBuiltInShapesAreConsistentAndHaveAsManyParametersAsTheyClaim(t *testing
 		"qwen3.5-9b":   8_953_803_264,
 		"qwen3.5-27b":  26_895_998_464,
 
+		"qwen2.5-vl-3b":  3_085_938_688, // the decoders
+		"qwen2.5-vl-7b":  7_615_616_512,
+		"qwen2.5-vl-32b": 32_763_876_352,
+
 		"qwen3-30b-a3b":   30_532_122_624,
 		"qwen3.5-35b-a3b": 34_660_610_688,
 		"smollm2-135m":    134_515_008,

@@ -2,8 +2,10 @@ package model
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -40,7 +42,7 @@ func parseConfig(text []byte, name string) (_ Config, unused [][]string, _ error
 	c := Config{Family: f.text("model_type", "")}
 	if decoder, _ := familyOf(c.Family + textSuffix); decoder.packaging.Vision {
 		outer := f
-		if f = readTextConfig(outer, c.Family); f == nil {
+		if f = readTextConfig(outer, c.Family, decoder.packaging.Flat); f == nil {
 			return Config{}, nil, errors.Join(outer.errs...)
 		}
 		f.only("model_type", `"`+decoder.name+`"`, "that is the decoder of a "+c.Family+" model")
@@ -83,13 +85,21 @@ func parseConfig(text []byte, name string) (_ Config, unused [][]string, _ error
 
 // readTextConfig returns the decoder's part of a multimodal config.json, or nil if it is missing.
 // The outer tie_word_embeddings decides, as it does in transformers.
-func readTextConfig(outer *fields, multimodalType string) *fields {
+func readTextConfig(outer *fields, multimodalType string, flat bool) *fields {
+	if flat && !outer.has("text_config") {
+		outer.ignore("vision_config")
+		return outer
+	}
 	if !outer.has("text_config") {
 		outer.wrong("text_config", "is missing: it has the decoder's settings in a %s model", multimodalType)
 	}
 	text := outer.object("text_config")
 	if text == nil {
 		return nil
+	}
+	if flat {
+		text.ignoreValue("model_type", strconv.Quote(multimodalType))
+		dropFlatCopies(outer, text)
 	}
 	if outer.has("tie_word_embeddings") {
 		text.raw["tie_word_embeddings"] = strconv.AppendBool(nil, outer.boolean("tie_word_embeddings", false))
@@ -100,6 +110,19 @@ func readTextConfig(outer *fields, multimodalType string) *fields {
 	outer.collectUnused()
 	text.adopt(outer)
 	return text
+}
+
+// dropFlatCopies takes the outer copies of the decoder's settings, which transformers 4 saves beside text_config.
+// One that differs has no effect, and is left for collectUnused. Either level can tie the embeddings.
+func dropFlatCopies(outer, text *fields) {
+	outer.ignoreValue("tie_word_embeddings", "false")
+	outer.ignore("sliding_window") // the inner one is null while the window is off
+	for _, key := range outer.left() {
+		var copied, used any
+		if json.Unmarshal(outer.raw[key], &copied) == nil && json.Unmarshal(text.raw[key], &used) == nil && reflect.DeepEqual(copied, used) {
+			outer.ignore(key)
+		}
+	}
 }
 
 func readSizes(f *fields, of family, c *Config) {
@@ -119,6 +142,9 @@ func readSizes(f *fields, of family, c *Config) {
 	} else {
 		c.KVHeads = f.required("num_key_value_heads")
 	}
+	if of.packaging.Flat && c.Heads > 0 {
+		f.only("head_dim", strconv.Itoa(c.Hidden/c.Heads), "that is hidden_size / num_attention_heads")
+	}
 	switch {
 	case f.has("head_dim"):
 		c.HeadSize = f.integer("head_dim", 0)
@@ -133,7 +159,7 @@ func readSizes(f *fields, of family, c *Config) {
 	}
 
 	c.MaxPositions = f.integer("max_position_embeddings", of.positions)
-	c.NormEps = f.number("rms_norm_eps", 1e-6)
+	c.NormEps = f.number("rms_norm_eps", cmp.Or(of.normEps, 1e-6))
 	c.InitStd = f.number("initializer_range", 0.02)
 	c.Tied = f.boolean("tie_word_embeddings", of.tied)
 	c.QKVBias, c.QKNorm = of.qkvBias, of.qkNorm
@@ -163,6 +189,10 @@ func readRope(f *fields, of family, c *Config) string {
 		rope.wrong("rope_theta", "%v differs from the file's own rope_theta, %v", inner, c.RopeTheta)
 	}
 	c.RopeTheta = inner
+	if of.packaging.Flat { // their name for the default
+		rope.ignoreValue("type", `"mrope"`)
+		rope.ignoreValue("rope_type", `"mrope"`)
+	}
 	kind := rope.text("rope_type", "")
 	if older := rope.text("type", kind); kind == "" {
 		kind = older

@@ -265,7 +265,7 @@ func TestWhatWouldChangeTheNumbersIsRefusedByNameAndValue(t *testing.T) {
 		"part of a head turned":             {with(leastQwen2, `"partial_rotary_factor": 0.5`), `partial_rotary_factor: 0.5 is not supported, only 1`},
 		"a layer that slides":               {with(leastQwen2, `"layer_types": ["full_attention", "sliding_attention"]`), `layer_types: entry 1: "sliding_attention" is not supported, only full_attention`},
 		"too few kinds of layers":           {with(leastQwen2, `"layer_types": ["full_attention"]`), `layer_types: has 1 entries for num_hidden_layers 2`},
-		"another mixture of experts":        {with(leastQwen2, `"model_type": "qwen2_moe"`), `model_type: "qwen2_moe" is not supported, only qwen2, qwen3, qwen3_moe, qwen3_vl, qwen3_vl_text, qwen3_vl_moe, qwen3_vl_moe_text, qwen3_5, qwen3_5_text, qwen3_5_moe, qwen3_5_moe_text, smollm3 and llama`},
+		"another mixture of experts":        {with(leastQwen2, `"model_type": "qwen2_moe"`), `model_type: "qwen2_moe" is not supported, only qwen2, qwen2_vl, qwen2_vl_text, qwen2_5_vl, qwen2_5_vl_text, qwen3, qwen3_moe, qwen3_vl, qwen3_vl_text, qwen3_vl_moe, qwen3_vl_moe_text, qwen3_5, qwen3_5_text, qwen3_5_moe, qwen3_5_moe_text, smollm3 and llama`},
 		"code of the model's own":           {with(leastQwen2, `"auto_map": {"AutoModel": "m.M"}`), `auto_map: {"AutoModel":"m.M"} is not supported`},
 		"chunked attention":                 {with(leastLlama, `"attention_chunk_size": 8`), `attention_chunk_size: 8 is not supported`},
 		"per-layer settings":                {with(leastQwen3, `"per_layer_config": {"0": {"head_dim": 8}}`), `per_layer_config: {"0":{"head_dim":8}} is not supported`},

@@ -3,6 +3,8 @@ package model
 import (
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/towers"
 )
 
 // family is what sets one family of decoders apart from the others. The package knows no more of it than its
@@ -31,6 +33,7 @@ type family struct {
 	headSize  int     // of head_dim; 0: hidden_size / num_attention_heads
 	kvHeads   bool    // num_key_value_heads is num_attention_heads; false: a file must say it
 	ropeTheta float64 // of rope_theta; 0 means 10000
+	normEps   float64 // of rms_norm_eps; 0 means 1e-6
 	tied      bool    // of tie_word_embeddings
 
 	window    window // how a file says that sliding-window attention is not implemented
@@ -45,6 +48,9 @@ type Packaging struct {
 	// Vision is set if the decoder is published inside a multimodal model: config.json has it in
 	// text_config, its RoPE has sections for image axes, and the weights include a vision encoder.
 	Vision bool
+	// Flat is set if such a model is published with the decoder's settings at the top of config.json, and with
+	// the tensors model.layers.* and visual.*. Other saves of it may still be nested.
+	Flat bool
 	// MTP is set if the weights include a multi-token prediction layer.
 	MTP bool
 	// TransposedExperts is set if fused experts are published as [experts,in,out].
@@ -78,6 +84,14 @@ const (
 // absent number of key and value heads and all heads for null; nobody means either, so a file must say it.
 var families = []family{
 	{name: "qwen2", class: "Qwen2ForCausalLM", qkvBias: true, positions: 32768, window: switched, omitsHeadSize: true},
+	{
+		name: towers.Qwen2VL + textSuffix, class: "Qwen2VLTextModel", qkvBias: true,
+		positions: 32768, ropeTheta: 1e6, normEps: 1e-5, window: switched, omitsHeadSize: true, packaging: qwen2VLPackaging,
+	},
+	{
+		name: towers.Qwen25VL + textSuffix, class: "Qwen2_5_VLTextModel", qkvBias: true,
+		positions: 32768, ropeTheta: 1e6, normEps: 1e-5, window: switched, omitsHeadSize: true, packaging: qwen2VLPackaging,
+	},
 	{name: "qwen3", class: "Qwen3ForCausalLM", qkNorm: true, positions: 32768, headSize: 128, window: switched},
 	{name: "qwen3_moe", class: "Qwen3MoeForCausalLM", qkNorm: true, experts: true, positions: 32768, window: switched},
 	{
@@ -102,6 +116,8 @@ var families = []family{
 	},
 	{name: "llama", class: "LlamaForCausalLM", positions: 2048, kvHeads: true, window: absent, evenHeads: true, mlpBias: true},
 }
+
+var qwen2VLPackaging = Packaging{Vision: true, Flat: true, TextFamily: "qwen2"}
 
 var qwen35Packaging = Packaging{
 	Vision: true, MTP: true, MarksInWords: true,

@@ -1,12 +1,14 @@
 package model
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
 	"math/bits"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/towers"
@@ -60,9 +62,12 @@ func (v Vision) RopeAxis(pair int) int {
 	return 0
 }
 
-// Vision is ParseVision of the model's config.json.
+// Vision is ParseVision of the model's config.json. Of the built-in shapes, only those of Qwen2.5-VL describe their encoder.
 func (s Source) Vision() (Vision, error) {
 	if s.Dir == "" {
+		if v, ok := builtinEncoders[s.Name]; ok {
+			return v, nil
+		}
 		return Vision{}, fmt.Errorf("%s is a built-in shape, which has no vision encoder; use a model with weights, such as Qwen/Qwen3.5-4B", s.Name)
 	}
 	path := filepath.Join(s.Dir, hfcache.ConfigFile)
@@ -81,52 +86,58 @@ func ParseVision(text []byte, name string) (Vision, error) {
 		return Vision{}, err
 	}
 	outer, _ := readFields(text, name, "") // ParseConfig has read it
-	if !c.Packaging().Vision || !outer.has("text_config") || !outer.has("vision_config") {
-		return Vision{}, fmt.Errorf("%s has no vision_config, so the model cannot read images; use a multimodal Qwen3.5 or Qwen3-VL", name)
+	if !c.Packaging().Vision || !outer.has("text_config") && !c.Packaging().Flat || !outer.has("vision_config") {
+		return Vision{}, fmt.Errorf("%s has no vision_config, so the model cannot read images; use a multimodal Qwen3.5, Qwen3-VL, Qwen2.5-VL or Qwen2-VL", name)
 	}
 	f := outer.object("vision_config")
 	if f == nil {
 		return Vision{}, errors.Join(outer.errs...)
 	}
 	v := readEncoder(f, c)
-	if !c.hybrid() {
-		v.Deepstack = readDeepstack(f, c, v.Layers)
-	}
-	decoder := outer.object("text_config")
-	v.RopeSections = readRopeSections(decoder, c)
+	decoder := cmp.Or(outer.object("text_config"), outer)
+	v.RopeSections = readRopeSections(decoder, c, towers.Of(v.Family).ConsecutiveRoPE)
 	if errs := append(f.errs, decoder.errs...); len(errs) > 0 {
 		return Vision{}, errors.Join(errs...)
 	}
 	return v, nil
 }
 
-func readEncoder(f *fields, c Config) Vision {
-	size := func(key string, absent, limit int) int {
-		n := f.integer(key, absent)
-		if n < 1 || n > limit {
-			f.wrong(key, "%d is not between 1 and %d", n, limit)
-			return absent
-		}
-		return n
+// size reads an integer from 1 to limit. After an error it returns absent.
+func (f *fields) size(key string, absent, limit int) int {
+	n := f.integer(key, absent)
+	if n < 1 || n > limit {
+		f.wrong(key, "%d is not between 1 and %d", n, limit)
+		return absent
 	}
+	return n
+}
+
+// Limits of a vision encoder. Vision has one bit for each block.
+const (
+	maxEncoderDepth = 64
+	maxEncoderWidth = 1 << 14
+	maxEncoderMLP   = 1 << 16
+	maxPatchSize    = 64
+)
+
+func readEncoder(f *fields, c Config) Vision {
 	v := Vision{
-		Layers: size("depth", 27, 64), Hidden: size("hidden_size", 1152, 1<<14),
-		Heads: size("num_heads", 16, 1<<14), MLP: size("intermediate_size", 4304, 1<<16),
-		Channels: size("in_channels", 3, 4), PatchSize: size("patch_size", 16, 64), TemporalPatchSize: size("temporal_patch_size", 2, 8),
-		MergeSize: size("spatial_merge_size", 2, 8), RopeTheta: f.number("rope_theta", 10000),
+		Heads: f.size("num_heads", 16, maxEncoderWidth), Channels: f.size("in_channels", 3, 4),
+		TemporalPatchSize: f.size("temporal_patch_size", 2, 8), MergeSize: f.size("spatial_merge_size", 2, 8),
+		RopeTheta: f.number("rope_theta", 10000),
+	}
+	switch strings.TrimSuffix(c.Family, textSuffix) {
+	case towers.Qwen2VL:
+		readQwen2Encoder(f, c, &v)
+	case towers.Qwen25VL:
+		readQwen25Encoder(f, c, &v)
+	default:
+		readQwen3Encoder(f, c, &v)
 	}
 	if v.Hidden%(4*v.Heads) != 0 {
-		f.wrong("num_heads", "%d does not divide hidden_size, %d, into heads of a multiple of 4 elements", v.Heads, v.Hidden)
+		f.wrong("num_heads", "%d does not divide the encoder's width, %d, into heads of a multiple of 4 elements", v.Heads, v.Hidden)
 	}
-	positions := size("num_position_embeddings", 2304, 1<<24)
-	if v.PositionGrid = int(math.Sqrt(float64(positions))); v.PositionGrid*v.PositionGrid != positions {
-		f.wrong("num_position_embeddings", "%d is not a square", positions)
-	}
-	if out := f.integer("out_hidden_size", 3584); out != c.Hidden {
-		f.wrong("out_hidden_size", "%d differs from the decoder's hidden_size, %d", out, c.Hidden)
-	}
-	f.only("hidden_act", `"gelu_pytorch_tanh"`, "other activations are not implemented")
-	f.only("head_dim", fmt.Sprint(v.Hidden/v.Heads), "that is hidden_size / num_heads")
+	f.only("head_dim", fmt.Sprint(v.Hidden/v.Heads), "that is the encoder's width / num_heads")
 	if rope := f.object("rope_parameters"); rope != nil {
 		v.RopeTheta = rope.number("rope_theta", v.RopeTheta)
 		rope.ignoreValue("rope_type", `"default"`)
@@ -137,6 +148,61 @@ func readEncoder(f *fields, c Config) Vision {
 		f.wrong("rope_theta", "%v is not above 1", v.RopeTheta)
 	}
 	return v
+}
+
+func readQwen2Encoder(f *fields, c Config, v *Vision) {
+	v.Family = towers.Qwen2VL
+	v.Layers = f.size("depth", 32, maxEncoderDepth)
+	v.Hidden = f.size("embed_dim", 1280, maxEncoderWidth)
+	v.MLP = v.Hidden * f.size("mlp_ratio", 4, maxEncoderMLP/v.Hidden)
+	v.PatchSize = f.size("patch_size", 14, maxPatchSize)
+	checkOutputWidth(f, "hidden_size", c)
+	f.only("hidden_act", `"quick_gelu"`, "other activations are not implemented")
+}
+
+func readQwen25Encoder(f *fields, c Config, v *Vision) {
+	v.Family = towers.Qwen25VL
+	v.Layers = f.size("depth", 32, maxEncoderDepth)
+	v.Hidden = f.size("hidden_size", 3584, maxEncoderWidth)
+	v.MLP = f.size("intermediate_size", 3420, maxEncoderMLP)
+	v.PatchSize = f.size("patch_size", 14, maxPatchSize)
+	checkOutputWidth(f, "out_hidden_size", c)
+	f.only("hidden_act", `"silu"`, "other activations are not implemented")
+
+	pixels, tokenSide := f.size("window_size", 112, 1<<14), v.PatchSize*v.MergeSize
+	if v.Window = pixels / tokenSide; v.Window == 0 {
+		f.wrong("window_size", "%d is below the side of one token, %d pixels", pixels, tokenSide)
+	}
+	blocks := []int{7, 15, 23, 31}
+	f.take("fullatt_block_indexes", "a list of integers", &blocks)
+	for _, block := range blocks {
+		if 0 <= block && block < v.Layers { // transformers ignores the others, which models with fewer blocks keep
+			v.FullAttention |= 1 << block
+		}
+	}
+}
+
+func readQwen3Encoder(f *fields, c Config, v *Vision) {
+	v.Layers = f.size("depth", 27, maxEncoderDepth)
+	v.Hidden = f.size("hidden_size", 1152, maxEncoderWidth)
+	v.MLP = f.size("intermediate_size", 4304, maxEncoderMLP)
+	v.PatchSize = f.size("patch_size", 16, maxPatchSize)
+	checkOutputWidth(f, "out_hidden_size", c)
+	f.only("hidden_act", `"gelu_pytorch_tanh"`, "other activations are not implemented")
+
+	positions := f.size("num_position_embeddings", 2304, 1<<24)
+	if v.PositionGrid = int(math.Sqrt(float64(positions))); v.PositionGrid*v.PositionGrid != positions {
+		f.wrong("num_position_embeddings", "%d is not a square", positions)
+	}
+	if !c.hybrid() {
+		v.Deepstack = readDeepstack(f, c, v.Layers)
+	}
+}
+
+func checkOutputWidth(f *fields, key string, c Config) {
+	if out := f.integer(key, 3584); out != c.Hidden {
+		f.wrong(key, "%d differs from the decoder's hidden_size, %d", out, c.Hidden)
+	}
 }
 
 // readDeepstack returns Vision.Deepstack. Only Qwen3-VL reads the field.
@@ -157,21 +223,28 @@ func readDeepstack(f *fields, c Config, depth int) (blocks uint64) {
 	return blocks
 }
 
-func readRopeSections(decoder *fields, c Config) [3]int {
+func readRopeSections(decoder *fields, c Config, consecutive bool) [3]int {
 	sections := []int{24, 20, 20}
 	if c.hybrid() {
 		sections = []int{11, 11, 10}
+	} else if consecutive {
+		sections = []int{16, 24, 24}
 	}
+	field := "rope_scaling.mrope_section"
 	for _, key := range []string{"rope_scaling", "rope_parameters"} {
 		rope := decoder.object(key)
 		if rope == nil {
 			continue
 		}
+		field = key + ".mrope_section"
 		if rope.take("mrope_section", "a list of integers", &sections) && (len(sections) != 3 || min(sections[0], sections[1], sections[2]) < 0) {
 			rope.wrong("mrope_section", "%v are not three counts", sections)
 			sections = make([]int, 3)
 		}
 		decoder.adopt(rope)
+	}
+	if pairs := c.HeadSize / 2; consecutive && decoder.errs == nil && sections[0]+sections[1]+sections[2] != pairs {
+		decoder.wrong(field, "%v do not add up to %d, half the size of a head", sections, pairs)
 	}
 	return [3]int(sections)
 }

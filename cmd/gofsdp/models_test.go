@@ -71,7 +71,7 @@ func writeExperts(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(hubmodel.WriteExperts(ts.MkAbs(args[1]), args[0]))
 }
 
-// writeVL implements "vl MODEL_TYPE DIR", which writes a random Qwen3-VL model.
+// writeVL implements "vl MODEL_TYPE DIR", which writes a random model with hubmodel.WriteVL.
 func writeVL(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, neg, args, 2, "vl MODEL_TYPE DIR")
 	ts.Check(hubmodel.WriteVL(ts.MkAbs(args[1]), args[0]))

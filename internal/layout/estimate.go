@@ -6,33 +6,22 @@ import (
 	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/vision"
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// visionConfig has the sizes in vision_config.
-type visionConfig struct {
-	Depth     int64 `json:"depth"`
-	Hidden    int64 `json:"hidden_size"`
-	MLP       int64 `json:"intermediate_size"`
-	Channels  int64 `json:"in_channels"`
-	Patch     int64 `json:"patch_size"`
-	Frames    int64 `json:"temporal_patch_size"`
-	Merge     int64 `json:"spatial_merge_size"`
-	Positions int64 `json:"num_position_embeddings"`
-	// DeepStack lists the blocks that have a merger of their own, in Qwen3-VL.
-	DeepStack []int `json:"deepstack_visual_indexes"`
-}
+// largestVision is transformers' default, and the encoder of Qwen3.5's 9B and 27B models.
+var largestVision = model.Vision{Layers: 27, Hidden: 1152, MLP: 4304, Channels: 3, PatchSize: 16, TemporalPatchSize: 2, MergeSize: 2, PositionGrid: 48}
 
-// largestVision is transformers' default, and the encoder of the 9B and 27B models.
-var largestVision = visionConfig{Depth: 27, Hidden: 1152, MLP: 4304, Channels: 3, Patch: 16, Frames: 2, Merge: 2, Positions: 2304}
-
-func (v visionConfig) params(out int64) int64 {
-	linear := func(in, out int64) int64 { return (in + 1) * out }
-	h, merged := v.Hidden, v.Hidden*v.Merge*v.Merge
-	block := 4*h + linear(h, 3*h) + linear(h, h) + linear(h, v.MLP) + linear(v.MLP, h)
-	merger := linear(merged, merged) + linear(merged, out)
-	return linear(v.Channels*v.Frames*v.Patch*v.Patch, h) + v.Positions*h +
-		v.Depth*block + 2*h + merger + int64(len(v.DeepStack))*(2*merged+merger)
+func visionParams(src model.Source) (n int64) {
+	v, err := src.Vision()
+	if err != nil {
+		v = largestVision
+	}
+	for _, p := range vision.Params(v, src.Config.Hidden) {
+		n += int64(p.Len())
+	}
+	return n
 }
 
 // mtpParams counts a projection of two hidden states, three norms, and blocks with gated attention.
@@ -51,12 +40,11 @@ func Estimate(src model.Source) int64 {
 	if !src.Config.Packaging().Vision {
 		return 0
 	}
-	file := struct {
-		Vision visionConfig `json:"vision_config"`
-		Text   struct {
+	var file struct {
+		Text struct {
 			MTPLayers int64 `json:"mtp_num_hidden_layers"`
 		} `json:"text_config"`
-	}{Vision: largestVision}
+	}
 	if src.Dir == "" {
 		file.Text.MTPLayers = 1
 	} else if !hfcache.IsMultimodal(src.Dir) {
@@ -67,5 +55,5 @@ func Estimate(src model.Source) int64 {
 	if !src.Config.Packaging().MTP {
 		file.Text.MTPLayers = 0
 	}
-	return 2 * max(file.Vision.params(int64(src.Config.Hidden))+mtpParams(src.Config, file.Text.MTPLayers), 0)
+	return 2 * max(visionParams(src)+mtpParams(src.Config, file.Text.MTPLayers), 0)
 }

@@ -1,7 +1,7 @@
 // Package layout describes how a model's files differ from its decoder's parameter table,
 // so that an export can restore them. Experts may have a tensor each. The Hub's files of Qwen3-VL and Qwen3.5 nest the
 // decoder in a multimodal model, beside a vision encoder. Qwen3.5's add a multi-token prediction layer, and keep a few
-// parameters in float32.
+// parameters in float32. Those of Qwen2-VL and Qwen2.5-VL have the encoder beside a decoder that is not nested.
 //
 // It must not know training or the network.
 package layout
@@ -21,10 +21,13 @@ const (
 
 // Layout is what an export keeps of its source. The zero value is a plain causal language model.
 type Layout struct {
-	// Multimodal is set if config.json has the decoder in text_config.
+	// Multimodal is set if config.json describes a multimodal model. PEFT then sees the decoder under MultimodalPrefix.
 	Multimodal bool `json:"multimodal,omitempty"`
 	// Nested is set if the decoder is stored under MultimodalPrefix, as it also is in some text-only saves.
 	Nested bool `json:"nested,omitempty"`
+	// Flat is set if an export names the vision encoder visual.*, whatever its source does. llama.cpp's converter
+	// requires that of Qwen2-VL and Qwen2.5-VL.
+	Flat bool `json:"flat,omitempty"`
 	// F32 lists the DeltaNet parameters that are stored as float32, by their names within a block.
 	F32 []string `json:"f32,omitempty"`
 	// Fused lists the ExpertParams that are stored whole. Of the others, each routed expert has its
@@ -83,12 +86,17 @@ func (l Layout) ProcessorWarning(dir string) string {
 	return dir + " has no " + hfcache.PreprocessorFile + ", so the export cannot read images; copy that file from the original model"
 }
 
-// Name returns the stored name of a parameter.
-func (l Layout) Name(param string) string { return Rename(param, l.Nested) }
+// Name returns the stored name of a parameter, also of one outside the decoder.
+func (l Layout) Name(param string) string {
+	if l.Flat && IsVision(param) {
+		return strings.TrimPrefix(param, DecoderPrefix)
+	}
+	return Rename(param, l.Nested)
+}
 
-// Rename returns the name of a parameter or module, under MultimodalPrefix if nested is set.
+// Rename returns the name of a parameter or module. If nested is set, the decoder's are under MultimodalPrefix.
 func Rename(name string, nested bool) string {
-	if rest, ok := strings.CutPrefix(name, DecoderPrefix); ok && nested {
+	if rest, ok := strings.CutPrefix(name, DecoderPrefix); ok && nested && !IsCopied(name) {
 		return MultimodalPrefix + rest
 	}
 	return name
@@ -105,7 +113,7 @@ func IsVision(name string) bool { return strings.Contains("."+name, ".visual.") 
 // IsCopied reports whether a tensor or module belongs to the vision encoder or the multi-token prediction layer.
 func IsCopied(name string) bool { return IsVision(name) || strings.Contains("."+name, ".mtp.") }
 
-// CopiedName returns the published name of a tensor that IsCopied. Some saves, such as those of
+// CopiedName returns the name that a tensor which IsCopied has in transformers' model. Some saves, such as those of
 // transformers 5.5, have other prefixes, under which no program loads the tensors.
 func CopiedName(stored string) string {
 	if _, rest, ok := strings.Cut("."+stored, ".visual."); ok {

@@ -139,7 +139,7 @@ var parts = map[string]part{
 	"internal/training/imagefeed": {[]string{"fsdp", "data"}, "it connects a table of images to the engine, and knows no objective"},
 	"internal/towers":             {nil, "it is a table of the vision encoders' designs"},
 	"internal/vision":             {[]string{"model"}, "it describes the vision encoder, and knows neither plans nor files"},
-	"internal/layout":             {[]string{"model"}, "it describes a model's files, and reads no weights"},
+	"internal/layout":             {[]string{"model", "internal/vision"}, "it describes a model's files, and reads no weights"},
 	"internal/numformat/nf4":      {nil, "it is a number format"},
 	"internal/numformat/floats":   {[]string{"safetensors", "device"}, "it converts numbers, and knows no models"},
 	"internal/modelfile/adapter":  {[]string{"checkpoint", "data"}, "it is a file format, and knows no training"},

@@ -86,15 +86,6 @@ var ProcessorFiles = []string{"processor_config.json", "video_preprocessor_confi
 // MetadataFiles are the files of a model besides its weights and notices, in the order of download.
 var MetadataFiles = slices.Concat([]string{ConfigFile}, ProcessorFiles, Companions)
 
-// IsMultimodal reports whether the config.json in dir has its decoder in text_config.
-func IsMultimodal(dir string) bool {
-	var config struct {
-		Text *struct{} `json:"text_config"`
-	}
-	content, err := os.ReadFile(filepath.Join(dir, ConfigFile))
-	return err == nil && json.Unmarshal(content, &config) == nil && config.Text != nil
-}
-
 // Shards returns the sorted file names that the index in dir lists.
 func Shards(dir string) ([]string, error) {
 	path := filepath.Join(dir, IndexFile)

@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 )
 
 // ErrNoTemplate is returned by Load for a model without a chat template.
@@ -39,7 +41,7 @@ func (m modelFiles) compile(source string) (*Template, error) {
 }
 
 // Load reads the template of a model directory from chat_template.jinja,
-// tokenizer_config.json or chat_template.json, in that order.
+// tokenizer_config.json or chat_template.json, in that order, except where hfcache.ProcessorTemplate applies.
 func Load(dir string) (*Template, error) {
 	m, err := readModel(dir)
 	if err != nil {
@@ -118,6 +120,9 @@ func readModel(dir string) (modelFiles, error) {
 		if err := m.read(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return m, err
 		}
+	}
+	if source := hfcache.ProcessorTemplate(hfcache.Reader(dir)); source != "" {
+		m.source, m.path = source, filepath.Join(dir, "chat_template.json")
 	}
 	return m, nil
 }

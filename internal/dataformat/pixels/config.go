@@ -88,7 +88,7 @@ func parseProcessor(content []byte) (Processor, error) {
 	}
 	switch {
 	case err != nil:
-	case !strings.HasPrefix(c.Type, "Qwen2VLImageProcessor"):
+	case !strings.HasPrefix(c.Type, "Qwen2VLImageProcessor") && c.Type != "Qwen2_5_VLImageProcessor": // its name in early saves
 		err = fmt.Errorf("image_processor_type %.40q is not supported, only Qwen2VLImageProcessor", c.Type)
 	case !c.Resize || !c.Rescale || !c.Normalize || c.Resample != bicubic || math.Abs(255*c.RescaleFactor-1) > 1e-6:
 		err = errors.New("only the defaults of do_resize, do_rescale, do_normalize, rescale_factor and resample are supported")

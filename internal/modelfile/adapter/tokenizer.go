@@ -83,6 +83,9 @@ func (files companions) template() []byte {
 	if source := files[templateFile]; source != nil {
 		return source
 	}
+	if source := hfcache.ProcessorTemplate(func(name string) []byte { return files[name] }); source != "" {
+		return []byte(source)
+	}
 	var source string
 	if value := files.field(tokenizerConfigFile, "chat_template"); json.Unmarshal(value, &source) == nil {
 		return []byte(source)

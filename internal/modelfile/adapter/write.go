@@ -94,6 +94,10 @@ func ConfigFiles(spec *lora.Spec, base Base, cfg model.Config, nested bool) map[
 	if len(parameters) > 0 {
 		fields["target_parameters"] = parameters
 	}
+	if nested && cfg.Packaging().Flat && !slices.ContainsFunc(spec.Modules, lora.Module.InTower) {
+		// Qwen2.5-VL's tower has a gate_proj, an up_proj and a down_proj too, and PEFT would miss their tensors.
+		fields["exclude_modules"] = `(.*\.)?visual\..*`
+	}
 	if base.Revision != "" {
 		fields["revision"] = base.Revision
 	}

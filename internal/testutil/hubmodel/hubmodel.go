@@ -1,4 +1,4 @@
-// Package hubmodel writes a small random Qwen3.5 or Qwen3-VL model in the Hub's multimodal layout, which
+// Package hubmodel writes a small random Qwen model in the Hub's multimodal layout, which
 // transformers loads too, and checks that an export has kept that layout.
 package hubmodel
 
@@ -75,8 +75,11 @@ func WriteExperts(dir, modelType string) error {
 		`"intermediate_size": 96`, experts+`, "shared_expert_intermediate_size": 16`).Replace(fmt.Sprintf(config, 4)), 2)
 }
 
-// WriteVL writes a qwen3_vl or, with fused and transposed experts, a qwen3_vl_moe.
+// WriteVL writes a qwen2_vl, a qwen2_5_vl, a qwen3_vl or, with fused and transposed experts, a qwen3_vl_moe.
 func WriteVL(dir, modelType string) error {
+	if _, flat := flatModels[modelType]; flat {
+		return write(dir, flatConfig(modelType), 0)
+	}
 	class, mlp := "Qwen3VL", `"intermediate_size": 96`
 	if modelType == "qwen3_vl_moe" {
 		class, mlp = "Qwen3VLMoe", experts
@@ -112,7 +115,15 @@ func write(dir, config string, side int) error {
 	if err := errors.Join(append(errs, err)...); err != nil {
 		return err
 	}
-	return writeWeights(filepath.Join(dir, safetensors.SingleFile), tensors(src.Config, int64(side*side)))
+	entries := tensors(src.Config, int64(side*side))
+	if src.Config.Packaging().Flat {
+		tower, err := flatTower(src)
+		if err != nil {
+			return err
+		}
+		entries = append(entries, tower...)
+	}
+	return writeWeights(filepath.Join(dir, safetensors.SingleFile), entries)
 }
 
 // tokenizerFile has the bytes, a token for two newlines, and Qwen's added tokens.
@@ -140,7 +151,7 @@ func trainTokenizer(text string, size int, special, plain []string) (*tokenizer.
 	return t, content, err
 }
 
-// tensors lists the decoder and, where the family has them, the vision encoder and a part of the mtp layer.
+// tensors lists the decoder and, where the family nests it, the vision encoder and a part of the mtp layer.
 func tensors(cfg model.Config, positions int64) (entries []safetensors.Entry) {
 	add := func(name string, shape ...int64) {
 		dtype := safetensors.BF16
@@ -150,7 +161,7 @@ func tensors(cfg model.Config, positions int64) (entries []safetensors.Entry) {
 		entries = append(entries, safetensors.Entry{Name: name, DType: dtype, Shape: shape})
 	}
 	packaging := cfg.Packaging()
-	files := layout.Layout{Nested: packaging.Vision}
+	files := layout.Layout{Nested: packaging.Vision && !packaging.Flat}
 	if packaging.Vision {
 		files.Fused = layout.ExpertParams
 	}
@@ -206,8 +217,8 @@ func writeWeights(path string, entries []safetensors.Entry) error {
 		switch {
 		case strings.HasSuffix(e.Name, "A_log"):
 			mean, std = -3, 1
-		case strings.HasPrefix(e.Name, "model.visual."): // large enough that the features depend on the pixels
-			if strings.Contains(e.Name, "norm") && strings.HasSuffix(e.Name, "weight") {
+		case layout.IsVision(e.Name): // large enough that the features depend on the pixels
+			if len(e.Shape) == 1 && strings.HasSuffix(e.Name, "weight") {
 				mean = 1
 			} else if len(e.Shape) > 1 {
 				std = 0.2
@@ -250,7 +261,7 @@ func CheckExport(source, export string) error {
 	for _, name := range want.Names() {
 		w, _ := want.Tensor(name)
 		g, _ := got.Tensor(name)
-		copied := strings.HasPrefix(name, "mtp.") || strings.HasPrefix(name, "model.visual.")
+		copied := strings.HasPrefix(name, "mtp.") || layout.IsVision(name)
 		if !slices.Equal(g.Shape, w.Shape) || (copied || w.DType == safetensors.F32) && g.DType != w.DType ||
 			copied && !bytes.Equal(g.Data, w.Data) {
 			errs = append(errs, fmt.Errorf("%s differs: %v %v, want %v %v", name, g.DType, g.Shape, w.DType, w.Shape))

@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 )
 
 // WithImages makes a template of this package print image parts, as Qwen's do.
@@ -34,6 +36,10 @@ func AddImageSupport(dir string) error {
 		})
 	}
 	content, err = json.Marshal(file)
+	classes := strings.NewReplacer()
+	if m, flat := flatModels[hfcache.ModelType(dir)]; flat {
+		classes = strings.NewReplacer("Qwen3VLProcessor", m.class+"Processor", "Qwen3VLVideo", "Qwen2VLVideo")
+	}
 	for name, content := range map[string]string{
 		"tokenizer.json":      string(content),
 		"chat_template.jinja": WithImages(template),
@@ -42,7 +48,7 @@ func AddImageSupport(dir string) error {
 		"preprocessor_config.json": `{"image_processor_type": "Qwen2VLImageProcessorFast", "processor_class": "Qwen3VLProcessor", "patch_size": 2, "merge_size": 2,
 			"temporal_patch_size": 2, "size": {"shortest_edge": 16, "longest_edge": 1024}, "image_mean": [0.5, 0.5, 0.5], "image_std": [0.5, 0.5, 0.5]}`,
 	} {
-		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o666))
+		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), []byte(classes.Replace(content)), 0o666))
 	}
 	return err
 }
