@@ -1,4 +1,4 @@
-"""Random Qwen3.5 models with a vision encoder, and their training in PyTorch, for images.py and digits.py."""
+"""Random vision-language models, and their training in PyTorch, for images.py, tower.py and digits.py."""
 
 import json
 from collections.abc import Sequence
@@ -12,7 +12,8 @@ from banking77 import Record
 from peer import Example, MicroBatch, Peer, lay_out
 
 TOKENIZER = "HuggingFaceTB/SmolLM2-135M-Instruct"
-TOKEN_SIDE = 32  # pixels
+DECODER_LINEARS = r".*language_model.*\.(\w+_proj|in_proj_\w+)"
+TOWER_LINEARS = r".*visual\.(blocks|merger).*\.(qkv|\w*proj|linear_fc\d|mlp\.[02])"
 SPECIAL_TOKENS = {
     "image_token_id": "<|image_pad|>",
     "video_token_id": "<|video_pad|>",
@@ -28,15 +29,27 @@ TEMPLATE = (
 )
 
 
-def write_model(path: Path, text: Record, vision: Record, min_tokens: int, seed: int = 0) -> None:
+@dataclass(frozen=True)
+class Family:
+    model_type: str
+    processor: str
+    video_processor: str
+    token_side: int  # pixels
+
+
+QWEN35 = Family("qwen3_5", "Qwen3VLProcessor", "Qwen3VLVideoProcessor", 32)
+QWEN25_VL = Family("qwen2_5_vl", "Qwen2_5_VLProcessor", "Qwen2VLVideoProcessor", 28)
+
+
+def write_model(path: Path, family: Family, text: Record, vision: Record, min_tokens: int, seed: int = 0) -> None:
     """Writes a model with SmolLM2's vocabulary. Its processor enlarges images to at least min_tokens."""
     tokenizer: Any = transformers.AutoTokenizer.from_pretrained(TOKENIZER)
     tokenizer.add_tokens(list(SPECIAL_TOKENS.values()), special_tokens=True)
     tokenizer.chat_template = TEMPLATE
     tokenizer.save_pretrained(path)
     config = transformers.AutoConfig.for_model(
-        "qwen3_5",
-        text_config=text | {"vocab_size": len(tokenizer), "eos_token_id": tokenizer.eos_token_id},
+        family.model_type,
+        text_config=text | {"vocab_size": len(tokenizer), "bos_token_id": None, "eos_token_id": tokenizer.eos_token_id},
         vision_config=vision | {"out_hidden_size": text["hidden_size"]},
         tie_word_embeddings=True,
         **{key: tokenizer.convert_tokens_to_ids(token) for key, token in SPECIAL_TOKENS.items()},
@@ -46,16 +59,16 @@ def write_model(path: Path, text: Record, vision: Record, min_tokens: int, seed:
     loader.from_config(config, dtype=torch.float32).save_pretrained(path)
     processor = {
         "image_processor_type": "Qwen2VLImageProcessorFast",
-        "processor_class": "Qwen3VLProcessor",
-        "size": {"shortest_edge": min_tokens * TOKEN_SIDE**2, "longest_edge": 1 << 24},
-        "patch_size": 16,
+        "processor_class": family.processor,
+        "size": {"shortest_edge": min_tokens * family.token_side**2, "longest_edge": 1 << 24},
+        "patch_size": family.token_side // 2,
         "merge_size": 2,
         "temporal_patch_size": 2,
         "image_mean": [0.5] * 3,
         "image_std": [0.5] * 3,
     }
     (path / "preprocessor_config.json").write_text(json.dumps(processor))
-    (path / "video_preprocessor_config.json").write_text(json.dumps({"video_processor_type": "Qwen3VLVideoProcessor"}))
+    (path / "video_preprocessor_config.json").write_text(json.dumps({"video_processor_type": family.video_processor}))
 
 
 def chat(image: Path, question: str, answer: str) -> Record:
@@ -78,18 +91,23 @@ class ImageBatch(MicroBatch):
 def collate(examples: Sequence[ImageExample]) -> ImageBatch:
     """Gives each example a row, because packed rows leak in transformers."""
     text = lay_out([[x] for x in examples])
-    return ImageBatch(**vars(text), pixels=torch.cat([x.pixels for x in examples]), grids=torch.cat([x.grid for x in examples]))
+    return ImageBatch(
+        **vars(text), pixels=torch.cat([x.pixels for x in examples]), grids=torch.cat([x.grid for x in examples])
+    )
 
 
 class ImagePeer(Peer):
-    """Trains the decoder, or adapters on its linears. Images are decoded and resized before the timed steps."""
+    """Trains all weights, or adapters on the linears. Images are decoded and resized before the timed steps."""
 
     loader = "AutoModelForImageTextToText"
 
-    def __init__(self, model_dir: Path, threads: int, lora: tuple[int, int] | None = None) -> None:
-        targets = {"target_modules": r".*language_model.*\.(\w+_proj|in_proj_\w+)"}
+    def __init__(
+        self, model_dir: Path, threads: int, lora: tuple[int, int] | None = None, train_tower: bool = False
+    ) -> None:
+        targets = {"target_modules": f"{DECODER_LINEARS}|{TOWER_LINEARS}" if train_tower else DECODER_LINEARS}
         super().__init__(str(model_dir), threads, lora, targets=targets)
-        self.model.model.visual.requires_grad_(False)
+        if not train_tower:
+            self.model.model.visual.requires_grad_(False)
         loader: Any = transformers.AutoProcessor
         self.processor = loader.from_pretrained(model_dir)
 
@@ -107,7 +125,12 @@ class ImagePeer(Peer):
     def inputs(self, batch: MicroBatch) -> dict[str, torch.Tensor]:
         assert isinstance(batch, ImageBatch)
         kinds = (batch.ids == self.model.config.image_token_id).int()
-        return {"input_ids": batch.ids, "mm_token_type_ids": kinds, "pixel_values": batch.pixels, "image_grid_thw": batch.grids}
+        return {
+            "input_ids": batch.ids,
+            "mm_token_type_ids": kinds,
+            "pixel_values": batch.pixels,
+            "image_grid_thw": batch.grids,
+        }
 
     def accuracy(self, examples: Sequence[ImageExample]) -> float:
         """Returns the share of greedy replies that equal the answer. All prompts and answers have equal lengths."""
