@@ -13,7 +13,7 @@ type accessRules struct{ reads, writes, mayWrite []span }
 
 func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 	if pass := p.towerPassOf(prog); pass != nil {
-		return p.towerAccess(pass)
+		return p.towerAccess(pass, prog == &pass.backward)
 	}
 	// The spans of the trained units' buffers, by kind.
 	var master, copies, grads, moments, pending []span
@@ -52,12 +52,7 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 		}
 		return list
 	}
-	gradients := func(sp spread) (list []span) {
-		for _, u := range p.trained {
-			list = append(list, p.span(p.gradient(u.index, p.held(u.Len, u.placedAs(sp)))))
-		}
-		return list
-	}
+	reduced := func(u *trainedUnit) span { return p.span(p.gradient(u.index, p.held(u.Len, u.rows.end))) }
 	upload := func(t device.Tensor) {
 		d.reads, d.writes = append(d.reads, p.span(p.mail(t))), append(d.writes, p.span(t))
 	}
@@ -87,8 +82,12 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 			d.mayWrite = append(d.mayWrite, grads...)
 		}
 		d.mayWrite = append(d.mayWrite, p.joinedGradients()...)
+		d.writes = append(d.writes, inputs(p.tower.rowGradients...)...)
 		for i, u := range p.trained {
-			if u.rows.between.has(sharded) {
+			if u.kind == towerUnit && prog != &p.Micro[0] {
+				continue
+			}
+			if u.kind == towerUnit || u.rows.between.has(sharded) {
 				d.writes = append(d.writes, grads[i])
 				continue
 			}
@@ -101,10 +100,10 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 			}
 		}
 	case &p.Reduce:
-		for i, reduced := range gradients(p.rows.end) {
-			if p.trained[i].kind != stageBlock {
+		for i, u := range p.trained {
+			if p.beforeReduce(u.Unit) != u.rows.end {
 				d.reads = append(d.reads, grads[i])
-				d.writes = append(d.writes, reduced)
+				d.writes = append(d.writes, reduced(u))
 				d.mayWrite = append(d.mayWrite, grads[i])
 			}
 		}
@@ -121,13 +120,16 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 		upload(p.bulk)
 		download(p.bulk)
 	case &p.Update:
-		d.reads, d.writes = append(gradients(p.rows.end), p.span(p.hyper)), slices.Concat(master, moments, pending)
+		d.reads, d.writes = inputs(p.hypers()...), slices.Concat(master, moments, pending)
 		for _, u := range p.trained {
+			d.reads = append(d.reads, reduced(u))
 			if u.copies != 0 {
 				d.writes = append(d.writes, p.span(p.copied(u.index, p.held(u.Len, p.weightsAfterUpdate(u.index)))))
 			}
 		}
-		upload(p.hyper)
+		for _, hyper := range p.hypers() {
+			upload(hyper)
+		}
 	case &p.Gather:
 		d.reads, d.writes = pending, append(p.staleWeights(), pending...)
 	case &p.Refresh:
@@ -198,16 +200,20 @@ func (p *Plan) transientGradients(prog *Program) (found, left []device.Tensor) {
 		return nil, nil
 	}
 	for _, u := range p.trained {
-		between, end := p.gradient(u.index, p.held(u.Len, u.rows.between)), p.gradient(u.index, p.held(u.Len, u.rows.end))
+		between, end := p.gradient(u.index, p.held(u.Len, p.beforeReduce(u.Unit))), p.gradient(u.index, p.held(u.Len, u.rows.end))
 		switch prog {
 		case &p.Micro[0]:
-			left = append(left, p.gradient(u.index, p.held(u.Len, u.placedAs(p.gradientsAfter(prog)))))
+			left = append(left, between)
 		case &p.Reduce:
 			found, left = append(found, between), append(left, end)
 		case &p.Norm, &p.Agree, &p.bulkSum:
 			found, left = append(found, end), append(left, end)
 		case &p.Update:
 			found = append(found, end)
+		default:
+			if p.isTowerBackward(prog) {
+				found, left = append(found, between), append(left, between)
+			}
 		}
 	}
 	return found, left

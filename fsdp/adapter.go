@@ -8,6 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/lora"
+	"github.com/gofsdp/gofsdp/internal/vision"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -18,17 +19,36 @@ type AdapterSpec = lora.Spec
 type AdapterModule = lora.Module
 
 // With Options.Adapter the model's units are frozen (see frozen.go), and one more unit
-// holds all trainable tensors. Plan.rows then describes that unit: it is small, so every
+// holds the decoder's adapters. Plan.rows then describes that unit: it is small, so every
 // rank keeps its compute weights and reduces its gradient once per step.
 
 // Trainable returns the parameters that have gradients and optimizer state: the adapter's
-// tensors, or without an adapter all of the model's.
+// tensors, or without an adapter all of the decoder's, and with Images.Train the vision encoder's.
 func (o *Options) Trainable() []model.Param {
-	if o.Adapter == nil {
-		return o.Model.Params()
+	if o.Adapter != nil {
+		return o.adapterParams(o.Adapter)
 	}
-	var params []model.Param
-	for _, t := range o.Adapter.Tensors(o.Model.Hidden) {
+	params := o.Model.Params()
+	for _, u := range o.towerUnits() {
+		params = append(params, u.Params...)
+	}
+	return params
+}
+
+// adapterModules returns the adapter's modules, if any, by the part of the model that they adapt.
+func (o *Options) adapterModules() (decoder, tower []lora.Module) {
+	if o.Adapter == nil {
+		return nil, nil
+	}
+	modules := o.Adapter.Modules
+	if i := slices.IndexFunc(modules, lora.Module.InTower); i >= 0 {
+		return modules[:i], modules[i:]
+	}
+	return modules, nil
+}
+
+func (o *Options) adapterParams(spec *lora.Spec) (params []model.Param) {
+	for _, t := range spec.Tensors(o.Model.Hidden) {
 		params = append(params, model.Param{Name: t.Name, Shape: []int{t.Rows, t.Cols}, Decay: true, Init: model.Zero})
 	}
 	return params
@@ -53,7 +73,17 @@ func (o *Options) checkAdapter() error {
 			linears[l.Name] = l
 		}
 	}
-	for _, m := range a.Modules {
+	modules, ofTower := o.adapterModules()
+	if slices.ContainsFunc(ofTower, func(m lora.Module) bool { return !m.InTower() }) {
+		bad("has modules of the decoder after those of the vision encoder")
+	}
+	if o.hasImages() && len(ofTower) > 0 { // a plan without images holds them, but does not use them
+		modules = a.Modules
+		for _, l := range vision.Linears(o.Images.Vision, o.Model.Hidden) {
+			linears[l.Name] = l
+		}
+	}
+	for _, m := range modules {
 		if l, ok := linears[m.Name]; !ok || l.In != m.In || l.Out != m.Out || l.Experts != m.Experts {
 			bad("repeats %s, or the model has no such %d x %d projection", m.Name, m.Out, m.In)
 		}
@@ -82,13 +112,10 @@ func (o *Options) checkAdapter() error {
 // addAdapter freezes the model's units and appends the adapter's.
 func (p *Plan) addAdapter() {
 	p.freezeModel()
-	adapter, out := p.Options, OffloadNone
-	if p.Offload.optimizer() { // the adapter's compute weights stay on the device
-		out = OffloadOptimizer
+	p.rows = p.onMesh(strategies[ShardOptimizer])
+	if params := p.adapterLayout(); len(params) > 0 { // an adapter may have only the tower's modules
+		p.addUnit(model.Unit{Name: "adapter", Params: params}, dataParallel, p.rows)
 	}
-	adapter.Strategy = ShardOptimizer
-	p.rows = adapter.row()
-	p.addUnit(model.Unit{Name: "adapter", Params: p.adapterLayout()}, dataParallel, p.rows)
 	p.adapters = &lora.Operands{Modules: map[string]lora.Module{}, Join: p.joinsAdapters(), KeepLowRank: p.keepsLowRank()}
 	for _, m := range p.Adapter.Modules {
 		p.adapters.Modules[m.Name] = m
@@ -99,7 +126,7 @@ func (p *Plan) addAdapter() {
 			return i/len(tokens)*p.Model.Vocab + int(tokens[i%len(tokens)])
 		})
 	}
-	p.addTrainedUnits(out)
+	p.addTrainedUnits(p.Offload.onlyOptimizer())
 }
 
 // Adapters implements model.adapterEmitter.
@@ -120,14 +147,14 @@ func (b *builder) Transposition(rows, columns int) device.Tensor {
 	return b.plan.transposition(rows, columns)
 }
 
-// adapterLayout returns the trainable parameters in the order of their unit. For joining, each block's
+// adapterLayout returns the decoder's trainable parameters in the order of their unit. For joining, each block's
 // A matrices precede its B matrices. Files and checkpoints address tensors by name, and do not depend on it.
 func (o *Options) adapterLayout() []model.Param {
-	params := o.Trainable()
+	modules, _ := o.adapterModules()
+	params := o.adapterParams(&lora.Spec{Modules: modules, EmbedRows: o.Adapter.EmbedRows, HeadRows: o.Adapter.HeadRows})
 	if !o.joinsAdapters() {
 		return params
 	}
-	modules := o.Adapter.Modules
 	var ordered, bs []model.Param
 	for i, m := range modules {
 		ordered = append(ordered, params[2*i])
@@ -145,7 +172,8 @@ func (p *Plan) joinedGradients() (runs []span) {
 	if !p.joinsAdapters() {
 		return nil
 	}
-	for _, m := range p.Adapter.Modules {
+	modules, _ := p.adapterModules()
+	for _, m := range modules {
 		if p.isRemote(1 + m.Layer()) {
 			continue
 		}
@@ -160,13 +188,19 @@ func (p *Plan) joinedGradients() (runs []span) {
 	return runs
 }
 
+// reachesEmbedding reports whether the backward pass needs the gradient of the first block's input.
+func (o *Options) reachesEmbedding() bool {
+	return o.Adapter == nil || len(o.Adapter.EmbedRows) > 0 || o.Images.Train
+}
+
 // firstTrainedBlock returns the lowest block that the backward pass must reach.
 func (o *Options) firstTrainedBlock() int {
-	if o.Adapter == nil || len(o.Adapter.EmbedRows) > 0 {
+	if o.reachesEmbedding() {
 		return 0
 	}
 	first := o.Model.Layers
-	for _, m := range o.Adapter.Modules {
+	modules, _ := o.adapterModules()
+	for _, m := range modules {
 		first = min(first, m.Layer())
 	}
 	return first

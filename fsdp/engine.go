@@ -1,6 +1,7 @@
 package fsdp
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -253,7 +254,10 @@ func (e *Engine) at(t device.Tensor) device.Tensor {
 func (e *Engine) mail(t device.Tensor) device.Tensor { return e.at(e.Plan.mail(t)) }
 
 // Refresh brings the weights that compute in line with the master weights.
-func (e *Engine) Refresh() error { return e.run(&e.Plan.Refresh) }
+func (e *Engine) Refresh() error {
+	e.forgetFeatures()
+	return e.run(&e.Plan.Refresh)
+}
 
 // GatherWeights runs the all-gathers that the last Update deferred, if any. All ranks
 // call it together. Evaluate and Extend begin with it.
@@ -266,7 +270,7 @@ func (e *Engine) GatherWeights() error {
 
 // run executes a program and waits for it.
 func (e *Engine) run(p *Program) error {
-	e.gen.ready = e.gen.ready && (e.Plan.sumsHostValues(p) || e.Plan.towerPassOf(p) != nil)
+	e.gen.ready = e.gen.ready && (e.Plan.sumsHostValues(p) || e.Plan.isTowerForward(p))
 	b := e.bound[p]
 	if b == nil {
 		return nil // nothing to do on this mesh
@@ -321,7 +325,7 @@ func (e *Engine) where(p *Program, err error) string {
 // pass follows gradients that do not last from program to program. An update that
 // does not find them is the caller's mistake.
 func (e *Engine) pass(p *Program) {
-	if e.Plan.accumulates() {
+	if e.Plan.accumulates() || e.Plan.isTowerBackward(p) {
 		return
 	}
 	switch p {
@@ -372,7 +376,7 @@ func (e *Engine) MicroBatch(b Batch, scale float32, first bool) error {
 	}
 	e.addLoads()
 	e.layout.countTrained(b)
-	return nil
+	return e.backwardImages()
 }
 
 func (e *Engine) micro(first bool) *Program {
@@ -510,6 +514,12 @@ func (e *Engine) Update(h Hyper) error {
 	x[device.HyperBias1] = float32(1 / (1 - math.Pow(beta1, float64(h.Step))))
 	x[device.HyperBias2] = float32(1 / math.Sqrt(1-math.Pow(beta2, float64(h.Step))))
 	x[device.HyperStep] = float32(h.Step)
+	if t := e.Plan.tower.hyper; !t.Absent() {
+		ofTower := e.mail(t).F32()
+		copy(ofTower, x)
+		ofTower[device.HyperLR] = float32(h.LR * cmp.Or(e.Plan.Images.LRFactor, 1))
+	}
+	e.forgetFeatures()
 	if err := e.run(&e.Plan.Update); err != nil {
 		return err
 	}

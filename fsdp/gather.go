@@ -52,11 +52,8 @@ func (p *Plan) gatheredInUpdate() (first, last int) {
 // weightsAfterUpdate returns the placement of the compute weights that are up to date in a unit
 // after Update. With Overlap, the next forward pass all-gathers the rest.
 func (p *Plan) weightsAfterUpdate(unit int) spread {
-	if p.usesRing() {
-		return p.Units[unit].rows.params
-	}
-	if !p.Overlap || p.Offload.parameters() || p.Adapter != nil {
-		return p.rows.params
+	if u := &p.Units[unit]; u.kind != dataParallel || !p.Overlap || p.Offload.parameters() || p.Adapter != nil || u.frozen {
+		return u.rows.params
 	}
 	sp := p.rows.end
 	first, last := p.gatheredInUpdate()

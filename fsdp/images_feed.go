@@ -2,6 +2,7 @@ package fsdp
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
@@ -33,8 +34,12 @@ type imageState struct {
 	dirty   bool       // towerPlan.features is not all zero
 	shifts  []int      // by depth in a batch's current path; see placeRow
 
+	saved   map[int32][]float32 // by first id: the patches of the staged images, in towerPlan.patches
+	unsaved []float32           // the rest of that buffer
+
 	fills  opPool[device.Fill]
 	copies opPool[device.Copy]
+	sums   opPool[device.ReduceSum]
 }
 
 // opPool reuses operations once their stream is idle, because a GPU caches each one by its address.
@@ -69,7 +74,7 @@ type imageRun struct {
 }
 
 func newImageState(p *Plan, cos, sin []float32) imageState {
-	s := imageState{cos: cos, sin: sin, shifts: make([]int, p.positions)}
+	s := imageState{cos: cos, sin: sin, shifts: make([]int, p.positions), saved: map[int32][]float32{}}
 	for pair := range p.ropePairs() {
 		s.axes = append(s.axes, p.Images.Vision.RopeAxis(pair))
 	}
@@ -84,18 +89,20 @@ func (e *Engine) SetImages(source ImageSource) {
 	e.images.source, e.images.encoded = source, 0
 }
 
-// WriteVision sets the vision encoder's weights. read fills dst from element first on of a
-// parameter, by its name in the published files, such as model.visual.pos_embed.weight.
+// WriteVision sets the vision encoder's weights, except those in Options.Trainable. read fills dst from
+// element first on of a parameter, by its name in transformers, such as model.visual.pos_embed.weight.
 func (e *Engine) WriteVision(read func(param string, first int, dst []float32)) error {
 	if !e.Plan.hasImages() {
 		panic("fsdp: WriteVision for a plan without Images")
 	}
 	e.images.encoded = 0
 	var values []float32
-	for _, w := range e.Plan.tower.Weights() {
-		values = w.Read(values, read)
-		if err := e.upload(e.Plan.tower.weights[w.Name], func(staged device.Tensor, at int64) { narrow(staged, values[at:]) }); err != nil {
-			return fmt.Errorf("fsdp: writing the vision encoder's %s: %w", w.Name, err)
+	for _, name := range slices.Sorted(maps.Keys(e.Plan.tower.frozen)) {
+		w := e.Plan.tower.frozen[name]
+		values = slices.Grow(values[:0], int(w.Len))[:w.Len]
+		read(name, 0, values)
+		if err := e.upload(w, func(staged device.Tensor, at int64) { narrow(staged, values[at:]) }); err != nil {
+			return fmt.Errorf("fsdp: writing %s: %w", name, err)
 		}
 	}
 	return nil
@@ -201,6 +208,8 @@ type stagedRows struct {
 // beginRows starts the staging of a batch or pass, whose ids are already staged.
 func (e *Engine) beginRows(ids device.Tensor, images model.ImageRows, cos, sin device.Tensor) stagedRows {
 	e.images.runs = e.images.runs[:0]
+	e.images.unsaved = nil
+	clear(e.images.saved)
 	return stagedRows{e.mail(ids).I32(), e.mail(images.Text).F32(), e.mail(cos).F32(), e.mail(sin).F32()}
 }
 
@@ -254,6 +263,9 @@ func (e *Engine) feedImages(b Batch) error {
 	p, shifts := e.Plan, e.images.shifts
 	e.PrefetchImages(b.IDs)
 	to := e.beginRows(p.in.IDs, p.in.Images, p.in.Cos, p.in.Sin)
+	if p.trainsTower() {
+		e.images.unsaved = e.at(p.tower.patches).F32()
+	}
 	for row, depth := range b.Pos {
 		if depth < 0 || int(depth) >= len(shifts) {
 			return &device.IndexError{Op: "Batch", Operand: "Pos", Index: row, Value: depth, High: int32(len(shifts) - 1)}
@@ -300,32 +312,72 @@ func (e *Engine) feedFeatures() error {
 		q.Launch(s.fills.next(device.Fill{Dst: e.at(features), N: int(features.Len)}))
 	}
 	s.dirty = len(s.runs) > 0
-	width := int64(e.Plan.Model.Hidden)
-	for len(s.runs) > 0 {
-		i := slices.IndexFunc(s.runs, func(r imageRun) bool { return r.first == s.encoded })
-		if i < 0 {
-			if err := e.encode(s.runs[0].imageGrid); err != nil {
-				return err
+	images := s.distinct()
+	if i := slices.IndexFunc(images, func(g imageGrid) bool { return g.first == s.encoded }); i > 0 {
+		images = slices.Concat(images[i:i+1], images[:i], images[i+1:])
+	}
+	for _, g := range images {
+		if err := e.encode(g); err != nil {
+			return err
+		}
+		for _, r := range s.runs {
+			if r.imageGrid != g {
+				continue
 			}
-			continue
+			for k, features := range t.features {
+				ofImage, ofRows := e.runFeatures(r, t.encoded[k], features)
+				q.Launch(s.copies.next(device.Copy{Src: ofImage, Dst: ofRows, N: int(ofRows.Len)}))
+			}
 		}
-		r := s.runs[i]
-		for k, features := range t.features {
-			n := int64(r.n) * width
-			q.Launch(s.copies.next(device.Copy{
-				Src: e.at(t.encoded[k].Slice(int64(r.token)*width, n)),
-				Dst: e.at(features.Slice(int64(r.row)*width, n)),
-				N:   int(n),
-			}))
-		}
-		s.runs = slices.Delete(s.runs, i, i+1)
 	}
 	s.fills.used, s.copies.used = 0, 0
 	return q.Sync() // Locate runs on another stream
 }
 
-// encode runs the smallest pass of the tower that holds an image.
+// distinct returns the images of the staged runs, in the order of their first rows.
+func (s *imageState) distinct() (images []imageGrid) {
+	for _, r := range s.runs {
+		if !slices.Contains(images, r.imageGrid) {
+			images = append(images, r.imageGrid)
+		}
+	}
+	return images
+}
+
+// runFeatures returns a run's part of a tensor with a row for each token of its image, and of one with
+// a row for each row of the batch.
+func (e *Engine) runFeatures(r imageRun, image, rows device.Tensor) (ofImage, ofRows device.Tensor) {
+	width := int64(e.Plan.Model.Hidden)
+	n := int64(r.n) * width
+	return e.at(image.Slice(int64(r.token)*width, n)), e.at(rows.Slice(int64(r.row)*width, n))
+}
+
+// encode leaves an image's features in towerPlan.encoded.
 func (e *Engine) encode(g imageGrid) error {
+	if g.first == e.images.encoded {
+		return nil
+	}
+	pass, err := e.stageImage(g)
+	if err != nil {
+		return err
+	}
+	e.images.encoded = 0
+	if err := e.run(&pass.forward); err != nil {
+		return err
+	}
+	e.images.encoded = g.first
+	return nil
+}
+
+// forgetFeatures must follow every change of the trainable weights, so that the last image is encoded again.
+func (e *Engine) forgetFeatures() {
+	if e.Plan.hasTowerUnits() {
+		e.images.encoded = 0
+	}
+}
+
+// stageImage stages the inputs of the smallest pass of the tower that holds an image.
+func (e *Engine) stageImage(g imageGrid) (*towerPass, error) {
 	t := &e.Plan.tower
 	i := len(t.passes) - 1
 	for t.passes[i].tokens < g.tokens() {
@@ -336,17 +388,24 @@ func (e *Engine) encode(g imageGrid) error {
 	for _, f := range t.Fields(&host, pass.tokens) {
 		*f.Tensor = e.mail(*f.Tensor)
 	}
-	e.flight.decodesImage.Store(true)
-	err := e.images.source.Patches(g.first, host.Patches.F32()[:t.Patches(g.tokens())*t.PatchLen()])
-	e.flight.decodesImage.Store(false)
-	if err != nil {
-		return err
-	}
 	t.Stage(host, g.rows, g.columns)
-	e.images.encoded = 0
-	if err := e.run(&pass.prog); err != nil {
-		return err
+	return pass, e.readPatches(g.first, host.Patches.F32()[:t.Patches(g.tokens())*t.PatchLen()])
+}
+
+// readPatches fills dst with an image's patches. It saves them for a backward pass, so that a batch decodes each image once.
+func (e *Engine) readPatches(first int32, dst []float32) error {
+	s := &e.images
+	if saved, ok := s.saved[first]; ok {
+		copy(dst, saved)
+		return nil
 	}
-	e.images.encoded = g.first
-	return nil
+	e.flight.decodesImage.Store(true)
+	err := s.source.Patches(first, dst)
+	e.flight.decodesImage.Store(false)
+	if err == nil && len(dst) <= len(s.unsaved) {
+		n := copy(s.unsaved, dst)
+		s.saved[first] = s.unsaved[:n]
+		s.unsaved = s.unsaved[n:]
+	}
+	return err
 }

@@ -37,10 +37,20 @@ const (
 	dataParallel unitKind = iota // every rank uses it in each micro-batch, as its placements say
 	stageBlock                   // a pipeline's block, which only its owner stores
 	splitTable                   // a pipeline's table: operations use this rank's shard in place of the parameter
+	towerUnit                    // the vision encoder's: only its programs use it, and only Plan.Reduce reduces its gradient
 )
 
 // Trained reports whether the unit has master weights, which Engine.Whole gathers.
 func (u Unit) Trained() bool { return !u.frozen }
+
+// gradientAfter returns the placement of the unit's gradient after a micro-batch that leaves those of the
+// data-parallel units placed as sp.
+func (u Unit) gradientAfter(sp spread) spread {
+	if u.kind == dataParallel {
+		return sp
+	}
+	return u.rows.between
+}
 
 // placedAs returns the unit's placement when the data-parallel units are placed as sp.
 func (u Unit) placedAs(sp spread) spread {

@@ -152,8 +152,7 @@ func strategyNames() string {
 	return strings.Join(names, ", ")
 }
 
-// row returns the placements of o's strategy, adjusted for its options and mesh. Along an axis of
-// size one everything is replicated, since there is nothing to shard or reduce.
+// row returns the placements of o's strategy, adjusted for its options and mesh.
 func (o *Options) row() strategy {
 	t := strategies[o.Strategy]
 	if o.Strategy == "" {
@@ -168,6 +167,11 @@ func (o *Options) row() strategy {
 	if o.splitsTables() {
 		t = strategies[FullShard] // but never gathered or reduced
 	}
+	return o.onMesh(t)
+}
+
+// onMesh replicates everything along an axis of size one, since there is nothing to shard or reduce.
+func (o *Options) onMesh(t strategy) strategy {
 	for _, a := range []Axis{Across, Within} {
 		if o.Mesh.Along(a) == 1 {
 			t.params[a], t.between[a], t.end[a] = replicated, replicated, replicated

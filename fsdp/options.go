@@ -42,6 +42,14 @@ func (o Offload) optimizer() bool { return o == OffloadOptimizer || o == Offload
 // parameters reports whether the weights that compute are.
 func (o Offload) parameters() bool { return o == OffloadParameters || o == OffloadAll }
 
+// onlyOptimizer returns o for units whose compute weights stay on the device.
+func (o Offload) onlyOptimizer() Offload {
+	if o.optimizer() {
+		return OffloadOptimizer
+	}
+	return OffloadNone
+}
+
 // Optimizer is AdamW's constants, the same for the whole run.
 type Optimizer struct {
 	Beta1       float64 `yaml:"beta1" default:"0.9" min:"0" max:"1" help:"Decay rate of the first moment estimate."`

@@ -72,7 +72,7 @@ func (o *Options) keepSummationOrder(op device.Op) {
 // shifts leave them undefined.
 func (r ringBuilder) zeroPadding(dxs []device.Tensor) []device.Tensor {
 	p := r.plan
-	if !p.skipsPadding() || p.Adapter != nil && len(p.Adapter.EmbedRows) == 0 {
+	if !p.skipsPadding() || !p.reachesEmbedding() {
 		return dxs
 	}
 	identity := p.indexTable("rows in order", p.Seqs*p.SeqLen, func(i int) int { return i })

@@ -94,10 +94,8 @@ func (b *builder) broadcastMaster(dst device.Tensor, stage int) {
 
 // remoteAdapters returns the slots of the adapters of other stages' blocks, in the order of their offsets.
 func (p *Plan) remoteAdapters() (slots []Slot) {
-	if p.Adapter == nil {
-		return nil
-	}
-	for _, m := range p.Adapter.Modules {
+	modules, _ := p.adapterModules()
+	for _, m := range modules {
 		if p.isRemote(1 + m.Layer()) {
 			slots = append(slots, p.slot(m.A()), p.slot(m.B()))
 		}

@@ -227,6 +227,7 @@ func (r ringBuilder) microBatch() {
 	for half := range p.halves() {
 		recompute = append(recompute, p.recomputations(p.halfDecoder(half)))
 	}
+	deepstack := deepstackGradients{r, map[int]device.Tensor{}}
 	backward := map[task]func(dx device.Tensor) device.Tensor{}
 
 	xs := r.forward(r.halve(r.lookUp(whole, p.in.IDs, p.in.Images)), func(t task, x device.Tensor) device.Tensor {
@@ -240,6 +241,7 @@ func (r ringBuilder) microBatch() {
 		x, outputBackward := r.output(d, t.layer, s)
 		backward[t] = func(dx device.Tensor) device.Tensor {
 			dx = outputBackward(dx)
+			deepstack.collect(t, dx)
 			if again := recompute[t.half][t.layer]; again != nil {
 				acts = again(r, t.layer, in, acts)
 			}
@@ -254,7 +256,10 @@ func (r ringBuilder) microBatch() {
 	dxs = r.backward(dxs, p.firstTrainedBlock(), func(t task, dx device.Tensor) device.Tensor { return backward[t](dx) })
 	r.begin(p.trained[0].index) // the embedding's or the adapter's unit
 	r.zeroRemoteAdapters()
-	r.lookUpBackward(whole, r.join(r.zeroPadding(dxs), false))
+	dx := r.join(r.zeroPadding(dxs), false)
+	r.keepFeatureGradient(0, dx)
+	deepstack.scatter()
+	r.lookUpBackward(whole, dx)
 	r.download(p.loss)
 	if !loads.Absent() {
 		r.download(p.loads)

@@ -124,7 +124,7 @@ func (p *Plan) lastStop(prog *Program) int {
 	switch head := p.Model.Layers + 1; {
 	case !p.isMicroBatch(prog):
 		return head
-	case p.Adapter == nil || len(p.Adapter.EmbedRows) > 0:
+	case p.reachesEmbedding():
 		return 2 * head
 	default:
 		return 2*head - 1 - p.firstTrainedBlock()
@@ -141,7 +141,7 @@ func (t *routeTracer) traceTick() (*collective.Shift, error) {
 		}
 		if gather, ok := s.Op.(*collective.AllGather); ok && s.Cut == batchCut {
 			t.inputs = gather
-		} else if s.Cut == loadsCut { // it carries all micro-batches' counts
+		} else if s.Cut == loadsCut || s.Cut == deepstackBackCut { // it carries values of all micro-batches
 			continue
 		} else if err := t.trace(s); err != nil {
 			return nil, fmt.Errorf("%s, %s: %w", t.plan.Units[s.Unit].Name, s.Cut, err)

@@ -24,8 +24,8 @@ func (p *Plan) placeBuffers() {
 	p.placeTransient(p.generationTop())
 }
 
-// placePersistent assigns all buffers to arenas, and addresses to the persistent ones.
-func (p *Plan) placePersistent() {
+// assignArenas moves the buffers that other ranks read to the shared arena.
+func (p *Plan) assignArenas() {
 	for _, prog := range p.Programs() {
 		for _, s := range prog.Steps {
 			if _, ok := s.Op.(collective.Op); !ok {
@@ -38,6 +38,11 @@ func (p *Plan) placePersistent() {
 			}
 		}
 	}
+}
+
+// placePersistent assigns all buffers to arenas, and addresses to the persistent ones.
+func (p *Plan) placePersistent() {
+	p.assignArenas()
 	for i := range p.Buffers {
 		b := &p.Buffers[i]
 		if !b.Lasts || b.transient {
@@ -85,6 +90,9 @@ func (p *Plan) lives() (lists [device.Memories][]life) {
 	var operands []device.Operand
 	lists[device.Local] = make([]life, 0, len(of))
 	for _, prog := range p.Programs() {
+		if p.reusesBuffers(prog) {
+			continue
+		}
 		until := p.linger(prog)
 		for i, s := range prog.Steps {
 			operands = device.AppendOperands(operands[:0], s.Op)

@@ -91,7 +91,7 @@ type Plan struct {
 	// there are any.
 	Micro [2]Program
 	// With Overlap, LastMicro is the last of several micro-batches if it has
-	// reductions to complete, and replaces Reduce. Gather holds the all-gathers
+	// reductions to complete, and replaces Reduce for the decoder. Gather holds the all-gathers
 	// that Update leaves to Micro[0], for when another program runs first.
 	LastMicro, Gather Program
 
@@ -183,6 +183,10 @@ func emitPlan(o Options, level detail) (*Plan, error) {
 	default:
 		p.addTrainedUnits(o.Offload)
 	}
+	p.addTowerUnits()
+	if o.hasImages() {
+		p.towerBuffers(level)
+	}
 	p.inputs()
 	p.pinned()
 	if o.Train {
@@ -195,7 +199,10 @@ func emitPlan(o Options, level detail) (*Plan, error) {
 		if p.microProgram(o.MicroBatches-1) == &p.LastMicro {
 			p.LastMicro = p.program("micro-batch (last)", p.micro(&p.LastMicro))
 		}
-		if !o.reducesInLastMicro() {
+		if o.trainsTower() {
+			p.towerBackwardPrograms()
+		}
+		if !o.reducesInLastMicro() || p.hasTowerUnits() {
 			p.Reduce = p.program("reduce", p.reduce)
 		}
 		if !sketch {
@@ -213,7 +220,7 @@ func emitPlan(o Options, level detail) (*Plan, error) {
 	if !(sketch && o.Train) { // it needs less memory than the update
 		p.Refresh = p.program("refresh", p.refresh)
 	}
-	if p.rows.end.has(sharded) {
+	if p.rows.end.has(sharded) || p.hasTowerUnits() && o.Mesh.Size() > 1 {
 		p.Whole, p.unsharded = make([]Program, len(p.Units)), make([]device.Buf, len(p.Units))
 		largest := 0
 		for i, u := range p.Units {
@@ -237,7 +244,7 @@ func emitPlan(o Options, level detail) (*Plan, error) {
 	}
 	p.trainingBuffers = len(p.Buffers)
 	p.decodePrograms(level)
-	p.towerPrograms()
+	p.towerForwardPrograms()
 	p.spare = nil
 	return p, nil
 }
@@ -276,17 +283,17 @@ func (p *Plan) addUnit(mu model.Unit, kind unitKind, rows strategy) *Unit {
 // Programs returns those that the plan contains, those of a step first and in
 // the order in which it runs them.
 func (p *Plan) Programs() []*Program {
-	var list []*Program
-	for _, prog := range []*Program{&p.Micro[0], &p.Micro[1], &p.LastMicro, &p.Reduce, &p.Norm, &p.Agree, &p.Update, &p.Gather, &p.Refresh, &p.Evaluation, &p.tempered, &p.bulkSum, &p.gen.gather} {
-		if len(prog.Steps) > 0 {
-			list = append(list, prog)
-		}
+	list := []*Program{&p.Micro[0], &p.Micro[1], &p.LastMicro}
+	for i := range p.tower.passes {
+		list = append(list, &p.tower.passes[i].backward)
 	}
+	list = append(list, &p.Reduce, &p.Norm, &p.Agree, &p.Update, &p.Gather, &p.Refresh, &p.Evaluation, &p.tempered, &p.bulkSum, &p.gen.gather)
+	list = slices.DeleteFunc(list, func(prog *Program) bool { return len(prog.Steps) == 0 })
 	for i := range slices.Backward(p.gen.passes) {
 		list = append(list, p.passProgram(i))
 	}
 	for i := range p.tower.passes {
-		list = append(list, &p.tower.passes[i].prog)
+		list = append(list, &p.tower.passes[i].forward)
 	}
 	for i := range p.Whole {
 		if !p.Units[i].frozen {
@@ -374,9 +381,6 @@ func (p *Plan) inputs() {
 	alone := func(name string, kind Kind, typ device.DType, n int) device.Tensor {
 		return p.exchange(name, kind, field{name: name, typ: typ, n: n})[0]
 	}
-	if p.hasImages() {
-		p.towerBuffers()
-	}
 	if p.Train || p.Eval {
 		p.batchBuffers()
 		p.positions = p.SeqLen
@@ -384,6 +388,9 @@ func (p *Plan) inputs() {
 	if p.Train {
 		p.norms = alone("squared norms", Outputs, device.F64, len(p.trained))
 		p.hyper = alone("learning rate and clip factor", Inputs, device.F32, device.HyperLen)
+	}
+	if p.Train && p.hasTowerUnits() {
+		p.tower.hyper = alone("vision learning rate and clip factor", Inputs, device.F32, device.HyperLen)
 	}
 	if n := p.Mesh.Size(); n > 1 {
 		p.agreed = alone("agreement", Inputs, device.F64, agreeLen(n))

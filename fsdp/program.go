@@ -3,6 +3,7 @@ package fsdp
 import (
 	"fmt"
 	"hash/fnv"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/model"
@@ -22,6 +23,7 @@ type builder struct {
 	sized     bool   // of the steps being emitted; see onFilledRows
 	sizedPart uint8  // likewise
 	decodes   bool   // the program is a generation pass of a ring
+	prunes    bool   // steps whose results nothing reads are removed
 	tempered  bool   // the program is Plan.tempered
 
 	oneGroup device.Tensor // see fuseNF4
@@ -44,7 +46,7 @@ func (p *Plan) program(name string, emit func(*builder)) Program {
 	if len(b.segments) > 0 {
 		p.spare = b.segments
 	}
-	if p.Adapter != nil && len(b.grads) > 0 {
+	if b.prunes {
 		p.prune(&prog)
 	}
 	return prog
@@ -122,6 +124,8 @@ func (p *Plan) decoder(seqs, seqLen int) *model.Decoder {
 func (p *Plan) micro(prog *Program) func(*builder) {
 	return func(b *builder) {
 		b.add, b.reduceTo = prog != &p.Micro[0], p.gradientsAfter(prog)
+		b.prunes = p.Adapter != nil
+		b.zeroTowerGradients()
 		if p.usesRing() {
 			ringBuilder{b}.microBatch()
 			return
@@ -164,6 +168,7 @@ func (p *Plan) micro(prog *Program) func(*builder) {
 				}
 				dh = d.BlockBackward(b, l, p.in, a, dh)
 			})
+			b.keepFeatureGradient(l, dh)
 			b.leave(false)
 			b.reduceUnit()
 		}
@@ -227,7 +232,9 @@ func (p *Plan) finestGradient(unit int) device.Tensor {
 // stored behind it.
 func (p *Plan) update(b *builder) {
 	o := p.Optimizer
-	b.upload(p.hyper)
+	for _, hyper := range p.hypers() {
+		b.upload(hyper)
+	}
 	first, _ := p.gatheredInUpdate()
 	for k := range p.trained {
 		u := p.trained[(first+k)%len(p.trained)]
@@ -251,7 +258,7 @@ func (p *Plan) update(b *builder) {
 			}
 			op := &device.AdamW{
 				Param: state[0].Slice(at, int64(n)), Grad: p.gradient(u.index, r.extent),
-				M: state[1].Slice(at, int64(n)), V: state[2].Slice(at, int64(n)), Hyper: p.hyper, N: n,
+				M: state[1].Slice(at, int64(n)), V: state[2].Slice(at, int64(n)), Hyper: p.hyperOf(u), N: n,
 				Beta1: float32(o.Beta1), Beta2: float32(o.Beta2), Eps: float32(o.Eps), WeightDecay: float32(r.decay),
 				Index: int64(r.from),
 			}
@@ -270,6 +277,22 @@ func (p *Plan) update(b *builder) {
 			b.stored(u.state(p, State(s)), state[s])
 		}
 	}
+}
+
+// hyperOf returns the vector from which a unit's AdamW reads its rate.
+func (p *Plan) hyperOf(u *trainedUnit) device.Tensor {
+	if u.kind == towerUnit {
+		return p.tower.hyper
+	}
+	return p.hyper
+}
+
+// hypers returns the distinct results of hyperOf.
+func (p *Plan) hypers() (list []device.Tensor) {
+	for _, u := range p.trained {
+		list = append(list, p.hyperOf(u))
+	}
+	return slices.Compact(list)
 }
 
 // refresh emits what brings the weights that compute in line with master

@@ -6,7 +6,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// prune is dead-code elimination for a micro-batch with frozen weights: it removes steps whose
+// prune is dead-code elimination for a backward pass: it removes steps whose
 // outputs are activations that no later step reads. Examples are the gradient of the first
 // adapter's input, and the recomputed input of a projection that has no adapter.
 func (p *Plan) prune(prog *Program) {

@@ -47,22 +47,34 @@ func (b *builder) gradient(unit int) device.Buf {
 // reduceUnit ends a unit's backward pass. It reduces a temporary gradient into the
 // accumulated shard, and then reduces the accumulated gradient as far as reduceTo.
 func (b *builder) reduceUnit() {
-	if b.plan.Units[b.unit].frozen {
+	p := b.plan
+	u := &p.Units[b.unit]
+	if u.frozen || u.kind == towerUnit {
 		return
 	}
 	defer b.on(Computing)()
-	if p := b.plan; p.rows.between.has(sharded) {
-		whole := p.flat(b.grads[b.unit], device.F32, 0, p.Units[b.unit].Len)
-		b.reduceGradient(whole, p.unreduced(), p.rows.between, b.add)
+	if u.rows.between.has(sharded) {
+		whole := p.flat(b.grads[b.unit], device.F32, 0, u.Len)
+		b.reduceGradient(whole, p.unreduced(), u.rows.between, b.add)
 	}
 	b.sumAccumulated(b.reduceTo)
+}
+
+// beforeReduce returns the placement of a unit's gradient after a step's last micro-batch.
+func (p *Plan) beforeReduce(u Unit) spread {
+	if p.reducesInLastMicro() {
+		return u.gradientAfter(p.rows.end)
+	}
+	return u.rows.between
 }
 
 // reduce emits the reductions that remain after the last micro-batch.
 func (p *Plan) reduce(b *builder) {
 	for _, u := range p.trained {
 		b.unit, b.stream = u.index, Computing
-		b.sumAccumulated(u.rows.end)
+		if p.beforeReduce(u.Unit) != u.rows.end {
+			b.sumAccumulated(u.rows.end)
+		}
 	}
 }
 

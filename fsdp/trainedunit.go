@@ -17,6 +17,7 @@ type trainedUnit struct {
 
 // addTrainedUnits adds the state of the units that have none yet. out is their offload setting.
 func (p *Plan) addTrainedUnits(out Offload) {
+	first := len(p.trained)
 	for i := len(p.states); i < len(p.Units); i++ {
 		if p.isRemote(i) {
 			p.states = append(p.states, remoteUnit{})
@@ -38,13 +39,13 @@ func (p *Plan) addTrainedUnits(out Offload) {
 	if !p.Train {
 		return
 	}
-	for _, u := range p.trained {
+	for _, u := range p.trained[first:] {
 		n := p.held(u.Len, u.rows.end).len()
 		if bits := p.deltaBits(); bits > 0 && p.weightsAfterUpdate(u.index) != u.rows.params {
 			u.pending = p.keep(u.Name+" pending delta", ComputeCopy, device.I32, device.QuantizedLen(n, bits))
 		}
 		u.gradient = p.keep(u.Name+" gradient", Gradients, device.F32, p.held(u.Len, u.rows.between).len()).Buf
-		p.Buffers[u.gradient-1].Lasts = p.accumulates()
+		p.Buffers[u.gradient-1].Lasts = p.accumulates() || u.kind == towerUnit
 		u.m = p.offload(out.optimizer(), p.keep(u.Name+" first moment", Moments, device.F32, n))
 		u.v = p.offload(out.optimizer(), p.keep(u.Name+" second moment", Moments, device.F32, n))
 		if p.Reference {
@@ -112,6 +113,9 @@ func (u *trainedUnit) owned(p *Plan, s Slot) (first, n int) {
 
 // forwardAccess requires every parameter if the weights are replicated, and otherwise the whole shard.
 func (u *trainedUnit) forwardAccess(p *Plan) (reads, mayWrite []span) {
+	if u.kind == towerUnit { // see towerAccess
+		return nil, nil
+	}
 	if u.rows.params.has(sharded) {
 		return []span{p.span(u.shard(p))}, nil
 	}

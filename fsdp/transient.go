@@ -55,7 +55,7 @@ func (p *Plan) generationPrograms() []*Program {
 		programs = append(programs, p.passProgram(i))
 	}
 	for i := 0; len(p.gen.passes) > 0 && i < len(p.tower.passes); i++ {
-		programs = append(programs, &p.tower.passes[i].prog)
+		programs = append(programs, &p.tower.passes[i].forward)
 	}
 	return programs
 }

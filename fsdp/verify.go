@@ -78,8 +78,9 @@ func (p *Plan) verify(prog *Program) error {
 				if !slices.ContainsFunc(writable, func(s span) bool { return s.from <= r.from && r.to <= s.to }) {
 					return fail(o, "the program may not write to %s there", b.Name)
 				}
-				// Gradients are accumulated, and an all-reduce over two axes writes its data twice.
-				if _, sum := step.Op.(*collective.AllReduce); !sum && b.Kind != Gradients && s.written(r) {
+				// Gradients and an adapted merger's features are accumulated, and an all-reduce over two axes writes its data twice.
+				accumulated := b.Kind == Gradients || b.Kind == ImageFeatures && o.Access&device.Read != 0
+				if _, sum := step.Op.(*collective.AllReduce); !sum && !accumulated && s.written(r) {
 					return fail(o, "it writes to %s again", b.Name)
 				}
 			}

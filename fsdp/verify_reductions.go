@@ -10,21 +10,19 @@ import (
 // a missing in-place reduction, so this checks that each reduction finds its axis still unreduced,
 // and that the program ends with the expected placement.
 func (p *Plan) verifyReductions(prog *Program) error {
-	var begin, end spread
-	switch prog {
-	case &p.Micro[0], &p.Micro[1], &p.LastMicro:
-		begin, end = p.unreduced(), p.gradientsAfter(prog)
-	case &p.Reduce:
-		begin, end = p.rows.between, p.rows.end
-	case &p.Agree, &p.bulkSum:
-		begin = p.unreduced()
-	}
-	left := make([]spread, len(p.Units))
-	for u := range left {
-		left[u] = begin
+	left, want := make([]spread, len(p.Units)), make([]spread, len(p.Units))
+	for i, u := range p.Units {
+		switch prog {
+		case &p.Micro[0], &p.Micro[1], &p.LastMicro:
+			left[i], want[i] = p.unreduced(), u.gradientAfter(p.gradientsAfter(prog))
+		case &p.Reduce:
+			left[i], want[i] = p.beforeReduce(u), u.rows.end
+		case &p.Agree, &p.bulkSum:
+			left[i] = p.unreduced()
+		}
 	}
 	for i, s := range prog.Steps {
-		if s.Cut == shardLookupCut || s.Cut == loadsCut || s.Cut == headCut { // not a parameter's gradient
+		if s.Cut == shardLookupCut || s.Cut == loadsCut || s.Cut == headCut || s.Cut == deepstackBackCut { // not a parameter's gradient
 			continue
 		}
 		from, to := partial, replicated
@@ -50,7 +48,7 @@ func (p *Plan) verifyReductions(prog *Program) error {
 			break // the program belongs to no unit; its steps are labeled with unit 0
 		}
 		needsNone := p.Units[u].frozen || p.Units[u].kind == stageBlock || p.Units[u].kind == splitTable
-		if sp != end && (p.sumsHostValues(prog) || !needsNone) {
+		if sp != want[u] && (p.sumsHostValues(prog) || !needsNone) {
 			return fmt.Errorf("fsdp: program %s does not add up %s along every axis", prog.Name, p.Units[u].Name)
 		}
 	}

@@ -2,7 +2,7 @@ package model
 
 import "github.com/gofsdp/gofsdp/device"
 
-// ImageRows are the inputs that replace the embeddings of image rows by a frozen vision encoder's
+// ImageRows are the inputs that replace the embeddings of image rows by a vision encoder's
 // features. With the zero value, the methods emit nothing.
 type ImageRows struct {
 	Text      device.Tensor               // [T] F32: 1 for a row of text, 0 for an image's

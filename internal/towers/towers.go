@@ -7,6 +7,9 @@ const (
 	Qwen3VL  = "" // also Qwen3.5 and later
 	Qwen25VL = "qwen2_5_vl"
 	Qwen2VL  = "qwen2_vl"
+
+	// PaddedQwen3VL is Qwen3VL with Design.PaddedWeights. No model has it.
+	PaddedQwen3VL = "padded"
 )
 
 // Design describes one family's tower.
@@ -22,6 +25,10 @@ type Design struct {
 	ConsecutiveRoPE bool
 	// PixelBoxes is set if bounding boxes are in pixels of the resized image, instead of thousandths of its sides.
 	PixelBoxes bool
+
+	// PaddedWeights widens attention's projections to the GPU's head size. It reproduces the memory and
+	// time by which older configurations chose their batches, and is only for predictions.
+	PaddedWeights bool
 }
 
 // MLP names the linear layers of a feed-forward network, which all have a bias.
@@ -65,4 +72,11 @@ var designs = map[string]Design{
 }
 
 // Of returns a family's design, or the zero value if the family is unknown.
-func Of(family string) Design { return designs[family] }
+func Of(family string) Design {
+	if family == PaddedQwen3VL {
+		d := designs[Qwen3VL]
+		d.PaddedWeights = true
+		return d
+	}
+	return designs[family]
+}

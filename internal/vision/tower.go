@@ -1,13 +1,15 @@
-// Package vision describes the frozen vision encoder of Qwen3.5 and Qwen3-VL, the tower, with its
-// mergers: the stored parameters, the forward operations for one image, and their inputs.
+// Package vision describes the vision encoder of a Qwen model, the tower, with its mergers: the
+// parameters, the operations of the forward and backward pass for one image, and their inputs.
 //
 // Like package model, it must not know ranks, memory addresses or files.
 package vision
 
 import (
-	"math"
+	"math/bits"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/lora"
+	"github.com/gofsdp/gofsdp/internal/towers"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -15,18 +17,16 @@ import (
 type Tower struct {
 	model.Vision
 	Out  int          // width of the features: the decoder's hidden size
-	Type device.DType // F32 or BF16; the residual stream and the table of positions are always F32
+	Type device.DType // F32 or BF16; the residual stream is always F32
 	GPU  bool         // heads are zero-padded to the sizes of the GPU's attention kernels
-}
 
-const (
-	normEps = 1e-6
-	taps    = 4 // entries of the position table that a patch interpolates
-)
+	// Adapters are the LoRA modules by name. If there are any, the tower's own parameters get no gradients.
+	Adapters map[string]lora.Module
+}
 
 func (t Tower) headSize() int { return t.Hidden / t.Heads }
 
-// paddedHeadSize returns the head size in memory. The padding adds nothing to scores or outputs.
+// paddedHeadSize returns the head size within attention. The padding adds nothing to scores or outputs.
 func (t Tower) paddedHeadSize() int {
 	if t.GPU {
 		return (t.headSize() + 63) / 64 * 64
@@ -40,114 +40,148 @@ func (t Tower) Patches(tokens int) int { return tokens * t.MergeSize * t.MergeSi
 // PatchLen returns the number of values in a patch.
 func (t Tower) PatchLen() int { return t.Channels * t.TemporalPatchSize * t.PatchSize * t.PatchSize }
 
-// pass is the state of one call of Forward.
+// isWindowed reports whether a block attends only within windows.
+func (t Tower) isWindowed(layer int) bool { return t.Window > 0 && t.FullAttention>>layer&1 == 0 }
+
+// deepstackAfter returns the index of the deepstack merger that reads a block's output, if there is one.
+func (t Tower) deepstackAfter(layer int) (index int, ok bool) {
+	if layer < 0 || t.Deepstack>>layer&1 == 0 {
+		return 0, false
+	}
+	return bits.OnesCount64(t.Deepstack & (1<<layer - 1)), true
+}
+
+// pass is the state of one call of Forward or Backward.
 type pass struct {
 	Tower
 	model.Emitter
-	in       Inputs
-	weights  map[string]device.Tensor
-	rows     int           // patches, with padding
-	residual device.Tensor // [rows,Hidden] F32, updated in place
+	design towers.Design
+	in     Inputs
+	rows   int  // patches, with padding
+	saves  bool // a backward pass follows, so no activation that it reads is overwritten
 }
 
-// Forward emits the encoding of one image. in must have the image's padded size, pos holds the numbers
-// from 0 for each patch, and weights has a tensor for each of Weights. outputs, [tokens,Out] each,
-// receive the features that replace the embeddings, and then those of the deepstack.
-func (t Tower) Forward(e model.Emitter, weights map[string]device.Tensor, in Inputs, pos device.Tensor, outputs []device.Tensor) {
-	p := &pass{Tower: t, Emitter: e, in: in, weights: weights, rows: int(pos.Len)}
-	delta, merged := p.embed(), 0
-	for l := 0; ; l++ {
-		next := blockName(l) + "norm1"
-		if l == t.Layers {
-			next = mergerName + "norm"
-		}
-		x := p.norm(next, delta) // the residual is now the output of block l−1
-		if l > 0 && t.Deepstack>>(l-1)&1 != 0 {
-			name := deepstackName(merged)
-			merged++
-			p.merge(name, p.norm(name+"norm", device.Tensor{}), outputs[merged])
+func (t Tower) newPass(e model.Emitter, in Inputs, saves bool) *pass {
+	return &pass{Tower: t, Emitter: e, design: towers.Of(t.Family), in: in, rows: int(in.Pos.Len), saves: saves}
+}
+
+// Forward emits the encoding of one image, whose padded size in has. outputs, [tokens,Out] each, receive
+// the features that replace the embeddings, and then those of the deepstack.
+func (t Tower) Forward(e model.Emitter, in Inputs, outputs []device.Tensor) {
+	p := t.newPass(e, in, false)
+	s, _ := p.embed()
+	for l := range t.Layers + 1 {
+		x := p.inputNorm(l, s)
+		if i, ok := t.deepstackAfter(l - 1); ok {
+			p.merge(deepstackName(i), p.deepstackNorm(i, x.sum), outputs[1+i])
 		}
 		if l == t.Layers {
 			p.merge(mergerName, x, outputs[0])
-			return
+		} else {
+			s, _ = p.block(l, x)
 		}
-		x = p.norm(blockName(l)+"norm2", p.attend(blockName(l)+"attn.", x, pos))
-		delta = p.linear(blockName(l)+"mlp.linear_fc2", p.gelu(p.linear(blockName(l)+"mlp.linear_fc1", x), true))
 	}
 }
 
-// embed starts the residual stream with the interpolated positions, and returns the projected patches.
-func (p *pass) embed() device.Tensor {
-	n := p.rows * p.Hidden
-	entries := p.Value("vision position entries", device.F32, taps*n)
-	p.Emit("vision.positions", &device.GatherRows{
-		Src: p.weights[PositionsName], Index: p.in.Taps, Dst: entries,
-		Rows: taps * p.rows, Dim: p.Hidden, SrcRows: p.PositionGrid * p.PositionGrid,
-	})
-	p.Emit("vision.positions", &device.ScaleRows{X: entries, Weights: p.in.TapWeights, Out: entries, Rows: taps * p.rows, Dim: p.Hidden})
-	p.residual = p.Value("vision residual", device.F32, n)
-	sum := &device.ReduceSum{Dst: p.residual, N: n}
-	for tap := range taps {
-		sum.Srcs = append(sum.Srcs, entries.Slice(int64(tap*n), int64(n)))
+// Backward emits a forward pass, and then adds the image's terms to the gradients of the parameters or
+// adapters. dOutputs are the gradients of Forward's outputs, and zero in the padding. The last kept blocks
+// keep their activations, and the others are recomputed from their inputs.
+//
+// The emitter must remove the operations that contribute to no gradient.
+func (t Tower) Backward(e model.Emitter, in Inputs, dOutputs []device.Tensor, kept int) {
+	p := t.newPass(e, in, true)
+	s, embedBackward := p.embed()
+	inputs := make([]normed, t.Layers+1)
+	backward := make([]func(gradient) gradient, t.Layers)
+	for l := range t.Layers {
+		inputs[l] = p.inputNorm(l, s)
+		s, backward[l] = p.block(l, inputs[l])
 	}
-	p.Emit("vision.positions", sum)
-	patches := p.in.Patches
-	if p.Type != patches.Type {
-		patches = p.Value("vision patches", p.Type, int(patches.Len))
-		p.Emit("vision.patches", &device.Cast{Src: p.in.Patches, Dst: patches, N: int(patches.Len)})
+	inputs[t.Layers] = p.inputNorm(t.Layers, s)
+	g := p.mergeBackward(mergerName, inputs[t.Layers], dOutputs[0], gradient{})
+	for l := t.Layers - 1; l >= 0; l-- {
+		if i, ok := t.deepstackAfter(l); ok {
+			g = p.mergeBackward(deepstackName(i), p.deepstackNorm(i, inputs[l+1].sum), dOutputs[1+i], g)
+		}
+		if l < t.Layers-kept {
+			_, backward[l] = p.block(l, p.inputNorm(l, model.Stream{Residual: inputs[l].sum}))
+		}
+		g = backward[l](g)
 	}
-	return p.linear(patchModule, patches)
+	embedBackward(g)
 }
 
-// norm adds delta, unless it is absent, to the residual stream, and returns its norm over rows as wide as the weight.
-func (p *pass) norm(module string, delta device.Tensor) device.Tensor {
-	op := &device.AddLayerNorm{
-		Residual: p.residual, Weight: p.weights[module+".weight"], Bias: p.weights[module+".bias"],
-		Out: p.Value("vision "+module, p.Type, int(p.residual.Len)), Eps: normEps,
+// KeptBlocks returns how many blocks can keep their activations in Backward, for an image of that many
+// tokens, within about that many bytes. The last block always does, since its backward pass comes first.
+func (t Tower) KeptBlocks(tokens int, bytes int64) int {
+	width := 3*t.Hidden + 4*t.Heads*t.paddedHeadSize() + 2*t.MLP
+	if towers.Of(t.Family).MLP.Activation == towers.SwiGLU {
+		width += t.MLP
 	}
-	op.Rows, op.Dim = int(p.residual.Len/op.Weight.Len), int(op.Weight.Len)
-	if !delta.Absent() {
-		op.X, op.Sum = delta, p.residual
+	ranks := 0
+	for _, m := range t.Adapters {
+		ranks += m.Rank
 	}
-	p.Emit("vision."+module, op)
-	return op.Out
+	rows := int64(t.Patches(tokens))
+	residual := rows * int64(t.Hidden) * device.F32.Size()
+	block := residual + rows*int64(width+ranks/t.Layers)*t.Type.Size()
+	bytes -= int64(t.Layers)*residual + block // all blocks' inputs, and one block's gradients
+	return int(min(max(bytes/block, 1), int64(t.Layers)))
 }
 
-func (p *pass) linear(module string, x device.Tensor) device.Tensor {
-	bias := p.weights[module+".bias"].Len
-	y := p.Value("vision "+module, p.Type, int(x.Len/(p.weights[module+".weight"].Len/bias)*bias))
-	p.linearTo(module, x, y)
-	return y
+// inputNorm emits the first norm of a block, or after the last block that of the merger.
+func (p *pass) inputNorm(layer int, s model.Stream) normed {
+	if layer == p.Layers {
+		return p.norm(mergerName+p.design.MergerNorm, s)
+	}
+	return p.norm(blockName(layer)+"norm1", s)
 }
 
-// linearTo takes x as rows of the weight's input width.
-func (p *pass) linearTo(module string, x, y device.Tensor) {
-	weight, bias := p.weights[module+".weight"], p.weights[module+".bias"]
-	p.Emit("vision."+module, &device.MatMul{
-		A: x, B: weight, Bias: bias, C: y, M: int(y.Len / bias.Len), N: int(bias.Len), K: int(weight.Len / bias.Len), TransB: true,
-	})
+func (p *pass) deepstackNorm(i int, residual device.Tensor) normed {
+	return p.norm(deepstackName(i)+p.design.MergerNorm, model.Stream{Residual: residual})
 }
 
-func (p *pass) gelu(x device.Tensor, tanh bool) device.Tensor {
-	p.Emit("vision.gelu", &device.GELU{X: x, Out: x, N: int(x.Len), Tanh: tanh})
-	return x
-}
-
-func (p *pass) attend(module string, x, pos device.Tensor) device.Tensor {
-	q, k, v := p.linear(module+"q", x), p.linear(module+"k", x), p.linear(module+"v", x)
-	p.Emit("vision."+module+"rope", &device.QKNormRoPE{
-		Q: q, K: k, Pos: pos, Cos: p.in.Cos, Sin: p.in.Sin, QOut: q, KOut: k,
-		Rows: p.rows, Heads: p.Heads, KVHeads: p.Heads, HeadSize: p.paddedHeadSize(), RotarySize: p.headSize(), Positions: p.rows,
-	})
-	out := p.Value("vision "+module+"core", p.Type, int(q.Len))
-	p.Emit("vision."+module+"core", &device.AttentionBidirectional{
-		Q: q, K: k, V: v, Length: p.in.Length, Out: out,
-		Rows: p.rows, Heads: p.Heads, HeadSize: p.paddedHeadSize(), Scale: float32(1 / math.Sqrt(float64(p.headSize()))),
-	})
-	return p.linear(module+"proj", out)
+// block emits a block from its first norm's result on. backward includes that norm.
+func (p *pass) block(layer int, x normed) (_ model.Stream, backward func(gradient) gradient) {
+	name := blockName(layer)
+	attended, attentionBackward := p.attention(layer, x.out)
+	mid := p.norm(name+"norm2", model.Stream{Residual: x.sum, Delta: attended})
+	y := p.like(name+"mlp", x.out)
+	mlpBackward := p.mlp(name+"mlp.", p.design.MLP, mid.out, y)
+	return model.Stream{Residual: mid.sum, Delta: y}, func(g gradient) gradient {
+		g = p.normBackward(mid, mlpBackward(g.rounded), g)
+		return p.normBackward(x, attentionBackward(g.rounded), g)
+	}
 }
 
 // merge emits a merger's MLP. A token's patches are consecutive, so x is already their concatenation.
-func (p *pass) merge(module string, x, out device.Tensor) {
-	p.linearTo(module+"linear_fc2", p.gelu(p.linear(module+"linear_fc1", x), false), out)
+func (p *pass) merge(name string, x normed, out device.Tensor) {
+	if p.in.Slot.Absent() {
+		p.mlp(name, p.design.Merger, x.out, out)
+		return
+	}
+	y := p.like(name+"windows", out)
+	p.mlp(name, p.design.Merger, x.out, y)
+	p.permute(y, p.in.Slot, out)
+}
+
+// mergeBackward emits both passes of a merger's MLP, and adds the gradient of its norm's input to g.
+func (p *pass) mergeBackward(name string, x normed, dOut device.Tensor, g gradient) gradient {
+	backward := p.mlp(name, p.design.Merger, x.out, p.like(name+"out", dOut))
+	return p.normBackward(x, backward(p.inWindowOrder(dOut)), g)
+}
+
+// inWindowOrder returns x, which has a row for each token in raster order, in the order of the blocks' rows.
+func (p *pass) inWindowOrder(x device.Tensor) device.Tensor {
+	if p.in.Order.Absent() {
+		return x
+	}
+	ordered := p.like("windows", x)
+	p.permute(x, p.in.Order, ordered)
+	return ordered
+}
+
+func (p *pass) permute(src, index, dst device.Tensor) {
+	tokens := int(index.Len)
+	p.emit("windows", &device.GatherRows{Src: src, Index: index, Dst: dst, Rows: tokens, Dim: int(src.Len) / tokens, SrcRows: tokens})
 }

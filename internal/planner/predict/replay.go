@@ -91,7 +91,11 @@ func (m *costModel) step(stages []*fsdp.Plan) (total Prediction) {
 		total.add(replay(stages, prog), filled*float64(times))
 	}
 	r := m.workload.Rollout
-	total.add(m.replayVision(stages, cmp.Or(r.Prompts*r.PromptTokens, int(n)*m.plan.Seqs*m.plan.SeqLen)), 1)
+	rows := cmp.Or(r.Prompts*r.PromptTokens, int(n)*m.plan.Seqs*m.plan.SeqLen)
+	total.add(m.replayVision(stages, rows), 1)
+	if prog, times := m.plan.VisionBackwardPasses(rows); prog != nil {
+		total.add(m.replay(stages, prog), times)
+	}
 	return total
 }
 
