@@ -157,9 +157,7 @@ def accuracy(harness: Harness, variant: str, seed: int) -> Record:
         # Run one gofsdp step to get the resolved model path and training settings.
         peer = TRL(harness, harness.train(with_pairs(harness, 1)[0] | recipe | {"train.steps": 1}), seed)
         batch = round(len(records) / steps)
-        trainer, seconds = peer.train(
-            records, max_steps=steps, per_device_train_batch_size=batch, per_device_eval_batch_size=4
-        )
+        trainer, seconds = peer.train(records, max_steps=steps, per_device_train_batch_size=batch, per_device_eval_batch_size=4)
         metrics = trainer.evaluate(datasets.Dataset.from_list(peer.by_length(test))) | trainer.state.log_history[-1]
         score, margin = metrics["eval_rewards/accuracies"], metrics["eval_rewards/margins"]
     sizes = {"train_rows": len(records), "test_rows": len(test), "steps": steps, "seconds": seconds}

@@ -77,11 +77,7 @@ def compare_generation(args: argparse.Namespace, name: str, work: Path) -> Recor
 
 def compare_grpo(args: argparse.Namespace, work: Path) -> Record:
     rows = ROOT / "examples/grpo/train.jsonl"  # its replies end one by one, which leaves rows for drafts
-    grpo = {
-        "rewards": ["bench/finetune/grpo_stories.py:variety"],
-        "prompts_per_step": 2,
-        "max_completion_length": args.tokens,
-    }
+    grpo = {"rewards": ["bench/finetune/grpo_stories.py:variety"], "prompts_per_step": 2, "max_completion_length": args.tokens}
     config = {
         "model": str(args.cache / "smollm2"),
         "data": {"path": [str(rows)], "holdout": 0, "sequence_length": 128 + 8 * args.tokens, "cache_dir": str(work)},
@@ -105,9 +101,7 @@ def main() -> None:
     parser.add_argument("--tokens", type=int, default=48, help="the limit of a reply")
     parser.add_argument("--cache", type=Path, default=ROOT / ".cache", help="the directory with the models and prompts")
     parser.add_argument("--gofsdp", default=str(ROOT / "bin/gofsdp"))
-    parser.add_argument(
-        "--out", type=Path, default=ROOT / "bench/finetune/results/drafts.json", help="keeps its other rows"
-    )
+    parser.add_argument("--out", type=Path, default=ROOT / "bench/finetune/results/drafts.json", help="keeps its other rows")
     args = parser.parse_args()
     results = json.loads(args.out.read_text()) if args.out.exists() else {}
     header = {

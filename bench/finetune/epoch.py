@@ -70,9 +70,7 @@ def summarize(run: PausedRun, seconds: list[float], rounds: int) -> Record:
     }
 
 
-def measure(
-    harness: Harness, form: str, train: list[Record], held_out: list[Record], variants: dict[str, Job]
-) -> dict[str, Record]:
+def measure(harness: Harness, form: str, train: list[Record], held_out: list[Record], variants: dict[str, Job]) -> dict[str, Record]:
     """Trains init's config with each variant's settings, and the peers with its hyperparameters. Returns all sides."""
     args = harness.args
     banking77.write(harness.work / f"{form}.jsonl", train)
@@ -86,11 +84,7 @@ def measure(
         while not runs["gofsdp"].finished_steps():  # its records then have the derived settings
             runs["gofsdp"].run_slice()
         ours = harness.read_run(runs["gofsdp"].directory)
-        task = {
-            "model": ours.record["model"]["weights_dir"],
-            "threads": ours.record["threads"],
-            "settings": ours.settings,
-        }
+        task = {"model": ours.record["model"]["weights_dir"], "threads": ours.record["threads"], "settings": ours.settings}
         task |= {"train": train, "held_out": held_out}
         runs |= {name: start_peer(harness, name, task, cleanup) for name in args.peers or DEFAULT_PEERS[form]}
         seconds = time_to_end(runs)
@@ -107,10 +101,7 @@ def compare(sides: dict[str, Record], ours: str) -> Record:
 
 def describe_sides(row: Record) -> str:
     sides = row.get("sides", {})
-    return "".join(
-        f"\n  {name}: {side['ratio']:.2f} x the time, held-out loss {side['held_out_loss']:.3f}"
-        for name, side in sides.items()
-    )
+    return "".join(f"\n  {name}: {side['ratio']:.2f} x the time, held-out loss {side['held_out_loss']:.3f}" for name, side in sides.items())
 
 
 def chats(harness: Harness) -> Record:

@@ -65,9 +65,7 @@ def train_peft(task: Record, progress: Progress, compiled: bool) -> tuple[Any, A
     return peer.model, peer.tokenizer
 
 
-def train_unsloth(
-    task: Record, progress: Progress, compiled: bool, accumulation: int = 1, padding_free: bool = True
-) -> tuple[Any, Any]:
+def train_unsloth(task: Record, progress: Progress, compiled: bool, accumulation: int = 1, padding_free: bool = True) -> tuple[Any, Any]:
     """Returns the trained model and its tokenizer. accumulation is the number of micro-batches in a step."""
     os.environ.update(
         UNSLOTH_DISABLE_STATISTICS="1",
@@ -86,15 +84,9 @@ def train_unsloth(
     settings = task["settings"]
     lora, adam = settings["lora"], settings["optimizer"]
     model, tokenizer = FastLanguageModel.from_pretrained(
-        task["model"],
-        dtype=torch.float32,
-        load_in_4bit=False,
-        use_exact_model_name=True,
-        use_gradient_checkpointing=False,
+        task["model"], dtype=torch.float32, load_in_4bit=False, use_exact_model_name=True, use_gradient_checkpointing=False
     )
-    model = FastLanguageModel.get_peft_model(
-        model, r=lora["rank"], lora_alpha=lora["alpha"], use_gradient_checkpointing=False
-    )
+    model = FastLanguageModel.get_peft_model(model, r=lora["rank"], lora_alpha=lora["alpha"], use_gradient_checkpointing=False)
     steps = encode_steps(task, tokenizer)
 
     class Report(transformers.TrainerCallback):
@@ -110,9 +102,7 @@ def train_unsloth(
         adam_beta2=adam["beta2"], weight_decay=adam["weight_decay"],
     )  # fmt: skip
     rows = datasets.Dataset.from_list([labelled(example) for example in itertools.chain(*steps)])
-    trainer = trl.SFTTrainer(
-        model=model, processing_class=tokenizer, args=config, train_dataset=rows, callbacks=[Report()]
-    )
+    trainer = trl.SFTTrainer(model=model, processing_class=tokenizer, args=config, train_dataset=rows, callbacks=[Report()])
     if padding_free and not trainer.args.padding_free:
         sys.exit("Unsloth turned padding_free off, so the comparison would be unfair")
     trainer.train()

@@ -73,10 +73,7 @@ def speed(harness: Harness, length: int, lora: bool) -> Record:
 
 def memory(harness: Harness) -> Record:
     """Compares the peak RSS of one LoRA step, without activation checkpointing."""
-    settings = job(harness, MEMORY_LENGTH, lora=True) | {
-        "scaling.sharding.strategy": "no_shard",
-        "train.recompute": "none",
-    }
+    settings = job(harness, MEMORY_LENGTH, lora=True) | {"scaling.sharding.strategy": "no_shard", "train.recompute": "none"}
     run = harness.time_steps(settings, 0)
     command = [sys.executable, __file__, str(settings["model"]), str(run.record["threads"])]
     theirs = int(subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout.split()[-1])

@@ -63,9 +63,7 @@ def ask(args: argparse.Namespace, work: Path, name: str, model: str) -> dict[str
     rows: list[dict[str, Any]] = [{"messages": [{"role": "user", "content": question}]} for question, _ in QUESTIONS]
     flags = ["--tokens", "32"]
     if name == "thinking":
-        rows = [
-            row | {"chat_template_kwargs": {"enable_thinking": True}} for row in rows[:: len(rows) // THINKING_PROMPTS]
-        ]
+        rows = [row | {"chat_template_kwargs": {"enable_thinking": True}} for row in rows[:: len(rows) // THINKING_PROMPTS]]
         flags = ["--tokens", "12", "--quantize", "int8"]
     write_rows(work / "questions.jsonl", rows)
     output = gofsdp(args, work, "generate", model, "--input", "questions.jsonl", "--temperature", "0", *flags)
@@ -75,9 +73,7 @@ def ask(args: argparse.Namespace, work: Path, name: str, model: str) -> dict[str
         unfinished = [line["reply"] for line in lines if line["finish_reason"] == "length"]
         right = sum(bool(re.match(r"\s*<think>\s*\w", reply)) and "</think>" not in reply for reply in unfinished)
     else:
-        right = sum(
-            bool(re.search(rf"\b({key})\b", reply.lower())) for (_, key), reply in zip(QUESTIONS, replies, strict=True)
-        )
+        right = sum(bool(re.search(rf"\b({key})\b", reply.lower())) for (_, key), reply in zip(QUESTIONS, replies, strict=True))
     return {"right": right, "questions": len(rows), "first_reply": replies[0]}
 
 

@@ -145,9 +145,7 @@ def measure(name: str, shape: Shape, rounds: int, gofsdp: Gofsdp, peer: LlamaCpp
         names, old_trial = ("gofsdp", "baseline"), peer.trial(shape)
         old_precision = min(old_trial, key=old_trial.__getitem__)
         result["baseline"] = {"precision": old_precision, "trial_seconds": old_trial}
-        pairs = [
-            gofsdp.decode(shape, precision, GREEDY) + peer.decode(shape, old_precision, GREEDY) for _ in range(rounds)
-        ]
+        pairs = [gofsdp.decode(shape, precision, GREEDY) + peer.decode(shape, old_precision, GREEDY) for _ in range(rounds)]
     else:
         names, trial = ("gofsdp", "llama.cpp"), peer.trial(shape)
         settings = min(trial, key=trial.__getitem__)

@@ -107,9 +107,7 @@ class Benchmark(Runs):
         run.mkdir()
         (run / "job.json").write_text(json.dumps(job | {"export": False, "paused": True}))
         with (run / "log").open("w") as log:
-            process = subprocess.Popen(
-                [sys.executable, grpo_peer.__file__, run], env=self.tuned_environment, stdout=log, stderr=log
-            )
+            process = subprocess.Popen([sys.executable, grpo_peer.__file__, run], env=self.tuned_environment, stdout=log, stderr=log)
 
         def await_pause() -> list[Record]:
             if not os.WIFSTOPPED(os.waitpid(process.pid, os.WUNTRACED)[1]):
@@ -163,18 +161,11 @@ class Benchmark(Runs):
                 steps = read_steps(run)
             return {"seed": seed, "held_out": self.score(run / "model"), "steps": step_metrics(steps)}
 
-        jobs = {
-            name: [self.pool.submit(measure, name, seed) for seed in self.args.seeds] for name in self.args.trainers
-        }
+        jobs = {name: [self.pool.submit(measure, name, seed) for seed in self.args.seeds] for name in self.args.trainers}
         runs = {name: [job.result() for job in jobs[name]] for name in jobs}
         means = {name: mean(run["held_out"]["reward"] for run in runs[name]) for name in runs}
         before = self.score(example()["model"])
-        return {
-            "summary": {"before": before["reward"]} | means,
-            "before": before,
-            "runs": runs,
-            "config": example(variant),
-        }
+        return {"summary": {"before": before["reward"]} | means, "before": before, "runs": runs, "config": example(variant)}
 
     def init_config(self, variant: str) -> Record:
         """Returns the config of gofsdp init, which gets only the model, the training rows and the rewards."""
@@ -217,9 +208,7 @@ class Benchmark(Runs):
         options = {"per_device_train_batch_size": args.micro_batches[0]} | args.trl
         return self.alternate_steps(config, grpo_stories.rows(), options, compiled=not args.eager)
 
-    def alternate_steps(
-        self, config: Record, rows: list[Record], options: Record, compiled: bool, metrics: tuple[str, ...] = ()
-    ) -> Record:
+    def alternate_steps(self, config: Record, rows: list[Record], options: Record, compiled: bool, metrics: tuple[str, ...] = ()) -> Record:
         """Times the trainers in turns. options are arguments of GRPOConfig, and metrics are recorded besides STEP_METRICS."""
         args = self.args
         # At this rate TRL's weights hardly move, so that all rounds sample from the same distribution.
@@ -237,15 +226,8 @@ class Benchmark(Runs):
                     shutil.rmtree(run)
                     rounds["gofsdp"].append(ours | {"seconds": ours["step_time"]})
                     rounds["trl"].append(trl_step())
-                    print(
-                        f"round {seed + 1}:",
-                        {name: round(float(rounds[name][-1]["seconds"]), 1) for name in rounds},
-                        flush=True,
-                    )
-        steps = {
-            name: step_metrics(rounds[name], metrics) | {"seconds": [float(s["seconds"]) for s in rounds[name]]}
-            for name in rounds
-        }
+                    print(f"round {seed + 1}:", {name: round(float(rounds[name][-1]["seconds"]), 1) for name in rounds}, flush=True)
+        steps = {name: step_metrics(rounds[name], metrics) | {"seconds": [float(s["seconds"]) for s in rounds[name]]} for name in rounds}
         steps["gofsdp"]["generation_seconds"] = [float(step["generation_time"]) for step in rounds["gofsdp"]]
         summary = ratio(steps["trl"]["seconds"], steps["gofsdp"]["seconds"], args.rounds) | {
             "seconds": {name: mean(steps[name]["seconds"]) for name in steps},
@@ -314,13 +296,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--reply-tokens", type=int, default=192, help="the length limit of long")
     add("--eager", action="store_true", help="long runs TRL without torch.compile")
     add("--threads", type=int, default=os.cpu_count(), help="of each trainer")
-    add(
-        "--micro-batches",
-        type=int,
-        nargs="+",
-        default=[16, 8],
-        help="sizes to try for TRL, in completions; long uses the first",
-    )
+    add("--micro-batches", type=int, nargs="+", default=[16, 8], help="sizes to try for TRL, in completions; long uses the first")
     add("--trl", type=json.loads, default={}, metavar="JSON", help="arguments of GRPOConfig to override")
     add = parser.add_argument_group("quality, init and updates").add_argument
     add("--seeds", type=int, nargs="+", default=[0, 1, 2], help="of the data order, the sampling and the adapters")

@@ -53,9 +53,7 @@ def held_out_rewards(model: str, config: Record) -> dict[str, float]:
     completions = []
     for first in range(0, len(rows), SCORING_BATCH):
         chats = [row["prompt"] for row in rows[first : first + SCORING_BATCH]]
-        inputs = scorer.tokenizer.apply_chat_template(
-            chats, add_generation_prompt=True, padding=True, return_tensors="pt"
-        )
+        inputs = scorer.tokenizer.apply_chat_template(chats, add_generation_prompt=True, padding=True, return_tensors="pt")
         ids = scorer.model.generate(**inputs, do_sample=False, max_new_tokens=grpo["max_completion_length"])
         replies = scorer.tokenizer.batch_decode(ids[:, inputs["input_ids"].shape[1] :], skip_special_tokens=True)
         completions += [[{"role": "assistant", "content": reply}] for reply in replies]
@@ -119,9 +117,7 @@ def train(
     grpo, lora, adam = settings["grpo"], settings.get("lora"), settings["optimizer"]
     completions = grpo["prompts_per_step"] * grpo["num_generations"]
     tokenizer = None
-    if tools := load_functions(
-        config, "tools"
-    ):  # TRL does not know examples/tools/template.jinja, whose calls are Qwen3's
+    if tools := load_functions(config, "tools"):  # TRL does not know examples/tools/template.jinja, whose calls are Qwen3's
         tokenizer = transformers.AutoTokenizer.from_pretrained(config["model"], padding_side="left")
         tokenizer.response_template = trl.chat_template_utils.qwen3_template
     args = trl.GRPOConfig(
@@ -138,9 +134,7 @@ def train(
         processing_class=tokenizer,
         args=args,
         train_dataset=datasets.Dataset.from_list(read_rows(config["data"]["path"][0])),
-        peft_config=peft.LoraConfig("CAUSAL_LM", r=lora["rank"], lora_alpha=lora["alpha"], target_modules="all-linear")
-        if lora
-        else None,
+        peft_config=peft.LoraConfig("CAUSAL_LM", r=lora["rank"], lora_alpha=lora["alpha"], target_modules="all-linear") if lora else None,
     )
     if paused:  # before the log, whose clock starts in the same event
         trainer.add_callback(PauseBetweenSteps(trainer.generation_config, log, directory / "steps.json"))

@@ -13,10 +13,7 @@ def rows() -> list[dict[str, object]]:
     """Returns chats of about 104 tokens."""
     characters = ("a baker", "an old sailor", "two curious sisters", "a very shy lighthouse keeper")
     companions = ("a cat", "a lost whale", "a talking silver fish", "the robot that repairs the boats")
-    return [
-        {"prompt": [{"role": "user", "content": PROMPT.format(f"{a} and {b}")}]}
-        for a, b in product(characters, companions)
-    ]
+    return [{"prompt": [{"role": "user", "content": PROMPT.format(f"{a} and {b}")}]} for a, b in product(characters, companions)]
 
 
 def variety(completion_ids: list[list[int]], **kwargs: object) -> list[float]:

@@ -66,9 +66,7 @@ class Benchmark(grpo.Benchmark):
             for base in BASES:
                 path = self.work / f"{base}.yaml"
                 path.write_text(yaml.safe_dump(variant(first_steps(config, 2 + args.rounds * steps), base, 0)))
-                runs[base] = PausedRun(
-                    gofsdp_train(args.gofsdp, [str(path), *(f"--set={s}" for s in settings)]), self.work, cleanup
-                )
+                runs[base] = PausedRun(gofsdp_train(args.gofsdp, [str(path), *(f"--set={s}" for s in settings)]), self.work, cleanup)
             seconds = time_rounds(runs, args.rounds, steps)
             tokens = {base: float(runs[base].finished_steps()[-1]["tokens"]) for base in BASES}
         means = {"step_seconds": {base: mean(seconds[base]) / steps for base in BASES}, "tokens": tokens}
@@ -98,12 +96,7 @@ class Benchmark(grpo.Benchmark):
         return self.alternate(config, 1)
 
 
-PARTS = {
-    "accuracy": Benchmark.accuracy,
-    "step": Benchmark.step,
-    "memory": Benchmark.memory,
-    "grpo": Benchmark.grpo_step,
-}
+PARTS = {"accuracy": Benchmark.accuracy, "step": Benchmark.step, "memory": Benchmark.memory, "grpo": Benchmark.grpo_step}
 
 
 def parse_arguments() -> argparse.Namespace:

@@ -142,9 +142,7 @@ class Peer:
         """lora is the adapters' rank and alpha, or None for full fine-tuning. targets replaces all-linear."""
         torch.set_num_threads(threads)
         torch.manual_seed(seed)
-        self.tokenizer: Any = transformers.AutoTokenizer.from_pretrained(
-            tokenizer_dir or model_dir, padding_side="left"
-        )
+        self.tokenizer: Any = transformers.AutoTokenizer.from_pretrained(tokenizer_dir or model_dir, padding_side="left")
         self.model: Any = getattr(transformers, self.loader).from_pretrained(model_dir, dtype=torch.float32)
         if lora:
             import peft

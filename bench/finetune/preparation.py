@@ -56,18 +56,13 @@ def chats(rows: list[Row], count: int, messages: int) -> list[Record]:
     """Returns chats that each quote about this many random messages, and answer with the intent of the first."""
     rng = random.Random(messages)
     drawn = (rng.choices(rows, k=rng.randint(messages // 2 + 1, messages * 3 // 2)) for _ in range(count))
-    joined = [
-        {"text": "Case NNNN: " + " ".join(row["text"] for row in some), "category": some[0]["category"]}
-        for some in drawn
-    ]
+    joined = [{"text": "Case NNNN: " + " ".join(row["text"] for row in some), "category": some[0]["category"]} for some in drawn]
     records: list[Record] = banking77.convert(joined, "chats", rows)
     return records
 
 
 def process_tree(pid: int) -> list[int]:
-    children = [
-        int(child) for task in Path(f"/proc/{pid}/task").iterdir() for child in (task / "children").read_text().split()
-    ]
+    children = [int(child) for task in Path(f"/proc/{pid}/task").iterdir() for child in (task / "children").read_text().split()]
     return [pid, *(descendant for child in children for descendant in process_tree(child))]
 
 
@@ -82,16 +77,9 @@ def usage(root: int, began: float) -> dict[str, float]:
 def start(binary: Path, config: Path, cache: Path) -> Record:
     """Trains until step 1. Returns its loss, and the usage until then and until the model is loaded."""
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as runs:
-        flags = [
-            f"--ranks={RANKS}",
-            "--set=scaling.device=cpu",
-            f"--set=data.cache_dir={cache}",
-            f"--set=run.storage_path={runs}",
-        ]
+        flags = [f"--ranks={RANKS}", "--set=scaling.device=cpu", f"--set=data.cache_dir={cache}", f"--set=run.storage_path={runs}"]
         began, lines, ready = time.perf_counter(), [], {}
-        with subprocess.Popen(
-            [binary, "train", config, *flags], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
-        ) as run:
+        with subprocess.Popen([binary, "train", config, *flags], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as run:
             assert run.stdout
             for line in run.stdout:
                 lines.append(line)
@@ -169,9 +157,7 @@ class BucketHandler(BaseHTTPRequestHandler):
             return
         number = Path(url.path).stem
         first, last = (int(n) for n in re.findall(r"\d+", self.headers["Range"]))
-        body = bytes(objects[int(number)]).replace(b"NNNN", number.encode())[
-            first : last + 1
-        ]  # makes the rows distinct
+        body = bytes(objects[int(number)]).replace(b"NNNN", number.encode())[first : last + 1]  # makes the rows distinct
         self.reply(206, body)
         self.server.served.append(len(body))
 
@@ -190,13 +176,8 @@ def measure_init(binary: Path, work: Path, rows: list[Row]) -> Record:
     arguments = ["init", str(config), "--force", f"--model={work / 'model'}", "--data=s3://bench/chats"]
     output = subprocess.run([binary, *arguments], env=environment, stdout=subprocess.PIPE, text=True, check=True).stdout
     fetched, total, text = sum(bucket.served), sum(map(len, bucket.objects)), config.read_text()
-    holdout, epochs, per_step = (
-        float(re.findall(rf"^ +{key}: (\S+)", text, re.M)[0]) for key in ("holdout", "epochs", "examples_per_step")
-    )
-    steps, true_steps = (
-        int(re.findall(r"(\d+) steps on 1 rank", output)[0]),
-        bucket.rows * (1 - holdout) * epochs / per_step,
-    )
+    holdout, epochs, per_step = (float(re.findall(rf"^ +{key}: (\S+)", text, re.M)[0]) for key in ("holdout", "epochs", "examples_per_step"))
+    steps, true_steps = int(re.findall(r"(\d+) steps on 1 rank", output)[0]), bucket.rows * (1 - holdout) * epochs / per_step
     return {
         "bytes": total,
         "bytes_fetched": fetched,
@@ -222,10 +203,7 @@ def main() -> None:
         os.environ["XDG_CACHE_HOME"] = work
         write_model(Path(work, "model"), args.tokenizer)
         for name in args.rows:
-            results[name] = ROWS[name](args.gofsdp, Path(work), rows) | {
-                "cpus": os.cpu_count(),
-                "load": round(os.getloadavg()[0], 1),
-            }
+            results[name] = ROWS[name](args.gofsdp, Path(work), rows) | {"cpus": os.cpu_count(), "load": round(os.getloadavg()[0], 1)}
             print(name, json.dumps(results[name]), flush=True)
             args.out.write_text(json.dumps(results, indent=1) + "\n")
 

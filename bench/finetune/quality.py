@@ -221,36 +221,22 @@ class Quality(Runs):
 
     def precisions(self, config: Record, score: Callable[[str, list[Record]], float], test: list[Record]) -> Summary:
         """Scores a config's export after training in f32 and in bf16. Evaluations are off, so the last step is exported."""
-        config = with_training(
-            config, eval_first=False, eval_every=0, patience=0, export_best=False, drift=False, sample={}, task={}
-        )
+        config = with_training(config, eval_first=False, eval_every=0, patience=0, export_best=False, drift=False, sample={}, task={})
 
         def measure(precision: str, seed: int) -> Record:
-            run = self.train(
-                with_training(config, precision=precision, seed=seed) | {"data": config["data"] | {"seed": seed}}
-            )
+            run = self.train(with_training(config, precision=precision, seed=seed) | {"data": config["data"] | {"seed": seed}})
             facts = {key: value for key, value in describe(run, config).items() if key != "config"}
-            return {
-                "precision": precision,
-                "seed": seed,
-                score.__name__: self.in_transformers(score, run / "model", test),
-            } | facts
+            return {"precision": precision, "seed": seed, score.__name__: self.in_transformers(score, run / "model", test)} | facts
 
         runs = [self.pool.submit(measure, precision, seed) for seed in self.args.seeds for precision in PRECISIONS]
-        return lambda: {
-            "config": {"train": config["train"]},
-            "test_rows": len(test),
-            "runs": [run.result() for run in runs],
-        }
+        return lambda: {"config": {"train": config["train"]}, "test_rows": len(test), "runs": [run.result() for run in runs]}
 
     def bf16_intents(self, *flags: str) -> Summary:
         config = self.init(INSTRUCT, clinc150.chats(self.args.clinc150, "train"), "--set=train.epochs=1", *flags)
         return self.precisions(config, scoring.exact_match, clinc150.chats(self.args.clinc150, "test"))
 
     def bf16_free_text(self, *flags: str) -> Summary:
-        train, test = (
-            gsm8k.chats(self.args.gsm8k / f"{split}.jsonl", FREE_TEXT_CHARACTERS) for split in ("train", "test")
-        )
+        train, test = (gsm8k.chats(self.args.gsm8k / f"{split}.jsonl", FREE_TEXT_CHARACTERS) for split in ("train", "test"))
         config = self.init(INSTRUCT, train[:FREE_TEXT_ROWS], "--set=train.epochs=1", *flags)
         return self.precisions(config, scoring.reply_loss, test[:FREE_TEXT_TEST_ROWS])
 

@@ -50,9 +50,7 @@ class Speed:
         examples, count = sorted(map(peer.encode, records), key=len), round(per_step)
         batches = micro_batches([examples[(2 * i + 1) * len(examples) // (2 * count)] for i in range(count)])
         peer.step(batches, limit=1)  # warmup: grows the heap to this batch size
-        runs, theirs = harness.alternate(
-            job, run, lambda: peer.warm_step(batches, args.micro_batches), args.steps or peer_steps
-        )
+        runs, theirs = harness.alternate(job, run, lambda: peer.warm_step(batches, args.micro_batches), args.steps or peer_steps)
         return {
             **compare_steps(runs, theirs, per_step, count),
             "job": job,

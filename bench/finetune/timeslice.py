@@ -21,29 +21,19 @@ Command = Callable[[Path], list[str]]
 
 
 def gofsdp_train(binary: Path, flags: list[str]) -> Command:
-    return lambda run: [
-        str(binary),
-        "train",
-        *flags,
-        f"--set=run.storage_path={run.parent}",
-        f"--set=run.name={run.name}",
-    ]
+    return lambda run: [str(binary), "train", *flags, f"--set=run.storage_path={run.parent}", f"--set=run.name={run.name}"]
 
 
 class PausedRun:
     """A single-rank run that is stopped, with its child processes, except during run_slice."""
 
-    def __init__(
-        self, command: Command, work: Path, cleanup: ExitStack, environment: dict[str, str] | None = None
-    ) -> None:
+    def __init__(self, command: Command, work: Path, cleanup: ExitStack, environment: dict[str, str] | None = None) -> None:
         parent = Path(cleanup.enter_context(tempfile.TemporaryDirectory(dir=work)))
         self.directory = parent / "run"
         self.progress = self.directory / "progress.csv"
         self.log = parent / "log"
         with self.log.open("w") as log:
-            process = subprocess.Popen(
-                command(self.directory), stdout=log, stderr=log, env=environment, start_new_session=True
-            )
+            process = subprocess.Popen(command(self.directory), stdout=log, stderr=log, env=environment, start_new_session=True)
         self.process = cleanup.enter_context(process)
         cleanup.callback(self.send_signal, signal.SIGKILL)
         self.send_signal(signal.SIGSTOP)
