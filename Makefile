@@ -620,11 +620,12 @@ $(TOOLS)/built: tools/go.mod tools/go.sum
 	@touch $@
 
 .PHONY: golden
-golden: .venv/model/ready .venv/tokenizer/ready .venv/rows/ready .venv/pixels/ready ## Regenerate the reference data with the pinned Python libraries (network, Python, 6 GB)
+golden: .venv/model/ready .venv/lora/ready .venv/tokenizer/ready .venv/rows/ready .venv/pixels/ready ## Regenerate the reference data with the pinned Python libraries (network, Python, 6 GB)
 	.venv/model/bin/python tools/golden/model/make.py model/testdata/golden
 	.venv/model/bin/python tools/golden/fsdp2/make.py fsdp/testdata/fsdp2
 	.venv/model/bin/python tools/golden/model/prefixes.py fsdp/testdata/prefixes
 	.venv/model/bin/python tools/golden/model/images.py fsdp/testdata/images
+	PYTHONPATH=$(PEFT) .venv/model/bin/python tools/golden/model/towers.py fsdp/testdata/towers
 	.venv/model/bin/python tools/golden/huggingface/make.py checkpoint/testdata/transformers
 	.venv/tokenizer/bin/python tools/golden/tokenizer/make.py
 	.venv/rows/bin/python tools/golden/rows/make.py internal/dataformat/rows/testdata

@@ -17,7 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
-var imageCases = []string{"qwen3.5", "qwen3-vl", "qwen3.5-moe"}
+var imageCases = []string{"qwen3.5", "qwen3-vl", "qwen2.5-vl", "qwen2-vl", "qwen3.5-moe"}
 
 // goldenImages is the ImageSource of the golden cases' images.
 type goldenImages struct {
@@ -168,7 +168,7 @@ func TestImagesWithAdaptersMatchMergedModel(t *testing.T) {
 		{Mesh: Mesh{1, 2}, Strategy: FullShard},
 		{Mesh: Mesh{2, 2}, Strategy: Pipeline, Seqs: 2, Overlap: true},
 	} {
-		for j, name := range imageCases[:2] {
+		for j, name := range imageCases[:3] {
 			o, _, f := imageCase(t, name, layout)
 			plain, _, _ := imageCase(t, name, Options{})
 			o.Adapter = adapt(o.Model, func(module string) int { return 3 + len(module)%3 })
@@ -205,7 +205,7 @@ func TestImagesWithShardedLookupMatchOneRank(t *testing.T) {
 }
 
 func TestImagesInBF16AreCloseToTransformers(t *testing.T) {
-	for _, name := range imageCases[:2] {
+	for _, name := range imageCases[:3] {
 		o, _, f := imageCase(t, name, Options{Type: device.BF16})
 		if r := relative(runStep(t, o, nil, initialWeights(o), f.Batch).losses, f.losses, 0); r > 0.02 {
 			t.Errorf("%s: the losses are off by %.2g", name, r)
@@ -270,7 +270,7 @@ func TestImageRepliesMatchTransformers(t *testing.T) {
 			{Decoding: Decoding{Seqs: 2, Prefill: 4}, Mesh: Mesh{1, 2}, Strategy: Pipeline, FrozenWeights: true},
 			{Decoding: Decoding{Seqs: 2, Prefill: 4, Sample: true}, Mesh: Mesh{1, 2}, Strategy: Pipeline},
 		} {
-			if testing.Short() && name != imageCases[i%2] {
+			if testing.Short() && name != imageCases[i%4] {
 				continue
 			}
 			t.Run(fmt.Sprint(name, " ", i), func(t *testing.T) { checkImageReplies(t, name, o, nil) })

@@ -20,11 +20,22 @@ func TestImagesMatchTransformersOnSimulatedGPUs(t *testing.T) {
 		o    Options
 	}{
 		{"qwen3.5", Options{Mesh: Mesh{1, 2}, Strategy: FullShard, Prefetch: 1, Overlap: true, GPU: true}},
-		{"qwen3-vl", Options{Mesh: Mesh{1, 2}, Strategy: Pipeline, Seqs: 2, Overlap: true, GPU: true}},
+		{"qwen2-vl", Options{Mesh: Mesh{1, 2}, Strategy: Pipeline, Seqs: 2, Overlap: true, GPU: true}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			onGPUs(t, 2, randomSimConfig(1, i), cuda.Options{Graphs: true}, func(g *gpus) {
 				checkImageStep(t, c.name, c.o, g.setup(t, c.o.Mesh))
+			})
+		})
+	}
+}
+
+func TestTowerGradientsMatchTransformersOnSimulatedGPUs(t *testing.T) {
+	for i, strategy := range []Strategy{Pipeline, FullShard} {
+		t.Run(towerCases[i], func(t *testing.T) {
+			o := Options{Mesh: Mesh{1, 2}, Strategy: strategy, Seqs: 4, Overlap: true, SkipPadding: true, GPU: true}
+			onGPUs(t, 2, randomSimConfig(1, i), cuda.Options{Graphs: true}, func(g *gpus) {
+				checkTowerGradients(t, towerCases[i], o, g.setup(t, o.Mesh))
 			})
 		})
 	}
@@ -39,16 +50,32 @@ func TestImageRepliesMatchTransformersOnSimulatedGPU(t *testing.T) {
 
 // Without arithmetic, this finds what only size causes: launch limits, operands out of bounds, a full GPU.
 func TestRealSizeImagesOnSimulatedGPUs(t *testing.T) {
-	cfg, _ := model.Builtin("qwen3.5-9b")
+	qwen35 := model.Vision{
+		Layers: 27, Hidden: 1152, Heads: 16, MLP: 4304, Channels: 3, PatchSize: 16, TemporalPatchSize: 2, MergeSize: 2, PositionGrid: 48,
+		RopeTheta: 10000, RopeSections: [3]int{11, 11, 10},
+	}
+	qwen25, err := model.Source{Name: "qwen2.5-vl-7b"}.Vision()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Run("frozen", func(t *testing.T) { checkRealSizeImages(t, "qwen3.5-9b", Images{Vision: qwen35}, true) })
+	t.Run("LoRA", func(t *testing.T) { checkRealSizeImages(t, "qwen2.5-vl-7b", Images{Vision: qwen25, Train: true}, true) })
+	t.Run("all weights", func(t *testing.T) { checkRealSizeImages(t, "qwen3.5-0.8b", Images{Vision: qwen35, Train: true}, false) })
+}
+
+func checkRealSizeImages(t *testing.T, shape string, images Images, adapted bool) {
+	cfg, _ := model.Builtin(shape)
+	images.MaxTokens = 1024
 	o := toTrain(Options{
 		Model: cfg, Type: device.BF16, GPU: true, Seqs: 1, SeqLen: 2048, Recompute: RecomputeBlock, SharePrefixes: true, MicroBatches: 1,
-		Mesh: Mesh{1, 2}, Strategy: FullShard, Adapter: adapt(cfg, func(string) int { return 16 }),
-		Decoding: Decoding{Seqs: 1, CacheLen: 2048, Prefill: 512},
-		Images: Images{MaxTokens: 1024, Vision: model.Vision{
-			Layers: 27, Hidden: 1152, Heads: 16, MLP: 4304, Channels: 3, PatchSize: 16, TemporalPatchSize: 2, MergeSize: 2, PositionGrid: 48,
-			RopeTheta: 10000, RopeSections: [3]int{11, 11, 10},
-		}},
+		Mesh: Mesh{1, 2}, Strategy: FullShard, Decoding: Decoding{Seqs: 1, CacheLen: 2048, Prefill: 512}, Images: images,
 	})
+	if adapted {
+		o.Adapter = adapt(cfg, func(string) int { return 16 })
+	}
+	if adapted && images.Train {
+		o.Adapter.Modules = append(o.Adapter.Modules, towerModules(o, 16)...)
+	}
 	ids := []int32{1}
 	for row := range 32*32 + 21*17 {
 		ids = append(ids, int32(cfg.Vocab+row))

@@ -53,6 +53,7 @@ func verifyAfter(p *Plan, k int, change func(*Plan, *Program)) error {
 	q := *p
 	q.Buffers, q.Whole = slices.Clone(p.Buffers), slices.Clone(p.Whole)
 	q.gen.passes = slices.Clone(p.gen.passes)
+	q.tower.passes = slices.Clone(p.tower.passes)
 	prog := q.Programs()[k]
 	prog.Steps = slices.Clone(prog.Steps)
 	change(&q, prog)

@@ -26,6 +26,27 @@ func LoadImages(name string) (*Images, error) {
 	return &m, err
 }
 
+// Tower holds PyTorch's steps on the examples of Images, with the vision encoder trained. tools/golden/model/towers.py writes it.
+type Tower struct {
+	LR      float64 `json:"lr"`
+	TowerLR float64 `json:"tower_lr"`
+	Clip    float64 `json:"clip"`
+	Rank    int     `json:"rank"` // of the adapters, if the case has any
+
+	Grads  map[string][]float32 `json:"-"`      // the encoder's, in the first step
+	Losses []float64            `json:"losses"` // by step
+	Norms  []float64            `json:"norms"`  // of each step's whole gradient
+	Moved  map[string]float64   `json:"moved"`  // the norm of each encoder parameter's change
+	Logits []float32            `json:"logits"` // of the first example's last token, after all steps
+}
+
+// LoadTower reads the case of that name.
+func LoadTower(name string) (*Tower, error) {
+	var t Tower
+	_, err := readCase("towers", name, &t, &t.Grads)
+	return &t, err
+}
+
 // VisionWeight is Weight for a parameter of the vision encoder.
 func VisionWeight(name string, shape ...int) []float32 {
 	if len(shape) == 1 && strings.HasSuffix(name, "weight") {

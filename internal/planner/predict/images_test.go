@@ -34,3 +34,17 @@ func TestPredictionsIncludeTheVisionEncoder(t *testing.T) {
 		}
 	}
 }
+
+func TestStepsIncludeTheTowersBackwardPass(t *testing.T) {
+	s := shallowSearch(t, 512, 1)
+	imageSeconds := func(train bool) float64 {
+		s.Base.Images = fsdp.Images{MaxTokens: 256, Vision: smallVision, Train: train}
+		without := Workload{}.Replay(mustPlan(t, s.Base), s.Hardware, s.RanksPerNode).Step
+		s.Base.Images.RowShare = 0.5
+		return Workload{}.Replay(mustPlan(t, s.Base), s.Hardware, s.RanksPerNode).Step - without
+	}
+	// It adds one or two forward passes, and a backward pass of twice their work.
+	if ratio := imageSeconds(true) / imageSeconds(false); ratio < 3 || ratio > 6 {
+		t.Errorf("training the tower makes an image take %.1f times as long", ratio)
+	}
+}

@@ -19,7 +19,14 @@ from formula import weight
 from make import COMMON, QWEN3_5, QWEN3_5_MOE, VERSIONS, cross_entropy
 from prefixes import Example, chat
 from safetensors.numpy import save_file
-from transformers import AutoModelForImageTextToText, Qwen3_5Config, Qwen3_5MoeConfig, Qwen3VLConfig
+from transformers import (
+    AutoModelForImageTextToText,
+    Qwen2_5_VLConfig,
+    Qwen2VLConfig,
+    Qwen3_5Config,
+    Qwen3_5MoeConfig,
+    Qwen3VLConfig,
+)
 
 VOCAB = 33
 PAD = VOCAB - 1  # transformers' id of all image rows
@@ -46,10 +53,21 @@ def configs() -> dict[str, Any]:
         "num_key_value_heads": 1, "head_dim": 64, "intermediate_size": 37,
         "rope_parameters": {"rope_type": "default", "rope_theta": 100.0, "mrope_section": [14, 10, 8]},
     }  # fmt: skip
+
+    def older(kind: Any, **vision: Any) -> Any:
+        text = {key: copy.deepcopy(value) for key, value in vl.items() if key != "head_dim"}
+        text |= {"hidden_size": 64, "num_attention_heads": 1, "num_hidden_layers": 2}
+        vision |= {"depth": 3, "num_heads": 2, "patch_size": 2}
+        return kind(text_config=text, vision_config=vision, image_token_id=PAD, tie_word_embeddings=False)
+
+    # Windows have 3 x 3 tokens, so the largest image has partial ones at the right and the bottom.
+    windowed = {"hidden_size": 24, "intermediate_size": 37, "window_size": 12, "fullatt_block_indexes": [1]}
     return {
         "qwen3.5": multimodal(Qwen3_5Config, QWEN3_5.to_dict()),
         "qwen3.5-moe": multimodal(Qwen3_5MoeConfig, QWEN3_5_MOE.to_dict()),
         "qwen3-vl": multimodal(Qwen3VLConfig, vl, deepstack_visual_indexes=[0, 2]),
+        "qwen2.5-vl": older(Qwen2_5_VLConfig, out_hidden_size=64, **windowed),
+        "qwen2-vl": older(Qwen2VLConfig, embed_dim=24, hidden_size=64, mlp_ratio=2),
     }
 
 
