@@ -3,9 +3,10 @@ package gpucheck
 import (
 	"hash/crc32"
 	"math/rand/v2"
-	"strings"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/towers"
+	"github.com/gofsdp/gofsdp/internal/vision"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -14,6 +15,24 @@ import (
 var checkVision = model.Vision{
 	Layers: 1, Hidden: 72, Heads: 1, MLP: 64, Channels: 3, PatchSize: 2, TemporalPatchSize: 2, MergeSize: 2, PositionGrid: 4,
 	RopeTheta: 10000, Deepstack: 1, RopeSections: [3]int{8, 4, 4},
+}
+
+// windowedVision is a small encoder of Qwen2.5-VL, with one windowed block. Like the published one, it has
+// heads of size 80 and an MLP whose width is no multiple of 8.
+var windowedVision = model.Vision{
+	Family: towers.Qwen25VL, Layers: 1, Hidden: 80, Heads: 1, MLP: 60, Channels: 3, PatchSize: 2, TemporalPatchSize: 2, MergeSize: 2,
+	RopeTheta: 10000, Window: 2, RopeSections: [3]int{8, 12, 12},
+}
+
+// towerAdapters returns the LoRA modules of o's vision encoder, if that trains.
+func towerAdapters(o fsdp.Options) (modules []fsdp.AdapterModule) {
+	if !o.Images.Train {
+		return nil
+	}
+	for _, l := range vision.Linears(o.Images.Vision, o.Model.Hidden) {
+		modules = append(modules, fsdp.AdapterModule{Name: l.Name, In: l.In, Out: l.Out, Rank: 8, Scale: 2})
+	}
+	return modules
 }
 
 // imageHeight is the height of randomImages, in tokens.
@@ -26,8 +45,8 @@ type randomImages struct {
 }
 
 // imagesWithin returns the options for images that leave one of that many rows to text.
-func imagesWithin(rows int) fsdp.Images {
-	return fsdp.Images{Vision: checkVision, MaxTokens: (rows - 1) / imageHeight * imageHeight}
+func imagesWithin(v model.Vision, rows int) fsdp.Images {
+	return fsdp.Images{Vision: v, MaxTokens: (rows - 1) / imageHeight * imageHeight}
 }
 
 func imagesOf(p *fsdp.Plan) randomImages {
@@ -58,13 +77,24 @@ func setImages(e *fsdp.Engine) error {
 		return nil
 	}
 	e.SetImages(imagesOf(e.Plan))
-	return e.WriteVision(func(param string, first int, dst []float32) {
+	weights := map[string][]float32{}
+	for _, p := range vision.Params(e.Plan.Images.Vision, e.Plan.Model.Hidden) {
 		mean := 0.0
-		if strings.Contains(param, "norm") && strings.HasSuffix(param, "weight") {
+		if p.Init == model.One {
 			mean = 1
 		}
-		fillNormal(dst, uint64(crc32.ChecksumIEEE([]byte(param)))+uint64(first), mean, 0.05)
-	})
+		weights[p.Name] = make([]float32, p.Len())
+		fillNormal(weights[p.Name], uint64(crc32.ChecksumIEEE([]byte(p.Name))), mean, 0.05)
+	}
+	for _, p := range e.Plan.Trainable() {
+		if w, ok := weights[p.Name]; ok {
+			first, n := e.Owned(p.Name)
+			if err := e.WriteOwned(p.Name, first, w[first:][:n]); err != nil {
+				return err
+			}
+		}
+	}
+	return e.WriteVision(func(param string, first int, dst []float32) { copy(dst, weights[param][first:]) })
 }
 
 func fillNormal(dst []float32, seed uint64, mean, std float64) {

@@ -41,7 +41,7 @@ func ringOptions(s Shape) (fsdp.Options, error) {
 	o.SkipPadding = true
 	o.SharePrefixes = true
 	o.Adapter = adapter.NewSpec(m, 8, 16, nil)
-	o.Images = imagesWithin(s.Length / 3)
+	o.Images = imagesWithin(checkVision, s.Length/3)
 	o.Images.Vision.Deepstack, o.Images.Vision.RopeSections = 0, [3]int{11, 11, 10}
 	o.Decoding = fsdp.Decoding{Seqs: 1, CacheLen: s.Length, Prefill: s.Length / 3}
 	return o, nil

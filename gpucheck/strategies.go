@@ -26,7 +26,7 @@ type engineCase struct {
 	recompute     fsdp.Recompute
 	offload       fsdp.Offload
 	sharePrefixes bool
-	images        bool // in the shared prefix
+	tower         *model.Vision // it trains, on images in the shared prefix
 	lora, nf4     bool
 	compress      fsdp.Compression // the CPU reference has one rank, and so no compression
 }
@@ -45,8 +45,8 @@ var engineCases = []engineCase{
 		recompute:    fsdp.RecomputeSelective,
 		offload:      fsdp.OffloadParameters,
 	},
-	{strategy: fsdp.HybridFullShard, reduce: device.BF16, microBatches: 1, sharePrefixes: true},
-	{strategy: fsdp.NoShard, reduce: device.BF16, microBatches: 2, sharePrefixes: true, images: true, lora: true},
+	{strategy: fsdp.HybridFullShard, reduce: device.BF16, microBatches: 1, sharePrefixes: true, tower: &checkVision},
+	{strategy: fsdp.NoShard, reduce: device.BF16, microBatches: 2, sharePrefixes: true, tower: &windowedVision, lora: true},
 	{strategy: fsdp.FullShard, reduce: device.F32, microBatches: 1, recompute: fsdp.RecomputeBlock, lora: true, nf4: true},
 	{strategy: fsdp.ShardGradOp, microBatches: 1, compress: fsdp.Compression{Weights: "int8", Gradients: "int8"}},
 	{strategy: fsdp.ShardOptimizer, basicOverlap: true, reduce: device.BF16, microBatches: 1, compress: fsdp.Compression{Weights: "int4"}},
@@ -78,7 +78,7 @@ func (e engineCase) String() string {
 	add(e.recompute != "", "recompute "+string(e.recompute))
 	add(e.offload != "", "offload "+string(e.offload))
 	add(e.sharePrefixes, "shared prefixes")
-	add(e.images, "images")
+	add(e.tower != nil, "trained vision encoder")
 	add(e.lora, "LoRA")
 	add(e.nf4, "NF4")
 	add(e.mesh() != checkMesh, "split tables, two sequences")
@@ -91,16 +91,18 @@ func (e engineCase) reference(s Shape, m model.Config) fsdp.Options {
 	if e.strategy == fsdp.Pipeline {
 		m.Layers = max(m.Layers, checkMesh.Within) // every stage needs a block
 	}
-	if e.images {
-		m.Layers = max(m.Layers, checkVision.Outputs()) // a block must follow the deepstack features
+	if e.tower != nil {
+		m.Layers = max(m.Layers, e.tower.Outputs()) // a block must follow the deepstack features
 	}
 	o := s.options(m, checkMesh.Size())
 	o.MicroBatches, o.SharePrefixes = e.microBatches, e.sharePrefixes
-	if e.images {
-		o.Images, o.GPU = imagesWithin(s.Length/3), true
+	if e.tower != nil {
+		o.Images, o.GPU = imagesWithin(*e.tower, s.Length/3), true
+		o.Images.Train = true
 	}
 	if e.lora {
 		o.Adapter = adapter.NewSpec(m, 8, 16, nil)
+		o.Adapter.Modules = append(o.Adapter.Modules, towerAdapters(o)...)
 		o.Adapter.NF4, o.Adapter.BF16Scales = e.nf4, e.nf4
 		o.GPU, o.Model.Tied = true, m.Tied && e.nf4 // the case without NF4 reads its embedding from host memory
 	}

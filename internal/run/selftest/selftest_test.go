@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/opcheck"
 	"github.com/gofsdp/gofsdp/internal/optest"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/internal/towers"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -409,6 +410,30 @@ func TestSumsAreExactInBF16ForAnyGroupSize(t *testing.T) {
 		}
 		if rank := slices.Index(contributed, false); rank >= 0 {
 			t.Errorf("%d ranks: rank %d contributes nothing", ranks, rank)
+		}
+	}
+}
+
+func TestCasesCoverTrainedVisionEncoder(t *testing.T) {
+	shape, _ := model.Builtin("qwen3-0.6b")
+	shape.Layers = 2
+	for family, v := range map[string]model.Vision{
+		towers.Qwen3VL:  {Hidden: 1024, MLP: 4096, PatchSize: 16, PositionGrid: 48, Deepstack: 1},
+		towers.Qwen25VL: {Hidden: 1280, MLP: 3420, PatchSize: 14, Window: 4, FullAttention: 2},
+		towers.Qwen2VL:  {Hidden: 1280, MLP: 5120, PatchSize: 14},
+	} {
+		v.Family = family
+		v.Layers, v.Heads = 2, 16
+		v.Channels, v.TemporalPatchSize, v.MergeSize = 3, 2, 2
+		plan, err := fsdp.NewPlan(fsdp.Options{
+			Model: shape, Type: device.BF16, GPU: true, Train: true, Seqs: 1, SeqLen: 128, Images: fsdp.Images{Vision: v, MaxTokens: 64, Train: true},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		tested := checkCoverage(t, rand.New(rand.NewPCG(1, 11)), plan)
+		if !slices.ContainsFunc(tested, func(kernel string) bool { return strings.Contains(kernel, "layer_norm_backward") }) {
+			t.Errorf("%q: the cases launch only %v", family, tested)
 		}
 	}
 }
