@@ -41,7 +41,8 @@ func TestEveryOperationHasABinding(t *testing.T) {
 // hasProducts says whether an operation multiplies matrices with the bf16 dot product where there is one.
 func hasProducts(op device.Op) bool {
 	switch op.(type) {
-	case *device.MatMul, *device.GroupedMatMul, *device.Attention, *device.AttentionBackward, *device.AttentionBidirectional:
+	case *device.MatMul, *device.GroupedMatMul, *device.Attention, *device.AttentionBackward,
+		*device.AttentionBidirectional, *device.AttentionBidirectionalBackward:
 		return true
 	}
 	return false

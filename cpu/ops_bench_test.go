@@ -37,7 +37,7 @@ func BenchmarkOperations(b *testing.B) {
 					k := pool(b, threads, Detect())
 					limit := func() float64 {
 						switch op.(type) {
-						case *device.Attention, *device.AttentionBackward:
+						case *device.Attention, *device.AttentionBackward, *device.AttentionBidirectional, *device.AttentionBidirectionalBackward:
 							return k.peakFLOPS(typ, 50*time.Millisecond)
 						}
 						return k.peakBandwidth(triadTraffic, 64<<20, 50*time.Millisecond)
@@ -62,7 +62,7 @@ func BenchmarkOperations(b *testing.B) {
 					b.ReportMetric(bytes/1e9, "GB/s")
 					share := bytes / most
 					switch op.(type) {
-					case *device.Attention, *device.AttentionBackward:
+					case *device.Attention, *device.AttentionBackward, *device.AttentionBidirectional, *device.AttentionBidirectionalBackward:
 						share = flops / most
 					}
 					b.ReportMetric(100*share, "%limit")
@@ -94,7 +94,11 @@ func benchOperations(m optest.Memory, rng *rand.Rand, typ device.DType) []device
 	}
 	const hidden, n = benchRows * benchHidden, 8 << 20
 	zero := func(n int) device.Tensor { return m.Floats(typ, n, func(int) float64 { return 0 }) }
+	image, windowed := m.Bidirectional(typ, rows, rows, 16, 80), m.Windowed(typ, slices.Repeat([]int{64}, rows/64), 16, 80)
 	return []device.Op{
+		image, m.BackwardAfter(image), windowed, m.BackwardAfter(windowed),
+		m.LayerNormBackward(typ, rows, benchDim, false, false),
+		&device.GELUBackward{X: normal(hidden), DOut: normal(hidden), DX: normal(hidden), N: hidden, Tanh: true},
 		attention,
 		&device.AttentionBackward{
 			Q: attention.Q, K: attention.K, V: attention.V, Start: start, Out: attention.Out, LSE: attention.LSE,

@@ -158,7 +158,7 @@ func (g generator) expertSwiGLUBackward() device.Op {
 
 // BalancedIndex returns element i of an index operand that a Route has written, for a routing
 // with equal loads. Benchmarks need it to repeat an operation after its step has reused that memory.
-// For an image's length, it returns the one without padding.
+// For an image's mask, it returns the one without padding.
 func BalancedIndex(op device.Op, operand string, i int) int32 {
 	switch o := op.(type) {
 	case *device.GroupedMatMul:
@@ -175,7 +175,9 @@ func BalancedIndex(op device.Op, operand string, i int) int32 {
 			return int32(i % o.Experts)
 		}
 	case *device.AttentionBidirectional:
-		return int32(o.Rows)
+		return fullMaskIndex(operand, i, o.Rows, o.Window)
+	case *device.AttentionBidirectionalBackward:
+		return fullMaskIndex(operand, i, o.Rows, o.Window)
 	}
 	return int32(i)
 }

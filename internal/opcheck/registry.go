@@ -82,7 +82,7 @@ func LargeCases(v Vectors) (ops []device.Op) {
 // LacksIndices reports whether the index operands of a large case must be filled with BalancedIndex before it runs.
 func LacksIndices(op device.Op) bool {
 	switch op.(type) {
-	case *device.AttentionBidirectional, *device.ShardSoftmax, *device.ShardLoss:
+	case *device.AttentionBidirectional, *device.AttentionBidirectionalBackward, *device.ShardSoftmax, *device.ShardLoss:
 		return true
 	}
 	return false

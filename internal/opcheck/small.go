@@ -20,8 +20,8 @@ const (
 	smallSeqLen = 72   // more than one tile of 64 keys
 )
 
-// maxDraws is how often SmallCases calls a builder. The rarest variant is 1 of 20 draws.
-const maxDraws = 250
+// maxDraws is how often SmallCases calls a builder. The rarest variant is 1 of 48 draws.
+const maxDraws = 800
 
 // variant describes what selects op's kernels and their branches: its kind, its flags, and the
 // types of the operands that are present. Sizes are not part of it.

@@ -35,14 +35,14 @@ enum {
 // multiply-adds each, k ascending.
 INLINED void tile(float *c, int64_t ldc, const float *a, int64_t row_step, int64_t k_step, const float *b,
                     int64_t ldb, int64_t panel, int64_t depth, int rows, int vectors, int add) {
-  vf acc[STRIP][4];
+  vf acc[STRIP][5];
   GK_UNROLL
   for (int i = 0; i < rows; i++)
     GK_UNROLL
     for (int j = 0; j < vectors; j++) acc[i][j] = add ? v_load(c + i * ldc + j * LANES) : v_set(0);
   UNROLL_K
   for (int64_t k = 0; k < depth; k++) {
-    vf bk[4];
+    vf bk[5];
     GK_UNROLL
     for (int j = 0; j < vectors; j++) bk[j] = v_load(b + k * ldb + j / 2 * panel + j % 2 * LANES);
     GK_UNROLL
@@ -106,8 +106,11 @@ static __attribute__((noinline)) void product(float *c, int64_t ldc, const float
 // The columns of dense_product's tiles. With 6 rows, their sums take three quarters of the registers.
 enum { DENSE_VECTORS = GK_LEVEL == 2 ? 4 : 1, DENSE_COLS = DENSE_VECTORS * LANES };
 
+// is_five_vectors reports whether a head takes five AVX-512 registers, as the vision encoders' sizes 72 and 80 do.
+INLINED int is_five_vectors(int padded) { return GK_LEVEL == 2 && padded == 5 * LANES; }
+
 // has_dense_path reports whether unmasked blocks of a head run as plain GEMMs.
-INLINED int has_dense_path(int padded) { return GK_LEVEL > 0 && padded % DENSE_COLS == 0; }
+INLINED int has_dense_path(int padded) { return GK_LEVEL > 0 && (padded % DENSE_COLS == 0 || is_five_vectors(padded)); }
 
 // dense_product is product for any even number of rows from 4 up, and a multiple of DENSE_COLS columns.
 INLINED void dense_product(float *c, int64_t ldc, const float *a, int64_t row_step, int64_t k_step, const float *b,
@@ -120,6 +123,21 @@ INLINED void dense_product(float *c, int64_t ldc, const float *a, int64_t row_st
     for (int row = tiled; row < rows; row += 4)
       tile(c + row * ldc + col, ldc, a + row * row_step, row_step, k_step, bc, ldb, panel, depth, 4, DENSE_VECTORS, add);
   }
+}
+
+// five_vector_product is head_product in tiles of 4 rows and a whole head.
+static __attribute__((noinline)) void five_vector_product(float *c, const float *a, int64_t row_step, int64_t k_step, const float *b,
+                                                          int64_t depth, int rows, int add) {
+  const int padded = 5 * LANES;
+  for (int row = 0; row < rows; row += 4)
+    tile(c + row * padded, padded, a + row * row_step, row_step, k_step, b, padded, PANEL, depth, 4, 5, add);
+}
+
+// head_product is dense_product for a multiple of 4 rows, where the rows of b and c are padded heads.
+INLINED void head_product(float *c, const float *a, int64_t row_step, int64_t k_step, const float *b, int64_t depth, int rows,
+                          int padded, int add) {
+  if (is_five_vectors(padded)) five_vector_product(c, a, row_step, k_step, b, depth, rows, add);
+  else dense_product(c, padded, a, row_step, k_step, b, padded, PANEL, depth, rows, padded, add);
 }
 
 // pack_row copies a row of `size` elements as floats, times scale, and fills up to `padded`.
@@ -335,7 +353,7 @@ static __attribute__((noinline)) void attend_unmasked(const head *h, const memor
     }
     weigh_strip(&strip, i, STRIP, 0, KEYS, padded, began);
   }
-  dense_product(m->out + band * padded, padded, m->scores, SCORES, 1, values, padded, PANEL, KEYS, BAND, padded, began);
+  head_product(m->out + band * padded, m->scores, SCORES, 1, values, KEYS, BAND, padded, began);
 }
 
 // start_row makes row i of the tile a row of a head, with empty sums. If h is NULL, it is padding that sees no key.
@@ -440,6 +458,11 @@ static void attention(const gk_call *c, int thread, int threads, int type) {
   const gk_attention_args *o = c->args;
   tiling t = new_tiling(o, threads);
   memory_forward m = forward_memory(c, thread, (int)((o->head_size + LANES - 1) / LANES * LANES));
+  if (o->window_end) {
+    for (window_cursor w = {0}; next_window(c, type, &w);)
+      attend_item(&w.head, &m, &(tiling){.cut = 1, .tile_rows = FORWARD_ROWS, .holds = -1}, 0);
+    return;
+  }
   for (int64_t item; (item = gk_next(c)) < t.heads * t.cut;) {
     const head h = new_head(o, type, item / t.cut / o->kv_heads, item / t.cut % o->kv_heads);
     attend_item(&h, &m, &t, item);

@@ -169,10 +169,10 @@ static __attribute__((noinline)) int backward_unmasked(const head *h, const memo
       EACH_STEP v_store(s + j + k * LANES, v_mul(weight[k], v_sub(v_load(s + j + k * LANES), d)));
     }
   }
-  if (want_dq) dense_product(m->dq, padded, m->s, SCORES, 1, block + 2 * part, padded, PANEL, keys, ROWS, padded, 1);
+  if (want_dq) head_product(m->dq, m->s, SCORES, 1, block + 2 * part, keys, ROWS, padded, 1);
   if (want_dkv) {
-    dense_product(block + 3 * part, padded, m->s, 1, SCORES, m->q, padded, PANEL, ROWS, keys, padded, 1);
-    dense_product(block + 4 * part, padded, m->p, 1, SCORES, m->dout, padded, PANEL, ROWS, keys, padded, 1);
+    head_product(block + 3 * part, m->s, 1, SCORES, m->q, ROWS, keys, padded, 1);
+    head_product(block + 4 * part, m->p, 1, SCORES, m->dout, ROWS, keys, padded, 1);
   }
   return keys;
 }
@@ -234,11 +234,11 @@ static void store_dq(const head *h, const memory_backward *m, int64_t begin, int
   }
 }
 
-static void store_block(const head *h, memory_backward *m, int64_t block, int64_t seq, int64_t kv_head) {
+static void store_block(const head *h, memory_backward *m, int64_t block) {
   const vf ln2 = v_set((float)LN_2); // q has log₂ e too much
   const float *dk = packed_block(h, m, block) + 3 * KEYS * (int64_t)h->padded, *dv = dk + KEYS * (int64_t)h->padded;
   for (int64_t j = 0; j < KEYS && block * KEYS + j < h->keys; j++) {
-    int64_t to = (seq * h->keys + block * KEYS + j) * h->stride + kv_head * h->size;
+    int64_t to = h->kv_offset + (block * KEYS + j) * h->stride;
     for (int d = 0; d < h->size; d += LANES) {
       v_st(at_w(h->args->dk, h->type, to), h->type, d, h->size, v_mul(v_load(dk + j * h->padded + d), ln2));
       v_st(at_w(h->args->dv, h->type, to), h->type, d, h->size, v_load(dv + j * h->padded + d));

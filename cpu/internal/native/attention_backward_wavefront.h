@@ -11,14 +11,14 @@ INLINED int64_t run_blocks(const gk_attention_args *o, int threads) {
 }
 
 INLINED int64_t runs_per_head(const gk_attention_args *o, int threads) {
-  return (o->seq_len - 1) / (run_blocks(o, threads) * KEYS) + 1;
+  return (key_count(o) - 1) / (run_blocks(o, threads) * KEYS) + 1;
 }
 
 // wavefront_runs returns the runs of all heads, or 0 if a wavefront does not apply or would leave threads idle.
 static int64_t wavefront_runs(const gk_attention_args *o, const memory_backward *m, int threads, int type) {
   const int64_t heads = o->seqs * o->kv_heads, runs = heads * runs_per_head(o, threads);
   const int helps = heads % threads != 0 || o->seq_len >= LONG_SEQUENCE;
-  const int applies = type == GK_F32 && m->slots >= run_blocks(o, threads) && runs <= MAX_RUNS;
+  const int applies = type == GK_F32 && !o->window_end && m->slots >= run_blocks(o, threads) && runs <= MAX_RUNS;
   return helps && applies && runs > heads && runs >= 2 * threads ? runs : 0;
 }
 
@@ -33,13 +33,13 @@ static void move_partial_dq(const head *h, const memory_backward *m, int64_t beg
 static void backward_wavefront(const gk_call *c, memory_backward *m, int threads) {
   const gk_attention_args *o = c->args;
   _Atomic int64_t *finished = gk_pool_scratch(c->ctx->pool, 0); // tiles, by run
-  const int64_t heads = o->seqs * o->kv_heads, blocks = (o->seq_len + KEYS - 1) / KEYS, per_run = run_blocks(o, threads);
+  const int64_t heads = o->seqs * o->kv_heads, blocks = (key_count(o) + KEYS - 1) / KEYS, per_run = run_blocks(o, threads);
   for (int64_t run; (run = gk_next(c)) < heads * runs_per_head(o, threads);) {
     const int64_t seq = run % heads / o->kv_heads, kv_head = run % o->kv_heads, first = run / heads * per_run;
     const int64_t end = first + per_run < blocks ? first + per_run : blocks;
     const head h = new_head(o, GK_F32, seq, kv_head);
     for (int64_t b = first; b < end; b++) m->packed[b % m->slots] = -1;
-    for (int64_t t = first * KEYS * h.group / ROWS; t * ROWS < h.rows; t++) {
+    for (int64_t t = first_viewer(&h, first * KEYS) / ROWS; t * ROWS < h.rows; t++) {
       const int64_t begin = t * ROWS;
       const int many = (int)(h.rows - begin < ROWS ? h.rows - begin : ROWS);
       int64_t lo, hi;
@@ -55,6 +55,6 @@ static void backward_wavefront(const gk_call *c, memory_backward *m, int threads
       }
       atomic_store_explicit(&finished[run], t + 1, memory_order_release);
     }
-    for (int64_t b = first; b < end; b++) store_block(&h, m, b, seq, kv_head);
+    for (int64_t b = first; b < end; b++) store_block(&h, m, b);
   }
 }

@@ -9,7 +9,7 @@ typedef struct {
   const int32_t *start; // NULL in decode: every row starts at key 0
   const int32_t *end;   // may be NULL
   void *out;
-  float *lse; // NULL in decode, and with length
+  float *lse; // may be NULL in the forward pass
 
   const void *out_in, *dout; // backward: Out and its gradient
   float *d;
@@ -21,6 +21,7 @@ typedef struct {
 
   int64_t seqs, seq_len, cache_len, heads, kv_heads, head_size;
   int64_t length; // if positive, attention is bidirectional: every row sees the first `length` keys
+  const int32_t *window_end; // if set, attention is bidirectional within windows: row i's ends before window_end[i]
   float scale;
 } gk_attention_args;
 
@@ -31,10 +32,12 @@ static const double LOG2_E = 1.4426950408889634, LN_2 = 0.6931471805599453;
 typedef struct {
   const gk_attention_args *args;
   int type, size, padded; // head size, and that rounded up to a whole vector
+  int bidirectional;      // every row sees all keys
   int64_t group, rows;    // query heads, and the rows of the problem
   int64_t keys;           // of the sequence
   int64_t offset;         // position p sees keys up to offset + p
   int64_t first;          // row of the sequence in Q, times heads, plus the first query head
+  int64_t kv_offset;      // of key 0 of this head in K, V, DK and DV, in elements
   const void *k, *v;      // key 0 of this head
   int64_t stride;         // elements from one key to the next
   const int32_t *start;   // of this sequence, or NULL
@@ -50,7 +53,9 @@ INLINED int64_t query(const head *h, int64_t row) {
   return h->first + row + position(h, row) * (h->args->heads - h->group);
 }
 INLINED int64_t first_key(const head *h, int64_t row) { return h->start ? h->start[position(h, row)] : 0; }
-INLINED int64_t end_key(const head *h, int64_t row) { return h->args->length ? h->keys : h->offset + position(h, row) + 1; }
+INLINED int64_t end_key(const head *h, int64_t row) { return h->bidirectional ? h->keys : h->offset + position(h, row) + 1; }
+// first_viewer is the first row that may see a key.
+INLINED int64_t first_viewer(const head *h, int64_t key) { return h->bidirectional ? 0 : (key - h->offset) * h->group; }
 
 // span is the range of keys that any row in [begin, end) sees.
 INLINED void span(const head *h, int64_t begin, int64_t end, int64_t *lo, int64_t *hi) {
@@ -121,7 +126,7 @@ typedef struct {
 
 // viewing_rows returns the rows of the tile [begin, begin+many) that may see one of `keys` keys from `key` of the block on.
 INLINED row_range viewing_rows(const head *h, const key_ends *e, int64_t begin, int many, int64_t base, int key, int keys) {
-  const int64_t from = (base + key - h->offset) * h->group - begin;
+  const int64_t from = first_viewer(h, base + key) - begin;
   row_range r = {from <= 0 ? 0 : from < many ? (int)from : many, many};
   if (e == NULL) return r;
   int64_t end = 0;
@@ -134,18 +139,47 @@ INLINED row_range viewing_rows(const head *h, const key_ends *e, int64_t begin, 
 // scale2 is Scale for powers of two.
 INLINED float scale2(const gk_attention_args *o) { return (float)(LOG2_E * o->scale); }
 
-INLINED head new_head(const gk_attention_args *o, int type, int64_t seq, int64_t kv_head) {
-  int64_t group = o->heads / o->kv_heads, first_row = seq * o->seq_len;
-  head h = {.args = o, .type = type, .size = (int)o->head_size, .group = group, .rows = o->seq_len * group, .keys = o->seq_len};
-  if (o->length) h.keys = o->length;
+// key_count is the number of keys of a sequence, without padding.
+INLINED int64_t key_count(const gk_attention_args *o) { return o->length ? o->length : o->seq_len; }
+
+// head_at returns a head of the sequence or window that starts at first_row.
+INLINED head head_at(const gk_attention_args *o, int type, int64_t first_row, int64_t kv_head) {
+  int64_t group = o->heads / o->kv_heads;
+  head h = {.args = o, .type = type, .size = (int)o->head_size, .group = group, .rows = o->seq_len * group, .keys = key_count(o)};
+  h.bidirectional = o->length || o->window_end;
+  if (o->window_end) h.rows = h.keys = o->window_end[first_row] - first_row;
   h.padded = (h.size + LANES - 1) / LANES * LANES;
   h.first = first_row * o->heads + kv_head * group;
   h.stride = o->kv_heads * o->head_size;
-  h.k = at(o->k, type, first_row * h.stride + kv_head * o->head_size);
-  h.v = at(o->v, type, first_row * h.stride + kv_head * o->head_size);
+  h.kv_offset = first_row * h.stride + kv_head * o->head_size;
+  h.k = at(o->k, type, h.kv_offset);
+  h.v = at(o->v, type, h.kv_offset);
   h.start = o->start ? o->start + first_row : NULL;
   h.end = o->end ? o->end + first_row : NULL;
   return h;
+}
+
+INLINED head new_head(const gk_attention_args *o, int type, int64_t seq, int64_t kv_head) {
+  return head_at(o, type, seq * o->seq_len, kv_head);
+}
+
+// window_cursor is a thread's position in the list of windows. It starts zeroed.
+typedef struct {
+  int64_t index, first_row;
+  head head;
+} window_cursor;
+
+// next_window claims the next work item, one head of one window, and returns 0 if none is left. A window is a problem of
+// its own, so its cost and its bits do not depend on where it starts.
+INLINED int next_window(const gk_call *c, int type, window_cursor *w) {
+  const gk_attention_args *o = c->args;
+  const int64_t item = gk_next(c);
+  for (; w->index < item / o->heads; w->index++) {
+    w->first_row = o->window_end[w->first_row];
+    if (w->first_row == o->seq_len) return 0;
+  }
+  w->head = head_at(o, type, w->first_row, item % o->heads);
+  return 1;
 }
 
 // parts returns the number of work items per head. It is 1 if there are enough heads for all threads.

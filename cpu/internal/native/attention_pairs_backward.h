@@ -224,10 +224,10 @@ static void store_dq(const head *h, const memory_backward *m, int64_t begin, int
   }
 }
 
-static void store_block(const head *h, memory_backward *m, int64_t number, int64_t seq, int64_t kv_head) {
+static void store_block(const head *h, memory_backward *m, int64_t number) {
   block b = packed_block(h, m, number);
   for (int64_t j = 0; j < KEYS && number * KEYS + j < h->keys; j++) {
-    int64_t to = (seq * h->keys + number * KEYS + j) * h->stride + kv_head * h->size;
+    int64_t to = h->kv_offset + (number * KEYS + j) * h->stride;
     for (int d = 0; d < h->size; d += LANES) {
       v_st(at_w(h->args->dk, GK_BF16, to), GK_BF16, d, h->size, v_mul(v_load(b.dk + j * h->padded + d), v_set(h->args->scale)));
       v_st(at_w(h->args->dv, GK_BF16, to), GK_BF16, d, h->size, v_load(b.dv + j * h->padded + d));

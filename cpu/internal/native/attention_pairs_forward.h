@@ -199,6 +199,13 @@ void gk_attention_pairs(void *call, int thread, int threads) {
   int64_t heads = o->seqs * o->kv_heads, rows = o->seq_len * (o->heads / o->kv_heads);
   int64_t cut = parts(heads, (rows + ROWS - 1) / ROWS, threads), holds = -1, item;
   memory_forward m = forward_memory(c, thread, (int)o->head_size);
+  if (o->window_end) {
+    for (window_cursor w = {0}; next_window(c, GK_BF16, &w);) {
+      for (int64_t s = 0; s < m.slots; s++) m.packed[s] = -1;
+      for (int64_t row = 0; row < w.head.rows; row += ROWS) attend(&w.head, &m, row, row + ROWS < w.head.rows ? row + ROWS : w.head.rows);
+    }
+    return;
+  }
   while ((item = gk_next(c)) < heads * cut) {
     int64_t which = item / cut;
     head h = new_head(o, GK_BF16, which / o->kv_heads, which % o->kv_heads);

@@ -33,6 +33,7 @@ GK_OP(matmul_int8)
 GK_OP(copy_rows)
 GK_OP(scale_rows)
 GK_OP(copy_columns)
+GK_OP(resize_rows)
 GK_OP(causal_conv)
 GK_OP(causal_conv_backward)
 GK_OP(causal_conv_decode)
@@ -46,7 +47,9 @@ GK_OP(expert_swiglu)
 GK_OP(expert_swiglu_backward)
 GK_OP(sample)
 GK_OP(add_layer_norm)
+GK_OP(add_layer_norm_backward)
 GK_OP(gelu)
+GK_OP(gelu_backward)
 #undef GK_OP
 #else
 #include "norm.h"

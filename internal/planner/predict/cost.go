@@ -129,6 +129,9 @@ func (m *costModel) kernelSeconds(op device.Op) float64 {
 		}
 		work.FLOPs = work.FLOPs / 5 * products
 	}
+	if _, ok := op.(*device.AttentionBidirectionalBackward); ok && m.gpu() { // the same kernels, with heads of at most 128
+		work.FLOPs = work.FLOPs / 5 * 7
+	}
 	work.FLOPs = int64(float64(work.FLOPs) * m.attendedShare(op))
 	if m.occupancy.ended > 0 {
 		work = m.occupancy.withoutEnded(op, work)

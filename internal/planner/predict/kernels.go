@@ -26,6 +26,8 @@ func (m *costModel) f32AttentionSeconds(op device.Op, flops int64) float64 {
 	switch o := op.(type) {
 	case *device.AttentionBidirectional:
 		headSize = o.HeadSize
+	case *device.AttentionBidirectionalBackward:
+		headSize = o.HeadSize
 	case *device.Attention:
 		headSize = o.HeadSize
 	case *device.AttentionBackward:
