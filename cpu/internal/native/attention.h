@@ -146,10 +146,10 @@ INLINED void pack_row(float *dst, const void *src, int type, int size, int padde
 }
 
 // pack_across transposes a block's keys (or values): panels of 32 keys, element by element. Keys
-// beyond the sequence are zero.
+// beyond the sequence are zero. Bidirectional heads, whose windows fill only half a block, read no further panels.
 static void pack_across(const head *h, const void *src, int64_t begin, float *dst) {
   int64_t many = h->keys - begin < KEYS ? h->keys - begin : KEYS, panels = (many + PANEL - 1) / PANEL;
-  memset(dst + panels * PANEL * h->size, 0, (size_t)((KEYS - panels * PANEL) * h->size) * sizeof *dst);
+  if (!h->bidirectional) memset(dst + panels * PANEL * h->size, 0, (size_t)((KEYS - panels * PANEL) * h->size) * sizeof *dst);
 #if GK_SIMD
   gk_pack_simd(&(gk_pack){.src = at(src, h->type, begin * h->stride),
                           .stride = h->stride * (h->type == GK_BF16 ? 2 : 4),
@@ -176,7 +176,7 @@ static void pack_along(const head *h, const void *src, int64_t begin, float *dst
   int64_t many = h->keys - begin < KEYS ? h->keys - begin : KEYS;
   for (int64_t j = 0; j < many; j++)
     pack_row(dst + j * h->padded, at(src, h->type, (begin + j) * h->stride), h->type, h->size, h->padded, 1);
-  if (many < KEYS) memset(dst + many * h->padded, 0, (size_t)((KEYS - many) * h->padded) * sizeof *dst);
+  if (many < KEYS && !h->bidirectional) memset(dst + many * h->padded, 0, (size_t)((KEYS - many) * h->padded) * sizeof *dst);
 }
 
 // memory_forward is a thread's scratch: the tile, then as many packed blocks as fit.

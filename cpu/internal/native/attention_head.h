@@ -169,6 +169,15 @@ typedef struct {
   head head;
 } window_cursor;
 
+// fetch_window prefetches a window's head of a tensor, which may be NULL, into L2. A window has too little arithmetic to
+// hide one miss after another.
+INLINED void fetch_window(const head *h, const void *tensor) {
+  for (int64_t row = 0; tensor != NULL && row < h->rows; row++) {
+    const char *p = at(tensor, h->type, h->kv_offset + row * h->stride);
+    for (int line = 0; line < h->size * (h->type == GK_BF16 ? 2 : 4); line += 64) __builtin_prefetch(p + line, 0, 2);
+  }
+}
+
 // next_window claims the next work item, one head of one window, and returns 0 if none is left. A window is a problem of
 // its own, so its cost and its bits do not depend on where it starts.
 INLINED int next_window(const gk_call *c, int type, window_cursor *w) {
@@ -179,6 +188,8 @@ INLINED int next_window(const gk_call *c, int type, window_cursor *w) {
     if (w->first_row == o->seq_len) return 0;
   }
   w->head = head_at(o, type, w->first_row, item % o->heads);
+  const void *const tensors[] = {o->q, o->k, o->v, o->dout, o->dk, o->dv};
+  for (size_t i = 0; i < sizeof tensors / sizeof *tensors; i++) fetch_window(&w->head, tensors[i]);
   return 1;
 }
 
