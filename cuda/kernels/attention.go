@@ -129,6 +129,14 @@ func attentionLaunch(kernel string, typ device.DType, heads, seqs, seqLen, headS
 	return l
 }
 
+// backwardDLaunch returns the launch that computes n elements of D. Each takes a warp in fp32, and headSize/8 lanes in bf16.
+func backwardDLaunch(kernel string, typ device.DType, n, headSize int, args []byte) Launch {
+	if typ == device.F32 {
+		return launch1D(kernel, ceilDiv(n, 4), 128, args)
+	}
+	return launch1D(kernel, ceilDiv(n, 256*8/headSize), 256, args)
+}
+
 func attention(o *device.Attention) ([]Launch, error) {
 	typ := o.Q.Type
 	kernel, err := attentionName("attention", o.HeadSize, o.Scale, typ, aligned(o.Q, o.K, o.V, o.Out))
@@ -167,12 +175,8 @@ func attentionBackward(o *device.AttentionBackward) ([]Launch, error) {
 	name := func(part string) string {
 		return fmt.Sprintf("attention_backward_%s_h%d_%s", part, o.HeadSize, typ)
 	}
-	d := attentionLaunch(name("d"), device.F32, o.Heads, o.Seqs, o.SeqLen, 0, 0, 0, args)
-	if typ == device.BF16 { // the bf16 kernel uses HeadSize/8 lanes per row and head
-		d = launch1D(name("d"), ceilDiv(rows*o.Heads, 256*8/o.HeadSize), 256, args)
-	}
 	launches := []Launch{
-		d,
+		backwardDLaunch(name("d"), typ, rows*o.Heads, o.HeadSize, args),
 		attentionLaunch(name("kv"), typ, o.KVHeads*parts, o.Seqs, o.SeqLen, o.HeadSize, attentionTile, backwardKVShared(o.HeadSize), args),
 		attentionLaunch(name("q"), typ, o.Heads, o.Seqs, o.SeqLen, o.HeadSize, attentionRows, queryBlockShared(o.HeadSize), args),
 	}

@@ -3,7 +3,7 @@
 //
 // One warp computes one output row of one head, with D/32 consecutive elements per lane, and visits the other rows one
 // by one. Each score is a warp reduction, so shuffles dominate; its two input rows come from L1 and L2.
-#include "common.cuh"
+#include "attention_f32.cuh"
 
 // The fp32 version of AttentionArgs in attention.cu. All head sizes share the same code.
 struct AttentionArgs {
@@ -34,32 +34,6 @@ struct AttentionBackwardArgs {
 };
 
 constexpr int THREADS = 128;
-
-// Row holds one lane's D/32 elements of a head's row.
-template <int D> struct Row {
-  float x[D / 32];
-
-  __device__ __forceinline__ Row() : x{} {}
-  __device__ __forceinline__ explicit Row(const float *row) { load(x, row, threadIdx.x % 32); }
-
-  __device__ __forceinline__ void write(float *row) const { store(row, threadIdx.x % 32, x); }
-  __device__ __forceinline__ void add(float factor, const Row &y) {
-#pragma unroll
-    for (int i = 0; i < D / 32; i++) x[i] += factor * y.x[i];
-  }
-  __device__ __forceinline__ void scale(float factor) {
-#pragma unroll
-    for (int i = 0; i < D / 32; i++) x[i] *= factor;
-  }
-};
-
-// dot returns the dot product of two rows, each distributed over the warp, to all lanes.
-template <int D> __device__ __forceinline__ float dot(const Row<D> &a, const Row<D> &b) {
-  float sum = 0;
-#pragma unroll
-  for (int i = 0; i < D / 32; i++) sum += a.x[i] * b.x[i];
-  return warp_sum(sum);
-}
 
 // WarpTask is the (row, head) pair whose output this warp computes.
 struct WarpTask {

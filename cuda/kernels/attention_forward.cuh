@@ -1,4 +1,4 @@
-// The bf16 attention forward pass, which training (attention.cu), generation (decode.cu) and vision.cu share.
+// The bf16 attention forward pass, which training (attention.cu), generation (decode.cu) and bidirectional.cu share.
 #pragma once
 #include "attention.cuh"
 
@@ -36,7 +36,8 @@ struct QueryBlock {
 // otherwise one of 8 warps. Q and the output accumulators take 96 registers, or 192 at D=256.
 //
 // Position p is row first_query()+p of Q, Out and LSE. It is a function, so that its value needs no register in the loop.
-template <int D, bool LSE, typename Q, typename R, typename F>
+// LSE says whether a.lse is written. With OPTIONAL_LSE, it may be null.
+template <int D, bool LSE, bool OPTIONAL_LSE = false, typename Q, typename R, typename F>
 __device__ __forceinline__ void forward(const Q &a, const R &rows, const Ends &ends, F first_query) {
   constexpr int M = m_tiles<D>, KEYS = forward_tile<D>, BYTES = tile_bytes<D, KEYS>;
   extern __shared__ __align__(1024) uint4 shared[];
@@ -151,7 +152,7 @@ __device__ __forceinline__ void forward(const Q &a, const R &rows, const Ends &e
   for (int i = 0; i < 2 * M; i++) {
     sum[i] += __shfl_xor_sync(0xffffffffu, sum[i], 1);
     sum[i] += __shfl_xor_sync(0xffffffffu, sum[i], 2);
-    if (LSE && lane % 4 == 0 && rows.row[i] < a.seq_len) {
+    if (LSE && (!OPTIONAL_LSE || a.lse != nullptr) && lane % 4 == 0 && rows.row[i] < a.seq_len) {
       a.lse[(first + rows.row[i]) * a.heads + head] = fmaf(row_max[i], a.scale, logf(sum[i]));
     }
   }

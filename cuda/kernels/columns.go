@@ -4,6 +4,8 @@ import "github.com/gofsdp/gofsdp/device"
 
 func init() {
 	registerKernels(kernelsOf[copyColumnsArgs]("columns", "copy_columns", 256, 6))
+	registerKernels(kernelsOf[resizeRowsArgs]("columns", "resize_rows", 256, 6))
+	registerOp(resizeRows)
 	registerOp(splitColumns)
 	registerOp(joinColumns)
 }
@@ -47,4 +49,20 @@ func columnsShape(joined, left, right device.Tensor, rows, dim int) copyColumnsA
 
 func copyColumns(typ device.DType, a copyColumnsArgs) []Launch {
 	return []Launch{launch1D(entryName("copy_columns", typ), ceilDiv(int(a.rows), rowsPerBlock), 256, packArgs(a))}
+}
+
+type resizeRowsArgs struct {
+	src, dst                 uint64
+	rows, srcWidth, dstWidth int64
+	vector                   uint32
+}
+
+func resizeRows(o *device.ResizeRows) ([]Launch, error) {
+	vector, perValue := alignedRows(o.SrcDim, o.Src)&alignedRows(o.DstDim, o.Dst), int64(1)
+	if vector != 0 {
+		perValue = 16 / o.Src.Type.Size()
+	}
+	return []Launch{launch1D(entryName("resize_rows", o.Src.Type), ceilDiv(o.Rows, 16), 256, packArgs(resizeRowsArgs{
+		addr(o.Src), addr(o.Dst), int64(o.Rows), int64(o.SrcDim) / perValue, int64(o.DstDim) / perValue, vector,
+	}))}, nil
 }

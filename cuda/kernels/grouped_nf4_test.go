@@ -56,11 +56,7 @@ func TestAlignedNF4MatMulMatchesGeneralKernelBitwise(t *testing.T) {
 			}
 			return nil
 		}
-		if recorder != nil {
-			recorder(op, check)
-		} else if err := run(op, schedules[2], rng.Uint64()); err != nil {
-			t.Error(err)
-		} else if err := check(op, nil); err != nil {
+		if err := verifyWithCheck(rng, op, check); err != nil {
 			t.Error(err)
 		}
 	}

@@ -133,13 +133,15 @@ var verifying = []func(*testing.T){
 	TestShardKernelsAtShardAndLoopBoundaries, TestShardKernelsTrapOnTargetOutsideVocabulary,
 	TestQuantizeInt8AtEveryWidth, TestQuantizeInt8AtExtremeMagnitudes,
 	TestMatMulInt8AtTileAndChunkBoundaries, TestMatMulInt8RoundsLargeSumsToNearest,
+	TestWindowedAttentionAtTileBoundaries, TestWindowedAttentionTrapsOnInvalidWindows, TestBidirectionalGradientsRoundToNearest,
+	TestLayerNormBackwardAtEveryWidth, TestResizeRowsAtEveryWidth, TestSharedKernelsAcceptTowerShapes,
 }
 
 const numRandomTests = 4
 
 var (
 	testFunction = regexp.MustCompile(`(?ms)^func (Test\w+)\(t \*testing\.T\) \{$(.*?)^\}$`)
-	verification = regexp.MustCompile(`\b(verify|verifyCopies|verifyAlignments|verifyTraps|recorder|roundsToNearest|verifyWithin)\(`)
+	verification = regexp.MustCompile(`\b(verify|verifyCopies|verifyAlignments|verifyTraps|recorder|roundsToNearest|verifyWithin|verifyWithCheck)\(`)
 )
 
 func TestMutantsRunAgainstEveryKernelTest(t *testing.T) {

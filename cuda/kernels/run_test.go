@@ -156,6 +156,18 @@ func verifyCopies(memory optest.Memory, rng *rand.Rand, op device.Op, copyOf fun
 	return nil
 }
 
+// verifyWithCheck runs op with race detection, and passes the result to check, which must not use the reference.
+func verifyWithCheck(rng *rand.Rand, op device.Op, check func(got, want device.Op) error) error {
+	if recorder != nil {
+		recorder(op, check)
+		return nil
+	}
+	if err := run(op, schedules[2], rng.Uint64()); err != nil {
+		return err
+	}
+	return check(op, nil)
+}
+
 // verifyTraps returns an error unless one of op's kernels traps.
 func verifyTraps(op device.Op) error {
 	if recorder != nil {

@@ -6,7 +6,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
-	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // The rows have means far above their deviation, and the last is constant, so that only Eps scales it.
@@ -27,6 +26,9 @@ func TestLayerNormAtEveryWidth(t *testing.T) {
 					Weight: memory.Gains(typ, dim), Bias: memory.Normal(typ, dim, 0, 1), Out: memory.Blank(typ, rows*dim),
 					Rows: rows, Dim: dim, Eps: 0.01,
 				}
+				if i%3 == 2 && adds || i%3 == 1 && !adds {
+					op.RMS, op.Bias = true, device.Tensor{}
+				}
 				if adds {
 					op.X, op.Sum = memory.Normal(typ, rows*dim, 0, 1), memory.Blank(device.F32, rows*dim)
 				}
@@ -44,9 +46,33 @@ func TestGELUOverFullRange(t *testing.T) {
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		memory := optest.NewMemory(t, rng)
 		for _, n := range []int{1, 1023, 1024, 2047, 2048, 4097, 8191} {
-			for _, tanh := range []bool{false, true} {
+			for form := range 3 {
 				x := memory.Floats(typ, n, func(int) float64 { return 8 * math.Pow(2*rng.Float64()-1, 3) })
-				op := &device.GELU{X: x, Out: memory.Blank(typ, n), N: n, Tanh: tanh}
+				for _, op := range []device.Op{
+					&device.GELU{X: x, Out: memory.Blank(typ, n), N: n, Tanh: form == 1, Quick: form == 2},
+					&device.GELUBackward{X: x, DOut: memory.Gains(typ, n), DX: memory.Blank(typ, n), N: n, Tanh: form == 1, Quick: form == 2},
+				} {
+					if err := verify(memory, rng, op, schedules[0]); err != nil {
+						t.Errorf("%s: %v", device.Format(op), err)
+					}
+				}
+			}
+		}
+	}
+}
+
+// The rows end before, at and after the end of a part and of a thread block. Some have more parts than the sum unrolls.
+func TestLayerNormBackwardAtEveryWidth(t *testing.T) {
+	rng := optest.Rand(t)
+	for _, typ := range []device.DType{device.F32, device.BF16} {
+		memory := optest.NewMemory(t, rng)
+		for i, s := range [][2]int{{290, 3}, {224, 4}, {129, 31}, {70, 33}, {31, 124}, {32, 128}, {33, 132}, {8, 256}, {3, 257}, {4, 1280}} {
+			for _, rms := range []bool{false, true} {
+				op := memory.LayerNormBackward(typ, s[0], s[1], rms, i%2 == 0)
+				if i%3 == 2 && rms { // a frozen norm at the end of the residual stream
+					op.DSum, op.DX = device.Tensor{}, device.Tensor{}
+					op.DWeight, op.Parts = device.Tensor{}, device.Tensor{}
+				}
 				if err := verify(memory, rng, op, schedules[0]); err != nil {
 					t.Errorf("%s: %v", device.Format(op), err)
 				}
@@ -55,51 +81,13 @@ func TestGELUOverFullRange(t *testing.T) {
 	}
 }
 
-// The padding's keys and values are NaNs, which any read would spread.
-func TestBidirectionalAttentionAtTileBoundaries(t *testing.T) {
-	testtier.Long(t)
+func TestResizeRowsAtEveryWidth(t *testing.T) {
 	rng := optest.Rand(t)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
-		shapes := [][3]int{{1, 1, 1}, {5, 3, 3}, {18, 18, 2}} // rows, length and heads
-		if typ == device.BF16 {
-			shapes = append(shapes, [3]int{64, 63, 1}, [3]int{65, 64, 2},
-				[3]int{128, 65, 1}, [3]int{129, 1, 1}, [3]int{200, 192, 1}, [3]int{257, 257, 1})
-			for length := 2; length < 64; length += 3 { // the mask begins in each fragment
-				shapes = append(shapes, [3]int{64, length, 1})
-			}
-		}
-		for _, size := range bidirectionalHeadSizes {
-			memory := optest.NewMemory(t, rng)
-			for _, s := range shapes {
-				op := memory.Bidirectional(typ, s[0], s[1], s[2], size)
-				for i := s[1] * s[2] * size; i < int(op.K.Len); i++ {
-					optest.Set(op.K, i, math.NaN())
-					optest.Set(op.V, i, math.NaN())
-				}
-				if err := verify(memory, rng, op, schedules[0], schedules[2]); err != nil {
-					t.Errorf("%s, length %d: %v", device.Format(op), s[1], err)
-				}
-			}
-		}
-	}
-}
-
-// Each row has one score so large that its exponential overflows unless the online softmax finds it.
-func TestBidirectionalAttentionFindsMaximumAtAnyKey(t *testing.T) {
-	testtier.Long(t)
-	rng := optest.Rand(t)
-	for _, typ := range []device.DType{device.F32, device.BF16} {
-		for _, size := range bidirectionalHeadSizes {
-			memory, rows := optest.NewMemory(t, rng), 20
-			if typ == device.BF16 {
-				rows = 256
-			}
-			op := memory.Bidirectional(typ, rows, min(rows, size), 1, size)
-			op.K = memory.Floats(typ, rows*size, func(i int) float64 { return 60 * float64(flag(i/size == i%size)) })
-			op.Q = memory.Floats(typ, rows*size, func(int) float64 { return 0 })
-			for row := range rows {
-				optest.Set(op.Q, row*size+rng.IntN(min(rows, size)), 60)
-			}
+		memory := optest.NewMemory(t, rng)
+		for i, s := range [][2]int{{72, 128}, {128, 80}, {12, 64}, {64, 12}, {136, 264}, {17, 33}, {33, 17}, {1, 1}} {
+			rows := 15 + i%3
+			op := &device.ResizeRows{Src: memory.Normal(typ, rows*s[0], 0, 1), Dst: memory.Blank(typ, rows*s[1]), Rows: rows, SrcDim: s[0], DstDim: s[1]}
 			if err := verify(memory, rng, op, schedules[0]); err != nil {
 				t.Errorf("%s: %v", device.Format(op), err)
 			}
@@ -107,33 +95,34 @@ func TestBidirectionalAttentionFindsMaximumAtAnyKey(t *testing.T) {
 	}
 }
 
-// Near-zero scores make all probabilities exact, so the bounds can leave out their rounding.
-func TestBidirectionalAttentionRoundsToNearest(t *testing.T) {
-	testtier.Long(t)
+// In bf16, neither Qwen2.5-VL's MLP width nor half of a head of 72 is a multiple of 16 bytes.
+func TestSharedKernelsAcceptTowerShapes(t *testing.T) {
+	const rows, mlp, patch, n, head = 3, 3420, 1176, 3 * 3420, 128
 	rng := optest.Rand(t)
-	for _, size := range bidirectionalHeadSizes {
-		memory := optest.NewMemory(t, rng)
-		op := memory.Bidirectional(device.BF16, 64, 63, 4, size)
-		op.Q = memory.Normal(device.BF16, int(op.Q.Len), 0, 0x1p-22)
-		bounds := memory.Bounds(op)
-		for i := range bounds["Out"] {
-			bounds["Out"][i] *= 0x1p-10
-		}
-		if err := verifyWithin(memory, op, bounds); err != nil {
-			t.Errorf("%s: %v", device.Format(op), err)
-		}
+	memory := optest.NewMemory(t, rng)
+	normal := func(n int) device.Tensor { return memory.Normal(device.BF16, n, 0, 1) }
+	single := func(n int) device.Tensor { return memory.Normal(device.F32, n, 0, 1) }
+	ids := memory.Ints(rows, func(i int) int { return i % 2 })
+	ops := []device.Op{
+		&device.SwiGLU{Gate: normal(n), Up: normal(n), Out: normal(n), N: n},
+		&device.SwiGLUBackward{Gate: normal(n), Up: normal(n), DOut: normal(n), DGate: normal(n), DUp: normal(n), N: n},
+		&device.BiasBackward{DOut: normal(n), DBias: single(mlp), M: rows, N: mlp, Accumulate: true},
+		&device.ReduceSum{Srcs: []device.Tensor{normal(n), normal(n)}, Dst: single(n), N: n},
+		&device.GatherRows{Src: normal(2 * patch), Index: ids, Dst: normal(rows * patch), Rows: rows, SrcRows: 2, Dim: patch},
+		&device.EmbedBackward{DOut: single(rows * 1152), IDs: ids, DTable: single(2 * 1152), Rows: rows, Dim: 1152, Vocab: 2},
 	}
-}
-
-func TestBidirectionalAttentionTrapsOnLengthOutOfRange(t *testing.T) {
-	memory := optest.NewMemory(t, optest.Rand(t))
-	for _, typ := range []device.DType{device.F32, device.BF16} {
-		for _, size := range bidirectionalHeadSizes {
-			for _, length := range []int{0, -1, 6, math.MinInt32} {
-				if op := memory.Bidirectional(typ, 5, length, 1, size); verifyTraps(op) != nil {
-					t.Errorf("%s does not trap on length %d", device.Format(op), length)
-				}
-			}
+	for _, rotary := range []int{72, 80} {
+		ops = append(ops, &device.QKNormRoPEBackward{
+			DQOut: normal(rows * head), DKOut: normal(rows * head), DQ: normal(rows * head), DK: normal(rows * head),
+			Pos: ids, Cos: single(rotary), Sin: single(rotary), Rows: rows, Heads: 1, KVHeads: 1, HeadSize: head, Positions: 2, RotarySize: rotary,
+		})
+	}
+	for _, op := range ops {
+		if err := op.Check(); err != nil {
+			t.Fatal(err)
+		}
+		if err := verify(memory, rng, op, schedules[0]); err != nil {
+			t.Errorf("%s: %v", device.Format(op), err)
 		}
 	}
 }

@@ -67,6 +67,7 @@ func TestInstructionAndByteCountsMatchGoldenWorkFile(t *testing.T) {
 	writeSharedPrefixWork(t, w)
 	writeCacheReadings(t, w)
 	writeNF4Work(t, w)
+	writeWindowWork(t, w)
 	w.Flush()
 	if *update {
 		if err := os.WriteFile("work.txt", table.Bytes(), 0o666); err != nil {
