@@ -21,7 +21,8 @@ type Export struct {
 	// Weight sets dst to values of a parameter, row-major, from element first on.
 	// It is called by one goroutine, for the parameters in the order of
 	// Config.Params and for each from its first element to its last. Its error
-	// ends the export and is passed on.
+	// ends the export and is passed on. With Layout.TrainedVision, the vision
+	// encoder's parameters follow, under the names model.visual.*.
 	Weight func(param string, first int, dst []float32) error
 
 	// Type is the type that weights are stored in: safetensors.F32, which 0
@@ -140,6 +141,7 @@ func (x *Export) write(out sink) error {
 	}
 	// Not in Companions: checkpoints and adapters keep the tokenizer that they were trained with.
 	small.endAtReply(x.StopTokens)
+	var tower []model.Param
 	var copied []safetensors.Tensor
 	if x.Layout.NeedsSource() {
 		source, err := x.openSource()
@@ -150,14 +152,16 @@ func (x *Export) write(out sink) error {
 		if err := x.adoptSource(small); err != nil {
 			return err
 		}
-		copied = source.copied
+		if tower, copied, err = x.splitSource(source); err != nil {
+			return err
+		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(small)) {
 		if err := out.writeBytes(name, small[name]); err != nil {
 			return err
 		}
 	}
-	shards := x.shards(copied)
+	shards := x.shards(slices.Concat(x.Config.Params(), tower), copied)
 	files := map[string]string{} // of each tensor
 	var total int64
 	for i, s := range shards {
@@ -195,7 +199,7 @@ type shard struct {
 }
 
 // shards fills one file after the other, with the parameters in order and then the copies.
-func (x *Export) shards(copied []safetensors.Tensor) []shard {
+func (x *Export) shards(params []model.Param, copied []safetensors.Tensor) []shard {
 	var list []shard
 	add := func(t exported, n int64) {
 		if len(list) == 0 || list[len(list)-1].bytes+n > x.MaxShard {
@@ -204,7 +208,7 @@ func (x *Export) shards(copied []safetensors.Tensor) []shard {
 		s := &list[len(list)-1]
 		s.tensors, s.bytes = append(s.tensors, t), s.bytes+n
 	}
-	for _, p := range x.Config.Params() {
+	for _, p := range params {
 		for i, part := range x.Layout.Tensors(p) {
 			entry := safetensors.Entry{Name: x.Layout.Name(part.Name), DType: x.Type, Shape: shapeOf(part)}
 			if x.Layout.KeepsF32(p.Name) {

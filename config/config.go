@@ -84,6 +84,7 @@ func (c Config) Check() []error {
 	errs = append(errs, c.checkGRPO()...)
 	// The scaling section checks compression against its own keys.
 	o := fsdp.Options{Compress: c.Scaling.Sharding.Compress, Optimizer: c.Train.Optimizer}
+	o.Images.Train = c.Train.Vision.Train
 	if c.Train.LoRA.Rank > 0 {
 		o.Adapter = new(lora.Spec)
 	}

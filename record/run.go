@@ -75,6 +75,8 @@ type Model struct {
 
 	// AdapterParameters is what a LoRA run trains; it is absent if all parameters are trained.
 	AdapterParameters int64 `json:"adapter_parameters,omitempty"`
+	// VisionParameters is the size of the vision encoder, which Parameters excludes. It is absent unless the run trains or adapts it.
+	VisionParameters int64 `json:"vision_parameters,omitempty"`
 
 	// Weights is "loaded" or "fresh" (random); it is absent from older records.
 	Weights    string `json:"weights,omitempty"`

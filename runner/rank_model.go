@@ -114,7 +114,7 @@ func (r *rank) missingSource(cause error) error {
 		return fmt.Errorf("model: %s has only the trained weights, and the reference of the KL term is %s; restore that model, or set model to a copy: %w",
 			from.Dir, r.cfg.Model, cause)
 	}
-	return fmt.Errorf("model: %s has only the trained decoder, and the export takes %s from %s; restore that model, or set model to a copy: %w",
+	return fmt.Errorf("model: %s has only the trained weights, and the export takes %s from %s; restore that model, or set model to a copy: %w",
 		from.Dir, cmp.Or(from.Layout.Copied(), hfcache.ConfigFile), r.cfg.Model, cause)
 }
 

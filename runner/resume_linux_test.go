@@ -93,7 +93,8 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "rows.jsonl")
 	text, pairs := []string{"data.rows=text"}, []string{"data.template.prompt={{ prompt }}", "data.template.completion={{ completion }}"}
 	untested := trainingSettings(config.Config{})
-	maps.DeleteFunc(untested, func(key, _ string) bool { return strings.HasPrefix(key, "train.grpo.") }) // see TestGRPOResumeComparesSettings
+	maps.DeleteFunc(untested, func(key, _ string) bool { return strings.HasPrefix(key, "train.grpo.") })   // see TestGRPOResumeComparesSettings
+	maps.DeleteFunc(untested, func(key, _ string) bool { return strings.HasPrefix(key, "train.vision.") }) // see TestTowerRateMayChangeOnResume
 	for _, key := range slices.Concat(contentKeys(), []string{"train.lora.rank", "train.lora.targets", "train.objective", "train.dpo.beta", "train.dpo.sft_weight"}) {
 		delete(untested, key)
 	}

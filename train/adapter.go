@@ -101,18 +101,25 @@ func writeAdapter(e *fsdp.Engine, tensors adapter.Tensors) error {
 	return writeShards(e, e.Plan.Trainable(), read, func() {})
 }
 
-// gatherAdapter returns the adapter on the ranks that pass true, and nil on the others. It is collective.
+// gatherAdapter returns the adapter on the ranks that pass true, and no tensors on the others. It is collective.
 func (r *Run) gatherAdapter(receive bool) (adapter.Tensors, error) {
-	unit := len(r.Plan.Units) - 1
-	if err := r.whole(unit); err != nil || !receive {
-		return nil, err
-	}
 	tensors := adapter.Tensors{}
-	for _, slot := range r.Plan.Units[unit].Slots {
-		tensors[slot.Name] = make([]float32, slot.Len())
-		r.tick()
-		if err := r.Engine.ReadWhole(slot.Off, tensors[slot.Name]); err != nil {
+	for u, unit := range r.Plan.Units {
+		if !unit.Trained() {
+			continue
+		}
+		if err := r.whole(u); err != nil {
 			return nil, err
+		}
+		if !receive {
+			continue
+		}
+		for _, slot := range unit.Slots {
+			tensors[slot.Name] = make([]float32, slot.Len())
+			r.tick()
+			if err := r.Engine.ReadWhole(slot.Off, tensors[slot.Name]); err != nil {
+				return nil, err
+			}
 		}
 	}
 	return tensors, nil
@@ -163,7 +170,11 @@ func (r *Run) withBase(use func(adapter.ReadFunc) error) (err error) {
 		}
 		defer func() { err = errors.Join(err, r.closeWeights()) }()
 	}
-	return use(r.initialWeights())
+	read, err := r.initialWeightsWithTower()
+	if err != nil {
+		return err
+	}
+	return use(read)
 }
 
 // exportAdapted calls write on rank 0, and returns on all ranks once it has.

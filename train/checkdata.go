@@ -14,6 +14,9 @@ func (w Work) CheckData(ctx context.Context, src model.Source, d *data.Data, log
 	if err := checkVocabulary(d.Tokenizer, d.MaxID, src.Config.Vocab); err != nil {
 		return fmt.Errorf("data.tokenizer: %w", err)
 	}
+	if err := w.Train.checkVisionData(ctx, d, src.Config.Vocab); err != nil {
+		return err
+	}
 	check, err := w.Train.checkAnswers(w.newGrader(d), d)
 	check.Print(orDiscard(log))
 	if err != nil || len(w.Train.Task.Path) == 0 {

@@ -90,10 +90,17 @@ func (r *Run) mergeIntoEngine(x exportRounder) error {
 	}
 	err = r.withBase(func(base adapter.ReadFunc) error {
 		merged := adapter.Merge(base, r.Model.Config, r.Plan.Adapter, tensors)
-		return writeShards(r.Engine, r.Model.Config.Params(), func(param string, first int, dst []float32) {
+		rounded := func(param string, first int, dst []float32) {
 			merged(param, first, dst)
 			x.round(param, first, dst)
-		}, r.tick)
+			r.tick()
+		}
+		if r.Plan.Images.Train {
+			if err := r.Engine.WriteVision(rounded); err != nil {
+				return err
+			}
+		}
+		return writeShards(r.Engine, r.Model.Config.Params(), rounded, func() {})
 	})
 	if err != nil {
 		return err

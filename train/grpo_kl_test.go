@@ -3,6 +3,7 @@ package train
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"math"
 	"os"
@@ -36,6 +37,15 @@ func TestKLReferenceIsInitialModel(t *testing.T) {
 			*w = imageWork(t, imagePrompts)
 			w.Train, w.Data.Validation = settings, nil
 		}},
+	}
+	for _, strategy := range []fsdp.Strategy{fsdp.FullShard, fsdp.Pipeline} {
+		for _, rank := range []int{0, 4} {
+			variants[fmt.Sprint("trained tower, ", strategy, ", rank ", rank)] = variant{strategy, func(w *Work, s *fsdp.Sharding) {
+				variants["images"].change(w, s)
+				w.Train.Vision.Train = true
+				w.Train.LoRA.Rank = rank
+			}}
+		}
 	}
 	for _, strategy := range append(fsdp.Strategies(), fsdp.Pipeline) {
 		variants[string(strategy)] = variant{strategy, func(*Work, *fsdp.Sharding) {}}

@@ -4,12 +4,16 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/vision"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 // defaultImageTokens is the default of data.images.max_tokens.
@@ -20,6 +24,7 @@ var errNoVisionWeights = errors.New("train.weights: the data has images, which n
 // planImages plans the run again with the vision encoder, if its data or its task has images.
 func (r *Run) planImages(place Place, log func(string, ...any)) (err error) {
 	o, table := r.Plan.Options, r.Data.Images
+	s := r.Work.Train
 	if o.Images, err = imagefeed.Options(r.Model, table); err != nil || table.Len() == 0 {
 		return err
 	}
@@ -28,7 +33,15 @@ func (r *Run) planImages(place Place, log func(string, ...any)) (err error) {
 			return fmt.Errorf("model: %s: %w", r.Model.Dir, err)
 		}
 	}
-	log("images: %s of up to %s; the vision encoder stays frozen", Number(table.Len(), "distinct image"), Number(table.MaxTokens(), "token"))
+	state := "stays frozen"
+	if s.trainsVision() {
+		imagefeed.TrainTower(&o, s.LoRA.Rank)
+		if s.Vision.LR > 0 {
+			o.Images.LRFactor = s.Vision.LR / s.LR
+		}
+		state = fmt.Sprintf("is trained at a peak learning rate of %g", cmp.Or(s.Vision.LR, s.LR))
+	}
+	log("images: %s of up to %s; the vision encoder %s", Number(table.Len(), "distinct image"), Number(table.MaxTokens(), "token"), state)
 	imagefeed.WarnOfLimit(r.Model.Dir, r.imageLimit(), log)
 	if r.Plan, err = fsdp.NewPlan(o); err != nil {
 		return err
@@ -56,3 +69,20 @@ func loadImages(e *fsdp.Engine, weights *checkpoint.Weights, table *data.ImageTa
 }
 
 func (r *Run) imageLimit() int { return cmp.Or(r.Work.Data.Images.MaxTokens, defaultImageTokens) }
+
+// changedParams lists the model's parameters that training changes, directly or through an adapter, in the order of an export.
+func (r *Run) changedParams() []model.Param {
+	params := r.Plan.Model.Params()
+	if images := r.Plan.Images; images.Train {
+		return slices.Concat(params, vision.Params(images.Vision, r.Plan.Model.Hidden))
+	}
+	return params
+}
+
+// initialWeightsWithTower is initialWeights for all of changedParams.
+func (r *Run) initialWeightsWithTower() (adapter.ReadFunc, error) {
+	if !r.Plan.Images.Train {
+		return r.initialWeights(), nil
+	}
+	return adapter.ReadWithTower(r.weights, r.Model)
+}

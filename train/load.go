@@ -89,7 +89,6 @@ func (r *Run) setWeights() error {
 func (r *Run) initTrainable() error {
 	e := r.Engine
 	cfg := r.Model.Config
-	read := r.initialWeights()
 	if r.Plan.Adapter != nil {
 		tensors, err := r.initialAdapter()
 		if err != nil {
@@ -97,7 +96,11 @@ func (r *Run) initTrainable() error {
 		}
 		return writeAdapter(e, tensors)
 	}
-	return writeShards(e, cfg.Params(), func(param string, first int, dst []float32) {
+	read, err := r.initialWeightsWithTower()
+	if err != nil {
+		return err
+	}
+	return writeShards(e, r.changedParams(), func(param string, first int, dst []float32) {
 		read(param, first, dst)
 		if param == cfg.HeadName() {
 			r.rowCopies.apply(head{r.weights, cfg}, first, dst)

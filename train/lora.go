@@ -84,6 +84,9 @@ func (s *Settings) resolveModel(name string) (model.Source, *adapter.Adapter, er
 		err = adapter.CheckInt8("train.lora.base", src.Config)
 	}
 	s.LoRA.bf16Scales = err == nil && hasBF16Scales(src, s.Weights == "fresh")
+	if err == nil {
+		err = s.checkVisionModel(src, a)
+	}
 	return src, a, err
 }
 

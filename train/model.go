@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/safetensors"
@@ -119,13 +120,14 @@ func (r *Run) describeModel(m *record.Model) {
 	if r.Plan.Adapter != nil {
 		m.AdapterParameters = r.TrainableParams()
 	}
+	m.VisionParameters = imagefeed.TowerParams(r.Plan.Options)
 	if r.loadsWeights() {
 		m.Weights, m.WeightsDir = "loaded", src.Dir
 	}
 }
 
 // TrainableParams counts the parameters that the run trains, and that its checkpoints hold.
-func (r *Run) TrainableParams() int64 { return adapter.TrainableParams(r.Plan.Adapter, r.Model.Config) }
+func (r *Run) TrainableParams() int64 { return imagefeed.TrainableParams(r.Plan.Options) }
 
 // Layout returns the layout of the files that training began with, which exports keep. Resuming
 // the run needs it as Resume.Layout. It identifies the copied tensors only after ModelDigests.
@@ -133,7 +135,9 @@ func (r *Run) Layout() checkpoint.Layout {
 	if r.Resume != nil {
 		return r.Resume.Layout
 	}
-	return r.layout
+	l := r.layout
+	l.TrainedVision = r.Plan.Images.Train
+	return l
 }
 
 // checkModelFiles warns of a loss that is not computed, and of faults that copies of multimodal models often have.

@@ -225,6 +225,9 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if r.task, err = w.loadTask(ctx, r.Data, src.Config.Vocab, r.thinking.trained(), log); err != nil {
 		return r, err
 	}
+	if err := w.Train.checkVisionData(ctx, r.Data, src.Config.Vocab); err != nil {
+		return r, err
+	}
 	if err := r.planImages(place, log); err != nil {
 		return r, err
 	}
@@ -311,6 +314,9 @@ func (r *Run) DiskBytes() int64 {
 	}
 	if r.Work.Train.ExportsModel() {
 		total += size*r.Model.Config.NumParams() + r.layout.CopiedBytes()
+		if r.Plan.Images.Train { // it gets the export's type
+			total += size*imagefeed.TowerParams(r.Plan.Options) - r.layout.VisionBytes
+		}
 	}
 	return total
 }
@@ -390,7 +396,7 @@ func (r *Run) exportedUnits() (units []int) {
 			unitOf[slot.Name] = u
 		}
 	}
-	for _, p := range r.Plan.Model.Params() {
+	for _, p := range r.changedParams() {
 		units = append(units, unitOf[p.Name])
 	}
 	return slices.Compact(units)
@@ -439,7 +445,7 @@ func (r *Run) Outline() string {
 		adapters = fmt.Sprintf(" (%s in adapters%s)", count(float64(r.TrainableParams())), base)
 	}
 	return fmt.Sprintf("%s parameters%s in %s, %s of %s, %s of memory%s, %s",
-		count(float64(p.Model.NumParams())), adapters, s.Precision, Number(size.steps, "step"), size.shape, Bytes(p.Bytes()), of, r.place())
+		count(float64(p.Model.NumParams()+imagefeed.TowerParams(p.Options))), adapters, s.Precision, Number(size.steps, "step"), size.shape, Bytes(p.Bytes()), of, r.place())
 }
 
 func (r *Run) place() string {

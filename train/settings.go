@@ -43,6 +43,8 @@ type Settings struct {
 
 	LoRA LoRA `yaml:"lora" help:"Train low-rank adapters instead of all weights (LoRA, QLoRA)."`
 
+	Vision Vision `yaml:"vision" resume:"fixed" help:"Training of the vision encoder, which is otherwise frozen."`
+
 	Weights   string `yaml:"weights" resume:"free" default:"auto" enum:"auto,load,fresh" help:"Initial weights: the model's pretrained weights, or fresh (random, from the seed). auto uses pretrained weights if the model has them."`
 	Seed      int64  `yaml:"seed" resume:"fixed" default:"0" help:"Seed for weight initialization, stochastic rounding and text sampling."`
 	EvalFirst bool   `yaml:"eval_first" resume:"free" default:"false" help:"Also evaluate on all held-out data before step 1, so that the report can compare the final loss with the initial one."`
@@ -84,6 +86,7 @@ func (s Settings) Check() []error {
 		}
 	}
 	errs = append(errs, s.checkBest()...)
+	errs = append(errs, s.checkVisionRate()...)
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if !s.padsSteps() && !s.Generates() && s.MicroBatch > 0 && s.Batch%s.MicroBatch != 0 {
 		bad("train.micro_batch: %d does not divide train.batch (%d)", s.MicroBatch, s.Batch)

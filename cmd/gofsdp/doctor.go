@@ -19,6 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
 type doctorCommand struct {
@@ -144,6 +145,9 @@ func needsOf(cfg *config.Config, sources map[string]config.Source, onGPUs bool, 
 		Config: autoplan.Resolve(*cfg, onGPUs || s.Device == backend.Sim, nil),
 		Free:   autoplan.Free(*cfg, sources),
 		Model:  src.Config,
+	}
+	if cfg.Train.Vision.Train {
+		problem.Images = imagefeed.Assume(src, cfg.Data, true)
 	}
 	plan, err := problem.SmallestPlanWithin(room)
 	if err != nil {

@@ -28,6 +28,7 @@ type initCommand struct {
 	Instruction      string   `placeholder:"TEXT" help:"Literal text that starts every prompt."`
 	ChatTemplate     string   `placeholder:"SOURCE" help:"Jinja file, or a model whose chat template to use (default: the model's own, or else that of its instruct version)."`
 	LoRA             bool     `name:"lora" help:"Train LoRA adapters instead of all weights, which needs far less memory."`
+	TrainVision      bool     `help:"Also train the vision encoder, which helps on images unlike those of pretraining."`
 	Replay           bool     `help:"Also train on the model's own replies to general prompts, so that it keeps answering them. Leave it out to teach a style for every reply."`
 	Reward           []string `sep:"none" placeholder:"REWARD" help:"Train on prompts with GRPO, with this reward: answer, json, pattern:REGEX, length, iou or FILE.py:FUNCTION. May be repeated."`
 	Tool             []string `sep:"none" placeholder:"FILE.py:FUNCTION" help:"Python function that the model may call, without a sandbox; selects GRPO. May be repeated."`
@@ -45,7 +46,7 @@ func (c *initCommand) Run(a *app) error {
 		}
 	}
 	if c.Model != "" || c.Data != nil || c.ChatTemplate != "" || c.LoRA || c.Reward != nil || c.Set != nil || c.Format != data.FormatAuto ||
-		c.Replay || c.Tool != nil || c.Environment != "" || c.columns().ShapesText() || c.ImageColumn != "" {
+		c.TrainVision || c.Replay || c.Tool != nil || c.Environment != "" || c.columns().ShapesText() || c.ImageColumn != "" {
 		return c.writeStarter(a)
 	}
 	if err := c.write(a, autoplan.Template()); err != nil || c.File == "-" {
@@ -72,7 +73,7 @@ func (c *initCommand) writeStarter(a *app) error {
 	cfg, err := starter.New(a.ctx, starter.Options{
 		File: c.File, Model: c.Model, Data: c.Data, Format: c.Format, ChatTemplate: c.ChatTemplate,
 		LoRA: c.LoRA, Replay: c.Replay, Rewards: c.Reward, Set: c.Set, Columns: c.columns(),
-		Tools: c.Tool, Environment: c.Environment,
+		Tools: c.Tool, Environment: c.Environment, TrainVision: c.TrainVision,
 	}, a.notef)
 	if err != nil {
 		return err

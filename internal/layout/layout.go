@@ -44,6 +44,10 @@ type Layout struct {
 	// StoredDigest is set if CopiedName renames any of them. It is their digest under the stored
 	// names, which checkpoints of earlier releases have as Digest.
 	StoredDigest string `json:"-"`
+
+	// TrainedVision is set if the vision encoder was trained or adapted. An export then writes its new values in
+	// place of copies. VisionBytes and Digest still describe the source.
+	TrainedVision bool `json:"trained_vision,omitempty"`
 }
 
 // CopiedBytes returns the size of the tensors that an export copies from its source.
@@ -61,7 +65,7 @@ func (l Layout) SameSource(other Layout) bool {
 // Copied names the parts that an export copies, or is empty if there are none.
 func (l Layout) Copied() string {
 	var parts []string
-	if l.VisionBytes > 0 {
+	if l.VisionBytes > 0 && !l.TrainedVision {
 		parts = append(parts, "the vision encoder")
 	}
 	if l.MTPBytes > 0 {
@@ -70,12 +74,19 @@ func (l Layout) Copied() string {
 	return strings.Join(parts, " and ")
 }
 
-// Notice says that the copied parts were not trained. It is empty if there are none.
+// Notice says which parts were trained. It is empty if the model has only a decoder.
 func (l Layout) Notice() string {
 	if l.CopiedBytes() == 0 {
 		return ""
 	}
-	return "only the text decoder was trained; the export has " + l.Copied() + " of the base model, unchanged"
+	trained := "only the text decoder was trained"
+	if l.TrainedVision {
+		trained = "the vision encoder was trained too"
+	}
+	if l.Copied() == "" {
+		return trained
+	}
+	return trained + "; the export has " + l.Copied() + " of the base model, unchanged"
 }
 
 // ProcessorWarning returns a warning if the source in dir has a vision encoder but no processor files, or else "".

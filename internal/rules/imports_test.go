@@ -136,7 +136,7 @@ var parts = map[string]part{
 
 	"internal/base/rowtree":       {nil, "it links rows, and knows no tensors"},
 	"internal/lora":               {[]string{"device"}, "it describes adapters, and knows neither plans nor files"},
-	"internal/training/imagefeed": {[]string{"fsdp", "data"}, "it connects a table of images to the engine, and knows no objective"},
+	"internal/training/imagefeed": {[]string{"fsdp", "data", "internal/modelfile/adapter"}, "it connects a table of images to the engine, and knows no objective"},
 	"internal/towers":             {nil, "it is a table of the vision encoders' designs"},
 	"internal/vision":             {[]string{"model"}, "it describes the vision encoder, and knows neither plans nor files"},
 	"internal/layout":             {[]string{"model", "internal/vision"}, "it describes a model's files, and reads no weights"},

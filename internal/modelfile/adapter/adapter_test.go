@@ -370,7 +370,7 @@ func TestBiasSettingIsRejectedOnlyWhereItTrainsBiases(t *testing.T) {
 		editConfig(t, dir, `{"bias": "`+c[0]+`"}`)
 		f, err := OpenFolder(dir)
 		must(t, err)
-		if _, err := f.Open(qwen2); (err != nil) != rejected ||
+		if _, err := f.Open(model.Source{Config: qwen2}); (err != nil) != rejected ||
 			rejected && !strings.Contains(err.Error(), "trains this model's query, key and value biases") {
 			t.Errorf("%q: got %v", c, err)
 		}

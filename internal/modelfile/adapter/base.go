@@ -273,7 +273,7 @@ func Resolve(name, base string) (model.Source, *Adapter, error) {
 	if !src.HasWeights && src.WeightsErr == nil {
 		src.WeightsErr = fmt.Errorf("%s, the base of the adapter %s, has no weights; download or copy them", src.Dir, dir)
 	}
-	a, err := f.Open(src.Config)
+	a, err := f.Open(src)
 	return src, a, err
 }
 

@@ -203,6 +203,7 @@ type selector struct {
 	expression *regexp.Regexp
 	known      bool // matches is PEFT's answer
 	opaque     bool // the expression cannot be compiled here
+	allLinear  bool // it also selects the linears outside the decoder, which names lacks
 }
 
 func (s *selector) UnmarshalJSON(value []byte) error {
@@ -213,6 +214,7 @@ func (s *selector) UnmarshalJSON(value []byte) error {
 	}
 	if strings.EqualFold(text, AllLinear) {
 		s.names, s.known = model.LinearNames(), true
+		s.allLinear = true
 		return nil
 	}
 	s.expression, _ = regexp.Compile("^(?:" + text + ")$")

@@ -54,7 +54,7 @@ func TestExpertAdapterRoundTrip(t *testing.T) {
 	irregular := NewSpec(mixture(), 4, 8, model.LinearNames())
 	irregular.Modules = irregular.Modules[:len(irregular.Modules)-1] // the last block's gate_up_proj is now the outer wrapper
 	for _, spec := range []*lora.Spec{NewSpec(mixture(), 6, 32, nil), NewSpec(mixture(), 1, 1, []string{"experts.down_proj"}), irregular} {
-		a, err := writeExpertAdapter(t, spec).Open(mixture())
+		a, err := writeExpertAdapter(t, spec).Open(model.Source{Config: mixture()})
 		must(t, err)
 		tensors, err := a.Load()
 		must(t, err)
@@ -72,7 +72,7 @@ func TestTransposedExpertAdapterGetsOneError(t *testing.T) {
 		}
 	}
 	const want = "transposed layout of PEFT 0.18"
-	_, err := writeExpertAdapter(t, transposed).Open(mixture())
+	_, err := writeExpertAdapter(t, transposed).Open(model.Source{Config: mixture()})
 	if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n") {
 		t.Errorf("got %v, want one line with %q", err, want)
 	}
@@ -109,7 +109,7 @@ func TestPerExpertAdapterMergesLikeItsPairs(t *testing.T) {
 		})))
 		f, err := OpenFolder(dir)
 		must(t, err)
-		a, err := f.Open(cfg)
+		a, err := f.Open(model.Source{Config: cfg})
 		must(t, err)
 		tensors, err := a.Load()
 		must(t, err)

@@ -135,26 +135,33 @@ type Adapter struct {
 	changes baseChanges
 	nested  bool                    // its tensors are named for a multimodal base
 	pairs   map[string][]expertPair // by the module of Spec that stacks them
+
+	towerNames map[string]string // the stored names of the vision encoder's tensors, which differ between releases of transformers
 }
 
-// Open checks the folder's tensors against a base with the given architecture.
-func (f *Folder) Open(cfg model.Config) (*Adapter, error) {
+// Open checks the folder's tensors against the architecture of base.
+func (f *Folder) Open(base model.Source) (*Adapter, error) {
+	cfg := base.Config
 	file, err := f.openWeights()
 	if err != nil {
 		return nil, err
 	}
 	defer file.Close()
-	if err := f.checkOutsideDecoder(file); err != nil {
-		return nil, err
-	}
 	nested := slices.ContainsFunc(file.Names(), func(name string) bool {
 		return strings.HasPrefix(name, tensorPrefix+layout.MultimodalPrefix)
 	})
 	a := &Adapter{Folder: f, Config: cfg, base: cfg, nested: nested, pairs: map[string][]expertPair{}}
+	tower, err := a.readTower(file, base)
+	if err != nil {
+		return nil, err
+	}
+	if err := f.checkOutsideDecoder(file, tower); err != nil {
+		return nil, err
+	}
 	if err := a.readBaseChanges(file); err != nil {
 		return nil, fmt.Errorf("%s: %w", filepath.Join(f.Dir, hfcache.AdapterConfigFile), err)
 	}
-	names := contents{nested: nested, has: func(name string) bool {
+	names := contents{nested: nested, tower: tower, has: func(name string) bool {
 		_, ok := file.Tensor(storedName(name, nested))
 		return ok
 	}}
@@ -213,23 +220,6 @@ func (f *Folder) Warning() string {
 
 func isZero(t safetensors.Tensor) bool {
 	return !slices.ContainsFunc(t.Data, func(v byte) bool { return v != 0 })
-}
-
-// checkOutsideDecoder rejects adapters on a vision encoder or an mtp layer, unless they have no
-// effect. PEFT's all-linear adds them, and training on text leaves their B at zero.
-func (f *Folder) checkOutsideDecoder(file *safetensors.File) error {
-	for _, name := range file.Names() {
-		if !layout.IsCopied(name) {
-			continue
-		}
-		module, _, isLoRA := strings.Cut(name, ".lora_")
-		b, ok := file.Tensor(module + ".lora_B.weight")
-		if !isLoRA || !ok || !isZero(b) {
-			return fmt.Errorf("%s: tensor %s changes the vision encoder or the mtp layer, and only adapters on the text decoder are supported; %s",
-				filepath.Join(f.Dir, hfcache.AdapterWeightsFile), name, mergeFix)
-		}
-	}
-	return nil
 }
 
 // maxErrors bounds the report: another model's adapter gives hundreds of errors.

@@ -2,6 +2,7 @@ package adapter
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -127,6 +128,9 @@ func (a *Adapter) tensors() []fileTensor {
 		}
 	}
 	list := fileTensors(&stored, a.Config.Hidden, a.nested)
+	for i, t := range list {
+		list[i].stored = cmp.Or(a.towerNames[t.Name], t.stored)
+	}
 	for _, m := range a.changes.updates {
 		right, left := updateTensors(m)
 		list = append(list, plainTensor(right, a.nested), plainTensor(left, a.nested))

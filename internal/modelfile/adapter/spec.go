@@ -85,6 +85,7 @@ type contents struct {
 	has       func(tensor string) bool // by its name in a text-only model
 	nested    bool                     // the model was multimodal
 	perExpert bool                     // each expert had its own modules
+	tower     []lora.Module            // the adapters on the vision encoder
 }
 
 // spec returns the adapters that PEFT would add to a model. Each error begins with a field.
@@ -114,6 +115,7 @@ func (c *peftConfig) spec(cfg model.Config, file contents) (*lora.Spec, []error)
 		}
 		spec.Modules = append(spec.Modules, p.Module)
 	}
+	spec.Modules = append(spec.Modules, file.tower...)
 	if trainsBiases {
 		errs = append(errs, fmt.Errorf("bias: %q trains this model's query, key and value biases, which is not supported; %s", c.bias, mergeFix))
 	}

@@ -147,18 +147,18 @@ func overrides(spec *lora.Spec, nested bool, value func(lora.Module) float64) (c
 	return common, others
 }
 
-// ProjectionsOf returns the short names of the linears that have an adapter in any layer.
+// ProjectionsOf returns the short names of the decoder's linears that have an adapter in any layer.
 func ProjectionsOf(spec *lora.Spec) []string {
 	return slices.DeleteFunc(model.LinearNames(), func(name string) bool {
-		return !slices.ContainsFunc(spec.Modules, func(m lora.Module) bool { return m.ShortName() == name })
+		return !slices.ContainsFunc(spec.Modules, func(m lora.Module) bool { return !m.InTower() && m.ShortName() == name })
 	})
 }
 
 // targets returns target_modules and target_parameters. They name the adapted projections or, if
-// some layers lack an adapter on one, every adapted module.
+// some layers lack an adapter on one or the vision encoder has any, every adapted module.
 func targets(spec *lora.Spec, cfg model.Config, nested bool) (modules, parameters []string) {
 	short := ProjectionsOf(spec)
-	everyLayer := len(spec.Modules) == len(NewSpec(cfg, 1, 1, short).Modules)
+	everyLayer := !AdaptsTower(spec) && len(spec.Modules) == len(NewSpec(cfg, 1, 1, short).Modules)
 	for _, m := range spec.Modules {
 		key := peftKey(m, nested)
 		switch {

@@ -115,6 +115,9 @@ func (b Base) origin() string {
 // parts returns a paragraph on the parts of a multimodal base, or "".
 func (b Base) parts(kind Kind) string {
 	switch notice := b.Layout.Notice(); {
+	case kind == Adapter && b.Layout.TrainedVision:
+		return "\n\nIt also adapts the vision encoder. In PEFT, load the base with `AutoModelForImageTextToText`. " +
+			"vLLM and llama.cpp ignore adapters on the encoder, so merge it before you serve it: `gofsdp checkpoint export ADAPTER merged --precision bf16`."
 	case kind == Adapter && b.Layout.Multimodal:
 		return "\n\nIt adapts only the text decoder. Load the base with `AutoModelForImageTextToText`: on `AutoModelForCausalLM`, PEFT ignores this adapter."
 	case kind != Adapter && notice != "":
@@ -128,7 +131,7 @@ func (b Base) serving(kind Kind) (s string) {
 	if b.ImageTokens > 0 {
 		s = fmt.Sprintf("\n\nIt was trained on images of at most %d tokens each, and the processor files here have that limit. "+
 			"llama.cpp needs the encoder in a second file (`--mmproj`), and `--image-max-tokens %[1]d`.", b.ImageTokens)
-		if kind == Adapter {
+		if kind == Adapter && !b.Layout.TrainedVision {
 			s += " vLLM uses the base's limit: pass `--mm-processor-kwargs` with the `size` in these files."
 		}
 	}

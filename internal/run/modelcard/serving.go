@@ -30,7 +30,8 @@ func servingSection(settings map[string]string, r *record.Run) string {
 	if flags := serving.VLLMFlags(d); flags != nil {
 		out += "- vLLM: " + code(strings.Join(flags, " ")) + "\n"
 	}
-	if rank, _ := strconv.Atoi(settings["train.lora.rank"]); rank > 0 && serving.MaxLoRARank(rank) > 0 {
+	rank, _ := strconv.Atoi(settings["train.lora.rank"])
+	if rank > 0 && serving.MaxLoRARank(rank) > 0 && settings["train.vision.train"] != "true" {
 		out += fmt.Sprintf("- vLLM with the unmerged adapter: `--enable-lora --max-lora-rank %d`, and `--chat-template` with its `chat_template.jinja`, if it has one\n",
 			serving.MaxLoRARank(rank))
 	}

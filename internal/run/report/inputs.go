@@ -169,6 +169,9 @@ func (r *run) inputs() inputSet {
 	if n := r.Model.AdapterParameters; n > 0 {
 		s.add("model", "adapter parameters", n)
 	}
+	if n := r.Model.VisionParameters; n > 0 {
+		s.add("model", "parameters of the trained vision encoder", n)
+	}
 	s.add("model", "architecture digest", r.Model.ConfigDigest)
 	s.add("model", "initial weights", nonZero(r.Model.Weights))
 	if r.Model.Weights != "fresh" {

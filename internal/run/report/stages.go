@@ -109,7 +109,7 @@ func (r *run) stageNotes() (notes []string) {
 	for i, s := range r.EarlierStages {
 		var settings []string
 		for _, key := range slices.Sorted(maps.Keys(s.Settings)) {
-			if slices.Contains([]string{"train.objective", "train.lora.rank", "train.epochs", "train.lr"}, key) {
+			if slices.Contains([]string{"train.objective", "train.lora.rank", "train.vision.train", "train.epochs", "train.lr"}, key) {
 				settings = append(settings, key+"="+s.Settings[key])
 			}
 		}

@@ -2,6 +2,7 @@
 package servingfiles
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -172,6 +173,7 @@ func readAdapter(dir string, portable bool) (*serving.Adapter, error) {
 	has := hfcache.In(dir)
 	a := &serving.Adapter{
 		Rank:                f.Rank(),
+		Vision:              bytes.Contains(fields["target_modules"], []byte("visual.")),
 		Experts:             fields["target_parameters"] != nil,
 		TokenRows:           fields["trainable_token_indices"] != nil,
 		PerModuleSettings:   fields["rank_pattern"] != nil || fields["alpha_pattern"] != nil,

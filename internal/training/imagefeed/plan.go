@@ -102,9 +102,10 @@ func Measure(src model.Source, d *data.Data) fsdp.Images {
 // assumedRowShare is that of one image of the largest size with a third as much text.
 const assumedRowShare = 0.75
 
-// Assume is Measure for data that was not read. Only the settings can then show that it has images.
-func Assume(src model.Source, s data.Settings) fsdp.Images {
-	if s.Images.Column == "" && s.Images.Root == "" &&
+// Assume is Measure for data that was not read. Only the settings can then show that it has images, as
+// training the vision encoder does.
+func Assume(src model.Source, s data.Settings, trainsTower bool) fsdp.Images {
+	if !trainsTower && s.Images.Column == "" && s.Images.Root == "" &&
 		!slices.ContainsFunc(s.Sources, func(s data.Source) bool { return s.Images != data.SourceImages{} }) {
 		return fsdp.Images{}
 	}

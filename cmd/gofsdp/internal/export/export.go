@@ -101,7 +101,7 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 		x, opened, src, err = readAdapter(ctx, folder, o)
 		card = func(l layout.Layout) map[string][]byte { return adapterCard(ctx, folder, source, src, l, o) }
 	} else {
-		x, err = readCheckpoint(ctx, folder, source, state, m)
+		x, err = readCheckpoint(ctx, folder, source, state, m, o)
 	}
 	switch {
 	case err != nil:
@@ -193,7 +193,7 @@ func exportedStep(ctx context.Context, run string) (step int, finished bool) {
 
 func readAdapter(ctx context.Context, f *adapter.Folder, o Options) (x adapter.Export, a *adapter.Adapter, src model.Source, err error) {
 	if src, err = resolveBase(ctx, f, hub.Options{Log: o.Log}); err == nil {
-		a, err = f.Open(src.Config)
+		a, err = f.Open(src)
 	}
 	if err == nil && o.AdapterOnly {
 		err = a.CheckPlain("exported with --adapter")
@@ -203,18 +203,29 @@ func readAdapter(ctx context.Context, f *adapter.Folder, o Options) (x adapter.E
 	}
 	x = adapter.Export{Spec: a.Spec, Base: f.Base, Model: checkpoint.Export{Config: src.Config, Base: src.Dir}}
 	x.Model.Layout.Multimodal = f.Base.Seed == nil && hfcache.IsMultimodal(src.Dir)
+	x.Model.Layout.TrainedVision = adapter.AdaptsTower(a.Spec)
 	if x.Model.From, err = f.TokenizerDir(src); err == nil {
 		x.Tensors, err = a.Load()
 	}
 	return x, a, src, err
 }
 
-func readCheckpoint(ctx context.Context, f *adapter.Folder, dir, state string, m *trainstate.Manifest) (x adapter.Export, err error) {
+func readCheckpoint(
+	ctx context.Context, f *adapter.Folder, dir, state string, m *trainstate.Manifest, o Options,
+) (x adapter.Export, err error) {
 	x = adapter.Export{Base: f.Base, Tensors: adapter.Tensors{}, Model: checkpoint.Export{From: f.Dir, Layout: m.Layout}}
 	if x.Model.Config, err = trainstate.Model(ctx, dir); err != nil {
 		return x, err
 	}
-	if x.Spec, err = f.Spec(x.Model.Config); err != nil {
+	if m.Layout.TrainedVision { // a checkpoint's config.json describes only the decoder
+		var base model.Source
+		if base, err = resolveBase(ctx, f, hub.Options{Log: o.Log}); err == nil {
+			x.Spec, err = f.SpecWithTower(base)
+		}
+	} else {
+		x.Spec, err = f.Spec(x.Model.Config)
+	}
+	if err != nil {
 		return x, err
 	}
 	r := trainstate.NewReader(m, trainstate.InDir(ctx, dir))
@@ -272,6 +283,12 @@ func writeMerged(
 			x.Model.Layout = weights.Layout()
 		}
 		base, x.Model.Source = weights.Read, src.Dir
+		if adapter.AdaptsTower(x.Spec) {
+			x.Model.Layout.TrainedVision = true
+			if base, err = adapter.ReadWithTower(weights, src); err != nil {
+				return err
+			}
+		}
 		o.noteLayout(x.Model.Layout, src.Dir)
 	}
 	if a != nil {

@@ -26,8 +26,11 @@ func findSource(ctx context.Context, dir string, m *trainstate.Manifest, o Optio
 	if m.Origin != nil {
 		name, loadedFrom = hfcache.AtRevision(name, m.Origin.Model.Revision), m.Origin.Model.WeightsDir
 	}
-	// The run's own export has the same tensors, and may save a download.
+	// Unless it trained the vision encoder, the run's own export has the same tensors, and may save a download.
 	candidates := []string{loadedFrom, store.Join(dir, "..", "model"), name}
+	if m.Layout.TrainedVision {
+		candidates = []string{loadedFrom, name}
+	}
 	if o.Base != "" {
 		name, candidates = o.Base, []string{o.Base}
 	}
@@ -48,6 +51,6 @@ func findSource(ctx context.Context, dir string, m *trainstate.Manifest, o Optio
 		return "", ctx.Err()
 	}
 	reason := strings.TrimSuffix(cmp.Or(failure, errors.New("it has no weights")).Error(), hfcache.FreshHint)
-	return "", fmt.Errorf("%s has only the trained decoder, and the export takes %s from %s; restore that model, or name a copy with --base: %s",
+	return "", fmt.Errorf("%s has only the trained weights, and the export takes %s from %s; restore that model, or name a copy with --base: %s",
 		dir, cmp.Or(m.Layout.Copied(), hfcache.ConfigFile), name, reason)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/configkey"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
 // imageDatasets are the datasets whose rows may have images.
@@ -57,4 +58,37 @@ func HasRemoteRows(cfg *config.Config) bool {
 	return slices.ContainsFunc(configkey.Values(cfg, imageDatasets), func(p string) bool {
 		return filepath.IsAbs(p) || strings.Contains(p, "://")
 	})
+}
+
+// CheckVision rejects train.vision.train if this machine shows that the model has no vision encoder, or that no
+// training row has an image. Relative paths start at dir.
+func CheckVision(cfg *config.Config, dir string) error {
+	if !cfg.Train.Vision.Train || cfg.Train.Infers() {
+		return nil
+	}
+	name := cfg.Model
+	if exists(dir, name) {
+		name = filepath.Join(dir, name)
+	}
+	if src, err := new(cfg.Train).ResolveModel(name); err != nil && src.Config.Layers > 0 {
+		return err
+	}
+	mayHaveImages := len(cfg.Data.TrainingPaths())
+	for _, in := range List(cfg, dir) {
+		if in.tag != configkey.Training || filepath.IsAbs(in.Path) {
+			continue
+		}
+		s := in.rows
+		s.Path = nil
+		for _, name := range in.Expand(dir) {
+			s.Path = append(s.Path, filepath.Join(dir, name))
+		}
+		if len(s.Path) > 0 && s.Images.Column == "" && s.Images.Root == "" && !s.HasImages(context.Background()) {
+			mayHaveImages--
+		}
+	}
+	if mayHaveImages > 0 {
+		return nil
+	}
+	return imagefeed.ErrNoTrainingImages
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -101,7 +102,7 @@ func (r *Report) tryAlternative(other Report, name string, set []string) bool {
 	return a.Fits && a.HostNeeded == 0
 }
 
-func (r *Report) trainable() int64 { return adapter.TrainableParams(r.plan.Adapter, r.plan.Model) }
+func (r *Report) trainable() int64 { return imagefeed.TrainableParams(r.plan.Options) }
 
 // noteDownload states the space that the weights take on each node.
 func (r *Report) noteDownload(src model.Source) {

@@ -164,7 +164,7 @@ func open(
 	r.problem.Volume = sync.OnceValue(func() autoplan.Volume { return r.readVolume(ctx) })
 	if imagefeed.Supports(src) {
 		// Volume keeps its first result, so it must not be called before the batch is derived.
-		r.problem.Images = cmp.Or(r.readVolume(ctx).Images, imagefeed.Assume(src, cfg.Data))
+		r.problem.Images = cmp.Or(r.readVolume(ctx).Images, imagefeed.Assume(src, cfg.Data, cfg.Train.Vision.Train))
 	}
 	return r, nil
 }

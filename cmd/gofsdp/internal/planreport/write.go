@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/speculation"
 )
 
@@ -116,6 +117,9 @@ func (r *Report) writeRun(w io.Writer) {
 	fmt.Fprintf(w, "\n%s (%s): %d parameters, %s, %s\n", r.name, m.Family, m.NumParams(), text.Count(m.Layers, "layer"), r.cfg.Train.Precision)
 	if x := m.Experts; x.Count > 0 {
 		fmt.Fprintf(w, "a token uses %d of %s per block, and %d parameters\n", x.Chosen, text.Count(x.Count, "expert"), m.ActiveParams())
+	}
+	if n := imagefeed.TowerParams(p.Options); n > 0 {
+		fmt.Fprintf(w, "the vision encoder has %d more parameters, and is trained too\n", n)
 	}
 	if p.Adapter != nil {
 		base := map[bool]string{false: r.cfg.Train.Precision, true: "NF4"}[p.Adapter.NF4]

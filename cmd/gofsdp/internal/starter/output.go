@@ -105,6 +105,9 @@ func (c *Config) command(n columns.Names, set ...string) string {
 	if o.LoRA {
 		line += " --lora"
 	}
+	if o.TrainVision {
+		line += " --train-vision"
+	}
 	add("--chat-template", o.ChatTemplate)
 	add("--reward", o.Rewards...)
 	add("--tool", o.Tools...)

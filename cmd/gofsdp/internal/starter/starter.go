@@ -47,6 +47,7 @@ type Config struct {
 	model       *baseModel
 	volume      autoplan.Volume
 	derived     []string // comment lines with what the run derives from train.examples_per_step
+	derivedRate float64  // the lowest train.lr among those
 
 	data     *data.Data
 	steps    int                // the most on any of the previewed numbers of ranks
@@ -74,6 +75,7 @@ type Options struct {
 	Format       string
 	ChatTemplate string
 	LoRA         bool
+	TrainVision  bool
 	Replay       bool
 	Rewards      []string // any selects GRPO
 	Tools        []string // likewise
@@ -102,6 +104,9 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 		return nil, err
 	}
 	c.describeModel(m)
+	if err := c.chooseVision(m); err != nil {
+		return nil, exit.User(err)
+	}
 	if err := c.chooseDriftAndReplay(m); err != nil {
 		return nil, err
 	}
@@ -120,6 +125,9 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 	}
 	if err != nil {
 		return nil, err
+	}
+	if err := c.checkVisionData(ctx, m); err != nil {
+		return nil, exit.User(err)
 	}
 	c.volume.Images = imagefeed.Measure(m.Source, c.data)
 	c.choosePortable()
@@ -141,6 +149,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 	} else if err := c.chooseSteps(ctx, s); err != nil {
 		return nil, cmp.Or(ctx.Err(), exit.User(err))
 	}
+	c.chooseVisionRate(adapters)
 	if len(c.todo) == 0 { // a value of --set may conflict with a chosen one
 		if err := cmp.Or(c.binding.Check(), c.checkWarmup()); err != nil {
 			return nil, exit.User(err)

@@ -69,6 +69,9 @@ func (c *Config) chooseSteps(ctx context.Context, s survey) error {
 			return err
 		}
 		c.derived = append(c.derived, fmt.Sprintf("on %s: %v", text.Count(ranks, "rank"), choice))
+		if rate := choice.Values.Apply(c.cfg).Train.LR; c.derivedRate == 0 || rate < c.derivedRate {
+			c.derivedRate = rate
+		}
 		if choice.Note != "" && !slices.Contains(c.notes, choice.Note) {
 			c.notes = append(c.notes, choice.Note)
 		}

@@ -62,3 +62,18 @@ func TestCheckExplainsImagesThatCannotBeUploaded(t *testing.T) {
 	writeImageRow(t, "rows.jsonl", "<image>", absolute)
 	wantError(t, request(t, "").Check(), exit.Usage, "by its absolute path")
 }
+
+func TestCheckRejectsTrainedTowerWithoutImagesOrTower(t *testing.T) {
+	enterProject(t)
+	const settings = "train.vision.train=true model=owner/uncached"
+	writeImageRow(t, "rows.jsonl", "Q", "images/a.png")
+	wantError(t, request(t, settings).Check(), exit.Usage, "no training row has an image")
+	if err := request(t, settings+" data.path=[rows.jsonl,s3://bucket/more.jsonl]").Check(); err != nil {
+		t.Errorf("with rows that only the cluster reads: %v", err)
+	}
+	writeImageRow(t, "rows.jsonl", "<image>", "images/a.png")
+	if err := request(t, settings).Check(); err != nil {
+		t.Error(err)
+	}
+	wantError(t, request(t, settings+" model=tiny").Check(), exit.Usage, "tiny has no vision encoder")
+}

@@ -58,6 +58,9 @@ func checkInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings
 	if errs == nil && dir != "" {
 		errs = append(errs, checkImages(cfg, dir, files))
 	}
+	if errors.Join(errs...) == nil {
+		errs = append(errs, inputs.CheckVision(cfg, cmp.Or(dir, ".")))
+	}
 	owner, _, _ := strings.Cut(cfg.Model, "/")
 	if hfcache.IsHubName(cfg.Model) && isDir(filepath.Join(dir, owner)) && !isDir(filepath.Join(dir, cfg.Model)) {
 		warnings = append(warnings, fmt.Sprintf("model: the directory %s has no %s, so the job will look for %s on the Hub", owner, path.Base(cfg.Model), cfg.Model))

@@ -7,6 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -16,9 +17,7 @@ const ExampleHeadRoom = exampleResults
 // ResultSizes returns the bytes of one checkpoint, of the exports, and of the run directory at
 // its largest. Unlike the head's disk request, they always include a merged model that cfg asks for.
 func ResultSizes(cfg config.Config, plan *fsdp.Plan, source model.Source) (checkpoint, export, peak int64) {
-	params := plan.Model.NumParams()
-	trainable := adapter.TrainableParams(plan.Adapter, plan.Model)
-	copied := copiedBytes(&cfg, source)
+	trainable, params, copied := modelSizes(&cfg, plan, source)
 	checkpoint = trainstate.Size(len(plan.States()), trainable)
 	peak, export = resultBytes(&cfg, checkpoint, trainable, params, copied)
 	if lora := &cfg.Train.LoRA; lora.Rank > 0 && cfg.Train.ExportsModel() && export == 4*trainable {
@@ -27,6 +26,21 @@ func ResultSizes(cfg config.Config, plan *fsdp.Plan, source model.Source) (check
 		peak, export = peak+merged, export+merged
 	}
 	return checkpoint, export, peak
+}
+
+// modelSizes counts the trained parameters, those that an exported model has in its own type, and the bytes that it copies from source.
+func modelSizes(cfg *config.Config, plan *fsdp.Plan, source model.Source) (trainable, params, copied int64) {
+	copied = copiedBytes(cfg, source)
+	tower := imagefeed.TowerParams(plan.Options)
+	if cfg.Train.Vision.Train && tower == 0 { // a built-in shape stands in for the model, so only this bound is known
+		tower = copied / 2
+	}
+	params = plan.Model.NumParams() + tower
+	trainable = params
+	if plan.Adapter != nil {
+		trainable = adapter.TrainableParams(plan.Adapter, plan.Model)
+	}
+	return trainable, params, max(copied-2*tower, 0)
 }
 
 // ResultsOnVolume reports whether the run directory is on the volume claim.

@@ -9,6 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
 // publishedHardware is the profile of the published example's nodes.
@@ -45,6 +46,9 @@ func SpeedWarning(cfg config.Config, sources map[string]config.Source, gpu bool)
 		return ""
 	}
 	p := autoplan.Problem{Config: derived.Config, Model: source.Config, Hardware: profile}
+	if cfg.Train.Vision.Train { // its memory rules out some plans
+		p.Images = imagefeed.Assume(source, cfg.Data, true)
+	}
 	p.Quick = cfg.Train.Generates() // every GRPO job needs this search, and its lengths are only assumed
 	if gpu {
 		device := backend.ForProfile(profile.Device, profile.GPU, profile.GPUMajor)

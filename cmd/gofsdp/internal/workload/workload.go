@@ -157,7 +157,7 @@ func describe(cfg *config.Config, b *config.Binding, onS3 ...fetch.Download) (de
 	if err := checkInt8(cfg.Train, source.Config); err != nil {
 		return w, err
 	}
-	shape, images := source.Config, imagefeed.Assume(source, cfg.Data)
+	shape, images := source.Config, imagefeed.Assume(source, cfg.Data, cfg.Train.Vision.Train)
 	if w.GPU { // the data is not read, so take the smallest images
 		images.MaxTokens = min(images.MaxTokens, 1)
 	}
@@ -179,9 +179,9 @@ func describe(cfg *config.Config, b *config.Binding, onS3 ...fetch.Download) (de
 	if err != nil {
 		return w, err
 	}
-	trainable := adapter.TrainableParams(plan.Adapter, shape)
+	trainable, params, copied := modelSizes(cfg, plan, source)
 	w.CheckpointBytes = trainstate.Size(len(plan.States()), trainable)
-	w.ResultBytes, w.ExportBytes = resultBytes(&resolved, w.CheckpointBytes, trainable, shape.NumParams(), copiedBytes(cfg, source))
+	w.ResultBytes, w.ExportBytes = resultBytes(&resolved, w.CheckpointBytes, trainable, params, copied)
 	w.GPUMemory, w.HostMemory = backend.RankMemory(s, plan, w.GPU)
 	if free.Has(predict.Offload | predict.OffloadActivations | predict.Strategy) {
 		w.Offload = remember(offloadedMemory(p, plan))

@@ -1,0 +1,72 @@
+package imagefeed
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/imageid"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/vision"
+)
+
+// ErrNoTrainingImages rejects train.vision.train for data without images.
+var ErrNoTrainingImages = errors.New("train.vision.train: no training row has an image; " +
+	"name the column of images with data.images.column, or remove train.vision")
+
+// TrainTower makes o train its vision encoder, if it has images. With LoRA, the encoder gets adapters of
+// the given rank, with the scale of the decoder's.
+func TrainTower(o *fsdp.Options, rank int) {
+	if o.Images.MaxTokens == 0 {
+		return
+	}
+	o.Images.Train = true
+	if o.Adapter != nil {
+		o.Adapter = adapter.WithTower(o.Adapter, o.Images.Vision, o.Model.Hidden, rank)
+	}
+}
+
+// TowerParams counts the vision encoder's own parameters if o trains or adapts it, and is otherwise 0.
+func TowerParams(o fsdp.Options) (n int64) {
+	if !o.Images.Train {
+		return 0
+	}
+	for _, p := range vision.Params(o.Images.Vision, o.Model.Hidden) {
+		n += int64(p.Len())
+	}
+	return n
+}
+
+// TrainableParams counts the parameters that o trains in the decoder and the vision encoder.
+func TrainableParams(o fsdp.Options) int64 {
+	if o.Adapter != nil {
+		return adapter.TrainableParams(o.Adapter, o.Model)
+	}
+	return o.Model.NumParams() + TowerParams(o)
+}
+
+// HasTrainingImages reports whether the training split of d has an image. vocab is the model's vocabulary size.
+func HasTrainingImages(d *data.Data, vocab int) bool {
+	if d.Images.Len() == 0 {
+		return false
+	}
+	isImage := func(id int32) bool { return imageid.Is(id, vocab) }
+	if d.Prompts != nil { // GRPO has no packs
+		for _, p := range d.Prompts.Train {
+			if slices.ContainsFunc(p.PromptIDs, isImage) {
+				return true
+			}
+		}
+		return false
+	}
+	pack := data.NewPack(d.Train.Length())
+	pack.End = make([]int32, len(pack.IDs)) // shared prefixes need it
+	for i := range d.Train.Packs() {
+		d.Train.Read(0, i, pack)
+		if slices.ContainsFunc(pack.IDs, isImage) {
+			return true
+		}
+	}
+	return false
+}
