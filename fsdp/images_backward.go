@@ -67,8 +67,9 @@ func (d deepstackGradients) scatter() {
 	}
 }
 
-// backwardImages adds the terms of the last micro-batch's images to the tower's gradients.
-func (e *Engine) backwardImages() error {
+// backwardImages adds the terms of the last micro-batch's images to the tower's gradients. run executes
+// a program after the work of the compute stream, and waits for it.
+func (e *Engine) backwardImages(run func(*Program) error) error {
 	if !e.Plan.trainsTower() {
 		return nil
 	}
@@ -78,7 +79,7 @@ func (e *Engine) backwardImages() error {
 		if err != nil {
 			return err
 		}
-		if err := e.run(&pass.backward); err != nil {
+		if err := run(&pass.backward); err != nil {
 			return err
 		}
 		e.images.fills.used = 0

@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/golden"
 	"github.com/gofsdp/gofsdp/internal/lora"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/vision"
 )
 
@@ -311,6 +312,22 @@ func TestSharedImageIsDecodedAndDifferentiatedOnce(t *testing.T) {
 	})
 }
 
+func TestLocateFindsNaNInTheTowersBackwardPass(t *testing.T) {
+	o, _, f := towerCase(t, "qwen2.5-vl", Options{})
+	world(t, toTrain(o), nil, func(e *Engine) error {
+		s := e.Plan.slot(vision.Prefix + "blocks.1.attn.proj.weight")
+		nan := []float32{float32(math.NaN())}
+		if err := errors.Join(load(e, towerWeights(o)), e.write(e.Plan.gradient(s.Unit, extent{s.Off, s.Off + 1}), nan)); err != nil {
+			return err
+		}
+		err := e.Locate(f.part(o.SeqLen, 0, 1), 1, false, device.NewNaNFinder(e.dev, e.Describe).NewStream("replay"))
+		if want := "vision block 1, vision.blocks.1.attn.proj.back"; err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want an error at %s", err, want)
+		}
+		return nil
+	})
+}
+
 // Another tool's adapter may have any of the tower's modules, and none of the decoder's.
 func TestPlanWithOneTowerModulePassesVerifier(t *testing.T) {
 	for _, name := range []string{"qwen3-vl", "qwen2.5-vl"} {
@@ -355,5 +372,71 @@ func TestInvalidTowerOptionsAreErrors(t *testing.T) {
 		if _, err := NewPlan(toTrain(o)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error with %q", err, want)
 		}
+	}
+}
+
+// randomTowerOptions returns a job on one rank, and the same job with a random layout.
+func randomTowerOptions(t *testing.T, r *rand.Rand) (one, sharded Options, _ Batch) {
+	coin := func() bool { return r.IntN(2) == 0 }
+	one, _, f := imageCase(t, imageCases[r.IntN(len(imageCases))], Options{})
+	one.Images.Train = true
+	if coin() { // a large tied embedding is looked up on its shards
+		const added = 1300
+		for i, id := range f.IDs {
+			if int(id) >= one.Model.Vocab {
+				f.IDs[i] += added
+			}
+		}
+		one.Model.Vocab += added
+		one.Model.Tied = true
+	}
+	if coin() {
+		one.Adapter = randomAdapter(r, one.Model)
+		one.Adapter.NF4 = one.Adapter.NF4 && one.Model.Experts.Count == 0
+		one.Adapter.Modules = append(one.Adapter.Modules, slices.DeleteFunc(towerModules(one, 3), func(lora.Module) bool { return coin() })...)
+	}
+	o := one
+	o.Mesh = []Mesh{{1, 2}, {2, 1}, {2, 2}}[r.IntN(3)]
+	o.Seqs = 1 + r.IntN(2)
+	o.Recompute = recomputations[r.IntN(3)]
+	o.Prefetch = r.IntN(3)
+	o.Overlap = coin()
+	o.GPU = coin()
+	o.VariableBatch = coin()
+	o.Decoding = Decoding{Seqs: 2, Prefill: 4, CacheLen: 32, Sample: true, Transient: true, GatherOnce: coin()}
+	if r.IntN(3) == 0 {
+		o.Strategy = Pipeline
+		o.Mesh = Mesh{1, 2}
+		o.SpreadBlocks = o.Adapter != nil && coin()
+		return one, o, f.Batch
+	}
+	o.Strategy = Strategies()[r.IntN(6)]
+	o.KeepStepWeights = coin()
+	o.OffloadActivations = coin()
+	return one, o, f.Batch
+}
+
+func TestRandomTowerGradientsMatchOneRank(t *testing.T) {
+	testtier.Long(t)
+	for seed := range 12 {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			one, o, b := randomTowerOptions(t, rand.New(rand.NewPCG(uint64(seed), 3)))
+			weights := towerWeights(one)
+			want := runStep(t, one, nil, weights, b)
+			runStep(t, o, nil, weights, b).check(t, want.losses, want.grads)
+
+			// These options change the rounding, so only the verifier checks them.
+			o.Type = device.BF16
+			o.ReduceType = device.BF16
+			o.MicroBatches = 1 + seed%2
+			o.KnownRowWeights = true
+			if o.Adapter == nil && o.Strategy != Pipeline {
+				o.Compress.Gradients = "int8"
+			}
+			mustPlan(t, toTrain(o))
+			if _, err := Sketch(toTrain(o)); err != nil {
+				t.Error(err)
+			}
+		})
 	}
 }
