@@ -36,7 +36,7 @@ type columnAudit struct {
 	rows, wrong int
 	empty       emptyColumns
 	unfinished  unfinishedCounts
-	coordinates outsideCoordinates
+	coordinates boxAudit
 	prompts     promptCounts   // of preference pairs
 	label       string         // the column that marked rows as wrong
 	ignored     map[string]int // rows by the description of a part
@@ -78,7 +78,6 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 	if d.images != nil && a.imageColumn == "" {
 		a.hasImages, a.imageColumn = true, strings.Clone(d.imageColumn)
 	}
-	a.coordinates.add(d)
 	a.prompts.add(cells, a.read, d)
 	for _, part := range d.Chat.Ignored {
 		a.count(part)
@@ -188,7 +187,7 @@ func (d *document) repeats(v gjson.Result, proseOnly bool, examined *int) bool {
 // number of rows that are marked as wrong.
 func (c *corpus) reportColumns() (wrong int) {
 	for _, s := range c.sources {
-		alone := corpus{decoder: s.decoder, files: s.files, log: s.key.logger(c.log)}
+		alone := corpus{decoder: s.decoder, files: s.files, log: s.key.logger(c.log), images: c.images}
 		wrong += alone.reportAudits()
 	}
 	return wrong + c.reportAudits()
@@ -203,7 +202,7 @@ func (c *corpus) reportAudits() (wrong int) {
 	var inPython string
 	var unfinished unfinishedCounts
 	var splits splitCounts
-	var coordinates outsideCoordinates
+	var coordinates boxAudit
 	var prompts promptCounts
 	var answers rowCounts
 	var replyColumn string
@@ -217,7 +216,7 @@ func (c *corpus) reportAudits() (wrong int) {
 		}
 		a.empty.report(f.path, c.log)
 		replyColumn = cmp.Or(replyColumn, a.replyColumn)
-		coordinates = outsideCoordinates{coordinates.rows + a.coordinates.rows, cmp.Or(coordinates.first, a.coordinates.first)}
+		coordinates.merge(a.coordinates)
 		inPython = cmp.Or(inPython, a.inPython)
 		unfinished.merge(a.unfinished)
 		prompts.merge(&a.prompts, a.rows)
@@ -252,7 +251,7 @@ func (c *corpus) reportAudits() (wrong int) {
 	splits.report(c.log)
 	unfinished.report(total, c.log)
 	of := text.Count(total, "row")
-	coordinates.report(of, c.log)
+	coordinates.report(c.images, of, c.log)
 	prompts.report(of, c.log)
 	if inPython != "" {
 		c.log("warning: data.template prints an object or list in Python's notation, such as {'a': None}:\n  - "+columns.Hint+"\n  - or for JSON, use the filter tojson, as in {{ row[%.40q] | tojson }}", inPython)

@@ -391,7 +391,7 @@ func TestImagesAreInFingerprintAndIndex(t *testing.T) {
 	must(t, err)
 	files, err := small.Images.ProcessorFiles()
 	must(t, err)
-	if small.Images.MaxTokens() != 9 || format != (ImageFormat{2, 2, 2, 16, 144}) ||
+	if small.Images.MaxTokens() != 9 || format != (ImageFormat{2, 2, 2, 16, 144, false}) ||
 		!bytes.Contains(files["preprocessor_config.json"], []byte(": 144")) {
 		t.Errorf("got %d tokens, %+v and %s", small.Images.MaxTokens(), format, files)
 	}

@@ -34,15 +34,19 @@ func (m Image) Tokens() int { return m.Rows * m.Columns }
 type ImageFormat struct {
 	PatchSize, MergeSize, TemporalPatchSize int
 	MinPixels, MaxPixels                    int // after ImageSettings.MaxTokens
+
+	// PixelBoxes is set if the model's boxes and points are pixels of the resized image, and not from 0 to 1000.
+	PixelBoxes bool
 }
 
 // ImageTable gives the tokens of each distinct image their own ids, from the model's vocabulary size up.
 // Sequences therefore share a prefix only if its images are equal. The table holds no pixels.
 // It is safe for concurrent use, and a nil table has no images.
 type ImageTable struct {
-	settings  ImageSettings
-	cacheDir  string
-	processor func() (pixels.Processor, error)
+	settings   ImageSettings
+	cacheDir   string
+	processor  func() (pixels.Processor, error)
+	pixelBoxes bool // see ImageFormat
 
 	mu       sync.RWMutex
 	byHash   map[[sha256.Size]byte]*imageFile
@@ -64,6 +68,7 @@ func NewImageTable(s Settings) *ImageTable {
 		return nil
 	}
 	t := &ImageTable{settings: s.Images, cacheDir: s.CacheDir, byHash: map[[sha256.Size]byte]*imageFile{}, byPath: map[string]*imageFile{}}
+	t.pixelBoxes = hasPixelBoxes(s.Images.ModelDir)
 	t.processor = sync.OnceValues(func() (pixels.Processor, error) {
 		p, err := pixels.LoadProcessor(s.Images.ModelDir)
 		if err != nil {
@@ -140,7 +145,7 @@ func (t *ImageTable) MaxTokens() (n int) {
 // Format reads the model's image processor.
 func (t *ImageTable) Format() (ImageFormat, error) {
 	p, err := t.processor()
-	return ImageFormat{p.PatchSize, p.MergeSize, p.TemporalPatchSize, p.MinPixels, p.MaxPixels}, err
+	return ImageFormat{p.PatchSize, p.MergeSize, p.TemporalPatchSize, p.MinPixels, p.MaxPixels, t.pixelBoxes}, err
 }
 
 // ProcessorFiles returns the files of the model's image processor by name, with the table's pixel limits.

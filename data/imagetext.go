@@ -1,7 +1,6 @@
 package data
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,7 +8,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/dataformat/boxes"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
@@ -89,29 +87,4 @@ func (p *pass) readGeneratedImages(d *document) error {
 		}
 	}
 	return nil
-}
-
-// outsideCoordinates counts the rows with images whose boxes or points are not in Qwen's range.
-type outsideCoordinates struct {
-	rows  int
-	first string
-}
-
-func (o *outsideCoordinates) add(d *document) {
-	if d.images == nil {
-		return
-	}
-	for text := range d.Texts {
-		if x := boxes.Outside(text); x != 0 {
-			o.rows, o.first = o.rows+1, cmp.Or(o.first, fmt.Sprintf("%g in %s", x, d.Row.Where()))
-			return
-		}
-	}
-}
-
-func (o outsideCoordinates) report(of string, log func(string, ...any)) {
-	if o.rows > 0 {
-		log("warning: a box or point is outside Qwen's range of 0 to %d in %d of %s, such as %s; if those are pixels, write %[1]d * x / width and %[1]d * y / height in all rows",
-			boxes.Range, o.rows, of, o.first)
-	}
 }

@@ -183,7 +183,7 @@ func promptCacheKey(ctx context.Context, c *corpus, tokenizerDigest [32]byte) (k
 	}
 	if c.images != nil {
 		processor, err := c.images.processor()
-		fmt.Fprintln(h, processor, err)
+		fmt.Fprintln(h, processor, err, c.images.pixelBoxes)
 	}
 	for _, f := range c.files {
 		fmt.Fprintf(h, "%q %q %q %d %v %v %#v\n", f.name, f.path, f.imageDir, f.size, f.validation, f.source.prefix(), f.origin)

@@ -95,6 +95,7 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		if audit.templated && audit.inPython == "" {
 			audit.inPython = p.ColumnInPython(&d.Document)
 		}
+		audit.coordinates.add(p.images, p.Cells, d)
 		switch err = audit.check(p.Cells, d); {
 		case err == errMarkedWrong:
 			p.Correct("rows whose answer is marked as wrong are left out")

@@ -125,7 +125,7 @@ func (c *corpus) scanFileName(ctx context.Context, prefix []byte) (name string, 
 	}
 	if c.images != nil {
 		processor, _ := c.images.processor() // a row with an image reports the error
-		fmt.Fprintln(h, processor)
+		fmt.Fprintln(h, processor, c.images.pixelBoxes)
 	}
 	for _, f := range c.files {
 		progress.Tick(ctx)

@@ -73,6 +73,10 @@ type HeldOutSample struct {
 type SampleImage struct {
 	File      string `json:"file"`                // on rank 0's machine
 	Thumbnail string `json:"thumbnail,omitempty"` // a JPEG in base64
+	// BoxWidth and BoxHeight are the size of the resized image if the model's boxes are in its pixels.
+	// They are 0 for boxes from 0 to 1000.
+	BoxWidth  int `json:"box_width,omitempty"`
+	BoxHeight int `json:"box_height,omitempty"`
 }
 
 // Reply is the text that a model generated for a prompt.

@@ -9,6 +9,7 @@ import (
 	"hash"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train/internal/spool"
 )
@@ -56,6 +57,7 @@ func readRows(
 		firstErr = cmp.Or(firstErr, row.err)
 	}
 	if anyOK {
+		imagefeed.NoteScaledBoxes(input.images, orDiscard(log))
 		return nil
 	}
 	return cmp.Or(firstErr, errors.New("the dataset has no rows"))

@@ -143,6 +143,7 @@ func (in Inference) PreparePrompt(ctx context.Context, p Prompt, s Sample, seed 
 				input.agent, err = &a, a.open(ctx, in, input.tok, []*data.Prompt{withTools}, o.Model.MaxPositions)
 			}
 		}
+		imagefeed.NoteScaledBoxes(input.images, orDiscard(in.Log))
 		n := len(ids) + a.room
 		o.Decoding = Decoding(n + min(s.Tokens, o.Model.MaxPositions-n))
 		*d = Demand{Rows: 1, PromptTokens: len(ids), ReplyTokens: s.Tokens, Digest: fmt.Sprint(ids)}

@@ -128,7 +128,7 @@ func (s *sampleSet) choose(w Work, thinking thinkingMode, log func(string, ...an
 	})
 	for i, p := range s.heldOut {
 		s.heldOut[i].images = imagefeed.InPrompt(s.data.Images, p.ids)
-		s.heldOut[i].Images = imagefeed.Describe(s.heldOut[i].images, len(s.heldOut))
+		s.heldOut[i].Images = imagefeed.Describe(s.data.Images, s.heldOut[i].images, len(s.heldOut))
 	}
 	if len(s.heldOut) == s.HeldOut {
 		return

@@ -80,7 +80,7 @@ const qwen35Models = "Qwen/Qwen3.5-0.8B Qwen/Qwen3.5-2B Qwen/Qwen3.5-4B Qwen/Qwe
 
 func manualModels() map[string]model.Config {
 	all := map[string]model.Config{}
-	for _, name := range strings.Fields("Qwen/Qwen2.5-1.5B Qwen/Qwen2.5-1.5B-Instruct HuggingFaceTB/SmolLM2-135M-Instruct " + qwen35Models) {
+	for _, name := range strings.Fields("Qwen/Qwen2.5-1.5B Qwen/Qwen2.5-1.5B-Instruct HuggingFaceTB/SmolLM2-135M-Instruct " + qwen35Models + " " + qwen25VLModels) {
 		all[name], _ = model.Builtin(strings.TrimSuffix(strings.ToLower(path.Base(name)), "-instruct"))
 	}
 	c, _ := model.Builtin("smollm2-135m")
@@ -114,8 +114,14 @@ func writeHubModel(in manualReader, shape model.Config) {
 		in.write("preprocessor_config.json", `{"size": {"shortest_edge": 1048576, "longest_edge": 16777216},
 			"patch_size": 16, "merge_size": 2, "temporal_patch_size": 2, "image_mean": [0.5, 0.5, 0.5], "image_std": [0.5, 0.5, 0.5]}`)
 		in.write("chat_template.jinja", hubmodel.ToolTemplate())
+	} else if shape.Packaging().Flat {
+		const layout = `{"model_type": "qwen2_5_vl", "text_config": %s, "vision_config": {"hidden_size": 1280, "intermediate_size": 3456, "out_hidden_size": %d}}`
+		in.write("config.json", fmt.Sprintf(layout, shape.JSON(), shape.Hidden))
+		in.write("preprocessor_config.json", `{"min_pixels": 802816, "max_pixels": 12845056}`) // every image gets 1,024 tokens
 	}
 }
+
+const qwen25VLModels = "Qwen/Qwen2.5-VL-7B-Instruct Qwen/Qwen2.5-VL-32B-Instruct"
 
 const (
 	manualRowCount = 48

@@ -88,7 +88,7 @@ func (w twin) layers() int {
 	if w.strategy() == "pipeline" {
 		return 2 * w.ranks()
 	}
-	return len(manualModels()[w.Model].DeltaNet.Pattern)
+	return max(len(manualModels()[w.Model].DeltaNet.Pattern), 2)
 }
 
 // batch has up to three micro-batches, because the first, a middle one and the last are different programs.

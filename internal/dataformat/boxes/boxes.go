@@ -2,7 +2,6 @@
 package boxes
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,7 +14,7 @@ import (
 	"strings"
 )
 
-// Range is the coordinate of an image's right and bottom edges, whatever its size.
+// Range is the coordinate of an image's right and bottom edges, whatever its size, unless a model counts pixels.
 const Range = 1000
 
 // Box has its top left and bottom right corner. A malformed one has no area.
@@ -40,6 +39,8 @@ func IoU(a, b Box) float64 {
 
 var (
 	number = regexp.MustCompile(`-?\d+(?:\.\d+)?`)
+	// attributeName matches the x1= of a point in tags.
+	attributeName = regexp.MustCompile(`[xy]\d*=`)
 	// tagged matches a label or a box of Qwen-VL or Qwen2-VL.
 	tagged = regexp.MustCompile(`(?:<ref>|<\|object_ref_start\|>)([^<]*)<|(?:<box>|<\|box_start\|>)([^<]*)<`)
 	// coordinates matches those of a box or a point, in JSON or in tags.
@@ -129,19 +130,40 @@ func numbersIn(text string) (numbers []float64) {
 	return numbers
 }
 
-// Outside returns a coordinate of a box or a point in text that is not from 0 to Range, or 0 if there is
-// none. Other notations than Qwen's count only if the text is JSON.
-func Outside(text string) float64 {
-	var all []float64
+// Coordinates are those of points or corners: x, y, x, y and so on.
+type Coordinates []float64
+
+// Find returns the coordinates of the boxes and points in text. Other notations than Qwen's count only if the text is JSON.
+func Find(text string) (all Coordinates) {
 	for _, m := range coordinates.FindAllStringSubmatch(text, -1) {
-		all = append(all, numbersIn(m[1])...)
-	}
-	if all == nil && json.Valid([]byte(text)) {
-		for _, b := range Parse(text) {
-			if b.Area() > 0 {
-				all = append(all, b.X1, b.Y1, b.X2, b.Y2)
-			}
+		all = append(all, numbersIn(attributeName.ReplaceAllString(m[1], " "))...)
+		if len(all)%2 == 1 {
+			all = append(all, 0)
 		}
 	}
-	return cmp.Or(slices.DeleteFunc(all, func(x float64) bool { return 0 <= x && x <= Range })...)
+	if all == nil && json.Valid([]byte(text)) {
+		return Corners(Parse(text))
+	}
+	return all
+}
+
+// Corners returns the coordinates of the boxes that have an area.
+func Corners(boxes []Box) (all Coordinates) {
+	for _, b := range boxes {
+		if b.Area() > 0 {
+			all = append(all, b.X1, b.Y1, b.X2, b.Y2)
+		}
+	}
+	return all
+}
+
+// Outside returns the first coordinate that is not within an image of this size, or 0 if there is none.
+func (c Coordinates) Outside(width, height int) float64 {
+	limits := [2]float64{float64(width), float64(height)}
+	for i, x := range c {
+		if x < 0 || x > limits[i%2] {
+			return x
+		}
+	}
+	return 0
 }

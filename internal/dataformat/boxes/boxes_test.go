@@ -32,7 +32,7 @@ func TestOutside(t *testing.T) {
 		"<box>(1,2),(1200,4)</box> in 2024":              1200,
 		`<points x1="1001" y1="4" alt="2024">`:           1001,
 	} {
-		if got := Outside(text); got != want {
+		if got := Find(text).Outside(Range, Range); got != want {
 			t.Errorf("%s: got %g, want %g", text, got, want)
 		}
 	}

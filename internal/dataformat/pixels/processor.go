@@ -34,6 +34,12 @@ func (p Processor) WithMaxTokens(n int) Processor {
 // maxAspectRatio is the limit of transformers, which would refuse such an image when the model is served.
 const maxAspectRatio = 200
 
+// UnscaledGrid is Grid without the pixel limits: it only rounds each side to whole tokens.
+func (p Processor) UnscaledGrid(width, height int) (rows, columns int) {
+	side := float64(p.tokenSide())
+	return int(math.RoundToEven(float64(height) / side)), int(math.RoundToEven(float64(width) / side))
+}
+
 // Grid returns the rows and columns of tokens of an image, by transformers' smart_resize. An image that
 // is enlarged, or very narrow, can exceed MaxPixels through rounding.
 func (p Processor) Grid(width, height int) (rows, columns int, err error) {
@@ -41,7 +47,8 @@ func (p Processor) Grid(width, height int) (rows, columns int, err error) {
 		return 0, 0, fmt.Errorf("the image has %dx%d pixels, an aspect ratio above %d; crop or pad it", width, height, maxAspectRatio)
 	}
 	w, h, side := float64(width), float64(height), float64(p.tokenSide())
-	r, c := math.RoundToEven(h/side), math.RoundToEven(w/side)
+	rows, columns = p.UnscaledGrid(width, height)
+	r, c := float64(rows), float64(columns)
 	if area := r * c * side * side; area > float64(p.MaxPixels) {
 		shrink := math.Sqrt(h * w / float64(p.MaxPixels))
 		r, c = max(math.Floor(h/shrink/side), 1), max(math.Floor(w/shrink/side), 1)

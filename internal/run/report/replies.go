@@ -50,15 +50,17 @@ type drawnBox struct {
 	X, Y, Width, Height float64
 }
 
-// drawnBoxes returns the expected and the tuned reply's boxes, if the former has any.
-func drawnBoxes(s record.HeldOutSample) (drawn []drawnBox) {
+// drawnBoxes returns the expected and the tuned reply's boxes on image m, if the former has any.
+func drawnBoxes(s record.HeldOutSample, m record.SampleImage) (drawn []drawnBox) {
 	const maxDrawn = 200
+	scaleX := boxes.Range / float64(cmp.Or(m.BoxWidth, boxes.Range))
+	scaleY := boxes.Range / float64(cmp.Or(m.BoxHeight, boxes.Range))
 	for _, side := range [][2]string{{"expected", s.Expected}, {"tuned", s.Tuned.Text}} {
 		parts := strings.Split(side[1], "</think>")
 		all := boxes.Parse(parts[len(parts)-1])
 		for _, b := range all[:min(len(all), maxDrawn)] {
 			if b.Area() > 0 && (drawn != nil || side[0] == "expected") {
-				drawn = append(drawn, drawnBox{side[0], b.Label, b.X1, b.Y1, b.X2 - b.X1, b.Y2 - b.Y1})
+				drawn = append(drawn, drawnBox{side[0], b.Label, scaleX * b.X1, scaleY * b.Y1, scaleX * (b.X2 - b.X1), scaleY * (b.Y2 - b.Y1)})
 			}
 		}
 	}
@@ -77,7 +79,7 @@ func replyImages(s record.HeldOutSample) (images []replyImage) {
 		images = append(images, image)
 	}
 	if len(images) == 1 { // a box does not say which of several it is on
-		images[0].Boxes = drawnBoxes(s)
+		images[0].Boxes = drawnBoxes(s, (*s.Images)[0])
 	}
 	return images
 }

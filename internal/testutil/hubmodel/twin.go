@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -26,7 +27,7 @@ var (
 	twinPlainTokens = []string{"<think>", "</think>", "<tool_call>", "</tool_call>", `{"name": "buy", "arguments": {}}`}
 )
 
-// WriteTwin writes a random model with the family, the pattern of blocks and the tying of a real Qwen3.5,
+// WriteTwin writes a random model with the family, the pattern of blocks and the tying of a real Qwen3.5 or Qwen2.5-VL,
 // but that many blocks, and the smallest widths that the GPU kernels support. It reads images and calls tools.
 // Its tokenizer is trained on texts, which keeps their rows short.
 func WriteTwin(dir string, shape model.Config, layers int, texts []string) error {
@@ -35,21 +36,11 @@ func WriteTwin(dir string, shape model.Config, layers int, texts []string) error
 	if err != nil {
 		return err
 	}
-	var outer map[string]any
-	if err := json.Unmarshal(fmt.Appendf(nil, config, 4), &outer); err != nil {
+	endOfText, _ := tok.ID("<|endoftext|>")
+	outer, err := twinConfig(narrow(shape, layers), endOfText)
+	if err != nil {
 		return err
 	}
-	var inner map[string]any
-	if err := json.Unmarshal(narrow(shape, layers).JSON(), &inner); err != nil {
-		return err
-	}
-	inner["rope_parameters"] = json.RawMessage(
-		`{"rope_type": "default", "rope_theta": 10000000, "partial_rotary_factor": 0.25, "mrope_interleaved": true, "mrope_section": [4, 2, 2]}`)
-	inner["eos_token_id"], _ = tok.ID("<|endoftext|>")
-	outer["text_config"] = inner
-	outer["model_type"] = strings.TrimSuffix(shape.Family, "_text")
-	outer["tie_word_embeddings"] = shape.Tied
-	delete(outer, "architectures")
 	for key, name := range map[string]string{"image": "image_pad", "video": "video_pad", "vision_start": "vision_start", "vision_end": "vision_end"} {
 		outer[key+"_token_id"], _ = tok.ID("<|" + name + "|>")
 	}
@@ -65,6 +56,34 @@ func WriteTwin(dir string, shape model.Config, layers int, texts []string) error
 	)
 }
 
+// twinConfig returns the config.json of a multimodal model with the decoder c.
+func twinConfig(c model.Config, endOfText int32) (outer map[string]any, _ error) {
+	modelType := strings.TrimSuffix(c.Family, "_text")
+	var decoder map[string]any
+	if err := json.Unmarshal(c.JSON(), &decoder); err != nil {
+		return nil, err
+	}
+	decoder["eos_token_id"] = endOfText
+	if c.Packaging().Flat {
+		if err := json.Unmarshal([]byte(flatConfig(modelType)), &outer); err != nil {
+			return nil, err
+		}
+		delete(decoder, "rope_scaling")
+		maps.Copy(outer, decoder)
+	} else {
+		if err := json.Unmarshal(fmt.Appendf(nil, config, 4), &outer); err != nil {
+			return nil, err
+		}
+		decoder["rope_parameters"] = json.RawMessage(
+			`{"rope_type": "default", "rope_theta": 10000000, "partial_rotary_factor": 0.25, "mrope_interleaved": true, "mrope_section": [4, 2, 2]}`)
+		outer["text_config"] = decoder
+	}
+	outer["model_type"] = modelType
+	outer["tie_word_embeddings"] = c.Tied
+	delete(outer, "architectures")
+	return outer, nil
+}
+
 func narrow(c model.Config, layers int) model.Config {
 	c.Layers = layers
 	c.Vocab = twinVocab
@@ -72,8 +91,10 @@ func narrow(c model.Config, layers int) model.Config {
 	c.Heads = 1
 	c.KVHeads = 1
 	c.HeadSize = 64
-	c.RotarySize = 16
-	c.DeltaNet = model.DeltaNet{Pattern: c.DeltaNet.Pattern, KeyHeads: 1, ValueHeads: 2, KeySize: 32, ValueSize: 32}
+	if c.Recurrent() {
+		c.RotarySize = 16
+		c.DeltaNet = model.DeltaNet{Pattern: c.DeltaNet.Pattern, KeyHeads: 1, ValueHeads: 2, KeySize: 32, ValueSize: 32}
+	}
 	if c.Experts.Count == 0 {
 		c.MLP = 64
 	} else {

@@ -27,13 +27,14 @@ func InPrompt(t *data.ImageTable, ids []int32) (images []data.Image) {
 
 // Describe returns what a run's record keeps of a prompt's images, or nil if there are none. The record
 // has that many samples.
-func Describe(images []data.Image, samples int) *[]record.SampleImage {
+func Describe(t *data.ImageTable, images []data.Image, samples int) *[]record.SampleImage {
 	if len(images) == 0 {
 		return nil
 	}
 	list := make([]record.SampleImage, len(images))
 	for i, m := range images {
 		list[i].File = m.Path
+		list[i].BoxWidth, list[i].BoxHeight = boxSize(t, m)
 		if i >= maxThumbnails {
 			continue
 		}

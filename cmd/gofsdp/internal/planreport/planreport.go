@@ -165,6 +165,8 @@ func open(
 	if imagefeed.Supports(src) {
 		// Volume keeps its first result, so it must not be called before the batch is derived.
 		r.problem.Images = cmp.Or(r.readVolume(ctx).Images, imagefeed.Assume(src, cfg.Data, cfg.Train.Vision.Train))
+	} else if src.Dir == "" {
+		r.problem.Images = imagefeed.Assume(src, cfg.Data, cfg.Train.Vision.Train)
 	}
 	return r, nil
 }

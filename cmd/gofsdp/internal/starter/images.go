@@ -153,7 +153,11 @@ func isSameFile(a, b string) bool {
 // describeImages explains the limit that has sized the images of d, and so the sequences.
 func (c *Config) describeImages(d *data.Data) {
 	if t := d.Images; t.Len() > 0 {
-		c.set("data.images.max_tokens", c.cfg.Data.Images.MaxTokens, "%s, mean %d and largest %d tokens; a lower limit is faster, but loses detail",
-			text.Count(t.Len(), "image"), t.Tokens()/int64(t.Len()), t.MaxTokens())
+		cost := "loses detail"
+		if f, _ := t.Format(); f.PixelBoxes {
+			cost += " and misplaces any boxes, which are in pixels"
+		}
+		c.set("data.images.max_tokens", c.cfg.Data.Images.MaxTokens, "%s, mean %d and largest %d tokens; a lower limit is faster, but %s",
+			text.Count(t.Len(), "image"), t.Tokens()/int64(t.Len()), t.MaxTokens(), cost)
 	}
 }

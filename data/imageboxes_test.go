@@ -1,0 +1,56 @@
+package data
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+)
+
+func TestBoxWarnings(t *testing.T) {
+	const box = `{"bbox_2d": [1, 1, 21, 12]}`
+	for name, c := range map[string]struct {
+		family                   string
+		width, height, maxTokens int // a token has 4 × 4 pixels
+		answer, want             string
+	}{
+		"rounded":               {"qwen2_5_vl", 21, 13, 15, box, ""},
+		"shrunk":                {"qwen2_5_vl", 21, 13, 14, box, "--set data.images.max_tokens=15;"},
+		"shrunk without boxes":  {"qwen2_5_vl", 21, 13, 14, "a cat", ""},
+		"shrunk with bare box":  {"qwen2_5_vl", 21, 13, 14, "<answer>[1, 1, 9, 9]</answer>", "from 21x13 to 16x8 in "},
+		"beyond the processor":  {"qwen2_5_vl", 40, 40, 1024, box, "need up to 100 tokens, and the model's image processor allows 64"},
+		"enlarged":              {"qwen2_5_vl", 2, 2, 15, `{"point_2d": [1, 1]}`, "scaled up in 1 of 1 row, such as from 2x2 to 4x4"},
+		"outside":               {"qwen2_5_vl", 20, 12, 15, `<points x1="18" y1="14">`, "such as 14 for 20x12 pixels"},
+		"thousandths":           {"qwen2_vl", 21, 13, 14, "<box>(0,0),(1000,900)</box>", ""},
+		"beyond the thousandth": {"qwen2_vl", 21, 13, 14, "<box>(0,0),(1001,900)</box>", "range of 0 to 1000"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			o := imageOptions(t)
+			must(t, hubmodel.WriteVL(o.Tokenizer.Dir(), c.family))
+			must(t, hubmodel.AddImageSupport(o.Tokenizer.Dir()))
+			s := imageSettings(t, o, "a.jsonl", imageRow(`["x.png"]`, "<image>Where?", c.answer))
+			writeBeside(t, s, "x.png", string(hubmodel.PNG(c.width, c.height, 0)))
+			s.Images.MaxTokens = c.maxTokens
+			_, lines := openLogged(t, s, o)
+			log := fmt.Sprint(lines)
+			if warned := strings.Contains(log, " point"); warned != (c.want != "") || !strings.Contains(log, c.want) {
+				t.Errorf("got %s\nwant %q", log, c.want)
+			}
+		})
+	}
+}
+
+func TestAdapterHasPixelBoxesOfItsProcessor(t *testing.T) {
+	for family, want := range map[string]bool{"qwen2_5_vl": true, "qwen2_vl": false} {
+		dir := t.TempDir()
+		must(t, hubmodel.WriteVL(dir, family))
+		must(t, hubmodel.AddImageSupport(dir))
+		must(t, os.Remove(filepath.Join(dir, "config.json")))
+		if got := hasPixelBoxes(dir); got != want {
+			t.Errorf("%s: got %t", family, got)
+		}
+	}
+}
