@@ -58,7 +58,7 @@ func (in Inference) TaskOnServer(
 		notePlainPrompts(rows, tok, evalChatFlag, log)
 	}
 	return served.Check{
-		Task: t, Tokenizer: tok, Client: client, URL: server.URL, Model: server.Model, Against: server.Against,
+		Task: t, Tokenizer: tok, Images: images, Client: client, URL: server.URL, Model: server.Model, Against: server.Against,
 		Parallel: s.Batch, MinAccuracy: s.MinAccuracy, Log: orDiscard(log),
 	}.Run(ctx, replies)
 }

@@ -127,7 +127,7 @@ var parts = map[string]part{
 	"e2e/serving":                    {nil, "it has only tests"},
 	"internal/training/openai":       {nil, "it is an HTTP client, and knows no tasks"},
 	"train/internal/served":          {[]string{"train/internal/task"}, "it scores a server's replies, and loads no model"},
-	"internal/run/serving":           {[]string{"data", "internal/training/score"}, "it derives commands, and reads no run directory"},
+	"internal/run/serving":           {[]string{"internal/towers", "data", "internal/training/score"}, "it derives commands, and reads no run directory"},
 	"internal/run/servingfiles":      {[]string{"internal/run/serving", "config", "internal/remote/fetch"}, "it reads a run's records, and no weights or rows"},
 	"internal/run/answer":            {[]string{"train", "config", "internal/remote/fetch"}, "it reads a run's config, prints a model's output, and parses no flags"},
 	"cmd/gofsdp/internal/benchrun":   {[]string{"bench/scenario", "internal/run/backend"}, "it starts benchmarks, and parses no flags"},

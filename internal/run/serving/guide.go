@@ -126,7 +126,7 @@ func (m Model) adapterFlags() (flags []string) {
 		flags = append(flags, "--generation-config ./adapter")
 	}
 	if m.ImageTokens > 0 {
-		flags = append(flags, fmt.Sprintf(`--mm-processor-kwargs '{"size": {"shortest_edge": %d, "longest_edge": %d}}'`, m.MinPixels, m.MaxPixels))
+		flags = append(flags, m.imageLimitFlag())
 	}
 	return flags
 }
@@ -171,6 +171,9 @@ func (m Model) writeLlamaServer(p *page) {
 		flags = append(flags, fmt.Sprintf("--mmproj mmproj.gguf --image-min-tokens %d --image-max-tokens %d", minTokens, m.ImageTokens))
 	}
 	p.code("sh", command("llama-server -m tuned.gguf --alias tuned --port 8000", flags...))
+	if m.ImageTokens > 0 {
+		m.writeResizing(p)
+	}
 }
 
 func (m Model) writeOllama(p *page) {

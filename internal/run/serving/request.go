@@ -35,6 +35,7 @@ func (m Model) writeRequest(p *page) {
 	p.code("python", clientCode(request)...)
 	if strings.Contains(request.Raw, requests.ImageURL) {
 		p.paragraph("Replace `YOUR_IMAGE` with an image file in base64.")
+		m.writeBoxNote(p)
 	}
 	if m.Data.EnableThinking == "mixed" {
 		p.paragraph("The model was trained with and without reasoning. Choose with `enable_thinking` in `chat_template_kwargs`.")

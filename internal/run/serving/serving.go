@@ -32,6 +32,7 @@ type Model struct {
 
 	ImageTokens          int // the limit per image; 0 without images
 	MinPixels, MaxPixels int
+	TokenSide            int // in pixels
 }
 
 // Adapter describes a run's adapter/.

@@ -70,7 +70,10 @@ func TestReasoningParsers(t *testing.T) {
 }
 
 func TestGuideRoutes(t *testing.T) {
-	images := Model{Adapter: &Adapter{Base: "a/b"}, ImageTokens: 1024, MinPixels: 65536, MaxPixels: 1048576}
+	images := Model{Adapter: &Adapter{Base: "a/b"}, ImageTokens: 1024, MinPixels: 65536, MaxPixels: 1048576, TokenSide: 32}
+	qwen25VL := images
+	qwen25VL.Family = "qwen2_5_vl_text"
+	qwen25VL.Template = compile(t, chatML)
 	tools := Model{Data: record.Data{Serving: record.Serving{ToolFormat: xmlCalls}}}
 	for want, m := range map[string]Model{
 		"--max-lora-rank 32":                            {Adapter: &Adapter{Base: "a/b", Rank: 24}},
@@ -79,6 +82,9 @@ func TestGuideRoutes(t *testing.T) {
 		"its base is not on the Hub":                    {Adapter: &Adapter{}},
 		`"longest_edge": 1048576`:                       images,
 		"--image-min-tokens 64 --image-max-tokens 1024": images,
+		"side=32, min_pixels=65536, max_pixels=1048576": images,
+		`"max_pixels": 1048576`:                         qwen25VL,
+		"pixels of the resized image":                   qwen25VL,
 		"--tool-call-parser qwen3_coder":                tools,
 		"## Ollama\n\nThis route cannot work":           tools,
 		"## llama-server\n\nThis route cannot work":     {TrainedTokenizer: true},

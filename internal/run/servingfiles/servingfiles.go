@@ -102,6 +102,7 @@ func readModel(dir, export string) (m serving.Model, _ error) {
 			return m, err
 		}
 		m.MinPixels, m.MaxPixels = p.MinPixels, p.MaxPixels
+		m.TokenSide = p.PatchSize * p.MergeSize
 		m.ImageTokens = p.MaxTokens()
 	}
 	return m, nil

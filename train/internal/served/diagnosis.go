@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/training/score"
@@ -30,6 +31,7 @@ const (
 	causeReasoningParser = "reasoning_parser"
 	causeArgumentOrder   = "argument_order"
 	causeSpecialTokens   = "special_tokens"
+	causeImageFilter     = "image_filter"
 )
 
 const (
@@ -231,15 +233,29 @@ func (d diagnosis) reportGreedyDifference(rows []row, estimate int) {
 		estimate, text.Count(a.Rows, "row"), r.Where, r.verdict.Answer, r.saved.Answer)
 	short := filter(rows, func(r row) bool { return len(r.saved.Reply) <= shortReplyBytes })
 	tooMany := estimate > 1 && float64(estimate) > roundingShare*float64(a.Rows)
+	beyondRounding := tooMany && !d.Task.IsFreeText() && (2*len(short) > len(rows) || a.Interval[1] < 0)
 	switch {
 	case len(filter(rows, row.hasRebuiltTools)) == len(rows):
 		d.note(causeToolSchema, "servers reorder the keys of these tool schemas, and %s", evidence)
-	case tooMany && !d.Task.IsFreeText() && (2*len(short) > len(rows) || a.Interval[1] < 0):
+	case (beyondRounding || a.Interval[1] < 0) && len(filter(rows, d.hasResizedImage)) == len(rows):
+		d.warn(causeImageFilter, "the server may resize images with another filter, as llama-server does: %s%s", evidence, text.Remedies(
+			"resize them first, with the function in the run's serving.md",
+			"check that the server has this export and no repetition penalty",
+		))
+	case beyondRounding:
 		d.warn(causeModel, "the server has a repetition penalty or other weights: %s; set the penalty to 1, "+
 			"and check that the model is this export, with its adapter and without quantization", evidence)
 	default:
 		d.note(causeRounding, "%s; rounding can change close choices and long replies", evidence)
 	}
+}
+
+func (d diagnosis) hasResizedImage(r row) bool {
+	return slices.ContainsFunc(r.Images, func(m data.Image) bool {
+		f, _ := d.Images.Format() // it has sized the image
+		side := f.PatchSize * f.MergeSize
+		return m.Width != m.Columns*side || m.Height != m.Rows*side
+	})
 }
 
 func (r row) hasRebuiltTools() (rebuilt bool) {

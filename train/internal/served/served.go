@@ -22,6 +22,7 @@ import (
 type Check struct {
 	Task        *task.Task // whose questions have their conversations
 	Tokenizer   *tokenizer.Tokenizer
+	Images      *data.ImageTable // of the questions; may be nil if they have none
 	Client      *openai.Client
 	URL         string
 	Model       string // empty for the only one that the server lists

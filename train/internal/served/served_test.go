@@ -203,6 +203,25 @@ func TestImagesAreSentAsDataURLs(t *testing.T) {
 	}
 }
 
+func TestImageFilterDiagnosis(t *testing.T) {
+	const imageTokens = 4*3 + 2 // with the markers around it
+	for width, want := range map[int]string{16: "model", 17: "image_filter"} {
+		setUp(t, strings.ReplaceAll(chats("class_"), `{"messages": [{"role": "user", "content": "`, `{"images": ["a.png"], "messages": [{"role": "user", "content": "<image>`))
+		must(t, os.WriteFile("a.png", hubmodel.PNG(width, 12, 1), 0o666))
+		_, err := evaluate(t, train.Server{Model: "tuned"}, func(r gjson.Result) response {
+			return response{content: "class_" + r.Get("messages.0.content.1.text").Str, extraTokens: imageTokens}
+		})
+		must(t, err)
+		result, err := evaluate(t, train.Server{Model: "tuned", Against: "replies.jsonl"}, func(gjson.Result) response {
+			return response{content: "class_1", extraTokens: imageTokens}
+		})
+		must(t, err)
+		if got := causes(result.Server.Warnings); got != want {
+			t.Errorf("width %d: got %+v, want %s", width, result.Server, want)
+		}
+	}
+}
+
 func TestToolCallsWithRebuiltSchema(t *testing.T) {
 	template, err := os.ReadFile("../../../examples/tools/template.jinja")
 	must(t, err)
