@@ -124,8 +124,10 @@ func (p Processor) FilesWithLimits(dir string) (map[string][]byte, error) {
 				continue
 			}
 		}
-		delete(settings, "min_pixels")
-		delete(settings, "max_pixels")
+		if settings["min_pixels"] != nil || settings["max_pixels"] != nil { // transformers 4.49 reads only these
+			settings["min_pixels"] = encode(p.MinPixels)
+			settings["max_pixels"] = encode(p.MaxPixels)
+		}
 		settings["size"] = encode(map[string]int{"shortest_edge": p.MinPixels, "longest_edge": p.MaxPixels})
 		if name == nestedFile {
 			file[nestedKey] = encode(settings)

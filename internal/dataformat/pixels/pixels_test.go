@@ -230,6 +230,9 @@ func TestProcessorFiles(t *testing.T) {
 		limited, export := p.WithMaxTokens(9), t.TempDir()
 		files, err := limited.FilesWithLimits(dir)
 		must(t, err)
+		if got := string(files["preprocessor_config.json"]); !strings.Contains(got, `"max_pixels"`) {
+			t.Errorf("the export lacks max_pixels: %s", got)
+		}
 		for name, content := range files {
 			must(t, os.WriteFile(filepath.Join(export, name), content, 0o666))
 		}
