@@ -19,7 +19,7 @@ import (
 // the work; Scaling and Run say where and how it runs, and --cluster replaces
 // those two alone.
 type Config struct {
-	Model   string         `yaml:"model" input:"model" resume:"content" default:"tiny" help:"A directory in Hugging Face format, or a LoRA adapter's; a Hub name such as Qwen/Qwen2.5-1.5B, which is downloaded into the Hugging Face cache; or a built-in architecture with random weights (tiny, smollm2-135m; qwen2.5-0.5b, -1.5b, -3b, -7b, -14b, -32b, -72b; qwen3-0.6b, -1.7b, -4b, -8b, -14b, -32b, -30b-a3b; qwen3.5-0.8b, -2b, -4b, -9b, -27b, -35b-a3b)."`
+	Model   string         `yaml:"model" input:"model" resume:"content" default:"tiny" help:"A directory in Hugging Face format, or a LoRA adapter's; a Hub name such as Qwen/Qwen2.5-1.5B, which is downloaded into the Hugging Face cache; or a built-in architecture with random weights (tiny, smollm2-135m; qwen2.5-0.5b, -1.5b, -3b, -7b, -14b, -32b, -72b, -vl-3b, -vl-7b, -vl-32b; qwen3-0.6b, -1.7b, -4b, -8b, -14b, -32b, -30b-a3b; qwen3.5-0.8b, -2b, -4b, -9b, -27b, -35b-a3b)."`
 	Data    data.Settings  `yaml:"data" resume:"fixed" help:"The dataset and how it is packed into sequences."`
 	Train   train.Settings `yaml:"train" help:"Batch size, optimizer, schedule and evaluation."`
 	Scaling Scaling        `yaml:"scaling" resume:"free" help:"Ranks, nodes, devices and sharding."`
