@@ -3,10 +3,12 @@ package runner
 import (
 	"cmp"
 	"context"
+	"fmt"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 )
 
@@ -40,7 +42,7 @@ type storage interface {
 func (c *coordinator) openStorage(ctx context.Context, stop context.CancelCauseFunc) (err error) {
 	c.storage = dirStorage{c.spec.Config.Run, c.warnf}
 	if store.IsURI(c.spec.Config.Run.StoragePath) {
-		if c.storage, err = openS3(ctx, c.spec, c.options, c.warnf, stop); err != nil {
+		if err := c.openS3WithRetry(ctx, stop); err != nil {
 			return err
 		}
 	}
@@ -49,6 +51,21 @@ func (c *coordinator) openStorage(ctx context.Context, stop context.CancelCauseF
 		_, err = c.storage.close(ctx, Result{}, err)
 	}
 	return err
+}
+
+// openS3WithRetry waits out an outage if this launcher may be a RayJob's restart: only the records on S3 tell that
+// from a first start. It does not wait for credentials, which a first start often lacks.
+func (c *coordinator) openS3WithRetry(ctx context.Context, stop context.CancelCauseFunc) error {
+	policy := newRestarts(c.spec.Config.Run)
+	_, isRayJob := provenance.ManifestDigest().Get()
+	open := func() (err error) {
+		c.storage, err = openS3(ctx, c.spec, c.options, c.warnf, stop)
+		return err
+	}
+	note := fmt.Sprintf("for up to %v; see run.processes.stall_timeout", policy.outageTimeout)
+	return c.warnf.retry(ctx, policy.outageTimeout, note, open, func(err error, timedOut bool) bool {
+		return isRayJob && policy.limit != 0 && !timedOut && store.IsOutage(err) && !store.LacksCredentials(err)
+	})
 }
 
 // relocate makes err name the run's files where the user finds them.

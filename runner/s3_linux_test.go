@@ -53,6 +53,7 @@ func TestS3Run(t *testing.T) {
 		"DirectExportGivesUp": (*s3Fixture).testDirectExportGivesUp, "DirectMerge": (*s3Fixture).testDirectMerge,
 		"DirectExportInParts": (*s3Fixture).testDirectExportInParts, "GrowingReplies": (*s3Fixture).testGrowingReplies,
 		"Encryption": (*s3Fixture).testEncryption, "RestartDuringOutage": (*s3Fixture).testRestartDuringOutage,
+		"LockDuringOutage": (*s3Fixture).testLockDuringOutage,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("TMPDIR", t.TempDir())

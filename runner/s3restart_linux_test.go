@@ -9,8 +9,11 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/remote/store/s3test"
+	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -59,4 +62,34 @@ func (f *s3Fixture) testRestartDuringOutage(t *testing.T) {
 	if want := []string{exit.CauseShutDown, exit.CauseS3Unavailable, exit.CauseInterrupted}; !slices.Equal(causes, want) {
 		t.Errorf("the attempts' causes are %q, want %q", causes, want)
 	}
+}
+
+// testLockDuringOutage restarts a RayJob's launcher while S3 is down.
+func (f *s3Fixture) testLockDuringOutage(t *testing.T) {
+	t.Setenv(provenance.ManifestVariable, "digest")
+	f.cfg.Run.Failure.MaxFailures = 1
+	interruptAt(t, f.cfg, 1)
+
+	f.Intercept(s3test.Outage)
+	for _, maxFailures := range []int{0, 1} {
+		cfg := f.cfg
+		cfg.Run.Failure.MaxFailures = maxFailures
+		cfg.Run.Processes.StallTimeout = time.Second
+		var warnings strings.Builder
+		_, err := Train(t.Context(), cfg, Options{Stderr: &warnings})
+		wantError(t, err, exit.Usage, "run.storage_path")
+		if strings.Count(warnings.String(), "retrying") != maxFailures {
+			t.Errorf("with max_failures %d, the warnings are %q", maxFailures, &warnings)
+		}
+	}
+
+	var listed, locked atomic.Bool
+	f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
+		if !listed.Swap(true) || isPut(r, lockFile) && !locked.Swap(true) {
+			http.Error(w, "<Error><Code>SlowDown</Code></Error>", http.StatusServiceUnavailable)
+			return
+		}
+		s3.ServeHTTP(w, r)
+	})
+	wantMatch(t, f.finish(t, Options{}), "SlowDown.*retrying.*resuming from step")
 }

@@ -26,6 +26,7 @@ var ErrConflict = errors.New("another process has written it")
 type RequestError struct {
 	message   string
 	outage    bool
+	unsigned  bool // it was not sent, for lack of credentials
 	contended bool // S3 asks to repeat a conditional write that overlapped another operation
 }
 
@@ -46,6 +47,12 @@ func IsRequestError(err error) bool { return errors.As(err, new(*RequestError)) 
 func IsOutage(err error) bool {
 	e, ok := errors.AsType[*RequestError](err)
 	return ok && e.outage
+}
+
+// LacksCredentials reports whether err is a failure to get credentials, which may also count as an outage.
+func LacksCredentials(err error) bool {
+	e, ok := errors.AsType[*RequestError](err)
+	return ok && e.unsigned
 }
 
 func isContended(err error) bool {
@@ -71,7 +78,7 @@ func explain(ctx context.Context, uri, action string, err error) error {
 	}
 	outage := code == "" || code == "RequestTimeout" || status == http.StatusTooManyRequests || status >= 500
 	fail := func(format string, args ...any) error {
-		return &RequestError{message: uri + ": " + fmt.Sprintf(format, args...), outage: outage}
+		return &RequestError{message: uri + ": " + fmt.Sprintf(format, args...), outage: outage, unsigned: errors.As(err, new(credentialsError))}
 	}
 	if e, ok := errors.AsType[credentialsError](err); ok {
 		outage = !e.rejected()
