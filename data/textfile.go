@@ -22,6 +22,10 @@ func (p *pass) readText(f *file, in *rows.File) error {
 	// The split hashes the file with its byte order mark, so that existing configs keep their split.
 	contents, withBOM := sha256.New(), sha256.New()
 	withBOM.Write([]byte(rows.BOM))
+	name := f.path
+	if f.parts.JoinsText() {
+		name = "the sample of " + name
+	}
 	d, line := document{file: f}, 1
 	f.textBytes, p.buf = 0, p.buf[:0]
 	for end := false; !end; {
@@ -30,7 +34,7 @@ func (p *pass) readText(f *file, in *rows.File) error {
 		}
 		n, last, err := p.fillPiece(in)
 		if err != nil {
-			return fmt.Errorf("%s:%d: %w", f.path, line, err)
+			return fmt.Errorf("%s:%d: %w", name, line, err)
 		}
 		beforeTail := f.tailAt > 0 && !d.tail && f.tailAt < f.textBytes+int64(n)
 		if beforeTail {
@@ -42,10 +46,10 @@ func (p *pass) readText(f *file, in *rows.File) error {
 		d.Text = string(piece)
 		lineAt := func(at int) int { return line + strings.Count(d.Text[:at], "\n") }
 		if at := rows.InvalidUTF8(piece); at >= 0 {
-			return fmt.Errorf("%s is not UTF-8 at byte %d (0x%02x), line %d; convert it or leave it out", f.path, f.textBytes+int64(at), piece[at], lineAt(at))
+			return fmt.Errorf("%s is not UTF-8 at byte %d (0x%02x), line %d; convert it or leave it out", name, f.textBytes+int64(at), piece[at], lineAt(at))
 		}
 		if at := longWord(d.Text); at >= 0 {
-			return fmt.Errorf("%s:%d: %w", f.path, lineAt(at), errLongWord)
+			return fmt.Errorf("%s:%d: %w", name, lineAt(at), errLongWord)
 		}
 		contents.Write(piece)
 		contents.Sum(d.hash[:0])

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"maps"
 	"math/rand/v2"
 	"os"
@@ -55,32 +54,45 @@ func (f *File) readExtract(o Options, yield func(Row, error) bool) error {
 		return err
 	}
 	x, isTable := f.source.Parts.Extract, format == Parquet || format == Arrow
-	key := fmt.Sprintln(x, format)
+	key := fmt.Sprintln(format)
 	if !isTable { // the options decide the header or the list of rows, which the first row reveals
 		for row := range f.readRows(o) {
 			key += fmt.Sprintln(row.line, row.object)
 			break
 		}
 	}
-	path := filepath.Join(x.Dir, fmt.Sprintf("%.16x", sha256.Sum256([]byte(key))))
-	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-		if err := os.MkdirAll(x.Dir, 0o777); err != nil {
-			return err
-		}
-		if err := atomicfile.CreateShared(path, 0o666, func(w *os.File) error { return f.writeExtract(w, o) }); err != nil {
-			return err
-		}
+	path, err := x.ensureCached(key, func(w io.Writer) error { return f.writeExtract(w, o) })
+	if err != nil {
+		return err
 	}
 	return f.replayExtract(path, o, isTable, yield)
+}
+
+// ensureCached returns the path of the extract, and writes it if necessary. key identifies how the file is decoded.
+func (x Extract) ensureCached(key string, write func(io.Writer) error) (path string, _ error) {
+	if err := os.MkdirAll(x.Dir, 0o777); err != nil {
+		return "", err
+	}
+	path = filepath.Join(x.Dir, fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendln(nil, x, key))))
+	return path, atomicfile.CreateShared(path, 0o666, func(f *os.File) error { return write(f) })
+}
+
+// openStream opens all of the file through Extract.Stream.
+func (f *File) openStream() (*File, *countingReader, error) {
+	counter := &countingReader{r: f.source.Parts.Extract.Stream(f.file)}
+	in, err := Source{Path: f.path, Remote: io.NewSectionReader(counter, 0, f.size)}.Open()
+	if err != nil {
+		return nil, nil, cmp.Or(counter.err, err)
+	}
+	return in, counter, nil
 }
 
 // writeExtract streams the file. It keeps all columns of a table, so that one extract serves every Options.Select.
 func (f *File) writeExtract(w io.Writer, o Options) error {
 	x := f.source.Parts.Extract
-	counter := &countingReader{r: x.Stream(f.file)}
-	in, err := Source{Path: f.path, Remote: io.NewSectionReader(counter, 0, f.size)}.Open()
+	in, counter, err := f.openStream()
 	if err != nil {
-		return cmp.Or(counter.err, err)
+		return err
 	}
 	defer in.Close()
 	o.Select = allColumns

@@ -62,6 +62,9 @@ type File struct {
 	binaries    map[string][][]byte
 	corrections []string
 	lacksHeader bool
+
+	joinedText  io.Reader // see Parts.JoinsText; nil before the first Read
+	textExtract *os.File
 }
 
 // Open opens a file. The caller closes it.
@@ -102,12 +105,13 @@ func (f *File) startsWith(prefix string) bool {
 	return string(head) == prefix
 }
 
-func (f *File) Read(p []byte) (int, error) { return f.text.Read(p) }
-
 // Close releases the file.
 func (f *File) Close() {
 	if f.zstd != nil {
 		f.zstd.Close()
+	}
+	if f.textExtract != nil {
+		f.textExtract.Close()
 	}
 	if f.local != nil {
 		f.local.Close()

@@ -46,8 +46,8 @@ func (s Source) HasRows(format string) bool {
 	return err == nil && found != Text
 }
 
-// FindParts returns about as many rows as the windows hold: from the windows themselves in uncompressed JSONL, from
-// their row groups in Parquet, and otherwise from the start of the file. It selects all of a file that it cannot
+// FindParts returns about as many rows as the windows hold: from the windows themselves in uncompressed JSONL and text,
+// from their row groups in Parquet, and otherwise from the start of the file. It selects all of a file that it cannot
 // divide, such as a workbook or a damaged one. Only a failure to read bytes is an error.
 func (s Source) FindParts(r PartRequest) (found FoundParts, _ error) {
 	raw, err := s.openUndecoded()
@@ -126,6 +126,8 @@ func (s Source) findRows(r PartRequest, counter *countingReader) (found FoundPar
 		return found, errIndivisible
 	case format == Parquet:
 		return s.findGroups(r, counter)
+	case format == Text && f.Compression == "" && !f.utf16:
+		return findText(s.Remote, r.Windows), nil
 	case format == Arrow: // it does not use the bytes that were sniffed
 		counter.n = 0
 	}
@@ -138,6 +140,7 @@ func (s Source) findRows(r PartRequest, counter *countingReader) (found FoundPar
 	for format == Text {
 		_, size, err := f.text.ReadRune()
 		if err != nil || isComplete() {
+			found.StartOnly = true
 			return found, err
 		}
 		found.TextBytes += int64(size)

@@ -26,6 +26,7 @@ type Parts struct {
 	Lines     []Span // bytes of JSONL, as whole lines
 	Groups    []Span // rows of Parquet, each from the start of a row group
 	Rows      int64  // the first ones
+	Text      []Span // bytes of plain text, as whole characters
 	TextBytes int64  // the first ones of plain text
 	Extract   Extract
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -29,7 +30,7 @@ func (s *Sampler) spread(d Dataset, chosen Sample) error {
 		total += d.Files[i].Size
 		covered += found.Covered
 		if found.Covered > 0 {
-			places += max(len(found.Lines), len(found.Groups), 1)
+			places += max(len(found.Lines), len(found.Groups), len(found.Text), 1)
 		}
 		hasRanges = hasRanges || found.Rows > 0 || found.Groups != nil
 		hasText = hasText || found.TextBytes > 0
@@ -37,11 +38,11 @@ func (s *Sampler) spread(d Dataset, chosen Sample) error {
 			starts[i] = max((d.Files[i].Size+found.Covered/2)/found.Covered, 1)
 		}
 	}
-	hasFewPlaces := places < minPlaces && covered < total && (hasRanges || !hasText) // plain text has no rows to miss
+	hasFewPlaces := places < minPlaces && covered < total && (hasRanges || !hasText) // compressed text is streamed below
 	var seen string
 	switch {
 	case hasFewPlaces && hasRanges && total <= s.Stream:
-		all := map[int]int64{}
+		all := maps.Clone(starts)
 		for i, f := range d.Files {
 			if f.HasRows(d.Format) {
 				all[i] = (total + s.Sample - 1) / s.Sample
@@ -59,8 +60,12 @@ func (s *Sampler) spread(d Dataset, chosen Sample) error {
 	if len(d.Files) > 1 {
 		name += " and " + text.Count(len(d.Files)-1, "other file")
 	}
-	s.warn(fmt.Sprintf("the sample of %s (%s) has %s. If the rows are sorted or concatenated, the estimates are wrong, and the run may cut longer rows%s",
-		name, text.Bytes(total), seen, text.Remedies("shuffle the rows", "store them as uncompressed JSONL, or as Parquet with small row groups")))
+	advice := "If the rows are sorted or concatenated, the estimates are wrong, and the run may cut longer rows" +
+		text.Remedies("shuffle the rows", "store them as uncompressed JSONL, or as Parquet with small row groups")
+	if hasText && !hasRanges {
+		advice = "If the rest differs, the estimated tokens and steps are wrong; to sample all of it, store the text as uncompressed UTF-8"
+	}
+	s.warn(fmt.Sprintf("the sample of %s (%s) has %s. %s", name, text.Bytes(total), seen, advice))
 	return nil
 }
 
@@ -113,7 +118,7 @@ func (m *streamMeter) add(n int) {
 	m.done += int64(n)
 	switch {
 	case m.next.IsZero():
-		m.log("data: streaming %s to sample its rows evenly, since the format has no random access", text.Bytes(m.total))
+		m.log("data: streaming %s to sample it evenly, since the format has no random access", text.Bytes(m.total))
 	case progress.Due(m.next):
 		m.log("data: streamed %s of %s", text.Bytes(min(m.done, m.total)), text.Bytes(m.total))
 	default:

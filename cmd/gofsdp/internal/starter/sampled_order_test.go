@@ -3,6 +3,7 @@ package starter
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -12,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"unicode/utf16"
 
 	"github.com/apache/arrow-go/v18/arrow"
 	"github.com/apache/arrow-go/v18/arrow/array"
@@ -118,11 +120,11 @@ func initWithLog(ctx context.Context, t *testing.T, path string) (cfg config.Con
 	return cfg, log
 }
 
-// statsOfRun reads all rows of a local file with the settings of cfg.
-func statsOfRun(t *testing.T, cfg config.Config, path string) data.Stats {
+// statsOfRun reads a local file with the settings of cfg.
+func statsOfRun(ctx context.Context, t *testing.T, cfg config.Config, path string) data.Stats {
 	cfg.Data.Path = []string{path}
 	cfg, _ = resolve(t, cfg, 1)
-	r, err := train.Check(t.Context(), train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}, train.Place{}, device.Info{}, nil)
+	r, err := train.Check(ctx, train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}, train.Place{}, device.Info{}, nil)
 	must(t, err)
 	defer r.Close()
 	return r.Data.Stats
@@ -145,7 +147,7 @@ func TestSampledJobMatchesJobFromAllRows(t *testing.T) {
 			writeFile(t, order+"/"+name, content)
 		}
 		whole, _ := initWithLog(t.Context(), t, order+"/a.jsonl")
-		want := statsOfRun(t, whole, order+"/a.jsonl")
+		want := statsOfRun(t.Context(), t, whole, order+"/a.jsonl")
 		if !whole.Train.Task.HeldOut {
 			t.Fatalf("%s: the job from all rows has no task", order)
 		}
@@ -160,7 +162,7 @@ func TestSampledJobMatchesJobFromAllRows(t *testing.T) {
 			if !cfg.Train.Task.HeldOut || cfg.Data.BadRows != "skip" {
 				t.Errorf("%s: train.task.held_out is %t, and data.bad_rows %s", path, cfg.Train.Task.HeldOut, cfg.Data.BadRows)
 			}
-			got := statsOfRun(t, cfg, local)
+			got := statsOfRun(t.Context(), t, cfg, local)
 			if got.LeakedTask > want.LeakedTask || got.Truncated+got.Dropped > want.Truncated+want.Dropped+count/100 {
 				t.Errorf("%s: the sampled job has %+v, and the job from all rows %+v", path, got, want)
 			}
@@ -169,6 +171,59 @@ func TestSampledJobMatchesJobFromAllRows(t *testing.T) {
 					t.Errorf("%s: beyond the bound for streaming, init logged:\n%s", path, log)
 				}
 			}
+		}
+	}
+}
+
+// concatenatedTexts returns a text whose start has far fewer tokens per byte than its end, in each encoding by file name.
+func concatenatedTexts(t *testing.T, random *rand.Rand) map[string]string {
+	const lines = 12000
+	var text, gz bytes.Buffer
+	firstDense := lines * (40 + random.IntN(20)) / 100
+	for i := range lines {
+		words := strings.Repeat("<|im_start|>", 4)
+		if i >= firstDense {
+			words = strings.Repeat("港口é", 6)
+		}
+		fmt.Fprintf(&text, "%s %016x%016x\n", words, random.Uint64(), random.Uint64())
+	}
+	w := gzip.NewWriter(&gz)
+	_, err := w.Write(text.Bytes())
+	must(t, err)
+	must(t, w.Close())
+	wide, err := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune("\ufeff"+text.String())))
+	must(t, err)
+	return map[string]string{"a.txt": text.String(), "a.txt.gz": gz.String(), "utf16.txt": string(wide)}
+}
+
+func TestSampledTextEstimatesAllTokens(t *testing.T) {
+	testtier.Long(t)
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	serveWorkingDir(t)
+	files := concatenatedTexts(t, rand.New(rand.NewPCG(testtier.Seed(t), 0)))
+	for name, content := range files {
+		writeFile(t, "text/"+name, content)
+	}
+	cfg, _ := initWithLog(t.Context(), t, "text/a.txt")
+	cfg.Data.Holdout = 0
+	want := statsOfRun(t.Context(), t, cfg, "text/a.txt").TrainTokens
+	limits := sample.Limits{Remote: 192 << 10, Local: 192 << 10, Sample: 64 << 10, Stream: 4 << 20}
+	within := sample.WithLimits(t.Context(), limits)
+	limits.Stream = limits.Remote
+	beyond := sample.WithLimits(t.Context(), limits)
+	for name := range files {
+		ctx := sample.With(within, sample.New(within, 1, nil))
+		sampled := statsOfRun(ctx, t, cfg, "text/"+name).TrainTokens
+		if got := sample.Times(sample.ScaleOf(ctx).Train, sampled); sampled > want*2/3 || got < want*97/100 || got > want*103/100 {
+			t.Errorf("%s: estimated %d tokens from %d, want %d", name, got, sampled, want)
+		}
+		isSeekable := name == "a.txt"
+		if _, log := initWithLog(within, t, "s3://text/"+name); strings.Contains(log, "the sample of") || strings.Contains(log, "data: streaming") == isSeekable {
+			t.Errorf("%s: init logged:\n%s", name, log)
+		}
+		if _, log := initWithLog(beyond, t, "s3://text/"+name); strings.Contains(log, "has only the start of 1 file") == isSeekable {
+			t.Errorf("%s: beyond the bound for streaming, init logged:\n%s", name, log)
 		}
 	}
 }
