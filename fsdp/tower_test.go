@@ -314,13 +314,19 @@ func TestSharedImageIsDecodedAndDifferentiatedOnce(t *testing.T) {
 
 func TestLocateFindsNaNInTheTowersBackwardPass(t *testing.T) {
 	o, _, f := towerCase(t, "qwen2.5-vl", Options{})
-	world(t, toTrain(o), nil, func(e *Engine) error {
+	var finder device.Device
+	setup := func(rank int) (device.Device, Comms, func() error, error) {
+		dev, comms, _, err := inProcess(o.Mesh)(rank)
+		return dev, comms, func() error { return finder.Close() }, err
+	}
+	world(t, toTrain(o), setup, func(e *Engine) error {
+		finder = device.NewNaNFinder(e.dev, e.Describe)
 		s := e.Plan.slot(vision.Prefix + "blocks.1.attn.proj.weight")
 		nan := []float32{float32(math.NaN())}
 		if err := errors.Join(load(e, towerWeights(o)), e.write(e.Plan.gradient(s.Unit, extent{s.Off, s.Off + 1}), nan)); err != nil {
 			return err
 		}
-		err := e.Locate(f.part(o.SeqLen, 0, 1), 1, false, device.NewNaNFinder(e.dev, e.Describe).NewStream("replay"))
+		err := e.Locate(f.part(o.SeqLen, 0, 1), 1, false, finder.NewStream("replay"))
 		if want := "vision block 1, vision.blocks.1.attn.proj.back"; err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error at %s", err, want)
 		}
