@@ -33,8 +33,9 @@ func (s Settings) checkVisionRate() []error {
 
 // checkVisionModel rejects a model that does not suit train.vision.train. a is the adapter that training continues, or nil.
 func (s Settings) checkVisionModel(src model.Source, a *adapter.Adapter) error {
+	_, noTower := src.Vision() // some built-in shapes have one, for plans
 	switch {
-	case s.trainsVision() && !imagefeed.Supports(src):
+	case s.trainsVision() && noTower != nil && !imagefeed.Supports(src):
 		return fmt.Errorf("train.vision.train: %s has no vision encoder; name a model such as Qwen/Qwen3.5-4B, or remove train.vision", src.Name)
 	case a == nil || s.Infers() || adapter.AdaptsTower(a.Spec) == s.Vision.Train:
 		return nil

@@ -38,6 +38,7 @@ type drawnJob struct {
 	sizedAtInit bool
 	replay      bool
 	kl          bool // GRPO has the KL term
+	trainVision bool
 	rows        int
 	writer      rowWriter
 }
@@ -62,13 +63,14 @@ func drawJob(seed uint64, n int) drawnJob {
 	const maxWords = 150_000 // keeps the test quick
 	j.rows = min(logUniform(40, 10_000), maxWords/j.writer.median)
 	j.replay = n%2 == 1 && (j.kind == "chats" || j.kind == "images")
+	j.trainVision = j.kind == "images" && j.start != "adapter" && n%4 >= 2
 	j.kl = (j.kind == "grpo" || j.kind == "tools") && (n%2 == 1 || j.weights == "all" && n%4 == 0)
 	return j
 }
 
 func (j drawnJob) String() string {
-	return fmt.Sprintf("%s from %s, %s, %d rows of %s (median %d words, skew %.1f), on %d GPUs (told to init: %t), replay: %t, KL term: %t",
-		j.model, j.start, j.weights, j.rows, j.kind, j.writer.median, j.writer.skew, j.gpus, j.sizedAtInit, j.replay, j.kl)
+	return fmt.Sprintf("%s from %s, %s, %d rows of %s (median %d words, skew %.1f), on %d GPUs (told to init: %t), replay: %t, KL term: %t, trained tower: %t",
+		j.model, j.start, j.weights, j.rows, j.kind, j.writer.median, j.writer.skew, j.gpus, j.sizedAtInit, j.replay, j.kl, j.trainVision)
 }
 
 // TestDrawnJobsStart takes random jobs through init, plan and deploy run. Each must start on pods that fit the
@@ -151,6 +153,9 @@ func (u *jobUser) writeInputs() {
 	}
 	if j.replay {
 		u.initFlags = append(u.initFlags, "--replay")
+	}
+	if j.trainVision {
+		u.initFlags = append(u.initFlags, "--train-vision")
 	}
 	if j.kl {
 		u.initFlags = append(u.initFlags, "--set", "train.grpo.beta=0.04")

@@ -66,6 +66,9 @@ func (r *twinRun) initArgs() []string {
 	if r.Replay {
 		args = append(args, "--replay")
 	}
+	if r.TrainVision {
+		args = append(args, "--train-vision")
+	}
 	if r.Beta > 0 {
 		settings["train.grpo.beta"] = fmt.Sprint(r.Beta)
 	}
@@ -145,6 +148,7 @@ func (r *twinRun) checkRecord() {
 		"its samples":       settings.Sample.HeldOut == 0 || len(run.HeldOutSamples) > 0,
 		"its drift":         !settings.Drift || run.Drift != nil || strings.Contains(run.DriftSkipped, "in time"), // on a busy machine
 		"its replay":        !r.Replay || run.Data.ReplayExamples > 0,
+		"its trained tower": r.TrainVision == (run.Model.VisionParameters > 0),
 		"a report":          pageErr == nil && strings.Contains(r.mustRun("report", "runs/twin"), "held-out"),
 	} {
 		if !holds {

@@ -28,6 +28,7 @@ type twin struct {
 	GPUs        int     `json:"gpus"`
 	SizedAtInit bool    `json:"sized_at_init,omitempty"`
 	Replay      bool    `json:"replay,omitempty"`
+	TrainVision bool    `json:"train_vision,omitempty"`
 	Beta        float64 `json:"beta,omitempty"` // of the KL term
 
 	Base         string            `json:"base,omitempty"` // train.lora.base; empty if all weights are trained
@@ -50,7 +51,7 @@ func newTwin(t *testing.T, job drawnJob, cfg config.Config, planJSON string) twi
 	mustSucceed(t, json.Unmarshal([]byte(planJSON), &plan))
 	w := twin{
 		Model: job.model, Start: job.start, Kind: job.kind, GPUs: job.gpus, SizedAtInit: job.sizedAtInit, Replay: job.replay,
-		MicroBatches: plan.MicroBatches, Beta: cfg.Train.GRPO.Beta,
+		MicroBatches: plan.MicroBatches, Beta: cfg.Train.GRPO.Beta, TrainVision: cfg.Train.Vision.Train,
 	}
 	if plan.Trainable < plan.Parameters {
 		w.Base = cfg.Train.LoRA.Base
@@ -68,6 +69,9 @@ func (w twin) name() string {
 	weights := "all"
 	if w.Base != "" {
 		weights = strings.TrimSuffix("lora-"+w.Base, "-auto")
+	}
+	if w.TrainVision {
+		weights += "-tower"
 	}
 	if w.Beta > 0 {
 		weights += "-kl"

@@ -4,13 +4,13 @@ For each model in the arguments, it writes the losses on rows.jsonl of the expor
 random adapters on the vision encoder, with their losses.
 """
 
-import json
 import sys
 import warnings
 from pathlib import Path
 from typing import Any
 
 import torch
+from imageloss import mean_loss
 from multimodal import load
 from peft import LoraConfig, PeftModel, get_peft_model
 from safetensors.torch import load_file, save_file
@@ -25,16 +25,7 @@ ADAPTERS: dict[str, dict[str, Any]] = {
 
 
 def write_loss(model: Any, processor: Any, name: str) -> None:
-    options = {"tokenize": True, "return_dict": True, "return_tensors": "pt"}
-    losses = []
-    for line in Path("rows.jsonl").read_text().splitlines():
-        messages = json.loads(line)["messages"]
-        length = processor.apply_chat_template(messages[:1], add_generation_prompt=True, **options)["input_ids"].shape[1]
-        chat = processor.apply_chat_template(messages, **options)
-        ids = chat["input_ids"][0, length:-1]  # without the final line break
-        logits = model(**chat, use_cache=False).logits[0, length - 1 : -2]
-        losses.append(torch.nn.functional.cross_entropy(logits, ids, reduction="none"))
-    Path(f"{name}.loss").write_text(str(torch.cat(losses).mean().item()))
+    Path(f"{name}.loss").write_text(str(mean_loss(model, processor, "rows.jsonl")))
 
 
 def save_with_old_names(model: Any, directory: str) -> None:
