@@ -19,14 +19,14 @@ import (
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
-// trainedTower trains all weights of a narrow Qwen2.5-VL-7B on eight simulated GPUs, with the config of init --train-vision.
-// Its base first learns to stop, which keeps generation short.
+// trainedTower trains all weights of a narrow Qwen2.5-VL-7B on eight simulated GPUs, with the config of init --train-vision
+// and the layout that auto chooses for the real one on L4s. Its base first learns to stop, which keeps generation short.
 func (s *suite) trainedTower(t *testing.T) {
 	testtier.Full(t)
 	const home, images = "cd ~/tower\n", 4
 	dir := s.laptop.Path("/root/tower")
 	shape, _ := model.Builtin("qwen2.5-vl-7b")
-	check(t, hubmodel.WriteTwin(dir+"/random", shape, 2, slices.Repeat(append(generalprompts.Probes(), generalprompts.Replay()...), 2)))
+	check(t, hubmodel.WriteTwin(dir+"/random", shape, 16, slices.Repeat(append(generalprompts.Probes(), generalprompts.Replay()...), 2)))
 	var rows []string
 	for i := range 32 {
 		writeFile(t, fmt.Sprintf("%s/%d.png", dir, i%images), string(hubmodel.PNG(12, 8, uint64(i%images))))
@@ -41,10 +41,9 @@ func (s *suite) trainedTower(t *testing.T) {
 		gofsdp train base.yaml; mv runs/*/model base; rm -r runs random`)
 	log := s.start(t, home+`gofsdp init tower.yaml --model ./base --data rows.jsonl --train-vision \
 			--set data.validation=held-out.jsonl --set train.steps=3 --set train.lr=0.005
-		gofsdp deploy run tower.yaml --name tower --set scaling.device=sim --strategy full_shard \
-			--set scaling.sharding.offload=optimizer --set train.recompute=block`+simulatedEFA).wait(t, 0)
-	expectEightRanks(t, log)
-	expect(t, log, `the vision encoder is trained at a peak learning rate of 0.001\n`, `deleted RayJob`)
+		gofsdp deploy run tower.yaml --name tower --set scaling.device=sim --strategy pipeline \
+			--set scaling.sharding.offload=optimizer --set train.micro_batch=1`+simulatedEFA).wait(t, 0)
+	expect(t, log, `8 ranks as 1x8 \(pipeline\), each on `, `the vision encoder is trained at a peak learning rate of 0.001\n`, `deleted RayJob`)
 	s.awaitNoPods(t, "tower")
 
 	export := strings.TrimSpace(s.run(t, home+"echo runs/*/model"))
