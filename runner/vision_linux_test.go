@@ -94,6 +94,9 @@ func TestTrainedTowerResumesOnOtherRanks(t *testing.T) {
 	for _, objective := range []string{"sft", "dpo", "grpo"} {
 		for _, rank := range []string{"0", "4"} {
 			t.Run(objective+"-"+rank, func(t *testing.T) {
+				if objective != "grpo" { // which also has the reference of the KL term
+					testtier.Full(t)
+				}
 				configs := towerConfigs(t, objective, "train.lora.rank="+rank)
 				want := mustTrain(t, configs("scaling.num_workers=2", "scaling.sharding.strategy=pipeline"))
 				expectTowerResumes(t, want, configs(), 1e-3)
@@ -109,6 +112,9 @@ func TestTrainedTowerResumesBitIdenticallyAfterKill(t *testing.T) {
 		"LoRA":        {"train.lora.rank=4", "train.lora.base=nf4", "scaling.sharding.strategy=pipeline"},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name == "LoRA" {
+				testtier.Full(t)
+			}
 			configs := towerConfigs(t, "sft", "scaling.num_workers=2", "scaling.nodes=2",
 				"train.batch=2", "train.steps=100", "run.checkpoint.every=10", "run.failure.max_failures=1")
 			want, cfg := mustTrain(t, configs(settings...)), configs(settings...)

@@ -38,7 +38,7 @@ def save_with_old_names(model: Any, directory: str) -> None:
 
 def compare(base: str) -> None:
     loader: Any = AutoProcessor
-    processor = loader.from_pretrained(base)
+    processor = loader.from_pretrained(f"runs/{base}-all/model")  # its template opens no think block
     write_loss(load(f"runs/{base}-all/model"), processor, f"{base}-all")
     write_loss(load(f"runs/{base}-lora/model"), processor, f"{base}-merged")
     write_loss(PeftModel.from_pretrained(load(base), f"runs/{base}-lora/adapter"), processor, f"{base}-lora")
