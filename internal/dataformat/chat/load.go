@@ -121,8 +121,15 @@ func readModel(dir string) (modelFiles, error) {
 			return m, err
 		}
 	}
-	if source := hfcache.ProcessorTemplate(hfcache.Reader(dir)); source != "" {
-		m.source, m.path = source, filepath.Join(dir, "chat_template.json")
+	const processorFile = "chat_template.json"
+	read, path := hfcache.Reader(dir), filepath.Join(dir, processorFile)
+	if source := hfcache.ProcessorTemplate(read); source != "" {
+		m.source, m.path = source, path
+	}
+	// A damaged file must not silently leave the tokenizer's template for text alone in its place.
+	text := string(read(processorFile))
+	if filepath.Ext(m.path) == ".json" && !strings.Contains(m.source, ImagePad) && strings.Contains(text, ImagePad) && !gjson.Valid(text) {
+		return m, fmt.Errorf("%s is not valid JSON; copy it again from the original model", path)
 	}
 	return m, nil
 }
