@@ -129,7 +129,7 @@ func (a *boxAudit) addPixels(p pixels.Processor, d *document, found boxes.Coordi
 // report logs the warnings. of counts all rows.
 func (a boxAudit) report(t *ImageTable, of string, log func(string, ...any)) {
 	const scaled = "warning: this model's boxes and points are pixels of the resized image, and the image is scaled %s in %d of %s, such as %s; " +
-		"unless the coordinates are already for that size:\n  - %s\n  - or scale them to it"
+		"unless the coordinates are already for that size:\n  - %s\n  - or scale the coordinates to that size"
 	if f := a.shrunk; f.rows > 0 {
 		log(scaled, "down", f.rows, of, f.first, a.shrinkRemedy(t.settings.ModelDir))
 	}
