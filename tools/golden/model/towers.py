@@ -27,7 +27,8 @@ RANK = 4
 
 
 def plain_name(name: str) -> str:
-    return decoder_name(name).replace(".default.", ".")
+    in_decoder: str = decoder_name(name)
+    return in_decoder.replace(".default.", ".")
 
 
 def add_adapters(model: Any) -> None:
