@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // The shapes cross the blocks of keys. The padding's keys and values are NaNs, which any read would spread.
@@ -53,6 +54,24 @@ func TestWindowedAttentionAcrossKeyBlocks(t *testing.T) {
 		} {
 			verifyAtAllLevels(t, m, op, m.BidirectionalBackward(op))
 		}
+	}
+}
+
+// With such wide heads, the window's packed keys and gradients exceed the scratch.
+func TestWindowLargerThanScratchMatchesFullAttention(t *testing.T) {
+	testtier.Long(t)
+	const rows = 520
+	m := optest.NewMemory(t, optest.Rand(t))
+	f := m.Windowed(device.BF16, []int{rows}, 1, 2048)
+	k, windowed := pool(t, 1, Detect()), m.BackwardAfter(f)
+	if err := k.Run(f); err != nil {
+		t.Fatal(err)
+	}
+	want := m.Clone(windowed).(*device.AttentionBidirectionalBackward)
+	full := *want // writes want's results
+	full.Length, full.Start, full.End = m.Ints(1, func(int) int { return rows }), device.Tensor{}, device.Tensor{}
+	if err := errors.Join(k.Run(windowed), k.Run(&full), optest.Compare(windowed, want, nil)); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -30,6 +30,16 @@ var arithmetic = []mutate.Kind{
 
 var survivors = []survivor{
 	{
+		"the checks of a window overlap, so another check, row or kernel also traps",
+		[]mutate.Kind{mutate.IndexShifted, mutate.ImmediateChanged, mutate.ComparisonMoved, mutate.PredicateLost},
+		[]linePattern{{"bidirectional.cu", "in_range(start[row], row + 1)"}},
+	},
+	{
+		"the compiler copies this mask for Length, where a visible score implies the earlier ones, and queries past the end are zero",
+		[]mutate.Kind{mutate.ImmediateChanged, mutate.ComparisonMoved},
+		[]linePattern{{"attention_backward.cuh", "if (viewers.contains("}},
+	},
+	{
 		"the group kernel uses only the end of a run, but the compiler keeps the search for its beginning",
 		[]mutate.Kind{mutate.ComparisonMoved, mutate.OperatorChanged, mutate.IndexShifted, mutate.OperandsSwapped},
 		[]linePattern{{"decode.cu", "const int length = run_of(a, t, position).end - t"}},
