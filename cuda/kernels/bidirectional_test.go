@@ -79,11 +79,11 @@ func TestBidirectionalAttentionRoundsToNearest(t *testing.T) {
 	rng := optest.Rand(t)
 	for _, size := range bidirectionalHeadSizes {
 		memory := optest.NewMemory(t, rng)
-		op := memory.Bidirectional(device.BF16, 64, 63, 4, size)
+		op := memory.Windowed(device.BF16, slices.Repeat([]int{31}, 16), 2, size)
 		op.Q = memory.Normal(device.BF16, int(op.Q.Len), 0, 0x1p-22)
 		bounds := memory.Bounds(op)
 		for i := range bounds["Out"] {
-			bounds["Out"][i] *= 0x1p-10
+			bounds["Out"][i] *= 0x1p-13
 		}
 		if err := verifyWithin(memory, op, bounds); err != nil {
 			t.Errorf("%s: %v", device.Format(op), err)
@@ -128,6 +128,23 @@ func TestWindowedAttentionAtTileBoundaries(t *testing.T) {
 	}
 }
 
+// The rows end in each of the unrolled copies and stores. Short windows keep the reference cheap.
+func TestWindowedAttentionHandlesPartialLastTile(t *testing.T) {
+	testtier.Long(t)
+	rng := optest.Rand(t)
+	for _, size := range bidirectionalHeadSizes {
+		memory := optest.NewMemory(t, rng)
+		for _, rows := range []int{2, 4, 6, 8, 10, 12, 14, 16, 20, 24, 28, 40, 56, 72, 88, 104, 120} {
+			f := memory.Windowed(device.BF16, slices.Repeat([]int{2}, rows/2), 1, size)
+			for _, op := range []device.Op{f, memory.BidirectionalBackward(f)} {
+				if err := verify(memory, rng, op, schedules[0]); err != nil {
+					t.Errorf("%s: %v", device.Format(op), err)
+				}
+			}
+		}
+	}
+}
+
 func TestWindowedAttentionTrapsOnInvalidWindows(t *testing.T) {
 	memory := optest.NewMemory(t, optest.Rand(t))
 	for _, typ := range []device.DType{device.F32, device.BF16} {
@@ -148,7 +165,7 @@ func TestBidirectionalGradientsRoundToNearest(t *testing.T) {
 	memory := optest.NewMemory(t, rng)
 	for _, size := range bidirectionalHeadSizes {
 		for _, exact := range []string{"DQ", "DK", "DV"} {
-			f := memory.Windowed(device.BF16, slices.Repeat([]int{32}, 8), 1, size)
+			f := memory.Windowed(device.BF16, slices.Repeat([]int{32}, 8), 2, size)
 			n := int(f.Q.Len)
 			f.Q = memory.Normal(device.BF16, n, 0, 0x1p-22)
 			if exact == "DK" {
@@ -156,14 +173,16 @@ func TestBidirectionalGradientsRoundToNearest(t *testing.T) {
 			}
 			f.V = memory.Floats(device.BF16, n, func(i int) float64 { return float64(flag(i%size == 0)) * float64(1-i/size%2*2) })
 			op := memory.BidirectionalBackward(f)
+			tighten := 0x1p-13
 			if exact == "DV" { // sums of few values of one magnitude would often be bf16 ties
+				tighten *= 2
 				op.DOut = memory.Floats(device.BF16, n, func(int) float64 { return math.Ldexp(rng.NormFloat64(), -rng.IntN(8)) })
 			} else {
 				op.DOut = memory.Floats(device.BF16, n, func(int) float64 { return float64(1 + rng.IntN(3)) })
 			}
 			bounds := memory.Bounds(op)
 			for i := range bounds[exact] {
-				bounds[exact][i] *= 0x1p-12
+				bounds[exact][i] *= tighten
 			}
 			if err := verifyWithin(memory, op, bounds); err != nil {
 				t.Errorf("head size %d, %s: %v", size, exact, err)

@@ -135,6 +135,7 @@ var verifying = []func(*testing.T){
 	TestMatMulInt8AtTileAndChunkBoundaries, TestMatMulInt8RoundsLargeSumsToNearest,
 	TestWindowedAttentionAtTileBoundaries, TestWindowedAttentionTrapsOnInvalidWindows, TestBidirectionalGradientsRoundToNearest,
 	TestLayerNormBackwardAtEveryWidth, TestResizeRowsAtEveryWidth, TestSharedKernelsAcceptTowerShapes,
+	TestWindowedAttentionHandlesPartialLastTile,
 }
 
 const numRandomTests = 4

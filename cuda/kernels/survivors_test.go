@@ -30,6 +30,11 @@ var arithmetic = []mutate.Kind{
 
 var survivors = []survivor{
 	{
+		"a−b and b−a have the same square",
+		[]mutate.Kind{mutate.OperandsSwapped},
+		[]linePattern{{"vision.cu", "squares += (s[k] - mean) * (s[k] - mean);"}},
+	},
+	{
 		"the checks of a window overlap, so another check, row or kernel also traps",
 		[]mutate.Kind{mutate.IndexShifted, mutate.ImmediateChanged, mutate.ComparisonMoved, mutate.PredicateLost},
 		[]linePattern{{"bidirectional.cu", "in_range(start[row], row + 1)"}},

@@ -45,7 +45,7 @@ func TestGELUOverFullRange(t *testing.T) {
 	rng := optest.Rand(t)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		memory := optest.NewMemory(t, rng)
-		for _, n := range []int{1, 1023, 1024, 2047, 2048, 4097, 8191} {
+		for _, n := range []int{1, 300, 600, 1023, 1024, 1300, 1600, 2047, 2048, 4097, 8191} {
 			for form := range 3 {
 				x := memory.Floats(typ, n, func(int) float64 { return 8 * math.Pow(2*rng.Float64()-1, 3) })
 				for _, op := range []device.Op{
