@@ -73,17 +73,24 @@ func TestBidirectionalAttentionFindsMaximumAtAnyKey(t *testing.T) {
 	}
 }
 
-// Near-zero scores make all probabilities exact, so the bounds can leave out their rounding.
+// mixedMagnitudes returns random bf16 values whose short sums are rarely ties, unlike those of one magnitude.
+func mixedMagnitudes(memory optest.Memory, rng *rand.Rand, n int) device.Tensor {
+	return memory.Floats(device.BF16, n, func(int) float64 { return math.Ldexp(rng.NormFloat64(), -rng.IntN(8)) })
+}
+
+// Near-zero scores make all probabilities exact, so the bounds can leave out their rounding. The share of outputs
+// that may round differently is a statistical bound, so the seed is fixed.
 func TestBidirectionalAttentionRoundsToNearest(t *testing.T) {
 	testtier.Long(t)
-	rng := optest.Rand(t)
+	rng := rand.New(rand.NewPCG(1, 2))
 	for _, size := range bidirectionalHeadSizes {
 		memory := optest.NewMemory(t, rng)
 		op := memory.Windowed(device.BF16, slices.Repeat([]int{31}, 16), 2, size)
 		op.Q = memory.Normal(device.BF16, int(op.Q.Len), 0, 0x1p-22)
+		op.V = mixedMagnitudes(memory, rng, int(op.V.Len))
 		bounds := memory.Bounds(op)
 		for i := range bounds["Out"] {
-			bounds["Out"][i] *= 0x1p-13
+			bounds["Out"][i] *= 0x1p-12
 		}
 		if err := verifyWithin(memory, op, bounds); err != nil {
 			t.Errorf("%s: %v", device.Format(op), err)
@@ -167,28 +174,44 @@ func TestBidirectionalGradientsRoundToNearest(t *testing.T) {
 		for _, exact := range []string{"DQ", "DK", "DV"} {
 			f := memory.Windowed(device.BF16, slices.Repeat([]int{32}, 8), 2, size)
 			n := int(f.Q.Len)
-			f.Q = memory.Normal(device.BF16, n, 0, 0x1p-22)
+			f.Q = memory.Normal(device.BF16, n, 0, 0x1p-18)
 			if exact == "DK" {
 				f.Q, f.K = f.K, f.Q
 			}
 			f.V = memory.Floats(device.BF16, n, func(i int) float64 { return float64(flag(i%size == 0)) * float64(1-i/size%2*2) })
 			op := memory.BidirectionalBackward(f)
-			tighten := 0x1p-13
-			if exact == "DV" { // sums of few values of one magnitude would often be bf16 ties
-				tighten *= 2
-				op.DOut = memory.Floats(device.BF16, n, func(int) float64 { return math.Ldexp(rng.NormFloat64(), -rng.IntN(8)) })
+			if exact == "DV" {
+				op.DOut = mixedMagnitudes(memory, rng, n)
 			} else {
 				op.DOut = memory.Floats(device.BF16, n, func(int) float64 { return float64(1 + rng.IntN(3)) })
 			}
-			bounds := memory.Bounds(op)
-			for i := range bounds[exact] {
-				bounds[exact][i] *= tighten
+			reference := memory.Clone(op)
+			reference.Reference()
+			result := slices.IndexFunc(device.Operands(op), func(o device.Operand) bool { return o.Name == exact })
+			want := slices.Clone(device.Operands(reference)[result].T.BF16())
+			check := func(got, _ device.Op) error {
+				return checkFragmentRounding(device.Operands(got)[result].T.BF16(), want, f.Heads, size)
 			}
-			if err := verifyWithin(memory, op, bounds); err != nil {
+			if err := verifyWithCheck(rng, op, check); err != nil {
 				t.Errorf("head size %d, %s: %v", size, exact, err)
 			}
 		}
 	}
+}
+
+// checkFragmentRounding requires that at most 10 % of the results differ from want, in each 8 × 8 fragment of a warp's 32
+// rows. One instruction rounds a fragment; if it truncated, half of them would differ.
+func checkFragmentRounding(got, want []uint16, heads, size int) error {
+	differing := make([]int, 4*size/8)
+	for i := range got {
+		if row, column := i/(heads*size), i%size; got[i] != want[i] {
+			differing[column/8*4+row%32/8]++
+		}
+	}
+	if worst, each := slices.Max(differing), len(got)/len(differing); 10*worst > each {
+		return fmt.Errorf("%d of a fragment's %d results are not the nearest bf16", worst, each)
+	}
+	return nil
 }
 
 // imageWindows returns the rows of each window of an image, whose sides are in tokens. A window has up to 4 × 4 tokens
