@@ -403,6 +403,8 @@ func linearLayerGEMMs(memory optest.Memory, rng *rand.Rand, operands, result dev
 		"gradient of the weights, added":   {M: out, N: in, K: size(), TransA: true, Accumulate: true},
 		"forward, added":                   {M: size(), N: out, K: in, TransB: true, Accumulate: true},
 		"of one element":                   {M: 1, N: 1, K: 1},
+		"an MLP of Qwen2.5-VL with a bias": {M: 4, N: 3420, K: 8, TransB: true},
+		"gradient of a patch projection":   {M: 8, N: 1176, K: 4, TransA: true, Accumulate: true},
 	}
 	for name, o := range forms {
 		o.A, o.B = memory.Normal(operands, o.M*o.K, 0, 1), memory.Normal(operands, o.K*o.N, 0, 1)

@@ -178,7 +178,7 @@ func TestBidirectionalGradientsRoundToNearest(t *testing.T) {
 			if exact == "DK" {
 				f.Q, f.K = f.K, f.Q
 			}
-			f.V = memory.Floats(device.BF16, n, func(i int) float64 { return float64(flag(i%size == 0)) * float64(1-i/size%2*2) })
+			f.V = memory.Floats(device.BF16, n, func(i int) float64 { return float64(flag(i%size == 0)) * float64(1-i/(f.Heads*size)%2*2) })
 			op := memory.BidirectionalBackward(f)
 			if exact == "DV" {
 				op.DOut = mixedMagnitudes(memory, rng, n)
