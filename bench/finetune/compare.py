@@ -26,6 +26,8 @@ MEANINGS = {
     "recompute-half": "the speed with all blocks recomputed",
     "qwen35-memory": "PEFT's peak memory",
     "qwen35-memory-recompute": "PEFT's peak memory",
+    "tower-memory": "PEFT's peak memory",
+    "tower-memory-recompute": "PEFT's peak memory",
     "experts-memory": "PEFT's peak memory",
 }
 

@@ -7,6 +7,7 @@ import json
 import random
 import subprocess
 import tempfile
+from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
 from statistics import mean
@@ -46,16 +47,48 @@ QWEN25_TEXT = {
     "rope_parameters": {"rope_type": "default", "rope_theta": 10000, "mrope_section": [8, 12, 12]},
 }
 QWEN25_VISION = {"depth": 2, "hidden_size": 80, "intermediate_size": 108, "num_heads": 1, "fullatt_block_indexes": [1]}
-# The arguments of write_model: the family, the decoder, the tower and an image's tokens.
-MODELS: dict[str, tuple[Family, Record, Record, int]] = {
-    "qwen3.5": (QWEN35, QWEN35_TEXT, QWEN35_VISION, 4),
-    "qwen2.5-vl": (QWEN25_VL, QWEN25_TEXT, QWEN25_VISION, 4),
-}
+NARROW_TEXT = QWEN25_TEXT | {"hidden_size": 64, "intermediate_size": 128, "num_attention_heads": 1}
+# Four patches of 8 features cannot hold 64 pixels, so a frozen random tower loses part of the image.
+NARROW_VISION = QWEN25_VISION | {"hidden_size": 8, "intermediate_size": 32}
 QUESTION = "Which digit?"
 TEST_ROWS = 500
 # init's rate and epochs are for pretrained weights.
 # Before the loss converges, the order of the rows moves the accuracy by ten points.
 SETTINGS = ["train.lr=0.001", "train.epochs=15", "train.schedule=linear", "train.export_best=false", "train.patience=0"]
+NARROW_SETTINGS = (
+    "train.epochs=20",
+    "train.examples_per_step=32",
+    "train.max_examples_per_step=32",
+    "train.optimizer.weight_decay=0",
+    "train.drift=false",
+    "scaling.threads=1",
+)
+
+
+@dataclass(frozen=True)
+class Model:
+    family: Family
+    text: Record
+    vision: Record
+    image_tokens: int = 4
+    words: str = ""  # see write_model
+    settings: tuple[str, ...] = ()  # override SETTINGS
+    train_tower: bool = False  # in both programs; a further run of gofsdp keeps it frozen
+
+
+MODELS = {
+    "qwen3.5": Model(QWEN35, QWEN35_TEXT, QWEN35_VISION),
+    "qwen2.5-vl": Model(QWEN25_VL, QWEN25_TEXT, QWEN25_VISION),
+    "narrow-tower": Model(
+        QWEN25_VL,
+        NARROW_TEXT,
+        NARROW_VISION,
+        image_tokens=1,
+        words=f"user\nassistant\n{QUESTION}",
+        settings=NARROW_SETTINGS,
+        train_tower=True,
+    ),
+}
 
 
 def write_images(table: Path, work: Path) -> list[tuple[Path, str]]:
@@ -80,51 +113,41 @@ def train_peer(peer: ImagePeer, examples: list[ImageExample], settings: Record, 
         peer.step([collate(order[step * len(order) // steps : (step + 1) * len(order) // steps])])
 
 
-def measure(gofsdp: Path, work: Path, model: str, splits: dict[str, list[Record]], seed: int) -> Record:
+def train(gofsdp: Path, run: Path, init_flags: list[str]) -> None:
+    """Runs init and its config, with run as the run directory."""
+    config = run.with_suffix(".yaml")
+    call([gofsdp, "init", config, *init_flags])
+    place = [f"--set=run.storage_path={run.parent}", f"--set=run.name={run.name}"]
+    call([gofsdp, "train", config, "--set=scaling.device=cpu", *place])
+
+
+def measure(gofsdp: Path, work: Path, model: Model, splits: dict[str, list[Record]], seed: int) -> Record:
     """Returns the accuracies of one random model's training in both programs."""
-    base, config, run = work / f"base-{seed}", work / f"run-{seed}.yaml", work / f"run-{seed}"
-    write_model(base, *MODELS[model], seed=seed)
-    settings = [
-        *SETTINGS,
-        f"data.seed={seed}",
-        f"data.validation={work / 'validation.jsonl'}",
-        f"data.cache_dir={work / 'cache'}",
-    ]
-    call(
-        [gofsdp, "init", config, f"--model={base}", f"--data={work / 'train.jsonl'}", *(f"--set={s}" for s in settings)]
-    )
-    call(
-        [
-            gofsdp,
-            "train",
-            config,
-            "--set=scaling.device=cpu",
-            f"--set=run.storage_path={work}",
-            f"--set=run.name={run.name}",
-        ]
-    )
+    base, run, frozen = work / f"base-{seed}", work / f"run-{seed}", work / f"frozen-{seed}"
+    write_model(base, model.family, model.text, model.vision, model.image_tokens, model.words, seed)
+    settings = [*SETTINGS, *model.settings, f"data.seed={seed}"]
+    settings += [f"data.validation={work / 'validation.jsonl'}", f"data.cache_dir={work / 'cache'}"]
+    flags = [f"--model={base}", f"--data={work / 'train.jsonl'}", *(f"--set={s}" for s in settings)]
+    if model.train_tower:
+        train(gofsdp, frozen, flags)
+        flags.append("--train-vision")
+    train(gofsdp, run, flags)
     result, _ = json.JSONDecoder().raw_decode((run / "result.json").read_text())
     threads, steps = json.loads((run / "run.json").read_text())["threads"], result["training_iteration"]
 
-    export, peer = ImagePeer(run / "model", threads), ImagePeer(base, threads)
+    peer = ImagePeer(base, threads, train_tower=model.train_tower)
+    scored = {"export in transformers": ImagePeer(run / "model", threads), "trained in PyTorch": peer}
+    if model.train_tower:
+        scored["export with a frozen tower in transformers"] = ImagePeer(frozen / "model", threads)
     train_peer(peer, [peer.encode(row) for row in splits["train"]], result["config"]["train"], steps, seed)
     row: Record = {"seed": seed, "steps": steps}
     for name in "test", "swapped":
-        command: list[Path | str] = [
-            gofsdp,
-            "eval",
-            run / "model",
-            work / f"{name}.jsonl",
-            "--task",
-            "--json",
-            "--device=cpu",
-        ]
+        rows = work / f"{name}.jsonl"
+        command: list[Path | str] = [gofsdp, "eval", run / "model", rows, "--task", "--json", "--device=cpu"]
         score = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)["score"]
-        row[name] = {
-            "gofsdp eval": score["correct"] / TEST_ROWS,
-            "export in transformers": export.accuracy([export.encode(x) for x in splits[name]]),
-            "trained in PyTorch": peer.accuracy([peer.encode(x) for x in splits[name]]),
-        }
+        row[name] = {"gofsdp eval": score["correct"] / TEST_ROWS}
+        for label, trained in scored.items():
+            row[name][label] = trained.accuracy([trained.encode(x) for x in splits[name]])
     return row
 
 
@@ -155,7 +178,7 @@ def main() -> None:
         for name, records in splits.items():
             banking77.write(work / f"{name}.jsonl", records)
         for seed in args.seeds:
-            rows.append(measure(args.gofsdp, work, args.model, splits, seed))
+            rows.append(measure(args.gofsdp, work, MODELS[args.model], splits, seed))
             print(rows[-1], flush=True)
     means = {name: {key: mean(row[name][key] for row in rows) for key in rows[0][name]} for name in ("test", "swapped")}
     result = {

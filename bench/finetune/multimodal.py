@@ -41,9 +41,16 @@ QWEN35 = Family("qwen3_5", "Qwen3VLProcessor", "Qwen3VLVideoProcessor", 32)
 QWEN25_VL = Family("qwen2_5_vl", "Qwen2_5_VLProcessor", "Qwen2VLVideoProcessor", 28)
 
 
-def write_model(path: Path, family: Family, text: Record, vision: Record, min_tokens: int, seed: int = 0) -> None:
-    """Writes a model with SmolLM2's vocabulary. Its processor enlarges images to at least min_tokens."""
+def write_model(
+    path: Path, family: Family, text: Record, vision: Record, min_tokens: int, words: str = "", seed: int = 0
+) -> None:
+    """Writes a model whose processor enlarges images to at least min_tokens.
+
+    Its vocabulary is SmolLM2's or, if words are given, only those and the bytes.
+    """
     tokenizer: Any = transformers.AutoTokenizer.from_pretrained(TOKENIZER)
+    if words:
+        tokenizer = tokenizer.train_new_from_iterator([words], vocab_size=512, show_progress=False)
     tokenizer.add_tokens(list(SPECIAL_TOKENS.values()), special_tokens=True)
     tokenizer.chat_template = TEMPLATE
     tokenizer.save_pretrained(path)
@@ -110,6 +117,20 @@ class ImagePeer(Peer):
             self.model.model.visual.requires_grad_(False)
         loader: Any = transformers.AutoProcessor
         self.processor = loader.from_pretrained(model_dir)
+
+    def configure(self, settings: Record) -> None:
+        """Moves the tower to a second parameter group if it has its own learning rate."""
+        super().configure(settings)
+        if rate := settings.get("vision", {}).get("lr"):
+            tower, group = set(self.model.model.visual.parameters()), self.optimizer.param_groups[0]
+            group["params"] = [p for p in self.parameters if p not in tower]
+            self.optimizer.add_param_group(group | {"params": [p for p in self.parameters if p in tower], "lr": rate})
+
+    def set_rate(self, step: int, steps: int) -> None:
+        super().set_rate(step, steps)
+        decoder, *others = self.optimizer.param_groups
+        for tower in others:
+            tower["lr"] = decoder["lr"] * self.settings["vision"]["lr"] / self.settings["lr"]
 
     def blocks(self) -> list[torch.nn.Module]:
         return [*self.model.model.visual.blocks, *self.model.model.language_model.layers]

@@ -12,6 +12,7 @@ import images
 import other_suites
 import qwen35
 import recompute
+import tower
 from banking77 import Record
 from harness import CHATS, LORA, PAIRS, TEXT, UNSHARED, Harness, Job, Run, compare_steps, ratio
 from peer import Example, Peer, micro_batches
@@ -162,6 +163,13 @@ ROWS: dict[str, Callable[[Speed], Record]] = {
     "qwen35-memory-recompute": lambda speed: qwen35.memory(speed.harness, checkpointing=True),
     "images": lambda speed: images.speed(speed.harness, questions=1),
     "images-shared": lambda speed: images.speed(speed.harness, questions=4),
+    "tower-frozen": lambda speed: tower.speed(speed.harness, train_tower=False, questions=1)[False],
+    "tower": lambda speed: tower.speed(speed.harness, train_tower=True, questions=1)[False],
+    "tower-recompute": lambda speed: tower.speed(speed.harness, train_tower=True, questions=1)[True],
+    "tower-shared": lambda speed: tower.speed(speed.harness, train_tower=True, questions=4)[False],
+    "tower-shared-recompute": lambda speed: tower.speed(speed.harness, train_tower=True, questions=4)[True],
+    "tower-memory": lambda speed: tower.memory(speed.harness, recompute=False),
+    "tower-memory-recompute": lambda speed: tower.memory(speed.harness, recompute=True),
     "experts-512": lambda speed: experts.speed(speed.harness, 512, lora=False),
     "experts-2048": lambda speed: experts.speed(speed.harness, 2048, lora=False),
     "experts-lora-512": lambda speed: experts.speed(speed.harness, 512, lora=True),
