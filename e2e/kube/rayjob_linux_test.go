@@ -37,7 +37,8 @@ func TestRayJob(t *testing.T) {
 		t.Run("Recovery", s.recovery) && t.Run("UsedNameOnClaim", s.usedNameOnClaim) &&
 		t.Run("RejectedUploadWithoutClient", s.rejectedUploadWithoutClient) &&
 		t.Run("GRPOOnNewClusters", s.grpoOnNewClusters) && t.Run("LostHeadWithS3", s.lostHeadWithS3) &&
-		t.Run("OutageAndLostHead", s.outageAndLostHead) && t.Run("TrainedTower", s.trainedTower)
+		t.Run("OutageAndLostHead", s.outageAndLostHead) &&
+		t.Run("ModelLargerThanDisk", s.modelLargerThanDisk) && t.Run("TrainedTower", s.trainedTower)
 }
 
 // simulatedGPUs trains on 8 GPUs, as a user who may not use the pod proxy. It keeps the

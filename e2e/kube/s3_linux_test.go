@@ -124,3 +124,20 @@ func (s *suite) lostHeadWithS3(t *testing.T) {
 	}
 	s.awaitNoPods(t, "s3")
 }
+
+// modelLargerThanDisk fetches into a tmpfs in the laptop's mount namespace that is smaller than the model.
+func (s *suite) modelLargerThanDisk(t *testing.T) {
+	testtier.Full(t)
+	bucket := s.startS3(t)
+	command, _, question, _ := s.initChats(t)
+	s.run(t, "mkdir -p /volumes/claims/shared ~/small; cp ~/aws /volumes/claims/shared; mount -t tmpfs -o size=8m tmpfs ~/small")
+	defer s.run(t, "umount ~/small")
+	flags := " -o ~/small --set train.steps=4 --set train.warmup=0 --set train.decay_steps=0 --set run.name=large" +
+		" --set run.storage_path=" + s3test.Bucket + "/runs --volume-claim shared" + bucket.podFlags("/fsx")
+	const model = s3test.Bucket + "/runs/large/model"
+	expect(t, s.start(t, bucket.exports()+command+flags).wait(t, 0),
+		`no space for the model, so it stays in `+model, `model: +`+model+`\n`, `first copy it from S3`, `deleted RayJob`)
+	s.run(t, "cd ~/small/large; test -s report.html; test -s run.json; test -s serving.md; test ! -e model; test ! -e .partial")
+	s.run(t, bucket.exports()+"gofsdp generate "+model+" --chat -n 4 -p '"+question+"'")
+	s.awaitNoPods(t, "gofsdp-run")
+}

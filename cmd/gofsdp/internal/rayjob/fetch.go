@@ -303,5 +303,8 @@ func (s *session) printResults(got fetched, succeeded bool) {
 	}
 	if got.has(serving.GuideFile) {
 		s.printf("serving: %s", filepath.Join(got.dir, serving.GuideFile))
+		if got.remoteModel != "" {
+			s.printf("  its commands expect the model in ./model, so first copy it from S3 to the machine that serves it")
+		}
 	}
 }
