@@ -38,7 +38,7 @@ var equivalents = []struct{ names, advice string }{
 	{"template", "the model's own chat template is used, so remove a template's name; data.chat_template takes a Jinja file, and data.template maps columns"},
 	{"image_max_pixels max_pixels", "set data.images.max_tokens to the pixels / 1024, since a token is usually 32x32 pixels; for Qwen2.5-VL and Qwen2-VL, divide by 784"},
 	{"image_size", "set data.images.max_tokens to width × height / 1024, since a token is usually 32x32 pixels; for Qwen2.5-VL and Qwen2-VL, divide by 784"},
-	{"freeze_vit freeze_vision_tower", "set train.vision.train to true for false; by default, the vision tower is frozen"},
+	{"freeze_vit freeze_vision_tower", "the vision tower is frozen by default; to train it, set train.vision.train to true"},
 	{"finetune_vision_layers tune_mm_vision", "use train.vision.train"},
 	{"freeze_aligner freeze_multi_modal_projector tune_mm_mlp", "the merger is trained or frozen together with the vision tower; see train.vision.train"},
 	{"vit_lr vision_lr vision_tower_lr aligner_lr mm_projector_lr", "use train.vision.lr, which is the rate of both the vision tower and its merger"},

@@ -204,7 +204,8 @@ func TestBidirectionalGradientsRoundToNearest(t *testing.T) {
 func checkFragmentRounding(got, want []uint16, heads, size int) error {
 	differing := make([]int, 4*size/8)
 	for i := range got {
-		if row, column := i/(heads*size), i%size; got[i] != want[i] {
+		row, column := i/(heads*size), i%size
+		if got[i] != want[i] {
 			differing[column/8*4+row%32/8]++
 		}
 	}
