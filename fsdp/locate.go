@@ -8,9 +8,8 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Locate runs a micro-batch again on a stream that can tell what it sees, such
-// as one of device.NaNFinder, and returns what the stream reports. Gradients
-// are spoilt.
+// Locate replays a micro-batch on a stream that inspects each result, such as one of
+// device.NewNaNFinder, and returns the stream's error. It leaves the gradients invalid.
 //
 // If stream has a method BeginCollective(), Locate calls it before each collective.
 func (e *Engine) Locate(b Batch, scale float32, first bool, stream device.Stream) error {

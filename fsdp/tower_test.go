@@ -367,11 +367,14 @@ func TestVerifierDetectsDroppedTowerOperation(t *testing.T) {
 
 func TestInvalidTowerOptionsAreErrors(t *testing.T) {
 	for want, change := range map[string]func(*Options){
-		"set Images.Train":            func(o *Options) { o.Images.Train = false },
-		"invalid Images.LRFactor":     func(o *Options) { o.Images.LRFactor = -1 },
-		"no such":                     func(o *Options) { o.Images.Vision.Layers = 2 },
-		"of the decoder after those":  func(o *Options) { slices.Reverse(o.Adapter.Modules) },
-		"combined with train.vision.": func(o *Options) { o.Adapter, o.Compress.Weights = nil, "int8" },
+		"set Images.Train":           func(o *Options) { o.Images.Train = false },
+		"invalid Images.LRFactor":    func(o *Options) { o.Images.LRFactor = -1 },
+		"no such":                    func(o *Options) { o.Images.Vision.Layers = 2 },
+		"of the decoder after those": func(o *Options) { slices.Reverse(o.Adapter.Modules) },
+		"combined with train.vision.": func(o *Options) {
+			o.Adapter = nil
+			o.Compress.Weights = "int8"
+		},
 	} {
 		o, _, _ := towerCase(t, "qwen2-vl-lora", Options{})
 		change(&o)

@@ -50,9 +50,10 @@ func (v Vision) Outputs() int { return 1 + bits.OnesCount64(v.Deepstack) }
 func (v Vision) RopeAxis(pair int) int {
 	if towers.Of(v.Family).ConsecutiveRoPE {
 		for axis, n := range v.RopeSections {
-			if pair -= n; pair < 0 {
+			if pair < n {
 				return axis
 			}
+			pair -= n
 		}
 		return 0
 	}
