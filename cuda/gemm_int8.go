@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/int8gemm"
+	"github.com/gofsdp/gofsdp/internal/kernel/int8gemm"
 )
 
 // lowerMatMulInt8 returns o's kernel launches, with each chunk's GEMM before the kernel that rescales its sums.

@@ -6,7 +6,7 @@ import (
 	"unsafe"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/int8gemm"
+	"github.com/gofsdp/gofsdp/internal/kernel/int8gemm"
 	"github.com/gofsdp/gofsdp/model"
 )
 

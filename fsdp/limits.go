@@ -5,7 +5,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/rowshape"
+	"github.com/gofsdp/gofsdp/internal/kernel/rowshape"
 )
 
 // limited is a device that supports only some operations. It is queried before operands have

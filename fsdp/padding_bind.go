@@ -6,7 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/rowshape"
+	"github.com/gofsdp/gofsdp/internal/kernel/rowshape"
 )
 
 // A program is bound for its full shape. For another shape, the engine resizes one reusable copy of the

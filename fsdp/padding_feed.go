@@ -1,7 +1,7 @@
 package fsdp
 
 import (
-	"github.com/gofsdp/gofsdp/internal/rowshape"
+	"github.com/gofsdp/gofsdp/internal/kernel/rowshape"
 )
 
 // rowLayout says where the engine has staged the rows of the current batch.

@@ -2,7 +2,7 @@ package fsdp
 
 import (
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/rowshape"
+	"github.com/gofsdp/gofsdp/internal/kernel/rowshape"
 )
 
 // The LM head and the last block's output projection and MLP need only the trained rows, those

@@ -9,7 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/gpucheck"
-	"github.com/gofsdp/gofsdp/internal/int8gemm"
+	"github.com/gofsdp/gofsdp/internal/kernel/int8gemm"
 )
 
 func TestMissingIntegerGEMMIsReportedButFailsNoPart(t *testing.T) {

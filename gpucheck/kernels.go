@@ -11,8 +11,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/int8gemm"
-	"github.com/gofsdp/gofsdp/internal/kernelchoice"
+	"github.com/gofsdp/gofsdp/internal/kernel/int8gemm"
+	"github.com/gofsdp/gofsdp/internal/kernel/kernelchoice"
 	"github.com/gofsdp/gofsdp/internal/opcheck"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/kernelchoice"
+	"github.com/gofsdp/gofsdp/internal/kernel/kernelchoice"
 )
 
 func init() {

@@ -2,7 +2,7 @@ package kernels
 
 import (
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/kernelchoice"
+	"github.com/gofsdp/gofsdp/internal/kernel/kernelchoice"
 )
 
 func init() {

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/kernelchoice"
+	"github.com/gofsdp/gofsdp/internal/kernel/kernelchoice"
 )
 
 func init() {

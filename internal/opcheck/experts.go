@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/kernelchoice"
+	"github.com/gofsdp/gofsdp/internal/kernel/kernelchoice"
 )
 
 func init() {

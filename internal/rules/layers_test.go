@@ -18,7 +18,7 @@ var layers = []struct {
 	{"Runs", []string{"runner", "internal/run", "doctor", "internal/planner", "internal/remote", "config", "launcher"}},
 	{"Training", []string{"train", "internal/training"}},
 	{"Models and data", []string{"internal/modelfile", "data", "checkpoint", "internal/layout", "fsdp", "internal/vision", "model", "internal/towers", "internal/lora"}},
-	{"Devices", []string{"nccl", "collective", "cuda", "cpu", "internal/opcheck", "internal/int8gemm", "internal/kernelchoice", "internal/rowshape", "internal/numformat", "device"}},
+	{"Devices", []string{"nccl", "collective", "cuda", "cpu", "internal/opcheck", "internal/kernel", "internal/numformat", "device"}},
 	{"Files and utilities", []string{"record", "safetensors", "internal/dataformat", "internal/base"}},
 }
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/int8gemm"
+	"github.com/gofsdp/gofsdp/internal/kernel/int8gemm"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 )
 

@@ -13,9 +13,9 @@ import (
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/int8gemm"
+	"github.com/gofsdp/gofsdp/internal/kernel/int8gemm"
+	"github.com/gofsdp/gofsdp/internal/kernel/rowshape"
 	"github.com/gofsdp/gofsdp/internal/opcheck"
-	"github.com/gofsdp/gofsdp/internal/rowshape"
 )
 
 var errDeviceFailed = errors.New("an operation failed")

@@ -16,7 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/packed"
-	"github.com/gofsdp/gofsdp/internal/rowshape"
+	"github.com/gofsdp/gofsdp/internal/kernel/rowshape"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/training/deal"
 	"github.com/gofsdp/gofsdp/model"
