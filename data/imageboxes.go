@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/boxes"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
-	"github.com/gofsdp/gofsdp/internal/towers"
+	"github.com/gofsdp/gofsdp/internal/visionfamily"
 )
 
 // hasPixelBoxes reports whether the model in dir gives boxes in pixels of the resized image. An adapter
@@ -22,9 +22,9 @@ func hasPixelBoxes(dir string) bool {
 		return bytes.Contains(hfcache.Reader(dir)(file), []byte(`"Qwen2_5_VLProcessor"`))
 	}
 	if family == "" && slices.ContainsFunc(hfcache.ProcessorFiles, namesQwen25VL) {
-		family = towers.Qwen25VL
+		family = visionfamily.Qwen25VL
 	}
-	return towers.Of(family).PixelBoxes
+	return visionfamily.Of(family).PixelBoxes
 }
 
 // boxFault counts the rows that have one fault, and describes the first.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/towers"
+	"github.com/gofsdp/gofsdp/internal/visionfamily"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -48,7 +48,7 @@ func (o *Options) checkImages() error {
 	_, adapted := o.adapterModules()
 	switch v := o.Images.Vision; {
 	case o.Images == Images{}:
-	case o.Images.MaxTokens < 1 || v.Layers < 1 || v.Heads < 1 || towers.Of(v.Family) == towers.Design{}:
+	case o.Images.MaxTokens < 1 || v.Layers < 1 || v.Heads < 1 || visionfamily.Of(v.Family) == visionfamily.Design{}:
 		return fmt.Errorf("fsdp: Images needs a model.Vision from ParseVision and a positive MaxTokens: %+v", o.Images)
 	case v.Outputs() > min(1+model.MaxDeepstack, o.Model.Layers):
 		return fmt.Errorf("fsdp: %d deepstack mergers are too many for a decoder of %d blocks", v.Outputs()-1, o.Model.Layers)

@@ -5,8 +5,8 @@ import (
 	"math/rand/v2"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/towers"
 	"github.com/gofsdp/gofsdp/internal/vision"
+	"github.com/gofsdp/gofsdp/internal/visionfamily"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -20,7 +20,7 @@ var checkVision = model.Vision{
 // windowedVision is a small encoder of Qwen2.5-VL, with one windowed block. Like the published one, it has
 // heads of size 80 and an MLP whose width is no multiple of 8.
 var windowedVision = model.Vision{
-	Family: towers.Qwen25VL, Layers: 1, Hidden: 80, Heads: 1, MLP: 60, Channels: 3, PatchSize: 2, TemporalPatchSize: 2, MergeSize: 2,
+	Family: visionfamily.Qwen25VL, Layers: 1, Hidden: 80, Heads: 1, MLP: 60, Channels: 3, PatchSize: 2, TemporalPatchSize: 2, MergeSize: 2,
 	RopeTheta: 10000, Window: 2, RopeSections: [3]int{8, 12, 12},
 }
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/towers"
+	"github.com/gofsdp/gofsdp/internal/visionfamily"
 )
 
 // builtin is a shape that needs no download. The published ones are the figures of the base models'
@@ -99,7 +99,7 @@ func qwen2(c Config) Config {
 // qwen25VL adds what the decoders of all Qwen2.5-VL models have in common.
 func qwen25VL(c Config) Config {
 	c = qwen2(c)
-	c.Family = towers.Qwen25VL + textSuffix
+	c.Family = visionfamily.Qwen25VL + textSuffix
 	c.HeadSize = 128
 	c.MaxPositions = 128000
 	c.RopeTheta = 1e6
@@ -115,7 +115,7 @@ var builtinEncoders = map[string]Vision{
 
 func qwen25VLEncoder(mlp int) Vision {
 	return Vision{
-		Family: towers.Qwen25VL, Layers: 32, Hidden: 1280, Heads: 16, MLP: mlp,
+		Family: visionfamily.Qwen25VL, Layers: 32, Hidden: 1280, Heads: 16, MLP: mlp,
 		Channels: 3, PatchSize: 14, TemporalPatchSize: 2, MergeSize: 2, RopeTheta: 10000,
 		Window: 4, FullAttention: 1<<7 | 1<<15 | 1<<23 | 1<<31, RopeSections: [3]int{16, 24, 24},
 	}

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/towers"
+	"github.com/gofsdp/gofsdp/internal/visionfamily"
 )
 
 // family is what sets one family of decoders apart from the others. The package knows no more of it than its
@@ -85,11 +85,11 @@ const (
 var families = []family{
 	{name: "qwen2", class: "Qwen2ForCausalLM", qkvBias: true, positions: 32768, window: switched, omitsHeadSize: true},
 	{
-		name: towers.Qwen2VL + textSuffix, class: "Qwen2VLTextModel", qkvBias: true,
+		name: visionfamily.Qwen2VL + textSuffix, class: "Qwen2VLTextModel", qkvBias: true,
 		positions: 32768, ropeTheta: 1e6, normEps: 1e-5, window: switched, omitsHeadSize: true, packaging: qwen2VLPackaging,
 	},
 	{
-		name: towers.Qwen25VL + textSuffix, class: "Qwen2_5_VLTextModel", qkvBias: true,
+		name: visionfamily.Qwen25VL + textSuffix, class: "Qwen2_5_VLTextModel", qkvBias: true,
 		positions: 32768, ropeTheta: 1e6, normEps: 1e-5, window: switched, omitsHeadSize: true, packaging: qwen2VLPackaging,
 	},
 	{name: "qwen3", class: "Qwen3ForCausalLM", qkNorm: true, positions: 32768, headSize: 128, window: switched},

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
-	"github.com/gofsdp/gofsdp/internal/towers"
+	"github.com/gofsdp/gofsdp/internal/visionfamily"
 )
 
 // Vision is what a multimodal config.json says about reading images: the sizes of the vision
@@ -48,7 +48,7 @@ func (v Vision) Outputs() int { return 1 + bits.OnesCount64(v.Deepstack) }
 // RopeAxis returns the position that rotates a pair of the decoder's heads: 0 for time, 1 for the
 // image's row, and 2 for its column.
 func (v Vision) RopeAxis(pair int) int {
-	if towers.Of(v.Family).ConsecutiveRoPE {
+	if visionfamily.Of(v.Family).ConsecutiveRoPE {
 		for axis, n := range v.RopeSections {
 			if pair < n {
 				return axis
@@ -96,7 +96,7 @@ func ParseVision(text []byte, name string) (Vision, error) {
 	}
 	v := readEncoder(f, c)
 	decoder := cmp.Or(outer.object("text_config"), outer)
-	v.RopeSections = readRopeSections(decoder, c, towers.Of(v.Family).ConsecutiveRoPE)
+	v.RopeSections = readRopeSections(decoder, c, visionfamily.Of(v.Family).ConsecutiveRoPE)
 	if errs := append(f.errs, decoder.errs...); len(errs) > 0 {
 		return Vision{}, errors.Join(errs...)
 	}
@@ -128,9 +128,9 @@ func readEncoder(f *fields, c Config) Vision {
 		RopeTheta: f.number("rope_theta", 10000),
 	}
 	switch strings.TrimSuffix(c.Family, textSuffix) {
-	case towers.Qwen2VL:
+	case visionfamily.Qwen2VL:
 		readQwen2Encoder(f, c, &v)
-	case towers.Qwen25VL:
+	case visionfamily.Qwen25VL:
 		readQwen25Encoder(f, c, &v)
 	default:
 		readQwen3Encoder(f, c, &v)
@@ -152,7 +152,7 @@ func readEncoder(f *fields, c Config) Vision {
 }
 
 func readQwen2Encoder(f *fields, c Config, v *Vision) {
-	v.Family = towers.Qwen2VL
+	v.Family = visionfamily.Qwen2VL
 	v.Layers = f.size("depth", 32, maxEncoderDepth)
 	v.Hidden = f.size("embed_dim", 1280, maxEncoderWidth)
 	v.MLP = v.Hidden * f.size("mlp_ratio", 4, maxEncoderMLP/v.Hidden)
@@ -162,7 +162,7 @@ func readQwen2Encoder(f *fields, c Config, v *Vision) {
 }
 
 func readQwen25Encoder(f *fields, c Config, v *Vision) {
-	v.Family = towers.Qwen25VL
+	v.Family = visionfamily.Qwen25VL
 	v.Layers = f.size("depth", 32, maxEncoderDepth)
 	v.Hidden = f.size("hidden_size", 3584, maxEncoderWidth)
 	v.MLP = f.size("intermediate_size", 3420, maxEncoderMLP)

@@ -17,7 +17,7 @@ var layers = []struct {
 	{"Commands", []string{"cmd", "gpucheck", "bench", "deploy", "ray"}},
 	{"Runs", []string{"runner", "internal/run", "doctor", "internal/planner", "internal/remote", "config", "launcher"}},
 	{"Training", []string{"train", "internal/training"}},
-	{"Models and data", []string{"internal/modelfile", "data", "checkpoint", "internal/layout", "fsdp", "internal/vision", "model", "internal/towers", "internal/lora"}},
+	{"Models and data", []string{"internal/modelfile", "data", "checkpoint", "internal/layout", "fsdp", "internal/vision", "model", "internal/visionfamily", "internal/lora"}},
 	{"Devices", []string{"nccl", "collective", "cuda", "cpu", "internal/opcheck", "internal/kernel", "internal/numformat", "device"}},
 	{"Files and utilities", []string{"record", "safetensors", "internal/dataformat", "internal/base"}},
 }

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/towers"
+	"github.com/gofsdp/gofsdp/internal/visionfamily"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -163,15 +163,15 @@ func (p *pass) normBackward(x normed, dOut device.Tensor, g gradient) gradient {
 }
 
 // mlp emits y = MLP(x).
-func (p *pass) mlp(prefix string, m towers.MLP, x, y device.Tensor) backwardFunc {
-	if m.Activation == towers.SwiGLU {
+func (p *pass) mlp(prefix string, m visionfamily.MLP, x, y device.Tensor) backwardFunc {
+	if m.Activation == visionfamily.SwiGLU {
 		return p.gatedMLP(prefix, m, x, y)
 	}
 	up, down := p.linear(prefix+m.Up), p.linear(prefix+m.Down)
 	h := up.forward(x)
 	gelu := &device.GELU{
 		X: h, Out: p.replacing(prefix+"act", h), N: int(h.Len),
-		Tanh: m.Activation == towers.TanhGELU, Quick: m.Activation == towers.QuickGELU,
+		Tanh: m.Activation == visionfamily.TanhGELU, Quick: m.Activation == visionfamily.QuickGELU,
 	}
 	p.emit(prefix+"act", gelu)
 	down.forwardTo(gelu.Out, y)
@@ -182,7 +182,7 @@ func (p *pass) mlp(prefix string, m towers.MLP, x, y device.Tensor) backwardFunc
 	}
 }
 
-func (p *pass) gatedMLP(prefix string, m towers.MLP, x, y device.Tensor) backwardFunc {
+func (p *pass) gatedMLP(prefix string, m visionfamily.MLP, x, y device.Tensor) backwardFunc {
 	gate, up, down := p.linear(prefix+m.Gate), p.linear(prefix+m.Up), p.linear(prefix+m.Down)
 	g := gate.forward(x)
 	u := up.forward(x)

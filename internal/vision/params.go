@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/lora"
-	"github.com/gofsdp/gofsdp/internal/towers"
+	"github.com/gofsdp/gofsdp/internal/visionfamily"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -27,7 +27,7 @@ func deepstackName(i int) string { return fmt.Sprintf("%sdeepstack_merger_list.%
 // Units returns the parameters of an encoder whose features have out elements, in their published
 // shapes: those of the embedding, of each block, and of each merger.
 func Units(v model.Vision, out int) []model.Unit {
-	t := paramTable{Design: towers.Of(v.Family)}
+	t := paramTable{Design: visionfamily.Of(v.Family)}
 	t.begin("vision embed")
 	if v.PositionGrid > 0 {
 		t.add(PositionsName, model.Normal, v.PositionGrid*v.PositionGrid, v.Hidden)
@@ -81,7 +81,7 @@ func Linears(v model.Vision, out int) (linears []model.Linear) {
 
 // paramTable collects the result of Units.
 type paramTable struct {
-	towers.Design
+	visionfamily.Design
 	units []model.Unit
 }
 
@@ -104,8 +104,8 @@ func (t *paramTable) linear(module string, in, out int) {
 	t.add(module+".bias", model.Zero, out)
 }
 
-func (t *paramTable) mlp(prefix string, m towers.MLP, in, width, out int) {
-	if m.Activation == towers.SwiGLU {
+func (t *paramTable) mlp(prefix string, m visionfamily.MLP, in, width, out int) {
+	if m.Activation == visionfamily.SwiGLU {
 		t.linear(prefix+m.Gate, in, width)
 	}
 	t.linear(prefix+m.Up, in, width)

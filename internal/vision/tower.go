@@ -9,7 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/lora"
-	"github.com/gofsdp/gofsdp/internal/towers"
+	"github.com/gofsdp/gofsdp/internal/visionfamily"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -55,14 +55,14 @@ func (t Tower) deepstackAfter(layer int) (index int, ok bool) {
 type pass struct {
 	Tower
 	model.Emitter
-	design towers.Design
+	design visionfamily.Design
 	in     Inputs
 	rows   int  // patches, with padding
 	saves  bool // a backward pass follows, so no activation that it reads is overwritten
 }
 
 func (t Tower) newPass(e model.Emitter, in Inputs, saves bool) *pass {
-	return &pass{Tower: t, Emitter: e, design: towers.Of(t.Family), in: in, rows: int(in.Pos.Len), saves: saves}
+	return &pass{Tower: t, Emitter: e, design: visionfamily.Of(t.Family), in: in, rows: int(in.Pos.Len), saves: saves}
 }
 
 // Forward emits the encoding of one image, whose padded size in has. outputs, [tokens,Out] each, receive
@@ -115,7 +115,7 @@ func (t Tower) Backward(e model.Emitter, in Inputs, dOutputs []device.Tensor, ke
 // tokens, within about that many bytes. The last block always does, since its backward pass comes first.
 func (t Tower) KeptBlocks(tokens int, bytes int64) int {
 	width := 3*t.Hidden + 4*t.Heads*t.paddedHeadSize() + 2*t.MLP
-	if towers.Of(t.Family).MLP.Activation == towers.SwiGLU {
+	if visionfamily.Of(t.Family).MLP.Activation == visionfamily.SwiGLU {
 		width += t.MLP
 	}
 	ranks := 0

@@ -8,7 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
-	"github.com/gofsdp/gofsdp/internal/towers"
+	"github.com/gofsdp/gofsdp/internal/visionfamily"
 )
 
 // This file divides the steps of configurations without MaxLengthKey, by predicted times and memory.
@@ -88,8 +88,8 @@ func (r Run) stableSearch() (predict.Search, error) {
 	search, err := r.Search()
 	search.Base.Adapter = lora.Separate(search.Base.Adapter)
 	search.Base.SkipPadding = false
-	if v := &search.Base.Images.Vision; search.Base.GPU && v.Layers > 0 && v.Family == towers.Qwen3VL && !search.Base.Images.Train {
-		v.Family = towers.PaddedQwen3VL
+	if v := &search.Base.Images.Vision; search.Base.GPU && v.Layers > 0 && v.Family == visionfamily.Qwen3VL && !search.Base.Images.Train {
+		v.Family = visionfamily.PaddedQwen3VL
 	}
 	search.Lengths = nil
 	search.LegacyClock = true

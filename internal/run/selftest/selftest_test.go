@@ -15,7 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/opcheck"
 	"github.com/gofsdp/gofsdp/internal/optest"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/internal/towers"
+	"github.com/gofsdp/gofsdp/internal/visionfamily"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -419,9 +419,9 @@ func TestCasesCoverTrainedVisionEncoder(t *testing.T) {
 	shape, _ := model.Builtin("qwen3-0.6b")
 	shape.Layers = 2
 	for family, v := range map[string]model.Vision{
-		towers.Qwen3VL:  {Hidden: 1024, MLP: 4096, PatchSize: 16, PositionGrid: 48, Deepstack: 1},
-		towers.Qwen25VL: {Hidden: 1280, MLP: 3420, PatchSize: 14, Window: 4, FullAttention: 2},
-		towers.Qwen2VL:  {Hidden: 1280, MLP: 5120, PatchSize: 14},
+		visionfamily.Qwen3VL:  {Hidden: 1024, MLP: 4096, PatchSize: 16, PositionGrid: 48, Deepstack: 1},
+		visionfamily.Qwen25VL: {Hidden: 1280, MLP: 3420, PatchSize: 14, Window: 4, FullAttention: 2},
+		visionfamily.Qwen2VL:  {Hidden: 1280, MLP: 5120, PatchSize: 14},
 	} {
 		v.Family = family
 		v.Layers, v.Heads = 2, 16

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/towers"
+	"github.com/gofsdp/gofsdp/internal/visionfamily"
 )
 
 func (m Model) modelType() string { return strings.TrimSuffix(m.Family, "_text") }
@@ -12,7 +12,7 @@ func (m Model) modelType() string { return strings.TrimSuffix(m.Family, "_text")
 // imageLimitFlag gives vLLM the pixel limits of training, under the keys that the base's processor file has.
 func (m Model) imageLimitFlag() string {
 	limits := `{"size": {"shortest_edge": %d, "longest_edge": %d}}`
-	if m.modelType() == towers.Qwen2VL || m.modelType() == towers.Qwen25VL {
+	if m.modelType() == visionfamily.Qwen2VL || m.modelType() == visionfamily.Qwen25VL {
 		limits = `{"min_pixels": %d, "max_pixels": %d}`
 	}
 	return "--mm-processor-kwargs '" + fmt.Sprintf(limits, m.MinPixels, m.MaxPixels) + "'"
@@ -40,7 +40,7 @@ func (m Model) writeResizing(p *page) {
 }
 
 func (m Model) writeBoxNote(p *page) {
-	if m.ImageTokens > 0 && towers.Of(m.modelType()).PixelBoxes {
+	if m.ImageTokens > 0 && visionfamily.Of(m.modelType()).PixelBoxes {
 		p.paragraph("Boxes and points are pixels of the resized image, which has %d to %d pixels and sides that are multiples of %d.",
 			m.MinPixels, m.MaxPixels, m.TokenSide)
 	}

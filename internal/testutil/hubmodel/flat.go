@@ -4,16 +4,16 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/towers"
 	"github.com/gofsdp/gofsdp/internal/vision"
+	"github.com/gofsdp/gofsdp/internal/visionfamily"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
 // flatModels has the families with model.Packaging.Flat. Qwen2.5-VL's first block has windows of 2 × 2 tokens.
 var flatModels = map[string]struct{ class, tower string }{
-	towers.Qwen2VL: {"Qwen2VL", `"depth": 1, "embed_dim": 8, "mlp_ratio": 2, "hidden_size": 64`},
-	towers.Qwen25VL: {"Qwen2_5_VL", `"depth": 2, "hidden_size": 8, "intermediate_size": 12, "out_hidden_size": 64, "hidden_act": "silu",
+	visionfamily.Qwen2VL: {"Qwen2VL", `"depth": 1, "embed_dim": 8, "mlp_ratio": 2, "hidden_size": 64`},
+	visionfamily.Qwen25VL: {"Qwen2_5_VL", `"depth": 2, "hidden_size": 8, "intermediate_size": 12, "out_hidden_size": 64, "hidden_act": "silu",
     "window_size": 8, "fullatt_block_indexes": [1], "tokens_per_second": 2`},
 }
 

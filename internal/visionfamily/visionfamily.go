@@ -1,6 +1,6 @@
-// Package towers is the table of what differs between the families' vision encoders, the towers,
+// Package visionfamily is the table of what differs between the families' vision encoders, the towers,
 // apart from their sizes. It knows neither operations nor files.
-package towers
+package visionfamily
 
 // The values of model.Vision.Family.
 const (
