@@ -13,9 +13,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/remote/mlflow"
-	"github.com/gofsdp/gofsdp/internal/run/answer"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/fallback"
+	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -43,7 +43,7 @@ type coordinator struct {
 	inputErrors map[int][]string // by rank
 	monitor     monitor
 	faults      fallback.Watch
-	inference   inference
+	inference   inferenceState
 	tracker     *mlflow.Tracker // nil unless run.mlflow is on
 	previous    *record.Run     // the record of a reopened run, until training starts
 
@@ -94,7 +94,7 @@ func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
 	s.Terminal, s.Advise = o.Terminal && c.inProcess(), o.Ray == nil // submit and deploy warn on the client
 	s.Open = derive.FindOpen(s.Config, c.sources)
 	if cfg.Train.Infers() {
-		s.Explicit = answer.ExplicitKeys(c.sources)
+		s.Explicit = inference.ExplicitKeys(c.sources)
 	}
 	c.configFile = derive.NewFile(cfg, fileSources, s.Open)
 	var profileErr error

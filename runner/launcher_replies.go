@@ -17,7 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/run/answer"
+	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -58,7 +58,7 @@ type replyLog struct {
 	resumed int64    // bytes of the lines that read has found
 	file    *os.File // nil until open
 	echo    io.Writer
-	tally   answer.Tally
+	tally   inference.Tally
 	err     error // of the first failed write, after which a line would be repeated or torn
 }
 
@@ -127,8 +127,8 @@ func (l *replyLog) close() error {
 	return errors.Join(l.file.Sync(), l.file.Close())
 }
 
-// inference is the launcher's state of a run without training steps.
-type inference struct {
+// inferenceState is the launcher's state of a run without training steps.
+type inferenceState struct {
 	replies  replyLog
 	started  bool      // an attempt has loaded the model
 	reported time.Time // of the last progress
@@ -138,8 +138,8 @@ type inference struct {
 func (c *coordinator) resumeReplies() error {
 	replies := &c.inference.replies
 	fingerprint, known := c.rec.Data.Fingerprint.Get()
-	if c.previous != nil && known && replies.Count == 0 && answer.AnswersRows(&c.spec.Config) {
-		if err := replies.read(filepath.Join(c.dir.Path(), answer.RepliesFile)); err != nil {
+	if c.previous != nil && known && replies.Count == 0 && inference.AnswersRows(&c.spec.Config) {
+		if err := replies.read(filepath.Join(c.dir.Path(), inference.RepliesFile)); err != nil {
 			return err
 		}
 	}
@@ -160,10 +160,10 @@ func (c *coordinator) startInference() (err error) {
 	}
 	switch {
 	case state.started:
-	case answer.AnswersRows(cfg):
-		err = state.replies.open(filepath.Join(c.dir.Path(), answer.RepliesFile), cmp.Or(c.options.Output, io.Discard))
+	case inference.AnswersRows(cfg):
+		err = state.replies.open(filepath.Join(c.dir.Path(), inference.RepliesFile), cmp.Or(c.options.Output, io.Discard))
 	case cfg.Train.Inference == train.InferTask:
-		err = state.replies.open(filepath.Join(c.dir.Path(), answer.RepliesFile), io.Discard)
+		err = state.replies.open(filepath.Join(c.dir.Path(), inference.RepliesFile), io.Discard)
 	}
 	c.previous = nil
 	state.started = true
@@ -182,18 +182,18 @@ func (c *coordinator) reportReplies() {
 }
 
 // collectOutput stores what a rank has produced.
-func (c *coordinator) collectOutput(o *answer.Output) (err error) {
+func (c *coordinator) collectOutput(o *inference.Output) (err error) {
 	switch cfg := &c.spec.Config; {
 	case o.Reply != nil:
 		err = c.inference.replies.add(o.Row, o.Reply)
-		if answer.AnswersRows(cfg) && progress.Due(c.inference.reported.Add(replyProgressInterval)) {
+		if inference.AnswersRows(cfg) && progress.Due(c.inference.reported.Add(replyProgressInterval)) {
 			c.reportReplies()
 		}
 	case o.Report != "":
 		_, err = io.WriteString(cmp.Or(c.options.Output, c.options.Stdout), o.Report)
 	default:
 		c.rec.Task = o.Task
-		err = record.WriteFileAtomic(filepath.Join(c.dir.Path(), answer.ResultFile(cfg)), o.Result, 0o666)
+		err = record.WriteFileAtomic(filepath.Join(c.dir.Path(), inference.ResultFile(cfg)), o.Result, 0o666)
 	}
 	return err
 }
@@ -207,7 +207,7 @@ func (c *coordinator) concludeInference(err error) error {
 	if closeErr := replies.close(); err != nil || closeErr != nil {
 		return errors.Join(err, closeErr)
 	}
-	if !answer.AnswersRows(cfg) {
+	if !inference.AnswersRows(cfg) {
 		c.rec.Resumable = false
 		return c.rec.Task.Err()
 	}

@@ -22,7 +22,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
-	"github.com/gofsdp/gofsdp/internal/run/answer"
+	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/record"
@@ -178,7 +178,7 @@ func (s *s3Run) close(ctx context.Context, result Result, runErr error) (Result,
 	if s.modelBypassed {
 		_ = os.Rename(filepath.Join(s.dir, modelDir.name), s.cardDir(modelDir)) // ending may not have got it
 	}
-	s.hasReplies = slices.ContainsFunc([]string{answer.RepliesFile, answer.TextFile, answer.ScoreFile}, hfcache.In(s.dir))
+	s.hasReplies = slices.ContainsFunc([]string{inference.RepliesFile, inference.TextFile, inference.ScoreFile}, hfcache.In(s.dir))
 	err := s.finalSync(ctx)
 	result.SharedStorage = err == nil
 	switch {

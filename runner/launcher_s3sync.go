@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/remote/store"
-	"github.com/gofsdp/gofsdp/internal/run/answer"
+	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 )
 
@@ -54,7 +54,7 @@ const repliesGrowth = 8
 // postponeReplies keeps the uploads of a growing file linear in its size, since S3 cannot append. They add up to
 // at most repliesGrowth+2 times the file, and a lost launcher loses at most 1/(repliesGrowth+1) of it.
 func (s *s3Run) postponeReplies(name string, stored, local int64) bool {
-	return name == answer.RepliesFile && !s.isEnding && local > stored && local < stored+stored/repliesGrowth
+	return name == inference.RepliesFile && !s.isEnding && local > stored && local < stored+stored/repliesGrowth
 }
 
 // ending waits for a sync that has postponed the replies, which must not upload a finished run.json.

@@ -17,7 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
-	"github.com/gofsdp/gofsdp/internal/run/answer"
+	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/internal/training/speculation"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
@@ -46,7 +46,7 @@ type inferenceInputs struct {
 func (r *registeredRank) infer(ctx context.Context) (err error) {
 	i := &inferenceRank{registeredRank: r, ctx: ctx}
 	job, err := i.prepareJob()
-	var work answer.Work
+	var work inference.Work
 	if err == nil {
 		work, err = job.Prepare(ctx)
 	}
@@ -76,7 +76,7 @@ func (r *registeredRank) infer(ctx context.Context) (err error) {
 	})
 }
 
-func (r *inferenceRank) prepareJob() (job answer.Job, err error) {
+func (r *inferenceRank) prepareJob() (job inference.Job, err error) {
 	r.enter("prepare")
 	r.timePhase(progress.Load)
 	cfg, place := r.cfg, r.newPlace()
@@ -110,13 +110,13 @@ func (r *inferenceRank) prepareJob() (job answer.Job, err error) {
 		WeightsDigest: record.Known("sha256:" + r.inputs.Weights),
 	}
 
-	job = answer.Job{
+	job = inference.Job{
 		Config: r.cfg, Explicit: r.spec.Explicit, Rows: cfg.Data, Sharing: r, Log: r.printLine,
 		Model: train.Inference{
 			Model: r.inputs.Model, Base: cfg.Train.LoRA.BaseModel, Precision: cfg.Train.Precision, Int8: cfg.Train.LoRA.Base == adapter.Int8,
 			Place: place, Device: r.backend.Device,
 		},
-		Send: func(o answer.Output) error { return r.session.send(event{Output: &o}) },
+		Send: func(o inference.Output) error { return r.session.send(event{Output: &o}) },
 	}
 	job.Rows.Path = r.inputs.Data
 	job.Rows.ChatTemplate = r.inputs.ChatTemplate

@@ -13,7 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/remote/store/s3test"
-	"github.com/gofsdp/gofsdp/internal/run/answer"
+	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
@@ -154,7 +154,7 @@ func (f *s3Fixture) testGrowingReplies(t *testing.T) {
 	const appends, size = 80, 32 << 10
 	var sent atomic.Int64
 	f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
-		if isPut(r, answer.RepliesFile) {
+		if isPut(r, inference.RepliesFile) {
 			sent.Add(r.ContentLength)
 		}
 		s3.ServeHTTP(w, r)
@@ -165,7 +165,7 @@ func (f *s3Fixture) testGrowingReplies(t *testing.T) {
 	s.stopSync()
 	writeFile(t, filepath.Join(s.dir, runFile), "{}")
 	for i := 1; i <= appends; i++ {
-		writeFile(t, filepath.Join(s.dir, answer.RepliesFile), strings.Repeat("x", i*size))
+		writeFile(t, filepath.Join(s.dir, inference.RepliesFile), strings.Repeat("x", i*size))
 		must(t, s.sync(t.Context()))
 	}
 	s.ending(t.Context())
@@ -173,7 +173,7 @@ func (f *s3Fixture) testGrowingReplies(t *testing.T) {
 	must(t, err)
 	ratio := float64(sent.Load()) / (appends * size)
 	t.Logf("uploaded %.1f times the file", ratio)
-	if stored := len(readFile(t, f.uri, answer.RepliesFile)); stored != appends*size || ratio > repliesGrowth+2 {
+	if stored := len(readFile(t, f.uri, inference.RepliesFile)); stored != appends*size || ratio > repliesGrowth+2 {
 		t.Errorf("S3 has %d of %d bytes, after uploads of %.1f times that", stored, appends*size, ratio)
 	}
 }

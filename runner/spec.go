@@ -15,9 +15,9 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
-	"github.com/gofsdp/gofsdp/internal/run/answer"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/fallback"
+	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/launcher"
@@ -186,7 +186,7 @@ type event struct {
 	Damaged  bool              `json:",omitempty"` // the rank could not load its part of the checkpoint
 	Errors   []string          `json:",omitempty"` // the rank's input errors
 	Fault    *fallback.Fault   `json:",omitempty"`
-	Output   *answer.Output    `json:",omitempty"`
+	Output   *inference.Output `json:",omitempty"`
 	Drafts   *record.Drafts    `json:",omitempty"` // after an inference pass, when a whole Record would erase the Task of an Output
 
 	TimedPhase string `json:",omitempty"` // the one of progress.Phases that the rank enters

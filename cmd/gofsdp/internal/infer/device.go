@@ -17,8 +17,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
-	"github.com/gofsdp/gofsdp/internal/run/answer"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
+	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -78,8 +78,8 @@ type modelFlags struct {
 }
 
 // withModel calls use with a job whose model is on one device, and rewords input errors in terms of flags.
-func (f modelFlags) withModel(a Console, cfg *config.Config, b *config.Binding, use func(answer.Job) error) (err error) {
-	job := answer.Job{Config: cfg, Explicit: answer.ExplicitKeys(b.Sources()), Rows: cfg.Data, Log: a.notef}
+func (f modelFlags) withModel(a Console, cfg *config.Config, b *config.Binding, use func(inference.Job) error) (err error) {
+	job := inference.Job{Config: cfg, Explicit: inference.ExplicitKeys(b.Sources()), Rows: cfg.Data, Log: a.notef}
 	if err := fetch.EvalData(a.Context, &job.Rows, a.notef); err != nil {
 		return a.InputError(err)
 	}
@@ -113,7 +113,7 @@ func (f modelFlags) withModel(a Console, cfg *config.Config, b *config.Binding, 
 	if cfg.Train.Inference == train.InferDrift {
 		err = job.DownloadForDrift(a.Context)
 	} else {
-		job.Model.Model, err = answer.Download(a.Context, job.Model, cfg.Data.CacheDir, a.notef)
+		job.Model.Model, err = inference.Download(a.Context, job.Model, cfg.Data.CacheDir, a.notef)
 	}
 	if err != nil {
 		return FlagError(err)
@@ -128,22 +128,22 @@ func (f modelFlags) runAlone(a Console, k *kong.Context, j inferenceJob) error {
 		return err
 	}
 	files := map[string][]byte{}
-	var tally answer.Tally
+	var tally inference.Tally
 	var task *record.Task
 	var reportErr error // which must not cost the replies
-	err = f.withModel(a, cfg, b, func(job answer.Job) error {
+	err = f.withModel(a, cfg, b, func(job inference.Job) error {
 		job.Images, job.Stream = j.images, a.Out
-		job.Send = func(o answer.Output) (err error) {
+		job.Send = func(o inference.Output) (err error) {
 			switch {
 			case o.Report != "":
 				_, reportErr = io.WriteString(j.output, o.Report)
 			case o.Result != nil:
-				files[answer.ResultFile(cfg)], task = o.Result, o.Task
-			case answer.AnswersRows(cfg):
+				files[inference.ResultFile(cfg)], task = o.Result, o.Task
+			case inference.AnswersRows(cfg):
 				tally.Add(o.Reply)
 				_, err = j.output.Write(o.Reply)
 			default:
-				files[answer.RepliesFile] = append(files[answer.RepliesFile], o.Reply...)
+				files[inference.RepliesFile] = append(files[inference.RepliesFile], o.Reply...)
 			}
 			return err
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/run/answer"
+	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -85,7 +85,7 @@ func (c *EvalFlags) check() error {
 		return errors.New("--answer-marker and --aliases need --task")
 	}
 	if c.Replies != "" {
-		if err := answer.CheckOutput(c.Replies, c.Text); err != nil {
+		if err := inference.CheckOutput(c.Replies, c.Text); err != nil {
 			return fmt.Errorf("--replies: %w", err)
 		}
 	}
@@ -100,11 +100,11 @@ func (c *EvalFlags) job(a Console) inferenceJob {
 	if c.generates() {
 		j.mode = train.InferTask
 	} else if c.Drift {
-		c.Model = answer.ExportOf(a.Context, c.Model)
+		c.Model = inference.ExportOf(a.Context, c.Model)
 		j.mode, j.model = train.InferDrift, c.Model
 	}
 	if c.JSON {
-		j.output, j.result = a.Err, answer.ScoreFile
+		j.output, j.result = a.Err, inference.ScoreFile
 	}
 	if c.SequenceLength > 0 {
 		j.flags = []assignment{{"--sequence-length", fmt.Sprint("data.sequence_length=", c.SequenceLength)}}

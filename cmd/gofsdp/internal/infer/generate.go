@@ -14,7 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/run/answer"
+	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -80,14 +80,14 @@ func (c *GenerateFlags) job(a Console, tokens *int, alone bool) (j inferenceJob,
 	var prompts []string
 	if c.Input == nil && !c.converses() {
 		var prompt string
-		prompt, err = answer.ReadPrompt(c.Prompt, os.Stdin, a.notef)
+		prompt, err = inference.ReadPrompt(c.Prompt, os.Stdin, a.notef)
 		prompts = []string{prompt}
 		if !c.hasTools() {
-			tokens = cmp.Or(tokens, new(answer.PromptTokens))
+			tokens = cmp.Or(tokens, new(inference.PromptTokens))
 		}
 	}
 	j.flags = []assignment{
-		{"--tokens", fmt.Sprint("train.sample.tokens=", *cmp.Or(tokens, new(answer.LongTokens)))},
+		{"--tokens", fmt.Sprint("train.sample.tokens=", *cmp.Or(tokens, new(inference.LongTokens)))},
 		{"--seed", fmt.Sprint("train.seed=", int64(c.Seed))},
 	}
 	c.addCode(&j, nil)
@@ -96,7 +96,7 @@ func (c *GenerateFlags) job(a Console, tokens *int, alone bool) (j inferenceJob,
 			t.Sample.Prompts, t.Task.Batch = prompts, int(*cmp.Or(c.Batch, new(uint16(t.Task.Batch))))
 		}
 	} else if prompts != nil {
-		j.flags, j.result = append(j.flags, listAssignment("--prompt", "train.sample.prompts", prompts)), answer.TextFile
+		j.flags, j.result = append(j.flags, listAssignment("--prompt", "train.sample.prompts", prompts)), inference.TextFile
 	}
 	return j, err
 }
@@ -109,7 +109,7 @@ func (c *GenerateFlags) converses() bool { return c.isChat() && c.Prompt == nil 
 func (c *Generate) Run(a Console, k *kong.Context) error {
 	shared := c.GenerateFlags
 	if c.Image != nil { // then this key needs no --input
-		shared.Set = slices.DeleteFunc(slices.Clone(c.Set), func(s string) bool { return strings.HasPrefix(s, answer.ImageLimitKey+"=") })
+		shared.Set = slices.DeleteFunc(slices.Clone(c.Set), func(s string) bool { return strings.HasPrefix(s, inference.ImageLimitKey+"=") })
 	}
 	if err := errors.Join(shared.check(c.Tokens, c.Ranks != nil), c.rankFlags.check(), c.checkImages()); err != nil {
 		return exit.User(err)
@@ -128,7 +128,7 @@ func (c *Generate) Run(a Console, k *kong.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.withModel(a, cfg, b, func(job answer.Job) error {
+	return c.withModel(a, cfg, b, func(job inference.Job) error {
 		job.Stream = a.Out
 		return job.Converse(a.Context, os.Stdin, a.Err, term.IsTerminal(int(os.Stdin.Fd())))
 	})

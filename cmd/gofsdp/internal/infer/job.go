@@ -23,7 +23,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
-	"github.com/gofsdp/gofsdp/internal/run/answer"
+	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/runner"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -73,7 +73,7 @@ func (j inferenceJob) deliver(a Console, read func(name string) ([]byte, error))
 	if j.replies == "" {
 		return nil
 	}
-	content, err := read(answer.RepliesFile)
+	content, err := read(inference.RepliesFile)
 	if err != nil {
 		return err
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/run/answer"
+	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/internal/training/openai"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -54,7 +54,7 @@ func (c *Eval) checkServer(k *kong.Context) error {
 		return fmt.Errorf("--server-timeout: %v is not positive", c.ServerTimeout)
 	}
 	if c.Replies != "" {
-		if err := answer.CheckOutput(c.Replies, []string{c.Against}); err != nil {
+		if err := inference.CheckOutput(c.Replies, []string{c.Against}); err != nil {
 			return fmt.Errorf("--replies: %w", err)
 		}
 	}
@@ -67,8 +67,8 @@ func (c *Eval) runOnServer(a Console, k *kong.Context, j inferenceJob) error {
 	if err != nil {
 		return err
 	}
-	job := answer.Job{
-		Config: cfg, Explicit: answer.ExplicitKeys(b.Sources()), Rows: cfg.Data, Log: a.notef,
+	job := inference.Job{
+		Config: cfg, Explicit: inference.ExplicitKeys(b.Sources()), Rows: cfg.Data, Log: a.notef,
 		Model: train.Inference{Model: c.Model, Base: c.Base},
 	}
 	server := train.Server{URL: *c.Server, Model: c.ServerModel, Key: os.Getenv(openai.KeyVariable), Timeout: c.ServerTimeout, Against: c.Against}
@@ -80,7 +80,7 @@ func (c *Eval) runOnServer(a Console, k *kong.Context, j inferenceJob) error {
 		return a.explain(err)
 	}
 	deliverErr := j.deliver(a, func(name string) ([]byte, error) {
-		if name == answer.RepliesFile {
+		if name == inference.RepliesFile {
 			return replies.Bytes(), nil
 		}
 		line, err := json.Marshal(result)

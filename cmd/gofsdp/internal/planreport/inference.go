@@ -17,7 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
-	"github.com/gofsdp/gofsdp/internal/run/answer"
+	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -79,10 +79,10 @@ func estimateInference(
 	if err = cmp.Or(err, r.setTarget(&profile, 0)); err != nil {
 		return e, err
 	}
-	explicit := answer.ExplicitKeys(sources)
+	explicit := inference.ExplicitKeys(sources)
 	p := &inferencePlanner{Inference: autoplan.Inference{Problem: r.problem, FixedBatch: slices.Contains(explicit, autoplan.BatchKey)}}
-	job := answer.Job{
-		Config: cfg, Explicit: explicit, Rows: cfg.Data, Log: func(string, ...any) {}, Send: func(answer.Output) error { return nil },
+	job := inference.Job{
+		Config: cfg, Explicit: explicit, Rows: cfg.Data, Log: func(string, ...any) {}, Send: func(inference.Output) error { return nil },
 		Model: train.Inference{
 			Model:     name,
 			Base:      cfg.Train.LoRA.BaseModel,
@@ -93,7 +93,7 @@ func estimateInference(
 	p.unread = slices.ContainsFunc(append([]string{cfg.Data.ChatTemplate, cfg.Data.Images.Root}, cfg.Data.Path...), func(p string) bool {
 		return filepath.IsAbs(p) || strings.Contains(p, "://")
 	})
-	work := answer.Work{Passes: make([]*train.Pass, 1)}
+	work := inference.Work{Passes: make([]*train.Pass, 1)}
 	if p.unread { // only the model's options are needed, and plan gives them a shape
 		work.Passes[0], err = job.Model.PreparePrompt(ctx, train.Prompt{Text: "."}, cfg.Train.Sample, 0, nil, nil)
 	} else if err = fetch.EvalData(ctx, &job.Rows, nil); err != nil { // the chat template

@@ -12,7 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/run/answer"
+	"github.com/gofsdp/gofsdp/internal/run/inference"
 )
 
 // Preview prints the manifest that Run would create to out, and its warnings and predicted time to
@@ -60,17 +60,17 @@ func (r Request) explainEstimate(ctx context.Context, err error, out io.Writer) 
 // lacksOutput reports whether the job is an inference job, and its main result is not among the files.
 func (s *session) lacksOutput(got fetched) bool {
 	cfg := s.job.config()
-	return cfg.Train.Infers() && !got.has(answer.ResultFile(cfg))
+	return cfg.Train.Infers() && !got.has(inference.ResultFile(cfg))
 }
 
 // printOutput names the results of an inference job.
 func (s *session) printOutput(got fetched) {
-	for _, result := range [][2]string{{"replies:", answer.RepliesFile}, {"reply: ", answer.TextFile}, {"score: ", answer.ScoreFile}} {
+	for _, result := range [][2]string{{"replies:", inference.RepliesFile}, {"reply: ", inference.TextFile}, {"score: ", inference.ScoreFile}} {
 		if got.has(result[1]) {
 			s.printf("%s %s", result[0], filepath.Join(got.dir, result[1]))
 		}
 	}
-	if got.run == nil || !got.run.Resumable || !got.has(answer.RepliesFile) || !answer.AnswersRows(s.job.config()) || !hasEnded(got.run) {
+	if got.run == nil || !got.run.Resumable || !got.has(inference.RepliesFile) || !inference.AnswersRows(s.job.config()) || !hasEnded(got.run) {
 		return
 	}
 	if l := s.job.location(); !l.durable() {

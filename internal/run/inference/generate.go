@@ -1,6 +1,6 @@
-// Package answer produces a saved model's output for the generate and eval commands, on one device or
+// Package inference produces a saved model's output for the generate and eval commands, on one device or
 // as a rank of an inference job.
-package answer
+package inference
 
 import (
 	"bufio"
