@@ -6,7 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/starter"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/initconfig"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
@@ -70,7 +70,7 @@ func (c *initCommand) writeStarter(a *app) error {
 	if c.Model == "" || c.Data == nil {
 		return exit.User(errors.New("init needs both --model and --data to choose settings; without flags, it writes all defaults"))
 	}
-	cfg, err := starter.New(a.ctx, starter.Options{
+	cfg, err := initconfig.New(a.ctx, initconfig.Options{
 		File: c.File, Model: c.Model, Data: c.Data, Format: c.Format, ChatTemplate: c.ChatTemplate,
 		LoRA: c.LoRA, Replay: c.Replay, Rewards: c.Reward, Set: c.Set, Columns: c.columns(),
 		Tools: c.Tool, Environment: c.Environment, TrainVision: c.TrainVision,

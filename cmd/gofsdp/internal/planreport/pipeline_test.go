@@ -11,7 +11,7 @@ import (
 )
 
 func TestPredictedPipelineSteps(t *testing.T) {
-	testtier.Full(t) // starter's TestPredictedStepsOnChats predicts a pipeline too
+	testtier.Full(t) // initconfig's TestPredictedStepsOnChats predicts a pipeline too
 	fineTune := []string{"data.sequence_length=640", "train.steps=265", "train.clip=1", "train.sample.prompts=hello", "train.sample.tokens=256"}
 	for _, c := range []struct {
 		name, mesh        string

@@ -1,0 +1,311 @@
+package initconfig
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
+	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+)
+
+// rowSet is the rows of one --data argument, with the decisions about their columns.
+type rowSet struct {
+	source   int            // its number, or -1 if it is the only one
+	written  []string       // its paths as the user wrote them
+	settings data.Settings  // that read it alone, from local files
+	table    *columns.Table // nil if it has no rows
+
+	names     columns.Names
+	imageRoot string // if init has found one
+	undecided bool   // names are a guess, which only estimates the sizes
+}
+
+func (s *rowSet) name() string { return strings.Join(s.written, " ") }
+
+func (s *rowSet) key(name string) string {
+	if s.source < 0 {
+		return "data." + name
+	}
+	return sourceKey(s.source, name)
+}
+
+// isGenerated reports whether the rows are read in the layout that generate --input writes.
+func (s *rowSet) isGenerated() bool {
+	if s.table == nil || s.names.ShapesText() || s.isMapped() {
+		return false
+	}
+	return columns.LayoutNamed(columns.GeneratedRows).IsMarkedIn(s.table.Keys())
+}
+
+func (c *Config) isFixed(s *rowSet, name string) bool {
+	return c.fixed["data."+name] || c.fixed[s.key(name)]
+}
+
+// folder returns the local directory of the rows, or "".
+func (s *rowSet) folder() string {
+	if info, err := os.Stat(s.written[0]); err != nil {
+		return ""
+	} else if info.IsDir() {
+		return s.written[0]
+	}
+	return filepath.Dir(s.written[0])
+}
+
+// isMapped reports whether --set says how the rows are read.
+func (s *rowSet) isMapped() bool {
+	t := s.settings.Template
+	return t != data.Template{Chat: t.Chat} || s.settings.Rows != data.FormatAuto || s.settings.TextKey != "text"
+}
+
+// lacksLayout reports whether the rows have no layout of supervised examples, pairs or plain text.
+func (s *rowSet) lacksLayout(ctx context.Context) bool {
+	first := s.settings
+	first.MaxBytes, first.BadRows = 1, ""
+	_, err := data.Texts(ctx, first) // opening the data reports any other error
+	if _, unknown := errors.AsType[rows.UnknownColumns](err); !unknown && !errors.Is(err, chat.ErrPairs) {
+		return false
+	}
+	first.Rows = "preference"
+	_, err = data.Texts(ctx, first)
+	return errors.Is(err, chat.ErrNoPairs)
+}
+
+func (s *rowSet) readTable(ctx context.Context, named []string) {
+	settings := s.settings
+	s.table = columns.NewTable(settings.RawRows(ctx, named...), func(column string) []string { return settings.ClassNames(ctx, column) })
+}
+
+// checkColumnFlags rejects flags that contradict others.
+func (c *Config) checkColumnFlags() error {
+	n := c.options.Columns
+	for _, f := range []struct {
+		flag  string
+		given bool
+		keys  string
+	}{
+		{"--prompt-column", n.Prompt != nil, "template.prompt template.text template.each"},
+		{"--instruction", n.Instruction != "", "template.prompt template.text"},
+		{"--answer-column", n.Answers != nil, "template.completion template.chosen template.text template.each"},
+		{"--rejected-column", n.Rejected != "", "template.completion template.rejected template.text"},
+		{"--image-column", n.Image != "", "images.column"},
+	} {
+		for key := range strings.FieldsSeq(f.keys) {
+			if f.given && c.fixed["data."+key] {
+				return fmt.Errorf("%s: cannot be combined with --set data.%s; leave out one of them", f.flag, key)
+			}
+		}
+	}
+	switch {
+	case slices.Contains(n.Prompt, ""):
+		return errors.New("--prompt-column: is empty; name a column")
+	case n.Rejected != "" && c.cfg.Train.Generates():
+		return fmt.Errorf("--rejected-column: selects DPO, but %s selects GRPO; leave out one of them", c.grpoFlag())
+	case slices.Contains(n.Answers, ""):
+		return errors.New("--answer-column: is empty; name a column")
+	case n.Rejected != "" && len(n.Answers) > 1:
+		return errors.New("--rejected-column: a pair has one --answer-column; for replies in several columns, set data.template.chosen and data.template.rejected")
+	case n.Preference != "" && (n.Rejected == "" || n.Answers == nil):
+		return errors.New("--preference-column: needs the two replies in --answer-column and --rejected-column")
+	}
+	for i, answer := range n.Answers {
+		if answer == columnPlaceholder { // readSets reports it, with the columns
+			continue
+		}
+		if answer == n.Rejected || answer == n.Preference || slices.Contains(n.Prompt, answer) || slices.Contains(n.Answers[:i], answer) {
+			return fmt.Errorf("--answer-column: %.40q is also named by another flag; give each column one role", answer)
+		}
+	}
+	_, err := n.Each()
+	return err
+}
+
+// chooseColumns writes data.template and data.images from the flags and from what the rows show.
+// Datasets that need different values become sources.
+func (c *Config) chooseColumns(ctx context.Context, r *reader) error {
+	r.settings = imagefeed.Enable(r.settings, r.model.Source)
+	sets, err := c.readSets(ctx, r)
+	if err != nil {
+		return err
+	}
+	for _, set := range sets {
+		if set.table == nil {
+			continue
+		}
+		if err = c.findImages(ctx, r, set); err == nil {
+			err = c.chooser(set).choose(ctx)
+		}
+		if err != nil {
+			return cmp.Or(ctx.Err(), exit.User(err))
+		}
+	}
+	r.isGenerated = slices.ContainsFunc(sets, (*rowSet).isGenerated)
+	differs := func(s *rowSet) bool {
+		return !reflect.DeepEqual(s.names, sets[0].names) || s.imageRoot != sets[0].imageRoot
+	}
+	if len(c.cfg.Data.Sources) == 0 && len(sets) > 1 {
+		if slices.ContainsFunc(sets, differs) || mapsDiffer(sets) {
+			err = c.switchToSources(ctx, r)
+		} else {
+			sets = sets[:1]
+			sets[0].source, sets[0].settings.Path = -1, r.settings.Path
+			sets[0].readTable(ctx, sets[0].names.Columns())
+		}
+	}
+	for i := 0; i < len(sets) && err == nil; i++ {
+		err = c.writeColumns(ctx, r, sets[i])
+	}
+	return cmp.Or(err, exit.User(errors.Join(r.settings.Check()...)))
+}
+
+// mapsDiffer reports whether datasets with the same columns need different answers, as with another first index.
+func mapsDiffer(sets []*rowSet) bool {
+	answers := map[string]bool{}
+	for _, s := range sets {
+		if s.names.ShapesText() {
+			answers[s.table.Map(s.names, columns.Use{}).Answer] = true
+		}
+	}
+	return len(answers) > 1
+}
+
+// readSets samples each dataset. The flags apply to those that have all named columns.
+func (c *Config) readSets(ctx context.Context, r *reader) (sets []*rowSet, err error) {
+	all := r.settings
+	written := c.cfg.Data.Sources
+	named := c.options.Columns
+	if len(written) == 0 {
+		all.Path = nil
+		all.Sources = sourcesOf(c.cfg.Data.Path)
+		written = sourcesOf(c.cfg.Data.Path)
+		if err := fetch.Data(ctx, &all, nil, nil); err != nil { // from the cache
+			return nil, err
+		}
+	}
+	applied := !named.ShapesText() && named.Image == ""
+	for i, source := range written {
+		set := &rowSet{source: i, written: source.Path, settings: all.OfSource(i)}
+		sets = append(sets, set)
+		if len(c.cfg.Data.Path) == 1 {
+			set.source = -1
+		}
+		set.readTable(ctx, named.Columns())
+		if set.table == nil {
+			if err := c.sheetError(ctx, set); err != nil {
+				return nil, exit.User(err)
+			}
+			continue
+		}
+		if at := slices.IndexFunc(named.Columns(), func(path string) bool { return !set.table.Has(path) }); at < 0 {
+			set.names, applied = named, true
+		} else if err == nil && named.Columns()[at] == columnPlaceholder {
+			err = fmt.Errorf("%s is a placeholder; replace it with one of the columns of %s:\n%s", columnPlaceholder, set.name(), set.table)
+		} else if err == nil {
+			err = fmt.Errorf("%s has no column %.80q; name one of these:\n%s", set.name(), named.Columns()[at], set.table)
+		}
+	}
+	if applied {
+		return sets, nil
+	} else if err == nil {
+		_, err = data.Texts(ctx, sets[0].settings)
+		err = cmp.Or(err, fmt.Errorf("%s is plain text, which has no columns; leave out the flags for columns, or set --format", sets[0].name()))
+	}
+	return nil, cmp.Or(ctx.Err(), exit.User(err))
+}
+
+// sheetError returns the commands that choose among the sheets of a workbook, if that is why it has no rows.
+func (c *Config) sheetError(ctx context.Context, set *rowSet) error {
+	const maxCommands = 5
+	first := set.settings
+	first.MaxBytes, first.Images.Column = 1, "unknown"
+	_, err := data.Texts(ctx, first) // opening the data reports any other error
+	choice, ok := errors.AsType[*rows.SheetError](err)
+	if !ok {
+		return nil
+	} else if choice.Asked != "" {
+		return choice
+	}
+	var commands strings.Builder
+	for _, name := range choice.Sheets[:min(len(choice.Sheets), maxCommands)] {
+		commands.WriteString("\n  " + c.command(c.options.Columns, set.key("sheet")+"="+name) + c.previewSheet(ctx, *set, name))
+	}
+	return fmt.Errorf("%w:%s", choice, &commands)
+}
+
+// writeColumns puts the decisions about a dataset into the configuration and into r.
+func (c *Config) writeColumns(ctx context.Context, r *reader, set *rowSet) error {
+	var m columns.Mapping
+	if set.names.ShapesText() {
+		m = set.table.Map(set.names, columns.Use{Plain: !c.makesChats(ctx, r), Rewards: c.cfg.Train.Generates()})
+	}
+	if m.Err != nil {
+		return exit.User(m.Err)
+	}
+	r.isOneDocument = m.Each != "" && set.source < 0 && set.table.HasOneRow()
+	prompt := "not trained on"
+	answerKey := "template.completion"
+	answer := "what the model learns to write"
+	if set.names.Instruction != c.options.Columns.Instruction {
+		prompt = "the rows have no question; write the one that the model will be asked, or repeat init with --instruction"
+	}
+	if m.Rejected != "" {
+		answerKey = "template.chosen"
+		answer = "the better answer"
+		r.objective = cmp.Or(r.objective, dpo)
+	} else if c.cfg.Train.Generates() {
+		answer = "the expected answer"
+	}
+	var local config.Config // gives r's settings their keys
+	b := config.Bind(&local)
+	local.Data = r.settings
+	for _, k := range [][3]string{
+		{"images.column", cmp.Or(m.Image, set.names.Image), "its images go at a row's <image> tags or parts, or else before the question"},
+		{"images.root", set.imageRoot, "the folder at which the rows' paths start"},
+		{"template.each", m.Each, "an example for each item of this list; those of one row stay in one split"},
+		{"template.prompt", m.Prompt, prompt},
+		{answerKey, m.Answer, answer},
+		{"template.rejected", m.Rejected, "the worse answer"},
+	} {
+		key := set.key(k[0])
+		value := k[1]
+		reason := k[2]
+		if value == "" || c.isFixed(set, k[0]) {
+			continue
+		}
+		b.Set(key + "=" + value)
+		if set.undecided && strings.HasPrefix(k[0], "template.") && k[0] != "template.each" {
+			value, reason = placeholder, "repeat init with --prompt-column and --answer-column, or write a template; the sizes below are estimates"
+		}
+		c.set(key, value, "%s", reason)
+	}
+	r.settings = local.Data
+	if set.undecided {
+		r.settings.BadRows = "skip"
+		return r.useScratch()
+	}
+	for _, note := range m.Notes { // at once, since they explain the error of a row that does not fit
+		r.log("note: %s", note)
+	}
+	return nil
+}
+
+// makesChats reports whether prompts with answers will be rendered with a chat template.
+func (c *Config) makesChats(ctx context.Context, r *reader) bool {
+	if s := r.settings; s.Template.Chat || s.System != "" || c.fixed["data.template.chat"] || r.model.tokenizer == nil {
+		return s.Template.Chat || s.System != ""
+	}
+	return r.settings.ChatTemplate != "" || r.model.hasChatTemplate() ||
+		!c.cfg.Train.Generates() && r.model.instructVersion(ctx, r.settings.CacheDir) != ""
+}

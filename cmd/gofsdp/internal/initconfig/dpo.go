@@ -1,0 +1,20 @@
+package initconfig
+
+import (
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/internal/base/text"
+)
+
+const dpo = "dpo"
+
+// chooseDPO changes the supervised settings to those for preference pairs.
+func (c *Config) chooseDPO(m *baseModel) {
+	c.set("train.objective", dpo, "the rows are preference pairs")
+	c.explain("train.dpo.beta", "higher keeps the model closer to its initial weights")
+	c.explain("train.dpo.sft_weight", "raise it, up to 1, if logps/chosen falls and the replies get worse")
+	if !m.pretrained || c.chats && !m.hasChatTemplate() {
+		c.notes = append(c.notes, fmt.Sprintf("DPO only ranks answers, so it cannot teach %s to reply or to stop%s",
+			m.Name, text.Remedies("fine-tune it on the chosen answers first", "name an instruct model")))
+	}
+}

@@ -1,0 +1,77 @@
+package initconfig
+
+import (
+	"context"
+
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/internal/training/runsize"
+)
+
+// This file handles a step size or a warm-up that --set gives, as in a recipe from another trainer.
+
+// keepGivenStepSize writes train.batch if the run's own choice would leave steps clearly smaller than the
+// train.examples_per_step of --set. More sequences give long examples more room, and one for each is exact.
+func (c *Config) keepGivenStepSize(ctx context.Context, s survey) error {
+	const enough = 0.9
+	wanted, workers := c.cfg.Train.ExamplesPerStep, c.cfg.Scaling.Workers
+	if !c.fixed[stepsize.Key] || c.fixed[stepsize.BatchKey] || c.cfg.Train.MaxExamplesPerStep != wanted || s.trained < 2*wanted {
+		return nil
+	}
+	unit, batch := roundUp(defaultGPUs, workers), 0
+	for _, ranks := range c.previewedRanks() {
+		for batch < wanted {
+			choice, err := c.derive(ctx, wanted, ranks, stepsize.Omitted(c.cfg, c.binding.Sources()))
+			if err != nil {
+				return err
+			}
+			if choice.Examples >= enough*float64(wanted) {
+				break
+			}
+			batch = nextDivisor(wanted, batch, unit)
+			c.set(stepsize.BatchKey, batch, "sequences; fewer would not hold a step's %d examples", wanted)
+		}
+	}
+	return nil
+}
+
+// nextDivisor returns the first divisor of n among after+unit, after+2·unit and so on, or else n.
+func nextDivisor(n, after, unit int) int {
+	for d := after + unit; d < n; d += unit {
+		if n%d == 0 {
+			return d
+		}
+	}
+	return n
+}
+
+// notePacking says if the train.batch of --set seems to count examples.
+func (c *Config) notePacking(s survey, steps int, examples float64) {
+	size := runsize.Size{Steps: steps, PerStep: examples, Unit: runsize.Example, Batch: c.cfg.Train.Batch}
+	size.Epochs = float64(steps) * examples / float64(s.trained)
+	if s.pairs {
+		size.Unit = runsize.Pair
+	}
+	if note := size.PackingNote(); note != "" && c.fixed[stepsize.BatchKey] && c.cfg.Train.MaxExamplesPerStep == 0 {
+		c.notes = append(c.notes, note)
+	}
+}
+
+// applyWarmupRatio keeps init from choosing a warm-up beside the ratio of --set.
+func (c *Config) applyWarmupRatio() {
+	if !c.fixed["train.warmup_ratio"] {
+		return
+	}
+	if c.cfg.Train.WarmupRatio == 0 {
+		c.set("train.warmup", 0, "for the warmup_ratio of --set")
+	}
+	c.fixed["train.warmup"] = true
+}
+
+// checkWarmup rejects a warm-up of --set that exceeds the run, unless the steps are estimates.
+func (c *Config) checkWarmup() error {
+	if c.steps == 0 || c.volume.Sampled || c.scratch != "" || !c.fixed["train.warmup"] {
+		return nil
+	}
+	return autoplan.Schedule(c.cfg.Train).Check(c.steps, c.cfg.Train.Epochs)
+}

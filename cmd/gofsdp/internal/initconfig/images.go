@@ -1,0 +1,163 @@
+package initconfig
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
+	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+)
+
+// maxImageFolders bounds the folders that are tried as the root of a dataset's images.
+const maxImageFolders = 40
+
+// findImages finds the column and the root of a dataset's images by their content.
+func (c *Config) findImages(ctx context.Context, r *reader, set *rowSet) error {
+	images, supported := &set.settings.Images, imagefeed.Supports(r.model.Source)
+	if set.names.Image != "" {
+		images.Column = columns.WithoutStars(set.names.Image)
+	} else if c.isFixed(set, "images.column") && images.Column == "" {
+		return nil
+	}
+	column, cause := set.settings.FindImageColumn(ctx)
+	dir := set.folder()
+	if errors.Is(cause, fs.ErrNotExist) && images.Root == "" && dir != "" {
+		if roots, found := imageRoots(ctx, set.settings, dir); len(roots) == 1 {
+			column = found
+			cause = nil
+			images.Root = roots[0]
+			set.imageRoot = roots[0]
+		}
+	} else if cause == nil && images.Root != "" && dir != "" && len(c.options.Data) > 1 && !c.fixed[set.key("images.root")] && column != "" {
+		if roots, _ := imageRoots(ctx, set.settings, dir); len(roots) == 1 && !isSameFile(roots[0], images.Root) {
+			return fmt.Errorf("the images of %s are in %s, but data.images.root has others of the same names; leave out that --set, or set %s", set.name(), roots[0], set.key("images.root"))
+		}
+	}
+	switch {
+	case column != "" && supported:
+		images.Column, set.names.Image = column, cmp.Or(set.names.Image, column)
+	case !supported && (set.names.Image != "" || column != "" && !set.names.ShapesText() && !set.isMapped()):
+		names := c.options.Columns
+		names.Image = ""
+		return fmt.Errorf("column %.40q of %s has images, but %s reads only text; name a model such as Qwen/Qwen3.5-4B, or train without them:\n  %s",
+			cmp.Or(column, set.names.Image), set.name(), r.model.Name, c.command(names, "data.images.column=")+c.chooser(set).previewFlags(names))
+	case !supported:
+		set.imageRoot = ""
+	case cause != nil:
+		return c.unreadableImages(ctx, r, set, cause)
+	}
+	return nil
+}
+
+// unreadableImages returns an error with the command that reads the images, if it finds one. A root outside
+// the data's folder is only suggested, because the user must name every folder that rows can reach.
+func (c *Config) unreadableImages(ctx context.Context, r *reader, set *rowSet, cause error) error {
+	purpose, setting := "to train without them", set.key("images.column")+"="
+	link, isLink := errors.AsType[*pixels.LinkError](cause)
+	switch dir := set.folder(); {
+	case isLink:
+		purpose, setting = "to follow such links", "data.images.link_target="+linkedFolder(link)
+	case !errors.Is(cause, fs.ErrNotExist) && !errors.Is(cause, pixels.ErrOutsideRoot) && set.names.Image == "":
+		r.log("warning: no image can be read, so %s is not set: %v", set.key("images.column"), cause)
+		return nil
+	case dir != "":
+		for _, start := range []string{dir, filepath.Join(dir, ".."), filepath.Join(dir, "../.."), "."} {
+			if roots, _ := imageRoots(ctx, set.settings, start); roots != nil {
+				purpose, setting = "to read them from "+roots[0], set.key("images.root")+"="+roots[0]
+				set.settings.Images.Root = roots[0]
+				break
+			}
+		}
+	}
+	names := set.names
+	if link := linkToImages(set.folder(), cause); link != "" && strings.HasSuffix(setting, "=") {
+		return fmt.Errorf("no image can be read: %w\nanother folder has a file of that name; if those are the images:\n  %s && %s", cause, link, c.command(names)+c.chooser(set).previewFlags(names))
+	} else if strings.HasSuffix(setting, "=") && names.Image != "" {
+		return fmt.Errorf("--image-column: %w", cause)
+	} else if column, _ := set.settings.FindImageColumn(ctx); column != "" && !names.ShapesText() && set.lacksLayout(ctx) {
+		names = c.chooser(set).guess(columns.Names{Image: column}).Names
+		purpose = fmt.Sprintf("%s has the columns\n%s\ncheck this guess, and run it %s", set.name(), set.table, purpose)
+	}
+	return fmt.Errorf("no image can be read: %w\n%s:\n  %s", cause, purpose, c.command(names, setting)+c.chooser(set).previewFlags(names))
+}
+
+// linkToImages returns a command that creates the missing folder of an image as a link to dir, or to the
+// folder in dir that has a file of that name. It returns "" if there is none.
+func linkToImages(dir string, cause error) string {
+	missing, _ := errors.AsType[pixels.MissingError](cause)
+	folder, name := filepath.Dir(string(missing)), filepath.Base(string(missing))
+	if hfcache.Exists(folder) || !isSameFile(filepath.Dir(folder), dir) {
+		return ""
+	}
+	targets := []string{"."}
+	entries, _ := os.ReadDir(dir) // the search is optional
+	for _, e := range entries {
+		targets = append(targets, "./"+e.Name())
+	}
+	for _, target := range targets {
+		if hfcache.Exists(filepath.Join(dir, target, name)) {
+			return text.ShellJoin("ln", "-s", target, folder)
+		}
+	}
+	return ""
+}
+
+// linkedFolder returns the target of the linked folder on the way to an image, or else the folder of its target.
+func linkedFolder(link *pixels.LinkError) string {
+	for dir := filepath.Dir(link.Link); len(dir) > len(link.Root); dir = filepath.Dir(dir) {
+		if _, err := os.Readlink(dir); err == nil {
+			target, _ := filepath.EvalSymlinks(dir) // the image was reached through it
+			return target
+		}
+	}
+	return filepath.Dir(link.Target)
+}
+
+// imageRoots returns the nearest of dir and the folders up to two levels below it at which the paths of s start,
+// and their column. It follows no links.
+func imageRoots(ctx context.Context, s data.Settings, dir string) (roots []string, column string) {
+	for level, depth := []string{dir}, 2; depth >= 0 && roots == nil; depth-- {
+		var next []string
+		for _, s.Images.Root = range level[:min(len(level), maxImageFolders)] {
+			if found, cause := s.FindImageColumn(ctx); cause == nil {
+				roots, column = append(roots, s.Images.Root), found
+			}
+			entries, _ := os.ReadDir(s.Images.Root) // the search is optional
+			for _, e := range entries {
+				if e.IsDir() && !strings.HasPrefix(e.Name(), ".") {
+					next = append(next, filepath.Join(s.Images.Root, e.Name()))
+				}
+			}
+		}
+		level = next
+	}
+	return roots, column
+}
+
+func isSameFile(a, b string) bool {
+	first, firstErr := os.Stat(a)
+	second, err := os.Stat(b)
+	return firstErr == nil && err == nil && os.SameFile(first, second)
+}
+
+// describeImages explains the limit that has sized the images of d, and so the sequences.
+func (c *Config) describeImages(d *data.Data) {
+	if t := d.Images; t.Len() > 0 {
+		cost := "loses detail"
+		if f, _ := t.Format(); f.PixelBoxes {
+			cost += " and misplaces any boxes, which are in pixels"
+		}
+		c.set("data.images.max_tokens", c.cfg.Data.Images.MaxTokens, "%s, mean %d and largest %d tokens; a lower limit is faster, but %s",
+			text.Count(t.Len(), "image"), t.Tokens()/int64(t.Len()), t.MaxTokens(), cost)
+	}
+}

@@ -1,0 +1,309 @@
+// Package initconfig implements gofsdp init --model --data: it measures a dataset with a
+// model's tokenizer and writes a short configuration that fine-tunes the model on it.
+// It never downloads weights and probes no hardware, so the result runs anywhere.
+package initconfig
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/configkey"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
+	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/run/backend"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/training/reward"
+)
+
+// Config is a configuration with the reasons for its values.
+type Config struct {
+	options Options
+	cfg     config.Config
+	binding *config.Binding
+	reasons map[string]string // by key; these keys are written even if they have their defaults
+	fixed   map[string]bool   // the keys of --set
+
+	summary     string
+	notes       []string
+	todo        []string // what the user must fill in before training
+	undecided   error    // the todo about the columns, if there is one
+	chats       bool
+	rewards     []reward.Spec
+	codeFailure error // of the tools or the environment on this machine
+	model       *baseModel
+	volume      autoplan.Volume
+	derived     []string // comment lines with what the run derives from train.examples_per_step
+	derivedRate float64  // the lowest train.lr among those
+
+	data     *data.Data
+	steps    int                // the most on any of the previewed numbers of ranks
+	examples *stepsize.Examples // of data, if it has supervised examples
+	scratch  string             // see reader.scratch
+}
+
+// Reasons that apply to any kind of data.
+const (
+	warmupReason   = "steps; avoids large first updates"
+	evalReason     = "steps; a rising held-out loss means overfitting"
+	boundReason    = "keeps the steps at the size that --set gives"
+	bestReason     = "exports an earlier step if the last has a clearly higher held-out loss"
+	samplesReason  = "prompts that the report shows answered before and after training"
+	patienceReason = "stops after this many evaluations without a lower held-out loss"
+)
+
+var expertsReason = fmt.Sprintf("experts are fastest from %d tokens per GPU, as far as the data leaves %d steps", expertTokensPerGPU, packedSteps)
+
+// Options are the flags of gofsdp init.
+type Options struct {
+	File         string // that the configuration is written to
+	Model        string
+	Data         []string // command-line arguments
+	Format       string
+	ChatTemplate string
+	LoRA         bool
+	TrainVision  bool
+	Replay       bool
+	Rewards      []string // any selects GRPO
+	Tools        []string // likewise
+	Environment  string   // likewise
+	Set          []string // KEY=VALUE; these values are kept, and the others are chosen around them
+	Columns      columns.Names
+}
+
+// New chooses the settings for training a model on a dataset. log receives progress lines
+// and the data's warnings. The caller closes the result.
+func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, err error) {
+	c := &Config{options: o, reasons: map[string]string{}, fixed: map[string]bool{}}
+	c.binding = config.Bind(&c.cfg)
+	if err := c.apply(o); err != nil {
+		return nil, exit.User(err)
+	}
+	c.applyWarmupRatio()
+	escapes.Warn(c.cfg, log)
+	for _, input := range c.inputs() {
+		if !utf8.ValidString(input) {
+			return nil, exit.User(fmt.Errorf("%q is not UTF-8, so YAML cannot hold it; rename it", input))
+		}
+	}
+	m, err := openModel(ctx, o.Model, c.cfg.Train.LoRA.BaseModel, c.cfg.Data.CacheDir, log)
+	if err != nil {
+		return nil, err
+	}
+	c.describeModel(m)
+	if err := c.chooseVision(m); err != nil {
+		return nil, exit.User(err)
+	}
+	if err := c.chooseDriftAndReplay(m); err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			c.Close()
+		}
+	}()
+	ctx = sample.With(ctx, fetch.NewSampler(ctx, c.cfg.Data, log))
+	var s survey
+	if c.cfg.Train.Generates() {
+		err = c.measurePrompts(ctx, m, log)
+	} else if s, err = c.measure(ctx, m, log); err == nil {
+		s.gathersExperts, c.volume = m.gathersExperts(), s.volume
+		c.chooseTraining(m, s)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := c.checkVisionData(ctx, m); err != nil {
+		return nil, exit.User(err)
+	}
+	c.volume.Images = imagefeed.Measure(m.Source, c.data)
+	c.choosePortable()
+	asked := m.isAdapter || o.LoRA || c.cfg.Train.LoRA.Rank > 0
+	adapters := asked || c.needsLoRA(m)
+	c.model = m
+	if adapters {
+		if err := c.useLoRA(asked); err != nil {
+			return nil, err
+		}
+	}
+	if c.cfg.Train.UsesRewards() {
+		c.chooseGRPOOptimizer(m, adapters)
+	} else if !s.supervised() {
+		if err := c.chooseSchedule(s); err != nil {
+			return nil, err
+		}
+		c.chooseRate(m, adapters)
+	} else if err := c.chooseSteps(ctx, s); err != nil {
+		return nil, cmp.Or(ctx.Err(), exit.User(err))
+	}
+	c.chooseVisionRate(adapters)
+	if len(c.todo) == 0 { // a value of --set may conflict with a chosen one
+		if err := cmp.Or(c.binding.Check(), c.checkWarmup()); err != nil {
+			return nil, exit.User(err)
+		}
+	}
+	if c.usesReward(reward.Python) || c.hasTools() {
+		c.tryRewards(ctx)
+	}
+	c.skipUnseenBadRows(s)
+	c.noteSample(s)
+	c.noteLongSequences(backend.HostMemory())
+	c.noteValidationFile()
+	c.notePaths()
+	return c, ctx.Err()
+}
+
+// apply puts the options into the configuration.
+func (c *Config) apply(o Options) error {
+	c.cfg.Model, c.cfg.Data.Format = o.Model, cmp.Or(o.Format, data.FormatAuto)
+	for _, arg := range o.Data {
+		c.cfg.Data.Path = append(c.cfg.Data.Path, DataPath(arg))
+	}
+	setsSource := slices.ContainsFunc(o.Set, func(assignment string) bool { return strings.HasPrefix(assignment, "data.sources.") })
+	if sources := sourcesOf(c.cfg.Data.Path); setsSource || len(sources) < len(o.Data) {
+		c.cfg.Data.Path, c.cfg.Data.Sources = nil, sources
+	}
+	for _, assignment := range o.Set {
+		key, _, _ := strings.Cut(assignment, "=")
+		if key = strings.TrimSpace(key); key == "model" || key == "data.path" || key == "data.sources" {
+			return fmt.Errorf("--set %s: name the model with --model, and the data with --data", key)
+		}
+		c.binding.Set(assignment)
+		c.fixed[key] = true
+		c.explain(key, "from --set")
+	}
+	c.cfg.Data.ChatTemplate = cmp.Or(o.ChatTemplate, c.cfg.Data.ChatTemplate)
+	if err := cmp.Or(c.applyTools(o), c.applyRewards(o.Rewards), c.checkColumnFlags()); err != nil {
+		return err
+	}
+	// Keys of other sections may depend on values that are not chosen yet, so they are checked last.
+	rows := c.cfg.Data
+	rows.Images.Column = "unknown" // images would allow a fixed prompt
+	invalid := len(rows.Check()) > 0 || !c.cfg.Train.Generates() && o.Columns.Answers == nil && c.cfg.Data.CheckAnswers() != nil
+	sources := c.binding.Sources()
+	for key := range c.fixed {
+		invalid = invalid || sources[key].Name == ""
+	}
+	if invalid {
+		return c.binding.Check()
+	}
+	return nil
+}
+
+// fixedSchedule returns the part of the schedule that --set gives.
+func (c *Config) fixedSchedule() schedule {
+	r := schedule{steps: c.cfg.Train.Steps}
+	if c.fixed["train.epochs"] {
+		r.epochs = c.cfg.Train.Epochs
+	}
+	if c.fixed["train.batch"] {
+		r.batch = c.cfg.Train.Batch
+	}
+	return r
+}
+
+// set assigns a value that needs no quoting, unless --set has assigned the key.
+func (c *Config) set(key string, value any, reason string, args ...any) {
+	if !c.fixed[key] {
+		c.binding.SetBy("init", fmt.Sprint(key, "=", value))
+		c.explain(key, reason, args...)
+	}
+}
+
+func (c *Config) explain(key, reason string, args ...any) {
+	c.reasons[key] = fmt.Sprintf(reason, args...)
+}
+
+func (c *Config) describeModel(m *baseModel) {
+	size := fmt.Sprintf("%.3gM", float64(m.Config.NumParams())/1e6)
+	if m.Config.NumParams() >= 999.5e6 {
+		size = fmt.Sprintf("%.3gB", float64(m.Config.NumParams())/1e9)
+	}
+	if m.isAdapter {
+		c.explain("model", "an adapter, which is trained further; its base has %s parameters", size)
+		return
+	}
+	if m.pretrained {
+		c.explain("model", "%s parameters, pretrained", size)
+		return
+	}
+	c.explain("model", "%s parameters, randomly initialized", size)
+	c.notes = append(c.notes, fmt.Sprintf("%s has no weights, so it is trained from scratch; to fine-tune, name a Hub model (OWNER/NAME) or a directory with weights", m.Name))
+	if m.tokenizer == nil {
+		c.set("data.tokenizer", data.TokenizerTrain, "the model has none")
+		c.cfg.Data.VocabSize = min(c.cfg.Data.VocabSize, m.Config.Vocab)
+	}
+}
+
+// chooseTraining sets the keys that do not depend on the number of steps.
+func (c *Config) chooseTraining(m *baseModel, s survey) {
+	if m.pretrained {
+		c.set("train.baseline", "none", "a pretrained model is compared with step 0, not with a trigram model")
+		if s.supervised() {
+			c.set("train.init_stop_tokens", true, "helps a base model learn to end its replies")
+		}
+	}
+	if s.pairs {
+		c.chooseDPO(m)
+	} else if s.heldOut > 0 {
+		c.set("train.eval_first", true, "held-out loss before training, so that the report can show learning")
+	}
+	if n := s.volume.Samples.Count; n > 0 {
+		c.set("train.sample.held_out", n, samplesReason)
+	}
+}
+
+// choosePortable sets the values that adapt to the hardware.
+func (c *Config) choosePortable() {
+	c.set("train.precision", "auto", "bf16 on GPUs, f32 on CPUs")
+	c.set("train.export", "bf16", "half the size of f32")
+	c.set("scaling.sharding.strategy", fsdp.AutoStrategy, "the fastest sharding and micro-batch that fit in memory")
+	c.set("scaling.sharding.reduce_dtype", "auto", "bf16 on GPUs, which halves gradient traffic")
+	c.set("scaling.nccl.require", "auto", "GPU nodes must use EFA; set any on a cluster without it")
+	c.set("run.checkpoint.final", "auto", "skips the last checkpoint where deploy run would delete it with the cluster")
+}
+
+// inputs returns the paths and names of what the run reads.
+func (c *Config) inputs() []string {
+	return slices.Concat(configkey.Values(&c.cfg, configkey.Data), // first, since only one is named
+		configkey.Values(&c.cfg, ^(configkey.Data|configkey.Code|configkey.Packages)), reward.Sources(".", c.code(), nil))
+}
+
+// notePaths names an input that a cluster would not receive.
+func (c *Config) notePaths() {
+	for _, path := range c.inputs() {
+		if path != "" && !filepath.IsLocal(path) && !strings.Contains(path, "://") {
+			c.notes = append(c.notes, fmt.Sprintf("%s is absolute or outside this directory, so it is not uploaded to a cluster; there it must exist on every node", path))
+			return
+		}
+	}
+}
+
+var globEscaper = strings.NewReplacer(`\`, `\\`, "[", `\[`, "*", `\*`, "?", `\?`)
+
+// DataPath returns the entry of data.path for a command-line argument. The name of an
+// existing file is changed if it would be read as a keyword or as an invalid pattern.
+func DataPath(arg string) string {
+	switch _, err := filepath.Match(arg, ""); {
+	case !hfcache.Exists(arg):
+		return arg
+	case err != nil:
+		return globEscaper.Replace(arg)
+	case arg == data.GoSource, arg == data.Stories, data.Settings{Path: []string{arg}}.Random():
+		return "./" + arg
+	}
+	return arg
+}

@@ -1,0 +1,171 @@
+package initconfig
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/planreport"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
+)
+
+// An alternative is a way to train that may be much faster, but changes the result.
+type alternative struct {
+	flags  string   // of init
+	set    []string // what the flags change in the job
+	caveat string
+	// minCompute is the least share of the run's compute that remains. It rules out most searches.
+	minCompute float64
+}
+
+const setInt8, setNF4 = "train.lora.base=" + adapter.Int8, "train.lora.base=" + adapter.NF4
+
+// smallerBases lists the quantized bases that are smaller than the configured one, from the mildest on.
+func (c *Config) smallerBases() (list []alternative) {
+	base := c.cfg.Train.LoRA.Base
+	if base == adapter.NF4 {
+		return nil
+	}
+	if base != adapter.Int8 && c.model.Config.Experts.Count == 0 {
+		list = append(list, alternative{"--set " + setInt8, []string{setInt8}, "an 8-bit base, which changes results slightly", 0.5})
+	}
+	return append(list, alternative{"--set " + setNF4, []string{setNF4}, "a 4-bit base, whose effect on quality is unmeasured", 0.5})
+}
+
+// alternatives lists those that apply, from the mildest on.
+func (c *Config) alternatives() []alternative {
+	const adapterCompute = 0.25 // adapters save the weights' gradients and any recomputation
+	switch {
+	case c.model.isAdapter:
+		return nil
+	case c.cfg.Train.LoRA.Rank > 0:
+		return c.smallerBases()
+	case !c.model.pretrained || c.fixed["train.lora.rank"]: // --lora would not override a rank of 0
+		return nil
+	}
+	lora := []string{fmt.Sprint("train.lora.rank=", loraRank)}
+	if c.defersMerge() {
+		lora = append(lora, "train.lora.merge=false")
+	}
+	list := []alternative{{"--lora", lora, "adapters instead of all weights", adapterCompute}}
+	for _, base := range c.smallerBases() {
+		list = append(list, alternative{"--lora " + base.flags, slices.Concat(lora, base.set), "adapters on " + base.caveat, adapterCompute})
+	}
+	return list
+}
+
+// clusterJob plans the job that deploy run would create from the file, after these assignments.
+func (c *Config) clusterJob(ctx context.Context, set ...string) (jobtime.Job, error) {
+	var cfg config.Config
+	b := config.Bind(&cfg)
+	b.Load("init", c.YAML())
+	for _, assignment := range set {
+		b.Set(assignment)
+	}
+	workload.SetDefaultSize(&cfg, b, deploy.Options{})
+	if err := b.Check(); err != nil {
+		return jobtime.Job{}, err
+	}
+	src, err := cfg.Train.ResolveModel(c.model.local)
+	if err != nil {
+		return jobtime.Job{}, err
+	}
+	return planreport.RoughJob(ctx, cfg, b.Sources(), src, c.volume, c.deriveFor)
+}
+
+// noteMemoryShortage reports a job that fits in no plan, with the mildest alternative that does.
+func (c *Config) noteMemoryShortage(ctx context.Context, job jobtime.Job, shortage error) {
+	note := fmt.Sprintf("on %d × %s, %v", job.Config.Scaling.Nodes, job.Hardware.Name, shortage)
+	for _, a := range c.alternatives() {
+		if _, err := c.clusterJob(ctx, a.set...); err == nil {
+			note += fmt.Sprintf(". It fits if you repeat init with %s, for %s", a.flags, a.caveat)
+			break
+		}
+	}
+	c.notes = append(c.notes, note)
+}
+
+// noteInt8Fits names an int8 base if init chose NF4 for a dense model, and the job does not need it.
+func (c *Config) noteInt8Fits(ctx context.Context) {
+	if c.cfg.Train.LoRA.Base != adapter.NF4 || c.fixed["train.lora.base"] || c.model.isAdapter || c.model.Config.Experts.Count > 0 {
+		return
+	}
+	if job, err := c.clusterJob(ctx, setInt8); err == nil && !(c.cfg.Train.Generates() && predict.GathersPerToken(job.Chosen.Plan)) {
+		c.notes = append(c.notes, fmt.Sprintf("on %d × %s, an 8-bit base fits too, and changes the model less than the chosen 4-bit one; to use it, repeat init with --set %s",
+			job.Config.Scaling.Nodes, job.Hardware.Name, setInt8))
+	}
+}
+
+// NoteClusterJob names what would keep the RayJob from starting, or make it much faster.
+// A job that cannot be planned gets no note; gofsdp plan gives the reason.
+func (c *Config) NoteClusterJob(ctx context.Context) {
+	if len(c.todo) > 0 {
+		return
+	}
+	c.noteInt8Fits(ctx)
+	defaultCluster := c.cfg.Scaling.Hardware == "" && !c.fixed["scaling.num_workers"]
+	if defaultCluster && c.result() == "adapter" && len(c.alternatives()) == 0 {
+		return
+	}
+	job, err := c.clusterJob(ctx)
+	if err != nil {
+		if job.Chosen.Plan != nil && !job.Chosen.Fits {
+			c.noteMemoryShortage(ctx, job, err)
+		}
+		return
+	}
+	if job.Chosen.Plan.Adapter == nil && job.Results == jobtime.Head &&
+		c.cfg.Run.Checkpoint.Every != "off" && job.PeakBytes > workload.ExampleHeadRoom {
+		c.notes = append(c.notes, fmt.Sprintf("for deploy run, checkpoints and the model need %s on the head's disk, and AWS's example cluster has room for about %s; "+
+			"unless your head is larger%s", text.Bytes(job.PeakBytes), text.Bytes(workload.ExampleHeadRoom),
+			text.Remedies("set run.storage_path to an S3 URI (s3://BUCKET/runs)", "repeat init with --lora", "set run.checkpoint.every: off")))
+	}
+	now, gain := job.Estimate(), 2.0
+	if c.cfg.Train.Generates() { // its jobs take hours, so a third is worth a note
+		gain = 1.5
+	}
+	noteIfFaster := func(flags, caveat string, other jobtime.Job) bool {
+		then := other.Estimate()
+		if gain*then.Seconds >= now.Seconds {
+			return false
+		}
+		c.notes = append(c.notes, fmt.Sprintf("on %d × %s, the job is predicted to take %s (%.3g s per step), but %s (%.3g s per step) if you repeat init with %s, for %s",
+			job.Config.Scaling.Nodes, now.Hardware, jobtime.Format(now.Seconds), now.Step, jobtime.Format(then.Seconds), then.Step, flags, caveat))
+		return true
+	}
+	fixed := now.Phase(jobtime.ColdStart) + now.Phase(progress.Download) + now.Phase(progress.Load)
+	canGain := func(compute float64) bool {
+		return gain*(fixed+compute*float64(job.Volume().Steps)*job.Chosen.Prediction.Compute) < now.Seconds
+	}
+	// Without rollouts, a smaller base cannot halve a step that is mostly compute.
+	step := job.Chosen.Prediction
+	computeBound := job.Chosen.Plan.Adapter != nil && !c.cfg.Train.Generates() && 3*step.Compute > 2*step.Step
+	for _, a := range c.alternatives() {
+		if computeBound || !canGain(a.minCompute) {
+			break
+		}
+		if slices.Contains(a.set, setInt8) { // it seldom gains that much, and a search can take half a minute
+			continue
+		}
+		// A 4-bit base saves only the gathering of frozen weights.
+		other, err := c.clusterJob(ctx, a.set...)
+		if err == nil && (noteIfFaster(a.flags, a.caveat, other) || other.Chosen.Prediction.Bottleneck() == "compute") {
+			break
+		}
+	}
+	if canGain(1) && job.Chosen.Plan.Adapter == nil {
+		for set, other := range planreport.Compressed(job) {
+			if noteIfFaster("--set "+strings.Join(set, " --set "), "compressed collectives, which change results slightly", other) {
+				break
+			}
+		}
+	}
+}

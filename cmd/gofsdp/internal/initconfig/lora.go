@@ -1,0 +1,121 @@
+package initconfig
+
+import (
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+)
+
+const (
+	loraRank = 16
+	// Above this size, a bf16 base leaves no room on eight 24 GB GPUs.
+	maxUnquantizedParams = 40e9
+	// nf4Gain is how many times more parameters fit in NF4.
+	nf4Gain = 3.5
+	// Above this size, a bf16 base is too large for each 24 GB GPU to hold a copy.
+	maxReplicatedParams = 9e9
+	// Above this size, a merged model takes over five minutes to export and fetch.
+	maxMergedParams = 3.5e9
+	mergeCommand    = "gofsdp checkpoint export runs/NAME merged --precision bf16"
+	// The default cluster is two g6.12xlarge. With the optimizer offloaded, each of their GPUs and its
+	// share of the RAM hold this many trained parameters.
+	defaultGPUs, maxTrainedParamsPerGPU = 8, 2.5e9
+	defaultHardware                     = "g6.12xlarge"
+)
+
+// needsLoRA reports whether full fine-tuning cannot fit the target cluster. It leaves the choice
+// to a user who has set the rank, or named other hardware.
+func (c *Config) needsLoRA(m *baseModel) bool {
+	s := c.cfg.Scaling
+	return m.pretrained && !c.fixed["train.lora.rank"] && (s.Hardware == "" || s.Hardware == defaultHardware) &&
+		float64(m.Config.NumParams()) > maxTrainedParamsPerGPU*float64(max(s.Workers, defaultGPUs))
+}
+
+// gathersExperts reports whether a mixture of experts is too large to replicate in bf16. Each micro-batch
+// gathers or, in a pipeline, reads all weights to use a tenth of them per token, so few bytes and large micro-batches pay.
+func (m *baseModel) gathersExperts() bool {
+	return m.Config.Experts.Count > 0 && m.Config.NumParams() > maxReplicatedParams
+}
+
+// defersMerge reports whether a run with adapters leaves the merge for later.
+func (c *Config) defersMerge() bool {
+	return c.model.Config.NumParams() > maxMergedParams && !c.fixed["train.lora.merge"]
+}
+
+// useLoRA changes the configuration to train adapters. asked is false if needsLoRA decided it.
+func (c *Config) useLoRA(asked bool) error {
+	if c.cfg.Train.LoRA.Base == adapter.Int8 {
+		if err := adapter.CheckInt8("train.lora.base", c.model.Config); err != nil {
+			return exit.User(err)
+		}
+	}
+	if c.defersMerge() {
+		c.set("train.lora.merge", false, "saves exporting and fetching %s; to merge later: %s", text.Bytes(2*c.model.Config.NumParams()), mergeCommand)
+	}
+	switch m := c.model; {
+	case m.isAdapter: // it is trained further as it is
+		return nil
+	case !m.pretrained:
+		return exit.User(fmt.Errorf("--lora: %s has no weights to adapt; name a pretrained model, or leave out the flag", m.Name))
+	}
+	c.set("train.lora.rank", loraRank, "trains small adapters and freezes the model")
+	if !asked {
+		c.explain("train.lora.rank", "trains small adapters, because all weights do not fit %d L4 GPUs", max(c.cfg.Scaling.Workers, defaultGPUs))
+		c.notes = append(c.notes, "the model is too large for full fine-tuning on L4 GPUs, so the run uses LoRA; for a larger cluster, repeat init with --set train.lora.rank=0")
+	}
+	c.set("train.lora.alpha", 2*c.cfg.Train.LoRA.Rank, "twice the rank")
+	c.set("train.lora.targets", "["+adapter.AllLinear+"]", "all projections of each block")
+	c.chooseBase()
+	return nil
+}
+
+// chooseBase quantizes the frozen weights if the target cluster needs that.
+func (c *Config) chooseBase() {
+	const key, unmeasured = "train.lora.base", "4-bit frozen weights, whose effect on quality is unmeasured; full (bf16) is predicted to "
+	gpus, profile, memory := c.targetGPUs()
+	params := float64(c.model.Config.NumParams())
+	room := memory * max(maxUnquantizedParams*float64(gpus)/defaultGPUs, maxReplicatedParams)
+	isDefault := gpus == defaultGPUs && profile.Name == defaultHardware
+	switch gathers := c.model.gathersExperts() && params > memory*maxReplicatedParams; {
+	case params > room && isDefault && params <= nf4Gain*room:
+		c.set(key, adapter.NF4, "4-bit frozen weights (QLoRA), so that the model fits eight 24 GB GPUs")
+	case params > room:
+		c.set(key, adapter.NF4, "4-bit frozen weights (QLoRA), because full ones (bf16) leave too little memory on %s of %s",
+			text.Count(gpus, "GPU"), profile.Name)
+	case gathers && c.cfg.Train.Generates():
+		c.set(key, adapter.NF4, unmeasured+"generate several times slower")
+	case gathers && isDefault:
+		c.set(key, adapter.NF4, unmeasured+"be only a little slower on eight L4s, unless sequences are long")
+	}
+}
+
+// targetGPUs returns the GPUs that deploy run would use, with the memory of one relative to the default cluster's.
+// A config for CPUs gets the default cluster.
+func (c *Config) targetGPUs() (count int, profile hardware.Profile, memory float64) {
+	var cfg config.Config
+	b := config.Bind(&cfg)
+	for _, assignment := range c.options.Set {
+		b.Set(assignment)
+	}
+	workload.SetDefaultSize(&cfg, b, deploy.Options{})
+	standard, _ := hardware.Load(defaultHardware) // built in
+	profile, err := workload.Profile(cfg.Scaling, deploy.Options{})
+	if err != nil || profile.Device != hardware.CUDA || profile.Memory == 0 {
+		return defaultGPUs, standard, 1
+	}
+	return cfg.Scaling.Workers, profile, float64(profile.Memory) / float64(standard.Memory)
+}
+
+// result returns the directory of a run that the user should try first.
+func (c *Config) result() string {
+	if c.model.isAdapter || c.cfg.Train.LoRA.Rank > 0 {
+		return "adapter"
+	}
+	return "model"
+}

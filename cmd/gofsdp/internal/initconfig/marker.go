@@ -1,0 +1,222 @@
+package initconfig
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/training/reward"
+	"github.com/gofsdp/gofsdp/internal/training/score"
+)
+
+const (
+	answerMarkerKey  = "train.task.answer_marker"
+	answerPatternKey = "train.task.answer_pattern"
+	aliasesKey       = "train.task.aliases"
+	// minNumericShare of the answers must be numbers for last_number.
+	minNumericShare = 0.9
+)
+
+// markerForm is how prompts ask for a marker.
+type markerForm struct {
+	marker      score.Marker
+	name        string
+	request     *regexp.Regexp
+	instruction string
+}
+
+// requestLead matches the words before a form that a prompt asks for, as in "finish with a line that reads".
+const requestLead = `(?i:\b(?:reads?|reading|says?|saying|with|form|format|as|line|write|writing|like|after|by|output|exactly)(?::\s+| )["'“\x60*]*)`
+
+var markerForms = []markerForm{
+	{score.Boxed, `\boxed{}`, regexp.MustCompile(`\\?boxed ?\{|\\boxed`), `Reason step by step, and put your final answer in \boxed{}.`},
+	{score.Tags, "<answer>", regexp.MustCompile(`<answer>`), "Reason step by step, and put your final answer between <answer> and </answer>."},
+	// A Markdown heading or a comment is no request, and neither is the cue "Answer:" at the end of a prompt.
+	{score.Hashes, "####", regexp.MustCompile(`(?m)(?:["'“\x60]|\b(?:after|with|by|as|form|format|using):? )####|^#### *(?:[-\d<\[{$]+[^.]|(?i:answer|number)\b *$)`), `Reason step by step, and end with "#### " and your final answer.`},
+	{score.Line, "an Answer: line", regexp.MustCompile(`(?:Answer|ANSWER)\**:\** *(?:["'”\x60](?:\W|$)|[<\[{][A-Za-z _]+[>\]}]|\$[A-Za-z]{3}|[XN]\b|\.\.\.)|` + requestLead + `(?:Final )?(?:Answer|ANSWER|[Ff]inal answer)\**:`), `Reason step by step, and end with a line "Answer: " and your final answer.`},
+	{score.Phrase, `"the answer is"`, regexp.MustCompile(`(?i)(?:["'“\x60]|` + requestLead + `)(?:(?:so|therefore|thus),? )?the (?:final |correct |best )?answer is\b`), `Reason step by step, and end with "The answer is " and your final answer.`},
+}
+
+// patternForms are requests for which there is no marker. $1 stands for the request's group.
+var patternForms = []struct {
+	request *regexp.Regexp
+	pattern string
+}{
+	{regexp.MustCompile(`</((?i:solution|result|final_answer|final))>`), `(?s)<$1>(.*?)</$1>`},
+}
+
+// messageText returns a prompt without most of the chat template's own tokens, which could look like a request.
+func messageText(p *data.Prompt) (content string) {
+	input := gjson.Parse(p.Input)
+	if !input.IsArray() {
+		system, _, _ := strings.Cut(p.Prompt, input.Str) // data.system is not in Input
+		return system + "\n" + input.Str
+	}
+	for _, m := range input.Array() {
+		content += m.Get("content").String() + "\n"
+	}
+	return content
+}
+
+// followRequest sets the marker or the pattern that most prompts ask for, if there is one.
+func (c *Config) followRequest(prompts []*data.Prompt) (found bool) {
+	sample := make([]*data.Prompt, min(len(prompts), classifiedRows))
+	for i := range sample {
+		sample[i] = prompts[i*len(prompts)/len(sample)]
+	}
+	for _, f := range markerForms {
+		if most(sample, func(p *data.Prompt) bool { return f.request.MatchString(messageText(p)) }) {
+			c.set(answerMarkerKey, f.marker, "the prompts ask for %s", f.name)
+			return true
+		}
+	}
+	for _, f := range patternForms {
+		var request []string
+		isRequested := func(p *data.Prompt) bool {
+			m := f.request.FindStringSubmatch(messageText(p))
+			if m != nil {
+				request = m
+			}
+			return m != nil
+		}
+		if most(sample, isRequested) {
+			c.set(answerPatternKey, strings.ReplaceAll(f.pattern, "$1", request[1]), "the prompts ask for %q", strings.TrimLeft(request[0], `"'“`))
+			return true
+		}
+	}
+	return false
+}
+
+func (f markerForm) marksAnswer(p *data.Prompt) bool {
+	_, found := f.marker.Find(p.Answer, false)
+	return found
+}
+
+// marksAnswers reports whether a reply may have other text beside its answer.
+func (c *Config) marksAnswers() bool {
+	t := c.cfg.Train.Task
+	return t.AnswerPattern != "" || t.AnswerMarker != rowrecord.AutoMarker && t.AnswerMarker != string(score.None)
+}
+
+// chooseMarker decides which part of a reply the answer reward compares. An untrained model seldom gives
+// a bare answer, and without a right reply there is nothing to reinforce. Most rows decide, and the
+// scorer's self-check names the others.
+func (c *Config) chooseMarker(prompts []*data.Prompt) error {
+	answered := slices.DeleteFunc(slices.Clone(prompts), func(p *data.Prompt) bool { return !p.HasAnswer() })
+	switch {
+	case !c.usesReward(reward.Answer):
+		return nil
+	case len(answered) == 0:
+		return exit.User(fmt.Errorf(`--reward answer: no row has an answer among the columns %.40q; name its column with --answer-column, or use another reward`, (&data.Prompts{Train: prompts}).Columns()))
+	case len(answered) < len(prompts):
+		c.notes = append(c.notes, fmt.Sprintf("the answer reward skips the prompts without an answer: %d of %d", len(prompts)-len(answered), len(prompts)))
+	}
+	answers := make([]string, len(answered))
+	for i, p := range answered {
+		answers[i] = c.shortAnswer(p)
+	}
+	c.noteAmbiguousAnswers(answered)
+	if c.fixed[answerPatternKey] || c.fixed[answerMarkerKey] {
+		c.requestFixedMarker(answered)
+		return nil
+	} else if c.followRequest(answered) {
+		return nil
+	}
+	numbers, formulas := 0, 0
+	letters := len(slices.DeleteFunc(slices.Clone(answers), func(answer string) bool { return !score.IsLetter(answer) }))
+	if 2*letters > len(answers) {
+		f := markerForms[0]
+		if letters == len(answers) {
+			f.instruction = `Reason step by step, and put the letter of your answer in \boxed{}.`
+		}
+		c.requestMarker(f, answered)
+		return nil
+	}
+	if !score.AreCodes(answers) {
+		for _, answer := range answers {
+			if score.IsNumber(answer) && !strings.Contains(answer, "frac") { // a model would box a fraction in LaTeX
+				numbers++
+			} else if score.IsMath(answer) {
+				formulas++
+			}
+		}
+	}
+	if float64(numbers) >= minNumericShare*float64(len(answered)) {
+		c.set(answerMarkerKey, score.LastNumber, "%d of %d answers are numbers, so a reply's box or else its last number is compared", numbers, len(answered))
+		return nil
+	}
+	for _, f := range markerForms {
+		if most(answered, f.marksAnswer) || f.marker == score.Boxed && 2*(numbers+formulas+letters) > len(answers) {
+			c.requestMarker(f, answered)
+			return nil
+		}
+	}
+	if most(answered, func(p *data.Prompt) bool { return p.ToolCalls == "" && score.Parse(p.Answer).Kind() == score.Text }) {
+		c.notes = append(c.notes, fmt.Sprintf("the answer reward needs the exact text, such as %.40q; if the model never replies with just that%s",
+			answered[0].Answer, text.Remedies("ask for it in data.system", "set "+answerMarkerKey)))
+	}
+	return nil
+}
+
+// shortAnswer returns the marked result of a worked solution, the first of aliases, or else all of the answer.
+func (c *Config) shortAnswer(p *data.Prompt) string {
+	if answer, found := score.Boxed.FindExpected(p.Answer); found {
+		return answer
+	} else if items := score.Items(p.Answer); items != nil && c.cfg.Train.Task.Aliases {
+		return items[0]
+	}
+	return p.Answer
+}
+
+// requestFixedMarker asks for the marker of --set, unless the prompts do.
+func (c *Config) requestFixedMarker(prompts []*data.Prompt) {
+	for _, f := range markerForms {
+		isRequested := func(p *data.Prompt) bool { return f.request.MatchString(messageText(p)) }
+		if t := c.cfg.Train.Task; string(f.marker) == t.AnswerMarker && t.AnswerPattern == "" && !most(prompts, isRequested) {
+			c.requestMarker(f, prompts)
+		}
+	}
+}
+
+// requestMarker sets a marker that the prompts do not ask for, and asks for it where data.system can.
+func (c *Config) requestMarker(f markerForm, prompts []*data.Prompt) {
+	hasSystem := func(p *data.Prompt) bool { return gjson.Get(p.Input, "0.role").Str == "system" }
+	if !c.fixed["data.system"] && !slices.ContainsFunc(prompts, func(p *data.Prompt) bool { return !p.Chat }) && !most(prompts, hasSystem) {
+		c.set("data.system", f.instruction, "tells the model how to mark its answer; use it with the trained model too")
+		c.set(answerMarkerKey, f.marker, "data.system asks for %s", f.name)
+		return
+	}
+	c.set(answerMarkerKey, f.marker, "the answers are letters, formulas or worked solutions")
+	c.notes = append(c.notes, fmt.Sprintf("the prompts do not ask for %s, without which a reply must be the bare answer; add to them or to their system message: %s", f.name, f.instruction))
+}
+
+var decimalComma = regexp.MustCompile(`^-?\d+,\d\d?$`)
+
+// noteAmbiguousAnswers says how answers are compared whose author may have meant something else.
+func (c *Config) noteAmbiguousAnswers(prompts []*data.Prompt) {
+	note := func(minShare float64, applies func(*data.Prompt) bool, kind, advice string) {
+		rows := slices.DeleteFunc(slices.Clone(prompts), func(p *data.Prompt) bool { return !applies(p) })
+		if float64(len(rows)) > minShare*float64(len(prompts)) {
+			c.notes = append(c.notes, text.Safef("%d of %d answers are %s, such as %.60s; %s",
+				len(rows), len(prompts), kind, rows[0].Answer, advice))
+		}
+	}
+	note(0, func(p *data.Prompt) bool {
+		isInterval := !strings.Contains(p.Answer, `"`) && !gjson.Get(p.Row, "answer").IsArray()
+		return !c.fixed[aliasesKey] && !isInterval && score.Items(p.Answer) != nil
+	}, "lists", "a reply must give the whole list as JSON; if each item is a right answer, add --set "+aliasesKey+"=true")
+	note(0, func(p *data.Prompt) bool {
+		return gjson.Get(p.Row, "reward_model.ground_truth").IsObject() && strings.HasPrefix(p.Answer, "{")
+	},
+		"objects in verl's ground_truth", "a reply must give the whole object as JSON"+
+			text.Remedies("select a member with --answer-column reward_model.ground_truth.NAME", "use a Python reward"))
+	note(0.1, func(p *data.Prompt) bool { return decimalComma.MatchString(p.Answer) },
+		"read as two numbers", "if that is a decimal comma, replace it with a point")
+}

@@ -1,0 +1,19 @@
+package initconfig
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/config"
+)
+
+func TestNoteNamesAbsolutePathOfAnyInput(t *testing.T) {
+	for _, key := range []string{"data.path", "data.validation", "train.task.path", "data.tokenizer", "train.lora.base_model"} {
+		var c Config
+		config.Bind(&c.cfg).Set(key + "=/x/b")
+		c.notePaths()
+		if len(c.notes) != 1 || !strings.HasPrefix(c.notes[0], "/x/b is absolute") {
+			t.Errorf("%s: got the notes %q", key, c.notes)
+		}
+	}
+}

@@ -1,0 +1,110 @@
+package initconfig
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/training/reward"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+var reasoningRequest = regexp.MustCompile(`(?i)\b(think|reason|reasoning|step.by.step|explain|show your work)\b`)
+
+// asksForReasoning reads Input, because a chat template may print think tags of its own.
+func asksForReasoning(p *data.Prompt) bool { return reasoningRequest.MatchString(p.Input) }
+
+// most reports whether a condition holds for more than half of the prompts.
+func most(prompts []*data.Prompt, condition func(*data.Prompt) bool) bool {
+	return 2*len(slices.DeleteFunc(slices.Clone(prompts), condition)) < len(prompts)
+}
+
+// code returns all entries that may name Python code.
+func (c *Config) code() []string { return slices.Concat(c.cfg.Train.GRPO.Rewards, c.toolCode()) }
+
+// grpoFlag returns the flag that selected GRPO, for errors.
+func (c *Config) grpoFlag() string {
+	if len(c.cfg.Train.GRPO.Rewards) == 0 {
+		return "--environment"
+	}
+	return "--reward"
+}
+
+// applyRewards selects GRPO if there is a reward, or an environment, which may have its own. It runs no code.
+func (c *Config) applyRewards(specs []string) error {
+	t := &c.cfg.Train
+	if t.GRPO.Rewards = append(t.GRPO.Rewards, specs...); len(t.GRPO.Rewards) == 0 && !c.hasEnvironment() {
+		const needsReward = "needs a reward; add --reward answer or --reward FILE.py:FUNCTION"
+		if c.hasTools() {
+			return errors.New("--tool: " + needsReward)
+		} else if t.IsGRPO() {
+			return errors.New("--set train.objective=grpo: " + needsReward)
+		}
+		return nil
+	}
+	c.set("train.objective", "grpo", "learns from the rewards of its own replies")
+	if !t.IsGRPO() {
+		return fmt.Errorf("%s: selects GRPO, but --set makes train.objective %s; leave out one of them", c.grpoFlag(), t.Objective)
+	}
+	if len(t.GRPO.Rewards) > 0 {
+		c.explain("train.grpo.rewards", "a reply's reward is their sum; reward_weights changes their shares")
+	}
+	for _, entry := range t.GRPO.Rewards {
+		spec, err := reward.Parse(entry)
+		if err = cmp.Or(err, reward.CheckSource(".", entry)); err != nil {
+			return fmt.Errorf("--reward: %w", err)
+		}
+		c.rewards = append(c.rewards, spec)
+	}
+	if !c.hasEnvironment() && !slices.ContainsFunc(c.rewards, func(s reward.Spec) bool { return s.Kind != reward.Length }) {
+		c.notes = append(c.notes, "a length penalty alone does not reward good replies; add another --reward")
+	}
+	return nil
+}
+
+func (c *Config) usesReward(kind reward.Kind) bool {
+	return slices.ContainsFunc(c.rewards, func(s reward.Spec) bool { return s.Kind == kind })
+}
+
+// checkRewards makes the checks of a run on the chosen data. local has this machine's paths.
+func (c *Config) checkRewards(ctx context.Context, m *baseModel, local config.Config, log func(string, ...any)) error {
+	local.Train.Task.Path = nil // those files may exist only on the cluster
+	return exit.User(train.Work{Model: m.local, Data: local.Data, Train: local.Train}.CheckData(ctx, m.Source, c.data, log))
+}
+
+// listPackages adds the packages that the Python code imports and a cluster lacks, as far as it can identify them.
+func (c *Config) listPackages(ctx context.Context) {
+	g := &c.cfg.Train.GRPO
+	missing := reward.MissingImports(".", c.code(), g.RewardFiles, g.RewardPackages)
+	if !c.fixed[reward.PackagesKey] {
+		if g.RewardPackages, missing = reward.IdentifyPackages(ctx, missing); len(g.RewardPackages) > 0 {
+			c.explain(reward.PackagesKey, "imported by the Python code, and not in AWS's Ray image; Ray installs them")
+		}
+	}
+	for _, m := range missing {
+		c.notes = append(c.notes, text.Safef("%s imports %s, which a cluster may lack; add its package or wheel to %s", m.File, m.Module, reward.PackagesKey))
+	}
+}
+
+// tryRewards lists the rewards' packages, and calls the rewards on one row. A failure does not stop init,
+// because this machine may lack packages that the cluster has.
+func (c *Config) tryRewards(ctx context.Context) {
+	c.listPackages(ctx)
+	err, subject := c.codeFailure, "a reward"
+	if c.hasTools() {
+		subject = "the Python code"
+	}
+	if err == nil && !(c.hasTools() && c.scratch != "") { // the stand-in for a chat template cannot call tools
+		err = train.Work{Data: c.cfg.Data, Train: c.cfg.Train}.TryRewards(ctx, c.data)
+	}
+	if err != nil {
+		c.todo = append(c.todo, text.Safef("%s fails on this machine: %v", subject, err))
+	}
+}

@@ -1,0 +1,234 @@
+package initconfig
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+)
+
+// chooseSteps sets the step size and the epochs for supervised examples. It leaves the keys that
+// depend on the ranks to the run, unless --set has fixed the batch.
+func (c *Config) chooseSteps(ctx context.Context, s survey) error {
+	t := &c.cfg.Train
+	perStep, reason := s.examplesPerStep()
+	if !c.fixed[stepsize.BatchKey] {
+		c.set(stepsize.Key, perStep, "%s; the run derives the keys below unless you set them", reason)
+	}
+	perStep = cmp.Or(t.ExamplesPerStep, perStep)
+	if t.ExamplesPerStep > 0 && !c.fixed[stepsize.BatchKey] {
+		limit, reason := s.maxExamplesPerStep(perStep, c.cfg.Scaling.Workers)
+		if c.fixed[stepsize.Key] {
+			limit, reason = perStep, boundReason
+		}
+		c.set(stepsize.MaxKey, limit, "%s", reason)
+		length, err := c.examples.MaxLength(ctx, c.model.Config.MaxPositions)
+		if err != nil {
+			return err
+		}
+		c.set(stepsize.MaxLengthKey, length, "sequences grow up to this length to hold a step's examples")
+	}
+	if t.ExamplesPerStep > 0 && c.fixed[stepsize.BatchKey] {
+		c.set(stepsize.MaxKey, perStep, boundReason)
+	}
+	limit := float64(cmp.Or(t.MaxExamplesPerStep, math.MaxInt))
+	visits := minExampleSteps * min(max(float64(min(perStep, s.trained)), s.stepExamples(s.fixed.batch)), limit)
+	if s.fixed.batch == 0 {
+		visits = max(visits, minClusterSteps*min(s.stepExamples(defaultGPUs), limit))
+	}
+	switch needed := min(int(math.Ceil(visits/float64(s.trained))), s.epochLimit()); {
+	case s.fixed.steps > 0:
+	case needed > s.epochs():
+		c.set("train.epochs", needed, "fewer would learn little from so small a dataset")
+	default:
+		c.set("train.epochs", s.epochs(), "passes over the data; more tend to overfit")
+	}
+	if c.data.HeldOut.Documents() > 1 && (t.EvalEvery > 0 || !c.fixed["train.eval_every"]) {
+		c.set("train.export_best", true, bestReason)
+	}
+	if t.ExamplesPerStep == 0 {
+		return c.writeSteps(ctx, s, perStep)
+	}
+	if err := c.keepGivenStepSize(ctx, s); err != nil {
+		return err
+	}
+	omitted := stepsize.Omitted(c.cfg, c.binding.Sources())
+	for _, ranks := range c.previewedRanks() {
+		choice, err := c.derive(ctx, perStep, ranks, omitted)
+		if err != nil {
+			return err
+		}
+		c.derived = append(c.derived, fmt.Sprintf("on %s: %v", text.Count(ranks, "rank"), choice))
+		if rate := choice.Values.Apply(c.cfg).Train.LR; c.derivedRate == 0 || rate < c.derivedRate {
+			c.derivedRate = rate
+		}
+		if choice.Note != "" && !slices.Contains(c.notes, choice.Note) {
+			c.notes = append(c.notes, choice.Note)
+		}
+		c.steps = max(c.steps, choice.Steps)
+		if ranks == 1 {
+			c.summary = fmt.Sprintf("%s, %s on 1 rank", s.count(s.documents), text.Count(choice.Steps, "step"))
+		} else {
+			c.summary += fmt.Sprintf(", %d on %d", choice.Steps, ranks)
+		}
+	}
+	return nil
+}
+
+func (c *Config) previewedRanks() []int {
+	return slices.Compact(slices.Sorted(slices.Values([]int{1, defaultGPUs, c.cfg.Scaling.Workers})))
+}
+
+// writeSteps writes the derived keys for a fixed batch, with which they do not depend on the ranks.
+func (c *Config) writeSteps(ctx context.Context, s survey, perStep int) error {
+	reasons := map[string]string{
+		stepsize.LengthKey: "", "train.lr": "for this model's size and these steps; cosine decay",
+		"train.warmup": warmupReason, "train.eval_every": evalReason, "train.patience": patienceReason,
+	}
+	var omitted stepsize.Keys
+	for key := range reasons {
+		if !c.fixed[key] {
+			omitted = append(omitted, key)
+		}
+	}
+	choice, err := c.derive(ctx, perStep, 1, omitted)
+	if err != nil {
+		return err
+	}
+	s.length = choice.Values.Apply(c.cfg).Data.SequenceLength
+	reasons[stepsize.LengthKey] = s.lengthReason()
+	for key, value := range choice.Values {
+		if value != "0" {
+			c.set(key, value, "%s", reasons[key])
+		}
+	}
+	c.volume = choice.Resize(c.volume)
+	c.summarize(s, choice.Steps)
+	c.notePacking(s, choice.Steps, choice.Examples)
+	return nil
+}
+
+// derive makes the run's choice for ranks with unlimited memory.
+func (c *Config) derive(ctx context.Context, perStep, ranks int, omitted stepsize.Keys) (stepsize.Choice, error) {
+	cfg := c.cfg
+	cfg.Train.ExamplesPerStep, cfg.Scaling.Workers = perStep, ranks
+	return c.deriveFor(ctx, autoplan.Problem{Config: cfg, Model: c.model.Config, Images: c.volume.Images}, omitted)
+}
+
+func (c *Config) deriveFor(ctx context.Context, p autoplan.Problem, omitted stepsize.Keys) (stepsize.Choice, error) {
+	return c.examples.Choose(ctx, stepsize.Run{
+		Problem: p, Omitted: omitted, Pretrained: c.model.pretrained, Adapter: adapter.Find(c.model.local),
+	})
+}
+
+// chooseSchedule sets the batch and what depends on it, for plain text and preference pairs.
+func (c *Config) chooseSchedule(s survey) error {
+	s.ranks = c.cfg.Scaling.Workers
+	if s.pairs {
+		s = c.limitPairs(s)
+	} else if c.cfg.Train.MaxExamplesPerStep > 0 {
+		return exit.User(errors.New(stepsize.MaxKey + ": the data is plain text, which has no examples; leave out this --set"))
+	}
+	r := s.schedule()
+	switch {
+	case r.batch%minBatch != 0 && s.ranks > 1:
+		c.set("train.batch", r.batch, "sequences per step, over all %d ranks", s.ranks)
+	case s.gathersExperts:
+		c.set("train.batch", r.batch, "sequences per step; %s", expertsReason)
+	case s.pairs:
+		c.set("train.batch", r.batch, "sequences per step, with about %.0f examples; suits 1, 2, 4 or 8 ranks", s.stepExamples(r.batch))
+	default:
+		c.set("train.batch", r.batch, "sequences per step, over all ranks; suits 1, 2, 4 or 8")
+	}
+	switch steps := s.about() + text.Count(r.steps, "step"); {
+	case s.fixed.steps > 0:
+	case r.steps < minTextSteps:
+		c.set("train.epochs", r.epochs, "%s; more epochs would overfit", steps)
+	case r.repeated:
+		c.set("train.epochs", r.epochs, "%s; fewer would learn little from so small a dataset", steps)
+	default:
+		c.set("train.epochs", r.epochs, "%s", steps)
+	}
+	c.set("train.warmup", r.warmup, warmupReason)
+	if s.heldOut > 0 {
+		c.set("train.eval_every", r.evalEvery, evalReason)
+	}
+	// One sequence gives no standard error, so any noise would decide between the steps.
+	if every := c.cfg.Train.EvalEvery; every > 0 && s.heldOut > 1 {
+		c.set("train.export_best", true, bestReason)
+		if n := stepsize.Patience(r.steps, s.packs/r.batch, every); n > 0 {
+			c.set("train.patience", n, patienceReason)
+		}
+	}
+	c.volume.Steps = r.steps
+	c.summarize(s, r.steps)
+	if s.pairs {
+		c.notePacking(s, r.steps, s.stepExamples(r.batch))
+	}
+	return nil
+}
+
+// limitPairs bounds the steps of preference pairs whose sequences hold too many, as they do beside
+// a long pair. It returns the survey of the sequences that the run will have.
+func (c *Config) limitPairs(s survey) survey {
+	batch := s.schedule().batch
+	if n := s.maxPairsPerStep(batch); n > 0 && s.fixed.batch == 0 {
+		c.set(stepsize.MaxKey, n, "pairs; full sequences would hold about %.0f, and leave few steps", s.stepExamples(batch))
+	}
+	t := c.cfg.Train
+	t.Batch = batch
+	if sequences, limit := t.StepLimits(); limit > 0 {
+		c.data.Train.LimitExamples(limit)
+		s.fixed.batch, s.packs = sequences, sample.Times(s.scale.Train, c.data.Train.Packs())
+		c.volume.TrainPacks = s.packs
+	}
+	return s
+}
+
+func (c *Config) summarize(s survey, steps int) {
+	c.steps = steps
+	c.summary = fmt.Sprintf("%s, %s of %d × %d tokens", s.count(s.documents), text.Count(steps, "step"), c.cfg.Train.Batch, s.length)
+}
+
+// chooseGRPOSteps sets the size and number of steps, and the evaluations.
+func (c *Config) chooseGRPOSteps(p *data.Prompts, scale sample.Scale) {
+	t, prompts := &c.cfg.Train, sample.Times(scale.Train, len(p.Train))
+	heldOut := sample.Times(scale.HeldOut, len(p.HeldOut))
+	c.set("train.grpo.prompts_per_step", promptsPerStep(prompts, c.cfg.Scaling.Workers), "over all ranks; a multiple of the ranks keeps them busy")
+	c.set("train.grpo.num_generations", t.GRPO.NumGenerations, "replies per prompt; raise it if most groups tie")
+	perStep := t.GRPO.PromptsPerStep
+	switch {
+	case t.Steps > 0 || c.fixed["train.epochs"]:
+	case prompts/perStep > maxGRPOSteps:
+		c.set("train.steps", maxGRPOSteps, "less than one epoch; raise it if the held-out reward still rises")
+	default:
+		c.set("train.epochs", min((minGRPOSteps*perStep+prompts-1)/prompts, maxGRPOEpochs), "each samples new replies; raise it if the held-out reward still rises")
+	}
+	steps := t.StepsOverPrompts(prompts)
+	c.steps = steps
+	if steps >= targetGRPOSteps {
+		c.set("train.grpo.updates_per_rollout", updatesPerRollout, "steps whose replies are generated together, which is faster on GPUs")
+	}
+	c.summary = fmt.Sprintf("%s, %s of %d prompts × %d completions",
+		describePrompts(c.data, scale), text.Count(steps, "step"), perStep, t.GRPO.NumGenerations)
+	if len(p.HeldOut) == 0 {
+		return
+	}
+	c.set("train.eval_first", true, "held-out reward before training, so that the report can show learning")
+	c.set("train.eval_every", stepsize.EvalEvery(steps), "steps")
+	c.set("train.eval_packs", min(heldOut, evalPrompts), "held-out prompts in each of those evaluations")
+	c.set("train.sample.held_out", min(heldOut, maxSamples), samplesReason)
+	if t.EvalEvery > 0 && len(p.HeldOut) > 1 {
+		c.set("train.export_best", true, "exports an earlier step if the last has a clearly lower held-out reward")
+	}
+}

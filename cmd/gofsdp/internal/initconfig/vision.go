@@ -1,0 +1,65 @@
+package initconfig
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+)
+
+const trainVisionKey = "train.vision.train"
+
+// chooseVision decides whether the vision encoder is trained, and checks that the model allows it.
+func (c *Config) chooseVision(m *baseModel) error {
+	t := &c.cfg.Train
+	if c.options.TrainVision {
+		if !imagefeed.Supports(m.Source) {
+			return fmt.Errorf("--train-vision: %s has no vision encoder; name a model such as Qwen/Qwen3.5-4B, or leave out the flag", m.Name)
+		}
+		if c.fixed[trainVisionKey] && !t.Vision.Train {
+			return errors.New("--train-vision: contradicts --set train.vision.train=false; leave out one of them")
+		}
+		c.set(trainVisionKey, true, "also trains the vision encoder, for images unlike those of pretraining")
+	}
+	_, a, err := adapter.Resolve(m.local, t.LoRA.BaseModel)
+	if err != nil {
+		return err
+	}
+	adapted := a != nil && adapter.AdaptsTower(a.Spec)
+	if adapted {
+		c.set(trainVisionKey, true, "the adapter also adapts the vision encoder")
+	}
+	if adapted || t.Vision.Train {
+		_, err = new(*t).ResolveModel(m.local)
+	}
+	return err
+}
+
+// checkVisionData rejects training the vision encoder on data that is known to have no images.
+func (c *Config) checkVisionData(ctx context.Context, m *baseModel) error {
+	switch {
+	case !c.cfg.Train.Vision.Train || len(c.todo) > 0 || sample.ScaleOf(ctx).Sampled() || imagefeed.HasTrainingImages(c.data, m.Config.Vocab):
+		return nil
+	case m.isAdapter:
+		return fmt.Errorf("the adapter %s also adapts the vision encoder, but no training row has an image; "+
+			"merge it with `gofsdp checkpoint export %[1]s DIR`, and train that model", m.Name)
+	case c.options.TrainVision:
+		return errors.New("--train-vision: no training row has an image; name their column with --image-column, or leave out the flag")
+	}
+	return imagefeed.ErrNoTrainingImages
+}
+
+// chooseVisionRate lowers the vision encoder's rate if all its weights are trained. Adapters share the decoder's rate.
+func (c *Config) chooseVisionRate(adapters bool) {
+	if !c.cfg.Train.Vision.Train || adapters {
+		return
+	}
+	rate, source := c.cfg.Train.LR, "train.lr"
+	if c.derivedRate > 0 && !c.fixed["train.lr"] {
+		rate, source = c.derivedRate, "the derived train.lr"
+	}
+	c.set("train.vision.lr", fmt.Sprintf("%.2g", rate/5), "a fifth of %s, which keeps the encoder stable", source)
+}
