@@ -3,7 +3,7 @@ package main
 import (
 	"os"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/parts"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/upload"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/runner"
@@ -22,7 +22,7 @@ func (c *agentCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
-	release, err := parts.Fetch(a.ctx)
+	release, err := upload.Fetch(a.ctx)
 	if err != nil {
 		return err
 	}

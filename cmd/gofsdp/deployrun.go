@@ -5,9 +5,9 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/parts"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/rayjob"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/results"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/upload"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/deploy"
 )
@@ -135,11 +135,11 @@ type receiveInputsCommand struct {
 
 // Run stores the parts until the client is done.
 func (c *receiveInputsCommand) Run(a *app) error {
-	return parts.Receive(a.ctx, "", c.Dir, c.TokenDigest, a.out)
+	return upload.Receive(a.ctx, "", c.Dir, c.TokenDigest, a.out)
 }
 
-// removeInputsCommand is parts.CleanupCommand.
+// removeInputsCommand is upload.CleanupCommand.
 type removeInputsCommand struct{}
 
 // Run waits for the job's processes on this node to exit.
-func (removeInputsCommand) Run() error { return parts.RemoveWhenUnused() }
+func (removeInputsCommand) Run() error { return upload.RemoveWhenUnused() }

@@ -65,7 +65,7 @@ var parts = map[string]part{
 	"gpucheck":       {[]string{"bench/scenario", "cuda/nvml", "internal/run/selftest"}, "it takes GPUs from who calls it, so that tests run it on the simulator"},
 	"cmd/gofsdp":     {[]string{"runner", "cmd/gofsdp/internal/infer", "cmd/gofsdp/internal/export", "cmd/gofsdp/internal/submit", "cmd/gofsdp/internal/benchcluster", "cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/planreport", "cmd/gofsdp/internal/complete", "cmd/gofsdp/internal/workload", "internal/remote/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray", "cmd/gofsdp/internal/rayjob", "cmd/gofsdp/internal/initconfig", "internal/run/inference", "cmd/gofsdp/internal/escapes"}, "the simulator is for tests"},
 
-	"cmd/gofsdp/internal/submit":    {[]string{"runner", "ray", "cmd/gofsdp/internal/parts", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it connects a run to Ray, and parses no flags"},
+	"cmd/gofsdp/internal/submit":    {[]string{"runner", "ray", "cmd/gofsdp/internal/upload", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it connects a run to Ray, and parses no flags"},
 	"cmd/gofsdp/internal/workload":  {[]string{"internal/planner/derive", "deploy", "internal/run/trainstate", "internal/run/backend", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it describes a configuration to deploy, offline"},
 	"e2e/kube":                      {nil, "it has only tests"},
 	"e2e/ray":                       {nil, "it has only tests"},
@@ -74,7 +74,7 @@ var parts = map[string]part{
 
 	"cmd/gofsdp/internal/rayjob":     {[]string{"cmd/gofsdp/internal/checkreport", "cmd/gofsdp/internal/kube", "cmd/gofsdp/internal/planreport", "cmd/gofsdp/internal/results", "cmd/gofsdp/internal/submit", "cmd/gofsdp/internal/workload"}, "it drives a RayJob from the client, and parses no flags"},
 	"cmd/gofsdp/internal/infer":      {[]string{"cmd/gofsdp/internal/rayjob", "cmd/gofsdp/internal/escapes"}, "it turns flags into an inference job, and computes nothing"},
-	"cmd/gofsdp/internal/parts":      {[]string{"cmd/gofsdp/internal/results"}, "it moves large inputs, and knows neither Ray nor Kubernetes"},
+	"cmd/gofsdp/internal/upload":     {[]string{"cmd/gofsdp/internal/results"}, "it moves large inputs, and knows neither Ray nor Kubernetes"},
 	"cmd/gofsdp/internal/kube":       {nil, "it calls Kubernetes, and knows neither Ray's APIs nor training"},
 	"cmd/gofsdp/internal/results":    {[]string{"internal/run/serving", "record", "internal/remote/store"}, "it copies run directories, and knows neither Ray nor Kubernetes"},
 	"cmd/gofsdp/internal/inputs":     {[]string{"config", "internal/remote/fetch", "internal/planner/hardware", "cmd/gofsdp/internal/bundle"}, "it lists a configuration's files, and runs none"},
@@ -210,7 +210,7 @@ var libraries = map[string]library{
 	"golang.org/x/term":                 {[]string{"cmd/gofsdp", "cmd/gofsdp/internal/infer"}, "only the command line knows terminals"},
 	"golang.org/x/text":                 {[]string{"data", "internal/dataformat/rows", "internal/dataformat/jinja"}, "only the tokenizer, the file readers and templates convert text"},
 	"golang.org/x/image":                {[]string{"internal/dataformat/pixels"}, "images are decoded in one place"},
-	"golang.org/x/sync":                 {[]string{"train/internal/served", "data", "internal/dataformat/sample", "internal/dataformat/pixels", "internal/run/trainstate", "internal/remote/hub", "internal/remote/store", "internal/remote/fetch", "internal/run/report", "cmd/gofsdp/internal/parts"}, "it is for worker pools"},
+	"golang.org/x/sync":                 {[]string{"train/internal/served", "data", "internal/dataformat/sample", "internal/dataformat/pixels", "internal/run/trainstate", "internal/remote/hub", "internal/remote/store", "internal/remote/fetch", "internal/run/report", "cmd/gofsdp/internal/upload"}, "it is for worker pools"},
 	"github.com/aws":                    {[]string{"internal/remote/store", "internal/remote/mlflow"}, "S3 is accessed in one place, and SageMaker's MLflow in another"},
 	"github.com/bmatcuk/doublestar/v4":  {[]string{"data", "internal/remote/fetch", "cmd/gofsdp/internal/bundle", "internal/dataformat/dataset", "cmd/gofsdp/internal/inputs", "cmd/gofsdp/internal/rayjob", "cmd/gofsdp/internal/planreport", "cmd/gofsdp/internal/submit"}, "only data paths and exclusions are globs"},
 	"github.com/klauspost/compress":     {[]string{"internal/dataformat/rows", "cmd/gofsdp/internal/bundle"}, "data files are decompressed in one place, and uploads compressed in another"},

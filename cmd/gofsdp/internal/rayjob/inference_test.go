@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/parts"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/upload"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -71,7 +71,7 @@ func TestInferenceJobIsCheckedBeforeItIsCreated(t *testing.T) {
 	}
 
 	writeNoise(t, "runs/first/model/model.safetensors")
-	check(t, os.Truncate("runs/first/model/model.safetensors", parts.MaxBytes))
+	check(t, os.Truncate("runs/first/model/model.safetensors", upload.MaxBytes))
 	u.expect(u.run(), exit.Usage, `aws s3 cp runs/first/config.yaml s3://BUCKET/runs/first/config.yaml\n`, `aws s3 sync .* runs/first/model s3://BUCKET/runs/first/model\n`,
 		`write s3://BUCKET/runs/first/model for runs/first/model\n`, `--service-account`, `--volume-claim`)
 	if u.workers > 0 || u.jobsLeft() > 0 {

@@ -13,9 +13,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/parts"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/results"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/upload"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/base/thirdparty"
@@ -39,11 +39,11 @@ func (j *job) partsDir() string {
 }
 
 // sendParts uploads what the head lacks.
-func (f *follower) sendParts(ctx context.Context, h *head, m *parts.Manifest) error {
+func (f *follower) sendParts(ctx context.Context, h *head, m *upload.Manifest) error {
 	if err := f.patch(ctx, map[string]string{partsAnnotation: "true"}, nil); err != nil {
 		return err
 	}
-	f.printf("uploading %s of inputs to %s in %s", text.Bytes(parts.Size(m.Files)), h.pod, text.Count(len(m.Parts), "part"))
+	f.printf("uploading %s of inputs to %s in %s", text.Bytes(upload.Size(m.Files)), h.pod, text.Count(len(m.Parts), "part"))
 	server, _, err := f.runServer(ctx, h, f.request.Binary, "receive-inputs", "--dir="+m.Dir)
 	if errors.Is(err, errServerExited) {
 		return fmt.Errorf("starting the upload server on %s: %w\nCheck that the head has free disk space, "+
@@ -57,24 +57,24 @@ func (f *follower) sendParts(ctx context.Context, h *head, m *parts.Manifest) er
 		return nil
 	}
 	if isPermanent(err) {
-		_ = parts.Discard(ctx, server) // removeParts follows, but Ray may be unable to start its job on a full disk
+		_ = upload.Discard(ctx, server) // removeParts follows, but Ray may be unable to start its job on a full disk
 	}
-	if errors.Is(err, parts.ErrNoSpace) && f.job.ownsCluster() {
+	if errors.Is(err, upload.ErrNoSpace) && f.job.ownsCluster() {
 		return fmt.Errorf("uploading the inputs to %s: %w; raise --head-disk", h.pod, err)
-	} else if errors.Is(err, parts.ErrNoSpace) {
+	} else if errors.Is(err, upload.ErrNoSpace) {
 		return fmt.Errorf("uploading the inputs to %s: %w; free that disk", h.pod, err)
 	}
 	return fmt.Errorf("uploading the inputs to %s: %w", h.pod, err)
 }
 
 // sendMissingParts keeps f.uploadState up to date. Progress postpones the start timeout.
-func (f *follower) sendMissingParts(ctx context.Context, server results.Remote, m *parts.Manifest) error {
-	upload, err := m.NewUpload(ctx, server)
+func (f *follower) sendMissingParts(ctx context.Context, server results.Remote, m *upload.Manifest) error {
+	transfer, err := m.NewUpload(ctx, server)
 	if err != nil {
 		return err
 	}
 	state := &f.uploadState
-	if upload.Stored == 0 && state.stored > 0 {
+	if transfer.Stored == 0 && state.stored > 0 {
 		// The upload may be what got the head evicted. On a shared cluster, that ends everyone's jobs.
 		state.losses++
 		if state.losses > 1 || !f.job.ownsCluster() {
@@ -82,10 +82,10 @@ func (f *follower) sendMissingParts(ctx context.Context, server results.Remote, 
 				"If so, give it more, or put the inputs on S3; otherwise repeat the command", errPartsLost, f.kube.Namespace)
 		}
 	}
-	state.stored = upload.Stored
-	state.maxStored = max(state.maxStored, upload.Stored)
+	state.stored = transfer.Stored
+	state.maxStored = max(state.maxStored, transfer.Stored)
 	var reported time.Time
-	return upload.Send(ctx, func(bytes int64) {
+	return transfer.Send(ctx, func(bytes int64) {
 		state.stored = bytes
 		if bytes > state.maxStored {
 			state.maxStored = bytes
@@ -94,7 +94,7 @@ func (f *follower) sendMissingParts(ctx context.Context, server results.Remote, 
 			f.extendStartDeadline(ctx, true)
 		}
 		if progress.Due(reported.Add(uploadReportInterval)) {
-			f.printf("uploaded %s of %s", text.Bytes(bytes), text.Bytes(parts.Size(m.Files)))
+			f.printf("uploaded %s of %s", text.Bytes(bytes), text.Bytes(upload.Size(m.Files)))
 			reported = time.Now()
 		}
 	})
@@ -116,7 +116,7 @@ func (s *session) checkHeadLimit(ctx context.Context, j *job, bytes int64, warn 
 	problem := fmt.Sprintf("the head of %s would hold two copies, %s in all, and is evicted above its %s of %s",
 		name, text.Bytes(need), source, text.Bytes(limit))
 	if need >= limit {
-		return fmt.Errorf("%w: %s; raise that limit", parts.ErrNoSpace, problem)
+		return fmt.Errorf("%w: %s; raise that limit", upload.ErrNoSpace, problem)
 	}
 	if warn != nil {
 		fmt.Fprintf(warn, "warning: the inputs are large: %s, which also counts logs and other jobs' files\n", problem)

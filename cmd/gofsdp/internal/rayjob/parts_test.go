@@ -11,7 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/parts"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/upload"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -51,7 +51,7 @@ func TestHopelessUploadEnds(t *testing.T) {
 		w.WriteHeader(http.StatusNotFound)
 		return true
 	}
-	full := respond(http.StatusUnprocessableEntity, parts.ErrNoSpace.Error()+": the disk is full")
+	full := respond(http.StatusUnprocessableEntity, upload.ErrNoSpace.Error()+": the disk is full")
 	for _, c := range []struct {
 		name           string
 		shared, sample bool

@@ -25,8 +25,8 @@ import (
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/parts"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/results"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/upload"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
@@ -476,7 +476,7 @@ func (c *standIn) serveResults(cluster *fakeCluster, spec ray.JobSpec) {
 	c.servers.Go(func() {
 		switch {
 		case strings.Contains(spec.Entrypoint, "receive-inputs"):
-			parts.Receive(c.ctx, "127.0.0.1", c.path(cluster, flag("dir")), flag("token-digest"), w)
+			upload.Receive(c.ctx, "127.0.0.1", c.path(cluster, flag("dir")), flag("token-digest"), w)
 		case strings.Contains(spec.Entrypoint, "--work-dir"):
 			results.Serve(c.ctx, "127.0.0.1", results.FindWorkDir(c.path(cluster, "/tmp"), flag("name"), flag("job")), flag("token-digest"), w)
 		default:

@@ -7,9 +7,9 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/parts"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/results"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/upload"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/run/provenance"
 )
@@ -81,7 +81,7 @@ func (f *follower) prepareUpload(ctx context.Context, h *head) (request submit.R
 		request.Env = []string{provenance.ManifestVariable + "=" + f.job.Annotations[digestAnnotation]}
 	}
 	request.CheckParts = func(bytes int64) error { return f.checkHeadLimit(ctx, f.job, bytes, nil) }
-	request.SendParts = func(m *parts.Manifest) error { return f.sendParts(ctx, h, m) }
+	request.SendParts = func(m *upload.Manifest) error { return f.sendParts(ctx, h, m) }
 	if f.inputs, err = digestInputs(ctx, f.job, f.request); err != nil {
 		return request, err
 	}
@@ -102,7 +102,7 @@ func isPermanent(err error) bool {
 	case http.StatusUnauthorized, http.StatusNotFound, http.StatusRequestTimeout, http.StatusTooManyRequests:
 		return false
 	}
-	return status/100 == 4 || errors.Is(err, parts.ErrNoSpace) || errors.Is(err, errServerExited)
+	return status/100 == 4 || errors.Is(err, upload.ErrNoSpace) || errors.Is(err, errServerExited)
 }
 
 // abandonUpload frees the parts and the workers of a job that cannot be uploaded, and returns cause.

@@ -18,7 +18,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/parts"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/upload"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/launcher"
@@ -27,7 +27,7 @@ import (
 
 // largeInputs removes the inputs that go in parts from files, and returns them. It returns none if
 // Ray accepts all files, and an error if they are too large for this request.
-func (r Request) largeInputs(files *bundle.Bundle) ([]parts.File, error) {
+func (r Request) largeInputs(files *bundle.Bundle) ([]upload.File, error) {
 	err := checkSize(files)
 	if !errors.Is(err, errTooLarge) {
 		return nil, err
@@ -36,18 +36,18 @@ func (r Request) largeInputs(files *bundle.Bundle) ([]parts.File, error) {
 	if r.PartsDir == "" {
 		return nil, r.explainLargeInputs(sizes, errTooLarge, err, "The cluster's nodes need AWS credentials that can read the bucket. On Kubernetes, gofsdp deploy run uploads up to 4 GiB itself")
 	}
-	var large []parts.File
+	var large []upload.File
 	files.Remove(func(name, local string, size int64, mode fs.FileMode) bool {
 		if ext := path.Ext(name); ext == ".whl" || ext == ".py" { // they are read before the job starts
 			return false
 		}
-		large = append(large, parts.File{Name: name, Path: local, Size: size, Mode: mode})
+		large = append(large, upload.File{Name: name, Path: local, Size: size, Mode: mode})
 		return true
 	})
-	size := parts.Size(large)
-	if size > parts.MaxBytes {
+	size := upload.Size(large)
+	if size > upload.MaxBytes {
 		return nil, r.explainLargeParts(sizes, fmt.Errorf("the inputs have %s, and the limit of an upload is %s; the largest files are %s",
-			text.Bytes(size), text.Bytes(parts.MaxBytes), sizes.Largest(3)))
+			text.Bytes(size), text.Bytes(upload.MaxBytes), sizes.Largest(3)))
 	}
 	if r.CheckParts != nil {
 		if err := r.CheckParts(size); err != nil {
@@ -140,7 +140,7 @@ func (r Request) sendLargeInputs(ctx context.Context, files *bundle.Bundle) erro
 	if err != nil || large == nil {
 		return exit.User(err)
 	}
-	m, err := parts.NewManifest(ctx, r.PartsDir, large)
+	m, err := upload.NewManifest(ctx, r.PartsDir, large)
 	if err != nil {
 		return err
 	}
@@ -148,8 +148,8 @@ func (r Request) sendLargeInputs(ctx context.Context, files *bundle.Bundle) erro
 	if err != nil {
 		return err
 	}
-	files.Add(parts.ManifestFile, content)
-	if err = r.SendParts(m); errors.Is(err, parts.ErrNoSpace) {
+	files.Add(upload.ManifestFile, content)
+	if err = r.SendParts(m); errors.Is(err, upload.ErrNoSpace) {
 		return r.explainLargeParts(sizes, err)
 	}
 	return err
@@ -158,7 +158,7 @@ func (r Request) sendLargeInputs(ctx context.Context, files *bundle.Bundle) erro
 // offerLargeInputs unpacks a job's large inputs, if it has any, and returns a placer whose agents fetch them.
 // After a success, done also deletes the parts; a retry would need them.
 func offerLargeInputs(ctx context.Context, placer *ray.Placer) (_ launcher.ClusterPlacer, done func(succeeded bool), _ error) {
-	m, err := parts.ReadManifest()
+	m, err := upload.ReadManifest()
 	if err != nil || m == nil {
 		return placer, func(bool) {}, err
 	}
@@ -174,12 +174,12 @@ func offerLargeInputs(ctx context.Context, placer *ray.Placer) (_ launcher.Clust
 // partsPlacer serves the parts on the launcher's own port, so that they reach every node that can join the run.
 type partsPlacer struct {
 	*ray.Placer
-	manifest *parts.Manifest
+	manifest *upload.Manifest
 }
 
 // ShareListener is called by launcher.Run before each attempt's PlaceNodes.
 func (p partsPlacer) ShareListener(l net.Listener, address string) net.Listener {
 	rest, source := p.manifest.Serve(l, address)
-	p.RuntimeEnv.EnvVars[parts.SourceVariable] = source
+	p.RuntimeEnv.EnvVars[upload.SourceVariable] = source
 	return rest
 }

@@ -14,7 +14,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/parts"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/upload"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
@@ -46,7 +46,7 @@ type Request struct {
 
 	// PartsDir, unless it is empty, is the directory on the head to which SendParts uploads inputs beyond Ray's limit.
 	PartsDir  string
-	SendParts func(*parts.Manifest) error
+	SendParts func(*upload.Manifest) error
 	// CheckParts, unless it is nil, can reject the total size of those inputs.
 	CheckParts func(bytes int64) error
 	// SharedCluster means that deploy run has --ray-cluster, and so takes no flags for the pods.

@@ -1,4 +1,4 @@
-package parts
+package upload
 
 import (
 	"bytes"

@@ -1,7 +1,7 @@
-// Package parts moves the inputs that exceed Ray's limit: from the client to the head's disk, and from there to
+// Package upload moves the inputs that exceed Ray's limit: from the client to the head's disk, and from there to
 // the nodes. The files are concatenated and cut into parts that are named by their SHA-256, so an upload can
 // continue with the missing ones. The package knows neither Ray nor Kubernetes.
-package parts
+package upload
 
 import (
 	"context"
