@@ -17,7 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/training/drift"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
-	"github.com/gofsdp/gofsdp/train/internal/probe"
+	"github.com/gofsdp/gofsdp/train/internal/driftprobe"
 )
 
 // driftComparison is the state that the passes of PrepareDrift share.
@@ -26,7 +26,7 @@ type driftComparison struct {
 	tok    *tokenizer.Tokenizer // the tuned model's
 	vocab  int
 	stops  []int32
-	probes probe.Set
+	probes driftprobe.Set
 
 	reference record.DriftReference
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/training/drift"
 	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train/internal/driftprobe"
 	"github.com/gofsdp/gofsdp/train/internal/forgetting"
-	"github.com/gofsdp/gofsdp/train/internal/probe"
 )
 
 // PrepareReplay puts the base's replies into the examples of data.replay. The base is the initial weights without
@@ -129,8 +129,8 @@ func driftReference(base adapter.Base, o fsdp.Options) record.DriftReference {
 }
 
 // newProbes returns probes that the model can read.
-func newProbes(tok *tokenizer.Tokenizer, template *chat.Template, o fsdp.Options) (probe.Set, error) {
-	probes, err := probe.NewSet(tok, template)
+func newProbes(tok *tokenizer.Tokenizer, template *chat.Template, o fsdp.Options) (driftprobe.Set, error) {
+	probes, err := driftprobe.NewSet(tok, template)
 	for _, p := range probes {
 		if err := checkPrompt(tok, p.Prompt, false, o.Model.MaxPositions, o.Model.Vocab); err != nil {
 			return nil, err

@@ -21,7 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
-	"github.com/gofsdp/gofsdp/train/internal/probe"
+	"github.com/gofsdp/gofsdp/train/internal/driftprobe"
 )
 
 // forgettingWork has replay and drift on a random chat model, whose replies differ by prompt.
@@ -68,7 +68,7 @@ func TestDriftEndsAtItsTimeLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := progress.With(t.Context(), func() { time.Sleep(20 * time.Second) }) // in each forward pass
 		noError(t, r.DriftBefore(ctx, 0, nil))
-		if d, err := r.MeasureDrift(ctx, 0); !errors.Is(err, probe.ErrNoTime) {
+		if d, err := r.MeasureDrift(ctx, 0); !errors.Is(err, driftprobe.ErrNoTime) {
 			t.Errorf("got %+v and %v, want too few answers", d, err)
 		}
 	})

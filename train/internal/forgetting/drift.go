@@ -12,7 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
-	"github.com/gofsdp/gofsdp/train/internal/probe"
+	"github.com/gofsdp/gofsdp/train/internal/driftprobe"
 )
 
 // The shares of drift's time limit by which the reference's replies and their scoring end. The rest is for the quoted reply.
@@ -24,7 +24,7 @@ const (
 // driftState is the reference's replies. Checkpoints store it; those of v0.8.0 have only the list of probes.
 type driftState struct {
 	Reference record.DriftReference `json:"reference"`
-	Probes    probe.Set             `json:"probes"`
+	Probes    driftprobe.Set        `json:"probes"`
 }
 
 func (t *Tracker) skipDrift(reason error, log func(string, ...any)) {
@@ -100,7 +100,7 @@ func (t *Tracker) MeasureDrift(ctx context.Context, trainingSeconds float64) (*r
 	t.timer.Spent = min(t.timer.Spent, referenceShare*limit) // training may have ended far earlier than predicted
 	quoting := func() decode.Generator { return t.timedGenerator(limit) }
 	d, err := t.answered.Probes.Compare(ctx, t.Data.Tokenizer, t.timedGenerator(scoringShare*limit), quoting)
-	if errors.Is(err, probe.ErrNoTime) {
+	if errors.Is(err, driftprobe.ErrNoTime) {
 		return nil, fmt.Errorf("%w, since it takes at most %s; %s", err, samplelimit.Rule, drift.MeasureLater)
 	} else if err != nil {
 		return nil, err

@@ -13,7 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/training/drift"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
-	"github.com/gofsdp/gofsdp/train/internal/probe"
+	"github.com/gofsdp/gofsdp/train/internal/driftprobe"
 )
 
 // Settings are what a run asks for, and what it knows before its weights are loaded.
@@ -25,7 +25,7 @@ type Settings struct {
 	Stops         []int32 // that end a reply, besides the model's own
 
 	NotChat   error // why the reference may be unable to chat, or nil
-	Probes    probe.Set
+	Probes    driftprobe.Set
 	ProbesErr error // why there are none
 }
 

@@ -1,6 +1,6 @@
-// Package probe measures drift on an engine. The base answers general prompts, and the tuned model is then
+// Package driftprobe measures drift on an engine. The base answers general prompts, and the tuned model is then
 // made to decode the same tokens. Both use the decoding passes, so equal weights have no drift.
-package probe
+package driftprobe
 
 import (
 	"context"
