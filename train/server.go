@@ -17,7 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/openai"
 	"github.com/gofsdp/gofsdp/record"
-	"github.com/gofsdp/gofsdp/train/internal/served"
+	"github.com/gofsdp/gofsdp/train/internal/servercheck"
 	"github.com/gofsdp/gofsdp/train/internal/task"
 )
 
@@ -57,7 +57,7 @@ func (in Inference) TaskOnServer(
 	if !t.HasChats() {
 		notePlainPrompts(rows, tok, evalChatFlag, log)
 	}
-	return served.Check{
+	return servercheck.Check{
 		Task: t, Tokenizer: tok, Images: images, Client: client, URL: server.URL, Model: server.Model, Against: server.Against,
 		Parallel: s.Batch, MinAccuracy: s.MinAccuracy, Log: orDiscard(log),
 	}.Run(ctx, replies)

@@ -1,4 +1,4 @@
-package served_test
+package servercheck_test
 
 import (
 	"bytes"

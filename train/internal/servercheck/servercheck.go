@@ -1,6 +1,6 @@
-// Package served scores a task on an OpenAI-compatible server, compares the replies with saved ones,
+// Package servercheck scores a task on an OpenAI-compatible server, compares the replies with saved ones,
 // and names the likely causes of a difference.
-package served
+package servercheck
 
 import (
 	"cmp"
