@@ -35,7 +35,7 @@ type file struct {
 
 	besideUncommitted bool // its path also selects files that are skipped; see tableFilter
 
-	// These are set only for a client's sample; see sampled.go.
+	// These are set only for a client's sample; see files_sampled.go.
 	remote   *io.SectionReader
 	parts    rows.Parts
 	scale    float64 // the bytes that its sample was drawn from, over those of the sample

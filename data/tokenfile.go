@@ -28,7 +28,7 @@ import (
 // Format 1 holds plain text. Format 2 holds examples: tokens are 4 bytes wide
 // and carry the noLoss flag, and a chat ends as its template ends it. It may also hold
 // plain text; see plainMark. Format 3 is format 2 for preference pairs; see pairs.go.
-// In both, a chat may be a tree; see forks.go. Ids above the header's maxID belong to images; see ImageTable.
+// In both, a chat may be a tree; see chat_forks.go. Ids above the header's maxID belong to images; see ImageTable.
 // Earlier releases never compute the key of a file with trees or images.
 //
 // The file is named by its key and verified in full when it is opened.

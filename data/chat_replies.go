@@ -125,7 +125,7 @@ func firstWordEnd(text string, from int) int {
 // second is for tool calls of which only some have reasoning.
 const maxForkNesting = 2
 
-// treeBuilder joins the replies of a chat into a tree; see forks.go.
+// treeBuilder joins the replies of a chat into a tree; see chat_forks.go.
 type treeBuilder struct {
 	ids   []int32 // flagged with noLoss
 	forks []fork
