@@ -15,7 +15,7 @@ import (
 // the features to the image's rows of a buffer that the embedding lookup adds. RoPE's tables then
 // have one row for each row of the batch, which the host fills with the image rows' positions.
 //
-// This file has the options and the decoder's side. tower.go plans the tower, images_feed.go runs it,
+// This file has the options and the decoder's side. images_tower.go plans the tower, images_feed.go runs it,
 // and images_backward.go trains it.
 
 // Images adds a vision encoder to a plan. The zero value plans none.

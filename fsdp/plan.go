@@ -46,7 +46,7 @@ type Buffer struct {
 	Off   int64         // from the arena's start
 
 	fields    []field // of several things side by side
-	transient bool    // it lasts only while generation runs; see transient.go
+	transient bool    // it lasts only while generation runs; see decode_transient.go
 }
 
 // Arena is a rank's memory of one kind. What lasts comes first; the tail, from

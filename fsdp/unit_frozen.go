@@ -18,7 +18,7 @@ type frozenUnit struct {
 	Unit
 	placed spread
 	// vectors are this rank's shards: of the compute weights, of NF4 codes and of absmax
-	// values, or those of int8.go. Alignment keeps NF4 blocks within shards.
+	// values, or those of unit_int8.go. Alignment keeps NF4 blocks within shards.
 	vectors   []device.Tensor
 	scaleSpan int // the weights for each int8 scale; 0 in other formats
 	// plain holds, by name, the parameters of a quantized unit that stay in the compute type.

@@ -18,7 +18,7 @@ type AdapterSpec = lora.Spec
 // AdapterModule is a projection with an adapter, in AdapterSpec.Modules.
 type AdapterModule = lora.Module
 
-// With Options.Adapter the model's units are frozen (see frozen.go), and one more unit
+// With Options.Adapter the model's units are frozen (see unit_frozen.go), and one more unit
 // holds the decoder's adapters. Plan.rows then describes that unit: it is small, so every
 // rank keeps its compute weights and reduces its gradient once per step.
 
