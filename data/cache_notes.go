@@ -21,6 +21,8 @@ type notes struct {
 	ReplyKey   [32]byte `json:",omitzero"` // see builder
 	StopTokens []int32
 	Omitted    omittedParts
+	// TemplateStops is false up to v0.10.0, whose StopTokens may have a token that only ends the answers of chats.
+	TemplateStops bool
 }
 
 const notesFormat = 2
@@ -93,7 +95,7 @@ func (c cache) loadNotes(ctx context.Context, b *builder, t *tokenFile) (current
 	encoded, err := os.ReadFile(c.notesPath(b.key))
 	var saved notes
 	if err == nil && json.Unmarshal(encoded, &saved) == nil && saved.Format == notesFormat &&
-		saved.TokensSum == t.tokensSum && saved.ReplyKey == b.replyKey {
+		saved.TokensSum == t.tokensSum && saved.ReplyKey == b.replyKey && (saved.TemplateStops || saved.StopTokens == nil) {
 		b.notes = saved
 		return true, nil
 	}

@@ -27,15 +27,17 @@ func (e endings) stopTokens() []int32 {
 }
 
 // addEnding records how a reply ends. A reply that is a single special token is
-// an answer, such as a class label, and ends nothing.
-func (b *builder) addEnding(e *endings, reply []int32) {
-	reply = b.trimEnd(reply)
+// an answer, such as a class label, and ends nothing. Nor does the token before a chat template's own.
+func (b *builder) addEnding(e *endings, reply []int32, isChat bool) {
+	whole := reply
+	reply = b.trimEnd(whole)
+	endedByTemplate := isChat && slices.ContainsFunc(whole[len(reply):], func(id int32) bool { return id&^noLoss == b.endOfText })
 	for i, id := range reply {
 		switch id &^= noLoss; {
 		case !b.special[id]:
 		case i < len(reply)-1:
 			e.inner = insertSorted(e.inner, id)
-		case i > 0:
+		case i > 0 && !endedByTemplate:
 			e.final = insertSorted(e.final, id)
 		}
 	}
@@ -86,12 +88,23 @@ func (b *builder) warnOfEndlessReplies() {
 	}
 }
 
+// closesMarkup reports whether a token is the second of a pair that encloses part of an answer, such as
+// <|box_end|> or </ref>. Another such part may follow it.
+func (b *builder) closesMarkup(id int32) bool {
+	closing := string(b.encoder.TokenBytes(id))
+	if closing == "<|im_end|>" || closing == "</s>" { // these enclose a whole turn
+		return false
+	}
+	opening := strings.NewReplacer("</", "<", "<|/", "<|", "_end", "_start").Replace(closing)
+	return opening != closing && len(b.encoder.Encode(nil, opening)) == 1
+}
+
 // stopTokens returns the sorted ids that end the trained replies.
 func (b *builder) stopTokens(t *tokenFile) []int32 {
 	if !t.examples {
-		return b.textStopTokens(t)
+		return slices.DeleteFunc(b.textStopTokens(t), b.closesMarkup)
 	}
-	stop := b.notes.StopTokens
+	stop := slices.DeleteFunc(slices.Clone(b.notes.StopTokens), b.closesMarkup)
 	if b.template != nil {
 		ids := b.template.StopTokens(b.encoder)
 		if len(ids) == 0 {

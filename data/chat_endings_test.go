@@ -1,6 +1,7 @@
 package data
 
 import (
+	"encoding/json"
 	"os"
 	"path/filepath"
 	"slices"
@@ -113,6 +114,44 @@ func TestStopTokens(t *testing.T) {
 					t.Error(log)
 				}
 			})
+		}
+	}
+}
+
+func TestTokenThatClosesAnswersDoesNotStop(t *testing.T) {
+	special := []string{"<|endoftext|>", "<|im_start|>", "<|im_end|>", "<|box_start|>", "<|box_end|>", "<ref>", "</ref>", "<|done|>"}
+	trained, err := tokenizer.Train(func(func(string, error) bool) {}, tokenizer.Options{VocabSize: 256 + len(special), SpecialTokens: special})
+	must(t, err)
+	file, err := trained.MarshalJSON()
+	must(t, err)
+	const box = "<|box_start|>(1,2),(3,4)<|box_end|>"
+	for _, eos := range []string{"<|endoftext|>", "<|im_end|>"} {
+		dir := writeFiles(t, map[string]string{"tokenizer.json": string(file), "tokenizer_config.json": `{"eos_token": "` + eos + `"}`, "chat_template.jinja": turnTemplate})
+		tok, err := tokenizer.Load(filepath.Join(dir, "tokenizer.json"))
+		must(t, err)
+		for row, want := range map[string]string{
+			strings.Replace(pingRow, "Pong.", box, 1):         "<|im_end|>",
+			strings.Replace(pingRow, "Pong.", "A<|done|>", 1): "<|im_end|>",
+			`{"prompt": "Q", "completion": "` + box + `"}`:    "",
+			`{"prompt": "Q", "completion": "A<|done|>"}`:      "<|done|>",
+			`{"text": "A <ref>cat</ref>"}`:                    "",
+		} {
+			s, o := rowSettings(t, "a.jsonl", row), Options{Tokenizer: tok}
+			fresh, _ := openLogged(t, s, o)
+			path := cache{dir: s.CacheDir}.notesPath(fresh.file.key)
+			if saved, err := os.ReadFile(path); err == nil { // as v0.10.0 wrote them
+				var old notes
+				must(t, json.Unmarshal(saved, &old))
+				old.StopTokens = tok.Encode(nil, "<|done|>")
+				old.TemplateStops = false
+				saved, err = json.Marshal(old)
+				must(t, err)
+				must(t, os.WriteFile(path, saved, 0o644))
+			}
+			cached, _ := openLogged(t, s, o)
+			if stopNames(fresh) != want || stopNames(cached) != want || !cached.Stats.Cached {
+				t.Errorf("%s with EOS %s: stops at %q, and from an old cache at %q; want %q", row, eos, stopNames(fresh), stopNames(cached), want)
+			}
 		}
 	}
 }

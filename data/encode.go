@@ -83,7 +83,7 @@ func (b *builder) encodeBatch(x *batch) error {
 			x.ids = appendID(appendID(x.ids, int32(f.at), b.width), int32(f.depth), b.width)
 		}
 		for _, reply := range x.replies {
-			b.addEnding(&x.endings, ids[reply.Start:reply.End])
+			b.addEnding(&x.endings, ids[reply.Start:reply.End], d.Kind == rowdecode.Conversation || d.GeneratedChat)
 		}
 		if d.Rejected != nil {
 			e.first, e.branch = int64(first), int64(branch)
