@@ -138,6 +138,11 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 			a.count(fmt.Sprintf("column %.40q", c.Name))
 		}
 	}
+	for _, medium := range []string{"video", "audio"} {
+		if d.Contains("<" + medium + ">") {
+			a.count(fmt.Sprintf("the tag <%s>, which stays text because %[1]s is not supported", medium))
+		}
+	}
 	return nil
 }
 

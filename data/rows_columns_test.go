@@ -201,3 +201,13 @@ func FuzzRows(f *testing.F) {
 		}
 	})
 }
+
+func TestVideoAndAudioTagsWarn(t *testing.T) {
+	for _, tag := range []string{"<video>", "<audio>"} {
+		row := `{"path": "clips/1.mp4", ` + strings.Replace(pingRow[1:], "Ping?", tag+"What happens?", 1)
+		_, log := openLogged(t, rowSettings(t, "a.jsonl", row+pingRow), Options{Tokenizer: baseTokenizer(t, turnTemplate)})
+		if want := "warning: ignored in 1 of 2 rows: the tag " + tag + ", which stays text"; !strings.Contains(log, want) {
+			t.Errorf("got %q, want %q", log, want)
+		}
+	}
+}
