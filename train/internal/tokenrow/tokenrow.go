@@ -1,5 +1,5 @@
 // Package tokenrow finds untrained tokens by their rows in an embedding or LM head. Tokens that never occur
-// all get the same updates, so their rows end up almost equal.
+// all get the same updates, so their rows end up almost equal. A token that was added later starts at the mean row.
 package tokenrow
 
 import (
@@ -16,6 +16,13 @@ const (
 	equalDistance = 0.02
 )
 
+const (
+	// meanSample is the number of rows that estimate a table's mean, to 1/64 of their spread.
+	meanSample = 4096
+	// initialDistance is the share of that spread within which a row is still at its initial value.
+	initialDistance = 0.05
+)
+
 // Table is an embedding or LM head.
 type Table struct {
 	Vocab int32
@@ -25,23 +32,57 @@ type Table struct {
 	// PretrainedOnly says that the model has had no post-training, so that no row near the unused ones is learned.
 	// SmolLM2-360M's <|im_end|> is 0.07 from the next row, although its unused rows are equal.
 	PretrainedOnly bool
+
+	// Set by estimateMean. The spread is the rows' root mean square distance from the mean.
+	mean   []float64
+	spread float64
 }
 
-// Untrained reports whether a token's row is about as near to an unused one as those are to each other.
+// Untrained reports whether a token's row is at its initial value, or about as near to an unused one as those are to each other.
 // Post-training can teach a token while moving its row very little: SmolLM3's <tool_call> is 0.035 from
 // the next row, and its unused rows are 0.01 apart.
-func (t Table) Untrained(id int32) bool {
+func (t *Table) Untrained(id int32) bool {
 	row := t.Row(id)
 	others := t.neighbors(id)
 	limit := nearDistance
 	if !t.PretrainedOnly {
 		limit = min(limit, max(equalDistance, 2*unusedSpacing(others)))
 	}
-	return slices.ContainsFunc(others, func(other []float32) bool { return distance(row, other) <= limit })
+	return slices.ContainsFunc(others, func(other []float32) bool { return distance(row, other) <= limit }) || t.isInitial(row)
+}
+
+// isInitial reports whether a row is zero or the table's mean. The logit of the mean is never the largest.
+func (t *Table) isInitial(row []float32) bool {
+	if t.mean == nil {
+		t.estimateMean(len(row))
+	}
+	var fromMean, fromZero float64 // squared
+	for i, v := range row {
+		x := float64(v)
+		fromMean += (x - t.mean[i]) * (x - t.mean[i])
+		fromZero += x * x
+	}
+	return fromZero == 0 || math.Sqrt(fromMean) <= initialDistance*t.spread
+}
+
+func (t *Table) estimateMean(width int) {
+	n := min(int(t.Vocab), meanSample)
+	t.mean = make([]float64, width)
+	var variance float64
+	for k := range n {
+		for i, v := range t.Row(int32(k * int(t.Vocab) / n)) {
+			t.mean[i] += float64(v) / float64(n)
+			variance += float64(v*v) / float64(n)
+		}
+	}
+	for _, m := range t.mean {
+		variance -= m * m
+	}
+	t.spread = math.Sqrt(max(variance, 0))
 }
 
 // neighbors returns the rows in a token's window that may be unused.
-func (t Table) neighbors(id int32) (rows [][]float32) {
+func (t *Table) neighbors(id int32) (rows [][]float32) {
 	for other := max(0, id-window); other < min(id+window, t.Vocab); other++ {
 		if other != id && !t.IsStop(other) {
 			rows = append(rows, t.Row(other))

@@ -2,6 +2,7 @@ package tokenrow
 
 import (
 	"math"
+	"math/rand/v2"
 	"testing"
 )
 
@@ -47,5 +48,26 @@ func TestZeroRowsAreUnused(t *testing.T) {
 	table := Table{Vocab: 2, IsStop: noStops, Row: func(int32) []float32 { return make([]float32, 4) }}
 	if !table.Untrained(0) {
 		t.Error("a row of zeros counts as trained")
+	}
+}
+
+func TestSingleAddedRowIsUntrained(t *testing.T) {
+	const vocab, width = 3 * meanSample, 32
+	random := rand.New(rand.NewPCG(1, 2))
+	for _, offset := range []float32{0, 1} { // real tables have a common direction
+		rows, mean := make([][]float32, vocab+1), make([]float32, width)
+		for id := range vocab {
+			for i := range width {
+				rows[id] = append(rows[id], offset+float32(random.NormFloat64()))
+				mean[i] += rows[id][i] / vocab
+			}
+		}
+		for name, added := range map[string][]float32{"mean": mean, "zero": make([]float32, width)} {
+			rows[vocab] = added
+			table := Table{Vocab: vocab + 1, IsStop: noStops, Row: func(id int32) []float32 { return rows[id] }}
+			if !table.Untrained(vocab) || table.Untrained(vocab-1) {
+				t.Errorf("offset %g: only the %s row should be untrained", offset, name)
+			}
+		}
 	}
 }
