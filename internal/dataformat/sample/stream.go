@@ -19,8 +19,15 @@ import (
 // minPlaces is the number of places below which a sample may miss a sizable part of sorted or concatenated rows.
 const minPlaces = 48
 
-// spread replaces the parts of a sample that misrepresents ordered rows by extracts, which stream their files.
-// If that would exceed Limits.Stream, it warns instead.
+// Large rows, such as those with embedded photos, leave few in a sample of Limits.Sample bytes.
+const (
+	streamedRows = 300 // an extract grows until it has about this many,
+	maxGrowth    = 32  // but at most by this factor
+	minRows      = 100 // fewer say little about the longest rows
+)
+
+// spread checks that a sample comes from many places in its files, since their rows may be sorted. If it
+// does not, spread has the files streamed, keeping one row of every few. Beyond Limits.Stream, it warns instead.
 func (s *Sampler) spread(d Dataset, chosen Sample) error {
 	var places int
 	var total, covered int64
@@ -39,34 +46,74 @@ func (s *Sampler) spread(d Dataset, chosen Sample) error {
 		}
 	}
 	hasFewPlaces := places < minPlaces && covered < total && (hasRanges || !hasText) // compressed text is streamed below
+	count := chosen.rows()
 	var seen string
 	switch {
 	case hasFewPlaces && hasRanges && total <= s.Stream:
+		stride := (total + s.Sample - 1) / s.Sample
+		if count > 0 {
+			allRows := count * total / covered
+			stride = max(min(stride, allRows/streamedRows), (stride+maxGrowth-1)/maxGrowth)
+			if stride > 1 {
+				s.warnOfFewRows(d, allRows/stride)
+			}
+		}
 		all := maps.Clone(starts)
 		for i, f := range d.Files {
 			if f.HasRows(d.Format) {
-				all[i] = (total + s.Sample - 1) / s.Sample
+				all[i] = stride
 			}
 		}
 		return s.stream(d, chosen, all)
 	case !hasFewPlaces && d.sizeOf(starts) <= s.Stream:
+		s.warnOfFewRows(d, count)
 		return s.stream(d, chosen, starts)
+	case count > 0 && !hasRanges: // the lines are longer than the windows
+		s.warnOfFewRows(d, count)
+		return nil
 	case len(starts) > 0:
 		seen = "only the start of " + text.Count(len(starts), "file")
 	default:
 		seen = "rows from only " + text.Count(places, "place")
-	}
-	name := filepath.Base(d.Files[0].Path)
-	if len(d.Files) > 1 {
-		name += " and " + text.Count(len(d.Files)-1, "other file")
 	}
 	advice := "If the rows are sorted or concatenated, the estimates are wrong, and the run may cut longer rows" +
 		text.Remedies("shuffle the rows", "store them as uncompressed JSONL, or as Parquet with small row groups")
 	if hasText && !hasRanges {
 		advice = "If the rest differs, the estimated tokens and steps are wrong; to sample all of it, store the text as uncompressed UTF-8"
 	}
-	s.warn(fmt.Sprintf("the sample of %s (%s) has %s. %s", name, text.Bytes(total), seen, advice))
+	s.warn(fmt.Sprintf("the sample of %s (%s) has %s. %s", d.name(), text.Bytes(total), seen, advice))
+	s.warnOfFewRows(d, count)
 	return nil
+}
+
+// rows returns a lower bound of the sample's rows that is tight if they are large. It is 0 for plain text or whole files.
+func (chosen Sample) rows() (total int64) {
+	for _, found := range chosen {
+		n := int64(found.Rows) + int64(len(found.Lines))
+		for _, group := range found.Groups {
+			n += group.Length
+		}
+		if n == 0 && found.Covered > 0 {
+			return 0
+		}
+		total += n
+	}
+	return total
+}
+
+func (s *Sampler) warnOfFewRows(d Dataset, count int64) {
+	if count > 0 && count < minRows {
+		s.warn(fmt.Sprintf("the rows of %s are so large that the sample has only about %d, and the run may cut longer ones; "+
+			"set data.sequence_length to the tokens of the longest row", d.name(), count))
+	}
+}
+
+func (d Dataset) name() string {
+	name := filepath.Base(d.Files[0].Path)
+	if len(d.Files) > 1 {
+		name += " and " + text.Count(len(d.Files)-1, "other file")
+	}
+	return name
 }
 
 func (d Dataset) sizeOf(strides map[int]int64) (size int64) {
@@ -76,7 +123,8 @@ func (d Dataset) sizeOf(strides map[int]int64) (size int64) {
 	return size
 }
 
-// stream gives each file of strides an extract, which is made when the file is first read.
+// stream replaces the sample of each file i in strides by one row of every strides[i]. The file is streamed
+// when it is first read; see rows.Extract.
 func (s *Sampler) stream(d Dataset, chosen Sample, strides map[int]int64) error {
 	meter := &streamMeter{total: d.sizeOf(strides), log: s.progress}
 	for i, stride := range strides {

@@ -92,6 +92,7 @@ func (v *Volume) scaleUp(t train.Settings, d *data.Data, scale sample.Scale) {
 	v.TrainPacks = sample.Times(scale.Train, v.TrainPacks)
 	v.HeldOutPacks = sample.Times(scale.HeldOut, v.HeldOutPacks)
 	v.Prompts.HeldOut = sample.Times(scale.HeldOut, v.Prompts.HeldOut)
+	v.Samples.Count = min(sample.Times(scale.HeldOut, v.Samples.Count), t.Sample.HeldOut)
 	if h := &v.HeldOutTask; h.Fixed {
 		h.Rows = min(sample.Times(scale.HeldOut, h.Rows), cmp.Or(t.Task.Limit, math.MaxInt))
 	} else {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"net/http/httptest"
 	"slices"
@@ -175,6 +176,51 @@ func TestSampledJobMatchesJobFromAllRows(t *testing.T) {
 	}
 }
 
+func TestSampleOfLargeRowsChangesOnlyEstimates(t *testing.T) {
+	testtier.Long(t)
+	random := rand.New(rand.NewPCG(testtier.Seed(t), 0))
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	rows := orderedRows(random, "", 300)
+	for i := range rows {
+		for range 200 {
+			rows[i].ID += fmt.Sprintf("%016x", random.Uint64())
+		}
+		rows[i].Completion += strings.Repeat(" Wait.", int(math.Exp(1+random.NormFloat64()/2)))
+	}
+	files := encodeRows(t, rows)
+	sampled := sample.WithLimits(t.Context(), sample.Limits{Remote: 256 << 10, Local: 256 << 10, Sample: 48 << 10, Stream: 4 << 20})
+	// These follow from counts and lengths, or guard against the rows that were not read.
+	mayDiffer := strings.Fields("sequence_length max_sequence_length max_completion_length max_prompt_length holdout holdout_by bad_rows long_rows empty_answers " +
+		"epochs examples_per_step max_examples_per_step eval_every eval_packs lr warmup updates_per_rollout")
+	for name, hasFewRows := range map[string]bool{"a.jsonl": true, "a.parquet": false, "a.jsonl.gz": false} {
+		writeFile(t, name, files[name])
+		for _, rewards := range [][]string{nil, {"answer"}} {
+			var log string
+			settings := func(ctx context.Context) (lines []string) {
+				c, err := New(ctx, Options{Model: "model", Data: []string{name}, Rewards: rewards}, func(format string, args ...any) { log += fmt.Sprintf(format+"\n", args...) })
+				must(t, err)
+				defer c.Close()
+				for line := range strings.Lines(string(c.YAML())) {
+					line, _, _ = strings.Cut(line, "#")
+					line = strings.TrimSpace(line)
+					if key, _, found := strings.Cut(line, ":"); found && !slices.Contains(mayDiffer, key) {
+						lines = append(lines, line)
+					}
+				}
+				return lines
+			}
+			want, got := settings(t.Context()), settings(sampled)
+			if !slices.Equal(got, want) || !slices.Contains(got, "export_best: true") {
+				t.Errorf("%s with rewards %q:\n got %q\nwant %q", name, rewards, got, want)
+			}
+			if strings.Contains(log, "the sample has only about") != hasFewRows || strings.Contains(log, "shuffle") {
+				t.Errorf("%s: init logged:\n%s", name, log)
+			}
+		}
+	}
+}
+
 // concatenatedTexts returns a text whose start has far fewer tokens per byte than its end, in each encoding by file name.
 func concatenatedTexts(t *testing.T, random *rand.Rand) map[string]string {
 	const lines = 12000
@@ -228,7 +274,7 @@ func TestSampledTextEstimatesAllTokens(t *testing.T) {
 	}
 }
 
-func TestInitAndPlanWarnOfTablesOnce(t *testing.T) {
+func TestDeltaIcebergAndHudiTablesGetOneWarning(t *testing.T) {
 	testtier.Long(t)
 	enterTempDir(t)
 	writeModel(t, "model", chatML)

@@ -53,7 +53,7 @@ func (c *Config) chooseSteps(ctx context.Context, s survey) error {
 	default:
 		c.set("train.epochs", s.epochs(), "passes over the data; more tend to overfit")
 	}
-	if c.data.HeldOut.Documents() > 1 && (t.EvalEvery > 0 || !c.fixed["train.eval_every"]) {
+	if sample.Times(s.scale.HeldOut, c.data.HeldOut.Documents()) > 1 && (t.EvalEvery > 0 || !c.fixed["train.eval_every"]) {
 		c.set("train.export_best", true, bestReason)
 	}
 	if t.ExamplesPerStep == 0 {
@@ -228,7 +228,7 @@ func (c *Config) chooseGRPOSteps(p *data.Prompts, scale sample.Scale) {
 	c.set("train.eval_every", stepsize.EvalEvery(steps), "steps")
 	c.set("train.eval_packs", min(heldOut, evalPrompts), "held-out prompts in each of those evaluations")
 	c.set("train.sample.held_out", min(heldOut, maxSamples), samplesReason)
-	if t.EvalEvery > 0 && len(p.HeldOut) > 1 {
+	if t.EvalEvery > 0 && heldOut > 1 {
 		c.set("train.export_best", true, "exports an earlier step if the last has a clearly lower held-out reward")
 	}
 }
