@@ -43,6 +43,7 @@ func (r *Run) planImages(place Place, log func(string, ...any)) (err error) {
 	}
 	log("images: %s of up to %s; the vision encoder %s", Number(table.Len(), "distinct image"), Number(table.MaxTokens(), "token"), state)
 	imagefeed.WarnOfLimit(r.Model.Dir, r.imageLimit(), log)
+	imagefeed.WarnOfRate(s.Vision.LR, s.LR, log)
 	if r.Plan, err = fsdp.NewPlan(o); err != nil {
 		return err
 	}

@@ -104,6 +104,8 @@ func (p Problem) GatherWarning(plan *fsdp.Plan) string {
 	switch {
 	case cfg.Scaling.Sharding.Strategy != fsdp.AutoStrategy && plan.Mesh.Size() > 1:
 		remedies = []string{"set scaling.sharding.strategy=auto or pipeline"}
+	case plan.Adapter == nil && cfg.Train.Vision.LR > 0:
+		remedies = slices.Insert(remedies, 0, "set train.lora.rank=16 and train.vision.lr=0")
 	case plan.Adapter == nil:
 		remedies = slices.Insert(remedies, 0, "set train.lora.rank=16")
 	case !plan.Int8 && p.holdsInt8Copy(plan.Options):

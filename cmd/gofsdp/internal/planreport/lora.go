@@ -48,6 +48,9 @@ func (r *Report) findAlternatives() (other Report, set []string) {
 	lora := &other.problem.Config.Train.LoRA
 	if lora.Rank == 0 {
 		lora.Rank, set = suggestedRank, []string{fmt.Sprint("train.lora.rank=", suggestedRank)}
+		if other.problem.Config.Train.Vision.LR > 0 { // a rate for all weights would barely move adapters
+			set = append(set, "train.vision.lr=0")
+		}
 		if r.tryAlternative(other, "LoRA", set) {
 			return other, set
 		}
