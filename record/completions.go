@@ -8,6 +8,8 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+
+	"github.com/gofsdp/gofsdp/internal/base/redact"
 )
 
 // MaxCompletionsBytes bounds the size of completions.jsonl.
@@ -70,15 +72,19 @@ func (d *Dir) OpenCompletions(steps int) (*Completions, error) {
 	return c, nil
 }
 
-// Append writes a line, unless the file would exceed MaxCompletionsBytes.
+// Append writes a line without credentials, unless the file would exceed MaxCompletionsBytes.
 func (c *Completions) Append(g CompletionGroup) error {
 	var line bytes.Buffer
 	encoder := json.NewEncoder(&line)
 	encoder.SetEscapeHTML(false) // replies are full of tags
-	if err := encoder.Encode(g); err != nil || c.size+int64(line.Len()) > MaxCompletionsBytes {
+	if err := encoder.Encode(g); err != nil {
 		return err
 	}
-	return c.write(line.Bytes())
+	clean := redact.JSON(line.Bytes())
+	if c.size+int64(len(clean)) > MaxCompletionsBytes {
+		return nil
+	}
+	return c.write(clean)
 }
 
 // Sync makes the lines written so far durable.

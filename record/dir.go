@@ -165,7 +165,7 @@ func (d *Dir) ModelDir() string { return filepath.Join(d.path, "model") }
 
 // WriteConfig writes config.yaml without credentials and returns its hash, for the record.
 func (d *Dir) WriteConfig(text []byte) (hash string, err error) {
-	text = []byte(redact.Text(string(text)))
+	text = redact.YAML(text)
 	if err := WriteFileAtomic(d.ConfigFile(), text, 0o666); err != nil {
 		return "", err
 	}

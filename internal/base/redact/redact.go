@@ -11,6 +11,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 )
@@ -35,13 +36,15 @@ var (
 	userInfo  = regexp.MustCompile(`(\w://?)[^/\s"]+@`) // cleaning a path leaves one slash
 	query     = regexp.MustCompile(`(\w+:/[^\s"?]+\?)[^\s"'\\]*=([^\s"'\\]*[^\s"'\\,:;)\]])?`)
 	// Elsewhere a name alone is no secret, as in ssh://git@host.
-	tokenURL   = regexp.MustCompile(`(?i)\b(https?|socks\w*)://[^/\s@?#$][^/\s@?#]*@`)
-	bareLogin  = regexp.MustCompile(`(^|[\s="',\[])[\w.%+-]+:[^\s/"']+@([\w.-]+:\d{2,5}\b)`) // USER:PASSWORD@HOST:PORT
-	proxyName  = regexp.MustCompile(`(?i)(^|_)(https?|all|ftp|grpc|socks\d?)_proxy$`)
-	s3Glob     = regexp.MustCompile(`^s3:/[^?]+\?[^=]*/`) // such as part-?/year=2026
-	htmlText   = regexp.MustCompile(`[^<>"]+`)
-	token      = regexp.MustCompile(`\bhf_[A-Za-z0-9]{30,}|\bA[KS]IA[A-Z0-9]{16}\b`)
-	jsonString = regexp.MustCompile(`"([^"\\]|\\.)*":?`)
+	tokenURL  = regexp.MustCompile(`(?i)\b(https?|socks\w*)://[^/\s@?#$][^/\s@?#]*@`)
+	bareLogin = regexp.MustCompile(`(^|[\s="',\[])[\w.%+-]+:[^\s/"']+@([\w.-]+:\d{2,5}\b)`) // USER:PASSWORD@HOST:PORT
+	proxyName = regexp.MustCompile(`(?i)(^|_)(https?|all|ftp|grpc|socks\d?)_proxy$`)
+	s3Glob    = regexp.MustCompile(`^s3:/[^?]+\?[^=]*/`) // such as part-?/year=2026
+	htmlText  = regexp.MustCompile(`[^<>"]+`)
+	// A rendered prompt may have JSON, such as its tools, in which a token follows an escape.
+	token        = regexp.MustCompile(`(\b|\\[nrt]|\\u[[:xdigit:]]{4})(?:hf_[A-Za-z0-9]{30,}|A[KS]IA[A-Z0-9]{16}\b)`)
+	quotedString = regexp.MustCompile(`"([^"\\\n]|\\.)*"`)
+	jsonString   = regexp.MustCompile(`"([^"\\]|\\.)*":?`)
 )
 
 // IsCredential reports whether a variable looks like a secret, by its name or its value.
@@ -86,7 +89,8 @@ func Variable(name, value string) string {
 	return Text(value)
 }
 
-// JSON applies Text to the string values in the output of package json.
+// JSON applies Text to the string values in the output of package json. A value that is itself a JSON
+// document, such as a recorded request, is decoded first, because its escapes would hide or fake credentials.
 func JSON(document []byte) []byte {
 	secrets := environmentSecrets()
 	return jsonString.ReplaceAllFunc(document, func(literal []byte) []byte {
@@ -94,9 +98,56 @@ func JSON(document []byte) []byte {
 		if bytes.HasSuffix(literal, []byte(":")) || json.Unmarshal(literal, &s) != nil {
 			return literal
 		}
-		literal, _ = json.Marshal(replace(s, secrets))
+		if clean := replaceNested(s, secrets); clean != s {
+			literal, _ = json.Marshal(clean)
+		}
 		return literal
 	})
+}
+
+// replaceNested is replace for a text that may be a JSON object or list. It keeps the spelling of what has no secret.
+func replaceNested(s string, secrets []string) string {
+	if !strings.HasPrefix(s, "{") && !strings.HasPrefix(s, "[") || !json.Valid([]byte(s)) {
+		return replace(s, secrets)
+	}
+	s = quotedString.ReplaceAllStringFunc(s, func(literal string) string {
+		var value string
+		_ = json.Unmarshal([]byte(literal), &value) // the document is valid
+		if clean := replaceNested(value, secrets); clean != value {
+			encoded, _ := json.Marshal(clean)
+			return string(encoded)
+		}
+		return literal
+	})
+	return replaceValues(s, secrets) // one may be a number, or JSON itself
+}
+
+// Value returns a copy of v as JSON would store it. v must survive a round trip through package json.
+func Value[T any](v T) (clean T) {
+	encoded, _ := json.Marshal(v)
+	_ = json.Unmarshal(JSON(encoded), &clean)
+	return clean
+}
+
+// YAML applies Text to a config file, and to the decoded values of its double-quoted strings.
+func YAML(document []byte) []byte {
+	secrets := environmentSecrets()
+	text := replaceValues(string(document), secrets)
+	var out []byte
+	done := 0
+	for _, span := range quotedString.FindAllStringIndex(text, -1) {
+		literal := text[span[0]:span[1]]
+		value, err := strconv.Unquote(literal)
+		if err != nil {
+			continue
+		}
+		if clean := replace(value, secrets); clean != value {
+			literal = strconv.Quote(clean)
+		}
+		out = append(out, replace(text[done:span[0]], nil)+literal...)
+		done = span[1]
+	}
+	return append(out, replace(text[done:], nil)...)
 }
 
 // HTML applies Text to the text and attribute values in the output of package html/template.
@@ -111,10 +162,15 @@ func HTML(page []byte) []byte {
 	})
 }
 
-func replace(s string, secrets []string) string {
+func replaceValues(s string, secrets []string) string {
 	for _, secret := range secrets {
 		s = strings.ReplaceAll(s, secret, Mark)
 	}
+	return s
+}
+
+func replace(s string, secrets []string) string {
+	s = replaceValues(s, secrets)
 	if strings.Contains(s, ":/") {
 		s = query.ReplaceAllStringFunc(userInfo.ReplaceAllString(s, "${1}"+Mark+"@"), withoutQuery)
 	}
@@ -123,7 +179,7 @@ func replace(s string, secrets []string) string {
 	}
 	// These checks are far cheaper than the expressions, and all of a rank's output passes through here.
 	if strings.Contains(s, "hf_") || strings.Contains(s, "AKIA") || strings.Contains(s, "ASIA") {
-		s = token.ReplaceAllString(s, Mark)
+		s = token.ReplaceAllString(s, "${1}"+Mark)
 	}
 	return s
 }

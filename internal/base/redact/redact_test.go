@@ -2,6 +2,8 @@ package redact
 
 import (
 	"cmp"
+	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -76,5 +78,30 @@ func TestHTMLKeepsMarkup(t *testing.T) {
 	got := string(HTML([]byte(`<td title="https://me:pw@h">https://h/?a=1&amp;b=2</td><td>a&lt;b&amp;c&#43;d&#39;e</td><td>1&#43;1</td>`)))
 	if want := `<td title="https://REDACTED@h">https://h/?REDACTED</td><td>REDACTED</td><td>1&#43;1</td>`; got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestEncodedTextIsRedactedAsPlainText(t *testing.T) {
+	t.Setenv("JUDGE_TOKEN", `a<b&"c"-12345`)
+	wrap := func(text string) string {
+		encoded, _ := json.Marshal(map[string]string{"content": text})
+		return string(encoded)
+	}
+	for text, want := range map[string]string{
+		"https://b.example/a.pdf?X-Amz-Algorithm=A&X-Amz-Signature=abc": "https://b.example/a.pdf?REDACTED",
+		"Use:\nhf_" + strings.Repeat("a", 34):                           "Use:\nREDACTED",
+		`Tools: {"a": "b\nhf_` + strings.Repeat("a", 34) + `"}`:         `Tools: {"a": "b\nREDACTED"}`,
+		"https://shop.example\nhelp@shop.example":                       "https://shop.example\nhelp@shop.example",
+		`The key is a<b&"c"-12345.`:                                     "The key is REDACTED.",
+	} {
+		if got := string(YAML(fmt.Appendf(nil, "system: %q\n", text))); got != fmt.Sprintf("system: %q\n", want) {
+			t.Errorf("YAML: got %s, want %q", got, want)
+		}
+		for range 3 { // a prompt, a request, and the arguments of a call in a request
+			if got := Value(text); got != want || Value(got) != want {
+				t.Errorf("got %s, want %s", got, want)
+			}
+			text, want = wrap(text), wrap(want)
+		}
 	}
 }

@@ -29,7 +29,7 @@ var artifacts = []struct {
 	redact func([]byte) []byte
 }{
 	{"run.json", redact.JSON},
-	{"config.yaml", func(text []byte) []byte { return []byte(redact.Text(string(text))) }},
+	{"config.yaml", redact.YAML},
 	{"report.html", redact.HTML},
 }
 

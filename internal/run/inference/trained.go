@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
@@ -57,6 +58,11 @@ func (in Input) FollowTraining(ctx context.Context, name string, model train.Inf
 	}
 	if len(followed) > 0 {
 		in.Log("note: reading the rows as in training, from %s: %s", from, strings.Join(followed, ", "))
+	}
+	for _, f := range rowrecord.Fields(in.Rows) {
+		if !in.isExplicit(f.Key) && strings.Contains(*f.Value, redact.Mark) {
+			in.Log("warning: %s has %s in place of text that looked like a credential, so the rows differ from those of training; give the whole value with --set %[1]s=TEXT", f.Key, redact.Mark)
+		}
 	}
 }
 

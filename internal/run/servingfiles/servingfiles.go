@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
@@ -96,6 +97,7 @@ func readModel(dir, export string) (m serving.Model, _ error) {
 	}
 	m.Data.Serving = completeSurvey(rec, export, m.Template, rows)
 	m.Data.Serving.System = cmp.Or(m.Data.Serving.System, cfg.Data.System)
+	m.Data.Serving = redact.Value(m.Data.Serving) // the request in a record of v0.10.0 may have credentials
 	if m.ImageTokens > 0 {
 		p, err := pixels.LoadProcessor(export)
 		if err != nil {

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -11,6 +12,7 @@ import (
 func (m *Manifest) Describe(r *record.Run) {
 	data := r.Data
 	data.Sources = nil // their names are not redacted
+	data.Serving = redact.Value(data.Serving)
 	m.Data, m.EarlierStages = &data, r.EarlierStages
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 
+	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -17,9 +18,9 @@ type savedOutcome struct {
 	record.TaskDetails
 }
 
-// EncodeOutcome returns an outcome of this task as JSON.
+// EncodeOutcome returns an outcome of this task as JSON. Its texts, which are only shown, lose their credentials.
 func (t *Task) EncodeOutcome(o *Outcome) []byte {
-	s := savedOutcome{t.Fingerprint(), make([]byte, (len(o.correct)+7)/8), o.wrong, o.digest, o.influence, o.details}
+	s := savedOutcome{t.Fingerprint(), make([]byte, (len(o.correct)+7)/8), redact.Value(o.wrong), o.digest, o.influence, redact.Value(o.details)}
 	for i, correct := range o.correct {
 		if correct {
 			s.Correct[i/8] |= 1 << (i % 8)
