@@ -252,6 +252,9 @@ func (b *Binding) take(f *field, at Source, n ast.Node) {
 		err = f.limits.check(f.kind, v)
 	}
 	if err != nil {
+		if text, ok := n.(*ast.StringNode); ok && b.rejectsLossType(f.key, text.Value, at) {
+			return
+		}
 		var advice string
 		if number, ok := n.(*ast.FloatNode); ok {
 			advice = fractionAdvice(f.key, number.Token.Value)
@@ -448,6 +451,7 @@ func (b *Binding) SetBy(name, assignment string) {
 	}
 	v, err := f.parse(text)
 	switch {
+	case b.rejectsLossType(key, text, at):
 	case errors.Is(err, errUnlike):
 		b.note(key, at, "expected %s, found %q%s", f.kind.want(), text, fractionAdvice(key, text))
 	case err != nil:

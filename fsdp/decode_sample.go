@@ -19,7 +19,7 @@ type Draw struct {
 // Sampling says how SampleFrom draws tokens.
 type Sampling struct {
 	Temperature float32 // 0 is greedy
-	TopP        float32 // 1 keeps all tokens; less needs Options.GPU
+	TopP        float32 // 1 keeps all tokens
 	// Uniform returns the number in [0,1) that selects the token ahead positions after a prompt's next one.
 	// It may be called more than once for a token.
 	Uniform func(prompt, ahead int) float32
@@ -67,8 +67,6 @@ func (e *Engine) sample(source func() [][]int32, s Sampling, drafts drafter, nex
 		return errors.New("fsdp: the plan has no Decoding.Sample")
 	case !(s.Temperature >= 0):
 		return fmt.Errorf("fsdp: the temperature is %v, want 0 or more", s.Temperature)
-	case s.Temperature > 0 && s.TopP < 1 && !e.Plan.GPU:
-		return errors.New("fsdp: top-p on the device needs Options.GPU; set Sampling.TopP to 1, or use Sampling.OnHost")
 	}
 	copy(e.mail(gen.sampler).F32(), []float32{s.Temperature, s.TopP})
 	numbers := e.mail(gen.uniform).F32()
@@ -137,12 +135,12 @@ func (b *batcher) needsToken(c chunk) bool {
 }
 
 // samplerFields returns the number of settings of device.Sample, and of its 32-bit results for each row.
-// Only GPUs have TopP and ModelLogProb.
+// Only GPUs have ModelLogProb.
 func (p *Plan) samplerFields() (settings, results int) {
 	if p.GPU {
 		return 2, 4
 	}
-	return 1, 3
+	return 2, 3
 }
 
 // sampleOutputs returns an operation with only its outputs, which share one tensor so that one copy downloads them.
@@ -171,9 +169,7 @@ func (b *builder) sample(logits device.Tensor) device.Tensor {
 	op.Uniform = gen.uniform.Slice(0, int64(rows))
 	op.Parts = b.Value("head.sample.parts", device.F32, device.SampleParts(rows, op.Vocab))
 	op.Temperature = gen.sampler.Slice(0, 1)
-	if p.GPU {
-		op.TopP = gen.sampler.Slice(1, 1)
-	}
+	op.TopP = gen.sampler.Slice(1, 1)
 	b.Emit("head.sample", &op)
 	return draws
 }

@@ -100,3 +100,25 @@ func TestGRPORecordsLoggedMetrics(t *testing.T) {
 		}
 	}
 }
+
+func TestGSPOWithSamplingRoundsResumesBitIdentically(t *testing.T) {
+	testtier.Long(t)
+	const tieOddRows = "\n    return [0 if row % 2 else ids[0] / 320 + random.random() for ids, row in zip(completion_ids, line)]"
+	settings := []string{
+		"train.grpo.importance_sampling_level=sequence", "train.grpo.loss_type=grpo", "train.grpo.top_p=0.9", "train.grpo.max_sampling_rounds=3",
+		"scaling.num_workers=2", "train.grpo.prompts_per_step=3", "train.eval_every=3", "run.checkpoint.every=2", "run.failure.max_failures=1",
+		writeReward(t, t.TempDir(), killAtStep3+tieOddRows),
+	}
+	configure := grpoConfigs(t, slices.Concat(clippedRollouts, settings)...)
+	want := mustTrain(t, configure())
+	cfg := configure()
+	t.Setenv("RUN_TO_KILL", filepath.Join(cfg.Run.StoragePath, "test"))
+	got := mustTrain(t, cfg)
+	if a := got.Record.Attempts; len(a) != 2 || a[0].Outcome.ExitCode != record.Known(exit.Lost) || a[1].ResumedStep != 2 {
+		t.Errorf("attempts: %+v", a)
+	}
+	wantSameGRPORun(t, got, want)
+	if replaced := grpoMetrics(t, got)["sampling/replaced_groups"]; slices.Max(replaced[3:6]) == "0" {
+		t.Errorf("the restored steps replaced no group: %q", replaced)
+	}
+}

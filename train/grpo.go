@@ -38,7 +38,7 @@ func rolloutSize(s Settings, d *data.Data) runSize {
 }
 
 // MetricNames returns the keys that StepReport.Metrics and Evaluation.Metrics can have, with the
-// reward first. All are TRL's, except generation_time, reward_time and the rates of malformed calls and of
+// reward first. All are TRL's, except generation_time, reward_time, those of sampling rounds, and the rates of malformed calls and of
 // limits. What reward functions pass to log_metric adds keys that begin with "logged/".
 func (g GRPO) MetricNames() (steps, evaluations []string) { return grpo.Settings(g).MetricNames() }
 
@@ -67,11 +67,23 @@ func adviseGRPO(w Work, d *data.Data, p *fsdp.Plan, _ bool, log func(string, ...
 	if g := s.GRPO; g.updates() == 1 && (isSet(g.Epsilon, grpo.DefaultEpsilon) || g.EpsilonHigh > 0) {
 		log("warning: train.grpo.epsilon and epsilon_high have no effect, because nothing is clipped with train.grpo.updates_per_rollout: 1:\n  - raise that\n  - or remove them")
 	}
+	adviseGSPO(grpo.Settings(s.GRPO), log)
 	if spec := p.Adapter; spec != nil && len(spec.Modules) > 0 {
 		alpha = adapter.Alpha(spec.Modules[0])
 	}
 	if usual := learningrate.GRPO(p.Model.NumParams(), alpha); math.Round(s.LR/usual) > maxRateRatio {
 		log("warning: train.lr is %g, %.0f times the usual rate for this GRPO run, so the reward may collapse; set it to about %g", s.LR, s.LR/usual, usual)
+	}
+}
+
+// adviseGSPO names the settings under which one ratio per completion does little or nothing.
+func adviseGSPO(g grpo.Settings, log func(string, ...any)) {
+	switch {
+	case !g.SequenceRatios():
+	case g.Updates() == 1:
+		log("note: train.grpo.importance_sampling_level: sequence changes nothing with train.grpo.updates_per_rollout: 1, because all ratios are 1")
+	case !isSet(g.Epsilon, grpo.DefaultEpsilon):
+		log("note: train.grpo.epsilon is %g, which seldom clips the ratio of a long completion; GSPO's recipes set epsilon: 0.0003 and epsilon_high: 0.0004", grpo.DefaultEpsilon)
 	}
 }
 

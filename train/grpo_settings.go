@@ -35,6 +35,11 @@ type GRPO struct {
 	MaskTruncatedCompletions bool    `yaml:"mask_truncated_completions" resume:"fixed" default:"false" help:"Leave completions that reach max_completion_length out of the loss. Their rewards still count in their group's mean."`
 	Beta                     float64 `yaml:"beta" resume:"fixed" default:"0" min:"0" max:"100" help:"Weight of the KL term, which keeps the policy near the initial model. It costs one more forward pass, and host memory for two copies of the trainable weights."`
 
+	LossType                string  `yaml:"loss_type" resume:"fixed" default:"dapo" enum:"dapo,grpo,dr_grpo" help:"How the tokens' losses are averaged: dapo over all tokens, grpo within each completion and then over completions, dr_grpo as if each completion had max_completion_length tokens."`
+	ImportanceSamplingLevel string  `yaml:"importance_sampling_level" resume:"fixed" default:"token" enum:"token,sequence" help:"With several updates per rollout, clip the probability ratio of each token, or one ratio per completion (GSPO). sequence costs one more forward pass in a rollout's later steps."`
+	TopP                    float64 `yaml:"top_p" resume:"fixed" default:"1" min:"0.01" max:"1" help:"Cumulative probability for nucleus (top-p) sampling. The trained log-probabilities stay those of the whole distribution."`
+	MaxSamplingRounds       int     `yaml:"max_sampling_rounds" resume:"fixed" default:"1" min:"1" max:"64" help:"Rounds of sampling in a rollout. Each round after the first replaces the groups with equal rewards by groups for other prompts, as in DAPO; 1 replaces none."`
+
 	Tools                    []string      `yaml:"tools" input:"code" resume:"fixed" default:"[]" help:"Python functions that the model may call, written for TRL, as FILE.py:FUNCTION. They run the model's arguments without a sandbox."`
 	EnvironmentFactory       string        `yaml:"environment_factory" input:"code" resume:"fixed" default:"" help:"An environment written for TRL, as FILE.py:NAME: a class, a function that returns an instance, or a dictionary of those. Its public methods are tools."`
 	MaxToolCallingIterations int           `yaml:"max_tool_calling_iterations" resume:"fixed" default:"-1" min:"-1" help:"Maximum turns of an episode whose calls are run; -1 leaves only the limit of max_completion_length, and 0 runs no tool."`
@@ -89,6 +94,10 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 		unused("generation_batch", g.GenerationBatch > 0)
 		unused("enable_thinking", isSet(g.EnableThinking, "auto"))
 		unused("beta", g.Beta > 0)
+		unused("loss_type", isSet(g.LossType, "dapo"))
+		unused("importance_sampling_level", isSet(g.ImportanceSamplingLevel, "token"))
+		unused("top_p", isSet(g.TopP, 1))
+		unused("max_sampling_rounds", g.MaxSamplingRounds > 1)
 		scores, callsTools := s.Inference == InferTask, s.Inference == InferTask || s.Inference == InferGenerate
 		if !scores {
 			unused("rewards", len(g.Rewards) > 0)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 func TestGRPOOnSimulatedGPUMatchesCPU(t *testing.T) {
@@ -18,4 +19,17 @@ func TestGRPOOnSimulatedGPUMatchesCPU(t *testing.T) {
 		return saw.steps
 	}
 	checkGRPOSteps(t, run(simulatedGPU(t)), run(cpuDevice(t)))
+}
+
+func TestGSPOClipsNothingForUnchangedWeightsOnSimulatedGPU(t *testing.T) {
+	testtier.Long(t)
+	w := unchangedGSPOWork(t, "qwen3", 128)
+	w.Train.GRPO.PromptsPerStep = 1
+	w.Train.GRPO.NumGenerations = 3
+	var saw seen
+	r := openOn(t, w, simulatedGPU(t))
+	grpoOf(r).Generator.IsStop = neverStop
+	_, err := r.Train(t.Context(), &saw)
+	noError(t, err)
+	checkNothingClipped(t, w, saw.steps)
 }

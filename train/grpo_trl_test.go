@@ -1,6 +1,7 @@
 package train
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -144,6 +145,9 @@ func compareGRPOMetrics(t *testing.T, step int, got, want map[string]float64) {
 	for _, name := range []string{"generation_time", "reward_time", grpo.LogProbGapMetric} { // TRL has the last only with vLLM
 		delete(got, name)
 	}
+	if want["entropy"] == 0 { // all completions are masked, and TRL logs 0 for a mean of nothing
+		delete(want, "kl")
+	}
 	maps.DeleteFunc(want, func(name string, value float64) bool {
 		return strings.HasPrefix(name, "clip_ratio/") && value == 0 ||
 			name == "entropy" && value == 0 || name == "step" || name == "epoch" || name == "learning_rate"
@@ -212,6 +216,18 @@ func TestGRPOMatchesTRL(t *testing.T) {
 		{"masked", chat, "", "group", 1, nil, "scored", 1, 0, true, 0},
 		{"clipped", chat, "", "group", 1, nil, "scored", 3, 0, false, 0},
 		{"clipped-lora-batch-cold-masked", plain, adapterDir, "batch", 0.3, nil, "scored", 3, 0.01, true, 0},
+		{"grpo-kl-masked", chat, "", "group", 1, nil, "scored", 1, 0, true, 0.04},
+		{"dr_grpo-top-p", plain, "", "none", 0.7, nil, "unscored", 1, 0, false, 0},
+		{"dr_grpo-clipped-kl", plain, "", "group", 1, nil, "scored", 3, 0, false, 0.04},
+		{"gspo-kl-masked", chat, "", "group", 1, nil, "scored", 3, 0.01, true, 0.04},
+		{"gspo-dapo-lora", plain, adapterDir, "group", 0.3, nil, "scored", 3, 0.01, false, 0},
+	}
+	losses := map[string]GRPO{
+		"grpo-kl-masked":     {LossType: "grpo"},
+		"dr_grpo-top-p":      {LossType: "dr_grpo", TopP: 0.6},
+		"dr_grpo-clipped-kl": {LossType: "dr_grpo"},
+		"gspo-kl-masked":     {LossType: "grpo", ImportanceSamplingLevel: "sequence", Epsilon: 0.0003},
+		"gspo-dapo-lora":     {ImportanceSamplingLevel: "sequence", Epsilon: 0.0003},
 	}
 	results := map[string]grpoResult{}
 	for _, c := range cases {
@@ -233,7 +249,9 @@ func TestGRPOMatchesTRL(t *testing.T) {
 		w.Train.GRPO = GRPO{
 			Rewards: []string{rewards + "checksum", rewards + "brevity"}, RewardWeights: c.weights, ScaleRewards: c.scale,
 			PromptsPerStep: len(kinds), NumGenerations: groupSize, MaxCompletionLength: 6, Temperature: c.temperature,
-			UpdatesPerRollout: c.updates, Epsilon: 0.02, EpsilonHigh: c.epsilonHigh, MaskTruncatedCompletions: c.mask, Beta: c.beta,
+			UpdatesPerRollout: c.updates, Epsilon: cmp.Or(losses[c.name].Epsilon, 0.02), EpsilonHigh: c.epsilonHigh,
+			MaskTruncatedCompletions: c.mask, Beta: c.beta,
+			LossType: losses[c.name].LossType, ImportanceSamplingLevel: losses[c.name].ImportanceSamplingLevel, TopP: losses[c.name].TopP,
 		}
 		results[c.name] = recordGRPO(t, w, c.adapter, dir, scriptReplies)
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
 
 // Console prints a run's progress: on a terminal one line that is written
@@ -142,6 +143,9 @@ func rewardProgress(m record.Metrics, byFunction bool) string {
 	}
 	if tied, ok := m["frac_reward_zero_std"]; ok {
 		line += fmt.Sprintf("  tied %.0f%%", 100*tied)
+	}
+	if replaced, ok := m[grpo.ReplacedMetric]; ok {
+		line += fmt.Sprintf("  replaced %.0f", replaced)
 	}
 	return line
 }

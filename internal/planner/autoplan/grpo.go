@@ -68,7 +68,7 @@ func (p Problem) Rollout() predict.Rollout {
 		Prompts: (g.PromptsPerStep + ranks - 1) / ranks, Generations: g.NumGenerations, PromptTokens: p.prompts().MeanTokens,
 		MeanReply: (g.MaxCompletionLength + 1) / 2, LongestReply: g.MaxCompletionLength,
 		Updates: updates, RolloutPrompts: (updates*g.PromptsPerStep + ranks - 1) / ranks, Reference: g.Beta > 0,
-		OldPolicy: updates > 1 && p.Config.Train.LoRA.Base == adapter.Int8,
+		OldPolicy: updates > 1 && (p.Config.Train.LoRA.Base == adapter.Int8 || g.ImportanceSamplingLevel == "sequence"),
 	}
 	if len(g.Tools) > 0 || g.EnvironmentFactory != "" {
 		limit := cmp.Or(g.MaxPromptLength, p.Config.Data.SequenceLength-g.MaxCompletionLength)

@@ -78,6 +78,9 @@ type Generator struct {
 	IsStop  func(id int32) bool
 	// SumLogProb sets Reply.LogProb. When sampling on the host, that costs a softmax per token.
 	SumLogProb bool
+	// TopPOnDevice keeps top-p sampling on the device on CPUs too, because the host's sampler does not
+	// set Reply.LogProbs and Reply.Entropies.
+	TopPOnDevice bool
 	// OnToken, if set, receives this rank's tokens, except stop tokens, and may end their reply.
 	OnToken func(request int, id int32) (complete bool)
 	// OnFinish, if set, receives each of this rank's computed replies as it ends.

@@ -149,3 +149,28 @@ func TestBatchedDrawsMatchSerialOnes(t *testing.T) {
 		}
 	}
 }
+
+func TestTopPOnDeviceRecordsWholeDistribution(t *testing.T) {
+	logProbs := func(topP float64) map[int32]float32 {
+		g := testGenerator(t, Sampler{Temperature: 0.8, TopP: topP}, 8, true, false)
+		g.TopPOnDevice = true
+		byToken := map[int32]float32{}
+		for _, r := range runGroup(t, g, 200, 1) {
+			byToken[r.IDs[0]] = r.LogProbs[0]
+		}
+		return byToken
+	}
+	all := logProbs(1)
+	mass := 0.0
+	smallest := 1.0
+	for id, logProb := range logProbs(0.6) {
+		if math.Abs(float64(logProb-all[id])) > 1e-6 {
+			t.Errorf("token %d has the log-probability %g, and %g without top-p", id, logProb, all[id])
+		}
+		mass += math.Exp(float64(logProb))
+		smallest = min(smallest, math.Exp(float64(logProb)))
+	}
+	if mass < 0.6 || mass-smallest >= 0.6 {
+		t.Errorf("the sampled tokens have the probability %g, and the least likely one %g", mass, smallest)
+	}
+}

@@ -10,11 +10,11 @@ import (
 // maxTemperature keeps a temperature finite in float32. All tokens are equally likely long before it.
 const maxTemperature = 1e30
 
-// samplesOnDevice reports whether the logits can stay on the device. A plan for CPUs has no top-p, and gives
-// log-probabilities only at the sampler's temperature.
+// samplesOnDevice reports whether the logits can stay on the device. A plan for CPUs gives log-probabilities
+// only at the sampler's temperature, and its top-p is slower than the host's.
 func (g *Generator) samplesOnDevice() bool {
 	p, s := g.Engine.Plan, &g.Sampler
-	needsHost := s.Temperature > 0 && (s.TopP < 1 || g.SumLogProb && s.Temperature != 1)
+	needsHost := s.Temperature > 0 && (s.TopP < 1 && !g.TopPOnDevice || g.SumLogProb && s.Temperature != 1)
 	return p.GPU || p.Decoding.Sample && !needsHost
 }
 

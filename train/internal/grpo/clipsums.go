@@ -7,7 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/train/internal/rollout"
 )
 
-// TRL's names of the shares of clipped tokens.
+// TRL's names of the shares of clipped tokens or, with one ratio per completion, of clipped completions.
 const (
 	LowClipMetric     = "clip_ratio/low_mean"
 	minLowClipMetric  = "clip_ratio/low_min"
@@ -26,8 +26,8 @@ type clipSums []float64
 
 const (
 	clippedLoss = iota
-	lowClippedTokens
-	highClippedTokens
+	lowClippedRatios
+	highClippedRatios
 	lowClippedCompletions
 	numClipSums
 )
@@ -44,22 +44,28 @@ func (s clipSums) add(c rollout.Clip, m rollout.MicroBatch, losses []float32, ra
 	maxNotLow, maxHigh := s.byRank()
 	for _, leaf := range m.Leaves {
 		loss, low, high := c.Measure(leaf, losses)
+		ratios := float64(len(leaf.IDs))
+		if c.PerSequence {
+			ratios = 1
+			low = min(low, 1)
+			high = min(high, 1)
+		}
 		s[clippedLoss] += loss
-		s[lowClippedTokens] += float64(low)
-		s[highClippedTokens] += float64(high)
+		s[lowClippedRatios] += float64(low)
+		s[highClippedRatios] += float64(high)
 		if low > 0 {
 			s[lowClippedCompletions]++
 		}
-		tokens := float64(len(leaf.IDs))
-		maxNotLow[rank], maxHigh[rank] = max(maxNotLow[rank], 1-float64(low)/tokens), max(maxHigh[rank], float64(high)/tokens)
+		maxNotLow[rank] = max(maxNotLow[rank], 1-float64(low)/ratios)
+		maxHigh[rank] = max(maxHigh[rank], float64(high)/ratios)
 	}
 }
 
-// addMetrics adds ClipMetrics to m, for a step whose loss covers these completions and tokens.
-func (s clipSums) addMetrics(m record.Metrics, completions, tokens int) {
-	low := s[lowClippedTokens]
-	high := s[highClippedTokens]
-	n := float64(max(tokens, 1))
+// addMetrics adds ClipMetrics to m, for a step whose loss covers these completions and probability ratios.
+func (s clipSums) addMetrics(m record.Metrics, completions, ratios int) {
+	low := s[lowClippedRatios]
+	high := s[highClippedRatios]
+	n := float64(max(ratios, 1))
 	m[LowClipMetric] = low / n
 	m[HighClipMetric] = high / n
 	m[ClipMetric] = (low + high) / n

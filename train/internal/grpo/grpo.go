@@ -3,6 +3,7 @@
 package grpo
 
 import (
+	"cmp"
 	"math"
 	"time"
 
@@ -33,6 +34,11 @@ type Settings struct {
 	MaskTruncatedCompletions bool
 	Beta                     float64
 
+	LossType                string
+	ImportanceSamplingLevel string
+	TopP                    float64
+	MaxSamplingRounds       int
+
 	Tools                    []string
 	EnvironmentFactory       string
 	MaxToolCallingIterations int
@@ -49,6 +55,9 @@ const DefaultEpsilon = 0.2
 
 // Updates returns UpdatesPerRollout, which settings built in Go may leave 0.
 func (s Settings) Updates() int { return max(s.UpdatesPerRollout, 1) }
+
+// topP returns TopP, which settings built in Go may leave 0.
+func (s Settings) topP() float64 { return cmp.Or(s.TopP, 1) }
 
 // HasTools reports whether completions are episodes of several turns.
 func (s Settings) HasTools() bool { return len(s.Tools) > 0 || s.EnvironmentFactory != "" }

@@ -47,6 +47,9 @@ func (s Settings) MetricNames() (steps, evaluations []string) {
 	if s.Beta > 0 {
 		steps = append(steps, klMetric)
 	}
+	if s.ReplacesTiedGroups() {
+		steps = append(steps, roundsMetric, ReplacedMetric, leftTiedMetric)
+	}
 	return steps, names
 }
 
@@ -98,15 +101,18 @@ func (g *Grader) episodeMetrics(s Scores) record.Metrics {
 	return finiteMetrics(m)
 }
 
-// tiedShare returns the share of groups without two different rewards, from which nothing is learned.
-func (s Scores) tiedShare(groupSize int) float64 {
-	tied := 0
-	for group := range slices.Chunk(s.Rewards, groupSize) {
-		if _, std := rollout.MeanStd(group); !(std > 0) {
-			tied += groupSize
+// tiedGroups returns the indexes of the groups without two different rewards, from which nothing is learned.
+func (s Scores) tiedGroups(groupSize int) (tied []int) {
+	for group := range len(s.Rewards) / groupSize {
+		if _, std := rollout.MeanStd(s.Rewards[group*groupSize:][:groupSize]); !(std > 0) {
+			tied = append(tied, group)
 		}
 	}
-	return float64(tied) / float64(len(s.Rewards))
+	return tied
+}
+
+func (s Scores) tiedShare(groupSize int) float64 {
+	return float64(len(s.tiedGroups(groupSize))*groupSize) / float64(len(s.Rewards))
 }
 
 // finiteMetrics removes undefined values from m, because reports travel as JSON.

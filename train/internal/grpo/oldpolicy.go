@@ -11,7 +11,10 @@ import (
 
 // RecomputesLogProbs reports whether a rollout's later steps take their old log-probabilities from a training
 // pass. An int8 base amplifies the rounding differences from sampling so much that they would clip tokens.
-func (s Settings) RecomputesLogProbs(int8Base bool) bool { return int8Base && s.Updates() > 1 }
+// GSPO's bounds, such as 0.0003, are narrower than the differences in bf16.
+func (s Settings) RecomputesLogProbs(int8Base bool) bool {
+	return (int8Base || s.SequenceRatios()) && s.Updates() > 1
+}
 
 // recomputeLogProbs replaces the log-probabilities of the episodes that the rollout's later steps train, so a
 // checkpoint saves the new ones. It evaluates the very micro-batches of those steps, so that unchanged weights

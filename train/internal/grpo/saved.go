@@ -17,10 +17,16 @@ type savedRollout struct {
 	First  int    `json:"first_step"` // counted from 0
 	End    int    `json:"end_step"`
 	Digest string `json:"digest"`
-	// Scores has the bits of Scores.columns, if the run has tools. Their episodes cannot be scored again,
-	// because the environments' instances are gone.
+	// Scores has the bits of Scores.columns; see savesScores.
 	Scores [][]uint64 `json:"scores,omitempty"`
+	// Rounds and Replaced are those of the Rollout, if tied groups are replaced. Replaced has only the steps that remain.
+	Rounds   []int              `json:"rounds,omitempty"`
+	Replaced map[int][][]uint64 `json:"replaced,omitempty"` // by step of the run
 }
+
+// savesScores reports whether a restored rollout cannot be scored again: the environments' instances
+// are gone, or the scores have decided which groups it has.
+func (s Settings) savesScores() bool { return s.HasTools() || s.ReplacesTiedGroups() }
 
 // digest identifies the prompts and the settings that decided the episodes and their saved scores.
 func (t *Trainer) digest(r *Rollout) string {
@@ -37,6 +43,15 @@ func (t *Trainer) digest(r *Rollout) string {
 	}
 	if t.DoneAttribute != "" {
 		identity = fmt.Appendln(identity, t.DoneAttribute)
+	}
+	if t.topP() < 1 {
+		identity = fmt.Appendln(identity, "top_p", t.TopP)
+	}
+	if t.SequenceRatios() { // the saved log-probabilities are the recomputed ones
+		identity = fmt.Appendln(identity, t.ImportanceSamplingLevel)
+	}
+	if t.ReplacesTiedGroups() {
+		identity = fmt.Appendln(identity, "rounds", t.MaxSamplingRounds, t.functions.Names())
 	}
 	return record.Hash(identity)
 }
@@ -122,8 +137,15 @@ func (t *Trainer) Save(steps int) (description []byte, tensors map[string][]floa
 		t.encodeEpisode(r.Episodes[k], tensors[name][member*size:][:size])
 	}
 	saved := savedRollout{First: r.First, End: r.End, Digest: t.digest(r)}
-	if t.HasTools() {
+	if t.savesScores() {
 		saved.Scores = mapCells(r.scores.columns(), math.Float64bits)
+	}
+	if t.ReplacesTiedGroups() {
+		saved.Rounds = r.rounds
+		saved.Replaced = map[int][][]uint64{}
+		for step := steps; step < r.End; step++ {
+			saved.Replaced[step] = mapCells(r.replaced[step-r.First].columns(), math.Float64bits)
+		}
 	}
 	description, _ = json.Marshal(saved) // it has no floats
 	return description, tensors
@@ -137,8 +159,19 @@ func (t *Trainer) Restore(description []byte, read func(tensor string, dst []flo
 		return fmt.Errorf("reading the checkpoint's rollout: %w", err)
 	}
 	r := t.newRollout(saved.First, saved.End)
+	copy(r.rounds, saved.Rounds)
+	for group, round := range r.rounds {
+		if round > 0 {
+			r.prompts[group] = t.replacementPrompt(r, group)
+		}
+	}
 	if t.digest(r) != saved.Digest {
 		return nil
+	}
+	for i := range r.replaced {
+		if columns := saved.Replaced[r.First+i]; len(columns) > 0 {
+			r.replaced[i] = t.newScores(mapCells(columns, math.Float64frombits))
+		}
 	}
 	for _, group := range OwnIndexes(t.Generator.Engine.Plan, len(r.prompts), 1) {
 		values := make([]float32, t.NumGenerations*t.savedLen())

@@ -81,10 +81,12 @@ func (s Scores) slice(from, to int) Scores {
 	return part
 }
 
-// Append returns s, which may be the zero value, followed by more.
+// Append returns s followed by more. Either may be the zero value.
 func (s Scores) Append(more Scores) Scores {
 	if s.Rewards == nil {
 		return more
+	} else if more.Rewards == nil {
+		return s
 	}
 	join := func(a, b [][]float64) (joined [][]float64) {
 		for i := range a {
@@ -103,6 +105,11 @@ func (s Scores) Append(more Scores) Scores {
 // ranks get an episode.CodeError, decode.ErrNotFinite or a context error together. It sets the Failure of episodes
 // whose get_reward fails.
 func (g *Grader) Score(ctx context.Context, e *fsdp.Engine, step, groups, groupSize int, episodes []episode.Episode) (Scores, error) {
+	return g.scoreAt(ctx, e, step, groups*groupSize, OwnIndexes(e.Plan, groups, groupSize), episodes)
+}
+
+// scoreAt is Score for episodes with these indexes among n. An index that no rank has gets zeros.
+func (g *Grader) scoreAt(ctx context.Context, e *fsdp.Engine, step, n int, indexes []int, episodes []episode.Episode) (Scores, error) {
 	notFinite := 0.0
 	for i := range episodes {
 		if episodes[i].Err() != nil {
@@ -120,7 +127,7 @@ func (g *Grader) Score(ctx context.Context, e *fsdp.Engine, step, groups, groupS
 	if err != nil {
 		return Scores{}, err
 	}
-	n, counts := groups*groupSize, promptTokens
+	counts := promptTokens
 	if g.HasTools() {
 		counts = numCounts
 	}
@@ -128,7 +135,7 @@ func (g *Grader) Score(ctx context.Context, e *fsdp.Engine, step, groups, groupS
 	table := make([]float64, cells+e.Plan.Mesh.Size())
 	columns, loggedSizes := slices.Collect(slices.Chunk(table[:cells], n)), table[cells:]
 	loggedSizes[e.Plan.Rank] = float64(len(logged))
-	for k, i := range OwnIndexes(e.Plan, groups, groupSize) {
+	for k, i := range indexes {
 		episodes[k].Failure = g.functions.Failure(k)
 		own := countsOf(&episodes[k])
 		for c := range counts {

@@ -30,6 +30,7 @@ const (
 	trainedTargets
 	maskedRows // of prompts and results
 	klSum
+	scaledKLSum // with each completion's lossFactor
 	numStepSums
 )
 
@@ -42,8 +43,8 @@ func (t *Trainer) Prepare(ctx context.Context, step int) (microBatches, terms in
 		s.sums = make([]float64, numStepSums+clipSumsLen(t.Generator.Engine.Plan.Mesh.Size()))
 		s.clipped = s.sums[numStepSums:]
 	}
+	began := time.Now()
 	if !t.Rollout.covers(step) {
-		began := time.Now()
 		t.Phase("generate")
 		if t.Rollout, err = t.sample(ctx, step, min((step/n+1)*n, t.Steps)); err != nil {
 			return 0, 0, err
@@ -51,12 +52,11 @@ func (t *Trainer) Prepare(ctx context.Context, step int) (microBatches, terms in
 		s.generating = time.Since(began)
 	}
 	if t.Rollout.Advantages == nil {
-		began := time.Now()
 		t.Phase("reward")
 		if err := t.weigh(ctx, t.Rollout); err != nil {
 			return 0, 0, err
 		}
-		s.scoring = time.Since(began)
+		s.scoring = time.Since(began) - s.generating
 	}
 	if t.onPolicy() && t.RecomputesLogProbs(t.Generator.Engine.Plan.Int8) {
 		t.Phase("old policy")
@@ -99,7 +99,9 @@ func (t *Trainer) stepGroups(step int) (groups []rollout.Group, entropy float64)
 			}
 			c, weight := rollout.Completion{IDs: e.IDs, LogProbs: e.LogProbs, Masked: e.Masked, Episode: prompt*size + member}, float32(0)
 			if !t.masks(r.scores, prompt*size+member) {
-				weight, c.KL = float32(r.Advantages[prompt*size+member]*steps), float32(t.Beta*steps)
+				scale := steps * t.lossFactor(e.SampledTokens())
+				weight = float32(r.Advantages[prompt*size+member] * scale)
+				c.KL = float32(t.Beta * scale)
 				entropy += optstep.Total(e.Entropies)
 			}
 			c.Weights = slices.Repeat([]float32{weight}, len(e.IDs))
@@ -164,7 +166,9 @@ func (t *Trainer) Add(losses []float32) float64 {
 		s.clipped.add(t.clip(), s.current, losses, t.Generator.Engine.Plan.Rank)
 	}
 	if t.Beta > 0 {
-		s.sums[klSum] += s.current.SumKL(losses, t.onPolicy())
+		sum, scaled := s.current.SumKL(losses, t.onPolicy(), t.lossFactor)
+		s.sums[klSum] += sum
+		s.sums[scaledKLSum] += scaled
 	}
 	return optstep.Total(losses)
 }
@@ -183,17 +187,19 @@ type StepReport struct {
 }
 
 // Report describes the step, which took that long and followed that many tokens. Its loss is TRL's: for
-// probability ratios of 1 and without the KL term, the negated mean advantage per token.
+// probability ratios of 1 and without the KL term, the negated mean advantage. The metrics of rewards and lengths
+// include the groups that were replaced.
 func (t *Trainer) Report(seconds float64, earlierTokens int64) StepReport {
 	r := t.Rollout
 	s := &t.step
 	size := t.NumGenerations
 	from, to := r.groupsOf(s.number)
 	scores, divisor := r.scores.slice(from*size, to*size), float64(r.Terms)/float64(r.End-r.First)
+	sampled := scores.Append(r.replaced[s.number-r.First])
 	out := StepReport{
 		Targets:      int(total(scores.counts[sampledTokens])),
 		Examples:     len(scores.Rewards),
-		Metrics:      t.Metrics(scores),
+		Metrics:      t.Metrics(sampled),
 		RewardInputs: r.inputs,
 	}
 	out.Tokens = int64(out.Targets)
@@ -208,7 +214,7 @@ func (t *Trainer) Report(seconds float64, earlierTokens int64) StepReport {
 	lossEpisodes, lossTokens := 0, 0
 	for i, length := range scores.counts[sampledTokens] {
 		if !t.masks(scores, i) {
-			out.Loss -= r.Advantages[from*size+i] * length / divisor
+			out.Loss -= r.Advantages[from*size+i] * length * t.lossFactor(int(length)) / divisor
 			lossEpisodes, lossTokens = lossEpisodes+1, lossTokens+int(length)
 		}
 	}
@@ -217,15 +223,21 @@ func (t *Trainer) Report(seconds float64, earlierTokens int64) StepReport {
 	}
 	m := out.Metrics
 	if t.Beta > 0 && lossTokens > 0 {
-		out.Loss, m[klMetric] = out.Loss+t.Beta*s.sums[klSum]/divisor, s.sums[klSum]/float64(lossTokens)
+		out.Loss += t.Beta * s.sums[scaledKLSum] / divisor
+		m[klMetric] = s.sums[klSum] / float64(lossTokens)
 	}
-	m["frac_reward_zero_std"], m["num_tokens"] = scores.tiedShare(size), float64(earlierTokens+out.Tokens)
+	m["frac_reward_zero_std"], m["num_tokens"] = sampled.tiedShare(size), float64(earlierTokens+out.Tokens)
 	m["entropy"], m[LogProbGapMetric] = s.sums[entropySum]/float64(lossTokens), s.sums[logProbGapSum]/s.sums[logProbGapTokens]
 	m["step_time"] = seconds
 	m["generation_time"] = s.generating.Seconds()
 	m["reward_time"] = s.scoring.Seconds()
-	if s.clipped != nil {
+	if s.clipped != nil && t.SequenceRatios() {
+		s.clipped.addMetrics(m, out.Examples, out.Examples) // with the masked completions, as in TRL
+	} else if s.clipped != nil {
 		s.clipped.addMetrics(m, lossEpisodes, lossTokens)
+	}
+	if t.ReplacesTiedGroups() {
+		t.addRoundMetrics(m, s.number, scores)
 	}
 	finiteMetrics(m)
 	return out

@@ -1,12 +1,10 @@
 package grpo
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 	"github.com/gofsdp/gofsdp/train/internal/episode"
@@ -22,7 +20,7 @@ type Trainer struct {
 	Steps     int               // of the run
 	Phase     func(name string) // is called as each phase of a step begins
 
-	// AfterSampling lets tests read or replace this rank's episodes of the rollout that begins at step.
+	// AfterSampling lets tests read or replace this rank's episodes of each round of the rollout that begins at step.
 	AfterSampling func(step int, starts []episode.Start, episodes []episode.Episode)
 
 	Rollout *Rollout // the latest; may be nil
@@ -41,6 +39,9 @@ type Rollout struct {
 	Advantages []float64 // nil until it is weighed
 	Terms      int       // the tokens with a loss
 
+	rounds   []int    // by group: the sampling round that it is from, counted from 0
+	replaced []Scores // by step: those of the tied groups that later rounds replaced
+
 	// Set on rank 0.
 	inputs map[string]string
 	groups []record.CompletionGroup
@@ -51,6 +52,8 @@ func (t *Trainer) newRollout(first, end int) *Rollout {
 	for step := first; step < end; step++ {
 		r.prompts = append(r.prompts, t.Prompts.Step(step, t.PromptsPerStep)...)
 	}
+	r.rounds = make([]int, len(r.prompts))
+	r.replaced = make([]Scores, end-first)
 	return r
 }
 
@@ -63,39 +66,43 @@ func (r *Rollout) groupsOf(step int) (from, to int) {
 	return (step - r.First) * perStep, (step - r.First + 1) * perStep
 }
 
-// rolloutStream separates the random numbers of episodes from other uses of train.seed.
-const rolloutStream = 0x6772706f
-
-// sample generates a group for each prompt of the steps [first,end). A random draw depends only on the seed, the step,
-// the prompt's place in it, the group member and the position, so neither the ranks nor a resume change it.
-// The members of a group share the seed of reset, and so a random task.
+// sample generates a group for each prompt of the steps [first,end).
 func (t *Trainer) sample(ctx context.Context, first, end int) (_ *Rollout, err error) {
-	const resetMember = 1 << 32 // no group is that large
 	r := t.newRollout(first, end)
-	var starts []episode.Start
-	for _, i := range OwnIndexes(t.Generator.Engine.Plan, len(r.prompts), t.NumGenerations) {
-		prompt, member := i/t.NumGenerations, i%t.NumGenerations
-		stepSeed, place := device.Random(t.Seed, rolloutStream, uint64(first+prompt/t.PromptsPerStep)), uint64(prompt%t.PromptsPerStep)
-		starts = append(starts, episode.Start{
-			Prompt: r.prompts[prompt], MaxTokens: t.MaxCompletionLength,
-			Seed: device.Random(stepSeed, place, uint64(member)), ResetSeed: device.Random(stepSeed, place, resetMember),
-		})
-	}
-	g := t.Generator
-	g.Sampler = decode.Sampler{Temperature: t.Temperature, TopP: 1}
-	if r.Episodes, err = t.Generate(ctx, g, starts); err != nil {
+	if r.Episodes, err = t.sampleEpisodes(ctx, r, OwnIndexes(t.Generator.Engine.Plan, len(r.prompts), t.NumGenerations)); err != nil {
 		return nil, err
-	}
-	for group := range slices.Chunk(r.Episodes, t.NumGenerations) {
-		t.warnOfDifferentPrompts(group)
-	}
-	if t.AfterSampling != nil {
-		t.AfterSampling(first, starts, r.Episodes)
 	}
 	return r, nil
 }
 
-// weigh computes the advantages of r. It first scores r, unless a checkpoint has kept its scores.
+// sampleEpisodes generates the episodes of r with these indexes, which form whole groups of this rank. It is
+// collective. The members of a group share the seed of reset, and so a random task.
+func (t *Trainer) sampleEpisodes(ctx context.Context, r *Rollout, indexes []int) ([]episode.Episode, error) {
+	var starts []episode.Start
+	for _, i := range indexes {
+		group, member := i/t.NumGenerations, i%t.NumGenerations
+		starts = append(starts, episode.Start{
+			Prompt: r.prompts[group], MaxTokens: t.MaxCompletionLength,
+			Seed: t.groupRandom(r, group, uint64(member)), ResetSeed: t.groupRandom(r, group, resetKey),
+		})
+	}
+	g := t.Generator
+	g.Sampler = decode.Sampler{Temperature: t.Temperature, TopP: t.topP()}
+	g.TopPOnDevice = true
+	episodes, err := t.Generate(ctx, g, starts)
+	if err != nil {
+		return nil, err
+	}
+	for group := range slices.Chunk(episodes, t.NumGenerations) {
+		t.warnOfDifferentPrompts(group)
+	}
+	if t.AfterSampling != nil {
+		t.AfterSampling(r.First, starts, episodes)
+	}
+	return episodes, nil
+}
+
+// weigh computes the advantages of r. It first scores r and replaces tied groups, unless a checkpoint has kept its scores.
 func (t *Trainer) weigh(ctx context.Context, r *Rollout) (err error) {
 	e := t.Generator.Engine
 	if r.scores.Rewards == nil {
@@ -104,6 +111,9 @@ func (t *Trainer) weigh(ctx context.Context, r *Rollout) (err error) {
 		}
 		budget := FailureBudget{Settings: t.Settings, Episodes: len(r.scores.Rewards)}
 		if err := budget.Charge(e, r.Episodes); err != nil {
+			return err
+		}
+		if err := t.replaceTiedGroups(ctx, r, &budget); err != nil {
 			return err
 		}
 	}
@@ -124,9 +134,4 @@ func (t *Trainer) weigh(ctx context.Context, r *Rollout) (err error) {
 	}
 	r.inputs, r.groups = t.describeInputs(r.Episodes[best]), t.chooseGroups(r)
 	return nil
-}
-
-func (t *Trainer) clip() rollout.Clip {
-	low := cmp.Or(t.Epsilon, DefaultEpsilon)
-	return rollout.Clip{Low: low, High: cmp.Or(t.EpsilonHigh, low)}
 }

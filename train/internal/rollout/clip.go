@@ -1,18 +1,41 @@
 package rollout
 
-import "math"
+import (
+	"math"
+	"slices"
+)
 
 // Clip is the objective of a step whose completions were sampled with earlier weights (Schulman et al.,
 // arXiv 1707.06347). A token with the weight A and the probability ratio ρ, current over sampled, has the loss
 // −min(ρA, clip(ρ, 1−Low, 1+High)·A). Completions need their LogProbs.
-type Clip struct{ Low, High float64 }
+type Clip struct {
+	Low, High float64
+	// PerSequence gives all tokens of a completion the geometric mean of their ratios, as in GSPO
+	// (Zheng et al., arXiv 2507.18071). The tokens must then have equal weights.
+	PerSequence bool
+}
 
-// ratio returns the factor of the weight in the loss of a leaf's token k, and whether it is a constant bound.
-func (c Clip) ratio(l Leaf, k int, losses []float32) (ratio float64, clipped bool) {
-	switch ratio = math.Exp(-float64(losses[l.Rows[k]]) - float64(l.LogProbs[k])); {
-	case l.Weights[k] > 0 && ratio > 1+c.High:
+// ratios returns ρ for each token of a leaf.
+func (c Clip) ratios(l Leaf, losses []float32) []float64 {
+	ratios := make([]float64, len(l.Rows))
+	sum := 0.0
+	for k, row := range l.Rows {
+		logRatio := -float64(losses[row]) - float64(l.LogProbs[k])
+		ratios[k] = math.Exp(logRatio)
+		sum += logRatio
+	}
+	if c.PerSequence {
+		return slices.Repeat([]float64{math.Exp(sum / float64(len(ratios)))}, len(ratios))
+	}
+	return ratios
+}
+
+// bound returns the factor of a token's weight in its loss, and whether that is a constant bound.
+func (c Clip) bound(ratio float64, weight float32) (factor float64, clipped bool) {
+	switch {
+	case weight > 0 && ratio > 1+c.High:
 		return 1 + c.High, true
-	case l.Weights[k] < 0 && ratio < 1-c.Low:
+	case weight < 0 && ratio < 1-c.Low:
 		return 1 - c.Low, true
 	}
 	return ratio, false
@@ -23,9 +46,9 @@ func (c Clip) ratio(l Leaf, k int, losses []float32) (ratio float64, clipped boo
 func (c Clip) Weigh(m MicroBatch, losses, weights []float32) {
 	clear(weights)
 	for _, l := range m.Leaves {
-		for k, row := range l.Rows {
-			if ratio, clipped := c.ratio(l, k, losses); !clipped {
-				weights[row] += float32(ratio * float64(l.Weights[k]))
+		for k, ratio := range c.ratios(l, losses) {
+			if _, clipped := c.bound(ratio, l.Weights[k]); !clipped {
+				weights[l.Rows[k]] += float32(ratio * float64(l.Weights[k]))
 			}
 		}
 	}
@@ -33,8 +56,9 @@ func (c Clip) Weigh(m MicroBatch, losses, weights []float32) {
 
 // Measure returns a completion's summed loss, and the number of its tokens at each bound.
 func (c Clip) Measure(l Leaf, losses []float32) (loss float64, low, high int) {
+	ratios := c.ratios(l, losses)
 	for k, weight := range l.Weights {
-		ratio, clipped := c.ratio(l, k, losses)
+		ratio, clipped := c.bound(ratios[k], weight)
 		loss -= ratio * float64(weight)
 		if clipped && weight < 0 {
 			low++

@@ -25,8 +25,13 @@ func (m MicroBatch) AddKL(losses []float32, onPolicy bool, weights []float32) {
 	m.eachKL(losses, onPolicy, func(l *Leaf, row int, ratio, d float64) { weights[row] += float32(float64(l.KL) * ratio * d) })
 }
 
-// SumKL returns the sum of the KL terms, without their weights.
-func (m MicroBatch) SumKL(losses []float32, onPolicy bool) (sum float64) {
-	m.eachKL(losses, onPolicy, func(_ *Leaf, _ int, ratio, d float64) { sum += ratio * (math.Expm1(d) - d) })
-	return sum
+// SumKL returns the sum of the KL terms, without their weights. In scaled, each is multiplied by the factor
+// for the length of its leaf.
+func (m MicroBatch) SumKL(losses []float32, onPolicy bool, factor func(tokens int) float64) (sum, scaled float64) {
+	m.eachKL(losses, onPolicy, func(l *Leaf, _ int, ratio, d float64) {
+		term := ratio * (math.Expm1(d) - d)
+		sum += term
+		scaled += term * factor(len(l.Rows))
+	})
+	return sum, scaled
 }

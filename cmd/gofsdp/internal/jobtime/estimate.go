@@ -40,6 +40,9 @@ type Estimate struct {
 	HeadDisk int64   `json:"head_disk_bytes"` // the peak size of the results there
 	Rates    []Rate  `json:"assumed_rates"`   // those that the phases use
 
+	// MaxResampling is what GRPO's later sampling rounds add to Seconds and GPUSeconds if every group needs all of them.
+	MaxResampling float64 `json:"max_resampling_seconds,omitempty"`
+
 	OneNode *OneNode  `json:"one_node,omitempty"` // if that is nearly as fast
 	Shorter []Shorter `json:"shorter,omitempty"`  // see Job.ShorterGRPO
 
@@ -70,6 +73,9 @@ func (e Estimate) Summary() string {
 	}
 	if e.meanReply > 0 {
 		s += ", assuming completions of " + text.Count(e.meanReply, "token") + " on average"
+	}
+	if e.MaxResampling > 0 {
+		s += ", or up to " + Format(e.Seconds+e.MaxResampling) + " if tied groups need all sampling rounds"
 	}
 	if e.work != "" {
 		s += ", including " + e.work

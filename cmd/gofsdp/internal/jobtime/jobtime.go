@@ -177,6 +177,8 @@ func (e *estimator) training(g autoplan.GenerationTime) {
 	seconds, detail := float64(e.steps)*e.out.Step, ""
 	if r := e.Rollout(); r.Prompts > 0 {
 		e.out.meanReply, detail = r.MeanReply, fmt.Sprintf(", including %s of generation", predict.FormatSeconds(e.Chosen.Prediction.Rollout))
+		laterRounds := max(e.Config.Train.GRPO.MaxSamplingRounds-1, 0)
+		e.out.MaxResampling = float64(e.steps*laterRounds) * e.Chosen.Prediction.Rollout
 	} else if e.Chosen.Plan.RowWeights {
 		reference := e.forwardOn(e.Workload(), e.volume.TrainPacks) + e.forward(e.volume.HeldOutPacks)
 		seconds, detail = seconds+reference, fmt.Sprintf(", and %s for DPO's reference pass", Format(reference))

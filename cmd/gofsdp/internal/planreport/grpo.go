@@ -51,7 +51,15 @@ func (r *Report) writeGRPO(w io.Writer, g *grpoSummary) {
 		fmt.Fprintln(w, "KL term: training includes one more forward pass, with the initial weights from host memory")
 	}
 	if g.OldPolicy {
-		fmt.Fprintf(w, "int8 base: training includes one more forward pass for %d of a rollout's %d steps, for their old probabilities\n", g.Updates-1, g.Updates)
+		cause := "GSPO"
+		if r.plan.Int8 {
+			cause = "int8 base"
+		}
+		fmt.Fprintf(w, "%s: training includes one more forward pass for %d of a rollout's %d steps, for their old probabilities\n", cause, g.Updates-1, g.Updates)
+	}
+	if rounds := settings.MaxSamplingRounds; rounds > 1 {
+		fmt.Fprintf(w, "sampling rounds: a step takes from %s without tied groups to %s if all groups need %d rounds\n",
+			predict.FormatSeconds(g.Generation+g.Training), predict.FormatSeconds(float64(rounds)*g.Generation+g.Training), rounds)
 	}
 	if g.Instances > 0 {
 		fmt.Fprintf(w, "environment: %s in a rollout, up to %d on a rank\n", text.Count(g.Updates*settings.PromptsPerStep*g.Generations, "instance"), g.Instances)

@@ -40,6 +40,39 @@ scaling: {num_workers: 2, hardware: g6.12xlarge}
 	}
 }
 
+func TestPlanGivesRangeOfSamplingRounds(t *testing.T) {
+	var cfg config.Config
+	b := config.Bind(&cfg)
+	b.Load("run.yaml", []byte(`
+model: tiny
+data: {path: [unread.jsonl], sequence_length: 256}
+train:
+  objective: grpo
+  steps: 10
+  grpo: {rewards: [json], max_completion_length: 64, updates_per_rollout: 2, importance_sampling_level: sequence, max_sampling_rounds: 4}
+scaling: {hardware: g6.12xlarge}
+`))
+	if err := b.Check(); err != nil {
+		t.Fatal(err)
+	}
+	r, err := New(t.Context(), &cfg, b.Sources(), 0, t.Logf)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	r.writeGRPO(&out, r.grpo())
+	job := r.job().Estimate()
+	job.Write(&out)
+	for _, want := range []string{"GSPO: training includes one more forward pass", "if all groups need 4 rounds", "if tied groups need all sampling rounds"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("no %q in:\n%s", want, &out)
+		}
+	}
+	if want := 10 * 3 * r.grpo().Generation; job.MaxResampling != want {
+		t.Errorf("the later rounds take up to %g s, want %g", job.MaxResampling, want)
+	}
+}
+
 func TestLongGRPOJobGetsAdviceThatHolds(t *testing.T) {
 	testtier.Long(t)
 	configure := func(settings ...string) (*config.Config, map[string]config.Source) {
