@@ -60,6 +60,7 @@ type Pair struct {
 	// Positions [Start, Branch) have the chosen answer's targets, and [Branch, End) the rejected one's.
 	Start, Branch, End int
 	ChosenTargets      int
+	RejectedTargets    int
 }
 
 // AppendPairs appends the pairs of a pack to dst. It needs HasPairs.
@@ -83,5 +84,6 @@ func (d *Dataset) locatePair(doc int32, at int) Pair {
 	pair.Branch = pair.Start + int(s.leaves[0].rows)
 	pair.End = pair.Branch + int(s.leaves[1].rows)
 	pair.ChosenTargets = d.file.countTargets(doc, s.trunk, s.trunk+s.leaves[0].rows+1)
+	pair.RejectedTargets = d.file.countTargets(doc, s.leaves[1].from, s.leaves[1].from+s.leaves[1].rows+1)
 	return pair
 }

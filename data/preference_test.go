@@ -55,7 +55,8 @@ func packedPairs(t *testing.T, d *Data, epoch int) []string {
 		for _, pair := range set.AppendPairs(nil, epoch, pack) {
 			all[pair.Index] += attendedText(d, p, pair.Start, pair.Branch-1) + " " + attendedText(d, p, pair.Branch, pair.End-1)
 			targets += count(pair.Start, pair.End)
-			if pair.ChosenTargets != count(pair.Start, pair.Branch) || p.Pos[pair.Start] != p.Pos[pair.Branch] {
+			if pair.ChosenTargets != count(pair.Start, pair.Branch) || pair.RejectedTargets != count(pair.Branch, pair.End) ||
+				p.Pos[pair.Start] != p.Pos[pair.Branch] {
 				t.Errorf("%+v in %v", pair, p)
 			}
 		}

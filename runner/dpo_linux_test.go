@@ -41,6 +41,9 @@ func TestDPOResumesBitIdentically(t *testing.T) {
 		{"run.checkpoint.checkpoint_score_attribute=eval_loss", "train.eval_packs=1"},
 		{"train.precision=bf16", "train.optimizer.stochastic_rounding=true"},
 		{"train.lora.rank=2", "train.lora.base=nf4", "data.share_prefixes=true"},
+		{"train.dpo.loss_type=ipo"},
+		{"train.dpo.loss_type=simpo", "train.dpo.beta=2"},
+		{"train.dpo.loss_type=orpo"},
 	} {
 		settings := slices.Concat(base, more)
 		want, cfg := mustTrain(t, testConfig(t, inputs, settings...)), testConfig(t, inputs, settings...)
@@ -113,6 +116,24 @@ func TestDPOResumeRejectsOtherPairs(t *testing.T) {
 	must(t, os.WriteFile(path, []byte(strings.Replace(readFile(t, path), `"b1"`, `"c1"`, 1)), 0o666))
 	wantError(t, resume(), exit.Usage, "^data.path: .* list data.path in run.checkpoint.allow_changes")
 	wantError(t, resume("run.checkpoint.allow_changes=data.path,model"), exit.Usage, "^model: the pairs have changed")
+}
+
+func TestORPOResumesWithoutReference(t *testing.T) {
+	inputs := newInputs(t)
+	base := append(dpoSettings(t), "train.dpo.loss_type=orpo")
+	first, out, err := trainWithOutput(t, testConfig(t, inputs, base...))
+	must(t, err)
+	if strings.Contains(out, "reference:") || !strings.Contains(out, "step 0  held-out") || first.Record.Instabilities != nil {
+		t.Errorf("printed:\n%s", out)
+	}
+	resume := func(key, value string) error {
+		more := []string{"run.checkpoint.resume_from=" + first.Dir, "train.steps=7", key + "=" + value, "run.checkpoint.allow_changes=train.steps," + key}
+		_, err := Train(t.Context(), testConfig(t, inputs, slices.Concat(base, more)...), Options{})
+		return err
+	}
+	must(t, resume("data.holdout", "0.5"))
+	must(t, resume("train.dpo.loss_type", "simpo"))
+	wantError(t, resume("train.dpo.loss_type", "ipo"), exit.Usage, "^train.dpo.loss_type: .* only one of them has a reference")
 }
 
 // No pair is too long, so data.long_rows changes the fingerprint, but not the batches.

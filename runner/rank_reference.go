@@ -7,6 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/training/preference"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -42,6 +43,10 @@ func (r *rank) hasInitialAdapter() bool {
 
 func (r *rank) hasKLTerm() bool { return r.cfg.Train.GRPO.Beta > 0 }
 
+func (r *rank) hasReferencePass() bool {
+	return preference.HasReferencePass(r.cfg.Train.Objective, r.cfg.Train.DPO.LossType)
+}
+
 // checkInitialWeights rejects a resumed run on all weights whose KL term would get another reference.
 // run.checkpoint.allow_changes does not apply.
 func (r *rank) checkInitialWeights() error {
@@ -61,16 +66,22 @@ func (r *rank) checkInitialWeights() error {
 }
 
 // checkResumedReference rejects a run that needs the model from which training began, but has another adapter.
+// It also rejects a change between a loss on pairs that has a reference and one that has none.
 func (r *rank) checkResumedReference(run *train.Run) error {
+	from := &r.spec.Resume
+	savedLoss := cmp.Or(from.Settings["train.dpo.loss_type"], preference.Sigmoid)
+	if run.Data.Train.HasPairs() && preference.Of(savedLoss).Reference != r.hasReferencePass() {
+		return fmt.Errorf("train.dpo.loss_type: %s was trained with %s and cannot continue with %s, because only one of them has a reference; "+
+			"restore the key, or start a new run from that run's export", from.Dir, savedLoss, r.cfg.Train.DPO.LossType)
+	}
 	if r.hasInitialAdapter() {
 		return nil
 	}
-	from := &r.spec.Resume
 	problem := fmt.Sprintf("model: %s is no longer the model from which %s was trained", r.cfg.Model, from.Dir)
 	if r.hasKLTerm() {
 		return fmt.Errorf("%s, which is the reference of the KL term; restore that, or start a new run", problem)
 	}
-	if key := from.changedBaseKey(r.cfg); key != "" && run.Data.Train.HasPairs() {
+	if key := from.changedBaseKey(r.cfg); key != "" && r.hasReferencePass() {
 		return fmt.Errorf("%s, which is DPO's reference and must be evaluated again with the new %s; restore one of the two, or start a new run",
 			problem, key)
 	}
@@ -88,5 +99,5 @@ func (r *preparedRank) saveReference(s *savedState) {
 func (r *preparedRank) restoreReference(m *trainstate.Manifest, read tensorReader, to *train.Resume) {
 	to.ReadReference = func(dst []float32) error { return read(trainstate.ReferenceTensor, 0, dst) }
 	outdated := m.DataFingerprint != r.run.Data.Fingerprint || r.spec.Resume.changedBaseKey(r.cfg) != ""
-	to.NewPairs = r.run.Data.Train.HasPairs() && outdated
+	to.NewPairs = r.hasReferencePass() && outdated
 }

@@ -51,7 +51,7 @@ func (r *rank) checkResume(ctx context.Context, run *train.Run, use modelUse) er
 		}
 		return fmt.Errorf("train.epochs: with this data%s the run has %d steps, but %s is at step %d; raise train.epochs, and list it in run.checkpoint.allow_changes%s", sizes, steps, from.Dir, from.Step, advice)
 	}
-	if run.Data.Train.HasPairs() && from.DataFingerprint != run.Data.Fingerprint {
+	if r.hasReferencePass() && from.DataFingerprint != run.Data.Fingerprint {
 		return r.checkNewPairs(ctx, run)
 	}
 	return r.checkResumedData(ctx, run)
@@ -100,7 +100,7 @@ func (r *rank) warnOfWholeChats(ctx context.Context, run *train.Run) {
 // allowsNewPairs reports whether a resumed DPO run may have to compute its reference again.
 // That is decided before the data is read, because it needs the model's weights.
 func (r *rank) allowsNewPairs() bool {
-	return r.spec.Resume.Settings["train.objective"] == "dpo" && changeAllowed(r.cfg, pathKey(r.cfg))
+	return r.spec.Resume.Settings["train.objective"] == "dpo" && r.hasReferencePass() && changeAllowed(r.cfg, pathKey(r.cfg))
 }
 
 // checkNewPairs rejects other pairs, unless they are allowed and the run has its initial model.

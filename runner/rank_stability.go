@@ -28,6 +28,7 @@ func (r *preparedRank) newStabilityCheck(console *train.Console) train.Reporter 
 	set := r.run.Data.Train
 	r.losses.Vocab = r.run.Model.Config.Vocab
 	r.losses.DPO = set.HasPairs()
+	r.losses.NoReference = set.HasPairs() && !r.hasReferencePass()
 	r.losses.Text = set.IsPlainText()
 	return stabilityCheck{r, console}
 }
@@ -49,7 +50,10 @@ func (c stabilityCheck) Evaluated(step int, e train.Evaluation) error {
 func (c stabilityCheck) sample(step int, loss float64, examples int, r train.Rewards) losswatch.Sample {
 	s := losswatch.Sample{Step: step, Loss: loss, Examples: examples}
 	if r.Pairs > 0 {
-		s.Loss, s.Reference = -r.ChosenLogProb/r.ChosenTokens, (r.Chosen/c.cfg.Train.DPO.Beta-r.ChosenLogProb)/r.ChosenTokens
+		s.Loss = -r.ChosenLogProb / r.ChosenTokens
+	}
+	if r.Pairs > 0 && c.hasReferencePass() {
+		s.Reference = (r.Chosen/c.cfg.Train.DPO.Beta - r.ChosenLogProb) / r.ChosenTokens
 	}
 	return s
 }

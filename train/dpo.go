@@ -3,24 +3,28 @@ package train
 import (
 	"errors"
 	"fmt"
-	"math"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/packed"
 	"github.com/gofsdp/gofsdp/internal/training/optstep"
+	"github.com/gofsdp/gofsdp/internal/training/preference"
 	"github.com/gofsdp/gofsdp/record"
 )
 
 // DPO holds the settings of Direct Preference Optimization.
 type DPO struct {
-	Beta      float64 `yaml:"beta" default:"0.1" min:"0" help:"Scale of the rewards. A higher value keeps the model closer to its initial weights."`
+	Beta      float64 `yaml:"beta" default:"0.1" min:"0" help:"Scale of the rewards. A higher value keeps the model closer to its initial weights. simpo needs about 2; with orpo it is instead the weight of the odds ratio."`
 	SFTWeight float64 `yaml:"sft_weight" default:"0" min:"0" help:"Weight of an added supervised loss, the mean cross-entropy of the chosen answers' tokens. It keeps them from becoming less likely."`
+
+	LossType   string  `yaml:"loss_type" default:"sigmoid" enum:"sigmoid,ipo,simpo,orpo" help:"The loss of a pair; sigmoid is the original DPO. The others compare log-probabilities per token, and simpo and orpo need no reference pass."`
+	SimPOGamma float64 `yaml:"simpo_gamma" default:"0.5" min:"0" help:"With loss_type: simpo, the margin by which the chosen answer's reward should exceed the rejected one's."`
 }
 
 const (
 	objectiveDPO   = "dpo"
 	defaultBeta    = 0.1
+	defaultGamma   = 0.5
 	preferenceRows = "preference" // of data.rows
 )
 
@@ -38,7 +42,7 @@ var dpoObjective = objective{
 	},
 	plan:    func(_ Settings, o *fsdp.Options, _ int) { o.SharePrefixes, o.RowWeights = true, true },
 	size:    datasetSize,
-	advise:  adviseEpochs(2),
+	advise:  adviseDPO,
 	columns: func(Settings) []string { return lossColumns(dpoMetrics[:]...) },
 	start: func(r *Run) trainer {
 		return newDatasetTrainer(r.Work.Train, r.Engine, r.Data.HeldOut, func(set *data.Dataset) packLoss {
@@ -47,19 +51,38 @@ var dpoObjective = objective{
 	},
 }
 
+// adviseDPO warns of many epochs, and of SimPO with the beta that suits sums over tokens.
+func adviseDPO(w Work, d *data.Data, p *fsdp.Plan, pretrained bool, log func(string, ...any)) {
+	adviseEpochs(2)(w, d, p, pretrained, log)
+	if s := w.Train.DPO; s.LossType == preference.SimPO && s.Beta == defaultBeta {
+		log("warning: train.dpo.beta is %g, which is small for SimPO's rewards per token, so the answers may collapse; set it to about %g",
+			s.Beta, preference.Of(s.LossType).UsualBeta)
+	}
+}
+
+func (s Settings) hasReferencePass() bool {
+	return preference.HasReferencePass(s.Objective, s.DPO.LossType)
+}
+
 func (s Settings) checkDPO(selected bool) (errs []error) {
 	unused := "has no effect, because train.objective is " + s.objective().name + "; set that to dpo, or remove the key"
 	if s.IsGRPO() {
 		unused = "does not apply to train.objective: grpo, whose KL term is train.grpo.beta, and which has no supervised term; remove the key"
 	}
 	if selected && !(s.DPO.Beta > 0) {
-		errs = append(errs, fmt.Errorf("train.dpo.beta: %g would leave nothing to learn; use a positive value, such as %g", s.DPO.Beta, defaultBeta))
+		errs = append(errs, fmt.Errorf("train.dpo.beta: %g would leave nothing to learn; use a positive value, such as %g", s.DPO.Beta, preference.Of(s.DPO.LossType).UsualBeta))
 	}
 	if !selected && s.DPO.Beta != 0 && s.DPO.Beta != defaultBeta {
 		errs = append(errs, errors.New("train.dpo.beta: "+unused))
 	}
 	if !selected && s.DPO.SFTWeight != 0 {
 		errs = append(errs, errors.New("train.dpo.sft_weight: "+unused))
+	}
+	if !selected && isSet(s.DPO.LossType, preference.Sigmoid) {
+		errs = append(errs, fmt.Errorf("train.dpo.loss_type: has no effect, because train.objective is %s; set that to dpo, or remove the key", s.objective().name))
+	}
+	if s.DPO.LossType != preference.SimPO && isSet(s.DPO.SimPOGamma, defaultGamma) {
+		errs = append(errs, errors.New("train.dpo.simpo_gamma: has no effect unless train.dpo.loss_type is simpo; set that, or remove the key"))
 	}
 	if selected && s.ExamplesPerStep > 0 {
 		errs = append(errs, errors.New("train.examples_per_step: does not apply to train.objective: dpo; remove it, and set train.batch and train.lr"))
@@ -68,7 +91,7 @@ func (s Settings) checkDPO(selected bool) (errs []error) {
 }
 
 // Rewards are means over preference pairs. An answer's reward is beta times its log-probability
-// less that under the reference model.
+// less that under the reference model or, with SimPO and ORPO, beta times its log-probability per token.
 type Rewards struct {
 	Pairs                          int // 0 unless the objective is DPO
 	Chosen, Rejected               float64
@@ -99,7 +122,7 @@ func (r Rewards) AddTo(m record.Metrics, prefix string) record.Metrics {
 	return m
 }
 
-// dpoLoss is the loss of Direct Preference Optimization (Rafailov et al., arXiv 2305.18290),
+// dpoLoss is the preference.Loss that LossType names,
 // plus an optional supervised loss on the chosen answers. Its terms are pairs.
 type dpoLoss struct {
 	DPO
@@ -170,26 +193,49 @@ func pairLogProbs(p data.Pair, losses []float32) [2]float32 {
 	return [2]float32{float32(-optstep.Total(losses[p.Start:p.Branch])), float32(-optstep.Total(losses[p.Branch:p.End]))}
 }
 
-func (l *dpoLoss) pairRewards(p data.Pair, logProbs [2]float32) (chosen, rejected float64) {
-	var reference [2]float32
-	if l.reference != nil {
-		reference = [2]float32(l.reference[2*p.Index:])
+// pairTerms is a pair's part of the loss, without the supervised term. Arrays have the chosen answer first.
+type pairTerms struct {
+	loss     float64
+	logProbs [2]float32
+	rewards  [2]float64
+	weights  [2]float64 // the derivative of loss by the cross-entropy of each of the answer's rows
+}
+
+func (l *dpoLoss) termsOf(p data.Pair, losses []float32) pairTerms {
+	kind := preference.Of(l.LossType)
+	t := pairTerms{logProbs: pairLogProbs(p, losses)}
+	lengths := [2]float64{1, 1}
+	if kind.PerToken {
+		lengths = [2]float64{float64(p.ChosenTargets), float64(p.RejectedTargets)}
 	}
-	return l.Beta * (float64(logProbs[0]) - float64(reference[0])), l.Beta * (float64(logProbs[1]) - float64(reference[1]))
+	var scores [2]float64
+	for i, logProb := range t.logProbs {
+		sum := float64(logProb)
+		if l.reference != nil {
+			sum -= float64(l.reference[2*p.Index+i])
+		}
+		scores[i] = sum / lengths[i]
+		t.rewards[i] = l.Beta * scores[i]
+		if kind.Reference { // TRL reports sums for IPO too
+			t.rewards[i] = l.Beta * sum
+		}
+	}
+	loss, dChosen, dRejected := kind.Pair(preference.Params{Beta: l.Beta, Gamma: l.SimPOGamma}, scores[0], scores[1])
+	t.loss = loss
+	t.weights = [2]float64{-dChosen / lengths[0], -dRejected / lengths[1]}
+	return t
 }
 
 func (l *dpoLoss) Add(losses []float32) (loss float64) {
 	for _, p := range l.pairs {
-		logProbs := pairLogProbs(p, losses)
-		chosen, rejected := l.pairRewards(p, logProbs)
-		margin := chosen - rejected
-		loss += max(-margin, 0) + math.Log1p(math.Exp(-math.Abs(margin))) // −log σ(margin)
-		loss -= l.sftScale * float64(logProbs[0])
-		l.sums[chosenReward] += chosen
-		l.sums[rejectedReward] += rejected
-		l.sums[chosenLogProb] += float64(logProbs[0])
-		l.sums[rejectedLogProb] += float64(logProbs[1])
-		if margin > 0 {
+		t := l.termsOf(p, losses)
+		loss += t.loss
+		loss -= l.sftScale * float64(t.logProbs[0])
+		l.sums[chosenReward] += t.rewards[0]
+		l.sums[rejectedReward] += t.rewards[1]
+		l.sums[chosenLogProb] += float64(t.logProbs[0])
+		l.sums[rejectedLogProb] += float64(t.logProbs[1])
+		if t.rewards[0] > t.rewards[1] {
 			l.sums[correctPairs]++
 		}
 	}
@@ -201,13 +247,12 @@ func (l *dpoLoss) Sums() []float64 { return l.sums[:] }
 // weigh sets each row's weight to the derivative of its pair's loss by the row's cross-entropy.
 func (l *dpoLoss) weigh(losses, weights []float32) {
 	for _, p := range l.pairs {
-		chosen, rejected := l.pairRewards(p, pairLogProbs(p, losses))
-		w := l.Beta / (1 + math.Exp(chosen-rejected)) // β·σ(−margin)
+		w := l.termsOf(p, losses).weights
 		for i := p.Start; i < p.Branch; i++ {
-			weights[i] = float32(w + l.sftScale)
+			weights[i] = float32(w[0] + l.sftScale)
 		}
 		for i := p.Branch; i < p.End; i++ {
-			weights[i] = float32(-w)
+			weights[i] = float32(w[1])
 		}
 	}
 }

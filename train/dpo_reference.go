@@ -11,7 +11,7 @@ import (
 )
 
 // reference has the log-probabilities of preference pairs under the initial weights. A run
-// without pairs has a nil one.
+// without a reference pass has a nil one.
 type reference struct {
 	train, heldOut *data.Dataset
 	logProbs       []float32 // see Run.Reference
@@ -24,7 +24,9 @@ func newReference(d *data.Data) *reference {
 
 // of returns the part of logProbs that belongs to the training or the held-out set.
 func (ref *reference) of(set *data.Dataset) []float32 {
-	if set == ref.train {
+	if ref == nil {
+		return nil
+	} else if set == ref.train {
 		return ref.logProbs
 	}
 	return ref.logProbs[2*ref.train.Documents():]
@@ -43,7 +45,7 @@ func (r *Run) Reference() []float32 {
 // referenceInterval is the time between two progress lines of the reference pass.
 const referenceInterval = 10 * time.Second
 
-// ComputeReference runs the initial weights over all preference pairs, if the objective is DPO.
+// ComputeReference runs the initial weights over all preference pairs, if the run's loss has a reference.
 // In a resumed run, Start has loaded the result instead, except with Resume.NewPairs. It is
 // collective; Train calls it unless the caller has. log receives the progress and may be nil.
 func (r *Run) ComputeReference(ctx context.Context, log func(string, ...any)) error {

@@ -54,7 +54,7 @@ func (r *Run) checkGeneralPrompts(ctx context.Context, log func(string, ...any))
 	if !s.Replay && !s.Drift {
 		return
 	}
-	s.Training = drift.Training{Objective: w.Train.objective().name, ContinuesAdapter: r.initial != nil}
+	s.Training = drift.Training{Objective: w.Train.objective().name, DPOLoss: w.Train.DPO.LossType, ContinuesAdapter: r.initial != nil}
 	if s.Replay {
 		s.Training.ReplayExamples, _ = r.Data.Train.Replayed()
 		s.Training.ReplayPrompts = len(r.Data.ReplayPrompts())

@@ -11,7 +11,7 @@ import (
 type objective struct {
 	name string
 
-	pairs           bool // its rows are preference pairs, which need reference log-probabilities
+	pairs           bool // its rows are preference pairs
 	generates       bool // see Settings.Generates
 	usesRewards     bool // see Settings.UsesRewards
 	evaluatesExport bool // its updates are so small that rounding can undo them; see Settings.EvaluatesExport

@@ -5,7 +5,8 @@ package train
 // EvaluatesFirst reports whether a run evaluates before its first step. hasSources says that its
 // held-out data is divided by data.sources. Forgetting and rewards mean little without their initial values.
 func (s Settings) EvaluatesFirst(hasSources bool) bool {
-	return s.EvalFirst || hasSources || s.UsesRewards()
+	needsBaseline := s.objective().pairs && !s.hasReferencePass() // the initial model already ranks pairs
+	return s.EvalFirst || hasSources || s.UsesRewards() || needsBaseline
 }
 
 // evaluatesAfter reports whether a periodic evaluation follows step, counted from 1. The last of the

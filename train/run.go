@@ -209,7 +209,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	}
 	objective := w.Train.objective()
 	r.grader = r.newGrader(r.Data)
-	if objective.pairs {
+	if w.Train.hasReferencePass() {
 		r.reference = newReference(r.Data)
 	}
 	r.samples = sampleSet{Sample: w.Train.Sample, data: r.Data, grader: r.grader}

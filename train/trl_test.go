@@ -98,6 +98,9 @@ func compareTensors(t *testing.T, what string, got, want map[string][]float32) {
 
 func checkAgainstTRL(t *testing.T, r *Run, want trlResult) {
 	for i, ours := range tokenizedPairs(r.Data.Train) {
+		if !r.Work.Train.hasReferencePass() {
+			break // TRL has trained on its own tokens
+		}
 		theirs := want.Pairs[i]
 		if r.Data.TemplateDigest != "" { // TRL keeps the newline after the end token
 			theirs.Chosen, theirs.Rejected = theirs.Chosen[:len(theirs.Chosen)-1], theirs.Rejected[:len(theirs.Rejected)-1]
@@ -127,6 +130,9 @@ func checkAgainstTRL(t *testing.T, r *Run, want trlResult) {
 			difference := math.Abs(got-theirs) / max(math.Abs(theirs), 1)
 			if i == 0 && name == "rewards/accuracies" {
 				continue // all margins are zero, or rounding errors
+			}
+			if strings.HasPrefix(name, "logps/") && !r.Work.Train.hasReferencePass() {
+				continue // TRL's are then per token, like the rewards
 			}
 			worst = max(worst, difference)
 			if !(difference <= tolerance) {
@@ -161,15 +167,23 @@ func TestDPOMatchesTRL(t *testing.T) {
 	message := func(role, content string) string { return fmt.Sprintf(`{"role":%q,"content":%q}`, role, content) }
 	question := message("system", "the red fox") + "," + message("user", "Q")
 	yes, no := message("assistant", "YES"), message("assistant", "NO")
+	const commonStart = `{"prompt":"the Q","chosen":" red YES","rejected":" red NO"}` // that word counts in the means
 	runs := map[string]*Run{}
 	for name, c := range map[string]struct {
 		row, adapter string
 		sftWeight    float64
+		lossType     string
 	}{
-		"explicit-plain":         {`{"prompt":"the Q","chosen":" YES","rejected":" NO"}`, "", 0},
-		"implicit-plain-sft":     {`{"chosen":"the Q YES","rejected":"the Q NO"}`, "", 0.5},
-		"explicit-chat":          {`{"prompt":[` + question + `],"chosen":[` + yes + `],"rejected":[` + no + `]}`, "", 0},
-		"implicit-chat-lora-sft": {`{"chosen":[` + question + "," + yes + `],"rejected":[` + question + "," + no + `]}`, adapterDir, 0.2},
+		"explicit-plain":         {`{"prompt":"the Q","chosen":" YES","rejected":" NO"}`, "", 0, ""},
+		"implicit-plain-sft":     {`{"chosen":"the Q YES","rejected":"the Q NO"}`, "", 0.5, ""},
+		"explicit-chat":          {`{"prompt":[` + question + `],"chosen":[` + yes + `],"rejected":[` + no + `]}`, "", 0, ""},
+		"implicit-chat-lora-sft": {`{"chosen":[` + question + "," + yes + `],"rejected":[` + question + "," + no + `]}`, adapterDir, 0.2, ""},
+		"ipo":                    {commonStart, "", 0, "ipo"},
+		"simpo":                  {commonStart, "", 0, "simpo"},
+		"simpo-lora-sft":         {commonStart, adapterDir, 1, "simpo"},
+		"orpo":                   {commonStart, "", 0, "orpo"},
+		// With prompts of one token and chosen answers of one length, TRL's supervised term is ours.
+		"orpo-equal-targets": {`{"prompt":"Q","chosen":" red fox","rejected":" NO"}`, "", 0, "orpo"},
 	} {
 		var rows strings.Builder
 		for i := range 9 {
@@ -187,12 +201,15 @@ func TestDPOMatchesTRL(t *testing.T) {
 		w.Train.Clip = 1e3
 		w.Train.HeadRows = 16
 		w.Train.DPO.SFTWeight = c.sftWeight
+		w.Train.DPO.LossType = c.lossType
+		w.Train.DPO.SimPOGamma = defaultGamma
 		w.Train.Batch = open(t, w).Data.Train.Packs()
 		runs[name] = openOn(t, w, cpuDevice(t))
 		s := w.Train
 		encoded, err := json.Marshal(map[string]any{
 			"Model": base.Model, "Adapter": c.adapter, "Rows": w.Data.Path[0], "Pairs": tokenizedPairs(runs[name].Data.Train),
 			"Steps": s.Steps, "LR": s.LR, "Clip": s.Clip, "Optimizer": s.Optimizer, "Beta": s.DPO.Beta, "SFTWeight": s.DPO.SFTWeight,
+			"LossType": c.lossType, "Gamma": s.DPO.SimPOGamma, "EqualTargets": name == "orpo-equal-targets",
 		})
 		noError(t, errors.Join(err, os.WriteFile(filepath.Join(dir, "case.json"), encoded, 0o666)))
 	}

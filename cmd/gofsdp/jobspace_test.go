@@ -39,6 +39,7 @@ type drawnJob struct {
 	replay      bool
 	kl          bool // GRPO has the KL term
 	trainVision bool
+	loss        map[string]string // the keys that choose another loss, or other sampling
 	rows        int
 	writer      rowWriter
 }
@@ -65,7 +66,28 @@ func drawJob(seed uint64, n int) drawnJob {
 	j.replay = n%2 == 1 && (j.kind == "chats" || j.kind == "images")
 	j.trainVision = j.kind == "images" && j.start != "adapter" && n%4 >= 2
 	j.kl = (j.kind == "grpo" || j.kind == "tools") && (n%2 == 1 || j.weights == "all" && n%4 == 0)
+	j.loss = drawLoss(rand.New(rand.NewPCG(^seed, uint64(n))), j.kind)
 	return j
+}
+
+func drawLoss(random *rand.Rand, kind string) map[string]string {
+	oneOf := func(choices ...string) string { return choices[random.IntN(len(choices))] }
+	switch kind {
+	case "dpo":
+		return map[string]string{"train.dpo.loss_type": oneOf("sigmoid", "ipo", "simpo", "orpo")}
+	case "grpo", "tools":
+		keys := map[string]string{
+			"train.grpo.loss_type":           oneOf("dapo", "grpo", "dr_grpo"),
+			"train.grpo.top_p":               oneOf("1", "0.95"),
+			"train.grpo.max_sampling_rounds": oneOf("1", "2"),
+		}
+		if random.IntN(2) == 0 {
+			keys["train.grpo.importance_sampling_level"] = "sequence"
+			keys["train.grpo.updates_per_rollout"] = "4"
+		}
+		return keys
+	}
+	return nil
 }
 
 func (j drawnJob) String() string {
@@ -91,7 +113,7 @@ func TestDrawnJobsStart(t *testing.T) {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			t.Parallel()
 			job := drawJob(seed, n)
-			t.Log(job)
+			t.Log(job, job.loss)
 			user := jobUser{manualReader: manualReader{site, t, t.TempDir()}, job: job, namespace: fmt.Sprint("job-", n)}
 			user.writeInputs()
 			if !user.startJob() {
@@ -157,6 +179,7 @@ func (u *jobUser) writeInputs() {
 	if j.trainVision {
 		u.initFlags = append(u.initFlags, "--train-vision")
 	}
+	u.initFlags = append(u.initFlags, setFlags(j.loss)...)
 	if j.kl {
 		u.initFlags = append(u.initFlags, "--set", "train.grpo.beta=0.04")
 	}

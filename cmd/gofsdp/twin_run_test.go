@@ -61,7 +61,7 @@ func (w twin) run(t *testing.T, bases *twinBases, device string) {
 
 // initArgs writes the inputs. Its flags repeat the choices that depend on the real sizes.
 func (r *twinRun) initArgs() []string {
-	args := slices.Concat([]string{"init", "run.yaml", "--force", "--model", r.provideModel(r.base)}, r.writeRows())
+	args := slices.Concat([]string{"init", "run.yaml", "--force", "--model", r.provideModel(r.base)}, r.writeRows(), setFlags(r.Loss))
 	settings := map[string]string{}
 	if r.Replay {
 		args = append(args, "--replay")

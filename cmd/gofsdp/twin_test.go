@@ -31,6 +31,8 @@ type twin struct {
 	TrainVision bool    `json:"train_vision,omitempty"`
 	Beta        float64 `json:"beta,omitempty"` // of the KL term
 
+	Loss map[string]string `json:"loss,omitempty"` // see drawnJob
+
 	Base         string            `json:"base,omitempty"` // train.lora.base; empty if all weights are trained
 	Merge        bool              `json:"merge,omitempty"`
 	MicroBatches int               `json:"micro_batches"`
@@ -51,7 +53,7 @@ func newTwin(t *testing.T, job drawnJob, cfg config.Config, planJSON string) twi
 	mustSucceed(t, json.Unmarshal([]byte(planJSON), &plan))
 	w := twin{
 		Model: job.model, Start: job.start, Kind: job.kind, GPUs: job.gpus, SizedAtInit: job.sizedAtInit, Replay: job.replay,
-		MicroBatches: plan.MicroBatches, Beta: cfg.Train.GRPO.Beta, TrainVision: cfg.Train.Vision.Train,
+		MicroBatches: plan.MicroBatches, Beta: cfg.Train.GRPO.Beta, TrainVision: cfg.Train.Vision.Train, Loss: job.loss,
 	}
 	if plan.Trainable < plan.Parameters {
 		w.Base = cfg.Train.LoRA.Base

@@ -47,7 +47,7 @@ type Source interface {
 // Buffer and Pair are the underlying types of data.Pack and data.Pair.
 type (
 	Buffer = struct{ IDs, Targets, Start, Pos, End []int32 }
-	Pair   = struct{ Index, Start, Branch, End, ChosenTargets int }
+	Pair   = struct{ Index, Start, Branch, End, ChosenTargets, RejectedTargets int }
 )
 
 // SourceOf returns the Source of a *data.Dataset that HasExamples. Package data sets it, which keeps

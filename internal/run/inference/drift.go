@@ -55,7 +55,7 @@ func (j Job) trainingOf(ctx context.Context, export string) drift.Training {
 		return drift.Training{}
 	}
 	return drift.Training{
-		Objective: cfg.Train.Objective, ContinuesAdapter: adapter.Find(cfg.Model) != "",
+		Objective: cfg.Train.Objective, DPOLoss: cfg.Train.DPO.LossType, ContinuesAdapter: adapter.Find(cfg.Model) != "",
 		ReplayExamples: run.Data.ReplayExamples, ReplayPrompts: run.Data.ReplayPrompts,
 	}
 }

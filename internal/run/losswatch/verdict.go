@@ -43,7 +43,7 @@ func Describe(i record.Instability) string {
 // Advice returns alternative ways to avoid an instability.
 func Advice(i record.Instability) []string {
 	if i.Kind == Collapsed {
-		return []string{"lower train.lr, for example to a tenth", "raise train.dpo.sft_weight or train.dpo.beta"}
+		return []string{"lower train.lr, for example to a tenth", "raise train.dpo.sft_weight or, except with ORPO, train.dpo.beta"}
 	}
 	return []string{"lower train.lr, for example to a tenth", "raise train.warmup"}
 }

@@ -45,6 +45,8 @@ type Watch struct {
 	Vocab int  `json:"-"`
 	DPO   bool `json:"-"`
 	Text  bool `json:"-"` // consecutive batches may come from one long document
+	// NoReference is set for SimPO and ORPO. The run's initial loss then replaces Sample.Reference.
+	NoReference bool `json:"-"`
 
 	Found       []record.Instability `json:"found,omitempty"`
 	FromHeldOut bool                 `json:"from_held_out,omitempty"` // an evaluation found the last one, so only an evaluation ends it
@@ -103,13 +105,20 @@ func (s Sample) usable() bool {
 	return s.Examples > 0 && math.Abs(s.Loss)+math.Abs(s.Reference) <= math.MaxFloat32
 }
 
+func (w *Watch) reference(s Sample) float64 {
+	if w.NoReference {
+		return w.Level.Initial
+	}
+	return s.Reference
+}
+
 // collapsed halves its limit after a collapse, so that a loss just below the limit is no recovery.
 func (w *Watch) collapsed(s Sample) bool {
-	limit := min(s.Reference+collapseMargin, collapseRise)
+	limit := min(w.reference(s)+collapseMargin, collapseRise)
 	if w.unstable() {
 		limit /= 2
 	}
-	return s.Loss-s.Reference > limit
+	return s.Loss-w.reference(s) > limit
 }
 
 // Train observes a training batch. It reports whether the last entry of Found began or ended.
@@ -168,7 +177,7 @@ func (w *Watch) toggle(s Sample) {
 	case w.unstable():
 		w.Found[len(w.Found)-1].RecoveredStep = s.Step
 	case w.DPO:
-		w.Found = append(w.Found, record.Instability{Kind: Collapsed, Step: s.Step, From: max(s.Reference, 0), To: s.Loss})
+		w.Found = append(w.Found, record.Instability{Kind: Collapsed, Step: s.Step, From: max(w.reference(s), 0), To: s.Loss})
 	default:
 		w.Found = append(w.Found, record.Instability{Kind: Exploded, Step: s.Step, From: w.Level.Normal, To: s.Loss})
 	}

@@ -92,3 +92,14 @@ func TestDamageFollowsExportedStep(t *testing.T) {
 		}
 	}
 }
+
+func TestCollapseWithoutReferenceIsMeasuredFromInitialLoss(t *testing.T) {
+	w := Watch{Vocab: 1000, DPO: true, NoReference: true}
+	w.HeldOut(Sample{Loss: 3, Examples: 50})
+	for step := range 20 {
+		w.Train(Sample{Step: step, Loss: float64(3 + step/10*4), Examples: 16})
+	}
+	if len(w.Found) != 1 || w.Found[0].Kind != Collapsed || w.Found[0].Step != 10 || w.Found[0].From != 3 {
+		t.Errorf("found %+v", w.Found)
+	}
+}

@@ -27,8 +27,9 @@ var (
 
 // shownSettings are the keys that a card lists unless they are empty or 0. None holds free text.
 var shownSettings = []string{
-	"train.objective", "train.dpo.beta", "train.dpo.sft_weight",
+	"train.objective", "train.dpo.loss_type", "train.dpo.beta", "train.dpo.simpo_gamma", "train.dpo.sft_weight",
 	"train.grpo.prompts_per_step", "train.grpo.num_generations", "train.grpo.max_completion_length", "train.grpo.temperature", "train.grpo.scale_rewards",
+	"train.grpo.loss_type", "train.grpo.importance_sampling_level", "train.grpo.top_p", "train.grpo.max_sampling_rounds",
 	"train.grpo.beta", "train.grpo.max_tool_calling_iterations",
 	"train.lora.rank", "train.lora.alpha", "train.lora.targets", "train.lora.base", "train.vision.train", "train.vision.lr",
 	"train.epochs", "train.steps", "train.batch", "data.sequence_length",
@@ -131,6 +132,7 @@ func settingsTable(settings map[string]string, r *record.Run) string {
 		unused := strings.HasPrefix(key, "train.dpo.") && settings["train.objective"] != "dpo" ||
 			strings.HasPrefix(key, "train.grpo.") && !grpo || key == "train.batch" && grpo ||
 			strings.HasPrefix(key, "train.lora.") && r.Model.AdapterParameters == 0 ||
+			key == "train.dpo.simpo_gamma" && settings["train.dpo.loss_type"] != "simpo" ||
 			key == "train.vision.train" && value == "false" ||
 			key == "train.epochs" && (settings["train.steps"] != "0" || resumedStep(r) > 0)
 		if !unused && value != "0" && value != "auto" && plainValue.MatchString(value) {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/stats"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/training/preference"
 )
 
 // heldOutAccuracy returns a DPO run's final reward accuracy with its 95% interval.
@@ -42,22 +43,40 @@ func (r *run) rewardCharts() []chart {
 	}
 }
 
-// preferenceClaim is the learning claim of a DPO run. The initial model has no rewards, so
-// the baseline is chance. A falling loss would not do: its supervised term falls too.
+// preferenceBaseline returns the accuracy that a run must exceed, and its description. With a reference, the initial
+// model has no rewards, so that is chance. Without one, the initial model may already rank most pairs correctly.
+func (r *run) preferenceBaseline() (accuracy float64, description string, known bool) {
+	const chance = "chance: 50%"
+	if preference.Of(r.config["train.dpo.loss_type"]).Reference {
+		return 0.5, chance, true
+	}
+	evals := r.accuracy.heldOut
+	if len(evals) == 0 || evals[0].step > 0 || r.lastDataChange().ResumedStep > 0 {
+		return 0, "", false
+	}
+	return max(evals[0].value, 0.5), chance + "; before training: " + percent(evals[0].value), true
+}
+
+// preferenceClaim is the learning claim of a DPO run. A falling loss would not do: its supervised term falls too.
 func (r *run) preferenceClaim() Claim {
 	accuracy, interval, pairs, ok := r.heldOutAccuracy()
 	if !ok {
 		return notTested.because("The run did not reach its final evaluation of the held-out pairs.").next(finishRun)
+	}
+	baseline, description, ok := r.preferenceBaseline()
+	if !ok {
+		return notTested.because("Reward accuracy is %s, but the run has no evaluation of the same pairs before training.", percent(accuracy)).
+			next("Compare the initial and the exported model with gofsdp eval.")
 	}
 	leaked, note := leakage(r.Data.LeakedHeldOutRows, pairs, "held-out pair")
 	status, next := shown, "Check the task result and logps/chosen: ranking pairs well does not imply better answers."
 	switch {
 	case leaked > maxLeakage:
 		status, next = notShown, "Remove the held-out pairs and their repeats from data.path."
-	case interval[0]-leaked <= 0.5:
+	case interval[0]-leaked <= baseline:
 		status, next = notShown, "Hold out more pairs, train longer, or tune train.lr and train.dpo.beta."
 	}
-	return status.because("Reward accuracy is %s on %s (95%% interval: %s to %s; chance: 50%%), with a mean margin of %.3f.%s", percent(accuracy),
-		text.Count(pairs, "held-out pair"), percent(interval[0]), percent(interval[1]),
+	return status.because("Reward accuracy is %s on %s (95%% interval: %s to %s; %s), with a mean margin of %.3f.%s", percent(accuracy),
+		text.Count(pairs, "held-out pair"), percent(interval[0]), percent(interval[1]), description,
 		orZero(r.Figures.HeldOutRewardMargin), r.bestStepNote()+note).next(next)
 }

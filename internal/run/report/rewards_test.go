@@ -42,3 +42,15 @@ func TestPreferenceClaim(t *testing.T) {
 		wantText(t, string(page)+r.Results[0].Unit, ">rewards/margins<", ">rewards/accuracies<", "nats/pair")
 	}
 }
+
+func TestPreferenceClaimWithoutReferenceNeedsAGain(t *testing.T) {
+	r := &run{config: map[string]string{"train.dpo.loss_type": "simpo"}}
+	r.Figures.HeldOutRewardAccuracy = record.Known(0.8)
+	r.Data.HeldOutDocuments = record.Known[int64](100)
+	for first, want := range map[point]Status{{0, 0.6}: shown, {0, 0.78}: notShown, {5, 0.6}: notTested} {
+		r.accuracy.heldOut = series{first, {10, 0.8}}
+		if got := r.preferenceClaim(); got.Status != want {
+			t.Errorf("after %+v: got %+v, want %s", first, got, want)
+		}
+	}
+}

@@ -1,10 +1,14 @@
 package drift
 
-import "github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
+import (
+	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
+	"github.com/gofsdp/gofsdp/internal/training/preference"
+)
 
 // Training is what the remedies for a drift depend on. The zero value is for a model whose run is unknown.
 type Training struct {
 	Objective                     string // as in train.objective
+	DPOLoss                       string // as in train.dpo.loss_type
 	ContinuesAdapter              bool   // the drift then includes that of the earlier stages
 	ReplayExamples, ReplayPrompts int    // as in record.Data
 }
@@ -23,7 +27,7 @@ func (t Training) remedies() (remedies []string) {
 		{replays && t.ReplayExamples < generalprompts.MaxReplayCopies*t.ReplayPrompts, "raise data.replay above the share of the examples that it had"},
 		{t.ReplayExamples > t.ReplayPrompts, "name more prompts in data.replay_prompts"},
 		{t.ContinuesAdapter && (!supervised || replays), "check the earlier stage with gofsdp eval --drift, since this drift includes it; if it warns too, repeat that stage with its remedy"},
-		{t.Objective == "dpo", "raise train.dpo.beta"},
+		{t.Objective == "dpo" && t.DPOLoss != preference.ORPO, "raise train.dpo.beta"},
 		{t.Objective == "grpo", "raise train.grpo.beta"},
 		{replays || !supervised && t.Objective != "", "lower train.lr"},
 	} {

@@ -62,6 +62,9 @@ func TextLoRA(parameters int64) float64 {
 // that is TRL's default, 1e-6.
 func DPO(textRate float64) float64 { return round(textRate/20, 1) }
 
+// ORPO is DPO for a loss that is mostly supervised, and so needs nearly the rate of fine-tuning.
+func ORPO(textRate float64) float64 { return round(textRate/2, 2) }
+
 // GRPO returns the rate for training on rewards, with two significant digits. loraAlpha is 0 for full
 // training. The rate is a power law from 1e-5, at which TRL trains a 135M model, to the 1e-6 of verl's
 // recipe for a 7B model, and constant beyond them.

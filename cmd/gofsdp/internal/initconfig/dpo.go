@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/training/preference"
 )
 
 const dpo = "dpo"
@@ -11,7 +12,14 @@ const dpo = "dpo"
 // chooseDPO changes the supervised settings to those for preference pairs.
 func (c *Config) chooseDPO(m *baseModel) {
 	c.set("train.objective", dpo, "the rows are preference pairs")
-	c.explain("train.dpo.beta", "higher keeps the model closer to its initial weights")
+	lossType := c.cfg.Train.DPO.LossType
+	loss := preference.Of(lossType)
+	c.set("train.dpo.beta", loss.UsualBeta, "%s", loss.BetaHelp)
+	if lossType == preference.SimPO {
+		c.explain("train.dpo.simpo_gamma", "the margin that the chosen answer's reward should have")
+	} else if lossType == preference.ORPO {
+		return // its own supervised term teaches the answers
+	}
 	c.explain("train.dpo.sft_weight", "raise it, up to 1, if logps/chosen falls and the replies get worse")
 	if !m.pretrained || c.chats && !m.hasChatTemplate() {
 		c.notes = append(c.notes, fmt.Sprintf("DPO only ranks answers, so it cannot teach %s to reply or to stop%s",

@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/gofsdp/gofsdp/internal/training/learningrate"
+	"github.com/gofsdp/gofsdp/internal/training/preference"
 )
 
 // chooseRate sets train.lr for plain text and preference pairs.
@@ -16,7 +17,9 @@ func (c *Config) chooseRate(m *baseModel, adapters bool) {
 	case !m.pretrained:
 		rate, purpose = learningrate.FromScratch(parameters), "training from scratch"
 	}
-	if c.cfg.Train.Objective == dpo {
+	if c.cfg.Train.DPO.LossType == preference.ORPO {
+		rate, purpose = learningrate.ORPO(rate), "ORPO of"
+	} else if c.cfg.Train.Objective == dpo {
 		rate, purpose = learningrate.DPO(rate), "DPO of"
 	}
 	c.set("train.lr", rate, "for %s a model of this size; cosine decay", purpose)

@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/training/preference"
 )
 
 // prediction is one row of the comparison of strategies.
@@ -53,7 +54,7 @@ func (r *Report) choosePlan() error {
 	if predict.GathersPerToken(r.plan) {
 		r.notes = append(r.notes, r.generationNote())
 	}
-	if r.plan.RowWeights && !r.cfg.Train.Generates() {
+	if t := r.cfg.Train; preference.HasReferencePass(t.Objective, t.DPO.LossType) {
 		r.notes = append(r.notes, r.referenceNote())
 	}
 	switch {
