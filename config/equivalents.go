@@ -86,7 +86,7 @@ var equivalents = []struct{ names, advice string }{
 	{"use_vllm vllm fast_inference use_transformers_paged use_transformers_continuous_batching", noVLLM},
 	{"epsilon_low clip_ratio clip_ratio_low cliprange", "use train.grpo.epsilon"},
 	{"clip_ratio_high", "use train.grpo.epsilon_high"},
-	{"importance_sampling_level off_policy_mask_threshold", onlyClipping},
+	{"off_policy_mask_threshold", onlyClipping},
 	{"steps_per_generation", "use train.grpo.updates_per_rollout, which counts optimizer steps: divide by gradient_accumulation_steps"},
 	{"num_iterations ppo_epochs", "each completion is trained in one update; remove the key, and see train.grpo.updates_per_rollout"},
 	{"num_generations_eval", "a held-out prompt always gets one greedy reply; remove the key"},
