@@ -24,14 +24,16 @@ func (p *Plan) gatherOnce(b *builder) {
 	if !p.Decoding.GatherOnce || p.states[0].inPlace(p) {
 		return
 	}
-	for u, unit := range p.Model.Units() {
+	p.gen.weights = make([][]device.Tensor, len(p.Units))
+	for u := range p.Model.Units() {
 		b.enter(u)
-		var kept []device.Tensor
-		for _, t := range b.weights[u] {
-			kept = append(kept, p.keepTransient(unit.Name+" weights for generation", ComputeCopy, t.Type, int(t.Len)))
-			b.copyOrCast(kept[len(kept)-1], t)
-		}
-		p.gen.weights = append(p.gen.weights, kept)
+		b.withSibling(u, func() {
+			for _, t := range b.weights[b.unit] {
+				kept := p.keepTransient(b.name("weights for generation"), ComputeCopy, t.Type, int(t.Len))
+				b.copyOrCast(kept, t)
+				p.gen.weights[b.unit] = append(p.gen.weights[b.unit], kept)
+			}
+		})
 		b.leave(false)
 	}
 }
@@ -40,7 +42,7 @@ func (p *Plan) gatherOnce(b *builder) {
 func (b *builder) enterForDecode(unit int) {
 	if kept := b.plan.gen.weights; kept != nil {
 		b.begin(unit)
-		b.weights[unit] = kept[unit]
+		b.withSibling(unit, func() { b.weights[b.unit] = kept[b.unit] })
 		return
 	}
 	b.leave(false)
@@ -104,6 +106,9 @@ func (p *Plan) gatherOnceAccess() (d accessRules) {
 // gatheredSpans returns the parameters in gatherOnce's buffers, which every pass must read.
 func (p *Plan) gatheredSpans() (list []span) {
 	for u, kept := range p.gen.weights {
+		if kept == nil { // adapters and the vision encoder stay in place
+			continue
+		}
 		for _, s := range p.Units[u].Slots {
 			for _, t := range p.states[u].locate(s, kept) {
 				list = append(list, p.span(t))

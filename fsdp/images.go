@@ -27,7 +27,7 @@ type Images struct {
 	RowShare float64
 
 	// Train trains the encoder and its mergers: the modules that Options.Adapter has for them, or without
-	// an adapter all their parameters, which are then part of Options.Trainable.
+	// an adapter all their parameters, which are then part of Options.Trainable. Options.Parts makes exceptions.
 	Train bool
 	// LRFactor is the encoder's learning rate over Hyper.LR. 0 means 1.
 	LRFactor float64
@@ -54,8 +54,8 @@ func (o *Options) checkImages() error {
 		return fmt.Errorf("fsdp: %d deepstack mergers are too many for a decoder of %d blocks", v.Outputs()-1, o.Model.Layers)
 	case !(o.Images.LRFactor >= 0):
 		return fmt.Errorf("fsdp: invalid Images.LRFactor %g", o.Images.LRFactor)
-	case o.Train && o.Adapter != nil && o.Images.Train != (len(adapted) > 0):
-		return errors.New("fsdp: set Images.Train if, and only if, the adapter has modules of the vision encoder")
+	case o.Train && o.Adapter != nil && o.Images.Train != (len(adapted)+len(o.exceptions().Vision) > 0):
+		return errors.New("fsdp: set Images.Train if, and only if, the adapter has modules of the vision encoder, or Parts trains some")
 	}
 	return nil
 }

@@ -41,15 +41,26 @@ type towerPass struct {
 // trainsTower reports whether micro-batches differentiate the images' features.
 func (o *Options) trainsTower() bool { return o.Train && o.Images.Train }
 
-// towerUnits returns the tower's trainable parameters: all, its adapters, or none.
+// towerUnits returns the tower's adapters and its trained parameters.
 func (o *Options) towerUnits() []model.Unit {
+	units := o.trainedTowerUnits()
 	if _, modules := o.adapterModules(); len(modules) > 0 {
-		return []model.Unit{{Name: "vision adapter", Params: o.adapterParams(&lora.Spec{Modules: modules})}}
+		units = append(units, model.Unit{Name: "vision adapter", Params: o.adapterParams(&lora.Spec{Modules: modules})})
 	}
-	if o.Images.Train && o.Adapter == nil && !o.FrozenWeights {
-		return vision.Units(o.Images.Vision, o.Model.Hidden)
+	return units
+}
+
+// trainedTowerUnits returns the tower's own parameters for which Trains holds.
+func (o *Options) trainedTowerUnits() (units []model.Unit) {
+	if !o.Images.Train {
+		return nil
 	}
-	return nil
+	for _, u := range vision.Units(o.Images.Vision, o.Model.Hidden) {
+		if params := o.trainedOf(u.Params); len(params) > 0 {
+			units = append(units, model.Unit{Name: u.Name, Params: params})
+		}
+	}
+	return units
 }
 
 // hasTowerUnits reports whether any of the tower's weights can change.
@@ -62,13 +73,13 @@ func (p *Plan) addTowerUnits() {
 	for _, u := range p.towerUnits() {
 		p.addUnit(u, towerUnit, p.onMesh(strategies[ShardOptimizer]))
 	}
-	p.addTrainedUnits(p.Offload.onlyOptimizer())
+	p.addUnitStates(p.Offload.onlyOptimizer())
 }
 
 // towerBuffers adds the tower's frozen weights, inputs and outputs, and the sizes of its passes.
 func (p *Plan) towerBuffers(level detail) {
 	t, largest := &p.tower, p.Images.MaxTokens
-	t.Tower = vision.Tower{Vision: p.Images.Vision, Out: p.Model.Hidden, Type: p.Type, GPU: p.GPU, Adapters: map[string]lora.Module{}}
+	t.Tower = vision.Tower{Vision: p.Images.Vision, Out: p.Model.Hidden, Type: p.Type, GPU: p.GPU, Adapters: map[string]lora.Module{}, Trains: p.Trains}
 	_, modules := p.adapterModules()
 	for _, m := range modules {
 		t.Adapters[m.Name] = m
@@ -265,7 +276,7 @@ func (p *Plan) towerAccess(pass *towerPass, backward bool) (d accessRules) {
 		d.reads = append(d.reads, p.span(p.mail(*f.Tensor)))
 		d.writes = append(d.writes, p.span(*f.Tensor))
 	}
-	if backward { // which weights and inputs it needs depends on the adapters
+	if backward { // which weights and inputs it needs depends on what trains
 		d.reads = append(d.reads, gradients...)
 		d.writes = append(d.writes, gradients...)
 		return d

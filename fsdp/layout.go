@@ -28,6 +28,8 @@ type Unit struct {
 	frozen bool     // it has no master weights, gradient or moments
 	rows   strategy // its placements
 	owner  int      // of a stageBlock: the stage that stores it
+
+	sibling int // of a frozen unit: the unit with its trained parameters, or 0; see unit_parts.go
 }
 
 // unitKind says how a unit takes part in a step.
@@ -43,11 +45,13 @@ const (
 // Trained reports whether the unit has master weights, which Engine.Whole gathers.
 func (u Unit) Trained() bool { return !u.frozen }
 
-// gradientAfter returns the placement of the unit's gradient after a micro-batch that leaves those of the
-// data-parallel units placed as sp.
-func (u Unit) gradientAfter(sp spread) spread {
-	if u.kind == dataParallel {
-		return sp
+// isGathered reports whether operations need other ranks' shards of the compute weights.
+func (u Unit) isGathered() bool { return u.rows.params.has(sharded) && u.kind != splitTable }
+
+// gradientAfter returns the placement of the unit's gradient after a micro-batch, which may complete the reductions.
+func (u Unit) gradientAfter(completes bool) spread {
+	if completes && u.kind == dataParallel {
+		return u.rows.end
 	}
 	return u.rows.between
 }

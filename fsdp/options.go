@@ -98,6 +98,8 @@ type Options struct {
 	// Adapter, if set, freezes the model and adds LoRA adapters. Strategy then says only
 	// whether the frozen weights are replicated or sharded. It must not be changed.
 	Adapter *AdapterSpec
+	// Parts, if set, freezes some parameters, or trains some beside Adapter. It must not be changed.
+	Parts *Parts
 	// FrozenWeights keeps only the compute weights, as Adapter does. It excludes Train, and the weights
 	// cannot be read back.
 	FrozenWeights bool
@@ -245,7 +247,7 @@ func (o *Options) check() error {
 	if err := cmp.Or(o.CheckPipeline(), o.CheckCompression()); err != nil {
 		bad("%w", err)
 	}
-	return errors.Join(append(errs, o.checkAdapter(), o.checkInt8(), o.checkImages())...)
+	return errors.Join(append(errs, o.checkAdapter(), o.checkParts(), o.checkInt8(), o.checkImages())...)
 }
 
 // accumulates reports whether a step may have several micro-batches, so that

@@ -53,9 +53,13 @@ func (o *Options) CheckPipeline() error {
 	case layers == 0:
 	case layers < o.stages():
 		return fmt.Errorf("strategy: pipeline needs a block for each of its %d stages, but the model has %d; use fewer ranks, or the strategy auto", o.stages(), layers)
-	case o.SpreadBlocks && o.splitsTables():
+	case o.SpreadBlocks && o.usesRing() && o.TrainsDecoder():
 		return errors.New("block_placement: spread needs a frozen base; set it to auto, or set train.lora.rank")
-	case o.Adapter == nil && !o.FrozenWeights && o.Mesh.Along(Across) > 1:
+	case o.splitsTables() && o.Adapter != nil && len(o.Adapter.EmbedRows)+len(o.Adapter.HeadRows) > 0:
+		return errors.New("strategy: pipeline cannot train one table in full and token rows of the other; list both embed_tokens and lm_head in train.unfreeze, or choose another strategy")
+	case o.Mesh.Along(Across) > 1 && o.Adapter != nil && o.TrainsDecoder():
+		return fmt.Errorf("mesh: %v %s and train.unfreeze, because the gradients would cross nodes; set it to 1x%d, or the strategy to auto", o.Mesh, conflict, o.Mesh.Size())
+	case o.Mesh.Along(Across) > 1 && o.TrainsDecoder():
 		return fmt.Errorf("mesh: %v %s without LoRA, because the blocks' gradients would cross nodes; set it to 1x%d, or the strategy to auto", o.Mesh, conflict, o.Mesh.Size())
 	}
 	return nil

@@ -16,8 +16,8 @@ func (p *Plan) ringAccess(prog *Program, d accessRules) accessRules {
 			skipped[p.span(p.gradient(s.Unit, extent{s.Off, s.Off + s.Len()}))] = true
 		}
 	}
-	if prog == &p.Micro[0] && p.Adapter != nil { // one Fill zeroes several adapters
-		d.mayWrite = append(d.mayWrite, p.Buffers[p.trained[0].gradient-1].span())
+	if prog == &p.Micro[0] && p.adapterUnit != 0 { // one Fill zeroes several adapters
+		d.mayWrite = append(d.mayWrite, p.Buffers[p.trainedUnit(p.adapterUnit).gradient-1].span())
 	}
 	isSkipped := func(s span) bool { return skipped[s] }
 	d.reads = slices.DeleteFunc(d.reads, isSkipped)

@@ -16,6 +16,7 @@ func (p *Plan) DescribeStage() string {
 	counts := map[string]int{}
 	recompute := p.recomputeKinds()
 	first := p.firstTrainedBlock()
+	trained := p.partsByBlock()
 	for _, layer := range p.blocksOf(p.stage()) {
 		kind := "attention"
 		if p.Model.Sublayers(layer)[0].State > 0 {
@@ -25,6 +26,9 @@ func (p *Plan) DescribeStage() string {
 			kind += " (forward only)"
 		} else if recompute[layer] != "" {
 			kind += fmt.Sprintf(" (recompute %s)", recompute[layer])
+		}
+		if trained[layer] > 0 {
+			kind += fmt.Sprintf(" (%d trained parameters)", trained[layer])
 		}
 		counts[kind]++
 	}

@@ -68,10 +68,10 @@ func (r ringBuilder) headChunks(x, loss, dx device.Tensor) {
 	gather := func(first int) headChunk {
 		defer r.inChunk(first)()
 		c := headChunk{first: first, rows: min(size, all-first)}
-		c.x = r.gatherRows(headCut, "normalized rows", c.of(x, p.Model.Hidden), p.rows.end)
-		c.targets = r.gatherRows(headCut, "targets", c.of(p.in.Targets, 1), p.rows.end)
+		c.x = r.gatherRows(headCut, "normalized rows", c.of(x, p.Model.Hidden), p.tableShards())
+		c.targets = r.gatherRows(headCut, "targets", c.of(p.in.Targets, 1), p.tableShards())
 		if weights := p.rowWeights.weights; !weights.Absent() && !dx.Absent() {
-			c.weights = r.gatherRows(headCut, "row weights", c.of(weights, 1), p.rows.end)
+			c.weights = r.gatherRows(headCut, "row weights", c.of(weights, 1), p.tableShards())
 		}
 		return c
 	}
@@ -140,8 +140,10 @@ func (r ringBuilder) headChunk(c headChunk, loss, dx device.Tensor) {
 	if !c.weights.Absent() {
 		r.Emit("head.scale", &device.ScaleRows{X: x, Weights: interleave("head.weights", c.weights), Out: x, Rows: rows, Dim: hidden})
 	}
-	gradient, add := r.Grad(p.Model.HeadName())
-	r.Emit("head.back", &device.MatMul{A: logits, B: x, C: gradient, M: width, N: hidden, K: rows, TransA: true, Accumulate: add})
+	if p.Trains(p.Model.HeadName()) {
+		gradient, add := r.Grad(p.Model.HeadName())
+		r.Emit("head.back", &device.MatMul{A: logits, B: x, C: gradient, M: width, N: hidden, K: rows, TransA: true, Accumulate: add})
+	}
 	defer r.inChunk(c.first)()
 	r.copyOrCastAs("head.back", c.of(dx, hidden), p.ownPart(terms))
 }
@@ -156,7 +158,7 @@ func (r ringBuilder) splitLogits(x, last, logits device.Tensor) {
 	hidden := p.Model.Hidden
 	own := r.Value("head.last", x.Type, wanted*hidden)
 	r.Emit("head.last", &device.GatherRows{Src: x, Index: last, Dst: own, Rows: wanted, Dim: hidden, SrcRows: int(x.Len) / hidden})
-	all, n := r.gatherRows(headCut, "last rows", own, p.rows.end), stages*wanted*width
+	all, n := r.gatherRows(headCut, "last rows", own, p.tableShards()), stages*wanted*width
 	sent, received := r.Value("head.logits", device.F32, n), r.Value("head.logits.by shard", device.F32, n)
 	r.Emit("head.logits", &device.MatMul{
 		A: all, B: r.Weight(p.Model.HeadName()), C: sent, M: stages * wanted, N: width, K: hidden, TransB: true,

@@ -254,12 +254,14 @@ func (r ringBuilder) microBatch() {
 	}
 	dxs := r.headLoss(whole, xs, true)
 	dxs = r.backward(dxs, p.firstTrainedBlock(), func(t task, dx device.Tensor) device.Tensor { return backward[t](dx) })
-	r.begin(p.trained[0].index) // the embedding's or the adapter's unit
+	r.begin(p.adapterUnit) // or the embedding's unit
 	r.zeroRemoteAdapters()
 	dx := r.join(r.zeroPadding(dxs), false)
 	r.keepFeatureGradient(0, dx)
 	deepstack.scatter()
 	r.lookUpBackward(whole, dx)
+	r.reduceUnit(whole.HeadUnit()) // a trained final norm beside a frozen head
+	r.reduceAdapters()
 	r.download(p.loss)
 	if !loads.Absent() {
 		r.download(p.loads)

@@ -5,14 +5,19 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// Unless the model is frozen, a Pipeline splits its tables, the embedding and the LM head, by
+// Unless both are frozen, a Pipeline splits its tables, the embedding and the LM head, by
 // vocabulary. Each stage has the rows of shardTokens tokens, with their gradient and optimizer state,
 // and applies them to all stages' micro-batches. Only activations are sent.
 //
 // This file has the placement and the lookup; pipeline_head.go has the head.
 
 // splitsTables reports whether the tables are split by vocabulary.
-func (o *Options) splitsTables() bool { return o.usesRing() && o.Adapter == nil && !o.FrozenWeights }
+func (o *Options) splitsTables() bool {
+	return o.usesRing() && (o.Trains(model.EmbedName) || o.Trains(o.Model.HeadName()))
+}
+
+// tableShards returns the placement of the split tables.
+func (p *Plan) tableShards() spread { return p.Units[0].rows.end }
 
 // shardTokens returns the rows of a stage's shard of a table. It is a multiple of 8, as tensor cores
 // need. Rows beyond the vocabulary are the unit's padding, and stay zero.
@@ -35,22 +40,20 @@ func (r ringBuilder) lookUp(d *model.Decoder, ids device.Tensor, images model.Im
 	if !r.plan.splitsTables() {
 		return d.Embed(r, model.Inputs{IDs: ids, Images: images}).Delta
 	}
-	x := r.lookUpOnShards(ids, r.plan.rows.end)
+	x := r.lookUpOnShards(ids, r.plan.tableShards())
 	images.Insert(r, x)
 	return x
 }
 
-// lookUpBackward emits the lookup's gradient, and the reduction of the adapters' if there are any.
-// A split table's shard takes its rows from all stages' dx.
+// lookUpBackward emits the lookup's gradient. A split table's shard takes its rows from all stages' dx.
 func (r ringBuilder) lookUpBackward(d *model.Decoder, dx device.Tensor) {
 	p := r.plan
-	if !p.splitsTables() {
+	if !p.Trains(model.EmbedName) {
 		d.EmbedBackward(r, p.in, dx)
-		r.reduceUnit()
 		return
 	}
 	p.in.Images.InsertBackward(r, dx)
-	ids, rows := r.gatherRows(lookupCut, "token ids", p.in.IDs, p.rows.end), r.gatherRows(lookupCut, "row gradients", dx, p.rows.end)
+	ids, rows := r.gatherRows(lookupCut, "token ids", p.in.IDs, p.tableShards()), r.gatherRows(lookupCut, "row gradients", dx, p.tableShards())
 	shard, add := r.Grad(model.EmbedName)
 	if !add {
 		r.Emit("embed.back", &device.Fill{Dst: shard, N: int(shard.Len)})

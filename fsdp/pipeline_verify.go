@@ -34,7 +34,7 @@ func verifyStages(plans []*Plan) error {
 			}
 		}
 	}
-	for k, prog := range plans[0].Programs() {
+	for k, prog := range plans[0].collectivePrograms() {
 		if slices.ContainsFunc(prog.Steps, func(s Step) bool { return s.Cut == shiftCut }) {
 			if err := verifyRoutes(plans, k); err != nil {
 				return fmt.Errorf("fsdp: program %s: %w", prog.Name, err)
@@ -44,9 +44,18 @@ func verifyStages(plans []*Plan) error {
 	return nil
 }
 
+// collectivePrograms returns the programs that have a collective. A stage that trains nothing lacks some of the others.
+func (p *Plan) collectivePrograms() []*Program {
+	isCollective := func(s Step) bool {
+		_, ok := s.Op.(collective.Op)
+		return ok
+	}
+	return slices.DeleteFunc(p.Programs(), func(prog *Program) bool { return !slices.ContainsFunc(prog.Steps, isCollective) })
+}
+
 // collectiveSequence describes the plan's programs and collectives in order, and ends with a sentinel.
 func (p *Plan) collectiveSequence() (list []string) {
-	for _, prog := range p.Programs() {
+	for _, prog := range p.collectivePrograms() {
 		list = append(list, "the program "+prog.Name)
 		for _, s := range prog.Steps {
 			op, ok := s.Op.(collective.Op)
@@ -90,7 +99,7 @@ func verifyRoutes(plans []*Plan, k int) error {
 	n := len(plans)
 	tracers, reached := make([]routeTracer, n), make([]int, 2*n)
 	for stage, p := range plans {
-		tracers[stage] = routeTracer{plan: p, steps: p.Programs()[k].Steps, labels: p.cacheLabels(), reached: reached}
+		tracers[stage] = routeTracer{plan: p, steps: p.collectivePrograms()[k].Steps, labels: p.cacheLabels(), reached: reached}
 	}
 	for shifts := make([]*collective.Shift, n); ; {
 		for stage := range tracers {
@@ -112,7 +121,7 @@ func verifyRoutes(plans []*Plan, k int) error {
 			tracers[to].labels[shifts[to].Out.Buf] = label
 		}
 	}
-	last := plans[0].lastStop(plans[0].Programs()[k])
+	last := plans[0].lastStop(plans[0].collectivePrograms()[k])
 	if i := slices.IndexFunc(reached, func(stop int) bool { return stop != last }); i >= 0 {
 		return fmt.Errorf("the micro-batch of stage %d makes %d of its %d stops", i/2, reached[i]+1, last+1)
 	}

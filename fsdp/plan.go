@@ -110,7 +110,7 @@ type Plan struct {
 
 	sketch   bool // made by Sketch
 	slots    map[string]Slot
-	rows     strategy       // of the decoder's trained data-parallel units, which decide the schedule
+	rows     strategy       // of the adapters, or without them of the decoder's data-parallel units; it decides the schedule
 	states   []unitState    // by unit
 	trained  []*trainedUnit // those that are neither frozen nor remote
 	in       model.Inputs
@@ -135,7 +135,8 @@ type Plan struct {
 
 	compared []*Plan // see Stages
 
-	adapters *lora.Operands
+	adapters    *lora.Operands
+	adapterUnit int // the index of the unit with the decoder's adapters, or 0 without one
 
 	rowWeights rowWeightBuffers
 
@@ -175,13 +176,9 @@ func emitPlan(o Options, level detail) (*Plan, error) {
 	sketch := level >= sketched
 	p := &Plan{Options: o, sketch: sketch, slots: map[string]Slot{}, rows: o.row()}
 	p.addDecoderUnits()
-	switch {
-	case o.Adapter != nil:
+	p.addUnitStates(o.Offload)
+	if o.Adapter != nil {
 		p.addAdapter()
-	case o.FrozenWeights:
-		p.freezeModel()
-	default:
-		p.addTrainedUnits(o.Offload)
 	}
 	p.addTowerUnits()
 	if o.hasImages() {
@@ -247,25 +244,6 @@ func emitPlan(o Options, level detail) (*Plan, error) {
 	p.towerForwardPrograms()
 	p.spare = nil
 	return p, nil
-}
-
-// addDecoderUnits adds the units of the model's decoder, and decides their kinds and placements.
-func (p *Plan) addDecoderUnits() {
-	for i, mu := range p.modelUnits() {
-		u := p.addUnit(mu, dataParallel, p.rows)
-		u.frozen = p.Adapter != nil || p.FrozenWeights
-		switch layer := i - 1; {
-		case p.usesRing() && 0 <= layer && layer < p.Model.Layers:
-			owned := spread{Within: singleOwner}
-			u.kind = stageBlock
-			u.rows = strategy{owned, owned, owned}
-			u.owner = p.ownerOf(layer)
-		case p.splitsTables():
-			u.kind = splitTable
-			u.Len = p.stages() * p.shardTokens() * p.Model.Hidden
-			u.Decayed = u.Len
-		}
-	}
 }
 
 // addUnit lays out a unit. The result is valid until the next call.
@@ -386,7 +364,7 @@ func (p *Plan) inputs() {
 		p.positions = p.SeqLen
 	}
 	if p.Train {
-		p.norms = alone("squared norms", Outputs, device.F64, len(p.trained))
+		p.norms = alone("squared norms", Outputs, device.F64, max(len(p.trained), 1)) // a stage may train nothing
 		p.hyper = alone("learning rate and clip factor", Inputs, device.F32, device.HyperLen)
 	}
 	if p.Train && p.hasTowerUnits() {

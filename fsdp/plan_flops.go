@@ -15,7 +15,15 @@ func (o *Options) ModelFLOPs(tokens, targets float64) float64 {
 			ranks[m.Name] = m.Rank
 		}
 	}
-	targetsOnly := perWeight * float64(c.Hidden) * float64(c.Vocab)
+	rate := func(param string) float64 {
+		if o.freezesDecoder() && !o.Trains(param) {
+			return 4
+		}
+		return 6
+	}
+	head := float64(c.Hidden) * float64(c.Vocab)
+	targetsOnly := rate(c.HeadName()) * head
+	all += targetsOnly - perWeight*head
 	for layer := range c.Layers {
 		for half, s := range c.Sublayers(layer) {
 			if layer < first {
@@ -23,12 +31,13 @@ func (o *Options) ModelFLOPs(tokens, targets float64) float64 {
 			}
 			for i, l := range s.Linears {
 				weights, adapter := float64(l.ActiveParams()), 6*float64(max(l.Chosen, 1)*ranks[l.Name])*float64(l.In+l.Out)
-				all += adapter
+				flops := rate(l.Weight()) * weights
 				if layer < first {
-					all -= 2 * weights
+					flops = 2 * weights
 				}
+				all += adapter + flops - perWeight*weights
 				if layer == c.Layers-1 && (half == 1 || i == len(s.Linears)-1) {
-					targetsOnly += perWeight*weights + adapter
+					targetsOnly += flops + adapter
 				}
 			}
 		}

@@ -30,7 +30,8 @@ func (p *Plan) Hash() (uint64, error) {
 	if zero.usesRing() { // rank 0 has no operations of the other stages' blocks
 		o := zero.Options
 		o.Model, o.Adapter = shape, nil
-		fmt.Fprintf(h, "%+v %+v\n", o, zero.Adapter)
+		o.Parts = nil
+		fmt.Fprintf(h, "%+v %+v %+v\n", o, zero.Adapter, zero.Parts)
 	}
 	for _, prog := range zero.Programs() {
 		fmt.Fprintln(h, prog.Name)

@@ -58,7 +58,7 @@ func (p *Plan) sketchesRollouts() bool {
 // omitsFirstMicro reports whether Micro[1] stands for Micro[0], which halves the cost of a sketch.
 // They differ only in how they gather the adapters and begin their gradients.
 func (p *Plan) omitsFirstMicro() bool {
-	return p.sketchesRollouts() && p.Adapter != nil && p.VariableBatch && p.accumulates()
+	return p.sketchesRollouts() && p.Adapter != nil && !p.hasDecoderParts() && p.VariableBatch && p.accumulates()
 }
 
 func sketchRank(o Options, level detail) (*Plan, error) {

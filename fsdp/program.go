@@ -17,7 +17,8 @@ type builder struct {
 	written map[string]bool // gradients that this micro-batch has written to
 	add     bool            // gradients that last hold the sum of earlier micro-batches
 
-	reduceTo  spread // how this micro-batch leaves the gradients
+	reduceTo  spread // how this micro-batch leaves the gradients that Plan.rows describes
+	completes bool   // this micro-batch completes the reductions
 	stream    Stream // of the steps being emitted
 	rows      extent // of the steps being emitted; see OnRows
 	sized     bool   // of the steps being emitted; see onFilledRows
@@ -124,7 +125,8 @@ func (p *Plan) decoder(seqs, seqLen int) *model.Decoder {
 func (p *Plan) micro(prog *Program) func(*builder) {
 	return func(b *builder) {
 		b.add, b.reduceTo = prog != &p.Micro[0], p.gradientsAfter(prog)
-		b.prunes = p.Adapter != nil
+		b.completes = p.completesReductions(prog)
+		b.prunes = p.freezesDecoder()
 		b.zeroTowerGradients()
 		if p.usesRing() {
 			ringBuilder{b}.microBatch()
@@ -154,7 +156,7 @@ func (p *Plan) micro(prog *Program) func(*builder) {
 		dh := d.HeadLoss(b, p.in, s, p.loss, true)
 		b.leave(false)
 		if !p.Model.Tied || split {
-			b.reduceUnit()
+			b.reduceUnit(d.HeadUnit())
 		}
 		for l := len(acts) - 1; l >= first; l-- {
 			b.enter(1 + l)
@@ -170,14 +172,15 @@ func (p *Plan) micro(prog *Program) func(*builder) {
 			})
 			b.keepFeatureGradient(l, dh)
 			b.leave(false)
-			b.reduceUnit()
+			b.reduceUnit(1 + l)
 		}
-		b.begin(p.trained[0].index) // the embedding's or the adapter's unit; the lookup's gradient needs no weights
+		b.begin(p.adapterUnit) // or the embedding's unit; the lookup's gradient needs no weights
 		if split {
 			b.addLookups(dh)
 		} else {
 			d.EmbedBackward(b, p.in, dh)
-			b.reduceUnit()
+			b.reduceUnit(0)
+			b.reduceAdapters()
 		}
 		if b.download(p.loss); !p.loads.Absent() {
 			b.download(p.loads)
@@ -212,6 +215,9 @@ func (p *Plan) evaluation(b *builder) {
 // rank holds that shard under every strategy, so the global norm has the same bits
 // under all data-parallel ones. A pipeline's blocks count in full on their owners. Padding is zero.
 func (p *Plan) norm(b *builder) {
+	if len(p.trained) == 0 {
+		return // the staged norm stays zero
+	}
 	for i, u := range p.trained {
 		b.unit = u.index
 		shard := p.finestGradient(u.index)

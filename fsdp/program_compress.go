@@ -56,6 +56,8 @@ func (o *Options) CheckCompression() error {
 	case o.Adapter != nil && gradients > 0:
 		return errors.New("compress.gradients: " + lora)
 	case weights == 0:
+	case o.Parts != nil:
+		return errors.New("compress.weights: cannot be combined with train.freeze or train.unfreeze; set it to none")
 	case o.Images.Train:
 		return errors.New("compress.weights: cannot be combined with train.vision.train; set it to none")
 	case o.Optimizer.Stochastic:

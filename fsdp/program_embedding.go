@@ -16,7 +16,7 @@ const (
 // token, given that the table must be ratio times as large as all ranks' rows. The lookup
 // is a micro-batch's first and last operation, so no computation hides its communication.
 func (p *Plan) exchangesRows(ratio int) bool {
-	return p.Overlap && p.Model.Tied && p.Adapter == nil && ratio*p.Mesh.Size()*p.Seqs*p.SeqLen <= p.Model.Vocab
+	return p.Overlap && p.Model.Tied && !p.freezesDecoder() && ratio*p.Mesh.Size()*p.Seqs*p.SeqLen <= p.Model.Vocab
 }
 
 // defersEmbedding reports whether a micro-batch gathers the embedding only for the head.
@@ -68,7 +68,7 @@ func (p *Plan) embeddingLead() int {
 func (b *builder) lookUpOnShards(ownIDs device.Tensor, sp spread) device.Tensor {
 	p := b.plan
 	ids := b.gatherRows(shardLookupCut, "token ids", ownIDs, sp)
-	shard := b.part(p.trainedUnit(0).shard(p), p.held(p.Units[0].Len, p.rows.params).from, sp)
+	shard := b.part(p.states[0].shards(p)[0], p.held(p.Units[0].Len, p.Units[0].rows.params).from, sp)
 	n := int(ids.Len) * p.Model.Hidden
 	rows := b.Value("partial rows", shard.Type, n)
 	b.Emit(shardLookupCut, &device.Embed{

@@ -10,7 +10,7 @@ import (
 // enter starts a unit's segment, and all-gathers its weights unless they are present.
 func (b *builder) enter(unit int) {
 	b.begin(unit)
-	b.plan.states[unit].gather(b)
+	b.withSibling(unit, func() { b.plan.states[b.unit].gather(b) })
 }
 
 // unshard emits the all-gathers that assemble a vector of the given type and length from
@@ -52,7 +52,7 @@ func (p *Plan) gatheredInUpdate() (first, last int) {
 // weightsAfterUpdate returns the placement of the compute weights that are up to date in a unit
 // after Update. With Overlap, the next forward pass all-gathers the rest.
 func (p *Plan) weightsAfterUpdate(unit int) spread {
-	if u := &p.Units[unit]; u.kind != dataParallel || !p.Overlap || p.Offload.parameters() || p.Adapter != nil || u.frozen {
+	if u := &p.Units[unit]; u.kind != dataParallel || p.usesRing() || !p.Overlap || p.Offload.parameters() || p.Adapter != nil || u.frozen {
 		return u.rows.params
 	}
 	sp := p.rows.end
@@ -118,9 +118,11 @@ func (b *builder) gatherMaster(unit int) {
 
 // leave releases the current unit's all-gathered weights, unless keep is set.
 func (b *builder) leave(keep bool) {
-	if !keep && !b.plan.states[b.unit].inPlace(b.plan) {
-		delete(b.weights, b.unit)
-	}
+	b.withSibling(b.unit, func() {
+		if !keep && !b.plan.states[b.unit].inPlace(b.plan) {
+			delete(b.weights, b.unit)
+		}
+	})
 }
 
 // copyOrCast emits dst = src, rounded where dst is bf16.

@@ -16,9 +16,14 @@ func (p *Plan) unreduced() (sp spread) {
 	return sp
 }
 
-// gradientsAfter returns the placement of the gradients after a micro-batch program.
+// completesReductions reports whether a micro-batch program leaves the decoder's gradients fully reduced.
+func (p *Plan) completesReductions(prog *Program) bool {
+	return p.reducesInLastMicro() && prog == p.microProgram(p.MicroBatches-1)
+}
+
+// gradientsAfter returns the placement of the gradients that Plan.rows describes after a micro-batch program.
 func (p *Plan) gradientsAfter(prog *Program) spread {
-	if p.reducesInLastMicro() && prog == p.microProgram(p.MicroBatches-1) {
+	if p.completesReductions(prog) {
 		return p.rows.end
 	}
 	return p.rows.between
@@ -44,28 +49,34 @@ func (b *builder) gradient(unit int) device.Buf {
 	return buf
 }
 
-// reduceUnit ends a unit's backward pass. It reduces a temporary gradient into the
-// accumulated shard, and then reduces the accumulated gradient as far as reduceTo.
-func (b *builder) reduceUnit() {
+// reduceUnit ends a data-parallel unit's backward pass. It reduces a temporary gradient into the
+// accumulated shard, and then reduces that further if the micro-batch completes the reductions.
+func (b *builder) reduceUnit(unit int) {
 	p := b.plan
-	u := &p.Units[b.unit]
-	if u.frozen || u.kind == towerUnit {
-		return
+	b.withSibling(unit, func() {
+		u := &p.Units[b.unit]
+		if u.frozen || u.kind != dataParallel {
+			return
+		}
+		defer b.on(Computing)()
+		if u.rows.between.has(sharded) {
+			whole := p.flat(b.grads[b.unit], device.F32, 0, u.Len)
+			b.reduceGradient(whole, p.unreduced(), u.rows.between, b.add)
+		}
+		b.sumAccumulated(u.gradientAfter(b.completes))
+	})
+}
+
+// reduceAdapters is reduceUnit for the decoder's adapters, if there are any.
+func (b *builder) reduceAdapters() {
+	if unit := b.plan.adapterUnit; unit != 0 {
+		b.reduceUnit(unit)
 	}
-	defer b.on(Computing)()
-	if u.rows.between.has(sharded) {
-		whole := p.flat(b.grads[b.unit], device.F32, 0, u.Len)
-		b.reduceGradient(whole, p.unreduced(), u.rows.between, b.add)
-	}
-	b.sumAccumulated(b.reduceTo)
 }
 
 // beforeReduce returns the placement of a unit's gradient after a step's last micro-batch.
 func (p *Plan) beforeReduce(u Unit) spread {
-	if p.reducesInLastMicro() {
-		return u.gradientAfter(p.rows.end)
-	}
-	return u.rows.between
+	return u.gradientAfter(p.reducesInLastMicro())
 }
 
 // reduce emits the reductions that remain after the last micro-batch.

@@ -18,18 +18,23 @@ type AdapterSpec = lora.Spec
 // AdapterModule is a projection with an adapter, in AdapterSpec.Modules.
 type AdapterModule = lora.Module
 
-// With Options.Adapter the model's units are frozen (see unit_frozen.go), and one more unit
+// With Options.Adapter the model's units are frozen (see unit_frozen.go) except for Options.Parts, and one more unit
 // holds the decoder's adapters. Plan.rows then describes that unit: it is small, so every
 // rank keeps its compute weights and reduces its gradient once per step.
 
 // Trainable returns the parameters that have gradients and optimizer state: the adapter's
-// tensors, or without an adapter all of the decoder's, and with Images.Train the vision encoder's.
+// tensors, and then those of the decoder and the vision encoder for which Trains holds.
 func (o *Options) Trainable() []model.Param {
+	var params []model.Param
 	if o.Adapter != nil {
-		return o.adapterParams(o.Adapter)
+		params = o.adapterParams(o.Adapter)
 	}
-	params := o.Model.Params()
-	for _, u := range o.towerUnits() {
+	for _, p := range o.Model.Params() {
+		if o.Trains(p.Name) || !o.freezesDecoder() {
+			params = append(params, p)
+		}
+	}
+	for _, u := range o.trainedTowerUnits() {
 		params = append(params, u.Params...)
 	}
 	return params
@@ -64,7 +69,7 @@ func (o *Options) checkAdapter() error {
 	bad := func(format string, args ...any) {
 		errs = append(errs, fmt.Errorf("fsdp: the adapter "+format, args...))
 	}
-	if len(a.Modules)+len(a.EmbedRows)+len(a.HeadRows) == 0 {
+	if len(a.Modules)+len(a.EmbedRows)+len(a.HeadRows) == 0 && o.Parts == nil {
 		bad("has no tensors")
 	}
 	linears := map[string]model.Linear{}
@@ -109,11 +114,11 @@ func (o *Options) checkAdapter() error {
 	return errors.Join(errs...)
 }
 
-// addAdapter freezes the model's units and appends the adapter's.
+// addAdapter appends the adapter's unit.
 func (p *Plan) addAdapter() {
-	p.freezeModel()
 	p.rows = p.onMesh(strategies[ShardOptimizer])
 	if params := p.adapterLayout(); len(params) > 0 { // an adapter may have only the tower's modules
+		p.adapterUnit = len(p.Units)
 		p.addUnit(model.Unit{Name: "adapter", Params: params}, dataParallel, p.rows)
 	}
 	p.adapters = &lora.Operands{Modules: map[string]lora.Module{}, Join: p.joinsAdapters(), KeepLowRank: p.keepsLowRank()}
@@ -126,7 +131,7 @@ func (p *Plan) addAdapter() {
 			return i/len(tokens)*p.Model.Vocab + int(tokens[i%len(tokens)])
 		})
 	}
-	p.addTrainedUnits(p.Offload.onlyOptimizer())
+	p.addUnitStates(p.Offload.onlyOptimizer())
 }
 
 // Adapters implements model.adapterEmitter.
@@ -186,24 +191,6 @@ func (p *Plan) joinedGradients() (runs []span) {
 		}
 	}
 	return runs
-}
-
-// reachesEmbedding reports whether the backward pass needs the gradient of the first block's input.
-func (o *Options) reachesEmbedding() bool {
-	return o.Adapter == nil || len(o.Adapter.EmbedRows) > 0 || o.Images.Train
-}
-
-// firstTrainedBlock returns the lowest block that the backward pass must reach.
-func (o *Options) firstTrainedBlock() int {
-	if o.reachesEmbedding() {
-		return 0
-	}
-	first := o.Model.Layers
-	modules, _ := o.adapterModules()
-	for _, m := range modules {
-		first = min(first, m.Layer())
-	}
-	return first
 }
 
 // tokenRows returns the name and token ids of the trained rows that replace rows of table, which

@@ -94,6 +94,9 @@ func merged(o Options, weights map[string][]float32) map[string][]float32 {
 func adapterGradients(o Options, weights, plain map[string][]float32) map[string][]float32 {
 	grads, hidden := map[string][]float32{}, o.Model.Hidden
 	for table, dw := range plain {
+		if o.Trains(table) {
+			grads[table] = dw
+		}
 		name, tokens := o.tokenRows(table)
 		for _, id := range tokens {
 			grads[name] = append(grads[name], dw[int(id)*hidden:][:hidden]...)

@@ -26,19 +26,9 @@ type frozenUnit struct {
 	plain map[string]device.Tensor
 }
 
-// freezeModel freezes all of the model's units.
-func (p *Plan) freezeModel() {
-	for _, u := range p.Units {
-		p.states = append(p.states, p.freeze(u))
-	}
-}
-
 // freeze adds the buffers of a frozen unit, placed as the strategy's weights.
 func (p *Plan) freeze(u Unit) unitState {
 	index := u.Slots[0].Unit
-	if p.isRemote(index) {
-		return remoteUnit{}
-	}
 	f := &frozenUnit{Unit: u, placed: u.rows.params}
 	// The lookup reads only one row per token, so it can do that across PCIe.
 	hostLookup := p.GPU && index == 0 && !p.Model.Tied && f.inPlace(p)
@@ -76,14 +66,14 @@ func (p *Plan) freeze(u Unit) unitState {
 }
 
 // quantizedMatrices returns the parameters of a frozen unit that are stored in NF4 or int8.
-func (p *Plan) quantizedMatrices(unit int) (names []string) {
-	if unit == p.Model.HeadUnit() && p.quantizesHead() {
-		return []string{p.Model.HeadName()}
+func (o *Options) quantizedMatrices(unit int) (names []string) {
+	if unit == o.Model.HeadUnit() && o.quantizesHead() {
+		return []string{o.Model.HeadName()}
 	}
-	if unit == 0 || unit > p.Model.Layers || !p.Int8 && (p.Adapter == nil || !p.Adapter.NF4) {
+	if unit == 0 || unit > o.Model.Layers || !o.Int8 && (o.Adapter == nil || !o.Adapter.NF4) {
 		return nil
 	}
-	for _, l := range p.Model.Linears(unit - 1) {
+	for _, l := range o.Model.Linears(unit - 1) {
 		if l.Quantize {
 			names = append(names, l.Weight())
 		}
@@ -93,7 +83,7 @@ func (p *Plan) quantizedMatrices(unit int) (names []string) {
 
 func (f *frozenUnit) shards(*Plan) []device.Tensor { return f.vectors }
 
-func (f *frozenUnit) inPlace(p *Plan) bool { return !f.placed.has(sharded) && !p.Offload.parameters() }
+func (f *frozenUnit) inPlace(p *Plan) bool { return !f.isGathered() && !p.Offload.parameters() }
 
 // gather also applies the trained token rows.
 func (f *frozenUnit) gather(b *builder) {
@@ -175,6 +165,9 @@ func (f *frozenUnit) stored(p *Plan, s Slot) (first, n int) {
 }
 
 func (f *frozenUnit) locate(s Slot, vectors []device.Tensor) []device.Tensor {
+	if f.kind == splitTable {
+		return vectors
+	}
 	return f.locateRange(s, vectors, 0, 0, s.Len())
 }
 

@@ -15,12 +15,16 @@ type trainedUnit struct {
 	reference                 referenceBuffers
 }
 
-// addTrainedUnits adds the state of the units that have none yet. out is their offload setting.
-func (p *Plan) addTrainedUnits(out Offload) {
+// addUnitStates adds the state of the units that have none yet. out is the offload setting of the trained ones.
+func (p *Plan) addUnitStates(out Offload) {
 	first := len(p.trained)
 	for i := len(p.states); i < len(p.Units); i++ {
 		if p.isRemote(i) {
 			p.states = append(p.states, remoteUnit{})
+			continue
+		}
+		if p.Units[i].frozen {
+			p.states = append(p.states, p.freeze(p.Units[i]))
 			continue
 		}
 		u := &trainedUnit{Unit: p.Units[i], index: i}
@@ -75,9 +79,6 @@ func (u *trainedUnit) shard(p *Plan) device.Tensor {
 }
 
 func (u *trainedUnit) shards(p *Plan) []device.Tensor { return []device.Tensor{u.shard(p)} }
-
-// isGathered reports whether operations need other ranks' shards of the compute weights.
-func (u *trainedUnit) isGathered() bool { return u.rows.params.has(sharded) && u.kind != splitTable }
 
 func (u *trainedUnit) inPlace(p *Plan) bool { return !u.isGathered() && !p.offloaded(u.shard(p)) }
 

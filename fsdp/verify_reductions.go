@@ -14,7 +14,7 @@ func (p *Plan) verifyReductions(prog *Program) error {
 	for i, u := range p.Units {
 		switch prog {
 		case &p.Micro[0], &p.Micro[1], &p.LastMicro:
-			left[i], want[i] = p.unreduced(), u.gradientAfter(p.gradientsAfter(prog))
+			left[i], want[i] = p.unreduced(), u.gradientAfter(p.completesReductions(prog))
 		case &p.Reduce:
 			left[i], want[i] = p.beforeReduce(u), u.rows.end
 		case &p.Agree, &p.bulkSum:

@@ -180,8 +180,7 @@ func (s *attention) rotateBackward(c *call, dq, dk device.Tensor) {
 	if s.qNorm.Name != "" {
 		op.Q, op.K, op.QRStd, op.KRStd = a.QRaw, a.KRaw, a.QRStd, a.KRStd
 		op.QWeight, op.KWeight = c.Weight(s.qNorm.Name), c.Weight(s.kNorm.Name)
-		op.DQWeight, op.Accumulate = c.Grad(s.qNorm.Name)
-		op.DKWeight, _ = c.Grad(s.kNorm.Name)
+		op.DQWeight, op.DKWeight, op.Accumulate = gradPair(c, s.qNorm.Name, s.kNorm.Name)
 		op.Parts = c.Value("attn.rope.parts", device.F32, device.QKNormParts(c.Rows(), c.Heads)*2*s.headSize)
 	}
 	c.Emit("attn.rope.back", op)

@@ -144,8 +144,7 @@ func (s *deltaNet) backward(c *call, x, dy device.Tensor) device.Tensor {
 		Depth: c.in.Depth,
 	}
 	rule.Scratch = c.Value("delta.core.scratch", device.F32, rule.ScratchLen())
-	rule.DALog, rule.Accumulate = c.Grad(s.aLog)
-	rule.DDTBias, _ = c.Grad(s.dtBias)
+	rule.DALog, rule.DDTBias, rule.Accumulate = gradPair(c, s.aLog, s.dtBias)
 	c.Emit("delta.core.back", rule)
 
 	conv := &device.CausalConvBackward{

@@ -5,9 +5,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/lora"
 )
 
-// adapterEmitter is an Emitter that supports LoRA (Hu et al., arXiv 2106.09685) on a frozen model.
-// It removes operations that contribute to no adapter's gradient, and its Grad returns scratch
-// memory for a frozen parameter.
+// adapterEmitter is an Emitter that supports LoRA (Hu et al., arXiv 2106.09685). It is also a freezingEmitter.
 type adapterEmitter interface {
 	Adapters() *lora.Operands
 }
@@ -193,12 +191,12 @@ func (l *linear) backward(c *call, x, dy, dx device.Tensor, addDX bool) {
 		l.multiply(c, cut, m.A(), device.MatMul{A: du, C: dx, N: l.In, K: m.Rank, Accumulate: addDX})
 	}
 	l.multiply(c, cut, l.Weight(), device.MatMul{A: dy, C: dx, N: l.In, K: l.Out, Accumulate: addDX || adapted})
-	if adapters(c.Emitter) == nil {
+	if trains(c.Emitter, l.Weight()) {
 		gradient(l.Weight(), dy, x)
-		if l.Bias {
-			grad, accumulate := c.Grad(l.Name + ".bias")
-			c.Emit(cut, &device.BiasBackward{DOut: dy, DBias: grad, M: rows, N: l.Out, Accumulate: accumulate})
-		}
+	}
+	if l.Bias && trains(c.Emitter, l.Name+".bias") {
+		grad, accumulate := c.Grad(l.Name + ".bias")
+		c.Emit(cut, &device.BiasBackward{DOut: dy, DBias: grad, M: rows, N: l.Out, Accumulate: accumulate})
 	}
 }
 

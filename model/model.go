@@ -92,8 +92,8 @@ func (d *Decoder) Embed(e Emitter, in Inputs) Stream {
 // first block's input.
 func (d *Decoder) EmbedBackward(e Emitter, in Inputs, dx device.Tensor) {
 	param, ids, rows := EmbedName, in.IDs, d.Rows()
-	if a := adapters(e); a != nil {
-		if a.Lookups.Absent() {
+	if a := adapters(e); !trains(e, EmbedName) {
+		if a == nil || a.Lookups.Absent() {
 			return
 		}
 		selected := e.Value("embed.dx.trained", d.Type, rows*d.Hidden)
@@ -212,9 +212,9 @@ func (d *Decoder) headChunk(e Emitter, in Inputs, x, weighted, loss, dx device.T
 	e.Emit("head.loss", op)
 	e.Emit("head.back", &device.MatMul{A: logits, B: e.Weight(d.HeadName()), C: chunk(dx, d.Hidden), M: rows, N: d.Hidden, K: d.Vocab})
 	switch a := adapters(e); {
-	case a == nil:
+	case trains(e, d.HeadName()):
 		e.Emit("head.back", weightGradient(e, d.HeadName(), logits, chunk(weighted, d.Hidden), rows))
-	case a.Head != "":
+	case a != nil && a.Head != "":
 		n := int(a.Columns.Len) / d.HeadRows * rows
 		columns := e.Value("head.dlogits.trained", d.Type, n)
 		e.Emit("head.back", &device.GatherRows{Src: logits, Index: a.Columns.Slice(0, int64(n)), Dst: columns, Rows: n, Dim: 1, SrcRows: rows * d.Vocab})

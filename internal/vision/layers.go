@@ -53,7 +53,15 @@ func (p *pass) cast(name string, x device.Tensor, typ device.DType) device.Tenso
 	return y
 }
 
-func (p *pass) trainsBase() bool { return len(p.Adapters) == 0 }
+// normGrad is grad for a norm's weight or bias. The kernel computes both or neither, so a frozen one gets scratch memory.
+func (p *pass) normGrad(param string) device.Tensor {
+	if p.Trains(param) {
+		return p.grad(param)
+	}
+	scratch := p.value("discarded gradient", device.F32, int(p.Weight(param).Len))
+	p.emit("frozen.zero", &device.Fill{Dst: scratch, N: int(scratch.Len)})
+	return scratch
+}
 
 // grad returns a parameter's gradient. It is a sum over images, so every operation adds to it.
 func (p *pass) grad(param string) device.Tensor {
@@ -69,7 +77,7 @@ func (p *pass) embed() (s model.Stream, backward func(gradient)) {
 	s.Delta = projection.forward(patches)
 	return s, func(g gradient) {
 		projection.backward(device.Tensor{}, g.rounded)
-		if p.PositionGrid > 0 && p.trainsBase() {
+		if p.PositionGrid > 0 && p.Trains(PositionsName) {
 			p.positionsBackward(g.exact)
 		}
 	}
@@ -150,12 +158,12 @@ func (p *pass) normBackward(x normed, dOut device.Tensor, g gradient) gradient {
 		op.DX = p.like(x.module+".dx", dOut)
 		g.rounded = op.DX
 	}
-	if p.trainsBase() {
+	if p.Trains(x.module+".weight") || !op.RMS && p.Trains(x.module+".bias") {
 		op.Accumulate = true
 		op.Parts = p.value(x.module+".parts", device.F32, device.LayerNormScratch(op.Rows, op.Dim))
-		op.DWeight = p.grad(x.module + ".weight")
+		op.DWeight = p.normGrad(x.module + ".weight")
 		if !op.RMS {
-			op.DBias = p.grad(x.module + ".bias")
+			op.DBias = p.normGrad(x.module + ".bias")
 		}
 	}
 	p.emit(x.module+".back", op)

@@ -71,11 +71,10 @@ func (l *linear) backward(dx device.Tensor, dys ...device.Tensor) device.Tensor 
 		l.inputGradient(m.A(), dx, add, du)
 	}
 	l.inputGradient(l.name+".weight", dx, add || adapted, dys...)
-	if !l.trainsBase() {
-		return dx
+	if l.Trains(l.name + ".weight") {
+		l.weightGradient(l.name+".weight", l.x, dys...)
 	}
-	l.weightGradient(l.name+".weight", l.x, dys...)
-	if l.hasBias {
+	if l.hasBias && l.Trains(l.name+".bias") {
 		for i, dy := range dys {
 			sum := part(l.grad(l.name+".bias"), i, len(dys))
 			l.emit(l.name+".back", &device.BiasBackward{DOut: dy, DBias: sum, M: int(dy.Len / sum.Len), N: int(sum.Len), Accumulate: true})

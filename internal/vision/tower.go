@@ -20,8 +20,8 @@ type Tower struct {
 	Type device.DType // F32 or BF16; the residual stream is always F32
 	GPU  bool         // heads are zero-padded to the sizes of the GPU's attention kernels
 
-	// Adapters are the LoRA modules by name. If there are any, the tower's own parameters get no gradients.
-	Adapters map[string]lora.Module
+	Adapters map[string]lora.Module  // the LoRA modules by name
+	Trains   func(param string) bool // whether Backward computes the gradient of one of the tower's own parameters
 }
 
 func (t Tower) headSize() int { return t.Hidden / t.Heads }
