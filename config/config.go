@@ -85,6 +85,9 @@ func (c Config) Check() []error {
 	// The scaling section checks compression against its own keys.
 	o := fsdp.Options{Compress: c.Scaling.Sharding.Compress, Optimizer: c.Train.Optimizer}
 	o.Images.Train = c.Train.Vision.Train
+	if len(c.Train.Freeze)+len(c.Train.Unfreeze) > 0 {
+		o.Parts = new(fsdp.Parts)
+	}
 	if c.Train.LoRA.Rank > 0 {
 		o.Adapter = new(lora.Spec)
 	}

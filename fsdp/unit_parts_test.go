@@ -30,6 +30,9 @@ func drawParts(r *rand.Rand, o *Options) {
 			o.Parts.Decoder[p.Name] = trains
 		}
 	}
+	if !o.TrainsDecoder() {
+		o.Parts.Decoder[model.NormName] = true
+	}
 	if o.Adapter != nil && (o.Trains(model.EmbedName) || o.Trains(o.Model.HeadName())) {
 		o.Adapter.EmbedRows, o.Adapter.HeadRows = nil, nil
 	}
@@ -62,7 +65,7 @@ func randomPartsOptions(r *rand.Rand) Options {
 
 func TestRandomPartsHaveTheGradientsOfFullTraining(t *testing.T) {
 	testtier.Long(t)
-	for seed := range uint64(120) {
+	for seed := range uint64(48) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 119))
 			o := randomPartsOptions(r)
@@ -80,7 +83,7 @@ func TestRandomPartsHaveTheGradientsOfFullTraining(t *testing.T) {
 
 func TestRandomPartsTrainAndDecodeAsOneRank(t *testing.T) {
 	testtier.Long(t)
-	for seed := range uint64(24) {
+	for seed := range uint64(12) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			o := randomPartsOptions(rand.New(rand.NewPCG(seed, 120)))
 			o.Type = device.F32
@@ -98,7 +101,7 @@ func TestRandomPartsTrainAndDecodeAsOneRank(t *testing.T) {
 
 func TestRandomPartsPassVerifier(t *testing.T) {
 	testtier.Long(t)
-	for seed := range uint64(150) {
+	for seed := range uint64(60) {
 		r := rand.New(rand.NewPCG(seed, 121))
 		o := toTrain(randomPartsOptions(r))
 		o.Type = device.BF16

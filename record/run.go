@@ -73,10 +73,14 @@ type Model struct {
 	Source     Value[string] `json:"source"`     // the directory, shape or name it came from
 	Parameters Value[int64]  `json:"parameters"` // a tied matrix counted once
 
-	// AdapterParameters is what a LoRA run trains; it is absent if all parameters are trained.
+	// AdapterParameters is the size of a LoRA run's adapters and token rows; it is absent without LoRA.
 	AdapterParameters int64 `json:"adapter_parameters,omitempty"`
 	// VisionParameters is the size of the vision encoder, which Parameters excludes. It is absent unless the run trains or adapts it.
 	VisionParameters int64 `json:"vision_parameters,omitempty"`
+	// TrainedParameters and FrozenParameters divide the model's own parameters, with those of the vision encoder if
+	// the run has images. They are absent without train.freeze and train.unfreeze.
+	TrainedParameters int64 `json:"trained_parameters,omitempty"`
+	FrozenParameters  int64 `json:"frozen_parameters,omitempty"`
 
 	// Weights is "loaded" or "fresh" (random); it is absent from older records.
 	Weights    string `json:"weights,omitempty"`

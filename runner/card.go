@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/modelcard"
+	"github.com/gofsdp/gofsdp/internal/training/roles"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -62,6 +63,7 @@ func (r *preparedRank) exportWithCard(dir exportDir, kind modelcard.Kind, t mode
 		}
 		if spec := r.run.Plan.Adapter; spec != nil {
 			r.base.AdaptsExperts = slices.ContainsFunc(spec.Modules, func(m lora.Module) bool { return m.Experts > 0 })
+			r.base.SavesModules = len(roles.Trained(&r.run.Plan.Options)) > 0
 		}
 		r.run.ExportExtra = modelcard.Files(kind, r.base, t)
 	}

@@ -1,7 +1,6 @@
 package runner
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io/fs"
@@ -45,10 +44,10 @@ func sameHubModel(name, saved, commit string) bool {
 }
 
 // resumeNeedsWeights reports whether the checkpoint lacks weights that the model has: it
-// is a LoRA run's, the export copies tensors, or the KL term needs its reference. Random weights are generated again.
+// has a frozen base, the export copies tensors, or the KL term needs its reference. Random weights are generated again.
 func (r *rank) resumeNeedsWeights() bool {
 	from := &r.spec.Resume
-	return (from.Adapter != nil || from.Layout.NeedsSource() || r.hasKLTerm()) && from.Origin != nil && from.Origin.Model.Weights == "loaded"
+	return (from.HasFrozenBase() || from.Layout.NeedsSource() || r.hasKLTerm()) && from.Origin != nil && from.Origin.Model.Weights == "loaded"
 }
 
 // pinModel sets the Hub commit for all nodes, so that a push to the repository gives neither
@@ -115,13 +114,13 @@ func (r *rank) missingSource(cause error) error {
 			from.Dir, r.cfg.Model, cause)
 	}
 	return fmt.Errorf("model: %s has only the trained weights, and the export takes %s from %s; restore that model, or set model to a copy: %w",
-		from.Dir, cmp.Or(from.Layout.Copied(), hfcache.ConfigFile), r.cfg.Model, cause)
+		from.Dir, from.TakenFromSource(), r.cfg.Model, cause)
 }
 
 // keepOrigin makes the record of a resumed run name the weights that training started from.
 func (r *rank) keepOrigin(use modelUse) {
 	origin, m := r.spec.Resume.Origin, &r.rec.Model
-	if origin != nil && (!use.weights || r.spec.Resume.Adapter == nil && !r.hasKLTerm() && changeAllowed(r.cfg, "model")) {
+	if origin != nil && (!use.weights || !r.spec.Resume.HasFrozenBase() && !r.hasKLTerm() && changeAllowed(r.cfg, "model")) {
 		m.Weights = origin.Model.Weights
 		m.WeightsDir = origin.Model.WeightsDir
 		m.WeightsDigest = origin.Model.WeightsDigest

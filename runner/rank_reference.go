@@ -24,10 +24,10 @@ func (p *resumePoint) referenceDigest() string {
 	return digest
 }
 
-// changedBaseKey returns a key that has changed the values of an adapter's frozen base since the checkpoint, or "".
+// changedBaseKey returns a key that has changed the values of the frozen weights since the checkpoint, or "".
 func (p *resumePoint) changedBaseKey(cfg *config.Config) string {
 	for _, c := range changesSince(cfg, p.Settings) {
-		if p.Adapter != nil && slices.Contains([]string{"train.lora.base", "train.precision"}, c.key) {
+		if p.HasFrozenBase() && slices.Contains([]string{"train.lora.base", "train.precision"}, c.key) {
 			return c.key
 		}
 	}

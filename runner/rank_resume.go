@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/training/roles"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -125,10 +126,14 @@ func (r *rank) checkResumedModel(run *train.Run, use modelUse) error {
 	switch {
 	case !reflect.DeepEqual(from.Model, run.Model.Config):
 		return fmt.Errorf("model: its architecture differs from the config.json in %s; use the model that the checkpoint was trained from", from.Dir)
+	case from.Parts != partsDigest(run):
+		return fmt.Errorf("train.freeze, train.unfreeze: the trained parameters differ from those in %s; restore both keys, or start a new run from its export", from.Dir)
 	case !reflect.DeepEqual(from.Adapter, adapterState(run)):
 		return fmt.Errorf("train.lora: the trained tensors differ from those in %s; restore its rank and targets, or start a new run from its export", from.Dir)
 	case from.Adapter != nil && from.Origin != nil && !sameDigest(from.Origin.Model.WeightsDigest, r.rec.Model.WeightsDigest):
 		return fmt.Errorf("model: %s has other weights than the base on which the adapter in %s was trained; restore them, or start a new run", r.cfg.Model, from.Dir)
+	case from.Parts != "" && from.Origin != nil && !sameDigest(from.Origin.Model.WeightsDigest, r.rec.Model.WeightsDigest):
+		return r.missingSource(errors.New("its weights differ"))
 	case from.Layout.NeedsSource() && !from.Layout.SameSource(run.Layout()):
 		return r.missingSource(errors.New("its vision or mtp tensors are missing or differ"))
 	case from.Origin == nil && use.renamed: // nothing identifies the weights but their name
@@ -140,7 +145,19 @@ func (r *rank) checkResumedModel(run *train.Run, use modelUse) error {
 	return nil
 }
 
-// adapterState returns nil for a run that trains all weights.
+// partsDigest returns the run's trainstate.Manifest.Parts.
+func partsDigest(run *train.Run) string {
+	if run.Plan.Parts == nil {
+		return ""
+	}
+	var names []byte
+	for _, p := range roles.Trained(&run.Plan.Options) {
+		names = fmt.Appendln(names, p.Name)
+	}
+	return record.Hash(names)
+}
+
+// adapterState returns nil for a run without LoRA.
 func adapterState(run *train.Run) *trainstate.Adapter {
 	spec := run.Plan.Adapter
 	if spec == nil {

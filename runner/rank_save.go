@@ -138,7 +138,7 @@ func (s *saver) timeIsUp(sum train.Summary, period time.Duration) (bool, error) 
 	steps := s.clock.stepsUntil(period)
 	if s.cfg.Run.Checkpoint.Every == "auto" {
 		save := max(time.Duration(s.saveTime.Load()), s.pause)
-		period = trainstate.AutoInterval(s.run.Plan.Adapter != nil, save, s.pause)
+		period = trainstate.AutoInterval(s.run.Plan.Adapter != nil || s.run.Plan.Parts != nil, save, s.pause)
 		steps = s.clock.stepsUntilAuto(period, save, s.run.Steps()-sum.Steps, evaluatesNext || s.scored())
 	}
 	all, err := allGather(s.rank, "checkpoint clock", steps)
@@ -274,6 +274,7 @@ func (s *saver) write(sum train.Summary, saved savedState, read stateReader, sta
 	shard := savedShard{Manifest: saved.Manifest}
 	shard.OnlyNewest, shard.Final = s.checkpoints == keepNewest, !sum.Interrupted && (sum.StoppedEarly || sum.Steps == s.run.Steps())
 	shard.Adapter = adapterState(s.run)
+	shard.Parts = partsDigest(s.run)
 	shard.ExportRounding = s.cfg.Train.ExportRounding
 	shard.Layout = s.run.Layout()
 	shard.Corrections = s.run.Data.Corrections()

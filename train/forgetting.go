@@ -87,7 +87,7 @@ func (r *Run) checkChatBase(ctx context.Context, stops []int32) error {
 	case !hasChatTemplate(r.Model.Dir):
 		return fmt.Errorf("%s has no chat template of its own", base)
 	}
-	rows := r.tokenRowsOf(head{r.weights, r.Model.Config}, stops...)
+	rows := r.tokenRowsOf(head{r.initialWeights(), r.Model.Config}, stops...)
 	for _, id := range stops {
 		if id >= rows.Vocab || r.weights != nil && rows.Untrained(id) {
 			return fmt.Errorf("%s was not trained on its chat template", base)
@@ -96,7 +96,7 @@ func (r *Run) checkChatBase(ctx context.Context, stops []int32) error {
 	return nil
 }
 
-// attachForgetting gives replay and drift the engine. The weights' files must be open.
+// attachForgetting gives replay and drift the engine.
 func (r *Run) attachForgetting() {
 	t := &r.forgetting
 	t.Model = forgetting.Model{
@@ -109,8 +109,11 @@ func (r *Run) attachForgetting() {
 	if r.Resume != nil {
 		t.Saved = &forgetting.Saved{Replay: r.Resume.Replay, Drift: r.Resume.Drift}
 	} else if r.initial != nil && (t.Replay || t.Drift) {
-		rows := adapter.BaseRows(r.initialWeights(), r.Model.Config, r.Plan.Adapter)
-		t.Model.WithoutAdapter = func(use func() error) error { return forgetting.WithAdapter(r.Engine, rows, use) }
+		t.Model.WithoutAdapter = func(use func() error) error {
+			return r.withBase(func(base adapter.ReadFunc) error {
+				return forgetting.WithAdapter(r.Engine, adapterOff(r.Plan, base), use)
+			})
+		}
 	}
 }
 

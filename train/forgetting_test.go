@@ -19,7 +19,9 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 	"github.com/gofsdp/gofsdp/train/internal/driftprobe"
 )
@@ -100,7 +102,7 @@ func TestContinuedAdapterIsOffForGeneralPrompts(t *testing.T) {
 	first := openOn(t, w, cpuDevice(t))
 	noError(t, first.PrepareReplay(t.Context(), nil))
 
-	// The adapter has large updates, and a token row that most prompts use.
+	// The adapter has large updates, a token row that most prompts use, and its own final norm.
 	spec := *first.Plan.Adapter
 	spec.EmbedRows = first.Data.Tokenizer.Encode(nil, "?")
 	x := adapter.Export{Spec: &spec, Base: first.base(), Tensors: adapter.Tensors{}}
@@ -108,6 +110,11 @@ func TestContinuedAdapterIsOffForGeneralPrompts(t *testing.T) {
 		for i := range tensor.Rows * tensor.Cols {
 			x.Tensors[tensor.Name] = append(x.Tensors[tensor.Name], float32(math.Sin(float64(i))))
 		}
+	}
+	x.Saved = []model.Param{{Name: model.NormName, Shape: []int{first.Model.Config.Hidden}}}
+	x.ReadSaved = func(_ string, _ int, dst []float32) error {
+		copy(dst, x.Tensors[lora.EmbedRowsName])
+		return nil
 	}
 	var err error
 	x.Model, err = first.newExport()

@@ -1,14 +1,17 @@
 package train
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/training/roles"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
@@ -24,9 +27,8 @@ func (r *Run) EvaluateExport(ctx context.Context, sum Summary) (_ Evaluation, er
 		return sum.HeldOut, nil
 	}
 	rounding := exportRounder{r.Layout(), r.exportsStochastically()}
-	if r.Plan.Adapter == nil {
-		err = rounding.roundWeights(r.Engine, r.tick)
-	} else {
+	err = rounding.roundWeights(r.Engine, r.tick)
+	if err == nil && (r.Plan.Adapter != nil || r.Plan.Parts != nil) {
 		err = r.mergeIntoEngine(rounding)
 	}
 	if err == nil {
@@ -62,10 +64,10 @@ func (x exportRounder) round(param string, first int, values []float32) {
 	floats.Decode(values, encoded, safetensors.BF16)
 }
 
-// roundWeights rounds this rank's master weights.
+// roundWeights rounds this rank's master weights of the model's own parameters.
 func (x exportRounder) roundWeights(e *fsdp.Engine, tick func()) error {
 	buffer := make([]float32, pieceLen)
-	for _, p := range e.Plan.Trainable() {
+	for _, p := range roles.Trained(&e.Plan.Options) {
 		begin, n := e.Owned(p.Name)
 		for first := begin; first < begin+n; first += pieceLen {
 			values := buffer[:min(pieceLen, begin+n-first)]
@@ -82,14 +84,15 @@ func (x exportRounder) roundWeights(e *fsdp.Engine, tick func()) error {
 	return nil
 }
 
-// mergeIntoEngine replaces the frozen weights by those of the merged export, and zeroes the adapter's update.
+// mergeIntoEngine replaces the frozen weights by those of the export, and zeroes any adapter's update.
 func (r *Run) mergeIntoEngine(x exportRounder) error {
+	spec := cmp.Or(r.Plan.Adapter, &lora.Spec{})
 	tensors, err := r.gatherAdapter(true)
 	if err != nil {
 		return err
 	}
 	err = r.withBase(func(base adapter.ReadFunc) error {
-		merged := adapter.Merge(base, r.Model.Config, r.Plan.Adapter, tensors)
+		merged := adapter.Merge(base, r.Model.Config, spec, tensors)
 		rounded := func(param string, first int, dst []float32) {
 			merged(param, first, dst)
 			x.round(param, first, dst)
@@ -100,12 +103,12 @@ func (r *Run) mergeIntoEngine(x exportRounder) error {
 				return err
 			}
 		}
-		return writeShards(r.Engine, r.Model.Config.Params(), rounded, func() {})
+		return writeShards(r.Engine, roles.FrozenInDecoder(&r.Plan.Options), rounded, func() {})
 	})
 	if err != nil {
 		return err
 	}
-	for _, m := range r.Plan.Adapter.Modules {
+	for _, m := range spec.Modules {
 		clear(tensors[m.B()])
 	}
 	return writeAdapter(r.Engine, tensors)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/data"
@@ -12,8 +11,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
-	"github.com/gofsdp/gofsdp/internal/vision"
-	"github.com/gofsdp/gofsdp/model"
 )
 
 // defaultImageTokens is the default of data.images.max_tokens.
@@ -35,11 +32,15 @@ func (r *Run) planImages(place Place, log func(string, ...any)) (err error) {
 	}
 	state := "stays frozen"
 	if s.trainsVision() {
-		imagefeed.TrainTower(&o, s.LoRA.Rank)
+		s.PlanVision(&o)
 		if s.Vision.LR > 0 {
 			o.Images.LRFactor = s.Vision.LR / s.LR
 		}
-		state = fmt.Sprintf("is trained at a peak learning rate of %g", cmp.Or(s.Vision.LR, s.LR))
+		state = "is trained"
+		if s.selection().HasPatterns() {
+			state = "has parts that are trained"
+		}
+		state += fmt.Sprintf(" at a peak learning rate of %g", cmp.Or(s.Vision.LR, s.LR))
 	}
 	log("images: %s of up to %s; the vision encoder %s", Number(table.Len(), "distinct image"), Number(table.MaxTokens(), "token"), state)
 	imagefeed.WarnOfLimit(r.Model.Dir, r.imageLimit(), log)
@@ -71,19 +72,11 @@ func loadImages(e *fsdp.Engine, weights *checkpoint.Weights, table *data.ImageTa
 
 func (r *Run) imageLimit() int { return cmp.Or(r.Work.Data.Images.MaxTokens, defaultImageTokens) }
 
-// changedParams lists the model's parameters that training changes, directly or through an adapter, in the order of an export.
-func (r *Run) changedParams() []model.Param {
-	params := r.Plan.Model.Params()
-	if images := r.Plan.Images; images.Train {
-		return slices.Concat(params, vision.Params(images.Vision, r.Plan.Model.Hidden))
-	}
-	return params
-}
-
-// initialWeightsWithTower is initialWeights for all of changedParams.
+// initialWeightsWithTower is initialWeights that also reads the vision encoder, if the run trains any of it.
 func (r *Run) initialWeightsWithTower() (adapter.ReadFunc, error) {
 	if !r.Plan.Images.Train {
 		return r.initialWeights(), nil
 	}
-	return adapter.ReadWithTower(r.weights, r.Model)
+	read, err := adapter.ReadWithTower(r.weights, r.Model)
+	return adapter.Reshape(read, r.baseModel.Config, r.Model.Config), err
 }

@@ -15,15 +15,15 @@ import (
 // Vision selects the training of a multimodal model's vision encoder.
 type Vision struct {
 	Train bool    `yaml:"train" default:"false" help:"Also train the vision encoder and its mergers, as the decoder is trained: all their weights or, with LoRA, adapters on all their linear layers. It helps on images unlike those of pretraining."`
-	LR    float64 `yaml:"lr" default:"0" min:"0" help:"Peak learning rate of the vision encoder, on the decoder's schedule; 0 uses train.lr."`
+	LR    float64 `yaml:"lr" default:"0" min:"0" help:"Peak learning rate of whatever is trained in the vision encoder, on the decoder's schedule; 0 uses train.lr."`
 }
 
-func (s Settings) trainsVision() bool { return s.Vision.Train && !s.Infers() }
+func (s Settings) trainsVision() bool { return s.TrainsVision() && !s.Infers() }
 
 func (s Settings) checkVisionRate() []error {
 	switch {
 	case s.Vision.LR == 0:
-	case !s.Vision.Train:
+	case !s.TrainsVision():
 		return []error{errors.New("train.vision.lr: has no effect, because the vision encoder is frozen; set train.vision.train to true, or this key to 0")}
 	case s.LR == 0:
 		return []error{errors.New("train.vision.lr: follows the schedule of train.lr, which is 0; give that a positive value")}
@@ -35,7 +35,7 @@ func (s Settings) checkVisionRate() []error {
 func (s Settings) checkVisionModel(src model.Source, a *adapter.Adapter) error {
 	_, noTower := src.Vision() // some built-in shapes have one, for plans
 	switch {
-	case s.trainsVision() && noTower != nil && !imagefeed.Supports(src):
+	case s.Vision.Train && !s.Infers() && noTower != nil && !imagefeed.Supports(src):
 		return fmt.Errorf("train.vision.train: %s has no vision encoder; name a model such as Qwen/Qwen3.5-4B, or remove train.vision", src.Name)
 	case a == nil || s.Infers() || adapter.AdaptsTower(a.Spec) == s.Vision.Train:
 		return nil
@@ -50,7 +50,7 @@ func (s Settings) checkVisionModel(src model.Source, a *adapter.Adapter) error {
 // checkVisionData rejects data that would give a trained vision encoder no gradient. A sample of the data cannot show that.
 func (s Settings) checkVisionData(ctx context.Context, d *data.Data, vocab int) error {
 	if s.trainsVision() && !sample.ScaleOf(ctx).Sampled() && !imagefeed.HasTrainingImages(d, vocab) {
-		return imagefeed.ErrNoTrainingImages
+		return imagefeed.NoTrainingImages(s.Vision.Train)
 	}
 	return nil
 }

@@ -153,8 +153,9 @@ func TestTowerLearningRate(t *testing.T) {
 // The only held-out row contradicts the training rows, so its loss is lowest early. Its image stays encoded after
 // the last evaluation.
 func TestBestStepRestoresTower(t *testing.T) {
-	for _, rank := range []int{0, 4} {
+	for rank, unfreeze := range map[int][]string{0: nil, 4: nil, 2: {"visual.merger", "lm_head"}} {
 		w := towerWork(t, "qwen2_5_vl", "sft", rank)
+		w.Train.Unfreeze = unfreeze
 		const row = `{"messages": [{"role": "user", "content": "?"}, {"role": "assistant", "content": "ABCDEFGHIJKLMNOPQRSTUVWXYZ"}], "images": ["0.png"]}`
 		noError(t, os.WriteFile(w.Data.Validation[0], []byte(row), 0o666))
 		w.Train.Steps = 12

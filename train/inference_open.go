@@ -83,8 +83,8 @@ func (in Inference) options(src model.Source, a *adapter.Adapter) fsdp.Options {
 	if a != nil {
 		if o.Model = a.Config; len(a.Spec.Tensors(o.Model.Hidden)) > 0 {
 			o.Adapter = a.Spec
-			// An adapter that is not plain may replace matrices of the base.
-			o.Adapter.BF16Scales = a.Spec.NF4 && a.CheckPlain("") == nil && storedInBF16(src.Dir)
+			// Saved modules may replace matrices of the base.
+			o.Adapter.BF16Scales = a.Spec.NF4 && !a.SavesModules() && a.CheckPlain("") == nil && storedInBF16(src.Dir)
 		}
 	}
 	return o

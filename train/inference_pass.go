@@ -129,6 +129,12 @@ func (p *Pass) Load(plan *fsdp.Plan, comms fsdp.Comms) error {
 	if tick == nil {
 		tick = func() {}
 	}
+	savesTower := p.adapter != nil && p.adapter.SavesTower() && plan.Images.MaxTokens > 0
+	if savesTower {
+		if read, err = adapter.ReadWithTower(p.weights, p.input.src); err != nil {
+			return err
+		}
+	}
 	if a := p.adapter; a != nil {
 		tensors, err := a.Load()
 		if err == nil && plan.Adapter != nil {
@@ -137,7 +143,7 @@ func (p *Pass) Load(plan *fsdp.Plan, comms fsdp.Comms) error {
 		if err != nil {
 			return err
 		}
-		frozen, done, err := a.Overlay(p.weights.Read, tensors)
+		frozen, done, err := a.Overlay(read, tensors)
 		if err != nil {
 			return err
 		}
@@ -146,6 +152,9 @@ func (p *Pass) Load(plan *fsdp.Plan, comms fsdp.Comms) error {
 	}
 	if err = writeShards(e, params, read, tick); err == nil {
 		p.model.images, err = loadImages(e, p.weights, p.input.images, tick)
+	}
+	if err == nil && savesTower {
+		err = e.WriteVision(read)
 	}
 	return err
 }

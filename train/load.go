@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
+	"github.com/gofsdp/gofsdp/internal/training/roles"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -64,10 +65,8 @@ func (r *Run) Start(place Place, dev device.Device) (err error) {
 
 // setWeights sets this rank's part of all weights. A checkpoint has only the trainable ones.
 func (r *Run) setWeights() error {
-	if r.Plan.Adapter != nil {
-		if err := writeShards(r.Engine, r.Model.Config.Params(), r.initialWeights(), r.tick); err != nil {
-			return err
-		}
+	if err := writeShards(r.Engine, roles.FrozenInDecoder(&r.Plan.Options), r.initialWeights(), r.tick); err != nil {
+		return err
 	}
 	if r.Plan.Reference || !r.restoresAtStart() {
 		if err := r.initTrainable(); err != nil {
@@ -94,16 +93,25 @@ func (r *Run) initTrainable() error {
 		if err != nil {
 			return err
 		}
-		return writeAdapter(e, tensors)
+		if err := writeAdapter(e, tensors); err != nil {
+			return err
+		}
 	}
 	read, err := r.initialWeightsWithTower()
 	if err != nil {
 		return err
 	}
-	return writeShards(e, r.changedParams(), func(param string, first int, dst []float32) {
+	if r.initial != nil {
+		var done func()
+		if read, done, err = r.initial.Overlay(read, nil); err != nil {
+			return err
+		}
+		defer done()
+	}
+	return writeShards(e, roles.Trained(&r.Plan.Options), func(param string, first int, dst []float32) {
 		read(param, first, dst)
 		if param == cfg.HeadName() {
-			r.rowCopies.apply(head{r.weights, cfg}, first, dst)
+			r.rowCopies.apply(head{read, cfg}, first, dst)
 		}
 	}, r.tick)
 }
@@ -131,7 +139,8 @@ func writeShards(e *fsdp.Engine, params []model.Param, read adapter.ReadFunc, ti
 
 // initialWeights reads the model's files, which must be open, or makes fresh weights.
 func (r *Run) initialWeights() adapter.ReadFunc {
-	return weightsOrRandom(r.weights, r.Model.Config, uint64(r.Work.Train.Seed))
+	stored := r.baseModel.Config
+	return adapter.Reshape(weightsOrRandom(r.weights, stored, uint64(r.Work.Train.Seed)), stored, r.Model.Config)
 }
 
 func (r *Run) tick() {

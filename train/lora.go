@@ -63,11 +63,18 @@ func explainIntegerGEMM(err error, key, fix string) error {
 // returns the adapter's base, and sets s.LoRA to plan an adapter that is at least as large.
 // It also notes in s.LoRA whether the weights' type allows a smaller NF4 base.
 func (s *Settings) ResolveModel(name string) (model.Source, error) {
-	src, _, err := s.resolveModel(name)
-	return src, err
+	m, err := s.resolveModel(name)
+	return m.trained, err
 }
 
-func (s *Settings) resolveModel(name string) (model.Source, *adapter.Adapter, error) {
+// resolvedModel is the model from which a run starts.
+type resolvedModel struct {
+	base    model.Source     // as its files have it
+	trained model.Source     // base with the vocabulary and tying that the run trains
+	initial *adapter.Adapter // the adapter that training continues, or nil
+}
+
+func (s *Settings) resolveModel(name string) (resolvedModel, error) {
 	src, a, err := adapter.Resolve(name, s.LoRA.BaseModel)
 	switch {
 	case err != nil:
@@ -87,7 +94,14 @@ func (s *Settings) resolveModel(name string) (model.Source, *adapter.Adapter, er
 	if err == nil {
 		err = s.checkVisionModel(src, a)
 	}
-	return src, a, err
+	m := resolvedModel{base: src, trained: src, initial: a}
+	if err != nil {
+		return m, err
+	}
+	if a != nil {
+		m.trained.Config = a.Config
+	}
+	return m, s.resolveParts(m.trained, a)
 }
 
 // checkUnused rejects adapter settings in a run that trains all weights, and targets that only

@@ -10,13 +10,14 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/training/roles"
 	"github.com/gofsdp/gofsdp/model"
 )
 
 // adapterRun is the state of a LoRA run beyond its plan.
 type adapterRun struct {
 	initial    *adapter.Adapter // the adapter that training continues; nil for a new one
-	baseModel  model.Source     // the base of initial
+	baseModel  model.Source     // the model's files, which are the base of initial
 	baseDigest string           // set by ModelDigests
 	tokenRows  []int32
 }
@@ -49,8 +50,10 @@ func (r *Run) planAdapter(place Place, log func(string, ...any)) (err error) {
 	if r.initial == nil && len(r.tokenRows) == 0 {
 		return nil
 	}
-	spec.EmbedRows = union(spec.EmbedRows, r.tokenRows)
-	if !r.Model.Config.Tied {
+	if !r.Plan.Trains(model.EmbedName) {
+		spec.EmbedRows = union(spec.EmbedRows, r.tokenRows)
+	}
+	if cfg := r.Model.Config; !cfg.Tied && !r.Plan.Trains(cfg.HeadName()) {
 		spec.HeadRows = union(spec.HeadRows, r.tokenRows)
 	}
 	o := r.Plan.Options
@@ -98,14 +101,15 @@ func (r *Run) initialAdapter() (tensors adapter.Tensors, err error) {
 // writeAdapter sets this rank's part of the adapter, without any collective.
 func writeAdapter(e *fsdp.Engine, tensors adapter.Tensors) error {
 	read := func(param string, first int, dst []float32) { copy(dst, tensors[param][first:]) }
-	return writeShards(e, e.Plan.Trainable(), read, func() {})
+	params := slices.DeleteFunc(e.Plan.Trainable(), func(p model.Param) bool { return e.Plan.Trains(p.Name) })
+	return writeShards(e, params, read, func() {})
 }
 
 // gatherAdapter returns the adapter on the ranks that pass true, and no tensors on the others. It is collective.
 func (r *Run) gatherAdapter(receive bool) (adapter.Tensors, error) {
 	tensors := adapter.Tensors{}
 	for u, unit := range r.Plan.Units {
-		if !unit.Trained() {
+		if !unit.Trained() || r.Plan.Trains(unit.Slots[0].Name) { // the model's own parameters are streamed
 			continue
 		}
 		if err := r.whole(u); err != nil {
@@ -165,8 +169,8 @@ func (r *Run) exportMerged(write func(checkpoint.Export) error) error {
 // withBase opens the base's files, and calls use with a reader of its weights.
 func (r *Run) withBase(use func(adapter.ReadFunc) error) (err error) {
 	if r.loadsWeights() {
-		if r.weights, err = checkpoint.OpenWeights(r.Model.Dir, r.Model.Config); err != nil {
-			return fmt.Errorf("merging the adapter: %w", err)
+		if r.weights, err = checkpoint.OpenWeights(r.Model.Dir, r.baseModel.Config); err != nil {
+			return fmt.Errorf("reading the frozen weights: %w", err)
 		}
 		defer func() { err = errors.Join(err, r.closeWeights()) }()
 	}
@@ -177,17 +181,15 @@ func (r *Run) withBase(use func(adapter.ReadFunc) error) (err error) {
 	return use(read)
 }
 
-// exportAdapted calls write on rank 0, and returns on all ranks once it has.
+// exportAdapted is exportTrained for a LoRA run.
 func (r *Run) exportAdapted(write func(adapter.Export) error) error {
 	tensors, err := r.gatherAdapter(r.Plan.Rank == 0)
-	if err == nil && r.Plan.Rank == 0 {
-		var x checkpoint.Export
-		if x, err = r.newExport(); err == nil {
-			err = write(adapter.Export{Spec: r.Plan.Adapter, Base: r.base(), Tensors: tensors, Model: x})
-		}
-	}
 	if err != nil {
 		return err
 	}
-	return r.barrier()
+	return r.exportTrained(func(x checkpoint.Export) error {
+		return write(adapter.Export{
+			Spec: r.Plan.Adapter, Base: r.base(), Tensors: tensors, Saved: roles.Trained(&r.Plan.Options), ReadSaved: x.Weight, Model: x,
+		})
+	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/training/roles"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/safetensors"
@@ -118,7 +119,10 @@ func (r *Run) describeModel(m *record.Model) {
 	m.Parameters = record.Known(src.Config.NumParams())
 	m.Weights, m.Revision = "fresh", src.Revision
 	if r.Plan.Adapter != nil {
-		m.AdapterParameters = r.TrainableParams()
+		m.AdapterParameters = adapter.TrainableParams(r.Plan.Adapter, src.Config)
+	}
+	if r.Work.Train.selection().HasPatterns() {
+		m.TrainedParameters, m.FrozenParameters = roles.Sizes(&r.Plan.Options)
 	}
 	m.VisionParameters = imagefeed.TowerParams(r.Plan.Options)
 	if r.loadsWeights() {

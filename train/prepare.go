@@ -37,6 +37,7 @@ func (s Settings) planOptions(cfg model.Config, seqLen, ranks int) fsdp.Options 
 		SkipPadding: true, VariableBatch: s.MaxExamplesPerStep > 0 && ranks == 1,
 		Int8: s.LoRA.Base == adapter.Int8 && s.LoRA.Rank > 0,
 	}
+	s.selection().ApplyToDecoder(&o)
 	if s.Task.enabled() {
 		o.Decoding = s.Task.decoding(min(seqLen, cfg.MaxPositions))
 	} else if s.Sample.HeldOut > 0 {

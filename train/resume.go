@@ -7,6 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/training/roles"
 )
 
 // Resume is the state from which a run continues.
@@ -170,7 +171,7 @@ func (r *Run) Companions() (map[string][]byte, error) {
 	}
 	files, err := x.Companions()
 	if spec := r.Plan.Adapter; spec != nil && err == nil {
-		maps.Copy(files, adapter.ConfigFiles(spec, r.base(), r.Model.Config, false)) // tensors are saved under their plain names
+		maps.Copy(files, adapter.ConfigFiles(spec, r.base(), r.Model.Config, false, roles.Trained(&r.Plan.Options)...)) // tensors are saved under their plain names
 	}
 	return files, err
 }

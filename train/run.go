@@ -13,7 +13,9 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/training/roles"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/forgetting"
@@ -145,10 +147,11 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if w.Data, err = w.Train.DataSettings(w.Data); err != nil {
 		return nil, err
 	}
-	base, initial, err := w.Train.resolveModel(hfcache.AtRevision(w.Model, w.Revision))
+	resolved, err := w.Train.resolveModel(hfcache.AtRevision(w.Model, w.Revision))
 	if err != nil {
 		return nil, err
 	}
+	base, initial := resolved.base, resolved.initial
 	mode := w.Train.Weights
 	if hfcache.SkipsWeights(ctx) {
 		mode = "fresh"
@@ -157,7 +160,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if err != nil {
 		return nil, err
 	}
-	src := base
+	src := resolved.trained
 	src.Name = w.Model
 	if initial != nil {
 		src.Revision = w.Revision
@@ -178,6 +181,9 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 		}
 	}()
 	if r.Plan, err = w.newPlan(max(place.Ranks, 1), place.Rank, place.Sharding, src.Config, isGPU(info)); err != nil {
+		return r, err
+	}
+	if err := checkFrozenWeights(&r.Plan.Options, weights != nil || hfcache.SkipsWeights(ctx)); err != nil {
 		return r, err
 	}
 	if err := place.fit(r.Plan, info); err != nil && !w.Train.Generates() { // whose caches shrink in planForData
@@ -240,6 +246,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if err := r.planAdapter(place, log); err != nil {
 		return r, err
 	}
+	w.Train.logRoles(&r.Plan.Options, log)
 	r.checkGeneralPrompts(ctx, log)
 	objective.advise(r.Work, r.Data, r.Plan, r.weights != nil, log)
 	plan, err := place.planWithDrafts(r.Plan.Options)
@@ -311,6 +318,9 @@ func (r *Run) DiskBytes() int64 {
 	}
 	if r.Plan.Adapter != nil {
 		total += 4 * r.TrainableParams()
+		if cfg := r.Model.Config; cfg.Tied && r.Plan.Trains(model.EmbedName) { // it is stored under both names
+			total += 4 * int64(cfg.Vocab) * int64(cfg.Hidden)
+		}
 	}
 	if r.Work.Train.ExportsModel() {
 		total += size*r.Model.Config.NumParams() + r.layout.CopiedBytes()
@@ -352,6 +362,29 @@ func (r *Run) export(write func(checkpoint.Export) error) error {
 	if r.Plan.Adapter != nil {
 		return r.exportMerged(write)
 	}
+	return r.exportTrained(func(x checkpoint.Export) error {
+		if r.Plan.Parts == nil {
+			return write(x)
+		}
+		// The engine may hold the frozen weights in bf16, so they come from the model's files.
+		return r.withBase(func(base adapter.ReadFunc) error {
+			readTrained := x.Weight
+			x.Weight = func(param string, first int, dst []float32) error {
+				if r.Plan.Trains(param) {
+					return readTrained(param, first, dst)
+				}
+				r.tick()
+				base(param, first, dst)
+				return nil
+			}
+			return write(x)
+		})
+	})
+}
+
+// exportTrained calls write on rank 0, which must read all of the model's own trained parameters in order.
+// The other ranks take part in gathering them. All return once write has.
+func (r *Run) exportTrained(write func(checkpoint.Export) error) error {
 	if r.Plan.Rank != 0 {
 		for _, u := range r.exportedUnits() {
 			if err := r.whole(u); err != nil {
@@ -396,13 +429,13 @@ func (r *Run) exportedUnits() (units []int) {
 			unitOf[slot.Name] = u
 		}
 	}
-	for _, p := range r.changedParams() {
+	for _, p := range roles.Trained(&r.Plan.Options) {
 		units = append(units, unitOf[p.Name])
 	}
 	return slices.Compact(units)
 }
 
-// wholeWeights returns what gives an export its parameters, in the model's order.
+// wholeWeights returns what gives an export the trained parameters, in the model's order.
 func (r *Run) wholeWeights() func(param string, first int, dst []float32) error {
 	gathered := -1
 	return func(param string, first int, dst []float32) error {
@@ -442,7 +475,7 @@ func (r *Run) Outline() string {
 		} else if p.Int8 {
 			base = ", on an int8 base"
 		}
-		adapters = fmt.Sprintf(" (%s in adapters%s)", count(float64(r.TrainableParams())), base)
+		adapters = fmt.Sprintf(" (%s in adapters%s)", count(float64(adapter.TrainableParams(p.Adapter, p.Model))), base)
 	}
 	return fmt.Sprintf("%s parameters%s in %s, %s of %s, %s of memory%s, %s",
 		count(float64(p.Model.NumParams()+imagefeed.TowerParams(p.Options))), adapters, s.Precision, Number(size.steps, "step"), size.shape, Bytes(p.Bytes()), of, r.place())

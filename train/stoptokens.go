@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train/internal/tokenrow"
 )
@@ -20,8 +20,8 @@ import (
 
 // head reads rows of the LM head from a model's files.
 type head struct {
-	weights *checkpoint.Weights
-	config  model.Config
+	read   adapter.ReadFunc
+	config model.Config
 }
 
 // embedding returns a reader of the embedding's rows instead.
@@ -32,7 +32,7 @@ func (h head) embedding() head {
 
 func (h head) row(id int32) []float32 {
 	row := make([]float32, h.config.Hidden)
-	h.weights.Read(h.config.HeadName(), int(id)*len(row), row)
+	h.read(h.config.HeadName(), int(id)*len(row), row)
 	return row
 }
 
@@ -69,7 +69,7 @@ func (r *Run) checkStopTokens(log func(string, ...any)) {
 	} else if r.Work.Resuming { // only for the reference model of Resume.NewPairs
 		log = orDiscard(nil)
 	}
-	h, tok := head{r.weights, r.Model.Config}, r.Data.Tokenizer
+	h, tok := head{r.initialWeights(), r.Model.Config}, r.Data.Tokenizer
 	rows := r.tokenRowsOf(h)
 	untrained := slices.DeleteFunc(slices.Clone(r.Data.StopTokens()), func(id int32) bool { return !rows.Untrained(id) || r.hasTrainedRow(id) })
 	for source := range int32(min(tok.VocabSize(), h.config.Vocab)) {
@@ -78,12 +78,14 @@ func (r *Run) checkStopTokens(log func(string, ...any)) {
 		}
 		r.rowCopies = rowCopies{}
 		for _, id := range untrained {
-			if r.Work.Train.InitStopTokens {
+			if r.Plan.Adapter == nil && !r.Plan.Trains(h.config.HeadName()) {
+				log("warning: the model was not pretrained on %s, which ends the replies, so with a frozen LM head it may not learn to stop; add lm_head to train.unfreeze", tok.TokenBytes(id))
+			} else if r.Work.Train.InitStopTokens {
 				r.rowCopies[id] = source
 				log("weights: %s is untrained, so it starts from the LM head's row of %s", tok.TokenBytes(id), tok.TokenBytes(source))
 			} else if r.Work.Train.Generates() {
 				log("warning: the model was not pretrained on %s, which ends the replies, so it may never sample it:\n  - use an instruct model\n  - or begin with supervised training", tok.TokenBytes(id))
-			} else if r.Plan.Adapter == nil { // a LoRA run trains the row
+			} else if r.Plan.Trains(h.config.HeadName()) { // otherwise a LoRA run trains the row
 				log("warning: the model was not pretrained on %s, which ends the replies, so it may not learn to stop reliably; set train.init_stop_tokens to true", tok.TokenBytes(id))
 			}
 		}
@@ -96,7 +98,7 @@ func (r *Run) hasTrainedRow(id int32) bool {
 	if r.initial == nil {
 		return false
 	}
-	return slices.Contains(r.initial.Spec.HeadRows, id) || r.Model.Config.Tied && slices.Contains(r.initial.Spec.EmbedRows, id)
+	return r.Plan.Trains(r.Model.Config.HeadName()) || slices.Contains(r.initial.Spec.HeadRows, id) || r.Model.Config.Tied && slices.Contains(r.initial.Spec.EmbedRows, id)
 }
 
 // untrainedTokens returns, in order, the tokens whose rows a LoRA run must train, because adapters
@@ -104,8 +106,12 @@ func (r *Run) hasTrainedRow(id int32) bool {
 // or in the LM head if the model must predict them. If none is predicted they are only named, because
 // some servers reject adapters with token rows.
 func (r *Run) untrainedTokens(log func(string, ...any)) (ids []int32) {
-	h, tok := head{r.weights, r.Model.Config}, r.Data.Tokenizer
+	h, tok := head{r.initialWeights(), r.Model.Config}, r.Data.Tokenizer
 	if r.weights == nil || tok == nil || r.Work.Data.Random() || r.Work.Train.Generates() {
+		return nil
+	}
+	// A trained head needs no rows, and PEFT has none for a head that the adapter has untied.
+	if r.Plan.Trains(h.config.HeadName()) || h.config.Tied != r.baseModel.Config.Tied {
 		return nil
 	}
 	read, predicted := usedTokens(r.Data.Train, h.config.Vocab)

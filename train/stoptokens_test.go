@@ -108,7 +108,7 @@ func TestUntrainedStopTokenStartsFromEOS(t *testing.T) {
 		}
 		defer exported.Close()
 		eos, _ := r.Data.Tokenizer.EndOfText()
-		before, after := head{r.weights, r.Model.Config}, head{exported, r.Model.Config}
+		before, after := head{r.weights.Read, r.Model.Config}, head{exported.Read, r.Model.Config}
 		for id := range int32(r.Model.Config.Vocab) {
 			source := id
 			if id == stop && c.twin && c.enabled {
@@ -156,7 +156,7 @@ func TestLoRATrainsUntrainedStopToken(t *testing.T) {
 		defer before.Close()
 		defer after.Close()
 		for id := range int32(shape.Vocab) {
-			if changed := !slices.Equal(head{before, shape}.row(id), head{after, shape}.row(id)); changed != (twin && id == stop) {
+			if changed := !slices.Equal(head{before.Read, shape}.row(id), head{after.Read, shape}.row(id)); changed != (twin && id == stop) {
 				t.Errorf("twin %v: row %d changed: %v", twin, id, changed)
 			}
 		}

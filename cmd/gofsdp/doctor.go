@@ -146,7 +146,7 @@ func needsOf(cfg *config.Config, sources map[string]config.Source, onGPUs bool, 
 		Free:   autoplan.Free(*cfg, sources),
 		Model:  src.Config,
 	}
-	if cfg.Train.Vision.Train {
+	if cfg.Train.TrainsVision() {
 		problem.Images = imagefeed.Assume(src, cfg.Data, true)
 	}
 	plan, err := problem.SmallestPlanWithin(room)

@@ -40,6 +40,7 @@ type drawnJob struct {
 	kl          bool // GRPO has the KL term
 	trainVision bool
 	loss        map[string]string // the keys that choose another loss, or other sampling
+	parts       map[string]string // train.freeze and train.unfreeze, by key
 	rows        int
 	writer      rowWriter
 }
@@ -67,6 +68,12 @@ func drawJob(seed uint64, n int) drawnJob {
 	j.trainVision = j.kind == "images" && j.start != "adapter" && n%4 >= 2
 	j.kl = (j.kind == "grpo" || j.kind == "tools") && (n%2 == 1 || j.weights == "all" && n%4 == 0)
 	j.loss = drawLoss(rand.New(rand.NewPCG(^seed, uint64(n))), j.kind)
+	if n >= 6 && n%2 == 0 && j.start != "adapter" { // the patterns suit every base and the twins' few blocks
+		j.parts = map[string]string{
+			"train.freeze":   oneOf("[mlp] [embed_tokens,layers.0-1] [linear_attn,lm_head]"),
+			"train.unfreeze": oneOf("[] [lm_head] [embed_tokens,lm_head] [input_layernorm,model.norm]"),
+		}
+	}
 	return j
 }
 
@@ -91,8 +98,8 @@ func drawLoss(random *rand.Rand, kind string) map[string]string {
 }
 
 func (j drawnJob) String() string {
-	return fmt.Sprintf("%s from %s, %s, %d rows of %s (median %d words, skew %.1f), on %d GPUs (told to init: %t), replay: %t, KL term: %t, trained tower: %t",
-		j.model, j.start, j.weights, j.rows, j.kind, j.writer.median, j.writer.skew, j.gpus, j.sizedAtInit, j.replay, j.kl, j.trainVision)
+	return fmt.Sprintf("%s from %s, %s, %d rows of %s (median %d words, skew %.1f), on %d GPUs (told to init: %t), replay: %t, KL term: %t, trained tower: %t, parts: %v",
+		j.model, j.start, j.weights, j.rows, j.kind, j.writer.median, j.writer.skew, j.gpus, j.sizedAtInit, j.replay, j.kl, j.trainVision, j.parts)
 }
 
 // TestDrawnJobsStart takes random jobs through init, plan and deploy run. Each must start on pods that fit the
@@ -180,6 +187,7 @@ func (u *jobUser) writeInputs() {
 		u.initFlags = append(u.initFlags, "--train-vision")
 	}
 	u.initFlags = append(u.initFlags, setFlags(j.loss)...)
+	u.initFlags = append(u.initFlags, setFlags(j.parts)...)
 	if j.kl {
 		u.initFlags = append(u.initFlags, "--set", "train.grpo.beta=0.04")
 	}

@@ -5,6 +5,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -26,7 +27,7 @@ func runPython(ts *testscript.TestScript, neg bool, args []string) {
 	script, err := filepath.Abs(filepath.Join("../../tools/golden", args[0]))
 	ts.Check(err)
 	path := os.Getenv("GOFSDP_PEFT") + ":" + filepath.Join(filepath.Dir(script), "../chat")
-	if name := filepath.Base(script); name == "images.py" || name == "tower.py" || name == "qwen25vl.py" { // the others must work without Pillow and torchvision
+	if slices.Contains([]string{"images.py", "tower.py", "qwen25vl.py", "parts.py"}, filepath.Base(script)) { // the others must work without Pillow and torchvision
 		path += ":" + os.Getenv("GOFSDP_PIXELS")
 	}
 	ts.Setenv("PYTHONPATH", path)

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"math"
 	"os"
 	"os/exec"
@@ -63,6 +64,7 @@ func (w twin) run(t *testing.T, bases *twinBases, device string) {
 func (r *twinRun) initArgs() []string {
 	args := slices.Concat([]string{"init", "run.yaml", "--force", "--model", r.provideModel(r.base)}, r.writeRows(), setFlags(r.Loss))
 	settings := map[string]string{}
+	maps.Copy(settings, r.Parts)
 	if r.Replay {
 		args = append(args, "--replay")
 	}

@@ -31,7 +31,8 @@ type twin struct {
 	TrainVision bool    `json:"train_vision,omitempty"`
 	Beta        float64 `json:"beta,omitempty"` // of the KL term
 
-	Loss map[string]string `json:"loss,omitempty"` // see drawnJob
+	Loss  map[string]string `json:"loss,omitempty"`  // see drawnJob
+	Parts map[string]string `json:"parts,omitempty"` // train.freeze and train.unfreeze, by key
 
 	Base         string            `json:"base,omitempty"` // train.lora.base; empty if all weights are trained
 	Merge        bool              `json:"merge,omitempty"`
@@ -54,8 +55,9 @@ func newTwin(t *testing.T, job drawnJob, cfg config.Config, planJSON string) twi
 	w := twin{
 		Model: job.model, Start: job.start, Kind: job.kind, GPUs: job.gpus, SizedAtInit: job.sizedAtInit, Replay: job.replay,
 		MicroBatches: plan.MicroBatches, Beta: cfg.Train.GRPO.Beta, TrainVision: cfg.Train.Vision.Train, Loss: job.loss,
+		Parts: job.parts,
 	}
-	if plan.Trainable < plan.Parameters {
+	if cfg.Train.LoRA.Rank > 0 || job.parts == nil && plan.Trainable < plan.Parameters {
 		w.Base = cfg.Train.LoRA.Base
 		w.Merge = cfg.Train.LoRA.Merge
 	}
@@ -74,6 +76,9 @@ func (w twin) name() string {
 	}
 	if w.TrainVision {
 		weights += "-tower"
+	}
+	if w.Parts != nil {
+		weights += "-parts"
 	}
 	if w.Beta > 0 {
 		weights += "-kl"

@@ -1,6 +1,9 @@
 package adapter
 
 import (
+	"cmp"
+	"slices"
+
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
@@ -28,6 +31,9 @@ func (x Export) Merged(base ReadFunc, afterRead func() error) checkpoint.Export 
 	merged, read := x.Model, Merge(base, x.Model.Config, x.Spec, x.Tensors)
 	merged.Merged = true
 	merged.Weight = func(param string, first int, dst []float32) error {
+		if slices.ContainsFunc(x.Saved, func(p model.Param) bool { return p.Name == param }) {
+			return cmp.Or(x.ReadSaved(param, first, dst), afterRead())
+		}
 		read(param, first, dst)
 		return afterRead()
 	}

@@ -155,7 +155,8 @@ func (f *Folder) Open(base model.Source) (*Adapter, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := f.checkOutsideDecoder(file, tower); err != nil {
+	a.readSavedTower(base)
+	if err := a.checkOutsideDecoder(file, tower); err != nil {
 		return nil, err
 	}
 	if err := a.readBaseChanges(file); err != nil {

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/layout"
@@ -20,12 +19,13 @@ import (
 
 const headName = headModule + ".weight"
 
-// baseChanges is what other trainers' adapters do to the base besides lora.Spec: they replace
+// baseChanges is what adapters do to the base besides lora.Spec: they replace
 // whole parameters, and adapt the embedding or the head. Overlay applies both as weights are read.
 type baseChanges struct {
 	saved   map[string]string // the stored tensor that replaces a parameter
 	updates []lora.Module     // on the embedding and the head, both as [vocabulary, hidden] matrices
 	unused  []string          // stored tables that saved ones supersede
+	tower   []model.Param     // the vision encoder's parameters in saved
 }
 
 // updateTensors returns the right and left factors of an update. Those of the embedding are transposed.
@@ -42,6 +42,9 @@ func updateTensors(m lora.Module) (right, left lora.Tensor) {
 func (a *Adapter) readBaseChanges(file *safetensors.File) error {
 	cfg, c := &a.Config, &a.changes
 	c.saved = map[string]string{}
+	for _, p := range c.tower {
+		c.saved[p.Name] = a.towerNames[p.Name]
+	}
 	find := func(names ...string) (found []string) {
 		for _, name := range names {
 			if _, ok := file.Tensor(storedName(name, a.nested)); ok {
@@ -66,7 +69,7 @@ func (a *Adapter) readBaseChanges(file *safetensors.File) error {
 		}
 	}
 	for _, p := range append(cfg.Params(), model.Param{Name: headName}) {
-		if module := strings.TrimSuffix(p.Name, "."+leaf(p.Name)); c.saved[p.Name] == "" && a.config.saves(layout.Rename(module, a.nested)) {
+		if module := moduleOf(p.Name); c.saved[p.Name] == "" && a.config.saves(layout.Rename(module, a.nested)) {
 			c.saved[p.Name] = storedName(p.Name, a.nested) // checkTensors reports it if it is missing
 		}
 	}
@@ -104,10 +107,8 @@ func (a *Adapter) readBaseChanges(file *safetensors.File) error {
 // expected returns the shape of each tensor that the changes read, by its stored name.
 func (a *Adapter) expected() map[string][]int {
 	shapes := map[string][]int{}
-	for _, p := range a.Config.Params() {
-		if name, ok := a.changes.saved[p.Name]; ok {
-			shapes[name] = p.Shape
-		}
+	for _, p := range a.Saved() {
+		shapes[a.changes.saved[p.Name]] = p.Shape
 	}
 	for _, t := range a.tensors() {
 		shapes[t.stored] = t.shape
@@ -138,15 +139,18 @@ func (a *Adapter) tensors() []fileTensor {
 	return list
 }
 
-// CheckPlain returns an error if the adapter changes its base in ways that Spec does not describe.
+// CheckPlain returns an error if the adapter changes its base in ways that Spec and modules_to_save do not describe.
 // action is what cannot be done then, such as "trained further".
 func (a *Adapter) CheckPlain(action string) error {
 	var part string
-	switch names := slices.Sorted(maps.Keys(a.changes.saved)); {
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(a.changes.saved)), func(name string) bool {
+		return layout.IsVision(name) || a.config.saves(layout.Rename(moduleOf(name), a.nested))
+	})
+	switch {
 	case len(a.changes.updates) > 0:
 		part = leaf(a.changes.updates[0].Name) + " among its target_modules"
 	case len(names) > 0:
-		part = "its own " + names[0] + " (modules_to_save, or a resized embedding)"
+		part = "its own " + names[0] + " outside modules_to_save, as after resizing the embedding"
 	default:
 		return nil
 	}
@@ -164,6 +168,7 @@ func (a *Adapter) Overlay(base ReadFunc, tensors Tensors) (_ ReadFunc, done func
 	if a.checkTensors(file) != nil {
 		return nil, nil, errors.Join(a.changedError(), file.Close())
 	}
+	base = Reshape(base, a.base, a.Config)
 	type update struct {
 		lora.Module
 		right, left []float32
@@ -182,8 +187,6 @@ func (a *Adapter) Overlay(base ReadFunc, tensors Tensors) (_ ReadFunc, done func
 			t, _ := file.Tensor(name)
 			size := int(t.DType.Size())
 			floats.Decode(dst, t.Data[first*size:][:len(dst)*size], t.DType)
-		} else if param == headName {
-			base(a.base.HeadName(), first, dst)
 		} else {
 			base(param, first, dst)
 		}

@@ -19,16 +19,12 @@ import (
 func AdaptsTower(spec *lora.Spec) bool { return slices.ContainsFunc(spec.Modules, lora.Module.InTower) }
 
 // WithTower returns a result of NewSpec with new adapters on all linears of the vision encoder v.
-// They get the scale of the decoder's. hidden is the decoder's width.
-func WithTower(spec *lora.Spec, v model.Vision, hidden, rank int) *lora.Spec {
+// hidden is the decoder's width.
+func WithTower(spec *lora.Spec, v model.Vision, hidden, rank int, alpha float64) *lora.Spec {
 	with := *spec
 	with.Modules = slices.Clone(spec.Modules)
-	scale := 1.0 // targets that select nothing are rejected elsewhere
-	if len(spec.Modules) > 0 {
-		scale = spec.Modules[0].Scale
-	}
 	for _, l := range vision.Linears(v, hidden) {
-		with.Modules = append(with.Modules, lora.Module{Name: l.Name, In: l.In, Out: l.Out, Rank: rank, Scale: scale})
+		with.Modules = append(with.Modules, lora.Module{Name: l.Name, In: l.In, Out: l.Out, Rank: rank, Scale: alpha / float64(rank)})
 	}
 	return &with
 }
@@ -112,9 +108,12 @@ func (a *Adapter) readTower(file *safetensors.File, base model.Source) ([]lora.M
 }
 
 // checkOutsideDecoder rejects tensors of a vision encoder or an mtp layer, unless they belong to the
-// modules in tower or have no effect.
-func (f *Folder) checkOutsideDecoder(file *safetensors.File, tower []lora.Module) error {
+// modules in tower, are saved parameters, or have no effect.
+func (a *Adapter) checkOutsideDecoder(file *safetensors.File, tower []lora.Module) error {
 	supported := map[string]bool{}
+	for _, p := range a.changes.tower {
+		supported[p.Name] = true
+	}
 	for _, m := range tower {
 		supported[m.A()] = true
 		supported[m.B()] = true
@@ -128,7 +127,7 @@ func (f *Folder) checkOutsideDecoder(file *safetensors.File, tower []lora.Module
 		if !isLoRA || !ok || !isZero(b) {
 			return fmt.Errorf("%s: tensor %s changes the vision encoder or the mtp layer in an unsupported way: outside the decoder, "+
 				"only the encoder's linear layers in target_modules can have adapters, and not its patch projection; %s",
-				filepath.Join(f.Dir, hfcache.AdapterWeightsFile), name, mergeFix)
+				filepath.Join(a.Dir, hfcache.AdapterWeightsFile), name, mergeFix)
 		}
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
 	"github.com/gofsdp/gofsdp/model"
@@ -24,6 +25,10 @@ type Export struct {
 	Spec    *lora.Spec
 	Base    Base
 	Tensors Tensors
+	// Saved are the base's own trained parameters, in the order of checkpoint.Export.Weight. ReadSaved is
+	// called for them in that order.
+	Saved     []model.Param
+	ReadSaved func(param string, first int, dst []float32) error
 	// Model gives the base's architecture and layout, and the tokenizer files. Its weights are not used.
 	Model checkpoint.Export
 }
@@ -36,7 +41,7 @@ func (x Export) Stream(create func(name string) (io.WriteCloser, error)) error {
 		return err
 	}
 	delete(files, hfcache.ConfigFile) // with it, transformers would look here for the base's weights
-	maps.Copy(files, ConfigFiles(x.Spec, x.Base, x.Model.Config, x.Model.Layout.Multimodal))
+	maps.Copy(files, ConfigFiles(x.Spec, x.Base, x.Model.Config, x.Model.Layout.Multimodal, x.Saved...))
 	write := func(name string, fill func(io.Writer) error) error {
 		w, err := create(name)
 		if err != nil {
@@ -65,7 +70,7 @@ func (x Export) writeTensors(w io.Writer) error {
 		}
 		entries[i] = safetensors.Entry{Name: t.stored, DType: safetensors.F32, Shape: []int64{int64(t.shape[0]), int64(t.shape[1])}}
 	}
-	encoded, err := safetensors.Header(entries, map[string]string{"format": "pt"})
+	encoded, err := safetensors.Header(append(entries, x.savedEntries()...), map[string]string{"format": "pt"})
 	if err == nil {
 		_, err = w.Write(encoded)
 	}
@@ -77,24 +82,29 @@ func (x Export) writeTensors(w io.Writer) error {
 		floats.Encode(encoded, t.toFile(x.Tensors[t.Name]), safetensors.F32)
 		_, err = w.Write(encoded)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return x.writeSaved(w)
 }
 
 // ConfigFiles returns the files that OpenFolder reads, by name. They use the fewest fields
 // that describe spec, because servers ignore some: rsLoRA becomes a plain alpha. nested gives
-// modules the names that they have in a multimodal base.
-func ConfigFiles(spec *lora.Spec, base Base, cfg model.Config, nested bool) map[string][]byte {
+// modules the names that they have in a multimodal base. saved is Export.Saved.
+func ConfigFiles(spec *lora.Spec, base Base, cfg model.Config, nested bool, saved ...model.Param) map[string][]byte {
 	rank, rankPattern := overrides(spec, nested, func(m lora.Module) float64 { return float64(m.Rank) })
 	alpha, alphaPattern := overrides(spec, nested, Alpha)
-	modules, parameters := targets(spec, cfg, nested)
+	changesTower := AdaptsTower(spec) || slices.ContainsFunc(saved, func(p model.Param) bool { return layout.IsVision(p.Name) })
+	modules, parameters := targets(spec, cfg, nested, changesTower)
 	fields := map[string]any{
 		"peft_type": "LORA", "task_type": "CAUSAL_LM", "base_model_name_or_path": base.Name,
 		"r": rank, "lora_alpha": alpha, "target_modules": modules,
 	}
+	setSavedFields(fields, saved, cfg, nested)
 	if len(parameters) > 0 {
 		fields["target_parameters"] = parameters
 	}
-	if nested && cfg.Packaging().Flat && !slices.ContainsFunc(spec.Modules, lora.Module.InTower) {
+	if nested && cfg.Packaging().Flat && !changesTower {
 		// Qwen2.5-VL's tower has a gate_proj, an up_proj and a down_proj too, and PEFT would miss their tensors.
 		fields["exclude_modules"] = `(.*\.)?visual\..*`
 	}
@@ -155,10 +165,10 @@ func ProjectionsOf(spec *lora.Spec) []string {
 }
 
 // targets returns target_modules and target_parameters. They name the adapted projections or, if
-// some layers lack an adapter on one or the vision encoder has any, every adapted module.
-func targets(spec *lora.Spec, cfg model.Config, nested bool) (modules, parameters []string) {
+// some layers lack an adapter on one or the vision encoder changes, every adapted module.
+func targets(spec *lora.Spec, cfg model.Config, nested, changesTower bool) (modules, parameters []string) {
 	short := ProjectionsOf(spec)
-	everyLayer := !AdaptsTower(spec) && len(spec.Modules) == len(NewSpec(cfg, 1, 1, short).Modules)
+	everyLayer := !changesTower && len(spec.Modules) == len(NewSpec(cfg, 1, 1, short).Modules)
 	for _, m := range spec.Modules {
 		key := peftKey(m, nested)
 		switch {

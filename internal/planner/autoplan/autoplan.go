@@ -13,7 +13,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/training/generalshape"
-	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -93,9 +92,7 @@ func (p Problem) baseOptions(cfg config.Config, generalTokens int) (fsdp.Options
 	o, err := cfg.Train.OptionsOver(cfg.Scaling.Workers, 0, cfg.Scaling.Layout(), p.Model, cfg.Data.SequenceLength)
 	generalshape.Demand{Tokens: generalTokens, Replay: cfg.Data.Replay > 0, Batch: cfg.Train.Task.Batch}.Apply(&o)
 	o.SharePrefixes, o.Images = o.SharePrefixes || cfg.Data.SharePrefixes, p.Images
-	if cfg.Train.Vision.Train {
-		imagefeed.TrainTower(&o, cfg.Train.LoRA.Rank)
-	}
+	cfg.Train.PlanVision(&o)
 	// If auto turns out to be a CPU, the total memory is the same.
 	o.GPU = cfg.Scaling.Device != hardware.CPU
 	if cfg.Scaling.Workers == 1 { // a single rank runs without prefetch, even if it offloads

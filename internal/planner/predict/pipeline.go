@@ -117,7 +117,7 @@ func (s Search) rankPipeline(all []Candidate, c Candidate) []Candidate {
 func (s Search) forPipeline() Search {
 	if s.Base.Strategy == fsdp.Pipeline {
 		s.Free &^= OffloadActivations | Schedule | Mesh
-		if s.Base.Adapter != nil { // its optimizer state is small
+		if trainsOnlyAdapters(&s.Base) { // its optimizer state is small
 			s.Free &^= Offload
 		}
 	}
@@ -153,7 +153,7 @@ func (s Search) Near(chosen fsdp.Options) Search {
 
 // CanSpread reports whether o is a pipeline whose caches fsdp.Options.SpreadBlocks may balance.
 func CanSpread(o *fsdp.Options) bool {
-	return o.Strategy == fsdp.Pipeline && o.Mesh.Size() > 1 && (o.Adapter != nil || o.FrozenWeights) && o.Model.Recurrent()
+	return o.Strategy == fsdp.Pipeline && o.Mesh.Size() > 1 && !o.TrainsDecoder() && o.Model.Recurrent()
 }
 
 // blockStride returns the step in which counts of blocks are searched. In a pipeline, only a block

@@ -177,7 +177,7 @@ func (s Search) distinctStrategies() []fsdp.Strategy {
 		return []fsdp.Strategy{s.Base.Strategy}
 	case mesh.Size() == 1:
 		return []fsdp.Strategy{fsdp.NoShard}
-	case s.Base.Adapter != nil: // only the placement of the frozen weights differs
+	case trainsOnlyAdapters(&s.Base): // only the placement of the frozen weights differs
 		if mesh.Along(fsdp.Across) == 1 || mesh.Along(fsdp.Within) == 1 {
 			return []fsdp.Strategy{fsdp.ShardOptimizer, fsdp.FullShard}
 		}
@@ -187,6 +187,9 @@ func (s Search) distinctStrategies() []fsdp.Strategy {
 	}
 	return fsdp.Strategies()
 }
+
+// trainsOnlyAdapters reports whether o's decoder has adapters and no other training state.
+func trainsOnlyAdapters(o *fsdp.Options) bool { return o.Adapter != nil && !o.TrainsDecoder() }
 
 // schedules lists the ways in which Base's strategy can trade memory for traffic,
 // smallest first. It omits those that turn it into another strategy of the search.
@@ -205,7 +208,7 @@ func (s Search) schedules() []fsdp.Options {
 		o.KeepWeights = true
 		list = append(list, o)
 	}
-	if base.Adapter != nil { // its weights stay gathered, and its gradient is reduced once per step
+	if trainsOnlyAdapters(&base) { // its weights stay gathered, and its gradient is reduced once per step
 		return list
 	}
 	if o := base; s.Free.Has(KeepStepWeights) && o.Strategy != fsdp.FullShard { // that is shard_grad_op

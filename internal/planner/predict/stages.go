@@ -20,7 +20,7 @@ func (m *costModel) replay(stages []*fsdp.Plan, prog *fsdp.Program) Prediction {
 	var timelines []*timeline
 	for _, plan := range stages {
 		own := programNamed(plan, prog.Name)
-		if own == nil { // a sketch of spread blocks has some stages only for generation
+		if own == nil { // a sketch of spread blocks has some stages only for generation, and a stage may train nothing
 			continue
 		}
 		model := *m

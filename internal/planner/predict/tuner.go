@@ -246,7 +246,7 @@ func (t *tuner) worthOffloading(o fsdp.Options) bool {
 			step = c.Prediction.Compute // at best, with a larger micro-batch
 		}
 		var writeBack float64
-		if o.Adapter == nil { // the update writes all of it back
+		if o.Adapter == nil && (o.Parts == nil || len(o.Parts.Decoder) == 0) { // the update writes all of it back
 			writeBack = float64(moved) / t.Hardware.HostBandwidth.Value
 		}
 		if !c.headroom && (step+writeBack)*worthwhile < t.fastest() && t.fillWithout(&p, moved+spare) <= t.maxFill()*leanSaving {

@@ -159,12 +159,17 @@ func (r Run) rate(steps int, targetsPerStep float64) (float64, error) {
 	if l := r.Config.Train.LoRA; l.Rank > 0 {
 		run.LoRAAlpha = cmp.Or(l.Alpha, float64(2*l.Rank))
 	}
+	unfreezes := len(r.Config.Train.Unfreeze) > 0
 	if r.Adapter != "" {
 		folder, err := adapter.OpenFolder(r.Adapter)
 		if err != nil {
 			return 0, err
 		}
 		run.LoRAAlpha = folder.Alpha()
+		unfreezes = folder.SavesModules()
+	}
+	if unfreezes && run.LoRAAlpha > 0 {
+		return min(learningrate.Supervised(run), learningrate.MaxBesideLoRA), nil
 	}
 	return learningrate.Supervised(run), nil
 }

@@ -27,7 +27,7 @@ type Kind int
 
 // The kinds of directories.
 const (
-	Full       Kind = iota // a model of which all weights were trained
+	Full       Kind = iota // a model that was trained without adapters
 	Merged                 // a base plus an adapter
 	Adapter                // in PEFT's format
 	Checkpoint             // its card only carries the base's metadata to a later export
@@ -134,6 +134,9 @@ func (b Base) serving(kind Kind) (s string) {
 		if kind == Adapter && !b.Layout.TrainedVision {
 			s += " vLLM uses the base's limit: pass `--mm-processor-kwargs` with the `size` in these files."
 		}
+	}
+	if kind == Adapter && b.SavesModules {
+		s += "\n\nIt holds fully trained modules (`modules_to_save`). PEFT loads them, but vLLM rejects them. To serve it, merge it first: `gofsdp checkpoint export ADAPTER merged --precision bf16`."
 	}
 	if kind == Adapter && b.AdaptsExperts {
 		s += "\n\nIt adapts routed experts. PEFT loads that, but llama.cpp and SGLang do not, and vLLM may need flags. To serve it, merge it first: `gofsdp checkpoint export ADAPTER merged --precision bf16`."

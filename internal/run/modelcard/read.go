@@ -48,6 +48,8 @@ type Base struct {
 	ImageTokens int
 	// AdaptsExperts is set if an adapter changes routed experts.
 	AdaptsExperts bool
+	// SavesModules is set if an adapter has modules_to_save.
+	SavesModules bool
 }
 
 // ReadBase describes pretrained weights that were loaded from weightsDir, which need not

@@ -22,7 +22,7 @@ var (
 	objective  = regexp.MustCompile(`^(sft|dpo|grpo)$`)
 	hubDataset = regexp.MustCompile(`^` + datasetPrefix + `(` + idPattern + `)(@[\w%.+-]+)?`)
 	commitHash = regexp.MustCompile(`^[0-9a-f]{40}$`)
-	plainValue = regexp.MustCompile(`^\w[\w.+ -]*$`)
+	plainValue = regexp.MustCompile(`^[\w*][\w.+* -]*$`)
 )
 
 // shownSettings are the keys that a card lists unless they are empty or 0. None holds free text.
@@ -32,6 +32,7 @@ var shownSettings = []string{
 	"train.grpo.loss_type", "train.grpo.importance_sampling_level", "train.grpo.top_p", "train.grpo.max_sampling_rounds",
 	"train.grpo.beta", "train.grpo.max_tool_calling_iterations",
 	"train.lora.rank", "train.lora.alpha", "train.lora.targets", "train.lora.base", "train.vision.train", "train.vision.lr",
+	"train.freeze", "train.unfreeze",
 	"train.epochs", "train.steps", "train.batch", "data.sequence_length",
 	"train.lr", "train.schedule", "train.warmup", "train.warmup_ratio", "train.optimizer.weight_decay", "train.precision", "train.seed",
 }
@@ -51,9 +52,18 @@ func Describe(settings map[string]string, r *record.Run) (t Training) {
 	}
 	earlier := t.describeEarlier(r.EarlierStages)
 	data := t.describeData(settings, r)
-	t.sections = earlier + "\n## Data\n\n" + data + "\n## Settings\n\n" + settingsTable(settings, r) +
+	t.sections = earlier + "\n## Data\n\n" + data + "\n## Settings\n\n" + settingsTable(settings, r) + trainedParts(r.Model) +
 		servingSection(settings, r) + "\n## Results\n\n" + t.results(r)
 	return t
+}
+
+// trainedParts returns a table with the sizes of what train.freeze and train.unfreeze selected, or "".
+func trainedParts(m record.Model) string {
+	if m.FrozenParameters == 0 {
+		return ""
+	}
+	return fmt.Sprintf("\n| Trained in full | In adapters | Frozen |\n|--:|--:|--:|\n| %d parameters | %d | %d |\n",
+		m.TrainedParameters, m.AdapterParameters, m.FrozenParameters)
 }
 
 // list splits a setting that is a list.

@@ -169,7 +169,10 @@ func (r *run) inputs() inputSet {
 	if n := r.Model.AdapterParameters; n > 0 {
 		s.add("model", "adapter parameters", n)
 	}
-	if n := r.Model.VisionParameters; n > 0 {
+	if m := r.Model; m.FrozenParameters > 0 {
+		s.add("model", "parameters trained in full", m.TrainedParameters)
+		s.add("model", "frozen parameters", m.FrozenParameters)
+	} else if n := m.VisionParameters; n > 0 {
 		s.add("model", "parameters of the trained vision encoder", n)
 	}
 	s.add("model", "architecture digest", r.Model.ConfigDigest)

@@ -78,6 +78,8 @@ func (m Model) fullModel() (dir string, commands []string) {
 // vllmObstacle returns why vLLM cannot apply the adapter, or "".
 func (a *Adapter) vllmObstacle() string {
 	switch {
+	case a.SavedModules:
+		return "vLLM rejects adapters with fully trained modules (`modules_to_save`)"
 	case a.Vision:
 		return "vLLM ignores its modules on the vision encoder"
 	case a.TokenRows:

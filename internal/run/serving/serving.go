@@ -40,8 +40,8 @@ type Adapter struct {
 	Base, Revision string // Base is a Hub name or an absolute path, or "" if a server could not find it
 	Rank           int
 
-	Vision, Experts, TokenRows, PerModuleSettings bool
-	HasTemplateFile, HasGenerationConfig          bool
+	Vision, Experts, TokenRows, SavedModules, PerModuleSettings bool
+	HasTemplateFile, HasGenerationConfig                        bool
 }
 
 // Files returns the guide and the Modelfile, by name.

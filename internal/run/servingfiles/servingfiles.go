@@ -179,6 +179,7 @@ func readAdapter(dir string, portable bool) (*serving.Adapter, error) {
 		Vision:              bytes.Contains(fields["target_modules"], []byte("visual.")),
 		Experts:             fields["target_parameters"] != nil,
 		TokenRows:           fields["trainable_token_indices"] != nil,
+		SavedModules:        f.SavesModules(),
 		PerModuleSettings:   fields["rank_pattern"] != nil || fields["alpha_pattern"] != nil,
 		HasTemplateFile:     has("chat_template.jinja"),
 		HasGenerationConfig: has("generation_config.json"),

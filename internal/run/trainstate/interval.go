@@ -17,6 +17,7 @@ func AssumedSaveTime(bytes int64) time.Duration {
 
 // AutoInterval returns the training time between checkpoints under run.checkpoint.every: auto.
 // save is the duration of one save, and pause is the part of it in which training waits.
+// adapter is also set for a partly frozen model.
 //
 // A lost node costs an interval and the save that follows it. For an adapter, they take at most
 // five minutes even if that save is twice as slow as the last. Other checkpoints, and adapters

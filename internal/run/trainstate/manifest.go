@@ -6,6 +6,7 @@ package trainstate
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -16,6 +17,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
@@ -115,6 +117,9 @@ type Manifest struct {
 
 	// Adapter is set in a LoRA run, whose checkpoints hold only the adapter's tensors.
 	Adapter *Adapter `json:"adapter,omitempty"`
+	// Parts is set if train.freeze or train.unfreeze changed which of the model's own parameters the
+	// checkpoint holds. It is a digest of their names.
+	Parts string `json:"parts,omitempty"`
 
 	// Auto is what strategy: auto chose; a resume on the same mesh keeps it.
 	Auto *record.Auto `json:"auto,omitempty"`
@@ -158,6 +163,17 @@ type Range struct {
 	Len    int      `json:"len"`
 	Offset int64    `json:"offset"` // in the file
 	CRC    []uint32 `json:"crc32c"` // of each block
+}
+
+// HasFrozenBase reports whether the checkpoint omits frozen weights, which the model of Origin has.
+func (m *Manifest) HasFrozenBase() bool { return m.Adapter != nil || m.Parts != "" }
+
+// TakenFromSource names what the export of a checkpoint without an adapter reads from the model of Origin.
+func (m *Manifest) TakenFromSource() string {
+	if m.Parts != "" {
+		return "the frozen ones"
+	}
+	return cmp.Or(m.Layout.Copied(), hfcache.ConfigFile)
 }
 
 // BestStep returns the step of the checkpoint's BestWeights, or 0 if it has none.

@@ -211,6 +211,7 @@ func CopyCompanions(m *Manifest, readAt ReadAt) (dir string, err error) {
 
 // Export streams the weights of the checkpoint in dir into a Hugging Face directory.
 // state is the prefix of the weights. x gives their type and rounding, the extra files and any Source.
+// Its Weight, if set, reads the parameters that the checkpoint lacks.
 func Export(ctx context.Context, dir, state, out string, x checkpoint.Export) error {
 	m, err := VerifyHeaders(ctx, dir)
 	if err != nil {
@@ -224,7 +225,11 @@ func Export(ctx context.Context, dir, state, out string, x checkpoint.Export) er
 	x.Config = cfg
 	x.From = dir
 	x.Layout = m.Layout
+	readFrozen := x.Weight
 	x.Weight = func(param string, first int, dst []float32) error {
+		if readFrozen != nil && !r.Has(States[0]+param) {
+			return readFrozen(param, first, dst)
+		}
 		return cmp.Or(ctx.Err(), r.Read(state+param, first, dst))
 	}
 	if store.IsURI(dir) {

@@ -7,7 +7,6 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/vision"
 )
 
@@ -15,16 +14,13 @@ import (
 var ErrNoTrainingImages = errors.New("train.vision.train: no training row has an image; " +
 	"name the column of images with data.images.column, or remove train.vision")
 
-// TrainTower makes o train its vision encoder, if it has images. With LoRA, the encoder gets adapters of
-// the given rank, with the scale of the decoder's.
-func TrainTower(o *fsdp.Options, rank int) {
-	if o.Images.MaxTokens == 0 {
-		return
+// NoTrainingImages returns ErrNoTrainingImages if train.vision.train is set, and otherwise the same error for train.unfreeze.
+func NoTrainingImages(visionTrain bool) error {
+	if visionTrain {
+		return ErrNoTrainingImages
 	}
-	o.Images.Train = true
-	if o.Adapter != nil {
-		o.Adapter = adapter.WithTower(o.Adapter, o.Images.Vision, o.Model.Hidden, rank)
-	}
+	return errors.New("train.unfreeze: a part of the vision encoder is trained, but no training row has an image; " +
+		"name the column of images with data.images.column, or leave the encoder frozen")
 }
 
 // TowerParams counts the vision encoder's own parameters if o trains or adapts it, and is otherwise 0.
@@ -39,11 +35,11 @@ func TowerParams(o fsdp.Options) (n int64) {
 }
 
 // TrainableParams counts the parameters that o trains in the decoder and the vision encoder.
-func TrainableParams(o fsdp.Options) int64 {
-	if o.Adapter != nil {
-		return adapter.TrainableParams(o.Adapter, o.Model)
+func TrainableParams(o fsdp.Options) (n int64) {
+	for _, p := range o.Trainable() {
+		n += int64(p.Len())
 	}
-	return o.Model.NumParams() + TowerParams(o)
+	return n
 }
 
 // HasTrainingImages reports whether the training split of d has an image. vocab is the model's vocabulary size.

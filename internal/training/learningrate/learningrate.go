@@ -87,3 +87,6 @@ func round(rate float64, digits int) float64 {
 	rounded, _ := strconv.ParseFloat(strconv.FormatFloat(rate, 'e', digits-1, 64), 64)
 	return rounded
 }
+
+// MaxBesideLoRA bounds the rate of adapters that share it with fully trained weights. It is that of most public recipes.
+const MaxBesideLoRA = 2e-4

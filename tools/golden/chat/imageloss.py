@@ -12,6 +12,11 @@ from transformers import AutoProcessor
 
 def mean_loss(model: Any, processor: Any, rows: str) -> float:
     """Return the mean loss of the replies' tokens. The paths of images start at the working directory."""
+    return float(loss_tensor(model, processor, rows))
+
+
+def loss_tensor(model: Any, processor: Any, rows: str) -> torch.Tensor:
+    """Return mean_loss as a differentiable tensor."""
     options = {"tokenize": True, "return_dict": True, "return_tensors": "pt"}
     losses = []
     for line in Path(rows).read_text().splitlines():
@@ -21,7 +26,7 @@ def mean_loss(model: Any, processor: Any, rows: str) -> float:
         ids = chat["input_ids"][0, length:-1]  # without the final line break
         logits = model(**chat, use_cache=False).logits[0, length - 1 : -2]
         losses.append(torch.nn.functional.cross_entropy(logits, ids, reduction="none"))
-    return float(torch.cat(losses).mean())
+    return torch.cat(losses).mean()
 
 
 if __name__ == "__main__":

@@ -5,9 +5,9 @@ import "github.com/gofsdp/gofsdp/fsdp"
 // shards are this rank's part of each tensor of an adapter.
 type shards map[string][]float32
 
-// WithAdapter swaps the engine's adapter for other tensors while use runs. A missing tensor is zero.
+// WithAdapter swaps the engine's trainable tensors while use runs. read fills a zeroed range of each with its other values.
 // Unless use fails, the adapter is restored bit for bit. It is collective.
-func WithAdapter(e *fsdp.Engine, tensors map[string][]float32, use func() error) error {
+func WithAdapter(e *fsdp.Engine, read func(tensor string, first int, dst []float32), use func() error) error {
 	if err := e.GatherWeights(); err != nil {
 		return err
 	}
@@ -22,9 +22,7 @@ func WithAdapter(e *fsdp.Engine, tensors map[string][]float32, use func() error)
 			return err
 		}
 		other[p.Name] = make([]float32, n)
-		if values, ok := tensors[p.Name]; ok {
-			copy(other[p.Name], values[first:])
-		}
+		read(p.Name, first, other[p.Name])
 	}
 	if err := other.load(e); err != nil {
 		return err

@@ -21,6 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/modelcard"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/vision"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
@@ -115,7 +116,7 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 		if err != nil {
 			o.Log("warning: the adapter lacks its image processor's files, so other programs will not resize images as training did; export again with --base: %v", err)
 		}
-		return source, writeAdapter(out, x)
+		return source, writeAdapter(ctx, out, opened, x)
 	}
 	x.Model.Type, x.Model.Stochastic = o.Type, rounding.Stochastic()
 	return source, writeMerged(ctx, out, folder, opened, x, card, o)
@@ -123,13 +124,16 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 
 // writeCheckpoint exports the weights of a full checkpoint, as trainstate.Export does.
 func writeCheckpoint(ctx context.Context, dir, state, out string, m *trainstate.Manifest, o Options, x checkpoint.Export) (err error) {
-	if o.Base != "" && !m.Layout.NeedsSource() {
+	if o.Base != "" && !m.Layout.NeedsSource() && !m.HasFrozenBase() {
 		return fmt.Errorf("--base: %s has all of the model's weights; leave out the flag", dir)
 	}
 	if x.Source, err = findSource(ctx, dir, m, o); err != nil {
 		return err
 	}
 	o.noteLayout(m.Layout, x.Source)
+	if m.HasFrozenBase() {
+		return writePartlyFrozen(ctx, dir, state, out, m, x)
+	}
 	return trainstate.Export(ctx, dir, state, out, x)
 }
 
@@ -201,9 +205,9 @@ func readAdapter(ctx context.Context, f *adapter.Folder, o Options) (x adapter.E
 	if err != nil {
 		return x, a, src, err
 	}
-	x = adapter.Export{Spec: a.Spec, Base: f.Base, Model: checkpoint.Export{Config: src.Config, Base: src.Dir}}
+	x = adapter.Export{Spec: a.Spec, Base: f.Base, Model: checkpoint.Export{Config: a.Config, Base: src.Dir}}
 	x.Model.Layout.Multimodal = f.Base.Seed == nil && hfcache.IsMultimodal(src.Dir)
-	x.Model.Layout.TrainedVision = adapter.AdaptsTower(a.Spec)
+	x.Model.Layout.TrainedVision = adapter.AdaptsTower(a.Spec) || a.SavesTower()
 	if x.Model.From, err = f.TokenizerDir(src); err == nil {
 		x.Tensors, err = a.Load()
 	}
@@ -217,10 +221,15 @@ func readCheckpoint(
 	if x.Model.Config, err = trainstate.Model(ctx, dir); err != nil {
 		return x, err
 	}
+	params := x.Model.Config.Params()
 	if m.Layout.TrainedVision { // a checkpoint's config.json describes only the decoder
 		var base model.Source
 		if base, err = resolveBase(ctx, f, hub.Options{Log: o.Log}); err == nil {
+			base.Config = x.Model.Config
 			x.Spec, err = f.SpecWithTower(base)
+		}
+		if v, noTower := base.Vision(); noTower == nil {
+			params = append(params, vision.Params(v, base.Config.Hidden)...)
 		}
 	} else {
 		x.Spec, err = f.Spec(x.Model.Config)
@@ -229,6 +238,8 @@ func readCheckpoint(
 		return x, err
 	}
 	r := trainstate.NewReader(m, trainstate.InDir(ctx, dir))
+	x.Saved = slices.DeleteFunc(params, func(p model.Param) bool { return !r.Has(state + p.Name) })
+	x.ReadSaved = func(param string, first int, dst []float32) error { return r.Read(state+param, first, dst) }
 	for _, t := range x.Spec.Tensors(x.Model.Config.Hidden) {
 		x.Tensors[t.Name] = make([]float32, t.Len())
 		if err := r.Read(state+t.Name, 0, x.Tensors[t.Name]); err != nil {
@@ -251,9 +262,19 @@ func resolveBase(ctx context.Context, f *adapter.Folder, o hub.Options) (src mod
 	return src, nil
 }
 
-func writeAdapter(out string, x adapter.Export) error {
+// writeAdapter writes x in PEFT's format. a is nil if x is from a checkpoint.
+func writeAdapter(ctx context.Context, out string, a *adapter.Adapter, x adapter.Export) error {
 	if store.IsURI(out) {
 		return errors.New("--adapter: writes only to a local directory; upload it afterwards")
+	}
+	if a != nil {
+		saved, done, err := a.Overlay(nil, x.Tensors) // nothing else is read
+		if err != nil {
+			return err
+		}
+		defer done()
+		x.Saved = a.Saved()
+		x.ReadSaved = untilDone(ctx, saved)
 	}
 	return atomicfile.WriteNewDir("the adapter", out, x.Stream)
 }
@@ -271,7 +292,9 @@ func writeMerged(
 		if err = cmp.Or(err, src.WeightsErr); err != nil {
 			return err
 		}
-		weights, err := checkpoint.OpenWeights(src.Dir, x.Model.Config)
+		stored := x.Model.Config
+		stored.Vocab, stored.Tied = src.Config.Vocab, src.Config.Tied
+		weights, err := checkpoint.OpenWeights(src.Dir, stored)
 		if err != nil {
 			return err
 		}
@@ -279,17 +302,22 @@ func writeMerged(
 		if err := f.VerifyBase(ctx, src.Dir, weights); err != nil {
 			return err
 		}
+		changesTower := x.Model.Layout.TrainedVision
 		if x.Model.Layout.CopiedBytes() == 0 { // a checkpoint's layout makes the export verify the copies
 			x.Model.Layout = weights.Layout()
 		}
 		base, x.Model.Source = weights.Read, src.Dir
-		if adapter.AdaptsTower(x.Spec) {
+		if changesTower {
 			x.Model.Layout.TrainedVision = true
 			if base, err = adapter.ReadWithTower(weights, src); err != nil {
 				return err
 			}
 		}
+		base = adapter.Reshape(base, stored, x.Model.Config)
 		o.noteLayout(x.Model.Layout, src.Dir)
+		if stored.Tied && !x.Model.Config.Tied {
+			o.Log("note: the adapter's head differs from its embedding, so the export unties them")
+		}
 	}
 	if a != nil {
 		frozen, done, err := a.Overlay(base, x.Tensors)
@@ -297,10 +325,7 @@ func writeMerged(
 			return err
 		}
 		defer done()
-		if x.Model.Config.Tied && !a.Config.Tied {
-			o.Log("note: the adapter's head differs from its embedding, so the export unties them")
-		}
-		base, x.Model.Config = frozen, a.Config
+		base = frozen
 	}
 	x.Model.Extra = card(x.Model.Layout)
 	return trainstate.WriteModel(ctx, out, x.Merged(base, ctx.Err))

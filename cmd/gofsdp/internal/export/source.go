@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
@@ -19,16 +21,16 @@ import (
 // which it downloads if necessary. It returns "" if the export takes nothing from that model.
 // The export itself verifies the tensors that it copies.
 func findSource(ctx context.Context, dir string, m *trainstate.Manifest, o Options) (string, error) {
-	if !m.Layout.NeedsSource() {
+	if !m.Layout.NeedsSource() && !m.HasFrozenBase() {
 		return "", nil
 	}
 	name, loadedFrom := m.Settings["model"], ""
 	if m.Origin != nil {
 		name, loadedFrom = hfcache.AtRevision(name, m.Origin.Model.Revision), m.Origin.Model.WeightsDir
 	}
-	// Unless it trained the vision encoder, the run's own export has the same tensors, and may save a download.
+	// If only copied tensors are needed, the run's own export has them too, and may save a download.
 	candidates := []string{loadedFrom, store.Join(dir, "..", "model"), name}
-	if m.Layout.TrainedVision {
+	if m.Layout.TrainedVision || m.HasFrozenBase() {
 		candidates = []string{loadedFrom, name}
 	}
 	if o.Base != "" {
@@ -52,5 +54,42 @@ func findSource(ctx context.Context, dir string, m *trainstate.Manifest, o Optio
 	}
 	reason := strings.TrimSuffix(cmp.Or(failure, errors.New("it has no weights")).Error(), hfcache.FreshHint)
 	return "", fmt.Errorf("%s has only the trained weights, and the export takes %s from %s; restore that model, or name a copy with --base: %s",
-		dir, cmp.Or(m.Layout.Copied(), hfcache.ConfigFile), name, reason)
+		dir, m.TakenFromSource(), name, reason)
+}
+
+// writePartlyFrozen is trainstate.Export for a checkpoint whose frozen weights are those of the model in x.Source.
+func writePartlyFrozen(ctx context.Context, dir, state, out string, m *trainstate.Manifest, x checkpoint.Export) error {
+	src, err := model.Resolve(x.Source)
+	if err != nil {
+		return err
+	}
+	weights, err := checkpoint.OpenWeights(src.Dir, src.Config)
+	if err != nil {
+		return err
+	}
+	defer weights.Close()
+	digest, err := weights.Digest(ctx)
+	if err != nil {
+		return err
+	}
+	if want, _ := cmp.Or(m.Origin, &trainstate.Origin{}).Model.WeightsDigest.Get(); strings.TrimPrefix(want, "sha256:") != digest {
+		return fmt.Errorf("%s has only the trained weights, and those in %s differ from the ones that it was trained from; restore that model, or name a copy with --base",
+			dir, src.Dir)
+	}
+	read := adapter.ReadFunc(weights.Read)
+	if m.Layout.TrainedVision {
+		if read, err = adapter.ReadWithTower(weights, src); err != nil {
+			return err
+		}
+	}
+	x.Weight = untilDone(ctx, read)
+	return trainstate.Export(ctx, dir, state, out, x)
+}
+
+// untilDone returns read as a checkpoint.Export.Weight that fails once ctx is done.
+func untilDone(ctx context.Context, read adapter.ReadFunc) func(string, int, []float32) error {
+	return func(param string, first int, dst []float32) error {
+		read(param, first, dst)
+		return ctx.Err()
+	}
 }

@@ -139,6 +139,9 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 			return nil, err
 		}
 	}
+	if err := c.checkParts(); err != nil {
+		return nil, exit.User(err)
+	}
 	if c.cfg.Train.UsesRewards() {
 		c.chooseGRPOOptimizer(m, adapters)
 	} else if !s.supervised() {

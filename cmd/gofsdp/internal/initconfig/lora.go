@@ -34,7 +34,7 @@ const (
 func (c *Config) needsLoRA(m *baseModel) bool {
 	s := c.cfg.Scaling
 	return m.pretrained && !c.fixed["train.lora.rank"] && (s.Hardware == "" || s.Hardware == defaultHardware) &&
-		float64(m.Config.NumParams()) > maxTrainedParamsPerGPU*float64(max(s.Workers, defaultGPUs))
+		c.trainedEquivalent(m) > maxTrainedParamsPerGPU*float64(max(s.Workers, defaultGPUs))
 }
 
 // gathersExperts reports whether a mixture of experts is too large to replicate in bf16. Each micro-batch

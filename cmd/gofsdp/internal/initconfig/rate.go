@@ -17,6 +17,9 @@ func (c *Config) chooseRate(m *baseModel, adapters bool) {
 	case !m.pretrained:
 		rate, purpose = learningrate.FromScratch(parameters), "training from scratch"
 	}
+	if adapters && c.unfreezes() && rate > learningrate.MaxBesideLoRA {
+		rate, purpose = learningrate.MaxBesideLoRA, "adapters and unfrozen weights of"
+	}
 	if c.cfg.Train.DPO.LossType == preference.ORPO {
 		rate, purpose = learningrate.ORPO(rate), "ORPO of"
 	} else if c.cfg.Train.Objective == dpo {

@@ -63,7 +63,7 @@ func HasRemoteRows(cfg *config.Config) bool {
 // CheckVision rejects train.vision.train if this machine shows that the model has no vision encoder, or that no
 // training row has an image. Relative paths start at dir.
 func CheckVision(cfg *config.Config, dir string) error {
-	if !cfg.Train.Vision.Train || cfg.Train.Infers() {
+	if !cfg.Train.TrainsVision() || cfg.Train.Infers() {
 		return nil
 	}
 	name := cfg.Model
@@ -90,5 +90,5 @@ func CheckVision(cfg *config.Config, dir string) error {
 	if mayHaveImages > 0 {
 		return nil
 	}
-	return imagefeed.ErrNoTrainingImages
+	return imagefeed.NoTrainingImages(cfg.Train.Vision.Train)
 }

@@ -273,7 +273,7 @@ func (e *estimator) checkpoints() {
 	every, period := c.Interval()
 	if c.Every == "auto" {
 		duration := func(seconds float64) time.Duration { return time.Duration(seconds * float64(time.Second)) }
-		period = trainstate.AutoInterval(e.Chosen.Plan.Adapter != nil, duration(write), duration(pause))
+		period = trainstate.AutoInterval(e.Chosen.Plan.Adapter != nil || e.Chosen.Plan.Parts != nil, duration(write), duration(pause))
 	}
 	every = cmp.Or(every, max(int(math.Ceil(period.Seconds()/e.out.Step)), 1))
 	saves := (e.steps - 1) / every

@@ -164,9 +164,9 @@ func open(
 	r.problem.Volume = sync.OnceValue(func() autoplan.Volume { return r.readVolume(ctx) })
 	if imagefeed.Supports(src) {
 		// Volume keeps its first result, so it must not be called before the batch is derived.
-		r.problem.Images = cmp.Or(r.readVolume(ctx).Images, imagefeed.Assume(src, cfg.Data, cfg.Train.Vision.Train))
+		r.problem.Images = cmp.Or(r.readVolume(ctx).Images, imagefeed.Assume(src, cfg.Data, cfg.Train.TrainsVision()))
 	} else if src.Dir == "" {
-		r.problem.Images = imagefeed.Assume(src, cfg.Data, cfg.Train.Vision.Train)
+		r.problem.Images = imagefeed.Assume(src, cfg.Data, cfg.Train.TrainsVision())
 	}
 	return r, nil
 }

@@ -10,10 +10,12 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/training/roles"
 	"github.com/gofsdp/gofsdp/internal/training/speculation"
 )
 
@@ -118,7 +120,9 @@ func (r *Report) writeRun(w io.Writer) {
 	if x := m.Experts; x.Count > 0 {
 		fmt.Fprintf(w, "a token uses %d of %s per block, and %d parameters\n", x.Chosen, text.Count(x.Count, "expert"), m.ActiveParams())
 	}
-	if n := imagefeed.TowerParams(p.Options); n > 0 {
+	if len(r.cfg.Train.Freeze) > 0 || p.Parts != nil {
+		fmt.Fprintln(w, strings.Join(roles.Describe(&p.Options), "\n"))
+	} else if n := imagefeed.TowerParams(p.Options); n > 0 {
 		fmt.Fprintf(w, "the vision encoder has %d more parameters, and is trained too\n", n)
 	}
 	if p.Adapter != nil {
@@ -126,7 +130,7 @@ func (r *Report) writeRun(w io.Writer) {
 		if p.Int8 {
 			base = "int8"
 		}
-		fmt.Fprintf(w, "LoRA: %d trainable parameters at rank %d, on a frozen base in %s\n", r.trainable(), r.cfg.Train.LoRA.Rank, base)
+		fmt.Fprintf(w, "LoRA: %d trainable parameters at rank %d, on a frozen base in %s\n", adapter.TrainableParams(p.Adapter, m), r.cfg.Train.LoRA.Rank, base)
 	}
 	if s.Workers > 1 {
 		fmt.Fprintf(w, "%d ranks on %s, mesh %v, %s\n", s.Workers, text.Count(s.Nodes, "node"), p.Mesh, p.Strategy)

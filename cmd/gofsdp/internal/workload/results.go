@@ -4,7 +4,6 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
@@ -32,14 +31,14 @@ func ResultSizes(cfg config.Config, plan *fsdp.Plan, source model.Source) (check
 func modelSizes(cfg *config.Config, plan *fsdp.Plan, source model.Source) (trainable, params, copied int64) {
 	copied = copiedBytes(cfg, source)
 	tower := imagefeed.TowerParams(plan.Options)
-	if cfg.Train.Vision.Train && tower == 0 { // a built-in shape stands in for the model, so only this bound is known
+	trainable = imagefeed.TrainableParams(plan.Options)
+	if cfg.Train.TrainsVision() && tower == 0 { // a built-in shape stands in for the model, so only this bound is known
 		tower = copied / 2
+		if plan.Adapter == nil || !cfg.Train.Vision.Train {
+			trainable += tower
+		}
 	}
 	params = plan.Model.NumParams() + tower
-	trainable = params
-	if plan.Adapter != nil {
-		trainable = adapter.TrainableParams(plan.Adapter, plan.Model)
-	}
 	return trainable, params, max(copied-2*tower, 0)
 }
 

@@ -46,7 +46,7 @@ func SpeedWarning(cfg config.Config, sources map[string]config.Source, gpu bool)
 		return ""
 	}
 	p := autoplan.Problem{Config: derived.Config, Model: source.Config, Hardware: profile}
-	if cfg.Train.Vision.Train { // its memory rules out some plans
+	if cfg.Train.TrainsVision() { // its memory rules out some plans
 		p.Images = imagefeed.Assume(source, cfg.Data, true)
 	}
 	p.Quick = cfg.Train.Generates() // every GRPO job needs this search, and its lengths are only assumed

@@ -157,7 +157,7 @@ func describe(cfg *config.Config, b *config.Binding, onS3 ...fetch.Download) (de
 	if err := checkInt8(cfg.Train, source.Config); err != nil {
 		return w, err
 	}
-	shape, images := source.Config, imagefeed.Assume(source, cfg.Data, cfg.Train.Vision.Train)
+	shape, images := source.Config, imagefeed.Assume(source, cfg.Data, cfg.Train.TrainsVision())
 	if w.GPU { // the data is not read, so take the smallest images
 		images.MaxTokens = min(images.MaxTokens, 1)
 	}
