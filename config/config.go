@@ -2,6 +2,7 @@ package config
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"reflect"
 	"regexp"
@@ -82,6 +83,9 @@ func (c Config) Check() []error {
 		errs = append(errs, d.Check()...)
 	}
 	errs = append(errs, c.checkGRPO()...)
+	if len(c.Train.NewTokens) > 0 && c.Data.Tokenizer != data.TokenizerModel {
+		errs = append(errs, errors.New("train.new_tokens: are added to the model's tokenizer; set data.tokenizer to model, or remove this key"))
+	}
 	// The scaling section checks compression against its own keys.
 	o := fsdp.Options{Compress: c.Scaling.Sharding.Compress, Optimizer: c.Train.Optimizer}
 	o.Images.Train = c.Train.Vision.Train

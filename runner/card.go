@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/modelcard"
 	"github.com/gofsdp/gofsdp/internal/training/roles"
+	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -64,6 +65,9 @@ func (r *preparedRank) exportWithCard(dir exportDir, kind modelcard.Kind, t mode
 		if spec := r.run.Plan.Adapter; spec != nil {
 			r.base.AdaptsExperts = slices.ContainsFunc(spec.Modules, func(m lora.Module) bool { return m.Experts > 0 })
 			r.base.SavesModules = len(roles.Trained(&r.run.Plan.Options)) > 0
+			if stored, err := model.Resolve(r.run.Model.Dir); err == nil && r.run.Model.Config.Vocab > stored.Config.Vocab {
+				r.base.ResizedVocab = r.run.Model.Config.Vocab
+			}
 		}
 		r.run.ExportExtra = modelcard.Files(kind, r.base, t)
 	}

@@ -99,7 +99,7 @@ func (p *prefetcher) tokenize(ctx context.Context) {
 	if err != nil || local.Data.Random() || local.Data.Tokenizer == data.TokenizerTrain {
 		return
 	}
-	src, tok, _, err := local.Train.LoRA.OpenModel(local.Model, "fresh")
+	src, tok, err := local.Train.OpenTokenizer(local.Model)
 	if err != nil {
 		return
 	}

@@ -132,7 +132,8 @@ func (c *driftComparison) shapeTuned(o *fsdp.Options, input *inferenceInput, d *
 // shapeBase rejects a base that reads the probes' tokens as other text.
 func (c *driftComparison) shapeBase(o *fsdp.Options, input *inferenceInput, d *Demand) error {
 	prompt := c.probes[0].Prompt
-	if o.Model.Vocab != c.vocab || validText(input.tok, prompt) != validText(c.tok, prompt) {
+	grown := c.tok.VocabSize() > o.Model.Vocab && c.vocab > o.Model.Vocab // by new tokens
+	if o.Model.Vocab != c.vocab && !grown || validText(input.tok, prompt) != validText(c.tok, prompt) {
 		return fmt.Errorf("--base: %s has another vocabulary than the model; name the one that it was trained from", input.src.Name)
 	}
 	c.shape(o, d)

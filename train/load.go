@@ -107,7 +107,9 @@ func (r *Run) initTrainable() error {
 			return err
 		}
 		defer done()
+		read = adapter.Reshape(read, r.initial.Config, cfg)
 	}
+	read = r.newTokens.Initialize(read, cfg)
 	return writeShards(e, roles.Trained(&r.Plan.Options), func(param string, first int, dst []float32) {
 		read(param, first, dst)
 		if param == cfg.HeadName() {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/kernel/int8gemm"
 	"github.com/gofsdp/gofsdp/internal/lora"
@@ -72,6 +73,18 @@ type resolvedModel struct {
 	base    model.Source     // as its files have it
 	trained model.Source     // base with the vocabulary and tying that the run trains
 	initial *adapter.Adapter // the adapter that training continues, or nil
+
+	// Both are nil without Settings.NewTokens.
+	tokenizer *tokenizer.Tokenizer
+	newTokens adapter.NewTokens
+}
+
+func newResolvedModel(base model.Source, initial *adapter.Adapter) resolvedModel {
+	m := resolvedModel{base: base, trained: base, initial: initial}
+	if initial != nil {
+		m.trained.Config = initial.Config
+	}
+	return m
 }
 
 func (s *Settings) resolveModel(name string) (resolvedModel, error) {
@@ -94,14 +107,14 @@ func (s *Settings) resolveModel(name string) (resolvedModel, error) {
 	if err == nil {
 		err = s.checkVisionModel(src, a)
 	}
-	m := resolvedModel{base: src, trained: src, initial: a}
+	m := newResolvedModel(src, a)
+	if err == nil {
+		err = s.addTokens(&m)
+	}
 	if err != nil {
 		return m, err
 	}
-	if a != nil {
-		m.trained.Config = a.Config
-	}
-	return m, s.resolveParts(m.trained, a)
+	return m, s.resolveParts(m)
 }
 
 // checkUnused rejects adapter settings in a run that trains all weights, and targets that only

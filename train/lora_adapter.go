@@ -45,7 +45,7 @@ func (r *Run) planAdapter(place Place, log func(string, ...any)) (err error) {
 	}
 	r.tokenRows = r.Work.TokenRows
 	if !r.Work.Resuming {
-		r.tokenRows = r.untrainedTokens(log)
+		r.tokenRows = append(r.untrainedTokens(log), r.newTokens.IDs()...)
 	}
 	if r.initial == nil && len(r.tokenRows) == 0 {
 		return nil
@@ -82,7 +82,7 @@ func (r *Run) initialAdapter() (tensors adapter.Tensors, err error) {
 	} else if tensors, err = r.initial.Load(); err != nil {
 		return nil, err
 	}
-	read := r.initialWeights()
+	read := r.newTokens.Initialize(r.initialWeights(), cfg)
 	appendRows := func(name, table string, ids []int32) {
 		for _, id := range ids[len(tensors[name])/cfg.Hidden:] {
 			row := make([]float32, cfg.Hidden)
@@ -137,6 +137,9 @@ func (r *Run) base() adapter.Base {
 	}
 	b := adapter.BaseOf(src)
 	b.Digest = r.baseDigest
+	if vocab := r.Model.Config.Vocab; vocab > r.baseModel.Config.Vocab {
+		b.Vocab = vocab
+	}
 	if !r.loadsWeights() {
 		b.Seed = new(uint64(r.Work.Train.Seed))
 	}

@@ -203,6 +203,9 @@ func (r *Run) exportTokenizer(x *checkpoint.Export) (err error) {
 	if r.Work.Data.Tokenizer == data.TokenizerModel || tok == nil {
 		x.Base = r.Model.Dir
 		x.From, err = tokenizerDir(r.Model, r.initial)
+		if len(r.newTokens) > 0 {
+			x.From = tok.Dir()
+		}
 		return err
 	}
 	if id, ok := tok.EndOfText(); ok {

@@ -6,7 +6,6 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/training/roles"
-	"github.com/gofsdp/gofsdp/model"
 )
 
 var errFrozenRandomWeights = errors.New("train.freeze: would keep random weights in the decoder; " +
@@ -27,10 +26,11 @@ func (s Settings) TrainsVision() bool { return s.selection().TrainsTower() }
 // PlanVision makes o, a result of PlanOptions to which images were added, train the selected parts of the vision encoder.
 func (s Settings) PlanVision(o *fsdp.Options) { s.selection().ApplyToTower(o) }
 
-// resolveParts checks Freeze and Unfreeze against the model. If training continues the adapter a, it also
-// unfreezes the modules that a holds in full.
-func (s *Settings) resolveParts(src model.Source, a *adapter.Adapter) (err error) {
-	if a != nil {
+// resolveParts checks Freeze and Unfreeze against the model. If training continues an adapter, it also
+// unfreezes the modules that it holds in full.
+func (s *Settings) resolveParts(m resolvedModel) (err error) {
+	src := m.trained
+	if a := m.initial; a != nil {
 		if s.Unfreeze, err = s.selection().Continue(a, src); err != nil {
 			return err
 		}
@@ -40,7 +40,7 @@ func (s *Settings) resolveParts(src model.Source, a *adapter.Adapter) (err error
 		return err
 	}
 	s.selection().ApplyToDecoder(&o)
-	return checkFrozenWeights(&o, s.Weights != "fresh")
+	return errors.Join(checkFrozenWeights(&o, s.Weights != "fresh"), m.checkNewRows(&o))
 }
 
 // checkFrozenWeights rejects a partly frozen decoder without adapters, unless it is pretrained.

@@ -96,6 +96,7 @@ type Run struct {
 
 	weights   *checkpoint.Weights // nil: fresh ones
 	rowCopies rowCopies           // applied to weights as they load
+	newTokens adapter.NewTokens   // likewise
 	layout    checkpoint.Layout   // of the weights' files
 	images    *imagefeed.Source   // set by Start if the plan has images
 	adapterRun
@@ -160,6 +161,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if err != nil {
 		return nil, err
 	}
+	tok = cmp.Or(resolved.tokenizer, tok)
 	src := resolved.trained
 	src.Name = w.Model
 	if initial != nil {
@@ -170,7 +172,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if random {
 		w.Data.Tokenizer = data.TokenizerModel // only samples and the export use it
 	}
-	r = &Run{Work: w, Model: src, info: info, weights: weights, adapterRun: adapterRun{initial: initial, baseModel: base}}
+	r = &Run{Work: w, Model: src, info: info, weights: weights, newTokens: resolved.newTokens, adapterRun: adapterRun{initial: initial, baseModel: base}}
 	if weights != nil {
 		r.layout = weights.Layout()
 	}
@@ -240,6 +242,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	r.samples.choose(w, r.thinking, log)
 	if !w.Resuming {
 		log("weights: %s", r.weightsOrigin())
+		resolved.logNewTokens(w.Train.NewTokens, r.Data, log)
 	}
 	r.checkModelFiles(log)
 	r.checkStopTokens(log)

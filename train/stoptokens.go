@@ -120,7 +120,7 @@ func (r *Run) untrainedTokens(log func(string, ...any)) (ids []int32) {
 	needed := false
 	for id := range int32(h.config.Vocab) {
 		stop := slices.Contains(r.Data.StopTokens(), id)
-		if !stop && !tok.Added(id) {
+		if !stop && !tok.Added(id) || r.newTokens[id] != nil {
 			continue
 		}
 		output := (stop || predicted[id]) && outputs.Untrained(id)

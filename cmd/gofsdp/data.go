@@ -49,7 +49,7 @@ func (c *inspectCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
-	src, tok, _, err := cfg.Train.LoRA.OpenModel(cfg.Model, "fresh")
+	src, tok, err := cfg.Train.OpenTokenizer(cfg.Model)
 	if err != nil {
 		return exit.User(err)
 	}

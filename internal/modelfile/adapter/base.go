@@ -42,7 +42,8 @@ type Base struct {
 	Revision     string  `json:"-"`                        // of a Hub model
 	Digest       string  `json:"weights_digest,omitempty"` // from checkpoint.Weights.Digest
 	Quantization string  `json:"quantization,omitempty"`
-	Seed         *uint64 `json:"random_seed,omitempty"` // set if the weights were randomly initialized
+	Seed         *uint64 `json:"random_seed,omitempty"`        // set if the weights were randomly initialized
+	Vocab        int     `json:"resized_vocab_size,omitempty"` // set if training grew the base's tables to this many rows
 }
 
 // rayWorkingDir matches the directory in which Ray unpacks a job's upload.

@@ -86,6 +86,9 @@ func OpenFolder(dir string) (*Folder, error) {
 	if err == nil && f.Base.Quantization != "" && f.Base.Quantization != NF4 {
 		err = fmt.Errorf("quantization: %q is not supported", f.Base.Quantization)
 	}
+	if err == nil && (f.Base.Vocab < 0 || f.Base.Vocab > maxResizedVocab) {
+		err = fmt.Errorf("resized_vocab_size: %d is not between 0 and %d", f.Base.Vocab, maxResizedVocab)
+	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%s: %w; restore or remove the file", path, err)
 	}
@@ -151,6 +154,7 @@ func (f *Folder) Open(base model.Source) (*Adapter, error) {
 		return strings.HasPrefix(name, tensorPrefix+layout.MultimodalPrefix)
 	})
 	a := &Adapter{Folder: f, Config: cfg, base: cfg, nested: nested, pairs: map[string][]expertPair{}}
+	a.Config.Vocab = max(cfg.Vocab, f.Base.Vocab)
 	tower, err := a.readTower(file, base)
 	if err != nil {
 		return nil, err

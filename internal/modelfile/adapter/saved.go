@@ -91,7 +91,7 @@ func (a *Adapter) readBaseChanges(file *safetensors.File) error {
 			c.updates = append(c.updates, m)
 		}
 	}
-	if cfg.Vocab > a.base.Vocab && (data[0] == nil || data[1] == nil) {
+	if cfg.Vocab > max(a.base.Vocab, a.Base.Vocab) && (data[0] == nil || data[1] == nil) {
 		return fmt.Errorf("the adapter has %d tokens and its base %d, but it holds only one of the embedding and the head; save it again with save_embedding_layers=True", cfg.Vocab, a.base.Vocab)
 	}
 	if cfg.Tied = cfg.Tied && len(c.updates) == 0 && bytes.Equal(data[0], data[1]); cfg.Tied && data[0] != nil {

@@ -174,7 +174,7 @@ func openData(ctx context.Context, cfg *config.Config) (src model.Source, d *dat
 	if cfg.Data, err = cfg.Train.DataSettings(cfg.Data); err != nil || cfg.Data.Random() || cfg.Data.Tokenizer == data.TokenizerTrain {
 		return src, nil, err
 	}
-	src, tok, _, err := cfg.Train.LoRA.OpenModel(cfg.Model, "fresh")
+	src, tok, err := cfg.Train.OpenTokenizer(cfg.Model)
 	if err != nil || tok == nil && cfg.Data.Tokenizer == data.TokenizerModel {
 		return src, nil, nil // a plan needs only the architecture
 	}

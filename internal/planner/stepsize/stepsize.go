@@ -70,7 +70,7 @@ var ErrNoTokenizer = errors.New("data.tokenizer: the model has no tokenizer; giv
 // is p.Config with the model and all paths on this machine; the weights are not needed.
 // log, which may be nil, gets only progress: the other lines about the data depend on the chosen length.
 func Read(ctx context.Context, p autoplan.Problem, omitted Keys, local config.Config, log func(string, ...any)) (Choice, error) {
-	src, tok, _, err := local.Train.LoRA.OpenModel(local.Model, "fresh")
+	src, tok, err := local.Train.OpenTokenizer(local.Model)
 	if err != nil {
 		return Choice{}, err
 	}

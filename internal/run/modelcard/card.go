@@ -135,6 +135,9 @@ func (b Base) serving(kind Kind) (s string) {
 			s += " vLLM uses the base's limit: pass `--mm-processor-kwargs` with the `size` in these files."
 		}
 	}
+	if kind == Adapter && b.ResizedVocab > 0 {
+		s += fmt.Sprintf("\n\nIt adds tokens. Before PEFT loads it, call `resize_token_embeddings(%d)` on the base.", b.ResizedVocab)
+	}
 	if kind == Adapter && b.SavesModules {
 		s += "\n\nIt holds fully trained modules (`modules_to_save`). PEFT loads them, but vLLM rejects them. To serve it, merge it first: `gofsdp checkpoint export ADAPTER merged --precision bf16`."
 	}

@@ -50,6 +50,8 @@ type Base struct {
 	AdaptsExperts bool
 	// SavesModules is set if an adapter has modules_to_save.
 	SavesModules bool
+	// ResizedVocab is the size to which an adapter grows the vocabulary, or 0.
+	ResizedVocab int
 }
 
 // ReadBase describes pretrained weights that were loaded from weightsDir, which need not

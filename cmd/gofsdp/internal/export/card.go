@@ -47,6 +47,7 @@ func withServing(ctx context.Context, base modelcard.Base, dir string) modelcard
 	}
 	base.ImageTokens, _ = strconv.Atoi(string(read("tokenizer_config.json")[hfcache.ImageTokensKey]))
 	base.AdaptsExperts = bytes.Contains(read(hfcache.AdapterConfigFile)["target_parameters"], []byte("experts"))
+	base.ResizedVocab, _ = strconv.Atoi(string(read(hfcache.AdapterBaseFile)["resized_vocab_size"]))
 	base.SavesModules = bytes.ContainsRune(read(hfcache.AdapterConfigFile)["modules_to_save"], '"')
 	return base
 }

@@ -99,7 +99,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 			return nil, exit.User(fmt.Errorf("%q is not UTF-8, so YAML cannot hold it; rename it", input))
 		}
 	}
-	m, err := openModel(ctx, o.Model, c.cfg.Train.LoRA.BaseModel, c.cfg.Data.CacheDir, log)
+	m, err := openModel(ctx, o.Model, c.cfg.Train, c.cfg.Data.CacheDir, log)
 	if err != nil {
 		return nil, err
 	}

@@ -29,13 +29,13 @@ type baseModel struct {
 	isAdapter  bool // Source is its base
 }
 
-func openModel(ctx context.Context, name, base, cacheDir string, log func(string, ...any)) (*baseModel, error) {
+func openModel(ctx context.Context, name string, settings train.Settings, cacheDir string, log func(string, ...any)) (*baseModel, error) {
 	remote := store.IsURI(name) || hfcache.IsHubName(name)
-	local, err := fetch.ModelWithBase(ctx, name, base, cacheDir, hub.Options{Log: log})
+	local, err := fetch.ModelWithBase(ctx, name, settings.LoRA.BaseModel, cacheDir, hub.Options{Log: log})
 	if err != nil {
 		return nil, err
 	}
-	src, tok, _, err := train.LoRA{BaseModel: base}.OpenModel(local, "fresh")
+	src, tok, err := settings.OpenTokenizer(local)
 	m := &baseModel{Source: src, local: local, tokenizer: tok, pretrained: remote || src.HasWeights}
 	m.Name, m.isAdapter = name, adapter.Find(local) != ""
 	m.pretrained = m.pretrained || m.isAdapter
