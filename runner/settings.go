@@ -152,7 +152,7 @@ func cleanPaths(value string) []string {
 func compareSettings(cfg *config.Config, saved map[string]string, origin string, skip ...string) error {
 	var errs []error
 	for _, c := range changesSince(cfg, saved) {
-		if c.key == "train.vision.train" { // it decides which tensors a checkpoint has
+		if slices.Contains([]string{"train.vision.train", "train.freeze", "train.unfreeze", "train.new_tokens"}, c.key) { // they decide which tensors a checkpoint has
 			errs = append(errs, fmt.Errorf("%s: is %s in %s, and cannot change within a run; restore it, or start a new run with model set to the exported model", c.key, c.was, origin))
 		} else if !changeAllowed(cfg, c.key) && !slices.Contains(skip, c.key) {
 			errs = append(errs, fmt.Errorf("%s: %q differs from %q in %s; restore it, list it in run.checkpoint.allow_changes, or start a new run", c.key, c.now, c.was, origin))

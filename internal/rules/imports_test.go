@@ -34,7 +34,7 @@ var parts = map[string]part{
 	"fsdp":       {[]string{"internal/base/draft", "model", "internal/vision", "collective", "device", "internal/kernel/int8gemm", "internal/kernel/rowshape", "internal/numformat/nf4", "internal/numformat/floats"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
 	"checkpoint": {[]string{"fsdp", "model", "collective", "safetensors", "record", "internal/numformat/floats", "internal/layout", "internal/dataformat/pixels"}, "it stores layouts and names, and knows no training"},
 	"data":       {[]string{"record", "internal/visionfamily", "data/internal/rowdecode", "internal/dataformat/sample", "internal/dataformat/generalprompts", "internal/dataformat/literal", "internal/dataformat/promptfile", "internal/dataformat/requests", "internal/dataformat/imageref", "internal/dataformat/boxes", "internal/dataformat/dataset", "internal/dataformat/pixels", "internal/base/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
-	"train":      {[]string{"train/internal/servercheck", "internal/training/runsize", "internal/training/speculation", "internal/training/imagefeed", "internal/training/learningrate", "internal/training/reward", "internal/training/toolchat", "internal/modelfile/rowrecord", "internal/training/samplelimit", "internal/modelfile/adapter", "internal/training/optstep", "train/internal/grpo", "train/internal/forgetting", "internal/training/generalshape", "train/internal/tokenrow", "train/internal/spool", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
+	"train":      {[]string{"train/internal/servercheck", "internal/training/roles", "internal/training/runsize", "internal/training/speculation", "internal/training/imagefeed", "internal/training/learningrate", "internal/training/reward", "internal/training/toolchat", "internal/modelfile/rowrecord", "internal/training/samplelimit", "internal/modelfile/adapter", "internal/training/optstep", "train/internal/grpo", "train/internal/forgetting", "internal/training/generalshape", "train/internal/tokenrow", "train/internal/spool", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
 	"launcher":   {[]string{"record"}, "it starts processes, and knows no tensors"},
 	"ray":        {[]string{"launcher"}, "it is one way to place agents"},
 	"config": {
@@ -174,6 +174,7 @@ var parts = map[string]part{
 	"internal/training/speculation":  {[]string{"fsdp"}, "training and the planner share it"},
 	"internal/training/generalshape": {[]string{"data", "fsdp"}, "training and the planner share it"},
 	"internal/training/drift":        {[]string{"record", "internal/dataformat/generalprompts", "internal/training/preference"}, "training and the report share it"},
+	"internal/training/roles":        {[]string{"fsdp", "internal/modelfile/adapter"}, "it decides what trains, and knows no data or objective"},
 	"internal/training/runsize":      {nil, "training and the planner share it"},
 	"internal/training/samplelimit":  {nil, "training and the planner share it"},
 	"internal/training/preference":   {nil, "training, init, the planner and the report share its table"},

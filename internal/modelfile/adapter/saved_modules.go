@@ -38,8 +38,10 @@ func (a *Adapter) Saved() []model.Param {
 // SavesTower reports whether Saved has a parameter of the vision encoder.
 func (a *Adapter) SavesTower() bool { return len(a.changes.tower) > 0 }
 
-// SavesModules reports whether modules_to_save lists any module.
-func (f *Folder) SavesModules() bool { return len(f.config.saved) > 0 }
+// SavesModules reports whether modules_to_save lists any module but the heads of classifiers, which PEFT may add by itself.
+func (f *Folder) SavesModules() bool {
+	return slices.ContainsFunc(f.config.saved, func(name string) bool { return name != "classifier" && name != "score" })
+}
 
 // readSavedTower finds the vision encoder's parameters that modules_to_save selects. It follows readTower.
 // An adapter that was trained on the decoder alone has none, even if a name such as norm matches.
