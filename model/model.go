@@ -92,7 +92,8 @@ func (d *Decoder) Embed(e Emitter, in Inputs) Stream {
 // first block's input.
 func (d *Decoder) EmbedBackward(e Emitter, in Inputs, dx device.Tensor) {
 	param, ids, rows := EmbedName, in.IDs, d.Rows()
-	if a := adapters(e); !trains(e, EmbedName) {
+	if !trains(e, EmbedName) {
+		a := adapters(e)
 		if a == nil || a.Lookups.Absent() {
 			return
 		}

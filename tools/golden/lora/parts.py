@@ -117,11 +117,28 @@ def compare(base: str, name: str, case: Case) -> None:
             assert torch.equal(p, exports[0].get_parameter(key)), f"{key} is frozen, and has changed"
 
 
+def check_new_tokens(base: str) -> None:
+    """Check that transformers gives added tokens the ids of training, and that PEFT agrees with the merged model."""
+    tokens = ["total", *(f"tag{i}" for i in range(20))]
+    run = train(base, "tokens", f"{LORA} new_tokens=[{','.join(tokens)}]")
+    loader: Any = AutoProcessor
+    processor = loader.from_pretrained(run / "model")
+    resized = load(base)
+    resized.resize_token_embeddings(len(processor.tokenizer), pad_to_multiple_of=64)
+    adapted: Any = PeftModel.from_pretrained(resized, run / "adapter")
+    ids = processor.tokenizer.encode("".join(tokens))
+    assert ids == adapted.active_peft_config.trainable_token_indices["lm_head"]
+    assert processor.tokenizer.decode(ids, skip_special_tokens=True) == "".join(tokens)
+    with torch.no_grad():
+        assert abs(mean_loss(adapted, processor, "rows.jsonl") - mean_loss(load(str(run / "model")), processor, "rows.jsonl")) < 3e-4
+
+
 if __name__ == "__main__":
     warnings.filterwarnings("error", message=".*missing adapter keys")
     torch.set_num_threads(1)
     torch.manual_seed(0)
     write_tied("q3", "tied")
+    check_new_tokens("q25")
     for argument in sys.argv[1:]:
         directory, case_name = argument.split(":")
         compare(directory, f"{directory}-{case_name}", CASES[case_name])

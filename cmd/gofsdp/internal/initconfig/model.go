@@ -78,7 +78,7 @@ func (m *baseModel) instructVersion(ctx context.Context, cacheDir string) string
 		if sibling == name || !onHub && !hfcache.Exists(sibling) {
 			continue
 		}
-		other, err := openModel(ctx, sibling, "", cacheDir, nil)
+		other, err := openModel(ctx, sibling, train.Settings{}, cacheDir, nil)
 		if err == nil && other.hasChatTemplate() && sameVocabulary(m.tokenizer, other.tokenizer) {
 			return sibling
 		}
