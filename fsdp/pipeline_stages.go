@@ -89,7 +89,7 @@ func (o *Options) distinctStages(ordered bool) []int {
 
 // blockTypes returns a key for each of a stage's blocks. Blocks with equal keys have the same cost.
 func (o *Options) blockTypes(stage int) (types []string) {
-	first, trained := o.firstTrainedBlock(), o.partsByBlock()
+	first, trained := o.ForwardOnlyBlocks(), o.partsByBlock()
 	for _, l := range o.blocksOf(stage) {
 		s := o.Model.Sublayers(l)
 		types = append(types, fmt.Sprint(s[0].ContextFLOPs, s[0].SavedWidth, s[1].SavedWidth, l < first, trained[l]))

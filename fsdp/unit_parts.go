@@ -160,6 +160,14 @@ func (o *Options) firstTrainedBlock() int {
 	return first
 }
 
+// ForwardOnlyBlocks returns how many of the first blocks have no backward pass in a plan with Parts. It is 0 without Parts.
+func (o *Options) ForwardOnlyBlocks() int {
+	if o.Parts == nil {
+		return 0
+	}
+	return o.firstTrainedBlock()
+}
+
 // partsByBlock counts the trained elements of each block's unit. All counts are 0 without Parts.Decoder.
 func (o *Options) partsByBlock() []int {
 	counts := make([]int, o.Model.Layers)

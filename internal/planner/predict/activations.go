@@ -39,10 +39,11 @@ type activationModel struct {
 
 func newActivationModel(o fsdp.Options) *activationModel {
 	c, size := o.Model, o.Type.Size()
-	m := &activationModel{inputs: int64(max(c.Layers-2, 0)*c.Hidden) * size, flops: o.ModelFLOPs(1, 1)}
+	blocks := backwardBlocks(&o)
+	m := &activationModel{inputs: int64(max(blocks-2, 0)*c.Hidden) * size, flops: o.ModelFLOPs(1, 1)}
 	var attending, recurrent []int
-	for l := range c.Layers {
-		s := c.Sublayers(l)
+	for l := range blocks {
+		s := c.Sublayers(c.Layers - blocks + l)
 		mixer, f32 := s[0], 4*int64(s[0].CoreF32Width)
 		core := tradeoff{int64(mixer.CoreWidth)*size + f32, float64(mixer.ContextFLOPs*o.SeqLen + deltaRuleFLOPs*mixer.State)}
 		block := tradeoff{int64(mixer.SavedWidth+c.Hidden+s[1].SavedWidth)*size + f32, core.flops}
@@ -86,12 +87,15 @@ func (m *activationModel) counts(whole int, offload bool, visit func(keep int, s
 	}
 }
 
+// backwardBlocks returns how many blocks keep or recompute activations. They are the last ones.
+func backwardBlocks(o *fsdp.Options) int { return o.Model.Layers - o.ForwardOnlyBlocks() }
+
 // wholeBlocks returns how many blocks o recomputes whole.
 func wholeBlocks(o fsdp.Options) int {
 	if o.RecomputeBlocks == 0 && o.Recompute == fsdp.RecomputeBlock {
-		return o.Model.Layers
+		return backwardBlocks(&o)
 	}
-	return min(o.RecomputeBlocks, o.Model.Layers)
+	return min(o.RecomputeBlocks, backwardBlocks(&o))
 }
 
 // of evaluates o as if the blocks that it does not recompute whole were selective.
@@ -131,7 +135,7 @@ func (t *tuner) estimate(c Candidate, offload bool) (e estimate, ok bool) {
 			return e, false
 		}
 		p.OffloadActivations = true
-		p.Arenas[device.Pinned].Bytes += rows * m.inputs / int64(p.Model.Layers-2) * int64(p.Model.Layers-1)
+		p.Arenas[device.Pinned].Bytes += rows * m.inputs / int64(len(m.selective)-2) * int64(len(m.selective)-1)
 	}
 	fits := func(bytes int64, loss float64) bool {
 		more := rows * (bytes - now.bytes)
@@ -153,8 +157,8 @@ func (t *tuner) estimate(c Candidate, offload bool) (e estimate, ok bool) {
 		}
 		return n == fixed
 	}
-	for whole := p.Model.Layers; whole >= 0; whole-- {
-		if !allowed(RecomputeBlocks, whole, p.Model.Layers, wholeBlocks(p.Options)) {
+	for whole := len(m.selective); whole >= 0; whole-- {
+		if !allowed(RecomputeBlocks, whole, len(m.selective), wholeBlocks(p.Options)) {
 			continue
 		}
 		cores := m.cores(whole)
@@ -187,7 +191,7 @@ func (m *activationModel) cores(whole int) (n int) {
 func (s Search) withCounts(o fsdp.Options, whole, keep int) fsdp.Options {
 	if s.Free.Has(RecomputeBlocks) {
 		o.Recompute = fsdp.RecomputeBlock
-		o.RecomputeBlocks = whole % o.Model.Layers
+		o.RecomputeBlocks = whole % max(backwardBlocks(&o), 1)
 		if whole == 0 {
 			o.Recompute = fsdp.RecomputeSelective
 		}

@@ -65,9 +65,9 @@ func logitsBytes(o fsdp.Options) int64 {
 func savedBytes(o fsdp.Options) int64 {
 	width := 0
 	if !o.OffloadActivations {
-		width = o.Model.Layers * o.Model.Hidden // the blocks' inputs
+		width = backwardBlocks(&o) * o.Model.Hidden // the blocks' inputs
 	}
-	for l := wholeBlocks(o); l < o.Model.Layers; l++ {
+	for l := o.ForwardOnlyBlocks() + wholeBlocks(o); l < o.Model.Layers; l++ {
 		s := o.Model.Sublayers(l)
 		width += s[0].SavedWidth + o.Model.Hidden + s[1].SavedWidth
 	}

@@ -58,8 +58,8 @@ func (s Selection) ApplyToDecoder(o *fsdp.Options) {
 		return
 	}
 	s.dropAdapters(o)
-	// Until ApplyToTower, the adapter may be empty, which a plan accepts only with Parts.
-	if exceptions := s.exceptions(o.Model.Params(), o.Model.Tied); len(exceptions) > 0 || o.Adapter != nil && len(o.Adapter.Modules) == 0 {
+	// Only with Parts may the adapter be empty until ApplyToTower, and does the search count the blocks without one.
+	if exceptions := s.exceptions(o.Model.Params(), o.Model.Tied); len(exceptions) > 0 || o.Adapter != nil {
 		o.Parts = &fsdp.Parts{Decoder: exceptions}
 	}
 }
