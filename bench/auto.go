@@ -14,7 +14,7 @@ func fastestStrategy(o fsdp.Options, info device.Info) (fsdp.Strategy, error) {
 	search := predict.Search{Base: o, Free: predict.Strategy, Hardware: hardware.ForCPU(), RanksPerNode: ranks}
 	memory := info.Memory / int64(ranks)
 	if onGPU(info) {
-		search.Hardware, memory = hardware.ForGPU(info.Name), info.Memory
+		search.Hardware, memory = hardware.ForDevice(info.Name, info.ISA, info.Memory), info.Memory
 	}
 	if memory > 0 {
 		search.Fill = func(p *fsdp.Plan) float64 { return float64(p.Bytes()) / float64(memory) }

@@ -8,6 +8,8 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/cgroup"
 )
 
 // modelName is the processor's name as the kernel gives it.
@@ -37,10 +39,6 @@ func memoryLimit() int64 {
 			take(kib << 10)
 		}
 	}
-	for _, file := range []string{"/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"} {
-		text, _ := os.ReadFile(file)
-		n, _ := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64) // "max" is no limit
-		take(n)
-	}
+	take(cgroup.Memory(""))
 	return least
 }

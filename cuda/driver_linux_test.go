@@ -86,9 +86,9 @@ func testDriver(t testing.TB, arguments ...string) (Sources, *driverControl) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "libcuda.so.535.161.08")
 	buildLibrary(t, path, "driver/driver.c", arguments...)
-	blas := filepath.Join(dir, "libcublas.so.13")
+	blas := filepath.Join(dir, "libcublas.so.12")
 	buildLibrary(t, blas, "libraries/cublas.c")
-	buildLibrary(t, filepath.Join(dir, "libcublasLt.so.13"), "libraries/version.c", "-DPROPERTY=cublasLtGetProperty", "-DMAJOR=13")
+	buildLibrary(t, filepath.Join(dir, "libcublasLt.so.12"), "libraries/version.c", "-DPROPERTY=cublasLtGetProperty", "-DMAJOR=12")
 	f, err := os.Create(path + ".control")
 	if err != nil {
 		t.Fatal(err)

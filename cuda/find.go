@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/nvlibs"
 )
 
 // Environment variables that give the path of a library. If one is set, only that file is tried.
@@ -36,9 +38,10 @@ type librarySpec struct {
 	name         string   // for error messages
 	sonames      []string // in order of preference
 	override     string
-	wheels       []string // directories of NVIDIA's pip packages, relative to site-packages
-	preferredDir string   // searched before all other directories, if set
-	companion    string   // a library needed at the same version; directories that lack it come last
+	wheels       []string     // directories of NVIDIA's pip packages, relative to site-packages
+	advised      nvlibs.Wheel // what errors advise to install; its directory is searched before site-packages
+	preferredDir string       // searched before all other directories, if set
+	companion    string       // a library needed at the same version; directories that lack it come last
 	// systemFirst tries the dynamic loader's search path before the known directories.
 	systemFirst bool
 }
@@ -54,6 +57,7 @@ var driver = librarySpec{
 
 var nccl = librarySpec{
 	name: "libnccl", sonames: []string{"libnccl.so.2"}, override: OverrideNCCL, wheels: []string{"nvidia/nccl/lib"},
+	advised: nvlibs.NCCL,
 }
 
 // blas returns the search spec of libcublas or libcublasLt for a driver version. cuBLAS 13 needs a
@@ -65,6 +69,7 @@ func blas(name string, driverVersion int) librarySpec {
 		slices.Reverse(majors)
 	}
 	w := librarySpec{name: name, wheels: []string{"nvidia/cu13/lib", "nvidia/cublas/lib"}}
+	w.advised = nvlibs.Target{Driver: driverVersion}.BLAS()
 	if name == "libcublasLt" {
 		w.companion = "libcublas"
 	}
@@ -114,9 +119,22 @@ func (s Sources) candidates(w librarySpec) (list []candidate, err error) {
 			list = append(append(list, system), files...)
 		} else {
 			list = append(append(list, files...), system)
+			list = append(list, s.onLibraryPath(soname, files)...)
 		}
 	}
 	return list, nil
+}
+
+// onLibraryPath returns the files of a soname on LD_LIBRARY_PATH that are not yet known. The dynamic loader finds
+// only the first, which may be unsuitable.
+func (s Sources) onLibraryPath(soname string, known []candidate) (list []candidate) {
+	for _, folder := range filepath.SplitList(s.env("LD_LIBRARY_PATH")) {
+		c := candidate{name: filepath.Join(folder, soname)}
+		if filepath.IsAbs(folder) && exists(c.name) && !slices.Contains(known, c) {
+			list = append(list, c)
+		}
+	}
+	return list
 }
 
 func exists(path string) bool {
@@ -129,7 +147,11 @@ func (s Sources) folders(w librarySpec) (list []string) {
 	if w.preferredDir != "" {
 		list = append(list, w.preferredDir)
 	}
-	for _, site := range s.sitePackages() {
+	sites := s.sitePackages()
+	if home := s.env("HOME"); home != "" {
+		sites = slices.Insert(sites, 0, filepath.Join(home, w.advised.Dir))
+	}
+	for _, site := range sites {
 		for _, wheel := range w.wheels {
 			list = append(list, filepath.Join(site, wheel))
 		}
@@ -190,24 +212,16 @@ func (w librarySpec) notFoundError(s Sources, failures []string) error {
 	if len(failures) > 0 {
 		text = fmt.Sprintf("%s cannot be opened: %s", w.sonames[0], strings.Join(failures, "; "))
 	}
-	remedy := fmt.Sprintf("install it (pip install %s)", w.wheel())
-	if w.name == driver.name {
-		remedy = "install NVIDIA's driver, or start the container with its GPUs (docker run --gpus all, nvidia.com/gpu in Kubernetes)"
-	}
-	if w.override != "" {
-		remedy += fmt.Sprintf(", or set %s to its path", w.override)
-	}
-	return fmt.Errorf("%w: %s; %s", ErrNoLibrary, text, remedy)
+	return fmt.Errorf("%w: %s; %s", ErrNoLibrary, text, w.advice(s))
 }
 
-// wheel returns the pip package that provides the preferred version of w. NCCL's CUDA 12 build
-// works with every supported driver.
-func (w librarySpec) wheel() string {
-	switch {
-	case w.name == nccl.name:
-		return "nvidia-nccl-cu12"
-	case strings.HasSuffix(w.sonames[0], ".12"):
-		return "nvidia-cublas-cu12"
+// advice says how to provide w.
+func (w librarySpec) advice(s Sources) string {
+	if w.name == driver.name {
+		return "install NVIDIA's driver, or start the container with its GPUs (docker run --gpus all, nvidia.com/gpu in Kubernetes), or set " + w.override + " to its path"
 	}
-	return "nvidia-cublas"
+	return w.advised.Advice(w.override, s.overrides(w))
 }
+
+// overrides reports whether the environment gives the path of w.
+func (s Sources) overrides(w librarySpec) bool { return w.override != "" && s.env(w.override) != "" }

@@ -144,9 +144,9 @@ func TestMissingLibraryErrorSuggestsPipPackage(t *testing.T) {
 		"cuBLAS for a driver of CUDA 12":         {blas("libcublas", 12040), "nvidia-cublas-cu12"},
 		"cuBLAS for a driver of CUDA 13":         {blas("libcublas", 13000), "nvidia-cublas"},
 		"cuBLASLt for a driver of CUDA 12":       {blas("libcublasLt", 12040), "nvidia-cublas-cu12"},
-		"cuBLAS where no driver says what it is": {blas("libcublas", 0), "nvidia-cublas"},
+		"cuBLAS where no driver says what it is": {blas("libcublas", 0), "nvidia-cublas-cu12"},
 	} {
-		if err := c.wanted.notFoundError(s, nil); !strings.Contains(err.Error(), "(pip install "+c.want+")") {
+		if err := c.wanted.notFoundError(s, nil); !strings.Contains(err.Error(), " "+c.want+"==") {
 			t.Errorf("%s: %v, want %s", name, err, c.want)
 		}
 	}

@@ -282,7 +282,7 @@ func TestMissingCuBLASSymbolsAreReported(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := "cuda: libcublas.so.12 (" + old + ", version 12.1.2) has no cublasCreate_v2, cublasDestroy_v2, cublasSetStream_v2, cublasSetWorkspace_v2, 12 more; cuBLAS 12 or 13 is needed: install it (pip install nvidia-cublas-cu12), or set GOFSDP_LIBCUBLAS to its path"
+	want := "cuda: libcublas.so.12 (" + old + ", version 12.1.2) has no cublasCreate_v2, cublasDestroy_v2, cublasSetStream_v2, cublasSetWorkspace_v2, 12 more; cuBLAS 12 or 13 is needed: install it (pip install -U --target ~/.local/share/gofsdp/cublas nvidia-cublas-cu12==12.8.4.1) and unset GOFSDP_LIBCUBLAS, or set GOFSDP_LIBCUBLAS to its path"
 	if _, err := New(d, Options{}); err == nil || err.Error() != want {
 		t.Errorf("%v\nwant %s", err, want)
 	}

@@ -96,7 +96,3 @@ func (g *gpu) makeCurrent() (restore func() error, err error) {
 	}
 	return func() error { return g.check(C.call_cuCtxSetCurrent(table, previous), "cuCtxSetCurrent") }, nil
 }
-
-// OpenNCCL locates NCCL, as Find does, and returns its dlopen handle, which must not be closed. If
-// NCCL is not installed, the error wraps ErrNoLibrary.
-func (s Sources) OpenNCCL() (handle unsafe.Pointer, found Library, err error) { return s.load(nccl) }

@@ -12,11 +12,10 @@ import "C"
 import (
 	"errors"
 	"fmt"
-	"path/filepath"
 	"strings"
 	"unsafe"
 
-	"github.com/gofsdp/gofsdp/internal/base/thirdparty"
+	"github.com/gofsdp/gofsdp/internal/base/nvlibs"
 )
 
 // Driver is a loaded CUDA driver and its function table. It is never unloaded.
@@ -38,23 +37,25 @@ func Open(s Sources) (*Driver, error) {
 	if err != nil {
 		return nil, err
 	}
-	handle, _, lib, err := s.openBLAS(d.version)
+	target := d.target()
+	handle, _, lib, err := s.openBLAS(target)
 	if err != nil {
 		d.noBLAS = fmt.Errorf("cuda: GEMM needs cuBLAS: %w", err)
 		return d, nil
 	}
-	d.blas, d.noBLAS = fillBLAS(handle, lib)
+	d.blas, d.noBLAS = s.fillBLAS(handle, lib, target)
 	return d, nil
 }
 
 // fillBLAS builds the function table of a loaded cuBLAS. Its error lists the missing symbols and
 // the fix.
-func fillBLAS(handle unsafe.Pointer, lib Library) (*C.gofsdp_blas, error) {
+func (s Sources) fillBLAS(handle unsafe.Pointer, lib Library, t nvlibs.Target) (*C.gofsdp_blas, error) {
 	table := (*C.gofsdp_blas)(C.calloc(1, C.sizeof_gofsdp_blas))
 	var missing [4]*C.char
 	if numMissing := int(C.gofsdp_fill_blas(handle, table, &missing[0], C.int(len(missing)))); numMissing > 0 {
 		C.free(unsafe.Pointer(table))
-		return nil, fmt.Errorf("cuda: %s (%s, version %s) has no %s; cuBLAS 12 or 13 is needed: install it (pip install nvidia-cublas-cu12), or set %s to its path", lib.Name, lib.Path, lib.Version, formatMissingSymbols(missing[:], numMissing), OverrideBLAS)
+		return nil, fmt.Errorf("cuda: %s (%s, version %s) has no %s; cuBLAS 12 or 13 is needed: %s", lib.Name, lib.Path, lib.Version,
+			formatMissingSymbols(missing[:], numMissing), t.BLAS().Advice(OverrideBLAS, s.env(OverrideBLAS) != ""))
 	}
 	return table, nil
 }
@@ -74,7 +75,7 @@ func formatMissingSymbols(first []*C.char, numMissing int) string {
 // open loads and initializes the driver. It returns the Library description even if the driver is
 // unusable.
 func (s Sources) open() (*Driver, Library, error) {
-	handle, lib, err := s.load(driver)
+	handle, lib, err := s.load(driver, nil)
 	if err != nil {
 		return nil, lib, err
 	}
@@ -212,44 +213,6 @@ func (d *Driver) failure(r C.CUresult, call, where string) *Error {
 	return e
 }
 
-// load opens the first usable candidate for w with dlopen. On failure, Library.Problem also holds
-// the error.
-func (s Sources) load(w librarySpec) (unsafe.Pointer, Library, error) {
-	lib := Library{Name: w.sonames[0]}
-	fail := func(err error) (unsafe.Pointer, Library, error) {
-		lib.Problem = err.Error()
-		return nil, lib, err
-	}
-	list, err := s.candidates(w)
-	if err != nil {
-		return fail(fmt.Errorf("cuda: %w", err))
-	}
-	var failures []string // dlopen errors, except for sonames that were simply not found
-	for _, c := range list {
-		name := C.CString(c.name)
-		var why *C.char
-		handle := C.gofsdp_open(name, &why)
-		C.free(unsafe.Pointer(name))
-		if handle == nil {
-			if text := C.GoString(why); !c.system || !thirdparty.LibraryNotFound(text, c.name) {
-				failures = append(failures, text)
-			}
-			C.free(unsafe.Pointer(why))
-			continue
-		}
-		lib.Path = C.GoString(C.gofsdp_path(handle))
-		if real, err := filepath.EvalSymlinks(lib.Path); err == nil {
-			lib.Path = real
-		}
-		lib.Name = filepath.Base(c.name)
-		return handle, lib, nil
-	}
-	if w.override != "" && s.env(w.override) != "" {
-		return fail(fmt.Errorf("%w: %s: %s; set it to the library's path, or unset it", ErrNoLibrary, w.override, strings.Join(failures, "; ")))
-	}
-	return fail(w.notFoundError(s, failures))
-}
-
 // Find reports the installed NVIDIA libraries and GPUs. It never fails: problems are recorded in
 // the Report.
 func (s Sources) Find() Report {
@@ -257,9 +220,7 @@ func (s Sources) Find() Report {
 	var err error
 	var d *Driver
 	d, r.Driver, err = s.open()
-	version := 0
 	if d != nil {
-		version = d.version
 		r.Devices, err = d.listDevices()
 	}
 	switch {
@@ -275,19 +236,16 @@ func (s Sources) Find() Report {
 	if err != nil {
 		r.Problem = err.Error()
 	}
+	target := d.target()
 	var handle unsafe.Pointer
-	if handle, r.BLASLt, r.BLAS, err = s.openBLAS(version); err == nil {
-		table, err := fillBLAS(handle, r.BLAS)
+	if handle, r.BLASLt, r.BLAS, err = s.openBLAS(target); err == nil {
+		table, err := s.fillBLAS(handle, r.BLAS, target)
 		if err != nil {
 			r.BLAS.Problem = err.Error()
 		}
 		C.free(unsafe.Pointer(table))
 	}
-	if handle, r.NCCL, err = s.load(nccl); err == nil {
-		if v := C.gofsdp_nccl_version(handle); v >= 0 {
-			r.NCCL.Version = ncclVersionText(int(v))
-		}
-	}
+	_, r.NCCL, _ = s.openNCCL(target) // the Library holds the error
 	return r
 }
 
@@ -313,42 +271,4 @@ func (d *Driver) listDevices() (list []Properties, err error) {
 		err = errors.Join(problems...)
 	}
 	return list, err
-}
-
-// openBLAS opens libcublasLt and then the libcublas in the same directory, in versions that suit
-// the driver.
-func (s Sources) openBLAS(driverVersion int) (handle unsafe.Pointer, ltFound, found Library, err error) {
-	w, ltSpec := blas("libcublas", driverVersion), blas("libcublasLt", driverVersion)
-	w.override = OverrideBLAS
-	if file := s.env(OverrideBLAS); file != "" {
-		ltSpec.preferredDir = filepath.Dir(file)
-		if _, major, ok := strings.Cut(filepath.Base(file), ".so."); ok {
-			ltSpec.sonames = []string{"libcublasLt.so." + strings.Split(major, ".")[0]}
-		}
-	}
-	var lt unsafe.Pointer
-	if lt, ltFound, err = s.load(ltSpec); err == nil {
-		ltFound.Version = blasVersion(lt, "cublasLtGetProperty")
-		w.preferredDir = filepath.Dir(ltFound.Path)
-		w.sonames = []string{"libcublas.so" + filepath.Ext(ltFound.Name)}
-	}
-	if handle, found, err = s.load(w); err == nil {
-		found.Version = blasVersion(handle, "cublasGetProperty")
-	}
-	return handle, ltFound, found, err
-}
-
-// blasVersion returns a cuBLAS library's version, or "" if it does not report one.
-func blasVersion(handle unsafe.Pointer, symbol string) string {
-	name := C.CString(symbol)
-	defer C.free(unsafe.Pointer(name))
-	var parts []string
-	for part := range 3 {
-		n := C.gofsdp_cublas_version(handle, name, C.int(part))
-		if n < 0 {
-			return ""
-		}
-		parts = append(parts, fmt.Sprint(n))
-	}
-	return strings.Join(parts, ".")
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/cuda"
+	"github.com/gofsdp/gofsdp/internal/base/nvlibs"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -150,6 +151,9 @@ func (r *Report) checkMachine() {
 	if n, known := r.Host.Cores.Get(); known {
 		cores = fmt.Sprintf("%d cores, ", n) + cores
 	}
+	if r.CPUQuota > 0 {
+		cores += fmt.Sprintf(", cgroup quota %.3g", r.CPUQuota)
+	}
 	c := r.add(group, "processor", OK, fmt.Sprintf("%s, %s, kernels: %s", orUnknown(r.Host.CPU), cores, r.Processor.ISA), "")
 	switch {
 	case r.Needs.Processor != "":
@@ -202,6 +206,7 @@ const (
 	// minShmBytes is enough /dev/shm for NCCL's buffers on any node. Each channel and direction takes 9.2 MiB (NCCL's
 	// src/transport/shm.cc), so Docker's default of 64 MiB is too small for four GPUs.
 	minShmBytes = 1 << 30
+	shmUse      = "NCCL uses up to 9.2 MiB of /dev/shm per channel and direction"
 	// minOpenFiles is enough file descriptors for a run's sockets, shared memory and weight files.
 	minOpenFiles = 4096
 )
@@ -212,12 +217,15 @@ func (r *Report) checkLimits() {
 	if shm, known := r.Shm.Get(); !known {
 		c := r.add(group, "/dev/shm", Missing, "unknown: "+r.Shm.Reason(), "")
 		if r.multiGPU() {
-			c.Remedy = r.shmRemedy()
+			c.Remedy = shmUse + r.shmRemedies()
 		}
 	} else {
 		c := r.add(group, "/dev/shm", OK, fmt.Sprintf("%s, %s free", text.Bytes(shm.Size), text.Bytes(shm.Free)), "")
-		if r.multiGPU() && shm.Free < minShmBytes {
-			c.Verdict, c.Remedy = Remedy, r.shmRemedy()
+		if need := r.shmNeed(); shm.Free < need {
+			c.Verdict, c.Blocks = Missing, true
+			c.Remedy = fmt.Sprintf("NCCL needs at least %s for %d GPUs", text.Bytes(need), r.Needs.GPUs) + r.shmRemedies()
+		} else if r.multiGPU() && shm.Free < minShmBytes {
+			c.Verdict, c.Remedy = Remedy, shmUse+r.shmRemedies()
 		}
 	}
 
@@ -233,6 +241,21 @@ func (r *Report) checkLimits() {
 		files.Remedy = "sockets and weight files may need " + n + " descriptors" +
 			r.limitRemedies(l.Hard == Unlimited || l.Hard >= minOpenFiles, "-n "+n, "nofile="+n, "LimitNOFILE="+n)
 	}
+}
+
+// shmNeed returns the bytes of /dev/shm without which the run cannot start.
+func (r *Report) shmNeed() int64 {
+	if r.Needs.GPUs < 2 {
+		return 0
+	}
+	return nvlibs.ShmBytes(r.GPU.NCCL.Version, r.Needs.GPUs, func(name string) string {
+		for _, s := range r.Settings {
+			if s.Name == name && s.From == fromEnvironment { // a rank's defaults override nccl.conf
+				return s.Value
+			}
+		}
+		return ""
+	})
 }
 
 func (r *Report) limit(group, name string, v record.Value[Limit], format func(int64) string) *Check {

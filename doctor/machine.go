@@ -14,6 +14,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/cuda/nvml"
+	"github.com/gofsdp/gofsdp/internal/base/cgroup"
 	"github.com/gofsdp/gofsdp/internal/base/nvdriver"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -23,7 +24,8 @@ type Machine struct {
 	Build     record.Build               `json:"build"`
 	Host      record.Host                `json:"host"`
 	Processor Processor                  `json:"processor"`
-	Container []string                   `json:"container"` // detected container environments, such as "docker" or "kubernetes"
+	CPUQuota  float64                    `json:"cpu_quota,omitempty"` // of the cgroup, in cores; 0 if there is none
+	Container []string                   `json:"container"`           // detected container environments, such as "docker" or "kubernetes"
 	Memory    record.Value[Memory]       `json:"memory"`
 	Shm       record.Value[Space]        `json:"dev_shm"`
 	Locked    record.Value[Limit]        `json:"locked_memory"` // RLIMIT_MEMLOCK, in bytes
@@ -96,6 +98,7 @@ func (s Sources) Find() Machine {
 	m := Machine{
 		Build:     record.ThisBuild(),
 		Host:      record.ThisHost(),
+		CPUQuota:  cgroup.CPUs(s.Root),
 		Container: s.container(),
 		Memory:    record.ValueOf(s.memory()),
 		Shm:       record.ValueOf(s.shm()),
@@ -221,11 +224,8 @@ func (s Sources) memory() (m Memory, err error) {
 	if m.Total == 0 {
 		return m, errors.New("/proc/meminfo has no memory totals")
 	}
-	// Try cgroup v2 and v1. Version 1 reports "no limit" as a huge number.
-	for _, file := range []string{"/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"} {
-		if n, err := strconv.ParseInt(s.line(file), 10, 64); err == nil && n < m.Total {
-			m.Limit = n
-		}
+	if limit := cgroup.Memory(s.Root); limit < m.Total {
+		m.Limit = limit
 	}
 	// The file reads like "always [madvise] never", with the active mode in brackets.
 	_, chosen, _ := strings.Cut(s.line("/sys/kernel/mm/transparent_hugepage/enabled"), "[")

@@ -47,12 +47,12 @@ func (r *Report) limitRemedies(hardLimitSuffices bool, ulimit, docker, systemd s
 	return text.Remedies(remedies...)
 }
 
-func (r *Report) shmRemedy() string {
+func (r *Report) shmRemedies() string {
 	remedies := r.containerRemedies("use docker run --shm-size=8g", "in Kubernetes mount an emptyDir with medium Memory at /dev/shm")
 	if _, mounted := r.Shm.Get(); mounted && len(r.Container) == 0 {
 		remedies = slices.Insert(remedies, 0, "outside a container, run as root: mount -o remount,size=8G /dev/shm")
 	}
-	return "NCCL uses up to 9.2 MiB of /dev/shm per channel and direction" + text.Remedies(remedies...)
+	return text.Remedies(remedies...)
 }
 
 // gpuCountRemedy is for a machine with fewer usable GPUs than the run needs.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"regexp"
 	"strings"
 )
 
@@ -88,11 +89,14 @@ func wrapItem(line string, width int) []string {
 	return lines
 }
 
+// unbroken matches a word, or a command that must stay on one line to be pasted.
+var unbroken = regexp.MustCompile(`\(pip install [^)]*\)\S*|\S+`)
+
 // wrap breaks text into lines of the given width, between words or after a colon in a list of paths.
 func wrap(text string, width int) []string {
 	var lines []string
 	line := ""
-	for _, word := range strings.Fields(text) {
+	for _, word := range unbroken.FindAllString(text, -1) {
 		gap := " "
 		for _, part := range strings.SplitAfter(word, ":") {
 			if part == "" {

@@ -75,17 +75,10 @@ var resultNames = map[int]string{
 // hints maps an ncclResult_t to advice on fixing it.
 var hints = map[int]string{
 	unhandledCUDA: "a CUDA call failed inside NCCL; see the NCCL log (NCCL_DEBUG_FILE)",
-	systemError:   "a system call failed inside NCCL; check free space in /dev/shm, the locked-memory limit (ulimit -l), the network and the NCCL log (NCCL_DEBUG_FILE)",
+	systemError:   "a system call failed inside NCCL; check free space in /dev/shm (docker run --shm-size=8g), the locked-memory limit (ulimit -l), the network and the NCCL log (NCCL_DEBUG_FILE)",
 	invalidUsage:  "common causes are two ranks on one GPU, mixed NCCL versions and an unavailable network; see the NCCL log (NCCL_DEBUG_FILE)",
 	remoteError:   "a peer exited or lost its connection; see that rank's log",
 }
 
 // versionText formats an NCCL version number: 22907 is "2.29.7".
 func versionText(v int) string { return fmt.Sprintf("%d.%d.%d", v/10000, v/100%100, v%100) }
-
-// The supported NCCL versions. table.h has the ncclConfig_t layout of minVersion, and versionLimit
-// is the first version that may change it incompatibly.
-const (
-	minVersion   = 22700
-	versionLimit = 30000
-)

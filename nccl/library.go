@@ -10,10 +10,12 @@ import "C"
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"unsafe"
 
 	"github.com/gofsdp/gofsdp/cuda"
+	"github.com/gofsdp/gofsdp/internal/base/nvlibs"
 )
 
 // Library is a loaded NCCL and its function table. It is never unloaded.
@@ -38,7 +40,8 @@ func Open(s cuda.Sources) (*Library, error) {
 			names = append(names, C.GoString(name))
 		}
 		C.free(unsafe.Pointer(l.table))
-		return nil, fmt.Errorf("nccl: %s (%s) is missing %d functions, including %s; %s", found.Name, found.Path, numMissing, strings.Join(names, ", "), wantedVersion)
+		return nil, fmt.Errorf("nccl: %s (%s) is missing %d functions, including %s; %s: %s",
+			found.Name, found.Path, numMissing, strings.Join(names, ", "), nvlibs.NCCLRequirement, installAdvice())
 	}
 	if err := l.checkVersion(); err != nil {
 		return nil, err
@@ -46,7 +49,9 @@ func Open(s cuda.Sources) (*Library, error) {
 	return l, nil
 }
 
-const wantedVersion = "NCCL 2.27 or newer is needed: install it (pip install nvidia-nccl-cu12), or set " + cuda.OverrideNCCL + " to its path"
+func installAdvice() string {
+	return nvlibs.NCCL.Advice(cuda.OverrideNCCL, os.Getenv(cuda.OverrideNCCL) != "")
+}
 
 // checkVersion queries NCCL's version and rejects an unsupported one.
 func (l *Library) checkVersion() error {
@@ -56,8 +61,8 @@ func (l *Library) checkVersion() error {
 	}
 	l.version = int(v)
 	l.found.Version = versionText(l.version)
-	if l.version < minVersion || l.version >= versionLimit {
-		return fmt.Errorf("nccl: %s (%s) is NCCL %s, which is not supported; %s", l.found.Name, l.found.Path, l.Version(), wantedVersion)
+	if objection := (nvlibs.Target{}).CheckNCCL("", l.Version()); objection != "" {
+		return fmt.Errorf("nccl: %s (%s) %s: %s", l.found.Name, l.found.Path, objection, installAdvice())
 	}
 	return nil
 }

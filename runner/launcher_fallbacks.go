@@ -42,6 +42,7 @@ func (c *coordinator) fallBack(next fallback.List) string {
 
 // inheritFallbacks gives the next attempt the run's fallbacks, and those of another run's checkpoint.
 func (c *coordinator) inheritFallbacks() {
+	c.spec.Workarounds = c.faults.Variables
 	saved := &c.spec.Resume
 	if c.rec.Fallbacks == nil {
 		c.rec.Fallbacks = slices.Clone(saved.Fallbacks)

@@ -147,7 +147,7 @@ func (r *registeredRank) failed(err error) error {
 	if err == nil || errors.Is(err, context.Canceled) && ended.Err() == nil {
 		return err
 	}
-	r.reportGPUFault(err)
+	err = r.reportGPUFault(err)
 	if ended.Done() == nil { // in the launcher's process: no peers
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
@@ -133,6 +134,9 @@ func (r *registeredRank) solve(
 	if err != nil {
 		return nil, slowPlan, err
 	}
+	if note := r.idleGPUs(); note != "" && r.start.Attempt == 0 {
+		r.printf("note: %s\n", note)
+	}
 	concessions := autoplan.Concessions(auto.Settings, r.cfg.Scaling.Sharding.Strategy)
 	choice := autoplan.Describe(auto.Settings, r.spec.Open.Free)
 	switch fixed := !r.spec.Open.Free.Has(predict.Strategy); {
@@ -178,6 +182,9 @@ func (r *registeredRank) checkFit(problem autoplan.Problem, settings map[string]
 	}
 	if err == nil {
 		return nil
+	}
+	if note := r.idleGPUs(); note != "" {
+		err = fmt.Errorf("%s. On %s, %w", note, text.Count(r.start.World, "GPU"), err)
 	}
 	if longest := problem.LongestSequence(); longest > 0 {
 		return fmt.Errorf("%w; %s", err, problem.DescribeLongest(longest))

@@ -67,6 +67,14 @@ func (r *rank) register() (*registeredRank, error) {
 	return &registeredRank{rank: r, nodeNames: nodeNames, choice: choice, backend: opened}, err
 }
 
+// idleGPUs names the GPUs that a local run leaves idle, or returns "".
+func (r *registeredRank) idleGPUs() string {
+	if r.spec.Cluster {
+		return ""
+	}
+	return r.choice.GPUs.IdleNote(*r.cfg)
+}
+
 // describeNode probes the host. Each node's first rank also reports it to the launcher.
 func (r *rank) describeNode(gpus *backend.GPUs, slot backend.Slot) (reg registration, err error) {
 	reg = registration{Node: r.nodeName(), Shared: r.storage.shared(), Warnings: os.Getenv(warningsVariable)}

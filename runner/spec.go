@@ -38,7 +38,8 @@ type spec struct {
 	Advise   bool              // rank 0 warns if another plan is much faster
 
 	Fallbacks       fallback.List
-	ExtendsTimeouts bool // the user set no collective timeout, so a computing rank extends it
+	Workarounds     []string // NAME=value, for every rank
+	ExtendsTimeouts bool     // the user set no collective timeout, so a computing rank extends it
 
 	// With train.inference.
 	Explicit []string // the keys that a file or flag has set
@@ -157,6 +158,7 @@ func rankEnvironment(start launcher.Start, _ []string) ([]string, error) {
 	if s.Config.Scaling.Device == backend.CPU {
 		return env, nil
 	}
+	env = append(env, s.Workarounds...)
 	// NCCL may open its log as soon as it is loaded. An unused directory is removed.
 	dir := record.At(start.Dir)
 	logs, err := filepath.Abs(dir.EvidenceDir())

@@ -28,7 +28,7 @@ func TestTheDoctorTellsOfDrivers(t *testing.T) {
 			is: driverControl{12040, 0, 2, 8}, args: []string{"--gpus", "2"},
 			out: []string{
 				"ok driver CUDA 12.4 (release 535.161.08), " + driver, "ok device 0 Test GPU 0, compute capability 8.9, 58 SMs, 24 GiB, at 0000:01:00.0",
-				"ok device 1 Test GPU 1, compute capability 8.9, 58 SMs, 24 GiB, at 0000:02:00.0", "ok cuBLASLt 13.1.2, ", "ok cuBLAS 13.1.2, ", "ok NCCL 2.29.7, " + nccl,
+				"ok device 1 Test GPU 1, compute capability 8.9, 58 SMs, 24 GiB, at 0000:02:00.0", "ok cuBLASLt 12.1.2, ", "ok cuBLAS 12.1.2, ", "ok NCCL 2.29.7, " + nccl,
 				"--gpus 2: all requirements are met; ready to compute: the CPU (", ") and 2 GPUs\n",
 			},
 		},
@@ -120,12 +120,12 @@ func TestTheDoctorTellsOfDrivers(t *testing.T) {
 		"an NCCL of a version that is not supported": {
 			is: driverControl{12040, 0, 2, 8}, env: map[string]string{cuda.OverrideNCCL: there.older},
 			args: []string{"quickstart", "--ranks", "2", "--gpus", "2"}, code: 1,
-			out: []string{"REMEDY NCCL 2.26.5, " + there.older, "is NCCL 2.26.5, which is not supported; NCCL 2.27 or newer is needed: - install it (pip install nvidia-nccl-cu12) - or set", ") and 1 GPU\n"},
+			out: []string{"REMEDY NCCL 2.26.5, " + there.older, "is NCCL 2.26.5, which is not supported; NCCL 2.27 or newer is needed: - install it (pip install -U --target ~/.local/share/gofsdp/nccl nvidia-nccl-cu12==2.29.7) and unset GOFSDP_LIBNCCL - or set", ") and 1 GPU\n"},
 			err: "gofsdp: GPU NCCL: 2.26.5, " + there.older + "; libnccl.so.2.26.5 (" + there.older + ") is NCCL 2.26.5, which is not supported; ",
 		},
 		"an NCCL that lacks what is called": {
 			is: driverControl{12040, 0, 2, 8}, env: map[string]string{cuda.OverrideNCCL: there.lackingNCCL}, args: []string{"--gpus", "2"}, code: 1,
-			out: []string{"REMEDY NCCL 2.18.5, "},
+			out: []string{"REMEDY NCCL 2.28.5, "},
 			err: "is missing 17 functions, including ncclGetUniqueId, ",
 		},
 		"a cuBLAS that lacks what is called": {

@@ -30,6 +30,20 @@ func (c driverControl) file() []byte {
 	return append(control.Bytes(), make([]byte, 2<<20-control.Len())...)
 }
 
+// compileMock builds a shared library from a source in cuda/testdata.
+func compileMock(t testing.TB, out, source string, arguments ...string) {
+	t.Helper()
+	mustSucceed(t, os.MkdirAll(filepath.Dir(out), 0o777))
+	cc := strings.Fields(os.Getenv("CC"))
+	if len(cc) == 0 {
+		cc = []string{"cc"}
+	}
+	cmd := append(cc, "-shared", "-fPIC", "-pthread", "-I../../cuda", "-o", out, "../../cuda/testdata/"+source)
+	if text, err := exec.Command(cmd[0], append(cmd[1:], arguments...)...).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, text)
+	}
+}
+
 // newTestDriver compiles the fake libraries and points gofsdp at them.
 func newTestDriver(t *testing.T) testDriver {
 	t.Helper()
@@ -40,27 +54,20 @@ func newTestDriver(t *testing.T) testDriver {
 	compile := func(name, source string, arguments ...string) string {
 		t.Helper()
 		out := filepath.Join(dir, name)
-		cc := strings.Fields(os.Getenv("CC"))
-		if len(cc) == 0 {
-			cc = []string{"cc"}
-		}
-		cmd := append(cc, "-shared", "-fPIC", "-pthread", "-I../../cuda", "-o", out, "../../cuda/testdata/"+source)
-		if text, err := exec.Command(cmd[0], append(cmd[1:], arguments...)...).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, text)
-		}
+		compileMock(t, out, source, arguments...)
 		return out
 	}
 	const version, blas, complete = "libraries/version.c", "-DPROPERTY=cublasGetProperty", "-DCOMPLETE"
 	d := testDriver{
 		driver:      compile("libcuda.so.535.161.08", "driver/driver.c"),
-		blas:        compile("libcublas.so.13", version, blas, "-DMAJOR=13", complete),
+		blas:        compile("libcublas.so.12", version, blas, "-DMAJOR=12", complete),
 		nccl:        compile("libnccl.so.2", version, "-DNCCL=22907", complete),
 		older:       compile("libnccl.so.2.26.5", version, "-DNCCL=22605", complete),
-		lackingBLAS: compile("libcublas.so.12", version, blas, "-DMAJOR=12"),
-		lackingNCCL: compile("libnccl.so.2.18.5", version, "-DNCCL=21805"),
+		lackingBLAS: compile("lacking/libcublas.so.12", version, blas, "-DMAJOR=12"),
+		lackingNCCL: compile("libnccl.so.2.28.5", version, "-DNCCL=22805"),
 	}
-	compile("libcublasLt.so.13", version, "-DPROPERTY=cublasLtGetProperty", "-DMAJOR=13")
 	compile("libcublasLt.so.12", version, "-DPROPERTY=cublasLtGetProperty", "-DMAJOR=12")
+	compile("lacking/libcublasLt.so.12", version, "-DPROPERTY=cublasLtGetProperty", "-DMAJOR=12")
 	t.Setenv(cuda.OverrideBLAS, d.blas)
 	t.Setenv(cuda.OverrideDriver, d.driver)
 	t.Setenv(cuda.OverrideNCCL, d.nccl)

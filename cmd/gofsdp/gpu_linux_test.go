@@ -56,7 +56,7 @@ func TestWhatARunOnGPUsLacksIsNamedWithTheRemedy(t *testing.T) {
 			driverControl{12040, 0, 1, 8},
 			map[string]string{cuda.OverrideBLAS: there.lackingBLAS},
 			[]string{"--ranks", "1"},
-			[]string{"GEMMs need cuBLAS: libcublas.so.12 (" + there.lackingBLAS + ", version 12.1.2) has no ", "cuBLAS 12 or 13 is needed: install it (pip install nvidia-cublas-cu12), or set GOFSDP_LIBCUBLAS to its path"},
+			[]string{"GEMMs need cuBLAS: libcublas.so.12 (" + there.lackingBLAS + ", version 12.1.2) has no ", "cuBLAS 12 or 13 is needed: install it (pip install -U --target ~/.local/share/gofsdp/cublas nvidia-cublas-cu12==12.8.4.1) and unset GOFSDP_LIBCUBLAS, or set GOFSDP_LIBCUBLAS to its path"},
 		},
 		"fewer GPUs than ranks": {
 			driverControl{12040, 0, 2, 8},
@@ -80,7 +80,7 @@ func TestWhatARunOnGPUsLacksIsNamedWithTheRemedy(t *testing.T) {
 			driverControl{12040, 0, 2, 8},
 			map[string]string{cuda.OverrideNCCL: there.lackingNCCL},
 			[]string{"--ranks", "2"},
-			[]string{"libnccl.so.2.18.5 (" + there.lackingNCCL + ") is missing ", "NCCL 2.27 or newer is needed: install it (pip install nvidia-nccl-cu12), or set GOFSDP_LIBNCCL to its path"},
+			[]string{"libnccl.so.2.28.5 (" + there.lackingNCCL + ") is missing ", "NCCL 2.27 or newer is needed: install it (pip install -U --target ~/.local/share/gofsdp/nccl nvidia-nccl-cu12==2.29.7) and unset GOFSDP_LIBNCCL, or set GOFSDP_LIBNCCL to its path"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -337,7 +337,7 @@ func TestTheContainersLibrariesAreFound(t *testing.T) {
 		{
 			name: "without any cuBLAS", driver: pods, args: four, code: 1, found: with("libcublas", ""),
 			without: []string{venv + "libcublas.so.13", old + "libcublas.so.13"},
-			says:    []string{"gofsdp: GPU cuBLAS: none; libcublas.so.13 was not found", venv[:len(venv)-1], "install it (pip install nvidia-cublas), or set GOFSDP_LIBCUBLAS to its path"},
+			says:    []string{"gofsdp: GPU cuBLAS: none; libcublas.so.13 was not found", venv[:len(venv)-1], "install it (pip install -U --target ~/.local/share/gofsdp/cublas nvidia-cublas==13.1.1.3), or set GOFSDP_LIBCUBLAS to its path"},
 		},
 		{
 			name: "without any cuBLASLt", driver: pods, args: four, code: 1, found: with("libcublasLt", "", "libcublas", ""),

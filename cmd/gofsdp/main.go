@@ -16,6 +16,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/infer"
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/base/cgroup"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 )
 
@@ -80,7 +81,10 @@ func (a *app) printf(format string, args ...any) {
 
 func (a *app) console() infer.Console { return infer.Console{Context: a.ctx, Out: a.out, Err: a.err} }
 
-func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
+func main() {
+	cgroup.LimitProcs("")
+	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr))
+}
 
 // run parses and executes a command line and returns the exit code.
 func run(args []string, stdout, stderr io.Writer) int {

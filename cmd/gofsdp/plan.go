@@ -14,7 +14,7 @@ import (
 type planCommand struct {
 	configured
 	spread
-	Hardware    string `placeholder:"PROFILE" help:"Predict the speed of each strategy on this hardware: a built-in profile such as g6.12xlarge, or a JSON file (scaling.hardware)."`
+	Hardware    string `placeholder:"PROFILE" help:"Predict the speed of each strategy on this hardware: an instance type such as g6.12xlarge, a card such as h100-pcie, or a JSON file (scaling.hardware)."`
 	Memory      string `placeholder:"SIZE" help:"Memory of one GPU (for CPU training, of one node), such as 24GiB; defaults to the profile's or this machine's."`
 	VolumeClaim string `placeholder:"NAME" help:"Predict a RayJob whose results are on a PersistentVolumeClaim, as with this flag of deploy run."`
 	Verbose     bool   `help:"Also print the tables of memory, operations and collectives, and the assumed rates."`

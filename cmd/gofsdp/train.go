@@ -10,6 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/runner"
@@ -35,6 +36,9 @@ func (c *trainCommand) Run(a *app) error {
 	cfg, binding, err := c.load(a, flags...)
 	if err != nil {
 		return err
+	}
+	if warning := backend.DuplicateRunWarning(os.Getenv); warning != "" {
+		a.notef("warning: %s", warning)
 	}
 	o := runner.Options{Name: runName(c.File), Binding: binding, Stdout: a.out, Stderr: a.err, Terminal: a.terminal}
 	if c.Manual {

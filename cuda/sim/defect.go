@@ -2,7 +2,10 @@
 
 package sim
 
-import "strings"
+import (
+	"os"
+	"strings"
+)
 
 // Defect makes a device compute wrong results, fail or hang, to test the checks that should
 // notice and the fallbacks. The zero value is a healthy device.
@@ -22,6 +25,10 @@ type Defect struct {
 	HiddenBytes uint64
 	// HangAfterSends, if positive, is the number of a communicator's sends that complete.
 	HangAfterSends int64
+	// PeerAccess makes every collective hang, unless NCCL_P2P_DISABLE is 1.
+	PeerAccess bool
+	// NVLS makes every communicator fail to initialize, unless NCCL_NVLS_ENABLE is 0.
+	NVLS bool
 	// FaultAtGEMM, if positive, is the number of the GEMM of a cuBLAS handle, from 1, just before which the device
 	// faults with an illegal address. So cuBLAS sees the sticky error before any driver call does.
 	FaultAtGEMM int
@@ -47,6 +54,22 @@ func (d *device) loadBLASKernels() error {
 		return decline(BLASNotInitialized, "a planted lack of memory for cuBLAS's kernels")
 	}
 	return nil
+}
+
+// hangs implements Defect.PeerAccess and Defect.HangAfterSends.
+func (c *comm) hangs(call string) bool {
+	d := &c.ctx.device.Defect
+	if d.PeerAccess && os.Getenv("NCCL_P2P_DISABLE") != "1" {
+		return true
+	}
+	return d.HangAfterSends > 0 && call == "ncclRecv" && c.sends.Add(1) > d.HangAfterSends
+}
+
+func (d Defect) refuseNVLS() error {
+	if !d.NVLS || os.Getenv("NCCL_NVLS_ENABLE") == "0" {
+		return nil
+	}
+	return deny(NCCLUnhandledCudaError, "a planted failure to bind NVLink SHARP (NVLS) Multicast memory")
 }
 
 func (d Defect) refuseCapture(stage string) error {

@@ -258,6 +258,9 @@ func (m *Machine) join(ranks int, id [128]byte, rank int, config commConfig) (*c
 	if m.nccl.batches[syscall.Gettid()] != nil {
 		return nil, deny(NCCLInvalidUsage, "a communicator in a group")
 	}
+	if err := ctx.device.Defect.refuseNVLS(); err != nil {
+		return nil, err
+	}
 	network, err := m.config.NCCL.selectNetwork(config.net, ctx.device.number)
 	if err != nil {
 		return nil, err

@@ -230,7 +230,7 @@ func (c *comm) runCollective(s *collectiveBuffers) error {
 			unwritten = &silentError{fmt.Sprintf("byte %d of %v goes to other ranks, and nobody has written it", at, part.allocation)}
 		}
 	}
-	if n := c.ctx.device.Defect.HangAfterSends; n > 0 && s.Call == "ncclRecv" && c.sends.Add(1) > n {
+	if c.hangs(s.Call) {
 		<-c.stopped
 		return nil
 	}

@@ -68,6 +68,7 @@ var parts = map[string]part{
 	"cmd/gofsdp/internal/submit":    {[]string{"runner", "ray", "cmd/gofsdp/internal/upload", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it connects a run to Ray, and parses no flags"},
 	"cmd/gofsdp/internal/workload":  {[]string{"internal/planner/derive", "deploy", "internal/run/trainstate", "internal/run/backend", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it describes a configuration to deploy, offline"},
 	"e2e/kube":                      {nil, "it has only tests"},
+	"e2e/slurm":                     {nil, "it has only tests"},
 	"e2e/ray":                       {nil, "it has only tests"},
 	"cmd/gofsdp/internal/bundle":    {[]string{"internal/dataformat/dataset"}, "it builds a zip archive, and knows neither Ray nor configurations"},
 	"internal/testutil/testcluster": {nil, "it isolates processes, for end-to-end tests"},
@@ -147,6 +148,8 @@ var parts = map[string]part{
 	"internal/remote/mlflow":      {[]string{"record", "internal/remote/store"}, "it reads run directories, and knows no training"},
 	"internal/base/draft":         {nil, "it looks up token ids, and knows no model"},
 	"internal/base/rss":           {nil, "any part may measure its memory"},
+	"internal/base/cgroup":        {nil, "any part may read the process's limits"},
+	"internal/base/nvlibs":        {nil, "it judges NVIDIA's libraries, and loads none"},
 	"internal/base/nvdriver":      {nil, "any part may read the kernel driver's release"},
 	"internal/base/version":       {nil, "any part may identify a build"},
 	"internal/base/diskspace":     {nil, "any part may measure free space"},
@@ -188,7 +191,7 @@ var parts = map[string]part{
 }
 
 // utilityParts depend on the standard library only, and every part may import them.
-var utilityParts = []string{"internal/base/parallel", "internal/base/packed", "internal/base/configkey", "internal/base/imageid", "internal/base/version", "internal/base/diskspace", "internal/base/nvdriver", "internal/base/rss", "internal/base/thirdparty", "internal/base/redact", "internal/base/hfcache", "internal/base/exit", "internal/base/progress", "internal/base/atomicfile", "internal/base/text", "internal/base/stats"}
+var utilityParts = []string{"internal/base/parallel", "internal/base/packed", "internal/base/configkey", "internal/base/imageid", "internal/base/version", "internal/base/diskspace", "internal/base/cgroup", "internal/base/nvlibs", "internal/base/nvdriver", "internal/base/rss", "internal/base/thirdparty", "internal/base/redact", "internal/base/hfcache", "internal/base/exit", "internal/base/progress", "internal/base/atomicfile", "internal/base/text", "internal/base/stats"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what internal/run/backend has under its build tag.
 var testOnlyParts = []string{"internal/remote/store/s3test", "internal/testutil/testcluster", "internal/golden", "internal/optest", "internal/testutil/idlegpu", "internal/testutil/allocs", "internal/testutil/hubmodel", "internal/testutil/pairwise", "internal/rules", "internal/testutil/testtier", "cuda/sim"}

@@ -14,6 +14,15 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
+// A test defines all of these for another GPU model.
+#ifndef NAME
+#define NAME "Test GPU %d"
+#define MINOR 9
+#define SMS 58
+#define MIB 24576
+#define FREE_MIB 1
+#endif
+
 typedef struct {
   int32_t version, init, devices, major;
   int32_t fail_code, fail_skip; // the function named in fail returns fail_code, after fail_skip successful calls
@@ -124,7 +133,7 @@ CUresult cuDeviceGet(CUdevice *device, int ordinal) {
 }
 CUresult cuDeviceGetName(char *name, int len, CUdevice device) {
   NOTE("");
-  snprintf(name, len, "Test GPU %d", device);
+  snprintf(name, len, NAME, device);
   return 0;
 }
 CUresult cuDeviceGetUuid_v2(CUuuid *uuid, CUdevice device) {
@@ -140,17 +149,17 @@ CUresult cuDeviceGetPCIBusId(char *id, int len, CUdevice device) {
 CUresult cuDeviceGetAttribute(int *value, int attribute, CUdevice device) {
   NOTE("%d %d", attribute, device);
   switch (attribute) {
-  case 16: *value = 58; return 0;
+  case 16: *value = SMS; return 0;
   case 41: *value = 1; return 0;
   case 75: *value = control()->major; return 0;
-  case 76: *value = 9; return 0;
+  case 76: *value = MINOR; return 0;
   case 97: *value = 99 << 10; return 0;
   }
   return INVALID_VALUE;
 }
 CUresult cuDeviceTotalMem_v2(size_t *bytes, CUdevice device) {
   NOTE("%d", device);
-  *bytes = (size_t)24 << 30;
+  *bytes = (size_t)MIB << 20;
   return 0;
 }
 CUresult cuDevicePrimaryCtxRetain(CUcontext *c, CUdevice device) {
@@ -185,8 +194,8 @@ CUresult cuCtxGetStreamPriorityRange(int *least, int *greatest) {
 }
 CUresult cuMemGetInfo_v2(size_t *unused, size_t *total) {
   INSIDE("");
-  *unused = 1 << 20;
-  *total = (size_t)24 << 30;
+  *unused = (size_t)FREE_MIB << 20;
+  *total = (size_t)MIB << 20;
   return 0;
 }
 CUresult cuMemAlloc_v2(CUdeviceptr *address, size_t bytes) {

@@ -12,7 +12,7 @@ typedef struct {
 } handle_t;
 
 int cublasGetProperty(int part, int *number) {
-  *number = part == 0 ? 13 : part;
+  *number = part == 0 ? 12 : part;
   return 0;
 }
 int cublasCreate_v2(handle_t **handle) {

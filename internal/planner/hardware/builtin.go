@@ -1,10 +1,13 @@
 package hardware
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 func assumed(value float64) Rate { return Rate{Value: value} }
 
-// Names lists the built-in profiles.
+// Names lists the built-in profiles of whole nodes.
 func Names() []string {
 	names := []string{CPU}
 	for _, i := range instances {
@@ -14,9 +17,22 @@ func Names() []string {
 	return names
 }
 
+// listBuiltin lists all built-in profiles, for an error.
+func listBuiltin() string {
+	var names []string
+	for _, g := range cards {
+		names = append(names, g.profileName())
+	}
+	slices.Sort(names)
+	return strings.Join(Names(), ", ") + "; or a card: " + strings.Join(names, ", ")
+}
+
 func builtin(name string) (Profile, bool) {
 	if i, ok := LookupInstance(name); ok {
 		return i.Profile(), true
+	}
+	if p, ok := cardProfile(name); ok {
+		return p, true
 	}
 	return ForCPU(), name == CPU
 }

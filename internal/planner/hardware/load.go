@@ -19,16 +19,25 @@ import (
 const maxFileBytes = 1 << 20
 
 // IsFile reports whether Load would read ref as a file.
-func IsFile(ref string) bool { return ref != "" && !slices.Contains(Names(), ref) }
+func IsFile(ref string) bool { return ref != "" && !slices.Contains(Names(), ref) && !IsCard(ref) }
+
+// IsCard reports whether ref stands for a GPU model. A file of that name takes precedence.
+func IsCard(ref string) bool {
+	if _, listed := cardProfile(ref); !listed {
+		return false
+	}
+	info, err := os.Stat(ref)
+	return err != nil || info.IsDir()
+}
 
 // Load returns the profile that ref stands for: a built-in name or a JSON file.
 func Load(ref string) (Profile, error) {
-	if p, ok := builtin(ref); ok {
+	if p, ok := builtin(ref); ok && !IsFile(ref) {
 		return p, nil
 	}
 	f, err := os.Open(ref)
 	if errors.Is(err, fs.ErrNotExist) {
-		return Profile{}, fmt.Errorf("%q is neither a file nor a built-in profile (%s)", ref, strings.Join(Names(), ", "))
+		return Profile{}, fmt.Errorf("%q is neither a file nor a built-in profile (%s)", ref, listBuiltin())
 	} else if err != nil {
 		return Profile{}, err
 	}
@@ -57,7 +66,7 @@ func parse(data []byte, defaultName string) (p Profile, err error) {
 	if raw, ok := values["base"]; ok {
 		err := json.Unmarshal(raw, &base)
 		if p, ok = builtin(base); err != nil || !ok {
-			return p, fmt.Errorf("base %s is not a built-in profile (%s)", raw, strings.Join(Names(), ", "))
+			return p, fmt.Errorf("base %s is not a built-in profile (%s)", raw, listBuiltin())
 		}
 		p.Name, p.base = "", base
 	}

@@ -101,7 +101,7 @@ func TestInterconnectSetsIntraNodeRate(t *testing.T) {
 		"NVIDIA H200": {340e9, 12e9, 340e9}, "NVIDIA A100-PCIE-40GB": {6e9, 6e9, 200e9}, "NVIDIA A40": {6e9, 6e9, 40e9},
 	} {
 		for _, link := range []Interconnect{UnknownInterconnect, PCIe, NVLink} {
-			if got := ForGPUs(gpu, link).IntraNode.Value; got != want[link] {
+			if got := ForGPUs(GPUs{Name: gpu, Link: link}).IntraNode.Value; got != want[link] {
 				t.Errorf("%s with interconnect %d: got %g, want %g", gpu, link, got, want[link])
 			}
 		}

@@ -115,6 +115,28 @@ func IsOutOfMemory(err error) bool {
 	if !ok || n.Name != "ncclUnhandledCudaError" {
 		return false
 	}
+	messages := n.Detail + "\n" + readNCCLLog()
+	if ncclDeviceAllocFailed.MatchString(messages) {
+		return true
+	}
+	return ncclOutOfMemory.MatchString(messages) && !strings.Contains(messages, "Failed to CUDA host alloc")
+}
+
+// IsFirstCollectiveHang reports whether a communicator timed out before it had finished any collective.
+func IsFirstCollectiveHang(err error) bool {
+	c := failedCollective(err)
+	return c != nil && c.Number == 0 && errors.Is(c, collective.ErrDeadline)
+}
+
+// IsNVLSFailure reports whether a communicator could not set up NVLink SHARP (NVLS), the collectives that run in
+// an NVSwitch.
+func IsNVLSFailure(err error) bool {
+	n, ok := errors.AsType[*nccl.Error](err)
+	return ok && n.Call == "ncclCommInitRankConfig" && (strings.Contains(n.Detail, "NVLS") || ncclNVLSWarning.MatchString(readNCCLLog()))
+}
+
+// readNCCLLog returns this process's NCCL log, or "".
+func readNCCLLog() string {
 	host, _ := os.Hostname()
 	host, _, _ = strings.Cut(host, ".") // as NCCL shortens it
 	path := strings.NewReplacer("%%", "%", "%h", host, "%p", strconv.Itoa(os.Getpid())).Replace(os.Getenv("NCCL_DEBUG_FILE"))
@@ -122,14 +144,11 @@ func IsOutOfMemory(err error) bool {
 	if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
 		log, _ = os.ReadFile(path) // the last message may suffice
 	}
-	messages := n.Detail + "\n" + string(log)
-	if ncclDeviceAllocFailed.MatchString(messages) {
-		return true
-	}
-	return ncclOutOfMemory.MatchString(messages) && !strings.Contains(messages, "Failed to CUDA host alloc")
+	return string(log)
 }
 
 var (
+	ncclNVLSWarning       = regexp.MustCompile(`nvls\.cc:\d+ .*NCCL WARN`)
 	ncclDeviceAllocFailed = regexp.MustCompile(`Failed to CUDA [cm]alloc`)
 	ncclOutOfMemory       = regexp.MustCompile(`Cuda failure.*out of memory`) // of the device or the host
 )

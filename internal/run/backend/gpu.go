@@ -11,8 +11,10 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/base/diskspace"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/nvdriver"
+	"github.com/gofsdp/gofsdp/internal/base/nvlibs"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/nccl"
 	"github.com/gofsdp/gofsdp/record"
@@ -73,9 +75,9 @@ func (g *GPUs) findLibraries() {
 	CheckNCCL(&g.Report, cuda.Sources{})
 }
 
-// CheckNCCL adds an unsupported NCCL version or missing symbols to a report.
+// CheckNCCL adds NCCL's missing symbols to a report.
 func CheckNCCL(r *cuda.Report, s cuda.Sources) {
-	if r.NCCL.Path == "" {
+	if r.NCCL.Path == "" || r.NCCL.Problem != "" {
 		return // the report already has the reason
 	}
 	if _, err := nccl.Open(s); err != nil {
@@ -130,8 +132,24 @@ func (g *GPUs) Describe(local, ranks int, several bool) GPU {
 	own := GPU{Name: p.Name, Capability: p.Capability(), Driver: DriverName(r), CostlyGraphs: g.costlyGraphs}
 	if several {
 		own.NCCL = fmt.Sprintf("%s (%s)", r.NCCL.Version, r.NCCL.Path)
+		own.SmallShm = g.checkShm(ranks)
 	}
 	return own
+}
+
+// checkShm returns why /dev/shm is too small for NCCL with that many ranks on this machine, with the fix, or "".
+func (g *GPUs) checkShm(ranks int) string {
+	need := nvlibs.ShmBytes(g.Report.NCCL.Version, ranks, os.Getenv)
+	free, err := diskspace.Free("/dev/shm")
+	if g.Kind != CUDA || err != nil || free >= need {
+		return ""
+	}
+	remedy := "start the container with docker run --shm-size=8g, or enlarge or empty /dev/shm"
+	if os.Getenv("KUBERNETES_SERVICE_HOST") != "" {
+		remedy = "mount an emptyDir with medium Memory at /dev/shm"
+	}
+	return fmt.Sprintf("/dev/shm has %s free, but NCCL needs at least %s for %s; %s",
+		text.Bytes(free), text.Bytes(need), text.Count(ranks, "GPU"), remedy)
 }
 
 // DriverName names a driver by its release, or else by the CUDA that it offers.

@@ -32,7 +32,8 @@ type GPU struct {
 	Driver     string `json:"driver,omitempty"`
 	NCCL       string `json:"nccl,omitempty"` // its version, and the file
 
-	CostlyGraphs bool `json:"costly_graphs,omitempty"` // see graphsAreCostly
+	CostlyGraphs bool   `json:"costly_graphs,omitempty"` // see graphsAreCostly
+	SmallShm     string `json:"small_shm,omitempty"`     // see checkShm
 }
 
 // ThisMachine describes this host, without its GPUs.
@@ -76,6 +77,9 @@ func negotiateDevice(s config.Scaling, all []Machine) (kind string, notes []stri
 		notes = append(notes, note)
 	}
 	if kind == CUDA {
+		if i := slices.IndexFunc(all, func(m Machine) bool { return m.GPU.SmallShm != "" }); i >= 0 {
+			return kind, notes, exit.User(fmt.Errorf("on %s, %s", all[i].Host, all[i].GPU.SmallShm))
+		}
 		notes = append(notes, graphNotes(s, all)...)
 	}
 	return kind, notes, errors.Join(checkGraphs(s, kind), unreached)

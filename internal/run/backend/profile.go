@@ -1,6 +1,8 @@
 package backend
 
 import (
+	"os"
+
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/cuda/nvml"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
@@ -11,7 +13,14 @@ func (c Choice) Profile(s config.Scaling) hardware.Profile {
 	if c.GPUs == nil {
 		return hardware.ForCPU()
 	}
-	return hardware.ForGPUs(c.gpuName(), c.interconnect(s.Workers/max(s.Nodes, 1)))
+	if len(c.GPUs.Report.Devices) == 0 {
+		return hardware.ForGPU("")
+	}
+	d := c.GPUs.Report.Devices[0]
+	return hardware.ForGPUs(hardware.GPUs{
+		Name: d.Name, Major: d.Major, Minor: d.Minor, SMs: d.SMs, Memory: d.Memory,
+		Link: c.interconnect(s.Workers / max(s.Nodes, 1)), NoPeerAccess: os.Getenv("NCCL_P2P_DISABLE") == "1",
+	})
 }
 
 // interconnect asks NVML what connects the GPUs of a node's ranks. NVML is optional, so a failure leaves that unknown.

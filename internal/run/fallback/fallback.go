@@ -21,9 +21,13 @@ const (
 	Pipeline = "pipeline"
 	// Drafts is taken only if no other fallback is possible, because each of the others also turns drafts off.
 	Drafts = "drafts"
+	// PeerAccess and NVLS set a variable of NCCL; see Workarounds.
+	PeerAccess = "peer_access"
+	NVLS       = "nvls"
 )
 
-// Hang is the Fault.Kind of a collective's timeout or a sticky error. The others are Graphs and Memory.
+// Hang is the Fault.Kind of a collective's timeout or a sticky error. The others are Graphs, Memory,
+// PeerAccess and NVLS.
 const Hang = "hang"
 
 const (
@@ -49,7 +53,7 @@ func (l List) count(kinds ...string) (n int) {
 
 // Apply changes the keys that are still open, and takes them out of the search for a plan.
 func (l List) Apply(s *config.Scaling, free *predict.Setting) {
-	if len(l) > 0 {
+	if len(l) > l.count(PeerAccess, NVLS) {
 		s.Speculation = "off"
 	}
 	if l.count(Graphs) > 0 && s.Graphs == auto {
@@ -83,6 +87,9 @@ func (l List) ForGraphs(cause string) List {
 // Watch follows the faults and the progress of a run's attempts.
 type Watch struct {
 	Drafting bool // the current attempt's plan has drafts
+	// Variables are the NAME=value entries of the Workarounds taken. They concern this machine, so unlike other
+	// fallbacks they do not pass to a resumed run, which may have a healthy one.
+	Variables []string
 
 	fault    Fault // that ended the current attempt
 	hangs    int   // since the last progress
@@ -91,7 +98,7 @@ type Watch struct {
 
 // Fault records one of the current attempt. A rank that runs out of memory can make its peers hang.
 func (w *Watch) Fault(f Fault) {
-	if w.fault.Kind == "" || w.fault.Kind == Hang && f.Kind == Memory {
+	if w.fault.Kind == "" || w.fault.Kind == Hang && f.Kind != Hang || w.fault.Kind != Memory && f.Kind == Memory {
 		w.fault = f
 	}
 }
@@ -111,6 +118,10 @@ func (w *Watch) Reply() { w.hangs = 0 }
 func (w *Watch) End(taken List, s config.Scaling, strategy string) (next List, isFailure bool) {
 	fault, chosen := w.fault, s.Sharding.Strategy == fsdp.AutoStrategy
 	w.fault = Fault{}
+	if around, ok := Workarounds[fault.Kind]; ok && !slices.Contains(w.Variables, around.Variable) {
+		w.Variables = append(w.Variables, around.Variable)
+		return List{{Kind: fault.Kind, Change: around.Variable, Error: fault.Error}}, false
+	}
 	if n := taken.count(Memory); fault.Kind == Memory && chosen && n < maxMemorySteps {
 		return List{{Kind: Memory, Change: fmt.Sprintf("a plan with %d GiB less GPU memory", n+1), Error: fault.Error}}, false
 	} else if fault.Kind == Memory {

@@ -62,7 +62,7 @@ func (r *rank) measureRates() (s sample, err error) {
 	info, profile := b.Device.Info(), hardware.ForCPU()
 	switch {
 	case gpus != nil:
-		profile = hardware.ForGPU(info.Name)
+		profile = hardware.ForDevice(info.Name, info.ISA, info.Memory)
 		profile.GPUs = start.LocalRanks
 		if s.Transport, err = r.ncclTransport(); err != nil {
 			return s, err

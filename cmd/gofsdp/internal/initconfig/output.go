@@ -29,6 +29,10 @@ func (c *Config) WriteNextSteps(w io.Writer, file string) error {
 		fmt.Fprintf(&b, "before training: %s\n", todo)
 	}
 	if file != "" && c.undecided == nil {
+		local := c.findLocalRun()
+		if local.note != "" {
+			fmt.Fprintf(&b, "note: %s\n", local.note)
+		}
 		chat := ""
 		if c.chats {
 			chat = " --chat"
@@ -52,10 +56,10 @@ func (c *Config) WriteNextSteps(w io.Writer, file string) error {
 		}
 		fmt.Fprintf(&b, `next, from this directory:
   gofsdp data inspect %[1]s  # show the tokens that are trained
-  gofsdp train %[1]s         # on this machine
+  gofsdp train %[1]s%-7[4]s  # on %[5]s
   gofsdp deploy run %[1]s    # or as a RayJob on Kubernetes
   gofsdp generate runs/NAME/%[3]s%[2]s
-`, shellWord(file), chat+prompt, c.result())
+`, shellWord(file), chat+prompt, c.result(), local.flags, local.place)
 		if c.result() == "adapter" && !c.cfg.Train.LoRA.Merge {
 			fmt.Fprintf(&b, "  %s  # merge the adapter into its base, without a GPU\n", mergeCommand)
 		}

@@ -57,11 +57,21 @@ func (r *Report) optimisticStepOnOneNode() float64 {
 
 // jobOnOneNode plans the written configuration again, for the ranks of one node.
 func (r *Report) jobOnOneNode(ctx context.Context) (jobtime.Job, error) {
+	one := r.onOneNode(r.ranksPerNode())
+	if err := one.setTarget(&r.problem.Hardware, r.budgets[0].limit); err != nil {
+		return jobtime.Job{}, err
+	}
+	return one.planJob(ctx, one.deriveFromFiles, predict.Search.Rough)
+}
+
+// onOneNode returns a report of the written configuration with that many ranks on one node. It has no target or plan yet.
+func (r *Report) onOneNode(ranks int) *Report {
 	one := *r
 	one.notes = nil
+	one.alternatives = nil
 	one.problem.Config = r.written
 	one.cfg = &one.problem.Config
-	one.cfg.Scaling.Workers = r.ranksPerNode()
+	one.cfg.Scaling.Workers = ranks
 	one.cfg.Scaling.Nodes = 1
 	one.local.Data.SequenceLength = r.written.Data.SequenceLength
 	one.problem.Volume = func() autoplan.Volume {
@@ -71,8 +81,5 @@ func (r *Report) jobOnOneNode(ctx context.Context) (jobtime.Job, error) {
 		}
 		return one.derived.Resize(v)
 	}
-	if err := one.setTarget(&r.problem.Hardware, r.budgets[0].limit); err != nil {
-		return jobtime.Job{}, err
-	}
-	return one.planJob(ctx, one.deriveFromFiles, predict.Search.Rough)
+	return &one
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
@@ -58,6 +59,7 @@ type Report struct {
 	alternatives []alternative // if the run does not fit
 	longest      int           // then the longest sequence that would; 0 if none
 	remedy       string        // then the end of the error; see findRemedies
+	moreGPUs     string        // then the first advice; see offerIdleGPUs
 
 	open    derive.Open
 	derived stepsize.Choice     // of open.Omitted; zero if the data was not read
@@ -109,10 +111,12 @@ func New(
 	if err := r.setTarget(profile, memory); err != nil {
 		return nil, err
 	}
-	if gpus := r.device.GPUs; cfg.Scaling.Nodes > 1 || gpus != nil && (profile != nil || len(gpus.Report.Devices) == 0) {
+	describesNodes := profile != nil && !hardware.IsCard(cfg.Scaling.Hardware)
+	if gpus := r.device.GPUs; cfg.Scaling.Nodes > 1 || gpus != nil && (describesNodes || len(gpus.Report.Devices) == 0) {
 		r.OnCluster(deploy.Options{})
 		r.upload = workload.LocalFiles(cfg, deploy.Options{}, nil).LargeBytes()
 	}
+	r.noteLocalGPUs()
 	r.readCheckpoint(ctx)
 	if err := r.deriveSettings(ctx, r.deriveFromFiles); err != nil {
 		return nil, cmp.Or(ctx.Err(), exit.User(err))
@@ -128,6 +132,7 @@ func New(
 	r.size = r.readData(ctx).volume.Size
 	if r.Err() != nil {
 		r.findRemedies()
+		r.offerIdleGPUs(ctx)
 		return r, ctx.Err()
 	}
 	r.steps = r.problem.Volume().Steps
@@ -182,7 +187,7 @@ func newReport(cfg config.Config, sources map[string]config.Source, src model.So
 // SizeWarning says if the plan is for one GPU of a profile only because the configuration has
 // no size, for which deploy run would use the given ranks and nodes. Otherwise it returns "".
 func (r *Report) SizeWarning(ranks, nodes int) string {
-	if !r.defaultSize || ranks == 1 || r.cfg.Scaling.Hardware == "" || r.device.GPUs == nil {
+	if !r.defaultSize || ranks == 1 || r.cfg.Scaling.Hardware == "" || r.device.GPUs == nil || r.cluster == nil {
 		return ""
 	}
 	return fmt.Sprintf("this plan is for 1 GPU, but gofsdp deploy run would use %d on %s; add --ranks %d --nodes %d to plan that",

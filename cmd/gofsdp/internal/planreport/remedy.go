@@ -13,20 +13,30 @@ import (
 // minCompletionLength is the shortest GRPO completion that a remedy proposes, in tokens.
 const minCompletionLength = 64
 
-// findRemedies looks for settings with which a run that does not fit would. The error then ends with the
-// mildest: a smaller kind of training, or else shorter sequences, or else both.
+// findRemedies looks for settings with which a run that does not fit would. The error then ends with the mildest.
 func (r *Report) findRemedies() {
-	smallest, set := r.findAlternatives()
 	r.longest = r.problem.LongestSequence()
-	if i := slices.IndexFunc(r.alternatives, func(a alternative) bool { return a.Fits }); i >= 0 {
-		r.remedy = "; it fits with " + setFlags(r.alternatives[i].Set)
-	} else if shorter := r.shorterSequences(); shorter != nil {
-		r.remedy = "; it fits with " + setFlags(shorter)
-	} else if shorter := smallest.shorterSequences(); shorter != nil {
-		r.remedy = "; it fits with " + setFlags(slices.Concat(set, shorter))
+	if set := r.mildestRemedy(); set != nil {
+		r.remedy = "; it fits with " + setFlags(set)
 	} else if r.auto() {
 		r.remedy = fmt.Sprintf("; no setting makes it fit on %s of this size", text.Count(r.cfg.Scaling.Workers, "rank"))
 	}
+}
+
+// mildestRemedy lists the alternatives, and returns the assignments for a smaller kind of training, or else for
+// shorter sequences, or else for both. It returns nil if none fits.
+func (r *Report) mildestRemedy() []string {
+	smallest, set := r.findAlternatives()
+	if i := slices.IndexFunc(r.alternatives, func(a alternative) bool { return a.Fits }); i >= 0 {
+		return r.alternatives[i].Set
+	}
+	if shorter := r.shorterSequences(); shorter != nil {
+		return shorter
+	}
+	if shorter := smallest.shorterSequences(); shorter != nil {
+		return slices.Concat(set, shorter)
+	}
+	return nil
 }
 
 func setFlags(assignments []string) string { return "--set " + strings.Join(assignments, " --set ") }

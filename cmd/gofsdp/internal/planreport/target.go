@@ -12,6 +12,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 )
 
+// memoryFlag is the source of a budget that the user gave.
+const memoryFlag = "--memory"
+
 // setTarget determines the device, rates and memory sizes to plan for: those of
 // profile or, if that is nil, this machine's. memory, unless 0, overrides the device's.
 func (r *Report) setTarget(profile *hardware.Profile, memory int64) (err error) {
@@ -30,7 +33,7 @@ func (r *Report) setTarget(profile *hardware.Profile, memory int64) (err error) 
 	}
 	first, m := &r.budgets[0], &r.problem.Memory
 	if memory > 0 {
-		first.limit, first.source = memory, "--memory"
+		first.limit, first.source = memory, memoryFlag
 	}
 	if limits := r.device.Limits(s, o.Mesh); limits != nil {
 		m.GPU, m.GPUOverhead = first.limit, limits.Besides
@@ -64,11 +67,13 @@ func (r *Report) targetProfile(p hardware.Profile) error {
 	return nil
 }
 
-func (r *Report) targetThisMachine() (err error) {
+func (r *Report) targetThisMachine() error {
 	s := r.cfg.Scaling
-	if r.device, err = expectedDevice(s); err != nil {
+	found, err := backend.Find(s.Device, backend.Slot{Ranks: s.Workers / s.Nodes, Ordinal: -1})
+	if err != nil {
 		return err
 	}
+	r.device = found.For(expectedDevice(s, found))
 	if gpus := r.device.GPUs; gpus != nil {
 		var gpu cuda.Properties
 		if len(gpus.Report.Devices) > 0 {
@@ -77,7 +82,9 @@ func (r *Report) targetThisMachine() (err error) {
 		r.problem.Hardware, r.budgets = r.device.Profile(s), []budget{{limit: gpu.Memory, source: gpu.Name}}
 		return nil
 	}
-	if s.Device == backend.Auto {
+	if why := found.Obstacle(1); why != "" {
+		r.notes = append(r.notes, "Planned for CPUs, as this machine's GPUs are unusable: "+why)
+	} else if s.Device == backend.Auto {
 		r.notes = append(r.notes, "Planned for CPUs, as this machine has no usable GPU. For GPUs, add --set scaling.device=cuda.")
 	}
 	r.problem.Hardware, r.budgets = hardware.ForCPU(), []budget{{limit: backend.HostMemory(), source: backend.ThisHost}}
@@ -85,13 +92,12 @@ func (r *Report) targetThisMachine() (err error) {
 }
 
 // expectedDevice returns the device to plan for. Requested GPUs need not be present.
-func expectedDevice(s config.Scaling) (backend.Choice, error) {
-	gpus, err := backend.Find(s.Device, backend.Slot{Ranks: s.Workers / s.Nodes, Ordinal: -1})
+func expectedDevice(s config.Scaling, gpus *backend.GPUs) string {
 	switch {
-	case err != nil || s.Device != backend.Auto:
-		return gpus.For(s.Device), err
+	case s.Device != backend.Auto:
+		return s.Device
 	case s.NCCL.Require == "efa" && s.Nodes > 1, gpus.Problem(0, 1, false) == "":
-		return gpus.For(backend.CUDA), nil
+		return backend.CUDA
 	}
-	return gpus.For(backend.CPU), nil
+	return backend.CPU
 }

@@ -69,6 +69,9 @@ func (r *Report) advice(job jobtime.Estimate) string {
 	if job.OneNode != nil {
 		fmt.Fprintln(&w, job.OneNodeNote())
 	}
+	if r.moreGPUs != "" {
+		fmt.Fprintln(&w, r.moreGPUs)
+	}
 	for _, a := range r.alternatives {
 		fmt.Fprintln(&w, a)
 	}
