@@ -383,6 +383,10 @@ test-zig: build build-linux ## Test that the binary of build-linux trains, and f
 	tools/release/check-zig.sh
 	$(MAKE) --no-print-directory e2e-image IMAGE_PROGRAM=bin/gofsdp-linux-amd64
 
+.PHONY: e2e-slurm
+e2e-slurm: build-sim .cache/smollm2/ready ## Requeue the GPU guide's job under real Slurm (root, iproute2, slurmctld, slurmd, slurm-client, munge, Python, network once)
+	FULL=1 GOFSDP_SLURM_PROGRAM=$(CURDIR)/bin/gofsdp-sim GOFSDP_SLURM_MODEL=$(CURDIR)/.cache/smollm2 $(GO_TEST) -count=1 -timeout 1h ./e2e/slurm $(ARGS)
+
 .PHONY: e2e-ray
 e2e-ray: build build-sim .cache/s3/ready .venv/ray/ready .venv/model/ready $(FULL_MODELS) ## Train and inject failures on a real three-node Ray cluster (root, iproute2, micromamba, Python, network once)
 	GOFSDP_RAY_VENV=$(CURDIR)/.venv/ray GOFSDP_RAY_MODEL=$(CURDIR)/.cache/smollm2 GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
