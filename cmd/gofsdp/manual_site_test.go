@@ -36,6 +36,8 @@ type manualSite struct {
 	models, buckets string // directories
 	binary          string
 	created         sync.Map // the last *rayv1.RayJob, by namespace
+
+	notes *strings.Builder // of the current page; nil unless one page is read at a time
 }
 
 func newManualSite(t *testing.T) *manualSite {
@@ -144,7 +146,8 @@ func (s *manualSite) newReader(t *testing.T) manualReader {
 		"chats test orders-test tools-train sql-warm": chat + "}",
 		"tools-test": strings.ReplaceAll(chat, "follows", "precedes") + "}",
 		"receipts/train receipts/test digits/train held-out": chat + `, "images": ["N.png"]}`,
-		"prompts words":   `{"prompt": "Write a sentence with wordN.", "word": "wordN"}`,
+		"words":           `{"prompt": [{"role": "user", "content": "Write a sentence with wordN."}], "word": "wordN"}`,
+		"prompts":         `{"prompt": "Write a sentence with wordN.", "word": "wordN"}`,
 		"questions math":  `{"question": "What is N plus 100?", "answer": "1N"}`,
 		"sql-train tasks": `{"prompt": "What is N?", "query": "SELECT N"}`,
 		"sql-test":        `{"prompt": "Is N odd?", "query": "SELECT N % 2"}`,

@@ -61,8 +61,8 @@ func manualFiles(t *testing.T) []string {
 	return files
 }
 
-// TestManualAtRealSize runs the commands of the README, the recipes and each guide's first example, with the shapes
-// of the models that they name. A command that would compute goes as far as its plan or its RayJob, and then gets
+// TestManualAtRealSize runs the commands of the README, the tutorial, the recipes and each guide's first example, with
+// the shapes of the models that they name. A command that would compute goes as far as its plan or its RayJob, and then gets
 // the results that its config promises. The comment <!-- tested --> starts a further example in a page.
 func TestManualAtRealSize(t *testing.T) {
 	testtier.Long(t)
@@ -71,7 +71,9 @@ func TestManualAtRealSize(t *testing.T) {
 	for _, file := range manualFiles(t) {
 		page, err := os.ReadFile(file)
 		mustSucceed(t, err)
-		runsInFull := file == "../../README.md" || strings.Contains(file, "/recipes/")
+		isTutorial := file == "../../docs/tutorial.md"
+		comparesNotes := isTutorial || strings.Contains(file, "/recipes/")
+		runsInFull := file == "../../README.md" || comparesNotes
 		for part := range strings.SplitSeq(string(page), "<!-- tested -->") {
 			commands := manualCommands(part, !runsInFull)
 			if commands == nil {
@@ -79,11 +81,18 @@ func TestManualAtRealSize(t *testing.T) {
 			}
 			t.Run(strings.TrimPrefix(file, "../../"), func(t *testing.T) {
 				r := site.newReader(t)
+				r.notes = new(strings.Builder)
+				if isTutorial {
+					r.writeTutorialRows()
+				}
 				if !slices.ContainsFunc(commands, func(words []string) bool { return words[1] == "init" }) {
 					r.continueEarlierRun(fmt.Sprint(commands))
 				}
 				for _, words := range commands {
 					r.follow(words[1:])
+				}
+				if comparesNotes {
+					r.compareNotes(file)
 				}
 			})
 		}
@@ -158,7 +167,7 @@ func (r manualReader) follow(args []string) {
 		r.write("runs/NAME/replies.jsonl", manualRows(generatedRow))
 	case "eval", "generate":
 		printed = manualRows(generatedRow)
-		if command == "eval" && !slices.Contains(args, "--server") || slices.Contains(args, "--input") { // e2e/serving has the servers
+		if command == "eval" && !slices.Contains(args, "--server") && !slices.Contains(args, "--drift") || slices.Contains(args, "--input") { // e2e/serving has the servers
 			r.run(slices.Concat([]string{"deploy"}, args, []string{"--dry-run"})...)
 		}
 	}
@@ -178,6 +187,7 @@ func flagsNamed(args []string, name string) (flags []string) {
 
 func (r manualReader) execute(args []string) (stdout, all string, err error) {
 	stdout, all, err = r.output(args)
+	r.recordNotes(args[0], all)
 	if args[0] == "deploy" && unfitJob.MatchString(all) {
 		r.t.Errorf("the job would not run:\n%s", all)
 	}

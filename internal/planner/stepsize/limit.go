@@ -85,6 +85,14 @@ func (r Run) explain(s shape, examples float64) string {
 		text.Count(s.batch, "sequence"), s.length, LengthKey, MaxKey, (t.ExamplesPerStep+s.batch-1)/s.batch*s.batch)
 }
 
+// hasDefaultSize reports whether the step seems to be the one that init gives a small dataset, which is not meant to
+// be exact. init writes MaxLengthKey, for which other trainers' recipes have no equivalent.
+func (r Run) hasDefaultSize() bool {
+	const smallest, largest = 8, 10
+	size := r.Config.Train.ExamplesPerStep
+	return !r.GivenSize && r.Config.Data.MaxSequenceLength > 0 && smallest <= size && size <= largest
+}
+
 // explainSmallSteps is explain for steps that were meant to have exactly MaxKey examples.
 func (r Run) explainSmallSteps(s shape, examples float64) string {
 	const maxExtraSteps, minMissing = 1.15, 1.5
@@ -92,6 +100,8 @@ func (r Run) explainSmallSteps(s shape, examples float64) string {
 	sequences, limit := r.limits(s.batch)
 	var reason string
 	switch {
+	case r.hasDefaultSize():
+		return ""
 	case s.examples*float64(s.packs) < 2*float64(wanted): // the dataset is about one step
 		return ""
 	case wanted%ranks != 0 && sequences*limit < wanted:

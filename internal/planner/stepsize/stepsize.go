@@ -30,6 +30,7 @@ type Run struct {
 	Omitted    Keys
 	Pretrained bool
 	Adapter    string // the directory of the adapter that the run continues, or ""
+	GivenSize  bool   // the user is known to have chosen the size of a step
 }
 
 // Choice is the result for a Run.

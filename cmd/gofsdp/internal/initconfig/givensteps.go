@@ -10,6 +10,11 @@ import (
 
 // This file handles a step size or a warm-up that --set gives, as in a recipe from another trainer.
 
+// shapesSteps reports whether --set has a key that sizes the steps. Otherwise they are init's own choice, and get no note.
+func (c *Config) shapesSteps() bool {
+	return c.fixed[stepsize.Key] || c.fixed[stepsize.MaxKey] || c.fixed[stepsize.LengthKey] || c.fixed["train.micro_batch"]
+}
+
 // keepGivenStepSize writes train.batch if the run's own choice would leave steps clearly smaller than the
 // train.examples_per_step of --set. More sequences give long examples more room, and one for each is exact.
 func (c *Config) keepGivenStepSize(ctx context.Context, s survey) error {

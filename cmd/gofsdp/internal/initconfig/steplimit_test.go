@@ -105,7 +105,7 @@ func TestStepCountIsSimilarOnAnyRanks(t *testing.T) {
 			}
 			ratio, perStep := float64(steps)/float64(onOne), float64(cfg.Train.ExamplesPerStep)
 			if ratio < 0.6 || ratio > 1/0.6 || steps != choice.Steps ||
-				most > cfg.Train.MaxExamplesPerStep || choice.Examples < 0.6*perStep || choice.Note != "" && choice.Examples > perStep-1 {
+				most > cfg.Train.MaxExamplesPerStep || choice.Examples < 0.6*perStep || choice.Note != "" {
 				t.Errorf("%s: %d steps on 1 rank, and %d of up to %d examples on %d, for %g per step: %+v", name, onOne, steps, most, ranks, perStep, choice)
 			}
 		}
@@ -179,6 +179,29 @@ func TestNoEarlyStoppingOnFewHeldOutExamples(t *testing.T) {
 	for i, cfg := range []config.Config{cfg, manyHeldOut, unbounded} {
 		if got, choice := resolve(t, cfg, 1); (got.Train.Patience > 0) != (i > 0) {
 			t.Errorf("holdout %v, bound %d: %v", cfg.Data.Holdout, cfg.Train.MaxExamplesPerStep, choice)
+		}
+	}
+}
+
+func TestStepSizeNoteIsOnlyForGivenSize(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	var rows strings.Builder
+	for i := range 1000 {
+		fmt.Fprintf(&rows, `{"prompt": "Question %d?", "completion": "%d"}`+"\n", i, i%7)
+	}
+	writeFile(t, "rows.jsonl", rows.String())
+	for size, set := range map[int][]string{9: nil, 17: {"train.examples_per_step=17"}} {
+		c, err := New(t.Context(), Options{Model: "model", Data: []string{"rows.jsonl"}, Set: set}, func(string, ...any) {})
+		must(t, err)
+		c.Close()
+		var written config.Config
+		config.Bind(&written).Load("run.yaml", c.YAML())
+		_, onEight := resolve(t, written, 8)
+		for command, notes := range map[string]string{"init": fmt.Sprint(c.notes), "train": onEight.Note} {
+			if written.Train.ExamplesPerStep != size || strings.Contains(notes, "does not divide") != (set != nil) {
+				t.Errorf("with --set %v, steps have %d examples, and %s notes %q", set, written.Train.ExamplesPerStep, command, notes)
+			}
 		}
 	}
 }

@@ -72,7 +72,7 @@ func (c *Config) chooseSteps(ctx context.Context, s survey) error {
 		if rate := choice.Values.Apply(c.cfg).Train.LR; c.derivedRate == 0 || rate < c.derivedRate {
 			c.derivedRate = rate
 		}
-		if choice.Note != "" && !slices.Contains(c.notes, choice.Note) {
+		if choice.Note != "" && c.shapesSteps() && !slices.Contains(c.notes, choice.Note) {
 			c.notes = append(c.notes, choice.Note)
 		}
 		c.steps = max(c.steps, choice.Steps)
@@ -128,6 +128,7 @@ func (c *Config) derive(ctx context.Context, perStep, ranks int, omitted stepsiz
 func (c *Config) deriveFor(ctx context.Context, p autoplan.Problem, omitted stepsize.Keys) (stepsize.Choice, error) {
 	return c.examples.Choose(ctx, stepsize.Run{
 		Problem: p, Omitted: omitted, Pretrained: c.model.pretrained, Adapter: adapter.Find(c.model.local),
+		GivenSize: c.fixed[stepsize.Key],
 	})
 }
 
