@@ -9,6 +9,9 @@ type GRPO struct {
 	Fingerprint string `json:"fingerprint"`
 	// ScorerVersion rises with each correction of the reward "answer". It is 0 without that reward, and in v0.5.0.
 	ScorerVersion int `json:"scorer_version,omitempty"`
+	// Conventions has, by name, the trainer as which each Python function is called: "TRL", "verl", "ms-swift" or
+	// "EasyR1". It is empty up to v0.10.
+	Conventions map[string]string `json:"conventions,omitempty"`
 
 	// Python is the version that ran the Python rewards. Packages has the versions of the packages that are listed
 	// or were imported, and of their dependencies; that of a wheel or a repository ends with the start of its hash.

@@ -115,10 +115,10 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 			return nil, r.inputError(err)
 		}
 	}
-	r.rec.GRPO = describeRewards(r.cfg.Train, all[0].Rewards)
 	if err := run.OpenRewards(ctx, r.logf); err != nil {
 		return nil, r.inputError(err)
 	}
+	r.rec.GRPO = describeRewards(r.cfg.Train, all[0].Rewards, run.RewardConventions)
 	if err := r.recordRewardPackages(ctx, run); err != nil {
 		return nil, err
 	}

@@ -18,7 +18,7 @@ import (
 )
 
 // describeRewards returns the record of rewards whose files have that digest. It is empty without GRPO.
-func describeRewards(s train.Settings, digest string) record.GRPO {
+func describeRewards(s train.Settings, digest string, conventions map[string]string) record.GRPO {
 	if !s.UsesRewards() {
 		return record.GRPO{}
 	}
@@ -34,8 +34,15 @@ func describeRewards(s train.Settings, digest string) record.GRPO {
 	if g.DoneAttribute != "" {
 		identity = fmt.Appendln(identity, g.DoneAttribute)
 	}
+	if hasCorrectedInputs(g, conventions) {
+		identity = fmt.Appendln(identity, conventions)
+	}
 	names := append([]string{}, reward.Names(g.Rewards)...) // nil would mean another objective
-	return record.GRPO{Rewards: names, Digest: digest, Fingerprint: record.Hash(identity), ScorerVersion: scorer}
+	return record.GRPO{Rewards: names, Digest: digest, Fingerprint: record.Hash(identity), ScorerVersion: scorer, Conventions: conventions}
+}
+
+func hasCorrectedInputs(g train.GRPO, conventions map[string]string) bool {
+	return reward.HasCorrectedInputs(conventions, len(g.Tools) > 0 || g.EnvironmentFactory != "")
 }
 
 // checkResumedRewards rejects other reward files than the checkpoint's, unless they are allowed or follow a failure.
@@ -61,7 +68,10 @@ func (r *preparedRank) restoreRewards(m *trainstate.Manifest, _ tensorReader, to
 	case was.ScorerVersion < g.ScorerVersion && slices.Contains(was.Rewards, string(reward.Answer)):
 		to.Best = nil
 		r.printf("note: the scorer of the reward answer has been corrected since the checkpoint, %s\n", restart)
-	case describeRewards(r.cfg.Train, digest).Fingerprint != was.Fingerprint:
+	case was.Conventions == nil && was.Digest == g.Digest && hasCorrectedInputs(r.cfg.Train.GRPO, g.Conventions):
+		to.Best = nil
+		r.printf("note: the rewards' inputs have been corrected since the checkpoint (verl's get the whole episode, and ms-swift's strings), %s\n", restart)
+	case describeRewards(r.cfg.Train, digest, g.Conventions).Fingerprint != was.Fingerprint:
 		to.Best = nil
 		r.printf("note: the rewards or their settings have changed, %s\n", restart)
 	case r.spec.Resume.hasOtherData(r.run):

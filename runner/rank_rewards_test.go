@@ -10,7 +10,7 @@ import (
 
 func TestRecordOfEnvironmentRewards(t *testing.T) {
 	s := train.Settings{Objective: "grpo", GRPO: train.GRPO{EnvironmentFactory: "/a/shop.py:make"}}
-	g := describeRewards(s, "")
+	g := describeRewards(s, "", nil)
 	if g.Rewards == nil {
 		t.Fatal("the record is not that of a GRPO run")
 	}
@@ -22,8 +22,21 @@ func TestRecordOfEnvironmentRewards(t *testing.T) {
 	}
 	for factory, same := range map[string]bool{"/b/shop.py:make": true, "/a/shop.py:other": false} {
 		s.GRPO.EnvironmentFactory = factory
-		if (describeRewards(s, "").Fingerprint == g.Fingerprint) != same {
+		if (describeRewards(s, "", nil).Fingerprint == g.Fingerprint) != same {
 			t.Errorf("%s: the fingerprint should be the same: %v", factory, same)
+		}
+	}
+}
+
+func TestOnlyCorrectedInputsChangeRewardFingerprint(t *testing.T) {
+	for _, c := range []struct {
+		trainer, environment string
+		changes              bool
+	}{{"TRL", "e.py:E", false}, {"verl", "", false}, {"verl", "e.py:E", true}, {"ms-swift", "", true}} {
+		s := train.Settings{Objective: "grpo", GRPO: train.GRPO{Rewards: []string{"r.py:f"}, EnvironmentFactory: c.environment}}
+		now := describeRewards(s, "", map[string]string{"f": c.trainer})
+		if changed := now.Fingerprint != describeRewards(s, "", nil).Fingerprint; changed != c.changes {
+			t.Errorf("%+v: got %v", c, changed)
 		}
 	}
 }

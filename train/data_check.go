@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -31,5 +32,5 @@ func (w Work) CheckData(ctx context.Context, src model.Source, d *data.Data, log
 func (w Work) TryRewards(ctx context.Context, d *data.Data) error {
 	g := w.newGrader(d)
 	defer g.Close()
-	return w.Train.openGrader(ctx, g, d, 0, nil)
+	return w.Train.openGrader(ctx, g, d, 0, progress.Log(ctx, nil))
 }

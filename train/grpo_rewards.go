@@ -69,7 +69,11 @@ func (s Settings) openGrader(ctx context.Context, g *grpo.Grader, d *data.Data, 
 // name, and tries them on a training row. Start calls it unless the caller has. It is not collective,
 // and does nothing for other objectives. log may be nil.
 func (r *Run) OpenRewards(ctx context.Context, log func(string, ...any)) error {
-	return r.Work.Train.openGrader(ctx, r.grader, r.Data, r.Plan.Rank, log)
+	err := r.Work.Train.openGrader(ctx, r.grader, r.Data, r.Plan.Rank, log)
+	if err == nil && r.grader != nil {
+		r.RewardConventions = r.grader.Functions().Conventions()
+	}
+	return err
 }
 
 // ReleaseTools ends the run's Python code, after it has released the instances of the environment. Those that

@@ -86,6 +86,8 @@ type Run struct {
 	AfterStep func(Summary) error
 	// ExportExtra holds more files for the exports that follow, as checkpoint.Export.Extra does. Only rank 0 reads it.
 	ExportExtra map[string][]byte
+	// RewardConventions is record.GRPO.Conventions. OpenRewards sets it.
+	RewardConventions map[string]string
 
 	info     device.Info
 	dev      device.Device

@@ -11,10 +11,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
-func (s Spec) hasVerlSignature() bool {
-	return slices.Contains(s.parameters, "solution_str") && !slices.Contains(s.parameters, "completions")
-}
-
 // groundTruth returns verl's argument of that name as JSON: the first of its usual columns that has a
 // value, or else the row's answer. No answer is extracted from a worked solution.
 func (c Completion) groundTruth() string {
@@ -43,7 +39,9 @@ func (s *Set) DescribeInput(i int, c Completion) string {
 	var parts []string
 	add := func(name, value string) { parts = append(parts, name+" = "+shorten(value)) }
 	reply := strconv.Quote(c.Text)
-	switch spec := s.specs[i]; {
+	spec := s.specs[i]
+	passed, groundTruth := spec.convention.inputs(c)
+	switch {
 	case spec.Kind != Python:
 		add("prompt", strconv.Quote(c.Rendered))
 		add("reply", reply)
@@ -53,12 +51,18 @@ func (s *Set) DescribeInput(i int, c Completion) string {
 	case spec.ofEnvironment:
 		add("reply", reply)
 		parts[0] = "get_reward takes no arguments, and reads the environment after the " + parts[0]
-	case spec.hasVerlSignature():
-		add("solution_str", reply)
-		add("ground_truth", pythonValue(c.groundTruth()))
+	case groundTruth != "":
+		name := "solution_str"
+		if spec.convention.Trainer == easyR1 {
+			name = "response"
+		}
+		add(name, strconv.Quote(passed))
+		add("ground_truth", pythonValue(groundTruth))
 		parts[len(parts)-1] += ", for the prompt " + shorten(pythonValue(c.Prompt))
 	default:
-		if c.Messages != "" {
+		if spec.convention.Trainer == swift {
+			reply = strconv.Quote(passed)
+		} else if c.Messages != "" {
 			reply = pythonValue(c.Messages)
 		} else if gjson.Parse(c.Prompt).IsArray() {
 			reply = `[{"role": "assistant", "content": ` + reply + "}]"
@@ -75,7 +79,7 @@ func (s *Set) DescribeInput(i int, c Completion) string {
 		}
 	}
 	line := fmt.Sprintf("%s: %s", c.Where, strings.Join(parts, ", "))
-	if strings.HasSuffix(strings.TrimSpace(c.Rendered), "<think>") {
+	if strings.HasSuffix(strings.TrimSpace(c.Rendered), "<think>") && spec.convention.Trainer != swift {
 		line += "; the rendered prompt ends with <think>, so replies do not have that tag"
 	}
 	return text.Safef("%s", line)

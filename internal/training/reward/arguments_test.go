@@ -32,7 +32,7 @@ def verl(solution_str, ground_truth): return ground_truth == "72"
 	s := open(t, Options{}, "r.py:trl", "r.py:verl", "pattern:<think>")
 	c := Completion{
 		Where: "q.csv:2", Prompt: `[{"role": "user", "content": "Sum?"}]`, Rendered: "Sum?<think>\n",
-		Row: `{"id": 4, "level": null, "target": "72"}`, Text: "It is\n72", Answer: "72",
+		Row: `{"id": 4, "level": null, "target": "72"}`, Text: "It is\n72", Transcript: "It is\n72", Answer: "72",
 	}
 	if got := scoresOf(t, s, 0, []Completion{c}); got != "[[0] [1] [0]]" {
 		t.Errorf("got %s", got)

@@ -58,8 +58,13 @@ type request struct {
 	Run   Run          `json:"run"`
 	Batch []Completion `json:"batch"`
 	Quiet bool         `json:"quiet"` // print no traceback
-	// GroundTruths has a JSON value for each completion if the function has verl's signature.
+	Trial bool         `json:"trial"` // the call precedes training
+	// Replies and GroundTruths have the results of convention.inputs for each completion.
+	Replies      []string `json:"replies"`
 	GroundTruths []string `json:"ground_truths"`
+
+	Modules             []module `json:"modules"`               // when loading a function
+	MaxCompletionLength int      `json:"max_completion_length"` // likewise
 
 	ToolModules []module         `json:"tool_modules"`       // when loading tools
 	Instances   instanceOptions  `json:"instances,omitzero"` // when loading an environment
@@ -84,7 +89,9 @@ type response struct {
 	ID         int
 	Values     []*float64
 	Logged     Logged
-	Parameters []string // of a function that was loaded
+	Parameters []string     // of a function that was loaded
+	Convention convention   // of a function that was loaded or called
+	Oldest     *runningCall // not a response, but a report on a function that is called per completion
 	Warning    string
 	Error      *functionError
 	Exit       string // from the supervisor: how the worker ended
@@ -102,6 +109,24 @@ type response struct {
 		Result
 		Image bool
 	}
+}
+
+// runningCall is the oldest unfinished call of a function that is called once per completion.
+type runningCall struct {
+	Index   int     // of the completion
+	Seconds float64 // that it had run when it was reported
+
+	began time.Time
+}
+
+// timeoutError reports a call that exceeded train.grpo.reward_timeout.
+type timeoutError struct {
+	timeout time.Duration
+	call    *runningCall // nil if the request is one call
+}
+
+func (e *timeoutError) Error() string {
+	return fmt.Sprintf("no result after %v, so python3 was killed; fix the function, or raise train.grpo.reward_timeout", e.timeout)
 }
 
 // functionError is an exception or a wrong result. The child remains usable.
@@ -125,7 +150,8 @@ type child struct {
 	exit                string        // how it ended; valid after that
 	stopOnce, stackOnce sync.Once
 	tools               toolWatch
-	unreleased          atomic.Int64 // instances of the environment
+	oldest              atomic.Pointer[runningCall] // of the current request, or nil
+	unreleased          atomic.Int64                // instances of the environment
 	// hasToolbox is set once tools or an environment are loaded. The child then survives a canceled call, so that it can clean up.
 	hasToolbox bool
 
@@ -196,6 +222,9 @@ func (c *child) readResponses(pipe *os.File) {
 			c.exit = r.Exit
 		case r.Step != nil:
 			c.tools.record(*r.Step)
+		case r.Oldest != nil:
+			r.Oldest.began = time.Now().Add(-time.Duration(r.Oldest.Seconds * float64(time.Second)))
+			c.oldest.Store(r.Oldest)
 		case r.Unreleased != nil:
 			c.unreleased.Store(*r.Unreleased)
 		default:
@@ -225,6 +254,7 @@ func (c *child) send(r request) (<-chan response, error) {
 		return nil, err
 	}
 	c.tools.expectStep()
+	c.oldest.Store(nil)
 	go c.requests.Write(append(line, '\n')) // writes to a file do not interleave; a failed one shows as a missing response
 	return waiter, nil
 }
@@ -295,13 +325,17 @@ func (c *child) abandonRequests(cause error) {
 
 // enforceTimeout interrupts an overdue call. It returns an error if the child must be killed.
 func (c *child) enforceTimeout(r request, elapsed, timeout time.Duration) (err error) {
+	oldest := c.oldest.Load()
+	if oldest != nil {
+		elapsed = time.Since(oldest.began)
+	}
 	if r.Timeout > 0 {
 		var overdue *step
 		if overdue, err = c.tools.check(r, timeout); overdue != nil {
 			c.command("interrupt", overdue.Call)
 		}
 	} else if elapsed > timeout {
-		err = fmt.Errorf("no result after %v, so python3 was killed; fix the function, or raise train.grpo.reward_timeout", timeout)
+		err = &timeoutError{timeout, oldest}
 	}
 	if err != nil {
 		c.stackOnce.Do(func() { c.command("stack", 0) })

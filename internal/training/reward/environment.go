@@ -154,7 +154,7 @@ func (s *Set) getRewards(ctx context.Context, r request) ([]*float64, error) {
 
 // Score returns values[reward][completion], where NaN stands for None. step is the number of completed updates.
 // A failed episode has only NaN, and no function receives one whose reset has failed. Score blocks for up to the
-// timeout per function, and ticks ctx's watchdog meanwhile. After a crash, a cancellation or a function's timeout,
+// timeout per call, and ticks ctx's watchdog meanwhile. After a crash, a cancellation or a function's timeout,
 // all later calls of Python fail.
 func (s *Set) Score(ctx context.Context, step int, batch []Completion) ([][]float64, error) {
 	hasFailed := func(c Completion) bool { return s.Failure(c.Episode) != nil }

@@ -128,19 +128,6 @@ if __name__ == "__main__": raise SystemExit("the training script ran")
 	}
 }
 
-func TestPythonVerlSignature(t *testing.T) {
-	enterProject(t, map[string]string{"r.py": `
-def compute_score(data_source, solution_str, ground_truth, extra_info=None):
-    assert (data_source, extra_info) == ("gsm8k", {"index": 3})
-    return {"score": 0.5, "acc": 1} if solution_str == ground_truth else False
-`})
-	const row = `{"data_source": "gsm8k", "reward_model": {"style": "rule", "ground_truth": "7"}, "extra_info": {"index": 3}}`
-	got := scoresOf(t, open(t, Options{}, "r.py:compute_score"), 0, []Completion{{Row: row, Text: "7"}, {Row: row, Text: "8"}})
-	if got != "[[0.5 0]]" {
-		t.Errorf("got %s", got)
-	}
-}
-
 func TestScoreMatchesTRL(t *testing.T) {
 	if os.Getenv("GOFSDP_TRL") == "" {
 		t.Skip("run with make test-trl")
@@ -327,7 +314,7 @@ func TestAlgebraExample(t *testing.T) {
 		{"7", `\boxed{7`, "[[0]]"},
 		{"", `\boxed{7}`, "[[NaN]]"},
 	} {
-		if got := scoresOf(t, s, 0, []Completion{{Answer: c.answer, Text: c.reply}}); got != c.want {
+		if got := scoresOf(t, s, 0, []Completion{{Answer: c.answer, Transcript: c.reply}}); got != c.want {
 			t.Errorf("%+v: got %s", c, got)
 		}
 	}

@@ -64,8 +64,13 @@ type Completion struct {
 	Where  string  `json:"-"`      // file:row
 	Prompt string  `json:"prompt"` // as JSON: a string or a list of messages
 	Row    string  `json:"row"`    // all columns, as a JSON object
-	Text   string  `json:"text"`   // without special tokens
+	Text   string  `json:"text"`   // of the last turn, without special tokens
 	IDs    []int32 `json:"ids"`    // with the stop token
+	// Transcript is the text of all turns and tool results, without special tokens. Verbatim is Text with them.
+	Transcript string `json:"-"`
+	Verbatim   string `json:"-"`
+	Turns      int    `json:"turns"`     // the model's turns and the rounds of tool results
+	Truncated  bool   `json:"truncated"` // a length limit ended it
 	// Messages is the JSON list of an episode's messages, or empty for a single reply. Episode is its index in
 	// the last call of Reset.
 	Messages string `json:"messages"`
@@ -85,6 +90,7 @@ type Set struct {
 	specs   []Spec
 	run     Run
 	logged  Logged
+	trying  bool   // Try is running
 	python  *child // nil without Python code
 
 	schemas  map[string]string // by the key of the environment's factory; nil without tools
@@ -120,7 +126,10 @@ func (s *Set) add(ctx context.Context, entry string) error {
 		s.specs = append(s.specs, spec)
 		return spec.CheckLength(s.options.MaxCompletionLength)
 	}
-	result, err := s.load(ctx, request{Op: "load_reward", Function: entry})
+	result, err := s.load(ctx, request{
+		Op: "load_reward", Function: entry, Modules: embeddedModules("calls", "conventions"), MaxCompletionLength: s.options.MaxCompletionLength,
+	})
+	spec.convention = result.Convention
 	spec.parameters = result.Parameters
 	s.specs = append(s.specs, spec)
 	return err
@@ -179,6 +188,8 @@ func (s *Set) Describe(r Run) { s.run = r }
 // Try calls every reward on one group, so that a broken function fails before the weights load.
 // With an environment, call Reset for the group first.
 func (s *Set) Try(ctx context.Context, group ...Completion) error {
+	s.trying = true
+	defer func() { s.trying = false }()
 	if _, err := s.Score(ctx, 0, group); err != nil {
 		key := RewardsKey
 		if len(s.options.Specs) == 0 {
@@ -200,8 +211,8 @@ func (s *Set) scoreAll(ctx context.Context, step int, batch []Completion) ([][]f
 			}
 			continue
 		}
-		r := request{Op: "score", Function: spec.entry, Seed: s.options.Seed, Rank: s.options.Rank, Step: step, Run: s.run, Batch: batch}
-		scores, err := s.scoreInPython(ctx, spec, r)
+		r := request{Op: "score", Function: spec.entry, Seed: s.options.Seed, Rank: s.options.Rank, Step: step, Run: s.run, Batch: batch, Trial: s.trying}
+		scores, err := s.scoreInPython(ctx, &s.specs[i], r)
 		if err != nil {
 			return nil, err
 		}
@@ -213,13 +224,17 @@ func (s *Set) scoreAll(ctx context.Context, step int, batch []Completion) ([][]f
 }
 
 // scoreInPython returns one function's scores, with nil for None. Its error names the rows.
-func (s *Set) scoreInPython(ctx context.Context, spec Spec, r request) ([]*float64, error) {
+func (s *Set) scoreInPython(ctx context.Context, spec *Spec, r request) ([]*float64, error) {
 	if spec.ofEnvironment {
 		return s.getRewards(ctx, r)
 	}
-	result, err := s.call(ctx, spec, r)
+	result, err := s.call(ctx, *spec, r)
 	if err != nil {
-		return nil, fmt.Errorf("reward %s failed on %s: %w", r.Function, describeRows(s.isolate(ctx, spec, r, err)), err)
+		return nil, fmt.Errorf("reward %s failed on %s: %w", r.Function, describeRows(s.isolate(ctx, *spec, r, err)), err)
+	}
+	if result.Convention != spec.convention {
+		spec.convention = result.Convention
+		spec.needsMessages = true
 	}
 	s.logWarning("reward "+r.Function, result)
 	s.logged.Add(result.Logged)
@@ -228,10 +243,10 @@ func (s *Set) scoreInPython(ctx context.Context, spec Spec, r request) ([]*float
 
 // call scores a request's batch with a loaded Python function.
 func (s *Set) call(ctx context.Context, spec Spec, r request) (response, error) {
-	if spec.hasVerlSignature() {
-		for _, c := range r.Batch {
-			r.GroundTruths = append(r.GroundTruths, c.groundTruth())
-		}
+	for _, c := range r.Batch {
+		reply, groundTruth := spec.convention.inputs(c)
+		r.Replies = append(r.Replies, reply)
+		r.GroundTruths = append(r.GroundTruths, groundTruth)
 	}
 	return s.callPython(ctx, r, s.options.Timeout)
 }
@@ -256,6 +271,9 @@ func (s *Set) withAdvice(e *functionError) error {
 // identify a completion, so the function is called again on each group, and then on each
 // member of the first group that fails in the same way. The search has one timeout in total.
 func (s *Set) isolate(ctx context.Context, spec Spec, r request, err error) []Completion {
+	if late, ok := errors.AsType[*timeoutError](err); ok && late.call != nil {
+		return r.Batch[late.call.Index:][:1]
+	}
 	failure, ok := errors.AsType[*functionError](err)
 	if !ok {
 		return r.Batch

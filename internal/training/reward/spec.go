@@ -38,8 +38,10 @@ type Spec struct {
 	entry         string // as written, once it is loaded
 	ofEnvironment bool   // it is the environment's get_reward
 	pattern       *regexp.Regexp
-	freeTokens    int      // the longest completion without a length penalty; negative for the default
-	parameters    []string // of a Python function, once it is loaded
+	freeTokens    int        // the longest completion without a length penalty; negative for the default
+	parameters    []string   // of a Python function, once it is loaded
+	convention    convention // likewise
+	needsMessages bool       // it is an instance of ms-swift's ORM whose trial call failed on strings
 }
 
 // Parse reads one reward. It does no I/O.

@@ -27,8 +27,8 @@ const (
 // DefaultToolTimeout limits one call of a tool.
 const DefaultToolTimeout = time.Minute
 
-//go:embed toolschema.py processes.py scheduler.py environments.py tools.py
-var toolFiles embed.FS
+//go:embed calls.py conventions.py toolschema.py processes.py scheduler.py environments.py tools.py
+var moduleFiles embed.FS
 
 // module is a Python module that the worker imports from its source.
 type module struct {
@@ -36,10 +36,14 @@ type module struct {
 	Source string `json:"source"`
 }
 
-// toolModules returns the modules for tools. Each imports only earlier ones.
-func toolModules() (modules []module) {
-	for _, name := range []string{"toolschema", "processes", "scheduler", "environments", "tools"} {
-		source, _ := toolFiles.ReadFile(name + ".py") // it is embedded
+func toolModules() []module {
+	return embeddedModules("toolschema", "processes", "scheduler", "environments", "tools")
+}
+
+// embeddedModules returns the worker's modules of those names. Each may import only earlier ones.
+func embeddedModules(names ...string) (modules []module) {
+	for _, name := range names {
+		source, _ := moduleFiles.ReadFile(name + ".py") // it is embedded
 		modules = append(modules, module{"gofsdp_" + name, string(source)})
 	}
 	return modules

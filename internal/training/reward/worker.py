@@ -1,4 +1,4 @@
-"""Loads reward functions, and calls them as TRL's GRPOTrainer or verl does. child.go defines the messages.
+"""Loads reward functions, and calls them as conventions.py describes. child.go defines the messages.
 
 Functions run on the main thread, which signal.alarm needs. tools.py handles tools and environments. The argument
 is a path at which the worker may create a directory, which the supervisor removes.
@@ -21,7 +21,7 @@ import signal
 import sys
 import traceback
 from collections.abc import Iterable, Iterator, Mapping, Set
-from types import ModuleType, SimpleNamespace
+from types import ModuleType
 from typing import Any
 
 REQUESTS, RESPONSES, CONTROL = 3, 4, 6
@@ -142,11 +142,24 @@ def to_number(value: Any) -> float | None:
     raise RewardError("it returned {}; expected a finite number or None", reprlib.repr(value))
 
 
-def to_completion(completion: dict[str, Any], prompt: Any) -> Any:
-    """Returns a completion in TRL's form: text after a plain prompt, and otherwise messages."""
-    if completion["messages"]:
-        return json.loads(completion["messages"])
-    return completion["text"] if isinstance(prompt, str) else [{"role": "assistant", "content": completion["text"]}]
+def to_list(result: Any, length: int, item: str, unit: str) -> list[Any]:
+    """Converts a result with one item per unit, which may be an array, a tensor or a generator."""
+    if hasattr(result, "tolist"):
+        result = result.tolist()
+    if not isinstance(result, Iterable) or isinstance(result, (str, bytes, Mapping, Set)):
+        raise RewardError("it returned {}; expected a list with one {} per {}", reprlib.repr(result), item, unit)
+    if len(values := list(result)) != length:
+        raise RewardError("it returned a list of length {} for {} {}s", len(values), length, unit)
+    return values
+
+
+def import_sources(modules: list[dict[str, str]]) -> Any:
+    """Imports the worker's own modules, each once, and returns the last."""
+    for given in modules:
+        if given["name"] not in sys.modules:
+            module = sys.modules[given["name"]] = ModuleType(given["name"])
+            exec(compile(given["source"], f"<{given['name']}>", "exec"), vars(module))
+    return sys.modules[modules[-1]["name"]]
 
 
 def accepted_arguments(function: Any, arguments: dict[str, Any]) -> dict[str, Any]:
@@ -176,36 +189,35 @@ class Worker:
     def resolve(self, paths: list[str] | None) -> list[str]:
         return [os.path.realpath(os.path.join(self.directory, path)) for path in paths or []]
 
-    def import_object(self, request: dict[str, Any]) -> tuple[str, Any]:
-        """Returns the name and the value that FILE.py:NAME refers to."""
-        file, _, name = request["function"].rpartition(":")
+    def import_module(self, request: dict[str, Any]) -> ModuleType:
+        """Imports the file of FILE.py:NAME."""
+        file = request["function"].rpartition(":")[0]
         path, *first = self.resolve([file, *(request["path"] or [])])
         extend_import_path(first, self.resolve(request["last_path"]))
         try:
-            module = import_file(path, request["module"], request["ambiguous"])
+            return import_file(path, request["module"], request["ambiguous"])
         except (ImportError, AttributeError) as error:
             if hidden := describe_hidden_packages(first):
                 raise RewardError("{}; {}", describe_exception(error, request), hidden) from error
             raise
-        return name, functools.reduce(getattr, name.split("."), module)
+
+    @staticmethod
+    def find_object(module: ModuleType, name: str) -> Any:
+        return functools.reduce(getattr, name.split("."), module)
+
+    def import_object(self, request: dict[str, Any]) -> tuple[str, Any]:
+        """Returns the name and the value that FILE.py:NAME refers to."""
+        name = request["function"].rpartition(":")[2]
+        return name, self.find_object(self.import_module(request), name)
 
     def load_reward(self, request: dict[str, Any]) -> dict[str, Any]:
-        name, function = self.import_object(request)
-        is_model = "torch" in sys.modules and isinstance(function, sys.modules["torch"].nn.Module)
-        if is_model or isinstance(function, str):
-            raise RewardError("{} is not a function, and reward models are not supported", name)
-        if inspect.isclass(function) or not callable(function):
-            raise RewardError("{} is {}; name a function or a callable instance", name, reprlib.repr(function))
-        self.functions[request["function"]] = function
-        names = [*inspect.signature(function).parameters, *inspect.signature(function, follow_wrapped=False).parameters]
-        return {"parameters": names}
+        reward = import_sources(request["modules"]).Reward(self, request)
+        self.functions[request["function"]] = reward
+        return {"parameters": reward.parameters, "convention": reward.describe()}
 
     def open_toolbox(self, modules: list[dict[str, str]]) -> None:
         """Imports tools.py, the last of modules. Rewards were loaded but not called, so they share its event loop."""
-        for given in modules:
-            module = sys.modules[given["name"]] = ModuleType(given["name"])
-            exec(compile(given["source"], f"<{given['name']}>", "exec"), vars(module))
-        self.toolbox = module.Toolbox(self)
+        self.toolbox = import_sources(modules).Toolbox(self)
         self.event_loop = self.toolbox.scheduler
         signal.signal(signal.SIGURG, self.abandon_requests)
 
@@ -218,12 +230,13 @@ class Worker:
     def invoke(self, function: Any, arguments: dict[str, Any]) -> Any:
         """Calls a function with the keyword arguments that it accepts, and awaits its result."""
         result = function(**accepted_arguments(function, arguments))
-        if inspect.isawaitable(result):
-            import asyncio
+        return self.wait_for(result) if inspect.isawaitable(result) else result
 
-            self.event_loop = self.event_loop or asyncio.new_event_loop()
-            return self.event_loop.run_until_complete(result)
-        return result
+    def wait_for(self, awaitable: Any) -> Any:
+        import asyncio
+
+        self.event_loop = self.event_loop or asyncio.new_event_loop()
+        return self.event_loop.run_until_complete(awaitable)
 
     def warn_once(self, message: str) -> None:
         if message not in self.warnings:
@@ -248,65 +261,15 @@ class Worker:
             total["sum"] += number
             total["count"] += 1
 
-    def score_trl(self, function: Any, request: dict[str, Any], rows: list[Any]) -> list[Any]:
-        batch, run = request["batch"], request["run"]
-        columns = dict.fromkeys([*run.get("columns", []), *(name for row in rows for name in row)])
-        arguments: dict[str, Any] = {
-            name: [row.get(name) for row in rows] for name in columns if name not in ("prompt", "completion")
-        }
-        prompts = [json.loads(c["prompt"]) for c in batch]
-        arguments.update(
-            prompts=prompts,
-            completions=[to_completion(c, prompts[i]) for i, c in enumerate(batch)],
-            completion_ids=[c["ids"] or [] for c in batch],
-            trainer_state=SimpleNamespace(
-                global_step=request["step"],
-                max_steps=run["steps"],
-                epoch=request["step"] / (run["steps_per_epoch"] or math.inf),
-                num_train_epochs=math.ceil(run["steps"] / (run["steps_per_epoch"] or math.inf)),
-                is_world_process_zero=request["rank"] == 0,
-                is_local_process_zero=request["rank"] == 0,
-                log_history=[],
-            ),
-            log_extra=self.log_extra,
-            log_metric=self.log_metric,
-        )
-        if self.toolbox:
-            self.toolbox.restore_lists(arguments["completions"])
-        if self.toolbox and self.toolbox.environments:
-            arguments["environments"] = [self.toolbox.environments.instance(c["episode"]) for c in batch]
-        result = self.invoke(function, arguments)
-        if hasattr(result, "tolist"):
-            result = result.tolist()
-        if not isinstance(result, Iterable) or isinstance(result, (str, bytes, Mapping, Set)):
-            raise RewardError("it returned {}; expected a list with one reward per completion", reprlib.repr(result))
-        if len(values := list(result)) != len(batch):
-            raise RewardError("it returned a list of length {} for {} completions", len(values), len(batch))
-        return values
-
-    def score_verl(self, function: Any, text: str, ground_truth: str, row: dict[str, Any]) -> Any:
-        arguments = {
-            "data_source": row.get("data_source"),
-            "solution_str": text,
-            "ground_truth": json.loads(ground_truth),
-            "extra_info": row.get("extra_info") or {},
-        }
-        result = self.invoke(function, arguments)
-        return result.get("score", result) if isinstance(result, Mapping) else result
-
     def score(self, request: dict[str, Any]) -> dict[str, Any]:
-        function, batch, warned = self.functions[request["function"]], request["batch"], len(self.warnings)
+        reward, warned = self.functions[request["function"]], len(self.warnings)
         self.logged = {}
         if self.toolbox:
             self.toolbox.scored = True
-        rows = [json.loads(c["row"] or "{}") for c in batch]
-        truths = request["ground_truths"]  # only for verl's signature
-        results = [] if truths else self.score_trl(function, request, rows)
-        response: dict[str, Any] = {"values": []}
-        for i, row in enumerate(rows):
-            self.index = i
-            value = self.score_verl(function, batch[i]["text"], truths[i], row) if truths else results[i]
-            response["values"].append(to_number(value))
+        results = reward.trial_call(request) if request["trial"] else reward.call(request)
+        response: dict[str, Any] = {"values": [], "convention": reward.describe()}
+        for self.index, result in enumerate(results):
+            response["values"].append(to_number(reward.unpack(result)))
         return response | {"logged": self.logged, "warning": "; it also ".join(self.warnings[warned:])}
 
     def describe_environment(self) -> dict[str, Any]:

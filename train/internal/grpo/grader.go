@@ -101,7 +101,13 @@ func (g *Grader) Open(ctx context.Context, rank int, run reward.Run, log func(st
 	}
 	run.Columns = g.Prompts.Columns()
 	g.functions.Describe(run)
-	return g.try(ctx, rank)
+	if err := g.try(ctx, rank); err != nil || rank > 0 || log == nil {
+		return err
+	}
+	for _, line := range g.functions.DescribeConventions() {
+		log("%s", line)
+	}
+	return nil
 }
 
 // maxTrials is the number of rows on which an environment that may fail must do so to be rejected.
@@ -195,6 +201,10 @@ func (g *Grader) completions(episodes []episode.Episode) []reward.Completion {
 			Where: p.Where, Prompt: p.Input, Row: p.Row, Text: g.text(last), IDs: e.IDs, Rendered: p.Prompt, Answer: cmp.Or(p.Answer, p.ToolCalls),
 		}
 		c.Episode = i
+		c.Transcript = g.text(e.Reply)
+		c.Verbatim = strings.ToValidUTF8(string(g.Tokenizer.Decode(nil, last.Content())), "\uFFFD")
+		c.Turns = max(len(slices.Compact(slices.Clone(e.Masked))), 1)
+		c.Truncated = e.Finish == decode.Length || e.Finish == decode.Context
 		if e.Chat != nil {
 			c.Prompt = e.Chat.Input
 			c.Rendered = e.Chat.Question.Prompt

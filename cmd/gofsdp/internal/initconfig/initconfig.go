@@ -159,7 +159,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 		}
 	}
 	if c.usesReward(reward.Python) || c.hasTools() {
-		c.tryRewards(ctx)
+		c.tryRewards(ctx, log)
 	}
 	c.skipUnseenBadRows(s)
 	c.noteSample(s)

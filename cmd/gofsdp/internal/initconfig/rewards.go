@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/train"
@@ -95,14 +96,14 @@ func (c *Config) listPackages(ctx context.Context) {
 
 // tryRewards lists the rewards' packages, and calls the rewards on one row. A failure does not stop init,
 // because this machine may lack packages that the cluster has.
-func (c *Config) tryRewards(ctx context.Context) {
+func (c *Config) tryRewards(ctx context.Context, log func(string, ...any)) {
 	c.listPackages(ctx)
 	err, subject := c.codeFailure, "a reward"
 	if c.hasTools() {
 		subject = "the Python code"
 	}
 	if err == nil && !(c.hasTools() && c.scratch != "") { // the stand-in for a chat template cannot call tools
-		err = train.Work{Data: c.cfg.Data, Train: c.cfg.Train}.TryRewards(ctx, c.data)
+		err = train.Work{Data: c.cfg.Data, Train: c.cfg.Train}.TryRewards(progress.WithLog(ctx, log), c.data)
 	}
 	if err != nil {
 		c.todo = append(c.todo, text.Safef("%s fails on this machine: %v", subject, err))

@@ -1,0 +1,90 @@
+package reward
+
+import (
+	"fmt"
+	"regexp"
+
+	"github.com/tidwall/gjson"
+)
+
+// The trainers other than TRL whose reward functions run unchanged.
+const (
+	verl   = "verl"
+	swift  = "ms-swift"
+	easyR1 = "EasyR1"
+)
+
+// convention is a row of the table in conventions.py: how a trainer calls a reward function.
+type convention struct {
+	Trainer string
+	Batched bool // one call scores all completions
+}
+
+// thinkPrefix matches the open or empty think block at the end of a generation prompt.
+var thinkPrefix = regexp.MustCompile(`<think>\s*(</think>\s*)?$`)
+
+// inputs returns the text that the trainer passes as c's reply, and the JSON value that it passes as the ground
+// truth. Each is empty if the trainer has no such argument.
+func (v convention) inputs(c Completion) (reply, groundTruth string) {
+	switch v.Trainer {
+	case verl:
+		return c.Transcript, c.groundTruth()
+	case easyR1:
+		return c.Transcript, c.answerCell()
+	case swift: // it counts the think block's opening as a part of the reply
+		return thinkPrefix.FindString(c.Rendered) + c.Verbatim, ""
+	}
+	return "", ""
+}
+
+// answerCell is groundTruth for a trainer whose config names the answer's column, as ours can.
+func (c Completion) answerCell() string {
+	usual := c.groundTruth()
+	if c.Answer == "" || gjson.Parse(usual).String() == c.Answer {
+		return usual
+	}
+	for _, cell := range gjson.Parse(c.Row).ForEach {
+		if cell.String() == c.Answer {
+			return cell.Raw
+		}
+	}
+	return usual
+}
+
+// Conventions returns the trainer whose convention each Python reward follows, by the reward's name. It is final
+// after Try.
+func (s *Set) Conventions() map[string]string {
+	trainers := map[string]string{}
+	for i, name := range s.Names() {
+		if trainer := s.specs[i].convention.Trainer; trainer != "" {
+			trainers[name] = trainer
+		}
+	}
+	return trainers
+}
+
+// DescribeConventions returns a line for each entry of Conventions.
+func (s *Set) DescribeConventions() (lines []string) {
+	for _, spec := range s.specs {
+		switch v := spec.convention; {
+		case spec.needsMessages:
+			lines = append(lines, fmt.Sprintf("note: reward %s fails on the strings that ms-swift gives an ORM, so it is called as in TRL, with messages", spec.entry))
+		case v.Batched:
+			lines = append(lines, fmt.Sprintf("reward %s is called as in %s", spec.entry, v.Trainer))
+		case v.Trainer != "":
+			lines = append(lines, fmt.Sprintf("reward %s is called as in %s, once per completion", spec.entry, v.Trainer))
+		}
+	}
+	return lines
+}
+
+// HasCorrectedInputs reports whether any of these Conventions gets other replies than in v0.10, which gave verl's
+// functions only an episode's last turn, and ms-swift's messages.
+func HasCorrectedInputs(conventions map[string]string, hasTools bool) bool {
+	for _, trainer := range conventions {
+		if trainer == swift || trainer == verl && hasTools {
+			return true
+		}
+	}
+	return false
+}

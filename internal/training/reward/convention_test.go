@@ -1,0 +1,160 @@
+package reward
+
+import (
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+)
+
+// rightAndWrong returns two replies to a row whose answer is 7.
+func rightAndWrong() (batch []Completion) {
+	for _, reply := range []string{"7", "8"} {
+		batch = append(batch, Completion{
+			Where: "q.jsonl:1", Prompt: `[{"role": "user", "content": "Sum?"}]`, Answer: "7",
+			Row:  `{"data_source": "sums", "reward_model": {"ground_truth": "7"}, "extra_info": {"index": 3}, "solution": "7"}`,
+			Text: reply, Transcript: reply, Verbatim: reply, IDs: []int32{5, 2}, Turns: 1, Truncated: reply == "8",
+		})
+	}
+	return batch
+}
+
+func TestConventions(t *testing.T) {
+	enterProject(t, map[string]string{"r.py": `
+def trl(completions, solution, **_): return [c[0]["content"] == s for c, s in zip(completions, solution)]
+
+def verl(data_source, solution_str, ground_truth, extra_info=None):
+    assert (data_source, extra_info) == ("sums", {"index": 3, "num_turns": 2, "rollout_reward_scores": {}})
+    return {"score": 1, "acc": 0.5, "pred": "7"} if solution_str == ground_truth else False
+def verl_batch(data_sources, solution_strs, ground_truths, extra_infos):
+    return list(map(verl, data_sources, solution_strs, ground_truths, extra_infos))
+
+def easy(reward_input, weight=1):
+    assert reward_input["response_length"] == 2
+    return {"overall": reward_input["response"] == reward_input["ground_truth"], "score": 3}
+def easy_batch(reward_inputs): return [easy(x) for x in reward_inputs]
+
+class ORM:
+    def __init__(self, args=None, **_): self.args = args
+class Plugin(ORM):
+    def __call__(self, texts, solution, messages, is_truncated, response_token_ids, **_):
+        assert [m["content"] for m in messages[1]] == ["Sum?", "8"] and is_truncated == [False, True]
+        assert response_token_ids[0] == [5, 2] and self.args.max_completion_length == 9
+        return [t == s for t, s in zip(texts, solution)]
+class Older(ORM):
+    def __init__(self): pass
+    async def __call__(self, completions, **_): return ["7" in c for c in completions]
+class Adapted(ORM):
+    def __call__(self, **arguments): return trl(**arguments)
+orms, instance, adapted = {"registered": Plugin}, Older(), Adapted()
+`, "declared.py": "REWARD_TYPE = 'sequential'\ndef f(x): return {'overall': x['response'] == '7'}"})
+	cases := []struct{ entry, want string }{
+		{"r.py:trl", "as in TRL"},
+		{"r.py:verl", "as in verl, once per completion"},
+		{"r.py:verl_batch", "as in verl"},
+		{"r.py:easy", "as in EasyR1, once per completion"},
+		{"r.py:easy_batch", "as in EasyR1"},
+		{"declared.py:f", "as in EasyR1, once per completion"},
+		{"r.py:Plugin", "as in ms-swift"},
+		{"r.py:Older", "as in ms-swift"},
+		{"r.py:registered", "as in ms-swift"},
+		{"r.py:instance", "as in ms-swift"},
+		{"r.py:adapted", "as in TRL, with messages"},
+	}
+	var specs []string
+	for _, c := range cases {
+		specs = append(specs, c.entry)
+	}
+	s := open(t, Options{MaxCompletionLength: 9}, specs...)
+	check(t, s.Try(t.Context(), rightAndWrong()...))
+	values, err := s.Score(t.Context(), 0, rightAndWrong())
+	check(t, err)
+	for i, c := range cases {
+		if got := s.DescribeConventions()[i]; !strings.HasSuffix(got, c.want) || !slices.Equal(values[i], []float64{1, 0}) {
+			t.Errorf("%s gave %v; want %s, and [1 0]", got, values[i], c.want)
+		}
+	}
+	if got, want := fmt.Sprint(s.Logged()), "map[acc:{1 2} score:{12 4}]"; got != want {
+		t.Errorf("logged %s, want %s", got, want)
+	}
+}
+
+func TestConventionInputs(t *testing.T) {
+	c := Completion{
+		Row: `{"answer": "other", "label": 7}`, Answer: "7", Rendered: "Use <think>.assistant\n<think>\n",
+		Transcript: "call, result, last", Verbatim: "<|box|>last",
+	}
+	for trainer, want := range map[string][2]string{
+		verl: {c.Transcript, `"other"`}, easyR1: {c.Transcript, "7"}, swift: {"<think>\n<|box|>last"},
+	} {
+		if reply, truth := (convention{Trainer: trainer}).inputs(c); [2]string{reply, truth} != want {
+			t.Errorf("%s gets %q and %q, want %q", trainer, reply, truth, want)
+		}
+	}
+}
+
+func TestAdvisedWrapperScores(t *testing.T) {
+	testtier.Long(t)
+	for _, source := range []string{
+		"def f(predict_str, ground_truth, weight=1): return predict_str == ground_truth",
+		"def f(gold, text): return text == '7'",
+		"def f(predicts, ground_truths): return [{'overall': p == g} for p, g in zip(predicts, ground_truths)]",
+		"def f(reward_input, weight): return {'overall': weight * (reward_input['response'] == '7')}",
+		"def f(solution): return solution.strip() == '7'",
+	} {
+		enterProject(t, map[string]string{"r.py": source})
+		err := open(t, Options{Output: io.Discard}, "r.py:f").Try(t.Context(), rightAndWrong()...)
+		advice := regexp.MustCompile(`and name (\S+)\s+(.*)`).FindStringSubmatch(fmt.Sprint(err))
+		if advice == nil {
+			t.Fatalf("%s: got %v", source, err)
+		}
+		writeFiles(t, map[string]string{"r.py": source + "\n" + strings.ReplaceAll(advice[2], "...", "1")})
+		if got := scoresOf(t, open(t, Options{}, advice[1]), 0, rightAndWrong()); got != "[[1 0]]" {
+			t.Errorf("%s gives %s", advice[2], got)
+		}
+	}
+}
+
+func TestAsyncCallsRunTogether(t *testing.T) {
+	enterProject(t, map[string]string{"r.py": `
+import asyncio
+running = 0
+async def count(solution_str):
+    global running
+    running += 1
+    await asyncio.sleep(0)
+    running -= 1
+    return running + 1
+async def fail(solution_str):
+    await asyncio.sleep(3600 if solution_str == "7" else 0)
+    raise ValueError("no judge")
+`})
+	batch := slices.Repeat(rightAndWrong(), 50)
+	values, err := open(t, Options{}, "r.py:count").Score(t.Context(), 0, batch)
+	check(t, err)
+	if got := slices.Max(values[0]); got != 64 {
+		t.Errorf("%v calls ran together, want 64", got)
+	}
+	_, err = open(t, Options{Output: io.Discard}, "r.py:fail").Score(t.Context(), 0, batch)
+	wantError(t, err, `completion "8"\): ValueError: no judge`)
+}
+
+func TestTimeoutAppliesToEachCall(t *testing.T) {
+	testtier.Long(t)
+	enterProject(t, map[string]string{"r.py": `
+import asyncio, time
+def blocking(solution_str): time.sleep(0.02 if solution_str == "7" else 3600)
+async def awaiting(solution_str): await asyncio.sleep(0.02 if solution_str == "7" else 3600)
+`})
+	// The blocking calls before the last take longer than the timeout in total.
+	batch := append(slices.Repeat(rightAndWrong()[:1], 120), rightAndWrong()...)
+	for _, entry := range specsIn("r.py", "blocking awaiting") {
+		_, err := open(t, Options{Timeout: 2 * time.Second, Output: io.Discard}, entry).Score(t.Context(), 0, batch)
+		wantError(t, err, `completion "8"\): no result after 2s`)
+	}
+}

@@ -1,0 +1,298 @@
+"""Calls a reward function as the trainer for which it was written does. worker.py loads this module."""
+
+from __future__ import annotations
+
+import inspect
+import json
+import math
+import re
+import reprlib
+import sys
+from collections.abc import Callable, Mapping
+from types import ModuleType, SimpleNamespace
+from typing import Any, NamedTuple
+
+from gofsdp_calls import call_each
+
+from __main__ import RewardError, describe_exception, to_list
+
+Arguments = dict[str, Any]
+REPLY_PARAMETERS = {"completions", "completion_ids", "environments"}  # TRL's arguments that depend on the reply
+
+
+def to_completion(completion: dict[str, Any], prompt: Any) -> Any:
+    """Returns a completion in TRL's form: text after a plain prompt, and otherwise messages."""
+    if completion["messages"]:
+        return json.loads(completion["messages"])
+    return completion["text"] if isinstance(prompt, str) else [{"role": "assistant", "content": completion["text"]}]
+
+
+def trl_arguments(worker: Any, request: dict[str, Any]) -> Arguments:
+    """Follows GRPOTrainer._calculate_rewards."""
+    batch, run = request["batch"], request["run"]
+    rows = [json.loads(c["row"] or "{}") for c in batch]
+    columns = dict.fromkeys([*run.get("columns", []), *(name for row in rows for name in row)])
+    arguments: Arguments = {
+        name: [row.get(name) for row in rows] for name in columns if name not in ("prompt", "completion")
+    }
+    prompts = [json.loads(c["prompt"]) for c in batch]
+    arguments.update(
+        prompts=prompts,
+        completions=[to_completion(c, prompts[i]) for i, c in enumerate(batch)],
+        completion_ids=[c["ids"] or [] for c in batch],
+        trainer_state=SimpleNamespace(
+            global_step=request["step"],
+            max_steps=run["steps"],
+            epoch=request["step"] / (run["steps_per_epoch"] or math.inf),
+            num_train_epochs=math.ceil(run["steps"] / (run["steps_per_epoch"] or math.inf)),
+            is_world_process_zero=request["rank"] == 0,
+            is_local_process_zero=request["rank"] == 0,
+            log_history=[],
+        ),
+        log_extra=worker.log_extra,
+        log_metric=worker.log_metric,
+    )
+    if worker.toolbox:
+        worker.toolbox.restore_lists(arguments["completions"])
+    if worker.toolbox and worker.toolbox.environments:
+        arguments["environments"] = [worker.toolbox.environments.instance(c["episode"]) for c in batch]
+    return arguments
+
+
+def swift_arguments(worker: Any, request: dict[str, Any]) -> Arguments:
+    """Follows swift/rl_core/grpo_algorithm.py and OnPolicySample.to_reward_row. TRL's other arguments remain."""
+    arguments, batch = trl_arguments(worker, request), request["batch"]
+    chats = []
+    for i, prompt in enumerate(arguments["prompts"]):
+        history = [{"role": "user", "content": prompt}] if isinstance(prompt, str) else prompt
+        turns = arguments["completions"][i] if batch[i]["messages"] else []
+        last = max((k for k, turn in enumerate(turns) if turn["role"] == "assistant"), default=0)
+        chats.append([*history, *turns[:last], {"role": "assistant", "content": request["replies"][i]}])
+    return arguments | {
+        "completions": request["replies"],
+        "messages": chats,
+        "response_token_ids": arguments["completion_ids"],
+        "is_truncated": [c["truncated"] for c in batch],
+        "finish_reason": ["length" if c["truncated"] else "stop" for c in batch],
+    }
+
+
+def verl_calls(_: Any, request: dict[str, Any]) -> list[Arguments]:
+    """Follows NaiveRewardManager. Its num_turns counts the prompt too."""
+    calls = []
+    for i, completion in enumerate(request["batch"]):
+        row = json.loads(completion["row"] or "{}")
+        extra_info = row.get("extra_info") or {}
+        if isinstance(extra_info, dict):
+            extra_info.update(num_turns=completion["turns"] + 1, rollout_reward_scores={})
+        calls.append(
+            {
+                "data_source": row.get("data_source"),
+                "solution_str": request["replies"][i],
+                "ground_truth": json.loads(request["ground_truths"][i]),
+                "extra_info": extra_info,
+            }
+        )
+    return calls
+
+
+def verl_batch_arguments(worker: Any, request: dict[str, Any]) -> Arguments:
+    """Follows BatchRewardManager."""
+    calls = verl_calls(worker, request)
+    return {name + "s": [call[name] for call in calls] for name in calls[0]}
+
+
+def easyr1_arguments(_: Any, request: dict[str, Any]) -> Arguments:
+    """Follows AutoRewardManager."""
+    inputs = [
+        {
+            "response": request["replies"][i],
+            "response_length": len(completion["ids"] or []),
+            "ground_truth": json.loads(request["ground_truths"][i]),
+        }
+        for i, completion in enumerate(request["batch"])
+    ]
+    return {"reward_inputs": inputs}
+
+
+def easyr1_calls(worker: Any, request: dict[str, Any]) -> list[Arguments]:
+    return [{"reward_input": one} for one in easyr1_arguments(worker, request)["reward_inputs"]]
+
+
+class Convention(NamedTuple):
+    """How a trainer calls rewards. convention.go selects each trainer's reply and ground truth."""
+
+    trainer: str
+    parameter: str  # that receives the replies
+    positional: bool  # the trainer passes that one first, so the function may have another name for it
+    batched: bool  # one call scores all completions
+    arguments: Callable[[Any, dict[str, Any]], Any]  # of that call, or else a list with those of each call
+
+
+CONVENTIONS = (
+    TRL := Convention("TRL", "completions", False, True, trl_arguments),
+    SWIFT := Convention("ms-swift", "completions", True, True, swift_arguments),
+    Convention("verl", "solution_str", False, False, verl_calls),
+    Convention("verl", "solution_strs", False, True, verl_batch_arguments),
+    EASYR1_BATCH := Convention("EasyR1", "reward_inputs", True, True, easyr1_arguments),
+    EASYR1_SEQUENTIAL := Convention("EasyR1", "reward_input", True, False, easyr1_calls),
+)
+
+
+def is_swift_plugin(value: Any, module: ModuleType) -> bool:
+    """Recognizes a subclass of ORM, a class that is registered in orms, and their instances."""
+    cls = value if inspect.isclass(value) else type(value)
+    registry = getattr(module, "orms", None)
+    if isinstance(registry, Mapping) and cls in registry.values():
+        return True
+    return any(base.__name__ in ("ORM", "AsyncORM") for base in cls.__mro__)
+
+
+def instantiate_plugin(cls: Any, request: dict[str, Any]) -> Any:
+    """Of the trainer's settings in args, only the length limit has the same name and meaning here."""
+    parameter = inspect.signature(cls).parameters.get("args")
+    try:
+        if parameter and parameter.kind != parameter.VAR_POSITIONAL:
+            return cls(args=SimpleNamespace(max_completion_length=request["max_completion_length"]))
+        return cls()
+    except (AttributeError, TypeError) as error:
+        advice = "{}; if it needs ms-swift's settings, create an instance with them in the file, and name that"
+        raise RewardError(advice, describe_exception(error, request)) from error
+
+
+def describe_wrapper(entry: str, required: list[str]) -> str:
+    """Advises a function with verl's signature that calls the entry's function. It guesses from the names."""
+    file, _, name = entry.rpartition(":")
+    patterns = {
+        "data_source": r"data_source",
+        "extra_info": r"extra_info",
+        "ground_truth": r"truth|gold|label|target|reference|expected|^(gt|answer|solution)s?$",
+        "solution_str": r"^(?!prompt|question|quer)",
+    }
+    sources: dict[str, str] = {}  # by parameter
+    for source, pattern in patterns.items():
+        matches = [p for p in required if p not in sources and re.search(pattern, p)]
+        if matches:
+            sources[matches[-1 if source == "ground_truth" else 0]] = source
+    reply = next((p for p in sources if sources[p] == "solution_str"), required[0])
+    sources[reply] = "solution_str"
+    if reply.endswith("s"):
+        sources = {p: source + "s" for p, source in sources.items()}
+    wrapper = name.replace(".", "_") + "_reward"
+    parameters = ", ".join(sources[p] for p in required if p in sources)
+    arguments = ", ".join(f"{p}={sources.get(p, '...')}" for p in required)
+    return (
+        f"its signature is not that of TRL, verl, ms-swift or EasyR1; add this line to {file}, check its arguments, "
+        f"and name {file}:{wrapper}\n  def {wrapper}({parameters}): return {name}({arguments})"
+    )
+
+
+class Reward:
+    """A loaded function with its convention."""
+
+    def __init__(self, worker: Any, request: dict[str, Any]) -> None:
+        self.worker = worker
+        module = worker.import_module(request)
+        name = request["function"].rpartition(":")[2]
+        if not hasattr(module, name) and name in getattr(module, "orms", ()):  # as in ms-swift's --reward_funcs
+            function = module.orms[name]
+        else:
+            function = worker.find_object(module, name)
+        is_plugin = is_swift_plugin(function, module)
+        self.may_need_messages = is_plugin and not inspect.isclass(function)
+        if is_plugin and inspect.isclass(function):
+            function = instantiate_plugin(function, request)
+        is_model = "torch" in sys.modules and isinstance(function, sys.modules["torch"].nn.Module)
+        if is_model or isinstance(function, str):
+            raise RewardError("{} is not a function, and reward models are not supported", name)
+        if inspect.isclass(function) or not callable(function):
+            raise RewardError("{} is {}; name a function or a callable instance", name, reprlib.repr(function))
+        self.function = function
+        inner, outer = (inspect.signature(function, follow_wrapped=follow).parameters for follow in (True, False))
+        self.parameters = [*inner, *outer]
+        self.required = [p.name for p in outer.values() if p.kind == p.POSITIONAL_OR_KEYWORD and p.default is p.empty]
+        self.takes_any = any(p.kind == p.VAR_KEYWORD for p in outer.values())
+        self.convention = SWIFT if is_plugin else self.recognize(module)
+
+    def recognize(self, module: ModuleType) -> Convention:
+        if REPLY_PARAMETERS & set(self.parameters) and "solution_str" not in self.parameters:
+            return TRL
+        named = next((c for c in CONVENTIONS if c.parameter in self.parameters), None)
+        if len(self.required) == 1 and named in (None, EASYR1_BATCH, EASYR1_SEQUENTIAL):
+            declared = {"batch": EASYR1_BATCH, "sequential": EASYR1_SEQUENTIAL}
+            named = declared.get(str(getattr(module, "REWARD_TYPE", "")), named)
+        return named or TRL
+
+    def describe(self) -> dict[str, Any]:
+        """Returns a convention of convention.go."""
+        return {"trainer": self.convention.trainer, "batched": self.convention.batched}
+
+    def rename_first(self, arguments: Arguments) -> Arguments:
+        c = self.convention
+        if c.positional and self.required and c.parameter not in self.parameters and self.required[0] != "prompts":
+            arguments[self.required[0]] = arguments.pop(c.parameter)
+        return arguments
+
+    def call(self, request: dict[str, Any]) -> list[Any]:
+        """Returns the function's result for each completion."""
+        arguments = self.convention.arguments(self.worker, request)
+        if not self.convention.batched:
+            return call_each(self.worker, self.function, [self.rename_first(one) for one in arguments])
+        result = self.worker.invoke(self.function, self.rename_first(arguments))
+        return to_list(result, len(request["batch"]), "reward", "completion")
+
+    def trial_call(self, request: dict[str, Any]) -> list[Any]:
+        """Is call, for the first one. It finds out whether the convention fits."""
+        if self.may_need_messages:
+            return self.call_or_use_messages(request)
+        if self.convention not in (TRL, SWIFT):
+            self.check_settings(request)
+        if self.convention is not TRL or not self.required or REPLY_PARAMETERS & set(self.parameters):
+            return self.call(request)
+        wrapper = describe_wrapper(request["function"], self.required)
+        try:
+            results = self.call(request)
+        except RewardError as error:
+            raise RewardError(error.args[0] + "; {}", *error.args[1:], wrapper) from error
+        except Exception as error:
+            if self.takes_any:
+                raise
+            raise RewardError("{}; {}", describe_exception(error, request), wrapper) from error
+        if not self.takes_any:
+            self.worker.warn_once(f"gets only columns, and no reply: {wrapper}")
+        return results
+
+    def check_settings(self, request: dict[str, Any]) -> None:
+        """Rejects parameters that verl or EasyR1 would fill from the recipe's reward kwargs."""
+        arguments = self.convention.arguments(self.worker, request)
+        passed = self.rename_first(arguments if self.convention.batched else arguments[0])
+        if settings := ", ".join(f"{p}=..." for p in self.required if p not in passed):
+            file, _, name = request["function"].rpartition(":")
+            advice = (
+                "{0} passes only {1}; add this line to {2} with the recipe's reward kwargs, and name {2}:configured\n"
+                "  import functools; configured = functools.partial({3}, {4})"
+            )
+            raise RewardError(advice, self.convention.trainer, ", ".join(passed), file, name, settings)
+
+    def call_or_use_messages(self, request: dict[str, Any]) -> list[Any]:
+        """Keeps TRL's messages for an instance of ORM that was adapted to them."""
+        try:
+            return self.call(request)
+        except (AttributeError, LookupError, TypeError) as error:
+            self.convention = TRL
+            try:
+                return self.call(request)
+            except Exception:
+                self.convention = SWIFT
+                raise error from None
+
+    def unpack(self, result: Any) -> Any:
+        """Returns the reward in a dictionary of verl or EasyR1, and logs its other numbers as they do."""
+        if self.convention in (TRL, SWIFT) or not isinstance(result, Mapping):
+            return result
+        keys = ("overall", "score") if self.convention.trainer == "EasyR1" else ("score", "overall")
+        key = next((key for key in keys if key in result), None)
+        for name, value in result.items():
+            if name != key and isinstance(value, (int, float)) and abs(value) < math.inf:
+                self.worker.log_metric(name, value)
+        return result.get(key, result)
