@@ -43,6 +43,7 @@ type promptNotes struct {
 
 	HasChats, HasPlain bool
 	HasRendered        bool // a row's prompt was already rendered
+	HasTextAnswer      bool // see chat.TextAnswerCorrection
 	// Prompts by their thinking mode: the run's, or the one that their row sets.
 	RunModes, RowModes map[chat.Thinking]int
 }

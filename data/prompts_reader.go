@@ -242,6 +242,7 @@ func (r *promptReader) store(p *pendingPrompt, out *promptfile.Writer) error {
 	}
 	p.sampleRequest(&r.sampler)
 	r.notes.Rows++
+	r.notes.HasTextAnswer = r.notes.HasTextAnswer || slices.Contains(p.Chat.Corrections, chat.TextAnswerCorrection)
 	r.notes.HasChats = r.notes.HasChats || q.Chat
 	r.notes.HasPlain = r.notes.HasPlain || !q.Chat
 	return out.Write(p.record)

@@ -70,6 +70,9 @@ func (c cache) preparePrompts(ctx context.Context, docs *corpus, t *tokenizer.To
 	if stored.notes.HasRendered {
 		d.findings.Corrections = []string{renderedCorrection}
 	}
+	if stored.notes.HasTextAnswer {
+		d.findings.Corrections = append(d.findings.Corrections, chat.TextAnswerCorrection)
+	}
 	for _, name := range []string{commonImageCorrection, uncommittedCorrection} {
 		if slices.Contains(docs.Corrections.Names, name) {
 			d.findings.Corrections = append(d.findings.Corrections, name)

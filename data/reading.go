@@ -130,6 +130,7 @@ func (t TaskRows) Settings(ctx context.Context, s Settings) Settings {
 	if len(s.Sources) == 0 { // rows that lack a column of the templates are an error
 		own.Template = s.Template
 	}
+	own.TextAnswers = false
 	own.Template.Text = ""
 	own.Template.Prompt = cmp.Or(t.Prompt, own.Template.Prompt)
 	own.Template.Completion = cmp.Or(t.Answer, own.Template.Completion)

@@ -50,6 +50,8 @@ func (s Settings) rowOptions() rowdecode.Options {
 		AllowFixedPrompt: s.Images.Column != "" || len(s.Sources) > 0,
 		Evaluation:       s.Holdout == holdOutAll,
 		PromptsOnly:      s.promptsOnly(),
+		TextAnswers:      s.TextAnswers,
+		WholeChats:       s.ChatRendering == wholeChats || s.Loss == lossOnAll,
 		Tools:            s.Tools,
 		Environment:      s.Environment,
 	}

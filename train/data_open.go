@@ -9,6 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -76,6 +77,7 @@ func (s Settings) withRowLayout(d data.Settings) data.Settings {
 // promptRows is the row layout of an objective that generates.
 func (s Settings) promptRows(d data.Settings) data.Settings {
 	d.BuiltinRewards = !slices.ContainsFunc(s.GRPO.Rewards, isPythonReward)
+	d.TextAnswers = (!d.BuiltinRewards || s.GRPO.EnvironmentFactory != "") && !slices.Contains(s.GRPO.Rewards, string(reward.Answer))
 	if s.GRPO.hasTools() {
 		d = d.ForTools(s.GRPO.EnvironmentFactory != "")
 		d.PromptLength = s.GRPO.MaxPromptLength

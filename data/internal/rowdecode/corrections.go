@@ -21,6 +21,7 @@ const (
 	ExactTemplate   = "the chat template is rendered as Jinja2 renders it"
 	TrainedOpening  = "the start of a reply that the generation prompt lacks, such as <think>, is trained on"
 	matchedThinking = "enable_thinking follows whether a chat has reasoning"
+	episodeThinking = "the replies between two questions share a thinking mode"
 	rewrittenReply  = "reasoning and calls are written into a reply whose template prints only its content"
 )
 

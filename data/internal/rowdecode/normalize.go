@@ -22,11 +22,16 @@ func (x *Decoder) Normalize(d *Document) error {
 	if err != nil {
 		return nil
 	}
+	d.Chat.Expected = x.Options.PromptsOnly
+	d.Chat.TextAnswer = x.Options.TextAnswers
 	if err := template.Normalize(&d.Chat); err != nil {
 		return err
 	}
 	if d.Rejected == nil && template.MatchThinking(&d.Chat) || d.Rejected != nil && template.MatchThinking(&d.Chat, &d.Rejected.Chat) {
 		x.CorrectTokens(matchedThinking)
+	}
+	if !d.Chat.Rejected && template.MatchEpisodeThinking(&d.Chat) && !x.Options.WholeChats { // a pair has one mode already
+		x.CorrectTokens(episodeThinking)
 	}
 	if template.RewritesReplies(d.Chat) {
 		x.CorrectTokens(rewrittenReply)

@@ -8,11 +8,13 @@ type Options struct {
 	Template              TemplateSources
 	ImageColumn           string // data.images.column
 	LossOnAll             bool   // data.loss is all
+	WholeChats            bool   // a chat is rendered once, and not per reply
 	SkipEmptyAnswers      bool   // data.empty_answers is skip
 
 	AllowFixedPrompt   bool // the prompt's template need not read a column
 	Evaluation         bool // no row is trained on
 	PromptsOnly        bool // the rows are GRPO's prompts
+	TextAnswers        bool // no built-in scorer reads their answers
 	Tools, Environment bool // the prompts start episodes with tools, or with an environment
 }
 

@@ -33,6 +33,9 @@ type Conversation struct {
 	Tools     string  // JSON array of tool definitions, or empty
 	Variables []Field // further template variables, from chat_template_kwargs
 	Rejected  bool    // the rejected side of a preference pair, whose calls may be malformed
+	// Expected says that a final reply is an expected answer, and is not trained on. With TextAnswer, the calls in
+	// its text are not parsed.
+	Expected, TextAnswer bool
 
 	Corrections []string // how the row is read otherwise than by earlier releases
 	Ignored     []string // parts of the row that look meaningful but have no effect
@@ -65,7 +68,8 @@ type Message struct {
 	Extra         []Field // such as tool_calls and reasoning_content
 	NoLoss        bool    // context only, even if the assistant wrote it
 
-	number int // in the row, from 1; 0 if the message is not from a list
+	number        int  // in the row, from 1; 0 if the message is not from a list
+	episodeThinks bool // another reply to the same question has reasoning; see MatchEpisodeThinking
 }
 
 // messageNumber returns the position in the row of message i, which added, split or merged messages shift.

@@ -148,6 +148,29 @@ func (c *Conversation) readCallMessage(m *Message, content gjson.Result) error {
 	return nil
 }
 
+// TextAnswerCorrection names the reading of Conversation.TextAnswer, where it changes an answer.
+const TextAnswerCorrection = "the tool calls in an answer that only Python reads stay text"
+
+// readCalls is convertInlineCalls for any reply, which may be the row's expected answer.
+func (d dialect) readCalls(c *Conversation, m *Message, isAnswer bool) error {
+	if isAnswer && c.TextAnswer {
+		converted := *m
+		converted.Extra = slices.Clone(m.Extra)
+		if d.convertInlineCalls(&Conversation{Messages: c.Messages}, &converted) != nil || converted.Content != m.Content {
+			c.correct(TextAnswerCorrection)
+		}
+		return nil
+	}
+	switch err := d.convertInlineCalls(c, m); {
+	case err == nil:
+		return nil
+	case isAnswer:
+		return fmt.Errorf("%w; correct it, or score it with a Python reward only", err)
+	default:
+		return fmt.Errorf(`%w; correct it, or give the message "weight": 0`, err)
+	}
+}
+
 // convertInlineCalls moves the calls in a reply's text to tool_calls, unless the template would print them
 // in the same form, or has no calls. A malformed call that is masked or rejected stays text.
 func (d dialect) convertInlineCalls(c *Conversation, m *Message) error {
@@ -163,7 +186,7 @@ func (d dialect) convertInlineCalls(c *Conversation, m *Message) error {
 	case err != nil && (m.NoLoss || c.Rejected):
 	case err != nil:
 		c.correct(inlineCallsCorrection)
-		return fmt.Errorf(`%w; correct it, or give the message "weight": 0`, err)
+		return err
 	case x.calls == nil:
 		if at := findCall(otherCallStart, m.Content); at != nil && !strings.Contains(d.printedCall, m.Content[at[2]:at[3]]) {
 			c.ignore(unconvertedCalls, fmt.Sprintf(`a reply has calls as text with %q; write them as "tool_calls"`, m.Content[at[2]:at[3]]))

@@ -94,9 +94,12 @@ func (t *Template) Normalize(c *Conversation) error {
 		if m := &c.Messages[i]; m.Role == Assistant {
 			d.trimEndToken(c, m)
 			d.renameReasoning(c, m)
-			err := d.convertInlineCalls(c, m)
+			isAnswer := c.Expected && i == len(c.Messages)-1
+			err := d.readCalls(c, m, isAnswer)
 			d.splitReasoning(c, m)
-			if err = cmp.Or(err, d.normalizeCalls(c, m)); err != nil {
+			if err = cmp.Or(err, d.normalizeCalls(c, m)); err != nil && isAnswer {
+				return fmt.Errorf("the expected answer: %w", err)
+			} else if err != nil {
 				return fmt.Errorf("message %d: %w", c.messageNumber(i), err)
 			}
 		}

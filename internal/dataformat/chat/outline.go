@@ -189,6 +189,7 @@ func (t *Template) outlineKey(c Conversation) (key []byte, contents []string, ok
 		}
 		key = append(key, boundary...)
 		add(m.Role, strconv.FormatBool(m.NoLoss))
+		key = strconv.AppendBool(key, m.episodeThinks)
 		for _, f := range m.Extra {
 			if _, flag := lossFlags[f.Name]; !flag {
 				return nil, nil, false

@@ -119,8 +119,8 @@ func (m Message) reasoning() string {
 }
 
 // ReplyThinking returns the mode in which message i is generated: the one that the conversation's
-// flags or variables set, or else on if the message has reasoning. It is empty if the template has no
-// switch, or if the variables leave the choice to the template.
+// flags or variables set, or else on if the message or its episode has reasoning. It is empty if the template
+// has no switch, or if the variables leave the choice to the template.
 func (t *Template) ReplyThinking(c Conversation, i int) Thinking {
 	if !t.SwitchesThinking() {
 		return ""
@@ -133,10 +133,40 @@ func (t *Template) ReplyThinking(c Conversation, i int) Thinking {
 		return ""
 	case c.pairThinking != "":
 		return c.pairThinking
-	case c.Messages[i].HasReasoning():
+	case c.Messages[i].episodeThinks || c.Messages[i].HasReasoning():
 		return ThinkingOn
 	}
 	return ThinkingOff
+}
+
+// MatchEpisodeThinking gives the replies between two questions one mode, as an agent has: thinking is on if any of
+// them has reasoning. It reports whether that changes the mode of a trained reply.
+func (t *Template) MatchEpisodeThinking(c *Conversation) (changed bool) {
+	if !t.SwitchesThinking() {
+		return false
+	}
+	for begin := 0; begin < len(c.Messages); {
+		end := begin + 1
+		for end < len(c.Messages) && !c.Messages[end].isQuestion() {
+			end++
+		}
+		thinks := slices.ContainsFunc(c.Messages[begin:end], func(m Message) bool { return m.Role == Assistant && m.HasReasoning() })
+		for i := begin; thinks && i < end; i++ {
+			if m := &c.Messages[i]; m.Role == Assistant && !m.HasReasoning() {
+				alone := t.ReplyThinking(*c, i)
+				m.episodeThinks = true
+				changed = changed || !m.NoLoss && t.ReplyThinking(*c, i) != alone
+			}
+		}
+		begin = end
+	}
+	return changed
+}
+
+// isQuestion reports whether m is from the user, and is not a tool's result. Qwen's templates make the same test.
+func (m Message) isQuestion() bool {
+	content := strings.TrimSpace(m.Content)
+	return m.Role == User && !(strings.HasPrefix(content, resultOpen) && strings.HasSuffix(content, resultClose))
 }
 
 // matchPairThinking gives the sides of a pair one mode, because they must follow the same prompt.

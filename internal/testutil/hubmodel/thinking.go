@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"strings"
 )
 
@@ -84,17 +85,26 @@ func RandomChats(r *rand.Rand, n, turns int) (chats []Chat) {
 	return chats
 }
 
-// RowPerReply returns, for each trained reply, a chat that ends with it and trains nothing else.
+// RowPerReply returns, for each trained reply, a chat that trains nothing else. It ends before the next
+// question, since the replies up to there decide the thinking mode.
 func RowPerReply(chats []Chat) (rows []Chat) {
 	for _, c := range chats {
-		var history []Message
-		for i, m := range c.Messages {
-			if m["role"] == "assistant" && m["weight"] == nil {
-				rows = append(rows, Chat{append(history[:i:i], m), c.Tools})
-				m = maps.Clone(m)
-				m["weight"] = 0
+		masked := slices.Clone(c.Messages)
+		for i, m := range masked {
+			if m["role"] == "assistant" {
+				masked[i] = maps.Clone(m)
+				masked[i]["weight"] = 0
 			}
-			history = append(history, m)
+		}
+		for i, m := range c.Messages {
+			if m["role"] != "assistant" || m["weight"] != nil {
+				continue
+			}
+			end := i + 1
+			for end < len(masked) && masked[end]["role"] != "user" {
+				end++
+			}
+			rows = append(rows, Chat{slices.Concat(masked[:i], []Message{m}, masked[i+1:end]), c.Tools})
 		}
 	}
 	return rows

@@ -6,6 +6,7 @@ Prints JSON: by template, a list with the prompt's tokens and the target's text 
 import json
 import sys
 from datetime import datetime
+from itertools import accumulate
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -25,16 +26,23 @@ def as_content(message: dict[str, Any], thinking: bool) -> dict[str, Any]:
     return {"role": message["role"], "content": text}
 
 
+def episode_thinks(messages: list[dict[str, Any]], i: int) -> bool:
+    """Whether any reply to the question before message i has reasoning."""
+    questions = list(accumulate(int(m["role"] == "user") for m in messages))
+    return any("reasoning_content" in m for k, m in enumerate(messages) if questions[k] == questions[i])
+
+
 def replies(tokenizer: Any, template: str, chat: dict[str, Any]) -> list[dict[str, Any]]:
     found = []
     for i, message in enumerate(chat["messages"]):
         if message["role"] != "assistant" or message.get("weight") == 0:
             continue
         reasoning = message.get("reasoning_content", "")
-        options = {"tools": chat.get("tools"), "chat_template": template, "enable_thinking": bool(reasoning), "return_dict": False}
+        thinking = episode_thinks(chat["messages"], i)
+        options = {"tools": chat.get("tools"), "chat_template": template, "enable_thinking": thinking, "return_dict": False}
         messages = chat["messages"]
         if "tool_calls" not in template:
-            messages = [as_content(m, bool(reasoning)) for m in messages]
+            messages = [as_content(m, thinking) for m in messages]
         ids = tokenizer.apply_chat_template(messages[:i], add_generation_prompt=True, **options)
         prompt = tokenizer.decode(ids)
         full = tokenizer.decode(tokenizer.apply_chat_template(messages[: i + 1], **options)).removesuffix("\n")
