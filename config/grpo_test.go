@@ -63,12 +63,10 @@ func TestGRPORejectsUnsupportedSettings(t *testing.T) {
 }
 
 func TestUnquotedRewardGetsAdvice(t *testing.T) {
-	for _, item := range []string{"rewards.py:brevity", "pattern: yes"} {
-		b := bindGRPO(new(Config))
-		b.Load("more.yaml", []byte("train: {grpo: {rewards: [answer, "+item+"]}}"))
-		if err := b.Check(); err == nil || !strings.Contains(err.Error(), "a colon in quotes") {
-			t.Errorf("%s: got %v", item, err)
-		}
+	b := bindGRPO(new(Config))
+	b.Load("more.yaml", []byte("train: {grpo: {rewards: [answer, pattern: yes]}}"))
+	if err := b.Check(); err == nil || !strings.Contains(err.Error(), "a colon in quotes") {
+		t.Errorf("got %v", err)
 	}
 }
 

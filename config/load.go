@@ -13,7 +13,6 @@ import (
 
 	"github.com/goccy/go-yaml"
 	"github.com/goccy/go-yaml/ast"
-	"github.com/goccy/go-yaml/lexer"
 	"github.com/goccy/go-yaml/parser"
 	"github.com/goccy/go-yaml/token"
 )
@@ -123,7 +122,7 @@ func parse(name string, text []byte) (pairs []*ast.MappingValueNode, m *Mistake)
 	if !utf8.Valid(text) {
 		return nil, wrong(whole, "is not UTF-8 text")
 	}
-	tokens := lexer.Tokenize(strings.TrimPrefix(string(text), "\ufeff"))
+	tokens := tokenize(strings.TrimPrefix(string(text), "\ufeff"))
 	if at := tooDeep(tokens); at != nil {
 		return nil, wrong(tokenPlace(name, at), "is nested more than %d deep", maxNesting)
 	}
@@ -287,7 +286,6 @@ func readList(list *ast.SequenceNode) (reflect.Value, error) {
 	for i, item := range list.Values {
 		text, err := readScalar(textKind{}, item)
 		if _, isPair := item.(*ast.MappingNode); isPair && item.GetToken().Type == token.MappingValueType {
-			// Inside braces, the parser also splits at a colon that no space follows.
 			err = fmt.Errorf("%w; put text that contains a colon in quotes", err)
 		}
 		if err != nil {

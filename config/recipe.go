@@ -31,8 +31,11 @@ func (b *Binding) recipeError(pairs []*ast.MappingValueNode) error {
 		"write a config with gofsdp init run.yaml --model MODEL --data FILE, and add:",
 		"  for the batch: " + r.batch(),
 		"  for the warm-up: " + r.warmup(),
-		"docs/migrating.md translates the other keys, and names the defaults that differ",
 	}
+	if beta := r.klWeight(); beta > 0 {
+		lines = append(lines, fmt.Sprintf("  for the KL term: --set train.grpo.beta=%g", beta))
+	}
+	lines = append(lines, "docs/migrating.md translates the other keys, and names the defaults that differ")
 	return errors.New(strings.Join(lines, "\n"))
 }
 
@@ -50,7 +53,7 @@ func (r *recipe) collect(b *Binding, prefix string, pairs []*ast.MappingValueNod
 		}
 		r.unknown++
 		name = key[strings.LastIndex(key, ".")+1:]
-		if r.values[name] == "" && !strings.HasPrefix(key, "critic.") { // verl's critic repeats the actor's keys
+		if r.values[name] == "" && !strings.Contains("."+key, ".critic.") { // verl's critic repeats the actor's keys
 			r.values[name], _, _ = scalar(pair.Value)
 		}
 		if adviceFor(name) != "" {
@@ -75,18 +78,46 @@ func (r *recipe) hasValue(value string, names ...string) bool {
 	return slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(r.values[name], value) })
 }
 
+// promptsPerStep returns the step size of a recipe for verl or its fork EasyR1, or 0.
+func (r *recipe) promptsPerStep() int {
+	if r.values["adv_estimator"] != "" {
+		return r.count("ppo_mini_batch_size", "global_batch_size")
+	}
+	return r.count("ppo_mini_batch_size")
+}
+
+// klWeight returns the weight of the KL term in a GRPO recipe's loss, or 0 if the file does not determine it.
+func (r *recipe) klWeight() float64 {
+	const swiftDefault, verlDefault = 0.04, 0.001
+	name, fallback := "kl_loss_coef", verlDefault
+	switch {
+	case r.hasValue("grpo", "rlhf_type"):
+		name, fallback = "beta", swiftDefault
+	case !r.hasValue("true", "use_kl_loss") || r.hasValue("true", "disable_kl"):
+		return 0
+	case r.count("global_batch_size") > 0: // EasyR1
+		name = "kl_coef"
+	}
+	if r.values[name] == "" {
+		return fallback
+	}
+	return r.number(name)
+}
+
 // updatesPerRollout returns the optimizer steps in each of verl's steps, or 1.
 func (r *recipe) updatesPerRollout() int {
-	if prompts := r.count("ppo_mini_batch_size"); prompts > 0 {
-		return max(r.count("train_batch_size")/prompts, 1)
+	if prompts := r.promptsPerStep(); prompts > 0 {
+		return max(r.count("train_batch_size", "rollout_batch_size")/prompts, 1)
 	}
 	return 1
 }
 
 // batch returns the flags of init for the recipe's step size. A file does not say how many GPUs it ran on.
 func (r *recipe) batch() string {
-	if prompts := r.count("ppo_mini_batch_size"); prompts > 0 {
+	if prompts := r.promptsPerStep(); prompts > 0 {
 		return fmt.Sprintf("--set train.grpo.prompts_per_step=%d --set train.grpo.updates_per_rollout=%d", prompts, r.updatesPerRollout())
+	} else if r.values["adv_estimator"] != "" {
+		return "--set train.grpo.prompts_per_step=N, where N is the actor's ppo_mini_batch_size or global_batch_size"
 	}
 	size := batchFormula
 	if global := r.count("global_batch_size", "train_batch_size"); global > 0 {
@@ -109,7 +140,7 @@ func (r *recipe) batch() string {
 // warmup returns the flag of init for the recipe's warm-up. In transformers, warmup_steps below 1 is a ratio.
 func (r *recipe) warmup() string {
 	steps := r.number("warmup_steps", "lr_warmup_steps")
-	if ratio := cmp.Or(steps, r.number("warmup_ratio", "lr_warmup_steps_ratio")); steps < 1 && ratio > 0 {
+	if ratio := cmp.Or(steps, r.number("warmup_ratio", "lr_warmup_steps_ratio", "lr_warmup_ratio")); steps < 1 && ratio > 0 {
 		return fmt.Sprintf("--set train.warmup_ratio=%g", ratio)
 	}
 	return fmt.Sprintf("--set train.warmup=%d", int(steps)*r.updatesPerRollout())

@@ -18,6 +18,10 @@ func TestRecipeGetsOneError(t *testing.T) {
 		"data: {train_batch_size: 512}\nactor_rollout_ref: {actor: {ppo_mini_batch_size: 128, optim: {lr_warmup_steps: 5}}}": {
 			"grpo.prompts_per_step=128 --set train.grpo.updates_per_rollout=4", "warmup=20",
 		},
+		"data: {rollout_batch_size: 512}\nalgorithm: {adv_estimator: grpo, use_kl_loss: true, kl_coef: 1.0e-2}\nworker: {actor: {global_batch_size: 128}}": {
+			"grpo.prompts_per_step=128 --set train.grpo.updates_per_rollout=4", "warmup=0\n  for the KL term: --set train.grpo.beta=0.01",
+		},
+		batch + "rlhf_type: grpo": {"grpo.prompts_per_step=N", "warmup=0\n  for the KL term: --set train.grpo.beta=0.04"},
 	} {
 		b := Bind(new(Config))
 		b.Load("recipe.yaml", []byte(common+keys))

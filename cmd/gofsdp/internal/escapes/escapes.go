@@ -1,5 +1,5 @@
 // Package escapes warns of a \n or \t that was typed for a line break or a tab. Flags and unquoted YAML
-// keep the backslash, so the model would be trained on it.
+// keep the backslash, so the model would be trained on it. The same holds for a file's name as a system prompt.
 package escapes
 
 import (
@@ -17,10 +17,12 @@ var (
 	jinjaCode = regexp.MustCompile(`(?s)\{\{.*?\}\}|\{%.*?%\}|\{#.*?#\}`) // which decodes its own escapes
 	command   = regexp.MustCompile(`\\(\\|[A-Za-z]+)`)
 
+	fileName = regexp.MustCompile(`^[\pL\pN_./~-]+\.(txt|md|jinja|j2|prompt)$`)
+
 	latexCommands = strings.Fields("nabla ne neg neq newcommand newline ngeq ni nleq nmid noindent nonumber not notin nu")
 )
 
-// Warn logs a warning for each template and system prompt of cfg that has such an escape.
+// Warn logs a warning for each template and system prompt of cfg that has such an escape, or is a file's name.
 func Warn(cfg config.Config, log func(string, ...any)) {
 	template := func(key, value string) { WarnText(key, jinjaCode.ReplaceAllString(value, " "), log) }
 	section := func(prefix, system string, t data.Template) {
@@ -43,6 +45,13 @@ func Warn(cfg config.Config, log func(string, ...any)) {
 
 // WarnText is Warn for the plain text of a config key, or of a flag such as --system.
 func WarnText(name, text string, log func(string, ...any)) {
+	if fileName.MatchString(text) {
+		flag := "--set " + name + "="
+		if strings.HasPrefix(name, "-") {
+			flag = name + " "
+		}
+		log(`warning: %s: the text %q is used as typed, and no file is read; for the file's content, write %s"$(cat %[2]s)"`, name, text, flag)
+	}
 	for _, match := range command.FindAllStringSubmatch(text, -1) {
 		word, meaning := match[1], "a line break"
 		if word[0] == 't' && (len(word) == 1 || word[1] < 'a') { // unlike \text and \times

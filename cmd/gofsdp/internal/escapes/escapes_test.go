@@ -17,6 +17,8 @@ func TestWarn(t *testing.T) {
 		"data.template.prompt=Sort:\n{{ prompt }}":          "",
 		`data.template.prompt={{ options | join('\n') }}`:   "",
 		`data.system=Write \nabla, \neq, \text{} or \times`: "",
+		"data.system=prompts/math.txt":                      `write --set data.system="$(cat prompts/math.txt)"`,
+		"data.system=Answer from notes.txt":                 "",
 		`data.system=Escape it as \\n`:                      "",
 	} {
 		var cfg config.Config
