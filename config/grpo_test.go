@@ -108,3 +108,11 @@ func TestGRPOSettingsRoundTrip(t *testing.T) {
 		t.Errorf("got %+v", g)
 	}
 }
+
+func TestAdvantagesExcludeSamplingRounds(t *testing.T) {
+	b := bindGRPO(new(Config))
+	b.Load("more.yaml", []byte("train: {grpo: {advantages: a.py:f, max_sampling_rounds: 2}}"))
+	if err := b.Check(); err == nil || !strings.Contains(err.Error(), "max_sampling_rounds: cannot be combined with train.grpo.advantages") {
+		t.Errorf("got %v", err)
+	}
+}

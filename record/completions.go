@@ -33,7 +33,7 @@ type Completion struct {
 	Truncated bool                `json:"truncated"` // it reached the length limit
 	Reward    *float64            `json:"reward"`    // the weighted sum
 	Rewards   map[string]*float64 `json:"rewards"`   // by function, without weights
-	Advantage *float64            `json:"advantage"`
+	Advantage *float64            `json:"advantage"` // if its tokens have their own, their mean
 
 	// Messages is the JSON list of an episode's assistant and tool messages. It is empty in a run without tools.
 	Messages json.RawMessage `json:"messages,omitempty"`

@@ -64,13 +64,15 @@ func trainingSettings(cfg config.Config) map[string]string {
 
 const rewardsKey = reward.RewardsKey
 
-// codeKey returns the key by which messages refer to a run's Python code. One digest covers the files of all three keys.
+// codeKey returns the key by which messages refer to a run's Python code. One digest covers the files of all such keys.
 func codeKey(cfg *config.Config) string {
 	switch g := cfg.Train.GRPO; {
 	case g.EnvironmentFactory != "":
 		return reward.EnvironmentKey
 	case len(g.Tools) > 0:
 		return reward.ToolsKey
+	case g.Advantages != "" && !slices.ContainsFunc(g.Rewards, func(entry string) bool { return reward.CheckToolSpec(entry) == nil }):
+		return reward.AdvantagesKey
 	}
 	return rewardsKey
 }

@@ -76,7 +76,7 @@ func (s Settings) withRowLayout(d data.Settings) data.Settings {
 
 // promptRows is the row layout of an objective that generates.
 func (s Settings) promptRows(d data.Settings) data.Settings {
-	d.BuiltinRewards = !slices.ContainsFunc(s.GRPO.Rewards, isPythonReward)
+	d.BuiltinRewards = !slices.ContainsFunc(s.GRPO.Rewards, isPythonReward) && s.GRPO.Advantages == ""
 	d.TextAnswers = (!d.BuiltinRewards || s.GRPO.EnvironmentFactory != "") && !slices.Contains(s.GRPO.Rewards, string(reward.Answer))
 	if s.GRPO.hasTools() {
 		d = d.ForTools(s.GRPO.EnvironmentFactory != "")

@@ -39,6 +39,7 @@ type GRPO struct {
 	ImportanceSamplingLevel string  `yaml:"importance_sampling_level" resume:"fixed" default:"token" enum:"token,sequence" help:"With several updates per rollout, clip the probability ratio of each token, or one ratio per completion (GSPO). sequence costs one more forward pass in a rollout's later steps."`
 	TopP                    float64 `yaml:"top_p" resume:"fixed" default:"1" min:"0.01" max:"1" help:"Cumulative probability for nucleus (top-p) sampling. The trained log-probabilities stay those of the whole distribution."`
 	MaxSamplingRounds       int     `yaml:"max_sampling_rounds" resume:"fixed" default:"1" min:"1" max:"64" help:"Rounds of sampling in a rollout. Each round after the first replaces the groups with equal rewards by groups for other prompts, as in DAPO; 1 replaces none."`
+	Advantages              string  `yaml:"advantages" input:"code" resume:"fixed" default:"" help:"A Python function, as FILE.py:FUNCTION, that replaces the built-in advantages. It gets one scored group, and returns a number for each completion or for each token."`
 
 	Tools                    []string      `yaml:"tools" input:"code" resume:"fixed" default:"[]" help:"Python functions that the model may call, written for TRL, as FILE.py:FUNCTION. They run the model's arguments without a sandbox."`
 	EnvironmentFactory       string        `yaml:"environment_factory" input:"code" resume:"fixed" default:"" help:"An environment written for TRL, as FILE.py:NAME: a class, a function that returns an instance, or a dictionary of those. Its public methods are tools."`
@@ -96,6 +97,7 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 		unused("beta", g.Beta > 0)
 		unused("loss_type", isSet(g.LossType, "dapo"))
 		unused("importance_sampling_level", isSet(g.ImportanceSamplingLevel, "token"))
+		unused("advantages", g.Advantages != "")
 		unused("top_p", isSet(g.TopP, 1))
 		unused("max_sampling_rounds", g.MaxSamplingRounds > 1)
 		scores, callsTools := s.Inference == InferTask, s.Inference == InferTask || s.Inference == InferGenerate
@@ -121,6 +123,11 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 	}
 	reject(len(g.Rewards) == 0 && g.EnvironmentFactory == "", "grpo.rewards", "is empty; name at least one reward, such as answer or rewards.py:FUNCTION")
 	errs = append(errs, g.checkCode(g.MaxCompletionLength)...)
+	if g.Advantages != "" {
+		err := reward.CheckToolSpec(g.Advantages)
+		reject(err != nil, "grpo.advantages", "%w", err)
+		reject(g.MaxSamplingRounds > 1, "grpo.max_sampling_rounds", "cannot be combined with train.grpo.advantages, which may train on the tied groups that it would replace; remove one of them")
+	}
 	reject(g.Beta > 0 && s.Optimizer.Stochastic, "grpo.beta", "cannot be combined with train.optimizer.stochastic_rounding, which the reference's pass would undo; remove one of them")
 	if g.hasTools() {
 		reject(s.Task.enabled(), "task", "cannot be combined with tools, because its replies would call none; evaluate on data.validation, or run gofsdp eval on the export")

@@ -142,7 +142,7 @@ func readGRPOResult(t *testing.T, dir string, got grpoResult) (want grpoResult) 
 
 // compareGRPOMetrics requires equal names and values, except for the differences in internal/grpo/README.md.
 func compareGRPOMetrics(t *testing.T, step int, got, want map[string]float64) {
-	for _, name := range []string{"generation_time", "reward_time", grpo.LogProbGapMetric} { // TRL has the last only with vLLM
+	for _, name := range []string{"generation_time", "reward_time", "frac_advantage_zero", grpo.LogProbGapMetric} { // TRL has the last only with vLLM
 		delete(got, name)
 	}
 	if want["entropy"] == 0 { // all completions are masked, and TRL logs 0 for a mean of nothing
@@ -221,8 +221,13 @@ func TestGRPOMatchesTRL(t *testing.T) {
 		{"dr_grpo-clipped-kl", plain, "", "group", 1, nil, "scored", 3, 0, false, 0.04},
 		{"gspo-kl-masked", chat, "", "group", 1, nil, "scored", 3, 0.01, true, 0.04},
 		{"gspo-dapo-lora", plain, adapterDir, "group", 0.3, nil, "scored", 3, 0.01, false, 0},
+		{"token-advantages", chat, "", "group", 0.7, nil, "scored", 3, 0, true, 0.04},
+		{"group-loss", plain, "", "group", 1, nil, "scored", 1, 0, false, 0},
 	}
+	const advantages = "../tools/golden/grpo/advantages.py:"
 	losses := map[string]GRPO{
+		"token-advantages":   {LossType: "grpo", Advantages: advantages + "by_token"},
+		"group-loss":         {Advantages: advantages + "listwise"},
 		"grpo-kl-masked":     {LossType: "grpo"},
 		"dr_grpo-top-p":      {LossType: "dr_grpo", TopP: 0.6},
 		"dr_grpo-clipped-kl": {LossType: "dr_grpo"},
@@ -252,6 +257,7 @@ func TestGRPOMatchesTRL(t *testing.T) {
 			UpdatesPerRollout: c.updates, Epsilon: cmp.Or(losses[c.name].Epsilon, 0.02), EpsilonHigh: c.epsilonHigh,
 			MaskTruncatedCompletions: c.mask, Beta: c.beta,
 			LossType: losses[c.name].LossType, ImportanceSamplingLevel: losses[c.name].ImportanceSamplingLevel, TopP: losses[c.name].TopP,
+			Advantages: losses[c.name].Advantages,
 		}
 		results[c.name] = recordGRPO(t, w, c.adapter, dir, scriptReplies)
 	}

@@ -38,9 +38,10 @@ func recordedSettings(config any) Settings {
 	beta, _ := grpo["beta"].(float64)
 	maxFailed, _ := grpo["max_failed_episodes"].(float64)
 	rounds, _ := grpo["max_sampling_rounds"].(int)
+	advantages, _ := grpo["advantages"].(string)
 	return Settings{Objective: name, GRPO: GRPO{
 		Rewards: rewards, UpdatesPerRollout: updates, Tools: tools, EnvironmentFactory: environment, Beta: beta, MaxFailedEpisodes: maxFailed,
-		MaxSamplingRounds: rounds,
+		MaxSamplingRounds: rounds, Advantages: advantages,
 	}}
 }
 

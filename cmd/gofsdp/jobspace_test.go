@@ -77,6 +77,9 @@ func drawJob(seed uint64, n int) drawnJob {
 	return j
 }
 
+// drawnAdvantages is advantages.py. It also trains tied groups.
+const drawnAdvantages = "def shifted(advantages, **_): return [a + 0.125 for a in advantages]\n"
+
 func drawLoss(random *rand.Rand, kind string) map[string]string {
 	oneOf := func(choices ...string) string { return choices[random.IntN(len(choices))] }
 	switch kind {
@@ -91,6 +94,9 @@ func drawLoss(random *rand.Rand, kind string) map[string]string {
 		if random.IntN(2) == 0 {
 			keys["train.grpo.importance_sampling_level"] = "sequence"
 			keys["train.grpo.updates_per_rollout"] = "4"
+		}
+		if keys["train.grpo.max_sampling_rounds"] == "1" && random.IntN(2) == 0 {
+			keys["train.grpo.advantages"] = "advantages.py:shifted"
 		}
 		return keys
 	}
@@ -167,6 +173,7 @@ func (u *jobUser) writeInputs() {
 	row := map[string]func() string{
 		"chats": w.chat, "images": func() string { return w.chatAboutImage(images) }, "dpo": w.pair, "grpo": w.question, "tools": w.question,
 	}[j.kind]
+	u.write("advantages.py", drawnAdvantages)
 	u.write("rows.jsonl", repeatRows(j.rows, row))
 	u.initFlags = []string{"--data", "rows.jsonl", "--model", u.writeModel()}
 	switch j.kind {

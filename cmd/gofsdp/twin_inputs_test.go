@@ -102,6 +102,7 @@ func (r *twinRun) writeRows() (flags []string) {
 		flags = []string{"--environment", "shop.py:Shop", "--set", "train.grpo.max_completion_length=28"}
 	}
 	if r.isGRPO() {
+		r.write("advantages.py", drawnAdvantages)
 		flags = append(flags, "--set", "train.grpo.num_generations=4")
 	}
 	r.write("rows.jsonl", repeatRows(max(40, 2*r.batch()), row))

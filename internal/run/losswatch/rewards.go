@@ -36,7 +36,11 @@ func (w *RewardWatch) Step(step, steps int, m record.Metrics) (found []record.Re
 	if _, ok := m["reward"]; ok {
 		w.scored++
 	}
-	w.tied = w.tied + m["frac_reward_zero_std"]
+	untrained, ownAdvantages := m["frac_advantage_zero"] // with train.grpo.advantages, a tied group can teach
+	if !ownAdvantages {
+		untrained = m["frac_reward_zero_std"]
+	}
+	w.tied += untrained
 	w.cutOff = w.cutOff + m["completions/clipped_ratio"]
 	w.score = w.score + m[w.Score]
 	groups := int(w.steps) * w.Groups
@@ -58,6 +62,9 @@ func (w *RewardWatch) Step(step, steps int, m record.Metrics) (found []record.Re
 	}
 	ties := fmt.Sprintf("%.0f%% of the last %d groups tied, and replies with equal rewards teach nothing; %s is %.2f", 100*tied, groups, w.Score, score)
 	switch {
+	case ownAdvantages && tied >= maxTied:
+		warn("tied", "train.grpo.advantages gave only zeros to %.0f%% of the last %d groups, which teach nothing; %s is %.2f; check the function, and whether the rewards vary", 100*tied, groups, w.Score, score)
+	case ownAdvantages:
 	case w.scored == 0:
 		warn("unscored", "the rewards were None for all replies of the last %d groups, so nothing is learned; check that the rows have the columns that the functions read", groups)
 	case tied < maxTied:

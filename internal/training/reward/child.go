@@ -42,7 +42,7 @@ const (
 // request is a message to the worker, which may answer requests in any order.
 type request struct {
 	ID int    `json:"id"`
-	Op string `json:"op"` // inspect, load_reward, score, or a method of Toolbox in tools.py
+	Op string `json:"op"` // inspect, load_reward, score, load_advantages, advantages, or a method of Toolbox in tools.py
 
 	Function string `json:"function"` // FILE.py:FUNCTION
 	Module   string `json:"module"`
@@ -62,6 +62,9 @@ type request struct {
 	// Replies and GroundTruths have the results of convention.inputs for each completion.
 	Replies      []string `json:"replies"`
 	GroundTruths []string `json:"ground_truths"`
+
+	Group          *groupArguments `json:"group"`           // for advantages
+	SequenceRatios bool            `json:"sequence_ratios"` // likewise
 
 	Modules             []module `json:"modules"`               // when loading a function
 	MaxCompletionLength int      `json:"max_completion_length"` // likewise
@@ -88,6 +91,7 @@ func (r request) suspects() string {
 type response struct {
 	ID         int
 	Values     []*float64
+	Advantages [][]float32
 	Logged     Logged
 	Parameters []string     // of a function that was loaded
 	Convention convention   // of a function that was loaded or called

@@ -37,6 +37,9 @@ type Options struct {
 	Timeout             time.Duration // of one call; 0 means DefaultTimeout
 	MaxCompletionLength int
 
+	Advantages     string // train.grpo.advantages
+	SequenceRatios bool   // GSPO, which needs one advantage per completion
+
 	Tools         []string      // train.grpo.tools
 	Environment   string        // train.grpo.environment_factory
 	ToolTimeout   time.Duration // of one call; 0 means DefaultToolTimeout
@@ -109,6 +112,10 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 			return nil, exit.User(fmt.Errorf("train.grpo.rewards: %w", err))
 		}
 	}
+	if err := s.loadAdvantages(ctx); err != nil {
+		s.Close()
+		return nil, exit.User(fmt.Errorf("%s: %w", AdvantagesKey, err))
+	}
 	if err := s.loadTools(ctx); err != nil {
 		s.Close()
 		return nil, exit.User(err)
@@ -142,7 +149,7 @@ func (s *Set) load(ctx context.Context, r request) (result response, err error) 
 		return result, err
 	}
 	role, alternative := "reward ", ", or use a built-in reward"
-	if r.ToolModules != nil {
+	if r.Op != "load_reward" {
 		role, alternative = "", ""
 	}
 	if s.python == nil {
@@ -151,7 +158,7 @@ func (s *Set) load(ctx context.Context, r request) (result response, err error) 
 		}
 	}
 	spec, _ := Parse(entry)
-	r.Ambiguous, r.Seed = hasNamesake(spec.File, Entries(o.Specs, o.Tools, o.Environment)), o.Seed
+	r.Ambiguous, r.Seed = hasNamesake(spec.File, Entries(o.Specs, o.Tools, o.Environment, o.Advantages)), o.Seed
 	_, r.Module = moduleOf(".", spec.File)
 	r.Path, r.LastPath = splitImportPath(entry, spec.File, o.Files)
 	if result, err = s.callPython(ctx, r, max(o.Timeout, minImportTimeout)); err != nil {

@@ -27,7 +27,7 @@ const (
 // DefaultToolTimeout limits one call of a tool.
 const DefaultToolTimeout = time.Minute
 
-//go:embed calls.py conventions.py toolschema.py processes.py scheduler.py environments.py tools.py
+//go:embed advantages.py calls.py conventions.py toolschema.py processes.py scheduler.py environments.py tools.py
 var moduleFiles embed.FS
 
 // module is a Python module that the worker imports from its source.
@@ -57,7 +57,7 @@ type Result struct {
 	Done    bool // the environment has ended the episode, in any call of this turn
 }
 
-// CheckToolSpec checks the syntax of an entry of train.grpo.tools or environment_factory. It does no I/O.
+// CheckToolSpec checks the syntax of an entry of train.grpo.tools, environment_factory or advantages. It does no I/O.
 func CheckToolSpec(entry string) error {
 	if spec, _ := Parse(entry); spec.Kind != Python {
 		return fmt.Errorf("%q: expected a local Python file and a name that it defines, as FILE.py:NAME", entry)
@@ -65,14 +65,10 @@ func CheckToolSpec(entry string) error {
 	return nil
 }
 
-// Entries joins the values of the three keys that name code. The result can be passed as specs to Sources,
+// Entries joins the values of the keys that name code. The result can be passed as specs to Sources,
 // Digest, MissingImports and PackageWarnings.
-func Entries(rewards, tools []string, environment string) []string {
-	entries := slices.Concat(rewards, tools)
-	if environment != "" {
-		entries = append(entries, environment)
-	}
-	return entries
+func Entries(rewards, tools []string, optional ...string) []string {
+	return slices.DeleteFunc(slices.Concat(rewards, tools, optional), func(entry string) bool { return entry == "" })
 }
 
 // EnvironmentName returns the metric name of an environment's get_reward, which differs from Names(specs).

@@ -25,6 +25,7 @@ from types import ModuleType
 from typing import Any
 
 REQUESTS, RESPONSES, CONTROL = 3, 4, 6
+CALLS = ("score", "advantages")  # the requests that call a function on completions
 PID = os.getpid()
 MAX_FLOAT32 = 3.4e38
 MAX_METRICS, MAX_METRIC_NAME = 32, 64  # each name becomes a column
@@ -215,6 +216,10 @@ class Worker:
         self.functions[request["function"]] = reward
         return {"parameters": reward.parameters, "convention": reward.describe()}
 
+    def load_advantages(self, request: dict[str, Any]) -> dict[str, Any]:
+        self.functions["advantages"] = import_sources(request["modules"]).Advantages(self, request)
+        return {}
+
     def open_toolbox(self, modules: list[dict[str, str]]) -> None:
         """Imports tools.py, the last of modules. Rewards were loaded but not called, so they share its event loop."""
         self.toolbox = import_sources(modules).Toolbox(self)
@@ -262,14 +267,23 @@ class Worker:
             total["count"] += 1
 
     def score(self, request: dict[str, Any]) -> dict[str, Any]:
-        reward, warned = self.functions[request["function"]], len(self.warnings)
-        self.logged = {}
-        if self.toolbox:
-            self.toolbox.scored = True
+        reward = self.functions[request["function"]]
         results = reward.trial_call(request) if request["trial"] else reward.call(request)
         response: dict[str, Any] = {"values": [], "convention": reward.describe()}
         for self.index, result in enumerate(results):
             response["values"].append(to_number(reward.unpack(result)))
+        return response
+
+    def advantages(self, request: dict[str, Any]) -> dict[str, Any]:
+        return {"advantages": self.functions["advantages"].call(request)}
+
+    def call_function(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Handles one of CALLS, and adds the function's metrics and new warnings to the response."""
+        warned = len(self.warnings)
+        self.logged = {}
+        if self.toolbox:
+            self.toolbox.scored = True
+        response: dict[str, Any] = getattr(self, request["op"])(request)
         return response | {"logged": self.logged, "warning": "; it also ".join(self.warnings[warned:])}
 
     def describe_environment(self) -> dict[str, Any]:
@@ -286,7 +300,9 @@ class Worker:
             seed_generators(
                 "{seed} {rank} {step} {name}".format(name=request["function"].rpartition(":")[2], **request)
             )
-        response = getattr(self if op in ("load_reward", "score") else self.toolbox, op)(request)
+        if op in CALLS:
+            return self.call_function(request)
+        response = getattr(self if op in ("load_reward", "load_advantages") else self.toolbox, op)(request)
         if request["module"] and (hidden := describe_hidden_packages(self.resolve(request["path"]))):
             response["warning"] = f"may import the wrong module: {hidden}"
         return response
@@ -308,7 +324,7 @@ class Worker:
         self.index = None
         try:
             try:
-                self.scoring = request["op"] == "score"
+                self.scoring = request["op"] in CALLS
                 if self.scoring and self.toolbox and self.toolbox.scheduler.stopping:
                     raise Interrupted
                 return self.dispatch(request)

@@ -73,6 +73,50 @@ class EpisodeReplayTrainer(ReplayTrainer):
         return [turns[0] for turns in scripts], None, None
 
 
+class TokenAdvantagesTrainer(ReplayTrainer):
+    """Gives TRL's loss the results of advantages.py:by_token, from its own log-probabilities and entropies."""
+
+    def token_statistics(self, batch: Any) -> Any:
+        ids, mask = (torch.cat([batch["prompt_" + part], batch["completion_" + part]], 1) for part in ("ids", "mask"))
+        length = batch["completion_ids"].size(1)
+        return self._get_per_token_logps_and_entropies(self.model, ids, mask, length, compute_entropy=True)[:2]
+
+    def _generate_and_score_completions(self, inputs: Any) -> Any:
+        batch = super()._generate_and_score_completions(inputs)
+        with torch.no_grad():
+            logprobs, entropies = self.token_statistics(batch)
+        mask = batch["completion_mask"]
+        batch["index"] = torch.arange(len(mask))  # TRL sorts a step's completions by length
+        batch["built_in"] = batch["advantages"]
+        batch["advantages"] = self.token_advantages(batch, logprobs, entropies) * mask
+        self.recorded["Advantages"][-1] = (batch["advantages"].sum(1) / mask.sum(1).clamp(min=1)).tolist()
+        return batch
+
+    def token_advantages(self, batch: Any, logprobs: Any, entropies: Any) -> Any:
+        return batch["built_in"][:, None] * torch.sin(logprobs + entropies)
+
+    def _compute_loss(self, model: Any, inputs: Any) -> Any:
+        trimmed = inputs["advantages"][:, : inputs["completion_ids"].size(1)]
+        return super()._compute_loss(model, inputs | {"advantages": trimmed})
+
+
+class GroupLossTrainer(TokenAdvantagesTrainer):
+    """Differentiates a loss on each group's log-probabilities, for which advantages.py:listwise stands."""
+
+    def group_loss(self, batch: Any, logprobs: Any) -> Any:
+        mask, groups = batch["completion_mask"], batch["index"].argsort().view(-1, self.num_generations)
+        means = (logprobs * mask).sum(1) / mask.sum(1)
+        return -(means[groups].softmax(1) * batch["built_in"][groups]).sum()
+
+    def token_advantages(self, batch: Any, logprobs: Any, entropies: Any) -> Any:
+        return -torch.func.grad(lambda x: self.group_loss(batch, x))(logprobs)
+
+    def _compute_loss(self, model: Any, inputs: Any) -> Any:
+        """Reports TRL's loss, with the gradient of group_loss."""
+        loss = self.group_loss(inputs, self.token_statistics(inputs)[0]) / inputs["completion_mask"].sum()
+        return super()._compute_loss(model, inputs).detach() + loss - loss.detach()
+
+
 def definition(spec: str) -> Any:
     file, _, name = spec.rpartition(":")
     return runpy.run_path(file)[name]
@@ -101,7 +145,8 @@ def replay(directory: Path) -> None:
     )  # fmt: skip
     # TRL would load the reference of all weights by the "architectures" that the test models lack.
     vars(grpo_trainer)["create_model_from_path"] = lambda *_, **__: load(case, False)
-    trainer = (EpisodeReplayTrainer if tools else ReplayTrainer)(
+    by_advantages = {"": ReplayTrainer, "by_token": TokenAdvantagesTrainer, "listwise": GroupLossTrainer}
+    trainer = (EpisodeReplayTrainer if tools else by_advantages[grpo["Advantages"].rpartition(":")[2]])(
         completions,
         model=load(case, True),
         reward_funcs=[definition(spec) for spec in grpo["Rewards"]],

@@ -92,6 +92,8 @@ func (g *Grader) Open(ctx context.Context, rank int, run reward.Run, log func(st
 	}
 	options := g.CodeOptions(rank, log)
 	options.Specs, options.Seed = g.Rewards, g.Seed
+	options.Advantages = g.Advantages
+	options.SequenceRatios = g.SequenceRatios()
 	g.log = log
 	g.functions, err = reward.Open(ctx, options)
 	if err != nil {
@@ -130,7 +132,7 @@ func (g *Grader) try(ctx context.Context, rank int) error {
 		for i := range group {
 			if g.functions.Failure(i) == nil {
 				g.trial = group[i].Chat
-				return nil
+				return g.tryAdvantages(ctx, group)
 			}
 		}
 	}

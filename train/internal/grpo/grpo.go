@@ -38,6 +38,7 @@ type Settings struct {
 	ImportanceSamplingLevel string
 	TopP                    float64
 	MaxSamplingRounds       int
+	Advantages              string
 
 	Tools                    []string
 	EnvironmentFactory       string

@@ -50,6 +50,9 @@ func (s Settings) MetricNames() (steps, evaluations []string) {
 	if s.ReplacesTiedGroups() {
 		steps = append(steps, roundsMetric, ReplacedMetric, leftTiedMetric)
 	}
+	if s.Advantages != "" {
+		steps = append(steps, zeroAdvantageMetric)
+	}
 	return steps, names
 }
 

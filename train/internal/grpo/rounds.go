@@ -27,6 +27,7 @@ func (s Settings) ReplacesTiedGroups() bool { return s.MaxSamplingRounds > 1 }
 const (
 	resetKey = 1<<32 + iota
 	promptKey
+	advantagesKey
 )
 
 // groupRandom returns a random number of one of r's groups. It depends only on the seed, the step, the group's

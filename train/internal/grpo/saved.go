@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
+	"path"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
@@ -25,8 +26,10 @@ type savedRollout struct {
 }
 
 // savesScores reports whether a restored rollout cannot be scored again: the environments' instances
-// are gone, or the scores have decided which groups it has.
-func (s Settings) savesScores() bool { return s.HasTools() || s.ReplacesTiedGroups() }
+// are gone, or the scores have decided which groups or advantages it has.
+func (s Settings) savesScores() bool {
+	return s.HasTools() || s.ReplacesTiedGroups() || s.Advantages != ""
+}
 
 // digest identifies the prompts and the settings that decided the episodes and their saved scores.
 func (t *Trainer) digest(r *Rollout) string {
@@ -53,6 +56,9 @@ func (t *Trainer) digest(r *Rollout) string {
 	if t.ReplacesTiedGroups() {
 		identity = fmt.Appendln(identity, "rounds", t.MaxSamplingRounds, t.functions.Names())
 	}
+	if t.Advantages != "" { // its file may move
+		identity = fmt.Appendln(identity, "advantages", path.Base(t.Advantages), t.functions.Names())
+	}
 	return record.Hash(identity)
 }
 
@@ -65,10 +71,14 @@ const savedHeader = 2
 var savedFinishes = []string{decode.Stop, decode.Length, decode.Context}
 
 func (t *Trainer) savedLen() int {
+	n := savedHeader + 3*t.MaxCompletionLength
 	if t.HasTools() {
-		return savedHeader + 4*t.MaxCompletionLength + 1 + 2*t.MaxPromptTokens
+		n += t.MaxCompletionLength + 1 + 2*t.MaxPromptTokens
 	}
-	return savedHeader + 3*t.MaxCompletionLength
+	if t.Advantages != "" {
+		n += t.MaxCompletionLength // see savedAdvantages
+	}
+	return n
 }
 
 // savedArray returns array k of a saved episode, and all that follows it.
@@ -134,7 +144,11 @@ func (t *Trainer) Save(steps int) (description []byte, tensors map[string][]floa
 		if member == 0 {
 			tensors[name] = make([]float32, t.NumGenerations*size)
 		}
-		t.encodeEpisode(r.Episodes[k], tensors[name][member*size:][:size])
+		dst := tensors[name][member*size:][:size]
+		t.encodeEpisode(r.Episodes[k], dst)
+		if t.Advantages != "" {
+			copy(t.savedAdvantages(dst), r.user.tokens[k])
+		}
 	}
 	saved := savedRollout{First: r.First, End: r.End, Digest: t.digest(r)}
 	if t.savesScores() {
@@ -173,13 +187,18 @@ func (t *Trainer) Restore(description []byte, read func(tensor string, dst []flo
 			r.replaced[i] = t.newScores(mapCells(columns, math.Float64frombits))
 		}
 	}
+	r.user.restored = t.Advantages != ""
 	for _, group := range OwnIndexes(t.Generator.Engine.Plan, len(r.prompts), 1) {
 		values := make([]float32, t.NumGenerations*t.savedLen())
 		if err := read(groupTensor(group), values); err != nil {
 			return err
 		}
 		for saved := range slices.Chunk(values, t.savedLen()) {
-			r.Episodes = append(r.Episodes, t.decodeEpisode(r.prompts[group], saved))
+			e := t.decodeEpisode(r.prompts[group], saved)
+			r.Episodes = append(r.Episodes, e)
+			if r.user.restored {
+				r.user.tokens = append(r.user.tokens, t.savedAdvantages(saved)[:len(e.IDs)])
+			}
 		}
 	}
 	if saved.Scores != nil {

@@ -97,14 +97,14 @@ func (t *Trainer) stepGroups(step int) (groups []rollout.Group, entropy float64)
 			if r.scores.Failed(prompt*size + member) {
 				continue
 			}
-			c, weight := rollout.Completion{IDs: e.IDs, LogProbs: e.LogProbs, Masked: e.Masked, Episode: prompt*size + member}, float32(0)
+			c := rollout.Completion{IDs: e.IDs, LogProbs: e.LogProbs, Masked: e.Masked, Episode: prompt*size + member}
+			c.Weights = make([]float32, len(e.IDs))
 			if !t.masks(r.scores, prompt*size+member) {
 				scale := steps * t.lossFactor(e.SampledTokens())
-				weight = float32(r.Advantages[prompt*size+member] * scale)
+				c.Weights = r.tokenWeights(n*size+member, prompt*size+member, scale)
 				c.KL = float32(t.Beta * scale)
 				entropy += optstep.Total(e.Entropies)
 			}
-			c.Weights = slices.Repeat([]float32{weight}, len(e.IDs))
 			prompts, completions = append(prompts, e.PromptIDs), append(completions, c)
 		}
 		if completions != nil {
@@ -238,6 +238,9 @@ func (t *Trainer) Report(seconds float64, earlierTokens int64) StepReport {
 	}
 	if t.ReplacesTiedGroups() {
 		t.addRoundMetrics(m, s.number, scores)
+	}
+	if t.Advantages != "" {
+		m[zeroAdvantageMetric] = 1 - total(r.user.trained[from:to])/float64(to-from)
 	}
 	finiteMetrics(m)
 	return out

@@ -42,6 +42,8 @@ type Rollout struct {
 	rounds   []int    // by group: the sampling round that it is from, counted from 0
 	replaced []Scores // by step: those of the tied groups that later rounds replaced
 
+	user userAdvantages // zero without train.grpo.advantages
+
 	// Set on rank 0.
 	inputs map[string]string
 	groups []record.CompletionGroup
@@ -118,6 +120,11 @@ func (t *Trainer) weigh(ctx context.Context, r *Rollout) (err error) {
 		}
 	}
 	r.Advantages = rollout.Advantages(r.scores.Rewards, t.NumGenerations, t.ScaleRewards)
+	if t.Advantages != "" {
+		if err := t.applyUserAdvantages(ctx, r); err != nil {
+			return err
+		}
+	}
 	for i, length := range r.scores.counts[sampledTokens] {
 		if !t.masks(r.scores, i) {
 			r.Terms += int(length)

@@ -158,7 +158,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 			return nil, exit.User(err)
 		}
 	}
-	if c.usesReward(reward.Python) || c.hasTools() {
+	if c.usesReward(reward.Python) || c.hasTools() || c.cfg.Train.GRPO.Advantages != "" {
 		c.tryRewards(ctx, log)
 	}
 	c.skipUnseenBadRows(s)

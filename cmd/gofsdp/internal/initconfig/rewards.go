@@ -28,7 +28,9 @@ func most(prompts []*data.Prompt, condition func(*data.Prompt) bool) bool {
 }
 
 // code returns all entries that may name Python code.
-func (c *Config) code() []string { return slices.Concat(c.cfg.Train.GRPO.Rewards, c.toolCode()) }
+func (c *Config) code() []string {
+	return reward.Entries(c.cfg.Train.GRPO.Rewards, c.toolCode(), c.cfg.Train.GRPO.Advantages)
+}
 
 // grpoFlag returns the flag that selected GRPO, for errors.
 func (c *Config) grpoFlag() string {
@@ -63,6 +65,11 @@ func (c *Config) applyRewards(specs []string) error {
 			return fmt.Errorf("--reward: %w", err)
 		}
 		c.rewards = append(c.rewards, spec)
+	}
+	if entry := t.GRPO.Advantages; entry != "" {
+		if err := cmp.Or(reward.CheckToolSpec(entry), reward.CheckSource(".", entry)); err != nil {
+			return fmt.Errorf("%s: %w", reward.AdvantagesKey, err)
+		}
 	}
 	if !c.hasEnvironment() && !slices.ContainsFunc(c.rewards, func(s reward.Spec) bool { return s.Kind != reward.Length }) {
 		c.notes = append(c.notes, "a length penalty alone does not reward good replies; add another --reward")
@@ -99,7 +106,7 @@ func (c *Config) listPackages(ctx context.Context) {
 func (c *Config) tryRewards(ctx context.Context, log func(string, ...any)) {
 	c.listPackages(ctx)
 	err, subject := c.codeFailure, "a reward"
-	if c.hasTools() {
+	if c.hasTools() || c.cfg.Train.GRPO.Advantages != "" {
 		subject = "the Python code"
 	}
 	if err == nil && !(c.hasTools() && c.scratch != "") { // the stand-in for a chat template cannot call tools
