@@ -33,6 +33,9 @@ func TestErrorsNameEquivalents(t *testing.T) {
 		{"train.warmup=0.03", "train: {warmup: 0.03}", "; for a share of the run, set train.warmup_ratio"},
 		{"train.batch_size=32", "gradient_accumulation_steps: 8", useExamples},
 		{"train.grpo.batch_size=32", "train: {grpo: {per_device_train_batch_size: 8}}", "× GPUs / num_generations"},
+		{"algorithm.filter_groups.enable=true", "dynamic_sample: true", adviceFor("max_num_gen_batches")},
+		{"pref_loss=simpo", "pref_loss: orpo", "use train.dpo.loss_type"},
+		{"algorithm.adv_estimator=rloo", "advantage_estimator: rloo", "train.grpo.advantages; there is no critic"},
 		{"data.max_response_length=9", "data: {max_response_length: 9}", "use train.grpo.max_completion_length"},
 	} {
 		flag, file := Bind(new(Config)), Bind(new(Config))

@@ -183,6 +183,11 @@ func (b *Binding) unknownSet(section *field, name, key string) string {
 	if advice := cmp.Or(b.grpoEquivalentOf(section.key, last), equivalentOf(last)); advice != "" {
 		return advice
 	}
+	for _, part := range slices.Backward(strings.Split(key, ".")) {
+		if slices.Contains(foreignSections, part) {
+			return equivalentOf(part)
+		}
+	}
 	var sections []string
 	for _, f := range section.fields {
 		if f.isSection() {
