@@ -34,7 +34,7 @@ def noisy(logprobs, log_metric, **_):
 `, "return self.total - self.start", "return 1")
 	w.Train.GRPO.Advantages = file + "noisy"
 	w.Train.GRPO.UpdatesPerRollout = 2
-	w.Train.LR = 1e-3 // keeps the second step's ratios near 1
+	w.Train.LR = 1e-3               // keeps the second step's ratios near 1
 	w.Train.GRPO.PromptsPerStep = 1 // the third rank has no group
 	want := trainAgent(t, w, randomCalls)
 	if want.metric("frac_reward_zero_std") != 1 || want.metric("frac_advantage_zero") != 0 || want.metric("logged/draw") == 0 {

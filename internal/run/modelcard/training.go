@@ -149,6 +149,9 @@ func settingsTable(settings map[string]string, r *record.Run) string {
 			shown[key] = value
 		}
 	}
+	if grpo && settings["train.grpo.advantages"] != "" {
+		shown["train.grpo.advantages"] = "a Python function"
+	}
 	if grpo && (len(list(settings["train.grpo.tools"])) > 0 || settings["train.grpo.environment_factory"] != "") {
 		return formatSettings(shown) + "\nThe model was trained on episodes in which it called tools. Their code is not included; give it the same tools.\n"
 	} else if grpo {

@@ -25,7 +25,7 @@ def to_floats(value: Any) -> Any:
 def to_advantage(value: Any) -> float:
     with contextlib.suppress(RewardError):
         if (number := to_number(value)) is not None:
-            return number
+            return float(number)
     raise RewardError("it returned {}; expected a finite number", reprlib.repr(value))
 
 

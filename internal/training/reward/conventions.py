@@ -236,13 +236,16 @@ class Reward:
     def call(self, request: dict[str, Any]) -> list[Any]:
         """Returns the function's result for each completion."""
         arguments = self.convention.arguments(self.worker, request)
-        if not self.convention.batched:
-            return call_each(self.worker, self.function, [self.rename_first(one) for one in arguments])
-        result = self.worker.invoke(self.function, self.rename_first(arguments))
-        return to_list(result, len(request["batch"]), "reward", "completion")
+        results: list[Any]
+        if self.convention.batched:
+            returned = self.worker.invoke(self.function, self.rename_first(arguments))
+            results = to_list(returned, len(request["batch"]), "reward", "completion")
+        else:
+            results = call_each(self.worker, self.function, [self.rename_first(one) for one in arguments])
+        return results
 
     def trial_call(self, request: dict[str, Any]) -> list[Any]:
-        """Is call, for the first one. It finds out whether the convention fits."""
+        """Makes the call before training, and checks that the convention fits."""
         if self.may_need_messages:
             return self.call_or_use_messages(request)
         if self.convention not in (TRL, SWIFT):

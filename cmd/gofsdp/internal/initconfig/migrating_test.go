@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -19,7 +20,8 @@ func TestMigrationGuideHasDefaultsOfInit(t *testing.T) {
 	tables := regexp.MustCompile("(?m)^\\| (.*) \\| `init` .*\n((?:\\|.*\n)+)").FindAllStringSubmatch(string(guide), -1)
 	keyAndValue := regexp.MustCompile("(?m)^\\| `(.*?)`.*?\\| (.*?) \\|")
 	enterTempDir(t)
-	writeModel(t, "model", chatML)
+	must(t, hubmodel.WriteForGPU("model", "qwen3"))
+	writeFile(t, "model/chat_template.jinja", chatML)
 	const pair = `{"prompt": "Lot %d?", "chosen": "Yes.", "rejected": "No."}`
 	for name, job := range map[string]struct{ row, set string }{
 		"Supervised": {`{"prompt": "Lot %d?", "completion": "It is lot %[1]d."}`, "train.examples_per_step=8"},
