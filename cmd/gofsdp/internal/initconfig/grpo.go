@@ -98,11 +98,21 @@ func (c *Config) measurePrompts(ctx context.Context, m *baseModel, log func(stri
 	}
 	c.explain(key, "%s", describePrompts(c.data, sample.ScaleOf(ctx)))
 	c.describeImages(c.data)
+	c.keepGivenBatchOnPolicy()
 	c.chooseGRPOSteps(c.data.Prompts, sample.ScaleOf(ctx))
 	local := c.cfg
 	local.Data = *s
 	c.volume = autoplan.MeasureVolume(ctx, local, c.data)
 	return c.checkRewards(ctx, m, local, log)
+}
+
+// keepGivenBatchOnPolicy adds no updates per rollout to a given step size, which is usually a recipe's.
+func (c *Config) keepGivenBatchOnPolicy() {
+	const key = "train.grpo.updates_per_rollout"
+	if c.fixed["train.grpo.prompts_per_step"] {
+		c.set(key, 1, "each step samples its own replies; %d is faster on GPUs", updatesPerRollout)
+		c.fixed[key] = true
+	}
 }
 
 // openPrompts makes chats of prompts that are text, unless they already have a template's tokens.

@@ -217,7 +217,7 @@ func (c *Config) chooseGRPOSteps(p *data.Prompts, scale sample.Scale) {
 	}
 	steps := t.StepsOverPrompts(prompts)
 	c.steps = steps
-	if steps >= targetGRPOSteps && !c.fixed["train.grpo.prompts_per_step"] { // a recipe's batch stays on-policy
+	if steps >= targetGRPOSteps {
 		c.set("train.grpo.updates_per_rollout", updatesPerRollout, "steps whose replies are generated together, which is faster on GPUs")
 	}
 	c.summary = fmt.Sprintf("%s, %s of %d prompts × %d completions",
