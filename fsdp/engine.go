@@ -204,7 +204,9 @@ func (e *Engine) bind(prog *Program) error {
 			b.ops = append(b.ops, o)
 		}
 	}
-	b.batchLaunches(e.queues[Computing])
+	if e.Plan.usesGraphs(prog) {
+		b.batchLaunches(e.queues[Computing])
+	}
 	b.findSizedOps(e.layout.parts)
 	e.bound[prog] = b
 	return nil

@@ -3,6 +3,7 @@ package gpucheck
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/gofsdp/gofsdp/cuda"
@@ -12,7 +13,8 @@ import (
 // listLauncher is a stream that launches a list of operations in one call, as package cuda's streams do.
 type listLauncher interface{ LaunchAll(ops []device.Op) }
 
-// graphs measures launch overhead by running a list of tiny operations with and without CUDA graphs.
+// graphs measures launch overhead by running a list of tiny operations with and without CUDA graphs, and
+// then the memory of graphs.
 func graphs(ctx context.Context, c *check) error {
 	t := c.table("Launching a list of small operations", Column{"method", Text}, Column{"operations", Count}, Column{"time per operation", Second})
 	t.Note = "Time from the first launch to completion on the GPU, divided by the number of operations; best of several repetitions."
@@ -30,6 +32,39 @@ func graphs(ctx context.Context, c *check) error {
 		}
 		t.add(name, float64(c.GraphOps), each)
 	}
+	return c.measureGraphMemory()
+}
+
+// measureGraphMemory captures copies of a list of operations, and reports the GPU memory that they take.
+func (c *check) measureGraphMemory() (err error) {
+	const n, copies = 256, 100 // at full size, as many nodes as a vision encoder may have
+	g, err := c.onGPU(cuda.Options{Graphs: true})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, g.Close()) }()
+	x, err := g.Local(device.F32, n)
+	if err != nil {
+		return err
+	}
+	g.Stream.Launch(&device.Fill{Dst: x, N: n})
+	ops := slices.Repeat([]device.Op{&device.ReduceSum{Srcs: []device.Tensor{x, x}, Dst: x, N: n}}, copies*c.GraphOps)
+	var after [2]cuda.Room // a list is captured at its second launch
+	for launch := range after {
+		for list := range slices.Chunk(ops, c.GraphOps) {
+			g.Stream.(listLauncher).LaunchAll(list) // timeOpList has checked the type
+		}
+		if err := g.Stream.Sync(); err != nil {
+			return err
+		}
+		if after[launch], err = memoryUse(g.Device); err != nil {
+			return err
+		}
+	}
+	t := c.table("GPU memory of CUDA graphs", Column{"nodes", Count}, Column{"memory", Byte}, Column{"per node", Byte})
+	t.Note = "The memory plan leaves graphs to its margin. A vision encoder's graphs have at most 20,000 nodes."
+	used := float64(max(after[0].Unused-after[1].Unused, 0))
+	t.add(float64(len(ops)), used, used/float64(len(ops)))
 	return nil
 }
 
