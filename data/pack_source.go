@@ -44,6 +44,30 @@ func (p *treePlan) prefixesOf(group int32) (prefixes []packed.Prefix) {
 	return prefixes
 }
 
+func (s exampleSource) FindImages(examples packed.Sequence) {
+	for i := range examples {
+		x := &examples[i]
+		doc := int32(x.ID)
+		if s.set.file.replayed(doc) != nil { // its text may have ids above those of the file
+			continue
+		}
+		from, to := s.set.window(doc)
+		for at := from; at < to; at++ {
+			if s.set.file.isImage(doc, at) {
+				x.ImageRows++
+				x.ImageEnd = int(at-from) + 1
+			}
+		}
+	}
+}
+
+func (s exampleSource) Longest() (longest int) {
+	for _, doc := range s.set.docs {
+		longest = max(longest, int(s.set.file.length(doc)))
+	}
+	return longest
+}
+
 func (s exampleSource) Read(examples packed.Sequence, buffer packed.Buffer) {
 	d, dst := s.set, Pack(buffer)
 	w := rowtree.Writer{Start: dst.Start, Pos: dst.Pos}

@@ -12,7 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
-// dealer rearranges the examples of a step's packs, so that the ranks compute about equally many rows.
+// dealer rearranges the examples of a step's packs, so that the ranks have about equal work.
 // Every rank knows all lengths, so nothing is sent.
 type dealer struct {
 	source   packed.Source
@@ -38,6 +38,9 @@ func (d *dealer) arrange(refs []data.PackRef) deal.Layout {
 	packs := make([]packed.Sequence, len(refs))
 	for i, ref := range refs {
 		packs[i] = d.source.Pack(ref.Epoch, ref.Pack)
+		if d.grid.ImageCost > 0 {
+			d.source.FindImages(packs[i])
+		}
 	}
 	return d.grid.Packs(packs, d.join)
 }

@@ -9,7 +9,13 @@ type Example struct {
 	Rows     int      // including its prefixes
 	Shared   int      `json:",omitempty"` // the leading rows that the previous example of its sequence supplies
 	Prefixes []Prefix `json:",omitempty"` // that it may share, the shortest first
+
+	// ImageRows of the rows belong to images, which end before row ImageEnd. See Source.FindImages.
+	ImageRows, ImageEnd int `json:",omitempty"`
 }
+
+// EncodedRows returns the image rows after the first shared rows, as if the images were adjacent.
+func (x *Example) EncodedRows(shared int) int { return min(x.ImageRows, max(x.ImageEnd-shared, 0)) }
 
 // Prefix is the first Rows rows of all examples that list its ID.
 type Prefix struct{ ID, Rows int }
@@ -38,6 +44,10 @@ func (s Sequence) Rows() (n int) {
 type Source interface {
 	// Pack returns the examples of one of the dataset's packs.
 	Pack(epoch, pack int) Sequence
+	// FindImages sets the examples' ImageRows and ImageEnd, for which it reads their tokens.
+	FindImages(s Sequence)
+	// Longest returns a sequence length that cuts none of the examples.
+	Longest() int
 	// Read fills dst, a data.Pack, with any of the dataset's examples, and then with padding.
 	Read(s Sequence, dst Buffer)
 	// Pair locates a preference pair whose unshared rows start at that row.

@@ -29,7 +29,8 @@ type Replies struct {
 
 // Device is a device.Device that handles each operation as it is launched. One goroutine at a time may use it.
 type Device struct {
-	Counts Counts // the caller may reset it
+	Counts  Counts          // the caller may reset it
+	Observe func(device.Op) // if set, is called for each operation
 
 	replies Replies
 	random  *rand.Rand
@@ -84,6 +85,9 @@ func (d *Device) onHost(t device.Tensor) bool {
 }
 
 func (d *Device) run(op device.Op) {
+	if d.Observe != nil {
+		d.Observe(op)
+	}
 	switch op := op.(type) {
 	case *device.Embed:
 		d.Counts.Passes++

@@ -24,6 +24,13 @@ func (g Grid) Balance(l Layout) Layout {
 	if g.Ranks == 1 {
 		return l
 	}
+	if g.ImageCost > 0 { // with small images beside long texts, dealing by rows alone can do better
+		rowsOnly := g
+		rowsOnly.ImageCost = 0
+		if byRows := rowsOnly.Balance(l); g.measure(byRows).isWithin(g.measure(l)) {
+			l = byRows
+		}
+	}
 	before := g.measure(l)
 	high := before.lockstep - before.lockstep/minGain - 1
 	if before.total > high*g.Ranks {
@@ -33,7 +40,7 @@ func (g Grid) Balance(l Layout) Layout {
 	if len(examples)*g.Ranks*g.MicroBatches*g.Seqs > maxChoices {
 		return l
 	}
-	sortDepthFirst(examples)
+	g.sortDepthFirst(examples)
 	low := g.lowerBound(examples)
 	limit := high
 	for try := 0; try <= bisections && low <= high; try++ {
@@ -52,17 +59,19 @@ func (g Grid) Balance(l Layout) Layout {
 }
 
 // sortDepthFirst makes the examples of each prefix adjacent. Among the subtrees of a prefix, the one with the
-// longest example comes first, since the short examples at the end even out the ranks.
-func sortDepthFirst(examples []packed.Example) {
+// longest example comes first, since the short examples at the end even out the ranks. Images come before
+// all text, which cannot even out the vision encoder's work.
+func (g Grid) sortDepthFirst(examples []packed.Example) {
+	size := func(x *packed.Example) int { return g.encoding(x, 0)*g.SeqLen + x.Rows }
 	longest := map[int]int{} // by prefix
 	for _, x := range examples {
 		for _, p := range x.Prefixes {
-			longest[p.ID] = max(longest[p.ID], x.Rows)
+			longest[p.ID] = max(longest[p.ID], size(&x))
 		}
 	}
 	subtree := func(x *packed.Example, level int) (rows, id int) {
 		if level == len(x.Prefixes) {
-			return x.Rows, -1
+			return size(x), -1
 		}
 		return longest[x.Prefixes[level].ID], x.Prefixes[level].ID
 	}
@@ -78,7 +87,8 @@ func sortDepthFirst(examples []packed.Example) {
 func (g Grid) lowerBound(examples []packed.Example) int {
 	total, longest := 0, 0
 	for i, x := range examples {
-		total += x.Rows - sharedRows(examples[:i], &x)
+		shared := sharedRows(examples[:i], &x)
+		total += x.Rows - shared + g.encoding(&x, shared)
 		longest = max(longest, x.Rows)
 	}
 	return max(total/g.Ranks, longest)
@@ -98,16 +108,29 @@ type placement struct {
 	added     int // rows, without the prefix that the sequence has already
 	growth    int // of load.lockstep
 	rankRows  int // before the example
+
+	encoding      int // see Grid.encoding; the other two are 0 if this is
+	encoderGrowth int // the part of growth in the vision encoder's pass
+	rankEncoding  int // before the example
 }
 
 func (p placement) betterThan(q placement) bool {
-	return cmp.Or(p.added-q.added, p.growth-q.growth, p.rankRows-q.rankRows) < 0
+	return cmp.Or(p.encoding-q.encoding, p.encoderGrowth-q.encoderGrowth, p.rankEncoding-q.rankEncoding,
+		p.added-q.added, p.growth-q.growth, p.rankRows-q.rankRows) < 0
 }
 
 // rankLoad counts one rank's rows.
 type rankLoad struct {
 	total         int
+	encoding      int // of total
 	bySeq, byPass []int
+}
+
+// add counts rows in a pass, and updates the largest rank's rows by pass.
+func (r *rankLoad) add(pass, rows int, largest []int) {
+	r.total += rows
+	r.byPass[pass] += rows
+	largest[pass] = max(largest[pass], r.byPass[pass])
 }
 
 // fill gives each example in turn its best placement that keeps load.lockstep within limit. It returns nil if one has none.
@@ -122,11 +145,15 @@ func (g Grid) fill(examples []packed.Example, limit int) Layout {
 	for _, x := range examples {
 		best := placement{rank: -1}
 		for seq := range l[0] {
-			pass := g.passOf(seq)
+			pass, encoderPass := g.passOf(seq), g.encoderPassOf(seq)
 			for rank := range loads {
 				own := &loads[rank]
 				p := placement{rank: rank, seq: seq, added: x.Rows - sharedRows(l[rank][seq], &x), rankRows: own.total}
-				p.growth = max(own.byPass[pass]+p.added-largest[pass], 0)
+				if p.encoding = g.encoding(&x, x.Rows-p.added); p.encoding > 0 {
+					p.encoderGrowth = max(own.byPass[encoderPass]+p.encoding-largest[encoderPass], 0)
+					p.rankEncoding = own.encoding
+				}
+				p.growth = max(own.byPass[pass]+p.added-largest[pass], 0) + p.encoderGrowth
 				fits := own.bySeq[seq]+p.added <= g.SeqLen && lockstep+p.growth <= limit
 				if fits && (best.rank < 0 || p.betterThan(best)) {
 					best = p
@@ -138,11 +165,11 @@ func (g Grid) fill(examples []packed.Example, limit int) Layout {
 		}
 		x.Shared = x.Rows - best.added
 		l[best.rank][best.seq] = append(l[best.rank][best.seq], x)
-		own, pass := &loads[best.rank], g.passOf(best.seq)
-		own.total += best.added
+		own := &loads[best.rank]
+		own.encoding += best.encoding
 		own.bySeq[best.seq] += best.added
-		own.byPass[pass] += best.added
-		largest[pass] += best.growth
+		own.add(g.passOf(best.seq), best.added, largest)
+		own.add(g.encoderPassOf(best.seq), best.encoding, largest)
 		lockstep += best.growth
 	}
 	return l

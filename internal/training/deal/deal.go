@@ -1,5 +1,5 @@
-// Package deal divides the examples of a training step among the ranks, so that all compute about
-// equally many rows. A layout depends only on the examples' sizes and the shape of the micro-batches.
+// Package deal divides the examples of a training step among the ranks, so that all have about
+// equal work. A layout depends only on the examples' sizes and the shape of the micro-batches.
 // Every rank, a resumed run and the planner therefore derive the same one.
 package deal
 
@@ -16,15 +16,49 @@ type Grid struct {
 	MicroBatches int  // of each rank
 	Seqs, SeqLen int  // of a micro-batch
 	Halves       bool // a pipeline sizes the two halves of a micro-batch separately
+
+	// ImageCost is the vision encoder's work for one row of an image, in percent of the decoder's work for a row.
+	ImageCost int
 }
 
 // GridOf returns the grid of a plan whose ranks each run that many micro-batches.
 func GridOf(o *fsdp.Options, microBatches int) Grid {
-	return Grid{Ranks: o.Mesh.Size(), MicroBatches: microBatches, Seqs: o.Seqs, SeqLen: o.SeqLen, Halves: len(o.BlockRows(nil)) > 1}
+	return Grid{
+		Ranks: o.Mesh.Size(), MicroBatches: microBatches, Seqs: o.Seqs, SeqLen: o.SeqLen, Halves: len(o.BlockRows(nil)) > 1,
+		ImageCost: imageCost(o),
+	}
 }
 
-// passes returns the number of a rank's passes in a step. A pass is a micro-batch or, with Halves, half of one.
-func (g Grid) passes() int { return g.passOf(g.MicroBatches*g.Seqs-1) + 1 }
+// imageCost estimates Grid.ImageCost from the GEMMs' FLOPs. It uses only what all ranks' options have in common.
+func imageCost(o *fsdp.Options) int {
+	if o.Images.MaxTokens == 0 {
+		return 0
+	}
+	// The GEMMs of each weight: forward, the input's gradient, and without an adapter the weight's gradient.
+	decoderGEMMs, encoderGEMMs := int64(3), int64(1)
+	if o.Adapter != nil {
+		decoderGEMMs = 2
+	}
+	if o.Images.Train {
+		encoderGEMMs += decoderGEMMs // its backward pass repeats the forward pass
+	}
+	v := &o.Images.Vision
+	patches := int64(v.MergeSize * v.MergeSize)
+	weights := int64(12 * v.Layers * v.Hidden * v.Hidden) // a block has 4 squares for attention, and about 8 for its MLP
+	return int(100 * encoderGEMMs * patches * weights / (decoderGEMMs * o.Model.ActiveParams()))
+}
+
+// encoding returns the vision encoder's work for an example that shares its first rows, in rows of the decoder.
+func (g Grid) encoding(x *packed.Example, shared int) int {
+	return x.EncodedRows(shared) * g.ImageCost / 100
+}
+
+// passes bounds the number of a rank's passes in a step. A pass of the decoder is a micro-batch or, with Halves, half
+// of one. The vision encoder's work for a micro-batch is a pass of its own, because the decoder waits for it.
+func (g Grid) passes() int { return 3 * g.MicroBatches }
+
+// encoderPassOf returns the pass that encodes the images of a rank's sequence seq.
+func (g Grid) encoderPassOf(seq int) int { return 2*g.MicroBatches + seq/g.Seqs }
 
 // passOf returns the pass that computes a rank's sequence seq.
 func (g Grid) passOf(seq int) int {
@@ -76,7 +110,7 @@ func (g Grid) Packs(packs []packed.Sequence, join bool) Layout {
 	return g.Balance(l)
 }
 
-// load measures a layout in rows.
+// load measures a layout in rows of the decoder, to which the vision encoder's work is converted.
 type load struct {
 	total   int
 	busiest int // of one rank, which sets the time if ranks synchronize once per step
@@ -84,13 +118,21 @@ type load struct {
 	lockstep int
 }
 
+func (m load) isWithin(other load) bool {
+	return m.busiest <= other.busiest && m.lockstep <= other.lockstep
+}
+
 func (g Grid) measure(l Layout) (m load) {
 	rows, largest := make([]int, g.passes()), make([]int, g.passes())
 	for _, sequences := range l {
 		clear(rows)
 		for seq, examples := range sequences {
-			pass := g.passOf(seq)
-			rows[pass] += examples.Rows()
+			rows[g.passOf(seq)] += examples.Rows()
+			for _, x := range examples {
+				rows[g.encoderPassOf(seq)] += g.encoding(&x, x.Shared)
+			}
+		}
+		for pass := range rows {
 			largest[pass] = max(largest[pass], rows[pass])
 		}
 		m.total += sum(rows)

@@ -106,3 +106,29 @@ func TestBalanceKeepsExamplesAndCapacity(t *testing.T) {
 		t.Errorf("the ranks wait for %.2f times the mean rank's rows", ratio)
 	}
 }
+
+func TestBalanceSpreadsImages(t *testing.T) {
+	image, text := packed.Example{Rows: 50, ImageRows: 40, ImageEnd: 45}, packed.Example{Rows: 50}
+	g := Grid{Ranks: 2, MicroBatches: 1, Seqs: 1, SeqLen: 100, ImageCost: 150}
+	if got := g.Balance(Layout{{{image, image}}, {{text, text}}}); !reflect.DeepEqual(got, Layout{{{image, text}}, {{image, text}}}) {
+		t.Errorf("got %v, want one image on each rank", got)
+	}
+	if before, after := g.encoding(&image, 5), g.encoding(&image, 45); before != 60 || after != 0 {
+		t.Errorf("an image costs %d rows after a shared text, and %d if it is shared itself; want 60 and 0", before, after)
+	}
+}
+
+func TestSmallImagesKeepRowsBalanced(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	g := Grid{Ranks: 8, MicroBatches: 1, Seqs: 1, SeqLen: 8192, ImageCost: 30}
+	for range 20 {
+		l := g.Empty()
+		for i := range 40 {
+			image := 16 + random.IntN(16)
+			l[i%8][0] = append(l[i%8][0], packed.Example{Rows: image + random.IntN(1000), ImageRows: image, ImageEnd: image})
+		}
+		if m := g.measure(g.Balance(l)); float64(m.busiest*g.Ranks) > 1.07*float64(m.total) {
+			t.Errorf("the busiest of 8 ranks has %d of %d rows", m.busiest, m.total)
+		}
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/internal/base/packed"
 	"github.com/gofsdp/gofsdp/internal/training/deal"
 )
@@ -29,6 +30,9 @@ func Deal(o *fsdp.Options, byRank [][]Group) ([]MicroBatch, error) {
 		return nil, nil
 	}
 	grid := deal.GridOf(o, microBatches)
+	if grid.ImageCost > 0 {
+		c.findImages(o.Model.Vocab)
+	}
 	layout := grid.Empty()
 	for rank, a := range undealt {
 		for seq, trees := range a.sequences {
@@ -89,6 +93,19 @@ func (c *catalog) addSubtree(t *tree, leaves []Completion, prefixes []packed.Pre
 		if to == len(leaves) || sharedTokens(leaves, to) == shared {
 			c.addSubtree(t, leaves[from:to], prefixes)
 			from = to
+		}
+	}
+}
+
+// findImages gives each example the image rows of its prompt.
+func (c *catalog) findImages(vocab int) {
+	for i := range c.entries {
+		e := &c.entries[i]
+		for row, id := range e.tree.prompt {
+			if imageid.Is(id, vocab) {
+				e.example.ImageRows++
+				e.example.ImageEnd = row + 1
+			}
 		}
 	}
 }

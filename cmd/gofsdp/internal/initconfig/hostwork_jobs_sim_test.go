@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/initconfig"
@@ -25,8 +26,9 @@ import (
 )
 
 const (
-	textShape = "qwen2.5-1.5b"
-	numLabels = 77 // as in BANKING77
+	textShape  = "qwen2.5-1.5b"
+	allWeights = "train.lora.rank=0" // in place of --lora
+	numLabels  = 77                  // as in BANKING77
 )
 
 // question returns a distinct text of 20 to 60 tokens.
@@ -62,14 +64,20 @@ func trainOnChats(t testing.TB, scale int) []hostPhase {
 	return trainOnIdleGPUs(t, initconfig.Options{Model: dir, Data: writeObjects(t, dir, 2000*scale, labelledChat), Replay: true}, shape, 8)
 }
 
-func trainWithGRPO(t testing.TB, scale int) []hostPhase {
+func trainWithGRPO(t testing.TB, scale int) []hostPhase { return trainOnPrompts(t, scale) }
+
+func trainAllWeightsWithKL(t testing.TB, scale int) []hostPhase {
+	return trainOnPrompts(t, scale, allWeights, "train.grpo.beta=0.04")
+}
+
+func trainOnPrompts(t testing.TB, scale int, more ...string) []hostPhase {
 	dir := t.TempDir()
 	shape := writeShapeAndChats(t, dir, textShape)
 	rows := writeObjects(t, dir, 7500, func(row int) string {
 		return fmt.Sprintf(`"prompt": [{"role": "user", "content": %q}], "answer": "%d"`, question(row), row%10)
 	})
 	set := []string{"scaling.num_workers=8", "scaling.nodes=2", "scaling.hardware=g6.12xlarge", fmt.Sprint("train.grpo.max_completion_length=", 64*scale)}
-	return trainOnIdleGPUs(t, initconfig.Options{Model: dir, Data: rows, Rewards: []string{"answer"}, Set: set}, shape, 32*scale)
+	return trainOnIdleGPUs(t, initconfig.Options{Model: dir, Data: rows, Rewards: []string{"answer"}, Set: append(set, more...)}, shape, 32*scale)
 }
 
 func trainOnPhotos(t testing.TB, _ int) []hostPhase {
@@ -89,7 +97,7 @@ func trainOnPhotos(t testing.TB, _ int) []hostPhase {
 func trainOnIdleGPUs(t testing.TB, o initconfig.Options, shape model.Config, meanReply int) []hostPhase {
 	const node = simulatedRanks / 2
 	ctx := t.Context()
-	o.LoRA = true
+	o.LoRA = !slices.Contains(o.Set, allWeights)
 	o.Set = append(o.Set, "data.cache_dir="+t.TempDir())
 	written, err := initconfig.New(ctx, o, func(string, ...any) {})
 	failOn(t, err)
@@ -97,8 +105,10 @@ func trainOnIdleGPUs(t testing.TB, o initconfig.Options, shape model.Config, mea
 	problem := solveForCluster(t, written.YAML(), shape)
 	cfg := problem.Config
 	cfg.Train.Steps = 4
-	if problem.Images.MaxTokens > 0 {
+	if problem.Images.MaxTokens > 0 && !o.TrainVision {
 		cfg.Train.Steps = 20 // so that the queue is refilled several times
+	} else if o.TrainVision {
+		cfg.Train.Steps = 9 // an epoch
 	}
 
 	ranks := newIdleRanks(meanReply)
@@ -110,7 +120,7 @@ func trainOnIdleGPUs(t testing.TB, o initconfig.Options, shape model.Config, mea
 		failOn(t, err)
 	}
 	priced := runs[0].Plan.Options
-	priced.Images = problem.Images
+	priced.Images.RowShare = problem.Images.RowShare
 	plan, err := fsdp.NewPlan(priced)
 	failOn(t, err)
 	stepSeconds := problem.Workload().Replay(plan, problem.Hardware, node).Step
@@ -119,6 +129,12 @@ func trainOnIdleGPUs(t testing.TB, o initconfig.Options, shape model.Config, mea
 		passSeconds = problem.Workload().Evaluation(plan, problem.Hardware, node).Step
 	}
 
+	if t, ok := t.(*testing.T); ok && o.TrainVision { // a benchmark would count it as the host's work
+		for _, r := range ranks {
+			r.measureWork(problem.Hardware)
+		}
+		defer checkBalance(t, ranks, cfg.Train.Steps)
+	}
 	comms := idlegpu.Connect(plan.Mesh)
 	return runIdleRanks(t, ranks, func(r *idleRank) {
 		run, place := runs[r.number], places[r.number]
@@ -150,6 +166,7 @@ type phaseReporter struct {
 }
 
 func (r phaseReporter) Step(s train.StepReport) error {
+	r.work = append(r.work, 0)
 	if s.Step == s.Steps {
 		r.endPhase("steps", float64(s.Steps)*r.stepSeconds)
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -16,15 +17,23 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/gofsdp/gofsdp/internal/testutil/idlegpu"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-var rewrite = flag.Bool("rewrite", false, "rewrite testdata/hostwork.txt")
+var rewrite = flag.Bool("rewrite", false, "rewrite testdata/hostwork*.txt")
 
-// hostJobs run on 2 × 4 idle L4s, and return rank 0's phases. scale multiplies their rows.
-var hostJobs = []struct {
+// A hostJob runs on 2 × 4 idle L4s, and returns rank 0's phases. scale multiplies its rows.
+type hostJob struct {
 	name string
 	run  func(t testing.TB, scale int) []hostPhase
-}{
+}
+
+var largeHostJobs = []hostJob{
+	{"encoder", trainEncoder},
+	{"kl", trainAllWeightsWithKL},
+}
+
+var hostJobs = []hostJob{
 	{"chats", trainOnChats},
 	{"grpo", trainWithGRPO},
 	{"photos", trainOnPhotos},
@@ -35,11 +44,18 @@ var hostJobs = []struct {
 
 // TestHostWorkAtRealSize pins what the host does between a GPU's passes, which neither the benchmarks
 // on CPUs nor the predictor see. Round trips should grow with passes, and not with rows.
-func TestHostWorkAtRealSize(t *testing.T) {
-	const file, row = "testdata/hostwork.txt", "%-9v %-14v %7v %12v %9v %12v %12v %7v %5v\n"
+func TestHostWorkAtRealSize(t *testing.T) { compareHostWork(t, "testdata/hostwork.txt", hostJobs) }
+
+func TestHostWorkWithEncoderAndKL(t *testing.T) {
+	testtier.Full(t)
+	compareHostWork(t, "testdata/hostwork_large.txt", largeHostJobs)
+}
+
+func compareHostWork(t *testing.T, file string, jobs []hostJob) {
+	const row = "%-9v %-14v %7v %12v %9v %12v %12v %7v %5v\n"
 	var got strings.Builder
 	fmt.Fprintf(&got, row, "job", "phase", "passes", "round trips", "launches", "bytes up", "bytes down", "images", "late")
-	for _, job := range hostJobs {
+	for _, job := range jobs {
 		for _, p := range job.run(t, 1) {
 			used, late := p.images.count()
 			fmt.Fprintf(&got, row, job.name, p.name, p.Passes, p.RoundTrips, p.Launches, p.Uploaded, p.Downloaded, used, late)
@@ -66,7 +82,7 @@ func TestHostWorkAtRealSize(t *testing.T) {
 // time of the rank's thread as not overlapped, and adds an assumed latency for each round trip.
 func BenchmarkHostWork(b *testing.B) {
 	const scale, roundTrip = 8, 100 * time.Microsecond
-	for _, job := range hostJobs {
+	for _, job := range slices.Concat(hostJobs, largeHostJobs) {
 		b.Run(job.name, func(b *testing.B) {
 			for b.Loop() {
 				for _, p := range job.run(b, scale) {
@@ -97,6 +113,7 @@ type idleRank struct {
 	device *idlegpu.Device
 	images imageCalls
 	phases []hostPhase
+	work   []float64 // see measureWork
 
 	began time.Duration // the thread's CPU time at the start of the phase
 }
