@@ -114,8 +114,8 @@ func (r *registeredRank) solve(
 	}
 	r.spec.Fallbacks.Restrict(&problem) // after the step's size, which must stay
 	problem.MeanContext = stepSize.MeanContext
-	problem.Lengths, problem.RankByLengths = stepSize.Lengths, true
 	problem.Volume = sync.OnceValue(func() autoplan.Volume { return r.readVolume(ctx) })
+	problem.UseLengths(stepSize.Lengths, stepSize.Steps > 0)
 	defer debug.FreeOSMemory() // steps allocate nothing, so the search's garbage would stay resident
 	// A resumed run cannot change its precision, and a restarted one has already warned.
 	if r.spec.Advise && !work.Resuming && r.start.Attempt == 0 {

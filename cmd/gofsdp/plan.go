@@ -52,6 +52,7 @@ func (c *planCommand) Run(a *app) error {
 	for _, warning := range []string{
 		report.GatherWarning(),
 		report.SpeedWarning(),
+		report.LengthWarning(),
 		report.SizeWarning(workload.DefaultSize(cfg.Scaling)),
 		report.UnusedWarning(),
 	} {

@@ -138,11 +138,8 @@ func (p Problem) SpeedWarningFor(current predict.Candidate, unset predict.Settin
 	without := func(a alternative, c change) alternative {
 		return p.try(slices.DeleteFunc(slices.Clone(a.changes), func(other change) bool { return other == c }), unset)
 	}
-	worthwhile := func(a alternative) bool {
-		return a.step*minSpeedup <= now && (p.Hardware.Device == hardware.CUDA || now-a.step >= minCPUSaving)
-	}
 	best := p.try(changes, unset)
-	if !worthwhile(best) {
+	if !p.isClearGain(now, best.step) {
 		return ""
 	}
 	limit := best.step * minKeyGain
@@ -150,12 +147,17 @@ func (p Problem) SpeedWarningFor(current predict.Candidate, unset predict.Settin
 		if len(best.changes) == 1 {
 			break // without it, this is the current plan
 		}
-		if fewer := without(best, c); fewer.step <= limit && worthwhile(fewer) {
+		if fewer := without(best, c); fewer.step <= limit && p.isClearGain(now, fewer.step) {
 			best = fewer
 		}
 	}
 	return fmt.Sprintf("another plan is predicted to be %.2f times as fast on the hardware profile %s (%s per step instead of %s): --set %s selects it",
 		now/best.step, p.Hardware.Name, predict.FormatSeconds(best.step), predict.FormatSeconds(now), strings.Join(best.set, " --set "))
+}
+
+// isClearGain reports whether shortening a step from now to then seconds deserves a warning.
+func (p Problem) isClearGain(now, then float64) bool {
+	return then*minSpeedup <= now && (p.Hardware.Device == hardware.CUDA || now-then >= minCPUSaving)
 }
 
 // UnusedWarning names a setting that has no effect in the plan, or returns "".

@@ -57,7 +57,7 @@ type Problem struct {
 	// MeanContext is Volume.MeanContext if the caller has read the data. It changes predictions, but no choice.
 	MeanContext float64
 	// Lengths is Volume.Lengths if the caller has read the data. It changes the choice only with
-	// RankByLengths, which is for lengths that the run also knows before it chooses: those of its step size.
+	// RankByLengths, which is for lengths that the run also knows before it chooses; see UseLengths.
 	Lengths       *predict.Lengths
 	RankByLengths bool
 	// AvoidPipeline lets strategy: auto choose the pipeline only if nothing else fits.

@@ -1,6 +1,8 @@
 package autoplan
 
 import (
+	"cmp"
+
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/packed"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
@@ -10,9 +12,10 @@ import (
 // FullEnough is the share of filled rows from which sequences are priced as full.
 const FullEnough = 15.0 / 16
 
-// SampleLengths returns the examples of a run's first steps on set, or nil if they are FullEnough.
-func SampleLengths(set *data.Dataset, s train.Settings) *predict.Lengths {
+// SampleLengths returns the examples of a run's first steps, or nil if they are FullEnough.
+func SampleLengths(d *data.Data, s train.Settings) *predict.Lengths {
 	const maxSequences, maxExamples = 1024, 8192
+	set := d.Train
 	sequences, limit := s.StepLimits()
 	if set.Packs() == 0 || !set.HasExamples() {
 		return nil
@@ -29,6 +32,9 @@ func SampleLengths(set *data.Dataset, s train.Settings) *predict.Lengths {
 		var packs []packed.Sequence
 		for _, ref := range sampler.Step(step) {
 			pack := source.Pack(ref.Epoch, ref.Pack)
+			if d.Images.Len() > 0 {
+				source.FindImages(pack)
+			}
 			packs = append(packs, pack)
 			examples += len(pack)
 		}
@@ -38,4 +44,16 @@ func SampleLengths(set *data.Dataset, s train.Settings) *predict.Lengths {
 		return nil
 	}
 	return l
+}
+
+// UseLengths makes the search rank plans by the lengths of the run's rows. derived are those that come with a
+// choice for train.examples_per_step. Otherwise, only train.max_examples_per_step leaves sequences mostly empty,
+// and strategy: auto then reads the Volume. gofsdp plan and the run both call it, so that they choose alike.
+func (p *Problem) UseLengths(derived *predict.Lengths, isDerived bool) {
+	lengths := derived
+	if !isDerived && p.Config.Train.MaxExamplesPerStep > 0 && p.Free.Has(predict.Strategy) {
+		lengths = p.Volume().Lengths
+	}
+	p.RankByLengths = lengths != nil
+	p.Lengths = cmp.Or(lengths, p.Lengths)
 }

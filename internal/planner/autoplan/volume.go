@@ -42,6 +42,7 @@ type Volume struct {
 	MeanContext              float64          // see the function of that name; 0 if unknown
 	Fill                     float64          // the share of the training sequences' rows that are not padding; 0 if unknown
 	Lengths                  *predict.Lengths // of the training steps; see SampleLengths
+	LongestExample           int              // in tokens; 0 if unknown, or if a task or replay may need more
 	Prompts                  Prompts          // of GRPO, in place of sequences
 	Samples                  Requests
 	Task                     Requests
@@ -191,7 +192,8 @@ func MeasureVolume(ctx context.Context, cfg config.Config, d *data.Data) Volume 
 	v.MeanContext = MeanContext(d.Train)
 	v.Replay = measureReplay(d.ReplayPrompts())
 	v.GeneralTokens = generalshape.Tokens(d, cfg.Data.ChatTemplate, cfg.Train.Drift)
-	v.Lengths = SampleLengths(d.Train, cfg.Train)
+	v.Lengths = SampleLengths(d, cfg.Train)
+	v.LongestExample = longestExample(cfg, d)
 	if rows := d.Train.Packs() * d.Train.Length(); rows > 0 {
 		v.Fill = min(float64(d.Train.Tokens()-d.Train.SavedTokens())/float64(rows), 1)
 	}

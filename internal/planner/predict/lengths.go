@@ -32,6 +32,14 @@ func (l *Lengths) Fill() float64 {
 	return float64(filled) / float64(all)
 }
 
+// WithSeqLen returns the same steps in sequences of another length, which must hold each pack. l may be nil.
+func (l *Lengths) WithSeqLen(length int) *Lengths {
+	if l == nil {
+		return nil
+	}
+	return &Lengths{SeqLen: length, Steps: l.Steps, Compacted: l.Compacted}
+}
+
 func (l *Lengths) describes(o *fsdp.Options) bool { return l != nil && l.SeqLen == o.SeqLen }
 
 // blockRows returns fsdp.Options.BlockRows of each micro-batch of the sampled steps.

@@ -89,8 +89,8 @@ func (e *Examples) packLimited(ctx context.Context, length, limit int) (packing,
 	return e.packings[key], d.Close()
 }
 
-// sampleLengths is autoplan.SampleLengths for sequences of that length.
-func (e *Examples) sampleLengths(ctx context.Context, length int, s train.Settings) (*predict.Lengths, error) {
+// SampleLengths is autoplan.SampleLengths for sequences of that length.
+func (e *Examples) SampleLengths(ctx context.Context, length int, s train.Settings) (*predict.Lengths, error) {
 	d, err := e.data.Repack(ctx, length)
 	if err != nil {
 		return nil, err
@@ -98,7 +98,7 @@ func (e *Examples) sampleLengths(ctx context.Context, length int, s train.Settin
 	if _, limit := s.StepLimits(); limit > 0 {
 		d.Train.LimitExamples(limit)
 	}
-	lengths := autoplan.SampleLengths(d.Train, s)
+	lengths := autoplan.SampleLengths(d, s)
 	return lengths, d.Close()
 }
 

@@ -139,7 +139,7 @@ func (e *Examples) Choose(ctx context.Context, r Run) (Choice, error) {
 		MeanContext: s.meanContext, Note: r.explain(s, examples), Sampled: e.scale.Sampled(),
 	}
 	if r.Hardware.Device != "" && s.fill < autoplan.FullEnough {
-		if choice.Lengths, err = e.sampleLengths(ctx, s.length, cfg.Train); err != nil {
+		if choice.Lengths, err = e.SampleLengths(ctx, s.length, cfg.Train); err != nil {
 			return Choice{}, err
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/training/runsize"
+	"github.com/gofsdp/gofsdp/train"
 )
 
 // This file handles a step size or a warm-up that --set gives, as in a recipe from another trainer.
@@ -48,6 +49,22 @@ func nextDivisor(n, after, unit int) int {
 		}
 	}
 	return n
+}
+
+// fitPairs measures the steps of preference pairs under the limits of t, and returns their sequence length. It
+// shortens one that init chose for more pairs than the limit of --set allows.
+func (c *Config) fitPairs(t train.Settings, length int) int {
+	v := &c.volume
+	v.Lengths = autoplan.SampleLengths(c.data, t)
+	v.MeanContext = autoplan.MeanContext(c.data.Train)
+	sufficient := v.SufficientLength(t)
+	if c.fixed[stepsize.LengthKey] || !c.fixed[stepsize.MaxKey] || sufficient == 0 || sufficient >= length {
+		return length
+	}
+	c.set(stepsize.LengthKey, sufficient, "holds a sequence's share of a step's pairs")
+	v.Lengths = v.Lengths.WithSeqLen(sufficient)
+	v.MeanContext *= float64(length) / float64(sufficient) // it counts the padding
+	return sufficient
 }
 
 // notePacking says if the train.batch of --set seems to count examples.

@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
 
 // An alternative is a way to train that may be much faster, but changes the result.
@@ -112,7 +113,7 @@ func (c *Config) NoteClusterJob(ctx context.Context) {
 	}
 	c.noteInt8Fits(ctx)
 	defaultCluster := c.cfg.Scaling.Hardware == "" && !c.fixed["scaling.num_workers"]
-	if defaultCluster && c.result() == "adapter" && len(c.alternatives()) == 0 {
+	if defaultCluster && c.result() == "adapter" && len(c.alternatives()) == 0 && !c.fixed[stepsize.LengthKey] {
 		return
 	}
 	job, err := c.clusterJob(ctx)
@@ -127,6 +128,12 @@ func (c *Config) NoteClusterJob(ctx context.Context) {
 		c.notes = append(c.notes, fmt.Sprintf("for deploy run, checkpoints and the model need %s on the head's disk, and AWS's example cluster has room for about %s; "+
 			"unless your head is larger%s", text.Bytes(job.PeakBytes), text.Bytes(workload.ExampleHeadRoom),
 			text.Remedies("set run.storage_path to an S3 URI (s3://BUCKET/runs)", "repeat init with --lora", "set run.checkpoint.every: off")))
+	}
+	if c.fixed[stepsize.LengthKey] {
+		if advice := job.ShorterLengthAdvice(job.Chosen); advice != "" {
+			c.notes = append(c.notes, advice)
+			return // the other comparisons would start from a needlessly slow job
+		}
 	}
 	now, gain := job.Estimate(), 2.0
 	if c.cfg.Train.Generates() { // its jobs take hours, so a third is worth a note

@@ -113,6 +113,12 @@ func (c *Config) writeSteps(ctx context.Context, s survey, perStep int) error {
 		}
 	}
 	c.volume = choice.Resize(c.volume)
+	if c.cfg.Train.MaxExamplesPerStep > 0 {
+		c.volume.MeanContext = choice.MeanContext
+		if c.volume.Lengths, err = c.examples.SampleLengths(ctx, s.length, c.cfg.Train); err != nil {
+			return err
+		}
+	}
 	c.summarize(s, choice.Steps)
 	c.notePacking(s, choice.Steps, choice.Examples)
 	return nil
@@ -192,6 +198,7 @@ func (c *Config) limitPairs(s survey) survey {
 		c.data.Train.LimitExamples(limit)
 		s.fixed.batch, s.packs = sequences, sample.Times(s.scale.Train, c.data.Train.Packs())
 		c.volume.TrainPacks = s.packs
+		s.length = c.fitPairs(t, s.length)
 	}
 	return s
 }

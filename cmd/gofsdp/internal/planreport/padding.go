@@ -29,3 +29,11 @@ func (r *Report) writePadding(w io.Writer) {
 	}
 	fmt.Fprintf(w, "padding is skipped: on average, the busiest rank computes %d of a micro-batch's %d rows\n", p.MeanRows, p.PlannedRows)
 }
+
+// LengthWarning names a shorter data.sequence_length that is clearly faster, or returns "". A resumed run keeps its own.
+func (r *Report) LengthWarning() string {
+	if r.resumed.Step > 0 || r.cfg.Data.SequenceLength != r.written.Data.SequenceLength {
+		return ""
+	}
+	return r.problem.ShorterLengthAdvice(r.chosen)
+}

@@ -35,8 +35,8 @@ func (r *Report) deriveSettings(ctx context.Context, choose Deriver) error {
 	*r.cfg, r.derived, r.kept = derived.Config, derived.Choice, derived.Kept
 	derived.Values.Set(&r.local)
 	r.problem.MeanContext = cmp.Or(r.derived.MeanContext, r.problem.Volume().MeanContext)
-	r.problem.Lengths = cmp.Or(r.derived.Lengths, r.problem.Volume().Lengths)
-	r.problem.RankByLengths = r.derived.Lengths != nil
+	r.problem.Lengths = r.problem.Volume().Lengths
+	r.problem.UseLengths(r.derived.Lengths, r.derived.Steps > 0)
 	return nil
 }
 
