@@ -69,6 +69,7 @@ func (p *Plan) batchInputs(in *model.Inputs) []batchInput {
 		{&in.Slot, "row slots", device.I32, rows, 0},
 		{&in.End, "subtree ends", device.I32, rowsIf(p.SharePrefixes), alwaysRead | blocksRead},
 		{&in.Links, "row links", device.I32, rowsIf(p.Model.Recurrent()) * rowtree.Columns, alwaysRead | blocksRead},
+		{&in.RowKeys, "dropout keys", device.I32, rowsIf(p.Train && p.Dropout > 0), blocksRead},
 		{&adapters.Lookups, "rows of trained tokens", device.I32, rowsIf(trainsTokens), 0},
 		{&adapters.Slots, "slots of trained tokens", device.I32, rowsIf(trainsTokens), 0},
 		{&p.rowWeights.weights, "row weights", device.F32, rowsIf(p.Train && p.KnownRowWeights), 0},
@@ -136,6 +137,7 @@ func (e *Engine) feed(b Batch, scale float32) error {
 	}
 	e.feedOrder(b.Targets)
 	e.feedTokenRows(b.IDs)
+	e.feedRowKeys(b)
 	e.feedCounted(b.Targets)
 	if b.End != nil {
 		copy(e.mail(in.End).I32(), b.End)

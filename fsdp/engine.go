@@ -24,6 +24,8 @@ type Engine struct {
 	bound  map[*Program]*program
 	flight *Flight
 
+	dropout dropoutState
+
 	passing  bool // gradients that do not last are there
 	micros   int  // micro-batches run in this step
 	stale    bool // the all-gathers that Update deferred have not run

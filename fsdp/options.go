@@ -70,7 +70,7 @@ type Options struct {
 	HeadRows  int // rows of logits at once; 0: as many as headBytes hold
 	Recompute Recompute
 	Optimizer Optimizer
-	Seed      uint64 // of stochastic rounding
+	Seed      uint64 // of stochastic rounding and dropout
 	Decoding  Decoding
 	Images    Images
 
@@ -98,6 +98,8 @@ type Options struct {
 	// Adapter, if set, freezes the model and adds LoRA adapters. Strategy then says only
 	// whether the frozen weights are replicated or sharded. It must not be changed.
 	Adapter *AdapterSpec
+	// Dropout is the probability with which training zeroes an input of the decoder's adapters; see Engine.SetDropoutStep.
+	Dropout float64
 	// Parts, if set, freezes some parameters, or trains some beside Adapter. It must not be changed.
 	Parts *Parts
 	// FrozenWeights keeps only the compute weights, as Adapter does. It excludes Train, and the weights
@@ -201,6 +203,9 @@ func (o *Options) check() error {
 	}
 	if o.RowWeights && o.KnownRowWeights {
 		bad("set only one of RowWeights and KnownRowWeights")
+	}
+	if !(0 <= o.Dropout && o.Dropout < 1) {
+		bad("invalid dropout probability %g", o.Dropout)
 	}
 	if !(o.Temperature >= 0) {
 		bad("invalid temperature %g", o.Temperature)

@@ -28,6 +28,7 @@ type builder struct {
 	tempered  bool   // the program is Plan.tempered
 
 	oneGroup device.Tensor // see fuseNF4
+	dropout  float64       // Options.Dropout in a micro-batch, and otherwise 0
 
 	forwardLead int // prefetch depth beyond Prefetch, for the forward pass and the head
 
@@ -126,6 +127,7 @@ func (p *Plan) micro(prog *Program) func(*builder) {
 	return func(b *builder) {
 		b.add, b.reduceTo = prog != &p.Micro[0], p.gradientsAfter(prog)
 		b.completes = p.completesReductions(prog)
+		b.dropout = p.Dropout
 		b.prunes = p.freezesDecoder()
 		b.zeroTowerGradients()
 		if p.usesRing() {

@@ -33,10 +33,12 @@ type call struct {
 	inMixer    bool          // the mixer is being emitted
 	residual   device.Tensor // the residual stream beside the mixer, or its gradient
 	gathered   bool          // from the mixer's output projection on, rows are in the order of in.Order
+	reordered  bool          // the operations being emitted are on those rows
 	endRows    func()        // ends the operations on those rows
 	skipOutput bool          // nothing reads the block's output
 	kept       sublayer      // the forward pass's mixer, if the results of its core replace a recomputation
 	quantized  int8Rows      // see multiplyInt8
+	dropped    droppedInput
 }
 
 func (d *Decoder) newCall(e Emitter, layer int, in Inputs, a Acts) *call {
@@ -77,6 +79,7 @@ func (c *call) output(l *linear, x device.Tensor) (y device.Tensor) {
 			x, c.residual = c.gatherRows(c.Emitter, "attn.trained", c.in, x), c.gatherRows(c.Emitter, "x.trained", c.in, c.residual)
 		}
 		c.acts.mixed = x
+		c.reordered = c.gathered
 	} else if c.skipOutput {
 		l.lowRank(c, x)
 		return y
@@ -90,6 +93,7 @@ func (c *call) outputBackward(l *linear, name string, dy device.Tensor) device.T
 	defer c.endRows()
 	dx := c.value(name, l.In)
 	l.backward(c, c.acts.mixed, dy, dx, false)
+	c.reordered = false
 	if c.gathered {
 		dx, c.residual = c.scatterRows(c.Emitter, name+".all", c.in, dx), c.scatterRows(c.Emitter, "dx.all", c.in, c.residual)
 	}
@@ -134,6 +138,7 @@ func (c *call) recompute(layer int, input device.Tensor) Acts {
 func (d *Decoder) BlockBackward(e Emitter, layer int, in Inputs, a Acts, dh device.Tensor) device.Tensor {
 	c, b := d.newCall(e, layer, in, a), blockName(layer)
 	c.endRows = onRows(e, c.gathered, 0, d.Rows())
+	c.reordered = c.gathered
 	dn := a.feedForward.backward(c, a.N2, dh)
 	c.residual = d.normBackward(e, "mlp.norm", b+feedForwardNorm, dn, dh, a.HMid, a.RStd2)
 	dn = a.mixer.backward(c, a.N1, c.residual)

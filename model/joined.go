@@ -64,7 +64,7 @@ func (c *call) shareInput(x device.Tensor, linears ...*linear) {
 	cut := j.members[0].cut
 	rows, n, rank := c.Rows(), len(j.members), j.first.Rank
 	u := c.value(cut+".lora", n*rank)
-	c.Emit(cut, &device.MatMul{A: x, B: j.a, C: u, M: rows, N: n * rank, K: j.first.In, TransB: true})
+	c.Emit(cut, &device.MatMul{A: j.members[0].dropInput(c, x), B: j.a, C: u, M: rows, N: n * rank, K: j.first.In, TransB: true})
 	scale(c, cut, u, j.first.Scale)
 	// Each member has its own gather, so that all operations can run on a prefix of the rows.
 	byMember := c.Emitter.(joiningEmitter).Transposition(rows, n)
@@ -106,8 +106,10 @@ func (j *joinedAdapters) backward(c *call, x device.Tensor, dys []device.Tensor,
 	byRow := c.Emitter.(joiningEmitter).Transposition(n, rows)
 	c.Emit(cut, &device.GatherRows{Src: parts, Index: byRow, Dst: du, Rows: rows * n, Dim: rank, SrcRows: rows * n})
 	scale(c, cut, du, j.first.Scale)
-	da := weightGradient(c, j.first.A(), du, x, rows)
+	da := weightGradient(c, j.first.A(), du, j.members[0].dropInput(c, x), rows)
 	da.C.Len = j.a.Len // gradients have the layout of the weights
 	c.Emit(cut, da)
-	c.Emit(cut, &device.MatMul{A: du, B: j.a, C: dx, M: rows, N: j.first.In, K: n * rank, Accumulate: addDX})
+	j.members[0].dropGradient(c, dx, addDX, func(dx device.Tensor, add bool) {
+		c.Emit(cut, &device.MatMul{A: du, B: j.a, C: dx, M: rows, N: j.first.In, K: n * rank, Accumulate: add})
+	})
 }

@@ -34,6 +34,7 @@ type linear struct {
 	u       device.Tensor // the result of lowRank
 	joined  bool          // the operations with its adapter's A are shared; see joinedAdapters
 	offsets device.Tensor // with Experts: how the rows, of which each token has Chosen, are divided among them
+	sources device.Tensor // with Experts: the token of each row
 }
 
 func newLinear(role Role, cut, module string, in, out int, bias bool) linear {
@@ -144,7 +145,7 @@ func (l *linear) lowRank(c *call, x device.Tensor) {
 	}
 	if !l.joined {
 		l.u = l.value(c, ".lora", c.Type, m.Rank)
-		l.multiply(c, l.cut, m.A(), device.MatMul{A: x, C: l.u, N: m.Rank, K: l.In, TransB: true})
+		l.multiply(c, l.cut, m.A(), device.MatMul{A: l.dropInput(c, x), C: l.u, N: m.Rank, K: l.In, TransB: true})
 		scale(c, l.cut, l.u, m.Scale)
 	}
 	if adapters(c.Emitter).KeepLowRank {
@@ -187,8 +188,10 @@ func (l *linear) backward(c *call, x, dy, dx device.Tensor, addDX bool) {
 		du := l.value(c, ".dlora", c.Type, m.Rank)
 		l.multiply(c, cut, m.B(), device.MatMul{A: dy, C: du, N: m.Rank, K: l.Out})
 		scale(c, cut, du, m.Scale)
-		gradient(m.A(), du, x)
-		l.multiply(c, cut, m.A(), device.MatMul{A: du, C: dx, N: l.In, K: m.Rank, Accumulate: addDX})
+		gradient(m.A(), du, l.dropInput(c, x))
+		l.dropGradient(c, dx, addDX, func(dx device.Tensor, add bool) {
+			l.multiply(c, cut, m.A(), device.MatMul{A: du, C: dx, N: l.In, K: m.Rank, Accumulate: add})
+		})
 	}
 	l.multiply(c, cut, l.Weight(), device.MatMul{A: dy, C: dx, N: l.In, K: l.Out, Accumulate: addDX || adapted})
 	if trains(c.Emitter, l.Weight()) {

@@ -53,6 +53,9 @@ type Inputs struct {
 	// It leaves out the rows whose Counted, [T] I32, is negative; after Order, those without a target.
 	Loads, Counted device.Tensor
 
+	// RowKeys, [T] I32, decide the masks of the adapters' dropout; see device.Dropout. They are absent without it.
+	RowKeys device.Tensor
+
 	Images ImageRows
 }
 

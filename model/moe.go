@@ -98,6 +98,7 @@ func (m *mixture) chooseExperts(c *call, x device.Tensor) {
 	}
 	c.Emit("moe.route", &op)
 	m.gateUp.offsets, m.down.offsets = op.Offsets, op.Offsets
+	m.gateUp.sources, m.down.sources = op.Source, op.Source
 }
 
 // sort emits a copy of x's rows for each choice, in the order of the experts.

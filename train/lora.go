@@ -19,6 +19,7 @@ import (
 type LoRA struct {
 	Rank      int      `yaml:"rank" resume:"fixed" default:"0" min:"0" max:"4096" help:"Rank of the adapters, such as 16. 0 trains all weights, unless the model is an adapter, which is then trained further."`
 	Alpha     float64  `yaml:"alpha" resume:"fixed" default:"0" min:"0" help:"The adapters' output is scaled by alpha / rank. 0 uses twice the rank."`
+	Dropout   float64  `yaml:"dropout" resume:"fixed" default:"0" min:"0" max:"0.9" help:"Probability of dropping each input of the decoder's adapters in supervised training, such as 0.05. A continued adapter's lora_dropout is not used."`
 	Targets   []string `yaml:"targets" resume:"fixed" default:"[]" help:"Projections that get adapters, such as q_proj, k_proj, v_proj, o_proj, gate_proj, up_proj and down_proj; in Qwen3.5's DeltaNet blocks, in_proj_qkv, in_proj_z, in_proj_b, in_proj_a and out_proj. In a mixture of experts, experts.gate_up_proj and experts.down_proj. An empty list, like all-linear, means every linear layer of the blocks except the routers, gate and shared_expert_gate."`
 	Base      string   `yaml:"base" resume:"fixed" default:"auto" enum:"auto,full,int8,nf4" help:"How the frozen weights are held: full is train.precision; int8 quantizes a dense model's projections to 8 bits and multiplies in integers; nf4 quantizes them to 4 bits (QLoRA). auto is full, or nf4 for an adapter that was trained with it."`
 	BaseModel string   `yaml:"base_model" input:"base" resume:"free" default:"" help:"For a model that is an adapter: its base, in place of the one that it records. A directory, a Hub name or an s3:// URI."`
@@ -127,6 +128,7 @@ func (l LoRA) checkUnused(cfg model.Config, infers bool) error {
 		}
 	}
 	check("alpha", l.Alpha != 0)
+	check("dropout", l.Dropout != 0)
 	check("targets", len(l.Targets) > 0)
 	check("base", l.Base == adapter.NF4 || l.Base == adapter.Int8 && !infers)
 	present := adapter.ProjectionsOf(adapter.NewSpec(cfg, 1, 1, model.LinearNames()))

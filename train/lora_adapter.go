@@ -39,8 +39,8 @@ func (r *Run) planAdapter(place Place, log func(string, ...any)) (err error) {
 		spec.Modules = r.initial.Spec.Modules
 		spec.EmbedRows = r.initial.Spec.EmbedRows
 		spec.HeadRows = r.initial.Spec.HeadRows
-		if p := r.initial.Dropout(); p > 0 {
-			log("warning: training continues without the adapter's lora_dropout of %g, which is not implemented", p)
+		if p := r.initial.Dropout(); p > 0 && r.Plan.Dropout == 0 {
+			log("warning: training continues without the adapter's lora_dropout of %g; in supervised training, train.lora.dropout turns it on", p)
 		}
 	}
 	r.tokenRows = r.Work.TokenRows

@@ -62,6 +62,7 @@ type peftCase struct {
 	NF4           bool
 	Length        int
 	LR, Clip      float64
+	Dropout       float64
 	Batches       [][]int32
 	Losses, Norms []float64
 
@@ -108,7 +109,7 @@ func (c *peftCase) stepper(t *testing.T, clip float64) (s *optstep.Stepper, targ
 	seqs := len(c.Batches[0]) / c.Length / 2
 	plan, err := fsdp.NewPlan(fsdp.Options{
 		Model: c.base.Config, Adapter: c.adapter.Spec, Type: device.F32, Train: true, Seqs: seqs, SeqLen: c.Length, Optimizer: optimizer,
-		GPU: c.gpuPlan,
+		GPU: c.gpuPlan, Dropout: c.Dropout, Eval: true,
 	})
 	noError(t, err)
 	dev, err := cpu.New(cpu.Options{Threads: 1})
@@ -189,9 +190,12 @@ func (c *peftCase) checkTraining(t *testing.T, out string) float64 {
 	}
 	x := adapter.Export{Spec: c.adapter.Spec, Base: adapter.BaseOf(c.base), Tensors: trained, Model: checkpoint.Export{Config: c.base.Config}}
 	noError(t, atomicfile.WriteNewDir("the adapter", out, x.Stream))
-	result, err := s.Run(0, targets, 0, false)
-	noError(t, err)
-	return result.Loss
+	var sum float64
+	for micro := range s.MicroBatches {
+		noError(t, s.Engine.Evaluate(s.Batch(0, micro)))
+		sum += optstep.Total(s.Engine.Losses())
+	}
+	return sum / float64(targets)
 }
 
 func (c *peftCase) checkMerge(t *testing.T) {
@@ -234,7 +238,7 @@ func TestAdaptersMatchPEFT(t *testing.T) {
 	root := t.TempDir()
 	runPEFT(t, nil, "record", root)
 	args, ours := []string{"loss"}, []float64{}
-	names := []string{"all-linear", "patterns", "layers", "tied-rows", "untied-rows", "nf4"}
+	names := []string{"all-linear", "patterns", "layers", "tied-rows", "untied-rows", "nf4", "dropout"}
 	for _, name := range names {
 		t.Run(name, func(t *testing.T) {
 			c := openPEFTCase(t, filepath.Join(root, name))

@@ -35,7 +35,7 @@ func (s Settings) planOptions(cfg model.Config, seqLen, ranks int) fsdp.Options 
 		Snapshot: s.ExportBest, RecomputeBlocks: s.RecomputeBlocks,
 		KeepAttention: s.KeepAttentionBlocks, OffloadActivations: s.OffloadActivations,
 		SkipPadding: true, VariableBatch: s.MaxExamplesPerStep > 0 && ranks == 1,
-		Int8: s.LoRA.Base == adapter.Int8 && s.LoRA.Rank > 0,
+		Int8: s.LoRA.Base == adapter.Int8 && s.LoRA.Rank > 0, Dropout: s.LoRA.Dropout,
 	}
 	s.selection().ApplyToDecoder(&o)
 	if s.Task.enabled() {

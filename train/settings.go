@@ -1,6 +1,7 @@
 package train
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -97,6 +98,9 @@ func (s Settings) Check() []error {
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if !s.padsSteps() && !s.Generates() && s.MicroBatch > 0 && s.Batch%s.MicroBatch != 0 {
 		bad("train.micro_batch: %d does not divide train.batch (%d)", s.MicroBatch, s.Batch)
+	}
+	if s.LoRA.Dropout > 0 && cmp.Or(s.Objective, "sft") != "sft" {
+		bad("train.lora.dropout: would add noise to the log-probabilities that %s compares; remove the key", s.Objective)
 	}
 	if s.Warmup > 0 && s.WarmupRatio > 0 {
 		bad("train.warmup_ratio: cannot be combined with train.warmup (%d); set one of them to 0", s.Warmup)

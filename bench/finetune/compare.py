@@ -22,6 +22,7 @@ MEANINGS = {
     "text": "the baseline's speed",
     "lora-memory": "the peak memory of full fine-tuning",
     "nf4": "the step time of LoRA",
+    "dropout": "the step time of LoRA",
     "dpo-memory": "the peak memory of supervised fine-tuning",
     "recompute-half": "the speed with all blocks recomputed",
     "qwen35-memory": "PEFT's peak memory",

@@ -153,6 +153,12 @@ class Peer:
         self.optimizer = torch.optim.AdamW(self.parameters, fused=True)
         self.compiled = False
 
+    def train_only(self, modules: list[str]) -> None:
+        """Freezes all but these modules of the decoder, such as layers.29."""
+        self.model.requires_grad_(False)
+        self.parameters = [p for name in modules for p in self.model.model.get_submodule(name).requires_grad_().parameters()]
+        self.optimizer = torch.optim.AdamW(self.parameters, fused=True)
+
     def configure(self, settings: Record) -> None:
         """Creates the optimizer from gofsdp's `train` settings."""
         adam, self.settings = settings["optimizer"], settings

@@ -21,25 +21,30 @@ TASK_MODEL_STEPS = 24  # enough training for the model's replies to be as short 
 INIT_CHATS: Job = {"form": "chats", "init": []}
 INIT_LORA: Job = {"form": "chats", "init": ["--lora"]}
 NO_SHARING: Job = {"data.share_prefixes": False}
+LAST_BLOCKS: Job = {"train.freeze": ["decoder"], "train.unfreeze": [f"layers.{i}" for i in range(22, 30)]}
 
 
 class Speed:
     def __init__(self, harness: Harness) -> None:
         self.harness, self.args = harness, harness.args
-        self.peers: dict[tuple[int, int] | None, tuple[Peer, dict[str, float]]] = {}  # by LoRA rank and alpha
+        self.peers: dict[tuple[object, ...], tuple[Peer, dict[str, float]]] = {}  # by what they train
 
     def peer(self, run: Run) -> tuple[Peer, dict[str, float]]:
         """Returns a warmed-up PyTorch trainer, and the timings that decided whether it uses torch.compile."""
         lora = run.settings["lora"]
         adapters = (lora["rank"], lora["alpha"]) if lora["rank"] else None
-        if adapters not in self.peers:
+        modules = run.settings.get("unfreeze") or []
+        key = (adapters, *modules)
+        if key not in self.peers:
             peer = Peer(run.record["model"]["weights_dir"], run.record["threads"], adapters)
+            if modules:
+                peer.train_only(modules)
             peer.configure(run.settings)
             examples = [peer.encode(record) for record in self.harness.records("chats")[:16]]
             # Two short examples get packed into one row, which exercises the document mask.
             peer.check_packing([*(Example(x.prompt[-8:], x.answer) for x in examples[:2]), examples[2]])
-            self.peers[adapters] = peer, peer.choose_compile(self.args.compile, micro_batches(examples)[0])
-        return self.peers[adapters]
+            self.peers[key] = peer, peer.choose_compile(self.args.compile, micro_batches(examples)[0])
+        return self.peers[key]
 
     def against_pytorch(self, job: Job, steps: int, peer_steps: int = 1) -> Record:
         """Compares examples per second at gofsdp's mean number of examples per step."""
@@ -82,6 +87,10 @@ class Speed:
     def nf4(self) -> Record:
         job = CHATS | LORA | {"train.batch": 1}
         return self.step_time({base: (job | {"train.lora.base": base}, None) for base in ("nf4", "full")}, 2)
+
+    def dropout(self) -> Record:
+        job = CHATS | LORA | {"train.batch": 1}
+        return self.step_time({"dropout": (job | {"train.lora.dropout": 0.05}, None), "plain": (job, None)}, 3)
 
     def memory(self) -> Record:
         job = UNSHARED | {"train.micro_batch": 1, "scaling.sharding.strategy": "no_shard"}
@@ -152,6 +161,8 @@ ROWS: dict[str, Callable[[Speed], Record]] = {
     "lora-unshared": lambda speed: speed.against_pytorch(INIT_LORA | NO_SHARING, 2),
     "lora-memory": Speed.memory,
     "nf4": Speed.nf4,
+    "dropout": Speed.dropout,
+    "last-blocks": lambda speed: speed.against_pytorch(UNSHARED | LAST_BLOCKS, 3, peer_steps=3),
     "dpo": lambda speed: dpo.speed(speed.harness),
     "dpo-memory": lambda speed: dpo.memory(speed.harness),
     "keep-attention": lambda speed: recompute.kept_attention(speed.harness),

@@ -32,6 +32,7 @@ GK_OP(quantize_int8)
 GK_OP(matmul_int8)
 GK_OP(copy_rows)
 GK_OP(scale_rows)
+GK_OP(dropout)
 GK_OP(copy_columns)
 GK_OP(resize_rows)
 GK_OP(causal_conv)
@@ -65,6 +66,7 @@ GK_OP(gelu_backward)
 #include "attention_decode.h"
 #include "attention_backward.h"
 #include "rows.h"
+#include "dropout.h"
 #include "columns.h"
 #include "conv.h"
 #include "deltarule.h"

@@ -32,7 +32,7 @@ var shownSettings = []string{
 	"train.grpo.loss_type", "train.grpo.importance_sampling_level", "train.grpo.top_p", "train.grpo.max_sampling_rounds",
 	"train.grpo.beta", "train.grpo.max_tool_calling_iterations",
 	"train.lora.rank", "train.lora.alpha", "train.lora.targets", "train.lora.base", "train.vision.train", "train.vision.lr",
-	"train.freeze", "train.unfreeze",
+	"train.lora.dropout", "train.freeze", "train.unfreeze",
 	"train.epochs", "train.steps", "train.batch", "data.sequence_length",
 	"train.lr", "train.schedule", "train.warmup", "train.warmup_ratio", "train.optimizer.weight_decay", "train.precision", "train.seed",
 }

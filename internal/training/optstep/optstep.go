@@ -46,6 +46,7 @@ func Scale(targets int) float64 { return 1 / float64(max(targets, 1)) }
 func (s *Stepper) Run(step, terms int, lr float64, stop bool) (all fsdp.Agreement, err error) {
 	var sum float64
 	loss := cmp.Or[Loss](s.Loss, CrossEntropy{})
+	s.Engine.SetDropoutStep(step)
 	for m := range s.MicroBatches {
 		s.phase("batch")
 		b := s.Batch(step, m)

@@ -19,6 +19,7 @@ from typing import Any
 import bitsandbytes
 import torch
 import transformers
+from masks import set_masks
 from peft import AutoPeftModelForCausalLM, LoraConfig, PeftModel, get_peft_model
 from safetensors.torch import load_file, save_file
 from transformers import AutoModelForCausalLM, AutoTokenizer, BitsAndBytesConfig, GenerationConfig
@@ -66,6 +67,7 @@ CASES = {
         "qwen2", False, dict(r=2, target_modules=["q_proj"], trainable_token_indices={"embed_tokens": [5, 2], "lm_head": [2, 96, 7]})
     ),
     "nf4": Case("qwen2", False, dict(r=4, lora_alpha=8, target_modules=["q_proj", "down_proj"]), nf4=True),
+    "dropout": Case("qwen2", True, dict(r=4, lora_alpha=8, target_modules="all-linear", lora_dropout=0.1)),
 }  # fmt: skip
 
 
@@ -137,8 +139,11 @@ def record_case(case: Case, out: Path) -> None:
     optimizer = torch.optim.AdamW(parameters.values(), lr=LR, foreach=False, **ADAMW)
     batches = torch.randint(VOCAB, (4, SEQUENCES, LENGTH))
     losses, norms = [], []
+    dropout = case.lora.get("lora_dropout", 0)
     for step in range(STEPS):
         optimizer.zero_grad()
+        if dropout:
+            set_masks(model, batches[step % len(batches)], step, dropout)
         loss = loss_of(model, batches[step % len(batches)])
         loss.backward()
         if step == 0:
@@ -148,7 +153,7 @@ def record_case(case: Case, out: Path) -> None:
         optimizer.step()
     save_file({name: p.detach() for name, p in parameters.items()}, out / "trained.safetensors")
     result = dict(nf4=case.nf4, length=LENGTH, lr=LR, clip=CLIP, batches=batches.flatten(1).tolist(), losses=losses, norms=norms)
-    (out / "case.json").write_text(json.dumps(result))
+    (out / "case.json").write_text(json.dumps({**result, "dropout": dropout}))
 
 
 def record(root: str) -> None:
