@@ -46,7 +46,13 @@ var equivalents = []struct{ names, advice string }{
 	{"image_size", "set data.images.max_tokens to width × height / 1024, since a token is usually 32x32 pixels; for Qwen2.5-VL and Qwen2-VL, divide by 784"},
 	{"freeze_vit freeze_vision_tower", "the vision tower is frozen by default; to train it, set train.vision.train to true"},
 	{"finetune_vision_layers tune_mm_vision", "use train.vision.train"},
-	{"freeze_aligner freeze_multi_modal_projector tune_mm_mlp", "the merger is trained or frozen together with the vision tower; see train.vision.train"},
+	{"freeze_aligner freeze_multi_modal_projector tune_mm_mlp", "the merger is frozen by default; to train it, set train.unfreeze to [visual.merger], and for Qwen3-VL's other mergers add visual.deepstack_merger_list"},
+	{"freeze_llm freeze_language_model tune_mm_llm finetune_language_layers", "to freeze the language model, set train.freeze to [decoder], and train.vision.train to true"},
+	{"freeze_trainable_layers freeze_trainable_modules unfrozen_parameters", "set train.freeze to [decoder], and list what trains in train.unfreeze, such as [layers.26-27]"},
+	{"freeze_parameters freeze_parameters_ratio", "use train.freeze, such as [embed_tokens, layers.0-13]"},
+	{"layers_to_transform peft_layers_to_transform", "list the other blocks in train.freeze, such as [layers.0-13]"},
+	{"modules_to_save lora_modules_to_save additional_target freeze_extra_modules trainable_parameters", "use train.unfreeze, such as [embed_tokens, lm_head]"},
+	{"add_tokens new_special_tokens additional_special_tokens resize_vocab", "use train.new_tokens, which adds tokens that are not special, and grows the vocabulary if necessary"},
 	{"vit_lr vision_lr vision_tower_lr aligner_lr mm_projector_lr", "use train.vision.lr, which is the rate of both the vision tower and its merger"},
 	{"media_dir image_dir image_folder", "use data.images.root"},
 
@@ -120,7 +126,7 @@ var equivalents = []struct{ names, advice string }{
 	{"target_modules target_parameters lora_target_modules lora_target", "use train.lora.targets, or leave it out for all linear layers"},
 	{"load_in_4bit", "set train.lora.base to nf4"},
 	{"load_in_8bit quantization_bit quant_bits", "set train.lora.base to nf4 for 4 bits, or to int8 for 8"},
-	{"lora_dropout dropout", "there is no dropout; against overfitting, lower train.epochs"},
+	{"lora_dropout", "use train.lora.dropout, which is for supervised training"},
 
 	{"output_dir", "use run.storage_path and run.name"},
 	{"run_name", "use run.name"},

@@ -27,7 +27,7 @@ func TestErrorsNameEquivalents(t *testing.T) {
 	for _, c := range []struct{ set, yaml, want string }{
 		{"train.learning_rate=1e-4", "train: {learning_rate: 1e-4}", "train.learning_rate: unknown key; use train.lr"},
 		{"train.lora.r=8", "train: {lora: {r: 8}}", "train.lora.r: unknown key; use train.lora.rank"},
-		{"peft.lora_dropout=0.1", "lora_dropout: 0.1", "lora_dropout: unknown key; there is no dropout; against overfitting, lower train.epochs"},
+		{"peft.lora_dropout=0.1", "lora_dropout: 0.1", "lora_dropout: unknown key; use train.lora.dropout, which is for supervised training"},
 		{"warmup_ratio=0.1", "warmup_ratio: 0.1", "use train.warmup_ratio"},
 		{"train.epochs=0.5", "train: {epochs: 1.5}", "; for a part of an epoch, set train.steps"},
 		{"train.warmup=0.03", "train: {warmup: 0.03}", "; for a share of the run, set train.warmup_ratio"},
