@@ -35,7 +35,8 @@ func TestKeysThatResumeCompares(t *testing.T) {
 	add(configkey.Fixed, "train", "objective steps epochs examples_per_step max_examples_per_step batch precision lr min_lr schedule warmup warmup_ratio decay_steps clip seed")
 	add(configkey.Fixed, "train.dpo", "beta sft_weight loss_type simpo_gamma")
 	add(configkey.Fixed, "train.optimizer", "beta1 beta2 eps weight_decay stochastic_rounding")
-	add(configkey.Fixed, "train.lora", "rank alpha targets base")
+	add(configkey.Fixed, "train.lora", "rank alpha dropout targets base")
+	add(configkey.Fixed, "train", "freeze unfreeze new_tokens")
 	add(configkey.Fixed, "train.vision", "train lr")
 	add(configkey.Fixed, "train.grpo", `rewards reward_weights prompts_per_step num_generations max_completion_length temperature scale_rewards
 		updates_per_rollout epsilon epsilon_high mask_truncated_completions enable_thinking beta tools environment_factory

@@ -51,7 +51,8 @@ func (o *Dropout) Reference() {
 		if h < o.Threshold {
 			factor = 0
 		}
-		if y := math.FMA(x, factor, 0); o.X.Type == F64 {
+		y := math.FMA(x, factor, 0)
+		if o.X.Type == F64 {
 			out[i] += y
 		} else {
 			out[i] = float64(float32(out[i]) + float32(y))
