@@ -30,7 +30,7 @@ var shownSettings = []string{
 	"train.objective", "train.dpo.loss_type", "train.dpo.beta", "train.dpo.simpo_gamma", "train.dpo.sft_weight",
 	"train.grpo.prompts_per_step", "train.grpo.num_generations", "train.grpo.max_completion_length", "train.grpo.temperature", "train.grpo.scale_rewards",
 	"train.grpo.loss_type", "train.grpo.importance_sampling_level", "train.grpo.top_p", "train.grpo.max_sampling_rounds",
-	"train.grpo.beta", "train.grpo.max_tool_calling_iterations",
+	"train.grpo.advantages", "train.grpo.beta", "train.grpo.max_tool_calling_iterations",
 	"train.lora.rank", "train.lora.alpha", "train.lora.targets", "train.lora.base", "train.vision.train", "train.vision.lr",
 	"train.lora.dropout", "train.freeze", "train.unfreeze",
 	"train.epochs", "train.steps", "train.batch", "data.sequence_length",
@@ -150,7 +150,7 @@ func settingsTable(settings map[string]string, r *record.Run) string {
 		}
 	}
 	if grpo && settings["train.grpo.advantages"] != "" {
-		shown["train.grpo.advantages"] = "a Python function"
+		shown["train.grpo.advantages"] = "a Python function" // its path may be private
 	}
 	if grpo && (len(list(settings["train.grpo.tools"])) > 0 || settings["train.grpo.environment_factory"] != "") {
 		return formatSettings(shown) + "\nThe model was trained on episodes in which it called tools. Their code is not included; give it the same tools.\n"
