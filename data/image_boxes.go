@@ -8,9 +8,9 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/boxes"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
-	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/visionfamily"
 )
 
@@ -42,116 +42,143 @@ func (f *boxFault) add(format string, args ...any) {
 	f.merge(boxFault{1, fmt.Sprintf(format, args...)})
 }
 
+// minRoundedIoU is the overlap that a box in pixels must keep when its image's sides are rounded to whole tokens.
+const minRoundedIoU = 0.7
+
 // boxAudit finds the rows whose boxes or points do not suit the model's coordinates.
 type boxAudit struct {
-	outside boxFault
-	// The rest applies only to boxes in pixels.
-	shrunk, enlarged boxFault
-	neededTokens     int // the limit at which none of those images shrinks
+	rows      int // with coordinates, not counting a boxes.Ambiguous pair unless it is converted
+	outside   boxFault
+	malformed boxFault
+
+	fractions   boxFault
+	resized     boxFault // without data.images.coordinates
+	unconverted boxFault // with it
 }
 
 func (a *boxAudit) merge(other boxAudit) {
+	a.rows += other.rows
 	a.outside.merge(other.outside)
-	a.shrunk.merge(other.shrunk)
-	a.enlarged.merge(other.enlarged)
-	a.neededTokens = max(a.neededTokens, other.neededTokens)
+	a.malformed.merge(other.malformed)
+	a.fractions.merge(other.fractions)
+	a.resized.merge(other.resized)
+	a.unconverted.merge(other.unconverted)
 }
 
-// add checks a row whose images are in t.
-func (a *boxAudit) add(t *ImageTable, cells chat.Columns, d *document) {
-	if d.images == nil {
+// add checks a row whose images are in t, before any conversion from unit.
+func (a *boxAudit) add(t *ImageTable, unit string, cells chat.Columns, d *document) {
+	if d.images == nil || d.GeneratedChat {
 		return
 	}
-	var found boxes.Coordinates
-	for text := range d.Texts {
-		found = append(found, boxes.Find(text)...)
-	}
-	if !t.pixelBoxes {
-		if x := found.Outside(boxes.Range, boxes.Range); x != 0 {
-			a.outside.add("%g in %s", x, d.Row.Where())
+	var found []boxes.Shape
+	hasOthers := false
+	for _, m := range d.Chat.Messages {
+		for _, text := range textsOf(&m) {
+			shapes, others := coordinatesIn(m.Role, *text)
+			found = append(found, shapes...)
+			hasOthers = hasOthers || others > 0
 		}
-		return
+	}
+	if hasOthers && unit != "" {
+		a.unconverted.add("%s", d.Row.Where())
+	}
+	if found == nil && unit == "" && d.Answer() == "" {
+		found = columnCoordinates(cells)
 	}
 	if found == nil {
-		found = expectedCorners(cells, d)
+		return
 	}
-	if found != nil {
-		p, _ := t.processor() // it has sized the images
-		a.addPixels(p, d, found)
+	if unit != "" || slices.ContainsFunc(found, func(s boxes.Shape) bool { return s.Notation > boxes.Ambiguous }) {
+		a.rows++
 	}
+	for _, s := range found {
+		if b, isBox := s.Box(); isBox && b.Area() == 0 && (unit != "" || s.Notation >= boxes.Named) {
+			a.malformed.add("%s", d.Row.Where())
+			break
+		}
+	}
+	a.checkUnit(t, unit, d, found)
 }
 
-// expectedCorners returns the boxes that a score or a reward may compare with: those of the row's answer in
-// any notation or, if it has no answer, those in its columns.
-func expectedCorners(cells chat.Columns, d *document) (found boxes.Coordinates) {
-	if answer := d.Answer(); answer != "" {
-		return boxes.Corners(boxes.Parse(answer))
-	}
+// columnCoordinates returns the coordinates that a reward may read from a row without an answer.
+func columnCoordinates(cells chat.Columns) (found []boxes.Shape) {
+	const maxBytes = 16 << 10 // a larger value is probably an image
 	for _, c := range cells {
-		if value := c.Value.String(); strings.Contains(c.Name, "box") || strings.Contains(value, "box") {
+		if value := c.Value.String(); strings.Contains(c.Name, "box") || strings.Contains(c.Name, "point") {
 			found = append(found, boxes.Find(value)...)
+		} else if len(value) <= maxBytes {
+			found = append(found, slices.DeleteFunc(boxes.Find(value), func(s boxes.Shape) bool { return s.Notation < boxes.Named })...)
 		}
 	}
 	return found
 }
 
-// addPixels checks a row with coordinates in pixels. They may belong to any of its images.
-func (a *boxAudit) addPixels(p pixels.Processor, d *document, found boxes.Coordinates) {
-	side := p.PatchSize * p.MergeSize
-	var width, height int
-	var shrunk, enlarged string
+// checkUnit compares coordinates with a row's images. They may belong to any of them.
+func (a *boxAudit) checkUnit(t *ImageTable, unit string, d *document, found []boxes.Shape) {
+	var limit boxes.Extent
+	include := func(e boxes.Extent) { limit = boxes.Extent{max(limit[0], e[0]), max(limit[1], e[1])} }
 	for _, m := range d.images {
-		// A box at the edge of the original is not outside.
-		width, height = max(width, m.Width, m.Columns*side), max(height, m.Height, m.Rows*side)
-		rows, columns := p.UnscaledGrid(m.Width, m.Height)
-		if rows == m.Rows && columns == m.Columns {
-			continue
+		if unit == "" {
+			include(t.modelExtent(m.Image))
 		}
-		change := fmt.Sprintf("from %dx%d to %dx%d in %s", m.Width, m.Height, m.Columns*side, m.Rows*side, d.Row.Where())
-		if rows*columns > m.Tokens() {
-			shrunk = change
-			a.neededTokens = max(a.neededTokens, rows*columns)
-		} else {
-			enlarged = change
+		if unit != "" || t.pixelBoxes { // a box at the edge of the original is not outside
+			include(boxes.ExtentOf(unit, m.Width, m.Height))
 		}
 	}
-	if shrunk != "" {
-		a.shrunk.add("%s", shrunk)
+	if x := limit.Outside(found); x != 0 {
+		a.outside.add("%g for a size of %gx%g in %s", x, limit[0], limit[1], d.Row.Where())
 	}
-	if enlarged != "" {
-		a.enlarged.add("%s", enlarged)
+	if unit != boxes.Fractions && boxes.AreFractions(found) {
+		a.fractions.add("%s", d.Row.Where())
+		return
 	}
-	if x := found.Outside(width, height); x != 0 {
-		a.outside.add("%g for %dx%d pixels in %s", x, width, height, d.Row.Where())
+	for _, m := range d.images {
+		if unit == "" && t.pixelBoxes && t.displaces(m.Image, found) {
+			width, height := t.resizedSize(m.Image)
+			a.resized.add("from %dx%d to %dx%d in %s", m.Width, m.Height, width, height, d.Row.Where())
+			return
+		}
 	}
 }
 
-// report logs the warnings. of counts all rows.
-func (a boxAudit) report(t *ImageTable, of string, log func(string, ...any)) {
-	const scaled = "warning: this model's boxes and points are pixels of the resized image, and the image is scaled %s in %d of %s, such as %s; " +
-		"unless the coordinates are already for that size:\n  - %s\n  - or scale the coordinates to that size"
-	if f := a.shrunk; f.rows > 0 {
-		log(scaled, "down", f.rows, of, f.first, a.shrinkRemedy(t.settings.ModelDir))
+// displaces reports whether resizing m moves its content away from shapes in the original's pixels.
+func (t *ImageTable) displaces(m Image, shapes []boxes.Shape) bool {
+	p, _ := t.processor() // it has sized the image
+	if rows, columns := p.UnscaledGrid(m.Width, m.Height); rows != m.Rows || columns != m.Columns {
+		return true
 	}
-	if f := a.enlarged; f.rows > 0 {
-		p, _ := t.processor() // it has sized the images
-		log(scaled, "up", f.rows, of, f.first, fmt.Sprintf("pad such images at the right and bottom to multiples of %d, and to at least %d pixels in all", p.PatchSize*p.MergeSize, p.MinPixels))
+	rounding := t.scaleFrom(boxes.Pixels, m)
+	return slices.ContainsFunc(shapes, func(s boxes.Shape) bool {
+		b, _ := s.Box()
+		return b.Area() > 0 && boxes.IoU(b, rounding.Apply(b)) < minRoundedIoU
+	})
+}
+
+// reportCoordinates logs the findings among that many rows.
+func (c *corpus) reportCoordinates(a boxAudit, total int) {
+	const set = "--set data.images.coordinates="
+	unit, of := c.settings.Images.Coordinates, text.Count(total, "row")
+	if unit != "" && total > 0 {
+		c.reportConversion(a, total)
 	}
-	switch f := a.outside; {
-	case f.rows == 0:
-	case t.pixelBoxes:
-		log("warning: a box or point is outside its image in %d of %s, such as %s; this model counts pixels, so if those are from 0 to %d, write x * width / %[4]d and y * height / %[4]d in all rows",
-			f.rows, of, f.first, boxes.Range)
+	if a.rows == 0 {
+		return
+	}
+	warn := func(f boxFault, fault, advice string) {
+		if f.rows > 0 {
+			c.log("warning: %s in %d of %s, such as %s; %s", fault, f.rows, of, f.first, advice)
+		}
+	}
+	warn(a.malformed, "a box has no area, so that no reply can match it,", "write its top left and bottom right corner, and not its width and height")
+	warn(a.fractions, "all boxes and points are between 0 and 1", "if those are fractions of the image's sides, convert them with "+set+boxes.Fractions)
+	warn(a.resized, "this model's boxes and points are pixels of the resized image, and resizing moves them",
+		"unless they are already for that size, name their unit"+text.Remedies("for the original's pixels, "+set+boxes.Pixels, "for 0 to 1000, "+set+boxes.Thousandths))
+	switch {
+	case unit != "":
+		warn(a.outside, "a box or point is outside its image", "check that data.images.coordinates ("+unit+") is their unit, and that x comes before y")
+	case c.images.pixelBoxes:
+		warn(a.outside, "a box or point is outside its image", "this model counts pixels, so if those are from 0 to 1000, convert them with "+set+boxes.Thousandths)
 	default:
-		log("warning: a box or point is outside Qwen's range of 0 to %d in %d of %s, such as %s; if those are pixels, write %[1]d * x / width and %[1]d * y / height in all rows",
-			boxes.Range, f.rows, of, f.first)
+		warn(a.outside, "a box or point is outside Qwen's range of 0 to 1000", "if those are pixels, convert them with "+set+boxes.Pixels)
 	}
-}
-
-func (a boxAudit) shrinkRemedy(modelDir string) string {
-	if own, err := pixels.LoadProcessor(modelDir); err == nil && own.MaxTokens() < a.neededTokens {
-		return fmt.Sprintf("shrink the images together with their coordinates, because they need up to %d tokens, and the model's image processor allows %d",
-			a.neededTokens, own.MaxTokens())
-	}
-	return fmt.Sprintf("keep the images' size with --set data.images.max_tokens=%d; for training, give that to init, which sizes the sequences", a.neededTokens)
 }

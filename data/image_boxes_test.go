@@ -18,12 +18,17 @@ func TestBoxWarnings(t *testing.T) {
 		answer, want             string
 	}{
 		"rounded":               {"qwen2_5_vl", 21, 13, 15, box, ""},
-		"shrunk":                {"qwen2_5_vl", 21, 13, 14, box, "--set data.images.max_tokens=15;"},
+		"shrunk":                {"qwen2_5_vl", 21, 13, 14, box, "--set data.images.coordinates=pixels"},
 		"shrunk without boxes":  {"qwen2_5_vl", 21, 13, 14, "a cat", ""},
 		"shrunk with bare box":  {"qwen2_5_vl", 21, 13, 14, "<answer>[1, 1, 9, 9]</answer>", "from 21x13 to 16x8 in "},
-		"beyond the processor":  {"qwen2_5_vl", 40, 40, 1024, box, "need up to 100 tokens, and the model's image processor allows 64"},
-		"enlarged":              {"qwen2_5_vl", 2, 2, 15, `{"point_2d": [1, 1]}`, "scaled up in 1 of 1 row, such as from 2x2 to 4x4"},
-		"outside":               {"qwen2_5_vl", 20, 12, 15, `<points x1="18" y1="14">`, "such as 14 for 20x12 pixels"},
+		"thin box, rounded":     {"qwen2_5_vl", 21, 13, 15, `{"bbox_2d": [1, 11, 20, 12]}`, "from 21x13 to 20x12"},
+		"shrunk with a click":   {"qwen2_5_vl", 21, 13, 14, "click(x=3, y=4)", "resizing moves them"},
+		"shrunk with an amount": {"qwen2_5_vl", 21, 13, 14, "(1,500)", ""},
+		"click in pixels":       {"qwen2_vl", 21, 13, 14, "(1500, 900)", "--set data.images.coordinates=pixels"},
+		"fractions":             {"qwen2_vl", 21, 13, 14, "(0.5, 0.25)", "--set data.images.coordinates=fractions"},
+		"width and height":      {"qwen2_vl", 21, 13, 14, `{"bbox_2d": [40, 30, 10, 9]}`, "no reply can match it, in 1 of 1 row"},
+		"enlarged":              {"qwen2_5_vl", 2, 2, 15, `{"point_2d": [1, 1]}`, "moves them in 1 of 1 row, such as from 2x2 to 4x4"},
+		"outside":               {"qwen2_5_vl", 20, 12, 15, `<points x1="18" y1="14">`, "such as 14 for a size of 20x12"},
 		"thousandths":           {"qwen2_vl", 21, 13, 14, "<box>(0,0),(1000,900)</box>", ""},
 		"beyond the thousandth": {"qwen2_vl", 21, 13, 14, "<box>(0,0),(1001,900)</box>", "range of 0 to 1000"},
 	} {
@@ -36,7 +41,7 @@ func TestBoxWarnings(t *testing.T) {
 			s.Images.MaxTokens = c.maxTokens
 			_, lines := openLogged(t, s, o)
 			log := fmt.Sprint(lines)
-			if warned := strings.Contains(log, " point"); warned != (c.want != "") || !strings.Contains(log, c.want) {
+			if warned := strings.Contains(log, " box"); warned != (c.want != "") || !strings.Contains(log, c.want) {
 				t.Errorf("got %s\nwant %q", log, c.want)
 			}
 		})

@@ -105,6 +105,9 @@ func (c *corpus) warnOfUnreadImages() (unread []string) {
 	if a.hasImages && a.imageColumn == "" { // its messages name their own
 		return nil
 	}
+	if template, err := c.ChatTemplate(); a.readsImages && a.rows == 0 && err == nil && template.CheckImages(chat.Conversation{}) != nil {
+		return nil // the rows have failed with that error
+	}
 	for _, column := range c.probeImages(f, "").columns {
 		fix := fmt.Sprintf("to use them, set data.images.column to %.80q", column)
 		switch {

@@ -20,10 +20,12 @@ import (
 
 // ImageSettings say how the images of rows are found and sized.
 type ImageSettings struct {
-	MaxTokens  int    `yaml:"max_tokens" default:"1024" min:"1" help:"Tokens per image; a larger image is scaled down. The model's own limit applies if it is lower."`
-	Column     string `yaml:"column" help:"Column or dotted path with each row's image or list of images. Without <image> tags or image parts, they go before the first user message. Rows without it use the column images or image, and only if a tag or part refers to it."`
-	Root       string `yaml:"root" input:"images" resume:"content" help:"Directory that relative image paths start at, and that no path may leave; empty uses the folder of each data file."`
-	LinkTarget string `yaml:"link_target" resume:"content" help:"A directory outside the root that symbolic links below the root may lead into, such as one on another disk."`
+	MaxTokens   int    `yaml:"max_tokens" default:"1024" min:"1" help:"Tokens per image; a larger image is scaled down. The model's own limit applies if it is lower."`
+	Column      string `yaml:"column" help:"Column or dotted path with each row's image or list of images. Without <image> tags or image parts, they go before the first user message. Rows without it use the column images or image, and only if a tag or part refers to it."`
+	Root        string `yaml:"root" input:"images" resume:"content" help:"Directory that relative image paths start at, and that no path may leave; empty uses the folder of each data file."`
+	LinkTarget  string `yaml:"link_target" resume:"content" help:"A directory outside the root that symbolic links below the root may lead into, such as one on another disk."`
+	StripPrefix string `yaml:"strip_prefix" resume:"free" help:"A directory to remove from the start of image paths, such as that of another machine. The rest starts at the root."`
+	Coordinates string `yaml:"coordinates" help:"Unit of the rows' boxes and points, which are then converted to the model's: pixels of the upright original, thousandths or fractions. Empty converts nothing."`
 
 	// ModelDir and Vocab are no keys of a configuration; see Settings.ForImages.
 	ModelDir string `yaml:"-" json:"-"`
@@ -110,7 +112,8 @@ func (p *pass) attachImages(d *document, column string, listed []imageref.Source
 		return p.placeImages(d, column, listed)
 	case p.onImage != nil: // without a chat template, some layouts give no chat
 		for _, s := range listed {
-			p.onImage(p.imageRoot(d.file), s)
+			root := p.imageRoot(d.file)
+			p.onImage(root, root.Strip(s))
 		}
 	case len(listed) > 0:
 		return errors.New("the row has an image, which needs a chat; set data.template.chat to true")
@@ -192,12 +195,14 @@ func (p *pass) placeImages(d *document, column string, listed []imageref.Source)
 }
 
 func (x *decoder) imageRoot(f *file) imageref.Root {
-	return imageref.Root{Dir: cmp.Or(f.imageDir, x.settings.Images.Root, filepath.Dir(f.path)), LinkTarget: x.settings.Images.LinkTarget}
+	s := x.settings.Images
+	return imageref.Root{Dir: cmp.Or(f.imageDir, s.Root, filepath.Dir(f.path)), LinkTarget: s.LinkTarget, StripPrefix: s.StripPrefix}
 }
 
 // openImage adds an image to d, and returns a name that depends only on its content.
 func (p *pass) openImage(d *document, s imageref.Source) (id string, err error) {
 	root := p.imageRoot(d.file)
+	s = root.Strip(s)
 	if p.onImage != nil {
 		p.onImage(root, s)
 		return "", nil

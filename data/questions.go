@@ -245,6 +245,9 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 				return q, d.Row.Bad(err)
 			}
 			q.dropEncodedImages(d.images)
+			if d.file != nil && c.decoderOf(d.file.source).settings.Images.Coordinates != "" { // a row of the scan file has no columns
+				c.images.addImageSizes(&q)
+			}
 			if c.settings.Tools {
 				q.Conversation = split.History
 			} else if r.Conversations {

@@ -256,7 +256,7 @@ func (c *corpus) reportAudits() (wrong int) {
 	splits.report(c.log)
 	unfinished.report(total, c.log)
 	of := text.Count(total, "row")
-	coordinates.report(c.images, of, c.log)
+	c.reportCoordinates(coordinates, total)
 	prompts.report(of, c.log)
 	if inPython != "" {
 		c.log("warning: data.template prints an object or list in Python's notation, such as {'a': None}:\n  - "+columns.Hint+"\n  - or for JSON, use the filter tojson, as in {{ row[%.40q] | tojson }}", inPython)

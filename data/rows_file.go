@@ -95,8 +95,10 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		if audit.templated && audit.inPython == "" {
 			audit.inPython = p.ColumnInPython(&d.Document)
 		}
-		audit.coordinates.add(p.images, p.Cells, d)
+		audit.coordinates.add(p.images, p.settings.Images.Coordinates, p.Cells, d)
 		switch err = audit.check(p.Cells, d); {
+		case err == nil:
+			return p.convertCoordinates(d)
 		case err == errMarkedWrong:
 			p.Correct("rows whose answer is marked as wrong are left out")
 		case errors.Is(err, errMedia):

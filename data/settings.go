@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
+	"github.com/gofsdp/gofsdp/internal/dataformat/boxes"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 )
 
@@ -48,7 +49,7 @@ func isAuto(value string) bool { return value == "" || value == FormatAuto }
 // Settings select the data and how it is packed. An empty enum field means its default.
 type Settings struct {
 	Path           []string `yaml:"path" input:"training" resume:"content" help:"Training files, directories or globs, local or s3://, or Hub datasets as hf://datasets/OWNER/NAME[@REVISION][?config=NAME&split=NAME]. Of a dataset with splits, train is read. gosource is the source of Go's standard library; builtin:stories is generated sample text; random is random token ids, for checking infrastructure."`
-	Sources        []Source `yaml:"sources" resume:"content" help:"Datasets to mix, in place of path. An entry may override format, sheet, rows, text_key, template, system, loss, long_rows, bad_rows, include, images.column and images.root."`
+	Sources        []Source `yaml:"sources" resume:"content" help:"Datasets to mix, in place of path. An entry may override format, sheet, rows, text_key, template, system, loss, long_rows, bad_rows, include, images.column, images.root and images.coordinates."`
 	Validation     []string `yaml:"validation" input:"validation" resume:"content" help:"Validation files, directories, globs or Hub datasets; of a dataset with splits, validation or else test. If set, holdout is ignored."`
 	Format         string   `yaml:"format" default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet,arrow,xlsx" help:"File format; auto detects it per file. With text each file is one document, otherwise each row is. gzip and zstd are always detected."`
 	Sheet          string   `yaml:"sheet" help:"Sheet of an Excel workbook; needed only if several have rows."`
@@ -251,6 +252,9 @@ func (s Settings) Check() []error {
 		case strings.ContainsAny(p, `/\`):
 			bad("include", "%q: patterns match the file's name alone; leave out the directory", p)
 		}
+	}
+	if unit := s.Images.Coordinates; !slices.Contains([]string{"", boxes.Pixels, boxes.Thousandths, boxes.Fractions}, unit) {
+		bad("images.coordinates", "%q is not a unit; use pixels, thousandths or fractions", unit)
 	}
 	if s.Images.MaxTokens < 0 {
 		bad("images.max_tokens", "%d is negative", s.Images.MaxTokens)

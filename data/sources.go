@@ -36,8 +36,9 @@ type Source struct {
 
 // SourceImages are the ImageSettings that a Source may override.
 type SourceImages struct {
-	Column string `yaml:"column"`
-	Root   string `yaml:"root" input:"images"`
+	Column      string `yaml:"column"`
+	Root        string `yaml:"root" input:"images"`
+	Coordinates string `yaml:"coordinates"`
 }
 
 // SourceTemplate is the Template of a Source. If it has any template, it inherits none.
@@ -81,6 +82,7 @@ func (s Settings) OfSource(i int) Settings {
 	}
 	s.Template.Chat, s.System = *cmp.Or(t.Chat, &s.Template.Chat), *cmp.Or(source.System, &s.System)
 	s.Images.Column, s.Images.Root = cmp.Or(source.Images.Column, s.Images.Column), cmp.Or(source.Images.Root, s.Images.Root)
+	s.Images.Coordinates = cmp.Or(source.Images.Coordinates, s.Images.Coordinates)
 	if source.Include != nil {
 		s.Include = source.Include
 	}

@@ -9,6 +9,7 @@ type TaskDetails struct {
 	Lists  *ListScore  `json:"lists,omitempty"`
 	Text   *TextScore  `json:"text,omitempty"`
 	Boxes  *BoxScore   `json:"boxes,omitempty"`
+	Points *PointScore `json:"points,omitempty"`
 	// Repeated is set if nearly all replies are equal although the expected answers differ.
 	Repeated *RepeatedReply `json:"repeated_reply,omitempty"`
 	// Confidence is set if the answers are short.
@@ -55,6 +56,15 @@ type ListScore struct {
 	// Unit is "spans" for tags such as B-PER, "positions" for other lists with an item per token, and empty
 	// for items in any order.
 	Unit string `json:"unit,omitempty"`
+}
+
+// PointScore covers the examples that expect a box. A reply is a hit if its only point is inside that box.
+type PointScore struct {
+	Examples  int     `json:"examples"`
+	Predicted int     `json:"predicted"` // replies with one point
+	Hits      int     `json:"hits"`
+	Accuracy  float64 `json:"accuracy"`
+	Baseline  float64 `json:"baseline"` // of the best constant point
 }
 
 // BoxScore counts bounding boxes as the items of a ListScore. One is correct if it has the label of an

@@ -15,6 +15,8 @@ type Serving struct {
 	// ThinkTags is set if the replies begin with a think block: "tokens" if the tokenizer has its tags, or else "text".
 	ThinkTags string `json:"think_tags,omitempty"`
 	NoAnswers bool   `json:"no_answers,omitempty"` // the rows are prompts that only rewards can score
+	// SpecialTokens is set if the answers have special tokens, such as <|box_start|>, which a server must keep.
+	SpecialTokens bool `json:"special_tokens,omitempty"`
 }
 
 // ServerCheck describes the server whose replies a Task has scored.

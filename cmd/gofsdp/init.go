@@ -30,7 +30,7 @@ type initCommand struct {
 	LoRA             bool     `name:"lora" help:"Train LoRA adapters instead of all weights, which needs far less memory."`
 	TrainVision      bool     `help:"Also train the vision encoder, which helps on images unlike those of pretraining."`
 	Replay           bool     `help:"Also train on the model's own replies to general prompts, so that it keeps answering them. Leave it out to teach a style for every reply."`
-	Reward           []string `sep:"none" placeholder:"REWARD" help:"Train on prompts with GRPO, with this reward: answer, json, pattern:REGEX, length, iou or FILE.py:FUNCTION. May be repeated."`
+	Reward           []string `sep:"none" placeholder:"REWARD" help:"Train on prompts with GRPO, with this reward: answer, json, pattern:REGEX, length, iou, point or FILE.py:FUNCTION. May be repeated."`
 	Tool             []string `sep:"none" placeholder:"FILE.py:FUNCTION" help:"Python function that the model may call, without a sandbox; selects GRPO. May be repeated."`
 	Environment      string   `placeholder:"FILE.py:NAME" help:"Environment written for TRL, whose methods the model may call; selects GRPO. With get_reward, it needs no --reward; if reset makes the tasks, no --data."`
 	Format           string   `default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet,arrow,xlsx" help:"File format (data.format): auto, text, jsonl, json, csv, tsv, parquet, arrow or xlsx."`

@@ -1,17 +1,17 @@
-// Package boxes reads bounding boxes in the notations of Qwen's vision models, and matches them by overlap.
+// Package boxes finds bounding boxes and points in text, converts their units, and matches them by overlap.
+// Find is the one parser behind warnings, conversion, scores and the report's pictures.
 package boxes
 
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
-	"maps"
 	"math"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
+
+	"github.com/tidwall/gjson"
 )
 
 // Range is the coordinate of an image's right and bottom edges, whatever its size, unless a model counts pixels.
@@ -25,8 +25,22 @@ type Box struct {
 	Assumed bool
 }
 
+// Point is a position, such as that of a click.
+type Point struct {
+	Label string
+	X, Y  float64
+}
+
 // Area is 0 if the corners are out of order.
 func (b Box) Area() float64 { return max(b.X2-b.X1, 0) * max(b.Y2-b.Y1, 0) }
+
+// Contains reports whether p is inside b or on its edge. A malformed box contains nothing.
+func (b Box) Contains(p Point) bool {
+	return b.Area() > 0 && b.X1 <= p.X && p.X <= b.X2 && b.Y1 <= p.Y && p.Y <= b.Y2
+}
+
+// Center returns the middle of b.
+func (b Box) Center() Point { return Point{b.Label, (b.X1 + b.X2) / 2, (b.Y1 + b.Y2) / 2} }
 
 // IoU returns the intersection of two boxes over their union.
 func IoU(a, b Box) float64 {
@@ -37,133 +51,72 @@ func IoU(a, b Box) float64 {
 	return 0
 }
 
-var (
-	number = regexp.MustCompile(`-?\d+(?:\.\d+)?`)
-	// attributeName matches the x1= of a point in tags.
-	attributeName = regexp.MustCompile(`[xy]\d*=`)
-	// tagged matches a label or a box of Qwen-VL or Qwen2-VL.
-	tagged = regexp.MustCompile(`(?:<ref>|<\|object_ref_start\|>)([^<]*)<|(?:<box>|<\|box_start\|>)([^<]*)<`)
-	// coordinates matches those of a box or a point, in JSON or in tags.
-	coordinates = regexp.MustCompile(`(?:(?:bbox|point)_2d\\?["']\s*:|<(?:box|quad|point)>|<\|(?:box|quad)_start\|>|<points )((?:[-\d.,\s()\[\]]|[xy]\d*="[-\d.]+")+)`)
-)
-
-// Parse returns the boxes of a text without reasoning: those in tags, or else those in its JSON, which
-// may have prose or a code fence around it.
-func Parse(text string) (all []Box) {
-	const maxDocuments = 1000
-	label := ""
-	for _, m := range tagged.FindAllStringSubmatch(text, -1) {
-		if m[2] == "" {
-			label = strings.TrimSpace(m[1])
-		} else {
-			all = append(all, newBox(label, numbersIn(m[2]), false))
+// Parse returns the labelled boxes and points of an answer without reasoning. Bare numbers count only if the
+// answer names no coordinates, because they then repeat those in prose. JSON that is cut off has none.
+func Parse(text string) (boxes []Box, points []Point) {
+	shapes := Find(text)
+	if slices.ContainsFunc(shapes, func(s Shape) bool { return s.Notation >= Named }) {
+		shapes = slices.DeleteFunc(shapes, func(s Shape) bool { return s.Notation < Named })
+	}
+	if shapes == nil {
+		return nil, nil
+	}
+	labels, isCutOff := findLabels(text, shapes)
+	if isCutOff {
+		return nil, nil
+	}
+	for i, s := range shapes {
+		if s.IsPoint() {
+			points = append(points, Point{labels[i], s.numbers[0].value, s.numbers[1].value})
+		} else if b, isBox := s.Box(); isBox {
+			b.Label = labels[i]
+			boxes = append(boxes, b)
 		}
 	}
-	if all != nil {
-		return all
-	}
-	for n := 0; n < maxDocuments && strings.ContainsAny(text, "[{"); n++ {
-		text = text[strings.IndexAny(text, "[{"):]
-		var value any
-		decoder := json.NewDecoder(strings.NewReader(text))
-		if err := decoder.Decode(&value); errors.Is(err, io.ErrUnexpectedEOF) {
-			return nil // it was cut off
-		} else if err == nil {
-			all = appendBoxes(all, value, "", true)
-		}
-		text = text[max(decoder.InputOffset(), 1):]
-	}
-	return all
+	return boxes, points
 }
 
-// appendBoxes adds the boxes in a JSON value. With bare, a list of four numbers is one.
-func appendBoxes(all []Box, value any, label string, bare bool) []Box {
-	switch v := value.(type) {
-	case []any:
-		if corners := numbersOf(v); bare && len(corners) == 4 {
-			return append(all, newBox(label, corners, true))
+// reference matches a label of Qwen-VL or Qwen2-VL, which applies to the boxes after it.
+var reference = regexp.MustCompile(`(?:<ref>|<\|object_ref_start\|>)([^<]*)<`)
+
+// findLabels returns the label of each shape: that of the innermost JSON object around it, or the last one in tags.
+func findLabels(text string, shapes []Shape) (labels []string, isCutOff bool) {
+	const maxDocuments, maxDepth = 1000, 16
+	labels = make([]string, len(shapes))
+	assign := func(from, to int, label string) {
+		i, _ := slices.BinarySearchFunc(shapes, from, func(s Shape, at int) int { return s.start() - at })
+		for ; i < len(shapes) && shapes[i].start() < to; i++ {
+			labels[i] = strings.TrimSpace(label)
 		}
-		for _, item := range v {
-			all = appendBoxes(all, item, label, bare)
+	}
+	end := len(text)
+	for _, m := range slices.Backward(reference.FindAllStringSubmatchIndex(text, -1)) {
+		assign(m[1], end, text[m[2]:m[3]])
+		end = m[0]
+	}
+	var visit func(v gjson.Result, depth int)
+	visit = func(v gjson.Result, depth int) {
+		if v.Type != gjson.JSON || depth == maxDepth {
+			return
 		}
-	case map[string]any:
 		for _, key := range []string{"text_content", "label"} {
-			if v[key] != nil {
-				label = strings.TrimSpace(fmt.Sprint(v[key]))
+			if label := v.Get(key); label.Type != gjson.Null {
+				assign(v.Index, v.Index+len(v.Raw), label.String())
 			}
 		}
-		if corners, ok := v["bbox_2d"]; ok {
-			list, _ := corners.([]any)
-			return append(all, newBox(label, numbersOf(list), false))
-		}
-		for _, key := range slices.Sorted(maps.Keys(v)) {
-			all = appendBoxes(all, v[key], label, strings.Contains(key, "box"))
+		for _, member := range v.ForEach {
+			visit(member, depth+1)
 		}
 	}
-	return all
-}
-
-func newBox(label string, corners []float64, assumed bool) Box {
-	if len(corners) != 4 {
-		return Box{Label: label}
-	}
-	return Box{label, corners[0], corners[1], corners[2], corners[3], assumed}
-}
-
-// numbersOf returns nil unless all items are numbers.
-func numbersOf(items []any) (numbers []float64) {
-	for _, item := range items {
-		x, ok := item.(float64)
-		if !ok {
-			return nil
+	for n, at := 0, 0; n < maxDocuments && strings.ContainsAny(text[at:], "[{"); n++ {
+		at += strings.IndexAny(text[at:], "[{")
+		var document json.RawMessage
+		if err := json.NewDecoder(strings.NewReader(text[at:])).Decode(&document); errors.Is(err, io.ErrUnexpectedEOF) {
+			return nil, true
+		} else if err == nil {
+			visit(gjson.Result{Type: gjson.JSON, Raw: string(document), Index: at}, 0)
 		}
-		numbers = append(numbers, x)
+		at += max(len(document), 1)
 	}
-	return numbers
-}
-
-func numbersIn(text string) (numbers []float64) {
-	for _, digits := range number.FindAllString(text, -1) {
-		x, _ := strconv.ParseFloat(digits, 64) // infinite if it is out of range
-		numbers = append(numbers, x)
-	}
-	return numbers
-}
-
-// Coordinates are those of points or corners: x, y, x, y and so on.
-type Coordinates []float64
-
-// Find returns the coordinates of the boxes and points in text. Other notations than Qwen's count only if the text is JSON.
-func Find(text string) (all Coordinates) {
-	for _, m := range coordinates.FindAllStringSubmatch(text, -1) {
-		all = append(all, numbersIn(attributeName.ReplaceAllString(m[1], " "))...)
-		if len(all)%2 == 1 {
-			all = append(all, 0)
-		}
-	}
-	if all == nil && json.Valid([]byte(text)) {
-		return Corners(Parse(text))
-	}
-	return all
-}
-
-// Corners returns the coordinates of the boxes that have an area.
-func Corners(boxes []Box) (all Coordinates) {
-	for _, b := range boxes {
-		if b.Area() > 0 {
-			all = append(all, b.X1, b.Y1, b.X2, b.Y2)
-		}
-	}
-	return all
-}
-
-// Outside returns the first coordinate that is not within an image of this size, or 0 if there is none.
-func (c Coordinates) Outside(width, height int) float64 {
-	limits := [2]float64{float64(width), float64(height)}
-	for i, x := range c {
-		if x < 0 || x > limits[i%2] {
-			return x
-		}
-	}
-	return 0
+	return labels, false
 }

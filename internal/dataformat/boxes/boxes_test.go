@@ -14,12 +14,14 @@ func TestParse(t *testing.T) {
 		"<|object_ref_start|>cat<|object_ref_end|><|box_start|>(1,2),(3,4)<|box_end|>": cat,
 		"<ref>cat</ref><box>(1,2),(3,4)</box>":                                         cat,
 		"[1, 2, 3, 4]":                                                                 "[{ 1 2 3 4 true}]",
-		`{"bbox_2d": [1, 2]}`:                                                          "[{ 0 0 0 0 false}]",
+		`{"a": [{"label": "dog"}, {"label": "cat", "b": {"bbox_2d": [1, 2, 3, 4]}}]}`:  cat,
+		`{"x": 1, "y": 2, "width": 2, "height": 2}`:                                    "[{ 1 2 3 4 true}]",
+		`{"bbox_2d": [1, 2, 3]}`:                                                       "[{ 0 0 0 0 false}]",
 		`{"years": [1, 2, 3, 4]}`:                                                      "[]",
 		`[{"bbox_2d": [1, 2, 3, 4]}, {"bb`:                                             "[]",
 	} {
-		if got := fmt.Sprint(Parse(text)); got != want {
-			t.Errorf("%s: got %s, want %s", text, got, want)
+		if got, _ := Parse(text); fmt.Sprint(got) != want {
+			t.Errorf("%s: got %v, want %s", text, got, want)
 		}
 	}
 }
@@ -32,7 +34,7 @@ func TestOutside(t *testing.T) {
 		"<box>(1,2),(1200,4)</box> in 2024":              1200,
 		`<points x1="1001" y1="4" alt="2024">`:           1001,
 	} {
-		if got := Find(text).Outside(Range, Range); got != want {
+		if got := (Extent{Range, Range}).Outside(Find(text)); got != want {
 			t.Errorf("%s: got %g, want %g", text, got, want)
 		}
 	}

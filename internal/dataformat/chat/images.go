@@ -170,7 +170,7 @@ func (t *Template) probeImages() error {
 	const printed = "<|vision_start|>" + ImagePad + "<|vision_end|>"
 	text, err := t.Render(Conversation{Messages: []Message{{Role: User, Content: ImagePart("") + "Q"}}}, true)
 	if err != nil || !strings.Contains(text, printed) {
-		return fmt.Errorf("%w as %s; set data.chat_template to the model's original one", ErrDropsImages, printed)
+		return fmt.Errorf("%w as %s; set data.chat_template to an instruct model of this family, such as Qwen/Qwen2-VL-7B-Instruct, or to an adapter's base", ErrDropsImages, printed)
 	}
 	return nil
 }

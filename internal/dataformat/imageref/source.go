@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
@@ -25,7 +26,16 @@ type Source struct {
 func (s Source) IsPath() bool { return s.Binary == nil && !pixels.IsDataURL(s.Name) }
 
 // Root is where the paths of rows start, and a folder that links there may lead into.
-type Root struct{ Dir, LinkTarget string }
+type Root struct{ Dir, LinkTarget, StripPrefix string }
+
+// Strip makes a path below r.StripPrefix relative.
+func (r Root) Strip(s Source) Source {
+	rest, found := strings.CutPrefix(strings.TrimPrefix(s.Name, "file://"), strings.TrimRight(r.StripPrefix, `/\`))
+	if relative := strings.TrimLeft(rest, `/\`); found && r.StripPrefix != "" && relative != rest {
+		s.Name = relative
+	}
+	return s
+}
 
 // Resolve is pixels.Resolve with the fix in its errors.
 func (r Root) Resolve(name string) (string, error) {
@@ -43,7 +53,7 @@ func (r Root) Check(s Source) (err error) {
 	content := s.Binary
 	if s.IsPath() {
 		var path string
-		if path, err = r.Resolve(s.Name); err == nil {
+		if path, err = r.Resolve(r.Strip(s).Name); err == nil {
 			content, err = pixels.ReadFile(path)
 		}
 	} else if content == nil {

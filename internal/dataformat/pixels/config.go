@@ -128,6 +128,9 @@ func (p Processor) FilesWithLimits(dir string) (map[string][]byte, error) {
 			settings["min_pixels"] = encode(p.MinPixels)
 			settings["max_pixels"] = encode(p.MaxPixels)
 		}
+		if strings.HasPrefix(string(settings["image_processor_type"]), `"Qwen2_5_VLImageProcessor`) { // transformers has dropped that class
+			settings["image_processor_type"] = encode("Qwen2VLImageProcessor")
+		}
 		settings["size"] = encode(map[string]int{"shortest_edge": p.MinPixels, "longest_edge": p.MaxPixels})
 		if name == nestedFile {
 			file[nestedKey] = encode(settings)

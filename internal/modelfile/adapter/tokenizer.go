@@ -182,6 +182,9 @@ func (f *Folder) TokenizerDir(base model.Source) (string, error) {
 		return "", err
 	}
 	files := combine(own, fromBase)
+	if !has(hfcache.AdapterBaseFile) && lacksOnlyImages(f.Dir, base.Dir) {
+		files[templateFile] = fromBase.template()
+	}
 	dir, err := f.dirWith(files, own)
 	// gofsdp's own adapters list the tokens that they were trained to stop at.
 	foreign := !has(hfcache.AdapterBaseFile) || !bytes.Equal(own.template(), fromBase.template())
@@ -189,6 +192,23 @@ func (f *Folder) TokenizerDir(base model.Source) (string, error) {
 		return f.dirWith(files, own)
 	}
 	return dir, err
+}
+
+// lacksOnlyImages reports whether an adapter's chat template prints text as its base's does, but no images.
+// Older versions of LLaMA-Factory saved such a template.
+func lacksOnlyImages(adapterDir, baseDir string) bool {
+	own, err := chat.Load(adapterDir)
+	if err != nil {
+		return false
+	}
+	base, err := chat.Load(baseDir)
+	if err != nil || base.CheckImages(chat.Conversation{}) != nil || own.CheckImages(chat.Conversation{}) == nil {
+		return false
+	}
+	probe := chat.Conversation{Messages: []chat.Message{{Role: chat.User, Content: "Q"}, {Role: chat.Assistant, Content: "A"}, {Role: chat.User, Content: "R"}}}
+	want, _ := base.Render(probe, true)
+	got, err := own.Render(probe, true)
+	return err == nil && got == want
 }
 
 // addEndOfTurn adds the token with which the chat template ends a reply to the stop tokens, and

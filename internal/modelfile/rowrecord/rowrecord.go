@@ -14,6 +14,9 @@ import (
 // Key is the record's key in tokenizer_config.json.
 const Key = "gofsdp_rows"
 
+// CoordinatesKey is the one key of Fields whose value the record holds.
+const CoordinatesKey = "data.images.coordinates"
+
 // Record describes the rows of a model's latest run. With data.sources, Chat and Plain may both be true.
 type Record struct {
 	Chat  bool `json:"chat"`            // prompts with answers became chats
@@ -26,6 +29,8 @@ type Record struct {
 	// WholeRows is data.whole_rows. With it, SequenceLength is the run's, up to which rows were not cut.
 	WholeRows      bool `json:"whole_rows,omitempty"`
 	SequenceLength int  `json:"sequence_length,omitempty"`
+	// Coordinates is data.images.coordinates, unless the sources have different units.
+	Coordinates string `json:"coordinates,omitempty"`
 	Scoring
 }
 
@@ -71,6 +76,7 @@ func Fields(s *data.Settings) []Field {
 		{Key: "data.template.rejected", Value: &s.Template.Rejected, Layout: true},
 		{Key: "data.template.each", Value: &s.Template.Each, Layout: true},
 		{Key: "data.images.column", Value: &s.Images.Column},
+		{Key: CoordinatesKey, Value: &s.Images.Coordinates},
 		{Key: "data.system", Value: &s.System},
 		{Key: "data.loss", Value: &s.Loss, Default: "completion", LossOnly: true},
 		{Key: "data.chat_rendering", Value: &s.ChatRendering, Default: "per_reply", LossOnly: true},
@@ -92,6 +98,11 @@ func Of(s data.Settings) (r Record) {
 		}
 		if own.Rows == "preference" { // evaluation detects pairs
 			own.Rows = ""
+		}
+		if i == 0 {
+			r.Coordinates = own.Images.Coordinates
+		} else if r.Coordinates != own.Images.Coordinates {
+			r.Coordinates = ""
 		}
 		r.Chat = r.Chat || own.Template.Chat || own.System != ""
 		for _, f := range Fields(&own) {

@@ -199,7 +199,11 @@ func (in Input) followWholeRows(followed *[]string, run rowrecord.Record) {
 func (in Input) followRecord(ctx context.Context, record rowrecord.Record) (followed []string) {
 	var lacking []string
 	for _, f := range rowrecord.Fields(in.Rows) {
-		if slices.Contains(record.Settings, f.Key) && in.inherits(f) {
+		switch {
+		case !slices.Contains(record.Settings, f.Key) || !in.inherits(f):
+		case f.Key == rowrecord.CoordinatesKey && record.Coordinates != "":
+			inherit(&followed, f.Key, f.Value, record.Coordinates)
+		default:
 			lacking = append(lacking, f.Key)
 		}
 	}
@@ -210,7 +214,7 @@ func (in Input) followRecord(ctx context.Context, record rowrecord.Record) (foll
 		in.Log("warning: the model was trained with settings that only its run's config.yaml holds: %s:\n  - give them with --set KEY=VALUE\n  - or use the model in its run directory",
 			strings.Join(lacking, ", "))
 	}
-	followed = in.followChat(record.Chat)
+	followed = append(followed, in.followChat(record.Chat)...)
 	in.followWholeRows(&followed, record)
 	if in.Task != nil && (in.GRPO != nil || !slices.Contains(in.Rows.ReadingOf(ctx, in.Rows.Path, in.Rows.Format, false).Columns, "choices")) {
 		in.followScoring(&followed, record.Scoring)
@@ -252,6 +256,7 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 		rows.Include = r.Settings.Include
 	}
 	inherit(&followed, "data.images.link_target", &rows.Images.LinkTarget, run.Data.Images.LinkTarget)
+	inherit(&followed, "data.images.strip_prefix", &rows.Images.StripPrefix, run.Data.Images.StripPrefix)
 	if root := r.Settings.Images.Root; hfcache.Exists(root) && (isRunData || isTask || in.sharesImages(ctx, run.Data)) {
 		inherit(&followed, "data.images.root", &rows.Images.Root, root)
 	}

@@ -50,14 +50,18 @@ type drawnBox struct {
 	X, Y, Width, Height float64
 }
 
-// drawnBoxes returns the expected and the tuned reply's boxes on image m, if the former has any.
+// drawnBoxes returns the expected and the tuned reply's boxes on image m, if the former has any. A point is a small box.
 func drawnBoxes(s record.HeldOutSample, m record.SampleImage) (drawn []drawnBox) {
-	const maxDrawn = 200
+	const maxDrawn, pointSize = 200, 24
 	scaleX := boxes.Range / float64(cmp.Or(m.BoxWidth, boxes.Range))
 	scaleY := boxes.Range / float64(cmp.Or(m.BoxHeight, boxes.Range))
 	for _, side := range [][2]string{{"expected", s.Expected}, {"tuned", s.Tuned.Text}} {
 		parts := strings.Split(side[1], "</think>")
-		all := boxes.Parse(parts[len(parts)-1])
+		all, points := boxes.Parse(parts[len(parts)-1])
+		for _, p := range points {
+			dx, dy := pointSize/2/scaleX, pointSize/2/scaleY
+			all = append(all, boxes.Box{Label: p.Label, X1: p.X - dx, Y1: p.Y - dy, X2: p.X + dx, Y2: p.Y + dy})
+		}
 		for _, b := range all[:min(len(all), maxDrawn)] {
 			if b.Area() > 0 && (drawn != nil || side[0] == "expected") {
 				drawn = append(drawn, drawnBox{side[0], b.Label, scaleX * b.X1, scaleY * b.Y1, scaleX * (b.X2 - b.X1), scaleY * (b.Y2 - b.Y1)})

@@ -156,7 +156,7 @@ func (m Model) writeConversion(p *page) {
 	}
 	commands = append(commands, conversion)
 	if m.ImageTokens > 0 {
-		commands = append(commands, converter+dir+" --mmproj --outfile mmproj.gguf")
+		commands = append(commands, converter+dir+" --mmproj --outtype bf16 --outfile mmproj.gguf")
 	}
 	p.code("sh", commands...)
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/dataformat/boxes"
 	"github.com/gofsdp/gofsdp/internal/visionfamily"
 )
 
@@ -39,9 +40,29 @@ func (m Model) writeResizing(p *page) {
 	p.code("python", fmt.Sprintf(resizeCode, m.TokenSide, m.MinPixels, m.MaxPixels))
 }
 
+// conversionCode takes the extents of an image in the model's unit and in the rows'.
+const conversionCode = `
+
+def convert_back(x, y, path):
+    model_width, model_height = %s
+    width, height = %s
+    return x * width / model_width, y * height / model_height`
+
+// extentCode has the extent of the image at path, by unit.
+var extentCode = map[string]string{
+	boxes.Pixels: "ImageOps.exif_transpose(Image.open(path)).size", boxes.Thousandths: "1000, 1000", boxes.Fractions: "1, 1",
+}
+
 func (m Model) writeBoxNote(p *page) {
+	imports, modelExtent := "from PIL import Image, ImageOps", extentCode[boxes.Thousandths]
 	if m.ImageTokens > 0 && visionfamily.Of(m.modelType()).PixelBoxes {
 		p.paragraph("Boxes and points are pixels of the resized image, which has %d to %d pixels and sides that are multiples of %d.",
 			m.MinPixels, m.MaxPixels, m.TokenSide)
+		imports, modelExtent = fmt.Sprintf(resizeCode, m.TokenSide, m.MinPixels, m.MaxPixels), "resize_as_trained(path).size"
+	}
+	if rowExtent := extentCode[m.Coordinates]; rowExtent != "" && rowExtent != modelExtent {
+		p.paragraph("Training converted the rows' coordinates to the model's unit. This function converts a point or a corner of a reply back to %s.\n"+
+			"Coordinates in a prompt need the inverse.", m.Coordinates)
+		p.code("python", imports+fmt.Sprintf(conversionCode, modelExtent, rowExtent))
 	}
 }

@@ -32,7 +32,10 @@ func (m Model) writeRequest(p *page) {
 	case s.System != "":
 		p.paragraph("The model was trained with this system prompt, so send it with every request.")
 	}
-	p.code("python", clientCode(request)...)
+	p.code("python", clientCode(request, s.SpecialTokens)...)
+	if s.SpecialTokens {
+		p.paragraph("The answers have special tokens, which vLLM drops unless `skip_special_tokens` is false.")
+	}
 	if strings.Contains(request.Raw, requests.ImageURL) {
 		p.paragraph("Replace `YOUR_IMAGE` with an image file in base64.")
 		m.writeBoxNote(p)
@@ -81,10 +84,22 @@ func (m Model) placeholderRequest() gjson.Result {
 }
 
 // clientCode returns the lines of a Python program that sends a request's body, and prints the reply.
-func clientCode(request gjson.Result) []string {
+func clientCode(request gjson.Result, keepSpecialTokens bool) []string {
+	var extra []string
+	if variables := request.Get("chat_template_kwargs"); variables.Exists() {
+		extra = append(extra, `"chat_template_kwargs": `+pythonLiteral(variables))
+	}
+	if keepSpecialTokens {
+		extra = append(extra, `"skip_special_tokens": False`)
+	}
+	extraBody := "extra_body={" + strings.Join(extra, ", ") + "}"
 	lines := []string{"from openai import OpenAI", "", `client = OpenAI(base_url="` + serverURL + `", api_key="none")`}
 	if prompt := request.Get("prompt"); prompt.Exists() {
-		return append(lines, `reply = client.completions.create(model="tuned", max_tokens=256, prompt=`+pythonLiteral(prompt)+")", "print(reply.choices[0].text)")
+		arguments := `model="tuned", max_tokens=256, prompt=` + pythonLiteral(prompt)
+		if extra != nil {
+			arguments += ", " + extraBody
+		}
+		return append(lines, "reply = client.completions.create("+arguments+")", "print(reply.choices[0].text)")
 	}
 	lines = append(lines, "reply = client.chat.completions.create(", `    model="tuned",`, "    messages=[")
 	for _, message := range request.Get("messages").Array() {
@@ -100,8 +115,8 @@ func clientCode(request gjson.Result) []string {
 		lines = append(lines, "    ],")
 		result = "reply.choices[0].message.tool_calls or " + result
 	}
-	if variables := request.Get("chat_template_kwargs"); variables.Exists() {
-		lines = append(lines, `    extra_body={"chat_template_kwargs": `+pythonLiteral(variables)+"},")
+	if extra != nil {
+		lines = append(lines, "    "+extraBody+",")
 	}
 	return append(lines, ")", "print("+result+")")
 }

@@ -33,6 +33,8 @@ type Model struct {
 	ImageTokens          int // the limit per image; 0 without images
 	MinPixels, MaxPixels int
 	TokenSide            int // in pixels
+	// Coordinates is the unit from which training converted boxes and points, or "".
+	Coordinates string
 }
 
 // Adapter describes a run's adapter/.

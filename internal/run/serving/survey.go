@@ -48,10 +48,11 @@ func sampleOf(d *data.Data) (sample []Exchange) {
 		}
 		return sample
 	}
-	tok, tokens := d.Tokenizer, 0
+	tok, stops := d.Tokenizer, d.StopTokens()
+	tokens := 0
 	for prompt, reply := range d.Train.Exchanges() {
 		prompt = slices.DeleteFunc(prompt, func(id int32) bool { return int(id) >= tok.VocabSize() }) // images
-		reply = slices.DeleteFunc(reply, func(id int32) bool { return tok.Special(id) && !score.IsTurnTag(string(tok.TokenBytes(id))) })
+		reply = slices.DeleteFunc(reply, func(id int32) bool { return tok.IsStop(id) || slices.Contains(stops, id) })
 		sample = append(sample, Exchange{string(tok.Decode(nil, prompt)), string(tok.Decode(nil, reply))})
 		if tokens += len(prompt) + len(reply); tokens > maxSampleTokens || len(sample) == maxSampleRows {
 			break
@@ -94,7 +95,8 @@ func templateOf(d *data.Data) *chat.Template {
 	return t
 }
 
-// SurveyReplies returns the part of a survey that the replies show. Without tok, think tags count as text.
+// SurveyReplies sets the fields Answers, ThinkTags and SpecialTokens from a sample of expected replies.
+// tok may be nil; <think> then counts as text, and no token as special.
 func SurveyReplies(sample []Exchange, tok *tokenizer.Tokenizer) (s record.Serving) {
 	if len(sample) == 0 {
 		return s
@@ -104,6 +106,7 @@ func SurveyReplies(sample []Exchange, tok *tokenizer.Tokenizer) (s record.Servin
 	for _, x := range sample {
 		if answer := strings.TrimSpace(thinkingBlock.ReplaceAllString(x.Reply, "")); answer != "" {
 			answers = append(answers, answer)
+			s.SpecialTokens = s.SpecialTokens || tok != nil && hasSpecialTokens(tok, answer)
 		}
 		if chat.OpensReasoning(x.Prompt) || strings.HasPrefix(strings.TrimSpace(x.Reply), thinkStart) {
 			thinking++
@@ -117,6 +120,13 @@ func SurveyReplies(sample []Exchange, tok *tokenizer.Tokenizer) (s record.Servin
 		}
 	}
 	return s
+}
+
+// hasSpecialTokens leaves out the tags of reasoning and calls, which a server's parsers read.
+func hasSpecialTokens(tok *tokenizer.Tokenizer, answer string) bool {
+	return slices.ContainsFunc(tok.Encode(nil, answer), func(id int32) bool {
+		return tok.Special(id) && !tok.IsStop(id) && !score.IsTurnTag(string(tok.TokenBytes(id)))
+	})
 }
 
 func answerKind(answers []string) string {

@@ -18,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
+	"github.com/gofsdp/gofsdp/internal/dataformat/boxes"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
@@ -87,6 +88,9 @@ func readModel(dir, export string) (m serving.Model, _ error) {
 	m.Family, _ = rec.Model.Family.Get()
 	rows, _ := rowrecord.Read(export)
 	m.Episodes = rows.Tools
+	if slices.Contains(rows.Settings, rowrecord.CoordinatesKey) {
+		m.Coordinates = cmp.Or(rows.Coordinates, boxes.Pixels) // sources may differ
+	}
 	if rows.Chat || !rows.Plain {
 		if m.Template, err = chat.Load(export); err != nil && !errors.Is(err, chat.ErrNoTemplate) {
 			return m, err

@@ -23,6 +23,8 @@ func (s Spec) scoreBuiltin(c Completion, maxLength int) float64 {
 		passed = *c.Correct
 	case IoU:
 		return *cmp.Or(c.Overlap, new(math.NaN()))
+	case Point:
+		return *cmp.Or(c.Hit, new(math.NaN()))
 	case JSON:
 		passed = isJSON(c.Text) || isJSON(reasoning.ReplaceAllString(c.Text, ""))
 	case Pattern:
@@ -50,17 +52,23 @@ func Satisfied(specs []string) map[string]float64 {
 		switch s, _ := Parse(specs[i]); {
 		case s.Kind == Length:
 			scores[name] = 0
-		case s.Kind == Answer, s.Kind == IoU, s.Kind == JSON, s.Kind == Pattern && !s.pattern.MatchString(""):
+		case s.Kind == Answer, s.Kind == IoU, s.Kind == Point, s.Kind == JSON, s.Kind == Pattern && !s.pattern.MatchString(""):
 			scores[name] = 1
 		}
 	}
 	return scores
 }
 
-// ScorerVersion returns score.Version if specs have the reward "answer", and otherwise 0.
-func ScorerVersion(specs []string) int {
+// iouVersion counts the corrections of the reward "iou".
+const iouVersion = 1
+
+// ScorerVersion rises with each correction of a built-in reward in specs. It is 0 if none has had one.
+func ScorerVersion(specs []string) (version int) {
 	if slices.Contains(specs, string(Answer)) {
-		return score.Version
+		version = score.Version
 	}
-	return 0
+	if slices.Contains(specs, string(IoU)) {
+		version += iouVersion
+	}
+	return version
 }

@@ -83,8 +83,9 @@ type Completion struct {
 	Answer   string `json:"-"`
 	// Correct is the task scorer's verdict, or nil if the row has no expected answer.
 	Correct *bool `json:"-"`
-	// Overlap is the value of the reward "iou", or nil likewise.
+	// Overlap and Hit are the values of the rewards "iou" and "point", or nil likewise.
 	Overlap *float64 `json:"-"`
+	Hit     *float64 `json:"-"`
 }
 
 // Set is an open list of rewards and tools. Only Call, Schemas and Close are safe for concurrent use.

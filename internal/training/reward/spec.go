@@ -16,13 +16,14 @@ type Kind string
 const (
 	Answer  Kind = "answer"
 	IoU     Kind = "iou"
+	Point   Kind = "point"
 	JSON    Kind = "json"
 	Pattern Kind = "pattern"
 	Length  Kind = "length"
 	Python  Kind = "python"
 )
 
-const specForms = "answer, json, pattern:REGEX, length, length:TOKENS, iou or FILE.py:FUNCTION"
+const specForms = "answer, json, pattern:REGEX, length, length:TOKENS, iou, point or FILE.py:FUNCTION"
 
 var (
 	pythonSpec   = regexp.MustCompile(`^(.+\.py):([\pL_][\pL\pN_]*(?:\.[\pL_][\pL\pN_]*)*)$`)
@@ -49,7 +50,7 @@ func Parse(spec string) (s Spec, err error) {
 	name, argument, hasArgument := strings.Cut(spec, ":")
 	s = Spec{Kind: Kind(name), Name: name, freeTokens: -1}
 	switch match := pythonSpec.FindStringSubmatch(spec); {
-	case !hasArgument && (s.Kind == Answer || s.Kind == IoU || s.Kind == JSON || s.Kind == Length):
+	case !hasArgument && (s.Kind == Answer || s.Kind == IoU || s.Kind == Point || s.Kind == JSON || s.Kind == Length):
 	case s.Kind == Length:
 		if s.freeTokens, err = strconv.Atoi(argument); err != nil || s.freeTokens < 0 {
 			err = errors.New("expected the number of tokens without a penalty, as in length:200")

@@ -7,12 +7,18 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// Boxes returns the bounding boxes of an answer. Unfinished reasoning has only drafts.
-func (a Answer) Boxes() []boxes.Box {
+// shapes returns the boxes and points of an answer. Unfinished reasoning has only drafts.
+func (a Answer) shapes() ([]boxes.Box, []boxes.Point) {
 	if a.verbatim || len(a.text) > maxBytes {
-		return nil
+		return nil, nil
 	}
 	return boxes.Parse(a.text)
+}
+
+// Boxes returns the bounding boxes of an answer.
+func (a Answer) Boxes() []boxes.Box {
+	all, _ := a.shapes()
+	return all
 }
 
 // expectsBoxes reports whether an expected answer has boxes, or says that there are none.
@@ -39,11 +45,15 @@ func CountBoxAnswers(want []Answer, hasImages bool) (n int) {
 }
 
 // Overlap returns the matched boxes' sum of IoUs over the number of expected or of predicted boxes, whichever
-// is larger, so that guessing many does not pay. If no box is expected, the reply must match.
+// is larger, so that guessing many does not pay. If no box is expected, an equal point counts as 1, and any other reply must match.
 func Overlap(want, got Answer) float64 {
 	expected, predicted := want.Boxes(), got.Boxes()
 	if expected == nil && Match(want, got) {
 		return 1
+	}
+	if points := want.Points(); expected == nil && points != nil {
+		replied := got.Points()
+		return float64(equalPoints(points, replied)) / float64(max(len(points), len(replied)+len(predicted)))
 	}
 	return boxes.NewIndex(predicted).Overlap(expected) / float64(max(len(expected), len(predicted), 1))
 }

@@ -21,6 +21,9 @@ const (
 	MacroF1 = "macro F1"
 )
 
+// PointAccuracy is the name of the share of points that are inside their expected boxes.
+const PointAccuracy = "point accuracy"
+
 // Metrics returns the scores in s that a constant reply cannot raise above their baseline. s is a score of t.
 func Metrics(t *record.Task, s record.TaskScore) []Metric {
 	all := []Metric{{"accuracy", s.Accuracy, t.MajorityBaseline, t.Examples}}
@@ -38,6 +41,9 @@ func Metrics(t *record.Task, s record.TaskScore) []Metric {
 	}
 	if d := s.Boxes; d != nil {
 		all = append(all, Metric{BoxF1, d.F1, d.Baseline, d.Examples})
+	}
+	if d := s.Points; d != nil {
+		all = append(all, Metric{PointAccuracy, d.Accuracy, d.Baseline, d.Examples})
 	}
 	if d := s.Text; d != nil {
 		all = append(all, Metric{ChrF, d.ChrF, d.Baseline, d.Examples})

@@ -76,6 +76,10 @@ func TaskTables(t *record.Task) (tables []Table) {
 		title := fmt.Sprintf("Boxes at an IoU of 0.5, %d expected in %s; F1 of the best constant reply is %s", s.Expected, text.Count(s.Examples, "example"), Format(BoxF1, s.Baseline))
 		tables = append(tables, beforeAndAfter(title, "metric", before.Boxes, s, boxRows))
 	}
+	if s := after.Points; s != nil {
+		title := fmt.Sprintf("Points inside the expected box, in %s; the best constant point gets %s", text.Count(s.Examples, "example"), Format(PointAccuracy, s.Baseline))
+		tables = append(tables, beforeAndAfter(title, "metric", before.Points, s, pointRows))
+	}
 	if s := after.Calls; s != nil {
 		if s.Expected+s.Extra > 0 {
 			tables = append(tables, beforeAndAfter(fmt.Sprintf("Tool calls, %d expected", s.Expected), "calls", before.Calls, s, callRows))
@@ -131,6 +135,10 @@ func listRows(s *record.ListScore) [][]string {
 
 func boxRows(s *record.BoxScore) [][]string {
 	return append(listRows(&s.ListScore), []string{"mean IoU", Format(BoxF1, s.MeanIoU)})
+}
+
+func pointRows(s *record.PointScore) [][]string {
+	return [][]string{{"replies with one point", Format(PointAccuracy, ratio(s.Predicted, s.Examples))}, {PointAccuracy, Format(PointAccuracy, s.Accuracy)}}
 }
 
 func textRows(s *record.TextScore) [][]string { return [][]string{{ChrF, Format(ChrF, s.ChrF)}} }

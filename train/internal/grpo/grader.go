@@ -60,9 +60,9 @@ func (g *Grader) EpisodeRequest() string {
 
 func (g *Grader) uses(kind reward.Kind) bool { return slices.Contains(g.Rewards, string(kind)) }
 
-// ComparesAnswers reports whether one of the rewards is "answer" or "iou". g may be nil.
+// ComparesAnswers reports whether one of the rewards is "answer", "iou" or "point". g may be nil.
 func (g *Grader) ComparesAnswers() bool {
-	return g != nil && (g.uses(reward.Answer) || g.uses(reward.IoU))
+	return g != nil && (g.uses(reward.Answer) || g.uses(reward.IoU) || g.uses(reward.Point))
 }
 
 // CheckAnswers builds the scorer of the rewards that compare answers, and returns its self-check.
@@ -71,13 +71,24 @@ func (g *Grader) CheckAnswers(o task.Options) (check task.SelfCheck, err error) 
 		return check, errors.New("train.grpo.rewards: answer needs expected answers, but no training row has one; name its column with gofsdp init --answer-column, or set data.template.completion")
 	}
 	g.scorer, err = task.NewScorer(g.Prompts, g.Tokenizer, o)
-	if err == nil && g.uses(reward.IoU) && !g.scorer.HasBoxes() {
+	if err == nil && g.uses(reward.IoU) && !g.scorer.HasBoxes() && !g.scorer.HasPoints() {
 		err = errors.New(`train.grpo.rewards: iou needs answers with the corners of boxes, such as [{"bbox_2d": [x1, y1, x2, y2], "label": "cat"}]; name their column with gofsdp init --answer-column`)
 	}
-	if err != nil || !g.uses(reward.Answer) {
+	if err == nil && g.uses(reward.Point) && !g.scorer.HasBoxes() {
+		err = errors.New("train.grpo.rewards: point needs answers with the box to hit, such as [x1, y1, x2, y2], with all corners in that order; name their column with gofsdp init --answer-column")
+	}
+	if err != nil {
 		return check, err
 	}
-	check = g.scorer.SelfCheck()
+	if g.uses(reward.Answer) {
+		check = g.scorer.SelfCheck()
+	}
+	if g.uses(reward.IoU) {
+		g.scorer.CheckOverlap(&check)
+	}
+	if g.uses(reward.Point) {
+		g.scorer.CheckHits(&check)
+	}
 	if g.EnvironmentFactory != "" { // reset completes the prompts
 		check = check.AllowingEqualPrompts()
 	}
@@ -214,6 +225,9 @@ func (g *Grader) completions(episodes []episode.Episode) []reward.Completion {
 		}
 		if g.scorer != nil && g.uses(reward.IoU) {
 			c.Overlap = g.scorer.Overlap(p, last)
+		}
+		if g.scorer != nil && g.uses(reward.Point) {
+			c.Hit = g.scorer.Hit(p, last)
 		}
 		if g.scorer != nil && g.uses(reward.Answer) {
 			c.Correct = g.scorer.Correct(p, last)

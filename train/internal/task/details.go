@@ -36,7 +36,7 @@ func (t *Task) chooseScores() {
 	t.hasBoxes = boxes > 0
 	t.hasLabels = boxes == 0 && score.AreLabels(want, t.known)
 	if t.hasBoxes {
-		t.settings += " boxes" // a saved outcome lacks their scores
+		t.settings += " boxes and points" // a saved outcome lacks their scores
 	}
 	if unit := score.ListUnit(want); unit != "" {
 		t.settings += " by " + unit // a saved outcome compared the items in any order
@@ -100,12 +100,13 @@ func (t *Task) summarize(o *Outcome, want, got []score.Answer) {
 	}
 	if t.hasBoxes {
 		o.details.Boxes, influence[score.BoxF1] = score.CompareBoxes(want, got)
+		o.details.Points, influence[score.PointAccuracy] = score.ComparePoints(want, got)
 	}
 	if t.graded != score.BoxF1 {
 		o.details.Lists, influence[score.ItemF1] = score.CompareLists(want, got)
 	}
 	o.details.Text, influence[score.ChrF] = score.CompareTexts(references, texts)
-	for _, x := range influence[t.graded] {
+	for _, x := range influence[t.mainMetric(o)] {
 		o.influence = append(o.influence, float32(x))
 	}
 	o.details.Repeated = repeatedReply(o, want, got)

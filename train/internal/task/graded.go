@@ -26,11 +26,19 @@ func (t *Task) promptGroups() (group []int, groups int) {
 	return group, len(numbers)
 }
 
+// mainMetric returns t.graded, unless most replies to expected boxes are points, and fewer are boxes.
+func (t *Task) mainMetric(o *Outcome) string {
+	if p := o.details.Points; t.graded == score.BoxF1 && p != nil && 2*p.Predicted > p.Examples && 2*o.details.Boxes.Predicted < p.Examples {
+		return score.PointAccuracy
+	}
+	return t.graded
+}
+
 // gradedScore returns the main score of r, the record of these outcomes, if it has partial credit. before may be nil.
 func (t *Task) gradedScore(r *record.Task, before, after *Outcome) *record.GradedScore {
 	find := func(s record.TaskScore) (score.Metric, bool) {
 		all := score.Metrics(r, s)
-		if i := slices.IndexFunc(all, func(m score.Metric) bool { return m.Name == t.graded }); i >= 0 {
+		if i := slices.IndexFunc(all, func(m score.Metric) bool { return m.Name == t.mainMetric(after) }); i >= 0 {
 			return all[i], true
 		}
 		return score.Metric{}, false
@@ -46,7 +54,7 @@ func (t *Task) gradedScore(r *record.Task, before, after *Outcome) *record.Grade
 	if before == nil || len(before.influence) != len(after.influence) { // an older checkpoint has none
 		return g
 	}
-	if initial, ok := find(*r.Before); ok {
+	if initial, ok := find(*r.Before); ok && t.mainMetric(before) == m.Name {
 		paired := slices.Clone(after.influence)
 		for i := range paired {
 			paired[i] -= before.influence[i]

@@ -63,6 +63,9 @@ func (o *Outcome) String() string {
 	if s := o.details.Boxes; s != nil {
 		line += fmt.Sprintf("; %s %s", score.BoxF1, score.Format(score.BoxF1, s.F1))
 	}
+	if s := o.details.Points; s != nil {
+		line += fmt.Sprintf("; %s %s", score.PointAccuracy, score.Format(score.PointAccuracy, s.Accuracy))
+	}
 	if s := o.details.Text; s != nil {
 		line += fmt.Sprintf("; %s %s", score.ChrF, score.Format(score.ChrF, s.ChrF))
 	}

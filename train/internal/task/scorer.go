@@ -110,16 +110,3 @@ func (s *Scorer) Correct(p *data.Prompt, generated decode.Reply) *bool {
 	_, got := s.task.answerIn(x, s.task.newReply(s.task.format, x, generated))
 	return new(score.Match(x.want, got))
 }
-
-// HasBoxes reports whether any expected answer has a bounding box, and none seems to be in another convention.
-func (s *Scorer) HasBoxes() bool { return score.CountBoxAnswers(s.wanted(s.answered), true) > 0 }
-
-// Overlap returns score.Overlap for a reply to p, or nil if p has no answer.
-func (s *Scorer) Overlap(p *data.Prompt, generated decode.Reply) *float64 {
-	if !p.HasAnswer() {
-		return nil
-	}
-	x, f := s.example(p), s.task.format
-	f.firstLine = false // a box on a later line counts too
-	return new(score.Overlap(x.want, parseAnswer(f.answerOf(s.task.newReply(f, x, generated)))))
-}

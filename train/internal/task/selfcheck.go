@@ -26,7 +26,8 @@ type SelfCheck struct {
 	rows, failed        int
 	failures            []string // of the first rows
 	format              replyFormat
-	shortcut, conflicts string // see findShortcut and findConflicts
+	shortcut, conflicts string   // see findShortcut and findConflicts
+	unreachable         []string // see checkFullScore
 }
 
 // exampleList gives the self-check a Task's examples, or those that a Scorer makes on demand.
@@ -75,6 +76,9 @@ func (c SelfCheck) Warn(log func(string, ...any)) {
 	}
 	if c.conflicts != "" {
 		log("warning: %s", c.conflicts)
+	}
+	for _, warning := range c.unreachable {
+		log("warning: %s", warning)
 	}
 	if c.failed > 0 {
 		log("warning: the scorer's self-check failed on %d of %s, with %v: %s:\n  - correct those rows\n  - or change %s",

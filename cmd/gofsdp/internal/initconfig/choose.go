@@ -45,7 +45,7 @@ func (c chooser) isComplete(n columns.Names) bool {
 }
 
 func (c chooser) needsAnswers() bool {
-	return !c.generates || c.config.usesReward(reward.Answer) || c.config.usesReward(reward.IoU)
+	return !c.generates || c.config.usesReward(reward.Answer) || c.config.usesReward(reward.IoU) || c.config.usesReward(reward.Point)
 }
 
 // choose completes set.names, and leaves them empty if a layout or the templates of --set read the rows.

@@ -125,7 +125,7 @@ func (c *Config) openPrompts(ctx context.Context, r *reader) (*data.Data, error)
 		return slices.ContainsFunc(d.Tokenizer.Encode(nil, p.Input), d.Tokenizer.Special)
 	}
 	switch {
-	case errors.Is(err, chat.ErrNoTemplate):
+	case errors.Is(err, chat.ErrNoTemplate), r.lacksImageTemplate(err):
 		if found, fetchErr := c.supplyChatTemplate(ctx, r, false); !found || fetchErr != nil {
 			return nil, cmp.Or(fetchErr, err)
 		}

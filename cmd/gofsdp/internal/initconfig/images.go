@@ -80,6 +80,15 @@ func (c *Config) unreadableImages(ctx context.Context, r *reader, set *rowSet, c
 		}
 	}
 	names := set.names
+	settings := []string{setting}
+	if prefix, root := movedImages(cmp.Or(set.settings.Images.Root, set.folder()), cause); prefix != "" && strings.HasSuffix(setting, "=") {
+		purpose, setting = "to read them from "+root+" in place of "+prefix, set.key("images.root")+"="+root
+		settings = []string{setting, "data.images.strip_prefix=" + prefix}
+		set.settings.Images.Root = root
+		set.settings.Images.StripPrefix = prefix
+	} else if missing := foreignPath(cmp.Or(set.settings.Images.Root, set.folder()), cause); missing != "" {
+		cause = fmt.Errorf("%w, and data.images.strip_prefix to the folder that it replaces, such as %s", cause, filepath.Dir(missing))
+	}
 	if link := linkToImages(set.folder(), cause); link != "" && strings.HasSuffix(setting, "=") {
 		return fmt.Errorf("no image can be read: %w\nanother folder has a file of that name; if those are the images:\n  %s && %s", cause, link, c.command(names)+c.chooser(set).previewFlags(names))
 	} else if strings.HasSuffix(setting, "=") && names.Image != "" {
@@ -88,7 +97,38 @@ func (c *Config) unreadableImages(ctx context.Context, r *reader, set *rowSet, c
 		names = c.chooser(set).guess(columns.Names{Image: column}).Names
 		purpose = fmt.Sprintf("%s has the columns\n%s\ncheck this guess, and run it %s", set.name(), set.table, purpose)
 	}
-	return fmt.Errorf("no image can be read: %w\n%s:\n  %s", cause, purpose, c.command(names, setting)+c.chooser(set).previewFlags(names))
+	return fmt.Errorf("no image can be read: %w\n%s:\n  %s", cause, purpose, c.command(names, settings...)+c.chooser(set).previewFlags(names))
+}
+
+// foreignPath returns the path of a missing image if it is outside dir, as one from another machine is.
+func foreignPath(dir string, cause error) string {
+	missing, _ := errors.AsType[pixels.MissingError](cause)
+	absolute, err := filepath.Abs(dir)
+	if dir == "" || err != nil || strings.HasPrefix(string(missing), absolute+"/") {
+		return ""
+	}
+	return string(missing)
+}
+
+// movedImages looks for the longest end of a foreignPath in dir and its subfolders. It returns the rest of
+// that path and the folder that replaces it, or "".
+func movedImages(dir string, cause error) (prefix, root string) {
+	missing := foreignPath(dir, cause)
+	roots := []string{dir}
+	entries, _ := os.ReadDir(dir) // the search is optional
+	for _, e := range entries {
+		if e.IsDir() && len(roots) < maxImageFolders {
+			roots = append(roots, filepath.Join(dir, e.Name()))
+		}
+	}
+	for i, c := range missing {
+		for _, root := range roots {
+			if c == '/' && hfcache.Exists(filepath.Join(root, missing[i:])) {
+				return missing[:max(i, 1)], root
+			}
+		}
+	}
+	return "", ""
 }
 
 // linkToImages returns a command that creates the missing folder of an image as a link to dir, or to the
@@ -154,7 +194,7 @@ func isSameFile(a, b string) bool {
 func (c *Config) describeImages(d *data.Data) {
 	if t := d.Images; t.Len() > 0 {
 		cost := "loses detail"
-		if f, _ := t.Format(); f.PixelBoxes {
+		if f, _ := t.Format(); f.PixelBoxes && c.cfg.Data.Images.Coordinates == "" {
 			cost += " and misplaces any boxes, which are in pixels"
 		}
 		c.set("data.images.max_tokens", c.cfg.Data.Images.MaxTokens, "%s, mean %d and largest %d tokens; a lower limit is faster, but %s",

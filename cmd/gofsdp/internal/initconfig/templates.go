@@ -1,6 +1,7 @@
 package initconfig
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,6 +35,12 @@ func (c *Config) openWithTemplates(ctx context.Context, r *reader) (*data.Data, 
 		}
 		d, cause = r.openAnyRows(ctx)
 	}
+	if r.lacksImageTemplate(cause) {
+		if found, err := c.supplyChatTemplate(ctx, r, false); !found || err != nil {
+			return nil, cmp.Or(err, cause)
+		}
+		d, cause = r.openAnyRows(ctx)
+	}
 	needsTemplate := errors.Is(cause, chat.ErrNoTemplate)
 	switch {
 	case cause == nil && (hasTemplate || !wantChats || !d.Train.HasExamples() || r.isGenerated):
@@ -57,6 +64,11 @@ func (c *Config) openWithTemplates(ctx context.Context, r *reader) (*data.Data, 
 		err = cause // the user has never seen the stand-in
 	}
 	return d, err
+}
+
+// lacksImageTemplate reports whether err is due to the model's own template, as that of a Qwen2-VL base prints no messages.
+func (r *reader) lacksImageTemplate(err error) bool {
+	return errors.Is(err, chat.ErrDropsImages) && r.settings.ChatTemplate == ""
 }
 
 // supplyChatTemplate takes the template of the model's instruct version, and reports whether

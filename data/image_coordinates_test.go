@@ -1,0 +1,84 @@
+package data
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+)
+
+// coordinateSettings has a.png of 40 × 20 pixels, which is resized to 16 × 8, and b.png of 8 × 8.
+func coordinateSettings(t *testing.T, family, unit, rows string) (Settings, Options) {
+	o := imageOptions(t)
+	must(t, hubmodel.WriteVL(o.Tokenizer.Dir(), family))
+	must(t, hubmodel.AddImageSupport(o.Tokenizer.Dir()))
+	s := imageSettings(t, o, "a.jsonl", rows)
+	writeBeside(t, s, "a.png", string(hubmodel.PNG(40, 20, 0)))
+	writeBeside(t, s, "b.png", string(hubmodel.PNG(8, 8, 0)))
+	s.Images.MaxTokens = 9
+	s.Images.Coordinates = unit
+	s.SequenceLength = 512
+	return s, o
+}
+
+func readQuestions(t *testing.T, s Settings, o Options) (all []Question) {
+	for q, err := range (QuestionReader{Images: NewImageTable(s)}).Read(t.Context(), s, o.Tokenizer) {
+		must(t, err)
+		all = append(all, q)
+	}
+	return all
+}
+
+func TestCoordinatesFollowTheModel(t *testing.T) {
+	for family, want := range map[string]string{"qwen2_5_vl": "[4, 4, 16, 6]", "qwen2_vl": "[250, 500, 1000, 750]"} {
+		row := func(box string) string {
+			return imageRow(`["a.png"]`, "<image>On (40, 20), what is in "+box+"?", box) + imageRow(`["a.png"]`, "<image>What?", "A cat.")
+		}
+		s, o := coordinateSettings(t, family, "", row(want))
+		byHand, _ := openLogged(t, s, o)
+		for unit, box := range map[string]string{"pixels": "[10, 10, 40, 15]", "thousandths": "[250, 500, 1000, 750]", "fractions": "[0.25, 0.5, 1.0, 0.75]"} {
+			s, o := coordinateSettings(t, family, unit, row(box))
+			d, log := openLogged(t, s, o)
+			if d.Fingerprint != byHand.Fingerprint || !strings.Contains(log, "in 1 of 2 rows; 1 have none") || !strings.Contains(log, "are not converted in 1 of 2 rows") {
+				t.Errorf("%s from %s differs from the converted rows, or logged:\n%s", family, unit, log)
+			}
+			q := readQuestions(t, s, o)[0]
+			if q.Answer != want || !strings.Contains(q.Row, box) || !strings.HasSuffix(q.Row, `"image_sizes":[[40,20]],"resized_sizes":[[16,8]]}`) {
+				t.Errorf("%s from %s: got %s in %s", family, unit, q.Answer, q.Row)
+			}
+		}
+	}
+}
+
+func TestCoordinatesOfCallsAndPairs(t *testing.T) {
+	const user = `{"role": "user", "content": "<image>Near click(POINT)?"}`
+	for layout, row := range map[string]string{
+		"":           `{"images": ["a.png"], "messages": [` + user + `, {"role": "assistant", "content": "Yes.", "tool_calls": [{"function": {"name": "f", "arguments": "{\"coordinate\": [POINT]}"}}]}]}`,
+		"preference": `{"images": ["a.png"], "prompt": [` + user + `], "chosen": "(POINT)", "rejected": "Not (POINT)"}`,
+	} {
+		fingerprint := func(unit, point string) string {
+			s, o := coordinateSettings(t, "qwen2_5_vl", unit, strings.ReplaceAll(row, "POINT", point))
+			s.Rows = layout
+			must(t, os.WriteFile(filepath.Join(o.Tokenizer.Dir(), "chat_template.jinja"), []byte(hubmodel.ToolTemplate()), 0o666))
+			d, _ := openLogged(t, s, o)
+			return d.Fingerprint
+		}
+		if got := fingerprint("pixels", "20, 10"); got != fingerprint("", "8, 4") || got == fingerprint("", "20, 10") {
+			t.Errorf("%s is not converted", row)
+		}
+	}
+}
+
+func TestCoordinatesNeedOneImageSize(t *testing.T) {
+	row := imageRow(`["a.png", "b.png"]`, "<image><image>Where?", "(0.5, 1)")
+	s, o := coordinateSettings(t, "qwen2_5_vl", "fractions", row)
+	_, err := Open(t.Context(), s, o)
+	wantError(t, err, "a.jsonl:1", `"a.png" (40x20) or on image "b.png" (8x8)`)
+
+	s, o = coordinateSettings(t, "qwen2_vl", "fractions", `{"image_sizes": 7, `+row[1:]) // this conversion needs no size
+	if q := readQuestions(t, s, o)[0]; q.Answer != "(500, 1000)" || strings.Count(q.Row, "image_sizes") != 1 {
+		t.Errorf("got %s in %s", q.Answer, q.Row)
+	}
+}
