@@ -454,8 +454,8 @@ test-tokenizer: need-go .venv/tokenizer/ready ## Compare the tokenizer with Qwen
 	tools/golden/tokenizer/qwen.sh .cache/qwen .venv/tokenizer/bin/python
 
 .PHONY: test-huggingface
-test-huggingface: need-go need-cc .venv/model/ready ## Test model import and export against transformers (network, Python, 6 GB)
-	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
+test-huggingface: need-go need-cc .venv/model/ready .venv/pixels/ready ## Test model import and export against transformers (network, Python, 6 GB)
+	GOFSDP_PIXELS=$(PIXELS) GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
 		$(GO_TEST) -count=1 -run 'Transformers|HuggingFaceHub' ./checkpoint ./model ./train ./internal/remote/fetch
 
 .venv/chat/ready .venv/lora/ready .venv/pixels/ready .venv/digits/ready: PIP_INSTALL := --no-deps

@@ -108,7 +108,7 @@ func (c Config) Check() []error {
 func (c Config) needsNoAnswers() bool {
 	g := c.Train.GRPO
 	return c.Train.Inference == train.InferGenerate ||
-		c.Train.Inference == train.InferTask && (len(g.Rewards) > 0 || g.EnvironmentFactory != "")
+		c.Train.Inference == train.InferTask && (len(g.Rewards) > 0 || g.EnvironmentFactory != "" || g.Episode != "")
 }
 
 // needsNoRows reports whether the run only continues a prompt, or measures drift.

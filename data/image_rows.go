@@ -30,6 +30,8 @@ type ImageSettings struct {
 	// ModelDir and Vocab are no keys of a configuration; see Settings.ForImages.
 	ModelDir string `yaml:"-" json:"-"`
 	Vocab    int    `yaml:"-" json:"-"`
+	// Observed, which is no key either, says that episodes will add images to those of the rows.
+	Observed bool `yaml:"-" json:"-"`
 }
 
 // defaultImageTokens applies if ImageSettings.MaxTokens is 0.

@@ -79,6 +79,10 @@ func NewImageTable(s Settings) *ImageTable {
 	return t
 }
 
+func init() {
+	pixels.ProcessorOf = func(table any) (pixels.Processor, error) { return table.(*ImageTable).processor() }
+}
+
 // processorError is a fault of the model's files, and so never a reason to skip a row.
 type processorError struct{ error }
 
@@ -134,8 +138,13 @@ func (t *ImageTable) Tokens() (n int64) {
 	return n
 }
 
-// MaxTokens returns the tokens of the largest image.
+// MaxTokens returns the tokens of the largest image, or of the largest possible one with ImageSettings.Observed.
 func (t *ImageTable) MaxTokens() (n int) {
+	if t != nil && t.settings.Observed {
+		if p, err := t.processor(); err == nil { // Format reports the error
+			n = p.MaxTokens()
+		}
+	}
 	for _, f := range t.all() {
 		n = max(n, f.Tokens())
 	}

@@ -27,6 +27,9 @@ type Decoding struct {
 	// they look up in the prompts and replies. It is the most sequences and drafts in one pass, from Seqs to
 	// Seqs × Prefill. Each takes a row of logits. Results are the same, except for a GPU's rounding.
 	LogitRows int
+	// Snapshots gives each sequence of a recurrent model a second copy of its states. An agent's next prompt
+	// can continue from there, although it differs from the end of the last one.
+	Snapshots bool
 }
 
 // resultRows returns the most rows of a pass that get logits.
@@ -51,7 +54,7 @@ type generation struct {
 	logits device.Tensor      // [Decoding.resultRows(),Vocab] F32; the mailbox has only the first Decoding.Seqs rows
 	caches [][]model.Cache    // by home stage (one outside a ring) and block, with a slot for each of Decoding.Seqs sequences
 	cached []device.Tensor    // the keys and values in caches
-	states []device.Tensor    // the recurrent states in caches, which have one more slot for a shared prefix
+	states []device.Tensor    // the recurrent states in caches; see Decoding.stateSlots
 	passes []decodePass       // by ascending rows
 
 	sampler, uniform, draws device.Tensor // with Plan.samplesOnDevice; see builder.sample
@@ -147,8 +150,8 @@ func (p *Plan) addCaches(suffix string) {
 		cache, mixer := &caches[l], p.Model.Sublayers(l)[0]
 		name := func(what string) string { return fmt.Sprintf("block %d %s%s", l, what, suffix) }
 		if mixer.State > 0 {
-			cache.Conv = keep(name("convolution state"), Caches, p.Type, (d.Seqs+1)*mixer.ConvState)
-			cache.State = keep(name("recurrent state"), Caches, device.F32, (d.Seqs+1)*mixer.State)
+			cache.Conv = keep(name("convolution state"), Caches, p.Type, d.stateSlots()*mixer.ConvState)
+			cache.State = keep(name("recurrent state"), Caches, device.F32, d.stateSlots()*mixer.State)
 			p.gen.states = append(p.gen.states, cache.Conv, cache.State)
 		}
 		if n := d.Seqs * d.CacheLen * mixer.CacheWidth; n > 0 {
@@ -398,8 +401,8 @@ func (e *Engine) launchSlotCopy(caches []model.Cache, c slotCopy) {
 	d := e.Plan.Decoding
 	for _, cache := range caches {
 		if c.to == 0 {
-			launch(cache.Conv, d.Seqs+1, 1, 0, 1)
-			launch(cache.State, d.Seqs+1, 1, 0, 1)
+			launch(cache.Conv, d.stateSlots(), 1, 0, 1)
+			launch(cache.State, d.stateSlots(), 1, 0, 1)
 		} else {
 			launch(cache.K, d.Seqs, d.CacheLen, c.from, c.to)
 			launch(cache.V, d.Seqs, d.CacheLen, c.from, c.to)

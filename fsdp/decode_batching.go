@@ -119,6 +119,9 @@ type sequence struct {
 	// original's logits and caches at the end of their prompt.
 	original *sequence
 	parked   bool // between two turns; see Turns
+	// The slot's snapshot has the recurrent states after that many tokens, or will have while needsSnapshot is set.
+	snapshot      int
+	needsSnapshot bool
 
 	drafts []int32 // in the current pass
 	replay int     // accepted drafts after the cached tokens, which the recurrent states still lack
@@ -132,9 +135,10 @@ type batcher struct {
 	engine       *Engine
 	recurrent    bool // of the model
 	source       func() [][]int32
-	prompts      [][]int32 // of the latest call of source
-	earlier      int       // the number of prompts before those
-	started      int       // of prompts, those that have had a slot
+	calls        callSource // replaces source, unless it is nil
+	prompts      [][]int32  // of the latest call of source
+	earlier      int        // the number of prompts before those
+	started      int        // of prompts, those that have had a slot
 	slots        []sequence
 	active, free []*sequence // active in the order of their prompts
 	newest       *sequence   // not counting duplicates
@@ -151,6 +155,7 @@ func newBatcher(e *Engine, source func() [][]int32, d drafter) *batcher {
 		d.Reset() // text from an earlier call would give a resumed run other passes
 	}
 	b := &batcher{engine: e, recurrent: e.Plan.Model.Recurrent(), source: source, drafter: d, slots: make([]sequence, e.Plan.Decoding.Seqs)}
+	b.calls, _ = e.turns.(callSource)
 	for i := range b.slots {
 		b.slots[i].slot = i
 		b.free = append(b.free, &b.slots[i])
@@ -179,6 +184,10 @@ func (b *batcher) refill() error {
 // admit lists the copies of prefixes that have become ready, and starts prompts in the free slots.
 // The copies come first, because their source may have ended and lose its slot here.
 func (b *batcher) admit() error {
+	if b.calls != nil {
+		b.admitCalls()
+		return nil
+	}
 	b.snapshotPrefix()
 	for _, s := range b.active {
 		b.inherit(s)
@@ -196,16 +205,8 @@ func (b *batcher) admit() error {
 		} else if b.newest != nil && b.newest != s {
 			s.source, s.shared = b.newest, commonPrefix(b.newest.tokens, reusable)
 		}
-		s.prompt = b.earlier + b.started
-		s.tokens = append(s.tokens[:0], prompt...)
-		s.recomputed = false
-		s.replay = 0
-		if b.drafter != nil {
-			b.drafter.Start(s.slot, prompt)
-		}
+		b.start(s, b.earlier+b.started, prompt)
 		b.inherit(s)
-		b.free = b.free[1:]
-		b.active = append(b.active, s)
 		b.newest = cmp.Or(s.original, s)
 		b.started++
 		if err := b.refill(); err != nil {
@@ -213,6 +214,20 @@ func (b *batcher) admit() error {
 		}
 	}
 	return nil
+}
+
+// start gives a free slot the prompt with that number.
+func (b *batcher) start(s *sequence, number int, prompt []int32) {
+	s.prompt = number
+	s.tokens = append(s.tokens[:0], prompt...)
+	s.recomputed = false
+	s.replay = 0
+	if b.drafter != nil {
+		b.drafter.Start(s.slot, prompt)
+	}
+	i := slices.Index(b.free, s)
+	b.free = slices.Delete(b.free, i, i+1)
+	b.active = append(b.active, s)
 }
 
 // isDuplicate reports whether prompt can use the next logits of the newest sequence.
@@ -297,6 +312,8 @@ func (b *batcher) release(s *sequence) {
 func (b *batcher) pending(s *sequence) []int32 {
 	if s == b.group.leader {
 		return s.tokens[s.cached:b.group.prefix]
+	} else if s.needsSnapshot {
+		return s.tokens[s.cached:s.snapshot]
 	}
 	return s.tokens[s.cached:]
 }
@@ -304,7 +321,7 @@ func (b *batcher) pending(s *sequence) []int32 {
 // The results of choosePass that are no pass. All ranks follow the greatest result of any.
 const (
 	passFinished = -2
-	passWaiting  = -1 // all unfinished sequences are parked
+	passWaiting  = -1 // all unfinished sequences are parked, or a call may yet arrive
 )
 
 // choosePass returns the index of the pass that suits this rank, passWaiting or passFinished.
@@ -318,7 +335,8 @@ func (b *batcher) choosePass() int {
 			ready++ // it may need a row of logits
 		}
 	}
-	if len(b.active) == 0 {
+	awaitsCalls := b.calls != nil && !b.calls.Finished()
+	if len(b.active) == 0 && !awaitsCalls {
 		return passFinished
 	} else if ready == 0 {
 		return passWaiting

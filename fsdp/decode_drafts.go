@@ -70,7 +70,7 @@ func (p *Plan) ridgeRows(isa string) float64 {
 func (b *batcher) propose() {
 	p := b.engine.Plan
 	for _, s := range b.active {
-		if !s.isReady() || s.recomputed || s == b.group.leader {
+		if !s.isReady() || s.recomputed || s == b.group.leader || s.needsSnapshot {
 			continue
 		}
 		b.proposed = b.drafter.Propose(b.proposed[:0], s.slot, s.tokens, p.minDraftProbability())

@@ -39,6 +39,8 @@ type Completion struct {
 	Messages json.RawMessage `json:"messages,omitempty"`
 	Limit    string          `json:"limit,omitempty"` // that ended an episode: "tokens", "iterations" or "results"
 	Error    string          `json:"error,omitempty"` // why the environment failed; the episode then has no reward
+	// Branches has each conversation of an episode function, as a JSON list of all its messages.
+	Branches []json.RawMessage `json:"branches,omitempty"`
 }
 
 // CompletionsFile returns the path of a GRPO run's saved groups.

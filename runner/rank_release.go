@@ -13,7 +13,7 @@ const releaseAfterFailure = 2 * time.Second
 // releaseTools calls release, which ends this rank's tools, after work that ended with err. After an orderly end it
 // also waits for the peers to do so, since the first rank to report a stop starts the kill grace of all others.
 func (r *rank) releaseTools(ctx context.Context, err error, release func(context.Context)) {
-	if g := r.cfg.Train.GRPO; len(g.Tools) == 0 && g.EnvironmentFactory == "" {
+	if g := r.cfg.Train.GRPO; len(g.Tools) == 0 && g.EnvironmentFactory == "" && g.Episode == "" {
 		return
 	}
 	stopped := errors.Is(err, errStopRequested) || errors.Is(err, context.Canceled) || ctx.Err() != nil && errors.Is(err, context.Cause(ctx))

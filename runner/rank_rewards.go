@@ -31,6 +31,9 @@ func describeRewards(s train.Settings, digest string, conventions map[string]str
 	if len(g.Tools) > 0 || g.EnvironmentFactory != "" {
 		identity = fmt.Appendln(identity, portableRewards(append(slices.Clip(g.Tools), g.EnvironmentFactory)), g.MaxToolCallingIterations)
 	}
+	if g.Episode != "" {
+		identity = fmt.Appendln(identity, portableRewards([]string{g.Episode}), g.MaxEpisodeCalls)
+	}
 	if g.DoneAttribute != "" {
 		identity = fmt.Appendln(identity, g.DoneAttribute)
 	}

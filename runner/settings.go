@@ -56,6 +56,9 @@ func trainingSettings(cfg config.Config) map[string]string {
 	if len(g.Tools) == 0 && g.EnvironmentFactory == "" {
 		g.MaxToolCallingIterations = -1 // the default, which settings built in Go lack
 	}
+	if g.Episode == "" {
+		g.MaxEpisodeCalls = 0 // unused, and settings built in Go lack its default
+	}
 	walk("", cfg.Tree())
 	// The other keys of the sources are compared through the data's fingerprint.
 	settings["data.sources"] = redact.Text(fmt.Sprint(cfg.Data.TrainingPaths()[len(cfg.Data.Path):]))
@@ -67,6 +70,8 @@ const rewardsKey = reward.RewardsKey
 // codeKey returns the key by which messages refer to a run's Python code. One digest covers the files of all such keys.
 func codeKey(cfg *config.Config) string {
 	switch g := cfg.Train.GRPO; {
+	case g.Episode != "":
+		return reward.EpisodeKey
 	case g.EnvironmentFactory != "":
 		return reward.EnvironmentKey
 	case len(g.Tools) > 0:

@@ -77,9 +77,10 @@ func (s Settings) withRowLayout(d data.Settings) data.Settings {
 // promptRows is the row layout of an objective that generates.
 func (s Settings) promptRows(d data.Settings) data.Settings {
 	d.BuiltinRewards = !slices.ContainsFunc(s.GRPO.Rewards, isPythonReward) && s.GRPO.Advantages == ""
-	d.TextAnswers = (!d.BuiltinRewards || s.GRPO.EnvironmentFactory != "") && !slices.Contains(s.GRPO.Rewards, string(reward.Answer))
+	d.TextAnswers = (!d.BuiltinRewards || s.GRPO.hasEnvironment()) && !slices.Contains(s.GRPO.Rewards, string(reward.Answer))
 	if s.GRPO.hasTools() {
-		d = d.ForTools(s.GRPO.EnvironmentFactory != "")
+		d = d.ForTools(s.GRPO.hasEnvironment())
+		d.Images.Observed = s.GRPO.MaxEpisodeImages > 0
 		d.PromptLength = s.GRPO.MaxPromptLength
 	}
 	return d.ForPrompts(s.GRPO.MaxCompletionLength, s.GRPO.EnableThinking)

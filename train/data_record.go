@@ -45,7 +45,7 @@ func notePlainPrompts(rows data.Settings, tok *tokenizer.Tokenizer, flag string,
 // exportImageLimit records the limit at which images were trained on. An export of the whole model
 // then writes it to the processor's files.
 func (r *Run) exportImageLimit(x *checkpoint.Export) {
-	if r.Data.Images.Len() > 0 {
+	if r.Data.Images.MaxTokens() > 0 {
 		x.TokenizerConfig[hfcache.ImageTokensKey] = r.imageLimit()
 	}
 }

@@ -39,7 +39,7 @@ func (w Work) newGrader(d *data.Data) *grpo.Grader {
 	}
 	s := grpo.Settings(w.Train.GRPO)
 	return &grpo.Grader{
-		Settings: s, Seed: uint64(w.Train.Seed), Prompts: d.Prompts, Tokenizer: d.Tokenizer,
+		Settings: s, Seed: uint64(w.Train.Seed), Prompts: d.Prompts, Tokenizer: d.Tokenizer, Images: d.Images,
 		MaxPromptTokens: s.PromptLimit(w.Data.SequenceLength), SequenceLength: w.Data.SequenceLength,
 	}
 }

@@ -22,7 +22,7 @@ type GRPO struct {
 	RewardTimeout  time.Duration `yaml:"reward_timeout" resume:"free" default:"5m" min:"1ms" help:"Time after which one call of a Python reward function is killed."`
 
 	PromptsPerStep      int     `yaml:"prompts_per_step" resume:"fixed" default:"8" min:"1" max:"65536" help:"Prompts per optimizer step, summed over all ranks. It replaces train.batch. A multiple of the ranks keeps all of them busy."`
-	NumGenerations      int     `yaml:"num_generations" resume:"fixed" default:"8" min:"2" max:"1024" help:"Completions sampled for each prompt. They form a group, within which rewards are compared."`
+	NumGenerations      int     `yaml:"num_generations" resume:"fixed" default:"8" min:"1" max:"1024" help:"Completions sampled for each prompt. They form a group, within which rewards are compared. 1 is only for an episode function that scores its calls."`
 	MaxCompletionLength int     `yaml:"max_completion_length" resume:"fixed" default:"256" min:"1" help:"Maximum tokens of a completion, with its stop token. The prompt and this many tokens must fit in data.sequence_length."`
 	Temperature         float64 `yaml:"temperature" resume:"fixed" default:"1" min:"0.01" max:"100" help:"Temperature of sampling, and of the log-probabilities that are trained."`
 	ScaleRewards        string  `yaml:"scale_rewards" resume:"fixed" default:"group" enum:"group,batch,none" help:"Divide advantages by the standard deviation of the rewards of their group, of the whole rollout, or by nothing."`
@@ -49,6 +49,10 @@ type GRPO struct {
 	MaxFailedEpisodes        float64       `yaml:"max_failed_episodes" resume:"free" default:"0" min:"0" max:"1" help:"Share of a rollout's episodes whose environment may fail in reset or get_reward. They are left out; beyond this share, the run saves and stops."`
 	DoneAttribute            string        `yaml:"done_attribute" resume:"fixed" default:"" help:"Attribute or property of the environment, such as done. An episode ends when it is true after a call."`
 
+	Episode          string `yaml:"episode" input:"code" resume:"fixed" default:"" help:"Your own agent loop, as FILE.py:FUNCTION. It gets a row and the model, which it calls through an OpenAI-compatible endpoint, and returns a reward. max_prompt_length and max_completion_length then bound each call, and tool_timeout the time between calls."`
+	MaxEpisodeCalls  int    `yaml:"max_episode_calls" resume:"fixed" default:"64" min:"1" max:"4096" help:"Maximum calls of the model by one run of the episode function. Further requests are refused."`
+	MaxEpisodeImages int    `yaml:"max_episode_images" resume:"fixed" default:"0" min:"0" max:"4096" help:"Maximum distinct images that the requests or the tools of one episode add to those of its row. Above 0, it needs updates_per_rollout: 1."`
+
 	// LongestPrompt is no key of a configuration. Check sets it from the data, so that a KV cache
 	// can be shorter than a sequence. 0 means unknown.
 	LongestPrompt int `yaml:"-" json:"-"`
@@ -67,6 +71,8 @@ func (s Settings) IsGRPO() bool { return s.Objective == objectiveGRPO }
 
 func (g GRPO) updates() int   { return grpo.Settings(g).Updates() }
 func (g GRPO) hasTools() bool { return grpo.Settings(g).HasTools() }
+
+func (g GRPO) hasEnvironment() bool { return grpo.Settings(g).Environment() != "" }
 
 // isSet reports whether v is neither its key's default nor, as in settings built in Go, zero.
 func isSet[T comparable](v, byDefault T) bool { return v != byDefault && v != *new(T) }
@@ -111,6 +117,9 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 			unused("reward_packages", len(g.RewardPackages) > 0)
 			unused("tools", len(g.Tools) > 0)
 			unused("environment_factory", g.EnvironmentFactory != "")
+			unused("episode", g.Episode != "")
+			unused("max_episode_calls", isSet(g.MaxEpisodeCalls, grpo.DefaultEpisodeCalls))
+			unused("max_episode_images", g.MaxEpisodeImages > 0)
 			unused("max_tool_calling_iterations", g.MaxToolCallingIterations > 0)
 			unused("tool_timeout", isSet(g.ToolTimeout, time.Minute))
 			unused("max_prompt_length", g.MaxPromptLength > 0)
@@ -121,7 +130,11 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 		reject(scores && len(g.Tools) > 0 && len(g.Rewards) == 0 && g.EnvironmentFactory == "", "grpo.rewards", "is empty; name a reward for the episodes, such as answer")
 		return append(errs, g.checkCode(math.MaxInt)...) // the job's limit is checked when it is known
 	}
-	reject(len(g.Rewards) == 0 && g.EnvironmentFactory == "", "grpo.rewards", "is empty; name at least one reward, such as answer or rewards.py:FUNCTION")
+	reject(g.NumGenerations == 1 && g.Episode == "", "grpo.num_generations", "1 is below the minimum, 2, because rewards are compared within a group")
+	reject(g.MaxEpisodeImages > 0 && g.updates() > 1, "grpo.updates_per_rollout", "must be 1 with train.grpo.max_episode_images, because checkpoints hold no images")
+	reject(g.Episode != "" && grpo.Settings(g).SequenceRatios() && g.updates() > 1, "grpo.importance_sampling_level",
+		"sequence needs all of an episode in one micro-batch, which train.grpo.episode does not ensure; set it to token, or updates_per_rollout to 1")
+	reject(len(g.Rewards) == 0 && !g.hasEnvironment(), "grpo.rewards", "is empty; name at least one reward, such as answer or rewards.py:FUNCTION")
 	errs = append(errs, g.checkCode(g.MaxCompletionLength)...)
 	if g.Advantages != "" {
 		err := reward.CheckToolSpec(g.Advantages)
@@ -171,10 +184,19 @@ func (g GRPO) checkCode(maxCompletionLength int) (errs []error) {
 		reject(err != nil, "grpo.environment_factory", "%w", err)
 	} else {
 		const needsEnvironment = "has no effect without train.grpo.environment_factory; remove it"
-		reject(g.MaxFailedEpisodes > 0, "grpo.max_failed_episodes", needsEnvironment)
+		reject(g.MaxFailedEpisodes > 0 && g.Episode == "", "grpo.max_failed_episodes", needsEnvironment)
 		reject(g.DoneAttribute != "", "grpo.done_attribute", needsEnvironment)
 	}
+	if g.Episode != "" {
+		err := reward.CheckToolSpec(g.Episode)
+		reject(err != nil, "grpo.episode", "%w", err)
+		reject(len(g.Tools) > 0 || g.EnvironmentFactory != "", "grpo.episode", "cannot be combined with train.grpo.tools or train.grpo.environment_factory; call the tools in the function")
+		reject(g.MaxToolCallingIterations > 0, "grpo.max_tool_calling_iterations", "has no effect with train.grpo.episode; set train.grpo.max_episode_calls")
+	} else {
+		reject(isSet(g.MaxEpisodeCalls, grpo.DefaultEpisodeCalls), "grpo.max_episode_calls", "has no effect without train.grpo.episode; remove it")
+	}
 	if !g.hasTools() {
+		reject(g.MaxEpisodeImages > 0, "grpo.max_episode_images", "has no effect without train.grpo.episode, tools or environment_factory; remove it")
 		const needsTools = "has no effect without train.grpo.tools or environment_factory; remove it"
 		reject(g.MaxToolCallingIterations > 0, "grpo.max_tool_calling_iterations", needsTools)
 		reject(isSet(g.ToolTimeout, time.Minute), "grpo.tool_timeout", needsTools)
@@ -203,15 +225,19 @@ func (s Settings) planGRPO(o *fsdp.Options, ranks int) {
 		longest = grpo.Settings(g).PromptLimit(o.SeqLen)
 	}
 	shared := longest
-	if g.EnvironmentFactory != "" { // reset can give each member of a group its own prompt
+	if g.hasEnvironment() { // it can give each member of a group its own prompt
 		shared = 1
 	}
-	o.MicroBatches = (rollout.MaxSequences(groups, g.NumGenerations, shared,
+	branches := g.NumGenerations
+	if g.Episode != "" {
+		branches *= grpo.Settings(g).MaxCalls()
+	}
+	o.MicroBatches = (rollout.MaxSequences(groups, branches, shared,
 		longest-shared+g.MaxCompletionLength, o.SeqLen) + o.Seqs - 1) / o.Seqs
 	if !s.Task.enabled() && len(s.Sample.Prompts) == 0 { // those have prompts of their own
 		length = min(length, longest+g.MaxCompletionLength)
 	}
 	rolloutGroups := (g.updates()*g.PromptsPerStep + ranks - 1) / ranks
 	slots := cmp.Or(g.GenerationBatch, min(rolloutGroups*g.NumGenerations, maxAutoGenerationBatch))
-	o.Decoding = fsdp.Decoding{Seqs: slots, CacheLen: length, Prefill: min(grpoPrefill, length), Transient: true, Sample: true}
+	o.Decoding = fsdp.Decoding{Seqs: slots, CacheLen: length, Prefill: min(grpoPrefill, length), Transient: true, Sample: true, Snapshots: g.Episode != ""}
 }

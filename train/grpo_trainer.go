@@ -24,6 +24,7 @@ type grpoTrainer struct {
 
 func newGRPOTrainer(r *Run) trainer {
 	g := newGenerator(r.Engine, r.Data.Tokenizer, r.Data.StopTokens(), Sample{TopP: 1})
+	r.grader.Runner().Images.Attach(r.images, r.Engine)
 	t := &grpo.Trainer{Grader: r.grader, Generator: g.Generator, Steps: r.Steps()}
 	return &grpoTrainer{Trainer: t, data: r.Data, evalPrompts: r.Work.Train.EvalPacks}
 }

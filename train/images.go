@@ -22,7 +22,7 @@ var errNoVisionWeights = errors.New("train.weights: the data has images, which n
 func (r *Run) planImages(place Place, log func(string, ...any)) (err error) {
 	o, table := r.Plan.Options, r.Data.Images
 	s := r.Work.Train
-	if o.Images, err = imagefeed.Options(r.Model, table); err != nil || table.Len() == 0 {
+	if o.Images, err = imagefeed.Options(r.Model, table); err != nil || table.MaxTokens() == 0 {
 		return err
 	}
 	if r.weights != nil {

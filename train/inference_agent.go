@@ -19,29 +19,32 @@ import (
 )
 
 // promptMargin is the tokens by which a prompt with tools may exceed the one that sized the KV caches.
-const promptMargin = 1024
+// historyMargin is that for the later calls of an episode function.
+const promptMargin, historyMargin = 1024, 4096
 
 // agent runs the tools of an Inference with the loop of training, and owns their Python process.
 type agent struct {
 	episode.Runner
-	grader *grpo.Grader // nil unless the episodes are scored
-	room   int          // for the schemas and the text from reset, in tokens
+	grader    *grpo.Grader     // nil unless the episodes are scored
+	rowImages *data.ImageTable // nil unless the episodes may add images
+	room      int              // for the schemas and the text from reset, in tokens
 }
 
 // open loads the code, unless there is no device, and resets the environment for the longest prompts to measure them.
 // contextLen is the model's. The caller closes a, also after an error.
 func (a *agent) open(ctx context.Context, in Inference, tok *tokenizer.Tokenizer, prompts []*data.Prompt, contextLen int) (err error) {
 	g, longest := in.GRPO, episode.LongestStarts(prompts)
-	a.Runner = episode.Runner{Tokenizer: tok, MaxIterations: g.MaxToolCallingIterations, MaxPromptTokens: contextLen - 1}
+	if g.MaxEpisodeImages > 0 && prompts[0].Where == toolchat.SinglePrompt {
+		return errors.New("train.grpo.max_episode_images: needs --input; put the prompt into a row")
+	}
 	run := reward.Run{Steps: 1, StepsPerEpoch: 1, Columns: (&data.Prompts{Train: prompts}).Columns()}
 	switch {
 	case in.Device == nil:
 	case a.grader != nil:
-		a.grader.MaxPromptTokens = a.MaxPromptTokens
+		a.grader.MaxPromptTokens = contextLen - 1
+		a.grader.Images = a.rowImages
 		err = a.grader.Open(ctx, in.Place.Rank, run, in.Log)
-		if g.hasTools() {
-			a.Tools = a.grader.Functions()
-		}
+		a.Runner = *a.grader.Runner()
 	default:
 		if len(prompts) == 1 { // a failed episode would leave no result
 			g.MaxFailedEpisodes = 0
@@ -49,8 +52,10 @@ func (a *agent) open(ctx context.Context, in Inference, tok *tokenizer.Tokenizer
 		a.Tools, err = reward.Open(ctx, grpo.Settings(g).CodeOptions(in.Place.Rank, in.Log))
 		if err == nil {
 			a.Tools.Describe(run)
+			a.Runner, err = grpo.Settings(g).NewRunner(a.Tools, tok, a.rowImages, in.Log)
 		}
 	}
+	a.MaxPromptTokens = contextLen - 1
 	var first []episode.Episode
 	if err == nil {
 		first, err = a.Begin(ctx, longest)
@@ -61,6 +66,9 @@ func (a *agent) open(ctx context.Context, in Inference, tok *tokenizer.Tokenizer
 	if g.hasTools() {
 		tokens := max(len(first[0].PromptIDs), len(first[len(first)-1].PromptIDs))
 		a.MaxPromptTokens = min(max(tokens+promptMargin, g.MaxPromptLength), contextLen-1)
+		if g.Episode != "" {
+			a.MaxPromptTokens = min(cmp.Or(g.MaxPromptLength, tokens+historyMargin), contextLen-1)
+		}
 		a.room = a.MaxPromptTokens - len(longest[0].Prompt.PromptIDs)
 	}
 	return nil
@@ -69,6 +77,7 @@ func (a *agent) open(ctx context.Context, in Inference, tok *tokenizer.Tokenizer
 // release is reward.Set.Release. It may be repeated.
 func (a *agent) release(ctx context.Context) {
 	a.grader.Release(ctx)
+	a.Endpoint.Close()
 	a.Tools.Release(ctx)
 }
 
@@ -105,7 +114,7 @@ func episodeReply(g *generator, e *episode.Episode) Reply {
 	r.Tokens = len(e.Content())
 	r.FinishReason = e.Finish
 	r.LogProb = e.LogProb
-	r.Episode = &Episode{Calls: e.Calls, FailedCalls: e.Failures, Malformed: e.Malformed}
+	r.Episode = &Episode{Calls: e.Calls, FailedCalls: e.Failures, Malformed: e.Malformed, ModelCalls: len(e.ModelCalls), Branches: e.Transcripts()}
 	if e.Chat != nil {
 		messages, tools := e.Chat.Transcript()
 		r.Episode.Messages, r.Episode.Tools = []byte(messages), []byte(tools)

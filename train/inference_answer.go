@@ -211,7 +211,9 @@ func (s *rowStream) emitEnded() error {
 func (in answerer) fitRows(o fsdp.Options, rows *rowSummary, batch, newTokens int, log func(string, ...any)) (_ fsdp.Decoding, longest int) {
 	lengths := slices.Sorted(maps.Keys(rows.lengths))
 	shape := func(batch, prompt int) fsdp.Decoding {
-		return TaskSettings{Batch: batch}.decoding(prompt + min(newTokens, o.Model.MaxPositions-prompt))
+		d := TaskSettings{Batch: batch}.decoding(prompt + min(newTokens, o.Model.MaxPositions-prompt))
+		d.Snapshots = in.GRPO.Episode != ""
+		return d
 	}
 	fits := func(batch, prompt int) bool {
 		o.Decoding = shape(batch, prompt)

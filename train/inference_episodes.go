@@ -32,6 +32,9 @@ type Episode struct {
 	Malformed bool `json:"malformed"`
 	// Observation is the text from the environment's reset. Training encodes it as plain text, like the results.
 	Observation string `json:"observation,omitempty"`
+	// ModelCalls counts the calls of an episode function. Branches has the messages of each of its conversations.
+	ModelCalls int               `json:"model_calls,omitempty"`
+	Branches   []json.RawMessage `json:"branches,omitempty"`
 	// Reward is the weighted sum of Rewards, which lacks the functions that returned None. It is nil if all did.
 	Reward  *float64           `json:"reward,omitempty"`
 	Rewards map[string]float64 `json:"rewards,omitempty"`
@@ -79,7 +82,8 @@ func (in Inference) PrepareRewards(
 func (e *episodeRows) newPass(ctx context.Context, rows data.Settings) (*Pass, error) {
 	g := e.GRPO
 	if g.hasTools() {
-		rows = rows.ForTools(g.EnvironmentFactory != "")
+		rows = rows.ForTools(g.hasEnvironment())
+		rows.Images.Observed = g.MaxEpisodeImages > 0
 	}
 	return e.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
 		input.agent = &e.agent
@@ -99,6 +103,7 @@ func (e *episodeRows) newPass(ctx context.Context, rows data.Settings) (*Pass, e
 			err = e.newGrader(input)
 		}
 		if err == nil {
+			e.rowImages = input.images
 			err = e.agent.open(ctx, e.Inference, input.tok, e.prompts(), o.Model.MaxPositions)
 		}
 		if err = cmp.Or(err, input.planImages(o, *d)); err != nil {
@@ -108,8 +113,8 @@ func (e *episodeRows) newPass(ctx context.Context, rows data.Settings) (*Pass, e
 		if err := e.firstError(); err != nil {
 			return err
 		}
-		code, err := reward.Digest(reward.Entries(g.Rewards, g.Tools, g.EnvironmentFactory), g.RewardFiles)
-		d.Digest += fmt.Sprint(code, g.Tools, g.EnvironmentFactory, g.MaxToolCallingIterations) + g.DoneAttribute
+		code, err := reward.Digest(reward.Entries(g.Rewards, g.Tools, g.EnvironmentFactory, g.Episode), g.RewardFiles)
+		d.Digest += fmt.Sprint(code, g.Tools, g.EnvironmentFactory, g.MaxToolCallingIterations) + g.DoneAttribute + g.Episode
 		if e.Device == nil { // the files may be only in the pods
 			return nil
 		}

@@ -156,6 +156,9 @@ func (p *Pass) Load(plan *fsdp.Plan, comms fsdp.Comms) error {
 	if err == nil && savesTower {
 		err = e.WriteVision(read)
 	}
+	if p.input.agent != nil {
+		p.input.agent.Images.Attach(p.model.images, e)
+	}
 	return err
 }
 

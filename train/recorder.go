@@ -39,9 +39,10 @@ func recordedSettings(config any) Settings {
 	maxFailed, _ := grpo["max_failed_episodes"].(float64)
 	rounds, _ := grpo["max_sampling_rounds"].(int)
 	advantages, _ := grpo["advantages"].(string)
+	episode, _ := grpo["episode"].(string)
 	return Settings{Objective: name, GRPO: GRPO{
 		Rewards: rewards, UpdatesPerRollout: updates, Tools: tools, EnvironmentFactory: environment, Beta: beta, MaxFailedEpisodes: maxFailed,
-		MaxSamplingRounds: rounds, Advantages: advantages,
+		MaxSamplingRounds: rounds, Episode: episode, Advantages: advantages,
 	}}
 }
 

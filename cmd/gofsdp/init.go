@@ -33,6 +33,7 @@ type initCommand struct {
 	Reward           []string `sep:"none" placeholder:"REWARD" help:"Train on prompts with GRPO, with this reward: answer, json, pattern:REGEX, length, iou, point or FILE.py:FUNCTION. May be repeated."`
 	Tool             []string `sep:"none" placeholder:"FILE.py:FUNCTION" help:"Python function that the model may call, without a sandbox; selects GRPO. May be repeated."`
 	Environment      string   `placeholder:"FILE.py:NAME" help:"Environment written for TRL, whose methods the model may call; selects GRPO. With get_reward, it needs no --reward; if reset makes the tasks, no --data."`
+	Episode          string   `placeholder:"FILE.py:FUNCTION" help:"Your own agent loop, which calls the model and returns a reward; selects GRPO. If it makes its own tasks, it needs no --data."`
 	Format           string   `default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet,arrow,xlsx" help:"File format (data.format): auto, text, jsonl, json, csv, tsv, parquet, arrow or xlsx."`
 	Set              []string `sep:"none" placeholder:"KEY=VALUE" help:"Set a config key, such as data.text_key=body or train.epochs=1; init chooses the others to suit it. May be repeated."`
 	Force            bool     `help:"Overwrite the output file if it exists."`
@@ -46,7 +47,7 @@ func (c *initCommand) Run(a *app) error {
 		}
 	}
 	if c.Model != "" || c.Data != nil || c.ChatTemplate != "" || c.LoRA || c.Reward != nil || c.Set != nil || c.Format != data.FormatAuto ||
-		c.TrainVision || c.Replay || c.Tool != nil || c.Environment != "" || c.columns().ShapesText() || c.ImageColumn != "" {
+		c.TrainVision || c.Replay || c.Tool != nil || c.Environment != "" || c.Episode != "" || c.columns().ShapesText() || c.ImageColumn != "" {
 		return c.writeStarter(a)
 	}
 	if err := c.write(a, autoplan.Template()); err != nil || c.File == "-" {
@@ -64,7 +65,7 @@ func (c *initCommand) columns() columns.Names {
 }
 
 func (c *initCommand) writeStarter(a *app) error {
-	if c.Model != "" && c.Data == nil && c.Environment != "" {
+	if c.Model != "" && c.Data == nil && (c.Environment != "" || c.Episode != "") {
 		return c.writeStarterWithTasks(a)
 	}
 	if c.Model == "" || c.Data == nil {
@@ -73,7 +74,7 @@ func (c *initCommand) writeStarter(a *app) error {
 	cfg, err := initconfig.New(a.ctx, initconfig.Options{
 		File: c.File, Model: c.Model, Data: c.Data, Format: c.Format, ChatTemplate: c.ChatTemplate,
 		LoRA: c.LoRA, Replay: c.Replay, Rewards: c.Reward, Set: c.Set, Columns: c.columns(),
-		Tools: c.Tool, Environment: c.Environment, TrainVision: c.TrainVision,
+		Tools: c.Tool, Environment: c.Environment, Episode: c.Episode, TrainVision: c.TrainVision,
 	}, a.notef)
 	if err != nil {
 		return err

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,7 +14,7 @@ import (
 // emptyTasks is the number of rows that init writes for an environment that makes its own tasks.
 const emptyTasks = 1000
 
-// writeStarterWithTasks is writeStarter for --environment without --data. It first writes a file of empty rows
+// writeStarterWithTasks is writeStarter for --environment or --episode without --data. It first writes a file of empty rows
 // beside the configuration, unless an earlier init has, and removes a new one after a failure.
 func (c *initCommand) writeStarterWithTasks(a *app) error {
 	path, rows := "tasks.jsonl", strings.Repeat("{}\n", emptyTasks)
@@ -29,7 +30,7 @@ func (c *initCommand) writeStarterWithTasks(a *app) error {
 	if err := record.WriteFileAtomic(path, []byte(rows), 0o644); err != nil {
 		return exit.User(err)
 	}
-	a.notef("note: without --data, reset must make the tasks; %s has an empty row for each of %d", path, emptyTasks)
+	a.notef("note: without --data, %s must make the tasks; %s has an empty row for each of %d", cmp.Or(c.Episode, "reset"), path, emptyTasks)
 	if err := c.writeStarter(a); err != nil {
 		os.Remove(path) // err matters more
 		return fmt.Errorf("%w; if the environment needs rows, pass them with --data", err)

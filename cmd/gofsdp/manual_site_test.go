@@ -164,6 +164,7 @@ func (s *manualSite) newReader(t *testing.T) manualReader {
 		}
 	}
 	r.write("rewards.py", "def brevity(completions, **kwargs): return [1 / (1 + len(str(c))) for c in completions]\n")
+	r.write("game.py", "def play(row, model): return len(model.chat(model.messages))\n")
 	r.write("shop.py", "class Shop:\n    def reset(self): pass\n    def get_reward(self): return 1\n    def buy(self): 'Buys.'\n")
 	for _, dir := range []string{"examples", "deploy/examples"} {
 		mustSucceed(t, os.CopyFS(filepath.Join(r.dir, dir), os.DirFS("../../"+dir)))

@@ -31,6 +31,16 @@ func (h *History) WithTools(tools, text string) *History {
 	return &History{h.Template, c, h.mode}
 }
 
+// With returns the history of c, in h's thinking mode and with those of h's variables that c does not set.
+func (h *History) With(c Conversation) *History {
+	for _, f := range h.conversation.Variables {
+		if (Message{Extra: c.Variables}).field(f.Name) == "" {
+			c.Variables = append(slices.Clip(c.Variables), f)
+		}
+	}
+	return &History{h.Template, c, h.mode}
+}
+
 // Prompt renders the history as Template.Question does. It fails if a flag hides the tools from the model.
 func (h *History) Prompt() (string, error) {
 	prompt, _, err := h.Template.trainedPrompt(h.conversation, h.mode)

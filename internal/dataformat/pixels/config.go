@@ -139,3 +139,6 @@ func (p Processor) FilesWithLimits(dir string) (map[string][]byte, error) {
 	}
 	return files, nil
 }
+
+// ProcessorOf returns that of a *data.ImageTable. Package data sets it, so that its exported API needs no method for this.
+var ProcessorOf func(table any) (Processor, error)

@@ -70,7 +70,16 @@ func (p Problem) Rollout() predict.Rollout {
 		Updates: updates, RolloutPrompts: (updates*g.PromptsPerStep + ranks - 1) / ranks, Reference: g.Beta > 0,
 		OldPolicy: updates > 1 && (p.Config.Train.LoRA.Base == adapter.Int8 || g.ImportanceSamplingLevel == "sequence"),
 	}
-	if len(g.Tools) > 0 || g.EnvironmentFactory != "" {
+	if g.Episode != "" { // priced as one growing conversation, whose observations are like the results of tools
+		const assumedCalls = 4
+		limit := cmp.Or(g.MaxPromptLength, p.Config.Data.SequenceLength-g.MaxCompletionLength)
+		r.Calls = min(assumedCalls, cmp.Or(g.MaxEpisodeCalls, assumedCalls))
+		r.PromptTokens = max(min(r.PromptTokens+assumedToolTokens, limit/2), 1)
+		r.LongestReply += max(limit-r.PromptTokens, 0)
+		sampled := min(r.Calls*r.MeanReply, r.LongestReply)
+		r.MeanReply = max(r.LongestReply/2, sampled)
+		r.ResultShare = 1 - float64(sampled)/float64(r.MeanReply)
+	} else if len(g.Tools) > 0 || g.EnvironmentFactory != "" {
 		limit := cmp.Or(g.MaxPromptLength, p.Config.Data.SequenceLength-g.MaxCompletionLength)
 		r.PromptTokens = max(min(r.PromptTokens+assumedToolTokens, limit), 1)
 		if g.MaxToolCallingIterations != 0 {

@@ -24,6 +24,8 @@ type Rollout struct {
 
 	// ResultShare is the part of a completion's tokens that are tool results, which are prefilled and not sampled.
 	ResultShare float64 `json:"assumed_tool_result_share,omitempty"`
+	// Calls is the number of calls that make up an episode of the user's function, or 0.
+	Calls int `json:"assumed_episode_calls,omitempty"`
 	// Reference adds the KL term's forward pass to each micro-batch.
 	Reference bool `json:"reference_pass,omitempty"`
 	// OldPolicy adds a forward pass for the old log-probabilities to each micro-batch of a rollout's later steps.

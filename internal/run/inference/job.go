@@ -141,11 +141,13 @@ func (j *Job) setCode() {
 	}
 	callsTools := t.Inference != train.InferLoss && t.Inference != train.InferDrift
 	if record, _ := readRecord(j.Model); record.Tools && !hasTools(j.Model.GRPO) && callsTools {
-		j.Log("note: the model was trained with tools, and has none here; name them with --tool or --environment")
+		j.Log("note: the model was trained with tools, and has none here; name them with --tool or --environment, or its loop with --episode")
 	}
 }
 
-func hasTools(g train.GRPO) bool { return len(g.Tools) > 0 || g.EnvironmentFactory != "" }
+func hasTools(g train.GRPO) bool {
+	return len(g.Tools) > 0 || g.EnvironmentFactory != "" || g.Episode != ""
+}
 
 func (j Job) report(format string, args ...any) {
 	_ = j.Send(Output{Report: fmt.Sprintf(format+"\n", args...)}) // the result follows, and would fail too

@@ -87,13 +87,21 @@ func (in Input) followEpisodes(followed *[]string, run config.Config) {
 		return
 	}
 	if run.Data.Tools && hasTools(*own) {
-		override(in, followed, "train.grpo.max_tool_calling_iterations", &own.MaxToolCallingIterations, trained.MaxToolCallingIterations)
+		if own.Episode != "" {
+			override(in, followed, "train.grpo.max_episode_calls", &own.MaxEpisodeCalls, trained.MaxEpisodeCalls)
+			override(in, followed, reward.MaxFailedKey, &own.MaxFailedEpisodes, trained.MaxFailedEpisodes)
+		} else {
+			override(in, followed, "train.grpo.max_tool_calling_iterations", &own.MaxToolCallingIterations, trained.MaxToolCallingIterations)
+		}
+		override(in, followed, "train.grpo.max_episode_images", &own.MaxEpisodeImages, trained.MaxEpisodeImages)
 		override(in, followed, "train.grpo.tool_timeout", &own.ToolTimeout, trained.ToolTimeout)
 		if own.EnvironmentFactory != "" {
 			override(in, followed, reward.MaxFailedKey, &own.MaxFailedEpisodes, trained.MaxFailedEpisodes)
 			override(in, followed, "train.grpo.done_attribute", &own.DoneAttribute, trained.DoneAttribute)
 		}
-		own.MaxPromptLength = max(own.MaxPromptLength, cmp.Or(trained.MaxPromptLength, run.Data.SequenceLength-trained.MaxCompletionLength))
+		if (own.Episode == "") == (trained.Episode == "") { // the key bounds either the first prompt or each call
+			own.MaxPromptLength = max(own.MaxPromptLength, cmp.Or(trained.MaxPromptLength, run.Data.SequenceLength-trained.MaxCompletionLength))
+		}
 	}
 	if len(own.RewardWeights) == 0 && len(trained.RewardWeights) > 0 &&
 		slices.Equal(reward.Names(own.Rewards), reward.Names(trained.Rewards)) {

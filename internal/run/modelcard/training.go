@@ -154,6 +154,8 @@ func settingsTable(settings map[string]string, r *record.Run) string {
 	}
 	if grpo && (len(list(settings["train.grpo.tools"])) > 0 || settings["train.grpo.environment_factory"] != "") {
 		return formatSettings(shown) + "\nThe model was trained on episodes in which it called tools. Their code is not included; give it the same tools.\n"
+	} else if grpo && settings["train.grpo.episode"] != "" {
+		return formatSettings(shown) + "\nThe model was trained on the calls of an agent, whose code is not included; send it the same prompts and tools.\n"
 	} else if grpo {
 		return formatSettings(shown)
 	}

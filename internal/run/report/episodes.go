@@ -31,7 +31,7 @@ var limitNotes = map[string]string{
 
 // readEpisodes keeps the first saved group of the first and of the last step that has one.
 func (r *run) readEpisodes(read store.ReadFunc) {
-	if !r.isGRPO() || r.grpo[callsMetric] == nil && r.config["train.grpo.environment_factory"] == "" {
+	if !r.isGRPO() || r.grpo[callsMetric] == nil && r.config["train.grpo.environment_factory"] == "" && r.config["train.grpo.episode"] == "" {
 		return
 	}
 	content, err := read(completionsFile)
@@ -88,10 +88,39 @@ func (r *run) episodeGroups(limit int) (groups []episodeGroup) {
 }
 
 func episodeParts(c record.Completion, limit int) (parts []episodePart) {
+	if c.Branches == nil {
+		return conversationParts(c, limit)
+	}
+	for i, messages := range c.Branches {
+		if len(c.Branches) > 1 {
+			parts = append(parts, episodePart{"branch", fmt.Sprintf("%d of %d", i+1, len(c.Branches))})
+		}
+		c.Messages = messages
+		parts = append(parts, conversationParts(c, limit)...)
+	}
+	return parts
+}
+
+// messageText is a message's content, with a mark for each image.
+type messageText string
+
+func (t *messageText) UnmarshalJSON(content []byte) error {
+	var parts []struct{ Type, Text string }
+	if json.Unmarshal(content, &parts) != nil {
+		return json.Unmarshal(content, (*string)(t))
+	}
+	for _, part := range parts {
+		*t += messageText(cmp.Or(part.Text, "["+part.Type+"]"))
+	}
+	return nil
+}
+
+func conversationParts(c record.Completion, limit int) (parts []episodePart) {
 	var messages []struct {
-		Role, Content string
-		Reasoning     string `json:"reasoning_content"`
-		Calls         []struct {
+		Role      string
+		Content   messageText
+		Reasoning string `json:"reasoning_content"`
+		Calls     []struct {
 			Function struct {
 				Name      string
 				Arguments json.RawMessage
@@ -114,9 +143,11 @@ func episodeParts(c record.Completion, limit int) (parts []episodePart) {
 			add("reasoning", m.Reasoning)
 		}
 		if m.Role == "tool" {
-			add("result", cmp.Or(m.Content, "(empty)"))
-		} else if strings.TrimSpace(m.Content) != "" || m.Calls == nil {
-			add("assistant", cmp.Or(m.Content, "(empty)"))
+			add("result", cmp.Or(string(m.Content), "(empty)"))
+		} else if m.Role == "user" || m.Role == "system" {
+			add(m.Role, string(m.Content))
+		} else if strings.TrimSpace(string(m.Content)) != "" || m.Calls == nil {
+			add("assistant", cmp.Or(string(m.Content), "(empty)"))
 		}
 		for _, call := range m.Calls {
 			add("call", call.Function.Name+" "+string(call.Function.Arguments))

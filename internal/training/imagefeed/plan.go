@@ -50,7 +50,7 @@ func WarnOfLimit(dir string, maxTokens int, log func(string, ...any)) {
 
 // Options returns the plan's options for the images of a table, which are zero if it has none.
 func Options(src model.Source, table *data.ImageTable) (fsdp.Images, error) {
-	if table.Len() == 0 {
+	if table.MaxTokens() == 0 {
 		return fsdp.Images{}, nil
 	}
 	v, err := src.Vision()
@@ -96,6 +96,9 @@ func Measure(src model.Source, d *data.Data) fsdp.Images {
 		}
 	}
 	images.RowShare = float64(imageRows) / float64(max(rows, 1))
+	if d.Images.Len() == 0 { // only episodes have images
+		images.RowShare = assumedRowShare
+	}
 	return images
 }
 

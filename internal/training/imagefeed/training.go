@@ -45,7 +45,7 @@ func TrainableParams(o fsdp.Options) (n int64) {
 // HasTrainingImages reports whether the training split of d has an image. vocab is the model's vocabulary size.
 func HasTrainingImages(d *data.Data, vocab int) bool {
 	if d.Images.Len() == 0 {
-		return false
+		return d.Images.MaxTokens() > 0 // those of episodes
 	}
 	isImage := func(id int32) bool { return imageid.Is(id, vocab) }
 	if d.Prompts != nil { // GRPO has no packs

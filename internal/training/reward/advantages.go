@@ -19,6 +19,7 @@ type Scored struct {
 	// By token of IDs. Masked marks those that were not sampled, and may be nil.
 	LogProbs, Entropies []float32
 	Masked              []bool
+	Calls               []int // the number of each token's call or turn; nil for a single one
 }
 
 // groupArguments are what the function gets besides a reward's arguments. Each list has an entry per completion.
@@ -29,6 +30,7 @@ type groupArguments struct {
 	LogProbs   [][]float32           `json:"logprobs"`
 	Entropies  [][]float32           `json:"entropies"`
 	Mask       [][]int               `json:"completion_mask"`
+	Calls      [][]int               `json:"calls"`
 }
 
 func (g *groupArguments) add(c Scored, names []string) {
@@ -50,6 +52,9 @@ func (g *groupArguments) add(c Scored, names []string) {
 	g.LogProbs = append(g.LogProbs, logProbs)
 	g.Entropies = append(g.Entropies, entropies)
 	g.Mask = append(g.Mask, mask)
+	calls := make([]int, len(c.IDs))
+	copy(calls, c.Calls)
+	g.Calls = append(g.Calls, calls)
 }
 
 func orNone(x float64) *float64 {

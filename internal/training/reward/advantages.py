@@ -57,7 +57,7 @@ class Advantages:
     def call(self, request: dict[str, Any]) -> list[list[float]]:
         """Returns each token's advantage. advantages.go defines the request's group."""
         group = request["group"]
-        for name in group.keys() - {"completion_mask"}:
+        for name in group.keys() - {"completion_mask", "calls"}:
             group[name] = to_floats(group[name])
         masks = [list(mask) for mask in group["completion_mask"]]  # the function may change its arguments
         seed_generators(str(request["seed"]))

@@ -48,6 +48,8 @@ func (s *Set) DescribeInput(i int, c Completion) string {
 		if c.Answer != "" {
 			add("answer", strconv.Quote(c.Answer))
 		}
+	case spec.ofEnvironment && s.options.Episode != "":
+		add("last reply", reply)
 	case spec.ofEnvironment:
 		add("reply", reply)
 		parts[0] = "get_reward takes no arguments, and reads the environment after the " + parts[0]

@@ -75,6 +75,12 @@ type request struct {
 	Episode     int              `json:"episode"`
 	Calls       []score.ToolCall `json:"calls"`
 	MaxBytes    int              `json:"max_bytes"` // of each result
+	Images      bool             `json:"images"`    // results may have some
+
+	Play     playOptions      `json:"play,omitzero"` // when loading an episode function
+	Players  []Player         `json:"players"`
+	Activity map[int]Activity `json:"activity"` // by episode, if it has changed
+
 	// Timeout is the seconds for each call of a tool or of an environment's method. If it is set, the worker
 	// reports its steps, and survives a timeout.
 	Timeout float64 `json:"timeout"`
@@ -107,6 +113,7 @@ type response struct {
 	ByColumn, HasReward bool
 	Unreleased          *int64 // not a response, but the new number of the environment's instances
 	Episodes            []episodeOutcome
+	Played              []playOutcome
 	DoneAttribute       string
 	Done                bool
 	Results             []struct {

@@ -85,6 +85,8 @@ def verl_calls(_: Any, request: dict[str, Any]) -> list[Arguments]:
         extra_info = row.get("extra_info") or {}
         if isinstance(extra_info, dict):
             extra_info.update(num_turns=completion["turns"] + 1, rollout_reward_scores={})
+            for name in row.keys() & {"image_sizes", "resized_sizes"}:  # of data.images.coordinates
+                extra_info.setdefault(name, row[name])
         calls.append(
             {
                 "data_source": row.get("data_source"),

@@ -50,6 +50,9 @@ type episodeState struct {
 	retried, failed int     // since Open
 	doneAttribute   string  // see SuggestedDoneAttribute
 	warned          bool    // of a missing done attribute
+
+	played           []playOutcome // by episode of the last Play
+	printedTraceback bool
 }
 
 // Reset ends all earlier episodes and begins episode i with starts[i], on an instance of the environment that
@@ -63,7 +66,7 @@ func (s *Set) Reset(ctx context.Context, starts []Start) (observations []string,
 	}
 	// A new instance may start a server or load data, as an import does.
 	timeout := max(s.options.ToolTimeout, minImportTimeout)
-	r := request{Op: "reset", Function: s.options.Environment, Run: s.run, Starts: slices.Clone(starts), Timeout: timeout.Seconds()}
+	r := request{Op: "reset", Function: s.options.Environment, Run: s.run, Starts: slices.Clone(starts), Images: s.options.Images, Timeout: timeout.Seconds()}
 	for i, start := range starts {
 		if r.Starts[i].Factory, err = s.factoryOf(start.Row); err != nil {
 			return nil, fmt.Errorf("%s: %w", start.Where, err)
@@ -131,6 +134,9 @@ func (s *Set) SuggestedDoneAttribute() string { return s.episodes.doneAttribute 
 
 // getRewards returns the environment's get_reward for each completion of r, and records those that fail.
 func (s *Set) getRewards(ctx context.Context, r request) ([]*float64, error) {
+	if s.options.Episode != "" {
+		return s.playedRewards(r.Batch), nil
+	}
 	r.Op, r.Timeout = "get_reward", s.options.Timeout.Seconds()
 	failedOn := func(batch []Completion, err error) error {
 		return fmt.Errorf("reward %s failed on %s: %w", r.Function, describeRows(batch), err)

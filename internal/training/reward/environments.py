@@ -8,11 +8,13 @@ TRL's protocol has no close, so to release an instance is to run its __del__.
 
 from __future__ import annotations
 
+import base64
 import collections
 import contextlib
 import functools
 import gc
 import inspect
+import io
 import itertools
 import json
 import operator
@@ -26,22 +28,42 @@ from gofsdp_scheduler import Call, Scheduler
 from __main__ import RewardError, accepted_arguments, seed_generators, send, to_number
 
 MAX_RESETS = 2  # of one episode, each on another instance
+IMAGE_MARK = "\ufdd2"  # a noncharacter around each image of a result; toolchat/results.go reads it
 DONE_NAMES = ("done", "_done", "is_done", "terminated", "finished", "game_over")  # that init suggests
 
 
-def to_text(value: Any) -> str | None:
-    """Converts a result, which may be a list of content blocks. It returns None if there is an image."""
+def image_url(part: Any) -> str | None:
+    """Returns the data URL of a PIL image or of a content block with an image, or else None."""
+    if isinstance(part, dict) and part.get("type") in ("image", "image_url") and part["type"] in part:
+        part = part[part["type"]]
+        if isinstance(part, dict):
+            part = part.get("url")
+    elif not type(part).__module__.startswith("PIL."):
+        return None
+    if hasattr(part, "save"):
+        file = io.BytesIO()
+        part.convert("RGBA" if "A" in part.mode else "RGB").save(file, "PNG", compress_level=1)
+        part = file.getvalue()
+    return "data:;base64," + base64.b64encode(part).decode() if isinstance(part, bytes) else str(part)
+
+
+def to_text(value: Any, allows_images: bool) -> str | None:
+    """Converts a result, which may be a list of content blocks. It returns None for an image that is not allowed."""
     parts = value if isinstance(value, list) else [value]
-    blocks = [part for part in parts if isinstance(part, dict)] if isinstance(value, list) else []
-    if any(type(part).__module__.startswith("PIL.") for part in parts):
+    urls = [None] if isinstance(value, dict) else [image_url(part) for part in parts]
+    texts = [part.get("text") if isinstance(part, dict) and part.get("type") == "text" else None for part in parts]
+    if all(url is None for url in urls):
+        are_blocks = isinstance(value, list) and value and all(isinstance(text, str) for text in texts)
+        return ("".join(map(str, texts)) if are_blocks else str(value)).replace(IMAGE_MARK, "")
+    if not allows_images:
         return None
-    if any(block.get("type") in ("image", "image_url") and block["type"] in block for block in blocks):
-        return None
-    if len(blocks) == len(parts) > 0 and all(
-        b.get("type") == "text" and isinstance(b.get("text"), str) for b in blocks
-    ):
-        return "".join(block["text"] for block in blocks)
-    return str(value)
+    content = ""
+    for i, url in enumerate(urls):
+        if url is None:
+            content += str(parts[i] if texts[i] is None else texts[i]).replace(IMAGE_MARK, "")
+        else:
+            content += IMAGE_MARK + url.replace(IMAGE_MARK, "") + IMAGE_MARK
+    return content
 
 
 def methods_of(instance: Any) -> dict[str, Any]:
@@ -93,15 +115,16 @@ class Episode:
 class Reset(Call):
     """A call of reset. Its value is the observation."""
 
-    def __init__(self, episode: Episode, timeout: float, check: Callable[[Any], None]) -> None:
-        super().__init__("reset", str(episode.start["seed"]), timeout)
+    def __init__(self, episode: Episode, request: dict[str, Any], check: Callable[[Any], None]) -> None:
+        super().__init__("reset", str(episode.start["seed"]), request["timeout"])
+        self.allows_images: bool = request["images"]
         self.episode, self.check = episode, check
 
     def succeed(self, value: Any) -> None:
-        self.value = "" if value is None else to_text(value)
+        self.value = "" if value is None else to_text(value, self.allows_images)
         if self.value is None:
-            raise RewardError("it returned an image, which is not supported; put images in the rows' prompts")
-        if not isinstance(value, (str, list, type(None))):
+            raise RewardError("it returned an image; set train.grpo.max_episode_images, or return text")
+        if not isinstance(value, (str, list, type(None))) and IMAGE_MARK not in self.value:
             raise RewardError("it returned {}; expected text or None", reprlib.repr(value))
         self.check(self.episode.instance)
 
@@ -245,7 +268,7 @@ class Environments:
             if constructor.error or constructor.timed_out:
                 return constructor
         row = self.row_of(episode.start, request["run"].get("columns", []))
-        call = Reset(episode, request["timeout"], self.check_done_attribute)
+        call = Reset(episode, request, self.check_done_attribute)
         self.scheduler.start(call, lambda: episode.instance.reset(**accepted_arguments(episode.instance.reset, row)))
         return call
 

@@ -46,6 +46,10 @@ type Options struct {
 	DoneAttribute string        // train.grpo.done_attribute
 	// EpisodesMayFail makes a failure of reset or get_reward cost only its episode; see Set.Failure.
 	EpisodesMayFail bool
+	Images          bool // results and observations may have images
+
+	Episode      string // train.grpo.episode
+	ScoreRefusal string // the key that excludes model.score, if any
 
 	// Seed, Rank and the step seed Python's random number generators before each call.
 	Seed uint64
@@ -117,6 +121,10 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 		s.Close()
 		return nil, exit.User(fmt.Errorf("%s: %w", AdvantagesKey, err))
 	}
+	if err := s.loadEpisode(ctx); err != nil {
+		s.Close()
+		return nil, exit.User(fmt.Errorf("%s: %w", EpisodeKey, err))
+	}
 	if err := s.loadTools(ctx); err != nil {
 		s.Close()
 		return nil, exit.User(err)
@@ -159,7 +167,7 @@ func (s *Set) load(ctx context.Context, r request) (result response, err error) 
 		}
 	}
 	spec, _ := Parse(entry)
-	r.Ambiguous, r.Seed = hasNamesake(spec.File, Entries(o.Specs, o.Tools, o.Environment, o.Advantages)), o.Seed
+	r.Ambiguous, r.Seed = hasNamesake(spec.File, Entries(o.Specs, o.Tools, o.Environment, o.Episode, o.Advantages)), o.Seed
 	_, r.Module = moduleOf(".", spec.File)
 	r.Path, r.LastPath = splitImportPath(entry, spec.File, o.Files)
 	if result, err = s.callPython(ctx, r, max(o.Timeout, minImportTimeout)); err != nil {

@@ -27,7 +27,7 @@ const (
 // DefaultToolTimeout limits one call of a tool.
 const DefaultToolTimeout = time.Minute
 
-//go:embed advantages.py calls.py conventions.py toolschema.py processes.py scheduler.py environments.py tools.py
+//go:embed advantages.py calls.py conventions.py toolschema.py processes.py scheduler.py environments.py tools.py client.py player.py
 var moduleFiles embed.FS
 
 // module is a Python module that the worker imports from its source.
@@ -141,7 +141,7 @@ func (s *Set) HasTools() bool {
 // maxBytes is TooLong. Call blocks, and ticks ctx's watchdog meanwhile. Many calls of Call may run at once,
 // but not together with Reset or Score.
 //
-// An error means that a tool returned an image, could not be interrupted or crashed Python, or that ctx ended.
+// An error means that a tool returned an image without Options.Images, could not be interrupted or crashed Python, or that ctx ended.
 // After any but the first of these, all pending and later calls of Python fail.
 func (s *Set) Call(ctx context.Context, episode int, calls []score.ToolCall, seed uint64, maxBytes int) ([]Result, error) {
 	if len(calls) == 0 {
@@ -150,7 +150,7 @@ func (s *Set) Call(ctx context.Context, episode int, calls []score.ToolCall, see
 	if s.schemas == nil {
 		return nil, fmt.Errorf("cannot call the tool %.80q without %s or %s", calls[0].Name, ToolsKey, EnvironmentKey)
 	}
-	r := request{Op: "call", Episode: episode, Calls: calls, Seed: seed, MaxBytes: maxBytes, Timeout: s.options.ToolTimeout.Seconds()}
+	r := request{Op: "call", Episode: episode, Calls: calls, Seed: seed, MaxBytes: maxBytes, Images: s.options.Images, Timeout: s.options.ToolTimeout.Seconds()}
 	response, err := s.python.call(ctx, r, s.options.ToolTimeout)
 	if err != nil {
 		return nil, err
@@ -158,7 +158,7 @@ func (s *Set) Call(ctx context.Context, episode int, calls []score.ToolCall, see
 	results := make([]Result, len(calls))
 	for i, result := range response.Results {
 		if result.Image {
-			return nil, exit.User(fmt.Errorf("the tool %s returned an image, which is not supported; return text", calls[i].Name))
+			return nil, exit.User(fmt.Errorf("the tool %s returned an image; set train.grpo.max_episode_images, or return text", calls[i].Name))
 		}
 		results[i] = result.Result
 		results[i].Done = response.Done

@@ -12,11 +12,11 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from gofsdp_environments import Environments, Episode, methods_of, to_text
+from gofsdp_environments import IMAGE_MARK, Environments, Episode, methods_of, to_text
 from gofsdp_scheduler import Call, Scheduler
 from gofsdp_toolschema import SchemaError, describe_tool
 
-from __main__ import RewardError, send
+from __main__ import RewardError, import_sources, send
 
 
 class Turn:
@@ -54,7 +54,8 @@ class ToolCall(Call):
 
     def succeed(self, value: Any) -> None:
         self.check_instance()  # an asynchronous call may have begun before the timeout
-        self.content, self.original = to_text(value), list(value) if isinstance(value, list) else None
+        self.content = to_text(value, self.turn.request["images"])
+        self.original = list(value) if isinstance(value, list) and IMAGE_MARK not in (self.content or "") else None
         self.turn.done = self.turn.done or self.turn.is_done()
 
     def fail(self, error: BaseException) -> None:
@@ -70,7 +71,8 @@ class ToolCall(Call):
         if self.content is None:
             return {"image": True}
         max_bytes = self.turn.request["max_bytes"]
-        too_long = len(self.content) > max_bytes or len(self.content.encode(errors="surrogatepass")) > max_bytes
+        text = "".join(self.content.split(IMAGE_MARK)[::2])
+        too_long = len(text) > max_bytes or len(text.encode(errors="surrogatepass")) > max_bytes
         return {"content": "" if too_long else self.content, "failed": self.failed, "tooLong": too_long}
 
 
@@ -97,6 +99,7 @@ class Toolbox:
         self.worker, self.scheduler = worker, Scheduler()
         self.tools: dict[str, Any] = {}
         self.environments: Any = None
+        self.player: Any = None  # from player.py
         self.turns: list[Turn] = []  # the unanswered ones
         self.lists: dict[str, list[Any]] = {}  # the results that were lists, by their text
         self.scored = False  # since the last call
@@ -132,6 +135,13 @@ class Toolbox:
             has_reward = has_reward or "get_reward" in methods_of(instance)
         return {"schemas": schemas, "byColumn": self.environments.by_column, "hasReward": has_reward}
 
+    def load_episode(self, request: dict[str, Any]) -> dict[str, Any]:
+        self.player = import_sources(request["modules"]).Player(self.worker, self.scheduler, request)
+        return {}
+
+    def play(self, request: dict[str, Any]) -> Any:
+        return self.player.play(request)
+
     def reset(self, request: dict[str, Any]) -> Any:
         return self.environments.reset(request)
 
@@ -141,7 +151,7 @@ class Toolbox:
     def restore_lists(self, completions: list[Any]) -> None:
         """Gives rewards a result that was a list as that list, as TRL does. The model saw its text."""
         for message in (m for messages in completions if isinstance(messages, list) for m in messages):
-            if message["role"] == "tool":
+            if message["role"] == "tool" and isinstance(message["content"], str):
                 message["content"] = self.lists.get(message["content"], message["content"])
 
     def call(self, request: dict[str, Any]) -> None:

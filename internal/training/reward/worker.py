@@ -296,7 +296,7 @@ class Worker:
             return {"environment": self.describe_environment()}
         if request["tool_modules"] and not self.toolbox:
             self.open_toolbox(request["tool_modules"])
-        if op not in ("reset", "call", "release"):  # the first two have seeds that do not depend on the rank
+        if op not in ("reset", "call", "play", "release"):  # the first three have seeds that do not depend on the rank
             seed_generators(
                 "{seed} {rank} {step} {name}".format(name=request["function"].rpartition(":")[2], **request)
             )

@@ -5,6 +5,7 @@ package toolchat
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/literal"
 	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
@@ -24,6 +26,7 @@ type Chat struct {
 	Observation string        // the text from reset, with which the prompt's last message ends
 
 	tok     *tokenizer.Tokenizer
+	images  *imagefeed.EpisodeImages
 	history *chat.History
 	schemas string
 	tools   score.Tools
@@ -50,24 +53,32 @@ func templateFix(q data.Question) string {
 // Open renders q's prompt again, with the JSON list schemas as its tools and with observation appended to its
 // last message. q must have been read with data.Settings.ForTools.
 func Open(q data.Question, tok *tokenizer.Tokenizer, schemas, observation string) (*Chat, error) {
+	return OpenWithImages(q, tok, schemas, observation, nil)
+}
+
+var errRendered = errors.New(`tools and environments need a chat, but the prompt is already rendered; give its messages, or the plain question, in the column "prompt"`)
+
+// OpenWithImages is Open for an episode whose observation and results may add images to a table.
+func OpenWithImages(q data.Question, tok *tokenizer.Tokenizer, schemas, observation string, table *imagefeed.Observations) (*Chat, error) {
 	history, ok := chat.HistoryOf(q.Conversation)
 	if !ok {
-		return nil, fmt.Errorf("%s: tools and environments need a chat, but the prompt is already rendered; give its messages, or the plain question, in the column \"prompt\"", q.Where)
+		return nil, fmt.Errorf("%s: %w", q.Where, errRendered)
 	}
 	tools, err := score.ParseTools(schemas)
 	if err != nil {
 		return nil, err
 	}
-	c := &Chat{tok: tok, schemas: schemas, tools: tools}
+	c := &Chat{tok: tok, schemas: schemas, tools: tools, images: table.ForEpisode(q.Images)}
 	if len(tools) == 0 {
 		schemas = ""
 	}
-	c.Observation = validText(observation)
-	c.history = history.WithTools(schemas, literal.Escape(tok, c.Observation))
+	texts, urls := splitImages(observation)
+	c.Observation = strings.Join(texts, "")
+	c.history = history.WithTools(schemas, c.escape(texts))
 	if err := c.checkTemplate(); err != nil {
 		return nil, fmt.Errorf("%w; %s", err, templateFix(q))
 	}
-	if c.Question, err = c.renderPrompt(q); err != nil {
+	if c.Question, err = c.renderPrompt(q, urls); err != nil {
 		return nil, fmt.Errorf("%s: %w", q.Where, err)
 	}
 	c.Input, c.inReasoning = chat.MessagesJSON(unescaped(c.history.Messages())), chat.OpensReasoning(c.Question.Prompt)
@@ -91,7 +102,7 @@ func (c *Chat) checkTemplate() error {
 	return err
 }
 
-func (c *Chat) renderPrompt(q data.Question) (_ data.Question, err error) {
+func (c *Chat) renderPrompt(q data.Question, urls []string) (_ data.Question, err error) {
 	messages := c.history.Messages()
 	if !slices.ContainsFunc(messages, func(m chat.Message) bool { return strings.TrimSpace(m.Content) != "" }) {
 		return q, errors.New(`the prompt is empty; give the row a column "prompt", set data.template.prompt, or return the task from the environment's reset`)
@@ -109,7 +120,7 @@ func (c *Chat) renderPrompt(q data.Question) (_ data.Question, err error) {
 	if len(c.tools) > 0 {
 		q.Tools = c.schemas
 	}
-	q.PromptIDs, err = data.ExpandImages(c.tok, literal.Encode(c.tok, nil, q.Prompt), q.Images)
+	q.PromptIDs, err = c.images.Expand(c.tok, literal.Encode(c.tok, nil, q.Prompt), q.Images, urls, math.MaxInt)
 	q.Prompt = literal.Unescape(q.Prompt)
 	return q, err
 }
@@ -119,12 +130,17 @@ func (c *Chat) renderPrompt(q data.Question) (_ data.Question, err error) {
 func (c *Chat) AddTurn(ids []int32) (calls []score.ToolCall, malformed bool) {
 	turn, ok := c.tools.ParseTurn(c.decode(ids), c.inReasoning)
 	if !ok {
-		turn.Content = c.decode(slices.DeleteFunc(slices.Clone(ids), func(id int32) bool {
-			return c.tok.Special(id) && !score.IsTurnTag(string(c.tok.TokenBytes(id)))
-		}))
+		turn.Content = VisibleText(c.tok, ids)
 	} else if len(c.tools) > 0 && !c.history.Template.PrintsJSONCalls() { // TRL trims only with Qwen3.5's syntax
 		turn.Content = strings.TrimSpace(turn.Content)
 	}
+	c.appendTurn(turn)
+	c.lastTurn = slices.Clone(ids)
+	c.calls = turn.Calls
+	return slices.Clone(turn.Calls), !ok || len(turn.Calls) == 0 && endsInReasoning(c.decode(ids), c.inReasoning)
+}
+
+func (c *Chat) appendTurn(turn score.Turn) {
 	m := chat.Message{Role: chat.Assistant, Content: turn.Content}
 	if turn.Reasoning != "" {
 		m.Extra = append(m.Extra, chat.ReasoningField(turn.Reasoning))
@@ -137,9 +153,6 @@ func (c *Chat) AddTurn(ids []int32) (calls []score.ToolCall, malformed bool) {
 		m.Extra = append(m.Extra, chat.CallsField(items))
 	}
 	c.messages = append(c.messages, m)
-	c.lastTurn = slices.Clone(ids)
-	c.calls = turn.Calls
-	return slices.Clone(turn.Calls), !ok || len(turn.Calls) == 0 && endsInReasoning(c.decode(ids), c.inReasoning)
 }
 
 // endsInReasoning reports whether a turn leaves a think block open. opened says that its prompt has begun one.

@@ -1,5 +1,5 @@
-// Package episode generates completions of several turns: it parses each sampled turn, runs its tool
-// calls, and appends their results. It knows no rewards and no training.
+// Package episode generates completions of several turns. With tools, it parses each sampled turn, runs its
+// calls, and appends their results. With the user's own function, it answers that function's calls. It knows no rewards and no training.
 package episode
 
 import (
@@ -50,6 +50,11 @@ type Episode struct {
 	decode.Reply
 	Masked []bool // marks the IDs that were not sampled; nil if there are none
 
+	// With an episode function, IDs has only the replies of the ModelCalls, in the order of their requests. PromptIDs
+	// is that of the first call, Chat that of the last, and Chats has each conversation that no later call continues.
+	ModelCalls []Call
+	Chats      []*toolchat.Chat
+
 	Chat            *toolchat.Chat // nil without tools
 	Calls, Failures int
 	Malformed       bool   // the last turn is complete, and has a call that could not be parsed or ends inside its reasoning
@@ -72,8 +77,10 @@ func Single(p *data.Prompt, r decode.Reply) Episode {
 	return Episode{Prompt: p, PromptIDs: p.PromptIDs, Reply: r}
 }
 
-// Stopped reports whether a stop token ended e.
-func (e *Episode) Stopped() bool { return e.Finish == decode.Stop }
+// Stopped reports whether a stop token ended e, or no reply to its function was cut off.
+func (e *Episode) Stopped() bool {
+	return e.Finish == decode.Stop || e.ModelCalls != nil && e.Finish == decode.Complete
+}
 
 // IsSampled reports whether the model chose token i.
 func (e *Episode) IsSampled(i int) bool { return e.Masked == nil || !e.Masked[i] }
@@ -90,6 +97,10 @@ func (e *Episode) SampledTokens() (n int) {
 
 // LastTurn returns the last assistant message, which has the answer.
 func (e *Episode) LastTurn() decode.Reply {
+	if n := len(e.ModelCalls); n > 0 {
+		last := e.ModelCalls[n-1]
+		return decode.Reply{IDs: slices.Clip(e.IDs[last.From:]), Finish: last.Finish}
+	}
 	end := len(e.IDs)
 	for end > 0 && !e.IsSampled(end-1) {
 		end--

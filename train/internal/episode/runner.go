@@ -7,6 +7,8 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/training/endpoint"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/internal/training/toolchat"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
@@ -18,6 +20,15 @@ type Runner struct {
 	Tokenizer       *tokenizer.Tokenizer
 	MaxIterations   int // turns whose calls are run; negative for no limit
 	MaxPromptTokens int // with the schemas and the text from reset
+
+	Endpoint *endpoint.Server     // set if Tools has an episode function
+	MaxCalls int                  // of that function's episodes
+	Warn     func(string, ...any) // may be nil
+
+	// Images holds those that the episodes add, until the next Run unless that has KeepImages. It may be nil.
+	Images     *imagefeed.Observations
+	KeepImages bool
+
 	// SkipReset continues with the instances of the last Run, as a conversation does.
 	SkipReset bool
 	// OnMessage, if set, is called after a turn or its results are added to an episode's Chat.
@@ -37,7 +48,7 @@ func (e *PromptLengthError) Error() string {
 }
 
 // Begin resets environment instance i for starts[i], and returns the episodes with only their prompts.
-// It is not collective.
+// An episode function runs up to its first request instead. Begin is not collective.
 func (r *Runner) Begin(ctx context.Context, starts []Start) ([]Episode, error) {
 	episodes, resets := make([]Episode, len(starts)), make([]reward.Start, len(starts))
 	for i, s := range starts {
@@ -46,6 +57,8 @@ func (r *Runner) Begin(ctx context.Context, starts []Start) ([]Episode, error) {
 	}
 	if r.Tools == nil || len(starts) == 0 {
 		return episodes, nil
+	} else if r.Endpoint != nil {
+		return episodes, r.beginFunction(ctx, starts, episodes)
 	}
 	observations := make([]string, len(starts))
 	if !r.SkipReset {
@@ -61,7 +74,7 @@ func (r *Runner) Begin(ctx context.Context, starts []Start) ([]Episode, error) {
 		}
 		schemas, err := r.Tools.Schemas(e.Prompt.Row)
 		if err == nil {
-			e.Chat, err = toolchat.Open(e.Prompt.Question, r.Tokenizer, schemas, observations[i])
+			e.Chat, err = toolchat.OpenWithImages(e.Prompt.Question, r.Tokenizer, schemas, observations[i], r.Images)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", e.Prompt.Where, err)
@@ -77,6 +90,27 @@ func (r *Runner) Begin(ctx context.Context, starts []Start) ([]Episode, error) {
 // Run is collective, and ranks may pass different starts, or none. A call that cannot be interrupted gives
 // all ranks a CodeError, and so does a failed reset unless episodes may fail.
 func (r *Runner) Run(ctx context.Context, g decode.Generator, starts []Start) (episodes []Episode, err error) {
+	if !r.KeepImages {
+		r.Images.Clear()
+	}
+	if r.Endpoint != nil {
+		episodes, err = r.runFunction(ctx, g, starts)
+	} else {
+		episodes, err = r.runTurns(ctx, g, starts)
+	}
+	var lists [][]int32
+	for _, e := range episodes {
+		lists = append(lists, e.PromptIDs, e.IDs)
+		for _, c := range e.ModelCalls {
+			lists = append(lists, c.Own)
+		}
+	}
+	r.Images.Renumber(lists)
+	return episodes, err
+}
+
+// runTurns is Run for single replies and for tools.
+func (r *Runner) runTurns(ctx context.Context, g decode.Generator, starts []Start) (episodes []Episode, err error) {
 	begin := func(ctx context.Context) (err error) {
 		episodes, err = r.Begin(ctx, starts)
 		return err

@@ -115,23 +115,12 @@ func (t *Trainer) callAdvantages(ctx context.Context, r *Rollout, logged reward.
 func (r *Rollout) scored(i int, e episode.Episode, c reward.Completion) reward.Scored {
 	s := reward.Scored{
 		Completion: c, Reward: r.scores.Rewards[i], Advantage: r.Advantages[i],
-		LogProbs: e.LogProbs, Entropies: e.Entropies, Masked: e.Masked,
+		LogProbs: e.LogProbs, Entropies: e.Entropies, Masked: e.Masked, Calls: e.CallOfTokens(),
 	}
 	for _, values := range r.scores.ByFunction {
 		s.ByFunction = append(s.ByFunction, values[i])
 	}
 	return s
-}
-
-// tokenWeights returns the scaled advantages of the tokens of r.Episodes[k], which is episode i of all ranks.
-func (r *Rollout) tokenWeights(k, i int, scale float64) []float32 {
-	weights := slices.Repeat([]float32{float32(r.Advantages[i] * scale)}, len(r.Episodes[k].IDs))
-	if r.user.tokens != nil {
-		for token, advantage := range r.user.tokens[k] {
-			weights[token] = float32(float64(advantage) * scale)
-		}
-	}
-	return weights
 }
 
 // savedAdvantages returns the array of the user's advantages, which ends a saved episode. They cannot be computed

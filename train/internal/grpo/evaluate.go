@@ -25,7 +25,7 @@ type Evaluation struct {
 func (t *Trainer) Evaluate(ctx context.Context, step int, prompts []*data.Prompt) (ev Evaluation, err error) {
 	e, chunk := t.Generator.Engine, len(prompts)
 	ranks := e.Plan.Mesh.Size()
-	if t.EnvironmentFactory != "" { // no more instances than a rollout has
+	if t.Environment() != "" { // no more instances than a rollout has
 		chunk = (t.Updates()*t.PromptsPerStep + ranks - 1) / ranks * t.NumGenerations * ranks
 	}
 	var own []episode.Episode

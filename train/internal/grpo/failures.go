@@ -98,6 +98,11 @@ func (g *Grader) warnOfDifferentPrompts(group []episode.Episode) {
 		return
 	}
 	g.promptsDiffered = true
+	if g.Episode != "" {
+		g.log("warning: %s: %s began the members of one group with different requests; if those are different tasks, choose the task from the row or with model.seed",
+			group[0].Prompt.Where, g.Episode)
+		return
+	}
 	g.log("warning: %s: reset of %s gave the members of one group different prompts, so advantages compare different tasks:\n"+
 		"  - choose the task from the row\n  - or choose it with the functions of the module random, which are seeded equally within a group",
 		group[0].Prompt.Where, g.EnvironmentFactory)

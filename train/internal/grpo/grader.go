@@ -24,10 +24,12 @@ type Grader struct {
 	Seed            uint64
 	Prompts         *data.Prompts // Train must not be empty
 	Tokenizer       *tokenizer.Tokenizer
-	MaxPromptTokens int // with tools
-	SequenceLength  int // for advice
+	Images          *data.ImageTable // of the rows; nil if the model reads only text
+	MaxPromptTokens int              // with tools
+	SequenceLength  int              // for advice
 
-	functions *reward.Set  // nil before Open
+	functions *reward.Set // nil before Open
+	episodes  episode.Runner
 	scorer    *task.Scorer // nil unless a reward compares answers
 
 	trial *toolchat.Chat // of the episode that Open tried; nil without tools
@@ -39,6 +41,7 @@ type Grader struct {
 // Release is reward.Set.Release. g may be nil.
 func (g *Grader) Release(ctx context.Context) {
 	if g != nil {
+		g.episodes.Endpoint.Close()
 		g.functions.Release(ctx)
 	}
 }
@@ -89,7 +92,7 @@ func (g *Grader) CheckAnswers(o task.Options) (check task.SelfCheck, err error) 
 	if g.uses(reward.Point) {
 		g.scorer.CheckHits(&check)
 	}
-	if g.EnvironmentFactory != "" { // reset completes the prompts
+	if g.Environment() != "" { // reset completes the prompts
 		check = check.AllowingEqualPrompts()
 	}
 	return check, nil
@@ -112,6 +115,9 @@ func (g *Grader) Open(ctx context.Context, rank int, run reward.Run, log func(st
 	} else if len(g.functions.Names()) == 0 {
 		return exit.User(fmt.Errorf("train.grpo.rewards: is empty, and %s has no method get_reward; add one, or name a reward such as answer or rewards.py:FUNCTION", g.EnvironmentFactory))
 	}
+	if g.episodes, err = g.NewRunner(g.functions, g.Tokenizer, g.Images, log); err != nil {
+		return err
+	}
 	run.Columns = g.Prompts.Columns()
 	g.functions.Describe(run)
 	if err := g.try(ctx, rank); err != nil || rank > 0 || log == nil {
@@ -129,7 +135,7 @@ const maxTrials = 4
 // try finds faults of the rewards and the environment before the weights load. It calls no tool.
 func (g *Grader) try(ctx context.Context, rank int) error {
 	all := slices.Concat(g.Prompts.Train, g.Prompts.HeldOut)
-	if _, err := g.runner().Begin(ctx, episode.LongestStarts(all)); err != nil {
+	if _, err := g.Runner().Begin(ctx, episode.LongestStarts(all)); err != nil {
 		return exit.User(g.advise(err))
 	}
 	for trial := range maxTrials {
@@ -147,12 +153,16 @@ func (g *Grader) try(ctx context.Context, rank int) error {
 			}
 		}
 	}
-	return exit.User(fmt.Errorf("%s: all episodes of a trial before training failed: %w", reward.EnvironmentKey, g.functions.Failure(0)))
+	key := reward.EnvironmentKey
+	if g.Episode != "" {
+		key = reward.EpisodeKey
+	}
+	return exit.User(fmt.Errorf("%s: all episodes of a trial before training failed: %w", key, g.functions.Failure(0)))
 }
 
 // tryGroup begins a group of episodes, and scores them with a placeholder reply.
 func (g *Grader) tryGroup(ctx context.Context, start episode.Start) ([]episode.Episode, error) {
-	group, err := g.runner().Begin(ctx, slices.Repeat([]episode.Start{start}, max(g.NumGenerations, 1)))
+	group, err := g.Runner().Begin(ctx, slices.Repeat([]episode.Start{start}, max(g.NumGenerations, 1)))
 	if err != nil {
 		return nil, exit.User(g.advise(err))
 	}
@@ -166,21 +176,16 @@ func (g *Grader) tryGroup(ctx context.Context, start episode.Start) ([]episode.E
 	return group, g.functions.Try(ctx, g.completions(group)...)
 }
 
-func (g *Grader) runner() *episode.Runner {
-	if !g.HasTools() {
-		return &episode.Runner{}
-	}
-	return &episode.Runner{
-		Tools:           g.functions,
-		Tokenizer:       g.Tokenizer,
-		MaxIterations:   g.MaxToolCallingIterations,
-		MaxPromptTokens: g.MaxPromptTokens,
-	}
+// Runner returns a copy of the runner of the opened code.
+func (g *Grader) Runner() *episode.Runner {
+	r := g.episodes
+	r.MaxPromptTokens = g.MaxPromptTokens
+	return &r
 }
 
 // Generate is episode.Runner.Run with the settings' tools. Score the episodes before the next call.
 func (g *Grader) Generate(ctx context.Context, generator decode.Generator, starts []episode.Start) ([]episode.Episode, error) {
-	episodes, err := g.runner().Run(ctx, generator, starts)
+	episodes, err := g.Runner().Run(ctx, generator, starts)
 	return episodes, g.advise(err)
 }
 
@@ -199,9 +204,11 @@ func (g *Grader) advise(err error) error {
 	return err
 }
 
+func (g *Grader) isImage(id int32) bool { return int(id) >= g.Tokenizer.VocabSize() }
+
 // text returns a reply without its special tokens.
 func (g *Grader) text(reply decode.Reply) string {
-	ids := slices.DeleteFunc(slices.Clone(reply.Content()), g.Tokenizer.Special)
+	ids := slices.DeleteFunc(slices.Clone(reply.Content()), func(id int32) bool { return g.isImage(id) || g.Tokenizer.Special(id) })
 	return strings.ToValidUTF8(string(g.Tokenizer.Decode(nil, ids)), "\uFFFD")
 }
 
@@ -211,12 +218,13 @@ func (g *Grader) completions(episodes []episode.Episode) []reward.Completion {
 	for i, e := range episodes {
 		p, last := e.Prompt, e.LastTurn()
 		c := reward.Completion{
-			Where: p.Where, Prompt: p.Input, Row: p.Row, Text: g.text(last), IDs: e.IDs, Rendered: p.Prompt, Answer: cmp.Or(p.Answer, p.ToolCalls),
+			Where: p.Where, Prompt: p.Input, Row: p.Row, Text: g.text(last), Rendered: p.Prompt, Answer: cmp.Or(p.Answer, p.ToolCalls),
 		}
 		c.Episode = i
+		c.IDs = append([]int32{}, e.IDs...) // an episode without calls has none, which is not None
 		c.Transcript = g.text(e.Reply)
 		c.Verbatim = strings.ToValidUTF8(string(g.Tokenizer.Decode(nil, last.Content())), "\uFFFD")
-		c.Turns = max(len(slices.Compact(slices.Clone(e.Masked))), 1)
+		c.Turns = max(len(slices.Compact(slices.Clone(e.Masked))), 2*len(e.ModelCalls)-1, 1)
 		c.Truncated = e.Finish == decode.Length || e.Finish == decode.Context
 		if e.Chat != nil {
 			c.Prompt = e.Chat.Input

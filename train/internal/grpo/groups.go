@@ -84,8 +84,8 @@ func (t *Trainer) describeGroup(r *Rollout, prompt, k int) record.CompletionGrou
 	}
 	episodes := r.Episodes[k*t.NumGenerations:][:t.NumGenerations]
 	if first := slices.IndexFunc(episodes, func(e episode.Episode) bool { return len(e.IDs) > 0 }); t.HasTools() && first >= 0 {
-		g.Prompt = strings.ToValidUTF8(string(t.Tokenizer.Decode(nil, episodes[first].PromptIDs)), "\uFFFD")
-		if chat := episodes[first].Chat; chat != nil { // a restored episode has none
+		g.Prompt = strings.ToValidUTF8(string(t.Tokenizer.Decode(nil, slices.DeleteFunc(slices.Clone(episodes[first].PromptIDs), t.isImage))), "\uFFFD")
+		if chat := episodes[first].Chat; chat != nil && t.Episode == "" { // a restored episode has none
 			g.Prompt = chat.Question.Prompt
 		}
 	}
@@ -98,6 +98,7 @@ func (t *Trainer) describeGroup(r *Rollout, prompt, k int) record.CompletionGrou
 		if e.Chat != nil {
 			c.Text, c.Messages = t.text(e.LastTurn()), json.RawMessage(e.Chat.Completion())
 		}
+		c.Branches = e.Transcripts()
 		if r.scores.Failed(i) {
 			c.Error = "the environment failed" // a restored episode has no cause
 			if e.Failure != nil {
@@ -128,6 +129,10 @@ func shortenGroup(g record.CompletionGroup, budget int) record.CompletionGroup {
 		short.Completions = slices.Clone(g.Completions)
 		for i, c := range g.Completions {
 			short.Completions[i].Text, short.Completions[i].Messages = omitMiddle(c.Text, limit), shortenStrings(c.Messages, limit)
+			short.Completions[i].Branches = nil
+			for _, branch := range c.Branches {
+				short.Completions[i].Branches = append(short.Completions[i].Branches, shortenStrings(branch, limit))
+			}
 		}
 	}
 	for lineBytes(short) > budget && len(short.Completions) > 1 {

@@ -8,8 +8,13 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/training/endpoint"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
+	"github.com/gofsdp/gofsdp/train/internal/episode"
 )
 
 // Settings has the fields of train.GRPO, which documents them and converts to it.
@@ -48,6 +53,10 @@ type Settings struct {
 	MaxFailedEpisodes        float64
 	DoneAttribute            string
 
+	Episode          string
+	MaxEpisodeCalls  int
+	MaxEpisodeImages int
+
 	LongestPrompt int
 }
 
@@ -61,7 +70,43 @@ func (s Settings) Updates() int { return max(s.UpdatesPerRollout, 1) }
 func (s Settings) topP() float64 { return cmp.Or(s.TopP, 1) }
 
 // HasTools reports whether completions are episodes of several turns.
-func (s Settings) HasTools() bool { return len(s.Tools) > 0 || s.EnvironmentFactory != "" }
+func (s Settings) HasTools() bool { return len(s.Tools) > 0 || s.Environment() != "" }
+
+// Environment returns the entry of the code that poses each episode's task, and may score it: the
+// environment or the episode function. It is empty without either.
+func (s Settings) Environment() string { return cmp.Or(s.Episode, s.EnvironmentFactory) }
+
+// DefaultEpisodeCalls is the bound of settings that have none.
+const DefaultEpisodeCalls = 64
+
+// MaxCalls returns MaxEpisodeCalls, which settings built in Go may leave 0.
+func (s Settings) MaxCalls() int { return cmp.Or(s.MaxEpisodeCalls, DefaultEpisodeCalls) }
+
+// scoreRefusal returns the key that excludes model.score, or "".
+func (s Settings) scoreRefusal() string {
+	if s.Advantages != "" {
+		return reward.AdvantagesKey
+	} else if s.ReplacesTiedGroups() {
+		return "train.grpo.max_sampling_rounds"
+	}
+	return ""
+}
+
+// NewRunner returns the runner of code that was opened with CodeOptions. rows has the images of the rows, or is
+// nil if the model reads only text. The caller sets MaxPromptTokens, and closes the Endpoint.
+func (s Settings) NewRunner(code *reward.Set, tok *tokenizer.Tokenizer, rows *data.ImageTable, log func(string, ...any)) (r episode.Runner, err error) {
+	if !s.HasTools() {
+		return r, nil
+	}
+	r = episode.Runner{Tools: code, Tokenizer: tok, MaxIterations: s.MaxToolCallingIterations, MaxCalls: s.MaxCalls(), Warn: log}
+	if r.Images, err = imagefeed.NewObservations(rows, s.MaxEpisodeImages); err != nil {
+		return r, exit.User(err)
+	}
+	if s.Episode != "" {
+		r.Endpoint, err = endpoint.Listen(tok)
+	}
+	return r, err
+}
 
 // CodeOptions returns the options with which a rank opens the tools and the environment, without rewards. log may be nil.
 func (s Settings) CodeOptions(rank int, log func(string, ...any)) reward.Options {
@@ -69,6 +114,7 @@ func (s Settings) CodeOptions(rank int, log func(string, ...any)) reward.Options
 		Files: s.RewardFiles, Packages: s.RewardPackages, Timeout: s.RewardTimeout, MaxCompletionLength: s.MaxCompletionLength,
 		Tools: s.Tools, Environment: s.EnvironmentFactory, ToolTimeout: s.ToolTimeout,
 		DoneAttribute: s.DoneAttribute, EpisodesMayFail: s.MaxFailedEpisodes > 0, Rank: rank, Log: log,
+		Episode: s.Episode, ScoreRefusal: s.scoreRefusal(), Images: s.MaxEpisodeImages > 0,
 	}
 }
 

@@ -18,7 +18,7 @@ func (t *Trainer) clip() rollout.Clip {
 // always takes the mean over tokens, which the factor turns into the average of LossType. As in TRL, the completions
 // that it divides by include the tied and the masked ones.
 func (t *Trainer) lossFactor(tokens int) float64 {
-	meanTokens := float64(t.Rollout.Terms) / float64(len(t.Rollout.scores.Rewards))
+	meanTokens := float64(t.Rollout.Terms) / float64(len(t.Rollout.scores.Rewards)+t.Rollout.addedSequences)
 	switch t.LossType {
 	case "grpo":
 		return meanTokens / float64(max(tokens, 1))

@@ -13,6 +13,7 @@ const (
 	// LogProbGapMetric is the mean absolute difference between sampled and trained log-probabilities.
 	LogProbGapMetric = "sampling/sampling_logp_difference/mean"
 	klMetric         = "kl"
+	callsMetric      = "episodes/mean_calls"
 )
 
 // toolMetrics names the metrics of tool use. Each is the mean of one per-episode count, and they are in the order of
@@ -24,8 +25,8 @@ var toolMetrics = []string{
 // MetricNames lists the metrics that a run with these settings records at its steps, and at its evaluations.
 func (s Settings) MetricNames() (steps, evaluations []string) {
 	names, rewards := []string{"reward", "reward_std"}, reward.Names(s.Rewards)
-	if s.EnvironmentFactory != "" {
-		rewards = append(rewards, reward.EnvironmentName(s.Rewards, s.EnvironmentFactory))
+	if s.Environment() != "" {
+		rewards = append(rewards, reward.EnvironmentName(s.Rewards, s.Environment()))
 	}
 	for _, name := range rewards {
 		names = append(names, "rewards/"+name+"/mean", "rewards/"+name+"/std")
@@ -34,7 +35,9 @@ func (s Settings) MetricNames() (steps, evaluations []string) {
 		names = append(names, "completions/mean_"+kind, "completions/min_"+kind, "completions/max_"+kind)
 	}
 	names = append(names, "completions/clipped_ratio")
-	if s.HasTools() {
+	if s.Episode != "" {
+		names = append(names, callsMetric)
+	} else if s.HasTools() {
 		names = append(names, toolMetrics...)
 	}
 	if s.MaxFailedEpisodes > 0 {
@@ -50,7 +53,7 @@ func (s Settings) MetricNames() (steps, evaluations []string) {
 	if s.ReplacesTiedGroups() {
 		steps = append(steps, roundsMetric, ReplacedMetric, leftTiedMetric)
 	}
-	if s.Advantages != "" {
+	if s.Advantages != "" || s.Episode != "" {
 		steps = append(steps, zeroAdvantageMetric)
 	}
 	return steps, names
@@ -93,6 +96,9 @@ func (g *Grader) episodeMetrics(s Scores) record.Metrics {
 		m["completions/mean_"+kind] = total(x) / float64(len(x))
 		m["completions/min_"+kind] = slices.Min(x)
 		m["completions/max_"+kind] = slices.Max(x)
+	}
+	if g.Episode != "" {
+		m[callsMetric] = total(s.counts[modelCalls]) / n
 	}
 	for c := toolCalls; c <= resultLimited && g.functions.HasTools(); c++ {
 		per := n

@@ -35,7 +35,7 @@ func (t *Trainer) recomputeLogProbs(ctx context.Context) error {
 				return fmt.Errorf("computing the old log-probabilities: %w", err)
 			}
 			for _, leaf := range m.Leaves {
-				old := oldLogProbs{Episode: leaf.Episode}
+				old := oldLogProbs{Episode: leaf.Episode, Branch: leaf.Branch}
 				for _, row := range leaf.Rows {
 					old.Sampled = append(old.Sampled, -e.Losses()[row])
 				}
@@ -48,27 +48,33 @@ func (t *Trainer) recomputeLogProbs(ctx context.Context) error {
 		return err
 	}
 	own := OwnIndexes(e.Plan, len(r.prompts), t.NumGenerations)
+	byEpisode := map[int][]oldLogProbs{}
 	for _, old := range slices.Concat(byRank...) {
-		if k, isOwn := slices.BinarySearch(own, old.Episode); isOwn {
-			setLogProbs(&r.Episodes[k], old.Sampled)
-		}
+		byEpisode[old.Episode] = append(byEpisode[old.Episode], old)
+	}
+	for k, i := range own {
+		setLogProbs(&r.Episodes[k], byEpisode[i])
 	}
 	return nil
 }
 
-// oldLogProbs is the result of recomputeLogProbs for one episode.
+// oldLogProbs is the result of recomputeLogProbs for one branch.
 type oldLogProbs struct {
-	Episode int       // among those of all ranks
+	Episode int // among those of all ranks
+	Branch  int
 	Sampled []float32 // by sampled token
 }
 
-// setLogProbs replaces the log-probabilities of the sampled tokens of e.
-func setLogProbs(e *episode.Episode, sampled []float32) {
-	e.LogProbs = make([]float32, len(e.IDs))
-	for i := range e.LogProbs {
-		if e.IsSampled(i) {
-			e.LogProbs[i] = sampled[0]
-			sampled = sampled[1:]
+// setLogProbs replaces the log-probabilities of the sampled tokens in some branches of e.
+func setLogProbs(e *episode.Episode, computed []oldLogProbs) {
+	logProbs := make([]float32, len(e.IDs))
+	copy(logProbs, e.LogProbs)
+	branches := e.Branches()
+	for _, old := range computed {
+		tokens := slices.DeleteFunc(branches[old.Branch].Sampled, func(token int) bool { return token < 0 })
+		for k, token := range tokens {
+			logProbs[token] = old.Sampled[k]
 		}
 	}
+	e.LogProbs = logProbs
 }

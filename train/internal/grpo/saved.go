@@ -44,6 +44,9 @@ func (t *Trainer) digest(r *Rollout) string {
 	if t.HasTools() {
 		identity = fmt.Appendln(identity, t.MaxToolCallingIterations, t.MaxPromptTokens, t.functions.Names())
 	}
+	if t.Episode != "" {
+		identity = fmt.Appendln(identity, "calls", t.MaxCalls())
+	}
 	if t.DoneAttribute != "" {
 		identity = fmt.Appendln(identity, t.DoneAttribute)
 	}
@@ -131,13 +134,8 @@ func (t *Trainer) decodeEpisode(p *data.Prompt, src []float32) episode.Episode {
 	return e
 }
 
-// Save returns the current rollout for a checkpoint after that many steps, with the tensors of this rank's groups.
-// Both results are nil unless the rollout has been trained on in part.
-func (t *Trainer) Save(steps int) (description []byte, tensors map[string][]float32) {
-	r := t.Rollout
-	if !r.covers(steps) || steps == r.First {
-		return nil, nil
-	}
+// saveTurns returns the tensors of this rank's groups.
+func (t *Trainer) saveTurns(r *Rollout) map[string][]float32 {
 	tensors, size := map[string][]float32{}, t.savedLen()
 	for k, i := range OwnIndexes(t.Generator.Engine.Plan, len(r.prompts), t.NumGenerations) {
 		name, member := groupTensor(i/t.NumGenerations), i%t.NumGenerations
@@ -149,6 +147,37 @@ func (t *Trainer) Save(steps int) (description []byte, tensors map[string][]floa
 		if t.Advantages != "" {
 			copy(t.savedAdvantages(dst), r.user.tokens[k])
 		}
+	}
+	return tensors
+}
+
+// restoreTurns reads a group into r.
+func (t *Trainer) restoreTurns(r *Rollout, group int, read func(tensor string, dst []float32) error) error {
+	values := make([]float32, t.NumGenerations*t.savedLen())
+	if err := read(groupTensor(group), values); err != nil {
+		return err
+	}
+	for saved := range slices.Chunk(values, t.savedLen()) {
+		e := t.decodeEpisode(r.prompts[group], saved)
+		r.Episodes = append(r.Episodes, e)
+		if r.user.restored {
+			r.user.tokens = append(r.user.tokens, t.savedAdvantages(saved)[:len(e.IDs)])
+		}
+	}
+	return nil
+}
+
+// Save returns the current rollout for a checkpoint after that many steps, with the tensors of this rank's groups.
+// Both results are nil unless the rollout has been trained on in part.
+func (t *Trainer) Save(steps int) (description []byte, tensors map[string][]float32) {
+	r := t.Rollout
+	if !r.covers(steps) || steps == r.First {
+		return nil, nil
+	}
+	if t.Episode != "" {
+		tensors = t.saveCalls(r)
+	} else {
+		tensors = t.saveTurns(r)
 	}
 	saved := savedRollout{First: r.First, End: r.End, Digest: t.digest(r)}
 	if t.savesScores() {
@@ -188,25 +217,21 @@ func (t *Trainer) Restore(description []byte, read func(tensor string, dst []flo
 		}
 	}
 	r.user.restored = t.Advantages != ""
-	for _, group := range OwnIndexes(t.Generator.Engine.Plan, len(r.prompts), 1) {
-		values := make([]float32, t.NumGenerations*t.savedLen())
-		if err := read(groupTensor(group), values); err != nil {
-			return err
-		}
-		for saved := range slices.Chunk(values, t.savedLen()) {
-			e := t.decodeEpisode(r.prompts[group], saved)
-			r.Episodes = append(r.Episodes, e)
-			if r.user.restored {
-				r.user.tokens = append(r.user.tokens, t.savedAdvantages(saved)[:len(e.IDs)])
-			}
-		}
-	}
 	if saved.Scores != nil {
 		columns := mapCells(saved.Scores, math.Float64frombits)
 		if len(columns) == failed+len(t.functions.Names()) { // from a release in which no episode could fail
 			columns = slices.Insert(columns, failed, make([]float64, len(columns[0])))
 		}
 		r.scores = t.newScores(columns)
+	}
+	restore := t.restoreTurns
+	if t.Episode != "" {
+		restore = t.restoreCalls
+	}
+	for _, group := range OwnIndexes(t.Generator.Engine.Plan, len(r.prompts), 1) {
+		if err := restore(r, group, read); err != nil {
+			return err
+		}
 	}
 	t.Rollout = r
 	return nil

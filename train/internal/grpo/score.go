@@ -23,15 +23,18 @@ const (
 	malformedCall
 	iterationLimited
 	resultLimited
-	failed // older checkpoints lack it
+	failed     // older checkpoints lack it
+	modelCalls // this and the following exist only with an episode function
+	savedSize
 	numCounts
 )
 
 func countsOf(e *episode.Episode) [numCounts]float64 {
 	flag := map[bool]float64{true: 1}
 	return [...]float64{
-		float64(e.SampledTokens()), flag[e.Stopped()], float64(len(e.PromptIDs)), float64(e.Calls), float64(e.Failures),
+		float64(e.SampledTokens()), flag[e.Stopped()], float64(e.ContextTokens()), float64(e.Calls), float64(e.Failures),
 		flag[e.Malformed], flag[e.Limit == episode.IterationLimit], flag[e.Limit == episode.ResultLimit], flag[e.Failure != nil],
+		float64(len(e.ModelCalls)), float64(savedCallsLen(e)),
 	}
 }
 
@@ -128,8 +131,10 @@ func (g *Grader) scoreAt(ctx context.Context, e *fsdp.Engine, step, n int, index
 		return Scores{}, err
 	}
 	counts := promptTokens
-	if g.HasTools() {
+	if g.Episode != "" {
 		counts = numCounts
+	} else if g.HasTools() {
+		counts = modelCalls
 	}
 	cells, logged := (counts+len(values))*n, encodeLogged(g.functions.Logged())
 	table := make([]float64, cells+e.Plan.Mesh.Size())

@@ -31,6 +31,7 @@ const (
 	maskedRows // of prompts and results
 	klSum
 	scaledKLSum // with each completion's lossFactor
+	weightSum   // with an episode function
 	numStepSums
 )
 
@@ -67,7 +68,14 @@ func (t *Trainer) Prepare(ctx context.Context, step int) (microBatches, terms in
 	groups, entropy := t.stepGroups(step)
 	s.sums[entropySum] = entropy
 	for _, g := range groups {
-		s.sums[maskedRows] += float64(g.MaskedRows())
+		if t.Episode == "" {
+			s.sums[maskedRows] += float64(g.MaskedRows())
+			continue
+		}
+		s.sums[maskedRows] += float64(g.MaskedTreeRows())
+		for _, c := range g.Completions {
+			s.sums[weightSum] += optstep.Total(c.Weights)
+		}
 	}
 	// If no token has a weight, one empty micro-batch gives AdamW a zero gradient, as in TRL.
 	if s.batches, err = t.pack(groups, 1); err == nil && t.Beta > 0 {
@@ -79,55 +87,6 @@ func (t *Trainer) Prepare(ctx context.Context, step int) (microBatches, terms in
 
 // onPolicy reports whether the step's episodes were sampled with the current weights.
 func (t *Trainer) onPolicy() bool { return t.step.number == t.Rollout.First }
-
-// stepGroups returns this rank's groups of a step, and the sum of their entropies. As in TRL, a step divides
-// its loss by the mean number of tokens in the rollout's steps. That need not be an integer, so the weights are
-// multiplied by the steps instead.
-func (t *Trainer) stepGroups(step int) (groups []rollout.Group, entropy float64) {
-	r, size := t.Rollout, t.NumGenerations
-	from, to := r.groupsOf(step)
-	steps := float64(r.End - r.First)
-	for n, prompt := range OwnIndexes(t.Generator.Engine.Plan, len(r.prompts), 1) {
-		if prompt < from || prompt >= to {
-			continue
-		}
-		var prompts [][]int32
-		var completions []rollout.Completion
-		for member, e := range r.Episodes[n*size:][:size] {
-			if r.scores.Failed(prompt*size + member) {
-				continue
-			}
-			c := rollout.Completion{IDs: e.IDs, LogProbs: e.LogProbs, Masked: e.Masked, Episode: prompt*size + member}
-			c.Weights = make([]float32, len(e.IDs))
-			if !t.masks(r.scores, prompt*size+member) {
-				scale := steps * t.lossFactor(e.SampledTokens())
-				c.Weights = r.tokenWeights(n*size+member, prompt*size+member, scale)
-				c.KL = float32(t.Beta * scale)
-				entropy += optstep.Total(e.Entropies)
-			}
-			prompts, completions = append(prompts, e.PromptIDs), append(completions, c)
-		}
-		if completions != nil {
-			groups = append(groups, rollout.NewGroup(prompts, completions).OnlyTrained())
-		}
-	}
-	return groups, entropy
-}
-
-// pack deals the completions of all ranks' groups by their tokens, and returns this rank's micro-batches. All
-// ranks get equally many, and no fewer than atLeast. It is collective.
-func (t *Trainer) pack(own []rollout.Group, atLeast int) ([]rollout.MicroBatch, error) {
-	e := t.Generator.Engine
-	byRank, err := allGather(e, own)
-	if err != nil {
-		return nil, err
-	}
-	batches, err := rollout.Deal(&e.Plan.Options, byRank)
-	for len(batches) < atLeast {
-		batches = append(batches, rollout.Shape{Seqs: e.Plan.Seqs, SeqLen: e.Plan.SeqLen}.Empty())
-	}
-	return batches, err
-}
 
 // MicroBatch returns this rank's micro-batch m of the step, to which WeighRows and Add then apply.
 func (t *Trainer) MicroBatch(m int) fsdp.Batch {
@@ -220,9 +179,11 @@ func (t *Trainer) Report(seconds float64, earlierTokens int64) StepReport {
 	}
 	if !t.onPolicy() {
 		out.Loss = s.clipped[clippedLoss] * optstep.Scale(r.Terms)
+	} else if t.Episode != "" { // calls may have their own advantages
+		out.Loss = 0 - s.sums[weightSum]*optstep.Scale(r.Terms)
 	}
 	m := out.Metrics
-	if t.Beta > 0 && lossTokens > 0 {
+	if t.Beta > 0 && lossTokens > 0 && r.Terms > 0 {
 		out.Loss += t.Beta * s.sums[scaledKLSum] / divisor
 		m[klMetric] = s.sums[klSum] / float64(lossTokens)
 	}
@@ -239,7 +200,7 @@ func (t *Trainer) Report(seconds float64, earlierTokens int64) StepReport {
 	if t.ReplacesTiedGroups() {
 		t.addRoundMetrics(m, s.number, scores)
 	}
-	if t.Advantages != "" {
+	if r.user.trained != nil {
 		m[zeroAdvantageMetric] = 1 - total(r.user.trained[from:to])/float64(to-from)
 	}
 	finiteMetrics(m)

@@ -39,6 +39,8 @@ type Rollout struct {
 	Advantages []float64 // nil until it is weighed
 	Terms      int       // the tokens with a loss
 
+	addedSequences int // to one for each episode, by model.score
+
 	rounds   []int    // by group: the sampling round that it is from, counted from 0
 	replaced []Scores // by step: those of the tied groups that later rounds replaced
 
@@ -91,9 +93,11 @@ func (t *Trainer) sampleEpisodes(ctx context.Context, r *Rollout, indexes []int)
 	g := t.Generator
 	g.Sampler = decode.Sampler{Temperature: t.Temperature, TopP: t.topP()}
 	g.TopPOnDevice = true
-	episodes, err := t.Generate(ctx, g, starts)
+	runner := t.Runner()
+	runner.KeepImages = r.Episodes != nil // of the earlier rounds
+	episodes, err := runner.Run(ctx, g, starts)
 	if err != nil {
-		return nil, err
+		return nil, t.advise(err)
 	}
 	for group := range slices.Chunk(episodes, t.NumGenerations) {
 		t.warnOfDifferentPrompts(group)
@@ -107,7 +111,8 @@ func (t *Trainer) sampleEpisodes(ctx context.Context, r *Rollout, indexes []int)
 // weigh computes the advantages of r. It first scores r and replaces tied groups, unless a checkpoint has kept its scores.
 func (t *Trainer) weigh(ctx context.Context, r *Rollout) (err error) {
 	e := t.Generator.Engine
-	if r.scores.Rewards == nil {
+	isRestored := r.scores.Rewards != nil
+	if !isRestored {
 		if r.scores, err = t.Score(ctx, e, r.First, len(r.prompts), t.NumGenerations, r.Episodes); err != nil {
 			return err
 		}
@@ -128,6 +133,11 @@ func (t *Trainer) weigh(ctx context.Context, r *Rollout) (err error) {
 	for i, length := range r.scores.counts[sampledTokens] {
 		if !t.masks(r.scores, i) {
 			r.Terms += int(length)
+		}
+	}
+	if t.Episode != "" {
+		if err := t.weighCalls(r, isRestored); err != nil {
+			return err
 		}
 	}
 	if e.Plan.Rank > 0 {

@@ -55,24 +55,30 @@ func Advantages(rewards []float64, groupSize int, scale string) []float64 {
 	advantages := make([]float64, 0, len(rewards))
 	_, batchStd := MeanStd(rewards)
 	for group := range slices.Chunk(rewards, groupSize) {
-		mean, std := MeanStd(group)
-		divisor := 1.0
-		switch scale {
-		case "group":
-			divisor = std + stdEpsilon
-		case "batch":
-			divisor = batchStd + stdEpsilon
-		case "none":
-		default:
-			panic("rollout: unknown reward scale " + scale)
+		advantages = append(advantages, GroupAdvantages(group, scale, batchStd)...)
+	}
+	return advantages
+}
+
+// GroupAdvantages is Advantages for one group, given the standard deviation of all rewards.
+func GroupAdvantages(group []float64, scale string, batchStd float64) (advantages []float64) {
+	mean, std := MeanStd(group)
+	divisor := 1.0
+	switch scale {
+	case "group":
+		divisor = std + stdEpsilon
+	case "batch":
+		divisor = batchStd + stdEpsilon
+	case "none":
+	default:
+		panic("rollout: unknown reward scale " + scale)
+	}
+	for _, reward := range group {
+		advantage := 0.0
+		if std > 0 && !math.IsNaN(reward) {
+			advantage = (reward - mean) / divisor
 		}
-		for _, reward := range group {
-			advantage := 0.0
-			if std > 0 && !math.IsNaN(reward) {
-				advantage = (reward - mean) / divisor
-			}
-			advantages = append(advantages, advantage)
-		}
+		advantages = append(advantages, advantage)
 	}
 	return advantages
 }

@@ -50,6 +50,23 @@ func Deal(o *fsdp.Options, byRank [][]Group) ([]MicroBatch, error) {
 	return shape.write(own, grid.UsedMicroBatches(dealt)), nil
 }
 
+// PackOwn is Deal for groups that must stay on their ranks.
+func PackOwn(o *fsdp.Options, byRank [][]Group) ([]MicroBatch, error) {
+	shape := Shape{o.Seqs, o.SeqLen}
+	var own arrangement
+	sequences := 0
+	for rank, groups := range byRank {
+		a, err := shape.arrange(groups)
+		if err != nil {
+			return nil, err
+		} else if rank == o.Rank {
+			own = a
+		}
+		sequences = max(sequences, len(a.sequences))
+	}
+	return shape.write(own, (sequences+o.Seqs-1)/o.Seqs), nil
+}
+
 // catalog translates between the trained completions of a step and the examples of package deal.
 type catalog struct {
 	common   int     // the rows that all prompts share
@@ -85,7 +102,7 @@ func (c *catalog) addSubtree(t *tree, leaves []Completion, prefixes []packed.Pre
 		c.entries = append(c.entries, entry{*leaf, packed.Example{ID: leaf.id, Rows: t.trunk() + len(leaf.IDs), Prefixes: prefixes}, t})
 		return
 	}
-	shared := commonPrefix(leaves[0].IDs, leaves[len(leaves)-1].IDs)
+	shared := CommonPrefix(leaves[0].IDs, leaves[len(leaves)-1].IDs)
 	c.prefixes++
 	prefixes = append(slices.Clip(prefixes), packed.Prefix{ID: c.prefixes, Rows: t.trunk() + shared})
 	from := 0

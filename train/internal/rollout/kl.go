@@ -1,6 +1,9 @@
 package rollout
 
-import "math"
+import (
+	"cmp"
+	"math"
+)
 
 // With the reference q, the policy p and d = log q − log p, a token's KL term is ρ·(eᵈ − d − 1), as in TRL.
 // ρ is the probability ratio to the sampling policy, whose value is 1 if onPolicy. The term's derivative
@@ -26,12 +29,12 @@ func (m MicroBatch) AddKL(losses []float32, onPolicy bool, weights []float32) {
 }
 
 // SumKL returns the sum of the KL terms, without their weights. In scaled, each is multiplied by the factor
-// for the length of its leaf.
+// for the length of its sequence.
 func (m MicroBatch) SumKL(losses []float32, onPolicy bool, factor func(tokens int) float64) (sum, scaled float64) {
 	m.eachKL(losses, onPolicy, func(l *Leaf, _ int, ratio, d float64) {
 		term := ratio * (math.Expm1(d) - d)
 		sum += term
-		scaled += term * factor(len(l.Rows))
+		scaled += term * factor(cmp.Or(l.SequenceTokens, len(l.Rows)))
 	})
 	return sum, scaled
 }

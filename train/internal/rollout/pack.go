@@ -28,8 +28,11 @@ type Completion struct {
 	Masked []bool
 	KL     float32 // the weight of each sampled token's KL term; see MicroBatch.AddKL
 
-	Episode int // the caller's index, by which it recognizes the Leaf
-	id      int // see catalog
+	// SequenceTokens is the sampled tokens of the whole episode, if this is one of its branches; optional.
+	SequenceTokens int
+
+	Episode, Branch int // the caller's indexes, by which it recognizes the Leaf
+	id              int // see catalog
 }
 
 // Trained reports whether any token has a weight.
@@ -42,7 +45,7 @@ func (c Completion) Trained() bool {
 func NewGroup(prompts [][]int32, completions []Completion) Group {
 	g := Group{Prompt: prompts[0]}
 	for _, p := range prompts {
-		g.Prompt = p[:commonPrefix(p, g.Prompt)]
+		g.Prompt = p[:CommonPrefix(p, g.Prompt)]
 	}
 	for i, c := range completions {
 		if rest := prompts[i][len(g.Prompt):]; len(rest) > 0 {
@@ -228,19 +231,20 @@ func sharedTokens(leaves []Completion, i int) int {
 	if i == 0 {
 		return 0
 	}
-	return commonPrefix(leaves[i-1].IDs, leaves[i].IDs)
+	return CommonPrefix(leaves[i-1].IDs, leaves[i].IDs)
 }
 
 // commonTrunk returns the length of the prefix that the trunks of all groups have in common.
 func commonTrunk(groups []Group) int {
 	n := math.MaxInt
 	for _, g := range groups {
-		n = min(n, len(g.Prompt)-1, commonPrefix(g.Prompt, groups[0].Prompt))
+		n = min(n, len(g.Prompt)-1, CommonPrefix(g.Prompt, groups[0].Prompt))
 	}
 	return max(n, 0)
 }
 
-func commonPrefix(a, b []int32) (n int) {
+// CommonPrefix returns the number of tokens with which both begin.
+func CommonPrefix(a, b []int32) (n int) {
 	for n < min(len(a), len(b)) && a[n] == b[n] {
 		n++
 	}

@@ -27,7 +27,7 @@ func (c Console) notef(format string, args ...any) { fmt.Fprintln(c.Err, text.Sa
 // byFlags words remedies for those who have flags and no configuration.
 var byFlags = strings.NewReplacer("data.cache_dir", "--cache-dir", "data.sequence_length", "--sequence-length", hfcache.FreshHint, "",
 	" or extend data.include", "", " by data.include", "", "scaling.device: ", "--device ",
-	reward.ToolsKey, "--tool", reward.EnvironmentKey, "--environment",
+	reward.ToolsKey, "--tool", reward.EnvironmentKey, "--environment", reward.EpisodeKey, "--episode",
 	reward.RewardsKey+": is empty", "--reward is missing", reward.RewardsKey, "--reward",
 	"a trial call before training", "a trial call")
 

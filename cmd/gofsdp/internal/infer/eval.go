@@ -57,7 +57,9 @@ func (c *EvalFlags) rewards() []string {
 }
 
 // generates reports whether replies are scored, and not the loss.
-func (c *EvalFlags) generates() bool { return c.Task || c.Reward != nil || c.Environment != "" }
+func (c *EvalFlags) generates() bool {
+	return c.Task || c.Reward != nil || c.Environment != "" || c.Episode != ""
+}
 
 func setsData(assignment string) bool { return strings.HasPrefix(assignment, "data.") }
 

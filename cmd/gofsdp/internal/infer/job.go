@@ -37,6 +37,7 @@ var inferenceKeys = map[string]string{
 	"answer-pattern": "train.task.answer_pattern", "aliases": "train.task.aliases", "max-new-tokens": "train.task.max_new_tokens", "think": "train.task.think",
 	"ranks": "scaling.num_workers", "nodes": "scaling.nodes", "mesh": "scaling.sharding.mesh", "strategy": "scaling.sharding.strategy",
 	"environment": "train.grpo.environment_factory",
+	"episode":     "train.grpo.episode",
 }
 
 // inferenceDefaults apply to such a run unless a flag sets their key.

@@ -45,7 +45,7 @@ func (c *Eval) checkServer(k *kong.Context) error {
 	}
 	switch localFlag := givenFlag(k, "precision", "quantize", "threads", "device", "ranks", "sequence-length"); {
 	case c.hasTools() || c.Reward != nil:
-		return errors.New("--server scores one reply per request, so it runs no episodes or rewards; leave out --tool, --environment and --reward, and use rows that have tools and expected calls")
+		return errors.New("--server scores one reply per request, so it runs no episodes or rewards; leave out --tool, --environment, --episode and --reward, and use rows that have tools and expected calls")
 	case !c.Task:
 		return errors.New("--server needs --task, because a chat API reports neither loss nor drift")
 	case localFlag != "":

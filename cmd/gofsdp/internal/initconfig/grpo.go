@@ -68,14 +68,10 @@ func (c *Config) measurePrompts(ctx context.Context, m *baseModel, log func(stri
 		}
 		prompts = slices.Concat(d.Prompts.Train, d.Prompts.HeldOut)
 	}
-	added := 0
-	if c.hasTools() {
-		if added, err = c.measureEpisodes(ctx, d, prompts, log); err != nil {
-			return err
-		}
-	}
 	scale := sample.ScaleOf(ctx)
-	c.chooseLengths(m, d, prompts, added, scale)
+	if err := c.measureLengths(ctx, m, d, prompts, log); err != nil {
+		return err
+	}
 	if len(c.cfg.Data.Validation) == 0 {
 		c.set("data.holdout", fmt.Sprintf("%.2g", promptHoldout(prompts, c.hasEnvironment(), scale.Train)), "the share of the prompts that is kept for evaluation")
 	}
@@ -84,6 +80,7 @@ func (c *Config) measurePrompts(ctx context.Context, m *baseModel, log func(stri
 	s.Holdout = chosen.Holdout
 	s.LongRows = chosen.LongRows
 	s.CompletionLength = c.cfg.Train.GRPO.MaxCompletionLength
+	s.Images.Observed = c.cfg.Train.GRPO.MaxEpisodeImages > 0
 	s.PromptLength = c.cfg.Train.GRPO.MaxPromptLength
 	if c.data, err = r.open(ctx, r.logOnce); err != nil {
 		return err
@@ -113,6 +110,23 @@ func (c *Config) keepGivenBatchOnPolicy() {
 		c.set(key, 1, "each step samples its own replies; %d is faster on GPUs", updatesPerRollout)
 		c.fixed[key] = true
 	}
+}
+
+// measureLengths runs any code that completes the prompts, and then chooses the lengths.
+func (c *Config) measureLengths(ctx context.Context, m *baseModel, d *data.Data, prompts []*data.Prompt, log func(string, ...any)) (err error) {
+	if c.hasEpisodeFunction() {
+		first, err := c.measureFirstRequests(ctx, m, d, prompts)
+		c.chooseCallLengths(m, d, prompts, first)
+		return err
+	}
+	added := 0
+	if c.hasTools() {
+		if added, err = c.measureEpisodes(ctx, d, prompts, log); err != nil {
+			return err
+		}
+	}
+	c.chooseLengths(m, d, prompts, added, sample.ScaleOf(ctx))
+	return nil
 }
 
 // openPrompts makes chats of prompts that are text, unless they already have a template's tokens.

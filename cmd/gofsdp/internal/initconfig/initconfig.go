@@ -80,6 +80,7 @@ type Options struct {
 	Rewards      []string // any selects GRPO
 	Tools        []string // likewise
 	Environment  string   // likewise
+	Episode      string   // likewise
 	Set          []string // KEY=VALUE; these values are kept, and the others are chosen around them
 	Columns      columns.Names
 }
@@ -161,6 +162,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 	if c.usesReward(reward.Python) || c.hasTools() || c.cfg.Train.GRPO.Advantages != "" {
 		c.tryRewards(ctx, log)
 	}
+	c.fitCallSequences(ctx)
 	c.skipUnseenBadRows(s)
 	c.noteSample(s)
 	c.noteLongSequences(backend.HostMemory())

@@ -44,7 +44,10 @@ func (c *Config) WriteNextSteps(w io.Writer, file string) error {
 			chat += " --tool " + shellWord(tool)
 		}
 		prompt := " -p 'Hello'"
-		if c.hasEnvironment() { // reset needs a row
+		if c.hasEpisodeFunction() {
+			chat = " --episode " + shellWord(c.cfg.Train.GRPO.Episode)
+			prompt = " --input ROWS.jsonl"
+		} else if c.hasEnvironment() { // reset needs a row
 			chat = strings.TrimPrefix(chat, " --chat") + " --environment " + shellWord(c.cfg.Train.GRPO.EnvironmentFactory)
 			prompt = " --input ROWS.jsonl"
 		}
@@ -116,6 +119,7 @@ func (c *Config) command(n columns.Names, set ...string) string {
 	add("--reward", o.Rewards...)
 	add("--tool", o.Tools...)
 	add("--environment", o.Environment)
+	add("--episode", o.Episode)
 	add("--set", slices.Concat(o.Set, set)...)
 	if !c.fixed["data.images.column"] {
 		add("--image-column", n.Image)

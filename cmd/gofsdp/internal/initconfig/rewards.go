@@ -34,7 +34,9 @@ func (c *Config) code() []string {
 
 // grpoFlag returns the flag that selected GRPO, for errors.
 func (c *Config) grpoFlag() string {
-	if len(c.cfg.Train.GRPO.Rewards) == 0 {
+	if c.hasEpisodeFunction() {
+		return "--episode"
+	} else if len(c.cfg.Train.GRPO.Rewards) == 0 {
 		return "--environment"
 	}
 	return "--reward"

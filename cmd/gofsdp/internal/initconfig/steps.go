@@ -224,7 +224,9 @@ func (c *Config) chooseGRPOSteps(p *data.Prompts, scale sample.Scale) {
 	}
 	steps := t.StepsOverPrompts(prompts)
 	c.steps = steps
-	if steps >= targetGRPOSteps {
+	if t.GRPO.MaxEpisodeImages > 0 || c.hasEpisodeFunction() && t.GRPO.ImportanceSamplingLevel == "sequence" {
+		c.set("train.grpo.updates_per_rollout", 1, "episodes with new images or with GSPO allow no more")
+	} else if steps >= targetGRPOSteps {
 		c.set("train.grpo.updates_per_rollout", updatesPerRollout, "steps whose replies are generated together, which is faster on GPUs")
 	}
 	c.summary = fmt.Sprintf("%s, %s of %d prompts × %d completions",

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/internal/training/toolchat"
 )
@@ -27,11 +28,13 @@ const (
 
 // toolCode returns the entries of the tools and the environment. It is empty for single-turn runs.
 func (c *Config) toolCode() []string {
-	return reward.Entries(nil, c.cfg.Train.GRPO.Tools, c.cfg.Train.GRPO.EnvironmentFactory)
+	return reward.Entries(nil, c.cfg.Train.GRPO.Tools, c.cfg.Train.GRPO.EnvironmentFactory, c.cfg.Train.GRPO.Episode)
 }
 
-func (c *Config) hasTools() bool       { return len(c.toolCode()) > 0 }
-func (c *Config) hasEnvironment() bool { return c.cfg.Train.GRPO.EnvironmentFactory != "" }
+func (c *Config) hasTools() bool { return len(c.toolCode()) > 0 }
+func (c *Config) hasEnvironment() bool {
+	return c.cfg.Train.GRPO.EnvironmentFactory != "" || c.hasEpisodeFunction()
+}
 
 // applyTools puts --tool and --environment into the configuration. It runs no code.
 func (c *Config) applyTools(o Options) error {
@@ -40,6 +43,9 @@ func (c *Config) applyTools(o Options) error {
 		return fmt.Errorf("--environment: cannot be combined with --set %s; leave out one of them", reward.EnvironmentKey)
 	}
 	g.Tools, g.EnvironmentFactory = append(g.Tools, o.Tools...), cmp.Or(o.Environment, g.EnvironmentFactory)
+	if err := c.applyEpisode(o.Episode); err != nil || c.hasEpisodeFunction() {
+		return err
+	}
 	for i, entry := range c.toolCode() {
 		flag := "--tool"
 		key := reward.ToolsKey
@@ -66,7 +72,7 @@ func (c *Config) measureEpisodes(ctx context.Context, d *data.Data, prompts []*d
 	g := c.cfg.Train.GRPO
 	set, err := reward.Open(ctx, reward.Options{
 		Tools: g.Tools, Environment: g.EnvironmentFactory, Files: g.RewardFiles, Packages: g.RewardPackages, ToolTimeout: g.ToolTimeout,
-		DoneAttribute: g.DoneAttribute, EpisodesMayFail: g.MaxFailedEpisodes > 0,
+		DoneAttribute: g.DoneAttribute, EpisodesMayFail: g.MaxFailedEpisodes > 0, Images: g.MaxEpisodeImages > 0,
 	})
 	c.codeFailure = err
 	if err != nil {
@@ -80,6 +86,10 @@ func (c *Config) measureEpisodes(ctx context.Context, d *data.Data, prompts []*d
 	sample, err := sampleForTools(set, prompts)
 	if err != nil {
 		return 0, err
+	}
+	images, err := imagefeed.NewObservations(d.Images, g.MaxEpisodeImages)
+	if err != nil {
+		return 0, exit.User(err)
 	}
 	var resetLengths []int
 	var measured []*data.Prompt // those of sample whose reset succeeded
@@ -97,14 +107,14 @@ func (c *Config) measureEpisodes(ctx context.Context, d *data.Data, prompts []*d
 		}
 		doneAttribute = cmp.Or(doneAttribute, set.SuggestedDoneAttribute())
 		schemas, _ := set.Schemas(p.Row) // sampleForTools has checked the row
-		episode, err := toolchat.Open(p.Question, d.Tokenizer, schemas, observations[0])
+		episode, err := toolchat.OpenWithImages(p.Question, d.Tokenizer, schemas, observations[0], images)
 		if err != nil && c.scratch != "" { // the user has yet to supply a chat template
 			return assumedAddedTokens, nil
 		} else if err != nil {
 			return 0, exit.User(errors.New(strings.NewReplacer("set data.chat_template to", "repeat init with --chat-template and", "set data.template.prompt", "name its column with --prompt-column").Replace(err.Error())))
 		}
 		// Other rows and seeds may give a longer text, so it counts twice.
-		length := len(d.Tokenizer.EncodePlain(nil, observations[0]))
+		length := len(d.Tokenizer.EncodePlain(nil, episode.Observation))
 		resetLengths, measured = append(resetLengths, length), append(measured, p)
 		added = max(added, len(episode.Question.PromptIDs)-len(p.PromptIDs)+length)
 	}
@@ -166,5 +176,6 @@ func (c *Config) episodeLength(reply int) (tokens int, reason string) {
 		turns = limit
 	}
 	tokens = max(reply, min(reply+turns*turnLength, maxCompletionLength))
+	tokens += min(turns, c.cfg.Train.GRPO.MaxEpisodeImages) * c.cfg.Data.Images.MaxTokens
 	return tokens, fmt.Sprintf("room for %s with results, and a reply of %d tokens", text.Count(turns, "call"), reply)
 }

@@ -43,7 +43,7 @@ func listRewards(cfg *config.Config, dir string) (list []Input) {
 // PackageWarnings names the imports of rewards and tools that a cluster may lack. It runs no code.
 func PackageWarnings(cfg *config.Config, dir string) []string {
 	grpo := cfg.Train.GRPO
-	return reward.PackageWarnings(dir, reward.Entries(grpo.Rewards, grpo.Tools, grpo.EnvironmentFactory, grpo.Advantages),
+	return reward.PackageWarnings(dir, reward.Entries(grpo.Rewards, grpo.Tools, grpo.EnvironmentFactory, grpo.Episode, grpo.Advantages),
 		grpo.RewardFiles, grpo.RewardPackages)
 }
 

@@ -65,7 +65,10 @@ func (r *Report) writeGRPO(w io.Writer, g *grpoSummary) {
 		fmt.Fprintf(w, "environment: %s in a rollout, up to %d on a rank\n", text.Count(g.Updates*settings.PromptsPerStep*g.Generations, "instance"), g.Instances)
 	}
 	fmt.Fprintf(w, "assumed: completions of %d tokens on average and %d at most, no tied groups, and rewards that take no time\n", g.MeanReply, g.LongestReply)
-	if len(settings.Tools) > 0 || g.Instances > 0 {
+	if g.Calls > 0 {
+		fmt.Fprintf(w, "assumed for episodes: %s in one conversation, which begins with %d tokens; observations are %.0f%% of the rest, and the function takes no time\n",
+			text.Count(g.Calls, "call"), g.PromptTokens, 100*g.ResultShare)
+	} else if len(settings.Tools) > 0 || g.Instances > 0 {
 		fmt.Fprintf(w, "assumed for tools: results are %.0f%% of those tokens, calls take no time, and a prompt has %d tokens with the schemas\n", 100*g.ResultShare, g.PromptTokens)
 	} else if !g.PromptsMeasured {
 		fmt.Fprintf(w, "assumed, because the data was not read: prompts of %d tokens on average\n", g.PromptTokens)

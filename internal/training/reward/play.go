@@ -1,0 +1,142 @@
+package reward
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+)
+
+const (
+	// EpisodeKey is the config key of the user's episode function.
+	EpisodeKey = "train.grpo.episode"
+	// ModelName is what that function sends as the model of its requests.
+	ModelName = "tuned"
+)
+
+// Player is an episode for the function to run.
+type Player struct {
+	Start         // its Prompt is a list of messages
+	URL    string `json:"url"`
+	Key    string `json:"key"`
+	Client Client `json:"-"`
+}
+
+// Client is the endpoint's view of an episode.
+type Client interface {
+	Activity() Activity
+	// End is called when the function has returned, failed or timed out.
+	End()
+}
+
+// Activity tells the worker when an episode's timeout begins anew.
+type Activity struct {
+	Calls   int  `json:"calls"`
+	Pending bool `json:"pending"` // a call awaits its reply
+	Stopped bool `json:"stopped"` // the endpoint has ended the episode, so that an exception is no failure
+}
+
+// CallScore is what an episode passed to model.score. A nil Reward leaves the call untrained.
+type CallScore struct {
+	Reward *float64
+	Group  string
+}
+
+// playOptions configure Player in player.py.
+type playOptions struct {
+	Name         string `json:"name"`
+	ScoreRefusal string `json:"score_refusal"`
+}
+
+// playOutcome is the worker's report on an episode that has ended.
+type playOutcome struct {
+	Index     int
+	Reward    *float64
+	Scores    map[string]CallScore // by the response's id
+	Failure   *functionError
+	Traceback string
+}
+
+func (s *Set) loadEpisode(ctx context.Context) error {
+	o := s.options
+	if o.Episode == "" {
+		return nil
+	}
+	if err := CheckToolSpec(o.Episode); err != nil {
+		return err
+	}
+	_, err := s.load(ctx, request{
+		Op: "load_episode", Function: o.Episode, ToolModules: toolModules(), Modules: embeddedModules("client", "player"),
+		Play: playOptions{ModelName, o.ScoreRefusal},
+	})
+	if err != nil {
+		return err
+	}
+	s.python.hasToolbox = true
+	s.specs = append(s.specs, Spec{Kind: Python, entry: o.Episode, ofEnvironment: true})
+	return nil
+}
+
+// Play runs the episode function for all players at once, until each has ended. Score then has their results as
+// its last reward. An exception or a timeout is an error unless Options.EpisodesMayFail is set; see Failure.
+func (s *Set) Play(ctx context.Context, players []Player) error {
+	s.episodes.failures = make([]error, len(players))
+	s.episodes.played = make([]playOutcome, len(players))
+	reported := map[int]Activity{} // of the running episodes
+	for i := range players {
+		reported[i] = Activity{}
+	}
+	r := request{Op: "play", Function: s.options.Episode, Run: s.run, Players: players, Timeout: s.options.ToolTimeout.Seconds()}
+	var failure error
+	for len(reported) > 0 {
+		r.Activity = map[int]Activity{}
+		for i, last := range reported {
+			if failure != nil {
+				players[i].Client.End()
+			}
+			if now := players[i].Client.Activity(); now != last {
+				r.Activity[i] = now
+				reported[i] = now
+			}
+		}
+		result, err := s.callPython(ctx, r, s.options.ToolTimeout)
+		if e := result.Error; e != nil && e.Index != nil {
+			return fmt.Errorf("the episode %s failed on %s: %w", r.Function, players[*e.Index].Where, err)
+		} else if err != nil {
+			return fmt.Errorf("the episode %s failed: %w", r.Function, err)
+		}
+		r.Players = nil
+		for _, outcome := range result.Played {
+			delete(reported, outcome.Index)
+			failure = cmp.Or(failure, s.endEpisode(players[outcome.Index], outcome))
+		}
+	}
+	return failure
+}
+
+func (s *Set) endEpisode(p Player, outcome playOutcome) error {
+	if p.Client.Activity().Stopped {
+		return nil
+	}
+	p.Client.End()
+	if outcome.Failure == nil {
+		s.episodes.played[outcome.Index] = outcome
+		return nil
+	}
+	if !s.episodes.printedTraceback && outcome.Traceback != "" {
+		s.episodes.printedTraceback = true
+		fmt.Fprint(cmp.Or[io.Writer](s.options.Output, os.Stderr), outcome.Traceback)
+	}
+	return s.failEpisode(outcome.Index, fmt.Errorf("the episode %s failed on %s: %w", s.options.Episode, p.Where, s.withAdvice(outcome.Failure)))
+}
+
+// CallScores returns what an episode of the last Play passed to model.score, by the response's id.
+func (s *Set) CallScores(episode int) map[string]CallScore { return s.episodes.played[episode].Scores }
+
+func (s *Set) playedRewards(batch []Completion) (values []*float64) {
+	for _, c := range batch {
+		values = append(values, s.episodes.played[c.Episode].Reward)
+	}
+	return values
+}
