@@ -44,7 +44,7 @@ var equivalents = []struct{ names, advice string }{
 	{"template", "the model's own chat template is used, so remove a template's name; data.chat_template takes a Jinja file, and data.template maps columns"},
 	{"image_max_pixels max_pixels", "set data.images.max_tokens to the pixels / 1024, since a token is usually 32x32 pixels; for Qwen2.5-VL and Qwen2-VL, divide by 784"},
 	{"image_size", "set data.images.max_tokens to width × height / 1024, since a token is usually 32x32 pixels; for Qwen2.5-VL and Qwen2-VL, divide by 784"},
-	{"freeze_vit freeze_vision_tower", "the vision tower is frozen by default; to train it, set train.vision.train to true"},
+	{"freeze_vit freeze_vision_tower", "the vision encoder is frozen by default; to train it, set train.vision.train to true"},
 	{"finetune_vision_layers tune_mm_vision", "use train.vision.train"},
 	{"freeze_aligner freeze_multi_modal_projector tune_mm_mlp", "the merger is frozen by default; to train it, set train.unfreeze to [visual.merger], and for Qwen3-VL's other mergers add visual.deepstack_merger_list"},
 	{"freeze_llm freeze_language_model tune_mm_llm finetune_language_layers", "to freeze the language model, set train.freeze to [decoder], and train.vision.train to true"},
@@ -53,7 +53,7 @@ var equivalents = []struct{ names, advice string }{
 	{"layers_to_transform peft_layers_to_transform", "list the other blocks in train.freeze, such as [layers.0-13]"},
 	{"modules_to_save lora_modules_to_save additional_target freeze_extra_modules trainable_parameters", "use train.unfreeze, such as [embed_tokens, lm_head]"},
 	{"add_tokens new_special_tokens additional_special_tokens resize_vocab", "use train.new_tokens, which adds tokens that are not special, and grows the vocabulary if necessary"},
-	{"vit_lr vision_lr vision_tower_lr aligner_lr mm_projector_lr", "use train.vision.lr, which is the rate of both the vision tower and its merger"},
+	{"vit_lr vision_lr vision_tower_lr aligner_lr mm_projector_lr", "use train.vision.lr, which is the rate of both the vision encoder and its merger"},
 	{"media_dir image_dir image_folder", "use data.images.root"},
 
 	{"learning_rate", "use train.lr"},

@@ -71,7 +71,7 @@ type Settings struct {
 	SequenceLength int      `yaml:"sequence_length" default:"512" min:"2" help:"Tokens per packed sequence."`
 
 	// MaxSequenceLength is resolved by runner.Train. This package does not read it.
-	MaxSequenceLength int `yaml:"max_sequence_length" default:"0" min:"0" help:"The most to which train.examples_per_step lengthens sequences; beyond it, a step gets more sequences. With 0, predicted times and memory decide, so the batches can differ between machines."`
+	MaxSequenceLength int `yaml:"max_sequence_length" default:"0" min:"0" help:"The longest sequence that train.examples_per_step may choose; beyond it, a step gets more sequences. With 0, predicted times and memory decide, so the batches can differ between machines."`
 
 	WholeRows     bool          `yaml:"whole_rows" default:"false" help:"Pack plain text like examples: a row or file that fits a sequence is never cut, and a longer one is split. Otherwise the text is joined and cut at every sequence boundary."`
 	SharePrefixes bool          `yaml:"share_prefixes" default:"false" help:"Compute a prefix that chats or prompt/completion pairs have in common, such as a system prompt, once per sequence. Each example keeps its loss and gradient, but a step holds more examples and an epoch has fewer steps."`

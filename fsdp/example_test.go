@@ -36,7 +36,7 @@ func ExampleEngine() {
 }
 
 func trainRank(rank int, comms fsdp.Comms) {
-	cfg, err := model.ParseConfig([]byte(configJSON))
+	cfg, err := model.ParseConfig([]byte(configJSON), "config.json")
 	exitOnError(err)
 
 	// The plan lists every buffer and operation. It touches no device.

@@ -53,8 +53,9 @@ func (c *coordinator) openStorage(ctx context.Context, stop context.CancelCauseF
 	return err
 }
 
-// openS3WithRetry waits out an outage if this launcher may be a RayJob's restart: only the records on S3 tell that
-// from a first start. It does not wait for credentials, which a first start often lacks.
+// openS3WithRetry opens the run's storage, and in a RayJob retries during an S3 outage. KubeRay may have restarted
+// this launcher in mid-run, which it cannot know before it reads S3. Missing credentials fail at once, since they
+// usually mean that a new job is misconfigured.
 func (c *coordinator) openS3WithRetry(ctx context.Context, stop context.CancelCauseFunc) error {
 	policy := newRestarts(c.spec.Config.Run)
 	_, isRayJob := provenance.ManifestDigest().Get()

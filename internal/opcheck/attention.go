@@ -188,8 +188,8 @@ func (g generator) prefill() device.Op {
 	return o
 }
 
-// draftBatch returns a batch with enough KV caches for kernelchoice.GroupAttention. Only the first two have short runs,
-// and at times the third a prompt. The other rows are padding, which keeps the case cheap.
+// draftBatch returns decode attention over enough KV caches to select kernelchoice.GroupAttention. Two caches get a few
+// consecutive rows, as a token with its drafts does, and sometimes a third gets a prompt. Padding keeps the rest cheap.
 func (g generator) draftBatch() device.Op {
 	if g.typ != device.BF16 {
 		return g.attentionDecode()

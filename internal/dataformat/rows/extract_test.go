@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestExtractReadsLikeItsFile(t *testing.T) {
+func TestExtractedColumnsEqualThoseOfTheSourceFile(t *testing.T) {
 	var paths []string
 	for _, pattern := range []string{"testdata/*.parquet", "testdata/*.arrow", "testdata/*/*.parquet", "testdata/*/*.arrow"} {
 		found, _ := filepath.Glob(pattern)

@@ -31,7 +31,7 @@ func TestDeltaRulePrice(t *testing.T) {
 	}
 }
 
-func TestGenerationHasItsOwnClockAndGEMMPrice(t *testing.T) {
+func TestKernelTimesDifferBetweenPrefillAndEvaluation(t *testing.T) {
 	bf16 := func(n int64) device.Tensor { return device.Tensor{Type: device.BF16, Len: n} }
 	const rows, side = 200, 8192
 	gemm := &device.MatMul{A: bf16(rows * side), B: bf16(side * side), C: bf16(rows * side), M: rows, N: side, K: side}

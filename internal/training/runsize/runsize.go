@@ -58,7 +58,8 @@ func (s Size) epochs() string {
 	return strconv.FormatFloat(n, 'f', -1, 64) + " epochs"
 }
 
-// PackingNote gives the keys for steps in examples if train.batch seems to be mistaken for those, and is otherwise "".
+// PackingNote returns advice if the user seems to have meant train.batch as examples, although it counts packed
+// sequences: a batch of 32 may hold 1,000 examples. Otherwise it returns "".
 func (s Size) PackingNote() string {
 	const manyExamples, fewSteps, manyEpochs = 100, 100, 10
 	if s.Batch == 0 || s.Unit != Example && s.Unit != Pair || s.PerStep < max(manyExamples, 2*float64(s.Batch)) {

@@ -172,7 +172,8 @@ func (c chooser) auditSettings() {
 	c.noteUnread(c.set.table.Audit(columns.Names{}, append(read, c.set.names.Image)...))
 }
 
-// addColumnAdvice follows a list of unread columns. It is no command, because any of them may hold an answer.
+// addColumnAdvice ends the note that lists unread columns. It names no column to add, because one such as
+// "draft" could put the answer into the prompt.
 const addColumnAdvice = "; to add one that does not reveal the answer, give --prompt-column for each column of the prompt"
 
 func (c chooser) noteUnread(a columns.Audit) { c.noteUnreadWith(a, "") }

@@ -387,7 +387,7 @@ func layoutRow(l columns.Layout, i int) object {
 	return row
 }
 
-func TestNoCommandPutsDraftIntoPrompt(t *testing.T) {
+func TestAdviceNeverAddsAColumnThatRevealsTheAnswer(t *testing.T) {
 	enterTempDir(t)
 	writeModel(t, "model", chatML)
 	for _, draft := range []string{"a_draft", "z_draft"} { // before and after the answer
