@@ -192,6 +192,10 @@ grpo.needs = $(TRL_VENVS:%=%/ready)
 grpo.path = $(TRL)
 agents.needs = $(grpo.needs)
 agents.path = $(TRL)
+boxes.needs = .venv/serving/ready
+boxes.path = $$(echo $(CURDIR)/.venv/serving/lib/*/site-packages)
+episodes.needs = $(boxes.needs)
+episodes.path = $(boxes.path)
 int8.needs = $(grpo.needs) $(BANKING77)
 int8.args = $(DATA)
 int8.path = $(TRL)
@@ -200,7 +204,7 @@ digits.args = .venv/digits/lib/*/site-packages/sklearn/datasets/data/digits.csv.
 digits.path = $(PIXELS)
 generation.needs = $(GENERATION_NEEDS)
 generation.args = .cache/smollm2 $(LLAMA_CPP)
-SCRIPTS := agents boxes digits generation grpo int8 quality
+SCRIPTS := agents boxes digits episodes generation grpo int8 quality
 
 .PHONY: measure
 measure: need-script build .venv/model/ready $($(SCRIPT).needs) ## Run the benchmark bench/finetune/SCRIPT.py (network, Python)
@@ -475,6 +479,10 @@ test-peft: need-go need-cc .venv/model/ready .venv/lora/ready .venv/pixels/ready
 .PHONY: test-trl
 test-trl: need-go need-cc .venv/model/ready $(TRL_VENVS:%=%/ready) $(FULL_MODELS) ## Compare DPO, GRPO and episodes with TRL (network, Python, 6 GB)
 	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_TRL=$(TRL) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run 'MatchesTRL|StopsAfterDPO' ./train ./internal/training/reward ./internal/training/toolchat $(ARGS)
+
+.PHONY: test-agents
+test-agents: need-go need-cc .venv/agents/ready ## Train agents of the OpenAI Agents SDK and LangGraph (network once, Python)
+	FULL=1 GOFSDP_AGENTS_BIN=$(CURDIR)/.venv/agents/bin $(GO_TEST) -count=1 -run AgentFrameworks ./train
 
 # ---- Kubernetes and releases
 

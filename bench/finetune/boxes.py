@@ -28,9 +28,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--gofsdp", type=Path, default=ROOT / "bin/gofsdp")
     parser.add_argument("--work", type=Path, default=ROOT / ".cache/boxes", help="finished runs here are reused")
-    parser.add_argument("--out", type=Path, help="default: results/boxes.json, or results/boxes-faults.json")
+    parser.add_argument("--out", type=Path, help="default: results/boxes.json, or boxes-faults or boxes-episode")
     parser.add_argument("--seeds", type=int, nargs="+", default=[0, 1, 2])
     parser.add_argument("--faults", action="store_true", help="train with FaultyBoxes, and score without faults")
+    parser.add_argument("--episode", action="store_true", help="train and score the loop of agent.py instead")
     parser.add_argument("--threads", type=int, default=0, help="of training; it does not affect the results")
     args = parser.parse_args()
     args.work.mkdir(parents=True, exist_ok=True)
@@ -47,21 +48,22 @@ def main() -> None:
             print(call(args.gofsdp, "train", f"examples/boxes/{config}", *flags), file=sys.stderr)
 
     def evaluate(name: str, environment: str) -> Any:
-        code = [f"--environment={CODE}:{environment}", f"--reward={CODE}:right_item"]
-        return json.loads(
-            call(args.gofsdp, "eval", f"runs/{name}/adapter", "boxes-test.jsonl", *code, "--tokens=192", "--json")
-        )
+        code = [f"--environment={CODE}:{environment}", f"--reward={CODE}:right_item", "--tokens=192"]
+        if args.episode:
+            code = ["--episode=examples/boxes/agent.py:play"]
+        return json.loads(call(args.gofsdp, "eval", f"runs/{name}/adapter", "boxes-test.jsonl", *code, "--json"))
 
     call(sys.executable, CODE)
     train("warm.yaml", "boxes-warm", 0, {})
-    runs = {seed: f"boxes-faults-{seed}" if args.faults else f"boxes-{seed}" for seed in args.seeds}
+    variant = "boxes-episode" if args.episode else "boxes-faults" if args.faults else "boxes"
+    runs = {seed: f"{variant}-{seed}" for seed in args.seeds}
     for seed, run in runs.items():
-        train("grpo.yaml", run, seed, FAULTS if args.faults else {})
+        train("episode.yaml" if args.episode else "grpo.yaml", run, seed, FAULTS if args.faults else {})
     results = {"trained": [evaluate(run, "Boxes") for run in runs.values()]}
-    if not args.faults:
+    if variant == "boxes":
         results = {"warm_start": [evaluate("boxes-warm", "Boxes")], **results}
         results["blank_results"] = [evaluate(run, "BlankBoxes") for run in runs.values()]
-    out = args.out or RESULTS / ("boxes-faults.json" if args.faults else "boxes.json")
+    out = args.out or RESULTS / f"{variant}.json"
     out.write_text(json.dumps({"seeds": args.seeds, **results}, indent=1) + "\n")
     for name, evaluations in results.items():
         shares = [e["reward"]["mean"] for e in evaluations]

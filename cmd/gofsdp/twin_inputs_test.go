@@ -25,6 +25,13 @@ const twinEnvironment = `class Shop:
         return "ok"
 `
 
+// twinEpisode has two turns, and rewards one of the base's answers.
+const twinEpisode = `def play(row, model):
+    first = model.chat(model.messages)["choices"][0]["message"]
+    last = model.chat([*model.messages, first, {"role": "user", "content": "so"}])["choices"][0]["message"]
+    return float("1" in first["content"]) + float("1" in last["content"])
+`
+
 // twinBases makes each narrow model once. A random model would neither stop nor ever earn a reward,
 // so each is briefly trained to think, and then to give a number or to call the tool.
 type twinBases struct {
@@ -97,6 +104,9 @@ func (r *twinRun) writeRows() (flags []string) {
 		row = w.pair
 	case "grpo":
 		flags = []string{"--reward", "answer", "--set", "train.grpo.max_completion_length=12"}
+	case "episode":
+		r.write("game.py", twinEpisode)
+		flags = []string{"--episode", "game.py:play", "--set", "train.grpo.max_completion_length=12", "--set", "train.grpo.max_prompt_length=116"}
 	case "tools":
 		r.write("shop.py", twinEnvironment)
 		flags = []string{"--environment", "shop.py:Shop", "--set", "train.grpo.max_completion_length=28"}

@@ -185,6 +185,8 @@ func (r *twinRun) checkExport() {
 	switch r.Kind {
 	case "grpo":
 		args = append(args, "--reward", "answer")
+	case "episode":
+		args = append(args, "--episode", "game.py:play")
 	case "tools":
 		args = append(args, "--environment", "shop.py:Shop")
 	}

@@ -92,7 +92,7 @@ func (w twin) ranks() int { return min(w.GPUs, 8) }
 
 func (w twin) nodes() int { return (w.GPUs + 3) / 4 }
 
-func (w twin) isGRPO() bool { return w.Kind == "grpo" || w.Kind == "tools" }
+func (w twin) isGRPO() bool { return w.Kind == "grpo" || w.Kind == "tools" || w.Kind == "episode" }
 
 // layers has the model's pattern of blocks once, or as often as two rounds of a pipeline need.
 func (w twin) layers() int {

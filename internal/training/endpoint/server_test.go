@@ -125,12 +125,12 @@ func TestRefusedRequestsLeaveNothing(t *testing.T) {
 
 func TestResponses(t *testing.T) {
 	s, o := newServer(t)
-	const call = `<think>Hm</think><tool_call>{"name": "f", "arguments": {"a": 1}}</tool_call>`
+	const call = `Hm</think><tool_call>{"name": "f", "arguments": {"a": 1}}</tool_call>`
 	synctest.Test(t, func(t *testing.T) {
 		session := s.open(0, o)
 		for fields, want := range map[string]map[string]string{
 			`"n": null, "temperature": 0`:      {"message.content": call, "finish_reason": "stop"},
-			`"stop": ["call>", "m</t"]`:        {"message.content": "<think>H"},
+			`"stop": ["call>", "m</t"]`:        {"message.content": "H"},
 			`"stream": true, "temperature": 1`: {"delta.content": call},
 			`"tools": [{"type": "function", "function": {"name": "f", "strict": true}}]`: {
 				"message.reasoning_content": "Hm", "message.tool_calls.0.function.arguments": `{"a":1}`, "finish_reason": "tool_calls",
