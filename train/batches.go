@@ -111,13 +111,13 @@ func datasetSize(s Settings, d *data.Data) runSize {
 	}
 }
 
-func (r *Run) size() runSize { return r.Work.Train.objective().size(r.Work.Train, r.Data) }
+func (w Work) size(d *data.Data) runSize { return w.Train.objective().size(w.Train, d) }
 
 // Steps returns the number of steps of the run.
-func (r *Run) Steps() int { return r.size().steps }
+func (r *Run) Steps() int { return r.Work.size(r.Data).steps }
 
 // EpochsPerStep returns the share of the training data that one step reads.
-func (r *Run) EpochsPerStep() float64 { return r.size().epochsPerStep }
+func (r *Run) EpochsPerStep() float64 { return r.Work.size(r.Data).epochsPerStep }
 
 // minFineTuneSteps is the length under which a fine-tune is likely a mistake. Half of it
 // is enough if a step has at most smallStep examples, because the dataset is then small.

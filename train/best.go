@@ -153,7 +153,7 @@ func (r *Run) RestoreBest(ctx context.Context, sum Summary, log func(string, ...
 	if sum.Best == 0 {
 		return sum, nil
 	}
-	score, compared := r.Work.Train.objective().score, r.size().heldOut
+	score, compared := r.Work.Train.objective().score, r.Work.size(r.Data).heldOut
 	measure, unit := score.name, Number(min(cmp.Or(r.Work.Train.EvalPacks, compared), compared), score.unit)
 	better, best, worsened := "lower", "lowest", "rose"
 	mean := func(losses, terms []float64) float64 { return total(losses) / total(terms) }

@@ -15,7 +15,9 @@ func (r *Run) exportRowRecord(x *checkpoint.Export) {
 		return
 	}
 	x.TokenizerConfig = map[string]any{rowrecord.Key: nil}
-	r.exportImageLimit(x)
+	if r.Data.Images.MaxTokens() > 0 { // an export of the whole model writes this to the processor's files
+		x.TokenizerConfig[hfcache.ImageTokensKey] = r.Work.imageLimit()
+	}
 	rows, task := rowrecord.Of(r.Work.Data), r.Work.Train.Task
 	rows.Scoring = rowrecord.ScoringOf(task.AnswerMarker, task.AnswerPattern, task.Aliases)
 	rows.Plain = r.Data.Stats.PlainPrompts
@@ -39,13 +41,5 @@ func notePlainPrompts(rows data.Settings, tok *tokenizer.Tokenizer, flag string,
 	trained, _ := rowrecord.Read(tok.Dir())
 	if _, err := chat.LoadFrom(rows.ChatTemplate, tok.Dir()); err == nil && !trained.Plain && !rows.Template.Chat {
 		orDiscard(log)("note: the prompts are continued as plain text; %s sends them through the model's chat template", flag)
-	}
-}
-
-// exportImageLimit records the limit at which images were trained on. An export of the whole model
-// then writes it to the processor's files.
-func (r *Run) exportImageLimit(x *checkpoint.Export) {
-	if r.Data.Images.MaxTokens() > 0 {
-		x.TokenizerConfig[hfcache.ImageTokensKey] = r.imageLimit()
 	}
 }

@@ -135,7 +135,7 @@ func TestContinuedAdapterIsOffForGeneralPrompts(t *testing.T) {
 			if err != nil || d.PerToken.Mean < 0.1 || d.Reference.Name != base {
 				return fmt.Errorf("%s: got %+v and %v, want the adapter's drift from %s", strategy, d, err, base)
 			}
-			tensors, err := r.gatherAdapter(true)
+			tensors, err := r.gatherer().adapter(true)
 			if !maps.EqualFunc(tensors, x.Tensors, slices.Equal) {
 				t.Errorf("%s: the adapter was not restored", strategy)
 			}

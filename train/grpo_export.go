@@ -21,7 +21,7 @@ import (
 // exports that the engine cannot hold: a merge with a quantized base, and an int8 run's adapter, which is for the original base.
 func (r *Run) EvaluateExport(ctx context.Context, sum Summary) (_ Evaluation, err error) {
 	switch s := r.Work.Train; {
-	case !s.objective().evaluatesExport || r.size().heldOut == 0 || s.LoRA.mergesQuantized() || r.Plan.Int8:
+	case !s.objective().evaluatesExport || r.Work.size(r.Data).heldOut == 0 || s.LoRA.mergesQuantized() || r.Plan.Int8:
 		return Evaluation{}, nil
 	case !s.EvaluatesExport(): // nothing is rounded
 		return sum.HeldOut, nil
@@ -87,7 +87,7 @@ func (x exportRounder) roundWeights(e *fsdp.Engine, tick func()) error {
 // mergeIntoEngine replaces the frozen weights by those of the export, and zeroes any adapter's update.
 func (r *Run) mergeIntoEngine(x exportRounder) error {
 	spec := cmp.Or(r.Plan.Adapter, &lora.Spec{})
-	tensors, err := r.gatherAdapter(true)
+	tensors, err := r.gatherer().adapter(true)
 	if err != nil {
 		return err
 	}

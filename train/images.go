@@ -43,7 +43,7 @@ func (r *Run) planImages(place Place, log func(string, ...any)) (err error) {
 		state += fmt.Sprintf(" at a peak learning rate of %g", cmp.Or(s.Vision.LR, s.LR))
 	}
 	log("images: %s of up to %s; the vision encoder %s", Number(table.Len(), "distinct image"), Number(table.MaxTokens(), "token"), state)
-	imagefeed.WarnOfLimit(r.Model.Dir, r.imageLimit(), log)
+	imagefeed.WarnOfLimit(r.Model.Dir, r.Work.imageLimit(), log)
 	imagefeed.WarnOfRate(s.Vision.LR, s.LR, log)
 	if r.Plan, err = fsdp.NewPlan(o); err != nil {
 		return err
@@ -70,7 +70,7 @@ func loadImages(e *fsdp.Engine, weights *checkpoint.Weights, table *data.ImageTa
 	})
 }
 
-func (r *Run) imageLimit() int { return cmp.Or(r.Work.Data.Images.MaxTokens, defaultImageTokens) }
+func (w Work) imageLimit() int { return cmp.Or(w.Data.Images.MaxTokens, defaultImageTokens) }
 
 // initialWeightsWithTower is initialWeights that also reads the vision encoder, if the run trains any of it.
 func (r *Run) initialWeightsWithTower() (adapter.ReadFunc, error) {

@@ -57,7 +57,7 @@ func (r *Run) Start(place Place, dev device.Device) (err error) {
 	}
 	r.trainer = r.Work.Train.objective().start(r)
 	r.best = newBestStep(r.trainer.observations(), r.Data.Fingerprint, r.Resume, r.Plan.Snapshot)
-	if err := r.Engine.Refresh(); err != nil || !r.restoresAtStart() {
+	if err := r.Engine.Refresh(); err != nil || !r.Resume.restoresAtStart() {
 		return err
 	}
 	return r.finishResume()
@@ -68,7 +68,7 @@ func (r *Run) setWeights() error {
 	if err := writeShards(r.Engine, roles.FrozenInDecoder(&r.Plan.Options), r.initialWeights(), r.tick); err != nil {
 		return err
 	}
-	if r.Plan.Reference || !r.restoresAtStart() {
+	if r.Plan.Reference || !r.Resume.restoresAtStart() {
 		if err := r.initTrainable(); err != nil {
 			return err
 		}
@@ -78,7 +78,7 @@ func (r *Run) setWeights() error {
 			return err
 		}
 	}
-	if r.restoresAtStart() {
+	if r.Resume.restoresAtStart() {
 		return r.restorer().weights()
 	}
 	return nil

@@ -208,7 +208,7 @@ func (j *Job) runSteps(ctx context.Context) (Summary, error) {
 func (j *Job) bind() error {
 	switch o := j.Settings.objective(); {
 	case j.run != nil:
-		j.trainer, j.size = j.run.trainer, j.run.size()
+		j.trainer, j.size = j.run.trainer, j.run.Work.size(j.run.Data)
 	case o.generates:
 		return fmt.Errorf("train.objective: %s needs prompts and reward functions; use Run.Train", o.name)
 	case j.Train.HasPairs():

@@ -105,30 +105,6 @@ func writeAdapter(e *fsdp.Engine, tensors adapter.Tensors) error {
 	return writeShards(e, params, read, func() {})
 }
 
-// gatherAdapter returns the adapter on the ranks that pass true, and no tensors on the others. It is collective.
-func (r *Run) gatherAdapter(receive bool) (adapter.Tensors, error) {
-	tensors := adapter.Tensors{}
-	for u, unit := range r.Plan.Units {
-		if !unit.Trained() || r.Plan.Trains(unit.Slots[0].Name) { // the model's own parameters are streamed
-			continue
-		}
-		if err := r.whole(u); err != nil {
-			return nil, err
-		}
-		if !receive {
-			continue
-		}
-		for _, slot := range unit.Slots {
-			tensors[slot.Name] = make([]float32, slot.Len())
-			r.tick()
-			if err := r.Engine.ReadWhole(slot.Off, tensors[slot.Name]); err != nil {
-				return nil, err
-			}
-		}
-	}
-	return tensors, nil
-}
-
 // base identifies the frozen model.
 func (r *Run) base() adapter.Base {
 	src := r.Model
@@ -186,7 +162,7 @@ func (r *Run) withBase(use func(adapter.ReadFunc) error) (err error) {
 
 // exportAdapted is exportTrained for a LoRA run.
 func (r *Run) exportAdapted(write func(adapter.Export) error) error {
-	tensors, err := r.gatherAdapter(r.Plan.Rank == 0)
+	tensors, err := r.gatherer().adapter(r.Plan.Rank == 0)
 	if err != nil {
 		return err
 	}

@@ -38,8 +38,8 @@ type Resume struct {
 	ReadRollout func(tensor string, dst []float32) error
 }
 
-// restoresAtStart reports whether Start loads the saved state.
-func (r *Run) restoresAtStart() bool { return r.Resume != nil && !r.Resume.NewPairs }
+// restoresAtStart reports whether Start loads the saved state. r may be nil.
+func (r *Resume) restoresAtStart() bool { return r != nil && !r.NewPairs }
 
 // restorer loads the state of a checkpoint into an engine.
 type restorer struct {

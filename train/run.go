@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/data"
@@ -15,7 +14,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
-	"github.com/gofsdp/gofsdp/internal/training/roles"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/forgetting"
@@ -214,7 +212,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if w.Train.Baseline == "beat" && !random && r.Data.HeldOut.Packs() == 0 {
 		return r, errors.New("train.baseline: beat needs held-out data; set data.holdout or data.validation")
 	}
-	if (w.Train.ExportBest || w.Train.Patience > 0) && r.size().heldOut == 0 {
+	if (w.Train.ExportBest || w.Train.Patience > 0) && r.Work.size(r.Data).heldOut == 0 {
 		log("warning: train.export_best and train.patience have no effect without held-out data; set data.holdout or data.validation")
 	}
 	objective := w.Train.objective()
@@ -391,8 +389,8 @@ func (r *Run) export(write func(checkpoint.Export) error) error {
 // The other ranks take part in gathering them. All return once write has.
 func (r *Run) exportTrained(write func(checkpoint.Export) error) error {
 	if r.Plan.Rank != 0 {
-		for _, u := range r.exportedUnits() {
-			if err := r.whole(u); err != nil {
+		for _, u := range r.gatherer().exportedUnits() {
+			if err := r.gatherer().unit(u); err != nil {
 				return err
 			}
 		}
@@ -402,7 +400,7 @@ func (r *Run) exportTrained(write func(checkpoint.Export) error) error {
 	if err != nil {
 		return err
 	}
-	x.Weight = r.wholeWeights()
+	x.Weight = r.gatherer().weights()
 	if err := write(x); err != nil {
 		return err
 	}
@@ -417,56 +415,10 @@ func (r *Run) barrier() error {
 	return r.meet()
 }
 
-// whole gathers a unit's weights once all ranks are there.
-func (r *Run) whole(unit int) error {
-	if err := r.barrier(); err != nil {
-		return err
-	}
-	return r.Engine.Whole(unit)
-}
-
-// exportedUnits returns the units in the order in which wholeWeights gathers them. One may occur twice,
-// because a pipeline stores the final norm with the last block.
-func (r *Run) exportedUnits() (units []int) {
-	unitOf := map[string]int{}
-	for u, x := range r.Plan.Units {
-		for _, slot := range x.Slots {
-			unitOf[slot.Name] = u
-		}
-	}
-	for _, p := range roles.Trained(&r.Plan.Options) {
-		units = append(units, unitOf[p.Name])
-	}
-	return slices.Compact(units)
-}
-
-// wholeWeights returns what gives an export the trained parameters, in the model's order.
-func (r *Run) wholeWeights() func(param string, first int, dst []float32) error {
-	gathered := -1
-	return func(param string, first int, dst []float32) error {
-		for u, x := range r.Plan.Units {
-			for _, slot := range x.Slots {
-				if slot.Name != param {
-					continue
-				}
-				if u != gathered {
-					if err := r.whole(u); err != nil {
-						return err
-					}
-					gathered = u
-				}
-				r.tick()
-				return r.Engine.ReadWhole(slot.Off+first, dst)
-			}
-		}
-		panic("train: no parameter " + param)
-	}
-}
-
 // Outline says in a line what the run does.
 func (r *Run) Outline() string {
 	p, s := r.Plan, r.Work.Train
-	size, of := r.size(), ""
+	size, of := r.Work.size(r.Data), ""
 	if isPipeline(p) {
 		of = fmt.Sprint(" on rank ", p.Rank)
 	} else if p.Mesh.Size() > 1 {
@@ -483,25 +435,7 @@ func (r *Run) Outline() string {
 		adapters = fmt.Sprintf(" (%s in adapters%s)", count(float64(adapter.TrainableParams(p.Adapter, p.Model))), base)
 	}
 	return fmt.Sprintf("%s parameters%s in %s, %s of %s, %s of memory%s, %s",
-		count(float64(p.Model.NumParams()+imagefeed.TowerParams(p.Options))), adapters, s.Precision, Number(size.steps, "step"), size.shape, Bytes(p.Bytes()), of, r.place())
-}
-
-func (r *Run) place() string {
-	i := r.info
-	n := r.Plan.Mesh.Size()
-	who := ""
-	if n > 1 {
-		who = fmt.Sprintf("%d ranks as %v (%s)", n, r.Plan.Mesh, r.Plan.Strategy)
-	}
-	switch {
-	case i.Threads == 0 && n > 1: // a GPU is a rank's own
-		return fmt.Sprintf("%s, each on %s (%s)", who, i.Name, i.ISA)
-	case i.Threads == 0:
-		return fmt.Sprintf("%s (%s)", i.Name, i.ISA)
-	case n > 1:
-		return fmt.Sprintf("%s of %s each, %s (%s)", who, Number(i.Threads, "thread"), i.Name, i.ISA)
-	}
-	return fmt.Sprintf("%s of %s (%s)", Number(i.Threads, "thread"), i.Name, i.ISA)
+		count(float64(p.Model.NumParams()+imagefeed.TowerParams(p.Options))), adapters, s.Precision, Number(size.steps, "step"), size.shape, Bytes(p.Bytes()), of, describeDevices(r.Plan, r.info))
 }
 
 // Describe fills in what the run knows of its record.
@@ -538,4 +472,22 @@ func (r *Run) Describe(rec *record.Run) {
 		rec.Data.Sources = &sources
 	}
 	rec.Seeds = map[string]uint64{"data": uint64(r.Work.Data.Seed), "train": uint64(r.Work.Train.Seed)}
+}
+
+// describeDevices names the ranks and what they compute on.
+func describeDevices(p *fsdp.Plan, i device.Info) string {
+	n := p.Mesh.Size()
+	who := ""
+	if n > 1 {
+		who = fmt.Sprintf("%d ranks as %v (%s)", n, p.Mesh, p.Strategy)
+	}
+	switch {
+	case i.Threads == 0 && n > 1: // a GPU is a rank's own
+		return fmt.Sprintf("%s, each on %s (%s)", who, i.Name, i.ISA)
+	case i.Threads == 0:
+		return fmt.Sprintf("%s (%s)", i.Name, i.ISA)
+	case n > 1:
+		return fmt.Sprintf("%s of %s each, %s (%s)", who, Number(i.Threads, "thread"), i.Name, i.ISA)
+	}
+	return fmt.Sprintf("%s of %s (%s)", Number(i.Threads, "thread"), i.Name, i.ISA)
 }
