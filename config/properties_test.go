@@ -29,7 +29,7 @@ func TestKeysThatResumeCompares(t *testing.T) {
 	}
 	add(configkey.Content, "data", "path sources validation include images.root images.link_target tokenizer chat_template replay_prompts")
 	add(configkey.Fixed, "data", `format sheet rows text_key chat_rendering system loss long_rows bad_rows empty_answers max_bytes holdout holdout_by seed
-		sequence_length whole_rows share_prefixes replay images.max_tokens images.column vocab_size max_sequence_length`)
+		sequence_length whole_rows share_prefixes replay images.max_tokens images.column images.coordinates vocab_size max_sequence_length`)
 	add(configkey.Fixed, "data.template", "text prompt completion chat chosen rejected each")
 	add(configkey.Fixed, "scaling.sharding", "reduce_dtype compress.weights compress.gradients")
 	add(configkey.Fixed, "train", "objective steps epochs examples_per_step max_examples_per_step batch precision lr min_lr schedule warmup warmup_ratio decay_steps clip seed")
@@ -40,7 +40,8 @@ func TestKeysThatResumeCompares(t *testing.T) {
 	add(configkey.Fixed, "train.vision", "train lr")
 	add(configkey.Fixed, "train.grpo", `rewards reward_weights prompts_per_step num_generations max_completion_length temperature scale_rewards
 		updates_per_rollout epsilon epsilon_high mask_truncated_completions enable_thinking beta tools environment_factory
-		max_tool_calling_iterations done_attribute loss_type importance_sampling_level top_p max_sampling_rounds advantages`)
+		max_tool_calling_iterations done_attribute loss_type importance_sampling_level top_p max_sampling_rounds advantages
+		episode max_episode_calls max_episode_images`)
 	for key, got := range configkey.ResumeRules[config.Config]() {
 		if rule := cmp.Or(want[key], configkey.Free); got != rule {
 			t.Errorf("%s: the resume rule is %q, want %q", key, got, rule)
@@ -55,7 +56,8 @@ func TestKeysThatResumeCompares(t *testing.T) {
 func TestInputKeysAddressTheirValues(t *testing.T) {
 	keys := strings.Fields(`model train.lora.base_model data.path data.sources.0.path data.sources.1.path data.validation data.replay_prompts
 		train.task.path data.images.root data.sources.0.images.root data.sources.1.images.root data.tokenizer data.chat_template scaling.hardware
-		run.checkpoint.resume_from train.grpo.rewards train.grpo.advantages train.grpo.tools train.grpo.environment_factory train.grpo.reward_files train.grpo.reward_packages`)
+		run.checkpoint.resume_from train.grpo.rewards train.grpo.advantages train.grpo.tools train.grpo.environment_factory train.grpo.episode
+		train.grpo.reward_files train.grpo.reward_packages`)
 	const all = ^configkey.Kind(0)
 	var c config.Config
 	b := config.Bind(&c)

@@ -73,7 +73,7 @@ func (a *boxAudit) add(t *ImageTable, unit string, cells chat.Columns, d *docume
 	var found []boxes.Shape
 	hasOthers := false
 	for _, m := range d.Chat.Messages {
-		for _, text := range textsOf(&m) {
+		for _, text := range messageTexts(&m) {
 			shapes, others := coordinatesIn(m.Role, *text)
 			found = append(found, shapes...)
 			hasOthers = hasOthers || others > 0
@@ -104,7 +104,8 @@ func (a *boxAudit) add(t *ImageTable, unit string, cells chat.Columns, d *docume
 func columnCoordinates(cells chat.Columns) (found []boxes.Shape) {
 	const maxBytes = 16 << 10 // a larger value is probably an image
 	for _, c := range cells {
-		if value := c.Value.String(); strings.Contains(c.Name, "box") || strings.Contains(c.Name, "point") {
+		value := c.Value.String()
+		if strings.Contains(c.Name, "box") || strings.Contains(c.Name, "point") {
 			found = append(found, boxes.Find(value)...)
 		} else if len(value) <= maxBytes {
 			found = append(found, slices.DeleteFunc(boxes.Find(value), func(s boxes.Shape) bool { return s.Notation < boxes.Named })...)

@@ -34,8 +34,8 @@ func (t *ImageTable) scaleFrom(unit string, m Image) boxes.Scale {
 	return boxes.ExtentOf(unit, m.Width, m.Height).To(t.modelExtent(m))
 }
 
-// textsOf returns a message's content, and the JSON of its calls and reasoning.
-func textsOf(m *chat.Message) []*string {
+// messageTexts returns a message's content, and the JSON of its calls and reasoning.
+func messageTexts(m *chat.Message) []*string {
 	texts := []*string{&m.Content}
 	for i := range m.Extra {
 		texts = append(texts, &m.Extra[i].JSON)
@@ -79,7 +79,7 @@ func (t *ImageTable) convertChat(c *chat.Conversation, unit string, images []row
 		m := &c.Messages[i]
 		m.Extra = slices.Clone(m.Extra)
 		seen += m.Images()
-		for _, content := range textsOf(m) {
+		for _, content := range messageTexts(m) {
 			shapes, _ := coordinatesIn(m.Role, *content)
 			if shapes != nil && different >= 0 && (seen == 0 || different < seen) {
 				other := images[different]

@@ -62,6 +62,7 @@ func serveCalls(t *testing.T, o Options, prompts [][]int32, choose func(int) int
 }
 
 func callOptions(cfg model.Config, slots int) Options {
+	cfg.MaxPositions = 96
 	return Options{Model: cfg, Type: device.F32, Decoding: Decoding{Seqs: slots, CacheLen: 96, Prefill: 8, Snapshots: cfg.Recurrent()}}
 }
 

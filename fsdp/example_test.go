@@ -33,6 +33,8 @@ func ExampleEngine() {
 	group.Wait()
 	// Output:
 	// step 1: loss 2.8
+	// step 2: loss 2.3
+	// step 3: loss 2.0
 }
 
 func trainRank(rank int, comms fsdp.Comms) {

@@ -106,7 +106,8 @@ func (t *Trainer) saveCalls(r *Rollout) map[string][]float32 {
 		if t.Advantages != "" {
 			advantages = r.user.tokens[k]
 		}
-		if name := groupTensor(i / t.NumGenerations); len(r.Episodes[k].ModelCalls) > 0 {
+		if len(r.Episodes[k].ModelCalls) > 0 {
+			name := groupTensor(i / t.NumGenerations)
 			tensors[name] = appendCalls(tensors[name], &r.Episodes[k], advantages)
 		}
 	}
