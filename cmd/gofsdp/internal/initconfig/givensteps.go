@@ -13,7 +13,8 @@ import (
 
 // shapesSteps reports whether --set has a key that sizes the steps. Otherwise they are init's own choice, and get no note.
 func (c *Config) shapesSteps() bool {
-	return c.fixed[stepsize.Key] || c.fixed[stepsize.MaxKey] || c.fixed[stepsize.LengthKey] || c.fixed["train.micro_batch"]
+	return c.fixed[stepsize.Key] || c.fixed[stepsize.MaxKey] || c.fixed[stepsize.LengthKey] ||
+		c.fixed["train.micro_batch"] || c.fixed["scaling.num_workers"]
 }
 
 // keepGivenStepSize writes train.batch if the run's own choice would leave steps clearly smaller than the
