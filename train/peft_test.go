@@ -181,7 +181,7 @@ func (c *peftCase) checkTraining(t *testing.T, out string) float64 {
 		wantClose(t, fmt.Sprint("the loss of step ", step+1), result.Loss, loss, 1e-4)
 		wantClose(t, fmt.Sprint("the gradient norm of step ", step+1), math.Sqrt(result.SquaredNorm), c.Norms[step], 1e-4)
 	}
-	trained, err := (&Run{Plan: s.Engine.Plan, Engine: s.Engine}).gatherAdapter(true)
+	trained, err := (&Run{Plan: s.Engine.Plan, Engine: s.Engine}).gatherer().adapter(true)
 	noError(t, err)
 	for name, want := range c.tensors(t, "trained.safetensors") {
 		if r := relativeError(trained[name], asFloats(want)); !(r <= 1e-4) {

@@ -28,5 +28,8 @@ func TestEpisodeJobFitsAndItsTwinFinishes(t *testing.T) {
 	line, err := json.Marshal(twin)
 	mustSucceed(t, err)
 	t.Logf("sequences of %d tokens; twin: %s", cfg.Data.SequenceLength, line)
-	twin.run(t, newTwinBases(t), "cpu")
+	t.Run("twin", func(t *testing.T) {
+		testtier.Full(t)
+		twin.run(t, newTwinBases(t), "cpu")
+	})
 }
