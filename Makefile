@@ -190,6 +190,9 @@ quality.needs = $(BANKING77) $(INSTRUCTIONS) $(GSM8K) .cache/clinc150.json
 quality.args = $(DATA) $(INSTRUCTIONS)
 grpo.needs = $(TRL_VENVS:%=%/ready)
 grpo.path = $(TRL)
+losses.needs = $(grpo.needs) $(BANKING77)
+losses.path = $(TRL)
+losses.args = $(DATA)
 agents.needs = $(grpo.needs)
 agents.path = $(TRL)
 boxes.needs = .venv/serving/ready
@@ -204,7 +207,7 @@ digits.args = .venv/digits/lib/*/site-packages/sklearn/datasets/data/digits.csv.
 digits.path = $(PIXELS)
 generation.needs = $(GENERATION_NEEDS)
 generation.args = .cache/smollm2 $(LLAMA_CPP)
-SCRIPTS := agents boxes digits episodes generation grpo int8 quality
+SCRIPTS := agents boxes digits episodes generation grpo int8 losses quality
 
 .PHONY: measure
 measure: need-script build .venv/model/ready $($(SCRIPT).needs) ## Run the benchmark bench/finetune/SCRIPT.py (network, Python)

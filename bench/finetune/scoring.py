@@ -5,6 +5,7 @@ An adapter's directory needs PEFT, and is scored on the base model that it names
 
 import copy
 import os
+from collections.abc import Iterator
 from typing import Any
 
 import torch
@@ -43,22 +44,35 @@ def reply_loss(model: str, chats: list[Record]) -> float:
 
 
 @torch.inference_mode()
-def exact_match(model: str, chats: list[Record]) -> float:
-    """Returns the share of replies that greedy decoding gives token for token. The chats share a system prompt."""
+def reply_logits(model: str, chats: list[Record]) -> Iterator[tuple[int, torch.Tensor, torch.Tensor]]:
+    """Yields each chat's index, and the logits and tokens of its reply. The chats share a system prompt."""
     scorer = Scorer(model)
-    encoded = sorted((scorer.encode(chat["messages"]) for chat in chats), key=lambda pair: len(pair[0]))
+    encoded = [scorer.encode(chat["messages"]) for chat in chats]
+    order = sorted(range(len(chats)), key=lambda i: len(encoded[i][0]))
     shared = len(os.path.commonprefix([ids[: -len(targets) - 1].tolist() for ids, targets in encoded]))
     prefix = scorer.model(input_ids=encoded[0][0][None, :shared], logits_to_keep=1, use_cache=True).cache
-    correct = 0
-    for first in range(0, len(encoded), BATCH):
-        batch, cache = encoded[first : first + BATCH], copy.deepcopy(prefix)
+    for first in range(0, len(order), BATCH):
+        batch, cache = order[first : first + BATCH], copy.deepcopy(prefix)
         cache.batch_repeat_interleave(len(batch))
-        inputs = [ids[shared:-1] for ids, _ in batch]
+        inputs = [encoded[i][0][shared:-1] for i in batch]
         padded = torch.nn.utils.rnn.pad_sequence(inputs, batch_first=True)
-        likeliest = scorer.model(input_ids=padded, cache=cache).logits.argmax(-1)
-        for row, ids, (_, targets) in zip(likeliest, inputs, batch, strict=True):
-            correct += torch.equal(row[len(ids) - len(targets) : len(ids)], targets)
-    return correct / len(chats)
+        for i, ids, logits in zip(batch, inputs, scorer.model(input_ids=padded, cache=cache).logits, strict=True):
+            targets = encoded[i][1]
+            yield i, logits[len(ids) - len(targets) : len(ids)], targets
+
+
+def exact_match(model: str, chats: list[Record]) -> float:
+    """Returns the share of replies that greedy decoding gives token for token."""
+    return sum(torch.equal(logits.argmax(-1), targets) for _, logits, targets in reply_logits(model, chats)) / len(chats)
+
+
+def pair_accuracy(model: str, pairs: list[Record]) -> float:
+    """Returns the share of pairs whose chosen answer is more likely than the rejected one."""
+    chats = [{"messages": pair["prompt"] + pair[side]} for pair in pairs for side in ("chosen", "rejected")]
+    losses = torch.zeros(len(chats))
+    for i, logits, targets in reply_logits(model, chats):
+        losses[i] = torch.nn.functional.cross_entropy(logits, targets, reduction="sum")
+    return int((losses[0::2] < losses[1::2]).sum()) / len(pairs)
 
 
 def pair_margin(model: str, pairs: list[Record]) -> float:
