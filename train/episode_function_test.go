@@ -207,3 +207,17 @@ func TestImagesOfEarlierRolloutsAreFreed(t *testing.T) {
 		t.Errorf("the cache has %q", files())
 	}
 }
+
+func TestLongEpisodesCountOnceInTheBaseline(t *testing.T) {
+	testtier.Long(t)
+	w := functionWork(t, "qwen3", "uneven")
+	w.Train.Steps = 1
+	w.Train.GRPO.PromptsPerStep = 1
+	w.Train.GRPO.ScaleRewards = "none"
+	a := trainAgent(t, w, seededWords)
+	for i, got := range grpoOf(a.Run).Rollout.Advantages {
+		if want := float64(len(a.episodes[i].ModelCalls)) - a.metric("episodes/mean_calls"); math.Abs(got-want) > 1e-6 || a.metric("reward_std") == 0 {
+			t.Errorf("episode %d has the advantage %g, want %g", i, got, want)
+		}
+	}
+}

@@ -110,3 +110,11 @@ def silent(row, model):
 
 def by_call(calls, **kwargs):
     return calls
+
+
+def uneven(row, model):
+    """Earns one point for each call."""
+    calls = 1 + int(reply(model.chat(model.messages))["content"][1:])
+    for i in range(1, calls):
+        model.chat([user(f"Aside {i}")])
+    return calls

@@ -36,7 +36,7 @@ type Server struct {
 	URL string // the base URL for clients
 
 	tok       *tokenizer.Tokenizer
-	http      http.Server
+	http      *http.Server
 	rendering chan struct{} // a semaphore that bounds the memory of tokenizing and of decoding images
 	arrived   chan struct{}
 
@@ -46,7 +46,7 @@ type Server struct {
 	unused   map[string]bool // fields without effect; true once TakeWarning has named one
 }
 
-// Listen starts a server on a free port. Idle connections stay open, since a tool may take long.
+// Listen starts a server on a free port.
 func Listen(tok *tokenizer.Tokenizer) (*Server, error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -57,11 +57,15 @@ func Listen(tok *tokenizer.Tokenizer) (*Server, error) {
 		rendering: make(chan struct{}, runtime.GOMAXPROCS(0)), arrived: make(chan struct{}, 1),
 		sessions: map[[sha256.Size]byte]*Session{}, unused: map[string]bool{},
 	}
-	s.http.Handler = s
-	s.http.MaxHeaderBytes = maxHeaderBytes
-	s.http.ReadHeaderTimeout = 10 * time.Minute // another episode may block the client's event loop
+	s.http = newHTTPServer(s)
 	go s.http.Serve(listener)
 	return s, nil
+}
+
+// newHTTPServer keeps idle connections open, since a tool may take long. It also waits long for
+// a request's header, since another episode may block the client's event loop.
+func newHTTPServer(h http.Handler) *http.Server {
+	return &http.Server{Handler: h, MaxHeaderBytes: maxHeaderBytes, ReadHeaderTimeout: 10 * time.Minute}
 }
 
 // Close ends all connections. s may be nil.
