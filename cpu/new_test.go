@@ -80,7 +80,7 @@ func TestAnIndexOutsideOfItsRangeBecomesTheStreamsError(t *testing.T) {
 	rng := optest.Rand(t)
 	for _, c := range optest.Cases(t, rng, device.F32) {
 		for _, o := range device.Operands(c.Op) {
-			if o.T.Type != device.I32 || o.Access&device.Write != 0 || slices.Contains([]string{"Src", "Codes", "A", "B", "Counted", "Draft"}, o.Name) {
+			if o.T.Type != device.I32 || o.Access&device.Write != 0 || slices.Contains([]string{"Src", "Codes", "A", "B", "Counted", "Draft", "Keys"}, o.Name) {
 				continue // not an index
 			}
 			at := rng.IntN(int(o.T.Len))

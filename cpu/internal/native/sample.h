@@ -49,7 +49,7 @@ static int64_t sample_search(const float *weights, int64_t n, double *target) {
 }
 
 // sample_sorted returns the first token, by descending logit, whose cumulative weight reaches target, and sets target
-// to that weight. It bisects the logits from low on, as the CUDA kernel does. Only plans for GPUs use it, so it is scalar.
+// to that weight. It bisects the logits from low on, as the CUDA kernel does. It is scalar, which slows rollouts with top-p.
 static int64_t sample_sorted(const float *x, int64_t n, float row_max, double scale, float low, double *target) {
   float high = row_max;
   double before = 0; // the weight of the logits above high
