@@ -127,7 +127,11 @@ func (a *boxAudit) checkUnit(t *ImageTable, unit string, d *document, found []bo
 		}
 	}
 	if x := limit.Outside(found); x != 0 {
-		a.outside.add("%g for a size of %gx%g in %s", x, limit[0], limit[1], d.Row.Where())
+		size := ""
+		if unit == boxes.Pixels || unit == "" && t.pixelBoxes {
+			size = fmt.Sprintf(" for a size of %gx%g", limit[0], limit[1])
+		}
+		a.outside.add("%g%s in %s", x, size, d.Row.Where())
 	}
 	if unit != boxes.Fractions && boxes.AreFractions(found) {
 		a.fractions.add("%s", d.Row.Where())
