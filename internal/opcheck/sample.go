@@ -54,7 +54,10 @@ func (g generator) sample() device.Op {
 	}
 	o := g.Sample(logits, temperature, uniform...)
 	if topP < 1 {
-		return g.WithTopP(o, topP)
+		g.WithTopP(o, topP)
+	}
+	if g.small && uniform[0] < 0.5 { // a plan may have top-p without it
+		o.ModelLogProb = device.Tensor{}
 	}
 	return o
 }
