@@ -110,11 +110,12 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 		{append(text, "data.tokenizer=train", "data.vocab_size=262"), []string{"data.vocab_size=260"}},
 		{append(text, "train.precision=bf16"), []string{"train.optimizer.stochastic_rounding=true", "scaling.sharding.reduce_dtype=bf16"}},
 		{text, []string{"scaling.sharding.compress.weights=int8", "scaling.sharding.compress.gradients=int8"}},
-		{append(text, "train.lora.rank=2"), []string{"train.lora.alpha=1", "train.lora.base=nf4"}},
+		{append(text, "train.lora.rank=2"), []string{"train.lora.alpha=1", "train.lora.base=nf4", "train.lora.dropout=0.1"}},
 		{pairs, []string{
 			"data.loss=all", "data.template.prompt=? {{ prompt }}", "data.template.completion={{ completion }}!", "data.template.chat=true", "data.share_prefixes=true",
 			"data.system=Be brief.", "data.chat_rendering=whole", "data.holdout_by=prompt", "train.examples_per_step=4", "train.max_examples_per_step=4",
 			"data.images.max_tokens=16", "data.images.column=photo", "data.sheet=Rows", "data.empty_answers=skip", "data.max_sequence_length=64",
+			"data.images.coordinates=pixels",
 		}},
 		{append(pairs, "data.template.prompt={{ prompt }} {{ l }}"), []string{"data.template.each=l"}},
 		{append(pairs, "data.share_prefixes=true"), []string{"data.share_prefixes=false"}},
@@ -151,6 +152,16 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 		if _, err := resume(append(settings, "run.checkpoint.allow_changes=data.path,"+key)...); err != nil {
 			t.Errorf("%s: %v", key, err)
 		}
+	}
+	first, resume = firstRun(t, "data.path="+file, "train.objective=dpo", "data.sequence_length=64", "data.template.prompt={{ prompt }}",
+		"data.template.chosen={{ completion }}", "data.template.rejected={{ title }}", "train.dpo.loss_type=simpo")
+	for key, value := range map[string]string{"train.dpo.loss_type": "orpo", "train.dpo.simpo_gamma": "0.25"} {
+		delete(untested, key)
+		_, err := resume(key+"="+value, "run.checkpoint.allow_changes="+key, "run.checkpoint.resume_from="+filepath.Join(first.Dir, trainstate.Name(2)))
+		must(t, err)
+	}
+	for _, key := range []string{"train.freeze", "train.unfreeze", "train.new_tokens"} { // they decide which tensors a checkpoint has, so they never change
+		delete(untested, key)
 	}
 	delete(untested, "data.replay") // needs a chat model; see TestResumeKeepsReplayAndDrift
 	if len(untested) > 0 {
