@@ -15,7 +15,8 @@ func writeRoot(t *testing.T, files map[string]string) string {
 		if !filepath.IsAbs(name) {
 			name = "/sys/fs/cgroup/" + name
 		}
-		if err := errors.Join(os.MkdirAll(filepath.Dir(root+name), 0o777), os.WriteFile(root+name, []byte(text+"\n"), 0o666)); err != nil {
+		path := filepath.Join(root, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o777), os.WriteFile(path, []byte(text+"\n"), 0o666)); err != nil {
 			t.Fatal(err)
 		}
 	}
