@@ -28,8 +28,9 @@ type Extract struct {
 	Dir      string // of the cache
 	Version  string // identifies the contents of the file, and the program that decodes them
 
-	// Stream returns the reader through which the file's contents are streamed.
-	Stream func(contents io.ReaderAt) io.ReaderAt
+	// Stream returns the reader through which the file's contents are streamed. With readAhead, the reads
+	// are small and mostly sequential; otherwise they are large, and the bytes between them are not needed.
+	Stream func(contents io.ReaderAt, readAhead bool) io.ReaderAt
 }
 
 // String identifies the selected rows, for cache keys.
@@ -61,11 +62,27 @@ func (f *File) readExtract(o Options, yield func(Row, error) bool) error {
 			break
 		}
 	}
-	path, err := x.ensureCached(key, func(w io.Writer) error { return f.writeExtract(w, o) })
+	stored := o
+	stored.Select = allColumns // one extract then serves every Options.Select
+	var layout parquetLayout
+	if _, err := os.Stat(x.cachePath(key)); err != nil && format == Parquet {
+		layout = readParquetLayout(f.file, f.size)
+		// Another selection must stream again, so this must save much. MaxBytes counts the bytes of all columns.
+		if used := layout.selected(o); x.MaxBytes == 0 && 2*used.bytes() < layout.bytes() {
+			layout = used
+			stored.Select = func([]string) (use, peek []string) { return nil, used.names }
+			key += fmt.Sprintf("%q", used.names)
+		}
+	}
+	path, err := x.ensureCached(key, func(w io.Writer) error { return f.writeExtract(w, stored, isTable, layout.chunks) })
 	if err != nil {
 		return err
 	}
 	return f.replayExtract(path, o, isTable, yield)
+}
+
+func (x Extract) cachePath(key string) string {
+	return filepath.Join(x.Dir, fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendln(nil, x, key))))
 }
 
 // ensureCached returns the path of the extract, and writes it if necessary. key identifies how the file is decoded.
@@ -73,13 +90,14 @@ func (x Extract) ensureCached(key string, write func(io.Writer) error) (path str
 	if err := os.MkdirAll(x.Dir, 0o777); err != nil {
 		return "", err
 	}
-	path = filepath.Join(x.Dir, fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendln(nil, x, key))))
+	path = x.cachePath(key)
 	return path, atomicfile.CreateShared(path, 0o666, func(f *os.File) error { return write(f) })
 }
 
-// openStream opens all of the file through Extract.Stream.
-func (f *File) openStream() (*File, *countingReader, error) {
-	counter := &countingReader{r: f.source.Parts.Extract.Stream(f.file)}
+// openStream opens all of the file through Extract.Stream. chunks are those to read of Parquet, and otherwise nil.
+func (f *File) openStream(chunks []columnChunk) (*File, *countingReader, error) {
+	contents := f.source.Parts.Extract.Stream(f.file, chunks == nil)
+	counter := &countingReader{r: newColumnReader(contents, chunks)}
 	in, err := Source{Path: f.path, Remote: io.NewSectionReader(counter, 0, f.size)}.Open()
 	if err != nil {
 		return nil, nil, cmp.Or(counter.err, err)
@@ -87,26 +105,25 @@ func (f *File) openStream() (*File, *countingReader, error) {
 	return in, counter, nil
 }
 
-// writeExtract streams the file. It keeps all columns of a table, so that one extract serves every Options.Select.
-func (f *File) writeExtract(w io.Writer, o Options) error {
+// writeExtract streams the file, and writes the selected rows.
+func (f *File) writeExtract(w io.Writer, o Options, isTable bool, chunks []columnChunk) error {
 	x := f.source.Parts.Extract
-	in, counter, err := f.openStream()
+	in, counter, err := f.openStream(chunks)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	o.Select = allColumns
 	o.KeepBinary = func(string) bool { return true }
 	buffer := bufio.NewWriter(w)
 	out := gob.NewEncoder(buffer)
-	selectsNext := x.selector()
+	o.selectsNext = x.selector()
 	hasSchema := false
 	for row, err := range in.Rows(o) {
 		bad, isBad := errors.AsType[*BadRowError](err)
 		if err != nil && !isBad {
 			return cmp.Or(counter.err, err)
 		}
-		if !selectsNext() {
+		if !isTable && !o.selectsNext() {
 			continue
 		}
 		record := extractedRow{Line: row.line, Object: row.object, Padded: row.padded, Binaries: in.binaries}

@@ -39,15 +39,20 @@ func TestExtractedColumnsEqualThoseOfTheSourceFile(t *testing.T) {
 			continue
 		}
 		streams := 0
-		x := Extract{Stride: 1, Dir: t.TempDir(), Stream: func(r io.ReaderAt) io.ReaderAt {
+		x := Extract{Stride: 1, Dir: t.TempDir(), Stream: func(r io.ReaderAt, _ bool) io.ReaderAt {
 			streams++
 			return r
 		}}
-		for _, o := range []Options{{Select: lastColumn}, {Select: allColumns, KeepBinary: func(string) bool { return true }}} {
+		for i, o := range []Options{{Select: lastColumn}, {Select: allColumns, KeepBinary: func(string) bool { return true }}, {Select: lastColumn}} {
 			got, want := read(Source{Path: path, Parts: Parts{Extract: x}}, o), read(Source{Path: path}, o)
-			if !reflect.DeepEqual(got, want) || streams != 1 {
+			if !reflect.DeepEqual(got, want) || streams > min(i+1, 2) {
 				t.Errorf("%s, streamed %d times: got %.100v, want %.100v", path, streams, got[:min(len(got), 5)], want[:3])
 			}
+		}
+		x.Stride = 3
+		all := Options{Select: allColumns}
+		if got := rowTexts(Source{Path: path, Parts: Parts{Extract: x}}, all, Extract{Stride: 1}); !reflect.DeepEqual(got, rowTexts(Source{Path: path}, all, x)) {
+			t.Errorf("%s: skipping rows changes the others: %.100q", path, got)
 		}
 		compared++
 	}

@@ -57,6 +57,7 @@ func (p *parquetReader) open(o Options, out *emitter) (*encoder, error) {
 		names = append(names, field.Name)
 	}
 	e := newEncoder(out, "Parquet", p.size, names, o)
+	e.discardRow = p.discardRow
 	hints := storedArrowFields(footer.KeyValueMetadata, e.columns)
 	for i, field := range root.children {
 		if e.column = &e.columns[i]; e.column.decoded {
@@ -152,6 +153,31 @@ func (p *parquetReader) nextRow() error {
 		}
 	}
 	return nil
+}
+
+// discardRow moves every leaf past the current row, without formatting its values.
+func (p *parquetReader) discardRow(e *encoder) error {
+	for _, l := range p.leaves {
+		for first := true; l.more && (first || l.at.rep > 0); first = false {
+			if err := l.discardEntry(e); err != nil {
+				return fmt.Errorf("column %.40q: %w", l.column, err)
+			}
+		}
+	}
+	return nil
+}
+
+func (l *parquetLeaf) discardEntry(e *encoder) (err error) {
+	var raw []byte
+	if l.at.def == l.max.def {
+		if raw, err = l.values.next(); err != nil {
+			return err
+		}
+	}
+	if err := e.spend(1 + len(raw)/16); err != nil {
+		return err
+	}
+	return l.advance()
 }
 
 // decodeThrift decodes metadata into at most about limit bytes.

@@ -56,6 +56,17 @@ func (b *buffer) resize(limits *budget, n int64) ([]byte, error) {
 	return *b, nil
 }
 
+// leafBufferBytes is how far a leaf reads ahead for a page header.
+const leafBufferBytes = 256
+
+func firstPageOffset(meta *format.ColumnMetaData) int64 {
+	offset := meta.DataPageOffset
+	if meta.DictionaryPageOffset > 0 && (meta.DictionaryPageOffset < offset || offset == 0) {
+		offset = meta.DictionaryPageOffset
+	}
+	return offset
+}
+
 // start moves to the first entry of a row group.
 func (l *parquetLeaf) start(group *format.RowGroup) error {
 	if l.field.index >= len(group.Columns) {
@@ -69,15 +80,12 @@ func (l *parquetLeaf) start(group *format.RowGroup) error {
 		return limitError{fmt.Errorf("its data is in the file %.80q; read that file instead", chunk.FilePath)}
 	}
 	meta := &chunk.MetaData
-	offset := meta.DataPageOffset
-	if meta.DictionaryPageOffset > 0 && (meta.DictionaryPageOffset < offset || offset == 0) {
-		offset = meta.DictionaryPageOffset
-	}
+	offset := firstPageOffset(meta)
 	if offset < 0 || offset > l.reader.size {
 		return errPage
 	}
 	if l.chunk == nil {
-		l.chunk = bufio.NewReaderSize(nil, 256)
+		l.chunk = bufio.NewReaderSize(nil, leafBufferBytes)
 	}
 	// The entries end the chunk, because some writers understate its size.
 	l.chunk.Reset(io.NewSectionReader(l.reader.r, offset, l.reader.size-offset))

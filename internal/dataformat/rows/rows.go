@@ -137,6 +137,9 @@ type Options struct {
 	// IsMessage is called with the first object of a file that is one JSON array. If it is true, the file is one
 	// row, with the array in the column "messages". It may be nil.
 	IsMessage func(first Row) bool
+
+	// selectsNext, if set, is asked for each row of a Parquet or Arrow file. The others are skipped without encoding.
+	selectsNext func() bool
 }
 
 // Members is the result of Options.ChooseList for an object that has a row under each key. It is no valid key.

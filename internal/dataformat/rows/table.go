@@ -83,6 +83,9 @@ type encoder struct {
 	columns []tableColumn
 	left    int64 // bytes of rows that the file may still give
 
+	selectsNext func() bool          // see Options
+	discardRow  func(*encoder) error // moves past a row that is not selected; nil if the format needs nothing
+
 	b      []byte       // the current row
 	column *tableColumn // being encoded
 	bad    error        // the first value of the row that has no text form
@@ -93,7 +96,7 @@ type encoder struct {
 
 func newEncoder(out *emitter, format string, fileSize int64, names []string, o Options) *encoder {
 	out.schema = &Type{Kind: Struct, Name: "row"}
-	return &encoder{out: out, format: format, left: expansionLimit(fileSize), columns: selectColumns(names, o)}
+	return &encoder{out: out, format: format, left: expansionLimit(fileSize), columns: selectColumns(names, o), selectsNext: o.selectsNext}
 }
 
 // selectColumns applies Options.Select and Options.KeepBinary.
@@ -128,10 +131,17 @@ func (e *encoder) bind(c *tableColumn, t *Type, encode func(*encoder) error) {
 // emitAll emits a row after each call of advance, until that returns io.EOF.
 func (e *encoder) emitAll(advance func() error) error {
 	next := func() error {
-		if err := advance(); err != nil {
-			return err
+		for ; ; e.out.line++ {
+			if err := advance(); err != nil {
+				return err
+			}
+			if e.selectsNext == nil || e.selectsNext() {
+				return e.encodeRow()
+			}
+			if err := e.skipRow(); err != nil {
+				return err
+			}
 		}
-		return e.encodeRow()
 	}
 	for more := true; more; e.out.line++ {
 		switch err := guardFormat(e.format, next); {
@@ -146,6 +156,13 @@ func (e *encoder) emitAll(advance func() error) error {
 		}
 	}
 	return nil
+}
+
+func (e *encoder) skipRow() error {
+	if err := e.spend(len("{}") + len(e.columns)); err != nil || e.discardRow == nil {
+		return err
+	}
+	return e.discardRow(e)
 }
 
 func (e *encoder) encodeRow() error {

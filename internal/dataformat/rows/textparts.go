@@ -76,7 +76,7 @@ func (f *File) joinText() (io.Reader, error) {
 
 // writeTextExtract streams the file, and writes the selected blocks of its decoded text.
 func (f *File) writeTextExtract(w io.Writer) error {
-	in, counter, err := f.openStream()
+	in, counter, err := f.openStream(nil)
 	if err != nil {
 		return err
 	}

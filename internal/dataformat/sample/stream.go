@@ -138,9 +138,11 @@ func (s *Sampler) stream(d Dataset, chosen Sample, strides map[int]int64) error 
 			x.MaxBytes = f.Size
 		}
 		direct := s.remote[f.Path].Direct
-		x.Stream = func(contents io.ReaderAt) io.ReaderAt {
-			if direct != nil {
+		x.Stream = func(contents io.ReaderAt, readAhead bool) io.ReaderAt {
+			if direct != nil && readAhead {
 				contents = &chunkReader{r: direct, size: f.Remote.Size()}
+			} else if direct != nil {
+				contents = io.NewSectionReader(direct, 0, f.Remote.Size())
 			}
 			return meteredReader{s.ctx, f.Path, contents, meter}
 		}
@@ -197,7 +199,7 @@ func (m meteredReader) ReadAt(p []byte, offset int64) (int, error) {
 
 const (
 	chunkSize = 4 << 20
-	maxChunks = 16 // Parquet is read at one position per column
+	maxChunks = 4 // Arrow also reads its footer and dictionaries
 )
 
 // chunkReader turns small reads of a remote file into large requests, with an LRU cache in memory.

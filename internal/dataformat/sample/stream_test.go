@@ -29,7 +29,7 @@ func TestChunkReaderBoundsRequestsAndMemory(t *testing.T) {
 	file := io.NewSectionReader(c, 0, size)
 	got, want := make([]byte, 100), make([]byte, 100)
 	for end := int64(chunkSize); end <= chunks*chunkSize; end += chunkSize {
-		for _, offset := range []int64{0, end - 50} { // as two columns of Parquet are read
+		for _, offset := range []int64{0, end - 50} { // the first chunk stays in use
 			n, _ := file.ReadAt(got, offset)
 			new(patternReader).ReadAt(want, offset)
 			if !bytes.Equal(got[:n], want[:min(100, size-offset)]) {
