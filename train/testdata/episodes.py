@@ -118,3 +118,15 @@ def uneven(row, model):
     for i in range(1, calls):
         model.chat([user(f"Aside {i}")])
     return calls
+
+
+def ten_turns(row, model):
+    """Keeps the history that the row describes. A reply's reasoning ends with a parenthesis."""
+    history = []
+    for turn in range(10):
+        text = reply(model.chat(model.messages + history[-2 * row["turns"] :]))["content"]
+        reasoning, content = text.split(")")
+        returned = {"reasoning_content": reasoning} if row["reasoning"] else {}
+        history.append({"role": "assistant", "content": content, **returned})
+        history.append({"role": row["role"], "content": str(turn) * row["observation"]})
+    return 1
