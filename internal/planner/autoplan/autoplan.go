@@ -135,7 +135,9 @@ func (p Problem) Search() (predict.Search, error) {
 		p.Free &^= growing
 	}
 	search := predict.Search{Base: base, Free: p.Free, Hardware: p.Hardware, RanksPerNode: s.Workers / s.Nodes, Fill: p.fill, Rollout: rollout}
-	search.PipelineMeshes = p.pipelineMeshes(base.Mesh)
+	if !mayNeedRowsOfOneTable(&base) {
+		search.PipelineMeshes = p.pipelineMeshes(base.Mesh)
+	}
 	search.MeanContext = p.MeanContext
 	search.Lengths, search.RankByLengths = p.Lengths, p.RankByLengths
 	search.Builder = p.Builder

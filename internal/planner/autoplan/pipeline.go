@@ -4,7 +4,14 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/model"
 )
+
+// mayNeedRowsOfOneTable reports whether LoRA trains only one of the embedding and the LM head in full. A pipeline
+// then rejects token rows in the other. Those depend on the data and the weights, which a run reads after choosing.
+func mayNeedRowsOfOneTable(o *fsdp.Options) bool {
+	return o.Adapter != nil && o.Trains(model.EmbedName) != o.Trains(o.Model.HeadName())
+}
 
 // pipelineMeshes lists the meshes on which a run that starts on the configured mesh can switch to
 // the pipeline, longest ring first.

@@ -59,6 +59,29 @@ func TestAutoChoosesPipelineOnlyWhereItCanRun(t *testing.T) {
 	}
 }
 
+func TestAutoChoiceAcceptsTokenRowsOfFrozenTables(t *testing.T) {
+	for unfreeze, want := range map[string]bool{"[lm_head,embed_tokens]": true, "[lm_head]": false, "[embed_tokens]": false} {
+		p := smallSteps(t, "train.lora.rank=16", "train.unfreeze="+unfreeze)
+		p.Model.Vocab = 1 << 17
+		p.Model.Tied = false
+		auto := solve(t, p, nil)
+		cfg, err := Apply(p.Config, auto.Settings)
+		if err != nil || isPipeline(auto) != want {
+			t.Fatalf("%s: chose %v, %v", unfreeze, auto.Settings, err)
+		}
+		o, _ := p.options(cfg)
+		if !o.Trains(model.EmbedName) {
+			o.Adapter.EmbedRows = []int32{7}
+		}
+		if !o.Trains(o.Model.HeadName()) {
+			o.Adapter.HeadRows = []int32{7}
+		}
+		if _, err := fsdp.NewPlan(o); err != nil {
+			t.Errorf("%s: %v", unfreeze, err)
+		}
+	}
+}
+
 func TestAutoRequiresPipelineGain(t *testing.T) {
 	p := smallSteps(t, "scaling.nodes=1", "data.sequence_length=512")
 	p.Hardware.BF16.Measured, p.Hardware.F32.Measured = true, true // only the links widen the ranges
