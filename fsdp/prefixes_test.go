@@ -138,6 +138,12 @@ func readGradients(e *Engine, grads map[string][]float32) error {
 // checkGradients compares gradients at the tolerance of the tests against transformers.
 func checkGradients(t *testing.T, got, want map[string][]float32) {
 	t.Helper()
+	checkRoundedGradients(t, got, want, func() []map[string][]float32 { return nil })
+}
+
+// checkRoundedGradients also accepts thrice the distance from want to any of its variants, which differ only in rounding.
+func checkRoundedGradients(t *testing.T, got, want map[string][]float32, variants func() []map[string][]float32) {
+	t.Helper()
 	if len(got) != len(want) {
 		t.Fatalf("got %d gradients, want %d", len(got), len(want))
 	}
@@ -146,7 +152,9 @@ func checkGradients(t *testing.T, got, want map[string][]float32) {
 		if prefix, ok := strings.CutSuffix(name, "k_proj.bias"); ok { // mostly rounding error
 			floor = math.Hypot(l2(want[prefix+"q_proj.bias"]), l2(want[prefix+"v_proj.bias"]))
 		}
-		if r := relative(got[name], w, floor); r > 1e-4 {
+		r := relative(got[name], w, floor)
+		explains := func(variant map[string][]float32) bool { return r < min(3*relative(variant[name], w, floor), 1e-3) }
+		if r > 1e-4 && !slices.ContainsFunc(variants(), explains) {
 			t.Errorf("the gradient of %s is off by %.2g", name, r)
 		}
 	}
@@ -154,10 +162,15 @@ func checkGradients(t *testing.T, got, want map[string][]float32) {
 
 func (r stepResult) check(t *testing.T, losses []float32, grads map[string][]float32) {
 	t.Helper()
+	r.checkLosses(t, losses)
+	checkGradients(t, r.grads, grads)
+}
+
+func (r stepResult) checkLosses(t *testing.T, losses []float32) {
+	t.Helper()
 	if train, eval := relative(r.losses, losses, 0), relative(r.evaluated, losses, 0); max(train, eval) > 1e-5 {
 		t.Errorf("the rows' losses are off by %.2g in training and %.2g in evaluation", train, eval)
 	}
-	checkGradients(t, r.grads, grads)
 }
 
 // checkSharedPrefixes compares a step on prefix trees with transformers' on their examples.

@@ -2,10 +2,12 @@ package fsdp
 
 import (
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
@@ -127,8 +129,30 @@ func checkAdapterStep(t *testing.T, r *rand.Rand, o Options, setup rankSetup, mi
 		f.add(randomExamples(r, o.SeqLen, o.Model.Vocab), o.SeqLen, true)
 	}
 	weights := initialWeights(o)
-	want := runStep(t, Options{Model: o.Model, Seqs: 1, SeqLen: o.SeqLen, SharePrefixes: true}, nil, merged(o, weights), f.Batch)
-	runStep(t, o, setup, weights, f.Batch).check(t, want.losses, adapterGradients(o, weights, want.grads))
+	one := Options{Model: o.Model, Seqs: 1, SeqLen: o.SeqLen, SharePrefixes: true}
+	want := runStep(t, one, nil, merged(o, weights), f.Batch)
+	// Merging rounds the weights, and one ULP of them can move a gradient of DeltaNet's gates by 1e-4.
+	variants := sync.OnceValue(func() (all []map[string][]float32) {
+		for seed := range uint64(8) {
+			plain := merged(o, weights)
+			perturbByULP(plain, seed)
+			all = append(all, adapterGradients(o, weights, runStep(t, one, nil, plain, f.Batch).grads))
+		}
+		return all
+	})
+	got := runStep(t, o, setup, weights, f.Batch)
+	got.checkLosses(t, want.losses)
+	checkRoundedGradients(t, got.grads, adapterGradients(o, weights, want.grads), variants)
+}
+
+// perturbByULP moves each weight by at most one unit in the last place.
+func perturbByULP(weights map[string][]float32, seed uint64) {
+	for _, values := range weights {
+		r := rand.New(rand.NewPCG(seed, uint64(len(values))))
+		for i, v := range values {
+			values[i] = math.Nextafter32(v, v+float32(r.IntN(3)-1))
+		}
+	}
 }
 
 func TestRandomLoRAGradientsMatchMergedModel(t *testing.T) {

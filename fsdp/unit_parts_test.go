@@ -65,7 +65,11 @@ func randomPartsOptions(r *rand.Rand) Options {
 
 func TestRandomPartsHaveTheGradientsOfFullTraining(t *testing.T) {
 	testtier.Long(t)
-	for seed := range uint64(48) {
+	const illConditioned = 92 // DeltaNet with LoRA; see checkAdapterStep
+	for seed := range uint64(120) {
+		if seed >= 48 && seed != illConditioned && !testtier.IsFull() {
+			continue
+		}
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 119))
 			o := randomPartsOptions(r)
