@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -39,6 +40,12 @@ type mockMachine struct {
 // torchSite is where the active Python environment has its packages.
 const torchSite = "venv/lib/python3.12/site-packages"
 
+// machineVariable matches the settings of the real machine that would change a mock one.
+var machineVariable = regexp.MustCompile(`^(GOFSDP_LIB|CUDA_|NCCL_|CONDA_|SLURM_|KUBERNETES_|PYTHONPATH=)`)
+
+// lazyConnections lets a run start whatever the size of the real /dev/shm.
+const lazyConnections = "NCCL_RUNTIME_CONNECT=1"
+
 // newMockMachine has a driver for CUDA 12.8, and no other library.
 func newMockMachine(t *testing.T, count int32, card mockCard) *mockMachine {
 	if _, err := os.Stat("/usr/local/cuda"); err == nil {
@@ -46,7 +53,11 @@ func newMockMachine(t *testing.T, count int32, card mockCard) *mockMachine {
 	}
 	dir := t.TempDir()
 	m := &mockMachine{manualReader: manualReader{t: t, dir: dir}}
-	m.environment = append(os.Environ(), "HOME="+dir, "VIRTUAL_ENV="+dir+"/venv", "LD_LIBRARY_PATH="+dir+"/first:"+dir+"/second")
+	m.environment = append(slices.DeleteFunc(os.Environ(), machineVariable.MatchString), lazyConnections)
+	m.environment = append(m.environment, "HOME="+dir, "VIRTUAL_ENV="+dir+"/venv", "LD_LIBRARY_PATH="+dir+"/first:"+dir+"/second")
+	program, err := exec.LookPath("gofsdp")
+	mustSucceed(t, err)
+	m.environment = append(m.environment, "PATH="+filepath.Dir(program)+":/usr/bin:/bin") // the search follows any Python in it
 	compileMock(t, dir+"/first/libcuda.so.1", "driver/driver.c", fmt.Sprintf("-DNAME=%q", card.name),
 		fmt.Sprint("-DMINOR=", card.minor), fmt.Sprint("-DSMS=", card.sms), fmt.Sprint("-DMIB=", card.mib), fmt.Sprint("-DFREE_MIB=", card.mib))
 	m.write("first/libcuda.so.1.control", string(driverControl{12080, 0, count, card.major}.file()))
@@ -186,14 +197,14 @@ func TestSmallShmIsRejectedBeforeDataIsRead(t *testing.T) {
 	}
 	m := newMockMachine(t, 2, mockH100).withLibraries()
 	m.wrapper = []string{"unshare", "--mount", "sh", "-c", `mount -t tmpfs -o size=64m shm /dev/shm && exec "$@"`, "sh"}
-	m.environment = append(m.environment, "KUBERNETES_SERVICE_HOST=")
+	m.environment = slices.DeleteFunc(m.environment, func(v string) bool { return v == lazyConnections })
 	const small = "NCCL needs at least 131 MiB for 2 GPUs.*docker run --shm-size=8g"
 	m.expect(1, "doctor --gpus 2", small)
 	m.expect(0, "doctor --gpus 1")
 	m.expect(0, m.initCommand(), small)
 	m.write("rows.jsonl", "not JSON")
 	m.expect(2, "train run.yaml --ranks 2", small, "!rows.jsonl")
-	m.environment = append(m.environment, "NCCL_RUNTIME_CONNECT=1")
+	m.environment = append(m.environment, lazyConnections)
 	m.expect(0, "doctor --gpus 2")
 	m.expect(2, "train run.yaml --ranks 2", "!"+small, "rows.jsonl")
 }
