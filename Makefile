@@ -567,26 +567,34 @@ lint: lint-go lint-python lint-workflows ## Run all linters
 STATICCHECK := $(TOOLS)/staticcheck$(if $(ON_LINUX),, -checks inherit,-U1000)
 
 .PHONY: lint-go
-lint-go: lint-format lint-packages lint-deadcode ## Run gofumpt, vet, staticcheck and deadcode, with and without build tags
+lint-go: lint-format lint-packages lint-cgo lint-deadcode ## Run gofumpt, vet, staticcheck and deadcode, with and without build tags
 
 .PHONY: lint-format
 lint-format: $(TOOLS)/built
 	@set -e; unformatted=$$($(TOOLS)/gofumpt -l */); if [ -n "$$unformatted" ]; then \
 		echo "not formatted; run make fmt:"; echo "$$unformatted"; exit 1; fi
 
+# With -trimpath, cached cgo output carries the paths of whichever checkout built it first, which may be gone.
+# lint-cgo and lint-deadcode use those paths, so they make output of their own, without compiling the C files.
+EMPTY_C = PATH="$(CURDIR)/tools/lint:$$PATH" REAL_CC="$(CC)" CC=empty-c.sh
+
 .PHONY: lint-packages
 lint-packages: need-go need-cc $(TOOLS)/built
-	go vet $(PACKAGES)
-	go vet -tags $(TAGS),$(BASE_TAGS) $(PACKAGES)
+	go vet -cgocall=false $(PACKAGES)
+	go vet -cgocall=false -tags $(TAGS),$(BASE_TAGS) $(PACKAGES)
 	$(STATICCHECK) $(PACKAGES)
 	$(STATICCHECK) -tags $(TAGS),$(BASE_TAGS) $(PACKAGES)
+
+.PHONY: lint-cgo
+lint-cgo: need-go need-cc
+	CGO_CPPFLAGS=-DCHECKOUT=$$(pwd | cksum | cut -d' ' -f1) $(EMPTY_C) go vet -cgocall -tags $(TAGS),$(BASE_TAGS) \
+		$$(go list -tags $(TAGS),$(BASE_TAGS) -f '{{if .CgoFiles}}{{.ImportPath}}{{end}}' ./...)
 
 .PHONY: lint-deadcode
 lint-deadcode: need-go need-cc $(TOOLS)/built
 ifneq ($(ON_LINUX),)
 	@# The simulator's functions are called from C, which deadcode does not see.
-	@# With -trimpath, cached cgo output carries the paths of whichever checkout built it first.
-	@set -e; dead=$$(GOFLAGS=-gcflags=all=-dwarf=false PATH="$(CURDIR)/tools/lint:$$PATH" REAL_CC="$(CC)" CC=empty-c.sh $(TOOLS)/deadcode -test -tags $(TAGS),$(BASE_TAGS) ./...); \
+	@set -e; dead=$$(GOFLAGS=-gcflags=all=-dwarf=false $(EMPTY_C) $(TOOLS)/deadcode -test -tags $(TAGS),$(BASE_TAGS) ./...); \
 		dead=$$(echo "$$dead" | sed '/^cuda\/sim\/[a-z0-9_]*\.go:/d'); if [ -n "$$dead" ]; then \
 		echo "unreachable functions:"; echo "$$dead"; exit 1; fi
 endif
