@@ -58,6 +58,7 @@ type program struct {
 	plan  *Program
 	ops   []boundOp
 	sized [maxParts]sizedOps
+	kept  []*device.Tensor // the operands in towerPlan.kept
 }
 
 // boundOp is an operation with what its stream does before and after it.
@@ -181,6 +182,7 @@ func (e *Engine) bind(prog *Program) error {
 			e.queues[s.Stream] = e.flight.stream(e.dev, s.Stream)
 		}
 		op := e.withAddresses(s.Op)
+		b.kept = e.Plan.appendKeptOperands(b.kept, op)
 		ops := []device.Op{op}
 		c, isCollective := op.(collective.Op)
 		if isCollective {

@@ -16,7 +16,7 @@ import (
 // have one row for each row of the batch, which the host fills with the image rows' positions.
 //
 // This file has the options and the decoder's side. images_tower.go plans the tower, images_feed.go runs it,
-// and images_backward.go trains it.
+// images_backward.go trains it, and images_kept.go keeps its activations.
 
 // Images adds a vision encoder to a plan. The zero value plans none.
 type Images struct {
@@ -31,12 +31,16 @@ type Images struct {
 	Train bool
 	// LRFactor is the encoder's learning rate over Hyper.LR. 0 means 1.
 	LRFactor float64
+	// KeepBytes is the memory that the plan may add for a trained encoder's activations, so that the backward pass
+	// need not repeat the forward pass. It is unused if it cannot hold the largest image's. It changes no result.
+	KeepBytes int64
 }
 
 // The rows of Memory for Options.Images.
 const (
-	VisionWeights Kind = "vision encoder (frozen)"
-	ImageFeatures Kind = "image features"
+	VisionWeights     Kind = "vision encoder (frozen)"
+	ImageFeatures     Kind = "image features"
+	VisionActivations Kind = "vision encoder (kept activations)"
 )
 
 // deepstackCut labels the steps of ringBuilder.gatherDeepstack.
@@ -81,7 +85,17 @@ func (p *Plan) VisionBackwardPasses(rows int) (prog *Program, times float64) {
 	if prog, times = p.VisionPasses(rows); prog == nil || !p.trainsTower() {
 		return nil, 0
 	}
-	return &p.tower.passes[0].backward, times
+	largest := &p.tower.passes[0]
+	if !p.keepsImages() {
+		return &largest.backward, times
+	}
+	_, perMicroBatch := p.VisionPasses(p.Seqs * p.SeqLen)
+	keptShare := float64(p.tower.kept.Bytes()) / float64(largest.kept.bytes) / perMicroBatch
+	if keptShare >= 1 {
+		return &largest.kept.backward, times
+	}
+	saving := 1 - float64(largest.kept.backward.Cost().FLOPs)/float64(largest.backward.Cost().FLOPs)
+	return &largest.backward, times * (1 - keptShare*saving)
 }
 
 func firstRows(tensors []device.Tensor, rows, width int) (list []device.Tensor) {

@@ -79,7 +79,7 @@ func (e *Engine) backwardImages(run func(*Program) error) error {
 		if err != nil {
 			return err
 		}
-		if err := run(&pass.backward); err != nil {
+		if err := run(e.backwardProgram(pass, g)); err != nil {
 			return err
 		}
 		e.images.fills.used = 0

@@ -37,6 +37,9 @@ type imageState struct {
 	saved   map[int32][]float32 // by first id: the patches of the staged images, in towerPlan.patches
 	unsaved []float32           // the rest of that buffer
 
+	keptAt   map[int32]int64 // by first id: the offsets of the staged images in towerPlan.kept
+	keptFree int64           // bytes at the end of that buffer; 0 unless a micro-batch is being staged
+
 	fills  opPool[device.Fill]
 	copies opPool[device.Copy]
 	sums   opPool[device.ReduceSum]
@@ -74,7 +77,7 @@ type imageRun struct {
 }
 
 func newImageState(p *Plan, cos, sin []float32) imageState {
-	s := imageState{cos: cos, sin: sin, shifts: make([]int, p.positions), saved: map[int32][]float32{}}
+	s := imageState{cos: cos, sin: sin, shifts: make([]int, p.positions), saved: map[int32][]float32{}, keptAt: map[int32]int64{}}
 	for pair := range p.ropePairs() {
 		s.axes = append(s.axes, p.Images.Vision.RopeAxis(pair))
 	}
@@ -210,6 +213,7 @@ func (e *Engine) beginRows(ids device.Tensor, images model.ImageRows, cos, sin d
 	e.images.runs = e.images.runs[:0]
 	e.images.unsaved = nil
 	clear(e.images.saved)
+	clear(e.images.keptAt)
 	return stagedRows{e.mail(ids).I32(), e.mail(images.Text).F32(), e.mail(cos).F32(), e.mail(sin).F32()}
 }
 
@@ -362,7 +366,7 @@ func (e *Engine) encode(g imageGrid) error {
 		return err
 	}
 	e.images.encoded = 0
-	if err := e.run(&pass.forward); err != nil {
+	if err := e.run(e.forwardProgram(pass, g)); err != nil {
 		return err
 	}
 	e.images.encoded = g.first

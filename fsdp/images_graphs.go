@@ -14,9 +14,12 @@ func (p *Plan) usesGraphs(prog *Program) bool {
 	if pass == nil {
 		return true
 	}
+	if pass.kept.has(prog) { // its addresses change with each image
+		return false
+	}
 	steps := 0
 	for _, other := range p.Programs() {
-		if smaller := p.towerPassOf(other); smaller != nil && smaller.tokens <= pass.tokens {
+		if smaller := p.towerPassOf(other); smaller != nil && smaller.tokens <= pass.tokens && !smaller.kept.has(other) {
 			steps += len(other.Steps)
 		}
 	}

@@ -27,6 +27,7 @@ type towerPlan struct {
 	imageGradients []device.Tensor // as encoded: the input of a backward pass
 	rowGradients   []device.Tensor // as features: a result of each micro-batch
 	patches        device.Tensor   // F32, in host memory: a micro-batch's images until their backward pass
+	kept           device.Tensor   // see images_kept.go; it may be absent
 
 	hyper device.Tensor // Plan.hyper for the tower's units
 }
@@ -36,6 +37,7 @@ type towerPass struct {
 	forward, backward Program
 	tokens            int
 	in                vision.Inputs
+	kept              keptPass
 }
 
 // trainsTower reports whether micro-batches differentiate the images' features.
@@ -90,6 +92,7 @@ func (p *Plan) towerBuffers(level detail) {
 	t.encoded = p.featureBuffers("features %d of the last image", largest)
 	t.features = p.featureBuffers("features %d of the image rows", rows)
 	if p.trainsTower() {
+		t.Frozen = vision.FrozenBlocks(t.Vision, p.Trainable())
 		t.imageGradients = p.featureBuffers("feature gradients %d of an image", largest)
 		t.rowGradients = p.featureBuffers("feature gradients %d of the image rows", p.Seqs*p.SeqLen)
 		t.patches = p.keep("patches of a micro-batch", Mailbox, device.F32, t.Patches(p.Seqs*p.SeqLen)*t.PatchLen())
@@ -161,8 +164,12 @@ type towerBuilder struct {
 func (t *towerBuilder) begin(b *builder, pass *towerPass) {
 	t.builder = b
 	t.used = 0
-	for _, f := range b.plan.tower.Fields(&pass.in, pass.tokens) {
-		b.upload(*f.Tensor)
+	t.uploadInputs(pass)
+}
+
+func (t *towerBuilder) uploadInputs(pass *towerPass) {
+	for _, f := range t.plan.tower.Fields(&pass.in, pass.tokens) {
+		t.upload(*f.Tensor)
 	}
 }
 
@@ -233,7 +240,7 @@ func (p *Plan) releasedBytes() int64 {
 // towerPassOf returns the pass of which prog is a program, or nil.
 func (p *Plan) towerPassOf(prog *Program) *towerPass {
 	for i := range p.tower.passes {
-		if pass := &p.tower.passes[i]; prog == &pass.forward || prog == &pass.backward {
+		if pass := &p.tower.passes[i]; prog == &pass.forward || prog == &pass.backward || pass.kept.has(prog) {
 			return pass
 		}
 	}
@@ -247,7 +254,7 @@ func (p *Plan) isTowerForward(prog *Program) bool {
 
 func (p *Plan) isTowerBackward(prog *Program) bool {
 	pass := p.towerPassOf(prog)
-	return pass != nil && prog == &pass.backward
+	return pass != nil && (prog == &pass.backward || prog == &pass.kept.backward)
 }
 
 // reusesBuffers reports whether prog has no buffers of its own; see towerBuilder.
@@ -257,8 +264,9 @@ func (p *Plan) reusesBuffers(prog *Program) bool {
 }
 
 // towerAccess returns the verifier's rules for a program of the tower.
-func (p *Plan) towerAccess(pass *towerPass, backward bool) (d accessRules) {
+func (p *Plan) towerAccess(pass *towerPass, prog *Program) (d accessRules) {
 	t := &p.tower
+	backward := p.isTowerBackward(prog)
 	var weights, gradients []span
 	for _, w := range t.frozen {
 		weights = append(weights, p.span(w))
@@ -277,11 +285,12 @@ func (p *Plan) towerAccess(pass *towerPass, backward bool) (d accessRules) {
 		d.writes = append(d.writes, p.span(*f.Tensor))
 	}
 	if backward { // which weights and inputs it needs depends on what trains
-		d.reads = append(d.reads, gradients...)
+		d.reads = slices.Concat(d.reads, gradients, p.keptSpans(pass, prog))
 		d.writes = append(d.writes, gradients...)
 		return d
 	}
 	d.reads = slices.Concat(d.reads, d.writes, weights)
+	d.writes = append(d.writes, p.keptSpans(pass, prog)...)
 	for _, out := range firstRows(t.encoded, pass.tokens, p.Model.Hidden) {
 		d.writes = append(d.writes, p.span(out))
 	}

@@ -63,7 +63,9 @@ func ofTower(tensors map[string][]float32) map[string][]float32 {
 
 func checkTowerGradients(t *testing.T, name string, o Options, setup rankSetup) {
 	t.Helper()
+	keepBytes := o.Images.KeepBytes
 	o, want, f := towerCase(t, name, o)
+	o.Images.KeepBytes = keepBytes
 	checkGradients(t, ofTower(runStep(t, o, setup, towerWeights(o), f.Batch).grads), want.Grads)
 }
 
@@ -281,29 +283,38 @@ func TestImageIsEncodedAgainAfterWeightsChange(t *testing.T) {
 	}
 }
 
-// launchCounter counts the launches of the tower's attention in backward passes.
+// launchCounter counts the launches of the tower's attention.
 type launchCounter struct {
 	device.Stream
-	backward int
+	forward, backward int
 }
 
 func (c *launchCounter) Launch(op device.Op) {
-	if _, ok := op.(*device.AttentionBidirectionalBackward); ok {
+	switch op.(type) {
+	case *device.AttentionBidirectional:
+		c.forward++
+	case *device.AttentionBidirectionalBackward:
 		c.backward++
 	}
 	c.Stream.Launch(op)
 }
 
+func countTowerLaunches(e *Engine) (counter *launchCounter, err error) {
+	counter = &launchCounter{Stream: e.queues[Computing]}
+	e.queues[Computing] = counter
+	for _, prog := range e.Plan.Programs() {
+		if e.Plan.towerPassOf(prog) != nil {
+			err = errors.Join(err, e.bind(prog))
+		}
+	}
+	return counter, err
+}
+
 func TestSharedImageIsDecodedAndDifferentiatedOnce(t *testing.T) {
 	o, _, f := towerCase(t, "qwen2.5-vl", Options{Seqs: 8})
 	world(t, toTrain(o), nil, func(e *Engine) error {
-		counter := &launchCounter{Stream: e.queues[Computing]}
-		e.queues[Computing] = counter
-		err := load(e, towerWeights(o))
-		for i := range e.Plan.tower.passes {
-			err = errors.Join(err, e.bind(&e.Plan.tower.passes[i].backward))
-		}
-		err = errors.Join(err, e.MicroBatch(f.Batch, 1, true))
+		counter, err := countTowerLaunches(e)
+		err = errors.Join(err, load(e, towerWeights(o)), e.MicroBatch(f.Batch, 1, true))
 		decoded, passes := int(e.images.source.(*goldenImages).decoded.Load()), counter.backward/o.Images.Vision.Layers
 		if n := len(goldenGrids); decoded != n || passes != n {
 			t.Errorf("%d images were decoded %d times, and had %d backward passes", n, decoded, passes)
@@ -339,6 +350,7 @@ func TestPlanWithOneTowerModulePassesVerifier(t *testing.T) {
 	for _, name := range []string{"qwen3-vl", "qwen2.5-vl"} {
 		o, _, _ := towerCase(t, name, Options{Mesh: Mesh{1, 2}, MicroBatches: 1, Overlap: true})
 		o.Images.MaxTokens = 5
+		o.Images.KeepBytes = ampleBytes
 		for i, m := range towerModules(o, 2) {
 			o.Adapter = &lora.Spec{Modules: []lora.Module{m}}
 			o.Strategy = []Strategy{FullShard, Pipeline}[i%2]
@@ -351,10 +363,11 @@ func TestPlanWithOneTowerModulePassesVerifier(t *testing.T) {
 func TestVerifierDetectsDroppedTowerOperation(t *testing.T) {
 	o, _, _ := towerCase(t, "qwen3-vl", Options{Mesh: Mesh{1, 2}, Strategy: FullShard, MicroBatches: 1, Overlap: true})
 	o.Images.MaxTokens = 4
+	o.Images.KeepBytes = ampleBytes
 	p := mustPlan(t, toTrain(o))
 	for k, prog := range p.Programs() {
 		for i, s := range prog.Steps {
-			ofTower := p.isTowerBackward(prog) || prog == &p.Reduce || s.Cut == "vision.zero" || s.Cut == "images.back"
+			ofTower := p.towerPassOf(prog) != nil || prog == &p.Reduce || s.Cut == "vision.zero" || s.Cut == "images.back"
 			if !ofTower || changesOnly(s.Op) && !isWeightGradient(s.Op) {
 				continue
 			}
@@ -430,6 +443,7 @@ func TestRandomTowerGradientsMatchOneRank(t *testing.T) {
 	for seed := range 12 {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			one, o, b := randomTowerOptions(t, rand.New(rand.NewPCG(uint64(seed), 3)))
+			o.Images.KeepBytes = int64(min(seed%3, 1)) * ampleBytes
 			weights := towerWeights(one)
 			want := runStep(t, one, nil, weights, b)
 			runStep(t, o, nil, weights, b).check(t, want.losses, want.grads)

@@ -17,7 +17,11 @@ type MemoryRow struct {
 // rows add up to Bytes; what shares the tails has one, and offloaded activations another.
 func (p *Plan) Memory() []MemoryRow {
 	var rows []MemoryRow
-	for _, k := range []Kind{Frozen, VisionWeights, Parameters, ComputeCopy, Gradients, Moments, Snapshots, referenceWeights, Inputs, ImageFeatures, Tables, Outputs, Caches, Mailbox} {
+	kinds := []Kind{
+		Frozen, VisionWeights, Parameters, ComputeCopy, Gradients, Moments, Snapshots, referenceWeights,
+		Inputs, ImageFeatures, VisionActivations, Tables, Outputs, Caches, Mailbox,
+	}
+	for _, k := range kinds {
 		var bytes [device.Memories]int64
 		for _, b := range p.Buffers {
 			if b.Kind == k && b.Lasts && !b.transient {

@@ -198,6 +198,7 @@ func emitPlan(o Options, level detail) (*Plan, error) {
 		}
 		if o.trainsTower() {
 			p.towerBackwardPrograms()
+			p.keptTowerPrograms()
 		}
 		if !o.reducesInLastMicro() || p.hasTowerUnits() {
 			p.Reduce = p.program("reduce", p.reduce)
@@ -263,7 +264,7 @@ func (p *Plan) addUnit(mu model.Unit, kind unitKind, rows strategy) *Unit {
 func (p *Plan) Programs() []*Program {
 	list := []*Program{&p.Micro[0], &p.Micro[1], &p.LastMicro}
 	for i := range p.tower.passes {
-		list = append(list, &p.tower.passes[i].backward)
+		list = append(list, &p.tower.passes[i].backward, &p.tower.passes[i].kept.backward)
 	}
 	list = append(list, &p.Reduce, &p.Norm, &p.Agree, &p.Update, &p.Gather, &p.Refresh, &p.Evaluation, &p.tempered, &p.bulkSum, &p.gen.gather)
 	list = slices.DeleteFunc(list, func(prog *Program) bool { return len(prog.Steps) == 0 })
@@ -272,6 +273,9 @@ func (p *Plan) Programs() []*Program {
 	}
 	for i := range p.tower.passes {
 		list = append(list, &p.tower.passes[i].forward)
+		if p.keepsImages() {
+			list = append(list, &p.tower.passes[i].kept.forward)
+		}
 	}
 	for i := range p.Whole {
 		if !p.Units[i].frozen {

@@ -69,7 +69,9 @@ func (e *Engine) stageRowWeights(q device.Stream) error {
 
 // feedTraining is feed for a training micro-batch.
 func (e *Engine) feedTraining(b Batch, scale float32) error {
+	e.images.keptFree = e.Plan.tower.kept.Bytes()
 	err := e.feed(b, scale)
+	e.images.keptFree = 0
 	if err == nil && e.Plan.KnownRowWeights {
 		e.feedRowWeights(nil)
 	}

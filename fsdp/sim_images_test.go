@@ -34,6 +34,7 @@ func TestTowerGradientsMatchTransformersOnSimulatedGPUs(t *testing.T) {
 	for i, strategy := range []Strategy{Pipeline, FullShard} {
 		t.Run(towerCases[i], func(t *testing.T) {
 			o := Options{Mesh: Mesh{1, 2}, Strategy: strategy, Seqs: 4, Overlap: true, SkipPadding: true, GPU: true}
+			o.Images.KeepBytes = int64(i) * ampleBytes
 			onGPUs(t, 2, randomSimConfig(1, i), cuda.Options{Graphs: true}, func(g *gpus) {
 				checkTowerGradients(t, towerCases[i], o, g.setup(t, o.Mesh))
 			})
@@ -60,7 +61,9 @@ func TestRealSizeImagesOnSimulatedGPUs(t *testing.T) {
 	}
 	t.Run("frozen", func(t *testing.T) { checkRealSizeImages(t, "qwen3.5-9b", Images{Vision: qwen35}, true) })
 	t.Run("LoRA", func(t *testing.T) { checkRealSizeImages(t, "qwen2.5-vl-7b", Images{Vision: qwen25, Train: true}, true) })
-	t.Run("all weights", func(t *testing.T) { checkRealSizeImages(t, "qwen3.5-0.8b", Images{Vision: qwen35, Train: true}, false) })
+	t.Run("all weights", func(t *testing.T) {
+		checkRealSizeImages(t, "qwen3.5-0.8b", Images{Vision: qwen35, Train: true, KeepBytes: 9 << 30}, false)
+	})
 }
 
 func checkRealSizeImages(t *testing.T, shape string, images Images, adapted bool) {

@@ -78,8 +78,8 @@ func (p *Plan) verify(prog *Program) error {
 				if !slices.ContainsFunc(writable, func(s span) bool { return s.from <= r.from && r.to <= s.to }) {
 					return fail(o, "the program may not write to %s there", b.Name)
 				}
-				// Gradients and an adapted merger's features are accumulated, and an all-reduce over two axes writes its data twice.
-				accumulated := b.Kind == Gradients || b.Kind == ImageFeatures && o.Access&device.Read != 0
+				// Gradients, activations and an adapted merger's features are accumulated, and an all-reduce over two axes writes its data twice.
+				accumulated := b.Kind == Gradients || b.Kind == VisionActivations || b.Kind == ImageFeatures && o.Access&device.Read != 0
 				if _, sum := step.Op.(*collective.AllReduce); !sum && !accumulated && s.written(r) {
 					return fail(o, "it writes to %s again", b.Name)
 				}
@@ -249,7 +249,7 @@ type piece struct {
 }
 
 // shadow returns the state of memory when prog starts. Persistent buffers are defined, except for
-// outputs, inputs that are not yet uploaded, and the gradients in a step's first micro-batch. Later
+// outputs, inputs that are not yet uploaded, activations that are not yet kept, and the gradients in a step's first micro-batch. Later
 // micro-batches must read the accumulated gradients before overwriting them. Of the other buffers,
 // only the gradients left by earlier programs are defined.
 func (p *Plan) shadow(prog *Program) (*shadow, error) {
@@ -262,7 +262,8 @@ func (p *Plan) shadow(prog *Program) (*shadow, error) {
 			s.put(piece{span: b.span(), buf: device.Buf(i + 1)})
 			continue
 		}
-		if b.Kind != Inputs && b.Kind != Outputs && (b.Kind != Gradients || prog != &p.Micro[0]) {
+		undefined := b.Kind == Inputs || b.Kind == Outputs || b.Kind == VisionActivations && !p.isTowerBackward(prog)
+		if !undefined && (b.Kind != Gradients || prog != &p.Micro[0]) {
 			s.put(piece{span: b.span(), buf: device.Buf(i + 1), unread: b.Kind == Gradients && (prog == &p.Micro[1] || prog == &p.LastMicro)})
 		}
 		if b.Off < ends[b.In] || b.Off+b.Bytes > p.Arenas[b.In].Scratch || b.Off != align(b.Off) {

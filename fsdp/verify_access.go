@@ -13,7 +13,7 @@ type accessRules struct{ reads, writes, mayWrite []span }
 
 func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 	if pass := p.towerPassOf(prog); pass != nil {
-		return p.towerAccess(pass, prog == &pass.backward)
+		return p.towerAccess(pass, prog)
 	}
 	// The spans of the trained units' buffers, by kind.
 	var master, copies, grads, moments, pending []span

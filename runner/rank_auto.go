@@ -41,7 +41,10 @@ func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, p
 	if r.cfg.Scaling.Workers > 1 {
 		place.Sharding = r.cfg.Scaling.Layout() // with the derived reduce_dtype
 	}
-	place.DraftsFit = autoplan.Problem{Config: *r.cfg, Hardware: r.hardwareProfile(), Memory: memory}.DraftsFit()
+	limits := autoplan.Problem{Config: *r.cfg, Hardware: r.hardwareProfile(), Memory: memory}
+	place.DraftsFit = limits.DraftsFit()
+	r.spec.Fallbacks.Restrict(&limits)
+	place.SpareBytes = limits.SpareBytes
 	l.place = place
 	if place.Sharding.Overlap == "auto" {
 		l.place.Sharding.Overlap = "full" // unless the search finds memory short

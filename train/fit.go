@@ -114,5 +114,27 @@ func (p Place) widenPrefill(plan *fsdp.Plan, info device.Info) (*fsdp.Plan, erro
 	return wide, nil
 }
 
+// keepImageActivations returns plan with the fullest rank's spare memory for a trained vision encoder's activations.
+func (p Place) keepImageActivations(plan *fsdp.Plan) (*fsdp.Plan, error) {
+	if p.SpareBytes == nil || !plan.Images.Train {
+		return plan, nil
+	}
+	o := plan.Options
+	fullest := plan
+	if o.Mesh.Size() > 1 {
+		first := o
+		first.Rank = 0
+		var err error
+		if fullest, err = fsdp.FullestPlan(first); err != nil {
+			return nil, err
+		}
+	}
+	o.Images.KeepBytes = p.SpareBytes(fullest)
+	if o.Images.KeepBytes == 0 {
+		return plan, nil
+	}
+	return fsdp.NewPlan(o)
+}
+
 // isPipeline reports whether ranks own different blocks.
 func isPipeline(p *fsdp.Plan) bool { return p.Strategy == fsdp.Pipeline && p.Mesh.Size() > 1 }

@@ -58,6 +58,9 @@ type Place struct {
 	// DraftsFit, if not nil, turns on speculative decoding. It reports whether a plan with drafts leaves enough
 	// memory free, and must give the same answer on all ranks.
 	DraftsFit func(*fsdp.Plan) bool
+	// SpareBytes, if not nil, returns the memory beside a plan in which a trained vision encoder may keep its
+	// activations. It must give the same answer on all ranks.
+	SpareBytes func(*fsdp.Plan) int64
 }
 
 // fit returns an error where a plan cannot run on the devices of a place.
@@ -255,6 +258,9 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	plan, err := place.planWithDrafts(r.Plan.Options)
 	if plan == nil && err == nil {
 		plan, err = place.widenPrefill(r.Plan, info)
+	}
+	if err == nil {
+		plan, err = place.keepImageActivations(plan)
 	}
 	if err != nil {
 		return r, err

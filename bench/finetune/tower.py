@@ -96,7 +96,7 @@ def speed(harness: Harness, train_tower: bool, questions: int) -> dict[bool, Rec
 
 
 def memory(harness: Harness, recompute: bool) -> Record:
-    """Compares the peak RSS of one step with a trained tower. gofsdp always recomputes the tower."""
+    """Compares the peak RSS of one step with a trained tower."""
     path, _ = write_rows(harness, QWEN25_VL, questions=1)
     run = harness.time_steps(job(train_tower=True, questions=1) | {"model": model(harness), "data.path": path}, 0)
     command = [sys.executable, __file__, *map(str, [model(harness), path, run.record["threads"], recompute])]

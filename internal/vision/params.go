@@ -2,6 +2,7 @@ package vision
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/lora"
@@ -67,6 +68,23 @@ func Params(v model.Vision, out int) (params []model.Param) {
 		params = append(params, u.Params...)
 	}
 	return params
+}
+
+// FrozenBlocks returns how many blocks, from the first on, need no backward pass for the gradients of
+// the trainable parameters and adapters.
+func FrozenBlocks(v model.Vision, trainable []model.Param) int {
+	frozen := v.Layers
+	for _, p := range trainable {
+		if p.Name == PositionsName || strings.HasPrefix(p.Name, patchModule) {
+			return 0
+		}
+		if rest, ok := strings.CutPrefix(p.Name, Prefix+"blocks."); ok {
+			number, _, _ := strings.Cut(rest, ".")
+			layer, _ := strconv.Atoi(number) // blockName wrote it
+			frozen = min(frozen, layer)
+		}
+	}
+	return frozen
 }
 
 // Linears returns the layers that LoRA can adapt: all linear ones except the patch projection.

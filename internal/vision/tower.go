@@ -22,6 +22,7 @@ type Tower struct {
 
 	Adapters map[string]lora.Module  // the LoRA modules by name
 	Trains   func(param string) bool // whether Backward computes the gradient of one of the tower's own parameters
+	Frozen   int                     // see FrozenBlocks
 }
 
 func (t Tower) headSize() int { return t.Hidden / t.Heads }
@@ -72,12 +73,8 @@ func (t Tower) Forward(e model.Emitter, in Inputs, outputs []device.Tensor) {
 	s, _ := p.embed()
 	for l := range t.Layers + 1 {
 		x := p.inputNorm(l, s)
-		if i, ok := t.deepstackAfter(l - 1); ok {
-			p.merge(deepstackName(i), p.deepstackNorm(i, x.sum), outputs[1+i])
-		}
-		if l == t.Layers {
-			p.merge(mergerName, x, outputs[0])
-		} else {
+		p.mergeAt(l, x, outputs)
+		if l < t.Layers {
 			s, _ = p.block(l, x)
 		}
 	}
@@ -89,26 +86,61 @@ func (t Tower) Forward(e model.Emitter, in Inputs, outputs []device.Tensor) {
 //
 // The emitter must remove the operations that contribute to no gradient.
 func (t Tower) Backward(e model.Emitter, in Inputs, dOutputs []device.Tensor, kept int) {
+	_, backward := t.newPass(e, in, true).blocks(kept)
+	backward(dOutputs)
+}
+
+// ForwardForBackward is Forward whose activations the returned backward pass reads. Of the mergers it
+// reads only the inputs. The emitter must remove operations as for Backward.
+func (t Tower) ForwardForBackward(e model.Emitter, in Inputs, outputs []device.Tensor) (backward func(dOutputs []device.Tensor)) {
 	p := t.newPass(e, in, true)
+	inputs, blocksBackward := p.blocks(t.Layers)
+	for l, x := range inputs {
+		p.mergeAt(l, x, outputs)
+	}
+	return func(dOutputs []device.Tensor) {
+		inputs[t.Layers] = p.inputNorm(t.Layers, model.Stream{Residual: inputs[t.Layers].sum})
+		blocksBackward(dOutputs)
+	}
+}
+
+// blocks emits the embedding and the blocks. inputs has the results of inputNorm, by layer. backward
+// reads that slice, and includes both passes of the mergers.
+func (p *pass) blocks(kept int) (inputs []normed, backward func(dOutputs []device.Tensor)) {
 	s, embedBackward := p.embed()
-	inputs := make([]normed, t.Layers+1)
-	backward := make([]func(gradient) gradient, t.Layers)
-	for l := range t.Layers {
+	inputs = make([]normed, p.Layers+1)
+	blockBackward := make([]func(gradient) gradient, p.Layers)
+	for l := range p.Layers {
 		inputs[l] = p.inputNorm(l, s)
-		s, backward[l] = p.block(l, inputs[l])
+		s, blockBackward[l] = p.block(l, inputs[l])
 	}
-	inputs[t.Layers] = p.inputNorm(t.Layers, s)
-	g := p.mergeBackward(mergerName, inputs[t.Layers], dOutputs[0], gradient{})
-	for l := t.Layers - 1; l >= 0; l-- {
-		if i, ok := t.deepstackAfter(l); ok {
-			g = p.mergeBackward(deepstackName(i), p.deepstackNorm(i, inputs[l+1].sum), dOutputs[1+i], g)
+	inputs[p.Layers] = p.inputNorm(p.Layers, s)
+	return inputs, func(dOutputs []device.Tensor) {
+		g := p.mergeBackward(mergerName, inputs[p.Layers], dOutputs[0], gradient{})
+		for l := p.Layers - 1; l >= 0; l-- {
+			if i, ok := p.deepstackAfter(l); ok {
+				if l < p.Frozen { // a trained norm that added to g would need the later blocks' backward pass
+					g = gradient{}
+				}
+				g = p.mergeBackward(deepstackName(i), p.deepstackNorm(i, inputs[l+1].sum), dOutputs[1+i], g)
+			}
+			if l < p.Layers-kept {
+				_, blockBackward[l] = p.block(l, p.inputNorm(l, model.Stream{Residual: inputs[l].sum}))
+			}
+			g = blockBackward[l](g)
 		}
-		if l < t.Layers-kept {
-			_, backward[l] = p.block(l, p.inputNorm(l, model.Stream{Residual: inputs[l].sum}))
-		}
-		g = backward[l](g)
+		embedBackward(g)
 	}
-	embedBackward(g)
+}
+
+// mergeAt emits the mergers that read x, the result of inputNorm for a layer.
+func (p *pass) mergeAt(layer int, x normed, outputs []device.Tensor) {
+	if i, ok := p.deepstackAfter(layer - 1); ok {
+		p.merge(deepstackName(i), p.deepstackNorm(i, x.sum), outputs[1+i])
+	}
+	if layer == p.Layers {
+		p.merge(mergerName, x, outputs[0])
+	}
 }
 
 // KeptBlocks returns how many blocks can keep their activations in Backward, for an image of that many

@@ -8,6 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/packed"
+	"github.com/gofsdp/gofsdp/internal/vision"
 )
 
 // Grid is the sequences that a plan has memory for in one step.
@@ -39,10 +40,12 @@ func imageCost(o *fsdp.Options) int {
 	if o.Adapter != nil {
 		decoderGEMMs = 2
 	}
-	if o.Images.Train {
-		encoderGEMMs += decoderGEMMs // its backward pass repeats the forward pass
-	}
 	v := &o.Images.Vision
+	// A backward pass through the blocks usually repeats their forward pass. Kept activations are
+	// ignored, because they depend on the free memory, which may differ when a run resumes.
+	if o.Images.Train && vision.FrozenBlocks(*v, o.Trainable()) < v.Layers {
+		encoderGEMMs += decoderGEMMs
+	}
 	patches := int64(v.MergeSize * v.MergeSize)
 	weights := int64(12 * v.Layers * v.Hidden * v.Hidden) // a block has 4 squares for attention, and about 8 for its MLP
 	return int(100 * encoderGEMMs * patches * weights / (decoderGEMMs * o.Model.ActiveParams()))

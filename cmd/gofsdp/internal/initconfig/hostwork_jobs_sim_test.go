@@ -116,6 +116,7 @@ func trainOnIdleGPUs(t testing.TB, o initconfig.Options, shape model.Config, mea
 	for i, r := range ranks {
 		places[i] = placeOnL4(cfg, i)
 		places[i].DraftsFit = problem.DraftsFit()
+		places[i].SpareBytes = problem.SpareBytes
 		runs[i], err = train.Check(ctx, train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}, places[i], r.device.Info(), nil)
 		failOn(t, err)
 	}

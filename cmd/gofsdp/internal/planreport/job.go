@@ -94,6 +94,9 @@ func (r *Report) planJob(
 	if r.chosen, err = choose(search); err != nil {
 		return job, err
 	}
+	if r.chosen, err = r.problem.WithKeptImages(r.chosen); err != nil {
+		return job, err
+	}
 	r.plan = r.chosen.Plan
 	if err := r.setNeeds(); err != nil {
 		return job, err

@@ -49,7 +49,10 @@ func (r *Report) choosePlan() error {
 	if err != nil {
 		return err
 	}
-	r.chosen = predict.Choose(all)
+	best := predict.Choose(all)
+	if r.chosen, err = r.problem.WithKeptImages(best); err != nil {
+		return err
+	}
 	r.plan = r.chosen.Plan
 	if predict.GathersPerToken(r.plan) {
 		r.notes = append(r.notes, r.generationNote())
@@ -76,6 +79,11 @@ func (r *Report) choosePlan() error {
 		}
 	}
 	for _, c := range all {
+		if c.Plan == best.Plan {
+			c = r.chosen
+		} else if c, err = r.problem.WithKeptImages(c); err != nil {
+			return err
+		}
 		r.predictions = append(r.predictions, r.newPrediction(c))
 	}
 	r.compression = predictCompression(r.plan, search)
