@@ -32,7 +32,18 @@ func loraGEMMs(rows, dim, rank int) []skinnyGEMM {
 // Operands end at a guard page, so reading them in place cannot go past them.
 func TestSkinnyGEMMsKeepTheSummationOrder(t *testing.T) {
 	r, pools := seed(t), pools(t)
-	for _, s := range []struct{ rows, dim, rank int }{{131, 128, 16}, {32, 48, 32}, {70, 64, 3}, {65, 41, 16}, {37, 192, 8}, {97, 128, 24}, {40, 16, 1}} {
+	for _, s := range []struct{ rows, dim, rank int }{
+		{131, 128, 16},
+		{32, 48, 32},
+		{70, 64, 3},
+		{65, 41, 16},
+		{37, 192, 8},
+		{97, 128, 24},
+		{40, 16, 1},
+		{131, 132, 16},
+		{33, 95, 8},
+		{45, 7, 4},
+	} {
 		for _, g := range loraGEMMs(s.rows, s.dim, s.rank) {
 			for _, start := range []string{"zero", "accumulate"} {
 				checkSummationOrder(t, r, pools, g, device.F32, device.F32, start)

@@ -32,6 +32,7 @@ enum {
   WIDE_UNITS = 768,      // MAX_UNITS of the wide tile
   WIDE_GROUP = 128,      // its GROUP: at most 384 KiB, since most AVX-512 cores have 1 MiB of L2 or more
   WIDE_MIN_ROWS = 64,    // of C; with fewer, packing B dominates and the wide tile gains nothing
+  WIDE_MIN_COLS = 256,   // of a C whose last wide tile is partial
   CHUNK = 48,            // rows of a group that a thread claims at a time; whole tiles at every level
   MAX_VICTIMS = 8,       // parts that a thread tries to steal from; each look is a cache miss
   MAX_ROWS = 1024,       // of a packed block of A, or of partial sums; rounded up to whole tiles
@@ -100,7 +101,20 @@ static void convert_row(char *to, int to_bf16, const char *from, int from_bf16, 
 
 // narrow_tile computes the first `cols` columns of a tile, by way of a whole one.
 static void narrow_tile(const plan *p, gk_tile t, gk_tile_func func, int rows, int64_t cols) {
-  float whole[8 * 32] = {0};
+#ifdef __x86_64__
+  if (p->tile->wide && cols <= gk_tile_avx512.cols) { // the general tile reads half of the wide panel
+    func = gk_tile_avx512.streamed[rows];
+    t.a_step = p->pack_a ? 4 * p->tile->rows : 4;
+    if (p->pack_a) t.a_row = 4;
+    t.b_step = 4 * p->tile->cols;
+    t.ahead_step = 4 * p->tile->rows;
+    if (cols == gk_tile_avx512.cols) {
+      func(&t);
+      return;
+    }
+  }
+#endif
+  float whole[6 * 64] = {0}; // the largest tile
   gk_tile inner = t;
   inner.init = inner.out = (char *)whole;
   inner.init_row = inner.out_row = p->tile->cols * 4;
@@ -407,8 +421,8 @@ void gk_matmul(gk_ctx *ctx, const gk_matmul_args *x) {
   // Under AVX-512, the AVX2 tiles pay only while reading the weights bounds the GEMM.
   if (p.tile == &gk_tile_avx2 || x->m <= gk_tile_avx2.cols)
     if (gk_matmul_few_rows(ctx, x, &gk_tile_avx2) || gk_matmul_few_rows(ctx, x, &gk_tile_avx2_narrow)) return;
-  // narrow_tile has no room for a wide tile.
-  if (p.tile == &gk_tile_avx512 && x->m >= WIDE_MIN_ROWS && x->n % gk_tile_avx512_wide.cols == 0) p.tile = &gk_tile_avx512_wide;
+  const int fills_wide = x->n >= WIDE_MIN_COLS || x->n % gk_tile_avx512_wide.cols == 0;
+  if (p.tile == &gk_tile_avx512 && x->m >= WIDE_MIN_ROWS && fills_wide) p.tile = &gk_tile_avx512_wide;
 #endif
   // Packed A gains from short blocks, which keep more of it in L2. A that is read in place would get short rows.
   const int64_t max_units = p.tile->wide ? WIDE_UNITS : p.pack_a && x->dtype_c == GK_F32 ? SHORT_UNITS : MAX_UNITS;

@@ -39,7 +39,7 @@ GK_INLINE GK_TARGET_AVX512 void down_tile(const gk_matmul_args *x, const float *
     out[r] = (float *)x->c + row * x->n;
     c[r] = x->accumulate ? _mm512_maskz_loadu_ps(columns, out[r]) : _mm512_setzero_ps();
   }
-  for (int64_t k = 0; k < x->k; k += LANES) {
+  for (int64_t k = 0; k + LANES <= x->k; k += LANES) {
     GK_UNROLL for (int s = 0; s < LANES; s++) {
       const __m512 bv = _mm512_loadu_ps(b + s * LANES);
       if (s * DOWN_ROWS % LANES == 0) __asm__ volatile("prefetcht1 %0" : : "m"(ahead[s * DOWN_ROWS]));
@@ -51,6 +51,10 @@ GK_INLINE GK_TARGET_AVX512 void down_tile(const gk_matmul_args *x, const float *
       a[r] += LANES;
       __asm__("" : "+r"(a[r])); // keeps a pointer per row: an indexed FMA takes two issue slots on Intel cores
     }
+  }
+  for (int64_t s = 0; s < x->k % LANES; s++) {
+    const __m512 bv = _mm512_loadu_ps(b + s * LANES);
+    GK_UNROLL for (int r = 0; r < DOWN_ROWS; r++) c[r] = muladd_scalar(c[r], a[r] + s, bv);
   }
   GK_UNROLL for (int r = 0; r < DOWN_ROWS; r++) _mm512_mask_storeu_ps(out[r], columns, c[r]);
 }
@@ -73,10 +77,13 @@ GK_INLINE GK_TARGET_AVX512 void up_rows(const gk_matmul_args *x, const float *b,
   const int64_t ahead_step = rows * UP_COLS / x->k;
   for (int64_t j = 0; j < x->n; j += UP_COLS) {
     float *out = (float *)x->c + i * x->n + j;
+    const uint64_t columns = UINT64_MAX >> (UP_COLS - least(x->n - j, UP_COLS));
+    __mmask16 masks[UP_VECS];
+    GK_UNROLL for (int v = 0; v < UP_VECS; v++) masks[v] = (__mmask16)(columns >> v * LANES);
     __m512 c[UP_ROWS][UP_VECS];
     GK_UNROLL for (int r = 0; r < rows; r++)
       GK_UNROLL for (int v = 0; v < UP_VECS; v++)
-        c[r][v] = x->accumulate ? _mm512_loadu_ps(out + r * x->n + v * LANES) : _mm512_setzero_ps();
+        c[r][v] = x->accumulate ? _mm512_maskz_loadu_ps(masks[v], out + r * x->n + v * LANES) : _mm512_setzero_ps();
     for (int64_t k = 0; k < x->k; k++) {
       __builtin_prefetch(ahead, 0, 2);
       __builtin_prefetch(ahead + LANES, 0, 2);
@@ -90,7 +97,7 @@ GK_INLINE GK_TARGET_AVX512 void up_rows(const gk_matmul_args *x, const float *b,
       ahead += ahead_step;
     }
     GK_UNROLL for (int r = 0; r < rows; r++)
-      GK_UNROLL for (int v = 0; v < UP_VECS; v++) _mm512_storeu_ps(out + r * x->n + v * LANES, c[r][v]);
+      GK_UNROLL for (int v = 0; v < UP_VECS; v++) _mm512_mask_storeu_ps(out + r * x->n + v * LANES, masks[v], c[r][v]);
   }
 }
 
@@ -120,8 +127,8 @@ GK_INLINE void prefetch_line(lookahead *l) {
   l->next = l->row_end - l->columns;
 }
 
-// gradient_tile adds the block that starts at k to the LANES × LANES elements from row i and column j on.
-GK_INLINE GK_TARGET_AVX512 void gradient_tile(const gk_matmul_args *x, int64_t i, int64_t j, int64_t k, lookahead *ahead) {
+// gradient_tile adds the block that starts at k to the rows × LANES elements from row i and column j on.
+GK_INLINE GK_TARGET_AVX512 void gradient_tile(const gk_matmul_args *x, int64_t i, int64_t j, int64_t k, int rows, lookahead *ahead) {
   const __mmask16 columns = first_lanes(x->n - j);
   const __mmask16 started = k > 0 || x->accumulate ? columns : 0;
   const float *a = (const float *)x->a + k * x->m + i;
@@ -129,17 +136,17 @@ GK_INLINE GK_TARGET_AVX512 void gradient_tile(const gk_matmul_args *x, int64_t i
   const float *beside = (x->m >= x->n ? a : b) + LANES; // the next tile's part of the large matrix
   float *out = (float *)x->c + i * x->n + j;
   __m512 c[LANES];
-  GK_UNROLL for (int r = 0; r < LANES; r++) c[r] = _mm512_maskz_loadu_ps(started, out + r * x->n);
+  GK_UNROLL for (int r = 0; r < rows; r++) c[r] = _mm512_maskz_loadu_ps(started, out + r * x->n);
   for (int64_t left = least(BLOCK_K, x->k - k); left > 0; left--) {
     const __m512 bv = _mm512_maskz_loadu_ps(columns, b);
     __builtin_prefetch(beside);
     prefetch_line(ahead);
-    GK_UNROLL for (int r = 0; r < LANES; r++) c[r] = muladd_scalar(c[r], a + r, bv);
+    GK_UNROLL for (int r = 0; r < rows; r++) c[r] = muladd_scalar(c[r], a + r, bv);
     a += x->m;
     b += x->n;
     beside += ahead->stride;
   }
-  GK_UNROLL for (int r = 0; r < LANES; r++) _mm512_mask_storeu_ps(out + r * x->n, columns, c[r]);
+  GK_UNROLL for (int r = 0; r < rows; r++) _mm512_mask_storeu_ps(out + r * x->n, columns, c[r]);
 }
 
 // weight_gradient is one thread's part of Aᵀ·B, whose m or n is the rank, at most LANES.
@@ -150,15 +157,17 @@ GK_TARGET_AVX512 static void weight_gradient(void *arg, int thread, int threads)
   const int64_t width = tall ? x.m : x.n;
   int64_t begin, end;
   gk_split(width, LANES, thread, threads, &begin, &end);
+  const int64_t whole = tall ? end - (end - begin) % LANES : end; // masks cover a partial tile's columns, but not its rows
   for (int64_t k = 0; k < x.k; k += BLOCK_K) {
     const float *next_block = large + (k + BLOCK_K) * width;
     lookahead ahead = {.next = next_block + begin, .row_end = next_block + end, .columns = end - begin, .stride = width};
-    for (int64_t along = begin; along < end; along += LANES) gradient_tile(&x, tall ? along : 0, tall ? 0 : along, k, &ahead);
+    for (int64_t along = begin; along < whole; along += LANES) gradient_tile(&x, tall ? along : 0, tall ? 0 : along, k, LANES, &ahead);
+    for (int64_t i = whole; i < end; i++) gradient_tile(&x, i, 0, k, 1, &ahead);
   }
 }
 
 gk_task gk_skinny_task_avx512(const gk_matmul_args *x) {
-  if (x->trans_a) return x->m % LANES == 0 && least(x->m, x->n) <= LANES ? weight_gradient : NULL;
-  if (x->n <= LANES) return x->k % LANES == 0 ? project_down : NULL;
-  return x->n % UP_COLS == 0 ? project_up : NULL;
+  if (x->trans_a) return x->m >= LANES && least(x->m, x->n) <= LANES ? weight_gradient : NULL;
+  if (x->n <= LANES) return project_down;
+  return x->n >= UP_COLS ? project_up : NULL;
 }
