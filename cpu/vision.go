@@ -68,6 +68,9 @@ func (k *kernels) attentionBidirectional(o *device.AttentionBidirectional) (bool
 	if err := setKeyMask(&args, "AttentionBidirectional", o.Length, o.Start, o.End); err != nil {
 		return false, err
 	}
+	if k.hasWindowKernel(o.Q.Type, o.HeadSize, o.End) {
+		return computed(o.Q) && run(k, C.gk_op_window_attention, o.Q.Type, &args), nil
+	}
 	return computed(o.Q) && run(k, C.gk_op_attention, o.Q.Type, &args), nil
 }
 
@@ -86,7 +89,25 @@ func (k *kernels) attentionBidirectionalBackward(o *device.AttentionBidirectiona
 		clear(unsafe.Slice((*byte)(args.dk), o.DK.Bytes())[padding:])
 		clear(unsafe.Slice((*byte)(args.dv), o.DV.Bytes())[padding:])
 	}
+	if k.hasWindowKernel(o.Q.Type, o.HeadSize, o.End) {
+		return computed(o.Q) && run(k, C.gk_op_window_attention_backward, o.Q.Type, &args), nil
+	}
 	return computed(o.Q) && run(k, C.gk_op_attention_backward, o.Q.Type, &args), nil
+}
+
+// hasWindowKernel reports whether the kernels for small windows apply. They have the general kernels' bits, except
+// where those use the bf16 dot product. The windows must be valid.
+func (k *kernels) hasWindowKernel(typ device.DType, headSize int, end device.Tensor) bool {
+	if end.Absent() || headSize > C.GK_WINDOW_MAX_HEAD || typ == device.BF16 && k.isa() >= AVX512BF16 {
+		return false
+	}
+	ends := end.I32()
+	for first := int32(0); int(first) < len(ends); first = ends[first] {
+		if ends[first]-first > C.GK_WINDOW_MAX_ROWS {
+			return false
+		}
+	}
+	return true
 }
 
 // setKeyMask validates the mask of bidirectional attention, and stores it in args.

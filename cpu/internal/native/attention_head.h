@@ -25,6 +25,9 @@ typedef struct {
   float scale;
 } gk_attention_args;
 
+// The largest window and head size that attention_window.h takes.
+enum { GK_WINDOW_MAX_ROWS = 64, GK_WINDOW_MAX_HEAD = 80 };
+
 #ifdef GK_LEVEL
 static const double LOG2_E = 1.4426950408889634, LN_2 = 0.6931471805599453;
 
@@ -169,6 +172,16 @@ typedef struct {
   head head;
 } window_cursor;
 
+// seek_window moves forward to a work item, and returns 0 if it is beyond the last window.
+INLINED int seek_window(const gk_attention_args *o, int type, window_cursor *w, int64_t item) {
+  for (; w->index < item / o->heads; w->index++) {
+    w->first_row = o->window_end[w->first_row];
+    if (w->first_row == o->seq_len) return 0;
+  }
+  w->head = head_at(o, type, w->first_row, item % o->heads);
+  return 1;
+}
+
 // fetch_window prefetches a window's head of a tensor, which may be NULL, into L2. A window has too little arithmetic to
 // hide one miss after another.
 INLINED void fetch_window(const head *h, const void *tensor) {
@@ -182,12 +195,7 @@ INLINED void fetch_window(const head *h, const void *tensor) {
 // its own, so its cost and its bits do not depend on where it starts.
 INLINED int next_window(const gk_call *c, int type, window_cursor *w) {
   const gk_attention_args *o = c->args;
-  const int64_t item = gk_next(c);
-  for (; w->index < item / o->heads; w->index++) {
-    w->first_row = o->window_end[w->first_row];
-    if (w->first_row == o->seq_len) return 0;
-  }
-  w->head = head_at(o, type, w->first_row, item % o->heads);
+  if (!seek_window(o, type, w, gk_next(c))) return 0;
   const void *const tensors[] = {o->q, o->k, o->v, o->dout, o->dk, o->dv};
   for (size_t i = 0; i < sizeof tensors / sizeof *tensors; i++) fetch_window(&w->head, tensors[i]);
   return 1;

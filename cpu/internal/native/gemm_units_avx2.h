@@ -50,6 +50,23 @@ GK_INLINE TARGET8 void load_transposed(const char *from, ptrdiff_t stride, units
   r[2] = _mm256_unpacklo_epi64(high01, high23), r[3] = _mm256_unpackhi_epi64(high01, high23);
 }
 
+// load_transposed16 loads 32 bytes of each of 16 rows. r[i] gets the i-th 4 bytes of all rows.
+GK_INLINE GK_TARGET_AVX512 void load_transposed16(const char *from, ptrdiff_t stride, __m512i r[8]) {
+  const __m512i low = _mm512_setr_epi64(0, 1, 8, 9, 4, 5, 12, 13), high = _mm512_setr_epi64(2, 3, 10, 11, 6, 7, 14, 15);
+  __m512i s[8], t[8];
+  GK_UNROLL for (int i = 0; i < 8; i++)
+    r[i] = _mm512_inserti64x4(_mm512_castsi256_si512(load8(from + i * stride, GK_UNIT_F32)),
+                              load8(from + (i + 8) * stride, GK_UNIT_F32), 1);
+  GK_UNROLL for (int i = 0; i < 8; i += 2)
+    s[i] = _mm512_unpacklo_epi32(r[i], r[i + 1]), s[i + 1] = _mm512_unpackhi_epi32(r[i], r[i + 1]);
+  GK_UNROLL for (int i = 0; i < 8; i += 4) {
+    t[i] = _mm512_unpacklo_epi64(s[i], s[i + 2]), t[i + 1] = _mm512_unpackhi_epi64(s[i], s[i + 2]);
+    t[i + 2] = _mm512_unpacklo_epi64(s[i + 1], s[i + 3]), t[i + 3] = _mm512_unpackhi_epi64(s[i + 1], s[i + 3]);
+  }
+  GK_UNROLL for (int i = 0; i < 4; i++)
+    r[i] = _mm512_permutex2var_epi64(t[i], low, t[i + 4]), r[i + 4] = _mm512_permutex2var_epi64(t[i], high, t[i + 4]);
+}
+
 // widen_half widens the first or the second bf16 of each of 8 pairs.
 GK_INLINE TARGET8 units8 widen_half(units8 pairs, int second) {
   return second ? _mm256_and_si256(pairs, _mm256_set1_epi32(-0x10000)) : _mm256_slli_epi32(pairs, 16);

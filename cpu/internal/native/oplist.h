@@ -9,6 +9,8 @@ GK_OP(qk_norm_rope_backward)
 GK_OP(attention)
 GK_OP(attention_backward)
 GK_OP(attention_decode)
+GK_OP(window_attention)
+GK_OP(window_attention_backward)
 GK_OP(embed)
 GK_OP(embed_backward)
 GK_OP(swiglu)
@@ -65,6 +67,7 @@ GK_OP(gelu_backward)
 #include "attention.h"
 #include "attention_decode.h"
 #include "attention_backward.h"
+#include "attention_window.h"
 #include "rows.h"
 #include "dropout.h"
 #include "columns.h"

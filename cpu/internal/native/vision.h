@@ -1,4 +1,5 @@
-// AddLayerNorm and GELU, with their backward passes. AttentionBidirectional runs the kernels of attention.h.
+// AddLayerNorm and GELU, with their backward passes. AttentionBidirectional runs the kernels of attention.h
+// or attention_window.h.
 #include "ops.h"
 
 typedef struct {
