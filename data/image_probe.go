@@ -60,6 +60,7 @@ func (c *corpus) probeImages(f *file, only string) (found imageProbe) {
 	root := c.imageRoot(f)
 	n := 0
 	failures := 0
+	options.IgnoresVectors = true
 	options.KeepBinary = func(string) bool { return true }
 	for row := range in.Rows(options) {
 		isImage := func(column string, s imageref.Source) bool {

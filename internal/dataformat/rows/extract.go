@@ -68,7 +68,7 @@ func (f *File) readExtract(o Options, yield func(Row, error) bool) error {
 	if _, err := os.Stat(x.cachePath(key)); err != nil && format == Parquet {
 		layout = readParquetLayout(f.file, f.size)
 		// Another selection must stream again, so this must save much. MaxBytes counts the bytes of all columns.
-		if used := layout.selected(o); x.MaxBytes == 0 && 2*used.bytes() < layout.bytes() {
+		if used := layout.withoutUnusedVectors(o); x.MaxBytes == 0 && 2*used.bytes() < layout.bytes() {
 			layout = used
 			stored.Select = func([]string) (use, peek []string) { return nil, used.names }
 			key += fmt.Sprintf("%q", used.names)

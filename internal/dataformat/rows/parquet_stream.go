@@ -5,6 +5,8 @@ import (
 	"io"
 	"slices"
 	"sort"
+
+	"github.com/parquet-go/parquet-go/format"
 )
 
 // This file limits what an Extract reads of a Parquet file, and reads that in large requests.
@@ -12,8 +14,9 @@ import (
 // columnChunk is the stored bytes of one leaf column in one row group.
 type columnChunk struct {
 	Span
-	group  int
-	column int // the top-level one
+	group    int
+	column   int  // the top-level one
+	isVector bool // it has numbers in a list or struct
 }
 
 // parquetLayout locates the columns of a file.
@@ -42,8 +45,9 @@ func readParquetLayout(r io.ReaderAt, size int64) (l parquetLayout) {
 			for _, chunk := range group.Columns {
 				meta := &chunk.MetaData
 				s := Span{firstPageOffset(meta), meta.TotalCompressedSize}
-				if len(meta.PathInSchema) > 0 && l.names != nil && s.Start >= 0 && s.Length > 0 && s.Length <= size-s.Start {
-					l.chunks = append(l.chunks, columnChunk{s, i, columns[meta.PathInSchema[0]]})
+				if len(meta.PathInSchema) > 0 && len(l.names) > 0 && s.Start >= 0 && s.Length > 0 && s.Length <= size-s.Start {
+					isVector := len(meta.PathInSchema) > 1 && meta.Type != format.ByteArray && meta.Type != format.FixedLenByteArray
+					l.chunks = append(l.chunks, columnChunk{s, i, columns[meta.PathInSchema[0]], isVector})
 				}
 			}
 		}
@@ -53,9 +57,18 @@ func readParquetLayout(r io.ReaderAt, size int64) (l parquetLayout) {
 	return l
 }
 
-// selected returns the layout of the columns that o decodes.
-func (l parquetLayout) selected(o Options) (kept parquetLayout) {
+// withoutUnusedVectors leaves out the columns of nested numbers that o does not need. The others stay, because
+// any of them may name images, and the search for those would stream the file again.
+func (l parquetLayout) withoutUnusedVectors(o Options) (kept parquetLayout) {
 	columns := selectColumns(l.names, o)
+	for i := range columns {
+		columns[i].decoded = columns[i].decoded && !o.IgnoresVectors
+	}
+	for _, chunk := range l.chunks {
+		if !chunk.isVector {
+			columns[chunk.column].decoded = true
+		}
+	}
 	for _, c := range columns {
 		if c.decoded {
 			kept.names = append(kept.names, c.name)

@@ -28,18 +28,28 @@ func (c *requestCounter) ReadAt(p []byte, offset int64) (int, error) {
 	return c.r.ReadAt(p, offset)
 }
 
-// wideParquet returns a file with two row groups of equally large columns.
+// wideParquet returns a file with two row groups of equally large columns: four of text, and then lists of numbers.
 func wideParquet(t *testing.T, columns int) []byte {
+	const textColumns = 4
 	group := parquet.Group{}
 	for i := range columns {
-		group[fmt.Sprintf("c%02d", i)] = parquet.String()
+		node := parquet.String()
+		if i >= textColumns {
+			node = parquet.List(parquet.Leaf(parquet.DoubleType))
+		}
+		group[fmt.Sprintf("c%02d", i)] = node
 	}
 	var file bytes.Buffer
 	w := parquet.NewWriter(&file, parquet.NewSchema("row", group), parquet.MaxRowsPerRowGroup(500), parquet.PageBufferSize(8<<10))
 	table := make([]parquet.Row, 1000)
 	for i := range table {
-		for j := range columns {
+		for j := range textColumns {
 			table[i] = append(table[i], parquet.ValueOf(fmt.Sprint(i, j, strings.Repeat("x", 200))).Level(0, 0, j))
+		}
+		for j := textColumns; j < columns; j++ {
+			for k := range 25 {
+				table[i] = append(table[i], parquet.ValueOf(float64(i+k)).Level(min(k, 1), 1, j))
+			}
 		}
 	}
 	_, err := w.WriteRows(table)
@@ -49,7 +59,7 @@ func wideParquet(t *testing.T, columns int) []byte {
 	return file.Bytes()
 }
 
-func TestParquetExtractStreamsOnlySelectedColumns(t *testing.T) {
+func TestParquetExtractSkipsUnusedVectors(t *testing.T) {
 	const columns = 26
 	file := wideParquet(t, columns)
 	whole := Source{Path: "a.parquet", Remote: io.NewSectionReader(bytes.NewReader(file), 0, int64(len(file)))}
@@ -57,12 +67,13 @@ func TestParquetExtractStreamsOnlySelectedColumns(t *testing.T) {
 	sampled := whole
 	sampled.Parts.Extract = Extract{Stride: 7, Seed: 1, Dir: t.TempDir(), Stream: func(io.ReaderAt, bool) io.ReaderAt { return &remote }}
 	// Most columns count as all, whose extract then serves any selection.
-	for _, c := range []struct{ selected, streamed int }{{2, 2}, {2, 0}, {20, columns}, {columns, 0}, {3, 0}} {
+	for _, c := range []struct{ selected, streamed int }{{2, 4}, {4, 0}, {20, columns}, {columns, 0}, {3, 0}} {
 		remote = requestCounter{r: whole.Remote}
 		o := Options{Select: func(names []string) (use, peek []string) { return names[:c.selected], nil }}
 		if got, want := rowTexts(sampled, o, Extract{Stride: 1}), rowTexts(whole, o, sampled.Parts.Extract); len(got) < 100 || !slices.Equal(got, want) {
 			t.Errorf("%d columns: the %d extracted rows differ from the file's %d", c.selected, len(got), len(want))
 		}
+		rowTexts(sampled, Options{Select: allColumns, IgnoresVectors: true}, Extract{Stride: 1}) // as the search for images does
 		if streamed := (remote.bytes*columns + len(file)/4) / len(file); streamed != c.streamed || remote.requests > 8 {
 			t.Errorf("%d columns: %d requests for %d of %d bytes, want those of %d columns", c.selected, remote.requests, remote.bytes, len(file), c.streamed)
 		}

@@ -127,6 +127,9 @@ type Options struct {
 	// the string Binary in a column of peek. Nil uses all columns.
 	Select func(columns []string) (use, peek []string)
 
+	// IgnoresVectors lets an Extract give null for the Parquet columns of nested numbers, such as embeddings.
+	IgnoresVectors bool
+
 	// KeepBinary selects the columns of peek for File.Binaries. Nil selects none.
 	KeepBinary func(column string) bool
 
