@@ -396,7 +396,7 @@ func (e *Engine) launchSlotCopy(caches []model.Cache, c slotCopy) {
 		width := int(t.Len) / (slots * rows)
 		n := (to - from) * width
 		in := func(slot int) device.Tensor { return e.at(t.Slice(int64((slot*rows+from)*width), int64(n))) }
-		e.queues[Computing].Launch(e.gen.copies.next(device.Copy{Src: in(c.src), Dst: in(c.dst), N: n}))
+		e.launchUnplanned(e.gen.copies.next(device.Copy{Src: in(c.src), Dst: in(c.dst), N: n}))
 	}
 	d := e.Plan.Decoding
 	for _, cache := range caches {

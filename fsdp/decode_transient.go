@@ -142,7 +142,7 @@ func (e *Engine) prepareGeneration() error {
 	}
 	if e.Plan.Decoding.Transient {
 		for _, t := range slices.Concat(e.Plan.gen.cached, e.Plan.gen.states) {
-			e.queues[Computing].Launch(&device.Fill{Dst: e.at(t), N: int(t.Len)})
+			e.launchUnplanned(&device.Fill{Dst: e.at(t), N: int(t.Len)})
 		}
 	}
 	return e.run(&e.Plan.gen.gather)

@@ -46,6 +46,8 @@ type Engine struct {
 	gen    generationState
 	turns  Turns // may be nil
 	images imageState
+
+	unplanned bool // launchUnplanned was called since the last program
 }
 
 // Comms are a rank's ends of its groups along the mesh's axes, nil along an axis
@@ -290,6 +292,9 @@ func (e *Engine) run(p *Program) error {
 		if err := e.GatherWeights(); err != nil {
 			return err
 		}
+	}
+	if err := e.awaitUnplanned(); err != nil {
+		return fmt.Errorf("before %s: %w", p.Name, err)
 	}
 	e.pass(p)
 	for i := range b.ops {

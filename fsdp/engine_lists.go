@@ -78,3 +78,19 @@ func (o *boundOp) launch(bucket int) {
 		o.queue.Launch(o.in(bucket))
 	}
 }
+
+// launchUnplanned launches an operation that belongs to no program on the compute stream.
+func (e *Engine) launchUnplanned(op device.Op) {
+	e.unplanned = true
+	e.queues[Computing].Launch(op)
+}
+
+// awaitUnplanned waits for such operations on a CPU. Its flight recorder counts the operations that run,
+// and would take them for the first steps of the next program.
+func (e *Engine) awaitUnplanned() error {
+	if !e.unplanned || e.Plan.GPU {
+		return nil
+	}
+	e.unplanned = false
+	return e.queues[Computing].Sync()
+}

@@ -91,13 +91,12 @@ func (e *Engine) backwardImages(run func(*Program) error) error {
 // sumRowGradients launches the sum of the gradients of all rows that hold an image, into towerPlan.imageGradients.
 func (e *Engine) sumRowGradients(g imageGrid) {
 	s, t := &e.images, &e.Plan.tower
-	q := e.queues[Computing]
 	for k, sum := range t.imageGradients {
-		q.Launch(s.fills.next(device.Fill{Dst: e.at(sum), N: int(sum.Len)}))
+		e.launchUnplanned(s.fills.next(device.Fill{Dst: e.at(sum), N: int(sum.Len)}))
 		for _, r := range s.runs {
 			if r.imageGrid == g {
 				ofImage, ofRows := e.runFeatures(r, sum, t.rowGradients[k])
-				q.Launch(s.sums.next(device.ReduceSum{Srcs: []device.Tensor{ofImage, ofRows}, Dst: ofImage, N: int(ofImage.Len)}))
+				e.launchUnplanned(s.sums.next(device.ReduceSum{Srcs: []device.Tensor{ofImage, ofRows}, Dst: ofImage, N: int(ofImage.Len)}))
 			}
 		}
 	}

@@ -308,12 +308,11 @@ func (e *Engine) feedPassImages(in model.DecodeInputs, chunks []chunk) (err erro
 func (e *Engine) feedFeatures() error {
 	s := &e.images
 	t := &e.Plan.tower
-	q := e.queues[Computing]
 	if len(s.runs) == 0 && !s.dirty {
 		return nil
 	}
 	for _, features := range t.features {
-		q.Launch(s.fills.next(device.Fill{Dst: e.at(features), N: int(features.Len)}))
+		e.launchUnplanned(s.fills.next(device.Fill{Dst: e.at(features), N: int(features.Len)}))
 	}
 	s.dirty = len(s.runs) > 0
 	images := s.distinct()
@@ -330,12 +329,12 @@ func (e *Engine) feedFeatures() error {
 			}
 			for k, features := range t.features {
 				ofImage, ofRows := e.runFeatures(r, t.encoded[k], features)
-				q.Launch(s.copies.next(device.Copy{Src: ofImage, Dst: ofRows, N: int(ofRows.Len)}))
+				e.launchUnplanned(s.copies.next(device.Copy{Src: ofImage, Dst: ofRows, N: int(ofRows.Len)}))
 			}
 		}
 	}
 	s.fills.used, s.copies.used = 0, 0
-	return q.Sync() // Locate runs on another stream
+	return e.queues[Computing].Sync() // Locate runs on another stream
 }
 
 // distinct returns the images of the staged runs, in the order of their first rows.

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/device"
 )
 
 func TestTraceRecordsAllOperationsAndDependencies(t *testing.T) {
@@ -92,4 +94,41 @@ func checkTrace(t *testing.T, prog *Program, runs int, all []TracedStream) {
 			}
 		}
 	}
+}
+
+// mixChecker counts the operations of programs that are launched while others may still run.
+type mixChecker struct {
+	device.Stream
+	engine    *Engine
+	unplanned bool
+	mixed     int
+}
+
+func (c *mixChecker) Launch(op device.Op) {
+	if c.engine.Describe(op, "") == "" {
+		c.unplanned = true
+	} else if c.unplanned {
+		c.mixed++
+	}
+	c.Stream.Launch(op)
+}
+
+func (c *mixChecker) Sync() error {
+	c.unplanned = false
+	return c.Stream.Sync()
+}
+
+// A trace would otherwise give each step the duration of an earlier one.
+func TestProgramsWaitForUnplannedOperationsOnCPU(t *testing.T) {
+	o, _, f := towerCase(t, "qwen2.5-vl", Options{})
+	world(t, toTrain(o), nil, func(e *Engine) error {
+		checker := &mixChecker{Stream: e.queues[Computing], engine: e}
+		e.queues[Computing] = checker
+		counter, err := countTowerLaunches(e)
+		err = errors.Join(err, load(e, towerWeights(o)), e.MicroBatch(f.part(o.SeqLen, 0, 1), 1, true))
+		if checker.mixed > 0 || counter.backward == 0 {
+			t.Errorf("%d operations did not wait, in the backward passes of %d blocks", checker.mixed, counter.backward)
+		}
+		return err
+	})
 }
