@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -196,13 +197,25 @@ func TestImagesOfEarlierRolloutsAreFreed(t *testing.T) {
 		return names
 	}
 	before := files()
+	reports := new(seen)
+	var heap []uint64 // by rollout
 	grpoOf(r).AfterSampling = func(step int, _ []episode.Start, episodes []episode.Episode) {
 		if n := r.grader.Runner().Images.Len(); n < 3 || n > 2*len(episodes) {
 			t.Errorf("step %d has %d images", step, n)
 		}
+		reports.steps = nil
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		heap = append(heap, stats.HeapAlloc)
 	}
-	_, err := r.Train(t.Context(), new(seen))
+	_, err := r.Train(t.Context(), reports)
 	noError(t, err)
+	early, late := slices.Min(heap[10:20]), slices.Min(heap[90:])
+	t.Logf("the heap has %d bytes after 10 rollouts, and %d after 90", early, late)
+	if late > early+512<<10 {
+		t.Error("the heap grows")
+	}
 	if !slices.Equal(files(), before) {
 		t.Errorf("the cache has %q", files())
 	}
