@@ -19,7 +19,7 @@ GSPO = {
     "epsilon": 0.0003,
     "epsilon_high": 0.0004,
     "updates_per_rollout": 4,
-    "max_sampling_rounds": 3,
+    "max_sampling_rounds": 6,
 }
 GSPO_METRICS = ("clip_ratio/region_mean", "sampling/replaced_groups", "sampling/tied_groups")
 LOSS_TYPES = ("sigmoid", "simpo", "orpo", "ipo")
