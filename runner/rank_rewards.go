@@ -156,7 +156,9 @@ func (r *preparedRank) newRewardCheck(console *train.Console) *rewardCheck {
 	g := r.cfg.Train.GRPO
 	return &rewardCheck{
 		preparedRank: r, console: console,
-		watch:     losswatch.RewardWatch{Groups: g.PromptsPerStep, MaxLength: g.MaxCompletionLength, ThinkingOff: g.EnableThinking == "false"},
+		watch: losswatch.RewardWatch{
+			Groups: g.PromptsPerStep, MaxLength: g.MaxCompletionLength, ThinkingOff: g.EnableThinking == "false", Advantages: g.Advantages != "",
+		},
 		functions: losswatch.FunctionWatch{Groups: g.PromptsPerStep, Specs: g.Rewards, Satisfied: reward.Satisfied(g.Rewards)},
 		tools:     losswatch.ToolWatch{Groups: g.PromptsPerStep, GroupSize: g.NumGenerations, MaxLength: g.MaxCompletionLength},
 	}

@@ -24,6 +24,7 @@ type RewardWatch struct {
 	MaxLength   int    // of a completion
 	Score       string // the metric that is taken as 0 for wrong replies and 1 for right ones
 	ThinkingOff bool   // train.grpo.enable_thinking is false
+	Advantages  bool   // train.grpo.advantages is set
 
 	seen                int // groups before the window
 	steps, scored       float64
@@ -36,8 +37,8 @@ func (w *RewardWatch) Step(step, steps int, m record.Metrics) (found []record.Re
 	if _, ok := m["reward"]; ok {
 		w.scored++
 	}
-	untrained, ownAdvantages := m["frac_advantage_zero"] // with train.grpo.advantages, a tied group can teach
-	if !ownAdvantages {
+	untrained, hasAdvantages := m["frac_advantage_zero"] // with Advantages or scored calls, a tied group can teach
+	if !hasAdvantages {
 		untrained = m["frac_reward_zero_std"]
 	}
 	w.tied += untrained
@@ -62,10 +63,10 @@ func (w *RewardWatch) Step(step, steps int, m record.Metrics) (found []record.Re
 	}
 	ties := fmt.Sprintf("%.0f%% of the last %d groups tied, and replies with equal rewards teach nothing; %s is %.2f", 100*tied, groups, w.Score, score)
 	switch {
-	case ownAdvantages && tied >= maxTied:
+	case w.Advantages && tied >= maxTied:
 		warn("tied", "train.grpo.advantages gave only zeros to %.0f%% of the last %d groups, which teach nothing; %s is %.2f; check the function, and whether the rewards vary", 100*tied, groups, w.Score, score)
-	case ownAdvantages:
-	case w.scored == 0:
+	case w.Advantages:
+	case w.scored == 0 && (!hasAdvantages || tied >= maxTied):
 		warn("unscored", "the rewards were None for all replies of the last %d groups, so nothing is learned; check that the rows have the columns that the functions read", groups)
 	case tied < maxTied:
 	case score <= 0.1:
@@ -76,6 +77,6 @@ func (w *RewardWatch) Step(step, steps int, m record.Metrics) (found []record.Re
 	default:
 		warn("tied", "%s:\n  - if that is near its maximum, use harder prompts\n  - otherwise give partial credit\n  - or raise train.grpo.temperature or train.grpo.num_generations for more varied replies", ties)
 	}
-	*w = RewardWatch{Groups: w.Groups, MaxLength: w.MaxLength, Score: w.Score, ThinkingOff: w.ThinkingOff, seen: w.seen + groups}
+	*w = RewardWatch{Groups: w.Groups, MaxLength: w.MaxLength, Score: w.Score, ThinkingOff: w.ThinkingOff, Advantages: w.Advantages, seen: w.seen + groups}
 	return found
 }

@@ -26,6 +26,8 @@ func TestRewardWatch(t *testing.T) {
 		{metrics(7, 1, 0), 1, 2, 100, "tied@2"},
 		{metrics(0.5, 0, 1), 1, 2, 100, "cut_off@2"},
 		{record.Metrics{}, 1, 2, 100, "unscored@2"},
+		{record.Metrics{"reward": 0, "frac_advantage_zero": 1}, 1, 2, 100, "all_wrong@2"}, // of an episode function
+		{record.Metrics{"frac_advantage_zero": 0}, 1, 2, 100, ""},                         // it scores only calls
 	} {
 		w, got := RewardWatch{Groups: 8, Score: "reward"}, ""
 		for step := 1; step <= c.steps; step++ {
