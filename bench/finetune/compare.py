@@ -17,7 +17,7 @@ import speed
 from banking77 import Record
 from harness import INDUCTOR_ENVIRONMENT, ROOT, Harness
 
-DEFAULT_ROWS = ["lora-chats", "free-text", "free-text-int8", "fsdp2", "grpo", "generation", "generation-int8"]
+DEFAULT_ROWS = ["lora-chats", "free-text", "free-text-int8", "tower", "fsdp2", "grpo", "generation", "generation-int8"]
 MEANINGS = {
     "text": "the baseline's speed",
     "lora-memory": "the peak memory of full fine-tuning",
