@@ -27,8 +27,8 @@ for request in connection.makefile():
 """
 
 
-def count_processes() -> int:
-    """Counts the live processes below the supervisor, except this one."""
+def live_processes() -> set[int]:
+    """Returns the live processes below the supervisor, except this one."""
     parents = {}
     for name in filter(str.isdigit, os.listdir("/proc")):
         with contextlib.suppress(OSError, ValueError), open(f"/proc/{name}/stat") as stat:
@@ -38,7 +38,7 @@ def count_processes() -> int:
     tree = [os.getppid()]
     for ancestor in tree:
         tree += [pid for pid, parent in parents.items() if parent == ancestor]
-    return len(tree) - 2
+    return set(tree) - {os.getppid(), os.getpid()}
 
 
 class Server:
@@ -113,7 +113,7 @@ def inspect(prompts, completions, environments, task, trainer_state, **_):
     """Checks what each episode saw, and gives it 0.5. It precedes get_reward, and no call is running."""
     is_trial = completions[0][0]["content"] == "This is a trial."
     note("batch", step=0 if is_trial else trainer_state.global_step + 1, first=trainer_state.is_world_process_zero)
-    note("processes", extra=count_processes() - sum(server.poll() is None for server in Server.servers))
+    note("processes", extra=len(live_processes() - {server.pid for server in Server.servers}))
     note("instances", value=len(Server.servers))
     for i, messages in enumerate(completions):
         results = [m["content"] for m in messages if m["role"] == "tool" and "error" not in m["content"]]
