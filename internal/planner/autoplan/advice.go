@@ -123,7 +123,8 @@ func (p Problem) SpeedWarningFor(current predict.Candidate, unset predict.Settin
 	if len(changes) == 0 || !current.Fits {
 		return ""
 	}
-	if current.CountsGeneration() { // its step may be slower on purpose
+	// Its step may be slower on purpose, or faster by kept activations, which the alternatives lack.
+	if current.CountsGeneration() || current.Plan.Images.KeepBytes > 0 {
 		return p.SpeedWarning(unset)
 	}
 	// If only the reductions' type can change, the current plan with that type stands in for

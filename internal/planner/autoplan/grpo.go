@@ -131,6 +131,7 @@ func (p Problem) GatherWarning(plan *fsdp.Plan) string {
 // holdsInt8Copy reports whether o can have an int8 base, and a rank then has room for all of it.
 func (p Problem) holdsInt8Copy(o fsdp.Options) bool {
 	o.Int8, o.Decoding.GatherOnce = true, true
+	o.Images.KeepBytes = 0
 	if p.Free.Has(predict.Recompute) {
 		o.RecomputeBlocks, o.KeepAttention = 0, 0
 	}

@@ -52,6 +52,9 @@ func (p Problem) ShorterLengthAdvice(current predict.Candidate) string {
 	p.Lengths = p.Lengths.WithSeqLen(length)
 	p.MeanContext *= float64(configured) / float64(length) // it counts the padding
 	shorter, err := p.best()
+	if err == nil {
+		shorter, err = p.WithKeptImages(shorter)
+	}
 	now, then := current.Prediction.Step, shorter.Prediction.Step
 	if err != nil || !shorter.Fits || !p.isClearGain(now, then) {
 		return ""

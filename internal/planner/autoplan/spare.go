@@ -19,16 +19,28 @@ const (
 // SpareBytes is train.Place.SpareBytes. It uses the Hardware and Memory. A fuller plan still gets what drafts have
 // left of draftFill, which holds the mergers' inputs.
 func (p Problem) SpareBytes(plan *fsdp.Plan) int64 {
-	size, limit := p.Memory.GPU, gpuSpareFill
-	if p.Hardware.Device == hardware.CPU {
-		size, limit = p.Memory.Host, cpuSpareFill
-	}
 	if p.Memory.Withheld > 0 { // the run has already been out of memory
 		return 0
 	}
 	fill := p.fill(plan)
+	size := float64(p.Memory.GPU)
+	spare := (gpuSpareFill - fill) * size
+	if p.Hardware.Device == hardware.CPU {
+		size = float64(p.Memory.Host)
+		spare = (cpuSpareFill-fill)*size - float64(stagingBound(plan))
+	}
 	headroom := draftFill - max(fill-predict.MaxFill(p.Hardware), 0)
-	return int64(max(limit-fill, headroom, 0) * float64(size))
+	return int64(max(spare, headroom*size, 0))
+}
+
+// stagingBound bounds the host memory that a checkpoint takes while it is written in the background.
+func stagingBound(plan *fsdp.Plan) (bytes int64) {
+	for _, row := range plan.Memory() {
+		if row.Kind == fsdp.Parameters || row.Kind == fsdp.Moments {
+			bytes += row.Bytes
+		}
+	}
+	return bytes
 }
 
 // WithKeptImages returns a search's result with the vision encoder's activations that a run would keep.
@@ -37,7 +49,7 @@ func (p Problem) WithKeptImages(c predict.Candidate) (predict.Candidate, error) 
 		return c, nil
 	}
 	o := c.Plan.Options
-	drafting := &fsdp.Plan{Options: o, Arenas: c.Plan.Arenas}
+	drafting := &fsdp.Plan{Options: o, Buffers: c.Plan.Buffers, Arenas: c.Plan.Arenas}
 	drafting.Arenas[device.Local].Bytes += p.DraftBytes(c.Plan)
 	o.Images.KeepBytes = p.SpareBytes(drafting)
 	// The sketch is much quicker, and often shows that no image fits.

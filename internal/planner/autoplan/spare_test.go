@@ -20,9 +20,9 @@ func TestSpareBytes(t *testing.T) {
 		"no headroom":           {hardware.CUDA, gpu, 8900, 0},
 		"after a fallback":      {hardware.CUDA, Memory{GPU: 10000, Withheld: 1}, 1000, 0},
 		"a GPU of unknown size": {hardware.CUDA, Memory{}, 1000, 0},
-		"a CPU":                 {hardware.CPU, Memory{Host: 10000}, 2000, 3000},
+		"a CPU":                 {hardware.CPU, Memory{Host: 10000}, 2000, 3000 - 512}, // a checkpoint copies the moments
 	} {
-		var plan fsdp.Plan
+		plan := fsdp.Plan{Buffers: []fsdp.Buffer{{Kind: fsdp.Moments, Bytes: 512, Lasts: true}}}
 		plan.Arenas[device.Local].Bytes = c.plan
 		p := Problem{Hardware: hardware.Profile{Device: c.device}, Memory: c.memory}
 		if got := p.SpareBytes(&plan); got > c.want || got < c.want-1 {

@@ -87,6 +87,9 @@ func (j Job) withSetting(assignment string) (_ Job, ok bool) {
 		return j, false
 	}
 	j.Chosen, err = search.Near(j.Chosen.Plan.Options).Rough()
+	if err == nil {
+		j.Chosen, err = j.WithKeptImages(j.Chosen)
+	}
 	return j, err == nil && j.Chosen.Fits
 }
 
