@@ -82,6 +82,8 @@ def speed(harness: Harness, train_tower: bool, questions: int) -> dict[bool, Rec
         set_recompute(peer, next(next_mode))
         return float(peer.warm_step(batches))
 
+    for _ in modes:  # each mode's first step is slower, even after the warmup above
+        peer_step()
     runs, seconds = harness.alternate(located, run, peer_step, len(modes))
     per_step = harness.examples_per_step(located, run)
     shapes = [list(batch.ids.shape) for batch in batches]
