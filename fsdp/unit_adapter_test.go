@@ -123,6 +123,12 @@ func adapterGradients(o Options, weights, plain map[string][]float32) map[string
 // on one CPU rank.
 func checkAdapterStep(t *testing.T, r *rand.Rand, o Options, setup rankSetup, microBatches int) {
 	t.Helper()
+	checkRoundedAdapterStep(t, r, o, setup, microBatches, 0)
+}
+
+// checkRoundedAdapterStep also allows for the rounding that so many perturbations of the merged weights show.
+func checkRoundedAdapterStep(t *testing.T, r *rand.Rand, o Options, setup rankSetup, microBatches int, perturbations uint64) {
+	t.Helper()
 	o.SharePrefixes = true
 	var f forest
 	for range o.Mesh.Size() * o.Seqs * microBatches {
@@ -133,7 +139,7 @@ func checkAdapterStep(t *testing.T, r *rand.Rand, o Options, setup rankSetup, mi
 	want := runStep(t, one, nil, merged(o, weights), f.Batch)
 	// Merging rounds the weights, and one ULP of them can move a gradient of DeltaNet's gates by 1e-4.
 	variants := sync.OnceValue(func() (all []map[string][]float32) {
-		for seed := range uint64(8) {
+		for seed := range perturbations {
 			plain := merged(o, weights)
 			perturbByULP(plain, seed)
 			all = append(all, adapterGradients(o, weights, runStep(t, one, nil, plain, f.Batch).grads))
