@@ -53,7 +53,7 @@ func TestSkinnyGEMMsKeepTheSummationOrder(t *testing.T) {
 }
 
 // The row counts select gemm_vector.c and every tile of the few-rows GEMMs, with and without padding. Only
-// the second shape suits gemm_few_rows_avx512.c, and for one row only the third is large enough.
+// multiples of 16 suit gemm_few_rows_avx512.c, and for one row only the last shape is large enough.
 func TestFewRowGEMMsKeepTheSummationOrder(t *testing.T) {
 	r, pools := seed(t), pools(t)
 	for i, rows := range []int{1, 2, 8, 9, 16, 19, 25, 32, 64} {
@@ -62,6 +62,8 @@ func TestFewRowGEMMsKeepTheSummationOrder(t *testing.T) {
 			checkSummationOrder(t, r, pools, skinnyGEMM{"decode", rows, 97 + 7*i, 128 + i, false, true}, types[0], types[1], start)
 			if rows <= 25 {
 				checkSummationOrder(t, r, pools, skinnyGEMM{"decode", rows, 144, 144, false, true}, types[0], types[1], start)
+				checkSummationOrder(t, r, pools, skinnyGEMM{"LoRA A", rows, 16, 80, false, true}, types[0], types[1], start)
+				checkSummationOrder(t, r, pools, skinnyGEMM{"LoRA B", rows, 80, 16, false, true}, types[0], types[1], start)
 			}
 			if rows == 1 {
 				for _, start := range []string{"zero", "bias", "accumulate"} {

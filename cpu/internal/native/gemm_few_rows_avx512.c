@@ -90,8 +90,9 @@ GK_TARGET_AVX512 static void multiply(void *arg, int thread, int threads) {
 
 int gk_matmul_few_rows_avx512(gk_ctx *ctx, const gk_matmul_args *x) {
   if (x->trans_a || !x->trans_b || x->absmax != NULL) return 0;
-  if (x->m > MAX_ROWS || x->n % COLS != 0 || x->k % (BYTES / 2) != 0 || x->k > MAX_K || x->n * x->k < MIN_WEIGHTS) return 0;
+  if (x->m > MAX_ROWS || x->n % COLS != 0 || x->k % (BYTES / 2) != 0 || x->k > MAX_K) return 0;
   plan p = {x, ctx};
-  gk_gemm_share(ctx, multiply, &p);
+  if (x->n * x->k < MIN_WEIGHTS || x->n <= 2 * COLS) multiply(&p, 0, 1);
+  else gk_gemm_share(ctx, multiply, &p);
   return 1;
 }
