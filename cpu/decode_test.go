@@ -98,8 +98,9 @@ func TestAttentionDecodeInPlaceMatchesPrefill(t *testing.T) {
 }
 
 // sharedPrefixBatch returns a ragged batch in which each cache begins with Shared rows of the one before it.
-func sharedPrefixBatch(memory optest.Memory, typ device.DType, heads, kvHeads, size int) *device.AttentionDecode {
-	const cacheLen = 300
+// Each sequence has `own` further keys that it does not share.
+func sharedPrefixBatch(memory optest.Memory, typ device.DType, heads, kvHeads, size, own int) *device.AttentionDecode {
+	cacheLen := 300 + own
 	rows := []struct{ slot, cached, shared int }{
 		// Nested prefixes, one of which ends with its cache.
 		{0, 290, 0},
@@ -115,14 +116,14 @@ func sharedPrefixBatch(memory optest.Memory, typ device.DType, heads, kvHeads, s
 		{8, 150, 140},
 		{9, 131, 130},
 		// A full cache, and padding.
-		{10, cacheLen, 131},
-		{0, cacheLen, 0},
+		{10, 300, 131},
+		{0, 300, 0},
 	}
 	n, width := len(rows), kvHeads*size
 	f, _ := attention(memory, typ, n, 1, heads, kvHeads, size, func(int) int { return 0 })
 	op := &device.AttentionDecode{
 		Q: f.Q, K: f.K, V: f.V, Out: f.Out, Slot: memory.Ints(n, func(i int) int { return rows[i].slot }),
-		Cached: memory.Ints(n, func(i int) int { return rows[i].cached }), Shared: memory.Ints(n, func(i int) int { return rows[i].shared }),
+		Cached: memory.Ints(n, func(i int) int { return rows[i].cached + own }), Shared: memory.Ints(n, func(i int) int { return rows[i].shared }),
 		KCache: memory.Normal(typ, 11*cacheLen*width, 0, 1), VCache: memory.Normal(typ, 11*cacheLen*width, 0, 1),
 		Seqs: n, SeqLen: 1, Slots: 11, CacheLen: cacheLen, Heads: heads, KVHeads: kvHeads, HeadSize: size, Scale: f.Scale,
 	}
@@ -139,10 +140,10 @@ func sharedPrefixBatch(memory optest.Memory, typ device.DType, heads, kvHeads, s
 
 func TestAttentionDecodeSharedPrefixesChangeNoBit(t *testing.T) {
 	memory := optest.NewMemory(t, optest.Rand(t))
-	// With 40 query heads, a group's rows exceed a tile.
-	for _, shape := range [][3]int{{9, 3, 64}, {2, 2, 24}, {7, 1, 32}, {40, 1, 16}} {
+	// With 40 query heads, a group's rows exceed a tile. With many keys of their own, groups take several heads at once.
+	for _, shape := range [][4]int{{9, 3, 64}, {2, 2, 24}, {7, 1, 32}, {40, 1, 16}, {9, 3, 16, 150}, {32, 8, 16, 256}, {20, 4, 16, 140}, {20, 2, 16, 140}} {
 		for _, typ := range []device.DType{device.F32, device.BF16} {
-			batch := sharedPrefixBatch(memory, typ, shape[0], shape[1], shape[2])
+			batch := sharedPrefixBatch(memory, typ, shape[0], shape[1], shape[2], shape[3])
 			for _, isa := range levels() {
 				alone := memory.Clone(batch).(*device.AttentionDecode)
 				alone.Shared = device.Tensor{}
@@ -161,10 +162,10 @@ func TestAttentionDecodeSharedPrefixesChangeNoBit(t *testing.T) {
 }
 
 func TestAttentionDecodeReadsSharedBlocksOnce(t *testing.T) {
-	const size = 16
+	const size = 32 // of two key-value heads
 	memory := optest.NewMemory(t, optest.Rand(t))
 	for _, isa := range levels() {
-		want := sharedPrefixBatch(memory, device.F32, 2, 1, size)
+		want := sharedPrefixBatch(memory, device.F32, 4, 2, size/2, 150)
 		op := memory.Clone(want).(*device.AttentionDecode)
 		for _, cache := range []device.Tensor{op.KCache, op.VCache} {
 			clear(cache.F32()[op.CacheLen*size:][:256*size]) // the second sequence's copy

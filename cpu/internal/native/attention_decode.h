@@ -2,7 +2,8 @@
 //
 // Sequences whose caches begin alike, such as the replies to one prompt, form a group. A block of keys that several
 // of them share is read and packed once, for all of their rows. Each row still takes its blocks in order, with its own
-// running sums, so its result has the same bits in any group or alone.
+// running sums, so its result has the same bits in any group or alone. The other blocks are read for several adjacent
+// heads at once, because one head's pieces of a cache arrive at little more than half of the memory's bandwidth.
 #include "attention_in_place.h"
 
 // cache_row is the first row of a sequence's cache.
@@ -37,24 +38,59 @@ INLINED int is_single_row(const gk_attention_args *o, int64_t seq) {
   return o->seq_len == 1 && o->cached[seq] < o->cache_len && !continues(o, seq) && !continues(o, seq + 1);
 }
 
-// grouping limits the size of groups. The heads of the sequences are counted key-value head by key-value head, and
+// batch_keys counts the keys that one head of all sequences reads.
+typedef struct {
+  int64_t seqs;                 // without the padding at the end
+  int64_t all, shared, longest; // shared: in common with the previous sequence
+} batch_keys;
+
+static batch_keys count_keys(const gk_attention_args *o) {
+  batch_keys b = {.seqs = o->seqs};
+  while (b.seqs > 1 && o->cached[b.seqs - 1] >= o->cache_len) b.seqs--;
+  for (int64_t seq = 0; seq < b.seqs; seq++) {
+    b.all += o->cached[seq];
+    if (o->shared != NULL && seq > 0) b.shared += o->shared[seq] / KEYS * KEYS;
+    if (o->cached[seq] > b.longest) b.longest = o->cached[seq];
+  }
+  return b;
+}
+
+// adjacent_heads returns how many key-value heads, of at most max_rows query rows, a thread takes at once. It leaves
+// each thread two turns, unless the busiest one would be within a quarter of the mean anyway.
+static int64_t adjacent_heads(const gk_attention_args *o, const batch_keys *b, int threads, int64_t max_rows) {
+  for (int64_t heads = MAX_ADJACENT_HEADS; heads > 1; heads--) {
+    if (o->kv_heads % heads != 0 || heads * (o->heads / o->kv_heads) > max_rows) continue;
+    const int64_t items = b->seqs * o->kv_heads / heads, turns = (items + threads - 1) / threads;
+    if (items >= 2 * threads || 4 * turns * heads * b->longest * threads <= 5 * b->all * o->kv_heads) return heads;
+  }
+  return 1;
+}
+
+// grouping limits the size of groups. The sequences are listed once for each set of adjacent heads, and that list is
 // cut into an equal share for each thread, so that sharing leaves no thread idle.
 typedef struct {
-  int64_t seqs;     // without the padding at the end
-  int64_t share;    // heads of one thread
-  int64_t max_seqs; // whose rows fit in a tile
+  int64_t seqs;
+  int64_t heads;    // of a set
+  int64_t share;    // entries of one thread
+  int64_t max_seqs; // whose rows fit in a tile, beside a spare strip and a copy of one sequence
 } grouping;
 
-static grouping new_grouping(const gk_attention_args *o, int threads) {
-  int64_t seqs = o->seqs;
-  while (seqs > 1 && o->cached[seqs - 1] >= o->cache_len) seqs--;
-  return (grouping){seqs, (seqs * o->kv_heads + threads - 1) / threads, (FORWARD_ROWS - STRIP) / (o->heads / o->kv_heads)};
+// MAX_SET_ROWS is the most query rows of a set of heads with which a tile still holds a group of eight.
+enum { MAX_SET_ROWS = (FORWARD_ROWS - STRIP) / (8 + 1) };
+
+// new_grouping takes single heads if most keys are shared, since that makes the groups larger.
+static grouping new_grouping(const gk_attention_args *o, const batch_keys *b, int threads) {
+  const int64_t rows = o->heads / o->kv_heads;
+  const int is_mostly_shared = 2 * b->shared > b->all - o->cached[0];
+  const int64_t heads = reads_in_place(o, rows) && !is_mostly_shared ? adjacent_heads(o, b, threads, MAX_SET_ROWS) : 1;
+  const int64_t share = (b->seqs * o->kv_heads / heads + threads - 1) / threads;
+  return (grouping){b->seqs, heads, share, (FORWARD_ROWS - STRIP) / (heads * rows) - 1};
 }
 
 // joins says whether a sequence's head is in one group with that of the sequence before it.
 static int joins(const gk_attention_args *o, const grouping *g, int64_t seq, int64_t kv_head) {
   if (o->shared == NULL || seq == 0 || seq >= g->seqs || !shares_block(o, seq, 0)) return 0;
-  if (g->max_seqs == 0 || seq % g->max_seqs == 0 || (kv_head * g->seqs + seq) % g->share == 0) return 0;
+  if (g->max_seqs <= 0 || seq % g->max_seqs == 0 || (kv_head / g->heads * g->seqs + seq) % g->share == 0) return 0;
   return is_single_row(o, seq - 1) && is_single_row(o, seq);
 }
 
@@ -76,8 +112,8 @@ static void attend_block(const head *h, const memory_forward *m, int from, int t
     const memory_forward strip = strip_at(m, i, padded);
     score_strip(&strip, 0, rows, base, 0, scored, packed_keys, h->size, padded);
     weigh_strip(&strip, 0, rows, 0, scored, padded, base > 0);
-    // product may overwrite the rows after these, which are other sequences'. The tile's last strip is free to keep them.
-    float *after = strip.out + rows * padded, *kept = m->out + (FORWARD_ROWS - STRIP / 2) * padded;
+    // product may overwrite the rows after these, which are other sequences'.
+    float *after = strip.out + rows * padded, kept[STRIP / 2 * padded];
     const size_t bytes = (size_t)(-rows & (STRIP / 2 - 1)) * (size_t)padded * sizeof(float);
     memcpy(kept, after, bytes);
     product(strip.out, padded, m->scores, SCORES, 1, values, in_place ? h->stride : padded, PANEL, keys, rows, padded, base > 0);
@@ -85,23 +121,55 @@ static void attend_block(const head *h, const memory_forward *m, int from, int t
   }
 }
 
-// attend_group computes one head of sequences [first, end), which are single rows. It overwrites the first packed block.
-static void attend_group(const gk_attention_args *o, const memory_forward *m, int type, int64_t first, int64_t end, int64_t kv_head) {
-  const int seqs = (int)(end - first), group = (int)(o->heads / o->kv_heads);
-  head heads[seqs];
-  int64_t longest = 0;
-  for (int s = 0; s < seqs; s++) {
-    heads[s] = cached_head(o, type, first + s, kv_head, 1);
-    if (heads[s].keys > longest) longest = heads[s].keys;
-  }
-  for (int i = 0; i < seqs * group + STRIP; i++) start_row(m, i, heads[0].padded, i < seqs * group ? &heads[i / group] : NULL, i % group);
-  for (int64_t base = 0; base < longest; base += KEYS) {
+// copy_tile_rows copies the state of rows within a tile.
+static void copy_tile_rows(const memory_forward *m, int to, int from, int rows, int padded) {
+  const memory_forward dst = strip_at(m, to, padded), src = strip_at(m, from, padded);
+  memcpy(dst.q, src.q, (size_t)(rows * padded) * sizeof *m->q);
+  memcpy(dst.out, src.out, (size_t)(rows * padded) * sizeof *m->out);
+  memcpy(dst.max, src.max, (size_t)rows * sizeof *m->max);
+  memcpy(dst.sum, src.sum, (size_t)(rows * LANES) * sizeof *m->sum);
+  memcpy(dst.first, src.first, (size_t)rows * sizeof *m->first);
+  memcpy(dst.end, src.end, (size_t)rows * sizeof *m->end);
+}
+
+// attend_shared_blocks starts one head of `seqs` sequences from `first` on, and adds the blocks that they share.
+// It sets own[s] to the first key of the remaining blocks.
+static void attend_shared_blocks(const head *heads, const memory_forward *m, int64_t first, int seqs, int64_t *own) {
+  const int group = (int)heads->group;
+  for (int i = 0; i < seqs * group + STRIP; i++) start_row(m, i, heads->padded, i < seqs * group ? &heads[i / group] : NULL, i % group);
+  memset(own, 0, (size_t)seqs * sizeof *own);
+  for (int64_t base = 0, reached = 0; base == reached; base += KEYS) {
     for (int s = 0, next; s < seqs; s = next) {
-      for (next = s + 1; next < seqs && shares_block(o, first + next, base);) next++;
-      if (base < heads[s].keys) attend_block(&heads[s], m, s * group, next * group, base);
+      for (next = s + 1; next < seqs && shares_block(heads->args, first + next, base);) next++;
+      if (next == s + 1) continue;
+      attend_block(&heads[s], m, s * group, next * group, base);
+      reached = base + KEYS;
+      for (int i = s; i < next; i++) own[i] = reached;
     }
   }
-  for (int i = 0; i < seqs * group; i++) finish_row(m, i, &heads[i / group], i % group);
+}
+
+// attend_group computes `count` adjacent heads of sequences [first, end), which are single rows. It overwrites the
+// first packed block. The tile begins with one sequence's heads side by side, as attend_in_place needs them. Then
+// follow each head's sequences side by side, for the shared blocks.
+static void attend_group(const gk_attention_args *o, const memory_forward *m, int type, int64_t first, int64_t end, int64_t kv_head, int count) {
+  const int seqs = (int)(end - first), group = (int)(o->heads / o->kv_heads);
+  head heads[count][seqs];
+  int64_t own[seqs];
+  for (int i = 0; i < count; i++) {
+    for (int s = 0; s < seqs; s++) heads[i][s] = cached_head(o, type, first + s, kv_head + i, 1);
+    const memory_forward rows = strip_at(m, (count + i * seqs) * group, heads[i][0].padded);
+    attend_shared_blocks(heads[i], &rows, first, seqs, own);
+  }
+  for (int s = 0; s < seqs; s++) {
+    const head *h = &heads[0][s];
+    for (int i = 0; i < count; i++) copy_tile_rows(m, i * group, (count + i * seqs + s) * group, group, h->padded);
+    for (int64_t base = own[s]; base < h->keys; base += KEYS) {
+      if (count > 1) attend_in_place(h, m, count, group, base);
+      else attend_block(h, m, 0, group, base);
+    }
+    for (int i = 0; i < count * group; i++) finish_row(m, i, &heads[i / group][s], i % group);
+  }
 }
 
 // is_unshared_row says whether a sequence is a single row that shares no block with its neighbors.
@@ -110,43 +178,23 @@ INLINED int is_unshared_row(const gk_attention_args *o, int64_t seq) {
   return is_single_row(o, seq);
 }
 
-// adjacent_heads returns how many heads of an unshared row a thread takes at once. It leaves each thread two turns.
-static int64_t adjacent_heads(const gk_attention_args *o, const grouping *g) {
-  int64_t heads = o->kv_heads < MAX_ADJACENT_HEADS ? o->kv_heads : MAX_ADJACENT_HEADS;
-  while (heads > 1 && (o->kv_heads % heads != 0 || 2 * heads > g->share || heads * (o->heads / o->kv_heads) > BAND)) heads--;
-  return heads;
-}
-
-// attend_heads computes `count` adjacent heads of a single row. It overwrites the first packed block.
-static void attend_heads(const gk_attention_args *o, const memory_forward *m, int type, int64_t seq, int64_t kv_head, int count) {
-  const int group = (int)(o->heads / o->kv_heads);
-  head heads[count];
-  for (int i = 0; i < count; i++) heads[i] = cached_head(o, type, seq, kv_head + i, 1);
-  for (int i = 0; i < count * group; i++) start_row(m, i, heads[0].padded, &heads[i / group], i % group);
-  for (int64_t base = 0; base < heads[0].keys; base += KEYS) attend_in_place(heads, m, count, group, base);
-  for (int i = 0; i < count * group; i++) finish_row(m, i, &heads[i / group], i % group);
-}
-
 // attend_caches hands out the heads of groups, runs and other sequences to the threads.
 static void attend_caches(const gk_call *c, int thread, int threads, int type) {
   const gk_attention_args *o = c->args;
-  const grouping g = new_grouping(o, threads);
+  const batch_keys keys = count_keys(o);
+  const grouping g = new_grouping(o, &keys, threads);
   const int in_place = reads_in_place(o, o->heads / o->kv_heads);
-  const int64_t adjacent = adjacent_heads(o, &g);
+  const int64_t adjacent = adjacent_heads(o, &keys, threads, BAND);
   tiling t = new_tiling(o, threads);
   memory_forward m = forward_memory(c, thread, (int)((o->head_size + LANES - 1) / LANES * LANES));
   for (int64_t item; (item = gk_next(c)) < t.heads * t.cut;) {
     const int64_t seq = item / t.cut / o->kv_heads, kv_head = item / t.cut % o->kv_heads;
     if (continues(o, seq) || joins(o, &g, seq, kv_head)) continue;
-    if (in_place && is_unshared_row(o, seq)) {
-      if (item % (t.cut * adjacent) == 0) attend_heads(o, &m, type, seq, kv_head, (int)adjacent);
-      t.holds = -1;
-      continue;
-    }
     int64_t end = seq + 1;
     while (joins(o, &g, end, kv_head)) end++;
     if (end > seq + 1 || (in_place && is_single_row(o, seq))) {
-      if (item % t.cut == 0) attend_group(o, &m, type, seq, end, kv_head);
+      const int64_t count = is_unshared_row(o, seq) ? adjacent : g.heads;
+      if (item % (t.cut * count) == 0) attend_group(o, &m, type, seq, end, kv_head, (int)count);
       t.holds = -1;
       continue;
     }
