@@ -75,6 +75,9 @@ func TestEpisodePrefillReusesHistory(t *testing.T) {
 					strings.Repeat("t", c.task), c.role, c.returnsReasoning, c.turns, c.observation))
 				dev := &cacheCountingDevice{Device: cpuDevice(t), t: t}
 				r := openOn(t, w, dev)
+				if d := r.Plan.Decoding; d.Seqs*d.Prefill < c.observation {
+					t.Errorf("an observation does not fit one pass of %+v", d)
+				}
 				prompts, letter := 0, 'a'
 				scriptTurns(r, func(q decode.Request, _ int) string {
 					prompts += len(q.Prompt)

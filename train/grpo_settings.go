@@ -64,6 +64,9 @@ const (
 	maxAutoGenerationBatch = 64
 	// grpoPrefill is the prompt tokens per KV cache in one pass. Few suffice, since a group shares its prompt.
 	grpoPrefill = 8
+	// agentPrefillRows is the least rows of an agent's widest pass. Each episode prefills its own observations, and
+	// with few caches, grpoPrefill would leave those GEMMs bound by reading the weights.
+	agentPrefillRows = 192
 )
 
 // IsGRPO reports whether the objective is grpo. To learn what an objective does, ask Generates or UsesRewards.
@@ -239,5 +242,9 @@ func (s Settings) planGRPO(o *fsdp.Options, ranks int) {
 	}
 	rolloutGroups := (g.updates()*g.PromptsPerStep + ranks - 1) / ranks
 	slots := cmp.Or(g.GenerationBatch, min(rolloutGroups*g.NumGenerations, maxAutoGenerationBatch))
-	o.Decoding = fsdp.Decoding{Seqs: slots, CacheLen: length, Prefill: min(grpoPrefill, length), Transient: true, Sample: true, Snapshots: g.Episode != ""}
+	perSlot := grpoPrefill
+	if g.hasTools() {
+		perSlot = max(perSlot, min(agentPrefillRows, length)/slots)
+	}
+	o.Decoding = fsdp.Decoding{Seqs: slots, CacheLen: length, Prefill: min(perSlot, length), Transient: true, Sample: true, Snapshots: g.Episode != ""}
 }
