@@ -60,9 +60,9 @@ func TestBranchesTrainEachTokenOnceAfterItsPrompt(t *testing.T) {
 func groupOf(episodes ...Episode) rollout.Group {
 	var prompts [][]int32
 	var completions []rollout.Completion
-	for _, e := range episodes {
-		for _, b := range e.Branches() {
-			c := rollout.Completion{IDs: b.IDs, LogProbs: make([]float32, len(b.IDs))}
+	for i, e := range episodes {
+		for k, b := range e.Branches() {
+			c := rollout.Completion{IDs: b.IDs, LogProbs: make([]float32, len(b.IDs)), Episode: i, Branch: k}
 			for _, token := range b.Sampled {
 				c.Masked = append(c.Masked, token < 0)
 				c.Weights = append(c.Weights, float32(min(token+1, 1)))
@@ -82,29 +82,59 @@ func pack(t *testing.T, g rollout.Group, seqLen int) []rollout.MicroBatch {
 	return batches
 }
 
-// In ten turns, the history keeps only the end of each reply, as it does without the reasoning.
-func TestBranchesShareRowsAtTwiceTheLongestCall(t *testing.T) {
-	r := rand.New(rand.NewPCG(3, 4))
-	task := randomTokens(r, 500, 1000)
-	episodes := make([]Episode, 8)
-	longest, sampled := 0, 0
-	for i := range episodes {
-		var calls []*decode.Call
-		for prompt := task; len(calls) < 10; prompt = slices.Concat(prompt, randomTokens(r, 150+r.IntN(100), 1000)) {
-			reply := randomTokens(r, 100+r.IntN(200), 1000)
-			calls = append(calls, &decode.Call{Request: decode.Request{Prompt: prompt}, Reply: decode.Reply{IDs: reply}})
-			longest = max(longest, len(prompt)+len(reply))
-			sampled += len(reply)
+// history describes what an agent's prompts keep of its earlier turns.
+type history struct {
+	task, answer   int // tokens
+	turns          int
+	keepsReasoning bool
+}
+
+// tenCalls draws an episode whose reasoning and observations have about 150 tokens each.
+func (h history) tenCalls(r *rand.Rand, task []int32) (calls []*decode.Call) {
+	var turns [][]int32
+	for range 10 {
+		prompt := slices.Concat(task, slices.Concat(turns[max(len(turns)-h.turns, 0):]...))
+		reply := randomTokens(r, 75+r.IntN(150)+h.answer, 1000)
+		calls = append(calls, &decode.Call{Request: decode.Request{Prompt: prompt}, Reply: decode.Reply{IDs: reply}})
+		if !h.keepsReasoning {
+			reply = reply[len(reply)-h.answer:]
 		}
-		episodes[i].SetCalls(calls)
+		turns = append(turns, slices.Concat(reply, randomTokens(r, 110+r.IntN(100), 1000)))
 	}
-	g, rows := groupOf(episodes...), 0
-	for _, m := range pack(t, g, 2*longest) {
-		rows += int(m.End[0])
-	}
-	tree := g.MaskedTreeRows() + sampled
-	t.Logf("%d rows for a tree of %d", rows, tree)
-	if rows < tree*99/100 || rows > tree*3/2 {
-		t.Fail()
+	return calls
+}
+
+func TestBranchesShareRowsAtTwiceTheLongestCall(t *testing.T) {
+	for name, h := range map[string]history{
+		"reasoning returned": {task: 767, answer: 66, turns: 10, keepsReasoning: true},
+		"reasoning dropped":  {task: 767, answer: 66, turns: 10},
+		"user observations":  {task: 507, answer: 43, turns: 10},
+		"last three turns":   {task: 507, answer: 43, turns: 3},
+	} {
+		r := rand.New(rand.NewPCG(3, 4))
+		task := randomTokens(r, h.task, 1000)
+		episodes := make([]Episode, 8)
+		longest, sampled := 0, 0
+		for i := range episodes {
+			calls := h.tenCalls(r, task)
+			for _, c := range calls {
+				longest = max(longest, len(c.Prompt)+len(c.Reply.IDs))
+				sampled += len(c.Reply.IDs)
+			}
+			episodes[i].SetCalls(calls)
+		}
+		g, rows := groupOf(episodes...), 0
+		batches := pack(t, g, 2*longest)
+		if bound := rollout.MaxSequences(1, len(g.Completions), 1, longest, 2*longest); len(batches) > bound {
+			t.Errorf("%s: %d sequences exceed the planned %d", name, len(batches), bound)
+		}
+		for _, m := range batches {
+			rows += int(m.End[0])
+		}
+		tree := g.MaskedTreeRows() + sampled
+		t.Logf("%s: %d rows in %d sequences for a tree of %d", name, rows, len(batches), tree)
+		if rows < tree*99/100 || rows > tree*13/10 {
+			t.Errorf("%s: want 1 to 1.3 times the tree's rows", name)
+		}
 	}
 }

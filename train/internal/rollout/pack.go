@@ -40,6 +40,11 @@ func (c Completion) Trained() bool {
 	return c.KL != 0 || slices.ContainsFunc(c.Weights, func(w float32) bool { return w != 0 })
 }
 
+// isSiblingOf reports whether both are branches of one episode.
+func (c Completion) isSiblingOf(other Completion) bool {
+	return c.Episode == other.Episode && c.Branch != other.Branch
+}
+
 // NewGroup returns the group of completions that each have their own prompt. The group's prompt is their
 // common prefix, and the remainders are masked.
 func NewGroup(prompts [][]int32, completions []Completion) Group {
@@ -171,6 +176,9 @@ func (s Shape) arrange(groups []Group) (arrangement, error) {
 				return a, fmt.Errorf("a prompt of %d tokens and its completion of %d do not fit a sequence of %d; raise data.sequence_length",
 					len(g.Prompt), len(leaves[0].IDs), s.SeqLen)
 			}
+			if n < len(leaves) && leaves[n].isSiblingOf(leaves[n-1]) {
+				n, rows = s.cheapestCut(g.Prompt, leaves, n)
+			}
 			seq := slices.IndexFunc(filled, func(n int) bool { return n+rows <= s.SeqLen })
 			if seq < 0 {
 				seq = len(filled)
@@ -259,6 +267,23 @@ func (s Shape) fit(prompt []int32, leaves []Completion) (n, rows int) {
 			break
 		}
 		rows += own
+	}
+	return n, rows
+}
+
+// cheapestCut is fit for a tree that cannot hold all leaves, but only `most`. The next tree repeats the path to its
+// first leaf, which within an episode is the whole history. So this chooses the cut that repeats the fewest rows
+// for each row that it covers, among those that keep the bound of MaxSequences.
+func (s Shape) cheapestCut(prompt []int32, leaves []Completion, most int) (n, rows int) {
+	trunk := len(prompt) - 1
+	longest := slices.MaxFunc(leaves, func(a, b Completion) int { return len(a.IDs) - len(b.IDs) })
+	least := (s.SeqLen - trunk) / len(longest.IDs)
+	covered, best := trunk, math.Inf(1)
+	for cut := 1; cut <= most; cut++ {
+		covered += len(leaves[cut-1].IDs) - sharedTokens(leaves, cut-1)
+		if cost := float64(trunk+sharedTokens(leaves, cut)) / float64(covered); cut >= least && cost <= best {
+			n, rows, best = cut, covered, cost
+		}
 	}
 	return n, rows
 }
