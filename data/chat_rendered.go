@@ -68,6 +68,20 @@ func isRenderedChat(content string, template *chat.Template, t *tokenizer.Tokeni
 	})
 }
 
+// finalReplyHeader is the end of a prompt in the markup of any common template.
+var finalReplyHeader = regexp.MustCompile(`(?i)[|｜]>?assistant([|｜]>|<\|\w+\|>)?\s*(</?think>\s*)*$`)
+
+// trainsOnRenderedPrompt reports whether d is a supervised chat or a pair whose user message is already rendered.
+// Only a warning depends on it, since a row may also quote a chat.
+func (d *document) trainsOnRenderedPrompt() bool {
+	const maxHeaderBytes = 80
+	content, _, ok := onlyUserMessage(d.Chat.Messages)
+	if !ok || d.Untrained || !strings.Contains(content, "<") {
+		return false
+	}
+	return rowdecode.OtherRendering.MatchString(content) || finalReplyHeader.MatchString(content[max(len(content)-maxHeaderBytes, 0):])
+}
+
 // noteRendered tells the user how a prompt that was already rendered is treated.
 func (r *promptReader) noteRendered(d *document, where string) {
 	about := d.file.source.prefix()

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 )
 
 func TestRenderedPromptIsNotTemplatedAgain(t *testing.T) {
@@ -40,6 +42,34 @@ func TestRenderedPromptIsNotTemplatedAgain(t *testing.T) {
 		}
 		if c.kept {
 			checkCommandsAgree(t, s, d, "")
+		}
+	}
+}
+
+func TestTrainingOnRenderedPromptsWarns(t *testing.T) {
+	const chatML = "{% for m in messages %}<|im_start|>{{ m.role }}\n{{ m.content }}<|im_end|>\n{% endfor %}{% if add_generation_prompt %}<|im_start|>assistant\n{% endif %}"
+	o := Options{Tokenizer: baseTokenizer(t, chatML)}
+	for prompt, rendered := range map[string]bool{
+		"<|im_start|>user\nQ<|im_end|>\n<|im_start|>assistant\nWell,":     true,
+		"Be brief.<|im_start|>user\nQ<|im_end|>\n<|im_start|>assistant\n": true,
+		"Q<｜Assistant｜><think>\n":                                         true,
+		"Q<|eot_id|><|start_header_id|>assistant<|end_header_id|>\n\n":    true,
+		"What does <|im_start|>assistant mean?":                           false,
+		"Is 1 < 2? Answer as an assistant":                                false,
+	} {
+		for _, answers := range []string{`"completion":"A"`, `"chosen":"A","rejected":"B"`} {
+			for _, asChat := range []bool{true, false} {
+				s := rowSettings(t, "a.jsonl", fmt.Sprintf(`{"prompt":%q,%s}`, prompt, answers))
+				s.SequenceLength = 256
+				s.Template.Chat = asChat
+				if strings.Contains(answers, "chosen") {
+					s.Rows = rowdecode.PreferenceRows
+				}
+				_, log := openLogged(t, s, o)
+				if strings.Contains(log, "looks like a rendered chat in 1 of 1 row") != (rendered && asChat) {
+					t.Errorf("%q with %s, as a chat: %t; got the log:\n%s", prompt, answers, asChat, log)
+				}
+			}
 		}
 	}
 }

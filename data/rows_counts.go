@@ -19,6 +19,7 @@ type rowCounts struct {
 	missing     [rowdecode.NumMissingAnswers]tally
 	noAnswer    error // of the first row that was left out for lack of an answer
 	noPrompt    tally // usable rows whose prompt is blank
+	rendered    tally // usable rows whose prompt the chat template wraps for a second time
 	emptyLists  tally // rows without an item of data.template.each
 }
 
@@ -47,6 +48,9 @@ func (n *rowCounts) add(d *document, err error) {
 		if d.LacksPrompt() {
 			n.noPrompt.add(d.Row)
 		}
+		if d.trainsOnRenderedPrompt() {
+			n.rendered.add(d.Row)
+		}
 		n.missing[d.Missing].add(d.Row)
 	case errors.Is(err, rowdecode.ErrNoAnswer):
 		n.noAnswer = cmp.Or(n.noAnswer, err)
@@ -66,6 +70,7 @@ func (n *rowCounts) merge(other rowCounts) {
 	n.bad += other.bad
 	n.noAnswer = cmp.Or(n.noAnswer, other.noAnswer)
 	n.noPrompt.merge(other.noPrompt)
+	n.rendered.merge(other.rendered)
 	n.emptyLists.merge(other.emptyLists)
 	for kind, t := range other.missing {
 		n.missing[kind].merge(t)
@@ -112,6 +117,10 @@ func (n rowCounts) report(log func(string, ...any)) {
 	}
 	if t := n.noPrompt; t.rows > 0 {
 		log("warning: the prompt is blank in %d of %s, such as %s; they are used as they are, so remove them or fill it in", t.rows, of, t.first)
+	}
+	if t := n.rendered; t.rows > 0 {
+		log("warning: the prompt looks like a rendered chat in %d of %s, such as %s, and the chat template wraps it again:\n"+
+			"  - give the plain messages instead\n  - or if the prompts are strings, set data.template.chat to false, without data.system", t.rows, of, t.first)
 	}
 	if t := n.emptyLists; t.rows > 0 {
 		log("warning: found %s without an item in the list of data.template.each, such as %s", text.Count(t.rows, "row"), t.first)
