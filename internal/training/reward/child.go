@@ -59,6 +59,8 @@ type request struct {
 	Batch []Completion `json:"batch"`
 	Quiet bool         `json:"quiet"` // print no traceback
 	Trial bool         `json:"trial"` // the call precedes training
+	// RenderedPrompts has one for each completion if the function has the parameter prompt_str.
+	RenderedPrompts []string `json:"rendered_prompts"`
 	// Replies and GroundTruths have the results of convention.inputs for each completion.
 	Replies      []string `json:"replies"`
 	GroundTruths []string `json:"ground_truths"`

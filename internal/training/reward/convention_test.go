@@ -120,6 +120,34 @@ func TestAdvisedWrapperScores(t *testing.T) {
 	}
 }
 
+func TestRewardThatExpectsThePromptGetsAWrapper(t *testing.T) {
+	testtier.Long(t)
+	batch := rightAndWrong()
+	for i := range batch {
+		batch[i].Rendered = "User: 3+4?<|im_start|>assistant Assistant: "
+	}
+	for _, source := range []string{
+		"def f(solution_str, ground_truth): return solution_str.partition('Assistant: ')[2] == ground_truth",
+		`def f(data_source, solution_str, **rest): import re; return bool(re.search(r"<\|im_start\|>assistant.*7", solution_str))`,
+	} {
+		var log strings.Builder
+		o := Options{Log: func(format string, args ...any) { fmt.Fprintf(&log, format+"\n", args...) }}
+		enterProject(t, map[string]string{"r.py": source})
+		check(t, open(t, o, "r.py:f").Try(t.Context(), batch...))
+		advice := regexp.MustCompile(`has no prompt.*and name (\S+)\s+(.*)`).FindStringSubmatch(log.String())
+		if advice == nil {
+			t.Fatalf("%s: got the log %q", source, &log)
+		}
+		log.Reset()
+		writeFiles(t, map[string]string{"r.py": source + "\n" + advice[2]})
+		wrapped := open(t, o, advice[1])
+		check(t, wrapped.Try(t.Context(), batch...))
+		if got := scoresOf(t, wrapped, 0, batch); got != "[[1 0]]" || log.Len() > 0 {
+			t.Errorf("%s gives %s and the log %q", advice[2], got, &log)
+		}
+	}
+}
+
 func TestAsyncCallsRunTogether(t *testing.T) {
 	enterProject(t, map[string]string{"r.py": `
 import asyncio

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import json
+import linecache
 import math
 import re
 import reprlib
@@ -18,6 +19,8 @@ from __main__ import RewardError, describe_exception, to_list
 
 Arguments = dict[str, Any]
 REPLY_PARAMETERS = {"completions", "completion_ids", "environments"}  # TRL's arguments that depend on the reply
+# The quoted start of an assistant's turn, as text or as a regular expression.
+REPLY_HEADER = re.compile(r"""["'](Assistant:|<\\?\|im_start\\?\|>assistant)""")
 
 
 def to_completion(completion: dict[str, Any], prompt: Any) -> Any:
@@ -95,6 +98,8 @@ def verl_calls(_: Any, request: dict[str, Any]) -> list[Arguments]:
                 "extra_info": extra_info,
             }
         )
+        if request["rendered_prompts"]:
+            calls[-1]["prompt_str"] = request["rendered_prompts"][i]
     return calls
 
 
@@ -252,6 +257,8 @@ class Reward:
             return self.call_or_use_messages(request)
         if self.convention not in (TRL, SWIFT):
             self.check_settings(request)
+        if self.convention.parameter == "solution_str" and "prompt_str" not in self.parameters:
+            self.warn_if_prompt_is_expected(request["function"])
         if self.convention is not TRL or not self.required or REPLY_PARAMETERS & set(self.parameters):
             return self.call(request)
         wrapper = describe_wrapper(request["function"], self.required)
@@ -278,6 +285,21 @@ class Reward:
                 "  import functools; configured = functools.partial({3}, {4})"
             )
             raise RewardError(advice, self.convention.trainer, ", ".join(passed), file, name, settings)
+
+    def warn_if_prompt_is_expected(self, entry: str) -> None:
+        """Recognizes a reward for early verl, whose solution_str begins with the prompt."""
+        file, _, name = entry.rpartition(":")
+        (path,) = self.worker.resolve([file])
+        if not (header := REPLY_HEADER.search("".join(linecache.getlines(path)))):
+            return
+        others = [p for p in ("data_source", "ground_truth", "extra_info") if p in self.parameters]
+        parameters = ", ".join(["prompt_str", "solution_str", *others])
+        arguments = ", ".join(["solution_str=prompt_str + solution_str", *(f"{p}={p}" for p in others)])
+        self.worker.warn_once(
+            f'seems to look for "{header[1]}", but solution_str has no prompt; if it is from a fork of early verl, '
+            f"add this line to {file}, and name {file}:with_prompt\n"
+            f"  def with_prompt({parameters}): return {name}({arguments})"
+        )
 
     def call_or_use_messages(self, request: dict[str, Any]) -> list[Any]:
         """Keeps TRL's messages for an instance of ORM that was adapted to them."""

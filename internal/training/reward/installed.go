@@ -121,6 +121,9 @@ func IdentifyPackages(ctx context.Context, imports []Import) (requirements []str
 			version, _, _ := strings.Cut(providers[0].Version, "+")
 			requirement = providers[0].Name + "==" + version
 		}
+		if m.needsSwift3() && !strings.HasPrefix(requirement, "ms-swift==3.") {
+			requirement = swift3
+		}
 		if _, err := ParsePackage(requirement); err != nil {
 			unknown = append(unknown, m)
 		} else if !slices.Contains(requirements, requirement) {
@@ -130,6 +133,17 @@ func IdentifyPackages(ctx context.Context, imports []Import) (requirements []str
 	return requirements, unknown
 }
 
+// Most public plugins import swift3Plugins, which later versions than swift3 lack.
+const swift3Plugins, swift3 = "swift.plugin", "ms-swift<4"
+
+func (m Import) needsSwift3() bool {
+	if m.Module != topModule(swift3Plugins) {
+		return false
+	}
+	source, _ := os.ReadFile(m.File) // the trial call reports an unreadable file
+	return strings.Contains(string(source), swift3Plugins) && !strings.Contains(string(source), "swift.rewards")
+}
+
 func installCommand(python string, entries ...string) string {
 	return text.ShellJoin(append([]string{python, "-m", "pip", "install"}, entries...)...)
 }
@@ -137,11 +151,14 @@ func installCommand(python string, entries ...string) string {
 // installAdvice says how to give the interpreter python a module that it lacks. entries are the listed packages.
 func installAdvice(python, module string, entries []string) string {
 	const ownModule = ", or list your own module in train.grpo.reward_files"
-	module = topModule(module)
 	name, known := knownPackages()[module]
 	listed := slices.ContainsFunc(ParsePackages(entries), func(p Package) bool { return p.provides(".", module) })
 	underRay := os.Getenv("RAY_JOB_CONFIG_JSON_ENV_VAR") != ""
 	switch {
+	case module == swift3Plugins:
+		return "it needs " + swift3 + " in " + PackagesKey + ", and outside Ray: " + installCommand(python, swift3)
+	case module != topModule(module): // Python has found the parent
+		return "this version of " + topModule(module) + " lacks it; install the one that the code was written for and pin it in " + PackagesKey + ownModule
 	case underRay && listed:
 		return "check the version of its package in " + PackagesKey
 	case underRay && known:

@@ -194,7 +194,7 @@ func TestMissingPackageNamesTheCommand(t *testing.T) {
 	enterProject(t, map[string]string{"r.py": "import word2number.w2n\nf = 1"})
 	_, err := Open(t.Context(), Options{Specs: []string{"r.py:f"}, Packages: []string{"word2number>=1", "b"}, Output: io.Discard})
 	wantError(t, err, `No module named 'word2number'.* so run: /\S+ -m pip install 'word2number>=1' b$`)
-	if got := installAdvice("py", "math_verify.x", nil); !strings.HasSuffix(got, "py -m pip install math-verify") {
+	if got := installAdvice("py", "math_verify", nil); !strings.HasSuffix(got, "py -m pip install math-verify") {
 		t.Errorf("for a known package, got %q", got)
 	}
 	if got := installAdvice("py", "numpy", []string{"b"}); !strings.HasSuffix(got, "py -m pip install numpy") {
@@ -215,5 +215,19 @@ func TestWheelTags(t *testing.T) {
 		if err := (Package{Wheel: "dist/a-1.0-" + tags + ".whl"}).CheckTags(13); (err == nil) != want {
 			t.Errorf("%s: %v", tags, err)
 		}
+	}
+}
+
+func TestMissingSubmoduleIsAVersionMismatch(t *testing.T) {
+	enterProject(t, map[string]string{
+		"old.py": "from swift.plugin.orm import ORM\nf = 1", "other.py": "import swift.llm\nf = 1", "swift/__init__.py": "",
+	})
+	for entry, want := range map[string]string{"old.py:f": `pip install 'ms-swift<4'$`, "other.py:f": "this version of swift lacks it"} {
+		_, err := Open(t.Context(), Options{Specs: []string{entry}, Packages: []string{"ms-swift"}, Output: io.Discard})
+		wantError(t, err, want)
+	}
+	got, _ := IdentifyPackages(t.Context(), []Import{{"swift", "old.py"}, {"swift", "other.py"}})
+	if len(got) != 2 || got[0] != swift3 {
+		t.Errorf("got the requirements %q", got)
 	}
 }

@@ -263,6 +263,9 @@ func (s *Set) call(ctx context.Context, spec Spec, r request) (response, error) 
 		reply, groundTruth := spec.convention.inputs(c)
 		r.Replies = append(r.Replies, reply)
 		r.GroundTruths = append(r.GroundTruths, groundTruth)
+		if slices.Contains(spec.parameters, "prompt_str") {
+			r.RenderedPrompts = append(r.RenderedPrompts, c.Rendered)
+		}
 	}
 	return s.callPython(ctx, r, s.options.Timeout)
 }

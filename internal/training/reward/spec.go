@@ -69,6 +69,8 @@ func Parse(spec string) (s Spec, err error) {
 		err = fmt.Errorf("expected the name of a function, as in %s:FUNCTION", name)
 	case strings.Contains(name, "/") && !hasArgument:
 		err = errors.New("this looks like a model, and reward models are not supported; use " + specForms)
+	case slices.Contains(foreignRewards, name):
+		err = errors.New("this is a built-in reward of ms-swift or Open R1; docs/migrating.md shows how to import it, or use " + specForms)
 	default:
 		err = errors.New("unknown reward (reward models are not supported); use " + specForms)
 	}
@@ -101,3 +103,6 @@ func Names(specs []string) []string {
 	}
 	return names
 }
+
+// foreignRewards are the names of other trainers' built-in rewards.
+var foreignRewards = strings.Fields("accuracy format cosine repetition soft_overlong react_format tag_count reasoning_steps repetition_penalty")
