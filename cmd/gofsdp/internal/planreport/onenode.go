@@ -48,7 +48,8 @@ func (r *Report) compareOneNode(ctx context.Context) *jobtime.OneNode {
 func (r *Report) optimisticStepOnOneNode() float64 {
 	p, nodes := r.chosen.Prediction, float64(r.cfg.Scaling.Nodes)
 	if r.cfg.Train.Generates() { // about half of a decoding pass reads the weights, whatever its rows
-		return nodes*(p.Step-p.Rollout/2) + p.Rollout/2
+		busyNodes := min(nodes, max(float64(r.cfg.Train.GRPO.PromptsPerStep)/float64(r.ranksPerNode()), 1))
+		return busyNodes*(p.Step-p.Rollout/2) + p.Rollout/2
 	}
 	busiest := r.microBatches() * r.problem.Workload().MeanRows(&r.plan.Options)
 	balance := r.stepTokens() / float64(busiest*r.cfg.Scaling.Workers)

@@ -24,3 +24,13 @@ func TestOneNodeIsAdvisedForShortJobs(t *testing.T) {
 		}
 	}
 }
+
+func TestOneNodeIsAdvisedIfRanksGetNoPrompt(t *testing.T) {
+	r := planLoRA(t, strings.Fields("model=qwen2.5-0.5b scaling.sharding.strategy=shard_optimizer train.steps=100000 train.batch=8 "+
+		"data.path=absent.jsonl train.objective=grpo train.grpo.rewards=json train.grpo.prompts_per_step=1 train.grpo.num_generations=2")...)
+	var notes strings.Builder
+	r.writeRunSize(&notes)
+	if r.oneNode == nil || !strings.Contains(notes.String(), "only 1 of 8 ranks get a prompt") {
+		t.Errorf("got the advice %+v and %q", r.oneNode, &notes)
+	}
+}

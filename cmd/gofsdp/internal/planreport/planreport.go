@@ -129,7 +129,7 @@ func New(
 		return r, exit.User(err)
 	}
 	r.noteDownload(r.source)
-	r.size = r.readData(ctx).volume.Size
+	r.readRunSize(ctx)
 	if r.Err() != nil {
 		r.findRemedies()
 		r.offerIdleGPUs(ctx)
