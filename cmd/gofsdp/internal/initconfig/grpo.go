@@ -93,7 +93,7 @@ func (c *Config) measurePrompts(ctx context.Context, m *baseModel, log func(stri
 	if len(s.Sources) > 0 {
 		key = "data.sources"
 	}
-	c.explain(key, "%s", describePrompts(c.data, sample.ScaleOf(ctx)))
+	c.explain(key, "%s", c.withValidation(describePrompts(c.data, sample.ScaleOf(ctx))))
 	c.describeImages(c.data)
 	c.keepGivenBatchOnPolicy()
 	c.chooseGRPOSteps(c.data.Prompts, sample.ScaleOf(ctx))

@@ -181,7 +181,9 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	c.describeData(d, s)
 	c.describeImages(d)
 	c.set("data.sequence_length", s.length, "%s", s.lengthReason())
-	c.set("data.holdout", r.settings.Holdout, "keeps %s for evaluation", s.count(sample.Times(s.scale.HeldOut, d.HeldOut.Documents())))
+	if len(c.cfg.Data.Validation) == 0 {
+		c.set("data.holdout", r.settings.Holdout, "keeps %s for evaluation", s.count(sample.Times(s.scale.HeldOut, d.HeldOut.Documents())))
+	}
 	return s, nil
 }
 

@@ -39,6 +39,7 @@ func (c *Config) describeData(d *data.Data, s survey) {
 	if s.tokensPerDocument > 0 {
 		size = s.count(s.documents)
 	}
+	size = c.withValidation(size)
 	if len(c.cfg.Data.Sources) == 0 {
 		c.explain("data.path", "%s", size)
 		return
@@ -47,4 +48,12 @@ func (c *Config) describeData(d *data.Data, s survey) {
 	for i, source := range d.Sources() {
 		c.explain(sourceKey(i, "path"), "%s%.1f%% of the trained tokens", s.about(), 100*source.Share)
 	}
+}
+
+// withValidation marks a size of the data that includes the rows of data.validation.
+func (c *Config) withValidation(size string) string {
+	if len(c.cfg.Data.Validation) > 0 {
+		return size + ", including data.validation"
+	}
+	return size
 }

@@ -229,8 +229,8 @@ func (c *Config) chooseGRPOSteps(p *data.Prompts, scale sample.Scale) {
 	} else if steps >= targetGRPOSteps {
 		c.set("train.grpo.updates_per_rollout", updatesPerRollout, "steps whose replies are generated together, which is faster on GPUs")
 	}
-	c.summary = fmt.Sprintf("%s, %s of %d prompts × %d completions",
-		describePrompts(c.data, scale), text.Count(steps, "step"), perStep, t.GRPO.NumGenerations)
+	c.summary = fmt.Sprintf("%s, %s of %s × %d completions",
+		describePrompts(c.data, scale), text.Count(steps, "step"), text.Count(perStep, "prompt"), t.GRPO.NumGenerations)
 	if len(p.HeldOut) == 0 {
 		return
 	}
