@@ -1,6 +1,7 @@
 package serving
 
 import (
+	"cmp"
 	"encoding/json"
 	"strconv"
 	"strings"
@@ -32,7 +33,7 @@ func (m Model) writeRequest(p *page) {
 	case s.System != "":
 		p.paragraph("The model was trained with this system prompt, so send it with every request.")
 	}
-	p.code("python", clientCode(request, s.SpecialTokens)...)
+	p.code("python", clientCode(request, s.SpecialTokens, cmp.Or(m.CompletionLength, 256))...)
 	if s.SpecialTokens {
 		p.paragraph("The answers have special tokens, which vLLM drops unless `skip_special_tokens` is false.")
 	}
@@ -84,7 +85,8 @@ func (m Model) placeholderRequest() gjson.Result {
 }
 
 // clientCode returns the lines of a Python program that sends a request's body, and prints the reply.
-func clientCode(request gjson.Result, keepSpecialTokens bool) []string {
+// maxTokens applies to text completions, for which servers default to only a few tokens.
+func clientCode(request gjson.Result, keepSpecialTokens bool, maxTokens int) []string {
 	var extra []string
 	if variables := request.Get("chat_template_kwargs"); variables.Exists() {
 		extra = append(extra, `"chat_template_kwargs": `+pythonLiteral(variables))
@@ -95,7 +97,7 @@ func clientCode(request gjson.Result, keepSpecialTokens bool) []string {
 	extraBody := "extra_body={" + strings.Join(extra, ", ") + "}"
 	lines := []string{"from openai import OpenAI", "", `client = OpenAI(base_url="` + serverURL + `", api_key="none")`}
 	if prompt := request.Get("prompt"); prompt.Exists() {
-		arguments := `model="tuned", max_tokens=256, prompt=` + pythonLiteral(prompt)
+		arguments := `model="tuned", max_tokens=` + strconv.Itoa(maxTokens) + `, prompt=` + pythonLiteral(prompt)
 		if extra != nil {
 			arguments += ", " + extraBody
 		}

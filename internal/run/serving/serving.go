@@ -27,6 +27,7 @@ type Model struct {
 
 	PromptFormats    []string // the distinct values of data.template.prompt
 	SequenceLength   int
+	CompletionLength int // GRPO's limit, or 0
 	TrainedTokenizer bool
 	Episodes         bool // it was trained with tools that ran, or in an environment
 

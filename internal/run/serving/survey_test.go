@@ -135,7 +135,7 @@ func TestExampleRequestRendersTrainedPromptInTransformers(t *testing.T) {
 		for _, s.ChatTemplate = range templates {
 			d, err := data.Prepare(t.Context(), s, tok, nil)
 			must(t, err)
-			code := clientCode(gjson.Parse(Survey(d, false, "").Request), false)
+			code := clientCode(gjson.Parse(Survey(d, false, "").Request), false, 256)
 			examples = append(examples, example{s.ChatTemplate, strings.Join(code, "\n"), kind, sampleOf(d)[0].Prompt})
 			must(t, d.Close())
 		}

@@ -85,6 +85,9 @@ func readModel(dir, export string) (m serving.Model, _ error) {
 		Data: rec.Data, Step: rec.ExportedStep, SequenceLength: cfg.Data.SequenceLength, TrainedTokenizer: cfg.Data.Tokenizer == "train",
 		PromptFormats: promptFormats(cfg), ImageTokens: imagefeed.TrainedLimit(export),
 	}
+	if cfg.Train.Generates() {
+		m.CompletionLength = cfg.Train.GRPO.MaxCompletionLength
+	}
 	m.Family, _ = rec.Model.Family.Get()
 	rows, _ := rowrecord.Read(export)
 	m.Episodes = rows.Tools
