@@ -26,7 +26,7 @@ func (b *Binding) grpoEquivalentOf(section, name string) string {
 	if name == "global_batch_size" {
 		return unknown + "use train.grpo.prompts_per_step; EasyR1 counts prompts too, but divide a number of completions by num_generations"
 	} else if adviceFor(name) == useExamples {
-		return unknown + "set train.grpo.prompts_per_step to " + batchFormula + " / num_generations"
+		return unknown + "set train.grpo.prompts_per_step to " + batchFormula + " / num_generations, or at least 1; TRL 0.14 counts prompts, so do not divide its batch"
 	}
 	switch name {
 	case "beta":

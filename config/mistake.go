@@ -159,15 +159,8 @@ func (b *Binding) unknown(section *field, name string) string {
 	if near := nearest(name, siblings); near != "" {
 		return "unknown key; did you mean " + strings.TrimPrefix(section.key+"."+near, ".") + "?"
 	}
-	var elsewhere []string
-	for key := range b.byKey {
-		if key == name || strings.HasSuffix(key, "."+name) {
-			elsewhere = append(elsewhere, key)
-		}
-	}
-	if len(elsewhere) > 0 {
-		slices.Sort(elsewhere)
-		return "unknown key; did you mean " + strings.Join(elsewhere, " or ") + "?"
+	if advice := b.suggestSameName(name); advice != "" {
+		return advice
 	}
 	whole := section.key
 	if whole == "" {
@@ -201,7 +194,25 @@ func (b *Binding) unknownSet(section *field, name, key string) string {
 			return "unknown key; did you mean " + right + "?"
 		}
 	}
+	if advice := b.suggestSameName(last); advice != "" && last != name && last != "name" && last != "path" { // those are too general
+		return advice
+	}
 	return b.unknown(section, name)
+}
+
+// suggestSameName returns the error text that lists the keys of that name in any section, or "".
+func (b *Binding) suggestSameName(name string) string {
+	var keys []string
+	for key := range b.byKey {
+		if key == name || strings.HasSuffix(key, "."+name) {
+			keys = append(keys, key)
+		}
+	}
+	if len(keys) == 0 {
+		return ""
+	}
+	slices.Sort(keys)
+	return "unknown key; did you mean " + strings.Join(keys, " or ") + "?"
 }
 
 // suggest returns "; did you mean X?", or nothing where no candidate is near.
