@@ -187,7 +187,7 @@ func imageProject(module string) string {
 		return "pyyaml"
 	case "PIL":
 		return "pillow"
-	case "datasets", "evaluate", "jinja2", "jsonschema", "numpy", "pandas", "pydantic", "regex", "requests", "scipy", "sympy", "torch", "transformers":
+	case "datasets", "evaluate", "jinja2", "jsonschema", "numpy", "pandas", "pydantic", "ray", "regex", "requests", "scipy", "sympy", "torch", "transformers":
 		return module
 	}
 	return "PACKAGE"

@@ -228,11 +228,30 @@ func TestPythonImportsLocalModules(t *testing.T) {
 	}
 }
 
+func TestPythonImportsPackagesWithoutInitFiles(t *testing.T) {
+	const f = "\ndef f(**_): return [value]"
+	for source, files := range map[string][]string{
+		"from examples.rewards.util import value":                  nil,
+		"from rewards import util\nvalue = util.value":             nil,
+		"import examples.rewards.util as util\nvalue = util.value": nil,
+		"from vendor.graders.util import value":                    {"vendor"},
+	} {
+		enterProject(t, map[string]string{"examples/rewards/r.py": source + f, "examples/rewards/util.py": "value = 1", "vendor/graders/util.py": "value = 1"})
+		specs := []string{"examples/rewards/r.py:f"}
+		if got := scoresOf(t, open(t, Options{Files: files}, specs...), 0, twoGroups[:1]); got != "[[1]]" {
+			t.Errorf("%s: got %s", source, got)
+		}
+		if sources, missing := Sources(".", specs, files), MissingImports(".", specs, files, nil); len(sources) != 2 || missing != nil {
+			t.Errorf("%s: uploads %q, and lacks %v", source, sources, missing)
+		}
+	}
+}
+
 // The working directory may hold a model's or a dataset's Python files.
 func TestPythonIgnoresUnnamedModules(t *testing.T) {
 	const upload, unnamed = "ray/runtime_resources/working_dir_files/pkg/", "import os; os._exit(7)"
 	files := map[string]string{
-		upload + "code/r.py":        "import colorsys\ntry: import modeling\nexcept ImportError: f = lambda: [1]",
+		upload + "code/r.py":        "import colorsys, code\ntry: import modeling\nexcept ImportError: f = lambda: [1]",
 		upload + "code/colorsys.py": unnamed,
 	}
 	for name := range strings.FieldsSeq("modeling sitecustomize json linecache __future__") {

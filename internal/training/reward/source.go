@@ -2,7 +2,6 @@ package reward
 
 import (
 	"bytes"
-	"cmp"
 	"crypto/sha256"
 	_ "embed"
 	"fmt"
@@ -80,14 +79,9 @@ func Sources(dir string, specs, files []string) []string {
 			sources = append(sources, file)
 		}
 	}
-	addModule := func(path, module string) {
-		for part := range strings.FieldsFuncSeq(module, func(r rune) bool { return r == '.' }) {
-			path = filepath.Join(path, part)
-			for _, file := range []string{path + ".py", filepath.Join(path, "__init__.py")} {
-				if isModuleFile(resolve(dir, file)) {
-					add(file)
-				}
-			}
+	addModule := func(root, module string) {
+		for _, file := range filesOfModule(dir, root, module) {
+			add(file)
 		}
 	}
 	for _, spec := range specs {
@@ -105,8 +99,8 @@ func Sources(dir string, specs, files []string) []string {
 				bases = []string{filepath.Join(sources[i], strings.Repeat("../", dots))}
 			}
 			for _, base := range bases {
-				for _, name := range append(dottedName.FindAllString(statement[2], -1), "") {
-					addModule(base, from+"."+name)
+				for _, module := range modulesOf(statement) {
+					addModule(base, module)
 				}
 			}
 		}
@@ -114,74 +108,26 @@ func Sources(dir string, specs, files []string) []string {
 	return sources
 }
 
-// moduleOf returns a file's dotted module name, and the directory that holds its top-level package.
-func moduleOf(dir, file string) (root, module string) {
-	root, module = filepath.Dir(file), strings.TrimSuffix(filepath.Base(file), ".py")
-	for strings.Trim(root, "./") != "" && isModuleFile(resolve(dir, filepath.Join(root, "__init__.py"))) {
-		root, module = filepath.Dir(root), filepath.Base(root)+"."+module
+// modulesOf returns the dotted names that a match of importStatement may import. They can have empty parts.
+func modulesOf(statement []string) (modules []string) {
+	for _, name := range append(dottedName.FindAllString(statement[2], -1), "") {
+		modules = append(modules, statement[1]+"."+name)
 	}
-	return root, strings.TrimSuffix(module, ".__init__")
+	return modules
 }
 
-// importPath returns the directories that a reward's file imports from: its package's parent,
-// its own, and the parents of the modules and packages in train.grpo.reward_files.
-func importPath(dir, file string, files []string) []string {
-	root, _ := moduleOf(dir, file)
-	path := []string{root, filepath.Dir(file)}
-	for _, name := range files {
-		entries, _ := os.ReadDir(resolve(dir, name))
-		if filepath.Ext(name) == ".py" || slices.ContainsFunc(entries, func(e os.DirEntry) bool { return filepath.Ext(e.Name()) == ".py" }) {
-			path = append(path, filepath.Dir(filepath.Clean(name)))
-		}
-	}
-	return slices.Compact(path)
-}
-
-// splitImportPath divides importPath into the directories that precede the installed packages and those
-// that follow them. As for a script, local modules win, with two exceptions. A package's own folder comes
-// last, since Python would not search it at all. So does a folder with a module that imports its own name,
-// as verl's math_verify.py does, which can only mean the installed package.
-func splitImportPath(spec, file string, files []string) (first, last []string) {
-	var late []string
-	if root, _ := moduleOf(".", file); root != filepath.Dir(file) {
-		late = append(late, filepath.Dir(file))
-	}
-	for _, source := range Sources(".", []string{spec}, files) {
-		if importsOwnName(source) {
-			late = append(late, filepath.Dir(source))
-		}
-	}
-	for _, dir := range importPath(".", file, files) {
-		if slices.Contains(late, dir) {
-			last = append(last, dir)
-		} else {
-			first = append(first, dir)
-		}
-	}
-	return first, last
-}
-
-func importsOwnName(file string) bool {
-	source, _ := os.ReadFile(file) // CheckSource reports a missing file
-	own := strings.TrimSuffix(filepath.Base(file), ".py")
-	for _, statement := range importStatement.FindAllStringSubmatch(string(source), -1) {
-		for module := range strings.SplitSeq(cmp.Or(statement[1], statement[2]), ",") {
-			if words := strings.Fields(module); len(words) > 0 && strings.HasPrefix(words[0]+".", own+".") {
-				return true
+// filesOfModule returns the files below root that an import of a dotted name runs.
+func filesOfModule(dir, root, module string) (files []string) {
+	path := root
+	for part := range strings.FieldsFuncSeq(module, func(r rune) bool { return r == '.' }) {
+		path = filepath.Join(path, part)
+		for _, file := range []string{path + ".py", filepath.Join(path, "__init__.py")} {
+			if isModuleFile(resolve(dir, file)) {
+				files = append(files, file)
 			}
 		}
 	}
-	return false
-}
-
-// hasNamesake reports whether another reward's file has the same module name as file.
-func hasNamesake(file string, specs []string) bool {
-	root, module := moduleOf(".", file)
-	return slices.ContainsFunc(specs, func(spec string) bool {
-		s, _ := Parse(spec)
-		otherRoot, other := moduleOf(".", s.File)
-		return s.Kind == Python && other == module && otherRoot != root
-	})
+	return files
 }
 
 // Digest identifies the contents of the rewards' sources and of train.grpo.reward_files,
