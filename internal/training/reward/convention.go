@@ -69,6 +69,8 @@ func (s *Set) DescribeConventions() (lines []string) {
 		switch v := spec.convention; {
 		case spec.needsMessages:
 			lines = append(lines, fmt.Sprintf("note: reward %s fails on the strings that ms-swift gives an ORM, so it is called as in TRL, with messages", spec.entry))
+		case v.Batched && (v.Trainer == verl || v.Trainer == easyR1):
+			lines = append(lines, fmt.Sprintf("reward %s is called as in %s, but with one rank's groups instead of the whole rollout", spec.entry, v.Trainer))
 		case v.Batched:
 			lines = append(lines, fmt.Sprintf("reward %s is called as in %s", spec.entry, v.Trainer))
 		case v.Trainer != "":

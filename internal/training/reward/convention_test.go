@@ -56,9 +56,9 @@ orms, instance, adapted = {"registered": Plugin}, Older(), Adapted()
 	cases := []struct{ entry, want string }{
 		{"r.py:trl", "as in TRL"},
 		{"r.py:verl", "as in verl, once per completion"},
-		{"r.py:verl_batch", "as in verl"},
+		{"r.py:verl_batch", "as in verl, but with one rank's groups instead of the whole rollout"},
 		{"r.py:easy", "as in EasyR1, once per completion"},
-		{"r.py:easy_batch", "as in EasyR1"},
+		{"r.py:easy_batch", "as in EasyR1, but with one rank's groups instead of the whole rollout"},
 		{"declared.py:f", "as in EasyR1, once per completion"},
 		{"r.py:Plugin", "as in ms-swift"},
 		{"r.py:Older", "as in ms-swift"},
@@ -145,6 +145,19 @@ func TestRewardThatExpectsThePromptGetsAWrapper(t *testing.T) {
 		if got := scoresOf(t, wrapped, 0, batch); got != "[[1 0]]" || log.Len() > 0 {
 			t.Errorf("%s gives %s and the log %q", advice[2], got, &log)
 		}
+	}
+}
+
+func TestEveryConventionGetsImageSizes(t *testing.T) {
+	enterProject(t, map[string]string{"r.py": `
+def scale(row): return row["image_sizes"][0][0] / row["resized_sizes"][0][0]
+def trl(completions, **columns): return [scale({k: columns[k][0] for k in ("image_sizes", "resized_sizes")})]
+def verl(solution_str, extra_info): return scale(extra_info)
+def easy(reward_input): return {"overall": scale(reward_input)}
+`})
+	batch := []Completion{{Prompt: `"Where?"`, Row: `{"image_sizes": [[40, 20]], "resized_sizes": [[16, 8]]}`}}
+	if got := scoresOf(t, open(t, Options{}, specsIn("r.py", "trl verl easy")...), 0, batch); got != "[[2.5] [2.5] [2.5]]" {
+		t.Errorf("got %s", got)
 	}
 }
 

@@ -80,6 +80,11 @@ def swift_arguments(worker: Any, request: dict[str, Any]) -> Arguments:
     }
 
 
+def image_sizes(row: dict[str, Any]) -> Arguments:
+    """Returns the columns that data.images.coordinates adds, for a trainer that passes no columns."""
+    return {name: row[name] for name in ("image_sizes", "resized_sizes") if name in row}
+
+
 def verl_calls(_: Any, request: dict[str, Any]) -> list[Arguments]:
     """Follows NaiveRewardManager. Its num_turns counts the prompt too."""
     calls = []
@@ -88,8 +93,7 @@ def verl_calls(_: Any, request: dict[str, Any]) -> list[Arguments]:
         extra_info = row.get("extra_info") or {}
         if isinstance(extra_info, dict):
             extra_info.update(num_turns=completion["turns"] + 1, rollout_reward_scores={})
-            for name in row.keys() & {"image_sizes", "resized_sizes"}:  # of data.images.coordinates
-                extra_info.setdefault(name, row[name])
+            extra_info = image_sizes(row) | extra_info
         calls.append(
             {
                 "data_source": row.get("data_source"),
@@ -116,6 +120,7 @@ def easyr1_arguments(_: Any, request: dict[str, Any]) -> Arguments:
             "response": request["replies"][i],
             "response_length": len(completion["ids"] or []),
             "ground_truth": json.loads(request["ground_truths"][i]),
+            **image_sizes(json.loads(completion["row"] or "{}")),
         }
         for i, completion in enumerate(request["batch"])
     ]
