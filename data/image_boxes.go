@@ -66,7 +66,7 @@ func (a *boxAudit) merge(other boxAudit) {
 }
 
 // add checks a row whose images are in t, before any conversion from unit.
-func (a *boxAudit) add(t *ImageTable, unit string, cells chat.Columns, d *document) {
+func (a *boxAudit) add(t *ImageTable, unit string, cells chat.Columns, d *document, examples []boxes.Shape) {
 	if d.images == nil || d.GeneratedChat {
 		return
 	}
@@ -74,7 +74,7 @@ func (a *boxAudit) add(t *ImageTable, unit string, cells chat.Columns, d *docume
 	hasOthers := false
 	for _, m := range d.Chat.Messages {
 		for _, text := range messageTexts(&m) {
-			shapes, others := coordinatesIn(m.Role, *text)
+			shapes, others := coordinatesIn(m.Role, *text, examples)
 			found = append(found, shapes...)
 			hasOthers = hasOthers || others > 0
 		}

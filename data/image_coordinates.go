@@ -43,11 +43,20 @@ func messageTexts(m *chat.Message) []*string {
 	return texts
 }
 
+// exampleShapes returns the boxes and points that the prompt template of a row with images spells out.
+func (p *pass) exampleShapes(d *document) []boxes.Shape {
+	if d.images == nil {
+		return nil
+	}
+	return boxes.Find(p.Options.Template.Prompt)
+}
+
 // coordinatesIn returns the shapes of a message's text that refer to an image, and counts the others. A bare
 // pair in a prompt is often the screen's size, and a system prompt has only examples.
-func coordinatesIn(role, content string) (shapes []boxes.Shape, others int) {
+func coordinatesIn(role, content string, examples []boxes.Shape) (shapes []boxes.Shape, others int) {
 	for _, s := range boxes.Find(content) {
-		if role == chat.System || role != chat.Assistant && s.IsPoint() && s.Notation < boxes.Named {
+		isExample := role == chat.System || role != chat.Assistant && slices.ContainsFunc(examples, s.Equal)
+		if isExample || role != chat.Assistant && s.IsPoint() && s.Notation < boxes.Named {
 			others++
 		} else {
 			shapes = append(shapes, s)
@@ -62,14 +71,15 @@ func (p *pass) convertCoordinates(d *document) error {
 	if unit == "" || d.images == nil || d.GeneratedChat {
 		return nil
 	}
-	if err := p.images.convertChat(&d.Chat, unit, d.images); err != nil || d.rejectedImages == nil {
+	examples := p.exampleShapes(d)
+	if err := p.images.convertChat(&d.Chat, unit, d.images, examples); err != nil || d.rejectedImages == nil {
 		return err
 	}
-	return p.images.convertChat(&d.Rejected.Chat, unit, d.rejectedImages)
+	return p.images.convertChat(&d.Rejected.Chat, unit, d.rejectedImages, examples)
 }
 
 // convertChat needs one scale for all the images that a message may refer to: those up to it, or all if none has come yet.
-func (t *ImageTable) convertChat(c *chat.Conversation, unit string, images []rowImage) error {
+func (t *ImageTable) convertChat(c *chat.Conversation, unit string, images []rowImage, examples []boxes.Shape) error {
 	first := images[0]
 	scale := t.scaleFrom(unit, first.Image)
 	different := slices.IndexFunc(images, func(m rowImage) bool { return t.scaleFrom(unit, m.Image) != scale })
@@ -80,7 +90,7 @@ func (t *ImageTable) convertChat(c *chat.Conversation, unit string, images []row
 		m.Extra = slices.Clone(m.Extra)
 		seen += m.Images()
 		for _, content := range messageTexts(m) {
-			shapes, _ := coordinatesIn(m.Role, *content)
+			shapes, _ := coordinatesIn(m.Role, *content, examples)
 			if shapes != nil && different >= 0 && (seen == 0 || different < seen) {
 				other := images[different]
 				return fmt.Errorf("a box or point may be on %s (%dx%d) or on %s (%dx%d), so data.images.coordinates cannot convert it; give the row's images one size, or split the row",
@@ -123,12 +133,12 @@ func (c *corpus) reportConversion(a boxAudit, total int) {
 		c.log("warning: data.images.coordinates has no effect, because none of %s has an image with a box or point; write them as in [x1, y1, x2, y2] or (x, y)", of)
 	}
 	if f := a.unconverted; f.rows > 0 {
-		c.log(`warning: bare pairs of numbers in a prompt, and coordinates in a system prompt, are not converted in %d of %s, such as %s; `+
-			`if they are points on the image, write them in a user message as {"point_2d": [x, y]}`, f.rows, of, f.first)
+		c.log(`warning: bare pairs of numbers in a prompt, and coordinates in a system prompt or in data.template.prompt itself, are not converted in %d of %s, such as %s; `+
+			`if they are points on the image, write them in a row's user message as {"point_2d": [x, y]}`, f.rows, of, f.first)
 	}
 	if c.TrainsOnPrompts && !c.settings.BuiltinRewards && unit != modelUnit {
 		rowWidth := map[string]string{boxes.Pixels: " * image_sizes[i][0][0]", boxes.Thousandths: " * 1000"}[unit]
 		c.log("warning: Python rewards see two units: replies are in %s, but the row's columns stay in %s; convert an x of completion i with x%s / %s, and a y likewise. "+
-			"The arguments image_sizes and resized_sizes have the [width, height] of each image", modelUnit, unit, rowWidth, modelWidth)
+			"The arguments image_sizes and resized_sizes have the [width, height] of each image; verl's extra_info and EasyR1's reward_input have those of one completion", modelUnit, unit, rowWidth, modelWidth)
 	}
 }

@@ -34,6 +34,11 @@ type number struct {
 
 func (s Shape) start() int { return s.numbers[0].start }
 
+// Equal reports whether both have the same notation and numbers, wherever they are.
+func (s Shape) Equal(other Shape) bool {
+	return s.Notation == other.Notation && slices.EqualFunc(s.numbers, other.numbers, func(a, b number) bool { return a.value == b.value })
+}
+
 // IsPoint reports whether s has two coordinates.
 func (s Shape) IsPoint() bool { return len(s.numbers) == 2 }
 
