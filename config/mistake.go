@@ -173,13 +173,11 @@ func (b *Binding) unknown(section *field, name string) string {
 // is misspelt, it gives the whole key.
 func (b *Binding) unknownSet(section *field, name, key string) string {
 	last := key[strings.LastIndex(key, ".")+1:]
-	if advice := cmp.Or(b.grpoEquivalentOf(section.key, last), equivalentOf(last)); advice != "" {
+	advice := cmp.Or(sectionEquivalent(key, evaluationSections), b.grpoEquivalentOf(section.key, last), equivalentOf(last), sectionEquivalent(key, foreignSections))
+	if advice != "" {
 		return advice
-	}
-	for _, part := range slices.Backward(strings.Split(key, ".")) {
-		if slices.Contains(foreignSections, part) {
-			return equivalentOf(part)
-		}
+	} else if strings.HasSuffix(key, "optim.strategy") { // EasyR1's optimizer, and no sharding strategy
+		return equivalentOf("optim")
 	}
 	var sections []string
 	for _, f := range section.fields {

@@ -85,7 +85,7 @@ func (s Settings) checkDPO(selected bool) (errs []error) {
 		errs = append(errs, errors.New("train.dpo.simpo_gamma: has no effect unless train.dpo.loss_type is simpo; set that, or remove the key"))
 	}
 	if selected && s.ExamplesPerStep > 0 {
-		errs = append(errs, errors.New("train.examples_per_step: does not apply to train.objective: dpo; remove it, and set train.batch and train.lr"))
+		errs = append(errs, errors.New("train.examples_per_step: does not apply to train.objective: dpo; remove it, and set train.batch and train.max_examples_per_step to the pairs of a step"))
 	}
 	return errs
 }

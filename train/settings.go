@@ -53,7 +53,7 @@ type Settings struct {
 
 	Weights   string `yaml:"weights" resume:"free" default:"auto" enum:"auto,load,fresh" help:"Initial weights: the model's pretrained weights, or fresh (random, from the seed). auto uses pretrained weights if the model has them."`
 	Seed      int64  `yaml:"seed" resume:"fixed" default:"0" help:"Seed for weight initialization, stochastic rounding and text sampling."`
-	EvalFirst bool   `yaml:"eval_first" resume:"free" default:"false" help:"Also evaluate on all held-out data before step 1, so that the report can compare the final loss with the initial one."`
+	EvalFirst bool   `yaml:"eval_first" resume:"free" default:"false" help:"Also evaluate on all held-out data before step 1, so that the report can compare the final loss with the initial one. Always on with GRPO, SimPO, ORPO or data.sources."`
 	EvalEvery int    `yaml:"eval_every" resume:"free" default:"0" min:"0" help:"Steps between evaluations on the held-out (validation) data; 0 evaluates only at the end. The final evaluation always uses all held-out data."`
 	EvalPacks int    `yaml:"eval_packs" resume:"free" default:"32" min:"0" help:"Held-out sequences (with grpo, prompts) per intermediate evaluation; 0 uses all."`
 
@@ -106,7 +106,7 @@ func (s Settings) Check() []error {
 		bad("train.warmup_ratio: cannot be combined with train.warmup (%d); set one of them to 0", s.Warmup)
 	}
 	if s.Steps > 0 && s.Warmup > s.Steps {
-		bad("train.warmup: %d warmup steps do not fit in a run of %d (train.steps)", s.Warmup, s.Steps)
+		bad("train.warmup: %d warmup steps do not fit in a run of %d (train.steps); lower it, and to keep the same rates, lower train.lr in proportion", s.Warmup, s.Steps)
 	}
 	if s.MinLR > s.LR && s.ExamplesPerStep == 0 { // a derived rate is checked later
 		bad("train.min_lr: %g is above train.lr (%g)", s.MinLR, s.LR)

@@ -127,6 +127,7 @@ func TestGRPOErrors(t *testing.T) {
 		"unknown reward":           {Rewards: []string{"anser"}},
 		"does not define g":        {Rewards: []string{"r.py:g"}},
 		"selects GRPO":             {Rewards: []string{"json"}, Set: []string{"train.objective=dpo"}},
+		"/ num_generations":        {Rewards: []string{"json"}, Set: []string{"gradient_accumulation_steps=4"}},
 		"train.batch: ":            {Rewards: []string{"json"}, Set: []string{"train.batch=4"}},
 	} {
 		if _, _, err := initGRPO(t, repeatRow(`{"prompt": "%d?"}`, 20), o); err == nil || !strings.Contains(err.Error(), want) {

@@ -181,6 +181,9 @@ func (c *Config) apply(o Options) error {
 	if sources := sourcesOf(c.cfg.Data.Path); setsSource || len(sources) < len(o.Data) {
 		c.cfg.Data.Path, c.cfg.Data.Sources = nil, sources
 	}
+	if len(o.Rewards) > 0 || o.Environment != "" || o.Episode != "" { // the advice for an unknown key depends on the objective
+		c.cfg.Train.Objective = "grpo"
+	}
 	for _, assignment := range o.Set {
 		key, _, _ := strings.Cut(assignment, "=")
 		if key = strings.TrimSpace(key); key == "model" || key == "data.path" || key == "data.sources" {
