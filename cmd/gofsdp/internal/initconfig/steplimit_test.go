@@ -146,6 +146,21 @@ func TestLongPairLeavesSmallSetItsSteps(t *testing.T) {
 	}
 }
 
+func TestExactBatchClaimsNoSharedTokens(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	writeFile(t, "pairs.jsonl", repeatRow(`{"prompt": "Ship %d?", "chosen": "Pier %[1]d.", "rejected": "No."}`, 40))
+	for examples, saves := range map[string]bool{"8": false, "16": true} {
+		o := Options{Model: "model", Data: []string{"pairs.jsonl"}, Set: []string{"train.batch=8", "train.max_examples_per_step=" + examples}}
+		c, err := New(t.Context(), o, t.Logf)
+		must(t, err)
+		if reason := c.reasons["data.share_prefixes"]; strings.Contains(reason, "saves") != saves {
+			t.Errorf("%s pairs in 8 sequences: %s", examples, reason)
+		}
+		c.Close()
+	}
+}
+
 func TestInitExplainsFewerSteps(t *testing.T) {
 	enterTempDir(t)
 	writeModel(t, "model", chatML)
