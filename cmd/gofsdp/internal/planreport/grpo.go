@@ -71,7 +71,7 @@ func (r *Report) writeGRPO(w io.Writer, g *grpoSummary) {
 	} else if len(settings.Tools) > 0 || g.Instances > 0 {
 		fmt.Fprintf(w, "assumed for tools: results are %.0f%% of those tokens, calls take no time, and a prompt has %d tokens with the schemas\n", 100*g.ResultShare, g.PromptTokens)
 	} else if !g.PromptsMeasured {
-		fmt.Fprintf(w, "assumed, because the data was not read: prompts of %d tokens on average\n", g.PromptTokens)
+		fmt.Fprintf(w, "assumed, because the data was not read: prompts of %d tokens on average, and none held out to evaluate\n", g.PromptTokens)
 	}
 }
 
