@@ -17,15 +17,22 @@ TEN_TURNS = {
     "data.sequence_length": 5376,
     "train.grpo.episode": ROOT / "bench/finetune/episodes_task.py:play",
     "train.grpo.prompts_per_step": 1,
-    "train.grpo.num_generations": 2,
     "train.grpo.max_prompt_length": 2493,
     "train.grpo.max_completion_length": 195,
     "train.grpo.temperature": 5,  # so that replies reach their limit
 }
-# The numerator and the denominator of each row's ratio.
-ROWS: dict[str, dict[str, tuple[str, dict[str, Any]]]] = {
+Row = dict[str, tuple[str, dict[str, Any]]]  # the config and settings of a ratio's numerator and denominator
+
+
+def sharing_row(episodes: int) -> Row:
+    settings = TEN_TURNS | {"train.grpo.num_generations": episodes}
+    return {name: ("episode.yaml", settings | {"data.path": f"{name}.jsonl"}) for name in ("separate", "shared")}
+
+
+ROWS: dict[str, Row] = {
     "client": {"openai": ("episode.yaml", {}), "tools": ("grpo.yaml", {})},
-    "sharing": {name: ("episode.yaml", TEN_TURNS | {"data.path": f"{name}.jsonl"}) for name in ("separate", "shared")},
+    "sharing": sharing_row(8),  # the default group
+    "sharing-pair": sharing_row(2),
 }
 
 
