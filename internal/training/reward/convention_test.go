@@ -3,6 +3,8 @@ package reward
 import (
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -39,6 +41,9 @@ def easy(reward_input, weight=1):
     assert reward_input["response_length"] == 2
     return {"overall": reward_input["response"] == reward_input["ground_truth"], "score": 3}
 def easy_batch(reward_inputs): return [easy(x) for x in reward_inputs]
+def early(predict, ground_truth, format_weight=0.5): return {"overall": predict == ground_truth}
+def earliest(predict_str, ground_truth): return early(predict_str, ground_truth)
+def early_batch(predicts, ground_truths): return list(map(early, predicts, ground_truths))
 
 class ORM:
     def __init__(self, args=None, **_): self.args = args
@@ -60,6 +65,9 @@ orms, instance, adapted = {"registered": Plugin}, Older(), Adapted()
 		{"r.py:verl_batch", "as in verl, but with one rank's groups instead of the whole rollout"},
 		{"r.py:easy", "as in EasyR1, once per completion"},
 		{"r.py:easy_batch", "as in EasyR1, but with one rank's groups instead of the whole rollout"},
+		{"r.py:early", "as in EasyR1, once per completion"},
+		{"r.py:earliest", "as in EasyR1, once per completion"},
+		{"r.py:early_batch", "as in EasyR1, but with one rank's groups instead of the whole rollout"},
 		{"declared.py:f", "as in EasyR1, once per completion"},
 		{"r.py:Plugin", "as in ms-swift"},
 		{"r.py:Older", "as in ms-swift"},
@@ -102,9 +110,9 @@ func TestConventionInputs(t *testing.T) {
 func TestAdvisedWrapperScores(t *testing.T) {
 	testtier.Long(t)
 	for _, source := range []string{
-		"def f(predict_str, ground_truth, weight=1): return predict_str == ground_truth",
+		"def f(prediction, ground_truth, weight=1): return prediction == ground_truth",
 		"def f(gold, text): return text == '7'",
-		"def f(predicts, ground_truths): return [{'overall': p == g} for p, g in zip(predicts, ground_truths)]",
+		"def f(predictions, ground_truths): return [{'overall': p == g} for p, g in zip(predictions, ground_truths)]",
 		"def f(queries, prompts, labels, **_): return {'rewards': [q == p + l for q, p, l in zip(queries, prompts, labels)]}",
 		"async def f(args, sample, **_): return sample.response == sample.label",
 		"def f(solution): return solution.strip() == '7'",
@@ -238,5 +246,21 @@ func TestFixedArgumentsThatAreRefused(t *testing.T) {
 	} {
 		_, err := ArgumentNames(arguments)
 		wantError(t, fmt.Errorf("%v", err), want)
+	}
+}
+
+func TestMissingModuleHasTracebackOnlyIfIndirect(t *testing.T) {
+	for source, wantsTraceback := range map[string]bool{"from no_such_trainer.rewards import f": false, "from helper import f": true} {
+		enterProject(t, map[string]string{"r.py": source, "helper.py": "import no_such_trainer"})
+		output, err := os.Create(filepath.Join(t.TempDir(), "output"))
+		check(t, err)
+		_, err = Open(t.Context(), Options{Specs: []string{"r.py:f"}, Output: output})
+		wantError(t, err, `No module named 'no_such_trainer' \(r.py, line 1\)`)
+		check(t, output.Close())
+		printed, err := os.ReadFile(output.Name())
+		check(t, err)
+		if strings.Contains(string(printed), "Traceback") != wantsTraceback {
+			t.Errorf("%s printed %q", source, printed)
+		}
 	}
 }

@@ -136,6 +136,17 @@ def easyr1_calls(worker: Worker, request: ScoreRequest) -> list[Arguments]:
     return [{"reward_input": one} for one in easyr1_arguments(worker, request)["reward_inputs"]]
 
 
+def early_easyr1_calls(worker: Worker, request: ScoreRequest) -> list[Arguments]:
+    """Follows the reward managers up to EasyR1 0.3.0, which passed the reply and the ground truth by position."""
+    inputs = easyr1_arguments(worker, request)["reward_inputs"]
+    return [{"predict": one["response"], "ground_truth": one["ground_truth"]} for one in inputs]
+
+
+def early_easyr1_arguments(worker: Worker, request: ScoreRequest) -> Arguments:
+    calls = early_easyr1_calls(worker, request)
+    return {name + "s": [call[name] for call in calls] for name in calls[0]}
+
+
 class Convention(NamedTuple):
     """How a trainer calls rewards. convention.go selects each trainer's reply and ground truth."""
 
@@ -157,6 +168,15 @@ VERL_BATCH = Convention("verl", "solution_strs", positional=False, batched=True,
 EASYR1_BATCH = Convention("EasyR1", "reward_inputs", positional=True, batched=True, calls=one_call(easyr1_arguments))
 EASYR1_SEQUENTIAL = Convention("EasyR1", "reward_input", positional=True, batched=False, calls=easyr1_calls)
 CONVENTIONS = (TRL, SWIFT, VERL_SEQUENTIAL, VERL_BATCH, EASYR1_BATCH, EASYR1_SEQUENTIAL)
+EARLY_EASYR1 = Convention("EasyR1", "predict", positional=True, batched=False, calls=early_easyr1_calls)
+# By the first two required parameters, since each of these names alone could be a column.
+EARLY_CONVENTIONS: dict[tuple[str, ...], Convention] = {
+    ("predict", "ground_truth"): EARLY_EASYR1,
+    ("predict_str", "ground_truth"): EARLY_EASYR1,
+    ("predicts", "ground_truths"): Convention(
+        "EasyR1", "predicts", positional=True, batched=True, calls=one_call(early_easyr1_arguments)
+    ),
+}
 
 
 def is_swift_plugin(value: Any, module: ModuleType) -> bool:
@@ -216,6 +236,8 @@ class Reward:
         if len(self.required) == 1 and named in (None, EASYR1_BATCH, EASYR1_SEQUENTIAL):
             declared = {"batch": EASYR1_BATCH, "sequential": EASYR1_SEQUENTIAL}
             named = declared.get(str(getattr(module, "REWARD_TYPE", "")), named)
+        if not named and not self.takes_any:  # with **kwargs, it may take TRL's completions from there
+            named = EARLY_CONVENTIONS.get(tuple(self.required[:2]))
         return named or TRL
 
     def describe(self) -> Result:

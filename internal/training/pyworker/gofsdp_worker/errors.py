@@ -19,11 +19,14 @@ class Interrupted(BaseException):
 
 def describe_exception(error: BaseException, entry: str, quiet: bool = False) -> str:
     """Prints the traceback unless quiet, and returns one line with the last position in the entry's file."""
-    if not quiet and not isinstance(error, Interrupted):
-        traceback.print_exception(type(error), error, error.__traceback__)
     file = os.path.basename(entry.rpartition(":")[0])
+    frames = traceback.extract_tb(error.__traceback__)
+    # The returned line says all about a module that the entry's file itself imports.
+    is_own_import = isinstance(error, ModuleNotFoundError) and frames and os.path.basename(frames[-1].filename) == file
+    if not quiet and not is_own_import and not isinstance(error, Interrupted):
+        traceback.print_exception(type(error), error, error.__traceback__)
     message = f"{type(error).__name__}: {' '.join(str(error).splitlines()):.500}"
-    if lines := [f.lineno for f in traceback.extract_tb(error.__traceback__) if os.path.basename(f.filename) == file]:
+    if lines := [f.lineno for f in frames if os.path.basename(f.filename) == file]:
         message += f" ({file}, line {lines[-1]})"
     if isinstance(error, FileNotFoundError):
         message += "; to upload a file with a job, list it in train.grpo.reward_files"
