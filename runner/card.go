@@ -63,6 +63,7 @@ func (r *preparedRank) exportWithCard(dir exportDir, kind modelcard.Kind, t mode
 	if r.start.Rank == 0 {
 		if r.run.Plan.Images.MaxTokens > 0 {
 			r.base.ImageTokens = r.run.Work.Data.Images.MaxTokens
+			r.base.ImageMinTokens = r.run.Work.Data.Images.MinTokens
 		}
 		if spec := r.run.Plan.Adapter; spec != nil {
 			x := adapter.Export{Spec: spec, Saved: roles.Trained(&r.run.Plan.Options)}

@@ -128,8 +128,12 @@ func (b Base) parts(kind Kind) string {
 // serving returns paragraphs on what servers need, or "".
 func (b Base) serving(kind Kind) (s string) {
 	if b.ImageTokens > 0 {
-		s = fmt.Sprintf("\n\nIt was trained on images of at most %d tokens each, and the processor files here have that limit. "+
-			"llama.cpp needs the encoder in a second file (`--mmproj`), and `--image-max-tokens %[1]d`.", b.ImageTokens)
+		size, flags := fmt.Sprint("at most ", b.ImageTokens), fmt.Sprint("--image-max-tokens ", b.ImageTokens)
+		if n := min(b.ImageMinTokens, b.ImageTokens); n > 0 {
+			size, flags = fmt.Sprint(n, " to ", b.ImageTokens), fmt.Sprint("--image-min-tokens ", n, " ", flags)
+		}
+		s = fmt.Sprintf("\n\nIt was trained on images of %s tokens each, and the processor files here have that limit. "+
+			"llama.cpp needs the encoder in a second file (`--mmproj`), and `%s`.", size, flags)
 		if kind == Adapter && !b.Layout.TrainedVision && b.Adapter.VLLMObstacle() == "" {
 			s += " vLLM uses the base's limit: pass `--mm-processor-kwargs` with the `size` in these files."
 		}

@@ -155,3 +155,12 @@ func TestCardSaysHowToServe(t *testing.T) {
 		}
 	}
 }
+
+func TestCardHasImageMinimum(t *testing.T) {
+	for minimum, want := range map[int]string{0: "`--image-max-tokens 32`", 30: "`--image-min-tokens 30 --image-max-tokens 32`"} {
+		card := string(Files(Merged, Base{ImageTokens: 32, ImageMinTokens: minimum}, Training{})["README.md"])
+		if !strings.Contains(card, want) {
+			t.Errorf("the card lacks %s:\n%s", want, card)
+		}
+	}
+}

@@ -47,6 +47,8 @@ type Base struct {
 	Layout layout.Layout
 	// ImageTokens is the limit per image of a run that had images, or 0.
 	ImageTokens int
+	// ImageMinTokens is the run's data.images.min_tokens.
+	ImageMinTokens int
 	// Adapter describes the one that was trained on this base, if any.
 	Adapter serving.Adapter
 	// ResizedVocab is the size to which an adapter grows the vocabulary, or 0.

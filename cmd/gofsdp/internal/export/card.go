@@ -12,6 +12,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
@@ -45,7 +46,9 @@ func withServing(ctx context.Context, base modelcard.Base, dir string) modelcard
 		_ = json.Unmarshal(content, &fields)
 		return fields
 	}
-	base.ImageTokens, _ = strconv.Atoi(string(read("tokenizer_config.json")[hfcache.ImageTokensKey]))
+	tokenizerConfig := read("tokenizer_config.json")
+	base.ImageTokens, _ = strconv.Atoi(string(tokenizerConfig[hfcache.ImageTokensKey]))
+	base.ImageMinTokens = pixels.RecordedMinTokens(tokenizerConfig)
 	base.ResizedVocab, _ = strconv.Atoi(string(read(hfcache.AdapterBaseFile)["resized_vocab_size"]))
 	config, _ := store.ReadFile(ctx, store.Join(dir, hfcache.AdapterConfigFile))
 	base.Adapter = serving.DescribeAdapter(config)
