@@ -28,6 +28,7 @@ func TestErrorsNameEquivalents(t *testing.T) {
 	for _, c := range []struct{ set, yaml, want string }{
 		{"train.learning_rate=1e-4", "train: {learning_rate: 1e-4}", "train.learning_rate: unknown key; use train.lr"},
 		{"train.lora.r=8", "train: {lora: {r: 8}}", "train.lora.r: unknown key; use train.lora.rank"},
+		{"train.gamma=0.5", "train: {dpo: {gamma: 0.5}}", "use train.dpo.simpo_gamma; rewards are never discounted, so remove PPO's gamma"},
 		{"peft.lora_dropout=0.1", "lora_dropout: 0.1", "lora_dropout: unknown key; use train.lora.dropout, which is for supervised training"},
 		{"warmup_ratio=0.1", "warmup_ratio: 0.1", "use train.warmup_ratio"},
 		{"train.epochs=0.5", "train: {epochs: 1.5}", "; for a part of an epoch, set train.steps"},

@@ -176,7 +176,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 	}
 	c.chooseVisionRate(adapters)
 	if len(c.todo) == 0 { // a value of --set may conflict with a chosen one
-		if err := cmp.Or(c.binding.Check(), c.checkWarmup()); err != nil {
+		if err := cmp.Or(c.checkRecipeWarmup(), c.binding.Check(), c.checkWarmup()); err != nil {
 			return nil, exit.User(err)
 		}
 	}

@@ -169,6 +169,14 @@ func (c *Config) scheduleRecipe(train, heldOut, packs int) error {
 	return nil
 }
 
+// checkRecipeWarmup is checkWarmup in the recipe's terms.
+func (c *Config) checkRecipeWarmup() error {
+	if c.imported == nil || c.volume.Sampled {
+		return nil
+	}
+	return c.imported.CheckWarmup(c.steps)
+}
+
 // recipeArguments ends a command of init with the recipe's flags and words.
 func (i *imported) recipeArguments() (line string) {
 	if n := i.flags.Recipe.GPUs; n > 0 {

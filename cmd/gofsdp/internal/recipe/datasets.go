@@ -150,12 +150,11 @@ func (r *Recipe) allDatasets() []*dataset { return slices.Concat(r.datasets, r.h
 
 // carryDatasets writes the paths and layouts. data.validation is read with the keys of data, which sources may override.
 func (r *Recipe) carryDatasets() {
+	shareImageFolder(r.heldOut)
 	var paths []string
 	for _, d := range r.heldOut {
 		paths = append(paths, d.path)
-		if d.layout != r.heldOut[0].layout {
-			r.refuse(d.key, "the validation sets have different columns, and data.validation reads all in one way")
-		}
+		r.checkValidationLayout(d)
 		if d.sample > 0 || d.first > 0 && (d.first < d.rows.count || d.rows.partial) {
 			r.differs(d.limitBy, "all validation rows are used")
 		}
@@ -176,6 +175,32 @@ func (r *Recipe) carryDatasets() {
 	}
 	if r.rows().images && !r.model.HasVision {
 		r.fail(common.key, "the rows have images, but %s reads only text", r.model.Name)
+	}
+}
+
+// shareImageFolder gives the datasets whose images have absolute paths the one folder that holds them all.
+func shareImageFolder(sets []*dataset) {
+	sets = slices.DeleteFunc(slices.Clone(sets), func(d *dataset) bool {
+		return d.layout.imageRoot == "" || !filepath.IsAbs(d.rows.columns[d.layout.imageColumn].example)
+	})
+	folder := ""
+	for _, d := range sets {
+		folder = enclosingFolder(cmp.Or(folder, d.layout.imageRoot), d.layout.imageRoot+"/")
+	}
+	for _, d := range sets {
+		d.layout.imageRoot = folder
+	}
+}
+
+// checkValidationLayout refuses a validation set that is read otherwise than the first.
+func (r *Recipe) checkValidationLayout(d *dataset) {
+	first := r.heldOut[0]
+	for i, s := range d.layout.settings() {
+		if s != first.layout.settings()[i] {
+			r.refuse(d.key, "%s and %s need different values of data.%s, and data.validation reads all files in one way; "+
+				"join them in one file, or keep one with --set data.validation=%s", first.path, d.path, s[0], text.ShellJoin(first.path))
+			return
+		}
 	}
 }
 
@@ -255,9 +280,10 @@ func (r *Recipe) carryHoldout(key string) {
 	if share > 1 {
 		rows := 0
 		for _, d := range r.datasets {
-			if d.size() == 0 {
+			if d.size() == 0 || d.rows.partial && d.size() > d.rows.count { // it may have fewer rows than the recipe's limit
 				if _, isReplaced := r.options.Set["data.holdout"]; !isReplaced {
-					r.fail(key, "%s is too large to count here; give a share instead, as in --set data.holdout=0.001", d.path)
+					r.fail(key, "%s is too large to count here; give a share instead, %g divided by the rows that are read, "+
+						"as in --set data.holdout=0.001", d.path, share)
 				}
 				return
 			}

@@ -1,6 +1,7 @@
 package recipe
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -33,6 +34,7 @@ type Job struct {
 	schedule    func(rows int) // sets steps, and the settings that depend on it
 	steps       int            // that the trainer takes
 	estimated   bool           // steps is
+	warmupKey   string         // the recipe's key for train.warmup
 	differences []difference
 }
 
@@ -111,7 +113,24 @@ func (j *Job) Schedule(train, heldOut, packs int) error {
 		rows = train + heldOut - roundUp(share*float64(train+heldOut)) // the trainer holds out an exact share
 	}
 	j.schedule(rows)
-	return j.recipe.refusal()
+	return cmp.Or(j.CheckWarmup(int(j.number("train.steps"))), j.recipe.refusal())
+}
+
+// CheckWarmup refuses the recipe's warm-up if it is longer than the steps that gofsdp takes, which are 0 if unknown.
+func (j *Job) CheckWarmup(steps int) error {
+	r, warmup := j.recipe, int(j.number("train.warmup"))
+	if _, isReplaced := r.options.Set["train.warmup"]; isReplaced || steps == 0 || warmup <= steps {
+		return nil
+	}
+	flags := fmt.Sprint("--set train.warmup=", steps)
+	for _, key := range []string{"train.lr", "train.vision.lr", "train.min_lr"} {
+		if rate := j.number(key); rate > 0 {
+			flags += fmt.Sprintf(" --set %s=%.6g", key, rate*float64(steps)/float64(warmup))
+		}
+	}
+	r.fail(j.warmupKey, "a warm-up of %d steps is longer than the run of %d, so the rate never reaches its peak; "+
+		"lower it, or for the same rates add before the --: %s", warmup, steps, flags)
+	return r.refusal()
 }
 
 // Header returns the comment lines that start the config.

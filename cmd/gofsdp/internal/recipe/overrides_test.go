@@ -148,8 +148,14 @@ func TestSampledDataIsNotCounted(t *testing.T) {
 			t.Errorf("%s: got the sources %+v, want one with a limit of 3000", command, s)
 		}
 	}
-	if _, err := importUnder(ctx, t, factory+"--val_size 100", onGPUs(1)); !strings.Contains(fmt.Sprint(err), "give a share instead") {
-		t.Errorf("a number of held-out rows gave %v", err)
+	for _, flags := range []string{"--val_size 100", "--val_size 100 --max_samples 100000"} {
+		if _, err := importUnder(ctx, t, factory+flags, onGPUs(1)); !strings.Contains(fmt.Sprint(err), "give a share instead") {
+			t.Errorf("%s gave %v", flags, err)
+		}
+	}
+	got, err := importUnder(ctx, t, factory+"--val_size 10 --max_samples 100", onGPUs(1))
+	if err != nil || got.Data.Holdout != 0.1 {
+		t.Errorf("a limit within the sample gave the share %g and %v, want 0.1", got.Data.Holdout, err)
 	}
 }
 

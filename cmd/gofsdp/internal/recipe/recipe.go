@@ -57,6 +57,7 @@ type Recipe struct {
 	scopes   []trainerkeys.Scope
 	used     map[string]bool // the keys that an importer has read
 	accepted map[string]bool // the keys of Options.Ignore that were refused
+	replaced map[string]bool // the keys whose effect a flag of init replaces
 	problems []problem
 
 	model    Model
@@ -91,7 +92,7 @@ func Read(o Options) (*Recipe, error) {
 	}
 	r := &Recipe{
 		options: o, command: c, importer: c.importer, trainer: c.trainer,
-		values: map[string]*value{}, used: map[string]bool{}, accepted: map[string]bool{},
+		values: map[string]*value{}, used: map[string]bool{}, accepted: map[string]bool{}, replaced: map[string]bool{},
 	}
 	r.job = &Job{recipe: r, Files: map[string]string{}}
 	if err := r.importer.readKeys(r, c.args); err != nil {
@@ -211,7 +212,15 @@ func (r *Recipe) refuse(key, format string, args ...any) {
 		r.accepted[key] = true
 		return
 	}
-	r.addProblem(problem{key: key, text: text.Safef(format, args...)})
+	if !r.replaced[key] {
+		r.addProblem(problem{key: key, text: text.Safef(format, args...)})
+	}
+}
+
+// replace names a key as a difference instead of refusing it, because the user has followed the refusal's advice.
+func (r *Recipe) replace(key, format string, args ...any) {
+	r.replaced[key] = true
+	r.differs(key, format, args...)
 }
 
 // fail reports a key without which there is no job.

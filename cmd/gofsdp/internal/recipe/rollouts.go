@@ -35,8 +35,11 @@ func (r *Recipe) carryRollouts(k rolloutKeys) {
 		r.fail(k.group, "GRPO needs at least 2 completions per prompt")
 	}
 	if estimator := r.text(k.estimator); estimator != "grpo" {
-		r.refuse(k.estimator, "%.40q is not supported, only grpo; for an estimator without a critic, name a function in train.grpo.advantages",
-			estimator)
+		if r.options.Set["train.grpo.advantages"] != "" {
+			r.replace(k.estimator, "the function in train.grpo.advantages takes the place of %.40q; there is no critic", estimator)
+		}
+		r.refuse(k.estimator, "%.40q is not supported, only grpo; for an estimator without a critic, write it as a function, "+
+			"and add --set train.grpo.advantages=FILE.py:FUNCTION", estimator)
 	}
 	updates := max(rollout/prompts, 1)
 	r.set("train.grpo.updates_per_rollout", updates, k.rollout+" / "+k.miniBatch)
@@ -44,7 +47,7 @@ func (r *Recipe) carryRollouts(k rolloutKeys) {
 		text.Count(prompts, "prompt"), r.whole(k.group), text.Count(updates, "step"))
 	r.carryRolloutOptimizer(k)
 	r.differs("", "the same seed gives another order of the rows, and other completions")
-	if r.job.value("train.grpo.scale_rewards") != "none" {
+	if r.job.value("train.grpo.scale_rewards") != "none" && r.options.Set["train.grpo.advantages"] == "" {
 		r.differs("", "advantages are divided by the standard deviation plus 1e-4, not plus 1e-6")
 	}
 	clip := r.number(k.dualClip)
@@ -71,7 +74,9 @@ func (r *Recipe) carryRollouts(k rolloutKeys) {
 		if r.options.Set["train.epochs"] == "" {
 			r.set("train.steps", r.job.steps, r.origin(key)+unit)
 		}
+		r.job.warmupKey = k.warmupSteps
 		if warmup <= 0 {
+			r.job.warmupKey = k.warmupRatio
 			warmup = int(ratio * float64(cmp.Or(max(steps, 0), rollouts)))
 		}
 		if r.options.Set["train.warmup_ratio"] == "" {

@@ -147,10 +147,16 @@ func (c *columnFacts) add(cell gjson.Result) {
 			c.example = strings.Clone(item.Str)
 			c.folder = filepath.Dir(c.example)
 		}
-		for filepath.IsAbs(c.folder) && c.folder != "/" && !strings.HasPrefix(item.Str, c.folder+"/") {
-			c.folder = filepath.Dir(c.folder)
-		}
+		c.folder = enclosingFolder(c.folder, item.Str)
 	}
+}
+
+// enclosingFolder returns the nearest of an absolute folder and its parents that holds path. It keeps a relative one.
+func enclosingFolder(folder, path string) string {
+	for filepath.IsAbs(folder) && folder != "/" && !strings.HasPrefix(path, folder+"/") {
+		folder = filepath.Dir(folder)
+	}
+	return folder
 }
 
 func (f *rowFacts) addCell(name string, cell gjson.Result) {

@@ -26,6 +26,11 @@ var swiftColumns = map[string]string{
 
 // carryData reports whether the rows could be read.
 func (s swift) carryData(ctx context.Context, r *Recipe, lastOnly bool) bool {
+	for _, key := range []string{"cached_dataset", "custom_register_path", "custom_dataset_info"} {
+		if r.options.Data != nil && r.has(key) && !r.entry(key).IsHarmless(r.values[key].String()) {
+			r.replace(key, "it is not read, so the rows of --data are trained without any preprocessing that it defines")
+		}
+	}
 	if !r.useDatasets(ctx, "dataset", s.findDatasets(r, "dataset"), s.findDatasets(r, "val_dataset")) {
 		return false
 	}

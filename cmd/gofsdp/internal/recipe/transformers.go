@@ -277,6 +277,7 @@ func (r *Recipe) carryWarmup() {
 		r.carry("train.warmup_ratio", steps, key)
 	default:
 		r.carry("train.warmup", int(steps), key)
+		r.job.warmupKey = key
 	}
 	if steps > 0 {
 		r.differs("", "the warm-up is one step ahead, because the first step's rate is not 0")

@@ -1,0 +1,103 @@
+package recipe_test
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/initconfig"
+	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+)
+
+// advisedSettings returns the values of the --set flags in the refusal of a command, which must name key.
+func advisedSettings(t *testing.T, command, key string) (o initconfig.Options) {
+	t.Helper()
+	o = onGPUs(1)
+	_, err := importCommand(t, command, o)
+	for _, match := range regexp.MustCompile(`--set (\S+)`).FindAllStringSubmatch(fmt.Sprint(err), -1) {
+		o.Set = append(o.Set, match[1])
+	}
+	if o.Set == nil || !strings.Contains(fmt.Sprint(err), "  "+key+": ") {
+		t.Fatalf("%s: got %v, want a refusal of %s with --set", command, err, key)
+	}
+	return o
+}
+
+func TestAdviceForLongWarmupKeepsRates(t *testing.T) {
+	testtier.Long(t)
+	enterFixture(t)
+	const optim = " actor_rollout_ref.actor.optim."
+	for _, c := range []struct {
+		command, key string
+		warmup       float64
+	}{
+		{factory + "--learning_rate 1e-4 --warmup_steps 500", "warmup_steps", 500},
+		{swift + "--learning_rate 1e-4 --warmup_steps 20 --max_steps 5", "warmup_steps", 20},
+		{verl + "trainer.total_epochs=1" + optim + "lr=1e-4" + optim + "lr_warmup_steps=10", optim[1:] + "lr_warmup_steps", 20},
+	} {
+		s := expect(t, c.command, advisedSettings(t, c.command, c.key), "").Train
+		for step := range max(s.Warmup, 1) {
+			if got, want := s.Rate(step, s.Warmup), 1e-4*float64(step+1)/c.warmup; math.Abs(got-want) > 1e-5*want {
+				t.Errorf("%s: step %d has the rate %g, want %g", c.command, step, got, want)
+			}
+		}
+	}
+}
+
+func TestAdviceForEstimatorIsAccepted(t *testing.T) {
+	testtier.Long(t)
+	enterFixture(t)
+	writeFile(t, "rloo.py", "def rloo(rewards, **_):\n    return [r - (sum(rewards) - r) / (len(rewards) - 1) for r in rewards]\n")
+	const command = verl + "algorithm.adv_estimator=rloo"
+	o := advisedSettings(t, command, "algorithm.adv_estimator")
+	o.Set[0] = strings.Replace(o.Set[0], "FILE.py:FUNCTION", "rloo.py:rloo", 1)
+	for _, o.Recipe.Ignore = range [][]string{nil, {"algorithm.adv_estimator"}} {
+		expect(t, command, o, "train.grpo.advantages=rloo.py:rloo", `takes the place of "rloo"`)
+	}
+}
+
+func TestAdviceForRegisteredDatasetIsAccepted(t *testing.T) {
+	testtier.Long(t)
+	enterFixture(t)
+	const command = "swift sft --model Qwen2.5-tiny --custom_register_path dataset.py --dataset mine"
+	o := onGPUs(1)
+	expectRefusal(t, command, o, "custom_register_path: ", "pass it with --data")
+	o.Data = []string{"data/alpaca.jsonl"}
+	for _, o.Recipe.Ignore = range [][]string{nil, {"custom_register_path"}} {
+		expect(t, command, o, "", "differs: custom_register_path: it is not read")
+	}
+}
+
+func TestValidationSetsShareImageFolder(t *testing.T) {
+	testtier.Long(t)
+	enterFixture(t)
+	dir, err := os.Getwd()
+	must(t, err)
+	for _, name := range []string{"a", "ab"} {
+		image := filepath.Join(dir, "held", name, "0.png")
+		writeFile(t, image, string(hubmodel.PNG(32, 32, 0)))
+		writeRows(t, name+".jsonl", func(i int) object {
+			return object{"images": []string{image}, "query": fmt.Sprint("<image>", name, i), "response": "So"}
+		})
+	}
+	const command = "swift sft --model Qwen3-VL-tiny --dataset data/images.jsonl --val_dataset "
+	expect(t, command+"a.jsonl ab.jsonl", onGPUs(1), "data.images.root="+filepath.Join(dir, "held"))
+
+	const mixed = command + "a.jsonl data/sharegpt.jsonl"
+	expect(t, mixed, advisedSettings(t, mixed, "val_dataset"), "data.validation=[a.jsonl]")
+}
+
+func TestSkippedChatsAreNamed(t *testing.T) {
+	testtier.Long(t)
+	enterFixture(t)
+	const line = "data.bad_rows is skip, so any row of any dataset"
+	expect(t, factory+"--dataset alpaca,tagged", onGPUs(1), "data.bad_rows=skip", line)
+	if got := expect(t, factory+"--dataset alpaca,sharegpt", onGPUs(1), ""); got.Data.BadRows == "skip" || strings.Contains(got.report, line) {
+		t.Errorf("chats that alternate gave bad_rows: %s and\n%s", got.Data.BadRows, got.report)
+	}
+}
