@@ -484,9 +484,12 @@ test-trl: need-go need-cc .venv/model/ready .venv/trl/ready $(FULL_MODELS) ## Co
 test-agents: need-go need-cc .venv/agents/ready ## Train agents of seven frameworks (network once, Python)
 	FULL=1 GOFSDP_AGENTS_BIN=$(CURDIR)/.venv/agents/bin $(GO_TEST) -count=1 -run AgentFrameworks ./train
 
+GOFSDP_GITHUB ?= https://raw.githubusercontent.com/{owner}/{name}
+
 .PHONY: test-recipes
 test-recipes: need-go need-cc $(patsubst %,.venv/%/ready,llamafactory swift verl model trl) ## Compare init's imports with the real trainers (network once, Python, 6 GB)
-	FULL=1 GOFSDP_TRAINERS=$(CURDIR)/.venv $(GO_TEST) -count=1 -timeout=30m -run RealTrainers ./cmd/gofsdp/internal/recipe $(ARGS)
+	FULL=1 GOFSDP_TRAINERS=$(CURDIR)/.venv GOFSDP_GITHUB='$(GOFSDP_GITHUB)' \
+		$(GO_TEST) -count=1 -timeout=30m -run 'RealTrainers|PublicRecipes' ./cmd/gofsdp/internal/recipe $(ARGS)
 
 # ---- Kubernetes and releases
 

@@ -61,7 +61,7 @@ def verl() -> dict[str, Defaults]:
 
 
 def easyr1() -> dict[str, Defaults]:
-    """EasyR1 has no package. Its checkout is the second argument, of which only the config modules are loaded."""
+    """EasyR1 has no package. The second argument is a folder with its config modules."""
     from types import ModuleType
 
     root = Path(sys.argv[2])

@@ -199,9 +199,14 @@ func importCommand(t *testing.T, command string, o initconfig.Options) (imported
 	return importUnder(t.Context(), t, command, o)
 }
 
-func importUnder(ctx context.Context, t *testing.T, command string, o initconfig.Options) (i imported, err error) {
+func importUnder(ctx context.Context, t *testing.T, command string, o initconfig.Options) (imported, error) {
 	t.Helper()
-	o.File, o.Recipe.Command, o.Recipe.Force = "run.yaml", splitWords(command), true
+	return importWords(ctx, t, splitWords(command), o)
+}
+
+func importWords(ctx context.Context, t *testing.T, words []string, o initconfig.Options) (i imported, err error) {
+	t.Helper()
+	o.File, o.Recipe.Command, o.Recipe.Force = "run.yaml", words, true
 	c, err := initconfig.New(ctx, o, func(string, ...any) {})
 	if err != nil {
 		return i, err

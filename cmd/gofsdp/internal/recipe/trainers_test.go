@@ -82,7 +82,7 @@ func checkRecorded(t *testing.T, path, got string) {
 	want, err := os.ReadFile(path)
 	must(t, err)
 	if diff := cmp.Diff(strings.Split(string(want), "\n"), strings.Split(got, "\n")); diff != "" {
-		t.Errorf("the trainer differs from %s (-recorded +now); if that is intended, pass -rewrite:\n%s", path, diff)
+		t.Errorf("the results differ from %s (-recorded +now); if that is intended, pass -rewrite:\n%s", path, diff)
 	}
 }
 
@@ -316,9 +316,9 @@ var keyLists = map[string]string{"llamafactory": "llamafactory", "swift": "swift
 func TestRealTrainersHaveRecordedKeys(t *testing.T) {
 	for trainer, environment := range keyLists {
 		t.Run(trainer, func(t *testing.T) {
-			cmd := python(t, environment, "keys.py", trainer, os.Getenv("GOFSDP_EASYR1"))
-			if trainer == "easyr1" && os.Getenv("GOFSDP_EASYR1") == "" {
-				t.Skip("set GOFSDP_EASYR1 to a checkout of EasyR1")
+			cmd := python(t, environment, "keys.py", trainer)
+			if trainer == "easyr1" {
+				cmd.Args = append(cmd.Args, fetchEasyR1(t))
 			}
 			out := bytes.TrimSpace(run(t, cmd))
 			var commands map[string]map[string]json.RawMessage
