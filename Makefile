@@ -406,6 +406,11 @@ e2e-ray: build build-sim .cache/s3/ready .venv/ray/ready .venv/model/ready $(FUL
 		$(MODEL) config.json generation_config.json model.safetensors tokenizer.json tokenizer_config.json
 	@touch $@
 
+.PHONY: test-video
+test-video: need-go need-cc .venv/video/ready ## Test video files with real PyAV (network once, Python)
+	GOFSDP_VIDEO_BIN=$(CURDIR)/.venv/video/bin $(GO_TEST) -count=1 -run PyAV \
+		$$(grep -rl --include='*_test.go' '^func Test.*PyAV' ./*/ | xargs -n1 dirname | sort -u) $(ARGS)
+
 .PHONY: test-s3
 test-s3: need-go need-cc .cache/s3/ready ## Test s3:// storage against SeaweedFS on loopback (micromamba, network once)
 	GOFSDP_WEED=$(CURDIR)/.cache/s3/bin/weed $(GO_TEST) -count=1 -p 4 -run '^TestS3' \
@@ -648,7 +653,7 @@ $(TOOLS)/built: tools/go.mod tools/go.sum tools/apicheck/main.go
 	@touch $@
 
 .PHONY: golden
-golden: .venv/model/ready .venv/trl/ready .venv/tokenizer/ready .venv/pixels/ready ## Regenerate the reference data with the pinned Python libraries (network, Python, 6 GB)
+golden: .venv/model/ready .venv/trl/ready .venv/tokenizer/ready .venv/pixels/ready .venv/swift/ready ## Regenerate the reference data with the pinned Python libraries (network, Python, 6 GB)
 	.venv/model/bin/python tools/golden/model/make.py model/testdata/golden
 	.venv/model/bin/python tools/golden/fsdp2/make.py fsdp/testdata/fsdp2
 	.venv/model/bin/python tools/golden/model/prefixes.py fsdp/testdata/prefixes
@@ -658,12 +663,13 @@ golden: .venv/model/ready .venv/trl/ready .venv/tokenizer/ready .venv/pixels/rea
 	.venv/tokenizer/bin/python tools/golden/tokenizer/make.py
 	PYTHONPATH=$(TRL) .venv/model/bin/python tools/golden/rows/make.py internal/dataformat/rows/testdata
 	PYTHONPATH=$(PIXELS) .venv/model/bin/python tools/golden/pixels/make.py internal/dataformat/pixels/testdata
+	.venv/swift/bin/python tools/golden/video/frames.py internal/dataformat/videofile/testdata/frames.jsonl
 
 # ---- Python environments and downloads
 
 # What every run of the gate needs.
 .PHONY: downloads
-downloads: $(patsubst %,.venv/%/ready,ray model trl pixels tokenizer) \
+downloads: $(patsubst %,.venv/%/ready,ray model trl pixels tokenizer video) \
 	$(patsubst %,.cache/%/ready,kube $(KUBERAY:%=kube/kuberay-%) s3) $(FULL_MODELS) $(SERVING_NEEDS)
 
 # uv is faster than pip, and links the files of all environments to one cache.

@@ -33,7 +33,7 @@ var parts = map[string]part{
 
 	"fsdp":       {[]string{"internal/base/draft", "model", "internal/vision", "collective", "device", "internal/kernel/int8gemm", "internal/kernel/rowshape", "internal/numformat/nf4", "internal/numformat/floats"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
 	"checkpoint": {[]string{"fsdp", "model", "collective", "safetensors", "record", "internal/numformat/floats", "internal/layout", "internal/dataformat/pixels"}, "it stores layouts and names, and knows no training"},
-	"data":       {[]string{"record", "internal/visionfamily", "data/internal/rowdecode", "internal/dataformat/sample", "internal/dataformat/generalprompts", "internal/dataformat/literal", "internal/dataformat/promptfile", "internal/dataformat/requests", "internal/dataformat/imageref", "internal/dataformat/boxes", "internal/dataformat/dataset", "internal/dataformat/pixels", "internal/base/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
+	"data":       {[]string{"record", "internal/visionfamily", "data/internal/rowdecode", "internal/dataformat/sample", "internal/dataformat/generalprompts", "internal/dataformat/literal", "internal/dataformat/promptfile", "internal/dataformat/requests", "internal/dataformat/imageref", "internal/dataformat/videofile", "internal/dataformat/boxes", "internal/dataformat/dataset", "internal/dataformat/pixels", "internal/base/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
 	"train":      {[]string{"train/internal/servercheck", "internal/training/roles", "internal/training/runsize", "internal/training/speculation", "internal/training/imagefeed", "internal/training/learningrate", "internal/training/reward", "internal/training/toolchat", "internal/modelfile/rowrecord", "internal/modelfile/held", "internal/training/samplelimit", "internal/modelfile/adapter", "internal/training/optstep", "train/internal/grpo", "train/internal/forgetting", "internal/training/generalshape", "train/internal/tokenrow", "train/internal/spool", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
 	"launcher":   {[]string{"record"}, "it starts processes, and knows no tensors"},
 	"ray":        {[]string{"launcher"}, "it is one way to place agents"},
@@ -98,16 +98,17 @@ var parts = map[string]part{
 
 	"cmd/gofsdp/internal/benchcluster": {[]string{"cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/submit", "internal/planner/hardware"}, "it benchmarks a Ray cluster, and parses no flags"},
 
-	"internal/dataformat/pixels":   {nil, "it turns image files into patches, and knows no rows or tokens"},
-	"internal/dataformat/rows":     {nil, "it reads file formats, and does not interpret columns"},
-	"internal/dataformat/sample":   {[]string{"internal/dataformat/rows"}, "it chooses parts of files, and knows neither columns nor stores"},
-	"internal/dataformat/jinja":    {[]string{"internal/dataformat/rows"}, "it renders templates, and knows no chats"},
-	"internal/dataformat/columns":  {[]string{"internal/dataformat/chat"}, "it maps columns to prompts and answers, and reads no files"},
-	"data/internal/rowdecode":      {[]string{"internal/dataformat/columns"}, "it turns a row into a document, and knows no files, tokens or packs"},
-	"internal/dataformat/imageref": {[]string{"internal/dataformat/columns", "internal/dataformat/pixels", "internal/base/atomicfile"}, "it finds the images that values name, and knows no layouts"},
-	"internal/dataformat/literal":  {nil, "it escapes the spellings of added tokens, and knows no templates"},
-	"internal/dataformat/boxes":    {nil, "it reads and matches boxes, and knows no images"},
-	"internal/dataformat/chat":     {[]string{"internal/dataformat/jinja"}, "it renders conversations as text, and knows no tokens"},
+	"internal/dataformat/pixels":    {nil, "it turns image files into patches, and knows no rows or tokens"},
+	"internal/dataformat/videofile": {[]string{"internal/dataformat/pixels"}, "it turns video files into frames, and knows no rows or tokens"},
+	"internal/dataformat/rows":      {nil, "it reads file formats, and does not interpret columns"},
+	"internal/dataformat/sample":    {[]string{"internal/dataformat/rows"}, "it chooses parts of files, and knows neither columns nor stores"},
+	"internal/dataformat/jinja":     {[]string{"internal/dataformat/rows"}, "it renders templates, and knows no chats"},
+	"internal/dataformat/columns":   {[]string{"internal/dataformat/chat"}, "it maps columns to prompts and answers, and reads no files"},
+	"data/internal/rowdecode":       {[]string{"internal/dataformat/columns"}, "it turns a row into a document, and knows no files, tokens or packs"},
+	"internal/dataformat/imageref":  {[]string{"internal/dataformat/columns", "internal/dataformat/pixels", "internal/base/atomicfile"}, "it finds the images that values name, and knows no layouts"},
+	"internal/dataformat/literal":   {nil, "it escapes the spellings of added tokens, and knows no templates"},
+	"internal/dataformat/boxes":     {nil, "it reads and matches boxes, and knows no images"},
+	"internal/dataformat/chat":      {[]string{"internal/dataformat/jinja"}, "it renders conversations as text, and knows no tokens"},
 
 	"internal/dataformat/generalprompts": {[]string{"internal/dataformat/chat"}, "it renders the built-in prompts, and knows no tokens"},
 	"internal/dataformat/promptfile":     {nil, "it is a file format, and neither reads rows nor splits them"},
@@ -196,6 +197,7 @@ var parts = map[string]part{
 	"internal/base/finitejson":       {nil, "any part may store a metric that is not finite"},
 	"internal/training/hidden":       {[]string{"data", "internal/training/score"}, "training, the serving files and the check of a server share it"},
 	"internal/base/progress":         {nil, "any part may report progress"},
+	"internal/testutil/testvideo":    {nil, "it writes video files for the tests of any part"},
 	"internal/testutil/testtier":     {nil, "it marks long tests and seeds random ones in any part"},
 }
 
@@ -203,7 +205,7 @@ var parts = map[string]part{
 var utilityParts = []string{"internal/base/finitejson", "internal/base/parallel", "internal/base/packed", "internal/base/configkey", "internal/base/imageid", "internal/base/version", "internal/base/diskspace", "internal/base/cgroup", "internal/base/nvlibs", "internal/base/nvdriver", "internal/base/rss", "internal/base/thirdparty", "internal/base/redact", "internal/base/hfcache", "internal/base/exit", "internal/base/progress", "internal/base/atomicfile", "internal/base/text", "internal/base/stats"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what internal/run/backend has under its build tag.
-var testOnlyParts = []string{"internal/remote/store/s3test", "internal/testutil/testcluster", "internal/golden", "internal/optest", "internal/testutil/idlegpu", "internal/testutil/allocs", "internal/testutil/hubmodel", "internal/testutil/pairwise", "internal/rules", "internal/testutil/testtier", "cuda/sim"}
+var testOnlyParts = []string{"internal/remote/store/s3test", "internal/testutil/testcluster", "internal/golden", "internal/optest", "internal/testutil/idlegpu", "internal/testutil/allocs", "internal/testutil/hubmodel", "internal/testutil/pairwise", "internal/rules", "internal/testutil/testtier", "internal/testutil/testvideo", "cuda/sim"}
 
 // library is a module of others: which parts may import it, outside tests, and why no others.
 type library struct {
