@@ -10,9 +10,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/gofsdp/gofsdp/internal/base/diskspace"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
@@ -44,15 +46,21 @@ func download(ctx context.Context, cacheDir string, objects []store.Object, log 
 		return filepath.Join(cacheDir, "s3", "objects", name)
 	}
 	var missing int
-	var size int64
+	var size, largest int64
 	stale := listingOf(ctx).Stale
 	for _, o := range objects {
 		if what, ok := stale[o.URI]; ok && !isUncommitted(o) {
 			return "", staleError(o.URI, what)
 		}
 		if !hfcache.Exists(blob(o)) && !isUncommitted(o) {
-			missing, size = missing+1, size+o.Size
+			missing, size, largest = missing+1, size+o.Size, max(largest, o.Size)
 		}
+	}
+	// Other processes of this node may be writing the same objects, which then take space and are missing too.
+	inFlight := parallelLargeFiles*largest + store.ParallelRequests*smallFileSize
+	if free, err := diskspace.Free(cacheDir); err == nil && free < size-inFlight {
+		return "", fmt.Errorf("%w: %s from S3 need %s, and %s has %s free; use a larger disk, or put data.cache_dir on a volume",
+			syscall.ENOSPC, text.Count(missing, "file"), text.Bytes(size), cacheDir, text.Bytes(free))
 	}
 	if missing > 0 && log != nil {
 		log("downloading %s (%s) from S3", text.Count(missing, "file"), text.Bytes(size))

@@ -8,11 +8,14 @@ import (
 	"net/http/httptest"
 	"os"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/diskspace"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/remote/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 )
@@ -54,6 +57,22 @@ func TestOnlyNamedImagesAreFetched(t *testing.T) {
 	err := EvalData(t.Context(), &s, nil)
 	if got, _ := fs.Glob(os.DirFS(s.Images.Root+"/a"), "*"); err != nil || fmt.Sprint(got) != "[0.png 1.png 2.png 3.png 4.png]" {
 		t.Errorf("fetched %v, %v", got, err)
+	}
+}
+
+func TestDownloadChecksTheDiskFirst(t *testing.T) {
+	s := imagesOnS3(t, 1, 0, "")
+	free, err := diskspace.Free(s.CacheDir)
+	if err != nil || free == diskspace.Unlimited {
+		t.Skipf("the disk has no known size: %v", err)
+	}
+	var objects []store.Object
+	for i := range 100 {
+		objects = append(objects, store.Object{URI: fmt.Sprintf("s3://bucket/scans/%d.mp4", i), Size: free/10 + 1<<30})
+	}
+	_, err = download(t.Context(), s.CacheDir, objects, nil)
+	if written, _ := os.ReadDir(s.CacheDir); !errors.Is(err, syscall.ENOSPC) || len(written) > 0 {
+		t.Errorf("got %v, and wrote %v", err, written)
 	}
 }
 
