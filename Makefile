@@ -467,7 +467,7 @@ test-tokenizer: need-go .venv/tokenizer/ready ## Compare the tokenizer with Qwen
 .PHONY: test-huggingface
 test-huggingface: need-go need-cc .venv/model/ready .venv/pixels/ready ## Test model import and export against transformers (network, Python, 6 GB)
 	GOFSDP_PIXELS=$(PIXELS) GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
-		$(GO_TEST) -count=1 -run 'Transformers|HuggingFaceHub' ./checkpoint ./model ./train ./internal/remote/fetch
+		$(GO_TEST) -count=1 -run 'Transformers|HuggingFaceHub' ./checkpoint ./cmd/gofsdp ./model ./train ./internal/remote/fetch
 
 .venv/pixels/ready .venv/digits/ready: PIP_INSTALL := --no-deps
 .venv/trl/ready .venv/unsloth/ready: PIP_INSTALL := --no-deps --no-compile

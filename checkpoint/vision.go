@@ -52,7 +52,7 @@ func (files companions) limitImages(read pixels.FileReader, dir string) error {
 	if err != nil {
 		return err
 	}
-	limited, err := p.WithMaxTokens(tokens).WithMinTokens(pixels.RecordedMinTokens(config)).FilesWithLimits(read, dir)
+	limited, err := p.TrainedFiles(read, dir, tokens, config)
 	maps.Copy(files, limited)
 	return err
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
-	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
 )
 
@@ -125,7 +124,7 @@ func (c *corpus) scanFileName(ctx context.Context, prefix []byte) (name string, 
 	}
 	if c.images != nil {
 		processor, _ := c.images.processor() // a row with an image reports the error
-		fmt.Fprintln(h, processor, c.images.pixelBoxes)
+		fmt.Fprintln(h, processor, c.images.pixelBoxes, c.images.timing())
 	}
 	for _, f := range c.files {
 		progress.Tick(ctx)
@@ -180,8 +179,9 @@ func (c *corpus) record(ctx context.Context, scan func(context.Context) error) (
 func (c *corpus) collectImagePaths() *[]imageReference {
 	var references []imageReference
 	seen := map[imageReference]bool{}
-	c.onImagePath = func(root imageref.Root, name string) {
-		if reference := (imageReference{root, strings.Clone(name)}); !seen[reference] {
+	c.onImagePath = func(reference imageReference) {
+		reference.Name = strings.Clone(reference.Name)
+		if !seen[reference] {
 			seen[reference] = true
 			references = append(references, reference)
 		}

@@ -42,7 +42,7 @@ type corpus struct {
 	// onImage, if set, sees each image in place of images, and none is opened.
 	onImage func(root imageref.Root, s imageref.Source)
 	// onImagePath, if set, sees the path of each image file before it is opened.
-	onImagePath func(root imageref.Root, name string)
+	onImagePath func(imageReference)
 
 	missingBytes []byte // that the tokenizer has no token for
 	replay       replayPool
@@ -147,6 +147,8 @@ type pass struct {
 	buf      []byte
 	layout   *rowdecode.Layout // of the current file, once it is chosen
 	decoded  *decodedRow       // see decodeAhead
+
+	scanAhead *scanAhead // of the current file, from its first video that has no scan
 }
 
 // each calls visit for every document in order. The pointer is valid during the
@@ -167,6 +169,8 @@ func (c *corpus) each(ctx context.Context, visit func(*document) error) error {
 		}
 		p.checksum = 1
 		err := p.readFile(f)
+		p.scanAhead.stop()
+		p.scanAhead = nil
 		if err == errFull {
 			full, err = true, nil
 		}
@@ -371,7 +375,7 @@ func (s Settings) rejectRow(err error) error {
 		return cause.error
 	}
 	if _, ok := errors.AsType[*rows.BadRowError](err); !ok || jinja.IsFatal(err) || errors.Is(err, errPreference) || errors.Is(err, rowdecode.ErrOtherTemplate) ||
-		errors.Is(err, errImageChanged) || errors.Is(err, errImageCache) || errors.Is(err, chat.ErrDropsImages) {
+		errors.Is(err, errImageChanged) || errors.Is(err, errImageCache) || isDecoderError(err) || errors.Is(err, chat.ErrDropsImages) {
 		return err
 	}
 	if s.BadRows == skipBadRows {

@@ -58,6 +58,7 @@ func (p Pack) setDocument(at, n int) {
 // order and contains every target exactly once; it may be empty.
 type Dataset struct {
 	file    *tokenFile
+	images  *ImageTable // may be nil
 	encoder Encoder
 	packer  packer
 	docs    []int32 // of file, ascending; a source with a repeat has copies

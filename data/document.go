@@ -20,6 +20,7 @@ type document struct {
 	images         []rowImage // of the chat, in order
 	rejectedImages []rowImage // of the rejected side of a pair
 	imageColumn    string     // that readImages has read
+	videoColumn    string     // likewise
 
 	rendered bool // QuestionReader.question has found the prompt to be rendered already
 	dialogue bool // as plain text, without the chat template's markup

@@ -47,7 +47,7 @@ func (s Settings) listImageRows(ctx context.Context) *corpus {
 	return c
 }
 
-// ImagePaths returns the sorted paths of the image files that the local rows of s.Path name, for copying
+// ImagePaths returns the sorted paths of the image and video files that the local rows of s.Path name, for copying
 // them along. A path is absolute only if it or its root is written so. Those that a run would refuse as
 // missing or outside the root are left out.
 func (s Settings) ImagePaths(ctx context.Context) []string {
@@ -84,7 +84,7 @@ func (s Settings) VisitFileNames(ctx context.Context, visit func(string)) bool {
 
 func peekAll(names []string) (use, peek []string) { return nil, names }
 
-// HasImages reports whether a local row of s.Path has an image that a run would read.
+// HasImages reports whether a local row of s.Path has an image or a video that a run would read.
 func (s Settings) HasImages(ctx context.Context) (found bool) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -98,7 +98,7 @@ func (s Settings) HasImages(ctx context.Context) (found bool) {
 func (s Settings) eachImage(ctx context.Context, visit func(root imageref.Root, source imageref.Source)) {
 	c := s.listImageRows(ctx)
 	if len(c.files) > 0 && c.settings.MaxBytes == 0 { // mentionsImages knows no limit
-		c.files = slices.DeleteFunc(c.files, func(f file) bool { return s.Images.Column == "" && !mentionsImages(f) })
+		c.files = slices.DeleteFunc(c.files, func(f file) bool { return !s.namesMediaColumn() && !mentionsImages(f) })
 	}
 	c.onImage = visit
 	_ = c.each(ctx, func(*document) error { return nil })

@@ -62,8 +62,11 @@ func (p *pass) columnImages(column string) (sources []imageref.Source, err error
 	return imageref.InCell(column, top.Value, value, binaries)
 }
 
-// readImages finds the images of a decoded example, and opens them.
+// readImages finds the images and videos of a decoded example, and opens them.
 func (p *pass) readImages(d *document) error {
+	if err := p.placeRowVideos(d); err != nil {
+		return err
+	}
 	if d.GeneratedChat && strings.Contains(d.Prompt, chat.ImagePad) {
 		return p.readGeneratedImages(d)
 	}
@@ -80,10 +83,12 @@ func (p *pass) readImages(d *document) error {
 		named = value.Exists()
 	}
 	p.sawImageColumn = p.sawImageColumn || named
-	if !named && !hasParts && !d.Contains(chat.ImageTag) {
+	column := ""
+	if named || d.Chat.Stills() > 0 || d.Rejected != nil && d.Rejected.Chat.Stills() > 0 || d.Contains(chat.ImageTag) {
+		column = p.ImageColumn()
+	} else if !hasParts {
 		return nil
 	}
-	column := p.ImageColumn()
 	if p.images == nil && p.onImage == nil {
 		return p.refuseImages(hasParts, column)
 	}
@@ -156,11 +161,11 @@ func (p *pass) placeImages(d *document, column string, listed []imageref.Source)
 	switch {
 	case d.Chat.Images() == 0 && len(listed) == 0:
 		return nil
-	case d.Chat.Images() == 0 && user >= 0:
+	case d.Chat.Stills() == 0 && user >= 0:
 		messages[user].Content = strings.Repeat(chat.ImagePart(""), len(listed)) + messages[user].Content
 	case wanted > 0 && column == "":
 		return fmt.Errorf("an image part has no path, and the row has no column %q; add it, or set data.images.column", cmp.Or(p.settings.Images.Column, "images"))
-	case wanted != len(listed) && (wanted > 0 || d.Chat.Images() == 0):
+	case wanted != len(listed) && (wanted > 0 || d.Chat.Stills() == 0):
 		return fmt.Errorf("the messages refer to %s, but column %.40q has %d; write one %s or image part for each", text.Count(wanted, "image"), column, len(listed), chat.ImageTag)
 	}
 	if p.onImage == nil {
@@ -178,7 +183,12 @@ func (p *pass) placeImages(d *document, column string, listed []imageref.Source)
 		}
 		var content strings.Builder
 		for part, isImage := range m.Parts() {
-			if isImage {
+			if video, isVideo := chat.VideoNamed(part); isImage && isVideo {
+				var err error
+				if part, err = p.openVideo(d, video); err != nil {
+					return err
+				}
+			} else if isImage {
 				source := imageref.Source{Name: part}
 				if part == "" {
 					source, listed = listed[0], listed[1:]
@@ -214,7 +224,7 @@ func (p *pass) openImage(d *document, s imageref.Source) (id string, err error) 
 	switch content := s.Binary; {
 	case s.IsPath():
 		if p.onImagePath != nil {
-			p.onImagePath(root, s.Name)
+			p.onImagePath(imageReference{Root: root, Name: s.Name})
 		}
 		var path string
 		image.name = fmt.Sprintf("image %.80q", s.Name)
@@ -287,7 +297,7 @@ func verifyImages(images []rowImage) error {
 	return nil
 }
 
-// checkImageColumn rejects a data.images.column that no row of the last pass had.
+// checkImageColumn rejects a data.images.column or data.videos.column that no row of the last pass had.
 func (c *corpus) checkImageColumn() error {
 	const missing = "data.images.column: no chat or prompt has the column %.40q; correct or remove the key"
 	seen := c.sawImageColumn
@@ -300,5 +310,5 @@ func (c *corpus) checkImageColumn() error {
 	if name := c.settings.Images.Column; name != "" && !seen && c.threshold != holdOutAll {
 		return fmt.Errorf(missing, name)
 	}
-	return nil
+	return c.checkVideoColumn()
 }

@@ -33,7 +33,13 @@ func addImages[T interface{ hash() imageref.Hash }](l *imageref.Leaks, images []
 	l.Add(hashes, held)
 }
 
-func (m Image) hash() imageref.Hash { return m.Hash }
+// hash is the same for all segments of a video.
+func (m Image) hash() imageref.Hash {
+	if m.Video != nil {
+		return m.Video.Source
+	}
+	return m.Hash
+}
 
 func (r *promptSet) countImageLeaks(p *Prompts) {
 	var l imageref.Leaks

@@ -17,18 +17,20 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 )
 
-// Image is an entry of an ImageTable.
+// Image is an entry of an ImageTable: an image, or a whole video.
 type Image struct {
-	FirstID       int32  // its tokens have consecutive ids, row after row
-	Rows, Columns int    // of tokens
+	FirstID       int32  // its tokens have consecutive ids, row after row, and in a video pair after pair
+	Rows, Columns int    // of tokens; in a video, of each pair of frames
 	Width, Height int    // in pixels, upright and before resizing
 	Path          string // for an image that is embedded in a row, that of a copy in the cache
 
-	Hash [sha256.Size]byte // of the file
+	Hash [sha256.Size]byte // of the file; for a video, of its source and of how its frames are chosen
+
+	Video *Video `json:",omitempty"` // nil for an image. The Path of a list of frames is that of the first
 }
 
-// Tokens returns the number of positions that the image takes in a sequence.
-func (m Image) Tokens() int { return m.Rows * m.Columns }
+// Tokens returns the number of positions that the image takes in a sequence, without the timestamps of a video.
+func (m Image) Tokens() int { return m.pairs() * m.Rows * m.Columns }
 
 // ImageFormat describes how images are resized and divided.
 type ImageFormat struct {
@@ -47,6 +49,9 @@ type ImageTable struct {
 	cacheDir   string
 	processor  func() (pixels.Processor, error)
 	pixelBoxes bool // see ImageFormat
+	videos     VideoSettings
+	timing     func() videoTiming
+	files      *videoFiles
 
 	mu       sync.RWMutex
 	byHash   map[[sha256.Size]byte]*imageFile
@@ -68,6 +73,8 @@ func NewImageTable(s Settings) *ImageTable {
 		return nil
 	}
 	t := &ImageTable{settings: s.Images, cacheDir: s.CacheDir, byHash: map[[sha256.Size]byte]*imageFile{}, byPath: map[string]*imageFile{}}
+	t.videos, t.files = s.Videos.withDefaults(), newVideoFiles(s.CacheDir)
+	t.timing = sync.OnceValue(func() videoTiming { return readVideoTiming(s.Images.ModelDir) })
 	t.pixelBoxes = hasPixelBoxes(s.Images.ModelDir)
 	t.processor = sync.OnceValues(func() (pixels.Processor, error) {
 		p, err := pixels.LoadProcessor(s.Images.ModelDir)
@@ -138,7 +145,7 @@ func (t *ImageTable) Tokens() (n int64) {
 	return n
 }
 
-// MaxTokens returns the tokens of the largest image, or of the largest possible one with ImageSettings.Observed.
+// MaxTokens returns the tokens of the largest image or pair of frames, or of the largest possible image with ImageSettings.Observed.
 func (t *ImageTable) MaxTokens() (n int) {
 	if t != nil && t.settings.Observed {
 		if p, err := t.processor(); err == nil { // Format reports the error
@@ -146,7 +153,7 @@ func (t *ImageTable) MaxTokens() (n int) {
 		}
 	}
 	for _, f := range t.all() {
-		n = max(n, f.Tokens())
+		n = max(n, f.Rows*f.Columns)
 	}
 	return n
 }
@@ -167,12 +174,14 @@ func (t *ImageTable) ProcessorFiles() (map[string][]byte, error) {
 	return p.FilesWithLimits(os.ReadFile, t.settings.ModelDir)
 }
 
-// Patches decodes the image that has this token id, and writes transformers' pixel_values to dst:
-// [Tokens × MergeSize², 3 × TemporalPatchSize × PatchSize²].
+// Patches decodes the image or the pair of frames that has this token id, and writes transformers' pixel_values to dst:
+// [Rows × Columns × MergeSize², 3 × TemporalPatchSize × PatchSize²].
 func (t *ImageTable) Patches(id int32, dst []float32) error {
 	f := t.find(id)
 	if f == nil {
 		return fmt.Errorf("data: token %d belongs to no image", id)
+	} else if f.Video != nil {
+		return t.pairPatches(f.Image, id, dst)
 	}
 	content, err := f.read()
 	p, processorErr := t.processor()
@@ -203,7 +212,9 @@ func (f *imageFile) read() ([]byte, error) {
 func (f *imageFile) verify() error {
 	f.verified.Do(func() {
 		var content []byte
-		if content, f.damage = f.read(); f.damage == nil {
+		if f.Video != nil {
+			f.damage = f.Video.verifyFrames()
+		} else if content, f.damage = f.read(); f.damage == nil {
 			f.damage = pixels.Verify(content)
 		}
 	})
@@ -218,7 +229,7 @@ func (d *Data) keepUsedImages() {
 		for doc := range int32(d.file.documents) {
 			for at, n := int64(0), d.file.length(doc); at < n; at++ {
 				if f := t.find(d.file.token(doc, at) &^ noLoss); f != nil {
-					used[f], at = true, at+int64(f.Tokens()-1)
+					used[f], at = true, at+int64(f.Rows*f.Columns-1)
 				}
 			}
 		}
@@ -228,7 +239,7 @@ func (d *Data) keepUsedImages() {
 			}
 			return !used[f]
 		})
-		d.Stats.Images = t.Len()
+		d.Stats.countImages(t)
 	}
 	for _, f := range d.Images.all() {
 		f.verified.Do(func() {})
@@ -309,7 +320,7 @@ func (t *ImageTable) number(images []rowImage) error {
 			next = t.numbered[n-1].lastID() + 1
 		}
 		if f.Tokens() > int(math.MaxInt32-next) {
-			return errors.New("data.path: the distinct images have more than 2^31 tokens; lower data.images.max_tokens, or use fewer rows")
+			return errors.New("data.path: the distinct images have more than 2^31 tokens; lower data.images.max_tokens or data.videos.frame_tokens, or use fewer rows")
 		}
 		f.FirstID, t.numbered = next, append(t.numbered, f.imageFile)
 	}
@@ -325,6 +336,9 @@ func (t *ImageTable) salt() string {
 	h := sha256.New()
 	for _, f := range t.all() {
 		h.Write(f.Hash[:])
+	}
+	if videos, _ := t.videoCounts(); videos > 0 {
+		fmt.Fprintln(h, t.videos.FPS, t.videos.MaxFrames)
 	}
 	return fmt.Sprintf(" images 1 %d %v %x", t.settings.Vocab, p, h.Sum(nil))
 }

@@ -68,7 +68,7 @@ func spellImages(table *ImageTable, tok *tokenizer.Tokenizer, ids []int32) (spel
 			spelled, ids = append(spelled, ids[0]), ids[1:]
 			continue
 		}
-		if !slices.Equal(ids[:min(image.Tokens(), len(ids))], image.appendIDs(nil, 0)) {
+		if !slices.Equal(ids[:min(image.Tokens(), len(ids))], padTokens{}.expand(nil, image, 0)) {
 			panic(fmt.Sprintf("%v does not start with all of %+v", ids, image))
 		}
 		content, _ := os.ReadFile(image.Path) // an unknown image has no letter
@@ -316,7 +316,6 @@ func TestBadImageRows(t *testing.T) {
 		{strings.Replace(tagged("A.png"), `"a"`, `"a","reasoning_content":"b <|image_pad|>"`, 1), "the row has the token <|image_pad|>"},
 		{partsRow(`{"type": "image"}`), `no column "images"`},
 		{withColumns(imageRow(`"A.png"`, "<image>", "<bbox>"), `"objects": {"bbox": [[1, 2, 3, 4]]}`), "write the names and coordinates in the text"},
-		{partsRow(`{"type": "video", "video": "a.mp4"}`), `"video", which is not text`},
 	} {
 		s := imageSettings(t, o, "a.jsonl", tagged("B.png")+strings.TrimSpace(c.row)+"\n"+tagged("C.png"))
 		writeBeside(t, s, "cut.png", testImages["D.png"][:200])

@@ -6,6 +6,7 @@ import (
 	"io"
 	"math"
 	"math/bits"
+	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
@@ -158,11 +159,14 @@ func (d *Dataset) writeMask(b *strings.Builder, doc int32, images *ImageTable, e
 		}
 		run := label(from)
 		if image, ok := images.Find(d.file.token(doc, from) &^ noLoss); ok {
-			to += int64(image.Tokens())
-			if run != "cut off" {
-				run = "image"
+			for to < length && d.file.token(doc, to)&^noLoss != image.lastID() { // a video may have timestamps in between
+				to++
 			}
-			fmt.Fprintf(b, "  %-*s %5d  %s\n", width, run, image.Tokens(), image.describe())
+			to++
+			if run != "cut off" {
+				run = image.kind()
+			}
+			fmt.Fprintf(b, "  %-*s %5d  %s\n", width, run, to-from, image.describe())
 			continue
 		}
 		for to < tree.start(branch).at && label(to) == run && !d.file.isImage(doc, to) && (to == from || to != cut) {
@@ -180,25 +184,39 @@ func (d *Dataset) writeMask(b *strings.Builder, doc int32, images *ImageTable, e
 	}
 }
 
+func (m Image) kind() string {
+	if m.Video != nil {
+		return "video"
+	}
+	return "image"
+}
+
 func (m Image) describe() string {
+	if m.Video != nil {
+		return m.describeVideo()
+	}
 	return fmt.Sprintf("%dx%d pixels as %dx%d tokens, %s", m.Width, m.Height, m.Columns, m.Rows, m.Path)
 }
 
-// describe returns a line about all images, or "" if there are none.
+// describe returns a line about all images and one about all videos, or "" if there are none.
 func (t *ImageTable) describe() string {
-	if t.Len() == 0 {
-		return ""
+	images := slices.DeleteFunc(slices.Clone(t.all()), func(f *imageFile) bool { return f.Video != nil })
+	if len(images) == 0 {
+		return t.describeVideos()
 	}
 	p, _ := t.processor() // it has sized the images
-	smallest, shrunk := t.MaxTokens(), 0
-	for _, f := range t.all() {
-		smallest = min(smallest, f.Tokens())
+	smallest, largest, sum, shrunk := t.MaxTokens(), 0, 0, 0
+	if t.settings.Observed {
+		largest = t.MaxTokens()
+	}
+	for _, f := range images {
+		smallest, largest, sum = min(smallest, f.Tokens()), max(largest, f.Tokens()), sum+f.Tokens()
 		if f.Width*f.Height > p.MaxPixels {
 			shrunk++
 		}
 	}
 	return fmt.Sprintf("images: %d distinct, of %d to %d tokens (mean %.1f); %d scaled down to the limit of %d pixels\n",
-		t.Len(), smallest, t.MaxTokens(), float64(t.Tokens())/float64(t.Len()), shrunk, p.MaxPixels)
+		len(images), smallest, largest, float64(sum)/float64(len(images)), shrunk, p.MaxPixels) + t.describeVideos()
 }
 
 // writeHistogram counts the documents by powers of two of their length.

@@ -20,8 +20,8 @@ type omissions struct {
 
 // newExampleSet is newDataset for a token file of examples, and is followed by packExamples. It takes over docs
 // and adds what it leaves out to omitted.
-func newExampleSet(file *tokenFile, docs []int32, s Settings, m mixture, shuffle bool, omitted *omissions) *Dataset {
-	d := &Dataset{file: file, docs: docs[:0], length: s.SequenceLength, seed: uint64(s.Seed), shuffle: shuffle}
+func newExampleSet(file *tokenFile, images *ImageTable, docs []int32, s Settings, m mixture, shuffle bool, omitted *omissions) *Dataset {
+	d := &Dataset{file: file, images: images, docs: docs[:0], length: s.SequenceLength, seed: uint64(s.Seed), shuffle: shuffle}
 	for doc, e := range file.entries(docs) {
 		rules := m[m.rangeOf(doc)]
 		switch long := file.positions(doc, e) > int64(d.length); {

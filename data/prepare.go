@@ -115,6 +115,8 @@ type Stats struct {
 	PlainPrompts bool `json:"plain_prompts,omitempty"` // some prompts with answers are not chats
 	TextRows     int  `json:"text_rows,omitempty"`     // documents that are rows of plain text
 	Images       int  `json:"images,omitempty"`        // distinct ones
+	Videos       int  `json:"videos,omitempty"`        // likewise; each segment of a file counts
+	VideoFiles   int  `json:"video_files,omitempty"`   // those of Videos that are not lists of frames
 }
 
 // Prepare reads, splits and tokenizes the files of s, or finds their tokens in
@@ -253,7 +255,7 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	if err != nil {
 		return nil, err
 	}
-	d := &Data{MaxID: int32(file.maxID), Stats: docs.stats, file: file, cacheDir: c.dir}
+	d := &Data{MaxID: int32(file.maxID), Stats: docs.stats, Images: docs.images, file: file, cacheDir: c.dir}
 	d.Stats.Cached, d.Stats.ScanTime, d.Stats.TokenTime = cached, scanned.Sub(began), time.Since(scanned)
 	d.TokenizerDigest, d.TemplateDigest = fmt.Sprintf("sha256:%x", fingerprint), b.templateDigest(docs.settings.Template)
 	d.findings = &findings{StopTokens: b.stopTokens(file), Corrections: docs.Corrections.Names, SourceEnds: docs.sourceEnds()}
@@ -327,7 +329,8 @@ func (d *Data) divide(s Settings, e documentEncoder, heldOut bitset) (omitted om
 		if s.SharePrefixes {
 			fmt.Fprint(h, " prefix trees 1") // a change to the grouping or the plan needs a new number
 		}
-		d.Train, d.HeldOut = newExampleSet(d.file, train, s, m, true, &omitted), newExampleSet(d.file, held, s, m, false, &omitted)
+		d.Train = newExampleSet(d.file, d.Images, train, s, m, true, &omitted)
+		d.HeldOut = newExampleSet(d.file, d.Images, held, s, m, false, &omitted)
 		if err := d.packWithReplay(s, e, h); err != nil {
 			return omitted, err
 		}
@@ -361,8 +364,8 @@ func (d *Data) report(o omissions, log func(string, ...any)) {
 	long := fmt.Sprintf(text.TooLong+" (%d)", d.Train.length)
 	warn("truncated", o.truncated, long)
 	rejected := "empty or rejected by the chat template"
-	if d.Stats.Images > 0 {
-		long, rejected = long+"; "+imagesAreWhole, "empty, with a damaged image, or rejected by the chat template"
+	if hint := d.Stats.shorterMedia(); hint != "" {
+		long, rejected = long+"; "+hint, "empty, with a damaged image, or rejected by the chat template"
 	}
 	warn("dropped", o.tooLong, long)
 	if d.file.pairs {
@@ -375,7 +378,16 @@ func (d *Data) report(o omissions, log func(string, ...any)) {
 	warn("skipped", o.rejected, rejected)
 }
 
-const imagesAreWhole = "an image is never cut, but a lower data.images.max_tokens makes it shorter"
+// shorterMedia says how to shorten rows with images or videos, or is "" if there are none.
+func (s Stats) shorterMedia() string {
+	switch {
+	case s.Videos > 0:
+		return "a video is never cut, but a lower data.videos.frame_tokens or max_frames makes it shorter"
+	case s.Images > 0:
+		return "an image is never cut, but a lower data.images.max_tokens makes it shorter"
+	}
+	return ""
+}
 
 var errNoReplies = errors.New("data.path: there is no text to predict: no row has a usable assistant message or completion")
 
@@ -397,8 +409,8 @@ func (d *Data) checkTargets(docs *corpus, o omissions) error {
 			}
 		}
 		err := fmt.Errorf("data.sequence_length: too few examples fit in %d tokens; raise it (the longest has %d)", d.Train.length, longest)
-		if d.Stats.Images > 0 {
-			err = fmt.Errorf("%w; %s", err, imagesAreWhole)
+		if hint := d.Stats.shorterMedia(); hint != "" {
+			err = fmt.Errorf("%w; %s", err, hint)
 		}
 		return err
 	case (noTraining || evalOnly) && d.file.pairs:
@@ -416,4 +428,7 @@ func (d *Data) checkTargets(docs *corpus, o omissions) error {
 }
 
 // Close unmaps the tokens. No data set may be read afterwards.
-func (d *Data) Close() error { return d.file.close() }
+func (d *Data) Close() error {
+	d.Images.closeDecoder()
+	return d.file.close()
+}

@@ -112,7 +112,7 @@ func (p *Prompts) inspect(w io.Writer, n int, images *ImageTable) error {
 	for _, q := range distinct[:min(n, len(distinct))] {
 		report += fmt.Sprintf("\n%s, %s:\n  prompt  %q\n", q.Where, text.Count(len(q.PromptIDs), "token"), q.Prompt)
 		for _, image := range q.Images {
-			report += fmt.Sprintf("  image   %s\n", image.describe())
+			report += fmt.Sprintf("  %s   %s\n", image.kind(), image.describe())
 		}
 		if answer := q.Answer + q.ToolCalls; answer != "" {
 			report += fmt.Sprintf("  answer  %q\n", answer)

@@ -187,7 +187,7 @@ func promptCacheKey(ctx context.Context, c *corpus, tokenizerDigest [32]byte) (k
 	}
 	if c.images != nil {
 		processor, err := c.images.processor()
-		fmt.Fprintln(h, processor, err, c.images.pixelBoxes)
+		fmt.Fprintln(h, processor, err, c.images.pixelBoxes, c.images.timing())
 	}
 	for _, f := range c.files {
 		fmt.Fprintf(h, "%q %q %q %d %v %v %#v\n", f.name, f.path, f.imageDir, f.size, f.validation, f.source.prefix(), f.origin)
@@ -258,8 +258,9 @@ func checkUnchanged(files []file, before []string) error {
 
 // imageReference is the path of an image as a row gives it.
 type imageReference struct {
-	Root imageref.Root
-	Name string
+	Root        imageref.Root
+	Name        string
+	IsVideoFile bool
 }
 
 // imageFiles describes the images of a prompt file.
@@ -283,15 +284,15 @@ func (t *ImageTable) digestFiles(ctx context.Context, references []imageReferenc
 	h := sha256.New()
 	for _, reference := range references {
 		progress.Tick(ctx)
-		var f *imageFile
+		var hash [sha256.Size]byte
 		path, err := reference.Root.Resolve(reference.Name)
 		if err == nil {
-			f, err = t.openFile(path)
+			hash, err = t.hashFile(ctx, path, reference.IsVideoFile)
 		}
 		if err != nil {
 			fmt.Fprintln(h, err)
 		} else {
-			fmt.Fprintf(h, "%q %x\n", path, f.Hash)
+			fmt.Fprintf(h, "%q %x\n", path, hash)
 		}
 	}
 	return [32]byte(h.Sum(nil))

@@ -236,7 +236,7 @@ func (d *Data) summarizePrompts(ctx context.Context, stops []int32) {
 	d.Stats.TrainTokens, d.Stats.TrainBytes = add(p.Train)
 	d.Stats.HeldOutTokens, d.Stats.HeldOutBytes = add(p.HeldOut)
 	fmt.Fprint(h, d.Images.salt())
-	d.Stats.Images = d.Images.Len()
+	d.Stats.countImages(d.Images)
 	d.Stats.TextBytes = d.Stats.TrainBytes + d.Stats.HeldOutBytes
 	d.Fingerprint = fmt.Sprintf("%x", h.Sum(nil))
 }

@@ -75,7 +75,7 @@ func (a *columnAudit) count(part string) {
 // error that makes the row bad, or one that wraps errPreference.
 func (a *columnAudit) check(cells chat.Columns, d *document) error {
 	a.rows++
-	if d.images != nil && a.imageColumn == "" {
+	if len(d.images) > d.Chat.Videos() && a.imageColumn == "" {
 		a.hasImages, a.imageColumn = true, strings.Clone(d.imageColumn)
 	}
 	a.prompts.add(cells, a.read, d)
@@ -89,7 +89,7 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 	for i := range cells {
 		c := &cells[i]
 		role := a.role(c.Name)
-		if role == columns.Metadata || chat.IsEmpty(c.Value) || c.Name == d.imageColumn {
+		if role == columns.Metadata || chat.IsEmpty(c.Value) || c.Name == d.imageColumn || c.Name == d.videoColumn {
 			continue
 		}
 		number, isFlag := chat.Flag(c.Value)
@@ -115,6 +115,8 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 			return fmt.Errorf("column %.40q: %w", c.Name, errMedia)
 		case role == columns.Media && chat.IsImage(c.Name) && a.readsImages && d.images == nil:
 			a.count(fmt.Sprintf("column %.40q, whose images need <image> tags or data.images.column", c.Name))
+		case role == columns.Media && chat.IsVideo(c.Name) && a.readsImages && d.videoColumn == "":
+			a.count(fmt.Sprintf("column %.40q, whose videos need <video> tags or data.videos.column", c.Name))
 		case role == columns.Media:
 			matters = true
 		case role == columns.Weight:
@@ -138,10 +140,11 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 			a.count(fmt.Sprintf("column %.40q", c.Name))
 		}
 	}
-	for _, medium := range []string{"video", "audio"} {
-		if d.Contains("<" + medium + ">") {
-			a.count(fmt.Sprintf("the tag <%s>, which stays text because %[1]s is not supported", medium))
-		}
+	if d.Contains(chat.VideoTag) {
+		a.count(`the tag <video>, which stays text because the row has no video in a column "videos" or in one that data.videos.column names`)
+	}
+	if d.Contains("<audio>") {
+		a.count("the tag <audio>, which stays text because audio is not supported")
 	}
 	return nil
 }
@@ -151,7 +154,7 @@ func (d *document) awaitsReply() bool {
 	return n > 0 && !d.Untrained && d.Chat.Messages[n-1].Role != chat.Assistant
 }
 
-var errMedia = errors.New("the text refers to audio or video, or marks an image with a tag other than <image>, which cannot be trained on")
+var errMedia = errors.New("the text refers to sound, or marks an image or a video with a tag other than <image> or <video>, which cannot be trained on")
 
 const mediaCorrection = "rows with images, audio or video are bad rows"
 

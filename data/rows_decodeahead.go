@@ -48,7 +48,7 @@ type decodeBatch struct {
 
 // canDecodeAhead reports whether the rows of the current source are independent, and all of them are decoded.
 func (p *pass) canDecodeAhead() bool {
-	return workerCount() > 1 && !p.WholeRows && p.Templates.Each == nil && p.settings.Images.Column == "" &&
+	return workerCount() > 1 && !p.WholeRows && p.Templates.Each == nil && !p.settings.namesMediaColumn() &&
 		(p.source == nil || p.source.lastRow == 0)
 }
 

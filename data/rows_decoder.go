@@ -21,6 +21,7 @@ type decoder struct {
 
 	audits         map[string]*columnAudit // of the last pass, by file path
 	sawImageColumn bool
+	sawVideoColumn bool
 	idleBatches    []*decodeBatch
 }
 
@@ -45,9 +46,10 @@ func (s Settings) rowOptions() rowdecode.Options {
 		System:           s.System,
 		Template:         rowdecode.TemplateSources(s.Template),
 		ImageColumn:      s.Images.Column,
+		VideoColumn:      s.Videos.Column,
 		LossOnAll:        s.Loss == lossOnAll,
 		SkipEmptyAnswers: s.EmptyAnswers == skipEmptyAnswers,
-		AllowFixedPrompt: s.Images.Column != "" || len(s.Sources) > 0,
+		AllowFixedPrompt: s.namesMediaColumn() || len(s.Sources) > 0,
 		Evaluation:       s.Holdout == holdOutAll,
 		PromptsOnly:      s.promptsOnly(),
 		TextAnswers:      s.TextAnswers,

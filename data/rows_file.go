@@ -58,7 +58,7 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		whole := isChat && columns.ContainsFold(rowdecode.ChatOptionColumns, column) ||
 			best.Name == "alpaca" && strings.EqualFold(column, "history")
 		switch {
-		case p.IsNamedColumn(column), p.readsChoices &&
+		case p.IsNamedColumn(column), p.IsNamedVideoColumn(column), p.readsChoices &&
 			strings.EqualFold(column, "choices"), p.settings.promptsOnly() && p.settings.isForRewards(column),
 			p.WholeRows && columns.ContainsFold(columns.TaskAnswers, column), p.settings.isForEnvironment(column):
 			return true

@@ -80,6 +80,7 @@ type Settings struct {
 	Replay        float64       `yaml:"replay" default:"0" help:"Share of the supervised examples that are the base model's own replies to general prompts, such as 0.1. It keeps a chat model from forgetting how to answer those; 0 disables it."`
 	ReplayPrompts []string      `yaml:"replay_prompts" input:"replay" resume:"content" accepts:"string" help:"Prompts for replay, in place of the built-in English ones: text files with one per line, or datasets of prompts or chats, whose answers are not used."`
 	Images        ImageSettings `yaml:"images" help:"Images in chats, for models that read them."`
+	Videos        VideoSettings `yaml:"videos" help:"Videos in chats, for models that read images. Their paths obey images.root, link_target and strip_prefix."`
 	Tokenizer     string        `yaml:"tokenizer" input:"tokenizer" resume:"content" default:"model" help:"model uses the model's tokenizer; train trains one on the training split; anything else is the path of a tokenizer.json."`
 	VocabSize     int           `yaml:"vocab_size" default:"4096" min:"257" help:"Vocabulary size for tokenizer: train, including the end-of-text token."`
 	CacheDir      string        `yaml:"cache_dir" resume:"free" help:"Directory for tokenized data and trained tokenizers; empty uses gofsdp in the user's cache directory."`
@@ -136,6 +137,8 @@ func (s Settings) checkPrefill() error {
 	}
 	return nil
 }
+
+func (s Settings) namesMediaColumn() bool { return s.Images.Column != "" || s.Videos.Column != "" }
 
 func (s Settings) promptsOnly() bool { return s.CompletionLength > 0 }
 
@@ -285,6 +288,7 @@ func (s Settings) Check() []error {
 	} else if most > 0 && least > most {
 		bad("images.min_tokens", "%d exceeds data.images.max_tokens (%d); lower it, or raise that", least, most)
 	}
+	s.Videos.check(bad)
 	if s.MaxBytes < 0 {
 		bad("max_bytes", "%d is negative; 0 means all", s.MaxBytes)
 	}

@@ -203,7 +203,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 		c.stats.Skipped += f.skipped
 		c.stats.EmptyAnswers += f.counts.emptyAnswers()
 	}
-	c.stats.Images = c.images.Len()
+	c.stats.countImages(c.images)
 	c.stats.TrainBytes = c.stats.TextBytes - c.stats.HeldOutBytes
 	digest.Sum(c.digest[:0])
 	c.leaks = check.finish()

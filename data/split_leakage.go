@@ -49,7 +49,7 @@ func (h wordHash) with(s string) wordHash {
 func (h wordHash) withImages(m chat.Message) wordHash {
 	for name, isImage := range m.Parts() {
 		if isImage {
-			h = h.with(name)
+			h = h.with(chat.SourceName(name))
 		}
 	}
 	return h

@@ -23,10 +23,29 @@ type ImageSource interface {
 	Prefetch(ids []int32)
 }
 
+// VideoSource is an ImageSource that also has videos. Its Grid and Patches treat each pair of frames as an image.
+type VideoSource interface {
+	ImageSource
+	// Pair describes the pair of frames that has an id; ok is false for an image. video is the first id of its video.
+	// A pair that starts at position p is at p + time on M-RoPE's time axis, and the next token starts at p + advance.
+	Pair(id int32) (video int32, time, advance int, ok bool)
+}
+
+func init() {
+	imageid.Whole = func(engine any, id int32) int32 {
+		if source, ok := engine.(*Engine).images.source.(VideoSource); ok {
+			if video, _, _, ok := source.Pair(id); ok {
+				return video
+			}
+		}
+		return id
+	}
+}
+
 // imageState is the engine's state for Options.Images.
 type imageState struct {
 	source   ImageSource
-	cos, sin []float32 // RoPE's tables, by position
+	cos, sin []float32 // RoPE's tables, by position; they grow with the times of videos
 	axes     []int     // by pair; see model.Vision.RopeAxis
 
 	encoded int32      // first id of the image in towerPlan.encoded, or 0
@@ -59,16 +78,17 @@ func (p *opPool[T]) next(op T) *T {
 	return p.ops[p.used-1]
 }
 
-// imageGrid is a result of ImageSource.Grid.
+// imageGrid is a result of ImageSource.Grid and VideoSource.Pair.
 type imageGrid struct {
 	first         int32
 	rows, columns int
+	time, advance int
 }
 
 func (g imageGrid) tokens() int { return g.rows * g.columns }
 
-// shift returns how many more rows than positions the image takes.
-func (g imageGrid) shift() int { return g.tokens() - max(g.rows, g.columns) }
+// shift returns how many more rows than positions the image takes. The last pair of a long video can take fewer.
+func (g imageGrid) shift() int { return g.tokens() - g.advance }
 
 // imageRun is n consecutive rows of a batch, from row on, that hold an image's tokens from token on.
 type imageRun struct {
@@ -133,6 +153,12 @@ func (e *Engine) findImage(id int32) (g imageGrid, err error) {
 	if !ok {
 		return g, fmt.Errorf("fsdp: token id %d is neither in the vocabulary of %d nor in an image; see Engine.SetImages", id, e.Plan.Model.Vocab)
 	}
+	g.advance = max(g.rows, g.columns)
+	if source, ok := e.images.source.(VideoSource); ok {
+		if _, time, advance, ok := source.Pair(id); ok {
+			g.time, g.advance = time, advance
+		}
+	}
 	if g.tokens() > e.Plan.Images.MaxTokens {
 		return g, fmt.Errorf("fsdp: an image has %d tokens, but the plan's Images.MaxTokens is %d", g.tokens(), e.Plan.Images.MaxTokens)
 	}
@@ -155,15 +181,15 @@ func (b *batcher) announceImages() {
 		return
 	}
 	var ids []int32
-	seen := map[int32]bool{}
+	seen, wholes := map[int32]bool{}, map[int32]bool{} // a video counts once in wholes
 	add := func(tokens []int32) {
 		for image := range imageid.Runs(tokens, e.Plan.Model.Vocab) {
 			g, err := e.findImage(image[0])
 			if err != nil || seen[g.first] { // placeRow reports the error
 				continue
 			}
-			seen[g.first] = true
-			if len(ids) > 0 || g.first != e.images.encoded { // its features last until the next image
+			seen[g.first], wholes[imageid.Whole(e, g.first)] = true, true
+			if len(ids) > 0 || g.first != e.images.encoded || len(image) > g.tokens() { // its features last until the next image
 				ids = append(ids, image...)
 			}
 		}
@@ -178,7 +204,7 @@ func (b *batcher) announceImages() {
 		previous = b.newest.tokens
 	}
 	for _, prompt := range b.prompts[b.started:min(b.started+maxPrompts, len(b.prompts))] {
-		if len(seen) > imageid.Ahead {
+		if len(wholes) > imageid.Ahead {
 			break
 		}
 		add(prompt[commonPrefix(previous, prompt):])
@@ -222,7 +248,7 @@ func (e *Engine) beginRows(ids device.Tensor, images model.ImageRows, cos, sin d
 // rows. It returns that count for the next token.
 //
 // Text has the same position on all three axes. An image that starts at position p has (p, p + row,
-// p + column), and the text after it resumes at p + max(rows, columns).
+// p + column), and the text after it resumes at p + max(rows, columns). VideoSource.Pair has the rule for videos.
 func (e *Engine) placeRow(to stagedRows, row, depth, shift int) (int, error) {
 	s := &e.images
 	id := to.ids[row]
@@ -240,7 +266,7 @@ func (e *Engine) placeRow(to stagedRows, row, depth, shift int) (int, error) {
 		g := s.runs[len(s.runs)-1].imageGrid
 		token := int(id - g.first)
 		pos -= token
-		at = [3]int{pos, pos + token/g.columns, pos + token%g.columns}
+		at = [3]int{pos + g.time, pos + token/g.columns, pos + token%g.columns}
 		to.ids[row] = 0
 		to.text[row] = 0
 		if token == g.tokens()-1 {
@@ -251,6 +277,9 @@ func (e *Engine) placeRow(to stagedRows, row, depth, shift int) (int, error) {
 		return 0, fmt.Errorf("fsdp: row %d belongs to or follows an image whose first rows are missing", row)
 	}
 	pairs := len(s.axes)
+	if last := max(at[0], at[1], at[2]); last*pairs >= len(s.cos) {
+		s.cos, s.sin = e.Plan.Model.RopeTables(2 * last)
+	}
 	for i, axis := range s.axes {
 		to.cos[row*pairs+i], to.sin[row*pairs+i] = s.cos[at[axis]*pairs+i], s.sin[at[axis]*pairs+i]
 	}

@@ -80,6 +80,8 @@ type SampleImage struct {
 	// They are 0 for boxes from 0 to 1000.
 	BoxWidth  int `json:"box_width,omitempty"`
 	BoxHeight int `json:"box_height,omitempty"`
+	// Frames counts those that the model reads of a video, whose Thumbnail has a few of them side by side.
+	Frames int `json:"frames,omitempty"`
 }
 
 // Reply is the text that a model generated for a prompt.

@@ -8,6 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
 // exportRowRecord records how the rows were formatted, in place of the record of an earlier stage.
@@ -22,6 +23,9 @@ func (r *Run) exportRowRecord(x *checkpoint.Export) {
 		if n := r.Work.Data.Images.MinTokens; n > 0 {
 			x.TokenizerConfig[pixels.MinTokensKey] = n
 		}
+	}
+	if limits, ok := imagefeed.VideoLimits(r.Data.Images); ok {
+		x.TokenizerConfig[pixels.VideoKey] = limits
 	}
 	rows, task := rowrecord.Of(r.Work.Data), r.Work.Train.Task
 	rows.Scoring = rowrecord.ScoringOf(task.AnswerMarker, task.AnswerPattern, task.Aliases)

@@ -43,7 +43,14 @@ func (r *Run) planImages(place Place, log func(string, ...any)) (err error) {
 		}
 		state += fmt.Sprintf(" at a peak learning rate of %g", cmp.Or(s.Vision.LR, s.LR))
 	}
-	log("images: %s of up to %s; the vision encoder %s", Number(table.Len(), "distinct image"), Number(table.MaxTokens(), "token"), state)
+	if videos := imagefeed.CountVideos(table); videos == 0 {
+		log("images: %s of up to %s; the vision encoder %s", Number(table.Len(), "distinct image"), Number(table.MaxTokens(), "token"), state)
+	} else {
+		log("videos: %s and %s, of up to %s per pair of frames or image; the vision encoder %s",
+			Number(videos, "distinct video"), Number(table.Len()-videos, "image"), Number(table.MaxTokens(), "token"), state)
+		imagefeed.WarnOfVideoLimits(table, r.Data.Tokenizer.Dir(), log)
+		r.videos = imagefeed.WatchVideos(table, o.GPU, log)
+	}
 	imagefeed.WarnOfLimit(r.Model.Dir, r.Work.imageLimit(), log)
 	sizes := data.ImageSettings{MinTokens: r.Work.Data.Images.MinTokens, MaxTokens: r.Work.imageLimit()}
 	imagefeed.WarnOfMinimum(sizes, r.Model.Dir, r.Data.Tokenizer.Dir(), log)

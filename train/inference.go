@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/task"
@@ -46,19 +48,45 @@ type Prompt struct {
 	// nil; a pointer keeps Prompt comparable.
 	Images      *[]string
 	ImageTokens int // the most per image; 0 uses the limit of the model's training
+
+	// Videos is like Images, for video files and <video> tags.
+	Videos        *[]string
+	VideoSettings data.VideoSettings // a zero uses the value of the model's training
+}
+
+func (p Prompt) images() []string { return *cmp.Or(p.Images, new([]string)) }
+func (p Prompt) videos() []string { return *cmp.Or(p.Videos, new([]string)) }
+
+// mediaFiles returns the images and videos of p in the order of the parts of its conversation.
+func (p Prompt) mediaFiles(c chat.Conversation) (files []imageref.File) {
+	images, videos := p.images(), p.videos()
+	for name, isImage := range c.Messages[len(c.Messages)-1].Parts() {
+		if isImage && chat.IsVideoName(name) {
+			files, videos = append(files, imageref.File{Path: videos[0], IsVideo: true}), videos[1:]
+		} else if isImage {
+			files, images = append(files, imageref.File{Path: images[0]}), images[1:]
+		}
+	}
+	return files
 }
 
 func (p Prompt) conversation() (c chat.Conversation, _ error) {
 	if p.System != "" {
 		c.Messages = append(c.Messages, chat.Message{Role: chat.System, Content: p.System})
 	}
-	content, err := chat.PlaceImages(p.Text, len(*cmp.Or(p.Images, new([]string))))
+	content, err := chat.PlaceVideos(p.Text, len(p.videos()))
+	if err == nil {
+		content, err = chat.PlaceImages(content, len(p.images()))
+	}
 	c.Messages = append(c.Messages, chat.Message{Role: chat.User, Content: content})
 	return c, err
 }
 
 // forTools returns a chat that encode has turned into ids.
 func (p Prompt) forTools(input *inferenceInput, ids []int32) (*data.Prompt, error) {
+	if len(p.videos()) > 0 {
+		return nil, errors.New("tools and episodes do not support videos; leave out the tools, or give the video's frames as images")
+	}
 	c, _ := p.conversation() // encode has checked it
 	template, err := loadChatTemplate(input.tok)
 	if err != nil {
@@ -69,13 +97,13 @@ func (p Prompt) forTools(input *inferenceInput, ids []int32) (*data.Prompt, erro
 
 // encode also returns the token that ends a chat's reply, which the generation
 // settings of a base model may lack.
-func (p Prompt) encode(input *inferenceInput, contextLen, vocab int) (ids, stops []int32, err error) {
-	tok, images := input.tok, *cmp.Or(p.Images, new([]string))
+func (p Prompt) encode(ctx context.Context, input *inferenceInput, contextLen, vocab int) (ids, stops []int32, err error) {
+	tok, images := input.tok, slices.Concat(p.images(), p.videos())
 	if len(images) > 0 {
 		if _, err := input.src.Vision(); err != nil {
 			return nil, nil, err
 		} else if !p.Chat {
-			return nil, nil, errors.New("a prompt with images must be a chat")
+			return nil, nil, errors.New("a prompt with images or videos must be a chat")
 		}
 	}
 	if !p.Chat {
@@ -101,8 +129,8 @@ func (p Prompt) encode(input *inferenceInput, contextLen, vocab int) (ids, stops
 	}
 	ids = tok.Encode(nil, text) // the template supplies any BOS token
 	if len(images) > 0 {
-		ids, err = input.newTable(data.Settings{Images: data.ImageSettings{MaxTokens: p.ImageTokens}}).ExpandFiles(tok, ids, images)
-		if err != nil {
+		table := input.newTable(data.Settings{Images: data.ImageSettings{MaxTokens: p.ImageTokens}, Videos: p.VideoSettings})
+		if ids, err = imageref.VideosOf(table).Expand(ctx, tok, ids, p.mediaFiles(c)); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -138,7 +166,7 @@ func (in Inference) PreparePrompt(ctx context.Context, p Prompt, s Sample, seed 
 	var a agent
 	var withTools *data.Prompt
 	return in.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
-		if ids, stops, err = p.encode(input, o.Model.MaxPositions, o.Model.Vocab); err == nil && p.Chat && in.GRPO.hasTools() {
+		if ids, stops, err = p.encode(ctx, input, o.Model.MaxPositions, o.Model.Vocab); err == nil && p.Chat && in.GRPO.hasTools() {
 			if withTools, err = p.forTools(input, ids); err == nil {
 				input.agent, err = &a, a.open(ctx, in, input.tok, []*data.Prompt{withTools}, o.Model.MaxPositions)
 			}

@@ -25,14 +25,16 @@ type inferenceInput struct {
 func (in *inferenceInput) settings(s data.Settings) data.Settings {
 	s = imagefeed.Enable(s, in.src)
 	s.Images = imagefeed.WithTrainedLimits(s.Images, in.tok.Dir())
+	s.Videos = imagefeed.WithTrainedVideoLimits(s.Videos, in.tok.Dir())
 	s.Images.MaxTokens = cmp.Or(s.Images.MaxTokens, defaultImageTokens)
 	return s
 }
 
-// defaultLossLength returns the sequence length for settings without one. It adds room for two images if the rows have any.
+// defaultLossLength returns the sequence length for settings without one. If the rows have images, it adds room for two, or for
+// a video and its timestamps.
 func (in *inferenceInput) defaultLossLength(ctx context.Context, s data.Settings) int {
 	if s = in.settings(s); imagefeed.Supports(in.src) && s.HasImages(ctx) {
-		return defaultEvalLength + 2*s.Images.MaxTokens
+		return defaultEvalLength + max(2*s.Images.MaxTokens, imagefeed.VideoRoom(ctx, s, in.tok.Dir()))
 	}
 	return defaultEvalLength
 }

@@ -70,6 +70,7 @@ func (in Inference) openWithoutWeights(rows data.Settings) (*tokenizer.Tokenizer
 			return nil, nil, err
 		}
 		rows.Images = imagefeed.WithTrainedLimits(rows.Images, in.Model)
+		rows.Videos = imagefeed.WithTrainedVideoLimits(rows.Videos, in.Model)
 		return tok, data.NewImageTable(rows.ForImages(in.Model, tok.VocabSize())), nil
 	}
 	src, a, err := adapter.Resolve(in.Model, in.Base)

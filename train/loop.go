@@ -149,6 +149,7 @@ func (j *Job) runSteps(ctx context.Context) (Summary, error) {
 			sum.backfill(j.Train, j.Engine.Plan)
 		}
 	}
+	defer run.videos.ReportDamage()
 	sum.lossIsMetric = j.Settings.Generates()
 	if j.Settings.EvalFirst && sum.Steps == 0 {
 		if err := j.evaluate(ctx, 0, 0, &sum); err != nil || sum.Interrupted {
@@ -166,6 +167,7 @@ func (j *Job) runSteps(ctx context.Context) (Summary, error) {
 			sum.Interrupted = true
 			return sum, nil
 		}
+		waited := run.images.Waited()
 		r, stop, err := l.step(ctx, step)
 		if j.Settings.Generates() && isCanceled(err) {
 			sum.Interrupted = true
@@ -175,6 +177,7 @@ func (j *Job) runSteps(ctx context.Context) (Summary, error) {
 		}
 		sum.Interrupted = stop && step+1 < steps
 		sum.add(r)
+		run.videos.Step(run.images.Waited()-waited, r.Seconds)
 		if run.step = r.Step; r.Metrics != nil {
 			r.Metrics = new(maps.Clone(*r.Metrics)) // the reporter may keep it
 		}

@@ -97,11 +97,12 @@ type Run struct {
 	flight   *fsdp.Flight // the engine's
 	trace    *trace       // of Train; nil: none
 
-	weights   *checkpoint.Weights // nil: fresh ones
-	rowCopies rowCopies           // applied to weights as they load
-	newTokens adapter.NewTokens   // likewise
-	layout    checkpoint.Layout   // of the weights' files
-	images    *imagefeed.Source   // set by Start if the plan has images
+	weights   *checkpoint.Weights   // nil: fresh ones
+	rowCopies rowCopies             // applied to weights as they load
+	newTokens adapter.NewTokens     // likewise
+	layout    checkpoint.Layout     // of the weights' files
+	images    *imagefeed.Source     // set by Start if the plan has images
+	videos    *imagefeed.VideoWatch // nil without videos
 	originals originals
 	adapterRun
 

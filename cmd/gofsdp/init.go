@@ -26,7 +26,7 @@ type initCommand struct {
 	AnswerColumn     []string `sep:"none" placeholder:"COLUMN" help:"Column or dotted path with the reply, or with GRPO's expected answer. An index or a label of the options becomes a letter. If repeated, columns of 0 and 1 give the names of those that are set, and others a JSON object."`
 	RejectedColumn   string   `placeholder:"COLUMN" help:"Column or dotted path with the worse answer of a preference pair; selects DPO."`
 	PreferenceColumn string   `placeholder:"COLUMN" help:"Column or dotted path that says whether --answer-column or --rejected-column has the better reply in each row."`
-	ImageColumn      string   `placeholder:"COLUMN" help:"Column or dotted path with each row's images, as bytes or paths (default: found by its content)."`
+	ImageColumn      string   `placeholder:"COLUMN" help:"Column or dotted path with each row's images, as bytes or paths, or with its videos (default: found by its content)."`
 	Instruction      string   `placeholder:"TEXT" help:"Literal text that starts every prompt."`
 	ChatTemplate     string   `placeholder:"SOURCE" help:"Jinja file, or a model whose chat template to use (default: the model's own, or else that of its instruct version)."`
 	LoRA             bool     `name:"lora" help:"Train LoRA adapters instead of all weights, which needs far less memory."`

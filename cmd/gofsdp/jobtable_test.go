@@ -22,6 +22,7 @@ func (j jobChoice) dpo() bool        { return j.is("kind", "dpo") }
 func (j jobChoice) grpo() bool       { return j.is("kind", "grpo", "tools", "episode") }
 func (j jobChoice) stored() bool     { return !j.grpo() }
 func (j jobChoice) images() bool     { return j.has("images") }
+func (j jobChoice) videos() bool     { return j.is("images", "video", "mixed") }
 func (j jobChoice) byInit() bool     { return j.is("made by", "init") }
 func (j jobChoice) continues() bool  { return j.is("start", "adapter") }
 func (j jobChoice) newAdapter() bool { return j.has("train.lora.rank") }
@@ -83,7 +84,10 @@ var jobTable = pairwise.Table{
 	drawn("vocabulary", "spare full"),
 	drawn("start", "local hub adapter"),
 	drawn("made by", "init file"),
-	drawn("images", "- files embedded", with("family", "qwen3_5", "qwen3_5_moe", "qwen3_vl", "qwen2_5_vl", "qwen2_vl")),
+	drawn("images", "- files embedded video mixed", with("family", "qwen3_5", "qwen3_5_moe", "qwen3_vl", "qwen2_5_vl", "qwen2_vl"),
+		func(j jobChoice, value string) bool {
+			return value != "video" && value != "mixed" || !j.is("kind", "tools", "episode") // which refuse videos
+		}),
 	drawn("changed input", "system image", valueWhen("image", jobChoice.images)),
 	drawn("disturbance", "- cache folder overwrite"),
 	drawn("scaling.num_workers", "1 2"),
@@ -129,7 +133,9 @@ var jobTable = pairwise.Table{
 	drawn("data.replay", "- 0.1", with("kind", "chats"), with("data.sequence_length", "", "256")),
 	drawn("data.images.max_tokens", "- 4", when(jobChoice.images)),
 	drawn("data.images.min_tokens", "- 12", when(jobChoice.images), with("data.images.max_tokens", "")),
-	drawn("data.images.coordinates", "- pixels thousandths", when(jobChoice.images)),
+	drawn("data.images.coordinates", "- pixels thousandths", with("images", "files", "embedded")),
+	drawn("data.videos.fps", "- 0.7", when(jobChoice.videos)),
+	drawn("data.videos.frame_tokens", "- 2", when(jobChoice.videos)),
 
 	drawn("train.steps", "- 4", valueWhen("", jobChoice.stored)),
 	drawn("train.epochs", "1", with("train.steps", "")),
@@ -188,7 +194,8 @@ var undrawnKeys = map[string]string{
 	"it selects or parses files, whose rows then reach every consumer through the same reader": `data.sources data.format data.sheet
 		data.rows data.template.prompt data.template.completion data.template.chosen data.template.rejected data.template.each
 		data.empty_answers data.include data.max_bytes data.replay_prompts data.images.column data.images.root
-		data.images.link_target data.images.strip_prefix`,
+		data.images.link_target data.images.strip_prefix data.videos.column`,
+	"it needs video files, and so PyAV; the consumers of those are compared with that": "data.videos.max_frames",
 	"it is for plain text or training from scratch, which have no prompts": `data.text_key data.template.text data.whole_rows
 		data.tokenizer data.vocab_size train.weights train.baseline`,
 	"it changes only the size of the updates, and no consumer reads it": `train.min_lr train.schedule train.warmup train.warmup_ratio

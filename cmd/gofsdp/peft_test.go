@@ -21,13 +21,20 @@ func TestCommandsAgainstPEFT(t *testing.T) {
 	runScripts(t, "testdata/peft")
 }
 
+func TestVideosAgainstTransformers(t *testing.T) {
+	if os.Getenv("GOFSDP_PYTHON") == "" || os.Getenv("GOFSDP_PIXELS") == "" {
+		t.Skip("needs transformers: run make test-huggingface")
+	}
+	runScripts(t, "testdata/transformers")
+}
+
 // runPython implements "python SCRIPT ARG...", for the scripts in tools/golden.
 func runPython(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, neg, args, 1, "python SCRIPT ARG...")
 	script, err := filepath.Abs(filepath.Join("../../tools/golden", args[0]))
 	ts.Check(err)
 	path := os.Getenv("GOFSDP_PEFT") + ":" + filepath.Join(filepath.Dir(script), "../chat")
-	if slices.Contains([]string{"images.py", "tower.py", "qwen25vl.py", "parts.py"}, filepath.Base(script)) { // the others must work without Pillow and torchvision
+	if slices.Contains([]string{"images.py", "tower.py", "qwen25vl.py", "parts.py", "videos.py"}, filepath.Base(script)) { // the others must work without Pillow and torchvision
 		path += ":" + os.Getenv("GOFSDP_PIXELS")
 	}
 	ts.Setenv("PYTHONPATH", path)

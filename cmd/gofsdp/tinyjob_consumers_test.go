@@ -41,11 +41,14 @@ func newConsumer(name string) consumer {
 	return consumer{name: name, loss: math.NaN(), changedLoss: math.NaN(), reward: math.NaN(), replies: map[string]greedyReply{}}
 }
 
+// visionTokens stand for an image or a video. Samples have no pad token, but a video's timestamps.
+var visionTokens = regexp.MustCompile(`<\|(image|video)_pad\|>|<[\d.]+ seconds><\|vision_start\|><\|vision_end\|>`)
+
 var rowNumber = regexp.MustCompile(`\d+ `)
 
 func (c consumer) addReply(prompt, text string, logprob float64) {
-	prompt = strings.ReplaceAll(prompt, "<|image_pad|>", "") // samples leave it out
-	text = strings.TrimRight(text, "\uFFFD")                 // a limit can cut a character
+	prompt = visionTokens.ReplaceAllString(prompt, "")
+	text = strings.TrimRight(text, "\uFFFD") // a limit can cut a character
 	c.replies[rowNumber.FindString(prompt)] = greedyReply{prompt, text, logprob}
 }
 
@@ -128,7 +131,8 @@ func (r *tinyJob) compareReply(name string, got, want greedyReply) {
 	case !math.IsNaN(got.logprob):
 		r.expectClose(name+": a reply's log-probability", got.logprob, want.logprob, 10*exactBound)
 	case r.is("kind", "episode"): // a sample has the first prompt and all that follows, and generate the last call
-		equal = want.prompt != "" && strings.HasSuffix(strings.TrimSpace(got.text), strings.TrimSpace(want.text))
+		all := strings.TrimSuffix(got.text, "<|im_end|>") // which stays if an earlier call was cut off
+		equal = want.prompt != "" && strings.HasSuffix(strings.TrimSpace(all), strings.TrimSpace(want.text))
 	default: // a sample may be longer
 		equal = got.prompt == want.prompt && strings.HasPrefix(got.text, want.text)
 	}
@@ -247,7 +251,7 @@ func (r *tinyJob) secondStage(export string) consumer {
 
 // secondStageKeys are those that a user repeats in a second stage, to train the same parts on the same rows.
 const secondStageKeys = `data.system data.loss data.long_rows data.bad_rows data.chat_rendering data.images.max_tokens
-	data.images.min_tokens data.images.coordinates train.precision train.lora.base train.vision.train`
+	data.images.min_tokens data.images.coordinates data.videos.fps data.videos.frame_tokens train.precision train.lora.base train.vision.train`
 
 // firstEvaluation returns a metric of a run's step 0.
 func (r *tinyJob) firstEvaluation(run, column string) float64 {

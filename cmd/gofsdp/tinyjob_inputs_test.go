@@ -65,7 +65,12 @@ func (r *tinyJob) row(n int, prompt string, w rowWriter) string {
 	if r.has("data.images.coordinates") {
 		answer += fmt.Sprintf(` {"point_2d": [%d, 5]}`, 3+n%5)
 	}
-	if r.images() {
+	hasVideo := r.is("images", "video") || r.is("images", "mixed") && n%4 != 3
+	hasImage := r.images() && !r.videos() || r.is("images", "mixed") && n%2 == 1
+	if hasVideo {
+		prompt = "<video>" + prompt
+	}
+	if hasImage {
 		prompt = "<image>" + prompt
 	}
 	question := message{"role": "user", "content": prompt}
@@ -78,8 +83,11 @@ func (r *tinyJob) row(n int, prompt string, w rowWriter) string {
 	case r.dpo():
 		row = map[string]any{"prompt": []message{question}, "chosen": answer, "rejected": "No: " + w.words(0.3)}
 	}
-	if r.images() {
+	if hasImage {
 		row["images"] = []string{r.image(n)}
+	}
+	if hasVideo {
+		row["videos"] = [][]string{{r.image(n), r.image(n + 1), r.image(n + 2)}}
 	}
 	line, err := json.Marshal(row)
 	mustSucceed(r.t, err)
@@ -115,6 +123,7 @@ func (r *tinyJob) writeScoredRows() {
 	r.write("stage.jsonl", string(content)) // for the second stage to train on
 	if r.is("changed input", "image") {
 		content = regexp.MustCompile(`"images":\[".*?"\]`).ReplaceAll(content, fmt.Appendf(nil, `"images":[%q]`, r.image(100)))
+		content = regexp.MustCompile(`"videos":\[\["\w+\.png"`).ReplaceAll(content, fmt.Appendf(nil, `"videos":[[%q`, r.image(101)))
 	}
 	r.write("changed.jsonl", string(content))
 }

@@ -105,7 +105,7 @@ var parts = map[string]part{
 	"internal/dataformat/jinja":     {[]string{"internal/dataformat/rows"}, "it renders templates, and knows no chats"},
 	"internal/dataformat/columns":   {[]string{"internal/dataformat/chat"}, "it maps columns to prompts and answers, and reads no files"},
 	"data/internal/rowdecode":       {[]string{"internal/dataformat/columns"}, "it turns a row into a document, and knows no files, tokens or packs"},
-	"internal/dataformat/imageref":  {[]string{"internal/dataformat/columns", "internal/dataformat/pixels", "internal/base/atomicfile"}, "it finds the images that values name, and knows no layouts"},
+	"internal/dataformat/imageref":  {[]string{"internal/dataformat/columns", "internal/dataformat/pixels", "internal/dataformat/videofile", "internal/base/atomicfile"}, "it finds the images and videos that values name, and knows no layouts"},
 	"internal/dataformat/literal":   {nil, "it escapes the spellings of added tokens, and knows no templates"},
 	"internal/dataformat/boxes":     {nil, "it reads and matches boxes, and knows no images"},
 	"internal/dataformat/chat":      {[]string{"internal/dataformat/jinja"}, "it renders conversations as text, and knows no tokens"},

@@ -25,11 +25,23 @@ type Design struct {
 	ConsecutiveRoPE bool
 	// PixelBoxes is set if bounding boxes are in pixels of the resized image, instead of thousandths of its sides.
 	PixelBoxes bool
+	// VideoTime is how the decoder learns the time of each pair of a video's frames.
+	VideoTime VideoTime
 
 	// PaddedWeights widens attention's projections to the GPU's head size. It reproduces the memory and
 	// time by which older configurations chose their batches, and is only for predictions.
 	PaddedWeights bool
 }
+
+// VideoTime is a way to order the pairs of frames of a video.
+type VideoTime int
+
+// The values of Design.VideoTime.
+const (
+	Timestamps    VideoTime = iota // text before each pair, which has the positions of an image
+	TimeInPairs                    // M-RoPE's time axis counts the pairs
+	TimeInSeconds                  // that axis advances by tokens_per_second
+)
 
 // MLP names the linear layers of a feed-forward network, which all have a bias.
 type MLP struct {
@@ -62,12 +74,14 @@ var designs = map[string]Design{
 		MergerNorm:      "ln_q",
 		ConsecutiveRoPE: true,
 		PixelBoxes:      true,
+		VideoTime:       TimeInSeconds,
 	},
 	Qwen2VL: {
 		MLP:             MLP{Up: "fc1", Down: "fc2", Activation: QuickGELU},
 		Merger:          MLP{Up: "mlp.0", Down: "mlp.2", Activation: GELU},
 		MergerNorm:      "ln_q",
 		ConsecutiveRoPE: true,
+		VideoTime:       TimeInPairs,
 	},
 }
 

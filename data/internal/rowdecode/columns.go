@@ -38,7 +38,7 @@ func (x *Decoder) TemplateReads(column string) bool {
 // SelectColumns is rows.Options.Select: it uses the columns of the layout, and
 // peeks at those that may change a row's meaning.
 func (x *Decoder) SelectColumns(names []string) (use, peek []string) {
-	hasImages := x.excludesText(slices.Contains(names, x.Options.ImageColumn))
+	hasImages := x.excludesText(func(column string) bool { return slices.Contains(names, column) })
 	i := slices.IndexFunc(x.Layouts, func(l Layout) bool {
 		return !(hasImages && l.Name == "text") && !slices.ContainsFunc(l.Columns, func(c string) bool { return !slices.Contains(names, c) })
 	})
@@ -49,6 +49,8 @@ func (x *Decoder) SelectColumns(names []string) (use, peek []string) {
 	for _, column := range names {
 		switch role := columns.RoleOf(column); {
 		case l.Name != "text" && x.MayHoldImages(column) && (x.IsNamedColumn(column) || !slices.Contains(x.Templates.names, column)):
+			peek = append(peek, column)
+		case l.Name != "text" && x.IsNamedVideoColumn(column):
 			peek = append(peek, column)
 		case x.reads(l, column):
 			use = append(use, column)
@@ -82,8 +84,15 @@ func (x *Decoder) MayHoldImages(column string) bool {
 }
 
 // IsNamedColumn reports whether data.images.column is that column, or a path that starts at it.
-func (x *Decoder) IsNamedColumn(column string) bool {
-	rest, ok := strings.CutPrefix(x.Options.ImageColumn, column)
+func (x *Decoder) IsNamedColumn(column string) bool { return startsPath(column, x.Options.ImageColumn) }
+
+// IsNamedVideoColumn is IsNamedColumn for data.videos.column.
+func (x *Decoder) IsNamedVideoColumn(column string) bool {
+	return startsPath(column, x.Options.VideoColumn)
+}
+
+func startsPath(column, path string) bool {
+	rest, ok := strings.CutPrefix(path, column)
 	return column != "" && ok && (rest == "" || rest[0] == '.')
 }
 
@@ -100,22 +109,32 @@ func (x *Decoder) CellAt(path string) (top chat.Column, value gjson.Result) {
 }
 
 // excludesText reports whether rows are not detected as plain text, which would lose the images of
-// data.images.column. A caption is often in a column "text".
-func (x *Decoder) excludesText(hasColumn bool) bool {
-	return hasColumn && x.Options.ImageColumn != "" && x.Options.detectsLayout()
+// data.images.column or the videos of data.videos.column. A caption is often in a column "text".
+func (x *Decoder) excludesText(hasColumn func(string) bool) bool {
+	o := x.Options
+	return (o.ImageColumn != "" && hasColumn(o.ImageColumn) || o.VideoColumn != "" && hasColumn(o.VideoColumn)) && o.detectsLayout()
 }
 
 // ImageColumn returns the current row's column of images, or "". Without data.images.column in the row, it
 // prefers one with a value, and then the usual names.
-func (x *Decoder) ImageColumn() (best string) {
+func (x *Decoder) ImageColumn() string {
+	return x.mediaColumn(x.Options.ImageColumn, "image", chat.IsImage)
+}
+
+// VideoColumn is ImageColumn for videos.
+func (x *Decoder) VideoColumn() string {
+	return x.mediaColumn(x.Options.VideoColumn, "video", chat.IsVideo)
+}
+
+func (x *Decoder) mediaColumn(named, usual string, holdsMedia func(column string) bool) (best string) {
 	bestRank := -1
 	for _, c := range x.Cells {
-		if x.IsNamedColumn(c.Name) {
-			return x.Options.ImageColumn
-		} else if !chat.IsImage(c.Name) {
+		if startsPath(c.Name, named) {
+			return named
+		} else if !holdsMedia(c.Name) {
 			continue
 		}
-		rank := 1 + slices.Index([]string{"image", "images"}, strings.ToLower(c.Name))
+		rank := 1 + slices.Index([]string{usual, usual + "s"}, strings.ToLower(c.Name))
 		if !chat.IsEmpty(c.Value) {
 			rank += 3
 		}

@@ -117,7 +117,7 @@ func (x *Decoder) decoderOfLayout(name string) func(*Document) error {
 func (x *Decoder) Detect(row rows.Row) ([]Layout, error) {
 	var found []Layout
 	var expected []string
-	hasImages := x.excludesText(row.Get(x.Options.ImageColumn).Exists())
+	hasImages := x.excludesText(func(column string) bool { return row.Get(column).Exists() })
 	isTranscript := x.Options.Template.Chat && x.Options.detectsLayout() && columns.IsTranscript(row.Get(x.Options.TextKey).Str)
 	for _, l := range x.Layouts {
 		if l.Name == transcriptRows && !isTranscript || l.Name == "text" && isTranscript {

@@ -7,6 +7,7 @@ type Options struct {
 	Rows, TextKey, System string
 	Template              TemplateSources
 	ImageColumn           string // data.images.column
+	VideoColumn           string // data.videos.column
 	LossOnAll             bool   // data.loss is all
 	WholeChats            bool   // a chat is rendered once, and not per reply
 	SkipEmptyAnswers      bool   // data.empty_answers is skip

@@ -6,11 +6,12 @@ import "iter"
 // Is reports whether a token belongs to an image. Those have the ids from the model's vocabulary size up.
 func Is(id int32, vocab int) bool { return int(id) >= vocab }
 
-// Ahead is the number of images that a loop announces beyond those of its current batch. A GPU's rank has
+// Ahead is the number of images or videos that a loop announces beyond those of its current batch. A GPU's rank has
 // about as many cores to decode them.
 const Ahead = 10
 
-// Runs yields the runs of consecutive image ids. Chat templates put text between images, so each run is one image.
+// Runs yields the runs of consecutive image ids. Chat templates put text between images, so each run is one image,
+// one video, or the pair of frames after a timestamp.
 func Runs(ids []int32, vocab int) iter.Seq[[]int32] {
 	return func(yield func([]int32) bool) {
 		for start, end := 0, 0; start < len(ids); start = end {
@@ -27,3 +28,20 @@ func Runs(ids []int32, vocab int) iter.Seq[[]int32] {
 		}
 	}
 }
+
+// PairPositions returns the position of a video's pair of frames on the time axis, and the positions by which it
+// moves the next token. times is data.Video.Times. Pairs with times all start at one position, and the text after
+// the last resumes beyond the largest position on any axis.
+func PairPositions(times []int, pair, rows, columns int) (time, advance int) {
+	switch {
+	case times == nil:
+		return 0, max(rows, columns)
+	case pair < len(times)-1:
+		return times[pair], 0
+	}
+	return times[pair], max(rows, columns, times[pair]+1)
+}
+
+// Whole returns the first id of the video that has an id in a *fsdp.Engine, or id if it is an image's. Package
+// fsdp sets it, so that its exported API needs no method for this.
+var Whole func(engine any, id int32) int32

@@ -33,13 +33,22 @@ func ImagePart(name string) string { return imageMark + name + imageMark }
 // PlaceImages returns a message's Content with n unnamed images at its tags, or before it if it has none.
 // Without images, tags are text.
 func PlaceImages(content string, n int) (string, error) {
-	switch tags := strings.Count(content, ImageTag); {
+	return place(content, n, ImageTag, ImagePart(""))
+}
+
+// PlaceVideos is PlaceImages for videos.
+func PlaceVideos(content string, n int) (string, error) {
+	return place(content, n, VideoTag, Video{}.Part())
+}
+
+func place(content string, n int, tag, part string) (string, error) {
+	switch tags := strings.Count(content, tag); {
 	case tags == 0 || n == 0:
-		return strings.Repeat(ImagePart(""), n) + content, nil
+		return strings.Repeat(part, n) + content, nil
 	case tags != n:
-		return "", fmt.Errorf("the number of images is %d, but that of %s in the prompt is %d; write one for each image, or none", n, ImageTag, tags)
+		return "", fmt.Errorf("the number of %ss is %d, but that of %s in the prompt is %d; write one for each %[1]s, or none", strings.Trim(tag, "<>"), n, tag, tags)
 	}
-	return strings.ReplaceAll(content, ImageTag, ImagePart("")), nil
+	return strings.ReplaceAll(content, tag, part), nil
 }
 
 // Parts yields the images' names and the texts around them, which may be empty. isImage tells which.
@@ -55,7 +64,7 @@ func (m Message) Parts() iter.Seq2[string, bool] {
 	}
 }
 
-// Images returns the number of images in m.
+// Images returns the number of images in m, including videos.
 func (m Message) Images() int { return strings.Count(m.Content, imageMark) / 2 }
 
 // Text returns the content with a space in place of each image.
@@ -72,7 +81,7 @@ func (m Message) Text() string {
 	return strings.Join(texts, " ")
 }
 
-// Images returns the number of images in c.
+// Images returns the number of images in c, including videos.
 func (c Conversation) Images() (n int) {
 	for _, m := range c.Messages {
 		n += m.Images()
@@ -87,7 +96,9 @@ func (m Message) contentJSON() string {
 	}
 	var parts []string
 	for part, isImage := range m.Parts() {
-		if isImage {
+		if isImage && IsVideoName(part) {
+			parts = append(parts, `{"type":"video"}`)
+		} else if isImage {
 			parts = append(parts, `{"type":"image"}`)
 		} else if part != "" {
 			parts = append(parts, `{"type":"text","text":`+quote(part)+"}")
@@ -155,6 +166,9 @@ var base64Start = regexp.MustCompile(`^(?:iVBORw0KGgo|[/_]9j[/_]|UklGR|R0lGOD|SU
 
 // CheckImages reports why the images of c cannot be rendered as one ImagePad each.
 func (t *Template) CheckImages(c Conversation) error {
+	if err := t.checkVideos(c); err != nil {
+		return err
+	}
 	for i, m := range c.Messages {
 		if m.Images() > 0 && m.Role != User && m.Role != Tool {
 			return fmt.Errorf("message %d: only user and tool messages can have an image, but its role is %s; move the image", c.messageNumber(i), m.Role)
@@ -177,11 +191,11 @@ func (t *Template) probeImages() error {
 
 // CheckPads reports whether text, the rendering of c, lacks an image or has an ImagePad of another origin.
 func (c Conversation) CheckPads(text string) error {
-	switch pads, images := strings.Count(text, ImagePad), c.Images(); {
+	switch pads, images := strings.Count(text, ImagePad), c.Stills(); {
 	case pads > images:
 		return fmt.Errorf("the row has the token %s, which only the chat template may add; remove it", ImagePad)
 	case pads < images:
 		return fmt.Errorf("the chat template prints only %d of the row's %d images; move them to user messages", pads, images)
 	}
-	return nil
+	return c.checkVideoPads(text)
 }

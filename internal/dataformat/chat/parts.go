@@ -41,6 +41,15 @@ func (c *Conversation) readParts(m *Message, parts gjson.Result) error {
 				return err
 			}
 			content.WriteString(ImagePart(name))
+		case isVideoPart(part):
+			video, err := c.ReadVideo(part)
+			if err != nil {
+				return err
+			}
+			content.WriteString(video.Part())
+		case strings.Contains(kind, "audio"):
+			c.correct(mediaCorrection)
+			return fmt.Errorf("the content has a part of type %.40q, which is not text; sound is not supported, so remove the part", kind)
 		case media != "" && (kind == "" || kind == "text"):
 			c.correct(mediaCorrection)
 			return fmt.Errorf("the content has a part with %.40q, which is not text", media)

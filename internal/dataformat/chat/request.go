@@ -19,7 +19,7 @@ func (h *History) Detach(messages []Message) StoredHistory {
 	return StoredHistory{h.Template, detached.Encode()}
 }
 
-// RequestMessages returns the messages in the form of OpenAI's API. imageURLs has one URL for each image.
+// RequestMessages returns the messages in the form of OpenAI's API. imageURLs has one URL for each image or video.
 func (h *History) RequestMessages(imageURLs []string) (json.RawMessage, error) {
 	var messages []jsonObject
 	var unanswered []string // the ids of the latest calls
@@ -49,7 +49,11 @@ func (h *History) RequestMessages(imageURLs []string) (json.RawMessage, error) {
 func (m Message) requestParts(imageURLs []string) (parts []jsonObject) {
 	for part, isImage := range m.Parts() {
 		if isImage {
-			parts = append(parts, jsonObject{"type": "image_url", "image_url": jsonObject{"url": imageURLs[0]}})
+			kind := "image_url"
+			if IsVideoName(part) {
+				kind = "video_url"
+			}
+			parts = append(parts, jsonObject{"type": kind, kind: jsonObject{"url": imageURLs[0]}})
 			imageURLs = imageURLs[1:]
 		} else if part != "" {
 			parts = append(parts, jsonObject{"type": "text", "text": part})

@@ -24,6 +24,7 @@ type Template struct {
 	copying       func() *copyRules
 	replyHeader   func() string
 	printsImages  func() error
+	printsVideos  func() error
 	printsTools   func() error
 	outlines      outlineCache
 	notes         []string
@@ -38,6 +39,7 @@ func newTemplate(source string, special map[string]string) (*Template, error) {
 	t := &Template{source: source, special: special, compiled: compiled}
 	t.framing, t.dialect = sync.OnceValues(t.probeFraming), sync.OnceValue(t.probeDialect)
 	t.copying, t.replyHeader = sync.OnceValue(t.probeCopying), sync.OnceValue(t.probeReplyHeader)
+	t.printsVideos = sync.OnceValue(t.probeVideos)
 	t.printsImages, t.printsTools = sync.OnceValue(t.probeImages), sync.OnceValue(t.probeTools)
 	if err == nil {
 		t.content = t.probeContentRules()

@@ -43,7 +43,9 @@ func Candidates(cells chat.Columns, only string) []string {
 		// A generated reply's images have their places.
 		if _, err := chat.ImageName(c.Value); err != nil && c.Value.IsObject() && c.Name != "row" {
 			for key := range c.Value.ForEach {
-				nested = append(nested, c.Name+"."+key.Str)
+				if !chat.IsVideo(c.Name) || !chat.IsVideo(key.Str) { // otherwise it has the frames of one video
+					nested = append(nested, c.Name+"."+key.Str)
+				}
 			}
 		}
 	}
@@ -52,7 +54,8 @@ func Candidates(cells chat.Columns, only string) []string {
 
 // InText returns the paths that a value has between tags, or in the parts of its messages.
 func InText(v gjson.Result) (names []string) {
-	if !strings.Contains(v.Raw, "img") && !strings.Contains(v.Raw, "image") && !strings.Contains(v.Raw, "vision_start") {
+	if !strings.Contains(v.Raw, "img") && !strings.Contains(v.Raw, "image") && !strings.Contains(v.Raw, "vision_start") &&
+		!strings.Contains(v.Raw, "video") {
 		return nil
 	}
 	for _, text := range columns.Texts(v) {
@@ -65,7 +68,9 @@ func InText(v gjson.Result) (names []string) {
 	c, _ := chat.FromColumns(chat.Columns{{Name: "messages", Value: v}}, "messages") // empty for other values
 	for _, m := range c.Messages {
 		for name, isImage := range m.Parts() {
-			if isImage && name != "" {
+			if video, ok := chat.VideoNamed(name); isImage && ok {
+				names = append(names, video.Paths()...)
+			} else if isImage && name != "" {
 				names = append(names, name)
 			}
 		}
@@ -73,15 +78,15 @@ func InText(v gjson.Result) (names []string) {
 	return names
 }
 
-// imageName matches the end of a tag, or of a key or type that names an image, in JSON that may be nested in a string.
-var imageName = regexp.MustCompile(`^(?:mage|img)[\w-]*(?:\\*["'>]|\\+u003[eE])`)
+// imageName matches the end of a tag, or of a key or type that names an image or a video, in JSON that may be nested in a string.
+var imageName = regexp.MustCompile(`^(?:mage|img|ideo)[\w-]*(?:\\*["'>]|\\+u003[eE])`)
 
 // MayBeIn is false if a row in JSON has no tag and no part. It is faster than decoding the row.
 func MayBeIn(row string) bool {
 	if strings.Contains(row, "|vision_start|") {
 		return true
 	}
-	for _, word := range []string{"mage", "img"} {
+	for _, word := range []string{"mage", "img", "ideo"} {
 		for rest := row; strings.Contains(rest, word); rest = rest[len(word):] {
 			if rest = rest[strings.Index(rest, word):]; imageName.MatchString(rest) {
 				return true

@@ -111,10 +111,6 @@ func parseProcessor(content []byte) (Processor, error) {
 // FilesWithLimits returns the processor's files in dir by name, with the pixel limits of p for images.
 // With them, transformers resizes as p does. AutoProcessor also needs the file for video.
 func (p Processor) FilesWithLimits(read FileReader, dir string) (map[string][]byte, error) {
-	encode := func(v any) json.RawMessage {
-		content, _ := json.MarshalIndent(v, "", "  ") // cannot fail
-		return append(content, '\n')
-	}
 	files := map[string][]byte{}
 	for _, name := range hfcache.ProcessorFiles {
 		file, err := readObject(read, filepath.Join(dir, name))
@@ -126,24 +122,29 @@ func (p Processor) FilesWithLimits(read FileReader, dir string) (map[string][]by
 		settings := file
 		if name != hfcache.PreprocessorFile {
 			if settings = nil; name != nestedFile || json.Unmarshal(file[nestedKey], &settings) != nil || settings == nil {
-				files[name] = encode(file)
+				files[name] = encodeJSON(file)
 				continue
 			}
 		}
 		if settings["min_pixels"] != nil || settings["max_pixels"] != nil { // transformers 4.49 reads only these
-			settings["min_pixels"] = encode(p.MinPixels)
-			settings["max_pixels"] = encode(p.MaxPixels)
+			settings["min_pixels"] = encodeJSON(p.MinPixels)
+			settings["max_pixels"] = encodeJSON(p.MaxPixels)
 		}
 		if strings.HasPrefix(string(settings["image_processor_type"]), `"Qwen2_5_VLImageProcessor`) { // transformers has dropped that class
-			settings["image_processor_type"] = encode("Qwen2VLImageProcessor")
+			settings["image_processor_type"] = encodeJSON("Qwen2VLImageProcessor")
 		}
-		settings["size"] = encode(map[string]int{"shortest_edge": p.MinPixels, "longest_edge": p.MaxPixels})
+		settings["size"] = encodeJSON(map[string]int{"shortest_edge": p.MinPixels, "longest_edge": p.MaxPixels})
 		if name == nestedFile {
-			file[nestedKey] = encode(settings)
+			file[nestedKey] = encodeJSON(settings)
 		}
-		files[name] = encode(file)
+		files[name] = encodeJSON(file)
 	}
 	return files, nil
+}
+
+func encodeJSON(v any) json.RawMessage {
+	content, _ := json.MarshalIndent(v, "", "  ") // cannot fail
+	return append(content, '\n')
 }
 
 // ProcessorOf returns that of a *data.ImageTable. Package data sets it, so that its exported API needs no method for this.

@@ -107,7 +107,8 @@ func (p Processor) PatchesIn(dst []float32, file []byte, rows, columns int) erro
 	})
 }
 
-func (p Processor) writePatches(dst []float32, m *rgb) {
+// writePatches takes an image, which it repeats, or the frames of one temporal patch.
+func (p Processor) writePatches(dst []float32, frames ...*rgb) {
 	var normalized [3][256]float32
 	for c := range normalized {
 		mean, std := float32(float32(p.Mean[c])*255), float32(p.Std[c])*255 // rounded as in transformers
@@ -115,19 +116,22 @@ func (p Processor) writePatches(dst []float32, m *rgb) {
 			normalized[c][v] = (float32(v) - mean) / std
 		}
 	}
-	size, columns := p.PatchSize, m.width/p.tokenSide()
+	size, columns := p.PatchSize, frames[0].width/p.tokenSide()
 	for patch := 0; len(dst) > 0; patch++ {
 		token, within := patch/(p.MergeSize*p.MergeSize), patch%(p.MergeSize*p.MergeSize)
 		top, left := token/columns*p.tokenSide()+within/p.MergeSize*size, token%columns*p.tokenSide()+within%p.MergeSize*size
 		for c := range normalized {
-			frame := dst[:size*size]
-			for y := range size {
-				src := m.row(top + y)[3*left+c:]
-				for x := range size {
-					frame[y*size+x] = normalized[c][src[3*x]]
+			var frame []float32
+			for _, m := range frames {
+				frame, dst = dst[:size*size], dst[size*size:]
+				for y := range size {
+					src := m.row(top + y)[3*left+c:]
+					for x := range size {
+						frame[y*size+x] = normalized[c][src[3*x]]
+					}
 				}
 			}
-			for range p.TemporalPatchSize {
+			for range p.TemporalPatchSize - len(frames) {
 				dst = dst[copy(dst, frame):]
 			}
 		}

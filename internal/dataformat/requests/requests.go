@@ -20,6 +20,8 @@ const (
 	sharedShare = 0.9
 	// ImageURL stands for each image of a request.
 	ImageURL = "data:image/png;base64,YOUR_IMAGE"
+	// VideoURL stands for each video, and VideoTimes for the media_io_kwargs that go with it.
+	VideoURL, VideoTimes = "data:video/jpeg;base64,YOUR_VIDEO", "YOUR_VIDEO_TIMES"
 )
 
 // Of returns the summary of a *data.Data. Package data sets it, so that its exported API needs no method for this.
@@ -152,17 +154,28 @@ type body struct {
 	Messages  json.RawMessage            `json:"messages,omitempty"`
 	Tools     json.RawMessage            `json:"tools,omitempty"`
 	Variables map[string]json.RawMessage `json:"chat_template_kwargs,omitempty"`
+	Media     string                     `json:"media_io_kwargs,omitempty"`
 }
 
 // Body returns the request that eval --server sends for h, with the thinking mode and without images, or "" if it is too large.
 func Body(h *chat.History) string {
-	images := chat.Conversation{Messages: h.Messages()}.Images()
-	messages, err := h.RequestMessages(slices.Repeat([]string{ImageURL}, images))
+	var urls []string
+	media := ""
+	for _, m := range h.Messages() {
+		for name, isImage := range m.Parts() {
+			if isImage && chat.IsVideoName(name) {
+				urls, media = append(urls, VideoURL), VideoTimes
+			} else if isImage {
+				urls = append(urls, ImageURL)
+			}
+		}
+	}
+	messages, err := h.RequestMessages(urls)
 	if err != nil {
 		return ""
 	}
 	tools, _ := h.RequestTools()
-	return encode(body{Messages: messages, Tools: tools, Variables: h.AllVariables()})
+	return encode(body{Messages: messages, Tools: tools, Variables: h.AllVariables(), Media: media})
 }
 
 func encode(b body) string {

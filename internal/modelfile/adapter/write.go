@@ -226,8 +226,7 @@ func (x *Export) AddProcessorFiles(baseDir func() (string, error)) error {
 	if err != nil {
 		return err
 	}
-	p = p.WithMaxTokens(tokens).WithMinTokens(pixels.RecordedMinTokens(config))
-	if files, err = p.FilesWithLimits(read, dir); err == nil {
+	if files, err = p.TrainedFiles(read, dir, tokens, config); err == nil {
 		maps.Copy(files, x.Model.Extra)
 		x.Model.Extra = files
 	}

@@ -85,6 +85,7 @@ func Fields(s *data.Settings) []Field {
 		{Key: "data.template.rejected", Value: &s.Template.Rejected, Layout: true},
 		{Key: "data.template.each", Value: &s.Template.Each, Layout: true},
 		{Key: "data.images.column", Value: &s.Images.Column},
+		{Key: "data.videos.column", Value: &s.Videos.Column},
 		{Key: CoordinatesKey, Value: &s.Images.Coordinates},
 		{Key: "data.system", Value: &s.System},
 		{Key: PrefillKey, Value: &s.AssistantPrefill, Default: "error", PromptOnly: true},

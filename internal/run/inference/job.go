@@ -72,8 +72,8 @@ type Job struct {
 	drift driftInputs // see DownloadForDrift
 
 	// For a single prompt.
-	Images []string
-	Stream io.Writer // if not nil, it receives the text as it is generated, in place of Send
+	Images, Videos []string
+	Stream         io.Writer // if not nil, it receives the text as it is generated, in place of Send
 }
 
 // Work is a job whose input has been read.
@@ -189,11 +189,13 @@ func (j Job) preparePrompt(ctx context.Context, in Input) (Work, error) {
 	var reply train.Reply
 	t, out := j.Config.Train, newTextStream(cmp.Or[io.Writer](j.Stream, &whole))
 	prompt := train.Prompt{
-		Text:        t.Sample.Prompts[0],
-		Chat:        j.Rows.Template.Chat || hasTools(j.Model.GRPO),
-		System:      j.Rows.System,
-		Images:      &j.Images,
-		ImageTokens: in.ImageLimit(j.Model),
+		Text:          t.Sample.Prompts[0],
+		Chat:          j.Rows.Template.Chat || hasTools(j.Model.GRPO),
+		System:        j.Rows.System,
+		Images:        &j.Images,
+		ImageTokens:   in.ImageLimit(j.Model),
+		Videos:        &j.Videos,
+		VideoSettings: in.VideoSettings(),
 	}
 	pass, err := j.Model.PreparePrompt(ctx, prompt, t.Sample, uint64(t.Seed), out.emit, &reply)
 	return Work{[]*train.Pass{pass}, func(err error) error {

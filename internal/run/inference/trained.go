@@ -46,6 +46,7 @@ type Input struct {
 // says which. Flags win. name is the model as the user named it.
 func (in Input) FollowTraining(ctx context.Context, name string, model train.Inference) {
 	in.Rows.Images.MaxTokens = in.ImageLimit(model)
+	in.Rows.Videos = in.VideoSettings()
 	record, recorded := readRecord(model)
 	if !in.ForLoss {
 		in.Rows.CompletionLength = record.CompletionLength
@@ -160,6 +161,22 @@ func (in Input) ImageLimit(model train.Inference) int {
 		imagefeed.WarnOfLimit(src.Dir, in.Rows.Images.MaxTokens, in.Log)
 	}
 	return in.Rows.Images.MaxTokens
+}
+
+// VideoSettings returns those that the flags set, with zeros for those of the model's training.
+func (in Input) VideoSettings() data.VideoSettings {
+	own := in.Rows.Videos
+	s := data.VideoSettings{Column: own.Column}
+	if in.isExplicit("data.videos.fps") {
+		s.FPS = own.FPS
+	}
+	if in.isExplicit("data.videos.max_frames") {
+		s.MaxFrames = own.MaxFrames
+	}
+	if in.isExplicit("data.videos.frame_tokens") {
+		s.FrameTokens = own.FrameTokens
+	}
+	return s
 }
 
 // findRun returns the config of the run directory that holds the model, or nil. An export under

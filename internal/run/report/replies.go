@@ -79,12 +79,15 @@ func replyImages(s record.HeldOutSample) (images []replyImage) {
 		if hash, err := hex.DecodeString(image.Name); err == nil && len(hash) == sha256.Size { // its copy in the cache
 			image.Name = "embedded-" + image.Name[:6]
 		}
+		if m.Frames > 0 {
+			image.Name = fmt.Sprintf("%s, a video of %d frames", image.Name, m.Frames)
+		}
 		if jpeg, err := base64.StdEncoding.DecodeString(m.Thumbnail); err == nil && len(jpeg) > 0 {
 			image.URL = template.URL("data:image/jpeg;base64," + base64.StdEncoding.EncodeToString(jpeg))
 		}
 		images = append(images, image)
 	}
-	if len(images) == 1 { // a box does not say which of several it is on
+	if len(images) == 1 && (*s.Images)[0].Frames == 0 { // a box does not say which of several it is on
 		images[0].Boxes = drawnBoxes(s, (*s.Images)[0])
 	}
 	return images

@@ -1,6 +1,7 @@
 package serving
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -54,6 +55,9 @@ func (m Model) guide() string {
 	} else {
 		p.paragraph("The servers sample, which suits free text. `gofsdp eval --task` decodes greedily; for its replies, send `temperature=0`.")
 	}
+	if m.hasVideos() {
+		p.paragraph("The model was trained on videos. Only vLLM takes their frames and times as in training; the other routes are for text and images.")
+	}
 	m.writeAgentNotes(p)
 	if hasTextTags(m.Data) && !keepsReasoning(m.Data) {
 		p.paragraph("The replies begin with reasoning, but the tokenizer has no think tokens. If a server leaves it in the content, remove the text up to `%s`.", thinkEnd)
@@ -78,15 +82,15 @@ func (m Model) fullModel() (dir string, commands []string) {
 
 func (m Model) writeVLLM(p *page) {
 	p.paragraph("## vLLM")
-	if a := m.Adapter; a != nil && a.mergeReason() == "" {
+	if a := m.Adapter; a != nil && a.mergeReason() == "" && !m.hasVideos() {
 		p.code("sh", command("vllm serve "+text.ShellJoin(a.Base)+" --host 127.0.0.1", append(m.adapterFlags(), VLLMFlags(m.Data)...)...))
 		p.paragraph("Request the model `tuned`. The server also lists the base, which answers without the adapter.")
 	} else {
 		if a != nil {
-			p.paragraph("Merge the adapter first, because %s.", a.mergeReason())
+			p.paragraph("Merge the adapter first, because %s.", cmp.Or(a.mergeReason(), "the base's processor would resize the frames of videos"))
 		}
 		dir, commands := m.fullModel()
-		p.code("sh", append(commands, command("vllm serve ./"+dir+" --host 127.0.0.1 --served-model-name tuned", VLLMFlags(m.Data)...))...)
+		p.code("sh", append(commands, command("vllm serve ./"+dir+" --host 127.0.0.1 --served-model-name tuned", m.vLLMFlags()...))...)
 	}
 	if fields := m.Data.Serving.Agent.DroppedToolFields; fields != "" {
 		p.paragraph("**Remove %s from the agent's tools.** The prompts of training lacked that, and vLLM would print it.", codeList(fields))

@@ -37,7 +37,11 @@ func (m Model) writeRequest(p *page) {
 	case s.System != "":
 		p.paragraph("The model was trained with this system prompt, so send it with every request.")
 	}
-	p.code("python", clientCode(request, s.SpecialTokens, cmp.Or(m.CompletionLength, 256))...)
+	p.code("python", m.withVideoCode(clientCode(request, s.SpecialTokens, cmp.Or(m.CompletionLength, 256)))...)
+	if strings.Contains(request.Raw, requests.VideoURL) {
+		p.paragraph("Replace `\"YOUR_VIDEO\"` with the path of a video file, which needs `pip install av`, or with a list of its frames' paths.\n" +
+			"The function sends the frames that training would choose, with their times. Given the file itself, a server chooses others.")
+	}
 	if s.SpecialTokens {
 		p.paragraph("The answers have tokens that servers take for special. vLLM keeps them all if `skip_special_tokens` is false.")
 	}
@@ -79,6 +83,10 @@ func (m Model) placeholderRequest() gjson.Result {
 		user["content"] = []object{{"type": "image_url", "image_url": object{"url": requests.ImageURL}}, {"type": "text", "text": placeholder}}
 	}
 	request := object{"messages": append(messages, user)}
+	if m.hasVideos() {
+		user["content"] = []object{{"type": "video_url", "video_url": object{"url": requests.VideoURL}}, {"type": "text", "text": placeholder}}
+		request["media_io_kwargs"] = requests.VideoTimes
+	}
 	for field, value := range map[string]string{"tools": s.Tools, "chat_template_kwargs": s.Variables} {
 		if json.Valid([]byte(value)) {
 			request[field] = json.RawMessage(value)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -35,7 +36,8 @@ type Model struct {
 
 	ImageTokens          int // the limit per image; 0 without images
 	MinPixels, MaxPixels int
-	TokenSide            int // in pixels
+	TokenSide            int                // in pixels
+	Videos               pixels.VideoLimits // zero without videos
 	// Coordinates is the unit from which training converted boxes and points, or "".
 	Coordinates string
 }

@@ -119,6 +119,7 @@ func readModel(dir, export string) (m serving.Model, _ error) {
 		m.MinPixels, m.MaxPixels = p.MinPixels, p.MaxPixels
 		m.TokenSide = p.PatchSize * p.MergeSize
 		m.ImageTokens = p.MaxTokens()
+		m.Videos = imagefeed.TrainedVideoLimits(export)
 	}
 	return m, nil
 }

@@ -14,10 +14,11 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 )
 
-// WithImages makes a template of this package print image parts, as Qwen's do.
+// WithImages makes a template of this package print image and video parts, as Qwen's do.
 func WithImages(template string) string {
 	const macro = `{% macro content(m) %}{% if m.content is string %}{{ m.content }}{% else %}{% for part in m.content %}` +
-		`{{ '<|vision_start|><|image_pad|><|vision_end|>' if part.type == 'image' else part.text }}{% endfor %}{% endif %}{% endmacro %}`
+		`{{ '<|vision_start|><|image_pad|><|vision_end|>' if part.type == 'image' else ` +
+		`'<|vision_start|><|video_pad|><|vision_end|>' if part.type == 'video' else part.text }}{% endfor %}{% endif %}{% endmacro %}`
 	return macro + strings.ReplaceAll(template, "m.content", "content(m)")
 }
 

@@ -174,6 +174,8 @@ func (r *request) readContent(v gjson.Result) (string, error) {
 		case kind == "image_url":
 			content.WriteString(chat.ImagePart(""))
 			r.ImageURLs = append(r.ImageURLs, cmp.Or(part.Get("image_url.url").Str, part.Get("image_url").Str))
+		case strings.Contains(kind, "video") || strings.Contains(kind, "audio"):
+			return "", errors.New("an episode cannot add a video or sound; send a video's frames as image_url parts")
 		default:
 			return "", errors.New(`its "content" must be a string, or a list of parts of the types text and image_url`)
 		}

@@ -18,6 +18,7 @@ func Announce(e *fsdp.Engine, batches iter.Seq[[]int32]) {
 	}
 	var announced []int32
 	lastBatch := map[int32]int{} // by image, counted from 1
+	wholes := map[int32]bool{}   // a video counts once
 	read, wanted := 0, 0
 	for ids := range batches {
 		read++
@@ -25,12 +26,12 @@ func Announce(e *fsdp.Engine, batches iter.Seq[[]int32]) {
 			if lastBatch[image[0]] < read { // a batch encodes each image once
 				announced = append(announced, image...)
 			}
-			lastBatch[image[0]] = read
+			lastBatch[image[0]], wholes[imageid.Whole(e, image[0])] = read, true
 		}
 		if read == 1 {
-			wanted = len(lastBatch) + imageid.Ahead
+			wanted = len(wholes) + imageid.Ahead
 		}
-		if len(lastBatch) >= wanted || read > maxBatchesAhead {
+		if len(wholes) >= wanted || read > maxBatchesAhead {
 			break
 		}
 	}

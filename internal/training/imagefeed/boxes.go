@@ -23,6 +23,8 @@ func NoteScaledBoxes(t *data.ImageTable, log func(string, ...any)) {
 		width, height := boxSize(t, m)
 		if width == 0 {
 			return
+		} else if m.Video != nil {
+			continue
 		}
 		f, _ := t.Format() // boxSize has read it
 		rows, columns := pixels.Processor{PatchSize: f.PatchSize, MergeSize: f.MergeSize}.UnscaledGrid(m.Width, m.Height)

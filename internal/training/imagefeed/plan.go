@@ -124,13 +124,16 @@ const assumedRowShare = 0.75
 // Assume is Measure for data that was not read. Only the settings can then show that it has images, as
 // training the vision encoder does.
 func Assume(src model.Source, s data.Settings, trainsTower bool) fsdp.Images {
-	if !trainsTower && s.Images.Column == "" && s.Images.Root == "" &&
+	if !trainsTower && s.Images.Column == "" && s.Videos.Column == "" && s.Images.Root == "" &&
 		!slices.ContainsFunc(s.Sources, func(s data.Source) bool { return s.Images != data.SourceImages{} }) {
 		return fsdp.Images{}
 	}
 	v, err := src.Vision()
 	if err != nil {
 		return fsdp.Images{}
+	}
+	if s.Videos.Column != "" && s.Images.Column == "" && s.Videos.FrameTokens > 0 {
+		s.Images.MaxTokens = s.Videos.FrameTokens
 	}
 	return fsdp.Images{Vision: v, MaxTokens: min(s.Images.MaxTokens, s.SequenceLength), RowShare: assumedRowShare}
 }

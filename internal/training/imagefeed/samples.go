@@ -2,8 +2,10 @@ package imagefeed
 
 import (
 	"encoding/base64"
+	"image/jpeg"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -13,6 +15,7 @@ const (
 	minSide, maxSide = 240, 1440
 	thumbnailBytes   = 1 << 20 // of all samples, unless minSide needs more
 	maxThumbnails    = 4       // of a prompt
+	stripFrames      = 6       // of a video
 )
 
 // InPrompt returns the images of a prompt's tokens, in order.
@@ -35,18 +38,43 @@ func Describe(t *data.ImageTable, images []data.Image, samples int) *[]record.Sa
 	for i, m := range images {
 		list[i].File = m.Path
 		list[i].BoxWidth, list[i].BoxHeight = boxSize(t, m)
+		if m.Video != nil {
+			list[i].Frames = len(m.Video.Indices)
+		}
 		if i >= maxThumbnails {
 			continue
 		}
-		file, err := pixels.ReadFile(m.Path)
-		if err == nil {
-			file, err = thumbnail(file, thumbnailBytes/samples/min(len(images), maxThumbnails))
-		}
+		file, err := preview(t, m, thumbnailBytes/samples/min(len(images), maxThumbnails))
 		if err == nil { // encoding the image reports any error
 			list[i].Thumbnail = base64.StdEncoding.EncodeToString(file)
 		}
 	}
 	return &list
+}
+
+// preview returns a JPEG of about limit bytes at most: a thumbnail, or for a video a strip of evenly spaced frames.
+func preview(t *data.ImageTable, m data.Image, limit int) ([]byte, error) {
+	if m.Video == nil {
+		file, err := pixels.ReadFile(m.Path)
+		if err != nil {
+			return nil, err
+		}
+		return thumbnail(file, limit)
+	}
+	n := len(m.Video.Indices)
+	chosen := make([]int, min(n, stripFrames))
+	for i := range chosen {
+		chosen[i] = i * (n - 1) / (len(chosen) - 1)
+	}
+	frames, err := imageref.VideosOf(t).Frames(m.FirstID, chosen...)
+	if err != nil {
+		return nil, err
+	}
+	for width := maxSide; ; width = max(width*2/3, minSide) {
+		if strip := pixels.Strip(frames, width).JPEG(jpeg.DefaultQuality); len(strip) <= limit || width == minSide {
+			return strip, nil
+		}
+	}
 }
 
 // thumbnail returns about the largest copy of an image that fits in limit bytes.

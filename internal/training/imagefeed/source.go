@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -22,7 +23,7 @@ type Table interface {
 	Patches(id int32, dst []float32) error
 }
 
-// Source is the fsdp.ImageSource of a table. It decodes the first announced images in the background.
+// Source is the fsdp.VideoSource of a table. It decodes the first announced images in the background.
 // One goroutine at a time may use it.
 type Source struct {
 	table    Table
@@ -30,10 +31,12 @@ type Source struct {
 	tokenLen int // patch values per token
 	ahead    int // the most images that are decoded before their use; one of 1,024 tokens takes 25 MB
 
-	queue    []int32        // the first id of an image for each expected use, in order
+	queue    []int32        // the first id of an image or a pair of frames for each expected use, in order
 	jobs     map[int32]*job // of the first distinct images of queue
 	decoding sync.WaitGroup // also counts the jobs that were dropped
 	free     [][]float32
+	files    []int32       // the videos that prefetchFiles has announced
+	waited   time.Duration // see Waited
 
 	guarded bool  // see Guard
 	failure error // the first while guarded
@@ -59,7 +62,32 @@ func NewSource(table Table, p *fsdp.Plan) *Source {
 // Grid implements fsdp.ImageSource.
 func (s *Source) Grid(id int32) (first int32, rows, columns int, ok bool) {
 	m, ok := s.table.Find(id)
-	return m.FirstID, m.Rows, m.Columns, ok
+	if !ok {
+		return 0, 0, 0, false
+	}
+	return m.FirstID + int32(pairOf(m, id)*m.Rows*m.Columns), m.Rows, m.Columns, true
+}
+
+// pairOf returns the pair of frames that has an id of m, or 0 for an image.
+func pairOf(m data.Image, id int32) int { return int(id-m.FirstID) / (m.Rows * m.Columns) }
+
+// Pair implements fsdp.VideoSource.
+func (s *Source) Pair(id int32) (video int32, time, advance int, ok bool) {
+	m, _ := s.table.Find(id)
+	if m.Video == nil {
+		return 0, 0, 0, false
+	}
+	time, advance = imageid.PairPositions(m.Video.Times, pairOf(m, id), m.Rows, m.Columns)
+	return m.FirstID, time, advance, true
+}
+
+// share returns the part of Source.ahead that decoding an image or a pair of frames takes.
+func (s *Source) share(id int32) float64 {
+	const imageTokens, leastTokens = 1024, 64
+	if m, _ := s.table.Find(id); m.Video != nil {
+		return min(float64(max(m.Rows*m.Columns, leastTokens))/imageTokens, 1)
+	}
+	return 1
 }
 
 // Prefetch implements fsdp.ImageSource. The images replace the queue, unless they only repeat a part of it,
@@ -70,15 +98,16 @@ func (s *Source) Prefetch(ids []int32) {
 		if !imageid.Is(ids[i], s.vocab) {
 			continue
 		}
-		m, ok := s.table.Find(ids[i])
+		first, rows, columns, ok := s.Grid(ids[i])
 		if !ok {
 			continue
 		}
-		i += m.Tokens() - 1 - int(ids[i]-m.FirstID)
-		images = append(images, m.FirstID)
+		i += rows*columns - 1 - int(ids[i]-first)
+		images = append(images, first)
 	}
 	if len(images) >= len(s.queue) || slices.ContainsFunc(images, func(id int32) bool { return !slices.Contains(s.queue, id) }) {
 		s.queue = images
+		s.prefetchFiles()
 		s.start()
 	}
 }
@@ -86,9 +115,10 @@ func (s *Source) Prefetch(ids []int32) {
 // start decodes the first images of the queue, and drops the jobs of all others.
 func (s *Source) start() {
 	var next []int32
+	room := float64(s.ahead)
 	for _, id := range s.queue {
-		if len(next) < s.ahead && !slices.Contains(next, id) {
-			next = append(next, id)
+		if room > 0 && !slices.Contains(next, id) {
+			next, room = append(next, id), room-s.share(id)
 		}
 	}
 	for id, j := range s.jobs {
@@ -115,7 +145,7 @@ func (s *Source) decode(id int32) *job {
 		j.patches, s.free = s.free[last], s.free[:last]
 	}
 	image, _ := s.table.Find(id)
-	n := image.Tokens() * s.tokenLen
+	n := image.Rows * image.Columns * s.tokenLen
 	s.decoding.Go(func() {
 		defer close(j.done)
 		j.patches = slices.Grow(j.patches[:0], n)[:n]
@@ -193,12 +223,18 @@ func (s *Source) Check(e *fsdp.Engine) (err error) {
 }
 
 func (s *Source) patches(id int32, dst []float32) error {
-	m, _ := s.table.Find(id)
+	first, _, _, _ := s.Grid(id)
 	defer s.start()
-	if i := slices.Index(s.queue, m.FirstID); i >= 0 {
+	if m, _ := s.table.Find(id); isFile(m) {
+		defer func(began time.Time) { s.waited += time.Since(began) }(time.Now())
+		if pairOf(m, id) == 0 {
+			s.prefetchFiles()
+		}
+	}
+	if i := slices.Index(s.queue, first); i >= 0 {
 		s.queue = slices.Delete(s.queue, i, i+1)
 	}
-	j := s.jobs[m.FirstID]
+	j := s.jobs[first]
 	if j == nil {
 		return s.table.Patches(id, dst)
 	}

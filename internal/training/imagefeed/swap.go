@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 )
 
@@ -47,6 +48,17 @@ func (s swapped) Patches(id int32, dst []float32) error {
 	other, ok := s.partners[own.FirstID]
 	if !ok {
 		return s.ImageTable.Patches(id, dst)
+	}
+	if other.Video != nil { // its pair at the same share of the duration
+		pair := pairOf(own, id) * (len(other.Video.Indices) / 2) / (own.Tokens() / (own.Rows * own.Columns))
+		frames, err := imageref.VideosOf(s.ImageTable).Frames(other.FirstID, 2*pair, 2*pair+1)
+		if err != nil {
+			return err
+		}
+		side := s.processor.PatchSize * s.processor.MergeSize
+		width, height := own.Columns*side, own.Rows*side
+		s.processor.PairPatches(dst, frames[0].Resized(width, height), frames[1].Resized(width, height))
+		return nil
 	}
 	file, err := pixels.ReadFile(other.Path)
 	if err != nil {

@@ -19,6 +19,21 @@ type Request struct {
 	Temperature    *float64                   `json:"temperature,omitempty"` // nil leaves it to the server
 	// SkipSpecialTokens is vLLM's, and nil unless it is needed, because some servers reject unknown fields.
 	SkipSpecialTokens *bool `json:"skip_special_tokens,omitempty"`
+	// Media is also vLLM's, and nil without a video.
+	Media *MediaOptions `json:"media_io_kwargs,omitempty"`
+}
+
+// MediaOptions tell vLLM how to read the media of a request.
+type MediaOptions struct {
+	Video VideoOptions `json:"video"`
+}
+
+// VideoOptions give the times of a video that is sent as JPEG frames.
+type VideoOptions struct {
+	FPS     float64 `json:"fps"` // of the original
+	Indices []int   `json:"frames_indices"`
+	Length  int     `json:"total_num_frames"`
+	Frames  int     `json:"num_frames"` // the server drops any beyond
 }
 
 // Reply is the first choice of a response.

@@ -254,7 +254,7 @@ func (d diagnosis) hasResizedImage(r row) bool {
 	return slices.ContainsFunc(r.Images, func(m data.Image) bool {
 		f, _ := d.Images.Format() // it has sized the image
 		side := f.PatchSize * f.MergeSize
-		return m.Width != m.Columns*side || m.Height != m.Rows*side
+		return m.Video == nil && (m.Width != m.Columns*side || m.Height != m.Rows*side) // frames are sent resized
 	})
 }
 

@@ -109,10 +109,16 @@ func (c Check) send(ctx context.Context, r row, request openai.Request) (_ opena
 	}
 	urls := make([]string, len(r.Images))
 	for i, image := range r.Images {
-		if urls[i], err = dataURL(image.Path); err != nil {
+		if image.Video != nil {
+			urls[i], err = c.videoURL(image)
+		} else {
+			urls[i], err = dataURL(image.Path)
+		}
+		if err != nil {
 			return openai.Reply{}, err
 		}
 	}
+	request.Media, _ = videoTimes(r.Question) // readRows has checked it
 	if request.Messages, err = history.RequestMessages(urls); err != nil {
 		return openai.Reply{}, err
 	}

@@ -120,6 +120,9 @@ func (c Check) readRows() ([]row, error) {
 		if q.Conversation == nil && len(q.Images) > 0 {
 			return nil, fmt.Errorf("%s: a rendered prompt cannot be sent with images; give the row as messages", q.Where)
 		}
+		if _, err := videoTimes(q); err != nil {
+			return nil, err
+		}
 		rows[i] = row{Question: q, index: i}
 	}
 	if c.Against != "" {

@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"image/jpeg"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -211,6 +212,26 @@ func TestImagesAreSentAsDataURLs(t *testing.T) {
 	must(t, err)
 	if result.Score.Correct != 1 || causes(result.Server.Warnings) != "image_size" {
 		t.Errorf("got %+v", result.Server)
+	}
+}
+
+func TestVideosAreSentAsFramesWithTimes(t *testing.T) {
+	setUp(t, `{"videos": [{"video": ["a.png", "a.png", "a.png"], "sample_fps": 0.5}], `+
+		`"messages": [{"role": "user", "content": "Is <video> red?"}, {"role": "assistant", "content": "yes"}]}`)
+	must(t, os.WriteFile("a.png", hubmodel.PNG(17, 12, 1), 0o666))
+	result, err := evaluate(t, train.Server{Model: "tuned"}, func(r gjson.Result) response {
+		list, _ := strings.CutPrefix(r.Get("messages.0.content.1.video_url.url").Str, "data:video/jpeg;base64,")
+		frames := strings.Split(list, ",")
+		last, _ := jpeg.DecodeConfig(base64.NewDecoder(base64.StdEncoding, strings.NewReader(frames[len(frames)-1])))
+		const times = `{"video":{"fps":0.5,"frames_indices":[0,1,2,3],"total_num_frames":4,"num_frames":4}}`
+		if len(frames) != 4 || last.Width != 16 || r.Get("media_io_kwargs").Raw != times {
+			t.Errorf("%d frames of width %d in the request %s", len(frames), last.Width, r)
+		}
+		return response{content: "yes"}
+	})
+	must(t, err)
+	if result.Score.Correct != 1 {
+		t.Errorf("got %+v", result.Score)
 	}
 }
 

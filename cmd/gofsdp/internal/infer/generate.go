@@ -39,6 +39,7 @@ type Generate struct {
 	GenerateFlags
 	Tokens *int     `short:"n" placeholder:"N" help:"Maximum number of new tokens; by default 128 for a single prompt, and 2048 in a conversation, with --input and with tools, whose results count too."`
 	Image  []string `sep:"none" placeholder:"FILE" help:"With --chat and --prompt: an image to put before the text, or at its <image> tag; may be repeated."`
+	Video  []string `sep:"none" placeholder:"FILE" help:"With --chat and --prompt: a video file to put before the text, or at its <video> tag; may be repeated."`
 	rankFlags
 }
 
@@ -111,11 +112,16 @@ func (c *Generate) Run(a Console, k *kong.Context) error {
 	if c.Image != nil { // then this key needs no --input
 		shared.Set = slices.DeleteFunc(slices.Clone(c.Set), func(s string) bool { return strings.HasPrefix(s, inference.ImageLimitKey+"=") })
 	}
+	if c.Video != nil {
+		shared.Set = slices.DeleteFunc(slices.Clone(shared.Set), func(s string) bool {
+			return strings.HasPrefix(s, "data.videos.") && !strings.HasPrefix(s, "data.videos.column=")
+		})
+	}
 	if err := errors.Join(shared.check(c.Tokens, c.Ranks != nil), c.rankFlags.check(), c.checkImages()); err != nil {
 		return exit.User(err)
 	}
 	j, err := c.job(a, c.Tokens, c.Ranks == nil)
-	j.images = c.Image
+	j.images, j.videos = c.Image, c.Video
 	switch {
 	case err != nil:
 		return err
@@ -135,12 +141,16 @@ func (c *Generate) Run(a Console, k *kong.Context) error {
 }
 
 func (c *Generate) checkImages() error {
+	medium := "image"
+	if c.Video != nil {
+		medium = "video"
+	}
 	switch {
-	case c.Image == nil:
+	case c.Image == nil && c.Video == nil:
 	case c.Input != nil || c.Ranks != nil:
-		return errors.New("--image cannot be combined with --input or --ranks; give the images in the rows of --input")
+		return fmt.Errorf("--%s cannot be combined with --input or --ranks; give the %[1]ss in the rows of --input", medium)
 	case !c.isChat() || c.Prompt == nil:
-		return errors.New("--image needs --chat and --prompt")
+		return fmt.Errorf("--%s needs --chat and --prompt", medium)
 	}
 	return nil
 }

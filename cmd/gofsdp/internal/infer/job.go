@@ -52,8 +52,8 @@ type inferenceJob struct {
 	hasCode     bool         // the flags name tools or rewards
 
 	// On one device, --batch, --threads and --prompt lack the limits of their keys, so alone sets them. It is nil for ranks.
-	alone  func(*train.Settings)
-	images []string // of a single prompt on one device
+	alone          func(*train.Settings)
+	images, videos []string // of a single prompt on one device
 
 	output  io.Writer // receives replies and reports as they arrive
 	result  string    // the file to print at the end, or ""

@@ -30,6 +30,9 @@ func (c chooser) tried(ctx context.Context, n columns.Names) (string, error) {
 		s.Template = data.Template{Each: m.Each, Prompt: m.Prompt, Chosen: m.Answer, Rejected: m.Rejected, Chat: true}
 	}
 	s.Images.Column, s.MaxBytes = m.Image, triedBytes
+	if c.set.imageColumn(m) == "" { // m.Image has videos
+		s.Images.Column = ""
+	}
 	s.EmptyAnswers = c.config.emptyAnswers()
 	omitted, err := omittedRows(ctx, s)
 	if err == nil {

@@ -31,7 +31,7 @@ func (c chooser) notef(format string, args ...any) {
 func (c chooser) guess(names columns.Names) columns.Guess {
 	g := c.set.table.Guess(names, c.generates)
 	if g.Image != "" && g.Prompt == nil && g.Answers != nil {
-		g.Instruction = cmp.Or(g.Instruction, c.set.table.ImagePrompt(g.Answer()))
+		g.Instruction = cmp.Or(g.Instruction, strings.Replace(c.set.table.ImagePrompt(g.Answer()), "this image", "this "+c.set.medium(), 1))
 	}
 	return g
 }
@@ -191,7 +191,7 @@ func (c chooser) noteChoice(n columns.Names) {
 			parts = append(parts, role+" from "+columnList(paths))
 		}
 	}
-	add("the images", n.Image)
+	add("the "+c.set.medium()+"s", n.Image)
 	add("the prompt", n.Prompt...)
 	add("the answer", n.Answers...)
 	add("the rejected one", n.Rejected)

@@ -28,9 +28,10 @@ type rowSet struct {
 	settings data.Settings  // that read it alone, from local files
 	table    *columns.Table // nil if it has no rows
 
-	names     columns.Names
-	imageRoot string // if init has found one
-	undecided bool   // names are a guess, which only estimates the sizes
+	names       columns.Names
+	imageRoot   string // if init has found one
+	videoColumn string // likewise
+	undecided   bool   // names are a guess, which only estimates the sizes
 }
 
 func (s *rowSet) name() string { return strings.Join(s.written, " ") }
@@ -144,7 +145,7 @@ func (c *Config) chooseColumns(ctx context.Context, r *reader) error {
 		if set.table == nil {
 			continue
 		}
-		if err = c.findImages(ctx, r, set); err == nil {
+		if err = c.findMedia(ctx, r, set); err == nil {
 			err = c.chooser(set).choose(ctx)
 		}
 		if err != nil {
@@ -271,7 +272,7 @@ func (c *Config) writeColumns(ctx context.Context, r *reader, set *rowSet) error
 	b := config.Bind(&local)
 	local.Data = r.settings
 	for _, k := range [][3]string{
-		{"images.column", cmp.Or(m.Image, set.names.Image), "its images go at a row's <image> tags or parts, or else before the question"},
+		{"images.column", set.imageColumn(m), "its images go at a row's <image> tags or parts, or else before the question"},
 		{"images.root", set.imageRoot, "the folder at which the rows' paths start"},
 		{"template.each", m.Each, "an example for each item of this list; those of one row stay in one split"},
 		{"template.prompt", m.Prompt, prompt},
@@ -291,6 +292,9 @@ func (c *Config) writeColumns(ctx context.Context, r *reader, set *rowSet) error
 		c.set(key, value, "%s", reason)
 	}
 	r.settings = local.Data
+	if err := c.writeVideoColumn(r, set); err != nil {
+		return exit.User(err)
+	}
 	if set.undecided {
 		r.settings.BadRows = "skip"
 		return r.useScratch()

@@ -37,7 +37,9 @@ func (c *Config) countPrompts(ctx context.Context, d *data.Data) (n promptCount,
 		return n, nil
 	}
 	n.noun = "prompt"
-	if d.Images.Len() > 0 {
+	if d.Stats.Videos > 0 {
+		n.noun = "video"
+	} else if d.Images.Len() > 0 {
 		n.noun = "image" // rows without one count by their prompt
 	}
 	if n.rows, n.distinct, err = d.CountPrompts(ctx); err != nil {

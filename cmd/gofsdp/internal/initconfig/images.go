@@ -173,10 +173,17 @@ func linkedFolder(link *pixels.LinkError) string {
 // imageRoots returns the nearest of dir and the folders up to two levels below it at which the paths of s start,
 // and their column. It follows no links.
 func imageRoots(ctx context.Context, s data.Settings, dir string) (roots []string, column string) {
+	return mediaRoots(ctx, s, dir, data.Settings.FindImageColumn)
+}
+
+// mediaRoots is imageRoots for the files whose column find returns.
+func mediaRoots(
+	ctx context.Context, s data.Settings, dir string, find func(data.Settings, context.Context) (string, error),
+) (roots []string, column string) {
 	for level, depth := []string{dir}, 2; depth >= 0 && roots == nil; depth-- {
 		var next []string
 		for _, s.Images.Root = range level[:min(len(level), maxImageFolders)] {
-			if found, cause := s.FindImageColumn(ctx); cause == nil {
+			if found, cause := find(s, ctx); cause == nil {
 				roots, column = append(roots, s.Images.Root), found
 			}
 			entries, _ := os.ReadDir(s.Images.Root) // the search is optional
@@ -199,12 +206,22 @@ func isSameFile(a, b string) bool {
 
 // describeImages explains the limit that has sized the images of d, and so the sequences.
 func (c *Config) describeImages(d *data.Data) {
-	if t := d.Images; t.Len() > 0 {
+	c.describeVideos(d)
+	if t := d.Images; t.Len() > d.Stats.Videos {
+		var n, sum, largest int
+		for i := range t.Len() {
+			if m := t.At(i); m.Video == nil {
+				n, sum, largest = n+1, sum+m.Tokens(), max(largest, m.Tokens())
+			}
+		}
+		if d.Stats.Videos == 0 {
+			largest = t.MaxTokens() // also of those that episodes add
+		}
 		cost := "loses detail"
 		if f, _ := t.Format(); f.PixelBoxes && c.cfg.Data.Images.Coordinates == "" {
 			cost += " and misplaces any boxes, which are in pixels"
 		}
 		c.set("data.images.max_tokens", c.cfg.Data.Images.MaxTokens, "%s, mean %d and largest %d tokens; a lower limit is faster, but %s",
-			text.Count(t.Len(), "image"), t.Tokens()/int64(t.Len()), t.MaxTokens(), cost)
+			text.Count(n, "image"), sum/n, largest, cost)
 	}
 }

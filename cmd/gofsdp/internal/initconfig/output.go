@@ -41,7 +41,9 @@ func (c *Config) WriteNextSteps(w io.Writer, file string) error {
 		if c.chats {
 			chat = " --chat"
 		}
-		if c.data != nil && c.data.Images.Len() > 0 {
+		if c.data != nil && c.data.Stats.VideoFiles > 0 {
+			chat += " --video FILE"
+		} else if c.data != nil && c.data.Images.Len() > c.data.Stats.Videos {
 			chat += " --image FILE"
 		}
 		for _, tool := range c.cfg.Train.GRPO.Tools {

@@ -83,7 +83,7 @@ func CheckVision(cfg *config.Config, dir string) error {
 		for _, name := range in.Expand(dir) {
 			s.Path = append(s.Path, filepath.Join(dir, name))
 		}
-		if len(s.Path) > 0 && s.Images.Column == "" && s.Images.Root == "" && !s.HasImages(context.Background()) {
+		if len(s.Path) > 0 && s.Images.Column+s.Videos.Column == "" && s.Images.Root == "" && !s.HasImages(context.Background()) {
 			mayHaveImages--
 		}
 	}

@@ -1,0 +1,132 @@
+package initconfig
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+)
+
+const videoColumnKey = "data.videos.column"
+
+// findMedia finds the columns of a dataset's images and videos. Without images, set.names.Image is the column of
+// videos, since both have one role in the guesses about the other columns.
+func (c *Config) findMedia(ctx context.Context, r *reader, set *rowSet) error {
+	if !imagefeed.Supports(r.model.Source) {
+		return c.findImages(ctx, r, set)
+	}
+	videos := &set.settings.Videos
+	named := set.settings
+	if named.Videos.Column = columns.WithoutStars(set.names.Image); named.Videos.Column != "" {
+		if column, cause := named.FindVideoColumn(ctx); column != "" || cause != nil {
+			videos.Column = named.Videos.Column
+			return c.findVideos(ctx, set)
+		}
+	}
+	if err := c.findImages(ctx, r, set); err != nil || videos.Column == "" && (c.fixed[videoColumnKey] || c.imported != nil) {
+		return err
+	}
+	return c.findVideos(ctx, set)
+}
+
+// findVideos finds the column and the root of a dataset's videos.
+func (c *Config) findVideos(ctx context.Context, set *rowSet) error {
+	s, dir := &set.settings, set.folder()
+	hasImages := s.Images.Column != ""
+	column, cause := s.FindVideoColumn(ctx)
+	if errors.Is(cause, fs.ErrNotExist) && s.Images.Root == "" && dir != "" && !hasImages {
+		if roots, found := mediaRoots(ctx, *s, dir, data.Settings.FindVideoColumn); len(roots) == 1 {
+			column, cause = found, nil
+			s.Images.Root, set.imageRoot = roots[0], roots[0]
+		}
+	}
+	switch {
+	case hasImages && s.Videos.Column == "": // the column may only name the images' origin, so videos need their tags
+	case cause != nil:
+		return c.unreadableVideos(ctx, set, cause)
+	case column != "":
+		s.Videos.Column, set.videoColumn = column, column
+		set.names.Image = cmp.Or(set.names.Image, column)
+	}
+	return nil
+}
+
+// unreadableVideos is unreadableImages for videos.
+func (c *Config) unreadableVideos(ctx context.Context, set *rowSet, cause error) error {
+	purpose, settings := "to train without them", []string{videoColumnKey + "="}
+	rootKey, dir := set.key("images.root")+"=", set.folder()
+	if prefix, root := movedImages(cmp.Or(set.settings.Images.Root, dir), cause); prefix != "" {
+		purpose, settings = "to read them from "+root+" in place of "+prefix, []string{rootKey + root, "data.images.strip_prefix=" + prefix}
+	}
+	for _, start := range []string{dir, filepath.Join(dir, ".."), filepath.Join(dir, "../.."), "."} {
+		if roots, _ := mediaRoots(ctx, set.settings, start, data.Settings.FindVideoColumn); dir != "" && roots != nil {
+			purpose, settings = "to read them from "+roots[0], []string{rootKey + roots[0]}
+			break
+		}
+	}
+	if settings[0] == videoColumnKey+"=" && set.settings.Videos.Column != "" {
+		return fmt.Errorf("no video can be read: %w", cause)
+	}
+	return fmt.Errorf("no video can be read: %w\n%s:\n  %s", cause, purpose, c.command(set.names, settings...))
+}
+
+// medium says what the column names.Image has.
+func (s *rowSet) medium() string {
+	if s.videoColumn != "" && s.settings.Images.Column == "" {
+		return "video"
+	}
+	return "image"
+}
+
+// imageColumn returns the value of data.images.column for a mapping of the rows.
+func (s *rowSet) imageColumn(m columns.Mapping) string {
+	if s.medium() == "video" {
+		return ""
+	}
+	return cmp.Or(m.Image, s.names.Image)
+}
+
+// writeVideoColumn puts a dataset's column of videos into the configuration and into r. Sources share that key.
+func (c *Config) writeVideoColumn(r *reader, set *rowSet) error {
+	switch earlier := r.settings.Videos.Column; {
+	case set.videoColumn == "" || set.videoColumn == earlier:
+	case earlier != "":
+		return fmt.Errorf("%s has its videos in column %.40q, but %s is %.40q for all datasets; rename that column", set.name(), set.videoColumn, videoColumnKey, earlier)
+	default:
+		r.settings.Videos.Column = set.videoColumn
+		c.set(videoColumnKey, set.videoColumn, "its videos go at a row's <video> tags or parts, or else before the question")
+	}
+	return nil
+}
+
+// describeVideos explains the limits that have sized the videos of d, and so the sequences.
+func (c *Config) describeVideos(d *data.Data) {
+	if d.Stats.Videos == 0 {
+		return
+	}
+	s := c.cfg.Data.Videos
+	var sum, largest, capped int
+	for i := range d.Images.Len() {
+		if m := d.Images.At(i); m.Video != nil {
+			sum, largest = sum+m.Tokens(), max(largest, m.Tokens())
+			if m.Video.Frames == nil && len(m.Video.Indices) == s.MaxFrames-s.MaxFrames%2 {
+				capped++
+			}
+		}
+	}
+	if files := d.Stats.VideoFiles; files > 0 {
+		c.set("data.videos.fps", s.FPS, "frames per second to take; fast motion needs more")
+		c.set("data.videos.max_frames", s.MaxFrames, "%d of %s reach this limit, and so get fewer frames per second", capped, text.Count(files, "file"))
+	} else {
+		c.set("data.videos.fps", s.FPS, "the rate at which the listed frames were taken")
+	}
+	c.set("data.videos.frame_tokens", s.FrameTokens, "per pair of frames; %s, mean %d and largest %d tokens; a lower limit is faster, but loses detail",
+		text.Count(d.Stats.Videos, "video"), sum/d.Stats.Videos, largest)
+}

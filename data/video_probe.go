@@ -1,0 +1,66 @@
+package data
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
+	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
+)
+
+// FindVideoColumn is FindImageColumn for VideoSettings.Column. It decodes no video file. Unless that setting names
+// the column, it must have a name such as video, videos or video_path.
+func (s Settings) FindVideoColumn(ctx context.Context) (_ string, cause error) {
+	only := s.Videos.Column
+	s.Images.Column = anyImageColumn
+	c := s.listImageRows(ctx)
+	for i := range c.files[:min(len(c.files), maxProbedRows)] {
+		column, err := c.probeVideos(&c.files[i], only)
+		if column != "" {
+			return column, nil
+		}
+		cause = cmp.Or(cause, err)
+	}
+	return "", cause
+}
+
+// probeVideos returns the first column of a file that has a readable video, or else why the first that it names is not.
+func (c *corpus) probeVideos(f *file, only string) (_ string, cause error) {
+	in, err := f.contents().Open()
+	if err != nil {
+		return "", nil // reading the file reports it
+	}
+	defer in.Close()
+	p := &pass{corpus: &corpus{decoder: c.decoder, log: orDiscard(nil), logged: map[string]bool{}}, decoder: c.decoder, input: in}
+	options, root := p.allColumns(), c.imageRoot(f)
+	options.IgnoresVectors = true
+	n, failures := 0, 0
+	for row := range in.Rows(options) {
+		p.Cells = chat.AppendColumns(p.Cells[:0], row)
+		for _, column := range imageref.Candidates(p.Cells, only) {
+			if only == "" && !chat.IsVideo(column) {
+				continue
+			}
+			_, value := p.CellAt(column)
+			videos, _ := imageref.VideosInCell(new(chat.Conversation), column, value) // reading the row reports an error
+			if videos == nil || !videofile.HasExtension(videos[0].Path) && !slices.ContainsFunc(videos[0].Frames, pixels.HasExtension) {
+				continue
+			}
+			_, err := root.ResolveVideo(root.Strip(imageref.Source{Name: videos[0].Paths()[0]}).Name)
+			if err == nil {
+				return strings.Clone(column), nil
+			}
+			failures++
+			cause = cmp.Or(cause, row.Bad(fmt.Errorf("column %.40q: %w", column, err)))
+		}
+		if n++; n == probedImageRows || failures > maxProbeFailures {
+			break
+		}
+	}
+	return "", cause
+}

@@ -1,0 +1,81 @@
+package data
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/imageid"
+	"github.com/gofsdp/gofsdp/internal/visionfamily"
+)
+
+// videoTiming is how a model is told the times of a video's pairs of frames.
+type videoTiming struct {
+	time            visionfamily.VideoTime
+	tokensPerSecond float64
+	maxPositions    int
+}
+
+// readVideoTiming reads the model in dir, with transformers' defaults. An adapter has no config.json, so its processor's class decides.
+func readVideoTiming(dir string) videoTiming {
+	read, family := hfcache.Reader(dir), hfcache.ModelType(dir)
+	for name, class := range map[string]string{visionfamily.Qwen25VL: `"Qwen2_5_VLProcessor"`, visionfamily.Qwen2VL: `"Qwen2VLProcessor"`} {
+		namesClass := func(file string) bool { return bytes.Contains(read(file), []byte(class)) }
+		if family == "" && slices.ContainsFunc(hfcache.ProcessorFiles, namesClass) {
+			family = name
+		}
+	}
+	config := gjson.ParseBytes(read(hfcache.ConfigFile))
+	positions := cmp.Or(config.Get("text_config.max_position_embeddings").Int(), config.Get("max_position_embeddings").Int(), 32768)
+	return videoTiming{
+		time:            visionfamily.Of(family).VideoTime,
+		tokensPerSecond: cmp.Or(config.Get("vision_config.tokens_per_second").Num, 4),
+		maxPositions:    int(positions),
+	}
+}
+
+// times returns Video.Times for frames that are sampled at that rate. It rounds to f32 where transformers does.
+func (t videoTiming) times(pairs int, sampledRate float64) ([]int, error) {
+	step := float32(1)
+	switch t.time {
+	case visionfamily.Timestamps:
+		return nil, nil
+	case visionfamily.TimeInSeconds:
+		step = float32(t.tokensPerSecond) * float32(2/sampledRate)
+	}
+	times := make([]int, pairs)
+	for k := 1; k < pairs; k++ {
+		at := math.Floor(float64(float32(float32(k) * step)))
+		if !(at >= 0 && at < float64(t.maxPositions)) {
+			return nil, fmt.Errorf("its times take more than the model's %d positions (max_position_embeddings); use a shorter segment", t.maxPositions)
+		}
+		times[k] = int(at)
+	}
+	return times, nil
+}
+
+// timestamp returns the text before a pair of frames, for a model without Times.
+func (v *Video) timestamp(pair int) string {
+	return fmt.Sprintf("<%.1f seconds>", (float64(v.Indices[2*pair])/v.Rate+float64(v.Indices[2*pair+1])/v.Rate)/2)
+}
+
+// checkPositions rejects a sequence of that many tokens whose videos' times lead beyond the model's positions.
+func (t *ImageTable) checkPositions(tokens int, images []rowImage) error {
+	positions := tokens
+	for _, m := range images {
+		if v := m.Video; v != nil && v.Times != nil {
+			_, advance := imageid.PairPositions(v.Times, m.pairs()-1, m.Rows, m.Columns)
+			positions += advance - m.Tokens()
+		}
+	}
+	if positions > tokens && positions > t.timing().maxPositions {
+		return fmt.Errorf("the row's videos and text take %d positions, but the model has %d (max_position_embeddings); use shorter segments",
+			positions, t.timing().maxPositions)
+	}
+	return nil
+}

@@ -1,0 +1,223 @@
+package data
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+	"github.com/gofsdp/gofsdp/internal/testutil/testvideo"
+)
+
+func videoOptions(t *testing.T, family string) Options {
+	dir := t.TempDir()
+	must(t, hubmodel.WriteVL(dir, family))
+	must(t, hubmodel.AddImageSupport(dir))
+	tok, err := tokenizer.Load(filepath.Join(dir, "tokenizer.json"))
+	must(t, err)
+	return Options{Tokenizer: tok}
+}
+
+func videoRow(videos string, contents ...string) string {
+	return withColumns(turnsRow(contents...), `"videos": `+videos)
+}
+
+// spellVideos returns the first user message of ids, with v for each token of a video and i for an image's.
+func spellVideos(d *Data, ids []int32) string {
+	var b strings.Builder
+	for _, id := range ids {
+		if m, ok := d.Images.Find(id); ok {
+			b.WriteString(m.kind()[:1])
+		} else {
+			b.Write(d.Tokenizer.TokenBytes(id))
+		}
+	}
+	_, message, _ := strings.Cut(b.String(), "user\n")
+	message, _, _ = strings.Cut(message, "<|im_end|>")
+	return strings.NewReplacer("<|vision_start|>", "[", "<|vision_end|>", "]").Replace(message)
+}
+
+func TestVideoLayoutsGiveTheSameData(t *testing.T) {
+	const frames, question = `["A.png", "B.png", "A.png"]`, `, {"type": "text", "text": "q"}`
+	for family, want := range map[string]string{
+		"qwen2_vl": "[vvvvvvvv]q", "qwen3_vl": "[<0.2 seconds>[vvvv]<1.2 seconds>[vvvv]]q",
+	} {
+		o := videoOptions(t, family)
+		var fingerprints []string
+		for _, c := range []struct{ row, column string }{
+			{row: videoRow("["+frames+"]", "<video>q", "a")},
+			{row: withColumns(turnsRow("<video>q", "a"), `"video": {"video": `+frames+`}`)},
+			{row: withColumns(turnsRow("q", "a"), `"clip": [`+frames+`]`), column: "clip"},
+			{row: withColumns(partsRow(`{"type": "video"}`+question), `"videos": [`+frames+`]`)},
+			{row: partsRow(`{"type": "video", "video": ` + frames + `}` + question)},
+		} {
+			s := imageSettings(t, o, "a.jsonl", c.row)
+			s.Videos.Column = c.column
+			d, log := openLogged(t, s, o)
+			prompts, _ := openLogged(t, s.ForPrompts(8, "auto"), o)
+			trained, prompted := spellVideos(d, readWithEnds(d.Train, 0, 0).IDs), spellVideos(prompts, prompts.Prompts.Train[0].PromptIDs)
+			if trained != want || prompted != want || strings.Contains(log, "warning") || d.Stats.Videos != 1 || d.Stats.Images != 0 {
+				t.Errorf("%s: trained on %q and prompted with %q, want %q; %+v; log %q", c.row, trained, prompted, want, d.Stats, log)
+			}
+			if paths := s.ImagePaths(t.Context()); len(paths) != 2 {
+				t.Errorf("%s: the files to upload are %q", c.row, paths)
+			}
+			fingerprints = append(fingerprints, d.Fingerprint)
+		}
+		if len(slices.Compact(fingerprints)) != 1 {
+			t.Errorf("%s: the fingerprints differ: %.8s", family, fingerprints)
+		}
+	}
+}
+
+func TestVideoTimesAndSettingsChangeTheIDs(t *testing.T) {
+	o := videoOptions(t, "qwen2_5_vl")
+	part := func(options string) string {
+		return partsRow(`{"type": "video", "video": ["A.png", "B.png", "A.png", "B.png", "A.png", "B.png"]` + options + `}`)
+	}
+	s := imageSettings(t, o, "a.jsonl", part("")+part(`, "sample_fps": 0.75`)+part(`, "fps": 2, "max_pixels": 9`))
+	d, log := openLogged(t, s, o)
+	if d.Images.Len() != 2 || !strings.Contains(log, `"max_pixels" of a video`) {
+		t.Fatalf("got %d videos, and the log %q", d.Images.Len(), log)
+	}
+	if got := fmt.Sprint(d.Images.At(0).Video.Times, d.Images.At(1).Video.Times); got != "[0 2 4] [0 5 10]" {
+		t.Errorf("the times are %s", got)
+	}
+	for _, other := range []VideoSettings{{FPS: 1}, {FrameTokens: 1}} {
+		s.Videos = other
+		if changed, _ := openLogged(t, s, o); changed.Fingerprint == d.Fingerprint {
+			t.Errorf("%+v keeps the fingerprint", other)
+		}
+	}
+}
+
+func TestBadVideoRows(t *testing.T) {
+	o := videoOptions(t, "qwen2_5_vl")
+	tagged := func(video string) string { return videoRow("["+video+"]", "<video>", "a") }
+	good := tagged(`["A.png", "B.png"]`)
+	for _, c := range []struct{ row, want string }{
+		{tagged(`["A.png", "C.png"]`), "frame 2 has 12x8 pixels, but the first has 8x8"},
+		{tagged(`["A.png", "none.png"]`), "frame 2: "},
+		{tagged(`["D.png", "cut.png"]`), "frame 2: the PNG image is damaged"},
+		{tagged(`["A.png"` + strings.Repeat(`, "A.png"`, 768) + `]`), "769 frames, above the limit of 768"},
+		{tagged(`"A.png"`), "nested"},
+		{tagged(`"none.mp4"`), "the folder that has the videos"},
+		{tagged(`"https://example.invalid/a.mp4"`), "URLs are not fetched"},
+		{tagged(`"data:video/mp4;base64,AAAA"`), "cannot be embedded"},
+		{tagged(`{"bytes": "AAAA", "path": "a.mp4"}`), "cannot be embedded"},
+		{tagged(`{"video": ["A.png"], "fps": -1}`), `"fps" of a video is -1`},
+		{tagged(`{"video": ["A.png", "A.png", "B.png"], "sample_fps": 0.001}`), "more than the model's 512 positions"},
+		{tagged(`{"video": ["A.png", "A.png", "B.png"], "sample_fps": 0.0079}`), "but the model has 512"},
+		{videoRow(`[["A.png"]]`, "<video><video>", "a"), `refer to 2 videos, but column "videos" has 1`},
+		{videoRow(`[["A.png"]]`, "q", "<video>"), "only user messages can have a video"},
+		{partsRow(`{"type": "video", "video": ["A.png"]}, "<|video_pad|>"`), "<|video_pad|>"},
+		{partsRow(`{"type": "video"}`), `none in column "videos"`},
+		{partsRow(`{"type": "audio", "audio": "a.wav"}`), "sound is not supported"},
+	} {
+		s := imageSettings(t, o, "a.jsonl", good+c.row+good)
+		writeBeside(t, s, "cut.png", testImages["D.png"][:200])
+		_, err := Open(t.Context(), s, o)
+		wantError(t, err, "a.jsonl:2: ", c.want, "data.bad_rows")
+		s.BadRows = skipBadRows
+		if d, _ := openLogged(t, s, o); d.Stats.Skipped != 1 || d.Images.Len() != 1 {
+			t.Errorf("%s: skipped %d rows, and kept %d videos", c.want, d.Stats.Skipped, d.Images.Len())
+		}
+	}
+	generated := `{"prompt": "<|im_start|>user\n<|video_pad|><|im_end|>\n<|im_start|>assistant\n", "reply": "a", "finish_reason": "stop", "where": "a:1", "row": {}}`
+	_, err := Open(t.Context(), imageSettings(t, o, "a.jsonl", generated), o)
+	wantError(t, err, "the reply was generated about a video")
+	s := imageSettings(t, o, "a.jsonl", good)
+	_, err = Open(t.Context(), s.ForPrompts(8, "auto").ForTools(false), o)
+	wantError(t, err, "tools and episodes do not support")
+	_, err = Open(t.Context(), s.ForImages("", 0), o)
+	wantError(t, err, "a video, but this model or command reads only text")
+	s.Images.Coordinates = "pixels"
+	_, err = Open(t.Context(), s, o)
+	wantError(t, err, "data.images.coordinates converts no boxes")
+}
+
+func TestTruncationKeepsVideosWhole(t *testing.T) {
+	o := videoOptions(t, "qwen3_vl")
+	const frames = `[["A.png", "B.png", "A.png", "B.png"]]`
+	rows := turnsRow("q", "a") + "\n" + videoRow(frames, strings.Repeat("x", 30)+"<video>q", "a") + videoRow(frames, "q", "a", "<video>", "b")
+	s := imageSettings(t, o, "a.jsonl", rows)
+	s.ChatRendering = wholeChats
+	for s.SequenceLength = 40; s.SequenceLength < 130; s.SequenceLength++ {
+		d, _ := openLogged(t, s, o)
+		for k := range d.Train.Packs() {
+			var text strings.Builder
+			for _, id := range readWithEnds(d.Train, 0, k).IDs {
+				if id < imageVocab {
+					text.Write(d.Tokenizer.TokenBytes(id))
+				}
+			}
+			const whole = "<0.2 seconds><|vision_start|><|vision_end|><1.2 seconds><|vision_start|><|vision_end|>"
+			if rest := strings.ReplaceAll(text.String(), whole, ""); strings.Contains(rest, "<0") || strings.Contains(rest, "<1") {
+				t.Errorf("length %d: a video is cut in %q", s.SequenceLength, text.String())
+			}
+		}
+	}
+}
+
+func TestSegmentsOfAVideoStayInOneSplit(t *testing.T) {
+	o := videoOptions(t, "qwen2_vl")
+	var rows strings.Builder
+	for video := range 12 {
+		for rate := 1; rate <= 3; rate++ {
+			rows.WriteString(videoRow(fmt.Sprintf(`[{"video": ["A.png"%s], "fps": %d}]`, strings.Repeat(`, "B.png"`, video), rate), "<video>q", "a"))
+		}
+	}
+	s := imageSettings(t, o, "a.jsonl", rows.String())
+	s.Holdout = 0.3
+	if _, log := openLogged(t, s, o); !strings.Contains(log, "is trained on in") {
+		t.Errorf("a split by row gives no warning: %q", log)
+	}
+	s.HoldoutBy = HoldoutByPrompt
+	if d, log := openLogged(t, s, o); strings.Contains(log, "is trained on in") || d.HeldOut.Documents() == 0 || d.HeldOut.Documents()%3 != 0 {
+		t.Errorf("%d rows are held out; log %q", d.HeldOut.Documents(), log)
+	}
+}
+
+func TestPyAVFileHasThePatchesOfItsFrames(t *testing.T) {
+	testvideo.Need(t)
+	o := videoOptions(t, "qwen3_vl")
+	s := imageSettings(t, o, "a.jsonl", videoRow(`["a.mp4"]`, "<video>q", "a")+videoRow(`[["0.png", "4.png", "7.png", "11.png"]]`, "<video>q", "a")+
+		partsRow(`{"type": "video", "video": "a.mp4", "video_start": 1, "nframes": 2}`)+videoRow(`["bad.mp4"]`, "<video>q", "a"))
+	var frames [][]byte
+	for i := range 12 {
+		file := hubmodel.PNG(24, 16, uint64(i))
+		frame, err := pixels.DecodeFrame(file, 24, 16)
+		must(t, err)
+		frames = append(frames, frame.Pix)
+		writeBeside(t, s, fmt.Sprint(i, ".png"), string(file))
+	}
+	testvideo.Write(t, filepath.Join(filepath.Dir(s.Path[0]), "a.mp4"), 24, 16, 6, frames)
+	writeBeside(t, s, "bad.mp4", "no video")
+	s.Videos.FrameTokens, s.BadRows, s.SequenceLength = 6, skipBadRows, 256
+	for range 2 { // the second time from the cache
+		d, _ := openLogged(t, s, o)
+		file, list := d.Images.At(0), d.Images.At(1)
+		if got := fmt.Sprint(file.Video.Indices, d.Images.At(2).Video.Indices, d.Stats.VideoFiles, d.Stats.Skipped); got != "[0 4 7 11] [6 11] 2 1" {
+			t.Fatalf("got the frames and counts %s", got)
+		}
+		if got := file.Video.timestamp(1); got != "<1.5 seconds>" {
+			t.Errorf("the second pair follows %q", got)
+		}
+		for token := range int32(file.Tokens()) {
+			got, want := make([]float32, 6*4*24), make([]float32, 6*4*24)
+			must(t, d.Images.Patches(file.FirstID+token, got))
+			must(t, d.Images.Patches(list.FirstID+token, want))
+			if !slices.Equal(got, want) {
+				t.Fatalf("the patches of token %d differ", token)
+			}
+		}
+	}
+	t.Setenv("PATH", t.TempDir())
+	s.CacheDir = t.TempDir()
+	_, err := Open(t.Context(), s, o)
+	wantError(t, err, "PyAV") // although bad rows are skipped
+}
