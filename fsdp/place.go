@@ -176,12 +176,12 @@ func mostAlive(lives []life) (most int64) {
 // one. It returns the total height and the index of the life that reaches it. again says that
 // one life has moved to the front since the last call, so that only its group can change.
 func stack(lives []life, again bool) (height int64, highest int) {
-	group, groups := independentGroups(lives)
-	placed := make([]occupancy, groups)
+	group := independentGroups(lives)
+	placed := newOccupancy(len(group))
 	for i := range lives {
 		l := &lives[i]
-		if g := group[l.first]; !again || g == group[lives[0].first] {
-			placed[g].add(l)
+		if !again || group[l.first] == group[lives[0].first] {
+			placed.add(l)
 		}
 		if top := l.off + l.bytes; top > height {
 			height, highest = top, i
@@ -190,17 +190,43 @@ func stack(lives []life, again bool) (height int64, highest int) {
 	return height, highest
 }
 
-// occupancy holds the lives that have been placed, sorted by offset.
-type occupancy []occupant
+// occupancy holds the lives that have been placed. Most are short, so it divides the steps into windows,
+// and placement is quadratic only within one.
+type occupancy struct {
+	width   int
+	windows [][]occupant // each has the lives that touch it, sorted by offset
+}
 
 type occupant struct {
 	first, last int32
 	span
 }
 
+func newOccupancy(steps int) occupancy {
+	const minWidth, maxWindows = 512, 32 // a long life is in every window
+	width := max(minWidth, steps/maxWindows+1)
+	return occupancy{width, make([][]occupant, steps/width+1)}
+}
+
 // add gives l the lowest offset at which it overlaps no concurrent life.
-func (o *occupancy) add(l *life) {
-	others, first, last, bytes, off := *o, int32(l.first), int32(l.last), l.bytes, int64(0)
+func (o occupancy) add(l *life) {
+	windows := o.windows[l.first/o.width : l.last/o.width+1]
+	l.off = 0
+	for i, fits := 0, 0; fits < len(windows); i = (i + 1) % len(windows) { // the offset only rises
+		if off := lowestOffset(windows[i], l); off > l.off {
+			l.off, fits = off, 0
+		}
+		fits++
+	}
+	for i, others := range windows {
+		at := sort.Search(len(others), func(k int) bool { return others[k].from > l.off })
+		windows[i] = slices.Insert(others, at, occupant{int32(l.first), int32(l.last), span{l.off, l.off + l.bytes}})
+	}
+}
+
+// lowestOffset returns the lowest offset from l's own at which it overlaps no concurrent life of others.
+func lowestOffset(others []occupant, l *life) int64 {
+	first, last, bytes, off := int32(l.first), int32(l.last), l.bytes, l.off
 	for i := range others {
 		q := &others[i]
 		if off+bytes <= q.from {
@@ -210,25 +236,24 @@ func (o *occupancy) add(l *life) {
 		disjoint := int64((q.last-first)|(last-q.first)) >> 63
 		off = max(off, q.to&^disjoint)
 	}
-	at := sort.Search(len(others), func(k int) bool { return others[k].from > off })
-	l.off, *o = off, slices.Insert(others, at, occupant{first, last, span{off, off + bytes}})
+	return off
 }
 
 // independentGroups splits the steps wherever no buffer stays alive, as between most
-// programs, and returns each step's group. Placement is quadratic only within a group.
-func independentGroups(lives []life) (group []int, groups int) {
+// programs, and returns each step's group.
+func independentGroups(lives []life) []int {
 	reach := make([]int, endOf(lives)) // the last step of any life that begins here
 	for _, l := range lives {
 		reach[l.first] = max(reach[l.first], l.last)
 	}
-	group, until := make([]int, len(reach)), -1
+	group, groups, until := make([]int, len(reach)), 0, -1
 	for step, last := range reach {
 		if step > until {
 			groups++
 		}
 		group[step], until = groups-1, max(until, last)
 	}
-	return group, groups
+	return group
 }
 
 // endOf returns the step after the last one of any life.

@@ -1,6 +1,8 @@
 package fsdp
 
 import (
+	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -102,6 +104,28 @@ func BenchmarkPlan7B(b *testing.B) {
 		})
 		if err != nil {
 			b.Fatal(err)
+		}
+	}
+}
+
+func TestStackTakesLowestFreeOffsetsAcrossWindows(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 0))
+	lives := make([]life, 300)
+	for i := range lives {
+		first := random.IntN(3000)
+		lives[i] = life{first: first, last: first + random.IntN(1<<random.IntN(12)), bytes: 1 + random.Int64N(8)}
+	}
+	stack(lives, false)
+	for i, l := range lives {
+		var want int64
+		collides := func(q life) bool {
+			return q.first <= l.last && l.first <= q.last && q.off < want+l.bytes && want < q.off+q.bytes
+		}
+		for slices.ContainsFunc(lives[:i], collides) {
+			want++
+		}
+		if l.off != want {
+			t.Fatalf("life %d is %+v, and the lowest free offset is %d", i, l, want)
 		}
 	}
 }

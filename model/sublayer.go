@@ -105,7 +105,11 @@ func (c Config) Sublayers(layer int) [2]Sublayer {
 
 // Recurrent reports whether any mixer has a state. Unlike a KV cache, a state cannot be cut back to a prefix.
 func (c Config) Recurrent() bool {
+	f, _ := familyOf(c.Family)
 	for l := range c.Layers {
+		if f.block == nil && !c.DeltaNet.has(l) { // planning asks for every micro-batch, and creating sublayers is slow
+			continue
+		}
 		if c.Sublayers(l)[0].State > 0 {
 			return true
 		}
