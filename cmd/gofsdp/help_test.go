@@ -2,6 +2,7 @@ package main
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/alecthomas/kong"
@@ -34,5 +35,22 @@ func TestLongFlagListsAreGrouped(t *testing.T) {
 	}
 	if checked != len(paths) {
 		t.Errorf("found %d of the commands %q", checked, paths)
+	}
+}
+
+func TestParserOfOneCommandPrintsTheSameHelp(t *testing.T) {
+	help := func(args []string, options ...kong.Option) string {
+		var out strings.Builder
+		_, _ = newParser(append(options, kong.Writers(&out, &out), kong.Exit(func(int) {}))...).Parse(args) // arguments are missing
+		return out.String()
+	}
+	for _, command := range newParser().Model.Children {
+		args := []string{command.Name, "--help"}
+		if got, want := help(args, onlyCommand(args)), help(args); got != want || want == "" {
+			t.Errorf("%s has the help\n%s\nwant\n%s", command.Name, got, want)
+		}
+	}
+	if n := len(newParser(onlyCommand([]string{"rank"})).Model.Children); n != 1 {
+		t.Errorf("a rank's parser has %d commands", n)
 	}
 }

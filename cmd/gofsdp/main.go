@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"reflect"
 	"regexp"
 	"strings"
 
@@ -95,7 +96,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 		a.terminal = term.IsTerminal(int(f.Fd()))
 	}
 	code := -1
-	parser := newParser(kong.Writers(stdout, stderr), kong.Exit(func(c int) { code = c }), kong.Bind(a, a.console()))
+	parser := newParser(kong.Writers(stdout, stderr), kong.Exit(func(c int) { code = c }), kong.Bind(a, a.console()), onlyCommand(args))
 	if len(args) == 0 { // to be shown what there is, but no success
 		parser.Stdout = stderr
 		parser.Parse([]string{"--help"})
@@ -122,6 +123,26 @@ func run(args []string, stdout, stderr io.Writer) int {
 func newParser(options ...kong.Option) *kong.Kong {
 	return kong.Must(&commands{}, append(options, kong.Name("gofsdp"), kong.Description(description),
 		helpGroups, kong.HelpOptions{Compact: true, FlagsLast: true})...)
+}
+
+// onlyCommand leaves out the other commands if args start with one. Reading all flags' tags takes 5 ms, in every rank too.
+func onlyCommand(args []string) kong.Option {
+	var others []string
+	found := false
+	for field := range reflect.TypeFor[commands]().Fields() {
+		if _, isCommand := field.Tag.Lookup("cmd"); !isCommand {
+			continue
+		}
+		if len(args) > 0 && args[0] == strings.ToLower(field.Name) && args[0] != "completion" { // that lists them all
+			found = true
+		} else {
+			others = append(others, field.Name)
+		}
+	}
+	if !found {
+		return kong.IgnoreFields()
+	}
+	return kong.IgnoreFields(`^commands\.(` + strings.Join(others, "|") + `)$`)
 }
 
 // usageError says what is wrong with a command line, and where to look.

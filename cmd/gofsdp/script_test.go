@@ -25,6 +25,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/cuda"
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -39,7 +40,7 @@ func TestMain(m *testing.M) {
 	if signal.Ignored(os.Interrupt) { // in a shell's background; the programs of the tests must not inherit it
 		signal.Notify(make(chan os.Signal, 1), os.Interrupt)
 	}
-	if _, err := cuda.Open(cuda.Sources{}); err == nil { // no test is to take a GPU unasked
+	if hasGPUs() { // no test is to take a GPU unasked
 		os.Setenv("CUDA_VISIBLE_DEVICES", "")
 	}
 	if strings.HasSuffix(os.Args[0], ".test") { // not the commands, whose environment a test chooses
@@ -47,6 +48,15 @@ func TestMain(m *testing.M) {
 	}
 	provenance.CacheBinaryDigest()
 	testscript.Main(m, map[string]func(){"gofsdp": main})
+}
+
+// hasGPUs looks for the kernel's driver first, because every process of the tests asks, and the search for libraries is slow.
+func hasGPUs() bool {
+	if !hfcache.Exists("/proc/driver/nvidia") && !hfcache.Exists("/dev/nvidiactl") && !hfcache.Exists("/dev/dxg") { // WSL
+		return false
+	}
+	_, err := cuda.Open(cuda.Sources{})
+	return err == nil
 }
 
 // TestScripts runs the sessions of a user in testdata/script. Beside
