@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"sync"
 	"time"
 
 	"github.com/gofsdp/gofsdp/cuda"
@@ -108,16 +109,16 @@ const patternLen = 65521
 
 // pattern holds normally distributed values, rounded to bf16 so that they are identical in
 // f32 and bf16.
-var pattern = func() []float32 {
+var pattern = sync.OnceValue(func() []float32 {
 	rng, list := rand.New(rand.NewPCG(1, 2)), make([]float32, patternLen)
 	for i := range list {
 		list[i] = device.FromBF16(device.ToBF16(float32(rng.NormFloat64())))
 	}
 	return list
-}()
+})
 
 // At returns element i of any tensor filled by GPU.Random.
-func At(i int) float64 { return float64(pattern[i%patternLen]) }
+func At(i int) float64 { return float64(pattern()[i%patternLen]) }
 
 // Random fills an f32 or bf16 tensor with a fixed sequence of normally distributed values;
 // see At.
@@ -128,7 +129,7 @@ func (g *GPU) Random(t device.Tensor) error {
 		if p, err = g.Pinned(t.Type, patternLen); err != nil {
 			return err
 		}
-		for i, x := range pattern {
+		for i, x := range pattern() {
 			if t.Type == device.BF16 {
 				p.BF16()[i] = device.ToBF16(x)
 			} else {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -13,6 +12,7 @@ import (
 	"go.yaml.in/yaml/v3"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
@@ -106,7 +106,7 @@ func isTypo(key, name string) bool {
 }
 
 // yaml11Bool matches the extra booleans of YAML 1.1, which kubectl reads.
-var yaml11Bool = regexp.MustCompile(`^(?:([yY]|[yY]es|YES|[oO]n|ON)|[nN]|[nN]o|NO|[oO]ff|OFF)$`)
+var yaml11Bool = lazyregexp.New(`^(?:([yY]|[yY]es|YES|[oO]n|ON)|[nN]|[nN]o|NO|[oO]ff|OFF)$`)
 
 func (o *object) decodeLeaf(path string, n *yaml.Node, v reflect.Value) {
 	var value any

@@ -4,10 +4,11 @@ import (
 	"bytes"
 	"encoding/json"
 	"maps"
-	"regexp"
 	"slices"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // leadingKeys come first in a mapping, in this order. Other keys follow alphabetically.
@@ -23,7 +24,7 @@ var meaningfulIfEmpty = map[string]bool{"emptyDir": true, "namespaceSelector": t
 
 // needsEscapes matches strings that survive every YAML parser only in double quotes:
 // leading white space, Unicode line breaks, and the merge key.
-var needsEscapes = regexp.MustCompile(`^\s|[\x{85}\x{2028}\x{2029}]|^<<$`)
+var needsEscapes = lazyregexp.New(`^\s|[\x{85}\x{2028}\x{2029}]|^<<$`)
 
 // encodeYAML writes a value with JSON tags as YAML for people to read: the important
 // keys first, and without the status and the empty fields that Kubernetes types emit.

@@ -1,8 +1,9 @@
 package deploy
 
 import (
-	"regexp"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 const (
@@ -16,11 +17,11 @@ const (
 )
 
 var (
-	imageReference = regexp.MustCompile(`^([a-zA-Z0-9.-]+(:\d+)?/)?[a-z0-9][a-z0-9._/-]*(:\w[\w.-]{0,127})?(@sha256:[0-9a-f]{64})?$`)
-	fullVersion    = regexp.MustCompile(`\d+\.\d+\.\d+`)
-	buildID        = regexp.MustCompile(`(^|[._-])[0-9a-f]{7,}($|[._-])`) // a commit or a date
-	knownAWSImage  = regexp.MustCompile(`(^|/)ray:train-ml-cuda(-v1(\.[01](\.\d+)?)?)?($|@)`)
-	upstreamImage  = regexp.MustCompile(`(?:^|/)(?:rayproject|anyscale)/ray(?:-ml|-llm)?:(\d+\.\d+\.\d+)`)
+	imageReference = lazyregexp.New(`^([a-zA-Z0-9.-]+(:\d+)?/)?[a-z0-9][a-z0-9._/-]*(:\w[\w.-]{0,127})?(@sha256:[0-9a-f]{64})?$`)
+	fullVersion    = lazyregexp.New(`\d+\.\d+\.\d+`)
+	buildID        = lazyregexp.New(`(^|[._-])[0-9a-f]{7,}($|[._-])`) // a commit or a date
+	knownAWSImage  = lazyregexp.New(`(^|/)ray:train-ml-cuda(-v1(\.[01](\.\d+)?)?)?($|@)`)
+	upstreamImage  = lazyregexp.New(`(?:^|/)(?:rayproject|anyscale)/ray(?:-ml|-llm)?:(\d+\.\d+\.\d+)`)
 )
 
 // rayVersionOf returns the Ray version in an image, or "" if its name does not tell.

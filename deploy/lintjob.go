@@ -3,7 +3,6 @@ package deploy
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -12,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 )
 
@@ -125,7 +125,7 @@ func (o *object) checkSidecar() {
 	}
 }
 
-var shellExpansion = regexp.MustCompile("`|\\$[({A-Za-z_]")
+var shellExpansion = lazyregexp.New("`|\\$[({A-Za-z_]")
 
 func (o *object) checkEntrypoint() {
 	const rule, at = "entrypoint", "spec.entrypoint"

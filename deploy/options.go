@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/url"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 )
 
@@ -242,7 +242,7 @@ func (o Options) validateNames(p *problems) {
 }
 
 // plainPath matches absolute paths that need no quoting in a shell or a URL.
-var plainPath = regexp.MustCompile(`^/[\w./+-]+$`)
+var plainPath = lazyregexp.New(`^/[\w./+-]+$`)
 
 const plainPathRule = "must be an absolute path of letters, digits and . _ + - /"
 

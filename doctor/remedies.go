@@ -1,10 +1,10 @@
 package doctor
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
@@ -77,7 +77,7 @@ func (r *Report) gpuCountRemedy(usable int) string {
 
 // installAdvice matches the errors of cuda and nccl for a missing or outdated library, which end in
 // "install ..., or ...".
-var installAdvice = regexp.MustCompile(`^(.*)[;:] (install [^;]*, or [^;]*)$`)
+var installAdvice = lazyregexp.New(`^(.*)[;:] (install [^;]*, or [^;]*)$`)
 
 // listInstallAdvice gives each alternative of such an error its own line. It returns other text unchanged.
 func listInstallAdvice(problem string) string {

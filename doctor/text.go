@@ -4,8 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"regexp"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // Widths of the text report, in characters.
@@ -90,7 +91,7 @@ func wrapItem(line string, width int) []string {
 }
 
 // unbroken matches a word, or a command that must stay on one line to be pasted.
-var unbroken = regexp.MustCompile(`\(pip install [^)]*\)\S*|\S+`)
+var unbroken = lazyregexp.New(`\(pip install [^)]*\)\S*|\S+`)
 
 // wrap breaks text into lines of the given width, between words or after a colon in a list of paths.
 func wrap(text string, width int) []string {

@@ -10,13 +10,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 var (
-	hubName      = regexp.MustCompile(`^[A-Za-z0-9][\w.-]*/[A-Za-z0-9][\w.-]*(@[A-Za-z0-9][\w./-]*)?$`)
-	commitPrefix = regexp.MustCompile(`^[0-9a-f]{7,64}$`)
+	hubName      = lazyregexp.New(`^[A-Za-z0-9][\w.-]*/[A-Za-z0-9][\w.-]*(@[A-Za-z0-9][\w./-]*)?$`)
+	commitPrefix = lazyregexp.New(`^[0-9a-f]{7,64}$`)
 )
 
 // IsHubName reports whether name is OWNER/NAME[@REVISION] and not a local path.

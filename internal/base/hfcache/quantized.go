@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // QuantizationFields mark quantized weights in a config.json: for MLX, for transformers, and for
@@ -40,9 +42,9 @@ func Quantization(config []byte) (field, format string) {
 
 var (
 	// formatSuffix matches a model's name from its first word that names a storage format.
-	formatSuffix = regexp.MustCompile(`(?i)[-_.]((nv|mx)?fp[48]|int[2-8]|gptq|awq|mlx|dwq|(unsloth-)?bnb|[2-8]-?bits?|w[48]a\d+|quantized|autoround|bf16)([-_.].*)?$`)
+	formatSuffix = lazyregexp.New(`(?i)[-_.]((nv|mx)?fp[48]|int[2-8]|gptq|awq|mlx|dwq|(unsloth-)?bnb|[2-8]-?bits?|w[48]a\d+|quantized|autoround|bf16)([-_.].*)?$`)
 	// qwenRelease matches the names of Qwen's own models, which others upload in their formats.
-	qwenRelease = regexp.MustCompile(`(?i)^(Qwen[\d.]+|QwQ)(-(VL|Coder|Math))?(-A?[\d.]+B)+(-(Instruct|Thinking|Base|1M|\d{4}))*$`)
+	qwenRelease = lazyregexp.New(`(?i)^(Qwen[\d.]+|QwQ)(-(VL|Coder|Math))?(-A?[\d.]+B)+(-(Instruct|Thinking|Base|1M|\d{4}))*$`)
 	cardBase    = regexp.MustCompile(`(?m)^base_model:[\s\["'-]*(\w[\w.-]*/[\w.-]+)`)
 	configBase  = regexp.MustCompile(`"_name_or_path":\s*"(\w[\w.-]*/[\w.-]+)"`)
 )

@@ -1,9 +1,10 @@
 package redact
 
 import (
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // A prompt is given to the model again, by eval and by servers, so it keeps the URLs that have no credential.
@@ -13,9 +14,9 @@ var promptKeys = strings.Fields(`system prompt prompts text completion chosen re
 	request tools variables expected got content reasoning_content arguments`)
 
 var (
-	word = regexp.MustCompile(`[^\s"]+`)
+	word = lazyregexp.New(`[^\s"]+`)
 	// secretParameter matches a URL with a parameter that is named like a secret, or with a login or a value that looks random.
-	secretParameter = regexp.MustCompile(`(?i):/.*[?&;#][\w.-]*` +
+	secretParameter = lazyregexp.New(`(?i):/.*[?&;#][\w.-]*` +
 		`(signature|sig|token|credentials?|key|secret|pass|passw(or)?d|pwd|auth|authorization|jwt|hmac|session|sid)(_?id)?=` +
 		`|:/.*\?.*(=|%3D).*([a-z0-9]{16}|[a-f0-9-]{32})|://[\w.~+-]{16,}@`)
 )

@@ -14,6 +14,8 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // Mark replaces a secret. It needs no quoting in JSON, YAML or a URL.
@@ -24,27 +26,27 @@ const Mark = "REDACTED"
 const minSecretLen = 8
 
 var (
-	secretName = regexp.MustCompile(`(?i)(^|[_-])(token|secret|password|passwd|passphrase|(api|access|secret|private)[_-]?key)(_id)?$`)
+	secretName = lazyregexp.New(`(?i)(^|[_-])(token|secret|password|passwd|passphrase|(api|access|secret|private)[_-]?key)(_id)?$`)
 	// These may also hold an option, and lookup keys name an object or a record.
-	vagueName = regexp.MustCompile(`(?i)(^|[_-])(credentials?|auth|headers|key)(_id)?$`)
-	lookupKey = regexp.MustCompile(`(?i)(^|[_-])(s3|object|cache|data|dataset|model|run|partition|sort|primary|public)[_-]key$`)
+	vagueName = lazyregexp.New(`(?i)(^|[_-])(credentials?|auth|headers|key)(_id)?$`)
+	lookupKey = lazyregexp.New(`(?i)(^|[_-])(s3|object|cache|data|dataset|model|run|partition|sort|primary|public)[_-]key$`)
 	// A switch or a file's path. A base64 key may start with a slash too.
-	harmless  = regexp.MustCompile(`(?i)^(|[01]|true|false|yes|no|on|off|(/[\w.@-]+|~|\.\.?)/[\w./@-]+|[\w./-]+\.(json|ya?ml|pem|key|txt))$`)
-	base64Key = regexp.MustCompile(`^([a-z0-9/]*[A-Z]){5}[A-Za-z0-9/]*$`)
-	option    = regexp.MustCompile(`^([a-z_]+|.{0,7})$`)
-	signedURL = regexp.MustCompile(`://[^/\s@]*:[^/\s@]+@|(?i:://\S*[?&][\w-]*(signature|sig|token|credential|key)=)`)
-	userInfo  = regexp.MustCompile(`(\w://?)[^/\s"]+@`) // cleaning a path leaves one slash
-	query     = regexp.MustCompile(`(\w+:/[^\s"?]+\?)[^\s"'\\]*=([^\s"'\\]*[^\s"'\\,:;)\]])?`)
+	harmless  = lazyregexp.New(`(?i)^(|[01]|true|false|yes|no|on|off|(/[\w.@-]+|~|\.\.?)/[\w./@-]+|[\w./-]+\.(json|ya?ml|pem|key|txt))$`)
+	base64Key = lazyregexp.New(`^([a-z0-9/]*[A-Z]){5}[A-Za-z0-9/]*$`)
+	option    = lazyregexp.New(`^([a-z_]+|.{0,7})$`)
+	signedURL = lazyregexp.New(`://[^/\s@]*:[^/\s@]+@|(?i:://\S*[?&][\w-]*(signature|sig|token|credential|key)=)`)
+	userInfo  = lazyregexp.New(`(\w://?)[^/\s"]+@`) // cleaning a path leaves one slash
+	query     = lazyregexp.New(`(\w+:/[^\s"?]+\?)[^\s"'\\]*=([^\s"'\\]*[^\s"'\\,:;)\]])?`)
 	// Elsewhere a name alone is no secret, as in ssh://git@host.
-	tokenURL  = regexp.MustCompile(`(?i)\b(https?|socks\w*)://[^/\s@?#$][^/\s@?#]*@`)
-	bareLogin = regexp.MustCompile(`(^|[\s="',\[])[\w.%+-]+:[^\s/"']+@([\w.-]+:\d{2,5}\b)`) // USER:PASSWORD@HOST:PORT
-	proxyName = regexp.MustCompile(`(?i)(^|_)(https?|all|ftp|grpc|socks\d?)_proxy$`)
-	s3Glob    = regexp.MustCompile(`^s3:/[^?]+\?[^=]*/`) // such as part-?/year=2026
+	tokenURL  = lazyregexp.New(`(?i)\b(https?|socks\w*)://[^/\s@?#$][^/\s@?#]*@`)
+	bareLogin = lazyregexp.New(`(^|[\s="',\[])[\w.%+-]+:[^\s/"']+@([\w.-]+:\d{2,5}\b)`) // USER:PASSWORD@HOST:PORT
+	proxyName = lazyregexp.New(`(?i)(^|_)(https?|all|ftp|grpc|socks\d?)_proxy$`)
+	s3Glob    = lazyregexp.New(`^s3:/[^?]+\?[^=]*/`) // such as part-?/year=2026
 	htmlText  = regexp.MustCompile(`[^<>"]+`)
 	// A rendered prompt may have JSON, such as its tools, in which a token follows an escape.
-	token        = regexp.MustCompile(`(\b|\\[nrt]|\\u[[:xdigit:]]{4})(?:hf_[A-Za-z0-9]{30,}|A[KS]IA[A-Z0-9]{16}\b)`)
-	quotedString = regexp.MustCompile(`"([^"\\\n]|\\.)*"`)
-	yamlKey      = regexp.MustCompile(`^[ -]*(\w+):`)
+	token        = lazyregexp.New(`(\b|\\[nrt]|\\u[[:xdigit:]]{4})(?:hf_[A-Za-z0-9]{30,}|A[KS]IA[A-Z0-9]{16}\b)`)
+	quotedString = lazyregexp.New(`"([^"\\\n]|\\.)*"`)
+	yamlKey      = lazyregexp.New(`^[ -]*(\w+):`)
 	jsonString   = regexp.MustCompile(`"([^"\\]|\\.)*":?`)
 )
 

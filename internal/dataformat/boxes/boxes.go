@@ -7,11 +7,12 @@ import (
 	"errors"
 	"io"
 	"math"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // Range is the coordinate of an image's right and bottom edges, whatever its size, unless a model counts pixels.
@@ -81,7 +82,7 @@ func Parse(text string) (boxes []Box, points []Point) {
 }
 
 // reference matches a label of Qwen-VL or Qwen2-VL, which applies to the boxes after it.
-var reference = regexp.MustCompile(`(?:<ref>|<\|object_ref_start\|>)([^<]*)<`)
+var reference = lazyregexp.New(`(?:<ref>|<\|object_ref_start\|>)([^<]*)<`)
 
 // findLabels returns the label of each shape: that of the innermost JSON object around it, or the last one in tags.
 func findLabels(text string, shapes []Shape) (labels []string, isCutOff bool) {

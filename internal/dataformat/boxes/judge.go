@@ -1,9 +1,10 @@
 package boxes
 
 import (
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // This file gives the numbers that a scanner finds their notation.
@@ -79,7 +80,7 @@ func (s *scanner) isNotable(r run, o owner) bool {
 }
 
 // markdownRegion begins the comment in which Qwen3-VL's Markdown gives a box, as in <!-- Table (1, 2, 3, 4) -->.
-var markdownRegion = regexp.MustCompile(`<!-- *\w+ *\( *$`)
+var markdownRegion = lazyregexp.New(`<!-- *\w+ *\( *$`)
 
 // judge returns the notation of a run that fills its scope.
 func (s *scanner) judge(r run, o owner) Notation {

@@ -1,10 +1,11 @@
 package boxes
 
 import (
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // This file reads the pieces of a text: runs of numbers, tags, strings and the names before values.
@@ -84,7 +85,7 @@ type run struct {
 }
 
 // numberToken matches a number that is written as a token, such as <412> or <loc_12>.
-var numberToken = regexp.MustCompile(`^<(\|?(?:loc|x|y|bin|coord)_?)?(\d+)\|?>`)
+var numberToken = lazyregexp.New(`^<(\|?(?:loc|x|y|bin|coord)_?)?(\d+)\|?>`)
 
 // add appends the number at i, with its quotes or unit, and reports whether there is one.
 func (r *run) add(text string, i int, allowsQuotes bool) bool {
@@ -152,7 +153,7 @@ func readRun(text string, i int, allowsQuotes bool) run {
 }
 
 // amountOrDate matches a pair such as 1,500 or 12, 2024.
-var amountOrDate = regexp.MustCompile(`^(?:-?\d{1,3},\d{3}(?:\.\d\d)?|[1-3]?\d, ?(?:19|20)\d\d|(?:19|20)\d\d, ?(?:(?:19|20)\d\d|1?\d))$`)
+var amountOrDate = lazyregexp.New(`^(?:-?\d{1,3},\d{3}(?:\.\d\d)?|[1-3]?\d, ?(?:19|20)\d\d|(?:19|20)\d\d, ?(?:(?:19|20)\d\d|1?\d))$`)
 
 // tag is <name attributes>, </name>, <parameter=name>, or a special token such as <|name_start|>.
 type tag struct {

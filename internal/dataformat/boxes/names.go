@@ -1,10 +1,11 @@
 package boxes
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // role is what the name of a key, a function or an element says about its value.
@@ -29,28 +30,28 @@ func (r role) hasCoordinates() bool { return r >= coordinateName }
 // rolePatterns match a name in snake case. The first match decides.
 var rolePatterns = []struct {
 	role    role
-	pattern *regexp.Regexp
+	pattern lazyregexp.Regexp
 }{
-	{qwenName, regexp.MustCompile(`^(?:(?:bbox|point)_2d|data_bbox)$`)},
-	{sizeName, regexp.MustCompile(`^(?:(?:image|img|screen|page|window)_)?(?:size|resolution|dimensions|shape)$`)},
-	{unknownName, regexp.MustCompile(`_(?:ids?|ind(?:ex|ices)|labels?|scores?|counts?|colou?rs?|names?|texts?|3d)$`)},
-	{textName, regexp.MustCompile(`^(?:(?:object_)?ref|label|phrase|text(?:_content)?|content|transcription|ocr|caption|title|` +
+	{qwenName, lazyregexp.New(`^(?:(?:bbox|point)_2d|data_bbox)$`)},
+	{sizeName, lazyregexp.New(`^(?:(?:image|img|screen|page|window)_)?(?:size|resolution|dimensions|shape)$`)},
+	{unknownName, lazyregexp.New(`_(?:ids?|ind(?:ex|ices)|labels?|scores?|counts?|colou?rs?|names?|texts?|3d)$`)},
+	{textName, lazyregexp.New(`^(?:(?:object_)?ref|label|phrase|text(?:_content)?|content|transcription|ocr|caption|title|` +
 		`html|body|div|p|span|h[1-6]|table|t[dhr]|[uo]l|li|pre|a|b|i|em|strong|su[bp]|math|formula)$`)},
-	{typingName, regexp.MustCompile(`^(?:type|input|write|typewrite|fill|select)$`)},
-	{reasoningName, regexp.MustCompile(`^(?:(?:re)?think(?:ing)?|thoughts?|reason(?:ing)?(?:_content)?)$`)},
-	{answerName, regexp.MustCompile(`^(?:(?:final_)?answer|boxed|actions?|output|result|solution|response|` +
+	{typingName, lazyregexp.New(`^(?:type|input|write|typewrite|fill|select)$`)},
+	{reasoningName, lazyregexp.New(`^(?:(?:re)?think(?:ing)?|thoughts?|reason(?:ing)?(?:_content)?)$`)},
+	{answerName, lazyregexp.New(`^(?:(?:final_)?answer|boxed|actions?|output|result|solution|response|` +
 		`arguments|code|command|function|tool_(?:call|response))$`)},
-	{actionName, regexp.MustCompile(`click|drag|swipe|(?:^|_)(?:tap|touch|(?:long)?press|hover|move(?:to)?)(?:$|[_\d])`)},
-	{polygonName, regexp.MustCompile(`(?:^|_)(?:poly(?:gons?|line)?|points|quad|segmentation|vertices|corners|contours?)(?:$|[_\d])`)},
-	{coordinateName, regexp.MustCompile(`box|coord|^det$|(?:^|_)(?:point|positions?|locations?|cent(?:er|re))(?:$|[_\d])`)},
-	{endpointName, regexp.MustCompile(`^(?:from|to|start|end|target|element|region|rect|rectangle|bounds|roi|pos|loc|xy|xyxy|(?:top|bottom)_(?:left|right))$`)},
+	{actionName, lazyregexp.New(`click|drag|swipe|(?:^|_)(?:tap|touch|(?:long)?press|hover|move(?:to)?)(?:$|[_\d])`)},
+	{polygonName, lazyregexp.New(`(?:^|_)(?:poly(?:gons?|line)?|points|quad|segmentation|vertices|corners|contours?)(?:$|[_\d])`)},
+	{coordinateName, lazyregexp.New(`box|coord|^det$|(?:^|_)(?:point|positions?|locations?|cent(?:er|re))(?:$|[_\d])`)},
+	{endpointName, lazyregexp.New(`^(?:from|to|start|end|target|element|region|rect|rectangle|bounds|roi|pos|loc|xy|xyxy|(?:top|bottom)_(?:left|right))$`)},
 }
 
 // axisPattern matches the name of a single coordinate in snake case, such as start_x, y1, xmin or cx.
-var axisPattern = regexp.MustCompile(`^((?:[a-z]+_)*|c)([xywh]|width|height)(\d*|_?min|_?max|_[a-z]+)$`)
+var axisPattern = lazyregexp.New(`^((?:[a-z]+_)*|c)([xywh]|width|height)(\d*|_?min|_?max|_[a-z]+)$`)
 
 // frameAxis matches the names of the image's own width and height.
-var frameAxis = regexp.MustCompile(`^(?:image|img|screen|page|window)_(?:[wh]|width|height)$`)
+var frameAxis = lazyregexp.New(`^(?:image|img|screen|page|window)_(?:[wh]|width|height)$`)
 
 // otherAxes spells a radius and the edges of a box as axes.
 var otherAxes = map[string]axis{

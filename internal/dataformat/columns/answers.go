@@ -2,12 +2,12 @@ package columns
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
@@ -34,7 +34,7 @@ func setName(flags gjson.Result) (gjson.Result, error) {
 	return list.Get("0"), err
 }
 
-var jsonNumber = regexp.MustCompile(`^-?(?:0|[1-9]\d{0,14})(?:\.\d+)?$`)
+var jsonNumber = lazyregexp.New(`^-?(?:0|[1-9]\d{0,14})(?:\.\d+)?$`)
 
 // number returns the number that a cell spells, null for an empty cell, and any other value as it is.
 func number(v gjson.Result) gjson.Result {
@@ -105,7 +105,7 @@ func pick(items, value, keys gjson.Result) gjson.Result {
 }
 
 // sideSuffix matches the name of one of two replies, such as response_0 or OutputB.
-var sideSuffix = regexp.MustCompile(`^(.+?)[_ -]?([012ab])$`)
+var sideSuffix = lazyregexp.New(`^(.+?)[_ -]?([012ab])$`)
 
 // sideOf splits the name of a reply's column. suffix is empty if it has none.
 func sideOf(path string) (stem, suffix string) {

@@ -2,12 +2,12 @@ package columns
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/jinja"
 )
 
@@ -38,7 +38,7 @@ var filters = map[string]jinja.Filter{
 func Compile(source string) (*jinja.Template, error) { return jinja.CompileRowWith(source, filters) }
 
 // memberRead matches a path as init's templates read it.
-var memberRead = regexp.MustCompile(`(?:(\w+)|row\['([^'\\]+)'\])(?: \| default\((?:''|none)\))? \| member\('([^'\\]+)'\)`)
+var memberRead = lazyregexp.New(`(?:(\w+)|row\['([^'\\]+)'\])(?: \| default\((?:''|none)\))? \| member\('([^'\\]+)'\)`)
 
 // PathsIn returns the columns that a row template reads by name, or the paths within them that it selects with member.
 func PathsIn(source string) (paths []string) {

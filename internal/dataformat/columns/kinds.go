@@ -2,13 +2,13 @@ package columns
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
@@ -26,10 +26,10 @@ const (
 )
 
 var (
-	link = regexp.MustCompile(`^(?:\w+://|www\.|data:\w+/)\S*$|^[^\s?!]*\.[a-zA-Z]\w{1,6}$|^\.{0,2}/\S+$`)
+	link = lazyregexp.New(`^(?:\w+://|www\.|data:\w+/)\S*$|^[^\s?!]*\.[a-zA-Z]\w{1,6}$|^\.{0,2}/\S+$`)
 	// code matches an id such as q-17, a hash or a UUID, if it also has a digit.
-	code      = regexp.MustCompile(`^[\w.:/#@|~-]+=*$`)
-	timestamp = regexp.MustCompile(`^\d{1,4}[-/.]\d\d?[-/.]\d{1,4}(?:[T ]\d\d?:\d\d[\d:.]* ?(?:[A-Z]{1,4}|[+-][\d:]+)?)?$`)
+	code      = lazyregexp.New(`^[\w.:/#@|~-]+=*$`)
+	timestamp = lazyregexp.New(`^\d{1,4}[-/.]\d\d?[-/.]\d{1,4}(?:[T ]\d\d?:\d\d[\d:.]* ?(?:[A-Z]{1,4}|[+-][\d:]+)?)?$`)
 	idWords   = strings.Fields("id idx index uid uuid guid key hash")
 )
 

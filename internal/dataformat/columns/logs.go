@@ -2,11 +2,11 @@ package columns
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
@@ -19,7 +19,7 @@ func (t *Table) IsHalfOfBatch() bool {
 	return t.Has("custom_id") && hasRequests != hasResults
 }
 
-var eventStream = regexp.MustCompile(`^(?:event: *[\w.]+\s+)?data: *\{"`)
+var eventStream = lazyregexp.New(`^(?:event: *[\w.]+\s+)?data: *\{"`)
 
 // StreamedReplies returns a column of server-sent events beside logged requests, or "". It is "" too if the log also has the assembled replies.
 func (t *Table) StreamedReplies() string {

@@ -3,12 +3,12 @@ package columns
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
@@ -313,7 +313,7 @@ func (m *mapper) withClassNames(x string, p *part) string {
 }
 
 var (
-	identifier = regexp.MustCompile(`^[A-Za-z]\w*$`)
+	identifier = lazyregexp.New(`^[A-Za-z]\w*$`)
 	reserved   = strings.Fields("true false none True False None null if else or and not in is default loop self range dict cycler joiner namespace")
 	escaper    = strings.NewReplacer(`\`, `\\`, "'", `\'`, "\n", `\n`, "\r", `\r`)
 )

@@ -2,12 +2,12 @@ package columns
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
@@ -31,7 +31,7 @@ func CallMessage(v gjson.Result) []gjson.Result {
 }
 
 // speaker matches the start of a turn. Inside a line, only "### Human:" is one.
-var speaker = regexp.MustCompile(`(?:^\s*|\n|### )(Human|Assistant):`)
+var speaker = lazyregexp.New(`(?:^\s*|\n|### )(Human|Assistant):`)
 
 // IsTranscript reports whether text is a chat such as "Human: ...\n\nAssistant: ...".
 func IsTranscript(text string) bool {
@@ -120,7 +120,7 @@ func replaceMembers(object gjson.Result, value string, names ...string) gjson.Re
 }
 
 var (
-	pythonType  = regexp.MustCompile(`^\w+`)
+	pythonType  = lazyregexp.New(`^\w+`)
 	schemaTypes = map[string]string{"str": "string", "int": "integer", "float": "number", "bool": "boolean", "list": "array", "tuple": "array", "set": "array", "dict": "object"}
 )
 

@@ -3,12 +3,12 @@ package columns
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
@@ -19,10 +19,10 @@ type option struct{ label, text string }
 
 var (
 	// optionColumn matches the name of a column with one option, such as A, opb or option_1.
-	optionColumn = regexp.MustCompile(`^(?:[A-J]|(?i:op[a-e]|(?:option|choice|ending|distractor|sol|answer|ans)[_ ]?[a-j0-9]))$`)
+	optionColumn = lazyregexp.New(`^(?:[A-J]|(?i:op[a-e]|(?:option|choice|ending|distractor|sol|answer|ans)[_ ]?[a-j0-9]))$`)
 	// letterPrefix matches the start of "(A) fig", "A. fig" or "a ) fig".
-	letterPrefix = regexp.MustCompile(`^\s*[(（]?([A-Za-z]) ?[.):．、）：]\s*`)
-	optionLabel  = regexp.MustCompile(`^(?:[A-Za-z]|\d\d?)$`)
+	letterPrefix = lazyregexp.New(`^\s*[(（]?([A-Za-z]) ?[.):．、）：]\s*`)
+	optionLabel  = lazyregexp.New(`^(?:[A-Za-z]|\d\d?)$`)
 )
 
 // IsOption reports whether a column of this name holds one option of a multiple-choice question.
@@ -129,7 +129,7 @@ func (k answerKey) index(answer gjson.Result, options []option) int {
 	return -1
 }
 
-var severalLetters = regexp.MustCompile(`^[A-Z](?:[, ]*[A-Z])+$`)
+var severalLetters = lazyregexp.New(`^[A-Z](?:[, ]*[A-Z])+$`)
 
 // pick returns the letters of the options that an answer picks, or "". Several are a list, or text such as "AC".
 func (k answerKey) pick(answer gjson.Result, options []option) string {
@@ -216,7 +216,7 @@ func (c *keyCounts) best(namedOptions bool) (answerKey, int) {
 }
 
 // listedOption matches the letter of an option in a prompt, at the start of a line or in parentheses.
-var listedOption = regexp.MustCompile(`(?m)^[ \t]*([A-Z])[.):．、]|\(([A-Z])\)|[ \t]([A-Z])\)`)
+var listedOption = lazyregexp.New(`(?m)^[ \t]*([A-Z])[.):．、]|\(([A-Z])\)|[ \t]([A-Z])\)`)
 
 // Options returns the texts of a question's options from A on, or nil. They are the last that its message
 // lists, since a template may have reordered the row's, or else those of the row.

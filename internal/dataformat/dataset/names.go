@@ -3,9 +3,10 @@ package dataset
 import (
 	"cmp"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // keywords are the words by which datasets recognizes a split in a name (data_files.py).
@@ -17,7 +18,7 @@ var keywords = [...][]string{
 }
 
 // shardName matches the files that push_to_hub writes: split, index and count.
-var shardName = regexp.MustCompile(`^(\w+(?:\.\w+)*)-(\d{5})-of-(\d{5}).*\.`)
+var shardName = lazyregexp.New(`^(\w+(?:\.\w+)*)-(\d{5})-of-(\d{5}).*\.`)
 
 func words(name string) []string {
 	return strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return strings.ContainsRune("-._ =()[]0123456789", r) })
@@ -36,7 +37,7 @@ func kindOf(name string) Use {
 
 // otherNames matches names of splits that datasets does not know. They count only for files
 // with rows, because source trees have directories such as tests and testdata.
-var otherNames = regexp.MustCompile(`(?i)(^|[^a-z])(?:(train|training|validation|valid|val|dev|test|eval)(?:set|data|split)|(?:held|hold)[-_ ]?out)([^a-z]|$)`)
+var otherNames = lazyregexp.New(`(?i)(^|[^a-z])(?:(train|training|validation|valid|val|dev|test|eval)(?:set|data|split)|(?:held|hold)[-_ ]?out)([^a-z]|$)`)
 
 // withKeywords replaces such names of splits with keywords.
 func withKeywords(name string) string {
@@ -191,7 +192,7 @@ func splitLabels(files []string) (labels []string) {
 // convertedFile matches the files of the Hub's Parquet conversion (refs/convert/parquet), which has
 // no card: CONFIG/SPLIT/0000.parquet, also from within CONFIG. Of a large split it has only the
 // start, as partial-SPLIT, and it divides more than 10,000 files into SPLIT-partN.
-var convertedFile = regexp.MustCompile(`^(?:([^/]+)/)?(?:partial-)?([^/]+?)(?:-part\d+)?/\d{4}\.parquet$`)
+var convertedFile = lazyregexp.New(`^(?:([^/]+)/)?(?:partial-)?([^/]+?)(?:-part\d+)?/\d{4}\.parquet$`)
 
 // convertedConfigs returns nil unless all data files are named as by that conversion. Other
 // numbered files, such as en/0000.parquet beside fr/0000.parquet, have no word of a split.
@@ -220,7 +221,7 @@ func convertedConfigs(names []string) (configs []cardConfig) {
 
 var globEscaper = strings.NewReplacer(`\`, `\\`, "[", `\[`, "*", `\*`, "?", `\?`)
 
-var partialFile = regexp.MustCompile(`(^|/)partial[-/][^/]+/\d{4}\.parquet$`)
+var partialFile = lazyregexp.New(`(^|/)partial[-/][^/]+/\d{4}\.parquet$`)
 
 // IsMetadata reports whether a file is one that datasets never reads as data.
 func IsMetadata(name string) bool {

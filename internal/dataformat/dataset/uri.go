@@ -6,9 +6,10 @@ import (
 	"fmt"
 	"net/url"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 const (
@@ -19,8 +20,8 @@ const (
 
 var (
 	// As in huggingface_hub, a slash ends the revision, except in the Hub's own refs.
-	uriPattern = regexp.MustCompile(`^` + uriPrefix + `(` + idPattern + `)(?:@(refs/convert/[\w.-]+|refs/pr/\d+|[\w%.+-]+))?(?:/(.*?))?(?:\?(\w+=.*))?$`)
-	bareName   = regexp.MustCompile(`^(?:hf://|https://(?:huggingface|hf)\.co/datasets/|datasets/)?(` + idPattern + `(?:@[\w.-]+)?)/?$`)
+	uriPattern = lazyregexp.New(`^` + uriPrefix + `(` + idPattern + `)(?:@(refs/convert/[\w.-]+|refs/pr/\d+|[\w%.+-]+))?(?:/(.*?))?(?:\?(\w+=.*))?$`)
+	bareName   = lazyregexp.New(`^(?:hf://|https://(?:huggingface|hf)\.co/datasets/|datasets/)?(` + idPattern + `(?:@[\w.-]+)?)/?$`)
 )
 
 // URI names data on the Hugging Face Hub.

@@ -2,10 +2,11 @@ package jinja
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // argumentList is the compiled argument list of a call.
@@ -161,7 +162,7 @@ type call struct {
 	extra arguments // *args and **kwargs
 }
 
-var paramPattern = regexp.MustCompile(`(?:'[^']*'|[^, '])+`)
+var paramPattern = lazyregexp.New(`(?:'[^']*'|[^, '])+`)
 
 // parseSignature reads b.signature, which is in Python's notation.
 func (b *builtin) parseSignature() {

@@ -3,10 +3,10 @@ package jinja
 import (
 	"fmt"
 	"math/big"
-	"regexp"
 	"strconv"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
@@ -63,11 +63,11 @@ func mapEntry(text string, t *rows.Type, column string, value Value) entry {
 }
 
 var (
-	cellNumberPattern = regexp.MustCompile(`^[-+]?(?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d+)?$`)
+	cellNumberPattern = lazyregexp.New(`^[-+]?(?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d+)?$`)
 	// A missing value, or a number with a unit or separators.
-	almostNumberPattern = regexp.MustCompile(`^(?i:\s*|#?n/?a|nan|null|none|\PL*\d\PL*)$`)
+	almostNumberPattern = lazyregexp.New(`^(?i:\s*|#?n/?a|nan|null|none|\PL*\d\PL*)$`)
 	// Times in these forms sort like their text.
-	sortableTimePattern = regexp.MustCompile(`^(\d{4}-\d\d-\d\d)? ?(\d\d:[\d:.]+)?([-+][\d:]+)?$`)
+	sortableTimePattern = lazyregexp.New(`^(\d{4}-\d\d-\d\d)? ?(\d\d:[\d:.]+)?([-+][\d:]+)?$`)
 )
 
 // typed returns the number or boolean that the cell spells, or nil.

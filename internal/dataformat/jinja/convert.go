@@ -2,16 +2,17 @@ package jinja
 
 import (
 	"math"
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // The strings that Python's int and float take.
 var (
-	intTextPattern   = regexp.MustCompile(`^[-+]?[[:alnum:]]+(?:_[[:alnum:]]+)*$`)
-	floatTextPattern = regexp.MustCompile(`^[-+]?(?i:inf|infinity|nan|(?:` + digits +
+	intTextPattern   = lazyregexp.New(`^[-+]?[[:alnum:]]+(?:_[[:alnum:]]+)*$`)
+	floatTextPattern = lazyregexp.New(`^[-+]?(?i:inf|infinity|nan|(?:` + digits +
 		`(?:\.(?:` + digits + `)?)?|\.` + digits + `)(?:e[-+]?` + digits + `)?)$`)
 )
 

@@ -2,9 +2,10 @@ package jinja
 
 import (
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // Releases up to b290857 used another evaluator, and keyed the token cache by a
@@ -28,8 +29,8 @@ var (
 	caseChanges         = setOf("upper lower title capitalize") // right for roles
 
 	// Names that stand for strings or integers. Other values were converted to text wrongly.
-	textNamePattern = regexp.MustCompile(`^(?:\w*(?:role|content|name|token|prompt|text|_message|date\w*)|index0?|length|id|type|trim|tojson|strip|upper|capitalize|title)$`)
-	escapeNotKnown  = regexp.MustCompile(`^(?:[^\\]|\\[^abfrvxuU0-7\n])*\\[abfrvxuU0-7\n]`)
+	textNamePattern = lazyregexp.New(`^(?:\w*(?:role|content|name|token|prompt|text|_message|date\w*)|index0?|length|id|type|trim|tojson|strip|upper|capitalize|title)$`)
+	escapeNotKnown  = lazyregexp.New(`^(?:[^\\]|\\[^abfrvxuU0-7\n])*\\[abfrvxuU0-7\n]`)
 )
 
 // renderedOtherwiseBefore reports whether a valid template may have given other text.

@@ -3,10 +3,11 @@ package jinja
 import (
 	"cmp"
 	"math"
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // spec is a conversion of the operator % or a field of str.format.
@@ -17,8 +18,8 @@ type spec struct {
 }
 
 var (
-	percentPattern = regexp.MustCompile(`^%(\([^()]*\))?([-+ 0]*)(\d{0,9})(\.\d{0,9})?([%srdifFeEgGxXo])`)
-	fieldPattern   = regexp.MustCompile(`^\{(\w*)(?:!([sr]))?(?::(?:([^{}])?([<>^=]))?([-+ ]?)(0?)(\d{0,9})([,_]?)(\.\d{1,9})?([%sdfFeEgGxXob]?))?\}`)
+	percentPattern = lazyregexp.New(`^%(\([^()]*\))?([-+ 0]*)(\d{0,9})(\.\d{0,9})?([%srdifFeEgGxXo])`)
+	fieldPattern   = lazyregexp.New(`^\{(\w*)(?:!([sr]))?(?::(?:([^{}])?([<>^=]))?([-+ ]?)(0?)(\d{0,9})([,_]?)(\.\d{1,9})?([%sdfFeEgGxXob]?))?\}`)
 )
 
 const conversionSteps = 40 // for matching a pattern and formatting a number

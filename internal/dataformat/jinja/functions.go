@@ -1,8 +1,9 @@
 package jinja
 
 import (
-	"regexp"
 	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 func rangeFunction(c *call) Value {
@@ -104,7 +105,7 @@ var fixedDate = map[string]string{
 	"%z": "", "%Z": "", "%%": "%",
 }
 
-var directivePattern = regexp.MustCompile(`(?s)%-?.`)
+var directivePattern = lazyregexp.New(`(?s)%-?.`)
 
 func strftimeNow(c *call) Value {
 	format := c.text(c.args[0])

@@ -1,11 +1,12 @@
 package jinja
 
 import (
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 type tokenKind uint8
@@ -29,14 +30,14 @@ type token struct {
 const digits = `\d+(?:_\d+)*`
 
 var (
-	floatPattern    = regexp.MustCompile(`^` + digits + `(?:(?:\.` + digits + `)?[eE][-+]?` + digits + `|\.` + digits + `)`)
-	integerPattern  = regexp.MustCompile(`^(?i:0b(?:_?[01])+|0o(?:_?[0-7])+|0x(?:_?[\da-f])+|[1-9](?:_?\d)*|0(?:_?0)*)`)
-	namePattern     = regexp.MustCompile(`^[\pL_][\pL\pM\p{Nd}_]*`)
-	stringPattern   = regexp.MustCompile(`^(?s:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")`)
-	symbolPattern   = regexp.MustCompile(`^(?:\*\*|//|[=!<>]=|[-+*/%~\[\](){}<>=.:|,])`)
-	tagStartPattern = regexp.MustCompile(`\{[{%#][-+]?`)
-	rawPattern      = regexp.MustCompile(`^\s*raw\s*(-?)%\}`)
-	endRawPattern   = regexp.MustCompile(`\{%([-+]?)\s*endraw\s*([-+]?)%\}`)
+	floatPattern    = lazyregexp.New(`^` + digits + `(?:(?:\.` + digits + `)?[eE][-+]?` + digits + `|\.` + digits + `)`)
+	integerPattern  = lazyregexp.New(`^(?i:0b(?:_?[01])+|0o(?:_?[0-7])+|0x(?:_?[\da-f])+|[1-9](?:_?\d)*|0(?:_?0)*)`)
+	namePattern     = lazyregexp.New(`^[\pL_][\pL\pM\p{Nd}_]*`)
+	stringPattern   = lazyregexp.New(`^(?s:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")`)
+	symbolPattern   = lazyregexp.New(`^(?:\*\*|//|[=!<>]=|[-+*/%~\[\](){}<>=.:|,])`)
+	tagStartPattern = lazyregexp.New(`\{[{%#][-+]?`)
+	rawPattern      = lazyregexp.New(`^\s*raw\s*(-?)%\}`)
+	endRawPattern   = lazyregexp.New(`\{%([-+]?)\s*endraw\s*([-+]?)%\}`)
 )
 
 // lexer splits a source into tokens, with Jinja2's trim_blocks and lstrip_blocks.
@@ -187,7 +188,7 @@ func (l *lexer) word() {
 	}
 }
 
-var escapePattern = regexp.MustCompile(`(?s)\\(?:[0-7]{1,3}|x[[:xdigit:]]{2}|u[[:xdigit:]]{4}|U[[:xdigit:]]{8}|.)`)
+var escapePattern = lazyregexp.New(`(?s)\\(?:[0-7]{1,3}|x[[:xdigit:]]{2}|u[[:xdigit:]]{4}|U[[:xdigit:]]{8}|.)`)
 
 // unescape decodes Python's escapes. Unknown ones stay as written.
 func unescape(s string) string {

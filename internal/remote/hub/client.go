@@ -11,7 +11,6 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,6 +19,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 )
 
@@ -34,8 +34,8 @@ const (
 )
 
 var (
-	commitHash = regexp.MustCompile(`^[0-9a-f]{40}$`)
-	nextPage   = regexp.MustCompile(`<[^>?]*(\?[^>]*)>\s*;\s*rel="?next"?`)
+	commitHash = lazyregexp.New(`^[0-9a-f]{40}$`)
+	nextPage   = lazyregexp.New(`<[^>?]*(\?[^>]*)>\s*;\s*rel="?next"?`)
 
 	errOffline = errors.New("HF_HUB_OFFLINE forbids downloads")
 	errNetwork = exit.WithCause(errors.New("the Hub is unreachable"), exit.CauseHubUnavailable) // marks errors worth a retry

@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -16,13 +15,14 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
 const lockPollInterval = 100 * time.Millisecond
 
-var blobName = regexp.MustCompile(`^([0-9a-f]{40}|[0-9a-f]{64})$`)
+var blobName = lazyregexp.New(`^([0-9a-f]{40}|[0-9a-f]{64})$`)
 
 // downloader fills one snapshot.
 type downloader struct {

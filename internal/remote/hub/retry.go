@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 )
 
@@ -36,7 +36,7 @@ func (e delayError) Unwrap() error { return e.error }
 
 // exhaustedLimit matches a RateLimit header (draft-ietf-httpapi-ratelimit-headers) with no
 // remaining requests, such as "api";r=0;t=55, and captures the seconds until its reset.
-var exhaustedLimit = regexp.MustCompile(`;\s*r\s*=\s*0\s*;\s*t\s*=\s*(\d+)`)
+var exhaustedLimit = lazyregexp.New(`;\s*r\s*=\s*0\s*;\s*t\s*=\s*(\d+)`)
 
 // requestedDelay returns the longer of the delays in RateLimit and Retry-After, or 0.
 func requestedDelay(resp *http.Response) (delay time.Duration) {

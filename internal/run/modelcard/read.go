@@ -14,6 +14,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
@@ -25,12 +26,12 @@ const (
 )
 
 var (
-	frontMatter = regexp.MustCompile(`(?s)^\x{FEFF}?\s*(---[ \t]*\n(?:.*?\n)??)---[ \t]*(?:\n|$)(.*)`)
+	frontMatter = lazyregexp.New(`(?s)^\x{FEFF}?\s*(---[ \t]*\n(?:.*?\n)??)---[ \t]*(?:\n|$)(.*)`)
 	hubID       = regexp.MustCompile(`^` + idPattern + `$`)
-	licenseID   = regexp.MustCompile(`^[a-z0-9][a-z0-9.+-]{0,63}$`)
+	licenseID   = lazyregexp.New(`^[a-z0-9][a-z0-9.+-]{0,63}$`)
 	licenseName = regexp.MustCompile(`^\w[\w .,+()-]{0,99}$`)
 	// publicURL has no login, port or query.
-	publicURL = regexp.MustCompile(`^https?://[A-Za-z0-9.-]+(/[\w./%+~=,#-]*)?$`)
+	publicURL = lazyregexp.New(`^https?://[A-Za-z0-9.-]+(/[\w./%+~=,#-]*)?$`)
 )
 
 // Base is the model that a run started from. The zero value stands for random weights.

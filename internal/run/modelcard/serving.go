@@ -2,9 +2,9 @@ package modelcard
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -40,7 +40,7 @@ func servingSection(settings map[string]string, r *record.Run) string {
 }
 
 // earlierAdapterFlags matches a line that cards up to v0.11 have even if vLLM cannot apply the adapter.
-var earlierAdapterFlags = regexp.MustCompile(`(?m)^- vLLM with the unmerged adapter: .*\n`)
+var earlierAdapterFlags = lazyregexp.New(`(?m)^- vLLM with the unmerged adapter: .*\n`)
 
 // adapterServing returns a paragraph on whether vLLM applies the adapter, or "" if that is not known.
 func (b Base) adapterServing() string {

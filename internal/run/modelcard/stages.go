@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/run/losswatch"
 	"github.com/gofsdp/gofsdp/record"
@@ -13,11 +14,11 @@ import (
 
 // The lines of a card that a later card repeats. Text that a user has added is left behind.
 var (
-	stageHeading = regexp.MustCompile(`^## (Stage \d+|Data)$`)
-	settingRow   = regexp.MustCompile("^\\| `([\\w.]+)` \\| `(\\w[\\w.+ -]*)` \\|$")
-	resultLine   = regexp.MustCompile(`^(These are the weights of step|- It ended with step|- Held-out|- Task accuracy|- Warning:|- This stage resumed) [\w .,:;%()+-]*$`)
+	stageHeading = lazyregexp.New(`^## (Stage \d+|Data)$`)
+	settingRow   = lazyregexp.New("^\\| `([\\w.]+)` \\| `(\\w[\\w.+ -]*)` \\|$")
+	resultLine   = lazyregexp.New(`^(These are the weights of step|- It ended with step|- Held-out|- Task accuracy|- Warning:|- This stage resumed) [\w .,:;%()+-]*$`)
 	datasetLink  = regexp.MustCompile("\\[`(" + idPattern + ")`\\]\\(" + regexp.QuoteMeta(hubURL) + "datasets/" + idPattern + `\)`)
-	dataLine     = regexp.MustCompile("^Trained on ([\\w .,:;'`()-]|" + datasetLink.String() + ")*$")
+	dataLine     = lazyregexp.New("^Trained on ([\\w .,:;'`()-]|" + datasetLink.String() + ")*$")
 )
 
 // ReadStages returns the training that gofsdp's cards record for a model, or for an adapter on it.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -20,9 +21,9 @@ const datasetPrefix = "hf://datasets/"
 
 var (
 	objective  = regexp.MustCompile(`^(sft|dpo|grpo)$`)
-	hubDataset = regexp.MustCompile(`^` + datasetPrefix + `(` + idPattern + `)(@[\w%.+-]+)?`)
-	commitHash = regexp.MustCompile(`^[0-9a-f]{40}$`)
-	plainValue = regexp.MustCompile(`^[\w*][\w.+* -]*$`)
+	hubDataset = lazyregexp.New(`^` + datasetPrefix + `(` + idPattern + `)(@[\w%.+-]+)?`)
+	commitHash = lazyregexp.New(`^[0-9a-f]{40}$`)
+	plainValue = lazyregexp.New(`^[\w*][\w.+* -]*$`)
 )
 
 // shownSettings are the keys that a card lists unless they are empty or 0. None holds free text.

@@ -6,8 +6,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"regexp"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -32,7 +32,7 @@ func ManifestDigest() record.Value[string] {
 
 // publicSetting matches the parts of a runtime environment whose values are recorded. It
 // is an allowlist, because a secret can have any name.
-var publicSetting = regexp.MustCompile(`^(working_dir|py_modules|pip|uv|image_uri|env_vars\.(` +
+var publicSetting = lazyregexp.New(`^(working_dir|py_modules|pip|uv|image_uri|env_vars\.(` +
 	`(NCCL|FI|OFI|RDMAV|CUDA|CUBLAS|NVIDIA|OMP|LD|XDG|HF_HUB|GOFSDP|RAY_JOB_STOP)_\w+|` +
 	`PATH|HF_HOME|HF_ENDPOINT|AWS_REGION|AWS_ENDPOINT_URL(_S3)?|GO(GC|DEBUG|MAXPROCS|MEMLIMIT)))$`)
 

@@ -6,10 +6,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // Each of these files names its source.
@@ -42,9 +43,9 @@ var knownPackages = sync.OnceValue(func() map[string]string {
 })
 
 var (
-	commentOrString = regexp.MustCompile(`(?s)#[^\n]*|"""(?:\\.|[^\\])*?"""|'''(?:\\.|[^\\])*?'''|"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'`)
+	commentOrString = lazyregexp.New(`(?s)#[^\n]*|"""(?:\\.|[^\\])*?"""|'''(?:\\.|[^\\])*?'''|"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'`)
 	// skippedBlock matches the conditions that are false when a reward is imported, once strings are emptied.
-	skippedBlock = regexp.MustCompile(`^\s*if\s+((\w+\.)?TYPE_CHECKING|__name__\s*==\s*"")\s*:`)
+	skippedBlock = lazyregexp.New(`^\s*if\s+((\w+\.)?TYPE_CHECKING|__name__\s*==\s*"")\s*:`)
 )
 
 // importedModules returns the top-level modules of the absolute imports that a reward's source can execute.

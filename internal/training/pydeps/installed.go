@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/training/pyworker"
 )
@@ -87,7 +87,7 @@ func (e Installation) Versions(listed []string, warnf func(string, ...any)) Vers
 	return v
 }
 
-var versionPadding = regexp.MustCompile(`(\.0)*(\+.*)?$`)
+var versionPadding = lazyregexp.New(`(\.0)*(\+.*)?$`)
 
 // release drops the parts of a version that == ignores: trailing zeros, and a local label such as +cpu.
 func release(version string) string { return versionPadding.ReplaceAllString(version, "") }

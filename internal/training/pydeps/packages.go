@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 )
 
@@ -31,15 +31,15 @@ const (
 )
 
 var (
-	indexEntry = regexp.MustCompile(`^(` + namePattern + `)` + extrasPattern + ` *(` +
+	indexEntry = lazyregexp.New(`^(` + namePattern + `)` + extrasPattern + ` *(` +
 		versionPattern + `|\( *` + versionPattern + ` *\))? *(` + markerPattern + `)?$`)
-	urlEntry    = regexp.MustCompile(`^(?:(` + namePattern + `)` + extrasPattern + ` *@ *)?(` + urlPattern + `)(?: +` + markerPattern + `)?$`)
-	wheelEntry  = regexp.MustCompile(`^([\w./][\w./+!-]*\.whl)` + extrasPattern + `$`)
-	wheelName   = regexp.MustCompile(`^([\w.]+)-\d[\w.+!]*(?:-\d\w*)?-[\w.]+-[\w.]+-([\w.]+)\.whl$`) // the project and the platforms
-	fileSuffix  = regexp.MustCompile(`\.(txt|in|toml|zip|tgz|tar(\.\w+)?)$`)
-	exactPin    = regexp.MustCompile(`^== *([\d.]+)$`)
-	separators  = regexp.MustCompile(`[-_.]+`)
-	urlLastName = regexp.MustCompile(`/([\w.]+)-\d[^/]*$|/([\w-]+)(?:\.git)?(?:@[^/]*)?/?$`) // of an archive or a repository
+	urlEntry    = lazyregexp.New(`^(?:(` + namePattern + `)` + extrasPattern + ` *@ *)?(` + urlPattern + `)(?: +` + markerPattern + `)?$`)
+	wheelEntry  = lazyregexp.New(`^([\w./][\w./+!-]*\.whl)` + extrasPattern + `$`)
+	wheelName   = lazyregexp.New(`^([\w.]+)-\d[\w.+!]*(?:-\d\w*)?-[\w.]+-[\w.]+-([\w.]+)\.whl$`) // the project and the platforms
+	fileSuffix  = lazyregexp.New(`\.(txt|in|toml|zip|tgz|tar(\.\w+)?)$`)
+	exactPin    = lazyregexp.New(`^== *([\d.]+)$`)
+	separators  = lazyregexp.New(`[-_.]+`)
+	urlLastName = lazyregexp.New(`/([\w.]+)-\d[^/]*$|/([\w-]+)(?:\.git)?(?:@[^/]*)?/?$`) // of an archive or a repository
 )
 
 // Package is a parsed entry of train.grpo.reward_packages.
@@ -153,7 +153,7 @@ func (p Package) CheckTags(python int) error {
 		strings.Join(tags, "-"), python, p.Name)
 }
 
-var nodePlatform = regexp.MustCompile(`\b(any|(many)?linux[\d_]*x86_64)\b`)
+var nodePlatform = lazyregexp.New(`\b(any|(many)?linux[\d_]*x86_64)\b`)
 
 // wheelModules returns the top-level modules in a wheel.
 func wheelModules(file string) (modules []string, _ error) {

@@ -10,18 +10,19 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 var (
 	// importStatement captures the module after "from", if any, and the imported names.
-	importStatement = regexp.MustCompile(`(?m)(?:^|[;:\x{feff}])[ \t]*(?:from[ \t]+([\w.]+)[ \t]+)?import\b[ \t]*(\([^)]*|(?:\\\r?\n|[^\n#;])*)`)
-	dottedName      = regexp.MustCompile(`\w[\w.]*`)
-	pythonEntry     = regexp.MustCompile(`^(.+\.py):([\pL_][\pL\pN_]*(?:\.[\pL_][\pL\pN_]*)*)$`)
+	importStatement = lazyregexp.New(`(?m)(?:^|[;:\x{feff}])[ \t]*(?:from[ \t]+([\w.]+)[ \t]+)?import\b[ \t]*(\([^)]*|(?:\\\r?\n|[^\n#;])*)`)
+	dottedName      = lazyregexp.New(`\w[\w.]*`)
+	pythonEntry     = lazyregexp.New(`^(.+\.py):([\pL_][\pL\pN_]*(?:\.[\pL_][\pL\pN_]*)*)$`)
 	// otherEntry matches a URL, and the built-in rewards whose argument could look like an entry.
-	otherEntry = regexp.MustCompile(`^(pattern|length):|://`)
+	otherEntry = lazyregexp.New(`^(pattern|length):|://`)
 )
 
 // ParseEntry splits FILE.py:NAME.

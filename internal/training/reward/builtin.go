@@ -3,14 +3,14 @@ package reward
 import (
 	"cmp"
 	"math"
-	"regexp"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
 // reasoning matches through the end of a think block, which the prompt may have opened.
-var reasoning = regexp.MustCompile(`(?s)^.*?(</think>|</thinking>|\[/THINK\])`)
+var reasoning = lazyregexp.New(`(?s)^.*?(</think>|</thinking>|\[/THINK\])`)
 
 // scoreBuiltin returns the value of a built-in reward.
 func (s Spec) scoreBuiltin(c Completion, maxLength int) float64 {

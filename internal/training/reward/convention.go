@@ -2,10 +2,10 @@ package reward
 
 import (
 	"fmt"
-	"regexp"
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
@@ -23,7 +23,7 @@ type convention struct {
 }
 
 // thinkPrefix matches the open or empty think block at the end of a generation prompt.
-var thinkPrefix = regexp.MustCompile(`<think>\s*(</think>\s*)?$`)
+var thinkPrefix = lazyregexp.New(`<think>\s*(</think>\s*)?$`)
 
 // inputs returns the text that the trainer passes as c's reply, and the JSON value that it passes as the ground
 // truth. Each is empty if the trainer has no such argument.

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/training/pydeps"
 )
 
@@ -27,7 +28,7 @@ const (
 
 const specForms = "answer, json, pattern:REGEX, length, length:TOKENS, iou, point or FILE.py:FUNCTION"
 
-var unsafeInName = regexp.MustCompile(`[^\w.]`)
+var unsafeInName = lazyregexp.New(`[^\w.]`)
 
 // Spec is a parsed entry of train.grpo.rewards.
 type Spec struct {

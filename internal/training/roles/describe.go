@@ -2,12 +2,12 @@ package roles
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -55,7 +55,7 @@ func Sizes(o *fsdp.Options) (trainedSize, frozenSize int64) {
 }
 
 // topModule matches the block or other top-level module of a parameter's short name, and the block's index.
-var topModule = regexp.MustCompile(`^((?:visual\.)?\w+)(?:\.(\d+))?`)
+var topModule = lazyregexp.New(`^((?:visual\.)?\w+)(?:\.(\d+))?`)
 
 // outline names the top-level modules in which has holds for a parameter. It joins consecutive blocks in a range.
 func outline(params []model.Param, has func(string) bool) (names []string) {

@@ -2,11 +2,11 @@ package roles
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/vision"
 	"github.com/gofsdp/gofsdp/model"
@@ -19,8 +19,8 @@ const (
 )
 
 var (
-	component  = regexp.MustCompile(`^(\w+|\*|\d+-\d+)$`)
-	identifier = regexp.MustCompile(`\b\w\w+|\d`)
+	component  = lazyregexp.New(`^(\w+|\*|\d+-\d+)$`)
+	identifier = lazyregexp.New(`\b\w\w+|\d`)
 )
 
 // pattern matches consecutive whole components of a parameter's name.

@@ -2,14 +2,14 @@ package score
 
 import (
 	"maps"
-	"regexp"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/record"
 )
 
 // callSyntax matches a call, or an attempt at one, in the notation of any common template.
-var callSyntax = regexp.MustCompile(`(?i)^(?:[<\[{]|[\w.]+\()|"(?:arguments|parameters)"\s*:|<[^<>]*(?:call|function)[^<>]*>|\[TOOL_CALLS\]|(?m:^Action: )`)
+var callSyntax = lazyregexp.New(`(?i)^(?:[<\[{]|[\w.]+\()|"(?:arguments|parameters)"\s*:|<[^<>]*(?:call|function)[^<>]*>|\[TOOL_CALLS\]|(?m:^Action: )`)
 
 // isProse reports whether a is text without anything like a call.
 func (a Answer) isProse() bool {

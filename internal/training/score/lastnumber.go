@@ -1,10 +1,11 @@
 package score
 
 import (
-	"regexp"
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 const (
@@ -15,20 +16,20 @@ const (
 
 var (
 	// numberInText matches a number, or a unit with an exponent, whose digit is none.
-	numberInText = regexp.MustCompile(`(?:\b(?:[cdkm]?m|ft|in|s|yd|mi|units?|inches|feet|meters?)\}?\^\{?-?\d\}?)|((?:` + fractionForm + `|` + decimalForm + exponentForm + `?))`)
+	numberInText = lazyregexp.New(`(?:\b(?:[cdkm]?m|ft|in|s|yd|mi|units?|inches|feet|meters?)\}?\^\{?-?\d\}?)|((?:` + fractionForm + `|` + decimalForm + exponentForm + `?))`)
 	// signBefore excludes hyphens, subtractions and the bullets of lists.
-	signBefore = regexp.MustCompile(`(?:^|[^0-9A-Za-z)}\]])([-−–](?:\\?\$|[€£])?)$|[=$({] ?([-−] )$`)
+	signBefore = lazyregexp.New(`(?:^|[^0-9A-Za-z)}\]])([-−–](?:\\?\$|[€£])?)$|[=$({] ?([-−] )$`)
 	// Next to these, a number is a part of an expression, a time, a date or a name.
-	partBefore = regexp.MustCompile(`(?:` + strings.Join([]string{
+	partBefore = lazyregexp.New(`(?:` + strings.Join([]string{
 		`[\^√±] ?[({]?-?`, `\S[_/][({]?-?`, `\}\{`, `sqrt\(`, `\d[.,:]`, `[A-Za-z]`, `\bnegative `, `[^*\s] ?[-−](?:\*\*|\\,)`,
 		`\\(?:sqrt|pm|[dt]?frac|log|ln|sin|cos|tan|overline|times|cdot|div)(?:\[\d+\])? ?[({]?-?`,
 		`[0-9A-Za-z)}][-+−–×*]`, `(?:[\d)}π]|\b[b-z]|\d[a-z]|\\pi) [-+−×*/] `, `\d\*\*`,
 	}, "|") + `)$`)
-	partAfter = regexp.MustCompile(`^(?:` + strings.Join([]string{
+	partAfter = lazyregexp.New(`^(?:` + strings.Join([]string{
 		`\^(?:[^\\{]|\{[^\\])`, `_[\d{]`, `[²³\x{BC}-\x{BE}\x{2150}-\x{215E}]`, `/[\d\\(]`, `\}\{`, `[+*×][0-9A-Za-z\\]`, `[a-fi-kno-rt-zKMB]\b`,
 		`(?: |\\,)?(?:[π√]|\\(?:pi|sqrt|d?frac))`, `(?:[ *$}]|\\[),]|\\text\{)*(?:(?i:hundred|thousand|[a-z]+illion|dozen)|[万萬亿億])`,
 	}, "|") + `)`)
-	percentAfter = regexp.MustCompile(`^ ?\\?%`)
+	percentAfter = lazyregexp.New(`^ ?\\?%`)
 )
 
 // lastNumber returns the last number of a text, or "". If that is a part of something else, such as \sqrt{2}

@@ -1,10 +1,11 @@
 package score
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // term is a number, a word, a symbol or a command with its arguments, in a canonical notation.
@@ -16,11 +17,11 @@ type term struct {
 }
 
 var (
-	latexToken = regexp.MustCompile(`(?s)\\[A-Za-z]+|\\.|\d+(?:\.\d+)?(?:[eE][-+]?\d+)?|\.\d+|\pL+|.`)
+	latexToken = lazyregexp.New(`(?s)\\[A-Za-z]+|\\.|\d+(?:\.\d+)?(?:[eE][-+]?\d+)?|\.\d+|\pL+|.`)
 	// thousands matches digits whose separators cannot be the commas of a list.
-	thousands = regexp.MustCompile(`\b\d{1,3}(?:(?:,\\! *|\{,\}|\\,)\d{3})+\b`)
+	thousands = lazyregexp.New(`\b\d{1,3}(?:(?:,\\! *|\{,\}|\\,)\d{3})+\b`)
 	// Plain text writes 2*sqrt(3) for 2\sqrt{3}.
-	plainRoot, plainProduct = regexp.MustCompile(`\\?\bsqrt\(([^()]*)\)`), regexp.MustCompile(`^(-?\d+) ?\* ?(\\sqrt|\\pi)`)
+	plainRoot, plainProduct = lazyregexp.New(`\\?\bsqrt\(([^()]*)\)`), lazyregexp.New(`^(-?\d+) ?\* ?(\\sqrt|\\pi)`)
 
 	symbols = strings.NewReplacer("−", "-", "–", "-", "×", `\times `, "·", `\times `, "÷", "/", "π", `\pi `, "∞", `\infty `, "√", `\sqrt `, "°", `^\circ `,
 		"²", "^2", "³", "^3", "≤", `\leq `, "≥", `\geq `, "≠", `\neq `, "±", `\pm `, "∪", `\cup `, "％", "%", "，", ", ", "（", "(", "）", ")")

@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // Marker says where a reply gives its answer. The empty marker and None mean all of the reply.
@@ -28,12 +30,12 @@ var (
 	lineMarker   = regexp.MustCompile(`(?i)\banswer[ *_]*[:：](?:\*\*|__| *\})?`)
 	phraseMarker = regexp.MustCompile(`(?i)\banswer is\b(?:\*\*|__)? ?[:：]?(?:(?:\*\*|__)\s| *\})?`)
 	// afterAnswer matches the end of a number, a formula or an option's letter that a sentence or a reason follows.
-	afterAnswer   = regexp.MustCompile(`[\d)$}*]\.\s+\p{Lu} ?\p{Ll}|(?:[\d)$}*]|^[A-Z])(?:, as|,? because|,? since) `)
-	secondThought = regexp.MustCompile(`\.\s+(?:Or|No|Not|Maybe|Perhaps|Wait|Actually|Alternatively|Also)\b`)
+	afterAnswer   = lazyregexp.New(`[\d)$}*]\.\s+\p{Lu} ?\p{Ll}|(?:[\d)$}*]|^[A-Z])(?:, as|,? because|,? since) `)
+	secondThought = lazyregexp.New(`\.\s+(?:Or|No|Not|Maybe|Perhaps|Wait|Actually|Alternatively|Also)\b`)
 	// resultLine matches the last line of a worked solution, such as "#### 72" or "The answer is: 72".
-	resultLine = regexp.MustCompile(`\n(?:####|A:|(?i:(?:the )?(?:final )?answer(?: is:?|:))) *(\S.*?)\s*$`)
+	resultLine = lazyregexp.New(`\n(?:####|A:|(?i:(?:the )?(?:final )?answer(?: is:?|:))) *(\S.*?)\s*$`)
 	// bareBox is TeX's form without braces, as in $\boxed 2$.
-	bareBox = regexp.MustCompile(`^\\boxed +([0-9A-Za-z])[\s$.]`)
+	bareBox = lazyregexp.New(`^\\boxed +([0-9A-Za-z])[\s$.]`)
 )
 
 // MarkerOfPattern returns the marker that replaces a regular expression which an earlier release's init,

@@ -3,9 +3,10 @@ package score
 import (
 	"cmp"
 	"math/big"
-	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // maxExponent bounds the digits that scientific notation stands for.
@@ -13,9 +14,9 @@ const maxExponent = 400
 
 var (
 	// plainNumber excludes leading zeros, which suggest an identifier, and commas other than those of thousands.
-	plainNumber  = regexp.MustCompile(`^-?(0|[1-9]\d*|[1-9]\d{0,2}(,\d{3})+)(\.\d+)?([eE][-+]?\d+)?$`)
-	paddedCode   = regexp.MustCompile(`^0\d{3,}$`) // AIME pads its answers to three digits
-	decimalToken = regexp.MustCompile(`^(\d+(?:\.\d+)?|\.\d+)(?:[eE]([-+]?\d+))?$`)
+	plainNumber  = lazyregexp.New(`^-?(0|[1-9]\d*|[1-9]\d{0,2}(,\d{3})+)(\.\d+)?([eE][-+]?\d+)?$`)
+	paddedCode   = lazyregexp.New(`^0\d{3,}$`) // AIME pads its answers to three digits
+	decimalToken = lazyregexp.New(`^(\d+(?:\.\d+)?|\.\d+)(?:[eE]([-+]?\d+))?$`)
 )
 
 // decimalValue returns the value of an unsigned decimal, or nil.

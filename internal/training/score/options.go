@@ -1,11 +1,12 @@
 package score
 
 import (
-	"regexp"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
-var optionLetter = regexp.MustCompile(`^\(?([A-Z])[).]?$`)
+var optionLetter = lazyregexp.New(`^\(?([A-Z])[).]?$`)
 
 // IsLetter reports whether an answer is the letter of an option, such as B or (B).
 func IsLetter(answer string) bool { return optionLetter.MatchString(strings.TrimSpace(answer)) }

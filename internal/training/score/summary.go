@@ -3,10 +3,10 @@ package score
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"strings"
 	"unicode"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -99,7 +99,7 @@ func Classify(answers, toolCalls []string) Kind {
 }
 
 // identifier matches the name of a class such as card_arrival.
-var identifier = regexp.MustCompile(`^\w+_\w+$`)
+var identifier = lazyregexp.New(`^\w+_\w+$`)
 
 // IsFreeText reports whether chrF applies to a set of expected texts: they are neither labels nor one
 // repeated text, and most have words.

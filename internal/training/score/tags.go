@@ -2,9 +2,10 @@ package score
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // The values of record.ListScore.Unit.
@@ -16,7 +17,7 @@ const (
 const outsideTag = "O"
 
 // spanTag matches a token's tag in the schemes IOB1, IOB2, IOE, IOBES and BILOU.
-var spanTag = regexp.MustCompile(`^(?:O|[BIESLU](?:-\S+)?)$`)
+var spanTag = lazyregexp.New(`^(?:O|[BIESLU](?:-\S+)?)$`)
 
 // tagsInText returns the words of a text such as "B-PER I-PER O", or nil if one of them is no tag.
 func tagsInText(text string) (tags []any) {

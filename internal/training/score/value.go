@@ -3,11 +3,12 @@ package score
 import (
 	"fmt"
 	"math/big"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // maxValueBytes bounds the digits and the work of a comparison by value. Longer answers are compared as text.
@@ -32,17 +33,17 @@ func (v value) equals(w value) bool {
 
 var (
 	// groupedNumber matches an answer whose only number has commas, which are then not those of a list.
-	groupedNumber = regexp.MustCompile(`^[^\d(\[,]*\b[1-9]\d{0,2}(?:,\d{3})+(?:\.\d+)?(?:[^\d,][^,]*)?$`)
-	dollarAmount  = regexp.MustCompile(`^(-?)\$([-\d. ][^$]*)$`)
-	spacedNumber  = regexp.MustCompile(`^-?[1-9]\d{0,2}(?:\pZ\d{3})+(?:\.\d+)?$`)
+	groupedNumber = lazyregexp.New(`^[^\d(\[,]*\b[1-9]\d{0,2}(?:,\d{3})+(?:\.\d+)?(?:[^\d,][^,]*)?$`)
+	dollarAmount  = lazyregexp.New(`^(-?)\$([-\d. ][^$]*)$`)
+	spacedNumber  = lazyregexp.New(`^-?[1-9]\d{0,2}(?:\pZ\d{3})+(?:\.\d+)?$`)
 	// labelledChoice matches an option with its text, such as "B. Paris" or \textbf{(B) } 12.
-	labelledChoice = regexp.MustCompile(`(?s)^\$?(?:\\(?:text|math)[a-z]*\{ *\(?([A-J])[).] *\\? *\}|\(?([A-J])(?:\)|[.:] ))(.*)$`)
-	otherChoice    = regexp.MustCompile(`(?:^|[\s,({])[A-J][).:]|(?:^|\b(?:or|and)\b|[,/])[\s(]*[A-J]\b[^\w\s]*$|^\s*(?:is|or|and)\b`)
+	labelledChoice = lazyregexp.New(`(?s)^\$?(?:\\(?:text|math)[a-z]*\{ *\(?([A-J])[).] *\\? *\}|\(?([A-J])(?:\)|[.:] ))(.*)$`)
+	otherChoice    = lazyregexp.New(`(?:^|[\s,({])[A-J][).:]|(?:^|\b(?:or|and)\b|[,/])[\s(]*[A-J]\b[^\w\s]*$|^\s*(?:is|or|and)\b`)
 	// quantityWord matches words that scale a number, or are a variable.
-	quantityWord = regexp.MustCompile(`ill?i?on|(?:[^n]|ten|seven|nin)ths?$|^(?:alpha|beta|gamma|delta|theta|lambda|sigma|omega|phi)$|[十百千万萬亿億兆成半或]`)
+	quantityWord = lazyregexp.New(`ill?i?on|(?:[^n]|ten|seven|nin)ths?$|^(?:alpha|beta|gamma|delta|theta|lambda|sigma|omega|phi)$|[十百千万萬亿億兆成半或]`)
 	// plainFormula matches algebra without LaTeX, whose variables are lower-case letters.
-	plainFormula = regexp.MustCompile(`^(?:[-+*/^=<>()\[\]{}.,:;$|!%√π≤≥∞\d ]|sqrt|sin|cos|tan|log|[a-z]{1,2}\b|[a-z]\d)+$`)
-	date         = regexp.MustCompile(`^\d+[-/.]\d+[-/.]\d+$`)
+	plainFormula = lazyregexp.New(`^(?:[-+*/^=<>()\[\]{}.,:;$|!%√π≤≥∞\d ]|sqrt|sin|cos|tan|log|[a-z]{1,2}\b|[a-z]\d)+$`)
+	date         = lazyregexp.New(`^\d+[-/.]\d+[-/.]\d+$`)
 
 	currencies = map[string]string{`\$`: "dollar", "€": "euro", "£": "pound", "¥": "¥"}
 	shortUnits = strings.Fields("cm mm km kg mg ml mL ft in yd mi lb lbs oz hr hrs mph sq")

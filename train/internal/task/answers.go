@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 )
@@ -18,9 +18,9 @@ import (
 const structuredSlack = 2
 
 // gsm8kAnswer matches steps that are followed by a line such as "#### 42".
-var gsm8kAnswer = regexp.MustCompile(`\n#### .+\s*$`)
+var gsm8kAnswer = lazyregexp.New(`\n#### .+\s*$`)
 
-var sentenceEnd = regexp.MustCompile(`[.!?。！？]$`)
+var sentenceEnd = lazyregexp.New(`[.!?。！？]$`)
 
 func expectsCall(q data.Question) bool { return q.ToolCalls != "" || score.HasCall(q.Answer) }
 

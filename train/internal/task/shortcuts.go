@@ -3,10 +3,10 @@ package task
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/promptfile"
 	"github.com/gofsdp/gofsdp/internal/training/score"
@@ -27,7 +27,7 @@ type shortcut struct {
 	reply     func(example) string
 }
 
-var promptNumber = regexp.MustCompile(`-?\d+(?:,\d{3}\b)*(?:\.\d+)?`)
+var promptNumber = lazyregexp.New(`-?\d+(?:,\d{3}\b)*(?:\.\d+)?`)
 
 func (t *Task) shortcuts(sample []example) []shortcut {
 	const (

@@ -5,19 +5,19 @@ package escapes
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 var (
-	jinjaCode = regexp.MustCompile(`(?s)\{\{.*?\}\}|\{%.*?%\}|\{#.*?#\}`) // which decodes its own escapes
-	command   = regexp.MustCompile(`\\(\\|[A-Za-z]+)`)
+	jinjaCode = lazyregexp.New(`(?s)\{\{.*?\}\}|\{%.*?%\}|\{#.*?#\}`) // which decodes its own escapes
+	command   = lazyregexp.New(`\\(\\|[A-Za-z]+)`)
 
-	fileName = regexp.MustCompile(`^[\pL\pN_./~-]+\.(txt|md|jinja|j2|prompt)$`)
+	fileName = lazyregexp.New(`^[\pL\pN_./~-]+\.(txt|md|jinja|j2|prompt)$`)
 
 	latexCommands = strings.Fields("nabla ne neg neq newcommand newline ngeq ni nleq nmid noindent nonumber not notin nu")
 )
