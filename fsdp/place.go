@@ -194,7 +194,7 @@ func stack(lives []life, again bool) (height int64, highest int) {
 // and placement is quadratic only within one.
 type occupancy struct {
 	width   int
-	windows [][]occupant // each has the lives that touch it, sorted by offset
+	windows [][]occupant // each has its part of the lives, sorted by offset
 }
 
 type occupant struct {
@@ -203,14 +203,15 @@ type occupant struct {
 }
 
 func newOccupancy(steps int) occupancy {
-	const minWidth, maxWindows = 512, 32 // a long life is in every window
+	const minWidth, maxWindows = 128, 64 // a long life is in every window
 	width := max(minWidth, steps/maxWindows+1)
 	return occupancy{width, make([][]occupant, steps/width+1)}
 }
 
 // add gives l the lowest offset at which it overlaps no concurrent life.
 func (o occupancy) add(l *life) {
-	windows := o.windows[l.first/o.width : l.last/o.width+1]
+	start := l.first / o.width
+	windows := o.windows[start : l.last/o.width+1]
 	l.off = 0
 	for i, fits := 0, 0; fits < len(windows); i = (i + 1) % len(windows) { // the offset only rises
 		if off := lowestOffset(windows[i], l); off > l.off {
@@ -218,10 +219,22 @@ func (o occupancy) add(l *life) {
 		}
 		fits++
 	}
-	for i, others := range windows {
-		at := sort.Search(len(others), func(k int) bool { return others[k].from > l.off })
-		windows[i] = slices.Insert(others, at, occupant{int32(l.first), int32(l.last), span{l.off, l.off + l.bytes}})
+	for i := range windows {
+		first, last := max(l.first, (start+i)*o.width), min(l.last, (start+i+1)*o.width-1)
+		windows[i] = insertOccupant(windows[i], occupant{int32(first), int32(last), span{l.off, l.off + l.bytes}})
 	}
+}
+
+// insertOccupant joins x to an adjacent occupant of the same steps, so that the lives that outlast a window become few.
+func insertOccupant(others []occupant, x occupant) []occupant {
+	at := sort.Search(len(others), func(k int) bool { return others[k].from > x.from })
+	if at > 0 {
+		if q := &others[at-1]; q.to == x.from && q.first == x.first && q.last == x.last {
+			q.to = x.to
+			return others
+		}
+	}
+	return slices.Insert(others, at, x)
 }
 
 // lowestOffset returns the lowest offset from l's own at which it overlaps no concurrent life of others.
