@@ -23,19 +23,11 @@ func Images(cfg *config.Config, dir string) (names []string) {
 		if in.tag&imageDatasets == 0 {
 			continue
 		}
-		var paths []string
-		for _, name := range in.Expand(dir) {
-			paths = append(paths, filepath.Join(dir, name))
-		}
-		s, task := in.rows, cfg.Train.Task
-		if in.tag == configkey.Task {
-			s = data.TaskRows{Path: paths, Prompt: task.Prompt, Answer: task.Answer}.Settings(ctx, cfg.Data)
-		}
+		s := in.localRows(ctx, cfg, dir)
 		root := s.Images.Root
 		if filepath.IsAbs(root) || strings.Contains(root, "://") { // the nodes have them
 			continue
 		}
-		s.Path = paths
 		if root != "" {
 			s.Images.Root = filepath.Join(dir, root)
 		}
@@ -48,6 +40,20 @@ func Images(cfg *config.Config, dir string) (names []string) {
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
+}
+
+// localRows returns the settings that read a Dataset's files in dir.
+func (in Input) localRows(ctx context.Context, cfg *config.Config, dir string) data.Settings {
+	var paths []string
+	for _, name := range in.Expand(dir) {
+		paths = append(paths, filepath.Join(dir, name))
+	}
+	s, task := in.rows, cfg.Train.Task
+	if in.tag == configkey.Task {
+		s = data.TaskRows{Path: paths, Prompt: task.Prompt, Answer: task.Answer}.Settings(ctx, cfg.Data)
+	}
+	s.Path = paths
+	return s
 }
 
 // ImageColumn returns data.images.column as it applies to a Dataset.

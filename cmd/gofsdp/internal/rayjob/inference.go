@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
 	"github.com/gofsdp/gofsdp/internal/run/inference"
 )
 
@@ -46,7 +47,7 @@ func (r Request) explainEstimate(ctx context.Context, err error, out io.Writer) 
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if errors.As(err, new(planreport.InputError)) && !r.NoCheck && r.Render.Package == "" {
+	if errors.As(err, new(planreport.InputError)) && !r.NoCheck && r.Render.Package == "" && !errors.Is(err, videofile.ErrNoDecoder) {
 		return exit.User(explainLocalCache(err))
 	}
 	if errors.As(err, new(planreport.ShortageError)) { // no error, because the cluster's GPUs may be larger

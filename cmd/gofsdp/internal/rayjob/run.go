@@ -21,6 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
@@ -244,7 +245,12 @@ func (s *session) checkLocal(ctx context.Context, r Request, m *manifest, warn i
 	if err := request.Check(); err != nil || r.NoCheck || r.Config.Train.Infers() { // its estimate reads the rows
 		return err
 	}
-	return checkData(ctx, r.Config, r.Binding.Sources(), warn)
+	err := checkData(ctx, r.Config, r.Binding.Sources(), warn)
+	if errors.Is(err, videofile.ErrNoDecoder) { // the pods get it
+		fmt.Fprintln(warn, "warning: the data was not checked on this machine:", err)
+		return nil
+	}
+	return err
 }
 
 // attach accepts an existing RayJob if it is the one that was asked for. With --retry, a

@@ -7,16 +7,21 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
 )
 
-// checkImages verifies that the job will find the images that the uploaded rows name.
+// checkImages verifies that the job will find the images and videos that the uploaded rows name.
 func checkImages(cfg *config.Config, dir string, files *bundle.Bundle) error {
 	for _, name := range inputs.Images(cfg, dir) {
+		medium := "image"
+		if videofile.HasExtension(name) {
+			medium = "video"
+		}
 		switch status, found := files.Below(name)[name]; {
 		case filepath.IsAbs(name):
-			return fmt.Errorf("a row names the image %q by its absolute path, which the cluster does not have; write it relative to the data file", name)
+			return fmt.Errorf("a row names the %s %q by its absolute path, which the cluster does not have; write it relative to the data file", medium, name)
 		case !found || status != bundle.Included:
-			return fmt.Errorf("the image %q is not in the upload; it must be inside the working directory, and outside --exclude", name)
+			return fmt.Errorf("the %s %q is not in the upload; it must be inside the working directory, and outside --exclude", medium, name)
 		}
 	}
 	return nil

@@ -25,7 +25,7 @@ func Launch(ctx context.Context, address string, cfg *config.Config, o runner.Op
 	if err != nil {
 		return err
 	}
-	if c.job.RuntimeEnv, err = withPackages(c.job.RuntimeEnv, cfg.Train.GRPO.RewardPackages); err != nil {
+	if c.job.RuntimeEnv, err = withPackages(c.job.RuntimeEnv, agentPackages(c.job.RuntimeEnv, cfg)); err != nil {
 		return exit.User(err)
 	}
 	placer, done, err := offerLargeInputs(ctx, c.Placer(cfg, "agent"))

@@ -8,9 +8,12 @@ import (
 	"os"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
+	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/base/thirdparty"
+	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
 	"github.com/gofsdp/gofsdp/internal/training/pydeps"
 	"github.com/gofsdp/gofsdp/ray"
 )
@@ -53,6 +56,30 @@ func withPackages(env ray.RuntimeEnv, entries []string) (ray.RuntimeEnv, error) 
 	maps.Copy(other, env.Other)
 	other["pip"], env.Other = pip, other
 	return env, nil
+}
+
+// agentPackages returns the entries for withPackages. It leaves out PyAV if the job has it, or installs without pip.
+// It reads rows only for a job that may lack PyAV because of its rewards' wheels, or that has a column of videos.
+func agentPackages(env ray.RuntimeEnv, cfg *config.Config) []string {
+	entries := cfg.Train.GRPO.RewardPackages
+	pip, _ := env.Other["pip"].(map[string]any)
+	lines, _ := pip["packages"].([]any)
+	hasPyAV := slices.ContainsFunc(lines, func(line any) bool { return inputs.ListsPyAV([]string{fmt.Sprint(line)}) })
+	if hasPyAV || env.Other["conda"] != nil || env.Other["uv"] != nil || len(entries) == 0 && cfg.Data.Videos.Column == "" {
+		return entries
+	}
+	return inputs.Packages(cfg, ".")
+}
+
+// describePackages names the origins of a job's pip field.
+func describePackages(pip []string) string {
+	switch {
+	case pip[len(pip)-1] != videofile.Requirement:
+		return pydeps.PackagesKey
+	case len(pip) == 1:
+		return "PyAV for the videos"
+	}
+	return pydeps.PackagesKey + " and PyAV"
 }
 
 func hashFile(name string) ([]byte, error) {

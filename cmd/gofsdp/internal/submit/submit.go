@@ -133,8 +133,8 @@ func start(ctx context.Context, c *ray.Client, spec ray.JobSpec, files *bundle.B
 		return Job{}, fmt.Errorf("submitting the job: %w; check whether it started: %s", err, job.command("status"))
 	}
 	fmt.Fprintf(out, "submitted Ray job %s\n", job.ID)
-	if spec.RuntimeEnv.Other["pip"] != nil {
-		fmt.Fprintf(out, "Ray first installs %s, on the head and then on the workers\n", pydeps.PackagesKey)
+	if pip, _ := spec.RuntimeEnv.Other["pip"].([]string); pip != nil {
+		fmt.Fprintf(out, "Ray first installs %s, on the head and then on the workers\n", describePackages(pip))
 	}
 	return job, nil
 }
@@ -155,7 +155,7 @@ func (r Request) prepare() (spec ray.JobSpec, files *bundle.Bundle, err error) {
 	if spec.RuntimeEnv.EnvVars, err = jobEnvironment(r.Env); err != nil {
 		return spec, nil, err
 	}
-	if pip := pydeps.RayRequirements(r.Config.Train.GRPO.RewardPackages); pip != nil {
+	if pip := pydeps.RayRequirements(inputs.Packages(r.Config, r.Files.WorkingDir)); pip != nil {
 		spec.RuntimeEnv.Other = map[string]any{"pip": pip}
 	}
 	o := r.Files

@@ -60,6 +60,7 @@ func RenderWithFiles(
 	if err != nil {
 		return Rendered{}, err
 	}
+	w.Pip = pydeps.RayRequirements(inputs.Packages(cfg, ".")) // describe reads no rows
 	// RunName hashes the config. It gets none of the later defaults, so that a job rendered
 	// before they existed still finds its run.
 	w.Config = EarlierConfig(b)

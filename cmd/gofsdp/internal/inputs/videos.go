@@ -1,0 +1,37 @@
+package inputs
+
+import (
+	"context"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
+	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
+	"github.com/gofsdp/gofsdp/internal/training/pydeps"
+)
+
+// Packages returns the Python packages that a job's nodes need, as entries of train.grpo.reward_packages. Those are the
+// rewards', and PyAV if the job reads video files and they have no release of it. Relative paths start at dir.
+func Packages(cfg *config.Config, dir string) []string {
+	entries := cfg.Train.GRPO.RewardPackages
+	if ListsPyAV(entries) || !readsVideoFiles(cfg, dir) {
+		return entries
+	}
+	return append(slices.Clip(entries), videofile.Requirement)
+}
+
+// ListsPyAV reports whether one of pip's requirements is for PyAV.
+func ListsPyAV(requirements []string) bool {
+	return slices.ContainsFunc(pydeps.ParsePackages(requirements), func(p pydeps.Package) bool { return p.Name == "av" })
+}
+
+// readsVideoFiles reads the rows that are uploaded. For others, it goes by data.videos.column.
+func readsVideoFiles(cfg *config.Config, dir string) bool {
+	if cfg.Data.Videos.Column != "" && HasRemoteRows(cfg) {
+		return true
+	}
+	ctx := context.Background()
+	return slices.ContainsFunc(List(cfg, dir), func(in Input) bool {
+		return in.tag&imageDatasets != 0 && imageref.HasVideoFiles(ctx, in.localRows(ctx, cfg, dir))
+	})
+}

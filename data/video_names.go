@@ -1,0 +1,22 @@
+package data
+
+import (
+	"context"
+
+	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
+	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
+)
+
+func init() {
+	imageref.HasVideoFiles = func(ctx context.Context, settings any) (found bool) {
+		ctx, stop := context.WithCancel(ctx)
+		defer stop()
+		settings.(Settings).eachImage(ctx, func(_ imageref.Root, source imageref.Source) {
+			if source.IsPath() && videofile.HasExtension(source.Name) {
+				found = true
+				stop()
+			}
+		})
+		return found
+	}
+}
