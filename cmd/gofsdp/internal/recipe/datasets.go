@@ -27,6 +27,9 @@ type dataset struct {
 	info   *value // its entry in LLaMA-Factory's dataset_info.json
 	rows   rowFacts
 	layout layout
+
+	videoColumn   string
+	absoluteMedia bool // layout.imageRoot holds the absolute paths of its rows
 }
 
 // layout says how the columns are read, in the keys of data.
@@ -170,9 +173,7 @@ func (r *Recipe) carryDatasets() {
 			r.differs(d.key, "the column %s of %s is read as images, as in the other datasets", column, d.path)
 		}
 	}
-	if r.rows().videos {
-		r.fail(common.key, "the rows have videos or audio, which are not supported")
-	}
+	r.carryVideoColumn()
 	if r.rows().images && !r.model.HasVision {
 		r.fail(common.key, "the rows have images, but %s reads only text", r.model.Name)
 	}
@@ -180,9 +181,7 @@ func (r *Recipe) carryDatasets() {
 
 // shareImageFolder gives the datasets whose images have absolute paths the one folder that holds them all.
 func shareImageFolder(sets []*dataset) {
-	sets = slices.DeleteFunc(slices.Clone(sets), func(d *dataset) bool {
-		return d.layout.imageRoot == "" || !filepath.IsAbs(d.rows.columns[d.layout.imageColumn].example)
-	})
+	sets = slices.DeleteFunc(slices.Clone(sets), func(d *dataset) bool { return !d.absoluteMedia })
 	folder := ""
 	for _, d := range sets {
 		folder = enclosingFolder(cmp.Or(folder, d.layout.imageRoot), d.layout.imageRoot+"/")
@@ -306,8 +305,16 @@ func (d *dataset) findImages(column string, roots ...string) {
 		return
 	}
 	d.layout.imageColumn = column
+	d.findRoot(facts, roots)
+}
+
+// findRoot sets the folder that holds a column's absolute paths, or the first of the roots that has its example.
+func (d *dataset) findRoot(facts columnFacts, roots []string) {
 	if filepath.IsAbs(facts.folder) && hfcache.Exists(facts.example) {
-		d.layout.imageRoot = facts.folder
+		if d.absoluteMedia {
+			facts.folder = enclosingFolder(facts.folder, d.layout.imageRoot+"/")
+		}
+		d.layout.imageRoot, d.absoluteMedia = facts.folder, true
 		return
 	}
 	for _, root := range roots {

@@ -114,10 +114,12 @@ func (e easyR1) carryData(ctx context.Context, r *Recipe) {
 		}
 		d.layout = l
 		d.findImages(r.text("data.image_key"), r.text("data.image_dir"), ".")
+		d.findVideos(r.text("data.video_key"), r.text("data.image_dir"), ".")
 	}
 	r.carryChats()
 	r.carryDatasets()
 	r.carryPixels("data.min_pixels", "data.max_pixels")
+	easyR1{}.carryVideos(r)
 }
 
 func (easyR1) carryRewards(r *Recipe) {

@@ -73,6 +73,7 @@ func (l llamaFactory) translate(ctx context.Context, r *Recipe) {
 	if l.carryData(ctx, r, isText) {
 		r.carryHoldout("val_size")
 		r.carryPixels("image_min_pixels", "image_max_pixels")
+		l.carryVideos(r)
 		if isText {
 			r.differs("stage", "a document ends with the model's end-of-text token, which the template may replace in LLaMA-Factory")
 		} else {
@@ -152,14 +153,14 @@ func (l llamaFactory) carryParts(r *Recipe) {
 		if targets != nil && vision.encoder {
 			r.noteNamedVisionTargets("lora_target", targets)
 		}
-		if vision.merger && r.rows().images {
+		if vision.merger && r.rows().usesEncoder() {
 			r.differs(vision.mergerKey, "the merger stays frozen; under LoRA, LLaMA-Factory adapts only those of its layers that share a target's name")
 		}
 		vision.encoder, vision.merger = vision.encoder && targets == nil, false
 	case "freeze":
 		r.carryFullTraining(key)
 		l.carryTrainedLayers(r)
-		if vision.encoder && r.rows().images {
+		if vision.encoder && r.rows().usesEncoder() {
 			r.refuse(vision.key, "with finetuning_type: freeze, it trains the encoder's blocks of the same numbers; list those in train.unfreeze")
 		}
 		vision.encoder, vision.decoder = false, true

@@ -56,10 +56,12 @@ func (l llamaFactory) carryData(ctx context.Context, r *Recipe, isText bool) boo
 			l.chooseLayout(r, d, isText)
 		}
 		d.findImages(d.column("images"), r.text("dataset_dir"), ".")
+		d.findVideos(d.column("videos"), r.text("dataset_dir"), ".")
 		if r.isSet("media_dir") {
 			d.findImages(d.column("images"), r.text("media_dir"), ".")
+			d.findVideos(d.column("videos"), r.text("media_dir"), ".")
 		}
-		d.rows.videos = d.rows.columns[d.column("videos")].filled+d.rows.columns[d.column("audios")].filled > 0
+		d.rows.audio = d.filled(d.column("audios")) != ""
 	}
 	r.carryDatasets()
 	return true
@@ -115,7 +117,7 @@ func (llamaFactory) findDatasets(r *Recipe, key string) (sets []*dataset) {
 // guessEntry gives a file of --data, for which there is no entry, the usual one for its columns.
 func (llamaFactory) guessEntry(r *Recipe, d *dataset, isText bool) {
 	columns := map[string]string{}
-	for _, name := range strings.Fields("system history tools images chosen rejected") {
+	for _, name := range strings.Fields("system history tools images videos audios chosen rejected") {
 		if d.rows.has(name) {
 			columns[name] = name
 		}

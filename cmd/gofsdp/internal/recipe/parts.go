@@ -144,7 +144,7 @@ type visionParts struct {
 	mergerKey, decoderKey    string
 }
 
-// carryVision follows carryAdapters. Without images, the encoder gets no gradient in any trainer.
+// carryVision follows carryAdapters. Without images or videos, the encoder gets no gradient in any trainer.
 func (r *Recipe) carryVision(p visionParts) {
 	if !r.model.HasVision {
 		return
@@ -152,7 +152,7 @@ func (r *Recipe) carryVision(p visionParts) {
 	if !p.decoder {
 		r.addParts("train.freeze", p.decoderKey, "decoder")
 	}
-	if !r.rows().images {
+	if !r.rows().usesEncoder() {
 		return
 	}
 	mergers := []string{"visual.merger"}
@@ -182,7 +182,7 @@ func (r *Recipe) noteNamedVisionTargets(key string, targets []string) {
 	isShared := func(target string) bool {
 		return slices.Contains([]string{"gate_proj", "up_proj", "down_proj"}, target)
 	}
-	if r.rows().images && hfcache.ModelType(r.model.Dir) == "qwen2_5_vl" && slices.ContainsFunc(targets, isShared) {
+	if r.rows().usesEncoder() && hfcache.ModelType(r.model.Dir) == "qwen2_5_vl" && slices.ContainsFunc(targets, isShared) {
 		r.differs(key, "only the decoder gets adapters, whereas these names also match the vision encoder's MLPs in %s", r.trainer.Name)
 	}
 }

@@ -32,8 +32,9 @@ type rowFacts struct {
 	reasons bool // a message has a field with reasoning
 	fields  bool // a message has more than a role and content
 	images  bool
-	prefill bool            // a list of messages ends with the assistant's
-	videos  bool            // or audio
+	prefill bool // a list of messages ends with the assistant's
+	videos  bool
+	audio   bool
 	unusual [shapeCount]int // rows of each shape
 }
 
@@ -48,6 +49,8 @@ func (f rowFacts) has(column string) bool {
 	_, ok := f.columns[column]
 	return ok
 }
+
+func (f rowFacts) usesEncoder() bool { return f.images || f.videos }
 
 // rows returns the facts that hold for any of the datasets.
 func (r *Recipe) rows() (all rowFacts) {
@@ -138,7 +141,10 @@ func (c *columnFacts) add(cell gjson.Result) {
 	}
 	for _, item := range cell.Array() {
 		if item.IsObject() {
-			item = item.Get("path")
+			item = item.Get(`[path,video].0`)
+		}
+		if item.IsArray() { // of frames
+			item = item.Get("0")
 		}
 		if item.Str == "" || len(item.Str) > maxPath {
 			return
@@ -161,7 +167,8 @@ func enclosingFolder(folder, path string) string {
 
 func (f *rowFacts) addCell(name string, cell gjson.Result) {
 	f.tools = f.tools || name == "tools"
-	f.videos = f.videos || slices.Contains([]string{"videos", "audios"}, name)
+	f.videos = f.videos || name == "videos"
+	f.audio = f.audio || name == "audios"
 	messages, items := 0, cell.Array()
 	f.prefill = f.prefill || len(items) > 1 && chat.RoleOf(items[len(items)-1]) == chat.Assistant
 	for _, item := range items {

@@ -77,6 +77,7 @@ func (s swift) translate(ctx context.Context, r *Recipe) {
 			r.carryHoldout("split_dataset_ratio")
 		}
 		s.carryImageLimits(r)
+		s.carryVideos(r)
 		r.carryChats()
 		s.carryTemplate(ctx, r, lastOnly)
 		r.noteLineBreak()
@@ -317,7 +318,7 @@ func (s swift) carryParts(r *Recipe) {
 
 // carryVisionRate takes ms-swift's two rates, for which there is one key.
 func carryVisionRate(r *Recipe, p visionParts) {
-	if !r.rows().images || !p.encoder && !p.merger {
+	if !r.rows().usesEncoder() || !p.encoder && !p.merger {
 		return
 	}
 	key, rate := "vit_lr", r.job.number("train.lr")
@@ -338,7 +339,7 @@ func (swift) carryImageLimits(r *Recipe) {
 	for i := 0; arguments != nil && i < len(arguments.names); i++ {
 		name := strings.ToUpper(arguments.names[i])
 		if !strings.HasSuffix(name, "_PIXELS") && !strings.HasSuffix(name, "_TOKEN_NUM") && !strings.HasPrefix(name, "FPS") {
-			r.refuse("model_kwargs", "%.40q is not supported; only the limits of images are", arguments.names[i])
+			r.refuse("model_kwargs", "%.40q is not supported; only the limits of images and videos are", arguments.names[i])
 		}
 		r.command.env[name] = arguments.items[i].String()
 	}

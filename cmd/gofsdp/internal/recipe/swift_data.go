@@ -22,6 +22,8 @@ var swiftColumns = map[string]string{
 	"query":    "query prompt input instruction question problem",
 	"response": "response answer output targets target answer_key answers solution text completion content",
 	"images":   "images image",
+	"videos":   "videos video",
+	"audios":   "audios audio",
 }
 
 // carryData reports whether the rows could be read.
@@ -44,6 +46,8 @@ func (s swift) carryData(ctx context.Context, r *Recipe, lastOnly bool) bool {
 		}
 		s.noteShapes(r, d)
 		d.findImages(names.find("images"), cmp.Or(r.getenv("ROOT_IMAGE_DIR"), "."))
+		d.findVideos(names.find("videos"), cmp.Or(r.getenv("ROOT_IMAGE_DIR"), "."))
+		d.rows.audio = d.filled(names.find("audios")) != ""
 		if d.filled(names["objects"]) != "" {
 			r.refuse(d.key, "<bbox> and <ref-object> are not filled in from the column objects; write the coordinates in the text")
 		}

@@ -71,7 +71,7 @@ func (v verl) translate(ctx context.Context, r *Recipe) {
 		keys.schedule = verlActor + "optim.warmup_style"
 	}
 	r.carryRolloutParts(keys)
-	if r.rows().images && r.flag(keys.tower) {
+	if r.rows().usesEncoder() && r.flag(keys.tower) {
 		r.differs(keys.tower, "the vision encoder is frozen, although %s's FSDP engine ignores this key", r.trainer)
 	}
 	r.carryRollouts(keys)
@@ -133,6 +133,7 @@ func (verl) carryData(ctx context.Context, r *Recipe) {
 		}
 		r.noteUnreadColumns(d)
 		d.findImages(r.text("data.image_key"), ".")
+		d.findVideos(r.text("data.video_key"), ".")
 	}
 	r.carryChats()
 	if r.rows().prefill {
@@ -140,6 +141,7 @@ func (verl) carryData(ctx context.Context, r *Recipe) {
 	}
 	r.carryDatasets()
 	r.carryPixels("", "")
+	verl{}.carryVideos(r)
 	if len(r.heldOut) > 1 {
 		r.differs("data.val_files", "all validation files share one score")
 	}
