@@ -394,9 +394,14 @@ e2e-slurm: build-sim .cache/smollm2/ready ## Requeue the GPU guide's job under r
 	FULL=1 GOFSDP_SLURM_PROGRAM=$(CURDIR)/bin/gofsdp-sim GOFSDP_SLURM_MODEL=$(CURDIR)/.cache/smollm2 $(GO_TEST) -count=1 -timeout 1h ./e2e/slurm $(ARGS)
 
 .PHONY: e2e-ray
-e2e-ray: build build-sim .cache/s3/ready .venv/ray/ready .venv/model/ready $(FULL_MODELS) ## Train and inject failures on a real three-node Ray cluster (root, iproute2, micromamba, Python, network once)
+e2e-ray: build build-sim .cache/s3/ready .venv/ray/ready .venv/model/ready $(FULL_MODELS) $(if $(FULL),.venv/video/ready .cache/video/ready) ## Train and inject failures on a real three-node Ray cluster (root, iproute2, micromamba, Python, network once)
 	GOFSDP_RAY_VENV=$(CURDIR)/.venv/ray GOFSDP_RAY_MODEL=$(CURDIR)/.cache/smollm2 GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
+		GOFSDP_VIDEO_BIN=$(CURDIR)/.venv/video/bin GOFSDP_VIDEO_WHEELS=$(CURDIR)/.cache/video \
 		GOFSDP_WEED=$(CURDIR)/.cache/s3/bin/weed $(GO_TEST) -count=1 -timeout=40m ./e2e/ray $(ARGS)
+
+.cache/video/ready: tools/video/requirements.txt .venv/ray/ready
+	.venv/ray/bin/python -m pip download -q -r $< -d $(@D)
+	@touch $@
 
 .cache/smollm2/ready: MODEL := HuggingFaceTB/SmolLM2-135M-Instruct
 .cache/smollm2-base/ready: MODEL := HuggingFaceTB/SmolLM2-135M

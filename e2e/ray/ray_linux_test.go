@@ -45,6 +45,7 @@ func TestRay(t *testing.T) {
 	t.Run("BadClusterInput", s.badClusterInput)
 	slow.Wait()
 
+	t.Run("VideoFiles", s.videoFiles) // it changes PATH
 	t.Run("BenchCluster", s.benchCluster)
 	t.Run("BenchClusterInterrupted", s.benchClusterInterrupted)
 	t.Run("BusyNodeIsAvoided", s.busyNodeIsAvoided)
