@@ -209,7 +209,9 @@ digits.args = .venv/digits/lib/*/site-packages/sklearn/datasets/data/digits.csv.
 digits.path = $(PIXELS)
 generation.needs = $(GENERATION_NEEDS)
 generation.args = .cache/smollm2 $(LLAMA_CPP)
-SCRIPTS := agents boxes digits episodes generation grpo int8 losses quality
+videos.needs = .venv/trl/ready .venv/pixels/ready .venv/video/ready
+videos.path = $(TRL):$(PIXELS):$$(echo $(CURDIR)/.venv/video/lib/*/site-packages)
+SCRIPTS := agents boxes digits episodes generation grpo int8 losses quality videos
 
 .PHONY: measure
 measure: need-script build .venv/model/ready $($(SCRIPT).needs) ## Run the benchmark bench/finetune/SCRIPT.py (network, Python)
