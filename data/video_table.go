@@ -183,11 +183,6 @@ func (t *ImageTable) pairPatches(m Image, id int32, dst []float32) error {
 
 func isVideo(m rowImage) bool { return m.Video != nil }
 
-// hasVideos reports whether an example, or either side of a pair, has an opened video.
-func (d *document) hasVideos() bool {
-	return slices.ContainsFunc(d.images, isVideo) || slices.ContainsFunc(d.rejectedImages, isVideo)
-}
-
 func (m Image) describeVideo() string {
 	v := m.Video
 	return fmt.Sprintf("%d frames from %.1f to %.1f s, %dx%d pixels as %d x %dx%d tokens, %s", len(v.Indices),

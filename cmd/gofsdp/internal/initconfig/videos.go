@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
+	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
@@ -27,17 +28,17 @@ func (c *Config) findMedia(ctx context.Context, r *reader, set *rowSet) error {
 	if named.Videos.Column = columns.WithoutStars(set.names.Image); named.Videos.Column != "" {
 		if column, cause := named.FindVideoColumn(ctx); column != "" || cause != nil {
 			videos.Column = named.Videos.Column
-			return c.findVideos(ctx, set)
+			return c.findVideos(ctx, r, set)
 		}
 	}
 	if err := c.findImages(ctx, r, set); err != nil || videos.Column == "" && (c.fixed[videoColumnKey] || c.imported != nil) {
 		return err
 	}
-	return c.findVideos(ctx, set)
+	return c.findVideos(ctx, r, set)
 }
 
 // findVideos finds the column and the root of a dataset's videos.
-func (c *Config) findVideos(ctx context.Context, set *rowSet) error {
+func (c *Config) findVideos(ctx context.Context, r *reader, set *rowSet) error {
 	s, dir := &set.settings, set.folder()
 	hasImages := s.Images.Column != ""
 	column, cause := s.FindVideoColumn(ctx)
@@ -49,6 +50,8 @@ func (c *Config) findVideos(ctx context.Context, set *rowSet) error {
 	}
 	switch {
 	case hasImages && s.Videos.Column == "": // the column may only name the images' origin, so videos need their tags
+	case cause != nil && s.Videos.Column == "" && !errors.Is(cause, fs.ErrNotExist) && !errors.Is(cause, pixels.ErrOutsideRoot):
+		r.log("warning: no video can be read, so %s is not set: %v", videoColumnKey, cause)
 	case cause != nil:
 		return c.unreadableVideos(ctx, set, cause)
 	case column != "":
