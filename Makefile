@@ -23,7 +23,7 @@ export GOFLAGS
 BUILDS := build build-linux build-sim .cache/tools/built .cache/actionlint/actionlint .cache/kube/kuberay-%/ready
 $(BUILDS): export GOGC ?= off
 $(BUILDS): export GOMEMLIMIT ?= 1GiB
-cross cross-build lint-packages lint-deadcode api-check: export GOGC ?= 300
+cross cross-build lint-packages lint-vet lint-deadcode api-check: export GOGC ?= 300
 
 # Enable cgo explicitly: without a C compiler, Go would silently build the slow reference kernels.
 CGO_ENABLED ?= 1
@@ -583,7 +583,7 @@ lint: lint-go lint-python lint-workflows ## Run all linters
 STATICCHECK := $(TOOLS)/staticcheck$(if $(ON_LINUX),, -checks inherit,-U1000)
 
 .PHONY: lint-go
-lint-go: lint-format lint-packages lint-cgo lint-deadcode ## Run gofumpt, vet, staticcheck and deadcode
+lint-go: lint-format lint-packages lint-vet lint-cgo lint-deadcode ## Run gofumpt, vet, staticcheck and deadcode
 
 .PHONY: lint-format
 lint-format: $(TOOLS)/built
@@ -594,13 +594,17 @@ lint-format: $(TOOLS)/built
 # lint-cgo and lint-deadcode use those paths, so they make output of their own, without compiling the C files.
 EMPTY_C = PATH="$(CURDIR)/tools/lint:$$PATH" REAL_CC="$(CC)" CC=empty-c.sh
 
-# Only internal/run/backend has a file that the tags exclude.
+# tools/staticcheck includes vet. Only internal/run/backend has a file that the tags exclude.
 .PHONY: lint-packages
 lint-packages: need-go need-cc $(TOOLS)/built
-	go vet -cgocall=false -tags $(TAGS),$(BASE_TAGS) $(PACKAGES)
-	go vet -cgocall=false ./internal/run/backend
 	$(STATICCHECK) -tags $(TAGS),$(BASE_TAGS) $(PACKAGES)
 	$(STATICCHECK) ./internal/run/backend
+
+# The toolchain's own vet also follows a few variables that staticcheck's parser does not resolve.
+.PHONY: lint-vet
+lint-vet: need-go need-cc
+	go vet -cgocall=false -tags $(TAGS),$(BASE_TAGS) $(PACKAGES)
+	go vet -cgocall=false ./internal/run/backend
 
 .PHONY: lint-cgo
 lint-cgo: need-go need-cc
@@ -653,7 +657,7 @@ fmt: need-go $(TOOLS)/built ## Format the Go code
 tools: $(TOOLS)/built ## Build the development tools that tools/go.mod pins
 
 # The tools run on the host, also during a cross build.
-$(TOOLS)/built: tools/go.mod tools/go.sum tools/apicheck/main.go
+$(TOOLS)/built: tools/go.mod tools/go.sum tools/apicheck/main.go tools/staticcheck/main.go
 	@$(MAKE) --no-print-directory need-go
 	@mkdir -p $(TOOLS)
 	cd tools && GOOS= GOARCH= CGO_ENABLED=0 go build -o ../$(TOOLS)/ tool

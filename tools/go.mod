@@ -6,15 +6,16 @@ go 1.26.0
 
 tool (
 	github.com/gofsdp/gofsdp/tools/apicheck
+	github.com/gofsdp/gofsdp/tools/staticcheck
 	golang.org/x/tools/cmd/deadcode
 	gotest.tools/gotestsum
-	honnef.co/go/tools/cmd/staticcheck
 	mvdan.cc/gofumpt
 )
 
 require (
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 	golang.org/x/tools v0.54.0
+	honnef.co/go/tools v0.8.2
 )
 
 require (
@@ -34,6 +35,5 @@ require (
 	golang.org/x/term v0.35.0 // indirect
 	golang.org/x/text v0.17.0 // indirect
 	gotest.tools/gotestsum v1.13.0 // indirect
-	honnef.co/go/tools v0.8.2 // indirect
 	mvdan.cc/gofumpt v0.12.0 // indirect
 )
