@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Like changed.sh, but leaves out Go files in which only the layout differs: tools/changed-code.sh COMMIT [PATHSPEC...]
+# Like changed.sh, but leaves out Go and PTX files in which only the layout differs: tools/changed-code.sh COMMIT [PATHSPEC...]
 # The current directory must be the repository's root.
 set -euo pipefail
 
@@ -8,9 +8,15 @@ tokens() {
 	perl -0777 -ne 'print "$&\n" while m~"(\\.|[^"\\])*"|\x27(\\.|[^\x27\\])*\x27|`[^`]*`|//[^\n]*|/\*.*?\*/|,(?!\s*[)}])|\w+|[^\s,]~gs'
 }
 
+# Prints PTX without the digest of its sources and their line numbers.
+instructions() {
+	grep -vE '^(// sources |\s*\.loc\s)'
+}
+
 has_same_tokens() { # COMMIT FILE
-	local old new
-	[[ $2 == *.go && -e $2 ]] && old=$(git show "$1:$2" 2>/dev/null | tokens) && new=$(tokens <"$2") && [ "$old" = "$new" ]
+	local old new filter=tokens
+	[[ $2 != *.ptx ]] || filter=instructions
+	[[ $2 =~ \.(go|ptx)$ && -e $2 ]] && old=$(git show "$1:$2" 2>/dev/null | "$filter") && new=$("$filter" <"$2") && [ "$old" = "$new" ]
 }
 
 "$(dirname "$0")/changed.sh" "$@" | while IFS= read -r file; do
