@@ -48,13 +48,40 @@ func (k *kernels) attentionDecode(o *device.AttentionDecode) (bool, error) {
 			return false, err
 		}
 	}
+	if err := checkPages(o); err != nil {
+		return false, err
+	}
 	args := C.gk_attention_args{
 		q: o.Q.Pointer(), k: o.K.Pointer(), v: o.V.Pointer(), out: o.Out.Pointer(), cached: intsAt(o.Cached), slot: intsAt(o.Slot),
-		shared: intsAt(o.Shared), k_cache: o.KCache.Pointer(), v_cache: o.VCache.Pointer(),
+		pages: intsAt(o.Pages), k_cache: o.KCache.Pointer(), v_cache: o.VCache.Pointer(),
 		seqs: C.int64_t(o.Seqs), seq_len: C.int64_t(o.SeqLen), cache_len: C.int64_t(o.CacheLen), heads: C.int64_t(o.Heads),
 		kv_heads: C.int64_t(o.KVHeads), head_size: C.int64_t(o.HeadSize), scale: C.float(o.Scale),
 	}
 	return computed(o.Q) && run(k, C.gk_op_attention_decode, o.Q.Type, &args), nil
+}
+
+// checkPages returns an error unless every page that o reads or writes lies in the pool.
+func checkPages(o *device.AttentionDecode) error {
+	if o.Pages.Absent() {
+		return nil
+	}
+	table, perCache := o.Pages.I32(), device.PageCount(o.CacheLen)
+	for s, cached := range o.Cached.I32() {
+		if int(cached) >= o.CacheLen {
+			continue
+		}
+		slot := s
+		if !o.Slot.Absent() {
+			slot = int(o.Slot.I32()[s])
+		}
+		for page := range min(device.PageCount(int(cached)+o.SeqLen), perCache) {
+			entry, high := slot*perCache+page, int32(o.PoolRows-min(device.PageLen, o.CacheLen-page*device.PageLen))
+			if first := table[entry]; first < 0 || first > high {
+				return &device.IndexError{Op: "AttentionDecode", Operand: "Pages", Index: entry, Value: first, High: high}
+			}
+		}
+	}
+	return nil
 }
 
 // checkMask returns an error unless every row of attention sees itself and only rows of its own sequence.

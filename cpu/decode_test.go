@@ -101,9 +101,9 @@ func TestAttentionDecodeInPlaceMatchesPrefill(t *testing.T) {
 	}
 }
 
-// sharedPrefixBatch returns a ragged batch in which each cache begins with Shared rows of the one before it.
-// Each sequence has `own` further keys that it does not share.
-func sharedPrefixBatch(memory optest.Memory, typ device.DType, heads, kvHeads, size, own int) *device.AttentionDecode {
+// sharedPrefixBatch returns a ragged batch in which each cache begins with rows of the one before it, and the same
+// batch with common pages for them. Each sequence has `own` further keys that it does not share.
+func sharedPrefixBatch(memory optest.Memory, typ device.DType, heads, kvHeads, size, own int) (op, paged *device.AttentionDecode) {
 	cacheLen := 300 + own
 	rows := []struct{ slot, cached, shared int }{
 		// Nested prefixes, one of which ends with its cache.
@@ -125,10 +125,9 @@ func sharedPrefixBatch(memory optest.Memory, typ device.DType, heads, kvHeads, s
 	}
 	n, width := len(rows), kvHeads*size
 	f, _ := attention(memory, typ, n, 1, heads, kvHeads, size, func(int) int { return 0 })
-	op := &device.AttentionDecode{
+	op = &device.AttentionDecode{
 		Q: f.Q, K: f.K, V: f.V, Out: f.Out, Slot: memory.Ints(n, func(i int) int { return rows[i].slot }),
 		Cached: memory.Ints(n, func(i int) int { return rows[i].cached + own }),
-		Shared: memory.Ints(n, func(i int) int { return rows[i].shared }),
 		KCache: memory.Normal(typ, 11*cacheLen*width, 0, 1), VCache: memory.Normal(typ, 11*cacheLen*width, 0, 1),
 		Seqs: n, SeqLen: 1, Slots: 11, CacheLen: cacheLen, Heads: heads, KVHeads: kvHeads, HeadSize: size, Scale: f.Scale,
 	}
@@ -140,10 +139,15 @@ func sharedPrefixBatch(memory optest.Memory, typ device.DType, heads, kvHeads, s
 			copy(prefix(rows[i].slot), prefix(rows[i-1].slot))
 		}
 	}
-	return op
+	paged = memory.Clone(memory.Paged(op)).(*device.AttentionDecode)
+	pages := func(i int) []int32 { return paged.Pages.I32()[rows[i].slot*device.PageCount(cacheLen):] }
+	for i := 1; i < n; i++ {
+		copy(pages(i), pages(i - 1)[:rows[i].shared/device.PageLen])
+	}
+	return op, paged
 }
 
-func TestAttentionDecodeSharedPrefixesChangeNoBit(t *testing.T) {
+func TestAttentionDecodeSharedPagesChangeNoBit(t *testing.T) {
 	testtier.Medium(t)
 	memory := optest.NewMemory(t, optest.Rand(t))
 	// With 40 query heads, a group's rows exceed a tile. With many keys of their own, groups take several heads at once.
@@ -158,18 +162,17 @@ func TestAttentionDecodeSharedPrefixesChangeNoBit(t *testing.T) {
 		{20, 2, 16, 140},
 	} {
 		for _, typ := range []device.DType{device.F32, device.BF16} {
-			batch := sharedPrefixBatch(memory, typ, shape[0], shape[1], shape[2], shape[3])
+			batch, paged := sharedPrefixBatch(memory, typ, shape[0], shape[1], shape[2], shape[3])
 			for _, isa := range levels() {
 				alone := memory.Clone(batch).(*device.AttentionDecode)
-				alone.Shared = device.Tensor{}
 				if err := pool(t, 1, isa).Run(alone); err != nil {
 					t.Fatal(err)
 				}
 				for _, threads := range []int{1, 2, 5} {
-					shared := memory.Clone(batch).(*device.AttentionDecode)
+					shared := memory.Clone(paged).(*device.AttentionDecode)
 					if err := pool(t, threads, isa).Run(shared); err != nil ||
 						!bytes.Equal(optest.Bytes(shared.Out), optest.Bytes(alone.Out)) {
-						t.Errorf("shape %v, %v, %v, %d threads: Shared changes the output (error %v)", shape, typ, isa, threads, err)
+						t.Errorf("shape %v, %v, %v, %d threads: pages change the output (error %v)", shape, typ, isa, threads, err)
 					}
 				}
 			}
@@ -177,18 +180,32 @@ func TestAttentionDecodeSharedPrefixesChangeNoBit(t *testing.T) {
 	}
 }
 
-func TestAttentionDecodeReadsSharedBlocksOnce(t *testing.T) {
-	const size = 32 // of two key-value heads
+// Only a common prefix of pages forms a group, because each row takes its blocks in order.
+func TestAttentionDecodeWithACommonPageAfterDifferentOnes(t *testing.T) {
+	const cacheLen, size = 4 * device.PageLen, 16
 	memory := optest.NewMemory(t, optest.Rand(t))
+	f, _ := attention(memory, device.F32, 2, 1, 2, 1, size, func(int) int { return 0 })
+	op := &device.AttentionDecode{
+		Q: f.Q, K: f.K, V: f.V, Out: f.Out, Cached: memory.Ints(2, func(int) int { return cacheLen - 9 }),
+		Pages:  memory.Ints(8, func(i int) int { return device.PageLen * []int{0, 1, 2, 3, 0, 4, 2, 5}[i] }),
+		KCache: memory.Normal(device.F32, 6*device.PageLen*size, 0, 1), VCache: memory.Normal(device.F32, 6*device.PageLen*size, 0, 1),
+		Seqs: 2, SeqLen: 1, CacheLen: cacheLen, PoolRows: 6 * device.PageLen, Heads: 2, KVHeads: 1, HeadSize: size, Scale: f.Scale,
+	}
+	want := memory.Clone(op).(*device.AttentionDecode)
+	want.Reference()
 	for _, isa := range levels() {
-		want := sharedPrefixBatch(memory, device.F32, 4, 2, size/2, 150)
-		op := memory.Clone(want).(*device.AttentionDecode)
-		for _, cache := range []device.Tensor{op.KCache, op.VCache} {
-			clear(cache.F32()[op.CacheLen*size:][:256*size]) // the second sequence's copy
+		if err := pool(t, 1, isa).Run(op); err != nil {
+			t.Fatal(err)
 		}
-		k := pool(t, 1, isa)
-		if err := errors.Join(k.Run(op), k.Run(want)); err != nil || !bytes.Equal(optest.Bytes(op.Out), optest.Bytes(want.Out)) {
-			t.Errorf("%v: the copy of a shared prefix was read (error %v)", isa, err)
+		for i, x := range op.Out.F32() {
+			if y := want.Out.F32()[i]; !(math.Abs(float64(x-y)) < 1e-5) {
+				t.Fatalf("%v: Out[%d] is %v, want %v", isa, i, x, y)
+			}
 		}
+	}
+	op.Pages.I32()[5] = 5*device.PageLen + 1
+	var index *device.IndexError
+	if err := pool(t, 1, levels()[0]).Run(op); !errors.As(err, &index) || index.Operand != "Pages" || index.Index != 5 {
+		t.Errorf("a page beyond the pool gave the error %v", err)
 	}
 }

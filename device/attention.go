@@ -250,9 +250,13 @@ func (o *AttentionBackward) referenceWithMask(keysOf func(t int) []int) {
 // any is read. With a SeqLen of 1 this is a ragged batch: each row names its cache
 // and its position.
 //
+// With Pages, the caches are pieces of one pool of PoolRows rows. Row i of cache c is row
+// Pages[c][i/PageLen] + i%PageLen of the pool. A cache's last page has only the rows below CacheLen.
+// Caches may share the pages that no new row is written to. Entries after a cache's last new row are not read.
+//
 // Shared is a hint that changes no result: the caller guarantees that the first Shared[s]
 // rows, at most Cached[s] and Cached[s-1], are equal in the caches of sequences s and s-1.
-// A device may read them from either one.
+// No device of this module uses it; CPUs find common rows by their pages.
 type AttentionDecode struct {
 	Q      Tensor `op:"r"`  // [Seqs·SeqLen,Heads,HeadSize]
 	K      Tensor `op:"r"`  // [Seqs·SeqLen,KVHeads,HeadSize]
@@ -260,13 +264,30 @@ type AttentionDecode struct {
 	Cached Tensor `op:"r"`  // [Seqs] I32
 	Slot   Tensor `op:"r"`  // [Seqs] I32, optional
 	Shared Tensor `op:"r"`  // [Seqs] I32, optional
-	KCache Tensor `op:"rw"` // [Seqs or Slots,CacheLen,KVHeads,HeadSize]
+	KCache Tensor `op:"rw"` // [Seqs or Slots,CacheLen,KVHeads,HeadSize], or [PoolRows,KVHeads,HeadSize]
 	VCache Tensor `op:"rw"` // as KCache
 	Out    Tensor `op:"w"`  // as Q
 
 	Seqs, SeqLen, CacheLen, Heads, KVHeads, HeadSize int
 	Slots                                            int // with Slot only
 	Scale                                            float32
+
+	Pages    Tensor `op:"r"` // [Seqs or Slots,PageCount(CacheLen)] I32, optional
+	PoolRows int    // with Pages only
+}
+
+// PageLen is the rows of a page of a KV cache. It is a multiple of every kernel's tile of keys, so pages change no sum.
+const PageLen = 128
+
+// PageCount returns the number of pages that hold that many rows.
+func PageCount(rows int) int { return (rows + PageLen - 1) / PageLen }
+
+// caches returns the number of KV caches.
+func (o *AttentionDecode) caches() int {
+	if o.Slot.Absent() {
+		return o.Seqs
+	}
+	return o.Slots
 }
 
 // Check implements Op.
@@ -275,18 +296,22 @@ func (o *AttentionDecode) Check() error {
 	rows := o.Seqs * o.SeqLen
 	checkHeads(c, rows, o.Heads, o.KVHeads, o.HeadSize)
 	c.positive("CacheLen", o.CacheLen)
-	caches := o.Seqs
 	if !o.Slot.Absent() {
 		c.positive("Slots", o.Slots)
-		caches = o.Slots
 	}
-	q, k, cache := rows*o.Heads*o.HeadSize, rows*o.KVHeads*o.HeadSize, caches*o.CacheLen*o.KVHeads*o.HeadSize
+	cacheRows := o.caches() * o.CacheLen
+	if !o.Pages.Absent() {
+		c.positive("PoolRows", o.PoolRows)
+		cacheRows = o.PoolRows
+	}
+	q, k, cache := rows*o.Heads*o.HeadSize, rows*o.KVHeads*o.HeadSize, cacheRows*o.KVHeads*o.HeadSize
 	c.tensor("Q", o.Q, false, q, F32, BF16, F64)
 	c.tensor("K", o.K, false, k, o.Q.Type)
 	c.tensor("V", o.V, false, k, o.Q.Type)
 	c.tensor("Cached", o.Cached, false, o.Seqs, I32)
 	c.tensor("Slot", o.Slot, true, o.Seqs, I32)
 	c.tensor("Shared", o.Shared, true, o.Seqs, I32)
+	c.tensor("Pages", o.Pages, true, o.caches()*PageCount(o.CacheLen), I32)
 	c.tensor("KCache", o.KCache, false, cache, o.Q.Type)
 	c.tensor("VCache", o.VCache, false, cache, o.Q.Type)
 	c.tensor("Out", o.Out, false, q, o.Q.Type)
@@ -295,9 +320,11 @@ func (o *AttentionDecode) Check() error {
 
 // Cost implements Op: as if the caches were full.
 func (o *AttentionDecode) Cost() Cost {
+	cache := o.KCache
+	cache.Len = int64(o.caches()*o.CacheLen) * int64(o.KVHeads*o.HeadSize)
 	return Cost{
 		4 * int64(o.Seqs*o.SeqLen) * int64(o.Heads*o.HeadSize) * int64(o.CacheLen),
-		bytesOf(o.Q, o.K, o.V, o.KCache, o.VCache, o.Out),
+		bytesOf(o.Q, o.K, o.V, cache, cache, o.Out),
 	}
 }
 
@@ -306,8 +333,8 @@ func (o *AttentionDecode) Reference() {
 	q, k, v, kcache, vcache := load(o.Q), load(o.K), load(o.V), load(o.KCache), load(o.VCache)
 	out := make([]float64, len(q))
 	h, row := heads{o.Heads, o.KVHeads, o.HeadSize}, o.KVHeads*o.HeadSize
-	// each visits the new rows that fit: row t belongs at place in the cache that starts at first.
-	each := func(visit func(t, first, place int)) {
+	// each visits the new rows that fit: row t belongs at place in the cache of slot.
+	each := func(visit func(t, slot, place int)) {
 		for s, cached := range o.Cached.I32() {
 			mustIndex(o, "Cached", s, cached, 0, math.MaxInt32)
 			slot := int32(s)
@@ -316,21 +343,37 @@ func (o *AttentionDecode) Reference() {
 				mustIndex(o, "Slot", s, slot, 0, int32(o.Slots-1))
 			}
 			for i := range min(o.SeqLen, o.CacheLen-int(cached)) {
-				visit(s*o.SeqLen+i, int(slot)*o.CacheLen, int(cached)+i)
+				visit(s*o.SeqLen+i, int(slot), int(cached)+i)
 			}
 		}
 	}
-	each(func(t, first, place int) {
-		copy(kcache[(first+place)*row:][:row], k[t*row:])
-		copy(vcache[(first+place)*row:][:row], v[t*row:])
+	each(func(t, slot, place int) {
+		at := o.cacheRow(slot, place)
+		copy(kcache[at*row:][:row], k[t*row:])
+		copy(vcache[at*row:][:row], v[t*row:])
 	})
-	each(func(t, first, place int) {
+	each(func(t, slot, place int) {
+		keys := make([]int, place+1)
+		for i := range keys {
+			keys[i] = o.cacheRow(slot, i)
+		}
 		for head := range o.Heads {
-			h.attend(h.query(out, t, head), h.query(q, t, head), kcache, vcache,
-				rowRange(first, first+place+1), head, float64(o.Scale))
+			h.attend(h.query(out, t, head), h.query(q, t, head), kcache, vcache, keys, head, float64(o.Scale))
 		}
 	})
 	store(o.KCache, kcache)
 	store(o.VCache, vcache)
 	store(o.Out, out)
+}
+
+// cacheRow returns the row of KCache and VCache that holds a position of a cache.
+func (o *AttentionDecode) cacheRow(slot, position int) int {
+	if o.Pages.Absent() {
+		return slot*o.CacheLen + position
+	}
+	page := position / PageLen
+	entry := slot*PageCount(o.CacheLen) + page
+	first := o.Pages.I32()[entry]
+	mustIndex(o, "Pages", entry, first, 0, int32(o.PoolRows-min(PageLen, o.CacheLen-page*PageLen)))
+	return int(first) + position%PageLen
 }

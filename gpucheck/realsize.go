@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -78,29 +79,37 @@ func (s passShape) timeDecoding(ctx context.Context, c *check) error {
 		if err != nil {
 			return err
 		}
-		attention, err := g.timeFullCaches(c, plan)
+		contiguous, err := g.timeFullCaches(c, plan, false)
+		if err != nil {
+			return err
+		}
+		attention, err := g.timeFullCaches(c, plan, true)
 		if err != nil {
 			return err
 		}
 		bound, _ := l.bound(attention.op)
 		t := c.table("A pass of "+workload, Column{"pass, with the host's work", Second}, Column{"its attention alone", Second},
-			Column{"attention's bandwidth", Rate}, Column{"fraction of roofline", Share})
-		t.Note = "Attention is repeated alone on the same caches, so small ones stay in the L2 cache. It does not split a long cache among thread blocks."
-		t.add(pass, attention.seconds, float64(attention.op.Cost().Bytes)/attention.seconds, bound/attention.seconds)
+			Column{"with contiguous pages", Second}, Column{"attention's bandwidth", Rate}, Column{"fraction of roofline", Share})
+		t.Note = "The pages are in random order, except where they are contiguous. Attention is repeated alone on the same caches, so small ones stay in the L2 cache. It does not split a long cache among thread blocks."
+		t.add(pass, attention.seconds, contiguous.seconds, float64(attention.op.Cost().Bytes)/attention.seconds, bound/attention.seconds)
 		c.addKernelShares(l, workload, []*recordedOp{attention}, max(pass, attention.seconds))
 		return nil
 	})
 }
 
 // timeFullCaches times the attention of a plan's decoding pass, for the last place of each cache.
-func (g *gpu) timeFullCaches(c *check, plan *fsdp.Plan) (_ *recordedOp, err error) {
+// The pages are in the order of their caches, unless they are scattered.
+func (g *gpu) timeFullCaches(c *check, plan *fsdp.Plan, scattered bool) (_ *recordedOp, err error) {
 	defer func() { err = errors.Join(err, g.Release()) }()
 	m, d := plan.Model, plan.Decoding
 	random := g.randomTensors(&err)
 	q, kv := d.Seqs*m.Heads*m.HeadSize, d.Seqs*m.KVHeads*m.HeadSize
+	perCache := device.PageCount(d.CacheLen)
+	pages, pool := d.Seqs*perCache, kv*perCache*device.PageLen
 	op := &device.AttentionDecode{
 		Q: random(device.BF16, q), K: random(device.BF16, kv), V: random(device.BF16, kv), Out: random(device.BF16, q),
-		KCache: random(device.BF16, kv*d.CacheLen), VCache: random(device.BF16, kv*d.CacheLen), Cached: random(device.I32, d.Seqs),
+		KCache: random(device.BF16, pool), VCache: random(device.BF16, pool), Cached: random(device.I32, d.Seqs),
+		Pages: random(device.I32, pages), PoolRows: pages * device.PageLen,
 		Seqs: d.Seqs, SeqLen: 1, CacheLen: d.CacheLen, Heads: m.Heads, KVHeads: m.KVHeads, HeadSize: m.HeadSize,
 		Scale: float32(1 / math.Sqrt(float64(m.HeadSize))),
 	}
@@ -108,6 +117,12 @@ func (g *gpu) timeFullCaches(c *check, plan *fsdp.Plan) (_ *recordedOp, err erro
 		return nil, err
 	}
 	g.Stream.Launch(&device.Fill{Dst: op.Cached, N: d.Seqs, Value: float32(d.CacheLen - 1)})
+	for entry, page := range rand.New(rand.NewPCG(1, 1)).Perm(pages) {
+		if !scattered {
+			page = entry
+		}
+		g.Stream.Launch(&device.Fill{Dst: op.Pages.Slice(int64(entry), 1), N: 1, Value: float32(page * device.PageLen)})
+	}
 	seconds, err := g.Seconds(op, c.Reading)
 	return &recordedOp{op: op, count: 1, seconds: seconds}, err
 }

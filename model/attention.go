@@ -87,7 +87,10 @@ func (s *attention) attend(c *call) {
 			Seqs: c.Seqs, SeqLen: c.SeqLen, CacheLen: d.cacheLen, Heads: c.Heads,
 			KVHeads: c.KVHeads, HeadSize: s.headSize, Scale: s.scale(),
 		}
-		if !d.Slot.Absent() {
+		if !d.Pages.Absent() {
+			op.Pages, op.PoolRows = d.Pages, int(d.cache.K.Len)/s.k.Out
+			op.Slots = int(d.Pages.Len) / device.PageCount(d.cacheLen)
+		} else if !d.Slot.Absent() {
 			op.Slots = int(d.cache.K.Len) / (d.cacheLen * s.k.Out)
 		}
 		c.Emit("attn.core", op)

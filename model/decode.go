@@ -4,7 +4,7 @@ import "github.com/gofsdp/gofsdp/device"
 
 // Cache holds what a block's mixer keeps of past rows. A tensor is absent if its size in Sublayer is 0.
 type Cache struct {
-	K, V  device.Tensor // [Seqs,CacheLen,CacheWidth]
+	K, V  device.Tensor // [Seqs,CacheLen,CacheWidth], or with DecodeInputs.Pages any number of rows
 	Conv  device.Tensor // [Seqs or more,ConvState]
 	State device.Tensor // [as many,State] F32
 }
@@ -21,6 +21,7 @@ type DecodeInputs struct {
 	Cos    device.Tensor
 	Sin    device.Tensor
 	Images ImageRows
+	Pages  device.Tensor // I32, optional, with Slot: the page table of all blocks' KV caches; see device.AttentionDecode
 }
 
 // decoding is what a mixer needs to decode.

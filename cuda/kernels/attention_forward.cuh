@@ -12,6 +12,7 @@ struct QueryBlock {
   int seq_len;   // positions from here on are neither read nor written
   int heads, kv_heads;
   float scale;
+  static __device__ constexpr bool in_cache() { return false; } // if true, position p is instead row cache.row(p); see decode.cu
 
   __device__ __forceinline__ int kv_head() const { return int(blockIdx.x) / (heads / kv_heads); }
   // Query p+r begins at origin(Q or Out, first_query(), p) + r·stride(p).
@@ -50,6 +51,7 @@ __device__ __forceinline__ void forward(const Q &a, const R &rows, const Ends &e
 
   auto fetch = [&](int stage, int tile) {
     i64 at = i64(tile) * KEYS * kv_stride;
+    if constexpr (Q::in_cache()) at = i64(a.cache.row(tile * KEYS)) * kv_stride;
     u32 to = stages + stage * 2 * BYTES;
     copy_tile<D, KEYS>(to, k + at, kv_stride, rows.keys(a.seq_len) - tile * KEYS);
     copy_tile<D, KEYS>(to + BYTES, v + at, kv_stride, rows.keys(a.seq_len) - tile * KEYS);

@@ -8,10 +8,13 @@ struct AttentionDecodeArgs {
   const void *q, *k, *v;
   const int *cached;
   const int *slot; // index of each sequence's KV cache; if null, sequence s uses cache s
+  const int *pages; // each cache's first row of each page in the pool; if null, the caches are contiguous
   void *k_cache, *v_cache, *out;
   int rows; // new rows, total over all sequences
   int seq_len, cache_len, heads, kv_heads;
   int slots;
+  int pool_rows;
+  int per_cache; // entries of the page table or, without one, rows
   u32 group; // query heads per KV head
   int across; // 16-byte vectors per row of K, over all KV heads
   u32 prefill; // whether the prefill kernel is launched
@@ -19,16 +22,34 @@ struct AttentionDecodeArgs {
 };
 
 constexpr int THREADS = 256;
+constexpr u32 PAGE = 128;   // rows of a page: a multiple of the keys that any kernel reads at once
 constexpr int MIN_RUN = 16; // the shortest run that the prefill kernel takes: the rows of one MMA
 
 __device__ __forceinline__ i64 cached(const AttentionDecodeArgs &a, i64 s) {
   return in_range(a.cached[s], 0x7fffffff);
 }
 
-// cache_row returns the index of the first row of sequence s's KV cache.
-__device__ __forceinline__ i64 cache_row(const AttentionDecodeArgs &a, int s) {
-  return i64(a.slot ? in_range(a.slot[s], a.slots) : s) * a.cache_len;
-}
+// A Cache maps the positions of one KV cache to rows of K and V.
+struct Cache {
+  const int *pages;
+  u32 first; // its first entry of the page table or, without one, its first row
+
+  __device__ __forceinline__ Cache(const AttentionDecodeArgs &a, int slot) : pages(a.pages), first(slot * a.per_cache) {}
+  __device__ __forceinline__ u32 row(u32 position) const {
+    return pages ? pages[first + position / PAGE] + position % PAGE : first + position;
+  }
+};
+
+// CachedBlock is a QueryBlock whose keys and values are in a KV cache.
+struct CachedBlock : QueryBlock {
+  static __device__ constexpr bool in_cache() { return true; }
+  Cache cache;
+
+  __device__ __forceinline__ CachedBlock(const AttentionDecodeArgs &a, int slot, int block, int seq_len)
+      : QueryBlock{static_cast<const bf16 *>(a.q), static_cast<const bf16 *>(a.k_cache), static_cast<const bf16 *>(a.v_cache),
+                   static_cast<bf16 *>(a.out), nullptr, 0, block, seq_len, a.heads, a.kv_heads, a.scale},
+        cache(a, slot) {}
+};
 
 // position_of and slot_of locate a new row in the KV caches. The append kernel has already checked the indices.
 __device__ __forceinline__ u32 position_of(const AttentionDecodeArgs &a, int row) {
@@ -68,9 +89,7 @@ template <int D> __device__ __forceinline__ void prefill(const AttentionDecodeAr
   const Run run = run_of(a, t, position);
   if (run.end - run.begin < MIN_RUN || t - run.begin >= MIN_RUN) return;
   const int block = position - (t - run.begin), seq_len = position + (run.end - t);
-  const QueryBlock queries{static_cast<const bf16 *>(a.q), static_cast<const bf16 *>(a.k_cache),
-                           static_cast<const bf16 *>(a.v_cache), static_cast<bf16 *>(a.out), nullptr,
-                           i64(slot_of(a, t)) * a.cache_len, block, seq_len, a.heads, a.kv_heads, a.scale};
+  const CachedBlock queries(a, slot_of(a, t), block, seq_len);
   forward<D, false>(queries, Rows<m_tiles<D>>(block, seq_len), Ends{}, [&] { return i64(t) - position_of(a, opaque(t)); });
 }
 
@@ -83,9 +102,9 @@ template <int D> __device__ __forceinline__ u32 operator*(i64 r, const GroupStri
   return (query / stride.group * stride.heads + query % stride.group) * D;
 }
 
-// GroupBlock is a QueryBlock for all query heads of KV head blockIdx.x. Query i is head i%group of the run's row
+// GroupBlock is a CachedBlock for all query heads of KV head blockIdx.x. Query i is head i%group of the run's row
 // i/group, and `block` and `seq_len` count such queries.
-struct GroupBlock : QueryBlock {
+struct GroupBlock : CachedBlock {
   u32 group;
 
   __device__ __forceinline__ int kv_head() const { return blockIdx.x; }
@@ -130,20 +149,25 @@ template <int D> __device__ __forceinline__ void attend_group(const AttentionDec
   }
   const int length = run_of(a, t, position).end - t, count = length * a.group;
   if (length >= MIN_RUN || block >= count) return;
-  const GroupBlock queries{{static_cast<const bf16 *>(a.q), static_cast<const bf16 *>(a.k_cache),
-                            static_cast<const bf16 *>(a.v_cache), static_cast<bf16 *>(a.out), nullptr,
-                            i64(slot_of(a, t)) * a.cache_len, block, count, a.heads, a.kv_heads, a.scale}, a.group};
+  const GroupBlock queries{{a, slot_of(a, t), block, count}, a.group};
   forward<D, false>(queries, GroupRows<m_tiles<D>>(queries, position, position + length), Ends{}, [] { return i64(opaque(blockIdx.y)); });
 }
 
 // append copies the new keys and values into the KV caches, with one warp per row and 16 bytes per lane. Rows beyond a
-// cache's capacity are dropped. Per new row, it reads and writes 2·kv_heads·D elements and computes nothing.
+// cache's capacity are dropped. Per new row, it reads and writes 2·kv_heads·D elements and computes nothing. It also checks
+// the pages that the row will attend to.
 __device__ __forceinline__ void append(const AttentionDecodeArgs &a) {
   const int t = (blockIdx.x * THREADS + threadIdx.x) / 32, s = t / a.seq_len;
   if (t >= a.rows) return;
-  const i64 position = cached(a, s) + t % a.seq_len, first = cache_row(a, s);
+  const i64 position = cached(a, s) + t % a.seq_len;
+  const Cache cache(a, a.slot ? in_range(a.slot[s], a.slots) : s);
   if (position >= a.cache_len) return;
-  const i64 from = i64(t) * a.across, to = (first + position) * a.across;
+#pragma unroll 1
+  for (int key = threadIdx.x % 32 * PAGE; a.pages && key <= position; key += 32 * PAGE) {
+    in_range(cache.row(key), max(a.pool_rows - min(int(PAGE), a.cache_len - key) + 1, 0));
+  }
+  __syncwarp();
+  const i64 from = i64(t) * a.across, to = i64(cache.row(position)) * a.across;
 #pragma unroll 1
   for (int i = threadIdx.x % 32; i < a.across; i += 32) {
     reinterpret_cast<Vec16 *>(a.k_cache)[to + i] = reinterpret_cast<const Vec16 *>(a.k)[from + i];
@@ -179,16 +203,18 @@ template <typename T, int D> __device__ __forceinline__ void decode(const Attent
     if (run.end - run.begin >= MIN_RUN) return;
   }
   load(q, static_cast<const T *>(a.q), offset + lane);
-  const i64 stride = i64(a.kv_heads) * TEAM, first = cache_row(a, s) * stride + kv_head * TEAM + lane;
+  const Cache cache(a, slot_of(a, t));
+  const i64 stride = i64(a.kv_heads) * TEAM;
   float row_max = neg_inf(), sum = 0;
   // All teams run the same number of iterations, because the shuffles in group_sum involve the whole warp.
   for (i64 j = team; j - team < rows; j += 2 * TEAMS) {
     float k[2][N] = {}, v[2][N] = {}, score[2] = {};
+    const i64 first = i64(cache.row(j - team) + team) * stride + kv_head * TEAM + lane; // an iteration stays within a page
 #pragma unroll
     for (int u = 0; u < 2; u++) {
       if (j + u * TEAMS >= rows) continue;
-      load(k[u], k_cache, first + (j + u * TEAMS) * stride);
-      load(v[u], v_cache, first + (j + u * TEAMS) * stride);
+      load(k[u], k_cache, first + u * TEAMS * stride);
+      load(v[u], v_cache, first + u * TEAMS * stride);
     }
 #pragma unroll
     for (int u = 0; u < 2; u++) {

@@ -23,14 +23,14 @@ func init() {
 }
 
 type attentionDecodeArgs struct {
-	q, k, v, cached, slot, kCache, vCache, out uint64
-	rows                                       int32
-	seqLen, cacheLen, heads, kvHeads           int32
-	slots                                      int32
-	group                                      uint32
-	across                                     int32
-	prefill                                    uint32
-	scale                                      float32
+	q, k, v, cached, slot, pages, kCache, vCache, out uint64
+	rows                                              int32
+	seqLen, cacheLen, heads, kvHeads                  int32
+	slots, poolRows, perCache                         int32
+	group                                             uint32
+	across                                            int32
+	prefill                                           uint32
+	scale                                             float32
 }
 
 // attentionDecode appends to the KV caches in a separate, earlier launch, so that stream order makes the new rows
@@ -45,10 +45,14 @@ func attentionDecode(o *device.AttentionDecode) ([]Launch, error) {
 	rows, across := o.Seqs*o.SeqLen, o.KVHeads*o.HeadSize*int(typ.Size())/16
 	group := o.Heads / o.KVHeads
 	prefill := kernelchoice.Prefill(o)
+	perCache := o.CacheLen
+	if !o.Pages.Absent() {
+		perCache = device.PageCount(o.CacheLen)
+	}
 	args := packArgs(attentionDecodeArgs{
-		addr(o.Q), addr(o.K), addr(o.V), addr(o.Cached), addr(o.Slot), addr(o.KCache), addr(o.VCache), addr(o.Out), int32(rows),
-		int32(o.SeqLen), int32(o.CacheLen), int32(o.Heads), int32(o.KVHeads),
-		int32(o.Slots), uint32(group), int32(across), flag(prefill), o.Scale,
+		addr(o.Q), addr(o.K), addr(o.V), addr(o.Cached), addr(o.Slot), addr(o.Pages), addr(o.KCache), addr(o.VCache), addr(o.Out),
+		int32(rows), int32(o.SeqLen), int32(o.CacheLen), int32(o.Heads), int32(o.KVHeads),
+		int32(o.Slots), int32(o.PoolRows), int32(perCache), uint32(group), int32(across), flag(prefill), o.Scale,
 	})
 	onTensorCores := func(name string, grid [3]uint32) Launch {
 		l := launch1D(fmt.Sprintf("%s_h%d_bf16", name, o.HeadSize), 1, uint32(attentionThreads(o.HeadSize)), args)

@@ -51,7 +51,11 @@ func TestDecodeMatchesReferenceAcrossKVCacheLengths(t *testing.T) {
 
 // raggedDecode returns a decode operation whose row i goes to position cached[i] of KV cache slots[i], one of three.
 func raggedDecode(memory optest.Memory, typ device.DType, size int, slots, cached []int) *device.AttentionDecode {
-	const caches, cacheLen, heads, kvHeads = 3, 20, 2, 1
+	return raggedDecodeOf(memory, typ, size, 20, slots, cached)
+}
+
+func raggedDecodeOf(memory optest.Memory, typ device.DType, size, cacheLen int, slots, cached []int) *device.AttentionDecode {
+	const caches, heads, kvHeads = 3, 2, 1
 	rows := len(slots)
 	f, _ := attentionShape{typ, rows, 1, heads, kvHeads, size, oneDocument}.operations(memory)
 	return &device.AttentionDecode{

@@ -12,7 +12,8 @@ import (
 func init() {
 	register(attentionContract, generator.attention, generator.treeAttention, generator.wideAttention)
 	register(attentionBackwardContract, generator.attentionBackward, generator.treeAttentionBackward, generator.wideAttentionBackward)
-	register(attentionDecodeContract, generator.attentionDecode, generator.wideAttentionDecode, generator.prefill, generator.draftBatch)
+	register(attentionDecodeContract, generator.attentionDecode, generator.wideAttentionDecode, generator.prefill, generator.draftBatch,
+		generator.pagedDecode)
 }
 
 // probabilityRounding is the tolerance for rounding probabilities and score gradients to bf16 before
@@ -172,8 +173,11 @@ func (g generator) decode(heads, kvHeads, headSize int) device.Op {
 }
 
 // prefill returns a ragged batch: a generated token, a chunk of a prompt, and a row of padding.
-func (g generator) prefill() device.Op {
-	run, cached := g.size(g.between(kernelchoice.MinPrefillRun, 40), 20), g.size(g.between(0, 70), 50)
+func (g generator) prefill() device.Op { return g.prefillAfter(0) }
+
+// prefillAfter is prefill with that many more cached rows.
+func (g generator) prefillAfter(earlier int) *device.AttentionDecode {
+	run, cached := g.size(g.between(kernelchoice.MinPrefillRun, 40), 20), earlier+g.size(g.between(0, 70), 50)
 	if g.typ != device.BF16 { // only bf16 has a kernel for long runs
 		run /= 8
 	}
@@ -194,7 +198,13 @@ func (g generator) draftBatch() device.Op {
 	if g.typ != device.BF16 {
 		return g.attentionDecode()
 	}
-	const caches, kvHeads, cacheLen = 15, 2, 18
+	return g.draftBatchAfter(0)
+}
+
+// draftBatchAfter is draftBatch in bf16, with that many more cached rows.
+func (g generator) draftBatchAfter(earlier int) *device.AttentionDecode {
+	const caches, kvHeads = 15, 2
+	cacheLen := earlier + 18
 	o := &device.AttentionDecode{
 		Seqs: caches, SeqLen: 1, CacheLen: cacheLen,
 		Heads: kvHeads * g.size(g.between(1, 3), 2), KVHeads: kvHeads, HeadSize: g.size(g.oneOf(64, 128, wideHeadSize), g.headSize),
@@ -205,7 +215,7 @@ func (g generator) draftBatch() device.Op {
 	}
 	var slots, cached []int
 	for slot, rows := range runs {
-		first := g.between(1, cacheLen-rows)
+		first := g.between(earlier+1, cacheLen-rows)
 		for i := range rows {
 			slots, cached = append(slots, slot), append(cached, first+i)
 		}

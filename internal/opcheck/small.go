@@ -39,9 +39,6 @@ func variant(op device.Op) string {
 		}
 	}
 	for _, o := range device.Operands(op) {
-		if _, decodes := op.(*device.AttentionDecode); decodes && o.Name == "Shared" { // a hint that GPU kernels ignore
-			continue
-		}
 		words = append(words, fmt.Sprintf("%s:%s", o.Name, o.T.Type))
 	}
 	return strings.Join(words, " ")

@@ -145,13 +145,18 @@ INLINED void pack_row(float *dst, const void *src, int type, int size, int padde
   for (int i = 0; i < padded; i += LANES) v_store(dst + i, v_mul(v_ld(src, type, i, size), v_set(scale)));
 }
 
+// block_at returns the first of a block's keys or values; src is h->k or h->v. A page of a KV cache is one block.
+INLINED const void *block_at(const head *h, const void *src, int64_t base) {
+  return at(src, h->type, (h->pages ? h->pages[base / KEYS] : base) * h->stride);
+}
+
 // pack_across transposes a block's keys (or values): panels of 32 keys, element by element. Keys
 // beyond the sequence are zero. Bidirectional heads, whose windows fill only half a block, read no further panels.
 static void pack_across(const head *h, const void *src, int64_t begin, float *dst) {
   int64_t many = h->keys - begin < KEYS ? h->keys - begin : KEYS, panels = (many + PANEL - 1) / PANEL;
   if (!h->bidirectional) memset(dst + panels * PANEL * h->size, 0, (size_t)((KEYS - panels * PANEL) * h->size) * sizeof *dst);
 #if GK_SIMD
-  gk_pack_simd(&(gk_pack){.src = at(src, h->type, begin * h->stride),
+  gk_pack_simd(&(gk_pack){.src = block_at(h, src, begin),
                           .stride = h->stride * (h->type == GK_BF16 ? 2 : 4),
                           .k_contiguous = 1,
                           .unit = h->type == GK_BF16 ? GK_UNIT_WIDEN : GK_UNIT_F32,
@@ -162,7 +167,7 @@ static void pack_across(const head *h, const void *src, int64_t begin, float *ds
 #else
   for (int64_t j = 0; j < panels * PANEL; j++) {
     float *out = dst + j / PANEL * PANEL * h->size + j % PANEL;
-    const void *key = at(src, h->type, (begin + j) * h->stride);
+    const void *key = at(block_at(h, src, begin), h->type, j * h->stride);
     for (int d = 0; d < h->size; d++) {
       if (j >= many) out[d * PANEL] = 0;
       else out[d * PANEL] = h->type == GK_BF16 ? gk_bf16_to_f32(((const gk_bf16 *)key)[d]) : ((const float *)key)[d];
@@ -174,8 +179,8 @@ static void pack_across(const head *h, const void *src, int64_t begin, float *ds
 // pack_along copies a block's keys or values.
 static void pack_along(const head *h, const void *src, int64_t begin, float *dst) {
   int64_t many = h->keys - begin < KEYS ? h->keys - begin : KEYS;
-  for (int64_t j = 0; j < many; j++)
-    pack_row(dst + j * h->padded, at(src, h->type, (begin + j) * h->stride), h->type, h->size, h->padded, 1);
+  const void *block = block_at(h, src, begin);
+  for (int64_t j = 0; j < many; j++) pack_row(dst + j * h->padded, at(block, h->type, j * h->stride), h->type, h->size, h->padded, 1);
   if (many < KEYS && !h->bidirectional) memset(dst + many * h->padded, 0, (size_t)((KEYS - many) * h->padded) * sizeof *dst);
 }
 
@@ -421,7 +426,7 @@ static void attend(const head *h, memory_forward *m, int64_t begin, int64_t end)
       begun |= 1u << i / STRIP;
       score_strip(m, i, rows, base, from, to, keys, h->size, padded);
       weigh_strip(m, i, rows, from, to, padded, began);
-      const float *v = in_place ? at(h->v, GK_F32, (base + sees) * h->stride) : values + sees * padded;
+      const float *v = in_place ? at(block_at(h, h->v, base), GK_F32, sees * h->stride) : values + sees * padded;
       product(m->out + i * padded, padded, m->scores + sees, SCORES, 1, v, in_place ? h->stride : padded, PANEL, end - sees,
               rows, padded, began);
     }

@@ -1,13 +1,22 @@
 // Attention over KV caches, with the tiles of attention.h.
 //
-// Sequences whose caches begin alike, such as the replies to one prompt, form a group. A block of keys that several
+// Sequences whose caches begin with the same pages, such as the replies to one prompt, form a group. A block of keys that several
 // of them share is read and packed once, for all of their rows. Each row still takes its blocks in order, with its own
 // running sums, so its result has the same bits in any group or alone. The other blocks are read for several adjacent
 // heads at once, because one head's pieces of a cache arrive at little more than half of the memory's bandwidth.
 #include "attention_in_place.h"
 
-// cache_row is the first row of a sequence's cache.
-INLINED int64_t cache_row(const gk_attention_args *o, int64_t seq) { return (o->slot ? o->slot[seq] : seq) * o->cache_len; }
+INLINED int64_t slot_of(const gk_attention_args *o, int64_t seq) { return o->slot ? o->slot[seq] : seq; }
+
+// pages_of is a sequence's part of the page table, which must exist.
+INLINED const int32_t *pages_of(const gk_attention_args *o, int64_t seq) {
+  return o->pages + slot_of(o, seq) * ((o->cache_len + KEYS - 1) / KEYS);
+}
+
+// cache_row is the row of K and V that holds a position of a sequence.
+INLINED int64_t cache_row(const gk_attention_args *o, int64_t seq, int64_t position) {
+  return o->pages ? pages_of(o, seq)[position / KEYS] + position % KEYS : slot_of(o, seq) * o->cache_len + position;
+}
 
 // continues says whether a sequence's new rows follow those of the one before it in one cache. Such a run
 // is computed as one sequence, which packs the keys once. Runs are cut, so that threads can share a long one.
@@ -19,18 +28,22 @@ INLINED int continues(const gk_attention_args *o, int64_t seq) {
 // cached_head is the head of a run of sequences, without the rows for which its cache has no room.
 static head cached_head(const gk_attention_args *o, int type, int64_t seq, int64_t kv_head, int64_t run) {
   head h = new_head(o, type, seq, kv_head);
-  const int64_t first = (cache_row(o, seq) * o->kv_heads + kv_head) * o->head_size, room = o->cache_len - o->cached[seq];
+  const int64_t first = ((o->pages ? 0 : cache_row(o, seq, 0)) * o->kv_heads + kv_head) * o->head_size, room = o->cache_len - o->cached[seq];
   const int64_t fit = room < 0 ? 0 : room < run * o->seq_len ? room : run * o->seq_len;
   h.k = at(o->k_cache, type, first), h.v = at(o->v_cache, type, first);
+  h.pages = o->pages ? pages_of(o, seq) : NULL;
   h.offset = o->cached[seq];
   h.keys = h.offset + fit;
   h.rows = fit * h.group;
   return h;
 }
 
-// shares_block says whether a sequence has the whole block from key `base` on in common with the one before it.
+// shares_block says whether a sequence has the pages of the one before it, up to the whole block from key `base` on.
 INLINED int shares_block(const gk_attention_args *o, int64_t seq, int64_t base) {
-  return o->shared[seq] >= base + KEYS && o->cached[seq] >= base + KEYS && o->cached[seq - 1] >= base + KEYS;
+  if (o->pages == NULL || seq == 0 || seq >= o->seqs || slot_of(o, seq) == slot_of(o, seq - 1)) return 0;
+  for (int64_t s = seq - 1; s <= seq; s++)
+    if (o->cached[s] < base + KEYS || o->cached[s] >= o->cache_len) return 0;
+  return memcmp(pages_of(o, seq), pages_of(o, seq - 1), (size_t)(base / KEYS + 1) * sizeof *o->pages) == 0;
 }
 
 // is_single_row says whether a sequence adds one row to its cache, and is not part of a run.
@@ -49,7 +62,7 @@ static batch_keys count_keys(const gk_attention_args *o) {
   while (b.seqs > 1 && o->cached[b.seqs - 1] >= o->cache_len) b.seqs--;
   for (int64_t seq = 0; seq < b.seqs; seq++) {
     b.all += o->cached[seq];
-    if (o->shared != NULL && seq > 0) b.shared += o->shared[seq] / KEYS * KEYS;
+    for (int64_t base = 0; shares_block(o, seq, base); base += KEYS) b.shared += KEYS;
     if (o->cached[seq] > b.longest) b.longest = o->cached[seq];
   }
   return b;
@@ -89,7 +102,7 @@ static grouping new_grouping(const gk_attention_args *o, const batch_keys *b, in
 
 // joins says whether a sequence's head is in one group with that of the sequence before it.
 static int joins(const gk_attention_args *o, const grouping *g, int64_t seq, int64_t kv_head) {
-  if (o->shared == NULL || seq == 0 || seq >= g->seqs || !shares_block(o, seq, 0)) return 0;
+  if (seq >= g->seqs || !shares_block(o, seq, 0)) return 0;
   if (g->max_seqs <= 0 || seq % g->max_seqs == 0 || (kv_head / g->heads * g->seqs + seq) % g->share == 0) return 0;
   return is_single_row(o, seq - 1) && is_single_row(o, seq);
 }
@@ -106,7 +119,7 @@ static void attend_block(const head *h, const memory_forward *m, int from, int t
   }
   pack_across(h, h->k, base, packed_keys);
   if (!in_place) pack_along(h, h->v, base, packed_values);
-  const float *values = in_place ? at(h->v, GK_F32, base * h->stride) : packed_values;
+  const float *values = in_place ? block_at(h, h->v, base) : packed_values;
   for (int i = from; i < to; i += STRIP) {
     const int rows = to - i < STRIP ? to - i : STRIP, scored = (keys + LANES - 1) / LANES * LANES;
     const memory_forward strip = strip_at(m, i, padded);
@@ -174,8 +187,7 @@ static void attend_group(const gk_attention_args *o, const memory_forward *m, in
 
 // is_unshared_row says whether a sequence is a single row that shares no block with its neighbors.
 INLINED int is_unshared_row(const gk_attention_args *o, int64_t seq) {
-  if (o->shared != NULL && ((seq > 0 && shares_block(o, seq, 0)) || (seq + 1 < o->seqs && shares_block(o, seq + 1, 0)))) return 0;
-  return is_single_row(o, seq);
+  return !shares_block(o, seq, 0) && !shares_block(o, seq + 1, 0) && is_single_row(o, seq);
 }
 
 // attend_caches hands out the heads of groups, runs and other sequences to the threads.
@@ -220,7 +232,7 @@ static void attention_decode(const gk_call *c, int thread, int threads, int type
       memset(at_w(o->out, type, r * wide), 0, (size_t)wide * element);
       continue;
     }
-    int64_t to = (cache_row(o, seq) + at_row) * width;
+    int64_t to = cache_row(o, seq, at_row) * width;
     memcpy(at_w(o->k_cache, type, to), at(o->k, type, r * width), (size_t)width * element);
     memcpy(at_w(o->v_cache, type, to), at(o->v, type, r * width), (size_t)width * element);
   }

@@ -16,7 +16,7 @@ typedef struct {
   void *dq, *dk, *dv;
 
   const int32_t *cached, *slot; // decode; without slot, sequence s uses cache s
-  const int32_t *shared;        // decode; may be NULL
+  const int32_t *pages;         // decode; may be NULL
   void *k_cache, *v_cache;
 
   int64_t seqs, seq_len, cache_len, heads, kv_heads, head_size;
@@ -41,7 +41,8 @@ typedef struct {
   int64_t offset;         // position p sees keys up to offset + p
   int64_t first;          // row of the sequence in Q, times heads, plus the first query head
   int64_t kv_offset;      // of key 0 of this head in K, V, DK and DV, in elements
-  const void *k, *v;      // key 0 of this head
+  const void *k, *v;      // key 0 of this head, or with pages row 0 of the pool
+  const int32_t *pages;   // the first row of each block of keys, or NULL
   int64_t stride;         // elements from one key to the next
   const int32_t *start;   // of this sequence, or NULL
   const int32_t *end;     // of this sequence, or NULL

@@ -94,7 +94,8 @@ static void weigh_scores(const memory_forward *m, int rows, int keys, int size, 
 INLINED void attend_in_place_typed(const head *h, const memory_forward *m, int heads, int rows, int64_t base, int type) {
   const int size = h->size, keys = (int)(h->keys - base < KEYS ? h->keys - base : KEYS);
   const ptrdiff_t element = type == GK_BF16 ? 2 : 4, width = size * element, stride = h->stride * element;
-  const char *k = at(h->k, type, base * h->stride), *v = at(h->v, type, base * h->stride);
+  const char *k = block_at(h, h->k, base), *v = block_at(h, h->v, base);
+  const char *next_block = base + KEYS < h->keys ? block_at(h, h->k, base + KEYS) : NULL;
   for (int key = 0; key < keys; key += LANES) {
     const char *from = k + key * stride, *next = key + LANES < keys ? from + LANES * stride : v;
     ptrdiff_t step = stride;
@@ -112,7 +113,7 @@ INLINED void attend_in_place_typed(const head *h, const memory_forward *m, int h
   weigh_scores(m, heads * rows, keys, size, base > 0);
   for (int key = 0; key < keys; key += LANES) {
     const int count = keys - key < LANES ? keys - key : LANES;
-    const char *from = v + key * stride, *next = key + LANES < keys ? from + LANES * stride : base + KEYS < h->keys ? k + KEYS * stride : from;
+    const char *from = v + key * stride, *next = key + LANES < keys ? from + LANES * stride : next_block ? next_block : from;
     for (int r = 0; r < rows; r += 4) {
       cache_lookahead ahead = {next, 0, heads * width, stride};
       for (int i = 0, row = r; i < heads; i++, row += rows)
