@@ -30,6 +30,10 @@ type Decoding struct {
 	// Snapshots gives each sequence of a recurrent model a second copy of its states. An agent's next prompt
 	// can continue from there, although it differs from the end of the last one.
 	Snapshots bool
+	// CacheTokens, unless 0, limits the KV caches of all sequences together, in pages of device.PageLen tokens. It must be
+	// at least MinCacheTokens. If the pages run out, Generate and Sample evict their youngest sequence, and compute it
+	// again later. Results are the same, except for a GPU's rounding. With 0, each sequence has room for CacheLen tokens.
+	CacheTokens int
 }
 
 // resultRows returns the most rows of a pass that get logits.
@@ -102,9 +106,9 @@ func (p *Plan) decodeBuffers() {
 	if marksDrafts {
 		fields = append(fields, ints("draft rows", rows))
 	}
-	findsShared := !p.GPU && d.Seqs > 1 // GPU kernels read every sequence's own cache
-	if findsShared {
-		fields = append(fields, ints("shared rows", rows))
+	hasTable := !p.sketch || d.CacheTokens > 0 // other sketches decide the batches of existing configurations
+	if hasTable {
+		fields = append(fields, ints("page table", d.Seqs*device.PageCount(d.CacheLen)))
 	}
 	in := p.exchange("new tokens", Inputs, fields...)
 	if p.samplesOnDevice() {
@@ -112,6 +116,9 @@ func (p *Plan) decodeBuffers() {
 		p.gen.draws = p.exchange("sampled tokens", Outputs, ints("sampled tokens", results*d.resultRows()))[0]
 	}
 	p.gen.in = model.DecodeInputs{IDs: in[0], Pos: in[1], Cached: in[2], Slot: in[3], Last: in[4]}
+	if hasTable {
+		p.gen.in.Pages = in[len(in)-1]
+	}
 	if p.hasImages() {
 		p.gen.in.Images.Text = in[imageFields]
 		p.gen.in.Cos = in[imageFields+1]
@@ -120,12 +127,11 @@ func (p *Plan) decodeBuffers() {
 	if marksDrafts {
 		p.gen.in.Draft = in[draftField]
 	}
-	if findsShared {
-		p.gen.in.Shared = in[len(in)-1]
-	}
 	p.gen.logits = p.exchange("logits", Outputs, field{name: "logits", typ: device.F32, n: d.Seqs * c.Vocab})[0]
 	p.gen.logits.Len = int64(d.resultRows() * c.Vocab) // the further rows exist only on the device
 	p.Buffers[p.gen.logits.Buf-1].Bytes = p.gen.logits.Bytes()
+	// A pool has more sequences than full caches, whose logits must not add to the memory of training.
+	p.Buffers[p.gen.logits.Buf-1].transient = d.Transient && d.CacheTokens > 0
 	if !p.usesRing() {
 		p.addCaches("")
 		return
@@ -154,7 +160,7 @@ func (p *Plan) addCaches(suffix string) {
 			cache.State = keep(name("recurrent state"), Caches, device.F32, d.stateSlots()*mixer.State)
 			p.gen.states = append(p.gen.states, cache.Conv, cache.State)
 		}
-		if n := d.Seqs * d.CacheLen * mixer.CacheWidth; n > 0 {
+		if n := d.PoolTokens() * mixer.CacheWidth; n > 0 {
 			cache.K = keep(name("key cache"), Caches, p.Type, n)
 			cache.V = keep(name("value cache"), Caches, p.Type, n)
 			p.gen.cached = append(p.gen.cached, cache.K, cache.V)
@@ -221,10 +227,7 @@ func (p *Plan) addPass(name string, rows int) Program {
 	wanted := int64(min(rows, p.Decoding.resultRows()))
 	in := model.DecodeInputs{
 		IDs: all.IDs.Slice(0, n), Pos: all.Pos.Slice(0, n), Cached: all.Cached.Slice(0, n), Slot: all.Slot.Slice(0, n),
-		Last: all.Last.Slice(0, wanted), Cos: p.in.Cos, Sin: p.in.Sin,
-	}
-	if !all.Shared.Absent() {
-		in.Shared = all.Shared.Slice(0, n)
+		Last: all.Last.Slice(0, wanted), Cos: p.in.Cos, Sin: p.in.Sin, Pages: all.Pages,
 	}
 	if !all.Draft.Absent() {
 		in.Draft = all.Draft.Slice(0, n)
@@ -282,14 +285,13 @@ func (g *generation) passFor(rows int) int {
 type chunk struct {
 	slot, pos int // of the first token
 	tokens    []int32
-	shared    int // cached tokens that it has in common with the sequence of the row before it
 	shift     int // of the images before it; see Engine.placeRow
 
 	drafts      []int32 // in the rows after tokens
 	draftResult int     // the row of the pass's result that follows the first draft
 }
 
-// forward runs a pass over chunks, which must fit in it and have different slots. All ranks
+// forward runs a pass over chunks, which must fit in it, have different slots and have their pages. All ranks
 // run the same pass. Row i of its result follows chunk i; the next pass overwrites it.
 func (e *Engine) forward(index int, chunks []chunk) error {
 	pass := &e.Plan.gen.passes[index]
@@ -298,15 +300,12 @@ func (e *Engine) forward(index int, chunks []chunk) error {
 	pos := e.mail(e.Plan.gen.in.Pos).I32()
 	cached := e.mail(in.Cached).I32()
 	slot, last := e.mail(in.Slot).I32(), e.mail(in.Last).I32()
-	var shared, isDraft []int32
+	var isDraft []int32
 	if !in.Draft.Absent() {
 		isDraft = e.mail(in.Draft).I32()
 	}
-	if !in.Shared.Absent() {
-		shared = e.mail(in.Shared).I32()
-	}
+	copy(e.mail(in.Pages).I32(), e.gen.pages.entries)
 	clear(last)
-	clear(shared)
 	clear(isDraft)
 	row := 0
 	place := func(id int32, position, inSlot int) {
@@ -318,9 +317,6 @@ func (e *Engine) forward(index int, chunks []chunk) error {
 	}
 	var lastToken int32
 	for i, c := range chunks {
-		if c.shared > 0 {
-			shared[row] = int32(c.shared)
-		}
 		for k, id := range c.tokens {
 			lastToken = int32(row)
 			place(id, c.pos+k, c.slot)
@@ -372,40 +368,39 @@ func (e *Engine) downloadLogits(from, to int) error {
 	return e.move(e.at(logits.Slice(int64(from)*vocab, vocab)), e.mail(logits.Slice(int64(to)*vocab, vocab)))
 }
 
-// slotCopy copies a shared prefix between two cache slots: the keys and values at positions
-// [from,to), or the recurrent states if to is 0. Slot Decoding.Seqs is the states' spare one.
-type slotCopy struct{ dst, src, from, to int }
+// cacheCopy copies rows of the keys and values, within one page, from row src of the pool to row dst.
+// If rows is 0, it copies the recurrent states from slot src to slot dst; slot Decoding.Seqs is their spare one.
+type cacheCopy struct{ dst, src, rows int }
 
-// copySlots launches this rank's copies in order. The next pass waits for them. It is collective.
-func (e *Engine) copySlots(copies []slotCopy) error {
+// copyCaches launches this rank's copies in order. The next pass waits for them. It is collective.
+func (e *Engine) copyCaches(copies []cacheCopy) error {
 	if e.Plan.usesRing() {
-		return e.copySlotsOnAllStages(copies)
+		return e.copyCachesOnAllStages(copies)
 	}
 	for _, c := range copies {
-		e.launchSlotCopy(e.Plan.gen.caches[0], c)
+		e.launchCacheCopy(e.Plan.gen.caches[0], c)
 	}
 	return nil
 }
 
-func (e *Engine) launchSlotCopy(caches []model.Cache, c slotCopy) {
-	// launch copies the rows [from,to) of a slot of t, which is [slots,rows,width].
-	launch := func(t device.Tensor, slots, rows, from, to int) {
+func (e *Engine) launchCacheCopy(caches []model.Cache, c cacheCopy) {
+	// launch copies n of the rows of t.
+	launch := func(t device.Tensor, rows, n int) {
 		if t.Absent() {
 			return
 		}
-		width := int(t.Len) / (slots * rows)
-		n := (to - from) * width
-		in := func(slot int) device.Tensor { return e.at(t.Slice(int64((slot*rows+from)*width), int64(n))) }
-		e.launchUnplanned(e.gen.copies.next(device.Copy{Src: in(c.src), Dst: in(c.dst), N: n}))
+		width := int(t.Len) / rows
+		from := func(row int) device.Tensor { return e.at(t.Slice(int64(row*width), int64(n*width))) }
+		e.launchUnplanned(e.gen.copies.next(device.Copy{Src: from(c.src), Dst: from(c.dst), N: n * width}))
 	}
 	d := e.Plan.Decoding
 	for _, cache := range caches {
-		if c.to == 0 {
-			launch(cache.Conv, d.stateSlots(), 1, 0, 1)
-			launch(cache.State, d.stateSlots(), 1, 0, 1)
+		if c.rows == 0 {
+			launch(cache.Conv, d.stateSlots(), 1)
+			launch(cache.State, d.stateSlots(), 1)
 		} else {
-			launch(cache.K, d.Seqs, d.CacheLen, c.from, c.to)
-			launch(cache.V, d.Seqs, d.CacheLen, c.from, c.to)
+			launch(cache.K, d.PoolTokens(), c.rows)
+			launch(cache.V, d.PoolTokens(), c.rows)
 		}
 	}
 }

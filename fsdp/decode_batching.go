@@ -6,12 +6,13 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/gofsdp/gofsdp/internal/base/draft"
 )
 
 const (
-	// minSharedWait is the fewest tokens for which a prompt sits out a pass, to copy
+	// minSharedWait is the fewest tokens for which a prompt sits out a pass, to take
 	// their keys and values from another prompt instead of computing them.
 	minSharedWait = 4
 	// maxPadding is the rows of padding that cost about as much as one more pass on a CPU.
@@ -21,7 +22,7 @@ const (
 // Generate continues prompts by continuous batching: up to Decoding.Seqs run at once, and
 // the next one starts as soon as one ends. A prompt does not compute the prefix that it
 // shares with the one before it, so sort them. The logits do not depend on the batching,
-// except for a GPU's rounding.
+// or on Decoding.CacheTokens, except for a GPU's rounding.
 //
 // next receives the logits that follow a prompt and its tokens so far, and must not keep
 // them. It returns the token to append, or false to end that sequence; a full cache also
@@ -77,9 +78,10 @@ func (e *Engine) runBatches(
 		return err
 	}
 	e.Forget()
+	defer e.Forget()
 	e.gen.ready = false
 	for b.resumeParked(); proceed(); b.resumeParked() {
-		if err := b.admit(); err != nil {
+		if err := b.schedule(); err != nil {
 			return err
 		}
 		b.announceImages()
@@ -90,10 +92,11 @@ func (e *Engine) runBatches(
 			e.turns.Idle()
 			continue
 		}
-		if err := e.copySlots(b.copies); err != nil {
+		if err := e.copyCaches(b.copies); err != nil {
 			return err
 		}
 		b.copies = b.copies[:0]
+		e.gen.counts.Passes++
 		if err := runPass(b, i, b.fill(e.Plan.gen.passes[i].rows)); err != nil {
 			return err
 		}
@@ -114,8 +117,15 @@ func (e *Engine) maxOverRanks(x int) (int, error) {
 type sequence struct {
 	slot, prompt int
 	tokens       []int32 // the prompt, then what was generated
-	cached       int     // tokens whose keys and values are in the slot
-	recomputed   bool    // from its first token, after NaN logits
+	cached       int     // tokens whose keys and values are in the slot's pages
+	given        int     // the length of its prompt, or of its episode's first one
+	retried      bool    // from its first token, after NaN logits
+	ended        bool    // its slot is free
+
+	age     int  // the greatest is evicted first
+	evicted bool // it has no pages, and gets none before readmit
+	lost    int  // the most tokens that it had cached at an eviction
+
 	// While source is set, the sequence waits for it to compute their first shared tokens.
 	source *sequence
 	shared int
@@ -126,13 +136,14 @@ type sequence struct {
 	// The slot's snapshot has the recurrent states after that many tokens, or will have while needsSnapshot is set.
 	snapshot      int
 	needsSnapshot bool
+	stable        int // see callSource
 
 	drafts []int32 // in the current pass
 	replay int     // accepted drafts after the cached tokens, which the recurrent states still lack
 }
 
 // isReady reports whether s has tokens to compute in the next pass.
-func (s *sequence) isReady() bool { return s.source == nil && s.original == nil && !s.parked }
+func (s *sequence) isReady() bool { return s.source == nil && s.original == nil && s.isRunning() }
 
 // batcher assigns prompts to cache slots, and tokens to passes.
 type batcher struct {
@@ -147,7 +158,12 @@ type batcher struct {
 	active, free []*sequence // active in the order of their prompts
 	newest       *sequence   // not counting duplicates
 	group        promptGroup // of newest, in a recurrent model
-	copies       []slotCopy  // that must precede the next pass
+	copies       []cacheCopy // that must precede the next pass
+
+	pages   *pageTable
+	isHeld  []bool    // by page; scratch
+	ranAt   time.Time // when a sequence was last running
+	stalled bool      // see detectStall
 
 	drafter    drafter       // may be nil
 	candidates []candidate   // for the next pass
@@ -160,8 +176,10 @@ func newBatcher(e *Engine, source func() [][]int32, d drafter) *batcher {
 	}
 	b := &batcher{engine: e, recurrent: e.Plan.Model.Recurrent(), source: source, drafter: d, slots: make([]sequence, e.Plan.Decoding.Seqs)}
 	b.calls, _ = e.turns.(callSource)
+	b.pages = &e.gen.pages
+	b.isHeld = make([]bool, len(b.pages.holders))
 	for i := range b.slots {
-		b.slots[i].slot = i
+		b.slots[i] = sequence{slot: i, ended: true, age: -1}
 		b.free = append(b.free, &b.slots[i])
 	}
 	return b
@@ -185,32 +203,55 @@ func (b *batcher) refill() error {
 	return nil
 }
 
-// admit lists the copies of prefixes that have become ready, and starts prompts in the free slots.
-// The copies come first, because their source may have ended and lose its slot here.
-func (b *batcher) admit() error {
-	if b.calls != nil {
-		b.admitCalls()
-		return nil
-	}
+// schedule decides which sequences take part in the next pass, and gives them their pages.
+// Followers come first, because their source may have ended and lose its slot here.
+func (b *batcher) schedule() (err error) {
+	b.detectStall()
 	b.snapshotPrefix()
 	for _, s := range b.active {
-		b.inherit(s)
+		b.catchUp(s)
 	}
+	if b.calls != nil {
+		b.admitCalls()
+	}
+	if b.readmit() && b.calls == nil {
+		err = b.admit()
+	}
+	b.providePages()
+	return err
+}
+
+// admit starts prompts while there are slots and pages for them.
+func (b *batcher) admit() error {
 	for len(b.free) > 0 && b.started < len(b.prompts) {
-		s, prompt := b.free[0], b.prompts[b.started]
+		s, number, prompt := b.free[0], b.earlier+b.started, b.prompts[b.started]
 		reusable := prompt[:len(prompt)-1] // the last token is computed for its logits
-		s.cached = commonPrefix(s.tokens[:s.cached], reusable)
-		if b.newest != s && b.isDuplicate(prompt) {
-			s.original = b.newest
-		} else if b.recurrent {
-			if !b.joinGroup(s) {
-				return nil
+		shared, held := 0, 0               // held: of those, the tokens whose pages are in use anyway
+		if b.newest != nil {
+			shared = b.newest.offers(reusable)
+			if b.newest.isRunning() {
+				held = shared
 			}
-		} else if b.newest != nil && b.newest != s {
-			s.source, s.shared = b.newest, commonPrefix(b.newest.tokens, reusable)
 		}
-		b.start(s, b.earlier+b.started, prompt)
-		b.inherit(s)
+		isDuplicate := b.isDuplicate(prompt)
+		if b.group.leader != nil && !isDuplicate || !b.hasRoomFor(number, len(prompt), held) {
+			return nil
+		}
+		s.cached = commonPrefix(s.tokens[:s.cached], reusable)
+		s.given, s.lost = len(prompt), 0
+		s.age = number
+		b.start(s, number, prompt)
+		if isDuplicate {
+			s.original = b.newest
+			if b.recurrent {
+				b.rewind(s, 0) // it lacks the states for those tokens, should it lose its original
+			}
+		} else if b.recurrent {
+			b.joinGroup(s)
+		} else if b.newest != nil && b.newest != s {
+			s.source, s.shared = b.newest, shared
+			b.inherit(s)
+		}
 		b.newest = cmp.Or(s.original, s)
 		b.started++
 		if err := b.refill(); err != nil {
@@ -220,12 +261,13 @@ func (b *batcher) admit() error {
 	return nil
 }
 
-// start gives a free slot the prompt with that number.
+// start gives a free slot the prompt with that number. The slot keeps its first s.cached tokens.
 func (b *batcher) start(s *sequence, number int, prompt []int32) {
 	s.prompt = number
 	s.tokens = append(s.tokens[:0], prompt...)
-	s.recomputed = false
+	s.retried, s.ended, s.evicted = false, false, false
 	s.replay = 0
+	b.rewind(s, s.cached)
 	if b.drafter != nil {
 		b.drafter.Start(s.slot, prompt)
 	}
@@ -234,22 +276,28 @@ func (b *batcher) start(s *sequence, number int, prompt []int32) {
 	b.active = append(b.active, s)
 }
 
+// offers returns how many of the first tokens of prefix s has cached, or is going to.
+func (s *sequence) offers(prefix []int32) int {
+	if s.isRunning() {
+		return commonPrefix(s.tokens, prefix)
+	}
+	return commonPrefix(s.tokens[:s.cached], prefix)
+}
+
 // isDuplicate reports whether prompt can use the next logits of the newest sequence.
 func (b *batcher) isDuplicate(prompt []int32) bool {
 	s := b.newest
-	return b.engine.Plan.Decoding.Sample && s != nil && s.cached+s.replay < len(prompt) && slices.Equal(s.tokens, prompt)
+	return b.engine.Plan.Decoding.Sample && s != nil && s.isRunning() && s.cached+s.replay < len(prompt) && slices.Equal(s.tokens, prompt)
 }
 
-// inherit copies as much of the shared prefix as the source has, and stops waiting if little is left.
+// inherit takes as much of the shared prefix as the source has, and stops waiting if little is left.
 func (b *batcher) inherit(s *sequence) {
 	if s.source == nil {
 		return
 	}
-	if ready := min(s.source.cached, s.shared); ready > s.cached {
-		b.copies = append(b.copies, slotCopy{s.slot, s.source.slot, s.cached, ready})
-		s.cached = ready
-	}
-	if s.shared-s.cached < minSharedWait {
+	ready := min(s.source.cached, s.shared)
+	b.share(s, s.source, ready)
+	if ready == s.shared || s.shared-s.cached < minSharedWait {
 		s.source = nil
 	}
 }
@@ -272,20 +320,23 @@ func (b *batcher) consume(k int, c chunk, load func(result int) (finite bool), n
 func (b *batcher) advance(c chunk, notFinite bool) *sequence {
 	s := &b.slots[c.slot]
 	if s.original != nil {
-		b.copies = append(b.copies, slotCopy{s.slot, s.original.slot, s.cached, len(s.tokens)})
 		if b.recurrent {
-			b.copies = append(b.copies, slotCopy{dst: s.slot, src: s.original.slot})
+			b.shareWithStates(s, s.original, len(s.tokens), s.original.slot)
+		} else {
+			b.share(s, s.original, len(s.tokens))
 		}
-		s.cached, s.original = len(s.tokens), nil
+		s.original = nil
 	}
+	b.count(s, len(c.tokens))
 	s.replay = max(s.replay-len(c.tokens), 0)
 	if s.cached += len(c.tokens); s.cached < len(s.tokens) {
 		return nil
 	}
 	// Attention multiplies masked values by zero, so a NaN in one prompt can reach its earlier
 	// positions, and from there every prompt that shares them. Try once more without sharing.
-	if notFinite && !s.recomputed {
-		s.cached, s.recomputed = 0, true
+	if notFinite && !s.retried {
+		b.dropPages(s)
+		s.retried = true
 		return nil
 	}
 	return s
@@ -308,6 +359,7 @@ func (b *batcher) extend(s *sequence, id int32, more bool) bool {
 }
 
 func (b *batcher) release(s *sequence) {
+	s.ended = true
 	i := slices.Index(b.active, s)
 	b.active, b.free = slices.Delete(b.active, i, i+1), append(b.free, s)
 }
@@ -374,18 +426,16 @@ func (b *batcher) fill(rows int) []chunk {
 	for _, s := range b.active {
 		spare -= reserved(s)
 	}
-	var previous, completed *sequence
+	var completed *sequence
 	for _, s := range b.active {
 		if s.isReady() {
 			n := min(len(b.pending(s)), reserved(s)+spare)
 			if n == 0 {
 				continue
 			}
-			chunks = append(chunks, chunk{
-				slot: s.slot, pos: s.cached, tokens: b.pending(s)[:n],
-				shared: b.sharedTokens(previous, s), shift: b.engine.shiftAfter(s.tokens[:s.cached]),
-			})
-			previous, spare = s, spare+reserved(s)-n
+			shift := b.engine.shiftAfter(s.tokens[:s.cached])
+			chunks = append(chunks, chunk{slot: s.slot, pos: s.cached, tokens: b.pending(s)[:n], shift: shift})
+			spare += reserved(s) - n
 			if s.cached+n == len(s.tokens) {
 				completed = s
 			}
@@ -395,15 +445,6 @@ func (b *batcher) fill(rows int) []chunk {
 	}
 	b.addDrafts(chunks, rows, spare)
 	return chunks
-}
-
-// sharedTokens returns the number of tokens whose keys and values are equal in the slots of s and previous,
-// which may be nil. It is 0 if the plan has no use for it.
-func (b *batcher) sharedTokens(previous, s *sequence) int {
-	if previous == nil || previous.recomputed || s.recomputed || b.engine.Plan.gen.in.Shared.Absent() {
-		return 0
-	}
-	return commonPrefix(previous.tokens[:previous.cached], s.tokens[:s.cached])
 }
 
 func commonPrefix(a, b []int32) int {

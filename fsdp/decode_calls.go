@@ -1,13 +1,14 @@
 package fsdp
 
-import "slices"
-
 // callSource is a Turns whose prompts arrive during generation, as the calls of an agent do. It chooses
 // each prompt's slot, which is also the prompt's number in all callbacks.
 type callSource interface {
 	// NextCall returns a prompt to start in a free slot, or nil if there is none yet. Later prompts are likely
 	// to repeat its first stable tokens, which must be fewer than all.
 	NextCall() (slot int, prompt []int32, stable int)
+	// Episode returns the number of the episode that had a slot's latest call, and whether it may make another.
+	// Episodes with greater numbers lose their pages first.
+	Episode(slot int) (number int, continues bool)
 	// Finished reports whether no further call will arrive.
 	Finished() bool
 }
@@ -22,20 +23,35 @@ func (d Decoding) stateSlots() int {
 
 func (b *batcher) snapshotSlot(s *sequence) int { return len(b.slots) + 1 + s.slot }
 
-// admitCalls is admit for a callSource.
+// admitCalls is admit for a callSource. A call whose episode has no pages is left to readmit.
 func (b *batcher) admitCalls() {
-	for _, s := range b.active {
-		b.catchUp(s)
-	}
 	for slot, prompt, stable := b.calls.NextCall(); prompt != nil; slot, prompt, stable = b.calls.NextCall() {
 		s := &b.slots[slot]
-		if b.recurrent {
-			b.findStates(s, prompt[:stable])
+		age, _ := b.calls.Episode(slot)
+		if age != s.age {
+			s.given, s.lost = len(prompt), 0
+		}
+		waits := (age != s.age || s.evicted) && !b.engine.Plan.Decoding.hasRoomForAll()
+		s.age, s.stable = age, stable
+		s.lost = commonPrefix(s.tokens[:s.lost], prompt)
+		if waits {
+			b.dropPages(s)
 		} else {
-			b.findKeys(s, prompt[:len(prompt)-1]) // the last token is computed for its logits
+			b.findPrefix(s, prompt)
 		}
 		b.start(s, slot, prompt)
+		s.evicted = waits
+		b.stalled = b.stalled && waits
 		b.catchUp(s)
+	}
+}
+
+// findPrefix sets what s, which is about to run, keeps of prompt, and which other slot has more of it.
+func (b *batcher) findPrefix(s *sequence, prompt []int32) {
+	if b.recurrent {
+		b.findStates(s, prompt[:s.stable])
+	} else {
+		b.findKeys(s, prompt[:len(prompt)-1]) // the last token is computed for its logits
 	}
 }
 
@@ -44,13 +60,8 @@ func (b *batcher) findKeys(s *sequence, prefix []int32) {
 	s.cached = commonPrefix(s.tokens[:s.cached], prefix)
 	s.shared = s.cached
 	for i := range b.slots {
-		other := &b.slots[i]
-		n := commonPrefix(other.tokens, prefix)
-		if slices.Contains(b.free, other) {
-			n = min(n, other.cached)
-		}
-		if n > s.shared {
-			s.source, s.shared = other, n
+		if n := b.slots[i].offers(prefix); n > s.shared {
+			s.source, s.shared = &b.slots[i], n
 		}
 	}
 }
@@ -63,7 +74,7 @@ func (b *batcher) findStates(s *sequence, prefix []int32) {
 		s.cached = 0
 	}
 	if s.cached < s.snapshot && s.snapshot <= kept {
-		b.copies = append(b.copies, slotCopy{dst: s.slot, src: b.snapshotSlot(s)})
+		b.copies = append(b.copies, cacheCopy{dst: s.slot, src: b.snapshotSlot(s)})
 		s.cached = s.snapshot
 	}
 	s.shared = s.cached
@@ -79,18 +90,16 @@ func (b *batcher) findStates(s *sequence, prefix []int32) {
 	}
 }
 
-// catchUp copies what the source of s has ready, and takes the snapshot of s once that is due.
+// catchUp takes what the source of s has ready, and takes the snapshot of s once that is due.
 func (b *batcher) catchUp(s *sequence) {
 	if !b.recurrent {
 		b.inherit(s)
 	} else if s.source != nil && !s.source.needsSnapshot {
-		b.copies = append(b.copies, slotCopy{s.slot, s.source.slot, s.cached, s.shared},
-			slotCopy{dst: s.slot, src: b.snapshotSlot(s.source)})
-		s.cached = s.shared
+		b.shareWithStates(s, s.source, s.shared, b.snapshotSlot(s.source))
 		s.source = nil
 	}
 	if s.needsSnapshot && s.cached == s.snapshot {
-		b.copies = append(b.copies, slotCopy{dst: b.snapshotSlot(s), src: s.slot})
+		b.copies = append(b.copies, cacheCopy{dst: b.snapshotSlot(s), src: s.slot})
 		s.needsSnapshot = false
 	}
 }

@@ -37,6 +37,8 @@ func (c *scriptedCalls) Resume(slot int) ([]int32, bool) {
 	return nil, false
 }
 
+func (c *scriptedCalls) Episode(slot int) (int, bool) { return slot, true }
+
 func (c *scriptedCalls) Finished() bool { return c.started == len(c.prompts) }
 func (c *scriptedCalls) Idle()          {}
 

@@ -70,12 +70,14 @@ func (p *Plan) ridgeRows(isa string) float64 {
 func (b *batcher) propose() {
 	p := b.engine.Plan
 	for _, s := range b.active {
-		if !s.isReady() || s.recomputed || s == b.group.leader || s.needsSnapshot {
+		if !s.isReady() || s.retried || s == b.group.leader || s.needsSnapshot {
 			continue
 		}
 		b.proposed = b.drafter.Propose(b.proposed[:0], s.slot, s.tokens, p.minDraftProbability())
 		for i, token := range b.proposed {
 			if len(s.tokens)+i >= p.Decoding.CacheLen || p.isImage(token.ID) {
+				break
+			} else if !b.makeWritable(s, (len(s.tokens)+i)/pageLen, nil) { // drafts never evict
 				break
 			}
 			b.candidates = append(b.candidates, candidate{token, s})
@@ -145,6 +147,7 @@ func (b *batcher) addDrafts(chunks []chunk, rows, spare int) {
 func (b *batcher) accept(s *sequence) {
 	b.engine.gen.drafts.accepted++
 	if b.engine.Plan.gen.in.Draft.Absent() { // the model has no recurrent state
+		b.count(s, 1)
 		s.cached++
 	} else {
 		s.replay++

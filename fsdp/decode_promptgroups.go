@@ -27,32 +27,27 @@ func nextGroup(prompts [][]int32, first int) promptGroup {
 	return g
 }
 
-// joinGroup prepares slot s for the next prompt, whose first s.cached keys and values it holds.
-// It returns false if the prompt has to wait for its group's snapshot.
-func (b *batcher) joinGroup(s *sequence) bool {
-	switch g := &b.group; {
-	case g.leader != nil:
-		return false
-	case b.started >= g.end: // duplicates may have passed the end
-		*g = nextGroup(b.prompts, b.started)
-		s.cached = 0
-		if g.prefix > 0 {
-			g.leader = s
-		}
-	default:
-		if s.cached < g.prefix {
-			b.copies = append(b.copies, slotCopy{s.slot, b.newest.slot, s.cached, g.prefix})
-		}
-		b.copies = append(b.copies, slotCopy{dst: s.slot, src: len(b.slots)})
-		s.cached = g.prefix
+// joinGroup starts s, whose prompt is the next one, from its group's snapshot, or makes it the leader of a new group.
+// The slot holds the prompt's first s.cached keys and values.
+func (b *batcher) joinGroup(s *sequence) {
+	g := &b.group
+	// Duplicates may have passed the end, and an eviction may have taken the prefix's pages.
+	if b.started < g.end && b.newest.cached >= g.prefix {
+		b.rewind(s, min(s.cached, g.prefix))
+		b.shareWithStates(s, b.newest, g.prefix, len(b.slots))
+		return
 	}
-	return true
+	*g = nextGroup(b.prompts, b.started)
+	b.rewind(s, 0)
+	if g.prefix > 0 {
+		g.leader = s
+	}
 }
 
 // snapshotPrefix saves the leader's states once it has computed its group's prefix.
 func (b *batcher) snapshotPrefix() {
 	if g := &b.group; g.leader != nil && g.leader.cached == g.prefix {
-		b.copies = append(b.copies, slotCopy{dst: len(b.slots), src: g.leader.slot})
+		b.copies = append(b.copies, cacheCopy{dst: len(b.slots), src: g.leader.slot})
 		g.leader = nil
 	}
 }

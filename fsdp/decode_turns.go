@@ -3,7 +3,7 @@ package fsdp
 import "slices"
 
 // Turns gives the sequences of Generate and Sample several turns. A sequence that ends is then parked:
-// it keeps its slot, with its KV caches and recurrent states, while the others go on.
+// it keeps its slot while the others go on, and its KV caches and recurrent states unless it is evicted.
 type Turns interface {
 	// Resume is called for each parked sequence before each pass, and must not block. It returns wait to
 	// leave the sequence parked, or tokens to append, which must fit in its cache. Neither ends the sequence.
@@ -30,6 +30,7 @@ func (b *batcher) resumeParked() {
 		if wait {
 			continue
 		}
+		b.stalled = b.stalled && s.evicted
 		if s.tokens = append(s.tokens, tokens...); len(s.tokens) > b.engine.Plan.Decoding.CacheLen {
 			panic("fsdp: Turns.Resume returned more tokens than the KV cache holds")
 		} else if len(tokens) == 0 {

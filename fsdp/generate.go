@@ -17,12 +17,15 @@ type generationState struct {
 	chunks []chunk   // scratch
 	ready  bool      // only generation has run since prepareGeneration
 	drafts draftState
-	copies opPool[device.Copy] // between cache slots, before the next pass
+	pages  pageTable
+	counts GenerationCounts
+	copies opPool[device.Copy] // within the caches, before the next pass
 }
 
 func newGenerationState(p *Plan, isa string) generationState {
 	n := p.Decoding.Seqs
 	s := generationState{logits: make([]float32, n*p.Model.Vocab), cached: make([]int, n), shifts: make([]int, n), chunks: make([]chunk, 0, n)}
+	s.pages = newPageTable(p.Decoding)
 	if p.Decoding.LogitRows > 0 {
 		s.drafts = draftState{drafter: draft.NewIndex(n, p.Decoding.CacheLen), ridgeRows: p.ridgeRows(isa)}
 	}
@@ -33,12 +36,13 @@ func newGenerationState(p *Plan, isa string) generationState {
 func (e *Engine) Forget() {
 	clear(e.gen.cached)
 	clear(e.gen.shifts)
+	e.gen.pages.reset()
 }
 
 // Extend appends tokens to each sequence, none where its slice is empty, and
 // returns the logits of each sequence's newest token, [Seqs,Vocab]. They stay
 // valid until the next Extend. Tokens are taken up to Prefill at a time. It is
-// an error to go beyond CacheLen.
+// an error to go beyond CacheLen or CacheTokens.
 func (e *Engine) Extend(tokens [][]int32) ([]float32, error) { return e.ExtendPadded(tokens, 0) }
 
 // ExtendPadded is Extend with the steps that width tokens would take. Ranks that
@@ -58,6 +62,9 @@ func (e *Engine) ExtendPadded(tokens [][]int32, width int) ([]float32, error) {
 		}
 		width = max(width, len(t))
 	}
+	if err := e.allocatePages(tokens); err != nil {
+		return nil, err
+	}
 	for done := 0; done < width; done += d.Prefill {
 		n, chunks := min(width-done, d.Prefill), e.gen.chunks[:0]
 		for s, t := range tokens {
@@ -76,4 +83,23 @@ func (e *Engine) ExtendPadded(tokens [][]int32, width int) ([]float32, error) {
 		}
 	}
 	return e.gen.logits, nil
+}
+
+// allocatePages gives each sequence of Extend the pages for its next tokens, or none to any.
+func (e *Engine) allocatePages(tokens [][]int32) error {
+	t, cached, need := &e.gen.pages, e.gen.cached, 0
+	for s := range tokens {
+		need += t.lacking(s, cached[s], cached[s]+len(tokens[s]))
+	}
+	if need > len(t.free) {
+		return fmt.Errorf("fsdp: the sequences need %d more pages of KV cache, but %d are free; call Forget, or raise Decoding.CacheTokens", need, len(t.free))
+	}
+	for s := range tokens {
+		for i := cached[s] / pageLen; i < device.PageCount(cached[s]+len(tokens[s])); i++ {
+			if !t.isWritable(s, i) {
+				t.allocate(s, i)
+			}
+		}
+	}
+	return nil
 }

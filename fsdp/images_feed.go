@@ -195,7 +195,7 @@ func (b *batcher) announceImages() {
 		}
 	}
 	for _, s := range b.active {
-		if s.original == nil {
+		if s.original == nil && !s.evicted {
 			add(s.tokens[s.cached:])
 		}
 	}

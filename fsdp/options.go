@@ -239,6 +239,9 @@ func (o *Options) check() error {
 		if d.LogitRows != 0 && (d.LogitRows < d.Seqs || d.LogitRows > d.Seqs*d.Prefill) {
 			bad("Decoding.LogitRows is %d, want 0, or %d to %d", d.LogitRows, d.Seqs, d.Seqs*d.Prefill)
 		}
+		if d.CacheTokens != 0 && d.CacheTokens < d.MinCacheTokens() {
+			bad("Decoding.CacheTokens is %d, want 0, or at least %d for sequences of %d tokens", d.CacheTokens, d.MinCacheTokens(), d.CacheLen)
+		}
 		if d.CacheLen > o.Model.MaxPositions {
 			bad("generating up to %d tokens goes beyond the model's %d positions (max_position_embeddings)", d.CacheLen, o.Model.MaxPositions)
 		}

@@ -19,7 +19,7 @@ func (r ringBuilder) decode(in model.DecodeInputs, logits device.Tensor) {
 	r.decodes = true
 	x := r.forward([]device.Tensor{r.lookUp(d, in.IDs, in.Images)}, func(t task, x device.Tensor) device.Tensor {
 		inputs := model.DecodeInputs{
-			Pos: of(t.home, in.Pos), Cached: of(t.home, in.Cached), Slot: of(t.home, in.Slot), Shared: of(t.home, in.Shared),
+			Pos: of(t.home, in.Pos), Cached: of(t.home, in.Cached), Slot: of(t.home, in.Slot), Pages: of(t.home, in.Pages),
 			Draft: of(t.home, in.Draft), Cos: in.Cos, Sin: in.Sin,
 		}
 		if p.hasImages() {
@@ -40,13 +40,13 @@ func (r ringBuilder) decode(in model.DecodeInputs, logits device.Tensor) {
 	}
 }
 
-// copySlotsOnAllStages is copySlots for a ring. Only a prompt's home stage knows which prefix it
+// copyCachesOnAllStages is copyCaches for a ring. Only a prompt's home stage knows which prefix it
 // shares, so the ranks exchange their lists, and each stage applies all of its ring's to its blocks.
-func (e *Engine) copySlotsOnAllStages(own []slotCopy) error {
-	const fields = 4
+func (e *Engine) copyCachesOnAllStages(own []cacheCopy) error {
+	const fields = 3
 	var encoded []float64
 	for _, c := range own {
-		encoded = append(encoded, float64(c.dst), float64(c.src), float64(c.from), float64(c.to))
+		encoded = append(encoded, float64(c.dst), float64(c.src), float64(c.rows))
 	}
 	lists, err := e.allGatherLists(encoded)
 	if err != nil {
@@ -55,7 +55,7 @@ func (e *Engine) copySlotsOnAllStages(own []slotCopy) error {
 	p := e.Plan
 	for home, caches := range p.gen.caches {
 		for x := lists[p.Rank-p.stage()+home]; len(x) > 0; x = x[fields:] {
-			e.launchSlotCopy(caches, slotCopy{int(x[0]), int(x[1]), int(x[2]), int(x[3])})
+			e.launchCacheCopy(caches, cacheCopy{int(x[0]), int(x[1]), int(x[2])})
 		}
 	}
 	return nil

@@ -51,7 +51,7 @@ func TestSharedAttentionIsBitIdenticalToSeparatePrompts(t *testing.T) {
 	}
 }
 
-func TestGenerateReportsSharedTokensToAttention(t *testing.T) {
+func TestPromptsShareThePagesOfTheirPrefix(t *testing.T) {
 	for _, sample := range []bool{false, true} {
 		o := longSharedOptions(device.F32)
 		o.Decoding.Sample = sample
@@ -61,25 +61,15 @@ func TestGenerateReportsSharedTokensToAttention(t *testing.T) {
 			}
 			// Each reply is its prompt's index, repeated until the cache is full.
 			next := func(prompt int, _ []float32) (int32, bool) { return int32(10 + prompt), true }
-			shared := e.mail(e.Plan.gen.in.Shared).I32()[:4]
-			want := []int32{0, 131, 130, 133}
-			found := false
+			table, found := e.mail(e.Plan.gen.in.Pages).I32(), false
 			err := e.Generate(longSharedPrompts(o.Model.Vocab)[:4], next, func() bool {
-				found = found || slices.Equal(shared, want)
+				found = found || table[0] == table[2] && table[0] == table[4] && table[0] == table[6] && table[1] != table[3]
 				return true
 			})
 			if !found {
-				t.Errorf("Sample %v: no pass had the shared rows %v", sample, want)
+				t.Errorf("Sample %v: in no pass did all prompts have the same first page", sample)
 			}
 			return err
 		})
-	}
-}
-
-func TestGPUPlansHaveNoSharedRows(t *testing.T) {
-	o := longSharedOptions(device.BF16)
-	o.GPU = true
-	if p, err := NewPlan(o); err != nil || !p.gen.in.Shared.Absent() {
-		t.Errorf("the plan has an input that GPU kernels ignore (error %v)", err)
 	}
 }

@@ -24,6 +24,8 @@ type Calls interface {
 	IsComplete(*Call) bool
 	// End receives a call whose reply has ended. Its slot is then free.
 	End(*Call)
+	// Episode returns the number of the episode that had a slot's latest call, and whether it may make another.
+	Episode(slot int) (number int, continues bool)
 	// Finished reports whether no further call will arrive.
 	Finished() bool
 	// Idle is called in place of a pass if all ranks wait. It should block briefly.

@@ -213,6 +213,14 @@ func (s *callServer) End(generated *decode.Call) {
 	}
 }
 
+func (s *callServer) Episode(slot int) (number int, continues bool) {
+	owner := s.slots.slots[slot].owner
+	if owner == nil {
+		return 0, false
+	}
+	return owner.Index, !owner.HasEnded()
+}
+
 func (s *callServer) Finished() bool {
 	finished, err := s.round.Finished()
 	if err != nil {
