@@ -211,7 +211,9 @@ generation.needs = $(GENERATION_NEEDS)
 generation.args = .cache/smollm2 $(LLAMA_CPP)
 videos.needs = .venv/trl/ready .venv/pixels/ready .venv/video/ready
 videos.path = $(TRL):$(PIXELS):$$(echo $(CURDIR)/.venv/video/lib/*/site-packages)
-SCRIPTS := agents boxes digits episodes generation grpo int8 losses quality videos
+pages.needs = .cache/smollm2/ready
+pages.args = .cache/smollm2
+SCRIPTS := agents boxes digits episodes generation grpo int8 losses pages quality videos
 
 .PHONY: measure
 measure: need-script build .venv/model/ready $($(SCRIPT).needs) ## Run the benchmark bench/finetune/SCRIPT.py (network, Python)

@@ -49,6 +49,7 @@ type Run struct {
 	Derived            map[string]string `json:"derived_settings,omitempty"` // by train.examples_per_step, by configuration key
 	SelfTest           *SelfTest         `json:"self_test,omitempty"`        // of the latest attempt, on GPUs
 	Drafts             *Drafts           `json:"drafts,omitempty"`           // nil if the plan has none
+	Generation         *Generation       `json:"generation,omitempty"`       // nil if it took no pass
 	Task               *Task             `json:"task,omitempty"`
 	Samples            []Sample          `json:"samples,omitempty"`
 

@@ -156,6 +156,7 @@ func (c *coordinator) handle(rank int, e event) error {
 		c.adopt(*e.Record)
 	}
 	c.rec.Drafts = cmp.Or(e.Drafts, c.rec.Drafts)
+	c.rec.Generation = cmp.Or(e.Generation, c.rec.Generation)
 	if !e.Derived.IsZero() {
 		c.adoptDerived(e.Derived)
 	}

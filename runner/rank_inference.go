@@ -18,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/inference"
+	"github.com/gofsdp/gofsdp/internal/training/paging"
 	"github.com/gofsdp/gofsdp/internal/training/speculation"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
@@ -231,10 +232,14 @@ func (r *inferenceRank) runPass(pass *train.Pass, plan *fsdp.Plan, isFirst bool)
 		err = pass.Run(r.ctx)
 	}
 	r.releaseTools(r.ctx, err, pass.ReleaseTools)
-	if err == nil && r.rec.Drafts != nil {
+	if err == nil {
 		computed, accepted := pass.Drafts()
 		r.recordDrafts(plan, computed, accepted)
-		err = r.send(event{Drafts: r.rec.Drafts})
+		r.recordGeneration(plan, pass.GenerationCounts())
+		if warning := paging.Warning(plan.Decoding, pass.GenerationCounts()); warning != "" {
+			r.printLine("warning: %s; the replies are the same, but a job may be faster with a batch of %d", warning, plan.Decoding.PoolTokens()/plan.Decoding.CacheLen)
+		}
+		err = r.send(event{Drafts: r.rec.Drafts, Generation: r.rec.Generation})
 	}
 	if err == nil {
 		err = r.meet()

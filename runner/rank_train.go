@@ -50,7 +50,7 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	stats.lap() // loading and the initial evaluation are not part of a step
 	reporters := train.Reporters{stats, &r.sourcesBefore}
 	if r.start.Rank == 0 {
-		reporters = append(reporters, eventReporter{r.session}, firstLossCheck{r}, console)
+		reporters = append(reporters, eventReporter{r.session}, firstLossCheck{r}, console, &evictionCheck{rank: r, console: console})
 	}
 	reporters = append(reporters, r.newStabilityCheck(console))
 	before := r.readEFACounters()
@@ -79,6 +79,7 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 		}
 		computed, accepted := r.run.Engine.Drafts()
 		r.recordDrafts(r.run.Plan, computed, accepted)
+		r.recordGeneration(r.run.Plan, r.run.Engine.GenerationCounts())
 		err = r.endDivergedRun(errors.Join(err, r.send(event{Record: &r.rec})), saver)
 	}()
 	if saver.enabled() && r.inLockstep(err) {

@@ -173,24 +173,25 @@ func rankEnvironment(start launcher.Start, _ []string) ([]string, error) {
 // event is a report from a rank to the launcher. Only Phase, TimedPhase, Stats, Node, Shard, Damaged,
 // Errors, Fault and Output come from ranks other than 0.
 type event struct {
-	Phase    string            `json:",omitempty"` // that the rank enters
-	Stats    *record.RankStats `json:",omitempty"`
-	Node     *record.Node      `json:",omitempty"`
-	Record   *record.Run       `json:",omitempty"` // the ranks' part of run.json
-	Derived  derive.Values     `json:",omitzero"`
-	Listing  []byte            `json:",omitempty"` // see requestListing
-	Started  bool              `json:",omitempty"` // all checks have passed and step 1 is next
-	Step     *train.StepReport `json:",omitempty"`
-	Eval     *evaluation       `json:",omitempty"`
-	Exported bool              `json:",omitempty"` // the model is in the run directory
-	Trained  int               `json:",omitempty"` // with Exported: the completed steps, by which exports supersede each other
-	Uploaded bool              `json:",omitempty"` // with Exported: rank 0 has put the model on S3 itself
-	Shard    *savedShard       `json:",omitempty"`
-	Damaged  bool              `json:",omitempty"` // the rank could not load its part of the checkpoint
-	Errors   []string          `json:",omitempty"` // the rank's input errors
-	Fault    *fallback.Fault   `json:",omitempty"`
-	Output   *inference.Output `json:",omitempty"`
-	Drafts   *record.Drafts    `json:",omitempty"` // after an inference pass, when a whole Record would erase the Task of an Output
+	Phase      string             `json:",omitempty"` // that the rank enters
+	Stats      *record.RankStats  `json:",omitempty"`
+	Node       *record.Node       `json:",omitempty"`
+	Record     *record.Run        `json:",omitempty"` // the ranks' part of run.json
+	Derived    derive.Values      `json:",omitzero"`
+	Listing    []byte             `json:",omitempty"` // see requestListing
+	Started    bool               `json:",omitempty"` // all checks have passed and step 1 is next
+	Step       *train.StepReport  `json:",omitempty"`
+	Eval       *evaluation        `json:",omitempty"`
+	Exported   bool               `json:",omitempty"` // the model is in the run directory
+	Trained    int                `json:",omitempty"` // with Exported: the completed steps, by which exports supersede each other
+	Uploaded   bool               `json:",omitempty"` // with Exported: rank 0 has put the model on S3 itself
+	Shard      *savedShard        `json:",omitempty"`
+	Damaged    bool               `json:",omitempty"` // the rank could not load its part of the checkpoint
+	Errors     []string           `json:",omitempty"` // the rank's input errors
+	Fault      *fallback.Fault    `json:",omitempty"`
+	Output     *inference.Output  `json:",omitempty"`
+	Drafts     *record.Drafts     `json:",omitempty"` // after an inference pass, when a whole Record would erase the Task of an Output
+	Generation *record.Generation `json:",omitempty"` // likewise
 
 	TimedPhase string `json:",omitempty"` // the one of progress.Phases that the rank enters
 	ended      bool   // from the launcher itself: the attempt is over

@@ -9,6 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/training/generalshape"
+	"github.com/gofsdp/gofsdp/internal/training/paging"
 )
 
 // batch is a micro-batch with its sequences as packs.
@@ -45,6 +46,8 @@ func (r *Run) planForData(place Place) (err error) {
 	w := r.Work
 	w.Data.SharePrefixes = trees
 	if r.Plan, err = w.newPlan(max(place.Ranks, 1), place.Rank, place.Sharding, r.Model.Config, isGPU(r.info)); err != nil {
+		return err
+	} else if err := paging.Check(r.Plan.Decoding, w.Train.GRPO.CacheTokens); err != nil {
 		return err
 	}
 	return place.fit(r.Plan, r.info)

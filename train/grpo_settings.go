@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/training/paging"
 	"github.com/gofsdp/gofsdp/internal/training/pydeps"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/train/internal/grpo"
@@ -29,7 +30,8 @@ type GRPO struct {
 	MaxCompletionLength int     `yaml:"max_completion_length" resume:"fixed" default:"256" min:"1" help:"Maximum tokens of a completion, with its stop token. The prompt and this many tokens must fit in data.sequence_length."`
 	Temperature         float64 `yaml:"temperature" resume:"fixed" default:"1" min:"0.01" max:"100" help:"Temperature of sampling, and of the log-probabilities that are trained."`
 	ScaleRewards        string  `yaml:"scale_rewards" resume:"fixed" default:"group" enum:"group,batch,none" help:"Divide advantages by the standard deviation of the rewards of their group, of the whole rollout, or by nothing."`
-	GenerationBatch     int     `yaml:"generation_batch" resume:"free" default:"0" min:"0" max:"1024" help:"Completions that each rank generates at once; each needs a KV cache. 0 chooses as many as memory allows, up to the rank's share of a rollout (at most 64 on CPUs and 128 on GPUs)."`
+	GenerationBatch     int     `yaml:"generation_batch" resume:"free" default:"0" min:"0" max:"1024" help:"Completions that each rank generates at once. Without cache_tokens, each gets a KV cache for the longest completion. 0 chooses as many as the pool of KV pages suits, up to the rank's share of a rollout (at most 64 on CPUs and 128 on GPUs)."`
+	CacheTokens         int     `yaml:"cache_tokens" resume:"free" default:"0" min:"0" max:"1000000000" help:"Tokens in each rank's pool of KV pages, which its completions share. If the pool runs out, the youngest completion is computed again later, with the same result. 0 takes what memory allows."`
 	EnableThinking      string  `yaml:"enable_thinking" resume:"fixed" default:"auto" enum:"auto,true,false" help:"The chat template's enable_thinking, for models such as Qwen3; auto uses the model's default."`
 
 	UpdatesPerRollout        int     `yaml:"updates_per_rollout" resume:"fixed" default:"1" min:"1" max:"64" help:"Steps whose completions are generated together, which is faster on GPUs. Each completion is still trained once; the later steps use the clipped ratio to the sampling policy."`
@@ -106,6 +108,7 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 		unused("epsilon_high", g.EpsilonHigh > 0)
 		unused("mask_truncated_completions", g.MaskTruncatedCompletions)
 		unused("generation_batch", g.GenerationBatch > 0)
+		unused("cache_tokens", g.CacheTokens > 0)
 		unused("enable_thinking", isSet(g.EnableThinking, "auto"))
 		unused("beta", g.Beta > 0)
 		unused("loss_type", isSet(g.LossType, "dapo"))
@@ -253,13 +256,18 @@ func (s Settings) planGRPO(o *fsdp.Options, ranks int) {
 		length = min(length, longest+g.MaxCompletionLength)
 	}
 	rolloutGroups := (g.updates()*g.PromptsPerStep + ranks - 1) / ranks
-	slots := cmp.Or(g.GenerationBatch, min(rolloutGroups*g.NumGenerations, maxAutoGenerationBatch))
+	d := &o.Decoding
+	*d = fsdp.Decoding{
+		Seqs: cmp.Or(g.GenerationBatch, min(rolloutGroups*g.NumGenerations, maxAutoGenerationBatch)), CacheLen: length,
+		CacheTokens: g.CacheTokens, Transient: true, Sample: true, Snapshots: g.Episode != "",
+	}
+	paging.RaiseToMinimum(d)
+	if g.GenerationBatch == 0 {
+		d.Seqs = paging.Sequences(o)
+	}
 	perSlot := grpoPrefill
 	if g.hasTools() {
-		perSlot = max(perSlot, min(agentPrefillRows, length)/slots)
+		perSlot = max(perSlot, min(agentPrefillRows, length)/d.Seqs)
 	}
-	o.Decoding = fsdp.Decoding{
-		Seqs: slots, CacheLen: length, Prefill: min(perSlot, length), Transient: true,
-		Sample: true, Snapshots: g.Episode != "",
-	}
+	d.Prefill = min(perSlot, length)
 }

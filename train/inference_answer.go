@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/training/paging"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
@@ -207,7 +208,7 @@ func (s *rowStream) emitEnded() error {
 }
 
 // fitRows returns the shape of generation for rows, of which at least one is ok, and the longest prompt
-// that it holds. Every KV cache is sized for that prompt, so that one row could exhaust the memory. fitRows
+// that it holds. A KV cache must have room for that prompt, so that one row could exhaust the memory. fitRows
 // therefore lowers the batch as needed, and leaves out the rows that do not fit even alone.
 // With Ranks, their Plan lowers the batch.
 func (in answerer) fitRows(
@@ -238,10 +239,37 @@ func (in answerer) fitRows(
 		return shape(1, lengths[0]), longest // loading the model reports why
 	}
 	longest = lengths[n-1]
-	fitting := batch
-	if in.sharing == nil && !fits(batch, longest) { // half of the largest batch leaves memory for other processes
-		fitting = max(sort.Search(batch, func(i int) bool { return !fits(i+1, longest) })/2, 1)
-		log("note: answering %s at once instead of %d, so that the KV caches for the longest prompt (%d tokens) fit in memory", Number(fitting, "row"), batch, longest)
+	if in.sharing != nil || fits(batch, longest) {
+		return shape(batch, longest), longest
 	}
-	return shape(fitting, longest), longest
+	// Half of the largest batch leaves memory for other processes.
+	o.Decoding = shape(max(sort.Search(batch, func(i int) bool { return !fits(i+1, longest) })/2, 1), longest)
+	demand := rows.demand(longest)
+	d := shareCaches(o, batch, float64(demand.PromptTokens)+float64(demand.ReplyTokens)/3)
+	if paging.IsLimited(d) {
+		log("note: answering up to %s at once in a KV cache of %d tokens, because %d caches for the longest prompt (%d tokens) do not fit in memory",
+			Number(d.Seqs, "row"), d.PoolTokens(), batch, longest)
+	} else {
+		log("note: answering %s at once instead of %d, so that the KV caches for the longest prompt (%d tokens) fit in memory", Number(d.Seqs, "row"), batch, longest)
+	}
+	return d, longest
+}
+
+// shareCaches returns o.Decoding with up to limit sequences in the same memory, if more can then run at
+// once. The mean running sequence has that many tokens.
+func shareCaches(o fsdp.Options, limit int, tokens float64) fsdp.Decoding {
+	plan, err := fsdp.NewPlan(o)
+	if err != nil {
+		return o.Decoding // loading the model reports why
+	}
+	wide, ok := paging.Widen(plan, limit, func(n int) fsdp.Options {
+		wider := o
+		wider.Decoding.Seqs = n
+		wider.Decoding.Prefill = max(o.Decoding.Seqs*o.Decoding.Prefill/n, 1) // the activations stay as they are
+		return wider
+	})
+	if !ok || paging.Running(wide.Decoding, tokens) <= o.Decoding.Seqs {
+		return o.Decoding
+	}
+	return wide.Decoding
 }

@@ -172,6 +172,9 @@ func (p *Pass) Run(ctx context.Context) error {
 // Drafts is that method of the pass's engine. Call it between Load and Close.
 func (p *Pass) Drafts() (computed, accepted int64) { return p.model.Engine.Drafts() }
 
+// GenerationCounts is that method of the pass's engine. Call it between Load and Close.
+func (p *Pass) GenerationCounts() fsdp.GenerationCounts { return p.model.Engine.GenerationCounts() }
+
 // Close frees the input and the engine. It may be repeated.
 func (p *Pass) Close() (err error) {
 	p.closeWeights()

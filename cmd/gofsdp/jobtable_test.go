@@ -172,6 +172,7 @@ var jobTable = pairwise.Table{
 	drawn("train.grpo.separate_reasoning", "false true", with("kind", "episode")),
 	drawn("train.grpo.enable_thinking", "- false", when(jobChoice.grpo)),
 	drawn("train.grpo.generation_batch", "- 3", when(jobChoice.grpo)),
+	drawn("train.grpo.cache_tokens", "- 640", when(jobChoice.grpo)),
 	drawn("train.grpo.beta", "- 0.04", when(jobChoice.grpo), with("train.optimizer.stochastic_rounding", "")),
 	drawn("train.grpo.loss_type", "- grpo dr_grpo", when(jobChoice.grpo)),
 	drawn("train.grpo.top_p", "- 0.95", when(jobChoice.grpo)),

@@ -162,7 +162,7 @@ func argumentRow(name string, v *kong.Value) string {
 // simpler key covers their usual purpose.
 var expertKeys = []string{
 	"train.head_rows", "train.recompute_blocks", "train.keep_attention_blocks", "train.offload_activations",
-	"train.export_rounding", "train.optimizer.stochastic_rounding", "train.grpo.generation_batch",
+	"train.export_rounding", "train.optimizer.stochastic_rounding", "train.grpo.generation_batch", "train.grpo.cache_tokens",
 	"scaling.graphs", "scaling.transport", "scaling.bind_cores", "scaling.isa",
 	"scaling.sharding.reshard_after_forward", "scaling.sharding.prefetch", "scaling.sharding.reduce_each_micro_batch",
 	"scaling.sharding.keep_gathered", "scaling.sharding.overlap", "scaling.sharding.generation_gather", "scaling.sharding.block_placement",

@@ -55,7 +55,7 @@ var parts = map[string]part{
 	"internal/planner/stepsize":    {[]string{"internal/planner/autoplan", "internal/training/learningrate", "internal/remote/store"}, "it sizes steps for init, plan and the run alike"},
 	"internal/planner/derive":      {[]string{"internal/planner/stepsize"}, "it derives settings for the run, plan and deploy alike, and probes no hardware"},
 	"internal/planner/hardware":    {nil, "it is a file format and a table, and measures nothing"},
-	"internal/planner/predict":     {[]string{"fsdp", "internal/training/deal", "internal/planner/hardware"}, "it prices plans, and knows neither configurations nor devices"},
+	"internal/planner/predict":     {[]string{"fsdp", "internal/training/deal", "internal/training/paging", "internal/planner/hardware"}, "it prices plans, and knows neither configurations nor devices"},
 	"runner":                       {[]string{"internal/run/servingfiles", "internal/run/fallback", "internal/run/inference", "internal/run/selftest", "internal/planner/derive", "internal/run/backend", "internal/remote/fetch", "internal/run/trainstate", "runner/internal/metrics", "internal/run/provenance", "doctor", "internal/run/report", "internal/remote/mlflow", "internal/run/modelcard"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
 
 	"bench":          {[]string{"internal/opcheck", "internal/planner/predict", "config", "train", "cpu", "cuda", "nccl", "collective", "ray"}, "it measures everything but the command line"},
@@ -182,7 +182,8 @@ var parts = map[string]part{
 	"internal/modelfile/rowrecord":   {[]string{"data"}, "exports and evaluation share it"},
 	"train/internal/forgetting":      {[]string{"train/internal/driftprobe", "internal/training/samplelimit"}, "it answers general prompts, and knows no training"},
 	"internal/training/speculation":  {[]string{"fsdp"}, "training and the planner share it"},
-	"internal/training/generalshape": {[]string{"data", "fsdp"}, "training and the planner share it"},
+	"internal/training/paging":       {[]string{"fsdp"}, "training and the planner share it"},
+	"internal/training/generalshape": {[]string{"data", "internal/training/paging"}, "training and the planner share it"},
 	"internal/training/drift":        {[]string{"record", "internal/dataformat/generalprompts", "internal/training/preference"}, "training and the report share it"},
 	"internal/training/roles":        {[]string{"fsdp", "internal/modelfile/adapter"}, "it decides what trains, and knows no data or objective"},
 	"internal/training/runsize":      {nil, "training and the planner share it"},

@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/training/generalshape"
+	"github.com/gofsdp/gofsdp/internal/training/paging"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -142,6 +143,13 @@ func (p Problem) Search() (predict.Search, error) {
 			p.Free &^= predict.MicroBatch
 		} else if p.Free.Has(predict.Slots) {
 			base.Decoding.Seqs = min(rollout.Generated()*rollout.Generations, maxGPUSlots)
+			base.Decoding.Seqs = paging.Sequences(&base)
+		}
+		if pool := p.Config.Train.GRPO.CacheTokens; pool > 0 { // the sequences follow from it
+			p.Free &^= predict.Slots
+			if err == nil && p.Volume != nil && p.Volume().Measured {
+				err = paging.Check(base.Decoding, pool)
+			}
 		}
 	}
 	if p.Memory.GPU == 0 && p.Memory.Host == 0 { // nothing would stop them
@@ -198,8 +206,20 @@ func (p Problem) best() (predict.Candidate, error) {
 	if p.AvoidPipeline && (err != nil || !c.Fits) {
 		p.AvoidPipeline = false
 		return p.best()
+	} else if err != nil {
+		return c, err
 	}
-	return c, err
+	return search.WithPages(c)
+}
+
+// AsRun returns a result of the problem's search with what a run adds to it: more sequences in the
+// memory of its KV caches, and the activations that a vision encoder keeps.
+func (p Problem) AsRun(search predict.Search, c predict.Candidate) (predict.Candidate, error) {
+	c, err := search.WithPages(c)
+	if err != nil {
+		return c, err
+	}
+	return p.withKeptImages(c)
 }
 
 // Solve chooses the free settings, or the smallest ones if nothing fits. saved is the
@@ -263,8 +283,10 @@ func (p Problem) keep(saved *record.Auto) (c predict.Candidate, ok bool) {
 		settings[meshKey] = mesh
 	}
 	// A GPU's rounding, and thus the sampled tokens, depend on the size of a pass.
-	if slots, ok := saved.Settings[slotsKey]; ok && p.Free.Has(predict.Slots) {
-		settings[slotsKey] = slots
+	pool, configured := cmp.Or(saved.Settings[paging.Key], "0"), p.Config.Train.GRPO.CacheTokens
+	keepsPool := configured == 0 || pool == fmt.Sprint(configured)
+	if slots, ok := saved.Settings[slotsKey]; ok && p.Free.Has(predict.Slots) && keepsPool {
+		settings[slotsKey], settings[paging.Key] = slots, pool
 	}
 	// The saved slots may fit only with the saved placement. A choice that names none is cyclic.
 	staysPipeline := pipeline || search.Base.Strategy == fsdp.Pipeline
@@ -278,7 +300,10 @@ func (p Problem) keep(saved *record.Auto) (c predict.Candidate, ok bool) {
 	if p.Config, err = Apply(p.Config, settings); err != nil {
 		return c, false
 	}
-	p.Free &= predict.GatherOnce // it changes no bits
+	if keepsPool {
+		p.Free &^= predict.Slots
+	}
+	p.Free &= predict.GatherOnce | predict.Slots // the former changes no bits
 	c, err = p.best()
 	return c, err == nil && c.Fits && c.Plan.Mesh.String() == saved.Mesh
 }

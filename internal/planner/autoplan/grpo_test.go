@@ -180,7 +180,7 @@ func TestGRPOResumeKeepsSlotsThatFit(t *testing.T) {
 	}
 	small, large := run(1400, nil), run(8192, nil)
 	kept := run(8192, small)
-	if small.Settings[slotsKey] == large.Settings[slotsKey] || !kept.FromCheckpoint || !maps.Equal(kept.Settings, small.Settings) {
+	if maps.Equal(small.Settings, large.Settings) || !kept.FromCheckpoint || !maps.Equal(kept.Settings, small.Settings) {
 		t.Errorf("with more memory, resuming %+v gives %+v", small, kept)
 	}
 	if changed := run(1400, large); changed.FromCheckpoint || !maps.Equal(changed.Settings, small.Settings) {

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/training/paging"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -51,8 +52,11 @@ func (c InferencePlan) String() string {
 	if c.SpreadBlocks && predict.CanSpread(&c.Options) {
 		layout += " with spread blocks"
 	}
-	return fmt.Sprintf("%s, in %s on %s as %v (%s), %d at once per rank", work,
-		precision, text.Count(c.Mesh.Size(), "rank"), c.Mesh, layout, batch)
+	atOnce := fmt.Sprintf("%d at once per rank", batch)
+	if paging.IsLimited(c.Decoding) {
+		atOnce = fmt.Sprintf("up to %s, in a KV cache of %d tokens", atOnce, c.Decoding.PoolTokens())
+	}
+	return fmt.Sprintf("%s, in %s on %s as %v (%s), %s", work, precision, text.Count(c.Mesh.Size(), "rank"), c.Mesh, layout, atOnce)
 }
 
 // layouts returns o, which is for one rank, under each strategy that the configuration allows. The
@@ -158,7 +162,11 @@ func (p Inference) Choose(o fsdp.Options, d train.Demand) (InferencePlan, error)
 		} else if plan == nil {
 			continue
 		}
-		all = append(all, p.price(plan, d))
+		priced, err := p.withPages(p.price(plan, d), o, batch)
+		if err != nil {
+			return InferencePlan{}, err
+		}
+		all = append(all, priced)
 		if o.Strategy == fsdp.NoShard && cmp.Or(plan.Decoding.Seqs, plan.Seqs) == batch {
 			break // sharding would only add communication
 		}
@@ -205,6 +213,25 @@ func (p Inference) widest(o fsdp.Options, batch int) (*fsdp.Plan, error) {
 		fits = batch
 	}
 	return widest, nil
+}
+
+// withPages returns c, which is a plan of o, with up to batch sequences in the memory of its KV caches, if that is faster.
+func (p Inference) withPages(c InferencePlan, o fsdp.Options, batch int) (InferencePlan, error) {
+	if o.Eval {
+		return c, nil
+	}
+	o, ok := paging.Widen(c.Plan, batch, func(n int) fsdp.Options { return withBatch(o, n) })
+	if !ok {
+		return c, nil
+	}
+	plan, err := paging.Build(c.Plan, o, fsdp.FullestPlan)
+	if err != nil || plan == nil || p.fill(plan) > 1 {
+		return c, err
+	}
+	if paged := p.price(plan, c.Demand); paged.Seconds < c.Seconds {
+		return paged, nil
+	}
+	return c, nil
 }
 
 // perRank returns the busiest rank's prompts or sequences.

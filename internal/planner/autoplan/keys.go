@@ -8,6 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/training/paging"
 )
 
 // key ties a configuration key to the plan option that it sets.
@@ -42,7 +43,7 @@ const (
 )
 
 // optionalKeys are recorded only if a search departs from their defaults.
-var optionalKeys = []string{meshKey, placementKey, gatherKey, slotsKey}
+var optionalKeys = []string{meshKey, placementKey, gatherKey, slotsKey, paging.Key}
 
 // prefetch returns the key's default for a single rank, which ignores it.
 func prefetch(o *fsdp.Options) any {
@@ -141,6 +142,9 @@ func Settings(o fsdp.Options, selected predict.Setting) map[string]string {
 	}
 	if selected.Has(predict.Slots) {
 		settings[slotsKey] = fmt.Sprint(o.Decoding.Seqs)
+		if pool := o.Decoding.CacheTokens; pool > 0 {
+			settings[paging.Key] = fmt.Sprint(pool)
+		}
 	}
 	return settings
 }

@@ -53,7 +53,7 @@ func (p Problem) ShorterLengthAdvice(current predict.Candidate) string {
 	p.MeanContext *= float64(configured) / float64(length) // it counts the padding
 	shorter, err := p.best()
 	if err == nil {
-		shorter, err = p.WithKeptImages(shorter)
+		shorter, err = p.withKeptImages(shorter)
 	}
 	now, then := current.Prediction.Step, shorter.Prediction.Step
 	if err != nil || !shorter.Fits || !p.isClearGain(now, then) {

@@ -43,8 +43,8 @@ func stagingBound(plan *fsdp.Plan) (bytes int64) {
 	return bytes
 }
 
-// WithKeptImages returns a search's result with the vision encoder's activations that a run would keep.
-func (p Problem) WithKeptImages(c predict.Candidate) (predict.Candidate, error) {
+// withKeptImages returns a search's result with the vision encoder's activations that a run would keep.
+func (p Problem) withKeptImages(c predict.Candidate) (predict.Candidate, error) {
 	if !c.Fits || !c.Plan.Images.Train {
 		return c, nil
 	}

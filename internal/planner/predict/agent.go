@@ -68,12 +68,12 @@ func (r Rollout) PassSeconds(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode 
 
 // replayTurns prices the passes of a rollout's episodes, and the time in which all of them wait.
 func (m *costModel) replayTurns(stages []*fsdp.Plan) (total Prediction) {
-	r, slots := m.workload.Rollout, m.plan.Decoding.Seqs
-	episodes := r.Generated() * r.Generations
+	r, d := m.workload.Rollout, m.plan.Decoding
+	episodes, slots := r.Generated()*r.Generations, r.running(d)
 	simulated := min(episodes, maxSimulatedWaves*slots+episodes%slots)
 	s := turnSimulation{
-		Rollout: r, turns: min(r.Calls, maxSimulatedTurns), prices: m.passPrices(stages), maxRows: slots * m.plan.Decoding.Prefill,
-		observation: int(float64(r.MeanReply) * r.ResultShare / float64(r.Calls)), maxContext: m.plan.Decoding.CacheLen,
+		Rollout: r, turns: min(r.Calls, maxSimulatedTurns), prices: m.passPrices(stages), maxRows: d.Seqs * d.Prefill,
+		observation: int(float64(r.MeanReply) * r.ResultShare / float64(r.Calls)), maxContext: d.CacheLen,
 		random: rand.New(rand.NewPCG(1, 1)),
 	}
 	draws := 1

@@ -123,11 +123,15 @@ const drainSamples = 4
 // replayRollout prices a step's share of continuous batching. All slots are busy until the last completion has started.
 // They then empty at an even rate, and the ranks wait for the longest one. A group's prompt is computed once.
 func (m *costModel) replayRollout(stages []*fsdp.Plan) (total Prediction) {
-	r, slots := m.workload.Rollout, m.plan.Decoding.Seqs
+	r, d := m.workload.Rollout, m.plan.Decoding
 	if r.Prompts == 0 {
 		return total
 	}
+	slots, prefillRows := r.running(d), float64(d.Seqs*d.Prefill)
 	replies, perStep := r.Generated()*r.Generations, 1/float64(max(r.Updates, 1))
+	if again := r.recomputed(d); again > 0 {
+		total.add(m.replay(stages, &m.plan.Prefill), perStep*again/prefillRows)
+	}
 	if r.CallTokens > 0 {
 		total.add(m.replayGather(stages), perStep)
 		total.add(m.replayVision(stages, r.Generated()*r.PromptTokens), perStep)
@@ -139,7 +143,7 @@ func (m *costModel) replayRollout(stages []*fsdp.Plan) (total Prediction) {
 	full, draining = full*(1-r.ResultShare), draining*(1-r.ResultShare)
 	prefilled := float64(r.Generated()*r.PromptTokens) + float64(replies*r.MeanReply)*r.ResultShare
 	total.add(m.replayGather(stages), perStep)
-	total.add(m.replay(stages, &m.plan.Prefill), perStep*prefilled/float64(slots*m.plan.Decoding.Prefill))
+	total.add(m.replay(stages, &m.plan.Prefill), perStep*prefilled/prefillRows)
 	total.add(m.replayVision(stages, r.Generated()*r.PromptTokens), perStep)
 	if full > 0 {
 		total.add(m.replayDecode(stages, busy), perStep*full)
@@ -189,5 +193,6 @@ func (m *costModel) cacheShare() float64 {
 	if r := m.workload.Rollout; r.Prompts > 0 {
 		return min(float64(r.PromptTokens+r.MeanReply)/float64(m.plan.Decoding.CacheLen), 1)
 	}
-	return 1
+	d := m.plan.Decoding
+	return float64(d.PoolTokens()) / float64(max(d.Seqs*d.CacheLen, 1))
 }

@@ -2,10 +2,9 @@ package predict
 
 import (
 	"math/bits"
-	"strings"
 
-	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/training/paging"
 )
 
 // rolloutGeneration is a way to generate a rollout. The zero value stands for none that fits.
@@ -21,44 +20,11 @@ type rolloutGeneration struct {
 type slotMemory struct {
 	plan   *fsdp.Plan // without programs
 	state  stateBytes
-	stages []stageSlots
-}
-
-// stageSlots is the device memory of one stage during generation, in bytes.
-type stageSlots struct {
-	total   int64
-	perSlot int64
-	prefill int64 // the activations below the caches
+	stages []paging.Stage
 }
 
 func slotMemoryOf(p *fsdp.Plan) slotMemory {
-	m := slotMemory{plan: withoutPrograms(p), state: stateOf(p)}
-	for _, stage := range p.Stages() {
-		m.stages = append(m.stages, stageSlotsOf(stage))
-	}
-	return m
-}
-
-func stageSlotsOf(p *fsdp.Plan) stageSlots {
-	local := p.Arenas[device.Local]
-	perSlot := int64(p.Model.Vocab) * device.F32.Size() // the logits
-	start, end := local.Bytes, local.Scratch            // of generation's buffers in the tail
-	for _, b := range p.Buffers {
-		if b.Lasts && b.In == device.Local && b.Off >= local.Scratch {
-			start = min(start, b.Off)
-			end = max(end, b.Off+b.Bytes)
-		}
-		if b.Kind != fsdp.Caches {
-			continue
-		}
-		slots := int64(p.Decoding.Seqs)
-		if strings.Contains(b.Name, " state") { // it has a spare slot
-			slots++
-		}
-		perSlot += b.Bytes / slots
-	}
-	used, _ := p.Apart()
-	return stageSlots{total: used - (local.Bytes - end), perSlot: perSlot, prefill: start - local.Scratch}
+	return slotMemory{plan: withoutPrograms(p), state: stateOf(p), stages: paging.Stages(p)}
 }
 
 // withSlots returns o with that many slots, and the prefill passes for them.
@@ -79,7 +45,8 @@ func (s Search) slotsWithHeadroom(m slotMemory, freed int64) int {
 		var need int64
 		for _, stage := range m.stages {
 			// Only some activations grow with the rows, so fewer rows are not counted on to free any.
-			need = max(need, stage.total+stage.perSlot*int64(n-has.Seqs)+stage.prefill*max(addedRows, 0)/rows)
+			perSlot := stage.PerSlot + stage.Pool/int64(has.Seqs)
+			need = max(need, stage.Total+perSlot*int64(n-has.Seqs)+stage.Prefill*max(addedRows, 0)/rows)
 		}
 		if s.hasHeadroomWithout(m.plan, used-need+freed) {
 			return n

@@ -7,6 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
+	"github.com/gofsdp/gofsdp/internal/training/paging"
 )
 
 // maxReplayCacheTokens bounds the KV caches to which replay raises a rank's batch. Beside samples, each
@@ -46,6 +47,7 @@ func (d Demand) Apply(o *fsdp.Options) {
 	if shape.Seqs == 0 {
 		return
 	}
+	defer paging.RaiseToMinimum(shape)
 	shape.CacheLen = max(shape.CacheLen, min(d.Tokens, o.Model.MaxPositions))
 	if !d.Replay {
 		return

@@ -32,6 +32,7 @@ type Settings struct {
 	Temperature         float64
 	ScaleRewards        string
 	GenerationBatch     int
+	CacheTokens         int
 	EnableThinking      string
 
 	UpdatesPerRollout        int

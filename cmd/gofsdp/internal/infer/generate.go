@@ -29,7 +29,7 @@ type GenerateFlags struct {
 	Seed        uint64   `default:"0" help:"Random seed for sampling."`
 
 	Input []string `sep:"none" placeholder:"FILE" help:"Answer every row of this file, directory or dataset, and print JSON Lines; may be repeated."`
-	Batch *uint16  `placeholder:"N" help:"With --input: replies to generate at once, each with its own KV cache; by default 16 or, on the GPUs of --ranks and deploy, as many per rank as fit."`
+	Batch *uint16  `placeholder:"N" help:"With --input: replies to generate at once, each with its own KV cache if memory allows; by default 16 or, on the GPUs of --ranks and deploy, as many per rank as fit."`
 	DataFlags
 	toolFlags
 }

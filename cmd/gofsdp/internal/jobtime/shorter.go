@@ -88,7 +88,7 @@ func (j Job) withSetting(assignment string) (_ Job, ok bool) {
 	}
 	j.Chosen, err = search.Near(j.Chosen.Plan.Options).Rough()
 	if err == nil {
-		j.Chosen, err = j.WithKeptImages(j.Chosen)
+		j.Chosen, err = j.AsRun(search, j.Chosen)
 	}
 	return j, err == nil && j.Chosen.Fits
 }

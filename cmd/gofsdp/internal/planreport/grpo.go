@@ -8,6 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/training/paging"
 )
 
 // grpoSummary describes the predicted step of a GRPO run.
@@ -16,6 +17,7 @@ type grpoSummary struct {
 	PromptsMeasured bool    `json:"prompts_measured"` // otherwise their lengths are assumed
 	Slots           int     `json:"generation_batch"`
 	CacheTokens     int     `json:"cache_tokens"` // of one slot
+	PoolTokens      int     `json:"pool_tokens"`  // of all slots together
 	GathersPerToken bool    `json:"gathers_per_token"`
 	Generation      float64 `json:"rollout_seconds"`
 	Training        float64 `json:"training_seconds"`
@@ -30,7 +32,7 @@ func (r *Report) grpo() *grpoSummary {
 	}
 	d, p := r.plan.Decoding, r.chosen.Prediction
 	g := &grpoSummary{
-		r.problem.Rollout(), r.problem.Volume().Measured, d.Seqs, d.CacheLen,
+		r.problem.Rollout(), r.problem.Volume().Measured, d.Seqs, d.CacheLen, d.PoolTokens(),
 		predict.GathersPerToken(r.plan), p.Rollout, p.Step - p.Rollout, p.Waiting, 0,
 	}
 	if r.cfg.Train.GRPO.EnvironmentFactory != "" {
@@ -40,8 +42,12 @@ func (r *Report) grpo() *grpoSummary {
 }
 
 func (r *Report) writeGRPO(w io.Writer, g *grpoSummary) {
-	fmt.Fprintf(w, "GRPO step: %s × %d completions; a rank generates %d at once, in KV caches of %d tokens\n",
-		text.Count(r.cfg.Train.GRPO.PromptsPerStep, "prompt"), g.Generations, g.Slots, g.CacheTokens)
+	caches := fmt.Sprintf("%d at once, in KV caches of %d tokens", g.Slots, g.CacheTokens)
+	if paging.IsLimited(r.plan.Decoding) {
+		caches = fmt.Sprintf("up to %d at once, of up to %d tokens each, in a KV pool of %d tokens", g.Slots, g.CacheTokens, g.PoolTokens)
+	}
+	fmt.Fprintf(w, "GRPO step: %s × %d completions; a rank generates %s\n",
+		text.Count(r.cfg.Train.GRPO.PromptsPerStep, "prompt"), g.Generations, caches)
 	if g.Updates > 1 {
 		fmt.Fprintf(w, "rollout: the completions of %d steps are generated together, in %s\n", g.Updates, predict.FormatSeconds(g.Generation*float64(g.Updates)))
 	}

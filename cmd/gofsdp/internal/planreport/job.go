@@ -94,7 +94,7 @@ func (r *Report) planJob(
 	if r.chosen, err = choose(search); err != nil {
 		return job, err
 	}
-	if r.chosen, err = r.problem.WithKeptImages(r.chosen); err != nil {
+	if r.chosen, err = r.problem.AsRun(search, r.chosen); err != nil {
 		return job, err
 	}
 	r.plan = r.chosen.Plan

@@ -50,7 +50,7 @@ func (r *Report) choosePlan() error {
 		return err
 	}
 	best := predict.Choose(all)
-	if r.chosen, err = r.problem.WithKeptImages(best); err != nil {
+	if r.chosen, err = r.problem.AsRun(search, best); err != nil {
 		return err
 	}
 	r.plan = r.chosen.Plan
@@ -82,7 +82,7 @@ func (r *Report) choosePlan() error {
 	for _, c := range all {
 		if c.Plan == best.Plan {
 			c = r.chosen
-		} else if c, err = r.problem.WithKeptImages(c); err != nil {
+		} else if c, err = r.problem.AsRun(search, c); err != nil {
 			return err
 		}
 		r.predictions = append(r.predictions, r.newPrediction(c))

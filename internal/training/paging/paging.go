@@ -1,0 +1,80 @@
+// Package paging sizes the pool of KV pages, and the number of sequences that share it. The planner and the run
+// both use it. Most replies end well before their limit, so a pool runs more sequences than full caches would.
+package paging
+
+import (
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+)
+
+// Key sets the pool of a GRPO run.
+const Key = "train.grpo.cache_tokens"
+
+// budget returns the tokens of the pool that one sequence is expected to need: a third of a cache. Where that has
+// less than twice the bytes of its recurrent states, further sequences would take more memory than they save.
+func budget(o *fsdp.Options) int {
+	var tokenBytes, stateBytes int64
+	for l := range o.Model.Layers {
+		mixer := o.Model.Sublayers(l)[0]
+		tokenBytes += 2 * int64(mixer.CacheWidth) * o.Type.Size()
+		stateBytes += int64(mixer.ConvState)*o.Type.Size() + int64(mixer.State)*device.F32.Size()
+	}
+	if o.Decoding.Snapshots {
+		stateBytes *= 2
+	}
+	length := o.Decoding.CacheLen
+	return min(max((length+2)/3, int(2*stateBytes/max(tokenBytes, 1))), length)
+}
+
+// Sequences returns how many of o.Decoding.Seqs its pool has a budget for.
+func Sequences(o *fsdp.Options) int {
+	d := o.Decoding
+	if d.CacheTokens == 0 {
+		return d.Seqs
+	}
+	return min(max(d.CacheTokens/budget(o), 1), d.Seqs)
+}
+
+// RaiseToMinimum enlarges a pool that is too small for d. Lengths are assumed until the data is read, and
+// only then does Check report it.
+func RaiseToMinimum(d *fsdp.Decoding) {
+	if d.CacheTokens > 0 {
+		d.CacheTokens = max(d.CacheTokens, d.MinCacheTokens())
+	}
+}
+
+// Check returns an error if RaiseToMinimum had to change the configured pool.
+func Check(d fsdp.Decoding, configured int) error {
+	if configured == 0 || d.CacheTokens <= configured {
+		return nil
+	}
+	return fmt.Errorf("%s: %d is too small for a prompt and its completion, which have up to %d tokens; set at least %d, or 0 to take what memory allows",
+		Key, configured, d.CacheLen, d.CacheTokens)
+}
+
+// IsLimited reports whether sequences of d may be evicted.
+func IsLimited(d fsdp.Decoding) bool { return d.PoolTokens() < d.Seqs*d.CacheLen }
+
+// Running estimates how many sequences run at once, if the mean running one holds that many tokens of its own.
+func Running(d fsdp.Decoding, tokens float64) int {
+	if !IsLimited(d) {
+		return d.Seqs
+	}
+	const unfilled = 1.5 * device.PageLen // the rest of its last page, and the spare ones that it has yet to use
+	held := min(tokens+unfilled, float64(device.PageCount(d.CacheLen)*device.PageLen))
+	return min(max(int(float64(d.PoolTokens())/held), 1), d.Seqs)
+}
+
+// Warning returns "" unless a rank has recomputed more than half as many tokens as it has sampled and observed.
+func Warning(d fsdp.Decoding, counts fsdp.GenerationCounts) string {
+	if 2*counts.Recomputed <= counts.Tokens {
+		return ""
+	}
+	return fmt.Sprintf("the KV pool of %d tokens keeps running out with %d sequences at once: rank 0 has computed %d tokens again, for %d sampled and observed ones",
+		d.PoolTokens(), d.Seqs, counts.Recomputed, counts.Tokens)
+}
+
+// Fewer returns the sequences to advise with a Warning: halfway to those that are never evicted.
+func Fewer(d fsdp.Decoding) int { return max((d.Seqs+d.PoolTokens()/d.CacheLen)/2, 1) }
