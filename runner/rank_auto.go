@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/internal/training/paging"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -187,6 +188,7 @@ func (r *registeredRank) checkFit(problem autoplan.Problem, settings map[string]
 	if err == nil {
 		return nil
 	}
+	err = fmt.Errorf("%w%s", err, paging.Remedy(plan, r.cfg.Train.GRPO.CacheTokens))
 	if note := r.idleGPUs(); note != "" {
 		err = fmt.Errorf("%s. On %s, %w", note, text.Count(r.start.World, "GPU"), err)
 	}

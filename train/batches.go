@@ -47,7 +47,9 @@ func (r *Run) planForData(place Place) (err error) {
 	w.Data.SharePrefixes = trees
 	if r.Plan, err = w.newPlan(max(place.Ranks, 1), place.Rank, place.Sharding, r.Model.Config, isGPU(r.info)); err != nil {
 		return err
-	} else if err := paging.Check(r.Plan.Decoding, w.Train.GRPO.CacheTokens); err != nil {
+	}
+	g := w.Train.GRPO
+	if err := paging.Check(r.Plan.Decoding, g.CacheTokens, g.LongestPrompt+g.MaxCompletionLength); err != nil {
 		return err
 	}
 	return place.fit(r.Plan, r.info)

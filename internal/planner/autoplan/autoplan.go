@@ -148,7 +148,7 @@ func (p Problem) Search() (predict.Search, error) {
 		if pool := p.Config.Train.GRPO.CacheTokens; pool > 0 { // the sequences follow from it
 			p.Free &^= predict.Slots
 			if err == nil && p.Volume != nil && p.Volume().Measured {
-				err = paging.Check(base.Decoding, pool)
+				err = paging.Check(base.Decoding, pool, p.prompts().LongestTokens+p.Config.Train.GRPO.MaxCompletionLength)
 			}
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
 // Key sets the pool of a GRPO run.
@@ -45,13 +46,31 @@ func RaiseToMinimum(d *fsdp.Decoding) {
 	}
 }
 
-// Check returns an error if RaiseToMinimum had to change the configured pool.
-func Check(d fsdp.Decoding, configured int) error {
+// Check returns an error if RaiseToMinimum had to change the configured pool. longest is the tokens of the longest
+// prompt with its completion.
+func Check(d fsdp.Decoding, configured, longest int) error {
 	if configured == 0 || d.CacheTokens <= configured {
 		return nil
 	}
-	return fmt.Errorf("%s: %d is too small for a prompt and its completion, which have up to %d tokens; set at least %d, or 0 to take what memory allows",
-		Key, configured, d.CacheLen, d.CacheTokens)
+	what := fmt.Sprintf("a prompt and its completion, which have up to %d tokens", d.CacheLen)
+	if d.CacheLen > longest {
+		what = fmt.Sprintf("a KV cache of %d tokens, the length that tools, a task, sample prompts or general prompts need", d.CacheLen)
+	}
+	return fmt.Errorf("%s: %d is too small for %s; set at least %d, or 0 to take what memory allows", Key, configured, what, d.CacheTokens)
+}
+
+// Remedy returns a clause for the error that plan does not fit, or "" if no pool is configured.
+func Remedy(plan *fsdp.Plan, configured int) string {
+	if configured == 0 {
+		return ""
+	}
+	var bytes int64
+	for _, b := range plan.Buffers {
+		if b.Kind == fsdp.Caches {
+			bytes += b.Bytes
+		}
+	}
+	return fmt.Sprintf("; the KV pool takes %s per rank, so lower %s, or set it to 0", text.Bytes(bytes), Key)
 }
 
 // IsLimited reports whether sequences of d may be evicted.

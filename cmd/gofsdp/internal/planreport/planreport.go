@@ -31,6 +31,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/training/paging"
 	"github.com/gofsdp/gofsdp/internal/training/runsize"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -258,6 +259,7 @@ func (r *Report) Err() error {
 			fix = "shard over more GPUs or nodes, or lower data.sequence_length"
 		}
 	}
+	fix += paging.Remedy(r.plan, r.cfg.Train.GRPO.CacheTokens)
 	for _, b := range r.budgets {
 		if b.exceeded() {
 			if r.longest > 0 {
