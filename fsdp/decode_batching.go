@@ -165,6 +165,8 @@ type batcher struct {
 	ranAt   time.Time // when a sequence was last running
 	stalled bool      // see detectStall
 
+	displaced map[int]int // by episode: the tokens that it had when another took its slot
+
 	drafter    drafter       // may be nil
 	candidates []candidate   // for the next pass
 	proposed   []draft.Token // scratch
@@ -176,7 +178,7 @@ func newBatcher(e *Engine, source func() [][]int32, d drafter) *batcher {
 	}
 	b := &batcher{engine: e, recurrent: e.Plan.Model.Recurrent(), source: source, drafter: d, slots: make([]sequence, e.Plan.Decoding.Seqs)}
 	b.calls, _ = e.turns.(callSource)
-	b.pages = &e.gen.pages
+	b.pages, b.displaced = &e.gen.pages, map[int]int{}
 	b.isHeld = make([]bool, len(b.pages.holders))
 	for i := range b.slots {
 		b.slots[i] = sequence{slot: i, ended: true, age: -1}

@@ -29,11 +29,12 @@ func (b *batcher) admitCalls() {
 		s := &b.slots[slot]
 		age, _ := b.calls.Episode(slot)
 		if age != s.age {
-			s.given, s.lost = len(prompt), 0
+			b.changeEpisode(s, age, len(prompt))
+		} else {
+			s.lost = commonPrefix(s.tokens[:s.lost], prompt)
 		}
 		waits := (age != s.age || s.evicted) && !b.engine.Plan.Decoding.hasRoomForAll()
 		s.age, s.stable = age, stable
-		s.lost = commonPrefix(s.tokens[:s.lost], prompt)
 		if waits {
 			b.dropPages(s)
 		} else {
@@ -43,6 +44,16 @@ func (b *batcher) admitCalls() {
 		s.evicted = waits
 		b.stalled = b.stalled && waits
 		b.catchUp(s)
+	}
+}
+
+// changeEpisode prepares the counts for a call of that length from another episode than the slot's last one.
+// If that episode has lost a slot before, it is taken to repeat what it had there.
+func (b *batcher) changeEpisode(s *sequence, age, length int) {
+	b.displaced[s.age] = max(s.cached, s.lost)
+	s.given, s.lost = length, 0
+	if lost, ok := b.displaced[age]; ok {
+		s.given, s.lost = 0, min(lost, length)
 	}
 }
 

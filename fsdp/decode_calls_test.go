@@ -111,3 +111,22 @@ func TestCallsComputeTheirHistoryOnce(t *testing.T) {
 		}
 	}
 }
+
+// alternatingCalls belong to two episodes in turn.
+type alternatingCalls struct{ *scriptedCalls }
+
+func (c alternatingCalls) Episode(int) (int, bool) { return (c.started + 1) % 2, true }
+
+func TestAnEpisodeThatLostItsSlotCountsAsRecomputed(t *testing.T) {
+	o, r := callOptions(twoBlocks(true), 1), rand.New(rand.NewPCG(3, 18))
+	a, b := append([]int32{1}, randomTokens(r, 29, o.Model.Vocab)...), append([]int32{2}, randomTokens(r, 29, o.Model.Vocab)...)
+	calls := &scriptedCalls{prompts: [][]int32{a[:20], b[:25], a, b}, choose: func(int) int { return 0 }, running: map[int]int{}}
+	world(t, o, nil, func(e *Engine) error {
+		e.SetTurns(alternatingCalls{calls})
+		err := e.Generate(nil, func(int, []float32) (int32, bool) { return 0, false }, func() bool { return true })
+		if c := e.GenerationCounts(); c.Recomputed != 20+25 || c.Tokens != 10+5 {
+			t.Errorf("got %+v, want 45 recomputed and 15 observed tokens", c)
+		}
+		return err
+	})
+}

@@ -23,7 +23,7 @@ const (
 type GenerationCounts struct {
 	Passes     int64
 	Tokens     int64 // after the prompts: sampled ones, and observations such as the results of tools
-	Recomputed int64 // tokens computed again after an eviction
+	Recomputed int64 // tokens computed again after an eviction, or after an episode has lost its slot
 	Evictions  int64
 }
 

@@ -46,14 +46,20 @@ type evictionCheck struct {
 func (*evictionCheck) Evaluated(int, train.Evaluation) error { return nil }
 
 func (c *evictionCheck) Step(train.StepReport) error {
-	d := c.rank.run.Plan.Decoding
-	warning := paging.Warning(d, c.rank.run.Engine.GenerationCounts())
+	warning := paging.Warning(c.rank.run.Plan.Decoding, c.rank.run.Engine.GenerationCounts())
 	if c.warned || warning == "" {
 		return nil
 	}
 	c.warned = true
+	fix := "shorter contexts or fewer of them in a rollout"
+	if g := c.rank.cfg.Train.GRPO; g.CacheTokens > 0 && g.GenerationBatch > 0 {
+		fix = paging.Key + "=0 and train.grpo.generation_batch=0"
+	} else if g.CacheTokens > 0 {
+		fix = paging.Key + "=0"
+	} else if g.GenerationBatch > 0 {
+		fix = "train.grpo.generation_batch=0"
+	}
 	err := c.console.End()
-	c.rank.printf("warning: %s; the results are the same, but it may be faster with %s=%d and train.grpo.generation_batch=%d, or a larger pool\n",
-		warning, paging.Key, d.CacheTokens, paging.Fewer(d))
+	c.rank.printf("warning: %s; the results are the same, but the run may be faster with %s\n", warning, fix)
 	return err
 }

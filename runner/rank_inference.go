@@ -237,7 +237,7 @@ func (r *inferenceRank) runPass(pass *train.Pass, plan *fsdp.Plan, isFirst bool)
 		r.recordDrafts(plan, computed, accepted)
 		r.recordGeneration(plan, pass.GenerationCounts())
 		if warning := paging.Warning(plan.Decoding, pass.GenerationCounts()); warning != "" {
-			r.printLine("warning: %s; the replies are the same, but a job may be faster with a batch of %d", warning, plan.Decoding.PoolTokens()/plan.Decoding.CacheLen)
+			r.printLine("warning: %s; the replies are the same, but a job may be faster with a larger batch or more memory", warning)
 		}
 		err = r.send(event{Drafts: r.rec.Drafts, Generation: r.rec.Generation})
 	}

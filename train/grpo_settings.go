@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/training/paging"
 	"github.com/gofsdp/gofsdp/internal/training/pydeps"
@@ -30,7 +31,7 @@ type GRPO struct {
 	MaxCompletionLength int     `yaml:"max_completion_length" resume:"fixed" default:"256" min:"1" help:"Maximum tokens of a completion, with its stop token. The prompt and this many tokens must fit in data.sequence_length."`
 	Temperature         float64 `yaml:"temperature" resume:"fixed" default:"1" min:"0.01" max:"100" help:"Temperature of sampling, and of the log-probabilities that are trained."`
 	ScaleRewards        string  `yaml:"scale_rewards" resume:"fixed" default:"group" enum:"group,batch,none" help:"Divide advantages by the standard deviation of the rewards of their group, of the whole rollout, or by nothing."`
-	GenerationBatch     int     `yaml:"generation_batch" resume:"free" default:"0" min:"0" max:"1024" help:"Completions that each rank generates at once. Without cache_tokens, each gets a KV cache for the longest completion. 0 chooses as many as the pool of KV pages suits, up to the rank's share of a rollout (at most 64 on CPUs and 128 on GPUs)."`
+	GenerationBatch     int     `yaml:"generation_batch" resume:"free" default:"0" min:"0" max:"1024" help:"Completions that each rank generates at once. Without cache_tokens, each gets a KV cache for the longest completion. 0 chooses as many as the pool of KV pages suits, up to the rank's share of a rollout (at most 128, or 64 on CPUs without cache_tokens)."`
 	CacheTokens         int     `yaml:"cache_tokens" resume:"free" default:"0" min:"0" max:"1000000000" help:"Tokens in each rank's pool of KV pages, which its completions share. If the pool runs out, the youngest completion is computed again later, with the same result. 0 takes what memory allows."`
 	EnableThinking      string  `yaml:"enable_thinking" resume:"fixed" default:"auto" enum:"auto,true,false" help:"The chat template's enable_thinking, for models such as Qwen3; auto uses the model's default."`
 
@@ -68,6 +69,8 @@ const (
 	objectiveGRPO = "grpo"
 	// maxAutoGenerationBatch bounds the memory of the KV caches unless generation_batch is set.
 	maxAutoGenerationBatch = 64
+	// maxPooledGenerationBatch replaces it where cache_tokens bounds that memory. Wider passes gain little.
+	maxPooledGenerationBatch = 128
 	// grpoPrefill is the prompt tokens per KV cache in one pass. Few suffice, since a group shares its prompt.
 	grpoPrefill = 8
 	// agentPrefillRows is the least rows of an agent's widest pass. Each episode prefills its own observations, and
@@ -161,6 +164,9 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 	reject(isSet(s.Batch, 8), "batch", notForGRPO+"set train.grpo.prompts_per_step")
 	reject(s.MaxExamplesPerStep > 0, "max_examples_per_step", notForGRPO+"set train.grpo.prompts_per_step")
 	reject(s.ExamplesPerStep > 0, "examples_per_step", notForGRPO+"set train.grpo.prompts_per_step and train.lr")
+	reject(0 < g.CacheTokens && g.CacheTokens <= g.MaxCompletionLength, "grpo.cache_tokens",
+		"%d cannot hold a prompt and a completion of %d tokens; set at least their sum plus %d, or 0 to take what memory allows",
+		g.CacheTokens, g.MaxCompletionLength, 2*device.PageLen)
 	reject(isSet(s.Task.Batch, 16), "task.batch", notForGRPO+"set train.grpo.generation_batch")
 	reject(s.Baseline == "beat", "baseline", notForGRPO+"use train.task.min_accuracy to fail a run that learns too little")
 	reject(s.InitStopTokens, "init_stop_tokens", notForGRPO+"begin with a model that ends its replies, such as the result of supervised training")
@@ -256,9 +262,13 @@ func (s Settings) planGRPO(o *fsdp.Options, ranks int) {
 		length = min(length, longest+g.MaxCompletionLength)
 	}
 	rolloutGroups := (g.updates()*g.PromptsPerStep + ranks - 1) / ranks
+	limit := maxAutoGenerationBatch
+	if g.CacheTokens > 0 {
+		limit = maxPooledGenerationBatch
+	}
 	d := &o.Decoding
 	*d = fsdp.Decoding{
-		Seqs: cmp.Or(g.GenerationBatch, min(rolloutGroups*g.NumGenerations, maxAutoGenerationBatch)), CacheLen: length,
+		Seqs: cmp.Or(g.GenerationBatch, min(rolloutGroups*g.NumGenerations, limit)), CacheLen: length,
 		CacheTokens: g.CacheTokens, Transient: true, Sample: true, Snapshots: g.Episode != "",
 	}
 	paging.RaiseToMinimum(d)

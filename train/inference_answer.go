@@ -247,7 +247,7 @@ func (in answerer) fitRows(
 	demand := rows.demand(longest)
 	d := shareCaches(o, batch, float64(demand.PromptTokens)+float64(demand.ReplyTokens)/3)
 	if paging.IsLimited(d) {
-		log("note: answering up to %s at once in a KV cache of %d tokens, because %d caches for the longest prompt (%d tokens) do not fit in memory",
+		log("note: answering up to %s at once in a KV pool of %d tokens, because %d caches for the longest prompt (%d tokens) do not fit in memory",
 			Number(d.Seqs, "row"), d.PoolTokens(), batch, longest)
 	} else {
 		log("note: answering %s at once instead of %d, so that the KV caches for the longest prompt (%d tokens) fit in memory", Number(d.Seqs, "row"), batch, longest)

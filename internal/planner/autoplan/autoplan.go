@@ -143,13 +143,9 @@ func (p Problem) Search() (predict.Search, error) {
 			p.Free &^= predict.MicroBatch
 		} else if p.Free.Has(predict.Slots) {
 			base.Decoding.Seqs = min(rollout.Generated()*rollout.Generations, maxGPUSlots)
-			base.Decoding.Seqs = paging.Sequences(&base)
 		}
-		if pool := p.Config.Train.GRPO.CacheTokens; pool > 0 { // the sequences follow from it
-			p.Free &^= predict.Slots
-			if err == nil && p.Volume != nil && p.Volume().Measured {
-				err = paging.Check(base.Decoding, pool, p.prompts().LongestTokens+p.Config.Train.GRPO.MaxCompletionLength)
-			}
+		if g := p.Config.Train.GRPO; g.CacheTokens > 0 && err == nil && p.Volume != nil && p.Volume().Measured {
+			err = paging.Check(base.Decoding, g.CacheTokens, p.prompts().LongestTokens+g.MaxCompletionLength)
 		}
 	}
 	if p.Memory.GPU == 0 && p.Memory.Host == 0 { // nothing would stop them
@@ -283,10 +279,8 @@ func (p Problem) keep(saved *record.Auto) (c predict.Candidate, ok bool) {
 		settings[meshKey] = mesh
 	}
 	// A GPU's rounding, and thus the sampled tokens, depend on the size of a pass.
-	pool, configured := cmp.Or(saved.Settings[paging.Key], "0"), p.Config.Train.GRPO.CacheTokens
-	keepsPool := configured == 0 || pool == fmt.Sprint(configured)
-	if slots, ok := saved.Settings[slotsKey]; ok && p.Free.Has(predict.Slots) && keepsPool {
-		settings[slotsKey], settings[paging.Key] = slots, pool
+	if slots, ok := saved.Settings[slotsKey]; ok && p.Free.Has(predict.Slots) {
+		settings[slotsKey], settings[paging.Key] = slots, cmp.Or(saved.Settings[paging.Key], "0")
 	}
 	// The saved slots may fit only with the saved placement. A choice that names none is cyclic.
 	staysPipeline := pipeline || search.Base.Strategy == fsdp.Pipeline
@@ -300,10 +294,7 @@ func (p Problem) keep(saved *record.Auto) (c predict.Candidate, ok bool) {
 	if p.Config, err = Apply(p.Config, settings); err != nil {
 		return c, false
 	}
-	if keepsPool {
-		p.Free &^= predict.Slots
-	}
-	p.Free &= predict.GatherOnce | predict.Slots // the former changes no bits
+	p.Free &= predict.GatherOnce // it changes no bits
 	c, err = p.best()
 	return c, err == nil && c.Fits && c.Plan.Mesh.String() == saved.Mesh
 }

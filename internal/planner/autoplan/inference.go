@@ -54,7 +54,7 @@ func (c InferencePlan) String() string {
 	}
 	atOnce := fmt.Sprintf("%d at once per rank", batch)
 	if paging.IsLimited(c.Decoding) {
-		atOnce = fmt.Sprintf("up to %s, in a KV cache of %d tokens", atOnce, c.Decoding.PoolTokens())
+		atOnce = fmt.Sprintf("up to %s, in a KV pool of %d tokens", atOnce, c.Decoding.PoolTokens())
 	}
 	return fmt.Sprintf("%s, in %s on %s as %v (%s), %s", work, precision, text.Count(c.Mesh.Size(), "rank"), c.Mesh, layout, atOnce)
 }

@@ -101,7 +101,7 @@ func Unset(cfg config.Config, sources map[string]config.Source) (unset predict.S
 	if cfg.Scaling.Sharding.GenerationGather == auto {
 		unset |= predict.GatherOnce
 	}
-	if cfg.Train.Generates() && cfg.Train.GRPO.GenerationBatch == 0 {
+	if cfg.Train.Generates() && cfg.Train.GRPO.GenerationBatch == 0 && cfg.Train.GRPO.CacheTokens == 0 {
 		unset |= predict.Slots
 	}
 	if cfg.Train.Generates() && cfg.Scaling.Sharding.BlockPlacement == auto {

@@ -85,8 +85,12 @@ func TestResumeKeepsThePoolUnlessItIsSet(t *testing.T) {
 	if !kept.FromCheckpoint || kept.Settings[paging.Key] == "" || fmt.Sprint(kept.Settings) != fmt.Sprint(saved.Settings) {
 		t.Errorf("%v became %v", saved.Settings, kept.Settings)
 	}
-	if s := solve(t, longReplies(t, paging.Key+"=9216"), saved).Settings; s[paging.Key] != "9216" || s[slotsKey] != "6" {
-		t.Errorf("with a new pool: %v", s)
+	given := solve(t, longReplies(t, paging.Key+"=9216"), saved)
+	if s := given.Settings; s[paging.Key] != "" || s[slotsKey] != "" {
+		t.Errorf("a given pool is replaced by %v", s)
+	}
+	if s := solve(t, longReplies(t), given).Settings; s[paging.Key] != saved.Settings[paging.Key] {
+		t.Errorf("without the given pool: %v, want %v", s, saved.Settings)
 	}
 	delete(saved.Settings, paging.Key) // as v0.11.0 saved it
 	saved.Settings[slotsKey] = "4"

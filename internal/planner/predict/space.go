@@ -55,7 +55,7 @@ func (s Setting) Smallest(o fsdp.Options) []fsdp.Options {
 	if s.Has(Recompute) {
 		o.Recompute = fsdp.RecomputeBlock
 	}
-	if s.Has(Slots) && o.Decoding.CacheTokens == 0 { // a given pool sets the sequences
+	if s.Has(Slots) {
 		o.Decoding.Seqs = 1
 	}
 	if s.Has(SpreadBlocks) && CanSpread(&o) {

@@ -91,9 +91,6 @@ func Warning(d fsdp.Decoding, counts fsdp.GenerationCounts) string {
 	if 2*counts.Recomputed <= counts.Tokens {
 		return ""
 	}
-	return fmt.Sprintf("the KV pool of %d tokens keeps running out with %d sequences at once: rank 0 has computed %d tokens again, for %d sampled and observed ones",
-		d.PoolTokens(), d.Seqs, counts.Recomputed, counts.Tokens)
+	return fmt.Sprintf("the KV pool of %d tokens, for %s at once, keeps running out: rank 0 has computed %d tokens again, for %d sampled and observed ones",
+		d.PoolTokens(), text.Count(d.Seqs, "sequence"), counts.Recomputed, counts.Tokens)
 }
-
-// Fewer returns the sequences to advise with a Warning: halfway to those that are never evicted.
-func Fewer(d fsdp.Decoding) int { return max((d.Seqs+d.PoolTokens()/d.CacheLen)/2, 1) }

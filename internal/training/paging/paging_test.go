@@ -31,7 +31,4 @@ func TestWarningNeedsMoreThanHalfRecomputed(t *testing.T) {
 	if got := Warning(d, fsdp.GenerationCounts{Tokens: 1000, Recomputed: 501}); !strings.Contains(got, "501 tokens again, for 1000") {
 		t.Errorf("more than half gives %q", got)
 	}
-	if got := Fewer(d); got != 8 {
-		t.Errorf("the advice is %d sequences, want 8", got)
-	}
 }
