@@ -19,6 +19,13 @@ from harness import ROOT, call, ratio
 
 PAGE = 128
 LONGEST_PROMPT = 128
+# Ordinary requests, whose replies end by themselves. The stories of grpo.py nearly always reach their limit.
+REQUESTS = (
+    "Explain why the sky is blue.",
+    "Write a story for children about a baker and a cat.",
+    "How should I prepare for a job interview?",
+    "Write a Python function that checks whether a number is prime, and explain it.",
+)
 
 
 @dataclass(frozen=True)
@@ -26,9 +33,10 @@ class Row:
     prompts: int
     reply_tokens: int
     caches: int  # the memory of both sides, in full caches; 0 leaves it to each
+    stories: bool
 
 
-ROWS = {"tight": Row(4, 1024, 2), "ample": Row(2, 192, 0)}
+ROWS = {"tight": Row(4, 1024, 2, stories=False), "ample": Row(2, 192, 0, stories=True)}
 
 
 @dataclass(frozen=True)
@@ -41,8 +49,10 @@ class Step:
 
 
 def write_config(args: argparse.Namespace, row: Row, work: Path) -> Path:
-    rows = banking77.write(work / "stories.jsonl", grpo_stories.rows())
-    grpo = {"rewards": [f"{ROOT}/bench/finetune/grpo_stories.py:variety"], "prompts_per_step": row.prompts, "max_completion_length": row.reply_tokens}
+    requests: list[Record] = [{"prompt": [{"role": "user", "content": text}]} for text in REQUESTS]
+    rows = banking77.write(work / "rows.jsonl", grpo_stories.rows() if row.stories else requests)
+    reward = f"{ROOT}/bench/finetune/grpo_stories.py:variety"
+    grpo = {"rewards": [reward], "prompts_per_step": row.prompts, "max_completion_length": row.reply_tokens}
     config = {
         "model": str(args.model),
         "data": {"path": [str(rows)], "holdout": 0, "sequence_length": LONGEST_PROMPT + row.reply_tokens, "cache_dir": str(work)},
