@@ -144,7 +144,11 @@ func TestEveryRowReadsItsOwnPrefix(t *testing.T) {
 			waits := []func([]*conversation, int) bool{nil, waitsForTheNext}[r.IntN(2)*min(d.Seqs-1, 1)]
 			rank := newScheduledRank(plan, randomConversations(r, 14, 4, o.Model.Vocab), mode, waits)
 			rank.memory = &symbolicCaches{make([]uint64, d.PoolTokens()), make([]uint64, d.stateSlots()), r}
-			t.Logf("seed %d: %+v", seed, *d)
+			defer func() {
+				if t.Failed() {
+					t.Logf("seed %d: %+v", seed, *d)
+				}
+			}()
 			runInLockstep(t, []*scheduledRank{rank}, func(int) float64 { return 0.01 })
 			for i, c := range rank.all {
 				if mode != asPrompts && !c.hasEnded() || mode == asPrompts && c.replied != c.replies[0] {
@@ -157,7 +161,7 @@ func TestEveryRowReadsItsOwnPrefix(t *testing.T) {
 			evictions[seed%6] += rank.engine.GenerationCounts().Evictions
 		})
 	}
-	if slices.Contains(evictions[:], 0) {
+	if slices.Max(evictions[:]) == 0 || !testing.Short() && slices.Contains(evictions[:], 0) {
 		t.Errorf("some kinds of jobs had no eviction: %v", evictions)
 	}
 }

@@ -57,7 +57,8 @@ const replicated = strategyKey + "=shard_optimizer"
 
 func TestGRPOSlotsFollowMemory(t *testing.T) {
 	testtier.Long(t)
-	wide, narrow := grpoChoice(t, grpoProblem(t, 8192)), grpoChoice(t, grpoProblem(t, 1100, replicated, "train.recompute=block"))
+	wide := grpoChoice(t, grpoProblem(t, 8192))
+	_, narrow := withoutPages(t, grpoProblem(t, 1100, replicated, "train.recompute=block"))
 	if d := wide.Plan.Decoding; d.Seqs != 96 || d.CacheLen != 500+256 {
 		t.Errorf("with ample memory: %+v", d)
 	}

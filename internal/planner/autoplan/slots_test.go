@@ -30,12 +30,9 @@ func TestGRPOUsesEverySlotThatFits(t *testing.T) {
 	testtier.Long(t)
 	for i := range int64(4) {
 		for _, p := range []Problem{grpoProblem(t, 1100+37*i, replicated, "train.recompute=block"), hybridProblem(t, 2600+370*i)} {
-			plan := grpoChoice(t, p).Plan
-			search, err := p.Search()
-			if err != nil {
-				t.Fatal(err)
-			}
-			o := plan.Options
+			grpoChoice(t, p)
+			search, full := withoutPages(t, p)
+			plan, o := full.Plan, full.Plan.Options
 			o.Decoding.Seqs++
 			o.Decoding.Prefill = search.Base.Decoding.Prefill
 			o.Decoding = o.Decoding.ForGPU()
@@ -52,8 +49,8 @@ func TestGRPOUsesEverySlotThatFits(t *testing.T) {
 
 func TestGRPOSpreadsBlocksOnlyForGain(t *testing.T) {
 	testtier.Long(t)
-	spread := grpoChoice(t, hybridProblem(t, 3000))
-	cyclic := grpoChoice(t, hybridProblem(t, 3000, placementKey+"=cyclic"))
+	_, spread := withoutPages(t, hybridProblem(t, 3000))
+	_, cyclic := withoutPages(t, hybridProblem(t, 3000, placementKey+"=cyclic"))
 	slots := spread.Plan.Decoding.Seqs
 	if !spread.Plan.SpreadBlocks || cyclic.Plan.SpreadBlocks ||
 		2*slots < 3*cyclic.Plan.Decoding.Seqs || spread.Prediction.Step >= cyclic.Prediction.Step {
