@@ -13,7 +13,8 @@ import (
 
 const (
 	// sparePages must remain for each sequence when another starts or returns, so that it is not evicted at once.
-	sparePages = 2
+	// Caches of fewer than shortCachePages get one: two would be much of the pool, and their recomputation is cheap.
+	sparePages, shortCachePages = 2, 16
 	// stallLimit is how long a rank has nothing to compute before parked sequences of any age lose their pages.
 	// They may be waiting for the very sequence that lacks them.
 	stallLimit = time.Second
@@ -60,7 +61,11 @@ func (b *batcher) hasRoomFor(age, tokens, shared int) bool {
 		return true
 	}
 	t := b.pages
-	spare := func(tokens int) int { return min(sparePages, t.perSlot-device.PageCount(tokens)) }
+	most := sparePages
+	if t.perSlot < shortCachePages {
+		most = 1
+	}
+	spare := func(tokens int) int { return min(most, t.perSlot-device.PageCount(tokens)) }
 	need := device.PageCount(tokens) - shared/pageLen + spare(tokens)
 	clear(b.isHeld)
 	for i := range b.slots {

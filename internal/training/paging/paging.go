@@ -35,7 +35,8 @@ func Sequences(o *fsdp.Options) int {
 	if d.CacheTokens == 0 {
 		return d.Seqs
 	}
-	return min(max(d.CacheTokens/budget(o), 1), d.Seqs)
+	each := budget(o)
+	return min(max((d.CacheTokens+each/2)/each, 1), d.Seqs)
 }
 
 // RaiseToMinimum enlarges a pool that is too small for d. Lengths are assumed until the data is read, and
