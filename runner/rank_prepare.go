@@ -151,6 +151,9 @@ func (r *registeredRank) newPlace() train.Place {
 		Join: func(p *fsdp.Plan) (fsdp.Comms, error) { return p.Mesh.Comms(r.backend.Comms), nil },
 		Meet: r.meet,
 	}
+	if r.start.Rank > 0 { // its output is discarded
+		place.Warn = r.logf
+	}
 	if s.Workers == 1 {
 		place.Sharding = fsdp.Sharding{Offload: s.Sharding.Offload} // the rest needs peers
 	}

@@ -49,7 +49,7 @@ func (r *Run) planImages(place Place, log func(string, ...any)) (err error) {
 		log("videos: %s and %s, of up to %s per pair of frames or image; the vision encoder %s",
 			Number(videos, "distinct video"), Number(table.Len()-videos, "image"), Number(table.MaxTokens(), "token"), state)
 		imagefeed.WarnOfVideoLimits(table, r.Data.Tokenizer.Dir(), log)
-		r.videos = imagefeed.WatchVideos(table, o.GPU, log)
+		r.videos = imagefeed.WatchVideos(table, o.GPU, place.warner(log))
 	}
 	imagefeed.WarnOfLimit(r.Model.Dir, r.Work.imageLimit(), log)
 	sizes := data.ImageSettings{MinTokens: r.Work.Data.Images.MinTokens, MaxTokens: r.Work.imageLimit()}

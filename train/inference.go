@@ -34,7 +34,7 @@ type Inference struct {
 	// Without a Device, the weights are not needed, and a method ends with the error of Ranks.Plan.
 	Ranks Ranks
 	// GRPO names the tools that Answer, Chat and the methods for a chat's Prompt run, and the rewards of PrepareRewards.
-	// Its settings for training have no effect. Log receives the warnings about that code; it may be nil.
+	// Its settings for training have no effect. Log receives the warnings about that code, and about damaged videos; it may be nil.
 	GRPO GRPO
 	Log  func(string, ...any)
 }

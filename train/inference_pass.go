@@ -9,6 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
 // Pass is a method of Inference that has read its input, but has not loaded the model. Execute runs it. The owner
@@ -155,6 +156,7 @@ func (p *Pass) Load(plan *fsdp.Plan, comms fsdp.Comms) error {
 	if err == nil && savesTower {
 		err = e.WriteVision(read)
 	}
+	imagefeed.WarnOfDamage(p.input.images, p.in.Place.warner(p.in.Log))
 	if p.input.agent != nil {
 		p.input.agent.Images.Attach(p.model.images, e)
 	}

@@ -56,6 +56,7 @@ func (in Inference) TaskOnServer(
 	if !t.HasChats() {
 		notePlainPrompts(rows, tok, evalChatFlag, log)
 	}
+	imagefeed.WarnOfDamage(images, orDiscard(log))
 	return servercheck.Check{
 		Task: t, Tokenizer: tok, Images: images, Client: client, URL: server.URL, Model: server.Model, Against: server.Against,
 		Parallel: s.Batch, MinAccuracy: s.MinAccuracy, Log: orDiscard(log),

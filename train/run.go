@@ -61,6 +61,16 @@ type Place struct {
 	// SpareBytes, if not nil, returns the memory beside a plan in which a trained vision encoder may keep its
 	// activations. It must give the same answer on all ranks.
 	SpareBytes func(*fsdp.Plan) int64
+	// Warn, if not nil, replaces the log for warnings that only this rank can give, such as of a damaged video file.
+	Warn func(format string, args ...any)
+}
+
+// warner returns the function for those warnings. log may be nil.
+func (p Place) warner(log func(string, ...any)) func(string, ...any) {
+	if p.Warn != nil {
+		return p.Warn
+	}
+	return orDiscard(log)
 }
 
 // fit returns an error where a plan cannot run on the devices of a place.

@@ -28,9 +28,15 @@ type VideoWatch struct {
 
 // WatchVideos returns the watch of a table's videos. On CPUs, decoding shares the cores, so waiting is expected.
 func WatchVideos(t *data.ImageTable, onGPU bool, log func(string, ...any)) *VideoWatch {
-	decoder := imageref.VideosOf(t).Decoder()
-	decoder.SetWarn(func(message string) { log("warning: %s", message) })
-	return &VideoWatch{stats: decoder.Stats, log: log, warnsOfWaiting: onGPU}
+	WarnOfDamage(t, log)
+	return &VideoWatch{stats: imageref.VideosOf(t).Decoder().Stats, log: log, warnsOfWaiting: onGPU}
+}
+
+// WarnOfDamage logs each of a table's video files in which decoding later finds damage. t may be nil.
+func WarnOfDamage(t *data.ImageTable, log func(string, ...any)) {
+	if t != nil && CountVideos(t) > 0 {
+		imageref.VideosOf(t).Decoder().SetWarn(func(message string) { log("warning: %s", message) })
+	}
 }
 
 // Step notes a step of that many seconds, of which it has waited for frames. The first, which starts the decoders, does not count.

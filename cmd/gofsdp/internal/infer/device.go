@@ -109,6 +109,7 @@ func (f modelFlags) withModel(a Console, cfg *config.Config, b *config.Binding, 
 		Int8:      f.Quantize != nil,
 		Place:     train.Place{Apart: limits, DraftsFit: problem.DraftsFit()},
 		Device:    dev,
+		Log:       a.notef,
 	}
 	if cfg.Train.Inference == train.InferDrift {
 		err = job.DownloadForDrift(a.Context)
