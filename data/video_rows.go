@@ -27,6 +27,7 @@ func (p *pass) placeRowVideos(d *document) error {
 	_, value := p.CellAt(p.settings.Videos.Column)
 	named := p.settings.Videos.Column != "" && value.Exists()
 	p.sawVideoColumn = p.sawVideoColumn || named
+	p.retagVideos(d)
 	if !named && !d.HasVideoParts() && !d.Contains(chat.VideoTag) {
 		return nil
 	}
@@ -63,6 +64,28 @@ func (p *pass) placeRowVideos(d *document) error {
 		}
 	}
 	return nil
+}
+
+// retagVideos reads <image> as <video> in a chat whose row has a video and no image, as LLaVA-Video writes it.
+func (p *pass) retagVideos(d *document) {
+	if !d.Contains(chat.ImageTag) || d.Contains(chat.VideoTag) || d.HasVideoParts() || p.ImageColumn() != "" {
+		return
+	}
+	column := p.VideoColumn()
+	if _, value := p.CellAt(column); column == "" || chat.IsEmpty(value) {
+		return
+	}
+	for _, side := range []*rowdecode.Document{&d.Document, d.Rejected} {
+		if side == nil {
+			continue
+		}
+		side.Chat.Messages = slices.Clone(side.Chat.Messages) // the sides of a pair may share them
+		for i, m := range side.Chat.Messages {
+			if m.Role == chat.User {
+				side.Chat.Messages[i].Content = strings.ReplaceAll(m.Content, chat.ImageTag, chat.VideoTag)
+			}
+		}
+	}
 }
 
 // attachVideos gives the videos of a column to an example, or to one side of a pair.
@@ -109,6 +132,8 @@ func placeVideos(c *chat.Conversation, column string, listed []chat.Video) error
 	switch {
 	case wanted > 0 && listed == nil:
 		return fmt.Errorf("a video part has no path, and the row has none in column %q; add it, or set data.videos.column", cmp.Or(column, "videos"))
+	case wanted == 1 && len(listed) > 1 && pixels.HasExtension(listed[0].Path):
+		return fmt.Errorf(`column %.40q lists %d images for one video; its frames are a nested list, as in [["0.png", "1.png"]]`, column, len(listed))
 	case wanted != len(listed) && (wanted > 0 || c.Videos() == 0):
 		return fmt.Errorf("the messages refer to %s, but column %.40q has %d; write one %s or video part for each",
 			text.Count(wanted, "video"), column, len(listed), chat.VideoTag)

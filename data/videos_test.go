@@ -53,6 +53,7 @@ func TestVideoLayoutsGiveTheSameData(t *testing.T) {
 			{row: withColumns(turnsRow("<video>q", "a"), `"video": {"video": `+frames+`}`)},
 			{row: withColumns(turnsRow("q", "a"), `"clip": [`+frames+`]`), column: "clip"},
 			{row: withColumns(partsRow(`{"type": "video"}`+question), `"videos": [`+frames+`]`)},
+			{row: withColumns(turnsRow("<image>q", "a"), `"video": [`+frames+`]`)},
 			{row: partsRow(`{"type": "video", "video": ` + frames + `}` + question)},
 		} {
 			s := imageSettings(t, o, "a.jsonl", c.row)
@@ -105,6 +106,7 @@ func TestBadVideoRows(t *testing.T) {
 		{tagged(`["D.png", "cut.png"]`), "frame 2: the PNG image is damaged"},
 		{tagged(`["A.png"` + strings.Repeat(`, "A.png"`, 768) + `]`), "769 frames, above the limit of 768"},
 		{tagged(`"A.png"`), "nested"},
+		{tagged(`"A.png", "B.png"`), "lists 2 images for one video; its frames are a nested list"},
 		{tagged(`"none.mp4"`), "the folder that has the videos"},
 		{tagged(`"https://example.invalid/a.mp4"`), "URLs are not fetched"},
 		{tagged(`"data:video/mp4;base64,AAAA"`), "cannot be embedded"},

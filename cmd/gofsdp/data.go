@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -62,7 +63,7 @@ func (c *inspectCommand) Run(a *app) error {
 	if choice.Values != nil {
 		log("on %s with enough memory, examples_per_step chooses %v", text.Count(cfg.Scaling.Workers, "rank"), choice)
 	}
-	work := train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}
+	work := train.Work{Model: cfg.Model, Data: imagefeed.Enable(cfg.Data, src), Train: cfg.Train}
 	d, err := work.OpenData(a.ctx, src.Config, tok, log)
 	if err != nil {
 		return cmp.Or(a.ctx.Err(), exit.User(err))
