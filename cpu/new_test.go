@@ -84,6 +84,9 @@ func TestAnIndexOutsideOfItsRangeBecomesTheStreamsError(t *testing.T) {
 				continue // not an index
 			}
 			at := rng.IntN(int(o.T.Len))
+			if decode, ok := c.Op.(*device.AttentionDecode); ok && o.Name == "Pages" { // only the entries in use are read
+				at = int(decode.Slot.I32()[1]) * device.PageCount(decode.CacheLen)
+			}
 			right := o.T.I32()[at]
 			for _, wrong := range []int32{-2, 1<<31 - 1} {
 				if wrong > 0 && o.Name == "Cached" {
