@@ -99,7 +99,7 @@ func TestResumeKeepsThePoolUnlessItIsSet(t *testing.T) {
 	}
 }
 
-// A rank has 128 replies or episodes in a rollout. The log has the table of bench/measurements.md.
+// A rank has 128 replies or episodes in a rollout. The log has the figures of bench/measurements.md.
 func TestPagesSlowNoPredictedJob(t *testing.T) {
 	const agent = 0
 	for _, instance := range []string{"g6.12xlarge", "p5.48xlarge"} {
