@@ -38,9 +38,9 @@ func (v *videoFiles) decoder() *videofile.Decoder {
 	return v.opened
 }
 
-// closeDecoder frees the decoded frames and ends the decoder's children. t may be nil, and remains usable.
+// closeDecoder frees the decoded frames and ends the decoder's children. t may be nil or zero, and remains usable.
 func (t *ImageTable) closeDecoder() {
-	if t == nil {
+	if t == nil || t.files == nil {
 		return
 	}
 	t.files.mu.Lock()
