@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
@@ -48,26 +51,54 @@ func (p padTokens) names() string {
 	return chat.ImagePad + " and " + chat.VideoPad
 }
 
-// expand appends the tokens that replace the pad token of m.
-func (p padTokens) expand(dst []int32, m Image, flags int32) []int32 {
-	from, id := len(dst), m.FirstID
+// expand appends the tokens that replace the pad token of m, with flags. after has the tokens that follow the pad token.
+//
+// A video with timestamps has a start and an end token around each pair of frames. The template's two are not kept
+// around the whole, as in transformers from 5.25 on.
+func (p padTokens) expand(dst []int32, m Image, after []int32, flags int32) []int32 {
 	stamped := m.Video != nil && m.Video.Times == nil
+	wrapped := stamped && len(dst) > 0 && dst[len(dst)-1]&^noLoss == p.start && len(after) > 0 && after[0]&^noLoss == p.end
+	if wrapped {
+		dst = dst[:len(dst)-1]
+	}
+	id := m.FirstID
 	for pair := range m.pairs() {
 		if stamped {
-			dst = append(p.encoder.Encode(dst, m.Video.timestamp(pair)), p.start)
+			dst = append(p.appendTimestamp(dst, m.Video.timestamp(pair), flags), p.start|flags)
 		}
 		for range m.Rows * m.Columns {
-			dst, id = append(dst, id), id+1
+			dst, id = append(dst, id|flags), id+1
 		}
 		if stamped {
-			dst = append(dst, p.end)
+			dst = append(dst, p.end|flags)
 		}
 	}
-	for i := from; i < len(dst); i++ {
-		dst[i] |= flags
+	if wrapped {
+		return dst[:len(dst)-1] // the template's end token follows
 	}
 	return dst
 }
+
+// appendTimestamp encodes the spaces and punctuation at the end of dst again, since they can share a token with the "<".
+func (p padTokens) appendTimestamp(dst []int32, timestamp string, flags int32) []int32 {
+	from := len(dst)
+	for ; from > 0; from-- {
+		token := string(p.encoder.TokenBytes(dst[from-1] &^ noLoss))
+		if token == "" || !utf8.ValidString(token) || strings.ContainsFunc(token, isWordRune) {
+			break
+		}
+		timestamp = token + timestamp
+	}
+	for _, id := range p.encoder.Encode(nil, timestamp) {
+		if from == len(dst) || dst[from]&^noLoss != id {
+			dst = append(dst[:from], id|flags)
+		}
+		from++
+	}
+	return dst
+}
+
+func isWordRune(r rune) bool { return unicode.In(r, unicode.Letter, unicode.Number, unicode.Mark) }
 
 // checkTextIDs rejects tokens that would be taken for those of an image.
 func (t *ImageTable) checkTextIDs(ids []int32) error {
@@ -111,7 +142,7 @@ func (b *builder) expandTree(x *batch, ids []int32, images []rowImage) ([]int32,
 		case len(pads) == len(images):
 			return nil, fmt.Errorf("the text has %s more often than it has images; remove that token", chat.ImagePad)
 		default:
-			out = pad.expand(out, images[len(pads)].Image, noLoss)
+			out = pad.expand(out, images[len(pads)].Image, ids[i+1:], noLoss)
 			added[len(pads)], pads = int64(len(out)-moved[i]-1), append(pads, depth)
 		}
 		depth++
@@ -135,11 +166,11 @@ func ExpandImages(t *tokenizer.Tokenizer, ids []int32, images []Image) ([]int32,
 	}
 	var out []int32
 	pads := 0
-	for _, id := range ids {
+	for i, id := range ids {
 		if !pad.has(id) {
 			out = append(out, id)
 		} else if pads++; pads <= len(images) {
-			out = pad.expand(out, images[pads-1], 0)
+			out = pad.expand(out, images[pads-1], ids[i+1:], 0)
 		}
 	}
 	if pads != len(images) {

@@ -68,7 +68,7 @@ func spellImages(table *ImageTable, tok *tokenizer.Tokenizer, ids []int32) (spel
 			spelled, ids = append(spelled, ids[0]), ids[1:]
 			continue
 		}
-		if !slices.Equal(ids[:min(image.Tokens(), len(ids))], padTokens{}.expand(nil, image, 0)) {
+		if !slices.Equal(ids[:min(image.Tokens(), len(ids))], padTokens{}.expand(nil, image, nil, 0)) {
 			panic(fmt.Sprintf("%v does not start with all of %+v", ids, image))
 		}
 		content, _ := os.ReadFile(image.Path) // an unknown image has no letter

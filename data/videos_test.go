@@ -44,7 +44,7 @@ func spellVideos(d *Data, ids []int32) string {
 func TestVideoLayoutsGiveTheSameData(t *testing.T) {
 	const frames, question = `["A.png", "B.png", "A.png"]`, `, {"type": "text", "text": "q"}`
 	for family, want := range map[string]string{
-		"qwen2_vl": "[vvvvvvvv]q", "qwen3_vl": "[<0.2 seconds>[vvvv]<1.2 seconds>[vvvv]]q",
+		"qwen2_vl": "[vvvvvvvv]q", "qwen3_vl": "<0.2 seconds>[vvvv]<1.2 seconds>[vvvv]q",
 	} {
 		o := videoOptions(t, family)
 		var fingerprints []string
@@ -71,6 +71,56 @@ func TestVideoLayoutsGiveTheSameData(t *testing.T) {
 		}
 		if len(slices.Compact(fingerprints)) != 1 {
 			t.Errorf("%s: the fingerprints differ: %.8s", family, fingerprints)
+		}
+	}
+}
+
+// joiningEncoder encodes bytes, but has one token for " <" and one for ":<", as Qwen's tokenizers have.
+type joiningEncoder struct{ Encoder }
+
+var joinedTokens = []string{" <", ":<"}
+
+func (joiningEncoder) Encode(dst []int32, text string) []int32 {
+	for text != "" {
+		id, n := int32(text[0]), 1
+		if i := slices.Index(joinedTokens, text[:min(2, len(text))]); i >= 0 {
+			id, n = int32(256+i), 2
+		}
+		dst, text = append(dst, id), text[n:]
+	}
+	return dst
+}
+
+func (joiningEncoder) TokenBytes(id int32) []byte {
+	if id >= 256 {
+		return []byte(joinedTokens[id-256])
+	}
+	return []byte{byte(id)}
+}
+
+func TestTimestampIsTokenizedWithTheTextBeforeIt(t *testing.T) {
+	const timestamp = "<0.2 seconds>"
+	p := padTokens{encoder: joiningEncoder{}}
+	for _, before := range []string{"", "See", "See ", "See:", "See:  ", "See.\n", "看 ", "a <"} {
+		got, want := p.appendTimestamp(p.encoder.Encode(nil, before), timestamp, noLoss), p.encoder.Encode(nil, before+timestamp)
+		for i := len(want) - len(timestamp); i < len(want); i++ {
+			want[i] |= noLoss
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("after %q: got %v, want %v", before, got, want)
+		}
+	}
+}
+
+func TestSegmentColumnsGetAWarning(t *testing.T) {
+	o := videoOptions(t, "qwen2_vl")
+	for columns, want := range map[string]bool{
+		`"start": 1.5`: true, `"end_time": "00:01:02"`: true, `"videoStart": 3`: true, `"timestamps": [1, 2.5]`: true,
+		`"start": 12.5`: false, `"duration": 3`: false, `"ending": "He leaves."`: false, `"end": true`: false,
+	} {
+		row := withColumns(turnsRow("<video>When?", "From 12.5 s."), `"videos": [["A.png", "B.png"]], `+columns)
+		if _, log := openLogged(t, imageSettings(t, o, "a.jsonl", row), o); strings.Contains(log, `"video_start" and "video_end"`) != want {
+			t.Errorf("%s: the log is %q", columns, log)
 		}
 	}
 }

@@ -42,7 +42,7 @@ func newConsumer(name string) consumer {
 }
 
 // visionTokens stand for an image or a video. Samples have no pad token, but a video's timestamps.
-var visionTokens = regexp.MustCompile(`<\|(image|video)_pad\|>|<[\d.]+ seconds><\|vision_start\|><\|vision_end\|>`)
+var visionTokens = regexp.MustCompile(`<\|(image_pad|video_pad|vision_start|vision_end)\|>|<[\d.]+ seconds>`)
 
 var rowNumber = regexp.MustCompile(`\d+ `)
 

@@ -34,6 +34,8 @@ def encode(processor: Any, messages: list[Any], prompt: bool) -> dict[str, Any]:
     videos = [read_video(part) for part in parts if part["type"] == "video"]
     media = {"videos": [v for v, _ in videos], "video_metadata": [m for _, m in videos], "do_sample_frames": False} if videos else {}
     text = processor.apply_chat_template(messages, add_generation_prompt=prompt, tokenize=False)
+    if type(processor).__name__ == "Qwen3VLProcessor":  # which does this itself from 5.25 on
+        text = text.replace("<|vision_start|><|video_pad|><|vision_end|>", "<|video_pad|>")
     return dict(processor(text=[text], images=images or None, return_tensors="pt", return_mm_token_type_ids=True, **media))
 
 

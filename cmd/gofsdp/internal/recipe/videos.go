@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"os"
 	"strconv"
-	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
 )
@@ -75,13 +73,6 @@ func (r *Recipe) setMaxFrames(n int, key, origin string) {
 	}
 }
 
-// noteOuterTokens is for a trainer that puts no tokens around all pairs of a video.
-func (r *Recipe) noteOuterTokens() {
-	if !strings.HasPrefix(hfcache.ModelType(r.model.Dir), "qwen2") {
-		r.differs("", "a video keeps its outer start and end tokens, as in transformers and vLLM, whereas %s drops them", r.trainer.Name)
-	}
-}
-
 func (llamaFactory) carryVideos(r *Recipe) {
 	tokenPixels := r.videoTokenPixels()
 	if tokenPixels == 0 {
@@ -96,7 +87,6 @@ func (llamaFactory) carryVideos(r *Recipe) {
 	if r.whole("video_min_pixels") > tokenPixels {
 		r.differs("video_min_pixels", "small frames are not enlarged")
 	}
-	r.noteOuterTokens()
 }
 
 // carryVideos follows carryImageLimits, which adds model_kwargs to the environment.
@@ -138,7 +128,6 @@ func (swift) carryVideos(r *Recipe) {
 		most, origin = floor, origin+", which qwen-vl-utils raises to 5% above VIDEO_MIN_TOKEN_NUM"
 	}
 	r.setFrameTokens(least, most, origin)
-	r.noteOuterTokens()
 }
 
 func (verl) carryVideos(r *Recipe) {

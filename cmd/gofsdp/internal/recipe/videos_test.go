@@ -36,7 +36,7 @@ func TestVideoKeys(t *testing.T) {
 	factory := factory + "--model_name_or_path Qwen3-VL-tiny --dataset videos --media_dir media "
 	expect(t, factory+"--video_fps 1.5 --video_maxlen 64 --video_max_pixels 800", onGPUs(1),
 		"data.videos.column=videos data.images.root=media data.videos.fps=1.5 data.videos.max_frames=64 data.videos.frame_tokens=50",
-		"the chosen frames can differ", "outer start and end tokens")
+		"the chosen frames can differ")
 	expect(t, factory+"--video_maxlen 1000 --freeze_vision_tower false", onGPUs(1),
 		"data.videos.fps=2 data.videos.max_frames=768 data.videos.frame_tokens=4096 train.vision.train=true", "up to 768 frames, not 1000")
 	expect(t, swift, onGPUs(1), "data.videos.max_frames=768 data.videos.frame_tokens=768", "more than 300 frames", "below 128 tokens")
