@@ -24,8 +24,9 @@ func TestPagedDecodeMatchesContiguousBitwise(t *testing.T) {
 			if err := run(op, schedules[0], 0); err != nil {
 				t.Fatal(err)
 			}
+			want := bytes.Clone(optest.Bytes(op.Out)) // mutation tests call check after the memory is freed
 			check := func(got, _ device.Op) error {
-				if !bytes.Equal(optest.Bytes(got.(*device.AttentionDecode).Out), optest.Bytes(op.Out)) {
+				if !bytes.Equal(optest.Bytes(got.(*device.AttentionDecode).Out), want) {
 					return fmt.Errorf("%s differs from contiguous caches", device.Format(got))
 				}
 				return nil
