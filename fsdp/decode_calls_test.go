@@ -130,3 +130,28 @@ func TestAnEpisodeThatLostItsSlotCountsAsRecomputed(t *testing.T) {
 		return err
 	})
 }
+
+// siblingCalls belong to one episode, which waits for all of them.
+type siblingCalls struct {
+	*scriptedCalls
+	idle *int
+}
+
+func (siblingCalls) Episode(int) (int, bool) { return 1, true }
+func (c siblingCalls) Idle()                 { *c.idle++ }
+
+func TestEndedCallsGiveTheirPagesToAWaitingSibling(t *testing.T) {
+	o, r := pagedOptions(twoBlocks(true), 3, 9), rand.New(rand.NewPCG(4, 18))
+	calls := siblingCalls{&scriptedCalls{choose: func(call int) int { return call }, running: map[int]int{}}, new(int)}
+	for i := range int32(3) {
+		calls.prompts = append(calls.prompts, append([]int32{i}, randomTokens(r, 3*pageLen, o.Model.Vocab)...))
+	}
+	world(t, o, nil, func(e *Engine) error {
+		e.SetTurns(calls)
+		err := e.Generate(nil, func(int, []float32) (int32, bool) { return 0, false }, func() bool { return true })
+		if c := e.GenerationCounts(); c.Evictions == 0 || c.Recomputed > 0 || *calls.idle > len(calls.prompts) {
+			t.Errorf("got %+v after %d idle rounds, want an eviction without a stall", c, *calls.idle)
+		}
+		return err
+	})
+}

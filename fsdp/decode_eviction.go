@@ -95,8 +95,13 @@ func (b *batcher) readmit() bool {
 		}
 		if oldest == nil {
 			return true
-		} else if !b.hasRoomFor(oldest.age, len(oldest.tokens), 0) {
-			return false
+		}
+		for !b.hasRoomFor(oldest.age, len(oldest.tokens), 0) {
+			blocked := b.blockedSlot()
+			if blocked == nil {
+				return false
+			}
+			b.evict(blocked)
 		}
 		if !oldest.retried {
 			b.findPrefix(oldest, oldest.tokens)
@@ -104,6 +109,24 @@ func (b *batcher) readmit() bool {
 		oldest.evicted = false
 		b.catchUp(oldest)
 	}
+}
+
+// blockedSlot returns, if nothing runs, the youngest slot that keeps the pages of an ended call although another call of
+// its episode waits for pages. Waiting would not free those.
+func (b *batcher) blockedSlot() (blocked *sequence) {
+	if slices.ContainsFunc(b.active, (*sequence).isRunning) {
+		return nil
+	}
+	for i := range b.slots {
+		s := &b.slots[i]
+		if !s.ended || s.evicted || !b.isLive(s) || blocked != nil && s.age < blocked.age {
+			continue
+		}
+		if slices.ContainsFunc(b.active, func(call *sequence) bool { return call.evicted && call.age == s.age }) {
+			blocked = s
+		}
+	}
+	return blocked
 }
 
 // detectStall sets b.stalled once no sequence has run for stallLimit. It lasts until a parked one resumes with its pages.
