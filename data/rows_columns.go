@@ -85,14 +85,13 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 	if a.templated && rowdecode.IsUnfinished(cells.Get("finish_reason").Str) {
 		a.count(`column "finish_reason", which marks the reply as cut off or failed`)
 	}
+	if column := segmentColumn(cells, a.read, d); column != "" {
+		a.count(fmt.Sprintf(`column %.40q, which seems to mark a segment, as only a video's object can: `+segmentExample, column))
+	}
 	var preference bool
 	for i := range cells {
 		c := &cells[i]
 		role := a.role(c.Name)
-		if !a.templated && d.Chat.Videos() > 0 && marksSegment(*c, d) {
-			a.count(fmt.Sprintf(`column %.40q, which seems to mark a segment; only "video_start" and "video_end" in a video's part do`, c.Name))
-			continue
-		}
 		if role == columns.Metadata || chat.IsEmpty(c.Value) || c.Name == d.imageColumn || c.Name == d.videoColumn {
 			continue
 		}

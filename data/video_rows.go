@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -140,21 +139,6 @@ func placeVideos(c *chat.Conversation, column string, listed []chat.Video) error
 			text.Count(wanted, "video"), column, len(listed), chat.VideoTag)
 	}
 	return nil
-}
-
-var (
-	segmentName = regexp.MustCompile(`^((video|clip|segment) )?(start|end|timestamps?|segments?)( (time|frame|sec|seconds|s))?$`)
-	timeValue   = regexp.MustCompile(`\d[\d.:]*`)
-	timesValue  = regexp.MustCompile(`^[\d.:,\s\[\]]+$`)
-)
-
-// marksSegment reports whether a column seems to give the times of a part of a video, and not those that the answer names.
-func marksSegment(c chat.Column, d *document) bool {
-	if !segmentName.MatchString(strings.Join(chat.NameWords(c.Name), " ")) || !timesValue.MatchString(c.Value.String()) {
-		return false
-	}
-	first := timeValue.FindString(c.Value.String())
-	return first != "" && !slices.Contains(timeValue.FindAllString(d.Answer(), -1), first)
 }
 
 // listVideo shows the files of a video to onImage.

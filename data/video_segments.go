@@ -1,0 +1,38 @@
+package data
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+)
+
+const segmentExample = `{"video": "a.mp4", "video_start": 1, "video_end": 2}`
+
+var (
+	timeName = lazyregexp.New(`^((video|clip|segment|time|frame) )?(start|begin|end|stop)( (time|frame|secs?|seconds?|s|ms))?$`)
+	spanName = lazyregexp.New(`^(timestamps?|segments?|span|window)$`)
+	timeText = lazyregexp.New(`\d+([.:]\d+)*`)
+)
+
+// segmentColumn returns an unread column that seems to give the times of a part of the row's video, or "".
+// Times that the answer names are its labels.
+func segmentColumn(cells chat.Columns, isRead func(column string) bool, d *document) string {
+	if d.Chat.Videos() == 0 {
+		return ""
+	}
+	const maxTimeBytes = 16
+	for _, c := range cells {
+		name, value := strings.Join(chat.NameWords(c.Name), " "), c.Value.String()
+		isTime := timeName.MatchString(name) && len(value) <= maxTimeBytes
+		isSpan := spanName.MatchString(name) && (c.Value.IsArray() || c.Value.IsObject())
+		if !isTime && !isSpan || isRead(c.Name) {
+			continue
+		}
+		if first := timeText.FindString(value); first != "" && !slices.Contains(timeText.FindAllString(d.Answer(), -1), first) {
+			return c.Name
+		}
+	}
+	return ""
+}
