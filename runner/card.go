@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/modelcard"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
+	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/roles"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train"
@@ -64,6 +65,7 @@ func (r *preparedRank) exportWithCard(dir exportDir, kind modelcard.Kind, t mode
 		if r.run.Plan.Images.MaxTokens > 0 {
 			r.base.ImageTokens = r.run.Work.Data.Images.MaxTokens
 			r.base.ImageMinTokens = r.run.Work.Data.Images.MinTokens
+			r.base.Videos, _ = imagefeed.VideoLimits(r.run.Data.Images)
 		}
 		if spec := r.run.Plan.Adapter; spec != nil {
 			x := adapter.Export{Spec: spec, Saved: roles.Trained(&r.run.Plan.Options)}

@@ -17,6 +17,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/run/serving"
 )
 
 // ownTag marks the cards that this package wrote.
@@ -127,7 +128,11 @@ func (b Base) parts(kind Kind) string {
 
 // serving returns paragraphs on what servers need, or "".
 func (b Base) serving(kind Kind) (s string) {
-	if b.ImageTokens > 0 {
+	if v := b.Videos; v.FrameTokens > 0 {
+		s = fmt.Sprintf("\n\nIt was trained on videos, with %v frames per second, at most %d frames of a file and at most %d tokens per pair of frames. "+
+			"Frames were chosen as by qwen-vl-utils; given a file, transformers and vLLM choose others. %s Images are limited to %d tokens.",
+			v.FPS, v.MaxFrames, v.FrameTokens, serving.VideoVersionNote, b.ImageTokens)
+	} else if b.ImageTokens > 0 {
 		size, flags := fmt.Sprint("at most ", b.ImageTokens), fmt.Sprint("--image-max-tokens ", b.ImageTokens)
 		if n := min(b.ImageMinTokens, b.ImageTokens); n > 0 {
 			size, flags = fmt.Sprint(n, " to ", b.ImageTokens), fmt.Sprint("--image-min-tokens ", n, " ", flags)

@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
+	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
 )
@@ -50,6 +51,8 @@ type Base struct {
 	ImageTokens int
 	// ImageMinTokens is the run's data.images.min_tokens.
 	ImageMinTokens int
+	// Videos has the limits of a run that had videos, or zeros.
+	Videos pixels.VideoLimits
 	// Adapter describes the one that was trained on this base, if any.
 	Adapter serving.Adapter
 	// ResizedVocab is the size to which an adapter grows the vocabulary, or 0.

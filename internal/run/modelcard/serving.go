@@ -53,6 +53,8 @@ func (b Base) adapterServing() string {
 			"To serve it, merge it first: " + merge + "."
 	case obstacle != "":
 		return "\n\nTo serve it, merge it first, because " + obstacle + ": " + merge + "."
+	case b.Videos.FrameTokens > 0:
+		return "\n\nTo serve it, merge it first, because the base's processor would resize the frames of videos: " + merge + "."
 	case a.Rank == 0:
 		return ""
 	}

@@ -56,7 +56,8 @@ func (m Model) guide() string {
 		p.paragraph("The servers sample, which suits free text. `gofsdp eval --task` decodes greedily; for its replies, send `temperature=0`.")
 	}
 	if m.hasVideos() {
-		p.paragraph("The model was trained on videos. Only vLLM takes their frames and times as in training; the other routes are for text and images.")
+		p.paragraph("The model was trained on videos. Only vLLM takes their frames and times as in training; the other routes are for text and images.\n%s",
+			VideoVersionNote)
 	}
 	m.writeAgentNotes(p)
 	if hasTextTags(m.Data) && !keepsReasoning(m.Data) {

@@ -8,6 +8,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
 )
 
+// VideoVersionNote names the transformers that gives a video the tokens and positions of training.
+const VideoVersionNote = "Use transformers 5.27.1 or newer, also under vLLM: older releases can give a video other tokens or positions."
+
 func (m Model) hasVideos() bool { return m.Videos.FrameTokens > 0 }
 
 // vLLMFlags returns VLLMFlags, and for videos the flag without which the server keeps only 32 frames.
@@ -18,22 +21,35 @@ func (m Model) vLLMFlags() []string {
 	return append(VLLMFlags(m.Data), fmt.Sprintf(`--media-io-kwargs '{"video": {"num_frames": %d}}'`, m.Videos.MostFrames))
 }
 
-// framesCode follows videofile.Info.Choose and pixels.Processor.FrameGrid.
-const framesCode = `import base64, io, math
-from PIL import Image
+// framesCode follows package videofile's scan and Choose, and package pixels' frames and FrameGrid.
+const framesCode = `import base64, io, math, struct
+from PIL import Image, ImageOps
+
+def upright(frame):
+    image, matrix = frame.to_image(), frame.side_data.get("DISPLAYMATRIX")
+    a, b, _, c, d = struct.unpack_from("5i", bytes(matrix)) if matrix else (1, 0, 0, 0, 1)
+    if abs(b) > abs(a):
+        image, a, d = image.transpose(Image.TRANSPOSE), c, b
+    image = ImageOps.mirror(image) if a < 0 else image
+    return ImageOps.flip(image) if d < 0 else image
 
 def video_as_trained(source, fps=%v, max_frames=%d, side=%d, max_tokens=%d):
     if isinstance(source, list):
-        frames = [Image.open(path).convert("RGB") for path in source + source[-1:] * (len(source) %% 2)]
+        frames = [ImageOps.exif_transpose(Image.open(path)).convert("RGBA") for path in source + source[-1:] * (len(source) %% 2)]
+        frames = [Image.alpha_composite(Image.new("RGBA", f.size, "white"), f).convert("RGB") for f in frames]
         rate, total, indices = fps, len(frames), list(range(len(frames)))
     else:
         import av
         with av.open(source) as file:
-            rate, total = float(file.streams.video[0].average_rate), sum(1 for _ in file.decode(video=0))
+            stream = file.streams.video[0]
+            rate, tick, shown = float(stream.average_rate or 0), float(stream.time_base), [f.time for f in file.decode(stream)]
+        total, measured = len(shown), (len(shown) - 1) / (max(shown) - min(shown))
+        if not rate or rate * tick == 1 and rate > 1.5 * measured:  # the header gives only the unit of time
+            rate = measured
         count = int(min(max(total / rate * fps, 4), max_frames, total)) // 2 * 2
         indices = [round(i * (total - 1) / (count - 1)) for i in range(count)]
         with av.open(source) as file:
-            frames = [f.to_image().rotate(f.rotation, expand=True) for i, f in enumerate(file.decode(video=0)) if i in indices]
+            frames = [upright(f) for i, f in enumerate(file.decode(video=0)) if i in indices]
     grid = [round(n / side) for n in frames[0].size]
     if math.prod(grid) > max_tokens:
         shrink = math.sqrt(math.prod(frames[0].size) / (max_tokens * side * side))

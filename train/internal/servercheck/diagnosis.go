@@ -19,6 +19,7 @@ const (
 	causeThinking   = "thinking"
 	causeTemplate   = "template"
 	causeImageSize  = "image_size"
+	causeVideo      = "video"
 	causeToolSchema = "tool_schema"
 	causeNoUsage    = "no_usage"
 	causeReasoning  = "reasoning"
@@ -100,6 +101,11 @@ func (d diagnosis) checkPrompts() {
 		d.warn(causeImageSize, "the server scales images to another size, or uses another chat template: %s:\n"+
 			"  - give vLLM --mm-processor-kwargs\n  - or give llama-server --image-max-tokens, as in the run's serving.md", evidence(rows))
 	}
+	if rows := byCause[causeVideo]; rows != nil {
+		d.warn(causeVideo, "the server gives a video other frames or tokens, or uses another chat template: %s:\n"+
+			"  - install transformers 5.27.1 or newer for vLLM\n"+
+			"  - or serve the merged model with --media-io-kwargs, as in the run's serving.md", evidence(rows))
+	}
 	if rows := byCause[causeToolSchema]; rows != nil {
 		d.note(causeToolSchema, "servers rebuild tool schemas with only name, description and parameters, in that order, so %s", evidence(rows))
 	}
@@ -129,6 +135,8 @@ func (d diagnosis) promptCause(r row) string {
 		return causeThinking
 	case r.hasRebuiltTools():
 		return causeToolSchema
+	case slices.ContainsFunc(r.Images, func(m data.Image) bool { return m.Video != nil }):
+		return causeVideo
 	case len(r.Images) > 0:
 		return causeImageSize
 	}

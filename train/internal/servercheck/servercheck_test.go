@@ -230,8 +230,8 @@ func TestVideosAreSentAsFramesWithTimes(t *testing.T) {
 		return response{content: "yes"}
 	})
 	must(t, err)
-	if result.Score.Correct != 1 {
-		t.Errorf("got %+v", result.Score)
+	if result.Score.Correct != 1 || causes(result.Server.Warnings) != "video" {
+		t.Errorf("got %+v and %+v", result.Score, result.Server)
 	}
 }
 

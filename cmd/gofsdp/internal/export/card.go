@@ -49,6 +49,7 @@ func withServing(ctx context.Context, base modelcard.Base, dir string) modelcard
 	tokenizerConfig := read("tokenizer_config.json")
 	base.ImageTokens, _ = strconv.Atoi(string(tokenizerConfig[hfcache.ImageTokensKey]))
 	base.ImageMinTokens = pixels.RecordedMinTokens(tokenizerConfig)
+	base.Videos = pixels.RecordedVideoLimits(tokenizerConfig)
 	base.ResizedVocab, _ = strconv.Atoi(string(read(hfcache.AdapterBaseFile)["resized_vocab_size"]))
 	config, _ := store.ReadFile(ctx, store.Join(dir, hfcache.AdapterConfigFile))
 	base.Adapter = serving.DescribeAdapter(config)

@@ -137,6 +137,7 @@ func (c *Config) checkColumnFlags() error {
 // Datasets that need different values become sources.
 func (c *Config) chooseColumns(ctx context.Context, r *reader) error {
 	r.settings = imagefeed.Enable(r.settings, r.model.Source)
+	c.keepVideoLimits(r)
 	sets, err := c.readSets(ctx, r)
 	if err != nil {
 		return err

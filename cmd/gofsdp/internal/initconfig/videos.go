@@ -17,6 +17,22 @@ import (
 
 const videoColumnKey = "data.videos.column"
 
+// keepVideoLimits starts from the limits with which the model was trained on videos, if it was.
+func (c *Config) keepVideoLimits(r *reader) {
+	if r.model.tokenizer == nil {
+		return
+	}
+	trained := imagefeed.TrainedVideoLimits(r.model.tokenizer.Dir())
+	if trained.FrameTokens == 0 {
+		return
+	}
+	const reason = "as in the model's training"
+	c.set("data.videos.fps", trained.FPS, reason)
+	c.set("data.videos.max_frames", trained.MaxFrames, reason)
+	c.set("data.videos.frame_tokens", trained.FrameTokens, reason)
+	r.settings.Videos = c.cfg.Data.Videos
+}
+
 // findMedia finds the columns of a dataset's images and videos. Without images, set.names.Image is the column of
 // videos, since both have one role in the guesses about the other columns.
 func (c *Config) findMedia(ctx context.Context, r *reader, set *rowSet) error {
