@@ -263,6 +263,10 @@ func (in Inference) PrepareTask(
 		} else {
 			o.Decoding = s.decoding(min(t.Length(), o.Model.MaxPositions))
 			d.Rows, d.PromptTokens, d.ReplyTokens = t.Size()
+			if err := input.planImages(o, *d); err != nil {
+				return err
+			}
+			o.Decoding = in.fitTask(*o, *d, t.LongestPrompt(), orDiscard(log))
 		}
 		return t.CheckLength(o.Model.MaxPositions, "the model's max_position_embeddings")
 	}, func(ctx context.Context, m *Ready) error {
@@ -281,6 +285,16 @@ func (in Inference) PrepareTask(
 		deliver(result)
 		return t.WriteReplies(replies, outcome)
 	})
+}
+
+// fitTask returns o.Decoding, narrowed if the Inference's only device holds some of its sequences but not all.
+func (in Inference) fitTask(o fsdp.Options, d Demand, longestPrompt int, log func(string, ...any)) fsdp.Decoding {
+	length := o.Decoding.CacheLen
+	shape := func(batch int) fsdp.Decoding { return TaskSettings{Batch: batch}.decoding(length) }
+	if in.Ranks != nil || in.Device == nil || in.Place.Ranks > 1 || in.fitsAlone(o, o.Decoding) || !in.fitsAlone(o, shape(1)) {
+		return o.Decoding
+	}
+	return in.narrowDecoding(o, o.Decoding.Seqs, shape, d, longestPrompt, log)
 }
 
 func planEvaluation(o *fsdp.Options, seqLen int) {

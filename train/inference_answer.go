@@ -221,12 +221,11 @@ func (in answerer) fitRows(
 		return d
 	}
 	fits := func(batch, prompt int) bool {
-		o.Decoding = shape(batch, prompt)
-		if in.sharing != nil {
-			return in.sharing.Fits(o)
+		if in.sharing == nil {
+			return in.fitsAlone(o, shape(batch, prompt))
 		}
-		plan, err := fsdp.NewPlan(o)
-		return err == nil && in.Place.fit(plan, in.Device.Info()) == nil
+		o.Decoding = shape(batch, prompt)
+		return in.sharing.Fits(o)
 	}
 	longest = lengths[len(lengths)-1]
 	usable, _ := rows.upTo(longest)
@@ -242,17 +241,32 @@ func (in answerer) fitRows(
 	if in.sharing != nil || fits(batch, longest) {
 		return shape(batch, longest), longest
 	}
-	// Half of the largest batch leaves memory for other processes.
-	o.Decoding = shape(max(sort.Search(batch, func(i int) bool { return !fits(i+1, longest) })/2, 1), longest)
 	demand := rows.demand(longest)
+	return in.narrowDecoding(o, batch, func(n int) fsdp.Decoding { return shape(n, longest) }, demand, longest, log), longest
+}
+
+// fitsAlone reports whether the Inference's device holds a plan of o with that decoding.
+func (in Inference) fitsAlone(o fsdp.Options, d fsdp.Decoding) bool {
+	o.Decoding = d
+	plan, err := fsdp.NewPlan(o)
+	return err == nil && in.Place.fit(plan, in.Device.Info()) == nil
+}
+
+// narrowDecoding returns what one device runs in place of shape(batch), which does not fit: fewer sequences, or a KV pool.
+func (in Inference) narrowDecoding(
+	o fsdp.Options, batch int, shape func(batch int) fsdp.Decoding, demand Demand, longestPrompt int, log func(string, ...any),
+) fsdp.Decoding {
+	// Half of the largest batch leaves memory for other processes.
+	o.Decoding = shape(max(sort.Search(batch, func(i int) bool { return !in.fitsAlone(o, shape(i+1)) })/2, 1))
 	d := shareCaches(o, batch, float64(demand.PromptTokens)+float64(demand.ReplyTokens)/3)
 	if paging.IsLimited(d) {
 		log("note: answering up to %s at once in a KV pool of %d tokens, because %d caches for the longest prompt (%d tokens) do not fit in memory",
-			Number(d.Seqs, "row"), d.PoolTokens(), batch, longest)
+			Number(d.Seqs, "row"), d.PoolTokens(), batch, longestPrompt)
 	} else {
-		log("note: answering %s at once instead of %d, so that the KV caches for the longest prompt (%d tokens) fit in memory", Number(d.Seqs, "row"), batch, longest)
+		log("note: answering %s at once instead of %d, so that the KV caches for the longest prompt (%d tokens) fit in memory",
+			Number(d.Seqs, "row"), batch, longestPrompt)
 	}
-	return d, longest
+	return d
 }
 
 // shareCaches returns o.Decoding with up to limit sequences in the same memory, if more can then run at

@@ -18,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
@@ -182,5 +183,35 @@ func TestAnswerFitsLongRowsInMemory(t *testing.T) {
 	got, err := answerPrompts(t, in, 4, prompts...)
 	if err != nil || !slices.Equal(got[:3], want[:3]) || !strings.Contains(fmt.Sprint(got[3].Err), "does not fit in memory") {
 		t.Errorf("got %+v, %v; want the first three of %+v", got, err, want)
+	}
+}
+
+func TestTaskFitsItsBatchInMemory(t *testing.T) {
+	in := inferenceOnCPU(t, t.TempDir())
+	path := filepath.Join(t.TempDir(), "task.jsonl")
+	var rows strings.Builder
+	for i := range 12 {
+		fmt.Fprintf(&rows, `{"prompt": "%s", "answer": "yes"}`+"\n", strings.Repeat("x", 1+30*i))
+	}
+	if err := errors.Join(hubmodel.Write(in.Model, 2), os.WriteFile(path, []byte(rows.String()), 0o666)); err != nil {
+		t.Fatal(err)
+	}
+	s := TaskSettings{Path: []string{path}, Batch: 12, MaxNewTokens: 8}
+	var replies [2]strings.Builder
+	var log strings.Builder
+	for i := range replies {
+		logf := func(format string, args ...any) { fmt.Fprintf(&log, format, args...) }
+		pass, err := in.PrepareTask(t.Context(), s, data.Settings{CacheDir: t.TempDir()}, &replies[i], logf, func(*record.Task) {})
+		if err != nil {
+			t.Fatal(err)
+		}
+		plan, planErr := fsdp.NewPlan(pass.Options)
+		if err := errors.Join(planErr, pass.Execute(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		in.Device = deviceWithMemory{in.Device, plan.Bytes() - 1}
+	}
+	if replies[0].Len() == 0 || replies[0].String() != replies[1].String() || strings.Count(log.String(), "note: answering") != 1 {
+		t.Errorf("the replies are %q, and with less memory %q; log %q", &replies[0], &replies[1], &log)
 	}
 }

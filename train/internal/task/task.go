@@ -184,6 +184,14 @@ func (t *Task) Size() (examples, promptTokens, replyTokens int) {
 	return len(t.examples), promptTokens / len(t.examples), t.format.maxTokens
 }
 
+// LongestPrompt returns the tokens of the longest prompt.
+func (t *Task) LongestPrompt() (tokens int) {
+	for _, x := range t.examples {
+		tokens = max(tokens, len(x.PromptIDs))
+	}
+	return tokens
+}
+
 // Sequences returns how many sequences of seqLen tokens a multiple-choice task fills.
 func (t *Task) Sequences(seqLen int) int { return len(t.pack(seqLen, rowtree.MaxDepth)) }
 
