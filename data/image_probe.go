@@ -109,6 +109,9 @@ func (c *corpus) warnOfUnreadImages() (unread []string) {
 	if template, err := c.ChatTemplate(); a.readsImages && a.rows == 0 && err == nil && template.CheckImages(chat.Conversation{}) != nil {
 		return nil // the rows have failed with that error
 	}
+	if column := c.warnOfUnreadVideos(f, a); column != "" {
+		unread = append(unread, column)
+	}
 	for _, column := range c.probeImages(f, "").columns {
 		fix := fmt.Sprintf("to use them, set data.images.column to %.80q", column)
 		switch {

@@ -31,6 +31,7 @@ type columnAudit struct {
 	readsImages bool
 	hasImages   bool                    // a row was read with an image
 	imageColumn string                  // from which
+	hasVideos   bool                    // a row was read with a video
 	roles       map[string]columns.Role // of the columns seen; columns.Metadata for those that are read
 
 	rows, wrong int
@@ -78,6 +79,7 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 	if len(d.images) > d.Chat.Videos() && a.imageColumn == "" {
 		a.hasImages, a.imageColumn = true, strings.Clone(d.imageColumn)
 	}
+	a.hasVideos = a.hasVideos || d.Chat.Videos() > 0
 	a.prompts.add(cells, a.read, d)
 	for _, part := range d.Chat.Ignored {
 		a.count(part)

@@ -14,7 +14,7 @@ import (
 )
 
 // FindVideoColumn is FindImageColumn for VideoSettings.Column. It decodes no video file. Unless that setting names
-// the column, it must have a name such as video, videos or video_path.
+// the column, one with lists of frames must have a name such as video, videos or video_path.
 func (s Settings) FindVideoColumn(ctx context.Context) (_ string, cause error) {
 	only := s.Videos.Column
 	s.Images.Column = anyImageColumn
@@ -42,13 +42,12 @@ func (c *corpus) probeVideos(f *file, only string) (_ string, cause error) {
 	n, failures := 0, 0
 	for row := range in.Rows(options) {
 		p.Cells = chat.AppendColumns(p.Cells[:0], row)
-		for _, column := range imageref.Candidates(p.Cells, only) {
-			if only == "" && !chat.IsVideo(column) {
-				continue
-			}
+		columns := imageref.Candidates(p.Cells, only)
+		named := slices.DeleteFunc(slices.Clone(columns), func(column string) bool { return only == "" && !chat.IsVideo(column) })
+		for _, column := range slices.Concat(named, slices.DeleteFunc(columns, chat.IsVideo)) {
 			_, value := p.CellAt(column)
 			videos, _ := imageref.VideosInCell(new(chat.Conversation), column, value) // reading the row reports an error
-			if videos == nil || !videofile.HasExtension(videos[0].Path) && !slices.ContainsFunc(videos[0].Frames, pixels.HasExtension) {
+			if videos == nil || !isVideoSource(videos[0], slices.Contains(named, column)) {
 				continue
 			}
 			_, err := root.ResolveVideo(root.Strip(imageref.Source{Name: videos[0].Paths()[0]}).Name)
@@ -63,4 +62,23 @@ func (c *corpus) probeVideos(f *file, only string) (_ string, cause error) {
 		}
 	}
 	return "", cause
+}
+
+// isVideoSource reports whether v seems to name a video. In a column whose name does not say so, only a file does.
+func isVideoSource(v chat.Video, isNamed bool) bool {
+	isPath := len(v.Path) <= maxPathBytes && !strings.Contains(v.Path, "\n")
+	return isPath && videofile.HasExtension(v.Path) || isNamed && slices.ContainsFunc(v.Frames, pixels.HasExtension)
+}
+
+// warnOfUnreadVideos is warnOfUnreadImages for a column of video files whose name does not show it. It returns that column, or "".
+func (c *corpus) warnOfUnreadVideos(f *file, a *columnAudit) string {
+	if a.hasVideos || !a.readsImages {
+		return ""
+	}
+	column, _ := c.probeVideos(f, "")
+	if column == "" || chat.IsVideo(column) || column == a.imageColumn {
+		return ""
+	}
+	c.log("warning: %s is read without the videos in its column %.80q; to use them, set data.videos.column to %.80[2]q", f.name, column)
+	return column
 }

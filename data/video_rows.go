@@ -68,8 +68,13 @@ func (p *pass) placeRowVideos(d *document) error {
 
 // retagVideos reads <image> as <video> in a chat whose row has a video and no image, as LLaVA-Video writes it.
 func (p *pass) retagVideos(d *document) {
-	if !d.Contains(chat.ImageTag) || d.Contains(chat.VideoTag) || d.HasVideoParts() || p.ImageColumn() != "" {
+	if !d.Contains(chat.ImageTag) || d.Contains(chat.VideoTag) || d.HasVideoParts() {
 		return
+	}
+	if column := p.ImageColumn(); column != "" {
+		if _, value := p.CellAt(column); !chat.IsEmpty(value) {
+			return
+		}
 	}
 	column := p.VideoColumn()
 	if _, value := p.CellAt(column); column == "" || chat.IsEmpty(value) {

@@ -54,6 +54,7 @@ func TestVideoLayoutsGiveTheSameData(t *testing.T) {
 			{row: withColumns(turnsRow("q", "a"), `"clip": [`+frames+`]`), column: "clip"},
 			{row: withColumns(partsRow(`{"type": "video"}`+question), `"videos": [`+frames+`]`)},
 			{row: withColumns(turnsRow("<image>q", "a"), `"video": [`+frames+`]`)},
+			{row: withColumns(turnsRow("<image>q", "a"), `"image": null, "video": [`+frames+`]`)},
 			{row: partsRow(`{"type": "video", "video": ` + frames + `}` + question)},
 		} {
 			s := imageSettings(t, o, "a.jsonl", c.row)
@@ -280,4 +281,20 @@ func TestPyAVFileHasThePatchesOfItsFrames(t *testing.T) {
 	s.CacheDir = t.TempDir()
 	_, err := Open(t.Context(), s, o)
 	wantError(t, err, "PyAV") // although bad rows are skipped
+}
+
+func TestVideoFilesAreFoundInAColumnOfAnyName(t *testing.T) {
+	o := videoOptions(t, "qwen2_vl")
+	for columns, want := range map[string]string{
+		`"file_name": "a.mp4"`: "file_name", `"meta": {"clip": "a.mp4"}`: "meta.clip", `"source": "a.mp4", "video": "a.mp4"`: "video",
+		`"source": "none.mp4"`: "", `"pages": [["A.txt"]]`: "",
+	} {
+		s := imageSettings(t, o, "a.jsonl", withColumns(turnsRow("q", "a"), columns))
+		writeBeside(t, s, "a.mp4", "not decoded")
+		_, log := openLogged(t, s, o)
+		warned := strings.Contains(log, fmt.Sprintf("set data.videos.column to %q", want)) || strings.Contains(log, "whose videos need")
+		if got, _ := s.FindVideoColumn(t.Context()); got != want || warned != (want != "") {
+			t.Errorf("%s: found %q, want %q; log %q", columns, got, want, log)
+		}
+	}
 }

@@ -32,7 +32,12 @@ func (r *preparedRank) evaluateSwappedImages(ctx context.Context, _ train.Summar
 	}
 	r.printLine("  paired difference over %s: %+.4f (95%% CI %+.4f to %+.4f)", images, losses.Rise, losses.Interval[0], losses.Interval[1])
 	if !losses.ShowsUse() {
-		r.printLine("warning: swapping the images does not clearly raise the held-out loss, so the replies may not depend on them:\n  - check that each row names its own image\n  - or raise data.images.max_tokens")
+		remedies := []string{"check that each row names its own image", "raise data.images.max_tokens"}
+		if r.run.Data.Stats.Videos > 0 {
+			remedies = append(remedies, "for videos, raise data.videos.frame_tokens or fps")
+		}
+		r.printLine("warning: swapping the images does not clearly raise the held-out loss, so the replies may not depend on them%s",
+			text.Remedies(remedies...))
 	}
 	return nil
 }

@@ -244,7 +244,7 @@ var libraries = map[string]library{
 	"gonum.org/v1/gonum":                {[]string{"bench", "bench/report"}, "statistics are for the bench and for tests: its products are ten times slower than ours"},
 	"golang.org/x/perf":                 {[]string{"bench/report"}, "only bench compare needs significance tests"},
 	"gonum.org/v1/plot":                 {[]string{"bench/report"}, "plots are drawn in one place"},
-	"golang.org/x/sys":                  {[]string{"internal/opcheck", "runner", "internal/base/exit", "device", "cpu", "safetensors", "record", "data", "internal/dataformat/promptfile", "cuda", "cuda/sim/ptx", "nccl", "collective", "launcher", "checkpoint", "internal/modelfile/held", "doctor", "cmd/gofsdp", "cmd/gofsdp/internal/rayjob"}, "whatever knows no operating system stays portable"},
+	"golang.org/x/sys":                  {[]string{"internal/opcheck", "runner", "internal/base/exit", "device", "cpu", "safetensors", "record", "data", "internal/dataformat/promptfile", "internal/dataformat/videofile", "cuda", "cuda/sim/ptx", "nccl", "collective", "launcher", "checkpoint", "internal/modelfile/held", "doctor", "cmd/gofsdp", "cmd/gofsdp/internal/rayjob"}, "whatever knows no operating system stays portable"},
 	"pgregory.net/rapid":                {nil, "it is for tests"},
 	"go.uber.org/goleak":                {nil, "it is for tests"},
 	"github.com/google/go-cmp":          {nil, "it is for tests, and panics by design"},

@@ -123,6 +123,7 @@ func TestPyAVScanCacheAndChangedFiles(t *testing.T) {
 		b[len(b)/2]++
 		return b
 	})
+	os.Chtimes(f.Path, time.Time{}, time.Unix(1, 0)) // as cp -p would
 	c.Indices = []int{2, 3}
 	if _, err := d.Frames(c); !errors.Is(err, ErrChanged) || IsBadFile(err) {
 		t.Errorf("a changed file gave %v", err)

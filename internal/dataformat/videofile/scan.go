@@ -11,6 +11,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
@@ -31,10 +33,14 @@ type Info struct {
 	Stamp       stamp
 }
 
-// stamp changes when a file is written.
-type stamp struct{ Size, Modified int64 }
+// stamp changes when a file is written or replaced, also by one with the same size and time of modification.
+type stamp struct{ Size, Modified, Changed int64 }
 
-func stampOf(info fs.FileInfo) stamp { return stamp{info.Size(), info.ModTime().UnixNano()} }
+func stampOf(path string, info fs.FileInfo) stamp {
+	var stat unix.Stat_t
+	_ = unix.Stat(path, &stat) // a file that has vanished gets another stamp
+	return stamp{info.Size(), info.ModTime().UnixNano(), stat.Ctim.Nano()}
+}
 
 // maxDrift is the Drift in seconds beyond which a file is named.
 const maxDrift = 0.5
@@ -63,12 +69,13 @@ func (d *Decoder) Scan(ctx context.Context, path string) (Info, error) {
 	} else if !stat.Mode().IsRegular() {
 		return Info{}, badFilef("it is not a regular file; name a video, or give a list of its frames")
 	}
-	stored := d.scanPath(path, stampOf(stat))
+	before := stampOf(path, stat)
+	stored := d.scanPath(path, before)
 	if info, ok := loadScan(stored); ok {
 		return info, nil
 	}
-	info, err := d.scan(ctx, path, stampOf(stat))
-	if now, statErr := os.Stat(path); statErr != nil || stampOf(now) != stampOf(stat) {
+	info, err := d.scan(ctx, path, before)
+	if now, statErr := os.Stat(path); statErr != nil || stampOf(path, now) != before {
 		return Info{}, fmt.Errorf("the video %w", ErrChanged)
 	}
 	if err == nil && stored != "" {
@@ -154,7 +161,7 @@ func (d *Decoder) verify(ctx context.Context, path string, info Info) error {
 	d.mu.Lock()
 	verified := d.verified[key]
 	d.mu.Unlock()
-	if s := stampOf(stat); s == info.Stamp || s == verified {
+	if s := stampOf(path, stat); s == info.Stamp || s == verified {
 		return nil
 	}
 	f, err := os.Open(path)
@@ -169,7 +176,7 @@ func (d *Decoder) verify(ctx context.Context, path string, info Info) error {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.verified[key] = stampOf(stat)
+	d.verified[key] = stampOf(path, stat)
 	return nil
 }
 
