@@ -188,7 +188,7 @@ func (r *registeredRank) checkFit(problem autoplan.Problem, settings map[string]
 	if err == nil {
 		return nil
 	}
-	err = fmt.Errorf("%w%s", err, paging.Remedy(plan, r.cfg.Train.GRPO.CacheTokens))
+	err = fmt.Errorf("%w%s", err, paging.Remedy(plan, r.cfg.Train.GRPO.CacheTokens, r.cfg.Train.GRPO.GenerationBatch))
 	if note := r.idleGPUs(); note != "" {
 		err = fmt.Errorf("%s. On %s, %w", note, text.Count(r.start.World, "GPU"), err)
 	}

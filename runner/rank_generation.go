@@ -51,13 +51,13 @@ func (c *evictionCheck) Step(train.StepReport) error {
 		return nil
 	}
 	c.warned = true
-	fix := "shorter contexts or fewer of them in a rollout"
+	fix := "a lower train.grpo.prompts_per_step, or shorter contexts"
 	if g := c.rank.cfg.Train.GRPO; g.CacheTokens > 0 && g.GenerationBatch > 0 {
-		fix = paging.Key + "=0 and train.grpo.generation_batch=0"
+		fix = "--set " + paging.Key + "=0 --set train.grpo.generation_batch=0"
 	} else if g.CacheTokens > 0 {
-		fix = paging.Key + "=0"
+		fix = "--set " + paging.Key + "=0"
 	} else if g.GenerationBatch > 0 {
-		fix = "train.grpo.generation_batch=0"
+		fix = "--set train.grpo.generation_batch=0"
 	}
 	err := c.console.End()
 	c.rank.printf("warning: %s; the results are the same, but the run may be faster with %s\n", warning, fix)

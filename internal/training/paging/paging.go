@@ -35,6 +35,9 @@ func Sequences(o *fsdp.Options) int {
 	if d.CacheTokens == 0 {
 		return d.Seqs
 	}
+	if d.CacheLen <= device.PageLen { // full caches take less than a page each
+		return min(max(d.CacheTokens/device.PageLen*device.PageLen/d.CacheLen, 1), d.Seqs)
+	}
 	each := budget(o)
 	return min(max((d.CacheTokens+each/2)/each, 1), d.Seqs)
 }
@@ -57,12 +60,13 @@ func Check(d fsdp.Decoding, configured, longest int) error {
 	if d.CacheLen > longest {
 		what = fmt.Sprintf("a KV cache of %d tokens, the length that tools, a task, sample prompts or general prompts need", d.CacheLen)
 	}
-	return fmt.Errorf("%s: %d is too small for %s; set at least %d, or 0 to take what memory allows", Key, configured, what, d.CacheTokens)
+	return fmt.Errorf("%s: %d is too small for %s; set at least %d, or 0 to take what memory allows. A pool has pages of %d tokens, and needs a spare one",
+		Key, configured, what, d.CacheTokens, device.PageLen)
 }
 
-// Remedy returns a clause for the error that plan does not fit, or "" if no pool is configured.
-func Remedy(plan *fsdp.Plan, configured int) string {
-	if configured == 0 {
+// Remedy returns a clause for the error that plan does not fit, or "" if neither the pool nor the sequences are configured.
+func Remedy(plan *fsdp.Plan, cacheTokens, sequences int) string {
+	if cacheTokens == 0 && sequences == 0 || plan.Decoding.Seqs == 0 {
 		return ""
 	}
 	var bytes int64
@@ -70,6 +74,9 @@ func Remedy(plan *fsdp.Plan, configured int) string {
 		if b.Kind == fsdp.Caches {
 			bytes += b.Bytes
 		}
+	}
+	if cacheTokens == 0 {
+		return fmt.Sprintf("; the KV caches take %s per rank, so set train.grpo.generation_batch to 0, or limit them with %s", text.Bytes(bytes), Key)
 	}
 	return fmt.Sprintf("; the KV pool takes %s per rank, so lower %s, or set it to 0", text.Bytes(bytes), Key)
 }
@@ -92,6 +99,9 @@ func Warning(d fsdp.Decoding, counts fsdp.GenerationCounts) string {
 	if 2*counts.Recomputed <= counts.Tokens {
 		return ""
 	}
-	return fmt.Sprintf("the KV pool of %d tokens, for %s at once, keeps running out: rank 0 has computed %d tokens again, for %d sampled and observed ones",
-		d.PoolTokens(), text.Count(d.Seqs, "sequence"), counts.Recomputed, counts.Tokens)
+	cause := fmt.Sprintf("the KV pool of %d tokens, for %s at once, keeps running out", d.PoolTokens(), text.Count(d.Seqs, "sequence"))
+	if counts.Evictions == 0 {
+		cause = fmt.Sprintf("episodes take turns in %s", text.Count(d.Seqs, "KV cache"))
+	}
+	return fmt.Sprintf("%s: rank 0 has computed %d tokens again, for %d sampled and observed ones", cause, counts.Recomputed, counts.Tokens)
 }

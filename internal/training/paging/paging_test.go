@@ -14,7 +14,7 @@ func TestRecurrentStatesLimitTheSequences(t *testing.T) {
 	for _, c := range []struct {
 		model          string
 		length, wanted int
-	}{{"qwen3-8b", 3000, 30}, {"qwen3.5-9b", 3000, 10}, {"qwen3.5-9b", 15000, 30}} {
+	}{{"qwen3-8b", 3000, 30}, {"qwen3.5-9b", 3000, 10}, {"qwen3.5-9b", 15000, 30}, {"qwen3-8b", 64, 10}} {
 		o := fsdp.Options{Type: device.BF16, Decoding: fsdp.Decoding{Seqs: 128, CacheLen: c.length, CacheTokens: 10 * c.length}}
 		o.Model, _ = model.Builtin(c.model)
 		if got := Sequences(&o); got != c.wanted {
@@ -28,7 +28,10 @@ func TestWarningNeedsMoreThanHalfRecomputed(t *testing.T) {
 	if got := Warning(d, fsdp.GenerationCounts{Tokens: 1000, Recomputed: 500}); got != "" {
 		t.Errorf("half gives %q", got)
 	}
-	if got := Warning(d, fsdp.GenerationCounts{Tokens: 1000, Recomputed: 501}); !strings.Contains(got, "501 tokens again, for 1000") {
+	if got := Warning(d, fsdp.GenerationCounts{Tokens: 1000, Recomputed: 501}); !strings.Contains(got, "12 KV caches: rank 0 has computed 501") {
 		t.Errorf("more than half gives %q", got)
+	}
+	if got := Warning(d, fsdp.GenerationCounts{Tokens: 1000, Recomputed: 501, Evictions: 1}); !strings.Contains(got, "keeps running out") {
+		t.Errorf("an eviction gives %q", got)
 	}
 }

@@ -259,7 +259,7 @@ func (r *Report) Err() error {
 			fix = "shard over more GPUs or nodes, or lower data.sequence_length"
 		}
 	}
-	fix += paging.Remedy(r.plan, r.cfg.Train.GRPO.CacheTokens)
+	fix += paging.Remedy(r.plan, r.cfg.Train.GRPO.CacheTokens, r.cfg.Train.GRPO.GenerationBatch)
 	for _, b := range r.budgets {
 		if b.exceeded() {
 			if r.longest > 0 {
