@@ -40,6 +40,7 @@ func (c *corpus) probeVideos(f *file, only string) (_ string, cause error) {
 	options, root := p.allColumns(), c.imageRoot(f)
 	options.IgnoresVectors = true
 	n, failures := 0, 0
+	var guessed error
 	for row := range in.Rows(options) {
 		p.Cells = chat.AppendColumns(p.Cells[:0], row)
 		columns := imageref.Candidates(p.Cells, only)
@@ -55,13 +56,17 @@ func (c *corpus) probeVideos(f *file, only string) (_ string, cause error) {
 				return strings.Clone(column), nil
 			}
 			failures++
-			cause = cmp.Or(cause, row.Bad(fmt.Errorf("column %.40q: %w", column, err)))
+			if err = row.Bad(fmt.Errorf("column %.40q: %w", column, err)); slices.Contains(named, column) {
+				cause = cmp.Or(cause, err)
+			} else if guessed == nil && !strings.Contains(videos[0].Path, " ") {
+				guessed = imageref.GuessedVideoError{Err: err}
+			}
 		}
 		if n++; n == probedImageRows || failures > maxProbeFailures {
 			break
 		}
 	}
-	return "", cause
+	return "", cmp.Or(cause, guessed)
 }
 
 // isVideoSource reports whether v seems to name a video. In a column whose name does not say so, only a file does.

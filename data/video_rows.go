@@ -44,6 +44,9 @@ func (p *pass) placeRowVideos(d *document) error {
 		return errors.New("the row has a video, but this model or command reads only text")
 	}
 	listed, err := imageref.VideosInCell(&d.Chat, column, value)
+	if err == nil && listed == nil && named && slices.ContainsFunc(d.Chat.Messages, hasUserVideoTag) {
+		return fmt.Errorf("the messages have a %s tag, but column %.40q is empty; give the video's path, or remove the tag", chat.VideoTag, column)
+	}
 	if err != nil || !d.HasVideoParts() && listed == nil { // the tag stays text
 		return err
 	}
@@ -64,6 +67,10 @@ func (p *pass) placeRowVideos(d *document) error {
 		}
 	}
 	return nil
+}
+
+func hasUserVideoTag(m chat.Message) bool {
+	return m.Role == chat.User && strings.Contains(m.Content, chat.VideoTag)
 }
 
 // retagVideos reads <image> as <video> in a chat whose row has a video and no image, as LLaVA-Video writes it.

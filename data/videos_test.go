@@ -191,7 +191,11 @@ func TestBadVideoRows(t *testing.T) {
 	generated := `{"prompt": "<|im_start|>user\n<|video_pad|><|im_end|>\n<|im_start|>assistant\n", "reply": "a", "finish_reason": "stop", "where": "a:1", "row": {}}`
 	_, err := Open(t.Context(), imageSettings(t, o, "a.jsonl", generated), o)
 	wantError(t, err, "the reply was generated about a video")
-	s := imageSettings(t, o, "a.jsonl", good)
+	s := imageSettings(t, o, "a.jsonl", good+videoRow("null", "<video>q", "a"))
+	s.Videos.Column = "videos"
+	_, err = Open(t.Context(), s, o)
+	wantError(t, err, "a.jsonl:2: ", `column "videos" is empty`)
+	s = imageSettings(t, o, "a.jsonl", good)
 	_, err = Open(t.Context(), s.ForPrompts(8, "auto").ForTools(false), o)
 	wantError(t, err, "tools and episodes do not support")
 	_, err = Open(t.Context(), s.ForImages("", 0), o)

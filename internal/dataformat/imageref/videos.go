@@ -47,6 +47,12 @@ func (r Root) ResolveVideo(name string) (string, error) {
 	return path, nil
 }
 
+// GuessedVideoError says why a value cannot be read that only its extension marks as a video. It may be mere text.
+type GuessedVideoError struct{ Err error }
+
+func (e GuessedVideoError) Error() string { return e.Err.Error() }
+func (e GuessedVideoError) Unwrap() error { return e.Err }
+
 // File is an image or a video that a user names for a single prompt.
 type File struct {
 	Path    string

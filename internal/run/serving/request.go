@@ -41,7 +41,7 @@ func (m Model) writeRequest(p *page) {
 	if strings.Contains(request.Raw, requests.VideoURL) {
 		p.paragraph("Replace `\"YOUR_VIDEO\"` with the path of a video file, which needs `pip install av`, or with a list of its frames' paths.\n" +
 			"The function sends the frames that training would choose, with their times. Given the file itself, a server chooses others.\n" +
-			"If your rows set `fps` or `sample_fps`, pass that as `fps`; for `nframes`, pass `fps=1000` and that number as `max_frames`. Cut a segment out first,\n" +
+			"If your rows set `fps` or `sample_fps`, pass that as `fps`; for `nframes`, pass `fps=1000` and the even number of frames as `max_frames`. Cut a segment out first,\n" +
 			"and add its first frame's number to `frames_indices`. Call the function for each video of a request; they share one set of times, so they need equal lengths and rates.")
 	}
 	if s.SpecialTokens {

@@ -41,7 +41,7 @@ def video_as_trained(source, fps=%v, max_frames=%d, side=%d, max_tokens=%d):
     else:
         import av
         with av.open(source) as file:
-            stream = file.streams.video[0]
+            stream = file.streams.best("video")
             rate, tick, shown = float(stream.average_rate or 0), float(stream.time_base), [f.time for f in file.decode(stream)]
         total, measured = len(shown), (len(shown) - 1) / (max(shown) - min(shown))
         if not rate or rate * tick == 1 and rate > 1.5 * measured:  # the header gives only the unit of time
@@ -49,7 +49,7 @@ def video_as_trained(source, fps=%v, max_frames=%d, side=%d, max_tokens=%d):
         count = int(min(max(total / rate * fps, 4), max_frames, total)) // 2 * 2
         indices = [round(i * (total - 1) / (count - 1)) for i in range(count)]
         with av.open(source) as file:
-            frames = [upright(f) for i, f in enumerate(file.decode(video=0)) if i in indices]
+            frames = [upright(f) for i, f in enumerate(file.decode(file.streams.best("video"))) if i in indices]
     grid = [round(n / side) for n in frames[0].size]
     if math.prod(grid) > max_tokens:
         shrink = math.sqrt(math.prod(frames[0].size) / (max_tokens * side * side))

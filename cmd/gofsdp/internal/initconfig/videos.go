@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
+	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
@@ -64,9 +65,11 @@ func (c *Config) findVideos(ctx context.Context, r *reader, set *rowSet) error {
 			s.Images.Root, set.imageRoot = roots[0], roots[0]
 		}
 	}
+	_, isGuess := errors.AsType[imageref.GuessedVideoError](cause)
+	isElsewhere := errors.Is(cause, fs.ErrNotExist) || errors.Is(cause, pixels.ErrOutsideRoot)
 	switch {
 	case hasImages && s.Videos.Column == "": // the column may only name the images' origin, so videos need their tags
-	case cause != nil && s.Videos.Column == "" && !errors.Is(cause, fs.ErrNotExist) && !errors.Is(cause, pixels.ErrOutsideRoot):
+	case cause != nil && s.Videos.Column == "" && (isGuess || !isElsewhere):
 		r.log("warning: no video can be read, so %s is not set: %v", videoColumnKey, cause)
 	case cause != nil:
 		return c.unreadableVideos(ctx, set, cause)
