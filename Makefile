@@ -211,9 +211,11 @@ generation.needs = $(GENERATION_NEEDS)
 generation.args = .cache/smollm2 $(LLAMA_CPP)
 videos.needs = .venv/trl/ready .venv/pixels/ready .venv/video/ready
 videos.path = $(TRL):$(PIXELS):$$(echo $(CURDIR)/.venv/video/lib/*/site-packages)
+motion.needs = $(videos.needs)
+motion.path = $(videos.path)
 pages.needs = .cache/smollm2/ready
 pages.args = .cache/smollm2
-SCRIPTS := agents boxes digits episodes generation grpo int8 losses pages quality videos
+SCRIPTS := agents boxes digits episodes generation grpo int8 losses motion pages quality videos
 
 .PHONY: measure
 measure: need-script build .venv/model/ready $($(SCRIPT).needs) ## Run the benchmark bench/finetune/SCRIPT.py (network, Python)
@@ -316,11 +318,12 @@ else
 endif
 
 # The skipped tests start other arm64 programs, expect the speed of real hardware, or cover x86 stores.
+# Those that need FULL=1 here cover Go code that all platforms share.
 .PHONY: test-arm64
 test-arm64: need-go ## Test the NEON kernels under emulation (needs aarch64-linux-gnu-gcc and qemu-aarch64)
 	@hash aarch64-linux-gnu-gcc qemu-aarch64 || \
 		{ echo "on Debian or Ubuntu: apt-get install gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user" >&2; exit 1; }
-	GOFSDP_MEDIUM=$(FULL) GOARCH=arm64 CGO_ENABLED=1 CC=aarch64-linux-gnu-gcc $(GO_TEST) -short -skip '^Test(PoolStress|Bind|Measured|NonTemporal)' \
+	GOFSDP_MEDIUM=$(FULL) GOARCH=arm64 CGO_ENABLED=1 CC=aarch64-linux-gnu-gcc $(GO_TEST) -short -skip '^Test(PoolStress|Bind|Measured|NonTemporal$(if $(FULL),,|GEMMWorkStealing|ALaunchAllocates))' \
 		-exec 'qemu-aarch64 -cpu cortex-a72 -L /usr/aarch64-linux-gnu' $(ARGS) ./cpu
 	GOARCH=arm64 CGO_ENABLED=1 CC=aarch64-linux-gnu-gcc $(GO_TEST) -short -run Int8 -exec 'qemu-aarch64 -cpu neoverse-n1 -L /usr/aarch64-linux-gnu' ./cpu
 
@@ -473,9 +476,12 @@ test-browser: need-go need-cc ## Test report.html in a headless browser (Chromiu
 test-tokenizer: need-go .venv/tokenizer/ready ## Compare the tokenizer with Qwen's real vocabulary (network, Python, npm)
 	tools/golden/tokenizer/qwen.sh .cache/qwen .venv/tokenizer/bin/python
 
+# Under tools/forkserver.py, scripts need not import PyTorch again.
+REFERENCE_PYTHON = $(or $(FORKED_PYTHON),$(CURDIR)/.venv/model/bin/python)
+
 .PHONY: test-huggingface
 test-huggingface: need-go need-cc .venv/model/ready .venv/pixels/ready ## Test model import and export against transformers (network, Python, 6 GB)
-	GOFSDP_PIXELS=$(PIXELS) GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
+	GOFSDP_PIXELS=$(PIXELS) GOFSDP_PYTHON=$(REFERENCE_PYTHON) \
 		$(GO_TEST) -count=1 -run 'Transformers|HuggingFaceHub' ./checkpoint ./cmd/gofsdp ./model ./train ./internal/remote/fetch
 
 .venv/pixels/ready .venv/digits/ready: PIP_INSTALL := --no-deps
@@ -483,16 +489,16 @@ test-huggingface: need-go need-cc .venv/model/ready .venv/pixels/ready ## Test m
 
 .PHONY: test-chat
 test-chat: need-go .venv/model/ready .venv/trl/ready ## Compare templates with Jinja2, and real models' with transformers (network, Python, 6 GB)
-	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_CHAT_TEMPLATES=$(TRL)/trl/chat_templates \
+	GOFSDP_PYTHON=$(REFERENCE_PYTHON) GOFSDP_CHAT_TEMPLATES=$(TRL)/trl/chat_templates \
 		$(GO_TEST) -count=1 -run 'Transformers|Jinja2|ModelTemplates' ./data ./internal/dataformat/chat ./internal/dataformat/jinja ./internal/run/serving ./train/internal/task
 
 .PHONY: test-peft
 test-peft: need-go need-cc .venv/model/ready .venv/trl/ready .venv/pixels/ready $(FULL_MODELS) ## Compare LoRA and NF4 with PEFT and bitsandbytes (network, Python, 6 GB)
-	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_PEFT=$(TRL) GOFSDP_PIXELS=$(PIXELS) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run PEFT ./train ./cmd/gofsdp
+	GOFSDP_PYTHON=$(REFERENCE_PYTHON) GOFSDP_PEFT=$(TRL) GOFSDP_PIXELS=$(PIXELS) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run PEFT ./train ./cmd/gofsdp
 
 .PHONY: test-trl
 test-trl: need-go need-cc .venv/model/ready .venv/trl/ready $(FULL_MODELS) ## Compare DPO, GRPO and episodes with TRL (network, Python, 6 GB)
-	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_TRL=$(TRL) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run 'MatchesTRL|StopsAfterDPO' ./train ./internal/training/reward ./internal/training/toolchat $(ARGS)
+	GOFSDP_PYTHON=$(REFERENCE_PYTHON) GOFSDP_TRL=$(TRL) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run 'MatchesTRL|StopsAfterDPO' ./train ./internal/training/reward ./internal/training/toolchat $(ARGS)
 
 .PHONY: test-agents
 test-agents: need-go need-cc .venv/agents/ready ## Train agents of seven frameworks (network once, Python)
@@ -611,7 +617,7 @@ lint-vet: need-go need-cc
 .PHONY: lint-cgo
 lint-cgo: need-go need-cc
 	CGO_CPPFLAGS=-DCHECKOUT=$$(pwd | cksum | cut -d' ' -f1) $(EMPTY_C) go vet -cgocall -tags $(TAGS),$(BASE_TAGS) \
-		$$(go list -tags $(TAGS),$(BASE_TAGS) -f '{{if .CgoFiles}}{{.ImportPath}}{{end}}' ./...)
+		$$(go list -tags $(TAGS),$(BASE_TAGS) -f '{{if .CgoFiles}}{{.ImportPath}}{{end}}' $(PACKAGES))
 
 .PHONY: lint-deadcode
 lint-deadcode: need-go need-cc $(TOOLS)/built

@@ -31,7 +31,7 @@ import (
 const (
 	// mutantsVariable selects the mutants: a count, spread over kernels and kinds; a fraction such as 1/100; or "all".
 	mutantsVariable = "GOFSDP_MUTANTS"
-	// familiesVariable restricts mutation testing and ptxas to the listed PTX modules.
+	// familiesVariable restricts mutation testing, ptxas and the comparisons with the reference to the listed PTX modules.
 	familiesVariable = "GOFSDP_KERNELS"
 	// maxSurvivorPercent is the percentage of mutants that may survive.
 	maxSurvivorPercent = 5
@@ -43,6 +43,17 @@ func selectedModules() []string {
 		return listed
 	}
 	return Modules()
+}
+
+// isSelected reports whether op launches a kernel of selectedModules, or cannot be lowered.
+func isSelected(op device.Op) bool {
+	if os.Getenv(familiesVariable) == "" {
+		return true
+	}
+	launches, err := Lower(op)
+	return err != nil || slices.ContainsFunc(All(), func(k Kernel) bool {
+		return slices.Contains(selectedModules(), k.Module) && slices.ContainsFunc(launches, func(l Launch) bool { return l.Kernel == k.Name })
+	})
 }
 
 // A trial is an operation recorded from a test, to be replayed on mutants.

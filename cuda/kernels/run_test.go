@@ -135,6 +135,8 @@ func verifyCopies(memory optest.Memory, rng *rand.Rand, op device.Op, copyOf fun
 	if recorder != nil {
 		recorder(copyOf(op), nil)
 		return nil
+	} else if !isSelected(op) {
+		return nil
 	}
 	bounds, want := memory.Bounds(op), memory.Clone(op)
 	want.Reference()
@@ -160,6 +162,8 @@ func verifyCopies(memory optest.Memory, rng *rand.Rand, op device.Op, copyOf fun
 func verifyWithCheck(rng *rand.Rand, op device.Op, check func(got, want device.Op) error) error {
 	if recorder != nil {
 		recorder(op, check)
+		return nil
+	} else if !isSelected(op) {
 		return nil
 	}
 	if err := run(op, schedules[2], rng.Uint64()); err != nil {
@@ -262,6 +266,8 @@ func TestKernelsPropagateNaNAndInfinity(t *testing.T) {
 				optest.Set(*device.Operands(poisoned)[i].T, rng.IntN(int(o.T.Len)), poison)
 				if recorder != nil {
 					recorder(poisoned, optest.KeepsPoison)
+					continue
+				} else if !isSelected(poisoned) {
 					continue
 				}
 				want := memory.Clone(poisoned)

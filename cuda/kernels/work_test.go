@@ -30,6 +30,9 @@ func TestInstructionAndByteCountsMatchGoldenWorkFile(t *testing.T) {
 		if c.traps {
 			continue // how much other blocks execute before a trap is unspecified
 		}
+		if !isSelected(c.op) {
+			continue
+		}
 		launches, err := Lower(c.op)
 		if err != nil {
 			t.Fatal(err)
@@ -58,7 +61,9 @@ func TestInstructionAndByteCountsMatchGoldenWorkFile(t *testing.T) {
 	fmt.Fprintln(w, "instructions\tby lanes\tproducts\tbytes read\twritten\t  kernel")
 	for _, k := range All() {
 		s := work[k.Name]
-		if s == nil {
+		if !slices.Contains(selectedModules(), k.Module) {
+			continue
+		} else if s == nil {
 			t.Errorf("no test runs %s", k.Name)
 			continue
 		}
@@ -69,14 +74,15 @@ func TestInstructionAndByteCountsMatchGoldenWorkFile(t *testing.T) {
 	writeNF4Work(t, w)
 	writeWindowWork(t, w)
 	w.Flush()
-	if *update {
+	isPartial := len(selectedModules()) < len(Modules())
+	if *update && !isPartial {
 		if err := os.WriteFile("work.txt", table.Bytes(), 0o666); err != nil {
 			t.Fatal(err)
 		}
 	}
-	got, want := strings.Split(table.String(), "\n"), strings.Split(readFile(t, "work.txt"), "\n")
+	got, want := unpaddedLines(table.String()), unpaddedLines(readFile(t, "work.txt"))
 	for _, l := range want {
-		if !slices.Contains(got, l) {
+		if !slices.Contains(got, l) && !isPartial {
 			t.Errorf("- %s", l)
 		}
 	}
@@ -92,4 +98,12 @@ func TestInstructionAndByteCountsMatchGoldenWorkFile(t *testing.T) {
 
 func writeWork(w io.Writer, s *ptx.Stats, name string) {
 	fmt.Fprintf(w, "%d\t%d\t%d\t%d\t%d\t  %s\n", s.Instructions, s.LaneInstructions, s.Mma, s.Read, s.Written, name)
+}
+
+// unpaddedLines returns the lines of a table with one space between cells, since a column's width depends on all rows.
+func unpaddedLines(table string) (lines []string) {
+	for line := range strings.Lines(table) {
+		lines = append(lines, strings.Join(strings.Fields(line), " "))
+	}
+	return lines
 }
