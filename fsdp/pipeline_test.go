@@ -222,8 +222,10 @@ func TestPipelineWithDelaysIsBitIdenticalOnEveryTransport(t *testing.T) {
 	} {
 		o.Seqs, o.HeadRows = 1+i/2, 5*i
 		want := trained(t, o, 2, o.Seqs*o.stages(), nil)
-		for _, x := range transports {
-			same(t, x.name, x.train(t, o, 2, o.Seqs*o.stages(), *seed+uint64(i)), want)
+		for k, x := range transports {
+			if testtier.IsFull() || k == i%len(transports) { // each job and each transport at least once
+				same(t, x.name, x.train(t, o, 2, o.Seqs*o.stages(), *seed+uint64(i)), want)
+			}
 		}
 	}
 }

@@ -61,7 +61,11 @@ func activations(p *Plan) (sum int64) {
 // buffers is within 2% of their peak live size, and planning is fast.
 func TestBufferLayoutIsNearOptimalAndPlanningIsFast(t *testing.T) {
 	testtier.Long(t)
-	for _, name := range []string{"qwen2.5-7b", "qwen2.5-0.5b", "qwen3-0.6b", "smollm2-135m", "tiny"} {
+	names := []string{"qwen2.5-7b", "qwen3-0.6b", "tiny"}
+	if testtier.IsFull() {
+		names = append(names, "qwen2.5-0.5b", "smollm2-135m")
+	}
+	for _, name := range names {
 		src, err := model.Resolve(name)
 		if err != nil {
 			t.Fatal(err)

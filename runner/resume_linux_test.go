@@ -123,9 +123,12 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 	} {
 		writeFile(t, file, rows)
 		first, resume := firstRun(t, append(c.base, "data.path="+file)...)
-		for _, change := range c.changes {
+		for i, change := range c.changes {
 			key, _, _ := strings.Cut(change, "=")
 			delete(untested, key)
+			if strings.HasPrefix(key, "train.") && i%4 != 0 && !testtier.IsFull() { // the same code compares them all
+				continue
+			}
 			settings := []string{change, "run.checkpoint.resume_from=" + filepath.Join(first.Dir, trainstate.Name(2))}
 			if key == "data.template.text" || key == "data.format" {
 				settings = append(settings, "data.rows=auto")

@@ -70,11 +70,14 @@ func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus, bucket *
 	s.run(t, `for dir in /volumes/pods/*/tmp/ray; do mkdir "$dir/v"; cp -r /opt/bin/gofsdp ~/www/job.zip ~/aws qwen text.jsonl "$dir/v"; done`)
 
 	// The launcher retries for a minute, during which other jobs run.
-	rejected := s.start(t, bucket.rejectedRun()+cluster)
-	rejected.await(t, `until the upload succeeds`)
-	waitFor(t, "its ranks to exit", func() bool {
-		return !slices.ContainsFunc(s.kubelet.processes(""), regexp.MustCompile(`^\S+ rank\b`).MatchString)
-	})
+	var rejected *client
+	if testtier.IsFull() {
+		rejected = s.start(t, bucket.rejectedRun()+cluster)
+		rejected.await(t, `until the upload succeeds`)
+		waitFor(t, "its ranks to exit", func() bool {
+			return !slices.ContainsFunc(s.kubelet.processes(""), regexp.MustCompile(`^\S+ rank\b`).MatchString)
+		})
+	}
 	t.Run("LoRA", func(t *testing.T) { s.loraOnGPUs(t, owner.RayClusterName) })
 	t.Run("GRPO", func(t *testing.T) { s.grpo(t, cluster) })
 	t.Run("Replay", func(t *testing.T) { s.replay(t, cluster) })
@@ -110,6 +113,7 @@ func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus, bucket *
 		expect(t, s.run(t, "cat ~/runs/bad-*/logs/ray-job.log"), `data\.path.*missing\.jsonl`)
 	})
 	t.Run("RejectedUpload", func(t *testing.T) {
+		testtier.Full(t) // packages runner and rayjob test both sides of it
 		expect(t, rejected.wait(t, exit.Failure), `access denied`, `came from the head pod`, `model: +/root/runs/rejected/model`, `deleted RayJob`)
 		s.checkRescuedModel(t)
 	})

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -71,6 +72,7 @@ func (s *suite) waitingAgentIsDemand(t *testing.T) {
 	run.await(t, `waiting for nodes: need 2 nodes with 1 CPU`)
 	demand := regexp.MustCompile(`'CPU': 1.0.*: 1\+ pending`)
 	eventually(t, waitTimeout, func() error {
+		time.Sleep(3 * time.Second) // the command takes a CPU-second
 		status := start(t, s.head.Command("ray", "status"))
 		status.expect(t, 0)
 		if !demand.MatchString(status.output()) {

@@ -41,7 +41,7 @@ func TestRealSizesOnSimulatedGPUs(t *testing.T) {
 		set   string
 	}
 	const short, long, nf4 = "data.sequence_length=2048", "data.sequence_length=32768", "train.lora.base=nf4"
-	const gateJobs = 2
+	const gateJobs = 1 // TestHostWorkAtRealSize also runs LoRA and Qwen3.5 at real size
 	jobs := []job{
 		{"qwen2.5-1.5b", false, "scaling.sharding.strategy=shard_grad_op"},
 		{"qwen3.5-27b", true, ""},
