@@ -17,11 +17,15 @@ import (
 )
 
 // growingEpisode observes several pages at once, so that it needs few passes to exhaust a pool.
-const growingEpisode = `def play(row, model):
+const growingEpisode = `import itertools
+numbers = itertools.count()
+
+def play(row, model):
+    number = next(numbers)  # equal episodes would share their pages
     first = model.chat(model.messages)["choices"][0]["message"]
-    observation = {"role": "user", "content": f"{model.seed % 1000} " + "\x01" * 520}
+    observation = {"role": "user", "content": f"{number} " + "\x01" * 520}
     model.chat([*model.messages, first, observation])
-    return model.seed % 7
+    return number
 `
 
 // Qwen3-8B with replies of up to 8,192 tokens gets a pool on eight L4s. Its twin runs out of a small one.
@@ -30,6 +34,7 @@ func TestTwinOfALongJobEvictsOnSimulatedGPUs(t *testing.T) {
 	job := drawnJob{model: "Qwen/Qwen3-8B", start: "hub", kind: "grpo", gpus: 8}
 	user := newManualSite(t).newReader(t)
 	user.mustRun("init", "run.yaml", "--model", job.model, "--data", "tasks.jsonl", "--lora", "--reward", "answer",
+		"--prompt-column", "prompt", "--answer-column", "query",
 		"--set", "train.grpo.max_completion_length=8192", "--set", "train.grpo.prompts_per_step=32")
 	plan := user.mustRun("plan", "run.yaml", "--json", "--hardware", "g6.12xlarge", "--ranks", "8", "--nodes", "2")
 	g := gjson.Get(plan, "grpo")

@@ -3,10 +3,12 @@ package e2e
 import (
 	"errors"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -77,8 +79,13 @@ func (s *suite) replacedPod(t *testing.T) {
 func (s *suite) killedPod(t *testing.T) {
 	testtier.Full(t) // replacedPod kills a pod too
 	run := s.startTraining(t)
-	s.workers[len(s.workers)-1].Kill()
-	run.expectCause(t, 5, s.workers[len(s.workers)-1].Name+`.*was lost`)
+	// After earlier tests have replaced workers, one of the job's nodes may be the head.
+	i := slices.IndexFunc(s.workers, func(n *testcluster.Node) bool { return len(findProcesses(n, jobID(t), "agent")) > 0 })
+	if i < 0 {
+		t.Fatal("the job runs on no worker")
+	}
+	s.workers[i].Kill()
+	run.expectCause(t, 5, s.workers[i].Name+`.*was lost`)
 }
 
 func (s *suite) deadHead(t *testing.T) {
