@@ -26,7 +26,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-var drawnJobs = flag.Int("jobs", 0, "number of jobs that TestDrawnJobsStart draws; 0: 3, or 100 where FULL=1")
+var drawnJobs = flag.Int("jobs", 0, "number of jobs that TestDrawnJobsStart draws; 0: 2, or 100 where FULL=1")
 
 // drawnJob is a fine-tuning job as a user would describe it.
 type drawnJob struct {
