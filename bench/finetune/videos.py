@@ -27,12 +27,13 @@ import torch
 from banking77 import Record
 from harness import LORA, LORA_ALPHA, LORA_RANK, ROOT, Job, call, tuned_environment
 from images import VISION
-from multimodal import QWEN35, TEMPLATE, ImageBatch, ImageExample, ImagePeer, collate, write_model
+from multimodal import QWEN35, TEMPLATE, Family, ImageBatch, ImageExample, ImagePeer, collate, write_model
 from peer import MicroBatch
 from qwen35 import SHAPE, exclude_delta_rule_from_compile
 from transformers.video_utils import VideoMetadata
 
 RATE, FPS, FRAME_TOKENS = 30, 2, 128
+STEP_SECONDS = 4  # the length of the clip of the row step
 QUESTION, ANSWER = "Describe what happens in the clip.", "The camera pans slowly to the right, over a blurred pattern."
 SMALL_TEXT = SHAPE | {"hidden_size": 32, "intermediate_size": 32, "num_hidden_layers": 1, "num_attention_heads": 1}
 SMALL_TEXT |= {"num_key_value_heads": 1, "layer_types": ["full_attention"]}
@@ -74,9 +75,9 @@ def write_rows(clip: Path, count: int) -> Path:
     return path
 
 
-def write_video_model(path: Path, text: Record, vision: Record, words: str = "") -> Path:
+def write_video_model(path: Path, family: Family, text: Record, vision: Record, words: str = "") -> Path:
     if not path.exists():
-        write_model(path, QWEN35, text, vision, min_tokens=4, words=words)
+        write_model(path, family, text, vision, min_tokens=4, words=words)
         video = "'<|vision_start|><|video_pad|><|vision_end|>' if part.type == 'video' else part.text"
         (path / "chat_template.jinja").write_text(TEMPLATE.replace("part.text", video))
     return path
@@ -108,25 +109,33 @@ def step_seconds(args: argparse.Namespace, clip: Path, job: Job, steps: int) -> 
     return (long - short) / steps
 
 
+def read_clip(processor: Any, clip: Path, question: str, **options: Any) -> Any:
+    """Returns a model's inputs for a short clip, of which it converts only the frames that qwen-vl-utils chooses."""
+    with av.open(str(clip)) as container:
+        stream = container.streams.video[0]
+        total, rate = stream.frames, float(stream.average_rate or RATE)
+        stream.codec_context.thread_count = 1
+        indices = torch.linspace(0, total - 1, int(total / rate * FPS) // 2 * 2).round().long().tolist()
+        decoded = enumerate(container.decode(video=0))
+        frames = [torch.from_numpy(frame.to_ndarray(format="rgb24")) for i, frame in decoded if i in indices]
+    content = [{"type": "video"}, {"type": "text", "text": question}]
+    prompt = processor.apply_chat_template([{"role": "user", "content": content}], add_generation_prompt=True)
+    if type(processor).__name__ == QWEN35.processor:  # which does this itself from transformers 5.25 on
+        prompt = prompt.replace("<|vision_start|><|video_pad|><|vision_end|>", "<|video_pad|>")
+    return processor(
+        text=[prompt],
+        videos=[torch.stack(frames).permute(0, 3, 1, 2)],
+        video_metadata=[VideoMetadata(total_num_frames=total, fps=rate, frames_indices=indices)],
+        do_sample_frames=False,
+        return_tensors="pt",
+        **options,
+    )
+
+
 class VideoPeer(ImagePeer):
     def read(self, clip: Path) -> ImageExample:
-        """Decodes a clip, of which it converts only the frames that qwen-vl-utils chooses."""
-        with av.open(str(clip)) as container:
-            total = container.streams.video[0].frames
-            container.streams.video[0].codec_context.thread_count = 1
-            indices = torch.linspace(0, total - 1, total // RATE * FPS).round().long().tolist()
-            decoded = enumerate(container.decode(video=0))
-            frames = [torch.from_numpy(frame.to_ndarray(format="rgb24")) for i, frame in decoded if i in indices]
-        content = [{"type": "video"}, {"type": "text", "text": QUESTION}]
-        prompt = self.processor.apply_chat_template([{"role": "user", "content": content}], add_generation_prompt=True)
-        inputs = self.processor(
-            text=[prompt],
-            videos=[torch.stack(frames).permute(0, 3, 1, 2)],
-            video_metadata=[VideoMetadata(total_num_frames=total, fps=RATE, frames_indices=indices)],
-            do_sample_frames=False,
-            size={"shortest_edge": 1, "longest_edge": len(frames) * FRAME_TOKENS * QWEN35.token_side**2},
-            return_tensors="pt",
-        )
+        size = {"shortest_edge": 1, "longest_edge": STEP_SECONDS * FPS * FRAME_TOKENS * QWEN35.token_side**2}
+        inputs = read_clip(self.processor, clip, QUESTION, size=size)
         reply = [*self.tokenizer.encode(ANSWER, add_special_tokens=False), self.tokenizer.eos_token_id]
         return ImageExample(inputs["input_ids"][0].tolist(), reply, inputs["pixel_values_videos"], inputs["video_grid_thw"])
 
@@ -149,8 +158,8 @@ def own_seconds(work: Callable[[], Any], repeats: int) -> float:
 
 
 def step(args: argparse.Namespace) -> Record:
-    clip, model = args.work / "360p.mp4", write_video_model(args.work / "model", SHAPE, VISION)
-    write_clip(clip, 360, 4, args.source)
+    clip, model = args.work / "360p.mp4", write_video_model(args.work / "model", QWEN35, SHAPE, VISION)
+    write_clip(clip, 360, STEP_SECONDS, args.source)
     exclude_delta_rule_from_compile()
     peer = VideoPeer(model, 1, (LORA_RANK, LORA_ALPHA))
     example = peer.read(clip)
@@ -183,7 +192,7 @@ def step(args: argparse.Namespace) -> Record:
 
 
 def small_job(args: argparse.Namespace) -> Job:
-    model = write_video_model(args.work / "small", SMALL_TEXT, SMALL_VISION, words=QUESTION + ANSWER)
+    model = write_video_model(args.work / "small", QWEN35, SMALL_TEXT, SMALL_VISION, words=QUESTION + ANSWER)
     return LORA | {"model": model, "data.sequence_length": 2304}
 
 
