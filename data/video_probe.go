@@ -56,7 +56,8 @@ func (c *corpus) probeVideos(f *file, only string) (_ string, cause error) {
 				return strings.Clone(column), nil
 			}
 			failures++
-			if err = row.Bad(fmt.Errorf("column %.40q: %w", column, err)); slices.Contains(named, column) {
+			err = row.Bad(fmt.Errorf("column %.40q: %w", column, err))
+			if slices.Contains(named, column) {
 				cause = cmp.Or(cause, err)
 			} else if guessed == nil && !strings.Contains(videos[0].Path, " ") {
 				guessed = imageref.GuessedVideoError{Err: err}

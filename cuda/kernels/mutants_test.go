@@ -52,7 +52,8 @@ func isSelected(op device.Op) bool {
 	}
 	launches, err := Lower(op)
 	return err != nil || slices.ContainsFunc(All(), func(k Kernel) bool {
-		return slices.Contains(selectedModules(), k.Module) && slices.ContainsFunc(launches, func(l Launch) bool { return l.Kernel == k.Name })
+		isLaunched := slices.ContainsFunc(launches, func(l Launch) bool { return l.Kernel == k.Name })
+		return isLaunched && slices.Contains(selectedModules(), k.Module)
 	})
 }
 
