@@ -22,7 +22,7 @@ func TestPredictedPipelineSteps(t *testing.T) {
 		// The lower bounds are about the time of the kernels alone.
 		{"published", "1x8", nil, 0.09, 0.16, 0, 0},
 		{"4B full", "1x8", slices.Concat(fineTune, []string{"model=qwen3.5-4b"}), 0.4, 0.7, 0.4, 0},
-		{"27B LoRA", "1x8", slices.Concat(fineTune, []string{"model=qwen3.5-27b", "train.lora.rank=16"}), 1.1, 2.6, 0.4, 0.04},
+		{"27B LoRA", "2x4", slices.Concat(fineTune, []string{"model=qwen3.5-27b", "train.lora.rank=16"}), 1.1, 2.6, 0.4, 0.04},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if c.set != nil {
