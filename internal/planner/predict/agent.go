@@ -103,7 +103,8 @@ func (e *simulatedEpisode) isRunning() bool { return e.prefill+e.sampled > 0 }
 
 type simulatedRank struct {
 	episodes []simulatedEpisode
-	free     int // slots
+	running  []*simulatedEpisode // as of nextPasses
+	free     int                 // slots
 	stalled  bool
 }
 
@@ -116,6 +117,8 @@ type turnSimulation struct {
 
 	ranks   []simulatedRank
 	elapsed Prediction
+
+	queued, parked []*simulatedEpisode // admit's buffers
 }
 
 // advance runs the passes up to the next event, or waits for it. It returns false once all episodes have ended.
@@ -147,7 +150,7 @@ func (s *turnSimulation) advance() bool {
 func (s *turnSimulation) admit(r *simulatedRank) (next float64) {
 	next, now := math.Inf(1), s.elapsed.Step
 	idleSince := 0.0
-	var queued, parked []*simulatedEpisode
+	queued, parked := s.queued[:0], s.parked[:0]
 	for i := range r.episodes {
 		e := &r.episodes[i]
 		switch {
@@ -172,6 +175,7 @@ func (s *turnSimulation) admit(r *simulatedRank) (next float64) {
 			queued = append(queued, e)
 		}
 	}
+	s.queued, s.parked = queued, parked
 	for _, e := range queued {
 		r.stalled = r.free == 0 && s.StallLimit > 0 && (r.stalled || now >= idleSince+s.StallLimit)
 		switch {
@@ -204,33 +208,29 @@ func (s *turnSimulation) start(e *simulatedEpisode, prefill int) {
 
 // nextPasses returns the rows that a rank asks for, and the passes in which that cannot change.
 func (s *turnSimulation) nextPasses(r *simulatedRank) (rows, passes int) {
-	passes = math.MaxInt
+	passes, r.running = math.MaxInt, r.running[:0]
 	for i := range r.episodes {
-		switch e := &r.episodes[i]; {
+		e := &r.episodes[i]
+		switch {
 		case e.prefill > 0:
 			rows += e.prefill
 			passes = min(passes, max(e.prefill/s.maxRows, 1))
 		case e.sampled > 0:
 			rows++
 			passes = min(passes, e.sampled)
+		default:
+			continue
 		}
+		r.running = append(r.running, e)
 	}
 	return min(rows, s.maxRows), passes
 }
 
 // run gives each running call one row of each pass, and the other rows to the first prompts.
 func (s *turnSimulation) run(r *simulatedRank, rows, passes int) {
-	spare := rows * passes
-	for i := range r.episodes {
-		if r.episodes[i].isRunning() {
-			spare -= passes
-		}
-	}
-	for i := range r.episodes {
-		e := &r.episodes[i]
-		if !e.isRunning() {
-			continue
-		} else if e.prefill > 0 {
+	spare := (rows - len(r.running)) * passes
+	for _, e := range r.running {
+		if e.prefill > 0 {
 			n := min(e.prefill, passes+spare)
 			e.prefill -= n
 			spare -= n - passes
