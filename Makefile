@@ -575,7 +575,7 @@ gpu-check-bundle: need-go need-cc ## Build bin/gpu-check, for GPU machines witho
 	cp tools/gpucheck/run $(BUNDLE)/run
 	@if $(MAKE) --no-print-directory witness-binary; then cp bin/witness.test $(BUNDLE)/; \
 		else echo "the witness cannot be built here, so its part will not be run" >&2; fi
-	@du -sm $(BUNDLE) | awk '{ print $$1 " MB in " $$2; if ($$1 > 110) { print "the bundle exceeds 110 MB" > "/dev/stderr"; exit 1 } }'
+	@du -sm $(BUNDLE) | awk '{ print $$1 " MB in " $$2; if ($$1 > 90) { print "the bundle exceeds 90 MB" > "/dev/stderr"; exit 1 } }'
 
 .PHONY: gpu-check-nogpu
 gpu-check-nogpu: gpu-check-bundle ## Test that the bundle reports a missing GPU
