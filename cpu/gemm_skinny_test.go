@@ -53,10 +53,10 @@ func TestSkinnyGEMMsKeepTheSummationOrder(t *testing.T) {
 }
 
 // The row counts select gemm_vector.c and every tile of the few-rows GEMMs, with and without padding. Only
-// multiples of 16 suit gemm_few_rows_avx512.c, and for one row only the last shape is large enough.
+// multiples of the vector length suit gemm_transposing.h, and for one row only the last shape is large enough.
 func TestFewRowGEMMsKeepTheSummationOrder(t *testing.T) {
 	r, pools := seed(t), pools(t)
-	for i, rows := range []int{1, 2, 8, 9, 16, 19, 25, 32, 64} {
+	for i, rows := range []int{1, 2, 3, 5, 6, 8, 9, 16, 19, 25, 32, 64} {
 		for j, types := range [][2]device.DType{{device.F32, device.F32}, {device.BF16, device.BF16}, {device.BF16, device.F32}} {
 			start := []string{"zero", "bias", "accumulate"}[(i+j)%3]
 			checkSummationOrder(t, r, pools, skinnyGEMM{"decode", rows, 97 + 7*i, 128 + i, false, true}, types[0], types[1], start)
@@ -64,6 +64,9 @@ func TestFewRowGEMMsKeepTheSummationOrder(t *testing.T) {
 				checkSummationOrder(t, r, pools, skinnyGEMM{"decode", rows, 144, 144, false, true}, types[0], types[1], start)
 				checkSummationOrder(t, r, pools, skinnyGEMM{"LoRA A", rows, 16, 80, false, true}, types[0], types[1], start)
 				checkSummationOrder(t, r, pools, skinnyGEMM{"LoRA B", rows, 80, 16, false, true}, types[0], types[1], start)
+			}
+			if rows <= 6 {
+				checkSummationOrder(t, r, pools, skinnyGEMM{"decode", rows, 136, 152, false, true}, types[0], types[1], start)
 			}
 			if rows == 1 {
 				for _, start := range []string{"zero", "bias", "accumulate"} {

@@ -410,6 +410,8 @@ void gk_matmul(gk_ctx *ctx, const gk_matmul_args *x) {
     const int small = x->n * x->k < SMALL_VECTOR;
 #ifdef __x86_64__
     if (!small && p.tile == &gk_tile_avx512 && gk_matmul_few_rows_avx512(ctx, x)) return;
+    // In bf16, one chain per vector could not keep up with the memory.
+    if (!small && p.tile == &gk_tile_avx2 && !half && gk_matmul_few_rows_avx2(ctx, x)) return;
 #endif
     if (small) multiply_vector(&p, 0, 1);
     else gk_gemm_share(ctx, multiply_vector, &p);
@@ -418,6 +420,7 @@ void gk_matmul(gk_ctx *ctx, const gk_matmul_args *x) {
   if (gk_matmul_skinny(ctx, x, p.tile) || gk_matmul_few_rows(ctx, x, p.tile)) return;
 #ifdef __x86_64__
   if (p.tile == &gk_tile_avx512 && gk_matmul_few_rows_avx512(ctx, x)) return;
+  if (p.tile == &gk_tile_avx2 && gk_matmul_few_rows_avx2(ctx, x)) return;
   // Under AVX-512, the AVX2 tiles pay only while reading the weights bounds the GEMM.
   if (p.tile == &gk_tile_avx2 || x->m <= gk_tile_avx2.cols)
     if (gk_matmul_few_rows(ctx, x, &gk_tile_avx2) || gk_matmul_few_rows(ctx, x, &gk_tile_avx2_narrow)) return;

@@ -63,7 +63,8 @@ int gk_matmul_skinny(gk_ctx *ctx, const struct gk_matmul_args *args, const gk_ti
 // gk_matmul_few_rows does the same for a forward GEMM whose few rows nearly fill the columns of the table's tiles.
 int gk_matmul_few_rows(gk_ctx *ctx, const struct gk_matmul_args *args, const gk_tile_table *tile);
 
-// gk_matmul_few_rows_avx512 does the same under AVX-512, for up to 24 rows.
+// These do the same under AVX2 for up to 6 rows, and under AVX-512 for up to 24.
+int gk_matmul_few_rows_avx2(gk_ctx *ctx, const struct gk_matmul_args *args);
 int gk_matmul_few_rows_avx512(gk_ctx *ctx, const struct gk_matmul_args *args);
 
 // gk_pack packs `count` vectors of k units each (rows of op(A), columns of op(B)) into panels

@@ -1,7 +1,7 @@
 //go:build cgo && (amd64 || arm64)
 
 // A row vector times a matrix: decoding a token. Each element of the matrix is used once, so the GEMV
-// is memory-bound and nothing is packed. Under AVX-512, gemm_few_rows_avx512.c takes most forward GEMVs.
+// is memory-bound and nothing is packed. On x86, gemm_transposing.h takes most forward GEMVs.
 //
 // The chains along k are the contract's, so lanes are columns of the result. Where k is contiguous
 // (the forward pass) blocks of 8 rows × 16 bytes are transposed in registers on their way to the
