@@ -573,7 +573,7 @@ gpu-check-bundle: need-go need-cc ## Build bin/gpu-check, for GPU machines witho
 	go build -buildvcs=auto -ldflags='-s -w' -o $(BUNDLE)/ ./cmd/gofsdp
 	cp bench/peers/fsdp2.py bench/peers/ranks.py bench/peers/tuned.py $(BUNDLE)/bench/peers/
 	cp tools/gpucheck/run $(BUNDLE)/run
-	@if $(MAKE) --no-print-directory witness-binary; then cp bin/witness.test $(BUNDLE)/; \
+	@if $(MAKE) --no-print-directory witness-binary; then cp bin/witness.test $(BUNDLE)/ && gzip -n $(BUNDLE)/witness.test; \
 		else echo "the witness cannot be built here, so its part will not be run" >&2; fi
 	@du -sm $(BUNDLE) | awk '{ print $$1 " MB in " $$2; if ($$1 > 90) { print "the bundle exceeds 90 MB" > "/dev/stderr"; exit 1 } }'
 

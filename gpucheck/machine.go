@@ -23,7 +23,7 @@ type Machine struct {
 	// NCCL loads the NCCL library.
 	NCCL func() (*nccl.Library, error)
 	// Gofsdp is the path of this program, and Side the arguments that make it run gofsdp's variant of the PyTorch
-	// comparison. Tools is the directory that holds witness.test and bench/peers.
+	// comparison. Tools is the directory that holds witness.test or witness.test.gz, and bench/peers.
 	Gofsdp, Tools string
 	Side          []string
 	// Pythons are the interpreters to try, in order, until one can run PyTorch.
