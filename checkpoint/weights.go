@@ -8,13 +8,13 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
@@ -69,7 +69,7 @@ func OpenWeights(dir string, cfg model.Config) (*Weights, error) {
 }
 
 // convertedTensor matches the tensors of GPTQ, AWQ, FP8, bitsandbytes and MLX, and MLX's vision encoder.
-var convertedTensor = regexp.MustCompile(`\.(qweight|scales|weight_scale(_inv)?|weight_packed|absmax|SCB)$|^vision_tower\.`)
+var convertedTensor = lazyregexp.New(`\.(qweight|scales|weight_scale(_inv)?|weight_packed|absmax|SCB)$|^vision_tower\.`)
 
 // checkConverted rejects weights in a format that their config.json does not declare.
 func checkConverted(dir string, names []string) error {

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"regexp"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/nccl"
@@ -149,7 +149,7 @@ func (s Scaling) Layout() fsdp.Sharding {
 	return spread
 }
 
-var s3URI = regexp.MustCompile(`^s3://[A-Za-z0-9][\w.-]*(/[^?]*)?$`)
+var s3URI = lazyregexp.New(`^s3://[A-Za-z0-9][\w.-]*(/[^?]*)?$`)
 
 // Check validates the run's location and trace window.
 func (r Run) Check() []error {
@@ -172,7 +172,7 @@ func (r Run) Check() []error {
 	return errs
 }
 
-var s3Encryption = regexp.MustCompile(`^(|AES256|aws:kms|arn:[\w-]+:kms:[\w-]+:\d+:(key|alias)/[\w/-]+)$`)
+var s3Encryption = lazyregexp.New(`^(|AES256|aws:kms|arn:[\w-]+:kms:[\w-]+:\d+:(key|alias)/[\w/-]+)$`)
 
 // Tree returns all values as nested maps, by their keys; durations as texts, such
 // as "10s".

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"reflect"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +12,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/goccy/go-yaml/ast"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // kind is a type of value: how it is read and written.
@@ -80,9 +81,9 @@ var errUnlike = errors.New("wrong type")
 // hexadecimal, which no setting wants, with "_" between digits and without leading zeros, which other
 // readers take for octal.
 var (
-	wholeNumber = regexp.MustCompile(`^[-+]?(0|[1-9][0-9]*(_[0-9]+)*)$`)
-	leadingZero = regexp.MustCompile(`^[-+]?0[0-9]+$`)
-	number      = regexp.MustCompile(`^[-+]?([0-9]+(_[0-9]+)*(\.[0-9]*)?|\.[0-9]+)([eE][-+]?[0-9]+)?$`)
+	wholeNumber = lazyregexp.New(`^[-+]?(0|[1-9][0-9]*(_[0-9]+)*)$`)
+	leadingZero = lazyregexp.New(`^[-+]?0[0-9]+$`)
+	number      = lazyregexp.New(`^[-+]?([0-9]+(_[0-9]+)*(\.[0-9]*)?|\.[0-9]+)([eE][-+]?[0-9]+)?$`)
 )
 
 func (textKind) parse(text string) (reflect.Value, error) {
@@ -206,8 +207,8 @@ func (listKind) print(v reflect.Value) string {
 // plainText is what every reader of YAML, 1.1 or 1.2, takes for text without quotes, and plainWords
 // are the exceptions.
 var (
-	plainText  = regexp.MustCompile(`^[A-Za-z/][A-Za-z0-9_./+-]*$`)
-	plainWords = regexp.MustCompile(`(?i)^(true|false|yes|no|on|off|null|y|n)$`)
+	plainText  = lazyregexp.New(`^[A-Za-z/][A-Za-z0-9_./+-]*$`)
+	plainWords = lazyregexp.New(`(?i)^(true|false|yes|no|on|off|null|y|n)$`)
 )
 
 // quoteText writes text as YAML, in double quotes where it could be read as something else.

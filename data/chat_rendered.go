@@ -1,12 +1,12 @@
 package data
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
@@ -15,7 +15,7 @@ const renderedCorrection = "a prompt that is already rendered is not templated a
 const dialogueStopsCorrection = "the chat template's stop token does not end replies to plain dialogues"
 
 // plainDialogue is R1-Zero's prompt for base models, which opens the assistant's reasoning.
-var plainDialogue = regexp.MustCompile(`(?s)(^|\s)User: .*\sAssistant:[^\n]*\s*<think>\s*$`)
+var plainDialogue = lazyregexp.New(`(?s)(^|\s)User: .*\sAssistant:[^\n]*\s*<think>\s*$`)
 
 // onlyUserMessage returns the text of a chat's one user message, if nothing but system messages precede
 // it and nothing but the answer follows.
@@ -72,7 +72,7 @@ func isRenderedChat(content string, template *chat.Template, t *tokenizer.Tokeni
 }
 
 // finalReplyHeader is the end of a prompt in the markup of any common template.
-var finalReplyHeader = regexp.MustCompile(`(?i)[|｜]>?assistant([|｜]>|<\|\w+\|>)?\s*(</?think>\s*)*$`)
+var finalReplyHeader = lazyregexp.New(`(?i)[|｜]>?assistant([|｜]>|<\|\w+\|>)?\s*(</?think>\s*)*$`)
 
 // trainsOnRenderedPrompt reports whether d is a supervised chat or a pair whose user message is already rendered.
 // Only a warning depends on it, since a row may also quote a chat.

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
@@ -210,7 +210,7 @@ func (s Settings) isForEnvironment(column string) bool {
 	return s.Environment && role != columns.Media && role != columns.SplitName
 }
 
-var bareColumn = regexp.MustCompile(`^\s*\{\{\s*(\w+)\s*\}\}\s*$`)
+var bareColumn = lazyregexp.New(`^\s*\{\{\s*(\w+)\s*\}\}\s*$`)
 
 // warnOfClassNumbers names an answer that is the number of a class whose name the file has.
 func (p *pass) warnOfClassNumbers(f *file) {

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
@@ -116,7 +116,7 @@ type keyPrefix string
 
 func sourceKey(i int) keyPrefix { return keyPrefix(fmt.Sprint("data.sources.", i)) }
 
-var overridableKey = regexp.MustCompile(`\bdata\.(path|format|sheet|rows|text_key|template|system|loss|long_rows|bad_rows|include|images\.column|images\.root)\b`)
+var overridableKey = lazyregexp.New(`\bdata\.(path|format|sheet|rows|text_key|template|system|loss|long_rows|bad_rows|include|images\.column|images\.root)\b`)
 
 func (k keyPrefix) replace(message string) string {
 	return overridableKey.ReplaceAllString(message, string(k)+".$1")

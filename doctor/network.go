@@ -6,10 +6,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // Network describes the adapters, interfaces and plugins that NCCL can use to reach other machines.
@@ -241,7 +242,7 @@ func (s Sources) loaderDirs() (list []string) {
 	return list
 }
 
-var pluginBanner = regexp.MustCompile(`aws-ofi-nccl (\d+\.\d+\.\d+[\w.-]*)`)
+var pluginBanner = lazyregexp.New(`aws-ofi-nccl (\d+\.\d+\.\d+[\w.-]*)`)
 
 // pluginVersion extracts the version from the banner in a plugin's binary: "Initializing aws-ofi-nccl 1.18.0".
 func pluginVersion(file string) string {

@@ -1,16 +1,15 @@
 package doctor
 
 import (
-	"regexp"
-
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/record"
 )
 
 // packageVersions match the EFA installer's list of RPM or Debian packages.
-var packageVersions = map[string]*regexp.Regexp{
-	"efa-installer": regexp.MustCompile(`EFA installer version: (\S+)`),
-	"libfabric":     regexp.MustCompile(`\blibfabric1?(?:-aws)?[-_](\d[a-z\d.]*)`),
+var packageVersions = map[string]lazyregexp.Regexp{
+	"efa-installer": lazyregexp.New(`EFA installer version: (\S+)`),
+	"libfabric":     lazyregexp.New(`\blibfabric1?(?:-aws)?[-_](\d[a-z\d.]*)`),
 }
 
 // Software returns the network libraries and settings for a run record. Unlike Find, it

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/configkey"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
@@ -119,7 +119,7 @@ func (c change) ofReading() bool {
 }
 
 // hubQuery matches the query of a Hub dataset, which an earlier release saved redacted.
-var hubQuery = regexp.MustCompile(`(hf://[^\s?]+\?)\w+=[^\s\]]+`)
+var hubQuery = lazyregexp.New(`(hf://[^\s?]+\?)\w+=[^\s\]]+`)
 
 // changesSince compares cfg with saved settings, in the order of the keys. A key that an
 // earlier release did not save had its default, except as keepsWholeChats says.

@@ -6,7 +6,6 @@ import (
 	"math"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/finitejson"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
@@ -125,7 +125,7 @@ func meshOf(s config.Scaling) fsdp.Mesh {
 
 // forwardedName matches the launcher's variables that become defaults on a cluster's
 // nodes. Credentials such as HF_TOKEN are deliberately absent.
-var forwardedName = regexp.MustCompile(`^((NCCL|FI|OFI_NCCL)_\w+|HF_HOME|HF_HUB_CACHE|HF_HUB_OFFLINE|XDG_CACHE_HOME|AWS_REGION|AWS_DEFAULT_REGION)=`)
+var forwardedName = lazyregexp.New(`^((NCCL|FI|OFI_NCCL)_\w+|HF_HOME|HF_HUB_CACHE|HF_HUB_OFFLINE|XDG_CACHE_HOME|AWS_REGION|AWS_DEFAULT_REGION)=`)
 
 func forwardedEnvironment() []string {
 	return slices.DeleteFunc(os.Environ(), func(v string) bool { return !forwardedName.MatchString(v) })

@@ -3,11 +3,11 @@ package train
 import (
 	"bytes"
 	"cmp"
-	"regexp"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
@@ -15,9 +15,9 @@ import (
 const thinkingPacks = 64
 
 var (
-	emptyThinkBlock = regexp.MustCompile(`<think>\s*</think>`)
+	emptyThinkBlock = lazyregexp.New(`<think>\s*</think>`)
 	// thinkOpening is what a generation prompt supplies of a reply: an empty think block, or the start of one.
-	thinkOpening = regexp.MustCompile(`^<think>\n*(?:</think>\n*)?`)
+	thinkOpening = lazyregexp.New(`^<think>\n*(?:</think>\n*)?`)
 )
 
 // thinkingMode is the reasoning mode of a run's training data.

@@ -9,7 +9,6 @@ import (
 	"io"
 	"os"
 	"reflect"
-	"regexp"
 	"strings"
 
 	"github.com/alecthomas/kong"
@@ -19,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/cgroup"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // commands is the command line. Its flags are frozen by a test. The help lists the
@@ -167,4 +167,4 @@ var parserWords = strings.NewReplacer(
 )
 
 // noValue is what the parser says of a flag at the command line's end.
-var noValue = regexp.MustCompile(`expected \w+ value but got "EOL" \(<EOL>\)`)
+var noValue = lazyregexp.New(`expected \w+ value but got "EOL" \(<EOL>\)`)

@@ -2,10 +2,10 @@ package main
 
 import (
 	"fmt"
-	"regexp"
 
 	"github.com/alecthomas/kong"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -13,7 +13,7 @@ import (
 type traceFlag string
 
 // steps is what looks like a value of the flag where one may follow.
-var steps = regexp.MustCompile(`^[0-9][0-9-]*$`)
+var steps = lazyregexp.New(`^[0-9][0-9-]*$`)
 
 // Decode implements kong.MapperValue.
 func (f *traceFlag) Decode(ctx *kong.DecodeContext) error {

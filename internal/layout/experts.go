@@ -2,10 +2,10 @@ package layout
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -22,7 +22,7 @@ func FindFused(tensors []string) (fused []string) {
 	return fused
 }
 
-var separateExpert = regexp.MustCompile(`\.mlp\.experts\.\d+\.`)
+var separateExpert = lazyregexp.New(`\.mlp\.experts\.\d+\.`)
 
 // IsSeparateExpert reports whether a tensor belongs to one routed expert alone.
 func IsSeparateExpert(name string) bool { return separateExpert.MatchString(name) }

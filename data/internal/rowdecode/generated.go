@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 )
@@ -97,4 +97,4 @@ func AssistantTurn(content string, template *chat.Template) int {
 }
 
 // OtherRendering is a chat in the markup of any common template.
-var OtherRendering = regexp.MustCompile(`(?is)^\s*<[|｜].*[|｜]>?assistant(\n|<\||[|｜]>)`)
+var OtherRendering = lazyregexp.New(`(?is)^\s*<[|｜].*[|｜]>?assistant(\n|<\||[|｜]>)`)

@@ -2,11 +2,11 @@ package rowdecode
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 )
@@ -33,7 +33,7 @@ func (x *Decoder) readPython(cells chat.Columns) chat.Columns {
 	return cells
 }
 
-var pythonMessages = regexp.MustCompile(`(?s)^\s*\[\s*\{\s*'.*(role|from)'\s*:\s*'(system|user|human|assistant|gpt)'`)
+var pythonMessages = lazyregexp.New(`(?s)^\s*\[\s*\{\s*'.*(role|from)'\s*:\s*'(system|user|human|assistant|gpt)'`)
 
 // ParseCell returns the JSON or Python literal that a string holds, and any other value as it is.
 func ParseCell(column string, v gjson.Result) (parsed gjson.Result, python bool, err error) {

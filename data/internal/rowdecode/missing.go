@@ -3,10 +3,10 @@ package rowdecode
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/jinja"
@@ -67,11 +67,11 @@ func (x *Decoder) checkAnswer(d *Document, err error) error {
 
 var (
 	// printedExpression matches one {{ expression }} of a template.
-	printedExpression = regexp.MustCompile(`(?s)\{\{-?(.*?)-?\}\}`)
+	printedExpression = lazyregexp.New(`(?s)\{\{-?(.*?)-?\}\}`)
 	// printingSyntax matches syntax that selects or formats a value without testing it, such as ['name'] or "| trim".
-	printingSyntax = regexp.MustCompile(`\| *(?:(?:text|number|trim|lower|upper|string|tojson|parse)\b|default\((?:''|none)\)|member\('[^']*'\))|'[^']*':|\['[^']*'\]|[{}]`)
+	printingSyntax = lazyregexp.New(`\| *(?:(?:text|number|trim|lower|upper|string|tojson|parse)\b|default\((?:''|none)\)|member\('[^']*'\))|'[^']*':|\['[^']*'\]|[{}]`)
 	// listOfNames matches bare column names, separated by commas.
-	listOfNames = regexp.MustCompile(`^\s*\w+\s*(?:,\s*\w+\s*)*$`)
+	listOfNames = lazyregexp.New(`^\s*\w+\s*(?:,\s*\w+\s*)*$`)
 )
 
 // onlyPrintsColumns reports whether a template has no logic that could give a blank value a meaning, as {{ label or 'None' }} has.

@@ -2,12 +2,12 @@ package rowdecode
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
@@ -162,7 +162,7 @@ func (x *Decoder) IsDocument(outline rows.Outline, named []string) bool {
 }
 
 // chatID matches the name of a column that assigns the messages of a table to their chats.
-var chatID = regexp.MustCompile(`(?i)conv|dialog|session|thread|chat|tree|parent`)
+var chatID = lazyregexp.New(`(?i)conv|dialog|session|thread|chat|tree|parent`)
 
 // IsMessage is rows.Options.IsMessage. An object that the settings read as a row is none.
 func (x *Decoder) IsMessage(first rows.Row) bool {

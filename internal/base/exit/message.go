@@ -3,9 +3,10 @@ package exit
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // Messages returns err's distinct messages. One that starts with a config key is
@@ -54,11 +55,11 @@ func Split(err error) []error {
 
 var (
 	// packageName begins the errors of packages that programs call, too.
-	packageName = regexp.MustCompile(`(?m)^(?:(?:fsdp|tokenizer|cpu|cuda|nccl|checkpoint|safetensors|no library|no device): )+`)
+	packageName = lazyregexp.New(`(?m)^(?:(?:fsdp|tokenizer|cpu|cuda|nccl|checkpoint|safetensors|no library|no device): )+`)
 	// systemCall stands before the path in errors of package os.
-	systemCall = regexp.MustCompile(`\b(?:open|lstat|stat|statfs|mkdir|read|write|rename|readdirent|mmap) ([^\s:]+: (?:no such file|permission|not a directory|is a directory|no space|read-only|file name too long|too many|input/output))`)
+	systemCall = lazyregexp.New(`\b(?:open|lstat|stat|statfs|mkdir|read|write|rename|readdirent|mmap) ([^\s:]+: (?:no such file|permission|not a directory|is a directory|no space|read-only|file name too long|too many|input/output))`)
 	// partial is the name of a file before it gets its own.
-	partial = regexp.MustCompile(`(?:open |write |sync |rename )?\S+\.partial-\w+: `)
+	partial = lazyregexp.New(`(?:open |write |sync |rename )?\S+\.partial-\w+: `)
 )
 
 // Plain removes package prefixes, system call names and temporary file names.

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"regexp"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
@@ -45,8 +44,8 @@ var (
 	formatSuffix = lazyregexp.New(`(?i)[-_.]((nv|mx)?fp[48]|int[2-8]|gptq|awq|mlx|dwq|(unsloth-)?bnb|[2-8]-?bits?|w[48]a\d+|quantized|autoround|bf16)([-_.].*)?$`)
 	// qwenRelease matches the names of Qwen's own models, which others upload in their formats.
 	qwenRelease = lazyregexp.New(`(?i)^(Qwen[\d.]+|QwQ)(-(VL|Coder|Math))?(-A?[\d.]+B)+(-(Instruct|Thinking|Base|1M|\d{4}))*$`)
-	cardBase    = regexp.MustCompile(`(?m)^base_model:[\s\["'-]*(\w[\w.-]*/[\w.-]+)`)
-	configBase  = regexp.MustCompile(`"_name_or_path":\s*"(\w[\w.-]*/[\w.-]+)"`)
+	cardBase    = lazyregexp.New(`(?m)^base_model:[\s\["'-]*(\w[\w.-]*/[\w.-]+)`)
+	configBase  = lazyregexp.New(`"_name_or_path":\s*"(\w[\w.-]*/[\w.-]+)"`)
 )
 
 // UnquantizedHint says which model to use in place of the quantized or converted one in dir.
@@ -61,7 +60,7 @@ func UnquantizedHint(dir string) string {
 // originalName infers the original's name, or returns "". The model's own name comes first, because
 // a card that was copied from an instruct model names the pretrained model as its base.
 func originalName(dir string) string {
-	find := func(pattern *regexp.Regexp, file string) string {
+	find := func(pattern lazyregexp.Regexp, file string) string {
 		content, _ := os.ReadFile(filepath.Join(dir, file)) // both files are optional here
 		if m := pattern.FindSubmatch(content); m != nil {
 			return formatSuffix.ReplaceAllString(string(m[1]), "")

@@ -79,3 +79,43 @@ func (r Regexp) ReplaceAllString(s, template string) string {
 func (r Regexp) ReplaceAllStringFunc(s string, replace func(string) string) string {
 	return r.compiled().ReplaceAllStringFunc(s, replace)
 }
+
+// Split calls [regexp.Regexp.Split].
+func (r Regexp) Split(s string, n int) []string {
+	return r.compiled().Split(s, n)
+}
+
+// Match calls [regexp.Regexp.Match].
+func (r Regexp) Match(b []byte) bool {
+	return r.compiled().Match(b)
+}
+
+// Find calls [regexp.Regexp.Find].
+func (r Regexp) Find(b []byte) []byte {
+	return r.compiled().Find(b)
+}
+
+// FindSubmatch calls [regexp.Regexp.FindSubmatch].
+func (r Regexp) FindSubmatch(b []byte) [][]byte {
+	return r.compiled().FindSubmatch(b)
+}
+
+// FindAllIndex calls [regexp.Regexp.FindAllIndex].
+func (r Regexp) FindAllIndex(b []byte, n int) [][]int {
+	return r.compiled().FindAllIndex(b, n)
+}
+
+// FindAllSubmatch calls [regexp.Regexp.FindAllSubmatch].
+func (r Regexp) FindAllSubmatch(b []byte, n int) [][][]byte {
+	return r.compiled().FindAllSubmatch(b, n)
+}
+
+// ReplaceAll calls [regexp.Regexp.ReplaceAll].
+func (r Regexp) ReplaceAll(b, template []byte) []byte {
+	return r.compiled().ReplaceAll(b, template)
+}
+
+// ReplaceAllFunc calls [regexp.Regexp.ReplaceAllFunc].
+func (r Regexp) ReplaceAllFunc(b []byte, replace func([]byte) []byte) []byte {
+	return r.compiled().ReplaceAllFunc(b, replace)
+}

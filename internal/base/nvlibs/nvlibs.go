@@ -5,8 +5,9 @@ package nvlibs
 import (
 	"debug/elf"
 	"fmt"
-	"regexp"
 	"strconv"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // Target is what a library must work with. A field that is 0 is unknown, and rules out nothing.
@@ -57,7 +58,7 @@ func parseVersion(version string) (major, minor int) {
 }
 
 // ncclBanner matches VERSION_STRING of NCCL's src/init.cc.
-var ncclBanner = regexp.MustCompile(`NCCL version [\w.]+\+cuda(\d+)\.`)
+var ncclBanner = lazyregexp.New(`NCCL version [\w.]+\+cuda(\d+)\.`)
 
 // ncclToolkit returns the major CUDA version that an NCCL file was built for, or 0 if it is unknown. No function
 // of NCCL reports it, and the builds for CUDA 12 and 13 have the same file name.

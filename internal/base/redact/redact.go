@@ -9,7 +9,6 @@ import (
 	"encoding/json"
 	"html"
 	"os"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -42,12 +41,12 @@ var (
 	bareLogin = lazyregexp.New(`(^|[\s="',\[])[\w.%+-]+:[^\s/"']+@([\w.-]+:\d{2,5}\b)`) // USER:PASSWORD@HOST:PORT
 	proxyName = lazyregexp.New(`(?i)(^|_)(https?|all|ftp|grpc|socks\d?)_proxy$`)
 	s3Glob    = lazyregexp.New(`^s3:/[^?]+\?[^=]*/`) // such as part-?/year=2026
-	htmlText  = regexp.MustCompile(`[^<>"]+`)
+	htmlText  = lazyregexp.New(`[^<>"]+`)
 	// A rendered prompt may have JSON, such as its tools, in which a token follows an escape.
 	token        = lazyregexp.New(`(\b|\\[nrt]|\\u[[:xdigit:]]{4})(?:hf_[A-Za-z0-9]{30,}|A[KS]IA[A-Z0-9]{16}\b)`)
 	quotedString = lazyregexp.New(`"([^"\\\n]|\\.)*"`)
 	yamlKey      = lazyregexp.New(`^[ -]*(\w+):`)
-	jsonString   = regexp.MustCompile(`"([^"\\]|\\.)*":?`)
+	jsonString   = lazyregexp.New(`"([^"\\]|\\.)*":?`)
 )
 
 // IsCredential reports whether a variable looks like a secret, by its name or its value.

@@ -1,11 +1,12 @@
 package text
 
 import (
-	"regexp"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
-var shellWord = regexp.MustCompile(`^[\w./-][\w./:=,@+-]*$`)
+var shellWord = lazyregexp.New(`^[\w./-][\w./:=,@+-]*$`)
 
 // ShellJoin quotes words so that a POSIX shell reads each as one literal argument.
 func ShellJoin(words ...string) string {

@@ -1,13 +1,14 @@
 package trainerkeys
 
 import (
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // OwnKey matches a key of gofsdp in a rule's text.
-var OwnKey = regexp.MustCompile(`\b(data|train|scaling|run)(\.\w+)+`)
+var OwnKey = lazyregexp.New(`\b(data|train|scaling|run)(\.\w+)+`)
 
 // Advice returns what to do in gofsdp in place of a key of the rule.
 func (r *Rule) Advice() string {

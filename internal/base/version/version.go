@@ -3,9 +3,10 @@ package version
 
 import (
 	"cmp"
-	"regexp"
 	"runtime/debug"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // Module is the path of gofsdp's Go module.
@@ -18,7 +19,7 @@ const source = "v0.12.0-dev"
 var archiveCommit = "$Format:%H$"
 
 // pseudoVersion matches the end of the version that Go gives to a commit without a tag.
-var pseudoVersion = regexp.MustCompile(`[-.]\d{14}-([0-9a-f]{12})$`)
+var pseudoVersion = lazyregexp.New(`[-.]\d{14}-([0-9a-f]{12})$`)
 
 // Build identifies the gofsdp source in a program. Empty fields are unknown.
 type Build struct {

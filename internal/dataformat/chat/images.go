@@ -4,12 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
@@ -162,7 +162,7 @@ func imageName(key string, v gjson.Result) (string, error) {
 }
 
 // base64Start matches the start of an image file in base64, which no path resembles.
-var base64Start = regexp.MustCompile(`^(?:iVBORw0KGgo|[/_]9j[/_]|UklGR|R0lGOD|SUkqA|TU0AK|Qk[\w+/-]{6}AAAA)[\w+/-]{24}`)
+var base64Start = lazyregexp.New(`^(?:iVBORw0KGgo|[/_]9j[/_]|UklGR|R0lGOD|SUkqA|TU0AK|Qk[\w+/-]{6}AAAA)[\w+/-]{24}`)
 
 // CheckImages reports why the images of c cannot be rendered as one ImagePad each.
 func (t *Template) CheckImages(c Conversation) error {

@@ -4,12 +4,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // Hermes' traces, and logs of a model's raw output, have calls and results as tagged text.
@@ -26,11 +27,11 @@ const (
 var (
 	// jsonCallStart does not match prose that only mentions the tag. It matches malformed calls with
 	// unquoted keys, or with newlines that were escaped twice, as in part of Hermes' dataset.
-	jsonCallStart = regexp.MustCompile(`<tool_call>(?:\s|\\[nr])*(?:\[\s*)?\{(?:\s|\\[nr])*(?:\\?["']|\w+\s*:)`)
+	jsonCallStart = lazyregexp.New(`<tool_call>(?:\s|\\[nr])*(?:\[\s*)?\{(?:\s|\\[nr])*(?:\\?["']|\w+\s*:)`)
 	// plainCall matches a block without markup, such as a Python call.
-	plainCall = regexp.MustCompile(`(?m)^<tool_call>[^<]*</tool_call>\s*$`)
+	plainCall = lazyregexp.New(`(?m)^<tool_call>[^<]*</tool_call>\s*$`)
 	// otherCallStart matches the calls of Qwen3-Coder, Glaive, Mistral and Llama.
-	otherCallStart = regexp.MustCompile(`(?m)(?:^|<tool_call>\s*)(<function=|<functioncall>|\[TOOL_CALLS\]|<\|python_tag\|>)`)
+	otherCallStart = lazyregexp.New(`(?m)(?:^|<tool_call>\s*)(<function=|<functioncall>|\[TOOL_CALLS\]|<\|python_tag\|>)`)
 )
 
 // answerStart returns the offset after a message's think block, in which a call is only a draft.
@@ -45,7 +46,7 @@ func answerStart(content string) int {
 
 // findCall returns the submatch offsets of the first match in a message's answer that is not quoted as
 // Markdown code, or nil.
-func findCall(start *regexp.Regexp, content string) []int {
+func findCall(start lazyregexp.Regexp, content string) []int {
 	if !strings.Contains(content, "<") && !strings.Contains(content, "[TOOL_CALLS]") { // much faster than a pattern
 		return nil
 	}
@@ -271,4 +272,4 @@ func (d dialect) unwrapResults(c *Conversation) error {
 	return nil
 }
 
-var resultBoundary = regexp.MustCompile(resultClose + `\s*` + resultOpen)
+var resultBoundary = lazyregexp.New(resultClose + `\s*` + resultOpen)

@@ -2,13 +2,14 @@ package chat
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // Omitted names the parts of the conversation that are missing from the text,
@@ -109,7 +110,7 @@ func (m Message) isMeaningful(field string) bool {
 	return !flag && (!isMessageMetadata(field) || IsMedia(field) || m.listsCallsIn(field))
 }
 
-var callLabel = regexp.MustCompile(`(?i)"(?:api|tool|function|service)_?calls?"`)
+var callLabel = lazyregexp.New(`(?i)"(?:api|tool|function|service)_?calls?"`)
 
 // listsCallsIn reports whether a field is a list that records calls in the dataset's own form, as Taskmaster's annotations do.
 func (m Message) listsCallsIn(field string) bool {

@@ -3,13 +3,13 @@ package chat
 import (
 	"bytes"
 	"encoding/json"
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
@@ -27,7 +27,7 @@ func FromPython(v gjson.Result) (parsed gjson.Result, ok bool) {
 }
 
 // pythonWord matches a constant, a number, or the start or end of array([...], dtype=object).
-var pythonWord = regexp.MustCompile(`^(?:array\(|dtype=[\w'<>]+|[\w.+-]+)`)
+var pythonWord = lazyregexp.New(`^(?:array\(|dtype=[\w'<>]+|[\w.+-]+)`)
 
 var pythonConstants = map[string]string{"None": "null", "nan": "null", "True": "true", "False": "false"}
 

@@ -2,11 +2,12 @@ package chat
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // Style selects the prompt of a Question. The zero value gives the one that a server renders.
@@ -82,7 +83,7 @@ func (t *Template) Question(c Conversation, s Style) (q Question, err error) {
 }
 
 // systemTools matches the definitions that Hermes' format lists in the system message.
-var systemTools = regexp.MustCompile(`(?s)<tools>\s*((?:\[\s*)?\{.*?)\s*</tools>`)
+var systemTools = lazyregexp.New(`(?s)<tools>\s*((?:\[\s*)?\{.*?)\s*</tools>`)
 
 // OfferedTools returns the definitions of the tools that the assistant may call, or "" if there are none.
 func (c Conversation) OfferedTools() string {

@@ -3,11 +3,12 @@ package chat
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // systemFlag is a word, such as /no_think, that a template looks for in the system message and may remove.
@@ -21,7 +22,7 @@ func (f systemFlag) isSet(c Conversation) bool {
 }
 
 var (
-	flagLiteral = regexp.MustCompile(`["'](/\w+)["']`)
+	flagLiteral = lazyregexp.New(`["'](/\w+)["']`)
 	flagModes   = map[string]Thinking{"/no_think": ThinkingOff, "/think": ThinkingOn}
 )
 

@@ -2,12 +2,13 @@ package chat
 
 import (
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // The members of a turn that has both a question and its reply. Separate examples have the latter two as well.
@@ -53,7 +54,7 @@ func findUtterance(turn gjson.Result, role string) (key string, text gjson.Resul
 	return key, text
 }
 
-var turnNumber = regexp.MustCompile(`^(?i:turn|round|message)?[ _-]?(\d+)$`)
+var turnNumber = lazyregexp.New(`^(?i:turn|round|message)?[ _-]?(\d+)$`)
 
 // listNumberedTurns returns the members of an object such as {"turn_1": {...}, "turn_2": {...}} as a list, and any other value as it is.
 func listNumberedTurns(v gjson.Result) gjson.Result {

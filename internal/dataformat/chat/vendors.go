@@ -3,10 +3,11 @@ package chat
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"strings"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // This file converts the content parts of Gemini and Bedrock to those of Anthropic, and their tools to plain functions.
@@ -138,7 +139,7 @@ func convertTools(v gjson.Result) gjson.Result {
 }
 
 // upperCaseType matches a type as Gemini's schemas spell it.
-var upperCaseType = regexp.MustCompile(`"type"\s*:\s*"(?:OBJECT|ARRAY|STRING|NUMBER|INTEGER|BOOLEAN|NULL)"`)
+var upperCaseType = lazyregexp.New(`"type"\s*:\s*"(?:OBJECT|ARRAY|STRING|NUMBER|INTEGER|BOOLEAN|NULL)"`)
 
 func convertFunction(function gjson.Result) string {
 	for _, path := range []string{"inputSchema.json", "parametersJsonSchema", "parameters_json_schema"} {

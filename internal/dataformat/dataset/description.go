@@ -7,12 +7,13 @@ import (
 	"fmt"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/bmatcuk/doublestar/v4"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // The files that describe a folder.
@@ -124,8 +125,8 @@ func listOf(node *yaml.Node) []*yaml.Node {
 }
 
 var (
-	frontMatter = regexp.MustCompile(`(?s)^\s*(---[ \t]*\r?\n.*?\n)---[ \t]*(\r?\n|$)`)
-	configsKey  = regexp.MustCompile(`(?m)^["']?configs["']?\s*:`)
+	frontMatter = lazyregexp.New(`(?s)^\s*(---[ \t]*\r?\n.*?\n)---[ \t]*(\r?\n|$)`)
+	configsKey  = lazyregexp.New(`(?m)^["']?configs["']?\s*:`)
 )
 
 // cardHeader returns the YAML that has the key configs, and the name of its file. HiddenCard

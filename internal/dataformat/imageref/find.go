@@ -2,12 +2,12 @@ package imageref
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
@@ -17,7 +17,7 @@ import (
 const maxNested = 256
 
 // Inline matches a path between Qwen-VL's tags or between Qwen's vision tokens.
-var Inline = regexp.MustCompile(`<img>([^<>\n]+)</img>|<\|vision_start\|>([^<>\n]+)<\|vision_end\|>`)
+var Inline = lazyregexp.New(`<img>([^<>\n]+)</img>|<\|vision_start\|>([^<>\n]+)<\|vision_end\|>`)
 
 // InlinePath returns the image in a match of Inline, or "" for other text.
 func InlinePath(match []string) string {
@@ -79,7 +79,7 @@ func InText(v gjson.Result) (names []string) {
 }
 
 // imageName matches the end of a tag, or of a key or type that names an image or a video, in JSON that may be nested in a string.
-var imageName = regexp.MustCompile(`^(?:mage|img|ideo)[\w-]*(?:\\*["'>]|\\+u003[eE])`)
+var imageName = lazyregexp.New(`^(?:mage|img|ideo)[\w-]*(?:\\*["'>]|\\+u003[eE])`)
 
 // MayBeIn is false if a row in JSON has no tag and no part. It is faster than decoding the row.
 func MayBeIn(row string) bool {

@@ -5,15 +5,16 @@ package literal
 
 import (
 	"encoding/hex"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // An escape is the hexadecimal form of some text between two of Unicode's noncharacters, which no template changes.
 const opening, closing = "\uFDD0", "\uFDD1"
 
-var escapes = regexp.MustCompile(opening + `(?:[0-9a-f]{2})+` + closing)
+var escapes = lazyregexp.New(opening + `(?:[0-9a-f]{2})+` + closing)
 
 // Tokenizer is the part of tokenizer.Tokenizer that this package needs.
 type Tokenizer interface {

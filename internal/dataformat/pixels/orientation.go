@@ -3,7 +3,8 @@ package pixels
 import (
 	"bytes"
 	"encoding/binary"
-	"regexp"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // orientation is the value of EXIF's tag 0x0112, from 1 (upright) to 8.
@@ -42,7 +43,7 @@ func (o orientation) apply(m *rgb) *rgb {
 
 const exifPrefix = "Exif\x00\x00"
 
-var xmpOrientation = regexp.MustCompile(`tiff:Orientation(?:="|>)([1-8])`)
+var xmpOrientation = lazyregexp.New(`tiff:Orientation(?:="|>)([1-8])`)
 
 // readOrientation prefers EXIF to XMP, as Pillow does. Like viewers, it ignores damaged metadata.
 func readOrientation(exif, xmp []byte) orientation {

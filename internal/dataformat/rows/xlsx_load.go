@@ -8,11 +8,12 @@ import (
 	"fmt"
 	"io"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/xuri/excelize/v2"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // A workbook is parsed in memory, so its size is limited.
@@ -208,9 +209,9 @@ func sheetXML(book *excelize.File, name string) ([]byte, error) {
 }
 
 var (
-	mergedRange = regexp.MustCompile(`mergeCell ref="([A-Z]+\d+):([A-Z]+\d+)"`)
+	mergedRange = lazyregexp.New(`mergeCell ref="([A-Z]+\d+):([A-Z]+\d+)"`)
 	// bareFormula matches a formula without a value, as libraries such as openpyxl write it.
-	bareFormula = regexp.MustCompile(`<c r="([A-Z]+\d+)"([^>]*)><f[^>]*>[^<]*</f>(?:<v ?/>|<v></v>)?</c>`)
+	bareFormula = lazyregexp.New(`<c r="([A-Z]+\d+)"([^>]*)><f[^>]*>[^<]*</f>(?:<v ?/>|<v></v>)?</c>`)
 )
 
 // findUnsolved records a cell of each row that has a formula whose result the file lacks.

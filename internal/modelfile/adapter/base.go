@@ -5,12 +5,12 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -47,7 +47,7 @@ type Base struct {
 }
 
 // rayWorkingDir matches the directory in which Ray unpacks a job's upload.
-var rayWorkingDir = regexp.MustCompile(`^.*/working_dir_files/[^/]+/`)
+var rayWorkingDir = lazyregexp.New(`^.*/working_dir_files/[^/]+/`)
 
 // BaseOf returns the name and revision to record for a model. A directory becomes absolute,
 // so that PEFT finds it from anywhere. One that was uploaded to Ray keeps its place in the
@@ -91,7 +91,7 @@ func (f *Folder) SetBase(name string) {
 }
 
 // quantizedSuffix ends the names of Unsloth's 4-bit copies of a model.
-var quantizedSuffix = regexp.MustCompile(`(?i)(-unsloth)?-bnb-4bit/?$`)
+var quantizedSuffix = lazyregexp.New(`(?i)(-unsloth)?-bnb-4bit/?$`)
 
 // useUnquantizedBase replaces a base that is stored in 4 bits with the model that it was made from.
 func (f *Folder) useUnquantizedBase() {

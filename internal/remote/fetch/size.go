@@ -3,13 +3,13 @@ package fetch
 import (
 	"context"
 	"path"
-	"regexp"
 	"slices"
 	"time"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
@@ -29,7 +29,7 @@ type Download struct {
 }
 
 // imageFeature matches a column of images in a dataset's card, which does not give its size.
-var imageFeature = regexp.MustCompile(`(?m)^[ -]*(dtype|sequence|list):\s+image\b`)
+var imageFeature = lazyregexp.New(`(?m)^[ -]*(dtype|sequence|list):\s+image\b`)
 
 const (
 	assumedImageShare = 0.98

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +18,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go/logging"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // Limits of one request. Large objects are transferred in parts, so a fixed timeout fits all.
@@ -42,7 +43,7 @@ var shared struct {
 // address is a parsed URI, in the form that requests take.
 type address struct{ bucket, key *string }
 
-var bucketName = regexp.MustCompile(`^[A-Za-z0-9][\w.-]*$`)
+var bucketName = lazyregexp.New(`^[A-Za-z0-9][\w.-]*$`)
 
 // connect parses uri and returns the client. It sends no request.
 func connect(ctx context.Context, uri string) (*s3.Client, address, error) {

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"os"
-	"regexp"
 	"strconv"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/nccl"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -148,7 +148,7 @@ func readNCCLLog() string {
 }
 
 var (
-	ncclNVLSWarning       = regexp.MustCompile(`nvls\.cc:\d+ .*NCCL WARN`)
-	ncclDeviceAllocFailed = regexp.MustCompile(`Failed to CUDA [cm]alloc`)
-	ncclOutOfMemory       = regexp.MustCompile(`Cuda failure.*out of memory`) // of the device or the host
+	ncclNVLSWarning       = lazyregexp.New(`nvls\.cc:\d+ .*NCCL WARN`)
+	ncclDeviceAllocFailed = lazyregexp.New(`Failed to CUDA [cm]alloc`)
+	ncclOutOfMemory       = lazyregexp.New(`Cuda failure.*out of memory`) // of the device or the host
 )

@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -28,9 +27,9 @@ const (
 
 var (
 	frontMatter = lazyregexp.New(`(?s)^\x{FEFF}?\s*(---[ \t]*\n(?:.*?\n)??)---[ \t]*(?:\n|$)(.*)`)
-	hubID       = regexp.MustCompile(`^` + idPattern + `$`)
+	hubID       = lazyregexp.New(`^` + idPattern + `$`)
 	licenseID   = lazyregexp.New(`^[a-z0-9][a-z0-9.+-]{0,63}$`)
-	licenseName = regexp.MustCompile(`^\w[\w .,+()-]{0,99}$`)
+	licenseName = lazyregexp.New(`^\w[\w .,+()-]{0,99}$`)
 	// publicURL has no login, port or query.
 	publicURL = lazyregexp.New(`^https?://[A-Za-z0-9.-]+(/[\w./%+~=,#-]*)?$`)
 )
@@ -178,7 +177,7 @@ func readFile(path string) ([]byte, error) {
 func (c parsedCard) isOwn() bool { return slices.Contains(c.fields["tags"], ownTag) }
 
 // first returns the first value of a field that matches pattern, or "".
-func (c parsedCard) first(field string, pattern *regexp.Regexp) string {
+func (c parsedCard) first(field string, pattern lazyregexp.Regexp) string {
 	if i := slices.IndexFunc(c.fields[field], pattern.MatchString); i >= 0 {
 		return c.fields[field][i]
 	}

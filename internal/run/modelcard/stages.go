@@ -12,13 +12,15 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
+var datasetLinkPattern = "\\[`(" + idPattern + ")`\\]\\(" + regexp.QuoteMeta(hubURL) + "datasets/" + idPattern + `\)`
+
 // The lines of a card that a later card repeats. Text that a user has added is left behind.
 var (
 	stageHeading = lazyregexp.New(`^## (Stage \d+|Data)$`)
 	settingRow   = lazyregexp.New("^\\| `([\\w.]+)` \\| `(\\w[\\w.+ -]*)` \\|$")
 	resultLine   = lazyregexp.New(`^(These are the weights of step|- It ended with step|- Held-out|- Task accuracy|- Warning:|- This stage resumed) [\w .,:;%()+-]*$`)
-	datasetLink  = regexp.MustCompile("\\[`(" + idPattern + ")`\\]\\(" + regexp.QuoteMeta(hubURL) + "datasets/" + idPattern + `\)`)
-	dataLine     = lazyregexp.New("^Trained on ([\\w .,:;'`()-]|" + datasetLink.String() + ")*$")
+	datasetLink  = lazyregexp.New(datasetLinkPattern)
+	dataLine     = lazyregexp.New("^Trained on ([\\w .,:;'`()-]|" + datasetLinkPattern + ")*$")
 )
 
 // ReadStages returns the training that gofsdp's cards record for a model, or for an adapter on it.

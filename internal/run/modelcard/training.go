@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,7 +19,7 @@ import (
 const datasetPrefix = "hf://datasets/"
 
 var (
-	objective  = regexp.MustCompile(`^(sft|dpo|grpo)$`)
+	objective  = lazyregexp.New(`^(sft|dpo|grpo)$`)
 	hubDataset = lazyregexp.New(`^` + datasetPrefix + `(` + idPattern + `)(@[\w%.+-]+)?`)
 	commitHash = lazyregexp.New(`^[0-9a-f]{40}$`)
 	plainValue = lazyregexp.New(`^[\w*][\w.+* -]*$`)

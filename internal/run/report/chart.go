@@ -3,9 +3,10 @@ package report
 import (
 	"fmt"
 	"math"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // maxChartPoints bounds the page's size. Longer series are drawn as the means of buckets,
@@ -39,7 +40,7 @@ type axis struct{ low, high float64 }
 func (a axis) position(v float64) float64 { return math.Round(1e4*(v-a.low)/(a.high-a.low)) / 100 }
 
 // exponentZeros matches the zeros around the exponent's sign in 1.50e-04.
-var exponentZeros = regexp.MustCompile(`\.?0*e-0?`)
+var exponentZeros = lazyregexp.New(`\.?0*e-0?`)
 
 // ticks returns up to six round values that are at least minStep apart.
 func (a axis) ticks(minStep float64) (ticks []tick) {

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -221,7 +221,7 @@ func (d *Diff) print(p *printer) {
 	}
 }
 
-var digest = regexp.MustCompile(`\b([0-9a-f]{12})[0-9a-f]{28,}\b`)
+var digest = lazyregexp.New(`\b([0-9a-f]{12})[0-9a-f]{28,}\b`)
 
 func abbreviate(value string) string { return cmp.Or(digest.ReplaceAllString(value, "$1"), `""`) }
 

@@ -1,25 +1,24 @@
 package report
 
 import (
-	"regexp"
-
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/record"
 )
 
 // legacyReasons are the messages of the releases that recorded no cause code. They never change.
 var legacyReasons = []struct {
-	reason *regexp.Regexp
+	reason lazyregexp.Regexp
 	cause  string
 }{
-	{regexp.MustCompile(`scaling\.nccl\.require is not met`), exit.CauseRequiredNetwork},
-	{regexp.MustCompile(`no space left|disk quota`), exit.CauseDiskFull},
-	{regexp.MustCompile(`input/output error`), exit.CauseIOError},
-	{regexp.MustCompile(`no usable GPU`), exit.CauseNoGPU},
-	{regexp.MustCompile(`binary differs`), exit.CauseBinaryMismatch},
-	{regexp.MustCompile(`not finite`), exit.CauseNotFinite},
-	{regexp.MustCompile(`train\.baseline: beat`), exit.CauseBaseline},
-	{regexp.MustCompile(`task accuracy .* is below`), exit.CauseAccuracy},
+	{lazyregexp.New(`scaling\.nccl\.require is not met`), exit.CauseRequiredNetwork},
+	{lazyregexp.New(`no space left|disk quota`), exit.CauseDiskFull},
+	{lazyregexp.New(`input/output error`), exit.CauseIOError},
+	{lazyregexp.New(`no usable GPU`), exit.CauseNoGPU},
+	{lazyregexp.New(`binary differs`), exit.CauseBinaryMismatch},
+	{lazyregexp.New(`not finite`), exit.CauseNotFinite},
+	{lazyregexp.New(`train\.baseline: beat`), exit.CauseBaseline},
+	{lazyregexp.New(`task accuracy .* is below`), exit.CauseAccuracy},
 }
 
 // legacyCause infers the cause code of a failure that an earlier release recorded.

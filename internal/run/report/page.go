@@ -6,10 +6,10 @@ import (
 	_ "embed"
 	"fmt"
 	"html/template"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/record"
@@ -23,7 +23,7 @@ var (
 )
 
 // nameSegment matches a part of a metric's name, after which a line may break.
-var nameSegment = regexp.MustCompile(`frac_reward_|[a-z]+_limit_|(?:call|failure|malformed)_|[^/]+/?|/`)
+var nameSegment = lazyregexp.New(`frac_reward_|[a-z]+_limit_|(?:call|failure|malformed)_|[^/]+/?|/`)
 
 func (r *Report) html() ([]byte, error) {
 	t, err := template.New(pageFile).Funcs(template.FuncMap{

@@ -5,11 +5,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"regexp"
 	"strconv"
 	"strings"
 	"text/tabwriter"
 	"unicode"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // Document is a Report, Diff or Listing.
@@ -32,10 +33,10 @@ func Print(w io.Writer, doc Document, format string) error {
 	return err
 }
 
-var trailingSpace = regexp.MustCompile(`(?m) +$`)
+var trailingSpace = lazyregexp.New(`(?m) +$`)
 
 // unescapedControl matches the control and bidirectional characters that package json leaves as they are.
-var unescapedControl = regexp.MustCompile(`[\x{7f}-\x{9f}\x{61c}\x{200e}\x{200f}\x{202a}-\x{202e}\x{2066}-\x{2069}]`)
+var unescapedControl = lazyregexp.New(`[\x{7f}-\x{9f}\x{61c}\x{200e}\x{200f}\x{202a}-\x{202e}\x{2066}-\x{2069}]`)
 
 const lineWidth = 100
 
@@ -153,7 +154,7 @@ func EscapeControls(s string) string {
 	return b.String()
 }
 
-var markupWord = regexp.MustCompile(`(?i)\S*([\\\x60*_~\[\]<>&$@#]|:[^\s\d]|:\d+:|www\.)\S*`)
+var markupWord = lazyregexp.New(`(?i)\S*([\\\x60*_~\[\]<>&$@#]|:[^\s\d]|:\d+:|www\.)\S*`)
 
 // escapeMarkdown puts each word that could be inline markup into a code span. Backslash
 // escapes would not stop GitHub from linking addresses and mentions.

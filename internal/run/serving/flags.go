@@ -1,18 +1,18 @@
 package serving
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/record"
 )
 
 var (
 	vllmToolParsers = map[string]string{jsonCalls: "hermes", xmlCalls: "qwen3_coder", llamaCalls: "llama3_json"}
 	vllmRanks       = []int{8, 16, 32, 64, 128, 256, 320, 512} // of --max-lora-rank
-	fieldName       = regexp.MustCompile(`^[\w-]+$`)
-	tokenName       = regexp.MustCompile(`^[<\[][\w|｜▁/.-]{1,40}[>\]]$`) // safe in a shell's quotes and in a model card
+	fieldName       = lazyregexp.New(`^[\w-]+$`)
+	tokenName       = lazyregexp.New(`^[<\[][\w|｜▁/.-]{1,40}[>\]]$`) // safe in a shell's quotes and in a model card
 )
 
 // VLLMFlags returns the flags for decoding, thinking and tools, quoted for a shell. They contain no text from d.

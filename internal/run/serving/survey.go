@@ -1,7 +1,6 @@
 package serving
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
@@ -9,6 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
 	"github.com/gofsdp/gofsdp/internal/training/hidden"
@@ -34,8 +34,8 @@ const thinkTokens, thinkText = "tokens", "text"
 const thinkStart, thinkEnd = "<think>", "</think>"
 
 var (
-	markedAnswer  = regexp.MustCompile(`\n#### |\\boxed\{|<answer>|(?i:answer(:| is) .{1,20}$)`)
-	thinkingBlock = regexp.MustCompile(`(?s)^.*?</think>`)
+	markedAnswer  = lazyregexp.New(`\n#### |\\boxed\{|<answer>|(?i:answer(:| is) .{1,20}$)`)
+	thinkingBlock = lazyregexp.New(`(?s)^.*?</think>`)
 )
 
 // Exchange is a rendered prompt with its expected reply, which may be empty.

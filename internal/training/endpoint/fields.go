@@ -4,13 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
@@ -174,4 +174,4 @@ func addName(names []string, name string) []string {
 	return names
 }
 
-var unsafeInName = regexp.MustCompile(`^$|[^\w-]`)
+var unsafeInName = lazyregexp.New(`^$|[^\w-]`)

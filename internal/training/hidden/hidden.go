@@ -5,12 +5,12 @@ package hidden
 import (
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 )
@@ -21,7 +21,7 @@ const maxScannedTokens = 1 << 25
 // llama.cpp makes control tokens of these spellings: in does_token_look_special of its converter, and when
 // src/llama-vocab.cpp looks for the tokens that end a turn or mark a gap to fill.
 var (
-	controlPattern = regexp.MustCompile(`(?s)^(<\|.*\|>|<｜.*｜>|<unused.*>)$`)
+	controlPattern = lazyregexp.New(`(?s)^(<\|.*\|>|<｜.*｜>|<unused.*>)$`)
 	controlNames   = strings.Fields(`<pad> <mask> <2mass> [@BOS@]
 		<end_of_turn> <end_of_utterance> <EOT> _<EOT> [EOT] [EOS] <eos> </s> <turn|> <|tool_response>
 		<PRE> <SUF> <MID> ▁<PRE> ▁<SUF> ▁<MID> <PAD> [PAD] <REPO> <reponame>

@@ -9,11 +9,12 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/training/pydeps"
 )
 
 // dynamicNames matches code that can define a name without spelling it.
-var dynamicNames = regexp.MustCompile(`import\s*\*|\b(globals|locals|vars|setattr|exec|__getattr__|__dict__)\b`)
+var dynamicNames = lazyregexp.New(`import\s*\*|\b(globals|locals|vars|setattr|exec|__getattr__|__dict__)\b`)
 
 // CheckSource checks, without running it, that the file of a Python reward, tool or environment
 // exists in dir, can define the name, and does not train when it is imported. It accepts built-in rewards.

@@ -2,7 +2,6 @@ package score
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -26,9 +25,9 @@ const (
 const answerOpen, answerClose = "<answer>", "</answer>"
 
 var (
-	hashesMarker = regexp.MustCompile(`####+`)
-	lineMarker   = regexp.MustCompile(`(?i)\banswer[ *_]*[:：](?:\*\*|__| *\})?`)
-	phraseMarker = regexp.MustCompile(`(?i)\banswer is\b(?:\*\*|__)? ?[:：]?(?:(?:\*\*|__)\s| *\})?`)
+	hashesMarker = lazyregexp.New(`####+`)
+	lineMarker   = lazyregexp.New(`(?i)\banswer[ *_]*[:：](?:\*\*|__| *\})?`)
+	phraseMarker = lazyregexp.New(`(?i)\banswer is\b(?:\*\*|__)? ?[:：]?(?:(?:\*\*|__)\s| *\})?`)
 	// afterAnswer matches the end of a number, a formula or an option's letter that a sentence or a reason follows.
 	afterAnswer   = lazyregexp.New(`[\d)$}*]\.\s+\p{Lu} ?\p{Ll}|(?:[\d)$}*]|^[A-Z])(?:, as|,? because|,? since) `)
 	secondThought = lazyregexp.New(`\.\s+(?:Or|No|Not|Maybe|Perhaps|Wait|Actually|Alternatively|Also)\b`)
@@ -122,7 +121,7 @@ func (m Marker) Reply(answer string) string {
 }
 
 // lineAfterLast returns the first text after the last marker that has any, up to the end of its line.
-func lineAfterLast(marker *regexp.Regexp, text string) string {
+func lineAfterLast(marker lazyregexp.Regexp, text string) string {
 	for _, at := range slices.Backward(marker.FindAllStringIndex(text, -1)) {
 		for line := range strings.Lines(text[at[1]:]) {
 			if line = strings.TrimSpace(line); line != "" && line != "$$" && line != `\[` { // display math opens on a line of its own

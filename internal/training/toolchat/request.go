@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/literal"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
@@ -121,7 +121,7 @@ func continuedPrompt(row *chat.History, c chat.Conversation) (string, error) {
 	return strings.TrimRightFunc(text[:end], unicode.IsSpace), nil // the template trims messages
 }
 
-var jsonString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+var jsonString = lazyregexp.New(`"(?:[^"\\]|\\.)*"`)
 
 // escapeRequest keeps a request's text from becoming special tokens, and a tool's result from becoming any added token.
 func escapeRequest(tok *tokenizer.Tokenizer, c chat.Conversation) chat.Conversation {

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/episode"
@@ -152,7 +152,7 @@ func shortenGroup(g record.CompletionGroup, budget int) record.CompletionGroup {
 }
 
 // jsonString matches the strings of a JSON document.
-var jsonString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+var jsonString = lazyregexp.New(`"(?:[^"\\]|\\.)*"`)
 
 // shortenStrings applies omitMiddle to each string of a JSON document, and keeps the order of its keys.
 func shortenStrings(document []byte, limit int) []byte {

@@ -2,11 +2,11 @@ package benchrun
 
 import (
 	"os"
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -18,7 +18,7 @@ func (m *Machine) name() (string, error) {
 	return machineName(record.ThisHost(), string(cpuinfo), info.ISA, m.GPUs), err
 }
 
-var cpuGeneration = regexp.MustCompile(`(?m)^(?:cpu family|model|CPU implementer|CPU part)\s*:(.*)`)
+var cpuGeneration = lazyregexp.New(`(?m)^(?:cpu family|model|CPU implementer|CPU part)\s*:(.*)`)
 
 // machineName names a type of machine, such as amd-epyc-25-1-avx2-2-cpus or nvidia-l4-8-gpus.
 // Hypervisors give several CPU generations one name, so it includes the family and model

@@ -8,12 +8,12 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"runtime"
 	"runtime/debug"
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/version"
 )
 
@@ -29,7 +29,7 @@ const (
 )
 
 // awsImage matches the default image's known releases, by tag or by digest alone.
-var awsImage = regexp.MustCompile(`(^|/)deep-learning-containers/ray(:train-ml-cuda(-v1(\.[01](\.\d+)?)?)?($|@)|@)`)
+var awsImage = lazyregexp.New(`(^|/)deep-learning-containers/ray(:train-ml-cuda(-v1(\.[01](\.\d+)?)?)?($|@)|@)`)
 
 // Target is where a binary will run.
 type Target struct {

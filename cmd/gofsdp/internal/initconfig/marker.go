@@ -2,7 +2,6 @@ package initconfig
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -10,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
@@ -28,7 +28,7 @@ const (
 type markerForm struct {
 	marker      score.Marker
 	name        string
-	request     *regexp.Regexp
+	request     lazyregexp.Regexp
 	instruction string
 }
 
@@ -36,20 +36,20 @@ type markerForm struct {
 const requestLead = `(?i:\b(?:reads?|reading|says?|saying|with|form|format|as|line|write|writing|like|after|by|output|exactly)(?::\s+| )["'“\x60*]*)`
 
 var markerForms = []markerForm{
-	{score.Boxed, `\boxed{}`, regexp.MustCompile(`\\?boxed ?\{|\\boxed`), `Reason step by step, and put your final answer in \boxed{}.`},
-	{score.Tags, "<answer>", regexp.MustCompile(`<answer>`), "Reason step by step, and put your final answer between <answer> and </answer>."},
+	{score.Boxed, `\boxed{}`, lazyregexp.New(`\\?boxed ?\{|\\boxed`), `Reason step by step, and put your final answer in \boxed{}.`},
+	{score.Tags, "<answer>", lazyregexp.New(`<answer>`), "Reason step by step, and put your final answer between <answer> and </answer>."},
 	// A Markdown heading or a comment is no request, and neither is the cue "Answer:" at the end of a prompt.
-	{score.Hashes, "####", regexp.MustCompile(`(?m)(?:["'“\x60]|\b(?:after|with|by|as|form|format|using):? )####|^#### *(?:[-\d<\[{$]+[^.]|(?i:answer|number)\b *$)`), `Reason step by step, and end with "#### " and your final answer.`},
-	{score.Line, "an Answer: line", regexp.MustCompile(`(?:Answer|ANSWER)\**:\** *(?:["'”\x60](?:\W|$)|[<\[{][A-Za-z _]+[>\]}]|\$[A-Za-z]{3}|[XN]\b|\.\.\.)|` + requestLead + `(?:Final )?(?:Answer|ANSWER|[Ff]inal answer)\**:`), `Reason step by step, and end with a line "Answer: " and your final answer.`},
-	{score.Phrase, `"the answer is"`, regexp.MustCompile(`(?i)(?:["'“\x60]|` + requestLead + `)(?:(?:so|therefore|thus),? )?the (?:final |correct |best )?answer is\b`), `Reason step by step, and end with "The answer is " and your final answer.`},
+	{score.Hashes, "####", lazyregexp.New(`(?m)(?:["'“\x60]|\b(?:after|with|by|as|form|format|using):? )####|^#### *(?:[-\d<\[{$]+[^.]|(?i:answer|number)\b *$)`), `Reason step by step, and end with "#### " and your final answer.`},
+	{score.Line, "an Answer: line", lazyregexp.New(`(?:Answer|ANSWER)\**:\** *(?:["'”\x60](?:\W|$)|[<\[{][A-Za-z _]+[>\]}]|\$[A-Za-z]{3}|[XN]\b|\.\.\.)|` + requestLead + `(?:Final )?(?:Answer|ANSWER|[Ff]inal answer)\**:`), `Reason step by step, and end with a line "Answer: " and your final answer.`},
+	{score.Phrase, `"the answer is"`, lazyregexp.New(`(?i)(?:["'“\x60]|` + requestLead + `)(?:(?:so|therefore|thus),? )?the (?:final |correct |best )?answer is\b`), `Reason step by step, and end with "The answer is " and your final answer.`},
 }
 
 // patternForms are requests for which there is no marker. $1 stands for the request's group.
 var patternForms = []struct {
-	request *regexp.Regexp
+	request lazyregexp.Regexp
 	pattern string
 }{
-	{regexp.MustCompile(`</((?i:solution|result|final_answer|final))>`), `(?s)<$1>(.*?)</$1>`},
+	{lazyregexp.New(`</((?i:solution|result|final_answer|final))>`), `(?s)<$1>(.*?)</$1>`},
 }
 
 // messageText returns a prompt without most of the chat template's own tokens, which could look like a request.
@@ -197,7 +197,7 @@ func (c *Config) requestMarker(f markerForm, prompts []*data.Prompt) {
 	c.notes = append(c.notes, fmt.Sprintf("the prompts do not ask for %s, without which a reply must be the bare answer; add to them or to their system message: %s", f.name, f.instruction))
 }
 
-var decimalComma = regexp.MustCompile(`^-?\d+,\d\d?$`)
+var decimalComma = lazyregexp.New(`^-?\d+,\d\d?$`)
 
 // noteAmbiguousAnswers says how answers are compared whose author may have meant something else.
 func (c *Config) noteAmbiguousAnswers(prompts []*data.Prompt) {

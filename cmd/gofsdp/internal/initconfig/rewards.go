@@ -5,12 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/training/pydeps"
@@ -18,7 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-var reasoningRequest = regexp.MustCompile(`(?i)\b(think|reason|reasoning|step.by.step|explain|show your work)\b`)
+var reasoningRequest = lazyregexp.New(`(?i)\b(think|reason|reasoning|step.by.step|explain|show your work)\b`)
 
 // asksForReasoning reads Input, because a chat template may print think tags of its own.
 func asksForReasoning(p *data.Prompt) bool { return reasoningRequest.MatchString(p.Input) }

@@ -3,11 +3,11 @@ package initconfig
 import (
 	"fmt"
 	"iter"
-	"regexp"
 	"strconv"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
 
@@ -48,7 +48,7 @@ func (c *Config) YAML() []byte {
 }
 
 // entryStart matches the first key of an entry of a list. An item that is text has no bare colon.
-var entryStart = regexp.MustCompile(`^ *- \w+:( |$)`)
+var entryStart = lazyregexp.New(`^ *- \w+:( |$)`)
 
 // keyLines yields each section and key of Binding.Marshal with its line. It joins the
 // items of a long list into that line.

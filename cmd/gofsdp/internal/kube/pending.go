@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +13,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // PendingPods says why each pod with a label is not ready. It describes the first few only,
@@ -110,7 +111,7 @@ func (c *Client) logTail(ctx context.Context, pod corev1.Pod, status corev1.Cont
 	return tail
 }
 
-var terminalControls = regexp.MustCompile(`\x1b\[[0-9;]*[A-Za-z]|[^\PC\n\t]`)
+var terminalControls = lazyregexp.New(`\x1b\[[0-9;]*[A-Za-z]|[^\PC\n\t]`)
 
 // printable removes colors and other control characters from a container's output.
 func printable(log string) string { return terminalControls.ReplaceAllString(log, "") }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/thirdparty"
 )
@@ -35,7 +35,7 @@ const (
 var pollInterval = time.Second
 
 // workerPodProblem matches a reason of kube.PendingPods by the name that KubeRay gives a worker pod.
-var workerPodProblem = regexp.MustCompile(`^pod \S+-worker-\w+: `)
+var workerPodProblem = lazyregexp.New(`^pod \S+-worker-\w+: `)
 
 // workerSizeFlags says what sets each request of a worker.
 var workerSizeFlags = map[corev1.ResourceName]string{

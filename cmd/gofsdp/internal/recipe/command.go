@@ -4,10 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
@@ -25,9 +25,9 @@ type command struct {
 	args         []string
 }
 
-var assignment = regexp.MustCompile(`^([A-Za-z_]\w*)=((?s).*)$`)
+var assignment = lazyregexp.New(`^([A-Za-z_]\w*)=((?s).*)$`)
 
-var python = regexp.MustCompile(`^python[\d.]*$`)
+var python = lazyregexp.New(`^python[\d.]*$`)
 
 // switches are the launchers' flags that take no value.
 var switches = strings.Fields("standalone no_python run_path multi_gpu cpu tpu use_deepspeed use_fsdp use_megatron_lm same_network " +
@@ -204,7 +204,7 @@ func (r *Recipe) isPlainSetting(name, value string) bool {
 	return isOwn && !secretName.MatchString(name) && !redact.HasCredential(value)
 }
 
-var secretName = regexp.MustCompile(`(?i)((hub|hf|swanlab|api|access|auth)[_-]token|secret|password|api[_-]key|webhook[_-]url)$`)
+var secretName = lazyregexp.New(`(?i)((hub|hf|swanlab|api|access|auth)[_-]token|secret|password|api[_-]key|webhook[_-]url)$`)
 
 func isSecret(name, value string) bool {
 	return secretName.MatchString(name) || value != "" && redact.IsCredential(name, value)

@@ -3,10 +3,10 @@ package recipe
 import (
 	"cmp"
 	"context"
-	"regexp"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
 )
 
@@ -88,7 +88,7 @@ func (easyR1) findDataset(r *Recipe, key string) []*dataset {
 	return []*dataset{localDataset(key, name)}
 }
 
-var dataFileName = regexp.MustCompile(`\.(jsonl?|csv|parquet|arrow|txt)$`)
+var dataFileName = lazyregexp.New(`\.(jsonl?|csv|parquet|arrow|txt)$`)
 
 func (e easyR1) carryData(ctx context.Context, r *Recipe) {
 	const formatKey = "data.format_prompt"

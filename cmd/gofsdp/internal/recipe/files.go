@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -18,6 +17,8 @@ import (
 	"go.yaml.in/yaml/v3"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // The limits of a file that a recipe names. docs/migrating.md states them.
@@ -84,7 +85,7 @@ func parseInline(text string) *value {
 }
 
 // quotedOrKey matches strings too, so that nothing in them is taken for a key.
-var quotedOrKey = regexp.MustCompile(`\B"(?:[^"\\]|\\.)*"|\B'(?:[^']|'')*'|[{,]\s*\w+:`)
+var quotedOrKey = lazyregexp.New(`\B"(?:[^"\\]|\\.)*"|\B'(?:[^']|'')*'|[{,]\s*\w+:`)
 
 // converter turns a document into values, within the limits.
 type converter struct {

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"math"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
@@ -109,7 +109,7 @@ func (r *Recipe) carryQuantization(bits int, key string) {
 	r.scopes = append(r.scopes, trainerkeys.Quantized)
 }
 
-var modulePrefix = regexp.MustCompile(`^(model\.)?(language_model\.)?`)
+var modulePrefix = lazyregexp.New(`^(model\.)?(language_model\.)?`)
 
 // addParts appends to train.freeze or train.unfreeze. It takes names as transformers or our own patterns have them.
 func (r *Recipe) addParts(ours, key string, names ...string) {

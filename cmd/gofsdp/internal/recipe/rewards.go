@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
@@ -130,7 +131,7 @@ func (trl) carryRewards(r *Recipe) {
 	set.carry(r, key)
 }
 
-var modulePath = regexp.MustCompile(`^[\pL_][\pL\pN_]*(\.[\pL_][\pL\pN_]*)+$`)
+var modulePath = lazyregexp.New(`^[\pL_][\pL\pN_]*(\.[\pL_][\pL\pN_]*)+$`)
 
 // swiftRewards are the classes of ms-swift's rewards, with the keys that they read.
 var swiftRewards = map[string][]string{

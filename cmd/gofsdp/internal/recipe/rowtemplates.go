@@ -2,14 +2,15 @@ package recipe
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // This file writes data.template for rows that no layout reads as the trainer does.
 
-var identifier = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9_]*$`)
+var identifier = lazyregexp.New(`^[A-Za-z][A-Za-z0-9_]*$`)
 
 var reservedNames = strings.Fields("row turns loop true false none True False None and or not in is if else range dict namespace content")
 

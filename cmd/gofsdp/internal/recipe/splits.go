@@ -12,11 +12,12 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 // This file finds the splits of a dataset as load_dataset does.
 
-var firstRows = regexp.MustCompile(`^(\w+)\[0?:(\d+)\]$`)
+var firstRows = lazyregexp.New(`^(\w+)\[0?:(\d+)\]$`)
 
 // splitDataset returns a split of what load_dataset reads.
 func splitDataset(key, name, folder, config, split string) *dataset {
@@ -80,7 +81,7 @@ func findSplitFiles(dir, split string) (files []string) {
 	return files
 }
 
-var splitFileName = regexp.MustCompile(`\.(jsonl?|ndjson|[ct]sv|parquet|arrow|txt)(\.\w+)?$`)
+var splitFileName = lazyregexp.New(`\.(jsonl?|ndjson|[ct]sv|parquet|arrow|txt)(\.\w+)?$`)
 
 // coversExactly reports whether each file is in one of paths, and each of those holds a file.
 func coversExactly(paths, files []string) bool {

@@ -5,12 +5,12 @@ import (
 	"context"
 	"maps"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
 )
 
@@ -217,7 +217,7 @@ func (swift) templateName(r *Recipe) string {
 	return ""
 }
 
-var snapshotPath = regexp.MustCompile(`/models(?:--|/)(?:[^/]+?--)?(.+?)/snapshots/`)
+var snapshotPath = lazyregexp.New(`/models(?:--|/)(?:[^/]+?--)?(.+?)/snapshots/`)
 
 // swiftModelName returns the part of a path or a Hub name by which ms-swift recognizes a model.
 func swiftModelName(name string) string {
@@ -368,7 +368,7 @@ func (swift) carryImageLimits(r *Recipe) {
 	r.set("data.images.min_tokens", min(least, int(r.job.number("data.images.max_tokens"))), origin)
 }
 
-var layerPrefix = regexp.MustCompile(`layers\.[1-9]$`)
+var layerPrefix = lazyregexp.New(`layers\.[1-9]$`)
 
 // notePrefixes names the parameters that ms-swift takes for the start of other layers' names too.
 func (swift) notePrefixes(r *Recipe) {

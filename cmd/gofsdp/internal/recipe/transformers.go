@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
 )
@@ -307,7 +307,7 @@ func (r *Recipe) carryPrecision(f32, fp16 bool, key string) {
 	}
 }
 
-var splitsBatches = regexp.MustCompile(`(?i)split_batches\W+true`)
+var splitsBatches = lazyregexp.New(`(?i)split_batches\W+true`)
 
 // checkSplitBatches refuses Accelerate's option that shares the per-device batch among the GPUs.
 func (r *Recipe) checkSplitBatches() {

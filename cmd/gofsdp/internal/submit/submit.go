@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/upload"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/base/thirdparty"
 	"github.com/gofsdp/gofsdp/internal/training/pydeps"
@@ -140,8 +140,8 @@ func start(ctx context.Context, c *ray.Client, spec ray.JobSpec, files *bundle.B
 }
 
 var (
-	validID      = regexp.MustCompile(`^\w[\w.-]{0,127}$`) // Ray uses it in URLs and file names
-	variableName = regexp.MustCompile(`^[A-Za-z_]\w*$`)
+	validID      = lazyregexp.New(`^\w[\w.-]{0,127}$`) // Ray uses it in URLs and file names
+	variableName = lazyregexp.New(`^[A-Za-z_]\w*$`)
 )
 
 // prepare validates the request and returns the job without its working directory.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 )
@@ -142,10 +143,10 @@ func EarlierConfig(b *config.Binding) string {
 }
 
 var (
-	embedsConfig     = regexp.MustCompile(`gofsdp-config"?:|env:GOFSDP_CONFIG`)
-	embedsStartLimit = regexp.MustCompile(`\bstart_within:`)
-	setsNCCLVariable = regexp.MustCompile(`name"?: *"?(NCCL_\w+)"?,?\s+"?value"?: *"?(\w+)`)
-	selectsInstance  = regexp.MustCompile(`(?s)workerGroupSpecs.*?` + regexp.QuoteMeta(corev1.LabelInstanceTypeStable) + `"?: *"?([\w.-]+)`)
+	embedsConfig     = lazyregexp.New(`gofsdp-config"?:|env:GOFSDP_CONFIG`)
+	embedsStartLimit = lazyregexp.New(`\bstart_within:`)
+	setsNCCLVariable = lazyregexp.New(`name"?: *"?(NCCL_\w+)"?,?\s+"?value"?: *"?(\w+)`)
+	selectsInstance  = lazyregexp.New(`(?s)workerGroupSpecs.*?` + regexp.QuoteMeta(corev1.LabelInstanceTypeStable) + `"?: *"?([\w.-]+)`)
 )
 
 // ncclVariables returns the NAME=value entries for NCCL in the environments of a manifest's containers.

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -18,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
@@ -210,7 +210,7 @@ func copiedBytes(cfg *config.Config, source model.Source) int64 {
 	return layout.Estimate(source)
 }
 
-var compressedFile = regexp.MustCompile(`\.(gz|zstd?|parquet)$`)
+var compressedFile = lazyregexp.New(`\.(gz|zstd?|parquet)$`)
 
 // tokenBytes estimates the token cache of a data file: twice the size of its text, which is
 // taken to compress fourfold. The share of a file that is images is only copied.

@@ -6,15 +6,15 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
-var defaultPackageName = regexp.MustCompile(`^gofsdp-[0-9a-f]{12}\.zip$`)
+var defaultPackageName = lazyregexp.New(`^gofsdp-[0-9a-f]{12}\.zip$`)
 
 // NewPackage selects the files of a package and lists the largest in log. It leaves out
 // the default storage path, earlier packages, and the output file, which may be "".

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -19,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
@@ -311,7 +311,7 @@ func isDir(name string) bool {
 	return err == nil && info.IsDir()
 }
 
-var nameSeparators = regexp.MustCompile(`[^a-z0-9]+`)
+var nameSeparators = lazyregexp.New(`[^a-z0-9]+`)
 
 // JobName derives a valid RayJob name from the name of a config file.
 func JobName(file string) string {
