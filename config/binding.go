@@ -3,7 +3,9 @@ package config
 import (
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
+	"sync"
 )
 
 // A Binding ties a struct of settings to its keys, and to where each value came from.
@@ -23,6 +25,7 @@ type field struct {
 	key     string // dotted, "" for the root
 	name    string
 	help    string
+	index   int           // in its section's struct
 	target  reflect.Value // what it sets, addressable
 	fields  []*field      // of a section, in the order of the struct
 	kind    kind          // nil for a section
@@ -46,10 +49,37 @@ func Bind(root any) *Binding {
 		panic(fmt.Sprintf("config: Bind needs a pointer to a struct of settings, not %T", root))
 	}
 	b := &Binding{byKey: map[string]*field{}}
-	b.root = &field{target: v.Elem()}
-	b.grow(b.root)
+	b.root = b.clone(prototypeOf(v.Elem().Type()), v.Elem(), nil)
 	b.reset(b.root)
 	return b
+}
+
+// prototypes maps the type of a struct of settings to a tree that is only read. A run calls Bind
+// dozens of times, and parsing the tags is most of the work.
+var prototypes sync.Map
+
+func prototypeOf(t reflect.Type) *field {
+	if root, ok := prototypes.Load(t); ok {
+		return root.(*field)
+	}
+	root := &field{target: reflect.New(t).Elem()}
+	(&Binding{byKey: map[string]*field{}}).grow(root)
+	prototypes.Store(t, root)
+	return root
+}
+
+// clone copies a prototype's tree into b, below section, and ties the copy to target.
+func (b *Binding) clone(prototype *field, target reflect.Value, section *field) *field {
+	f := new(*prototype)
+	f.target, f.fields = target, slices.Clone(prototype.fields)
+	if f.hasEntries() {
+		f.origins, f.overrides = map[string]Source{}, section
+	}
+	for i, child := range prototype.fields {
+		f.fields[i] = b.clone(child, target.Field(child.index), f)
+		b.byKey[child.key] = f.fields[i]
+	}
+	return f
 }
 
 // grow adds the fields of section's struct below it.
@@ -69,6 +99,7 @@ func (b *Binding) grow(section *field) {
 			key:    strings.TrimPrefix(section.key+"."+name, "."),
 			name:   name,
 			help:   sf.Tag.Get("help"),
+			index:  i,
 			target: section.target.Field(i),
 		}
 		valueType := sf.Type
@@ -154,8 +185,11 @@ func (b *Binding) reset(f *field) {
 
 // set gives f a value. Lists are copied: the caller may append to what it finds in its struct.
 func (f *field) set(v reflect.Value, from Source) {
-	if list, ok := v.Interface().([]string); ok {
+	switch list := v.Interface().(type) {
+	case []string:
 		v = reflect.ValueOf(append([]string(nil), list...))
+	case []float64:
+		v = reflect.ValueOf(slices.Clone(list))
 	}
 	if f.target.Kind() == reflect.Pointer {
 		pointer := reflect.New(v.Type())

@@ -80,6 +80,26 @@ func TestADefaultListIsNotSharedWithTheStruct(t *testing.T) {
 	}
 }
 
+func TestBindingsOfOneTypeShareNoState(t *testing.T) {
+	type weighted struct {
+		Weights []float64 `yaml:"weights" default:"[1]" help:"The weights."`
+	}
+	var first, second weighted
+	config.Bind(&first)
+	first.Weights[0] = 2
+	config.Bind(&second)
+	if second.Weights[0] != 1 {
+		t.Errorf("the second struct has the weights %v, want the default", second.Weights)
+	}
+
+	_, b := loadMix(mixYAML)
+	want := b.Sources()
+	loadMix("", "data.sources=[{path: x}]", "train.steps=7")
+	if diff := cmp.Diff(want, b.Sources()); diff != "" {
+		t.Errorf("another binding changed the sources:\n%s", diff)
+	}
+}
+
 func TestKeysAndSourcesNameEveryValueOnce(t *testing.T) {
 	var r run
 	b := config.Bind(&r)
