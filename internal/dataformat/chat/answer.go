@@ -3,6 +3,7 @@ package chat
 import (
 	"cmp"
 	"strings"
+	"sync"
 
 	"github.com/tidwall/gjson"
 
@@ -36,7 +37,10 @@ func (m Message) Calls() string {
 // JSONAnswerCorrection names the reading of JSONText. Earlier releases rejected or skipped such rows.
 const JSONAnswerCorrection = "an answer that is an object or a list is trained as JSON"
 
-var toJSON, _ = jinja.CompileRow("{{ value | tojson }}") // valid
+var toJSON = sync.OnceValue(func() *jinja.Template {
+	template, _ := jinja.CompileRow("{{ value | tojson }}") // valid
+	return template
+})
 
 // JSONText prints a value as the filter tojson does, so that its spacing does not depend on the file.
 func JSONText(v gjson.Result) (string, error) {
@@ -44,7 +48,7 @@ func JSONText(v gjson.Result) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return toJSON.Render(map[string]jinja.Value{"value": value}, nil)
+	return toJSON().Render(map[string]jinja.Value{"value": value}, nil)
 }
 
 // isRecord distinguishes an object that is an answer from one that wraps a message's text or calls.
