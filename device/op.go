@@ -73,27 +73,35 @@ func Operands(op Op) []Operand { return AppendOperands(nil, op) }
 // AppendOperands appends the Operands of op to list, so that a loop can reuse one slice.
 func AppendOperands(list []Operand, op Op) []Operand {
 	v := reflect.ValueOf(op)
-	base, fields := v.UnsafePointer(), fieldsOf(v.Type().Elem())
+	base, fields := v.UnsafePointer(), fieldsOf(v.Type())
 	list = slices.Grow(list, len(fields))
 	for i := range fields {
 		f := &fields[i]
-		o, at := Operand{Name: f.name, Access: f.access, Scratch: f.scratch, MayStayUnread: f.mayStayUnread}, unsafe.Add(base, f.offset)
+		access, at := f.access, unsafe.Add(base, f.offset)
 		if f.accumulates && *(*bool)(unsafe.Add(base, f.accumulateOffset)) {
-			o.Access = ReadWrite
+			access = ReadWrite
 		}
 		if !f.slice {
-			if o.T = (*Tensor)(at); !o.T.Absent() {
-				list = append(list, o)
-			}
+			list = f.appendOperand(list, f.name, (*Tensor)(at), access)
 			continue
 		}
 		tensors := *(*[]Tensor)(at)
 		for j := range tensors {
-			if o.Name, o.T = f.name+"["+strconv.Itoa(j)+"]", &tensors[j]; !o.T.Absent() {
-				list = append(list, o)
-			}
+			list = f.appendOperand(list, f.name+"["+strconv.Itoa(j)+"]", &tensors[j], access)
 		}
 	}
+	return list
+}
+
+// appendOperand appends t unless it is absent. It sets the fields in place, which is much faster than copying a new Operand.
+func (f *field) appendOperand(list []Operand, name string, t *Tensor, access Access) []Operand {
+	if t.Type == None {
+		return list
+	}
+	list = append(list, Operand{})
+	o := &list[len(list)-1]
+	o.Name, o.T, o.Access = name, t, access
+	o.Scratch, o.MayStayUnread = f.scratch, f.mayStayUnread
 	return list
 }
 
@@ -109,10 +117,11 @@ type field struct {
 // knownFields caches fieldsOf: planning visits millions of operands.
 var knownFields sync.Map // reflect.Type → []field
 
-func fieldsOf(typ reflect.Type) []field {
-	if known, ok := knownFields.Load(typ); ok {
+func fieldsOf(opType reflect.Type) []field {
+	if known, ok := knownFields.Load(opType); ok {
 		return known.([]field)
 	}
+	typ := opType.Elem()
 	var list []field
 	for i := range typ.NumField() {
 		f := typ.Field(i)
@@ -140,7 +149,7 @@ func fieldsOf(typ reflect.Type) []field {
 		}
 		list = append(list, o)
 	}
-	knownFields.Store(typ, list)
+	knownFields.Store(opType, list)
 	return list
 }
 

@@ -19,7 +19,6 @@ var uncheckedStatements = []string{
 	"data/settings.go",
 	"data/tokenfile.go",
 	"data/tokenizer/encoder.go",
-	"device/op.go",
 	"fsdp/engine.go",
 	"fsdp/place.go",
 	"fsdp/program.go",
