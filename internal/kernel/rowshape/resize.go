@@ -4,6 +4,7 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+	"unsafe"
 
 	"github.com/gofsdp/gofsdp/device"
 )
@@ -18,45 +19,54 @@ func Resized(op device.Op, rows int, s Shape) device.Op {
 
 // Resize is Resized without allocation. dst is a clone of op, which may have been resized before.
 func Resize(dst, op device.Op, rows int, s Shape) {
-	whole, short := reflect.ValueOf(op).Elem(), reflect.ValueOf(dst).Elem()
+	if reflect.TypeOf(dst) != reflect.TypeOf(op) {
+		panic("rowshape: " + device.Name(dst) + " is no clone of " + device.Name(op))
+	}
+	fieldsOf(kindOf(op)).resize(dst, op, rows, s)
+}
+
+// resize is Resize for two operations of the kind that f describes.
+func (f *rowFields) resize(dst, op device.Op, rows int, s Shape) {
+	whole, short := reflect.ValueOf(op).UnsafePointer(), reflect.ValueOf(dst).UnsafePointer()
 	scale := func(n int64) int64 { return n / int64(rows) * int64(s.Rows()) }
-	fields := fieldsOf(op)
-	for _, i := range fields.operands {
-		switch from := whole.Field(i).Addr().Interface().(type) {
-		case *device.Tensor:
-			short.Field(i).Addr().Interface().(*device.Tensor).Len = scale(from.Len)
-		case *[]device.Tensor:
-			to := *short.Field(i).Addr().Interface().(*[]device.Tensor)
-			for k, t := range *from {
-				to[k].Len = scale(t.Len)
-			}
+	for _, field := range f.tensors {
+		field.in(short).Len = scale(field.in(whole).Len)
+	}
+	for _, field := range f.lists {
+		for k, t := range *field.in(whole) {
+			(*field.in(short))[k].Len = scale(t.Len)
 		}
 	}
-	for _, i := range fields.sizes {
-		short.Field(i).SetInt(scale(whole.Field(i).Int()))
+	for _, field := range f.sizes {
+		*field.in(short) = int(scale(int64(*field.in(whole))))
 	}
-	if fields.causal {
-		short.Field(fields.seqs).SetInt(int64(s.Seqs))
-		short.Field(fields.seqLen).SetInt(int64(s.Len))
+	if f.causal {
+		*f.seqs.in(short) = s.Seqs
+		*f.seqLen.in(short) = s.Len
 	}
 	resizeScratch(dst, op)
 }
 
 // Scratch holds one operation of each type, for callers that look at many resized operations in turn.
-type Scratch map[reflect.Type]device.Op
+type Scratch map[opKind]scratchOp
+
+type scratchOp struct {
+	op     device.Op
+	fields *rowFields
+}
 
 // Resized is the function of that name, with a result that is valid only until the next call.
 func (c Scratch) Resized(op device.Op, rows int, s Shape) device.Op {
-	typ := reflect.TypeOf(op)
-	short := c[typ]
-	if _, hasList := op.(*device.ReduceSum); hasList || short == nil { // a shallow copy would share the list of operands
-		short = device.Clone(op)
-		c[typ] = short
+	kind := kindOf(op)
+	short, ok := c[kind]
+	if !ok || len(short.fields.lists) > 0 { // a shallow copy would share the lists of operands
+		short = scratchOp{device.Clone(op), fieldsOf(kind)}
+		c[kind] = short
 	} else {
-		reflect.ValueOf(short).Elem().Set(reflect.ValueOf(op).Elem())
+		reflect.ValueOf(short.op).Elem().Set(reflect.ValueOf(op).Elem())
 	}
-	Resize(short, op, rows, s)
-	return short
+	short.fields.resize(short.op, op, rows, s)
+	return short.op
 }
 
 // resizeScratch adapts the scratch operands whose size is not proportional to the rows. None grows.
@@ -86,12 +96,29 @@ func resizeScratch(dst, op device.Op) {
 	}
 }
 
-// rowFields holds the indices of the fields of an operation that depend on its rows.
+// rowFields locates the fields of an operation that depend on its rows.
 type rowFields struct {
-	operands, sizes []int
-	causal          bool
-	seqs, seqLen    int // if causal
+	tensors      []offset[device.Tensor]
+	lists        []offset[[]device.Tensor]
+	sizes        []offset[int]
+	causal       bool
+	seqs, seqLen offset[int] // if causal
 }
+
+// offset is the position of a field of type T in an operation's struct. Predictions resize millions of
+// operations, for which reflection is too slow.
+type offset[T any] uintptr
+
+// offsetOf panics unless the struct has a field of type T with that name.
+func offsetOf[T any](typ reflect.Type, name string) offset[T] {
+	field, _ := typ.FieldByName(name)
+	if field.Type != reflect.TypeFor[T]() || len(field.Index) != 1 {
+		panic("rowshape: " + typ.Name() + " has no field " + name + " of type " + reflect.TypeFor[T]().String())
+	}
+	return offset[T](field.Offset)
+}
+
+func (o offset[T]) in(op unsafe.Pointer) *T { return (*T)(unsafe.Add(op, o)) }
 
 // opKind is what rowFields depend on.
 type opKind struct {
@@ -104,7 +131,7 @@ var (
 	knownFields = map[opKind]*rowFields{}
 )
 
-func fieldsOf(op device.Op) *rowFields {
+func kindOf(op device.Op) opKind {
 	kind := opKind{typ: reflect.TypeOf(op).Elem()}
 	switch op := op.(type) {
 	case *device.MatMul:
@@ -112,6 +139,10 @@ func fieldsOf(op device.Op) *rowFields {
 	case *device.GroupedMatMul:
 		kind.sumsRows = op.TransA
 	}
+	return kind
+}
+
+func fieldsOf(kind opKind) *rowFields {
 	knownMu.RLock()
 	fields := knownFields[kind]
 	knownMu.RUnlock()
@@ -125,10 +156,7 @@ func fieldsOf(op device.Op) *rowFields {
 }
 
 func parseTags(kind opKind) *rowFields {
-	index := func(name string) int {
-		field, _ := kind.typ.FieldByName(name)
-		return field.Index[0]
-	}
+	intField := func(name string) offset[int] { return offsetOf[int](kind.typ, name) }
 	fields, declared := &rowFields{}, false
 	for field := range kind.typ.Fields() {
 		size := field.Tag.Get("rows")
@@ -141,14 +169,18 @@ func parseTags(kind opKind) *rowFields {
 			continue
 		case "SeqLen":
 			fields.causal = true
-			fields.seqs, fields.seqLen = index("Seqs"), index("SeqLen")
+			fields.seqs, fields.seqLen = intField("Seqs"), intField("SeqLen")
 		case "Len": // the operand's length is the only size
 		default:
-			if !slices.Contains(fields.sizes, index(size)) {
-				fields.sizes = append(fields.sizes, index(size))
+			if !slices.Contains(fields.sizes, intField(size)) {
+				fields.sizes = append(fields.sizes, intField(size))
 			}
 		}
-		fields.operands = append(fields.operands, field.Index[0])
+		if field.Type.Kind() == reflect.Slice {
+			fields.lists = append(fields.lists, offsetOf[[]device.Tensor](kind.typ, field.Name))
+		} else {
+			fields.tensors = append(fields.tensors, offsetOf[device.Tensor](kind.typ, field.Name))
+		}
 	}
 	if !declared {
 		panic("rowshape: " + kind.typ.Name() + " runs on a prefix of its rows, but no operand has a rows tag")
