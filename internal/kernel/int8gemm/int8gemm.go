@@ -76,10 +76,13 @@ func ScratchLen(o *device.MatMulInt8) int {
 }
 
 // Split returns the layout with the fewest chunks that o.Scratch allows. It has none if that is too small.
-func Split(o *device.MatMulInt8) Layout {
+func Split(o *device.MatMulInt8) Layout { return SplitInto(nil, o) }
+
+// SplitInto is Split for a caller that provides memory for the chunks.
+func SplitInto(chunks []Chunk, o *device.MatMulInt8) Layout {
 	paddedA, perColumn := scratchParts(o)
 	width, words := chunkWidth(o, int(o.Scratch.Len)), ceilDiv(o.K, 4)
-	l := Layout{Rows: max(o.M, minRows), Terms: 4 * words, A: o.A, PadsA: o.M < minRows}
+	l := Layout{Rows: max(o.M, minRows), Terms: 4 * words, A: o.A, PadsA: o.M < minRows, Chunks: chunks[:0]}
 	if paddedA+perColumn*width > int(o.Scratch.Len) {
 		return l
 	}

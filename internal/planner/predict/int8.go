@@ -34,7 +34,8 @@ func (m *costModel) quantizeInt8Seconds(op *device.QuantizeInt8) float64 {
 // matMulInt8Seconds prices the operation's kernels on a GPU, with their launches; see package int8gemm.
 func (m *costModel) matMulInt8Seconds(op device.MatMulInt8) (seconds float64) {
 	op.M = max(int(math.Round(float64(op.M)*(1-m.occupancy.dropped))), 1)
-	l := int8gemm.Split(&op)
+	var chunks [16]int8gemm.Chunk // enough for most GEMMs
+	l := int8gemm.SplitInto(chunks[:], &op)
 	if l.PadsA {
 		seconds = m.streamingKernel((op.M + l.Rows) * l.Terms)
 	}

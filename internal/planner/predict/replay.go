@@ -137,12 +137,14 @@ type stream struct {
 
 func newTimeline(m *costModel, steps []fsdp.Step) *timeline {
 	t := &timeline{model: m, steps: steps, done: make([]bool, len(steps))}
-	for i, s := range steps {
+	t.streams = []stream{fsdp.Computing: {queue: make([]int, 0, len(steps))}} // it has most steps
+	for i := range steps {
+		s := &steps[i]
 		for int(s.Stream) >= len(t.streams) {
 			t.streams = append(t.streams, stream{})
 		}
 		t.streams[s.Stream].queue = append(t.streams[s.Stream].queue, i)
-		if m.gpu() && isCollective(&s) {
+		if m.gpu() && isCollective(s) {
 			t.launchOrder = append(t.launchOrder, i)
 		}
 	}
