@@ -4,7 +4,10 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/fnv"
+	"math"
+	"reflect"
 	"slices"
+	"strconv"
 )
 
 // Hash returns a fingerprint that is equal on ranks whose plans are compatible. It covers the model
@@ -33,16 +36,57 @@ func (p *Plan) Hash() (uint64, error) {
 		o.Parts = nil
 		fmt.Fprintf(h, "%+v %+v %+v\n", o, zero.Adapter, zero.Parts)
 	}
+	var encoded []byte
 	for _, prog := range zero.Programs() {
 		fmt.Fprintln(h, prog.Name)
-		for _, s := range prog.Steps {
-			fmt.Fprintf(h, "%d %s %s %T %+v\n", s.Unit, s.Cut, s.Axis, s.Op, s.Op)
+		for i := range prog.Steps {
+			encoded = appendStep(encoded[:0], &prog.Steps[i])
+			h.Write(encoded)
 		}
 	}
 	for _, b := range zero.Buffers {
 		h.Write(binary.LittleEndian.AppendUint64(nil, uint64(b.span().from)))
 	}
 	return h.Sum64() >> 11, nil
+}
+
+// appendStep appends an unambiguous encoding of a step's operation and place. It is much faster than formatting with %+v.
+func appendStep(b []byte, s *Step) []byte {
+	b = binary.AppendVarint(b, int64(s.Unit))
+	b = binary.AppendVarint(b, int64(s.Axis))
+	b = appendString(b, s.Cut)
+	op := reflect.ValueOf(s.Op).Elem()
+	return appendValue(appendString(b, op.Type().String()), op)
+}
+
+func appendString(b []byte, s string) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
+}
+
+// appendValue encodes an operation's struct or one of its fields.
+func appendValue(b []byte, v reflect.Value) []byte {
+	switch {
+	case v.CanInt():
+		return binary.AppendVarint(b, v.Int())
+	case v.CanUint():
+		return binary.AppendUvarint(b, v.Uint())
+	case v.CanFloat():
+		return binary.AppendUvarint(b, math.Float64bits(v.Float()))
+	case v.Kind() == reflect.Bool:
+		return strconv.AppendBool(b, v.Bool())
+	case v.Kind() == reflect.Struct:
+		for i := range v.NumField() {
+			b = appendValue(b, v.Field(i))
+		}
+		return b
+	case v.Kind() == reflect.Slice:
+		b = binary.AppendUvarint(b, uint64(v.Len()))
+		for i := range v.Len() {
+			b = appendValue(b, v.Index(i))
+		}
+		return b
+	}
+	return appendString(b, fmt.Sprint(v))
 }
 
 // compare checks, before the first step, that all ranks have the same plan hash.
