@@ -21,10 +21,16 @@ func (p *Plan) Memory() []MemoryRow {
 		Frozen, VisionWeights, Parameters, ComputeCopy, Gradients, Moments, Snapshots, referenceWeights,
 		Inputs, ImageFeatures, VisionActivations, Tables, Outputs, Caches, Mailbox,
 	}
+	var persistent []*Buffer
+	for i := range p.Buffers {
+		if b := &p.Buffers[i]; b.Lasts && !b.transient {
+			persistent = append(persistent, b)
+		}
+	}
 	for _, k := range kinds {
 		var bytes [device.Memories]int64
-		for _, b := range p.Buffers {
-			if b.Kind == k && b.Lasts && !b.transient {
+		for _, b := range persistent {
+			if b.Kind == k {
 				bytes[b.In] += align(b.Bytes)
 			}
 		}

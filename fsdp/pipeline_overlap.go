@@ -105,9 +105,9 @@ func isWeightGradient(op device.Op) bool {
 // so that the work in between does not wait to reuse it.
 func lingerInShifts(prog *Program) []int {
 	until, next := make([]int, len(prog.Steps)), len(prog.Steps)
-	for i, s := range slices.Backward(prog.Steps) {
+	for i := len(prog.Steps) - 1; i >= 0; i-- {
 		until[i] = i
-		if s.Cut == shiftCut {
+		if prog.Steps[i].Cut == shiftCut {
 			until[i], next = next-1, i
 		}
 	}

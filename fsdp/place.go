@@ -1,7 +1,7 @@
 package fsdp
 
 import (
-	"cmp"
+	"maps"
 	"math"
 	"slices"
 	"sort"
@@ -26,12 +26,15 @@ func (p *Plan) placeBuffers() {
 
 // assignArenas moves the buffers that other ranks read to the shared arena.
 func (p *Plan) assignArenas() {
+	var operands []device.Operand
 	for _, prog := range p.Programs() {
-		for _, s := range prog.Steps {
-			if _, ok := s.Op.(collective.Op); !ok {
+		for i := range prog.Steps {
+			op, ok := prog.Steps[i].Op.(collective.Op)
+			if !ok {
 				continue
 			}
-			for _, o := range device.Operands(s.Op) {
+			operands = device.AppendOperands(operands[:0], op)
+			for _, o := range operands {
 				if o.Name == "Data" {
 					p.Buffers[o.T.Buf-1].In = device.Shared
 				}
@@ -88,14 +91,13 @@ type life struct {
 func (p *Plan) lives() (lists [device.Memories][]life) {
 	of, at := make([]life, len(p.Buffers)), 0
 	var operands []device.Operand
-	lists[device.Local] = make([]life, 0, len(of))
 	for _, prog := range p.Programs() {
 		if p.reusesBuffers(prog) {
 			continue
 		}
 		until := p.linger(prog)
-		for i, s := range prog.Steps {
-			operands = device.AppendOperands(operands[:0], s.Op)
+		for i := range prog.Steps {
+			operands = device.AppendOperands(operands[:0], prog.Steps[i].Op)
 			for _, o := range operands {
 				l := &of[o.T.Buf-1]
 				if l.buf == 0 {
@@ -106,7 +108,9 @@ func (p *Plan) lives() (lists [device.Memories][]life) {
 		}
 		at += len(prog.Steps)
 	}
-	for i, b := range p.Buffers {
+	lists[device.Local] = of[:0] // filtered in place
+	for i := range p.Buffers {
+		b := &p.Buffers[i]
 		if b.Lasts || b.Bytes == 0 { // prune empties the buffers of the steps that it removes
 			continue
 		}
@@ -125,10 +129,8 @@ func (p *Plan) lives() (lists [device.Memories][]life) {
 // while activations go, it helps to begin with what is large for long, and with
 // what reached highest the times before.
 func (p *Plan) place() {
-	bySize := func(a, b life) int { return cmp.Compare(b.bytes, a.bytes) }
-	byArea := func(a, b life) int {
-		return cmp.Compare(b.bytes*int64(b.last-b.first+1), a.bytes*int64(a.last-a.first+1))
-	}
+	size := func(l *life) int64 { return l.bytes }
+	area := func(l *life) int64 { return l.bytes * int64(l.last-l.first+1) }
 	const tries = 64
 	for m, lives := range p.lives() {
 		if len(lives) == 0 {
@@ -136,9 +138,11 @@ func (p *Plan) place() {
 		}
 		var best []life
 		least, goal := int64(math.MaxInt64), mostAlive(lives)*102/100
-		for _, order := range []func(a, b life) int{bySize, byArea} {
-			list := slices.Clone(lives)
-			slices.SortFunc(list, func(a, b life) int { return cmp.Or(order(a, b), cmp.Compare(a.buf, b.buf)) })
+		for _, weight := range []func(*life) int64{size, area} {
+			if least <= goal {
+				break
+			}
+			list := heaviestFirst(lives, weight)
 			for try := 0; try < tries && least > goal; try++ {
 				height, highest := stack(list, try > 0)
 				if height < least {
@@ -155,6 +159,23 @@ func (p *Plan) place() {
 			p.Buffers[l.buf-1].Off = a.Scratch + l.off
 		}
 	}
+}
+
+// heaviestFirst returns a copy of lives that is sorted by descending weight. Equal ones keep their order.
+// A model's blocks repeat, so there are few distinct weights, and grouping is faster than comparing.
+func heaviestFirst(lives []life, weight func(*life) int64) []life {
+	groups := map[int64][]int{}
+	for i := range lives {
+		w := weight(&lives[i])
+		groups[w] = append(groups[w], i)
+	}
+	sorted := make([]life, 0, len(lives))
+	for _, w := range slices.Backward(slices.Sorted(maps.Keys(groups))) {
+		for _, i := range groups[w] {
+			sorted = append(sorted, lives[i])
+		}
+	}
+	return sorted
 }
 
 // mostAlive returns the largest sum of sizes at one step.

@@ -133,3 +133,11 @@ func TestStackTakesLowestFreeOffsetsAcrossWindows(t *testing.T) {
 		}
 	}
 }
+
+func TestHeaviestFirstIsAStableSort(t *testing.T) {
+	lives := []life{{buf: 1, bytes: 2}, {buf: 2, bytes: 9}, {buf: 3, bytes: 2}, {buf: 4, bytes: 5}, {buf: 5, bytes: 9}}
+	want := []life{lives[1], lives[4], lives[3], lives[0], lives[2]}
+	if got := heaviestFirst(lives, func(l *life) int64 { return l.bytes }); !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}

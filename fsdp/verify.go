@@ -1,6 +1,7 @@
 package fsdp
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"reflect"
@@ -34,13 +35,14 @@ func (p *Plan) verify(prog *Program) error {
 		return err
 	}
 	var read []span
+	var operands []device.Operand
 	writable := slices.Concat(d.writes, d.mayWrite)
 	for i, step := range prog.Steps {
 		fail := func(o device.Operand, format string, args ...any) error {
 			return fmt.Errorf("fsdp: program %s, step %d (%s, %s, %s.%s): %s", prog.Name, i, p.Units[step.Unit].Name, step.Cut,
 				device.Name(step.Op), o.Name, fmt.Sprintf(format, args...))
 		}
-		operands := accesses(step.Op)
+		operands = accesses(step.Op, operands)
 		if _, ok := step.Op.(*device.Dequantize); ok && step.Cut == "gather" {
 			operands[1].Access = device.Write // only a delta may read stale weights, and it makes them current
 		}
@@ -48,7 +50,7 @@ func (p *Plan) verify(prog *Program) error {
 			if o.T.Buf < 1 || int(o.T.Buf) > len(p.Buffers) {
 				return fail(o, "there is no buffer %d", o.T.Buf)
 			}
-			if b := p.Buffers[o.T.Buf-1]; o.T.Off < 0 || o.T.Off+o.T.Bytes() > b.Bytes {
+			if b := &p.Buffers[o.T.Buf-1]; o.T.Off < 0 || o.T.Off+o.T.Bytes() > b.Bytes {
 				return fail(o, "it is outside %s", b.Name)
 			} else if a := p.Arenas[b.In]; b.Off+b.Bytes > a.Bytes || b.Off != align(b.Off) || !b.Lasts && b.Off < a.Scratch {
 				return fail(o, "%s is outside its arena region or is not aligned", b.Name)
@@ -73,7 +75,7 @@ func (p *Plan) verify(prog *Program) error {
 			if o.Access&device.Write == 0 {
 				continue
 			}
-			b, r := p.Buffers[o.T.Buf-1], p.span(*o.T)
+			b, r := &p.Buffers[o.T.Buf-1], p.span(*o.T)
 			if b.Kind != Activations {
 				if !slices.ContainsFunc(writable, func(s span) bool { return s.from <= r.from && r.to <= s.to }) {
 					return fail(o, "the program may not write to %s there", b.Name)
@@ -118,6 +120,7 @@ func (p *Plan) verify(prog *Program) error {
 			errs = append(errs, fmt.Errorf("fsdp: program %s does not read %s", prog.Name, p.Buffers[b-1].Name))
 		}
 	}
+	read = union(read)
 	for _, r := range d.reads {
 		if !covers(read, r) {
 			errs = append(errs, fmt.Errorf("fsdp: program %s does not read all of %s", prog.Name, p.nameAt(r)))
@@ -132,9 +135,9 @@ func (p *Plan) verify(prog *Program) error {
 }
 
 // accesses returns op's operands with more precise access modes: a forward-only loss does not write
-// its logits, and an all-gather does not write the rank's own shard.
-func accesses(op device.Op) []device.Operand {
-	operands := device.Operands(op)
+// its logits, and an all-gather does not write the rank's own shard. The result reuses scratch.
+func accesses(op device.Op, scratch []device.Operand) []device.Operand {
+	operands := device.AppendOperands(scratch[:0], op)
 	if g, ok := op.(*collective.AllGather); ok {
 		at := (g.Own.Off - g.Data.Off) / g.Own.Type.Size()
 		before, after := g.Data.Slice(0, at), g.Data.Slice(at+g.Own.Len, g.Data.Len-at-g.Own.Len)
@@ -168,9 +171,10 @@ func (p *Plan) collision(op device.Op, operands []device.Operand) (written, othe
 		if w.Access&device.Write == 0 {
 			continue
 		}
+		a := p.span(*w.T)
 		for _, o := range operands {
-			a, b := p.span(*w.T), p.span(*o.T)
-			if w.Name == o.Name || a.to <= b.from || b.to <= a.from {
+			b := p.span(*o.T)
+			if a.to <= b.from || b.to <= a.from || w.Name == o.Name {
 				continue
 			}
 			allowed := a == b && tagNames(op, w.Name, "alias", o.Name) || b.from <= a.from && a.to <= b.to && tagNames(op, w.Name, "within", o.Name)
@@ -195,8 +199,9 @@ func (s span) in(m device.Memory) span {
 func (b Buffer) span() span { return span{b.Off, b.Off + b.Bytes}.in(b.In) }
 
 func (p *Plan) span(t device.Tensor) span {
-	from := p.Buffers[t.Buf-1].span().from + t.Off
-	return span{from, from + t.Bytes()}
+	b := &p.Buffers[t.Buf-1]
+	from := b.Off + t.Off
+	return span{from, from + t.Len*t.Type.Size()}.in(b.In)
 }
 
 // nameAt names the non-activation buffer, or the parameter's gradient, at the start of r.
@@ -218,21 +223,24 @@ func (p *Plan) nameAt(r span) string {
 	return "nothing"
 }
 
-// covers reports whether the union of spans contains r.
-func covers(spans []span, r span) bool {
-	for at := r.from; at < r.to; {
-		next := at
-		for _, s := range spans {
-			if s.from <= at && at < s.to {
-				next = max(next, s.to)
-			}
+// union sorts spans and joins those that overlap or touch, in place.
+func union(spans []span) []span {
+	slices.SortFunc(spans, func(a, b span) int { return cmp.Compare(a.from, b.from) })
+	joined := spans[:0]
+	for _, s := range spans {
+		if last := len(joined) - 1; last >= 0 && s.from <= joined[last].to {
+			joined[last].to = max(joined[last].to, s.to)
+		} else {
+			joined = append(joined, s)
 		}
-		if next == at {
-			return false
-		}
-		at = next
 	}
-	return true
+	return joined
+}
+
+// covers reports whether a result of union contains r.
+func covers(spans []span, r span) bool {
+	i := sort.Search(len(spans), func(i int) bool { return spans[i].to >= r.to })
+	return r.from >= r.to || i < len(spans) && spans[i].from <= r.from
 }
 
 // shadow is the verifier's model of memory: disjoint byte ranges, sorted by address. Bytes outside

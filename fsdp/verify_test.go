@@ -404,3 +404,14 @@ func feeds(from, op device.Op) bool {
 	}
 	return false
 }
+
+func TestCoversJoinsOnlySpansThatTouch(t *testing.T) {
+	spans := union([]span{{9, 12}, {4, 8}, {0, 4}, {5, 6}})
+	for r, want := range map[span]bool{
+		{0, 8}: true, {3, 7}: true, {9, 12}: true, {20, 20}: true, {0, 9}: false, {8, 10}: false, {9, 13}: false,
+	} {
+		if got := covers(spans, r); got != want {
+			t.Errorf("covers(%v, %v) = %v", spans, r, got)
+		}
+	}
+}
