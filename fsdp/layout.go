@@ -66,7 +66,7 @@ func (u Unit) placedAs(sp spread) spread {
 
 // layout places a unit's parameters. Only the tail depends on the ranks.
 func layout(index int, mu model.Unit, ranks int) Unit {
-	u := Unit{Name: mu.Name}
+	u := Unit{Name: mu.Name, Slots: make([]Slot, 0, len(mu.Params))}
 	off := 0
 	for _, decay := range []bool{true, false} {
 		for _, p := range mu.Params {

@@ -109,7 +109,7 @@ type Plan struct {
 	Prefill, Decode Program
 
 	sketch   bool // made by Sketch
-	slots    map[string]Slot
+	slots    map[string]*Slot
 	rows     strategy       // of the adapters, or without them of the decoder's data-parallel units; it decides the schedule
 	states   []unitState    // by unit
 	trained  []*trainedUnit // those that are neither frozen nor remote
@@ -130,8 +130,6 @@ type Plan struct {
 
 	positions   int // rows of the RoPE tables
 	indexTables []indexTable
-
-	spare []segment // while programs are emitted: the last one's segments, whose memory the next reuses
 
 	compared []*Plan // see Stages
 
@@ -174,7 +172,7 @@ func emitPlan(o Options, level detail) (*Plan, error) {
 		return nil, err
 	}
 	sketch := level >= sketched
-	p := &Plan{Options: o, sketch: sketch, slots: map[string]Slot{}, rows: o.row()}
+	p := &Plan{Options: o, Buffers: bufferPool.get(), sketch: sketch, slots: map[string]*Slot{}, rows: o.row()}
 	p.addDecoderUnits()
 	p.addUnitStates(o.Offload)
 	if o.Adapter != nil {
@@ -243,7 +241,9 @@ func emitPlan(o Options, level detail) (*Plan, error) {
 	p.trainingBuffers = len(p.Buffers)
 	p.decodePrograms(level)
 	p.towerForwardPrograms()
-	p.spare = nil
+	pooled := p.Buffers
+	p.Buffers = slices.Clone(pooled)
+	bufferPool.put(pooled)
 	return p, nil
 }
 
@@ -253,8 +253,8 @@ func (p *Plan) addUnit(mu model.Unit, kind unitKind, rows strategy) *Unit {
 	u.kind = kind
 	u.rows = rows
 	p.Units = append(p.Units, u)
-	for _, s := range u.Slots {
-		p.slots[s.Name] = s
+	for i := range u.Slots {
+		p.slots[u.Slots[i].Name] = &u.Slots[i]
 	}
 	return &p.Units[len(p.Units)-1]
 }
@@ -327,7 +327,7 @@ func (p *Plan) slot(param string) Slot {
 	if !ok {
 		panic("fsdp: no parameter " + param)
 	}
-	return s
+	return *s
 }
 
 // buffer adds a buffer without a place.

@@ -80,24 +80,33 @@ func sketchRank(o Options, level detail) (*Plan, error) {
 	return p, nil
 }
 
+// bufferWrite is a step's write to a range of a buffer.
+type bufferWrite struct {
+	span
+	step, previous int // previous is the buffer's write before this one
+	stream         Stream
+	streams        uint8 // a bit for the stream of this write, and of each earlier one of the program to the buffer
+}
+
 // orderByDataFlow makes each step wait for the steps on other streams that wrote its operands.
 func (p *Plan) orderByDataFlow() {
-	type write struct {
-		span
-		step, previous int // previous is the buffer's write before this one
-	}
-	writes, latest := make([]write, 1, 2*len(p.Buffers)), make([]int, len(p.Buffers)+1)
+	writes, latest := append(writePool.get(), bufferWrite{}), make([]int, len(p.Buffers)+1)
 	var operands []device.Operand
 	for _, prog := range p.Programs() {
 		first := len(writes)
 		for i := range prog.Steps {
 			s := &prog.Steps[i]
+			own := uint8(1) << s.Stream
 			operands = device.AppendOperands(operands[:0], s.Op)
 			for _, o := range operands {
 				r := span{o.T.Off, o.T.Off + o.T.Bytes()}
-				for at := latest[o.T.Buf]; at >= first; at = writes[at].previous {
+				previous := latest[o.T.Buf]
+				if previous < first {
+					previous = 0
+				}
+				for at := previous; writes[at].streams&^own != 0; at = writes[at].previous {
 					w := &writes[at]
-					if w.from < r.to && r.from < w.to && prog.Steps[w.step].Stream != s.Stream && !slices.Contains(s.Waits, w.step) {
+					if w.from < r.to && r.from < w.to && w.stream != s.Stream && !slices.Contains(s.Waits, w.step) {
 						s.Waits = append(s.Waits, w.step)
 					}
 					if w.from <= r.from && r.to <= w.to {
@@ -105,12 +114,13 @@ func (p *Plan) orderByDataFlow() {
 					}
 				}
 				if o.Access&device.Write != 0 {
-					writes = append(writes, write{r, i, latest[o.T.Buf]})
+					writes = append(writes, bufferWrite{r, i, previous, s.Stream, writes[previous].streams | own})
 					latest[o.T.Buf] = len(writes) - 1
 				}
 			}
 		}
 	}
+	writePool.put(writes)
 }
 
 // HeadChunkRows returns the rows in one chunk of logits, after defaults and limits.

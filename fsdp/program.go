@@ -43,11 +43,10 @@ type builder struct {
 func (p *Plan) program(name string, emit func(*builder)) Program {
 	prog := Program{Name: name}
 	b := &builder{plan: p, prog: &prog, written: map[string]bool{}, weights: map[int][]device.Tensor{}, grads: map[int]device.Buf{}}
+	b.segments = segmentPool.get()
 	emit(b)
 	b.flatten()
-	if len(b.segments) > 0 {
-		p.spare = b.segments
-	}
+	segmentPool.put(b.segments)
 	if b.prunes {
 		p.prune(&prog)
 	}
@@ -94,7 +93,7 @@ func (b *builder) step(s Step) {
 		b.plan.keepSummationOrder(s.Op)
 	}
 	if n := len(b.segments); n > 0 {
-		b.segments[n-1].add(s, b.ahead)
+		b.segments[n-1].add(&s, b.ahead)
 	} else {
 		b.prog.Steps = append(b.prog.Steps, s)
 	}
@@ -103,13 +102,13 @@ func (b *builder) step(s Step) {
 // begin starts a segment for a unit.
 func (b *builder) begin(unit int) {
 	b.unit = unit
-	var next segment
-	if n := len(b.segments); n < len(b.plan.spare) {
-		next.body = b.plan.spare[n].body[:0]
-	} else if n > 0 { // most blocks have equally many steps
+	n := len(b.segments)
+	b.segments = slices.Grow(b.segments, 1)[:n+1]
+	next := &b.segments[n]
+	next.reset()
+	if next.body == nil && n > 0 { // most blocks have equally many steps
 		next.body = make([]Step, 0, len(b.segments[n-1].body))
 	}
-	b.segments = append(b.segments, next)
 }
 
 func (p *Plan) decoder(seqs, seqLen int) *model.Decoder {

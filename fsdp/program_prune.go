@@ -22,7 +22,7 @@ func (p *Plan) prune(prog *Program) {
 			case o.Access&device.Write == 0 || o.Scratch:
 			case read[o.T.Buf] || p.Buffers[o.T.Buf-1].Kind != Activations:
 				needed = true
-			default:
+			case !p.sketch: // only the verifier needs them
 				s.unused = append(s.unused, o.Name)
 			}
 		}

@@ -65,7 +65,12 @@ func (b *builder) useAxisStream(a Axis) {
 // segment holds the steps of one unit's forward, backward or update, by pipeline stage.
 type segment struct{ gatherAcross, gather, body, reduceAcross, gatherReduced []Step }
 
-func (seg *segment) add(s Step, ahead bool) {
+// reset empties the segment, and keeps its memory.
+func (seg *segment) reset() {
+	*seg = segment{seg.gatherAcross[:0], seg.gather[:0], seg.body[:0], seg.reduceAcross[:0], seg.gatherReduced[:0]}
+}
+
+func (seg *segment) add(s *Step, ahead bool) {
 	stage := &seg.body
 	switch {
 	case ahead && s.Stream == GatheringAcross:
@@ -77,7 +82,7 @@ func (seg *segment) add(s Step, ahead bool) {
 	case (s.Stream == Gathering || s.Stream == GatheringAcross) && len(seg.reduceAcross) > 0:
 		stage = &seg.gatherReduced
 	}
-	*stage = append(*stage, s)
+	*stage = append(*stage, *s)
 }
 
 // flatten puts the segments in launch order, as a software pipeline: gathers come
@@ -122,14 +127,13 @@ func (p *Plan) order(prog *Program) {
 	for i := range prog.Steps {
 		s := &prog.Steps[i]
 		s.Waits = nil
-		for from, j := range t.conflicts(*s) {
+		for from, j := range t.visit(i, s) {
 			if j > 0 && !c.orderedAfter(s.Stream, Stream(from), j) {
 				s.Waits = append(s.Waits, j-1)
 				c.wait(s.Stream, j-1)
 			}
 		}
 		c.done(i, s.Stream)
-		t.record(i, *s)
 	}
 }
 
@@ -149,7 +153,7 @@ func (p *Plan) verifyWaits(prog *Program) error {
 			}
 			c.wait(s.Stream, w)
 		}
-		for from, j := range t.conflicts(s) {
+		for from, j := range t.visit(i, &s) {
 			if j > 0 && !c.orderedAfter(s.Stream, Stream(from), j) {
 				return fmt.Errorf("fsdp: program %s, step %d (%s, %s) does not wait for step %d of stream %v, which uses the same memory", prog.Name, i, p.Units[s.Unit].Name, s.Cut, j-1, Stream(from))
 			}
@@ -163,7 +167,6 @@ func (p *Plan) verifyWaits(prog *Program) error {
 			lastUse[comm] = i
 		}
 		c.done(i, s.Stream)
-		t.record(i, s)
 	}
 	return nil
 }
@@ -171,6 +174,13 @@ func (p *Plan) verifyWaits(prog *Program) error {
 // vectorClock holds, for each stream, 1 + the index of its last step that is known to have
 // finished.
 type vectorClock [streams]int
+
+// merge raises each entry of c to that of other.
+func (c *vectorClock) merge(other *vectorClock) {
+	for s, n := range other {
+		c[s] = max(c[s], n)
+	}
+}
 
 // streamClocks tracks the happens-before order between streams, with one vector clock per stream.
 type streamClocks struct {
@@ -190,9 +200,7 @@ func (c *streamClocks) orderedAfter(on, from Stream, j int) bool {
 // wait records that stream on waits for step j, by merging that step's vector clock into the
 // stream's.
 func (c *streamClocks) wait(on Stream, j int) {
-	for s, n := range c.atStep[j] {
-		c.now[on][s] = max(c.now[on][s], n)
-	}
+	c.now[on].merge(&c.atStep[j])
 }
 
 func (c *streamClocks) done(i int, on Stream) {
@@ -213,35 +221,19 @@ type accessRange struct {
 	read, written vectorClock // per stream, 1 + the last step's index; 0 if none
 }
 
-// conflicts returns, for each stream, 1 + the index of its last step that has a read-write or
-// write-write conflict with s, or 0 if none has.
-func (t *accessTracker) conflicts(s Step) (last vectorClock) {
-	t.operands = device.AppendOperands(t.operands[:0], s.Op)
-	for _, o := range t.operands {
-		r := t.plan.span(*o.T)
-		for i := t.first(r.from); i < len(t.pieces) && t.pieces[i].from < r.to; i++ {
-			for st := range last {
-				last[st] = max(last[st], t.pieces[i].written[st])
-				if o.Access&device.Write != 0 {
-					last[st] = max(last[st], t.pieces[i].read[st])
-				}
-			}
-		}
-	}
-	return last
-}
-
-// record adds the reads and writes of s, which is step i of its program.
-func (t *accessTracker) record(i int, s Step) {
+// visit records the reads and writes of s, which is step i of its program. It returns, for each other stream,
+// 1 + the index of its last step that has a read-write or write-write conflict with s, or 0 if none has.
+func (t *accessTracker) visit(i int, s *Step) (last vectorClock) {
 	t.operands = device.AppendOperands(t.operands[:0], s.Op)
 	for _, o := range t.operands {
 		r := t.plan.span(*o.T)
 		if r.from == r.to {
 			continue
 		}
-		t.split(r.from)
-		t.split(r.to)
 		at := t.first(r.from)
+		if t.split(at, r.from) {
+			at++
+		}
 		for next := r.from; next < r.to; at++ {
 			end := r.to
 			if at < len(t.pieces) {
@@ -250,16 +242,21 @@ func (t *accessTracker) record(i int, s Step) {
 			if end > next { // no step has accessed this range yet
 				t.pieces = slices.Insert(t.pieces, at, accessRange{span: span{next, end}})
 			}
+			t.split(at, r.to)
 			piece := &t.pieces[at]
+			last.merge(&piece.written)
 			if o.Access&device.Read != 0 {
 				piece.read[s.Stream] = i + 1
 			}
 			if o.Access&device.Write != 0 {
+				last.merge(&piece.read)
 				piece.written[s.Stream] = i + 1
 			}
 			next = piece.to
 		}
 	}
+	last[s.Stream] = 0
+	return last
 }
 
 // first returns the index of the first range that ends after address x.
@@ -267,13 +264,13 @@ func (t *accessTracker) first(x int64) int {
 	return sort.Search(len(t.pieces), func(i int) bool { return t.pieces[i].to > x })
 }
 
-// split divides the range that contains address x at x.
-func (t *accessTracker) split(x int64) {
-	i := t.first(x)
-	if i == len(t.pieces) || t.pieces[i].from >= x {
-		return
+// split divides range i at address x, if x is strictly inside it, and reports whether it did.
+func (t *accessTracker) split(i int, x int64) bool {
+	if i == len(t.pieces) || x <= t.pieces[i].from || t.pieces[i].to <= x {
+		return false
 	}
 	left, right := t.pieces[i], t.pieces[i]
 	left.to, right.from = x, x
 	t.pieces = slices.Replace(t.pieces, i, i+1, left, right)
+	return true
 }

@@ -69,6 +69,9 @@ func (f *frozenUnit) locateInt8(shards []device.Tensor, at, n int64) []device.Te
 
 // Int8 implements model.int8Emitter.
 func (b *builder) Int8(param string) (codes, scales device.Tensor) {
+	if !b.plan.Int8 {
+		return codes, scales
+	}
 	s := b.plan.slot(param)
 	if f, ok := b.plan.states[s.Unit].(*frozenUnit); ok && f.isInt8(s) {
 		stored := f.locate(s, b.vectors(s))

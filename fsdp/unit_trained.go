@@ -97,7 +97,12 @@ func (u *trainedUnit) locate(s Slot, vectors []device.Tensor) []device.Tensor {
 	return []device.Tensor{vectors[0].Slice(int64(s.Off), int64(s.Len()))}
 }
 
-func (u *trainedUnit) weight(b *builder, s Slot) device.Tensor { return u.locate(s, b.vectors(s))[0] }
+func (u *trainedUnit) weight(b *builder, s Slot) device.Tensor {
+	if u.inPlace(b.plan) { // it allocates nothing, unlike b.vectors
+		return u.locate(s, []device.Tensor{u.shard(b.plan)})[0]
+	}
+	return u.locate(s, b.vectors(s))[0]
+}
 
 func (u *trainedUnit) grad(b *builder, s Slot) (device.Tensor, bool) {
 	add := b.written[s.Name] || b.add && (u.kind == splitTable || !u.rows.between.has(sharded))
