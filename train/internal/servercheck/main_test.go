@@ -1,4 +1,4 @@
-package servercheck
+package servercheck_test
 
 import (
 	"testing"
