@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -179,7 +181,8 @@ func footprintOf(t *testing.T, pid int) (f footprint) {
 		t.Skip("this system does not say what a process's memory is")
 	}
 	var from, to, resident, anonymous int64
-	var window bool
+	var window, program bool
+	path, inMemory := programOf(t, pid)
 	eachLine(t, pid, "smaps", func(line string) {
 		var n, begin, end int64
 		switch key, rest, _ := strings.Cut(line, ":"); {
@@ -190,6 +193,9 @@ func footprintOf(t *testing.T, pid int) (f footprint) {
 			fmt.Sscanf(rest, "%d kB", &n)
 			anonymous = n << 10
 		case key == "VmFlags": // the last of a mapping; hg is for those who asked for large pages
+			if program && inMemory { // on a disk, these pages would count as a file's
+				f.shmem -= resident - anonymous
+			}
 			large := slices.Contains(strings.Fields(rest), "hg")
 			switch {
 			case window:
@@ -206,10 +212,21 @@ func footprintOf(t *testing.T, pid int) (f footprint) {
 				from = begin
 				to = end
 				window = strings.Contains(line, " /memfd:")
+				program = strings.HasSuffix(line, " "+path)
 			}
 		}
 	})
 	return f
+}
+
+// programOf returns the path of a process's executable, and whether it is in a tmpfs.
+func programOf(t *testing.T, pid int) (path string, inMemory bool) {
+	t.Helper()
+	path, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
+	mustSucceed(t, err)
+	var fs unix.Statfs_t
+	mustSucceed(t, unix.Statfs(path, &fs))
+	return path, fs.Type == unix.TMPFS_MAGIC
 }
 
 func eachLine(t *testing.T, pid int, file string, do func(line string)) {
