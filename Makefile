@@ -331,9 +331,10 @@ test-arm64: need-go ## Test the NEON kernels under emulation (needs aarch64-linu
 test-nocgo: need-go ## Test the build without cgo, which uses the Go reference kernels
 	CGO_ENABLED=0 $(GO_TEST) ./cpu ./doctor
 
+# The slowest packages start first, so that none runs alone at the end.
 .PHONY: test-sim
 test-sim: need-go need-cc ## Run the tests that need the GPU simulator (build tag sim)
-	tools/test-tagged.sh sim,$(BASE_TAGS) ./...
+	tools/test-tagged.sh sim,$(BASE_TAGS) ./cmd/gofsdp ./nccl ./fsdp ./gpucheck ./runner ./...
 
 .PHONY: fuzz
 fuzz: need-go need-cc ## Fuzz every target for FUZZTIME

@@ -42,6 +42,9 @@ func TestLauncherDiskStorage(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	runStorageSuite(t, func(t *testing.T, f *storageFixture) {
+		if name := path.Base(t.Name()); name != "Resume" && name != "FailedSave" {
+			testtier.Full(t) // TestSharedDirectoryStorage and TestClusterRecoversWithoutSharedStorage run the same code
+		}
 		useDirectory(t, f)
 		f.placer = func() launcher.ClusterPlacer { return &testCluster{cfg: f.cfg, dirs: [2]string{t.TempDir()}} }
 	})

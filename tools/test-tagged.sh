@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Runs exactly the tests that build tags add: tools/test-tagged.sh TAG[,TAG] PACKAGE...
-# Tests are selected by their file's build constraint, so renaming one cannot drop it.
+# Tests are selected by their file's build constraint, so renaming one cannot drop it. Packages start in the given order.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 tag=$1
 shift
 
 test_files() { # GO_LIST_ARGUMENT...
-	go list -e -f '{{range .TestGoFiles}}{{$.Dir}}/{{println .}}{{end}}{{range .XTestGoFiles}}{{$.Dir}}/{{println .}}{{end}}' "$@" | sort
+	go list -e -f '{{range .TestGoFiles}}{{$.Dir}}/{{println .}}{{end}}{{range .XTestGoFiles}}{{$.Dir}}/{{println .}}{{end}}' "$@"
 }
 
 names=()
@@ -15,7 +15,7 @@ packages=()
 while IFS=: read -r file declaration; do
 	packages+=("${file%/*}")
 	names+=("${declaration#func }")
-done < <(comm -13 <(test_files "$@") <(test_files -tags "$tag" "$@") | tr '\n' '\0' |
+done < <(test_files -tags "$tag" "$@" | grep -vxFf <(test_files "$@") | tr '\n' '\0' |
 	xargs -0 grep -HoE '^func (Test|Fuzz|Example)\w*' | grep -v ' TestMain$')
 
 if [ "${#names[@]}" = 0 ]; then

@@ -120,7 +120,7 @@ func (m *mockMachine) expectAllocation() *record.Run {
 // headroom and may recompute, full_shard would fill 86 to 97% of the memory.
 func TestJobsThatFitAllocateOverNVLink(t *testing.T) {
 	testtier.Long(t)
-	const jobs, maxDraws, gateStride = 50, 30, 25
+	const jobs, maxDraws, gateJob = 50, 30, 25
 	machines := []struct {
 		card      string
 		gpus, mib int
@@ -129,7 +129,9 @@ func TestJobsThatFitAllocateOverNVLink(t *testing.T) {
 	for i := range jobs {
 		machine, strategy := machines[i%len(machines)], fitStrategies[i%len(fitStrategies)]
 		t.Run(fmt.Sprint(i, "-", machine.card, "-", strategy), func(t *testing.T) {
-			testtier.EveryNth(t, i, gateStride)
+			if i != gateJob { // it has strategy auto, and so also plans with full_shard
+				testtier.Full(t)
+			}
 			m, random := countingMachine(t, machine.card, machine.gpus), rand.New(rand.NewPCG(seed, uint64(i)))
 			for range maxDraws {
 				job := drawFitJob(random, machine.gpus, strategy)

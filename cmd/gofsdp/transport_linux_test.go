@@ -318,21 +318,20 @@ func (s *session) strangers(begun <-chan struct{}) (met int) {
 		// The number of a child that has ended is not another's before its parent
 		// is gone.
 		syscall.Kill(ranks[2], syscall.SIGSTOP)
-		for range 10 {
-			for _, pid := range ranks[:2] {
-				for _, l := range socketsOf(pid) {
-					if l.state != listening || seen[l.local] {
-						continue
-					}
-					seen[l.local] = true
-					conn, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", l.local))
-					if err != nil {
-						continue // it has been closed
-					}
-					s.t.Cleanup(func() { conn.Close() })
-					if _, err := conn.Write([]byte(strings.Repeat("GET / HTTP/1.1\r\n", 100))); err == nil {
-						met++
-					}
+		time.Sleep(20 * time.Millisecond) // for the others to open their ports; listing sockets is too slow to poll
+		for _, pid := range ranks[:2] {
+			for _, l := range socketsOf(pid) {
+				if l.state != listening || seen[l.local] {
+					continue
+				}
+				seen[l.local] = true
+				conn, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", l.local))
+				if err != nil {
+					continue // it has been closed
+				}
+				s.t.Cleanup(func() { conn.Close() })
+				if _, err := conn.Write([]byte(strings.Repeat("GET / HTTP/1.1\r\n", 100))); err == nil {
+					met++
 				}
 			}
 		}
