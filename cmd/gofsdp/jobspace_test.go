@@ -26,7 +26,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-var drawnJobs = flag.Int("jobs", 0, "number of jobs that TestDrawnJobsStart draws; 0: 2, or 100 where FULL=1")
+var drawnJobs = flag.Int("jobs", 0, "number of jobs that TestDrawnJobsStart draws; 0: 1, or 100 where FULL=1")
 
 // drawnJob is a fine-tuning job as a user would describe it.
 type drawnJob struct {
@@ -120,7 +120,7 @@ func TestDrawnJobsStart(t *testing.T) {
 	site := newManualSite(t)
 	bases := newTwinBases(t)
 	seed := testtier.Seed(t)
-	count := 2
+	count := 1 // TestManualAtRealSize runs the same commands
 	mustSucceed(t, os.WriteFile(site.binary, bundletest.Program{}.Bytes(), 0o666)) // without padding, which is slow to compress
 	if testtier.IsFull() {
 		count = 100
