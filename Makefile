@@ -48,6 +48,7 @@ MUTANTS ?= all
 PACKAGES ?= ./...
 PYTHON ?= python3
 TESTS :=
+SKIP :=
 UV ?=
 ZIG ?=
 TOOLS := .cache/tools
@@ -86,6 +87,7 @@ help-all:
 	@echo '  FUZZTIME=10s                time per fuzz target'
 	@echo '  PACKAGES=./fsdp             packages for test and test-long'
 	@echo '  TESTS="TestA TestB"         tests for test-long'
+	@echo '  SKIP="TestA TestB"          tests that test-long leaves out'
 	@echo '  BASE=upstream/main          the branch that check compares with'
 	@echo '  FULL=1                      also run the checks that the gate leaves out'
 	@echo '  PYTHON=python3.11           interpreter for new Python environments'
@@ -300,13 +302,14 @@ test: need-go need-cc ## Run the quick tests (Go and a C compiler; about four mi
 
 .PHONY: test-long
 test-long: need-go need-cc ## Run, in full, the tests that make test skips or samples
-	@TESTS="$(TESTS)" tools/test-long.sh $(PACKAGES)
+	@TESTS="$(TESTS)" SKIP="$(SKIP)" tools/test-long.sh $(PACKAGES)
 
 # By default, the race detector delays the exit of each process by a second, and these tests start hundreds.
-# Package runner needs most of the binary compiled again.
+# Package runner needs most of the binary compiled again. Dependencies compile faster without inlining.
 .PHONY: test-race
 test-race: need-go need-cc ## Run the quick tests of launcher and collective under the race detector; FULL=1 adds the medium ones, and runner
-	GOFSDP_MEDIUM=$(FULL) GORACE="atexit_sleep_ms=50 $$GORACE" $(GO_TEST) -race -short ./launcher ./collective $(if $(FULL),./runner)
+	GOFSDP_MEDIUM=$(FULL) GORACE="atexit_sleep_ms=50 $$GORACE" $(GO_TEST) -race -short \
+		-gcflags='all=-l -dwarf=false' -gcflags='./...=-dwarf=false' ./launcher ./collective $(if $(FULL),./runner)
 
 # The cpu package tests the kernels of every level in one run, so only whole-model comparisons are repeated.
 .PHONY: test-avx2

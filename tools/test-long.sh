@@ -2,6 +2,7 @@
 # Runs, in full, the tests that `go test -short` skips or samples: tools/test-long.sh PACKAGE...
 # These are the tests that call testtier.Long, Medium or Sampled, or testing.Short, directly or through a helper
 # in their package's test files, and the scripts that use the [short] condition. If TESTS lists names, only those tests run.
+# Otherwise, SKIP may list names to leave out.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -51,4 +52,4 @@ if [ "${#packages[@]}" = 0 ]; then
 	exit 1
 fi
 IFS='|'
-exec tools/gotest.sh -run "${patterns[*]}" "${packages[@]}"
+exec tools/gotest.sh -run "${patterns[*]}" ${SKIP:+"-skip=^(${SKIP// /|})\$"} "${packages[@]}"
