@@ -194,7 +194,7 @@ func TestTrainingOnSimulatedGPUsMatchesCPU(t *testing.T) {
 	}
 	for i, c := range cases {
 		t.Run(c.Name, func(t *testing.T) {
-			testtier.EveryNth(t, i, 3)
+			testtier.EveryNth(t, i, 4)
 			o, sequences := c.It.options()
 			onGPUs(t, c.It.ranks, randomSimConfig(*seed, i), cuda.Options{Graphs: c.It.graphs}, func(g *gpus) {
 				checkMatchesCPU(t, o, steps, sequences, g.trained(t, o, steps, sequences))

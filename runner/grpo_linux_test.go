@@ -141,6 +141,7 @@ const killAtStep3 = `run = os.environ.get("RUN_TO_KILL")
         os.kill(int(rank), 9)`
 
 func TestGRPOKilledRunResumesBitIdentically(t *testing.T) {
+	testtier.Full(t) // the gate has TestGRPOKillWithinRolloutResumesBitIdentically
 	testtier.Long(t)
 	// In the first attempt, the reward kills its rank once the checkpoint of step 2 exists.
 	configure := grpoConfigs(t, "scaling.num_workers=2", "run.checkpoint.every=2", "run.failure.max_failures=1", "train.export_best=false", writeReward(t, t.TempDir(), killAtStep3))

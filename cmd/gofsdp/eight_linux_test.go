@@ -9,6 +9,7 @@ import (
 )
 
 func TestEightRanksOnAMeshTrainAsOneDoes(t *testing.T) {
+	testtier.Full(t) // the script nodes has smaller meshes, and e2e/ray eight ranks
 	testtier.Long(t)
 	t.Parallel()
 	run := func(args ...string) (losses, norms []float64) {

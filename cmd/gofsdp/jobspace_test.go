@@ -120,7 +120,7 @@ func TestDrawnJobsStart(t *testing.T) {
 	site := newManualSite(t)
 	bases := newTwinBases(t)
 	seed := testtier.Seed(t)
-	count := 1                                                                     // TestManualAtRealSize runs the same commands
+	count := 1
 	mustSucceed(t, os.WriteFile(site.binary, bundletest.Program{}.Bytes(), 0o666)) // without padding, which is slow to compress
 	if testtier.IsFull() {
 		count = 100
