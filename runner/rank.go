@@ -249,9 +249,13 @@ func (r *rank) endPhase(ctx context.Context, phase string) error {
 	return err
 }
 
+// errPeerStopped ends a rank that a peer stopped at a collective, before the launcher's request or abort arrived.
+// Only the launcher knows whether the run was interrupted or has failed, so the exit code claims neither.
+var errPeerStopped = exit.WithCode(fmt.Errorf("another rank stopped: %w", context.Canceled), exit.Stopped)
+
 // stopCause is the error of a rank that stops on its own or another rank's request.
 func stopCause(ctx context.Context) error {
-	cause := cmp.Or[error](context.Cause(ctx), errStopRequested)
+	cause := cmp.Or(context.Cause(ctx), errPeerStopped)
 	return exit.WithCode(cause, exit.CodeOr(cause, exit.Interrupted))
 }
 

@@ -16,8 +16,7 @@ func (r *rank) releaseTools(ctx context.Context, err error, release func(context
 	if g := r.cfg.Train.GRPO; len(g.Tools) == 0 && g.EnvironmentFactory == "" && g.Episode == "" {
 		return
 	}
-	stopped := errors.Is(err, errStopRequested) || errors.Is(err, context.Canceled) ||
-		ctx.Err() != nil && errors.Is(err, context.Cause(ctx))
+	stopped := errors.Is(err, context.Canceled) || ctx.Err() != nil && errors.Is(err, context.Cause(ctx))
 	if r.session.Context().Err() != nil || !stopped && !r.inLockstep(err) {
 		hurried, cancel := context.WithTimeoutCause(context.Background(), releaseAfterFailure, errors.New("the run has failed"))
 		defer cancel()

@@ -131,6 +131,25 @@ func TestWhateverHappensToOneProcessEndsTheRunWithItsReason(t *testing.T) {
 	})
 }
 
+// A rank that has lost its agent stops its peers at the next collective. They may end before they hear of the failure,
+// which must not turn it into an interrupt: an interrupted run is not restarted.
+func TestPeerOfLostAgentReportsNoInterrupt(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	f := failure{process: "agent 1", kind: garbage, moment: sampling, spreadOut: spreadOut{2, 2, "2x1"}}
+	w := beginWhole(t, newCommon(t), f, unwaited)
+	if !w.until(f) {
+		t.Fatalf("%s never came", f.moment)
+	}
+	slowAgent := w.pid("agent 0")
+	mustSucceed(t, syscall.Kill(slowAgent, syscall.SIGSTOP)) // delays the launcher's abort
+	mustSucceed(t, f.happen(w))
+	limit := time.Now().Add(2 * time.Second) // well below the heartbeat timeout
+	w.await("the ranks have ended", func() bool { return len(w.pids("rank")) == 0 || time.Now().After(limit) })
+	mustSucceed(t, syscall.Kill(slowAgent, syscall.SIGCONT))
+	f.checkEnd(t, w)
+}
+
 // run injects the failure and checks how the run ends.
 func (f failure) run(t *testing.T, common string, again bool) {
 	deadline := unwaited
@@ -150,19 +169,24 @@ func (f failure) run(t *testing.T, common string, again bool) {
 		})
 		syscall.Kill(w.run.Process.Pid, syscall.SIGCONT)
 	}
+	f.checkEnd(t, w)
+	if failed != nil && !f.late() {
+		t.Error(failed)
+	}
+	if again {
+		w.again()
+	}
+}
+
+// checkEnd waits for all processes to end, and checks the exit code, the message and the record.
+func (f failure) checkEnd(t *testing.T, w *whole) {
 	w.await("the launcher has ended", w.hasEnded)
 	w.await("nothing is left", func() bool { return len(marked(t, w.mark)) == 0 })
 	code, said := w.run.ProcessState.ExitCode(), w.lastWord()
 	if !slices.ContainsFunc(f.outcomes(), func(o outcome) bool { return o.code == code && o.why.MatchString(said) }) {
 		t.Errorf("exit code %d and %q, want one of %v", code, said, f.outcomes())
 	}
-	if failed != nil && !f.late() {
-		t.Error(failed)
-	}
 	f.checkRecord(t, w, code, said)
-	if again {
-		w.again()
-	}
 }
 
 // happen does to the process what is to happen to it, unless that is over.
