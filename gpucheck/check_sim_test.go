@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -259,6 +260,7 @@ func TestInjectedFaultFailsItsPart(t *testing.T) {
 		{"weights zeroed on one rank", "engine-all", zeroWeightsOnSecondOpen, "step 2: the loss is "},
 		{"unaccounted GPU allocation", "memory", leakOnSecondOpen, "the components add up to "},
 		{"independent driver binding disagrees", "witness", func(m *gpucheck.Machine) {
+			m.Simulated = false
 			err := os.WriteFile(filepath.Join(m.Tools, "witness.test"), []byte("#!/bin/sh\necho the copies differ; exit 1\n"), 0o700)
 			if err != nil {
 				t.Fatal(err)
@@ -291,7 +293,7 @@ func TestPartWithMissingPrerequisiteIsNotRun(t *testing.T) {
 		{"a block too large", "block-tiny", func(m *gpucheck.Machine) { m.Report.Devices[0].Memory = 1 << 20 }, "on 24 tokens needs"},
 		{"caches too large", "decode-2", func(m *gpucheck.Machine) { m.Report.Devices[0].Memory = 1 << 10 }, "2 sequences of 3 tokens needs"},
 		{"an encoder too large", "encoder", func(m *gpucheck.Machine) { m.Report.Devices[0].Memory = 1 << 10 }, "the vision encoder of tiny needs"},
-		{"no witness.test binary", "witness", func(*gpucheck.Machine) {}, "witness.test was not found"},
+		{"no witness.test binary", "witness", func(*gpucheck.Machine) {}, "witness.test.gz was not found"},
 		{"no Python", "pytorch-tiny", func(m *gpucheck.Machine) { m.Pythons = nil }, "Python was not found"},
 		{
 			"no PyTorch",
@@ -347,6 +349,37 @@ func TestOnlyLoaderPartRunsWithoutUsableGPU(t *testing.T) {
 		if err := result.Err(); err == nil || err.Error() != "failed: loader" {
 			t.Error(err)
 		}
+	}
+}
+
+func TestCrashedPartLeavesNoChild(t *testing.T) {
+	parts, err := gpucheck.Choose(gpucheck.Parts(small("")), []string{"graphs"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	fifo := filepath.Join(t.TempDir(), "held")
+	if err := syscall.Mkfifo(fifo, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	released := make(chan error, 1)
+	go func() {
+		_, err := os.ReadFile(fifo) // returns when the last writer has ended
+		released <- err
+	}()
+	r := &gpucheck.Runner{
+		Command: []string{"/bin/sh", "-c", `exec >"$0" 2>&1; sleep 120 & kill -KILL $$`, fifo},
+		Log:     io.Discard, Say: func(string, ...any) {},
+	}
+	if _, err := r.Run(t.Context(), small(""), parts); err != nil {
+		t.Fatal(err)
+	}
+	select {
+	case err := <-released:
+		if err != nil {
+			t.Fatal(err)
+		}
+	case <-time.After(time.Minute):
+		t.Error("the part's child is still running")
 	}
 }
 
@@ -407,7 +440,7 @@ func TestHungPartIsKilledOnTimeout(t *testing.T) {
 		reason  string
 	}{
 		{false, gpucheck.Failed, "timed out after %v; last output: "},
-		{true, gpucheck.NotRun, "%v was reached; run gofsdp gpu-check --parts graphs"},
+		{true, gpucheck.NotRun, "%v was reached; repeat the check with --parts graphs"},
 	} {
 		const limit = time.Second / 4
 		parts, err := gpucheck.Choose(gpucheck.Parts(small("")), []string{"graphs"})

@@ -47,7 +47,7 @@ func (r *Runner) Run(ctx context.Context, s Sizes, parts []Part) (*Result, error
 	}
 	dir, err := os.MkdirTemp("", "gofsdp-gpu-check-")
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("cannot create a temporary directory: %w; set TMPDIR to a writable directory", err)
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 	began := time.Now()
@@ -102,12 +102,15 @@ func (r *Runner) part(ctx context.Context, p Part, left time.Duration, file stri
 	cmd.WaitDelay = waitDelay
 	began := time.Now()
 	err := cmd.Run()
+	if cmd.Process != nil {
+		_ = cmd.Cancel() // a part that crashed leaves its children, which would keep the GPUs busy
+	}
 	r.collectNCCLLogs(dir)
 	o := Outcome{Name: p.Name, Claim: p.Claim, State: Failed, Seconds: time.Since(began).Seconds()}
 	text, readErr := os.ReadFile(file)
 	switch {
 	case partCtx.Err() != nil && left < p.Within:
-		o.State, o.Reason = NotRun, fmt.Sprintf("the overall time limit of %v was reached; run gofsdp gpu-check --parts %s", r.Within, p.Name)
+		o.State, o.Reason = NotRun, fmt.Sprintf("the overall time limit of %v was reached; repeat the check with --parts %s", r.Within, p.Name)
 	case partCtx.Err() != nil:
 		o.Reason = fmt.Sprintf("timed out after %v; last output: %s", p.Within, end.text())
 	case readErr != nil:
@@ -174,13 +177,19 @@ func (e *tailBuffer) text() string { return lastLines(string(e.end), 12) }
 
 // start runs a program to completion, logs its output, and returns the last 12 lines.
 func (c *check) start(ctx context.Context, program string, args ...string) (string, error) {
+	all, err := c.output(ctx, program, args...)
+	return lastLines(all, 12), err
+}
+
+// output runs a program to completion, and logs and returns its output.
+func (c *check) output(ctx context.Context, program string, args ...string) (string, error) {
 	var all bytes.Buffer
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Env = append(os.Environ(), c.Environment...)
 	cmd.Stdout = io.MultiWriter(&all, c.Log)
 	cmd.Stderr = cmd.Stdout
 	err := cmd.Run()
-	return lastLines(all.String(), 12), errors.Join(err, ctx.Err())
+	return all.String(), errors.Join(err, ctx.Err())
 }
 
 // lastLines returns the last n lines of text.

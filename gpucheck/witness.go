@@ -10,47 +10,66 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
+
+	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
 // witness cross-checks package cuda against an independent driver binding (gorgonia.org/cu) by running witness.test.
-// The bundle has it as witness.test.gz, because half of it is a second copy of the kernels' PTX.
+// The bundle has it as witness.test.gz, because half of it is a second copy of the kernels' PTX. The archive takes
+// precedence, because a bundle that is copied over an older one leaves that one's witness.test.
 func witness(ctx context.Context, c *check) error {
 	binary := filepath.Join(c.Tools, "witness.test")
-	if _, err := os.Stat(binary); err == nil {
-		return runWitness(ctx, c, binary)
+	archive := binary + ".gz"
+	switch {
+	case isMissing(archive) && isMissing(binary):
+		return notRun("%s was not found; make gpu-check-bundle builds a bundle that has it", archive)
+	case c.Simulated:
+		return notRun("it needs NVIDIA's driver; make witness runs it on the simulator")
+	case isMissing(archive):
+		return runWitness(ctx, c, binary, "run chmod +x "+text.ShellJoin(binary))
 	}
-	archive, err := os.Open(binary + ".gz")
-	if err != nil {
-		return notRun("%s was not found; make witness-binary builds it", binary)
-	}
-	defer archive.Close()
 	dir, err := os.MkdirTemp("", "gofsdp-witness-")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 	binary = filepath.Join(dir, "witness.test")
-	if err := decompressProgram(binary, archive); err != nil {
-		return fmt.Errorf("decompressing %s: %w", archive.Name(), err)
+	switch err := decompressProgram(binary, archive); {
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
+		return fmt.Errorf("decompressing %s: %w; set TMPDIR to a directory with more free space", archive, err)
+	case errors.Is(err, fs.ErrPermission):
+		return fmt.Errorf("%w; make the bundle readable", err)
+	case err != nil:
+		return fmt.Errorf("decompressing %s: %w; copy the bundle again", archive, err)
 	}
-	err = runWitness(ctx, c, binary)
-	if errors.Is(err, fs.ErrPermission) {
-		return fmt.Errorf("%w\nif the temporary directory is mounted noexec, run gunzip %s", err, archive.Name())
-	}
-	return err
+	return runWitness(ctx, c, binary, "set TMPDIR to a directory that is not mounted noexec")
 }
 
-func runWitness(ctx context.Context, c *check, binary string) error {
-	output, err := c.start(ctx, binary, "-gpu", "-test.v", "-test.count", "1")
-	if err != nil {
-		return testBinaryError(binary, err, output)
+func isMissing(path string) bool {
+	_, err := os.Stat(path)
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+// runWitness runs the test binary. The advice is for one that may not be executed.
+func runWitness(ctx context.Context, c *check, binary, advice string) error {
+	switch output, err := c.output(ctx, binary, "-gpu", "-test.v", "-test.count", "1"); {
+	case errors.Is(err, fs.ErrPermission):
+		return fmt.Errorf("%w; %s", err, advice)
+	case err != nil:
+		return fmt.Errorf("%s: %w", filepath.Base(binary), testBinaryError(err, output))
 	}
 	return nil
 }
 
-// decompressProgram writes the content of a gzip stream to an executable file.
-func decompressProgram(path string, archive io.Reader) error {
-	program, err := gzip.NewReader(archive)
+// decompressProgram writes the content of a gzip file to an executable file.
+func decompressProgram(path, archive string) error {
+	compressed, err := os.Open(archive)
+	if err != nil {
+		return err
+	}
+	defer compressed.Close()
+	program, err := gzip.NewReader(compressed)
 	if err != nil {
 		return err
 	}
@@ -62,14 +81,25 @@ func decompressProgram(path string, archive io.Reader) error {
 	return errors.Join(err, f.Close())
 }
 
-// testBinaryError describes a failed go test binary. It starts with the first output line that is not a test banner.
-func testBinaryError(binary string, err error, output string) error {
-	cause := err.Error()
+// testBinaryError describes a go test -v binary, without parallel tests, that ended with err. The first line names the
+// first test that failed, or else the one that was running. The start of that test's output follows.
+func testBinaryError(err error, output string) error {
+	const maxLines = 12
+	var test string
+	var lines []string
 	for line := range strings.Lines(output) {
-		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "---") && !strings.HasPrefix(line, "===") && line != "FAIL" {
-			cause = line
-			break
+		line = strings.TrimSpace(line)
+		switch name, starts := strings.CutPrefix(line, "=== RUN"); {
+		case starts && !strings.Contains(name, "/"):
+			test, lines = strings.TrimSpace(name), nil
+		case strings.HasPrefix(line, "--- FAIL"):
+			return fmt.Errorf("%s failed\n%s", test, strings.Join(lines, "\n"))
+		case !starts && line != "" && len(lines) < maxLines:
+			lines = append(lines, line)
 		}
 	}
-	return fmt.Errorf("%s: %s\n%w; output:\n%s", filepath.Base(binary), cause, err, output)
+	if test == "" { // a problem of the driver or the loader
+		return errors.New(strings.Join(append(lines, err.Error()), "\n"))
+	}
+	return fmt.Errorf("%s crashed: %w\n%s", test, err, strings.Join(lines, "\n"))
 }

@@ -35,7 +35,7 @@ type gpuCheckCommand struct {
 // gpuTools are the flags for what a check is of, and what it needs besides this program.
 type gpuTools struct {
 	Device string `default:"cuda" enum:"cuda,sim" help:"GPUs to check: cuda for this machine's, or sim for a small workload on simulated GPUs (needs a build with -tags sim)."`
-	Tools  string `placeholder:"DIR" help:"Directory with witness.test and bench/peers, as built by make gpu-check-bundle. Defaults to this binary's directory."`
+	Tools  string `placeholder:"DIR" help:"Directory with witness.test.gz and bench/peers, as built by make gpu-check-bundle. Defaults to this binary's directory."`
 }
 
 // exitNoGPU says that there was nothing to check.
@@ -116,6 +116,7 @@ func (c *gpuCheckAll) Run(a *app) (err error) {
 		r.Log = io.MultiWriter(log, a.err)
 	}
 	a.say("checking %s, in at most %v", text.Count(len(parts), "part"), c.Within)
+	a.ctx = exit.HandleHangup(a.ctx) // the parts have their own process groups
 	result, err := r.Run(a.ctx, sizes, parts)
 	if err != nil {
 		return err

@@ -19,7 +19,7 @@ func (e hangup) Unwrap() error { return e.Signal }
 
 // HandleHangup returns a context that SIGHUP cancels, unless nohup ignores that signal. A second one does not
 // end the process, since both the terminal and the shell send it. It is for commands that have something to
-// save: a client must leave its cluster job running.
+// save or to stop: a client must leave its cluster job running.
 func HandleHangup(parent context.Context) context.Context {
 	if signal.Ignored(syscall.SIGHUP) {
 		return parent
