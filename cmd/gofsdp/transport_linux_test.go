@@ -240,7 +240,12 @@ func borrowed(t *testing.T, pid int, state string) (fds []int) {
 func TestOverTCPWhatHappensToALinkEndsTheRunWithAReasonThatNamesTheCollective(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
-	const place = `^gofsdp: rank \d: .*rank \d: (all-gather|reduce-scatter|all-reduce) of .*, number \d+, waited \d.* for ranks \[\d\]: .*`
+	const (
+		waitedIn = `(all-gather|reduce-scatter|all-reduce) of .*, number \d+, waited \d.* for ranks `
+		place    = `^gofsdp: rank \d: .*rank \d: ` + waitedIn + `\[\d\]: .*`
+		// A rank that cannot send still receives, so it may reach the next collective and time out there first.
+		ahead = `^gofsdp: rank 1: .*rank 1: ` + waitedIn + `\[[023]( [023])+\]: .*`
+	)
 	for what, x := range map[string]struct {
 		do       func(fd int)
 		deadline time.Duration // of which a fifth is for saying why, however busy the machine is
@@ -255,7 +260,7 @@ func TestOverTCPWhatHappensToALinkEndsTheRunWithAReasonThatNamesTheCollective(t 
 		// A byte a second.
 		"it stalls": {func(fd int) {
 			_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MAX_PACING_RATE, 1)
-		}, waited, exit.Hung, place + `collective timeout`, "a row over two"},
+		}, waited, exit.Hung, "(" + place + "|" + ahead + ")collective timeout", "a row over two"},
 	} {
 		for way, args := range overTCP {
 			t.Run(what+", "+way, func(t *testing.T) {
