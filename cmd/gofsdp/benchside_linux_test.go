@@ -151,7 +151,6 @@ func rowsOf(t *testing.T, set *data.Dataset, batch, steps int) (text []byte) {
 }
 
 func TestASideOfAComparisonTrainsAsTrainDoes(t *testing.T) {
-	testtier.Full(t) // the script benchrun runs sides too
 	testtier.Long(t)
 	t.Parallel()
 	task, want := trainAlone(t, t.TempDir(), 4)

@@ -83,8 +83,9 @@ func TestManualAtRealSize(t *testing.T) {
 				continue
 			}
 			t.Run(strings.TrimPrefix(file, "../../"), func(t *testing.T) {
-				if !runsInFull && isReleased(file, commands) {
-					testtier.Full(t) // the README, the tutorial and the recipes use the same commands
+				// The README, the tutorial and the recipes use the same commands, but read no model from S3.
+				if !runsInFull && !strings.Contains(fmt.Sprint(commands), "eval s3://") && isReleased(file, commands) {
+					testtier.Full(t)
 				}
 				r := site.newReader(t)
 				r.notes = new(strings.Builder)

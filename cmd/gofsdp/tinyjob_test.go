@@ -30,7 +30,7 @@ var tinyJobsFile = flag.String("tiny-jobs", "", "file of jobs, as TestDrawnJobsA
 func TestDrawnJobsAgree(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
-	const gateJobs = 7
+	const gateJobs = 10
 	jobs := tinyJobs(t)
 	if !testtier.IsFull() && *tinyJobsFile == "" {
 		jobs = jobs[:gateJobs]

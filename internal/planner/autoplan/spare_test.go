@@ -6,6 +6,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 func TestSpareBytes(t *testing.T) {
@@ -27,6 +28,29 @@ func TestSpareBytes(t *testing.T) {
 		p := Problem{Hardware: hardware.Profile{Device: c.device}, Memory: c.memory}
 		if got := p.SpareBytes(&plan); got > c.want || got < c.want-1 {
 			t.Errorf("%s: %d bytes, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestEncoderActivationsAreKeptOnlyInSpareMemory(t *testing.T) {
+	p, _ := newProblem(t, testYAML, strategyKey+"=full_shard", "train.micro_batch=1")
+	p.Hardware, p.Memory = hardware.ForGPU("NVIDIA L4"), Memory{GPU: 20 << 30}
+	p.Model, _ = model.Builtin("qwen3.5-4b")
+	p.Model.Layers, p.Model.Vocab = 4, 1024
+	p.Images = fsdp.Images{MaxTokens: 64, RowShare: 0.5, Train: true, Vision: model.Vision{
+		Layers: 2, Hidden: 1024, Heads: 16, MLP: 4096, Channels: 3, PatchSize: 16, TemporalPatchSize: 2, MergeSize: 2,
+		PositionGrid: 48, RopeTheta: 10000, RopeSections: [3]int{11, 11, 10},
+	}}
+	_, chosen := withoutPages(t, p)
+	own := chosen.Plan.Arenas[device.Local].Bytes
+	for gpu, keeps := range map[int64]bool{p.Memory.GPU: true, own: false} {
+		p.Memory.GPU = gpu
+		c, err := p.withKeptImages(chosen)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if need := c.Plan.Arenas[device.Local].Bytes; (need > own) != keeps || need > gpu {
+			t.Errorf("on a GPU of %d bytes, the plan grew from %d to %d", gpu, own, need)
 		}
 	}
 }

@@ -94,3 +94,11 @@ func TestSourceDecodesAheadWithinBounds(t *testing.T) {
 		}
 	})
 }
+
+// A failed evaluation may have left its collectives, so Guard must start no other.
+func TestGuardReturnsTheEvaluationsError(t *testing.T) {
+	s := &Source{}
+	if _, err := Guard(s, nil, func() (int, error) { return 0, errDamaged }); !errors.Is(err, errDamaged) || s.guarded {
+		t.Errorf("got %v, and guarded is %v", err, s.guarded)
+	}
+}

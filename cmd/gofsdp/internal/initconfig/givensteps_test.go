@@ -34,3 +34,13 @@ func TestGivenStepSizeHoldsWithSkewedLengths(t *testing.T) {
 		c.Close()
 	}
 }
+
+func TestGivenStepSizeBoundsAGivenBatch(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	writeRows(t, 200, func(i int) object { return object{"prompt": fmt.Sprint(i), "completion": fruit(i)} })
+	cfg, _, err := initialize(t, "model", "rows.jsonl", stepsize.Key+"=12", stepsize.BatchKey+"=2")
+	if got := cfg.Train.MaxExamplesPerStep; err != nil || got != 12 {
+		t.Errorf("%s is %d (%v), want 12", stepsize.MaxKey, got, err)
+	}
+}

@@ -126,3 +126,20 @@ func TestImageClassesAreTrainedByName(t *testing.T) {
 		t.Errorf("got the answers %q and the error %v with %+v", answers, err, cfg.Data.Template)
 	}
 }
+
+func TestNamedImageColumnIsAskedForItsAnswer(t *testing.T) {
+	enterTempDir(t)
+	must(t, errors.Join(hubmodel.Write("model", 2), hubmodel.AddImageSupport("model")))
+	for i := range 40 {
+		writeFile(t, fmt.Sprintf("%d.png", i), string(hubmodel.PNG(8, 8, uint64(i))))
+	}
+	writeFile(t, "rows.jsonl", repeatRow(`{"back": "%d.png", "plate_number": "AB %[1]d"}`, 40))
+	named := names("plate_number")
+	named.Image = "back"
+	c, err := New(t.Context(), Options{Model: "model", Data: []string{"rows.jsonl"}, Columns: named}, t.Logf)
+	must(t, err)
+	defer c.Close()
+	if d := c.cfg.Data; d.Images.Column != "back" || d.Template.Prompt != "Give the plate number for this image." {
+		t.Errorf("got the column %q and the prompt %q", d.Images.Column, d.Template.Prompt)
+	}
+}

@@ -16,7 +16,6 @@ func planQLoRA(t *testing.T, settings ...string) *Report {
 
 func TestLargeMixtureOfExpertsIsReplicatedInNF4(t *testing.T) {
 	testtier.Long(t)
-	testtier.Full(t) // TestManualAtRealSize plans such jobs too
 	r := planQLoRA(t, "model=qwen3.5-35b-a3b", "train.batch=16")
 	if step := r.chosen.Prediction.Step; r.Err() != nil || predict.GathersPerToken(r.plan) || step > 1.3 {
 		t.Errorf("%.2f s with %s (%v), want at most 1.3 s with a replicated base", step, r.plan.Strategy, r.Err())
