@@ -2,15 +2,21 @@ package main
 
 import (
 	"encoding/csv"
-	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"testing"
 )
 
 // progressOf returns what a run's directory says of each of its steps.
 func progressOf(t testing.TB, dir string) (losses, norms []float64) {
+	t.Helper()
+	return progressColumn(t, dir, "loss"), progressColumn(t, dir, "grad_norm")
+}
+
+// progressColumn returns a column of a run's progress.csv, by step.
+func progressColumn(t testing.TB, dir, name string) (values []float64) {
 	t.Helper()
 	f, err := os.Open(filepath.Join(dir, "progress.csv"))
 	if err != nil {
@@ -21,20 +27,16 @@ func progressOf(t testing.TB, dir string) (losses, norms []float64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	column := map[string]int{}
-	for i, name := range lines[0] {
-		column[name] = i
-	}
+	loss, column := slices.Index(lines[0], "loss"), slices.Index(lines[0], name)
 	for _, l := range lines[1:] {
-		if l[column["loss"]] == "" {
+		if l[loss] == "" {
 			continue // an evaluation
 		}
-		loss, err1 := strconv.ParseFloat(l[column["loss"]], 64)
-		norm, err2 := strconv.ParseFloat(l[column["grad_norm"]], 64)
-		if err := errors.Join(err1, err2); err != nil {
+		value, err := strconv.ParseFloat(l[column], 64)
+		if err != nil {
 			t.Fatal(err)
 		}
-		losses, norms = append(losses, loss), append(norms, norm)
+		values = append(values, value)
 	}
-	return losses, norms
+	return values
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
 	"github.com/gofsdp/gofsdp/internal/remote/hub/hubtest"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -91,8 +92,12 @@ func (b *twinBases) get(t *testing.T, m twinBase) string {
 	}
 	mustSucceed(t, hubmodel.WriteTwinWithSpareRows(r.dir+"/random", m.shape, m.layers, spareRows, texts))
 	r.write("base.yaml", `{model: random, data: {path: [rows.jsonl], sequence_length: 64, holdout: 0}, scaling: {threads: 1},
-  train: {steps: 30, batch: 2, lr: 0.01, warmup: 3, export: bf16, baseline: none}, run: {name: base, checkpoint: {every: "off"}}}`)
-	r.mustRun("train", "base.yaml")
+  train: {batch: 2, lr: 0.01, warmup: 3, export: bf16, baseline: none}, run: {name: base, checkpoint: {every: "off"}}}`)
+	steps := 30
+	if m.layers > 8 && testtier.IsFull() { // after 30, the deep bases of some drawn jobs never call the tool
+		steps = 90
+	}
+	r.mustRun("train", "base.yaml", "--set", fmt.Sprint("train.steps=", steps))
 	return base
 }
 

@@ -270,9 +270,19 @@ func (r *twinRun) compareWithOneRank() {
 		r.t.Fatalf("the gradient norms are %v, and on one rank %v", norms, wantNorms)
 	}
 	for i := range losses {
+		if i > 0 && r.Base == "int8" && r.isGRPO() && !r.sampledAlike(i) {
+			continue // after an update, rounding to 8 bits can change a sampled token
+		}
 		r.expectClose(fmt.Sprint("the loss of step ", i+1), losses[i], wantLosses[i], r.tolerance())
 		if i == 0 || r.tolerance() < 0.01 { // after an update, rounding to 16 or 8 bits can move a narrow model's norm by a tenth
 			r.expectClose(fmt.Sprint("the gradient norm of step ", i+1), norms[i], wantNorms[i], 10*r.tolerance())
 		}
 	}
+}
+
+// sampledAlike reports whether the replies of a step, counted from 0, had the same mean length and reward on one rank.
+func (r *twinRun) sampledAlike(step int) bool {
+	return !slices.ContainsFunc([]string{"completions/mean_length", "reward"}, func(name string) bool {
+		return math.Abs(progressColumn(r.t, r.dir+"/runs/twin", name)[step]-progressColumn(r.t, r.dir+"/runs/plain", name)[step]) > 1e-9
+	})
 }
