@@ -1,6 +1,8 @@
 package kube
 
 import (
+	"encoding/json"
+	"math"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
@@ -52,7 +54,24 @@ func (s *suite) grpo(t *testing.T, flags string) {
 	s.run(t, home+`grep -q rewards/brevity/mean runs/*/progress.csv; grep -q brevity runs/*/report.html; grep -q brevity runs/*/completions.jsonl`)
 	expect(t, s.run(t, home+"cat runs/*/run.json"), `"lengths": "1\.0 \(\w+\)"`)
 	expect(t, s.run(t, home+"gofsdp eval runs/*/model questions.jsonl --task --limit 4"), `\d%`)
+	t.Run("EvaluationWithUploadInParts", func(t *testing.T) { s.evaluationWithUploadInParts(t, flags) })
 	t.Run("Inference", func(t *testing.T) { s.inference(t, flags) })
+}
+
+// evaluationWithUploadInParts scores a copy of grpo's model that a file of noise makes too large for Ray's upload.
+func (s *suite) evaluationWithUploadInParts(t *testing.T, flags string) {
+	const eval = " eval large questions.jsonl --json"
+	s.run(t, grpoHome+"cp -r runs/rl-*/model large; head -c 101M /dev/urandom >large/LICENSE; gofsdp"+eval+" >local.json")
+	expect(t, s.start(t, grpoHome+"gofsdp deploy"+eval+" >cluster.json"+flags).wait(t, 0), `uploading 10\d MiB of inputs`, `deleted RayJob`)
+	var local, cluster struct{ Loss float64 }
+	check(t, json.Unmarshal([]byte(s.run(t, grpoHome+"cat local.json")), &local))
+	check(t, json.Unmarshal([]byte(s.run(t, grpoHome+"cat cluster.json; rm -r large")), &cluster))
+	if !(math.Abs(cluster.Loss/local.Loss-1) < 1e-6) {
+		t.Errorf("the loss is %v on the cluster, and %v on the laptop", cluster.Loss, local.Loss)
+	}
+	waitFor(t, "the inputs to be removed", func() bool {
+		return s.run(t, "find /volumes/pods -path '*/gofsdp-uploads/*' -o -name LICENSE -size +100M 2>/dev/null || true") == ""
+	})
 }
 
 // inference scores and samples grpo's model on the cluster, with the same results as on the laptop.

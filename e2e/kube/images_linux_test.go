@@ -39,7 +39,7 @@ func (s *suite) images(t *testing.T, flags string) {
 
 // largeInputs trains on more than 100 MiB of images, and evaluates an adapter of more than 150 MiB.
 func (s *suite) largeInputs(t *testing.T, flags string) {
-	testtier.Full(t) // package rayjob tests uploads in parts against a stand-in
+	testtier.Full(t) // the gate has evaluationWithUploadInParts
 	const home, images = "cd ~/large\n", 12
 	base := s.laptop.Path("/root/large/base")
 	check(t, errors.Join(hubmodel.Write(base, 3), hubmodel.AddImageSupport(base)))

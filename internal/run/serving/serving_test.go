@@ -122,12 +122,13 @@ func TestRedactionIsNamedOnlyIfTextWasRemoved(t *testing.T) {
 func TestAdapterConfigDecidesTheRoute(t *testing.T) {
 	for fields, want := range map[string]string{
 		`"modules_to_save": null, "rank_pattern": {}, "trainable_token_indices": null, "target_parameters": []`: "",
+		`"r": 1024`:                              "above vLLM's limit",
 		`"modules_to_save": ["lm_head"]`:         "modules_to_save",
 		`"trainable_token_indices": [0]`:         "token rows",
 		`"alpha_pattern": {"q_proj": 4}`:         "differs between modules",
 		`"target_modules": ["model.visual.qkv"]`: "vision encoder",
 	} {
-		got := DescribeAdapter([]byte(`{"r": 8, ` + fields + "}")).VLLMObstacle()
+		got := DescribeAdapter([]byte("{" + fields + `, "r": 8}`)).VLLMObstacle()
 		if !strings.Contains(got, want) || want == "" && got != "" {
 			t.Errorf("%s: got %q, want %q", fields, got, want)
 		}
