@@ -33,10 +33,10 @@ func TestTheBundlesScriptFindsItsProgramFromAnywhere(t *testing.T) {
 		out     string // the variable
 		want    string
 	}{
-		"from another folder":     {filepath.Join(bundle, "run"), nil, "", "gpu-check --out gpu-check"},
-		"by a link":               {link, []string{"there"}, "", "gpu-check --out there"},
-		"by the variable":         {link, []string{"--verbose"}, "here", "gpu-check --out here --verbose"},
-		"a folder without a name": {link, []string{"", "--verbose"}, "", "gpu-check --out gpu-check --verbose"},
+		"from another folder":     {filepath.Join(bundle, "run"), nil, "", "gpu-check all --out gpu-check"},
+		"by a link":               {link, []string{"there"}, "", "gpu-check all --out there"},
+		"by the variable":         {link, []string{"--verbose"}, "here", "gpu-check all --out here --verbose"},
+		"a folder without a name": {link, []string{"", "--verbose"}, "", "gpu-check all --out gpu-check --verbose"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cmd := exec.Command("sh", append([]string{c.program}, c.args...)...)
