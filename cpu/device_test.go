@@ -4,11 +4,13 @@ package cpu
 
 import (
 	"fmt"
+	"os"
 	"reflect"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // levels are those of this machine.
@@ -56,8 +58,12 @@ func TestEveryOperationIsItsReferenceAndTheSameAtEveryLevelAndNumberOfThreads(t 
 		*kernels
 	}
 	var machines []machine
+	fewest := 1
+	if os.Getenv("GOFSDP_EMULATED") != "" && !testtier.IsFull() {
+		fewest = 3 // all platforms share the code that divides the work
+	}
 	for _, isa := range levels() {
-		for threads := 1; threads <= 3; threads++ {
+		for threads := fewest; threads <= 3; threads++ {
 			machines = append(machines, machine{fmt.Sprintf("%v, %d threads", isa, threads), isa, pool(t, threads, isa)})
 		}
 	}

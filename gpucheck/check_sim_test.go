@@ -231,7 +231,7 @@ func TestInjectedFaultFailsItsPart(t *testing.T) {
 				return nil, errors.New("218: this PTX is not what the driver takes")
 			}
 		}, "this PTX is not what the driver takes"},
-		{"kernel result one ulp beyond its error bound", "kernels", func(*gpucheck.Machine) { corruptByOneULP(t, "SwiGLU") }, "SwiGLU.Out: 1 of "},
+		{"kernel result one ulp beyond its error bound", "kernels", func(m *gpucheck.Machine) { corruptByOneULP(t, m, "SwiGLU") }, "SwiGLU.Out: 1 of "},
 		{"GEMM output half zeroed", "gemm", tampered[*device.MatMul](func(o *device.MatMul) device.Op {
 			n := o.C.Len / 2
 			return &device.Fill{Dst: o.C.Slice(o.C.Len-n, n), N: int(n)}

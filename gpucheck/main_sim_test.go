@@ -207,11 +207,19 @@ func small(model string) gpucheck.Sizes {
 }
 
 // corruptByOneULP moves the first f32 result of an operation just beyond its bound, until t ends.
-func corruptByOneULP(t *testing.T, operation string) {
+// To save time, other operations are neither run nor compared.
+func corruptByOneULP(t *testing.T, m *gpucheck.Machine, operation string) {
+	onOpen(m, func(d *tamperer) error {
+		d.skip = func(op device.Op) bool { return device.Name(op) != operation && device.Name(op) != "Copy" }
+		return nil
+	})
 	t.Cleanup(func() { *gpucheck.CompareResults = opcheck.Compare })
 	*gpucheck.CompareResults = func(got, want device.Op, bounds opcheck.Bounds) error {
+		if device.Name(got) != operation {
+			return nil
+		}
 		for i, o := range device.Operands(got) {
-			if bound := bounds[o.Name]; device.Name(got) == operation && bound != nil && o.T.Type == device.F32 {
+			if bound := bounds[o.Name]; bound != nil && o.T.Type == device.F32 {
 				w := float64(device.Operands(want)[i].T.F32()[0])
 				edge := w + bound[0] + 0x1p-21*math.Abs(w)
 				x := float32(edge)

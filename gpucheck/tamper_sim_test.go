@@ -16,6 +16,7 @@ import (
 type tamperer struct {
 	nccl.Device
 	then func(op device.Op) (device.Op, error) // returns an operation to launch after op, or nil; an error rejects op
+	skip func(op device.Op) bool               // may be nil
 	held device.Buffer
 }
 
@@ -61,6 +62,9 @@ type tamperedStream struct {
 
 // Launch implements device.Stream.
 func (s *tamperedStream) Launch(op device.Op) {
+	if s.d.skip != nil && s.d.skip(op) {
+		return
+	}
 	more, err := s.d.then(op)
 	if err != nil {
 		s.err = err
