@@ -17,7 +17,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/run/selftest"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/train"
 )
 
 // These tests add a kind of sublayer, and check that the model's users need no change for it.
@@ -236,10 +235,17 @@ func TestMixerWithoutTreeSupportRejectsSharedPrefixes(t *testing.T) {
 	}
 }
 
-func TestLoRATargetOfAnotherFamilyIsRejected(t *testing.T) {
-	model.MixedConfig(t)
-	s := train.Settings{LoRA: train.LoRA{Rank: 4, Targets: []string{"q_proj", "in_gate"}}}
-	if _, err := s.ResolveModel("tiny"); err == nil || !strings.Contains(err.Error(), "this model has no in_gate; choose among q_proj, k_proj") {
-		t.Errorf("got %v", err)
+// Package train checks train.lora.targets with these two lists.
+func TestNewLinearIsLoRATargetOnlyInItsFamily(t *testing.T) {
+	mixed := model.MixedConfig(t)
+	tiny, err := model.Resolve("tiny")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for cfg, want := range map[*model.Config]bool{&mixed: true, &tiny.Config: false} {
+		present := adapter.ProjectionsOf(adapter.NewSpec(*cfg, 1, 1, model.LinearNames()))
+		if slices.Contains(present, "in_gate") != want {
+			t.Errorf("family %s has the targets %v", cfg.Family, present)
+		}
 	}
 }
