@@ -28,6 +28,7 @@ flags=(-vet=off -p $(($(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)) -t
 flags+=(-toolexec "'$(cd "$(dirname "$0")" && pwd)/toolexec.sh'")
 
 if [ -n "${TEST_RESULTS:-}" ]; then
+	export GODEBUG=memprofilerate=0${GODEBUG:+,$GODEBUG} # CI reads no heap profile, and package allocs sets its own rate
 	mkdir -p "$TEST_RESULTS"
 	log=$(mktemp "$TEST_RESULTS/${TEST_PRIORITY:-foreground}.XXXXXX")
 	"$(dirname "$0")/../.cache/tools/gotestsum" --format pkgname-and-test-fails --hide-summary skipped --jsonfile "$log" \

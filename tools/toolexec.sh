@@ -6,7 +6,12 @@ set -euo pipefail
 # As in `make build`, the compiler and the linker collect garbage only near a soft limit.
 export GOGC=off GOMEMLIMIT=1GiB
 export GLIBC_TUNABLES=glibc.malloc.hugetlb=1 # huge pages save the C linker page faults
-[[ $1 == */link && -n ${LINK_CACHE:-} ]] || exec "$@"
+[ -n "${LINK_CACHE:-}" ] || exec "$@"
+
+# CI keeps all cores busy, and one thread takes the least CPU time. -c is the compiler's concurrency.
+export GOMAXPROCS=1
+[[ $1 != */compile ]] || exec "${@/#-c=*/-c=1}"
+[[ $1 == */link ]] || exec "$@"
 
 output= id= previous=
 for argument in "$@"; do
