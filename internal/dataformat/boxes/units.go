@@ -54,7 +54,7 @@ func (e Extent) To(target Extent) Scale { return Scale{target[0] / e[0], target[
 
 // Apply converts a box without rounding.
 func (f Scale) Apply(b Box) Box {
-	return Box{b.Label, f[0] * b.X1, f[1] * b.Y1, f[0] * b.X2, f[1] * b.Y2, b.Assumed}
+	return Box{Label: b.Label, X1: f[0] * b.X1, Y1: f[1] * b.Y1, X2: f[0] * b.X2, Y2: f[1] * b.Y2, Assumed: b.Assumed}
 }
 
 // Rewrite converts shapes that Find returned for text, and keeps all else. It rounds to the nearest
