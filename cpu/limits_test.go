@@ -7,9 +7,11 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 func TestMeasuredDeviceLimits(t *testing.T) {
+	testtier.Medium(t)
 	dev, err := New(Options{Threads: 1, ISA: "generic"})
 	if err != nil {
 		t.Fatal(err)

@@ -64,6 +64,7 @@ func (c *testCluster) delayPreparation(t *testing.T, seconds int) {
 }
 
 func TestClusterMatchesOneMachine(t *testing.T) {
+	testtier.Medium(t)
 	t.Parallel()
 	want, err := Train(t.Context(), testConfig(t, newInputs(t), "scaling.num_workers=4", "scaling.sharding.mesh=2x2"), Options{})
 	must(t, err)

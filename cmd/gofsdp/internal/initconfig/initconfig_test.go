@@ -105,6 +105,7 @@ func checkRun(t *testing.T, cfg config.Config, ranks int) (steps int, err error)
 }
 
 func TestConfigRuns(t *testing.T) {
+	testtier.Long(t)
 	enterTempDir(t)
 	writeModel(t, "model", chatML)
 	for name, content := range map[string]string{
