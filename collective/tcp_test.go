@@ -367,6 +367,21 @@ func TestTCPBindRejectsMismatchedCollectives(t *testing.T) {
 	}
 }
 
+func TestTCPSignatureWinsOverLeaveFailureAndTimeout(t *testing.T) {
+	closed := make(chan struct{})
+	close(closed)
+	p := &tcpPeer{signatures: make(chan []byte, 1), left: closed}
+	for range 100 { // select chooses at random among ready channels
+		p.signatures <- []byte("x")
+		if got, ok := p.awaitSignature(closed, closed); !ok || string(got) != "x" {
+			t.Fatalf("got %q, %t", got, ok)
+		}
+	}
+	if _, ok := p.awaitSignature(nil, nil); ok {
+		t.Error("got a signature from a peer that left without sending one")
+	}
+}
+
 func TestTCPAbortReasonReachesAllRanks(t *testing.T) {
 	reason := errors.New("loss is not finite")
 	done := make(chan int, 2)

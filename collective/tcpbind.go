@@ -1,6 +1,7 @@
 package collective
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -43,40 +44,57 @@ func (t *TCP) matchSignatures(op Op, mine string) error {
 			return t.failureOf(op, began)
 		}
 	}
-	timeout := time.NewTimer(t.settings.Deadline)
-	defer timeout.Stop()
+	timeout, cancel := context.WithTimeout(context.Background(), t.settings.Deadline)
+	defer cancel()
 	var mismatch error
 	for i, p := range t.peers {
 		if p == nil {
 			continue
 		}
-		var theirs []byte
-		select {
-		case theirs = <-p.signatures: // prefer a signature that has already arrived to a later failure
-		default:
-			select {
-			case theirs = <-p.signatures:
-			case <-t.failed:
-				return t.failureOf(op, began)
-			case <-p.left:
-				t.fail([]int{p.name}, fmt.Errorf("%v has left the group", p))
-				return t.failureOf(op, began)
-			case <-timeout.C:
-				var missing []int
-				for _, q := range t.peers[i:] {
-					if q != nil && len(q.signatures) == 0 {
-						missing = append(missing, q.name)
-					}
-				}
-				t.fail(missing, fmt.Errorf("rank %d stopped waiting for peers: %w", t.globalRank(t.settings.Rank), ErrDeadline))
-				return t.failureOf(op, began)
-			}
+		theirs, ok := p.awaitSignature(t.failed, timeout.Done())
+		if !ok {
+			t.failWithoutSignature(i)
+			return t.failureOf(op, began)
 		}
 		if string(theirs) != mine && mismatch == nil {
 			mismatch = t.newError(op, began, nil, mismatchError(p.name, string(theirs), mine))
 		}
 	}
 	return mismatch
+}
+
+// awaitSignature returns the peer's next signature, or false if the peer leaves or a channel is closed
+// first. A signature that has arrived always wins, because a peer that found a mismatch leaves at once.
+func (p *tcpPeer) awaitSignature(failed, timeout <-chan struct{}) (signature []byte, ok bool) {
+	select {
+	case signature = <-p.signatures:
+		return signature, true
+	case <-p.left:
+	case <-failed:
+	case <-timeout:
+	}
+	select {
+	case signature = <-p.signatures:
+		return signature, true
+	default:
+		return nil, false
+	}
+}
+
+// failWithoutSignature fails the group, unless it has failed already, because peer i left or timed out.
+func (t *TCP) failWithoutSignature(i int) {
+	select {
+	case <-t.peers[i].left:
+		t.fail([]int{t.peers[i].name}, fmt.Errorf("%v has left the group", t.peers[i]))
+	default:
+		var missing []int
+		for _, q := range t.peers[i:] {
+			if q != nil && len(q.signatures) == 0 {
+				missing = append(missing, q.name)
+			}
+		}
+		t.fail(missing, fmt.Errorf("rank %d stopped waiting for peers: %w", t.globalRank(t.settings.Rank), ErrDeadline))
+	}
 }
 
 // tcpBinding builds the device operations of one collective over TCP.
