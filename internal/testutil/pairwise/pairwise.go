@@ -4,7 +4,9 @@ package pairwise
 
 import (
 	"fmt"
+	"math/bits"
 	"math/rand/v2"
+	"slices"
 	"strings"
 )
 
@@ -35,7 +37,7 @@ type Case[T any] struct {
 }
 
 // Product returns all cases that are valid; nil takes all. The last factor
-// changes fastest.
+// changes fastest. The factors may have 64 values in all.
 func Product[T any](factors []Factor[T], valid func(T) bool) (all []Case[T]) {
 	for _, c := range choices(factors, valid) {
 		all = append(all, build(factors, c))
@@ -45,117 +47,108 @@ func Product[T any](factors []Factor[T], valid func(T) bool) (all []Case[T]) {
 
 // Cover returns valid cases in which every two values meet that meet in any
 // valid case, by taking again and again the case with the most pairs that are
-// new. Of equal ones the seed decides.
+// new. Of equal ones the seed decides. The factors may have 64 values in all.
 func Cover[T any](factors []Factor[T], valid func(T) bool, seed uint64) (cover []Case[T]) {
 	all := choices(factors, valid)
 	r := rand.New(rand.NewPCG(seed, 0))
 	r.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
-	p := newPairs(factors)
+	var missing pairSet
 	for _, c := range all {
-		p.missing += p.turn(c, false)
+		missing.add(c)
 	}
-	// What a case would add can only become less, so those that had less at the
-	// last look need no other.
+	// A case's count of new pairs can only fall, so its last count is an upper bound.
 	last := make([]int, len(all))
 	for i, c := range all {
-		last[i] = p.count(c)
+		last[i] = missing.count(c)
 	}
-	for p.missing > 0 {
+	for missing != (pairSet{}) {
 		best, most := 0, 0
 		for i, c := range all {
 			if last[i] <= most {
 				continue
 			}
-			if last[i] = p.count(c); last[i] > most {
+			if last[i] = missing.count(c); last[i] > most {
 				best, most = i, last[i]
 			}
 		}
-		p.missing -= p.turn(all[best], true)
+		missing.remove(all[best])
 		cover = append(cover, build(factors, all[best]))
 	}
 	return cover
 }
 
-// choices lists the valid cases by the index of each factor's value.
-func choices[T any](factors []Factor[T], valid func(T) bool) (all [][]int) {
-	at := make([]int, len(factors))
-	for {
-		if valid == nil || valid(set(factors, at)) {
-			all = append(all, append([]int(nil), at...))
-		}
-		i := len(at) - 1
-		for ; i >= 0; i-- {
-			if at[i]++; at[i] < len(factors[i]) {
-				break
+// choice is a case as a bit set. It has a bit for each value, in the order of the factors.
+type choice uint64
+
+const maxValues = 64
+
+// first returns the index of the lowest value in c.
+func (c choice) first() int { return bits.TrailingZeros64(uint64(c)) }
+
+// rest returns c without its lowest value.
+func (c choice) rest() choice { return c & (c - 1) }
+
+// choices lists the valid cases.
+func choices[T any](factors []Factor[T], valid func(T) bool) (all []choice) {
+	values := slices.Concat(factors...)
+	if len(values) > maxValues {
+		panic(fmt.Sprintf("pairwise: the factors have %d values, and the limit is %d", len(values), maxValues))
+	}
+	var it, zero T // one variable for all cases, because it escapes to the heap
+	var extend func(c choice, offset int, remaining []Factor[T])
+	extend = func(c choice, offset int, remaining []Factor[T]) {
+		if len(remaining) > 0 {
+			for i := range remaining[0] {
+				extend(c|1<<(offset+i), offset+len(remaining[0]), remaining[1:])
 			}
-			at[i] = 0
+			return
 		}
-		if i < 0 {
-			return all
-		}
-	}
-}
-
-func set[T any](factors []Factor[T], at []int) (it T) {
-	for i, f := range factors {
-		f[at[i]].Set(&it)
-	}
-	return it
-}
-
-func build[T any](factors []Factor[T], at []int) Case[T] {
-	names := make([]string, len(factors))
-	for i, f := range factors {
-		names[i] = f[at[i]].Name
-	}
-	return Case[T]{strings.Join(names, ", "), set(factors, at)}
-}
-
-// pairs remembers which pairs of values have met.
-type pairs struct {
-	first   []int  // by factor: the number of its first value, counted over all factors
-	values  int    // of all factors
-	met     []bool // by number of the one value, and of the other
-	missing int    // pairs that can meet and have not
-}
-
-func newPairs[T any](factors []Factor[T]) *pairs {
-	p := &pairs{}
-	for _, f := range factors {
-		p.first = append(p.first, p.values)
-		p.values += len(f)
-	}
-	p.met = make([]bool, p.values*p.values)
-	for i := range p.met {
-		p.met[i] = true // until a case shows that it can be
-	}
-	return p
-}
-
-// turn marks the pairs of a case as met or not, and returns how many were
-// otherwise.
-func (p *pairs) turn(c []int, met bool) (changed int) {
-	for i := range c {
-		row := p.met[(p.first[i]+c[i])*p.values:]
-		for j := i + 1; j < len(c); j++ {
-			if x := &row[p.first[j]+c[j]]; *x != met {
-				*x = met
-				changed++
-			}
+		it = zero
+		set(&it, values, c)
+		if valid == nil || valid(it) {
+			all = append(all, c)
 		}
 	}
-	return changed
+	extend(0, 0, factors)
+	return all
 }
 
-// count returns how many of a case's pairs have not met.
-func (p *pairs) count(c []int) (n int) {
-	for i := range c {
-		row := p.met[(p.first[i]+c[i])*p.values:]
-		for j := i + 1; j < len(c); j++ {
-			if !row[p.first[j]+c[j]] {
-				n++
-			}
-		}
+func set[T any](it *T, values []Value[T], c choice) {
+	for ; c != 0; c = c.rest() {
+		values[c.first()].Set(it)
+	}
+}
+
+func build[T any](factors []Factor[T], c choice) (built Case[T]) {
+	values := slices.Concat(factors...)
+	set(&built.It, values, c)
+	var names []string
+	for ; c != 0; c = c.rest() {
+		names = append(names, values[c.first()].Name)
+	}
+	built.Name = strings.Join(names, ", ")
+	return built
+}
+
+// pairSet is a set of pairs of values. Element i has the later values that form a pair with value i.
+type pairSet [maxValues]choice
+
+func (p *pairSet) add(c choice) {
+	for ; c != 0; c = c.rest() {
+		p[c.first()] |= c.rest()
+	}
+}
+
+func (p *pairSet) remove(c choice) {
+	for ; c != 0; c = c.rest() {
+		p[c.first()] &^= c.rest()
+	}
+}
+
+// count returns how many of a case's pairs are in p.
+func (p *pairSet) count(c choice) (n int) {
+	for ; c != 0; c = c.rest() {
+		n += bits.OnesCount64(uint64(p[c.first()] & c))
 	}
 	return n
 }

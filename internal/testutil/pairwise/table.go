@@ -102,3 +102,51 @@ func (t Table) improve(at []int, p *pairs) []int {
 	}
 	return at
 }
+
+// pairs remembers which pairs of values have met. Unlike pairSet, it holds any number of values.
+type pairs struct {
+	first  []int  // by factor: the number of its first value, counted over all factors
+	values int    // of all factors
+	met    []bool // by number of the one value, and of the other
+}
+
+func newPairs[T any](factors []Factor[T]) *pairs {
+	p := &pairs{}
+	for _, f := range factors {
+		p.first = append(p.first, p.values)
+		p.values += len(f)
+	}
+	p.met = make([]bool, p.values*p.values)
+	for i := range p.met {
+		p.met[i] = true // until a case shows that it can be
+	}
+	return p
+}
+
+// turn marks the pairs of a case as met or not, and returns how many were
+// otherwise.
+func (p *pairs) turn(c []int, met bool) (changed int) {
+	for i := range c {
+		row := p.met[(p.first[i]+c[i])*p.values:]
+		for j := i + 1; j < len(c); j++ {
+			if x := &row[p.first[j]+c[j]]; *x != met {
+				*x = met
+				changed++
+			}
+		}
+	}
+	return changed
+}
+
+// count returns how many of a case's pairs have not met.
+func (p *pairs) count(c []int) (n int) {
+	for i := range c {
+		row := p.met[(p.first[i]+c[i])*p.values:]
+		for j := i + 1; j < len(c); j++ {
+			if !row[p.first[j]+c[j]] {
+				n++
+			}
+		}
+	}
+	return n
+}
