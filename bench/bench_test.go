@@ -47,6 +47,25 @@ type lowMemoryDevice struct{ fixedRateDevice }
 
 func (lowMemoryDevice) Info() device.Info { return device.Info{Memory: 1 << 20} }
 
+// fixedTimeDevice reports minDuration for any work on the stream that times operations in isolation.
+// With a real timer, each of them would be launched repeatedly to fill that time.
+type fixedTimeDevice struct{ fixedRateDevice }
+
+func (d fixedTimeDevice) NewStream(name string) device.Stream {
+	s := d.fixedRateDevice.NewStream(name)
+	if name == "bench" {
+		return fixedTimeStream{s}
+	}
+	return s
+}
+
+type fixedTimeStream struct{ device.Stream }
+
+func (s fixedTimeStream) Time(f func()) (time.Duration, error) {
+	f()
+	return minDuration, s.Sync()
+}
+
 func quiet(string, ...any) {}
 
 func TestShortRunMeasuresEveryOperation(t *testing.T) {
@@ -75,7 +94,9 @@ func TestShortRunMeasuresEveryOperation(t *testing.T) {
 
 // checkShortRun adds the precision and name of each measured operation to seen.
 func checkShortRun(t *testing.T, s Settings, seen map[string]bool) {
-	r, err := Run(t.Context(), s, openFixedRate, quiet)
+	r, err := Run(t.Context(), s, func(int) (device.Device, error) {
+		return fixedTimeDevice{fixedRateDevice{device.NewReference(), testRates}}, nil
+	}, quiet)
 	if err != nil {
 		t.Fatal(err)
 	}
