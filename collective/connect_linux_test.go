@@ -14,16 +14,24 @@ import (
 
 func TestBF16ReductionsRoundOnceOnEveryTransport(t *testing.T) {
 	const world, size = 4, 1_500_003 // uneven shards of more than one chunk
-	sums := make([]float32, size)
+	// Per-element loops are slow under the race detector, so the transports share the inputs and the expected sums.
+	inputs, sums := make([][]uint16, world), make([]float32, size)
 	for rank := range world {
+		inputs[rank] = make([]uint16, size)
 		for i, x := range rankValues(rank, size) {
-			sums[i] += device.FromBF16(device.ToBF16(x))
+			rounded := device.ToBF16(x)
+			inputs[rank][i] = rounded
+			sums[i] += device.FromBF16(rounded)
 		}
 	}
-	check := func(kind string, got device.Tensor, sums []float32) error {
+	want := make([]uint16, size)
+	for i, x := range sums {
+		want[i] = device.ToBF16(x)
+	}
+	check := func(kind string, got device.Tensor, want []uint16) error {
 		for i, x := range got.BF16() {
-			if want := device.ToBF16(sums[i]); x != want {
-				return fmt.Errorf("%s: element %d is %#x, want %#x", kind, i, x, want)
+			if x != want[i] {
+				return fmt.Errorf("%s: element %d is %#x, want %#x", kind, i, x, want[i])
 			}
 		}
 		return nil
@@ -33,12 +41,19 @@ func TestBF16ReductionsRoundOnceOnEveryTransport(t *testing.T) {
 			w := World{Ranks: world, Sharing: ranksPerNode, Groups: [][]int{{0, 1, 2, 3}}}
 			checkNoErrors(t, runWorld(t, w, nil, func(rank int, g *Groups, dev device.Device) error {
 				from, to := Part(size, rank, world)
-				x, y := typedTensor(t, dev, device.BF16, rank, size), typedTensor(t, dev, device.BF16, rank, size)
+				xMemory, err1 := dev.Alloc(2*size, device.Shared)
+				yMemory, err2 := dev.Alloc(2*size, device.Shared)
+				if err := errors.Join(err1, err2); err != nil {
+					return err
+				}
+				x, y := xMemory.In(device.BF16, 0, size), yMemory.In(device.BF16, 0, size)
+				copy(x.BF16(), inputs[rank])
+				copy(y.BF16(), inputs[rank])
 				shard := y.Slice(from, to-from)
 				allReduce, err1 := g.Comms[0].Bind(&AllReduce{Data: x, Name: "x"})
 				reduceScatter, err2 := g.Comms[0].Bind(&ReduceScatter{Data: y, Out: shard, Name: "y"})
 				return errors.Join(err1, err2, launch(dev.NewStream("reduce"), slices.Concat(allReduce, reduceScatter)),
-					check("all-reduce", x, sums), check("reduce-scatter", shard, sums[from:to]))
+					check("all-reduce", x, want), check("reduce-scatter", shard, want[from:to]))
 			}))
 		})
 	}

@@ -270,7 +270,11 @@ func mustSucceed(t testing.TB, children ...*child) {
 
 func init() {
 	roles["every"] = func(p *process) error {
-		for _, size := range []int{0, 1, 3, 7, 1000, 1<<20 + 13} {
+		large := 1<<20 + 13
+		if p.size > 2 && !testtier.IsFull() { // the expected values cost the square of the ranks
+			large = 1<<15 + 13
+		}
+		for _, size := range []int{0, 1, 3, 7, 1000, large} {
 			if err := checkAllCollectives(p, p.rank, p.size, size, p.comm, p.dev, p.stream); err != nil {
 				return err
 			}

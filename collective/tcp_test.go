@@ -123,6 +123,7 @@ func runAllCollectives(t reporter, dev device.Device, c Comm, s device.Stream, s
 	half := alloc(size)
 	own := alloc(size)
 	one := alloc(size)
+	results = make([]float32, 0, 16*size) // growing it would take longer than the collectives
 	for _, x := range []struct {
 		op  Op
 		got device.Tensor
@@ -159,21 +160,19 @@ func TestTCPCollectivesMatchInProcessBitwise(t *testing.T) {
 				if size > 1000 && (testing.Short() || n == 4 || connections == 1) {
 					continue
 				}
-				want := make([][]float32, n)
-				checkNoErrors(t, runInProcess(t, n, 20*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) (err error) {
-					want[r], err = runAllCollectives(t, dev, c, s, size)
-					return err
-				}))
-				checkNoErrors(t, runTCP(t, n, connections, 20*time.Second, func(r tcpRank) error {
-					got, err := runAllCollectives(t, r.dev, r, r.stream, size)
-					if err == nil && !slices.Equal(got, want[r.Rank()]) {
-						err = errors.New("other bits")
+				t.Run(fmt.Sprintf("%d elements, %d ranks, %d connections", size, n, connections), func(t *testing.T) {
+					if size > 1000 && n < 3 {
+						testtier.Full(t) // three ranks have chunks and stripes too
 					}
-					return err
-				}))
-				if t.Failed() {
-					t.Fatalf("%d elements, %d ranks, %d connections", size, n, connections)
-				}
+					want := inProcessResults(t, n, size)
+					checkNoErrors(t, runTCP(t, n, connections, 20*time.Second, func(r tcpRank) error {
+						got, err := runAllCollectives(t, r.dev, r, r.stream, size)
+						if err == nil && !slices.Equal(got, want[r.Rank()]) {
+							err = errors.New("other bits")
+						}
+						return err
+					}))
+				})
 			}
 		}
 	}
