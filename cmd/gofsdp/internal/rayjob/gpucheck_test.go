@@ -172,6 +172,7 @@ func TestGPUCheckTimeouts(t *testing.T) {
 			if want == exit.NoResources {
 				testtier.Full(t) // 30 minutes of polling
 			}
+			pollRarely(t)
 			u := newCheckUser(t, "echo")
 			u.end.Job, u.noCapacity = ray.Job{Status: ray.Running}, want == exit.NoResources
 			var deadline time.Duration

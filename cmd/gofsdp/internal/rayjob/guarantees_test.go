@@ -221,8 +221,17 @@ func TestFaultInjection(t *testing.T) {
 	for _, s := range slices.Concat([]scenario{
 		{"small head", false, false}, {"small head", true, false}, {"large upload", false, false},
 	}, scenarios, inferenceScenarios) {
+		large := s.storage == "large upload"
+		if large {
+			t.Run(fmt.Sprint(s, "/lost/part"), func(t *testing.T) {
+				testFault(t, s, "lost", func(_ int, r *http.Request) bool { return strings.Contains(r.URL.Path, "/part/") })
+			})
+		}
 		var requests []string
 		t.Run(fmt.Sprint(s, "/undisturbed"), func(t *testing.T) {
+			if large {
+				testtier.Full(t) // each run takes seconds; without its requests, no faults are drawn below
+			}
 			u, code := s.start(t)
 			u.intercept = func(w http.ResponseWriter, r *http.Request, serve http.HandlerFunc) {
 				requests = append(requests, r.URL.String())
@@ -239,15 +248,12 @@ func TestFaultInjection(t *testing.T) {
 		cases := random.Perm(len(indices) * len(faults))
 		if os.Getenv("FULL") == "" {
 			cases = cases[:min(sample, len(cases))]
-			if s.storage == "large upload" { // each takes seconds, so one loses the reply to a part
-				cases = []int{
-					len(faults)*slices.IndexFunc(requests, func(r string) bool { return strings.Contains(r, "/part/") }) + slices.Index(faults, "lost"),
-				}
-			}
 		}
 		for _, c := range cases {
 			fault, index := faults[c%len(faults)], indices[c/len(faults)]
-			t.Run(fmt.Sprint(s, "/", fault, "/", index), func(t *testing.T) { testFault(t, s, fault, index) })
+			t.Run(fmt.Sprint(s, "/", fault, "/", index), func(t *testing.T) {
+				testFault(t, s, fault, func(i int, _ *http.Request) bool { return i >= index })
+			})
 		}
 	}
 }
@@ -269,17 +275,18 @@ func withoutRepeatedPolls(requests []string) (indices []int) {
 	return indices
 }
 
-func testFault(t *testing.T, s scenario, fault string, index int) {
+func testFault(t *testing.T, s scenario, fault string, due func(index int, r *http.Request) bool) {
 	u, want := s.start(t)
-	requests, code := 0, -1
+	requests, code, injected := 0, -1, false
 	if fault == "killed" {
-		u.runUntil(func() bool { requests++; return requests > index })
+		u.runUntil(func() bool { requests++; return due(requests-1, nil) })
 	} else {
 		u.intercept = func(w http.ResponseWriter, r *http.Request, serve http.HandlerFunc) {
-			if requests++; requests != index+1 {
+			if requests++; injected || !due(requests-1, r) {
 				serve(w, r)
 				return
 			}
+			injected = true
 			t.Logf("%s: %s %s", fault, r.Method, r.URL)
 			status := map[string]int{"401": 401, "403": 403, "429": 429, "503": 503}[fault]
 			switch {

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -16,15 +17,16 @@ func (u *user) useSmallHeadNode() {
 		"num_hidden_layers": 1, "num_attention_heads": 4, "max_position_embeddings": 64, "tie_word_embeddings": true}`)
 	u.settings = append(u.settings, "model=wide", "data.path=random", "run.checkpoint.final=auto")
 	u.headNodeDisk = 2 << 30
+	setPollInterval(u.t, 5*time.Second) // the client waits for scaleUpDelay
 }
 
-// onHeadCheck calls f with the number of times, one per second, that the client has checked the head.
-func (u *user) onHeadCheck(f func(checks int)) {
+// onHeadCheck calls f whenever the client checks the head, with the seconds that its checks have taken.
+func (u *user) onHeadCheck(f func(seconds int)) {
 	checks := 0
 	u.intercept = func(w http.ResponseWriter, r *http.Request, serve http.HandlerFunc) {
 		if r.FormValue("labelSelector") == nodeTypeLabel+"=head" {
 			checks++
-			f(checks)
+			f(checks * int(pollInterval.Seconds()))
 		}
 		serve(w, r)
 	}
@@ -103,7 +105,7 @@ func TestUnfitHeadWaitsForNode(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if c.arrival == late {
-				testtier.Full(t) // thousands of requests
+				testtier.Full(t) // hundreds of requests
 			}
 			u := newUser(t, "head")
 			u.useSmallHeadNode()
@@ -111,8 +113,8 @@ func TestUnfitHeadWaitsForNode(t *testing.T) {
 			u.events = c.events
 			u.otherHead = c.otherHead
 			u.noCapacity = c.noCapacity
-			u.onHeadCheck(func(checks int) {
-				if checks > c.arrival {
+			u.onHeadCheck(func(seconds int) {
+				if seconds > c.arrival {
 					u.headNodeDisk, u.noCapacity = 3<<30, false
 				}
 			})

@@ -17,7 +17,7 @@ import (
 )
 
 func writeSparse(t *testing.T, name string, size int64) {
-	check(t, errors.Join(os.MkdirAll(filepath.Dir(name), 0o777), os.WriteFile(name, nil, 0o666), os.Truncate(name, size)))
+	check(t, errors.Join(os.MkdirAll(filepath.Dir(name), 0o777), os.WriteFile(name, []byte(fatalLine), 0o666), os.Truncate(name, size)))
 }
 
 // TestUploadSizeAndDisksUseOneList adds large files that the job does not read or that the user excludes.

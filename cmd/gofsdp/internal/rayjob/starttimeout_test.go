@@ -29,10 +29,12 @@ func (u *user) withSession(f func(context.Context, *session) error) int {
 func (u *user) patchJob(patch object) { u.locked(func() { mergePatch(u.jobs[jobName], patch) }) }
 
 // pollRarely saves most requests of a long wait.
-func pollRarely(t *testing.T) {
+func pollRarely(t *testing.T) { setPollInterval(t, 20*time.Second) }
+
+func setPollInterval(t *testing.T, interval time.Duration) {
 	usual := pollInterval
 	t.Cleanup(func() { pollInterval = usual })
-	pollInterval = 20 * time.Second
+	pollInterval = interval
 }
 
 func TestStartTimeoutOnOldOperator(t *testing.T) {

@@ -18,11 +18,15 @@ import (
 	"github.com/gofsdp/gofsdp/ray"
 )
 
+// fatalLine starts large fixtures. It ends the parsing of JSONL, so the client does not search the rest for images.
+const fatalLine = "}\r{\n"
+
 // writeNoise writes a file that Ray would refuse, of 26 parts.
 func writeNoise(t *testing.T, name string) {
-	noise := make([]byte, ray.MaxPackageSize+1)
-	_, err := rand.NewChaCha8([32]byte{}).Read(noise)
-	check(t, errors.Join(err, os.WriteFile(name, noise, 0o666)))
+	f, err := os.Create(name)
+	check(t, err)
+	_, err = io.CopyN(f, io.MultiReader(strings.NewReader(fatalLine), rand.NewChaCha8([32]byte{})), ray.MaxPackageSize+1)
+	check(t, errors.Join(err, f.Close()))
 }
 
 func TestInterruptedUploadContinues(t *testing.T) {
