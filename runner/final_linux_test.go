@@ -48,19 +48,28 @@ func TestStoppedRunSavesWithoutFinalCheckpoint(t *testing.T) {
 func TestFailedExportSavesSkippedCheckpoint(t *testing.T) {
 	testtier.Medium(t)
 	inputs := newInputs(t)
+	undisturbed := map[string]string{} // weights, by settings
 	for _, c := range []struct{ ranks, lora, blocked string }{
 		{"1", "0", "model"}, {"2", "0", "model"}, {"2", "2", "adapter"}, {"2", "2", "model"},
 	} {
-		settings := []string{"run.checkpoint.final=never", "scaling.num_workers=" + c.ranks, "train.lora.rank=" + c.lora}
-		cfg := testConfig(t, inputs, settings...)
-		obstacle := filepath.Join(cfg.Run.StoragePath, "test", c.blocked)
-		failed, err := Train(t.Context(), cfg, Options{Reporter: onStep(func(int) error { return os.WriteFile(obstacle, nil, 0o666) })})
-		wantError(t, err, exit.Failure, "test/"+c.blocked)
-		wantSavedSteps(t, failed.Dir, "3")
-		must(t, os.Remove(obstacle))
-		got := mustTrain(t, cfg)
-		if got.Record.Attempts[1].ResumedStep != 3 || weightsOf(t, got) != weightsOf(t, mustTrain(t, testConfig(t, inputs, settings...))) {
-			t.Errorf("%+v: the resumed run differs", c)
-		}
+		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
+			if c.ranks == "2" && c.lora == "0" {
+				testtier.Full(t) // two ranks fail to write the model in the last case too
+			}
+			settings := []string{"run.checkpoint.final=never", "scaling.num_workers=" + c.ranks, "train.lora.rank=" + c.lora}
+			cfg := testConfig(t, inputs, settings...)
+			obstacle := filepath.Join(cfg.Run.StoragePath, "test", c.blocked)
+			failed, err := Train(t.Context(), cfg, Options{Reporter: onStep(func(int) error { return os.WriteFile(obstacle, nil, 0o666) })})
+			wantError(t, err, exit.Failure, "test/"+c.blocked)
+			wantSavedSteps(t, failed.Dir, "3")
+			must(t, os.Remove(obstacle))
+			key := fmt.Sprint(settings)
+			if undisturbed[key] == "" {
+				undisturbed[key] = weightsOf(t, mustTrain(t, testConfig(t, inputs, settings...)))
+			}
+			if got := mustTrain(t, cfg); got.Record.Attempts[1].ResumedStep != 3 || weightsOf(t, got) != undisturbed[key] {
+				t.Error("the resumed run differs")
+			}
+		})
 	}
 }

@@ -141,7 +141,7 @@ const killAtStep3 = `run = os.environ.get("RUN_TO_KILL")
         os.kill(int(rank), 9)`
 
 func TestGRPOKilledRunResumesBitIdentically(t *testing.T) {
-	testtier.Full(t) // the gate has TestGRPOKillWithinRolloutResumesBitIdentically
+	testtier.Full(t) // the gate has TestKLReferenceSurvivesKillAndResharding
 	testtier.Long(t)
 	// In the first attempt, the reward kills its rank once the checkpoint of step 2 exists.
 	configure := grpoConfigs(t, "scaling.num_workers=2", "run.checkpoint.every=2", "run.failure.max_failures=1", "train.export_best=false", writeReward(t, t.TempDir(), killAtStep3))
@@ -292,15 +292,16 @@ func TestGRPOBestStepWithNegativeAndMissingRewards(t *testing.T) {
 	testtier.Long(t)
 	for _, c := range []struct {
 		rewards string // at steps 0, 2, 4 and 6
+		ranks   string
 		best    int
 		output  string
 	}{
-		{"0, None, -1, -2", 4, "highest before training, 0.0000 against -1.0000"},
-		{"None, -2, -1, None", 4, "None for 5 held-out prompts at step 6, so step 4 is exported"},
-		{"None, None, None, None", 6, "step 6  held-out reward none"},
+		{"0, None, -1, -2", "1", 4, "highest before training, 0.0000 against -1.0000"},
+		{"None, -2, -1, None", "2", 4, "None for 5 held-out prompts at step 6, so step 4 is exported"},
+		{"None, None, None, None", "1", 6, "step 6  held-out reward none"},
 	} {
 		reward := writeReward(t, t.TempDir(), "return [["+c.rewards+"][step // 2]] * len(line)")
-		r, out, err := trainWithOutput(t, grpoConfigs(t)(reward, "scaling.num_workers=2", "train.patience=1"))
+		r, out, err := trainWithOutput(t, grpoConfigs(t)(reward, "scaling.num_workers="+c.ranks, "train.patience=1"))
 		must(t, err)
 		wantMatch(t, out, c.output)
 		last, err := trainstate.Load(t.Context(), filepath.Join(r.Dir, trainstate.Name(6)))

@@ -34,6 +34,7 @@ func TestGRPOStopWithinRolloutLosesNothing(t *testing.T) {
 }
 
 func TestGRPOKillWithinRolloutResumesBitIdentically(t *testing.T) {
+	testtier.Full(t) // TestGRPOAdvantagesResumeBitIdenticallyAfterKill and the GSPO test below add settings to this run
 	testtier.Long(t)
 	// In the first attempt, the reward kills its rank in the evaluation after step 3, once the checkpoint of step 2 exists.
 	settings := []string{"scaling.num_workers=2", "train.grpo.prompts_per_step=3", "train.eval_every=3", "run.checkpoint.every=2", "run.failure.max_failures=1", writeReward(t, t.TempDir(), killAtStep3)}

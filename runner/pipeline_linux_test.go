@@ -161,7 +161,7 @@ func TestPipelineCheckpointsReshard(t *testing.T) {
 	}
 }
 
-// faultVariable holds "kill" or "delay", which befalls rank 1 of the first attempt before step 4.
+// faultVariable holds "kill", "block" or "delay", which befalls rank 1 of the first attempt before step 4.
 const faultVariable = "GOFSDP_TEST_STAGE_FAULT"
 
 func init() {
@@ -180,6 +180,9 @@ func init() {
 					syscall.Kill(os.Getpid(), syscall.SIGKILL)
 				}
 				time.Sleep(10 * time.Millisecond)
+			}
+			if sum.Steps == 3 && fault == "block" {
+				time.Sleep(time.Hour)
 			}
 			time.Sleep(300 * time.Millisecond)
 			return afterStep(sum)

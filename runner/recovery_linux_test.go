@@ -9,9 +9,9 @@ import (
 	"reflect"
 	"regexp"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
@@ -144,28 +144,41 @@ func TestResumeKeepsTaskAccuracyBefore(t *testing.T) {
 	}
 }
 
+// trainAndKillNode kills the agent of node 1 once the checkpoint of step 2 exists. Rank 1 blocks
+// after step 3, so the first attempt cannot finish before that.
+func trainAndKillNode(t *testing.T, cfg config.Config, o Options) Result {
+	t.Helper()
+	t.Setenv(faultVariable, "block")
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	go func() {
+		dir := record.At(filepath.Join(cfg.Run.StoragePath, "test"))
+		for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
+			if saved, _ := trainstate.List(ctx, dir.Path()); len(saved) == 0 {
+				continue
+			}
+			if rec, err := dir.ReadRun(); err == nil {
+				if pid, ok := rec.Attempts[0].Nodes[1].PID.Get(); ok {
+					syscall.Kill(pid, syscall.SIGKILL)
+					return
+				}
+			}
+		}
+	}()
+	r, err := Train(ctx, cfg, o)
+	must(t, err)
+	return r
+}
+
 func TestClusterRecoversWithoutSharedStorage(t *testing.T) {
 	testtier.Long(t)
-	t.Parallel()
-	settings := []string{"train.steps=200", "run.checkpoint.every=10", "run.failure.max_failures=1", "train.precision=bf16", "train.optimizer.stochastic_rounding=true"}
+	settings := []string{
+		"train.steps=8", "run.checkpoint.every=2", "run.failure.max_failures=1",
+		"train.precision=bf16", "train.optimizer.stochastic_rounding=true",
+	}
 	want := mustTrain(t, testConfig(t, newInputs(t), append(settings, "scaling.num_workers=4", "scaling.nodes=2")...))
 	c := newTestCluster(t, settings...)
-	var kill sync.Once
-	got, err := Train(t.Context(), c.cfg, Options{Placer: c, Reporter: onStep(func(int) error {
-		dir := record.At(filepath.Join(c.cfg.Run.StoragePath, "test"))
-		if saved, _ := trainstate.List(t.Context(), dir.Path()); len(saved) == 0 {
-			return nil
-		}
-		rec, err := dir.ReadRun()
-		if err != nil {
-			return err
-		}
-		if pid, ok := rec.Attempts[0].Nodes[1].PID.Get(); ok {
-			kill.Do(func() { syscall.Kill(pid, syscall.SIGKILL) })
-		}
-		return nil
-	})})
-	must(t, err)
+	got := trainAndKillNode(t, c.cfg, Options{Placer: c})
 	a := got.Record.Attempts
 	if len(a) != 2 || a[1].ResumedStep == 0 || weightsOf(t, got) != weightsOf(t, want) || metricsOf(t, got) != metricsOf(t, want) {
 		t.Errorf("the recovered run differs; attempts: %+v", a)

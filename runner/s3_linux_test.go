@@ -24,6 +24,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -308,9 +309,14 @@ func (f *s3Fixture) signalLauncher(t *testing.T, part string, signal syscall.Sig
 
 func (f *s3Fixture) testKilledLauncher(t *testing.T) {
 	for part, step := range map[string]string{"000004/rank": "2", "000004/manifest": "2", "model/config.json": "6"} {
-		f.setName(filepath.Base(part))
-		f.signalLauncher(t, part, syscall.SIGKILL)()
-		wantMatch(t, f.finish(t, Options{}), "resuming from step "+step)
+		t.Run(filepath.Base(part), func(t *testing.T) {
+			if part == "000004/rank" {
+				testtier.Full(t) // testStaleLauncher takes over from a launcher that stopped at this object
+			}
+			f.setName(filepath.Base(part))
+			f.signalLauncher(t, part, syscall.SIGKILL)()
+			wantMatch(t, f.finish(t, Options{}), "resuming from step "+step)
+		})
 	}
 }
 

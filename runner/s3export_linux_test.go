@@ -87,17 +87,24 @@ func (f *s3Fixture) testDirectExportOutage(t *testing.T) {
 	f.cfg.Scaling.Workers = 2
 	f.want = mustTrain(t, testConfig(t, f.inputs, "train.steps=6", "scaling.num_workers=2"))
 	for _, method := range []string{http.MethodPut, http.MethodPost} {
-		f.setName("retry" + method)
-		exportDirectly(t, 0)
-		configParts := f.failModelRequests(method, 1)
-		wantMatch(t, f.finish(t, Options{}), "the ranks keep it and retry for up to 1h0m0s")
-		if n := configParts.Load(); n != 1 {
-			t.Errorf("a transferred file was sent %d times", n)
-		}
-		f.setName("head" + method)
-		exportDirectly(t, 1<<30)
-		f.failModelRequests(method, 1)
-		wantMatch(t, f.finish(t, Options{}), "writing the model to the launcher's disk")
+		t.Run("retry"+method, func(t *testing.T) {
+			f.setName("retry" + method)
+			exportDirectly(t, 0)
+			configParts := f.failModelRequests(method, 1)
+			wantMatch(t, f.finish(t, Options{}), "the ranks keep it and retry for up to 1h0m0s")
+			if n := configParts.Load(); n != 1 {
+				t.Errorf("a transferred file was sent %d times", n)
+			}
+		})
+		t.Run("head"+method, func(t *testing.T) {
+			if method == http.MethodPut {
+				testtier.Full(t) // the other cases have this failure and this fallback
+			}
+			f.setName("head" + method)
+			exportDirectly(t, 1<<30)
+			f.failModelRequests(method, 1)
+			wantMatch(t, f.finish(t, Options{}), "writing the model to the launcher's disk")
+		})
 	}
 }
 

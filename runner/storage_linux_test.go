@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"net/http"
 	"os"
@@ -154,35 +153,30 @@ func (f *storageFixture) finish(t *testing.T, steps int) string {
 	return out
 }
 
-// files returns the contents of the run's files, except attempts.json, which a rejected launch may add.
-func (f *storageFixture) files(t *testing.T) map[string]string {
-	all, dir := map[string]string{}, f.path()
-	var walk func(parent string)
-	walk = func(parent string) {
-		entries, err := store.ReadDir(t.Context(), store.Join(dir, parent))
-		if !errors.Is(err, fs.ErrNotExist) { // SeaweedFS lists a directory that has become empty
-			must(t, err)
+// versions maps the names of the run's files to their contents, or on S3 to their ETags, which take one request.
+// It omits attempts.json, which a rejected launch may add.
+func (f *storageFixture) versions(t *testing.T) map[string]string {
+	all := map[string]string{}
+	if store.IsURI(f.path()) {
+		objects, err := store.List(t.Context(), f.path())
+		must(t, err)
+		for _, o := range objects {
+			all[o.Name] = o.ETag
 		}
-		for _, e := range entries {
-			name := path.Join(parent, e.Name)
-			if e.IsDir {
-				walk(name)
-			} else if name != "attempts.json" {
-				all[name] = readFile(t, dir, name)
-			}
-		}
+	} else {
+		eachFile(t, f.path(), func(name, content string) { all[name] = content })
 	}
-	walk(".")
+	delete(all, "attempts.json")
 	return all
 }
 
 // wantRejected checks that a launch exits with code 2 and changes nothing.
 func (f *storageFixture) wantRejected(t *testing.T, pattern string) {
 	t.Helper()
-	before := f.files(t)
+	before := f.versions(t)
 	_, _, err := f.train(t.Context(), 1e6, func(int) error { return errors.New("it trained") })
 	wantError(t, err, exit.Usage, pattern)
-	if !maps.Equal(f.files(t), before) {
+	if !maps.Equal(f.versions(t), before) {
 		t.Error("a rejected launch changed the run")
 	}
 }
@@ -265,7 +259,10 @@ func (f *storageFixture) testKeepBest(t *testing.T) {
 
 func (f *storageFixture) testDamage(t *testing.T) {
 	step, shard := f.stop(t, 3), trainstate.ShardName(0)
-	files, previous := f.files(t), f.saved(t)[1]
+	files, previous := map[string]string{}, f.saved(t)[1]
+	for name := range f.versions(t) {
+		files[name] = readFile(t, f.path(name))
+	}
 	flip := func(b []byte) []byte { b[len(b)/4] ^= 1; return b } // in a shard, this is a weight
 	for i, c := range []struct {
 		file   string
@@ -278,24 +275,28 @@ func (f *storageFixture) testDamage(t *testing.T) {
 		{trainstate.ManifestFile, nil},
 		{"tokenizer.json", flip},
 	} {
-		f.cfg.Run.Name = fmt.Sprint("copy-", i)
-		for name, content := range files {
-			if name != path.Join(trainstate.Name(step), c.file) {
-				f.write(t, name, content)
-			} else if c.change != nil {
-				f.write(t, name, string(c.change([]byte(content))))
+		t.Run(fmt.Sprint(i), func(t *testing.T) {
+			if store.IsURI(f.path()) { // a corrupt shard, a missing shard and a missing manifest; TestSharedDirectoryStorage has all cases
+				testtier.EveryNth(t, i, 2)
 			}
-		}
-		if c.file != "tokenizer.json" && trainstate.Export(t.Context(), f.path(trainstate.Name(step)),
-			trainstate.States[0], f.path("candidate"), checkpoint.Export{}) == nil {
-			t.Errorf("case %d: a damaged checkpoint was exported", i)
-		}
-		wantMatch(t, f.finish(t, step), fmt.Sprintf("%s.*resuming from step %d ", c.file, previous))
-		after := f.files(t)
-		wantMatch(t, after["logs/launcher.log"], c.file)
-		if f.saved(t)[0] != step || after["candidate/model.safetensors"] != "" {
-			t.Errorf("case %d: the step was not saved again, or a partial export remains", i)
-		}
+			f.cfg.Run.Name = fmt.Sprint("copy-", i)
+			for name, content := range files {
+				if name != path.Join(trainstate.Name(step), c.file) {
+					f.write(t, name, content)
+				} else if c.change != nil {
+					f.write(t, name, string(c.change([]byte(content))))
+				}
+			}
+			if c.file != "tokenizer.json" && trainstate.Export(t.Context(), f.path(trainstate.Name(step)),
+				trainstate.States[0], f.path("candidate"), checkpoint.Export{}) == nil {
+				t.Error("a damaged checkpoint was exported")
+			}
+			wantMatch(t, f.finish(t, step), fmt.Sprintf("%s.*resuming from step %d ", c.file, previous))
+			wantMatch(t, readFile(t, f.path("logs/launcher.log")), c.file)
+			if f.saved(t)[0] != step || f.versions(t)["candidate/model.safetensors"] != "" {
+				t.Error("the step was not saved again, or a partial export remains")
+			}
+		})
 	}
 }
 
@@ -309,13 +310,12 @@ func (f *storageFixture) testFailedSave(t *testing.T) {
 	})
 	must(t, err)
 	const warnings = "step 4 was not saved.*1 checkpoint could not be saved, the last at step 4: .*the newest checkpoint is .*_000002\n"
-	files := f.files(t)
 	wantMatch(t, out, warnings)
-	wantMatch(t, files["logs/launcher.log"], warnings)
-	if !strings.Contains(files["report.html"], "1 checkpoint could not be saved") {
+	wantMatch(t, readFile(t, f.path("logs/launcher.log")), warnings)
+	if !strings.Contains(readFile(t, f.path("report.html")), "1 checkpoint could not be saved") {
 		t.Error("report.html does not mention the failed save")
 	}
-	wantMatch(t, files[runFile], `"failed_saves": \[\s*{\s*"step": 4,\s*"reason": "\w`)
+	wantMatch(t, readFile(t, f.path(runFile)), `"failed_saves": \[\s*{\s*"step": 4,\s*"reason": "\w`)
 	if got := f.saved(t); !slices.Equal(got, []int{2}) {
 		t.Errorf("the run has checkpoints of steps %v", got)
 	}
@@ -325,14 +325,14 @@ func (f *storageFixture) testEarlierExport(t *testing.T) {
 	first := f.stop(t, 1)
 	f.cfg.Run.Checkpoint.Every = "off"
 	far := f.stop(t, first+50)
-	want := f.files(t)["model/model.safetensors"]
+	want := readFile(t, f.path("model/model.safetensors"))
 	near := f.stop(t, first+1)
-	if near < far && f.files(t)[fmt.Sprint("model.step_", far, "/model.safetensors")] != want {
+	if near < far && readFile(t, f.path(fmt.Sprint("model.step_", far), "model.safetensors")) != want {
 		t.Errorf("the export of step %d was not kept", far)
 	}
 	os.RemoveAll(f.path("logs")) // as a user might
 	f.finish(t, max(near, far))
-	for name := range f.files(t) {
+	for name := range f.versions(t) {
 		if strings.HasPrefix(name, "model.step_") {
 			t.Errorf("the superseded %s remains", name)
 		}

@@ -7,8 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
@@ -17,7 +15,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
@@ -116,24 +113,9 @@ func TestTrainedTowerResumesBitIdenticallyAfterKill(t *testing.T) {
 				testtier.Full(t)
 			}
 			configs := towerConfigs(t, "sft", "scaling.num_workers=2", "scaling.nodes=2",
-				"train.batch=2", "train.steps=100", "run.checkpoint.every=10", "run.failure.max_failures=1")
-			want, cfg := mustTrain(t, configs(settings...)), configs(settings...)
-			dir := record.At(filepath.Join(cfg.Run.StoragePath, "test"))
-			var kill sync.Once
-			got, err := Train(t.Context(), cfg, Options{Reporter: onStep(func(int) error {
-				if saved, _ := trainstate.List(t.Context(), dir.Path()); len(saved) == 0 {
-					return nil
-				}
-				rec, err := dir.ReadRun()
-				if err != nil {
-					return err
-				}
-				if pid, ok := rec.Attempts[0].Nodes[1].PID.Get(); ok {
-					kill.Do(func() { syscall.Kill(pid, syscall.SIGKILL) })
-				}
-				return nil
-			})})
-			must(t, err)
+				"train.batch=2", "train.steps=12", "run.failure.max_failures=1")
+			want := mustTrain(t, configs(settings...))
+			got := trainAndKillNode(t, configs(settings...), Options{})
 			a := got.Record.Attempts
 			if len(a) != 2 || a[1].ResumedStep == 0 || weightsOf(t, got) != weightsOf(t, want) || metricsOf(t, got) != metricsOf(t, want) {
 				t.Errorf("the recovered run differs; attempts: %+v", a)
