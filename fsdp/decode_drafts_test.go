@@ -146,7 +146,11 @@ func TestDraftsChangeNoTokenOrLogProbability(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			accepted, rejected := map[string]int64{}, map[string]int64{}
-			for seed := range uint64(max(12/c.options.Mesh.Size(), 4)) {
+			seeds := 4
+			if testtier.IsFull() {
+				seeds = max(12/c.options.Mesh.Size(), seeds)
+			}
+			for seed := range uint64(seeds) {
 				r, o := rand.New(rand.NewPCG(seed, 101)), c.options
 				o.Type = []device.DType{device.F32, device.BF16}[r.IntN(2)]
 				o.Decoding = Decoding{Seqs: 1 + r.IntN(6), CacheLen: 10 + r.IntN(24), Prefill: 2 + r.IntN(8), Sample: seed%2 == 0}

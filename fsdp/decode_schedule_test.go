@@ -126,9 +126,11 @@ func (m *symbolicCaches) run(b *batcher, chunks []chunk) error {
 }
 
 func TestEveryRowReadsItsOwnPrefix(t *testing.T) {
-	seeds := 180
+	seeds := 90
 	if testing.Short() {
 		seeds = 24
+	} else if testtier.IsFull() {
+		seeds = 180
 	}
 	var evictions [6]int64
 	for seed := range seeds {

@@ -169,17 +169,22 @@ type fault struct {
 func TestNaNOnOneRankIsSeenByAllRanksBeforeUpdate(t *testing.T) {
 	testtier.Long(t)
 	nan, inf := float32(math.NaN()), float32(math.Inf(1))
-	for what, f := range map[string]fault{
-		"a weight that is NaN":    {weight: nan},
-		"an infinite weight":      {weight: inf},
-		"gradients that are NaN":  {scale: nan},
-		"gradients that overflow": {scale: math.MaxFloat32},
-		"a loss that is NaN":      {loss: math.NaN()},
-		"a loss that is infinite": {loss: math.Inf(-1)},
+	for i, c := range []struct {
+		what string
+		fault
+	}{
+		{"a weight that is NaN", fault{weight: nan}},
+		{"an infinite weight", fault{weight: inf}},
+		{"gradients that are NaN", fault{scale: nan}},
+		{"gradients that overflow", fault{scale: math.MaxFloat32}},
+		{"a loss that is NaN", fault{loss: math.NaN()}},
+		{"a loss that is infinite", fault{loss: math.Inf(-1)}},
 	} {
-		for _, mesh := range []Mesh{{1, 2}, {1, 3}, {2, 2}} {
-			for _, s := range Strategies() {
-				t.Run(fmt.Sprintf("%s, mesh %v, %s", what, mesh, s), func(t *testing.T) {
+		f := c.fault
+		for j, mesh := range []Mesh{{1, 2}, {1, 3}, {2, 2}} {
+			for k, s := range Strategies() {
+				t.Run(fmt.Sprintf("%s, mesh %v, %s", c.what, mesh, s), func(t *testing.T) {
+					testtier.EveryNth(t, i+j+k, 3) // keeps every pair of values
 					o := Options{
 						Model: twoBlocks(true), Type: device.F32, Train: true, Seqs: 1,
 						SeqLen: 8, Mesh: mesh, Strategy: s, Prefetch: 1, Optimizer: adamw,

@@ -2,6 +2,7 @@ package fsdp
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -61,8 +62,11 @@ func overlapCases() map[string]Options {
 // summation order, and its gradient matches a single rank's up to rounding.
 func TestCommunicationOverlapPreservesResults(t *testing.T) {
 	testtier.Long(t)
-	for name, o := range overlapCases() {
+	cases := overlapCases()
+	for i, name := range slices.Sorted(maps.Keys(cases)) {
+		o := cases[name]
 		t.Run(name, func(t *testing.T) {
+			testtier.EveryNth(t, i, 2)
 			t.Parallel()
 			const steps = 3
 			sequences := o.Mesh.Size() * o.MicroBatches
@@ -178,7 +182,11 @@ func TestRandomShardedPlansVerify(t *testing.T) {
 	testtier.Long(t)
 	r := rand.New(rand.NewPCG(17, 0))
 	coin := func() bool { return r.IntN(2) == 0 }
-	for range 300 {
+	plans := 150
+	if testtier.IsFull() {
+		plans = 300
+	}
+	for range plans {
 		o := anyOptions(r)
 		o.Model.Vocab += 5000 * r.IntN(2)
 		o.Mesh, o.Strategy = Mesh{1 + r.IntN(3), 1 + r.IntN(3)}, Strategies()[r.IntN(6)]

@@ -130,6 +130,7 @@ func TestRandomPipelinePlansPassVerifier(t *testing.T) {
 	testtier.Long(t)
 	for seed := 12; seed < 48; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			testtier.EveryNth(t, seed+seed/12, 2) // keeps each model with each number of stages, and with and without adapters
 			o, r := randomPipeline(seed, 2+seed/12%3)
 			types := []device.DType{device.F32, device.BF16}
 			o.Type, o.ReduceType = types[r.IntN(2)], types[r.IntN(2)]

@@ -71,9 +71,12 @@ func TestBufferLayoutIsNearOptimalAndPlanningIsFast(t *testing.T) {
 			t.Fatal(err)
 		}
 		quickest := time.Hour // take the minimum, since other processes compete for the CPUs
-		for _, c := range []struct{ seqs, micros, ranks int }{{1, 0, 1}, {4, 0, 1}, {1, 1, 1}, {4, 1, 1}, {4, 1, 2}} {
-			for _, typ := range []device.DType{device.F32, device.BF16} {
-				for _, r := range []Recompute{RecomputeNone, RecomputeSelective, RecomputeBlock} {
+		for i, c := range []struct{ seqs, micros, ranks int }{{1, 0, 1}, {4, 0, 1}, {1, 1, 1}, {4, 1, 1}, {4, 1, 2}} {
+			for j, typ := range []device.DType{device.F32, device.BF16} {
+				for k, r := range []Recompute{RecomputeNone, RecomputeSelective, RecomputeBlock} {
+					if (i+j+k)%2 != 0 && !testtier.IsFull() { // keeps every pair of values
+						continue
+					}
 					began := time.Now()
 					p, err := NewPlan(Options{
 						Model: src.Config, Type: typ, Train: true, Eval: true,

@@ -2,6 +2,7 @@ package fsdp
 
 import (
 	"fmt"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -92,8 +93,11 @@ func trainedReplicas(t *testing.T, o Options, steps int, evaluate bool, g rankSe
 
 func TestCompressedTraining(t *testing.T) {
 	testtier.Long(t)
-	for name, o := range compressedCases() {
+	cases := compressedCases()
+	for i, name := range slices.Sorted(maps.Keys(cases)) {
+		o := cases[name]
 		t.Run(name, func(t *testing.T) {
+			testtier.EveryNth(t, i+i/len(Strategies()), 2) // alternates the strategies from mesh to mesh
 			t.Parallel()
 			const steps = 3
 			sequences := o.Mesh.Size() * o.MicroBatches

@@ -13,6 +13,7 @@ func TestDropoutIsIndependentOfLayoutAndOffInEvaluation(t *testing.T) {
 	testtier.Long(t)
 	for seed := range uint64(20) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			testtier.EveryNth(t, int(seed), 2)
 			r := rand.New(rand.NewPCG(seed, 123))
 			o := randomPartsOptions(r)
 			o.Parts = nil
