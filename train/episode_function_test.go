@@ -48,23 +48,34 @@ func sampleSteps(t *testing.T, w Work, ranks int, sharding fsdp.Sharding) []Step
 
 func TestFunctionEpisodesDoNotDependOnSlotsRanksOrDelays(t *testing.T) {
 	testtier.Long(t)
-	for family, function := range map[string]string{"qwen3": "branching", "qwen3_5": "screenshots"} {
-		w := functionWork(t, family, function)
+	for i, c := range []struct{ family, function string }{{"qwen3", "branching"}, {"qwen3_5", "screenshots"}} {
+		w := functionWork(t, c.family, c.function)
 		w.Train.GRPO.LossType = "grpo"
 		w.Train.GRPO.Beta = 0.1
 		want := sampleSteps(t, w, 1, fsdp.Sharding{})
 		if m := *want[0].Metrics; m["episodes/mean_calls"] != 4 || !(m["sampling/sampling_logp_difference/mean"] < 1e-5) || want[0].Norm == 0 {
-			t.Fatalf("%s: the calls were not trained after their prompts: %v", family, m)
+			t.Fatalf("%s: the calls were not trained after their prompts: %v", c.family, m)
 		}
-		for _, slots := range []int{1, 20} {
-			w.Train.GRPO.GenerationBatch = slots
-			if got := sampleSteps(t, w, 1, fsdp.Sharding{}); got[1].Norm != want[1].Norm {
-				t.Errorf("%s with %d slots: the second norm is %v, want %v", family, slots, got[1].Norm, want[1].Norm)
-			}
+		// Without FULL=1, each family gets one of the slot counts and one of the layouts.
+		for j, slots := range []int{20, 1} {
+			t.Run(fmt.Sprint(c.family, " with ", slots, " slots"), func(t *testing.T) {
+				testtier.EveryNth(t, i+j, 2)
+				w.Train.GRPO.GenerationBatch = slots
+				if got := sampleSteps(t, w, 1, fsdp.Sharding{}); got[1].Norm != want[1].Norm {
+					t.Errorf("the second norm is %v, want %v", got[1].Norm, want[1].Norm)
+				}
+			})
 		}
 		w.Train.GRPO.GenerationBatch = 3
-		checkAgentSteps(t, sampleSteps(t, w, 3, fsdp.Sharding{}), want)
-		checkAgentSteps(t, sampleSteps(t, w, 2, fsdp.Sharding{Strategy: "pipeline"}), want)
+		for j, layout := range []struct {
+			ranks    int
+			sharding fsdp.Sharding
+		}{{2, fsdp.Sharding{Strategy: "pipeline"}}, {3, fsdp.Sharding{}}} {
+			t.Run(fmt.Sprint(c.family, " on ", layout.ranks, " ranks"), func(t *testing.T) {
+				testtier.EveryNth(t, i+j, 2)
+				checkAgentSteps(t, sampleSteps(t, w, layout.ranks, layout.sharding), want)
+			})
+		}
 	}
 }
 

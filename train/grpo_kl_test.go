@@ -57,6 +57,9 @@ func TestKLReferenceIsInitialModel(t *testing.T) {
 	base.Train.LR = 0.01
 	for name, v := range variants {
 		t.Run(name, func(t *testing.T) {
+			if name == "trained tower, full_shard, rank 4" || name == "trained tower, pipeline, rank 0" {
+				testtier.Full(t) // the other two with a trained tower have each of these settings
+			}
 			w, sharding := base, sharded(v.strategy)
 			sharding.Overlap = "full"
 			v.change(&w, &sharding)
