@@ -103,11 +103,11 @@ func TestBoundsHaveNoRoomForAWrongTerm(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, c := range cases {
-				bounds, want := memory.Bounds(c.Op), memory.Clone(c.Op)
-				if bounds == nil {
+				if Tolerance(c.Op) == 0 {
 					continue
 				}
-				want.Reference()
+				var bounds Bounds // computed only for a case that has a mutant left to find
+				var want device.Op
 				for i, o := range device.Operands(c.Op) {
 					if o.Access&device.Read == 0 || !o.T.Type.Float() {
 						continue
@@ -120,6 +120,10 @@ func TestBoundsHaveNoRoomForAWrongTerm(t *testing.T) {
 						found[key] = false
 						if o.T.Type == device.BF16 { // NF4's scales; another case must have them in fp32
 							continue
+						}
+						if want == nil {
+							bounds, want = memory.Bounds(c.Op), memory.Clone(c.Op)
+							want.Reference()
 						}
 						got := memory.Clone(c.Op)
 						x := device.Operands(got)[i].T.F32()

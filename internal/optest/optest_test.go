@@ -2,6 +2,8 @@ package optest
 
 import (
 	"math"
+	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -13,7 +15,7 @@ func TestTheReferenceEqualsItselfOnEveryCase(t *testing.T) {
 	testtier.Long(t)
 	rng := Rand(t)
 	for _, typ := range []device.DType{device.F32, device.BF16, device.F64} {
-		for _, c := range Cases(t, rng, typ) {
+		for _, c := range sampledCases(t, rng, typ) {
 			again := NewMemory(t, rng).Clone(c.Op)
 			c.Op.Reference()
 			again.Reference()
@@ -38,15 +40,31 @@ func TestTheReferenceEqualsItselfOnEveryCase(t *testing.T) {
 	}
 }
 
+// sampledCases returns the first of each generator's random cases, or all with FULL=1.
+// The tests of package cpu run the reference and Compare on all of them.
+func sampledCases(t *testing.T, rng *rand.Rand, typ device.DType) []Case {
+	return slices.DeleteFunc(Cases(t, rng, typ), func(c Case) bool { return !testtier.IsFull() && !strings.HasSuffix(c.Name, "/0") })
+}
+
+// checkMinBounds requires that CompareWithinBounds accepts nothing that exceeds bounds.
+func checkMinBounds(t *testing.T, c Case, bounds Bounds) {
+	for name, limits := range minBounds(c.Op) {
+		if bound := bounds[name]; len(bound) != len(limits) || slices.Min(bound) < slices.Max(limits) {
+			t.Errorf("%s: minBounds exceeds Bounds for %s", c.Name, name)
+		}
+	}
+}
+
 func TestCompareFindsOneElementThatIsWrong(t *testing.T) {
 	testtier.Long(t)
 	rng := Rand(t)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
-		for _, c := range Cases(t, rng, typ) {
+		for _, c := range sampledCases(t, rng, typ) {
 			memory := NewMemory(t, rng)
 			bounds, again := memory.Bounds(c.Op), memory.Clone(c.Op)
 			c.Op.Reference()
 			again.Reference()
+			checkMinBounds(t, c, bounds)
 			for _, o := range device.Operands(again) {
 				if o.Scratch {
 					continue
