@@ -29,13 +29,13 @@ func TestLongAttentionMatchesGenericLevel(t *testing.T) {
 			back.End = forward.End
 		}
 		for _, want := range []device.Op{forward, back} {
-			blank := m.Clone(want)
+			blank, got := m.Clone(want), m.Clone(want)
 			if err := pool(t, 2, Generic).Run(want); err != nil {
 				t.Fatal(err)
 			}
 			for _, isa := range levels()[1:] {
 				for _, threads := range []int{1, 2, 5} {
-					got := m.Clone(blank)
+					restore(got, blank)
 					if err := pool(t, threads, isa).Run(got); err != nil {
 						t.Fatal(err)
 					}

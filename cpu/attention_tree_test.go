@@ -42,7 +42,7 @@ func TestTreeAttentionAtEveryLevelAndThreadCount(t *testing.T) {
 				forward.Start, forward.End = c.mask()
 				back.Start, back.End = forward.Start, forward.End
 				for _, op := range []device.Op{forward, back} {
-					bounds, blank := m.Bounds(op), m.Clone(op)
+					blank := m.Clone(op)
 					op.Reference()
 					var first device.Op
 					for _, isa := range levels() {
@@ -56,8 +56,10 @@ func TestTreeAttentionAtEveryLevelAndThreadCount(t *testing.T) {
 							}
 							if first == nil {
 								first = got
-							}
-							if err := errors.Join(optest.Compare(got, op, bounds), optest.Compare(got, first, nil)); err != nil {
+								if err := optest.CompareWithinBounds(m, got, op, blank); err != nil {
+									t.Errorf("%v, %d threads: %v", isa, threads, err)
+								}
+							} else if err := optest.Compare(got, first, nil); err != nil {
 								t.Errorf("%v, %d threads: %v", isa, threads, err)
 							}
 						}

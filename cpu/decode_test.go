@@ -36,10 +36,9 @@ func TestAttentionDecodeRaggedBatch(t *testing.T) {
 				Seqs:   rows, SeqLen: 1, Slots: caches, CacheLen: cacheLen, Heads: heads, KVHeads: kvHeads, HeadSize: size, Scale: f.Scale,
 			}
 			k := pool(t, 2, isa)
-			bounds := memory.Bounds(op)
-			want := memory.Clone(op)
+			blank, want := memory.Clone(op), memory.Clone(op)
 			want.Reference()
-			if err := errors.Join(k.Run(op), optest.Compare(op, want, bounds)); err != nil {
+			if err := errors.Join(k.Run(op), optest.CompareWithinBounds(memory, op, want, blank)); err != nil {
 				t.Errorf("%v, %v: %v", isa, typ, err)
 			}
 			op.Slot.I32()[1] = caches
@@ -149,7 +148,10 @@ func sharedPrefixBatch(memory optest.Memory, typ device.DType, heads, kvHeads, s
 
 func TestAttentionDecodeSharedPagesChangeNoBit(t *testing.T) {
 	testtier.Medium(t)
-	memory := optest.NewMemory(t, optest.Rand(t))
+	memory, machines := optest.NewMemory(t, optest.Rand(t)), map[ISA][]*kernels{}
+	for _, isa := range levels() {
+		machines[isa] = []*kernels{pool(t, 1, isa), pool(t, 2, isa), pool(t, 5, isa)}
+	}
 	// With 40 query heads, a group's rows exceed a tile. With many keys of their own, groups take several heads at once.
 	for _, shape := range [][4]int{
 		{9, 3, 64},
@@ -163,16 +165,16 @@ func TestAttentionDecodeSharedPagesChangeNoBit(t *testing.T) {
 	} {
 		for _, typ := range []device.DType{device.F32, device.BF16} {
 			batch, paged := sharedPrefixBatch(memory, typ, shape[0], shape[1], shape[2], shape[3])
+			alone, shared := memory.Clone(batch).(*device.AttentionDecode), memory.Clone(paged).(*device.AttentionDecode)
 			for _, isa := range levels() {
-				alone := memory.Clone(batch).(*device.AttentionDecode)
-				if err := pool(t, 1, isa).Run(alone); err != nil {
+				restore(alone, batch)
+				if err := machines[isa][0].Run(alone); err != nil {
 					t.Fatal(err)
 				}
-				for _, threads := range []int{1, 2, 5} {
-					shared := memory.Clone(paged).(*device.AttentionDecode)
-					if err := pool(t, threads, isa).Run(shared); err != nil ||
-						!bytes.Equal(optest.Bytes(shared.Out), optest.Bytes(alone.Out)) {
-						t.Errorf("shape %v, %v, %v, %d threads: pages change the output (error %v)", shape, typ, isa, threads, err)
+				for _, k := range machines[isa] {
+					restore(shared, paged)
+					if err := k.Run(shared); err != nil || !bytes.Equal(optest.Bytes(shared.Out), optest.Bytes(alone.Out)) {
+						t.Errorf("shape %v, %v, %v, %d threads: pages change the output (error %v)", shape, typ, isa, k.threads(), err)
 					}
 				}
 			}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"reflect"
+	"strings"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
@@ -30,6 +31,14 @@ func pool(t testing.TB, threads int, isa ISA) *kernels {
 	}
 	t.Cleanup(k.close)
 	return k
+}
+
+// restore copies the operands of from into its clone op. That is cheaper than a new clone, which maps memory.
+func restore(op, from device.Op) {
+	sources := device.Operands(from)
+	for i, o := range device.Operands(op) {
+		copy(optest.Bytes(*o.T), optest.Bytes(*sources[i].T))
+	}
 }
 
 func TestEveryOperationHasABinding(t *testing.T) {
@@ -58,8 +67,8 @@ func TestEveryOperationIsItsReferenceAndTheSameAtEveryLevelAndNumberOfThreads(t 
 		*kernels
 	}
 	var machines []machine
-	fewest := 1
-	if os.Getenv("GOFSDP_EMULATED") != "" && !testtier.IsFull() {
+	fewest, emulated := 1, os.Getenv("GOFSDP_EMULATED") != ""
+	if emulated && !testtier.IsFull() {
 		fewest = 3 // all platforms share the code that divides the work
 	}
 	for _, isa := range levels() {
@@ -70,13 +79,15 @@ func TestEveryOperationIsItsReferenceAndTheSameAtEveryLevelAndNumberOfThreads(t 
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		for _, c := range optest.Cases(t, rng, typ) {
 			t.Run(fmt.Sprintf("%v/%s", typ, c.Name), func(t *testing.T) {
-				memory := optest.NewMemory(t, rng)
-				want := memory.Clone(c.Op)
-				bounds := memory.Bounds(want)
+				if emulated && c.Op.Cost().FLOPs > 20e6 && !strings.HasSuffix(c.Name, "/0") {
+					testtier.Full(t) // the generator's first case and its smaller ones run the same kernel
+				}
+				memory := optest.NewMemory(t, optest.Rand(t))
+				want, got := memory.Clone(c.Op), memory.Clone(c.Op)
 				want.Reference()
 				var first device.Op
 				for _, m := range machines {
-					got := memory.Clone(c.Op)
+					restore(got, c.Op)
 					if err := m.Run(got); err != nil {
 						t.Fatalf("%s: %v", m.name, err)
 					}
@@ -84,8 +95,8 @@ func TestEveryOperationIsItsReferenceAndTheSameAtEveryLevelAndNumberOfThreads(t 
 						first = nil // bf16 products have bits of their own there
 					}
 					if first == nil {
-						first = got
-						if err := optest.Compare(got, want, bounds); err != nil {
+						first = memory.Clone(got)
+						if err := optest.CompareWithinBounds(memory, got, want, c.Op); err != nil {
 							t.Errorf("%s: %v", m.name, err)
 						}
 					} else if err := optest.Compare(got, first, nil); err != nil {

@@ -23,6 +23,9 @@ import (
 func fma32(a, b, c float32) float32 {
 	p, z := float64(a)*float64(b), float64(c)
 	s := p + z
+	if math.Float64bits(s)&(1<<28-1) != 0 { // not halfway between two fp32 numbers, so rounding twice is harmless
+		return float32(s)
+	}
 	back := s - p
 	lost := (p - (s - back)) + (z - back)
 	if bits := math.Float64bits(s); lost != 0 && bits&1 == 0 {
@@ -99,8 +102,9 @@ func tensor(values []float32, typ device.DType) device.Tensor {
 		copy(t.F32(), values)
 		return t
 	}
+	rounded := t.BF16()
 	for i, v := range values {
-		t.BF16()[i] = device.ToBF16(v)
+		rounded[i] = device.ToBF16(v)
 	}
 	return t
 }
@@ -265,7 +269,8 @@ func TestLargeProductsHaveTheBitsOfTheChainAtAnyThreadCount(t *testing.T) {
 		for j, typ := range types {
 			for l, layout := range layouts {
 				// The first shape covers every pair of type and layout with several blocks of rows and of k.
-				if shape.m*shape.n > 1<<20 && os.Getenv("FULL") == "" && l%len(types) != j {
+				isSampled := shape.m*shape.n > 1<<20 && !testtier.IsFull()
+				if isSampled && l%len(types) != j {
 					continue
 				}
 				p := newProduct(r, shape.m, shape.n, shape.k, layout.transA, layout.transB, typ.ab, typ.c, "accumulate")
@@ -273,6 +278,9 @@ func TestLargeProductsHaveTheBitsOfTheChainAtAnyThreadCount(t *testing.T) {
 				for name, pool := range pools {
 					if pool.isa() == Generic && runtime.GOARCH == "amd64" {
 						continue // slow, and tested above
+					}
+					if isSampled && pool.isa() != Detect() && pool.threads() != 3 {
+						continue // all levels share the code that divides the work
 					}
 					got := p.run(t, pool)
 					if first[p.native] == nil {

@@ -4,6 +4,7 @@ package cpu
 
 import (
 	"errors"
+	"fmt"
 	"math"
 	"math/rand/v2"
 	"strings"
@@ -25,24 +26,33 @@ func TestWhatIsNotFiniteIsNeverLost(t *testing.T) {
 	}
 	memory := optest.NewMemory(t, rng)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
+		covered := map[string]bool{} // by operation, operand and its type
 		for _, c := range optest.Cases(t, rng, typ) {
-			if sampled() && !strings.HasSuffix(c.Name, "/0") { // the first of an operation's random cases
-				continue
-			}
+			// The gate takes two of each generator's four random cases, and from the others the operands that those lack.
+			inSample := testtier.IsFull() || strings.HasSuffix(c.Name, "/0") || strings.HasSuffix(c.Name, "/1")
+			got, want := memory.Clone(c.Op), memory.Clone(c.Op)
 			for i, o := range device.Operands(c.Op) {
 				if o.Access&device.Read == 0 || !o.T.Type.Float() {
 					continue
 				}
+				key := fmt.Sprint(device.Name(c.Op), ".", o.Name, ":", o.T.Type)
+				if covered[key] && !inSample {
+					continue
+				}
+				covered[key] = true
 				poison := poisons[rng.IntN(len(poisons))]
 				if o.Name == "Stats" && poison < 0 { // a sum of exponentials is never negative
 					poison = -poison
 				}
-				poisoned := memory.Clone(c.Op)
-				optest.Set(*device.Operands(poisoned)[i].T, rng.IntN(int(o.T.Len)), poison)
-				want := memory.Clone(poisoned)
+				at := rng.IntN(int(o.T.Len))
+				reset := func(op device.Op) {
+					restore(op, c.Op)
+					optest.Set(*device.Operands(op)[i].T, at, poison)
+				}
+				reset(want)
 				want.Reference()
 				for _, k := range machines {
-					got := memory.Clone(poisoned)
+					reset(got)
 					if err := k.Run(got); err != nil {
 						t.Fatal(err)
 					}
@@ -164,29 +174,19 @@ func TestAttentionSplitHeadsAndRepackingAreBitIdentical(t *testing.T) {
 			memory := optest.NewMemory(t, rng)
 			forward, back := attention(memory, c.typ, c.seqs, c.seqLen, c.heads, c.kvHeads, c.size, c.start)
 			whole := pool(t, 1, best)
-			want := memory.Clone(forward)
-			bounds := memory.Bounds(want)
-			want.Reference()
-			if err := whole.Run(forward); err != nil {
-				t.Fatal(err)
-			}
-			if err := optest.Compare(forward, want, bounds); err != nil {
-				t.Errorf("1 thread: %v", err)
-			}
-			want = memory.Clone(back)
-			bounds = memory.Bounds(want)
-			want.Reference()
-			if err := whole.Run(back); err != nil {
-				t.Fatal(err)
-			}
-			if err := optest.Compare(back, want, bounds); err != nil {
-				t.Errorf("1 thread: %v", err)
-			}
-			for _, threads := range c.threads {
-				k := pool(t, threads, best)
-				for _, op := range []device.Op{forward, back} {
-					got := memory.Clone(op)
-					if err := k.Run(got); err != nil {
+			for _, op := range []device.Op{forward, back} {
+				blank, want := memory.Clone(op), memory.Clone(op)
+				want.Reference()
+				if err := whole.Run(op); err != nil {
+					t.Fatal(err)
+				}
+				if err := optest.CompareWithinBounds(memory, op, want, blank); err != nil {
+					t.Errorf("1 thread: %v", err)
+				}
+				got := want // its memory is free now
+				for _, threads := range c.threads {
+					restore(got, blank)
+					if err := pool(t, threads, best).Run(got); err != nil {
 						t.Fatal(err)
 					}
 					if err := optest.Compare(got, op, nil); err != nil {
@@ -221,13 +221,13 @@ func TestDecodingAfterAPrefillIsAttentionOverTheWhole(t *testing.T) {
 				KCache: kCache, VCache: vCache, Out: memory.Blank(typ, n*heads*size),
 				Seqs: 1, SeqLen: n, CacheLen: seqLen, Heads: heads, KVHeads: kvHeads, HeadSize: size, Scale: whole.Scale,
 			}
-			bounds := memory.Bounds(part)
+			blank := memory.Clone(part)
 			if err := k.Run(part); err != nil {
 				t.Fatal(err)
 			}
 			want := *part
 			want.Out = whole.Out.Slice(int64(at)*q, int64(n)*q)
-			if err := optest.Compare(part, &want, bounds); err != nil {
+			if err := optest.CompareWithinBounds(memory, part, &want, blank); err != nil {
 				t.Fatalf("%v, rows from %d on: %v", typ, at, err)
 			}
 			at += n

@@ -35,13 +35,14 @@ func TestBidirectionalAttentionAcrossKeyBlocks(t *testing.T) {
 func verifyAtAllLevels(t *testing.T, m optest.Memory, ops ...device.Op) {
 	t.Helper()
 	for _, op := range ops {
-		bounds, want := m.Bounds(op), m.Clone(op)
+		want := m.Clone(op)
 		want.Reference()
 		for _, isa := range levels() {
 			t.Run(isa.String(), func(t *testing.T) {
 				serial, parallel := m.Clone(op), m.Clone(op)
 				err := errors.Join(pool(t, 1, isa).Run(serial), pool(t, 2, isa).Run(parallel))
-				if err := errors.Join(err, optest.Compare(serial, want, bounds), optest.Compare(parallel, serial, nil)); err != nil {
+				err = errors.Join(err, optest.CompareWithinBounds(m, serial, want, op), optest.Compare(parallel, serial, nil))
+				if err != nil {
 					t.Errorf("%s: %v", device.Format(op), err)
 				}
 			})
