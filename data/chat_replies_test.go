@@ -151,7 +151,11 @@ func TestReplyPromptsMatchTransformers(t *testing.T) {
 	if python == "" || dir == "" {
 		t.Skip("needs transformers and the models' templates: run make test-chat")
 	}
-	o, chats := qwenOptions(t), hubmodel.RandomChats(rand.New(rand.NewPCG(testtier.Seed(t), 1)), 60, 5)
+	count := 30
+	if testtier.IsFull() {
+		count = 60
+	}
+	o, chats := qwenOptions(t), hubmodel.RandomChats(rand.New(rand.NewPCG(testtier.Seed(t), 1)), count, 5)
 	s := rowSettings(t, "a.jsonl", hubmodel.JSONL(chats))
 	templates := []string{chatSettings(t, hubmodel.ContentOnlyTemplate, "").ChatTemplate}
 	for _, kind := range hubmodel.ThinkingKinds {

@@ -213,11 +213,7 @@ func TestTransformersLoadsWhatIsWritten(t *testing.T) {
 		configs[name] = string(parsed.JSON())
 	}
 	// One Python process for all configurations: importing transformers takes seconds.
-	dirs, args := map[string]string{}, []string{"-c", `
-import sys, transformers
-for path in sys.argv[1:]:
-    transformers.AutoConfig.from_pretrained(path).save_pretrained(path)
-`}
+	dirs, args := map[string]string{}, []string{"../tools/golden/model/resave.py"}
 	for name, text := range configs {
 		dirs[name] = t.TempDir()
 		if err := os.WriteFile(dirs[name]+"/config.json", []byte(text), 0o644); err != nil {

@@ -31,6 +31,11 @@ func (s sample) render() (string, error) {
 	if err != nil {
 		return "", err
 	}
+	return s.renderWith(t)
+}
+
+// renderWith renders t, which is the compiled source.
+func (s sample) renderWith(t *Template) (string, error) {
 	vars := map[string]Value{}
 	for key, member := range gjson.ParseBytes(s.Variables).ForEach {
 		vars[key.Str] = must(FromJSON(member))
@@ -135,9 +140,18 @@ func TestModelTemplatesMatchJinja2(t *testing.T) {
 	if len(samples) == 0 {
 		t.Fatal("found no templates")
 	}
+	var compiled *Template
+	var compileErr error
 	for i, want := range renderWithJinja2(t, samples) {
 		s := samples[i]
-		if got, err := s.render(); want.Text == nil && err == nil || want.Text != nil && (err != nil || got != *want.Text) {
+		if i == 0 || s.Source != samples[i-1].Source {
+			compiled, compileErr = compile(s.Source, s.Row, nil)
+		}
+		got, err := "", compileErr
+		if err == nil {
+			got, err = s.renderWith(compiled)
+		}
+		if want.Text == nil && err == nil || want.Text != nil && (err != nil || got != *want.Text) {
 			t.Errorf("%s with %s\ngot  %q, %v\nwant %s", s.covers[0], s.Variables, got, err, must(json.Marshal(want)))
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // randomSource generates the samples of TestRandomTemplatesMatchJinja2.
@@ -247,6 +249,14 @@ func (g randomSource) expression(depth int, operands string) string {
 	return a + " " + op + " " + b + g.pick("", "", "", " ** 2")
 }
 
+// draws returns n with FULL=1, and otherwise a third of it.
+func draws(n int) int {
+	if testtier.IsFull() {
+		return n
+	}
+	return n / 3
+}
+
 func (g randomSource) operatorSamples() (samples []sample) {
 	add := func(times int, expression string, covers ...string) {
 		for range times {
@@ -259,7 +269,7 @@ func (g randomSource) operatorSamples() (samples []sample) {
 		if op == "**" || op == "*" {
 			right, anything = "m ; m ; 0.5 ; 1.25", "s ; m ; ok ; nil ; ss ; absent ; (m, s) ; (s|safe)"
 		}
-		for range 60 {
+		for range draws(60) {
 			if op == "not" {
 				add(3, "not "+g.pickWord(anything), "operator not")
 				continue
@@ -268,12 +278,12 @@ func (g randomSource) operatorSamples() (samples []sample) {
 			add(3, g.pickWord(anything)+" "+op+" "+g.pickWord(anything), "operator "+op)
 		}
 	}
-	for range 150 {
+	for range draws(150) {
 		add(4, g.pickWord(formats)+" % "+g.pickWord("n ; x ; s ; v ; (s, x) ; d ; absent"))
 		add(4, g.usually("s ; vs ; (1, 2, 3)")+"["+g.pick("", "m", "n", "nil")+":"+g.pick("", "m", "-1", "n")+g.pick("", ":", ":-1", ":m", ":2")+"]")
 		add(4, g.usually("s ; vs ; d")+g.pickWord("[m] ; [n] ; [ok] ; [x] ; [s] ; [v] ; .0 ; .a ; ['a'] ; .a.b ; .items is defined ; ['items'] is string ; .pop is defined"))
 	}
-	for range 500 {
+	for range draws(500) {
 		add(3, g.expression(3, "m ; m ; 2 ; 3 ; 1.5 ; ok ; 'a'"))
 	}
 	return samples
@@ -318,7 +328,7 @@ func (g randomSource) statements(depth int, inLoop bool) string {
 var tagPattern = regexp.MustCompile(`\{% (\w+)|loop\.(\w+)`)
 
 func (g randomSource) statementSamples() (samples []sample) {
-	for range 400 {
+	for range draws(400) {
 		body := g.statements(3, false)
 		var covers []string
 		for _, m := range tagPattern.FindAllStringSubmatch(body, -1) {
@@ -337,7 +347,7 @@ func (g randomSource) whitespaceSamples() (samples []sample) {
 	tag := func(open, body, end string) string {
 		return space() + open + g.pick("", "", "-", "+") + body + g.pick("", "", "-", map[bool]string{true: "+"}[end != "}}"]) + end + space()
 	}
-	for range 500 {
+	for range draws(500) {
 		source := g.several(3, "", func() string {
 			return g.pick(tag("{{", " '}}\\u00e9\\r\\q\\101' ", "}}"), tag("{#", " {{ ", "#}"), tag("{%", " if 1 ", "%}")+tag("{%", " endif ", "%}"),
 				space()+g.pick("{% raw %}", "{%- raw -%}")+space()+"{{ a }}"+tag("{%", " endraw ", "%}"))

@@ -421,7 +421,7 @@ func TestToolSchemaMatchesTRL(t *testing.T) {
 	}
 	t.Setenv("PATH", filepath.Dir(os.Getenv("GOFSDP_PYTHON"))+":"+os.Getenv("PATH"))
 	t.Chdir("testdata")
-	reference := exec.Command("python3", "-B", "schemas.py")
+	reference := exec.Command(os.Getenv("GOFSDP_PYTHON"), "schemas.py")
 	reference.Stderr = os.Stderr
 	want, err := reference.Output()
 	check(t, err)

@@ -7,6 +7,7 @@
         Print, as JSON, the greedy replies of a model, with their special tokens.
 """
 
+import gc
 import json
 import os
 import sys
@@ -20,6 +21,7 @@ import transformers
 from peft import PeftModel
 from transformers import AutoModelForCausalLM, AutoTokenizer, TrainerCallback
 from trl import DPOConfig, DPOTrainer
+from trl.trainer import utils
 
 
 class TokenizedTrainer(DPOTrainer):
@@ -125,8 +127,15 @@ def reply(directory: str, messages: list[str]) -> list[str]:
     return replies
 
 
-def main() -> None:
+def tune_for_tiny_models() -> None:
+    """Removes overheads that exceed the cost of training, without changing a result."""
     torch.set_num_threads(1)
+    vars(utils)["_CHUNKED_LOGPROB_CHUNK_SIZE"] = 1024  # the width of a buffer for logits; it still holds the whole vocabulary
+    gc.freeze()  # every trainer starts with a collection, which would visit all modules
+
+
+def main() -> None:
+    tune_for_tiny_models()
     torch.manual_seed(0)
     os.environ["TRL_EXPERIMENTAL_SILENCE"] = "1"
     datasets.disable_progress_bars()

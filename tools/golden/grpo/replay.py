@@ -23,7 +23,7 @@ from trl.chat_template_utils import qwen3_template
 from trl.trainer import grpo_trainer
 
 sys.path.append(str(Path(__file__).parents[1] / "dpo"))
-from reference import FirstGradients, load, trainable
+from reference import FirstGradients, load, trainable, tune_for_tiny_models
 
 
 class StepGradients(FirstGradients):
@@ -169,7 +169,7 @@ def replay(directory: Path) -> None:
 
 
 if __name__ == "__main__":
-    torch.set_num_threads(1)
+    tune_for_tiny_models()
     os.environ["TRL_EXPERIMENTAL_SILENCE"] = "1"  # environments are experimental
     # TRL deals a rollout's completions to its steps at random, and gofsdp in order.
     vars(grpo_trainer)["shuffle_sequence_dict"] = lambda batch: batch
