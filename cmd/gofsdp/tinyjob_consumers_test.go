@@ -60,8 +60,12 @@ func (r *tinyJob) export() string {
 	return "model"
 }
 
-// compareConsumers compares all consumers with an f32 export of the checkpoint that has the run's exported step.
-func (r *tinyJob) compareConsumers() {
+// roundsExport reports whether the first export has its weights in bf16.
+func (r *tinyJob) roundsExport() bool { return r.is("train.export", "bf16") && !r.lora() }
+
+// compareConsumers compares the run and its exports with an f32 export of the checkpoint that has the run's exported step.
+// It returns the results of that export.
+func (r *tinyJob) compareConsumers() consumer {
 	saved := "runs/job"
 	if steps, _ := r.record.Figures.Steps.Get(); int(steps) == r.record.ExportedStep {
 		saved += fmt.Sprintf("/checkpoint_%06d", steps)
@@ -72,22 +76,22 @@ func (r *tinyJob) compareConsumers() {
 	if r.grpo() {
 		want.reward = gjson.Get(r.mustRun("eval", "runs/job/exported", "prompts.jsonl", "--json", r.rewardFlag()), "reward.mean").Float()
 	}
-	bf16 := r.is("train.export", "bf16")
-	roundsExport := bf16 && !r.lora()
-	export := "runs/job/" + r.export()
 	all := []consumer{
 		want,
 		r.ownEvaluation(),
-		r.useModel("the "+r.export(), export).round(roundsExport),
-		r.useModel("two ranks", export, "--ranks", "2").round(roundsExport),
-		r.secondStage(export).round(roundsExport),
+		r.useModel("the "+r.export(), "runs/job/"+r.export()).round(r.roundsExport()),
 	}
 	if r.lora() && !r.has("train.lora.merge") {
-		all = append(all, r.useModel("the merge", "runs/job/model").round(bf16))
+		all = append(all, r.useModel("the merge", "runs/job/model").round(r.is("train.export", "bf16")))
 	}
 	for _, got := range all {
 		r.compare(got, want)
 	}
+	return want
+}
+
+func (r *tinyJob) compareTwoRanks(want consumer) {
+	r.compare(r.useModel("two ranks", "runs/job/"+r.export(), "--ranks", "2").round(r.roundsExport()), want)
 }
 
 func (c consumer) round(rounded bool) consumer {
@@ -202,10 +206,10 @@ func (r *tinyJob) rewardFlag() (flag string) {
 }
 
 // secondStage starts new runs from the export, and returns what they measure before their first step.
-func (r *tinyJob) secondStage(export string) consumer {
-	c := newConsumer("the second stage").round(r.computesRounded())
+func (r *tinyJob) secondStage() consumer {
+	c := newConsumer("the second stage").round(r.computesRounded() || r.roundsExport())
 	keys := map[string]string{
-		"model": export, "data.path": "[stage.jsonl]", "data.validation": "[scored.jsonl]",
+		"model": "runs/job/" + r.export(), "data.path": "[stage.jsonl]", "data.validation": "[scored.jsonl]",
 		"data.sequence_length": fmt.Sprint(r.cfg.Data.SequenceLength), "data.template.chat": fmt.Sprint(r.cfg.Data.Template.Chat),
 		"train.steps": "1", "train.batch": "1", "train.eval_first": "true", "train.baseline": "none", "train.lora.merge": "false",
 		"run.checkpoint.every": "off", "scaling.threads": "1",

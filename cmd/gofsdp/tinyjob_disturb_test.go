@@ -18,9 +18,6 @@ import (
 // disturb repeats the run, and changes its files after it has loaded them. It must end with the same exports,
 // if need be after a resume from a checkpoint.
 func (r *tinyJob) disturb() {
-	if !r.has("disturbance") {
-		return
-	}
 	args := slices.Concat([]string{"train", "--set=run.name=disturbed"}, r.trainArgs)
 	const tries = 10 // a short run can end before it is paused
 	for range tries {

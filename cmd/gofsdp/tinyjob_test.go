@@ -26,7 +26,7 @@ import (
 var tinyJobsFile = flag.String("tiny-jobs", "", "file of jobs, as TestDrawnJobsAgree logs them, to run in place of the drawn ones")
 
 // TestDrawnJobsAgree trains the jobs of jobTable on tiny models, and compares everything that uses their results.
-// With FULL=1, the jobs have every allowed pair of values.
+// With FULL=1, the jobs have every allowed pair of values. Otherwise, the checks that start many processes run on a sample of the jobs.
 func TestDrawnJobsAgree(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
@@ -38,6 +38,10 @@ func TestDrawnJobsAgree(t *testing.T) {
 	t.Logf("%d jobs", len(jobs))
 	bases := newTwinBases(t)
 	for n, job := range jobs {
+		isFirstWith := func(row string) bool {
+			return n == slices.IndexFunc(jobs, func(other jobChoice) bool { return other[row] == job[row] })
+		}
+		hasNewKind, hasNewDisturbance := isFirstWith("kind"), isFirstWith("disturbance")
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			t.Parallel()
 			maps.DeleteFunc(job, func(_, value string) bool { return value == "" })
@@ -46,8 +50,12 @@ func TestDrawnJobsAgree(t *testing.T) {
 			t.Logf("job: %s", line)
 			r := newTinyJob(t, job, bases)
 			r.train()
-			r.compareConsumers()
-			r.disturb()
+			want := r.compareConsumers()
+			r.subtest(t, "two ranks", n%3 == 0, func(r *tinyJob) { r.compareTwoRanks(want) })
+			r.subtest(t, "second stage", hasNewKind, func(r *tinyJob) { r.compare(r.secondStage(), want) })
+			if r.has("disturbance") {
+				r.subtest(t, "disturbance", hasNewDisturbance, (*tinyJob).disturb)
+			}
 		})
 	}
 }
@@ -85,6 +93,18 @@ func newTinyJob(t *testing.T, job jobChoice, bases *twinBases) *tinyJob {
 	r.model = r.provideModel(r.base)
 	r.writeInputs()
 	return r
+}
+
+// subtest runs a check. One that is not in the gate needs FULL=1 or -tiny-jobs.
+func (r *tinyJob) subtest(t *testing.T, name string, inGate bool, check func(*tinyJob)) {
+	t.Run(name, func(t *testing.T) {
+		if !inGate && *tinyJobsFile == "" {
+			testtier.Full(t)
+		}
+		job := *r
+		job.t = t
+		check(&job)
+	})
 }
 
 // pathWithPython returns a PATH whose python3 is no shim, which takes longer to start than a tiny job to run.

@@ -22,7 +22,8 @@ var twinsFile = flag.String("twins", "", "file of twins, as TestDrawnJobsStart l
 // twin is a drawn job with what init and strategy: auto chose for it at real size. It runs with those
 // choices on a narrow model, with short rows and few steps.
 type twin struct {
-	FullTier bool `json:"full_tier,omitempty"` // other twins have its kind and its strategy
+	FullTier  bool `json:"full_tier,omitempty"`  // other twins have its kind and its strategy
+	GateRanks int  `json:"gate_ranks,omitempty"` // without FULL=1, it runs on this many ranks, with two per node
 
 	Model       string  `json:"model"`
 	Start       string  `json:"start"`
@@ -90,9 +91,21 @@ func (w twin) name() string {
 
 func (w twin) strategy() string { return w.Auto["scaling.sharding.strategy"] }
 
-func (w twin) ranks() int { return min(w.GPUs, 8) }
+func (w twin) usesGateRanks() bool { return w.GateRanks > 0 && !testtier.IsFull() }
 
-func (w twin) nodes() int { return (w.GPUs + 3) / 4 }
+func (w twin) ranks() int {
+	if w.usesGateRanks() {
+		return w.GateRanks
+	}
+	return min(w.GPUs, 8)
+}
+
+func (w twin) nodes() int {
+	if w.usesGateRanks() {
+		return w.GateRanks / 2
+	}
+	return (w.GPUs + 3) / 4
+}
 
 func (w twin) isGRPO() bool { return w.Kind == "grpo" || w.Kind == "tools" || w.Kind == "episode" }
 
