@@ -55,6 +55,7 @@ func TestARanksProcessTakesThePlansMemoryAndStaysSo(t *testing.T) {
 				t.Fatal(err)
 			}
 			args := append([]string{"train", "run.yaml", "--set", "model=" + shape, "--set", "scaling.threads=1", "--set", "train.batch=2", "--set", "train.eval_every=0"}, args...)
+			args = append(args, "--set", "data.sequence_length=8") // the weights take the memory, and tokens only take time
 			s := begin(t, []string{mark}, args...)
 			cfg, plan := planned(t, s.dir, args[2:])
 			after(t, s, 5)
