@@ -65,7 +65,9 @@ func manualFiles(t *testing.T) []string {
 }
 
 // gatePages run in the gate even if their commands are as released. Other pages use the same commands.
-var gatePages = []string{"README.md", "docs/tutorial.md", "docs/recipes/images.md", "docs/recipes/sql-agent.md", "docs/recipes/tool-calls.md"}
+var gatePages = []string{
+	"README.md", "docs/tutorial.md", "docs/recipes/images.md", "docs/recipes/sql-agent.md", "docs/recipes/tool-calls.md",
+}
 
 // TestManualAtRealSize runs the commands of the README, the tutorial, the recipes and each guide's first example, with
 // the shapes of the models that they name. A command that would compute goes as far as its plan or its RayJob, and then gets
