@@ -4,6 +4,7 @@ package sim
 
 /*
 #include <stdint.h>
+#include <string.h>
 #include "../table.h"
 */
 import "C"
@@ -60,7 +61,7 @@ func sim_cuModuleLoadDataEx(to *C.uintptr_t, image unsafe.Pointer, count C.uint,
 				return refuse(InvalidValue, "option %d of a module", int(o))
 			}
 		}
-		o, err := c.load(C.GoString((*C.char)(image)))
+		o, err := c.load(unsafe.String((*byte)(image), C.strlen((*C.char)(image))))
 		why := ""
 		if r := (*refusal)(nil); errors.As(err, &r) {
 			why = r.why

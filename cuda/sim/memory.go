@@ -3,9 +3,12 @@
 package sim
 
 import (
+	"bytes"
 	"fmt"
+	"io"
 	"slices"
 	"sort"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"unsafe"
@@ -27,6 +30,8 @@ const (
 	maxPoisonBytes = 4 << 20  // only this much of an allocation is poisoned, to save host memory
 	poison         = 0xff     // a NaN in both fp32 and bf16
 	mmapThreshold  = 1 << 20  // larger allocations use mmap, so that untouched pages cost nothing
+
+	poisonFileBytes = 512 << 10 // a multiple of any page size
 
 	// maxSmallTransfer is the largest transfer that Config.NoArithmetic performs. Ranks need the small ones
 	// to agree on counts and on when to stop.
@@ -101,16 +106,44 @@ func (s *space) alloc(c *context, n uint64) *allocation {
 func (a *allocation) poison() {
 	n := len(a.Bytes)
 	first := a.Bytes[:min(n, maxPoisonBytes)]
-	if n >= mmapThreshold {
-		// Best effort: poisoning would otherwise take a page fault for every 4 KiB.
-		_ = unix.Madvise(first, unix.MADV_HUGEPAGE)
-		_ = unix.Madvise(first, unix.MADV_POPULATE_WRITE)
-	}
-	for filled := copy(first, []byte{poison}); filled < len(first); {
-		filled += copy(first[filled:], first[:filled])
+	if n < mmapThreshold {
+		for filled := copy(first, []byte{poison}); filled < len(first); {
+			filled += copy(first[filled:], first[:filled])
+		}
+	} else if err := mapPoison(first); err != nil {
+		panic(fmt.Sprintf("sim: poisoning %v: %v", a, err))
 	}
 	words := a.backing((n + 63) / 64 * 8)
 	a.Written = unsafe.Slice((*uint64)(unsafe.Pointer(&words[0])), len(words)/8)
+}
+
+// poisonFile returns the descriptor of an in-memory file of poisonFileBytes. It stays open until the process exits.
+var poisonFile = sync.OnceValues(func() (int, error) {
+	fd, err := unix.MemfdCreate("poison", unix.MFD_CLOEXEC)
+	if err != nil {
+		return 0, err
+	}
+	n, err := unix.Write(fd, bytes.Repeat([]byte{poison}, poisonFileBytes))
+	if err == nil && n < poisonFileBytes {
+		err = io.ErrShortWrite
+	}
+	return fd, err
+})
+
+// mapPoison replaces the pages of b, the start of an mmap region, with copy-on-write pages of poisonFile.
+// Unlike a fill, this costs nothing for memory that stays untouched, as each stream's cuBLAS workspace does.
+func mapPoison(b []byte) error {
+	fd, err := poisonFile()
+	if err != nil {
+		return err
+	}
+	for chunk := range slices.Chunk(b, poisonFileBytes) {
+		const protection, flags = unix.PROT_READ | unix.PROT_WRITE, unix.MAP_PRIVATE | unix.MAP_FIXED | unix.MAP_NORESERVE
+		if _, err := unix.MmapPtr(fd, 0, unsafe.Pointer(&chunk[0]), uintptr(len(chunk)), protection, flags); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // backing returns n zeroed bytes of host memory, aligned to 8 bytes.

@@ -326,6 +326,24 @@ func TestUninitializedMemoryIsPoisonedAndReported(t *testing.T) {
 	r.ok(r.StreamSynchronize(r.stream))
 }
 
+// Large allocations share their poisoned pages until they are written.
+func TestLargeAllocationsArePoisonedIndependently(t *testing.T) {
+	const n = 1<<20 + 300
+	r := ready(t, sim.Config{})
+	a, b := r.alloc(n), r.alloc(n)
+	r.ok(r.MemsetD8Async(a, 1, 100, r.stream))
+	want := bytes.Repeat([]byte{0xff}, n)
+	if !bytes.Equal(r.download(b, n), want) {
+		t.Error("the untouched allocation is not fully poisoned")
+	}
+	r.fault(sim.Success, "byte 0 of allocation 2")
+	copy(want, bytes.Repeat([]byte{1}, 100))
+	if !bytes.Equal(r.download(a, n), want) {
+		t.Error("want 100 written bytes, followed by poison")
+	}
+	r.fault(sim.Success, "byte 100 of allocation 1")
+}
+
 func TestOverlappingCopyIsReported(t *testing.T) {
 	r := ready(t, sim.Config{})
 	a := r.upload([]byte("0123456789"))

@@ -57,11 +57,15 @@ func parse(text string) (*ptx.Module, error) {
 	if len(text) > lazyBytes {
 		read = ptx.ParseLazy
 	}
-	once, _ := parsed.LoadOrStore(text, sync.OnceValues(func() (*ptx.Module, error) { return read("PTX", text) }))
+	once, ok := parsed.Load(text)
+	if !ok {
+		text := strings.Clone(text)
+		once, _ = parsed.LoadOrStore(text, sync.OnceValues(func() (*ptx.Module, error) { return read("PTX", text) }))
+	}
 	return once.(func() (*ptx.Module, error))()
 }
 
-// load implements cuModuleLoadDataEx for PTX source.
+// load implements cuModuleLoadDataEx for PTX source. image is in the caller's memory, and must not be retained.
 func (c *context) load(image string) (*module, error) {
 	m := c.m
 	if err := m.checkCaptureMode("cuModuleLoadDataEx"); err != nil {
