@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -17,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/opcheck"
 	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // simulated returns the GPUs of a simulated machine. At cleanup it closes them, and fails the test
@@ -143,6 +145,8 @@ func lacksKernel(op device.Op) bool {
 	return size != 64 && size != 128 && size != 256
 }
 
+// Without FULL=1, each operation gets two random cases per type. The kernels part of gpucheck's
+// TestReportOnSimulatedGPUsMatchesGolden compares four more.
 func TestOperationsMatchReferenceOnSimulatedGPU(t *testing.T) {
 	rng := optest.Rand(t)
 	d := simulated(t, 1, sim.Config{Seed: rng.Uint64(), Pause: 100 * time.Microsecond}, cuda.Options{})[0]
@@ -150,9 +154,13 @@ func TestOperationsMatchReferenceOnSimulatedGPU(t *testing.T) {
 	ran, rejected := map[string]int{}, map[string]int{}
 	types := []device.DType{device.F32, device.BF16}
 	for i := range 20 { // repeat, so that each operation gets a shape that its kernels support
-		typ := types[i%2]
+		if i > 1 && len(ran) == len(device.Ops()) {
+			break
+		}
+		typ, before := types[i%2], maps.Clone(ran)
 		for _, c := range optest.Cases(t, rng, typ) {
-			if i > 1 && ran[device.Name(c.Op)] > 0 {
+			name := device.Name(c.Op)
+			if i > 1 && ran[name] > 0 || ran[name]-before[name] == 2 && !testtier.IsFull() {
 				continue
 			}
 			t.Run(fmt.Sprintf("%v/%s", typ, c.Name), func(t *testing.T) {
@@ -165,7 +173,6 @@ func TestOperationsMatchReferenceOnSimulatedGPU(t *testing.T) {
 				to(s)
 				s.Launch(onDevice)
 				err := s.Sync()
-				name := device.Name(c.Op)
 				if lacksKernel(c.Op) {
 					if err == nil || !strings.HasPrefix(err.Error(), "stream compute: cuda: "+name+": ") {
 						t.Fatalf("got %v, want an error that names %s", err, name)
@@ -180,7 +187,7 @@ func TestOperationsMatchReferenceOnSimulatedGPU(t *testing.T) {
 				if err := optest.Compare(got, want, bounds); err != nil {
 					t.Error(err)
 				}
-				ran[device.Name(c.Op)]++
+				ran[name]++
 			})
 		}
 	}
