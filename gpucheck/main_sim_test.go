@@ -10,6 +10,7 @@ import (
 	"io"
 	"math"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -207,10 +208,12 @@ func small(model string) gpucheck.Sizes {
 }
 
 // corruptByOneULP moves the first f32 result of an operation just beyond its bound, until t ends.
-// To save time, other operations are neither run nor compared.
+// To save time, other operations are not compared, and only copies and integer GEMMs are launched.
 func corruptByOneULP(t *testing.T, m *gpucheck.Machine, operation string) {
 	onOpen(m, func(d *tamperer) error {
-		d.skip = func(op device.Op) bool { return device.Name(op) != operation && device.Name(op) != "Copy" }
+		d.skip = func(op device.Op) bool {
+			return !slices.Contains([]string{operation, "Copy", "MatMulInt8"}, device.Name(op))
+		}
 		return nil
 	})
 	t.Cleanup(func() { *gpucheck.CompareResults = opcheck.Compare })

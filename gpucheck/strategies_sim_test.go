@@ -13,14 +13,13 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-// runEngineCases runs the engine-2x2 part. The model has one layer, to save time, and a vocabulary large enough that
-// the tied embedding is looked up on its shards, as in a real check.
+// runEngineCases runs the engine-2x2 part. The model has a vocabulary large enough that the tied embedding is
+// looked up on its shards, as in a real check.
 func runEngineCases(t *testing.T, changes ...func(*gpucheck.Machine)) gpucheck.Outcome {
 	t.Helper()
 	o := runOn(t, 4, "engine-2x2", func(m *gpucheck.Machine) {
-		smaller := strings.NewReplacer(`"vocab_size": 96`, `"vocab_size": 768`, `"hidden_size": 128`, `"hidden_size": 64, "head_dim": 64`,
-			`"num_hidden_layers": 2`, `"num_hidden_layers": 1`, `"intermediate_size": 192`, `"intermediate_size": 64`).Replace(config)
-		if err := os.WriteFile(filepath.Join(os.Getenv(modelVariable), "config.json"), []byte(smaller), 0o600); err != nil {
+		larger := strings.Replace(minimalConfig, `"vocab_size": 96`, `"vocab_size": 768`, 1)
+		if err := os.WriteFile(filepath.Join(os.Getenv(modelVariable), "config.json"), []byte(larger), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		for _, change := range changes {
