@@ -3,6 +3,7 @@
 package runner
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"path/filepath"
@@ -45,6 +46,37 @@ func reshardingCover() []pairwise.Case[[2]testLayout] {
 	return pairwise.Cover(factors, nil, 1)
 }
 
+// reshardingSample returns the names of a few cases that save and load with every rank count, and with
+// every strategy and device on more than one rank. It repeatedly takes the case with the most new values per rank.
+func reshardingSample(cases []pairwise.Case[[2]testLayout]) map[string]bool {
+	sample, covered := map[string]bool{}, map[string]bool{}
+	newValues := func(c pairwise.Case[[2]testLayout]) (values []string) {
+		for i, l := range c.It {
+			if l.device == "sim" && l.ranks > 2 {
+				return nil // CPUs cover these rank counts at a fifth of the cost
+			}
+			values = append(values, fmt.Sprintln(i, l.ranks))
+			if l.ranks > 1 {
+				values = append(values, fmt.Sprintln(i, l.strategy), fmt.Sprintln(i, l.device))
+			}
+		}
+		return slices.DeleteFunc(values, func(v string) bool { return covered[v] })
+	}
+	gain := func(c pairwise.Case[[2]testLayout]) float64 {
+		return float64(len(newValues(c))) / float64(c.It[0].ranks+c.It[1].ranks)
+	}
+	for {
+		best := slices.MaxFunc(cases, func(a, b pairwise.Case[[2]testLayout]) int { return cmp.Compare(gain(a), gain(b)) })
+		if gain(best) == 0 {
+			return sample
+		}
+		sample[best.Name] = true
+		for _, v := range newValues(best) {
+			covered[v] = true
+		}
+	}
+}
+
 // TestReshardingCover saves after step 1 and runs step 2 in another layout. A wrong weight,
 // moment or batch moves a weight by a good part of the learning rate; rounding does not.
 func TestReshardingCover(t *testing.T) {
@@ -55,6 +87,7 @@ func TestReshardingCover(t *testing.T) {
 	run := func(t *testing.T, l testLayout, from string) Result {
 		cfg := testConfig(t, inputs, append(l.settings(), "data.path=random", "data.holdout=0", "data.sequence_length=4", "train.steps=2", "train.batch=24",
 			fmt.Sprint("train.micro_batch=", 24/l.ranks), fmt.Sprint("train.lr=", lr), "train.schedule=constant", "train.optimizer.eps=1e-5", "run.checkpoint.every=1")...)
+		cfg.Scaling.SelfTest = false
 		cfg.Run.Checkpoint.ResumeFrom = from
 		if l.ranks == 1 && l.device == "sim" {
 			cfg.Run.Failure.MaxFailures = 1 // gives the rank its own process, which each simulator needs
@@ -62,10 +95,12 @@ func TestReshardingCover(t *testing.T) {
 		return mustTrain(t, cfg)
 	}
 	want := exportedFloats(t, run(t, testLayout{1, fsdp.FullShard, "cpu"}, ""))
-	for _, c := range reshardingCover() {
+	cases := reshardingCover()
+	sample := reshardingSample(cases)
+	for _, c := range cases {
 		t.Run(c.Name, func(t *testing.T) {
-			if slices.ContainsFunc(c.It[:], func(l testLayout) bool { return l.device == "sim" && l.ranks > 2 }) {
-				testtier.Full(t) // CPUs cover these rank counts at a fifth of the cost
+			if !sample[c.Name] {
+				testtier.Full(t)
 			}
 			t.Parallel()
 			r := run(t, c.It[1], filepath.Join(run(t, c.It[0], "").Dir, "checkpoint_000001"))
