@@ -31,7 +31,8 @@ const simulatedShape = `{"model_type": "qwen2", "vocab_size": 320, "hidden_size"
 // simulatedSteps are as many as losses are compared over.
 const simulatedSteps = 3
 
-// beginSimulated starts a run in bf16 of the program.
+// beginSimulated starts a run in bf16 of the program. It has no self-test, which selftest.txtar covers, and no
+// held-out data, whose evaluation would cost more than the steps.
 func beginSimulated(t *testing.T, env []string, args ...string) *session {
 	t.Helper()
 	shape := filepath.Join(t.TempDir(), "shape")
@@ -42,7 +43,10 @@ func beginSimulated(t *testing.T, env []string, args ...string) *session {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return begin(t, env, append([]string{"train", "run.yaml", "--set", "model=" + shape, "--set", "train.precision=bf16", "--set", "data.sequence_length=32"}, args...)...)
+	return begin(t, env, append([]string{
+		"train", "run.yaml", "--set", "model=" + shape, "--set", "train.precision=bf16", "--set", "data.sequence_length=32",
+		"--set", "scaling.self_test=false", "--set", "data.holdout=0",
+	}, args...)...)
 }
 
 // lossesOf returns the losses of a session's steps, once it has ended well.
