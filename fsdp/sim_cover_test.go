@@ -232,10 +232,14 @@ func launchCalls(before, after map[string]int) (n int) {
 	return n
 }
 
-// Twenty steps stay within tolerance of the CPU. CUDA graphs leave the results bit-identical and
+// Several steps stay within tolerance of the CPU. CUDA graphs leave the results bit-identical and
 // eliminate most launch calls.
 func TestCUDAGraphsKeepResultsAndReduceLaunches(t *testing.T) {
-	const steps, sequences = 20, 4
+	const sequences = 4
+	steps := 6
+	if testtier.IsFull() {
+		steps = 20
+	}
 	for _, ranks := range []int{1, 2} {
 		for _, typ := range []device.DType{device.F32, device.BF16} {
 			t.Run(fmt.Sprint(ranks, " ranks, ", typ), func(t *testing.T) {
@@ -254,8 +258,15 @@ func TestCUDAGraphsKeepResultsAndReduceLaunches(t *testing.T) {
 							if shares[p.Rank], err = trainRank(e, steps, sequences); err != nil {
 								return err
 							}
+							run, next := trainSteps(e), steps
+							if graphs { // this batch's target count may need new graphs, which are captured at their second launch
+								next += 2
+								if err := run(steps, next); err != nil {
+									return err
+								}
+							}
 							before := g.machine.Calls(p.Rank)
-							err = trainSteps(e)(steps, steps+1)
+							err = run(next, next+1)
 							if p.Rank == 0 {
 								calls = launchCalls(before, g.machine.Calls(0))
 							}

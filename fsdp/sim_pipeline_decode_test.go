@@ -10,6 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -44,8 +45,12 @@ func TestPipelineGenerateOnSimulatedGPUsMatchesOneGPU(t *testing.T) {
 		{"fused NF4", forGPUs("qwen2", false), 2, true, true},
 		{"experts with LoRA", mixtureForGPUs(true), 3, true, false},
 		{"attention", forGPUs("qwen3", true), 8, false, false},
+		{"attention", forGPUs("qwen3", true), 2, false, false},
 	} {
 		t.Run(fmt.Sprintf("%s on %d stages", c.name, c.stages), func(t *testing.T) {
+			if c.stages == 8 {
+				testtier.Full(t) // with three stages, a stage's two neighbors already differ
+			}
 			o := Options{
 				Model: withLayers(c.model, c.stages+1), Type: device.F32, GPU: true, Mesh: Mesh{1, c.stages}, Strategy: Pipeline,
 				Decoding: Decoding{Seqs: 2, CacheLen: 8, Prefill: 3, Transient: i%2 == 0},

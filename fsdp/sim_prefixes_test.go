@@ -14,8 +14,8 @@ func TestSharedPrefixesMatchTransformersOnSimulatedGPUs(t *testing.T) {
 	for i, s := range Strategies() {
 		o := Options{Mesh: Mesh{2, 2}, Strategy: s, Recompute: recomputations[i%3], Prefetch: 1, Overlap: i%2 == 0, HeadRows: 24 * (i / 3)}
 		t.Run(fmt.Sprint(s, " ", o.Recompute), func(t *testing.T) {
-			if i%2 == 1 {
-				testtier.Full(t) // the others cover each kind of recomputation
+			if i%2 == 1 || o.Recompute == RecomputeNone {
+				testtier.Full(t) // the others recompute in both ways, and TestImagesMatchTransformersOnSimulatedGPUs not at all
 			}
 			onGPUs(t, 4, randomSimConfig(1, i), cuda.Options{Graphs: true}, func(g *gpus) {
 				checkSharedPrefixes(t, "qwen3", o, g.setup(t, o.Mesh))

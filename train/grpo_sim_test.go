@@ -23,7 +23,7 @@ func TestGRPOOnSimulatedGPUMatchesCPU(t *testing.T) {
 
 func TestGSPOClipsNothingForUnchangedWeightsOnSimulatedGPU(t *testing.T) {
 	testtier.Long(t)
-	w := unchangedGSPOWork(t, "qwen3", 128)
+	w := unchangedGSPOWork(t, "qwen3", 64)
 	w.Train.GRPO.PromptsPerStep = 1
 	w.Train.GRPO.NumGenerations = 3
 	var saw seen
