@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 )
@@ -61,6 +62,21 @@ func PNG(width, height int, seed uint64) []byte {
 		m.Pix[i] = byte(r.Uint32())
 	}
 	var file bytes.Buffer
-	_ = png.Encode(&file, m) // fails only without pixels
+	_ = pngEncoder.Encode(&file, m) // fails only without pixels
 	return file.Bytes()
 }
+
+// pngEncoder reuses its compressors, because creating one costs more than encoding a small image.
+var pngEncoder = png.Encoder{BufferPool: &pngBuffers{}}
+
+// pngBuffers is a png.EncoderBufferPool.
+type pngBuffers struct{ pool sync.Pool }
+
+// Get returns nil if the pool is empty.
+func (p *pngBuffers) Get() *png.EncoderBuffer {
+	b, _ := p.pool.Get().(*png.EncoderBuffer)
+	return b
+}
+
+// Put keeps b for a later Get.
+func (p *pngBuffers) Put(b *png.EncoderBuffer) { p.pool.Put(b) }
