@@ -64,11 +64,6 @@ func manualFiles(t *testing.T) []string {
 	return files
 }
 
-// gatePages run in the gate even if their commands are as released. Other pages use the same commands.
-var gatePages = []string{
-	"README.md", "docs/tutorial.md", "docs/recipes/images.md", "docs/recipes/sql-agent.md", "docs/recipes/tool-calls.md",
-}
-
 // TestManualAtRealSize runs the commands of the README, the tutorial, the recipes and each guide's first example, with
 // the shapes of the models that they name. A command that would compute goes as far as its plan or its RayJob, and then gets
 // the results that its config promises.
@@ -87,10 +82,9 @@ func TestManualAtRealSize(t *testing.T) {
 			if commands == nil {
 				continue
 			}
-			name := strings.TrimPrefix(file, "../../")
-			t.Run(name, func(t *testing.T) {
-				readsModelFromS3 := strings.Contains(fmt.Sprint(commands), "eval s3://") // which gatePages do not
-				if !slices.Contains(gatePages, name) && !readsModelFromS3 && isReleased(file, commands, !runsInFull) {
+			t.Run(strings.TrimPrefix(file, "../../"), func(t *testing.T) {
+				// The README, the tutorial and the recipes use the same commands, but read no model from S3.
+				if !runsInFull && !strings.Contains(fmt.Sprint(commands), "eval s3://") && isReleased(file, commands) {
 					testtier.Full(t)
 				}
 				r := site.newReader(t)
@@ -112,15 +106,15 @@ func TestManualAtRealSize(t *testing.T) {
 	}
 }
 
-// isReleased reports whether a page has that example in the commit GOFSDP_RELEASE, which CI sets to the newest release.
-func isReleased(file string, example [][]string, onlyFirst bool) bool {
+// isReleased reports whether a guide has that example in the commit GOFSDP_RELEASE, which CI sets to the newest release.
+func isReleased(file string, example [][]string) bool {
 	release := os.Getenv("GOFSDP_RELEASE")
 	if release == "" {
 		return false
 	}
 	page, err := exec.Command("git", "show", release+":"+file).Output()
 	return err == nil && slices.ContainsFunc(strings.Split(string(page), exampleMark), func(part string) bool {
-		return slices.EqualFunc(manualCommands(part, onlyFirst), example, slices.Equal)
+		return slices.EqualFunc(manualCommands(part, true), example, slices.Equal)
 	})
 }
 
