@@ -224,7 +224,14 @@ func TestFaultInjection(t *testing.T) {
 		large := s.storage == "large upload"
 		if large {
 			t.Run(fmt.Sprint(s, "/lost/part"), func(t *testing.T) {
-				testFault(t, s, "lost", func(_ int, r *http.Request) bool { return strings.Contains(r.URL.Path, "/part/") })
+				sentPart := false
+				testFault(t, s, "lost", func(_ int, r *http.Request) bool {
+					sentPart = strings.Contains(r.URL.Path, "/part/")
+					return sentPart
+				})
+				if !sentPart {
+					t.Error("no part was uploaded, so no reply was lost")
+				}
 			})
 		}
 		var requests []string
