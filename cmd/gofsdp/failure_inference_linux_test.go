@@ -62,9 +62,6 @@ func TestInferenceOutputSurvivesInjectedFaults(t *testing.T) {
 				f.moment = stepping
 			}
 			t.Run(fmt.Sprintf("%03d %s: %s", i, commands[command][0], f), func(t *testing.T) {
-				if f.kind == garbage || f.kind == "SIGTERM" { // the gate has them in training, and the restart after a kill here
-					testtier.Full(t)
-				}
 				t.Parallel()
 				if f.runInference(t, commands[command], want[command]) > 1 {
 					restarts.Add(1)
