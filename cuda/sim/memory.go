@@ -106,11 +106,11 @@ func (s *space) alloc(c *context, n uint64) *allocation {
 func (a *allocation) poison() {
 	n := len(a.Bytes)
 	first := a.Bytes[:min(n, maxPoisonBytes)]
-	if n < mmapThreshold {
+	if fd, err := poisonFile(); err != nil || n < mmapThreshold { // a limit on file sizes can refuse the file
 		for filled := copy(first, []byte{poison}); filled < len(first); {
 			filled += copy(first[filled:], first[:filled])
 		}
-	} else if err := mapPoison(first); err != nil {
+	} else if err := mapPoison(first, fd); err != nil {
 		panic(fmt.Sprintf("sim: poisoning %v: %v", a, err))
 	}
 	words := a.backing((n + 63) / 64 * 8)
@@ -132,11 +132,7 @@ var poisonFile = sync.OnceValues(func() (int, error) {
 
 // mapPoison replaces the pages of b, the start of an mmap region, with copy-on-write pages of poisonFile.
 // Unlike a fill, this costs nothing for memory that stays untouched, as each stream's cuBLAS workspace does.
-func mapPoison(b []byte) error {
-	fd, err := poisonFile()
-	if err != nil {
-		return err
-	}
+func mapPoison(b []byte, fd int) error {
 	for chunk := range slices.Chunk(b, poisonFileBytes) {
 		const protection, flags = unix.PROT_READ | unix.PROT_WRITE, unix.MAP_PRIVATE | unix.MAP_FIXED | unix.MAP_NORESERVE
 		if _, err := unix.MmapPtr(fd, 0, unsafe.Pointer(&chunk[0]), uintptr(len(chunk)), protection, flags); err != nil {
