@@ -301,7 +301,7 @@ test: need-go need-cc ## Run the quick tests (Go and a C compiler; about four mi
 	$(GO_TEST) -short $(PACKAGES)
 
 .PHONY: test-long
-test-long: need-go need-cc ## Run, in full, the tests that make test skips or samples
+test-long: need-go need-cc ## Run the tests that make test skips or samples; FULL=1 adds the redundant cases
 	@TESTS="$(TESTS)" SKIP="$(SKIP)" tools/test-long.sh $(PACKAGES)
 
 # By default, the race detector delays the exit of each process by a second, and these tests start hundreds.

@@ -9,7 +9,7 @@
 set -euo pipefail
 
 # Property tests follow testtier.Seed.
-[ -n "${FULL:-}" ] || export RAPID_SEED=${RAPID_SEED:-${GOFSDP_SEED:-1}}
+[ -n "${FULL:-}" ] && [ -z "${GOFSDP_SEED:-}" ] || export RAPID_SEED=${RAPID_SEED:-${GOFSDP_SEED:-1}}
 
 # No test may ask a cloud's metadata service for credentials.
 export AWS_EC2_METADATA_DISABLED=true

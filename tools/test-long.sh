@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs, in full, the tests that `go test -short` skips or samples: tools/test-long.sh PACKAGE...
+# Runs the tests that `go test -short` skips or samples: tools/test-long.sh PACKAGE...
 # These are the tests that call testtier.Long, Medium or Sampled, or testing.Short, directly or through a helper
 # in their package's test files, and the scripts that use the [short] condition. If TESTS lists names, only those tests run.
 # Otherwise, SKIP may list names to leave out.
