@@ -41,12 +41,16 @@ func (m Memory) Bounds(op device.Op) Bounds {
 		s.draw()
 	}
 	bounds, c := Bounds{}, contractOf(op)
+	floors := map[device.Addr]float64{} // an input that shares a result's memory has that result's floor
+	for _, o := range s.operands {
+		floors[o.T.Addr] = max(floors[o.T.Addr], c.floor[o.Name])
+	}
 	for _, o := range s.operands {
 		base, squares := s.base[o.T.Addr], s.squares[o.T.Addr]
 		if base == nil {
 			continue
 		}
-		least, relative := max(rms(base), c.floor[o.Name]), tolerance
+		least, relative := max(rms(base), floors[o.T.Addr]), tolerance
 		if slices.Contains(c.rounded, o.Name) {
 			relative += c.roundingError
 		}

@@ -26,6 +26,24 @@ func TestASmallDifferenceOfLargeTermsHasTheirRoom(t *testing.T) {
 	}
 }
 
+// Compare checks the result of an in-place operation under the input's name too.
+func TestInPlaceResultHasItsFloorUnderBothNames(t *testing.T) {
+	memory := testMemory(t, testRand(t))
+	one := func(x float64) device.Tensor { return memory.Floats(device.F32, 1, func(int) float64 { return x }) }
+	x, dOut := one(-5), one(1) // both results are far below the floor
+	for names, op := range map[[2]string]device.Op{
+		{"X", "Out"}:   &device.GELU{X: x, Out: x, N: 1},
+		{"DOut", "DX"}: &device.GELUBackward{X: x, DOut: dOut, DX: dOut, N: 1},
+	} {
+		bounds := memory.Bounds(op)
+		for _, name := range names {
+			if got, want := bounds[name][0], Tolerance(op); got != want {
+				t.Errorf("%s.%s may be off by %v, want %v", device.Name(op), name, got, want)
+			}
+		}
+	}
+}
+
 // mutants are mistakes in what an implementation reads of an operand.
 var mutants = []struct {
 	name   string
