@@ -50,6 +50,7 @@ func TestRowsUnderKey(t *testing.T) {
 	}
 	for content, want := range map[string]string{
 		`{"train":` + rowList(pair, ",", 3) + `, "test":` + rowList(pair, ",", 3) + `}`:             `several lists of rows, ["train" "test"]`,
+		`{"labels": [{"id": 1}], "data":` + rowList(`{"q": "%d", "a": "b"}`, ",", 20) + `}`:         `jq '.["data"]'`,
 		`{"data":` + rowList(`{"title": "%d", "paragraphs": []}`, ",", 3) + `}`:                     `found the columns ["title" "paragraphs"]`,
 		`{"dialog":` + rowList(`{"speaker": "%d", "text": "Hello"}`, ",", 20) + `}`:                 `found the columns ["dialog"]`,
 		`{"question": "Which?", "answer": 7, "sources":` + rowList(`{"text": "%d"}`, ",", 20) + `}`: `found the columns ["question" "answer" "sources"]`,

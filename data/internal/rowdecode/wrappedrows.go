@@ -50,7 +50,8 @@ func (x *Decoder) ChooseList(outline rows.Outline, log func(string, ...any)) (st
 	case best == nil, x.readsAsRow(outline.Row, most, long), x.resemblesRow(members, most, long):
 		return "", nil
 	case len(best) > 1:
-		return "", fmt.Errorf("the JSON object has several lists of rows, %.40q; save the one to read as a file of its own, as with jq '.[%.40q]'", best, best[0])
+		likeliest := slices.MaxFunc(best, func(a, b string) int { return numTexts(members.Get(a)) - numTexts(members.Get(b)) })
+		return "", fmt.Errorf("the JSON object has several lists of rows, %.40q; save the one to read as a file of its own, as with jq '.[%.40q]'", best, likeliest)
 	}
 	log("data: reading the list %.40q of %s", best[0], outline.Path())
 	ignored := nestedDocumentTexts(outline)
@@ -66,6 +67,16 @@ func (x *Decoder) ChooseList(outline rows.Outline, log func(string, ...any)) (st
 			outline.Path(), ignored[:min(len(ignored), maxNamed)], best[0])
 	}
 	return best[0], nil
+}
+
+// numTexts counts the strings among the members of a list's first row.
+func numTexts(list gjson.Result) (n int) {
+	for _, value := range list.Get("0").ForEach {
+		if value.Type == gjson.String {
+			n++
+		}
+	}
+	return n
 }
 
 // nestedDocumentTexts returns the paths of the texts in the outline's objects that a list beside them may be about.
