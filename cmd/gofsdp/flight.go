@@ -27,7 +27,7 @@ func (c *flightCommand) Run(a *app) error {
 		return exit.User(err)
 	}
 	if len(flights) == 0 {
-		return exit.User(fmt.Errorf("%s has no flight recorder dump: ranks write one only when the run fails", c.Directory))
+		return exit.User(fmt.Errorf("%s has no flight recorder dump: ranks write one only when the run fails, and not if they or their agent are killed or suspended", c.Directory))
 	}
 	a.printf("%s", record.FlightReport(flights))
 	return nil
