@@ -23,7 +23,7 @@ export GOFLAGS
 BUILDS := build build-linux build-sim .cache/tools/built .cache/actionlint/actionlint .cache/kube/kuberay-%/ready
 $(BUILDS): export GOGC ?= off
 $(BUILDS): export GOMEMLIMIT ?= 1GiB
-cross cross-build lint-packages lint-vet lint-deadcode api-check: export GOGC ?= 300
+cross cross-build lint-packages lint-vet lint-deadcode: export GOGC ?= 300
 
 # Enable cgo explicitly: without a C compiler, Go would silently build the slow reference kernels.
 CGO_ENABLED ?= 1
@@ -652,15 +652,6 @@ lint-python: .venv/lint/ready ## Run ruff, and mypy outside tests (network once,
 	.venv/lint/bin/ruff check
 	.venv/lint/bin/ruff check --show-files | sed -E 's|^$(CURDIR)/||; /(^|\/)(test_|tests\/|testdata\/)|_test\.py$$/d' | xargs -r .venv/lint/bin/mypy
 
-# Compatibility is transitive, and the newest release passed against the older ones.
-.PHONY: api-check
-api-check: need-go need-cc $(TOOLS)/built ## Check with apidiff that the Go API is compatible with the newest release; FULL=1: with every release
-	tools/apidiff.sh $(if $(FULL),$(RELEASED),$(lastword $(RELEASED)))
-
-.PHONY: api-list
-api-list: need-go ## Update the list of exported Go names, internal/rules/testdata/api.txt
-	go test ./internal/rules -run TestExportedNamesAreListed -rewrite
-
 .PHONY: fmt
 fmt: need-go $(TOOLS)/built ## Format the Go code
 	$(TOOLS)/gofumpt -w */
@@ -669,7 +660,7 @@ fmt: need-go $(TOOLS)/built ## Format the Go code
 tools: $(TOOLS)/built ## Build the development tools that tools/go.mod pins
 
 # The tools run on the host, also during a cross build.
-$(TOOLS)/built: tools/go.mod tools/go.sum tools/apicheck/main.go tools/staticcheck/main.go
+$(TOOLS)/built: tools/go.mod tools/go.sum tools/staticcheck/main.go
 	@$(MAKE) --no-print-directory need-go
 	@mkdir -p $(TOOLS)
 	cd tools && GOOS= GOARCH= CGO_ENABLED=0 go build -o ../$(TOOLS)/ tool

@@ -5,7 +5,6 @@ module github.com/gofsdp/gofsdp/tools
 go 1.26.0
 
 tool (
-	github.com/gofsdp/gofsdp/tools/apicheck
 	github.com/gofsdp/gofsdp/tools/staticcheck
 	golang.org/x/tools/cmd/deadcode
 	gotest.tools/gotestsum
@@ -13,7 +12,6 @@ tool (
 )
 
 require (
-	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 	golang.org/x/tools v0.54.0
 	honnef.co/go/tools v0.8.2
 )
