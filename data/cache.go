@@ -13,6 +13,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/base/usercache"
 )
 
 // cache is a directory of token files and trained tokenizers, each named by a
@@ -26,11 +27,10 @@ type cache struct {
 // newCache uses dir, or gofsdp in the user's cache directory.
 func newCache(dir string, log func(string, ...any)) (cache, error) {
 	if dir == "" {
-		user, err := os.UserCacheDir()
-		if err != nil {
-			return cache{}, fmt.Errorf("data.cache_dir: no directory for token files: %w; set data.cache_dir", err)
+		var err error
+		if dir, err = usercache.Dir(); err != nil {
+			return cache{}, fmt.Errorf("data.cache_dir: no directory for token files: %w; set data.cache_dir to a directory that can be written", err)
 		}
-		dir = filepath.Join(user, "gofsdp")
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return cache{}, fmt.Errorf("data.cache_dir: %w; set data.cache_dir to a directory that can be written", err)

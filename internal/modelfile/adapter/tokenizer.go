@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/usercache"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -252,7 +253,7 @@ func (f *Folder) dirWith(files, own companions) (string, error) {
 
 // store writes the files to a directory that is named after their content. Processes may do so at once.
 func (files companions) store() (string, error) {
-	cache, err := os.UserCacheDir()
+	cache, err := usercache.Dir()
 	if err != nil {
 		return "", err
 	}
@@ -260,7 +261,7 @@ func (files companions) store() (string, error) {
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		fmt.Fprintf(h, "%s %x\n", name, sha256.Sum256(files[name]))
 	}
-	dir := filepath.Join(cache, "gofsdp", "adapter-tokenizers", fmt.Sprintf("%.10x", h.Sum(nil)))
+	dir := filepath.Join(cache, "adapter-tokenizers", fmt.Sprintf("%.10x", h.Sum(nil)))
 	errs := []error{os.MkdirAll(dir, 0o777)}
 	for name, content := range files {
 		errs = append(errs, atomicfile.EnsureContent(filepath.Join(dir, name), content, 0o666))

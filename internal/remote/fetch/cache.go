@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/diskspace"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/base/usercache"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 )
 
@@ -84,11 +85,11 @@ func orUserCache(cacheDir string) (string, error) {
 	if cacheDir != "" {
 		return cacheDir, nil
 	}
-	user, err := os.UserCacheDir()
+	dir, err := usercache.Dir()
 	if err != nil {
-		return "", fmt.Errorf("no directory for downloads: %w; set XDG_CACHE_HOME", err)
+		return "", fmt.Errorf("no directory for downloads: %w; set data.cache_dir or XDG_CACHE_HOME to a writable directory", err)
 	}
-	return filepath.Join(user, "gofsdp"), nil
+	return dir, nil
 }
 
 func cacheObject(ctx context.Context, o store.Object, blob, link string) (err error) {

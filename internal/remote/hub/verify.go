@@ -14,6 +14,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/usercache"
 )
 
 // A blob is named after its hash, but a writer that shared its partial file with another node
@@ -24,8 +25,8 @@ import (
 func (d *downloader) stampPaths(digest string, blob fs.FileInfo) []string {
 	name := fmt.Sprintf("%s-%d-%d", digest, blob.Size(), blob.ModTime().UnixNano())
 	paths := []string{filepath.Join(d.repo.Dir, ".verified", name)}
-	if user, err := os.UserCacheDir(); err == nil {
-		paths = append(paths, filepath.Join(user, "gofsdp", "verified", name))
+	if cache, err := usercache.Dir(); err == nil {
+		paths = append(paths, filepath.Join(cache, "verified", name))
 	}
 	return paths
 }

@@ -29,6 +29,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/base/usercache"
 	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
@@ -222,7 +223,7 @@ func hasRemoteBase(cfg *config.Config) bool {
 // explainLocalCache replaces an error about a file of this machine's data cache, whose advice to set data.cache_dir
 // would have no effect here. It returns other errors unchanged.
 func explainLocalCache(err error) error {
-	user, homeErr := os.UserCacheDir()
+	cache, homeErr := usercache.Path()
 	if err != nil && homeErr != nil {
 		return fmt.Errorf("%w; on this machine, set HOME or pass --no-check", err)
 	}
@@ -230,7 +231,6 @@ func explainLocalCache(err error) error {
 	if !ok {
 		return err
 	}
-	cache := filepath.Join(user, "gofsdp")
 	isWithin := func(dir, name string) bool { return strings.HasPrefix(name+"/", dir+"/") }
 	if !isWithin(cache, failed.Path) && !isWithin(failed.Path, cache) { // creating it may fail at a parent
 		return err
