@@ -14,8 +14,8 @@ import (
 // WriteFileAtomic writes data to path so that a reader, and a machine after a
 // power cut, finds the old file or the new one and never a part: a temporary
 // file beside it, fsync, rename, fsync of the directory. perm is as for
-// os.WriteFile, but an existing file's own is not kept. An error leaves the old
-// file and nothing else.
+// os.WriteFile, and also limits the permissions that an existing file keeps. An
+// error leaves the old file and nothing else.
 func WriteFileAtomic(path string, data []byte, perm fs.FileMode) error {
 	return writeError(path, atomicfile.Write(path, data, perm))
 }

@@ -6,7 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 )
 
 // These markers, each on its own line, delimit the part of a Markdown file that Splice
@@ -46,11 +46,7 @@ func (s *Set) Splice(file string) error {
 	if bytes.Equal(out.Bytes(), text) {
 		return nil
 	}
-	info, err := os.Stat(file)
-	if err != nil {
-		return err
-	}
-	return record.WriteFileAtomic(file, out.Bytes(), info.Mode().Perm())
+	return atomicfile.WriteOutput(file, atomicfile.Kind{}, atomicfile.Content(out.Bytes())) // the markers show its kind
 }
 
 // markerLine returns the byte offset of marker, which must be alone on exactly one line.

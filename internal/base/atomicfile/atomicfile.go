@@ -16,19 +16,26 @@ import (
 	"syscall"
 )
 
-// Write replaces the file at path with data. The new file has mode perm (before
-// umask), whatever the old file's mode was.
+// Write replaces the file at path with data. A new file has mode perm (before
+// umask). A replaced file keeps those of its permissions that perm has.
 func Write(path string, data []byte, perm fs.FileMode) error {
-	return WriteFunc(path, perm, func(f *os.File) error {
-		_, err := f.Write(data)
-		return err
-	})
+	return WriteFunc(path, perm, Content(data))
 }
 
 // WriteFunc is like Write, with the content produced by fill, which must not
 // close the file. If fill fails or panics, path is left unchanged.
 func WriteFunc(path string, perm fs.FileMode, fill func(*os.File) error) error {
-	return writeTemp(path, perm, fill, func(temp string) error { return rename(temp, path) })
+	old, err := os.Lstat(path)
+	replaces := err == nil && old.Mode().IsRegular()
+	if replaces {
+		perm &= old.Mode().Perm()
+	}
+	return writeTemp(path, perm, fill, func(temp string) error {
+		if replaces {
+			_ = os.Chmod(temp, perm) // undoes the umask; some file systems have no modes
+		}
+		return rename(temp, path)
+	})
 }
 
 // writeTemp fills and syncs a temporary file for path, and removes it unless commit has renamed it.

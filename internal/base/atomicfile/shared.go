@@ -35,10 +35,7 @@ func EnsureContent(path string, content []byte, perm fs.FileMode) error {
 	if stored, err := os.ReadFile(path); err == nil && bytes.Equal(stored, content) {
 		return nil
 	}
-	return writeShared(path, old, perm, func(f *os.File) error {
-		_, err := f.Write(content)
-		return err
-	})
+	return writeShared(path, old, perm, Content(content))
 }
 
 // writeShared replaces old, which is nil for a missing file. Any other file at path is another writer's result.

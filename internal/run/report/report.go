@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/record"
@@ -107,6 +108,10 @@ func (r *Report) WritePage(ctx context.Context, location string) (string, error)
 	page, err := r.html()
 	if err != nil {
 		return "", err
+	}
+	if location != "" && !store.IsURI(location) {
+		kind := atomicfile.Kind{Name: "an HTML page", Signature: "<!doctype html>"}
+		return location, atomicfile.WriteOutput(location, kind, atomicfile.Content(page))
 	}
 	location = cmp.Or(location, store.Join(r.location, pageFile))
 	store.SetEncryption(store.Join(location, ".."), r.run.config["run.s3_encryption"]) // also for the serving files beside it

@@ -68,7 +68,7 @@ func WritePackage(ctx context.Context, files *bundle.Bundle, output string) (str
 		}
 		output = fmt.Sprintf("gofsdp-%.12s.zip", digest)
 	}
-	err := atomicfile.WriteFunc(output, 0o644, func(f *os.File) error {
+	err := atomicfile.WriteOutput(output, atomicfile.Kind{Name: "a zip file", Signature: "PK"}, func(f *os.File) error {
 		_, err := files.WriteZip(ctx, f)
 		return err
 	})
