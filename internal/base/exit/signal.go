@@ -6,6 +6,7 @@ import (
 	"os/signal"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -39,9 +40,13 @@ func OnQuit(f func()) (remove func()) {
 	return func() { quitHook.CompareAndSwap(&f, nil) }
 }
 
-// HandleSignals returns a context that the first SIGINT or SIGTERM cancels; a second
-// one ends the process. SIGUSR1 also cancels it, but never ends the process. It is for
-// package main.
+// duplicateWindow is how long further signals count as copies of the first. Wrappers such as
+// timeout(1) deliver one stop twice: to their child, and to its process group.
+const duplicateWindow = time.Second
+
+// HandleSignals returns a context that the first SIGINT or SIGTERM cancels; another one
+// after duplicateWindow ends the process. SIGUSR1 also cancels it, but never ends the
+// process. It is for package main.
 func HandleSignals() (ctx context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	interrupt := make(chan os.Signal, 1)
@@ -55,7 +60,7 @@ func HandleSignals() (ctx context.Context, stop func()) {
 		for {
 			select {
 			case s := <-interrupt:
-				signal.Stop(interrupt)
+				time.AfterFunc(duplicateWindow, func() { signal.Stop(interrupt) })
 				cancel(Signal(s.(syscall.Signal)))
 			case <-evict:
 				cancel(ErrEvicted)
