@@ -270,3 +270,30 @@ func FuzzDecode(f *testing.F) {
 		m.resize(8, 12)
 	})
 }
+
+func TestResolveFollowsLinksIntoOwnHubCache(t *testing.T) {
+	t.Chdir(t.TempDir())
+	const snapshot = "hub/datasets--a--b/snapshots/c"
+	for _, c := range []struct {
+		root, target string
+		allowed      bool
+	}{
+		{snapshot, "hub/datasets--a--b/blobs/1", true},
+		{snapshot, "hub/blobs/02/2", true},
+		{snapshot + "/images", "hub/blobs/ff/3", true},
+		{snapshot, "hub/datasets--x--y/blobs/4", false},
+		{snapshot, "other/blobs/02/5", false},
+		{snapshot, "hub/private/02/6", false},
+		{"hub/datasets--a--b/plain", "hub/blobs/02/7", false},
+	} {
+		target, _ := filepath.Abs(c.target)
+		name := filepath.Base(target) + ".png"
+		must(t, os.MkdirAll(c.root, 0o777))
+		must(t, os.MkdirAll(filepath.Dir(target), 0o777))
+		must(t, os.WriteFile(target, nil, 0o666))
+		must(t, os.Symlink(target, filepath.Join(c.root, name)))
+		if _, err := Resolve(c.root, name); (err == nil) != c.allowed {
+			t.Errorf("%+v: got %v", c, err)
+		}
+	}
+}

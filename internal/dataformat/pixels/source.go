@@ -58,7 +58,7 @@ func Join(root, name string) string {
 
 // Resolve is Join without symbolic links. The image must be below root, so that a dataset cannot make
 // a run read other files. A link there may also lead into one of linkTargets, or from a snapshot of the
-// Hugging Face cache to the blobs of the same repository.
+// Hugging Face cache to that cache's blobs.
 func Resolve(root, name string, linkTargets ...string) (string, error) {
 	if strings.Contains(strings.TrimPrefix(name, "file://"), "://") {
 		return "", errors.New("URLs are not fetched; download the image, and give its path")
@@ -91,12 +91,23 @@ func Resolve(root, name string, linkTargets ...string) (string, error) {
 		resolved, err := filepath.EvalSymlinks(absolute)
 		return dir != "" && err == nil && isBelow(resolved, real)
 	}
-	blobs := filepath.Dir(real)
-	isBlob := filepath.Base(blobs) == "blobs" && isBelow(filepath.Join(filepath.Dir(blobs), "snapshots"), realRoot)
-	if !isBlob && !slices.ContainsFunc(linkTargets, isTarget) {
+	if !isCacheBlob(realRoot, real) && !slices.ContainsFunc(linkTargets, isTarget) {
 		return "", &LinkError{root, path, real}
 	}
 	return real, nil
+}
+
+// isCacheBlob reports whether root is in a snapshot of a Hugging Face cache, and path is a blob of that repository
+// (REPO/blobs/HASH) or of the cache's shared store (blobs/XX/HASH).
+func isCacheBlob(root, path string) bool {
+	dir := filepath.Dir(path)
+	if filepath.Base(dir) == "blobs" {
+		return isBelow(filepath.Join(filepath.Dir(dir), "snapshots"), root)
+	}
+	store := filepath.Dir(dir)
+	inCache, _ := filepath.Rel(filepath.Dir(store), root) // both are absolute
+	repo, inRepo, _ := strings.Cut(inCache, "/")
+	return filepath.Base(store) == "blobs" && strings.Contains(repo, "--") && isBelow("snapshots", inRepo)
 }
 
 func isBelow(dir, path string) bool {

@@ -326,3 +326,24 @@ func TestCancelDuringDownload(t *testing.T) {
 		t.Errorf("error = %v, want context.Canceled", err)
 	}
 }
+
+// Since 1.32, huggingface_hub makes a repository's blobs links into a shared store, where they have other names.
+func TestBlobInSharedStoreIsReused(t *testing.T) {
+	f := newFixture(t)
+	f.must(f.fetch())
+	blob, err := filepath.EvalSymlinks(filepath.Join(f.repo.Snapshot(f.commit), "model.safetensors"))
+	f.must(err)
+	shared := filepath.Join("blobs", "ab", strings.Repeat("ab", 32))
+	f.must(os.MkdirAll(filepath.Join(f.repo.Dir, "..", filepath.Dir(shared)), 0o777))
+	f.must(os.Rename(blob, filepath.Join(f.repo.Dir, "..", shared)))
+	f.must(os.Symlink(filepath.Join("..", "..", shared), blob))
+
+	files := demoFiles()
+	files["config.json"] = "newer"
+	f.publish(files, "")
+	f.must(Fetch(t.Context(), demo, Options{Revision: f.commit, Weights: true}))
+	f.wantFile("model.safetensors", weights)
+	if n := f.hub.Downloads("model.safetensors"); n != 1 {
+		t.Errorf("the weights were downloaded %d times", n)
+	}
+}

@@ -41,14 +41,15 @@ func (d *downloader) stamp(digest string, blob fs.FileInfo) {
 }
 
 // intact reports whether path, a blob or a snapshot's link to one, exists and has the content
-// that the blob's name promises. Other files have no hash, and count as intact.
+// that the blob's name promises. Other files have no hash, and count as intact. A blob may itself
+// be a link into the cache's shared store, whose names are Xet hashes.
 func (d *downloader) intact(ctx context.Context, path string) bool {
 	info, err := os.Stat(path)
 	if err != nil {
 		return false
 	}
 	digest := filepath.Base(path)
-	if target, err := os.Readlink(path); err == nil {
+	if target, err := os.Readlink(path); err == nil && filepath.Dir(path) != filepath.Join(d.repo.Dir, "blobs") {
 		digest = filepath.Base(target)
 	}
 	stamps := d.stampPaths(digest, info)
