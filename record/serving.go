@@ -31,6 +31,8 @@ type Agent struct {
 	NewTurnAfterReply  bool `json:"new_turn_after_reply,omitempty"` // its last message was the assistant's, and was not continued
 	ReasoningSeparated bool `json:"reasoning_separated,omitempty"`
 	ReasoningInContent bool `json:"reasoning_in_content,omitempty"`
+
+	StopStrings int `json:"stop_strings,omitempty"` // the most in one request
 	// DroppedToolFields are those of tools that the prompts lacked, such as strict. VLLMFields are those of requests
 	// that other servers ignore. Spaces separate the names.
 	DroppedToolFields string `json:"dropped_tool_fields,omitempty"`

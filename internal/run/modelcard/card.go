@@ -132,6 +132,7 @@ func (b Base) serving(kind Kind) (s string) {
 		s = fmt.Sprintf("\n\nIt was trained on videos, with %v frames per second, at most %d frames of a file and at most %d tokens per pair of frames. "+
 			"Frames were chosen as by qwen-vl-utils; given a file, transformers and vLLM choose others. %s Images are limited to %d tokens.",
 			v.FPS, v.MaxFrames, v.FrameTokens, serving.VideoVersionNote, b.ImageTokens)
+		s += " For those frames, start vLLM with " + code(strings.Join(serving.VLLMVideoFlags(v), " ")) + ". " + serving.VideoTrustNote
 	} else if b.ImageTokens > 0 {
 		size, flags := fmt.Sprint("at most ", b.ImageTokens), fmt.Sprint("--image-max-tokens ", b.ImageTokens)
 		if n := min(b.ImageMinTokens, b.ImageTokens); n > 0 {

@@ -30,6 +30,9 @@ func servingSection(settings map[string]string, r *record.Run) string {
 	if flags := serving.VLLMFlags(d); flags != nil {
 		out += "- vLLM: " + code(strings.Join(flags, " ")) + "\n"
 	}
+	if variables := serving.VLLMVariables(d); variables != "" {
+		out += "- vLLM's environment: " + code(strings.TrimSpace(variables)) + "\n"
+	}
 	if d.Serving.SpecialTokens {
 		out += "- The answers have special tokens. Send vLLM `\"skip_special_tokens\": false`. Ollama drops them.\n"
 	}

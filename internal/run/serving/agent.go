@@ -1,6 +1,7 @@
 package serving
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -61,6 +62,15 @@ func agentObstacle(a record.Agent) string {
 		return ""
 	}
 	return "the agent sends " + codeList(a.VLLMFields) + ", which only vLLM applies; use vLLM"
+}
+
+// VLLMVariables returns the environment variables that vLLM needs, each followed by a space.
+func VLLMVariables(d record.Data) string {
+	const defaultStopStrings = 4
+	if n := d.Serving.Agent.StopStrings; n > defaultStopStrings {
+		return fmt.Sprintf("VLLM_MAX_STOP_STRINGS=%d ", n)
+	}
+	return ""
 }
 
 // codeList formats the identifiers among some words, which may come from an edited record.

@@ -28,6 +28,8 @@ func TestGuideServesTheAPIThatTheAgentWasTrainedOn(t *testing.T) {
 		{record.Agent{Tools: true, ReasoningInContent: true}, []string{noParser}, []string{parser, "--skip-chat-parsing"}},
 		{record.Agent{Tools: true, ReasoningInContent: true, ReasoningSeparated: true}, []string{parser, "separate_reasoning: true"}, nil},
 		{record.Agent{VLLMFields: "skip_special_tokens"}, []string{"`skip_special_tokens`, which only vLLM"}, []string{"llama-server -m", "FROM"}},
+		{record.Agent{StopStrings: 4}, []string{"\nvllm serve"}, []string{"VLLM_MAX"}},
+		{record.Agent{StopStrings: 5}, []string{"\nVLLM_MAX_STOP_STRINGS=5 vllm serve"}, nil},
 		{record.Agent{NewTurnAfterReply: true}, []string{"--no-prefill-assistant"}, []string{"FROM"}},
 	} {
 		c.agent.Function = true

@@ -83,15 +83,19 @@ func (m Model) fullModel() (dir string, commands []string) {
 
 func (m Model) writeVLLM(p *page) {
 	p.paragraph("## vLLM")
+	serve := VLLMVariables(m.Data) + "vllm serve "
 	if a := m.Adapter; a != nil && a.mergeReason() == "" && !m.hasVideos() {
-		p.code("sh", command("vllm serve "+text.ShellJoin(a.Base)+" --host 127.0.0.1", append(m.adapterFlags(), VLLMFlags(m.Data)...)...))
+		p.code("sh", command(serve+text.ShellJoin(a.Base)+" --host 127.0.0.1", append(m.adapterFlags(), VLLMFlags(m.Data)...)...))
 		p.paragraph("Request the model `tuned`. The server also lists the base, which answers without the adapter.")
 	} else {
 		if a != nil {
 			p.paragraph("Merge the adapter first, because %s.", cmp.Or(a.mergeReason(), "the base's processor would resize the frames of videos"))
 		}
 		dir, commands := m.fullModel()
-		p.code("sh", append(commands, command("vllm serve ./"+dir+" --host 127.0.0.1 --served-model-name tuned", m.vLLMFlags()...))...)
+		p.code("sh", append(commands, command(serve+"./"+dir+" --host 127.0.0.1 --served-model-name tuned", m.vLLMFlags()...))...)
+	}
+	if m.hasVideos() {
+		p.paragraph("%s", VideoTrustNote)
 	}
 	if fields := m.Data.Serving.Agent.DroppedToolFields; fields != "" {
 		p.paragraph("**Remove %s from the agent's tools.** The prompts of training lacked that, and vLLM would print it.", codeList(fields))

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
 )
 
@@ -13,12 +14,20 @@ const VideoVersionNote = "Use transformers 5.27.1 or newer, also under vLLM: old
 
 func (m Model) hasVideos() bool { return m.Videos.FrameTokens > 0 }
 
-// vLLMFlags returns VLLMFlags, and for videos the flag without which the server keeps only 32 frames.
+// VideoTrustNote explains the flag that the requests with videos need.
+const VideoTrustNote = "vLLM 0.31 and newer accept the frames' times only with `--trust-request-mm-kwargs`; omit it for older releases. " +
+	"It also lets clients raise the server's use of memory and time, so admit only trusted ones."
+
+// VLLMVideoFlags returns the flags without which vLLM keeps only 32 frames, and refuses a request that has their times.
+func VLLMVideoFlags(v pixels.VideoLimits) []string {
+	return []string{fmt.Sprintf(`--media-io-kwargs '{"video": {"num_frames": %d}}'`, v.MostFrames), "--trust-request-mm-kwargs"}
+}
+
 func (m Model) vLLMFlags() []string {
 	if !m.hasVideos() {
 		return VLLMFlags(m.Data)
 	}
-	return append(VLLMFlags(m.Data), fmt.Sprintf(`--media-io-kwargs '{"video": {"num_frames": %d}}'`, m.Videos.MostFrames))
+	return append(VLLMFlags(m.Data), VLLMVideoFlags(m.Videos)...)
 }
 
 // framesCode follows package videofile's scan and Choose, and package pixels' frames and FrameGrid.

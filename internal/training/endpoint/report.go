@@ -80,6 +80,7 @@ func (r *Report) addRequest(c *Call) {
 	r.Agent = mergeAgents(r.Agent, record.Agent{
 		Tools: q.Tools != "", NewTurnAfterReply: q.Messages[len(q.Messages)-1].Role == chat.Assistant && !q.Continue,
 		DroppedToolFields: strings.Join(q.droppedOfTools, " "), VLLMFields: strings.Join(q.vllmFields(), " "),
+		StopStrings: len(q.stops),
 	})
 }
 
@@ -105,6 +106,7 @@ func mergeAgents(a, b record.Agent) record.Agent {
 		NewTurnAfterReply:  a.NewTurnAfterReply || b.NewTurnAfterReply,
 		ReasoningSeparated: a.ReasoningSeparated || b.ReasoningSeparated,
 		ReasoningInContent: a.ReasoningInContent || b.ReasoningInContent,
+		StopStrings:        max(a.StopStrings, b.StopStrings),
 		DroppedToolFields:  union(a.DroppedToolFields, b.DroppedToolFields),
 		VLLMFields:         union(a.VLLMFields, b.VLLMFields),
 	}
