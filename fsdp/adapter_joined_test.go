@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -61,7 +60,7 @@ func TestJoinedAdaptersSaveGEMMs(t *testing.T) {
 			c.change(&o)
 		}
 		joined := count(o)
-		o.Adapter = lora.Separate(o.Adapter)
+		o.GPU = false
 		if saved := count(o) - joined; saved != c.saved {
 			t.Errorf("%s: joining saves %d GEMMs, want %d", name, saved, c.saved)
 		}
@@ -92,7 +91,7 @@ func TestJoinedAdaptersMatchSeparateOnes(t *testing.T) {
 			Decoding: Decoding{Seqs: 1, CacheLen: 8, Prefill: 4},
 		}, "")
 		separate := joined
-		separate.Adapter = lora.Separate(joined.Adapter)
+		separate.GPU = false
 		b, weights := packed(rand.New(rand.NewPCG(1, 1)), 1, joined.SeqLen, c.Vocab), initialWeights(joined)
 		got, want := runStep(t, joined, nil, weights, b), runStep(t, separate, nil, weights, b)
 		if !slices.Equal(got.losses, want.losses) {

@@ -106,19 +106,13 @@ func (p *Plan) decodeBuffers() {
 	if marksDrafts {
 		fields = append(fields, ints("draft rows", rows))
 	}
-	hasTable := !p.sketch || d.CacheTokens > 0 // other sketches decide the batches of existing configurations
-	if hasTable {
-		fields = append(fields, ints("page table", d.Seqs*device.PageCount(d.CacheLen)))
-	}
+	fields = append(fields, ints("page table", d.Seqs*device.PageCount(d.CacheLen)))
 	in := p.exchange("new tokens", Inputs, fields...)
 	if p.samplesOnDevice() {
 		p.gen.sampler, p.gen.uniform = in[5], in[6]
 		p.gen.draws = p.exchange("sampled tokens", Outputs, ints("sampled tokens", results*d.resultRows()))[0]
 	}
-	p.gen.in = model.DecodeInputs{IDs: in[0], Pos: in[1], Cached: in[2], Slot: in[3], Last: in[4]}
-	if hasTable {
-		p.gen.in.Pages = in[len(in)-1]
-	}
+	p.gen.in = model.DecodeInputs{IDs: in[0], Pos: in[1], Cached: in[2], Slot: in[3], Last: in[4], Pages: in[len(in)-1]}
 	if p.hasImages() {
 		p.gen.in.Images.Text = in[imageFields]
 		p.gen.in.Cos = in[imageFields+1]

@@ -28,9 +28,8 @@ type Sampling struct {
 	OnHost func(prompt int, logits []float32) Draw
 }
 
-// samplesOnDevice reports whether the passes end with sampling. A sketch leaves it out where it can,
-// because sketches decide the batches of existing configurations.
-func (p *Plan) samplesOnDevice() bool { return p.Decoding.Sample || p.GPU && !p.sketch }
+// samplesOnDevice reports whether the passes end with sampling.
+func (p *Plan) samplesOnDevice() bool { return p.Decoding.Sample || p.GPU }
 
 // Sample is Generate with sampling on the device, which needs Decoding.Sample or Options.GPU. A temperature of 0 is greedy.
 //

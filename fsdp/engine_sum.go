@@ -6,9 +6,9 @@ import "github.com/gofsdp/gofsdp/device"
 const bulkSumLen = 8192
 
 // sumsInBulk reports whether the plan has a second, larger all-reduce for Engine.Sum. Ranks exchange tables of
-// replies and losses with it, which would take thousands of runs of Plan.Agree. For sketches, see sketchesRollouts.
+// replies and losses with it, which would take thousands of runs of Plan.Agree.
 func (p *Plan) sumsInBulk() bool {
-	return p.Mesh.Size() > 1 && (p.Eval || p.Decoding.Seqs > 0) && (!p.sketch || p.sketchesRollouts())
+	return p.Mesh.Size() > 1 && (p.Eval || p.Decoding.Seqs > 0)
 }
 
 // sumsHostValues reports whether prog is one of the programs of Engine.Sum.

@@ -49,8 +49,7 @@ func sketchStages(o Options, level detail) (*Plan, error) {
 	})
 }
 
-// sketchesRollouts reports whether p is a sketch of training on its own samples. Other sketches decide
-// the batches of existing configurations, so they must keep their figures.
+// sketchesRollouts reports whether p is a sketch of training on its own samples.
 func (p *Plan) sketchesRollouts() bool {
 	return p.sketch && p.Decoding.Sample && (p.RowWeights || p.KnownRowWeights)
 }

@@ -140,7 +140,7 @@ func (b *builder) Adapters() *lora.Operands { return b.plan.adapters }
 
 // joinsAdapters reports whether adapters with the same input share GEMMs. That saves memory traffic, which
 // bounds them on GPUs. CPUs keep them apart, because their skinny kernels take ranks of at most 32.
-func (o *Options) joinsAdapters() bool { return o.GPU && lora.Joinable(o.Adapter) }
+func (o *Options) joinsAdapters() bool { return o.GPU && o.Adapter != nil }
 
 // keepsLowRank reports whether recomputed blocks keep the adapters' low-rank activations, which saves a pass over
 // each input for a rank's elements per row. A plan that recomputes every block has no memory to spare.

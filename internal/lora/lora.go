@@ -20,25 +20,7 @@ type Spec struct {
 	// BF16Scales holds NF4's absmax values in bf16. Each is the magnitude of a weight, so that is
 	// exact for a base that is stored in bf16.
 	BF16Scales bool
-	// Separate gives each adapter its own GEMMs on GPUs too, and recomputes them with their block.
-	//
-	// Deprecated: it only reproduces the slower plans of earlier releases. Leave it false.
-	Separate bool `json:",omitempty"`
 }
-
-// Separate returns a copy of s, or nil for nil, whose plans set neither Operands.Join nor KeepLowRank.
-// It is not a method, because package fsdp exports Spec.
-func Separate(s *Spec) *Spec {
-	if s == nil {
-		return nil
-	}
-	separate := *s
-	separate.Separate = true
-	return &separate
-}
-
-// Joinable reports whether s is neither nil nor a result of Separate.
-func Joinable(s *Spec) bool { return s != nil && !s.Separate }
 
 // Module is a projection with an adapter: y = xWᵀ + Scale·xAᵀBᵀ.
 type Module struct {

@@ -37,16 +37,12 @@ func Units(v model.Vision, out int) []model.Unit {
 	if t.PatchBias {
 		t.add(patchModule+".bias", model.Zero, v.Hidden)
 	}
-	attended := v.Hidden
-	if t.PaddedWeights {
-		attended = v.Heads * Tower{Vision: v, GPU: true}.paddedHeadSize()
-	}
 	for l := range v.Layers {
 		b := blockName(l)
 		t.begin(fmt.Sprint("vision block ", l))
 		t.norm(b+"norm1", v.Hidden)
-		t.linear(b+"attn.qkv", v.Hidden, 3*attended)
-		t.linear(b+"attn.proj", attended, v.Hidden)
+		t.linear(b+"attn.qkv", v.Hidden, 3*v.Hidden)
+		t.linear(b+"attn.proj", v.Hidden, v.Hidden)
 		t.norm(b+"norm2", v.Hidden)
 		t.mlp(b+"mlp.", t.MLP, v.Hidden, v.MLP, v.Hidden)
 	}

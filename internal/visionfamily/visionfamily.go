@@ -7,9 +7,6 @@ const (
 	Qwen3VL  = "" // also Qwen3.5 and later
 	Qwen25VL = "qwen2_5_vl"
 	Qwen2VL  = "qwen2_vl"
-
-	// PaddedQwen3VL is Qwen3VL with Design.PaddedWeights. No model has it.
-	PaddedQwen3VL = "padded"
 )
 
 // Design describes one family's tower.
@@ -27,10 +24,6 @@ type Design struct {
 	PixelBoxes bool
 	// VideoTime is how the decoder learns the time of each pair of a video's frames.
 	VideoTime VideoTime
-
-	// PaddedWeights widens attention's projections to the GPU's head size. It reproduces the memory and
-	// time by which older configurations chose their batches, and is only for predictions.
-	PaddedWeights bool
 }
 
 // VideoTime is a way to order the pairs of frames of a video.
@@ -87,10 +80,5 @@ var designs = map[string]Design{
 
 // Of returns a family's design, or the zero value if the family is unknown.
 func Of(family string) Design {
-	if family == PaddedQwen3VL {
-		d := designs[Qwen3VL]
-		d.PaddedWeights = true
-		return d
-	}
 	return designs[family]
 }

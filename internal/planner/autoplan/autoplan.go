@@ -29,17 +29,6 @@ type Memory struct {
 	PipelineGPUOverhead int64
 	// Withheld is GPU memory that a plan leaves free if it can, because the overhead was underestimated.
 	Withheld int64
-	// Released, unless nil, has the overheads as v0.11 estimated them, and the GPU memory that it took to be available.
-	Released *Memory
-}
-
-// AsReleased returns m with the estimates on which the batches of older configurations depend.
-func (m Memory) AsReleased() Memory {
-	if old := m.Released; old != nil {
-		m.GPU, m.GPUOverhead = old.GPU, old.GPUOverhead
-		m.FlatGPUOverhead, m.PipelineGPUOverhead = old.FlatGPUOverhead, old.PipelineGPUOverhead
-	}
-	return m
 }
 
 // GPUOverheadOn returns the GPU memory that a rank of the mesh needs beyond its plan.

@@ -163,7 +163,6 @@ func ForGPUs(g GPUs) Profile {
 	p.GPU, p.SMs = g.Name, cmp.Or(g.SMs, p.SMs)
 	p.GPUs, p.Memory, p.HostMemory = 0, 0, 0
 	p.EFA = g.EFA
-	p.detected = g
 	return p
 }
 
@@ -220,26 +219,6 @@ func (g GPUs) nearest() gpuType {
 		}
 	}
 	return slices.MinFunc(cards, func(a, b gpuType) int { return slices.Compare(distances(a), distances(b)) })
-}
-
-// AsReleased returns p as v0.11 priced it, because the batches of older configurations depend on that. An unlisted
-// model had the L4's rates, all kernels of a listed one had half of its peak, and its SMs were guessed from its name.
-func (p Profile) AsReleased() Profile {
-	if p.detected.Major > 0 {
-		p = ForGPUs(GPUs{Name: p.detected.Name, Link: p.detected.Link})
-	}
-	// A profile that was sent to a rank no longer knows its origin, so built-in rates are recognized by their values.
-	for _, card := range cards {
-		if p.GPUMajor == card.major && p.BF16 == card.gemm() {
-			p.BF16 = assumed(card.halfPeak * 1e12)
-		}
-	}
-	if p.GPUMajor == a100Large.major && p.MemoryBandwidth == assumed(a100Large.memory*1e9) {
-		p.MemoryBandwidth = assumed(a100.memory * 1e9)
-	}
-	p.Attention, p.GroupedGEMM = Rate{}, Rate{}
-	p.SMs = 0
-	return p
 }
 
 // gpuModel strips the memory size from names such as "NVIDIA A100-PCIE-80GB".

@@ -2,8 +2,6 @@ package hardware
 
 import (
 	"cmp"
-	"encoding/json"
-	"errors"
 	"math"
 	"os"
 	"testing"
@@ -30,16 +28,13 @@ func TestUnlistedGPUGetsNearestRates(t *testing.T) {
 		if err != nil || p.Name != c.want+" (the nearest to "+c.name+")" || p.BF16 != want.BF16 || p.SMs != c.sms || p.IntraNode.Value > 12e9 {
 			t.Errorf("%s: got %+v, want %s over PCIe (%v)", c.name, p, c.want, err)
 		}
-		if old := p.AsReleased(); old != ForGPU(c.name) || old.BF16.Value != 60e12 {
-			t.Errorf("%s: older configurations get %+v, want the L4's rates", c.name, old)
-		}
 	}
 }
 
 func TestDisabledPeerAccessIsPricedAsPCIe(t *testing.T) {
 	p := ForGPUs(GPUs{Name: h100.name, Major: 9, Link: NVLink, NoPeerAccess: true})
-	if now, old := p.IntraNode.Value, p.AsReleased().IntraNode.Value; now != 12e9 || old != 340e9 {
-		t.Errorf("%g B/s, and %g for the batches of older configurations", now, old)
+	if got := p.IntraNode.Value; got != 12e9 {
+		t.Errorf("got %g B/s", got)
 	}
 }
 
@@ -77,26 +72,6 @@ func TestOwnKernelsStayBelowFlashAttention2(t *testing.T) {
 	}
 }
 
-func TestAsReleasedRestoresRates(t *testing.T) {
-	for name, want := range map[string][2]float64{
-		"g6.12xlarge": {60e12, 250e9}, "g6e.12xlarge": {180e12, 720e9}, "p4d.24xlarge": {156e12, 1290e9}, "p4de.24xlarge": {156e12, 1290e9},
-		"p5.48xlarge": {495e12, 2780e9}, "h200": {495e12, 3980e9}, "b200": {1125e12, 6390e9},
-		"a100-80gb-pcie": {156e12, 1600e9}, "h100-pcie": {378e12, 1660e9},
-	} {
-		named, err := Load(name)
-		var sent Profile // as a rank receives it
-		if data, marshalErr := json.Marshal(named); errors.Join(err, marshalErr, json.Unmarshal(data, &sent)) != nil {
-			t.Fatal(name, err, marshalErr)
-		}
-		for _, p := range []Profile{sent, ForGPUs(GPUs{Name: named.GPU, Major: named.GPUMajor, SMs: named.SMs})} {
-			old := p.AsReleased()
-			if got := [2]float64{old.BF16.Value, old.MemoryBandwidth.Value}; got != want || old.Attention.Value+old.GroupedGEMM.Value != 0 {
-				t.Errorf("%s: got %+v, want %v", name, old, want)
-			}
-		}
-	}
-}
-
 func TestMIGInstanceGetsItsShare(t *testing.T) {
 	const name = "NVIDIA H100 80GB HBM3 MIG 2g.20gb"
 	p, whole := ForGPUs(GPUs{Name: name, Major: 9, SMs: 33, Memory: h100.mib << 20 / 4}), ForGPU(h100.name)
@@ -105,8 +80,8 @@ func TestMIGInstanceGetsItsShare(t *testing.T) {
 			t.Errorf("a quarter of a GPU gets %.3f of %g", share, pair[1].Value)
 		}
 	}
-	if p.Link != PCIe || p.AsReleased() != ForGPU(name) || p.AsReleased().BF16.Value != 60e12 {
-		t.Errorf("got %+v, and %+v for older configurations", p, p.AsReleased())
+	if p.Link != PCIe {
+		t.Errorf("got %+v", p)
 	}
 }
 
@@ -116,7 +91,7 @@ func TestOlderFileIsCompletedFromItsGPU(t *testing.T) {
 "memory_bandwidth": 2.8e12, "intra_node_bandwidth": 1.6e11, "inter_node_bandwidth": 1e10, "host_bandwidth": 2e10,
 "intra_node_latency": 1e-5, "inter_node_latency": 1e-4}`
 	p, err := parse([]byte(file), "old")
-	if err != nil || p.Link != NVLink || p.SMs != 132 || p.Attention != assumed(330e12) || p.AsReleased().BF16.Value != 7e14 {
+	if err != nil || p.Link != NVLink || p.SMs != 132 || p.Attention != assumed(330e12) || p.BF16.Value != 7e14 {
 		t.Errorf("got %+v, %v", p, err)
 	}
 }

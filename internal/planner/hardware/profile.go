@@ -64,8 +64,7 @@ type Profile struct {
 	IntraNodeShiftLatency Rate `json:"intra_node_shift_latency,omitzero"`
 	InterNodeShiftLatency Rate `json:"inter_node_shift_latency,omitzero"`
 
-	base     string // the built-in profile that a file names
-	detected GPUs   // the argument of ForGPUs
+	base string // the built-in profile that a file names
 }
 
 // Rate is a figure that was either measured on the hardware or assumed.

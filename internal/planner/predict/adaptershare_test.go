@@ -7,7 +7,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -47,21 +46,11 @@ func TestAdapterShareOfPredictedStep(t *testing.T) {
 	s := adapterSearch(t, "qwen3.5-9b", 1504, false)
 	s.Base.MicroBatches = 2
 	s.Base.GPU = true
-	s.Builder = NewBuilder(t.Context(), nil) // it must not confuse the two searches
-	measure := func(spec *lora.Spec) float64 {
-		s.Base.Adapter = spec
-		c := best(t, s)
-		ops, share := stepShare(s, c, isAdapterOp)
-		gemms, _ := stepShare(s, c, isAdapterGEMM)
-		t.Logf("joined %v: adapters take %.1f%% of %.2f s, in %d GEMMs and %d other operations",
-			lora.Joinable(spec), 100*share, c.Prediction.Step, gemms, ops-gemms)
-		return share
-	}
-	spec := s.Base.Adapter
-	if share := measure(lora.Separate(spec)); share < 0.16 {
-		t.Error("want at least 16% for separate adapters")
-	}
-	if share := measure(spec); share > 0.14 {
+	c := best(t, s)
+	ops, share := stepShare(s, c, isAdapterOp)
+	gemms, _ := stepShare(s, c, isAdapterGEMM)
+	t.Logf("adapters take %.1f%% of %.2f s, in %d GEMMs and %d other operations", 100*share, c.Prediction.Step, gemms, ops-gemms)
+	if share > 0.14 {
 		t.Error("want at most 14% for joined adapters")
 	}
 }

@@ -12,7 +12,7 @@ import (
 const trainingClock, generationClock = 1.1e9, 1.5e9
 
 func (m *costModel) clock() float64 {
-	if !m.throttled && (m.generates || m.workload.LegacyClock) {
+	if !m.throttled && m.generates {
 		return generationClock
 	}
 	return trainingClock

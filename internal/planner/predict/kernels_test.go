@@ -18,7 +18,7 @@ func TestDeltaRulePrice(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, got := costModel{plan: p, hw: s.Hardware, workload: Workload{LegacyClock: true}}, 0.0
+	m, got := costModel{plan: p, hw: s.Hardware, generates: true}, 0.0
 	for _, step := range p.Micro[0].Steps {
 		switch step.Op.(type) {
 		case *device.DeltaRule, *device.DeltaRuleBackward:

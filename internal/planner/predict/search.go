@@ -66,7 +66,6 @@ type Search struct {
 	// Lengths is that of Workload. It enters the ranking only with RankByLengths.
 	Lengths       *Lengths
 	RankByLengths bool
-	LegacyClock   bool // that of Workload
 	// Builder may be shared with other searches. If it is nil, the search has its own, and is silent.
 	Builder *Builder
 	// Quick makes Rough return a sketch, for a caller that needs only an estimate.
@@ -80,12 +79,12 @@ type Search struct {
 
 // Workload returns the workload for which the candidates are predicted.
 func (s Search) Workload() Workload {
-	return Workload{cmp.Or(s.Agent, s.Rollout), s.MeanContext, s.Lengths, s.LegacyClock}
+	return Workload{cmp.Or(s.Agent, s.Rollout), s.MeanContext, s.Lengths}
 }
 
 // rankedWorkload returns the workload for which the candidates are compared.
 func (s Search) rankedWorkload() Workload {
-	w := Workload{Rollout: s.Rollout, LegacyClock: s.LegacyClock}
+	w := Workload{Rollout: s.Rollout}
 	if s.RankByLengths {
 		w.Lengths = s.Lengths
 	}

@@ -14,8 +14,6 @@ type Workload struct {
 	MeanContext float64
 	// Lengths is nil if the stored sequences are full, or were not read.
 	Lengths *Lengths
-	// LegacyClock prices training at the clock of generation, by which older configurations got their batches.
-	LegacyClock bool
 }
 
 // Replay is the function of that name for a step of the workload, with its rollout.

@@ -106,16 +106,12 @@ func (e *Examples) SampleLengths(ctx context.Context, length int, s train.Settin
 // usualLength is a length at which a micro-batch of one sequence keeps a GPU busy, in tokens.
 const usualLength = 1024
 
-// MaxLength proposes a value for MaxLengthKey, beyond which sequences cost memory and save little.
+// MaxLength returns the value of MaxLengthKey beyond which sequences cost memory and save little: the largest of
+// usualLength, the data's sequence length and four shared prefixes.
 func (e *Examples) MaxLength(ctx context.Context, maxPositions int) (int, error) {
-	return e.lengthForPrefixes(ctx, usualLength, maxPositions)
-}
-
-// lengthForPrefixes returns the largest of least, the data's sequence length and four shared prefixes.
-func (e *Examples) lengthForPrefixes(ctx context.Context, least, maxPositions int) (int, error) {
 	const prefixesPerSequence = 4
 	bounded := func(length int) int {
-		return max(min(max(length, least)/LengthUnit*LengthUnit, maxPositions), e.shortest.length)
+		return max(min(max(length, usualLength)/LengthUnit*LengthUnit, maxPositions), e.shortest.length)
 	}
 	p, err := e.pack(ctx, bounded(2*e.shortest.length)) // holds two examples, so it reveals their prefix
 	return bounded(int(prefixesPerSequence * p.savedPerExample)), err
@@ -125,7 +121,7 @@ func (e *Examples) lengthForPrefixes(ctx context.Context, least, maxPositions in
 func (e *Examples) longest(ctx context.Context, r Run) (_ packing, err error) {
 	length := r.Config.Data.MaxSequenceLength
 	if length == 0 {
-		if length, err = e.lengthForPrefixes(ctx, legacyLength, r.Model.MaxPositions); err != nil {
+		if length, err = e.MaxLength(ctx, r.Model.MaxPositions); err != nil {
 			return packing{}, err
 		}
 	}

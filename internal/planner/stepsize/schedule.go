@@ -4,6 +4,8 @@ const (
 	maxWarmup, maxEvalEvery = 100, 500
 	// Early stopping saves little in a shorter run.
 	minPatienceSteps = 100
+	// With a few dozen held-out examples, noise in the loss can stop a run before its learning rate has decayed.
+	minPatienceExamples = 100
 )
 
 // Warmup returns train.warmup for a run of this many steps.
@@ -21,14 +23,4 @@ func Patience(steps, stepsPerEpoch, evalEvery int) int {
 		return 0
 	}
 	return n
-}
-
-// minPatienceExamples returns the smallest number of held-out examples for which early stopping is enabled.
-// With a few dozen, noise in the loss can stop a short run before its learning rate has decayed. For
-// compatibility, a config without MaxKey needs only two, the minimum for a standard error.
-func minPatienceExamples(hasMaxKey bool) int {
-	if hasMaxKey {
-		return 100
-	}
-	return 2
 }

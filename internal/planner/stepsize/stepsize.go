@@ -24,7 +24,7 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// Run is a run whose omitted keys are to be derived. With MaxLengthKey or without a memory size, it needs no hardware profile.
+// Run is a run whose omitted keys are to be derived. It needs no hardware profile.
 type Run struct {
 	autoplan.Problem
 	Omitted    Keys
@@ -130,7 +130,7 @@ func (e *Examples) Choose(ctx context.Context, r Run) (Choice, error) {
 		t.EvalEvery = EvalEvery(steps)
 	}
 	heldOut := sample.Times(e.scale.HeldOut, e.data.HeldOut.Documents())
-	if r.Omitted.Has(patienceKey) && t.EvalEvery > 0 && heldOut >= minPatienceExamples(t.MaxExamplesPerStep > 0) {
+	if r.Omitted.Has(patienceKey) && t.EvalEvery > 0 && heldOut >= minPatienceExamples {
 		t.Patience = Patience(steps, s.packs/sequences, t.EvalEvery)
 	}
 	examples := float64(sequences) * s.examples
@@ -196,7 +196,7 @@ func (s shape) steps(cfg config.Config) int {
 	return cmp.Or(cfg.Train.Steps, max(packs/sequences, 1))
 }
 
-// chooseShape returns the fewest sequences that hold a step's examples. With MaxLengthKey, they
+// chooseShape returns the fewest sequences that hold a step's examples. They
 // depend only on the configuration, the data and the ranks.
 // The packing of the result is the one without MaxKey.
 func (e *Examples) chooseShape(ctx context.Context, r Run) (shape, error) {
@@ -220,9 +220,6 @@ func (e *Examples) chooseShape(ctx context.Context, r Run) (shape, error) {
 	maxBatch := unit * max(int(math.Round(wanted/e.shortest.examples/float64(unit))), 1)
 	batch := unit * int(math.Ceil((1-tolerance)*wanted/longest.examples/float64(unit)))
 	batch = r.batchWithinLimit(batch, unit, maxBatch, wanted, longest)
-	if r.Config.Data.MaxSequenceLength == 0 {
-		return e.searchShape(ctx, r, batch, maxBatch, wanted, longest)
-	}
 	batch = min(batch, maxBatch)
 	p, err := e.nearest(ctx, r.perSequence(wanted, batch), longest)
 	maxLengthMatters := batch > unit || p.length == longest.length

@@ -33,8 +33,7 @@ type Choice struct {
 	Kind string // CPU, CUDA or Sim
 	GPUs *GPUs  // nil for the CPU
 
-	variables  Variables // of ranks on other machines
-	asReleased bool      // estimate NCCL's memory as v0.11 did
+	variables Variables // of ranks on other machines
 }
 
 // Choose picks the device of a single process, and writes warnings to notes.

@@ -80,16 +80,10 @@ func sum(rows []Overhead) (bytes int64) {
 func (c Choice) SearchMemory(s config.Scaling, mesh fsdp.Mesh, size int64) autoplan.Memory {
 	ring, pipeline := fsdp.Mesh{Within: s.Workers}, s
 	pipeline.Sharding.Strategy = string(fsdp.Pipeline)
-	estimate := func(c Choice) autoplan.Memory {
-		return autoplan.Memory{
-			GPU: size, GPUOverhead: sum(c.GPUOverhead(s, mesh)), FlatGPUOverhead: sum(c.GPUOverhead(s, ring)),
-			PipelineGPUOverhead: c.NCCLBytes(pipeline, ring) - c.NCCLBytes(s, ring),
-		}
+	return autoplan.Memory{
+		GPU: size, GPUOverhead: sum(c.GPUOverhead(s, mesh)), FlatGPUOverhead: sum(c.GPUOverhead(s, ring)),
+		PipelineGPUOverhead: c.NCCLBytes(pipeline, ring) - c.NCCLBytes(s, ring),
 	}
-	m := estimate(c)
-	c.asReleased = true
-	m.Released = new(estimate(c))
-	return m
 }
 
 // gpuName returns the driver's name for the GPUs, or "" if it is unknown.

@@ -8,7 +8,6 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 )
 
@@ -89,21 +88,6 @@ func TestNodesOnOneMachineAreJoinedByNVLink(t *testing.T) {
 	gpus.Report.Devices = gpus.Report.Devices[:4]
 	if apart := estimate(2); apart >= here {
 		t.Errorf("two machines get %d bytes, want less than %d", apart, here)
-	}
-}
-
-// The batches of older configurations depend on the overheads that v0.11 estimated.
-func TestSearchMemoryKeepsReleasedEstimates(t *testing.T) {
-	const comm = 16*9637888 + 64<<10
-	for gpu, want := range map[string]autoplan.Memory{
-		a100: {GPUOverhead: (578+6*4)<<20 + 2*comm, PipelineGPUOverhead: 32 * 3 * 12 << 20},
-		a800: {GPUOverhead: (578+6*4)<<20 + 2*comm, PipelineGPUOverhead: 2 * 3 * 12 << 20},
-	} {
-		want.GPU, want.FlatGPUOverhead = 1<<35, want.GPUOverhead
-		m := choiceOf(CUDA, gpu, 8).SearchMemory(config.Scaling{Workers: 4, Nodes: 1}, fsdp.Mesh{Within: 4}, want.GPU)
-		if *m.Released != want || m.AsReleased().GPUOverhead != want.GPUOverhead || m.GPUOverhead <= want.GPUOverhead {
-			t.Errorf("%s: got %+v, and as released %+v; want %+v", gpu, m, *m.Released, want)
-		}
 	}
 }
 

@@ -58,7 +58,7 @@ func connectedAxes(mesh fsdp.Mesh) (axes []fsdp.Axis) {
 func (c Choice) ncclOverhead(s config.Scaling, mesh fsdp.Mesh) []Overhead {
 	rows := c.ncclOverheadOnNodes(s, mesh)
 	// If this machine has a GPU for every rank, all nodes may run here. NCCL then sees a single one.
-	if s.Nodes > 1 && !c.asReleased && c.GPUs.profile == nil && len(c.GPUs.Report.Devices) >= s.Workers {
+	if s.Nodes > 1 && c.GPUs.profile == nil && len(c.GPUs.Report.Devices) >= s.Workers {
 		s.Nodes = 1
 		if here := c.ncclOverheadOnNodes(s, mesh); sum(here) > sum(rows) {
 			return here
@@ -87,7 +87,7 @@ func (c Choice) ncclOverheadOnNodes(s config.Scaling, mesh fsdp.Mesh) []Overhead
 	}
 	// NVLink bridges may connect a row of the mesh, but not the whole node.
 	row := min(mesh.Along(fsdp.Within), ranksPerNode(s))
-	if c.asReleased || len(c.GPUs.Report.Devices) == 0 && c.GPUs.profile == nil || !c.usesNVLink(row) {
+	if len(c.GPUs.Report.Devices) == 0 && c.GPUs.profile == nil || !c.usesNVLink(row) {
 		collectives.Bytes += int64(comms) * ncclPCIeBytes
 		if pipeline || compressed {
 			peers.Bytes = c.pciePeerBytes(s, mesh, pipeline)
@@ -120,9 +120,6 @@ func (c Choice) pciePeerBytes(s config.Scaling, mesh fsdp.Mesh, pipeline bool) i
 	perNode, within := ranksPerNode(s), mesh.Along(fsdp.Within)
 	channels, total := int64(ncclPCIePeerChannels), int64(ncclPCIeChannels)
 	mayHaveNVLink := len(c.GPUs.Report.Devices) == 0 && !pipeline // a pipeline is for slow links
-	if c.asReleased && len(c.GPUs.Report.Devices) > 0 {
-		mayHaveNVLink = c.major() == 9 || c.major() == 10 || strings.Contains(c.gpuName(), "A100")
-	}
 	if mayHaveNVLink {
 		channels, total = 32, 32
 	}
