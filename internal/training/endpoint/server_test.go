@@ -185,7 +185,7 @@ func TestResponses(t *testing.T) {
 		}
 		want := record.Agent{
 			Tools: true, ReasoningSeparated: true, ReasoningInContent: true, DroppedToolFields: "strict", VLLMFields: "include_stop_str_in_output",
-			StopStrings: 1,
+			StopStrings: 2,
 		}
 		if again := s.AddReports(report); again != nil || s.Agent() != want {
 			t.Errorf("got the second warnings %q, and %+v", again, s.Agent())
