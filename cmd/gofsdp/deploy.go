@@ -153,8 +153,9 @@ func (c *deployLintCommand) Run(a *app) (err error) {
 }
 
 type deployPackageCommand struct {
-	WorkingDir string   `placeholder:"DIR" help:"Directory to include, without .git and runs. Relative model and data paths resolve inside it."`
+	WorkingDir string   `placeholder:"DIR" help:"Directory to include, without hidden files and runs. Relative model and data paths resolve inside it."`
 	Exclude    []string `sep:"none" placeholder:"PATH" help:"File, directory or pattern such as '*.log', relative to --working-dir, to leave out. Repeatable."`
+	Include    []string `sep:"none" placeholder:"PATH" help:"Hidden file or directory, relative to --working-dir, to include. Repeatable."`
 	Binary     string   `placeholder:"FILE" help:"linux/amd64 build of gofsdp to include (default: this program, or else gofsdp-linux-amd64 beside it)."`
 	Out        string   `short:"o" xor:"destination" placeholder:"FILE" help:"Zip file to write (default: gofsdp-DIGEST.zip)."`
 	Upload     string   `xor:"destination" placeholder:"URL" help:"Upload to this Ray dashboard instead of writing a file."`
@@ -162,7 +163,8 @@ type deployPackageCommand struct {
 
 // Run prints the package's path or URI, and everything else to standard error.
 func (c *deployPackageCommand) Run(a *app) error {
-	files, err := workload.NewPackage(bundle.Options{Binary: c.Binary, WorkingDir: c.WorkingDir, Exclude: c.Exclude}, c.Out, a.err)
+	options := bundle.Options{Binary: c.Binary, WorkingDir: c.WorkingDir, Exclude: c.Exclude, Include: c.Include}
+	files, err := workload.NewPackage(options, c.Out, a.err)
 	if err != nil {
 		return exit.User(err)
 	}

@@ -14,7 +14,7 @@ type submitCommand struct {
 	configured
 	spread
 	rayAddress
-	WorkingDir string   `placeholder:"DIR" help:"Directory to upload, without .git and run.storage_path. Relative model and data paths resolve inside it."`
+	WorkingDir string   `placeholder:"DIR" help:"Directory to upload, without run.storage_path and the hidden files that the config does not name. Relative model and data paths resolve inside it."`
 	Exclude    []string `sep:"none" placeholder:"PATH" help:"File, directory or pattern such as '*.log', relative to --working-dir, to leave out of the upload; may be repeated."`
 	Binary     string   `placeholder:"FILE" help:"linux/amd64 build of gofsdp to run on the cluster (default: this program, or else gofsdp-linux-amd64 beside it)."`
 	Env        []string `sep:"none" placeholder:"NAME=VALUE" help:"Environment variable for all processes of the run; may be repeated. Every dashboard user can read it."`

@@ -27,10 +27,12 @@ const BinaryName = "gofsdp"
 type Options struct {
 	Binary     string  // a linux/amd64 gofsdp; empty means the running program
 	Target     *Target // that Binary must suit; nil if it is unknown
-	WorkingDir string  // copied to the root of the archive, without .git; may be empty
+	WorkingDir string  // copied to the root of the archive, without hidden files; may be empty
 	// Only, unless it is nil, restricts the copy to these clean, slash-separated paths in
-	// WorkingDir. Hidden files inside the listed directories are left out, except a dataset card.
+	// WorkingDir, which may be hidden.
 	Only []string
+	// Include lists more such paths, to copy although they are hidden.
+	Include []string
 	// Needs, unless it is nil, selects among the files inside the directories of Only, by their names in WorkingDir.
 	Needs func(name string) bool
 	// Exclude is the user's list of paths and patterns to leave out.

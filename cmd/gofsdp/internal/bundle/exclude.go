@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"github.com/bmatcuk/doublestar/v4"
+
+	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
 // exclusion is one entry of Options.Exclude.
@@ -78,11 +80,26 @@ func (e *exclusion) warning(b *Bundle, o Options) string {
 	return fmt.Sprintf("--exclude %s matches nothing that would be uploaded from %s; check its spelling", e.text, o.WorkingDir)
 }
 
-// DeadLinks returns the sorted names of the links that were left out because their
-// targets are missing, apart from hidden ones such as an editor's lock.
-func (b *Bundle) DeadLinks() (names []string) {
+// DeadLinks returns the sorted names of the links that were left out because their targets are missing.
+func (b *Bundle) DeadLinks() []string { return b.leftOut(DeadLink) }
+
+// HiddenNote names the hidden files and directories that were left out. It is empty if there are none.
+func (b *Bundle) HiddenNote() string {
+	const maxListed = 10
+	names := b.leftOut(Hidden)
+	if len(names) == 0 {
+		return ""
+	}
+	list := strings.Join(names[:min(len(names), maxListed)], ", ")
+	if more := len(names) - maxListed; more > 0 {
+		list += fmt.Sprintf(" and %d more", more)
+	}
+	return text.Safef("left out hidden files: %s", list)
+}
+
+func (b *Bundle) leftOut(reason Status) (names []string) {
 	for name, status := range b.skipped {
-		if status == DeadLink && !strings.Contains("/"+name, "/.") {
+		if status == reason && !b.Contains(name) {
 			names = append(names, name)
 		}
 	}

@@ -9,11 +9,13 @@ import (
 	"testing"
 )
 
-var projectFiles = []string{".env", "a.py", "data/.hidden", "data/b.py", "data/x[1].txt", "logs/a", "runs/1/model", "sub/.env", "sub/logs"}
+var projectFiles = []string{"a.py", "data/b.py", "data/x[1].txt", "logs/a", "runs/1/model", "sub/logs"}
+
+var hiddenFiles = []string{".aws/credentials", ".data/.key", ".data/a", ".data/b", ".env", "data/.hidden", "sub/.env"}
 
 func project(t *testing.T) Options {
 	t.Chdir(t.TempDir())
-	for _, name := range projectFiles {
+	for _, name := range slices.Concat(projectFiles, hiddenFiles) {
 		write(t, "w/"+name, name)
 	}
 	return Options{Binary: write(t, "program", gofsdp), WorkingDir: "w"}
@@ -33,10 +35,11 @@ func TestExclude(t *testing.T) {
 		{root + "/a.py", "a.py", ""},
 		{"/logs/**", "logs/a", ""},
 		{"log?/", "logs/a", ""},
-		{"**/.env", ".env sub/.env", ""},
+		{"**/logs", "logs/a sub/logs", ""},
+		{"**/.env", "", ""},
 		{"*.{py,txt}", "a.py data/b.py data/x[1].txt", ""},
 		{"data/x[1].txt", "data/x[1].txt", ""},
-		{".env", ".env", "so sub/.env is uploaded; write '**/.env'"},
+		{"logs", "logs/a", "so sub/logs is uploaded; write '**/logs'"},
 		{"b.py", "", "so data/b.py is uploaded"},
 		{"c.py", "", "--exclude c.py matches nothing"},
 		{"*.go", "", "--exclude *.go matches nothing"},
@@ -78,6 +81,24 @@ func TestOnly(t *testing.T) {
 		check(t, err)
 		if got := strings.Join(slices.Sorted(maps.Keys(b.files)), " "); got != c.want {
 			t.Errorf("only %q without %q: got %q, want %q", c.only, c.exclude, got, c.want)
+		}
+	}
+}
+
+func TestHiddenFilesNeedToBeNamed(t *testing.T) {
+	o := project(t)
+	for _, c := range []struct{ include, want, leftOut string }{
+		{"", "", ".aws, .data, .env, data/.hidden, sub/.env"},
+		{"data sub", "", ".aws, .data, .env, data/.hidden, sub/.env"},
+		{"sub/.env .data/a", ".data/a sub/.env", ".aws, .env, data/.hidden"},
+		{".data", ".data/a .data/b", ".aws, .data/.key, .env, data/.hidden, sub/.env"},
+	} {
+		o.Include = strings.Fields(c.include)
+		b, err := New(o)
+		check(t, err)
+		got := strings.Join(slices.DeleteFunc(slices.Clone(hiddenFiles), func(name string) bool { return !b.Contains(name) }), " ")
+		if got != c.want || b.HiddenNote() != "left out hidden files: "+c.leftOut {
+			t.Errorf("including %q: got %q and %q, want %q without %s", c.include, got, b.HiddenNote(), c.want, c.leftOut)
 		}
 	}
 }

@@ -19,7 +19,8 @@ type Status int
 const (
 	Included Status = iota
 	Excluded        // by Options.Exclude
-	Omitted         // by Options.Omit, or as .git, the binary or a link cycle
+	Omitted         // by Options.Omit, or as the binary or a link cycle
+	Hidden          // and named by neither Options.Only nor Options.Include
 	DeadLink
 	Special // a pipe, socket or device
 )
@@ -32,7 +33,6 @@ type walker struct {
 	exclusions []*exclusion
 	omit       []fs.FileInfo
 	needs      func(name string) bool // may be nil
-	skipHidden bool
 }
 
 func (b *Bundle) addWorkingDir(o Options, exclusions []*exclusion) error {
@@ -43,7 +43,7 @@ func (b *Bundle) addWorkingDir(o Options, exclusions []*exclusion) error {
 	if !root.IsDir() {
 		return fmt.Errorf("%s is not a directory", o.WorkingDir)
 	}
-	w := walker{bundle: b, root: o.WorkingDir, exclusions: exclusions, needs: o.Needs, skipHidden: o.Only != nil}
+	w := walker{bundle: b, root: o.WorkingDir, exclusions: exclusions, needs: o.Needs}
 	for _, name := range o.Omit {
 		if info := stat(o.WorkingDir, name); info != nil {
 			w.omit = append(w.omit, info)
@@ -54,7 +54,7 @@ func (b *Bundle) addWorkingDir(o Options, exclusions []*exclusion) error {
 			return err
 		}
 	}
-	for _, name := range o.Only {
+	for _, name := range slices.Concat(o.Only, o.Include) {
 		if !fs.ValidPath(name) {
 			return fmt.Errorf("%q is not a path inside %s", name, o.WorkingDir)
 		}
@@ -86,17 +86,28 @@ func (w *walker) addDir(dir string, parents []fs.FileInfo) error {
 		return err
 	}
 	for _, entry := range entries {
-		if entry.Name() == ".git" || w.skipHidden && strings.HasPrefix(entry.Name(), ".") && entry.Name() != dataset.HiddenCard {
-			w.bundle.skipped[path.Join(dir, entry.Name())] = Omitted
-		} else if err := w.add(path.Join(dir, entry.Name()), parents); err != nil {
+		name := path.Join(dir, entry.Name())
+		if IsHidden(entry.Name()) && entry.Name() != dataset.HiddenCard {
+			w.skipHidden(name)
+		} else if err := w.add(name, parents); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+func (w *walker) skipHidden(name string) {
+	w.bundle.skipped[name] = Hidden
+	if w.excluded(name, stat(w.root, name)) {
+		w.bundle.skipped[name] = Excluded
+	}
+}
+
+// IsHidden reports whether an element of a clean, slash-separated path starts with a dot.
+func IsHidden(name string) bool { return name != "." && strings.Contains("/"+name, "/.") }
+
 // add adds a file or directory. parents are the directories being walked, and are nil
-// for an entry of Options.Only.
+// for an entry of Options.Only or Options.Include.
 func (w *walker) add(name string, parents []fs.FileInfo) error {
 	local := filepath.Join(w.root, name)
 	info, err := os.Stat(local)

@@ -164,8 +164,20 @@ func (in Input) Expand(dir string) []string {
 		names, _ = doublestar.Glob(os.DirFS(dir), name, doublestar.WithFilesOnly(), doublestar.WithNoFollow(), doublestar.WithNoHidden())
 	default:
 		names, _ = fs.Glob(os.DirFS(dir), name) // the config's check rejects malformed patterns
+		names = slices.DeleteFunc(names, func(match string) bool { return matchesHidden(name, match) })
 	}
 	return names
+}
+
+// matchesHidden reports whether a wildcard stands for the leading dot of an element of match. A shell's never does.
+func matchesHidden(pattern, match string) bool {
+	patterns := strings.Split(pattern, "/")
+	for i, element := range strings.Split(match, "/") {
+		if strings.HasPrefix(element, ".") && !strings.HasPrefix(patterns[i], ".") {
+			return true
+		}
+	}
+	return false
 }
 
 // Companions returns the files in dir that are read along with the input: the settings of a

@@ -27,7 +27,9 @@ func Upload(cfg *config.Config, dir string, exclude []string) bundle.Options {
 		return in.Kind == Checkpoint || in.Kind == ImageRoot && !HasRemoteRows(cfg)
 	})
 	o := selectFiles(list, dir)
-	images := slices.DeleteFunc(Images(cfg, dir), func(name string) bool { return !filepath.IsLocal(name) })
+	images := slices.DeleteFunc(Images(cfg, dir), func(name string) bool {
+		return !filepath.IsLocal(name) || bundle.IsHidden(name) && !namesHiddenPart(cfg, name, o.Only)
+	})
 	if len(images) > 0 { // Images does not read all splits of a directory, so any file in it may be an image
 		needs := o.Needs
 		o.Needs = func(name string) bool {
@@ -38,6 +40,21 @@ func Upload(cfg *config.Config, dir string, exclude []string) bundle.Options {
 	o.Exclude = exclude
 	o.Omit = Outputs(cfg)
 	return o
+}
+
+// namesHiddenPart reports whether the image root or one of the inputs includes the last hidden element of an image's
+// path. Rows may come from anyone, so they cannot choose a hidden file.
+func namesHiddenPart(cfg *config.Config, image string, inputs []string) bool {
+	for !strings.HasPrefix(path.Base(image), ".") {
+		image = path.Dir(image)
+	}
+	includes := func(name string) bool { return strings.HasPrefix(name+"/", image+"/") }
+	return includes(path.Clean(filepath.ToSlash(cfg.Data.Images.Root))) || slices.ContainsFunc(inputs, includes)
+}
+
+// Hidden returns the hidden paths in dir that the config names, for bundle.Options.Include.
+func Hidden(cfg *config.Config, dir string) []string {
+	return slices.DeleteFunc(Upload(cfg, dir, nil).Only, func(name string) bool { return !bundle.IsHidden(name) })
 }
 
 // Packaged selects the files in dir that a job reads from a package of the whole directory.

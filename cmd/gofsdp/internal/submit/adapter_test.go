@@ -119,7 +119,8 @@ func TestCheckAcceptsAdapterWithRemoteBase(t *testing.T) {
 		var got strings.Builder
 		r := request(t, "")
 		r.Config.Model, r.Warn = c.model, &got
-		if err := r.Check(); err != nil || !strings.Contains(got.String(), c.warning) || (got.Len() == 0) != (c.warning == "") {
+		err := r.Check()
+		if err != nil || !strings.Contains(got.String(), c.warning) || strings.Contains(got.String(), "warning:") != (c.warning != "") {
 			t.Errorf("%+v: error %v and warnings %q", c, err, &got)
 		}
 	}

@@ -20,6 +20,8 @@ func checkImages(cfg *config.Config, dir string, files *bundle.Bundle) error {
 		switch status, found := files.Below(name)[name]; {
 		case filepath.IsAbs(name):
 			return fmt.Errorf("a row names the %s %q by its absolute path, which the cluster does not have; write it relative to the data file", medium, name)
+		case filepath.IsLocal(name) && bundle.IsHidden(name) && !found:
+			return fmt.Errorf("a row names the hidden %s %q, which is not uploaded; rename it, or give its folder as data.images.root", medium, name)
 		case !found || status != bundle.Included:
 			return fmt.Errorf("the %s %q is not in the upload; it must be inside the working directory, and outside --exclude", medium, name)
 		}

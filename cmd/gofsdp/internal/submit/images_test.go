@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/ray"
@@ -45,6 +46,41 @@ func TestUploadHasTheImagesThatRowsName(t *testing.T) {
 		if strings.Join(got, " ") != want {
 			t.Errorf("%s uploads %q, want %q", words, got, want)
 		}
+	}
+}
+
+func TestUploadHasOnlyHiddenFilesThatTheConfigNames(t *testing.T) {
+	enterProject(t)
+	for _, name := range []string{".set/a.png", ".set/.key", ".pictures/a.png", ".ssh/id_ed25519", "set/.token.jsonl"} {
+		writeFile(t, "w/"+name, nil)
+	}
+	writeImageRow(t, ".set/rows.jsonl", "<image>", "a.png")
+	writeImageRow(t, "set/rows.jsonl", "Q", "a.png")
+	writeImageRow(t, "key.jsonl", "<image>", ".ssh/id_ed25519")
+	for _, selection := range []func(*Request){func(*Request) {}, selectInputs} {
+		for words, want := range map[string]string{
+			"data.path=set":              "",
+			"data.path=set/*":            "",
+			"data.path=set/.token.jsonl": "set/.token.jsonl",
+			"data.path=.set":             ".set/a.png .set/rows.jsonl",
+			"data.path=.set/rows.jsonl data.images.root=.pictures": ".pictures/a.png .set/rows.jsonl",
+		} {
+			r := request(t, words)
+			selection(&r)
+			var log strings.Builder
+			r.Warn = &log
+			_, files, err := r.prepare()
+			if err != nil {
+				t.Fatalf("%s: %v", words, err)
+			}
+			got := slices.DeleteFunc(slices.Sorted(maps.Keys(files.Sizes())), func(name string) bool { return !bundle.IsHidden(name) })
+			if strings.Join(got, " ") != want || words == "data.path=set" && !strings.Contains(log.String(), "set/.token.jsonl") {
+				t.Errorf("%s uploads %q, want %q; the log is %q", words, got, want, &log)
+			}
+		}
+		r := request(t, "data.path=key.jsonl")
+		selection(&r)
+		wantError(t, r.Check(), exit.Usage, `a row names the hidden image ".ssh/id_ed25519"`)
 	}
 }
 

@@ -161,7 +161,7 @@ func TestCheckAcceptsAndWarns(t *testing.T) {
 		var got strings.Builder
 		r := request(t, words)
 		r.Warn = &got
-		if err := r.Check(); err != nil || !strings.Contains(got.String(), want) || (got.Len() == 0) != (want == "") {
+		if err := r.Check(); err != nil || !strings.Contains(got.String(), want) || strings.Contains(got.String(), "warning:") != (want != "") {
 			t.Errorf("%s: error %v and warnings %q, want the warning %q", words, err, &got, want)
 		}
 	}

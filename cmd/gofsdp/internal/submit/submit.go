@@ -161,6 +161,9 @@ func (r Request) prepare() (spec ray.JobSpec, files *bundle.Bundle, err error) {
 	o := r.Files
 	spec.Entrypoint, o.Files = r.entrypoint()
 	o.Omit = slices.Concat(o.Omit, inputs.Outputs(r.Config))
+	if o.WorkingDir != "" && o.Only == nil {
+		o.Include = inputs.Hidden(r.Config, o.WorkingDir)
+	}
 	if files, err = bundle.New(o); err != nil {
 		return spec, nil, err
 	}
@@ -168,6 +171,9 @@ func (r Request) prepare() (spec ray.JobSpec, files *bundle.Bundle, err error) {
 	if r.Warn != nil {
 		for _, warning := range slices.Concat(files.Warnings, warnings) {
 			fmt.Fprintln(r.Warn, "warning:", warning)
+		}
+		if note := files.HiddenNote(); note != "" {
+			fmt.Fprintln(r.Warn, note)
 		}
 	}
 	return spec, files, errors.Join(err, r.Config.Train.CheckBatch(max(r.Config.Scaling.Workers, 1)))

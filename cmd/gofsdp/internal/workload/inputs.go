@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
@@ -46,6 +47,8 @@ func checkInputs(cfg *config.Config, o deploy.Options) (warnings []string, _ err
 		case o.BinaryPath != "" || within(in.Path, ".."): // deploy.Render rejects these
 		case o.Package != "" && within(in.Path, "runs"):
 			problem, certain = "is below runs, which gofsdp deploy package leaves out; copy it to another directory", false
+		case o.Package != "" && bundle.IsHidden(path.Clean(in.Path)):
+			problem, certain = "is hidden, so the package has it only if gofsdp deploy package gets it as --include", false
 		case len(in.Expand(".")) > 0:
 			err := in.CheckContent(".")
 			if err == nil && o.Image == "" && o.RayCluster == "" {

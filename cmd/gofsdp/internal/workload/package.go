@@ -30,6 +30,13 @@ func NewPackage(o bundle.Options, output string, log io.Writer) (*bundle.Bundle,
 		}
 		o.Omit = append(o.Omit, absolute)
 	}
+	o.Include = slices.Clone(o.Include)
+	for i, name := range o.Include {
+		if _, err := os.Stat(filepath.Join(o.WorkingDir, name)); err != nil || o.WorkingDir == "" || !filepath.IsLocal(name) {
+			return nil, fmt.Errorf("--include: %s is not in --working-dir; give a path relative to that directory", name)
+		}
+		o.Include[i] = filepath.ToSlash(filepath.Clean(name))
+	}
 	existing, _ := os.ReadDir(o.WorkingDir) // bundle.New reports any error
 	for _, file := range existing {
 		if defaultPackageName.MatchString(file.Name()) {
@@ -45,6 +52,9 @@ func NewPackage(o bundle.Options, output string, log io.Writer) (*bundle.Bundle,
 	}
 	for _, name := range files.DeadLinks() {
 		fmt.Fprintf(log, "warning: %s is a link whose target is missing, and is left out:\n  - restore the target\n  - or pass --exclude\n", name)
+	}
+	if note := files.HiddenNote(); note != "" {
+		fmt.Fprintln(log, note+"; to add one, pass --include PATH")
 	}
 	const maxListed = 20
 	entries, total := files.Entries()
