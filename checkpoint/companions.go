@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
@@ -225,5 +226,5 @@ func (x *Export) readFile(path string) ([]byte, error) {
 	if !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s: not a regular file", path)
 	}
-	return os.ReadFile(path)
+	return textfile.Read(path)
 }

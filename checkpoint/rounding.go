@@ -2,10 +2,10 @@ package checkpoint
 
 import (
 	"encoding/json"
-	"os"
 	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 )
 
 // mergedKey marks the config.json of a merged export. Readers ignore keys with an underscore.
@@ -14,6 +14,6 @@ const mergedKey = "_gofsdp_merged_adapter"
 // IsMerged reports whether the model in dir was written with Export.Merged.
 func IsMerged(dir string) bool {
 	var config jsonObject
-	content, err := os.ReadFile(filepath.Join(dir, hfcache.ConfigFile))
+	content, err := textfile.Read(filepath.Join(dir, hfcache.ConfigFile))
 	return err == nil && json.Unmarshal(content, &config) == nil && string(config[mergedKey]) == "true"
 }

@@ -55,7 +55,8 @@
 //
 // # Supported YAML
 //
-// A file is one UTF-8 mapping of at most 256 KiB. Scalars follow the YAML 1.2 core
+// A file is one mapping of at most 256 KiB, in UTF-8, or in UTF-16 with a byte order mark.
+// Scalars follow the YAML 1.2 core
 // schema: "yes" and "on" are strings and 1e-3 is a number. 10_000 and 3.0 are integers.
 // Anchors, aliases, merge keys, tags, directives and duplicate keys are rejected.
 package config

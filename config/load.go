@@ -15,6 +15,8 @@ import (
 	"github.com/goccy/go-yaml/ast"
 	"github.com/goccy/go-yaml/parser"
 	"github.com/goccy/go-yaml/token"
+
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 )
 
 const (
@@ -119,10 +121,11 @@ func parse(name string, text []byte) (pairs []*ast.MappingValueNode, m *Mistake)
 	if len(text) > maxBytes {
 		return nil, wrong(whole, "has %d bytes; the limit for a configuration is %d", len(text), maxBytes)
 	}
+	text = textfile.Decode(text)
 	if !utf8.Valid(text) {
 		return nil, wrong(whole, "is not UTF-8 text")
 	}
-	tokens := tokenize(strings.TrimPrefix(string(text), "\ufeff"))
+	tokens := tokenize(string(text))
 	if at := tooDeep(tokens); at != nil {
 		return nil, wrong(tokenPlace(name, at), "is nested more than %d deep", maxNesting)
 	}

@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 )
@@ -171,7 +172,7 @@ func (t *ImageTable) ProcessorFiles() (map[string][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return p.FilesWithLimits(os.ReadFile, t.settings.ModelDir)
+	return p.FilesWithLimits(textfile.Read, t.settings.ModelDir)
 }
 
 // Patches decodes the image or the pair of frames that has this token id, and writes transformers' pixel_values to dst:

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 )
 
 // Source is where a model comes from.
@@ -61,7 +62,7 @@ func suggestion(name string) string {
 // fromDir reads a directory in Hugging Face's layout.
 func fromDir(name, dir string) (Source, error) {
 	path := filepath.Join(dir, hfcache.ConfigFile)
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return Source{}, fmt.Errorf("model %q: there is no %s; %s", name, path, missingConfigHint(dir))
 	}

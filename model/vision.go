@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"math"
 	"math/bits"
-	"os"
 	"path/filepath"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/visionfamily"
 )
 
@@ -72,7 +72,7 @@ func (s Source) Vision() (Vision, error) {
 		return Vision{}, fmt.Errorf("%s is a built-in shape, which has no vision encoder; use a model with weights, such as Qwen/Qwen3.5-4B", s.Name)
 	}
 	path := filepath.Join(s.Dir, hfcache.ConfigFile)
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		return Vision{}, err
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -49,7 +50,7 @@ func removePadToken(dir string) (map[string][]byte, error) {
 	for _, name := range []string{"tokenizer_config.json", "special_tokens_map.json"} {
 		path := filepath.Join(dir, name)
 		var settings map[string]json.RawMessage
-		content, err := os.ReadFile(path)
+		content, err := textfile.Read(path)
 		if err != nil || json.Unmarshal(content, &settings) != nil {
 			continue // both files are optional, and the first check has read them
 		}

@@ -3,10 +3,10 @@ package train
 import (
 	"cmp"
 	"encoding/json"
-	"os"
 	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
@@ -58,7 +58,7 @@ func declaredType(dir string) string {
 		types
 		Text types `json:"text_config"`
 	}
-	if content, err := os.ReadFile(filepath.Join(dir, hfcache.ConfigFile)); err != nil || json.Unmarshal(content, &config) != nil {
+	if content, err := textfile.Read(filepath.Join(dir, hfcache.ConfigFile)); err != nil || json.Unmarshal(content, &config) != nil {
 		return ""
 	}
 	return cmp.Or(config.Text.DType, config.Text.TorchDType, config.DType, config.TorchDType)

@@ -5,20 +5,20 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 )
 
 // Load reads a tokenizer file. If it is named tokenizer.json, Load also reads the
 // model files beside it, as transformers' AutoTokenizer does: they name the
 // end-of-text and stop tokens, and may add tokens.
 func Load(path string) (*Tokenizer, error) {
-	data, err := os.ReadFile(path)
+	data, err := textfile.Read(path)
 	var settings modelSettings
 	if err == nil && filepath.Base(path) == hfcache.TokenizerFile {
 		settings, err = readModelSettings(filepath.Dir(path))

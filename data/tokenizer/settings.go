@@ -7,9 +7,10 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 )
 
 // modelSettings is what the files beside a tokenizer.json say about tokens.
@@ -107,7 +108,7 @@ func readModelSettings(dir string) (modelSettings, error) {
 // readJSON decodes a file over the values in dst, if the file exists.
 func readJSON(dir, name string, dst any) error {
 	path := filepath.Join(dir, name)
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

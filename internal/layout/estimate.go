@@ -2,10 +2,10 @@ package layout
 
 import (
 	"encoding/json"
-	"os"
 	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/vision"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -52,7 +52,7 @@ func Estimate(src model.Source) int64 {
 		file.Text.MTPLayers = 1
 	} else if !hfcache.IsMultimodal(src.Dir) {
 		return 0
-	} else if content, err := os.ReadFile(filepath.Join(src.Dir, hfcache.ConfigFile)); err == nil {
+	} else if content, err := textfile.Read(filepath.Join(src.Dir, hfcache.ConfigFile)); err == nil {
 		_ = json.Unmarshal(content, &file) // a size in another form keeps its default
 	}
 	if !src.Config.Packaging().MTP {

@@ -175,6 +175,7 @@ var parts = map[string]part{
 	"internal/base/configkey":        {nil, "every part may import it"},
 	"internal/base/packed":           {nil, "every part may import it"},
 	"internal/base/text":             {nil, "every part may import it"},
+	"internal/base/textfile":         {nil, "every part may import it"},
 	"internal/base/lazyregexp":       {nil, "every part may import it"},
 	"internal/base/imageid":          {nil, "every part may import it"},
 	"internal/base/stats":            {nil, "every part may import it"},
@@ -203,8 +204,8 @@ var parts = map[string]part{
 	"internal/testutil/testtier":     {nil, "it marks long tests and seeds random ones in any part"},
 }
 
-// utilityParts depend on the standard library only, and every part may import them.
-var utilityParts = []string{"internal/base/lazyregexp", "internal/base/finitejson", "internal/base/parallel", "internal/base/packed", "internal/base/configkey", "internal/base/imageid", "internal/base/version", "internal/base/diskspace", "internal/base/cgroup", "internal/base/nvlibs", "internal/base/nvdriver", "internal/base/rss", "internal/base/thirdparty", "internal/base/redact", "internal/base/hfcache", "internal/base/usercache", "internal/base/exit", "internal/base/progress", "internal/base/atomicfile", "internal/base/text", "internal/base/stats"}
+// utilityParts depend on no other parts than these, and every part may import them.
+var utilityParts = []string{"internal/base/lazyregexp", "internal/base/finitejson", "internal/base/parallel", "internal/base/packed", "internal/base/configkey", "internal/base/imageid", "internal/base/version", "internal/base/diskspace", "internal/base/cgroup", "internal/base/nvlibs", "internal/base/nvdriver", "internal/base/rss", "internal/base/thirdparty", "internal/base/redact", "internal/base/hfcache", "internal/base/usercache", "internal/base/exit", "internal/base/progress", "internal/base/atomicfile", "internal/base/text", "internal/base/textfile", "internal/base/stats"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what internal/run/backend has under its build tag.
 var testOnlyParts = []string{"internal/remote/store/s3test", "internal/testutil/testcluster", "internal/golden", "internal/optest", "internal/testutil/idlegpu", "internal/testutil/allocs", "internal/testutil/hubmodel", "internal/testutil/pairwise", "internal/rules", "internal/testutil/testtier", "internal/testutil/testvideo", "cuda/sim"}
@@ -226,7 +227,7 @@ var libraries = map[string]library{
 	"sigs.k8s.io/yaml":                  {[]string{"cmd/gofsdp/internal/rayjob"}, "manifests are converted to JSON with it, as by kubectl"},
 	"github.com/NVIDIA/go-nvml":         {[]string{"cuda/nvml"}, "the management library is asked in one place"},
 	"golang.org/x/term":                 {[]string{"cmd/gofsdp", "cmd/gofsdp/internal/infer"}, "only the command line knows terminals"},
-	"golang.org/x/text":                 {[]string{"data", "internal/dataformat/rows", "internal/dataformat/jinja", "cmd/gofsdp/internal/recipe"}, "only the tokenizer, the file readers and templates convert text"},
+	"golang.org/x/text":                 {[]string{"data", "internal/dataformat/jinja", "internal/base/textfile"}, "files are decoded in one place; the tokenizer and templates normalize text"},
 	"golang.org/x/image":                {[]string{"internal/dataformat/pixels"}, "images are decoded in one place"},
 	"golang.org/x/sync":                 {[]string{"train/internal/servercheck", "data", "internal/dataformat/sample", "internal/dataformat/pixels", "internal/run/trainstate", "internal/remote/hub", "internal/remote/store", "internal/remote/fetch", "internal/run/report", "cmd/gofsdp/internal/upload"}, "it is for worker pools"},
 	"github.com/aws":                    {[]string{"internal/remote/store", "internal/remote/mlflow"}, "S3 is accessed in one place, and SageMaker's MLflow in another"},

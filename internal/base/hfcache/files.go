@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 )
 
 // File names in a model directory.
@@ -89,7 +91,7 @@ var MetadataFiles = slices.Concat([]string{ConfigFile}, ProcessorFiles, Companio
 // Shards returns the sorted file names that the index in dir lists.
 func Shards(dir string) ([]string, error) {
 	path := filepath.Join(dir, IndexFile)
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		return nil, err
 	}
@@ -195,7 +197,7 @@ func WeightBytes(dir string, params int64) int64 {
 		DType    string `json:"dtype"`
 		OldDType string `json:"torch_dtype"`
 	}
-	text, _ := os.ReadFile(filepath.Join(dir, ConfigFile))
+	text, _ := textfile.Read(filepath.Join(dir, ConfigFile))
 	if dir != "" && json.Unmarshal(text, &stored) == nil && cmp.Or(stored.DType, stored.OldDType) == "float32" {
 		return 4 * params
 	}

@@ -2,9 +2,10 @@ package hfcache
 
 import (
 	"encoding/json"
-	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 )
 
 // outline is the top level of a config.json.
@@ -27,7 +28,7 @@ func (o outline) predatesNesting() bool { return o.Type == "qwen2_vl" || o.Type 
 // Reader returns a function that reads a file in dir, or returns nil if it cannot.
 func Reader(dir string) func(name string) []byte {
 	return func(name string) []byte {
-		content, _ := os.ReadFile(filepath.Join(dir, name))
+		content, _ := textfile.Read(filepath.Join(dir, name))
 		return content
 	}
 }

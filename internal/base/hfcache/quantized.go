@@ -3,12 +3,12 @@ package hfcache
 import (
 	"cmp"
 	"encoding/json"
-	"os"
 	"path"
 	"path/filepath"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 )
 
 // QuantizationFields mark quantized weights in a config.json: for MLX, for transformers, and for
@@ -61,7 +61,7 @@ func UnquantizedHint(dir string) string {
 // a card that was copied from an instruct model names the pretrained model as its base.
 func originalName(dir string) string {
 	find := func(pattern lazyregexp.Regexp, file string) string {
-		content, _ := os.ReadFile(filepath.Join(dir, file)) // both files are optional here
+		content, _ := textfile.Read(filepath.Join(dir, file)) // both files are optional here
 		if m := pattern.FindSubmatch(content); m != nil {
 			return formatSuffix.ReplaceAllString(string(m[1]), "")
 		}

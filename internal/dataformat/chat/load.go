@@ -14,6 +14,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 )
 
 // ErrNoTemplate is returned by Load for a model without a chat template.
@@ -148,7 +149,7 @@ func (m *modelFiles) read(path string) error {
 	if len(file) > maxFileBytes {
 		return fmt.Errorf("%s is too large for a chat template or a tokenizer config", path)
 	}
-	text := strings.TrimPrefix(string(file), "\uFEFF")
+	text := string(textfile.Decode(file))
 	if filepath.Ext(path) == ".json" {
 		config := gjson.Parse(text)
 		if value := config.Get(thinkingKey); value.IsBool() {

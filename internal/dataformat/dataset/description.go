@@ -14,6 +14,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 )
 
 // The files that describe a folder.
@@ -139,7 +140,7 @@ func (f Folder) cardHeader() (name string, header []byte, err error) {
 		if header, err = f.Read(name); err != nil {
 			return name, nil, err
 		}
-		header = bytes.TrimPrefix(header, []byte("\uFEFF"))
+		header = textfile.Decode(header)
 		if name == cardFile {
 			m := frontMatter.FindSubmatch(header)
 			if m == nil {

@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"io/fs"
 	"math"
-	"os"
 	"path/filepath"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 )
 
 // Newer versions of transformers save the image processor's settings under nestedKey in nestedFile.
@@ -21,7 +21,7 @@ const nestedFile, nestedKey = "processor_config.json", "image_processor"
 // object is a JSON object whose members are not parsed.
 type object map[string]json.RawMessage
 
-// FileReader is os.ReadFile, or a function that returns copies of the files.
+// FileReader is textfile.Read, or a function that returns copies of the files.
 type FileReader func(path string) ([]byte, error)
 
 func readObject(read FileReader, path string) (o object, err error) {
@@ -57,7 +57,7 @@ type processorConfig struct {
 }
 
 // LoadProcessor reads the image processor of the model in dir. Missing keys have transformers' defaults.
-func LoadProcessor(dir string) (Processor, error) { return ReadProcessor(os.ReadFile, dir) }
+func LoadProcessor(dir string) (Processor, error) { return ReadProcessor(textfile.Read, dir) }
 
 // ReadProcessor is LoadProcessor with the files that read returns.
 func ReadProcessor(read FileReader, dir string) (Processor, error) {

@@ -15,7 +15,8 @@ import (
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
 	"github.com/tidwall/gjson"
-	"golang.org/x/text/encoding/unicode"
+
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 )
 
 // The file formats.
@@ -55,7 +56,7 @@ type File struct {
 	source   Source
 	file     io.ReaderAt
 	local    *os.File // nil for a remote file
-	utf16    bool
+	utf16    bool     // so the file cannot be sampled by offset
 	zstd     *zstd.Decoder
 	text     *bufio.Reader
 
@@ -89,15 +90,13 @@ func (f *File) decode() (err error) {
 	if r != nil {
 		f.text = bufio.NewReaderSize(&decompressor{r: r, left: expansionLimit(f.size)}, sniffBytes)
 	}
-	if f.startsWith("\xff\xfe") || f.startsWith("\xfe\xff") {
-		f.utf16 = true
-		utf16 := unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM)
-		f.text = bufio.NewReaderSize(utf16.NewDecoder().Reader(f.text), sniffBytes)
+	size := f.text.Size()
+	if f.utf16 = f.startsWith("\xff\xfe") || f.startsWith("\xfe\xff"); f.utf16 {
+		size = sniffBytes // the text may be longer than the file
 	}
-	if f.HadBOM = f.startsWith(BOM); f.HadBOM {
-		_, err = f.text.Discard(len(BOM))
-	}
-	return err
+	f.HadBOM = f.startsWith(BOM)
+	f.text = bufio.NewReaderSize(textfile.NewReader(f.text), size)
+	return nil
 }
 
 func (f *File) startsWith(prefix string) bool {

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -57,7 +58,7 @@ func parseConfig(content []byte, path string) (*peftConfig, error) {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	var fields map[string]json.RawMessage
-	content = bytes.TrimPrefix(content, []byte("\ufeff"))
+	content = textfile.Decode(content)
 	if err := json.Unmarshal(content, &fields); err != nil || fields == nil {
 		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 			line := 1 + bytes.Count(content[:max(syntax.Offset-1, 0)], []byte("\n"))

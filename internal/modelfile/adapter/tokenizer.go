@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/base/usercache"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/model"
@@ -41,7 +42,7 @@ func readCompanions(dir string, names ...string) (companions, error) {
 	files := companions{}
 	for _, name := range names {
 		path := filepath.Join(dir, name)
-		content, err := os.ReadFile(path)
+		content, err := textfile.Read(path)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}

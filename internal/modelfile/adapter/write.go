@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/lora"
@@ -220,7 +220,7 @@ func (x *Export) AddProcessorFiles(baseDir func() (string, error)) error {
 	}
 	read := x.Model.ReadFile
 	if read == nil {
-		read = os.ReadFile
+		read = textfile.Read
 	}
 	p, err := pixels.ReadProcessor(read, dir)
 	if err != nil {

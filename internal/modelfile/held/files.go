@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 )
 
 // Files has the contents of config, tokenizer and processor files, by path. A nil one reads from disk.
@@ -41,10 +42,10 @@ func readRegularFile(path string) ([]byte, error) {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s: not a regular file", path)
 	}
-	return os.ReadFile(path)
+	return textfile.Read(path)
 }
 
-// ReadFile is os.ReadFile at the time of ReadFiles. The caller must not change the result.
+// ReadFile is textfile.Read at the time of ReadFiles. The caller must not change the result.
 func (f Files) ReadFile(path string) ([]byte, error) {
 	if f == nil {
 		return readRegularFile(path)

@@ -4,11 +4,11 @@ package rowrecord
 
 import (
 	"encoding/json"
-	"os"
 	"path/filepath"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 )
 
 // Key is the record's key in tokenizer_config.json.
@@ -132,7 +132,7 @@ func Of(s data.Settings) (r Record) {
 // Read returns the record of the model or adapter in dir. A malformed one counts as missing.
 func Read(dir string) (r Record, found bool) {
 	var config map[string]json.RawMessage
-	text, err := os.ReadFile(filepath.Join(dir, "tokenizer_config.json"))
+	text, err := textfile.Read(filepath.Join(dir, "tokenizer_config.json"))
 	if dir == "" || err != nil || json.Unmarshal(text, &config) != nil || json.Unmarshal(config[Key], &r) != nil {
 		return Record{}, false
 	}

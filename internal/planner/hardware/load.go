@@ -14,6 +14,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 )
 
 const maxFileBytes = 1 << 20
@@ -54,7 +56,7 @@ func Load(ref string) (Profile, error) {
 }
 
 func parse(data []byte, defaultName string) (p Profile, err error) {
-	data = bytes.TrimPrefix(data, []byte("\ufeff"))
+	data = textfile.Decode(data)
 	var values map[string]json.RawMessage
 	if err := json.Unmarshal(data, &values); err != nil {
 		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {

@@ -89,7 +89,7 @@ func (m *metrics) optionalSeries() []*series {
 // parse keeps all valid rows and describes the others in its error. The file has no
 // quoted cells; splitting by line confines the damage of a stray quote to one row.
 func (m *metrics) parse(csv string, wantSteps int) error {
-	first, rows, _ := strings.Cut(strings.TrimPrefix(csv, byteOrderMark), "\n")
+	first, rows, _ := strings.Cut(csv, "\n")
 	header := strings.Split(strings.TrimSpace(first), ",")
 	var columns [len(metricColumns)]int
 	if slices.Contains(header, "reward") {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/goccy/go-yaml"
 
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -50,7 +51,7 @@ func readRun(read store.ReadFunc, name string) (*run, error) {
 	csv, err := read(metricsFile)
 	switch {
 	case err == nil:
-		r.addProblem(metricsFile, r.metrics.parse(string(csv), r.recordedSteps()))
+		r.addProblem(metricsFile, r.metrics.parse(string(textfile.Decode(csv)), r.recordedSteps()))
 	case errors.Is(recordErr, fs.ErrNotExist):
 		return nil, errNotRun
 	case recordErr != nil:
@@ -101,12 +102,10 @@ func (r *run) readRecord(read store.ReadFunc) error {
 	return nil
 }
 
-const byteOrderMark = "\uFEFF"
-
 // decodeRecord decodes one top-level field at a time, so that damage loses only the
 // fields that it affects.
 func decodeRecord(text []byte, rec *record.Run) error {
-	d := json.NewDecoder(bytes.NewReader(bytes.TrimPrefix(text, []byte(byteOrderMark))))
+	d := json.NewDecoder(bytes.NewReader(textfile.Decode(text)))
 	if open, _ := d.Token(); open != json.Delim('{') {
 		return errors.New("not a JSON object")
 	}
@@ -142,7 +141,7 @@ func decodeRecord(text []byte, rec *record.Run) error {
 // of gofsdp have other keys.
 func parseConfig(text []byte) (map[string]string, error) {
 	var tree map[string]any
-	if err := yaml.Unmarshal(bytes.TrimPrefix(text, []byte(byteOrderMark)), &tree); err != nil {
+	if err := yaml.Unmarshal(textfile.Decode(text), &tree); err != nil {
 		return nil, errors.New(yaml.FormatError(err, false, false))
 	}
 	if len(tree) == 0 {

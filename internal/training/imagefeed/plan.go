@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -49,7 +49,7 @@ func WithTrainedLimits(s data.ImageSettings, dir string) data.ImageSettings {
 
 // tokenizerConfig returns nil if the file is missing or malformed.
 func tokenizerConfig(dir string) (config map[string]json.RawMessage) {
-	text, err := os.ReadFile(filepath.Join(dir, "tokenizer_config.json"))
+	text, err := textfile.Read(filepath.Join(dir, "tokenizer_config.json"))
 	if err != nil || json.Unmarshal(text, &config) != nil {
 		return nil
 	}

@@ -5,9 +5,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"os"
 	"path"
 
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/task"
 )
@@ -64,13 +64,13 @@ func pairWithSaved(rows []row, file string) error {
 }
 
 func readSaved(file string) (map[rowKey][]*task.Verdict, error) {
-	content, err := os.ReadFile(file)
+	content, err := textfile.Read(file)
 	if err != nil {
 		return nil, err
 	}
 	saved := map[rowKey][]*task.Verdict{}
 	number := 0
-	for line := range bytes.Lines(bytes.TrimPrefix(content, []byte("\uFEFF"))) {
+	for line := range bytes.Lines(content) {
 		number++
 		var s struct {
 			savedRow

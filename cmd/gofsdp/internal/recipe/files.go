@@ -15,10 +15,9 @@ import (
 
 	"github.com/tidwall/gjson"
 	"go.yaml.in/yaml/v3"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 )
 
 // The limits of a file that a recipe names. docs/migrating.md states them.
@@ -45,8 +44,8 @@ func readText(path string) (string, error) {
 	} else if len(content) > maxFileBytes {
 		return "", fmt.Errorf("%s has more than 1 MiB, the limit for a recipe's file", path)
 	}
-	content, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), content)
-	if err != nil || !utf8.Valid(content) || bytes.IndexByte(content, 0) >= 0 {
+	content = textfile.Decode(content)
+	if !utf8.Valid(content) || bytes.IndexByte(content, 0) >= 0 {
 		return "", fmt.Errorf("%s is not UTF-8 text; save it as UTF-8", path)
 	}
 	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(content)), nil

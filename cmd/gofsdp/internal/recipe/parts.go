@@ -3,12 +3,12 @@ package recipe
 import (
 	"cmp"
 	"math"
-	"os"
 	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
@@ -192,7 +192,7 @@ func (r *Recipe) imageProcessor() (_ pixels.Processor, tokenPixels int, ok bool)
 	if !r.model.HasVision || !r.rows().images {
 		return pixels.Processor{}, 0, false
 	}
-	p, err := pixels.ReadProcessor(os.ReadFile, r.model.Dir) // reading the rows reports an error
+	p, err := pixels.ReadProcessor(textfile.Read, r.model.Dir) // reading the rows reports an error
 	side := p.PatchSize * p.MergeSize
 	return p, side * side, err == nil
 }

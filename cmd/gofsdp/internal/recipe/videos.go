@@ -2,9 +2,9 @@ package recipe
 
 import (
 	"cmp"
-	"os"
 	"strconv"
 
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
 )
@@ -60,7 +60,7 @@ func (r *Recipe) videoTokenPixels() int {
 	if !r.model.HasVision || !r.rows().videos {
 		return 0
 	}
-	p, _ := pixels.ReadProcessor(os.ReadFile, r.model.Dir) // reading the rows reports an error
+	p, _ := pixels.ReadProcessor(textfile.Read, r.model.Dir) // reading the rows reports an error
 	return p.PatchSize * p.MergeSize * p.PatchSize * p.MergeSize
 }
 
