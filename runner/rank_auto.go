@@ -75,22 +75,20 @@ func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, p
 func (r *registeredRank) smallestMemory(place train.Place) (autoplan.Memory, error) {
 	size, ranks := r.backend.Device.Info().Memory, int64(place.HostRanks)
 	s := r.cfg.Scaling
-	m := autoplan.Memory{Host: size / ranks, Released: &autoplan.Memory{}}
+	m := autoplan.Memory{Host: size / ranks}
 	if limits := place.Apart; limits != nil {
 		m = r.choice.SearchMemory(s, meshOf(s), size)
 		m.Host = limits.Host / ranks
 		// Use beyond this rank's overhead belongs to other processes. NCCL has not yet taken its part.
 		if room, ok := r.gpuRoom(); ok {
 			m.GPU = min(size, room.Unused+limits.Besides-r.choice.NCCLBytes(s, meshOf(s)))
-			m.Released.GPU = min(size, room.Unused+m.Released.GPUOverhead)
 		}
 	}
 	m.HostOverhead = r.choice.HostOverhead(s)
-	all, err := allGather(r.rank, "memory", [3]int64{m.GPU, m.Host, m.Released.GPU})
+	all, err := allGather(r.rank, "memory", [2]int64{m.GPU, m.Host})
 	minKnown := func(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 	for _, peer := range all {
 		m.GPU, m.Host = minKnown(m.GPU, peer[0]), minKnown(m.Host, peer[1])
-		m.Released.GPU = minKnown(m.Released.GPU, peer[2])
 	}
 	return m, err
 }
