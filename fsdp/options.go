@@ -135,14 +135,9 @@ type Options struct {
 	// bound, also with Overlap, but all ranks must run equally many. It implies SkipPadding.
 	VariableBatch bool
 	// SkipPadding makes the blocks run only on filled rows: those up to each sequence's last target.
-	// It may change the rounding if several sequences of a micro-batch are partly filled, or on a GPU.
+	// It may change the rounding.
 	// With GPU, and in a Pipeline, their number is rounded up to one of a few sizes.
 	SkipPadding bool
-	// PaddedSums makes a CPU sum the gradients of the norms' weights as if it computed the padding, so that
-	// skipping trailing padding changes no bit. A Pipeline always does.
-	//
-	// Deprecated: it only reproduces the rounding of earlier releases. Leave it false.
-	PaddedSums bool
 	// LateReduce adds up whole gradients over the micro-batches of a step and
 	// reduces them once at its end: fewer collectives, more memory.
 	LateReduce bool

@@ -55,9 +55,10 @@ func (b *builder) onFilledRows(part int, emit func()) {
 	b.sized = false
 }
 
-// keepSummationOrder applies PaddedSums to an operation. Only these two group their sums by the number of rows.
+// keepSummationOrder makes the stages of a ring sum the gradients of the norms' weights as if they computed the
+// padding. Only these two operations group their sums by the number of rows.
 func (o *Options) keepSummationOrder(op device.Op) {
-	if !o.PaddedSums && !o.usesRing() {
+	if !o.usesRing() {
 		return
 	}
 	switch op := op.(type) {

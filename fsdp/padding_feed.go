@@ -68,9 +68,6 @@ func (e *Engine) chooseSizes(b Batch, scale float32) error {
 		part.usage = part.Measure(l.filled[part.seqs.from:part.seqs.to])
 	}
 	e.bucket = p.bucket(countTargets(b.Targets))
-	if part := &l.parts[0]; part.Step == 1 && !p.PaddedSums { // the rows then decide the bits, which runs must keep
-		part.usage.Rows = max(part.usage.Rows, p.bucketSize(e.bucket))
-	}
 	e.mail(p.in.Scale).F32()[0] = scale
 	if p.agreesOnSizes() {
 		if err := e.agreeOnSizes(scale); err != nil {

@@ -16,13 +16,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/opcheck"
 )
 
-// Deprecated: nothing reads these environment variables.
-const (
-	CasesVariable   = "GOFSDP_GPU_CASES"
-	ForVariable     = "GOFSDP_GPU_FOR"
-	OrdinalVariable = "GOFSDP_GPU_ORDINAL"
-)
-
 // CaseResult is the result of one random operation.
 type CaseResult struct {
 	Operation string `json:"operation"`

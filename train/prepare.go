@@ -50,8 +50,6 @@ func (s Settings) planOptions(cfg model.Config, seqLen, ranks int) fsdp.Options 
 	if plan := s.objective().plan; plan != nil {
 		plan(s, &o, ranks)
 	}
-	//lint:ignore SA1019 these runs keep the bits that they had when padding was computed
-	o.PaddedSums = s.MaxExamplesPerStep == 0 && !o.VariableBatch
 	return o
 }
 

@@ -76,22 +76,29 @@ type transientError struct {
 
 // call sends a request, with retries, and returns its JSON response.
 func (c *Client) call(ctx context.Context, method, path string, body []byte) (gjson.Result, error) {
-	for attempt := 1; ; attempt++ {
-		response, err := c.attempt(ctx, method, path, body)
+	var response []byte
+	var notBefore time.Time // from the server's Retry-After
+	var reason string       // why a transient error is not retried
+	again := func(failures int, err error) bool {
 		transient, retry := errors.AsType[transientError](err)
-		switch {
-		case err == nil:
-			return gjson.ParseBytes(response), nil
-		case !retry:
-		case transient.retryAfter > maxRetryAfter:
-			err = fmt.Errorf("%w; the server asks to wait %v, so try again then", err, transient.retryAfter)
-		case attempt == maxAttempts:
-			err = fmt.Errorf("%w (%d attempts)", err, attempt)
-		case progress.Sleep(ctx, max(transient.retryAfter, firstRetryDelay<<(attempt-1))) == nil:
-			continue
+		if transient.retryAfter > maxRetryAfter {
+			reason = fmt.Sprintf("; the server asks to wait %v, so try again then", transient.retryAfter)
+		} else if retry && failures == maxAttempts {
+			reason = fmt.Sprintf(" (%d attempts)", failures)
 		}
-		return gjson.Result{}, cmp.Or(ctx.Err(), errors.New(c.redactReply(fmt.Sprintf("%s%s: %v", c.url, path, err))))
+		notBefore = time.Now().Add(transient.retryAfter)
+		return retry && reason == ""
 	}
+	err := progress.Retry(ctx, firstRetryDelay, again, func() (err error) {
+		if err = progress.Wait(ctx, time.Until(notBefore)); err == nil {
+			response, err = c.attempt(ctx, method, path, body)
+		}
+		return err
+	})
+	if err != nil {
+		return gjson.Result{}, cmp.Or(ctx.Err(), errors.New(c.redactReply(fmt.Sprintf("%s%s: %v%s", c.url, path, err, reason))))
+	}
+	return gjson.ParseBytes(response), nil
 }
 
 func (c *Client) attempt(ctx context.Context, method, path string, body []byte) ([]byte, error) {

@@ -9,8 +9,6 @@ import (
 type paddingSummary struct {
 	PlannedRows int `json:"micro_batch_rows"`
 	MeanRows    int `json:"mean_computed_rows"` // on the busiest rank
-	// GraphBytes is always 0, because short sizes run without CUDA graphs. It stays for compatibility.
-	GraphBytes int64 `json:"graph_bytes"`
 }
 
 // padding returns nil if the sequences are full, or their lengths are unknown.
