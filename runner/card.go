@@ -72,6 +72,7 @@ func (r *preparedRank) exportWithCard(dir exportDir, kind modelcard.Kind, t mode
 			x.Model.Config = r.run.Model.Config
 			r.base.Adapter = serving.DescribeAdapter(x.ConfigFiles()[hfcache.AdapterConfigFile])
 		}
+		r.base.NeedsRounding = r.run.Work.Train.Export != "bf16" && r.run.Rounding().NearestLoses()
 		r.run.ExportExtra = modelcard.Files(kind, r.base, t)
 	}
 	return r.storage.export(dir, stream)

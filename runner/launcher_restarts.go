@@ -69,8 +69,8 @@ func (c *coordinator) withExportHint(ctx context.Context, err error) error {
 	var flags []string
 	if c.checkpoints.ofAdapter {
 		dir, flags = adapterDir, []string{"--adapter"}
-	} else if c.spec.Config.Train.Export == "bf16" {
-		flags = []string{"--precision", "bf16"}
+	} else if precision := c.spec.Config.Train.Export; precision != "auto" {
+		flags = []string{"--precision", precision}
 	}
 	saved, out := c.location(trainstate.Name(c.checkpoints.newest)), filepath.Base(c.dir.Path())+"-"+dir.name
 	command := text.ShellJoin(append([]string{"gofsdp", "checkpoint", "export", saved, out}, flags...)...)

@@ -59,7 +59,7 @@ func (r *preparedRank) components() []component {
 			},
 		},
 		{ // the check for an exploding loss
-			phase: progress.Evaluation, after: r.warnOfDamage, save: r.saveStability, restore: r.restoreStability,
+			save: r.saveStability, restore: r.restoreStability,
 		},
 		{ // DPO's reference log-probabilities, and the origin of the KL term's reference
 			phase: progress.Training, before: r.computeReference, save: r.saveReference, restore: r.restoreReference,

@@ -22,7 +22,7 @@ func exampleRuns(t *testing.T) func(settings ...string) (Result, string, error) 
 	dir := newInputs(t)
 	t.Chdir(dir)
 	common := append(addChatInputs(t, dir), "model=./model", "data.cache_dir=cache", "data.holdout=0", "data.sequence_length=16", "data.share_prefixes=true",
-		"train.examples_per_step=6", "scaling.device=cpu", "scaling.threads=1", "run.checkpoint.num_to_keep=0")
+		"train.weights=fresh", "train.examples_per_step=6", "scaling.device=cpu", "scaling.threads=1", "run.checkpoint.num_to_keep=0")
 	var questions []string
 	for i := range 36 {
 		questions = append(questions, fmt.Sprintf("%c%02d", 'a'+i%26, i))

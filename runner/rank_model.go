@@ -71,9 +71,12 @@ func (r *rank) fetchModel(ctx context.Context, work train.Work, use modelUse) (s
 // downloadModel may run in the background.
 func (r *rank) downloadModel(ctx context.Context, work train.Work, use modelUse) (string, error) {
 	return fetch.ModelWithBase(ctx, work.Model, work.Train.LoRA.BaseModel, work.Data.CacheDir, hub.Options{
-		Revision: work.Revision, Weights: use.weights, Log: r.logf, NoFileNotes: r.start.Rank != 0,
+		Revision: work.Revision, Weights: use.weights, Log: r.logf, NoFileNotes: r.start.Rank != 0, IgnoreAdapter: ignoresAdapter(work),
 	})
 }
+
+// ignoresAdapter reports whether an adapter beside the model cannot be what the user meant to train.
+func ignoresAdapter(work train.Work) bool { return work.Resuming || work.Train.Weights == "fresh" }
 
 // modelOrCopy is fetchModel with the function that returns the result of downloadModel.
 func (r *rank) modelOrCopy(ctx context.Context, work train.Work, use modelUse, download func() (string, error)) (name string, err error) {
@@ -140,7 +143,7 @@ func (r *rank) architecture(ctx context.Context, work train.Work, s *train.Setti
 		return r.spec.Resume.Model, nil
 	}
 	name, err := fetch.ModelWithBase(ctx, work.Model, work.Train.LoRA.BaseModel,
-		work.Data.CacheDir, hub.Options{Revision: work.Revision, Log: r.logf, NoFileNotes: true})
+		work.Data.CacheDir, hub.Options{Revision: work.Revision, Log: r.logf, NoFileNotes: true, IgnoreAdapter: ignoresAdapter(work)})
 	if err != nil {
 		return model.Config{}, err
 	}

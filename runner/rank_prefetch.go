@@ -53,7 +53,7 @@ func (r *rank) newPrefetcher(ctx context.Context, work train.Work, use modelUse)
 			return "", fmt.Errorf("model: %s: %w", work.Model, fs.ErrNotExist) // it was a directory
 		}
 		name, err := fetch.ModelWithBase(ctx, work.Model, work.Train.LoRA.BaseModel, work.Data.CacheDir,
-			hub.Options{Revision: work.Revision, Log: r.logf, NoFileNotes: true})
+			hub.Options{IgnoreAdapter: ignoresAdapter(work), Revision: work.Revision, Log: r.logf, NoFileNotes: true})
 		return hfcache.AtRevision(name, work.Revision), err
 	})
 	p.model = sync.OnceValues(func() (string, error) { return r.downloadModel(ctx, work, use) })

@@ -3,6 +3,7 @@ package runner
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -10,6 +11,8 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/numformat/floats"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/losswatch"
@@ -38,6 +41,7 @@ type preparedRank struct {
 	run         *train.Run
 	checkpoints retention
 	base        modelcard.Base // on rank 0
+	baseType    string         // see train.Settings.BaseType
 	losses      losswatch.Watch
 
 	closeCheckpoint func() // set if the checkpoint is read after the reference pass
@@ -63,6 +67,10 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	if a := r.spec.Resume.Adapter; a != nil {
 		work.TokenRows = a.TokenRows
 	}
+	if r.cfg.Run.Checkpoint.ScoreAttribute == "loss" && r.cfg.Train.UsesRewards() && !work.Resuming {
+		return nil, exit.User(errors.New("run.checkpoint.checkpoint_score_attribute: the loss of GRPO says nothing about a checkpoint, " +
+			"so good ones would be deleted; use eval_loss, which is the negated held-out reward"))
+	}
 	use := r.modelUse()
 	if err := r.pinModel(ctx, &work, use); err != nil {
 		return nil, err
@@ -75,6 +83,15 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	layout, err := r.chooseSettings(ctx, &work, r.newPlace())
 	if err != nil {
 		return nil, err
+	}
+	var baseType string
+	if work.Resuming { // the model's files may be gone
+		baseType = r.spec.Resume.InitialType()
+		work.Train.Export = floats.ExportType(work.Train.Export, baseType)
+		task := &work.Train.Task
+		stored := rowrecord.Scoring{Marker: task.AnswerMarker, Pattern: task.AnswerPattern, Literal: r.spec.Resume.LiteralPattern}
+		stored = stored.Migrated()
+		task.AnswerMarker, task.AnswerPattern = stored.Marker, stored.Pattern
 	}
 	if r.spec.Resume.Origin != nil {
 		work.Train.Weights = "fresh"
@@ -95,7 +112,9 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 		if err != nil {
 			return nil, exit.User(err)
 		}
-		r.reportRemainingSteps(run)
+		if err := r.checkRemainingSteps(run); err != nil {
+			return nil, exit.User(err)
+		}
 		r.rec.EarlierStages = r.earlierStages(run)
 	}
 	all, err := allGather(r.rank, "inputs", mine)
@@ -139,6 +158,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 		run:            run,
 		checkpoints:    all[0].Checkpoints,
 		base:           r.readBase(ctx, run),
+		baseType:       cmp.Or(baseType, run.Work.Train.BaseType(run.Model)),
 	}, r.endPhase(ctx, "prepare")
 }
 

@@ -131,7 +131,7 @@ func (r *preparedRank) summarizeRewards(ctx context.Context, sum train.Summary) 
 			r.logf("warning: the exported file was not scored: %s", oneLine(failure))
 		}
 	}
-	if e.TooManyFailed && r.cfg.Train.EvaluatesExport() {
+	if e.TooManyFailed && r.run.Work.Train.EvaluatesExport() {
 		r.printLine("warning: the exported file was not scored: %d of its %d episodes failed", e.Failed, e.Prompts)
 		e = train.Evaluation{}
 	}

@@ -74,8 +74,6 @@ func (s *saver) attach(ctx context.Context, console *train.Console, report train
 	s.run.AfterStep = func(sum train.Summary) error { return s.afterStep(ctx, sum, report) }
 	if s.cfg.Run.Checkpoint.ScoreAttribute == "eval_loss" && !s.scored() {
 		s.printf("warning: run.checkpoint.checkpoint_score_attribute: there is no held-out data for eval_loss, so the newest checkpoints are kept; set data.holdout or data.validation\n")
-	} else if s.cfg.Run.Checkpoint.ScoreAttribute == "loss" && s.cfg.Train.UsesRewards() {
-		s.printf("warning: run.checkpoint.checkpoint_score_attribute: the loss of GRPO says nothing about a checkpoint; use eval_loss, which is the negated held-out reward\n")
 	}
 }
 
@@ -276,6 +274,8 @@ func (s *saver) write(sum train.Summary, saved savedState, read stateReader, sta
 	shard.Adapter = adapterState(s.run)
 	shard.Parts = partsDigest(s.run)
 	shard.ExportRounding = s.cfg.Train.ExportRounding
+	shard.BaseType = s.baseType
+	shard.LiteralPattern = !s.run.Work.Resuming || s.spec.Resume.LiteralPattern
 	shard.Layout = s.run.Layout()
 	shard.Corrections = s.run.Data.Corrections()
 	shard.HasStopTokens = true

@@ -3,6 +3,7 @@ package runner
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
@@ -82,13 +83,18 @@ func (r *preparedRank) restoreStability(m *trainstate.Manifest, _ tensorReader, 
 	}
 }
 
-// warnOfDamage repeats the warning at the end of the output, if it applies to the export.
-func (r *preparedRank) warnOfDamage(_ context.Context, sum train.Summary) error {
+// checkDamage fails the run on rank 0 if an instability affects the export. The files are kept. It is collective.
+func (r *preparedRank) checkDamage(sum train.Summary) error {
 	r.rec.BestStep = sum.Best
-	if i, damaged := losswatch.Damage(&r.rec); damaged {
-		r.printf("warning: the exported weights are probably damaged, because %s%s\n", losswatch.Describe(i), text.Remedies(losswatch.Advice(i)...))
+	i, damaged := losswatch.Damage(&r.rec)
+	if !damaged || r.rec.InfrastructureOnly {
+		return nil
 	}
-	return nil
+	if err := r.place.Meet(); err != nil || r.start.Rank != 0 { // the error must not abort a peer's last collective
+		return err
+	}
+	err := fmt.Errorf("the exported weights are probably damaged, because %s%s", losswatch.Describe(i), text.Remedies(losswatch.Advice(i)...))
+	return exit.WithCause(err, exit.CauseUnstable)
 }
 
 // isNotFinite reports whether a gradient or the held-out loss ended training, as they do on all ranks at once.

@@ -36,24 +36,25 @@ func (r *rank) secondStageAdvice() string {
 	return advice + "--set model=DIR, after " + text.ShellJoin("gofsdp", "checkpoint", "export", from.Dir, "DIR")
 }
 
-// reportRemainingSteps says how much a resume trains on new data. It is a warning if that is under a
-// fifth of the schedule, or at most half of it and less than an epoch.
-func (r *rank) reportRemainingSteps(run *train.Run) {
+// checkRemainingSteps says how much a resume trains on new data. It is a warning if that is under a fifth
+// of the schedule, or at most half of it and less than an epoch, and an error if it is nothing.
+func (r *rank) checkRemainingSteps(run *train.Run) error {
 	from := &r.spec.Resume
 	if !from.hasOtherData(run) || r.cfg.Data.Random() {
-		return
+		return nil
 	}
 	steps := run.Steps()
 	left := steps - from.Step
 	epochs := float64(left) * run.EpochsPerStep()
 	switch amount := fmt.Sprintf("%d of %s (%.2f epochs)", left, text.Count(steps, "step"), epochs); {
 	case left == 0:
-		r.logf("warning: the data has changed, but 0 of %s remain after %s, so nothing is trained on it; %s", text.Count(steps, "step"), from.Dir, r.secondStageAdvice())
+		return fmt.Errorf("the data has changed, but 0 of %s remain after %s, so nothing would be trained on it; %s", text.Count(steps, "step"), from.Dir, r.secondStageAdvice())
 	case 5*left < steps || 2*left <= steps && epochs < 1:
 		r.logf("warning: the data has changed, but a resume continues the schedule, so it trains only the last %s; %s", amount, r.secondStageAdvice())
 	default:
 		r.logf("note: the data has changed, and is trained for the remaining %s", amount)
 	}
+	return nil
 }
 
 // earlierStages returns the training that precedes this run's data and settings. A resume that only

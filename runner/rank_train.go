@@ -226,6 +226,9 @@ func (r *preparedRank) assess(ctx context.Context, sum train.Summary) error {
 	if err := r.afterExport(ctx, sum); err != nil {
 		return err
 	}
+	if err := r.checkDamage(sum); err != nil {
+		return err
+	}
 	if r.rec.InfrastructureOnly {
 		r.printf("infrastructure check only: the tokens were random, so the loss says nothing about learning\n")
 		return nil

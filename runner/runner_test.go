@@ -20,6 +20,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/launcher"
+	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -93,6 +94,9 @@ run: {name: test, storage_path: %q, processes: {deadline: 1m, listen: "127.0.0.1
 `, filepath.Join(dir, "model"), filepath.Join(dir, "src"), filepath.Join(dir, "cache"), t.TempDir()))
 	for _, s := range settings {
 		b.Set(s)
+	}
+	if src, err := model.Resolve(cfg.Model); err == nil && cfg.Train.CheckInitialWeights(src, cfg.Data) != nil {
+		b.Set("train.weights=fresh") // the fixture has only a tokenizer
 	}
 	must(t, b.Check())
 	return cfg

@@ -29,6 +29,7 @@ func (r *Run) exportRowRecord(x *checkpoint.Export) {
 	}
 	rows, task := rowrecord.Of(r.Work.Data), r.Work.Train.Task
 	rows.Scoring = rowrecord.ScoringOf(task.AnswerMarker, task.AnswerPattern, task.Aliases)
+	rows.Literal = rows.Pattern != ""
 	rows.SeparateReasoning = r.Work.Train.GRPO.SeparateReasoning
 	rows.RewardArguments = r.Work.Train.GRPO.RewardArguments != ""
 	rows.Plain = r.Data.Stats.PlainPrompts

@@ -48,9 +48,6 @@ func (r *Run) MeasureDrift(ctx context.Context, trainingSeconds float64) (*recor
 func (r *Run) checkGeneralPrompts(ctx context.Context, log func(string, ...any)) {
 	w := r.Work
 	s := forgetting.Settings{Data: r.Data, Replay: w.Data.Replay > 0, Drift: w.Train.Drift, Resuming: w.Resuming}
-	if !s.Replay && len(w.Data.ReplayPrompts) > 0 && !w.Resuming {
-		log("warning: data.replay_prompts has no effect without data.replay; set that to 0.1")
-	}
 	if !s.Replay && !s.Drift {
 		return
 	}

@@ -300,6 +300,7 @@ func TestAnExportGoesOnWhereTheRunStopped(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.Model = dir
+	w.Train.Weights = "load"
 	open(t, w) // with a tokenizer of its own, and nobody who listens
 	w.Data.Tokenizer = data.TokenizerModel
 	again := open(t, w)

@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/kernel/int8gemm"
 	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/numformat/floats"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -63,7 +64,7 @@ func explainIntegerGEMM(err error, key, fix string) error {
 
 // ResolveModel is model.Resolve for the model of a run, which may be an adapter. It then
 // returns the adapter's base, and sets s.LoRA to plan an adapter that is at least as large.
-// It also notes in s.LoRA whether the weights' type allows a smaller NF4 base.
+// It also notes in s.LoRA whether the weights' type allows a smaller NF4 base, and resolves s.Export.
 func (s *Settings) ResolveModel(name string) (model.Source, error) {
 	m, err := s.resolveModel(name)
 	return m.trained, err
@@ -100,6 +101,7 @@ func (s *Settings) resolveModel(name string) (resolvedModel, error) {
 	if err == nil && s.LoRA.Base == adapter.Int8 {
 		err = adapter.CheckInt8("train.lora.base", src.Config)
 	}
+	s.Export = floats.ExportType(s.Export, s.BaseType(src))
 	s.LoRA.bf16Scales = err == nil && hasBF16Scales(src, s.Weights == "fresh")
 	if err == nil {
 		err = s.checkVisionModel(src, a)

@@ -2,11 +2,13 @@ package train
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/training/roles"
@@ -28,8 +30,9 @@ func (r *Run) planAdapter(place Place, log func(string, ...any)) (err error) {
 		return nil
 	}
 	spec := *r.Plan.Adapter
-	if spec.NF4 && r.initial == nil && r.loadsWeights() && checkpoint.IsMerged(r.Model.Dir) {
-		log("warning: train.lora.base: %s is a merged adapter, and rounding it to NF4 undoes most of what that adapter learned:\n  - set model to the adapter to continue it\n  - or set train.lora.base to full", r.Model.Name)
+	if spec.NF4 && r.initial == nil && r.usesWeightsByDefault() && checkpoint.IsMerged(r.Model.Dir) {
+		return fmt.Errorf("train.lora.base: %s is a merged adapter, and rounding it to NF4 undoes most of what that adapter learned%s",
+			r.Model.Name, text.Remedies("set model to the adapter to continue it", "set train.lora.base to full", "set train.weights to load to round it anyway"))
 	}
 	if r.initial == nil {
 		possible := r.Work.Train.allLinearSpec(r.Model.Config)

@@ -2,11 +2,8 @@ package train
 
 import (
 	"cmp"
-	"encoding/json"
-	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
-	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
@@ -15,8 +12,6 @@ import (
 // model only stands in for a pretrained one, so it must need the same memory. For a smaller one the
 // difference is under 160 MB, and it keeps its exact scales.
 const minStandInParams = 5e9
-
-const bfloat16 = "bfloat16" // as config.json names it
 
 // hasBF16Scales decides lora.Spec.BF16Scales for a model. Until the weights are downloaded, it
 // trusts config.json. A run asks again once it has them, so a wrong dtype there changes no bit.
@@ -28,16 +23,16 @@ func hasBF16Scales(src model.Source, fresh bool) bool {
 	case src.HasWeights:
 		return storedInBF16(src.Dir)
 	case src.WeightsErr != nil:
-		return declaredType(src.Dir) == bfloat16
+		return hfcache.DeclaredType(src.Dir) == hfcache.BFloat16
 	}
-	return standIn && cmp.Or(declaredType(src.Dir), bfloat16) == bfloat16
+	return standIn && cmp.Or(hfcache.DeclaredType(src.Dir), hfcache.BFloat16) == hfcache.BFloat16
 }
 
 // storedInBF16 reports whether all matrices in a model's files are bf16.
 func storedInBF16(dir string) bool {
 	files, err := safetensors.OpenDir(dir)
 	if err != nil { // loading reports it, and plans assume that the files will be restored
-		return declaredType(dir) == bfloat16
+		return hfcache.DeclaredType(dir) == hfcache.BFloat16
 	}
 	defer files.Close()
 	for _, name := range files.Names() {
@@ -46,20 +41,4 @@ func storedInBF16(dir string) bool {
 		}
 	}
 	return true
-}
-
-// declaredType returns the type of the decoder's weights according to config.json, or "".
-func declaredType(dir string) string {
-	type types struct {
-		DType      string `json:"dtype"`
-		TorchDType string `json:"torch_dtype"`
-	}
-	var config struct {
-		types
-		Text types `json:"text_config"`
-	}
-	if content, err := textfile.Read(filepath.Join(dir, hfcache.ConfigFile)); err != nil || json.Unmarshal(content, &config) != nil {
-		return ""
-	}
-	return cmp.Or(config.Text.DType, config.Text.TorchDType, config.DType, config.TorchDType)
 }

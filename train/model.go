@@ -1,6 +1,7 @@
 package train
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -92,7 +93,29 @@ func checkVocabulary(tok *tokenizer.Tokenizer, maxID int32, vocab int) error {
 		maxID, vocab, tok.TokenBytes(maxID)))
 }
 
+// BaseType returns the type of the initial weights that src gives a run, as config.json names it.
+func (s Settings) BaseType(src model.Source) string {
+	if s.Weights == "fresh" {
+		return hfcache.Float32
+	}
+	return cmp.Or(hfcache.DeclaredType(src.Dir), hfcache.Float32)
+}
+
+// CheckInitialWeights rejects a directory without weights, unless the settings ask for random ones.
+// So do a new tokenizer and random tokens, which no pretrained weights could read.
+func (s Settings) CheckInitialWeights(src model.Source, d data.Settings) error {
+	if s.Weights != "auto" || d.Tokenizer == data.TokenizerTrain || d.Random() || src.Dir == "" || src.HasWeights || src.WeightsErr != nil {
+		return nil
+	}
+	return fmt.Errorf("model: %s has no weights; copy its model*.safetensors there"+hfcache.FreshHint, src.Dir)
+}
+
 func (r *Run) loadsWeights() bool { return r.Model.HasWeights && r.Work.Train.Weights != "fresh" }
+
+// usesWeightsByDefault reports whether a new run loads pretrained weights that the user has not insisted on.
+func (r *Run) usesWeightsByDefault() bool {
+	return r.Model.HasWeights && r.Work.Train.Weights == "auto" && !r.Work.Resuming
+}
 
 // weightsOrigin tells the user where the initial weights come from.
 func (r *Run) weightsOrigin() string {
@@ -163,7 +186,10 @@ func (r *Run) checkModelFiles(log func(string, ...any)) {
 	}
 }
 
-func (r *Run) exportsStochastically() bool {
+func (r *Run) exportsStochastically() bool { return r.Rounding().Stochastic() }
+
+// Rounding returns how the run rounds a bf16 export.
+func (r *Run) Rounding() floats.Rounding {
 	fresh := !r.loadsWeights()
 	if r.Resume != nil {
 		fresh = r.Resume.Fresh
@@ -173,7 +199,7 @@ func (r *Run) exportsStochastically() bool {
 		Merged:    r.Plan.Adapter != nil,
 		Fresh:     fresh,
 		Precision: r.Work.Train.Precision,
-	}.Stochastic()
+	}
 }
 
 // newExport returns an export of the run, without its weights.

@@ -212,11 +212,18 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if w.Data.Tokenizer == data.TokenizerModel && tok == nil && !random {
 		return r, fmt.Errorf("data.tokenizer: the model %s has no tokenizer; give the path of a tokenizer.json, or train to make one", w.Model)
 	}
+	if err := w.Train.CheckInitialWeights(base, w.Data); err != nil && !w.Resuming && !hfcache.SkipsWeights(ctx) {
+		return r, err
+	}
 	if w.Data.Tokenizer == data.TokenizerTrain && w.Data.VocabSize > src.Config.Vocab {
 		return r, fmt.Errorf("data.vocab_size: a tokenizer of %d entries is more than the model's vocabulary of %d; lower it", w.Data.VocabSize, src.Config.Vocab)
 	}
-	if w.Data.Tokenizer == data.TokenizerTrain && weights != nil {
-		log("the weights of %s do not match the newly trained tokenizer:\n  - set data.tokenizer: model to use their tokenizer\n  - or set train.weights: fresh", w.Model)
+	if w.Data.Tokenizer == data.TokenizerTrain && r.usesWeightsByDefault() {
+		return r, fmt.Errorf("data.tokenizer: the weights of %s do not match a newly trained tokenizer:\n"+
+			"  - set it to model to use their own\n  - set train.weights to fresh\n  - or set train.weights to load to use them anyway", w.Model)
+	}
+	if w.Data.Replay == 0 && len(w.Data.ReplayPrompts) > 0 && !w.Resuming {
+		return r, errors.New("data.replay_prompts: they are not trained without data.replay; set that to 0.1, or remove this key")
 	}
 	if r.Data, err = r.Work.OpenData(ctx, src.Config, tok, log); err != nil {
 		return r, err

@@ -51,7 +51,7 @@ type Settings struct {
 
 	NewTokens []string `yaml:"new_tokens" resume:"fixed" default:"[]" help:"Tokens to add to the model's tokenizer. Their rows start from those of their former pieces, and are trained also with LoRA. They are not special, but servers drop some spellings from replies."`
 
-	Weights   string `yaml:"weights" resume:"free" default:"auto" enum:"auto,load,fresh" help:"Initial weights: the model's pretrained weights, or fresh (random, from the seed). auto uses pretrained weights if the model has them."`
+	Weights   string `yaml:"weights" resume:"free" default:"auto" enum:"auto,load,fresh" help:"Initial weights: the model's pretrained weights, or fresh (random, from the seed). auto is fresh only for a built-in shape, or for a directory without weights and data.tokenizer: train. load also accepts a run that undoes much of their training."`
 	Seed      int64  `yaml:"seed" resume:"fixed" default:"0" help:"Seed for weight initialization, stochastic rounding and text sampling."`
 	EvalFirst bool   `yaml:"eval_first" resume:"free" default:"false" help:"Also evaluate on all held-out data before step 1, so that the report can compare the final loss with the initial one. Always on with GRPO, SimPO, ORPO or data.sources."`
 	EvalEvery int    `yaml:"eval_every" resume:"free" default:"0" min:"0" help:"Steps between evaluations on the held-out (validation) data; 0 evaluates only at the end. The final evaluation always uses all held-out data."`
@@ -62,7 +62,7 @@ type Settings struct {
 
 	InitStopTokens bool `yaml:"init_stop_tokens" resume:"free" default:"false" help:"If replies end with a token that the model was not pretrained on, as in a base model, start its row of the LM head from that of the end-of-text token, so that the model learns to stop."`
 
-	Export         string `yaml:"export" resume:"free" default:"f32" enum:"f32,bf16" help:"Data type of the weights exported at the end of the run."`
+	Export         string `yaml:"export" resume:"free" default:"auto" enum:"auto,f32,bf16" help:"Data type of the weights exported at the end of the run. auto is bf16 for a bf16 base, and otherwise f32."`
 	ExportRounding string `yaml:"export_rounding" resume:"free" default:"auto" enum:"auto,nearest,stochastic" help:"How a bf16 export is rounded. nearest removes updates below half a bf16 step, which is most of what DPO and LoRA learn; stochastic keeps them on average. auto is stochastic, except after full training in bf16 or from fresh weights."`
 
 	Baseline string `yaml:"baseline" resume:"free" default:"show" enum:"none,show,beat" help:"Compare the final model with a byte trigram model fitted to the training data: skip it, print its bits per byte, or also fail the run unless the model beats it."`

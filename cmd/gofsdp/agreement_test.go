@@ -195,7 +195,7 @@ func checkAgreement(w workDir, layout rowLayout, r *rand.Rand) {
 		}
 	}
 
-	w.gofsdp("checkpoint", "export", "runs/a", "moved")
+	w.gofsdp("checkpoint", "export", "runs/a", "moved", "--precision", "f32")
 	config := w.read("moved/tokenizer_config.json")
 	if strings.Contains(config, "secret") {
 		w.Errorf("the export has prompt text: %s", config)

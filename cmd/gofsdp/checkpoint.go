@@ -3,18 +3,16 @@ package main
 import (
 	"context"
 	"errors"
-	"strings"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/export"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
-	"github.com/gofsdp/gofsdp/safetensors"
 )
 
 type checkpointCommand struct {
 	Ls     checkpointListCommand   `cmd:"" help:"List a run's checkpoints, newest first."`
 	Verify checkpointVerifyCommand `cmd:"" help:"Verify the checksums of a checkpoint, or of all checkpoints of a run."`
-	Export checkpointExportCommand `cmd:"" help:"Write a checkpoint, or a run's exported or else newest step, as a Hugging Face directory. An adapter is merged into its base."`
+	Export checkpointExportCommand `cmd:"" help:"Write a checkpoint, or a run's exported or else newest step, as a Hugging Face directory. An adapter is merged into its base, and an f32 model is rounded to bf16."`
 }
 
 type checkpointPath struct {
@@ -51,9 +49,9 @@ func (c *checkpointVerifyCommand) Run(a *app) error {
 }
 
 type checkpointExportCommand struct {
-	Path      string `arg:"" help:"Checkpoint, run or adapter directory, local or s3://."`
+	Path      string `arg:"" help:"Checkpoint, run or adapter directory, local or s3://, or a local model directory."`
 	Out       string `arg:"" help:"Directory to create, local or s3://."`
-	Precision string `default:"f32" enum:"f32,bf16" help:"Type of the exported weights: f32 or bf16."`
+	Precision string `default:"auto" enum:"auto,f32,bf16" help:"Type of the exported weights: f32 or bf16. auto is bf16 for a bf16 base or a model directory, and otherwise f32."`
 	Rounding  string `default:"auto" enum:"auto,nearest,stochastic" help:"How bf16 weights are rounded: nearest, or stochastic, which keeps small updates on average. auto follows train.export_rounding of the run."`
 	Adapter   bool   `help:"Write a LoRA checkpoint's adapter, in f32, instead of the merged model."`
 	Base      string `placeholder:"MODEL" help:"The model that was trained from, in place of the recorded one: an adapter's base, or the source of frozen weights and of a Qwen3.5 model's vision and mtp tensors."`
@@ -61,12 +59,8 @@ type checkpointExportCommand struct {
 
 // Run exports without loading the model into memory.
 func (c *checkpointExportCommand) Run(a *app) error {
-	dtype, err := safetensors.ParseDType(strings.ToUpper(c.Precision))
-	if err != nil {
-		return err
-	}
 	source, err := export.Write(a.ctx, c.Path, c.Out, export.Options{
-		Type: dtype, Rounding: c.Rounding, AdapterOnly: c.Adapter, Base: c.Base, Log: a.notef,
+		Precision: c.Precision, Rounding: c.Rounding, AdapterOnly: c.Adapter, Base: c.Base, Log: a.notef,
 	})
 	if err == nil {
 		a.printf("exported %s to %s\n", source, c.Out)

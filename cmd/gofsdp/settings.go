@@ -100,8 +100,7 @@ func (c configured) load(a *app, assignments ...assignment) (*config.Config, *co
 		return nil, nil, exit.User(err)
 	}
 	a.sources = b.Sources()
-	escapes.Warn(cfg, a.notef)
-	return &cfg, b, nil
+	return &cfg, b, escapes.Check(cfg, a.notef)
 }
 
 // inline returns a configuration that is not a file: a built-in one or, for env:NAME,

@@ -70,7 +70,7 @@ func (r *tinyJob) compareConsumers() consumer {
 	if steps, _ := r.record.Figures.Steps.Get(); int(steps) == r.record.ExportedStep {
 		saved += fmt.Sprintf("/checkpoint_%06d", steps)
 	}
-	r.mustRun("checkpoint", "export", saved, "runs/job/exported") // outside its run, an export has no prompts
+	r.mustRun("checkpoint", "export", saved, "runs/job/exported", "--precision", "f32") // outside its run, an export has no prompts
 	r.writeScoredRows()
 	want := r.useModel("checkpoint export", "runs/job/exported")
 	if r.grpo() {

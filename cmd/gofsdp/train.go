@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -37,7 +38,9 @@ func (c *trainCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
-	if warning := backend.DuplicateRunWarning(os.Getenv); warning != "" {
+	if warning := backend.DuplicateRunWarning(os.Getenv); warning != "" && cfg.Run.Name == "" {
+		return exit.User(errors.New(warning + "; for separate runs, give each its own run.name"))
+	} else if warning != "" {
 		a.notef("warning: %s", warning)
 	}
 	o := runner.Options{Name: runName(c.File), Binding: binding, Stdout: a.out, Stderr: a.err, Terminal: a.terminal}

@@ -18,6 +18,7 @@ const (
 	CauseInterrupted  = "interrupted"
 
 	CauseNotFinite = "not_finite"
+	CauseUnstable  = "training_unstable"
 	CauseBaseline  = "baseline_not_beaten"
 	CauseAccuracy  = "accuracy_below_minimum"
 	CauseSelfTest  = "self_test_failed"

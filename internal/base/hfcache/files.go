@@ -55,6 +55,9 @@ func In(dir string) func(file string) bool {
 // FreshHint ends an error about unavailable weights.
 const FreshHint = " (to train from random weights instead, set train.weights: fresh)"
 
+// SeparateHint ends an error about a directory with both a model and an adapter.
+const SeparateHint = "move the adapter_* files to a directory of their own, and name the one that you mean"
+
 // CheckpointShard is a file that every gofsdp checkpoint has, and no model.
 const CheckpointShard = "rank-00000.safetensors"
 
@@ -193,13 +196,31 @@ func weightsProblem(name string) string {
 // WeightBytes returns the size of a model's weights without reading them: in float32 if the
 // config.json in dir says so, and otherwise in 16 bits. dir may be empty.
 func WeightBytes(dir string, params int64) int64 {
-	var stored struct {
-		DType    string `json:"dtype"`
-		OldDType string `json:"torch_dtype"`
-	}
-	text, _ := textfile.Read(filepath.Join(dir, ConfigFile))
-	if dir != "" && json.Unmarshal(text, &stored) == nil && cmp.Or(stored.DType, stored.OldDType) == "float32" {
+	if DeclaredType(dir) == Float32 {
 		return 4 * params
 	}
 	return 2 * params
+}
+
+// Types of weights, as config.json names them.
+const (
+	BFloat16 = "bfloat16"
+	Float32  = "float32"
+)
+
+// DeclaredType returns the type of the decoder's weights according to the config.json in dir, or "". dir may be empty.
+func DeclaredType(dir string) string {
+	type types struct {
+		DType      string `json:"dtype"`
+		TorchDType string `json:"torch_dtype"`
+	}
+	var config struct {
+		types
+		Text types `json:"text_config"`
+	}
+	content, err := textfile.Read(filepath.Join(dir, ConfigFile))
+	if dir == "" || err != nil || json.Unmarshal(content, &config) != nil {
+		return ""
+	}
+	return cmp.Or(config.Text.DType, config.Text.TorchDType, config.DType, config.TorchDType)
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/textfile"
@@ -46,6 +47,26 @@ type Scoring struct {
 	Marker  string `json:"answer_marker,omitempty"` // empty for AutoMarker
 	Pattern string `json:"answer_pattern,omitempty"`
 	Aliases bool   `json:"aliases,omitempty"`
+	Literal bool   `json:"literal_pattern,omitempty"` // Pattern is used as written; false up to v0.12
+}
+
+// Migrated returns s with the marker that its pattern stood for in an earlier release, if any.
+func (s Scoring) Migrated() Scoring {
+	if marker := markerOfPattern(s.Pattern); marker != "" && !s.Literal {
+		s.Marker, s.Pattern = marker, ""
+	}
+	return s
+}
+
+// markerOfPattern returns the marker with which releases up to v0.12 replaced a regular expression, or "".
+func markerOfPattern(pattern string) string {
+	rest, ok := strings.CutPrefix(strings.ToLower(pattern), "(?im)answer is")
+	if ok && strings.HasSuffix(pattern, rest) && (rest == `:?\s*(.+)` || rest == `:?\s*(.+?)\.?$`) {
+		return "phrase"
+	}
+	return map[string]string{
+		`\\boxed\{(.+)\}`: "boxed", `(?s)<answer>(.*?)</answer>`: "tags", `####\s*(.+)`: "hashes", `-?\d+(?:[.,]\d+)*`: "last_number",
+	}[pattern]
 }
 
 // AutoMarker is the default of train.task.answer_marker.
@@ -56,7 +77,7 @@ func ScoringOf(marker, pattern string, aliases bool) Scoring {
 	if marker == AutoMarker {
 		marker = ""
 	}
-	return Scoring{marker, pattern, aliases}
+	return Scoring{Marker: marker, Pattern: pattern, Aliases: aliases}
 }
 
 // Field is a setting that changes the tokens of a row, or which of them the loss covers.

@@ -7,6 +7,21 @@ import (
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
+// ExportType resolves train.export or checkpoint export --precision to f32 or bf16. baseType is the
+// type of the pretrained weights, as config.json names it.
+//
+// A server casts the fine-tune of a bf16 base to bf16 by rounding to nearest, which undoes small updates.
+// So auto does that cast itself, with Rounding.
+func ExportType(setting, baseType string) string {
+	switch {
+	case setting != "auto":
+		return setting
+	case baseType == "bfloat16":
+		return "bf16"
+	}
+	return "f32"
+}
+
 // Rounding is the setting of train.export_rounding, and what its auto depends on.
 type Rounding struct {
 	Setting   string // auto or empty, nearest or stochastic
@@ -22,6 +37,11 @@ func (r Rounding) Stochastic() bool {
 	if r.Setting == "nearest" || r.Setting == "stochastic" {
 		return r.Setting == "stochastic"
 	}
+	return r.NearestLoses()
+}
+
+// NearestLoses reports whether rounding the f32 weights to nearest, as servers and converters do, would undo training.
+func (r Rounding) NearestLoses() bool {
 	return r.Merged || !r.Fresh && r.Precision != "bf16"
 }
 

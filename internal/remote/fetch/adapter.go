@@ -30,10 +30,13 @@ func Base(ctx context.Context, f *adapter.Folder, cacheDir string, o hub.Options
 		o.Log("note: the adapter's base %s is stored in 4 bits; using its 16-bit model, %s", quantized, f.Base.Name)
 	}
 	o.Revision = "" // that of the adapter
+	o.IgnoreAdapter = true
 	if name, err = modelFiles(ctx, name, cacheDir, o); err != nil {
 		return "", f.BaseError(err)
 	}
-	noteUnused(name, true, o)
+	if err := checkUnused(name, o); err != nil {
+		return "", err
+	}
 	if warning := f.Warning(); warning != "" && o.Log != nil && !o.NoFileNotes {
 		o.Log("warning: %s", warning)
 	}
@@ -45,8 +48,7 @@ func Base(ctx context.Context, f *adapter.Folder, cacheDir string, o hub.Options
 func withBase(ctx context.Context, name, chosen, cacheDir string, o hub.Options) (string, error) {
 	dir := adapter.Find(hfcache.AtRevision(name, o.Revision))
 	if dir == "" {
-		noteUnused(name, false, o)
-		return name, nil
+		return name, checkUnused(name, o)
 	}
 	f, err := adapter.OpenFolder(dir)
 	if err != nil {

@@ -26,6 +26,8 @@ type Options struct {
 
 	// NoFileNotes leaves out the notes on the model's files, which another call prints.
 	NoFileNotes bool
+	// IgnoreAdapter accepts a model that has an adapter beside it, as for a resume or the base of another adapter.
+	IgnoreAdapter bool
 }
 
 // Pin resolves a Hub name to the commit that all nodes of a run use, and returns
@@ -105,6 +107,9 @@ func fetch(ctx context.Context, repo hfcache.Repo, o Options) error {
 	default:
 		return notCached(repo, o.Revision, err)
 	}
+	if has := listed(files); has(hfcache.AdapterWeightsFile) && !hfcache.IsAdapter(has) && !o.IgnoreAdapter {
+		return fmt.Errorf("it holds both a model and an adapter; download it with \"hf download %s --local-dir DIR\", %s", repo.ID, hfcache.SeparateHint)
+	}
 	if err := d.fetchMetadata(ctx, files); err != nil {
 		return err
 	}
@@ -117,9 +122,6 @@ func fetch(ctx context.Context, repo hfcache.Repo, o Options) error {
 	config, _ := os.ReadFile(filepath.Join(repo.Snapshot(o.Revision), hfcache.ConfigFile))
 	quantization, _ := hfcache.Quantization(config) // such a model is rejected by its config.json
 	if o.Weights && !hfcache.IsAdapter(listed(files)) && quantization == "" {
-		if listed(files)(hfcache.AdapterWeightsFile) && o.Log != nil && !o.NoFileNotes {
-			o.Log("warning: %s holds both a model and an adapter, and only the model is downloaded; to use the adapter, copy it to a directory of its own", repo.ID)
-		}
 		if err := d.fetchWeights(ctx, files); err != nil {
 			return err
 		}

@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -34,10 +35,10 @@ func ReadPrompt(values []string, stdin *os.File, log func(string, ...any)) (stri
 		return "", nil
 	}
 	if len(values) > 1 {
-		log("warning: -p is given %d times, and only the last is used; --input answers several prompts", len(values))
+		return "", exit.User(fmt.Errorf("-p is given %d times; give it once, or answer several prompts with --input", len(values)))
 	}
-	if last := values[len(values)-1]; last != "-" {
-		return last, nil
+	if values[0] != "-" {
+		return values[0], nil
 	}
 	prompt, err := io.ReadAll(stdin)
 	return string(prompt), err

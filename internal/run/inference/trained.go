@@ -55,7 +55,7 @@ func (in Input) FollowTraining(ctx context.Context, name string, model train.Inf
 	var redacted []string
 	from := "the model's files"
 	if run, file := in.findRun(ctx, name, record, recorded); run != nil {
-		followed, from = in.followRun(ctx, *run), fmt.Sprintf("%q", file)
+		followed, from = in.followRun(ctx, *run, record), fmt.Sprintf("%q", file)
 		redacted = redactedKeys(ctx, file)
 	} else if recorded {
 		followed = in.followRecord(ctx, record)
@@ -295,6 +295,7 @@ func (in Input) followRecord(ctx context.Context, record rowrecord.Record) (foll
 
 // followScoring finds and compares answers as the run did. A marker or a pattern in the flags replaces both of the run's.
 func (in Input) followScoring(followed *[]string, run rowrecord.Scoring) {
+	run = run.Migrated()
 	if own := in.Task; cmp.Or(own.AnswerMarker, rowrecord.AutoMarker) == rowrecord.AutoMarker && own.AnswerPattern == "" {
 		own.AnswerMarker = ""
 		inherit(followed, "train.task.answer_marker", &own.AnswerMarker, run.Marker)
@@ -303,7 +304,7 @@ func (in Input) followScoring(followed *[]string, run rowrecord.Scoring) {
 	inherit(followed, "train.task.aliases", &in.Task.Aliases, run.Aliases)
 }
 
-func (in Input) followRun(ctx context.Context, run config.Config) (followed []string) {
+func (in Input) followRun(ctx context.Context, run config.Config, record rowrecord.Record) (followed []string) {
 	task, rows := run.Train.Task, in.Rows
 	isTask := !in.ForLoss && sameFiles(task.Path, in.Args)
 	isRunData := in.areAmong(slices.Concat(run.Data.TrainingPaths(), run.Data.Validation))
@@ -349,7 +350,7 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 		inherit(&followed, "train.task.limit", &in.Task.Limit, task.Limit)
 	}
 	if in.Task != nil && (isTask || in.GRPO != nil || !slices.Contains(r.Columns, "choices")) {
-		in.followScoring(&followed, rowrecord.ScoringOf(task.AnswerMarker, task.AnswerPattern, task.Aliases))
+		in.followScoring(&followed, cmp.Or(record.Scoring, rowrecord.ScoringOf(task.AnswerMarker, task.AnswerPattern, task.Aliases)))
 		inherit(&followed, "train.task.max_new_tokens", &in.Task.MaxNewTokens, task.MaxNewTokens)
 		if !isTask {
 			inherit(&followed, "train.grpo.max_completion_length", &in.Task.MaxNewTokens, run.Data.CompletionLength)

@@ -144,6 +144,9 @@ func (b Base) serving(kind Kind) (s string) {
 			s += " vLLM uses the base's limit: pass `--mm-processor-kwargs` with the `size` in these files."
 		}
 	}
+	if b.NeedsRounding && (kind == Full || kind == Merged) {
+		s += roundingParagraph
+	}
 	if kind == Adapter && b.ResizedVocab > 0 {
 		s += fmt.Sprintf("\n\nIt adds tokens. Before PEFT loads it, call `resize_token_embeddings(%d)` on the base.", b.ResizedVocab)
 	}

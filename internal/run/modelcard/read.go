@@ -36,6 +36,8 @@ var (
 
 // Base is the model that a run started from. The zero value stands for random weights.
 type Base struct {
+	NeedsRounding bool // the export is in f32, and rounding it to nearest would undo training
+
 	pretrained bool
 	id, commit string // of a Hub model
 	ancestor   string // the Hub model from which gofsdp derived a local one

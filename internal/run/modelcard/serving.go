@@ -1,9 +1,13 @@
 package modelcard
 
 import (
+	"bytes"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
 	"github.com/gofsdp/gofsdp/record"
@@ -40,6 +44,30 @@ func servingSection(settings map[string]string, r *record.Run) string {
 		return out + "- No llama-server: " + obstacle + ".\n"
 	}
 	return out + "- llama-server: " + code(strings.Join(serving.LlamaFlags(d), " ")) + "\n"
+}
+
+const roundingParagraph = "\n\nThe weights are in float32. vLLM and llama.cpp's converter round them to nearest, which undoes most small updates. " +
+	"To serve it in 16 bits, convert it first: `gofsdp checkpoint export MODEL rounded --precision bf16`."
+
+// ConvertedFiles returns the card and the license files for a copy of the model in dir. rounded means that the copy is in bf16.
+func ConvertedFiles(dir string, rounded bool) (map[string][]byte, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	files := map[string][]byte{}
+	for _, e := range entries {
+		if e.IsDir() || !hfcache.IsNotice(e.Name()) {
+			continue
+		}
+		if files[e.Name()], err = os.ReadFile(filepath.Join(dir, e.Name())); err != nil {
+			return nil, err
+		}
+	}
+	if card, ok := files[hfcache.CardFile]; ok && rounded {
+		files[hfcache.CardFile] = bytes.Replace(card, []byte(roundingParagraph), nil, 1)
+	}
+	return files, nil
 }
 
 // earlierAdapterFlags matches a line that cards up to v0.11 have even if vLLM cannot apply the adapter.

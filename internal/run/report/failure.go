@@ -47,7 +47,7 @@ func (r *run) failure() *Failure {
 }
 
 func isModelling(cause string) bool {
-	return cause == exit.CauseNotFinite || cause == exit.CauseBaseline || cause == exit.CauseAccuracy
+	return cause == exit.CauseNotFinite || cause == exit.CauseUnstable || cause == exit.CauseBaseline || cause == exit.CauseAccuracy
 }
 
 // cause returns the cause code of a failed run, else "".

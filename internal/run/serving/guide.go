@@ -55,6 +55,9 @@ func (m Model) guide() string {
 	} else {
 		p.paragraph("The servers sample, which suits free text. `gofsdp eval --task` decodes greedily; for its replies, send `temperature=0`.")
 	}
+	if m.NeedsRounding {
+		p.paragraph("`model` is in f32, and a server's own cast to 16 bits would undo its small updates. So the commands round it first, in a way that keeps them.")
+	}
 	if m.hasVideos() {
 		p.paragraph("The model was trained on videos. Only vLLM takes their frames and times as in training; the other routes are for text and images.\n%s",
 			VideoVersionNote)
@@ -74,11 +77,14 @@ func (m Model) guide() string {
 
 // fullModel returns the directory with all weights, and the commands that create it.
 func (m Model) fullModel() (dir string, commands []string) {
-	if m.Adapter == nil {
+	source, prefix := "adapter", "merged-"
+	if m.Adapter == nil && !m.NeedsRounding {
 		return "model", nil
+	} else if m.Adapter == nil {
+		source, prefix = "model", "bf16-"
 	}
-	dir = fmt.Sprint("merged-", m.Step) // a resumed run must not serve an earlier merge
-	return dir, []string{fmt.Sprintf("test -d %s || gofsdp checkpoint export adapter %[1]s --precision bf16", dir)}
+	dir = fmt.Sprint(prefix, m.Step) // a resumed run must not serve an earlier one
+	return dir, []string{fmt.Sprintf("test -d %s || gofsdp checkpoint export %s %[1]s --precision bf16", dir, source)}
 }
 
 func (m Model) writeVLLM(p *page) {
@@ -202,10 +208,11 @@ func (m Model) writeOllama(p *page) {
 }
 
 func (m Model) writeCheck(p *page) {
-	eval := "gofsdp eval model TEST_FILE --task"
-	if m.Adapter != nil {
-		eval = "gofsdp eval adapter TEST_FILE --task"
+	dir := "adapter"
+	if m.Adapter == nil {
+		dir, _ = m.fullModel()
 	}
+	eval := "gofsdp eval " + dir + " TEST_FILE --task"
 	p.paragraph("## Check")
 	if m.Data.Serving.Agent.Function {
 		p.paragraph("Run your agent with the server's URL and the model `tuned`, and compare its reward with that of `gofsdp eval --episode`.")

@@ -27,6 +27,9 @@ type Model struct {
 	Adapter  *Adapter       // nil if the run has model/
 	Redacted []string       // record.Run.Redacted
 
+	// NeedsRounding is set if model/ is in f32, and a server's rounding to nearest would undo its training.
+	NeedsRounding bool
+
 	PromptFormats    []string // the distinct values of data.template.prompt
 	SequenceLength   int
 	CompletionLength int // GRPO's limit, or 0

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
@@ -20,6 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/numformat/floats"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
@@ -86,6 +88,8 @@ func readModel(dir, export string) (m serving.Model, _ error) {
 	if cfg.Train.Generates() {
 		m.CompletionLength = cfg.Train.GRPO.MaxCompletionLength
 	}
+	rounding := floats.Rounding{Merged: checkpoint.IsMerged(export), Fresh: rec.Model.Weights == "fresh", Precision: cfg.Train.Precision}
+	m.NeedsRounding = hfcache.DeclaredType(export) == hfcache.Float32 && rounding.NearestLoses()
 	m.Family, _ = rec.Model.Family.Get()
 	rows, _ := rowrecord.Read(export)
 	m.Episodes = rows.Tools

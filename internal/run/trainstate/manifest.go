@@ -88,6 +88,12 @@ type Manifest struct {
 	// ExportRounding is train.export_rounding. Earlier releases did not save it.
 	ExportRounding string `json:"export_rounding,omitempty"`
 
+	// BaseType is train.Settings.BaseType of the run's first attempt. Read it with InitialType.
+	BaseType string `json:"base_type,omitempty"`
+
+	// LiteralPattern is set if train.task.answer_pattern is used as written. It is false for runs that began up to v0.12.
+	LiteralPattern bool `json:"literal_pattern,omitempty"`
+
 	// Final is set if the run had finished training, including its last evaluation.
 	Final bool `json:"final,omitempty"`
 	// Best is the state of the search for the best step.
@@ -197,6 +203,20 @@ func (m *Manifest) Rounding() floats.Rounding {
 		_, r.Fresh = model.Builtin(m.Settings["model"])
 	}
 	return r
+}
+
+// InitialType returns the type of the weights that training began with, as config.json names it. Checkpoints
+// up to v0.12 lack it. If their base is gone too, it counts as bf16, like the published models.
+func (m *Manifest) InitialType() string {
+	switch {
+	case m.BaseType != "":
+		return m.BaseType
+	case m.Rounding().Fresh:
+		return hfcache.Float32
+	case m.Origin != nil && hfcache.Exists(m.Origin.Model.WeightsDir):
+		return cmp.Or(hfcache.DeclaredType(m.Origin.Model.WeightsDir), hfcache.Float32)
+	}
+	return hfcache.BFloat16
 }
 
 // Bytes returns the size of the checkpoint's files.

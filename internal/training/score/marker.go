@@ -37,18 +37,6 @@ var (
 	bareBox = lazyregexp.New(`^\\boxed +([0-9A-Za-z])[\s$.]`)
 )
 
-// MarkerOfPattern returns the marker that replaces a regular expression which an earlier release's init,
-// advice or manual wrote, or "" for any other.
-func MarkerOfPattern(pattern string) Marker {
-	rest, ok := strings.CutPrefix(strings.ToLower(pattern), "(?im)answer is")
-	if ok && strings.HasSuffix(pattern, rest) && (rest == `:?\s*(.+)` || rest == `:?\s*(.+?)\.?$`) {
-		return Phrase
-	}
-	return map[string]Marker{
-		`\\boxed\{(.+)\}`: Boxed, `(?s)<answer>(.*?)</answer>`: Tags, `####\s*(.+)`: Hashes, `-?\d+(?:[.,]\d+)*`: LastNumber,
-	}[pattern]
-}
-
 // Find returns the answer in the last complete marker of a text without reasoning. If a limit has cut the text
 // off, its last line and its last number are not complete. Only the end of a very long text is searched.
 func (m Marker) Find(text string, cutOff bool) (answer string, found bool) {

@@ -47,8 +47,9 @@ func TestScorer(t *testing.T) {
 		{data.Question{Answer: "1200.0"}, lastNumber, "It costs $1,200.", "12,00"},
 		{data.Question{Answer: "1200.0"}, Options{}, "1,200", "It is 1200"},
 		{data.Question{Answer: "007"}, Options{}, "007", "7"},
-		{data.Question{Answer: `so \boxed{14} \mathrm{~cm}`}, pattern(`\\boxed\{(.+)\}`), `\boxed{14}`, `\boxed{15} \mathrm{~cm}`},
-		{data.Question{Answer: "5"}, pattern(`-?\d+(?:[.,]\d+)*`), "It is 5.", "It is −5"},
+		{data.Question{Answer: `so \boxed{14} \mathrm{~cm}`}, Options{Marker: score.Boxed}, `\boxed{14}`, `\boxed{15} \mathrm{~cm}`},
+		{data.Question{Answer: "5"}, Options{Marker: score.LastNumber}, "It is 5.", "It is −5"},
+		{data.Question{Answer: "5"}, pattern(`####\s*(.+)`), "#### 5", "#### Answer: 5"}, // not the marker hashes
 		{data.Question{Answer: "0.5"}, pattern(`=> (.+)`), "=> 1/2", "<answer>0.5</answer>"},
 		{data.Question{Prompt: "<think>\n", Answer: "7"}, lastNumber, "8</think>7", "perhaps 7"},
 		{data.Question{Prompt: "<think>\n", Answer: "3+4\n#### 7"}, boxed, `8</think>\boxed{7}`, `perhaps \boxed{7}`},

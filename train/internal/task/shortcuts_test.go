@@ -2,7 +2,6 @@ package task
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -49,7 +48,7 @@ func TestEquivalentReplies(t *testing.T) {
 		{boxed, "A. B\nB. A", "B", `\boxed{B}`, `\boxed{A}`},
 		{phrase, fruit, "B", "The answer is:\n\\[\n\\boxed{B}\n\\]", "The answer is (B) or (C)."},
 		{phrase, "", "42", "The answer is 42. Step 3 shows it.", "The answer isn't 42."},
-		{Options{Pattern: regexp.MustCompile(`(?im)answer is:?\s*(.+)`)}, "", "B", "The answer is plum. The answer is (B).", "The answer is (B). The answer is (C)."},
+		{Options{Marker: score.Phrase}, "", "B", "The answer is plum. The answer is (B).", "The answer is (B). The answer is (C)."},
 		{Options{Aliases: true}, "", `[["May 2", "2 May"], []]`, "2 May", "[]"},
 	} {
 		s, _ := newScorer(t, c.options, data.Question{UserText: c.message, Answer: c.answer})

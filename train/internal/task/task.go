@@ -96,8 +96,6 @@ type Options struct {
 func (o Options) format() replyFormat {
 	if o.Pattern == nil {
 		return replyFormat{marker: o.Marker}
-	} else if marker := score.MarkerOfPattern(o.Pattern.String()); marker != "" {
-		return replyFormat{marker: marker}
 	}
 	return replyFormat{pattern: o.Pattern}
 }

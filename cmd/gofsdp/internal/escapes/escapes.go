@@ -4,12 +4,15 @@ package escapes
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
@@ -22,11 +25,15 @@ var (
 	latexCommands = strings.Fields("nabla ne neg neq newcommand newline ngeq ni nleq nmid noindent nonumber not notin nu")
 )
 
-// Warn logs a warning for each template and system prompt of cfg that has such an escape, or is a file's name.
-func Warn(cfg config.Config, log func(string, ...any)) {
-	template := func(key, value string) { WarnText(key, jinjaCode.ReplaceAllString(value, " "), log) }
+// Check logs a warning for each template and system prompt of cfg that has such an escape, or looks like a file's name.
+// It returns an error if that file exists.
+func Check(cfg config.Config, log func(string, ...any)) error {
+	var errs []error
+	template := func(key, value string) {
+		errs = append(errs, CheckText(key, jinjaCode.ReplaceAllString(value, " "), log))
+	}
 	section := func(prefix, system string, t data.Template) {
-		WarnText(prefix+"system", system, log)
+		errs = append(errs, CheckText(prefix+"system", system, log))
 		template(prefix+"template.text", t.Text)
 		template(prefix+"template.prompt", t.Prompt)
 		template(prefix+"template.completion", t.Completion)
@@ -41,16 +48,21 @@ func Warn(cfg config.Config, log func(string, ...any)) {
 	}
 	template("train.task.prompt", cfg.Train.Task.Prompt)
 	template("train.task.answer", cfg.Train.Task.Answer)
+	return errors.Join(errs...)
 }
 
-// WarnText is Warn for the plain text of a config key, or of a flag such as --system.
-func WarnText(name, text string, log func(string, ...any)) {
+// CheckText is Check for the plain text of a config key, or of a flag such as --system.
+func CheckText(name, text string, log func(string, ...any)) error {
 	if fileName.MatchString(text) {
 		flag := "--set " + name + "="
 		if strings.HasPrefix(name, "-") {
 			flag = name + " "
 		}
-		log(`warning: %s: the text %q is used as typed, and no file is read; for the file's content, write %s"$(cat %[2]s)"`, name, text, flag)
+		advice := fmt.Sprintf(`%s: the text %q is used as typed, and no file is read; for the file's content, write %s"$(cat %[2]s)"`, name, text, flag)
+		if _, err := os.Stat(text); err == nil {
+			return exit.User(errors.New(advice + "; for the text itself, rename the file"))
+		}
+		log("warning: %s", advice)
 	}
 	for _, match := range command.FindAllStringSubmatch(text, -1) {
 		word, meaning := match[1], "a line break"
@@ -64,6 +76,7 @@ func WarnText(name, text string, log func(string, ...any)) {
 			example = fmt.Sprintf(`%s $'one\%ctwo' in bash or zsh`, name, word[0])
 		}
 		log(`warning: %s: \%c is used as typed, a backslash and the letter %[2]c; for %s, write %s`, name, word[0], meaning, example)
-		return
+		break
 	}
+	return nil
 }

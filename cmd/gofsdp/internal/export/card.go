@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
@@ -22,11 +23,13 @@ import (
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/safetensors"
 )
 
 // checkpointCard returns the model card and license files for the weights of a step in the checkpoint dir.
 func checkpointCard(
-	ctx context.Context, kind modelcard.Kind, dir string, m *trainstate.Manifest, step int, l layout.Layout, o Options,
+	ctx context.Context, kind modelcard.Kind, dir string, m *trainstate.Manifest, step int,
+	l layout.Layout, dtype safetensors.DType, o Options,
 ) map[string][]byte {
 	rec := recordOf(ctx, dir, m, step)
 	var base modelcard.Base
@@ -36,6 +39,7 @@ func checkpointCard(
 		o.warnOfLicense(err)
 	}
 	base.Layout = l
+	base.NeedsRounding = dtype == safetensors.F32 && m.Rounding().NearestLoses()
 	return modelcard.Files(kind, withServing(ctx, base, dir), modelcard.Describe(m.CardSettings(), rec))
 }
 
@@ -109,7 +113,9 @@ func readRecord(ctx context.Context, run string) (rec record.Run) {
 }
 
 // adapterCard returns the model card and license files for the adapter at source, on the base src.
-func adapterCard(ctx context.Context, f *adapter.Folder, source string, src model.Source, l layout.Layout, o Options) map[string][]byte {
+func adapterCard(
+	ctx context.Context, f *adapter.Folder, source string, src model.Source, x checkpoint.Export, o Options,
+) map[string][]byte {
 	var base modelcard.Base
 	if f.Base.Seed == nil {
 		var err, fetchErr error
@@ -126,7 +132,8 @@ func adapterCard(ctx context.Context, f *adapter.Folder, source string, src mode
 			training = exportedTraining(ctx, store.Join(source, ".."))
 		}
 	}
-	base.Layout = l
+	base.Layout = x.Layout
+	base.NeedsRounding = x.Type == safetensors.F32
 	return modelcard.Files(o.adapterKind(), withServing(ctx, base, f.Dir), training)
 }
 

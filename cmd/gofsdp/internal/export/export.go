@@ -29,10 +29,10 @@ import (
 
 // Options say what Write writes.
 type Options struct {
-	Type        safetensors.DType // of a model's weights
-	Rounding    string            // of bf16 weights; auto is what the run does
-	AdapterOnly bool              // the adapter instead of the merged model
-	Base        string            // replaces the recorded base or source; may be empty
+	Precision   string // of a model's weights: auto, f32 or bf16
+	Rounding    string // of bf16 weights; auto is what the run does
+	AdapterOnly bool   // the adapter instead of the merged model
+	Base        string // replaces the recorded base or source; may be empty
 	Log         func(string, ...any)
 }
 
@@ -44,10 +44,24 @@ func (o Options) adapterKind() modelcard.Kind {
 	return modelcard.Merged
 }
 
+// weightType returns the type of the weights of a model whose base has baseType.
+func (o Options) weightType(baseType string) (safetensors.DType, error) {
+	if floats.ExportType(o.Precision, baseType) == "bf16" {
+		return safetensors.BF16, nil
+	}
+	if o.Rounding != "auto" {
+		return 0, errors.New("--rounding: only bf16 weights are rounded; add --precision bf16, or leave out this flag")
+	}
+	return safetensors.F32, nil
+}
+
 // Write exports the weights at path, or those that the run there exported or else saved last, to the new directory out, and returns the
 // checkpoint or adapter that it read. Both may be s3:// URIs.
 func Write(ctx context.Context, path, out string, o Options) (source string, _ error) {
 	o.Log = withoutRepeats(o.Log) // the base is resolved twice
+	if hasWeights, _ := hfcache.CheckWeights(path); hasWeights && !hasAdapter(ctx, path) {
+		return path, convertModel(ctx, path, out, o)
+	}
 	source, m, rounding, err := newest(ctx, path)
 	if err != nil {
 		return "", err
@@ -63,21 +77,30 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 		state, step = trainstate.BestWeights, exported
 		o.Log("exporting step %d, the best, as the run did; name %s for step %d", step, source, m.Step)
 	} else if finished && m != nil && exported != step {
-		o.Log("warning: exporting step %d, because the newest checkpoint lacks step %d, which the run exported to %s", step, exported, store.Join(path, "model"))
+		final := store.Join(path, "model")
+		if hasWeights, _ := hfcache.CheckWeights(final); hasWeights && !o.AdapterOnly && o.Base == "" {
+			return final, convertModel(ctx, final, out, o)
+		}
+		return "", fmt.Errorf("no checkpoint has step %d, which the run exported to %s:\n  - use that directory\n  - or name %s to export step %d",
+			exported, final, source, step)
 	}
 	isAdapter := m == nil || slices.ContainsFunc(m.Files, func(f trainstate.File) bool { return f.Name == hfcache.AdapterConfigFile })
 	switch {
 	case o.AdapterOnly && !isAdapter:
 		return "", fmt.Errorf("--adapter: %s is not from a LoRA run; leave out the flag", source)
-	case o.AdapterOnly && o.Type == safetensors.BF16:
+	case o.AdapterOnly && o.Precision == "bf16":
 		return "", errors.New("--precision: an adapter is always written in f32; leave out this flag or --adapter")
-	case o.Rounding != "auto" && o.Type != safetensors.BF16:
-		return "", errors.New("--rounding: only bf16 weights are rounded; add --precision bf16, or leave out this flag")
+	case o.AdapterOnly && o.Rounding != "auto":
+		return "", errors.New("--rounding: an adapter is always written in f32; leave out this flag or --adapter")
 	case !isAdapter:
+		dtype, err := o.weightType(m.InitialType())
+		if err != nil {
+			return "", err
+		}
 		return source, writeCheckpoint(ctx, source, state, out, m, o, checkpoint.Export{
-			Type:       o.Type,
+			Type:       dtype,
 			Stochastic: rounding.Stochastic(),
-			Extra:      checkpointCard(ctx, modelcard.Full, source, m, step, m.Layout, o),
+			Extra:      checkpointCard(ctx, modelcard.Full, source, m, step, m.Layout, dtype, o),
 		})
 	}
 	files := "*"
@@ -95,13 +118,13 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	folder.SetBase(o.Base)
 	var x adapter.Export
 	var opened *adapter.Adapter // nil for a checkpoint
-	card := func(l layout.Layout) map[string][]byte {
-		return checkpointCard(ctx, o.adapterKind(), source, m, step, l, o)
+	card := func(x checkpoint.Export) map[string][]byte {
+		return checkpointCard(ctx, o.adapterKind(), source, m, step, x.Layout, x.Type, o)
 	}
 	if m == nil {
 		var src model.Source
 		x, opened, src, err = readAdapter(ctx, folder, o)
-		card = func(l layout.Layout) map[string][]byte { return adapterCard(ctx, folder, source, src, l, o) }
+		card = func(x checkpoint.Export) map[string][]byte { return adapterCard(ctx, folder, source, src, x, o) }
 	} else {
 		x, err = readCheckpoint(ctx, folder, source, state, m, o)
 	}
@@ -109,17 +132,17 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	case err != nil:
 		return "", err
 	case o.AdapterOnly:
-		x.Model.Extra = card(x.Model.Layout)
+		x.Model.Extra = card(x.Model)
 		err := x.AddProcessorFiles(func() (string, error) {
 			src, err := resolveBase(ctx, folder, hub.Options{Log: o.Log})
 			return src.Dir, err
 		})
 		if err != nil {
-			o.Log("warning: the adapter lacks its image processor's files, so other programs will not resize images as training did; export again with --base: %v", err)
+			return "", fmt.Errorf("the adapter needs the image processor's files of its base; name the base with --base: %w", err)
 		}
 		return source, writeAdapter(ctx, out, opened, x)
 	}
-	x.Model.Type, x.Model.Stochastic = o.Type, rounding.Stochastic()
+	x.Model.Stochastic = rounding.Stochastic()
 	return source, writeMerged(ctx, out, folder, opened, x, card, o)
 }
 
@@ -284,8 +307,8 @@ func writeAdapter(ctx context.Context, out string, a *adapter.Adapter, x adapter
 // writeMerged writes x merged into its base. a is nil if x is from a checkpoint.
 func writeMerged(
 	ctx context.Context, out string, f *adapter.Folder, a *adapter.Adapter,
-	x adapter.Export, card func(layout.Layout) map[string][]byte, o Options,
-) error {
+	x adapter.Export, card func(checkpoint.Export) map[string][]byte, o Options,
+) (err error) {
 	var base adapter.ReadFunc
 	if seed := f.Base.Seed; seed != nil {
 		base = adapter.RandomWeights(x.Model.Config, *seed)
@@ -329,6 +352,9 @@ func writeMerged(
 		defer done()
 		base = frozen
 	}
-	x.Model.Extra = card(x.Model.Layout)
+	if x.Model.Type, err = o.weightType(hfcache.DeclaredType(x.Model.Source)); err != nil {
+		return err
+	}
+	x.Model.Extra = card(x.Model)
 	return trainstate.WriteModel(ctx, out, x.Merged(base, ctx.Err))
 }

@@ -42,7 +42,7 @@ func findSource(ctx context.Context, dir string, m *trainstate.Manifest, o Optio
 			continue
 		}
 		var src model.Source
-		if candidate, failure = fetch.Model(ctx, candidate, "", hub.Options{Weights: true, Log: o.Log}); failure == nil {
+		if candidate, failure = fetch.Model(ctx, candidate, "", hub.Options{Weights: true, IgnoreAdapter: true, Log: o.Log}); failure == nil {
 			src, failure = model.Resolve(candidate)
 		}
 		if failure = cmp.Or(ctx.Err(), failure, src.WeightsErr); failure == nil && src.HasWeights {

@@ -63,8 +63,7 @@ func (f DataFlags) Settings(a Console, paths []string) (data.Settings, error) {
 	b := config.Bind(&cfg)
 	cfg.Data.Path, cfg.Data.Format = paths, f.Format
 	err := setKeys(b, f.Set, nil)
-	escapes.Warn(config.Config{Data: cfg.Data}, a.notef)
-	return cfg.Data, exit.User(cmp.Or(err, b.Check(), cfg.Data.CheckAnswers()))
+	return cfg.Data, exit.User(cmp.Or(err, escapes.Check(config.Config{Data: cfg.Data}, a.notef), b.Check(), cfg.Data.CheckAnswers()))
 }
 
 // modelFlags are the flags that eval and generate share.

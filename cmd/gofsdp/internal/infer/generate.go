@@ -76,7 +76,9 @@ func (c *GenerateFlags) check(tokens *int, asRun bool) error {
 
 // job reads any single prompt. tokens is the flag, or nil. alone means one device.
 func (c *GenerateFlags) job(a Console, tokens *int, alone bool) (j inferenceJob, err error) {
-	escapes.WarnText("--system", c.System, a.notef)
+	if err := escapes.CheckText("--system", c.System, a.notef); err != nil {
+		return j, err
+	}
 	j = inferenceJob{mode: train.InferGenerate, model: c.Model, inputs: c.Input, set: c.Set, output: a.Out}
 	var prompts []string
 	if c.Input == nil && !c.converses() {

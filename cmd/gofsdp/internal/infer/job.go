@@ -117,7 +117,9 @@ func (j inferenceJob) config(a Console, k *kong.Context, cluster string) (*confi
 	if err := setKeys(b, j.set, j.otherKeys(), sections...); err != nil {
 		return nil, nil, err
 	}
-	escapes.Warn(cfg, a.notef)
+	if err := escapes.Check(cfg, a.notef); err != nil {
+		return nil, nil, err
+	}
 	flags := []assignment{{"model", "model=" + j.model}, {"command", "train.inference=" + j.mode}, {"command", "train.weights=load"}}
 	for _, p := range k.Path {
 		f := p.Flag

@@ -112,7 +112,9 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 		return nil, exit.User(err)
 	}
 	c.applyWarmupRatio()
-	escapes.Warn(c.cfg, log)
+	if err := escapes.Check(c.cfg, log); err != nil {
+		return nil, err
+	}
 	for _, input := range c.inputs() {
 		if !utf8.ValidString(input) {
 			return nil, exit.User(fmt.Errorf("%q is not UTF-8, so YAML cannot hold it; rename it", input))
@@ -192,6 +194,9 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 		c.notes = append(c.notes, warning)
 	}
 	c.notePaths()
+	if !m.pretrained && c.cfg.Train.CheckInitialWeights(m.Source, c.cfg.Data) != nil {
+		c.notes = append(c.notes, m.Dir+" has no weights, so train will stop; copy them there and repeat init, or set train.weights: fresh")
+	}
 	if warning := hidden.NewTokensWarning(c.cfg.Train.NewTokens, c.data); warning != "" {
 		c.notes = append(c.notes, warning)
 	}
@@ -316,7 +321,7 @@ func (c *Config) chooseTraining(m *baseModel, s survey) {
 // choosePortable sets the values that adapt to the hardware.
 func (c *Config) choosePortable() {
 	c.set("train.precision", "auto", "bf16 on GPUs, f32 on CPUs")
-	c.set("train.export", "bf16", "half the size of f32")
+	c.set("train.export", "auto", "bf16 for a bf16 base, rounded so that servers keep the training")
 	c.set("scaling.sharding.strategy", fsdp.AutoStrategy, "the fastest sharding and micro-batch that fit in memory")
 	c.set("scaling.sharding.reduce_dtype", "auto", "bf16 on GPUs, which halves gradient traffic")
 	c.set("scaling.nccl.require", "auto", "GPU nodes must use EFA; set any on a cluster without it")

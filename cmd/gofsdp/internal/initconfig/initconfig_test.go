@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/remote/hub/hubtest"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
@@ -94,7 +95,8 @@ func initialize(t *testing.T, modelName, path string, set ...string) (cfg config
 func checkRun(t *testing.T, cfg config.Config, ranks int) (steps int, err error) {
 	cfg, _ = resolve(t, cfg, ranks)
 	work := train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}
-	r, err := train.Check(t.Context(), work, train.Place{Ranks: ranks, Sharding: cfg.Scaling.Layout()}, device.Info{}, nil)
+	ctx := hfcache.SkipWeights(t.Context())
+	r, err := train.Check(ctx, work, train.Place{Ranks: ranks, Sharding: cfg.Scaling.Layout()}, device.Info{}, nil)
 	if err != nil {
 		return 0, err
 	}

@@ -28,6 +28,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/remote/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -125,6 +126,7 @@ func initWithLog(ctx context.Context, t *testing.T, path string) (cfg config.Con
 func statsOfRun(ctx context.Context, t *testing.T, cfg config.Config, path string) data.Stats {
 	cfg.Data.Path = []string{path}
 	cfg, _ = resolve(t, cfg, 1)
+	ctx = hfcache.SkipWeights(ctx)
 	r, err := train.Check(ctx, train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}, train.Place{}, device.Info{}, nil)
 	must(t, err)
 	defer r.Close()

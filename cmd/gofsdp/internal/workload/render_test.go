@@ -133,14 +133,14 @@ func TestRenderSizesDisks(t *testing.T) {
 		options      deploy.Options
 		head, worker string
 	}{
-		{"", deploy.Options{}, "48Gi", "4Gi"}, // 2 checkpoints and 2 exports: a third does not fit beside the image
-		{"train.export=bf16", deploy.Options{}, "42Gi", "4Gi"},
-		{"run.checkpoint.every=off", deploy.Options{}, "7Gi", "4Gi"},
-		{"run.checkpoint.num_to_keep=5", deploy.Options{}, "48Gi", "4Gi"}, // auto can keep one instead
-		{"run.checkpoint.num_to_keep=5 run.checkpoint.every=100", deploy.Options{}, "117Gi", "4Gi"},
+		{"train.export=f32", deploy.Options{}, "48Gi", "4Gi"}, // 2 checkpoints and 2 exports: a third does not fit beside the image
+		{"", deploy.Options{}, "42Gi", "4Gi"},
+		{"train.export=f32 run.checkpoint.every=off", deploy.Options{}, "7Gi", "4Gi"},
+		{"train.export=f32 run.checkpoint.num_to_keep=5", deploy.Options{}, "48Gi", "4Gi"}, // auto can keep one instead
+		{"train.export=f32 run.checkpoint.num_to_keep=5 run.checkpoint.every=100", deploy.Options{}, "117Gi", "4Gi"},
 		{"run.storage_path=s3://bucket/runs train.weights=fresh", deploy.Options{}, "7Gi", "2Gi"},
-		{"data.path=large.jsonl", deploy.Options{}, "50Gi", "7Gi"}, // a worker unpacks large inputs as they arrive
-		{"data.path=s3://bucket/rows.jsonl", deploy.Options{}, "48Gi", "8Gi"},
+		{"train.export=f32 data.path=large.jsonl", deploy.Options{}, "50Gi", "7Gi"}, // a worker unpacks large inputs as they arrive
+		{"train.export=f32 data.path=s3://bucket/rows.jsonl", deploy.Options{}, "48Gi", "8Gi"},
 		{"data.path=/fsx/rows.jsonl data.cache_dir=/fsx/cache", deploy.Options{VolumeClaim: "v", Env: []string{"HF_HOME=/fsx/hf"}}, "1Gi", "1Gi"},
 		{"model=owner/cached", deploy.Options{}, "25Gi", "4Gi"}, // 0.566e9 parameters, stored in f32
 		{"model=Qwen/Qwen2.5-7B train.lora.rank=16 train.export=bf16", deploy.Options{}, "17Gi", "16Gi"},

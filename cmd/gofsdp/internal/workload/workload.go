@@ -21,6 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/numformat/floats"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
@@ -270,6 +271,7 @@ func resolveModel(cfg *config.Config) (source model.Source, known bool, err erro
 			lora.Base = cmp.Or(f.Base.Quantization, lora.Base)
 		}
 	}
+	export := cfg.Train.Export
 	source, err = cfg.Train.ResolveModel(name)
 	if err == nil || cfg.Train.Infers() && source.Config.Layers > 0 { // which accepts adapters that cannot be trained
 		return source, true, nil
@@ -282,6 +284,9 @@ func resolveModel(cfg *config.Config) (source model.Source, known bool, err erro
 	shape := strings.TrimSuffix(path.Base(repository), "-instruct")
 	if source.Config, known = model.Builtin(shape); known {
 		_, _ = cfg.Train.ResolveModel(shape) // sizes an NF4 base; the pods check the settings against the real model
+	}
+	if cfg.Train.Weights != "fresh" {
+		cfg.Train.Export = floats.ExportType(export, hfcache.BFloat16)
 	}
 	return source, known, nil
 }

@@ -1,0 +1,49 @@
+package export
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/run/modelcard"
+	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/safetensors"
+)
+
+// convertModel writes the model in dir with another type. It serves runs that have an f32 export and no checkpoint.
+func convertModel(ctx context.Context, dir, out string, o Options) error {
+	if o.AdapterOnly || o.Base != "" {
+		return fmt.Errorf("%s is a whole model; leave out --adapter and --base", dir)
+	}
+	dtype, err := o.weightType(hfcache.BFloat16)
+	if err != nil {
+		return err
+	}
+	src, err := model.Resolve(dir + "/") // the slash excludes a built-in shape of that name
+	if err != nil {
+		return err
+	}
+	weights, err := checkpoint.OpenWeights(dir, src.Config)
+	if err != nil {
+		return err
+	}
+	defer weights.Close()
+	x := checkpoint.Export{
+		Config: src.Config, Type: dtype, Stochastic: o.Rounding != "nearest", Merged: checkpoint.IsMerged(dir),
+		From: dir, Source: dir, Layout: weights.Layout(), Weight: untilDone(ctx, weights.Read),
+	}
+	if x.Layout.VisionBytes > 0 { // the encoder may have been trained, so it is rounded too
+		read, err := adapter.ReadWithTower(weights, src)
+		if err != nil {
+			return err
+		}
+		x.Layout.TrainedVision, x.Weight = true, untilDone(ctx, read)
+	}
+	if x.Extra, err = modelcard.ConvertedFiles(dir, dtype == safetensors.BF16); err != nil {
+		return err
+	}
+	return trainstate.WriteModel(ctx, out, x)
+}
