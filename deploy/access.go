@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"fmt"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -10,7 +9,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
-	"k8s.io/apimachinery/pkg/util/version"
 )
 
 const dashboardPort = 8265
@@ -33,6 +31,10 @@ func networkPolicy(o Options) *networkingv1.NetworkPolicy {
 		NamespaceSelector: &metav1.LabelSelector{},
 		PodSelector:       selector("app.kubernetes.io/component", "kuberay-operator"),
 	}
+	port := intstr.FromInt32(dashboardPort)
+	if o.needsProxy() {
+		port = intstr.FromInt32(proxyPort)
+	}
 	return &networkingv1.NetworkPolicy{
 		TypeMeta:   metav1.TypeMeta{APIVersion: networkingv1.SchemeGroupVersion.String(), Kind: "NetworkPolicy"},
 		ObjectMeta: metav1.ObjectMeta{Name: o.Name, Namespace: o.Namespace},
@@ -43,7 +45,7 @@ func networkPolicy(o Options) *networkingv1.NetworkPolicy {
 				{From: trusted},
 				{
 					From:  []networkingv1.NetworkPolicyPeer{operator},
-					Ports: []networkingv1.NetworkPolicyPort{{Port: new(intstr.FromInt32(dashboardPort))}},
+					Ports: []networkingv1.NetworkPolicyPort{{Port: &port}},
 				},
 			},
 		},
@@ -52,18 +54,6 @@ func networkPolicy(o Options) *networkingv1.NetworkPolicy {
 
 // isAddress tells a CIDR, valid or not, from a namespace.
 func isAddress(source string) bool { return strings.ContainsAny(source, "./:") }
-
-// checkAuth checks a cluster's authOptions.
-func (o *object) checkAuth() {
-	const rule, minimum = "auth", "2.52.0"
-	at := o.clusterPath + ".authOptions"
-	mode := lookup(o.node, strings.Split(at+".mode", ".")...).Value
-	o.checkChoice(at+".mode", mode, "token", "disabled")
-	if v, err := version.ParseGeneric(o.cluster.RayVersion); mode == "token" && (err != nil || v.LessThan(version.MustParseGeneric(minimum))) {
-		o.fail(rule, at, fmt.Sprintf("token authentication needs Ray %s or later, but rayVersion is %q", minimum, o.cluster.RayVersion),
-			"use a newer image and rayVersion", "use a NetworkPolicy instead")
-	}
-}
 
 func (o Options) validateAccess(p *problems) {
 	if len(o.AllowFrom) > 0 && !o.NetworkPolicy {

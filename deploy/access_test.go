@@ -1,7 +1,7 @@
 package deploy
 
 import (
-	"strings"
+	"bytes"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -12,7 +12,7 @@ import (
 func TestRenderNetworkPolicy(t *testing.T) {
 	o := Options{Name: "tune", NetworkPolicy: true, AllowFrom: []string{"monitoring", "10.0.0.0/16"}}
 	m, head, worker := renderPods(t, testWorkload(o), o)
-	_, text, _ := strings.Cut(string(m.YAML), "\n---\n")
+	text := string(m.YAML[bytes.LastIndex(m.YAML, []byte("\n---\n")):])
 	var got, want networkingv1.NetworkPolicy
 	for policy, text := range map[*networkingv1.NetworkPolicy]string{&got: text, &want: `
 apiVersion: networking.k8s.io/v1
@@ -27,7 +27,7 @@ spec:
         - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
         - ipBlock: {cidr: 10.0.0.0/16}
     - from: [{namespaceSelector: {}, podSelector: {matchLabels: {app.kubernetes.io/component: kuberay-operator}}}]
-      ports: [{port: 8265}]
+      ports: [{port: 8266}]
 `} {
 		if err := kubeyaml.UnmarshalStrict([]byte(text), policy); err != nil {
 			t.Fatal(err)
@@ -35,21 +35,5 @@ spec:
 	}
 	if diff := cmp.Diff(want, got); diff != "" || head.Labels["gofsdp-job"] != "tune" || worker.Labels["gofsdp-job"] != "tune" {
 		t.Errorf("pod labels %v and %v\n%s", head.Labels, worker.Labels, diff)
-	}
-}
-
-func TestRenderTokenAuth(t *testing.T) {
-	o := Options{TokenAuth: true, Attended: true}
-	m, err := Render(testWorkload(o), o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	objects, _ := parseObjects(m.YAML)
-	_, plain := mustRender(t, testWorkload(o), Options{})
-	if mode := lookup(objects[0].node, "spec", "rayClusterSpec", "authOptions", "mode").Value; mode != "token" || len(m.Warnings) > 0 {
-		t.Errorf("mode %q, warnings %q", mode, m.Warnings)
-	}
-	if objects[0].meta.Annotations[digestAnnotation] == plain.Annotations[digestAnnotation] {
-		t.Error("the digest ignores authOptions")
 	}
 }

@@ -50,6 +50,7 @@ func Lint(manifest []byte, options LintOptions) Report {
 			selected[target] = true
 			target.checkCluster(w)
 			target.checkDashboard(o.job.SubmissionMode)
+			o.checkProxy(target)
 			o.checkLaunch(target, w)
 		}
 	}

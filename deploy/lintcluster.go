@@ -28,7 +28,7 @@ func (o *object) checkCluster(w *Workload) {
 	o.checkImages(groups)
 	o.checkGroupNames()
 	o.checkReplicas()
-	o.checkAuth()
+	o.checkAuth(groups[0])
 	for _, g := range groups {
 		if g.container.Image == "" {
 			o.fail("schema", g.field("image"), g.name+" has no container image", "set template.spec.containers[0].image")

@@ -50,6 +50,7 @@ spec:
                 resources: {requests: {memory: 200Mi}, limits: {cpu: 16, memory: 32Gi}}
                 volumeMounts: [{name: scratch, mountPath: /tmp/ray}]
             volumes: [{name: scratch, emptyDir: {}}, {name: data, persistentVolumeClaim: {claimName: fsx}}]
+    authOptions: {mode: token}
 `
 
 func TestLintFindsJobsThatCannotStart(t *testing.T) {

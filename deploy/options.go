@@ -73,7 +73,11 @@ type Options struct {
 	MLflowSecret   string   // Secret whose keys become the head's environment
 	Env            []string // NAME=VALUE, for all pods
 
-	TokenAuth     bool     // Ray requires a token (KubeRay 1.5.1, Ray 2.52 and later)
+	// Ray requires a token unless NoTokenAuth is set. By default the manifest has its own, and a proxy for the
+	// operator. With TokenAuth, KubeRay 1.5.1 and later manage the token instead.
+	TokenAuth   bool
+	NoTokenAuth bool
+
 	NetworkPolicy bool     // add a NetworkPolicy that admits only the job's pods and the operator
 	AllowFrom     []string // CIDRs and namespaces that the NetworkPolicy also admits
 
@@ -174,6 +178,7 @@ func (o Options) validate(w Workload) error {
 		o.validatePods(&p)
 		o.validateStorage(&p, w)
 		o.validateAccess(&p)
+		o.validateToken(&p)
 		o.validateLifetime(&p)
 	}
 	o.validateRetries(&p, w)
@@ -311,7 +316,7 @@ func (o Options) validateExistingCluster(p *problems) {
 		"--worker-cpu": o.WorkerCPU != "", "--worker-memory": o.WorkerMemory != "", "--efa": o.EFA != nil,
 		"--head-node-selector": o.HeadNodeSelector != "", "--worker-node-selector": o.WorkerNodeSelector != "",
 		"--head-disk": o.HeadDisk != "", "--worker-disk": o.WorkerDisk != "", "--toleration": len(o.Tolerations) > 0,
-		"--spot": o.Spot, "--sidecar": o.Sidecar, "--token-auth": o.TokenAuth,
+		"--spot": o.Spot, "--sidecar": o.Sidecar, "--token-auth": o.TokenAuth, "--no-token-auth": o.NoTokenAuth,
 		"--network-policy": o.NetworkPolicy, "--allow-from": len(o.AllowFrom) > 0,
 	} {
 		if set {

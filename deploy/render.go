@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -38,7 +39,7 @@ const (
 
 // A Manifest is a rendered RayJob.
 type Manifest struct {
-	// YAML is the RayJob, followed by a NetworkPolicy of the same name if one was asked for.
+	// YAML is the RayJob, followed by the objects of its token and any NetworkPolicy.
 	YAML []byte
 	// Instructions are commented shell commands that follow "kubectl apply": submit the
 	// job if needed, fetch the results and delete the cluster.
@@ -141,20 +142,33 @@ func newRayJob(w Workload, o Options) (*rayv1.RayJob, error) {
 // encodeObjects returns the manifest's documents.
 func encodeObjects(job *rayv1.RayJob, w Workload, o Options) ([]byte, error) {
 	job, later := applyLifetime(job, w, o)
+	var others []any
+	if o.needsProxy() {
+		if err := addProxy(job, o); err != nil {
+			return nil, err
+		}
+		others = tokenObjects(o)
+	}
+	if o.NetworkPolicy {
+		others = append(others, networkPolicy(o))
+	}
 	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(job)
-	if err == nil && o.TokenAuth { // KubeRay 1.4.0's types lack the field
+	if err == nil && o.operatorSendsToken() { // KubeRay 1.4.0's types lack the field
 		err = unstructured.SetNestedField(fields, "token", "spec", "rayClusterSpec", "authOptions", "mode")
 	}
 	if err != nil {
 		return nil, err
 	}
 	maps.Copy(fields["spec"].(map[string]any), later)
-	text, err := encodeYAML(fields)
-	if err != nil || !o.NetworkPolicy {
-		return text, err
+	var documents [][]byte
+	for _, object := range append([]any{fields}, others...) {
+		text, err := encodeYAML(object)
+		if err != nil {
+			return nil, err
+		}
+		documents = append(documents, text)
 	}
-	policy, err := encodeYAML(networkPolicy(o))
-	return slices.Concat(text, []byte("---\n"), policy), err
+	return bytes.Join(documents, []byte("---\n")), nil
 }
 
 func headGroup(w Workload, o Options) rayv1.HeadGroupSpec {
@@ -245,9 +259,7 @@ func newPod(w Workload, o Options, nodeSelector string, c corev1.Container) core
 	c.Lifecycle = &corev1.Lifecycle{
 		PreStop: &corev1.LifecycleHandler{Exec: &corev1.ExecAction{Command: []string{"/bin/bash", "-c", preStopScript}}},
 	}
-	if !o.TokenAuth { // Ray 2.61 requires a token by default, and the pods share none
-		c.Env = append(c.Env, corev1.EnvVar{Name: "RAY_AUTH_MODE", Value: "disabled"})
-	}
+	c.Env = append(c.Env, o.authMode())
 	for _, entry := range o.Env {
 		name, value, _ := strings.Cut(entry, "=")
 		c.Env = slices.DeleteFunc(c.Env, func(v corev1.EnvVar) bool { return v.Name == name })

@@ -33,7 +33,8 @@ func mustRender(t rapid.TB, w Workload, o Options) (Manifest, rayv1.RayJob) {
 		t.Fatal(err)
 	}
 	var job rayv1.RayJob
-	if err := kubeyaml.UnmarshalStrict(m.YAML, &job); err != nil {
+	const authOptions = "    authOptions:\n      mode: token\n" // KubeRay 1.4.0's types lack it
+	if err := kubeyaml.UnmarshalStrict([]byte(strings.Replace(string(m.YAML), authOptions, "", 1)), &job); err != nil {
 		t.Fatalf("%v\n%s", err, m.YAML)
 	}
 	return m, job
@@ -47,7 +48,8 @@ func TestRenderDefaultsFollowPublishedExample(t *testing.T) {
 	}
 	want := map[string]string{
 		"kind": "RayJob", "head image": defaultImage, "worker image": defaultImage,
-		"head env RAY_AUTH_MODE": "disabled", "worker env RAY_AUTH_MODE": "disabled",
+		"head env RAY_AUTH_MODE": "token", "worker env RAY_AUTH_MODE": "token",
+		"head env RAY_AUTH_TOKEN": "valueFrom", "worker env RAY_AUTH_TOKEN": "valueFrom",
 		"head cpu": "4 (request 2)", "head memory": "16Gi (request 8Gi)", "head num-cpus": "0",
 		"head nodeSelector": "kubernetes.io/arch=amd64,role=system", "worker nodeSelector": "kubernetes.io/arch=amd64,role=gpu-worker",
 		"worker env RAY_memory_monitor_refresh_ms": "0",

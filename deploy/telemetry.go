@@ -37,7 +37,7 @@ func exposeMetrics(job *rayv1.RayJob, address string) error {
 	if err != nil || port == 0 || host != "" && !net.ParseIP(host).IsUnspecified() {
 		return fmt.Errorf("run.metrics.listen: Prometheus cannot reach %q in a pod; use a fixed port on all interfaces, such as :9464", address)
 	}
-	if slices.ContainsFunc(rayPorts, func(p corev1.ContainerPort) bool { return p.ContainerPort == int32(port) }) {
+	if port == proxyPort || slices.ContainsFunc(rayPorts, func(p corev1.ContainerPort) bool { return p.ContainerPort == int32(port) }) {
 		return fmt.Errorf("run.metrics.listen: Ray uses port %d on the head; choose another, such as :9464", port)
 	}
 	if cluster := job.Spec.RayClusterSpec; cluster != nil {
@@ -52,7 +52,7 @@ func exposeMetrics(job *rayv1.RayJob, address string) error {
 // addDigest hashes a complete job and passes the digest to its launcher. In
 // InteractiveMode the submitter does that, from the annotation.
 func addDigest(job *rayv1.RayJob, w Workload, o Options) error {
-	o.ReleaseWorkers = false // deploy run sets it by the operator's version, and the job is the same
+	o.ReleaseWorkers, o.TokenAuth = false, false // deploy run sets them by the operator's version, and the job is the same
 	text, err := encodeObjects(job, w, o)
 	if err != nil {
 		return err

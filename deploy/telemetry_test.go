@@ -14,7 +14,7 @@ func TestRenderExposesMetrics(t *testing.T) {
 	for _, p := range head.Spec.Containers[0].Ports {
 		ports[p.Name] = p.ContainerPort
 	}
-	if ports["gofsdp-metrics"] != 9464 || ports["dashboard"] != 8265 || head.Annotations["prometheus.io/port"] != "9464" {
+	if ports["gofsdp-metrics"] != 9464 || ports["dashboard"] != proxyPort || head.Annotations["prometheus.io/port"] != "9464" {
 		t.Errorf("ports %v, annotations %v", ports, head.Annotations)
 	}
 	for _, w.MetricsListen = range []string{"127.0.0.1:9464", ":0", ":8080"} {

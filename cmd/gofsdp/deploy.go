@@ -59,7 +59,8 @@ type renderFlags struct {
 	MLflowSecret   string   `group:"container" name:"mlflow-secret" placeholder:"NAME" help:"Secret whose MLFLOW_ keys become the head's environment, for run.mlflow."`
 	Env            []string `group:"container" sep:"none" placeholder:"NAME=VALUE" help:"Environment variable for all pods. Repeatable. Credentials are rejected."`
 
-	TokenAuth     bool     `group:"security" help:"Require a token for Ray's dashboard and API. Needs KubeRay 1.5.1 and Ray 2.52."`
+	TokenAuth     bool     `group:"security" help:"Let KubeRay 1.5.1 or later manage Ray's token, without a proxy on the head; deploy run detects that."`
+	NoTokenAuth   bool     `group:"security" help:"Require no token for Ray. Any pod that reaches the head can then run code with the job's credentials."`
 	NetworkPolicy bool     `group:"security" help:"Add a NetworkPolicy that admits only the job's pods and the KubeRay operator."`
 	AllowFrom     []string `group:"security" placeholder:"SOURCE" help:"CIDR or namespace that --network-policy also admits. Repeatable."`
 

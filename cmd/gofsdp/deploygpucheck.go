@@ -39,7 +39,8 @@ type deployGPUCheckCommand struct {
 	RayVersion         string   `group:"container" placeholder:"VERSION" help:"Ray version in the image (default: from its tag)."`
 	ServiceAccount     string   `group:"container" placeholder:"NAME" help:"Service account of the pods."`
 	Env                []string `group:"container" sep:"none" placeholder:"NAME=VALUE" help:"Environment variable for all pods. Repeatable. Credentials are rejected."`
-	TokenAuth          bool     `group:"security" help:"Require a token for Ray's dashboard and API. Needs KubeRay 1.5.1 and Ray 2.52."`
+	TokenAuth          bool     `group:"security" help:"Let KubeRay 1.5.1 or later manage Ray's token, without a proxy on the head."`
+	NoTokenAuth        bool     `group:"security" help:"Require no token for Ray. Any pod that reaches the head can then run code with the job's credentials."`
 	NetworkPolicy      bool     `group:"security" help:"Add a NetworkPolicy that admits only the job's pods and the KubeRay operator."`
 	AllowFrom          []string `group:"security" placeholder:"SOURCE" help:"CIDR or namespace that --network-policy also admits. Repeatable."`
 	Queue              string   `group:"resources" placeholder:"NAME" help:"Kueue LocalQueue."`
@@ -60,7 +61,7 @@ func (c *deployGPUCheckCommand) Run(a *app) error {
 	return rayjob.GPUCheck(a.ctx, rayjob.GPUCheckRequest{
 		Render: deploy.Options{
 			Name: c.Name, Namespace: c.Namespace, Image: c.Image, RayVersion: c.RayVersion, ServiceAccount: c.ServiceAccount, Env: c.Env,
-			TokenAuth: c.TokenAuth, NetworkPolicy: c.NetworkPolicy, AllowFrom: c.AllowFrom, Queue: c.Queue,
+			TokenAuth: c.TokenAuth, NoTokenAuth: c.NoTokenAuth, NetworkPolicy: c.NetworkPolicy, AllowFrom: c.AllowFrom, Queue: c.Queue,
 			WorkerCPU: c.WorkerCPU, WorkerMemory: c.WorkerMemory, WorkerDisk: c.WorkerDisk, EFA: c.EFA,
 			HeadNodeSelector: c.HeadNodeSelector, WorkerNodeSelector: c.WorkerNodeSelector, Tolerations: c.Tolerations,
 		},

@@ -6,7 +6,7 @@ metadata:
   name: gofsdp-finetune
   namespace: ray-train
   annotations:
-    gofsdp-manifest-digest: sha256:83634d9bf2ef1712c6cc8c146ac8a69314a813f4a95e776d6e16bd8ea7215446
+    gofsdp-manifest-digest: sha256:77fc2e7d7b2ea917bd29b344a33d4db3caafd60443878f75151dd4bcb07272c1
 spec:
   submissionMode: HTTPMode
   entrypoint: ./gofsdp launch env:GOFSDP_CONFIG
@@ -49,7 +49,7 @@ spec:
             max_failures: 3
           processes:
             start_within: 30m
-      GOFSDP_MANIFEST_DIGEST: sha256:83634d9bf2ef1712c6cc8c146ac8a69314a813f4a95e776d6e16bd8ea7215446
+      GOFSDP_MANIFEST_DIGEST: sha256:77fc2e7d7b2ea917bd29b344a33d4db3caafd60443878f75151dd4bcb07272c1
       RAY_JOB_STOP_WAIT_TIME_S: "600"
   backoffLimit: 2
   shutdownAfterJobFinishes: true
@@ -81,9 +81,14 @@ spec:
                 - name: GOFSDP_IMAGE
                   value: public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0
                 - name: RAY_AUTH_MODE
-                  value: disabled
+                  value: token
                 - name: HF_HOME
                   value: /fsx/hf_cache
+                - name: RAY_AUTH_TOKEN
+                  valueFrom:
+                    secretKeyRef:
+                      name: gofsdp-finetune-ray-token
+                      key: token
               lifecycle:
                 preStop:
                   exec:
@@ -107,6 +112,19 @@ spec:
                           sleep 4
                         fi
                         ray stop
+              ports:
+                - name: gcs-server
+                  containerPort: 6379
+                - name: serve
+                  containerPort: 8000
+                - name: metrics
+                  containerPort: 8080
+                - name: ray-dashboard
+                  containerPort: 8265
+                - name: client
+                  containerPort: 10001
+                - name: dashboard
+                  containerPort: 8266
               resources:
                 limits:
                   cpu: "4"
@@ -120,6 +138,123 @@ spec:
                   mountPath: /tmp/ray
                 - name: storage
                   mountPath: /fsx
+            - name: gofsdp-operator-proxy
+              image: public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0
+              command:
+                - python3
+                - -I
+                - -c
+                - |
+                  # KubeRay 1.4 sends no token. This proxy lets it read a job's status, and start the one
+                  # job whose digest is in GOFSDP_JOB_DIGEST. It forwards nothing else to Ray.
+                  import copy
+                  import hashlib
+                  import http.client
+                  import http.server
+                  import json
+                  import os
+                  import re
+                  import signal
+                  import sys
+                  import threading
+                  import time
+                  from typing import Any
+
+                  PORT, RAY_PORT = map(int, sys.argv[1:])
+                  JOB_ID = r"\w[\w.-]{0,127}"
+                  STATUS = ("status", "message", "error_type", "start_time", "end_time")
+                  EDITED = "the RayJob's entrypoint or runtime environment was edited; render it again, or render it with --token-auth"
+                  lock = threading.Lock()
+                  started = refused = ""
+
+
+                  def ask_ray(method: str, path: str, body: Any = None) -> tuple[int, bytes]:
+                      headers = {"Authorization": "Bearer " + os.environ["RAY_AUTH_TOKEN"], "Content-Type": "application/json"}
+                      connection = http.client.HTTPConnection("127.0.0.1", RAY_PORT, timeout=30)
+                      try:
+                          connection.request(method, path, body and json.dumps(body), headers)
+                          response = connection.getresponse()
+                          return response.status, response.read()
+                      except OSError:
+                          return 502, b""
+                      finally:
+                          connection.close()
+
+
+                  class Handler(http.server.BaseHTTPRequestHandler):
+                      timeout = 30
+
+                      def do_GET(self) -> None:
+                          match = re.fullmatch(f"/api/jobs/({JOB_ID})", self.path, re.ASCII)
+                          if not match:
+                              return self.send_error(403)
+                          code, body = ask_ray("GET", self.path)
+                          if code == 404 and match[1] == refused:
+                              return self.reply({"status": "FAILED", "message": EDITED})
+                          if code != 200:
+                              return self.send_error(code)
+                          job = json.loads(body)
+                          if match[1] != started:  # the other lines quote the job's log
+                              job["message"] = (job.get("message") or "").partition("\n")[0]
+                          self.reply({key: job.get(key) for key in STATUS})
+
+                      def do_POST(self) -> None:
+                          global started, refused
+                          size = int(self.headers.get("Content-Length", 0))
+                          if self.path != "/api/jobs/" or not 0 < size < 1 << 20:
+                              return self.send_error(403)
+                          job = json.loads(self.rfile.read(size))
+                          job_id = job.pop("submission_id", "")
+                          if not re.fullmatch(JOB_ID, job_id, re.ASCII):
+                              return self.send_error(403)
+                          checked = copy.deepcopy(job)
+                          checked.get("runtime_env", {}).get("env_vars", {}).pop("GOFSDP_MANIFEST_DIGEST", None)
+                          text = json.dumps(checked, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
+                          if hashlib.sha256(text.encode()).hexdigest() != os.environ["GOFSDP_JOB_DIGEST"]:
+                              refused = job_id
+                              return self.send_error(403)
+                          with lock:
+                              started = started or job_id
+                          if job_id != started:
+                              return self.send_error(403)
+                          code, _ = ask_ray("POST", self.path, {**job, "submission_id": job_id})
+                          if code != 200:
+                              return self.send_error(code)
+                          self.reply({"job_id": job_id})
+
+                      def reply(self, value: Any) -> None:
+                          self.send_response(200)
+                          self.end_headers()
+                          self.wfile.write(json.dumps(value).encode())
+
+                      def log_request(self, *_: Any) -> None:
+                          pass
+
+
+                  signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+                  threading.Thread(target=http.server.ThreadingHTTPServer(("", PORT), Handler).serve_forever, daemon=True).start()
+                  signal.sigwait([signal.SIGTERM])
+                  while ask_ray("GET", "/api/version")[0] != 502:  # KubeRay must still see how an evicted job ends
+                      time.sleep(1)
+                - "8266"
+                - "8265"
+              env:
+                - name: NVIDIA_VISIBLE_DEVICES
+                  value: void
+                - name: RAY_AUTH_TOKEN
+                  valueFrom:
+                    secretKeyRef:
+                      name: gofsdp-finetune-ray-token
+                      key: token
+                - name: GOFSDP_JOB_DIGEST
+                  value: 3c2aae74423463bbd80755806a1a3bd16ae4074a8f269de6cbc190ce5468683b
+              resources:
+                limits:
+                  cpu: 500m
+                  memory: 256Mi
+                requests:
+                  cpu: 50m
+                  memory: 64Mi
           terminationGracePeriodSeconds: 600
           volumes:
             - name: ray-tmp
@@ -185,13 +320,18 @@ spec:
                   - name: GOFSDP_IMAGE
                     value: public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0
                   - name: RAY_AUTH_MODE
-                    value: disabled
+                    value: token
                   - name: HF_HOME
                     value: /fsx/hf_cache
                   - name: GOFSDP_NODE
                     valueFrom:
                       fieldRef:
                         fieldPath: spec.nodeName
+                  - name: RAY_AUTH_TOKEN
+                    valueFrom:
+                      secretKeyRef:
+                        name: gofsdp-finetune-ray-token
+                        key: token
                 lifecycle:
                   preStop:
                     exec:
@@ -245,3 +385,18 @@ spec:
                 emptyDir:
                   medium: Memory
                   sizeLimit: 16Gi
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: gofsdp-finetune-ray-token
+  namespace: ray-train
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: gofsdp-finetune-ray-token
+  namespace: ray-train
+  annotations:
+    kubernetes.io/service-account.name: gofsdp-finetune-ray-token
+type: kubernetes.io/service-account-token

@@ -44,3 +44,4 @@ spec:
                     nvidia.com/gpu: 4
                     vpc.amazonaws.com/efa: 1
             volumes: *volumes
+    authOptions: {mode: token}

@@ -69,7 +69,7 @@ func startControlPlane(t testing.TB, tools, kuberay string) *controlPlane {
 	const kubeconfig = "--kubeconfig=.kube/config"
 	c.start(t, "kube-scheduler", kubeconfig, "--leader-elect=false", "--secure-port=0")
 	c.start(t, "kube-controller-manager", kubeconfig, "--leader-elect=false", "--secure-port=0",
-		"--controllers=garbagecollector,serviceaccount,persistentvolume-binder")
+		"--controllers=garbagecollector,serviceaccount,serviceaccount-token,persistentvolume-binder", "--service-account-private-key-file=sa.key")
 	c.start(t, operator+"/ray-operator", kubeconfig, "--enable-leader-election=false")
 	return c
 }

@@ -114,7 +114,7 @@ func (s *suite) chats(t *testing.T) {
 	command, source, question, answer := s.initChats(t)
 	if s.kuberay != oldestKubeRay { // with the Role's optional rules
 		s.run(t, `gofsdp deploy rbac | sed -E 's/^  # (- |  )/  \1/' | kubectl -n ray-train apply -f -`)
-		command += " --token-auth --network-policy"
+		command += " --network-policy"
 	}
 
 	client := s.start(t, command)
@@ -142,8 +142,9 @@ func (s *suite) chats(t *testing.T) {
 
 	head := s.kubelet.sandbox(s.pods(t, "head")[0].Name)
 	if s.kuberay != oldestKubeRay {
-		expect(t, s.start(t, "kubectl -n ray-train get networkpolicy gofsdp-run; gofsdp job status any --address "+head.IP).wait(t, exit.Usage), `requires a token`)
+		s.run(t, "kubectl -n ray-train get networkpolicy gofsdp-run")
 	}
+	expect(t, s.start(t, "gofsdp job status any --address "+head.IP).wait(t, exit.Usage), `requires a token`)
 	s.run(t, home+"tail -1 chats.jsonl >row; cat row >>chats.jsonl")
 	expect(t, s.start(t, command).wait(t, exit.Usage), `exists with other inputs`)
 

@@ -113,8 +113,13 @@ func (k *kubelet) runPod(ctx context.Context, pod corev1.Pod) error {
 	}
 	environments := map[string]environment{}
 	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
-		if environments[c.Name], err = k.environment(pod, c); err != nil {
-			return err
+		for start := time.Now(); ; { // a Secret may come after its pod
+			if environments[c.Name], err = k.environment(pod, c); err == nil {
+				break
+			}
+			if time.Since(start) > time.Minute || !sleep(ctx, time.Second) {
+				return err
+			}
 		}
 	}
 	node, err := k.createSandbox(pod)
@@ -311,6 +316,9 @@ func (k *kubelet) environment(pod corev1.Pod, c corev1.Container) (environment, 
 			var secret corev1.Secret
 			if err := k.api.call("GET", coreAPI+"/secrets/"+from.SecretKeyRef.Name, nil, &secret); err != nil {
 				return nil, err
+			}
+			if secret.Data[from.SecretKeyRef.Key] == nil {
+				return nil, fmt.Errorf("the Secret %s has no key %s", secret.Name, from.SecretKeyRef.Key)
 			}
 			env[v.Name] = string(secret.Data[from.SecretKeyRef.Key])
 		default:

@@ -27,11 +27,11 @@ func TestRayJob(t *testing.T) {
 	s := newSuite(t)
 	t.Run("ExamplesAreAdmitted", func(t *testing.T) {
 		out := s.run(t, `for f in /examples/*.rayjob.yaml; do kubectl apply --dry-run=server --validate=strict -f "$f"; done`)
-		expect(t, out, `(rayjob.ray.io/\S+ created.*\n){2}`)
+		expect(t, out, `(rayjob.ray.io/\S+ created.*\nserviceaccount/.*\nsecret/.*\n){2}`)
 	})
 	t.Run("ErrorsBeforeCreation", s.errorsBeforeCreation)
 	// The nodes hold one Ray cluster at a time.
-	_ = t.Run("GPUCheck", s.gpuCheck) && t.Run("PendingPods", s.pendingPods) &&
+	_ = t.Run("GPUCheck", s.gpuCheck) && t.Run("PendingPods", s.pendingPods) && t.Run("Token", s.token) &&
 		t.Run("UnfitHead", s.unfitHead) && t.Run("RetryWithoutCheckpoints", s.retryWithoutCheckpoints) &&
 		t.Run("MainJob", s.mainJob) && t.Run("Chats", s.chats) && t.Run("SimulatedGPUs", s.simulatedGPUs) &&
 		t.Run("Recovery", s.recovery) && t.Run("UsedNameOnClaim", s.usedNameOnClaim) &&
@@ -47,6 +47,9 @@ func TestRayJob(t *testing.T) {
 func (s *suite) simulatedGPUs(t *testing.T) {
 	bucket := s.startS3(t)
 	flags := " --name gpus --context no-proxy --keep-cluster -o ~/runs" + simulatedEFA + recordFlags + bucket.podFlags("/tmp/ray/v")
+	if s.kuberay == oldestKubeRay { // which cannot run further jobs on a cluster that has a token
+		flags += " --no-token-auth"
+	}
 	log := s.start(t, "gofsdp deploy run run.yaml"+flags).wait(t, 0)
 	expectEightRanks(t, log)
 	expect(t, log, `using a port-forward`, `with 8 GPUs\) costs money until you delete it: gofsdp deploy delete gpus --context no-proxy`)
@@ -63,6 +66,10 @@ func (s *suite) simulatedGPUs(t *testing.T) {
 func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus, bucket *bucket) {
 	cluster := " --ray-cluster " + owner.RayClusterName + smallRun
 	address := "http://" + owner.DashboardURL
+	if s.kuberay != oldestKubeRay {
+		s.run(t, "mkdir -p ~/.ray; kubectl -n ray-train get secret "+owner.RayClusterName+" -o jsonpath='{.data.auth_token}' | base64 -d >~/.ray/auth_token")
+		defer s.run(t, "rm ~/.ray/auth_token")
+	}
 	upload := func(t *testing.T) string {
 		return " --package " + strings.TrimSpace(s.run(t, "gofsdp deploy package --working-dir . --upload "+address))
 	}

@@ -4,23 +4,23 @@ import (
 	"crypto/tls"
 	"errors"
 	"net/http"
-	"strconv"
 	"sync/atomic"
 	"time"
 
-	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/rest"
 
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/thirdparty"
 )
 
-// Retries of one request, by its failure.
+// How often a request is sent, by its last failure.
 const (
-	maxAuthRetries    = 2 // 401
-	maxNetworkRetries = 3 // no response; a wrong address should fail soon
-	maxServerRetries  = 7 // 429 and 5xx: about 24 s
-	maxRetryDelay     = 8 * time.Second
+	maxAuthTries    = 3 // 401
+	maxNetworkTries = 4 // no response; a wrong address should fail soon
+	maxServerTries  = 9 // 429 and 5xx: about 20 s
+
+	firstRetryDelay = 250 * time.Millisecond
+	maxRetryDelay   = 16 * firstRetryDelay // as in progress.Retry
 )
 
 // retryTransport repeats requests after a 401, a 429, a 5xx or a lost connection. client-go's
@@ -28,46 +28,49 @@ const (
 // Retry-After, and the pod proxy's clients do not use it.
 type retryTransport struct{ next http.RoundTripper }
 
-func (t retryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t retryTransport) RoundTrip(r *http.Request) (response *http.Response, err error) {
 	ctx := r.Context()
-	backoff := wait.Backoff{Duration: 250 * time.Millisecond, Factor: 2, Jitter: 0.1, Steps: maxServerRetries, Cap: maxRetryDelay}
-	var auth, network, server int
-	for attempt := r.Clone(ctx); ; { // the exec plugin adds its token to the request
-		response, err := t.next.RoundTrip(attempt)
-		var again bool
-		var delay time.Duration
-		switch {
-		case err != nil:
-			network++
-			final := thirdparty.KubeCredentialsFailed(err) || errors.As(err, new(*tls.CertificateVerificationError))
-			again, delay = network <= maxNetworkRetries && !final, backoff.Step()
-		case response.StatusCode == http.StatusUnauthorized:
-			auth++
-			again = auth <= maxAuthRetries
-		case response.StatusCode == http.StatusTooManyRequests || response.StatusCode >= http.StatusInternalServerError:
-			server++
-			seconds, _ := strconv.Atoi(response.Header.Get("Retry-After"))
-			again, delay = server <= maxServerRetries, max(backoff.Step(), min(time.Duration(seconds)*time.Second, maxRetryDelay))
-		}
+	hasBody := r.Body != nil && r.Body != http.NoBody
+	again := func(failures int, _ error) bool {
 		// The failure says more than a timeout during the delay would.
 		deadline, limited := ctx.Deadline()
-		hasBody := r.Body != nil && r.Body != http.NoBody
-		if !again || ctx.Err() != nil || limited && time.Until(deadline) <= delay || hasBody && r.GetBody == nil {
-			return response, err
-		}
-		if err == nil {
+		hasTime := !limited || time.Until(deadline) > min(firstRetryDelay<<(failures-1), maxRetryDelay)
+		return failures < maxTries(response, err) && hasTime && (!hasBody || r.GetBody != nil)
+	}
+	_ = progress.Retry(ctx, firstRetryDelay, again, func() error { // the last response and error are the result
+		attempt := r.Clone(ctx) // the exec plugin adds its token to the request
+		if response != nil {
 			response.Body.Close()
 		}
-		if err := progress.Sleep(ctx, delay); err != nil {
-			return nil, err
-		}
-		attempt = r.Clone(ctx)
-		if hasBody {
+		if hasBody && (response != nil || err != nil) {
+			response = nil
 			if attempt.Body, err = r.GetBody(); err != nil {
-				return nil, err
+				return nil
 			}
 		}
+		response, err = t.next.RoundTrip(attempt)
+		if maxTries(response, err) > 1 {
+			return errTransient
+		}
+		return nil
+	})
+	return response, err
+}
+
+var errTransient = errors.New("transient failure")
+
+func maxTries(response *http.Response, err error) int {
+	switch {
+	case thirdparty.KubeCredentialsFailed(err) || errors.As(err, new(*tls.CertificateVerificationError)):
+		return 1
+	case err != nil:
+		return maxNetworkTries
+	case response.StatusCode == http.StatusUnauthorized:
+		return maxAuthTries
+	case response.StatusCode == http.StatusTooManyRequests || response.StatusCode >= http.StatusInternalServerError:
+		return maxServerTries
 	}
+	return 1
 }
 
 // authTransport adds the kubeconfig's credentials. After a 401, client-go runs an exec plugin

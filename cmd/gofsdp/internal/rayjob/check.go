@@ -155,7 +155,7 @@ func (s *session) checkPodAccess(ctx context.Context, r Request, warn io.Writer)
 }
 
 // readSecret returns the Secret that a flag names, or nil if there is no name or the Secret
-// cannot be read, as with the default Role. A missing Secret is an error.
+// cannot be read. A missing Secret is an error.
 func (s *session) readSecret(ctx context.Context, flag, name string) (*corev1.Secret, error) {
 	if name == "" {
 		return nil, nil

@@ -4,12 +4,14 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	utilyaml "k8s.io/apimachinery/pkg/util/yaml"
@@ -18,6 +20,7 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 )
 
@@ -30,8 +33,6 @@ type manifest struct {
 	warnings []string
 	workload deploy.Workload
 	onS3     []fetch.Download // the inputs that it was sized for
-	// earlierConfig is what earlier releases embedded for the same command, or "".
-	earlierConfig string
 }
 
 func parseManifest(rendered deploy.Manifest) (*manifest, error) {
@@ -53,7 +54,7 @@ func parseManifest(rendered deploy.Manifest) (*manifest, error) {
 			if err := yaml.Unmarshal(document, m.job); err != nil {
 				return nil, err
 			}
-		default:
+		case object.GetKind() == "NetworkPolicy": // createDependents makes a plain Secret instead of the token's objects
 			m.policies = append(m.policies, object)
 		}
 	}
@@ -76,8 +77,13 @@ func (s *session) checkCluster(ctx context.Context, m *manifest) error {
 		return exit.User(err)
 	}
 	if name := m.job.Spec.ClusterSelector[clusterLabel]; name != "" {
-		if err := s.kube.Get(ctx, kube.RayClusters, name, nil); kube.StatusCode(err) == http.StatusNotFound {
+		var c cluster
+		if err := s.kube.Get(ctx, kube.RayClusters, name, &c); kube.StatusCode(err) == http.StatusNotFound {
 			return exit.User(fmt.Errorf("--ray-cluster: there is no RayCluster %s in the namespace %s", name, s.kube.Namespace))
+		}
+		if deploy.HasProxy(c.Spec.HeadGroupSpec.Template.Spec) {
+			return exit.User(fmt.Errorf("--ray-cluster: KubeRay lacks the token of %s, so it could not start or stop another job there%s", name,
+				text.Remedies("leave the flag out", "create that cluster with --token-auth, which needs KubeRay 1.5.1")))
 		}
 	}
 	err := s.kube.Create(ctx, kube.RayJobs, m.rayJob, true)
@@ -108,7 +114,9 @@ func (s *session) checkPermissions(ctx context.Context, m *manifest) error {
 		need(kube.NetworkPolicies, "create")
 		need(kube.PodPortForward, "create") // the policy may block the pod proxy
 	}
-	if m.usesToken() {
+	if m.job.hasProxy() {
+		need(kube.Secrets, "create", "get")
+	} else if m.usesToken() {
 		need(kube.Secrets, "get")
 	}
 	if len(missing) > 0 {
@@ -134,7 +142,7 @@ func (s *session) create(ctx context.Context, r Request, m *manifest, warn io.Wr
 	}
 	m.rayJob.SetAnnotations(annotations)
 	// A conflict is with this request's first attempt, or with another user's RayJob.
-	if err = s.kube.Create(ctx, kube.RayJobs, m.rayJob, false); err == nil || kube.StatusCode(err) == http.StatusConflict {
+	if err = s.createRayJob(ctx, m.rayJob); err == nil || kube.StatusCode(err) == http.StatusConflict {
 		err = s.refresh(ctx)
 	}
 	if err != nil {
@@ -151,8 +159,29 @@ func (s *session) create(ctx context.Context, r Request, m *manifest, warn io.Wr
 	return nil
 }
 
-// createPolicies creates the manifest's NetworkPolicies, which are deleted with the RayJob.
-func (s *session) createPolicies(ctx context.Context, m *manifest) error {
+// createRayJob names a new Secret for the token, since that of an earlier RayJob may be about to be deleted.
+func (s *session) createRayJob(ctx context.Context, rayJob *unstructured.Unstructured) error {
+	secret := fmt.Sprintf("%s-ray-token-%.6s", rayJob.GetName(), strings.ToLower(rand.Text()))
+	if err := deploy.BindProxy(rayJob.Object["spec"].(map[string]any), secret); err != nil {
+		return err
+	}
+	return s.kube.Create(ctx, kube.RayJobs, rayJob, false)
+}
+
+// createDependents creates the token's Secret and the manifest's NetworkPolicies, which are deleted with the RayJob.
+// The pods wait for the Secret.
+func (s *session) createDependents(ctx context.Context, m *manifest) error {
+	ctx = context.WithoutCancel(ctx)
+	if s.job.hasProxy() && s.job.Annotations[creatorAnnotation] != "" {
+		source := deploy.TokenSource(s.job.Spec.RayClusterSpec.HeadGroupSpec.Template.Spec)
+		secret := corev1.Secret{
+			ObjectMeta: metav1.ObjectMeta{Name: source.Name, OwnerReferences: []metav1.OwnerReference{s.job.asOwner()}},
+			Data:       map[string][]byte{source.Key: []byte(rand.Text())},
+		}
+		if err := s.kube.Create(ctx, kube.Secrets, secret, false); err != nil && kube.StatusCode(err) != http.StatusConflict {
+			return fmt.Errorf("creating the Secret %s: %w", source.Name, err)
+		}
+	}
 	for _, policy := range m.policies {
 		policy.SetOwnerReferences([]metav1.OwnerReference{s.job.asOwner()})
 		if err := s.kube.Create(ctx, kube.NetworkPolicies, policy, false); err != nil && kube.StatusCode(err) != http.StatusConflict {

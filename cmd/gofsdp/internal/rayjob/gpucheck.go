@@ -141,7 +141,7 @@ func (c *gpuChecker) createOrAttach(ctx context.Context) error {
 			return err
 		}
 		verb, ctx = "created", context.WithoutCancel(ctx) // an interruption must still find the RayJob to delete
-		err := c.kube.Create(ctx, kube.RayJobs, c.manifest.rayJob, false)
+		err := c.createRayJob(ctx, c.manifest.rayJob)
 		if err == nil || kube.StatusCode(err) == http.StatusConflict {
 			err = c.refresh(ctx)
 		}
@@ -214,7 +214,7 @@ func (j *job) queued() bool {
 // follow returns the check's outcome, or why there is none.
 func (c *gpuChecker) follow(ctx context.Context) error {
 	defer c.renewLease(ctx)()
-	if err := c.createPolicies(ctx, c.manifest); err != nil {
+	if err := c.createDependents(ctx, c.manifest); err != nil {
 		return err
 	}
 	c.deadline = time.Now().Add(startTimeout)

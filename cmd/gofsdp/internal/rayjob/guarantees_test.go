@@ -438,14 +438,13 @@ func TestAttachComparesInputs(t *testing.T) {
 	u.expect(u.run(), 0, `attached`)
 }
 
-func TestAttachToEarlierRelease(t *testing.T) {
+func TestAttachAfterOperatorUpgrade(t *testing.T) {
 	testtier.Long(t)
 	u := newUser(t, "head")
 	u.oldOperator = true
 	u.runUntil(u.submitted)
-	mergePatch(u.jobs[jobName], object{"metadata": object{"annotations": object{inputsAnnotation: nil}}})
 	u.oldOperator = false
-	u.expect(u.run(), 0, `cannot tell whether`, `deleted RayJob`)
+	u.expect(u.run(), 0, `attached`, `deleted RayJob`)
 	if strings.Contains(u.log, "other flags") {
 		t.Error("the manifest's digest depends on the operator")
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
-	"regexp"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/planreport"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
@@ -80,11 +79,4 @@ func (s *session) printOutput(got fetched) {
 	} else {
 		s.printf("some rows have no reply; to answer only those, repeat the command with %s", text.ShellJoin("--set", "run.name="+l.name))
 	}
-}
-
-// isEarlierFormOf reports whether j is the inference job that v0.6.0 created for the same command. That release
-// added random data to a single prompt, DPO to a template for pairs, and an empty completion to a template for prompts.
-func (j *job) isEarlierFormOf(asked *job) bool {
-	added := regexp.MustCompile(`(?m)^(data:|  path: \[random\]|  objective: dpo|    completion: .\{% if row %\}\{% endif %\}.)\n`)
-	return asked.config().Train.Infers() && added.ReplaceAllString(j.configText(), "") == added.ReplaceAllString(asked.configText(), "")
 }

@@ -4,7 +4,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/upload"
@@ -77,26 +76,5 @@ func TestInferenceJobIsCheckedBeforeItIsCreated(t *testing.T) {
 		`write s3://BUCKET/runs/first/model for runs/first/model\n`, `--service-account`, `--volume-claim`)
 	if u.workers > 0 || u.jobsLeft() > 0 {
 		t.Errorf("%d clusters had workers, and %d RayJobs are left", u.workers, u.jobsLeft())
-	}
-}
-
-func TestAttachToInferenceJobOfEarlierRelease(t *testing.T) {
-	testtier.Long(t)
-	for added, settings := range map[string][]string{
-		"data.path=random": {"train.sample.prompts=Hello"},
-		"data.template.completion={% if row %}{% endif %}": {"data.path=rows.jsonl", "data.template.prompt={{ prompt }}"},
-		"train.objective=dpo":                              {"data.path=rows.jsonl", "data.template.chosen={{ a }}", "data.template.rejected={{ b }}"},
-	} {
-		u := newUser(t, "head"+generateSuffix)
-		now := slices.Concat(slices.DeleteFunc(u.settings, func(s string) bool { return s == "data.path=rows.jsonl" }), settings)
-		u.settings = append(slices.Clone(now), added)
-		u.runUntil(u.submitted)
-		u.settings = append(slices.Clone(now), "train.seed=7")
-		u.expect(u.run(), exit.Usage, `another config`)
-		u.settings = now
-		u.run()
-		if !strings.Contains(u.log, "attached to") {
-			t.Errorf("the job with %s was refused", added)
-		}
 	}
 }

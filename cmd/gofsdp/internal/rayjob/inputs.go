@@ -77,22 +77,8 @@ func digestUpload(o bundle.Options) (string, error) {
 	return fmt.Sprintf("%.16x", all.Sum(nil)), nil
 }
 
-// acceptEarlierDigest gives now the RayJob's digest of the upload if that is what v0.7.0 would record for
-// these files. That release and earlier ones uploaded and hashed whole directories.
-func (j *job) acceptEarlierDigest(now inputDigests, files bundle.Options) {
-	recorded := j.recordedInputs()[uploadKey]
-	if recorded == "" || now[uploadKey] == "" || now[uploadKey] == recorded {
-		return
-	}
-	files.Needs = nil
-	files.Omit = nil
-	if digest, err := digestUpload(files); err == nil && digest == recorded {
-		now[uploadKey] = recorded
-	}
-}
-
 func (j *job) recordedInputs() (recorded inputDigests) {
-	_ = json.Unmarshal([]byte(j.Annotations[inputsAnnotation]), &recorded) // earlier releases recorded none
+	_ = json.Unmarshal([]byte(j.Annotations[inputsAnnotation]), &recorded) // an applied manifest has none
 	return recorded
 }
 

@@ -12,7 +12,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
-	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -66,20 +65,4 @@ func TestUploadSizeAndDisksUseOneList(t *testing.T) {
 	if got := observe(); got.bytes != want.bytes+40<<30 || got.disks == want.disks {
 		t.Errorf("without --exclude: got %+v", got)
 	}
-}
-
-func TestAttachAcceptsDigestOfWholeDirectories(t *testing.T) {
-	u := newUser(t, "head")
-	u.settings = append(u.settings, "data.path=set")
-	u.write("set", "a.jsonl", `{"text": "one"}`)
-	u.write("set", "raw.tar", "not read")
-	u.runUntil(u.submitted)
-	earlier, err := digestUpload(bundle.Options{Binary: "gofsdp", WorkingDir: ".", Only: []string{"set"}})
-	check(t, err)
-	annotations := object{inputsAnnotation: inputDigests{uploadKey: earlier}.String()}
-	mergePatch(u.jobs[jobName], object{"metadata": object{"annotations": annotations}})
-	u.write("set", "a.jsonl", `{"text": "two"}`)
-	u.expect(u.run(), exit.Usage, `other inputs`)
-	u.write("set", "a.jsonl", `{"text": "one"}`)
-	u.expect(u.run(), 0, `attached`)
 }

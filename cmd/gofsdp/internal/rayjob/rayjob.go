@@ -84,6 +84,11 @@ func (j *job) interactive() bool { return j.Spec.SubmissionMode == rayv1.Interac
 // ownsCluster reports whether deleting the RayJob deletes its cluster.
 func (j *job) ownsCluster() bool { return j.Spec.RayClusterSpec != nil }
 
+// hasProxy reports whether the RayJob's pods have their own token, which KubeRay lacks.
+func (j *job) hasProxy() bool {
+	return j.ownsCluster() && deploy.HasProxy(j.Spec.RayClusterSpec.HeadGroupSpec.Template.Spec)
+}
+
 // ended reports whether KubeRay has given its final verdict.
 func (j *job) ended() bool {
 	status := j.Status.JobDeploymentStatus

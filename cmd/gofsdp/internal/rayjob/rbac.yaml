@@ -25,6 +25,10 @@ rules:
   - apiGroups: [""]
     resources: [pods/portforward]
     verbs: [get, create]
+  # Ray's token. Whoever can create RayJobs can already mount any Secret of the namespace.
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [create, get]
   # Optional: why a pod is not ready, and whether the head fits a node.
   - apiGroups: [""]
     resources: [pods, events]
@@ -37,7 +41,3 @@ rules:
   # - apiGroups: [networking.k8s.io]
   #   resources: [networkpolicies]
   #   verbs: [create]
-  # For --token-auth. It covers every Secret of the namespace:
-  # - apiGroups: [""]
-  #   resources: [secrets]
-  #   verbs: [get]

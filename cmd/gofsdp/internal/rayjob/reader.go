@@ -5,13 +5,13 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"maps"
 	"net/http"
 	"time"
 
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
@@ -36,7 +36,7 @@ func (s *session) startReader(ctx context.Context, m *manifest) (reader, error) 
 	if err := r.removePrevious(ctx); err != nil {
 		return r, err
 	}
-	cluster, limit := maps.Clone(m.job.later.RayClusterSpec), int64(readerLifetime.Seconds())
+	cluster, limit := runtime.DeepCopyJSON(m.job.later.RayClusterSpec), int64(readerLifetime.Seconds())
 	delete(cluster, "workerGroupSpecs")
 	object := &unstructured.Unstructured{Object: map[string]any{
 		"apiVersion": rayv1.GroupVersion.String(), "kind": "RayJob",
@@ -51,7 +51,7 @@ func (s *session) startReader(ctx context.Context, m *manifest) (reader, error) 
 		object.SetOwnerReferences([]metav1.OwnerReference{m.job.asOwner()})
 	}
 	s.printf("starting a head pod without workers to read the claim %s (RayJob %s)", m.job.location().claim, r.Name)
-	if err := s.kube.Create(ctx, kube.RayJobs, object, false); err != nil && kube.StatusCode(err) != http.StatusConflict {
+	if err := s.createRayJob(ctx, object); err != nil && kube.StatusCode(err) != http.StatusConflict {
 		return r, fmt.Errorf("creating the RayJob %s: %w", r.Name, s.explain(ctx, err))
 	}
 	if err := r.refresh(context.WithoutCancel(ctx)); err != nil {
@@ -62,7 +62,7 @@ func (s *session) startReader(ctx context.Context, m *manifest) (reader, error) 
 		own.policies = append(own.policies, policy.DeepCopy())
 		own.policies[len(own.policies)-1].SetName(r.Name)
 	}
-	if err := r.createPolicies(ctx, own); err != nil {
+	if err := r.createDependents(ctx, own); err != nil {
 		return r, err
 	}
 	return r, r.await(ctx, func() ([]string, error) {

@@ -97,7 +97,7 @@ func run(ctx context.Context, r Request, out, warn io.Writer) error {
 			s.printDetached()
 		}
 	}()
-	if err := s.createPolicies(ctx, m); err != nil {
+	if err := s.createDependents(ctx, m); err != nil {
 		return s.leave(ctx, err)
 	}
 	for {
@@ -145,7 +145,7 @@ func renderSized(r Request, onS3 []fetch.Download) (*manifest, error) {
 	m, err := parseManifest(rendered.Manifest)
 	if err == nil {
 		m.workload = rendered.Workload
-		m.onS3, m.earlierConfig = onS3, workload.EarlierConfig(r.Binding)
+		m.onS3 = onS3
 	}
 	return m, err
 }
@@ -176,7 +176,10 @@ func (s *session) check(ctx context.Context, r Request, m *manifest, warn io.Wri
 	if err := s.checkCluster(ctx, m); err != nil {
 		return nil, err
 	}
-	m, err := s.withWorkerRelease(ctx, r, m)
+	m, err := s.withOperatorToken(ctx, &r.Render, m)
+	if err == nil {
+		m, err = s.withWorkerRelease(ctx, r, m)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -262,7 +265,6 @@ func (f *follower) attach(ctx context.Context, m *manifest, warn io.Writer) (err
 	if f.inputs, err = digestInputs(ctx, m.job, f.request); err != nil {
 		return err
 	}
-	f.job.acceptEarlierDigest(f.inputs, submission(m.job, f.request).Files)
 	if f.request.Retry {
 		f.mismatch = f.compare(m, io.Discard)
 	} else if err := f.compare(m, warn); err != nil {
@@ -278,13 +280,12 @@ func (s *session) compare(m *manifest, warn io.Writer) error {
 	j := s.job
 	changed, unknown := j.changedInputs(s.inputs)
 	changed, changedData := j.splitPinnedData(changed)
-	differs := j.configText() != m.job.configText()
 	switch {
-	case differs && !j.isEarlierFormOf(m.job) && (m.earlierConfig == "" || j.configText() != m.earlierConfig):
+	case j.configText() != m.job.configText():
 		return exit.User(fmt.Errorf("%v exists with another config; to attach to it, use its config and flags. Otherwise pass another --name, or start with: %s", j, s.command("status")))
 	case j.runtimeEnv().WorkingDir != m.job.runtimeEnv().WorkingDir && !j.hasRetry():
 		changed = append(changed, "--package")
-	case j.Annotations[digestAnnotation] != m.job.Annotations[digestAnnotation] && !j.hasRetry() && !differs:
+	case j.Annotations[digestAnnotation] != m.job.Annotations[digestAnnotation] && !j.hasRetry():
 		fmt.Fprintf(warn, "warning: %v was created with other flags, and keeps them; to apply these, first run: %s\n", j, s.command("delete"))
 	}
 	if len(changed) > 0 {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
+	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/ray"
@@ -169,6 +170,17 @@ func (c *cluster) authDisabled() bool {
 	})
 }
 
+// tokenSource returns the Secret and the key that hold Ray's token, or empty strings.
+func (c *cluster) tokenSource() (secret, key string) {
+	if source := deploy.TokenSource(c.Spec.HeadGroupSpec.Template.Spec); source != nil {
+		return source.Name, source.Key
+	}
+	if auth := c.Spec.AuthOptions; auth.Mode == "token" {
+		return cmp.Or(auth.SecretName, tokenSecret(c.Name)), "auth_token"
+	}
+	return "", ""
+}
+
 type workerGroup struct {
 	Replicas int32
 	Suspend  bool
@@ -221,10 +233,10 @@ func (s *session) connect(ctx context.Context) (*head, error) {
 	if err != nil {
 		return nil, err
 	}
-	if auth := c.Spec.AuthOptions; auth.Mode == "token" {
+	if name, key := c.tokenSource(); name != "" {
 		var secret corev1.Secret
-		if err := s.kube.Get(ctx, kube.Secrets, cmp.Or(auth.SecretName, tokenSecret(c.Name)), &secret); err == nil {
-			dashboard.Token = strings.TrimSpace(string(secret.Data["auth_token"]))
+		if err := s.kube.Get(ctx, kube.Secrets, name, &secret); err == nil {
+			dashboard.Token = strings.TrimSpace(string(secret.Data[key]))
 		} else if dashboard.Token == "" {
 			return nil, fmt.Errorf("reading the cluster's token: %w", err)
 		}

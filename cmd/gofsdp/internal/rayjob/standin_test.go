@@ -28,6 +28,7 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/results"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/upload"
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/remote/store/s3test"
@@ -64,6 +65,7 @@ type standIn struct {
 
 	mu                 sync.Mutex
 	jobs               map[string]object
+	secrets            map[string]object
 	clusters           map[string]*fakeCluster
 	serial             int
 	workers            int                 // the number of clusters with workers that were ever created
@@ -105,6 +107,7 @@ var epoch = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func newStandIn(t *testing.T) *standIn {
 	c := &standIn{t: t, dir: t.TempDir(), jobs: map[string]object{}, clusters: map[string]*fakeCluster{}, ctx: t.Context()}
+	c.secrets = map[string]object{}
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -231,6 +234,15 @@ func (c *standIn) serve(w http.ResponseWriter, r *http.Request) {
 			"metadata": object{"name": name}, "spec": spec,
 			"status": object{"head": object{"podName": name + "-head"}, "readyWorkerReplicas": cluster.workerPods()},
 		})
+	case resource == "secrets" && r.Method == http.MethodPost:
+		name := convert[corev1.Secret](in).Name
+		if c.secrets[name] != nil {
+			reject(w, http.StatusConflict, name+" already exists")
+			return
+		}
+		c.secrets[name] = in
+	case resource == "secrets" && c.secrets[name] != nil:
+		reply(c.secrets[name])
 	case resource == "events":
 		var events []object
 		for i, event := range slices.Backward(c.events) {
@@ -305,10 +317,15 @@ func (c *standIn) headFits(cluster *fakeCluster) bool {
 	return c.headNodeDisk == 0 || cluster.headDisk <= c.headNodeDisk
 }
 
+// lacksToken reports whether the job's pods wait for their Secret.
+func (c *standIn) lacksToken(j *job) bool {
+	return j.hasProxy() && c.secrets[deploy.TokenSource(j.Spec.RayClusterSpec.HeadGroupSpec.Template.Spec).Name] == nil
+}
+
 func (c *standIn) createJob(w http.ResponseWriter, in object, dryRun bool) {
 	j := convert[*job](in)
 	switch {
-	case c.oldOperator && (j.releasesWorkers() || j.hasStartDeadline()):
+	case c.oldOperator && (j.releasesWorkers() || j.hasStartDeadline() || j.later.RayClusterSpec["authOptions"] != nil):
 		reject(w, http.StatusBadRequest, "strict decoding error: unknown field")
 	case c.jobs[j.Name] != nil:
 		reject(w, http.StatusConflict, j.Name+" already exists")
@@ -379,7 +396,7 @@ func (c *standIn) reconcile(ttlExpired bool) {
 				cluster.group = object{"replicas": group.Replicas, "minReplicas": group.MinReplicas}
 			}
 			set(object{"jobDeploymentStatus": "Initializing", "rayClusterName": cluster.name, "startTime": epoch})
-		case status == "Initializing" && (c.noCapacity || !c.headFits(cluster)):
+		case status == "Initializing" && (c.noCapacity || !c.headFits(cluster) || c.lacksToken(j)):
 		case status == "Initializing" && j.interactive():
 			set(object{"jobDeploymentStatus": "Waiting", "dashboardURL": "head"})
 		case status == "Initializing":

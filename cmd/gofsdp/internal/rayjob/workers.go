@@ -1,6 +1,7 @@
 package rayjob
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,14 +31,9 @@ func (s *session) withWorkerRelease(ctx context.Context, r Request, m *manifest)
 		return m, nil
 	}
 	if !r.portable {
-		releasing, err := m.releasingWorkers(r.Render)
-		if err != nil {
-			return nil, err
-		}
-		switch err := s.kube.Create(ctx, kube.RayJobs, releasing.rayJob, true); kube.StatusCode(err) {
-		case http.StatusBadRequest, http.StatusUnprocessableEntity:
-		default:
-			return releasing, s.explain(ctx, err)
+		r.Render.ReleaseWorkers = true
+		if releasing, err := s.renderIfAccepted(ctx, m, r.Render); releasing != nil || err != nil {
+			return releasing, err
 		}
 	}
 	when := "before the job has started"
@@ -49,11 +45,22 @@ func (s *session) withWorkerRelease(ctx context.Context, r Request, m *manifest)
 	return m, nil
 }
 
-// releasingWorkers returns m, which was rendered with o, with the rules of --release-workers.
-// It keeps the pods' sizes, whose plans take seconds to build.
-func (m *manifest) releasingWorkers(o deploy.Options) (*manifest, error) {
+// withOperatorToken sets o.TokenAuth and returns its manifest if the cluster's CRD has authOptions, which
+// KubeRay 1.5.1 added. Otherwise it returns m.
+func (s *session) withOperatorToken(ctx context.Context, o *deploy.Options, m *manifest) (*manifest, error) {
+	if !m.job.hasProxy() {
+		return m, nil
+	}
+	o.TokenAuth = true
+	accepted, err := s.renderIfAccepted(ctx, m, *o)
+	o.TokenAuth = accepted != nil
+	return cmp.Or(accepted, m), err
+}
+
+// renderIfAccepted renders m's workload with options that need a later KubeRay. It returns nil if the API server
+// rejects the result. It keeps the pods' sizes, whose plans take seconds to build.
+func (s *session) renderIfAccepted(ctx context.Context, m *manifest, o deploy.Options) (*manifest, error) {
 	o.Attended = true
-	o.ReleaseWorkers = true
 	rendered, err := deploy.Render(m.workload, o)
 	if err != nil {
 		return nil, exit.User(err)
@@ -62,11 +69,15 @@ func (m *manifest) releasingWorkers(o deploy.Options) (*manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	releasing := *m
-	releasing.job = parsed.job
-	releasing.rayJob = parsed.rayJob
-	releasing.policies = parsed.policies
-	return &releasing, nil
+	err = s.kube.Create(ctx, kube.RayJobs, parsed.rayJob, true)
+	if code := kube.StatusCode(err); code == http.StatusBadRequest || code == http.StatusUnprocessableEntity {
+		return nil, nil
+	}
+	accepted := *m
+	accepted.job = parsed.job
+	accepted.rayJob = parsed.rayJob
+	accepted.policies = parsed.policies
+	return &accepted, s.explain(ctx, err)
 }
 
 func (s *session) warnIfRetryDenied(ctx context.Context, m *manifest, warn io.Writer) {

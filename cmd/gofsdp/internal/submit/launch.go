@@ -67,6 +67,9 @@ func OpenCluster(ctx context.Context, address string) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := checkTokenEnforced(ctx, client); err != nil {
+		return nil, err
+	}
 	program, err := os.Executable()
 	if err != nil {
 		return nil, err

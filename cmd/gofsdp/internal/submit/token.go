@@ -1,6 +1,7 @@
 package submit
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"net/http"
@@ -8,6 +9,10 @@ import (
 	"path/filepath"
 	"strings"
 	"sync/atomic"
+
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/run/provenance"
+	"github.com/gofsdp/gofsdp/ray"
 )
 
 // loadToken returns Ray's token, or "". explicit is false unless a variable names it: a local
@@ -65,4 +70,15 @@ func (t *optionalToken) RoundTrip(r *http.Request) (*http.Response, error) {
 		t.unwanted.Store(true)
 	}
 	return response, err
+}
+
+// checkTokenEnforced stops a job in a pod that asks for token authentication, if its Ray ignores that. A manifest
+// can only assume the Ray version of a custom image.
+func checkTokenEnforced(ctx context.Context, c *ray.Client) error {
+	rendered := os.Getenv(provenance.ImageVariable) != ""
+	if rendered && os.Getenv("RAY_AUTH_MODE") == "token" && acceptsNoToken(ctx, *c) {
+		return exit.User(errors.New("the image's Ray accepts requests without a token, so any pod could run code with this job's credentials; " +
+			"use an image with Ray 2.52 or later, or accept that with --no-token-auth"))
+	}
+	return nil
 }

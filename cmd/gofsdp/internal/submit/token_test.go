@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/ray"
 )
 
@@ -58,6 +59,23 @@ func TestTokenAgainstAuthModes(t *testing.T) {
 		server.Close()
 		if rejected != c.rejected {
 			t.Errorf("%+v: %d requests were rejected", c, rejected)
+		}
+	}
+}
+
+func TestLauncherRejectsRayThatIgnoresTheToken(t *testing.T) {
+	t.Setenv(provenance.ImageVariable, "example.test/ray:old")
+	t.Setenv("RAY_AUTH_MODE", "token")
+	for _, enforced := range []bool{false, true} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if enforced && r.Header.Get("Authorization") == "" {
+				w.WriteHeader(http.StatusUnauthorized)
+			}
+			io.WriteString(w, `{"ray_version": "2.40.0"}`)
+		}))
+		defer server.Close()
+		if err := checkTokenEnforced(t.Context(), &ray.Client{Address: server.URL, Token: "token"}); (err == nil) != enforced {
+			t.Errorf("Ray enforces the token: %t; got %v", enforced, err)
 		}
 	}
 }
