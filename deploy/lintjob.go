@@ -65,7 +65,7 @@ func (o *object) checkJob(w *Workload) {
 		o.checkEFAVariable("spec.runtimeEnvYAML", name, value, w != nil && w.RequireEFA)
 	}
 	if redact.HasCredential(o.runtimeEnv.WorkingDir) {
-		o.warn("secret", "spec.runtimeEnvYAML", "working_dir contains credentials or a signature", "use an s3:// URL and a service account")
+		o.fail("secret", "spec.runtimeEnvYAML", "working_dir contains credentials or a signature", "use an s3:// URL and a service account")
 	}
 }
 

@@ -36,7 +36,7 @@ func (o *object) checkPip() {
 	const at = "spec.runtimeEnvYAML"
 	pip, mode := fmt.Sprint(o.runtimeEnv.Pip), o.job.SubmissionMode
 	if redact.HasCredential(pip) {
-		o.warn("secret", at, "pip contains a credential that every dashboard user can read", "put it in a Secret, as PIP_INDEX_URL in the pods' env")
+		o.fail("secret", at, "pip contains a credential that every dashboard user can read", "put it in a Secret, as PIP_INDEX_URL in the pods' env")
 	}
 	if strings.Contains(pip, "${") && mode != rayv1.HTTPMode && mode != rayv1.InteractiveMode {
 		o.warn("runtime-env", at, "the submitter's shell expands the variables in pip before Ray sees them", "use submissionMode: HTTPMode")

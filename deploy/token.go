@@ -59,7 +59,8 @@ func (o Options) validateToken(p *problems) {
 		p.add("--no-token-auth", "cannot be combined with --token-auth")
 	}
 	for _, entry := range o.Env {
-		if name, _, _ := strings.Cut(entry, "="); strings.HasPrefix(name, "RAY_AUTH_") && !o.NoTokenAuth {
+		name, _, _ := strings.Cut(entry, "=")
+		if strings.HasPrefix(name, "RAY_AUTH_") && entry != authModeVariable+"=token" && !o.NoTokenAuth {
 			p.add("--env", "%s would replace the job's token authentication; if you mean that, pass --no-token-auth", name)
 		}
 	}

@@ -106,7 +106,7 @@ func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus, bucket *
 		// Results that have vanished are no success.
 		dir := regexp.MustCompile(`results: (\S+/run-\d+) on the head pod`).FindStringSubmatch(s.run(t, "gofsdp deploy status byhand"))[1]
 		s.run(t, "rm -r /volumes/pods/*head*"+dir)
-		expect(t, s.start(t, "gofsdp deploy run run.yaml --name byhand -o ~/runs").wait(t, exit.Lost), `its results are not there`, `is left as it is`)
+		expect(t, s.start(t, "gofsdp deploy run run.yaml --name byhand -o ~/runs"+cluster).wait(t, exit.Lost), `its results are not there`, `is left as it is`)
 	})
 	t.Run("BinaryOnVolume", func(t *testing.T) {
 		s.apply(t, "binary", cluster+" --binary-path /tmp/ray/v/gofsdp --set model=/tmp/ray/v/qwen --set data.path=/tmp/ray/v/text.jsonl")
@@ -114,9 +114,11 @@ func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus, bucket *
 	})
 	t.Run("BadConfigWithZipOnVolume", func(t *testing.T) {
 		testtier.Full(t) // the gate has BinaryOnVolume
-		s.apply(t, "bad", cluster+" --package /tmp/ray/v/job.zip --set data.path=missing.jsonl")
+		flags := cluster + " --package /tmp/ray/v/job.zip --set data.path=missing.jsonl"
+		s.apply(t, "bad", flags)
 		expect(t, s.awaitEnd(t, "bad", rayv1.JobStatusFailed).Message, `exit code 2`, `data\.path.*missing\.jsonl`)
-		expect(t, s.start(t, "gofsdp deploy run run.yaml --name bad -o ~/runs").wait(t, exit.Usage), `applied from a manifest`, `deleted RayJob`)
+		expect(t, s.start(t, "gofsdp deploy run run.yaml --name bad -o ~/runs").wait(t, exit.Usage), `applied from a manifest`)
+		expect(t, s.start(t, "gofsdp deploy run run.yaml --name bad -o ~/runs"+flags).wait(t, exit.Usage), `deleted RayJob`)
 		expect(t, s.run(t, "cat ~/runs/bad-*/logs/ray-job.log"), `data\.path.*missing\.jsonl`)
 	})
 	t.Run("RejectedUpload", func(t *testing.T) {

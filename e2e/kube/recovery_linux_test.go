@@ -40,14 +40,15 @@ func (s *suite) recovery(t *testing.T) {
 	if s.kuberay != oldestKubeRay { // where only SidecarMode survives a lost head
 		settings += " --sidecar"
 	}
-	s.apply(t, "recovery", "--package "+s.serve(t, http.FileServer(http.Dir(s.laptop.Path("/root/www"))))+"/job.zip"+settings+recordFlags+
-		` --volume-claim shared --queue gpus --service-account trainer --hf-token-secret hf-token --set "run.name=$AWKWARD"`+
-		" --set run.checkpoint.every=25 --set run.failure.max_failures=2")
+	flags := "--package " + s.serve(t, http.FileServer(http.Dir(s.laptop.Path("/root/www")))) + "/job.zip" + settings + recordFlags +
+		` --volume-claim shared --queue gpus --service-account trainer --hf-token-secret hf-token --set "run.name=$AWKWARD"` +
+		" --set run.checkpoint.every=25 --set run.failure.max_failures=2"
+	s.apply(t, "recovery", flags)
 	s.run(t, `kubectl -n ray-train patch rayjob/recovery --type merge -p '{"spec":{"ttlSecondsAfterFinished":0}}'`)
 	const name = `"runs/$AWKWARD"`
 	dir := record.At(filepath.Join(s.kubelet.dir, "claims", "shared", "runs", awkwardText))
 
-	const command = "gofsdp deploy run run.yaml --name recovery -o ~/runs"
+	command := "gofsdp deploy run run.yaml --name recovery -o ~/runs " + flags
 	client := s.start(t, command)
 	for attempt, f := range faults {
 		s.awaitCheckpoint(t, "recovery", dir, attempt)

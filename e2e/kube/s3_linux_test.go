@@ -104,11 +104,12 @@ func (s *suite) lostHeadWithS3(t *testing.T) {
 	if s.kuberay != oldestKubeRay {
 		settings += " --sidecar"
 	}
-	s.apply(t, "s3", "--volume-claim shared --package /fsx/job.zip --set run.checkpoint.every=25"+settings+
-		" --set run.storage_path="+s3test.Bucket+"/runs --set data.path="+s3test.Bucket+"/text.jsonl"+bucket.podFlags("/fsx"))
+	flags := "--volume-claim shared --package /fsx/job.zip --set run.checkpoint.every=25" + settings +
+		" --set run.storage_path=" + s3test.Bucket + "/runs --set data.path=" + s3test.Bucket + "/text.jsonl" + bucket.podFlags("/fsx")
+	s.apply(t, "s3", flags)
 	name := "runs/" + regexp.MustCompile(`s3-[0-9a-f]{8}`).FindString(s.run(t, "cat ~/job.yaml"))
 
-	client := s.start(t, bucket.exports()+"gofsdp deploy run run.yaml --name s3 -o ~/runs")
+	client := s.start(t, bucket.exports()+"gofsdp deploy run run.yaml --name s3 -o ~/runs "+flags)
 	waitFor(t, "a checkpoint on S3", func() bool {
 		saved, _ := trainstate.List(t.Context(), s3test.Bucket+"/"+name)
 		return len(saved) > 0

@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/base/version"
 )
 
@@ -76,6 +77,11 @@ func (c client) findBinary(path string, target *Target) (file, []string, error) 
 	own, warnings, err := c.checkBinary(c.path, fmt.Sprintf("this program (%s/%s)", runtime.GOOS, runtime.GOARCH), target, fix)
 	sibling := filepath.Join(dir, siblingName)
 	if info, missing := os.Stat(sibling); (err != nil || len(warnings) > 0) && missing == nil && !info.IsDir() {
+		p, _ := readProgram(sibling, info)
+		if build := version.Recorded(p.build); p.hasGofsdp() && build.Differs(c.build) {
+			return file{}, nil, fmt.Errorf("%s was built from gofsdp %v, but this program from %v, so the job would get other defaults%s", sibling, build, c.build,
+				text.Remedies("run "+buildLinux+", and copy its bin/"+siblingName+" there", "use it anyway with --binary "+text.ShellJoin(sibling)))
+		}
 		return c.checkBinary(sibling, sibling, target, fix)
 	}
 	return own, warnings, err

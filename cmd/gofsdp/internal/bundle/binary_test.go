@@ -73,7 +73,7 @@ func TestClientFindsSiblingBinary(t *testing.T) {
 		"client with another libc":  {musl, at("aaa"), "", siblingName, ""},
 		"no sibling":                {machO, "", "", ".", "cannot run it; run make build-linux"},
 		"unsuitable sibling":        {machO, noCgo, "", ".", siblingName + " was built without cgo"},
-		"sibling of another commit": {machO, at("bbb"), "", siblingName, siblingName + " was built from gofsdp commit bbb, but this program from commit aaa"},
+		"sibling of another commit": {machO, at("bbb"), "", ".", siblingName + " was built from gofsdp commit bbb, but this program from commit aaa"},
 		"sibling of unknown commit": {machO, gofsdp, "", siblingName, ""},
 		"flag of another commit":    {machO, at("aaa"), at("ccc"), "given", "given was built from gofsdp commit ccc"},
 	} {

@@ -89,7 +89,10 @@ func NewWithoutBinary(o Options) (_ *Bundle, err error) {
 		}
 	}
 	for _, e := range exclusions {
-		if warning := e.warning(b, o); warning != "" {
+		if err := e.checkDepth(b); err != nil {
+			return nil, err
+		}
+		if warning := e.warning(o); warning != "" {
 			b.Warnings = append(b.Warnings, warning)
 		}
 	}

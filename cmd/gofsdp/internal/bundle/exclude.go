@@ -62,15 +62,20 @@ func (e *exclusion) matches(name string, info fs.FileInfo) bool {
 	return (!e.dirsOnly || info != nil && info.IsDir()) && doublestar.MatchUnvalidated(e.pattern, name)
 }
 
-// warning describes an exclusion that leaves out less than the user may expect.
-func (e *exclusion) warning(b *Bundle, o Options) string {
+// checkDepth rejects a bare name that the bundle still has below its top, where .gitignore would leave it out too.
+func (e *exclusion) checkDepth(b *Bundle) error {
 	if base := strings.TrimSuffix(e.text, "/"); base != "" && !strings.Contains(base, "/") {
 		for _, name := range slices.Sorted(maps.Keys(b.files)) {
 			if slices.Contains(strings.Split(name, "/")[1:], base) {
-				return fmt.Sprintf("--exclude %s applies to the top of --working-dir only, so %s is uploaded; write '**/%s' for any depth", e.text, name, base)
+				return fmt.Errorf("--exclude %s would still upload %s; write '**/%s' for any depth, or ./%[3]s for the top only", e.text, name, base)
 			}
 		}
 	}
+	return nil
+}
+
+// warning describes an exclusion that leaves out nothing.
+func (e *exclusion) warning(o Options) string {
 	switch {
 	case e.used || e.file != nil && filepath.IsLocal(e.text):
 		return ""

@@ -39,8 +39,7 @@ func TestExclude(t *testing.T) {
 		{"**/.env", "", ""},
 		{"*.{py,txt}", "a.py data/b.py data/x[1].txt", ""},
 		{"data/x[1].txt", "data/x[1].txt", ""},
-		{"logs", "logs/a", "so sub/logs is uploaded; write '**/logs'"},
-		{"b.py", "", "so data/b.py is uploaded"},
+		{"./logs", "logs/a", ""},
 		{"c.py", "", "--exclude c.py matches nothing"},
 		{"*.go", "", "--exclude *.go matches nothing"},
 		{"../program", "", "matches nothing"},
@@ -55,7 +54,10 @@ func TestExclude(t *testing.T) {
 			t.Errorf("--exclude %s left out %q with the warning %q; want %q and %q", c.exclude, leftOut, warnings, c.leftOut, c.warning)
 		}
 	}
-	for exclude, want := range map[string]string{"!a.py": "negated patterns", "[a": "nor a valid pattern"} {
+	for exclude, want := range map[string]string{
+		"!a.py": "negated patterns", "[a": "nor a valid pattern",
+		"logs": "would still upload sub/logs; write '**/logs' for any depth, or ./logs", "b.py": "would still upload data/b.py",
+	} {
 		o.Exclude = []string{exclude}
 		if _, err := New(o); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("--exclude %s: %v, want %q", exclude, err, want)

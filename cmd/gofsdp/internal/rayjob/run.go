@@ -64,21 +64,19 @@ func run(ctx context.Context, r Request, out, warn io.Writer) error {
 	}
 	s.fetchFlags = r.flags()
 	r.resolveCheckpoints(s.job)
-	// A RayJob from deploy render has flags that this command may lack, so an error of
-	// rendering does not prevent attaching to it.
 	m, renderErr := render(withProgress(ctx, warn), r)
 	f := &follower{session: s, request: r}
 	switch {
-	case err == nil && s.job != nil && s.job.Annotations[creatorAnnotation] == "":
-		if m, err = s.checkApplied(m, warn); err == nil {
-			err = f.attach(ctx, m, warn)
-		}
 	case err == nil && s.job != nil && renderErr != nil:
 		s.printf("%v exists; to get its results without the config: %s", s.job, s.command("fetch"))
 		s.printCost()
 		err = renderErr
 	case renderErr != nil || err != nil:
 		err = cmp.Or(renderErr, err)
+	case s.job != nil && s.job.Annotations[creatorAnnotation] == "":
+		if m, err = s.checkApplied(m, warn); err == nil {
+			err = f.attach(ctx, m, warn)
+		}
 	case s.job != nil:
 		err = f.attach(ctx, m, warn)
 	default:
@@ -302,13 +300,17 @@ func (s *session) compare(m *manifest, warn io.Writer) error {
 }
 
 // checkApplied accepts a RayJob that was created from the output of deploy render, and
-// returns it as the manifest. asked is what this command would have created, or nil.
+// returns it as the manifest. asked is what this command would have created.
 func (s *session) checkApplied(asked *manifest, warn io.Writer) (*manifest, error) {
 	if err := s.checkRendered(); err != nil {
 		return nil, err
 	}
-	if asked == nil || asked.job.Annotations[digestAnnotation] != s.job.Annotations[digestAnnotation] {
-		fmt.Fprintf(warn, "warning: %v was applied from a manifest, and runs with the config and flags that it was rendered from\n", s.job)
+	if asked.job.configText() != s.job.configText() || asked.job.runtimeEnv().WorkingDir != s.job.runtimeEnv().WorkingDir {
+		return nil, exit.User(fmt.Errorf("%v was applied from a manifest with another config or package, so its results would not be of yours%s", s.job,
+			text.Remedies("repeat the config and flags of gofsdp deploy render", "pass another --name", "get its results anyway: "+s.command("fetch"))))
+	}
+	if asked.job.Annotations[digestAnnotation] != s.job.Annotations[digestAnnotation] {
+		fmt.Fprintf(warn, "warning: %v was applied from a manifest, and keeps the pods that it was rendered with\n", s.job)
 	}
 	return &manifest{job: s.job}, nil
 }

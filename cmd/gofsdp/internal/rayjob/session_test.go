@@ -3,6 +3,8 @@ package rayjob
 import (
 	"net/http"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/base/exit"
 )
 
 // TestTokenDoesNotLockOut runs a job on a Ray 2.61 without authentication, which rejects every token.
@@ -28,4 +30,12 @@ func TestTokenDoesNotLockOut(t *testing.T) {
 			t.Errorf("%s: %d requests had the token", pod, tokens)
 		}
 	}
+}
+
+func TestAttachToAppliedManifestNeedsItsConfig(t *testing.T) {
+	u := newUser(t, "head")
+	u.runUntil(u.submitted)
+	mergePatch(u.jobs[jobName], object{"metadata": object{"annotations": object{creatorAnnotation: nil}}})
+	u.expect(u.run(setting("train.seed=7")), exit.Usage, `applied from a manifest with another config`, `gofsdp deploy fetch`)
+	u.expect(u.run(), 0, `attached`, `deleted RayJob`)
 }

@@ -41,9 +41,8 @@ func checkInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings
 		if first, second := findAlias(dir, uploaded); in.Kind == inputs.Dataset && first != "" && !strings.ContainsAny(in.Path, "*?[") {
 			err = fmt.Errorf("%s and %s are the same directory, which the upload would hold twice; remove the link, or name only one of them", first, second)
 		}
-		var effect string
 		if (in.Kind == inputs.Model || in.Kind == inputs.Base) && err == nil {
-			effect, err = checkModel(cfg, in, dir, files)
+			err = checkModel(cfg, in, dir, files)
 		}
 		if in.Kind == inputs.Reward && err == nil {
 			warnings, err = append(warnings, in.SyntaxWarnings(dir)...), in.CheckContent(dir)
@@ -51,8 +50,8 @@ func checkInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", in.Key, err))
 		} else if len(excluded) > 0 {
-			warnings = append(warnings, fmt.Sprintf("%s: --exclude leaves out %s of %s, such as %s%s",
-				in.Key, text.Count(len(excluded), "file"), in.Path, excluded[0], effect))
+			warnings = append(warnings, fmt.Sprintf("%s: --exclude leaves out %s of %s, such as %s",
+				in.Key, text.Count(len(excluded), "file"), in.Path, excluded[0]))
 		}
 	}
 	if errs == nil && dir != "" {
@@ -68,43 +67,42 @@ func checkInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings
 	return append(warnings, inputs.PackageWarnings(cfg, cmp.Or(dir, "."))...), errors.Join(errs...)
 }
 
-// checkModel verifies that the job can load a model directory that is in the upload. effect
-// completes the warning about excluded files, if they are its weights.
-func checkModel(cfg *config.Config, in inputs.Input, dir string, files *bundle.Bundle) (effect string, _ error) {
+// checkModel verifies that the job can load a model directory that is in the upload.
+func checkModel(cfg *config.Config, in inputs.Input, dir string, files *bundle.Bundle) error {
 	name := in.Path // as written, since ./tiny is not the built-in shape
 	if filepath.Clean(dir) != "." {
 		name = filepath.Join(dir, name)
 	}
 	if adapter.Find(name) != "" {
-		return "", checkAdapter(cfg, name, dir, files)
+		return checkAdapter(cfg, name, dir, files)
 	}
 	source, err := model.Resolve(name)
 	switch length, limit := cfg.Data.SequenceLength, source.Config.MaxPositions; {
 	case err != nil:
-		return "", err
+		return err
 	case length > limit && !cfg.Train.Infers():
-		return "", fmt.Errorf("%s has %d positions (max_position_embeddings), but data.sequence_length is %d; lower it", in.Path, limit, length)
+		return fmt.Errorf("%s has %d positions (max_position_embeddings), but data.sequence_length is %d; lower it", in.Path, limit, length)
 	case in.Kind == inputs.Model && (cfg.Train.Weights == "fresh" || cfg.Run.Checkpoint.ResumeFrom != ""):
-		return "", nil
+		return nil
 	}
 	uploaded := func(file string) bool { return files.Contains(path.Join(filepath.ToSlash(in.Path), file)) }
 	shards, _ := hfcache.Shards(source.Dir) // WeightsErr has any error
 	missing := slices.DeleteFunc(shards, uploaded)
 	switch {
 	case source.WeightsErr != nil:
-		return "", source.WeightsErr
+		return source.WeightsErr
 	case uploaded(hfcache.WeightsFile) || uploaded(hfcache.IndexFile) && len(missing) == 0:
-		return "", nil
+		return nil
 	case in.Kind == inputs.Base || cfg.Train.Infers(): // train.weights is not the user's choice
-		return "", fmt.Errorf("the upload lacks weights of %s; restore them, and keep them out of --exclude", in.Path)
+		return fmt.Errorf("the upload lacks weights of %s; restore them, and keep them out of --exclude", in.Path)
 	case uploaded(hfcache.IndexFile):
-		return "", fmt.Errorf("the upload has no %s, which %s lists; keep the weights out of --exclude, or set train.weights to fresh", missing[0], hfcache.IndexFile)
+		return fmt.Errorf("the upload has no %s, which %s lists; keep the weights out of --exclude, or set train.weights to fresh", missing[0], hfcache.IndexFile)
 	case cfg.Train.Weights == "load":
-		return "", fmt.Errorf("the upload has no weights in %s, but train.weights is load; upload them, or set it to fresh", cfg.Model)
+		return fmt.Errorf("the upload has no weights in %s, but train.weights is load; upload them, or set it to fresh", cfg.Model)
 	case source.HasWeights:
-		return "; the job will not start from the model's weights", nil
+		return fmt.Errorf("--exclude leaves out the weights of %s; keep them, or set train.weights to fresh to train from random values", in.Path)
 	}
-	return "", nil
+	return nil
 }
 
 // checkAdapter verifies an adapter in the upload, as far as its base is on this machine.

@@ -97,6 +97,7 @@ func TestCheckRejectsMissingInputs(t *testing.T) {
 		"data.path=program":                         "must be inside --working-dir",
 		"model=runs/a/model":                        "must be outside run.storage_path",
 		"--exclude=*.jsonl":                         "data.path: rows.jsonl is not in the upload",
+		"model=models/m --exclude=*.safetensors":    "--exclude leaves out the weights of models/m",
 		"model=models/m --exclude=config.j*":        "the upload has no models/m/config.json",
 		"run.checkpoint.resume_from=runs/a":         "write /tmp/ray/gofsdp/runs/a",
 		"run.checkpoint.resume_from=runs/b":         "write /tmp/ray/gofsdp/runs/b",
@@ -154,9 +155,9 @@ func TestCheckAcceptsAndWarns(t *testing.T) {
 		"data.path=random run.checkpoint.resume_from=saved":                                        "",
 		"data.path=broken --exclude=broken/b.jsonl":                                                "data.path: --exclude leaves out 1 file of broken, such as broken/b.jsonl",
 		"data.path=parts --exclude=parts/more":                                                     "such as parts/more",
-		"model=models/m --exclude=*.safetensors":                                                   "such as models/m/model.safetensors; the job will not start from the model's weights",
-		"model=models/n":                                                                           "the job will look for models/n on the Hub",
-		"--exclude=secret":                                                                         "warning: --exclude secret matches nothing",
+		"model=models/m --exclude=*.safetensors train.weights=fresh":                               "",
+		"model=models/n":   "the job will look for models/n on the Hub",
+		"--exclude=secret": "warning: --exclude secret matches nothing",
 	} {
 		var got strings.Builder
 		r := request(t, words)

@@ -50,8 +50,9 @@ func NewPackage(o bundle.Options, output string, log io.Writer) (*bundle.Bundle,
 	for _, warning := range files.Warnings {
 		fmt.Fprintln(log, "warning:", warning)
 	}
-	for _, name := range files.DeadLinks() {
-		fmt.Fprintf(log, "warning: %s is a link whose target is missing, and is left out:\n  - restore the target\n  - or pass --exclude\n", name)
+	if names := files.DeadLinks(); len(names) > 0 {
+		return nil, fmt.Errorf("the package would lack %s, such as %s, whose target is missing%s", text.Count(len(names), "link"), names[0],
+			text.Remedies("restore the target", "pass --exclude "+text.ShellJoin("./"+names[0])))
 	}
 	if note := files.HiddenNote(); note != "" {
 		fmt.Fprintln(log, note+"; to add one, pass --include PATH")

@@ -238,7 +238,7 @@ func TestRenderWarnsOfRemoteInputs(t *testing.T) {
 }
 
 func TestRenderNeverDisablesRequestedToken(t *testing.T) {
-	for i, o := range []deploy.Options{{}, {TokenAuth: true}, {Env: []string{"RAY_AUTH_MODE=token"}}} {
+	for i, o := range []deploy.Options{{NoTokenAuth: true}, {}, {TokenAuth: true}, {Env: []string{"RAY_AUTH_MODE=token"}}} {
 		m, err := render("model: tiny\ndata: {path: [random]}"+tunedSettings, o)
 		if err != nil || strings.Contains(string(m.YAML), "value: disabled") != (i == 0) {
 			t.Errorf("%v\n%s", err, m.YAML)
