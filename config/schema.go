@@ -75,7 +75,7 @@ func valueSchema(f *field) object {
 	} else if f.limits.enum != nil && f.kind == (textKind{}) {
 		s = append(s, member{"enum", f.limits.enum})
 	}
-	if f.limits.enum != nil && f.kind == (listKind{}) {
+	if f.limits.enum != nil && (f.kind == listKind{} || f.kind == textOrListKind{}) {
 		s[len(s)-1].value = object{{"type", "string"}, {"enum", f.limits.enum}}
 	}
 	if f.hasEntries() {

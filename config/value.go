@@ -258,7 +258,7 @@ type bound struct {
 func readLimits(k kind, tag reflect.StructTag) (limits, error) {
 	var l limits
 	if text, ok := tag.Lookup("enum"); ok {
-		if k != (textKind{}) && k != (listKind{}) {
+		if k != (textKind{}) && k != (listKind{}) && k != (textOrListKind{}) {
 			return l, errors.New("enum is for texts and lists of texts")
 		}
 		l.enum = strings.Split(text, ",")

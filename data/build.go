@@ -266,7 +266,6 @@ func (b *builder) encodeAll(ctx context.Context, take func(*batch) error) error 
 			free <- x
 		}
 		b.notes.StopTokens = ends.stopTokens()
-		b.notes.TemplateStops = true
 		return cmp.Or(probe.blamedErr(), context.Cause(groupCtx))
 	})
 	return group.Wait()

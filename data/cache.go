@@ -98,14 +98,10 @@ func (c cache) open(ctx context.Context, b *builder, log func(string, ...any)) (
 	case err != nil:
 		return nil, fmt.Errorf("data.cache_dir: %w; remove it or set another data.cache_dir", err)
 	}
-	current, err := c.loadNotes(ctx, b, t)
-	if current {
+	if c.loadNotes(b, t) {
 		return t, nil
 	}
-	if err == nil {
-		log("data: %s holds other tokens than the data gives now; rebuilding it", c.tokensPath(b.key))
-	}
-	return nil, errors.Join(err, t.close())
+	return nil, t.close()
 }
 
 // create writes the file at path atomically.

@@ -126,6 +126,6 @@ func (d *Data) Repack(ctx context.Context, sequenceLength int) (*Data, error) {
 		return nil, errors.Join(err, other.Close())
 	}
 	other.Stats.Truncated, other.Stats.Dropped = omitted.truncated, omitted.tooLong+omitted.noTargets
-	other.findings.Sources = other.measureSources(s.Sources, orDiscard(nil))
+	other.findings.Sources = other.measureSources(s.Sources)
 	return &other, nil
 }

@@ -1,9 +1,7 @@
 package data
 
 import (
-	"context"
 	"encoding/json"
-	"hash/crc32"
 	"maps"
 	"os"
 	"slices"
@@ -11,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
 // notes are what tokenizing examples reveals besides the tokens. They are cached
@@ -21,11 +20,9 @@ type notes struct {
 	ReplyKey   [32]byte `json:",omitzero"` // see builder
 	StopTokens []int32
 	Omitted    omittedParts
-	// TemplateStops is false up to v0.10.0, whose StopTokens may have a token that only ends the answers of chats.
-	TemplateStops bool
 }
 
-const notesFormat = 2
+const notesFormat = 3
 
 // omittedParts counts the chats of which the template left out a part.
 type omittedParts struct {
@@ -61,14 +58,20 @@ func (o *omittedParts) count(part string, chats int) {
 	}
 }
 
-// report warns of each part. total is the number of examples.
-func (o omittedParts) report(total int, log func(string, ...any)) {
+// report warns of each part. Only the user can judge a field of their own, or what a whole rendering drops from the history.
+func (o omittedParts) report(c *corpus) {
+	total := c.stats.Documents
+	whole := c.settings.ChatRendering == wholeChats || c.settings.Loss == lossOnAll
 	for _, part := range slices.Sorted(maps.Keys(o.Parts)) {
+		log := c.log
+		if chat.IsEssentialPart(part, !whole) {
+			log = c.gateIfCommon(AllowTemplateMismatch, o.Parts[part], total)
+		}
 		log("warning: the chat template leaves out part of %d of %s: %s; see `gofsdp data inspect`, and if it matters:\n  - set data.chat_template\n  - or change the rows",
 			o.Parts[part], text.Count(total, "example"), part)
 	}
 	if o.Unprompted > 0 {
-		log("warning: in %d of %s, a reply is trained after a different prompt than the model will get at inference (`gofsdp data inspect` shows the tokens):\n"+
+		c.gateIfCommon(AllowTemplateMismatch, o.Unprompted, total)("warning: in %d of %s, a reply is trained after a different prompt than the model will get at inference (`gofsdp data inspect` shows the tokens):\n"+
 			"  - check that the rows' chat_template_kwargs match their replies (reasoning needs enable_thinking)\n  - or set data.chat_template", o.Unprompted, text.Count(total, "example"))
 	}
 }
@@ -77,7 +80,7 @@ func (c cache) notesPath(key [32]byte) string {
 	return strings.TrimSuffix(c.tokensPath(key), ".tokens") + ".notes"
 }
 
-// saveNotes may fail, as in a read-only cache: the next run then collects them again.
+// saveNotes may fail: the next run then builds the token file again.
 func (c cache) saveNotes(b *builder) {
 	if b.corpus.examples {
 		encoded, _ := json.Marshal(b.notes) // cannot fail
@@ -85,33 +88,13 @@ func (c cache) saveNotes(b *builder) {
 	}
 }
 
-// loadNotes sets b.notes for a cached token file. If they are missing, as for a
-// file of an earlier release, it tokenizes the corpus again, and reports whether
-// the file holds those tokens.
-func (c cache) loadNotes(ctx context.Context, b *builder, t *tokenFile) (current bool, err error) {
+// loadNotes sets b.notes for a cached token file, and reports whether the cache has them.
+func (c cache) loadNotes(b *builder, t *tokenFile) bool {
 	if !t.examples {
-		return true, nil
+		return true
 	}
+	b.notes = notes{}
 	encoded, err := os.ReadFile(c.notesPath(b.key))
-	var saved notes
-	if err == nil && json.Unmarshal(encoded, &saved) == nil && saved.Format == notesFormat &&
-		saved.TokensSum == t.tokensSum && saved.ReplyKey == b.replyKey && (saved.TemplateStops || saved.StopTokens == nil) {
-		b.notes = saved
-		return true, nil
-	}
-	sum, size := crc32.New(castagnoli), 0
-	err = b.encodeAll(ctx, func(x *batch) error {
-		size += len(x.ids)
-		_, err := sum.Write(x.ids)
-		return err
-	})
-	if err != nil {
-		return false, err
-	}
-	sum.Write(make([]byte, -size&7)) // the padding
-	if b.notes.TokensSum = sum.Sum32(); b.notes.TokensSum != t.tokensSum {
-		return false, nil
-	}
-	c.saveNotes(b)
-	return true, nil
+	return err == nil && json.Unmarshal(encoded, &b.notes) == nil &&
+		b.notes.Format == notesFormat && b.notes.TokensSum == t.tokensSum && b.notes.ReplyKey == b.replyKey
 }

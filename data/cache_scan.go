@@ -1,6 +1,7 @@
 package data
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -14,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
 )
@@ -24,6 +26,8 @@ type scanResult struct {
 	Stats           Stats
 	Held            bitset
 	HeldDocs        int
+	Excluded        bitset
+	Account         rowcount.Counts
 	Threshold       float64
 	Examples, Chats bool
 	Digest          [32]byte
@@ -51,11 +55,15 @@ type scanResult struct {
 func (c *corpus) scanOrRestore(ctx context.Context, prefix []byte) error {
 	scan := func(ctx context.Context) error {
 		err := c.split(ctx, digestOf{prefix: prefix})
+		if err != nil {
+			c.refusals = nil // the warnings may explain the error
+		}
 		c.stats.MarkedWrong = c.reportColumns()
-		if err == nil {
+		if err == nil && c.refused() == nil {
+			c.reportExclusions()
 			c.classes.report(c.log)
 		}
-		return err
+		return cmp.Or(err, c.refused())
 	}
 	if c.cacheDir == "" || c.threshold == holdOutAll {
 		return scan(ctx)
@@ -164,6 +172,7 @@ func (c *corpus) record(ctx context.Context, scan func(context.Context) error) (
 		LeakedHeldOut: c.leaks.heldOut, LeakedTask: c.leaks.task, LeakedImages: c.leaks.images,
 		TaskRows: c.leaks.taskRows, ImageRows: c.leaks.imageRows, FirstTaskRow: c.leaks.firstTaskRow,
 		ReplayMatches: c.replay.matches, Images: c.images.describeFiles(ctx, *references), Log: lines, Requests: c.requests,
+		Excluded: c.excluded.rows, Account: c.account,
 	}
 	for _, s := range c.sources {
 		r.SourceDocuments = append(r.SourceDocuments, s.scanned.documents)
@@ -200,6 +209,8 @@ func (c *corpus) restore(r scanResult) {
 			taskRows: r.TaskRows, imageRows: r.ImageRows, firstTaskRow: r.FirstTaskRow,
 		},
 	}
+	c.excluded.rows = r.Excluded
+	c.account = r.Account
 	c.requests = r.Requests
 	c.threshold = r.Threshold
 	c.replay.matches = r.ReplayMatches

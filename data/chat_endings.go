@@ -82,9 +82,9 @@ func (b *builder) warnOfEndlessReplies() {
 	}
 	const fix = "set data.chat_template to a template that ends replies with {{ eos_token }} or another special token of this model"
 	if ending == "" {
-		b.corpus.log("warning: the chat template prints no end token after a reply, so the model will not learn to stop; %s", fix)
+		b.corpus.gate(AllowTemplateMismatch)("warning: the chat template prints no end token after a reply, so the model will not learn to stop; %s", fix)
 	} else {
-		b.corpus.log("warning: the chat template ends a reply with %.40q, which is not a single special token of the model's tokenizer, so generation will not stop there; %s", ending, fix)
+		b.corpus.gate(AllowTemplateMismatch)("warning: the chat template ends a reply with %.40q, which is not a single special token of the model's tokenizer, so generation will not stop there; %s", ending, fix)
 	}
 }
 

@@ -25,7 +25,7 @@ func TestEpisodeResultsAndObservationsStayText(t *testing.T) {
 		read := func(text string) (_ *Data, trained, asked []int32) {
 			s := rowSettings(t, "episodes.jsonl", episodeRow(text, "fig", ""))
 			s.ChatRendering = rendering
-			d, _ := openLogged(t, s, o)
+			d, _ := openAllowed(t, s, o)
 			for at := range d.Train.file.entry(0).tokens {
 				trained = append(trained, d.Train.file.token(0, at))
 			}
@@ -51,7 +51,7 @@ func TestEpisodeResultsAndObservationsStayText(t *testing.T) {
 
 func TestMalformedEpisodesAreLeftOut(t *testing.T) {
 	rows := episodeRow("a", "fig", `, "malformed": false`) + episodeRow("b", "", `, "malformed": true`) + episodeRow("c", "<tool_call>{", "")
-	d, log := openLogged(t, rowSettings(t, "episodes.jsonl", rows), Options{Tokenizer: baseTokenizer(t, turnTemplate)})
+	d, log := openAllowed(t, rowSettings(t, "episodes.jsonl", rows), Options{Tokenizer: baseTokenizer(t, turnTemplate)})
 	if d.Train.Documents() != 1 || !strings.Contains(log, "left out 2 of 3 generated rows: 0 cut off, 0 failed, 2 malformed") ||
 		strings.Contains(log, "column") {
 		t.Errorf("%d rows are trained, with the log:\n%s", d.Train.Documents(), log)

@@ -56,7 +56,7 @@ func TestGeneratedRowsOfAnotherTemplate(t *testing.T) {
 	wantError(t, err, "replies.jsonl:1", "another chat template", "--prompt-column row.question")
 
 	s.Template = Template{Prompt: "{{ row.question }}", Completion: "{{ reply }}"}
-	d, log := openLogged(t, s, o)
+	d, log := openAllowed(t, s, o)
 	got := markedText(d)
 	if !strings.HasPrefix(got, "What is in the lot?[fig") || !strings.Contains(log, `1 of 2 rows: column "finish_reason"`) {
 		t.Errorf("trained %q; log:\n%s", got, log)

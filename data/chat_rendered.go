@@ -85,6 +85,8 @@ func (d *document) trainsOnRenderedPrompt() bool {
 	return rowdecode.OtherRendering.MatchString(content) || finalReplyHeader.MatchString(content[max(len(content)-maxHeaderBytes, 0):])
 }
 
+const lostSystemWarning = "warning: the prompt of %s is already rendered, so it gets no system message or tools; put them into its text"
+
 // noteRendered tells the user how a prompt that was already rendered is treated.
 func (r *promptReader) noteRendered(d *document, where string) {
 	about := d.file.source.prefix()
@@ -97,6 +99,6 @@ func (r *promptReader) noteRendered(d *document, where string) {
 	r.notes.HasRendered = true
 	r.logAfterPass(about, "data: prompts that are already rendered get no chat template; the first is %s", where)
 	if d.Chat.Messages[0].Role == chat.System || d.Chat.Tools != "" {
-		r.logAfterPass(about, "warning: the prompt of %s is already rendered, so it gets no system message or tools; put them into its text", where)
+		r.logAfterPass(about, lostSystemWarning, where)
 	}
 }

@@ -30,7 +30,7 @@ func TestRenderedPromptIsNotTemplatedAgain(t *testing.T) {
 	} {
 		s := rowSettings(t, "a.jsonl", fmt.Sprintf(`{"prompt":[{"role":"user","content":%q}],"reward_model":{"ground_truth":"A"}}`, c.content))
 		s.System = c.system
-		d, log := openLogged(t, s.ForPrompts(8, "auto"), o)
+		d, log := openAllowed(t, s.ForPrompts(8, "auto"), o)
 		p := d.Prompts.Train[0]
 		if p.Prompt == c.content != c.kept || slices.Contains(d.Corrections(), renderedCorrection) != c.kept ||
 			p.Answer != "A" || !p.Chat || p.Input[0] != '[' {
@@ -69,7 +69,7 @@ func TestTrainingOnRenderedPromptsWarns(t *testing.T) {
 				if strings.Contains(answers, "chosen") {
 					s.Rows = rowdecode.PreferenceRows
 				}
-				_, log := openLogged(t, s, o)
+				_, log := openAllowed(t, s, o)
 				if strings.Contains(log, "looks like a rendered chat in 1 of 1 row") != (rendered && asChat) {
 					t.Errorf("%q with %s, as a chat: %t; got the log:\n%s", prompt, answers, asChat, log)
 				}

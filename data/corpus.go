@@ -10,6 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
@@ -31,6 +32,10 @@ type corpus struct {
 	threshold float64 // documents that draw a lower number are held out
 	task      taskIndex
 	summary   // of the last scan
+
+	refusals  *[]error    // see gate; nil unless the corpus is that of a training run
+	about     keyPrefix   // of the source that this copy of a corpus reports on
+	evaluated *contentSet // the validation and task rows that training must not repeat; may be nil
 
 	cacheDir    string      // for scan files; "" keeps none
 	scanFile    string      // the name of the one that has the summary, or ""
@@ -239,11 +244,15 @@ func (p *pass) readFile(f *file) error {
 	}
 	if sampled, err := p.nextRow(); !sampled {
 		f.textBytes = 0
+		if err == nil {
+			f.counts.leaveOut(rowcount.NotSampled, 1)
+		}
 		return err
 	}
 	if err := p.reserve(f, f.size); err != nil {
 		return err
 	}
+	f.counts.account.Read++
 	if isAuto(p.settings.Format) {
 		f.detected = strings.TrimSpace(in.Compression + " plain text")
 	}
@@ -252,6 +261,8 @@ func (p *pass) readFile(f *file) error {
 
 func (p *pass) formatOf(f *file, in *rows.File) (string, error) {
 	switch format := p.settings.Format; {
+	case in.IsLFSPointer() && !p.settings.Allows(AllowUnusedData):
+		return in.Format("") // which names the pointer
 	case f.knownText:
 		return FormatText, nil
 	case isAuto(format):
@@ -284,6 +295,7 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 		for _, name := range in.Corrections() {
 			p.Correct(name)
 		}
+		f.counts.leaveOut(rowcount.RepeatedHeader, in.RepeatedHeaders())
 	}()
 	options := rows.Options{Format: format, Columns: p.Columns, Select: p.SelectColumns, ChooseList: p.chooseList, IsMessage: p.IsMessage}
 	if p.images != nil || p.onImage != nil {
@@ -306,6 +318,7 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 			return cmp.Or(failure, err)
 		} else if !sampled {
 			f.counts.usable++
+			f.counts.leaveOut(rowcount.NotSampled, 1)
 			continue
 		}
 		d = rowDocument(f, row)
@@ -341,6 +354,7 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 		if err := p.reserve(f, d.Size()); err != nil {
 			return err
 		}
+		f.counts.account.Read++
 		if p.decoded == nil {
 			p.buf = d.hashRow(p.buf)
 		}

@@ -22,6 +22,8 @@ type document struct {
 	imageColumn    string     // that readImages has read
 	videoColumn    string     // likewise
 
+	flaws rowFlaws
+
 	rendered bool // QuestionReader.question has found the prompt to be rendered already
 	dialogue bool // as plain text, without the chat template's markup
 

@@ -141,8 +141,8 @@ func groupNames(files []file, dirOf func(file) string) (dirs []string, names map
 	return dirs, names
 }
 
-// selectSplits leaves out the files of other splits than use needs. A glob is read as given,
-// with a warning if it matches both training and held-out files.
+// selectSplits leaves out the files of other splits than use needs. Of a glob, it leaves
+// out only the held-out files that match beside training files.
 func (c *corpus) selectSplits(files []file, use dataset.Use) []file {
 	leaveOut := func(other func(file) bool) {
 		before := len(files)
@@ -173,9 +173,13 @@ func (c *corpus) selectSplits(files []file, use dataset.Use) []file {
 		return filepath.Dir(f.glob[:strings.IndexAny(f.glob, "*?[")+1])
 	})
 	for _, dir := range dirs {
-		if others := dataset.ByName(names[dir], use, isSource).Others; others != nil {
-			c.log("warning: %s: %s", dir, dataset.GlobWarning(others))
+		others := dataset.ByName(names[dir], use, isSource).Others
+		if others == nil {
+			continue
 		}
+		trained, heldOut := c.settings.Allows(AllowLeakedRows), pathSet(dir, others)
+		c.log("warning: %s: %s", dir, dataset.GlobWarning(others, trained))
+		leaveOut(func(f file) bool { return !trained && heldOut[f.path] })
 	}
 	return files
 }

@@ -1,6 +1,7 @@
 package data
 
 import (
+	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -74,10 +75,11 @@ func (s Settings) Includes(name string) bool {
 	return dataset.IsDescription(name) || matchesAny(slices.Concat(s.patternGroups()...), name)
 }
 
-// selectGroup applies patternGroups to the files found in directories.
-func (s Settings) selectGroup(files []file, log func(string, ...any)) []file {
+// selectGroup applies patternGroups to the files found in directories. It refuses to train on the smaller part
+// of them, such as the notes beside a dataset.
+func (s Settings) selectGroup(files []file, use dataset.Use, log func(string, ...any)) ([]file, error) {
 	if len(s.Include) > 0 {
-		return files
+		return files, nil
 	}
 	files = slices.DeleteFunc(files, func(f file) bool { return dataset.IsMetadata(f.path) })
 	var cards, chosen, ignored []file
@@ -100,13 +102,17 @@ func (s Settings) selectGroup(files []file, log func(string, ...any)) []file {
 			ignored = append(ignored, group...)
 		}
 	}
+	if totalSize(ignored) > totalSize(chosen) && use == dataset.Training && !s.Allows(AllowUnusedData) {
+		return chosen, Refusal(AllowUnusedData, fmt.Sprintf("files such as %s would be read, but not the larger ones in other formats, such as %s; "+
+			"name the files to read, or set data.include", chosen[0].path, ignored[0].path))
+	}
 	if len(ignored) > 0 {
 		log("warning: ignoring %s in other formats, such as %s; to read them, name them directly", text.Count(len(ignored), "file"), ignored[0].path)
 	}
 	if chosen == nil {
-		return cards
+		return cards, nil
 	}
-	return chosen
+	return chosen, nil
 }
 
 // describePatterns summarizes patternGroups for an error message.

@@ -31,8 +31,8 @@ func (t *tableFilter) apply(files []file) []file {
 	})
 }
 
-// report warns of what was removed, and of the tables that the remaining files belong to. It marks those files.
-func (t *tableFilter) report(ctx context.Context, files []file, log func(string, ...any)) {
+// check warns of what was removed, marks the remaining files, and refuses them if they belong to a table.
+func (t *tableFilter) check(ctx context.Context, s Settings, files []file, log func(string, ...any)) error {
 	if t.uncommitted > 0 {
 		sample.Warn(ctx, log, fmt.Sprintf("skipping %s in _temporary/, the uncommitted output of a Spark or Hadoop job; check that the job has finished",
 			text.Count(t.uncommitted, "file")))
@@ -46,9 +46,19 @@ func (t *tableFilter) report(ctx context.Context, files []file, log func(string,
 			paths[i] = filepath.Join(cwd, f.path)
 		}
 	}
-	for _, warning := range dataset.TableWarnings(paths, namesIn) {
-		sample.Warn(ctx, log, warning)
+	return s.CheckTables(ctx, dataset.TableProblems(paths, namesIn), log)
+}
+
+// CheckTables returns the problems of Delta, Iceberg and Hudi tables as an error, or warns of them if s allows
+// their files. log may be nil.
+func (s Settings) CheckTables(ctx context.Context, problems []string, log func(string, ...any)) error {
+	for _, problem := range problems {
+		if !s.Allows(AllowTableFiles) {
+			return Refusal(AllowTableFiles, problem)
+		}
+		sample.Warn(ctx, log, problem)
 	}
+	return nil
 }
 
 func namesIn(dir string) (names []string) {

@@ -64,6 +64,7 @@ func (p *pass) readText(f *file, in *rows.File) error {
 		d.continued = d.more
 		if beforeTail {
 			d.tail = true
+			f.counts.account.Read++ // the two parts are in different splits
 			contents.Reset()
 		}
 		line = lineAt(n)

@@ -113,17 +113,21 @@ func (c *corpus) warnOfUnreadImages() (unread []string) {
 		unread = append(unread, column)
 	}
 	for _, column := range c.probeImages(f, "").columns {
+		log := c.gate(AllowUnusedData)
 		fix := fmt.Sprintf("to use them, set data.images.column to %.80q", column)
 		switch {
 		case column == a.imageColumn, a.hasImages && strings.Contains(column, "."):
 			continue
 		case a.hasImages:
+			log = c.log
 			fix = fmt.Sprintf("only one column is read, so list them in %.80q if they matter", a.imageColumn)
+		case a.hasVideos: // the column may list their frames
+			log = c.log
 		case !a.readsImages:
 			fix += ", with a model that reads images"
 		}
 		unread = append(unread, column)
-		c.log("warning: %s is read without the images in its column %.80q; %s", f.name, column, fix)
+		log("warning: %s is read without the images in its column %.80q; %s", f.name, column, fix)
 	}
 	return unread
 }

@@ -74,7 +74,10 @@ func TestImageWarnings(t *testing.T) {
 		`set data.images.column to "id"`: withColumns(turnsRow("q", "a"), `"id": "A.png"`),
 		"such as 1560 in":                imageRow(`["A.png"]`, "<image>q", "<box>(1,2),(3,1560)</box>"),
 	} {
-		_, log := openImageRows(t, func(int) string { return row }, func(s *Settings) { s.Images.Column = "" })
+		_, log := openImageRows(t, func(int) string { return row }, func(s *Settings) {
+			s.Images.Column = ""
+			s.Allow = []string{AllowUnusedData}
+		})
 		if !strings.Contains(log, want) {
 			t.Errorf("the log lacks %q:\n%s", want, log)
 		}

@@ -159,7 +159,7 @@ func TestRowsWithoutTheImageColumn(t *testing.T) {
 	other := func(question string) string { return withColumns(turnsRow(question, "a"), `"image": "B.png"`) }
 	s := imageSettings(t, o, "a.jsonl", imageRow(`"A.png"`, "p", "a")+other("<image>q")+other("r")+imageRow("null", "s", "a"))
 	s.Images.Column = "images"
-	d, log := openLogged(t, s, o)
+	d, log := openAllowed(t, s, o)
 	if imagePrompts(t, d) != "<AAAA>p <BBBB>q r s" || !strings.Contains(log, `ignored in 1 of 4 rows: column "image"`) {
 		t.Errorf("got %q\n%s", imagePrompts(t, d), log)
 	}
@@ -168,8 +168,8 @@ func TestRowsWithoutTheImageColumn(t *testing.T) {
 func TestTextIsUnchangedForImageModels(t *testing.T) {
 	o := imageOptions(t)
 	s := imageSettings(t, o, "a.jsonl", imageRow(`["A.png"]`, "q", "a")+turnsRow("What is <image>?", "A tag."))
-	with, log := openLogged(t, s, o)
-	without, _ := openLogged(t, s.ForImages("", 0), o)
+	with, log := openAllowed(t, s, o)
+	without, _ := openAllowed(t, s.ForImages("", 0), o)
 	if with.Fingerprint != without.Fingerprint || !without.Stats.Cached || with.Images.Len() != 0 ||
 		len(with.Corrections()) > 0 || !strings.Contains(log, "data.images.column") {
 		t.Errorf("the fingerprints are %.8s and %.8s, with %d images\n%s", with.Fingerprint, without.Fingerprint, with.Images.Len(), log)
@@ -411,7 +411,7 @@ func TestLeakCheckComparesImages(t *testing.T) {
 	writeBeside(t, s, "test.jsonl", imageRow(`"B.png"`, "<image>q", "a")+imageRow(`"copy.png"`, "<image>q", "a")+imageRow(`"C.png"`, "<image>q", "a"))
 	s.Validation = []string{filepath.Join(filepath.Dir(s.Path[0]), "test.jsonl")}
 	o.Task.Path = s.Validation
-	if d, log := openLogged(t, s, o); d.Stats.LeakedHeldOut != 1 || d.Stats.LeakedTask != 1 || !strings.Contains(log, "test.jsonl:2") {
+	if d, log := openAllowed(t, s, o); d.Stats.LeakedHeldOut != 1 || d.Stats.LeakedTask != 1 || !strings.Contains(log, "test.jsonl:2") {
 		t.Errorf("got %+v\n%s", d.Stats, log)
 	}
 }

@@ -27,13 +27,14 @@ func (d *Data) InspectFull(w io.Writer, documents int) error {
 // inspect shows edge tokens at each end of a long run.
 func (d *Data) inspect(w io.Writer, documents int, edge int64) error {
 	if d.Prompts != nil {
-		return d.Prompts.inspect(w, documents, d.Images)
+		return d.Prompts.inspect(w, documents, d.describeRows(), d.Images)
 	}
 	if d.file.documents == 0 {
 		_, err := fmt.Fprintf(w, "random token ids from 0 to %d, %d sequences of %d per epoch\n", d.MaxID, d.Train.packs, d.Train.length)
 		return err
 	}
 	var b strings.Builder
+	b.WriteString(d.describeRows())
 	shown := d.HeldOut
 	if d.Train != nil {
 		shown = d.Train

@@ -154,8 +154,8 @@ type SourceStats struct {
 // Sources describes each of Settings.Sources.
 func (d *Data) Sources() []SourceStats { return slices.Clone(d.found().Sources) }
 
-// measureSources counts the trained tokens of each source, and warns of a source that has none.
-func (d *Data) measureSources(sources []Source, log func(string, ...any)) (all []SourceStats) {
+// measureSources counts the trained tokens of each source.
+func (d *Data) measureSources(sources []Source) (all []SourceStats) {
 	var total int64
 	for i, source := range sources {
 		docs := d.mixture().part(d.Train.docs, i)
@@ -175,9 +175,6 @@ func (d *Data) measureSources(sources []Source, log func(string, ...any)) (all [
 		}
 		all = append(all, s)
 		total = total + s.TrainedTokens
-		if s.TrainedTokens == 0 {
-			sourceKey(i).logger(log)("warning: nothing of %s is trained on, because its rows are dropped or held out", s.Name)
-		}
 	}
 	for i := range all {
 		all[i].Share = float64(all[i].TrainedTokens) / float64(max(total, 1))

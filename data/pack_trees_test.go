@@ -149,6 +149,7 @@ func TestPrefixTreesHoldTheSeparateExamples(t *testing.T) {
 				s := fixture(t, testTemplate, "a.jsonl", repeatRows(1+r.IntN(60), func(int) string { return row(r, pool) }))
 				s.SequenceLength = []int{2, 24, 100, 256, 400, 700}[seed%6]
 				s.Validation = []string{writeFiles(t, map[string]string{"v.jsonl": row(r, pool) + row(r, pool)})}
+				s.Allow = []string{AllowLeakedRows}
 				if seed%5 == 4 {
 					s.Loss = lossOnAll
 				}

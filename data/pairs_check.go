@@ -6,6 +6,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
@@ -93,6 +94,7 @@ func (p *promptCounts) add(columns chat.Columns, isRead func(column string) bool
 	}
 	if certain {
 		count.certain++
+		d.flaws.badPrompt = true
 	} else {
 		count.possible++
 	}
@@ -111,11 +113,16 @@ func (p *promptCounts) merge(file *promptCounts, rows int) {
 	}
 }
 
-// report warns of each fault. of is the number of all rows, with its noun.
-func (p *promptCounts) report(of string, log func(string, ...any)) {
+// report warns of each fault, and refuses one that half of all rows have.
+func (p *promptCounts) report(c *corpus, rows int) {
 	for fault, count := range p {
-		if count.certain > 0 {
-			log("warning: "+promptWarnings[fault], fmt.Sprintf("%d of %s", count.certain, of), count.first)
+		if count.certain == 0 {
+			continue
 		}
+		log := c.log
+		if 2*count.certain >= rows {
+			log = c.gate(AllowBadPrompts)
+		}
+		log("warning: "+promptWarnings[fault], fmt.Sprintf("%d of %s", count.certain, text.Count(rows, "row")), count.first)
 	}
 }

@@ -181,12 +181,12 @@ func TestPreferenceWarnings(t *testing.T) {
 		`{"chosen":"The sky is blue.","rejected":"The sky is green."}`: "",
 		`{"prompt":"A or B","chosen":"B","rejected":"A"}`:              "",
 	} {
-		_, log := openLogged(t, pairSettings(t, "a.jsonl", row), o)
+		_, log := openAllowed(t, pairSettings(t, "a.jsonl", row), o)
 		if !strings.Contains(log, want) || strings.Contains(log, "warning") != (want != "") {
 			t.Errorf("%s: want %q in:\n%s", row, want, log)
 		}
 	}
-	d, _ := openLogged(t, pairSettings(t, "a.jsonl", `{"chosen":"ab","rejected":"cd"}`), o)
+	d, _ := openAllowed(t, pairSettings(t, "a.jsonl", `{"chosen":"ab","rejected":"cd"}`), o)
 	if got := packedPairs(t, d, 0)[0]; got != "a[b$] c[d$]" {
 		t.Errorf("a pair without a prompt is %q", got)
 	}

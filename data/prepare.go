@@ -14,6 +14,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
@@ -60,6 +61,9 @@ type findings struct {
 	SourceEnds   []int // stored documents up to the end of each source
 	Sources      []SourceStats
 	ScanFile     string // its name in the cache, or ""
+
+	Excluded bitset          // stored documents or prompts; see exclusions
+	Rows     rowcount.Counts // complete only for prompts; see Data.Rows
 
 	Requests                requests.Summary
 	ThinkingOn, ThinkingOff int
@@ -132,7 +136,7 @@ type Options struct {
 	Vocab     int                              // the model's vocabulary size, which bounds random ids
 	Index     []byte                           // from Data.Index for the same settings; nil reads the corpus
 	Log       func(format string, args ...any) // receives lines for the user; may be nil
-	Task      TaskRows                         // its files are not trained on, and Stats counts its rows that are
+	Task      TaskRows                         // its files and rows are not trained on
 }
 
 // Open is Prepare with more options.
@@ -199,6 +203,10 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 	if err != nil {
 		return nil, err
 	}
+	if s.Holdout != holdOutAll {
+		docs.refusals = new([]error)
+		docs.protect(docs.task.contents())
+	}
 	if err := docs.scaleSample(ctx); err != nil {
 		return nil, err
 	}
@@ -233,6 +241,9 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 	if err != nil {
 		return nil, err
 	}
+	if err := docs.refused(); err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
 	if n := docs.dropped.count; n > 0 {
 		c.log("data: the tokenizer has no token for %s of the data, such as 0x%02x, and drops them", text.Count(n, "byte"), docs.dropped.example)
 	}
@@ -266,8 +277,9 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	}
 	d.findings.Requests = docs.requests
 	d.findings.ScanFile = docs.scanFile
+	d.findings.Excluded, d.findings.Rows = docs.excluded.rows, docs.account
 	d.Stats.Incomplete = b.notes.Omitted.Chats
-	b.notes.Omitted.report(d.Stats.Documents, c.log)
+	b.notes.Omitted.report(docs)
 	omitted, err := d.divide(docs.settings, e, docs.held)
 	if err == nil {
 		d.report(omitted, c.log)
@@ -276,7 +288,13 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	if err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
-	d.findings.Sources = d.measureSources(docs.settings.Sources, c.log)
+	d.findings.Sources = d.measureSources(docs.settings.Sources)
+	for i, source := range d.findings.Sources {
+		if source.TrainedTokens == 0 {
+			alone := corpus{decoder: docs.decoder, log: sourceKey(i).logger(c.log), refusals: docs.refusals, about: sourceKey(i)}
+			alone.gate(AllowUnusedData)("warning: nothing of %s is trained on, because its rows are dropped or held out; correct or remove the source", source.Name)
+		}
+	}
 	if line := d.describeReplay(); line != "" {
 		c.log("%s", line)
 	}
@@ -317,7 +335,9 @@ func (d *Data) divide(s Settings, e documentEncoder, heldOut bitset) (omitted om
 	train, held := make([]int32, 0, max(int(d.file.documents)-count, 0)), make([]int32, 0, count)
 	var scratch [4]byte
 	for doc := range int32(d.file.documents) {
-		if heldOut.has(int(d.file.stored(doc))) {
+		if d.findings.Excluded.has(int(d.file.stored(doc))) {
+			fmt.Fprintf(h, " without %d", doc)
+		} else if heldOut.has(int(d.file.stored(doc))) {
 			held = append(held, doc)
 			h.Write(binary.LittleEndian.AppendUint32(scratch[:0], uint32(doc)))
 		} else {

@@ -105,9 +105,9 @@ func (p *Prompts) describeSplit() string {
 	return fmt.Sprintf("%d training and %d held-out prompts with seed %d", len(p.Train), len(p.HeldOut), p.seed)
 }
 
-// inspect writes the size of each split, and the first n training prompts.
-func (p *Prompts) inspect(w io.Writer, n int, images *ImageTable) error {
-	report := fmt.Sprintf("training: %s\nheld out: %s\n", describePrompts(p.Train), describePrompts(p.HeldOut)) + images.describe()
+// inspect writes the line about all rows, the size of each split, and the first n training prompts.
+func (p *Prompts) inspect(w io.Writer, n int, rows string, images *ImageTable) error {
+	report := rows + fmt.Sprintf("training: %s\nheld out: %s\n", describePrompts(p.Train), describePrompts(p.HeldOut)) + images.describe()
 	distinct := slices.Compact(slices.Clone(p.Train))
 	for _, q := range distinct[:min(n, len(distinct))] {
 		report += fmt.Sprintf("\n%s, %s:\n  prompt  %q\n", q.Where, text.Count(len(q.PromptIDs), "token"), q.Prompt)

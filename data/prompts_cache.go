@@ -18,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/version"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
@@ -37,9 +38,12 @@ type storedPrompts struct {
 type promptNotes struct {
 	Files         []promptFileInfo
 	Rows, Skipped int
+	Account       rowcount.Counts // of all rows, before the stored ones are divided
 	Log           []string
 	Images        imageFiles
 	Requests      requests.Summary
+
+	OtherSplit, BadPrompt bitset // see rowFlaws
 
 	HasChats, HasPlain bool
 	HasMarkup          bool // a prompt is in the chat template's markup
@@ -54,6 +58,8 @@ type promptNotes struct {
 type promptFileInfo struct {
 	Validation bool
 	Source     int // index into Settings.Sources, or -1
+
+	MixesSplits bool // see corpus.findMixedSplits
 }
 
 func (c cache) promptsPath(key [32]byte) string {

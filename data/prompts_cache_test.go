@@ -13,6 +13,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -214,8 +215,9 @@ func TestCachedPromptsAreComparedWithTheTask(t *testing.T) {
 	s.Holdout = 0
 	mustOpen(t, s, o)
 	o.Task.Path = rowSettings(t, "task.jsonl", `{"prompt":"q7","answer":"b"}`+"\n"+`{"prompt":"new","answer":"a"}`).Path
-	if got := mustOpen(t, s, o).Stats; !got.Cached || got.TaskRows != 2 || got.LeakedTask != 1 {
-		t.Errorf("got %+v", got)
+	d := mustOpen(t, s, o)
+	if got := d.Stats; !got.Cached || got.TaskRows != 2 || got.LeakedTask != 0 || d.Rows().LeftOut[rowcount.Leaked] != 1 {
+		t.Errorf("got %+v and %v", got, d.Rows())
 	}
 }
 

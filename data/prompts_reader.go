@@ -14,6 +14,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/promptfile"
 	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
@@ -110,13 +111,21 @@ func (r *promptReader) read(ctx context.Context, out *promptfile.Writer) error {
 		return nil
 	})
 	for _, m := range r.messages {
-		r.logOnce(m.about, m.format, m.where)
+		if m.format == lostSystemWarning && r.enforces(AllowTemplateMismatch) {
+			r.gate(AllowTemplateMismatch)(m.format, m.where)
+		} else {
+			r.logOnce(m.about, m.format, m.where)
+		}
 	}
 	if err := cmp.Or(r.probe.blamedErr(), err, r.checkImageColumn()); err != nil {
 		return err
 	}
+	r.notes.Account = r.countRead()
+	r.findMixedSplits()
 	for i, skipped := range r.skipped {
 		f := &r.files[i]
+		r.notes.Account.LeaveOut(rowcount.Bad, skipped.count)
+		r.notes.Files[i].MixesSplits = r.decoderOf(f.source).mixesSplits
 		f.firstSkipped = cmp.Or(skipped.first, f.firstSkipped)
 		r.notes.Skipped += f.skipped + skipped.count
 	}
@@ -129,7 +138,7 @@ func (r *promptReader) read(ctx context.Context, out *promptfile.Writer) error {
 	r.notes.HasCoordinates = slices.Contains(r.Corrections.Names, coordinatesCorrection)
 	r.notes.Requests = r.summarizeRequests(&r.sampler, r.notes.HasChats)
 	r.notes.Images = r.images.describeFiles(ctx, *references)
-	return nil
+	return r.refused()
 }
 
 // renderAll renders the rows in parallel, and passes them to take in order. An error of take precedes
@@ -245,6 +254,12 @@ func (r *promptReader) store(p *pendingPrompt, out *promptfile.Writer) error {
 		return r.skip(p, p.Row.Bad(errors.New("the prompt is empty")))
 	}
 	p.sampleRequest(&r.sampler)
+	if p.flaws.otherSplit {
+		r.notes.OtherSplit.set(r.notes.Rows)
+	}
+	if p.flaws.badPrompt {
+		r.notes.BadPrompt.set(r.notes.Rows)
+	}
 	r.notes.Rows++
 	r.notes.HasTextAnswer = r.notes.HasTextAnswer || slices.Contains(p.Chat.Corrections, chat.TextAnswerCorrection)
 	r.notes.HasChats = r.notes.HasChats || q.Chat

@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/promptfile"
@@ -29,6 +30,7 @@ type promptSet struct {
 	stored  *storedPrompts
 	rows    []promptRow
 	tooLong []*Prompt // that data.long_rows does not drop
+	known   *findings // of the process that made the index; nil in that process
 
 	heldOutWords map[*Prompt]uint64 // promptRow.words, which outlasts rows
 }
@@ -92,6 +94,7 @@ func (c cache) preparePrompts(ctx context.Context, docs *corpus, t *tokenizer.To
 	}
 	d.summarizePrompts(ctx, stops)
 	r.dropHeldOutCopies(d)
+	d.findings.Excluded, d.findings.Rows = r.excluded.rows, r.account
 	d.Stats.Cached, d.Stats.ScanTime = cached, time.Since(began)
 	return d, nil
 }
@@ -106,7 +109,7 @@ func (c cache) openPromptIndex(ctx context.Context, s Settings, t *tokenizer.Tok
 	if err != nil {
 		return nil, err
 	}
-	r := &promptSet{corpus: &corpus{decoder: decoder, log: orDiscard(nil)}, stored: stored}
+	r := &promptSet{corpus: &corpus{decoder: decoder, log: orDiscard(nil)}, stored: stored, known: x.Findings}
 	if len(s.Validation) == 0 {
 		r.threshold = s.Holdout
 	}
@@ -147,7 +150,7 @@ func (r *promptSet) open(t *tokenizer.Tokenizer) (*Data, error) {
 	return d, nil
 }
 
-// load collects the rows that leave room for a completion, and reports the task's rows among them.
+// load collects the rows that are not excluded and leave room for a completion, and reports the task's rows among them.
 func (r *promptSet) load() error {
 	s, notes := &r.settings, &r.stored.notes
 	r.images = notes.Images.newTable(*s)
@@ -171,6 +174,7 @@ func (r *promptSet) load() error {
 		}
 		row.draw = r.draw(cmp.Or(row.images, row.words))
 		switch drop := drops[row.file.Source]; {
+		case r.excludePrompt(len(prompts)-1, stored):
 		case drop && s.limitsPrompts() && len(row.PromptIDs) > s.PromptLength:
 			r.stats.Dropped++
 		case len(row.PromptIDs)+s.CompletionLength <= s.SequenceLength:
@@ -190,7 +194,25 @@ func (r *promptSet) load() error {
 	}
 	r.leaks = check.finish()
 	r.reportLeaks()
-	return nil
+	r.account.Add(notes.Account)
+	r.account.LeaveOut(rowcount.TooLong, r.stats.Dropped)
+	r.excluded.addTo(&r.account)
+	r.reportExclusions()
+	return r.refused()
+}
+
+// excludePrompt is exclude for a stored row.
+func (r *promptSet) excludePrompt(number int, row promptfile.Row) bool {
+	notes := &r.stored.notes
+	file := notes.Files[row.File]
+	if r.known != nil {
+		return r.known.Excluded.has(number)
+	} else if file.Validation {
+		return false
+	}
+	flaws := rowFlaws{otherSplit: file.MixesSplits && notes.OtherSplit.has(number), badPrompt: notes.BadPrompt.has(number)}
+	where := func() string { return row.Where }
+	return r.exclude(number, where, flaws, func() []content { return contentsOfTurns(decodeTurns(row.Turns)) })
 }
 
 // newPrompt copies none of the row's text or tokens.
@@ -278,6 +300,8 @@ func (r *promptSet) dropHeldOutCopies(d *Data) {
 		r.log("data: the %d held-out rows have %s; each is evaluated once", len(all), text.Count(len(distinct), "distinct prompt"))
 	}
 	d.Prompts.HeldOut = distinct
+	r.account.HeldOut = len(distinct)
+	r.account.LeaveOut(rowcount.HeldOutCopy, len(all)-len(distinct))
 }
 
 // checkLengths reports the prompts that leave no room for a completion. None is truncated, since that
@@ -356,6 +380,7 @@ func (r *promptSet) splitPrompts() (*Prompts, error) {
 			overlap = append(overlap, row.Where)
 			continue
 		}
+		r.account.Trained++
 		copies := 1
 		if source := row.file.Source; source >= 0 {
 			copies = max(r.settings.Sources[source].Repeat, 1)
@@ -377,6 +402,7 @@ func (r *promptSet) splitPrompts() (*Prompts, error) {
 	case overlap != nil:
 		r.log("warning: not training on %s whose prompt is also in data.validation; the first is %s", text.Count(len(overlap), "row"), overlap[0])
 	}
+	r.account.LeaveOut(rowcount.Leaked, len(overlap))
 	r.countImageLeaks(p)
 	p.HeldOut = pick(p.HeldOut, p.shuffle(len(p.HeldOut), 0))
 	return p, nil

@@ -47,7 +47,11 @@ type columnAudit struct {
 	replyColumn string // an unread column that seems to have the reply which a chat ends without
 }
 
-const seemsWrong = "column %.40q, which seems to mark the answer as wrong"
+const (
+	seemsWrong     = "column %.40q, which seems to mark the answer as wrong"
+	untaggedImages = "whose images need <image> tags or data.images.column"
+	unfinishedPart = `column "finish_reason", which marks the reply as cut off or failed`
+)
 
 // maxAudited bounds the names that are remembered for one file.
 const maxAudited = 256
@@ -85,7 +89,8 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 		a.count(part)
 	}
 	if a.templated && rowdecode.IsUnfinished(cells.Get("finish_reason").Str) {
-		a.count(`column "finish_reason", which marks the reply as cut off or failed`)
+		a.count(unfinishedPart)
+		d.flaws.unfinished = true
 	}
 	if column := segmentColumn(cells, a.read, d); column != "" {
 		a.count(fmt.Sprintf(`column %.40q, which seems to mark a segment, as only a video's object can: `+segmentExample, column))
@@ -103,7 +108,7 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 		var matters bool
 		switch {
 		case role == columns.SplitName:
-			a.splits.add(*c)
+			a.splits.add(*c, d)
 		case role == columns.Label && number > 1:
 			a.classes = c.Name
 		case role == columns.Label && strings.EqualFold(strings.TrimSpace(c.Value.String()), d.Answer()): // a class
@@ -119,7 +124,7 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 		case role == columns.Media && (d.Contains("<image") || d.Contains("<audio") || d.Contains("<video") || d.Contains("<|vision_start|>")):
 			return fmt.Errorf("column %.40q: %w", c.Name, errMedia)
 		case role == columns.Media && chat.IsImage(c.Name) && a.readsImages && d.images == nil:
-			a.count(fmt.Sprintf("column %.40q, whose images need <image> tags or data.images.column", c.Name))
+			a.count(fmt.Sprintf("column %.40q, "+untaggedImages, c.Name))
 		case role == columns.Media && chat.IsVideo(c.Name) && a.readsImages && d.videoColumn == "":
 			a.count(fmt.Sprintf("column %.40q, whose videos need <video> tags or data.videos.column", c.Name))
 		case role == columns.Media:
@@ -200,7 +205,7 @@ func (d *document) repeats(v gjson.Result, proseOnly bool, examined *int) bool {
 // number of rows that are marked as wrong.
 func (c *corpus) reportColumns() (wrong int) {
 	for _, s := range c.sources {
-		alone := corpus{decoder: s.decoder, files: s.files, log: s.key.logger(c.log), images: c.images}
+		alone := corpus{decoder: s.decoder, files: s.files, log: s.key.logger(c.log), images: c.images, refusals: c.refusals, about: s.key}
 		wrong += alone.reportAudits()
 	}
 	return wrong + c.reportAudits()
@@ -256,16 +261,21 @@ func (c *corpus) reportAudits() (wrong int) {
 		delete(unused, column)
 		maps.DeleteFunc(ignored, func(part string, _ int) bool { return strings.HasPrefix(part, fmt.Sprintf("column %.40q", column)) })
 	}
-	answers.report(c.log)
+	answers.report(c)
+	if c.enforces(AllowUnfinishedReplies) && !c.settings.promptsOnly() {
+		delete(ignored, unfinishedPart) // those rows are excluded
+	}
 	if replyColumn != "" {
 		delete(unused, replyColumn)
-		c.log("warning: chats end without a reply, and column %.40q is not trained on; if it is their reply, use gofsdp init --answer-column %s", replyColumn, text.ShellJoin(replyColumn))
+		c.gate(AllowUnusedData)("warning: chats end without a reply, and column %.40q is not trained on; if it is their reply, use gofsdp init --answer-column %s", replyColumn, text.ShellJoin(replyColumn))
 	}
-	splits.report(c.log)
+	if !c.enforces(AllowLeakedRows) {
+		splits.report(c.log)
+	}
 	unfinished.report(total, c.log)
 	of := text.Count(total, "row")
 	c.reportCoordinates(coordinates, total)
-	prompts.report(of, c.log)
+	prompts.report(c, total)
 	if inPython != "" {
 		c.log("warning: data.template prints an object or list in Python's notation, such as {'a': None}:\n  - "+columns.Hint+"\n  - or for JSON, use the filter tojson, as in {{ row[%.40q] | tojson }}", inPython)
 	}
@@ -274,7 +284,11 @@ func (c *corpus) reportAudits() (wrong int) {
 	}
 	parts := slices.Sorted(maps.Keys(ignored))
 	for _, part := range parts[:min(len(parts), maxWarnings)] {
-		c.log("warning: ignored in %d of %s: %s; if it matters%s", ignored[part], of, part, c.remediesForIgnored(part))
+		log := c.log
+		if strings.HasSuffix(part, untaggedImages) {
+			log = c.gateIfCommon(AllowUnusedData, ignored[part], total)
+		}
+		log("warning: ignored in %d of %s: %s; if it matters%s", ignored[part], of, part, c.remediesForIgnored(part))
 	}
 	maps.DeleteFunc(unused, func(column string, _ bool) bool { return ignored[fmt.Sprintf("column %.40q", column)] > 0 })
 	if names := slices.Sorted(maps.Keys(unused)); len(names) > 0 {

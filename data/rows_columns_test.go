@@ -60,7 +60,7 @@ func TestIgnoredPartsAreNamed(t *testing.T) {
 		// The first row lacks the column.
 		s := rowSettings(t, "a.jsonl", strings.TrimSpace(c[0])+"\n"+withColumns(c[0], c[1]))
 		for _, pass := range []string{"fresh", "cached"} {
-			_, log := openLogged(t, s, o)
+			_, log := openAllowed(t, s, o)
 			if strings.Count(log, "warning") != 1 || !strings.Contains(log, "1 of 2 ") || !strings.Contains(log, c[2]) {
 				t.Errorf("%s, %s: %q", c[1], pass, log)
 			}
@@ -88,7 +88,7 @@ func TestSplitColumn(t *testing.T) {
 			{"train", "unit tests"}: false,
 		} {
 			s := rowSettings(t, "a.jsonl", withColumns(row, `"split": "`+splits[0]+`"`)+withColumns(row, `"split": "`+splits[1]+`"`))
-			_, log := openLogged(t, s, Options{Tokenizer: baseTokenizer(t, "")})
+			_, log := openAllowed(t, s, Options{Tokenizer: baseTokenizer(t, "")})
 			if strings.Contains(log, `1 row of a validation or test split (column "split" is "Test")`) != warns || strings.Contains(log, "warning") != warns {
 				t.Errorf("%s, %q: %q", row, splits, log)
 			}

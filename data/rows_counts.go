@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
@@ -15,6 +16,7 @@ const skipEmptyAnswers = "skip"
 
 // rowCounts is what became of the rows or items of a file in the last pass.
 type rowCounts struct {
+	account     rowcount.Counts // the rows that were read, and those of them that gave no document
 	usable, bad int
 	missing     [rowdecode.NumMissingAnswers]tally
 	noAnswer    error // of the first row that was left out for lack of an answer
@@ -47,6 +49,7 @@ func (n *rowCounts) add(d *document, err error) {
 		n.usable++
 		if d.LacksPrompt() {
 			n.noPrompt.add(d.Row)
+			d.flaws.badPrompt = true
 		}
 		if d.trainsOnRenderedPrompt() {
 			n.rendered.add(d.Row)
@@ -55,9 +58,21 @@ func (n *rowCounts) add(d *document, err error) {
 	case errors.Is(err, rowdecode.ErrNoAnswer):
 		n.noAnswer = cmp.Or(n.noAnswer, err)
 		n.missing[d.Missing].add(d.Row)
-	case !isLeftOut(err):
+		n.leaveOut(rowcount.NoAnswer, 1)
+	case errors.Is(err, errMarkedWrong):
+		n.leaveOut(rowcount.MarkedWrong, 1)
+	case errors.Is(err, rowdecode.ErrUnfinished):
+		n.leaveOut(rowcount.Unfinished, 1)
+	default:
 		n.bad++
+		n.leaveOut(rowcount.Bad, 1)
 	}
+}
+
+// leaveOut counts rows that were read, but give no document.
+func (n *rowCounts) leaveOut(reason rowcount.Reason, rows int) {
+	n.account.Read += rows
+	n.account.LeaveOut(reason, rows)
 }
 
 // isLeftOut reports whether err stands for a row that is left out on purpose, and not for a bad one.
@@ -66,6 +81,7 @@ func isLeftOut(err error) bool {
 }
 
 func (n *rowCounts) merge(other rowCounts) {
+	n.account.Add(other.account)
 	n.usable += other.usable
 	n.bad += other.bad
 	n.noAnswer = cmp.Or(n.noAnswer, other.noAnswer)
@@ -98,7 +114,8 @@ var missingAnswerWarnings = [rowdecode.NumMissingAnswers]string{
 	rowdecode.ErrorCell: text.LeftOutRows + "%s whose answer is an error cell like #N/A, such as %s; to train on them, correct their formulas",
 }
 
-func (n rowCounts) report(log func(string, ...any)) {
+func (n rowCounts) report(c *corpus) {
+	log := c.log
 	if n.usable == 0 { // the pass has failed, and its error has the reason
 		return
 	}
@@ -115,12 +132,15 @@ func (n rowCounts) report(log func(string, ...any)) {
 			log("warning: "+warning, fmt.Sprintf("%d of %s", t.rows, of), t.first)
 		}
 	}
-	if t := n.noPrompt; t.rows > 0 {
+	if t := n.noPrompt; t.rows > 0 && !c.enforces(AllowBadPrompts) {
 		log("warning: the prompt is blank in %d of %s, such as %s; they are used as they are, so remove them or fill it in", t.rows, of, t.first)
 	}
 	if t := n.rendered; t.rows > 0 {
-		log("warning: the prompt looks like a rendered chat in %d of %s, such as %s, and the chat template wraps it again:\n"+
+		c.gateIfCommon(AllowTemplateMismatch, t.rows, total)("warning: the prompt looks like a rendered chat in %d of %s, such as %s, and the chat template wraps it again:\n"+
 			"  - give the plain messages instead\n  - or if the prompts are strings, set data.template.chat to false, without data.system", t.rows, of, t.first)
+	}
+	if headers := n.account.LeftOut[rowcount.RepeatedHeader]; headers > 0 {
+		log("data: "+text.LeftOutRows+"%s with a copy of the header", text.Count(headers, "line"))
 	}
 	if t := n.emptyLists; t.rows > 0 {
 		log("warning: found %s without an item in the list of data.template.each, such as %s", text.Count(t.rows, "row"), t.first)

@@ -147,7 +147,7 @@ func TestLogsWarnOfUnreadAndCutOffReplies(t *testing.T) {
 		"marks the reply as cut off": {Completion: "{{ response | parse | chat }}"},
 	} {
 		s.Template = template
-		if _, log := openLogged(t, s, o); !strings.Contains(log, want) {
+		if _, log := openAllowed(t, s, o); !strings.Contains(log, want) {
 			t.Errorf("the log lacks %q:\n%s", want, log)
 		}
 	}
@@ -194,7 +194,7 @@ func TestBlankPromptsAreCounted(t *testing.T) {
 		s := rowSettings(t, "rows.jsonl", strings.Repeat(fmt.Sprintf(row+"\n", `"Q"`), 98)+strings.Repeat(fmt.Sprintf(row+"\n", `" "`), 2))
 		s.Template = template
 		for range 2 { // the second time, the tokens are cached
-			d, log := openLogged(t, s, o)
+			d, log := openAllowed(t, s, o)
 			if d.Stats.Documents != 100 || !strings.Contains(log, "the prompt is blank in 2 of 100 rows, such as "+s.Path[0]+":99") {
 				t.Errorf("%s: %+v\n%s", row, d.Stats, log)
 			}

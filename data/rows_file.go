@@ -58,6 +58,8 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		whole := isChat && columns.ContainsFold(rowdecode.ChatOptionColumns, column) ||
 			best.Name == "alpaca" && strings.EqualFold(column, "history")
 		switch {
+		case columns.RoleOf(column) == columns.SplitName:
+			return slices.Contains(p.TemplateColumns(), column)
 		case p.IsNamedColumn(column), p.IsNamedVideoColumn(column), p.readsChoices &&
 			strings.EqualFold(column, "choices"), p.settings.promptsOnly() && p.settings.isForRewards(column),
 			p.WholeRows && columns.ContainsFold(columns.TaskAnswers, column), p.settings.isForEnvironment(column):
@@ -162,7 +164,7 @@ func (p *pass) auditedText(f *file, audit *columnAudit, warn, projected bool) fu
 				*c = column{strings.Clone(name), columns.RoleOf(name)}
 			}
 			if c.role == columns.SplitName {
-				audit.splits.add(chat.Column{Name: c.name, Value: value})
+				audit.splits.add(chat.Column{Name: c.name, Value: value}, d)
 			} else if c.role == columns.Content && warn && (projected || !chat.IsEmpty(value)) {
 				p.Cells = append(p.Cells, chat.Column{Name: c.name, Value: value})
 			}
@@ -196,7 +198,7 @@ func (p *pass) observe(d *document) {
 // reward may read any, but the built-in rewards leave options and facts unread.
 func (s Settings) isForRewards(column string) bool {
 	switch role := columns.RoleOf(column); {
-	case role == columns.Media || role == columns.SplitName || columns.BelongsInPrompt(column):
+	case role == columns.Media || columns.BelongsInPrompt(column):
 		return false
 	case s.BuiltinRewards && (role == columns.Unknown || role == columns.Content):
 		return columns.IsSolution(column)
@@ -206,8 +208,7 @@ func (s Settings) isForRewards(column string) bool {
 
 // isForEnvironment reports whether a column needs no warning because reset receives it.
 func (s Settings) isForEnvironment(column string) bool {
-	role := columns.RoleOf(column)
-	return s.Environment && role != columns.Media && role != columns.SplitName
+	return s.Environment && columns.RoleOf(column) != columns.Media
 }
 
 var bareColumn = lazyregexp.New(`^\s*\{\{\s*(\w+)\s*\}\}\s*$`)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"iter"
 
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
@@ -48,6 +49,7 @@ func (p *pass) yieldItems(f *file, row rows.Row, yield func(rows.Row, error) boo
 	}
 	if empty {
 		f.counts.emptyLists.add(row)
+		f.counts.leaveOut(rowcount.EmptyList, 1)
 	}
 	return true
 }

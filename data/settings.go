@@ -63,6 +63,7 @@ type Settings struct {
 	LongRows       string   `yaml:"long_rows" default:"truncate" enum:"truncate,drop" help:"What to do with a chat or prompt/completion pair longer than sequence_length: cut its end (and the start of a prompt that leaves no room for the answer), or leave it out."`
 	BadRows        string   `yaml:"bad_rows" default:"error" enum:"error,skip" help:"What to do with a malformed row: fail with its file and line, or skip and count it."`
 	EmptyAnswers   string   `yaml:"empty_answers" default:"train" enum:"train,skip" help:"What to do with an empty answer: train it as an empty reply, or leave it out and count it. skip also leaves out null answers, which are otherwise bad rows."`
+	Allow          []string `yaml:"allow" accepts:"string" enum:"all,leaked_rows,bad_prompts,unfinished_replies,unused_data,template_mismatch,table_files" help:"Checks of the data that only warn, instead of leaving rows out or stopping the run. leaked_rows, for example, trains on rows that repeat validation or task rows, or whose split column says test."`
 	Include        []string `yaml:"include" resume:"content" help:"File name patterns to read inside directories; empty selects the usual extensions of the format."`
 	MaxBytes       int64    `yaml:"max_bytes" default:"0" min:"0" help:"Read whole documents of path, in order, up to this many bytes of text; 0 reads all."`
 	Holdout        float64  `yaml:"holdout" default:"0.02" help:"Fraction of the documents held out for validation, below 1; 0 trains without validation."`
@@ -243,8 +244,18 @@ func (s Settings) Check() []error {
 	checkPaths("replay_prompts", s.ReplayPrompts)
 	s.checkReplay(bad)
 	for field, value := range reflect.ValueOf(s).Fields() {
-		if enum := field.Tag.Get("enum"); enum != "" && !value.IsZero() && !slices.Contains(strings.Split(enum, ","), value.String()) {
-			bad(field.Tag.Get("yaml"), "%q is not one of %s", value, enum)
+		enum := field.Tag.Get("enum")
+		if enum == "" || value.IsZero() {
+			continue
+		}
+		given, isList := value.Interface().([]string)
+		if !isList {
+			given = []string{value.String()}
+		}
+		for _, name := range given {
+			if !slices.Contains(strings.Split(enum, ","), name) {
+				bad(field.Tag.Get("yaml"), "%q is not one of %s", name, enum)
+			}
 		}
 	}
 	_, templateErrs := s.rowOptions().CompileTemplates()

@@ -154,17 +154,20 @@ func listSource(ctx context.Context, s Settings, p string, use dataset.Use, log 
 			w.fail(fmt.Errorf("%s is not a regular file (%s)", path, info.Mode().Type()))
 		}
 	}
-	files := append(tables.apply(named), s.selectGroup(tables.apply(searched), log)...)
-	tables.report(ctx, files, log)
-	return files, errors.Join(w.errs...)
+	named = tables.apply(named)
+	searched, err := s.selectGroup(tables.apply(searched), use, log)
+	files := append(named, searched...)
+	return files, errors.Join(append(w.errs, err, tables.check(ctx, s, files, log))...)
 }
 
 const saveToFile = "rows are read several times, so save them to a file and name that"
 
-// glob is filepath.Glob, where ** also matches any number of directories.
+// glob is filepath.Glob, where ** also matches any number of directories. As in a shell, a wildcard matches no hidden name.
 func glob(pattern string) ([]string, error) {
 	if !strings.Contains(pattern, "**") {
-		return filepath.Glob(pattern)
+		paths, err := filepath.Glob(pattern)
+		hidden := func(path string) int { return strings.Count("/"+filepath.Clean(path), "/.") }
+		return slices.DeleteFunc(paths, func(path string) bool { return hidden(path) > hidden(pattern) }), err
 	}
 	for part := range strings.SplitSeq(pattern, "/") {
 		if part != "**" && strings.Contains(part, "**") {

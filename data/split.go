@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
@@ -29,6 +30,8 @@ type summary struct {
 	replies    replySummary
 	requests   requests.Summary
 	leaks      leaks
+	excluded   exclusions
+	account    rowcount.Counts // Trained and HeldOut are known only after packing
 	classes    classSplit
 	dropped    droppedBytes
 	digest     [32]byte // see digestOf
@@ -150,19 +153,24 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 		}
 		previous, previousKey = d.Row, splitKey
 		draw := unit(key(uint64(c.settings.Seed), useHoldout, splitKey))
-		if size > 0 {
+		excluded := c.excludeDocument(d, check)
+		if size > 0 && !excluded {
 			c.lowest = min(c.lowest, draw)
 		}
 		source := d.file.source
-		held := draw < c.threshold && (source == nil || !source.keepsRows) || d.tail || d.file.validation
+		held := !excluded && (draw < c.threshold && (source == nil || !source.keepsRows) || d.tail || d.file.validation)
 		if source != nil {
 			source.scanned.add(d, size, held)
 		}
 		if err := c.images.number(d.allImages()); err != nil {
 			return err
 		}
-		check.add(d, held)
-		if c.threshold > 0 && c.threshold != holdOutAll {
+		if excluded {
+			check.skip()
+		} else {
+			check.add(d, held)
+		}
+		if c.threshold > 0 && c.threshold != holdOutAll && !excluded {
 			c.classes.add(d, held)
 		}
 		c.replay.matchRow(d)
@@ -171,15 +179,15 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 			c.heldDocs++
 			c.heldOutRows.add(d)
 			c.stats.HeldOutBytes += size
-		} else {
+		} else if !excluded {
 			d.sampleRequest(&sampler)
 		}
-		if !held || !of.trainingOnly {
+		if !held && !excluded || !of.trainingOnly {
 			digest.Write(d.hash[:])
 		}
 		if d.Kind == rowdecode.Conversation {
 			c.chats = true
-			c.summarizeReplies(d, held)
+			c.summarizeReplies(d, held || excluded)
 		} else if d.Kind == rowdecode.PlainText && d.Row.JSON() != "" {
 			c.stats.TextRows++
 		}
@@ -203,6 +211,8 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 		c.stats.Skipped += f.skipped
 		c.stats.EmptyAnswers += f.counts.emptyAnswers()
 	}
+	c.account = c.countRead()
+	c.excluded.addTo(&c.account)
 	c.stats.countImages(c.images)
 	c.stats.TrainBytes = c.stats.TextBytes - c.stats.HeldOutBytes
 	digest.Sum(c.digest[:0])
@@ -223,8 +233,8 @@ const minTail = 64
 // split scans the corpus. If the draws leave one split empty, as happens with
 // few documents, it holds out the end of the largest text file or else one row.
 func (c *corpus) split(ctx context.Context, of digestOf) error {
-	bothSplits := func() bool { return 0 < c.heldDocs && c.heldDocs < c.stats.Documents }
-	if err := c.scan(ctx, of); err != nil || c.threshold == 0 || c.threshold == holdOutAll {
+	bothSplits := func() bool { return 0 < c.heldDocs && c.heldDocs < c.stats.Documents-c.excluded.total() }
+	if err := c.scanAndExclude(ctx, of); err != nil || c.threshold == 0 || c.threshold == holdOutAll || c.excluded.leavesNothing() {
 		return err
 	}
 	if c.splitsByPrompt() && c.laterItems > 0 && c.laterItems == c.stats.Documents-1 {
@@ -297,4 +307,11 @@ func (b *bitset) set(i int) {
 		*b = append(*b, 0)
 	}
 	(*b)[i/8] |= 1 << (i % 8)
+}
+
+// add is set, and reports whether i is new.
+func (b *bitset) add(i int) bool {
+	isNew := !b.has(i)
+	b.set(i)
+	return isNew
 }

@@ -202,6 +202,13 @@ type taskRow struct {
 	contents []content // the row is trained on if any of them is
 }
 
+func (x taskIndex) contents() (all []content) {
+	for _, row := range x.rows {
+		all = append(all, row.contents...)
+	}
+	return all
+}
+
 // maxTaskRows bounds the rows of a task that are looked for in the training data.
 const maxTaskRows = 200_000
 
@@ -329,6 +336,26 @@ func (l *leakCheck) add(d *document, held bool) {
 	}
 }
 
+// skip replaces add for the last piece of a document that is in neither split.
+func (l *leakCheck) skip() { l.text = wordHash{} }
+
+// contentsOf returns the forms in which training on d would reveal a held-out or task row. It precedes add for d's last piece.
+func (l *leakCheck) contentsOf(d *document) []content {
+	if d.Kind != rowdecode.PlainText {
+		return contentsOfTurns(d.turns)
+	} else if d.hashedWords != 0 {
+		return []content{{words: d.hashedWords}}
+	}
+	return []content{{words: l.text.with(d.Text).sum}}
+}
+
+func contentsOfTurns(turns iter.Seq[turn]) (contents []content) {
+	for t := range turns {
+		contents = append(contents, t.row(), t.question())
+	}
+	return contents
+}
+
 // addTrained takes the turns of a training example.
 func (l *leakCheck) addTrained(turns iter.Seq[turn]) {
 	var row content
@@ -376,6 +403,7 @@ type leaks struct {
 	images, imageRows int // held-out rows with a trained image, and with any
 	taskRows          int // that were looked for
 	firstTaskRow      string
+	contents          []content // of the rows that were found
 }
 
 func (l *leakCheck) finish() (found leaks) {
@@ -386,12 +414,14 @@ func (l *leakCheck) finish() (found leaks) {
 		for _, row := range chunk {
 			if l.trained.has(row) {
 				found.heldOut++
+				found.contents = append(found.contents, row)
 			}
 		}
 	}
 	for _, row := range l.task.rows {
 		if slices.ContainsFunc(row.contents, l.trained.has) {
 			found.task, found.firstTaskRow = found.task+1, cmp.Or(found.firstTaskRow, row.where)
+			found.contents = append(found.contents, row.contents...)
 		}
 	}
 	return found

@@ -73,12 +73,23 @@ func TestLeakedRows(t *testing.T) {
 					t.Errorf("%d leaked %ss, want %d; logged:\n%s", got, noun, want, log)
 				}
 			}
-			plain, _ := openLogged(t, s, o)
+			// The only training row is left out if it has leaked.
+			checkDefault := func(leaked int) {
+				d, err := Open(t.Context(), s, o)
+				if leaked > 0 {
+					wantError(t, err, "without the 1 of 1 row that data.validation or train.task has too", AllowLeakedRows)
+					return
+				}
+				must(t, err)
+				must(t, d.Close())
+			}
+			plain, _ := openAllowed(t, s, o)
 			o.Task = c.task
 			if c.asTask >= 0 {
 				o.Task.Path = held
-				d, log := openLogged(t, s, o)
+				d, log := openAllowed(t, s, o)
 				check(d.Stats.LeakedTask, c.asTask, log, "task row")
+				checkDefault(c.asTask)
 				if d.Fingerprint != plain.Fingerprint {
 					t.Error("the check changed the data")
 				}
@@ -86,8 +97,9 @@ func TestLeakedRows(t *testing.T) {
 			s.Validation = held
 			o.Task = (TaskRows{})
 			if c.asHeldOut >= 0 {
-				d, log := openLogged(t, s, o)
+				d, log := openAllowed(t, s, o)
 				check(d.Stats.LeakedHeldOut, c.asHeldOut, log, "validation row")
+				checkDefault(c.asHeldOut)
 			}
 		})
 	}

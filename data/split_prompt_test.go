@@ -120,7 +120,7 @@ func TestHoldoutByPromptWithoutEffect(t *testing.T) {
 		if c.validation != "" {
 			s.Validation = rowSettings(t, "b.jsonl", c.validation).Path
 		}
-		_, log := openLogged(t, s, Options{Tokenizer: baseTokenizer(t, ""), Task: TaskRows{HeldOut: true}})
+		_, log := openAllowed(t, s, Options{Tokenizer: baseTokenizer(t, ""), Task: TaskRows{HeldOut: true}})
 		for _, want := range c.want {
 			if !strings.Contains(log, want) {
 				t.Errorf("the log lacks %q:\n%s", want, log)

@@ -41,6 +41,10 @@ func (c cache) trainTokenizer(ctx context.Context, docs *corpus) (*tokenizer.Tok
 	if err := docs.split(ctx, digestOf{prefix: prefix, trainingOnly: true}); err != nil {
 		return nil, "", err
 	}
+	if docs.excluded.leavesNothing() {
+		docs.reportExclusions()
+		return nil, "", docs.refused()
+	}
 	name := fmt.Sprintf("%x.tokenizer.json", docs.digest)
 	t, err := c.loadOrTrain(ctx, filepath.Join(c.dir, name), vocabSize, docs)
 	if _, ok := errors.AsType[*tokenizer.TooLittleError](err); ok {
@@ -106,7 +110,7 @@ func TextsWithLog(ctx context.Context, s Settings, log func(format string, args 
 		for _, f := range c.files {
 			counts.merge(f.counts)
 		}
-		counts.report(c.log)
+		counts.report(c)
 	}
 	return trainingTexts(ctx, c), nil
 }
@@ -117,7 +121,7 @@ func trainingTexts(ctx context.Context, c *corpus) iter.Seq2[string, error] {
 		number := 0
 		err := c.each(ctx, func(d *document) error {
 			for text := range d.Texts {
-				if !c.held.has(number) && !yield(text, nil) {
+				if !c.held.has(number) && !c.excluded.rows.has(number) && !yield(text, nil) {
 					return errStop
 				}
 			}

@@ -44,7 +44,7 @@ func TestRowsUnderKey(t *testing.T) {
 	} {
 		s := rowSettings(t, c.name, c.content)
 		s.Template = c.template
-		if d, log := openLogged(t, s, o); d.Stats.Documents != c.documents || !strings.Contains(log, c.logged) {
+		if d, log := openAllowed(t, s, o); d.Stats.Documents != c.documents || !strings.Contains(log, c.logged) {
 			t.Errorf("%s: %d documents, want %d; log:\n%s", c.name, d.Stats.Documents, c.documents, log)
 		}
 	}

@@ -11,6 +11,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/finitejson"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
 // RunFormat is the format of run.json that this package writes. It reads this
@@ -121,6 +123,9 @@ type Data struct {
 	// ReplayWarning says why data.replay had no effect, or may have done harm.
 	ReplayWarning string `json:"replay_warning,omitempty"`
 
+	// Rows says what became of each row. It is nil for random data, until training ends or stops, and up to v0.12.
+	Rows *rowcount.Counts `json:"rows,omitempty"`
+
 	SkippedRows   int `json:"skipped_rows,omitempty"`   // malformed
 	TruncatedRows int `json:"truncated_rows,omitempty"` // cut at the sequence length
 	DroppedRows   int `json:"dropped_rows,omitempty"`   // too long, or without targets
@@ -133,6 +138,18 @@ type Data struct {
 	LeakedTaskRows    int `json:"leaked_task_rows,omitempty"`     // those whose prompt occurs in training
 
 	Sources *[]DataSource `json:"sources,omitempty"` // of data.sources; a pointer keeps Data comparable
+}
+
+// RowsNote says in a sentence or two what became of the rows. It is empty for an older record whose rows were all used.
+func (d Data) RowsNote() string {
+	if d.Rows == nil {
+		return text.OmittedRows(d.TruncatedRows, d.DroppedRows, d.SkippedRows)
+	}
+	note := "The run read " + d.Rows.String() + "."
+	if d.TruncatedRows > 0 {
+		note += " It cut " + text.Count(d.TruncatedRows, "row") + " at the sequence length."
+	}
+	return note
 }
 
 // DataSource is what one dataset of a mix contributes. The counts of training include its copies.

@@ -51,6 +51,7 @@ func (r *preparedRank) checkpointNotices() map[string][]byte {
 func (r *preparedRank) describeTraining(sum train.Summary, finished bool) modelcard.Training {
 	rec := r.rec
 	sum.Figures(&rec, 0, 0)
+	rec.Data.Rows = r.run.RowsAfter(sum.Steps)
 	rec.ExportedStep = sum.Steps
 	rec.Resumable = !finished
 	if sum.Restored > 0 {

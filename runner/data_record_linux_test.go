@@ -6,12 +6,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/record"
 )
 
 func TestRecordCountsWrongAndIncompleteRows(t *testing.T) {
 	cfg := chatConfig(t)
 	cfg.Data.Holdout = 0
+	cfg.Data.Allow = []string{data.AllowTemplateMismatch}
 	const (
 		question = `{"messages": [{"role": "user", "content": "Q"}, `
 		rows     = question + `{"role": "assistant", "content": "A"}], "label": false}` + "\n" +
@@ -37,7 +39,7 @@ func TestReportAndCardCountOmittedRows(t *testing.T) {
 	const unanswered = `{"messages": [{"role": "user", "content": "T"}]}` + "\n"
 	writeFile(t, "chats.jsonl", fmt.Sprintf(row+row+row, "Q", "A", "R", long, "S", long)+unanswered+strings.Repeat("{broken\n", 3))
 	result := mustTrain(t, cfg)
-	const want = "2 rows cut at the sequence length, 1 row dropped as too long or without a target, 3 bad rows skipped"
+	const want = "The run read 7 rows: 3 trained, 0 held out, 4 left out (3 skipped as bad, 1 with nothing to predict). It cut 2 rows"
 	for _, name := range []string{"report.html", "model/README.md"} {
 		if !strings.Contains(readFile(t, result.Dir, name), want) {
 			t.Errorf("%s lacks %q; the record has %+v", name, want, result.Record.Data)

@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -278,6 +279,7 @@ func (s *saver) write(sum train.Summary, saved savedState, read stateReader, sta
 	shard.LiteralPattern = !s.run.Work.Resuming || s.spec.Resume.LiteralPattern
 	shard.Layout = s.run.Layout()
 	shard.Corrections = s.run.Data.Corrections()
+	shard.Data = &record.Data{Rows: s.run.RowsAfter(sum.Steps)} // the launcher adds the rest
 	shard.HasStopTokens = true
 	shard.ChatTemplateDigest = chatTemplateDigest(s.run)
 	noReward := s.cfg.Train.UsesRewards() && sum.HeldOut.HeldOutReward(sum.Steps) == nil

@@ -66,6 +66,7 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	defer func() {
 		r.flight.dumpIfRelevant(err, true)
 		sum.Figures(&r.rec, 0, peakFLOPS) // no estimate from tokens: a tied GRPO step has no FLOPs
+		r.rec.Data.Rows = r.run.RowsAfter(sum.Steps)
 		if console.PeakFLOPS < peakFLOPS {
 			r.rec.Figures.ShareOfPeak = record.Unknown[float64]("a step was faster than the measured peak")
 		}

@@ -41,6 +41,7 @@ func TestMultipleChoiceWithDeepPrefixesOnRecurrentModel(t *testing.T) {
 	w.Train.Batch = 2
 	w.Train.MicroBatch = 1
 	w.Train.Task = TaskSettings{Path: []string{path}}
+	w.Data.Allow = []string{data.AllowLeakedRows}
 	inRun := func(ranks int, share bool) *record.Task {
 		w.Data.SharePrefixes = share
 		results := make([]*record.Task, ranks)

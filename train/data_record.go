@@ -5,6 +5,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
@@ -54,4 +55,17 @@ func notePlainPrompts(rows data.Settings, tok *tokenizer.Tokenizer, flag string,
 	if _, err := chat.LoadFrom(rows.ChatTemplate, tok.Dir()); err == nil && !trained.Plain && !rows.Template.Chat {
 		orDiscard(log)("note: the prompts are continued as plain text; %s sends them through the model's chat template", flag)
 	}
+}
+
+// RowsAfter says what has become of each row after that many steps. It is nil for random data.
+func (r *Run) RowsAfter(steps int) *rowcount.Counts {
+	s := r.Work.Train
+	if s.Generates() {
+		return r.Data.RowsAfter(steps * s.GRPO.PromptsPerStep)
+	}
+	packs := steps * s.stepSequences()
+	if s.Steps == 0 && s.padsLastStep(r.Data.Train) {
+		packs = min(packs, s.Epochs*r.Data.Train.Packs())
+	}
+	return r.Data.RowsAfter(packs)
 }

@@ -33,6 +33,7 @@ func pairWork(t *testing.T) Work {
 	}
 	w := chatWork(t)
 	w.Data.Validation = []string{w.Data.Path[0] + ".held-out.jsonl"}
+	w.Data.Allow = []string{data.AllowLeakedRows}
 	noError(t, errors.Join(os.WriteFile(w.Data.Path[0], []byte(rows.String()), 0o666),
 		os.WriteFile(w.Data.Validation[0], []byte(rows.String()), 0o666)))
 	w.Train.Objective, w.Train.DPO = objectiveDPO, DPO{Beta: 0.5}

@@ -43,7 +43,7 @@ func imageWork(t *testing.T, format string) Work {
 	noError(t, errors.Join(os.WriteFile(path, rows, 0o666), os.WriteFile(heldOut, rows, 0o666)))
 	w := work(t)
 	w.Model, w.Data = modelDir, data.Settings{
-		Path: []string{path}, Validation: []string{heldOut}, SequenceLength: 96,
+		Path: []string{path}, Validation: []string{heldOut}, Allow: []string{data.AllowLeakedRows}, SequenceLength: 96,
 		Tokenizer: data.TokenizerModel, CacheDir: filepath.Join(dir, "cache"),
 		Images: data.ImageSettings{Column: "images"},
 	}
@@ -221,6 +221,7 @@ func TestImagesAreDecodedAheadOfTheirStep(t *testing.T) {
 func TestTextRunDoesNotPlanTheVisionEncoder(t *testing.T) {
 	w := imageWork(t, imageChats)
 	w.Data.Images.Column = ""
+	w.Data.Allow = []string{data.AllowAll}
 	if r := open(t, w); r.Plan.Images != (fsdp.Images{}) || r.images != nil {
 		t.Errorf("the plan has %+v", r.Plan.Images)
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -32,6 +33,7 @@ func sharingWork(t *testing.T) Work {
 	}
 	w := chatWork(t)
 	w.Data.Validation = []string{w.Data.Path[0] + ".held-out.jsonl"}
+	w.Data.Allow = []string{data.AllowLeakedRows}
 	for _, path := range []string{w.Data.Path[0], w.Data.Validation[0]} {
 		if err := os.WriteFile(path, []byte(chats.String()), 0o666); err != nil {
 			t.Fatal(err)

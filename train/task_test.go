@@ -35,6 +35,7 @@ func taskWork(t *testing.T, extraColumns string) Work {
 	}
 	w := work(t)
 	w.Data.Path = write(strings.Repeat(rows, 8))
+	w.Data.Allow = []string{data.AllowLeakedRows}
 	w.Data.Format = data.FormatAuto
 	w.Data.Holdout = 0
 	w.Data.SequenceLength = 32

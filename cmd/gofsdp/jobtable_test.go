@@ -127,6 +127,7 @@ var jobTable = pairwise.Table{
 	drawn("data.system", "- Answer."),
 	drawn("data.loss", "- all", when(jobChoice.supervised)),
 	drawn("data.bad_rows", "- skip"),
+	drawn("data.allow", "- [leaked_rows] [all]"),
 	drawn("data.sequence_length", "- 96 256", valueWhen("", jobChoice.byInit), valueWhen("96", jobChoice.stored)),
 	drawn("data.long_rows", "- drop", when(jobChoice.stored)),
 	drawn("data.share_prefixes", "- true", when(jobChoice.stored)),

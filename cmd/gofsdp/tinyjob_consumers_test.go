@@ -212,7 +212,7 @@ func (r *tinyJob) secondStage() consumer {
 		"model": "runs/job/" + r.export(), "data.path": "[stage.jsonl]", "data.validation": "[scored.jsonl]",
 		"data.sequence_length": fmt.Sprint(r.cfg.Data.SequenceLength), "data.template.chat": fmt.Sprint(r.cfg.Data.Template.Chat),
 		"train.steps": "1", "train.batch": "1", "train.eval_first": "true", "train.baseline": "none", "train.lora.merge": "false",
-		"run.checkpoint.every": "off", "scaling.threads": "1",
+		"run.checkpoint.every": "off", "scaling.threads": "1", "data.allow": "[leaked_rows]",
 	}
 	maps.Copy(keys, r.selectKeys(secondStageKeys))
 	if _, norms := progressOf(r.t, r.dir+"/runs/job"); r.lora() && slices.Max(norms) == 0 {

@@ -190,6 +190,9 @@ func (r *tinyJob) loadRun(name string) (cfg config.Config, run *record.Run) {
 	mustSucceed(r.t, binding.Check())
 	run, err := record.LoadRun(dir + "/run.json")
 	mustSucceed(r.t, err)
+	if n := run.Data.Rows; n == nil || n.Trained == 0 || n.Read != n.Trained+n.HeldOut+n.TotalLeftOut() {
+		r.t.Errorf("run %s does not account for its rows: %v", name, n)
+	}
 	return cfg, run
 }
 

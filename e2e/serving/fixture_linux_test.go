@@ -30,7 +30,7 @@ const (
 		"linear_num_key_heads": 1, "linear_num_value_heads": 2, "linear_key_head_dim": 32, "linear_value_head_dim": 32,
 		"rope_parameters": {"rope_type": "default", "rope_theta": 10000, "partial_rotary_factor": 0.25, "mrope_interleaved": true, "mrope_section": [2, 1, 1]}}`
 	runConfig = `model: ./base
-data: {path: [train.jsonl], validation: [test.jsonl], sequence_length: 512, share_prefixes: true}
+data: {path: [train.jsonl], validation: [test.jsonl], allow: [leaked_rows], sequence_length: 512, share_prefixes: true}
 train: {weights: fresh, steps: %d, batch: 1, lr: 1e-2, warmup: 5, baseline: none, export: bf16}
 scaling: {threads: 1}
 run: {name: tiny, checkpoint: {every: "off"}}

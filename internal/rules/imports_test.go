@@ -175,7 +175,9 @@ var parts = map[string]part{
 	"internal/base/configkey":        {nil, "every part may import it"},
 	"internal/base/packed":           {nil, "every part may import it"},
 	"internal/base/text":             {nil, "every part may import it"},
+	"internal/base/rowcount":         {nil, "every part may import it"},
 	"internal/base/textfile":         {nil, "every part may import it"},
+	"internal/base/usercache":        {nil, "every part may import it"},
 	"internal/base/lazyregexp":       {nil, "every part may import it"},
 	"internal/base/imageid":          {nil, "every part may import it"},
 	"internal/base/stats":            {nil, "every part may import it"},
@@ -205,7 +207,7 @@ var parts = map[string]part{
 }
 
 // utilityParts depend on no other parts than these, and every part may import them.
-var utilityParts = []string{"internal/base/lazyregexp", "internal/base/finitejson", "internal/base/parallel", "internal/base/packed", "internal/base/configkey", "internal/base/imageid", "internal/base/version", "internal/base/diskspace", "internal/base/cgroup", "internal/base/nvlibs", "internal/base/nvdriver", "internal/base/rss", "internal/base/thirdparty", "internal/base/redact", "internal/base/hfcache", "internal/base/usercache", "internal/base/exit", "internal/base/progress", "internal/base/atomicfile", "internal/base/text", "internal/base/textfile", "internal/base/stats"}
+var utilityParts = []string{"internal/base/lazyregexp", "internal/base/finitejson", "internal/base/parallel", "internal/base/packed", "internal/base/configkey", "internal/base/imageid", "internal/base/version", "internal/base/diskspace", "internal/base/cgroup", "internal/base/nvlibs", "internal/base/nvdriver", "internal/base/rss", "internal/base/thirdparty", "internal/base/redact", "internal/base/hfcache", "internal/base/usercache", "internal/base/exit", "internal/base/progress", "internal/base/atomicfile", "internal/base/text", "internal/base/textfile", "internal/base/rowcount", "internal/base/stats"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what internal/run/backend has under its build tag.
 var testOnlyParts = []string{"internal/remote/store/s3test", "internal/testutil/testcluster", "internal/golden", "internal/optest", "internal/testutil/idlegpu", "internal/testutil/allocs", "internal/testutil/hubmodel", "internal/testutil/pairwise", "internal/rules", "internal/testutil/testtier", "internal/testutil/testvideo", "cuda/sim"}

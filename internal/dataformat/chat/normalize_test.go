@@ -183,7 +183,7 @@ func TestOmitted(t *testing.T) {
 		{dropsRoles, chatRow(`{"role": "assistant", "content": "<think>hm</think>Yes"}`), "the reasoning (<think>) in assistant messages"},
 		{dropsRoles, chatRow(`{"role": "assistant", "content": "<think></think>Yes, été."}`), ""},
 		{namesOnly, chatRow(shareGPTCall(skyCall)), `"tool_calls" of assistant messages`},
-		{namesOnly, chatRow(plainReply, `"tools": [{"name": "sky", "description": "Looks up."}]`), `"tools"`},
+		{namesOnly, chatRow(plainReply, `"tools": [{"name": "sky", "description": "Looks up."}]`), `details of "tools"`},
 	} {
 		template := must(newTemplate(c[0], nil))
 		if got := strings.Join(must(template.Trace(must(readRow(template, c[1])))).Omitted(), "; "); got != c[2] {

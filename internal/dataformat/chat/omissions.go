@@ -69,9 +69,23 @@ func (r Rendering) Omitted() (parts []string) {
 		}
 	}
 	if r.c.Tools != "" && !hasLiterals(r.Text, r.c.Tools) && !outside().hasValue(gjson.Parse(r.c.Tools), true) {
-		add(`"tools"`)
+		if name := gjson.Get(r.c.Tools, "0.function.name").Str; name != "" && outside().has(name) {
+			add(`details of "tools"`)
+		} else {
+			add(`"tools"`)
+		}
 	}
 	return parts
+}
+
+// IsEssentialPart reports whether a part that Omitted names is a message's content, a call or the tools, or with
+// reasoning also that. The others are details of the tools, and fields that a dataset may have for its own purposes.
+func IsEssentialPart(part string, reasoning bool) bool {
+	field, _, _ := strings.Cut(strings.TrimPrefix(part, `"`), `"`)
+	if strings.HasPrefix(part, "the reasoning") || slices.Contains(reasoningNames, field) {
+		return reasoning
+	}
+	return strings.HasPrefix(part, "the content") || field == "tools" || field == toolCallsField
 }
 
 // hasLiterals reports whether the strings of a JSON value occur in text in order

@@ -72,6 +72,8 @@ type Selection struct {
 	Others   []string // files of other splits
 	Missing  []string // files that the card lists for the split, and the folder lacks
 	Warnings []string
+
+	HeldOut []string // those of a pattern's Files that are named like a validation or test split
 }
 
 // AllWarnings returns Warnings, and one about Missing.

@@ -176,7 +176,7 @@ func TestSelect(t *testing.T) {
 		{"?config=en&split=test", configured, Training, "en/test.csv"},
 		{"/en", configured, Training, "en/train.csv"},
 		{"/??/train.*", configured, Training, "en/train.csv fr/train.csv"},
-		{"/en/*", configured, Training, "en/test.csv en/train.csv; warning: training on en/test.csv"},
+		{"/en/*", configured, Training, "en/test.csv en/train.csv"},
 		{"", converted, Training, "error: choose a configuration with config=NAME after a ?, one of: en, fr"},
 		{"?config=en", converted, Training, "error: choose a split with split=NAME after a ?, one of: test, train_gen, train_sft"},
 		{"?config=en&split=train_sft", converted, Training, "en/train_sft/0000.parquet en/train_sft/0001.parquet"},
@@ -201,7 +201,11 @@ func TestSelect(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		check(t, c.suffix+" of "+List(c.repo.Names), outcome(u.Select(c.repo, c.use)), c.want)
+		s, err := u.Select(c.repo, c.use)
+		check(t, c.suffix+" of "+List(c.repo.Names), outcome(s, err), c.want)
+		if c.suffix == "/en/*" && List(s.HeldOut) != "en/test.csv" {
+			t.Errorf("the pattern's held-out files are %q", s.HeldOut)
+		}
 	}
 }
 

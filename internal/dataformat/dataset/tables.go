@@ -32,9 +32,9 @@ var tableFormats = []struct{ name, dir, suffix string }{
 	{"a Hudi", ".hoodie", ""},
 }
 
-// TableWarnings returns a warning for each table with a history that has one of the files, which are absolute
+// TableProblems returns a message for each table with a history that has one of the files, which are absolute
 // paths or URIs. list returns the names in a directory, or nil if there is none.
-func TableWarnings(files []string, list func(dir string) []string) (warnings []string) {
+func TableProblems(files []string, list func(dir string) []string) (problems []string) {
 	parent := func(name string) string { return name[:max(strings.LastIndexByte(name, '/'), 0)] } // path.Dir would clean a URI
 	seen := map[string]bool{"": true, "s3:/": true}
 	for _, file := range files {
@@ -45,12 +45,12 @@ func TableWarnings(files []string, list func(dir string) []string) (warnings []s
 			seen[dir] = true
 			for _, format := range tableFormats {
 				if slices.ContainsFunc(list(dir+"/"+format.dir), func(name string) bool { return strings.HasSuffix(name, format.suffix) }) {
-					warnings = append(warnings, fmt.Sprintf("%s is %s table, but its Parquet files are read without its log, so deleted, replaced and uncommitted rows are used too; "+
+					problems = append(problems, fmt.Sprintf("%s is %s table, whose log gofsdp cannot read, so its Parquet files would give deleted, replaced and uncommitted rows too; "+
 						"unless the table was only appended to and never compacted, export its current rows as Parquet or JSONL, and name the export", dir, format.name))
 					break
 				}
 			}
 		}
 	}
-	return warnings
+	return problems
 }

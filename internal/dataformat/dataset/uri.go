@@ -96,8 +96,8 @@ func (u URI) selectFiles(repo Folder, use Use) (Selection, error) {
 			return Selection{}, fmt.Errorf("the pattern %q matches no file of the repository", u.Path)
 		}
 		selection := Selection{Files: files}
-		if others := ByName(files, use, nil).Others; use == Training && others != nil {
-			selection.Warnings = []string{GlobWarning(others)}
+		if use == Training {
+			selection.HeldOut = ByName(files, use, nil).Others
 		}
 		return selection, nil
 	}
@@ -133,8 +133,11 @@ func (u URI) selectFiles(repo Folder, use Use) (Selection, error) {
 }
 
 // GlobWarning is the warning for a pattern in data.path that also matches held-out files.
-func GlobWarning(heldOut []string) string {
-	return fmt.Sprintf("training on %s, named like a validation or test split; to leave such files out:\n  - name the directory\n  - or narrow the pattern", List(heldOut))
+func GlobWarning(heldOut []string, trained bool) string {
+	if trained {
+		return fmt.Sprintf("training on %s, named like a validation or test split", List(heldOut))
+	}
+	return fmt.Sprintf("leaving out %s, named like a validation or test split; to train on such files, name them directly", List(heldOut))
 }
 
 const supportedFormats = "a supported format (Parquet, Arrow, JSON, CSV, TSV or .txt)"

@@ -17,7 +17,8 @@ const (
 func readCSV(r *bufio.Reader, layout layout, columns []string, out *emitter) error {
 	in := newRecordReader(r, layout.delimiter)
 	out.schema = cellType
-	var header []string
+	var header, written []string // the names, and the record that has them
+	spacedHeader := false
 	var object []byte
 	for more := true; more; {
 		record, err := in.next()
@@ -30,16 +31,21 @@ func readCSV(r *bufio.Reader, layout layout, columns []string, out *emitter) err
 		case in.start < layout.headerLine: // a title
 		case filled(record) == 0:
 		case header == nil:
-			// A header such as "a, b" shows that the space belongs to the delimiter.
-			if in.trimSpace = layout.delimiter != '\t' && len(record) > 1 && strings.HasPrefix(record[1], " "); in.trimSpace {
+			written = slices.Clone(record)
+			if spacedHeader = isSpaced(record, layout.delimiter); spacedHeader {
 				for i, name := range record {
 					record[i] = strings.Trim(name, ` "`)
 				}
 			}
+			in.spaced = layout.spaced
 			if header, err = parseHeader(record, columns); err != nil {
 				return err
 			}
-		case len(header) > 1 && slices.EqualFunc(record, header, strings.EqualFold): // concatenated files repeat it
+		case len(header) > 1 && repeatsHeader(record, written):
+			out.repeatHeader()
+			if strings.HasPrefix(record[0], BOM) {
+				out.corrected("a repeated CSV header with a byte order mark is no row")
+			}
 		case len(record) < len(header) || filled(record[len(header):]) > 0:
 			more = out.bad(fmt.Errorf("the header on line %d has %d columns, but this row has %d; quote fields that contain %q or a line break",
 				layout.headerLine, len(header), len(record), layout.delimiter))
@@ -47,11 +53,50 @@ func readCSV(r *bufio.Reader, layout layout, columns []string, out *emitter) err
 			if in.correction != "" {
 				out.corrected(in.correction)
 			}
+			if spacedHeader && in.spacing.indented > 0 {
+				out.corrected("CSV cells keep their indentation")
+			}
+			if len(header) > 1 && slices.EqualFunc(record, header, strings.EqualFold) {
+				out.corrected("a CSV row that has the header's words in another case is a row")
+			}
 			object = appendRecord(object[:0], header, record)
 			more = out.row(object)
 		}
 	}
 	return nil
+}
+
+// repeatsHeader reports whether a record is a copy of the header, as in files that were concatenated.
+func repeatsHeader(record, header []string) bool {
+	name := func(field string) string { return strings.Trim(field, ` "`+BOM) }
+	return slices.EqualFunc(record, header, func(a, b string) bool { return name(a) == name(b) })
+}
+
+// isSpaced reports whether a header is written like "a, b".
+func isSpaced(header []string, delimiter rune) bool {
+	return delimiter != '\t' && len(header) > 1 && strings.HasPrefix(header[1], " ")
+}
+
+// hasSpacedDelimiter reports whether the space of a header like "a, b" belongs to the file's delimiter: every cell of
+// the first rows follows a space, and some follow exactly one. Otherwise spaces are part of the cells.
+func hasSpacedDelimiter(head []byte, l layout) bool {
+	in := newRecordReader(bufio.NewReader(bytes.NewReader(head)), l.delimiter)
+	single := false
+	for {
+		record, err := in.next()
+		switch {
+		case err != nil:
+			return single
+		case in.spaced && in.spacing.none > 0:
+			return false
+		case in.spaced:
+			single = single || in.spacing.one > 0
+		case in.start >= l.headerLine && filled(record) > 0:
+			if in.spaced = isSpaced(record, l.delimiter); !in.spaced {
+				return false
+			}
+		}
+	}
 }
 
 // appendRecord appends a record as a JSON object, without the fields that have no name.
@@ -99,6 +144,7 @@ func filled(record []string) (n int) {
 // layout is one interpretation of a CSV file.
 type layout struct {
 	delimiter  rune
+	spaced     bool // see recordReader
 	headerLine int
 	score      int
 }
@@ -116,6 +162,7 @@ func sniffLayout(head []byte, format string, columns []string) layout {
 			best = l
 		}
 	}
+	best.spaced = hasSpacedDelimiter(head, best)
 	return best
 }
 

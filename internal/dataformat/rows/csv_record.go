@@ -8,6 +8,7 @@ import (
 	"io"
 	"strings"
 	"unicode"
+	"unicode/utf8"
 )
 
 var errUnclosedQuote = errors.New("a quoted field is not closed correctly; add the closing quote, and double the quotes inside it")
@@ -18,11 +19,12 @@ var errUnclosedQuote = errors.New("a quoted field is not closed correctly; add t
 type recordReader struct {
 	r         *bufio.Reader
 	delimiter byte
-	trimSpace bool // at the start of a field
+	spaced    bool // a space after the delimiter belongs to it
 
 	// Of the current record.
-	start      int    // its first line
-	oddQuotes  bool   // a quote neither encloses a field nor is doubled
+	start      int  // its first line
+	oddQuotes  bool // a quote neither encloses a field nor is doubled
+	spacing    spacing
 	correction string // how earlier releases read it differently
 	size       int
 	text       []byte // the fields, joined
@@ -32,6 +34,12 @@ type recordReader struct {
 	lines  int
 	line   []byte // the last line read, without its ending
 	ending string
+}
+
+// spacing counts how the fields of a record begin.
+type spacing struct {
+	none, one int // fields after a delimiter, by the spaces before their text
+	indented  int // fields that keep white space at their start
 }
 
 func newRecordReader(r *bufio.Reader, delimiter rune) *recordReader {
@@ -76,6 +84,7 @@ func (in *recordReader) next() ([]string, error) {
 	in.start = in.lines + 1
 	in.size = 0
 	in.oddQuotes = false
+	in.spacing = spacing{}
 	in.correction = ""
 	in.text, in.ends = in.text[:0], in.ends[:0]
 	if err := in.readLine(); err != nil {
@@ -86,9 +95,7 @@ func (in *recordReader) next() ([]string, error) {
 		if len(in.ends) == maxColumns {
 			return nil, fmt.Errorf("row exceeds the limit of %d columns", maxColumns)
 		}
-		if in.trimSpace {
-			rest = bytes.TrimLeftFunc(rest, unicode.IsSpace)
-		}
+		rest = in.startField(rest)
 		if len(rest) > 0 && rest[0] == '"' {
 			var err error
 			if rest, err = in.readQuoted(rest[1:]); err == errNotQuoted {
@@ -116,6 +123,24 @@ func (in *recordReader) next() ([]string, error) {
 		in.fields, start = append(in.fields, text[start:end]), end
 	}
 	return in.fields, nil
+}
+
+// startField skips a space that belongs to the delimiter, and updates in.spacing.
+func (in *recordReader) startField(rest []byte) []byte {
+	follows, cut := len(in.ends) > 0, false
+	if in.spaced && follows {
+		rest, cut = bytes.CutPrefix(rest, []byte{' '})
+	}
+	switch first, _ := utf8.DecodeRune(rest); {
+	case len(rest) == 0 || rest[0] == in.delimiter:
+	case unicode.IsSpace(first):
+		in.spacing.indented++
+	case cut:
+		in.spacing.one++
+	case follows:
+		in.spacing.none++
+	}
+	return rest
 }
 
 // errNotQuoted says that a TSV line's quotes are text. Many TSV writers do not quote at all.

@@ -64,6 +64,8 @@ type File struct {
 	corrections []string
 	lacksHeader bool
 
+	repeatedHeaders int
+
 	joinedText  io.Reader // see Parts.JoinsText; nil before the first Read
 	textExtract *os.File
 }
@@ -142,11 +144,17 @@ func decompressError(err error) error {
 	return fmt.Errorf("cannot decompress: %w; check that the file is complete", err)
 }
 
-const zipMagic = "PK\x03\x04"
+const (
+	zipMagic = "PK\x03\x04"
+	lfsMagic = "version https://git-lfs"
+)
+
+// IsLFSPointer reports whether Git LFS has left a placeholder for the file. Call it before reading.
+func (f *File) IsLFSPointer() bool { return f.startsWith(lfsMagic) }
 
 // unsupported lists the signatures of files that are commonly mistaken for data.
 var unsupported = []struct{ magic, problem string }{
-	{"version https://git-lfs", "a Git LFS pointer, not the data; run git lfs pull"},
+	{lfsMagic, "a Git LFS pointer, not the data; run git lfs pull"},
 	{zipMagic, "a zip archive; extract it, or if it is a spreadsheet, save it as .xlsx or CSV"},
 	{"\xd0\xcf\x11\xe0", "an Office document in the old format, or with a password; save it as .xlsx, CSV or text"},
 	{"FEA1\x00", "a Feather version 1 file; write it again with version 2"},
@@ -157,7 +165,7 @@ var unsupported = []struct{ magic, problem string }{
 
 var extensions = map[string]string{
 	".jsonl": JSONL, ".ndjson": JSONL, ".json": JSON, ".csv": CSV, ".tsv": TSV, ".parquet": Parquet,
-	".arrow": Arrow, ".feather": Arrow,
+	".arrow": Arrow, ".feather": Arrow, ".txt": Text, ".text": Text, ".md": Text,
 }
 
 // Format returns the format to read the file in: the requested one, or the
@@ -208,7 +216,8 @@ func family(format string) string {
 	return format
 }
 
-// detect goes by the contents where they are conclusive, and else by the extension.
+// detect goes by the signatures of Parquet and Arrow, and then by the extension. JSON has no signature, so it is recognized
+// in a file that is named as another format only if all of head is JSON.
 func detect(path string, head []byte) string {
 	if bytes.HasPrefix(head, []byte("PAR1\x15")) {
 		return Parquet
@@ -226,15 +235,16 @@ func detect(path string, head []byte) string {
 	first, rest, _ := bytes.Cut(head, []byte("\n"))
 	first, rest = bytes.TrimSpace(first), bytes.TrimSpace(rest)
 	opens := func(b []byte, c byte) bool { return len(b) > 0 && b[0] == c }
+	isUnnamed := named == "" || family(named) == JSON
 	switch {
-	case opens(first, '{') && json.Valid(nonFiniteAsNull(first)) && (len(rest) == 0 || opens(rest, '{')):
+	case opens(first, '{') && json.Valid(nonFiniteAsNull(first)) && (isUnnamed && opens(rest, '{') || onlyObjects(rest)):
 		return JSONL
 	case family(named) == JSON && opens(first, '[') && json.Valid(first) &&
 		opens(rest, '[') && (hasRole(gjson.GetBytes(first, "0")) || loggedCall(first) != nil):
 		return JSONL
 	case named == JSONL && (opens(head, '[') || string(first) == "{"):
 		return JSON
-	case named != "":
+	case named != "" && named != Text:
 		return named
 	case opens(head, '{') || opens(head, '[') && opens(bytes.TrimSpace(head[1:]), '{'):
 		if json.Valid(head) || truncated && json.NewDecoder(bytes.NewReader(head)).Decode(new(json.RawMessage)) == io.ErrUnexpectedEOF {
@@ -242,6 +252,16 @@ func detect(path string, head []byte) string {
 		}
 	}
 	return Text
+}
+
+// onlyObjects reports whether each line that is not blank begins like a JSON object.
+func onlyObjects(lines []byte) bool {
+	for line := range bytes.Lines(lines) {
+		if line = bytes.TrimSpace(line); len(line) > 0 && line[0] != '{' {
+			return false
+		}
+	}
+	return true
 }
 
 // InvalidUTF8 returns the offset of the first byte that is not UTF-8, or -1.

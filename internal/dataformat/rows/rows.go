@@ -158,6 +158,9 @@ func (f *File) Binaries(column string) [][]byte { return f.binaries[column] }
 // LacksHeader reports whether the header of the CSV or TSV file that is being read looks like a row.
 func (f *File) LacksHeader() bool { return f.lacksHeader }
 
+// RepeatedHeaders is the number of copies of the header among the rows read so far. They are not yielded.
+func (f *File) RepeatedHeaders() int { return f.repeatedHeaders }
+
 // Corrections describes the ways in which the rows read so far differ from what
 // earlier releases read, for example `Parquet column "day" (date)`.
 func (f *File) Corrections() []string { return f.corrections }
@@ -175,6 +178,7 @@ func (f *File) readRows(o Options) iter.Seq2[Row, error] {
 		}
 		f.binaries = map[string][][]byte{}
 		out := &emitter{path: f.path, line: 1, yield: yield, corrections: &f.corrections, binaries: f.binaries}
+		out.repeatedHeaders = &f.repeatedHeaders
 		switch format {
 		case JSONL, JSON:
 			var key string
@@ -224,6 +228,14 @@ type emitter struct {
 	noErrors    bool                // of the current row
 	binaries    map[string][][]byte // of the current row, by column
 	corrections *[]string
+
+	repeatedHeaders *int // may be nil
+}
+
+func (e *emitter) repeatHeader() {
+	if e.repeatedHeaders != nil {
+		*e.repeatedHeaders++
+	}
 }
 
 // corrected records that earlier releases read the current row differently.

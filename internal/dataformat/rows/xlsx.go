@@ -162,7 +162,8 @@ func (f *File) readSheet(s *sheet, o Options, out *emitter) error {
 		switch cell := s.unsolved[row.number]; {
 		case cell != "":
 			more = out.bad(fmt.Errorf("cell %s has a formula without a saved result; open the workbook in a spreadsheet program and save it", cell))
-		case len(header) > 1 && slices.Equal(record, head[0]): // a repeated header
+		case len(header) > 1 && slices.Equal(record, head[0]):
+			out.repeatHeader()
 		default:
 			object = appendRecord(object[:0], header, record)
 			more = out.row(object)

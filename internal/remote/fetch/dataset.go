@@ -45,7 +45,7 @@ func RowSettings(s data.Settings, in configkey.Input) data.Settings {
 	case in.Kind == configkey.Training, in.Kind == configkey.Validation:
 		return s
 	}
-	return data.Settings{}
+	return data.Settings{Allow: s.Allow}
 }
 
 // pathLists returns the settings that name data. task is train.task.path or nil. It calls NameSources.
@@ -59,7 +59,7 @@ func pathLists(s *data.Settings, task *[]string) (lists []pathList) {
 		lists = append(lists, pathList{"data." + in.Key, in.List, use, RowSettings(*s, in)})
 	}
 	if task != nil {
-		lists = append(lists, pathList{"train.task.path", task, dataset.Testing, data.Settings{}})
+		lists = append(lists, pathList{"train.task.path", task, dataset.Testing, data.Settings{Allow: s.Allow}})
 	}
 	return lists
 }
@@ -142,6 +142,11 @@ func (h hubReader) selectFiles(ctx context.Context, l pathList, u dataset.URI) (
 		folder.Names = slices.DeleteFunc(folder.Names, func(name string) bool { return !l.settings.Includes(path.Base(name)) })
 	}
 	s, err = u.Select(folder, l.use)
+	if s.HeldOut != nil {
+		trained := l.settings.Allows(data.AllowLeakedRows)
+		s.Files = slices.DeleteFunc(s.Files, func(name string) bool { return !trained && slices.Contains(s.HeldOut, name) })
+		s.Warnings = append(s.Warnings, dataset.GlobWarning(s.HeldOut, trained))
+	}
 	if len(l.settings.Include) > 0 {
 		s.Missing = slices.DeleteFunc(s.Missing, func(name string) bool { return !l.settings.Includes(path.Base(name)) })
 	}

@@ -3,6 +3,7 @@
 package fetch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -130,8 +131,7 @@ func fetchData(ctx context.Context, s *data.Settings, lists []pathList, pins Rev
 		for i := range *l.paths {
 			add(l.key, &(*l.paths)[i], func(ctx context.Context, uri string) ([]store.Object, error) {
 				found, err := dataSelector(l.settings.Includes).objects(ctx, uri)
-				warnOfTables(ctx, uri, found, log)
-				return found, err
+				return found, cmp.Or(err, checkTables(ctx, l.settings, uri, found, log))
 			})
 		}
 	}

@@ -1,6 +1,7 @@
 package fetch
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -124,10 +125,9 @@ func listRemote(ctx context.Context, lists []pathList, h hubReader) (*remoteData
 
 func (r *remoteData) addS3(ctx context.Context, l pathList, uri string) error {
 	objects, err := dataSelector(l.settings.Includes).objects(ctx, uri)
-	if err != nil {
+	if err = cmp.Or(err, checkTables(ctx, l.settings, uri, objects, nil)); err != nil {
 		return fmt.Errorf("%s: %w", l.key, err)
 	}
-	warnOfTables(ctx, uri, objects, nil)
 	for _, o := range objects {
 		name := localPath("s3", o.URI)
 		r.files[name] = remoteFile{name, o.ETag, o.Size, o.ReaderAt(ctx)}

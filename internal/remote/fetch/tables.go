@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
-	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 )
 
@@ -29,14 +29,14 @@ func filterTableFiles(uri string, objects []store.Object) []store.Object {
 	return slices.DeleteFunc(objects, func(o store.Object) bool { return hasParquet && dataset.IsTableMetadata(uri, o.URI) })
 }
 
-// warnOfTables warns if the objects that uri has selected belong to tables with a history. log may be nil.
-func warnOfTables(ctx context.Context, uri string, selected []store.Object, log func(string, ...any)) {
+// checkTables refuses the objects that uri has selected if they belong to tables with a history. log may be nil.
+func checkTables(ctx context.Context, s data.Settings, uri string, selected []store.Object, log func(string, ...any)) error {
 	var files []string
 	for _, o := range selected {
 		files = append(files, o.URI)
 	}
 	if !slices.ContainsFunc(files, dataset.IsParquet) {
-		return
+		return nil
 	}
 	prefix, _ := splitGlob(uri)
 	listed, err := listPrefix(ctx, prefix)
@@ -57,7 +57,5 @@ func warnOfTables(ctx context.Context, uri string, selected []store.Object, log 
 		}
 		return names
 	}
-	for _, warning := range dataset.TableWarnings(files, list) {
-		sample.Warn(ctx, log, warning)
-	}
+	return s.CheckTables(ctx, dataset.TableProblems(files, list), log)
 }

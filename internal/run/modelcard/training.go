@@ -94,7 +94,7 @@ func (t *Training) describeData(settings map[string]string, r *record.Run) strin
 		out += fmt.Sprintf(" The training split has %s and %s; the held-out split has %s.",
 			text.Count(int(n), "example"), text.Count(int(tokens), "token"), text.Count(int(heldOut), "example"))
 	}
-	if note := text.OmittedRows(r.Data.TruncatedRows, r.Data.DroppedRows, r.Data.SkippedRows); note != "" {
+	if note := r.Data.RowsNote(); note != "" {
 		out += " " + note
 	}
 	if n := r.Data.ReplayExamples; n > 0 {

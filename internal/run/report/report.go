@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/record"
@@ -31,10 +32,16 @@ type Report struct {
 	Drift   *record.Drift        `json:"drift,omitempty"`
 	Sources *[]record.DataSource `json:"sources,omitempty"`
 
-	DriftSkipped string `json:"drift_skipped,omitempty"`
+	Rows         *rowcount.Counts `json:"rows,omitempty"`
+	DriftSkipped string           `json:"drift_skipped,omitempty"`
 
 	run      *run
 	location string
+}
+
+// UsedAllRows reports whether each row is known to be trained on or held out in full.
+func (r *Report) UsedAllRows() bool {
+	return r.Rows != nil && r.Rows.TotalLeftOut() == 0 && r.run.Data.TruncatedRows == 0
 }
 
 // Open reads the run in a directory or at an S3 URI. Damaged files become the report's
@@ -75,7 +82,8 @@ func newReport(r *run) *Report {
 	if warning := r.damageWarning(); warning != "" {
 		report.Caveats = append(report.Caveats, warning)
 	}
-	if note := text.OmittedRows(r.Data.TruncatedRows, r.Data.DroppedRows, r.Data.SkippedRows); note != "" {
+	report.Rows = r.Data.Rows
+	if note := r.Data.RowsNote(); note != "" && !report.UsedAllRows() {
 		report.Caveats = append(report.Caveats, note)
 	}
 	report.Drift = r.Drift

@@ -8,9 +8,13 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// Describe copies what a model card needs from the record of the checkpoint's run.
+// Describe copies what a model card needs from the record of the checkpoint's run. It keeps the counts
+// of rows that m has, which are those of its own step.
 func (m *Manifest) Describe(r *record.Run) {
 	data := r.Data
+	if m.Data != nil {
+		data.Rows = m.Data.Rows
+	}
 	data.Sources = nil // their names are not redacted
 	data.Serving = redact.Value(data.Serving)
 	m.Data, m.EarlierStages = &data, r.EarlierStages

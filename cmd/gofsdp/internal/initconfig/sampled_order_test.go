@@ -114,8 +114,9 @@ func serveWorkingDir(t *testing.T) {
 }
 
 // initWithLog returns the config that init writes for path, and what it logs.
-func initWithLog(ctx context.Context, t *testing.T, path string) (cfg config.Config, log string) {
-	c, err := New(ctx, Options{Model: "model", Data: []string{path}}, func(format string, args ...any) { log += fmt.Sprintf(format+"\n", args...) })
+func initWithLog(ctx context.Context, t *testing.T, path string, set ...string) (cfg config.Config, log string) {
+	o := Options{Model: "model", Data: []string{path}, Set: set}
+	c, err := New(ctx, o, func(format string, args ...any) { log += fmt.Sprintf(format+"\n", args...) })
 	must(t, err)
 	defer c.Close()
 	config.Bind(&cfg).Load("run.yaml", c.YAML())
@@ -282,7 +283,7 @@ func TestSampledTextEstimatesAllTokens(t *testing.T) {
 	}
 }
 
-func TestDeltaIcebergAndHudiTablesGetOneWarning(t *testing.T) {
+func TestDeltaIcebergAndHudiTablesAreRefused(t *testing.T) {
 	testtier.Long(t)
 	enterTempDir(t)
 	writeModel(t, "model", chatML)
@@ -299,7 +300,14 @@ func TestDeltaIcebergAndHudiTablesGetOneWarning(t *testing.T) {
 		writeFile(t, "lake/"+c.table+"/data/part-0.parquet", rows)
 		writeFile(t, "lake/"+c.table+"/"+c.extra, "no rows")
 		for _, root := range []string{"lake/", "s3://lake/"} {
-			cfg, initLog := initWithLog(t.Context(), t, root+c.table+c.below)
+			path := root + c.table + c.below
+			if c.table != "spark" {
+				_, err := New(t.Context(), Options{Model: "model", Data: []string{path}}, func(string, ...any) {})
+				if err == nil || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), "add table_files to data.allow") {
+					t.Errorf("%s: got the error %v, want %q", path, err, c.want)
+				}
+			}
+			cfg, initLog := initWithLog(t.Context(), t, path, "data.allow=table_files")
 			var planLog string
 			report, err := planreport.New(t.Context(), &cfg, nil, 0, func(format string, args ...any) {
 				planLog += fmt.Sprintf(format+"\n", args...)

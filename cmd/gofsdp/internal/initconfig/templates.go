@@ -91,6 +91,7 @@ func (c *Config) supplyChatTemplate(ctx context.Context, r *reader, needed bool)
 		return false, err
 	}
 	r.settings.ChatTemplate = filepath.Join(r.scratch, "chat.jinja")
+	r.settings.Allow = append(slices.Clip(r.settings.Allow), data.AllowTemplateMismatch)
 	return false, os.WriteFile(r.settings.ChatTemplate, []byte(standInChat), 0o600)
 }
 

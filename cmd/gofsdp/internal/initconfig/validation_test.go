@@ -24,7 +24,7 @@ func TestValidationFileNote(t *testing.T) {
 	if _, steps, _ := initialize(t, "model", "a/train.jsonl"); !strings.Contains(steps, "--set "+flag) {
 		t.Errorf("no note in:\n%s", steps)
 	}
-	if _, steps, err := initialize(t, "model", "a/train.jsonl", flag); err != nil || strings.Contains(steps, "is not used") {
+	if _, steps, err := initialize(t, "model", "a/train.jsonl", flag, "data.allow=leaked_rows"); err != nil || strings.Contains(steps, "is not used") {
 		t.Errorf("%v, or a note in:\n%s", err, steps)
 	}
 }

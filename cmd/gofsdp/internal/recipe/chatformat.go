@@ -158,6 +158,7 @@ func (r *Recipe) probe(ctx context.Context, f chatFormat, template, system strin
 	s := data.Settings{
 		Path: []string{filepath.Join(dir, "rows.jsonl")}, ChatTemplate: filepath.Join(dir, "chat.jinja"), CacheDir: dir, TextKey: "text",
 		System: system, SequenceLength: min(length+2*len(f.system), r.model.Config.MaxPositions), Tokenizer: data.TokenizerModel,
+		Allow: []string{data.AllowAll},
 	}
 	work := train.Work{Data: s}
 	if r.is(trainerkeys.GRPO) {

@@ -1,0 +1,181 @@
+package data
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+)
+
+// An excluded row is usable, but must not be trained on. It stays in the token or prompt file, so that
+// the numbers of the other rows do not depend on the task or on data.allow, and is in neither split.
+
+// exclusions are the excluded rows of a corpus.
+type exclusions struct {
+	rows       bitset
+	byReason   map[rowcount.Reason]tally
+	candidates int             // rows of the training files
+	repeated   map[uint64]bool // the validation and task rows that excluded rows repeat, by content.words
+}
+
+// rowFlaws is what speaks against training on a row, whatever the other rows are.
+type rowFlaws struct {
+	otherSplit bool // a column assigns it to validation or testing
+	badPrompt  bool
+	unfinished bool
+}
+
+// exclusionRules has the key that keeps the rows of each reason, and the end of "left out 2 of 9 rows".
+var exclusionRules = []struct {
+	reason       rowcount.Reason
+	check, cause string
+}{
+	{rowcount.OtherSplit, AllowLeakedRows, `that a column such as "split" assigns to validation or testing`},
+	{rowcount.Leaked, AllowLeakedRows, "that data.validation or train.task has too"},
+	{rowcount.BadPrompt, AllowBadPrompts, "whose prompt is blank or faulty"},
+	{rowcount.Unfinished, AllowUnfinishedReplies, `whose column "finish_reason" marks the reply as cut off or failed`},
+}
+
+// exclude decides about row number of the training files, and reports whether it is excluded.
+// contents are the forms in which it could repeat a validation or task row.
+func (c *corpus) exclude(number int, where func() string, flaws rowFlaws, contents func() []content) bool {
+	x := &c.excluded
+	x.candidates++
+	var reason rowcount.Reason
+	switch {
+	case flaws.otherSplit && c.enforces(AllowLeakedRows):
+		reason = rowcount.OtherSplit
+	case flaws.badPrompt && c.enforces(AllowBadPrompts):
+		reason = rowcount.BadPrompt
+	case flaws.unfinished && c.enforces(AllowUnfinishedReplies):
+		reason = rowcount.Unfinished
+	case c.evaluated != nil && x.repeatsAny(c.evaluated, contents()):
+		reason = rowcount.Leaked
+	default:
+		return false
+	}
+	if x.byReason == nil {
+		x.byReason = map[rowcount.Reason]tally{}
+	}
+	t := x.byReason[reason]
+	t.merge(tally{1, where()})
+	x.byReason[reason] = t
+	x.rows.set(number)
+	return true
+}
+
+func (x *exclusions) repeatsAny(evaluated *contentSet, contents []content) bool {
+	i := slices.IndexFunc(contents, evaluated.has)
+	if i < 0 {
+		return false
+	}
+	if x.repeated == nil {
+		x.repeated = map[uint64]bool{}
+	}
+	x.repeated[contents[i].words] = true
+	return true
+}
+
+func (x *exclusions) total() (n int) {
+	for _, t := range x.byReason {
+		n += t.rows
+	}
+	return n
+}
+
+func (x *exclusions) addTo(counts *rowcount.Counts) {
+	for reason, t := range x.byReason {
+		counts.LeaveOut(reason, t.rows)
+	}
+}
+
+// leavesNothing reports whether all training rows are excluded.
+func (x *exclusions) leavesNothing() bool { return x.candidates > 0 && x.total() == x.candidates }
+
+// reportExclusions logs the excluded rows. It refuses to go on without most of the data, unless that is the
+// user's own split: the cause is then a wrong column, or a greeting that starts most chats.
+func (c *corpus) reportExclusions() {
+	x := &c.excluded
+	for _, rule := range exclusionRules {
+		t := x.byReason[rule.reason]
+		if t.rows == 0 {
+			continue
+		}
+		rows := fmt.Sprintf("%d of %s %s", t.rows, text.Count(x.candidates, "row"), rule.cause)
+		intended := rule.reason == rowcount.OtherSplit || rule.reason == rowcount.Leaked && t.rows <= 2*len(x.repeated)
+		if x.leavesNothing() || 2*t.rows > x.candidates && !intended {
+			c.gate(rule.check)("too little is left to train on without the %s, such as %s; correct the data", rows, t.first)
+		} else {
+			c.log("warning: "+text.LeftOutRows+"%s, such as %s; to train on them, add %s to data.allow", rows, t.first, rule.check)
+		}
+	}
+}
+
+// protect excludes the training rows that repeat one of contents from the next scan on. It reports whether it has added any.
+func (c *corpus) protect(contents []content) bool {
+	// With an environment, equal prompts are different tasks.
+	if len(contents) == 0 || !c.enforces(AllowLeakedRows) || c.settings.Environment {
+		return false
+	}
+	if c.evaluated == nil {
+		c.evaluated = &contentSet{}
+	}
+	for _, row := range contents {
+		c.evaluated.add(row)
+	}
+	c.evaluated.sort()
+	return true
+}
+
+// findMixedSplits marks the datasets whose rows name several splits, and reports whether it has found a new one.
+// A user who names a file of only test rows means to read them.
+func (c *corpus) findMixedSplits() (found bool) {
+	totals := map[*decoder]splitCounts{}
+	for _, f := range c.files {
+		if x := c.decoderOf(f.source); !f.validation && x.audits[f.path] != nil {
+			total := totals[x]
+			total.merge(x.audits[f.path].splits)
+			totals[x] = total
+		}
+	}
+	for x, total := range totals {
+		if total.isMixed() && !x.mixesSplits && c.enforces(AllowLeakedRows) {
+			x.mixesSplits, found = true, true
+		}
+	}
+	return found
+}
+
+// scanAndExclude scans a second time if only the first could tell which rows to exclude.
+func (c *corpus) scanAndExclude(ctx context.Context, of digestOf) error {
+	if err := c.scan(ctx, of); err != nil {
+		return err
+	}
+	again := c.findMixedSplits()
+	if len(c.settings.Validation) > 0 && c.protect(c.leaks.contents) {
+		again = true
+	}
+	if again {
+		return c.scan(ctx, of)
+	}
+	return nil
+}
+
+// excludeDocument is exclude for the last piece of a document during a scan.
+func (c *corpus) excludeDocument(d *document, check *leakCheck) bool {
+	if d.file.validation {
+		return false
+	}
+	flaws := d.flaws
+	flaws.otherSplit = flaws.otherSplit && c.decoderOf(d.file.source).mixesSplits
+	return c.exclude(c.stats.Documents, d.where, flaws, func() []content { return check.contentsOf(d) })
+}
+
+func (d *document) where() string {
+	if d.Row.JSON() == "" {
+		return d.file.name
+	}
+	return d.Row.Where()
+}
