@@ -93,6 +93,9 @@ func (s Settings) RankEnvironment(logDir string, rank int, inherited []string) (
 	// Connect every algorithm during initialization. Otherwise step 1 allocates and registers buffers while other
 	// communicators' kernels are waiting, and the log shows no connection before then.
 	set("NCCL_RUNTIME_CONNECT", "0", current["NCCL_RUNTIME_CONNECT"] != "0")
+	// Enlarge the threads' stacks during initialization. Otherwise the driver does so at the first launch of each larger
+	// kernel, which can hang beside a running collective.
+	set("NCCL_SET_STACK_SIZE", "1", false)
 	// Keep the network plugin loaded. NCCL 2.29 forgets NCCL_NET_PLUGIN when the last communicator closes.
 	set("NCCL_NET_PLUGIN_REF_COUNT", "1", false)
 	// A rank has more streams than the default 8 hardware queues, and streams that share a queue may serialize.

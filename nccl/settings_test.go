@@ -14,7 +14,8 @@ func TestEnvironmentDefaults(t *testing.T) {
 		"NCCL_DEBUG=INFO",
 		"NCCL_DEBUG_SUBSYS=INIT,BOOTSTRAP,ENV,NET,GRAPH,SHM,P2P",
 		"NCCL_DEBUG_FILE=10%%p/nccl.rank-0007.%h.%p.log",
-		"NCCL_LAUNCH_ORDER_IMPLICIT=1", "NCCL_RUNTIME_CONNECT=0", "NCCL_NET_PLUGIN_REF_COUNT=1", "CUDA_DEVICE_MAX_CONNECTIONS=32",
+		"NCCL_LAUNCH_ORDER_IMPLICIT=1", "NCCL_RUNTIME_CONNECT=0", "NCCL_SET_STACK_SIZE=1",
+		"NCCL_NET_PLUGIN_REF_COUNT=1", "CUDA_DEVICE_MAX_CONNECTIONS=32",
 	}
 	if got := (nccl.Settings{Require: "any"}).Environment("10%p", 7); !slices.Equal(got, want) {
 		t.Errorf("require any: %q", got)

@@ -166,7 +166,7 @@ func TestRunRecordsMemoryOfNCCL(t *testing.T) {
 	testtier.Long(t)
 	m := countingMachine(t, "a800", 2)
 	m.write("run.yaml", fitJob{ranks: 2, model: "qwen2.5-0.5b", strategy: "pipeline", compress: "none"}.config(1024))
-	const want = 2*(16*12+128+100) + 16*12 // two communicators, and one peer
+	const want = 2*(16*12+128+100) + 16*12 + 146 // two communicators, one peer, and the kernels
 	var taken int64
 	for _, rank := range m.expectAllocation().Attempts[0].RankStats {
 		measured, _ := rank.NCCLMemory.Measured.Get()
@@ -183,7 +183,7 @@ func TestRunRecordsMemoryOfNCCL(t *testing.T) {
 	m = countingMachine(t, "bridged", 2)
 	m.environment = append(m.environment, "GOFSDP_LIBNVML=/nowhere")
 	m.write("run.yaml", fitJob{ranks: 2, model: "qwen2.5-0.5b", strategy: "full_shard", compress: "none"}.config(1024))
-	m.expect(1, "train run.yaml", `warning: NCCL took 1\.45 GiB of GPU memory, but the plan allows 294 MiB`)
+	m.expect(1, "train run.yaml", `warning: NCCL took 1\.59 GiB of GPU memory, but the plan allows 440 MiB`)
 }
 
 func TestMIGInstancesAreNotJoined(t *testing.T) {

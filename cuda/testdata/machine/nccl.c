@@ -41,10 +41,19 @@ static void connectPeer(comm_t *c, int use, int direction, int peer, int channel
 
 static ncclResult_t result(comm_t *c) { return c->failed ? CUDA_ERROR : 0; }
 
+// loadKernels takes the code, and the growth of each resident thread's stack beyond CUDA's 1,024 bytes, once per process.
+static void loadKernels(comm_t *c) {
+  static _Atomic int loaded;
+  if (loaded++) return;
+  size_t stacks = (size_t)SMS * 2048 * ((MAJOR == 9 ? 1968 : 1512) - 1024), page = 2 * MIB_BYTES;
+  c->failed = !mockCharge((MAJOR == 9 ? 93 : 42) * MIB_BYTES + (stacks + page - 1) / page * page);
+}
+
 ncclResult_t ncclCommInitRankConfig(ncclComm_t *comm, int ranks, ncclUniqueId id, int rank, ncclConfig_t *config) {
   comm_t *c = *comm = calloc(1, sizeof *c);
   c->ranks = ranks;
   c->rank = rank;
+  loadKernels(c);
   // As in NCCL's logs: 24 channels on A100s and H100s, and 16 with the 8 links of their export models.
   c->channels = LINKS >= 12 ? 24 : LINKS > 0 ? 16 : 4;
   if (c->channels > setting("NCCL_MAX_NCHANNELS", 64)) c->channels = setting("NCCL_MAX_NCHANNELS", 64);

@@ -116,7 +116,7 @@ func (c Choice) HostOverhead(s config.Scaling) int64 {
 func ForProfile(p hardware.Profile) Choice {
 	gpus := &GPUs{profile: &p}
 	if p.GPUMajor > 0 {
-		gpus.Report.Devices = []cuda.Properties{{Name: p.GPU, Major: p.GPUMajor}}
+		gpus.Report.Devices = []cuda.Properties{{Name: p.GPU, Major: p.GPUMajor, SMs: p.SMs}}
 	}
 	return gpus.For(p.Device)
 }

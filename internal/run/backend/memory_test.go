@@ -51,17 +51,28 @@ func TestNCCLMemoryByLinkAndCard(t *testing.T) {
 				t.Setenv(name, value)
 			}
 			s := config.Scaling{Workers: c.ranks, Nodes: 1}
-			if got := choiceOf(CUDA, c.gpu, c.major).NCCLBytes(s, fsdp.Mesh{Within: c.ranks}) / 2 >> 20; got != c.want {
+			if got := sum(choiceOf(CUDA, c.gpu, c.major).ncclBuffers(s, fsdp.Mesh{Within: c.ranks})) / 2 >> 20; got != c.want {
 				t.Errorf("got %d MiB, want %d", got, c.want)
 			}
 		})
 	}
 }
 
+func TestNCCLMemoryIncludesCodeAndStacks(t *testing.T) {
+	s, mesh := config.Scaling{Workers: 2, Nodes: 1}, fsdp.Mesh{Within: 2}
+	for want, c := range map[int64]Choice{
+		42 + 56: choiceOf(CUDA, l4, 8), 42 + 104: choiceOf(CUDA, a100, 8), 93 + 244: choiceOf(CUDA, h100, 9), 0: choiceOf(Sim, l4, 8),
+	} {
+		if got := (c.NCCLBytes(s, mesh) - sum(c.ncclBuffers(s, mesh))) >> 20; got != want {
+			t.Errorf("%s: got %d MiB, want %d", c.gpuName(), got, want)
+		}
+	}
+}
+
 func TestEFAPluginEnlargesNCCLMemory(t *testing.T) {
 	t.Setenv("NCCL_MAX_NCHANNELS", "2") // of the client, not of the cluster
 	p, err := hardware.Load("p5.48xlarge")
-	got := ForProfile(p).NCCLBytes(config.Scaling{Workers: 8, Nodes: 1}, fsdp.Mesh{Within: 8}) / 2 >> 20
+	got := sum(ForProfile(p).ncclBuffers(config.Scaling{Workers: 8, Nodes: 1}, fsdp.Mesh{Within: 8})) / 2 >> 20
 	if want := int64(768 + 256 + 196 + 1024 + 34); err != nil || got != want {
 		t.Errorf("got %d MiB per communicator, want %d (%v)", got, want, err)
 	}

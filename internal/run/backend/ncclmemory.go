@@ -54,21 +54,45 @@ func connectedAxes(mesh fsdp.Mesh) (axes []fsdp.Axis) {
 	return axes
 }
 
-// ncclOverhead lists NCCL's buffers. The simulator allocates none of its own.
+// ncclOverhead lists NCCL's kernels and buffers. The simulator allocates none of its own.
 func (c Choice) ncclOverhead(s config.Scaling, mesh fsdp.Mesh) []Overhead {
-	rows := c.ncclOverheadOnNodes(s, mesh)
+	buffers := c.ncclBuffers(s, mesh)
+	if c.Kind != CUDA || buffers == nil {
+		return buffers
+	}
+	return append([]Overhead{{Bytes: c.ncclKernelBytes(), Use: "NCCL's code and stacks"}}, buffers...)
+}
+
+// ncclKernelBytes is NCCL's machine code, and the stack that its largest kernel needs beyond CUDA's default,
+// which the driver reserves for every resident thread. The sizes are cuobjdump's, for sm_80 and sm_90.
+func (c Choice) ncclKernelBytes() int64 {
+	const defaultStack, maxThreadsPerSM = 1024, 2048
+	card := hardware.ForGPU("")
+	if devices := c.GPUs.Report.Devices; len(devices) > 0 {
+		d := devices[0]
+		card = hardware.ForGPUs(hardware.GPUs{Name: d.Name, Major: d.Major, Minor: d.Minor, SMs: d.SMs})
+	}
+	code, stack := int64(42<<20), int64(1512)
+	if card.GPUMajor >= 9 {
+		code, stack = 93<<20, 1968
+	}
+	return code + wholePages((stack-defaultStack)*maxThreadsPerSM*int64(card.SMs))
+}
+
+func (c Choice) ncclBuffers(s config.Scaling, mesh fsdp.Mesh) []Overhead {
+	rows := c.ncclBuffersOnNodes(s, mesh)
 	// If this machine has a GPU for every rank, all nodes may run here. NCCL then sees a single one.
 	if s.Nodes > 1 && c.GPUs.profile == nil && len(c.GPUs.Report.Devices) >= s.Workers {
 		s.Nodes = 1
-		if here := c.ncclOverheadOnNodes(s, mesh); sum(here) > sum(rows) {
+		if here := c.ncclBuffersOnNodes(s, mesh); sum(here) > sum(rows) {
 			return here
 		}
 	}
 	return rows
 }
 
-// ncclOverheadOnNodes is ncclOverhead if each node is a machine.
-func (c Choice) ncclOverheadOnNodes(s config.Scaling, mesh fsdp.Mesh) []Overhead {
+// ncclBuffersOnNodes is ncclBuffers if each node is a machine.
+func (c Choice) ncclBuffersOnNodes(s config.Scaling, mesh fsdp.Mesh) []Overhead {
 	comms := communicators(mesh)
 	if comms == 0 {
 		return nil
