@@ -58,7 +58,11 @@ type ServerComparison struct {
 	SameAnswers  int `json:"same_answers"`
 	SavedCorrect int `json:"saved_correct"`
 	TaskChange
+	Graded *GradedScore `json:"graded,omitempty"` // its Before is that of the saved replies
 }
+
+// OtherModel is the cause of a ServerFinding that fails the check.
+const OtherModel = "model"
 
 // ServerFinding is the likely cause of a difference.
 type ServerFinding struct {

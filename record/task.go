@@ -1,7 +1,9 @@
 package record
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 )
@@ -69,8 +71,12 @@ type WrongAnswer struct {
 	CutOff  bool     `json:"cut_off,omitempty"` // a limit ended the reply
 }
 
-// Err returns an error if the accuracy is below MinAccuracy. A nil Task passes.
+// Err returns an error if a server has another model, or the accuracy is below MinAccuracy. A nil Task passes.
 func (t *Task) Err() error {
+	isOtherModel := func(f ServerFinding) bool { return f.Cause == OtherModel }
+	if t != nil && t.Server != nil && slices.ContainsFunc(t.Server.Warnings, isOtherModel) {
+		return errors.New("the server's replies differ from the saved ones by more than rounding explains; see the warning above")
+	}
 	if t == nil || t.Score.Accuracy >= t.MinAccuracy {
 		return nil
 	}

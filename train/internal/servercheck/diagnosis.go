@@ -26,7 +26,7 @@ const (
 	causeNoStop     = "no_stop"
 	causeToolParser = "tool_parser"
 	causeSampling   = "sampling"
-	causeModel      = "model"
+	causeModel      = record.OtherModel
 	causeRounding   = "rounding"
 
 	causeReasoningParser = "reasoning_parser"
@@ -38,10 +38,6 @@ const (
 const (
 	// maxRepeatedRows bounds the rows that are sent again at temperature 0.
 	maxRepeatedRows = 32
-	// roundingShare is the share of short replies that other kernels and precisions may change.
-	roundingShare = 0.05
-	// One changed token derails the rest of a reply, so roundingShare holds only up to this length.
-	shortReplyBytes = 200
 )
 
 // diagnosis collects the findings about the answered rows.
@@ -207,19 +203,20 @@ func (d diagnosis) checkDecoding(ctx context.Context) error {
 			changed++
 		}
 	}
-	if changed > 1+2*unstable {
+	g := greedyReplies{repeated: first, doubtful: len(doubtful), serverSamples: changed > 1+2*unstable}
+	if g.serverSamples {
 		d.reportSampling(changed, first)
 	}
 	others := d.explainDroppedTokens(filter(first, row.isDoubtful), len(first))
-	if differing := d.explainReorderedArguments(filter(others, row.differsFromSaved), len(first)); differing != nil {
-		d.reportGreedyDifference(differing, len(differing)*len(doubtful)/len(sample))
+	if g.differing = d.explainReorderedArguments(filter(others, row.differsFromSaved), len(first)); g.differing != nil {
+		d.reportGreedyDifference(g)
 	}
 	return nil
 }
 
 func (d diagnosis) reportSampling(changed int, greedy []row) {
 	evidence := fmt.Sprintf("%d of %d repeated rows get another answer at temperature 0", changed, len(greedy))
-	if a := compareWithSaved(greedy); a != nil {
+	if a := d.compareWithSaved(greedy); a != nil {
 		evidence += fmt.Sprintf(", where %d agree with the saved replies", a.SameAnswers)
 	}
 	if d.Task.IsFreeText() {
@@ -232,30 +229,6 @@ func (d diagnosis) reportSampling(changed int, greedy []row) {
 		"give llama-server --temp 0",
 		"give Ollama PARAMETER top_k 1",
 	))
-}
-
-// reportGreedyDifference reports rows that differ even at temperature 0. estimate is their number among all rows.
-func (d diagnosis) reportGreedyDifference(rows []row, estimate int) {
-	a, r := d.result.Against, rows[0]
-	evidence := fmt.Sprintf("about %d of %s differ at temperature 0, such as %s, with %.60q instead of %.60q",
-		estimate, text.Count(a.Rows, "row"), r.Where, r.verdict.Answer, r.saved.Answer)
-	short := filter(rows, func(r row) bool { return len(r.saved.Reply) <= shortReplyBytes })
-	tooMany := estimate > 1 && float64(estimate) > roundingShare*float64(a.Rows)
-	beyondRounding := tooMany && !d.Task.IsFreeText() && (2*len(short) > len(rows) || a.Interval[1] < 0)
-	switch {
-	case len(filter(rows, row.hasRebuiltTools)) == len(rows):
-		d.note(causeToolSchema, "servers reorder the keys of these tool schemas, and %s", evidence)
-	case (beyondRounding || a.Interval[1] < 0) && len(filter(rows, d.hasResizedImage)) == len(rows):
-		d.warn(causeImageFilter, "the server may resize images with another filter, as llama-server does: %s%s", evidence, text.Remedies(
-			"resize them first, with the function in the run's serving.md",
-			"check that the server has this export and no repetition penalty",
-		))
-	case beyondRounding:
-		d.warn(causeModel, "the server has a repetition penalty or other weights: %s; set the penalty to 1, "+
-			"and check that the model is this export, with its adapter and without quantization", evidence)
-	default:
-		d.note(causeRounding, "%s; rounding can change close choices and long replies", evidence)
-	}
 }
 
 func (d diagnosis) hasResizedImage(r row) bool {

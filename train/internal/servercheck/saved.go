@@ -93,13 +93,18 @@ func readSaved(file string) (map[rowKey][]*task.Verdict, error) {
 }
 
 // compareWithSaved returns nil if no row has a saved reply.
-func compareWithSaved(answered []row) *record.ServerComparison {
+func (c Check) compareWithSaved(answered []row) *record.ServerComparison {
 	paired := filter(answered, func(r row) bool { return r.saved != nil })
 	if paired == nil {
 		return nil
 	}
 	var before, after []bool
+	var indices []int
+	var saved, served []*task.Verdict
 	for _, r := range paired {
+		indices = append(indices, r.index)
+		saved = append(saved, r.saved)
+		served = append(served, r.verdict)
 		before = append(before, r.saved.Correct)
 		after = append(after, r.verdict.Correct)
 	}
@@ -108,5 +113,6 @@ func compareWithSaved(answered []row) *record.ServerComparison {
 		SameAnswers:  len(paired) - len(filter(paired, row.differsFromSaved)),
 		SavedCorrect: len(filter(paired, func(r row) bool { return r.saved.Correct })),
 		TaskChange:   task.PairedChange(before, after),
+		Graded:       c.Task.CompareVerdicts(indices, saved, served),
 	}
 }

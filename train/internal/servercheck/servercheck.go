@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/training/openai"
+	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/task"
 )
@@ -93,7 +94,7 @@ func (c Check) Run(ctx context.Context, replies io.Writer) (*record.Task, error)
 	}
 	answered := filter(rows, row.answered)
 	result.Server = &record.ServerCheck{
-		URL: c.URL, Model: c.Model, Unanswered: len(rows) - len(answered), Against: compareWithSaved(answered),
+		URL: c.URL, Model: c.Model, Unanswered: len(rows) - len(answered), Against: c.compareWithSaved(answered),
 		Warnings: []record.ServerFinding{}, Notes: []record.ServerFinding{},
 	}
 	if failure == nil { // a part of the rows can neither pass nor fail the threshold
@@ -167,6 +168,9 @@ func (c Check) print(result *record.Task) {
 		c.Log("  saved accuracy: %.1f%% (%d of %d)", 100*float64(a.SavedCorrect)/float64(a.Rows), a.SavedCorrect, a.Rows)
 		c.Log("  paired difference: %+.1f points (95%% CI %+.1f to %+.1f); %d improved, %d regressed",
 			100*a.Difference, 100*a.Interval[0], 100*a.Interval[1], a.Improved, a.Regressed)
+		if g := a.Graded; g != nil && g.Before != nil {
+			c.Log("  %s: %s saved, and %s served", g.Metric, score.Format(g.Metric, *g.Before), score.Format(g.Metric, g.Value))
+		}
 		if a.Rows < result.Examples {
 			c.Log("  not in that file: %s", text.Count(result.Examples-a.Rows, "row"))
 		}

@@ -143,8 +143,47 @@ func TestDiagnosis(t *testing.T) {
 			must(t, err)
 			s := result.Server
 			if causes(s.Warnings) != c.warning || causes(s.Notes) != c.note || s.Against.SameAnswers != c.correct ||
-				s.Against.Regressed != 10-c.correct || (result.Err() == nil) != (c.correct >= 5) {
+				s.Against.Regressed != 10-c.correct || (result.Err() == nil) != (c.correct >= 5 && c.warning != "model") {
 				t.Errorf("got %+v, %+v", s, s.Against)
+			}
+		})
+	}
+}
+
+func TestOtherWeightsFailOnFreeText(t *testing.T) {
+	const start = "The number that you have written in your message, and which I will now repeat for you, is "
+	const expected = start + "%s and it stands there alone."
+	saved := func(r gjson.Result) string { return start + digit(r) + " and it stands there alone, I think." }
+	for name, c := range map[string]struct {
+		reply    func(gjson.Result) string
+		evidence string // empty if the check passes
+	}{
+		"late differences of equal quality": {func(r gjson.Result) string {
+			return start + digit(r) + " and it stands there alone, I " + []string{"guess so.", "say."}[digit(r)[0]%2]
+		}, ""},
+		"early differences of equal quality": {func(r gjson.Result) string {
+			return "The" + []string{"\t, ", "y"}[digit(r)[0]%2] + start[3:] + digit(r) + " and it stands there alone" + []string{", so I do think, yes.", "."}[digit(r)[0]%2]
+		}, "diverge once in 5 tokens"},
+		"late differences of lower quality": {func(r gjson.Result) string { return start + "unknown" }, "chrF is"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var rows string
+			for i := range 10 {
+				rows += fmt.Sprintf(`{"messages": [{"role": "user", "content": "%d"}, {"role": "assistant", "content": %q}]}`+"\n",
+					i, fmt.Sprintf(expected, fmt.Sprint(i)))
+			}
+			setUp(t, rows)
+			_, err := evaluate(t, train.Server{Model: "tuned"}, func(r gjson.Result) response { return response{content: saved(r)} })
+			must(t, err)
+			result, err := evaluate(t, train.Server{Model: "tuned", Against: "replies.jsonl"}, func(r gjson.Result) response {
+				return response{content: c.reply(r)}
+			})
+			must(t, err)
+			result.MinAccuracy = 0
+			s, passes := result.Server, c.evidence == ""
+			if (result.Err() == nil) != passes || passes && causes(s.Notes) != "rounding" ||
+				!passes && !strings.Contains(s.Warnings[0].Message, c.evidence) {
+				t.Errorf("got %+v, and %v", s, result.Err())
 			}
 		})
 	}

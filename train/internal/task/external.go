@@ -41,6 +41,31 @@ func (v *Verdict) SameAnswer(other *Verdict) bool {
 // PairedChange compares which examples two sets of replies got right.
 func PairedChange(before, after []bool) record.TaskChange { return *pairedChange(before, after) }
 
+// CompareVerdicts returns the graded score of after and its paired change from before, or nil if the task has
+// none. Both have a verdict for each of the examples with these indices.
+func (t *Task) CompareVerdicts(indices []int, before, after []*Verdict) *record.GradedScore {
+	paired := *t
+	paired.examples = make([]example, len(indices))
+	for k, i := range indices {
+		paired.examples[k] = t.examples[i]
+	}
+	return paired.Result(paired.outcomeOf(before), paired.outcomeOf(after), 0).Graded
+}
+
+func (t *Task) outcomeOf(verdicts []*Verdict) *Outcome {
+	o := &Outcome{}
+	var got []score.Answer
+	for _, v := range verdicts {
+		o.correct = append(o.correct, v.Correct)
+		o.answers = append(o.answers, reply{text: v.Answer})
+		got = append(got, parseAnswer(v.Answer))
+	}
+	o.replies = o.answers
+	want, _ := t.wanted()
+	t.summarize(o, want, got)
+	return o
+}
+
 // ScoreServed scores a server's replies to the examples with these indices, of which there is at least one.
 // The result has no probabilities.
 func (t *Task) ScoreServed(indices []int, served []openai.Reply) (*record.Task, []Verdict) {
