@@ -107,7 +107,7 @@ func (v *videoFiles) warn(path string, info videofile.Info, log func(string, ...
 	}
 	v.warned[path] = true
 	if len(v.warned) > maxWarnings {
-		log("warning: more videos are HDR or have a variable frame rate, and are not named")
+		log("warning: more videos are read differently than a player shows them, and are not named")
 		return
 	}
 	for _, warning := range warnings {
@@ -147,7 +147,14 @@ func (t *ImageTable) openVideoFile(ctx context.Context, path string, o chat.Vide
 		return nil, err
 	}
 	t.files.warn(path, info, log)
-	return f, t.clip(f.Image).Check()
+	clip := t.clip(f.Image)
+	if err := clip.Check(); err != nil {
+		return nil, err
+	}
+	if err = t.files.decoder().Probe(ctx, clip); err != nil && !videofile.IsBadFile(err) {
+		err = decoderError{err}
+	}
+	return f, err
 }
 
 // clip returns what decoding the video file m needs.

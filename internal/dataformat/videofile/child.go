@@ -31,10 +31,11 @@ const bootstrap = `import os, sys; sys.path[:] = filter(None, sys.path); exec(co
 
 // request is a line to a child. decoder.py has a TypedDict with the same fields.
 type request struct {
-	Op        string `json:"op"`   // scan or decode
-	Path      []byte `json:"path"` // which need not be UTF-8
-	Indices   []int  `json:"indices"`
-	FirstTime *int64 `json:"first_time"`
+	Op        string    `json:"op"`   // scan, probe or decode
+	Path      []byte    `json:"path"` // which need not be UTF-8
+	Indices   []int     `json:"indices"`
+	FirstTime *int64    `json:"first_time"`
+	Timeline  *Timeline `json:"timeline"`
 
 	MaxFrames      int     `json:"max_frames"`
 	MaxFramePixels int     `json:"max_frame_pixels"`
@@ -55,6 +56,8 @@ type reply struct {
 
 	Info                  Info
 	Packets, HeaderFrames int
+	BlankPackets          int     // that hold only zeros
+	LastTime, HeaderTime  float64 // in seconds: of the last packet, and the file's duration
 	CountPixels           float64 // that must be decoded to count the frames
 }
 
@@ -225,9 +228,9 @@ func (p *pool) attempt(ctx context.Context, c *child, q request, use func(int, p
 	case err == nil || errors.Is(err, ErrNoDecoder):
 		return r, err
 	case limited.Err() != nil:
-		return r, badFilef("reading the video took longer than the limit of %v; %s", p.limits.timeout, convertAdvice)
+		return r, badFilef("%w longer than the limit of %v; %s", errSlow, p.limits.timeout, convertAdvice)
 	case signal == syscall.SIGPROF:
-		return r, badFilef("reading the video took more than the limit of %v of CPU time; %s", p.limits.cpuTime, convertAdvice)
+		return r, badFilef("%w more than the limit of %v of CPU time; %s", errSlow, p.limits.cpuTime, convertAdvice)
 	case slices.Contains([]syscall.Signal{syscall.SIGSEGV, syscall.SIGBUS, syscall.SIGABRT, syscall.SIGFPE, syscall.SIGILL}, signal):
 		return r, badFilef("the video crashed the decoder (%v); replace it, or %s", signal, convertAdvice)
 	case signal > 0 && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.EPIPE)):

@@ -59,7 +59,7 @@ func TestPyAVChildFailures(t *testing.T) {
 	testvideo.Need(t)
 	f := testvideo.Lossless(moving(filepath.Join(t.TempDir(), "a.mp4"), 8))
 	testvideo.Encode(t, f)
-	d, warnings := testDecoder(t, defaultLimits)
+	d, _ := testDecoder(t, defaultLimits)
 	c := scanned(t, d, f.Path, 0, 1)
 
 	signalChild(t, d, syscall.SIGKILL) // is not the file's fault
@@ -74,11 +74,8 @@ func TestPyAVChildFailures(t *testing.T) {
 	c = scanned(t, d, f.Path, 2, 3)
 	signalChild(t, d, syscall.SIGSTOP)
 	d.children.limits.timeout = 10 * time.Millisecond
-	got := framesOf(t, d, c)
-	if want := "are black, because reading the video took longer than the limit of 10ms"; slices.Max(got[1]) != 0 ||
-		len(*warnings) != 1 || !strings.Contains((*warnings)[0], want) {
-		t.Errorf("got %q, want black frames and %q", *warnings, want)
-	}
+	_, err = d.Frames(c)
+	wantBadFile(t, err, "a.mp4: reading the video took longer than the limit of 10ms")
 	d.children.limits = defaultLimits
 
 	scanned(t, d, f.Path)
@@ -178,8 +175,12 @@ func TestPyAVRandomDamageCostsAtMostTheFile(t *testing.T) {
 			if err == nil {
 				choice, err = info.Choose(Sampling{FPS: 2, MaxFrames: 8})
 			}
+			clip := Clip{f.Path, info, choice.Indices, 28, 28}
 			if err == nil {
-				frames := framesOf(t, d, Clip{f.Path, info, choice.Indices, 28, 28})
+				err = d.Probe(t.Context(), clip)
+			}
+			if err == nil {
+				frames := framesOf(t, d, clip)
 				if slices.ContainsFunc(frames, func(frame []byte) bool { return len(frame) != 3*28*28 }) {
 					t.Errorf("%s, round %d: a frame is missing", f.Path, round)
 				}

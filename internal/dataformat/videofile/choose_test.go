@@ -34,10 +34,10 @@ func TestChooseMatchesQwenVLUtils(t *testing.T) {
 func TestChooseLimits(t *testing.T) {
 	hour := Info{Frames: 108_000, Rate: 30, Width: 1920, Height: 1080, KeyDistance: 125}
 	for want, s := range map[string]Sampling{
-		"": {FPS: 2, MaxFrames: 32},
+		"": {FPS: 2, MaxFrames: 128},
 		"770 frames were requested, but the video allows 2 to 768; correct nframes": {Count: 770},
 		"allows 2 to 768; correct data.videos.max_frames":                           {FPS: 2, MaxFrames: 1000},
-		"would decode 33.2 billion pixels, more than the limit of 10 billion":       {FPS: 2, MaxFrames: 128},
+		"would decode 66.4 billion pixels, more than the limit of 35 billion":       {FPS: 2, MaxFrames: 256},
 		"fewer than two frames of the video, which lasts 3600.00 s":                 {FPS: 2, MaxFrames: 32, Start: new(4000.0)},
 	} {
 		_, err := hour.Choose(s)

@@ -30,10 +30,11 @@ func checkContainer(f io.ReaderAt, size int64) (sized bool, _ error) {
 		if length := binary.LittleEndian.Uint32(head[4:]); length != 0 && length != 1<<32-1 {
 			declared = uint64(length) // some writers count the 8 bytes of this header too
 		}
+	case hasAt(0, "FLV"), hasAt(0, "GIF8"):
 	case hasAt(0, "version https://git-lfs"):
 		return false, badFilef("the file is a Git LFS pointer, not a video; run git lfs pull")
 	default:
-		return false, badFilef("the video is not an MP4, MOV, WebM, Matroska or AVI file; %s", convertAdvice)
+		return false, badFilef("the video is not an MP4, MOV, WebM, Matroska, AVI, FLV or GIF file; %s", convertAdvice)
 	}
 	if declared > uint64(size) {
 		return false, badFilef("the video is incomplete: it has %d of at least %d bytes; copy or download it again", size, declared)

@@ -3,6 +3,7 @@ package videofile
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -30,8 +31,31 @@ func (c Clip) Check() error {
 	return nil
 }
 
+// Probe returns an error that IsBadFile unless one of a clip's frames can be decoded. It is much cheaper than Frames.
+func (d *Decoder) Probe(ctx context.Context, c Clip) error {
+	key := c.key()
+	if _, known := d.decodable.Load(key); known || c.Indices[0] == 0 && !c.Info.BadStart { // the scan has decoded that frame
+		return nil
+	}
+	r, err := d.children.call(ctx, c.request("probe"), nil)
+	if err == nil && r.Problem != "" {
+		return undecodable(r.Problem)
+	} else if err == nil {
+		d.decodable.Store(key, true)
+	}
+	return err
+}
+
+func (c Clip) request(op string) request {
+	return request{Op: op, Path: []byte(c.Path), Indices: c.Indices, FirstTime: c.Info.FirstTime, Timeline: c.Info.Timeline}
+}
+
+func undecodable(problem string) error {
+	return badFilef("none of the chosen frames can be decoded, because the video is damaged (%.200q); replace it", problem)
+}
+
 // Frames returns an image for each of c.Indices, with three bytes per pixel, row after row. Callers share them, and must
-// not write to them. Damage is no error: the last good frame replaces each damaged one.
+// not write to them. The last good frame replaces each damaged one. It is an error if there is none.
 func (d *Decoder) Frames(c Clip) ([][]byte, error) {
 	if err := c.Check(); err != nil {
 		return nil, fmt.Errorf("%s: %w", c.Path, err)
@@ -48,8 +72,7 @@ func (d *Decoder) decode(ctx context.Context, c Clip) ([][]byte, error) {
 		return nil, err
 	}
 	frames := make([][]byte, len(c.Indices))
-	q := request{Op: "decode", Path: []byte(c.Path), Indices: c.Indices, FirstTime: c.Info.FirstTime}
-	r, err := d.children.call(ctx, q, func(index int, frame pixels.Raw) {
+	r, err := d.children.call(ctx, c.request("decode"), func(index int, frame pixels.Raw) {
 		frame.Orientation = c.Info.Orientation
 		resized := frame.Resize(c.Width, c.Height)
 		if &resized[0] == &frame.RGB[0] {
@@ -65,26 +88,22 @@ func (d *Decoder) decode(ctx context.Context, c Clip) ([][]byte, error) {
 	if err := d.verify(ctx, c.Path, c.Info); err != nil {
 		return nil, err
 	}
-	repeated := fillGaps(frames, 3*c.Width*c.Height)
+	problem := cmp.Or(r.Problem, "frames are missing")
+	good := slices.IndexFunc(frames, func(f []byte) bool { return f != nil })
+	if good < 0 || errors.Is(err, errSlow) { // a slow file may be intact
+		return nil, fmt.Errorf("%s: %w", c.Path, cmp.Or(err, undecodable(problem)))
+	}
+	repeated := fillGaps(frames, frames[good])
 	if warn := d.count(c.Path, repeated, r.Seconds); warn != nil {
-		cause := cmp.Or(err, fmt.Errorf("the video is damaged (%.200q); replace it", cmp.Or(r.Problem, "frames are missing")))
-		effect := fmt.Sprintf("%d of its %d chosen frames repeat the last good one", repeated, len(frames))
-		if repeated == len(frames) {
-			effect = "all its chosen frames are black"
-		}
-		warn(text.Safef("%s: %s, because %v", c.Path, effect, cause))
+		cause := cmp.Or(err, fmt.Errorf("the video is damaged (%.200q); replace it", problem))
+		warn(text.Safef("%s: %d of its %d chosen frames repeat the last good one, because %v", c.Path, repeated, len(frames), cause))
 	}
 	return frames, nil
 }
 
-// fillGaps replaces each nil frame by the one before it, or else by the first good one, or else by a black one of this size.
-func fillGaps(frames [][]byte, size int) (gaps int) {
-	var last []byte
-	if good := slices.IndexFunc(frames, func(f []byte) bool { return f != nil }); good >= 0 {
-		last = frames[good]
-	} else {
-		last = make([]byte, size)
-	}
+// fillGaps replaces each nil frame by the one before it, or else by first.
+func fillGaps(frames [][]byte, first []byte) (gaps int) {
+	last := first
 	for k := range frames {
 		if frames[k] == nil {
 			frames[k] = last

@@ -6,8 +6,10 @@ It reads requests as JSON lines, and answers with the lines of child.go's `reply
 from __future__ import annotations
 
 import base64
+import bisect
 import contextlib
 import errno
+import itertools
 import json
 import os
 import queue
@@ -21,6 +23,8 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple, TypedDict
 
 OLDEST_PYAV, NEWEST_TESTED_PYAV = 18, 19
+MAX_DRIFT = 0.5  # seconds; scan.go has it too
+MAX_RESAMPLED_RATE = 120
 HDR_TRANSFERS = (16, 18)  # PQ and HLG, in ITU-T H.273
 
 # The signs of a display matrix's (a, b, c, d), and the EXIF orientation that has the same effect.
@@ -39,11 +43,17 @@ replies = os.fdopen(os.dup(1), "wb")
 os.dup2(2, 1)  # what a library prints is no reply
 
 
+class Timeline(TypedDict):
+    Origin: float
+    Step: float
+
+
 class Request(TypedDict):
     op: str
     path: str  # in base64
     indices: list[int]
     first_time: int | None
+    timeline: Timeline | None
     max_frames: int
     max_frame_pixels: int
     max_pixels: float
@@ -55,6 +65,7 @@ class Packet(NamedTuple):
     time: int  # of presentation; of decoding if the file has no other
     is_key: bool
     is_shown: bool
+    is_blank: bool  # only zeros, as in the unwritten part of a download
 
 
 class Unusable(Exception):
@@ -83,7 +94,7 @@ def open_stream(request: Request) -> Iterator[Any]:
         av.open(
             file,
             "r",
-            container_options={"format_whitelist": "mov,matroska,avi", "protocol_whitelist": "none"},
+            container_options={"format_whitelist": "mov,matroska,avi,flv,gif", "protocol_whitelist": "none"},
             options={"max_pixels": max_pixels, "threads": "1"},
             io_open=refuse_other_file,
             **({"metadata_errors": "ignore"} if pyav_major() < 19 else {}),
@@ -97,12 +108,18 @@ def open_stream(request: Request) -> Iterator[Any]:
         if stream.codec_context is None:
             raise Unusable("PyAV has no decoder for its codec")
         stream.codec_context.thread_count = 1
-        stream.codec_context.options = {"max_pixels": max_pixels, "err_detect": "explode"}
+        # Without err_detect=explode, which fails intact clips that were cut from a stream with open GOPs.
+        stream.codec_context.options = {"max_pixels": max_pixels}
         yield stream
 
 
 def demux(stream: Any) -> Iterator[Any]:
     return (packet for packet in stream.container.demux(stream) if packet.size > 0)
+
+
+def is_blank(packet: Any) -> bool:
+    data = memoryview(packet)
+    return len(data) >= 8 and not any(data[:8]) and not bytes(data).strip(b"\0")
 
 
 def list_packets(stream: Any, limit: int) -> tuple[list[Packet], bool]:
@@ -113,7 +130,7 @@ def list_packets(stream: Any, limit: int) -> tuple[list[Packet], bool]:
     for packet in demux(stream):
         is_timed = is_timed and packet.pts is not None
         when = packet.dts if packet.pts is None or stream.container.format.name == "avi" else packet.pts
-        packets.append(Packet(when or 0, packet.is_keyframe, not packet.is_discard))
+        packets.append(Packet(when or 0, packet.is_keyframe, not packet.is_discard, is_blank(packet)))
         if len(packets) > limit:
             break
     times = [p.time for p in packets if p.is_shown]
@@ -158,6 +175,9 @@ def scan(request: Request, reply: dict[str, Any]) -> None:
         packets, is_timed = list_packets(stream, request["max_frames"])
         reply.update(Packets=len(packets), HeaderFrames=stream.frames if stream.container.format.name != "avi" else 0)
         rate, tick = float(stream.average_rate or 0), float(stream.time_base)
+        origin, duration = ((t or 0) / av.time_base for t in (stream.container.start_time, stream.container.duration))
+        reply.update(HeaderTime=duration, LastTime=max((p.time for p in packets), default=0) * tick)
+        reply.update(BlankPackets=0 if stream.codec_context.name == "rawvideo" else sum(p.is_blank for p in packets))
     reply["CountPixels"] = 0 if is_timed else len(packets) * pixels
     if len(packets) > request["max_frames"] or reply["CountPixels"] > request["max_pixels"]:
         return
@@ -170,6 +190,7 @@ def scan(request: Request, reply: dict[str, Any]) -> None:
             raise Unusable(errors[0] if errors else "it has no frames")
         reply.update(Width=first.width, Height=first.height)
         info: dict[str, Any] = {"Orientation": orientation(first), "HDR": first.color_trc in HDR_TRANSFERS}
+        info.update(PixelAspect=float(stream.sample_aspect_ratio or 1), BadStart=bool(errors) or first.is_corrupt)
         to_rgb(first, av.video.reformatter.VideoReformatter())  # not all pixel formats can be converted
         times = sorted(p.time for p in packets if p.is_shown)
         if is_timed and first.pts is not None:
@@ -184,7 +205,17 @@ def scan(request: Request, reply: dict[str, Any]) -> None:
         measured = (len(times) - 1) / ((times[-1] - times[0]) * tick)
         if not rate or rate * tick == 1 and rate > 1.5 * measured:  # the header gives only the unit of time
             rate = measured
-        info.update(Drift=max(abs((t - times[0]) * tick - i / rate) for i, t in enumerate(times)))
+        drift = max(abs((t - times[0]) * tick - i / rate) for i, t in enumerate(times))
+        if "FirstTime" not in info:
+            info.update(Drift=drift)
+        elif drift > MAX_DRIFT or times[0] * tick - origin > MAX_DRIFT:
+            if drift > MAX_DRIFT:
+                periods = sorted(b - a for a, b in itertools.pairwise(times))
+                rate = min(max(rate, 1 / tick / periods[len(periods) // 2]), MAX_RESAMPLED_RATE)
+            origin = min(origin / tick, times[0])
+            info.update(Frames=round((times[-1] - origin) * tick * rate) + 1, Timeline=Timeline(Origin=origin, Step=1 / rate / tick))
+            if info["Frames"] > request["max_frames"]:
+                raise Unusable("its timestamps span too many frames")
     reply["Info"] = {**info, "Rate": rate}
 
 
@@ -209,8 +240,7 @@ def decode(request: Request, reply: dict[str, Any]) -> None:
     """Sends each requested frame that is undamaged."""
     reformatter = av.video.reformatter.VideoReformatter()
     errors: list[str] = []
-    start = request["first_time"]
-    for index, frame in counted_frames(request, errors) if start is None else timed_frames(request, start, errors):
+    for index, frame in requested_frames(request, errors):
         if frame.width * frame.height > request["max_frame_pixels"]:
             errors.append("a frame has too many pixels")
             continue
@@ -220,6 +250,18 @@ def decode(request: Request, reply: dict[str, Any]) -> None:
         replies.flush()
     if errors:
         reply["Problem"] = errors[0]
+
+
+def probe(request: Request, reply: dict[str, Any]) -> None:
+    """Reports a problem unless one of the requested frames can be decoded."""
+    errors: list[str] = []
+    if next(requested_frames(request, errors), None) is None:
+        reply["Problem"] = errors[0] if errors else "frames are missing"
+
+
+def requested_frames(request: Request, errors: list[str]) -> Iterator[tuple[int, Any]]:
+    start = request["first_time"]
+    return counted_frames(request, errors) if start is None else timed_frames(request, start, errors)
 
 
 def counted_frames(request: Request, errors: list[str]) -> Iterator[tuple[int, Any]]:
@@ -237,16 +279,31 @@ def timed_frames(request: Request, start: int, errors: list[str]) -> Iterator[tu
     with open_stream(request) as stream:
         packets, _ = list_packets(stream, request["max_frames"])
     times = sorted(p.time for p in packets if p.is_shown and p.time >= start)
-    wanted = {times[index]: index for index in request["indices"] if index < len(times)}
+    wanted: dict[int, list[int]] = {}
+    for index in request["indices"]:
+        if (position := shown_at(index, times, request["timeline"])) < len(times):
+            wanted.setdefault(times[position], []).append(index)
+    if request["op"] == "probe" and wanted:  # try first the frame that is nearest after a key frame
+        keys = [start, *sorted(p.time for p in packets if p.is_key and p.time > start)]
+        nearest = min(wanted, key=lambda t: t - keys[bisect.bisect_right(keys, t) - 1])
+        yield from timed_frames({**request, "op": "decode", "indices": wanted[nearest]}, start, [])
     # Some key frames only begin a gradual refresh, or refer to earlier frames, so later passes start earlier.
     for keys_back in (1, 2, len(packets)):
         if wanted and (keys_back <= 2 or not errors):
             with open_stream(request) as stream:
                 for frame in decode_runs(stream, needed_runs(packets, wanted, keys_back), wanted, errors):
-                    yield wanted.pop(frame.pts), frame
+                    for index in wanted.pop(frame.pts):
+                        yield index, frame
 
 
-def needed_runs(packets: list[Packet], wanted: dict[int, int], keys_back: int) -> list[range]:
+def shown_at(index: int, times: list[int], timeline: Timeline | None) -> int:
+    """Returns the position in times of the frame that a player shows in the middle of that index's period."""
+    if timeline is None:
+        return index
+    return max(bisect.bisect_left(times, timeline["Origin"] + (index + 0.5) * timeline["Step"]) - 1, 0)
+
+
+def needed_runs(packets: list[Packet], wanted: dict[int, list[int]], keys_back: int) -> list[range]:
     """Returns the disjoint ranges of packets that the frames at the wanted times depend on."""
     keys: list[int] = []
     runs: list[range] = []
@@ -262,10 +319,11 @@ def needed_runs(packets: list[Packet], wanted: dict[int, int], keys_back: int) -
     return runs
 
 
-def decode_runs(stream: Any, runs: list[range], wanted: dict[int, int], errors: list[str]) -> Iterator[Any]:
+def decode_runs(stream: Any, runs: list[range], wanted: dict[int, list[int]], errors: list[str]) -> Iterator[Any]:
     """Yields the wanted frames, apart from those that are decoded between an error and the next key frame."""
     codec, packets = stream.codec_context, enumerate(demux(stream))
     damaged: set[int] = set()
+    follows_corrupt = False
 
     def feed(packet: Any) -> list[Any] | None:
         try:
@@ -275,10 +333,14 @@ def decode_runs(stream: Any, runs: list[range], wanted: dict[int, int], errors: 
             return None
 
     def usable(frames: list[Any] | None) -> Iterator[Any]:
-        return (f for f in frames or () if f.pts in wanted and f.pts not in damaged and not f.is_corrupt)
+        nonlocal follows_corrupt
+        for frame in frames or ():
+            follows_corrupt = frame.is_corrupt or follows_corrupt and not frame.key_frame
+            if frame.pts in wanted and frame.pts not in damaged and not follows_corrupt:
+                yield frame
 
     for run in runs:
-        is_damaged = False
+        is_damaged = follows_corrupt = False
         for position, packet in packets:
             if position < run.start:
                 continue
@@ -302,7 +364,7 @@ def serve(request: Request) -> None:
     signal.setitimer(signal.ITIMER_PROF, request["max_seconds"])  # SIGPROF ends the process, also within FFmpeg
     reply: dict[str, Any] = {}
     try:
-        {"scan": scan, "decode": decode}[request["op"]](request, reply)
+        {"scan": scan, "probe": probe, "decode": decode}[request["op"]](request, reply)
     except Exception as error:
         # A damaged index can cause a seek to an invalid offset.
         is_disk = isinstance(error, OSError) and not isinstance(error, av.FFmpegError) and error.errno != errno.EINVAL

@@ -192,21 +192,50 @@ func TestPyAVObeysColorTags(t *testing.T) {
 	}
 }
 
-func TestPyAVWarnsOfHDRAndVariableRate(t *testing.T) {
+func TestPyAVReadsTimesAndShapeAsPlayersDo(t *testing.T) {
 	testvideo.Need(t)
 	dir := t.TempDir()
-	hdr, paused, uneven := moving(dir+"/hdr.mp4", 4), testvideo.Lossless(moving(dir+"/paused.mp4", 20)), moving(dir+"/uneven.mp4", 20)
-	hdr.Transfer, hdr.PixelFormat = 18, "yuv420p10le"
+	paused, uneven := testvideo.Lossless(moving(dir+"/paused.mp4", 20)), testvideo.Lossless(moving(dir+"/uneven.mp4", 20))
 	paused.Times, uneven.Times = append(count(0, 10), count(100, 110)...), append(count(0, 10), count(12, 22)...)
-	testvideo.Encode(t, hdr, paused, uneven)
+	late, wide := testvideo.Lossless(moving(dir+"/late.mkv", 4)), moving(dir+"/wide.mp4", 4)
+	late.Sound, late.Times, wide.PixelAspect = true, count(20, 24), 2
+	testvideo.Encode(t, paused, uneven, late, wide)
 	d, _ := testDecoder(t, defaultLimits)
-	for path, want := range map[string]string{hdr.Path: "is HDR", paused.Path: "are up to 4.5 s off", uneven.Path: ""} {
+	for _, c := range []struct {
+		file           testvideo.File
+		indices, shown []int
+	}{
+		{paused, []int{0, 9, 50, 99, 100, 109}, []int{0, 9, 9, 9, 10, 19}},
+		{late, []int{0, 10, 20, 21, 23}, []int{0, 0, 0, 1, 3}},
+		{uneven, []int{0, 10, 19}, []int{0, 10, 19}}, // its times are less than maxDrift off
+	} {
+		clip := scanned(t, d, c.file.Path, c.indices...)
+		if want := c.indices[len(c.indices)-1] + 1; clip.Info.Frames != want || clip.Info.Warnings() != nil {
+			t.Errorf("%s: got %+v, want %d frames", c.file.Path, clip.Info, want)
+		}
+		for k, got := range framesOf(t, d, clip) {
+			if !bytes.Equal(got, c.file.Frames[c.shown[k]]) {
+				t.Errorf("%s: index %d is not frame %d", c.file.Path, c.indices[k], c.shown[k])
+			}
+		}
+	}
+	if info := scanned(t, d, wide.Path).Info; info.Width != 2*wide.Width || info.Height != wide.Height {
+		t.Errorf("pixels of 2:1 give %dx%d", info.Width, info.Height)
+	}
+}
+
+func TestPyAVWarnsOfHDRAndOfVariableRateWithoutTimestamps(t *testing.T) {
+	testvideo.Need(t)
+	dir := t.TempDir()
+	hdr, paused := moving(dir+"/hdr.mp4", 4), moving(dir+"/paused.webm", 20)
+	hdr.Transfer, hdr.PixelFormat = 18, "yuv420p10le"
+	paused.Codec, paused.Times = "libvpx", append(count(0, 10), count(100, 110)...)
+	testvideo.Encode(t, hdr, paused)
+	d, _ := testDecoder(t, defaultLimits)
+	for path, want := range map[string]string{hdr.Path: "is HDR", paused.Path: "s off"} {
 		if got := strings.Join(scanned(t, d, path).Info.Warnings(), "\n"); !strings.Contains(got, want) || (got == "") != (want == "") {
 			t.Errorf("%s: got %q, want %q", path, got, want)
 		}
-	}
-	if got := framesOf(t, d, scanned(t, d, paused.Path, 9, 10)); !slices.EqualFunc(got, paused.Frames[9:11], bytes.Equal) {
-		t.Error("the frames around the pause differ")
 	}
 }
 
@@ -232,6 +261,42 @@ func TestPyAVRefusesIncompleteFiles(t *testing.T) {
 		rewrite(t, f.Path, func(b []byte) []byte { return b[:len(b)*2/3] })
 		_, err := d.Scan(t.Context(), f.Path)
 		wantBadFile(t, err, "the video is incomplete")
+	}
+}
+
+func TestPyAVRefusesPreallocatedDownloads(t *testing.T) {
+	testvideo.Need(t)
+	dir := t.TempDir()
+	mp4, mkv := testvideo.Lossless(moving(dir+"/a.mp4", 40)), testvideo.Lossless(moving(dir+"/a.mkv", 40))
+	mp4.Muxer = options{"movflags": "faststart"}
+	testvideo.Encode(t, mp4, mkv)
+	d, _ := testDecoder(t, defaultLimits)
+	for _, path := range []string{mp4.Path, mkv.Path} {
+		rewrite(t, path, func(b []byte) []byte { return append(b, make([]byte, 4096)...) })
+		scanned(t, d, path) // padding is harmless
+		rewrite(t, path, func(b []byte) []byte { return append(b[:len(b)/2], make([]byte, len(b)/2)...) })
+		_, err := d.Scan(t.Context(), path)
+		wantBadFile(t, err, "only zeros")
+	}
+}
+
+// After such a cut, FFmpeg reports harmless errors about references to the frames before it.
+func TestPyAVDecodesCutsOfOpenGOPs(t *testing.T) {
+	testvideo.Need(t)
+	var files []testvideo.File
+	var paths []string
+	for _, dropped := range []int{1, 30, 60} {
+		f := moving(filepath.Join(t.TempDir(), "a.mp4"), 100)
+		f.Options, f.DroppedPackets = options{"x264-params": "open-gop=1:keyint=25:scenecut=0:b-adapt=0"}, dropped
+		files, paths = append(files, f), append(paths, f.Path)
+	}
+	testvideo.Encode(t, files...)
+	d, warnings := testDecoder(t, defaultLimits)
+	for i, all := range testvideo.Decode(t, paths...) {
+		got := framesOf(t, d, scanned(t, d, paths[i], count(0, len(all))...))
+		if !slices.EqualFunc(got, all, bytes.Equal) || len(*warnings) > 0 {
+			t.Errorf("cut %d differs from plain decoding: %q", i, *warnings)
+		}
 	}
 }
 
@@ -275,6 +340,13 @@ func TestPyAVRepeatsTheLastGoodFrame(t *testing.T) {
 				}
 			}
 		}
+		lost, partly := scanned(t, d, f.Path, 18, 19), scanned(t, d, f.Path, 19, 28)
+		wantBadFile(t, d.Probe(t.Context(), lost), "none of the chosen frames can be decoded")
+		_, err := d.Frames(lost)
+		wantBadFile(t, err, "none of the chosen frames can be decoded")
+		if err := d.Probe(t.Context(), partly); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
 		if s := d.Stats(); s.Damaged != 2 || s.Repeated != 3 || len(*warnings) != 1 ||
 			!strings.Contains((*warnings)[0], name+": 2 of its 6 chosen frames repeat the last good one") {
 			t.Errorf("%s: got %+v and %q", name, s, *warnings)
@@ -288,7 +360,7 @@ func TestScanRefusesOtherFilesWithoutPython(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a.mp4")
 	for content, want := range map[string]string{
 		"":                         "is empty",
-		"GIF89a":                   "ffmpeg -i",
+		"OggS":                     "ffmpeg -i",
 		"version https://git-lfs.": "git lfs pull",
 		"\x00\x00\x00\x08ftyp\x00\x00\x00\x01mdat\xff\xff\xff\xff\xff\xff\xff\xff": "incomplete",
 		"\x1a\x45\xdf\xa3\x80\x18\x53\x80\x67\x41\x00":                             "it has 11 of at least 267 bytes",

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 
@@ -23,13 +24,16 @@ type Info struct {
 	Hash          [sha256.Size]byte // of the file
 	Frames        int               // that a player shows
 	Rate          float64           // their average number per second
-	Width, Height int               // of the first frame, upright
+	Width, Height int               // of the first frame, upright and with square pixels
 
 	HDR         bool
-	Drift       float64 // the most seconds by which index / Rate differs from a frame's own time
-	KeyDistance float64 // the mean number of frames that are decoded to get one
-	Orientation int     // as in EXIF
-	FirstTime   *int64  // the first frame's timestamp; nil if frames are found by counting
+	BadStart    bool      // the first frame may be undecodable
+	Drift       float64   // if frames are found by counting, the most seconds by which index / Rate differs from a frame's own time
+	Timeline    *Timeline // set if the frames are resampled
+	PixelAspect float64   // a stored pixel's width over its height
+	KeyDistance float64   // the mean number of frames that are decoded to get one
+	Orientation int       // as in EXIF
+	FirstTime   *int64    // the first frame's timestamp; nil if frames are found by counting
 	Stamp       stamp
 }
 
@@ -42,8 +46,29 @@ func stampOf(path string, info fs.FileInfo) stamp {
 	return stamp{info.Size(), info.ModTime().UnixNano(), stat.Ctim.Nano()}
 }
 
-// maxDrift is the Drift in seconds beyond which a file is named.
-const maxDrift = 0.5
+// Timeline resamples a file whose frames' times are more than maxDrift from index / Rate, because its rate varies or
+// its pictures start after its sound. Info.Frames then counts the periods from the file's start.
+type Timeline struct {
+	Origin, Step float64 // in the stream's unit of time
+}
+
+// Within these, a file is read as by qwen-vl-utils.
+const (
+	maxDrift   = 0.5 // seconds
+	maxStretch = 1.05
+)
+
+// IsAdjusted reports whether the file is resampled or stretched to look as in a player.
+func (i Info) IsAdjusted() bool { return i.Timeline != nil || i.stretch() != 1 }
+
+// stretch returns the factor by which a player widens the stored frames.
+func (i Info) stretch() float64 {
+	const maxAspect = 4 // a larger one is a damaged header
+	if a := max(i.PixelAspect, 1/i.PixelAspect); a > maxStretch && a <= maxAspect {
+		return i.PixelAspect
+	}
+	return 1
+}
 
 // Warnings returns how the model's view of a usable file differs from a player's.
 func (i Info) Warnings() (warnings []string) {
@@ -98,20 +123,21 @@ func (d *Decoder) scan(ctx context.Context, path string, s stamp) (Info, error) 
 	}
 	r, err := d.children.call(ctx, request{Op: "scan", Path: []byte(path)}, nil)
 	if err == nil {
-		err = d.checkScan(r, sized)
+		err = d.checkScan(r, sized, endsWithZeros(f, s.Size))
 	}
 	if err != nil {
 		return Info{}, err
 	}
 	info := r.Info
-	info.Width, info.Height = pixels.Raw{Width: r.Width, Height: r.Height, Orientation: info.Orientation}.UprightSize()
+	width := int(math.Ceil(float64(r.Width) * info.stretch()))
+	info.Width, info.Height = pixels.Raw{Width: width, Height: r.Height, Orientation: info.Orientation}.UprightSize()
 	info.Stamp = s
 	info.Hash, err = hashFile(ctx, f)
 	return info, err
 }
 
 // checkScan explains why a child stopped a scan, or what is wrong with its result.
-func (d *Decoder) checkScan(r reply, sized bool) error {
+func (d *Decoder) checkScan(r reply, sized, padded bool) error {
 	l := d.limits
 	switch {
 	case r.Width*r.Height > l.framePixels:
@@ -122,6 +148,10 @@ func (d *Decoder) checkScan(r reply, sized bool) error {
 		return badFilef("%s; %s", tooMuchDecoding(r.CountPixels, l), convertAdvice)
 	case !sized && r.Packets < r.HeaderFrames:
 		return badFilef("the video is incomplete: it has %d of %d frames; copy or download it again", r.Packets, r.HeaderFrames)
+	case r.BlankPackets > 0:
+		return badFilef("the video is incomplete: %d of its %d frames are only zeros; copy or download it again", r.BlankPackets, r.Packets)
+	case padded && r.Packets > 0 && r.HeaderFrames == 0 && r.LastTime+maxDrift+1/r.Info.Rate < r.HeaderTime:
+		return badFilef("the video is incomplete: only zeros follow %.1f of its %.1f s; copy or download it again", r.LastTime, r.HeaderTime)
 	case r.Problem != "":
 		return badFilef("the video is damaged or of an unsupported kind (%.200q); replace it, or %s", r.Problem, convertAdvice)
 	case r.Info.Frames < 2:
@@ -130,6 +160,13 @@ func (d *Decoder) checkScan(r reply, sized bool) error {
 		return badFilef("the video has no frame rate; %s", convertAdvice)
 	}
 	return nil
+}
+
+// endsWithZeros reports whether a file ends like a preallocated download. So do some complete ones.
+func endsWithZeros(f *os.File, size int64) bool {
+	var end [512]byte
+	_, err := f.ReadAt(end[:], size-int64(len(end)))
+	return err == nil && end == [len(end)]byte{}
 }
 
 func (i Info) isUsable() bool {
@@ -181,7 +218,7 @@ func (d *Decoder) verify(ctx context.Context, path string, info Info) error {
 }
 
 // scanVersion changes with the meaning of Info.
-const scanVersion = 1
+const scanVersion = 2
 
 // scanPath returns the file that caches a scan, or "".
 func (d *Decoder) scanPath(path string, s stamp) string {

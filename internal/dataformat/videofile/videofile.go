@@ -1,4 +1,4 @@
-// Package videofile reads MP4, MOV, WebM, Matroska and AVI files. It scans a file while data is prepared, chooses its
+// Package videofile reads MP4, MOV, WebM, Matroska, AVI, FLV and GIF files. It scans a file while data is prepared, chooses its
 // frames as qwen-vl-utils does, and decodes and resizes them during training. PyAV does the decoding in child processes,
 // so a decoder's crash or hang ends only a child. The package knows no rows or tokens.
 package videofile
@@ -36,8 +36,8 @@ type limits struct {
 }
 
 var defaultLimits = limits{
-	frames: 1_000_000, framePixels: 4096 * 4096, decodedPixels: 1e10, childBytes: 2 << 30,
-	cpuTime: 2 * time.Minute, timeout: 4 * time.Minute, cacheBytes: 512 << 20, idle: time.Minute,
+	frames: 1_000_000, framePixels: 4096 * 4096, decodedPixels: 3.5e10, childBytes: 2 << 30,
+	cpuTime: 3 * time.Minute, timeout: 4 * time.Minute, cacheBytes: 512 << 20, idle: time.Minute,
 }
 
 var (
@@ -45,6 +45,8 @@ var (
 	ErrNoDecoder = errors.New("video files need Python 3.11 or newer with PyAV")
 	// ErrChanged means that a file no longer has the content that was scanned.
 	ErrChanged = errors.New("changed or was removed after it was first read; restore it, and repeat the command")
+
+	errSlow = errors.New("reading the video took")
 )
 
 // badFile is a fault of one file, or of what a row asks of it.
@@ -63,11 +65,12 @@ func IsBadFile(err error) bool {
 // convertAdvice is the fix for most files that are refused.
 const convertAdvice = "convert it with: ffmpeg -i FILE -an -pix_fmt yuv420p -vf scale=-2:480 NEW.mp4"
 
-var extensions = strings.Fields(".mp4 .m4v .mov .mkv .webm .avi")
+// Extensions are those of video files, but not of GIFs, which may be images. The formats from .wmv on get advice to convert them.
+var Extensions = strings.Fields(".mp4 .m4v .mov .mkv .webm .avi .flv .3gp .wmv .mpg .mpeg .m2ts .ogv")
 
 // HasExtension reports whether a name ends like that of a video file.
 func HasExtension(name string) bool {
-	return slices.Contains(extensions, strings.ToLower(filepath.Ext(name)))
+	return slices.Contains(Extensions, strings.ToLower(filepath.Ext(name)))
 }
 
 // Options configure a Decoder.
@@ -90,6 +93,8 @@ type Decoder struct {
 	limits   limits
 	children *pool
 	cache    *frameCache
+
+	decodable sync.Map // the keys of the clips that have passed Probe
 
 	mu       sync.Mutex
 	warn     func(string)

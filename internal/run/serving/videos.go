@@ -31,11 +31,13 @@ func (m Model) vLLMFlags() []string {
 }
 
 // framesCode follows package videofile's scan and Choose, and package pixels' frames and FrameGrid.
-const framesCode = `import base64, io, math, struct
+const framesCode = `import base64, bisect, io, math, statistics, struct
 from PIL import Image, ImageOps
 
-def upright(frame):
+def upright(frame, aspect):
     image, matrix = frame.to_image(), frame.side_data.get("DISPLAYMATRIX")
+    if 1.05 < max(aspect, 1 / aspect) <= 4:
+        image = image.resize((math.ceil(image.width * aspect), image.height), Image.BICUBIC)
     a, b, _, c, d = struct.unpack_from("5i", bytes(matrix)) if matrix else (1, 0, 0, 0, 1)
     if abs(b) > abs(a):
         image, a, d = image.transpose(Image.TRANSPOSE), c, b
@@ -52,13 +54,22 @@ def video_as_trained(source, fps=%v, max_frames=%d, side=%d, max_tokens=%d):
         with av.open(source) as file:
             stream = file.streams.best("video")
             rate, tick, shown = float(stream.average_rate or 0), float(stream.time_base), [f.time for f in file.decode(stream)]
+            origin, aspect = min((file.start_time or 0) / av.time_base, shown[0]), float(stream.sample_aspect_ratio or 1)
+            has_times = file.format.name != "avi" and stream.codec_context.name != "vp8"
         total, measured = len(shown), (len(shown) - 1) / (max(shown) - min(shown))
         if not rate or rate * tick == 1 and rate > 1.5 * measured:  # the header gives only the unit of time
             rate = measured
+        varies = max(abs(t - shown[0] - i / rate) for i, t in enumerate(shown)) > 0.5
+        if resampled := has_times and (varies or shown[0] - origin > 0.5):  # to the times of a player
+            if varies:
+                rate = min(max(rate, 1 / statistics.median_high(b - a for a, b in zip(shown, shown[1:]))), 120)
+            total = round((shown[-1] - origin) * rate) + 1
         count = int(min(max(total / rate * fps, 4), max_frames, total)) // 2 * 2
         indices = [round(i * (total - 1) / (count - 1)) for i in range(count)]
+        places = [max(bisect.bisect_left(shown, origin + (i + 0.5) / rate) - 1, 0) if resampled else i for i in indices]
         with av.open(source) as file:
-            frames = [upright(f) for i, f in enumerate(file.decode(file.streams.best("video"))) if i in indices]
+            taken = {i: upright(f, aspect) for i, f in enumerate(file.decode(file.streams.best("video"))) if i in places}
+        frames = [taken[i] for i in places]
     grid = [round(n / side) for n in frames[0].size]
     if math.prod(grid) > max_tokens:
         shrink = math.sqrt(math.prod(frames[0].size) / (max_tokens * side * side))

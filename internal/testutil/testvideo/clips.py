@@ -32,12 +32,16 @@ def encode(file: dict[str, Any]) -> None:
             codec.color_trc = file["Transfer"]
         if file["Rotation"] or file["Mirrored"]:
             stream.set_display_rotation(file["Rotation"], hflip=file["Mirrored"])
+        if file["PixelAspect"]:
+            codec.sample_aspect_ratio = Fraction(file["PixelAspect"])
+        packets = []
         for index, data in enumerate(file["Frames"]):
             frame = rgb_frame(base64.b64decode(data), stream.width, stream.height)
             frame = frame.reformat(format=stream.pix_fmt, threads=1, **colors)
             frame.pts, frame.time_base = file["Times"][index] if file["Times"] else index, 1 / rate
-            container.mux(stream.encode(frame))
-        container.mux(stream.encode(None))
+            packets += stream.encode(frame)
+        packets += stream.encode(None)
+        container.mux(packets[next(i for i, p in enumerate(packets) if p.is_keyframe and i >= file["DroppedPackets"]) :])
         if sound:
             silence = av.AudioFrame("fltp", "mono", 8000)
             silence.planes[0].update(bytes(silence.planes[0].buffer_size))

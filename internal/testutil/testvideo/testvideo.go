@@ -38,6 +38,8 @@ type File struct {
 	BT709, FullRange   bool
 	Transfer           int  // as in ITU-T H.273
 	Sound              bool // adds a silent stream before the video's
+	PixelAspect        int  // a pixel's width over its height; 0 leaves it unset
+	DroppedPackets     int  // at the start, and on to the next key frame, as in a cut without re-encoding
 }
 
 // Write writes a lossless file.

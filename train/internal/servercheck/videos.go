@@ -28,6 +28,13 @@ func videoTimes(q *data.Question) (*openai.MediaOptions, error) {
 		return nil, nil
 	}
 	times := openai.VideoOptions{FPS: first.Rate, Indices: first.Indices, Length: first.Length, Frames: len(first.Indices)}
+	if first.Times != nil { // the processor derives the rate of the frames from the length, so that must be the segment's
+		times.Indices = slices.Clone(first.Indices)
+		for k := range times.Indices {
+			times.Indices[k] -= first.Indices[0]
+		}
+		times.Length = times.Indices[len(times.Indices)-1] + 1
+	}
 	return &openai.MediaOptions{Video: times}, nil
 }
 
