@@ -49,6 +49,7 @@ func TestRowsUnderKey(t *testing.T) {
 		}
 	}
 	for content, want := range map[string]string{
+		`{` + strings.Repeat(`"a":`+rowList(pair, ",", 1)+`,`, 11) + `"n": 1}`:                      `11 lists of rows, such as ["a" "a" "a"]; join them`,
 		`{"train":` + rowList(pair, ",", 3) + `, "test":` + rowList(pair, ",", 3) + `}`:             `several lists of rows, ["train" "test"]`,
 		`{"labels": [{"id": 1}], "data":` + rowList(`{"q": "%d", "a": "b"}`, ",", 20) + `}`:         `jq '.["data"]'`,
 		`{"data":` + rowList(`{"title": "%d", "paragraphs": []}`, ",", 3) + `}`:                     `found the columns ["title" "paragraphs"]`,

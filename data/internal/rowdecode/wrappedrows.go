@@ -49,6 +49,9 @@ func (x *Decoder) ChooseList(outline rows.Outline, log func(string, ...any)) (st
 	switch {
 	case best == nil, x.readsAsRow(outline.Row, most, long), x.resemblesRow(members, most, long):
 		return "", nil
+	case len(best) > maxNamed:
+		return "", fmt.Errorf("the JSON object has %d lists of rows, such as %.40q; join them with: jq '[.[] | arrays | .[]]' FILE > rows.json",
+			len(best), best[:3])
 	case len(best) > 1:
 		likeliest := slices.MaxFunc(best, func(a, b string) int { return numTexts(members.Get(a)) - numTexts(members.Get(b)) })
 		return "", fmt.Errorf("the JSON object has several lists of rows, %.40q; save the one to read as a file of its own, as with jq '.[%.40q]'", best, likeliest)
