@@ -10,6 +10,7 @@ type TaskDetails struct {
 	Text   *TextScore  `json:"text,omitempty"`
 	Boxes  *BoxScore   `json:"boxes,omitempty"`
 	Points *PointScore `json:"points,omitempty"`
+	Spans  *SpanScore  `json:"time_spans,omitempty"`
 	// Repeated is set if nearly all replies are equal although the expected answers differ.
 	Repeated *RepeatedReply `json:"repeated_reply,omitempty"`
 	// Confidence is set if the answers are short.
@@ -65,6 +66,17 @@ type PointScore struct {
 	Hits      int     `json:"hits"`
 	Accuracy  float64 `json:"accuracy"`
 	Baseline  float64 `json:"baseline"` // of the best constant point
+}
+
+// SpanScore compares time spans in videos by their intersection over union.
+type SpanScore struct {
+	Examples int     `json:"examples"`
+	MeanIoU  float64 `json:"mean_iou"`
+	// The shares of examples with an IoU of at least 0.3, 0.5 and 0.7.
+	Recall30 float64 `json:"recall_30"`
+	Recall50 float64 `json:"recall_50"`
+	Recall70 float64 `json:"recall_70"`
+	Baseline float64 `json:"baseline"` // of MeanIoU
 }
 
 // BoxScore counts bounding boxes as the items of a ListScore. One is correct if it has the label of an

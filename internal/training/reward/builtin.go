@@ -60,7 +60,7 @@ func Satisfied(specs []string) map[string]float64 {
 }
 
 // iouVersion and pointVersion count the corrections of the rewards "iou" and "point".
-const iouVersion, pointVersion = 2, 1
+const iouVersion, pointVersion = 3, 1
 
 // ScorerVersion rises with each correction of a built-in reward in specs. It is 0 if none has had one.
 func ScorerVersion(specs []string) (version int) {

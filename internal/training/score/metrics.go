@@ -19,6 +19,7 @@ const (
 	ItemF1  = "item F1"
 	BoxF1   = "box F1"
 	MacroF1 = "macro F1"
+	SpanIoU = "temporal IoU"
 )
 
 // PointAccuracy is the name of the share of points that are inside their expected boxes.
@@ -45,6 +46,9 @@ func Metrics(t *record.Task, s record.TaskScore) []Metric {
 	if d := s.Points; d != nil {
 		all = append(all, Metric{PointAccuracy, d.Accuracy, d.Baseline, d.Examples})
 	}
+	if d := s.Spans; d != nil {
+		all = append(all, Metric{SpanIoU, d.MeanIoU, d.Baseline, d.Examples})
+	}
 	if d := s.Text; d != nil {
 		all = append(all, Metric{ChrF, d.ChrF, d.Baseline, d.Examples})
 	}
@@ -67,7 +71,7 @@ func Format(metric string, value float64) string {
 	switch metric {
 	case ChrF:
 		return fmt.Sprintf("%.1f", value)
-	case ItemF1, BoxF1, MacroF1:
+	case ItemF1, BoxF1, MacroF1, SpanIoU:
 		return fmt.Sprintf("%.3f", value)
 	}
 	return fmt.Sprintf("%.1f%%", 100*value)

@@ -80,6 +80,10 @@ func TaskTables(t *record.Task) (tables []Table) {
 		title := fmt.Sprintf("Points inside the expected box, in %s; the best constant point gets %s", text.Count(s.Examples, "example"), Format(PointAccuracy, s.Baseline))
 		tables = append(tables, beforeAndAfter(title, "metric", before.Points, s, pointRows))
 	}
+	if s := after.Spans; s != nil {
+		title := fmt.Sprintf("Time spans in %s; IoU of the best constant reply is %s", text.Count(s.Examples, "example"), Format(SpanIoU, s.Baseline))
+		tables = append(tables, beforeAndAfter(title, "metric", before.Spans, s, spanRows))
+	}
 	if s := after.Calls; s != nil {
 		if s.Expected+s.Extra > 0 {
 			tables = append(tables, beforeAndAfter(fmt.Sprintf("Tool calls, %d expected", s.Expected), "calls", before.Calls, s, callRows))
@@ -139,6 +143,15 @@ func boxRows(s *record.BoxScore) [][]string {
 
 func pointRows(s *record.PointScore) [][]string {
 	return [][]string{{"replies with one point", Format(PointAccuracy, ratio(s.Predicted, s.Examples))}, {PointAccuracy, Format(PointAccuracy, s.Accuracy)}}
+}
+
+func spanRows(s *record.SpanScore) [][]string {
+	return [][]string{
+		{SpanIoU, Format(SpanIoU, s.MeanIoU)},
+		{"recall at 0.3", Format("recall", s.Recall30)},
+		{"recall at 0.5", Format("recall", s.Recall50)},
+		{"recall at 0.7", Format("recall", s.Recall70)},
+	}
 }
 
 func textRows(s *record.TextScore) [][]string { return [][]string{{ChrF, Format(ChrF, s.ChrF)}} }

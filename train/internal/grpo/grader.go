@@ -86,8 +86,8 @@ func (g *Grader) CheckAnswers(o task.Options) (check task.SelfCheck, err error) 
 		return check, errors.New("train.grpo.rewards: answer needs expected answers, but no training row has one; name its column with gofsdp init --answer-column, or set data.template.completion")
 	}
 	g.scorer, err = task.NewScorer(g.Prompts, g.Tokenizer, o)
-	if err == nil && g.uses(reward.IoU) && !g.scorer.HasBoxes() && !g.scorer.HasPoints() {
-		err = errors.New(`train.grpo.rewards: iou needs answers with the corners of boxes, such as [{"bbox_2d": [x1, y1, x2, y2], "label": "cat"}]; name their column with gofsdp init --answer-column`)
+	if err == nil && g.uses(reward.IoU) && !g.scorer.HasBoxes() && !g.scorer.HasPoints() && !g.scorer.HasSpans() {
+		err = errors.New(`train.grpo.rewards: iou needs answers with the corners of boxes, such as [{"bbox_2d": [x1, y1, x2, y2], "label": "cat"}], or time spans of videos, such as [2, 10]; name their column with gofsdp init --answer-column`)
 	}
 	if err == nil && g.uses(reward.Point) && !g.scorer.HasBoxes() {
 		err = errors.New("train.grpo.rewards: point needs answers with the box to hit, such as [x1, y1, x2, y2], with all corners in that order; name their column with gofsdp init --answer-column")

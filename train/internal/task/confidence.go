@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/stats"
-	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -35,7 +34,7 @@ func (r wholeReply) confidence() float64 {
 }
 
 func (t *Task) hasShortAnswers() bool {
-	return t.hasLabels || t.graded != score.ChrF && t.graded != score.BoxF1 && t.typicalAnswerLen() <= shortAnswerTokens
+	return t.hasLabels || !t.rarelyMatches() && t.typicalAnswerLen() <= shortAnswerTokens
 }
 
 // confidenceScore groups the replies by their probability.

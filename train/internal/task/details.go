@@ -32,6 +32,11 @@ func (t *Task) addKnown(answer string) {
 // one suits most answers. It runs before Keep, since labels do not repeat in a few rows.
 func (t *Task) chooseScores() {
 	want, hasImages := t.wanted()
+	if videos := count(t.examples, func(_ int, x example) bool { return hasVideo(&x.Question) }); 2*videos > len(want) && score.AreSpans(want) {
+		t.graded = score.SpanIoU
+		t.settings += " time spans" // a saved outcome read them as lists or text
+		return
+	}
 	boxes := score.CountBoxAnswers(want, hasImages)
 	t.hasBoxes = boxes > 0
 	t.hasLabels = boxes == 0 && score.AreLabels(want, t.known)
@@ -102,7 +107,10 @@ func (t *Task) summarize(o *Outcome, want, got []score.Answer) {
 		o.details.Boxes, influence[score.BoxF1] = score.CompareBoxes(want, got)
 		o.details.Points, influence[score.PointAccuracy] = score.ComparePoints(want, got)
 	}
-	if t.graded != score.BoxF1 {
+	if t.graded == score.SpanIoU {
+		o.details.Spans, influence[score.SpanIoU] = score.CompareSpans(want, got)
+		o.details.Labels, o.details.JSON = nil, nil
+	} else if t.graded != score.BoxF1 {
 		o.details.Lists, influence[score.ItemF1] = score.CompareLists(want, got)
 	}
 	o.details.Text, influence[score.ChrF] = score.CompareTexts(references, texts)

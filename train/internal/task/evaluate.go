@@ -61,7 +61,7 @@ func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, advise bool, log fu
 		}
 	}
 	o.wrong = t.mostConfident(o, wrong)
-	if advise && (t.graded == score.ChrF || t.graded == score.BoxF1) { // no setting makes a sentence or a box match exactly
+	if advise && t.rarelyMatches() { // no setting makes a sentence or a box match exactly
 		o.advice = t.adviseOnLimits(g, o.answers, wrong)
 	} else if advise && !t.MultipleChoice() {
 		o.advice = t.advise(ctx, g, o.answers, wrong)

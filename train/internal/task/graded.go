@@ -26,6 +26,11 @@ func (t *Task) promptGroups() (group []int, groups int) {
 	return group, len(numbers)
 }
 
+// rarelyMatches reports whether good replies seldom equal their answers.
+func (t *Task) rarelyMatches() bool {
+	return t.graded == score.ChrF || t.graded == score.BoxF1 || t.graded == score.SpanIoU
+}
+
 // mainMetric returns t.graded, unless most replies to expected boxes are points, and fewer are boxes.
 func (t *Task) mainMetric(o *Outcome) string {
 	p := o.details.Points

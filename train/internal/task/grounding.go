@@ -19,9 +19,35 @@ func (s *Scorer) HasPoints() bool {
 	return slices.ContainsFunc(s.wanted(s.answered), func(want score.Answer) bool { return want.Points() != nil })
 }
 
-// Overlap returns score.Overlap for a reply to p, or nil if p has no answer.
+func hasVideo(q *data.Question) bool {
+	return slices.ContainsFunc(q.Images, func(m data.Image) bool { return m.Video != nil })
+}
+
+// areSpans is score.AreSpans for a sample of the answers about videos.
+func (s *Scorer) areSpans() bool {
+	var want []score.Answer
+	for k, rows := 0, min(len(s.answered), maxCheckedRows); k < rows; k++ {
+		if x := s.example(s.answered[k*len(s.answered)/rows]); hasVideo(&x.Question) {
+			want = append(want, x.want)
+		}
+	}
+	return score.AreSpans(want)
+}
+
+// HasSpans reports whether the answers about videos are time spans.
+func (s *Scorer) HasSpans() bool { return s.hasSpans }
+
+// overlapOf returns the function that the reward iou applies to a row.
+func (s *Scorer) overlapOf(q *data.Question) func(want, got score.Answer) float64 {
+	if s.hasSpans && hasVideo(q) {
+		return score.SpanOverlap
+	}
+	return score.Overlap
+}
+
+// Overlap returns score.Overlap or score.SpanOverlap for a reply to p, or nil if p has no answer.
 func (s *Scorer) Overlap(p *data.Prompt, generated decode.Reply) *float64 {
-	return s.compareShapes(p, generated, score.Overlap)
+	return s.compareShapes(p, generated, s.overlapOf(&p.Question))
 }
 
 // Hit is Overlap for score.Hit.
@@ -40,25 +66,25 @@ func (s *Scorer) compareShapes(p *data.Prompt, generated decode.Reply, compare f
 
 // CheckOverlap adds to c the rows whose own answer does not earn the whole reward iou.
 func (s *Scorer) CheckOverlap(c *SelfCheck) {
-	s.checkFullScore(c, "iou", func(want score.Answer) float64 { return score.Overlap(want, want) })
+	s.checkFullScore(c, "iou", func(x example) float64 { return s.overlapOf(&x.Question)(x.want, x.want) })
 }
 
 // CheckHits adds to c the rows in which the center of the expected box does not earn the reward point.
 func (s *Scorer) CheckHits(c *SelfCheck) {
-	s.checkFullScore(c, "point", func(want score.Answer) float64 {
-		expected := want.Boxes()
+	s.checkFullScore(c, "point", func(x example) float64 {
+		expected := x.want.Boxes()
 		if expected == nil {
 			return 0
 		}
 		center := expected[0].Center()
-		return score.Hit(want, score.Parse(fmt.Sprintf("(%f, %f)", center.X, center.Y)))
+		return score.Hit(x.want, score.Parse(fmt.Sprintf("(%f, %f)", center.X, center.Y)))
 	})
 }
 
-func (s *Scorer) checkFullScore(c *SelfCheck, name string, best func(want score.Answer) float64) {
+func (s *Scorer) checkFullScore(c *SelfCheck, name string, best func(example) float64) {
 	rows, failed, first := min(len(s.answered), maxCheckedRows), 0, ""
 	for k := range rows {
-		if x := s.example(s.answered[k*len(s.answered)/rows]); best(x.want) < 1-1e-9 {
+		if x := s.example(s.answered[k*len(s.answered)/rows]); best(x) < 1-1e-9 {
 			failed++
 			first = cmp.Or(first, fmt.Sprintf("%q in %s", abbreviate(x.Answer), x.Where))
 		}

@@ -66,6 +66,9 @@ func (o *Outcome) String() string {
 	if s := o.details.Points; s != nil {
 		line += fmt.Sprintf("; %s %s", score.PointAccuracy, score.Format(score.PointAccuracy, s.Accuracy))
 	}
+	if s := o.details.Spans; s != nil {
+		line += fmt.Sprintf("; %s %s", score.SpanIoU, score.Format(score.SpanIoU, s.MeanIoU))
+	}
 	if s := o.details.Text; s != nil {
 		line += fmt.Sprintf("; %s %s", score.ChrF, score.Format(score.ChrF, s.ChrF))
 	}

@@ -21,6 +21,7 @@ type Scorer struct {
 	answered []*data.Prompt // of both splits, without the copies of a repeated source
 	reading  replyFormat    // of the rows' answers
 	survey   answerSurvey
+	hasSpans bool
 }
 
 // NewScorer reads the answers of both splits. It sets each prompt's Expected. A column "choices" has no
@@ -55,6 +56,7 @@ func NewScorer(prompts *data.Prompts, tok *tokenizer.Tokenizer, o Options) (*Sco
 	}
 	s.task.format = s.reading
 	s.task.format.firstLine = !s.reading.extracts() && !s.survey.multiline
+	s.hasSpans = s.areSpans()
 	return s, nil
 }
 

@@ -39,7 +39,7 @@ type Task struct {
 	examples []example
 	rows     int // in the files, before sampling
 
-	graded              string // score.ChrF, ItemF1 or BoxF1 if it suits the answers better than accuracy
+	graded              string // score.ChrF, ItemF1, BoxF1 or SpanIoU if it suits the answers better than accuracy
 	hasBoxes, hasLabels bool
 	known               map[string]int // rows by their short answers, also of those that are not sampled and of training
 	typicalAnswer       int            // tokens; set by LimitReplies
