@@ -71,7 +71,7 @@ func (a *boxAudit) merge(other boxAudit) {
 }
 
 // noteShape counts a row once, with the first shape that it has.
-func (f *boxFault) noteShape(d *document, t messageText, s boxes.Shape) {
+func (f *boxFault) noteShape(d *document, t shapedText, s boxes.Shape) {
 	if f.rows == 0 {
 		f.add("%#q in %s", s.Excerpt(*t.text), d.Row.Where())
 	}
@@ -79,7 +79,7 @@ func (f *boxFault) noteShape(d *document, t messageText, s boxes.Shape) {
 
 // addMessages returns the coordinates of a row, and notes the numbers that deserve a message. Without a unit,
 // a pair in a sentence counts too. onlyQwen is false if any numbers are in another notation than Qwen's.
-func (a *boxAudit) addMessages(unit string, d *document, examples []boxes.Shape) (found []boxes.Shape, onlyQwen bool) {
+func (a *boxAudit) addMessages(unit string, d *document, rules coordinateRules) (found []boxes.Shape, onlyQwen bool) {
 	messages := d.Chat.Messages
 	if d.Rejected != nil && unit != "" {
 		messages = slices.Concat(messages, d.Rejected.Chat.Messages)
@@ -87,8 +87,8 @@ func (a *boxAudit) addMessages(unit string, d *document, examples []boxes.Shape)
 	var row boxAudit
 	onlyQwen = true
 	for i, m := range messages {
-		for _, text := range messageTexts(&m) {
-			coordinates, others := text.shapes(m.Role, examples)
+		for _, text := range rules.apply(&m).texts {
+			coordinates, others := text.coordinates, text.others
 			if i < len(d.Chat.Messages) { // a rejected box may be wrong on purpose
 				found = append(found, coordinates...)
 			}
@@ -118,13 +118,16 @@ func (a *boxAudit) addMessages(unit string, d *document, examples []boxes.Shape)
 }
 
 // add checks a row whose images are in t, before any conversion from unit. It reports whether coordinatesCorrection applies.
-func (a *boxAudit) add(t *ImageTable, unit string, cells chat.Columns, d *document, examples []boxes.Shape) (isCorrected bool) {
+func (a *boxAudit) add(t *ImageTable, unit string, cells chat.Columns, d *document, rules coordinateRules) (isCorrected bool) {
 	if d.images == nil || d.GeneratedChat {
 		return false
 	}
-	found, onlyQwen := a.addMessages(unit, d, examples)
+	found, onlyQwen := a.addMessages(unit, d, rules)
 	if found == nil && unit == "" && d.Answer() == "" {
 		found = columnCoordinates(cells)
+	}
+	if slices.ContainsFunc(d.images, isVideo) { // a bare pair is a time span
+		found = slices.DeleteFunc(found, func(s boxes.Shape) bool { return s.IsPoint() && s.Notation < boxes.Named })
 	}
 	if len(found) > 0 {
 		a.addShapes(t, unit, d, found)

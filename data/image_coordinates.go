@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/boxes"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
@@ -38,6 +39,8 @@ func (t *ImageTable) scaleFrom(unit string, m Image) boxes.Scale {
 // dataset whose text it changes gets another fingerprint.
 const coordinatesCorrection = "coordinates are recognized by their notation and place, and not inside transcribed or typed text"
 
+const qwenNotation = `{"point_2d": [x, y]} or {"bbox_2d": [x1, y1, x2, y2]}`
+
 // messageText is a message's content, or the JSON of a field such as its calls or reasoning.
 type messageText struct {
 	field string // empty for the content
@@ -52,31 +55,106 @@ func messageTexts(m *chat.Message) []messageText {
 	return texts
 }
 
-// exampleShapes returns the boxes and points that the prompt template of a row with images spells out.
-func (p *pass) exampleShapes(d *document) []boxes.Shape {
+// coordinateRules returns those of a row with images.
+func (p *pass) coordinateRules(d *document) coordinateRules {
 	if d.images == nil {
-		return nil
+		return coordinateRules{}
 	}
-	return boxes.Find(p.Options.Template.Prompt)
+	return coordinateRules{examples: boxes.Find(p.Options.Template.Prompt), convention: d.file.convention}
 }
 
-// shapes returns the coordinates that refer to an image, and the other numbers that could be such. A bare
-// pair in a prompt is often the screen's size, and a system prompt has only examples.
-func (t messageText) shapes(role string, examples []boxes.Shape) (coordinates, others []boxes.Shape) {
-	finder := boxes.Finder{Field: t.field}
-	if role != chat.Assistant {
-		finder.IsExample = func(s boxes.Shape) bool {
-			return role == chat.System || slices.ContainsFunc(examples, s.Equal) || introducesExample((*t.text)[:s.Start()])
+// conventionCorrection is recorded if a file's convention changes which numbers of a row are converted.
+const conventionCorrection = "unnamed numbers are coordinates or text as the other answers of their file show"
+
+// coordinateRules are what decides, beside a message itself, which of its numbers are converted.
+type coordinateRules struct {
+	examples   []boxes.Shape     // that the prompt template spells out
+	convention *boxes.Convention // of the row's file; nil without data.images.coordinates
+}
+
+// shapedText is a text with the coordinates that refer to an image, and the other numbers that could be such.
+type shapedText struct {
+	messageText
+	coordinates, others []boxes.Shape
+}
+
+// shapedMessage is the result of coordinateRules.apply.
+type shapedMessage struct {
+	texts       []shapedText
+	isCorrected bool   // see conventionCorrection
+	ambiguous   string // an excerpt with numbers that may or may not be coordinates
+}
+
+// findShapes returns the shapes of all texts of a message, and the index of the text that each is in. A system prompt has only examples.
+func findShapes(role string, texts []messageText, examples []boxes.Shape) (shapes []boxes.Shape, in []int) {
+	for i, t := range texts {
+		finder := boxes.Finder{Field: t.field}
+		if role != chat.Assistant {
+			finder.IsExample = func(s boxes.Shape) bool {
+				return role == chat.System || slices.ContainsFunc(examples, s.Equal) || introducesExample((*t.text)[:s.Start()])
+			}
+		}
+		for _, s := range finder.Find(*t.text) {
+			shapes = append(shapes, s)
+			in = append(in, i)
 		}
 	}
-	for _, s := range finder.Find(*t.text) {
-		if s.IsCoordinate() && (role == chat.Assistant || !s.IsPoint() || s.Notation >= boxes.Named) {
-			coordinates = append(coordinates, s)
+	return shapes, in
+}
+
+// apply sorts the numbers of a message. A bare pair in a prompt is often the screen's size.
+func (r coordinateRules) apply(m *chat.Message) (sorted shapedMessage) {
+	texts := messageTexts(m)
+	shapes, in := findShapes(m.Role, texts, r.examples)
+	if m.Role == chat.Assistant && r.convention != nil {
+		var i int
+		if sorted.isCorrected, i = r.convention.Resolve(shapes); i >= 0 {
+			sorted.ambiguous = shapes[i].Excerpt(*texts[in[i]].text)
+		} else if !slices.ContainsFunc(shapes, boxes.Shape.IsCoordinate) {
+			sorted.ambiguous = boxes.BlockLayout(m.Content)
+		}
+	}
+	for _, t := range texts {
+		sorted.texts = append(sorted.texts, shapedText{messageText: t})
+	}
+	for i, s := range shapes {
+		t := &sorted.texts[in[i]]
+		if s.IsCoordinate() && (m.Role == chat.Assistant || !s.IsPoint() || s.Notation >= boxes.Named) {
+			t.coordinates = append(t.coordinates, s)
 		} else {
-			others = append(others, s)
+			t.others = append(t.others, s)
 		}
 	}
-	return coordinates, others
+	return sorted
+}
+
+// readConvention counts the notations in the answers of a file's first rows. Reading the file reports its errors.
+func (p *pass) readConvention(f *file, l rowdecode.Layout) *boxes.Convention {
+	const maxRows = 200_000
+	c := new(boxes.Convention)
+	in, err := f.contents().Open()
+	if err != nil {
+		return c
+	}
+	defer in.Close()
+	probe := &pass{corpus: &corpus{decoder: p.decoder, log: orDiscard(nil), logged: map[string]bool{}}, decoder: p.decoder, input: in}
+	n := 0
+	for row, err := range limitChats(in.Rows(probe.allColumns())) {
+		if n++; n > maxRows || p.poll() != nil {
+			break
+		}
+		d := rowdecode.Document{Row: row}
+		if err != nil || probe.Decode(&d, l) != nil {
+			continue
+		}
+		for _, m := range d.Chat.Messages {
+			if m.Role == chat.Assistant {
+				shapes, _ := findShapes(m.Role, messageTexts(&m), nil)
+				c.Add(shapes)
+			}
+		}
+	}
+	return c
 }
 
 // introducesExample reports whether the last line of a prompt's beginning announces an example of a format.
@@ -93,16 +171,16 @@ func (p *pass) convertCoordinates(d *document) error {
 	if unit == "" || d.images == nil || d.GeneratedChat {
 		return nil
 	}
-	examples := p.exampleShapes(d)
-	if err := p.images.convertChat(&d.Chat, unit, d.images, examples); err != nil || d.rejectedImages == nil {
+	rules := p.coordinateRules(d)
+	if err := p.convertChat(&d.Chat, unit, d.images, rules); err != nil || d.rejectedImages == nil {
 		return err
 	}
-	return p.images.convertChat(&d.Rejected.Chat, unit, d.rejectedImages, examples)
+	return p.convertChat(&d.Rejected.Chat, unit, d.rejectedImages, rules)
 }
 
 // convertChat needs one scale for all the images that a message may refer to: those up to it, or all if none has come yet.
-func (t *ImageTable) convertChat(c *chat.Conversation, unit string, images []rowImage, examples []boxes.Shape) error {
-	first := images[0]
+func (p *pass) convertChat(c *chat.Conversation, unit string, images []rowImage, rules coordinateRules) error {
+	t, first := p.images, images[0]
 	scale := t.scaleFrom(unit, first.Image)
 	different := slices.IndexFunc(images, func(m rowImage) bool { return t.scaleFrom(unit, m.Image) != scale })
 	seen := 0
@@ -111,8 +189,16 @@ func (t *ImageTable) convertChat(c *chat.Conversation, unit string, images []row
 		m := &c.Messages[i]
 		m.Extra = slices.Clone(m.Extra)
 		seen += m.Images()
-		for _, content := range messageTexts(m) {
-			shapes, _ := content.shapes(m.Role, examples)
+		sorted := rules.apply(m)
+		if sorted.isCorrected || sorted.ambiguous != "" {
+			p.Correct(conventionCorrection)
+		}
+		if sorted.ambiguous != "" {
+			return fmt.Errorf("data.images.coordinates cannot tell whether to convert the numbers at %#q; if they are on the image, "+
+				"write them as %s, and otherwise put them in double quotes, or the row in a source without that key", sorted.ambiguous, qwenNotation)
+		}
+		for _, content := range sorted.texts {
+			shapes := content.coordinates
 			if shapes != nil && different >= 0 && (seen == 0 || different < seen) {
 				other := images[different]
 				return fmt.Errorf("a box or point may be on %s (%dx%d) or on %s (%dx%d), so data.images.coordinates cannot convert it; give the row's images one size, or split the row",
@@ -165,14 +251,13 @@ func (c *corpus) reportConversion(a boxAudit, total int) {
 			c.log("%s in %d of %s, such as %s; %s", finding, f.rows, of, f.first, advice)
 		}
 	}
-	const notation = `{"point_2d": [x, y]} or {"bbox_2d": [x1, y1, x2, y2]}`
 	report(a.inProse, "data: bare numbers in sentences are converted as coordinates", "if they are transcribed text, put that in double quotes")
 	report(a.leftInAnswer, "warning: numbers in an answer that could be coordinates are not converted",
-		"if they are on the image, write them as "+notation)
+		"if they are on the image, write them as "+qwenNotation)
 	report(a.leftInText, "warning: numbers inside transcribed, quoted or typed text are not converted",
-		"if they are on the image, write them outside that text, as "+notation)
+		"if they are on the image, write them outside that text, as "+qwenNotation)
 	report(a.leftInPrompt, "warning: examples and unclear numbers in a prompt are not converted",
-		"if they are on the image, write them in a row's user message as "+notation)
+		"if they are on the image, write them in a row's user message as "+qwenNotation)
 	if c.TrainsOnPrompts && !c.settings.BuiltinRewards && unit != modelUnit {
 		rowWidth := map[string]string{boxes.Pixels: " * image_sizes[i][0][0]", boxes.Thousandths: " * 1000"}[unit]
 		c.log("warning: Python rewards see two units: replies are in %s, but the row's columns stay in %s; convert an x of completion i with x%s / %s, and a y likewise. "+

@@ -1,6 +1,7 @@
 package data
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -64,7 +65,7 @@ func TestConversionKeepsTextAndWarnsOfWhatItLeaves(t *testing.T) {
 			answer: `{"point_2d": [20, 10], "label": "Lee [12, 15]"}`, converted: `{"point_2d": [500, 500], "label": "Lee [12, 15]"}`,
 			message: "typed text are not converted in 1 of 1 row, such as `",
 		},
-		{answer: "Net loss (2,840)", converted: "Net loss (2,840)", message: "not converted in 1 of 1 row, such as `Net loss (2,840)` in "},
+		{answer: "Click at (20, 10) for (2,840)", converted: "Click at (500, 500) for (2,840)", message: "not converted in 1 of 1 row, such as `"},
 		{prompt: "Reply as in e.g. CLICK:(4,2)", answer: "CLICK:(20,10)", converted: "CLICK:(500,500)", message: "in a prompt are not converted"},
 	} {
 		s, o := coordinateSettings(t, "qwen2_vl", "", imageRow(`["a.png"]`, "<image>"+c.prompt, c.converted))
@@ -79,6 +80,44 @@ func TestConversionKeepsTextAndWarnsOfWhatItLeaves(t *testing.T) {
 			if isPlainQwen := strings.HasSuffix(c.answer, "10]}"); slices.Contains(d.Corrections(), coordinatesCorrection) == isPlainQwen {
 				t.Errorf("%s has the corrections %q", c.answer, d.Corrections())
 			}
+		}
+	}
+}
+
+func TestFileConventionDecidesUnnamedNumbers(t *testing.T) {
+	const named, bareBox, sentence, clicks = `{"bbox_2d": [0, 0, 20, 10]}`, "cat [0, 0, 20, 10]", "The target is (20, 10).", "Click at (20, 10)."
+	const same, ambiguous = "same", "ambiguous"
+	for _, c := range []struct {
+		others       string
+		rows         int
+		answer, want string
+	}{
+		{named, 4, "The curves meet at (4, 8).", same},
+		{named, 4, "The bars read [12, 14, 16, 18].", same},
+		{named, 4, "Net loss at (2,840)", same},
+		{named, 4, "[20, 10]", ambiguous},
+		{named, 1, clicks, ambiguous},
+		{named, 4, "| name | x1 | y1 | x2 | y2 |\n|---|---|---|---|---|\n| cat | 0 | 0 | 20 | 10 |", ambiguous},
+		{named, 4, "- label: cat\n  bbox_2d:\n  - 0\n  - 0\n  - 20\n  - 10", ambiguous},
+		{sentence, 4, sentence, "The target is (500, 500)."},
+		{clicks, 4, sentence, "The target is (500, 500)."},
+		{"It is (2,10).", 4, "It is (2,100).", "It is (50,5000)."},
+		{clicks, 4, "Net loss (2,840)", ambiguous},
+		{bareBox, 4, "Net loss (2,840)", same},
+		{bareBox, 1, sentence, ambiguous},
+		{"A cat.", 4, "Net loss (2,840)", ambiguous},
+		{"", 0, "20 10", ambiguous},
+	} {
+		row := func(answer string) string {
+			return fmt.Sprintf(`{"images": ["a.png"], "messages": [{"role": "user", "content": "<image>Q"}, {"role": "assistant", "content": %q}]}`+"\n", answer)
+		}
+		s, o := coordinateSettings(t, "qwen2_vl", "pixels", row(c.answer)+strings.Repeat(row(c.others), c.rows))
+		if c.want == ambiguous {
+			if _, err := Open(t.Context(), s, o); !strings.Contains(fmt.Sprint(err), "a.jsonl:1: data.images.coordinates cannot tell") {
+				t.Errorf("beside %q, %q gives the error %v", c.others, c.answer, err)
+			}
+		} else if got := readQuestions(t, s, o)[0].Answer; got != c.want && !(c.want == same && got == c.answer) {
+			t.Errorf("beside %q, %q became %q", c.others, c.answer, got)
 		}
 	}
 }

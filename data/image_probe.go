@@ -79,7 +79,9 @@ func (c *corpus) probeImages(f *file, only string) (found imageProbe) {
 		}
 		p.Cells = chat.AppendColumns(p.Cells[:0], row)
 		for _, column := range imageref.Candidates(p.Cells, only) {
-			if sources, _ := p.columnImages(column); len(sources) > 0 && isImage(column, sources[0]) {
+			sources, _ := p.columnImages(column)
+			isClip := only == "" && chat.IsVideo(column) && (len(sources) > 1 || len(sources) == 1 && imageref.IsGIF(sources[0].Name))
+			if len(sources) > 0 && !isClip && isImage(column, sources[0]) {
 				found.columns = append(found.columns, strings.Clone(column))
 			}
 		}

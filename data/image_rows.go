@@ -64,7 +64,8 @@ func (p *pass) columnImages(column string) (sources []imageref.Source, err error
 
 // readImages finds the images and videos of a decoded example, and opens them.
 func (p *pass) readImages(d *document) error {
-	if err := p.placeRowVideos(d); err != nil {
+	mixed := p.findMixedColumn(d)
+	if err := p.placeRowVideos(d, mixed); err != nil {
 		return err
 	}
 	if d.GeneratedChat && strings.Contains(d.Prompt, chat.ImagePad) {
@@ -84,7 +85,9 @@ func (p *pass) readImages(d *document) error {
 	}
 	p.sawImageColumn = p.sawImageColumn || named
 	column := ""
-	if named || d.Chat.Stills() > 0 || d.Rejected != nil && d.Rejected.Chat.Stills() > 0 || d.Contains(chat.ImageTag) {
+	if mixed.image != "" || mixed.video != "" {
+		column = mixed.image
+	} else if named || d.Chat.Stills() > 0 || d.Rejected != nil && d.Rejected.Chat.Stills() > 0 || d.Contains(chat.ImageTag) {
 		column = p.ImageColumn()
 	} else if !hasParts {
 		return nil

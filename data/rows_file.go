@@ -52,6 +52,9 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		projected := strings.HasSuffix(format, "parquet") || strings.HasSuffix(format, "arrow")
 		return p.auditedText(f, audit, len(found) == 1 && p.settings.TextKey == "text", projected), nil
 	}
+	if p.settings.Images.Coordinates != "" && p.images != nil && p.onImage == nil && f.convention == nil {
+		f.convention = p.readConvention(f, best)
+	}
 	var isChat bool // the current row
 	audit.read = func(column string) bool {
 		// The text of the other optional columns is looked for in each example.
@@ -98,7 +101,7 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		if audit.templated && audit.inPython == "" {
 			audit.inPython = p.ColumnInPython(&d.Document)
 		}
-		if audit.coordinates.add(p.images, p.settings.Images.Coordinates, p.Cells, d, p.exampleShapes(d)) {
+		if audit.coordinates.add(p.images, p.settings.Images.Coordinates, p.Cells, d, p.coordinateRules(d)) {
 			p.Correct(coordinatesCorrection)
 		}
 		switch err = audit.check(p.Cells, d); {

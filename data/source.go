@@ -16,6 +16,7 @@ import (
 	"github.com/bmatcuk/doublestar/v4"
 
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/dataformat/boxes"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
@@ -48,6 +49,8 @@ type file struct {
 	skipped      int
 	firstSkipped error
 	counts       rowCounts
+
+	convention *boxes.Convention // of its coordinates, if those are converted
 }
 
 // blame puts the config key that selected the file before err.

@@ -7,20 +7,28 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
 )
 
-// FindVideoColumn is FindImageColumn for VideoSettings.Column. It decodes no video file. Unless that setting names
-// the column, one with lists of frames must have a name such as video, videos or video_path.
+// noVideoColumn is the value of VideoSettings.Column that reads rows without their untagged videos.
+const noVideoColumn = "none"
+
+// FindVideoColumn is FindImageColumn for VideoSettings.Column. It decodes no video file. Unless that setting names the
+// column, one with lists of frames must have a name such as video or video_path, and rows with an image do not count.
 func (s Settings) FindVideoColumn(ctx context.Context) (_ string, cause error) {
-	only := s.Videos.Column
+	only, images := s.Videos.Column, s.Images.Column
 	s.Images.Column = anyImageColumn
 	c := s.listImageRows(ctx)
 	for i := range c.files[:min(len(c.files), maxProbedRows)] {
-		column, err := c.probeVideos(&c.files[i], only)
+		column, err := c.probeVideos(&c.files[i], only, images)
 		if column != "" {
 			return column, nil
 		}
@@ -30,7 +38,8 @@ func (s Settings) FindVideoColumn(ctx context.Context) (_ string, cause error) {
 }
 
 // probeVideos returns the first column of a file that has a readable video, or else why the first that it names is not.
-func (c *corpus) probeVideos(f *file, only string) (_ string, cause error) {
+// Without only, it skips the rows that have a value in imageColumn, whose video may be no more than the image's origin.
+func (c *corpus) probeVideos(f *file, only, imageColumn string) (_ string, cause error) {
 	in, err := f.contents().Open()
 	if err != nil {
 		return "", nil // reading the file reports it
@@ -43,23 +52,39 @@ func (c *corpus) probeVideos(f *file, only string) (_ string, cause error) {
 	var guessed error
 	for row := range in.Rows(options) {
 		p.Cells = chat.AppendColumns(p.Cells[:0], row)
-		columns := imageref.Candidates(p.Cells, only)
-		named := slices.DeleteFunc(slices.Clone(columns), func(column string) bool { return only == "" && !chat.IsVideo(column) })
-		for _, column := range slices.Concat(named, slices.DeleteFunc(columns, chat.IsVideo)) {
+		candidates := imageref.Candidates(p.Cells, only)
+		if _, image := p.CellAt(imageColumn); only == "" && imageColumn != "" && !chat.IsEmpty(image) {
+			candidates = nil
+		}
+		named := slices.DeleteFunc(slices.Clone(candidates), func(column string) bool { return only == "" && !chat.IsVideo(column) })
+		for _, column := range slices.Concat(named, slices.DeleteFunc(candidates, chat.IsVideo)) {
 			_, value := p.CellAt(column)
 			videos, _ := imageref.VideosInCell(new(chat.Conversation), column, value) // reading the row reports an error
-			if videos == nil || !isVideoSource(videos[0], slices.Contains(named, column)) {
+			isNamed := slices.Contains(named, column)
+			isID := clipID.MatchString(strings.Join(chat.NameWords(column), " "))
+			if videos == nil || len(videos[0].Path) > maxPathBytes || strings.Contains(videos[0].Path, "\n") {
 				continue
 			}
-			_, err := root.ResolveVideo(root.Strip(imageref.Source{Name: videos[0].Paths()[0]}).Name)
+			v := videos[0]
+			if n < thoroughRows && (isNamed || isID || pathName.MatchString(column)) || chat.IsVideo(column) {
+				v = c.locateVideo(root, v)
+			}
+			isFolder := v.Frames != nil && videos[0].Frames == nil
+			isFrames := isNamed && slices.ContainsFunc(v.Frames, pixels.HasExtension) && (chat.IsVideo(column) || isNestedList(value))
+			isGIF := imageref.IsGIF(v.Path) && (isID || chat.IsVideo(column))
+			isGuess := isID && n == 0 && v.Path != "" && !pixels.HasExtension(v.Path) && imageColumn == ""
+			if !videofile.HasExtension(v.Path) && !isFolder && !isFrames && !isGIF && !isGuess {
+				continue
+			}
+			_, err := root.ResolveVideo(root.Strip(imageref.Source{Name: v.Paths()[0]}).Name)
 			if err == nil {
 				return strings.Clone(column), nil
 			}
 			failures++
 			err = row.Bad(fmt.Errorf("column %.40q: %w", column, err))
-			if slices.Contains(named, column) {
+			if isNamed {
 				cause = cmp.Or(cause, err)
-			} else if guessed == nil && !strings.Contains(videos[0].Path, " ") {
+			} else if guessed == nil && !strings.Contains(v.Path, " ") {
 				guessed = imageref.GuessedVideoError{Err: err}
 			}
 		}
@@ -70,21 +95,53 @@ func (c *corpus) probeVideos(f *file, only string) (_ string, cause error) {
 	return "", cmp.Or(cause, guessed)
 }
 
-// isVideoSource reports whether v seems to name a video. In a column whose name does not say so, only a file does.
-func isVideoSource(v chat.Video, isNamed bool) bool {
-	isPath := len(v.Path) <= maxPathBytes && !strings.Contains(v.Path, "\n")
-	return isPath && videofile.HasExtension(v.Path) || isNamed && slices.ContainsFunc(v.Frames, pixels.HasExtension)
+var (
+	// clipID matches the words of a column such as video_id or clip_name.
+	clipID = lazyregexp.New(`^(video|vid|clip)( (id|uid|name))?$`)
+	// pathName matches other columns whose values are tried as ids and folders.
+	pathName = lazyregexp.New(`(?i)(path|folder|dir|frames|file|name|id)$`)
+)
+
+// isNestedList reports whether a value is anything but a flat list of paths, which in most columns are separate images.
+func isNestedList(value gjson.Result) bool {
+	list := columns.Parse(value)
+	return !list.IsArray() || list.Get("0").IsArray()
 }
 
-// warnOfUnreadVideos is warnOfUnreadImages for a column of video files whose name does not show it. It returns that column, or "".
-func (c *corpus) warnOfUnreadVideos(f *file, a *columnAudit) string {
-	if a.hasVideos || !a.readsImages {
+// unreadVideoColumn returns a column of f with videos that the last pass has left out, or "". See probeVideos for imageColumn.
+func (c *corpus) unreadVideoColumn(f *file, imageColumn string) string {
+	a := c.audits[f.path]
+	if a == nil || a.rows == 0 || a.hasVideos || !a.readsImages || c.settings.Videos.Column == noVideoColumn {
 		return ""
 	}
-	column, _ := c.probeVideos(f, "")
+	column, _ := c.probeVideos(f, "", imageColumn)
+	return column
+}
+
+// checkUnreadVideos rejects the first files if they have rows with a readable video and no image, and were read as text.
+func (c *corpus) checkUnreadVideos() error {
+	for i := range c.files[:min(len(c.files), maxProbedRows)] {
+		f := &c.files[i]
+		a := c.audits[f.path]
+		if a == nil || a.hasImages && a.imageColumn == "" { // its messages name their own images
+			continue
+		}
+		if column := c.unreadVideoColumn(f, a.imageColumn); column != "" {
+			const set = "--set data.videos.column="
+			return fmt.Errorf("%s would be read without the videos in its column %.80q%s", f.name, column,
+				text.Remedies("to use them, "+set+text.ShellJoin(column), "to leave them out, "+set+noVideoColumn))
+		}
+	}
+	return nil
+}
+
+// warnOfUnreadVideos is warnOfUnreadImages for a column of video files beside images. It returns that column, or "".
+func (c *corpus) warnOfUnreadVideos(f *file, a *columnAudit) string {
+	column := c.unreadVideoColumn(f, "")
 	if column == "" || chat.IsVideo(column) || column == a.imageColumn {
 		return ""
+	} else if a.hasImages { // otherwise checkUnreadVideos fails
+		c.log("warning: %s is read without the videos in its column %.80q; to use them, set data.videos.column to %.80[2]q", f.name, column)
 	}
-	c.log("warning: %s is read without the videos in its column %.80q; to use them, set data.videos.column to %.80[2]q", f.name, column)
 	return column
 }

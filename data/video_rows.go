@@ -12,14 +12,38 @@ import (
 	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
 )
 
 const videoCorrection = "videos are read"
 
+// mixedColumn names the column of data.images.column or data.videos.column if the current row has the other medium in it.
+type mixedColumn struct{ image, video string }
+
+func (p *pass) findMixedColumn(d *document) (mixed mixedColumn) {
+	images, videos := p.settings.Images.Column, p.settings.Videos.Column
+	column := cmp.Or(images, videos)
+	if column == "" || videos != "" && videos != column {
+		return mixed
+	}
+	_, value := p.CellAt(column)
+	items := columns.Parse(value).Array()
+	switch {
+	case len(items) == 0:
+	case images != "" && videofile.HasExtension(items[0].Str):
+		mixed.video = column
+	case videos == "" || d.Contains(chat.VideoTag) || d.HasVideoParts():
+	case images != "" && pixels.HasExtension(items[0].Str), len(items) == 1 && imageref.IsStill(items[0].Str):
+		mixed.image = column
+	}
+	return mixed
+}
+
 // placeRowVideos puts the videos of a row's column into its messages, and checks that they can be read. readImages opens them.
-func (p *pass) placeRowVideos(d *document) error {
+func (p *pass) placeRowVideos(d *document, mixed mixedColumn) error {
 	if d.GeneratedChat && strings.Contains(d.Prompt, chat.VideoPad) {
 		p.Correct("a generated reply about a video is a bad row")
 		return errors.New("the reply was generated about a video, which its rendered prompt does not name; write the row as messages with a video part")
@@ -27,11 +51,15 @@ func (p *pass) placeRowVideos(d *document) error {
 	_, value := p.CellAt(p.settings.Videos.Column)
 	named := p.settings.Videos.Column != "" && value.Exists()
 	p.sawVideoColumn = p.sawVideoColumn || named
-	p.retagVideos(d)
+	if mixed.image != "" {
+		return nil
+	}
+	named = named || mixed.video != ""
+	p.retagVideos(d, mixed)
 	if !named && !d.HasVideoParts() && !d.Contains(chat.VideoTag) {
 		return nil
 	}
-	column := p.VideoColumn()
+	column := cmp.Or(mixed.video, p.VideoColumn())
 	_, value = p.CellAt(column)
 	if !d.HasVideoParts() && (column == "" || chat.IsEmpty(value) && !d.Contains(chat.VideoTag)) {
 		return nil
@@ -74,16 +102,16 @@ func hasUserVideoTag(m chat.Message) bool {
 }
 
 // retagVideos reads <image> as <video> in a chat whose row has a video and no image, as LLaVA-Video writes it.
-func (p *pass) retagVideos(d *document) {
+func (p *pass) retagVideos(d *document, mixed mixedColumn) {
 	if !d.Contains(chat.ImageTag) || d.Contains(chat.VideoTag) || d.HasVideoParts() {
 		return
 	}
-	if column := p.ImageColumn(); column != "" {
+	if column := p.ImageColumn(); column != mixed.video && column != "" {
 		if _, value := p.CellAt(column); !chat.IsEmpty(value) {
 			return
 		}
 	}
-	column := p.VideoColumn()
+	column := cmp.Or(mixed.video, p.VideoColumn())
 	if _, value := p.CellAt(column); column == "" || chat.IsEmpty(value) {
 		return
 	}
@@ -144,8 +172,6 @@ func placeVideos(c *chat.Conversation, column string, listed []chat.Video) error
 	switch {
 	case wanted > 0 && listed == nil:
 		return fmt.Errorf("a video part has no path, and the row has none in column %q; add it, or set data.videos.column", cmp.Or(column, "videos"))
-	case wanted == 1 && len(listed) > 1 && pixels.HasExtension(listed[0].Path):
-		return fmt.Errorf(`column %.40q lists %d images for one video; its frames are a nested list, as in [["0.png", "1.png"]]`, column, len(listed))
 	case wanted != len(listed) && (wanted > 0 || c.Videos() == 0):
 		return fmt.Errorf("the messages refer to %s, but column %.40q has %d; write one %s or video part for each",
 			text.Count(wanted, "video"), column, len(listed), chat.VideoTag)
@@ -153,9 +179,13 @@ func placeVideos(c *chat.Conversation, column string, listed []chat.Video) error
 	return nil
 }
 
+func (x *decoder) locateVideo(root imageref.Root, v chat.Video) chat.Video {
+	return root.Locate(v, x.settings.Videos.withDefaults().MaxFrames)
+}
+
 // listVideo shows the files of a video to onImage.
 func (p *pass) listVideo(root imageref.Root, v chat.Video) {
-	for _, name := range v.Paths() {
+	for _, name := range p.locateVideo(root, v).Paths() {
 		p.onImage(root, root.Strip(imageref.Source{Name: name}))
 	}
 }
@@ -176,7 +206,7 @@ func (p *pass) openVideo(d *document, v chat.Video) (part string, err error) {
 	}
 	video := rowImage{name: fmt.Sprintf("video %.80q", v.Paths()[0])}
 	ignored := ""
-	if v.Frames != nil {
+	if v = p.locateVideo(root, v); v.Frames != nil {
 		video.imageFile, err = p.images.openList(v, resolve)
 		if v.Count != 0 || v.Start != nil || v.End != nil {
 			ignored = `"nframes", "video_start" or "video_end" of a list of frames, which keeps all of them`
@@ -221,8 +251,8 @@ func (t *ImageTable) openList(v chat.Video, resolve videoResolver) (*imageFile, 
 }
 
 func (p *pass) openVideoFile(f *file, v chat.Video, resolve videoResolver) (*imageFile, error) {
-	if pixels.HasExtension(v.Path) {
-		return nil, errors.New(`it is an image; give a video's frames as a list, which in a column is nested, as in [["0.png", "1.png"]]`)
+	if imageref.IsStill(v.Path) {
+		return nil, errors.New(`it is an image; give a video's frames as a list, as in ["0.png", "1.png"]`)
 	}
 	path, err := resolve(v.Path, true)
 	if err != nil {
@@ -232,14 +262,17 @@ func (p *pass) openVideoFile(f *file, v chat.Video, resolve videoResolver) (*ima
 		p.scanAhead = p.startScanAhead(f)
 	}
 	p.scanAhead.reach(path)
+	if info, err := p.images.files.scan(p.ctx, path); err == nil && info.IsAdjusted() {
+		p.Correct("videos have the times and the aspect ratio that a player shows")
+	}
 	return p.images.openVideoFile(p.ctx, path, v.VideoOptions, p.log)
 }
 
-// checkVideoColumn rejects a data.videos.column that no row of the last pass had.
+// checkVideoColumn rejects a data.videos.column that no row of the last pass had, and rows that it read without their videos.
 func (c *corpus) checkVideoColumn() error {
 	seen := c.sawVideoColumn || slices.ContainsFunc(c.sources, func(s *sourceReader) bool { return s.decoder.sawVideoColumn })
-	if name := c.settings.Videos.Column; name != "" && !seen && c.threshold != holdOutAll {
+	if name := c.settings.Videos.Column; name != "" && name != noVideoColumn && !seen && c.threshold != holdOutAll {
 		return fmt.Errorf("data.videos.column: no chat or prompt has the column %.40q; correct or remove the key", name)
 	}
-	return nil
+	return c.checkUnreadVideos()
 }

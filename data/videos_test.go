@@ -1,7 +1,9 @@
 package data
 
 import (
+	"bytes"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -50,6 +52,7 @@ func TestVideoLayoutsGiveTheSameData(t *testing.T) {
 		var fingerprints []string
 		for _, c := range []struct{ row, column string }{
 			{row: videoRow("["+frames+"]", "<video>q", "a")},
+			{row: withColumns(turnsRow("q", "a"), `"video": `+frames), column: "video"},
 			{row: withColumns(turnsRow("<video>q", "a"), `"video": {"video": `+frames+`}`)},
 			{row: withColumns(turnsRow("q", "a"), `"clip": [`+frames+`]`), column: "clip"},
 			{row: withColumns(partsRow(`{"type": "video"}`+question), `"videos": [`+frames+`]`)},
@@ -164,8 +167,7 @@ func TestBadVideoRows(t *testing.T) {
 		{tagged(`["A.png", "none.png"]`), "frame 2: "},
 		{tagged(`["D.png", "cut.png"]`), "frame 2: the PNG image is damaged"},
 		{tagged(`["A.png"` + strings.Repeat(`, "A.png"`, 768) + `]`), "769 frames, above the limit of 768"},
-		{tagged(`"A.png"`), "nested"},
-		{tagged(`"A.png", "B.png"`), "lists 2 images for one video; its frames are a nested list"},
+		{tagged(`"A.png"`), "it is an image"},
 		{tagged(`"none.mp4"`), "the folder that has the videos"},
 		{tagged(`"https://example.invalid/a.mp4"`), "URLs are not fetched"},
 		{tagged(`"data:video/mp4;base64,AAAA"`), "cannot be embedded"},
@@ -287,18 +289,62 @@ func TestPyAVFileHasThePatchesOfItsFrames(t *testing.T) {
 	wantError(t, err, "PyAV") // although bad rows are skipped
 }
 
-func TestVideoFilesAreFoundInAColumnOfAnyName(t *testing.T) {
+func TestRowsAreNotReadWithoutTheirVideos(t *testing.T) {
 	o := videoOptions(t, "qwen2_vl")
 	for columns, want := range map[string]string{
 		`"file_name": "a.mp4"`: "file_name", `"meta": {"clip": "a.mp4"}`: "meta.clip", `"source": "a.mp4", "video": "a.mp4"`: "video",
-		`"source": "none.mp4"`: "", `"pages": [["A.txt"]]`: "",
+		`"video_id": "a"`: "video_id", `"vid": 7`: "vid", `"path": "7.flv"`: "path", `"path": "clip"`: "path",
+		`"video": "a.gif"`: "video", `"video": ["A.png", "B.png"]`: "video",
+		`"source": "none.mp4"`: "", `"pages": [["A.txt"]]`: "", `"video_id": "none"`: "", `"label": "a"`: "",
 	} {
 		s := imageSettings(t, o, "a.jsonl", withColumns(turnsRow("q", "a"), columns))
-		writeBeside(t, s, "a.mp4", "not decoded")
-		_, log := openLogged(t, s, o)
-		warned := strings.Contains(log, fmt.Sprintf("set data.videos.column to %q", want)) || strings.Contains(log, "whose videos need")
-		if got, _ := s.FindVideoColumn(t.Context()); got != want || warned != (want != "") {
-			t.Errorf("%s: found %q, want %q; log %q", columns, got, want, log)
+		must(t, os.Mkdir(filepath.Join(filepath.Dir(s.Path[0]), "clip"), 0o777))
+		for _, name := range []string{"a.mp4", "7.flv", "a.gif", "clip/0.png", "clip/1.png"} {
+			writeBeside(t, s, name, "not decoded")
+		}
+		if got, _ := s.FindVideoColumn(t.Context()); got != want {
+			t.Errorf("%s: found %q, want %q", columns, got, want)
+		}
+		if want != "" {
+			_, err := Open(t.Context(), s, o)
+			wantError(t, err, "--set data.videos.column="+want+"\n")
+			s.Videos.Column = noVideoColumn
+		}
+		mustOpen(t, s, o)
+	}
+}
+
+func TestFolderIsAListOfItsFrames(t *testing.T) {
+	o := videoOptions(t, "qwen2_vl")
+	var fingerprints []string
+	for _, video := range []string{`"clip"`, `["A.png", "B.png"]`} {
+		s := imageSettings(t, o, "a.jsonl", videoRow(video, "<video>q", "a"))
+		s.Videos.MaxFrames = 2
+		must(t, os.Mkdir(filepath.Join(filepath.Dir(s.Path[0]), "clip"), 0o777))
+		for name, image := range map[string]string{"2.png": "A.png", "9.png": "C.png", "10.png": "B.png", "notes.txt": "A.png"} {
+			writeBeside(t, s, "clip/"+name, testImages[image])
+		}
+		fingerprints = append(fingerprints, mustOpen(t, s, o).Fingerprint)
+		if paths := s.ImagePaths(t.Context()); len(paths) != 2 {
+			t.Errorf("%s: the files to upload are %q", video, paths)
+		}
+	}
+	if fingerprints[0] != fingerprints[1] {
+		t.Error("the folder does not give its first and last frame")
+	}
+}
+
+func TestPyAVImagesAndVideosShareAColumn(t *testing.T) {
+	testvideo.Need(t)
+	o := videoOptions(t, "qwen2_vl")
+	rows := withColumns(turnsRow("q", "a"), `"path": "A.png"`) + withColumns(turnsRow("q", "b"), `"path": "a.mp4"`)
+	for _, keys := range [][2]string{{"path", ""}, {"", "path"}, {"path", "path"}} {
+		s := imageSettings(t, o, "a.jsonl", rows)
+		s.Images.Column, s.Videos.Column = keys[0], keys[1]
+		frames := [][]byte{make([]byte, 3*16*16), bytes.Repeat([]byte{200}, 3*16*16)}
+		testvideo.Encode(t, testvideo.File{Path: filepath.Join(filepath.Dir(s.Path[0]), "a.mp4"), Width: 16, Height: 16, Rate: 2, Frames: frames})
+		if d, log := openLogged(t, s, o); d.Stats.Images != 1 || d.Stats.Videos != 1 || strings.Contains(log, "warning") {
+			t.Errorf("%q: got %+v, and the log %q", keys, d.Stats, log)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
@@ -15,11 +16,13 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
 )
 
-// VideosInCell returns the videos in a column's value: one, or a list of them. It notes ignored keys in c.
+// VideosInCell returns the videos in a column's value: one, a list of them, or a list of one's frames. It notes ignored keys in c.
 func VideosInCell(c *chat.Conversation, column string, value gjson.Result) (videos []chat.Video, _ error) {
 	for _, item := range columns.Parse(value).Array() {
 		if chat.IsEmpty(item) {
 			continue
+		} else if item.Type == gjson.Number { // an id
+			item = gjson.Result{Type: gjson.String, Str: item.Raw}
 		}
 		v, err := c.ReadVideo(item)
 		if err == nil && !v.HasSource() {
@@ -30,7 +33,14 @@ func VideosInCell(c *chat.Conversation, column string, value gjson.Result) (vide
 		}
 		videos = append(videos, v)
 	}
-	return videos, nil
+	if len(videos) < 2 || slices.ContainsFunc(videos, func(v chat.Video) bool { return !IsStill(v.Path) }) {
+		return videos, nil
+	}
+	var clip chat.Video
+	for _, frame := range videos {
+		clip.Frames = append(clip.Frames, frame.Path)
+	}
+	return []chat.Video{clip}, nil
 }
 
 // ResolveVideo is Resolve for a video file or a frame.
@@ -47,7 +57,7 @@ func (r Root) ResolveVideo(name string) (string, error) {
 	return path, nil
 }
 
-// GuessedVideoError says why a value cannot be read that only its extension marks as a video. It may be mere text.
+// GuessedVideoError says why a value cannot be read that only its extension, or a column such as video_id, marks as a video. It may be mere text.
 type GuessedVideoError struct{ Err error }
 
 func (e GuessedVideoError) Error() string { return e.Err.Error() }

@@ -68,7 +68,7 @@ func (c *Config) findVideos(ctx context.Context, r *reader, set *rowSet) error {
 	_, isGuess := errors.AsType[imageref.GuessedVideoError](cause)
 	isElsewhere := errors.Is(cause, fs.ErrNotExist) || errors.Is(cause, pixels.ErrOutsideRoot)
 	switch {
-	case hasImages && s.Videos.Column == "": // the column may only name the images' origin, so videos need their tags
+	case hasImages && s.Videos.Column == "" && column == "": // the column may only name the images' origin
 	case cause != nil && s.Videos.Column == "" && (isGuess || !isElsewhere):
 		r.log("warning: no video can be read, so %s is not set: %v", videoColumnKey, cause)
 	case cause != nil:
