@@ -146,6 +146,9 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 		if bad, ok := errors.AsType[skippableError](err); ok && r.Scored {
 			err = fmt.Errorf("%w (correct or remove the row: a task skips none, because that would change its score)", bad.cause)
 		}
+		if err == nil {
+			err = c.checkUnreadVideos()
+		}
 		if err != nil {
 			yield(Prompt{}, err)
 		} else if r.Log != nil {

@@ -32,7 +32,8 @@ func (t *Task) addKnown(answer string) {
 // one suits most answers. It runs before Keep, since labels do not repeat in a few rows.
 func (t *Task) chooseScores() {
 	want, hasImages := t.wanted()
-	if videos := count(t.examples, func(_ int, x example) bool { return hasVideo(&x.Question) }); 2*videos > len(want) && score.AreSpans(want) {
+	videos := count(t.examples, func(_ int, x example) bool { return hasVideo(&x.Question) })
+	if 2*videos > len(want) && score.AreSpans(want) {
 		t.graded = score.SpanIoU
 		t.settings += " time spans" // a saved outcome read them as lists or text
 		return
