@@ -238,3 +238,19 @@ func (x *Export) adoptSource(files companions) error {
 	files[hfcache.ConfigFile] = encodeJSON(outer)
 	return nil
 }
+
+// VisionDigest identifies the tensors of the vision encoder, whatever their prefix and order. It is empty without any.
+func (w *Weights) VisionDigest(ctx context.Context) (string, error) {
+	var tensors []safetensors.Tensor
+	for _, t := range w.copied {
+		if layout.IsVision(t.Name) {
+			t.Name = layout.CopiedName(t.Name)
+			tensors = append(tensors, t)
+		}
+	}
+	if tensors == nil {
+		return "", nil
+	}
+	slices.SortFunc(tensors, func(a, b safetensors.Tensor) int { return strings.Compare(a.Name, b.Name) })
+	return digest(ctx, tensors)
+}

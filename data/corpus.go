@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/gofsdp/gofsdp/data/internal/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
@@ -49,7 +50,8 @@ type corpus struct {
 	// onImagePath, if set, sees the path of each image file before it is opened.
 	onImagePath func(imageReference)
 
-	missingBytes []byte // that the tokenizer has no token for
+	stops        atomic.Value // see replyStops
+	missingBytes []byte       // that the tokenizer has no token for
 	replay       replayPool
 	// onBadRow, if set, sees each skipped row, and ends the pass by returning false.
 	onBadRow func(rows.Row, error) bool

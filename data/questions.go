@@ -26,7 +26,9 @@ type Question struct {
 	Reply     string  // for a chat, what the template prints after Prompt, with any reasoning; may be empty
 	UserText  string  // the last user message without the template's tokens, or a plain prompt
 	Chat      bool
-	Row       string // all columns, as a JSON object; an embedded image is "<binary>"
+	// Stops end the reply, besides the stop tokens of the model. A prompt outside the chat template's markup has none.
+	Stops []int32
+	Row   string // all columns, as a JSON object; an embedded image is "<binary>"
 	// Images are those of the prompt. Its text has one pad token for each; see ExpandImages.
 	Images []Image
 
@@ -42,6 +44,16 @@ type Question struct {
 	// Conversation is an opaque value from which the prompt is rendered again with tools. It is nil unless the
 	// settings are from ForTools, and for a prompt that its row has already rendered or whose last message is continued.
 	Conversation any `json:"-"`
+}
+
+// WithStops returns stops, and those of q that it lacks.
+func (q Question) WithStops(stops []int32) []int32 {
+	for _, id := range q.Stops {
+		if !slices.Contains(stops, id) {
+			stops = append(slices.Clip(stops), id)
+		}
+	}
+	return stops
 }
 
 // HasAnswer reports whether q has an expected text or tool call.
@@ -184,6 +196,27 @@ func (r QuestionReader) questions(c *corpus, d *document, t *tokenizer.Tokenizer
 
 // question is the one way from a row to its prompt. It uses the decoder and the rendering of training.
 func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer) (Question, error) {
+	q, err := r.render(c, d, t)
+	if q.Chat && !d.dialogue {
+		q.Stops = c.replyStops(t)
+	}
+	return q, err
+}
+
+// replyStops returns the token with which the chat template ends a reply, if there is one. It is safe for concurrent use.
+func (c *corpus) replyStops(t *tokenizer.Tokenizer) []int32 {
+	if stops := c.stops.Load(); stops != nil {
+		return stops.([]int32)
+	}
+	var stops []int32
+	if template, err := c.ChatTemplate(); err == nil {
+		stops = template.StopTokens(t)
+	}
+	c.stops.Store(stops)
+	return stops
+}
+
+func (r QuestionReader) render(c *corpus, d *document, t *tokenizer.Tokenizer) (Question, error) {
 	q := Question{Where: d.Row.Where(), Row: d.Row.JSON(), Prompt: d.Prompt, Answer: d.Text}
 	switch d.Kind {
 	case rowdecode.PlainText:

@@ -11,7 +11,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/modelcard"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
-	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/roles"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train"
@@ -63,11 +62,7 @@ func (r *preparedRank) describeTraining(sum train.Summary, finished bool) modelc
 // exportWithCard writes an export that includes the model card and the license files.
 func (r *preparedRank) exportWithCard(dir exportDir, kind modelcard.Kind, t modelcard.Training, stream exportStream) error {
 	if r.start.Rank == 0 {
-		if r.run.Plan.Images.MaxTokens > 0 {
-			r.base.ImageTokens = r.run.Work.Data.Images.MaxTokens
-			r.base.ImageMinTokens = r.run.Work.Data.Images.MinTokens
-			r.base.Videos, _ = imagefeed.VideoLimits(r.run.Data.Images)
-		}
+		r.base.Media = r.run.Usage().Media
 		if spec := r.run.Plan.Adapter; spec != nil {
 			x := adapter.Export{Spec: spec, Saved: roles.Trained(&r.run.Plan.Options)}
 			x.Model.Config = r.run.Model.Config

@@ -156,7 +156,7 @@ func (r *inferenceRank) download(work train.Work, use modelUse) (in inferenceInp
 		return in, err
 	}
 	in.Adapter, err = a.Digest()
-	return in, cmp.Or(err, a.CheckDigest(src.Dir, in.Weights))
+	return in, cmp.Or(err, a.CheckBase(r.ctx, src.Dir, weights, in.Weights))
 }
 
 // plan returns this rank's plan for a pass. It checks that all ranks and attempts have the same input.

@@ -143,6 +143,9 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 		return nil, err
 	}
 	if r.start.Rank == 0 {
+		if saved := r.spec.Resume.Data; saved != nil && saved.Serving.SpecialTokens { // perhaps from replies that were sampled
+			run.NoteHiddenTokens()
+		}
 		r.rec.Data.Serving = surveyRows(run)
 	}
 	r.rec.Device = record.Known(r.choice.Kind)

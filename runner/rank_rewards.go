@@ -209,11 +209,12 @@ func (c *rewardCheck) Step(s train.StepReport) error {
 			g.Warnings, found = append(slices.Clip(g.Warnings), w), append(found, w)
 		}
 	}
-	isNewAgent := s.Agent != c.rec.Data.Serving.Agent
-	if isNewAgent {
+	before := c.rec.Data.Serving
+	if s.Agent != before.Agent {
 		serving.UpdateAgent(&c.rec.Data.Serving, s.Agent, c.run.Data)
 	}
-	if found == nil && withdrawn == nil && !isNewAgent {
+	serving.KeepHiddenTokens(&c.rec.Data.Serving, c.run.Data.Tokenizer, c.run.Usage())
+	if found == nil && withdrawn == nil && c.rec.Data.Serving == before {
 		return nil
 	}
 	c.outErr = cmp.Or(c.outErr, c.console.End())

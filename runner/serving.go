@@ -17,7 +17,9 @@ import (
 func surveyRows(run *train.Run) record.Serving {
 	var described record.Run
 	run.Describe(&described)
-	return serving.Survey(run.Data, run.Work.Data.Tools, described.Data.Serving)
+	s := serving.Survey(run.Data, run.Work.Data.Tools, described.Data.Serving)
+	serving.KeepHiddenTokens(&s, run.Data.Tokenizer, run.Usage())
+	return s
 }
 
 // writeServingFiles writes serving.md and the Modelfile of a concluded run. It never changes the run's outcome.

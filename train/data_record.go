@@ -1,43 +1,72 @@
 package train
 
 import (
+	"slices"
+	"sync/atomic"
+
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
-	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/training/hidden"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
-// exportRowRecord records how the rows were formatted, in place of the record of an earlier stage.
+// describeUse returns the record of the run's exports, with what the record of an earlier stage passes on.
+func (r *Run) describeUse() (u rowrecord.Record) {
+	tok, t := r.Data.Tokenizer, r.Work.Train
+	if tok == nil || r.Work.Data.Random() {
+		return u
+	}
+	u = rowrecord.Of(r.Work.Data)
+	u.Scoring = rowrecord.ScoringOf(t.Task.AnswerMarker, t.Task.AnswerPattern, t.Task.Aliases)
+	u.Literal = u.Pattern != ""
+	u.SeparateReasoning = t.GRPO.SeparateReasoning
+	u.RewardArguments = t.GRPO.RewardArguments != ""
+	u.Plain = r.Data.Stats.PlainPrompts
+	u.HasSystem = requests.Of(r.Data).System != ""
+	if r.Data.Images.MaxTokens() > 0 {
+		u.ImageTokens, u.ImageMinTokens = r.Work.imageLimit(), r.Work.Data.Images.MinTokens
+	}
+	u.Videos, _ = imagefeed.VideoLimits(r.Data.Images)
+	earlier, _ := rowrecord.Read(tok.Dir())
+	u.HiddenTokens = earlier.HiddenTokens || len(hidden.Trained(r.Data)) > 0
+	for _, id := range r.Data.StopTokens() {
+		u.StopTokens = append(u.StopTokens, string(tok.TokenBytes(id)))
+	}
+	for _, token := range earlier.StopTokens {
+		if !slices.Contains(u.StopTokens, token) {
+			u.StopTokens = append(u.StopTokens, token)
+		}
+	}
+	return u
+}
+
+// usage is the record of a run's exports.
+type usage struct {
+	checked      rowrecord.Record // before training
+	writesHidden atomic.Bool      // a checkpoint reads it in the background
+}
+
+// Usage returns how the model is to be used, as its exports record it.
+func (r *Run) Usage() rowrecord.Record {
+	u := r.usage.checked
+	u.HiddenTokens = u.HiddenTokens || r.usage.writesHidden.Load()
+	return u
+}
+
+// NoteHiddenTokens records that the model's sampled replies have tokens that servers hide.
+func (r *Run) NoteHiddenTokens() { r.usage.writesHidden.Store(true) }
+
+// exportRowRecord writes the run's record, in place of that of an earlier stage.
 func (r *Run) exportRowRecord(x *checkpoint.Export) {
 	if r.Data.Tokenizer == nil || r.Work.Data.Random() {
 		return
 	}
-	x.TokenizerConfig = map[string]any{rowrecord.Key: nil}
-	if r.Data.Images.MaxTokens() > 0 { // an export of the whole model writes this to the processor's files
-		x.TokenizerConfig[hfcache.ImageTokensKey] = r.Work.imageLimit()
-		x.TokenizerConfig[pixels.MinTokensKey] = nil // removes that of an earlier stage
-		if n := r.Work.Data.Images.MinTokens; n > 0 {
-			x.TokenizerConfig[pixels.MinTokensKey] = n
-		}
-	}
-	if limits, ok := imagefeed.VideoLimits(r.Data.Images); ok {
-		x.TokenizerConfig[pixels.VideoKey] = limits
-	}
-	rows, task := rowrecord.Of(r.Work.Data), r.Work.Train.Task
-	rows.Scoring = rowrecord.ScoringOf(task.AnswerMarker, task.AnswerPattern, task.Aliases)
-	rows.Literal = rows.Pattern != ""
-	rows.SeparateReasoning = r.Work.Train.GRPO.SeparateReasoning
-	rows.RewardArguments = r.Work.Train.GRPO.RewardArguments != ""
-	rows.Plain = r.Data.Stats.PlainPrompts
-	if rows.Chat || rows.Plain || rows.Settings != nil || rows.CompletionLength > 0 ||
-		rows.WholeRows || rows.Scoring != (rowrecord.Scoring{}) {
-		x.TokenizerConfig[rowrecord.Key] = rows
-	}
+	x.TokenizerConfig = r.Usage().Fields()
 	if r.thinking.mixed {
 		x.TokenizerConfig[chat.MixedThinkingKey] = true
 	} else if r.thinking.most != "" {

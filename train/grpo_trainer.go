@@ -9,8 +9,10 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/training/hidden"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/train/internal/episode"
 	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
 
@@ -20,13 +22,39 @@ type grpoTrainer struct {
 	data        *data.Data
 	evalPrompts int   // train.eval_packs
 	tokens      int64 // of all completed steps
+	hidden      hiddenReplies
+}
+
+// hiddenReplies counts this rank's sampled replies that have a token which servers hide.
+type hiddenReplies struct {
+	isHidden      func(id int32) bool
+	report        func()
+	replies, hits int
+}
+
+// add calls report if such replies are common. Sampling gives any token now and then.
+func (h *hiddenReplies) add(episodes []episode.Episode) {
+	const minHits, minShare = 2, 0.05
+	for _, e := range episodes {
+		h.replies++
+		for i, id := range e.IDs {
+			if (e.Masked == nil || !e.Masked[i]) && h.isHidden(id) {
+				h.hits++
+				break
+			}
+		}
+	}
+	if h.hits >= minHits && float64(h.hits) >= minShare*float64(h.replies) {
+		h.report()
+	}
 }
 
 func newGRPOTrainer(r *Run) trainer {
 	g := newGenerator(r.Engine, r.Data.Tokenizer, r.Data.StopTokens(), Sample{TopP: 1})
 	r.grader.Runner().Images.Attach(r.images, r.Engine)
 	t := &grpo.Trainer{Grader: r.grader, Generator: g.Generator, Steps: r.Steps()}
-	return &grpoTrainer{Trainer: t, data: r.Data, evalPrompts: r.Work.Train.EvalPacks}
+	replies := hiddenReplies{isHidden: hidden.InReplies(r.Data), report: r.NoteHiddenTokens}
+	return &grpoTrainer{Trainer: t, data: r.Data, evalPrompts: r.Work.Train.EvalPacks, hidden: replies}
 }
 
 func (t *grpoTrainer) source(j *Job) (batchSource, error) {
@@ -45,6 +73,9 @@ func (t *grpoTrainer) prepare(ctx context.Context, step int) (size stepSize, err
 		return size, &NotFinite{Step: step + 1, Where: err, Elsewhere: t.Generator.Engine.Plan.Rank > 0}
 	} else if err != nil {
 		return size, fmt.Errorf("step %d: %w", step+1, asRewardError(err, step))
+	}
+	if t.Rollout.First == step {
+		t.hidden.add(t.Rollout.Episodes)
 	}
 	return size, nil
 }

@@ -48,12 +48,11 @@ func (r *Run) planImages(place Place, log func(string, ...any)) (err error) {
 	} else {
 		log("videos: %s and %s, of up to %s per pair of frames or image; the vision encoder %s",
 			Number(videos, "distinct video"), Number(table.Len()-videos, "image"), Number(table.MaxTokens(), "token"), state)
-		imagefeed.WarnOfVideoLimits(table, r.Data.Tokenizer.Dir(), log)
 		r.videos = imagefeed.WatchVideos(table, o.GPU, place.warner(log))
 	}
 	imagefeed.WarnOfLimit(r.Model.Dir, r.Work.imageLimit(), log)
 	sizes := data.ImageSettings{MinTokens: r.Work.Data.Images.MinTokens, MaxTokens: r.Work.imageLimit()}
-	imagefeed.WarnOfMinimum(sizes, r.Model.Dir, r.Data.Tokenizer.Dir(), log)
+	imagefeed.WarnOfMinimum(sizes, r.Model.Dir, log)
 	imagefeed.WarnOfRate(s.Vision.LR, s.LR, log)
 	if r.Plan, err = fsdp.NewPlan(o); err != nil {
 		return err

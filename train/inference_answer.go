@@ -10,7 +10,6 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/training/paging"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
@@ -83,15 +82,10 @@ func (in Inference) PrepareAnswers(
 		*d = summary.demand(stream.longest)
 		return nil
 	}, func(ctx context.Context, m *Ready) error {
-		var stops []int32
-		if template, err := chat.LoadFrom(rows.ChatTemplate, m.Tokenizer.Dir()); err == nil { // chats have loaded it before
-			if summary.hasChats {
-				stops = template.StopTokens(m.Tokenizer)
-			} else {
-				notePlainPrompts(rows, m.Tokenizer, "--chat", log)
-			}
+		if !summary.hasChats {
+			notePlainPrompts(rows, m.Tokenizer, "--chat", log)
 		}
-		return stream.run(ctx, newGenerator(m.Engine, m.Tokenizer, stops, s))
+		return stream.run(ctx, newGenerator(m.Engine, m.Tokenizer, summary.stops, s))
 	})
 }
 

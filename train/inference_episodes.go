@@ -11,7 +11,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/training/pydeps"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/record"
@@ -89,17 +88,13 @@ func (e *episodeRows) newPass(ctx context.Context, rows data.Settings) (*Pass, e
 	}
 	return e.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
 		input.agent = &e.agent
-		hasChats := false
 		err = readRows(ctx, rows, e.task.Think, input, o.Model, e.Log, func(row inputRow) error {
-			hasChats = hasChats || row.Chat
+			e.stops = row.WithStops(e.stops)
 			e.rows = append(e.rows, row)
 			return nil
 		})
 		if err != nil {
 			return err
-		}
-		if template, err := chat.LoadFrom(rows.ChatTemplate, input.tok.Dir()); err == nil && hasChats {
-			e.stops = template.StopTokens(input.tok)
 		}
 		if err = e.chooseStarts(); err == nil && e.result != nil {
 			err = e.newGrader(input)

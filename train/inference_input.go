@@ -7,6 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -23,9 +24,8 @@ type inferenceInput struct {
 
 // settings returns s with images enabled, if the model supports them. Without a limit in s, that of the model's training applies.
 func (in *inferenceInput) settings(s data.Settings) data.Settings {
-	s = imagefeed.Enable(s, in.src)
-	s.Images = imagefeed.WithTrainedLimits(s.Images, in.tok.Dir())
-	s.Videos = imagefeed.WithTrainedVideoLimits(s.Videos, in.tok.Dir())
+	trained, _ := rowrecord.Read(in.tok.Dir())
+	s = trained.Complete(imagefeed.Enable(s, in.src))
 	s.Images.MaxTokens = cmp.Or(s.Images.MaxTokens, defaultImageTokens)
 	return s
 }
@@ -34,7 +34,8 @@ func (in *inferenceInput) settings(s data.Settings) data.Settings {
 // a video and its timestamps.
 func (in *inferenceInput) defaultLossLength(ctx context.Context, s data.Settings) int {
 	if s = in.settings(s); imagefeed.Supports(in.src) && s.HasImages(ctx) {
-		return defaultEvalLength + max(2*s.Images.MaxTokens, imagefeed.VideoRoom(ctx, s, in.tok.Dir()))
+		trained, _ := rowrecord.Read(in.tok.Dir())
+		return defaultEvalLength + max(2*s.Images.MaxTokens, imagefeed.VideoRoom(ctx, s, trained.Videos))
 	}
 	return defaultEvalLength
 }

@@ -69,6 +69,7 @@ func readRows(
 type rowSummary struct {
 	rows, replyTokens int
 	hasChats          bool
+	stops             []int32
 	lengths           map[int]int // the number of rows that are ok, by their prompts' tokens
 	digest            hash.Hash   // a resumed job compares it with that of an earlier release
 }
@@ -82,6 +83,7 @@ func newRowSummary(s Sample, seed uint64) *rowSummary {
 func (s *rowSummary) add(r inputRow) {
 	s.rows++
 	s.hasChats = s.hasChats || r.Chat
+	s.stops = r.WithStops(s.stops)
 	if r.ok() {
 		s.lengths[len(r.PromptIDs)]++
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/openai"
 	"github.com/gofsdp/gofsdp/record"
@@ -70,8 +71,8 @@ func (in Inference) openWithoutWeights(rows data.Settings) (*tokenizer.Tokenizer
 		if err != nil {
 			return nil, nil, err
 		}
-		rows.Images = imagefeed.WithTrainedLimits(rows.Images, in.Model)
-		rows.Videos = imagefeed.WithTrainedVideoLimits(rows.Videos, in.Model)
+		trained, _ := rowrecord.Read(in.Model)
+		rows = trained.Complete(rows)
 		return tok, data.NewImageTable(rows.ForImages(in.Model, tok.VocabSize())), nil
 	}
 	src, a, err := adapter.Resolve(in.Model, in.Base)

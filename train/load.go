@@ -167,11 +167,15 @@ func (r *Run) ModelDigests(ctx context.Context) (architecture, weights string, e
 	if held := r.originals.weights; held != nil {
 		held.Digest = r.baseDigest
 	}
+	if err == nil && r.Plan.Adapter != nil {
+		r.visionDigest, err = r.weights.VisionDigest(ctx)
+	}
 	if err != nil || r.initial == nil {
 		return record.Hash(encoded), r.baseDigest, err
 	}
 	digest, err := r.initial.Digest()
-	return record.Hash(append(encoded, digest...)), r.baseDigest, cmp.Or(err, r.initial.CheckDigest(r.Model.Dir, r.baseDigest))
+	err = cmp.Or(err, r.initial.CheckBase(ctx, r.Model.Dir, r.weights, r.baseDigest))
+	return record.Hash(append(encoded, digest...)), r.baseDigest, err
 }
 
 // TaskDigest identifies the rows of train.task, and is empty without a task.

@@ -17,10 +17,11 @@ import (
 
 // adapterRun is the state of a LoRA run beyond its plan.
 type adapterRun struct {
-	initial    *adapter.Adapter // the adapter that training continues; nil for a new one
-	baseModel  model.Source     // the model's files, which are the base of initial
-	baseDigest string           // set by ModelDigests
-	tokenRows  []int32
+	initial      *adapter.Adapter // the adapter that training continues; nil for a new one
+	baseModel    model.Source     // the model's files, which are the base of initial
+	baseDigest   string           // set by ModelDigests
+	visionDigest string           // likewise
+	tokenRows    []int32
 }
 
 // planAdapter replans a checked LoRA run if the settings alone do not describe its adapter:
@@ -42,9 +43,6 @@ func (r *Run) planAdapter(place Place, log func(string, ...any)) (err error) {
 		spec.Modules = r.initial.Spec.Modules
 		spec.EmbedRows = r.initial.Spec.EmbedRows
 		spec.HeadRows = r.initial.Spec.HeadRows
-		if p := r.initial.Dropout(); p > 0 && r.Plan.Dropout == 0 {
-			log("warning: training continues without the adapter's lora_dropout of %g; in supervised training, train.lora.dropout turns it on", p)
-		}
 	}
 	r.tokenRows = r.Work.TokenRows
 	if !r.Work.Resuming {
@@ -115,7 +113,7 @@ func (r *Run) base() adapter.Base {
 		src = r.baseModel
 	}
 	b := adapter.BaseOf(src)
-	b.Digest = r.baseDigest
+	b.Digest, b.VisionDigest = r.baseDigest, r.visionDigest
 	if vocab := r.Model.Config.Vocab; vocab > r.baseModel.Config.Vocab {
 		b.Vocab = vocab
 	}

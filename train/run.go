@@ -117,6 +117,7 @@ type Run struct {
 	adapterRun
 
 	thinking   thinkingMode
+	usage      usage
 	task       taskEvaluation
 	samples    sampleSet
 	forgetting forgetting.Tracker
@@ -265,6 +266,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if err := r.planImages(place, log); err != nil {
 		return r, err
 	}
+	r.usage.checked = r.describeUse()
 	r.samples.choose(w, r.thinking, log)
 	if !w.Resuming {
 		log("weights: %s", r.weightsOrigin())

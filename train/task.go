@@ -127,7 +127,6 @@ func (s TaskSettings) newTask(
 		return nil, err
 	}
 	o.Limit = s.Limit
-	o.ChatTemplate = rows.ChatTemplate
 	o.MaxNewTokens = s.MaxNewTokens
 	o.Think = s.Think
 	o.OnlyPrompts = rows.CompletionLength > 0

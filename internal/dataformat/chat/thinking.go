@@ -1,6 +1,7 @@
 package chat
 
 import (
+	"encoding/json"
 	"slices"
 	"strings"
 
@@ -219,4 +220,12 @@ func (d dialect) splitReasoning(c *Conversation, m *Message) {
 		m.Content = strings.TrimLeft(answer, "\n")
 		c.correct("a think block in a reply is its reasoning")
 	}
+}
+
+// RecordedThinking returns the mode that the fields of a tokenizer_config.json record, or "".
+func RecordedThinking(config map[string]json.RawMessage) Thinking {
+	if mode := Thinking(config[thinkingKey]); mode == ThinkingOn || mode == ThinkingOff {
+		return mode
+	}
+	return ""
 }

@@ -1,7 +1,6 @@
 package adapter
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"path/filepath"
@@ -41,6 +40,7 @@ type Base struct {
 	Name         string  `json:"base_model_name_or_path"`
 	Revision     string  `json:"-"`                        // of a Hub model
 	Digest       string  `json:"weights_digest,omitempty"` // from checkpoint.Weights.Digest
+	VisionDigest string  `json:"vision_digest,omitempty"`  // from checkpoint.Weights.VisionDigest; empty up to v0.12
 	Quantization string  `json:"quantization,omitempty"`
 	Seed         *uint64 `json:"random_seed,omitempty"`        // set if the weights were randomly initialized
 	Vocab        int     `json:"resized_vocab_size,omitempty"` // set if training grew the base's tables to this many rows
@@ -278,20 +278,29 @@ func Resolve(name, base string) (model.Source, *Adapter, error) {
 	return src, a, err
 }
 
-// CheckDigest rejects a base in dir whose weights differ from those that the adapter records.
-func (f *Folder) CheckDigest(dir, digest string) error {
-	if f.Base.Digest == "" || f.Base.Digest == digest {
-		return nil
+// CheckBase rejects a base in dir whose weights differ from those that the adapter records. digest is that of its decoder.
+// A base without a vision encoder is accepted for text.
+func (f *Folder) CheckBase(ctx context.Context, dir string, weights *checkpoint.Weights, digest string) (err error) {
+	what, want := "weights", f.Base.Digest
+	if want == digest && f.Base.VisionDigest != "" {
+		what, want = "weights of the vision encoder", f.Base.VisionDigest
+		digest, err = weights.VisionDigest(ctx)
 	}
-	return fmt.Errorf("the weights in %s differ from those that the adapter %s was trained on (sha256:%.12s, expected sha256:%.12s); restore them, or set base_model_name_or_path in %s to another path to choose the base yourself",
-		dir, f.Dir, digest, f.Base.Digest, hfcache.AdapterConfigFile)
+	if err != nil || want == "" || digest == "" || want == digest {
+		return err
+	}
+	return fmt.Errorf("the %s in %s differ from those that the adapter %s was trained on (sha256:%.12s, expected sha256:%.12s); restore them, or set base_model_name_or_path in %s to another path to choose the base yourself",
+		what, dir, f.Dir, digest, want, hfcache.AdapterConfigFile)
 }
 
-// VerifyBase is CheckDigest for open weights. It reads them only if the adapter records a digest.
+// VerifyBase is CheckBase without a digest at hand. It reads the weights only if the adapter records a digest.
 func (f *Folder) VerifyBase(ctx context.Context, dir string, weights *checkpoint.Weights) error {
 	if f.Base.Digest == "" {
 		return nil
 	}
 	digest, err := weights.Digest(ctx)
-	return cmp.Or(err, f.CheckDigest(dir, digest))
+	if err != nil {
+		return err
+	}
+	return f.CheckBase(ctx, dir, weights, digest)
 }

@@ -93,7 +93,7 @@ func OpenFolder(dir string) (*Folder, error) {
 		return nil, fmt.Errorf("%s: %w; restore or remove the file", path, err)
 	}
 	if f.Base.Name != c.base { // the user has chosen another base
-		f.Base.Digest, f.Base.Seed = "", nil
+		f.Base.Digest, f.Base.VisionDigest, f.Base.Seed = "", "", nil
 	}
 	f.Base.Name, f.Base.Revision = c.base, c.revision
 	f.useUnquantizedBase()

@@ -1,15 +1,13 @@
-// Package rowrecord defines what an export records about the formatting of its training rows.
-// An export may be published, so the record holds no prompt text.
+// Package rowrecord defines what an export records about how the model is to be used.
+// An export may be published, so the record holds no prompt text; package trained adds that from the run directory.
 package rowrecord
 
 import (
-	"encoding/json"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/internal/base/textfile"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
 // Key is the record's key in tokenizer_config.json.
@@ -21,7 +19,7 @@ const (
 	PrefillKey     = "data.assistant_prefill"
 )
 
-// Record describes the rows of a model's latest run. With data.sources, Chat and Plain may both be true.
+// Record describes a trained model, and the rows of its latest run. With data.sources, Chat and Plain may both be true.
 type Record struct {
 	Chat  bool `json:"chat"`            // prompts with answers became chats
 	Plain bool `json:"plain,omitempty"` // some were trained without the chat template
@@ -40,6 +38,18 @@ type Record struct {
 	SeparateReasoning bool `json:"separate_reasoning,omitempty"`
 	RewardArguments   bool `json:"reward_arguments,omitempty"`
 	Scoring
+
+	// HasSystem and HasInstruction say that the prompts had those.
+	HasSystem      bool `json:"system,omitempty"`
+	HasInstruction bool `json:"instruction,omitempty"`
+	// HiddenTokens is set if the model writes tokens that servers drop from replies. StopTokens end its replies.
+	// Both cover all stages of its training.
+	HiddenTokens bool     `json:"hidden_tokens,omitempty"`
+	StopTokens   []string `json:"stop_tokens,omitempty"`
+
+	Media `json:"-"`
+	// Thinking is the mode of most rows, or "".
+	Thinking chat.Thinking `json:"-"`
 }
 
 // Scoring is how the run found and compared answers, so that eval scores a copy of the model in the same way.
@@ -120,6 +130,7 @@ func Fields(s *data.Settings) []Field {
 func Of(s data.Settings) (r Record) {
 	r.CompletionLength = s.CompletionLength
 	r.Tools = s.Tools
+	r.HasInstruction = !SharedInstruction(s).IsZero()
 	if s.WholeRows {
 		r.WholeRows, r.SequenceLength = true, s.SequenceLength
 	}
@@ -148,14 +159,4 @@ func Of(s data.Settings) (r Record) {
 	}
 	slices.Sort(r.Settings)
 	return r
-}
-
-// Read returns the record of the model or adapter in dir. A malformed one counts as missing.
-func Read(dir string) (r Record, found bool) {
-	var config map[string]json.RawMessage
-	text, err := textfile.Read(filepath.Join(dir, "tokenizer_config.json"))
-	if dir == "" || err != nil || json.Unmarshal(text, &config) != nil || json.Unmarshal(config[Key], &r) != nil {
-		return Record{}, false
-	}
-	return r, true
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
-	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/training/drift"
 	"github.com/gofsdp/gofsdp/record"
@@ -49,7 +49,7 @@ func (j Job) prepareDrift(ctx context.Context) (Work, error) {
 
 // trainingOf describes the run that holds an export, if there is one.
 func (j Job) trainingOf(ctx context.Context, export string) drift.Training {
-	cfg, _ := Input{Log: j.Log}.findRun(ctx, export, rowrecord.Record{}, false)
+	cfg := trained.Load(ctx, export, "").Run
 	run, found := readRun(ctx, runDirOf(export))
 	if cfg == nil || !found {
 		return drift.Training{}
@@ -139,7 +139,7 @@ func (j *Job) verifyDriftBase(ctx context.Context, name, recorded string, chosen
 	j.drift.digest = "sha256:" + digest
 	switch {
 	case a != nil && a.Base.Digest != "":
-		return a.CheckDigest(src.Dir, digest)
+		return a.CheckBase(ctx, src.Dir, weights, digest)
 	case a != nil:
 		name = src.Name
 	case merged:

@@ -82,8 +82,13 @@ func describeLimit(finishReason string, tokens int) string {
 // from a terminal, it prompts for them on errOut.
 func (j Job) Converse(ctx context.Context, in io.Reader, errOut io.Writer, terminal bool) (err error) {
 	t := j.Config.Train
-	j.setCode()
-	c, err := j.Model.Chat(j.Rows.System, t.Sample, uint64(t.Seed))
+	model := j.loadTrained(ctx)
+	j.setCode(model)
+	system, instruction, err := j.chatFormat(model)
+	if err != nil {
+		return err
+	}
+	c, err := j.Model.Chat(system, t.Sample, uint64(t.Seed))
 	if err != nil {
 		return err
 	}
@@ -108,7 +113,7 @@ func (j Job) Converse(ctx context.Context, in io.Reader, errOut io.Writer, termi
 		}
 		turns++
 		out := newTextStream(j.Stream)
-		reply, err := c.Send(ctx, strings.TrimRight(line, "\r\n"), out.emit)
+		reply, err := c.Send(ctx, instruction.Apply(strings.TrimRight(line, "\r\n")), out.emit)
 		out.printed = out.printed || err == nil // an empty reply has its line too
 		if err := out.end(reply, err, t.Sample.Tokens, j.Log); err != nil {
 			return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -109,7 +110,8 @@ func (j Job) RunAlone(ctx context.Context) error {
 func (j Job) Prepare(ctx context.Context) (Work, error) {
 	t := j.Config.Train
 	in := Input{Args: j.Config.Data.Path, Explicit: j.Explicit, Rows: &j.Rows, ForLoss: t.Inference == train.InferLoss, Log: j.Log}
-	j.setCode()
+	in.Trained = j.loadTrained(ctx)
+	j.setCode(in.Trained)
 	if AnswersRows(j.Config) {
 		return j.prepareRows(ctx, in)
 	}
@@ -132,7 +134,7 @@ func (j Job) Prepare(ctx context.Context) (Work, error) {
 }
 
 // setCode gives the model the tools and rewards of the job's own config, and says if those of its training are missing.
-func (j *Job) setCode() {
+func (j *Job) setCode(record trained.Model) {
 	t := j.Config.Train
 	j.Model.GRPO = t.GRPO
 	j.Model.Log = j.Log
@@ -140,7 +142,6 @@ func (j *Job) setCode() {
 		j.Model.GRPO = train.GRPO{} // a training config's task is scored as in its run, without the rewards
 	}
 	callsTools := t.Inference != train.InferLoss && t.Inference != train.InferDrift
-	record, _ := readRecord(j.Model)
 	followsNoRows := len(j.Config.Data.Path) == 0 // with rows, FollowTraining sets the key
 	if record.SeparateReasoning && j.Model.GRPO.Episode != "" && followsNoRows && !slices.Contains(j.Explicit, separateReasoningKey) {
 		j.Model.GRPO.SeparateReasoning = true
@@ -172,7 +173,9 @@ func (j Job) prepareRows(ctx context.Context, in Input) (Work, error) {
 	if hasTools(j.Model.GRPO) {
 		in.GRPO = &j.Model.GRPO
 	}
-	in.FollowTraining(ctx, j.Config.Model, j.Model)
+	if err := in.FollowTraining(ctx, j.Model); err != nil {
+		return Work{}, err
+	}
 	pass, err := j.Model.PrepareAnswers(ctx, *in.Rows, t.Task.Batch, t.Sample,
 		uint64(t.Seed), j.Sharing, j.Log, func(q data.Question, r train.Reply) error {
 			line, err := encodeReply(q, r)
@@ -191,11 +194,17 @@ func (j Job) preparePrompt(ctx context.Context, in Input) (Work, error) {
 	prompt := train.Prompt{
 		Text:          t.Sample.Prompts[0],
 		Chat:          j.Rows.Template.Chat || hasTools(j.Model.GRPO),
-		System:        j.Rows.System,
 		Images:        &j.Images,
 		ImageTokens:   in.ImageLimit(j.Model),
 		Videos:        &j.Videos,
 		VideoSettings: in.VideoSettings(),
+	}
+	if prompt.Chat {
+		system, instruction, err := j.chatFormat(in.Trained)
+		if err != nil {
+			return Work{}, err
+		}
+		prompt.System, prompt.Text = system, instruction.Apply(prompt.Text)
 	}
 	pass, err := j.Model.PreparePrompt(ctx, prompt, t.Sample, uint64(t.Seed), out.emit, &reply)
 	return Work{[]*train.Pass{pass}, func(err error) error {
@@ -212,7 +221,9 @@ func (j Job) prepareTask(ctx context.Context, in Input, sendReply func(Output) e
 	if hasTools(j.Model.GRPO) || len(j.Model.GRPO.Rewards) > 0 {
 		in.GRPO = &j.Model.GRPO
 	}
-	in.FollowTraining(ctx, j.Config.Model, j.Model)
+	if err := in.FollowTraining(ctx, j.Model); err != nil {
+		return Work{}, err
+	}
 	if in.GRPO != nil {
 		return j.prepareRewards(ctx, in, sendReply)
 	}

@@ -6,7 +6,6 @@ import (
 	"math"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -27,13 +26,15 @@ type sourceReport struct {
 // prepareLoss evaluates the files as the model was trained. Those of different data.sources are evaluated
 // separately, each with its own settings.
 func (j Job) prepareLoss(ctx context.Context, in Input) (w Work, _ error) {
-	parts, sources := in.bySource(ctx, j.Config.Model)
+	parts, sources := in.bySource(ctx)
 	if len(parts) < 2 {
 		parts = []Input{in}
 	}
 	losses := make([]Loss, len(parts))
 	for i, part := range parts {
-		part.FollowTraining(ctx, j.Config.Model, j.Model)
+		if err := part.FollowTraining(ctx, j.Model); err != nil {
+			return w, errors.Join(err, w.Close())
+		}
 		pass, err := j.Model.PrepareLoss(ctx, *part.Rows, j.Log, &losses[i].Evaluation, &losses[i].bytes)
 		if err != nil {
 			return w, errors.Join(err, w.Close())
@@ -60,14 +61,9 @@ func (j Job) prepareLoss(ctx context.Context, in Input) (w Work, _ error) {
 
 // bySource groups the files by the source of the model's run that they follow. It returns nothing
 // unless that run has several.
-func (in Input) bySource(ctx context.Context, name string) (parts []Input, sources []int) {
-	if len(in.Args) < 2 {
-		return nil, nil
-	}
-	quiet := Input{Log: func(string, ...any) {}} // FollowTraining warns
-	record, recorded := rowrecord.Read(name)
-	run, _ := quiet.findRun(ctx, name, record, recorded)
-	if run == nil || len(run.Data.Sources) < 2 || sameFiles(run.Data.Validation, in.Args) {
+func (in Input) bySource(ctx context.Context) (parts []Input, sources []int) {
+	run := in.Trained.Run
+	if len(in.Args) < 2 || run == nil || len(run.Data.Sources) < 2 || sameFiles(run.Data.Validation, in.Args) {
 		return nil, nil
 	}
 	if len(in.Args) != len(in.Rows.Path) { // a Hub dataset has several files

@@ -25,8 +25,11 @@ func (j Job) RunOnServer(ctx context.Context, server train.Server, replies io.Wr
 	task := j.Config.Train.Task
 	task.Path = j.Rows.Path
 	in := Input{Args: j.Config.Data.Path, Explicit: j.Explicit, Rows: &j.Rows, Task: &task, Log: j.Log}
-	in.FollowTraining(ctx, j.Config.Model, j.Model)
-	if trained, _ := readRecord(j.Model); trained.Tools {
+	in.Trained = j.loadTrained(ctx)
+	if err := in.FollowTraining(ctx, j.Model); err != nil {
+		return nil, err
+	}
+	if in.Trained.Tools {
 		j.Log("note: the model was trained on episodes, and --server scores single replies, with only the tools that the rows list")
 	}
 	return j.Model.TaskOnServer(ctx, server, task, j.Rows, replies, report)

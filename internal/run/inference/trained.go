@@ -3,7 +3,7 @@ package inference
 import (
 	"cmp"
 	"context"
-	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -12,11 +12,12 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
-	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/train"
@@ -39,99 +40,91 @@ type Input struct {
 	ForLoss  bool                // the loss is evaluated, and nothing is generated
 	Task     *train.TaskSettings // from the flags of eval --task, or nil
 	GRPO     *train.GRPO         // from the flags for tools and rewards, or nil
+	Trained  trained.Model
 	Log      func(string, ...any)
 }
 
 // FollowTraining completes Rows and Task with the settings that the model was trained with, and
-// says which. Flags win. name is the model as the user named it.
-func (in Input) FollowTraining(ctx context.Context, name string, model train.Inference) {
+// says which. Flags win. It fails if the rows would lack a system prompt or an instruction of training.
+func (in Input) FollowTraining(ctx context.Context, model train.Inference) error {
 	in.Rows.Images.MaxTokens = in.ImageLimit(model)
 	in.Rows.Videos = in.VideoSettings()
-	record, recorded := readRecord(model)
+	m := in.Trained
 	if !in.ForLoss {
-		in.Rows.CompletionLength = record.CompletionLength
+		in.Rows.CompletionLength = m.CompletionLength
 	}
 	var followed []string
-	var redacted []string
 	from := "the model's files"
-	if run, file := in.findRun(ctx, name, record, recorded); run != nil {
-		followed, from = in.followRun(ctx, *run, record), fmt.Sprintf("%q", file)
-		redacted = redactedKeys(ctx, file)
-	} else if recorded {
-		followed = in.followRecord(ctx, record)
+	if m.Run != nil {
+		followed, from = in.followRun(ctx, *m.Run), fmt.Sprintf("%q", m.ConfigFile)
+	} else if m.Recorded {
+		if err := in.checkPrompts(ctx); err != nil {
+			return exit.User(err)
+		}
+		followed = in.followRecord(ctx, m.Record)
 	}
 	if len(followed) > 0 {
 		in.Log("note: reading the rows as in training, from %s: %s", from, strings.Join(followed, ", "))
 	}
 	for _, f := range rowrecord.Fields(in.Rows) {
-		if !in.isExplicit(f.Key) && strings.Contains(*f.Value, redact.Mark) && mayBeRedacted(f.Key, redacted) {
-			in.Log("warning: %s has %s in place of text that looked like a credential, so the rows differ from those of training; give the whole value with --set %[1]s=TEXT", f.Key, redact.Mark)
+		if !in.isExplicit(f.Key) && m.IsRedacted(f.Key, *f.Value) {
+			return exit.User(fmt.Errorf("%s has %s in place of text that looked like a credential, so the rows would differ from those of training; give the whole value with --set %[1]s=TEXT", f.Key, redact.Mark))
 		}
 	}
+	return nil
 }
 
-// redactedKeys returns record.Run.Redacted of the run that has this config file.
-func redactedKeys(ctx context.Context, configFile string) []string {
-	var run struct{ Redacted []string }
-	content, _ := store.ReadFile(ctx, strings.TrimSuffix(configFile, "config.yaml")+"run.json")
-	_ = json.Unmarshal(content, &run) // an unreadable record counts as an old one
-	return run.Redacted
-}
-
-// mayBeRedacted reports whether a key of the data section may have inherited one of the redacted keys: itself, that of
-// a source, or a template of the task. redacted is nil for an earlier release, which did not record them.
-func mayBeRedacted(key string, redacted []string) bool {
-	return redacted == nil || slices.ContainsFunc(redacted, func(other string) bool {
-		isTaskTemplate := strings.HasPrefix(key, "data.template.") && strings.HasPrefix(other, "train.task.")
-		return other == key || strings.HasPrefix(other, "data.sources.") && strings.HasSuffix(other, key[len("data"):]) || isTaskTemplate
-	})
-}
-
-// readRecord returns what the model's own files say about its training rows.
-func readRecord(model train.Inference) (_ rowrecord.Record, found bool) {
-	if adapter.HasOwnTokenizer(model.Model) {
-		return rowrecord.Read(model.Model)
+// checkPrompts rejects prompts that would be read without the data.system or the instruction of a model outside its run directory.
+func (in Input) checkPrompts(ctx context.Context) error {
+	m := in.Trained
+	var errs []error
+	if slices.Contains(m.Settings, trained.SystemKey) && in.inherits(rowrecord.Field{Key: trained.SystemKey}) {
+		errs = append(errs, m.LackError(trained.SystemKey, "--set "+trained.SystemKey+"="))
 	}
-	src, a, err := adapter.Resolve(model.Model, model.Base)
-	if err != nil {
-		return rowrecord.Record{}, false // opening the model reports it
-	} else if a != nil {
-		src.Dir = a.Dir
+	if m.Lacks(trained.PromptKey) && in.inherits(rowrecord.Field{Key: trained.PromptKey, Layout: true}) {
+		errs = append(errs, m.LackError(trained.PromptKey, "--set "+trained.PromptKey+"="))
 	}
-	return rowrecord.Read(src.Dir)
+	if errs != nil && in.ForLoss {
+		probe := *in.Rows
+		probe.System = "probe" // which a reading of plain text drops
+		if probe.ReadingOf(ctx, probe.Path, probe.Format, true).Settings.System == "" {
+			return nil
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // followEpisodes takes the run's limits of episodes, and the weights and arguments of the same rewards. It never takes code.
 func (in Input) followEpisodes(followed *[]string, run config.Config) {
-	own, trained := in.GRPO, run.Train.GRPO
+	own, used := in.GRPO, run.Train.GRPO
 	if own == nil {
 		return
 	}
 	if run.Data.Tools && hasTools(*own) {
 		if own.Episode != "" {
-			override(in, followed, "train.grpo.max_episode_calls", &own.MaxEpisodeCalls, trained.MaxEpisodeCalls)
-			override(in, followed, reward.MaxFailedKey, &own.MaxFailedEpisodes, trained.MaxFailedEpisodes)
-			override(in, followed, separateReasoningKey, &own.SeparateReasoning, trained.SeparateReasoning)
+			override(in, followed, "train.grpo.max_episode_calls", &own.MaxEpisodeCalls, used.MaxEpisodeCalls)
+			override(in, followed, reward.MaxFailedKey, &own.MaxFailedEpisodes, used.MaxFailedEpisodes)
+			override(in, followed, separateReasoningKey, &own.SeparateReasoning, used.SeparateReasoning)
 		} else {
-			override(in, followed, "train.grpo.max_tool_calling_iterations", &own.MaxToolCallingIterations, trained.MaxToolCallingIterations)
+			override(in, followed, "train.grpo.max_tool_calling_iterations", &own.MaxToolCallingIterations, used.MaxToolCallingIterations)
 		}
-		override(in, followed, "train.grpo.max_episode_images", &own.MaxEpisodeImages, trained.MaxEpisodeImages)
-		override(in, followed, "train.grpo.tool_timeout", &own.ToolTimeout, trained.ToolTimeout)
+		override(in, followed, "train.grpo.max_episode_images", &own.MaxEpisodeImages, used.MaxEpisodeImages)
+		override(in, followed, "train.grpo.tool_timeout", &own.ToolTimeout, used.ToolTimeout)
 		if own.EnvironmentFactory != "" {
-			override(in, followed, reward.MaxFailedKey, &own.MaxFailedEpisodes, trained.MaxFailedEpisodes)
-			override(in, followed, "train.grpo.done_attribute", &own.DoneAttribute, trained.DoneAttribute)
+			override(in, followed, reward.MaxFailedKey, &own.MaxFailedEpisodes, used.MaxFailedEpisodes)
+			override(in, followed, "train.grpo.done_attribute", &own.DoneAttribute, used.DoneAttribute)
 		}
-		if (own.Episode == "") == (trained.Episode == "") { // the key bounds either the first prompt or each call
+		if (own.Episode == "") == (used.Episode == "") { // the key bounds either the first prompt or each call
 			own.MaxPromptLength = max(own.MaxPromptLength,
-				cmp.Or(trained.MaxPromptLength, run.Data.SequenceLength-trained.MaxCompletionLength))
+				cmp.Or(used.MaxPromptLength, run.Data.SequenceLength-used.MaxCompletionLength))
 		}
 	}
-	if len(own.RewardWeights) == 0 && len(trained.RewardWeights) > 0 &&
-		slices.Equal(reward.Names(own.Rewards), reward.Names(trained.Rewards)) {
-		own.RewardWeights, *followed = trained.RewardWeights, append(*followed, fmt.Sprint("train.grpo.reward_weights=", trained.RewardWeights))
+	if len(own.RewardWeights) == 0 && len(used.RewardWeights) > 0 &&
+		slices.Equal(reward.Names(own.Rewards), reward.Names(used.Rewards)) {
+		own.RewardWeights, *followed = used.RewardWeights, append(*followed, fmt.Sprint("train.grpo.reward_weights=", used.RewardWeights))
 	}
-	if trained.RewardArguments != "" && !in.isExplicit(reward.ArgumentsKey) && sharesFunction(own.Rewards, trained.Rewards) {
-		own.RewardArguments, *followed = trained.RewardArguments, append(*followed, reward.ArgumentsKey)
+	if used.RewardArguments != "" && !in.isExplicit(reward.ArgumentsKey) && sharesFunction(own.Rewards, used.Rewards) {
+		own.RewardArguments, *followed = used.RewardArguments, append(*followed, reward.ArgumentsKey)
 	}
 }
 
@@ -177,44 +170,6 @@ func (in Input) VideoSettings() data.VideoSettings {
 		s.FrameTokens = own.FrameTokens
 	}
 	return s
-}
-
-// findRun returns the config of the run directory that holds the model, or nil. An export under
-// another name than the run's own must have the record of that config.
-func (in Input) findRun(ctx context.Context, name string, record rowrecord.Record, recorded bool) (_ *config.Config, file string) {
-	if !store.IsURI(name) {
-		resolved, err := filepath.EvalSymlinks(name)
-		name = resolved
-		if err != nil {
-			return nil, ""
-		} else if base := filepath.Base(name); base == "." || base == ".." {
-			name, _ = filepath.Abs(name)
-		}
-	}
-	dir, base := filepath.Split(strings.TrimRight(name, "/"))
-	file = dir + "config.yaml"
-	text, err := store.ReadFile(ctx, file)
-	if err == nil {
-		_, err = store.ReadFile(ctx, dir+"run.json")
-	}
-	if err != nil {
-		return nil, ""
-	}
-	var run config.Config
-	b := config.Bind(&run)
-	b.Set("data.chat_rendering=whole") // what a release without that key did
-	b.Load(file, text)
-	if b.Check() != nil {
-		in.Log("warning: %q is not a valid config, so its settings are not used; gofsdp plan shows its mistakes", file)
-		return nil, ""
-	}
-	run.Data, _ = run.Train.DataSettings(run.Data) // checked above
-	own := rowrecord.Of(run.Data)
-	if base == "model" || base == "adapter" ||
-		recorded && own.Chat == record.Chat && own.WholeRows == record.WholeRows && slices.Equal(own.Settings, record.Settings) {
-		return &run, file
-	}
-	return nil, ""
 }
 
 func (in Input) isExplicit(key string) bool {
@@ -295,7 +250,6 @@ func (in Input) followRecord(ctx context.Context, record rowrecord.Record) (foll
 
 // followScoring finds and compares answers as the run did. A marker or a pattern in the flags replaces both of the run's.
 func (in Input) followScoring(followed *[]string, run rowrecord.Scoring) {
-	run = run.Migrated()
 	if own := in.Task; cmp.Or(own.AnswerMarker, rowrecord.AutoMarker) == rowrecord.AutoMarker && own.AnswerPattern == "" {
 		own.AnswerMarker = ""
 		inherit(followed, "train.task.answer_marker", &own.AnswerMarker, run.Marker)
@@ -304,7 +258,7 @@ func (in Input) followScoring(followed *[]string, run rowrecord.Scoring) {
 	inherit(followed, "train.task.aliases", &in.Task.Aliases, run.Aliases)
 }
 
-func (in Input) followRun(ctx context.Context, run config.Config, record rowrecord.Record) (followed []string) {
+func (in Input) followRun(ctx context.Context, run config.Config) (followed []string) {
 	task, rows := run.Train.Task, in.Rows
 	isTask := !in.ForLoss && sameFiles(task.Path, in.Args)
 	isRunData := in.areAmong(slices.Concat(run.Data.TrainingPaths(), run.Data.Validation))
@@ -350,7 +304,7 @@ func (in Input) followRun(ctx context.Context, run config.Config, record rowreco
 		inherit(&followed, "train.task.limit", &in.Task.Limit, task.Limit)
 	}
 	if in.Task != nil && (isTask || in.GRPO != nil || !slices.Contains(r.Columns, "choices")) {
-		in.followScoring(&followed, cmp.Or(record.Scoring, rowrecord.ScoringOf(task.AnswerMarker, task.AnswerPattern, task.Aliases)))
+		in.followScoring(&followed, in.Trained.Scoring)
 		inherit(&followed, "train.task.max_new_tokens", &in.Task.MaxNewTokens, task.MaxNewTokens)
 		if !isTask {
 			inherit(&followed, "train.grpo.max_completion_length", &in.Task.MaxNewTokens, run.Data.CompletionLength)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -147,7 +148,7 @@ func TestForeignCardGivesOnlyItsLicense(t *testing.T) {
 
 func TestCardSaysHowToServe(t *testing.T) {
 	for _, kind := range []Kind{Adapter, Merged} {
-		card := string(Files(kind, Base{ImageTokens: 300, Adapter: serving.Adapter{Experts: true}}, Training{})["README.md"])
+		card := string(Files(kind, Base{Media: rowrecord.Media{ImageTokens: 300}, Adapter: serving.Adapter{Experts: true}}, Training{})["README.md"])
 		for text, want := range map[string]bool{"pipeline_tag: image-text-to-text": true, "--image-max-tokens 300": true, "merge it first": kind == Adapter} {
 			if strings.Contains(card, text) != want {
 				t.Errorf("kind %d has %q: want %t", kind, text, want)
@@ -158,7 +159,8 @@ func TestCardSaysHowToServe(t *testing.T) {
 
 func TestCardHasImageMinimum(t *testing.T) {
 	for minimum, want := range map[int]string{0: "`--image-max-tokens 32`", 30: "`--image-min-tokens 30 --image-max-tokens 32`"} {
-		card := string(Files(Merged, Base{ImageTokens: 32, ImageMinTokens: minimum}, Training{})["README.md"])
+		base := Base{Media: rowrecord.Media{ImageTokens: 32, ImageMinTokens: minimum}}
+		card := string(Files(Merged, base, Training{})["README.md"])
 		if !strings.Contains(card, want) {
 			t.Errorf("the card lacks %s:\n%s", want, card)
 		}

@@ -15,8 +15,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
-	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/layout"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
 )
 
@@ -48,12 +48,8 @@ type Base struct {
 
 	// Layout is that of the base's files. The card names the parts that were not trained.
 	Layout layout.Layout
-	// ImageTokens is the limit per image of a run that had images, or 0.
-	ImageTokens int
-	// ImageMinTokens is the run's data.images.min_tokens.
-	ImageMinTokens int
-	// Videos has the limits of a run that had videos, or zeros.
-	Videos pixels.VideoLimits
+	// Media has the limits of a run that had images or videos.
+	rowrecord.Media
 	// Adapter describes the one that was trained on this base, if any.
 	Adapter serving.Adapter
 	// ResizedVocab is the size to which an adapter grows the vocabulary, or 0.

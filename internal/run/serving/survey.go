@@ -1,6 +1,7 @@
 package serving
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -11,7 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
-	"github.com/gofsdp/gofsdp/internal/training/hidden"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -69,9 +70,6 @@ func Survey(d *data.Data, episodes bool, sent record.Serving) record.Serving {
 		return record.Serving{}
 	}
 	s, rows := SurveyReplies(sampleOf(d), d.Tokenizer), requests.Of(d)
-	if len(hidden.Trained(d)) > 0 {
-		KeepSpecialTokens(&s, d.Tokenizer, d.StopTokens())
-	}
 	s.System = rows.System
 	s.Variables = rows.Variables
 	s.Request = rows.Example
@@ -128,17 +126,16 @@ func SurveyReplies(sample []Exchange, tok *tokenizer.Tokenizer) (s record.Servin
 	return s
 }
 
-// KeepSpecialTokens makes the commands for s keep special tokens. stops are those that end the replies; without any,
-// the tokenizer's end of text does.
-func KeepSpecialTokens(s *record.Serving, tok *tokenizer.Tokenizer, stops []int32) {
-	if end, ok := tok.EndOfText(); ok && len(stops) == 0 {
-		stops = []int32{end}
+// KeepHiddenTokens makes the commands for s keep special tokens, if the model writes any. Without stop tokens in the
+// record, the tokenizer's end of text ends the replies.
+func KeepHiddenTokens(s *record.Serving, tok *tokenizer.Tokenizer, u rowrecord.Record) {
+	if !u.HiddenTokens {
+		return
 	}
-	var spellings []string
-	for _, id := range stops {
-		spellings = append(spellings, string(tok.TokenBytes(id)))
+	s.SpecialTokens, s.StopTokens = true, cmp.Or(strings.Join(u.StopTokens, " "), s.StopTokens)
+	if end, ok := tok.EndOfText(); ok && s.StopTokens == "" {
+		s.StopTokens = string(tok.TokenBytes(end))
 	}
-	s.SpecialTokens, s.StopTokens = true, strings.Join(spellings, " ")
 }
 
 func answerKind(answers []string) string {

@@ -22,11 +22,11 @@ import (
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
+	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
 	"github.com/gofsdp/gofsdp/internal/training/hidden"
-	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -46,7 +46,7 @@ func Write(ctx context.Context, run string, portable bool) (written, kept []stri
 	if i < 0 {
 		return nil, nil, nil
 	}
-	m, err := readModel(dir, exports[i])
+	m, err := readModel(ctx, dir, exports[i])
 	if err == nil && i > 0 {
 		m.Adapter, err = readAdapter(exports[i], portable || store.IsURI(run))
 	}
@@ -72,18 +72,19 @@ func Write(ctx context.Context, run string, portable bool) (written, kept []stri
 	return written, kept, nil
 }
 
-func readModel(dir, export string) (m serving.Model, _ error) {
+func readModel(ctx context.Context, dir, export string) (m serving.Model, _ error) {
 	rec, err := record.LoadRun(record.At(dir).RunFile())
 	if err != nil {
 		return m, err
 	}
-	cfg, err := readConfig(filepath.Join(dir, "config.yaml"))
-	if err != nil {
-		return m, err
+	use := trained.Load(ctx, export, export)
+	if use.Run == nil {
+		return m, cmp.Or(use.ConfigErr, errors.New("the run's config.yaml cannot be read"))
 	}
+	cfg, rows := *use.Run, use.Record
 	m = serving.Model{
 		Data: rec.Data, Step: rec.ExportedStep, SequenceLength: cfg.Data.SequenceLength, TrainedTokenizer: cfg.Data.Tokenizer == "train",
-		PromptFormats: promptFormats(cfg), ImageTokens: imagefeed.TrainedLimit(export), Redacted: rec.Redacted,
+		PromptFormats: promptFormats(cfg), ImageTokens: use.ImageTokens, Redacted: rec.Redacted,
 	}
 	if cfg.Train.Generates() {
 		m.CompletionLength = cfg.Train.GRPO.MaxCompletionLength
@@ -91,7 +92,6 @@ func readModel(dir, export string) (m serving.Model, _ error) {
 	rounding := floats.Rounding{Merged: checkpoint.IsMerged(export), Fresh: rec.Model.Weights == "fresh", Precision: cfg.Train.Precision}
 	m.NeedsRounding = hfcache.DeclaredType(export) == hfcache.Float32 && rounding.NearestLoses()
 	m.Family, _ = rec.Model.Family.Get()
-	rows, _ := rowrecord.Read(export)
 	m.Episodes = rows.Tools
 	if slices.Contains(rows.Settings, rowrecord.CoordinatesKey) {
 		m.Coordinates = cmp.Or(rows.Coordinates, boxes.Pixels) // sources may differ
@@ -102,7 +102,7 @@ func readModel(dir, export string) (m serving.Model, _ error) {
 		}
 	}
 	if m.Template != nil {
-		m.Data.EnableThinking = cmp.Or(m.Data.EnableThinking, string(m.Template.Thinking()))
+		m.Data.EnableThinking = cmp.Or(m.Data.EnableThinking, string(use.Thinking))
 	}
 	tok, _ := tokenizer.Load(filepath.Join(export, hfcache.TokenizerFile)) // nil after an error
 	if cfg.Train.GRPO.Episode != "" && rec.Data.Serving.Request != "" {    // v0.11.0 recorded only that of the agent
@@ -111,9 +111,12 @@ func readModel(dir, export string) (m serving.Model, _ error) {
 	m.Data.Serving = completeSurvey(rec, tok, m.Template, rows)
 	if tok != nil {
 		m.AddedTokens = len(cfg.Train.NewTokens) > 0 || hasAddedWords(tok)
-		completeSpecialTokens(&m, rec, cfg.Train.NewTokens, tok)
+		if rec.Redacted == nil {
+			completeOldRecord(&rows, rec, m.Template, cfg.Train.NewTokens, tok)
+		}
+		serving.KeepHiddenTokens(&m.Data.Serving, tok, rows)
 	}
-	m.Data.Serving.System = cmp.Or(m.Data.Serving.System, cfg.Data.System)
+	m.Data.Serving.System = use.System
 	m.Data.Serving = redact.Value(m.Data.Serving) // the request in a record of v0.10.0 may have credentials
 	if m.ImageTokens > 0 {
 		p, err := pixels.LoadProcessor(export)
@@ -123,19 +126,9 @@ func readModel(dir, export string) (m serving.Model, _ error) {
 		m.MinPixels, m.MaxPixels = p.MinPixels, p.MaxPixels
 		m.TokenSide = p.PatchSize * p.MergeSize
 		m.ImageTokens = p.MaxTokens()
-		m.Videos = imagefeed.TrainedVideoLimits(export)
+		m.Videos = use.Videos
 	}
 	return m, nil
-}
-
-func readConfig(file string) (cfg config.Config, _ error) {
-	content, err := os.ReadFile(file)
-	if err != nil {
-		return cfg, err
-	}
-	b := config.Bind(&cfg)
-	b.Load(file, content)
-	return cfg, b.Check()
 }
 
 func promptFormats(cfg config.Config) (formats []string) {
@@ -190,20 +183,19 @@ func hasAddedWords(tok *tokenizer.Tokenizer) bool {
 	return false
 }
 
-// completeSpecialTokens corrects a record up to v0.11, which has no stop tokens, and misses tokens that are hidden for
+// completeOldRecord corrects a record up to v0.11, which has no stop tokens, and misses tokens that are hidden for
 // their spelling. The new tokens and the held-out samples stand in for the rows.
-func completeSpecialTokens(m *serving.Model, rec *record.Run, newTokens []string, tok *tokenizer.Tokenizer) {
-	if rec.Redacted != nil {
-		return
-	}
+func completeOldRecord(u *rowrecord.Record, rec *record.Run, template *chat.Template, newTokens []string, tok *tokenizer.Tokenizer) {
 	answers := strings.Join(newTokens, " ")
 	for _, x := range rec.HeldOutSamples {
 		answers += " " + x.Expected
 	}
-	stops := templateStops(m.Template, tok)
+	stops := templateStops(template, tok)
 	ids := slices.DeleteFunc(tok.Encode(nil, answers), func(id int32) bool { return slices.Contains(stops, id) })
-	if m.Data.Serving.SpecialTokens || slices.ContainsFunc(ids, func(id int32) bool { return hidden.Is(tok, id) }) {
-		serving.KeepSpecialTokens(&m.Data.Serving, tok, stops)
+	u.HiddenTokens = u.HiddenTokens || slices.ContainsFunc(ids, func(id int32) bool { return hidden.Is(tok, id) })
+	u.StopTokens = nil
+	for _, id := range stops {
+		u.StopTokens = append(u.StopTokens, string(tok.TokenBytes(id)))
 	}
 }
 

@@ -55,27 +55,33 @@ func Split(tok *tokenizer.Tokenizer, text string) (tokens []string, rest string)
 	return tokens, string(tok.Decode(nil, shown))
 }
 
-// Trained returns the spellings of the hidden tokens that d teaches a model to write, in the order of their ids.
-// It leaves out those of the chat template, which data.loss: all trains too.
-func Trained(d *data.Data) (tokens []string) {
-	if d == nil || d.Tokenizer == nil {
-		return nil
-	}
-	tok := d.Tokenizer
+// InReplies returns a test for the hidden tokens in the replies of a run on d. It leaves out the stop tokens, and those of
+// the chat template, which data.loss: all trains too.
+func InReplies(d *data.Data) func(id int32) bool {
+	tok, stops := d.Tokenizer, d.StopTokens()
 	begin, _ := tok.BeginOfText()
-	for _, id := range slices.Sorted(maps.Keys(addedTargets(d))) {
-		if Is(tok, id) && id != begin && !slices.Contains(d.StopTokens(), id) {
-			tokens = append(tokens, string(tok.TokenBytes(id)))
-		}
-	}
-	if tokens == nil {
-		return nil
-	}
 	source := d.ChatTemplate()
 	if t, err := chat.Load(tok.Dir()); source == "" && err == nil {
 		source = t.Source()
 	}
-	return slices.DeleteFunc(tokens, func(token string) bool { return strings.Contains(source, token) })
+	return func(id int32) bool {
+		return int(id) < tok.VocabSize() && Is(tok, id) && id != begin &&
+			!slices.Contains(stops, id) && !strings.Contains(source, string(tok.TokenBytes(id)))
+	}
+}
+
+// Trained returns the spellings of the hidden tokens that d teaches a model to write, in the order of their ids.
+func Trained(d *data.Data) (tokens []string) {
+	if d == nil || d.Tokenizer == nil {
+		return nil
+	}
+	isHidden := InReplies(d)
+	for _, id := range slices.Sorted(maps.Keys(addedTargets(d))) {
+		if isHidden(id) {
+			tokens = append(tokens, string(d.Tokenizer.TokenBytes(id)))
+		}
+	}
+	return tokens
 }
 
 // addedTargets returns the added tokens that the loss covers, or that are in the answers of prompts.

@@ -3,18 +3,15 @@
 package imagefeed
 
 import (
-	"cmp"
-	"encoding/json"
 	"fmt"
-	"path/filepath"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
-	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -31,34 +28,10 @@ func Enable(s data.Settings, src model.Source) data.Settings {
 	return s
 }
 
-// TrainedLimit returns the data.images.max_tokens with which the model or adapter whose tokenizer is in
-// dir was trained, or 0 if it records none.
-func TrainedLimit(dir string) (tokens int) {
-	_ = json.Unmarshal(tokenizerConfig(dir)[hfcache.ImageTokensKey], &tokens) // a malformed one counts as missing
-	return max(tokens, 0)
-}
-
-// WithTrainedLimits completes s with the image limits of the training of the model or adapter whose tokenizer is in dir.
-func WithTrainedLimits(s data.ImageSettings, dir string) data.ImageSettings {
-	s.MaxTokens = cmp.Or(s.MaxTokens, TrainedLimit(dir))
-	if s.MinTokens == 0 {
-		s.MinTokens = min(pixels.RecordedMinTokens(tokenizerConfig(dir)), s.MaxTokens)
-	}
-	return s
-}
-
-// tokenizerConfig returns nil if the file is missing or malformed.
-func tokenizerConfig(dir string) (config map[string]json.RawMessage) {
-	text, err := textfile.Read(filepath.Join(dir, "tokenizer_config.json"))
-	if err != nil || json.Unmarshal(text, &config) != nil {
-		return nil
-	}
-	return config
-}
-
 // WarnOfLimit logs a warning if the model in dir is an export whose image processor allows fewer tokens than maxTokens.
 func WarnOfLimit(dir string, maxTokens int, log func(string, ...any)) {
-	if p, err := pixels.LoadProcessor(dir); err == nil && p.MaxTokens() < maxTokens && TrainedLimit(dir) > 0 {
+	trained, _ := rowrecord.Read(dir)
+	if p, err := pixels.LoadProcessor(dir); err == nil && p.MaxTokens() < maxTokens && trained.ImageTokens > 0 {
 		log("warning: the model keeps the limit of %d tokens per image from its training, which is below data.images.max_tokens; "+
 			"to raise it, copy the image processor's files from the original model", p.MaxTokens())
 	}
@@ -138,16 +111,13 @@ func Assume(src model.Source, s data.Settings, trainsTower bool) fsdp.Images {
 	return fsdp.Images{Vision: v, MaxTokens: min(s.Images.MaxTokens, s.SequenceLength), RowShare: assumedRowShare}
 }
 
-// WarnOfMinimum logs a warning if images are not enlarged as s asks, or as in the training of the adapter whose tokenizer is in tokenizerDir.
-func WarnOfMinimum(s data.ImageSettings, modelDir, tokenizerDir string, log func(string, ...any)) {
+// WarnOfMinimum logs a warning if images are not enlarged as s asks.
+func WarnOfMinimum(s data.ImageSettings, modelDir string, log func(string, ...any)) {
 	p, err := pixels.LoadProcessor(modelDir)
 	if err != nil {
 		return
 	}
 	if most := p.WithMaxTokens(s.MaxTokens).MaxTokens(); s.MinTokens > most {
 		log("warning: data.images.min_tokens is %d, but images are enlarged only to the limit of %d tokens", s.MinTokens, most)
-	}
-	if n := pixels.RecordedMinTokens(tokenizerConfig(tokenizerDir)); s.MinTokens == 0 && p.WithMinTokens(n) != p {
-		log("warning: the model was trained with data.images.min_tokens: %d, and this run uses its base's minimum; set the key to keep it", n)
 	}
 }

@@ -1,7 +1,6 @@
 package imagefeed
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -11,18 +10,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
 )
-
-// TrainedVideoLimits returns the limits with which the model or adapter whose tokenizer is in dir was trained, or zeros.
-func TrainedVideoLimits(dir string) pixels.VideoLimits {
-	return pixels.RecordedVideoLimits(tokenizerConfig(dir))
-}
-
-// WithTrainedVideoLimits is WithTrainedLimits for videos.
-func WithTrainedVideoLimits(s data.VideoSettings, dir string) data.VideoSettings {
-	l := TrainedVideoLimits(dir)
-	s.FPS, s.MaxFrames, s.FrameTokens = cmp.Or(s.FPS, l.FPS), cmp.Or(s.MaxFrames, l.MaxFrames), cmp.Or(s.FrameTokens, l.FrameTokens)
-	return s
-}
 
 // VideoLimits returns what an export records about the videos of t. ok is false if it has none.
 func VideoLimits(t *data.ImageTable) (l pixels.VideoLimits, ok bool) {
@@ -37,21 +24,10 @@ func VideoLimits(t *data.ImageTable) (l pixels.VideoLimits, ok bool) {
 	return l, ok
 }
 
-// WarnOfVideoLimits logs a warning if the model whose tokenizer is in dir was trained with other limits than those of t.
-func WarnOfVideoLimits(t *data.ImageTable, dir string, log func(string, ...any)) {
-	own, trained := imageref.VideosOf(t).Limits(), TrainedVideoLimits(dir)
-	own.MostFrames = trained.MostFrames
-	if trained.FrameTokens > 0 && trained != own {
-		log("warning: the model was trained with data.videos.fps: %v, max_frames: %d and frame_tokens: %d, and this run has other values; set those keys to keep them",
-			trained.FPS, trained.MaxFrames, trained.FrameTokens)
-	}
-}
-
-// VideoRoom returns the tokens of a long video with its timestamps, if s, the rows or the model whose tokenizer
-// is in dir show that there are videos. Otherwise it returns 0.
-func VideoRoom(ctx context.Context, s data.Settings, dir string) int {
+// VideoRoom returns the tokens of a long video with its timestamps, if s, the rows or the limits of the
+// model's training show that there are videos. Otherwise it returns 0.
+func VideoRoom(ctx context.Context, s data.Settings, trained pixels.VideoLimits) int {
 	const timestampTokens = 20 // with a tokenizer of single bytes
-	trained := TrainedVideoLimits(dir)
 	if s.Videos.Column == "" && trained.FrameTokens == 0 && !slices.ContainsFunc(s.ImagePaths(ctx), videofile.HasExtension) {
 		if column, _ := s.FindVideoColumn(ctx); column == "" {
 			return 0

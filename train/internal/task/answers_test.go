@@ -45,7 +45,7 @@ func chatTask(t *testing.T, template, answer string) (_ *Task, printed string) {
 	must(t, os.WriteFile(s.Path[0], []byte(`{"tools":[{"type":"function","function":{"name":"f","parameters":{"type":"object","properties":{}}}}],`+
 		`"messages":[{"role":"user","content":"q"},{"role":"assistant",`+answer+`}]}`), 0o666))
 	questions := data.QuestionReader{Scored: true}.Read(t.Context(), s, tok)
-	task, err := New(questions, tok, Options{ChatTemplate: s.ChatTemplate})
+	task, err := New(questions, tok, Options{})
 	must(t, err)
 	for q := range questions {
 		printed = q.Reply

@@ -17,7 +17,6 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/rowtree"
-	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
@@ -78,9 +77,8 @@ type example struct {
 type Options struct {
 	// Limit, if positive, keeps a fixed random sample of that many rows, because
 	// files are often sorted by answer.
-	Limit        int
-	ChatTemplate string  // the local data.chat_template; empty for the model's own
-	Stops        []int32 // end an answer, in addition to the tokenizer's and the template's
+	Limit int
+	Stops []int32 // end an answer, in addition to the tokenizer's and the template's
 
 	Marker       score.Marker   // of the answer in a reply and in a row; empty detects GSM8K's
 	Pattern      *regexp.Regexp // replaces Marker; may be nil
@@ -117,6 +115,7 @@ func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, o 
 		}
 		t.rows, t.expectsCalls = t.rows+1, t.expectsCalls || expectsCall(q)
 		t.addKnown(q.Answer)
+		t.stops = q.WithStops(t.stops)
 		q.PromptIDs = slices.Clone(q.PromptIDs)
 		if limit <= 0 || t.rows <= limit {
 			t.examples = append(t.examples, example{Question: q})
@@ -139,13 +138,6 @@ func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, o 
 	}
 	if t.MultipleChoice() {
 		return t, nil
-	}
-	if t.HasChats() {
-		template, err := chat.LoadFrom(o.ChatTemplate, tok.Dir())
-		if err != nil {
-			return nil, err
-		}
-		t.stops = slices.Concat(t.stops, template.StopTokens(tok))
 	}
 	if err := t.readAnswers(o); err != nil {
 		return nil, err

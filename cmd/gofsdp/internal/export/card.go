@@ -7,15 +7,14 @@ import (
 	"os"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
-	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/modelcard"
@@ -45,16 +44,13 @@ func checkpointCard(
 
 // withServing adds what the files of a checkpoint or an adapter say about serving it. Either may be absent.
 func withServing(ctx context.Context, base modelcard.Base, dir string) modelcard.Base {
-	read := func(name string) (fields map[string]json.RawMessage) {
-		content, _ := store.ReadFile(ctx, store.Join(dir, name))
-		_ = json.Unmarshal(content, &fields)
-		return fields
-	}
-	tokenizerConfig := read("tokenizer_config.json")
-	base.ImageTokens, _ = strconv.Atoi(string(tokenizerConfig[hfcache.ImageTokensKey]))
-	base.ImageMinTokens = pixels.RecordedMinTokens(tokenizerConfig)
-	base.Videos = pixels.RecordedVideoLimits(tokenizerConfig)
-	base.ResizedVocab, _ = strconv.Atoi(string(read(hfcache.AdapterBaseFile)["resized_vocab_size"]))
+	content, _ := store.ReadFile(ctx, store.Join(dir, rowrecord.File))
+	trained, _ := rowrecord.Parse(content)
+	base.Media = trained.Media
+	content, _ = store.ReadFile(ctx, store.Join(dir, hfcache.AdapterBaseFile))
+	var identity adapter.Base
+	_ = json.Unmarshal(content, &identity) // a whole model has none
+	base.ResizedVocab = identity.Vocab
 	config, _ := store.ReadFile(ctx, store.Join(dir, hfcache.AdapterConfigFile))
 	base.Adapter = serving.DescribeAdapter(config)
 	return base

@@ -14,6 +14,8 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -23,7 +25,8 @@ type GenerateFlags struct {
 	modelFlags
 	Prompt      []string `short:"p" sep:"none" placeholder:"TEXT" help:"Text to continue; - reads standard input."`
 	Chat        bool     `help:"Send prompts as user messages through the model's chat template, and print only the replies. Without -p or --input, hold a conversation with one message per line of standard input."`
-	System      string   `placeholder:"TEXT" help:"With --chat: the system message."`
+	System      *string  `placeholder:"TEXT" help:"With --chat: the system message; by default that of the model's training, and '' is none."`
+	Instruction *string  `placeholder:"TEXT" help:"With --chat and without --input: the paragraph that starts each message; by default the instruction of the model's training, and '' is none."`
 	Temperature float64  `default:"0.8" help:"Sampling temperature; 0 is greedy decoding."`
 	TopP        float64  `default:"0.95" help:"Nucleus sampling: keep the most likely tokens up to this total probability."`
 	Seed        uint64   `default:"0" help:"Random seed for sampling."`
@@ -58,8 +61,11 @@ func (c *GenerateFlags) check(tokens *int, asRun bool) error {
 	if !(c.TopP >= 0 && c.TopP <= 1) {
 		errs = append(errs, fmt.Errorf("--top-p: %v is not between 0 and 1", c.TopP))
 	}
-	if c.System != "" && !c.isChat() {
+	if c.system() != "" && !c.isChat() {
 		errs = append(errs, errors.New("--system needs --chat"))
+	}
+	if c.Instruction != nil && (!c.isChat() || c.Input != nil) {
+		errs = append(errs, errors.New("--instruction needs --chat; for the rows of --input, use --set data.template.prompt=TEMPLATE"))
 	}
 	if c.Batch != nil && *c.Batch < 1 {
 		errs = append(errs, errors.New("--batch: 0 is below the minimum, 1"))
@@ -76,7 +82,7 @@ func (c *GenerateFlags) check(tokens *int, asRun bool) error {
 
 // job reads any single prompt. tokens is the flag, or nil. alone means one device.
 func (c *GenerateFlags) job(a Console, tokens *int, alone bool) (j inferenceJob, err error) {
-	if err := escapes.CheckText("--system", c.System, a.notef); err != nil {
+	if err := escapes.CheckText("--system", c.system(), a.notef); err != nil {
 		return j, err
 	}
 	j = inferenceJob{mode: train.InferGenerate, model: c.Model, inputs: c.Input, set: c.Set, output: a.Out}
@@ -93,6 +99,16 @@ func (c *GenerateFlags) job(a Console, tokens *int, alone bool) (j inferenceJob,
 		{"--tokens", fmt.Sprint("train.sample.tokens=", *cmp.Or(tokens, new(inference.LongTokens)))},
 		{"--seed", fmt.Sprint("train.seed=", int64(c.Seed))},
 	}
+	if c.System != nil {
+		j.flags = append(j.flags, assignment{"--system", trained.SystemKey + "=" + *c.System})
+	}
+	if c.Instruction != nil {
+		var instruction rowrecord.Instruction
+		if *c.Instruction != "" {
+			instruction.Before = *c.Instruction + "\n\n"
+		}
+		j.flags = append(j.flags, assignment{"--instruction", trained.PromptKey + "=" + instruction.Template("prompt")})
+	}
 	c.addCode(&j, nil)
 	if alone {
 		j.alone = func(t *train.Settings) {
@@ -103,6 +119,8 @@ func (c *GenerateFlags) job(a Console, tokens *int, alone bool) (j inferenceJob,
 	}
 	return j, err
 }
+
+func (c *GenerateFlags) system() string { return *cmp.Or(c.System, new("")) }
 
 func (c *GenerateFlags) isChat() bool { return c.Chat || c.hasTools() }
 

@@ -31,7 +31,7 @@ import (
 // inferenceKeys maps the flags of generate and eval to the keys of a run without training steps.
 var inferenceKeys = map[string]string{
 	"base": "train.lora.base_model", "quantize": "train.lora.base", "precision": "train.precision", "threads": "scaling.threads", "device": "scaling.device",
-	"format": "data.format", "chat": "data.template.chat", "system": "data.system", "cache-dir": "data.cache_dir",
+	"format": "data.format", "chat": "data.template.chat", "cache-dir": "data.cache_dir",
 	"temperature": "train.sample.temperature", "top-p": "train.sample.top_p", "batch": "train.task.batch",
 	"limit": "train.task.limit", "min-accuracy": "train.task.min_accuracy", "answer-marker": "train.task.answer_marker",
 	"answer-pattern": "train.task.answer_pattern", "aliases": "train.task.aliases", "max-new-tokens": "train.task.max_new_tokens", "think": "train.task.think",

@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
@@ -23,7 +24,8 @@ func (c *Config) keepVideoLimits(r *reader) {
 	if r.model.tokenizer == nil {
 		return
 	}
-	trained := imagefeed.TrainedVideoLimits(r.model.tokenizer.Dir())
+	record, _ := rowrecord.Read(r.model.tokenizer.Dir())
+	trained := record.Videos
 	if trained.FrameTokens == 0 {
 		return
 	}

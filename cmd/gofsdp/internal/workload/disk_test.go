@@ -40,8 +40,8 @@ func TestRenderCountsHubDatasetsAndRejectsSmallDisks(t *testing.T) {
 		{"", options{WorkerDisk: "2Gi"}, "error: --worker-disk: 2Gi"},
 		{"", options{HeadDisk: "20Gi"}, "error: --head-disk: 20Gi"},
 		{"", options{HeadDisk: "30Gi"}, "--head-disk is 30Gi, but"},
-		{"run.storage_path=s3://bucket/runs", options{HeadDisk: "5Gi"}, "error: --head-disk: 5Gi"},
-		{"run.storage_path=s3://bucket/runs", options{HeadDisk: "6Gi"}, "ephemeral-storage: 6Gi"},
+		{"run.storage_path=s3://bucket/runs train.export=f32", options{HeadDisk: "5Gi"}, "error: --head-disk: 5Gi"},
+		{"run.storage_path=s3://bucket/runs train.export=f32", options{HeadDisk: "6Gi"}, "ephemeral-storage: 6Gi"},
 		{"", options{HeadDisk: "1Gi", VolumeClaim: "v"}, "ephemeral-storage: 1Gi"},
 	} {
 		m, err := render("model: Qwen/Qwen2.5-1.5B\ndata: {path: [random]}\nscaling: {device: cpu, num_workers: 1, nodes: 1}", c.options, strings.Fields(c.settings)...)

@@ -1,0 +1,96 @@
+package rowrecord
+
+import (
+	"cmp"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"reflect"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+)
+
+// File is the file of an export, an adapter or a checkpoint that holds the record.
+const File = "tokenizer_config.json"
+
+// Media has the limits with which a model was trained on images and videos, or zeros. They have keys of
+// their own in File, from which an export also writes the files of its image processor.
+type Media struct {
+	ImageTokens, ImageMinTokens int
+	Videos                      pixels.VideoLimits
+}
+
+// Complete gives the limits that s leaves at zero those of the training.
+func (m Media) Complete(s data.Settings) data.Settings {
+	images, videos := &s.Images, &s.Videos
+	images.MaxTokens = cmp.Or(images.MaxTokens, m.ImageTokens)
+	images.MinTokens = cmp.Or(images.MinTokens, min(m.ImageMinTokens, images.MaxTokens))
+	videos.FPS = cmp.Or(videos.FPS, m.Videos.FPS)
+	videos.MaxFrames = cmp.Or(videos.MaxFrames, m.Videos.MaxFrames)
+	videos.FrameTokens = cmp.Or(videos.FrameTokens, m.Videos.FrameTokens)
+	return s
+}
+
+// Parse returns the record in the content of File. found is false if that has no Key, or a malformed one.
+func Parse(content []byte) (r Record, found bool) {
+	var config map[string]json.RawMessage
+	if json.Unmarshal(textfile.Decode(content), &config) != nil {
+		return r, false
+	}
+	if found = json.Unmarshal(config[Key], &r) == nil; !found {
+		r = Record{}
+	}
+	r.Scoring = r.Scoring.Migrated()
+	_ = json.Unmarshal(config[hfcache.ImageTokensKey], &r.ImageTokens) // a malformed one counts as missing
+	r.ImageTokens = max(r.ImageTokens, 0)
+	r.ImageMinTokens = pixels.RecordedMinTokens(config)
+	r.Videos = pixels.RecordedVideoLimits(config)
+	r.Thinking = chat.RecordedThinking(config)
+	return r, found
+}
+
+// Read returns the record of the model or adapter in dir, which may be empty.
+func Read(dir string) (r Record, found bool) {
+	if dir == "" {
+		return r, false
+	}
+	content, _ := os.ReadFile(filepath.Join(dir, File)) // a missing file has no record
+	r, found = Parse(content)
+	if name := filepath.Base(dir); !r.HiddenTokens && (name == "model" || name == "adapter") {
+		var run struct { // up to v0.12, only the run recorded them
+			Data struct {
+				Serving struct {
+					SpecialTokens bool `json:"special_tokens"`
+				}
+			}
+		}
+		content, _ = os.ReadFile(filepath.Join(dir, "..", "run.json"))
+		r.HiddenTokens = json.Unmarshal(content, &run) == nil && run.Data.Serving.SpecialTokens
+	}
+	return r, found
+}
+
+// Fields returns the keys of File that store r; nil removes that of an earlier stage. The limits of media that r lacks stay
+// as they are. The thinking mode is not among them, since an export also writes it to its chat template.
+func (r Record) Fields() map[string]any {
+	fields := map[string]any{Key: nil}
+	if r.ImageTokens > 0 {
+		fields[hfcache.ImageTokensKey] = r.ImageTokens
+		fields[pixels.MinTokensKey] = nil
+		if r.ImageMinTokens > 0 {
+			fields[pixels.MinTokensKey] = r.ImageMinTokens
+		}
+	}
+	if r.Videos != (pixels.VideoLimits{}) {
+		fields[pixels.VideoKey] = r.Videos
+	}
+	r.Media, r.Thinking = Media{}, ""
+	if !reflect.DeepEqual(r, Record{}) {
+		fields[Key] = r
+	}
+	return fields
+}

@@ -1,0 +1,80 @@
+package rowrecord
+
+import (
+	"encoding/json"
+	"strconv"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
+	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
+)
+
+// Instruction is the fixed text that data.template.prompt puts around a row's input.
+type Instruction struct{ Before, After string }
+
+// InstructionOf returns the fixed text of a prompt template. If the template does more than print
+// one column, that is only the paragraphs before the first column.
+func InstructionOf(source string) Instruction {
+	const probe = "GOFSDP-PROBE"
+	t, err := columns.Compile(source)
+	if err != nil || t.UsesFilter(columns.ChatFilter) || !t.ReadsVariable() {
+		return Instruction{}
+	}
+	cells := map[string]string{}
+	for _, name := range t.Names() {
+		cells[name] = probe
+	}
+	row, _ := json.Marshal(cells) // strings always encode
+	text, err := t.RenderRow(rows.FromJSON(string(row)))
+	before, after, found := strings.Cut(text, probe)
+	if err == nil && found && !strings.Contains(after, probe) && !strings.Contains(source, "{%") {
+		return Instruction{before, after}
+	} else if !found {
+		before, _, _ = strings.Cut(source, "{")
+	}
+	if end := strings.LastIndex(before, "\n\n"); end >= 0 {
+		return Instruction{Before: before[:end+2]}
+	}
+	return Instruction{}
+}
+
+// SharedInstruction returns the instruction that all sources of s have, if any.
+func SharedInstruction(s data.Settings) Instruction {
+	if len(s.Sources) == 0 {
+		return InstructionOf(s.Template.Prompt)
+	}
+	first := InstructionOf(s.OfSource(0).Template.Prompt)
+	for i := range s.Sources {
+		if InstructionOf(s.OfSource(i).Template.Prompt) != first {
+			return Instruction{}
+		}
+	}
+	return first
+}
+
+// IsZero reports whether the instruction has no words.
+func (i Instruction) IsZero() bool { return strings.TrimSpace(i.Before+i.After) == "" }
+
+// Apply returns the prompt for an input. An input that already has a part of the instruction does not get it twice.
+func (i Instruction) Apply(input string) string {
+	trimmed := strings.TrimSpace(input)
+	if before := strings.TrimSpace(i.Before); before == "" || !strings.HasPrefix(trimmed, before) {
+		input = i.Before + input
+	}
+	if after := strings.TrimSpace(i.After); after == "" || !strings.HasSuffix(trimmed, after) {
+		input += i.After
+	}
+	return input
+}
+
+// Template returns the data.template.prompt that puts the instruction around a column.
+func (i Instruction) Template(column string) string {
+	literal := func(text string, isLast bool) string {
+		if strings.ContainsAny(text, "{\r\\") || isLast && strings.HasSuffix(text, "\n") {
+			return "{{ " + strconv.Quote(text) + " }}"
+		}
+		return text
+	}
+	return literal(i.Before, false) + "{{ " + column + " }}" + literal(i.After, true)
+}

@@ -1,0 +1,144 @@
+// Package trained reads how a trained model is to be used: the record in its own files, and the prompts that only
+// its run directory has. Commands that use a model, and later stages of training, all call Load.
+package trained
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/base/redact"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// The keys that hold prompt text.
+const (
+	SystemKey = "data.system"
+	PromptKey = "data.template.prompt"
+)
+
+// Model is how a model was trained to be used. The zero value is a model that gofsdp did not train.
+type Model struct {
+	rowrecord.Record
+	Recorded bool            // the model's files have a record of its rows
+	Adapter  *adapter.Folder // with the identity of its base; nil for a whole model
+
+	// The rest comes from the run directory that holds the model. Run is nil without one.
+	Run         *config.Config
+	ConfigFile  string
+	ConfigErr   error  // why a config beside the model was not used
+	System      string // data.system, or the system prompt that the rows share
+	Instruction rowrecord.Instruction
+	redacted    []string // record.Run.Redacted
+}
+
+// Load reads a model. name is the model as the user named it, and local the name of its files on this machine.
+// What cannot be read counts as missing, because opening the model reports it.
+func Load(ctx context.Context, name, local string) (m Model) {
+	dir := adapter.Find(local)
+	if dir != "" {
+		m.Adapter, _ = adapter.OpenFolder(dir)
+	} else if src, _, err := adapter.Resolve(local, ""); err == nil {
+		dir = src.Dir
+	}
+	m.Record, m.Recorded = rowrecord.Read(dir)
+	m.readRun(ctx, name)
+	return m
+}
+
+// readRun reads the run directory that holds the model. An export under another name than the run's own must have the
+// record of that run's config.
+func (m *Model) readRun(ctx context.Context, name string) {
+	if !store.IsURI(name) {
+		resolved, err := filepath.EvalSymlinks(name)
+		name = resolved
+		if err != nil {
+			return
+		} else if base := filepath.Base(name); base == "." || base == ".." {
+			name, _ = filepath.Abs(name)
+		}
+	}
+	dir, base := filepath.Split(strings.TrimRight(name, "/"))
+	file := dir + "config.yaml"
+	text, err := store.ReadFile(ctx, file)
+	if err != nil {
+		return
+	}
+	content, err := store.ReadFile(ctx, dir+"run.json")
+	if err != nil {
+		return
+	}
+	var cfg config.Config
+	b := config.Bind(&cfg)
+	b.Set("data.chat_rendering=whole") // what a release without that key did
+	b.Load(file, text)
+	if b.Check() != nil {
+		m.ConfigErr = fmt.Errorf("%q is not a valid config, so its settings are not used; gofsdp plan shows its mistakes", file)
+		return
+	}
+	cfg.Data, _ = cfg.Train.DataSettings(cfg.Data) // checked above
+	own := rowrecord.Of(cfg.Data)
+	isSameRun := m.Recorded && own.Chat == m.Chat && own.WholeRows == m.WholeRows && slices.Equal(own.Settings, m.Settings)
+	if base != "model" && base != "adapter" && !isSameRun {
+		return
+	}
+	var run struct {
+		Redacted []string
+		Data     struct{ Serving record.Serving }
+	}
+	_ = json.Unmarshal(content, &run) // an unreadable record counts as an old one
+	m.Run, m.ConfigFile, m.redacted = &cfg, file, run.Redacted
+	m.System = cmp.Or(run.Data.Serving.System, cfg.Data.System)
+	m.Instruction = rowrecord.SharedInstruction(cfg.Data)
+	m.HiddenTokens = m.HiddenTokens || run.Data.Serving.SpecialTokens
+	task := cfg.Train.Task
+	m.Scoring = cmp.Or(m.Scoring, rowrecord.ScoringOf(task.AnswerMarker, task.AnswerPattern, task.Aliases).Migrated())
+}
+
+// Lacks reports whether the model was trained with the text of SystemKey or PromptKey, and that text is not known.
+func (m Model) Lacks(key string) bool {
+	switch {
+	case m.Run != nil && key == SystemKey:
+		return m.IsRedacted(key, m.System)
+	case m.Run != nil:
+		return m.IsRedacted(key, m.Instruction.Before+m.Instruction.After)
+	case key == SystemKey:
+		return m.HasSystem || slices.Contains(m.Settings, SystemKey)
+	}
+	return m.HasInstruction
+}
+
+// LackError explains Lacks. flag is how the user gives the text, without its value.
+func (m Model) LackError(key, flag string) error {
+	what := "a system prompt"
+	if key == PromptKey {
+		what = "an instruction"
+	}
+	if m.Run != nil {
+		return fmt.Errorf("the model was trained with %s in which %s has %s in place of a credential; give the whole text with %sTEXT",
+			what, m.ConfigFile, redact.Mark, flag)
+	}
+	return fmt.Errorf("the model was trained with %s, which only its run directory has:\n  - use the model in that directory\n"+
+		"  - give the text with %sTEXT\n  - or do without it: %[2]s''", what, flag)
+}
+
+// IsRedacted reports whether a value that a key of the data section has taken from the run has lost a credential there.
+// It may come from that key, from that of a source, or from a template of the task.
+func (m Model) IsRedacted(key, value string) bool {
+	if !strings.Contains(value, redact.Mark) {
+		return false
+	}
+	// An earlier release did not list the redacted keys.
+	return m.redacted == nil || slices.ContainsFunc(m.redacted, func(other string) bool {
+		isTaskTemplate := strings.HasPrefix(key, "data.template.") && strings.HasPrefix(other, "train.task.")
+		return strings.HasPrefix(other, "data.") && strings.HasSuffix(other, key[len("data"):]) || isTaskTemplate
+	})
+}

@@ -1,0 +1,44 @@
+package inference
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/planner/trained"
+)
+
+// loadTrained reads how the job's model was trained.
+func (j Job) loadTrained(ctx context.Context) trained.Model {
+	m := trained.Load(ctx, j.Config.Model, j.Model.Model)
+	if m.ConfigErr != nil {
+		j.Log("warning: %v", m.ConfigErr)
+	}
+	return m
+}
+
+// chatFormat returns the system prompt and the instruction of a chat without rows: those of the flags, or else of training.
+func (j Job) chatFormat(m trained.Model) (system string, instruction rowrecord.Instruction, _ error) {
+	system, instruction = j.Rows.System, rowrecord.InstructionOf(j.Rows.Template.Prompt)
+	var used []string
+	switch key := trained.SystemKey; {
+	case slices.Contains(j.Explicit, key):
+	case m.Lacks(key):
+		return "", instruction, exit.User(m.LackError(key, "--system "))
+	case m.System != "":
+		system, used = m.System, append(used, "the system prompt")
+	}
+	switch key := trained.PromptKey; {
+	case slices.Contains(j.Explicit, key):
+	case m.Lacks(key):
+		return "", instruction, exit.User(m.LackError(key, "--instruction "))
+	case !m.Instruction.IsZero():
+		instruction, used = m.Instruction, append(used, "the instruction")
+	}
+	if used != nil {
+		j.Log("note: using %s of training, from the directory of %q", strings.Join(used, " and "), m.ConfigFile)
+	}
+	return system, instruction, nil
+}
