@@ -511,7 +511,7 @@ test-agents: need-go need-cc .venv/agents/ready ## Train agents of seven framewo
 GOFSDP_GITHUB ?= https://raw.githubusercontent.com/{owner}/{name}
 
 .PHONY: test-recipes
-test-recipes: need-go need-cc $(patsubst %,.venv/%/ready,llamafactory swift verl model trl) ## Compare init's imports with the real trainers (network once, Python, 6 GB)
+test-recipes: need-go need-cc $(patsubst %,.venv/%/ready,llamafactory swift verl model trl pixels) ## Compare init's imports with the real trainers (network once, Python, 6 GB)
 	FULL=1 GOFSDP_TRAINERS=$(CURDIR)/.venv GOFSDP_GITHUB='$(GOFSDP_GITHUB)' \
 		$(GO_TEST) -count=1 -timeout=30m -run 'RealTrainers|PublicRecipes' ./cmd/gofsdp/internal/recipe $(ARGS)
 

@@ -30,14 +30,14 @@ func TestKeysThatResumeCompares(t *testing.T) {
 	add(configkey.Content, "data", "path sources validation include images.root images.link_target tokenizer chat_template replay_prompts")
 	add(configkey.Fixed, "data", `format sheet rows text_key chat_rendering system loss long_rows bad_rows empty_answers max_bytes holdout holdout_by seed
 		sequence_length whole_rows share_prefixes replay images.max_tokens images.column images.coordinates vocab_size max_sequence_length
-		allow assistant_prefill images.min_tokens videos.fps videos.max_frames videos.frame_tokens videos.column`)
+		allow assistant_prefill tool_text images.min_tokens videos.fps videos.max_frames videos.frame_tokens videos.column`)
 	add(configkey.Fixed, "data.template", "text prompt completion chat chosen rejected each")
 	add(configkey.Fixed, "scaling.sharding", "reduce_dtype compress.weights compress.gradients")
 	add(configkey.Fixed, "train", "objective steps epochs examples_per_step max_examples_per_step batch precision lr min_lr schedule warmup warmup_ratio decay_steps clip seed")
 	add(configkey.Fixed, "train.dpo", "beta sft_weight loss_type simpo_gamma")
 	add(configkey.Fixed, "train.optimizer", "beta1 beta2 eps weight_decay stochastic_rounding")
 	add(configkey.Fixed, "train.lora", "rank alpha dropout targets base")
-	add(configkey.Fixed, "train", "freeze unfreeze new_tokens")
+	add(configkey.Fixed, "train", "freeze unfreeze new_tokens loss_mean")
 	add(configkey.Fixed, "train.vision", "train lr")
 	add(configkey.Fixed, "train.grpo", `rewards reward_weights prompts_per_step num_generations max_completion_length temperature scale_rewards
 		updates_per_rollout epsilon epsilon_high mask_truncated_completions enable_thinking beta tools environment_factory

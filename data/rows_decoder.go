@@ -56,6 +56,7 @@ func (s Settings) rowOptions() rowdecode.Options {
 		TextAnswers:      s.TextAnswers,
 		WholeChats:       s.ChatRendering == wholeChats || s.Loss == lossOnAll,
 		Prefill:          s.prefill(),
+		KeepToolText:     s.ToolText == "keep",
 		Tools:            s.Tools,
 		Environment:      s.Environment,
 	}

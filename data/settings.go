@@ -74,6 +74,8 @@ type Settings struct {
 	// MaxSequenceLength is resolved by runner.Train. This package does not read it.
 	MaxSequenceLength int `yaml:"max_sequence_length" default:"0" min:"0" help:"The longest sequence that train.examples_per_step may choose; beyond it, a step gets more sequences. With 0, predicted times and memory decide, so the batches can differ between machines."`
 
+	ToolText string `yaml:"tool_text" default:"convert" enum:"convert,keep" help:"What to do with <tool_call> and <tool_response> blocks in a message's text: convert them to the chat template's format, or keep the text as it is, as other trainers do."`
+
 	AssistantPrefill string `yaml:"assistant_prefill" default:"error" enum:"error,continue,close" help:"What GRPO does with a prompt whose last message is the assistant's: refuse the row, continue that message, or close it and begin another reply, as verl does. eval and generate follow the run."`
 
 	WholeRows     bool          `yaml:"whole_rows" default:"false" help:"Pack plain text like examples: a row or file that fits a sequence is never cut, and a longer one is split. Otherwise the text is joined and cut at every sequence boundary."`

@@ -77,6 +77,9 @@ func newDatasetTrainer(s Settings, e *fsdp.Engine, set *data.Dataset, newLoss fu
 }
 
 func (t *datasetTrainer) source(j *Job) (batchSource, error) {
+	if j.Settings.meansExamples() {
+		return newExampleMeansSource(j)
+	}
 	return newDatasetSource(j, t.newLoss(j.Train))
 }
 

@@ -151,6 +151,7 @@ var jobTable = pairwise.Table{
 	drawn("train.precision", "- bf16"),
 	drawn("train.recompute", "- selective block"),
 	drawn("train.head_rows", "- 16"),
+	drawn("train.loss_mean", "- examples", when(jobChoice.supervised), with("data.share_prefixes", "")),
 	drawn("train.lr", "2e-3"),
 	drawn("train.seed", "- 7"),
 	drawn("train.optimizer.stochastic_rounding", "- true", with("train.precision", "bf16")),
@@ -196,7 +197,7 @@ var undrawnKeys = map[string]string{
 	"it selects or parses files, whose rows then reach every consumer through the same reader": `data.sources data.format data.sheet
 		data.rows data.template.prompt data.template.completion data.template.chosen data.template.rejected data.template.each
 		data.empty_answers data.include data.max_bytes data.replay_prompts data.images.column data.images.root
-		data.images.link_target data.images.strip_prefix data.videos.column`,
+		data.images.link_target data.images.strip_prefix data.videos.column data.tool_text`,
 	"it needs video files, and so PyAV; the consumers of those are compared with that": "data.videos.max_frames",
 	"it is for plain text or training from scratch, which have no prompts": `data.text_key data.template.text data.whole_rows
 		data.tokenizer data.vocab_size train.weights train.baseline`,

@@ -1,6 +1,6 @@
 """Starts a real trainer on each recipe of a file, and records what it would train. See README.md.
 
-Usage: record.py TRAINER RECIPES.json RESULTS.json
+Usage: record.py TRAINER RECIPES.json RESULTS.json [--first-step]
 """
 
 import contextlib
@@ -19,10 +19,11 @@ from transformers.trainer_callback import CallbackHandler
 
 Record = dict[str, Any]
 IGNORED = -100
+END_OF_TURN = 259  # of the tiny models
 
 
 class Recorded(BaseException):
-    """Ends a trainer before its first step."""
+    """Ends a trainer once its record is complete."""
 
 
 def start_llamafactory(words: list[str]) -> None:
@@ -154,11 +155,30 @@ def install_hooks(record: Record) -> None:
         setattr(owner, name, hook)
 
 
+def install_step_hooks(record: Record) -> None:
+    """Stops a trainer when it logs its first step. The line break after an end token is masked, as every import says."""
+    get_batch_samples = transformers.Trainer.get_batch_samples
+
+    def mask_line_breaks(batch: Any) -> Any:
+        batch["labels"][:, 1:][batch["input_ids"][:, :-1] == END_OF_TURN] = IGNORED
+        return batch
+
+    def wrapped_samples(self: Any, batches: Iterator[Any], *args: Any) -> Any:
+        return get_batch_samples(self, map(mask_line_breaks, batches), *args)
+
+    def log(_: Any, _args: Any, _state: Any, _control: Any, logs: Record) -> None:
+        record.update(loss=float(logs["loss"]), norm=float(logs["grad_norm"]))
+        raise Recorded
+
+    for owner, name, hook in ((transformers.Trainer, "get_batch_samples", wrapped_samples), (CallbackHandler, "on_log", log)):
+        setattr(owner, name, hook)
+
+
 def main() -> None:
-    trainer, recipes, output = sys.argv[1:]
+    trainer, recipes, output, *first_step = sys.argv[1:]
     start = {"llamafactory": start_llamafactory, "swift": start_swift, "trl": start_trl}[trainer]
     record: Record = {}
-    install_hooks(record)
+    (install_step_hooks if first_step else install_hooks)(record)
     results = []
     with open(recipes) as file:
         commands = json.load(file)

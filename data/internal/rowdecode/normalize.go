@@ -24,6 +24,7 @@ func (x *Decoder) Normalize(d *Document) error {
 	}
 	d.Chat.Expected = x.Options.PromptsOnly
 	d.Chat.TextAnswer = x.Options.TextAnswers
+	d.Chat.KeepToolText = x.Options.KeepToolText
 	if err := template.Normalize(&d.Chat); err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ type Options struct {
 	LossOnAll             bool   // data.loss is all
 	WholeChats            bool   // a chat is rendered once, and not per reply
 	SkipEmptyAnswers      bool   // data.empty_answers is skip
+	KeepToolText          bool   // data.tool_text is keep
 	Prefill               string // data.assistant_prefill, or "" for error
 
 	AllowFixedPrompt   bool // the prompt's template need not read a column

@@ -36,6 +36,8 @@ type Conversation struct {
 	// Expected says that a final reply is an expected answer, and is not trained on. With TextAnswer, the calls in
 	// its text are not parsed.
 	Expected, TextAnswer bool
+	// KeepToolText leaves the calls, results and tool definitions in the messages' text as they are.
+	KeepToolText bool
 
 	Corrections []string // how the row is read otherwise than by earlier releases
 	Ignored     []string // parts of the row that look meaningful but have no effect

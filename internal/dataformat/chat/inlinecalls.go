@@ -154,6 +154,9 @@ const TextAnswerCorrection = "the tool calls in an answer that only Python reads
 
 // readCalls is convertInlineCalls for any reply, which may be the row's expected answer.
 func (d dialect) readCalls(c *Conversation, m *Message, isAnswer bool) error {
+	if c.KeepToolText && !isAnswer {
+		return nil
+	}
 	if isAnswer && c.TextAnswer {
 		converted := *m
 		converted.Extra = slices.Clone(m.Extra)
@@ -228,7 +231,7 @@ func (c *Conversation) asksForJSONCalls() bool {
 // dropRepeatedTools removes the tools that Hermes' system prompt already defines. The template would list
 // them again, with instructions for a format that may contradict the prompt's.
 func (d dialect) dropRepeatedTools(c *Conversation) {
-	if c.Tools == "" || d.printedCall == "" || !c.asksForJSONCalls() {
+	if c.KeepToolText || c.Tools == "" || d.printedCall == "" || !c.asksForJSONCalls() {
 		return
 	}
 	_, listed, _ := strings.Cut(c.Messages[0].Content, "<tools>")
@@ -247,7 +250,7 @@ func (d dialect) dropRepeatedTools(c *Conversation) {
 // template has its own markup for results.
 func (d dialect) unwrapResults(c *Conversation) error {
 	wrapped := func(m Message) bool {
-		return m.Role == Tool && strings.HasPrefix(strings.TrimSpace(m.Content), resultOpen)
+		return !c.KeepToolText && m.Role == Tool && strings.HasPrefix(strings.TrimSpace(m.Content), resultOpen)
 	}
 	if !slices.ContainsFunc(c.Messages, wrapped) || !d.wrapsResults && (d.printedCall == "" || d.jsonCalls || c.asksForJSONCalls()) {
 		return nil

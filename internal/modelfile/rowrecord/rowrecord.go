@@ -122,6 +122,7 @@ func Fields(s *data.Settings) []Field {
 		{Key: PrefillKey, Value: &s.AssistantPrefill, Default: "error", PromptOnly: true},
 		{Key: "data.loss", Value: &s.Loss, Default: "completion", LossOnly: true},
 		{Key: "data.chat_rendering", Value: &s.ChatRendering, Default: "per_reply", LossOnly: true},
+		{Key: "data.tool_text", Value: &s.ToolText, Default: "convert"},
 		{Key: "data.long_rows", Value: &s.LongRows, Default: "truncate", LossOnly: true},
 	}
 }

@@ -67,6 +67,7 @@ func (c *Config) importRecipe(ctx context.Context, log func(string, ...any)) (*b
 	}
 	given.CacheDir = given.Set["data.cache_dir"]
 	given.NamesRewards = given.NamesRewards || c.imported.userKeys["train.grpo.rewards"]
+	given.NamesTools = o.Tools != nil || o.Environment != "" || o.Episode != "" || c.imported.userKeys["train.grpo.tools"]
 	r, err := recipe.Read(given)
 	if err != nil {
 		return nil, err
@@ -83,7 +84,8 @@ func (c *Config) importRecipe(ctx context.Context, log func(string, ...any)) (*b
 	if err != nil {
 		return nil, r.Refusals(fmt.Errorf("%w\nif the recipe's model is elsewhere, name it with --model before the --", err))
 	}
-	job, err := r.Translate(ctx, recipe.Model{Source: m.Source, Tokenizer: m.tokenizer, HasVision: imagefeed.Supports(m.Source)})
+	trained := recipe.Model{Source: m.Source, Tokenizer: m.tokenizer, HasVision: imagefeed.Supports(m.Source), IsAdapter: m.isAdapter}
+	job, err := r.Translate(ctx, trained)
 	if err != nil {
 		return nil, err
 	}

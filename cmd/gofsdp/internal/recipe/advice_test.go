@@ -101,3 +101,31 @@ func TestSkippedChatsAreNamed(t *testing.T) {
 		t.Errorf("chats that alternate gave bad_rows: %s and\n%s", got.Data.BadRows, got.report)
 	}
 }
+
+func TestAdviceForMultiTurnKeepsLimit(t *testing.T) {
+	testtier.Long(t)
+	enterFixture(t)
+	writeFile(t, "tools.py", "def add(a: int) -> int:\n    \"\"\"Adds one.\n\n    Args:\n        a: A number.\n    \"\"\"\n    return a + 1\n")
+	const turns = " actor_rollout_ref.rollout.multi_turn."
+	const command = verl + turns + "enable=True" + turns + "max_assistant_turns=2" + turns + "max_tool_response_length=64"
+	o := onGPUs(1)
+	expectRefusal(t, command, o, "multi_turn.enable: ", "--tool")
+	o.Tools = []string{"tools.py:add"}
+	writeFile(t, "Qwen2.5-tiny/chat_template.jinja", toolTemplate)
+	got := expect(t, command, o, "train.grpo.max_tool_calling_iterations=1", "max_tool_response_length: a tool's result is not cut")
+	if _, unused, _ := strings.Cut(got.report, "no effect: "); strings.Contains(unused, "multi_turn") {
+		t.Errorf("no effect: %s", unused)
+	}
+}
+
+func TestIgnoredGroupSizeSamplesEachPromptOnce(t *testing.T) {
+	testtier.Long(t)
+	enterFixture(t)
+	const command = "trl grpo --model_name_or_path Qwen2.5-tiny --dataset_name data/prompts --reward_funcs scores.brief --num_train_epochs 1 " +
+		"--max_completion_length 32 --per_device_train_batch_size 4 --num_generations 8 --generation_batch_size 8"
+	o := onGPUs(1)
+	expectRefusal(t, command, o, "--ignore num_generations")
+	o.Recipe.Ignore = []string{"num_generations"}
+	expect(t, command, o, "train.grpo.prompts_per_step=1 train.grpo.updates_per_rollout=1 train.steps=14",
+		"28 in the recipe, 14 here", "8 completions instead of 4")
+}

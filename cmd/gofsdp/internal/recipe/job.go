@@ -34,6 +34,7 @@ type Job struct {
 	schedule    func(rows int) // sets steps, and the settings that depend on it
 	steps       int            // that the trainer takes
 	estimated   bool           // steps is
+	stepShare   float64        // of our step that one of those is, if they differ
 	warmupKey   string         // the recipe's key for train.warmup
 	differences []difference
 }

@@ -29,7 +29,11 @@ func (r *Recipe) carryFullTraining(key string) { r.carry("train.lora.rank", 0, k
 
 func (r *Recipe) carryAdapters(a adapters) {
 	r.scopes = append(r.scopes, trainerkeys.LoRA)
-	if _, continued := r.importer.modelName(r); continued != "" { // it keeps its own rank, alpha and targets
+	if _, continued := r.importer.modelName(r); continued == "" && r.model.IsAdapter {
+		r.refuse(a.rankKey, "the model is an adapter, which can be continued only with its own rank, alpha and targets; "+
+			"for new adapters, merge it with gofsdp checkpoint export, and pass the result as --model")
+	}
+	if r.model.IsAdapter { // it keeps its own rank, alpha and targets
 		if r.is(trainerkeys.SFT) {
 			r.differs("", "a continued adapter's own dropout is not used; set train.lora.dropout for it")
 		}

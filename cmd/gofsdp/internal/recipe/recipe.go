@@ -34,6 +34,7 @@ type Options struct {
 	NamesColumns bool
 	Rewards      []string // of --reward
 	NamesRewards bool     // in any way
+	NamesTools   bool     // or an environment or an episode function
 	ChatTemplate string
 	Format       string
 	CacheDir     string
@@ -44,6 +45,7 @@ type Model struct {
 	model.Source
 	Tokenizer *tokenizer.Tokenizer
 	HasVision bool
+	IsAdapter bool // Source is its base
 }
 
 // Recipe is a trainer's command with its keys.
@@ -125,6 +127,9 @@ func (r *Recipe) Translate(ctx context.Context, m Model) (*Job, error) {
 	r.set("train.objective", r.scopes[0], "the recipe's objective")
 	r.copyKeys()
 	r.importer.translate(ctx, r)
+	if rows := r.rows(); rows.tagged || rows.partial {
+		r.set("data.tool_text", "keep", "tool calls in a reply's text stay text, as in "+r.trainer.Name)
+	}
 	r.dropUnusedThinking()
 	r.leaveOutOwnChoices()
 	r.checkKeys()

@@ -7,6 +7,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
@@ -21,6 +22,8 @@ const (
 	compactThinkTags
 	otherRejectedPrompt
 	identityPlaceholder
+	completionWithUserTurn
+	forcedEarlierReply
 	shapeCount
 )
 
@@ -48,8 +51,12 @@ func findShapes(row gjson.Result) (has [shapeCount]bool) {
 			continue
 		}
 		previous := chat.Assistant
-		for _, message := range cell.Array() {
-			switch role := chat.RoleOf(message); role {
+		messages := cell.Array()
+		for i, message := range messages {
+			role := chat.RoleOf(message)
+			has[completionWithUserTurn] = has[completionWithUserTurn] || name.Str == "completion" && role != "" && role != chat.Assistant
+			has[forcedEarlierReply] = has[forcedEarlierReply] || role == chat.Assistant && i < len(messages)-1 && message.Get("loss").Bool()
+			switch role {
 			case chat.System:
 				has[emptySystem] = has[emptySystem] || contentOf(message).String() == ""
 			case chat.Assistant:
@@ -83,7 +90,19 @@ func (llamaFactory) noteShapes(r *Recipe, d *dataset) {
 	}
 }
 
-func (swift) noteShapes(r *Recipe, d *dataset) {
+func (trl) noteShapes(r *Recipe, d *dataset) {
+	if r.is(trainerkeys.SFT) && r.job.value("data.loss") != "all" {
+		r.noteShape(d, weightedReply, "a reply with weight 0 is not trained, whereas TRL does not read that field")
+	}
+	if r.is(trainerkeys.SFT) && r.job.value("data.loss") != "all" && !r.flag("assistant_only_loss") {
+		r.noteShape(d, completionWithUserTurn, "only the assistant's turns of a completion are trained, whereas TRL trains all of them")
+	}
+}
+
+func (swift) noteShapes(r *Recipe, d *dataset, lastOnly bool) {
+	if lastOnly && r.is(trainerkeys.SFT) {
+		r.noteShape(d, forcedEarlierReply, "an earlier reply with loss: true is not trained, whereas ms-swift trains it despite last_round")
+	}
 	r.noteShape(d, emptySystem, "an empty system message is a turn here, whereas ms-swift leaves it out")
 	r.noteShape(d, weightedReply, "a reply with weight 0 is not trained, whereas ms-swift does not read that field")
 	r.noteShape(d, unpairedTurns, "the roles do not alternate; the turns are kept, whereas ms-swift joins or completes them")

@@ -29,6 +29,7 @@ type rowFacts struct {
 	thinks  bool // a text has a think tag
 	padded  bool // a text starts or ends with white space
 	tools   bool
+	tagged  bool // a text has a tool call or result in tags
 	reasons bool // a message has a field with reasoning
 	fields  bool // a message has more than a role and content
 	images  bool
@@ -60,6 +61,8 @@ func (r *Recipe) rows() (all rowFacts) {
 		all.thinks = all.thinks || f.thinks
 		all.padded = all.padded || f.padded
 		all.tools = all.tools || f.tools
+		all.tagged = all.tagged || f.tagged
+		all.partial = all.partial || f.partial
 		all.reasons = all.reasons || f.reasons
 		all.prefill = all.prefill || f.prefill
 		all.images = all.images || f.images
@@ -118,6 +121,7 @@ func storedSize(patterns []string) (size int64) {
 
 func (f *rowFacts) add(row gjson.Result) {
 	f.count++
+	f.tagged = f.tagged || strings.Contains(row.Raw, "/tool_call") || strings.Contains(row.Raw, "/tool_response") // JSON may escape < and >
 	for shape, has := range findShapes(row) {
 		if has {
 			f.unusual[shape]++

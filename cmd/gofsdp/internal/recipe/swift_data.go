@@ -44,7 +44,7 @@ func (s swift) carryData(ctx context.Context, r *Recipe, lastOnly bool) bool {
 		if !r.namesColumns() {
 			s.chooseLayout(r, d, names, lastOnly)
 		}
-		s.noteShapes(r, d)
+		s.noteShapes(r, d, lastOnly)
 		d.findImages(names.find("images"), cmp.Or(r.getenv("ROOT_IMAGE_DIR"), "."))
 		d.findVideos(names.find("videos"), cmp.Or(r.getenv("ROOT_IMAGE_DIR"), "."))
 		d.rows.audio = d.filled(names.find("audios")) != ""

@@ -57,6 +57,10 @@ func python(t *testing.T, trainer, script string, args ...string) *exec.Cmd {
 	cmd.Env = []string{"HF_HUB_OFFLINE=1", "HF_HUB_DISABLE_TELEMETRY=1", "WANDB_MODE=disabled", "OMP_NUM_THREADS=1", "PYTHONPATH="}
 	if trainer == "trl" { // it is installed beside transformers, without dependencies
 		packages, _ := filepath.Glob(filepath.Join(environments, "trl/lib/*/site-packages"))
+		if slices.Contains(args, "--first-step") { // a model with a vision encoder needs Pillow and torchvision
+			pixels, _ := filepath.Glob(filepath.Join(environments, "pixels/lib/*/site-packages"))
+			packages = append(packages, pixels...)
+		}
 		cmd.Path, cmd.Env[len(cmd.Env)-1] = filepath.Join(environments, "model/bin/python"), "PYTHONPATH="+strings.Join(packages, ":")
 		cmd.Args[0] = cmd.Path
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
+	"github.com/gofsdp/gofsdp/internal/visionfamily"
 )
 
 // This file has the arithmetic of transformers' Trainer, which LLaMA-Factory, ms-swift and TRL share.
@@ -89,6 +90,12 @@ func (r *Recipe) carryTraining(b batch, e evaluation) {
 	r.job.schedule = func(rows int) {
 		n := perEpoch(rows)
 		r.carrySteps(epochs, steps, n)
+		if share := r.job.stepShare; share > 0 {
+			n = roundUp(share * float64(n))
+			if r.job.value("train.steps") != "" {
+				r.set("train.steps", roundUp(share*float64(r.job.steps)), "the recipe's completions, in larger steps")
+			}
+		}
 		switch {
 		case !r.hasHeldOut():
 		case e.strategy == "epoch":
@@ -159,6 +166,7 @@ func (r *Recipe) carryExampleBatch(b batch) func(rows int) int {
 	} else if !isOverridden {
 		r.set("train.max_examples_per_step", b.size(), "one "+noun+" per sequence, so that each step has the recipe's batch")
 	}
+	r.carryLossMean(b)
 	r.job.batch = text.Count(b.size(), noun) + " = " + b.String()
 	dropsLast := r.flag("dataloader_drop_last")
 	return func(rows int) int {
@@ -173,6 +181,21 @@ func (r *Recipe) carryExampleBatch(b batch) func(rows int) int {
 			r.differs("", "%s ends each epoch with a step of its own, whereas here a step can span two epochs", r.trainer.Name)
 		}
 		return divideUp(microBatches, b.accumulation)
+	}
+}
+
+// carryLossMean follows transformers, whose models with a vision encoder get no count of a step's tokens
+// (accepts_loss_kwargs), and so average each micro-batch by itself. ms-swift computes the loss itself.
+func (r *Recipe) carryLossMean(b batch) {
+	perMicroBatch := r.model.HasVision && !strings.HasPrefix(r.model.Config.Family, visionfamily.Qwen2VL) && r.trainer != trainerkeys.Swift
+	switch {
+	case !r.is(trainerkeys.SFT) || !perMicroBatch || b.size() == b.perDevice:
+	case b.perDevice == 1 && !r.job.limit.packs:
+		r.set("train.loss_mean", "examples", r.trainer.Name+" averages each micro-batch of this model by itself, and each has one example")
+		r.set("data.share_prefixes", false, "for train.loss_mean")
+	default:
+		r.differs(perDeviceKey, "the loss is the mean over a step's tokens, whereas %s averages each micro-batch of this model by itself; "+
+			"--set train.loss_mean=examples weighs all examples alike", r.trainer.Name)
 	}
 }
 
@@ -194,10 +217,18 @@ func (r *Recipe) carryCompletionBatch(b batch) func(rows int) int {
 	if rollout%b.size() != 0 && b.size()%rollout != 0 {
 		r.refuse("steps_per_generation", "a rollout of %d completions is no whole number of steps of %d", rollout, b.size())
 	}
-	prompts := max(b.size()/group, 1)
+	step := b.size()
+	for step < rollout && (step%group != 0 || rollout%step != 0) && b.size()%group != 0 { // with --ignore
+		step++
+	}
+	if step != b.size() {
+		r.job.stepShare = float64(b.size()) / float64(step)
+		r.differs("num_generations", "a step has %d completions instead of %d, so the same prompts take fewer steps", step, b.size())
+	}
+	prompts := max(step/group, 1)
 	r.set("train.grpo.prompts_per_step", prompts,
 		fmt.Sprintf("%s × %s × %s / num_generations", perDeviceKey, accumulationKey, text.Count(b.gpus, "GPU")))
-	r.carry("train.grpo.updates_per_rollout", max(rollout/b.size(), 1), "steps_per_generation", "generation_batch_size")
+	r.carry("train.grpo.updates_per_rollout", max(rollout/step, 1), "steps_per_generation", "generation_batch_size")
 	r.job.batch = fmt.Sprintf("%s × %d completions = %s", text.Count(prompts, "prompt"), group, b)
 	if rollout > b.size() {
 		r.differs("", "the steps of a rollout take whole groups, whereas %s shuffles its completions", r.trainer.Name)

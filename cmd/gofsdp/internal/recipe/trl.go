@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
 // trl imports trl sft, trl dpo and trl grpo.
@@ -151,6 +152,7 @@ func (t trl) carryData(ctx context.Context, r *Recipe, evaluates bool) bool {
 		if isChat {
 			r.noteUnreadColumns(d, "tools", "chat_template_kwargs")
 			t.noteChats(r)
+			t.noteShapes(r, d)
 		}
 	}
 	r.set("data.template.chat", false, "text gets no chat template, as in TRL")
@@ -162,7 +164,26 @@ func (t trl) carryData(ctx context.Context, r *Recipe, evaluates bool) bool {
 	if r.is(trainerkeys.SFT) && r.isSet("chat_template_path") && r.options.ChatTemplate == "" {
 		r.carry("data.chat_template", r.text("chat_template_path"), "chat_template_path")
 	}
+	if r.is(trainerkeys.SFT) && r.flag("assistant_only_loss") && r.rows().turns {
+		t.carryTrainingTemplate(r)
+	}
 	return true
+}
+
+// keepsAllReasoning removes the conditions under which Qwen's templates print a reply's think block.
+var keepsAllReasoning = strings.NewReplacer(
+	"loop.index0 > ns.last_query_index", "true", "loop.last or (not loop.last and reasoning_content)", "true")
+
+// carryTrainingTemplate follows TRL's get_training_chat_template, with which every reply is printed like the last.
+func (trl) carryTrainingTemplate(r *Recipe) {
+	own, err := chat.Load(r.model.Tokenizer.Dir())
+	if err != nil || r.options.ChatTemplate != "" || r.job.value("data.chat_template") != "" || strings.Contains(own.Source(), "endgeneration") {
+		return
+	}
+	if source := keepsAllReasoning.Replace(own.Source()); source != own.Source() {
+		r.set("data.chat_template", r.writeFile("template.jinja", source), "with assistant_only_loss, TRL keeps the think block of every reply")
+		r.differs("assistant_only_loss", "the export's template keeps the reasoning of earlier replies in a prompt, as in training; TRL's export removes it")
+	}
 }
 
 func (trl) noteChats(r *Recipe) {

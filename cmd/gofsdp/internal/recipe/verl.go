@@ -104,6 +104,35 @@ func (v verl) translate(ctx context.Context, r *Recipe) {
 		r.carry("data.chat_template", r.writeFile("template.jinja", r.text(key)), key)
 	}
 	v.carryRewards(r)
+	if r.options.NamesTools {
+		v.carryTurns(r)
+	}
+}
+
+// carryTurns follows verl's ToolAgentLoop, whose tools the user has named for gofsdp.
+func (verl) carryTurns(r *Recipe) {
+	const rollout = "actor_rollout_ref.rollout."
+	const turns = rollout + "multi_turn."
+	for _, key := range []string{
+		turns + "enable", turns + "tool_config_path", turns + "function_tool_path", "data.tool_config_path", "data.function_tool_path",
+		rollout + "agent.default_agent_loop", rollout + "agent.agent_loop_config_path",
+	} {
+		if r.has(key) && !r.entry(key).IsHarmless(r.values[key].String()) {
+			r.replace(key, "verl's tools and loop are not run; those that you named take their place")
+		}
+	}
+	var limits []int
+	if n := r.whole(turns + "max_assistant_turns"); n > 0 {
+		limits = append(limits, n-1) // the last turn's calls are not run
+	}
+	if n := r.whole(turns + "max_user_turns"); n > 0 {
+		limits = append(limits, n)
+	}
+	if limits != nil {
+		r.carry("train.grpo.max_tool_calling_iterations", slices.Min(limits), turns+"max_assistant_turns", turns+"max_user_turns")
+	}
+	r.differs(turns+"max_tool_response_length", "a tool's result is not cut; shorten it in the tool")
+	r.differs(turns+"max_parallel_calls", "all calls of a turn are run")
 }
 
 func (verl) carryData(ctx context.Context, r *Recipe) {

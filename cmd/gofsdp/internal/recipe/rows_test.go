@@ -1,0 +1,107 @@
+package recipe_test
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// trainedText returns the targets of the first sequence of an imported job.
+func trainedText(t *testing.T, got imported) string {
+	src, tok, err := got.Train.OpenTokenizer(got.Model)
+	must(t, err)
+	d, err := train.Work{Model: got.Model, Data: got.Data, Train: got.Train}.OpenData(t.Context(), src.Config, tok, nil)
+	must(t, err)
+	defer d.Close()
+	pack := data.NewPack(d.Train.Length())
+	pack.End = make([]int32, d.Train.Length())
+	d.Train.Read(0, 0, pack)
+	var targets []int32
+	for _, id := range pack.Targets {
+		if id != data.Masked {
+			targets = append(targets, id)
+		}
+	}
+	return string(tok.Decode(nil, targets))
+}
+
+func writeChats(t *testing.T, name, column string, messages ...object) {
+	writeRows(t, name, func(i int) object { return object{"id": i, column: messages} })
+}
+
+// toolTemplate prints tools and calls as Qwen2.5's does.
+const toolTemplate = `{% if tools %}{{ '<|im_start|>system\n' ~ tools | tojson ~ '<|im_end|>\n' }}{% endif %}` +
+	`{% for m in messages %}{{ '<|im_start|>' ~ m.role ~ '\n' ~ m.content }}{% for c in m.tool_calls %}` +
+	`{{ '<tool_call>\n' ~ c.function | tojson ~ '\n</tool_call>' }}{% endfor %}{{ '<|im_end|>\n' }}{% endfor %}` +
+	`{% if add_generation_prompt %}{{ '<|im_start|>assistant\n' }}{% endif %}`
+
+func says(role, content string) object { return object{"role": role, "content": content} }
+
+func TestToolCallsInTextStayText(t *testing.T) {
+	testtier.Long(t)
+	enterFixture(t)
+	writeFile(t, "Qwen3-tiny/chat_template.jinja", toolTemplate)
+	const call = "<tool_call>\n{'name': 'tap', 'parameters': {'at': 1}}\n</tool_call>"
+	writeChats(t, "calls/train.jsonl", "messages", says("user", "Tap."), says("assistant", call))
+	for _, command := range []string{
+		"trl sft --model_name_or_path Qwen3-tiny --dataset_name calls --assistant_only_loss",
+		"swift sft --model Qwen3-tiny --template qwen3_nothinking --dataset calls/train.jsonl",
+	} {
+		got := expect(t, command, onGPUs(1), "data.tool_text=keep")
+		if text := trainedText(t, got); !strings.Contains(text, call) {
+			t.Errorf("%s trains %q", command, text)
+		}
+		got.Data.ToolText = "convert"
+		if text := trainedText(t, got); strings.Contains(text, call) {
+			t.Errorf("%s: the test's call is never converted: %q", command, text)
+		}
+	}
+}
+
+func TestOtherMasksAreNamed(t *testing.T) {
+	testtier.Long(t)
+	enterFixture(t)
+	question, reply := says("user", "Q"), says("assistant", "A")
+	writeChats(t, "weights/train.jsonl", "messages", question, object{"role": "assistant", "content": "B", "weight": 0}, question, reply)
+	writeChats(t, "forced.jsonl", "messages", question, object{"role": "assistant", "content": "B", "loss": true}, question, reply)
+	writeRows(t, "turns/train.jsonl", func(int) object {
+		return object{"prompt": []object{question}, "completion": []object{reply, question, reply}}
+	})
+	for command, want := range map[string]string{
+		trl + "--dataset_name weights --assistant_only_loss":     "whereas TRL does not read that field",
+		trl + "--dataset_name turns":                             "whereas TRL trains all of them",
+		swift + "--dataset forced.jsonl --loss_scale last_round": "trains it despite last_round",
+	} {
+		expect(t, command, onGPUs(1), "", "14 rows of ", want)
+	}
+}
+
+func TestTRLKeepsEarlierReasoning(t *testing.T) {
+	testtier.Long(t)
+	enterFixture(t)
+	writeFile(t, "Qwen3-tiny/chat_template.jinja", `{% set ns = namespace(last_query_index=messages | length - 2) %}{% for m in messages %}`+
+		`{{ '<|im_start|>' ~ m.role ~ '\n' }}{% if loop.index0 > ns.last_query_index %}{{ m.content }}`+
+		`{% else %}{{ m.content.split('</think>')[-1] }}{% endif %}{{ '<|im_end|>\n' }}{% endfor %}`+
+		`{% if add_generation_prompt %}{{ '<|im_start|>assistant\n' }}{% endif %}`)
+	writeChats(t, "turns/train.jsonl", "messages",
+		says("user", "Q"), says("assistant", "<think>Early.</think>A"), says("user", "R"), says("assistant", "B"))
+	const command = "trl sft --model_name_or_path Qwen3-tiny --dataset_name turns"
+	for flag, keeps := range map[string]bool{"": false, " --assistant_only_loss": true} {
+		if text := trainedText(t, expect(t, command+flag, onGPUs(1), "")); strings.Contains(text, "Early.") != keeps {
+			t.Errorf("%s trains %q", command+flag, text)
+		}
+		os.Remove("run-template.jinja")
+	}
+}
+
+func TestMicroBatchMeansAreCarriedOrNamed(t *testing.T) {
+	testtier.Long(t)
+	enterFixture(t)
+	const command = "trl sft --model_name_or_path Qwen3-VL-tiny --dataset_name data/chats --gradient_accumulation_steps 2 "
+	expect(t, command+"--per_device_train_batch_size 1", onGPUs(1), "train.loss_mean=examples")
+	expect(t, command+"--per_device_train_batch_size 2", onGPUs(1), "train.loss_mean=tokens", "averages each micro-batch")
+}
