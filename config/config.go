@@ -178,6 +178,23 @@ var s3Encryption = lazyregexp.New(`^(|AES256|aws:kms|arn:[\w-]+:kms:[\w-]+:\d+:(
 // as "10s".
 func (c Config) Tree() map[string]any { return tree(reflect.ValueOf(c)) }
 
+// Flatten returns the text of each key's value, as checkpoints save it.
+func (c Config) Flatten() map[string]string {
+	values := map[string]string{}
+	var walk func(prefix string, tree map[string]any)
+	walk = func(prefix string, tree map[string]any) {
+		for name, v := range tree {
+			if section, ok := v.(map[string]any); ok {
+				walk(prefix+name+".", section)
+			} else {
+				values[prefix+name] = fmt.Sprint(v)
+			}
+		}
+	}
+	walk("", c.Tree())
+	return values
+}
+
 func tree(section reflect.Value) map[string]any {
 	values := map[string]any{}
 	for i := range section.NumField() {

@@ -39,6 +39,9 @@
 //   - input: the kind of files that the key names, such as "model", "training" or "images".
 //     Uploads, downloads and disk estimates find their keys by it. internal/base/configkey lists the kinds.
 //
+// A key whose right value depends on the model or the data also joins the table in derived.go, and gets its rule
+// in internal/planner/defaults. A key that checkpoints save needs its value for older ones, in internal/planner/derive.
+//
 // A field is a string, bool, int, int64, float64, []string, time.Duration, or a
 // struct of such fields, which becomes a section.
 //

@@ -10,7 +10,8 @@ import (
 
 func bindGRPO(c *Config) *Binding {
 	b := Bind(c)
-	b.Load("rl.yaml", []byte("data: {path: [rows.jsonl]}\ntrain: {objective: grpo, grpo: {rewards: [answer, json]}}"))
+	b.Load("rl.yaml", []byte("data: {path: [rows.jsonl], sequence_length: 512}\ntrain: {objective: grpo, grpo: {rewards: [answer, json]}}"))
+	b.Set("train.grpo.max_completion_length=256")
 	return b
 }
 

@@ -70,10 +70,15 @@ func (b *Binding) Check() error {
 		wrong[m.Key] = true
 	}
 	var found []error
+	c, isConfig := reflect.TypeAssert[*Config](b.root.target.Addr())
+	if isConfig { // the run checks the values that it derives
+		defer func(loaded Config) { *c = loaded }(*c)
+		*c = c.Assume(c.Omitted(c.Given(b.Sources())))
+	}
 	if !b.unread {
 		found = checkSection(b.root)
 	}
-	if c, ok := reflect.TypeAssert[*Config](b.root.target.Addr()); ok && c.needsNoRows() {
+	if isConfig && c.needsNoRows() {
 		wrong["data.path"] = true // its absence is not reported
 	}
 	for _, err := range found {

@@ -1,5 +1,11 @@
 package data
 
+import (
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/internal/base/text"
+)
+
 // examplePacker packs chats and prompt/completion pairs whole.
 //
 // The lengths in each pack are planned once, so every epoch has the same number
@@ -16,6 +22,19 @@ type omissions struct {
 	tooLong   int // and dropped
 	noTargets int
 	rejected  int // by the chat template, or for a damaged image
+
+	refused int   // too long for long_rows: error
+	longest int64 // tokens of the longest of those
+}
+
+// checkLengths returns the error of long_rows: error.
+func (o omissions) checkLengths(length int) error {
+	if o.refused == 0 {
+		return nil
+	}
+	return fmt.Errorf("data.long_rows: a sequence of %d tokens cannot hold %s, of up to %d tokens%s",
+		length, text.Count(o.refused, "example"), o.longest, text.Remedies(
+			"raise data.sequence_length, if the model allows it", "set data.long_rows to drop, which leaves them out", "set it to truncate, which cuts their ends"))
 }
 
 // newExampleSet is newDataset for a token file of examples, and is followed by packExamples. It takes over docs
@@ -25,6 +44,9 @@ func newExampleSet(file *tokenFile, images *ImageTable, docs []int32, s Settings
 	for doc, e := range file.entries(docs) {
 		rules := m[m.rangeOf(doc)]
 		switch long := file.positions(doc, e) > int64(d.length); {
+		case long && rules.refuseLong && e.first != 0:
+			omitted.refused++
+			omitted.longest = max(omitted.longest, file.positions(doc, e))
 		case file.isLaterPiece(doc):
 			if !long || !rules.dropLong {
 				d.docs = append(d.docs, doc)

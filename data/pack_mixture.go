@@ -19,9 +19,9 @@ import (
 type mixture []packingRules
 
 type packingRules struct {
-	end               int32 // of the range
-	copies            int   // of each training document in an epoch
-	skipBad, dropLong bool
+	end                           int32 // of the range
+	copies                        int   // of each training document in an epoch
+	skipBad, dropLong, refuseLong bool
 }
 
 // newMixture takes the number of stored documents up to the end of each source.
@@ -30,7 +30,7 @@ func newMixture(s Settings, file *tokenFile, ends []int) (m mixture, err error) 
 		return nil, fmt.Errorf("it has %d sources, not %d", len(ends), len(s.Sources))
 	}
 	add := func(end, copies int, s Settings) {
-		m = append(m, packingRules{int32(end), copies, s.BadRows == skipBadRows, s.LongRows == dropLongRows})
+		m = append(m, packingRules{int32(end), copies, s.BadRows == skipBadRows, s.LongRows == dropLongRows, s.LongRows == refuseLongRows})
 	}
 	from, total := 0, 0
 	for i, stored := range ends {

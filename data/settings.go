@@ -38,10 +38,11 @@ const (
 
 // The values of ChatRendering, Loss, LongRows and BadRows other than their defaults.
 const (
-	wholeChats   = "whole"
-	lossOnAll    = "all"
-	dropLongRows = "drop"
-	skipBadRows  = "skip"
+	wholeChats     = "whole"
+	lossOnAll      = "all"
+	dropLongRows   = "drop"
+	refuseLongRows = "error"
+	skipBadRows    = "skip"
 )
 
 func isAuto(value string) bool { return value == "" || value == FormatAuto }
@@ -60,7 +61,7 @@ type Settings struct {
 	ChatRendering  string   `yaml:"chat_rendering" default:"per_reply" enum:"per_reply,whole" help:"per_reply trains each reply of a chat after the prompt that generation gives it. whole renders a chat once, which differs if the template prints earlier turns otherwise, as those of thinking models do."`
 	System         string   `yaml:"system" help:"System prompt for chats that have none, also those of train.task. It makes prompt/completion rows chats."`
 	Loss           string   `yaml:"loss" default:"completion" enum:"completion,all" help:"Tokens of chats and prompt/completion pairs that the loss covers: assistant messages and completions with their end token, or all."`
-	LongRows       string   `yaml:"long_rows" default:"truncate" enum:"truncate,drop" help:"What to do with a chat or prompt/completion pair longer than sequence_length: cut its end (and the start of a prompt that leaves no room for the answer), or leave it out."`
+	LongRows       string   `yaml:"long_rows" default:"truncate" enum:"truncate,drop,error" help:"What to do with a chat or prompt/completion pair longer than sequence_length: cut its end (and the start of a prompt that leaves no room for the answer), leave it out, or stop the run. It is error if the run derives the length, and truncate if you set it."`
 	BadRows        string   `yaml:"bad_rows" default:"error" enum:"error,skip" help:"What to do with a malformed row: fail with its file and line, or skip and count it."`
 	EmptyAnswers   string   `yaml:"empty_answers" default:"train" enum:"train,skip" help:"What to do with an empty answer: train it as an empty reply, or leave it out and count it. skip also leaves out null answers, which are otherwise bad rows."`
 	Allow          []string `yaml:"allow" accepts:"string" enum:"all,leaked_rows,bad_prompts,unfinished_replies,unused_data,template_mismatch,table_files" help:"Checks of the data that only warn, instead of leaving rows out or stopping the run. leaked_rows, for example, trains on rows that repeat validation or task rows, or whose split column says test."`
@@ -72,7 +73,7 @@ type Settings struct {
 	SequenceLength int      `yaml:"sequence_length" default:"512" min:"2" help:"Tokens per packed sequence."`
 
 	// MaxSequenceLength is resolved by runner.Train. This package does not read it.
-	MaxSequenceLength int `yaml:"max_sequence_length" default:"0" min:"0" help:"The longest sequence that train.examples_per_step may choose; beyond it, a step gets more sequences. With 0, predicted times and memory decide, so the batches can differ between machines."`
+	MaxSequenceLength int `yaml:"max_sequence_length" default:"0" min:"0" help:"The longest sequence that train.examples_per_step may choose; beyond it, a step gets more sequences. With 0, it is the largest of 1,024, sequence_length and four times a shared prefix."`
 
 	ToolText string `yaml:"tool_text" default:"convert" enum:"convert,keep" help:"What to do with <tool_call> and <tool_response> blocks in a message's text: convert them to the chat template's format, or keep the text as it is, as other trainers do."`
 

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/base/progress"
 )
 
 // trainerFormat is raised when the trainer gives another tokenizer for the same
@@ -66,7 +67,7 @@ func (c cache) loadOrTrain(ctx context.Context, path string, vocabSize int, docs
 	if t := c.loadTrained(path, vocabSize); t != nil {
 		return t, nil
 	}
-	c.log("training a tokenizer of %d entries on the training split", vocabSize)
+	progress.Log(ctx, c.log)("training a tokenizer of %d entries on the training split", vocabSize)
 	t, err := tokenizer.Train(trainingTexts(ctx, docs), tokenizer.Options{VocabSize: vocabSize})
 	if err != nil {
 		return nil, err

@@ -48,7 +48,7 @@ type Run struct {
 	InfrastructureOnly bool              `json:"infrastructure_check_only,omitempty"` // the tokens were random
 	Auto               *Auto             `json:"auto,omitempty"`                      // of the latest attempt
 	Fallbacks          []Fallback        `json:"fallbacks,omitempty"`
-	Derived            map[string]string `json:"derived_settings,omitempty"` // by train.examples_per_step, by configuration key
+	Derived            map[string]string `json:"derived_settings,omitempty"` // the values that the run gave to omitted keys
 	SelfTest           *SelfTest         `json:"self_test,omitempty"`        // of the latest attempt, on GPUs
 	Drafts             *Drafts           `json:"drafts,omitempty"`           // nil if the plan has none
 	Generation         *Generation       `json:"generation,omitempty"`       // nil if it took no pass

@@ -166,13 +166,13 @@ func TestResumeRejectsChangedChatTemplate(t *testing.T) {
 	}
 }
 
-func TestMissingCheckpointKeyComparesAsDefault(t *testing.T) {
+func TestMissingCheckpointKeyComparesAsItsOldValue(t *testing.T) {
 	cfg := testConfig(t, "")
 	saved := trainingSettings(cfg)
-	maps.DeleteFunc(saved, func(key, _ string) bool { return key == "data.chat_template" || key == "data.loss" })
+	maps.DeleteFunc(saved, func(key, _ string) bool { return key == "data.chat_template" || key == "data.system" })
 	must(t, compareSettings(&cfg, saved, "old"))
-	cfg.Data.ChatTemplate, cfg.Data.Loss = "chat.jinja", "all"
-	wantError(t, exit.User(compareSettings(&cfg, saved, "old")), exit.Usage, `^data.chat_template: "chat.jinja" differs from "" .*data.loss: "all" differs from "completion"`)
+	cfg.Data.ChatTemplate, cfg.Data.System = "chat.jinja", "Hi"
+	wantError(t, exit.User(compareSettings(&cfg, saved, "old")), exit.Usage, `^data.chat_template: "chat.jinja" differs from "" .*data.system: "Hi" differs from ""`)
 }
 
 func TestResumeNamesCorrectedReading(t *testing.T) {

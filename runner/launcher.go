@@ -80,8 +80,8 @@ func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
 			fileSources = c.sources
 		}
 	}
-	b.Load("config", yaml) // applies the limits to values set in Go
-	if err := b.Check(); err != nil {
+	s.Open = derive.FindOpen(cfg, c.sources)
+	if err := s.loadConfig(s.marshalConfig()); err != nil { // applies the limits to values set in Go
 		return nil, err
 	}
 	scaling, p := cfg.Scaling, &s.Config.Run.Processes
@@ -93,7 +93,6 @@ func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
 		p.KillGrace = cmp.Or(p.KillGrace, clusterKillGrace)
 	}
 	s.Terminal, s.Advise = o.Terminal && c.inProcess(), o.Ray == nil // submit and deploy warn on the client
-	s.Open = derive.FindOpen(s.Config, c.sources)
 	if cfg.Train.Infers() {
 		s.Explicit = inference.ExplicitKeys(c.sources)
 	}
@@ -106,7 +105,7 @@ func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
 		hostRanks /= scaling.Nodes
 	}
 	if err := cmp.Or(backend.CheckHost(scaling, hostRanks),
-		cfg.Train.CheckBatch(scaling.Workers), checkMinNodes(cfg), profileErr); err != nil {
+		cfg.Assume(s.Open.Defaults).Train.CheckBatch(scaling.Workers), checkMinNodes(cfg), profileErr); err != nil {
 		return nil, err
 	}
 	return c, nil
@@ -307,13 +306,4 @@ func (c *coordinator) reporters() (all train.Reporters) {
 		all = append(all, c.options.Reporter)
 	}
 	return all
-}
-
-// adoptDerived puts the ranks' values into config.yaml, the checkpoints and later attempts.
-func (c *coordinator) adoptDerived(v derive.Values) {
-	v.Set(&c.spec.Config)
-	c.configFile.Set(v)
-	if len(v.Steps) > 0 {
-		c.spec.Open.Omitted, c.rec.Derived = nil, v.Steps
-	}
 }

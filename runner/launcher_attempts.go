@@ -184,6 +184,9 @@ func (c *coordinator) chooseCheckpoint(ctx context.Context) error {
 		if err == nil {
 			c.spec.Resume, err = c.checkpoints.choose(ctx, own, c.previous == nil || sameManifest(c.previous))
 		}
+		if err == nil {
+			err = c.keepSavedSettings()
+		}
 		return err
 	}
 	return c.warnf.retry(ctx, 0, "the restart needs the last checkpoint", choose, func(err error, _ bool) bool {

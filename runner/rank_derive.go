@@ -7,22 +7,59 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// deriveSettings fills in the data types and the keys that train.examples_per_step leaves to the run,
-// in work and in the rank's configuration. Rank 0 reads the data for all ranks, and reports the
-// values to the launcher. The result is zero if it did not read the data.
+// chooseDefaults gives the omitted keys the values that init would choose, in the rank's configuration and
+// in work. Rank 0 reads the data for all ranks, and reports the values to the launcher.
+func (r *registeredRank) chooseDefaults(ctx context.Context, work *train.Work) (derive.Open, error) {
+	open := r.spec.Open
+	if len(r.spec.Kept) > 0 && r.start.Attempt == 0 {
+		r.printf("omitted keys keep the checkpoint's %s\n", defaults.Describe(r.spec.Kept))
+	}
+	if len(open.Defaults) == 0 {
+		return open, nil
+	}
+	choice, err := broadcast(r.rank, "defaults", func() (defaults.Choice, error) {
+		local, err := r.prefetch.localInputs(*r.cfg)
+		if err != nil {
+			return defaults.Choice{}, err
+		}
+		return open.Choose(ctx, *r.cfg, local, r.logf)
+	})
+	if err != nil {
+		return open, err
+	}
+	if len(choice.Values) > 0 {
+		r.printf("derived %s\n", defaults.Describe(choice.Values))
+		for _, note := range choice.Notes {
+			r.printf("note: %s\n", note)
+		}
+	}
+	cfg, open := open.WithDefaults(*r.cfg, choice)
+	r.cfg = &cfg
+	chosen := config.Config{Data: work.Data, Train: work.Train}.With(choice.Values)
+	work.Data, work.Train = chosen.Data, chosen.Train
+	return open, r.send(event{Derived: derive.Values{Defaults: &choice}})
+}
+
+// deriveSettings fills in the omitted keys, the data types and the keys that train.examples_per_step leaves
+// to the run, as chooseDefaults does. The result is zero if it did not size the steps from the data.
 func (r *registeredRank) deriveSettings(ctx context.Context, work *train.Work, memory autoplan.Memory) (stepsize.Choice, error) {
+	open, err := r.chooseDefaults(ctx, work)
+	if err != nil {
+		return stepsize.Choice{}, err
+	}
 	sizesSteps := r.cfg.Train.ExamplesPerStep > 0
 	if sizesSteps && r.cfg.Train.MaxExamplesPerStep != r.cfg.Train.ExamplesPerStep &&
-		!r.spec.Open.Omitted.Has(stepsize.BatchKey) && !work.Resuming && r.start.Attempt == 0 {
+		r.spec.Open.Given[stepsize.Key].Name != "" && !open.Omitted.Has(stepsize.BatchKey) && !work.Resuming && r.start.Attempt == 0 {
 		r.printf("note: train.batch is set, so train.examples_per_step does not size the steps\n")
 	}
 	derived, err := derive.Settings(derive.Request{
-		Config: *r.cfg, Open: r.spec.Open, GPU: r.choice.GPUs != nil, Saved: r.spec.Resume.Settings,
+		Config: *r.cfg, Open: open, GPU: r.choice.GPUs != nil, Saved: r.spec.Resume.Settings,
 		Choose: func(cfg config.Config, omitted stepsize.Keys) (stepsize.Choice, error) {
 			var own stepsize.Choice
 			choice, err := broadcast(r.rank, "step size", func() (_ stepsize.Choice, err error) {

@@ -10,6 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
@@ -34,8 +35,9 @@ type prefetcher struct {
 	background sync.WaitGroup
 	tokenizing sync.WaitGroup
 
-	readAhead bool        // the data was opened before train.Check
-	stats     *data.Stats // of tokenize, if that succeeded
+	defaults  map[string]string // see assumeDefaults
+	readAhead bool              // the data was opened before train.Check
+	stats     *data.Stats       // of tokenize, if that succeeded
 }
 
 // newPrefetcher is called on all ranks, after the inputs are pinned. The caller stops the result.
@@ -58,7 +60,11 @@ func (r *rank) newPrefetcher(ctx context.Context, work train.Work, use modelUse)
 	})
 	p.model = sync.OnceValues(func() (string, error) { return r.downloadModel(ctx, work, use) })
 	if r.start.Rank != 0 && r.start.LocalRank == 0 {
-		p.tokenizing.Go(func() { p.tokenize(ctx) })
+		cfg, open := *r.cfg, r.spec.Open
+		p.tokenizing.Go(func() {
+			p.assumeDefaults(ctx, cfg, open)
+			p.tokenize(ctx)
+		})
 	}
 	return p
 }
@@ -92,10 +98,21 @@ func (p *prefetcher) localInputs(cfg config.Config) (config.Config, error) {
 	return cfg, nil
 }
 
-// tokenize fills the token cache, which does not depend on the settings that rank 0 chooses. It leaves errors
+// assumeDefaults repeats rank 0's choice of the omitted keys, some of which change the tokens.
+func (p *prefetcher) assumeDefaults(ctx context.Context, cfg config.Config, open derive.Open) {
+	if len(open.Defaults) == 0 || cfg.Data.Tokenizer == data.TokenizerTrain {
+		return
+	}
+	if local, err := p.localInputs(cfg); err == nil {
+		choice, _ := open.Choose(ctx, cfg, local, p.log) // rank 0 reports the error
+		p.defaults = choice.Values
+	}
+}
+
+// tokenize fills the token cache, which does not depend on the sizes that rank 0 chooses. It leaves errors
 // and warnings to train.Check, and so also the training of a tokenizer.
 func (p *prefetcher) tokenize(ctx context.Context) {
-	local, err := p.localInputs(config.Config{Data: p.work.Data, Train: p.work.Train})
+	local, err := p.localInputs(config.Config{Data: p.work.Data, Train: p.work.Train}.With(p.defaults))
 	if err != nil || local.Data.Random() || local.Data.Tokenizer == data.TokenizerTrain {
 		return
 	}

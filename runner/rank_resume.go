@@ -5,16 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/internal/base/redact"
+	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/training/roles"
@@ -82,9 +83,11 @@ func (p *resumePoint) settingsToSave(cfg *config.Config) map[string]string {
 	if p.keepsWholeChats(cfg) {
 		delete(settings, chatRenderingKey) // so that they resume as p does
 	}
-	if cfg.Train.ExamplesPerStep > 0 { // a resume also keeps the derived keys that may change freely
-		maps.Copy(settings, stepsize.ValuesOf(*cfg))
+	values := cfg.Flatten()
+	for _, key := range config.DerivedKeys() { // a resume also keeps those that may change freely
+		settings[key] = redact.Text(values[key])
 	}
+	settings[derive.PadsLastBatchKey] = strconv.FormatBool(!derive.DropsLastBatch(p.Settings))
 	return settings
 }
 

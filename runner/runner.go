@@ -29,7 +29,8 @@ type Options struct {
 	AgentCommand []string
 	// Name is the prefix of numbered run directories; the default is "run".
 	Name string
-	// Binding, if the configuration was loaded by one, gives the source of each value.
+	// Binding, if the configuration was loaded by one, gives the source of each value, and so the keys
+	// that the run derives. Without it, the configuration is complete, except for the default rate of DPO and GRPO.
 	Binding *config.Binding
 	// Reporter also receives the steps and evaluations. Its error stops the run.
 	Reporter train.Reporter

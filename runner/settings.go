@@ -38,17 +38,6 @@ func secondaryDatasetKeys(cfg *config.Config) (keys []string) {
 }
 
 func trainingSettings(cfg config.Config) map[string]string {
-	settings := map[string]string{}
-	var walk func(prefix string, tree map[string]any)
-	walk = func(prefix string, tree map[string]any) {
-		for name, v := range tree {
-			if section, ok := v.(map[string]any); ok {
-				walk(prefix+name+".", section)
-			} else if key := prefix + name; resumeRules[key] != configkey.Free {
-				settings[key] = redact.Text(fmt.Sprint(v))
-			}
-		}
-	}
 	for _, in := range configkey.Inputs(&cfg, configkey.Code) {
 		in.Set(portableRewards(in.Values()))
 	}
@@ -59,7 +48,12 @@ func trainingSettings(cfg config.Config) map[string]string {
 	if g.Episode == "" {
 		g.MaxEpisodeCalls = 0 // unused, and settings built in Go lack its default
 	}
-	walk("", cfg.Tree())
+	settings := map[string]string{}
+	for key, value := range cfg.Flatten() {
+		if resumeRules[key] != configkey.Free {
+			settings[key] = redact.Text(value)
+		}
+	}
 	// The other keys of the sources are compared through the data's fingerprint.
 	settings["data.sources"] = redact.Text(fmt.Sprint(cfg.Data.TrainingPaths()[len(cfg.Data.Path):]))
 	return settings
@@ -122,11 +116,9 @@ func (c change) ofReading() bool {
 var hubQuery = lazyregexp.New(`(hf://[^\s?]+\?)\w+=[^\s\]]+`)
 
 // changesSince compares cfg with saved settings, in the order of the keys. A key that an
-// earlier release did not save had its default, except as keepsWholeChats says.
+// earlier release did not save had the value of derive.Stored, except as keepsWholeChats says.
 func changesSince(cfg *config.Config, saved map[string]string) (all []change) {
-	var defaults config.Config
-	config.Bind(&defaults)
-	before, now := trainingSettings(defaults), trainingSettings(*cfg)
+	before, now := derive.Stored(nil), trainingSettings(*cfg)
 	before[chatRenderingKey] = now[chatRenderingKey]
 	if changeAllowed(cfg, chatRenderingKey) {
 		before[chatRenderingKey] = wholeChats
@@ -170,5 +162,6 @@ func compareSettings(cfg *config.Config, saved map[string]string, origin string,
 
 // compareSettings is the function of that name for a run whose omitted keys take their saved values.
 func (s *spec) compareSettings(saved map[string]string, origin string, skip ...string) error {
-	return compareSettings(new(s.Open.Omitted.Select(saved).Apply(s.Config)), saved, origin, skip...)
+	cfg, open := s.Open.WithKept(s.Config, s.Open.Keep(s.Config, saved))
+	return compareSettings(new(open.Omitted.Select(saved).Apply(cfg)), saved, origin, skip...)
 }

@@ -35,6 +35,7 @@ type spec struct {
 	Terminal bool
 
 	Open     derive.Open       // the settings that the ranks choose
+	Kept     map[string]string // the values other than defaults that omitted keys have taken from a checkpoint
 	Hardware *hardware.Profile // scaling.hardware; nil if unset
 	Advise   bool              // rank 0 warns if another plan is much faster
 
@@ -99,9 +100,7 @@ func (p *resumePoint) summary() train.Summary {
 
 func (s *spec) encode() ([]byte, error) {
 	sent := *s
-	b := config.Bind(&sent.Config)
-	sent.Config = s.Config
-	sent.YAML = string(b.Marshal())
+	sent.YAML = string(s.marshalConfig())
 	sent.Continues = s.hasSavedWork()
 	return json.Marshal(sent)
 }
@@ -111,9 +110,7 @@ func decodeSpec(start launcher.Start) (*spec, error) {
 	if err := json.Unmarshal(start.Config, s); err != nil {
 		return nil, fmt.Errorf("decoding the launcher's start message: %w; run the same gofsdp binary on all machines", err)
 	}
-	b := config.Bind(&s.Config)
-	b.Load("the run's configuration", []byte(s.YAML))
-	return s, b.Check()
+	return s, s.loadConfig([]byte(s.YAML))
 }
 
 // meshOf returns the mesh of a valid configuration.

@@ -92,11 +92,8 @@ func countTargets(set *data.Dataset, packs []data.PackRef) (targets, examples in
 	return targets, examples
 }
 
-// StepsOver returns the number of steps of a run with these settings over set.
-//
-// Sequences of the last epoch that do not fill a step are left out. With shared
-// prefixes they could hold hundreds of examples, so they get a padded last step, as they
-// do with MaxExamplesPerStep.
+// StepsOver returns the number of steps of a run with these settings over set. Sequences of the
+// last epoch that do not fill a step get a padded one.
 func (s Settings) StepsOver(set *data.Dataset) int {
 	switch batch := s.stepSequences(); {
 	case s.Steps > 0:

@@ -27,7 +27,7 @@ func (s Settings) padsSteps() bool { return s.ExamplesPerStep > 0 || s.MaxExampl
 
 // padsLastStep reports whether the sequences that do not fill the last step are trained too.
 func (s Settings) padsLastStep(set *data.Dataset) bool {
-	return set.SharesPrefixes() || s.MaxExamplesPerStep > 0
+	return !s.DropsLastBatch || set.SharesPrefixes() || s.MaxExamplesPerStep > 0
 }
 
 // limitSteps applies MaxExamplesPerStep to a training set. Held-out sets stay full.
@@ -47,7 +47,7 @@ func (s Settings) limitSteps(set *data.Dataset) error {
 // be padding, which would overstate the throughput, so that is left out.
 func (s Settings) stepTokens(set *data.Dataset, packs []data.PackRef) int64 {
 	if s.MaxExamplesPerStep == 0 {
-		return int64(s.Batch * set.Length())
+		return int64(len(packs) * set.Length())
 	}
 	return filledTokens(set, packs)
 }

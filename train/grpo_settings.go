@@ -230,9 +230,13 @@ func (g GRPO) checkCode(maxCompletionLength int) (errs []error) {
 }
 
 // StepsOverPrompts returns the number of steps of a GRPO run with that many training prompts.
-// Prompts of the last epoch that do not fill a step are left out.
+// Prompts of the next epoch fill up the last step.
 func (s Settings) StepsOverPrompts(prompts int) int {
-	return cmp.Or(s.Steps, max(s.Epochs*prompts/s.GRPO.PromptsPerStep, 1))
+	visits := s.Epochs * prompts
+	if !s.DropsLastBatch {
+		visits += s.GRPO.PromptsPerStep - 1
+	}
+	return cmp.Or(s.Steps, max(visits/s.GRPO.PromptsPerStep, 1))
 }
 
 // planGRPO sets what GRPO needs of the engine on one of that many ranks.

@@ -19,7 +19,7 @@ type Settings struct {
 
 	Batch      int    `yaml:"batch" resume:"fixed" default:"8" min:"1" help:"Global batch size: sequences per optimizer step, summed over all ranks."`
 	MicroBatch int    `yaml:"micro_batch" resume:"free" default:"0" min:"0" help:"Sequences per forward pass on each rank; must divide batch. Gradient accumulation covers the rest. 0 picks the largest size within 2,048 tokens (with grpo, 1) or, with strategy: auto, the fastest that fits."`
-	Precision  string `yaml:"precision" resume:"fixed" default:"f32" enum:"f32,bf16,auto" help:"Compute precision of weights and activations (bf16 is mixed precision). auto is bf16 on GPUs and f32 on CPUs; a resumed run keeps what it had. Master weights, optimizer state and accumulated gradients are always f32."`
+	Precision  string `yaml:"precision" resume:"fixed" default:"auto" enum:"f32,bf16,auto" help:"Compute precision of weights and activations (bf16 is mixed precision). auto is bf16 on GPUs and f32 on CPUs; a resumed run keeps what it had. Master weights, optimizer state and accumulated gradients are always f32."`
 	Recompute  string `yaml:"recompute" resume:"free" default:"none" enum:"none,selective,block" help:"Activation checkpointing: selective recomputes norms and SwiGLU in the backward pass, block recomputes each transformer block. Saves memory without changing results."`
 	HeadRows   int    `yaml:"head_rows" resume:"free" default:"0" min:"0" help:"Tokens per chunk of the LM head and loss; 0 picks as many as fit in 128 MiB of logits or, on GPUs with enough memory, up to 2,048."`
 
@@ -72,6 +72,9 @@ type Settings struct {
 
 	Task   TaskSettings `yaml:"task" resume:"free" help:"Accuracy on prompts with known answers, measured before and after training."`
 	Sample Sample       `yaml:"sample" resume:"free" help:"Text that the run generates for its report."`
+
+	// DropsLastBatch is no key. It is set for a run that resumes a checkpoint whose step count left out a last, partial batch.
+	DropsLastBatch bool `yaml:"-" json:"-"`
 }
 
 // Sample says what text a run generates.

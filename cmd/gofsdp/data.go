@@ -11,7 +11,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
+	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
@@ -39,9 +40,6 @@ func (c *inspectCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
-	if cfg.Data, err = cfg.Train.DataSettings(cfg.Data); err != nil {
-		return exit.User(err)
-	}
 	written := *cfg
 	if err := fetch.Data(a.ctx, &cfg.Data, &cfg.Train.Task.Path, a.notef); err != nil {
 		return err
@@ -55,11 +53,17 @@ func (c *inspectCommand) Run(a *app) error {
 		return exit.User(err)
 	}
 	log := func(format string, args ...any) { a.printf("%s\n", text.Safef(format, args...)) }
-	choice, err := stepsize.Preview(a.ctx, written, b.Sources(), *cfg, log)
+	local, chosen, choice, err := derive.Preview(a.ctx, written, b.Sources(), *cfg, log)
 	if err != nil {
 		return cmp.Or(a.ctx.Err(), exit.User(err))
 	}
-	*cfg = choice.Values.Apply(*cfg)
+	*cfg = local
+	if cfg.Data, err = cfg.Train.DataSettings(cfg.Data); err != nil {
+		return exit.User(err)
+	}
+	if len(chosen.Values) > 0 {
+		log("the run derives %s", defaults.Describe(chosen.Values))
+	}
 	if choice.Values != nil {
 		log("on %s with enough memory, examples_per_step chooses %v", text.Count(cfg.Scaling.Workers, "rank"), choice)
 	}

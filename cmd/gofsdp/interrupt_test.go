@@ -41,7 +41,7 @@ const (
 	sessionConfig = `
 model: shape
 data: {path: [text], holdout: 0.25, sequence_length: 64, tokenizer: train, vocab_size: 270}
-train: {steps: 1000000, batch: 4, baseline: none}
+train: {steps: 1000000, batch: 4, baseline: none, eval_first: false}
 run: {name: mine}
 `
 )

@@ -210,7 +210,11 @@ func sectionReference(prefix string, section reflect.Type) string {
 			if strings.Contains(prefix, ".N.") {
 				value = "" // the keys of an entry have no defaults
 			}
-			fmt.Fprintf(&keys, "| `%s` | %s | %s |\n", key, codeSpan(value), help)
+			value = codeSpan(value)
+			if slices.Contains(config.DerivedKeys(), key) {
+				value = strings.TrimSuffix("[derived](defaults.md), or "+value, ", or ")
+			}
+			fmt.Fprintf(&keys, "| `%s` | %s | %s |\n", key, value, help)
 		}
 	}
 	return keys.String() + subsections.String()

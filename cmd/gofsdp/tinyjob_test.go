@@ -138,7 +138,7 @@ func (r *tinyJob) configure() string {
 	maps.Copy(keys, kindKeys[r.jobChoice["kind"]])
 	r.trainArgs = []string{"run.yaml", "--set=scaling.threads=1"}
 	if !r.byInit() {
-		r.write("run.yaml", fmt.Sprintf("{model: %s, data: {path: [rows.jsonl]}, train: {baseline: none}}", r.model))
+		r.write("run.yaml", fmt.Sprintf("{model: %s, data: {path: [rows.jsonl]}}", r.model))
 		r.trainArgs = append(r.trainArgs, setFlags(keys)...)
 		return ""
 	}

@@ -3,6 +3,7 @@ package autoplan
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
@@ -224,10 +225,10 @@ func OpenIfAbsent(selected predict.Setting) (paths []string) {
 }
 
 // Template is config.Binding.Template with the keys commented out that would otherwise
-// restrict strategy: auto, or make the timeouts absolute.
+// restrict strategy: auto, replace a derived value, or make the timeouts absolute.
 func Template() []byte {
 	notes := map[string]config.Note{"run.processes.deadline": {Unset: true}}
-	for _, key := range OpenIfAbsent(openIfAbsent) {
+	for _, key := range slices.Concat(OpenIfAbsent(openIfAbsent), config.DerivedKeys()) {
 		notes[key] = config.Note{Unset: true}
 	}
 	return config.Bind(new(config.Config)).TemplateNotes(notes)

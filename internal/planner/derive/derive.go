@@ -1,10 +1,12 @@
-// Package derive owns the settings that a configuration leaves to its run: the data types that are
-// auto, the keys of train.examples_per_step, and those of strategy: auto. The runner, plan and deploy
-// all call Settings, and then search the result with package autoplan. File records the values.
+// Package derive owns the settings that a configuration leaves to its run. An omitted key takes the
+// checkpoint's value (Open.Keep), or else the one that init would choose (Open.Choose). Settings then derives
+// the data types that are auto and the keys of train.examples_per_step, and package autoplan searches for
+// those of strategy: auto. The runner, plan and deploy all follow this order. File records the values.
 package derive
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,22 +14,101 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
 
 // Open lists the settings that a configuration leaves out.
 type Open struct {
-	Omitted stepsize.Keys   // derived from train.examples_per_step
-	Free    predict.Setting // chosen by the search for a plan
-	Unset   predict.Setting // what Free would be under strategy: auto
+	Given    map[string]config.Source // the keys that have a value
+	Complete bool                     // the configuration was built in Go, where a default may be meant
+	Defaults []string                 // left to package defaults
+	Omitted  stepsize.Keys            // derived from train.examples_per_step
+	Free     predict.Setting          // chosen by the search for a plan
+	Unset    predict.Setting          // what Free would be under strategy: auto
 }
 
-// FindOpen returns what cfg leaves out. sources tells a default from the same value set explicitly;
-// it is nil for a configuration built in Go.
+// FindOpen returns what cfg leaves out. sources tells a default from the same value set explicitly. It is
+// nil for a configuration built in Go, whose defaults count as given, except the rate of DPO and GRPO, for which
+// the default is never meant.
 func FindOpen(cfg config.Config, sources map[string]config.Source) Open {
-	return Open{stepsize.Omitted(cfg, sources), autoplan.Free(cfg, sources), autoplan.Unset(cfg, sources)}
+	return findOpen(cfg, cfg.Given(sources), sources == nil)
+}
+
+func findOpen(cfg config.Config, given map[string]config.Source, complete bool) Open {
+	o := Open{Given: given, Complete: complete, Omitted: stepsize.Omitted(cfg, given)}
+	o.Free, o.Unset = autoplan.Free(cfg, given), autoplan.Unset(cfg, given)
+	o.Defaults = slices.DeleteFunc(cfg.Omitted(given), func(key string) bool {
+		return complete && (key != "train.lr" || cfg.Train.Objective == "sft") || key != stepsize.LengthKey && o.Omitted.Has(key)
+	})
+	return o
+}
+
+// WithKept returns the configuration and its open settings after the result of Keep.
+func (o Open) WithKept(cfg config.Config, kept map[string]string) (config.Config, Open) {
+	cfg = cfg.With(kept)
+	return cfg, findOpen(cfg, o.givenWith(kept, "the checkpoint"), o.Complete)
+}
+
+// Choose returns the values that init would give to o.Defaults. local is cfg with the model and all paths
+// on this machine; the weights are not needed. log, which may be nil, gets only progress.
+func (o Open) Choose(ctx context.Context, cfg, local config.Config, log func(string, ...any)) (defaults.Choice, error) {
+	if len(o.Defaults) == 0 {
+		return defaults.Choice{}, nil
+	}
+	fixed := map[string]bool{}
+	for key := range o.Given {
+		fixed[key] = true
+	}
+	if o.Complete {
+		for _, key := range config.DerivedKeys() {
+			fixed[key] = !slices.Contains(o.Defaults, key)
+		}
+	}
+	return defaults.Choose(progress.WithLog(ctx, log), defaults.Run{Config: cfg, Local: local, Fixed: fixed, Omitted: o.Defaults})
+}
+
+// WithDefaults returns the configuration and its open settings after the result of Choose.
+func (o Open) WithDefaults(cfg config.Config, c defaults.Choice) (config.Config, Open) {
+	cfg = cfg.With(c.Values)
+	o.Given, o.Defaults = o.givenWith(c.Values, "the run"), nil
+	o.Omitted = stepsize.Omitted(cfg, o.Given)
+	return cfg, o
+}
+
+// WithSteps returns the open settings after Values.Steps.
+func (o Open) WithSteps(v stepsize.Values) Open {
+	o.Given, o.Omitted = o.givenWith(v, "the run"), nil
+	return o
+}
+
+func (o Open) givenWith(values map[string]string, origin string) map[string]config.Source {
+	given := map[string]config.Source{}
+	maps.Copy(given, o.Given)
+	for key := range values {
+		given[key] = config.Source{Name: origin}
+	}
+	return given
+}
+
+// Preview returns local with the values that a new run would derive in unlimited memory, and those values.
+// Its arguments are as for FindOpen and Open.Choose.
+func Preview(
+	ctx context.Context, cfg config.Config, sources map[string]config.Source, local config.Config, log func(string, ...any),
+) (_ config.Config, chosen defaults.Choice, steps stepsize.Choice, err error) {
+	open := FindOpen(cfg, sources)
+	if chosen, err = open.Choose(ctx, cfg, local, log); err != nil {
+		return local, chosen, steps, err
+	}
+	cfg, open = open.WithDefaults(cfg, chosen)
+	local = local.With(chosen.Values)
+	if len(open.Omitted) > 0 {
+		steps, err = stepsize.Read(ctx, autoplan.Problem{Config: cfg}, open.Omitted, local, log)
+	}
+	return steps.Values.Apply(local), chosen, steps, err
 }
 
 // Request is a configuration with what its caller knows about the run.
@@ -45,15 +126,21 @@ type Request struct {
 
 // Values are the derived values that a run records and keeps when it restarts.
 type Values struct {
-	Precision, ReduceDType string          `json:",omitempty"` // "" unless the configuration has auto
-	Steps                  stepsize.Values `json:",omitempty"` // of Open.Omitted
+	Precision, ReduceDType string           `json:",omitempty"` // "" unless the configuration has auto
+	Defaults               *defaults.Choice `json:",omitempty"` // of Open.Defaults
+	Steps                  stepsize.Values  `json:",omitempty"` // of Open.Omitted
 }
 
 // IsZero reports whether nothing was derived.
-func (v Values) IsZero() bool { return v.Precision == "" && v.ReduceDType == "" && len(v.Steps) == 0 }
+func (v Values) IsZero() bool {
+	return v.Precision == "" && v.ReduceDType == "" && v.Defaults == nil && len(v.Steps) == 0
+}
 
 // Set puts the values into cfg.
 func (v Values) Set(cfg *config.Config) {
+	if v.Defaults != nil {
+		*cfg = cfg.With(v.Defaults.Values)
+	}
 	sized, sharding := v.Steps.Apply(*cfg), &cfg.Scaling.Sharding
 	cfg.Train, cfg.Data.SequenceLength = sized.Train, sized.Data.SequenceLength
 	cfg.Train.Precision, sharding.ReduceDType = cmp.Or(v.Precision, cfg.Train.Precision), cmp.Or(v.ReduceDType, sharding.ReduceDType)
@@ -67,7 +154,8 @@ type Result struct {
 	Choice stepsize.Choice // zero if the data was not read
 }
 
-// Settings derives the data types, and then the step size, whose memory depends on them. The errors
+// Settings derives the data types, and then the step size, whose memory depends on them. Keys that
+// remain in Open.Defaults, because the data was not read, get stand-ins. The errors
 // of Choose are returned as they are. After an error, the result has what was known until then.
 func Settings(r Request) (out Result, err error) {
 	mayChange := func(key string) bool { return MayChange(&r.Config, key) }
@@ -75,7 +163,8 @@ func Settings(r Request) (out Result, err error) {
 	if err != nil {
 		return out, exit.User(err)
 	}
-	out.Config = autoplan.Resolve(r.Config, r.GPU, types)
+	out.Config = autoplan.Resolve(r.Config.Assume(r.Open.Defaults), r.GPU, types)
+	out.Config.Train.DropsLastBatch = DropsLastBatch(r.Saved)
 	if precision := out.Config.Train.Precision; precision != r.Config.Train.Precision {
 		out.Values.Precision = precision
 	}

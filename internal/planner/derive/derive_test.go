@@ -12,7 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
 
-const testYAML = `data: {path: [chats.jsonl]}
+const testYAML = `data: {path: [random]}
 train: {examples_per_step: 6, warmup: 0, precision: auto, export_best: true, task: {batch: 3}}
 scaling: {num_workers: 4, sharding: {strategy: auto, reduce_dtype: auto, prefetch: 1}}`
 
@@ -20,7 +20,7 @@ scaling: {num_workers: 4, sharding: {strategy: auto, reduce_dtype: auto, prefetc
 var (
 	chosen = stepsize.Values{"train.batch": "4", "data.sequence_length": "640", "train.lr": "2e-05", "train.eval_every": "7", "train.patience": "0"}
 	saved  = map[string]string{
-		"train.examples_per_step": "6", "train.precision": "f32", "scaling.sharding.reduce_dtype": "f32",
+		PadsLastBatchKey: "true", "train.examples_per_step": "6", "train.precision": "f32", "scaling.sharding.reduce_dtype": "f32",
 		"train.batch": "12", "data.sequence_length": "528", "train.lr": "0.001", "train.eval_every": "5", "train.patience": "2",
 	}
 )
@@ -94,7 +94,8 @@ func TestSettingsReturnTypesWithErrorOfChoose(t *testing.T) {
 func TestFileKeepsOpenAndDerivedKeys(t *testing.T) {
 	r, file := load(t, testYAML)
 	want := stepsize.Keys{"train.batch", "data.sequence_length", "train.lr", "train.eval_every", "train.patience"}
-	if again, _ := load(t, string(file.Marshal())); !slices.Equal(r.Open.Omitted, want) || !reflect.DeepEqual(again.Open, r.Open) {
+	if again, _ := load(t, string(file.Marshal())); !slices.Equal(r.Open.Omitted, want) ||
+		!slices.Equal(again.Open.Omitted, want) || again.Open.Free != r.Open.Free || again.Open.Unset != r.Open.Unset {
 		t.Errorf("%+v is open, and after reloading %+v", r.Open, again.Open)
 	}
 	out, err := Settings(r)

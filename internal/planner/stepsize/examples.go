@@ -36,7 +36,7 @@ type packing struct {
 	savedPerExample             float64 // tokens, by shared prefixes
 	fill                        float64 // the share of positions that are not padding
 	meanContext                 float64 // see autoplan.MeanContext
-	padsLastStep                bool    // see train.Settings.StepsOver
+	sharesPrefixes              bool
 }
 
 // NewExamples measures d, which was opened with that sequence length and without MaxKey, and must stay open.
@@ -61,7 +61,7 @@ func (e *Examples) measure(d *data.Data) packing {
 		targets += set.Valid(0, pack)
 	}
 	return packing{
-		length: set.Length(), padsLastStep: set.SharesPrefixes(),
+		length: set.Length(), sharesPrefixes: set.SharesPrefixes(),
 		packs: sample.Times(e.scale.Train, set.Packs()), heldOutPacks: sample.Times(e.scale.HeldOut, d.HeldOut.Packs()),
 		examples: examples / float64(set.Packs()), targets: float64(targets) / float64(sampled),
 		savedPerExample: float64(set.SavedTokens()) / examples,

@@ -30,6 +30,9 @@ type Keys []string
 
 var allKeys = Keys{BatchKey, LengthKey, rateKey, warmupKey, evalKey, patienceKey}
 
+// Derives reports whether train.examples_per_step can derive a key.
+func Derives(key string) bool { return allKeys.Has(key) }
+
 // Has reports whether key is one of k.
 func (k Keys) Has(key string) bool { return slices.Contains(k, key) }
 
@@ -116,12 +119,8 @@ func (k Keys) Assume(cfg config.Config) Values {
 }
 
 // Apply returns cfg with the values in place. It never lowers the sequence length.
-func (v Values) Apply(cfg config.Config) (out config.Config) {
-	b := config.Bind(&out)
-	out = cfg
-	for key, value := range v {
-		b.Set(key + "=" + value)
-	}
+func (v Values) Apply(cfg config.Config) config.Config {
+	out := cfg.With(v)
 	out.Data.SequenceLength = max(out.Data.SequenceLength, cfg.Data.SequenceLength)
 	return out
 }

@@ -95,17 +95,6 @@ func Read(ctx context.Context, p autoplan.Problem, omitted Keys, local config.Co
 	return e.Choose(ctx, r)
 }
 
-// Preview is Read for unlimited memory. The choice has no values if cfg omits no key.
-func Preview(
-	ctx context.Context, cfg config.Config, sources map[string]config.Source, local config.Config, log func(string, ...any),
-) (Choice, error) {
-	omitted := Omitted(cfg, sources)
-	if len(omitted) == 0 {
-		return Choice{}, nil
-	}
-	return Read(ctx, autoplan.Problem{Config: cfg}, omitted, local, log)
-}
-
 // Choose derives the omitted keys of a run on these examples.
 func (e *Examples) Choose(ctx context.Context, r Run) (Choice, error) {
 	s, err := e.chooseShape(ctx, r)
@@ -190,7 +179,7 @@ func (s shape) apply(cfg config.Config) config.Config {
 func (s shape) steps(cfg config.Config) int {
 	packs := cfg.Train.Epochs * s.packs
 	sequences, limit := cfg.Train.StepLimits()
-	if s.padsLastStep || limit > 0 {
+	if !cfg.Train.DropsLastBatch || s.sharesPrefixes || limit > 0 {
 		packs += sequences - 1
 	}
 	return cmp.Or(cfg.Train.Steps, max(packs/sequences, 1))

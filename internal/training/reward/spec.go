@@ -89,6 +89,18 @@ func (s Spec) CheckLength(maxCompletionLength int) error {
 	return nil
 }
 
+// LengthAbovePenalties doubles a completion length until each length penalty among specs applies.
+func LengthAbovePenalties(specs []string, tokens int) int {
+	const maxTokens = 1 << 20
+	for _, text := range specs {
+		s, _ := Parse(text) // an invalid one is no penalty
+		for s.CheckLength(tokens) != nil && tokens < maxTokens {
+			tokens *= 2
+		}
+	}
+	return tokens
+}
+
 // Names returns the names of valid specs for metrics. They are unique, and consist of
 // ASCII letters, digits, underscores and dots.
 func Names(specs []string) []string {

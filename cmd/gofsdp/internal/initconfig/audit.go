@@ -33,7 +33,7 @@ func (c chooser) tried(ctx context.Context, n columns.Names) (string, error) {
 	if c.set.imageColumn(m) == "" { // m.Image has videos
 		s.Images.Column = ""
 	}
-	s.EmptyAnswers = c.config.emptyAnswers()
+	s.EmptyAnswers = c.config.EmptyAnswers()
 	omitted, err := omittedRows(ctx, s)
 	if err == nil {
 		return c.config.command(n) + c.set.table.Preview(m) + omitted, nil

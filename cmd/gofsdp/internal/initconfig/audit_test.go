@@ -64,13 +64,13 @@ func runInit(t *testing.T, o Options) (out outcome) {
 	if err == nil {
 		defer c.Close()
 		out.stopped = c.undecided != nil
-		log.WriteString(strings.Join(slices.Concat(c.notes, c.todo), "\n"))
-		out.fingerprint, out.examples = c.data.Fingerprint, c.data.Stats.Documents
+		log.WriteString(strings.Join(slices.Concat(c.Notes, c.todo), "\n"))
+		out.fingerprint, out.examples = c.Data.Fingerprint, c.Data.Stats.Documents
 		out.first = strings.NewReplacer("<|im_start|>", "", `<|im_end|>\n`, "|", `\n`, " ", `\"`, `"`).Replace(c.firstExample())
-		for i := range c.data.Train.Packs() {
-			pack := data.NewPack(c.data.Train.Length())
+		for i := range c.Data.Train.Packs() {
+			pack := data.NewPack(c.Data.Train.Length())
 			pack.End = make([]int32, len(pack.IDs))
-			c.data.Train.Read(0, i, pack)
+			c.Data.Train.Read(0, i, pack)
 			out.packs = append(out.packs, pack)
 		}
 	} else {

@@ -24,7 +24,7 @@ type chooser struct {
 func (c *Config) chooser(set *rowSet) chooser { return chooser{c, set, c.cfg.Train.Generates()} }
 
 func (c chooser) notef(format string, args ...any) {
-	c.config.notes = append(c.config.notes, fmt.Sprintf(format, args...))
+	c.config.Notes = append(c.config.Notes, fmt.Sprintf(format, args...))
 }
 
 // guess completes names. Images alone get a question.

@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
@@ -135,8 +136,8 @@ func (c *Config) checkColumnFlags() error {
 
 // chooseColumns writes data.template and data.images from the flags and from what the rows show.
 // Datasets that need different values become sources.
-func (c *Config) chooseColumns(ctx context.Context, r *reader) error {
-	r.settings = imagefeed.Enable(r.settings, r.model.Source)
+func (c *Config) chooseColumns(ctx context.Context, r *defaults.Reader) error {
+	r.Settings = imagefeed.Enable(r.Settings, r.Model.Source)
 	c.keepVideoLimits(r)
 	sets, err := c.readSets(ctx, r)
 	if err != nil {
@@ -153,7 +154,7 @@ func (c *Config) chooseColumns(ctx context.Context, r *reader) error {
 			return cmp.Or(ctx.Err(), exit.User(err))
 		}
 	}
-	r.isGenerated = slices.ContainsFunc(sets, (*rowSet).isGenerated)
+	c.isGenerated = slices.ContainsFunc(sets, (*rowSet).isGenerated)
 	differs := func(s *rowSet) bool {
 		return !reflect.DeepEqual(s.names, sets[0].names) || s.imageRoot != sets[0].imageRoot
 	}
@@ -162,14 +163,14 @@ func (c *Config) chooseColumns(ctx context.Context, r *reader) error {
 			err = c.switchToSources(ctx, r)
 		} else {
 			sets = sets[:1]
-			sets[0].source, sets[0].settings.Path = -1, r.settings.Path
+			sets[0].source, sets[0].settings.Path = -1, r.Settings.Path
 			sets[0].readTable(ctx, sets[0].names.Columns())
 		}
 	}
 	for i := 0; i < len(sets) && err == nil; i++ {
 		err = c.writeColumns(ctx, r, sets[i])
 	}
-	return cmp.Or(err, exit.User(errors.Join(r.settings.Check()...)))
+	return cmp.Or(err, exit.User(errors.Join(r.Settings.Check()...)))
 }
 
 // mapsDiffer reports whether datasets with the same columns need different answers, as with another first index.
@@ -184,8 +185,8 @@ func mapsDiffer(sets []*rowSet) bool {
 }
 
 // readSets samples each dataset. The flags apply to those that have all named columns.
-func (c *Config) readSets(ctx context.Context, r *reader) (sets []*rowSet, err error) {
-	all := r.settings
+func (c *Config) readSets(ctx context.Context, r *defaults.Reader) (sets []*rowSet, err error) {
+	all := r.Settings
 	written := c.cfg.Data.Sources
 	named := c.options.Columns
 	if len(written) == 0 {
@@ -247,7 +248,7 @@ func (c *Config) sheetError(ctx context.Context, set *rowSet) error {
 }
 
 // writeColumns puts the decisions about a dataset into the configuration and into r.
-func (c *Config) writeColumns(ctx context.Context, r *reader, set *rowSet) error {
+func (c *Config) writeColumns(ctx context.Context, r *defaults.Reader, set *rowSet) error {
 	var m columns.Mapping
 	if set.names.ShapesText() {
 		m = set.table.Map(set.names, columns.Use{Plain: !c.makesChats(ctx, r), Rewards: c.cfg.Train.Generates()})
@@ -255,7 +256,7 @@ func (c *Config) writeColumns(ctx context.Context, r *reader, set *rowSet) error
 	if m.Err != nil {
 		return exit.User(m.Err)
 	}
-	r.isOneDocument = m.Each != "" && set.source < 0 && set.table.HasOneRow()
+	r.IsOneDocument = m.Each != "" && set.source < 0 && set.table.HasOneRow()
 	prompt := "not trained on"
 	answerKey := "template.completion"
 	answer := "what the model learns to write"
@@ -265,13 +266,13 @@ func (c *Config) writeColumns(ctx context.Context, r *reader, set *rowSet) error
 	if m.Rejected != "" {
 		answerKey = "template.chosen"
 		answer = "the better answer"
-		r.objective = cmp.Or(r.objective, dpo)
+		r.Objective = cmp.Or(r.Objective, dpo)
 	} else if c.cfg.Train.Generates() {
 		answer = "the expected answer"
 	}
 	var local config.Config // gives r's settings their keys
 	b := config.Bind(&local)
-	local.Data = r.settings
+	local.Data = r.Settings
 	for _, k := range [][3]string{
 		{"images.column", set.imageColumn(m), "its images go at a row's <image> tags or parts, or else before the question"},
 		{"images.root", set.imageRoot, "the folder at which the rows' paths start"},
@@ -292,25 +293,25 @@ func (c *Config) writeColumns(ctx context.Context, r *reader, set *rowSet) error
 		}
 		c.set(key, value, "%s", reason)
 	}
-	r.settings = local.Data
+	r.Settings = local.Data
 	if err := c.writeVideoColumn(r, set); err != nil {
 		return exit.User(err)
 	}
 	if set.undecided {
-		r.settings.BadRows = "skip"
-		return r.useScratch()
+		r.Settings.BadRows = "skip"
+		return r.UseScratch()
 	}
 	for _, note := range m.Notes { // at once, since they explain the error of a row that does not fit
-		r.log("note: %s", note)
+		r.Log("note: %s", note)
 	}
 	return nil
 }
 
 // makesChats reports whether prompts with answers will be rendered with a chat template.
-func (c *Config) makesChats(ctx context.Context, r *reader) bool {
-	if s := r.settings; s.Template.Chat || s.System != "" || c.fixed["data.template.chat"] || r.model.tokenizer == nil {
+func (c *Config) makesChats(ctx context.Context, r *defaults.Reader) bool {
+	if s := r.Settings; s.Template.Chat || s.System != "" || c.fixed["data.template.chat"] || r.Model.Tokenizer == nil {
 		return s.Template.Chat || s.System != ""
 	}
-	return r.settings.ChatTemplate != "" || r.model.hasChatTemplate() ||
-		!c.cfg.Train.Generates() && r.model.instructVersion(ctx, r.settings.CacheDir) != ""
+	return r.Settings.ChatTemplate != "" || r.Model.HasChatTemplate() ||
+		!c.cfg.Train.Generates() && instructVersion(ctx, r.Model, r.Settings.CacheDir) != ""
 }

@@ -32,7 +32,7 @@ func initAndRead(t *testing.T, o Options) (cfg config.Config, first []data.Quest
 	tok, err := tokenizer.Load("model/tokenizer.json")
 	must(t, errors.Join(err, b.Check()))
 	for i := range o.Data {
-		s := cfg.Data.ForImages("model", c.model.Config.Vocab)
+		s := cfg.Data.ForImages("model", c.Model.Config.Vocab)
 		if len(s.Sources) > 0 {
 			s = s.OfSource(i)
 		}

@@ -9,15 +9,13 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/training/endpoint"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 )
 
 const (
-	// init sees only an episode's first request, so it leaves room for a history of this many further calls.
-	assumedCalls = 8
 	// episodeImages is the value of imagesKey if the first request has a new image.
 	episodeImages = 16
 	imagesKey     = "train.grpo.max_episode_images"
@@ -41,21 +39,17 @@ func (c *Config) applyEpisode(entry string) error {
 		return fmt.Errorf("--episode: %w", err)
 	}
 	c.explain(reward.EpisodeKey, "calls the model, and returns the reward; it runs without a sandbox")
-	c.set("train.grpo.separate_reasoning", true, "a reply's content has no reasoning, as on a server, so the function cannot act on a draft")
 	c.set(reward.MaxFailedKey, maxFailedEpisodes, "episodes that raise or time out are left out; the run stops beyond this share of a rollout")
 	return nil
 }
 
-// firstRequests describes those of a few episodes.
-type firstRequests struct{ tokens, imageTokens int } // of the longest
-
 // measureFirstRequests runs the function on a few rows, up to its first request. If that fails, it sets
 // c.codeFailure and guesses, as tryRewards explains.
 func (c *Config) measureFirstRequests(
-	ctx context.Context, m *baseModel, d *data.Data, prompts []*data.Prompt,
-) (first firstRequests, _ error) {
+	ctx context.Context, m *defaults.Model, d *data.Data, prompts []*data.Prompt,
+) (first defaults.FirstRequests, _ error) {
 	g := &c.cfg.Train.GRPO
-	guess := firstRequests{tokens: d.Prompts.Longest + assumedAddedTokens}
+	guess := defaults.AssumeFirstRequests(d)
 	set, err := reward.Open(ctx, reward.Options{
 		Episode: g.Episode, Files: g.RewardFiles, Packages: g.RewardPackages,
 		ToolTimeout: g.ToolTimeout, EpisodesMayFail: true,
@@ -85,38 +79,22 @@ func (c *Config) measureFirstRequests(
 	}
 	requests, err := server.FirstRequests(ctx, set, episodes)
 	for _, request := range requests {
-		if request != nil && len(request.Question.PromptIDs) > first.tokens {
+		if request != nil && len(request.Question.PromptIDs) > first.Tokens {
 			ids := request.Question.PromptIDs
-			first = firstRequests{len(ids), len(slices.DeleteFunc(ids, func(id int32) bool { return int(id) < m.Config.Vocab }))}
+			first = defaults.FirstRequests{Tokens: len(ids)}
+			first.ImageTokens = len(slices.DeleteFunc(ids, func(id int32) bool { return int(id) < m.Config.Vocab }))
 		}
 	}
-	if err != nil || first.tokens == 0 {
+	if err != nil || first.Tokens == 0 {
 		c.codeFailure = cmp.Or(err, set.Failure(0), fmt.Errorf("%s: %w", g.Episode, reward.ErrNoCall))
 		return guess, ctx.Err()
 	}
 	if images != nil && images.Len() > 0 {
 		c.set(imagesKey, max(episodeImages, 2*images.Len()/len(episodes)), "distinct images that an episode may add to those of its row")
 	} else {
-		first.imageTokens = 0
+		first.ImageTokens = 0
 	}
 	return first, nil
-}
-
-// chooseCallLengths is chooseLengths for an episode function, whose limits apply to each call.
-func (c *Config) chooseCallLengths(m *baseModel, d *data.Data, prompts []*data.Prompt, first firstRequests) {
-	g, limit := &c.cfg.Train.GRPO, c.lengthLimit(m)
-	completion, reason := c.completionLength(m, d, prompts)
-	completion = min(max(completion, turnLength), max(limit/4, 1))
-	c.set("train.grpo.max_completion_length", completion, "of each call: %s; raise it if many replies are cut off", reason)
-	if g.MaxEpisodeImages > 0 && first.imageTokens == 0 {
-		first.imageTokens = c.cfg.Data.Images.MaxTokens
-	}
-	calls := min(assumedCalls, g.MaxEpisodeCalls-1)
-	history := calls*turnLength + min(calls, g.MaxEpisodeImages)*first.imageTokens
-	prompt := roundUp(max(first.tokens+first.tokens/4, d.Prompts.Longest)+history, directLength)
-	c.set("train.grpo.max_prompt_length", max(min(prompt, limit-g.MaxCompletionLength), 1),
-		"of each call: a first request of %d tokens, and room for %s; a longer one is refused", first.tokens, text.Count(calls, "further turn"))
-	c.set("data.sequence_length", min(roundUp(2*(g.MaxPromptLength+g.MaxCompletionLength), lengthUnit), limit), "twice the longest call, so that branches share their prefixes")
 }
 
 // fitCallSequences shortens the sequences to the longest call if only those fit the example cluster.

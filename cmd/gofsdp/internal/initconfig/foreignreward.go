@@ -8,6 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 )
 
 // notingTrainers returns a log that also notes the defaults of each trainer whose reward the trial call recognizes.
@@ -35,13 +36,13 @@ func (c *Config) noteTrainerDefaults(t *trainerkeys.Trainer) {
 		}
 	}
 	if different != nil {
-		c.notes = append(c.notes, fmt.Sprintf("the reward was written for %s, whose defaults differ from this config's: %s\n"+
+		c.Notes = append(c.Notes, fmt.Sprintf("the reward was written for %s, whose defaults differ from this config's: %s\n"+
 			"  to train as that recipe does, give init its command:\n  gofsdp init %s --force -- %s",
 			t.Name, strings.Join(different, ", "), shellWord(cmp.Or(strings.TrimPrefix(c.options.File, "-"), "run.yaml")), t.Command("", nil)))
 	}
 }
 
-func (c *Config) isFromSet(key string) bool { return c.reasons[key] == setReason }
+func (c *Config) isFromSet(key string) bool { return c.reasons[key] == defaults.SetReason }
 
 // sizesJob reports whether every recipe sets a key to suit its data, so that the default says nothing.
 func sizesJob(key string) bool {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
 
@@ -26,7 +27,9 @@ func TestGivenStepSizeHoldsWithSkewedLengths(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, ranks := range []int{1, 8} {
-			choice, err := c.derive(t.Context(), n, ranks, stepsize.Omitted(c.cfg, c.binding.Sources()))
+			p := autoplan.Problem{Config: c.cfg, Model: c.Model.Config}
+			p.Config.Scaling.Workers = ranks
+			choice, err := c.DeriveFor(t.Context(), p, stepsize.Omitted(c.cfg, c.binding.Sources()))
 			if want := rows / n; err != nil || choice.Steps < want || choice.Steps > want*115/100 {
 				t.Errorf("%d examples on %d ranks: got %v (%v), want about %d steps", n, ranks, choice, err, want)
 			}

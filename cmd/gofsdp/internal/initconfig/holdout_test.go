@@ -67,8 +67,8 @@ func TestFrequentPromptIsNotHeldOut(t *testing.T) {
 		}, t.Logf)
 		must(t, err)
 		seen[c.cfg.Data.HoldoutBy] = true
-		if c.data.HeldOut.Documents() > 55 {
-			t.Errorf("seed %d: %d of 100 rows are held out", seed, c.data.HeldOut.Documents())
+		if c.Data.HeldOut.Documents() > 55 {
+			t.Errorf("seed %d: %d of 100 rows are held out", seed, c.Data.HeldOut.Documents())
 		}
 		c.Close()
 	}

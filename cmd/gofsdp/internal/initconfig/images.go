@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
@@ -22,8 +23,8 @@ import (
 const maxImageFolders = 40
 
 // findImages finds the column and the root of a dataset's images by their content.
-func (c *Config) findImages(ctx context.Context, r *reader, set *rowSet) error {
-	images, supported := &set.settings.Images, imagefeed.Supports(r.model.Source)
+func (c *Config) findImages(ctx context.Context, r *defaults.Reader, set *rowSet) error {
+	images, supported := &set.settings.Images, imagefeed.Supports(r.Model.Source)
 	if set.names.Image != "" {
 		images.Column = columns.WithoutStars(set.names.Image)
 	} else if c.isFixed(set, "images.column") && images.Column == "" {
@@ -53,7 +54,7 @@ func (c *Config) findImages(ctx context.Context, r *reader, set *rowSet) error {
 		names := c.options.Columns
 		names.Image = ""
 		return fmt.Errorf("column %.40q of %s has images, but %s reads only text; name a model such as Qwen/Qwen3.5-4B, or train without them:\n  %s",
-			cmp.Or(column, set.names.Image), set.name(), r.model.Name, c.command(names, "data.images.column=")+c.chooser(set).previewFlags(names))
+			cmp.Or(column, set.names.Image), set.name(), r.Model.Name, c.command(names, "data.images.column=")+c.chooser(set).previewFlags(names))
 	case !supported:
 		set.imageRoot = ""
 	case cause != nil:
@@ -64,14 +65,14 @@ func (c *Config) findImages(ctx context.Context, r *reader, set *rowSet) error {
 
 // unreadableImages returns an error with the command that reads the images, if it finds one. A root outside
 // the data's folder is only suggested, because the user must name every folder that rows can reach.
-func (c *Config) unreadableImages(ctx context.Context, r *reader, set *rowSet, cause error) error {
+func (c *Config) unreadableImages(ctx context.Context, r *defaults.Reader, set *rowSet, cause error) error {
 	purpose, setting := "to train without them", set.key("images.column")+"="
 	link, isLink := errors.AsType[*pixels.LinkError](cause)
 	switch dir := set.folder(); {
 	case isLink:
 		purpose, setting = "to follow such links", "data.images.link_target="+linkedFolder(link)
 	case !errors.Is(cause, fs.ErrNotExist) && !errors.Is(cause, pixels.ErrOutsideRoot) && set.names.Image == "":
-		r.log("warning: no image can be read, so %s is not set: %v", set.key("images.column"), cause)
+		r.Log("warning: no image can be read, so %s is not set: %v", set.key("images.column"), cause)
 		return nil
 	case dir != "":
 		for _, start := range []string{dir, filepath.Join(dir, ".."), filepath.Join(dir, "../.."), "."} {

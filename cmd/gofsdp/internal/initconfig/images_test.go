@@ -69,7 +69,7 @@ func TestImages(t *testing.T) {
 	defer c.Close()
 	yaml := string(c.YAML())
 	if !strings.Contains(yaml, "column: image ") ||
-		!strings.Contains(yaml, "40 images, mean 64 and largest 64 tokens") || c.volume.Images.MaxTokens != 64 {
+		!strings.Contains(yaml, "40 images, mean 64 and largest 64 tokens") || c.Volume.Images.MaxTokens != 64 {
 		t.Errorf("for GRPO, got:\n%s", yaml)
 	}
 

@@ -21,7 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
-	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
@@ -39,38 +39,18 @@ type Config struct {
 	reasons map[string]string // by key; these keys are written even if they have their defaults
 	fixed   map[string]bool   // the keys of --set and of a recipe
 
+	*defaults.Chooser // shares the four fields above
+
 	imported *imported // nil without a recipe
 
-	summary     string
-	notes       []string
 	todo        []string // what the user must fill in before training
 	undecided   error    // the todo about the columns, if there is one
-	chats       bool
+	isGenerated bool     // a dataset is the output of generate --input, whose prompts are already rendered
 	rewards     []reward.Spec
 	codeFailure error // of the tools or the environment on this machine
-	model       *baseModel
-	volume      autoplan.Volume
-	derived     []string // comment lines with what the run derives from train.examples_per_step
-	derivedRate float64  // the lowest train.lr among those
-
-	data     *data.Data
-	steps    int                // the most on any of the previewed numbers of ranks
-	examples *stepsize.Examples // of data, if it has supervised examples
-	scratch  string             // see reader.scratch
 }
 
-// Reasons that apply to any kind of data.
-const (
-	setReason      = "from --set"
-	warmupReason   = "steps; avoids large first updates"
-	evalReason     = "steps; a rising held-out loss means overfitting"
-	boundReason    = "keeps the steps at the size that --set gives"
-	bestReason     = "exports an earlier step if the last has a clearly higher held-out loss"
-	samplesReason  = "prompts that the report shows answered before and after training"
-	patienceReason = "stops after this many evaluations without a lower held-out loss"
-)
-
-var expertsReason = fmt.Sprintf("experts are fastest from %d tokens per GPU, as far as the data leaves %d steps", expertTokensPerGPU, packedSteps)
+const dpo = "dpo"
 
 // Options are the flags of gofsdp init.
 type Options struct {
@@ -96,7 +76,8 @@ type Options struct {
 func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, err error) {
 	c := &Config{options: o, reasons: map[string]string{}, fixed: map[string]bool{}}
 	c.binding = config.Bind(&c.cfg)
-	var m *baseModel
+	c.Chooser = defaults.New(&c.cfg, c.binding, c.fixed, c.reasons)
+	var m *defaults.Model
 	if o.Recipe.Command != nil {
 		defer func() {
 			if err != nil && c.imported != nil {
@@ -125,6 +106,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 			return nil, err
 		}
 	}
+	c.Model = m
 	c.describeModel(m)
 	if err := c.chooseVision(m); err != nil {
 		return nil, exit.User(err)
@@ -138,27 +120,22 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 		}
 	}()
 	ctx = sample.With(ctx, fetch.NewSampler(ctx, c.cfg.Data, log))
-	var s survey
+	measure := c.measure
 	if c.cfg.Train.Generates() {
-		err = c.measurePrompts(ctx, m, log)
-	} else if s, err = c.measure(ctx, m, log); err == nil {
-		s.gathersExperts, c.volume = m.gathersExperts(), s.volume
-		c.chooseTraining(m, s)
-		err = c.scheduleRecipe(s.trained, sample.Times(s.scale.HeldOut, c.data.HeldOut.Documents()), s.packs)
-		s.fixed = c.fixedSchedule()
+		measure = c.measurePrompts
 	}
-	if err != nil {
+	if err := measure(ctx, log); err != nil {
+		return nil, err
+	}
+	if err := c.scheduleRecipe(c.Counts()); err != nil {
 		return nil, err
 	}
 	if err := c.checkVisionData(ctx, m); err != nil {
 		return nil, exit.User(err)
 	}
-	c.volume.Images = imagefeed.Measure(m.Source, c.data)
 	c.choosePortable()
-	asked := m.isAdapter || o.LoRA || c.cfg.Train.LoRA.Rank > 0
-	adapters := asked || c.needsLoRA(m)
-	c.model = m
-	if adapters {
+	asked := m.IsAdapter || o.LoRA || c.cfg.Train.LoRA.Rank > 0
+	if asked || c.needsLoRA(m) {
 		if err := c.useLoRA(asked); err != nil {
 			return nil, err
 		}
@@ -166,17 +143,15 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 	if err := c.checkParts(); err != nil {
 		return nil, exit.User(err)
 	}
-	if c.cfg.Train.UsesRewards() {
-		c.chooseGRPOOptimizer(m, adapters)
-	} else if !s.supervised() {
-		if err := c.chooseSchedule(s); err != nil {
+	c.Volume.Images = imagefeed.Measure(m.Source, c.Data)
+	if err := c.ChooseSteps(ctx); err != nil {
+		return nil, err
+	}
+	if c.cfg.Train.Generates() {
+		if err := c.checkRewards(ctx, log); err != nil {
 			return nil, err
 		}
-		c.chooseRate(m, adapters)
-	} else if err := c.chooseSteps(ctx, s); err != nil {
-		return nil, cmp.Or(ctx.Err(), exit.User(err))
 	}
-	c.chooseVisionRate(adapters)
 	if len(c.todo) == 0 { // a value of --set may conflict with a chosen one
 		if err := cmp.Or(c.checkRecipeWarmup(), c.binding.Check(), c.checkWarmup()); err != nil {
 			return nil, exit.User(err)
@@ -186,19 +161,20 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 		c.tryRewards(ctx, c.notingTrainers(log))
 	}
 	c.fitCallSequences(ctx)
-	c.skipUnseenBadRows(s)
-	c.noteSample(s)
+	c.pinRecipe()
+	c.skipUnseenBadRows()
+	c.noteSample()
 	c.noteLongSequences(backend.HostMemory())
 	c.noteValidationFile()
 	if warning := stepsize.MaxLengthWarning(c.cfg); warning != "" {
-		c.notes = append(c.notes, warning)
+		c.Notes = append(c.Notes, warning)
 	}
 	c.notePaths()
-	if !m.pretrained && c.cfg.Train.CheckInitialWeights(m.Source, c.cfg.Data) != nil {
-		c.notes = append(c.notes, m.Dir+" has no weights, so train will stop; copy them there and repeat init, or set train.weights: fresh")
+	if !m.Pretrained && c.cfg.Train.CheckInitialWeights(m.Source, c.cfg.Data) != nil {
+		c.Notes = append(c.Notes, m.Dir+" has no weights, so train will stop; copy them there and repeat init, or set train.weights: fresh")
 	}
-	if warning := hidden.NewTokensWarning(c.cfg.Train.NewTokens, c.data); warning != "" {
-		c.notes = append(c.notes, warning)
+	if warning := hidden.NewTokensWarning(c.cfg.Train.NewTokens, c.Data); warning != "" {
+		c.Notes = append(c.Notes, warning)
 	}
 	return c, ctx.Err()
 }
@@ -232,7 +208,7 @@ func (c *Config) apply(o Options) error {
 		}
 		c.binding.Set(assignment)
 		c.fixed[key] = true
-		c.explain(key, setReason)
+		c.explain(key, defaults.SetReason)
 	}
 	c.cfg.Data.ChatTemplate = cmp.Or(o.ChatTemplate, c.cfg.Data.ChatTemplate)
 	if err := cmp.Or(c.applyTools(o), c.applyRewards(o.Rewards), c.checkColumnFlags()); err != nil {
@@ -255,18 +231,6 @@ func (c *Config) apply(o Options) error {
 	return nil
 }
 
-// fixedSchedule returns the part of the schedule that --set gives.
-func (c *Config) fixedSchedule() schedule {
-	r := schedule{steps: c.cfg.Train.Steps}
-	if c.fixed["train.epochs"] {
-		r.epochs = c.cfg.Train.Epochs
-	}
-	if c.fixed["train.batch"] {
-		r.batch = c.cfg.Train.Batch
-	}
-	return r
-}
-
 // set assigns a value that needs no quoting, unless --set has assigned the key.
 func (c *Config) set(key string, value any, reason string, args ...any) {
 	if !c.fixed[key] {
@@ -279,42 +243,23 @@ func (c *Config) explain(key, reason string, args ...any) {
 	c.reasons[key] = fmt.Sprintf(reason, args...)
 }
 
-func (c *Config) describeModel(m *baseModel) {
+func (c *Config) describeModel(m *defaults.Model) {
 	size := fmt.Sprintf("%.3gM", float64(m.Config.NumParams())/1e6)
 	if m.Config.NumParams() >= 999.5e6 {
 		size = fmt.Sprintf("%.3gB", float64(m.Config.NumParams())/1e9)
 	}
-	if m.isAdapter {
+	if m.IsAdapter {
 		c.explain("model", "an adapter, which is trained further; its base has %s parameters", size)
 		return
 	}
-	if m.pretrained {
+	if m.Pretrained {
 		c.explain("model", "%s parameters, pretrained", size)
 		return
 	}
 	c.explain("model", "%s parameters, randomly initialized", size)
-	c.notes = append(c.notes, fmt.Sprintf("%s has no weights, so it is trained from scratch; to fine-tune, name a Hub model (OWNER/NAME) or a directory with weights", m.Name))
-	if m.tokenizer == nil {
+	c.Notes = append(c.Notes, fmt.Sprintf("%s has no weights, so it is trained from scratch; to fine-tune, name a Hub model (OWNER/NAME) or a directory with weights", m.Name))
+	if m.Tokenizer == nil {
 		c.set("data.tokenizer", data.TokenizerTrain, "the model has none")
-		c.cfg.Data.VocabSize = min(c.cfg.Data.VocabSize, m.Config.Vocab)
-	}
-}
-
-// chooseTraining sets the keys that do not depend on the number of steps.
-func (c *Config) chooseTraining(m *baseModel, s survey) {
-	if m.pretrained {
-		c.set("train.baseline", "none", "a pretrained model is compared with step 0, not with a trigram model")
-		if s.supervised() {
-			c.set("train.init_stop_tokens", true, "helps a base model learn to end its replies")
-		}
-	}
-	if s.pairs {
-		c.chooseDPO(m)
-	} else if s.heldOut > 0 {
-		c.set("train.eval_first", true, "held-out loss before training, so that the report can show learning")
-	}
-	if n := s.volume.Samples.Count; n > 0 {
-		c.set("train.sample.held_out", n, samplesReason)
 	}
 }
 
@@ -338,7 +283,7 @@ func (c *Config) inputs() []string {
 func (c *Config) notePaths() {
 	for _, path := range c.inputs() {
 		if path != "" && !filepath.IsLocal(path) && !strings.Contains(path, "://") {
-			c.notes = append(c.notes, fmt.Sprintf("%s is absolute or outside this directory, so it is not uploaded to a cluster; there it must exist on every node", path))
+			c.Notes = append(c.Notes, fmt.Sprintf("%s is absolute or outside this directory, so it is not uploaded to a cluster; there it must exist on every node", path))
 			return
 		}
 	}

@@ -35,7 +35,7 @@ func (c *Config) smallerBases() (list []alternative) {
 	if base == adapter.NF4 {
 		return nil
 	}
-	if base != adapter.Int8 && c.model.Config.Experts.Count == 0 {
+	if base != adapter.Int8 && c.Model.Config.Experts.Count == 0 {
 		list = append(list, alternative{"--set " + setInt8, []string{setInt8}, "an 8-bit base, which changes results slightly", 0.5})
 	}
 	return append(list, alternative{"--set " + setNF4, []string{setNF4}, "a 4-bit base, whose effect on quality is unmeasured", 0.5})
@@ -45,11 +45,11 @@ func (c *Config) smallerBases() (list []alternative) {
 func (c *Config) alternatives() []alternative {
 	const adapterCompute = 0.25 // adapters save the weights' gradients and any recomputation
 	switch {
-	case c.model.isAdapter:
+	case c.Model.IsAdapter:
 		return nil
 	case c.cfg.Train.LoRA.Rank > 0:
 		return c.smallerBases()
-	case !c.model.pretrained || c.fixed["train.lora.rank"]: // --lora would not override a rank of 0
+	case !c.Model.Pretrained || c.fixed["train.lora.rank"]: // --lora would not override a rank of 0
 		return nil
 	}
 	lora := []string{fmt.Sprint("train.lora.rank=", loraRank)}
@@ -75,11 +75,11 @@ func (c *Config) clusterJob(ctx context.Context, set ...string) (jobtime.Job, er
 	if err := b.Check(); err != nil {
 		return jobtime.Job{}, err
 	}
-	src, err := cfg.Train.ResolveModel(c.model.local)
+	src, err := cfg.Train.ResolveModel(c.Model.Local)
 	if err != nil {
 		return jobtime.Job{}, err
 	}
-	return planreport.RoughJob(ctx, cfg, b.Sources(), src, c.volume, c.deriveFor)
+	return planreport.RoughJob(ctx, cfg, b.Sources(), src, c.Volume, c.DeriveFor)
 }
 
 // noteMemoryShortage reports a job that fits in no plan, with the mildest alternative that does.
@@ -91,16 +91,16 @@ func (c *Config) noteMemoryShortage(ctx context.Context, job jobtime.Job, shorta
 			break
 		}
 	}
-	c.notes = append(c.notes, note)
+	c.Notes = append(c.Notes, note)
 }
 
 // noteInt8Fits names an int8 base if init chose NF4 for a dense model, and the job does not need it.
 func (c *Config) noteInt8Fits(ctx context.Context) {
-	if c.cfg.Train.LoRA.Base != adapter.NF4 || c.fixed["train.lora.base"] || c.model.isAdapter || c.model.Config.Experts.Count > 0 {
+	if c.cfg.Train.LoRA.Base != adapter.NF4 || c.fixed["train.lora.base"] || c.Model.IsAdapter || c.Model.Config.Experts.Count > 0 {
 		return
 	}
 	if job, err := c.clusterJob(ctx, setInt8); err == nil && !(c.cfg.Train.Generates() && predict.GathersPerToken(job.Chosen.Plan)) {
-		c.notes = append(c.notes, fmt.Sprintf("on %d × %s, an 8-bit base fits too, and changes the model less than the chosen 4-bit one; to use it, repeat init with --set %s",
+		c.Notes = append(c.Notes, fmt.Sprintf("on %d × %s, an 8-bit base fits too, and changes the model less than the chosen 4-bit one; to use it, repeat init with --set %s",
 			job.Config.Scaling.Nodes, job.Hardware.Name, setInt8))
 	}
 }
@@ -125,13 +125,13 @@ func (c *Config) NoteClusterJob(ctx context.Context) {
 	}
 	if job.Chosen.Plan.Adapter == nil && job.Results == jobtime.Head &&
 		c.cfg.Run.Checkpoint.Every != "off" && job.PeakBytes > workload.ExampleHeadRoom {
-		c.notes = append(c.notes, fmt.Sprintf("for deploy run, checkpoints and the model need %s on the head's disk, and AWS's example cluster has room for about %s; "+
+		c.Notes = append(c.Notes, fmt.Sprintf("for deploy run, checkpoints and the model need %s on the head's disk, and AWS's example cluster has room for about %s; "+
 			"unless your head is larger%s", text.Bytes(job.PeakBytes), text.Bytes(workload.ExampleHeadRoom),
 			text.Remedies("set run.storage_path to an S3 URI (s3://BUCKET/runs)", "repeat init with --lora", "set run.checkpoint.every: off")))
 	}
 	if c.fixed[stepsize.LengthKey] {
 		if advice := job.ShorterLengthAdvice(job.Chosen); advice != "" {
-			c.notes = append(c.notes, advice)
+			c.Notes = append(c.Notes, advice)
 			return // the other comparisons would start from a needlessly slow job
 		}
 	}
@@ -144,7 +144,7 @@ func (c *Config) NoteClusterJob(ctx context.Context) {
 		if gain*then.Seconds >= now.Seconds {
 			return false
 		}
-		c.notes = append(c.notes, fmt.Sprintf("on %d × %s, the job is predicted to take %s (%.3g s per step), but %s (%.3g s per step) if you repeat init with %s, for %s",
+		c.Notes = append(c.Notes, fmt.Sprintf("on %d × %s, the job is predicted to take %s (%.3g s per step), but %s (%.3g s per step) if you repeat init with %s, for %s",
 			job.Config.Scaling.Nodes, now.Hardware, jobtime.Format(now.Seconds),
 			now.Step, jobtime.Format(then.Seconds), then.Step, flags, caveat))
 		return true

@@ -26,11 +26,11 @@ func TestLongExamplesStayWhole(t *testing.T) {
 			t.Errorf("the length is %d: %s", length, reason)
 		}
 		for memory, cluster := range map[int64]bool{1 << 20: true, 1 << 40: false} {
-			c.notes = nil
+			c.Notes = nil
 			c.noteLongSequences(memory)
-			if len(c.notes) != 1 || !strings.Contains(c.notes[0], fmt.Sprint(want, " tokens needs")) ||
-				strings.Contains(c.notes[0], "cluster") != cluster {
-				t.Errorf("with %d bytes: %q", memory, c.notes)
+			if len(c.Notes) != 1 || !strings.Contains(c.Notes[0], fmt.Sprint(want, " tokens needs")) ||
+				strings.Contains(c.Notes[0], "cluster") != cluster {
+				t.Errorf("with %d bytes: %q", memory, c.Notes)
 			}
 		}
 	}

@@ -9,65 +9,58 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 )
 
 const (
-	loraRank = 16
+	loraRank = defaults.LoRARank
 	// Above this size, a bf16 base leaves no room on eight 24 GB GPUs.
 	maxUnquantizedParams = 40e9
 	// nf4Gain is how many times more parameters fit in NF4.
 	nf4Gain = 3.5
-	// Above this size, a bf16 base is too large for each 24 GB GPU to hold a copy.
-	maxReplicatedParams = 9e9
 	// Above this size, a merged model takes over five minutes to export and fetch.
 	maxMergedParams = 3.5e9
 	mergeCommand    = "gofsdp checkpoint export runs/NAME merged --precision bf16"
-	// The default cluster is two g6.12xlarge. With the optimizer offloaded, each of their GPUs and its
+	// With the optimizer offloaded, each GPU of the default cluster and its
 	// share of the RAM hold this many trained parameters.
-	defaultGPUs, maxTrainedParamsPerGPU = 8, 2.5e9
+	defaultGPUs, maxTrainedParamsPerGPU = defaults.DefaultGPUs, 2.5e9
 	defaultHardware                     = "g6.12xlarge"
 )
 
 // needsLoRA reports whether full fine-tuning cannot fit the target cluster. It leaves the choice
 // to a user who has set the rank, or named other hardware.
-func (c *Config) needsLoRA(m *baseModel) bool {
+func (c *Config) needsLoRA(m *defaults.Model) bool {
 	s := c.cfg.Scaling
-	return m.pretrained && !c.fixed["train.lora.rank"] && (s.Hardware == "" || s.Hardware == defaultHardware) &&
+	return m.Pretrained && !c.fixed["train.lora.rank"] && (s.Hardware == "" || s.Hardware == defaultHardware) &&
 		c.trainedEquivalent(m) > maxTrainedParamsPerGPU*float64(max(s.Workers, defaultGPUs))
-}
-
-// gathersExperts reports whether a mixture of experts is too large to replicate in bf16. Each micro-batch
-// gathers or, in a pipeline, reads all weights to use a tenth of them per token, so few bytes and large micro-batches pay.
-func (m *baseModel) gathersExperts() bool {
-	return m.Config.Experts.Count > 0 && m.Config.NumParams() > maxReplicatedParams
 }
 
 // defersMerge reports whether a run with adapters leaves the merge for later.
 func (c *Config) defersMerge() bool {
-	return c.model.Config.NumParams() > maxMergedParams && !c.fixed["train.lora.merge"]
+	return c.Model.Config.NumParams() > maxMergedParams && !c.fixed["train.lora.merge"]
 }
 
 // useLoRA changes the configuration to train adapters. asked is false if needsLoRA decided it.
 func (c *Config) useLoRA(asked bool) error {
 	if c.cfg.Train.LoRA.Base == adapter.Int8 {
-		if err := adapter.CheckInt8("train.lora.base", c.model.Config); err != nil {
+		if err := adapter.CheckInt8("train.lora.base", c.Model.Config); err != nil {
 			return exit.User(err)
 		}
 	}
 	if c.defersMerge() {
-		c.set("train.lora.merge", false, "saves exporting and fetching %s; to merge later: %s", text.Bytes(2*c.model.Config.NumParams()), mergeCommand)
+		c.set("train.lora.merge", false, "saves exporting and fetching %s; to merge later: %s", text.Bytes(2*c.Model.Config.NumParams()), mergeCommand)
 	}
-	switch m := c.model; {
-	case m.isAdapter: // it is trained further as it is
+	switch m := c.Model; {
+	case m.IsAdapter: // it is trained further as it is
 		return nil
-	case !m.pretrained:
+	case !m.Pretrained:
 		return exit.User(fmt.Errorf("--lora: %s has no weights to adapt; name a pretrained model, or leave out the flag", m.Name))
 	}
 	c.set("train.lora.rank", loraRank, "trains small adapters and freezes the model")
 	if !asked {
 		c.explain("train.lora.rank", "trains small adapters, because all weights do not fit %d L4 GPUs", max(c.cfg.Scaling.Workers, defaultGPUs))
-		c.notes = append(c.notes, "the model is too large for full fine-tuning on L4 GPUs, so the run uses LoRA; for a larger cluster, repeat init with --set train.lora.rank=0")
+		c.Notes = append(c.Notes, "the model is too large for full fine-tuning on L4 GPUs, so the run uses LoRA; for a larger cluster, repeat init with --set train.lora.rank=0")
 	}
 	c.set("train.lora.alpha", 2*c.cfg.Train.LoRA.Rank, "twice the rank")
 	c.set("train.lora.targets", "["+adapter.AllLinear+"]", "all projections of each block")
@@ -79,10 +72,10 @@ func (c *Config) useLoRA(asked bool) error {
 func (c *Config) chooseBase() {
 	const key, unmeasured = "train.lora.base", "4-bit frozen weights, whose effect on quality is unmeasured; full (bf16) is predicted to "
 	gpus, profile, memory := c.targetGPUs()
-	params := float64(c.model.Config.NumParams())
-	room := memory * max(maxUnquantizedParams*float64(gpus)/defaultGPUs, maxReplicatedParams)
+	params := float64(c.Model.Config.NumParams())
+	room := memory * max(maxUnquantizedParams*float64(gpus)/defaultGPUs, defaults.MaxReplicatedParams)
 	isDefault := gpus == defaultGPUs && profile.Name == defaultHardware
-	switch gathers := c.model.gathersExperts() && params > memory*maxReplicatedParams; {
+	switch gathers := c.Model.GathersExperts() && params > memory*defaults.MaxReplicatedParams; {
 	case params > room && isDefault && params <= nf4Gain*room:
 		c.set(key, adapter.NF4, "4-bit frozen weights (QLoRA), so that the model fits eight 24 GB GPUs")
 	case params > room:
@@ -114,7 +107,7 @@ func (c *Config) targetGPUs() (count int, profile hardware.Profile, memory float
 
 // result returns the directory of a run that the user should try first.
 func (c *Config) result() string {
-	if c.model.isAdapter || c.cfg.Train.LoRA.Rank > 0 {
+	if c.Model.IsAdapter || c.cfg.Train.LoRA.Rank > 0 {
 		return "adapter"
 	}
 	return "model"

@@ -27,18 +27,9 @@ func TestLargeModelsGetLoRAUnlessTheUserDecides(t *testing.T) {
 		writeFile(t, "model/config.json", string(shape.JSON()))
 		got, err := New(t.Context(), Options{Model: "model", Data: []string{"rows.jsonl"}, Set: strings.Fields(c.set)}, t.Logf)
 		must(t, err)
-		noted := strings.Contains(strings.Join(got.notes, "\n"), "too large for full fine-tuning")
+		noted := strings.Contains(strings.Join(got.Notes, "\n"), "too large for full fine-tuning")
 		if l := got.cfg.Train.LoRA; l.Rank != c.rank || l.Base != c.base || noted != (c.rank > 0) {
-			t.Errorf("%+v: got %+v, with the notes %q", c, l, got.notes)
-		}
-	}
-}
-
-func TestExpertsGetLargeBatchesIfEnoughStepsRemain(t *testing.T) {
-	for packs, want := range map[int]int{200: minBatch, 600: 16, 1200: 32, 5000: 32} {
-		s := survey{gathersExperts: true, length: 2048, packs: packs, tokens: int64(2048 * packs), fixed: schedule{epochs: 3}}
-		if r := s.schedule(); r.batch != want {
-			t.Errorf("%d sequences get a batch of %d, want %d", packs, r.batch, want)
+			t.Errorf("%+v: got %+v, with the notes %q", c, l, got.Notes)
 		}
 	}
 }

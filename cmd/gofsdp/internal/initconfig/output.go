@@ -21,12 +21,12 @@ func (c *Config) WriteNextSteps(w io.Writer, file string) error {
 	if file != "" && c.undecided != nil {
 		fmt.Fprintf(&b, "wrote %s, with %s in place of its templates\n", file, placeholder)
 	} else if file != "" {
-		fmt.Fprintf(&b, "wrote %s: %s\n", file, c.summary)
+		fmt.Fprintf(&b, "wrote %s: %s\n", file, c.Summary)
 	}
 	if c.imported != nil {
-		b.WriteString(c.imported.Report(c.steps))
+		b.WriteString(c.imported.Report(c.Steps))
 	}
-	for _, note := range c.notes {
+	for _, note := range c.Notes {
 		fmt.Fprintf(&b, "note: %s\n", note)
 	}
 	for _, todo := range c.todo {
@@ -38,12 +38,12 @@ func (c *Config) WriteNextSteps(w io.Writer, file string) error {
 			fmt.Fprintf(&b, "note: %s\n", local.note)
 		}
 		chat := ""
-		if c.chats {
+		if c.Chats {
 			chat = " --chat"
 		}
-		if c.data != nil && c.data.Stats.VideoFiles > 0 {
+		if c.Data != nil && c.Data.Stats.VideoFiles > 0 {
 			chat += " --video FILE"
-		} else if c.data != nil && c.data.Images.Len() > c.data.Stats.Videos {
+		} else if c.Data != nil && c.Data.Images.Len() > c.Data.Stats.Videos {
 			chat += " --image FILE"
 		}
 		for _, tool := range c.cfg.Train.GRPO.Tools {
@@ -80,7 +80,7 @@ func (c *Config) WriteNextSteps(w io.Writer, file string) error {
 // decodesGreedily reports whether the run's serving commands will.
 func (c *Config) decodesGreedily() bool {
 	episodes := len(c.cfg.Train.GRPO.Tools) > 0 || c.hasEnvironment()
-	return serving.IsGreedy(serving.Survey(c.data, episodes, record.Serving{}))
+	return serving.IsGreedy(serving.Survey(c.Data, episodes, record.Serving{}))
 }
 
 // shellWord quotes a file name for a command line.
@@ -149,7 +149,7 @@ func (c *Config) command(n columns.Names, set ...string) string {
 func (c *Config) firstExample() string {
 	const maxLines, head, tail = 8, 240, 360
 	var report, out strings.Builder
-	if c.data == nil || c.scratch != "" || c.hasTools() || c.data.Inspect(&report, 1) != nil {
+	if c.Data == nil || c.hasStandIns() || c.hasTools() || c.Data.Inspect(&report, 1) != nil {
 		return ""
 	}
 	for _, section := range strings.Split(report.String(), "\n\n")[1:] {

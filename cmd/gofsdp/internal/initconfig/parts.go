@@ -1,24 +1,20 @@
 package initconfig
 
-import "github.com/gofsdp/gofsdp/internal/training/roles"
+import (
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
+	"github.com/gofsdp/gofsdp/internal/training/roles"
+)
 
 // checkParts checks the keys that choose what trains against the model. It follows useLoRA.
 func (c *Config) checkParts() (err error) {
 	if t := c.cfg.Train; len(t.Freeze)+len(t.Unfreeze) > 0 || t.Vision.Train {
-		_, err = t.ResolveModel(c.model.local)
+		_, err = t.ResolveModel(c.Model.Local)
 	}
 	return err
 }
 
-// unfreezes reports whether train.unfreeze is set, or implied by the adapter that training continues.
-func (c *Config) unfreezes() bool {
-	t := c.cfg.Train
-	_, _ = t.ResolveModel(c.model.local) // planning reports the error
-	return len(t.Unfreeze) > 0
-}
-
 // trainedEquivalent returns how many trained parameters take as much memory as the decoder does with train.freeze.
-func (c *Config) trainedEquivalent(m *baseModel) float64 {
+func (c *Config) trainedEquivalent(m *defaults.Model) float64 {
 	const frozenPerTrained = 8 // 2 bytes against 16
 	trained, frozen := roles.Sizes(new(c.cfg.Train.PlanOptions(m.Config, 1)))
 	return float64(trained + frozen/frozenPerTrained)

@@ -12,8 +12,8 @@ func TestNoteNamesAbsolutePathOfAnyInput(t *testing.T) {
 		var c Config
 		config.Bind(&c.cfg).Set(key + "=/x/b")
 		c.notePaths()
-		if len(c.notes) != 1 || !strings.HasPrefix(c.notes[0], "/x/b is absolute") {
-			t.Errorf("%s: got the notes %q", key, c.notes)
+		if len(c.Notes) != 1 || !strings.HasPrefix(c.Notes[0], "/x/b is absolute") {
+			t.Errorf("%s: got the notes %q", key, c.Notes)
 		}
 	}
 }

@@ -14,6 +14,8 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
+	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -39,7 +41,7 @@ type imported struct {
 }
 
 // importRecipe translates the command of c.options. It completes the options, and returns the model.
-func (c *Config) importRecipe(ctx context.Context, log func(string, ...any)) (*baseModel, error) {
+func (c *Config) importRecipe(ctx context.Context, log func(string, ...any)) (*defaults.Model, error) {
 	o := &c.options
 	if o.LoRA || o.TrainVision {
 		return nil, errors.New("--lora and --train-vision: the recipe decides what is trained; change it there, or with --set")
@@ -78,13 +80,13 @@ func (c *Config) importRecipe(ctx context.Context, log func(string, ...any)) (*b
 	}
 	base = cmp.Or(given.Set["train.lora.base_model"], base)
 	m, err := openModel(ctx, name, train.Settings{LoRA: train.LoRA{BaseModel: base}}, given.CacheDir, log)
-	if err == nil && m.tokenizer == nil {
+	if err == nil && m.Tokenizer == nil {
 		err = fmt.Errorf("model: %s has no tokenizer", name)
 	}
 	if err != nil {
 		return nil, r.Refusals(fmt.Errorf("%w\nif the recipe's model is elsewhere, name it with --model before the --", err))
 	}
-	trained := recipe.Model{Source: m.Source, Tokenizer: m.tokenizer, HasVision: imagefeed.Supports(m.Source), IsAdapter: m.isAdapter}
+	trained := recipe.Model{Source: m.Source, Tokenizer: m.Tokenizer, HasVision: imagefeed.Supports(m.Source), IsAdapter: m.IsAdapter}
 	job, err := r.Translate(ctx, trained)
 	if err != nil {
 		return nil, err
@@ -151,9 +153,9 @@ func (c *Config) applyRecipe() {
 }
 
 // fitRecipe takes the sequence length from the recipe, for rows that were read without one.
-func (c *Config) fitRecipe(d *data.Data, s survey) {
+func (c *Config) fitRecipe(d *data.Data, sampled bool) {
 	if c.imported != nil {
-		c.imported.FitExamples(d, s.scale.Sampled())
+		c.imported.FitExamples(d, sampled)
 		c.applyRecipe()
 	}
 }
@@ -171,12 +173,22 @@ func (c *Config) scheduleRecipe(train, heldOut, packs int) error {
 	return nil
 }
 
+// pinRecipe writes the keys that the run would otherwise derive, so that the job stays the recipe's.
+func (c *Config) pinRecipe() {
+	if c.imported == nil {
+		return
+	}
+	for _, key := range derive.FindOpen(c.cfg, c.binding.Sources()).Defaults {
+		c.explain(key, "keeps the recipe's job")
+	}
+}
+
 // checkRecipeWarmup is checkWarmup in the recipe's terms.
 func (c *Config) checkRecipeWarmup() error {
-	if c.imported == nil || c.volume.Sampled {
+	if c.imported == nil || c.Volume.Sampled {
 		return nil
 	}
-	return c.imported.CheckWarmup(c.steps)
+	return c.imported.CheckWarmup(c.Steps)
 }
 
 // recipeArguments ends a command of init with the recipe's flags and words.

@@ -7,26 +7,14 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/training/pydeps"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/train"
 )
-
-var reasoningRequest = lazyregexp.New(`(?i)\b(think|reason|reasoning|step.by.step|explain|show your work)\b`)
-
-// asksForReasoning reads Input, because a chat template may print think tags of its own.
-func asksForReasoning(p *data.Prompt) bool { return reasoningRequest.MatchString(p.Input) }
-
-// most reports whether a condition holds for more than half of the prompts.
-func most(prompts []*data.Prompt, condition func(*data.Prompt) bool) bool {
-	return 2*len(slices.DeleteFunc(slices.Clone(prompts), condition)) < len(prompts)
-}
 
 // code returns all entries that may name Python code.
 func (c *Config) code() []string {
@@ -75,7 +63,7 @@ func (c *Config) applyRewards(specs []string) error {
 		}
 	}
 	if !c.hasEnvironment() && !slices.ContainsFunc(c.rewards, func(s reward.Spec) bool { return s.Kind != reward.Length }) {
-		c.notes = append(c.notes, "a length penalty alone does not reward good replies; add another --reward")
+		c.Notes = append(c.Notes, "a length penalty alone does not reward good replies; add another --reward")
 	}
 	return nil
 }
@@ -84,10 +72,14 @@ func (c *Config) usesReward(kind reward.Kind) bool {
 	return slices.ContainsFunc(c.rewards, func(s reward.Spec) bool { return s.Kind == kind })
 }
 
-// checkRewards makes the checks of a run on the chosen data. local has this machine's paths.
-func (c *Config) checkRewards(ctx context.Context, m *baseModel, local config.Config, log func(string, ...any)) error {
+// checkRewards measures GRPO's volume, and makes the checks of a run on the chosen data.
+func (c *Config) checkRewards(ctx context.Context, log func(string, ...any)) error {
+	m, local, images := c.Model, c.cfg, c.Volume.Images
+	local.Data = c.Reader.Settings
+	c.Volume = autoplan.MeasureVolume(ctx, local, c.Data)
+	c.Volume.Images = images
 	local.Train.Task.Path = nil // those files may exist only on the cluster
-	return exit.User(train.Work{Model: m.local, Data: local.Data, Train: local.Train}.CheckData(ctx, m.Source, c.data, log))
+	return exit.User(train.Work{Model: m.Local, Data: local.Data, Train: local.Train}.CheckData(ctx, m.Source, c.Data, log))
 }
 
 const packagesReason = "imported by the Python code, and not in AWS's Ray image; Ray installs them"
@@ -102,7 +94,7 @@ func (c *Config) listPackages(ctx context.Context) {
 		}
 	}
 	for _, m := range missing {
-		c.notes = append(c.notes, text.Safef("%s imports %s, which a cluster may lack; add its package or wheel to %s", m.File, m.Module, pydeps.PackagesKey))
+		c.Notes = append(c.Notes, text.Safef("%s imports %s, which a cluster may lack; add its package or wheel to %s", m.File, m.Module, pydeps.PackagesKey))
 	}
 }
 
@@ -117,7 +109,7 @@ func (c *Config) listLoadedPackages(trial pydeps.Installation) {
 		c.explain(pydeps.PackagesKey, packagesReason)
 	}
 	for _, name := range unlisted {
-		c.notes = append(c.notes, text.Safef("the Python code loads the package %s, which a cluster may lack; add it or its wheel to %s",
+		c.Notes = append(c.Notes, text.Safef("the Python code loads the package %s, which a cluster may lack; add it or its wheel to %s",
 			name, pydeps.PackagesKey))
 	}
 }
@@ -130,9 +122,9 @@ func (c *Config) tryRewards(ctx context.Context, log func(string, ...any)) {
 	if c.hasTools() || c.cfg.Train.GRPO.Advantages != "" {
 		subject = "the Python code"
 	}
-	if err == nil && !(c.hasTools() && c.scratch != "") { // the stand-in for a chat template cannot call tools
+	if err == nil && !(c.hasTools() && c.hasStandIns()) { // the stand-in for a chat template cannot call tools
 		var trial pydeps.Installation
-		err = train.Work{Data: c.cfg.Data, Train: c.cfg.Train}.TryRewards(reward.WithTrial(progress.WithLog(ctx, log), &trial), c.data)
+		err = train.Work{Data: c.cfg.Data, Train: c.cfg.Train}.TryRewards(reward.WithTrial(progress.WithLog(ctx, log), &trial), c.Data)
 		c.listLoadedPackages(trial)
 	}
 	if err != nil {

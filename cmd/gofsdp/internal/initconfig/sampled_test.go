@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub/hubtest"
 	"github.com/gofsdp/gofsdp/internal/remote/store/s3test"
@@ -77,11 +78,11 @@ func TestInitPlanAndDisksShareASample(t *testing.T) {
 		must(t, err)
 
 		var examples, estimated int
-		fmt.Sscanf(c.summary, "about %d examples, %d steps", &examples, &estimated)
+		fmt.Sscanf(c.Summary, "about %d examples, %d steps", &examples, &estimated)
 		if math.Abs(float64(estimated)/float64(steps)-1) > 0.1 || math.Abs(float64(examples)/(12*shards)-1) > 0.1 || fetched > shards/2 {
-			t.Errorf("%s: %s, after %d requests; the run has %d steps", path, c.summary, fetched, steps)
+			t.Errorf("%s: %s, after %d requests; the run has %d steps", path, c.Summary, fetched, steps)
 		}
-		if notes := strings.Join(c.notes, "\n"); !strings.Contains(notes, "estimates") || !strings.Contains(notes, "margin") {
+		if notes := strings.Join(c.Notes, "\n"); !strings.Contains(notes, "estimates") || !strings.Contains(notes, "margin") {
 			t.Errorf("%s: the notes are %s", path, notes)
 		}
 
@@ -127,14 +128,6 @@ func TestPlanWithoutAccessToTheBucketAssumesTheSteps(t *testing.T) {
 	}
 }
 
-func TestHoldoutIsCapped(t *testing.T) {
-	for units, want := range map[int64]float64{2000: 0.02, 100_000: 0.02, 300_000: 0.0067, 50_000_000: 0.00004} {
-		if got := holdoutOf(units); got != want {
-			t.Errorf("%d examples: holdout %v, want %v", units, got, want)
-		}
-	}
-}
-
 func TestNF4FollowsTheNamedHardware(t *testing.T) {
 	const h100 = "scaling.hardware=p5.48xlarge "
 	for _, c := range []struct{ shape, set, reason string }{
@@ -147,9 +140,9 @@ func TestNF4FollowsTheNamedHardware(t *testing.T) {
 		{"qwen3.5-9b", "scaling.hardware=g6.xlarge", ""},
 		{"qwen3.5-35b-a3b", h100, ""},
 	} {
-		got := &Config{options: Options{Set: strings.Fields(c.set)}, reasons: map[string]string{}, model: &baseModel{}}
+		got := &Config{options: Options{Set: strings.Fields(c.set)}, reasons: map[string]string{}, Chooser: &defaults.Chooser{Model: &defaults.Model{}}}
 		got.binding = config.Bind(&got.cfg)
-		got.model.Config, _ = model.Builtin(c.shape)
+		got.Model.Config, _ = model.Builtin(c.shape)
 		got.chooseBase()
 		if reason := got.reasons["train.lora.base"]; (got.cfg.Train.LoRA.Base == "nf4") != (c.reason != "") || !strings.Contains(reason, c.reason) {
 			t.Errorf("%+v: base %s, because of %q", c, got.cfg.Train.LoRA.Base, reason)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 )
 
@@ -24,29 +25,25 @@ func sourcesOf(paths []string) (sources []data.Source) {
 func sourceKey(i int, name string) string { return fmt.Sprintf("data.sources.%d.%s", i, name) }
 
 // switchToSources replaces data.path by a source for each path.
-func (c *Config) switchToSources(ctx context.Context, r *reader) error {
+func (c *Config) switchToSources(ctx context.Context, r *defaults.Reader) error {
 	paths := c.cfg.Data.Path
-	r.settings.Path = nil
-	r.settings.Sources = sourcesOf(paths)
+	r.Settings.Path = nil
+	r.Settings.Sources = sourcesOf(paths)
 	c.cfg.Data.Path = nil
 	c.cfg.Data.Sources = sourcesOf(paths)
-	return fetch.Data(ctx, &r.settings, nil, nil) // from the cache
+	return fetch.Data(ctx, &r.Settings, nil, nil) // from the cache
 }
 
 // describeData explains data.path, or each source.
-func (c *Config) describeData(d *data.Data, s survey) {
-	size := fmt.Sprintf("%s, %s%d tokens", s.count(s.documents), s.about(), s.tokens)
-	if s.tokensPerDocument > 0 {
-		size = s.count(s.documents)
-	}
-	size = c.withValidation(size)
+func (c *Config) describeData(d *data.Data) {
+	size := c.withValidation(c.Size())
 	if len(c.cfg.Data.Sources) == 0 {
 		c.explain("data.path", "%s", size)
 		return
 	}
 	c.explain("data.sources", "%s; limit or repeat changes a source's share", size)
 	for i, source := range d.Sources() {
-		c.explain(sourceKey(i, "path"), "%s%.1f%% of the trained tokens", s.about(), 100*source.Share)
+		c.explain(sourceKey(i, "path"), "%s%.1f%% of the trained tokens", c.About(), 100*source.Share)
 	}
 }
 

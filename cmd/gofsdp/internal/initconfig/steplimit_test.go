@@ -113,22 +113,6 @@ func TestStepCountIsSimilarOnAnyRanks(t *testing.T) {
 	}
 }
 
-func TestMaxExamplesPerStepRule(t *testing.T) {
-	for _, c := range []struct{ rows, perStep, ranks, want int }{
-		{300, 8, 1, 8},
-		{1000, 10, 1, 10},
-		{300, 12, 1, 16}, // for a long prefix
-		{2000, 20, 1, 24},
-		{3000, 90, 1, 96}, // for experts
-		{50_000, 128, 1, 500},
-		{300, 8, 16, 16},
-	} {
-		if got, _ := (survey{trained: c.rows}).maxExamplesPerStep(c.perStep, c.ranks); got != c.want {
-			t.Errorf("%+v: got %d", c, got)
-		}
-	}
-}
-
 func TestLongPairLeavesSmallSetItsSteps(t *testing.T) {
 	testtier.Long(t)
 	enterTempDir(t)
@@ -194,7 +178,7 @@ func TestNoEarlyStoppingOnFewHeldOutExamples(t *testing.T) {
 	manyHeldOut, unbounded := cfg, cfg
 	manyHeldOut.Data.Holdout, unbounded.Train.MaxExamplesPerStep = 0.25, 0
 	for i, cfg := range []config.Config{cfg, manyHeldOut, unbounded} {
-		if got, choice := resolve(t, cfg, 1); (got.Train.Patience > 0) != (i > 0) {
+		if got, choice := resolve(t, cfg, 1); (got.Train.Patience > 0) != (i == 1) {
 			t.Errorf("holdout %v, bound %d: %v", cfg.Data.Holdout, cfg.Train.MaxExamplesPerStep, choice)
 		}
 	}
@@ -215,7 +199,7 @@ func TestStepSizeNoteIsOnlyForGivenSize(t *testing.T) {
 		var written config.Config
 		config.Bind(&written).Load("run.yaml", c.YAML())
 		_, onEight := resolve(t, written, 8)
-		for command, notes := range map[string]string{"init": fmt.Sprint(c.notes), "train": onEight.Note} {
+		for command, notes := range map[string]string{"init": fmt.Sprint(c.Notes), "train": onEight.Note} {
 			if written.Train.ExamplesPerStep != size || strings.Contains(notes, "does not divide") != (set != nil) {
 				t.Errorf("with --set %v, steps have %d examples, and %s notes %q", set, written.Train.ExamplesPerStep, command, notes)
 			}

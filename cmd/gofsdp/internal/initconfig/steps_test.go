@@ -9,6 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -21,7 +22,7 @@ func resolve(t *testing.T, cfg config.Config, ranks int) (config.Config, stepsiz
 	t.Helper()
 	sized := cfg
 	sized.Scaling.Workers = ranks
-	choice, err := stepsize.Preview(t.Context(), sized, nil, sized, nil)
+	_, _, choice, err := derive.Preview(t.Context(), sized, nil, sized, nil)
 	must(t, err)
 	return choice.Values.Apply(cfg), choice
 }
@@ -89,28 +90,7 @@ func TestStepsHoldTheirExamplesOnAnyRanks(t *testing.T) {
 	}
 }
 
-func TestExamplesPerStepRule(t *testing.T) {
-	for _, c := range []struct {
-		rows        int
-		prefix, own float64
-		want        int
-	}{
-		{300, 25, 30, 8},
-		{2000, 25, 30, 20},
-		{2100, 25, 30, 21},
-		{50_000, 25, 30, 128},
-		{50_000, 0, 1000, 32},
-		{1000, 400, 25, 24},
-		{300, 400, 25, 16},
-		{120, 4000, 25, 12},
-	} {
-		if got, _ := (survey{trained: c.rows, prefix: c.prefix, own: c.own}).examplesPerStep(); got != c.want {
-			t.Errorf("%+v: got %d", c, got)
-		}
-	}
-}
-
-func TestMemoryChangesBatchesOnlyWithoutMaxLength(t *testing.T) {
+func TestMemoryDoesNotChangeBatches(t *testing.T) {
 	enterTempDir(t)
 	writeModel(t, "model", chatML)
 	writeFile(t, "chats.jsonl", repeatRow(chatRow, 400))
@@ -132,7 +112,7 @@ func TestMemoryChangesBatchesOnlyWithoutMaxLength(t *testing.T) {
 	p.Config.Data.MaxSequenceLength = 0
 	tight, err := stepsize.Read(t.Context(), p, stepsize.Omitted(file, nil), file, nil)
 	must(t, err)
-	if got := tight.Values.Apply(file); got.Data.SequenceLength >= cfg.Data.SequenceLength || math.Abs(tight.Examples-16) > 2 {
+	if tight.String() != ample.String() {
 		t.Errorf("got %v, and with ample memory %v", tight, ample)
 	}
 }

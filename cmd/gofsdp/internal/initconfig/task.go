@@ -1,13 +1,11 @@
 package initconfig
 
 import (
-	"cmp"
 	"context"
 	"iter"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
-	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
@@ -56,22 +54,4 @@ func (c *Config) chooseTask(ctx context.Context, s data.Settings, d *data.Data, 
 	if batch := max(taskCacheTokens/s.SequenceLength, 1); batch < task.Batch {
 		c.set("train.task.batch", batch, "replies at once; each needs a KV cache of a long sequence")
 	}
-}
-
-// taskLength returns a sequence length that holds each row of train.task.path, or 0 without such
-// files on this machine. The run reports their errors.
-func (c *Config) taskLength(ctx context.Context, s data.Settings, d *data.Data) (length int) {
-	task := c.cfg.Train.Task
-	if len(task.Path) == 0 {
-		return 0
-	}
-	for q, err := range (data.QuestionReader{Images: d.Images}).Read(ctx,
-		data.TaskRows{Path: task.Path, Prompt: task.Prompt, Answer: task.Answer}.Settings(ctx, s), d.Tokenizer) {
-		if err != nil {
-			break
-		}
-		tokens := len(q.PromptIDs) + len(d.Tokenizer.Encode(nil, cmp.Or(q.Reply, q.Answer)))
-		length = max(length, (tokens/stepsize.LengthUnit+2)*stepsize.LengthUnit) // a reply may be longer than the answer
-	}
-	return length
 }

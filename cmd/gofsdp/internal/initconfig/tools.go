@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/internal/training/toolchat"
@@ -18,10 +19,6 @@ import (
 
 const (
 	triedRows = 8 // evenly spaced rows on which the environment is reset
-	// assumedAddedTokens stands for the schemas and the text from reset if the code fails on this machine.
-	assumedAddedTokens = 512
-	// init calls no tool, so it leaves room for this many turns, each with this many tokens for calls and results.
-	assumedTurns, turnLength = 4, 192
 	// maxFailedEpisodes lets a run outlast sandboxes that fail now and then, but not an outage.
 	maxFailedEpisodes = 0.5
 )
@@ -76,7 +73,7 @@ func (c *Config) measureEpisodes(ctx context.Context, d *data.Data, prompts []*d
 	})
 	c.codeFailure = err
 	if err != nil {
-		return assumedAddedTokens, ctx.Err()
+		return defaults.AssumedAddedTokens, ctx.Err()
 	}
 	defer set.Close()
 	if len(g.Rewards)+len(set.Names()) == 0 {
@@ -99,7 +96,7 @@ func (c *Config) measureEpisodes(ctx context.Context, d *data.Data, prompts []*d
 		observations, err := set.Reset(ctx, []reward.Start{{Where: p.Where, Prompt: p.Input, Row: p.Row, Seed: uint64(i)}})
 		c.codeFailure = err
 		if err != nil {
-			return max(added, assumedAddedTokens), ctx.Err()
+			return max(added, defaults.AssumedAddedTokens), ctx.Err()
 		}
 		if failure := set.Failure(0); failure != nil {
 			lastFailure = failure
@@ -108,8 +105,8 @@ func (c *Config) measureEpisodes(ctx context.Context, d *data.Data, prompts []*d
 		doneAttribute = cmp.Or(doneAttribute, set.SuggestedDoneAttribute())
 		schemas, _ := set.Schemas(p.Row) // sampleForTools has checked the row
 		episode, err := toolchat.OpenWithImages(p.Question, d.Tokenizer, schemas, observations[0], images)
-		if err != nil && c.scratch != "" { // the user has yet to supply a chat template
-			return assumedAddedTokens, nil
+		if err != nil && c.hasStandIns() { // the user has yet to supply a chat template
+			return defaults.AssumedAddedTokens, nil
 		} else if err != nil {
 			return 0, exit.User(errors.New(strings.NewReplacer("set data.chat_template to", "repeat init with --chat-template and", "set data.template.prompt", "name its column with --prompt-column").Replace(err.Error())))
 		}
@@ -120,33 +117,21 @@ func (c *Config) measureEpisodes(ctx context.Context, d *data.Data, prompts []*d
 	}
 	if measured == nil {
 		c.codeFailure = lastFailure
-		return assumedAddedTokens, nil
+		return defaults.AssumedAddedTokens, nil
 	}
 	if lastFailure != nil {
-		c.notes = append(c.notes, text.Safef("%v; training leaves out such episodes", lastFailure))
+		c.Notes = append(c.Notes, text.Safef("%v; training leaves out such episodes", lastFailure))
 	}
 	if doneAttribute != "" && g.DoneAttribute == "" {
-		c.notes = append(c.notes, fmt.Sprintf("%s has the attribute %s; to end an episode once that is true, repeat init with --force --set train.grpo.done_attribute=%[2]s",
+		c.Notes = append(c.Notes, fmt.Sprintf("%s has the attribute %s; to end an episode once that is true, repeat init with --force --set train.grpo.done_attribute=%[2]s",
 			g.EnvironmentFactory, doneAttribute))
 	}
 	longest, median := slices.Max(resetLengths), slices.Sorted(slices.Values(resetLengths))[len(measured)/2]
-	if longest > max(2*median, packedLength) {
+	if longest > max(2*median, defaults.AssumedAddedTokens) {
 		log("warning: %s: reset returns %d tokens, but %d for a typical row; every KV cache and sequence must hold that, and data.long_rows cannot drop it; remove or shorten such rows, and repeat init",
 			measured[slices.Index(resetLengths, longest)].Where, longest, median)
 	}
 	return added, nil
-}
-
-// episodePromptLength returns a max_prompt_length of at least needed. lengths ascend, and include the added
-// tokens. data.long_rows does not count those, so the limit grows until each prompt either fits or is dropped.
-func episodePromptLength(lengths []int64, needed, added int) int {
-	limit := roundUp(needed, directLength)
-	for _, n := range lengths {
-		if int(n)-added <= limit {
-			limit = max(limit, roundUp(int(n), directLength))
-		}
-	}
-	return limit
 }
 
 // sampleForTools returns evenly spaced prompts, and the longest row of each set of tools.
@@ -167,15 +152,4 @@ func sampleForTools(set *reward.Set, prompts []*data.Prompt) (sample []*data.Pro
 		sample = append(sample, prompts[i*len(prompts)/triedRows])
 	}
 	return slices.Compact(sample), nil
-}
-
-// episodeLength adds room for calls and results to that for the last reply.
-func (c *Config) episodeLength(reply int) (tokens int, reason string) {
-	turns := assumedTurns
-	if limit := c.cfg.Train.GRPO.MaxToolCallingIterations; limit >= 0 {
-		turns = limit
-	}
-	tokens = max(reply, min(reply+turns*turnLength, maxCompletionLength))
-	tokens += min(turns, c.cfg.Train.GRPO.MaxEpisodeImages) * c.cfg.Data.Images.MaxTokens
-	return tokens, fmt.Sprintf("room for %s with results, and a reply of %d tokens", text.Count(turns, "call"), reply)
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -98,14 +99,10 @@ func TestInitDropsOutlierPromptsWithTools(t *testing.T) {
 	testtier.Long(t)
 	enterToolProject(t)
 	rows := repeatRow(`{"prompt": "Task %d", "size": 1}`, 100) + `{"prompt": "` + strings.Repeat("long ", 500) + `", "size": 1}`
-	cfg, steps, err := initGRPO(t, rows, Options{Environment: "e.py:Game", Tools: []string{"e.py:look"}})
+	cfg, steps, err := initGRPO(t, rows, Options{Environment: "e.py:Game", Tools: []string{"e.py:look"}, Set: []string{"data.long_rows=drop"}})
 	must(t, err)
 	if n := cfg.Train.GRPO.MaxPromptLength; n > 300 || cfg.Data.LongRows != "drop" || strings.Contains(steps, "before training") {
 		t.Errorf("max_prompt_length is %d and long_rows %s, with the next steps:\n%s", n, cfg.Data.LongRows, steps)
-	}
-	// With 100 added tokens, the prompts of 120 and 200 would be neither dropped nor short enough.
-	if n := episodePromptLength([]int64{110, 220, 300, 900}, 110, 100); n != 320 {
-		t.Errorf("got the limit %d, want 320", n)
 	}
 }
 
@@ -157,7 +154,7 @@ func TestInitReportsToolsThatFailLocally(t *testing.T) {
 	must(t, err)
 	g := cfg.Train.GRPO
 	if !slices.Equal(g.RewardPackages, []string{"word2number"}) ||
-		g.MaxPromptLength < assumedAddedTokens || strings.Count(steps, "cannot load e.py:Game") != 1 {
+		g.MaxPromptLength < defaults.AssumedAddedTokens || strings.Count(steps, "cannot load e.py:Game") != 1 {
 		t.Errorf("got %+v and the next steps:\n%s", g, steps)
 	}
 }

@@ -18,7 +18,7 @@ func (c *Config) noteValidationFile() {
 	}
 	for _, path := range c.cfg.Data.TrainingPaths() {
 		if file := heldOutSibling(path, c.cfg.Data.TrainingPaths()); file != "" {
-			c.notes = append(c.notes, text.ShellJoin(file)+" is not used; "+c.heldOutAdvice(file))
+			c.Notes = append(c.Notes, text.ShellJoin(file)+" is not used; "+c.heldOutAdvice(file))
 			return
 		}
 	}

@@ -14,17 +14,18 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
 const videoColumnKey = "data.videos.column"
 
 // keepVideoLimits starts from the limits with which the model was trained on videos, if it was.
-func (c *Config) keepVideoLimits(r *reader) {
-	if r.model.tokenizer == nil {
+func (c *Config) keepVideoLimits(r *defaults.Reader) {
+	if r.Model.Tokenizer == nil {
 		return
 	}
-	record, _ := rowrecord.Read(r.model.tokenizer.Dir())
+	record, _ := rowrecord.Read(r.Model.Tokenizer.Dir())
 	trained := record.Videos
 	if trained.FrameTokens == 0 {
 		return
@@ -33,13 +34,13 @@ func (c *Config) keepVideoLimits(r *reader) {
 	c.set("data.videos.fps", trained.FPS, reason)
 	c.set("data.videos.max_frames", trained.MaxFrames, reason)
 	c.set("data.videos.frame_tokens", trained.FrameTokens, reason)
-	r.settings.Videos = c.cfg.Data.Videos
+	r.Settings.Videos = c.cfg.Data.Videos
 }
 
 // findMedia finds the columns of a dataset's images and videos. Without images, set.names.Image is the column of
 // videos, since both have one role in the guesses about the other columns.
-func (c *Config) findMedia(ctx context.Context, r *reader, set *rowSet) error {
-	if !imagefeed.Supports(r.model.Source) {
+func (c *Config) findMedia(ctx context.Context, r *defaults.Reader, set *rowSet) error {
+	if !imagefeed.Supports(r.Model.Source) {
 		return c.findImages(ctx, r, set)
 	}
 	videos := &set.settings.Videos
@@ -57,7 +58,7 @@ func (c *Config) findMedia(ctx context.Context, r *reader, set *rowSet) error {
 }
 
 // findVideos finds the column and the root of a dataset's videos.
-func (c *Config) findVideos(ctx context.Context, r *reader, set *rowSet) error {
+func (c *Config) findVideos(ctx context.Context, r *defaults.Reader, set *rowSet) error {
 	s, dir := &set.settings, set.folder()
 	hasImages := s.Images.Column != ""
 	column, cause := s.FindVideoColumn(ctx)
@@ -72,7 +73,7 @@ func (c *Config) findVideos(ctx context.Context, r *reader, set *rowSet) error {
 	switch {
 	case hasImages && s.Videos.Column == "" && column == "": // the column may only name the images' origin
 	case cause != nil && s.Videos.Column == "" && (isGuess || !isElsewhere):
-		r.log("warning: no video can be read, so %s is not set: %v", videoColumnKey, cause)
+		r.Log("warning: no video can be read, so %s is not set: %v", videoColumnKey, cause)
 	case cause != nil:
 		return c.unreadableVideos(ctx, set, cause)
 	case column != "":
@@ -118,13 +119,13 @@ func (s *rowSet) imageColumn(m columns.Mapping) string {
 }
 
 // writeVideoColumn puts a dataset's column of videos into the configuration and into r. Sources share that key.
-func (c *Config) writeVideoColumn(r *reader, set *rowSet) error {
-	switch earlier := r.settings.Videos.Column; {
+func (c *Config) writeVideoColumn(r *defaults.Reader, set *rowSet) error {
+	switch earlier := r.Settings.Videos.Column; {
 	case set.videoColumn == "" || set.videoColumn == earlier:
 	case earlier != "":
 		return fmt.Errorf("%s has its videos in column %.40q, but %s is %.40q for all datasets; rename that column", set.name(), set.videoColumn, videoColumnKey, earlier)
 	default:
-		r.settings.Videos.Column = set.videoColumn
+		r.Settings.Videos.Column = set.videoColumn
 		c.set(videoColumnKey, set.videoColumn, "its videos go at a row's <video> tags or parts, or else before the question")
 	}
 	return nil

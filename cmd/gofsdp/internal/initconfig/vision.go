@@ -7,6 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -14,7 +15,7 @@ import (
 const trainVisionKey = "train.vision.train"
 
 // chooseVision decides whether the vision encoder is trained, and checks that the model allows it.
-func (c *Config) chooseVision(m *baseModel) error {
+func (c *Config) chooseVision(m *defaults.Model) error {
 	t := &c.cfg.Train
 	if c.options.TrainVision {
 		if !imagefeed.Supports(m.Source) {
@@ -25,7 +26,7 @@ func (c *Config) chooseVision(m *baseModel) error {
 		}
 		c.set(trainVisionKey, true, "also trains the vision encoder, for images unlike those of pretraining")
 	}
-	_, a, err := adapter.Resolve(m.local, t.LoRA.BaseModel)
+	_, a, err := adapter.Resolve(m.Local, t.LoRA.BaseModel)
 	if err != nil {
 		return err
 	}
@@ -35,34 +36,22 @@ func (c *Config) chooseVision(m *baseModel) error {
 	}
 	if adapted || t.Vision.Train { // checkParts checks the other keys, some of which need the rank that useLoRA sets
 		vision := train.Settings{Vision: t.Vision, Weights: t.Weights, LoRA: train.LoRA{BaseModel: t.LoRA.BaseModel}}
-		_, err = vision.ResolveModel(m.local)
+		_, err = vision.ResolveModel(m.Local)
 	}
 	return err
 }
 
 // checkVisionData rejects training the vision encoder on data that is known to have no images.
-func (c *Config) checkVisionData(ctx context.Context, m *baseModel) error {
+func (c *Config) checkVisionData(ctx context.Context, m *defaults.Model) error {
 	switch {
 	case !c.cfg.Train.TrainsVision() || len(c.todo) > 0 || sample.ScaleOf(ctx).Sampled() ||
-		imagefeed.HasTrainingImages(c.data, m.Config.Vocab):
+		imagefeed.HasTrainingImages(c.Data, m.Config.Vocab):
 		return nil
-	case m.isAdapter:
+	case m.IsAdapter:
 		return fmt.Errorf("the adapter %s also adapts the vision encoder, but no training row has an image; "+
 			"merge it with `gofsdp checkpoint export %[1]s DIR`, and train that model", m.Name)
 	case c.options.TrainVision:
 		return errors.New("--train-vision: no training row has an image; name their column with --image-column, or leave out the flag")
 	}
 	return imagefeed.NoTrainingImages(c.cfg.Train.Vision.Train)
-}
-
-// chooseVisionRate lowers the vision encoder's rate if all its weights are trained. Adapters share the decoder's rate.
-func (c *Config) chooseVisionRate(adapters bool) {
-	if !c.cfg.Train.Vision.Train || adapters {
-		return
-	}
-	rate, source := c.cfg.Train.LR, "train.lr"
-	if c.derivedRate > 0 && !c.fixed["train.lr"] {
-		rate, source = c.derivedRate, "the derived train.lr"
-	}
-	c.set("train.vision.lr", fmt.Sprintf("%.2g", rate/5), "a fifth of %s, which keeps the encoder stable", source)
 }

@@ -39,7 +39,7 @@ func (c *Config) YAML() []byte {
 			out = fmt.Appendln(out, line)
 		}
 		if key == stepsize.MaxKey {
-			for _, comment := range c.derived {
+			for _, comment := range c.Derived {
 				out = fmt.Appendln(out, "  #", comment)
 			}
 		}

@@ -135,7 +135,7 @@ func TestTurnsAndLatencyChangeThePriceButNotThePlan(t *testing.T) {
 model: tiny
 data: {path: [unread.jsonl], sequence_length: 256}
 train: {objective: grpo, grpo: {episode: "unread.py:play", prompts_per_step: 2, max_completion_length: 8, max_episode_calls: 20}}
-scaling: {num_workers: 2, hardware: g6.12xlarge}
+scaling: {num_workers: 2, hardware: g6.12xlarge, sharding: {strategy: no_shard}}
 `))
 		if err := b.Check(); err != nil {
 			t.Fatal(err)

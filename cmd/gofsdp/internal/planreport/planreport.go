@@ -22,6 +22,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
@@ -39,7 +40,7 @@ import (
 // Report describes the fullest rank's plan and the memory that it must fit in.
 type Report struct {
 	cfg     *config.Config
-	written config.Config // cfg before any setting was derived
+	written config.Config // cfg with its defaults, before any other setting was derived
 	local   config.Config // with the downloads of the model and the chat template
 	name    string        // of the model
 	source  model.Source
@@ -62,10 +63,11 @@ type Report struct {
 	remedy       string        // then the end of the error; see findRemedies
 	moreGPUs     string        // then the first advice; see offerIdleGPUs
 
-	open    derive.Open
-	derived stepsize.Choice     // of open.Omitted; zero if the data was not read
-	kept    stepsize.Values     // of open.Omitted, from resumed
-	resumed trainstate.Manifest // zero for a new run
+	open     derive.Open
+	defaults defaults.Choice     // of open.Defaults; zero if the data was not read
+	derived  stepsize.Choice     // of open.Omitted; zero if the data was not read
+	kept     stepsize.Values     // of open.Omitted, from resumed
+	resumed  trainstate.Manifest // zero for a new run
 
 	problem     autoplan.Problem
 	chosen      predict.Candidate // plan, with its prediction
@@ -111,7 +113,11 @@ func NewForAgent(
 	if err := agent.Check(cfg.Train); err != nil {
 		return nil, exit.User(err)
 	}
-	r, err := open(ctx, cfg, sources, log, fetch.S3Data(ctx, cfg.Data, cfg.Train.Task.Path)...)
+	resumed, note := readCheckpoint(ctx, cfg.Run)
+	left := derive.FindOpen(*cfg, sources)
+	kept, left := left.WithKept(*cfg, left.Keep(*cfg, resumed.Settings))
+	cfg = &kept
+	r, err := open(ctx, cfg, left.Given, log, fetch.S3Data(ctx, cfg.Data, cfg.Train.Task.Path)...)
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +135,10 @@ func NewForAgent(
 		r.upload = workload.LocalFiles(cfg, deploy.Options{}, nil).LargeBytes()
 	}
 	r.noteLocalGPUs()
-	r.readCheckpoint(ctx)
+	r.resumed = resumed
+	if note != "" {
+		r.notes = append(r.notes, note)
+	}
 	if err := r.deriveSettings(ctx, r.deriveFromFiles); err != nil {
 		return nil, cmp.Or(ctx.Err(), exit.User(err))
 	}
@@ -178,6 +187,9 @@ func open(
 	onHub, err := inputs.HubDatasets(ctx, cfg)
 	r.hubListed = err == nil // the run reports the error
 	r.onS3, r.hubBytes = onS3, workload.DataBytes(onHub)
+	if err := r.chooseDefaults(ctx); err != nil {
+		return nil, cmp.Or(ctx.Err(), exit.User(err))
+	}
 	r.problem.Volume = sync.OnceValue(func() autoplan.Volume { return r.readVolume(ctx) })
 	if imagefeed.Supports(src) {
 		// Volume keeps its first result, so it must not be called before the batch is derived.

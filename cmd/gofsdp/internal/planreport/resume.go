@@ -11,21 +11,19 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// readCheckpoint reads the manifest of the checkpoint that the run would resume, if any. One that
-// cannot be read gets only a note, because the run may be for another machine.
-func (r *Report) readCheckpoint(ctx context.Context) {
-	dirs, err := findCheckpoints(ctx, r.cfg.Run)
+// readCheckpoint returns the checkpoint that the run would resume, or the zero value, and a note if there is any.
+func readCheckpoint(ctx context.Context, run config.Run) (_ trainstate.Manifest, note string) {
+	dirs, err := findCheckpoints(ctx, run)
 	for _, dir := range dirs {
 		var m *trainstate.Manifest
 		if m, err = trainstate.Load(ctx, dir); err == nil {
-			r.resumed = *m
-			r.notes = append(r.notes, fmt.Sprintf("The run resumes from %s, and keeps its derived settings. The predicted time includes the steps before it.", dir))
-			return
+			return *m, fmt.Sprintf("The run resumes from %s, and keeps its derived settings. The predicted time includes the steps before it.", dir)
 		}
 	}
 	if err != nil {
-		r.notes = append(r.notes, fmt.Sprintf("This is the plan of a new run, because the checkpoint was not read: %v", err))
+		note = fmt.Sprintf("This is the plan of a new run, because the checkpoint was not read: %v", err)
 	}
+	return trainstate.Manifest{}, note
 }
 
 // findCheckpoints returns the candidates, newest first: those of an unfinished local run of the same

@@ -8,9 +8,11 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
@@ -18,6 +20,34 @@ import (
 // A Deriver derives the keys that train.examples_per_step leaves to a run. A choice without
 // values means that the data is not available.
 type Deriver func(context.Context, autoplan.Problem, stepsize.Keys) (stepsize.Choice, error)
+
+// chooseDefaults gives the omitted keys their values if this machine can read the data, and stand-ins otherwise.
+func (r *Report) chooseDefaults(ctx context.Context) (err error) {
+	if len(r.open.Defaults) == 0 {
+		return nil
+	}
+	ctx, found := r.findData(ctx)
+	if found {
+		r.defaults, err = r.open.Choose(ctx, *r.cfg, r.local, nil)
+	}
+	switch {
+	case !found || isUnavailable(err):
+		*r.cfg, r.local = r.cfg.Assume(r.open.Defaults), r.local.Assume(r.open.Defaults)
+	case err != nil:
+		return err
+	default:
+		*r.cfg, r.open = r.open.WithDefaults(*r.cfg, r.defaults)
+		r.local = r.local.With(r.defaults.Values)
+	}
+	r.written = *r.cfg
+	return nil
+}
+
+// isUnavailable reports whether the data could not be read here. A plan needs only the architecture,
+// and the run may be for another machine.
+func isUnavailable(err error) bool {
+	return errors.Is(err, stepsize.ErrNoTokenizer) || errors.As(err, new(*fs.PathError))
+}
 
 // deriveSettings puts the run's choice into the configuration. It follows setTarget.
 func (r *Report) deriveSettings(ctx context.Context, choose Deriver) error {
@@ -34,6 +64,7 @@ func (r *Report) deriveSettings(ctx context.Context, choose Deriver) error {
 	}
 	*r.cfg, r.derived, r.kept = derived.Config, derived.Choice, derived.Kept
 	derived.Values.Set(&r.local)
+	r.local.Train.DropsLastBatch = r.cfg.Train.DropsLastBatch
 	r.problem.MeanContext = cmp.Or(r.derived.MeanContext, r.problem.Volume().MeanContext)
 	r.problem.Lengths = r.problem.Volume().Lengths
 	r.problem.UseLengths(r.derived.Lengths, r.derived.Steps > 0)
@@ -48,22 +79,28 @@ func (r *Report) deriveFromFiles(ctx context.Context, p autoplan.Problem, omitte
 		return stepsize.Choice{}, nil
 	}
 	choice, err := stepsize.Read(ctx, p, omitted, local, nil)
-	// A plan needs only the architecture, and the run may be for another machine.
-	if errors.Is(err, stepsize.ErrNoTokenizer) || errors.As(err, new(*fs.PathError)) {
+	if isUnavailable(err) {
 		return stepsize.Choice{}, nil
 	}
 	return choice, err
 }
 
-// derivedValues returns the keys of train.examples_per_step that are known, from the checkpoint or the data.
+// derivedValues returns the values of the omitted keys that are known, from the checkpoint or the data.
 func (r *Report) derivedValues() stepsize.Values {
 	values := stepsize.Values{}
+	maps.Copy(values, r.defaults.Values)
 	maps.Copy(values, r.derived.Values)
 	maps.Copy(values, r.kept)
 	return values
 }
 
 func (r *Report) writeDerived(w io.Writer) {
+	if len(r.defaults.Values) > 0 {
+		fmt.Fprintf(w, "the run derives %s\n", defaults.Describe(r.defaults.Values))
+	} else if slices.Contains(r.open.Defaults, stepsize.LengthKey) {
+		fmt.Fprintf(w, "the data was not read, so this plan assumes sequences of %d tokens; the run derives their length unless you set %s\n",
+			r.cfg.Data.SequenceLength, stepsize.LengthKey)
+	}
 	if len(r.kept) > 0 {
 		fmt.Fprintf(w, "examples_per_step keeps the checkpoint's %v\n", r.kept)
 	}

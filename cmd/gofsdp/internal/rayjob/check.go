@@ -32,7 +32,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/usercache"
 	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
-	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
@@ -188,11 +188,10 @@ func checkData(ctx context.Context, cfg *config.Config, sources map[string]confi
 	if err := fetch.Data(ctx, &local.Data, &local.Train.Task.Path, nil); err != nil {
 		return cmp.Or(ctx.Err(), fmt.Errorf("%w; %s", err, skipChecksFix))
 	}
-	choice, err := stepsize.Preview(ctx, *cfg, sources, local, nil)
+	local, _, choice, err := derive.Preview(ctx, *cfg, sources, local, nil)
 	if err != nil {
 		return cmp.Or(ctx.Err(), exit.User(explainLocalCache(err)))
 	}
-	local = choice.Values.Apply(local)
 	local.Train.MicroBatch = 1 // suits every batch, so no error names it; workload.Render has checked the user's
 	w := train.Work{Model: local.Model, Data: local.Data, Train: local.Train}
 	run, err := train.Check(hfcache.SkipWeights(ctx), w, train.Place{}, device.Info{}, func(format string, args ...any) {
@@ -204,7 +203,7 @@ func checkData(ctx context.Context, cfg *config.Config, sources map[string]confi
 		return cmp.Or(ctx.Err(), exit.User(explainLocalCache(err)))
 	}
 	note := choice.Note
-	if !sample.ScaleOf(ctx).Sampled() && local.Train.Steps == cfg.Train.Steps {
+	if !sample.ScaleOf(ctx).Sampled() && local.Train.Steps != math.MaxInt32 {
 		note = cmp.Or(note, autoplan.MeasureSize(local.Train, run.Data, sample.Scale{}, run.Steps()).PackingNote())
 	}
 	if note != "" {

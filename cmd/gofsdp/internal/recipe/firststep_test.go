@@ -66,7 +66,8 @@ func TestRealTrainersMatchFirstSteps(t *testing.T) {
 			run(t, cmd)
 			steps := readFirstSteps(t, "results.json")
 			for i := range steps {
-				if steps[i].Command = commands[i]; steps[i].Error != "" {
+				steps[i].Command = commands[i]
+				if steps[i].Error != "" {
 					t.Fatalf("%s\n%s", commands[i], steps[i].Error)
 				}
 			}
@@ -124,7 +125,8 @@ func TestImportsMatchRecordedFirstSteps(t *testing.T) {
 				dev, err := cpu.New(cpu.Options{Threads: 1})
 				must(t, err)
 				defer dev.Close()
-				r, err := train.Open(t.Context(), train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}, train.Place{}, dev, t.Logf)
+				work := train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}
+				r, err := train.Open(t.Context(), work, train.Place{}, dev, t.Logf)
 				must(t, err)
 				defer r.Close()
 				got := firstStep{Command: command}

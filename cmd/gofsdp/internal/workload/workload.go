@@ -126,10 +126,10 @@ func describe(cfg *config.Config, b *config.Binding, pods backend.Variables, onS
 	if err := b.Check(); err != nil {
 		return deploy.Workload{}, err
 	}
-	if err := cfg.Train.CheckBatch(cfg.Scaling.Workers); err != nil { // needs no model
+	open := derive.FindOpen(*cfg, b.Sources())
+	if err := cfg.Assume(open.Defaults).Train.CheckBatch(cfg.Scaling.Workers); err != nil { // needs no model
 		return deploy.Workload{}, err
 	}
-	open := derive.FindOpen(*cfg, b.Sources())
 	derived, err := derive.Settings(derive.Request{Config: *cfg, Open: open, GPU: cfg.Scaling.Device != "cpu"})
 	if err != nil {
 		return deploy.Workload{}, err

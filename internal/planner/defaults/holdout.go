@@ -1,4 +1,4 @@
-package initconfig
+package defaults
 
 import (
 	"cmp"
@@ -28,12 +28,15 @@ type promptCount struct {
 }
 
 // countPrompts returns zeros if data.holdout_by cannot split the data by prompt.
-func (c *Config) countPrompts(ctx context.Context, d *data.Data) (n promptCount, err error) {
+func (c *Chooser) countPrompts(ctx context.Context, d *data.Data) (n promptCount, err error) {
 	s := c.cfg.Data
 	if s.Template.Each != "" && !c.fixed[holdoutByKey] { // the items of a row stay together, whatever their prompts
 		return n, nil
 	}
 	if d.Train.HasPairs() || len(s.Validation) > 0 || s.Holdout == 0 || c.fixed[holdoutByKey] && s.HoldoutBy != data.HoldoutByPrompt {
+		return n, nil
+	}
+	if c.fixed[holdoutByKey] && c.fixed["data.holdout"] {
 		return n, nil
 	}
 	n.noun = "prompt"
@@ -49,11 +52,11 @@ func (c *Config) countPrompts(ctx context.Context, d *data.Data) (n promptCount,
 }
 
 // splitAndPack chooses the held-out share and data.holdout_by, and returns the result of reader.pack.
-func (c *Config) splitAndPack(ctx context.Context, r *reader, s *survey, n promptCount) (*data.Data, error) {
+func (c *Chooser) splitAndPack(ctx context.Context, r *Reader, s *survey, n promptCount) (*data.Data, error) {
 	pack := func(by string, share float64) (*data.Data, error) {
-		r.settings.HoldoutBy = by
+		r.Settings.HoldoutBy = by
 		if !c.fixed["data.holdout"] {
-			r.settings.Holdout = share
+			r.Settings.Holdout = share
 		}
 		return r.pack(ctx, s)
 	}
@@ -64,7 +67,7 @@ func (c *Config) splitAndPack(ctx context.Context, r *reader, s *survey, n promp
 		repeats = "in a sample, " + repeats
 	}
 	switch share := holdoutOf(int64(units)); {
-	case r.isOneDocument && !c.fixed[holdoutByKey] && len(r.settings.Validation) == 0:
+	case r.IsOneDocument && !c.fixed[holdoutByKey] && len(r.Settings.Validation) == 0:
 		c.set(holdoutByKey, data.HoldoutByPrompt, "the data is one row, so some of its items are held out")
 		return pack(data.HoldoutByPrompt, share)
 	case n.distinct == n.rows && n.rows > 0 && s.scale.Sampled():
@@ -74,20 +77,23 @@ func (c *Config) splitAndPack(ctx context.Context, r *reader, s *survey, n promp
 	case c.fixed[holdoutByKey]:
 		return pack(data.HoldoutByPrompt, share)
 	case n.distinct < minDistinctPrompts:
-		c.notes = append(c.notes, repeats+", too few to hold some out"+leaks)
+		c.Notes = append(c.Notes, repeats+", too few to hold some out"+leaks)
 	default:
 		d, err := pack(data.HoldoutByPrompt, share)
 		if err != nil {
 			return nil, err
 		}
-		if held := d.HeldOut.Documents(); float64(held) <= (r.settings.Holdout+maxExtraHoldout)*float64(held+ownDocuments(d)) {
+		if held := d.HeldOut.Documents(); float64(held) <= (r.Settings.Holdout+maxExtraHoldout)*float64(held+ownDocuments(d)) {
 			c.set(holdoutByKey, data.HoldoutByPrompt, "%s; no held-out one is trained on", repeats)
 			return d, nil
 		}
-		c.notes = append(c.notes, fmt.Sprintf("%s, but a split by prompt would hold out %d rows with this data.seed%s", repeats, d.HeldOut.Documents(), leaks))
+		c.Notes = append(c.Notes, fmt.Sprintf("%s, but a split by prompt would hold out %d rows with this data.seed%s", repeats, d.HeldOut.Documents(), leaks))
 		if err := d.Close(); err != nil {
 			return nil, err
 		}
+	}
+	if n.rows > 0 { // so that the run need not count them again
+		c.set(holdoutByKey, c.cfg.Data.HoldoutBy, "%s", repeats)
 	}
 	return pack(c.cfg.Data.HoldoutBy, s.holdout())
 }

@@ -1,4 +1,4 @@
-package initconfig
+package defaults
 
 import (
 	"fmt"
@@ -12,7 +12,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
-	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
@@ -66,7 +65,7 @@ func messageText(p *data.Prompt) (content string) {
 }
 
 // followRequest sets the marker or the pattern that most prompts ask for, if there is one.
-func (c *Config) followRequest(prompts []*data.Prompt) (found bool) {
+func (c *Chooser) followRequest(prompts []*data.Prompt) (found bool) {
 	sample := make([]*data.Prompt, min(len(prompts), classifiedRows))
 	for i := range sample {
 		sample[i] = prompts[i*len(prompts)/len(sample)]
@@ -100,7 +99,7 @@ func (f markerForm) marksAnswer(p *data.Prompt) bool {
 }
 
 // marksAnswers reports whether a reply may have other text beside its answer.
-func (c *Config) marksAnswers() bool {
+func (c *Chooser) marksAnswers() bool {
 	t := c.cfg.Train.Task
 	return t.AnswerPattern != "" || t.AnswerMarker != rowrecord.AutoMarker && t.AnswerMarker != string(score.None)
 }
@@ -108,15 +107,18 @@ func (c *Config) marksAnswers() bool {
 // chooseMarker decides which part of a reply the answer reward compares. An untrained model seldom gives
 // a bare answer, and without a right reply there is nothing to reinforce. Most rows decide, and the
 // scorer's self-check names the others.
-func (c *Config) chooseMarker(prompts []*data.Prompt) error {
+func (c *Chooser) chooseMarker(prompts []*data.Prompt) error {
 	answered := slices.DeleteFunc(slices.Clone(prompts), func(p *data.Prompt) bool { return !p.HasAnswer() })
 	switch {
-	case !c.usesReward(reward.Answer):
+	case !c.usesAnswerReward():
 		return nil
 	case len(answered) == 0:
+		if c.omitted != nil {
+			return nil // the run's own check names its keys
+		}
 		return exit.User(fmt.Errorf(`--reward answer: no row has an answer among the columns %.40q; name its column with --answer-column, or use another reward`, (&data.Prompts{Train: prompts}).Columns()))
 	case len(answered) < len(prompts):
-		c.notes = append(c.notes, fmt.Sprintf("the answer reward skips the prompts without an answer: %d of %d", len(prompts)-len(answered), len(prompts)))
+		c.Notes = append(c.Notes, fmt.Sprintf("the answer reward skips the prompts without an answer: %d of %d", len(prompts)-len(answered), len(prompts)))
 	}
 	answers := make([]string, len(answered))
 	for i, p := range answered {
@@ -159,14 +161,14 @@ func (c *Config) chooseMarker(prompts []*data.Prompt) error {
 		}
 	}
 	if most(answered, func(p *data.Prompt) bool { return p.ToolCalls == "" && score.Parse(p.Answer).Kind() == score.Text }) {
-		c.notes = append(c.notes, fmt.Sprintf("the answer reward needs the exact text, such as %.40q; if the model never replies with just that%s",
+		c.Notes = append(c.Notes, fmt.Sprintf("the answer reward needs the exact text, such as %.40q; if the model never replies with just that%s",
 			answered[0].Answer, text.Remedies("ask for it in data.system", "set "+answerMarkerKey)))
 	}
 	return nil
 }
 
 // shortAnswer returns the marked result of a worked solution, the first of aliases, or else all of the answer.
-func (c *Config) shortAnswer(p *data.Prompt) string {
+func (c *Chooser) shortAnswer(p *data.Prompt) string {
 	if answer, found := score.Boxed.FindExpected(p.Answer); found {
 		return answer
 	} else if items := score.Items(p.Answer); items != nil && c.cfg.Train.Task.Aliases {
@@ -175,8 +177,8 @@ func (c *Config) shortAnswer(p *data.Prompt) string {
 	return p.Answer
 }
 
-// requestFixedMarker asks for the marker of --set, unless the prompts do.
-func (c *Config) requestFixedMarker(prompts []*data.Prompt) {
+// requestFixedMarker asks for a given marker, unless the prompts do.
+func (c *Chooser) requestFixedMarker(prompts []*data.Prompt) {
 	for _, f := range markerForms {
 		isRequested := func(p *data.Prompt) bool { return f.request.MatchString(messageText(p)) }
 		if t := c.cfg.Train.Task; string(f.marker) == t.AnswerMarker && t.AnswerPattern == "" && !most(prompts, isRequested) {
@@ -186,25 +188,25 @@ func (c *Config) requestFixedMarker(prompts []*data.Prompt) {
 }
 
 // requestMarker sets a marker that the prompts do not ask for, and asks for it where data.system can.
-func (c *Config) requestMarker(f markerForm, prompts []*data.Prompt) {
+func (c *Chooser) requestMarker(f markerForm, prompts []*data.Prompt) {
 	hasSystem := func(p *data.Prompt) bool { return gjson.Get(p.Input, "0.role").Str == "system" }
-	if !c.fixed["data.system"] && !slices.ContainsFunc(prompts, func(p *data.Prompt) bool { return !p.Chat }) && !most(prompts, hasSystem) {
+	if c.chooses("data.system") && !slices.ContainsFunc(prompts, func(p *data.Prompt) bool { return !p.Chat }) && !most(prompts, hasSystem) {
 		c.set("data.system", f.instruction, "tells the model how to mark its answer; use it with the trained model too")
 		c.set(answerMarkerKey, f.marker, "data.system asks for %s", f.name)
 		return
 	}
 	c.set(answerMarkerKey, f.marker, "the answers are letters, formulas or worked solutions")
-	c.notes = append(c.notes, fmt.Sprintf("the prompts do not ask for %s, without which a reply must be the bare answer; add to them or to their system message: %s", f.name, f.instruction))
+	c.Notes = append(c.Notes, fmt.Sprintf("the prompts do not ask for %s, without which a reply must be the bare answer; add to them or to their system message: %s", f.name, f.instruction))
 }
 
 var decimalComma = lazyregexp.New(`^-?\d+,\d\d?$`)
 
 // noteAmbiguousAnswers says how answers are compared whose author may have meant something else.
-func (c *Config) noteAmbiguousAnswers(prompts []*data.Prompt) {
+func (c *Chooser) noteAmbiguousAnswers(prompts []*data.Prompt) {
 	note := func(minShare float64, applies func(*data.Prompt) bool, kind, advice string) {
 		rows := slices.DeleteFunc(slices.Clone(prompts), func(p *data.Prompt) bool { return !applies(p) })
 		if float64(len(rows)) > minShare*float64(len(prompts)) {
-			c.notes = append(c.notes, text.Safef("%d of %d answers are %s, such as %.60s; %s",
+			c.Notes = append(c.Notes, text.Safef("%d of %d answers are %s, such as %.60s; %s",
 				len(rows), len(prompts), kind, rows[0].Answer, advice))
 		}
 	}

@@ -1,4 +1,4 @@
-package initconfig
+package defaults
 
 import (
 	"cmp"
@@ -8,6 +8,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
@@ -17,9 +18,46 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
 
-// chooseSteps sets the step size and the epochs for supervised examples. It leaves the keys that
-// depend on the ranks to the run, unless --set has fixed the batch.
-func (c *Config) chooseSteps(ctx context.Context, s survey) error {
+// ChooseSteps sets the size and the number of the steps, the learning rates, and what depends on them. It follows
+// MeasureExamples or SplitPrompts, and any choice of adapters.
+func (c *Chooser) ChooseSteps(ctx context.Context) (err error) {
+	s := c.survey
+	s.fixed = c.fixedSchedule()
+	switch {
+	case c.cfg.Train.Generates():
+		c.chooseGRPOSteps(c.Data.Prompts, s.scale)
+		c.chooseGRPOOptimizer(c.Model, c.HasAdapters())
+	case s.supervised():
+		err = c.chooseExampleSteps(ctx, s)
+	default:
+		err = c.chooseSchedule(s)
+		c.chooseRate(c.Model, c.HasAdapters())
+	}
+	if err != nil {
+		return cmp.Or(ctx.Err(), exit.User(err))
+	}
+	c.chooseVisionRate()
+	return nil
+}
+
+// fixedSchedule returns the part of the schedule that the user gives.
+func (c *Chooser) fixedSchedule() schedule {
+	r := schedule{steps: c.cfg.Train.Steps}
+	if c.fixed["train.epochs"] {
+		r.epochs = c.cfg.Train.Epochs
+	}
+	if c.fixed["train.batch"] {
+		r.batch = c.cfg.Train.Batch
+	}
+	return r
+}
+
+// batchUnit is the number of sequences in one micro-batch of all ranks.
+func (c *Chooser) batchUnit() int { return c.cfg.Scaling.Workers * max(c.cfg.Train.MicroBatch, 1) }
+
+// chooseExampleSteps sets the step size and the epochs for supervised examples. It leaves the keys that
+// depend on the ranks to package stepsize, unless the user has fixed the batch.
+func (c *Chooser) chooseExampleSteps(ctx context.Context, s survey) error {
 	t := &c.cfg.Train
 	perStep, reason := s.examplesPerStep()
 	if !c.fixed[stepsize.BatchKey] {
@@ -42,7 +80,7 @@ func (c *Config) chooseSteps(ctx context.Context, s survey) error {
 	limit := float64(cmp.Or(t.MaxExamplesPerStep, math.MaxInt))
 	visits := minExampleSteps * min(max(float64(min(perStep, s.trained)), s.stepExamples(s.fixed.batch)), limit)
 	if s.fixed.batch == 0 {
-		visits = max(visits, minClusterSteps*min(s.stepExamples(defaultGPUs), limit))
+		visits = max(visits, minClusterSteps*min(s.stepExamples(DefaultGPUs), limit))
 	}
 	switch needed := min(int(math.Ceil(visits/float64(s.trained))), s.epochLimit()); {
 	case s.fixed.steps > 0:
@@ -51,70 +89,90 @@ func (c *Config) chooseSteps(ctx context.Context, s survey) error {
 	default:
 		c.set("train.epochs", s.epochs(), "passes over the data; more tend to overfit")
 	}
-	if sample.Times(s.scale.HeldOut, c.data.HeldOut.Documents()) > 1 && (t.EvalEvery > 0 || !c.fixed["train.eval_every"]) {
+	if sample.Times(s.scale.HeldOut, c.Data.HeldOut.Documents()) > 1 && (t.EvalEvery > 0 || !c.fixed["train.eval_every"]) {
 		c.set("train.export_best", true, bestReason)
 	}
 	if t.ExamplesPerStep == 0 {
+		c.set(stepsize.BatchKey, roundUp(minBatch, c.batchUnit()), "sequences per step, over all ranks")
 		return c.writeSteps(ctx, s, perStep)
 	}
 	if err := c.keepGivenStepSize(ctx, s); err != nil {
 		return err
 	}
-	omitted := stepsize.Omitted(c.cfg, c.binding.Sources())
+	if c.omitted != nil && !c.needsVisionRate() { // a run derives these for its own ranks
+		return nil
+	}
+	return c.previewSteps(ctx, s, perStep)
+}
+
+// previewSteps records what package stepsize derives on the usual numbers of ranks.
+func (c *Chooser) previewSteps(ctx context.Context, s survey, perStep int) error {
+	omitted := c.omittedStepKeys()
 	for _, ranks := range c.previewedRanks() {
 		choice, err := c.derive(ctx, perStep, ranks, omitted)
 		if err != nil {
 			return err
 		}
-		c.derived = append(c.derived, fmt.Sprintf("on %s: %v", text.Count(ranks, "rank"), choice))
-		if rate := choice.Values.Apply(c.cfg).Train.LR; c.derivedRate == 0 || rate < c.derivedRate {
+		c.Derived = append(c.Derived, fmt.Sprintf("on %s: %v", text.Count(ranks, "rank"), choice))
+		if rate := choice.Values.Apply(*c.cfg).Train.LR; c.derivedRate == 0 || rate < c.derivedRate {
 			c.derivedRate = rate
 		}
-		if choice.Note != "" && c.shapesSteps() && !slices.Contains(c.notes, choice.Note) {
-			c.notes = append(c.notes, choice.Note)
+		if choice.Note != "" && c.omitted == nil && c.shapesSteps() && !slices.Contains(c.Notes, choice.Note) {
+			c.Notes = append(c.Notes, choice.Note)
 		}
-		c.steps = max(c.steps, choice.Steps)
+		c.Steps = max(c.Steps, choice.Steps)
 		if ranks == 1 {
-			c.summary = fmt.Sprintf("%s, %s on 1 rank", s.count(s.documents), text.Count(choice.Steps, "step"))
+			c.Summary = fmt.Sprintf("%s, %s on 1 rank", s.count(s.documents), text.Count(choice.Steps, "step"))
 		} else {
-			c.summary += fmt.Sprintf(", %d on %d", choice.Steps, ranks)
+			c.Summary += fmt.Sprintf(", %d on %d", choice.Steps, ranks)
 		}
 	}
 	return nil
 }
 
-// chooseMaxLength bounds the sequences that the run lengthens on few ranks. A length from --set is a limit on any ranks.
-func (c *Config) chooseMaxLength(ctx context.Context, s survey) error {
+// chooseMaxLength bounds the sequences that the run lengthens on few ranks. A given length is a limit on any ranks.
+func (c *Chooser) chooseMaxLength(ctx context.Context, s survey) error {
 	if c.fixed[stepsize.LengthKey] {
-		c.set(stepsize.MaxLengthKey, s.length, "keeps the sequence_length of --set on any ranks")
-	} else if length, err := c.examples.MaxLength(ctx, c.model.Config.MaxPositions); err == nil {
+		c.set(stepsize.MaxLengthKey, s.length, "keeps the given sequence_length on any ranks")
+	} else if length, err := c.examples.MaxLength(ctx, c.Model.Config.MaxPositions); err == nil {
 		c.set(stepsize.MaxLengthKey, length, "sequences grow up to this length to hold a step's examples")
 	} else {
 		return err
 	}
 	grown := s
 	grown.length = c.cfg.Data.MaxSequenceLength
-	if n := s.longer() - grown.longer(); n > 0 {
-		c.notes = append(c.notes, fmt.Sprintf("on few ranks, sequences grow up to %d tokens, which also holds %s longer than %d whole; "+
+	if n := s.longer() - grown.longer(); n > 0 && c.omitted == nil {
+		c.Notes = append(c.Notes, fmt.Sprintf("on few ranks, sequences grow up to %d tokens, which also holds %s longer than %d whole; "+
 			"for one limit on any ranks, repeat init with --set %s=%[3]d --set %[5]s=%[3]d",
 			grown.length, s.count(n), s.length, stepsize.LengthKey, stepsize.MaxLengthKey))
 	}
 	return nil
 }
 
-func (c *Config) previewedRanks() []int {
-	return slices.Compact(slices.Sorted(slices.Values([]int{1, defaultGPUs, c.cfg.Scaling.Workers})))
+// omittedStepKeys returns the keys that are left to train.examples_per_step.
+func (c *Chooser) omittedStepKeys() stepsize.Keys {
+	sources := c.binding.Sources()
+	for key, fixed := range c.fixed {
+		if fixed {
+			sources[key] = config.Source{Name: "the user"}
+		}
+	}
+	return stepsize.Omitted(*c.cfg, sources)
+}
+
+func (c *Chooser) previewedRanks() []int {
+	return slices.Compact(slices.Sorted(slices.Values([]int{1, DefaultGPUs, c.cfg.Scaling.Workers})))
 }
 
 // writeSteps writes the derived keys for a fixed batch, with which they do not depend on the ranks.
-func (c *Config) writeSteps(ctx context.Context, s survey, perStep int) error {
+func (c *Chooser) writeSteps(ctx context.Context, s survey, perStep int) error {
 	reasons := map[string]string{
 		stepsize.LengthKey: "", "train.lr": "for this model's size and these steps; cosine decay",
 		"train.warmup": warmupReason, "train.eval_every": evalReason, "train.patience": patienceReason,
 	}
 	var omitted stepsize.Keys
 	for key := range reasons {
-		if !c.fixed[key] {
+		if c.chooses(key) {
 			omitted = append(omitted, key)
 		}
 	}
@@ -122,17 +180,17 @@ func (c *Config) writeSteps(ctx context.Context, s survey, perStep int) error {
 	if err != nil {
 		return err
 	}
-	s.length = choice.Values.Apply(c.cfg).Data.SequenceLength
+	s.length = choice.Values.Apply(*c.cfg).Data.SequenceLength
 	reasons[stepsize.LengthKey] = s.lengthReason()
 	for key, value := range choice.Values {
 		if value != "0" {
 			c.set(key, value, "%s", reasons[key])
 		}
 	}
-	c.volume = choice.Resize(c.volume)
+	c.Volume = choice.Resize(c.Volume)
 	if c.cfg.Train.MaxExamplesPerStep > 0 {
-		c.volume.MeanContext = choice.MeanContext
-		if c.volume.Lengths, err = c.examples.SampleLengths(ctx, s.length, c.cfg.Train); err != nil {
+		c.Volume.MeanContext = choice.MeanContext
+		if c.Volume.Lengths, err = c.examples.SampleLengths(ctx, s.length, c.cfg.Train); err != nil {
 			return err
 		}
 	}
@@ -142,31 +200,32 @@ func (c *Config) writeSteps(ctx context.Context, s survey, perStep int) error {
 }
 
 // derive makes the run's choice for ranks with unlimited memory.
-func (c *Config) derive(ctx context.Context, perStep, ranks int, omitted stepsize.Keys) (stepsize.Choice, error) {
-	cfg := c.cfg
+func (c *Chooser) derive(ctx context.Context, perStep, ranks int, omitted stepsize.Keys) (stepsize.Choice, error) {
+	cfg := *c.cfg
 	cfg.Train.ExamplesPerStep, cfg.Scaling.Workers = perStep, ranks
-	return c.deriveFor(ctx, autoplan.Problem{Config: cfg, Model: c.model.Config, Images: c.volume.Images}, omitted)
+	return c.DeriveFor(ctx, autoplan.Problem{Config: cfg, Model: c.Model.Config, Images: c.Volume.Images}, omitted)
 }
 
-func (c *Config) deriveFor(ctx context.Context, p autoplan.Problem, omitted stepsize.Keys) (stepsize.Choice, error) {
+// DeriveFor derives the keys of train.examples_per_step for a problem on the measured examples.
+func (c *Chooser) DeriveFor(ctx context.Context, p autoplan.Problem, omitted stepsize.Keys) (stepsize.Choice, error) {
 	return c.examples.Choose(ctx, stepsize.Run{
-		Problem: p, Omitted: omitted, Pretrained: c.model.pretrained, Adapter: adapter.Find(c.model.local),
+		Problem: p, Omitted: omitted, Pretrained: c.Model.Pretrained, Adapter: adapter.Find(c.Model.Local),
 		GivenSize: c.fixed[stepsize.Key],
 	})
 }
 
 // chooseSchedule sets the batch and what depends on it, for plain text and preference pairs.
-func (c *Config) chooseSchedule(s survey) error {
-	s.ranks = c.cfg.Scaling.Workers
+func (c *Chooser) chooseSchedule(s survey) error {
+	s.ranks = c.batchUnit()
 	if s.pairs {
 		s = c.limitPairs(s)
 	} else if c.cfg.Train.MaxExamplesPerStep > 0 {
-		return exit.User(errors.New(stepsize.MaxKey + ": the data is plain text, which has no examples; leave out this --set"))
+		return errors.New(stepsize.MaxKey + ": the data is plain text, which has no examples; remove the key, or set data.whole_rows for rows of text")
 	}
 	r := s.schedule()
 	switch {
-	case r.batch%minBatch != 0 && s.ranks > 1:
-		c.set("train.batch", r.batch, "sequences per step, over all %d ranks", s.ranks)
+	case r.batch%minBatch != 0 && c.cfg.Scaling.Workers > 1:
+		c.set("train.batch", r.batch, "sequences per step, over all %d ranks", c.cfg.Scaling.Workers)
 	case s.gathersExperts:
 		c.set("train.batch", r.batch, "sequences per step; %s", expertsReason)
 	case s.pairs:
@@ -183,8 +242,8 @@ func (c *Config) chooseSchedule(s survey) error {
 	default:
 		c.set("train.epochs", r.epochs, "%s", steps)
 	}
-	c.set("train.warmup", r.warmup, warmupReason)
-	if s.heldOut > 0 {
+	c.set("train.warmup", min(r.warmup, max(r.steps-c.cfg.Train.DecaySteps, 0)), warmupReason)
+	if t := c.cfg.Train; s.heldOut > 0 || t.ExportBest || t.Patience > 0 {
 		c.set("train.eval_every", r.evalEvery, evalReason)
 	}
 	// One sequence gives no standard error, so any noise would decide between the steps.
@@ -194,7 +253,7 @@ func (c *Config) chooseSchedule(s survey) error {
 			c.set("train.patience", n, patienceReason)
 		}
 	}
-	c.volume.Steps = r.steps
+	c.Volume.Steps = r.steps
 	c.summarize(s, r.steps)
 	if s.pairs {
 		c.notePacking(s, r.steps, s.stepExamples(r.batch))
@@ -204,7 +263,7 @@ func (c *Config) chooseSchedule(s survey) error {
 
 // limitPairs bounds the steps of preference pairs whose sequences hold too many, as they do beside
 // a long pair. It returns the survey of the sequences that the run will have.
-func (c *Config) limitPairs(s survey) survey {
+func (c *Chooser) limitPairs(s survey) survey {
 	batch := s.schedule().batch
 	if n := s.maxPairsPerStep(batch); n > 0 && s.fixed.batch == 0 {
 		c.set(stepsize.MaxKey, n, "pairs; full sequences would hold about %.0f, and leave few steps", s.stepExamples(batch))
@@ -212,23 +271,27 @@ func (c *Config) limitPairs(s survey) survey {
 	t := c.cfg.Train
 	t.Batch = batch
 	if sequences, limit := t.StepLimits(); limit > 0 {
-		c.data.Train.LimitExamples(limit)
-		s.fixed.batch, s.packs = sequences, sample.Times(s.scale.Train, c.data.Train.Packs())
-		c.volume.TrainPacks = s.packs
+		c.Data.Train.LimitExamples(limit)
+		s.fixed.batch, s.packs = sequences, sample.Times(s.scale.Train, c.Data.Train.Packs())
+		c.Volume.TrainPacks = s.packs
 		s.length = c.fitPairs(t, s.length)
 	}
 	return s
 }
 
-func (c *Config) summarize(s survey, steps int) {
-	c.steps = steps
-	c.summary = fmt.Sprintf("%s, %s of %d × %d tokens", s.count(s.documents), text.Count(steps, "step"), c.cfg.Train.Batch, s.length)
+func (c *Chooser) summarize(s survey, steps int) {
+	c.Steps = steps
+	c.Summary = fmt.Sprintf("%s, %s of %d × %d tokens", s.count(s.documents), text.Count(steps, "step"), c.cfg.Train.Batch, s.length)
 }
 
 // chooseGRPOSteps sets the size and number of steps, and the evaluations.
-func (c *Config) chooseGRPOSteps(p *data.Prompts, scale sample.Scale) {
+func (c *Chooser) chooseGRPOSteps(p *data.Prompts, scale sample.Scale) {
+	const updatesKey = "train.grpo.updates_per_rollout"
 	t, prompts := &c.cfg.Train, sample.Times(scale.Train, len(p.Train))
 	heldOut := sample.Times(scale.HeldOut, len(p.HeldOut))
+	if c.fixed["train.grpo.prompts_per_step"] { // it is usually a recipe's, which is on-policy
+		c.set(updatesKey, 1, "each step samples its own replies; %d is faster on GPUs", updatesPerRollout)
+	}
 	c.set("train.grpo.prompts_per_step", promptsPerStep(prompts, c.cfg.Scaling.Workers), "over all ranks; a multiple of the ranks keeps them busy")
 	c.set("train.grpo.num_generations", t.GRPO.NumGenerations, "replies per prompt; raise it if most groups tie")
 	perStep := t.GRPO.PromptsPerStep
@@ -240,21 +303,23 @@ func (c *Config) chooseGRPOSteps(p *data.Prompts, scale sample.Scale) {
 		c.set("train.epochs", min((minGRPOSteps*perStep+prompts-1)/prompts, maxGRPOEpochs), "each samples new replies; raise it if the held-out reward still rises")
 	}
 	steps := t.StepsOverPrompts(prompts)
-	c.steps = steps
-	if t.GRPO.MaxEpisodeImages > 0 || c.hasEpisodeFunction() && t.GRPO.ImportanceSamplingLevel == "sequence" {
-		c.set("train.grpo.updates_per_rollout", 1, "episodes with new images or with GSPO allow no more")
-	} else if steps >= targetGRPOSteps {
-		c.set("train.grpo.updates_per_rollout", updatesPerRollout, "steps whose replies are generated together, which is faster on GPUs")
+	c.Steps = steps
+	switch {
+	case c.fixed["train.grpo.prompts_per_step"]:
+	case t.GRPO.MaxEpisodeImages > 0 || t.GRPO.Episode != "" && t.GRPO.ImportanceSamplingLevel == "sequence":
+		c.set(updatesKey, 1, "episodes with new images or with GSPO allow no more")
+	case steps >= targetGRPOSteps:
+		c.set(updatesKey, updatesPerRollout, "steps whose replies are generated together, which is faster on GPUs")
 	}
-	c.summary = fmt.Sprintf("%s, %s of %s × %d completions",
-		describePrompts(c.data, scale), text.Count(steps, "step"), text.Count(perStep, "prompt"), t.GRPO.NumGenerations)
+	c.Summary = fmt.Sprintf("%s, %s of %s × %d completions",
+		describePrompts(c.Data, scale), text.Count(steps, "step"), text.Count(perStep, "prompt"), t.GRPO.NumGenerations)
 	if len(p.HeldOut) == 0 {
 		return
 	}
 	c.set("train.eval_first", true, "held-out reward before training, so that the report can show learning")
 	c.set("train.eval_every", stepsize.EvalEvery(steps), "steps")
 	c.set("train.eval_packs", min(heldOut, evalPrompts), "held-out prompts in each of those evaluations")
-	c.set("train.sample.held_out", min(heldOut, maxSamples), samplesReason)
+	c.set("train.sample.held_out", min(heldOut, MaxSamples), SamplesReason)
 	if t.EvalEvery > 0 && heldOut > 1 {
 		c.set("train.export_best", true, "exports an earlier step if the last has a clearly lower held-out reward")
 	}

@@ -1,4 +1,4 @@
-package initconfig
+package defaults
 
 import (
 	"context"
@@ -9,26 +9,29 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// This file handles a step size or a warm-up that --set gives, as in a recipe from another trainer.
+// This file handles a step size or a warm-up that the user gives, as in a recipe from another trainer.
 
 // shapesSteps reports whether --set has a key that sizes the steps. Otherwise they are init's own choice, and get no note.
-func (c *Config) shapesSteps() bool {
+func (c *Chooser) shapesSteps() bool {
 	return c.fixed[stepsize.Key] || c.fixed[stepsize.MaxKey] || c.fixed[stepsize.LengthKey] ||
 		c.fixed["train.micro_batch"] || c.fixed["scaling.num_workers"]
 }
 
 // keepGivenStepSize writes train.batch if the run's own choice would leave steps clearly smaller than the
 // train.examples_per_step of --set. More sequences give long examples more room, and one for each is exact.
-func (c *Config) keepGivenStepSize(ctx context.Context, s survey) error {
+func (c *Chooser) keepGivenStepSize(ctx context.Context, s survey) error {
 	const enough = 0.9
 	wanted, workers := c.cfg.Train.ExamplesPerStep, c.cfg.Scaling.Workers
 	if !c.fixed[stepsize.Key] || c.fixed[stepsize.BatchKey] || c.cfg.Train.MaxExamplesPerStep != wanted || s.trained < 2*wanted {
 		return nil
 	}
-	unit, batch := roundUp(defaultGPUs, workers), 0
+	if c.fixed[stepsize.MaxKey] && c.fixed[stepsize.MaxLengthKey] { // as in a file from init, whose size is approximate
+		return nil
+	}
+	unit, batch := roundUp(DefaultGPUs, workers), 0
 	for _, ranks := range c.previewedRanks() {
 		for batch < wanted {
-			choice, err := c.derive(ctx, wanted, ranks, stepsize.Omitted(c.cfg, c.binding.Sources()))
+			choice, err := c.derive(ctx, wanted, ranks, c.omittedStepKeys())
 			if err != nil {
 				return err
 			}
@@ -54,10 +57,10 @@ func nextDivisor(n, after, unit int) int {
 
 // fitPairs measures the steps of preference pairs under the limits of t, and returns their sequence length. It
 // shortens one that init chose for more pairs than the limit of --set allows.
-func (c *Config) fitPairs(t train.Settings, length int) int {
-	v := &c.volume
-	v.Lengths = autoplan.SampleLengths(c.data, t)
-	v.MeanContext = autoplan.MeanContext(c.data.Train)
+func (c *Chooser) fitPairs(t train.Settings, length int) int {
+	v := &c.Volume
+	v.Lengths = autoplan.SampleLengths(c.Data, t)
+	v.MeanContext = autoplan.MeanContext(c.Data.Train)
 	sufficient := v.SufficientLength(t)
 	if c.fixed[stepsize.LengthKey] || !c.fixed[stepsize.MaxKey] || sufficient == 0 || sufficient >= length {
 		return length
@@ -69,32 +72,13 @@ func (c *Config) fitPairs(t train.Settings, length int) int {
 }
 
 // notePacking says if the train.batch of --set seems to count examples.
-func (c *Config) notePacking(s survey, steps int, examples float64) {
+func (c *Chooser) notePacking(s survey, steps int, examples float64) {
 	size := runsize.Size{Steps: steps, PerStep: examples, Unit: runsize.Example, Batch: c.cfg.Train.Batch}
 	size.Epochs = float64(steps) * examples / float64(s.trained)
 	if s.pairs {
 		size.Unit = runsize.Pair
 	}
-	if note := size.PackingNote(); note != "" && c.isFromSet(stepsize.BatchKey) && c.cfg.Train.MaxExamplesPerStep == 0 {
-		c.notes = append(c.notes, note)
+	if note := size.PackingNote(); note != "" && c.reasons[stepsize.BatchKey] == SetReason && c.cfg.Train.MaxExamplesPerStep == 0 {
+		c.Notes = append(c.Notes, note)
 	}
-}
-
-// applyWarmupRatio keeps init from choosing a warm-up beside the ratio of --set.
-func (c *Config) applyWarmupRatio() {
-	if !c.fixed["train.warmup_ratio"] {
-		return
-	}
-	if c.cfg.Train.WarmupRatio == 0 {
-		c.set("train.warmup", 0, "for the warmup_ratio of --set")
-	}
-	c.fixed["train.warmup"] = true
-}
-
-// checkWarmup rejects a warm-up of --set that exceeds the run, unless the steps are estimates.
-func (c *Config) checkWarmup() error {
-	if c.steps == 0 || c.volume.Sampled || c.scratch != "" || !c.fixed["train.warmup"] {
-		return nil
-	}
-	return autoplan.Schedule(c.cfg.Train).Check(c.steps, c.cfg.Train.Epochs)
 }

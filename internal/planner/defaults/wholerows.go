@@ -1,4 +1,4 @@
-package initconfig
+package defaults
 
 import (
 	"slices"
@@ -12,7 +12,7 @@ const wholeRowsKey = "data.whole_rows"
 
 // chooseWholeRows turns on data.whole_rows if the plain text of d is mostly rows, and most of them fit a
 // sequence. It returns the key's value, and if that is true, sizes s for whole rows. d was opened without the key.
-func (c *Config) chooseWholeRows(s *survey, d *data.Data, maxPositions int) bool {
+func (c *Chooser) chooseWholeRows(s *survey, d *data.Data, maxPositions int) bool {
 	lengths := d.TextLengths()
 	if len(lengths) == 0 {
 		return c.cfg.Data.WholeRows
@@ -24,6 +24,8 @@ func (c *Config) chooseWholeRows(s *survey, d *data.Data, maxPositions int) bool
 		c.set(wholeRowsKey, true, "a row of text that fits a sequence is not cut; longer ones are split")
 	} else if c.cfg.Data.Replay > 0 && !s.examples {
 		c.set(wholeRowsKey, true, "packs the text as examples, which replay needs")
+	} else {
+		c.set(wholeRowsKey, false, "the text is long, so it is joined and cut into sequences")
 	}
 	if c.cfg.Data.WholeRows {
 		s.fitWholeRows(lengths, limit)
@@ -32,12 +34,12 @@ func (c *Config) chooseWholeRows(s *survey, d *data.Data, maxPositions int) bool
 }
 
 // wholeRowLimit returns the longest sequence that rows of text may get, in a dataset of this many tokens.
-func (c *Config) wholeRowLimit(tokens int64, maxPositions int) int {
+func (c *Chooser) wholeRowLimit(tokens int64, maxPositions int) int {
 	switch {
 	case c.fixed["data.sequence_length"]:
 		return c.cfg.Data.SequenceLength
 	case c.fixed[wholeRowsKey]:
-		return min(longLength, maxPositions)
+		return min(LongLength, maxPositions)
 	}
 	// A few long rows would be too few examples for a run, and are better cut into many sequences.
 	return min(int(min(max(tokens/minTextSteps, packedLength), maxTextLength)), maxPositions)

@@ -1,4 +1,4 @@
-package initconfig
+package defaults
 
 import (
 	"cmp"
@@ -8,7 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
 
-// This file has init's three rules for the size of a step: examplesPerStep for supervised examples,
+// This file has the three rules for the size of a step: examplesPerStep for supervised examples,
 // schedule for plain text and preference pairs, and promptsPerStep for GRPO. steps.go writes their keys.
 
 // Limits of the batch and the schedule.
@@ -29,6 +29,9 @@ const (
 	// With a micro-batch of this size, computing a mixture of experts takes as long as gathering it in NF4.
 	expertTokensPerGPU = 8192
 )
+
+// DefaultGPUs is the size of the default cluster, which is two g6.12xlarge.
+const DefaultGPUs = 8
 
 // The usual range of train.examples_per_step.
 const smallStep, largeStep = 8, 128
@@ -59,7 +62,7 @@ func (s survey) examplesPerStep() (int, string) {
 	half := math.Ceil(s.prefix / s.own)
 	raise(max(min(half, visits/minExampleSteps), min(1.5*half, visits/packedSteps)), "spreads the cost of the shared prefix")
 	if s.gathersExperts {
-		raise(min(defaultGPUs*expertTokensPerGPU/s.own, visits/packedSteps), expertsReason)
+		raise(min(DefaultGPUs*expertTokensPerGPU/s.own, visits/packedSteps), expertsReason)
 	}
 	return int(n), reason
 }
@@ -108,11 +111,7 @@ func (s survey) schedule() schedule {
 	if needed := min((minSteps*r.batch+s.packs-1)/s.packs, s.epochLimit()); needed > r.epochs {
 		r.epochs, r.repeated = needed, true
 	}
-	r.steps = r.epochs * s.packs / r.batch
-	if s.examples && r.epochs*s.packs%r.batch > 0 {
-		r.steps++ // with shared prefixes, the last step is padded
-	}
-	r.steps = cmp.Or(s.fixed.steps, max(r.steps, 1))
+	r.steps = cmp.Or(s.fixed.steps, (r.epochs*s.packs+r.batch-1)/r.batch)
 	r.warmup = stepsize.Warmup(r.steps)
 	r.evalEvery = stepsize.EvalEvery(r.steps)
 	return r
@@ -129,7 +128,7 @@ func promptsPerStep(prompts, ranks int) int {
 
 // wantsLargerBatch reports whether to double a batch.
 func (s survey) wantsLargerBatch(batch int) bool {
-	if s.gathersExperts && batch*s.length < defaultGPUs*expertTokensPerGPU && 2*batch*packedSteps <= s.epochs()*s.packs {
+	if s.gathersExperts && batch*s.length < DefaultGPUs*expertTokensPerGPU && 2*batch*packedSteps <= s.epochs()*s.packs {
 		return true
 	}
 	leavesSteps := 2*batch*s.length <= s.stepTokens()

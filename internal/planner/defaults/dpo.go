@@ -1,4 +1,4 @@
-package initconfig
+package defaults
 
 import (
 	"fmt"
@@ -7,10 +7,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/training/preference"
 )
 
-const dpo = "dpo"
-
 // chooseDPO changes the supervised settings to those for preference pairs.
-func (c *Config) chooseDPO(m *baseModel) {
+func (c *Chooser) chooseDPO(m *Model) {
 	c.set("train.objective", dpo, "the rows are preference pairs")
 	lossType := c.cfg.Train.DPO.LossType
 	loss := preference.Of(lossType)
@@ -21,8 +19,8 @@ func (c *Config) chooseDPO(m *baseModel) {
 		return // its own supervised term teaches the answers
 	}
 	c.explain("train.dpo.sft_weight", "raise it, up to 1, if logps/chosen falls and the replies get worse")
-	if !m.pretrained || c.chats && !m.hasChatTemplate() {
-		c.notes = append(c.notes, fmt.Sprintf("DPO only ranks answers, so it cannot teach %s to reply or to stop%s",
+	if !m.Pretrained || c.Chats && !m.HasChatTemplate() {
+		c.Notes = append(c.Notes, fmt.Sprintf("DPO only ranks answers, so it cannot teach %s to reply or to stop%s",
 			m.Name, text.Remedies("fine-tune it on the chosen answers first", "name an instruct model")))
 	}
 }

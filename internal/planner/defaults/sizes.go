@@ -1,4 +1,4 @@
-package initconfig
+package defaults
 
 import (
 	"fmt"
@@ -8,7 +8,6 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
-	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
 
@@ -17,7 +16,7 @@ const (
 	lengthUnit    = 64
 	packedLength  = 512     // short documents share sequences up to this length, if the steps allow
 	maxTextLength = 2048    // longer text continues in the next sequence
-	longLength    = 8192    // only long examples take a sequence beyond this
+	LongLength    = 8192    // only long examples take a sequence beyond this
 	maxLength     = 1 << 20 // the most that a micro-batch holds
 )
 
@@ -35,13 +34,12 @@ type survey struct {
 	// The mean example shares prefix tokens with others and adds own, in a long sequence.
 	prefix, own float64
 
-	needed    int             // the longest document that is no outlier
-	minLength int             // the shortest multiple of lengthUnit that holds it
-	length    int             // of a sequence
-	packs     int             // training sequences per epoch
-	trained   int             // documents in those
-	heldOut   int             // held-out sequences
-	volume    autoplan.Volume // without the steps; of up to maxSamples samples, unless the user set their number
+	needed    int // the longest document that must fit
+	minLength int // the shortest multiple of lengthUnit that holds it
+	length    int // of a sequence
+	packs     int // training sequences per epoch
+	trained   int // documents in those
+	heldOut   int // held-out sequences
 
 	gathersExperts bool // see baseModel.gathersExperts
 
@@ -51,9 +49,9 @@ type survey struct {
 	longestReplay int // tokens of an example of data.replay
 }
 
-func newSurvey(d *data.Data, maxPositions int, fixed schedule, scale sample.Scale) survey {
+func newSurvey(d *data.Data, maxPositions int, cutsOutliers bool, fixed schedule, scale sample.Scale) survey {
 	lengths := slices.AppendSeq(slices.Collect(d.Train.Lengths()), d.HeldOut.Lengths())
-	s := surveyOf(lengths, d.Train.HasExamples(), maxPositions)
+	s := surveyOf(lengths, d.Train.HasExamples(), cutsOutliers, maxPositions)
 	s.fixed = fixed
 	s.pairs = d.Train.HasPairs()
 	if s.examples {
@@ -83,7 +81,7 @@ func (s survey) longer() int {
 
 // surveyOf chooses the sequence length for at least one document; for examples, the
 // shortest possible. It sorts lengths.
-func surveyOf(lengths []int64, examples bool, maxPositions int) survey {
+func surveyOf(lengths []int64, examples, cutsOutliers bool, maxPositions int) survey {
 	slices.Sort(lengths)
 	n := len(lengths)
 	s := survey{examples: examples, documents: n, lengths: lengths}
@@ -93,6 +91,8 @@ func surveyOf(lengths []int64, examples bool, maxPositions int) survey {
 	need := longestOrdinary(lengths)
 	if !examples { // a small corpus must still fill a few steps
 		need = int(min(int64(need), maxTextLength, s.tokens/(minBatch*minTextSteps)))
+	} else if !cutsOutliers {
+		need = int(lengths[n-1])
 	}
 	s.length = max((need+lengthUnit-1)/lengthUnit, 1) * lengthUnit
 	for !examples && 2*s.length <= packedLength && 2*s.length*minBatch <= s.stepTokens() {
@@ -103,8 +103,7 @@ func surveyOf(lengths []int64, examples bool, maxPositions int) survey {
 	return s
 }
 
-// longestOrdinary returns the last of the ascending lengths that is no outlier. A few outliers must not set
-// the memory of every step.
+// longestOrdinary returns the last of the ascending lengths that is no outlier.
 func longestOrdinary(lengths []int64) int {
 	n := len(lengths)
 	usual := lengths[n-1-max(n/100, min(n/20, 1))]
@@ -117,7 +116,7 @@ func longestOrdinary(lengths []int64) int {
 func (s *survey) growForPairs(maxPositions int) {
 	perStep := min(max(s.documents*s.epochs()/packedSteps, maxStepExamples/2), maxStepExamples, s.documents/2)
 	perStep = min(perStep, int(float64(s.documents*s.epochs())*(1-s.holdout())/minExampleSteps))
-	limit := min(s.prefix+s.own*float64(perStep)/minBatch, s.prefix+packedLength, float64(min(maxPositions, longLength)))
+	limit := min(s.prefix+s.own*float64(perStep)/minBatch, s.prefix+packedLength, float64(min(maxPositions, LongLength)))
 	s.length = max(s.length, int(limit)/lengthUnit*lengthUnit)
 }
 
@@ -193,4 +192,65 @@ func (s survey) lengthReason() string {
 		return fmt.Sprintf("holds %d of %s whole (%s)", s.documents-s.longer(), s.count(s.documents), sizes)
 	}
 	return "holds every example (" + sizes + ")"
+}
+
+// withMargin lengthens the longest ordinary row of a sample by a quarter, for the rows that were not read.
+func withMargin(tokens int, scale sample.Scale) int {
+	if scale.Sampled() {
+		return tokens + (tokens+3)/4
+	}
+	return tokens
+}
+
+// scaleUp makes the survey of a sample one of all data.
+func (s *survey) scaleUp(d *data.Data, scale sample.Scale, maxPositions int) {
+	s.scale = scale
+	s.documents = sample.Total(scale, s.documents-d.HeldOut.Documents(), d.HeldOut.Documents())
+	s.tokens = sample.Total(scale, s.tokens-d.HeldOut.Tokens(), d.HeldOut.Tokens())
+	if !s.examples && d.Stats.TextRows == 0 {
+		s.tokensPerDocument = float64(s.tokens) / float64(s.documents)
+	}
+	if s.examples {
+		s.needed = withMargin(s.needed, scale)
+		s.length = min(roundUp(s.needed, lengthUnit), maxPositions, maxLength)
+		s.minLength = s.length
+	}
+}
+
+// Size describes the data that MeasureExamples or SplitPrompts has read.
+func (c *Chooser) Size() string {
+	s := c.survey
+	switch {
+	case c.cfg.Train.Generates():
+		return describePrompts(c.Data, s.scale)
+	case c.CountsTokens():
+		return s.count(s.documents)
+	}
+	return fmt.Sprintf("%s, %s%d tokens", s.count(s.documents), s.about(), s.tokens)
+}
+
+// About returns "about " if the sizes are estimates, and otherwise "".
+func (c *Chooser) About() string { return c.survey.about() }
+
+// CountsTokens reports whether the data is a sample of text files, which have no rows.
+func (c *Chooser) CountsTokens() bool { return c.survey.tokensPerDocument > 0 }
+
+// HasExamples reports whether the data has chats, pairs or whole rows, rather than a stream of text.
+func (c *Chooser) HasExamples() bool { return c.survey.examples }
+
+// Counts returns the training and held-out documents or prompts of all data, and the training sequences of an epoch.
+func (c *Chooser) Counts() (trained, heldOut, packs int) {
+	s := c.survey
+	if c.cfg.Train.Generates() {
+		p := c.Data.Prompts
+		return sample.Times(s.scale.Train, len(p.Train)), sample.Times(s.scale.HeldOut, len(p.HeldOut)), 0
+	}
+	return s.trained, sample.Times(s.scale.HeldOut, c.Data.HeldOut.Documents()), s.packs
+}
+
+func describePrompts(d *data.Data, scale sample.Scale) string {
+	if scale.Sampled() {
+		return "about " + text.Count(sample.Total(scale, len(d.Prompts.Train), len(d.Prompts.HeldOut)), "prompt")
+	}
+	return text.Count(d.Stats.Documents, "prompt")
 }

@@ -1,0 +1,76 @@
+package runner
+
+import (
+	"bytes"
+	"encoding/json"
+	"math"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/planner/derive"
+	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+)
+
+// trainShortConfig trains testdata/short-v0.12.0, whose configuration has only a model and 45 chats.
+func trainShortConfig(t *testing.T, settings ...string) (_ Result, output string, _ error) {
+	t.Chdir(filepath.Join("testdata", "short-v0.12.0"))
+	var cfg config.Config
+	b := config.Bind(&cfg)
+	b.LoadFile("run.yaml")
+	for _, setting := range append(settings, "run.storage_path="+t.TempDir(), "data.cache_dir="+t.TempDir()) {
+		b.Set(setting)
+	}
+	var out bytes.Buffer
+	r, err := Train(t.Context(), cfg, Options{Binding: b, Stdout: &out, Stderr: &out})
+	return r, out.String(), err
+}
+
+// The release's binary wrote the checkpoint, with defaults that have all changed since.
+func TestShortConfigOfV0120Resumes(t *testing.T) {
+	const steps, want = 5, 6.098352104829751 // of the release's uninterrupted run
+	r, output, err := trainShortConfig(t, "run.checkpoint.resume_from="+trainstate.Name(2))
+	must(t, err)
+	loss, _ := r.Record.Figures.Loss.Get()
+	if got, _ := r.Record.Figures.Steps.Get(); got != steps || math.Abs(loss-want) > 1e-6 || r.Record.Attempts[0].ResumedStep != 2 {
+		t.Errorf("got the loss %v at step %v, want %v at step %d:\n%s", loss, got, want, steps, output)
+	}
+}
+
+func TestShortConfigTrainsEveryRow(t *testing.T) {
+	r, output, err := trainShortConfig(t, "train.epochs=1")
+	must(t, err)
+	if rows := r.Record.Data.Rows; rows.Read != 45 || rows.Trained+rows.HeldOut != rows.Read {
+		t.Errorf("got the rows %+v, want all 45 trained or held out", rows)
+	}
+	if !strings.Contains(output, "derived ") || r.Record.Derived["train.lr"] == "" {
+		t.Errorf("got the derived values %v, want a rate, and the values in:\n%s", r.Record.Derived, output)
+	}
+}
+
+func TestLongRowsError(t *testing.T) {
+	_, _, err := trainShortConfig(t, "data.sequence_length=16", "data.long_rows=error")
+	if err == nil || !strings.Contains(err.Error(), "data.long_rows") {
+		t.Errorf("got %v, want an error that names data.long_rows", err)
+	}
+}
+
+// A key without an old value would stop every stored run from resuming, or change it when its default does.
+func TestStoredSettingsCoverEverySavedKey(t *testing.T) {
+	text, err := os.ReadFile(filepath.Join("testdata", "format1", trainstate.Name(2), "manifest.json"))
+	must(t, err)
+	var first struct {
+		Manifest struct{ Settings map[string]string }
+	}
+	must(t, json.Unmarshal(text, &first))
+	var cfg config.Config
+	config.Bind(&cfg)
+	stored := derive.Stored(first.Manifest.Settings)
+	for key := range trainingSettings(cfg) {
+		if _, ok := stored[key]; !ok {
+			t.Errorf("the first checkpoints lack %s; add the value that their runs had to derive.lacking", key)
+		}
+	}
+}

@@ -1,0 +1,3 @@
+model: ./model
+data:
+  path: [chats.jsonl]
