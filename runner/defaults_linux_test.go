@@ -40,18 +40,18 @@ func TestShortConfigOfV0120Resumes(t *testing.T) {
 }
 
 func TestShortConfigTrainsEveryRow(t *testing.T) {
-	r, output, err := trainShortConfig(t, "train.epochs=1")
+	r, output, err := trainShortConfig(t, "train.epochs=1", "data.long_rows=drop")
 	must(t, err)
-	if rows := r.Record.Data.Rows; rows.Read != 45 || rows.Trained+rows.HeldOut != rows.Read {
-		t.Errorf("got the rows %+v, want all 45 trained or held out", rows)
+	if rows := r.Record.Data.Rows; rows.Read != 45 || rows.Trained+rows.HeldOut != 44 {
+		t.Errorf("got the rows %+v, want all trained or held out but the one that exceeds the model's context", rows)
 	}
 	if !strings.Contains(output, "derived ") || r.Record.Derived["train.lr"] == "" {
 		t.Errorf("got the derived values %v, want a rate, and the values in:\n%s", r.Record.Derived, output)
 	}
 }
 
-func TestLongRowsError(t *testing.T) {
-	_, _, err := trainShortConfig(t, "data.sequence_length=16", "data.long_rows=error")
+func TestShortConfigRefusesRowBeyondContext(t *testing.T) {
+	_, _, err := trainShortConfig(t)
 	if err == nil || !strings.Contains(err.Error(), "data.long_rows") {
 		t.Errorf("got %v, want an error that names data.long_rows", err)
 	}

@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"io/fs"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"os"
@@ -199,15 +200,23 @@ func writeBytes(ts *testscript.TestScript, neg bool, args []string) {
 	*ts.Value("files").(*[]string) = files
 }
 
+// sameSettings checks that the run's config.yaml B has the settings of A, apart from those that a run derives.
 func sameSettings(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, neg, args, 2, "same-settings A B")
-	var c [2]config.Config
-	for i := range c {
-		b := config.Bind(&c[i])
+	var settings [2]map[string]string
+	derived := []string{"train.precision", "scaling.sharding.reduce_dtype"}
+	for i := range settings {
+		var cfg config.Config
+		b := config.Bind(&cfg)
 		b.Load(args[i], []byte(ts.ReadFile(args[i])))
 		ts.Check(b.Check())
+		derived = append(derived, cfg.Omitted(b.Sources())...)
+		settings[i] = cfg.Flatten()
 	}
-	if diff := cmp.Diff(c[0], c[1], cmp.AllowUnexported(c[0].Train.LoRA)); diff != "" {
+	isDerived := func(key, _ string) bool { return slices.Contains(derived, key) }
+	maps.DeleteFunc(settings[0], isDerived)
+	maps.DeleteFunc(settings[1], isDerived)
+	if diff := cmp.Diff(settings[0], settings[1]); diff != "" {
 		ts.Fatalf("the settings of %s (-) and %s (+) differ:\n%s", args[0], args[1], diff)
 	}
 }

@@ -260,11 +260,11 @@ func TestChatFormsGiveTheSameTokensAndMasks(t *testing.T) {
 	}
 }
 
-func TestInitSkipsEmptyAnswersOnlyIfThereAreAny(t *testing.T) {
+func TestInitSkipsEmptyAnswers(t *testing.T) {
 	enterTempDir(t)
 	writeModel(t, "model", chatML)
 	for _, c := range []struct{ last, set, want string }{
-		{`"Fig."`, "", "train"},
+		{`"Fig."`, "", "skip"},
 		{`""`, "", "skip"},
 		{`null`, "", "skip"},
 		{`""`, "data.empty_answers=train", "train"},

@@ -5,11 +5,12 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 )
 
 func TestNoteNamesAbsolutePathOfAnyInput(t *testing.T) {
 	for _, key := range []string{"data.path", "data.validation", "train.task.path", "data.tokenizer", "train.lora.base_model"} {
-		var c Config
+		c := Config{Chooser: &defaults.Chooser{}}
 		config.Bind(&c.cfg).Set(key + "=/x/b")
 		c.notePaths()
 		if len(c.Notes) != 1 || !strings.HasPrefix(c.Notes[0], "/x/b is absolute") {
