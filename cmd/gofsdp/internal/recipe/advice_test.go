@@ -9,9 +9,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/initconfig"
+	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 // advisedSettings returns the values of the --set flags in the refusal of a command, which must name key.
@@ -128,4 +132,20 @@ func TestIgnoredGroupSizeSamplesEachPromptOnce(t *testing.T) {
 	o.Recipe.Ignore = []string{"num_generations"}
 	expect(t, command, o, "train.grpo.prompts_per_step=1 train.grpo.updates_per_rollout=1 train.steps=14",
 		"28 in the recipe, 14 here", "8 completions instead of 4")
+}
+
+func TestAdapterAsModelIsRejectedWithAdvice(t *testing.T) {
+	testtier.Long(t)
+	enterFixture(t)
+	source, err := model.Resolve("./Qwen2.5-tiny")
+	must(t, err)
+	spec := adapter.NewSpec(source.Config, 2, 4, nil)
+	x := adapter.Export{
+		Spec: spec, Base: adapter.Base{Name: "Qwen2.5-tiny"}, Tensors: adapter.Initialize(spec, 1),
+		Model: checkpoint.Export{Config: source.Config},
+	}
+	must(t, atomicfile.WriteNewDir("the adapter", "tuned", x.Stream))
+	const command = "trl sft --model_name_or_path tuned --dataset_name data/chats"
+	expectRefusal(t, command+" --use_peft --lora_r 8", onGPUs(1), "lora_r: ", "gofsdp checkpoint export")
+	expectRefusal(t, command, onGPUs(1), "gofsdp checkpoint export")
 }

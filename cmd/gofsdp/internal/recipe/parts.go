@@ -25,14 +25,24 @@ type adapters struct {
 	rankStabilized                bool
 }
 
-func (r *Recipe) carryFullTraining(key string) { r.carry("train.lora.rank", 0, key) }
+func (r *Recipe) carryFullTraining(key string) {
+	if !r.model.IsAdapter {
+		r.carry("train.lora.rank", 0, key)
+	}
+	r.rejectAdapterAsBase(key, "to train all weights")
+}
+
+// rejectAdapterAsBase rejects an adapter that the recipe names as its model, and not as the adapter to continue.
+func (r *Recipe) rejectAdapterAsBase(key, purpose string) {
+	if _, continued := r.importer.modelName(r); continued == "" && r.model.IsAdapter {
+		r.refuse(key, "the model is an adapter, which can be continued only with its own rank, alpha and targets; "+
+			"%s, merge it with gofsdp checkpoint export, and pass the result as --model", purpose)
+	}
+}
 
 func (r *Recipe) carryAdapters(a adapters) {
 	r.scopes = append(r.scopes, trainerkeys.LoRA)
-	if _, continued := r.importer.modelName(r); continued == "" && r.model.IsAdapter {
-		r.refuse(a.rankKey, "the model is an adapter, which can be continued only with its own rank, alpha and targets; "+
-			"for new adapters, merge it with gofsdp checkpoint export, and pass the result as --model")
-	}
+	r.rejectAdapterAsBase(a.rankKey, "for new adapters")
 	if r.model.IsAdapter { // it keeps its own rank, alpha and targets
 		if r.is(trainerkeys.SFT) {
 			r.differs("", "a continued adapter's own dropout is not used; set train.lora.dropout for it")

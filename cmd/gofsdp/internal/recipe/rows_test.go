@@ -62,6 +62,18 @@ func TestToolCallsInTextStayText(t *testing.T) {
 	}
 }
 
+func TestUnclosedToolCallStaysText(t *testing.T) {
+	testtier.Long(t)
+	enterFixture(t)
+	writeFile(t, "Qwen3-tiny/chat_template.jinja", toolTemplate)
+	const call = "<tool_call>\n{\"name\": \"tap\""
+	writeChats(t, "calls/train.jsonl", "messages", says("user", "Tap."), says("assistant", call))
+	got := expect(t, "trl sft --model_name_or_path Qwen3-tiny --dataset_name calls", onGPUs(1), "data.tool_text=keep")
+	if text := trainedText(t, got); !strings.Contains(text, call) {
+		t.Errorf("the import trains %q", text)
+	}
+}
+
 func TestOtherMasksAreNamed(t *testing.T) {
 	testtier.Long(t)
 	enterFixture(t)

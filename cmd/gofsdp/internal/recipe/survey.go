@@ -13,6 +13,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
@@ -119,9 +120,12 @@ func storedSize(patterns []string) (size int64) {
 	return size
 }
 
+// toolTag matches in JSON, which may escape angle brackets.
+var toolTag = lazyregexp.New(`tool_(call|response)(>|\\u003[eE])`)
+
 func (f *rowFacts) add(row gjson.Result) {
 	f.count++
-	f.tagged = f.tagged || strings.Contains(row.Raw, "/tool_call") || strings.Contains(row.Raw, "/tool_response") // JSON may escape < and >
+	f.tagged = f.tagged || toolTag.MatchString(row.Raw)
 	for shape, has := range findShapes(row) {
 		if has {
 			f.unusual[shape]++
