@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
-	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
 )
 
 func init() {
@@ -12,7 +11,7 @@ func init() {
 		ctx, stop := context.WithCancel(ctx)
 		defer stop()
 		settings.(Settings).eachImage(ctx, func(_ imageref.Root, source imageref.Source) {
-			if source.IsPath() && videofile.HasExtension(source.Name) {
+			if source.IsVideoFile {
 				found = true
 				stop()
 			}

@@ -185,8 +185,9 @@ func (x *decoder) locateVideo(root imageref.Root, v chat.Video) chat.Video {
 
 // listVideo shows the files of a video to onImage.
 func (p *pass) listVideo(root imageref.Root, v chat.Video) {
-	for _, name := range p.locateVideo(root, v).Paths() {
-		p.onImage(root, root.Strip(imageref.Source{Name: name}))
+	v = p.locateVideo(root, v)
+	for _, name := range v.Paths() {
+		p.onImage(root, root.Strip(imageref.Source{Name: name, IsVideoFile: v.Path != "" && !imageref.IsStill(name)}))
 	}
 }
 

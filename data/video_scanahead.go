@@ -30,7 +30,7 @@ func (p *pass) startScanAhead(f *file) *scanAhead {
 	s.Path = []string{f.path}
 	a.working.Go(func() {
 		s.eachImage(ctx, func(root imageref.Root, source imageref.Source) {
-			if !videofile.HasExtension(source.Name) {
+			if !source.IsVideoFile {
 				return
 			}
 			if path, err := root.Resolve(source.Name); err == nil && a.admit(ctx, path) {

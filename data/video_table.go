@@ -18,6 +18,7 @@ type VideoSettings struct {
 	MaxFrames   int     `yaml:"max_frames" default:"32" min:"2" max:"768" help:"Frames to take from a video file at most, evenly spaced. A list keeps all its frames."`
 	FrameTokens int     `yaml:"frame_tokens" default:"128" min:"1" help:"Tokens per pair of frames; larger frames are scaled down."`
 	Column      string  `yaml:"column" help:"Column or dotted path with each row's video or list of videos; a video is a file's path, with or without its extension, a folder of frames, or a list of frames' paths. Without <video> tags or video parts, they go before the first user message. Rows without it use the column videos or video, and only if a tag or part refers to it. Rows with other readable videos stop the run, unless this is none."`
+	Files       bool    `yaml:"files" resume:"free" default:"false" help:"The rows name video files, so deploy and submit install PyAV. They detect that in rows that they upload, but not in rows on S3, the Hub or a volume."`
 }
 
 // maxVideoFrames is the limit of qwen-vl-utils.

@@ -18,8 +18,9 @@ import (
 
 // Source is a path, a data URL, or the bytes in a table.
 type Source struct {
-	Name   string
-	Binary []byte
+	Name        string
+	Binary      []byte
+	IsVideoFile bool // the row gives it as a whole video, and not as a frame or an image
 }
 
 // IsPath reports whether the image is in a file of its own.

@@ -126,7 +126,7 @@ func (c *child) awaitStart() error {
 		return fmt.Errorf("%w, but python3 did not start the decoder (%q); repair it, and run: python3 -m pip install %s",
 			ErrNoDecoder, strings.TrimSpace(string(c.log.text)), Requirement)
 	} else if r.Problem != "" {
-		return fmt.Errorf("%w, but %s; run: %s", ErrNoDecoder, r.Problem, text.ShellJoin(r.Python, "-m", "pip", "install", Requirement))
+		return fmt.Errorf("%w, but %s; deploy installs it if data.videos.files is true, and elsewhere run: %s", ErrNoDecoder, r.Problem, text.ShellJoin(r.Python, "-m", "pip", "install", Requirement))
 	}
 	return nil
 }

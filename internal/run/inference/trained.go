@@ -159,7 +159,7 @@ func (in Input) ImageLimit(model train.Inference) int {
 // VideoSettings returns those that the flags set, with zeros for those of the model's training.
 func (in Input) VideoSettings() data.VideoSettings {
 	own := in.Rows.Videos
-	s := data.VideoSettings{Column: own.Column}
+	s := data.VideoSettings{Column: own.Column, Files: own.Files}
 	if in.isExplicit("data.videos.fps") {
 		s.FPS = own.FPS
 	}

@@ -28,7 +28,7 @@ func VideoLimits(t *data.ImageTable) (l pixels.VideoLimits, ok bool) {
 // model's training show that there are videos. Otherwise it returns 0.
 func VideoRoom(ctx context.Context, s data.Settings, trained pixels.VideoLimits) int {
 	const timestampTokens = 20 // with a tokenizer of single bytes
-	if s.Videos.Column == "" && trained.FrameTokens == 0 && !slices.ContainsFunc(s.ImagePaths(ctx), videofile.HasExtension) {
+	if s.Videos.Column == "" && !s.Videos.Files && trained.FrameTokens == 0 && !imageref.HasVideoFiles(ctx, s) {
 		if column, _ := s.FindVideoColumn(ctx); column == "" {
 			return 0
 		}

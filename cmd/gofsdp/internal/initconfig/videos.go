@@ -147,6 +147,7 @@ func (c *Config) describeVideos(d *data.Data) {
 		}
 	}
 	if files := d.Stats.VideoFiles; files > 0 {
+		c.set("data.videos.files", true, "a cluster gets PyAV to decode them")
 		c.set("data.videos.fps", s.FPS, "frames per second to take; fast motion needs more")
 		c.set("data.videos.max_frames", s.MaxFrames, "%d of %s reach this limit, and so get fewer frames per second", capped, text.Count(files, "file"))
 	} else {

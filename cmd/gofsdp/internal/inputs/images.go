@@ -23,13 +23,9 @@ func Images(cfg *config.Config, dir string) (names []string) {
 		if in.tag&imageDatasets == 0 {
 			continue
 		}
-		s := in.localRows(ctx, cfg, dir)
-		root := s.Images.Root
-		if filepath.IsAbs(root) || strings.Contains(root, "://") { // the nodes have them
+		s, hasLocalRoot := in.localRows(ctx, cfg, dir)
+		if !hasLocalRoot {
 			continue
-		}
-		if root != "" {
-			s.Images.Root = filepath.Join(dir, root)
 		}
 		for _, path := range s.ImagePaths(ctx) {
 			if name, err := filepath.Rel(dir, path); err == nil {
@@ -42,8 +38,8 @@ func Images(cfg *config.Config, dir string) (names []string) {
 	return slices.Compact(names)
 }
 
-// localRows returns the settings that read a Dataset's files in dir.
-func (in Input) localRows(ctx context.Context, cfg *config.Config, dir string) data.Settings {
+// localRows returns the settings that read a Dataset's files in dir, and whether its images are uploaded too.
+func (in Input) localRows(ctx context.Context, cfg *config.Config, dir string) (_ data.Settings, hasLocalRoot bool) {
 	var paths []string
 	for _, name := range in.Expand(dir) {
 		paths = append(paths, filepath.Join(dir, name))
@@ -53,7 +49,11 @@ func (in Input) localRows(ctx context.Context, cfg *config.Config, dir string) d
 		s = data.TaskRows{Path: paths, Prompt: task.Prompt, Answer: task.Answer}.Settings(ctx, cfg.Data)
 	}
 	s.Path = paths
-	return s
+	hasLocalRoot = !isOnNodes(s.Images.Root)
+	if hasLocalRoot && s.Images.Root != "" {
+		s.Images.Root = filepath.Join(dir, s.Images.Root)
+	}
+	return s, hasLocalRoot
 }
 
 // ImageColumn returns data.images.column as it applies to a Dataset.
@@ -61,10 +61,10 @@ func (in Input) ImageColumn() string { return in.rows.Images.Column }
 
 // HasRemoteRows reports whether a dataset of the config is not uploaded, so that Images cannot read it.
 func HasRemoteRows(cfg *config.Config) bool {
-	return slices.ContainsFunc(configkey.Values(cfg, imageDatasets), func(p string) bool {
-		return filepath.IsAbs(p) || strings.Contains(p, "://")
-	})
+	return slices.ContainsFunc(configkey.Values(cfg, imageDatasets), isOnNodes)
 }
+
+func isOnNodes(path string) bool { return filepath.IsAbs(path) || strings.Contains(path, "://") }
 
 // CheckVision rejects train.vision.train if this machine shows that the model has no vision encoder, or that no
 // training row has an image. Relative paths start at dir.

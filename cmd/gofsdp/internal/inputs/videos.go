@@ -25,13 +25,17 @@ func ListsPyAV(requirements []string) bool {
 	return slices.ContainsFunc(pydeps.ParsePackages(requirements), func(p pydeps.Package) bool { return p.Name == "av" })
 }
 
-// readsVideoFiles reads the rows that are uploaded. For others, it goes by data.videos.column.
+// readsVideoFiles reads the rows that are uploaded. For others, it goes by data.videos.files and data.videos.column.
 func readsVideoFiles(cfg *config.Config, dir string) bool {
-	if cfg.Data.Videos.Column != "" && HasRemoteRows(cfg) {
+	if v := cfg.Data.Videos; v.Files || v.Column != "" && v.Column != "none" && HasRemoteRows(cfg) {
 		return true
 	}
 	ctx := context.Background()
 	return slices.ContainsFunc(List(cfg, dir), func(in Input) bool {
-		return in.tag&imageDatasets != 0 && imageref.HasVideoFiles(ctx, in.localRows(ctx, cfg, dir))
+		if in.tag&imageDatasets == 0 {
+			return false
+		}
+		rows, _ := in.localRows(ctx, cfg, dir)
+		return imageref.HasVideoFiles(ctx, rows)
 	})
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/internal/testutil/testvideo"
 )
 
 // enterVideoFixture adds rows with lists of frames, which need no PyAV. The tiny model's token has 16 pixels.
@@ -57,4 +58,17 @@ func TestVideoKeys(t *testing.T) {
 	expectRefusal(t, "FPS=fast "+swift, onGPUs(1), `FPS is "fast"`)
 	expectRefusal(t, swift+"--model Qwen3-tiny", onGPUs(1), "the rows have videos, but")
 	expectRefusal(t, strings.Replace(swift, "clips", "sounds", 1), onGPUs(1), "have audio")
+}
+
+func TestPyAVInitRecordsVideoFiles(t *testing.T) {
+	testvideo.Need(t)
+	enterVideoFixture(t)
+	const swift = "ROOT_IMAGE_DIR=media swift sft --model Qwen3-VL-tiny --dataset "
+	expect(t, swift+"data/clips.jsonl", onGPUs(1), "data.videos.files=false")
+
+	frame := make([]byte, 16*16*3)
+	testvideo.Write(t, "media/a.mp4", 16, 16, 2, [][]byte{frame, frame, frame, frame})
+	question := object{"role": "user", "content": []object{{"type": "video", "video": "a.mp4"}}}
+	writeChats(t, "media/parts.jsonl", "messages", question, says("assistant", "Black."))
+	expect(t, swift+"media/parts.jsonl", onGPUs(1), "data.videos.files=true data.videos.column=")
 }

@@ -59,13 +59,14 @@ func withPackages(env ray.RuntimeEnv, entries []string) (ray.RuntimeEnv, error) 
 }
 
 // agentPackages returns the entries for withPackages. It leaves out PyAV if the job has it, or installs without pip.
-// It reads rows only for a job that may lack PyAV because of its rewards' wheels, or that has a column of videos.
+// It reads rows only for a job that may lack PyAV because of its rewards' wheels, or whose config announces videos.
 func agentPackages(env ray.RuntimeEnv, cfg *config.Config) []string {
 	entries := cfg.Train.GRPO.RewardPackages
 	pip, _ := env.Other["pip"].(map[string]any)
 	lines, _ := pip["packages"].([]any)
 	hasPyAV := slices.ContainsFunc(lines, func(line any) bool { return inputs.ListsPyAV([]string{fmt.Sprint(line)}) })
-	if hasPyAV || env.Other["conda"] != nil || env.Other["uv"] != nil || len(entries) == 0 && cfg.Data.Videos.Column == "" {
+	namesVideos := cfg.Data.Videos.Column != "" || cfg.Data.Videos.Files
+	if hasPyAV || env.Other["conda"] != nil || env.Other["uv"] != nil || len(entries) == 0 && !namesVideos {
 		return entries
 	}
 	return inputs.Packages(cfg, ".")

@@ -12,9 +12,15 @@ import (
 	"github.com/gofsdp/gofsdp/ray"
 )
 
+const clipNames = "0.png 1.png a.mp4 b.clip c.gif unused.mp4"
+
 func writeVideoRows(t *testing.T) {
 	for name, c := range map[string]struct{ question, fields string }{
 		"files":  {"<video>", `"videos": ["clips/a.mp4"]`},
+		"ids":    {"<video>", `"videos": ["clips/a"]`},
+		"odd":    {"<video>", `"videos": ["clips/b.clip"]`},
+		"gif":    {"<video>", `"videos": ["clips/c.gif"]`},
+		"folder": {"<video>", `"videos": ["clips"]`},
 		"plain":  {"Q", `"clip": "clips/a.mp4"`},
 		"lists":  {"<video>", `"videos": [["clips/0.png", "clips/1.png"]]`},
 		"stills": {"<image>", `"image": "clips/0.png", "source": "clips/a.mp4"`},
@@ -22,7 +28,9 @@ func writeVideoRows(t *testing.T) {
 		const row = `{"messages": [{"role": "user", "content": %q}, {"role": "assistant", "content": "A"}], %s}`
 		writeFile(t, "w/"+name+".jsonl", fmt.Appendf(nil, row, c.question, c.fields))
 	}
-	for _, name := range []string{"a.mp4", "unused.mp4", "0.png", "1.png"} {
+	writeFile(t, "w/parts.jsonl", []byte(`{"messages": [{"role": "user", "content": [{"type": "video", "video": "clips/b.clip"}]},`+
+		` {"role": "assistant", "content": "A"}]}`))
+	for _, name := range strings.Fields(clipNames) {
 		writeFile(t, "w/clips/"+name, nil)
 	}
 }
@@ -33,6 +41,15 @@ func TestJobWithVideoFilesInstallsDecoder(t *testing.T) {
 	const av, grpo = videofile.Requirement, " train.objective=grpo train.grpo.rewards=r.py:f train.grpo.reward_packages="
 	for words, want := range map[string]struct{ pip, uploads string }{
 		"data.path=files.jsonl":                                  {av, "a.mp4"},
+		"data.path=ids.jsonl":                                    {av, "a.mp4"},
+		"data.path=odd.jsonl":                                    {av, "b.clip"},
+		"data.path=gif.jsonl":                                    {av, "c.gif"},
+		"data.path=parts.jsonl":                                  {av, "b.clip"},
+		"data.path=folder.jsonl":                                 {"", "0.png 1.png"},
+		"data.path=folder.jsonl data.images.root=.":              {"", "0.png 1.png"},
+		"data.path=ids.jsonl data.images.root=s3://bucket/a":     {av, ""},
+		"data.path=/fsx/parts.jsonl data.videos.files=true":      {av, ""},
+		"data.path=s3://bucket/a.jsonl data.videos.column=none":  {},
 		"data.path=plain.jsonl":                                  {},
 		"data.path=plain.jsonl data.videos.column=clip":          {av, "a.mp4"},
 		"data.path=plain.jsonl train.task.path=files.jsonl":      {av, "a.mp4"},
@@ -52,7 +69,7 @@ func TestJobWithVideoFilesInstallsDecoder(t *testing.T) {
 			t.Fatalf("%s: %v", words, err)
 		}
 		pip, _ := spec.RuntimeEnv.Other["pip"].([]string)
-		uploads := slices.DeleteFunc(strings.Fields("0.png 1.png a.mp4 unused.mp4"), func(name string) bool { return !files.Contains("clips/" + name) })
+		uploads := slices.DeleteFunc(strings.Fields(clipNames), func(name string) bool { return !files.Contains("clips/" + name) })
 		if strings.Join(pip, " ") != want.pip || strings.Join(uploads, " ") != want.uploads {
 			t.Errorf("%s installs %q and uploads %q, want %q", words, pip, uploads, want)
 		}
@@ -64,6 +81,10 @@ func TestAgentsGetDecoder(t *testing.T) {
 	enterProject(t)
 	writeVideoRows(t)
 	cfg := request(t, "data.path=plain.jsonl data.videos.column=clip").Config
+	remote := request(t, "data.path=/fsx/parts.jsonl data.videos.files=true").Config
+	if got := agentPackages(ray.RuntimeEnv{}, remote); !slices.Equal(got, []string{videofile.Requirement}) {
+		t.Errorf("with data.videos.files, the agents install %q", got)
+	}
 	t.Chdir("w")
 	for given, want := range map[string]string{
 		`{}`:                                videofile.Requirement,
