@@ -20,7 +20,7 @@ func (r *registeredRank) chooseDefaults(ctx context.Context, work *train.Work) (
 	if len(r.spec.Kept) > 0 && r.start.Attempt == 0 {
 		r.printf("omitted keys keep the checkpoint's %s\n", defaults.Describe(r.spec.Kept))
 	}
-	if len(open.Defaults) == 0 {
+	if !open.HasChoices() {
 		return open, nil
 	}
 	choice, err := broadcast(r.rank, "defaults", func() (defaults.Choice, error) {
@@ -35,9 +35,9 @@ func (r *registeredRank) chooseDefaults(ctx context.Context, work *train.Work) (
 	}
 	if len(choice.Values) > 0 {
 		r.printf("derived %s\n", defaults.Describe(choice.Values))
-		for _, note := range choice.Notes {
-			r.printf("note: %s\n", note)
-		}
+	}
+	for _, note := range choice.Notes {
+		r.printf("note: %s\n", note)
 	}
 	cfg, open := open.WithDefaults(*r.cfg, choice)
 	r.cfg = &cfg

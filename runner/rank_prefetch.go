@@ -100,7 +100,7 @@ func (p *prefetcher) localInputs(cfg config.Config) (config.Config, error) {
 
 // assumeDefaults repeats rank 0's choice of the omitted keys, some of which change the tokens.
 func (p *prefetcher) assumeDefaults(ctx context.Context, cfg config.Config, open derive.Open) {
-	if len(open.Defaults) == 0 || cfg.Data.Tokenizer == data.TokenizerTrain {
+	if !open.HasChoices() || cfg.Data.Tokenizer == data.TokenizerTrain {
 		return
 	}
 	if local, err := p.localInputs(cfg); err == nil {

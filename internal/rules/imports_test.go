@@ -54,7 +54,7 @@ var parts = map[string]part{
 	"internal/planner/autoplan":    {[]string{"config", "internal/planner/predict", "internal/training/endpoint"}, "it chooses settings, and probes no hardware"},
 	"internal/planner/stepsize":    {[]string{"internal/planner/autoplan", "internal/training/learningrate", "internal/remote/store"}, "it sizes steps for init, plan and the run alike"},
 	"internal/planner/defaults":    {[]string{"internal/planner/stepsize"}, "it chooses values for init and the run alike, and runs no user code"},
-	"internal/planner/derive":      {[]string{"internal/planner/defaults"}, "it derives settings for the run, plan and deploy alike, and probes no hardware"},
+	"internal/planner/derive":      {[]string{"internal/planner/defaults", "internal/planner/trained"}, "it derives settings for the run, plan and deploy alike, and probes no hardware"},
 	"internal/planner/hardware":    {nil, "it is a file format and a table, and measures nothing"},
 	"internal/planner/predict":     {[]string{"fsdp", "internal/training/deal", "internal/training/paging", "internal/planner/hardware"}, "it prices plans, and knows neither configurations nor devices"},
 	"runner":                       {[]string{"internal/run/servingfiles", "internal/run/fallback", "internal/run/inference", "internal/run/selftest", "internal/planner/derive", "internal/run/backend", "internal/remote/fetch", "internal/run/trainstate", "runner/internal/metrics", "internal/run/provenance", "doctor", "internal/run/report", "internal/remote/mlflow", "internal/run/modelcard"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},

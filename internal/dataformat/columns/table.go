@@ -201,6 +201,29 @@ func (c *column) repeatsValues() bool {
 // Keys returns the sorted names of the columns that are not nested.
 func (t *Table) Keys() []string { return slices.Sorted(slices.Values(keysOf(t.sample))) }
 
+// MostRowsHave reports whether most rows of the sample have a string, at any depth, that matches. key is its name in its object.
+func (t *Table) MostRowsHave(matches func(key, text string) bool) bool {
+	var has func(key string, v gjson.Result) bool
+	has = func(key string, v gjson.Result) bool {
+		if v.Type != gjson.JSON {
+			return v.Type == gjson.String && matches(key, v.Str)
+		}
+		for name, member := range v.ForEach {
+			if has(name.Str, member) {
+				return true
+			}
+		}
+		return false
+	}
+	n := 0
+	for _, row := range t.sample {
+		if has("", row) {
+			n++
+		}
+	}
+	return 2*n > len(t.sample)
+}
+
 // HasOneRow reports whether the table has a single row.
 func (t *Table) HasOneRow() bool { return len(t.sample) == 1 }
 

@@ -18,7 +18,7 @@ type Instruction struct{ Before, After string }
 func InstructionOf(source string) Instruction {
 	const probe = "GOFSDP-PROBE"
 	t, err := columns.Compile(source)
-	if err != nil || t.UsesFilter(columns.ChatFilter) || !t.ReadsVariable() {
+	if err != nil || !t.ReadsVariable() {
 		return Instruction{}
 	}
 	cells := map[string]string{}
@@ -27,8 +27,16 @@ func InstructionOf(source string) Instruction {
 	}
 	row, _ := json.Marshal(cells) // strings always encode
 	text, err := t.RenderRow(rows.FromJSON(string(row)))
+	isChat := t.UsesFilter(columns.ChatFilter)
+	if isChat { // the texts before a column's messages start the first user message
+		var messages []struct{ Content string }
+		if json.Unmarshal([]byte(text), &messages) != nil || len(messages) != 1 || !strings.Contains(messages[0].Content, probe) {
+			return Instruction{}
+		}
+		text = messages[0].Content
+	}
 	before, after, found := strings.Cut(text, probe)
-	if err == nil && found && !strings.Contains(after, probe) && !strings.Contains(source, "{%") {
+	if err == nil && found && !isChat && !strings.Contains(after, probe) && !strings.Contains(source, "{%") {
 		return Instruction{before, after}
 	} else if !found {
 		before, _, _ = strings.Cut(source, "{")
@@ -68,13 +76,19 @@ func (i Instruction) Apply(input string) string {
 	return input
 }
 
-// Template returns the data.template.prompt that puts the instruction around a column.
-func (i Instruction) Template(column string) string {
+// Around returns the data.template.prompt that puts the instruction around the text of another.
+func (i Instruction) Around(template string) string {
 	literal := func(text string, isLast bool) string {
 		if strings.ContainsAny(text, "{\r\\") || isLast && strings.HasSuffix(text, "\n") {
 			return "{{ " + strconv.Quote(text) + " }}"
 		}
 		return text
 	}
-	return literal(i.Before, false) + "{{ " + column + " }}" + literal(i.After, true)
+	return literal(i.Before, false) + template + literal(i.After, true)
+}
+
+// IsIn reports whether most rows have the words of the instruction already.
+func (i Instruction) IsIn(t *columns.Table) bool {
+	before, after := strings.TrimSpace(i.Before), strings.TrimSpace(i.After)
+	return !i.IsZero() && t.MostRowsHave(func(_, text string) bool { return strings.Contains(text, before) && strings.Contains(text, after) })
 }

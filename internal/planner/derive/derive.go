@@ -1,6 +1,7 @@
 // Package derive owns the settings that a configuration leaves to its run. An omitted key takes the
-// checkpoint's value (Open.Keep), or else the one that init would choose (Open.Choose). Settings then derives
-// the data types that are auto and the keys of train.examples_per_step, and package autoplan searches for
+// checkpoint's value (Open.Keep), or else the one that init would choose (Open.Choose), which for a later stage
+// may be that of the model's training. Settings then derives the
+// data types that are auto and the keys of train.examples_per_step, and package autoplan searches for
 // those of strategy: auto. The runner, plan and deploy all follow this order. File records the values.
 package derive
 
@@ -19,12 +20,14 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/internal/planner/trained"
 )
 
 // Open lists the settings that a configuration leaves out.
 type Open struct {
 	Given    map[string]config.Source // the keys that have a value
 	Complete bool                     // the configuration was built in Go, where a default may be meant
+	Inherits []string                 // taken from the training of the model, if that had them
 	Defaults []string                 // left to package defaults
 	Omitted  stepsize.Keys            // derived from train.examples_per_step
 	Free     predict.Setting          // chosen by the search for a plan
@@ -44,8 +47,14 @@ func findOpen(cfg config.Config, given map[string]config.Source, complete bool) 
 	o.Defaults = slices.DeleteFunc(cfg.Omitted(given), func(key string) bool {
 		return complete && (key != "train.lr" || cfg.Train.Objective == "sft") || key != stepsize.LengthKey && o.Omitted.Has(key)
 	})
+	if !complete {
+		o.Inherits = trained.OpenKeys(cfg, given)
+	}
 	return o
 }
+
+// HasChoices reports whether Choose has any key to choose.
+func (o Open) HasChoices() bool { return len(o.Inherits)+len(o.Defaults) > 0 }
 
 // WithKept returns the configuration and its open settings after the result of Keep.
 func (o Open) WithKept(cfg config.Config, kept map[string]string) (config.Config, Open) {
@@ -53,14 +62,36 @@ func (o Open) WithKept(cfg config.Config, kept map[string]string) (config.Config
 	return cfg, findOpen(cfg, o.givenWith(kept, "the checkpoint"), o.Complete)
 }
 
-// Choose returns the values that init would give to o.Defaults. local is cfg with the model and all paths
-// on this machine; the weights are not needed. log, which may be nil, gets only progress.
+// Choose returns the values that init would give to o.Inherits and o.Defaults. local is cfg with the model
+// and all paths on this machine; the weights are not needed. log, which may be nil, gets only progress.
 func (o Open) Choose(ctx context.Context, cfg, local config.Config, log func(string, ...any)) (defaults.Choice, error) {
+	ctx = progress.WithLog(ctx, log)
+	var stage trained.Stage
+	var err error
+	if len(o.Inherits) > 0 {
+		if stage, err = trained.Load(ctx, cfg.Model, local.Model).Inherit(ctx, local, o.Inherits); err != nil {
+			return defaults.Choice{}, err
+		}
+	}
+	choice, err := o.chooseDefaults(ctx, cfg.With(stage.Values), local.With(stage.Values), stage.Values)
+	if err != nil {
+		return choice, err
+	}
+	for key, value := range stage.Values {
+		choice.Values[key], choice.Reasons[key] = value, trained.Reason
+	}
+	if stage.LacksInstruction {
+		choice.Notes = append(choice.Notes, trained.InstructionNote)
+	}
+	return choice, nil
+}
+
+func (o Open) chooseDefaults(ctx context.Context, cfg, local config.Config, inherited map[string]string) (defaults.Choice, error) {
 	if len(o.Defaults) == 0 {
-		return defaults.Choice{}, nil
+		return defaults.Choice{Values: map[string]string{}, Reasons: map[string]string{}}, nil
 	}
 	fixed := map[string]bool{}
-	for key := range o.Given {
+	for key := range o.givenWith(inherited, "the model") {
 		fixed[key] = true
 	}
 	if o.Complete {
@@ -68,13 +99,13 @@ func (o Open) Choose(ctx context.Context, cfg, local config.Config, log func(str
 			fixed[key] = !slices.Contains(o.Defaults, key)
 		}
 	}
-	return defaults.Choose(progress.WithLog(ctx, log), defaults.Run{Config: cfg, Local: local, Fixed: fixed, Omitted: o.Defaults})
+	return defaults.Choose(ctx, defaults.Run{Config: cfg, Local: local, Fixed: fixed, Omitted: o.Defaults})
 }
 
 // WithDefaults returns the configuration and its open settings after the result of Choose.
 func (o Open) WithDefaults(cfg config.Config, c defaults.Choice) (config.Config, Open) {
 	cfg = cfg.With(c.Values)
-	o.Given, o.Defaults = o.givenWith(c.Values, "the run"), nil
+	o.Given, o.Inherits, o.Defaults = o.givenWith(c.Values, "the run"), nil, nil
 	o.Omitted = stepsize.Omitted(cfg, o.Given)
 	return cfg, o
 }
@@ -127,7 +158,7 @@ type Request struct {
 // Values are the derived values that a run records and keeps when it restarts.
 type Values struct {
 	Precision, ReduceDType string           `json:",omitempty"` // "" unless the configuration has auto
-	Defaults               *defaults.Choice `json:",omitempty"` // of Open.Defaults
+	Defaults               *defaults.Choice `json:",omitempty"` // of Open.Inherits and Open.Defaults
 	Steps                  stepsize.Values  `json:",omitempty"` // of Open.Omitted
 }
 

@@ -2,6 +2,7 @@ package derive
 
 import (
 	"maps"
+	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
@@ -29,7 +30,7 @@ func NewFile(cfg config.Config, sources map[string]config.Source, open Open) *Fi
 	for _, key := range autoplan.OpenIfAbsent(open.Free) {
 		f.notes[key] = config.Note{Unset: true, Comment: "is left to strategy: auto"}
 	}
-	for _, key := range open.Defaults {
+	for _, key := range slices.Concat(open.Inherits, open.Defaults) {
 		f.notes[key] = leftToRun
 	}
 	for _, key := range open.Omitted {

@@ -139,7 +139,7 @@ func (o Open) Keep(cfg config.Config, saved map[string]string) map[string]string
 		case !isKey || isSet || MayChange(&cfg, key) || strings.Contains(value, redact.Mark):
 		case rules[key] == configkey.Content || slices.ContainsFunc(code, func(in configkey.Input) bool { return in.Key == key }):
 		case o.Complete && isSaved && !slices.Contains(o.Defaults, key): // a program has set the default, for all we know
-		case unusedValues[key] == value:
+		case value != "" && unusedValues[key] == value:
 		case strings.HasPrefix(now, "["):
 			kept[key] = "[" + strings.Join(strings.Fields(strings.Trim(value, "[]")), ", ") + "]"
 		default:

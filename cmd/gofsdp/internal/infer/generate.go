@@ -107,7 +107,7 @@ func (c *GenerateFlags) job(a Console, tokens *int, alone bool) (j inferenceJob,
 		if *c.Instruction != "" {
 			instruction.Before = *c.Instruction + "\n\n"
 		}
-		j.flags = append(j.flags, assignment{"--instruction", trained.PromptKey + "=" + instruction.Template("prompt")})
+		j.flags = append(j.flags, assignment{"--instruction", trained.PromptKey + "=" + instruction.Around("{{ prompt }}")})
 	}
 	c.addCode(&j, nil)
 	if alone {

@@ -18,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
+	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
@@ -105,7 +106,8 @@ func (c *Config) checkColumnFlags() error {
 		{"--image-column", n.Image != "", "images.column"},
 	} {
 		for key := range strings.FieldsSeq(f.keys) {
-			if f.given && c.fixed["data."+key] {
+			onlyStopsInheritance := "data."+key == trained.PromptKey && c.cfg.Data.Template.Prompt == ""
+			if f.given && c.fixed["data."+key] && !onlyStopsInheritance {
 				return fmt.Errorf("%s: cannot be combined with --set data.%s; leave out one of them", f.flag, key)
 			}
 		}
@@ -138,7 +140,6 @@ func (c *Config) checkColumnFlags() error {
 // Datasets that need different values become sources.
 func (c *Config) chooseColumns(ctx context.Context, r *defaults.Reader) error {
 	r.Settings = imagefeed.Enable(r.Settings, r.Model.Source)
-	c.keepVideoLimits(r)
 	sets, err := c.readSets(ctx, r)
 	if err != nil {
 		return err
@@ -250,8 +251,9 @@ func (c *Config) sheetError(ctx context.Context, set *rowSet) error {
 // writeColumns puts the decisions about a dataset into the configuration and into r.
 func (c *Config) writeColumns(ctx context.Context, r *defaults.Reader, set *rowSet) error {
 	var m columns.Mapping
+	var hasInstruction bool
 	if set.names.ShapesText() {
-		m = set.table.Map(set.names, columns.Use{Plain: !c.makesChats(ctx, r), Rewards: c.cfg.Train.Generates()})
+		m, hasInstruction = c.mapColumns(set, columns.Use{Plain: !c.makesChats(ctx, r), Rewards: c.cfg.Train.Generates()})
 	}
 	if m.Err != nil {
 		return exit.User(m.Err)
@@ -260,7 +262,9 @@ func (c *Config) writeColumns(ctx context.Context, r *defaults.Reader, set *rowS
 	prompt := "not trained on"
 	answerKey := "template.completion"
 	answer := "what the model learns to write"
-	if set.names.Instruction != c.options.Columns.Instruction {
+	if hasInstruction {
+		prompt = "not trained on; has the instruction of the model's training"
+	} else if set.names.Instruction != c.options.Columns.Instruction {
 		prompt = "the rows have no question; write the one that the model will be asked, or repeat init with --instruction"
 	}
 	if m.Rejected != "" {

@@ -23,6 +23,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/training/hidden"
@@ -42,6 +43,9 @@ type Config struct {
 	*defaults.Chooser // shares the four fields above
 
 	imported *imported // nil without a recipe
+
+	earlier         trained.Model // how the model was trained
+	addsInstruction bool          // mapColumns adds its instruction to the prompts
 
 	todo        []string // what the user must fill in before training
 	undecided   error    // the todo about the columns, if there is one
@@ -106,7 +110,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 			return nil, err
 		}
 	}
-	c.Model = m
+	c.Model, c.earlier = m, trained.Load(ctx, m.Name, m.Local)
 	c.describeModel(m)
 	if err := c.chooseVision(m); err != nil {
 		return nil, exit.User(err)
@@ -139,6 +143,9 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 		if err := c.useLoRA(asked); err != nil {
 			return nil, err
 		}
+	}
+	if err := c.inheritDropout(ctx); err != nil {
+		return nil, err
 	}
 	if err := c.checkParts(); err != nil {
 		return nil, exit.User(err)

@@ -60,7 +60,7 @@ func (c *Config) findRows(ctx context.Context, log func(string, ...any)) error {
 	if err := fetch.Data(ctx, &c.Reader.Settings, nil, log); err != nil {
 		return err
 	}
-	if err := c.chooseColumns(ctx, c.Reader); err != nil {
+	if err := c.chooseRowKeys(ctx); err != nil {
 		return err
 	}
 	c.FirstReading()

@@ -13,29 +13,11 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
-	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
 const videoColumnKey = "data.videos.column"
-
-// keepVideoLimits starts from the limits with which the model was trained on videos, if it was.
-func (c *Config) keepVideoLimits(r *defaults.Reader) {
-	if r.Model.Tokenizer == nil {
-		return
-	}
-	record, _ := rowrecord.Read(r.Model.Tokenizer.Dir())
-	trained := record.Videos
-	if trained.FrameTokens == 0 {
-		return
-	}
-	const reason = "as in the model's training"
-	c.set("data.videos.fps", trained.FPS, reason)
-	c.set("data.videos.max_frames", trained.MaxFrames, reason)
-	c.set("data.videos.frame_tokens", trained.FrameTokens, reason)
-	r.Settings.Videos = c.cfg.Data.Videos
-}
 
 // findMedia finds the columns of a dataset's images and videos. Without images, set.names.Image is the column of
 // videos, since both have one role in the guesses about the other columns.

@@ -25,12 +25,12 @@ func HubDatasets(ctx context.Context, cfg *config.Config) ([]fetch.Download, err
 	return all, err
 }
 
-// RunFiles returns the files in dir from which an inference job learns how its model was trained:
+// RunFiles returns the files in dir from which an inference job or a later stage learns how its model was trained:
 // those of the run directory that holds the model, if there is one.
 func RunFiles(cfg *config.Config, dir string) []string {
 	run := path.Dir(path.Clean(filepath.ToSlash(cfg.Model)))
 	files := []string{path.Join(run, "config.yaml"), path.Join(run, "run.json")}
-	if !cfg.Train.Infers() || !filepath.IsLocal(cfg.Model) || !exists(dir, files[0]) || !exists(dir, files[1]) {
+	if !filepath.IsLocal(cfg.Model) || !exists(dir, files[0]) || !exists(dir, files[1]) {
 		return nil
 	}
 	return files

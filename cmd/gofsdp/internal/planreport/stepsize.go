@@ -23,7 +23,7 @@ type Deriver func(context.Context, autoplan.Problem, stepsize.Keys) (stepsize.Ch
 
 // chooseDefaults gives the omitted keys their values if this machine can read the data, and stand-ins otherwise.
 func (r *Report) chooseDefaults(ctx context.Context) (err error) {
-	if len(r.open.Defaults) == 0 {
+	if !r.open.HasChoices() {
 		return nil
 	}
 	ctx, found := r.findData(ctx)

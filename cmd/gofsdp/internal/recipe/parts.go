@@ -43,10 +43,7 @@ func (r *Recipe) rejectAdapterAsBase(key, purpose string) {
 func (r *Recipe) carryAdapters(a adapters) {
 	r.scopes = append(r.scopes, trainerkeys.LoRA)
 	r.rejectAdapterAsBase(a.rankKey, "for new adapters")
-	if r.model.IsAdapter { // it keeps its own rank, alpha and targets
-		if r.is(trainerkeys.SFT) {
-			r.differs("", "a continued adapter's own dropout is not used; set train.lora.dropout for it")
-		}
+	if r.model.IsAdapter { // it keeps its own rank, alpha, targets and dropout
 		return
 	}
 	rank := r.positive(a.rankKey)

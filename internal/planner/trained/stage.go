@@ -1,0 +1,142 @@
+package trained
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+)
+
+// Reason explains an inherited value.
+const Reason = "as in the model's training"
+
+// DropoutKey is the one inherited key that depends on the stage's objective and adapters.
+const DropoutKey = "train.lora.dropout"
+
+const (
+	chatKey       = "data.template.chat"
+	completionKey = "data.template.completion"
+	chosenKey     = "data.template.chosen"
+	rejectedKey   = "data.template.rejected"
+	eachKey       = "data.template.each"
+	minTokensKey  = "data.images.min_tokens"
+	maxTokensKey  = "data.images.max_tokens"
+)
+
+// stageKeys are the keys that a later stage can inherit. The thinking mode, stop tokens and
+// hidden tokens need none, because each export passes them on in its own files.
+var stageKeys = []string{
+	SystemKey, PromptKey, completionKey, chosenKey, rejectedKey, eachKey, chatKey, DropoutKey,
+	maxTokensKey, minTokensKey, "data.videos.fps", "data.videos.max_frames", "data.videos.frame_tokens",
+}
+
+// OpenKeys returns the keys that the run of cfg may inherit. given is the result of config.Config.Given.
+func OpenKeys(cfg config.Config, given map[string]config.Source) []string {
+	if cfg.Data.Random() || cfg.Train.Infers() || cfg.Train.Weights == "fresh" {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(stageKeys), func(key string) bool { return given[key] != config.Source{} })
+}
+
+// Stage is what a run that starts from a model takes from its training.
+type Stage struct {
+	Values map[string]string // by key, in the syntax of --set
+	// LacksInstruction is set if the rows do not have the model's instruction, and Values could not give it to them.
+	LacksInstruction bool
+}
+
+// InstructionNote explains Stage.LacksInstruction.
+const InstructionNote = "the model was trained with an instruction that these rows lack, and they are trained as they are; " +
+	"to keep it, add it to the rows or to " + PromptKey
+
+// Inherit returns the values of the open keys for a later stage, whose paths in cfg are local. With an empty
+// train.objective, the rows decide between examples and pairs. It fails if the stage needs a prompt of training that is not known.
+func (m Model) Inherit(ctx context.Context, cfg config.Config, open []string) (s Stage, _ error) {
+	s.Values = m.mediaLimits(cfg.Data, open)
+	if p := m.dropout(cfg); p > 0 && cfg.Train.Objective == "sft" {
+		s.Values[DropoutKey] = fmt.Sprint(p)
+	}
+	isPromptKey := func(key string) bool { return key == SystemKey || key == PromptKey || key == chatKey }
+	if (m.Recorded || m.Run != nil) && slices.ContainsFunc(open, isPromptKey) {
+		if err := m.inheritPrompts(ctx, &s, cfg, open); err != nil {
+			return Stage{}, exit.User(err)
+		}
+	}
+	maps.DeleteFunc(s.Values, func(key, _ string) bool { return !slices.Contains(open, key) })
+	return s, nil
+}
+
+func (m Model) mediaLimits(own data.Settings, open []string) map[string]string {
+	least, most := m.ImageMinTokens, m.ImageTokens
+	if !slices.Contains(open, maxTokensKey) { // an inherited limit yields to the one that is set
+		least = min(least, own.Images.MaxTokens)
+	} else if most > 0 {
+		most = max(most, own.Images.MinTokens)
+	}
+	values := map[string]string{}
+	for key, value := range map[string]int{
+		maxTokensKey: most, minTokensKey: least, "data.videos.max_frames": m.Videos.MaxFrames, "data.videos.frame_tokens": m.Videos.FrameTokens,
+	} {
+		if value > 0 {
+			values[key] = fmt.Sprint(value)
+		}
+	}
+	if m.Videos.FPS > 0 {
+		values["data.videos.fps"] = fmt.Sprint(m.Videos.FPS)
+	}
+	return values
+}
+
+// dropout returns that of the adapter which the stage continues, or which was merged into the base of its new one.
+func (m Model) dropout(cfg config.Config) float64 {
+	switch {
+	case m.Adapter != nil:
+		return m.Adapter.Dropout()
+	case m.Run != nil && cfg.Train.LoRA.Rank > 0:
+		return m.Run.Train.LoRA.Dropout
+	}
+	return 0
+}
+
+// inheritPrompts adds the templates, the system prompt and the chat format.
+func (m Model) inheritPrompts(ctx context.Context, s *Stage, cfg config.Config, open []string) error {
+	datasets := slices.DeleteFunc(readDatasets(ctx, cfg), (*dataset).isRendered)
+	templates := map[string]string{}
+	if slices.Contains(open, PromptKey) {
+		templates = m.sharedTemplates(datasets)
+	}
+	if len(templates) == 0 {
+		datasets = slices.DeleteFunc(datasets, func(d *dataset) bool { return d.isPlainText(ctx) })
+	}
+	if len(datasets) == 0 {
+		return nil
+	}
+	maps.Copy(s.Values, templates)
+	if slices.Contains(open, PromptKey) && slices.ContainsFunc(datasets, (*dataset).choosesPrompt) {
+		if m.Lacks(PromptKey) {
+			return m.LackError(PromptKey, "--set "+PromptKey+"=")
+		}
+		s.LacksInstruction = len(templates) == 0 && slices.ContainsFunc(datasets, m.needsInstruction)
+	}
+
+	asksForPlain := !slices.Contains(open, chatKey) && !cfg.Data.Template.Chat && m.Run != nil && m.Run.Data.Template.Chat
+	switch {
+	case !slices.Contains(open, SystemKey) || asksForPlain: // a system prompt would make chats of its rows
+	case !m.Lacks(SystemKey):
+		if m.System != "" {
+			s.Values[SystemKey] = m.System
+		}
+	case slices.ContainsFunc(datasets, (*dataset).lacksSystem):
+		return m.LackError(SystemKey, "--set "+SystemKey+"=")
+	}
+	// Without this value, prompts with answers become chats.
+	g := cfg.Train.GRPO
+	if needsChats := cfg.Data.ChatTemplate+g.EnvironmentFactory+g.Episode != "" || len(g.Tools) > 0; m.Plain && !m.Chat && !needsChats {
+		s.Values[chatKey] = "false"
+	}
+	return nil
+}

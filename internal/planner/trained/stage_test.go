@@ -1,0 +1,30 @@
+package trained
+
+import (
+	"maps"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+)
+
+func TestInheritedMediaLimitsYieldToGivenOnes(t *testing.T) {
+	var m Model
+	m.Media = rowrecord.Media{ImageTokens: 64, ImageMinTokens: 16, Videos: pixels.VideoLimits{FPS: 0.5, MaxFrames: 8, FrameTokens: 32}}
+	for given, want := range map[string]map[string]string{
+		"data.videos.fps=2":         {maxTokensKey: "64", minTokensKey: "16"},
+		"data.images.max_tokens=4":  {minTokensKey: "4", "data.videos.fps": "0.5"},
+		"data.images.min_tokens=99": {maxTokensKey: "99", "data.videos.fps": "0.5"},
+	} {
+		var cfg config.Config
+		b := config.Bind(&cfg)
+		b.Set("data.path=[rows.jsonl]")
+		b.Set(given)
+		want["data.videos.max_frames"], want["data.videos.frame_tokens"] = "8", "32"
+		stage, err := m.Inherit(t.Context(), cfg, OpenKeys(cfg, cfg.Given(b.Sources())))
+		if err != nil || !maps.Equal(stage.Values, want) {
+			t.Errorf("with %s: got %v and error %v, want %v", given, stage.Values, err, want)
+		}
+	}
+}

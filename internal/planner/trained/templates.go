@@ -1,0 +1,200 @@
+package trained
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// dataset is data.path or one of data.sources, in a later stage.
+type dataset struct {
+	settings data.Settings
+	train    train.Settings
+	table    *columns.Table // nil if it has no rows
+}
+
+func readDatasets(ctx context.Context, cfg config.Config) (datasets []*dataset) {
+	for i := range max(len(cfg.Data.Sources), 1) {
+		s := cfg.Data
+		if len(s.Sources) > 0 {
+			s = s.OfSource(i)
+		}
+		table := columns.NewTable(s.RawRows(ctx), func(column string) []string { return s.ClassNames(ctx, column) })
+		datasets = append(datasets, &dataset{s, cfg.Train, table})
+	}
+	return datasets
+}
+
+// turnStart is how a chat template begins a turn.
+var turnStart = lazyregexp.New(`^\s*(<\|\w+\|>)+(system|user)\b`)
+
+// isRendered reports whether the prompts have been through a chat template, as those that generate --input writes.
+func (d *dataset) isRendered() bool {
+	if d.table == nil || !d.choosesPrompt() {
+		return false
+	}
+	return columns.LayoutNamed(columns.GeneratedRows).IsMarkedIn(d.table.Keys()) ||
+		d.table.MostRowsHave(func(key, text string) bool { return key == "prompt" && turnStart.MatchString(text) })
+}
+
+// isPlainText reports whether the rows are documents, which have no prompts.
+func (d *dataset) isPlainText(ctx context.Context) bool {
+	s := d.settings
+	s.System = "probe" // which a reading of plain text drops
+	return d.table == nil || s.ReadingOf(ctx, s.Path, s.Format, !d.train.Generates()).Settings.System == ""
+}
+
+func (d *dataset) choosesPrompt() bool {
+	return d.settings.Template.Prompt+d.settings.Template.Text == ""
+}
+
+func (d *dataset) lacksSystem() bool {
+	return d.settings.System == "" && !d.table.MostRowsHave(func(key, text string) bool {
+		return key == "system" && text != "" || (key == "role" || key == "from") && text == "system"
+	})
+}
+
+// needsInstruction reports whether the model has an instruction that neither the rows nor their template has.
+func (m Model) needsInstruction(d *dataset) bool {
+	return d.choosesPrompt() && !m.Instruction.IsZero() && !m.Instruction.IsIn(d.table)
+}
+
+// sharedTemplates returns the templates that all datasets get, or none if they differ.
+func (m Model) sharedTemplates(datasets []*dataset) (shared map[string]string) {
+	for i, d := range datasets {
+		own := m.templates(d)
+		if i > 0 && !maps.Equal(own, shared) {
+			return nil
+		}
+		shared = own
+	}
+	return shared
+}
+
+// templates returns those that give the rows the prompts of training, or nil. They are the run's own if the
+// rows have their columns. Otherwise, they add the instruction to the prompt of a built-in layout.
+func (m Model) templates(d *dataset) map[string]string {
+	own := d.settings
+	if m.Run == nil || d.table == nil || !d.choosesPrompt() || own.Template.Each != "" || m.Instruction.IsIn(d.table) ||
+		own.Rows != data.FormatAuto && own.Rows != columns.PreferenceRows {
+		return nil
+	}
+	earlier, names := m.Run.Data.Template, d.layout()
+	use := columns.Use{Rewards: d.train.Generates()}
+	mapping := d.table.Map(columns.Names{Answers: names.Answers, Rejected: names.Rejected}, use)
+	values := map[string]string{}
+	switch {
+	case d.hasColumns(earlier.Prompt) && reads(earlier.Prompt, names.Prompt) && (isChat(earlier.Prompt) || !d.holdsChats(names.Prompt)):
+		values[PromptKey], values[eachKey] = earlier.Prompt, earlier.Each
+	case names.Prompt != nil && m.needsInstruction(d):
+		var ok bool
+		if mapping, ok = m.MapWithInstruction(d.table, names, use); !ok {
+			return nil
+		}
+		values[PromptKey], earlier = mapping.Prompt, data.Template{}
+	default:
+		return nil
+	}
+	// A worked solution and a short answer serve different objectives.
+	keepsAnswer := m.Run.Train.Generates() == d.train.Generates() || reads(earlier.Completion, names.Answers)
+	switch {
+	case own.Template.Completion+own.Template.Chosen != "":
+	case d.mayHavePairs() && d.hasColumns(earlier.Chosen) && d.hasColumns(earlier.Rejected):
+		values[chosenKey], values[rejectedKey] = earlier.Chosen, earlier.Rejected
+	case mapping.Rejected != "":
+		values[chosenKey], values[rejectedKey] = m.separated(mapping.Answer), m.separated(mapping.Rejected)
+	case d.train.Objective == "dpo":
+		return nil
+	case keepsAnswer && d.hasColumns(earlier.Completion):
+		values[completionKey] = earlier.Completion
+	case mapping.Answer != "":
+		values[completionKey] = m.separated(mapping.Answer)
+	case !d.train.Generates():
+		return nil
+	}
+	maps.DeleteFunc(values, func(_, value string) bool { return value == "" })
+	return values
+}
+
+// MapWithInstruction is Table.Map with the model's instruction in the prompt. ok is false if the prompt cannot hold it.
+func (m Model) MapWithInstruction(t *columns.Table, names columns.Names, use columns.Use) (mapping columns.Mapping, ok bool) {
+	paragraph, isParagraph := strings.CutSuffix(m.Instruction.Before, "\n\n")
+	if isParagraph = isParagraph && m.Instruction.After == ""; isParagraph {
+		names.Instruction = paragraph
+	}
+	use.Plain = false // the instruction has any cue for the answer
+	if mapping = t.Map(names, use); mapping.Err != nil || mapping.Prompt == "" || !isParagraph && isChat(mapping.Prompt) {
+		return mapping, false
+	}
+	if !isParagraph {
+		mapping.Prompt = m.Instruction.Around(mapping.Prompt)
+	}
+	mapping.Answer, mapping.Rejected = m.separated(mapping.Answer), m.separated(mapping.Rejected)
+	return mapping, true
+}
+
+// separated starts the template of an answer with a space if that of training does, as after the cue of a plain prompt.
+func (m Model) separated(answer string) string {
+	if t := m.Run.Data.Template; answer != "" && answer[0] != ' ' && strings.HasPrefix(t.Completion+t.Chosen, " ") {
+		return " " + answer
+	}
+	return answer
+}
+
+func (d *dataset) mayHavePairs() bool { return d.train.Objective == "" || d.train.Objective == "dpo" }
+
+// layout returns the columns that the stage would read without templates.
+func (d *dataset) layout() (names columns.Names) {
+	if d.train.Generates() {
+		g := d.table.Guess(names, true)
+		if g.OwnPrompt {
+			names.Prompt = d.table.PromptOf(g.Question)
+		}
+		if g.OwnAnswer {
+			names.Answers = g.Answers
+		}
+		return names
+	}
+	layouts := columns.Layouts
+	if d.mayHavePairs() {
+		layouts = slices.Concat(columns.PairLayouts, layouts)
+	}
+	_, names, _ = d.table.Layout(layouts)
+	return names
+}
+
+// hasColumns reports whether a template reads columns, and the rows have all of them.
+func (d *dataset) hasColumns(template string) bool {
+	paths := columns.PathsIn(template)
+	return len(paths) > 0 && !slices.ContainsFunc(paths, func(path string) bool { return !d.table.Has(path) && !d.table.Has(topColumn(path)) })
+}
+
+// holdsChats reports whether the columns of a prompt have messages, or their settings.
+func (d *dataset) holdsChats(prompt []string) bool {
+	return prompt != nil && isChat(d.table.Map(columns.Names{Prompt: prompt}, columns.Use{Rewards: true}).Prompt)
+}
+
+// reads reports whether a template reads all of the columns.
+func reads(template string, names []string) bool {
+	paths := columns.PathsIn(template)
+	return !slices.ContainsFunc(names, func(name string) bool {
+		return !slices.ContainsFunc(paths, func(path string) bool { return topColumn(path) == topColumn(name) })
+	})
+}
+
+func topColumn(path string) string {
+	column, _, _ := strings.Cut(path, ".")
+	return column
+}
+
+func isChat(template string) bool {
+	t, err := columns.Compile(template)
+	return err == nil && t.UsesFilter(columns.ChatFilter)
+}
