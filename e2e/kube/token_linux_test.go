@@ -42,7 +42,7 @@ func (s *suite) token(t *testing.T) {
 		zip := s.serve(t, http.FileServer(http.Dir(s.laptop.Path("/root/www")))) + "/job.zip"
 		s.apply(t, "applied", "--package "+zip+oneRank+` --set "run.note=$AWKWARD <é>"`)
 		s.expectClosed(t, s.awaitEnd(t, "applied", rayv1.JobStatusSucceeded))
-		s.run(t, "gofsdp deploy fetch applied -o ~/runs; test -s ~/runs/applied-*/model/model.safetensors; kubectl delete -f ~/job.yaml")
+		s.run(t, "gofsdp deploy fetch applied -o ~/runs; test -s ~/runs/applied-*/model/model.safetensors; kubectl delete --ignore-not-found -f ~/job.yaml")
 		s.awaitNoPods(t, "applied")
 	})
 }
