@@ -280,22 +280,41 @@ func TestPyAVRefusesPreallocatedDownloads(t *testing.T) {
 	}
 }
 
-// After such a cut, FFmpeg reports harmless errors about references to the frames before it.
-func TestPyAVDecodesCutsOfOpenGOPs(t *testing.T) {
+// After a cut of a stream with open GOPs, FFmpeg reports harmless errors about references to the frames before it.
+func TestPyAVDecodesCutsWithoutReencoding(t *testing.T) {
 	testvideo.Need(t)
 	var files []testvideo.File
 	var paths []string
-	for _, dropped := range []int{1, 30, 60} {
-		f := moving(filepath.Join(t.TempDir(), "a.mp4"), 100)
-		f.Options, f.DroppedPackets = options{"x264-params": "open-gop=1:keyint=25:scenecut=0:b-adapt=0"}, dropped
-		files, paths = append(files, f), append(paths, f.Path)
+	pattern := moving("", 50)
+	for codec, o := range map[string]options{
+		"libx264":    {"x264-params": "open-gop=1:keyint=12:scenecut=0:b-adapt=0"},
+		"libx265":    {"preset": "ultrafast", "x265-params": "log-level=none:pools=none:open-gop=1:keyint=12:scenecut=0"},
+		"libvpx-vp9": {"g": "12", "deadline": "realtime"},
+	} {
+		for cut := range 10 {
+			f := pattern
+			f.Path, f.Codec, f.Options = filepath.Join(t.TempDir(), codec+".mp4"), codec, o
+			switch f.DroppedPackets = 1 + 10*(cut%3); cut / 3 {
+			case 1:
+				f.Path = strings.TrimSuffix(f.Path, ".mp4") + ".mkv"
+			case 2, 3: // the edit list hides the frames between the key frame and the cut
+				hidden := 12*(1+cut%3) + cut - 4
+				f.Times = count(-hidden, len(f.Frames)-hidden)
+			}
+			files, paths = append(files, f), append(paths, f.Path)
+		}
 	}
 	testvideo.Encode(t, files...)
 	d, warnings := testDecoder(t, defaultLimits)
 	for i, all := range testvideo.Decode(t, paths...) {
-		got := framesOf(t, d, scanned(t, d, paths[i], count(0, len(all))...))
+		c := scanned(t, d, paths[i])
+		c.Indices = count(0, c.Info.Frames)
+		got := framesOf(t, d, c)
+		if c.Info.Timeline != nil { // the first picture is late, and is repeated until its time
+			got = slices.CompactFunc(slices.Clone(got), bytes.Equal)
+		}
 		if !slices.EqualFunc(got, all, bytes.Equal) || len(*warnings) > 0 {
-			t.Errorf("cut %d differs from plain decoding: %q", i, *warnings)
+			t.Errorf("cut %d of %s has %d frames, which differ from the %d of plain decoding: %q", i%10, files[i].Codec, len(got), len(all), *warnings)
 		}
 	}
 }
