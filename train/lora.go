@@ -26,7 +26,9 @@ type LoRA struct {
 	BaseModel string   `yaml:"base_model" input:"base" resume:"free" default:"" help:"For a model that is an adapter: its base, in place of the one that it records. A directory, a Hub name or an s3:// URI."`
 	Merge     bool     `yaml:"merge" resume:"free" default:"true" help:"Besides adapter/, export the merged model/ if the disk has space for it."`
 
-	bf16Scales bool `yaml:"-"` // see lora.Spec; ResolveModel sets it
+	// ResolveModel sets these.
+	bf16Scales   bool `yaml:"-"` // see lora.Spec
+	hasTokenRows bool `yaml:"-"` // for new tokens, or in the adapter that is continued
 }
 
 func (l LoRA) check() (errs []error) {
@@ -113,6 +115,7 @@ func (s *Settings) resolveModel(name string) (resolvedModel, error) {
 	if err != nil {
 		return m, err
 	}
+	s.LoRA.hasTokenRows = len(m.newTokens) > 0 || a != nil && len(a.Spec.EmbedRows)+len(a.Spec.HeadRows) > 0
 	return m, s.resolveParts(m)
 }
 

@@ -65,6 +65,17 @@ func (r *Run) planAdapter(place Place, log func(string, ...any)) (err error) {
 	return place.fit(r.Plan, r.info)
 }
 
+// checkTokenRows returns the error that planAdapter would, for the token rows that are known without data or weights.
+func (l LoRA) checkTokenRows(planned *fsdp.Options) error {
+	o := *planned
+	if !l.hasTokenRows || o.Adapter == nil || o.Trains(model.EmbedName) == o.Trains(o.Model.HeadName()) {
+		return nil
+	}
+	o.Adapter = new(*o.Adapter)
+	o.Adapter.EmbedRows = []int32{0}
+	return o.CheckPipeline()
+}
+
 // union returns a followed by the rest of b.
 func union(a, b []int32) []int32 {
 	return slices.Concat(a, slices.DeleteFunc(slices.Clone(b), func(id int32) bool { return slices.Contains(a, id) }))

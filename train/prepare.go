@@ -106,7 +106,7 @@ func (s Settings) OptionsOver(ranks, rank int, sharding fsdp.Sharding, cfg model
 	if rows := o.Seqs * seqLen; s.HeadRows > 0 && rows/s.HeadRows > mostPieces {
 		return o, fmt.Errorf("train.head_rows: %d cuts the %d tokens of a micro-batch into more than %d pieces; raise it, or set 0", s.HeadRows, rows, mostPieces)
 	}
-	if err := sharding.Over(ranks, &o); err != nil {
+	if err := cmp.Or(sharding.Over(ranks, &o), s.LoRA.checkTokenRows(&o)); err != nil {
 		return o, fmt.Errorf("scaling.sharding.%w", err)
 	}
 	o.Rank, o.MicroBatches = rank, cmp.Or(o.MicroBatches, s.Batch/o.Seqs)

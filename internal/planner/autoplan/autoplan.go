@@ -133,9 +133,7 @@ func (p Problem) Search() (predict.Search, error) {
 		} else if p.Free.Has(predict.Slots) {
 			base.Decoding.Seqs = min(rollout.Generated()*rollout.Generations, maxGPUSlots)
 		}
-		if g := p.Config.Train.GRPO; g.CacheTokens > 0 && err == nil && p.Volume != nil && p.Volume().Measured {
-			err = paging.Check(base.Decoding, g.CacheTokens, p.prompts().LongestTokens+g.MaxCompletionLength)
-		}
+		err = cmp.Or(err, p.CheckCacheTokens())
 	}
 	if p.Memory.GPU == 0 && p.Memory.Host == 0 { // nothing would stop them
 		p.Free &^= growing
@@ -161,6 +159,19 @@ func (p Problem) Search() (predict.Search, error) {
 		search.Generation = p.generationPerStep
 	}
 	return search, err
+}
+
+// CheckCacheTokens returns an error if train.grpo.cache_tokens is too small for the measured data, on any hardware.
+func (p Problem) CheckCacheTokens() error {
+	g := p.Config.Train.GRPO
+	if g.CacheTokens == 0 || !p.Config.Train.Generates() || p.Volume == nil || !p.Volume().Measured {
+		return nil
+	}
+	o, err := p.options(p.Config)
+	if err != nil {
+		return err
+	}
+	return paging.Check(o.Decoding, g.CacheTokens, p.prompts().LongestTokens+g.MaxCompletionLength)
 }
 
 func (p Problem) fill(plan *fsdp.Plan) float64 {

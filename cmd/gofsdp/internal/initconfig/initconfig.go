@@ -163,6 +163,9 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 		if err := cmp.Or(c.checkRecipeWarmup(), c.binding.Check(), c.checkWarmup()); err != nil {
 			return nil, exit.User(err)
 		}
+		if err := c.checkCacheTokens(); err != nil {
+			return nil, exit.User(err)
+		}
 	}
 	if c.usesReward(reward.Python) || c.hasTools() || c.cfg.Train.GRPO.Advantages != "" {
 		c.tryRewards(ctx, c.notingTrainers(log))

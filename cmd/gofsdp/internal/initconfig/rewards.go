@@ -82,6 +82,12 @@ func (c *Config) checkRewards(ctx context.Context, log func(string, ...any)) err
 	return exit.User(train.Work{Model: m.Local, Data: local.Data, Train: local.Train}.CheckData(ctx, m.Source, c.Data, log))
 }
 
+// checkCacheTokens rejects a KV pool that plan and train would. It needs a valid configuration.
+func (c *Config) checkCacheTokens() error {
+	volume := func() autoplan.Volume { return c.Volume }
+	return autoplan.Problem{Config: autoplan.Resolve(c.cfg, false, nil), Model: c.Model.Config, Volume: volume}.CheckCacheTokens()
+}
+
 const packagesReason = "imported by the Python code, and not in AWS's Ray image; Ray installs them"
 
 // listPackages adds the packages that the Python code imports and a cluster lacks, as far as it can identify them.
