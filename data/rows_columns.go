@@ -93,7 +93,7 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 		d.flaws.unfinished = true
 	}
 	if column := segmentColumn(cells, a.read, d); column != "" {
-		a.count(fmt.Sprintf(`column %.40q, which seems to mark a segment, as only a video's object can: `+segmentExample, column))
+		a.count(fmt.Sprintf("column %.40q, "+marksSegment, column))
 	}
 	var preference bool
 	for i := range cells {
@@ -299,6 +299,9 @@ func (c *corpus) reportAudits() (wrong int) {
 
 // remediesForIgnored ends the warning about a part of the rows that has no effect.
 func (c *corpus) remediesForIgnored(part string) string {
+	if strings.HasSuffix(part, marksSegment) {
+		return text.Remedies(segmentRemedies...)
+	}
 	remedies := []string{"change or filter the rows"}
 	if strings.HasPrefix(part, "column ") && strings.HasSuffix(part, `"`) { // no reason follows its name
 		remedies = append(remedies, "name it with gofsdp init --prompt-column")

@@ -8,7 +8,13 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
-const segmentExample = `{"video": "a.mp4", "video_start": 1, "video_end": 2}`
+const marksSegment = "which seems to mark a segment of the video"
+
+var segmentRemedies = []string{
+	`give each video as an object, such as {"video": "a.mp4", "video_start": 1, "video_end": 2}`,
+	`set data.template.prompt to this, with your columns in place of video, start, end and question: {{ [{"role": "user", "content": ` +
+		`[{"type": "video", "video": video, "video_start": start, "video_end": end}, {"type": "text", "text": question}]}] | tojson }}`,
+}
 
 var (
 	timeName = lazyregexp.New(`^((video|clip|segment|time|frame) )?(start|begin|end|stop)( (time|frame|secs?|seconds?|s|ms))?$`)

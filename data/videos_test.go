@@ -124,14 +124,14 @@ func TestSegmentColumnsGetAWarning(t *testing.T) {
 		`"start": 12.5`: false, `"duration": 3`: false, `"ending": "He leaves."`: false, `"end": true`: false,
 	} {
 		row := withColumns(turnsRow("<video>When?", "From 12.5 s."), `"videos": [["A.png", "B.png"]], `+columns)
-		if _, log := openLogged(t, imageSettings(t, o, "a.jsonl", row), o); strings.Contains(log, segmentExample) != want {
+		if _, log := openLogged(t, imageSettings(t, o, "a.jsonl", row), o); strings.Contains(log, segmentRemedies[1]) != want {
 			t.Errorf("%s: the log is %q", columns, log)
 		}
 	}
 	for prompt, want := range map[string]bool{"Describe it.": true, "What happens at {{ start }}?": false} {
 		s := imageSettings(t, o, "a.jsonl", `{"video": [["A.png", "B.png"]], "start": 1.5, "caption": "A dog."}`)
 		s.Template.Prompt, s.Template.Completion, s.Template.Chat, s.Videos.Column = prompt, "{{ caption }}", true, "video"
-		if _, log := openLogged(t, s, o); strings.Contains(log, segmentExample) != want {
+		if _, log := openLogged(t, s, o); strings.Contains(log, segmentRemedies[1]) != want {
 			t.Errorf("%s: the log is %q", prompt, log)
 		}
 	}

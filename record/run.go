@@ -41,7 +41,7 @@ type Run struct {
 	Seeds      map[string]uint64 `json:"seeds"` // by use
 	Figures    Figures           `json:"figures"`
 
-	Resumable          bool              `json:"resumable,omitempty"`                 // training is unfinished, and the same run.name continues it
+	Resumable          bool              `json:"resumable,omitempty"`                 // the run is unfinished, and the same run.name continues it
 	ExportedStep       int               `json:"exported_step,omitempty"`             // the step of the weights in the latest export
 	BestStep           int               `json:"best_step,omitempty"`                 // the last step, or an earlier one with a clearly lower held-out loss
 	SharedStorage      Value[bool]       `json:"shared_storage,omitzero"`             // all nodes could write to the run directory

@@ -28,6 +28,26 @@ type RankStats struct {
 	// Blocks describes the work of a pipeline's stage, and is empty under other strategies.
 	// ComputeSeconds is comparable only between ranks with equal Blocks.
 	Blocks string `json:"blocks,omitempty"`
+	// VideoDamage is zero unless decoding found damage.
+	VideoDamage VideoDamage `json:"video_damage,omitzero"`
+}
+
+// VideoDamage counts the clips that were decoded with damage, and the frames that repeat the last good one in its place.
+// A clip counts each time that it is decoded.
+type VideoDamage struct {
+	Clips          int `json:"clips"`
+	RepeatedFrames int `json:"repeated_frames"`
+}
+
+// VideoDamage returns the sum over all attempts and ranks.
+func (r *Run) VideoDamage() (total VideoDamage) {
+	for _, a := range r.Attempts {
+		for _, s := range a.RankStats {
+			total.Clips += s.VideoDamage.Clips
+			total.RepeatedFrames += s.VideoDamage.RepeatedFrames
+		}
+	}
+	return total
 }
 
 // Memory compares a rank's planned memory, including estimated overhead, with its peak use.

@@ -49,8 +49,12 @@ func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
 	}
 	c.log.open(c.dir)
 	if c.metrics != nil {
+		c.metrics.SetVideoDamage(c.rec.VideoDamage())
 		err = errors.Join(err, c.metrics.Close())
 		c.mergeTrace()
+	}
+	if c.exported && exit.Cause(code, err) == exit.CauseInterrupted && c.hasLastCheckpoint() {
+		c.rec.Resumable = true // for the evaluations that follow the export
 	}
 	rewardFailed := c.spec.Cluster && exit.Cause(code, err) == exit.CauseReward // gofsdp train prints the whole command
 	if c.rec.Resumable && (rewardFailed || code == exit.Lost || code == exit.Hung || code == exit.NoResources) {
@@ -78,14 +82,20 @@ func (c *coordinator) requireWeights(err error) error {
 	if err != nil || c.dir == nil {
 		return err
 	}
-	step, isLocal := max(c.attempt().LastStep, c.attempt().ResumedStep), c.location() == c.dir.Path()
-	hasExport := c.exported && (!isLocal || len(exportsIn(c.dir.Path())) > 0)
-	hasCheckpoint := c.checkpoints.newest == step && (!isLocal || hfcache.Exists(c.location(trainstate.Name(step))))
-	if hasExport || hasCheckpoint {
+	isLocal := c.location() == c.dir.Path()
+	if c.exported && (!isLocal || len(exportsIn(c.dir.Path())) > 0) || c.hasLastCheckpoint() {
 		return nil
 	}
 	return fmt.Errorf("the weights of step %d are lost: %s has neither their export nor their checkpoint; "+
-		"check that nothing removes files there, and resume the run or start it again", step, c.location())
+		"check that nothing removes files there, and resume the run or start it again", c.lastStep(), c.location())
+}
+
+func (c *coordinator) lastStep() int { return max(c.attempt().LastStep, c.attempt().ResumedStep) }
+
+// hasLastCheckpoint reports whether the attempt's last step is saved.
+func (c *coordinator) hasLastCheckpoint() bool {
+	step, isLocal := c.lastStep(), c.location() == c.dir.Path()
+	return c.checkpoints.newest == step && (!isLocal || hfcache.Exists(c.location(trainstate.Name(step))))
 }
 
 // writeReport writes report.html from the concluded run's files, in which secrets are

@@ -124,6 +124,7 @@ func (s *statsReporter) send() {
 		Blocks:     r.run.Plan.DescribeStage(),
 		HostMemory: record.Memory{Planned: r.run.Plan.Bytes() + r.choice.HostOverhead(r.cfg.Scaling), Measured: peakMemory()},
 	}
+	stats.VideoDamage = r.run.VideoDamage()
 	stats.ComputeFLOPs, _ = s.flops.value().Get()
 	if gpu := r.place.Apart; gpu != nil {
 		stats.GPUMemory.Planned, stats.HostMemory.Planned = gpu.Needs(r.run.Plan)

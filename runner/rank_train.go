@@ -78,6 +78,9 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 		if load := r.run.Engine.BusiestExpertLoad(); load > 0 {
 			r.rec.Figures.BusiestExpertLoad = record.Known(load)
 		}
+		if r.run.VideoDamage().Clips > 0 { // evaluations may have found more since the last step
+			stats.send()
+		}
 		computed, accepted := r.run.Engine.Drafts()
 		r.recordDrafts(r.run.Plan, computed, accepted)
 		r.recordGeneration(r.run.Plan, r.run.Engine.GenerationCounts())

@@ -59,6 +59,19 @@ func interruptAt(t *testing.T, cfg config.Config, at int) Result {
 	return r
 }
 
+func TestRunStoppedAfterExportResumes(t *testing.T) {
+	cfg := testConfig(t, newInputs(t), "train.steps=2", "train.sample.prompts=[the]", "train.sample.tokens=2")
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	stopped, err := Train(ctx, cfg, Options{Stdout: &cancelWriter{text: "the weights are in", cancel: cancel}})
+	wantError(t, err, exit.Interrupted, "canceled")
+	want := weightsOf(t, stopped)
+	got := mustTrain(t, cfg)
+	if r := got.Record; weightsOf(t, got) != want || len(r.Samples) != 1 || r.Resumable || r.Attempts[1].ResumedStep != 2 {
+		t.Errorf("the weights differ, or the record has the samples %v and the attempts %+v", r.Samples, r.Attempts)
+	}
+}
+
 func TestResumeIsBitIdentical(t *testing.T) {
 	inputs := newInputs(t)
 	for _, settings := range [][]string{nil, {"train.precision=bf16", "train.optimizer.stochastic_rounding=true"}, {"scaling.sharding.offload=all"}} {

@@ -21,10 +21,8 @@ func (w Work) OpenData(ctx context.Context, cfg model.Config, tok *tokenizer.Tok
 	if tok != nil && w.Data.Images.Vocab == 0 {
 		w.Data = imagefeed.Enable(w.Data, model.Source{Dir: tok.Dir(), Config: cfg})
 	}
-	task := w.Train.Task
 	d, err := data.Open(ctx, w.Train.withRowLayout(w.Data).ForRecurrentModel(cfg.Recurrent()), data.Options{
-		Tokenizer: tok, Vocab: cfg.Vocab, Index: w.DataIndex, Log: log,
-		Task: data.TaskRows{Path: task.Path, Prompt: task.Prompt, Answer: task.Answer, HeldOut: task.HeldOut},
+		Tokenizer: tok, Vocab: cfg.Vocab, Index: w.DataIndex, Log: log, Task: w.taskRows(),
 	})
 	if err != nil {
 		return nil, err
@@ -40,6 +38,20 @@ func openHeldOut(
 	ctx context.Context, s data.Settings, cfg model.Config, tok *tokenizer.Tokenizer, log func(string, ...any),
 ) (*data.Data, error) {
 	return data.PrepareHeldOut(ctx, s.ForRecurrentModel(cfg.Recurrent()), tok, log)
+}
+
+// FindTrainedRows is data.FindTrainedRows for the run that has trained the model. Its Data is from DataSettings.
+func (in Inference) FindTrainedRows(ctx context.Context, run Work, rows data.Settings) (data.TrainedRows, error) {
+	tok, withImages, err := in.openWithoutWeights()
+	if err != nil {
+		return data.TrainedRows{}, err
+	}
+	return data.FindTrainedRows(ctx, withImages(run.Data), data.Options{Tokenizer: tok, Task: run.taskRows()}, withImages(rows))
+}
+
+func (w Work) taskRows() data.TaskRows {
+	task := w.Train.Task
+	return data.TaskRows{Path: task.Path, Prompt: task.Prompt, Answer: task.Answer, HeldOut: task.HeldOut}
 }
 
 // DataSettings returns d with the row layout that the objective needs. Each error begins with its key.

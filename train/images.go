@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+	"github.com/gofsdp/gofsdp/record"
 )
 
 // defaultImageTokens is the default of data.images.max_tokens.
@@ -91,4 +92,10 @@ func (r *Run) initialWeightsWithTower(files *checkpoint.Weights) (adapter.ReadFu
 	}
 	read, err := adapter.ReadWithKnownTower(files, r.Model, r.Plan.Images.Vision)
 	return adapter.Reshape(read, r.baseModel.Config, r.Model.Config), err
+}
+
+// VideoDamage returns the damage that this rank has found in video files so far.
+func (r *Run) VideoDamage() record.VideoDamage {
+	s := r.videos.Stats()
+	return record.VideoDamage{Clips: s.Damaged, RepeatedFrames: s.Repeated}
 }

@@ -51,6 +51,7 @@ func (in Inference) prepare(shape shapeFunc, run func(context.Context, *Ready) e
 	if err != nil {
 		return nil, errors.Join(exit.User(err), p.Close())
 	}
+	imagefeed.NoteVideoLimits(p.input.images, orDiscard(in.Log))
 	return p, nil
 }
 

@@ -40,10 +40,11 @@ func (in Inference) TaskOnServer(
 		return nil, exit.User(err)
 	}
 	defer client.Close()
-	tok, images, err := in.openWithoutWeights(rows)
+	tok, withImages, err := in.openWithoutWeights()
 	if err != nil {
 		return nil, exit.User(err)
 	}
+	images := data.NewImageTable(withImages(rows))
 	reader := s.reader("", log)
 	reader.Images = images
 	reader.Conversations = true
@@ -57,6 +58,7 @@ func (in Inference) TaskOnServer(
 	if !t.HasChats() {
 		notePlainPrompts(rows, tok, evalChatFlag, log)
 	}
+	imagefeed.NoteVideoLimits(images, orDiscard(log))
 	imagefeed.WarnOfDamage(images, orDiscard(log))
 	return servercheck.Check{
 		Task: t, Tokenizer: tok, Images: images, Client: client, URL: server.URL, Model: server.Model, Against: server.Against,
@@ -64,16 +66,15 @@ func (in Inference) TaskOnServer(
 	}.Run(ctx, replies)
 }
 
-// openWithoutWeights returns the model's tokenizer, and a table for images unless it reads only text.
-func (in Inference) openWithoutWeights(rows data.Settings) (*tokenizer.Tokenizer, *data.ImageTable, error) {
+// openWithoutWeights returns the model's tokenizer, and a function that enables images in settings unless it reads only text.
+func (in Inference) openWithoutWeights() (*tokenizer.Tokenizer, func(data.Settings) data.Settings, error) {
 	if adapter.HasOwnTokenizer(in.Model) {
 		tok, err := tokenizer.Load(filepath.Join(in.Model, hfcache.TokenizerFile))
 		if err != nil {
 			return nil, nil, err
 		}
 		trained, _ := rowrecord.Read(in.Model)
-		rows = trained.Complete(rows)
-		return tok, data.NewImageTable(rows.ForImages(in.Model, tok.VocabSize())), nil
+		return tok, func(s data.Settings) data.Settings { return trained.Complete(s).ForImages(in.Model, tok.VocabSize()) }, nil
 	}
 	src, a, err := adapter.Resolve(in.Model, in.Base)
 	if err != nil {
@@ -84,5 +85,5 @@ func (in Inference) openWithoutWeights(rows data.Settings) (*tokenizer.Tokenizer
 	if input.tok, _, err = in.openFiles(src, a); err != nil {
 		return nil, nil, err
 	}
-	return input.tok, input.newTable(rows), nil
+	return input.tok, input.settings, nil
 }

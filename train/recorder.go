@@ -254,6 +254,13 @@ func (r *Recorder) write(m record.Metrics, now bool) error {
 	return r.results.Report(r.step, r.last, false)
 }
 
+// SetVideoDamage adds the run's damage, if it has any, to the last result.
+func (r *Recorder) SetVideoDamage(d record.VideoDamage) {
+	if d.Clips > 0 {
+		r.last["damaged_clips"], r.last["repeated_frames"] = float64(d.Clips), float64(d.RepeatedFrames)
+	}
+}
+
 // Close writes the last result, marked done, and makes all files durable.
 func (r *Recorder) Close() error {
 	err := errors.Join(r.results.Report(r.step, r.last, true), r.progress.Close(), r.events.Close())

@@ -45,12 +45,15 @@ func (i Info) Choose(s Sampling) (Choice, error) {
 	if most := min(total, MaxChosen); n < 2 || n > most {
 		return Choice{}, badFilef("%d frames were requested, but the video allows 2 to %d; correct %s", n, most, key)
 	}
-	// A frame is decoded from the key frame before it.
-	decoded := min(float64(n)*i.KeyDistance, float64(total)+i.KeyDistance, float64(last+1))
-	if pixels := decoded * float64(i.Width*i.Height); pixels > defaultLimits.decodedPixels {
+	if pixels := i.DecodedPixels(first, last, n); pixels > defaultLimits.decodedPixels {
 		return Choice{}, badFilef("%s; take fewer frames, or %s", tooMuchDecoding(pixels, defaultLimits), convertAdvice)
 	}
 	return Choice{evenlySpaced(first, last, n), float64(n) / float64(total) * i.Rate}, nil
+}
+
+// DecodedPixels estimates the work for n frames from first to last. Each is decoded from the key frame before it.
+func (i Info) DecodedPixels(first, last, n int) float64 {
+	return min(float64(n)*i.KeyDistance, float64(last-first+1)+i.KeyDistance, float64(last+1)) * float64(i.Width*i.Height)
 }
 
 func tooMuchDecoding(pixels float64, l limits) string {

@@ -21,6 +21,8 @@ const (
 	Ahead = 8
 	// MaxChosen is the most frames that a clip may have.
 	MaxChosen = 768
+	// CacheBytes bounds the resized frames that a Decoder keeps.
+	CacheBytes = 512 << 20
 )
 
 // limits bound what one file can cost. Tests lower them.
@@ -37,7 +39,7 @@ type limits struct {
 
 var defaultLimits = limits{
 	frames: 1_000_000, framePixels: 4096 * 4096, decodedPixels: 3.5e10, childBytes: 2 << 30,
-	cpuTime: 3 * time.Minute, timeout: 4 * time.Minute, cacheBytes: 512 << 20, idle: time.Minute,
+	cpuTime: 3 * time.Minute, timeout: 4 * time.Minute, cacheBytes: CacheBytes, idle: time.Minute,
 }
 
 var (
@@ -64,6 +66,9 @@ func IsBadFile(err error) bool {
 
 // convertAdvice is the fix for most files that are refused.
 const convertAdvice = "convert it with: ffmpeg -i FILE -an -pix_fmt yuv420p -vf scale=-2:480 NEW.mp4"
+
+// ScaleAdvice is the fix for slow decoding.
+const ScaleAdvice = "scale the files down once, as with: ffmpeg -i FILE -an -vf scale=-2:480 NEW.mp4"
 
 // Extensions are those of video files, but not of GIFs, which may be images. The formats from .wmv on get advice to convert them.
 var Extensions = strings.Fields(".mp4 .m4v .mov .mkv .webm .avi .flv .3gp .wmv .mpg .mpeg .m2ts .ogv")

@@ -54,6 +54,7 @@ type Volume struct {
 	Images      fsdp.Images // only from ReadVolume
 	Measured    bool        // false if the sizes are assumed
 	Sampled     bool        // they are estimated from a sample of the data
+	Decoding    imagefeed.Decoding
 	Text        TextSize
 	Size        runsize.Size
 }
@@ -221,6 +222,7 @@ func MeasureVolume(ctx context.Context, cfg config.Config, d *data.Data) Volume 
 	}
 	scale := sample.ScaleOf(ctx)
 	v.Text = measureText(d, scale)
+	v.Decoding = imagefeed.MeasureDecoding(d.Images)
 	if scale.Sampled() {
 		v.scaleUp(cfg.Train, d, scale)
 	}

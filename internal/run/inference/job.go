@@ -224,6 +224,7 @@ func (j Job) prepareTask(ctx context.Context, in Input, sendReply func(Output) e
 	if err := in.FollowTraining(ctx, j.Model); err != nil {
 		return Work{}, err
 	}
+	j.warnOfTrainedRows(ctx, in)
 	if in.GRPO != nil {
 		return j.prepareRewards(ctx, in, sendReply)
 	}

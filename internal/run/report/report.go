@@ -86,6 +86,10 @@ func newReport(r *run) *Report {
 	if note := r.Data.RowsNote(); note != "" && !report.UsedAllRows() {
 		report.Caveats = append(report.Caveats, note)
 	}
+	if d := r.VideoDamage(); d.Clips > 0 {
+		report.Caveats = append(report.Caveats, fmt.Sprintf("Decoding found damage in %s, and repeated the last good frame in place of %s. "+
+			"Replace the files that the run's warnings name.", text.Count(d.Clips, "video clip"), text.Count(d.RepeatedFrames, "frame")))
+	}
 	report.Drift = r.Drift
 	report.DriftSkipped = r.DriftSkipped
 	report.Caveats = append(report.Caveats, r.forgettingCaveats()...)

@@ -2,6 +2,7 @@ package imagefeed
 
 import (
 	"context"
+	"encoding/json"
 	"slices"
 	"time"
 
@@ -22,6 +23,40 @@ func VideoLimits(t *data.ImageTable) (l pixels.VideoLimits, ok bool) {
 		}
 	}
 	return l, ok
+}
+
+// NoteVideoLimits logs the limits of t's videos, if it has any. They follow the model, so two models may see different frames.
+func NoteVideoLimits(t *data.ImageTable, log func(string, ...any)) {
+	if l, ok := VideoLimits(t); ok {
+		log("note: videos are read with data.videos.fps=%v, max_frames=%d and frame_tokens=%d; to compare models, give each the same",
+			l.FPS, l.MaxFrames, l.FrameTokens)
+	}
+}
+
+// Decoding is the work of decoding a dataset's video files. It is zero without any.
+type Decoding struct {
+	ClipPixels  float64 // the mean that is decoded for a clip
+	FramePixels int     // of the largest frame, before resizing
+	Share       float64 // of the files among the distinct images and videos
+}
+
+// MeasureDecoding estimates the work for the video files of t from their scans.
+func MeasureDecoding(t *data.ImageTable) (d Decoding) {
+	files := 0
+	for i := range t.Len() {
+		var info videofile.Info
+		if m := t.At(i); isFile(m) && json.Unmarshal([]byte(m.Video.Scan), &info) == nil {
+			chosen := m.Video.Indices
+			files++
+			d.ClipPixels += info.DecodedPixels(chosen[0], chosen[len(chosen)-1], len(chosen))
+			d.FramePixels = max(d.FramePixels, info.Width*info.Height)
+		}
+	}
+	if files > 0 {
+		d.ClipPixels /= float64(files)
+		d.Share = float64(files) / float64(t.Len())
+	}
+	return d
 }
 
 // VideoRoom returns the tokens of a long video with its timestamps, if s, the rows or the limits of the

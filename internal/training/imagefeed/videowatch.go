@@ -54,17 +54,22 @@ func (w *VideoWatch) Step(waited time.Duration, seconds float64) {
 	if w.waited > maxWaitingShare*w.seconds {
 		w.warnsOfWaiting = false
 		w.log("warning: the GPU waited for video decoding during %.0f%% of the last %d steps%s", 100*w.waited/w.seconds, watchedSteps, text.Remedies(
-			"scale the files down once, as with: ffmpeg -i FILE -an -vf scale=-2:480 NEW.mp4", "lower data.videos.max_frames"))
+			videofile.ScaleAdvice, "lower data.videos.max_frames"))
 	}
 	w.waited, w.seconds = 0, 0
 }
 
+// Stats returns the totals of decoding so far.
+func (w *VideoWatch) Stats() videofile.Stats {
+	if w == nil {
+		return videofile.Stats{}
+	}
+	return w.stats()
+}
+
 // ReportDamage logs how many clips had frames that could not be decoded.
 func (w *VideoWatch) ReportDamage() {
-	if w == nil {
-		return
-	}
-	if s := w.stats(); s.Damaged > 0 {
+	if s := w.Stats(); s.Damaged > 0 {
 		w.log("warning: %d of this rank's %s had damage, so %s were repeated; replace the files that the warnings above name",
 			s.Damaged, text.Count(s.Decoded, "decoded clip"), text.Count(s.Repeated, "frame"))
 	}

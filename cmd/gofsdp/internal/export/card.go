@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
-	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
@@ -95,9 +94,9 @@ func recordOf(ctx context.Context, dir string, m *trainstate.Manifest, step int)
 	return rec
 }
 
-// hasFinalExport reports whether a run's export is its result: it finished, or diverged and exported its best step.
+// hasFinalExport reports whether a run's export is its result: it finished, or exported its best step and then failed or was stopped.
 func hasFinalExport(r *record.Run) bool {
-	return r.ExportedStep > 0 && (!r.Resumable || r.Outcome.Cause == exit.CauseNotFinite && r.ExportedStep == r.BestStep)
+	return r.ExportedStep > 0 && (!r.Resumable || r.ExportedStep == r.BestStep)
 }
 
 // readRecord returns the run.json of a run, or an empty record if it cannot be read.

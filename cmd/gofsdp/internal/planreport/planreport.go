@@ -50,13 +50,14 @@ type Report struct {
 	budgets []budget // the device's memory first
 	notes   []string
 
-	steps        int              // of the run; 0 if unknown
-	size         runsize.Size     // set by New, if it reads the data
-	defaultSize  bool             // neither ranks nor nodes are configured
-	download     int64            // bytes of weights that each node downloads
-	upload       int64            // bytes of large local inputs
-	onS3         []fetch.Download // the listed inputs
-	hubBytes     int64            // of the datasets on the Hub
+	steps        int                // of the run; 0 if unknown
+	size         runsize.Size       // set by New, if it reads the data
+	decoding     imagefeed.Decoding // likewise
+	defaultSize  bool               // neither ranks nor nodes are configured
+	download     int64              // bytes of weights that each node downloads
+	upload       int64              // bytes of large local inputs
+	onS3         []fetch.Download   // the listed inputs
+	hubBytes     int64              // of the datasets on the Hub
 	hubListed    bool
 	alternatives []alternative // if the run does not fit
 	longest      int           // then the longest sequence that would; 0 if none

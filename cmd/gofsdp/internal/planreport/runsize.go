@@ -13,7 +13,7 @@ import (
 // readRunSize sets r.size. A file that cannot be opened gets a note, since CheckData accepts it.
 func (r *Report) readRunSize(ctx context.Context) {
 	reading := r.readData(ctx)
-	r.size = reading.volume.Size
+	r.size, r.decoding = reading.volume.Size, reading.volume.Decoding
 	if r.size.Steps == 0 && errors.As(reading.err, new(*fs.PathError)) {
 		r.notes = append(r.notes, fmt.Sprintf("The data was not read: %v", reading.err))
 	}
@@ -27,6 +27,7 @@ func (r *Report) writeRunSize(w io.Writer) {
 		if note := r.size.PackingNote(); note != "" && r.resumed.Step == 0 {
 			fmt.Fprintf(w, "note: %s\n", note)
 		}
+		writeDecoding(w, r.decoding, r.size.PerStep/float64(ranks), r.chosen.Prediction.Step)
 	} else if !t.Generates() { // the batch may depend on the data
 		return
 	}
