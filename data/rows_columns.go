@@ -45,6 +45,8 @@ type columnAudit struct {
 	classes     string // a label column with numbers above 1, whose 0 is a class like the others
 	inPython    string // a column that a template prints in Python's notation
 	replyColumn string // an unread column that seems to have the reply which a chat ends without
+
+	untaggedVideos string // the first column with videos that a row was read without
 }
 
 const (
@@ -126,7 +128,10 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 		case role == columns.Media && chat.IsImage(c.Name) && a.readsImages && d.images == nil:
 			a.count(fmt.Sprintf("column %.40q, "+untaggedImages, c.Name))
 		case role == columns.Media && chat.IsVideo(c.Name) && a.readsImages && d.videoColumn == "":
-			a.count(fmt.Sprintf("column %.40q, whose videos need <video> tags or data.videos.column", c.Name))
+			a.count(fmt.Sprintf("column %.40q, "+untaggedVideos, c.Name))
+			if a.untaggedVideos == "" {
+				a.untaggedVideos = strings.Clone(c.Name)
+			}
 		case role == columns.Media:
 			matters = true
 		case role == columns.Weight:

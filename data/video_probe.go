@@ -108,40 +108,40 @@ func isNestedList(value gjson.Result) bool {
 	return !list.IsArray() || list.Get("0").IsArray()
 }
 
-// unreadVideoColumn returns a column of f with videos that the last pass has left out, or "". See probeVideos for imageColumn.
-func (c *corpus) unreadVideoColumn(f *file, imageColumn string) string {
+// untaggedVideos ends the audit's note of a row that is read without the videos in a column.
+const untaggedVideos = "whose videos need <video> tags or data.videos.column"
+
+// unreadVideoColumn returns a column of f with readable videos that the last pass has left out of some rows, or "".
+func (c *corpus) unreadVideoColumn(f *file) string {
 	a := c.audits[f.path]
-	if a == nil || a.rows == 0 || a.hasVideos || !a.readsImages || c.settings.Videos.Column == noVideoColumn {
+	if a == nil || a.rows == 0 || !a.readsImages || c.settings.Videos.Column == noVideoColumn {
 		return ""
 	}
-	column, _ := c.probeVideos(f, "", imageColumn)
-	return column
+	only := ""
+	if a.hasVideos { // other columns may then name the origin of those videos
+		if only = a.untaggedVideos; only == "" {
+			return ""
+		}
+	}
+	if column, _ := c.probeVideos(f, only, ""); column != a.imageColumn {
+		return column
+	}
+	return ""
 }
 
-// checkUnreadVideos rejects the first files if they have rows with a readable video and no image, and were read as text.
+// checkUnreadVideos rejects the first files if their rows were read without a readable video. Unlike a gate, it also applies to eval.
 func (c *corpus) checkUnreadVideos() error {
 	for i := range c.files[:min(len(c.files), maxProbedRows)] {
 		f := &c.files[i]
-		a := c.audits[f.path]
-		if a == nil || a.hasImages && a.imageColumn == "" { // its messages name their own images
-			continue
-		}
-		if column := c.unreadVideoColumn(f, a.imageColumn); column != "" {
+		switch column := c.unreadVideoColumn(f); {
+		case column == "":
+		case c.settings.Allows(AllowUnusedData):
+			c.logOnce("", "warning: %s is read without the videos in its column %.80q; to use them, set data.videos.column to %.80[2]q", f.name, column)
+		default:
 			const set = "--set data.videos.column="
 			return fmt.Errorf("%s would be read without the videos in its column %.80q%s", f.name, column,
 				text.Remedies("to use them, "+set+text.ShellJoin(column), "to leave them out, "+set+noVideoColumn))
 		}
 	}
 	return nil
-}
-
-// warnOfUnreadVideos is warnOfUnreadImages for a column of video files beside images. It returns that column, or "".
-func (c *corpus) warnOfUnreadVideos(f *file, a *columnAudit) string {
-	column := c.unreadVideoColumn(f, "")
-	if column == "" || chat.IsVideo(column) || column == a.imageColumn {
-		return ""
-	} else if a.hasImages { // otherwise checkUnreadVideos fails
-		c.log("warning: %s is read without the videos in its column %.80q; to use them, set data.videos.column to %.80[2]q", f.name, column)
-	}
-	return column
 }

@@ -314,6 +314,29 @@ func TestRowsAreNotReadWithoutTheirVideos(t *testing.T) {
 	}
 }
 
+func TestUnreadVideosBesideOtherMediaStopTheRun(t *testing.T) {
+	o := videoOptions(t, "qwen2_vl")
+	const frames = `["A.png", "B.png"]`
+	untagged := withColumns(turnsRow("q", "a"), `"video": `+frames)
+	for _, rows := range []string{
+		withColumns(turnsRow("<image>q", "a"), `"image": "A.png", "video": `+frames),
+		partsRow(`{"type": "image", "image": "A.png"}, {"type": "text", "text": "q"}`) + untagged,
+		withColumns(turnsRow("<video>q", "b"), `"video": `+frames) + untagged,
+	} {
+		s := imageSettings(t, o, "a.jsonl", rows)
+		_, err := Open(t.Context(), s, o)
+		wantError(t, err, "--set data.videos.column=video\n")
+		s.Allow = []string{AllowUnusedData} // as when a run of an earlier release resumes
+		if _, log := openLogged(t, s, o); !strings.Contains(log, "is read without the videos") {
+			t.Errorf("%s: the log is %q", rows, log)
+		}
+		s.Allow, s.Videos.Column = nil, "video"
+		if d := mustOpen(t, s, o); d.Stats.Videos != 1 {
+			t.Errorf("%s: got %+v", rows, d.Stats)
+		}
+	}
+}
+
 func TestFolderIsAListOfItsFrames(t *testing.T) {
 	o := videoOptions(t, "qwen2_vl")
 	var fingerprints []string
