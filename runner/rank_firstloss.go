@@ -26,6 +26,9 @@ func (c firstLossCheck) Step(s train.StepReport) error {
 		c.cfg.Data.Random() || c.cfg.Data.Tokenizer == data.TokenizerTrain || c.run.Data.Train.HasPairs() {
 		return nil
 	}
+	if len(c.cfg.Train.NewTokens) > 0 { // the model cannot predict them yet
+		return nil
+	}
 	if warning := firstLossWarning(s, c.run.Model.Config.Vocab); warning != "" {
 		c.printf("warning: %s\n", warning)
 	}
