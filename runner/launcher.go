@@ -81,7 +81,7 @@ func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
 		}
 	}
 	s.Open = derive.FindOpen(cfg, c.sources)
-	if err := s.loadConfig(s.marshalConfig()); err != nil { // applies the limits to values set in Go
+	if err := s.loadConfig(s.marshalConfig(), nil); err != nil { // applies the limits to values set in Go
 		return nil, err
 	}
 	scaling, p := cfg.Scaling, &s.Config.Run.Processes

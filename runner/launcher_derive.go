@@ -21,7 +21,7 @@ func (c *coordinator) keepSavedSettings() error {
 	s.Kept = s.Config.Flatten()
 	maps.DeleteFunc(s.Kept, func(key, value string) bool { return before[key] == value })
 	c.recordDerived(s.Kept)
-	return exit.User(s.loadConfig(s.marshalConfig()))
+	return exit.User(s.loadConfig(s.marshalConfig(), kept))
 }
 
 // adoptDerived puts the ranks' values into config.yaml, the checkpoints and later attempts.
@@ -49,9 +49,12 @@ func (c *coordinator) recordDerived(values map[string]string) {
 // marshalConfig returns the YAML of s.Config, without the keys that are still open.
 func (s *spec) marshalConfig() []byte { return derive.NewFile(s.Config, nil, s.Open).Marshal() }
 
-// loadConfig sets s.Config to the result of marshalConfig, and checks it.
-func (s *spec) loadConfig(yaml []byte) error {
+// loadConfig sets s.Config to the result of marshalConfig, and checks it. Errors attribute the values in kept to the checkpoint.
+func (s *spec) loadConfig(yaml []byte, kept map[string]string) error {
 	b := config.Bind(&s.Config)
 	b.Load("config", yaml)
+	for key, value := range kept {
+		b.SetBy("the checkpoint", key+"="+value)
+	}
 	return b.Check()
 }

@@ -110,7 +110,7 @@ func decodeSpec(start launcher.Start) (*spec, error) {
 	if err := json.Unmarshal(start.Config, s); err != nil {
 		return nil, fmt.Errorf("decoding the launcher's start message: %w; run the same gofsdp binary on all machines", err)
 	}
-	return s, s.loadConfig([]byte(s.YAML))
+	return s, s.loadConfig([]byte(s.YAML), nil)
 }
 
 // meshOf returns the mesh of a valid configuration.

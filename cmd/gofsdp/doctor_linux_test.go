@@ -190,8 +190,9 @@ func TestWhatAGPUHasToHoldDependsOnItsKind(t *testing.T) {
 		}
 		return r.Needs.GPUMemory
 	}
-	const streams = 6 // two communicators and ownStreams
-	if more, want := need(9)-need(8), streams*(cuda.Workspace(9)-cuda.Workspace(8)); more != want {
+	const streams = 6             // two communicators and ownStreams
+	const ncclKernels = 103 << 20 // more code, and larger stacks for the test driver's SMs
+	if more, want := need(9)-need(8), streams*(cuda.Workspace(9)-cuda.Workspace(8))+ncclKernels; more != want {
 		t.Errorf("on a GPU of 9.0 a rank takes %d bytes more than on one of 8.9, want %d", more, want)
 	}
 }

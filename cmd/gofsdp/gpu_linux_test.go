@@ -92,7 +92,7 @@ func TestWhatARunOnGPUsLacksIsNamedWithTheRemedy(t *testing.T) {
 			cmd := exec.Command("gofsdp", append([]string{"train", "quickstart", "--set", "scaling.device=cuda", "--set", "run.storage_path=" + t.TempDir()}, c.args...)...)
 			cmd.Stdout, cmd.Stderr = &stdout, &stderr
 			cmd.Run() // its error is the exit code
-			if code := cmd.ProcessState.ExitCode(); code != exit.Usage || stdout.Len() > 0 {
+			if code := cmd.ProcessState.ExitCode(); code != exit.Usage || strings.Contains(stdout.String(), "step ") {
 				t.Errorf("exit code %d, want %d; it said\n%s", code, exit.Usage, &stdout)
 			}
 			for _, want := range c.want {

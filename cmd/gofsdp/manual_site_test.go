@@ -109,16 +109,17 @@ func writeHubModel(in manualReader, shape model.Config) {
 		mustSucceed(in.t, os.Remove(name))
 	}
 	in.write("model.safetensors", "never read")
-	in.write("config.json", string(shape.JSON()))
+	config := strings.Replace(string(shape.JSON()), "{", `{"dtype": "bfloat16",`, 1) // as published
+	in.write("config.json", config)
 	if shape.Recurrent() {
 		const layout = `{"model_type": %q, "tie_word_embeddings": %t, "text_config": %s, "vision_config": {"out_hidden_size": %d}}`
-		in.write("config.json", fmt.Sprintf(layout, strings.TrimSuffix(shape.Family, "_text"), shape.Tied, shape.JSON(), shape.Hidden))
+		in.write("config.json", fmt.Sprintf(layout, strings.TrimSuffix(shape.Family, "_text"), shape.Tied, config, shape.Hidden))
 		in.write("preprocessor_config.json", `{"size": {"shortest_edge": 1048576, "longest_edge": 16777216},
 			"patch_size": 16, "merge_size": 2, "temporal_patch_size": 2, "image_mean": [0.5, 0.5, 0.5], "image_std": [0.5, 0.5, 0.5]}`)
 		in.write("chat_template.jinja", hubmodel.ToolTemplate())
 	} else if shape.Packaging().Flat {
 		const layout = `{"model_type": "qwen2_5_vl", "text_config": %s, "vision_config": {"hidden_size": 1280, "intermediate_size": 3456, "out_hidden_size": %d}}`
-		in.write("config.json", fmt.Sprintf(layout, shape.JSON(), shape.Hidden))
+		in.write("config.json", fmt.Sprintf(layout, config, shape.Hidden))
 		in.write("preprocessor_config.json", `{"min_pixels": 802816, "max_pixels": 12845056}`) // every image gets 1,024 tokens
 	}
 }

@@ -5,6 +5,7 @@ data:
   path: ["builtin:stories"]
   holdout: 0.12
   sequence_length: 128
+  whole_rows: false
   tokenizer: train
   vocab_size: 600
 train:
@@ -13,6 +14,9 @@ train:
   lr: 2e-3
   min_lr: 2e-4
   warmup: 15
+  eval_first: false
+  export_best: false
+  eval_every: 0
   baseline: beat
   sample:
     prompts: ["Once upon a time"]

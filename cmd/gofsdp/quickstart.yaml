@@ -6,6 +6,7 @@ data:
   max_bytes: 10_000_000
   holdout: 0.02
   sequence_length: 256
+  whole_rows: false
   tokenizer: train
   vocab_size: 4096
 train:
@@ -16,6 +17,8 @@ train:
   warmup: 20
   eval_every: 100
   eval_packs: 16
+  eval_first: false
+  export_best: false
   baseline: beat
   sample:
     prompts:

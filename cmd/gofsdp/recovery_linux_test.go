@@ -29,7 +29,8 @@ func TestRandomKillsResumeBitIdentical(t *testing.T) {
 	mark := markOf(t)
 	start := func(name string, settings ...string) *session {
 		args := []string{"train", "run.yaml", "--ranks", "2", "--set", "scaling.threads=1"}
-		for _, s := range append(settings, "run.name="+name, "run.storage_path="+storage, "train.schedule=constant", "run.processes.deadline=1m") {
+		for _, s := range append(settings, "run.name="+name, "run.storage_path="+storage, "train.schedule=constant", "train.warmup=0",
+			"train.eval_first=false", "train.eval_every=0", "run.processes.deadline=1m") {
 			args = append(args, "--set", s)
 		}
 		return begin(t, []string{mark, "XDG_CACHE_HOME=" + cache}, args...)

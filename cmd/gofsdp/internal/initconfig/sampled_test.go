@@ -140,7 +140,8 @@ func TestNF4FollowsTheNamedHardware(t *testing.T) {
 		{"qwen3.5-9b", "scaling.hardware=g6.xlarge", ""},
 		{"qwen3.5-35b-a3b", h100, ""},
 	} {
-		got := &Config{options: Options{Set: strings.Fields(c.set)}, reasons: map[string]string{}, Chooser: &defaults.Chooser{Model: &defaults.Model{}}}
+		got := &Config{options: Options{Set: strings.Fields(c.set)}, reasons: map[string]string{}}
+		got.Chooser = &defaults.Chooser{Model: &defaults.Model{}}
 		got.binding = config.Bind(&got.cfg)
 		got.Model.Config, _ = model.Builtin(c.shape)
 		got.chooseBase()

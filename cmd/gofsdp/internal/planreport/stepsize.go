@@ -30,8 +30,9 @@ func (r *Report) chooseDefaults(ctx context.Context) (err error) {
 	if found {
 		r.defaults, err = r.open.Choose(ctx, *r.cfg, r.local, nil)
 	}
+	lacksProcessor := r.source.Dir == "" && r.source.Config.Packaging().Vision // a built-in shape cannot read images
 	switch {
-	case !found || isUnavailable(err):
+	case !found || isUnavailable(err) || err != nil && lacksProcessor:
 		*r.cfg, r.local = r.cfg.Assume(r.open.Defaults), r.local.Assume(r.open.Defaults)
 	case err != nil:
 		return err
