@@ -91,7 +91,7 @@ func TestClusterExportsChatTemplateAndStopTokens(t *testing.T) {
 	testtier.Medium(t)
 	t.Parallel()
 	for _, shared := range []bool{false, true} {
-		c := newTestCluster(t, addChatInputs(t, t.TempDir())...)
+		c := newTestCluster(t, append(addChatInputs(t, t.TempDir()), "train.weights=fresh")...)
 		c.shared = shared
 		for _, dir := range c.dirs {
 			addChatInputs(t, dir)
@@ -144,7 +144,7 @@ func TestS3ChatTemplateAndStopTokens(t *testing.T) {
 func TestClusterRejectsDifferentChatTemplates(t *testing.T) {
 	testtier.Medium(t)
 	t.Parallel()
-	c := newTestCluster(t, addChatInputs(t, t.TempDir())...)
+	c := newTestCluster(t, append(addChatInputs(t, t.TempDir()), "train.weights=fresh")...)
 	for _, dir := range c.dirs {
 		addChatInputs(t, dir)
 	}

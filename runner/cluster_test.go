@@ -96,6 +96,7 @@ func TestClusterRejectsBadNode(t *testing.T) {
 	t.Parallel()
 	for want, damage := range map[string]func(*testCluster){
 		`^model: the weights differ between node 1 .* and node 0 `: func(c *testCluster) {
+			c.cfg.Train.Weights = "load"
 			for i, dir := range c.dirs {
 				r, err := Train(t.Context(), testConfig(t, dir, fmt.Sprint("train.seed=", i)), Options{})
 				must(t, err)

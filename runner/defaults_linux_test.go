@@ -42,8 +42,8 @@ func TestShortConfigOfV0120Resumes(t *testing.T) {
 func TestShortConfigTrainsEveryRow(t *testing.T) {
 	r, output, err := trainShortConfig(t, "train.epochs=1", "data.long_rows=drop")
 	must(t, err)
-	if rows := r.Record.Data.Rows; rows.Read != 45 || rows.Trained+rows.HeldOut != 44 {
-		t.Errorf("got the rows %+v, want all trained or held out but the one that exceeds the model's context", rows)
+	if rows := r.Record.Data.Rows; rows.Read != 45 || rows.Trained+rows.HeldOut != 43 {
+		t.Errorf("got the rows %+v, want all trained or held out, but a blank answer and a row beyond the model's context", rows)
 	}
 	if !strings.Contains(output, "derived ") || r.Record.Derived["train.lr"] == "" {
 		t.Errorf("got the derived values %v, want a rate, and the values in:\n%s", r.Record.Derived, output)

@@ -23,7 +23,8 @@ func TestLoRALearnsTask(t *testing.T) {
 		"exact_match":     {"train.task.path=" + examples, "data.share_prefixes=true", "train.recompute=block", "train.lora.base=nf4", "scaling.num_workers=2", "scaling.sharding.strategy=full_shard"},
 		"multiple_choice": {"train.task.path=" + choices},
 	} {
-		common := append(settings, "data.path="+examples, "data.holdout=0", "data.sequence_length=32", "train.batch=2", "train.lora.rank=8")
+		common := append(settings, "data.path="+examples, "data.holdout=0", "data.sequence_length=32", "train.batch=2", "train.lora.rank=8",
+			"data.allow=leaked_rows")
 		tuned := mustTrain(t, lora(append(common, "train.steps=80")...))
 		task := tuned.Record.Task
 		if task.Metric != metric || task.Before.Correct > task.Examples/2 || task.Score.Correct != task.Examples {

@@ -22,6 +22,7 @@ func exampleRuns(t *testing.T) func(settings ...string) (Result, string, error) 
 	dir := newInputs(t)
 	t.Chdir(dir)
 	common := append(addChatInputs(t, dir), "model=./model", "data.cache_dir=cache", "data.holdout=0", "data.sequence_length=16", "data.share_prefixes=true",
+		"data.max_sequence_length=128", "train.epochs=1", "train.max_examples_per_step=0",
 		"train.weights=fresh", "train.examples_per_step=6", "scaling.device=cpu", "scaling.threads=1", "run.checkpoint.num_to_keep=0")
 	var questions []string
 	for i := range 36 {
@@ -88,9 +89,11 @@ func TestWrittenValuesWinOverDerivedOnes(t *testing.T) {
 	b.LoadFile(record.At(r.Dir).ConfigFile())
 	must(t, b.Check())
 	want := stepsize.Values{"train.lr": "0.0003", "train.warmup": "0"}
-	maps.Copy(want, r.Record.Derived)
+	derived := maps.Clone(r.Record.Derived)
+	maps.DeleteFunc(derived, func(key, _ string) bool { return !stepsize.Derives(key) })
+	maps.Copy(want, derived)
 	got := stepsize.ValuesOf(saved)
-	if len(r.Record.Derived) != 4 || !maps.Equal(got, want) || saved.Train.Batch != 2 || stepsize.Omitted(saved, b.Sources()) != nil {
+	if len(derived) != 4 || !maps.Equal(got, want) || saved.Train.Batch != 2 || stepsize.Omitted(saved, b.Sources()) != nil {
 		t.Errorf("config.yaml has %v, and run.json %v", got, r.Record.Derived)
 	}
 	_, out, err := run("train.batch=8")
@@ -104,7 +107,7 @@ func TestLargeMicroBatchWarnings(t *testing.T) {
 	base, out, err := run("train.batch=6", "train.micro_batch=4")
 	must(t, err)
 	wantMatch(t, out, `warning: train.micro_batch \(4\) does not divide a rank's 6 sequences`)
-	_, out, err = run("model="+filepath.Join(base.Dir, "model"), "data.tokenizer=model", "train.micro_batch=12")
+	_, out, err = run("model="+filepath.Join(base.Dir, "model"), "data.tokenizer=model", "train.weights=auto", "train.micro_batch=12")
 	must(t, err)
 	wantMatch(t, out, "too few to learn:\n  - lower train.micro_batch")
 	if strings.Contains(out, "padded") {

@@ -68,7 +68,7 @@ func TestResumeComparesInputsByContent(t *testing.T) {
 			}
 			_, err = resume(key + "=" + c.other)
 			wantError(t, err, exit.Usage, "^"+key+": .* list "+key+" in run.checkpoint.allow_changes")
-			got, err = resume(key+"="+c.other, "run.checkpoint.allow_changes="+key)
+			got, err = resume(key+"="+c.other, "train.steps=4", "run.checkpoint.allow_changes=train.steps,"+key)
 			if err != nil || got.Record.Model.WeightsDigest != first.Record.Model.WeightsDigest {
 				t.Errorf("%s: an allowed change: %v", key, err)
 			}
@@ -107,7 +107,7 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 			"train.optimizer.eps=1e-6", "train.optimizer.weight_decay=0",
 		}},
 		{append(text, "train.warmup=0"), []string{"train.warmup_ratio=0.25"}},
-		{append(text, "data.tokenizer=train", "data.vocab_size=262"), []string{"data.vocab_size=260"}},
+		{append(text, "data.tokenizer=train", "train.weights=load", "data.vocab_size=262"), []string{"data.vocab_size=260"}},
 		{append(text, "train.precision=bf16"), []string{"train.optimizer.stochastic_rounding=true", "scaling.sharding.reduce_dtype=bf16"}},
 		{text, []string{"scaling.sharding.compress.weights=int8", "scaling.sharding.compress.gradients=int8"}},
 		{append(text, "train.lora.rank=2"), []string{"train.lora.alpha=1", "train.lora.base=nf4", "train.lora.dropout=0.1"}},
@@ -115,7 +115,7 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 			"data.loss=all", "data.template.prompt=? {{ prompt }}", "data.template.completion={{ completion }}!", "data.template.chat=true", "data.share_prefixes=true",
 			"data.system=Be brief.", "data.chat_rendering=whole", "data.holdout_by=prompt", "train.examples_per_step=4", "train.max_examples_per_step=4",
 			"data.images.max_tokens=16", "data.images.column=photo", "data.sheet=Rows", "data.empty_answers=skip", "data.max_sequence_length=64",
-			"data.images.coordinates=pixels", "data.images.min_tokens=8",
+			"data.images.coordinates=pixels", "data.images.min_tokens=8", "data.tool_text=keep", "data.allow=unused_data", "train.loss_mean=examples",
 			"data.videos.fps=1", "data.videos.max_frames=8", "data.videos.frame_tokens=16", "data.videos.column=photo",
 		}},
 		{append(pairs, "data.template.prompt={{ prompt }} {{ l }}"), []string{"data.template.each=l"}},

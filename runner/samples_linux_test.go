@@ -147,9 +147,9 @@ func TestSamplePromptsOfEachDataKind(t *testing.T) {
 		{row: `{"text": "some plain text"}`, log: "no effect on plain text"},
 		{row: `{"prompt": "` + strings.Repeat("q", 40) + `", "completion": "x"}`, log: "fills a sequence"},
 	} {
-		writeFile(t, "chats.jsonl", strings.Repeat(strings.Replace(c.row, `"q`, `"p`, 1)+"\n", 4))
+		writeFile(t, "chats.jsonl", strings.Repeat(strings.Replace(c.row, `: "q`, `: "p`, 1)+"\n", 4))
 		writeFile(t, "held.jsonl", strings.Repeat(c.row+"\n", 2))
-		settings := []string{"train.steps=1"}
+		settings := []string{"train.steps=1", "data.allow=leaked_rows"}
 		if c.setting != "" {
 			settings = append(settings, c.setting)
 		}

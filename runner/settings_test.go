@@ -16,7 +16,9 @@ func TestChangesSinceComparesHubQueries(t *testing.T) {
 		"[hf://datasets/o/n?REDACTED rows.jsonl]":          0, // an earlier release
 		"[hf://datasets/o/other?REDACTED rows.jsonl]":      1,
 	} {
-		if got := changesSince(&cfg, map[string]string{"data.path": saved}); len(got) != want {
+		settings := trainingSettings(cfg)
+		settings["data.path"] = saved
+		if got := changesSince(&cfg, settings); len(got) != want {
 			t.Errorf("since %s: got %v, want %d changes", saved, got, want)
 		}
 	}
