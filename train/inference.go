@@ -192,7 +192,7 @@ func (in Inference) PreparePrompt(ctx context.Context, p Prompt, s Sample, seed 
 }
 
 // Loss evaluates all of a dataset, and also returns the bytes of text that it
-// scored. A SequenceLength of 0 means 512 and room for any images, or the model's limit if that is less.
+// scored. A SequenceLength of 0 holds the longest example, within the model's limit; for plain text, it is 512.
 func (in Inference) Loss(ctx context.Context, s data.Settings, log func(string, ...any)) (ev Evaluation, textBytes int64, err error) {
 	pass, err := in.PrepareLoss(ctx, s, log, &ev, &textBytes)
 	if err == nil {
@@ -208,7 +208,7 @@ func (in Inference) PrepareLoss(
 	var set *data.Data
 	return in.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
 		if s.SequenceLength == 0 {
-			s.SequenceLength = min(input.defaultLossLength(ctx, s), o.Model.MaxPositions)
+			s.SequenceLength = input.defaultLossLength(ctx, s, o.Model)
 		}
 		if s.SequenceLength > o.Model.MaxPositions {
 			return fmt.Errorf("data.sequence_length: %d tokens are more than the model's %d positions (max_position_embeddings)", s.SequenceLength, o.Model.MaxPositions)

@@ -30,14 +30,21 @@ func (in *inferenceInput) settings(s data.Settings) data.Settings {
 	return s
 }
 
-// defaultLossLength returns the sequence length for settings without one. If the rows have images, it adds room for two, or for
-// a video and its timestamps.
-func (in *inferenceInput) defaultLossLength(ctx context.Context, s data.Settings) int {
-	if s = in.settings(s); imagefeed.Supports(in.src) && s.HasImages(ctx) {
-		trained, _ := rowrecord.Read(in.tok.Dir())
-		return defaultEvalLength + max(2*s.Images.MaxTokens, imagefeed.VideoRoom(ctx, s, trained.Videos))
+// defaultLossLength returns the sequence length for settings without one. It leaves any error to the reading that follows.
+func (in *inferenceInput) defaultLossLength(ctx context.Context, s data.Settings, cfg model.Config) int {
+	const unit = 64
+	length := defaultEvalLength
+	s = in.settings(s)
+	s.SequenceLength, s.LongRows, s.WholeRows = cfg.MaxPositions, "truncate", false
+	if d, err := openHeldOut(ctx, s, cfg, in.tok, nil); err == nil {
+		defer d.Close() // only read
+		if d.HeldOut.HasExamples() {
+			for tokens := range d.HeldOut.Lengths() {
+				length = max(length, (int(tokens)+unit-1)/unit*unit)
+			}
+		}
 	}
-	return defaultEvalLength
+	return min(length, cfg.MaxPositions)
 }
 
 // newTable sets and returns an empty table for the images of rows with the settings s, or nil if the model reads only text.

@@ -60,9 +60,10 @@ func (in Inference) TaskOnServer(
 	}
 	imagefeed.NoteVideoLimits(images, orDiscard(log))
 	imagefeed.WarnOfDamage(images, orDiscard(log))
+	trained, _ := rowrecord.Read(tok.Dir())
 	return servercheck.Check{
 		Task: t, Tokenizer: tok, Images: images, Client: client, URL: server.URL, Model: server.Model, Against: server.Against,
-		Parallel: s.Batch, MinAccuracy: s.MinAccuracy, Log: orDiscard(log),
+		Parallel: s.Batch, MinAccuracy: s.MinAccuracy, Log: orDiscard(log), WritesHiddenTokens: trained.HiddenTokens,
 	}.Run(ctx, replies)
 }
 

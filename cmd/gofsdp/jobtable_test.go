@@ -28,6 +28,9 @@ func (j jobChoice) continues() bool  { return j.is("start", "adapter") }
 func (j jobChoice) newAdapter() bool { return j.has("train.lora.rank") }
 func (j jobChoice) lora() bool       { return j.continues() || j.newAdapter() }
 func (j jobChoice) experts() bool    { return strings.HasSuffix(j["family"], "_moe") }
+func (j jobChoice) instructed() bool { return j.is("prompts", "instruction") }
+func (j jobChoice) dialogue() bool   { return j.is("prompts", "dialogue") }
+func (j jobChoice) hasEncoder() bool { return j.deltaNet() || strings.HasSuffix(j["family"], "_vl") }
 func (j jobChoice) deltaNet() bool   { return strings.HasPrefix(j["family"], "qwen3_5") }
 
 // computesRounded reports whether the job's engine has other values than its f32 export.
@@ -74,6 +77,8 @@ func implied(name string, holds func(jobChoice) bool) pairwise.Row {
 	return drawn(name, "- true", func(j jobChoice, value string) bool { return (value != "") == holds(j) })
 }
 
+const hiddenToken = "<|a|>" // servers drop it from replies, unless they get a flag
+
 const manyTokens = "[<a>,<b>,<c>,<d>,<e>,<f>,<g>,<h>,<i>,<j>,<k>,<l>]" // more than a tiny model's spare rows
 
 // jobTable says how jobs are drawn. Names with a dot are config keys. A condition sees only the earlier rows.
@@ -84,10 +89,13 @@ var jobTable = pairwise.Table{
 	drawn("vocabulary", "spare full"),
 	drawn("start", "local hub adapter"),
 	drawn("made by", "init file"),
-	drawn("images", "- files embedded video mixed", with("family", "qwen3_5", "qwen3_5_moe", "qwen3_vl", "qwen2_5_vl", "qwen2_vl"),
+	drawn("images", "- files embedded video mixed", when(jobChoice.hasEncoder),
 		func(j jobChoice, value string) bool {
 			return value != "video" && value != "mixed" || !j.is("kind", "tools", "episode") // which refuse videos
 		}),
+	drawn("prompts", "- instruction dialogue", with("kind", "completions", "dpo", "grpo"), with("images", ""),
+		valueWhen("dialogue", func(j jobChoice) bool { return j.is("kind", "grpo") && j.is("start", "local") })),
+	drawn("later rows", "examples prompts"),
 	drawn("changed input", "system image", valueWhen("image", jobChoice.images)),
 	drawn("disturbance", "- cache folder overwrite"),
 	drawn("scaling.num_workers", "1 2"),
@@ -108,7 +116,7 @@ var jobTable = pairwise.Table{
 		valueWhen("[lm_head]", func(j jobChoice) bool { // a pipeline cannot train token rows in the other table
 			return !j.lora() || j.is("tables", "tied") || !j.is("scaling.sharding.strategy", "pipeline")
 		})),
-	drawn("train.new_tokens", "- [<a>,<b>] "+manyTokens, when(jobChoice.stored), when(func(j jobChoice) bool {
+	drawn("train.new_tokens", "- ["+hiddenToken+",<b>] "+manyTokens, when(jobChoice.stored), when(func(j jobChoice) bool {
 		return j.lora() || j.is("train.freeze", "", "[mlp]") // otherwise their rows are frozen
 	})),
 	drawn("train.init_stop_tokens", "- true", when(jobChoice.stored)),
@@ -120,11 +128,9 @@ var jobTable = pairwise.Table{
 	drawn("data.cache_dir", "- .cache/other"),
 	drawn("data.chat_template", "- other.jinja"),
 	drawn("data.chat_rendering", "- whole", with("kind", "chats")),
-	drawn("data.template.chat", "- true", with("kind", "completions"), valueWhen("", func(j jobChoice) bool {
-		return !j.is("kind", "completions") || !j.images() || j.byInit() // images need a chat
-	})),
-	drawn("data.assistant_prefill", "- continue close", with("kind", "grpo")),
-	drawn("data.system", "- Answer."),
+	drawn("data.template.chat", "- false", with("kind", "completions"), with("images", "")), // images need a chat
+	drawn("data.assistant_prefill", "- continue close", with("kind", "grpo"), with("prompts", "")),
+	drawn("data.system", "- Answer.", with("prompts", "", "instruction")),
 	drawn("data.loss", "- all", when(jobChoice.supervised)),
 	drawn("data.bad_rows", "- skip"),
 	drawn("data.allow", "- [leaked_rows] [all]"),
@@ -172,7 +178,7 @@ var jobTable = pairwise.Table{
 	drawn("train.grpo.max_completion_length", "28", when(jobChoice.grpo)),
 	drawn("train.grpo.max_prompt_length", "200", with("kind", "episode")),
 	drawn("train.grpo.separate_reasoning", "false true", with("kind", "episode")),
-	drawn("train.grpo.enable_thinking", "- false", when(jobChoice.grpo)),
+	drawn("train.grpo.enable_thinking", "- false", when(jobChoice.grpo), with("prompts", "", "instruction")),
 	drawn("train.grpo.generation_batch", "- 3", when(jobChoice.grpo)),
 	drawn("train.grpo.cache_tokens", "- 640", when(jobChoice.grpo)),
 	drawn("train.grpo.beta", "- 0.04", when(jobChoice.grpo), with("train.optimizer.stochastic_rounding", "")),
@@ -194,8 +200,9 @@ var jobTable = pairwise.Table{
 var undrawnKeys = map[string]string{
 	"the row kind sets it":             "data.path train.objective train.grpo.rewards train.grpo.environment_factory train.grpo.episode",
 	"every job's second stage sets it": "train.eval_first",
+	"the row prompts sets it":          "data.template.prompt data.template.completion data.template.chosen data.template.rejected",
 	"it selects or parses files, whose rows then reach every consumer through the same reader": `data.sources data.format data.sheet
-		data.rows data.template.prompt data.template.completion data.template.chosen data.template.rejected data.template.each
+		data.rows data.template.each
 		data.empty_answers data.include data.max_bytes data.replay_prompts data.images.column data.images.root
 		data.images.link_target data.images.strip_prefix data.videos.column data.tool_text`,
 	"it needs video files, and so PyAV; the consumers of those are compared with that": "data.videos.max_frames data.videos.files",

@@ -35,6 +35,7 @@ type consumer struct {
 type greedyReply struct {
 	prompt, text string
 	logprob      float64
+	stopped      bool // generate reported a stop token
 }
 
 func newConsumer(name string) consumer {
@@ -46,10 +47,10 @@ var visionTokens = regexp.MustCompile(`<\|(image_pad|video_pad|vision_start|visi
 
 var rowNumber = regexp.MustCompile(`\d+ `)
 
-func (c consumer) addReply(prompt, text string, logprob float64) {
+func (c consumer) addReply(prompt, text string, logprob float64, stopped bool) {
 	prompt = visionTokens.ReplaceAllString(prompt, "")
 	text = strings.TrimRight(text, "\uFFFD") // a limit can cut a character
-	c.replies[rowNumber.FindString(prompt)] = greedyReply{prompt, text, logprob}
+	c.replies[rowNumber.FindString(prompt)] = greedyReply{prompt, text, logprob, stopped}
 }
 
 // export returns the directory of the run's first export.
@@ -137,7 +138,9 @@ func (r *tinyJob) compareReply(name string, got, want greedyReply) {
 	case r.is("kind", "episode"): // a sample has the first prompt and all that follows, and generate the last call
 		all := strings.TrimSuffix(got.text, "<|im_end|>") // which stays if an earlier call was cut off
 		equal = want.prompt != "" && strings.HasSuffix(strings.TrimSpace(all), strings.TrimSpace(want.text))
-	default: // a sample may be longer
+	case r.is("kind", "tools") && want.stopped: // a sample has all turns, and generate the last
+		equal = got.prompt == want.prompt && strings.HasSuffix(got.text, want.text)
+	case !want.stopped: // a sample may be longer
 		equal = got.prompt == want.prompt && strings.HasPrefix(got.text, want.text)
 	}
 	if !equal {
@@ -162,7 +165,7 @@ func (r *tinyJob) ownEvaluation() consumer {
 
 func (c consumer) addSamples(run *record.Run, reply func(record.HeldOutSample) string) {
 	for _, s := range run.HeldOutSamples {
-		c.addReply(s.Prompt, reply(s), math.NaN())
+		c.addReply(s.Prompt, reply(s), math.NaN(), false)
 	}
 }
 
@@ -192,7 +195,8 @@ func (r *tinyJob) useModel(name, dir string, flags ...string) consumer {
 		generate = append(generate, r.rewardFlag(), "--tokens", r.jobChoice["train.grpo.max_completion_length"])
 	}
 	for line := range strings.Lines(run(generate...)) {
-		c.addReply(gjson.Get(line, "prompt").Str, gjson.Get(line, "reply").Str, gjson.Get(line, "logprob").Float())
+		row := gjson.Parse(line)
+		c.addReply(row.Get("prompt").Str, row.Get("reply").Str, row.Get("logprob").Float(), row.Get("finish_reason").Str == "stop")
 	}
 	return c
 }
@@ -210,8 +214,8 @@ func (r *tinyJob) secondStage() consumer {
 	c := newConsumer("the second stage").round(r.computesRounded() || r.roundsExport())
 	keys := map[string]string{
 		"model": "runs/job/" + r.export(), "data.path": "[stage.jsonl]", "data.validation": "[scored.jsonl]",
-		"data.sequence_length": fmt.Sprint(r.cfg.Data.SequenceLength), "data.template.chat": fmt.Sprint(r.cfg.Data.Template.Chat),
-		"train.steps": "1", "train.batch": "1", "train.eval_first": "true", "train.baseline": "none", "train.lora.merge": "false",
+		"data.sequence_length": fmt.Sprint(r.cfg.Data.SequenceLength),
+		"train.steps":          "1", "train.batch": "1", "train.eval_first": "true", "train.baseline": "none", "train.lora.merge": "false",
 		"run.checkpoint.every": "off", "scaling.threads": "1", "data.allow": "[leaked_rows]",
 	}
 	maps.Copy(keys, r.selectKeys(secondStageKeys))
@@ -254,8 +258,9 @@ func (r *tinyJob) secondStage() consumer {
 }
 
 // secondStageKeys are those that a user repeats in a second stage, to train the same parts on the same rows.
-const secondStageKeys = `data.system data.loss data.long_rows data.bad_rows data.chat_rendering data.images.max_tokens
-	data.images.min_tokens data.images.coordinates data.videos.fps data.videos.frame_tokens train.precision train.lora.base train.vision.train`
+// It inherits the prompts and the limits of images and videos.
+const secondStageKeys = `data.loss data.long_rows data.bad_rows data.chat_rendering data.images.coordinates
+	train.precision train.lora.base train.vision.train`
 
 // firstEvaluation returns a metric of a run's step 0.
 func (r *tinyJob) firstEvaluation(run, column string) float64 {

@@ -59,8 +59,9 @@ func (r *tinyJob) row(n int, prompt string, w rowWriter) string {
 	if r.stored() {
 		answer = w.words(0.3)
 	}
-	if r.has("train.new_tokens") {
-		answer = "<a>" + answer + "<b>"
+	if tokens := r.jobChoice["train.new_tokens"]; tokens != "" {
+		first, _, _ := strings.Cut(tokens[1:], ",")
+		answer = first + answer + "<b>"
 	}
 	if r.has("data.images.coordinates") {
 		answer += fmt.Sprintf(` {"point_2d": [%d, 5]}`, 3+n%5)
@@ -76,7 +77,9 @@ func (r *tinyJob) row(n int, prompt string, w rowWriter) string {
 	question := message{"role": "user", "content": prompt}
 	row := map[string]any{"messages": []message{question, {"role": "assistant", "content": answer}}}
 	switch {
-	case r.is("kind", "completions"):
+	case r.dialogue():
+		row = map[string]any{"prompt": "User: " + prompt + "\nAssistant: <think>", "completion": answer}
+	case r.is("kind", "completions"), r.grpo() && r.instructed():
 		row = map[string]any{"prompt": prompt, "completion": answer}
 	case r.has("data.assistant_prefill"):
 		row = map[string]any{"prompt": []message{question, {"role": "assistant", "content": "so"}}, "answer": answer}

@@ -33,7 +33,7 @@ func TestDrawnJobsAgree(t *testing.T) {
 	const gateJobs = 10
 	jobs := tinyJobs(t)
 	if !testtier.IsFull() && *tinyJobsFile == "" {
-		jobs = jobs[:gateJobs]
+		jobs = withNewValuesFirst(jobs, "kind", "prompts", "train.new_tokens")[:gateJobs]
 	}
 	t.Logf("%d jobs", len(jobs))
 	bases := newTwinBases(t)
@@ -42,6 +42,7 @@ func TestDrawnJobsAgree(t *testing.T) {
 			return n == slices.IndexFunc(jobs, func(other jobChoice) bool { return other[row] == job[row] })
 		}
 		hasNewKind, hasNewDisturbance := isFirstWith("kind"), isFirstWith("disturbance")
+		hasNewPrompts, hasNewTokens := isFirstWith("prompts"), isFirstWith("train.new_tokens")
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			t.Parallel()
 			maps.DeleteFunc(job, func(_, value string) bool { return value == "" })
@@ -53,11 +54,32 @@ func TestDrawnJobsAgree(t *testing.T) {
 			want := r.compareConsumers()
 			r.subtest(t, "two ranks", n%3 == 0, func(r *tinyJob) { r.compareTwoRanks(want) })
 			r.subtest(t, "second stage", hasNewKind, func(r *tinyJob) { r.compare(r.secondStage(), want) })
+			r.subtest(t, "chat", true, func(r *tinyJob) { r.compareChat("job", r.export()) })
+			r.subtest(t, "later rows", hasNewPrompts || hasNewTokens, (*tinyJob).trainOnLaterRows)
+			if r.lora() && r.hasEncoder() {
+				r.subtest(t, "other encoder", true, (*tinyJob).rejectOtherEncoder)
+			}
 			if r.has("disturbance") {
 				r.subtest(t, "disturbance", hasNewDisturbance, (*tinyJob).disturb)
 			}
 		})
 	}
+}
+
+// withNewValuesFirst moves the first job with each value of the rows to the front.
+func withNewValuesFirst(jobs []jobChoice, rows ...string) []jobChoice {
+	var first, rest []jobChoice
+	for _, job := range jobs {
+		isNew := func(row string) bool {
+			return !slices.ContainsFunc(first, func(other jobChoice) bool { return other[row] == job[row] })
+		}
+		if slices.ContainsFunc(rows, isNew) {
+			first = append(first, job)
+		} else {
+			rest = append(rest, job)
+		}
+	}
+	return append(first, rest...)
 }
 
 func tinyJobs(t *testing.T) (jobs []jobChoice) {
@@ -91,6 +113,9 @@ func newTinyJob(t *testing.T, job jobChoice, bases *twinBases) *tinyJob {
 	r.env = append(r.env, "PATH="+pathWithPython())
 	r.base = bases.get(t, job.baseModel())
 	r.model = r.provideModel(r.base)
+	if r.dialogue() {
+		r.removeTemplateStop()
+	}
 	r.writeInputs()
 	return r
 }
@@ -138,12 +163,16 @@ func (r *tinyJob) configure() string {
 	maps.Copy(keys, kindKeys[r.jobChoice["kind"]])
 	r.trainArgs = []string{"run.yaml", "--set=scaling.threads=1"}
 	if !r.byInit() {
+		maps.Copy(keys, r.instructionKeys())
 		r.write("run.yaml", fmt.Sprintf("{model: %s, data: {path: [rows.jsonl]}}", r.model))
 		r.trainArgs = append(r.trainArgs, setFlags(keys)...)
 		return ""
 	}
 	args := []string{"init", "run.yaml", "--model", r.model, "--data", "rows.jsonl"}
 	delete(keys, "train.objective") // init infers it
+	if r.instructed() {
+		args = append(args, "--instruction", drawnInstruction)
+	}
 	for _, key := range slices.Sorted(maps.Keys(initFlags)) {
 		if keys[key] != "" {
 			args = append(args, initFlags[key])

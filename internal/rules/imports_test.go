@@ -151,7 +151,7 @@ var parts = map[string]part{
 	"internal/numformat/nf4":      {nil, "it is a number format"},
 	"internal/numformat/floats":   {[]string{"safetensors", "device"}, "it converts numbers, and knows no models"},
 	"internal/modelfile/held":     {[]string{"checkpoint"}, "it keeps a model's files, and knows no training"},
-	"internal/modelfile/adapter":  {[]string{"checkpoint", "data"}, "it is a file format, and knows no training"},
+	"internal/modelfile/adapter":  {[]string{"checkpoint", "internal/modelfile/rowrecord"}, "it is a file format, and knows no training"},
 	"cmd/gofsdp/internal/export":  {[]string{"internal/modelfile/adapter", "internal/run/trainstate", "internal/remote/fetch", "internal/run/modelcard"}, "it converts stored weights, and opens no device"},
 	"internal/remote/mlflow":      {[]string{"record", "internal/remote/store"}, "it reads run directories, and knows no training"},
 	"internal/base/draft":         {nil, "it looks up token ids, and knows no model"},

@@ -19,6 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/base/usercache"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -189,11 +190,17 @@ func (f *Folder) TokenizerDir(base model.Source) (string, error) {
 	}
 	dir, err := f.dirWith(files, own)
 	// gofsdp's own adapters list the tokens that they were trained to stop at.
-	foreign := !has(hfcache.AdapterBaseFile) || !bytes.Equal(own.template(), fromBase.template())
+	foreign := !has(hfcache.AdapterBaseFile) || !bytes.Equal(own.template(), fromBase.template()) && !f.sampledPastEndOfTurn()
 	if err == nil && foreign && own.hasTemplate() && files.addEndOfTurn(dir, fromBase) {
 		return f.dirWith(files, own)
 	}
 	return dir, err
+}
+
+// sampledPastEndOfTurn reports whether the adapter was trained by GRPO on prompts without the chat template's markup.
+func (f *Folder) sampledPastEndOfTurn() bool {
+	trained, _ := rowrecord.Read(f.Dir)
+	return trained.CompletionLength > 0 && trained.StopTokens == nil
 }
 
 // lacksOnlyImages reports whether an adapter's chat template prints text as its base's does, but no images.

@@ -26,7 +26,7 @@ import (
 const (
 	chatKey           = "data.template.chat"
 	wholeRowsKey      = "data.whole_rows"
-	defaultLossLength = 512 // of train.Inference.Loss
+	defaultLossLength = 512 // of train.Inference.Loss, for plain text
 )
 
 // ImageLimitKey is the one key that also applies to the images of a single prompt.
@@ -265,6 +265,9 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 	if !isTask && sameFiles(run.Data.Validation, in.Args) { // the data section reads it, and no source
 		run.Data.Path, run.Data.Sources = rows.Path, nil
 	}
+	if !isRunData && !isTask && run.Data.System == "" { // the system prompt that the run's rows shared
+		run.Data.System = in.Trained.System
+	}
 	r := in.reading(ctx, run)
 	if r.Source >= 0 {
 		followed = append(followed, fmt.Sprint("the settings of data.sources.", r.Source))
@@ -292,9 +295,7 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 		if !in.isExplicit("data.bad_rows") {
 			rows.BadRows = r.Settings.BadRows
 		}
-		// Other files keep eval's default, so that models compare, unless that would cut examples which training keeps whole.
-		hasExamples := r.Columns != nil && !slices.Contains(r.Columns, r.Settings.TextKey) || r.Settings.Template.Completion != ""
-		if isRunData || hasExamples && run.Data.SequenceLength > defaultLossLength {
+		if isRunData { // other files get a length that holds their examples
 			inherit(&followed, "data.sequence_length", &rows.SequenceLength, run.Data.SequenceLength)
 		}
 	}

@@ -1,7 +1,6 @@
 package imagefeed
 
 import (
-	"context"
 	"encoding/json"
 	"slices"
 	"time"
@@ -57,19 +56,6 @@ func MeasureDecoding(t *data.ImageTable) (d Decoding) {
 		d.Share = float64(files) / float64(t.Len())
 	}
 	return d
-}
-
-// VideoRoom returns the tokens of a long video with its timestamps, if s, the rows or the limits of the
-// model's training show that there are videos. Otherwise it returns 0.
-func VideoRoom(ctx context.Context, s data.Settings, trained pixels.VideoLimits) int {
-	const timestampTokens = 20 // with a tokenizer of single bytes
-	if s.Videos.Column == "" && !s.Videos.Files && trained.FrameTokens == 0 && !imageref.HasVideoFiles(ctx, s) {
-		if column, _ := s.FindVideoColumn(ctx); column == "" {
-			return 0
-		}
-	}
-	l := imageref.VideosOf(data.NewImageTable(s)).Limits()
-	return max(l.MaxFrames, trained.MostFrames) / 2 * (l.FrameTokens + timestampTokens)
 }
 
 // CountVideos returns the number of videos in t.

@@ -33,7 +33,8 @@ type Check struct {
 	MinAccuracy float64
 	Log         func(string, ...any)
 
-	keepsSpecialTokens bool // some row's reference has a token that servers hide
+	WritesHiddenTokens bool // as the model's record says
+	keepsSpecialTokens bool // it does, or some row's reference has a token that servers hide
 }
 
 // row is an example with the result of one request.
@@ -84,7 +85,7 @@ func (c Check) Run(ctx context.Context, replies io.Writer) (*record.Task, error)
 	}
 	c.Log("task: %s, answered by %q at %s", text.Count(len(rows), "example"), c.Model, c.URL)
 	c.Task.SelfCheck().Warn(c.Log)
-	if c.keepsSpecialTokens = slices.ContainsFunc(rows, c.expectsHiddenTokens); c.keepsSpecialTokens {
+	if c.keepsSpecialTokens = c.WritesHiddenTokens || slices.ContainsFunc(rows, c.expectsHiddenTokens); c.keepsSpecialTokens {
 		c.Log(`task: the answers have special tokens, so the requests have "skip_special_tokens": false, as yours to vLLM must`)
 	}
 	rows, result := c.ask(ctx, rows, nil)

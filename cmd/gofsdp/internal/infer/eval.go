@@ -27,7 +27,7 @@ type EvalFlags struct {
 	modelFlags     `group:"inference"`
 	DataFlags      `group:"inference"`
 	Text           []string `arg:"" optional:"" help:"Files, directories or globs to evaluate; none with --drift."`
-	SequenceLength int      `group:"measure" default:"0" help:"Tokens per sequence when measuring the loss. With 0, a run's own files use its training length. Other files use 512 plus room for images, within the model's limit, or the training length if that is longer and the run kept its examples whole."`
+	SequenceLength int      `group:"measure" default:"0" help:"Tokens per sequence when measuring the loss. With 0, a run's own files use its training length. For other files, it holds the longest example, within the model's limit. Plain text uses 512, or the training length if that is longer and the run kept its rows whole."`
 
 	Drift bool `group:"measure" help:"Measure how the replies to built-in general prompts differ from those of the base. The model may also be a run directory. A full model outside its run directory needs --base."`
 

@@ -265,8 +265,7 @@ func TestExamplesBecomeChats(t *testing.T) {
 		} {
 			cfg, next, err := initialize(t, v.model, "rows.csv", append(c.set, cmp.Or(v.set, "train.seed=0"))...)
 			must(t, err)
-			if got := firstPrompt(t, cfg); got != v.want || strings.Contains(next, " --chat ") != (v.want != c.plain) ||
-				strings.Contains(next, "--system 'Don'\\''t\nramble.'") != (cfg.Data.System != "") {
+			if got := firstPrompt(t, cfg); got != v.want || strings.Contains(next, " --chat ") != (v.want != c.plain) {
 				t.Errorf("%s, %+v: got the prompt %q, and:\n%s", c.columns, v, got, next)
 			}
 		}

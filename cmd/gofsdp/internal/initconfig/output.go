@@ -57,9 +57,6 @@ func (c *Config) WriteNextSteps(w io.Writer, file string) error {
 			chat = strings.TrimPrefix(chat, " --chat") + " --environment " + shellWord(c.cfg.Train.GRPO.EnvironmentFactory)
 			prompt = " --input ROWS.jsonl"
 		}
-		if system := c.cfg.Data.System; system != "" {
-			chat += " --system " + text.ShellJoin(system)
-		}
 		if c.decodesGreedily() {
 			prompt += " --temperature 0"
 		}
