@@ -34,12 +34,12 @@ func TestImages(t *testing.T) {
 		"tags":           {tagged, "", "images", "", 96},
 		"a lower limit":  {tagged, "data.images.max_tokens=16", "images", "", 48},
 		"no tags":        {strings.Replace(tagged, "<image>", "", 1), "", "images", "", 96},
-		"ignored images": {strings.Replace(tagged, "<image>", "", 1), "data.images.column=", "", "", 32},
+		"ignored images": {strings.Replace(tagged, "<image>", "", 1), "data.images.column= data.allow=unused_data", "", "", 32},
 		"questions":      {`{"image": "%d.png", "question": "Q", "answer": "%[1]d"}`, "", "image", "{{ question }}", 96},
 		"problems":       {`{"images": ["%d.png"], "problem": "<image>Q", "answer": "%[1]d"}`, "", "images", "{{ problem }}", 96},
 		"queries":        {`{"images": ["%d.png"], "query": "Q", "response": "%[1]d"}`, "", "images", "{{ query }}", 96},
 		"captions":       {`{"file_name": "%d.png", "text": "%[1]d"}`, "", "file_name", columns.CaptionPrompt, 128},
-		"links":          {strings.NewReplacer("<image>", "", `["`, `["https://example.invalid/`).Replace(tagged), "", "", "", 32},
+		"links":          {strings.NewReplacer("<image>", "", `["`, `["https://example.invalid/`).Replace(tagged), "data.allow=unused_data", "", "", 32},
 	} {
 		writeFile(t, "set/rows.jsonl", repeatRow(c.row, 40))
 		written, err := New(t.Context(), Options{Model: "model", Data: []string{"set/rows.jsonl"}, Set: strings.Fields(c.set)}, t.Logf)

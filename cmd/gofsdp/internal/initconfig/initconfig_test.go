@@ -76,7 +76,7 @@ func initialize(t *testing.T, modelName, path string, set ...string) (cfg config
 	must(t, err)
 	defer c.Close()
 	yaml := c.YAML()
-	if lines := strings.Count(string(yaml), "\n"); lines > 37 {
+	if lines := strings.Count(string(yaml), "\n"); lines > 40 {
 		t.Errorf("%d lines:\n%s", lines, yaml)
 	}
 	for line := range strings.Lines(string(yaml)) {

@@ -51,7 +51,8 @@ func TestPlanPricesTheRowsThatTheEngineLaunches(t *testing.T) {
 	stopOn(t, os.WriteFile(path, []byte(lines.String()), 0o666))
 	shape, _ := model.Builtin("smollm2-135m")
 	stopOn(t, os.WriteFile(filepath.Join(dir, "config.json"), shape.JSON(), 0o666))
-	r := planOnEightGPUs(t, fmt.Appendf(nil, `{model: %q, data: {path: [%q], cache_dir: %q, sequence_length: 128, holdout: 0},
+	r := planOnEightGPUs(t, fmt.Appendf(nil, `{model: %q, data: {path: [%q], cache_dir: %q, sequence_length: 128, holdout: 0,
+ share_prefixes: false, template: {chat: false}},
  train: {batch: 8, max_examples_per_step: 24, steps: 8, precision: bf16}}`, dir, path, t.TempDir()))
 	rows, tokens := countLaunchedRows(t, r)
 	if p := r.padding(); p == nil || math.Abs(float64(p.MeanRows)-rows) > 4 || rows > 1.35*tokens {

@@ -20,13 +20,13 @@ func TestSpeedWarningAssumesPublishedCluster(t *testing.T) {
 		return SpeedWarning(cfg, b.Sources(), true)
 	}
 	const cluster = "\nscaling: {num_workers: 8, nodes: 2}"
-	if got := warn("model: qwen2.5-0.5b" + cluster); !strings.Contains(got, publishedHardware) ||
+	if got := warn("model: qwen2.5-0.5b\ntrain: {precision: f32}" + cluster); !strings.Contains(got, publishedHardware) ||
 		!strings.Contains(got, "--set train.precision=bf16") {
-		t.Errorf("defaults: got %q", got)
+		t.Errorf("f32: got %q", got)
 	}
 	for _, yaml := range []string{
 		"model: unknown/model" + cluster,
-		"model: qwen2.5-0.5b\ntrain: {precision: auto}\nscaling: {num_workers: 8, nodes: 2, sharding: {strategy: auto, reduce_dtype: auto}}",
+		"model: qwen2.5-0.5b" + cluster,
 	} {
 		if got := warn(yaml); got != "" {
 			t.Errorf("%s: got %q", yaml, got)
