@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -12,13 +13,22 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// surveyRows returns what the serving files need to know of the rows, which the launcher never reads.
+// surveyRows returns what the serving files need to know of the rows, which the launcher never reads, and gives the
+// run's exports the kind of its answers.
 // The rewards must be open, because the prompt of an episode has the schemas of its tools.
 func surveyRows(run *train.Run) record.Serving {
 	var described record.Run
 	run.Describe(&described)
 	s := serving.Survey(run.Data, run.Work.Data.Tools, described.Data.Serving)
 	serving.KeepHiddenTokens(&s, run.Data.Tokenizer, run.Usage())
+	switch {
+	case serving.IsGreedy(s):
+		run.SetAnswers(s.Answers)
+	case s.NoAnswers: // rewards do not change the kind of replies
+		s.Answers = cmp.Or(run.Usage().Answers, s.Answers)
+	default:
+		run.SetAnswers("")
+	}
 	return s
 }
 

@@ -46,6 +46,8 @@ type Record struct {
 	// Both cover all stages of its training.
 	HiddenTokens bool     `json:"hidden_tokens,omitempty"`
 	StopTokens   []string `json:"stop_tokens,omitempty"`
+	// Answers is record.Serving.Answers of the latest stage whose rows had answers. It is empty for free text.
+	Answers string `json:"answers,omitempty"`
 
 	Media `json:"-"`
 	// Thinking is the mode of most rows, or "".

@@ -25,6 +25,7 @@ import (
 
 const (
 	chatKey           = "data.template.chat"
+	completionKey     = "data.template.completion"
 	wholeRowsKey      = "data.whole_rows"
 	defaultLossLength = 512 // of train.Inference.Loss, for plain text
 )
@@ -182,10 +183,12 @@ func (in Input) mayChat() bool {
 		!in.isExplicit(chatKey) && !in.isExplicit("data.text_key") && in.Rows.Template.Text == "" && in.Rows.Rows != "text"
 }
 
-// inherits reports whether a setting matters here, and the flags leave it open. Any flag that
-// selects columns replaces all such settings.
+// inherits reports whether a setting matters here, and the flags leave it open. Any flag that selects columns
+// replaces all such settings, except that naming the answer keeps the prompt.
 func (in Input) inherits(f rowrecord.Field) bool {
-	ownLayout := slices.ContainsFunc(rowrecord.Fields(in.Rows), func(f rowrecord.Field) bool { return f.Layout && in.isExplicit(f.Key) })
+	ownLayout := slices.ContainsFunc(rowrecord.Fields(in.Rows), func(flag rowrecord.Field) bool {
+		return flag.Layout && in.isExplicit(flag.Key) && !(flag.Key == completionKey && f.Key == trained.PromptKey)
+	})
 	matters := in.ForLoss && !f.PromptOnly || !in.ForLoss && !f.LossOnly
 	return matters && !in.isExplicit(f.Key) && !(f.Layout && ownLayout) && (f.Key != "data.system" || in.mayChat())
 }
@@ -268,6 +271,9 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 	if !isRunData && !isTask && run.Data.System == "" { // the system prompt that the run's rows shared
 		run.Data.System = in.Trained.System
 	}
+	if t := &run.Data.Template; in.isExplicit(completionKey) && t.Prompt != "" && t.Chosen == "" {
+		t.Completion = rows.Template.Completion // the rows need not have the run's answers
+	}
 	r := in.reading(ctx, run)
 	if r.Source >= 0 {
 		followed = append(followed, fmt.Sprint("the settings of data.sources.", r.Source))
@@ -340,7 +346,7 @@ func (in Input) reading(ctx context.Context, run config.Config) data.Reading {
 	hasTemplates := slices.ContainsFunc(rowrecord.Of(run.Data).Settings, func(key string) bool {
 		return strings.HasPrefix(key, "data.template.")
 	})
-	if r.Detected && hasTemplates && in.inherits(rowrecord.Field{Layout: true}) {
+	if r.Detected && hasTemplates && in.inherits(rowrecord.Field{Key: trained.PromptKey, Layout: true}) {
 		in.Log("warning: the run's data.template does not apply to these rows, so they are read without it; to format them as in training, give it with --set")
 	}
 	for i := 1; i < len(in.Args) && i < len(paths) && len(run.Data.Sources) > 1; i++ {

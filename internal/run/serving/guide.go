@@ -217,10 +217,12 @@ func (m Model) writeCheck(p *page) {
 	if m.Data.Serving.Agent.Function {
 		p.paragraph("Run your agent with the server's URL and the model `tuned`, and compare its reward with that of `gofsdp eval --episode`.")
 		return
-	} else if m.Episodes || m.Data.Serving.NoAnswers {
+	} else if m.Episodes {
 		p.paragraph("Rewards and episodes cannot be checked on a server: `gofsdp eval --server` compares single replies with expected answers.\n" +
 			"Send the request above, and read the reply.")
 		return
+	} else if m.Data.Serving.NoAnswers {
+		p.paragraph("Rewards cannot be checked on a server, so add a column `answer` with the expected reply to some rows.")
 	}
 	p.paragraph("`TEST_FILE` has prompts with their answers. The second command compares the server's replies with those of the first, and names the cause of a difference.\n" +
 		"It reads no weights. For a large model, run the first as `gofsdp deploy eval`.")

@@ -110,7 +110,10 @@ func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, o 
 		if err != nil {
 			return nil, err
 		}
-		if len(q.PromptIDs) == 0 || !q.HasAnswer() {
+		if len(q.PromptIDs) > 0 && !q.HasAnswer() && t.rows == 0 {
+			const flag = "--set 'data.template.completion={{ COLUMN }}'"
+			return nil, fmt.Errorf("%s: %w; if another column has the answer, name it with train.task.answer, or in eval with %s", q.Where, ErrEmptyRow, flag)
+		} else if len(q.PromptIDs) == 0 || !q.HasAnswer() {
 			return nil, fmt.Errorf("%s: %w", q.Where, ErrEmptyRow)
 		}
 		t.rows, t.expectsCalls = t.rows+1, t.expectsCalls || expectsCall(q)
