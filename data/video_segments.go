@@ -10,10 +10,13 @@ import (
 
 const marksSegment = "which seems to mark a segment of the video"
 
+// segmentTemplate makes a video part of a row's columns. With the filter tojson, the messages would stay text.
+const segmentTemplate = `{{ [{"role": "user", "content": [{"type": "video", "video": video, "video_start": start, "video_end": end}, ` +
+	`{"type": "text", "text": question}]}] | chat }}`
+
 var segmentRemedies = []string{
 	`give each video as an object, such as {"video": "a.mp4", "video_start": 1, "video_end": 2}`,
-	`set data.template.prompt to this, with your columns in place of video, start, end and question: {{ [{"role": "user", "content": ` +
-		`[{"type": "video", "video": video, "video_start": start, "video_end": end}, {"type": "text", "text": question}]}] | tojson }}`,
+	"set data.template.prompt to this, with your columns in place of video, start, end and question: " + segmentTemplate,
 }
 
 var (

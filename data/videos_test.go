@@ -124,14 +124,14 @@ func TestSegmentColumnsGetAWarning(t *testing.T) {
 		`"start": 12.5`: false, `"duration": 3`: false, `"ending": "He leaves."`: false, `"end": true`: false,
 	} {
 		row := withColumns(turnsRow("<video>When?", "From 12.5 s."), `"videos": [["A.png", "B.png"]], `+columns)
-		if _, log := openLogged(t, imageSettings(t, o, "a.jsonl", row), o); strings.Contains(log, segmentRemedies[1]) != want {
+		if _, log := openLogged(t, imageSettings(t, o, "a.jsonl", row), o); strings.Contains(log, segmentTemplate) != want {
 			t.Errorf("%s: the log is %q", columns, log)
 		}
 	}
 	for prompt, want := range map[string]bool{"Describe it.": true, "What happens at {{ start }}?": false} {
 		s := imageSettings(t, o, "a.jsonl", `{"video": [["A.png", "B.png"]], "start": 1.5, "caption": "A dog."}`)
 		s.Template.Prompt, s.Template.Completion, s.Template.Chat, s.Videos.Column = prompt, "{{ caption }}", true, "video"
-		if _, log := openLogged(t, s, o); strings.Contains(log, segmentRemedies[1]) != want {
+		if _, log := openLogged(t, s, o); strings.Contains(log, segmentTemplate) != want {
 			t.Errorf("%s: the log is %q", prompt, log)
 		}
 	}
@@ -354,6 +354,21 @@ func TestFolderIsAListOfItsFrames(t *testing.T) {
 	}
 	if fingerprints[0] != fingerprints[1] {
 		t.Error("the folder does not give its first and last frame")
+	}
+}
+
+func TestPyAVAdvisedTemplateReadsSegments(t *testing.T) {
+	testvideo.Need(t)
+	o := videoOptions(t, "qwen2_vl")
+	for _, column := range []string{"", "video"} { // init sets it
+		s := imageSettings(t, o, "a.jsonl", `{"question": "It's \"q\"", "answer": "a", "video": "a.mp4", "start": 1, "end": 2.5}`)
+		s.Template.Prompt, s.Template.Completion, s.Videos.Column = segmentTemplate, "{{ answer }}", column
+		frames := slices.Repeat([][]byte{make([]byte, 3*16*16)}, 8)
+		testvideo.Write(t, filepath.Join(filepath.Dir(s.Path[0]), "a.mp4"), 16, 16, 2, frames)
+		d, log := openLogged(t, s, o)
+		if d.Stats.Videos != 1 || !slices.Equal(d.Images.At(0).Video.Indices, []int{2, 3, 4, 5}) || strings.Contains(log, "warning") {
+			t.Errorf("column %q: got %+v, and the log %q", column, d.Stats, log)
+		}
 	}
 }
 
