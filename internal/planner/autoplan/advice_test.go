@@ -12,8 +12,8 @@ import (
 
 const clusterYAML = `
 data: {path: [random], sequence_length: 256}
-train: {batch: 8}
-scaling: {num_workers: 8, nodes: 2}
+train: {batch: 8, precision: f32}
+scaling: {num_workers: 8, nodes: 2, sharding: {strategy: full_shard, reduce_dtype: f32}}
 `
 
 // adviseCluster returns the predicted step of a two-layer Qwen2.5-1.5B on g6.12xlarge, and its warning.
@@ -34,7 +34,7 @@ func TestSpeedWarningNamesKeysThatHelp(t *testing.T) {
 		settings  []string
 		want, not string
 	}{
-		"defaults":   {want: "train.precision=bf16", not: "recompute"},
+		"precision":  {want: "train.precision=bf16", not: "recompute"},
 		"strategy":   {settings: []string{tuned[0], tuned[1], "train.batch=64", "train.micro_batch=1"}, want: "strategy=auto", not: "precision"},
 		"reductions": {settings: []string{tuned[0], tuned[2]}, want: "reduce_dtype=bf16", not: "strategy"},
 		"fixed keys": {settings: append(tuned[:3:3], "train.batch=1024", "train.recompute=block", "train.micro_batch=1"), want: "train.recompute=none", not: "strategy"},
