@@ -9,6 +9,7 @@ data:
   vocab_size: 320
 train:
   steps: 3
+  precision: f32
   batch: 8
   lr: 1e-3
   baseline: none
@@ -17,4 +18,5 @@ scaling:
   num_workers: 8
   nodes: 2
   sharding:
+    reduce_dtype: f32
     strategy: full_shard

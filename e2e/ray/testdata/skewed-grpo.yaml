@@ -8,6 +8,7 @@ data:
 train:
   objective: grpo
   steps: 3
+  precision: f32
   lr: 1e-2
   warmup: 0
   lora:
@@ -21,3 +22,5 @@ scaling:
   device: sim
   num_workers: 8
   nodes: 2
+  sharding:
+    reduce_dtype: f32

@@ -8,6 +8,7 @@ data:
   share_prefixes: true
 train:
   steps: 3
+  precision: f32
   batch: 8
   max_examples_per_step: 16
   lr: 1e-2
@@ -18,3 +19,5 @@ scaling:
   device: sim
   num_workers: 8
   nodes: 2
+  sharding:
+    reduce_dtype: f32
