@@ -296,7 +296,7 @@ type ring struct {
 
 	polled      bool          // timestamps come from host polling, not from device events
 	computeTime time.Duration // total time in timed operations other than collectives
-	readings    int           // calls of ComputeTime
+	steps       int           // calls of SampleNextStep
 }
 
 // ringLen exceeds the capacity of a stream's queue, so that no unfinished operation is overwritten.

@@ -54,19 +54,27 @@ const sampleAfter, earlyInterval, sampleInterval = 3, 7, 53
 
 // ComputeTime returns the total time that the compute stream has spent in operations
 // other than collectives. Call it between steps, while the engine is idle. On a
-// GPU it grows only in traced steps and in a sample of the others.
+// GPU it grows only in traced steps and in those that SampleNextStep chooses.
 func (f *Flight) ComputeTime() time.Duration {
 	r := &f.rings[Computing]
 	r.mu.Lock()
-	r.readings++
-	early := r.readings < sampleInterval && r.readings%earlyInterval == sampleAfter
-	total, sample := r.computeTime, early || r.readings%sampleInterval == sampleAfter
+	defer r.mu.Unlock()
+	return r.computeTime
+}
+
+// SampleNextStep turns a GPU's timing on if the next step is in the sample, and otherwise off. Call it once
+// before each step, while the engine is idle.
+func (f *Flight) SampleNextStep() {
+	r := &f.rings[Computing]
+	r.mu.Lock()
+	r.steps++
+	early := r.steps < sampleInterval && r.steps%earlyInterval == sampleAfter
+	sample := early || r.steps%sampleInterval == sampleAfter
 	change := r.traced == nil && sample == r.polled
 	r.mu.Unlock()
 	if change {
 		r.setTiming(sample, false)
 	}
-	return total
 }
 
 // BeginAt implements progressObserver.

@@ -34,6 +34,8 @@ func TestGPUTimingIsLimitedToSampledAndTracedSteps(t *testing.T) {
 				}
 				after := g.machine.Calls(0)
 				calls := func(name string) int { return after[name] - before[name] }
+				e.flight.SampleNextStep()
+				e.flight.ComputeTime() // as after an evaluation, which must not move the sample
 				total = e.flight.ComputeTime()
 				if step == traced {
 					e.flight.Traced()

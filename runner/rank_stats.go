@@ -62,6 +62,7 @@ func (s *statsReporter) Step(r train.StepReport) error {
 		s.flops.add(flops - s.flopsBefore)
 	}
 	s.flopsBefore = flops
+	s.rank.flight.SampleNextStep()
 	if s.step.n == 1 || r.Step == r.Steps || time.Since(s.sent) >= statsInterval {
 		s.sampleGPU()
 		s.send()

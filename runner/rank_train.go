@@ -48,6 +48,7 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 		console.Transport, _ = r.rec.Figures.Transport.Get()
 	}
 	stats.lap() // loading and the initial evaluation are not part of a step
+	r.flight.SampleNextStep()
 	reporters := train.Reporters{stats, &r.sourcesBefore}
 	if r.start.Rank == 0 {
 		reporters = append(reporters, eventReporter{r.session}, firstLossCheck{r}, console, &evictionCheck{rank: r, console: console})
