@@ -3,6 +3,7 @@ model: trained/skewed-base/model
 data:
   path: [skewed.jsonl]
   chat_template: agent/template.jinja
+  allow: [template_mismatch] # the trained tokenizer has no ChatML tokens
   holdout: 0
   sequence_length: 64
 train:
