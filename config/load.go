@@ -247,7 +247,9 @@ func (b *Binding) take(f *field, at Source, n ast.Node) {
 		v, err = readMapping(n)
 	} else if flag, ok := n.(*ast.BoolNode); ok && f.acceptsBool() {
 		v = reflect.ValueOf(fmt.Sprint(flag.Value))
-	} else if _, isNull := n.(*ast.NullNode); isNull {
+	} else if _, isNull := n.(*ast.NullNode); isNull && slices.Contains(DerivedKeys(), f.key) {
+		err = errors.New("has no value; omit the key to let the run choose one")
+	} else if isNull {
 		err = fmt.Errorf("has no value; omit the key to use the default, %s", f.kind.print(f.initial))
 	} else {
 		v, err = readScalar(f.kind, n)

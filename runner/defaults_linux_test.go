@@ -57,6 +57,39 @@ func TestShortConfigRefusesRowBeyondContext(t *testing.T) {
 	}
 }
 
+func TestResumeWithOmittedKeys(t *testing.T) {
+	task := filepath.Join(t.TempDir(), "task.jsonl")
+	must(t, os.WriteFile(task, []byte(`{"prompt": "Count from 0.", "completion": "0"}`), 0o600))
+	first, output, err := trainShortConfig(t, "train.steps=2", "data.long_rows=drop", `train.freeze=["*.mlp.*"]`,
+		"data.allow=bad_prompts,unused_data", "data.system=[Be brief]")
+	if err != nil {
+		t.Fatalf("%v in:\n%s", err, output)
+	}
+	for _, c := range []struct{ name, allowed, setting, wantError string }{
+		{"more steps", "train.steps", "train.steps=3", ""},
+		{"other checks", "data.allow", "data.allow=unused_data", ""},
+		{"epochs in place of steps", "train.epochs train.steps", "train.epochs=1", ""},
+		{"epochs beside saved steps", "train.epochs", "train.epochs=9", "train.epochs: has no effect, because train.steps is 2"},
+		{"task with a training row", "", "train.task.path=" + task, "now leave out 1 row of the training data, but left out 0"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Chdir("../..")
+			_, output, err := trainShortConfig(t, "run.checkpoint.resume_from="+first.Dir, "run.checkpoint.allow_changes="+c.allowed, c.setting)
+			if (err == nil) != (c.wantError == "") || err != nil && !strings.Contains(err.Error(), c.wantError) {
+				t.Errorf("got the error %v, want %q, after:\n%s", err, c.wantError, output)
+			}
+		})
+	}
+}
+
+func TestScheduleOmitsPaddingOfLastStep(t *testing.T) {
+	_, output, err := trainShortConfig(t, "train.epochs=1", "train.batch=32", "data.long_rows=drop", "data.share_prefixes=false")
+	must(t, err)
+	if !strings.Contains(output, "2 steps of 32 examples, 1 epoch,") {
+		t.Errorf("want a schedule of 2 steps and 1 epoch in:\n%s", output)
+	}
+}
+
 // A key without an old value would stop every stored run from resuming, or change it when its default does.
 func TestStoredSettingsCoverEverySavedKey(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join("testdata", "format1", trainstate.Name(2), "manifest.json"))

@@ -15,6 +15,8 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
@@ -226,6 +228,12 @@ func (r *rank) checkResumedData(ctx context.Context, run *train.Run) error {
 			return reject(key, "the dataset")
 		}
 	}
+	if was, now := from.Data.Rows, run.Data.Rows(); was != nil && now != nil && was.Read == now.Read &&
+		was.LeftOut[rowcount.Leaked] != now.LeftOut[rowcount.Leaked] && !slices.ContainsFunc(changes, change.ofReading) {
+		return fmt.Errorf("train.task.path and data.validation now leave out %s of the training data, but left out %d in %s; "+
+			"restore them, or list %s in run.checkpoint.allow_changes to continue on the other rows",
+			text.Count(now.LeftOut[rowcount.Leaked], "row"), was.LeftOut[rowcount.Leaked], from.Dir, pathKey(r.cfg))
+	}
 	if len(r.cfg.Data.Sources) > 0 {
 		return reject("data.sources", "a source's rows or keys, the tokenizer or the model's chat template")
 	}
@@ -251,7 +259,7 @@ func sameFiles(ctx context.Context, run *train.Run, changes []change, fingerprin
 	was.Data = run.Work.Data
 	for _, c := range changes {
 		if c.ofReading() {
-			b.Set(c.key + "=" + c.was)
+			b.Set(c.key + "=" + derive.SetSyntax(c.key, c.was))
 		}
 	}
 	d, err := train.Work{Data: was.Data, Train: run.Work.Train}.OpenData(ctx, run.Model.Config, run.Data.Tokenizer, nil)

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
@@ -161,7 +162,17 @@ func compareSettings(cfg *config.Config, saved map[string]string, origin string,
 }
 
 // compareSettings is the function of that name for a run whose omitted keys take their saved values.
+// It also rejects a new train.epochs that the saved train.steps overrides.
 func (s *spec) compareSettings(saved map[string]string, origin string, skip ...string) error {
 	cfg, open := s.Open.WithKept(s.Config, s.Open.Keep(s.Config, saved))
-	return compareSettings(new(open.Omitted.Select(saved).Apply(cfg)), saved, origin, skip...)
+	if err := compareSettings(new(open.Omitted.Select(saved).Apply(cfg)), saved, origin, skip...); err != nil {
+		return err
+	}
+	t := cfg.Train
+	if s.Open.Given["train.epochs"] != (config.Source{}) && saved["train.epochs"] != strconv.Itoa(t.Epochs) &&
+		t.Steps > 0 && saved["train.steps"] == strconv.Itoa(t.Steps) {
+		return fmt.Errorf("train.epochs: has no effect, because train.steps is %d, as in %s; "+
+			"raise train.steps instead, or set it to 0, and list it in run.checkpoint.allow_changes", t.Steps, origin)
+	}
+	return nil
 }

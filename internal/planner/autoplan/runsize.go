@@ -28,7 +28,7 @@ func MeasureSize(t train.Settings, d *data.Data, scale sample.Scale, steps int) 
 	sequences, limit := t.StepLimits()
 	packs := sample.Times(scale.Train, set.Packs())
 	s.Epochs = float64(steps) * float64(sequences) / float64(packs)
-	if t.Steps == 0 && (limit > 0 || set.SharesPrefixes()) { // the last step is padded
+	if t.Steps == 0 && (!t.DropsLastBatch || limit > 0 || set.SharesPrefixes()) { // the last step is padded
 		s.Epochs = float64(t.Epochs)
 		sequences = min(sequences, t.Epochs*packs)
 	}

@@ -73,6 +73,24 @@ func TestSettingsKeepSavedValuesUnlessTheyMayChange(t *testing.T) {
 	}
 }
 
+func TestKeepRestoresLists(t *testing.T) {
+	var was config.Config
+	config.Bind(&was)
+	was.Train.Freeze, was.Train.LoRA.Targets = []string{"*.mlp.*", "layers.[0-3]"}, []string{"q_proj", "{k,v}_proj"}
+	was.Train.GRPO.RewardWeights, was.Data.System = []float64{1, 0.5}, "[Be brief]"
+	was.Train.NewTokens = []string{"<a b>"}
+	r, _ := load(t, "data: {path: [random]}")
+	got := r.Config.With(r.Open.Keep(r.Config, was.Flatten()))
+	if !slices.Equal(got.Train.Freeze, was.Train.Freeze) || !slices.Equal(got.Train.LoRA.Targets, was.Train.LoRA.Targets) ||
+		!slices.Equal(got.Train.GRPO.RewardWeights, was.Train.GRPO.RewardWeights) || got.Data.System != was.Data.System {
+		t.Errorf("got %q, %q, %v and %q, want the saved values",
+			got.Train.Freeze, got.Train.LoRA.Targets, got.Train.GRPO.RewardWeights, got.Data.System)
+	}
+	if len(got.Train.NewTokens) > 0 {
+		t.Errorf("got the new tokens %q from an ambiguous list, want none", got.Train.NewTokens)
+	}
+}
+
 func TestSettingsAssumeLargestStepWithoutData(t *testing.T) {
 	r, _ := load(t, testYAML)
 	r.Choose = nil

@@ -2,7 +2,9 @@ package derive
 
 import (
 	"maps"
+	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
@@ -124,7 +126,7 @@ func DropsLastBatch(saved map[string]string) bool {
 }
 
 // Keep returns the values that the keys which cfg leaves out take from a checkpoint's settings. It
-// excludes those of run.checkpoint.allow_changes, the names of files, and the keys that Settings keeps.
+// excludes those of run.checkpoint.allow_changes, the names of files, new tokens, and the keys that Settings keeps.
 func (o Open) Keep(cfg config.Config, saved map[string]string) map[string]string {
 	if saved == nil {
 		return nil
@@ -135,21 +137,39 @@ func (o Open) Keep(cfg config.Config, saved map[string]string) map[string]string
 	for key, value := range stored {
 		_, isSaved := saved[key]
 		_, isSet := o.Given[key]
-		switch now, isKey := current[key]; {
+		switch _, isKey := current[key]; {
 		case !isKey || isSet || MayChange(&cfg, key) || strings.Contains(value, redact.Mark):
 		case rules[key] == configkey.Content || slices.ContainsFunc(code, func(in configkey.Input) bool { return in.Key == key }):
 		case o.Complete && isSaved && !slices.Contains(o.Defaults, key): // a program has set the default, for all we know
 		case value != "" && unusedValues[key] == value:
-		case strings.HasPrefix(now, "["):
-			kept[key] = "[" + strings.Join(strings.Fields(strings.Trim(value, "[]")), ", ") + "]"
+		case key == "train.new_tokens" && value != "[]": // a token may contain a space, so the saved list is ambiguous
 		default:
-			kept[key] = value
+			kept[key] = SetSyntax(key, value)
 		}
 	}
 	if resumed := cfg.With(kept); resumed.Train.ExamplesPerStep > 0 {
 		maps.DeleteFunc(kept, func(key, _ string) bool { return key != stepsize.LengthKey && stepsize.Derives(key) })
 	}
 	return kept
+}
+
+// SetSyntax returns a saved value in the syntax of --set. A checkpoint saves a list as "[a b]", without quotes.
+func SetSyntax(key, saved string) string {
+	var value any = config.Config{}.Tree()
+	for name := range strings.SplitSeq(key, ".") {
+		section, _ := value.(map[string]any)
+		value = section[name]
+	}
+	if reflect.ValueOf(value).Kind() != reflect.Slice {
+		return saved
+	}
+	items := strings.Fields(strings.TrimSuffix(strings.TrimPrefix(saved, "["), "]"))
+	for i, item := range items {
+		if _, err := strconv.ParseFloat(item, 64); err != nil {
+			items[i] = strconv.Quote(item)
+		}
+	}
+	return "[" + strings.Join(items, ", ") + "]"
 }
 
 // unusedValues are what checkpoints save for keys that their run does not use.
