@@ -105,7 +105,8 @@ var jobTable = pairwise.Table{
 	drawn("train.lora.alpha", "- 16", when(jobChoice.newAdapter)),
 	drawn("train.lora.targets", "- [q_proj,v_proj,o_proj]", when(jobChoice.newAdapter)),
 	drawn("train.lora.dropout", "- 0.1", when(jobChoice.lora), when(jobChoice.supervised)),
-	drawn("train.lora.base", "- nf4 int8", when(jobChoice.lora), valueWhen("int8", func(j jobChoice) bool { return !j.experts() })),
+	drawn("train.lora.base", "- nf4 int8", when(jobChoice.lora),
+		valueWhen("int8", func(j jobChoice) bool { return !j.experts() && !j.dialogue() })),
 	drawn("train.lora.merge", "- false", when(jobChoice.lora)),
 	drawn("train.vision.train", "- true", when(jobChoice.images), with("start", "local", "hub")),
 	drawn("train.vision.lr", "- 1e-3", with("train.vision.train", "true")),
@@ -154,7 +155,7 @@ var jobTable = pairwise.Table{
 	drawn("data.max_sequence_length", "- 96", when(jobChoice.supervised), with("data.sequence_length", ""),
 		with("train.batch", ""), with("data.replay", "")),
 	drawn("train.micro_batch", "- 1"),
-	drawn("train.precision", "- bf16"),
+	drawn("train.precision", "- bf16", with("prompts", "", "instruction")), // a rounded run's replies are not compared
 	drawn("train.recompute", "- selective block"),
 	drawn("train.head_rows", "- 16"),
 	drawn("train.loss_mean", "- examples", when(jobChoice.supervised), with("data.share_prefixes", "")),

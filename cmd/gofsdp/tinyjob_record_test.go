@@ -69,7 +69,7 @@ func (r *tinyJob) compareChat(name, export string) {
 	if err != nil {
 		r.t.Fatalf("generate --chat: %v\n%s", err, all)
 	}
-	reply, want := strings.TrimRight(out, "\n\uFFFD"), sample.Tuned.Text
+	reply, want := strings.TrimRight(strings.TrimSuffix(out, "\n"), "\uFFFD"), sample.Tuned.Text
 	startsEqually := reply != "" && strings.HasPrefix(want, reply) || sample.Tuned.FinishReason != "stop" && strings.HasPrefix(reply, want)
 	isRounded := name == "job" && (r.computesRounded() || r.roundsExport())
 	if !isRounded && !startsEqually && reply != strings.TrimRight(want, "\n") {

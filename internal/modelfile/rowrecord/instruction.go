@@ -90,5 +90,6 @@ func (i Instruction) Around(template string) string {
 // IsIn reports whether most rows have the words of the instruction already.
 func (i Instruction) IsIn(t *columns.Table) bool {
 	before, after := strings.TrimSpace(i.Before), strings.TrimSpace(i.After)
-	return !i.IsZero() && t.MostRowsHave(func(_, text string) bool { return strings.Contains(text, before) && strings.Contains(text, after) })
+	hasWords := func(_, text string) bool { return strings.Contains(text, before) && strings.Contains(text, after) }
+	return !i.IsZero() && t.MostRowsHave(hasWords)
 }

@@ -173,7 +173,8 @@ func (d *dataset) layout() (names columns.Names) {
 // hasColumns reports whether a template reads columns, and the rows have all of them.
 func (d *dataset) hasColumns(template string) bool {
 	paths := columns.PathsIn(template)
-	return len(paths) > 0 && !slices.ContainsFunc(paths, func(path string) bool { return !d.table.Has(path) && !d.table.Has(topColumn(path)) })
+	isMissing := func(path string) bool { return !d.table.Has(path) && !d.table.Has(topColumn(path)) }
+	return len(paths) > 0 && !slices.ContainsFunc(paths, isMissing)
 }
 
 // holdsChats reports whether the columns of a prompt have messages, or their settings.
