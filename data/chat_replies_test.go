@@ -179,6 +179,7 @@ func TestReplyPromptsMatchTransformers(t *testing.T) {
 	}
 	for i, template := range templates {
 		s.ChatTemplate = template
+		s.Allow = []string{AllowTemplateMismatch} // some templates drop the reasoning
 		s.SequenceLength = 4096
 		s.SharePrefixes = i%2 == 0
 		d := mustOpen(t, s, o)

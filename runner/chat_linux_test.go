@@ -135,6 +135,7 @@ func TestS3ChatTemplateAndStopTokens(t *testing.T) {
 	}
 
 	cfg.Model = store.Join(run, trainstate.Name(2))
+	cfg.Train.Weights = "auto"
 	cfg.Run.Name = "again"
 	cfg.Scaling.Workers = 1
 	_, err = Train(t.Context(), cfg, Options{})

@@ -63,8 +63,7 @@ func (mirrorSession) Exchange(_ context.Context, _ string, value []byte) ([][]by
 
 func TestRunnerResolvesAutoOverlap(t *testing.T) {
 	for overlap, want := range map[string]string{"auto": "full", "basic": "basic"} {
-		cfg := testConfig(t, newInputs(t), "scaling.num_workers=2", "scaling.sharding.overlap="+overlap, "train.precision=f32",
-			"scaling.sharding.reduce_dtype=f32", "scaling.sharding.strategy=full_shard")
+		cfg := testConfig(t, newInputs(t), "scaling.num_workers=2", "scaling.sharding.overlap="+overlap)
 		r := registeredRank{
 			rank: &rank{
 				session: mirrorSession{},

@@ -124,7 +124,8 @@ func TestDigestsFollowTheirInputs(t *testing.T) {
 	base, second := train(first, "{{ a }}")
 	weights, _ := train(second, "{{ a }}")
 	template, _ := train(first, "{{ a }}.")
-	if knownValue(t, weights.Model.WeightsDigest) == knownValue(t, base.Model.WeightsDigest) || !reflect.DeepEqual(weights.Data, base.Data) {
+	if knownValue(t, weights.Model.WeightsDigest) == knownValue(t, base.Model.WeightsDigest) ||
+		!reflect.DeepEqual(weights.Data, base.Data) {
 		t.Errorf("other weights give %+v and %+v", weights.Model, weights.Data)
 	}
 	if knownValue(t, template.Data.TemplateDigest) == knownValue(t, base.Data.TemplateDigest) || template.Model != base.Model ||

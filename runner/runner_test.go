@@ -88,8 +88,8 @@ func testConfig(t *testing.T, dir string, settings ...string) config.Config {
 	b.Load("test", fmt.Appendf(nil, `
 model: %q
 data: {path: [%q], include: ["*.go"], cache_dir: %q, holdout: 0.25, sequence_length: 16, tokenizer: train, vocab_size: 270}
-train: {steps: 3, batch: 4, baseline: none}
-scaling: {device: cpu, threads: 1}
+train: {steps: 3, batch: 4, precision: f32, baseline: none}
+scaling: {device: cpu, threads: 1, sharding: {strategy: full_shard, reduce_dtype: f32}}
 run: {name: test, storage_path: %q, processes: {deadline: 1m, listen: "127.0.0.1:0"}}
 `, filepath.Join(dir, "model"), filepath.Join(dir, "src"), filepath.Join(dir, "cache"), t.TempDir()))
 	for _, s := range settings {

@@ -45,7 +45,7 @@ func TestARunOnMemoryThatTheHostCannotSeeIsTheSame(t *testing.T) {
 		}
 		o.exported = exported(t, dir)
 		next := w
-		next.Model = dir
+		next.Model, next.Train.Weights = dir, "load"
 		from := openOn(t, next, dev())
 		o.again = weights(t, from.Engine)
 		spoil(t, from.Engine, "model.layers.1.mlp.up_proj.weight", 5)

@@ -42,6 +42,7 @@ func sharedPromptWork(t *testing.T, extraColumns string) Work {
 	w.Data.Path = []string{path}
 	w.Data.Format = data.FormatAuto
 	w.Data.Holdout = 0.3
+	w.Data.Allow = []string{data.AllowLeakedRows}
 	w.Data.SequenceLength = 32
 	w.Data.VocabSize = 260
 	w.Train.Task, w.Train.Sample = TaskSettings{Path: []string{path}, Batch: 2}, Sample{HeldOut: 3, Tokens: 4, Temperature: 0.8}

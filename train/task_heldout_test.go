@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
@@ -28,6 +29,7 @@ func TestHeldOutTaskFitsTimeLimit(t *testing.T) {
 	}
 	w.Data.Path = paths[:1]
 	w.Data.Validation = paths[1:]
+	w.Data.Allow = []string{data.AllowLeakedRows}
 	w.Data.Format = ""
 	w.Data.VocabSize = 257
 	for name, c := range map[string]struct {

@@ -195,6 +195,7 @@ func TestDPOMatchesTRL(t *testing.T) {
 		}
 		w, dir := base, filepath.Join(root, name)
 		w.Data.Path, w.Data.SharePrefixes = []string{filepath.Join(dir, "rows.jsonl")}, true
+		w.Data.Allow = []string{data.AllowBadPrompts} // TRL takes even one word for an implicit prompt
 		noError(t, errors.Join(os.Mkdir(dir, 0o777), os.WriteFile(w.Data.Path[0], []byte(rows.String()), 0o666)))
 		if c.adapter != "" {
 			w.Model = c.adapter

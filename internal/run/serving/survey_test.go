@@ -132,6 +132,7 @@ func TestExampleRequestRendersTrainedPromptInTransformers(t *testing.T) {
 		"reasoning": chatRow("", "", user, "<think>\nR\n</think>\n\nA"),
 	} {
 		s := rowSettings(t, "", row)
+		s.Allow = []string{data.AllowTemplateMismatch} // the templates are those of other tokenizers
 		for _, s.ChatTemplate = range templates {
 			d, err := data.Prepare(t.Context(), s, tok, nil)
 			must(t, err)
