@@ -78,7 +78,7 @@ func (r *tinyJob) row(n int, prompt string, w rowWriter) string {
 	row := map[string]any{"messages": []message{question, {"role": "assistant", "content": answer}}}
 	switch {
 	case r.dialogue():
-		row = map[string]any{"prompt": "User: " + prompt + "\nAssistant: <think>", "completion": answer}
+		row = map[string]any{"prompt": "User: " + prompt + "\nAssistant:assistant\n<think>\n", "completion": answer} // ends as the twins' chats do
 	case r.is("kind", "completions"), r.grpo() && r.instructed():
 		row = map[string]any{"prompt": prompt, "completion": answer}
 	case r.has("data.assistant_prefill"):
