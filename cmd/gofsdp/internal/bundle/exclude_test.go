@@ -105,6 +105,24 @@ func TestHiddenFilesNeedToBeNamed(t *testing.T) {
 	}
 }
 
+func TestLinksToHiddenFilesNeedToBeNamed(t *testing.T) {
+	o := project(t)
+	write(t, "w/.cache/blob", "weights")
+	links := map[string]string{"env": ".env", "aws": "./.aws", "sub/key": "../.aws/credentials", "sub/code": "../a.py", "weights": ".cache/blob"}
+	for link, target := range links {
+		check(t, os.Symlink(target, "w/"+link))
+	}
+	for include, want := range map[string]string{"": "sub/code weights", "env": "env sub/code weights"} {
+		o.Include = strings.Fields(include)
+		b, err := New(o)
+		check(t, err)
+		got := slices.DeleteFunc([]string{"aws/credentials", "env", "sub/code", "sub/key", "weights"}, func(name string) bool { return !b.Contains(name) })
+		if strings.Join(got, " ") != want {
+			t.Errorf("including %q: got %q, want %q", include, got, want)
+		}
+	}
+}
+
 func TestDeadLinks(t *testing.T) {
 	o := project(t)
 	for link, target := range map[string]string{"data/gone": "../nowhere", "loop": "loop", ".#lock": "user@host", "known": "nowhere"} {

@@ -87,7 +87,8 @@ func (w *walker) addDir(dir string, parents []fs.FileInfo) error {
 	}
 	for _, entry := range entries {
 		name := path.Join(dir, entry.Name())
-		if IsHidden(entry.Name()) && entry.Name() != dataset.HiddenCard {
+		isLink := entry.Type()&fs.ModeSymlink != 0
+		if IsHidden(entry.Name()) && entry.Name() != dataset.HiddenCard || isLink && LinksToHidden(w.root, name) {
 			w.skipHidden(name)
 		} else if err := w.add(name, parents); err != nil {
 			return err
@@ -105,6 +106,14 @@ func (w *walker) skipHidden(name string) {
 
 // IsHidden reports whether an element of a clean, slash-separated path starts with a dot.
 func IsHidden(name string) bool { return name != "." && strings.Contains("/"+name, "/.") }
+
+// LinksToHidden reports whether name, in dir, is a symbolic link that names a hidden path. Links into the
+// stores of the Hub's cache, git-annex and DVC do not count, since those tools keep ordinary files there.
+func LinksToHidden(dir, name string) bool {
+	target, _ := os.Readlink(filepath.Join(dir, name)) // empty unless it is a link
+	target = strings.NewReplacer("/.cache/", "/", "/.git/annex/", "/", "/.dvc/cache/", "/").Replace("/" + filepath.ToSlash(target))
+	return slices.ContainsFunc(strings.Split(target, "/"), func(element string) bool { return element != ".." && IsHidden(element) })
+}
 
 // add adds a file or directory. parents are the directories being walked, and are nil
 // for an entry of Options.Only or Options.Include.

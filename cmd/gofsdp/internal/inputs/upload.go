@@ -54,7 +54,9 @@ func namesHiddenPart(cfg *config.Config, image string, inputs []string) bool {
 
 // Hidden returns the hidden paths in dir that the config names, for bundle.Options.Include.
 func Hidden(cfg *config.Config, dir string) []string {
-	return slices.DeleteFunc(Upload(cfg, dir, nil).Only, func(name string) bool { return !bundle.IsHidden(name) })
+	return slices.DeleteFunc(Upload(cfg, dir, nil).Only, func(name string) bool {
+		return !bundle.IsHidden(name) && !bundle.LinksToHidden(dir, name)
+	})
 }
 
 // Packaged selects the files in dir that a job reads from a package of the whole directory.
