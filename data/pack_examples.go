@@ -23,17 +23,25 @@ type omissions struct {
 	noTargets int
 	rejected  int // by the chat template, or for a damaged image
 
-	refused int   // too long for long_rows: error
-	longest int64 // tokens of the longest of those
+	refused    int   // too long for long_rows: error
+	longest    int64 // tokens of the longest of those
+	longestDoc int32
 }
 
 // checkLengths returns the error of long_rows: error.
-func (o omissions) checkLengths(length int) error {
+// A token file does not know its rows' places, so the error quotes the longest example.
+func (o omissions) checkLengths(file *tokenFile, e documentEncoder, length int) error {
 	if o.refused == 0 {
 		return nil
 	}
-	return fmt.Errorf("data.long_rows: a sequence of %d tokens cannot hold %s, of up to %d tokens%s",
-		length, text.Count(o.refused, "example"), o.longest, text.Remedies(
+	const quotedTokens = 24
+	var quoted []byte
+	middle := file.entry(o.longestDoc).tokens / 2 // the start is often a system prompt that all rows share
+	for i := middle; i < min(middle+quotedTokens, 2*middle); i++ {
+		quoted = append(quoted, e.TokenBytes(file.token(o.longestDoc, i)&^noLoss)...)
+	}
+	return fmt.Errorf("data.long_rows: a sequence of %d tokens cannot hold %s; the longest has %d tokens, and contains %q%s",
+		length, text.Count(o.refused, "example"), o.longest, quoted, text.Remedies(
 			"raise data.sequence_length, if the model allows it", "set data.long_rows to drop, which leaves them out", "set it to truncate, which cuts their ends"))
 }
 
@@ -46,7 +54,9 @@ func newExampleSet(file *tokenFile, images *ImageTable, docs []int32, s Settings
 		switch long := file.positions(doc, e) > int64(d.length); {
 		case long && rules.refuseLong && e.first != 0:
 			omitted.refused++
-			omitted.longest = max(omitted.longest, file.positions(doc, e))
+			if n := file.positions(doc, e); n > omitted.longest {
+				omitted.longest, omitted.longestDoc = n, doc
+			}
 		case file.isLaterPiece(doc):
 			if !long || !rules.dropLong {
 				d.docs = append(d.docs, doc)

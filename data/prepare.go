@@ -351,7 +351,7 @@ func (d *Data) divide(s Settings, e documentEncoder, heldOut bitset) (omitted om
 		}
 		d.Train = newExampleSet(d.file, d.Images, train, s, m, true, &omitted)
 		d.HeldOut = newExampleSet(d.file, d.Images, held, s, m, false, &omitted)
-		if err := omitted.checkLengths(s.SequenceLength); err != nil {
+		if err := omitted.checkLengths(d.file, e, s.SequenceLength); err != nil {
 			return omitted, err
 		}
 		if err := d.packWithReplay(s, e, h); err != nil {

@@ -52,8 +52,8 @@ func TestShortConfigTrainsEveryRow(t *testing.T) {
 
 func TestShortConfigRefusesRowBeyondContext(t *testing.T) {
 	_, _, err := trainShortConfig(t)
-	if err == nil || !strings.Contains(err.Error(), "data.long_rows") {
-		t.Errorf("got %v, want an error that names data.long_rows", err)
+	if err == nil || !strings.Contains(err.Error(), "data.long_rows") || !strings.Contains(err.Error(), "714 tokens, and contains \"") {
+		t.Errorf("got %v, want an error that names data.long_rows and quotes the example", err)
 	}
 }
 
