@@ -7,6 +7,7 @@ data:
   template:
     prompt: "{{ text }}\nIntent:"
     completion: " {{ category | replace('_', ' ') }}"
+    chat: false
   sequence_length: 256
   holdout: 0
 train:

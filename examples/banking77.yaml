@@ -7,6 +7,7 @@ data:
   template:
     prompt: "{{ text }}\nIntent:"
     completion: " {{ category | replace('_', ' ') }}"
+    chat: false
   sequence_length: 176 # about 8 rows
   share_prefixes: true
   holdout: 0

@@ -11,7 +11,9 @@ data:
 train:
   objective: dpo
   dpo: {beta: 0.1}
+  epochs: 1
   batch: 1
+  warmup: 0
   lr: 2e-5
   schedule: linear
   optimizer: {beta2: 0.999, weight_decay: 0}

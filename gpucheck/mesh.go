@@ -25,7 +25,7 @@ var checkMesh = fsdp.Mesh{Across: 2, Within: 2}
 const meshConfig = `model: %q
 data: {path: [random], sequence_length: %d}
 train: {steps: %d, batch: %d, precision: bf16, export: bf16, weights: fresh, baseline: none, head_rows: 2048}
-scaling: {device: %s, num_workers: %d, sharding: {mesh: "%v", strategy: full_shard, prefetch: 1, overlap: full}}
+scaling: {device: %s, num_workers: %d, sharding: {mesh: "%v", strategy: full_shard, reduce_dtype: f32, prefetch: 1, overlap: full}}
 run: {storage_path: %q, name: run}
 `
 

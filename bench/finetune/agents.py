@@ -30,7 +30,7 @@ def warm_start(benchmark: Benchmark) -> Path:
     if not (run / "model").exists():
         shutil.rmtree(run, ignore_errors=True)
         path, template = banking77.write(run.with_suffix(".jsonl"), chats), ROOT / "examples/tools/template.jinja"
-        data = {"path": [str(path)], "chat_template": str(template), "sequence_length": 640, "holdout": 0}
+        data = {"path": [str(path)], "chat_template": str(template), "sequence_length": 640, "holdout": 0, "share_prefixes": False}
         benchmark.train_timed(run, {"model": MODEL, "data": data, "train": train})
     return run / "model"
 

@@ -36,6 +36,15 @@ UNSHARED: Job = {"form": "chats", "data.sequence_length": 512, "train.batch": 2,
 CHATS: Job = UNSHARED | {"data.share_prefixes": True}
 TEXT: Job = UNSHARED | {"form": "text", "train.batch": 1}
 LORA: Job = {"train.lora.rank": LORA_RANK, "train.lora.alpha": LORA_ALPHA, "train.lr": 1e-3}
+# Keys that a run would derive, and the peers do not. Jobs override them.
+UNDERIVED: Job = {
+    "data.share_prefixes": False,
+    "data.whole_rows": False,
+    "data.holdout_by": "row",
+    "train.epochs": 1,
+    "train.eval_first": False,
+    "train.eval_every": 0,
+}
 # Turns off the evaluations in init's configs, except the final held-out loss, which is not timed.
 NO_EVALUATION: Job = {
     "train.eval_first": False,
@@ -58,9 +67,6 @@ class Run:
 class Harness:
     def __init__(self, args: argparse.Namespace, work: Path) -> None:
         self.args, self.work = args, work
-        # Drop data.share_prefixes: jobs set it themselves, and older binaries reject the key.
-        self.config = work / "config.yaml"
-        self.config.write_text(re.sub(r" *share_prefixes:.*\n", "", CONFIG.read_text()))
         self.train_rows = banking77.read(args.data / "train.csv")
         self.test_rows = banking77.read(args.data / "test.csv")
         self.environment: Record = {}  # the build and the hardware, from the first run
@@ -84,9 +90,9 @@ class Harness:
         if isinstance(init_flags := job.get("init"), list):
             config, settings = self.init_config(path, init_flags, binary), dict(NO_EVALUATION)
         else:
-            config = self.config
+            config = CONFIG
             settings = {"data.path": path, "data.template.prompt": "", "data.template.completion": ""}
-            settings |= {"train.task.path": "[]", "train.task.before": False}
+            settings |= {"train.task.path": "[]", "train.task.before": False} | UNDERIVED
         settings |= {
             "data.cache_dir": self.work / "cache",
             "scaling.device": "cpu",

@@ -22,4 +22,5 @@ train:
   schedule: constant
   optimizer: {beta2: 0.999, weight_decay: 0}
   eval_first: true
+  eval_every: 0
   sample: {held_out: 4}

@@ -5,6 +5,7 @@ data:
   chat_template: examples/tools/template.jinja
   holdout: 0
   sequence_length: 512
+  share_prefixes: false
 train:
   lora: {rank: 16, alpha: 32, merge: false}
   batch: 1
