@@ -18,6 +18,7 @@ const (
 	AllowUnusedData        = "unused_data"
 	AllowTemplateMismatch  = "template_mismatch"
 	AllowTableFiles        = "table_files"
+	AllowWrongUnit         = "wrong_unit"
 )
 
 // Allows reports whether Allow turns off a check.

@@ -219,18 +219,29 @@ func (c *corpus) reportCoordinates(a boxAudit, total int) {
 	if a.rows == 0 {
 		return
 	}
-	warn := func(f boxFault, fault, advice string) {
+	report := func(log func(string, ...any), f boxFault, fault, advice string) {
 		if f.rows > 0 {
-			c.log("warning: %s in %d of %s, such as %s; %s", fault, f.rows, of, f.first, advice)
+			log("warning: %s in %d of %s, such as %s; %s", fault, f.rows, of, f.first, advice)
 		}
 	}
+	warn := func(f boxFault, fault, advice string) { report(c.log, f, fault, advice) }
+	// Converting from another unit than that of most rows destroys their coordinates.
+	checkUnit := func(f boxFault, fault, advice string) {
+		log := c.log
+		if unit != "" && 2*f.rows > a.rows {
+			log = c.gate(AllowWrongUnit)
+		}
+		report(log, f, fault, advice)
+	}
 	warn(a.malformed, "a box has no area, so that no reply can match it,", "write its top left and bottom right corner, and not its width and height")
-	warn(a.fractions, "all boxes and points are between 0 and 1", "if those are fractions of the image's sides, convert them with "+set+boxes.Fractions)
+	checkUnit(a.fractions, "all boxes and points are between 0 and 1",
+		"if those are fractions of the image's sides, convert them with "+set+boxes.Fractions)
 	warn(a.resized, "this model's boxes and points are pixels of the resized image, and resizing moves them",
 		"unless they are already for that size, name their unit"+text.Remedies("for the original's pixels, "+set+boxes.Pixels, "for 0 to 1000, "+set+boxes.Thousandths))
 	switch {
 	case unit != "":
-		warn(a.outside, "a box or point is outside its image", "check that data.images.coordinates ("+unit+") is their unit, and that x comes before y")
+		checkUnit(a.outside, "a box or point is outside its image",
+			"check that data.images.coordinates ("+unit+") is their unit, and that x comes before y")
 	case c.images.pixelBoxes:
 		warn(a.outside, "a box or point is outside its image", "this model counts pixels, so if those are from 0 to 1000, convert them with "+set+boxes.Thousandths)
 	default:

@@ -56,6 +56,19 @@ func TestCoordinatesFollowTheModel(t *testing.T) {
 	}
 }
 
+func TestWrongCoordinateUnitStopsRun(t *testing.T) {
+	for _, box := range []string{"[0.25, 0.5, 0.9, 0.75]", "[250, 500, 900, 750]"} {
+		s, o := coordinateSettings(t, "qwen2_vl", "pixels", imageRow(`["a.png"]`, "<image>Where?", box))
+		s.Allow = nil
+		_, err := Open(t.Context(), s, o)
+		wantError(t, err, "add wrong_unit to data.allow")
+		s.Allow = []string{AllowWrongUnit}
+		if _, log := openLogged(t, s, o); !strings.Contains(log, "in 1 of 1 row, such as") {
+			t.Errorf("%s has no warning:\n%s", box, log)
+		}
+	}
+}
+
 func TestConversionKeepsTextAndWarnsOfWhatItLeaves(t *testing.T) {
 	for _, c := range []struct{ prompt, answer, converted, message string }{
 		{answer: `{"point_2d": [20,10]}`, converted: `{"point_2d": [500,500]}`},

@@ -82,9 +82,9 @@ func (c *corpus) probeVideos(f *file, only, imageColumn string) (_ string, cause
 			}
 			failures++
 			err = row.Bad(fmt.Errorf("column %.40q: %w", column, err))
-			if isNamed {
+			if isText := strings.Contains(v.Path, " "); isNamed || isID && !isText {
 				cause = cmp.Or(cause, err)
-			} else if guessed == nil && !strings.Contains(v.Path, " ") {
+			} else if guessed == nil && !isText {
 				guessed = imageref.GuessedVideoError{Err: err}
 			}
 		}
@@ -97,7 +97,7 @@ func (c *corpus) probeVideos(f *file, only, imageColumn string) (_ string, cause
 
 var (
 	// clipID matches the words of a column such as video_id or clip_name.
-	clipID = lazyregexp.New(`^(video|vid|clip)( (id|uid|name))?$`)
+	clipID = lazyregexp.New(`^(video|vid|clip)( (id|uid|name))?$|^gif (id|name)$`)
 	// pathName matches other columns whose values are tried as ids and folders.
 	pathName = lazyregexp.New(`(?i)(path|folder|dir|frames|file|name|id)$`)
 )

@@ -294,12 +294,12 @@ func TestRowsAreNotReadWithoutTheirVideos(t *testing.T) {
 	for columns, want := range map[string]string{
 		`"file_name": "a.mp4"`: "file_name", `"meta": {"clip": "a.mp4"}`: "meta.clip", `"source": "a.mp4", "video": "a.mp4"`: "video",
 		`"video_id": "a"`: "video_id", `"vid": 7`: "vid", `"path": "7.flv"`: "path", `"path": "clip"`: "path",
-		`"video": "a.gif"`: "video", `"video": ["A.png", "B.png"]`: "video",
+		`"gif_name": "g"`: "gif_name", `"video": "a.gif"`: "video", `"video": ["A.png", "B.png"]`: "video",
 		`"source": "none.mp4"`: "", `"pages": [["A.txt"]]`: "", `"video_id": "none"`: "", `"label": "a"`: "",
 	} {
 		s := imageSettings(t, o, "a.jsonl", withColumns(turnsRow("q", "a"), columns))
 		must(t, os.Mkdir(filepath.Join(filepath.Dir(s.Path[0]), "clip"), 0o777))
-		for _, name := range []string{"a.mp4", "7.flv", "a.gif", "clip/0.png", "clip/1.png"} {
+		for _, name := range []string{"a.mp4", "7.flv", "a.gif", "g.gif", "clip/0.png", "clip/1.png"} {
 			writeBeside(t, s, name, "not decoded")
 		}
 		if got, _ := s.FindVideoColumn(t.Context()); got != want {

@@ -1,7 +1,6 @@
 package runner
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
@@ -14,21 +13,14 @@ import (
 )
 
 // surveyRows returns what the serving files need to know of the rows, which the launcher never reads, and gives the
-// run's exports the kind of its answers.
+// run's exports the description of its replies.
 // The rewards must be open, because the prompt of an episode has the schemas of its tools.
 func surveyRows(run *train.Run) record.Serving {
 	var described record.Run
 	run.Describe(&described)
 	s := serving.Survey(run.Data, run.Work.Data.Tools, described.Data.Serving)
 	serving.KeepHiddenTokens(&s, run.Data.Tokenizer, run.Usage())
-	switch {
-	case serving.IsGreedy(s):
-		run.SetAnswers(s.Answers)
-	case s.NoAnswers: // rewards do not change the kind of replies
-		s.Answers = cmp.Or(run.Usage().Answers, s.Answers)
-	default:
-		run.SetAnswers("")
-	}
+	run.SetReplies(serving.Inherit(&s, run.Data, run.Work.Data.Tools, run.Usage().Replies))
 	return s
 }
 

@@ -33,7 +33,7 @@ func (r *Run) describeUse() (u rowrecord.Record) {
 	}
 	u.Videos, _ = imagefeed.VideoLimits(r.Data.Images)
 	earlier, _ := rowrecord.Read(tok.Dir())
-	u.Answers = earlier.Answers
+	u.Replies = earlier.Replies
 	u.HiddenTokens = earlier.HiddenTokens || len(hidden.Trained(r.Data)) > 0
 	for _, id := range r.Data.StopTokens() {
 		u.StopTokens = append(u.StopTokens, string(tok.TokenBytes(id)))
@@ -62,8 +62,8 @@ func (r *Run) Usage() rowrecord.Record {
 // NoteHiddenTokens records that the model's sampled replies have tokens that servers hide.
 func (r *Run) NoteHiddenTokens() { r.usage.writesHidden.Store(true) }
 
-// SetAnswers replaces an earlier stage's kind of answers in the record. Call it before training.
-func (r *Run) SetAnswers(kind string) { r.usage.checked.Answers = kind }
+// SetReplies replaces an earlier stage's description of the replies in the record. Call it before training.
+func (r *Run) SetReplies(replies rowrecord.Replies) { r.usage.checked.Replies = replies }
 
 // exportRowRecord writes the run's record, in place of that of an earlier stage.
 func (r *Run) exportRowRecord(x *checkpoint.Export) {

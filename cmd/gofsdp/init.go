@@ -131,10 +131,19 @@ func (c *initCommand) checkOutput() error {
 	switch info, err := os.Lstat(c.File); {
 	case err != nil || !info.Mode().IsRegular():
 		return vacant(c.File)
+	case slices.ContainsFunc(c.Data, func(path string) bool { return isLikeData(c.File, info, path) }):
+		return fmt.Errorf("%s looks like data, and init would replace it with the configuration; "+
+			"name another output file, and repeat --data or quote a glob to read several files", c.File)
 	case !c.Force:
 		return fmt.Errorf("%s exists already; name another file, or add --force", c.File)
 	}
 	return nil
+}
+
+// isLikeData reports whether a file is the data at path, or has its extension, as the second match of an unquoted glob does.
+func isLikeData(file string, info os.FileInfo, path string) bool {
+	other, err := os.Stat(path)
+	return err == nil && os.SameFile(info, other) || filepath.Ext(file) != "" && filepath.Ext(file) == filepath.Ext(path)
 }
 
 // vacant returns an error where no new file can be made at path.

@@ -30,7 +30,7 @@ func (r Root) Locate(v chat.Video, maxFrames int) chat.Video {
 	name := r.Strip(Source{Name: v.Path}).Name
 	resolved, err := r.ResolveVideo(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		for _, extension := range videofile.Extensions {
+		for _, extension := range append(slices.Clip(videofile.Extensions), ".gif") {
 			if _, err := os.Lstat(pixels.Join(r.Dir, name+extension)); err == nil {
 				v.Path += extension
 				break

@@ -57,7 +57,7 @@ func (r Root) ResolveVideo(name string) (string, error) {
 	return path, nil
 }
 
-// GuessedVideoError says why a value cannot be read that only its extension, or a column such as video_id, marks as a video. It may be mere text.
+// GuessedVideoError says why a value cannot be read that only its extension marks as a video. It may be mere text.
 type GuessedVideoError struct{ Err error }
 
 func (e GuessedVideoError) Error() string { return e.Err.Error() }

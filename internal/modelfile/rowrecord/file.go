@@ -60,16 +60,22 @@ func Read(dir string) (r Record, found bool) {
 	}
 	content, _ := os.ReadFile(filepath.Join(dir, File)) // a missing file has no record
 	r, found = Parse(content)
-	if name := filepath.Base(dir); !r.HiddenTokens && (name == "model" || name == "adapter") {
-		var run struct { // up to v0.12, only the run recorded them
+	if name := filepath.Base(dir); name == "model" || name == "adapter" {
+		var run struct { // up to v0.12, only the run recorded these
 			Data struct {
 				Serving struct {
-					SpecialTokens bool `json:"special_tokens"`
+					SpecialTokens bool   `json:"special_tokens"`
+					ThinkTags     string `json:"think_tags"`
+					ToolFormat    string `json:"tool_format"`
 				}
 			}
 		}
 		content, _ = os.ReadFile(filepath.Join(dir, "..", "run.json"))
-		r.HiddenTokens = json.Unmarshal(content, &run) == nil && run.Data.Serving.SpecialTokens
+		_ = json.Unmarshal(content, &run) // an unreadable record adds nothing
+		s := run.Data.Serving
+		r.HiddenTokens = r.HiddenTokens || s.SpecialTokens
+		r.ThinkTags = cmp.Or(r.ThinkTags, s.ThinkTags)
+		r.CallsTools = r.CallsTools || s.ToolFormat != ""
 	}
 	return r, found
 }

@@ -1,6 +1,7 @@
 package rowrecord
 
 import (
+	"cmp"
 	"encoding/json"
 	"strconv"
 	"strings"
@@ -47,14 +48,26 @@ func InstructionOf(source string) Instruction {
 	return Instruction{}
 }
 
+// InstructionIn returns the instruction of the prompt template. Without that, it is in the template of a whole chat.
+func InstructionIn(t data.Template) Instruction {
+	if t.Prompt != "" {
+		return InstructionOf(t.Prompt)
+	}
+	source := cmp.Or(t.Completion, t.Chosen)
+	if answer, err := columns.Compile(source); err != nil || !answer.UsesFilter(columns.ChatFilter) {
+		return Instruction{}
+	}
+	return InstructionOf(source)
+}
+
 // SharedInstruction returns the instruction that all sources of s have, if any.
 func SharedInstruction(s data.Settings) Instruction {
 	if len(s.Sources) == 0 {
-		return InstructionOf(s.Template.Prompt)
+		return InstructionIn(s.Template)
 	}
-	first := InstructionOf(s.OfSource(0).Template.Prompt)
+	first := InstructionIn(s.OfSource(0).Template)
 	for i := range s.Sources {
-		if InstructionOf(s.OfSource(i).Template.Prompt) != first {
+		if InstructionIn(s.OfSource(i).Template) != first {
 			return Instruction{}
 		}
 	}

@@ -46,12 +46,18 @@ type Record struct {
 	// Both cover all stages of its training.
 	HiddenTokens bool     `json:"hidden_tokens,omitempty"`
 	StopTokens   []string `json:"stop_tokens,omitempty"`
-	// Answers is record.Serving.Answers of the latest stage whose rows had answers. It is empty for free text.
-	Answers string `json:"answers,omitempty"`
+	Replies
 
 	Media `json:"-"`
 	// Thinking is the mode of most rows, or "".
 	Thinking chat.Thinking `json:"-"`
+}
+
+// Replies is what a server must know of the model's replies. Each field is from the latest stage whose rows show it.
+type Replies struct {
+	Answers    string `json:"answers,omitempty"`     // record.Serving.Answers; empty for free text
+	ThinkTags  string `json:"think_tags,omitempty"`  // record.Serving.ThinkTags
+	CallsTools bool   `json:"calls_tools,omitempty"` // in any stage
 }
 
 // Scoring is how the run found and compared answers, so that eval scores a copy of the model in the same way.

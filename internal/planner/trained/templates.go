@@ -10,6 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -63,7 +64,45 @@ func (d *dataset) lacksSystem() bool {
 
 // needsInstruction reports whether the model has an instruction that neither the rows nor their template has.
 func (m Model) needsInstruction(d *dataset) bool {
-	return d.choosesPrompt() && !m.Instruction.IsZero() && !m.Instruction.IsIn(d.table)
+	return d.choosesPrompt() && !m.Instruction.IsZero() && !m.Instruction.IsIn(d.table) &&
+		rowrecord.InstructionIn(d.settings.Template).IsZero()
+}
+
+// LacksSystem reports whether the prompts in the files of s would be read without a system prompt of training that is not known.
+func (m Model) LacksSystem(ctx context.Context, s data.Settings) bool {
+	if !m.Lacks(SystemKey) {
+		return false
+	}
+	d := readDatasets(ctx, config.Config{Data: s})[0]
+	if d.table == nil { // an environment makes the prompts
+		return slices.Contains(m.Settings, SystemKey)
+	}
+	return !d.isRendered() && d.lacksSystem()
+}
+
+// WithInstruction returns s with the templates that a later stage would get, so that eval and generate give the model's
+// instruction to rows of another layout. lacks is set if the rows need it, but no template can add it.
+func (m Model) WithInstruction(ctx context.Context, s data.Settings, forLoss bool) (_ data.Settings, lacks bool) {
+	d := readDatasets(ctx, config.Config{Data: s})[0]
+	if d.table == nil || d.isRendered() || !m.needsInstruction(d) || forLoss && d.isPlainText(ctx) {
+		return s, false
+	}
+	if d.table.Has("choices") { // templates would replace their layout
+		return s, true
+	}
+	for _, objective := range []string{"", "grpo"} { // the second also reads prompts without answers
+		d.train.Objective = objective
+		if values := m.templates(d); len(values) > 0 {
+			own := config.Config{Data: s}.With(values).Data
+			if t := &own.Template; t.Completion+t.Chosen == "" && slices.ContainsFunc(d.layout().Prompt, d.table.HoldsWholeChats) {
+				t.Prompt, t.Completion = "", t.Prompt // their last reply is the answer
+			}
+			if r := own.ReadingOf(ctx, s.Path, s.Format, forLoss); !r.Detected && r.Columns != nil {
+				return own, false
+			}
+		}
+	}
+	return s, true
 }
 
 // sharedTemplates returns the templates that all datasets get, or none if they differ.
@@ -93,6 +132,9 @@ func (m Model) templates(d *dataset) map[string]string {
 	switch {
 	case d.hasColumns(earlier.Prompt) && reads(earlier.Prompt, names.Prompt) && (isChat(earlier.Prompt) || !d.holdsChats(names.Prompt)):
 		values[PromptKey], values[eachKey] = earlier.Prompt, earlier.Each
+	case earlier.Prompt == "" && isChat(earlier.Completion) && d.hasColumns(earlier.Completion) && !d.train.Generates() &&
+		own.Template.Completion+own.Template.Chosen == "" && d.train.Objective != "dpo":
+		return map[string]string{completionKey: earlier.Completion} // whole chats
 	case names.Prompt != nil && m.needsInstruction(d):
 		var ok bool
 		if mapping, ok = m.MapWithInstruction(d.table, names, use); !ok {

@@ -116,18 +116,28 @@ func (m Model) Lacks(key string) bool {
 	return m.HasInstruction
 }
 
+// MayLackInstruction reports whether the model had a prompt template that is not known, and a record of v0.12 or
+// earlier. Such a record has no stop tokens, and does not say whether the template had fixed text.
+func (m Model) MayLackInstruction() bool {
+	return m.Run == nil && m.Chat && m.StopTokens == nil && !m.HasInstruction && slices.Contains(m.Settings, PromptKey)
+}
+
 // LackError explains Lacks. flag is how the user gives the text, without its value.
 func (m Model) LackError(key, flag string) error {
 	what := "a system prompt"
 	if key == PromptKey {
 		what = "an instruction"
 	}
+	give := flag + "TEXT"
+	if strings.Contains(flag, PromptKey) {
+		give = flag + "'TEXT {{ COLUMN }}' and --set " + completionKey + "='{{ COLUMN }}', or in init with --instruction TEXT"
+	}
 	if m.Run != nil {
-		return fmt.Errorf("the model was trained with %s in which %s has %s in place of a credential; give the whole text with %sTEXT",
-			what, m.ConfigFile, redact.Mark, flag)
+		return fmt.Errorf("the model was trained with %s in which %s has %s in place of a credential; give the whole text with %s",
+			what, m.ConfigFile, redact.Mark, give)
 	}
 	return fmt.Errorf("the model was trained with %s, which only its run directory has:\n  - use the model in that directory\n"+
-		"  - give the text with %sTEXT\n  - or do without it: %[2]s''", what, flag)
+		"  - give the text with %s\n  - or do without it: %s''", what, give, flag)
 }
 
 // IsRedacted reports whether a value that a key of the data section has taken from the run has lost a credential there.

@@ -34,6 +34,9 @@ func (j Job) chatFormat(m trained.Model) (system string, instruction rowrecord.I
 	case slices.Contains(j.Explicit, key):
 	case m.Lacks(key):
 		return "", instruction, exit.User(m.LackError(key, "--instruction "))
+	case m.MayLackInstruction():
+		j.Log("warning: the model was trained with a prompt template, which only its run directory has; " +
+			"if that had an instruction, give it with --instruction TEXT")
 	case !m.Instruction.IsZero():
 		instruction, used = m.Instruction, append(used, "the instruction")
 	}

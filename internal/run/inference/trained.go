@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
+	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
@@ -26,6 +27,7 @@ import (
 const (
 	chatKey           = "data.template.chat"
 	completionKey     = "data.template.completion"
+	longRowsKey       = "data.long_rows"
 	wholeRowsKey      = "data.whole_rows"
 	defaultLossLength = 512 // of train.Inference.Loss, for plain text
 )
@@ -79,7 +81,7 @@ func (in Input) FollowTraining(ctx context.Context, model train.Inference) error
 func (in Input) checkPrompts(ctx context.Context) error {
 	m := in.Trained
 	var errs []error
-	if slices.Contains(m.Settings, trained.SystemKey) && in.inherits(rowrecord.Field{Key: trained.SystemKey}) {
+	if in.inherits(rowrecord.Field{Key: trained.SystemKey}) && m.LacksSystem(ctx, *in.Rows) {
 		errs = append(errs, m.LackError(trained.SystemKey, "--set "+trained.SystemKey+"="))
 	}
 	if m.Lacks(trained.PromptKey) && in.inherits(rowrecord.Field{Key: trained.PromptKey, Layout: true}) {
@@ -220,6 +222,8 @@ func (in Input) followRecord(ctx context.Context, record rowrecord.Record) (foll
 	for _, f := range rowrecord.Fields(in.Rows) {
 		switch {
 		case !slices.Contains(record.Settings, f.Key) || !in.inherits(f):
+		case f.Key == trained.SystemKey: // checkPrompts found that the rows need none
+		case f.Key == longRowsKey: // by default, no example is cut
 		case f.Key == rowrecord.CoordinatesKey && record.Coordinates != "":
 			inherit(&followed, f.Key, f.Value, record.Coordinates)
 		case f.Key == rowrecord.PrefillKey && record.Prefill != "":
@@ -346,8 +350,17 @@ func (in Input) reading(ctx context.Context, run config.Config) data.Reading {
 	hasTemplates := slices.ContainsFunc(rowrecord.Of(run.Data).Settings, func(key string) bool {
 		return strings.HasPrefix(key, "data.template.")
 	})
+	// A prompt is also read without the columns of the answer's template, although that may have the instruction.
+	lacksColumn := func(path string) bool {
+		column, _, _ := strings.Cut(path, ".")
+		return !slices.Contains(r.Columns, column)
+	}
+	if t := &r.Settings.Template; r.Columns != nil && t.Prompt == "" && !rowrecord.InstructionIn(*t).IsZero() &&
+		slices.ContainsFunc(columns.PathsIn(t.Completion), lacksColumn) {
+		r.Detected, *t = true, data.Template{Chat: t.Chat}
+	}
 	if r.Detected && hasTemplates && in.inherits(rowrecord.Field{Key: trained.PromptKey, Layout: true}) {
-		in.Log("warning: the run's data.template does not apply to these rows, so they are read without it; to format them as in training, give it with --set")
+		r.Settings = in.addInstruction(ctx, r.Settings)
 	}
 	for i := 1; i < len(in.Args) && i < len(paths) && len(run.Data.Sources) > 1; i++ {
 		source := func(i int) int { return run.Data.ReadingOf(ctx, paths[i:i+1], format, in.ForLoss).Source }
@@ -357,6 +370,21 @@ func (in Input) reading(ctx context.Context, run config.Config) data.Reading {
 		}
 	}
 	return r
+}
+
+// addInstruction gives the instruction of training to rows that lack the columns of the run's templates.
+func (in Input) addInstruction(ctx context.Context, s data.Settings) data.Settings {
+	s, lacks := in.Trained.WithInstruction(ctx, s, in.ForLoss)
+	switch {
+	case s.Template.Prompt+s.Template.Completion != "":
+		in.Log("note: the prompts get the instruction of training; to leave it out, --set %s=", trained.PromptKey)
+	case lacks:
+		in.Log("warning: the model was trained with an instruction that these rows lack, and they are read as they are; " +
+			"if they are of the same task, add it to the rows")
+	case in.Trained.Instruction.IsZero():
+		in.Log("warning: the run's data.template does not apply to these rows, so they are read without it; to format them as in training, give it with --set")
+	}
+	return s
 }
 
 // inherit gives a flag that was left out the run's value.

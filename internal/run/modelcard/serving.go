@@ -7,8 +7,10 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -96,7 +98,8 @@ func (b Base) adapterServing() string {
 // hasPromptFormat reports whether the data or any of its sources has a template for prompts.
 func hasPromptFormat(settings map[string]string) bool {
 	for key, value := range settings {
-		if strings.HasSuffix(key, ".template.prompt") && value != "" {
+		hasInstruction := strings.HasSuffix(key, ".template.completion") && !rowrecord.InstructionIn(data.Template{Completion: value}).IsZero()
+		if hasInstruction || strings.HasSuffix(key, ".template.prompt") && value != "" {
 			return true
 		}
 	}

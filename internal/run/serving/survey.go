@@ -90,6 +90,28 @@ func Survey(d *data.Data, episodes bool, sent record.Serving) record.Serving {
 	return s
 }
 
+// Inherit completes the Survey of d with what earlier stages have trained, and returns what later ones inherit.
+func Inherit(s *record.Serving, d *data.Data, episodes bool, earlier rowrecord.Replies) rowrecord.Replies {
+	if d == nil || d.Tokenizer == nil {
+		return earlier
+	}
+	own := rowrecord.Replies{CallsTools: earlier.CallsTools || s.ToolFormat != ""}
+	switch {
+	case IsGreedy(*s):
+		own.Answers = s.Answers
+	case s.NoAnswers: // rewards do not change the kind of replies
+		own.Answers, s.Answers = earlier.Answers, cmp.Or(earlier.Answers, s.Answers)
+	}
+	if d.Prompts != nil { // GRPO's answers are no whole replies
+		s.ThinkTags = cmp.Or(s.ThinkTags, earlier.ThinkTags)
+	}
+	own.ThinkTags = s.ThinkTags
+	if earlier.CallsTools && !episodes { // the flags of episodes follow what those sent
+		s.ToolFormat = ToolFormat(templateOf(d))
+	}
+	return own
+}
+
 // templateOf returns the chat template that rendered d, or nil.
 func templateOf(d *data.Data) *chat.Template {
 	if source := d.ChatTemplate(); source != "" {
