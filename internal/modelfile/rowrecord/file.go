@@ -6,12 +6,14 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+	"github.com/gofsdp/gofsdp/record"
 )
 
 // File is the file of an export, an adapter or a checkpoint that holds the record.
@@ -60,24 +62,39 @@ func Read(dir string) (r Record, found bool) {
 	}
 	content, _ := os.ReadFile(filepath.Join(dir, File)) // a missing file has no record
 	r, found = Parse(content)
-	if name := filepath.Base(dir); name == "model" || name == "adapter" {
-		var run struct { // up to v0.12, only the run recorded these
-			Data struct {
-				Serving struct {
-					SpecialTokens bool   `json:"special_tokens"`
-					ThinkTags     string `json:"think_tags"`
-					ToolFormat    string `json:"tool_format"`
-				}
-			}
-		}
-		content, _ = os.ReadFile(filepath.Join(dir, "..", "run.json"))
-		_ = json.Unmarshal(content, &run) // an unreadable record adds nothing
-		s := run.Data.Serving
-		r.HiddenTokens = r.HiddenTokens || s.SpecialTokens
-		r.ThinkTags = cmp.Or(r.ThinkTags, s.ThinkTags)
-		r.CallsTools = r.CallsTools || s.ToolFormat != ""
-	}
+	r.addFromRun(dir)
 	return r, found
+}
+
+// addFromRun completes r from the run.json beside dir, and reports whether that added anything.
+// Up to v0.12, only the run recorded these fields.
+func (r *Record) addFromRun(dir string) bool {
+	if name := filepath.Base(dir); name != "model" && name != "adapter" && !strings.HasPrefix(name, "checkpoint_") {
+		return false
+	}
+	var run struct {
+		Data struct{ Serving record.Serving }
+	}
+	content, _ := os.ReadFile(filepath.Join(dir, "..", "run.json"))
+	_ = json.Unmarshal(content, &run) // an unreadable record adds nothing
+	s, before := run.Data.Serving, *r
+	r.HiddenTokens = r.HiddenTokens || s.SpecialTokens
+	r.HasSystem = r.HasSystem || s.System != ""
+	r.ThinkTags = cmp.Or(r.ThinkTags, s.ThinkTags)
+	r.CallsTools = r.CallsTools || s.ToolFormat != ""
+	if r.StopTokens == nil && s.Answers != "free text" {
+		r.Answers = cmp.Or(r.Answers, s.Answers)
+	}
+	return !reflect.DeepEqual(*r, before)
+}
+
+// Migration returns the keys of File with which a copy of dir keeps what only its run has recorded, or nil.
+func Migration(dir string) map[string]any {
+	content, _ := os.ReadFile(filepath.Join(dir, File)) // a missing file has no record
+	if r, found := Parse(content); found && r.addFromRun(dir) {
+		return map[string]any{Key: r}
+	}
+	return nil
 }
 
 // Fields returns the keys of File that store r; nil removes that of an earlier stage. The limits of media that r lacks stay

@@ -50,13 +50,16 @@ func Load(ctx context.Context, name, local string) (m Model) {
 		dir = src.Dir
 	}
 	m.Record, m.Recorded = rowrecord.Read(dir)
-	m.readRun(ctx, name)
+	m.readRun(ctx, name, maxStages)
 	return m
 }
 
+// maxStages bounds the runs that are read for one model, since a run may have replaced its own base.
+const maxStages = 8
+
 // readRun reads the run directory that holds the model. An export under another name than the run's own must have the
 // record of that run's config.
-func (m *Model) readRun(ctx context.Context, name string) {
+func (m *Model) readRun(ctx context.Context, name string, stages int) {
 	if !store.IsURI(name) {
 		resolved, err := filepath.EvalSymlinks(name)
 		name = resolved
@@ -98,9 +101,31 @@ func (m *Model) readRun(ctx context.Context, name string) {
 	m.Run, m.ConfigFile, m.redacted = &cfg, file, run.Redacted
 	m.System = cmp.Or(run.Data.Serving.System, cfg.Data.System)
 	m.Instruction = rowrecord.SharedInstruction(cfg.Data)
+	if m.Instruction.IsZero() && stages > 1 {
+		m.Instruction = instructionInRow(ctx, cfg.Model, run.Data.Serving.Request, stages-1)
+	}
 	m.HiddenTokens = m.HiddenTokens || run.Data.Serving.SpecialTokens
 	task := cfg.Train.Task
 	m.Scoring = cmp.Or(m.Scoring, rowrecord.ScoringOf(task.AnswerMarker, task.AnswerPattern, task.Aliases).Migrated())
+}
+
+// instructionInRow returns the instruction of a stage's base, if the stage's rows had it already and so needed no
+// template. request is one of those rows.
+func instructionInRow(ctx context.Context, base, request string, stages int) rowrecord.Instruction {
+	var earlier Model
+	if !store.IsURI(base) {
+		earlier.readRun(ctx, base, stages)
+	}
+	var row struct {
+		Messages []struct{ Role, Content string }
+	}
+	_ = json.Unmarshal([]byte(request), &row) // content that is not text stays empty
+	for _, m := range row.Messages {
+		if m.Role == "user" && earlier.Instruction.Apply(m.Content) == m.Content {
+			return earlier.Instruction
+		}
+	}
+	return rowrecord.Instruction{}
 }
 
 // Lacks reports whether the model was trained with the text of SystemKey or PromptKey, and that text is not known.

@@ -359,7 +359,8 @@ func (in Input) reading(ctx context.Context, run config.Config) data.Reading {
 		slices.ContainsFunc(columns.PathsIn(t.Completion), lacksColumn) {
 		r.Detected, *t = true, data.Template{Chat: t.Chat}
 	}
-	if r.Detected && hasTemplates && in.inherits(rowrecord.Field{Key: trained.PromptKey, Layout: true}) {
+	if (r.Detected && hasTemplates || !hasTemplates && !in.Trained.Instruction.IsZero()) &&
+		in.inherits(rowrecord.Field{Key: trained.PromptKey, Layout: true}) {
 		r.Settings = in.addInstruction(ctx, r.Settings)
 	}
 	for i := 1; i < len(in.Args) && i < len(paths) && len(run.Data.Sources) > 1; i++ {

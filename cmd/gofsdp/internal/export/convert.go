@@ -7,6 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/run/modelcard"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/model"
@@ -32,6 +33,8 @@ func convertModel(ctx context.Context, dir, out string, o Options) error {
 	}
 	defer weights.Close()
 	x := checkpoint.Export{
+		TokenizerConfig: rowrecord.Migration(dir),
+
 		Config: src.Config, Type: dtype, Stochastic: o.Rounding != "nearest", Merged: checkpoint.IsMerged(dir),
 		From: dir, Source: dir, Layout: weights.Layout(), Weight: untilDone(ctx, weights.Read),
 	}

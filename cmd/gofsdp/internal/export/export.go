@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
@@ -101,6 +102,8 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 			Type:       dtype,
 			Stochastic: rounding.Stochastic(),
 			Extra:      checkpointCard(ctx, modelcard.Full, source, m, step, m.Layout, dtype, o),
+
+			TokenizerConfig: rowrecord.Migration(source),
 		})
 	}
 	files := "*"
@@ -128,6 +131,7 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	} else {
 		x, err = readCheckpoint(ctx, folder, source, state, m, o)
 	}
+	x.Model.TokenizerConfig = rowrecord.Migration(source)
 	switch {
 	case err != nil:
 		return "", err
