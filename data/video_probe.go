@@ -97,7 +97,7 @@ func (c *corpus) probeVideos(f *file, only, imageColumn string) (_ string, cause
 
 var (
 	// clipID matches the words of a column such as video_id or clip_name.
-	clipID = lazyregexp.New(`^(video|vid|clip)( (id|uid|name))?$|^gif (id|name)$`)
+	clipID = lazyregexp.New(`^(video|vid|clip)( (id|uid|name))?$|^(gif|youtube) (id|name)$`)
 	// pathName matches other columns whose values are tried as ids and folders.
 	pathName = lazyregexp.New(`(?i)(path|folder|dir|frames|file|name|id)$`)
 )

@@ -294,7 +294,7 @@ func TestRowsAreNotReadWithoutTheirVideos(t *testing.T) {
 	for columns, want := range map[string]string{
 		`"file_name": "a.mp4"`: "file_name", `"meta": {"clip": "a.mp4"}`: "meta.clip", `"source": "a.mp4", "video": "a.mp4"`: "video",
 		`"video_id": "a"`: "video_id", `"vid": 7`: "vid", `"path": "7.flv"`: "path", `"path": "clip"`: "path",
-		`"gif_name": "g"`: "gif_name", `"video": "a.gif"`: "video", `"video": ["A.png", "B.png"]`: "video",
+		`"gif_name": "g"`: "gif_name", `"youtube_id": "a"`: "youtube_id", `"video": "a.gif"`: "video", `"video": ["A.png", "B.png"]`: "video",
 		`"source": "none.mp4"`: "", `"pages": [["A.txt"]]`: "", `"video_id": "none"`: "", `"label": "a"`: "",
 	} {
 		s := imageSettings(t, o, "a.jsonl", withColumns(turnsRow("q", "a"), columns))

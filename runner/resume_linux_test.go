@@ -102,10 +102,11 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 		{text, []string{
 			"data.sequence_length=8", "data.holdout=0.5", "data.seed=1", "data.max_bytes=400", "data.text_key=title", "data.format=text",
 			"data.rows=prompt_completion", "data.bad_rows=skip", "data.long_rows=drop", "data.template.text={{ title }}", "data.whole_rows=true",
-			"train.steps=5", "train.epochs=2", "train.batch=2", "train.precision=bf16", "train.lr=1e-3", "train.min_lr=1e-5", "train.schedule=wsd",
+			"train.steps=5", "train.batch=2", "train.precision=bf16", "train.lr=1e-3", "train.min_lr=1e-5", "train.schedule=wsd",
 			"train.warmup=1", "train.decay_steps=1", "train.clip=2", "train.seed=1", "train.optimizer.beta1=0.8", "train.optimizer.beta2=0.9",
 			"train.optimizer.eps=1e-6", "train.optimizer.weight_decay=0",
 		}},
+		{append(text, "train.steps=0"), []string{"train.epochs=2"}},
 		{append(text, "train.warmup=0"), []string{"train.warmup_ratio=0.25"}},
 		{append(text, "data.tokenizer=train", "train.weights=load", "data.vocab_size=262"), []string{"data.vocab_size=260"}},
 		{append(text, "train.precision=bf16"), []string{"train.optimizer.stochastic_rounding=true", "scaling.sharding.reduce_dtype=bf16"}},

@@ -94,7 +94,9 @@ var jobTable = pairwise.Table{
 			return value != "video" && value != "mixed" || !j.is("kind", "tools", "episode") // which refuse videos
 		}),
 	drawn("prompts", "- instruction dialogue", with("kind", "completions", "dpo", "grpo"), with("images", ""),
-		valueWhen("dialogue", func(j jobChoice) bool { return j.is("kind", "grpo") && j.is("start", "local") && j.is("family", "llama") })),
+		valueWhen("dialogue", func(j jobChoice) bool {
+			return j.is("kind", "grpo") && j.is("start", "local") && j.is("family", "llama")
+		})),
 	drawn("later rows", "examples prompts"),
 	drawn("changed input", "system image", valueWhen("image", jobChoice.images)),
 	drawn("disturbance", "- cache folder overwrite"),
