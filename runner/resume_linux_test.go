@@ -106,7 +106,7 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 			"train.warmup=1", "train.decay_steps=1", "train.clip=2", "train.seed=1", "train.optimizer.beta1=0.8", "train.optimizer.beta2=0.9",
 			"train.optimizer.eps=1e-6", "train.optimizer.weight_decay=0",
 		}},
-		{append(text, "train.steps=0"), []string{"train.epochs=2"}},
+		{append(text, "train.steps=0", "train.batch=1", "run.checkpoint.num_to_keep=0", "run.checkpoint.every=2"), []string{"train.epochs=2"}},
 		{append(text, "train.warmup=0"), []string{"train.warmup_ratio=0.25"}},
 		{append(text, "data.tokenizer=train", "train.weights=load", "data.vocab_size=262"), []string{"data.vocab_size=260"}},
 		{append(text, "train.precision=bf16"), []string{"train.optimizer.stochastic_rounding=true", "scaling.sharding.reduce_dtype=bf16"}},
