@@ -56,11 +56,6 @@ var rowText = regexp.MustCompile(`\d+( [a-z]+)+`)
 // compareChat expects generate --chat, without flags for the prompt, to give the reply that a run sampled.
 func (r *tinyJob) compareChat(name, export string) {
 	_, run := r.loadRun(name)
-	isPlain := r.has("data.template.chat") && !r.has("data.system")
-	hasOtherPrompts := r.images() || r.dialogue() || r.is("kind", "tools", "episode") || r.has("data.assistant_prefill") || r.has("data.loss")
-	if isPlain || hasOtherPrompts && name == "job" {
-		r.t.Skip("the run's samples are no replies to a single chat message")
-	}
 	const tokens = "16"
 	sample := run.HeldOutSamples[0]
 	out, all, err := r.output([]string{
@@ -142,7 +137,9 @@ func (r *tinyJob) trainOnLaterRows() {
 			r.t.Errorf("the stage's serving.md has lost %s", flag)
 		}
 	}
-	r.compareChat("later", export)
+	if !r.hasPlainPrompts() {
+		r.compareChat("later", export)
+	}
 }
 
 // rejectOtherEncoder expects the adapter's consumers to reject a base that differs in one value of its vision encoder.
@@ -171,4 +168,12 @@ func (r *tinyJob) rejectOtherEncoder() {
 			r.t.Errorf("%q with another encoder: got %v\n%s", args, err, all)
 		}
 	}
+}
+
+func (r *tinyJob) hasPlainPrompts() bool { return r.has("data.template.chat") && !r.has("data.system") }
+
+// samplesSingleMessages reports whether the job's samples are replies to one chat message, as those of generate --chat -p are.
+func (r *tinyJob) samplesSingleMessages() bool {
+	hasOtherPrompts := r.images() || r.dialogue() || r.is("kind", "tools", "episode") || r.has("data.assistant_prefill") || r.has("data.loss")
+	return !r.hasPlainPrompts() && !hasOtherPrompts
 }

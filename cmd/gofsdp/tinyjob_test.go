@@ -54,7 +54,9 @@ func TestDrawnJobsAgree(t *testing.T) {
 			want := r.compareConsumers()
 			r.subtest(t, "two ranks", n%3 == 0, func(r *tinyJob) { r.compareTwoRanks(want) })
 			r.subtest(t, "second stage", hasNewKind, func(r *tinyJob) { r.compare(r.secondStage(), want) })
-			r.subtest(t, "chat", true, func(r *tinyJob) { r.compareChat("job", r.export()) })
+			if r.samplesSingleMessages() {
+				r.subtest(t, "chat", true, func(r *tinyJob) { r.compareChat("job", r.export()) })
+			}
 			r.subtest(t, "later rows", hasNewPrompts || hasNewTokens, (*tinyJob).trainOnLaterRows)
 			if r.lora() && r.hasEncoder() {
 				r.subtest(t, "other encoder", true, (*tinyJob).rejectOtherEncoder)
