@@ -42,8 +42,8 @@ func TestDrawnJobsWithoutOptionalKeys(t *testing.T) {
 func compareJobs(t *testing.T, byHand, byInit *tinyJob) {
 	got, want := byHand.cfg.Flatten(), byInit.cfg.Flatten()
 	for _, key := range config.DerivedKeys() {
-		// Only init runs the user's code, which tells it how long the prompts of episodes are.
-		isEstimate := key == "data.sequence_length" && byHand.is("kind", "tools", "episode")
+		// Only init runs the user's code, which tells it how long the prompts of episodes are, and so what they leave of a short context.
+		isEstimate := (key == "data.sequence_length" || key == "train.grpo.max_completion_length") && byHand.is("kind", "tools", "episode")
 		if got[key] != want[key] && !isEstimate {
 			t.Errorf("%s is %s, and init chose %s", key, got[key], want[key])
 		}
