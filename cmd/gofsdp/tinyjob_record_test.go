@@ -88,7 +88,7 @@ func (r *tinyJob) trainOnLaterRows() {
 		"train.export": "f32", "train.sample.held_out": "1", "run.name": "later", "run.checkpoint.every": "off", "scaling.threads": "1",
 	}
 	export := r.export()
-	if r.lora() && r.has("train.vision.train") { // such an adapter is continued only on images
+	if r.lora() && r.trainsEncoder() { // such an adapter is continued only on images
 		keys["model"], export = "runs/job/exported", "model"
 	} else if r.lora() {
 		keys["train.lora.merge"] = "false"
@@ -160,7 +160,7 @@ func (r *tinyJob) rejectOtherEncoder() {
 		{"generate", "runs/job/adapter", "-p", "so", "--base", "./other"},
 		{"checkpoint", "export", "runs/job/adapter", "merged", "--base", "./other"},
 	}
-	if !r.has("train.vision.train") { // such an adapter is continued only on images
+	if !r.trainsEncoder() { // such an adapter is continued only on images
 		commands = append(commands, []string{"train", "other.yaml"})
 	}
 	for _, args := range commands {
@@ -176,4 +176,8 @@ func (r *tinyJob) hasPlainPrompts() bool { return r.has("data.template.chat") &&
 func (r *tinyJob) samplesSingleMessages() bool {
 	hasOtherPrompts := r.images() || r.dialogue() || r.is("kind", "tools", "episode") || r.has("data.assistant_prefill") || r.has("data.loss")
 	return !r.hasPlainPrompts() && !hasOtherPrompts
+}
+
+func (r *tinyJob) trainsEncoder() bool {
+	return r.has("train.vision.train") || strings.Contains(r.jobChoice["train.unfreeze"], "visual")
 }
