@@ -60,6 +60,9 @@ func (o Options) weightType(baseType string) (safetensors.DType, error) {
 // checkpoint or adapter that it read. Both may be s3:// URIs.
 func Write(ctx context.Context, path, out string, o Options) (source string, _ error) {
 	o.Log = withoutRepeats(o.Log) // the base is resolved twice
+	if err := checkSeparate(path, path); err != nil {
+		return "", err
+	}
 	if hasWeights, _ := hfcache.CheckWeights(path); hasWeights && !hasAdapter(ctx, path) {
 		return path, convertModel(ctx, path, out, o)
 	}
@@ -111,6 +114,9 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 		files = "*.{json,jinja,txt,model}"
 	}
 	dir, err := fetch.Dir(ctx, source, files)
+	if err == nil {
+		err = checkSeparate(source, dir)
+	}
 	if err != nil {
 		return "", err
 	}
@@ -207,6 +213,14 @@ func newest(ctx context.Context, path string) (dir string, _ *trainstate.Manifes
 		err = fmt.Errorf("%w; the run exported step %d to %s", err, step, store.Join(path, "model"))
 	}
 	return dir, m, rounding, err
+}
+
+// checkSeparate rejects a directory with both a model and an adapter. dir is the local copy of name.
+func checkSeparate(name, dir string) error {
+	if hasWeights, _ := hfcache.CheckWeights(dir); hasWeights && hfcache.In(dir)(hfcache.AdapterWeightsFile) {
+		return fmt.Errorf("%s holds both a model and an adapter; %s", name, hfcache.SeparateHint)
+	}
+	return nil
 }
 
 func hasAdapter(ctx context.Context, dir string) bool {
