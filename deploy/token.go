@@ -190,13 +190,15 @@ func (o *object) checkAuth(head group) {
 	at := options
 	mode := lookup(o.node, strings.Split(at+".mode", ".")...).Value
 	o.checkChoice(at+".mode", mode, "token", "disabled")
+	enable := "set authOptions.mode: token, which needs KubeRay 1.5.1"
 	if value, path := head.env(authModeVariable); path != "" {
 		mode, at = strings.ToLower(value), path
+		enable = "remove " + authModeVariable + " from every container, and " + enable
 	}
 	switch v, err := version.ParseGeneric(o.cluster.RayVersion); {
 	case mode != "token":
 		o.warn(rule, at, "Ray's dashboard is open: any pod that reaches the head can run code with the job's credentials",
-			"render it without --no-token-auth", "set authOptions.mode: token, which needs KubeRay 1.5.1")
+			"render it again, without --no-token-auth", enable)
 	case err != nil && at == options || err == nil && v.LessThan(version.MustParseGeneric(minimum)):
 		o.fail(rule, at, fmt.Sprintf("token authentication needs Ray %s or later, but rayVersion is %q", minimum, o.cluster.RayVersion),
 			"use a newer image and rayVersion", "leave the cluster open to other pods with --no-token-auth")

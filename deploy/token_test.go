@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -57,6 +58,21 @@ func TestRenderRequiresToken(t *testing.T) {
 		if _, err := Render(testWorkload(o), o); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: got %v, want %q", o, err, want)
 		}
+	}
+}
+
+func TestLintAdviceClosesOpenDashboard(t *testing.T) {
+	const open, remove = "dashboard is open", "remove RAY_AUTH_MODE from every container"
+	lint := func(manifest string) string { return Lint([]byte(manifest), LintOptions{}).Text("job") }
+	o := Options{Package: testPackage, NoTokenAuth: true}
+	m, _ := mustRender(t, testWorkload(o), o)
+	manifest := strings.Replace(string(m.YAML), "  rayClusterSpec:\n", "  rayClusterSpec:\n    authOptions: {mode: token}\n", 1)
+	if text := lint(manifest); !strings.Contains(text, open) || !strings.Contains(text, remove) {
+		t.Errorf("RAY_AUTH_MODE overrides authOptions, but lint says:\n%s", text)
+	}
+	manifest = regexp.MustCompile(` *- name: RAY_AUTH_MODE\n.*\n`).ReplaceAllString(manifest, "")
+	if text := lint(manifest); !strings.Contains(text, "0 errors") || strings.Contains(text, open) {
+		t.Errorf("after following the advice, lint says:\n%s", text)
 	}
 }
 
