@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 )
 
 func generatedRow(prompt, reply, finish string) string {
@@ -60,5 +62,17 @@ func TestGeneratedRowsOfAnotherTemplate(t *testing.T) {
 	got := markedText(d)
 	if !strings.HasPrefix(got, "What is in the lot?[fig") || !strings.Contains(log, `1 of 2 rows: column "finish_reason"`) {
 		t.Errorf("trained %q; log:\n%s", got, log)
+	}
+}
+
+func TestCutOffCompletionsAreLeftOut(t *testing.T) {
+	var rows string
+	for i, reason := range []string{"stop", "length", "tool_calls", "stop"} {
+		rows += fmt.Sprintf(`{"prompt": "q%d", "completion": "a", "finish_reason": %q}`+"\n", i, reason)
+	}
+	s := rowSettings(t, "rows.jsonl", rows)
+	d := mustOpen(t, s, Options{Tokenizer: baseTokenizer(t, turnTemplate)})
+	if got := d.Rows(); got.Read != 4 || got.LeftOut[rowcount.Unfinished] != 1 {
+		t.Errorf("got %v, want one of 4 rows left out as unfinished", got)
 	}
 }

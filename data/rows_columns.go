@@ -90,7 +90,8 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 	for _, part := range d.Chat.Ignored {
 		a.count(part)
 	}
-	if a.templated && rowdecode.IsUnfinished(cells.Get("finish_reason").Str) {
+	// A whole chat may end for other reasons, such as tool_calls.
+	if reason := cells.Get("finish_reason").Str; reason == "length" || a.templated && rowdecode.IsUnfinished(reason) {
 		a.count(unfinishedPart)
 		d.flaws.unfinished = true
 	}
