@@ -293,7 +293,7 @@ func (f *Folder) CheckBase(ctx context.Context, dir string, weights *checkpoint.
 		what, dir, f.Dir, digest, want, hfcache.AdapterConfigFile)
 }
 
-// VerifyBase is CheckBase without a digest at hand. It reads the weights only if the adapter records a digest.
+// VerifyBase hashes the decoder of the base in dir, and calls CheckBase. It reads no weights if the adapter records no digest.
 func (f *Folder) VerifyBase(ctx context.Context, dir string, weights *checkpoint.Weights) error {
 	if f.Base.Digest == "" {
 		return nil
