@@ -111,7 +111,7 @@ func (c *corpus) warnOfUnreadImages() (unread []string) {
 	if template, err := c.ChatTemplate(); a.readsImages && a.rows == 0 && err == nil && template.CheckImages(chat.Conversation{}) != nil {
 		return nil // the rows have failed with that error
 	}
-	if column := c.unreadVideoColumn(f); column != "" { // checkUnreadVideos reports it
+	if column, _ := c.unreadVideoColumn(f); column != "" { // checkUnreadVideos reports it
 		unread = append(unread, column)
 	}
 	for _, column := range c.probeImages(f, "").columns {

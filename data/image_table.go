@@ -74,7 +74,7 @@ func NewImageTable(s Settings) *ImageTable {
 		return nil
 	}
 	t := &ImageTable{settings: s.Images, cacheDir: s.CacheDir, byHash: map[[sha256.Size]byte]*imageFile{}, byPath: map[string]*imageFile{}}
-	t.videos, t.files = s.Videos.withDefaults(), newVideoFiles(s.CacheDir)
+	t.videos, t.files = s.Videos.withDefaults(), newVideoFiles(s.CacheDir, s.Videos.DecodeGigapixels*1e9)
 	t.timing = sync.OnceValue(func() videoTiming { return readVideoTiming(s.Images.ModelDir) })
 	t.pixelBoxes = hasPixelBoxes(s.Images.ModelDir)
 	t.processor = sync.OnceValues(func() (pixels.Processor, error) {

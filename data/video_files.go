@@ -16,7 +16,8 @@ import (
 
 // videoFiles is the part of an ImageTable that reads video files.
 type videoFiles struct {
-	cacheDir string
+	cacheDir  string
+	maxPixels float64 // decoded for one clip; 0 for the default
 
 	mu     sync.Mutex
 	opened *videofile.Decoder
@@ -24,8 +25,8 @@ type videoFiles struct {
 	warned map[string]bool
 }
 
-func newVideoFiles(cacheDir string) *videoFiles {
-	return &videoFiles{cacheDir: cacheDir, scans: map[string]*videoScan{}, warned: map[string]bool{}}
+func newVideoFiles(cacheDir string, maxPixels float64) *videoFiles {
+	return &videoFiles{cacheDir: cacheDir, maxPixels: maxPixels, scans: map[string]*videoScan{}, warned: map[string]bool{}}
 }
 
 func (v *videoFiles) decoder() *videofile.Decoder {
@@ -33,7 +34,7 @@ func (v *videoFiles) decoder() *videofile.Decoder {
 	defer v.mu.Unlock()
 	if v.opened == nil {
 		c, _ := newCache(v.cacheDir, nil) // without a cache, scans are repeated
-		v.opened = videofile.New(videofile.Options{CacheDir: c.dir})
+		v.opened = videofile.New(videofile.Options{CacheDir: c.dir, MaxDecodedPixels: v.maxPixels})
 	}
 	return v.opened
 }
@@ -136,6 +137,7 @@ func (t *ImageTable) openVideoFile(ctx context.Context, path string, o chat.Vide
 	}
 	choice, err := info.Choose(videofile.Sampling{
 		FPS: cmp.Or(o.FPS, t.videos.FPS), MaxFrames: t.videos.MaxFrames, Count: o.Count, Start: o.Start, End: o.End,
+		MaxDecodedPixels: t.files.maxPixels,
 	})
 	if err != nil {
 		return nil, err

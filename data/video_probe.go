@@ -3,6 +3,7 @@ package data
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -83,7 +84,7 @@ func (c *corpus) probeVideos(f *file, only, imageColumn string) (_ string, cause
 			failures++
 			err = row.Bad(fmt.Errorf("column %.40q: %w", column, err))
 			if isText := strings.Contains(v.Path, " "); isNamed || isID && !isText {
-				cause = cmp.Or(cause, err)
+				cause = cmp.Or[error](cause, videoColumnError{err, strings.Clone(column)})
 			} else if guessed == nil && !isText {
 				guessed = imageref.GuessedVideoError{Err: err}
 			}
@@ -94,6 +95,14 @@ func (c *corpus) probeVideos(f *file, only, imageColumn string) (_ string, cause
 	}
 	return "", cmp.Or(cause, guessed)
 }
+
+// videoColumnError says why the video is unreadable in a column whose name marks it as one of videos.
+type videoColumnError struct {
+	error
+	column string
+}
+
+func (e videoColumnError) Unwrap() error { return e.error }
 
 var (
 	// clipID matches the words of a column such as video_id or clip_name.
@@ -111,37 +120,49 @@ func isNestedList(value gjson.Result) bool {
 // untaggedVideos ends the audit's note of a row that is read without the videos in a column.
 const untaggedVideos = "whose videos need <video> tags or data.videos.column"
 
-// unreadVideoColumn returns a column of f with readable videos that the last pass has left out of some rows, or "".
-func (c *corpus) unreadVideoColumn(f *file) string {
+// unreadVideoColumn returns a column of f with videos that the last pass has left out of some rows, or "".
+// cause is set if none of them can be read.
+func (c *corpus) unreadVideoColumn(f *file) (column string, cause error) {
 	a := c.audits[f.path]
 	if a == nil || a.rows == 0 || !a.readsImages || c.settings.Videos.Column == noVideoColumn {
-		return ""
+		return "", nil
 	}
 	only := ""
 	if a.hasVideos { // other columns may then name the origin of those videos
 		if only = a.untaggedVideos; only == "" {
-			return ""
+			return "", nil
 		}
 	}
-	if column, _ := c.probeVideos(f, only, ""); column != a.imageColumn {
-		return column
+	column, cause = c.probeVideos(f, only, "")
+	// An id without a file may be the origin of the row's image, or text that a template prints.
+	if e, ok := errors.AsType[videoColumnError](cause); ok && !a.hasImages && !a.read(e.column) {
+		return e.column, cause
+	} else if column == a.imageColumn {
+		return "", nil
 	}
-	return ""
+	return column, nil
 }
 
-// checkUnreadVideos rejects the first files if their rows were read without a readable video. Unlike a gate, it also applies to eval.
+// checkUnreadVideos rejects the first files if their rows were read without their videos. Unlike a gate, it also applies to eval.
 func (c *corpus) checkUnreadVideos() error {
+	const set = "--set data.videos.column="
 	for i := range c.files[:min(len(c.files), maxProbedRows)] {
 		f := &c.files[i]
-		switch column := c.unreadVideoColumn(f); {
-		case column == "":
-		case c.settings.Allows(AllowUnusedData):
-			c.logOnce("", "warning: %s is read without the videos in its column %.80q; to use them, set data.videos.column to %.80[2]q", f.name, column)
-		default:
-			const set = "--set data.videos.column="
-			return fmt.Errorf("%s would be read without the videos in its column %.80q%s", f.name, column,
-				text.Remedies("to use them, "+set+text.ShellJoin(column), "to leave them out, "+set+noVideoColumn))
+		column, cause := c.unreadVideoColumn(f)
+		if column == "" {
+			continue
+		} else if c.settings.Allows(AllowUnusedData) {
+			c.logOnce("", "warning: %s is read without the videos in its column %.80q; "+
+				"to use them, set data.videos.column to %.80[2]q", f.name, column)
+			continue
 		}
+		problem := fmt.Sprintf("%s would be read without the videos in its column %.80q", f.name, column)
+		use := "to use them, " + set + text.ShellJoin(column)
+		if cause != nil {
+			problem += fmt.Sprintf(", which cannot be read (%v)", cause)
+			use = "to use them, put their files beside the rows or under data.images.root, and " + set + text.ShellJoin(column)
+		}
+		return errors.New(problem + text.Remedies(use, "to leave them out, "+set+noVideoColumn))
 	}
 	return nil
 }

@@ -39,9 +39,19 @@ func segmentColumn(cells chat.Columns, isRead func(column string) bool, d *docum
 		if !isTime && !isSpan || isRead(c.Name) {
 			continue
 		}
-		if first := timeText.FindString(value); first != "" && !slices.Contains(timeText.FindAllString(d.Answer(), -1), first) {
+		first := timeText.FindString(value)
+		isFirst := func(time string) bool { return withoutZeroDecimals(time) == withoutZeroDecimals(first) }
+		if first != "" && !slices.ContainsFunc(timeText.FindAllString(d.Answer(), -1), isFirst) {
 			return c.Name
 		}
 	}
 	return ""
+}
+
+// withoutZeroDecimals turns 2.0 into 2, and 2.50 into 2.5.
+func withoutZeroDecimals(time string) string {
+	if !strings.Contains(time, ".") {
+		return time
+	}
+	return strings.TrimSuffix(strings.TrimRight(time, "0"), ".")
 }

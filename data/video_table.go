@@ -17,8 +17,10 @@ type VideoSettings struct {
 	FPS         float64 `yaml:"fps" default:"2" help:"Frames per second to take from a video file, and the rate of a list of frames."`
 	MaxFrames   int     `yaml:"max_frames" default:"32" min:"2" max:"768" help:"Frames to take from a video file at most, evenly spaced. A list keeps all its frames."`
 	FrameTokens int     `yaml:"frame_tokens" default:"128" min:"1" help:"Tokens per pair of frames; larger frames are scaled down."`
-	Column      string  `yaml:"column" help:"Column or dotted path with each row's video or list of videos; a video is a file's path, with or without its extension, a folder of frames, or a list of frames' paths. Without <video> tags or video parts, they go before the first user message. Rows without it use the column videos or video, and only if a tag or part refers to it. Rows with other readable videos stop the run, unless this is none."`
+	Column      string  `yaml:"column" help:"Column or dotted path with each row's video or list of videos; a video is a file's path, with or without its extension, a folder of frames, or a list of frames' paths. Without <video> tags or video parts, they go before the first user message. Rows without it use the column videos or video, and only if a tag or part refers to it. Rows with other videos stop the run, unless this is none."`
 	Files       bool    `yaml:"files" resume:"free" default:"false" help:"The rows name video files, so deploy and submit install PyAV. They detect that in rows that they upload, but not in rows on S3, the Hub or a volume."`
+
+	DecodeGigapixels float64 `yaml:"decode_gigapixels" resume:"free" default:"35" help:"Billions of pixels that reading one clip may decode, counting each frame from the key frame before it; a clip that needs more is a bad row. Above the default, the decoder's time limits grow in proportion."`
 }
 
 // maxVideoFrames is the limit of qwen-vl-utils.
@@ -30,12 +32,15 @@ func (s VideoSettings) withDefaults() VideoSettings {
 }
 
 func (s VideoSettings) check(bad func(key, format string, args ...any)) {
-	const maxFPS = 1000
+	const maxFPS, maxGigapixels = 1000, 10000
 	if !(s.FPS >= 0 && s.FPS <= maxFPS) {
 		bad("videos.fps", "%v is not between 0 and %d", s.FPS, maxFPS)
 	}
 	if n := s.MaxFrames; n < 0 || n == 1 || n > maxVideoFrames {
 		bad("videos.max_frames", "%d is not between 2 and %d", n, maxVideoFrames)
+	}
+	if n := s.DecodeGigapixels; !(n >= 0 && n <= maxGigapixels) {
+		bad("videos.decode_gigapixels", "%v is not between 0 and %d", n, maxGigapixels)
 	}
 	if s.FrameTokens < 0 {
 		bad("videos.frame_tokens", "%d is negative", s.FrameTokens)

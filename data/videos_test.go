@@ -116,24 +116,32 @@ func TestTimestampIsTokenizedWithTheTextBeforeIt(t *testing.T) {
 	}
 }
 
-func TestSegmentColumnsGetAWarning(t *testing.T) {
+func TestUnreadSegmentColumnsStopTheRun(t *testing.T) {
 	o := videoOptions(t, "qwen2_vl")
+	check := func(s Settings, stops bool) {
+		t.Helper()
+		if stops {
+			_, err := Open(t.Context(), s, o)
+			wantError(t, err, segmentTemplate)
+			wantError(t, err, "add unused_data to data.allow")
+			s.Allow = []string{AllowUnusedData}
+		}
+		if _, log := openLogged(t, s, o); strings.Contains(log, segmentTemplate) != stops {
+			t.Errorf("the log is %q", log)
+		}
+	}
 	for columns, want := range map[string]bool{
 		`"start": 1.5`: true, `"end_time": "00:01:02"`: true, `"videoStart": 3`: true, `"timestamps": [1, 2.5]`: true,
 		`"start_ms": 900`: true, `"segment": {"start": 1, "end": 2}`: true, `"timestamp": 1699999999`: false,
-		`"start": 12.5`: false, `"duration": 3`: false, `"ending": "He leaves."`: false, `"end": true`: false,
+		`"start": 12.5`: false, `"start": "12.50"`: false, `"duration": 3`: false, `"ending": "He leaves."`: false, `"end": true`: false,
 	} {
 		row := withColumns(turnsRow("<video>When?", "From 12.5 s."), `"videos": [["A.png", "B.png"]], `+columns)
-		if _, log := openLogged(t, imageSettings(t, o, "a.jsonl", row), o); strings.Contains(log, segmentTemplate) != want {
-			t.Errorf("%s: the log is %q", columns, log)
-		}
+		check(imageSettings(t, o, "a.jsonl", row), want)
 	}
 	for prompt, want := range map[string]bool{"Describe it.": true, "What happens at {{ start }}?": false} {
 		s := imageSettings(t, o, "a.jsonl", `{"video": [["A.png", "B.png"]], "start": 1.5, "caption": "A dog."}`)
 		s.Template.Prompt, s.Template.Completion, s.Template.Chat, s.Videos.Column = prompt, "{{ caption }}", true, "video"
-		if _, log := openLogged(t, s, o); strings.Contains(log, segmentTemplate) != want {
-			t.Errorf("%s: the log is %q", prompt, log)
-		}
+		check(s, want)
 	}
 }
 
@@ -295,7 +303,7 @@ func TestRowsAreNotReadWithoutTheirVideos(t *testing.T) {
 		`"file_name": "a.mp4"`: "file_name", `"meta": {"clip": "a.mp4"}`: "meta.clip", `"source": "a.mp4", "video": "a.mp4"`: "video",
 		`"video_id": "a"`: "video_id", `"vid": 7`: "vid", `"path": "7.flv"`: "path", `"path": "clip"`: "path",
 		`"gif_name": "g"`: "gif_name", `"youtube_id": "a"`: "youtube_id", `"video": "a.gif"`: "video", `"video": ["A.png", "B.png"]`: "video",
-		`"source": "none.mp4"`: "", `"pages": [["A.txt"]]`: "", `"video_id": "none"`: "", `"label": "a"`: "",
+		`"source": "none.mp4"`: "", `"pages": [["A.txt"]]`: "", `"label": "a"`: "",
 	} {
 		s := imageSettings(t, o, "a.jsonl", withColumns(turnsRow("q", "a"), columns))
 		must(t, os.Mkdir(filepath.Join(filepath.Dir(s.Path[0]), "clip"), 0o777))
@@ -311,6 +319,40 @@ func TestRowsAreNotReadWithoutTheirVideos(t *testing.T) {
 			s.Videos.Column = noVideoColumn
 		}
 		mustOpen(t, s, o)
+	}
+}
+
+func TestRowsWithUnreadableVideosStopTheRun(t *testing.T) {
+	o := videoOptions(t, "qwen2_vl")
+	for column, value := range map[string]string{"video_id": "v_0", "video": "a.mp4", "video_url": "https://example.invalid/a.mp4"} {
+		cell := fmt.Sprintf("%q: %q", column, value)
+		s := imageSettings(t, o, "a.jsonl", withColumns(turnsRow("q", "a"), cell))
+		_, err := Open(t.Context(), s, o)
+		wantError(t, err, fmt.Sprintf("its column %q, which cannot be read", column))
+		wantError(t, err, "--set data.videos.column=none")
+		s.Videos.Column = noVideoColumn
+		mustOpen(t, s, o)
+
+		// The video may be the origin of an image.
+		mustOpen(t, imageSettings(t, o, "a.jsonl", withColumns(turnsRow("<image>q", "a"), `"image": "A.png", `+cell)), o)
+	}
+	s := imageSettings(t, o, "a.jsonl", `{"video_id": "v_0", "title": "A dog"}`)
+	s.Template.Prompt, s.Template.Completion, s.Template.Chat = "Name {{ video_id }}.", "{{ title }}", true
+	mustOpen(t, s, o)
+}
+
+func TestPyAVDecodedPixelLimitIsASetting(t *testing.T) {
+	testvideo.Need(t)
+	o := videoOptions(t, "qwen2_vl")
+	s := imageSettings(t, o, "a.jsonl", videoRow(`"a.mp4"`, "<video>q", "a"))
+	testvideo.Write(t, filepath.Join(filepath.Dir(s.Path[0]), "a.mp4"), 16, 16, 2, slices.Repeat([][]byte{make([]byte, 3*16*16)}, 8))
+	want := mustOpen(t, s, o).Fingerprint
+	s.Videos.DecodeGigapixels = 1e-7
+	_, err := Open(t.Context(), s, o)
+	wantError(t, err, "raise data.videos.decode_gigapixels")
+	s.Videos.DecodeGigapixels = 100
+	if mustOpen(t, s, o).Fingerprint != want {
+		t.Error("the limit changes the fingerprint")
 	}
 }
 

@@ -208,7 +208,8 @@ var undrawnKeys = map[string]string{
 		data.rows data.template.each
 		data.empty_answers data.include data.max_bytes data.replay_prompts data.images.column data.images.root
 		data.images.link_target data.images.strip_prefix data.videos.column data.tool_text`,
-	"it needs video files, and so PyAV; the consumers of those are compared with that": "data.videos.max_frames data.videos.files",
+	"it needs video files, and so PyAV; the consumers of those are compared with that": "data.videos.max_frames data.videos.files " +
+		"data.videos.decode_gigapixels",
 	"it is for plain text or training from scratch, which have no prompts": `data.text_key data.template.text data.whole_rows
 		data.tokenizer data.vocab_size train.weights train.baseline`,
 	"it changes only the size of the updates, and no consumer reads it": `train.min_lr train.schedule train.warmup train.warmup_ratio

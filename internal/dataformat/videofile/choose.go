@@ -11,6 +11,8 @@ type Sampling struct {
 	MaxFrames  int      // caps the frames that FPS gives
 	Count      int      // replaces those two, unless it is 0
 	Start, End *float64 // of a segment, in seconds; nil for the file's own
+
+	MaxDecodedPixels float64 // as in Options
 }
 
 // Choice is the frames that a Sampling takes.
@@ -45,8 +47,8 @@ func (i Info) Choose(s Sampling) (Choice, error) {
 	if most := min(total, MaxChosen); n < 2 || n > most {
 		return Choice{}, badFilef("%d frames were requested, but the video allows 2 to %d; correct %s", n, most, key)
 	}
-	if pixels := i.DecodedPixels(first, last, n); pixels > defaultLimits.decodedPixels {
-		return Choice{}, badFilef("%s; take fewer frames, or %s", tooMuchDecoding(pixels, defaultLimits), convertAdvice)
+	if pixels, l := i.DecodedPixels(first, last, n), limitsFor(s.MaxDecodedPixels); pixels > l.decodedPixels {
+		return Choice{}, badFilef("%s, take fewer frames, or %s", tooMuchDecoding(pixels, l), convertAdvice)
 	}
 	return Choice{evenlySpaced(first, last, n), float64(n) / float64(total) * i.Rate}, nil
 }
@@ -57,7 +59,8 @@ func (i Info) DecodedPixels(first, last, n int) float64 {
 }
 
 func tooMuchDecoding(pixels float64, l limits) string {
-	return fmt.Sprintf("reading the video would decode %.3g billion pixels, more than the limit of %.3g billion", pixels/1e9, l.decodedPixels/1e9)
+	return fmt.Sprintf("reading the video would decode %.3g billion pixels, more than the limit of %.3g billion; "+
+		"raise data.videos.decode_gigapixels", pixels/1e9, l.decodedPixels/1e9)
 }
 
 // evenlySpaced is torch.linspace(first, last, n).round(), which counts from the nearer end with a fused multiply-add in f32.

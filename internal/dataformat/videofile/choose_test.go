@@ -50,6 +50,12 @@ func TestChooseLimits(t *testing.T) {
 	if _, err := hour.Choose(Sampling{FPS: 2, MaxFrames: 128, Start: new(1000.0), End: new(1064.0)}); err != nil {
 		t.Errorf("a short segment: %v", err)
 	}
+	if _, err := hour.Choose(Sampling{FPS: 2, MaxFrames: 256, MaxDecodedPixels: 70e9}); err != nil {
+		t.Errorf("with a higher limit: %v", err)
+	}
+	if l := New(Options{MaxDecodedPixels: 70e9}).limits; l.cpuTime != 2*defaultLimits.cpuTime || l.timeout != 2*defaultLimits.timeout {
+		t.Errorf("twice the pixels get the limits %+v", l)
+	}
 	large := Clip{Indices: make([]int, 768), Width: 1024, Height: 576}
 	_, err := New(Options{}).Frames(large)
 	wantBadFile(t, err, "more than the limit of 512")

@@ -145,7 +145,7 @@ func (d *Decoder) checkScan(r reply, sized, padded bool) error {
 	case max(r.Packets, r.HeaderFrames) > l.frames:
 		return badFilef("the video has more than the limit of %d frames; cut it into parts", l.frames)
 	case r.CountPixels > l.decodedPixels:
-		return badFilef("%s; %s", tooMuchDecoding(r.CountPixels, l), convertAdvice)
+		return badFilef("%s, or %s", tooMuchDecoding(r.CountPixels, l), convertAdvice)
 	case !sized && r.Packets < r.HeaderFrames:
 		return badFilef("the video is incomplete: it has %d of %d frames; copy or download it again", r.Packets, r.HeaderFrames)
 	case r.BlankPackets > 0:

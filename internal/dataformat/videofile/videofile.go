@@ -32,7 +32,7 @@ type limits struct {
 	decodedPixels float64       // of all frames that one request is expected to decode
 	childBytes    int64         // a child's memory; macOS does not enforce it
 	cpuTime       time.Duration // of one request, so that a busy machine refuses the same files as an idle one
-	timeout       time.Duration // of one request; it is below the collectives' timeout on a cluster
+	timeout       time.Duration // of one request; the default is below the collectives' timeout on a cluster
 	cacheBytes    int           // of resized frames
 	idle          time.Duration // after which an unused child exits
 }
@@ -40,6 +40,18 @@ type limits struct {
 var defaultLimits = limits{
 	frames: 1_000_000, framePixels: 4096 * 4096, decodedPixels: 3.5e10, childBytes: 2 << 30,
 	cpuTime: 3 * time.Minute, timeout: 4 * time.Minute, cacheBytes: CacheBytes, idle: time.Minute,
+}
+
+// limitsFor returns the default limits with another number of decoded pixels, unless that is 0.
+func limitsFor(decodedPixels float64) limits {
+	l := defaultLimits
+	if decodedPixels > 0 {
+		scale := max(decodedPixels/l.decodedPixels, 1)
+		l.decodedPixels = decodedPixels
+		l.cpuTime = time.Duration(scale * float64(l.cpuTime)).Round(time.Second)
+		l.timeout = time.Duration(scale * float64(l.timeout)).Round(time.Second)
+	}
+	return l
 }
 
 var (
@@ -82,6 +94,8 @@ func HasExtension(name string) bool {
 type Options struct {
 	CacheDir string               // scans are stored below it, unless it is empty
 	Warn     func(message string) // called once for each file in which decoding finds damage; may be nil
+	// MaxDecodedPixels bounds the work of one request; 0 means the default. A higher value also extends the time limits.
+	MaxDecodedPixels float64
 }
 
 // Stats count a Decoder's work, without scans.
@@ -109,7 +123,7 @@ type Decoder struct {
 }
 
 // New returns a Decoder.
-func New(o Options) *Decoder { return newDecoder(o, defaultLimits) }
+func New(o Options) *Decoder { return newDecoder(o, limitsFor(o.MaxDecodedPixels)) }
 
 func newDecoder(o Options, l limits) *Decoder {
 	d := &Decoder{cacheDir: o.CacheDir, limits: l, children: newPool(l), warn: o.Warn}

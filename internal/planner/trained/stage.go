@@ -2,6 +2,7 @@ package trained
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
 // Reason explains an inherited value.
@@ -46,12 +48,19 @@ func OpenKeys(cfg config.Config, given map[string]config.Source) []string {
 type Stage struct {
 	Values map[string]string // by key, in the syntax of --set
 	// LacksInstruction is set if the rows do not have the model's instruction, and Values could not give it to them.
+	// Such a stage stops with ErrLacksInstruction.
 	LacksInstruction bool
+	Notes            []string
 }
 
-// InstructionNote explains Stage.LacksInstruction.
-const InstructionNote = "the model was trained with an instruction that these rows lack, and they are trained as they are; " +
-	"to keep it, add it to the rows or to " + PromptKey
+// ErrLacksInstruction rejects rows to which no template adds the model's instruction.
+var ErrLacksInstruction = errors.New("the model was trained with an instruction that these rows lack, and it cannot be added to their layout" +
+	text.Remedies("add it to the rows", "give it in "+PromptKey+", with the templates of their other columns",
+		"do without it: --set "+PromptKey+"=''"))
+
+// oldRecordNote explains Model.MayLackInstruction.
+const oldRecordNote = "the model was trained with a prompt template, which only its run directory has; " +
+	"if that had an instruction, give it in " + PromptKey + ", or in init with --instruction TEXT"
 
 // Inherit returns the values of the open keys for a later stage, whose paths in cfg are local. With an empty
 // train.objective, the rows decide between examples and pairs. It fails if the stage needs a prompt of training that is not known.
@@ -121,6 +130,9 @@ func (m Model) inheritPrompts(ctx context.Context, s *Stage, cfg config.Config, 
 			return m.LackError(PromptKey, "--set "+PromptKey+"=")
 		}
 		s.LacksInstruction = len(templates) == 0 && slices.ContainsFunc(datasets, m.needsInstruction)
+		if m.MayLackInstruction() {
+			s.Notes = append(s.Notes, oldRecordNote)
+		}
 	}
 
 	asksForPlain := !slices.Contains(open, chatKey) && !cfg.Data.Template.Chat && m.Run != nil && m.Run.Data.Template.Chat

@@ -139,6 +139,11 @@ func (m Model) templates(d *dataset) map[string]string {
 		var ok bool
 		if mapping, ok = m.MapWithInstruction(d.table, names, use); !ok {
 			return nil
+		} else if mapping.Prompt == "" { // whole chats
+			if own.Template.Completion+own.Template.Chosen != "" || d.train.Objective == "dpo" {
+				return nil
+			}
+			return map[string]string{completionKey: mapping.Answer}
 		}
 		values[PromptKey], earlier = mapping.Prompt, data.Template{}
 	default:
@@ -172,8 +177,10 @@ func (m Model) MapWithInstruction(t *columns.Table, names columns.Names, use col
 		names.Instruction = paragraph
 	}
 	use.Plain = false // the instruction has any cue for the answer
-	if mapping = t.Map(names, use); mapping.Err != nil || mapping.Prompt == "" || !isParagraph && isChat(mapping.Prompt) {
+	if mapping = t.Map(names, use); mapping.Err != nil || !isParagraph && isChat(mapping.Prompt) {
 		return mapping, false
+	} else if mapping.Prompt == "" { // whole chats have it in the template of the answer
+		return mapping, isParagraph && mapping.Rejected == "" && isChat(mapping.Answer)
 	}
 	if !isParagraph {
 		mapping.Prompt = m.Instruction.Around(mapping.Prompt)

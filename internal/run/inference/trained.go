@@ -27,6 +27,7 @@ import (
 const (
 	chatKey           = "data.template.chat"
 	completionKey     = "data.template.completion"
+	decodeLimitKey    = "data.videos.decode_gigapixels"
 	longRowsKey       = "data.long_rows"
 	wholeRowsKey      = "data.whole_rows"
 	defaultLossLength = 512 // of train.Inference.Loss, for plain text
@@ -59,7 +60,11 @@ func (in Input) FollowTraining(ctx context.Context, model train.Inference) error
 	var followed []string
 	from := "the model's files"
 	if m.Run != nil {
-		followed, from = in.followRun(ctx, *m.Run), fmt.Sprintf("%q", m.ConfigFile)
+		var err error
+		if followed, err = in.followRun(ctx, *m.Run); err != nil {
+			return exit.User(err)
+		}
+		from = fmt.Sprintf("%q", m.ConfigFile)
 	} else if m.Recorded {
 		if err := in.checkPrompts(ctx); err != nil {
 			return exit.User(err)
@@ -163,6 +168,11 @@ func (in Input) ImageLimit(model train.Inference) int {
 func (in Input) VideoSettings() data.VideoSettings {
 	own := in.Rows.Videos
 	s := data.VideoSettings{Column: own.Column, Files: own.Files}
+	if in.isExplicit(decodeLimitKey) {
+		s.DecodeGigapixels = own.DecodeGigapixels
+	} else if run := in.Trained.Run; run != nil {
+		s.DecodeGigapixels = run.Data.Videos.DecodeGigapixels
+	}
 	if in.isExplicit("data.videos.fps") {
 		s.FPS = own.FPS
 	}
@@ -265,7 +275,7 @@ func (in Input) followScoring(followed *[]string, run rowrecord.Scoring) {
 	inherit(followed, "train.task.aliases", &in.Task.Aliases, run.Aliases)
 }
 
-func (in Input) followRun(ctx context.Context, run config.Config) (followed []string) {
+func (in Input) followRun(ctx context.Context, run config.Config) (followed []string, _ error) {
 	task, rows := run.Train.Task, in.Rows
 	isTask := !in.ForLoss && sameFiles(task.Path, in.Args)
 	isRunData := in.areAmong(slices.Concat(run.Data.TrainingPaths(), run.Data.Validation))
@@ -278,7 +288,10 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 	if t := &run.Data.Template; in.isExplicit(completionKey) && t.Prompt != "" && t.Chosen == "" {
 		t.Completion = rows.Template.Completion // the rows need not have the run's answers
 	}
-	r := in.reading(ctx, run)
+	r, lacksInstruction := in.reading(ctx, run)
+	if lacksInstruction && !isTask && !isRunData { // the run has read its own files without it
+		return nil, trained.ErrLacksInstruction
+	}
 	if r.Source >= 0 {
 		followed = append(followed, fmt.Sprint("the settings of data.sources.", r.Source))
 	}
@@ -322,7 +335,7 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 		}
 		inherit(&followed, "train.task.think", &in.Task.Think, task.Think)
 	}
-	return followed
+	return followed, nil
 }
 
 // sharesImages reports whether the files are in the folder of the run's data, and their paths do not start
@@ -335,7 +348,7 @@ func (in Input) sharesImages(ctx context.Context, run data.Settings) bool {
 }
 
 // reading returns the run's way to read the files, and warns where that is not the way of training.
-func (in Input) reading(ctx context.Context, run config.Config) data.Reading {
+func (in Input) reading(ctx context.Context, run config.Config) (_ data.Reading, lacksInstruction bool) {
 	paths, format := in.Rows.Path, in.Rows.Format
 	r := run.Data.ReadingOf(ctx, paths, format, in.ForLoss)
 	if t := run.Train.Task; !in.ForLoss && t.Prompt+t.Answer != "" {
@@ -344,7 +357,7 @@ func (in Input) reading(ctx context.Context, run config.Config) data.Reading {
 		isData := sameFiles(run.Data.Path, in.Args) && !sameFiles(t.Path, in.Args) && r.Columns != nil
 		if asTask := s.ReadingOf(ctx, paths, format, in.Task != nil); !isData && !asTask.Detected && asTask.Columns != nil {
 			asTask.Source = r.Source
-			return asTask
+			return asTask, false
 		}
 	}
 	hasTemplates := slices.ContainsFunc(rowrecord.Of(run.Data).Settings, func(key string) bool {
@@ -361,7 +374,7 @@ func (in Input) reading(ctx context.Context, run config.Config) data.Reading {
 	}
 	if (r.Detected && hasTemplates || !hasTemplates && !in.Trained.Instruction.IsZero()) &&
 		in.inherits(rowrecord.Field{Key: trained.PromptKey, Layout: true}) {
-		r.Settings = in.addInstruction(ctx, r.Settings)
+		r.Settings, lacksInstruction = in.addInstruction(ctx, r.Settings)
 	}
 	for i := 1; i < len(in.Args) && i < len(paths) && len(run.Data.Sources) > 1; i++ {
 		source := func(i int) int { return run.Data.ReadingOf(ctx, paths[i:i+1], format, in.ForLoss).Source }
@@ -370,22 +383,20 @@ func (in Input) reading(ctx context.Context, run config.Config) data.Reading {
 			break
 		}
 	}
-	return r
+	return r, lacksInstruction
 }
 
 // addInstruction gives the instruction of training to rows that lack the columns of the run's templates.
-func (in Input) addInstruction(ctx context.Context, s data.Settings) data.Settings {
-	s, lacks := in.Trained.WithInstruction(ctx, s, in.ForLoss)
+// lacks is set if no template can add it.
+func (in Input) addInstruction(ctx context.Context, s data.Settings) (_ data.Settings, lacks bool) {
+	s, lacks = in.Trained.WithInstruction(ctx, s, in.ForLoss)
 	switch {
 	case s.Template.Prompt+s.Template.Completion != "":
 		in.Log("note: the prompts get the instruction of training; to leave it out, --set %s=", trained.PromptKey)
-	case lacks:
-		in.Log("warning: the model was trained with an instruction that these rows lack, and they are read as they are; " +
-			"if they are of the same task, add it to the rows")
 	case in.Trained.Instruction.IsZero():
 		in.Log("warning: the run's data.template does not apply to these rows, so they are read without it; to format them as in training, give it with --set")
 	}
-	return s
+	return s, lacks
 }
 
 // inherit gives a flag that was left out the run's value.

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
 )
@@ -38,8 +39,9 @@ func (c *Config) chooseRowKeys(ctx context.Context) error {
 	local, open = c.localRows() // rows that looked like documents may have prompts now
 	stage, err := c.inherit(ctx, local, open)
 	if stage.LacksInstruction {
-		c.Notes = append(c.Notes, trained.InstructionNote)
+		return exit.User(trained.ErrLacksInstruction)
 	}
+	c.Notes = append(c.Notes, stage.Notes...)
 	return err
 }
 
@@ -57,9 +59,11 @@ func (c *Config) localRows() (local config.Config, open []string) {
 func (c *Config) pinRecipeRows(ctx context.Context) {
 	local, open := c.localRows()
 	stage, err := c.earlier.Inherit(ctx, local, open)
+	_, inheritsChats := stage.Values["data.template.completion"]
 	for _, key := range open {
 		if _, inherits := stage.Values[key]; inherits && !strings.HasPrefix(key, "data.template.") ||
-			(inherits || err != nil) && (key == trained.SystemKey || key == trained.PromptKey) {
+			(inherits || err != nil) && (key == trained.SystemKey || key == trained.PromptKey) ||
+			(inheritsChats || stage.LacksInstruction) && key == trained.PromptKey {
 			c.explain(key, "keeps the recipe's job")
 		}
 	}

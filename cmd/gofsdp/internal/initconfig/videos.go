@@ -12,12 +12,14 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
-	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
-const videoColumnKey = "data.videos.column"
+const (
+	videoColumnKey = "data.videos.column"
+	noVideos       = videoColumnKey + "=none"
+)
 
 // findMedia finds the columns of a dataset's images and videos. Without images, set.names.Image is the column of
 // videos, since both have one role in the guesses about the other columns.
@@ -51,10 +53,9 @@ func (c *Config) findVideos(ctx context.Context, r *defaults.Reader, set *rowSet
 		}
 	}
 	_, isGuess := errors.AsType[imageref.GuessedVideoError](cause)
-	isElsewhere := errors.Is(cause, fs.ErrNotExist) || errors.Is(cause, pixels.ErrOutsideRoot)
 	switch {
 	case hasImages && s.Videos.Column == "" && column == "": // the column may only name the images' origin
-	case cause != nil && s.Videos.Column == "" && (isGuess || !isElsewhere):
+	case cause != nil && s.Videos.Column == "" && isGuess:
 		r.Log("warning: no video can be read, so %s is not set: %v", videoColumnKey, cause)
 	case cause != nil:
 		return c.unreadableVideos(ctx, set, cause)
@@ -67,7 +68,7 @@ func (c *Config) findVideos(ctx context.Context, r *defaults.Reader, set *rowSet
 
 // unreadableVideos is unreadableImages for videos.
 func (c *Config) unreadableVideos(ctx context.Context, set *rowSet, cause error) error {
-	purpose, settings := "to train without them", []string{videoColumnKey + "="}
+	purpose, settings := "to train without them", []string{noVideos}
 	rootKey, dir := set.key("images.root")+"=", set.folder()
 	if prefix, root := movedImages(cmp.Or(set.settings.Images.Root, dir), cause); prefix != "" {
 		purpose, settings = "to read them from "+root+" in place of "+prefix, []string{rootKey + root, "data.images.strip_prefix=" + prefix}
@@ -78,7 +79,7 @@ func (c *Config) unreadableVideos(ctx context.Context, set *rowSet, cause error)
 			break
 		}
 	}
-	if settings[0] == videoColumnKey+"=" && set.settings.Videos.Column != "" {
+	if settings[0] == noVideos && set.settings.Videos.Column != "" {
 		return fmt.Errorf("no video can be read: %w", cause)
 	}
 	return fmt.Errorf("no video can be read: %w\n%s:\n  %s", cause, purpose, c.command(set.names, settings...))
