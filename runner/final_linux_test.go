@@ -25,7 +25,7 @@ func wantSavedSteps(t *testing.T, dir, want string) {
 func TestFinalCheckpointSetting(t *testing.T) {
 	testtier.Medium(t)
 	inputs := newInputs(t)
-	for final, want := range map[string]string{"": "2 3", "always": "2 3", "auto": "2 3", "never": "2"} {
+	for final, want := range map[string]string{"always": "2 3", "auto": "2 3", "never": "2"} {
 		cfg := testConfig(t, inputs, "run.checkpoint.every=2")
 		cfg.Run.Checkpoint.Final = final
 		wantSavedSteps(t, mustTrain(t, cfg).Dir, want)

@@ -69,8 +69,6 @@ func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
 	c.log.out, c.warnf = o.Stderr, c.log.warnf
 	b := config.Bind(&s.Config)
 	defaultDeadline := s.Config.Run.Processes.Deadline
-	cfg.Run.Checkpoint.Final = cmp.Or(cfg.Run.Checkpoint.Final, s.Config.Run.Checkpoint.Final) // Go code may predate the field
-	cfg.Train.Inference = cmp.Or(cfg.Train.Inference, train.InferNone)
 	s.Config = cfg
 	var fileSources map[string]config.Source // nil if the caller has changed cfg since loading it
 	yaml := b.Marshal()
