@@ -5,8 +5,6 @@ import (
 	"sync/atomic"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
-	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
@@ -75,18 +73,6 @@ func (r *Run) exportRowRecord(x *checkpoint.Export) {
 		x.TokenizerConfig[chat.MixedThinkingKey] = true
 	} else if r.thinking.most != "" {
 		x.TokenizerConfig[chat.MixedThinkingKey] = nil
-	}
-}
-
-// evalChatFlag is the flag with which eval reads plain prompts as chats.
-const evalChatFlag = "--set data.template.chat=true"
-
-// notePlainPrompts names the flag that makes chats, if the model has a chat template and no record of
-// training without it.
-func notePlainPrompts(rows data.Settings, tok *tokenizer.Tokenizer, flag string, log func(string, ...any)) {
-	trained, _ := rowrecord.Read(tok.Dir())
-	if _, err := chat.LoadFrom(rows.ChatTemplate, tok.Dir()); err == nil && !trained.Plain && !rows.Template.Chat {
-		orDiscard(log)("note: the prompts are continued as plain text; %s sends them through the model's chat template", flag)
 	}
 }
 

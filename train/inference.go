@@ -221,9 +221,6 @@ func (in Inference) PrepareLoss(
 		}
 		return err
 	}, func(ctx context.Context, m *Ready) (err error) {
-		if set.Stats.PlainPrompts {
-			notePlainPrompts(s, m.Tokenizer, evalChatFlag, log)
-		}
 		*ev, err = Evaluate(ctx, m.Engine, set.HeldOut, 0)
 		*textBytes = set.HeldOut.TargetBytes()
 		return err
@@ -271,9 +268,6 @@ func (in Inference) PrepareTask(
 		return t.CheckLength(o.Model.MaxPositions, "the model's max_position_embeddings")
 	}, func(ctx context.Context, m *Ready) error {
 		log = orDiscard(log)
-		if !t.HasChats() {
-			notePlainPrompts(rows, m.Tokenizer, evalChatFlag, log)
-		}
 		log("task: %v", t)
 		t.SelfCheck().Warn(log)
 		outcome, err := t.Evaluate(ctx, m.Engine, true, log)

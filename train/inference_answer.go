@@ -82,9 +82,6 @@ func (in Inference) PrepareAnswers(
 		*d = summary.demand(stream.longest)
 		return nil
 	}, func(ctx context.Context, m *Ready) error {
-		if !summary.hasChats {
-			notePlainPrompts(rows, m.Tokenizer, "--chat", log)
-		}
 		return stream.run(ctx, newGenerator(m.Engine, m.Tokenizer, summary.stops, s))
 	})
 }

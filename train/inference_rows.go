@@ -68,7 +68,6 @@ func readRows(
 // rowSummary is what planning needs to know of the rows. Its size does not depend on their number.
 type rowSummary struct {
 	rows, replyTokens int
-	hasChats          bool
 	stops             []int32
 	lengths           map[int]int // the number of rows that are ok, by their prompts' tokens
 	digest            hash.Hash   // a resumed job compares it with that of an earlier release
@@ -82,7 +81,6 @@ func newRowSummary(s Sample, seed uint64) *rowSummary {
 
 func (s *rowSummary) add(r inputRow) {
 	s.rows++
-	s.hasChats = s.hasChats || r.Chat
 	s.stops = r.WithStops(s.stops)
 	if r.ok() {
 		s.lengths[len(r.PromptIDs)]++

@@ -55,9 +55,6 @@ func (in Inference) TaskOnServer(
 	if err != nil {
 		return nil, exit.User(err)
 	}
-	if !t.HasChats() {
-		notePlainPrompts(rows, tok, evalChatFlag, log)
-	}
 	imagefeed.NoteVideoLimits(images, orDiscard(log))
 	imagefeed.WarnOfDamage(images, orDiscard(log))
 	trained, _ := rowrecord.Read(tok.Dir())
@@ -65,6 +62,12 @@ func (in Inference) TaskOnServer(
 		Task: t, Tokenizer: tok, Images: images, Client: client, URL: server.URL, Model: server.Model, Against: server.Against,
 		Parallel: s.Batch, MinAccuracy: s.MinAccuracy, Log: orDiscard(log), WritesHiddenTokens: trained.HiddenTokens,
 	}.Run(ctx, replies)
+}
+
+// Tokenizer returns the model's tokenizer. It needs neither a device nor the weights.
+func (in Inference) Tokenizer() (*tokenizer.Tokenizer, error) {
+	tok, _, err := in.openWithoutWeights()
+	return tok, err
 }
 
 // openWithoutWeights returns the model's tokenizer, and a function that enables images in settings unless it reads only text.

@@ -61,7 +61,8 @@ class Gofsdp:
         self.args, self.binary, self.model, self.input = args, binary, work / "model", work / "prompts.jsonl"
         # Replies to random words repeat themselves, so drafts would flatter gofsdp. Older binaries have none.
         has_drafts = b"scaling.speculation" in binary.read_bytes()
-        self.flags = ["--device=cpu", *(["--set=scaling.speculation=off"] if has_drafts else [])]
+        self.flags = ["--device=cpu", "--set=data.template.chat=false"]  # the peers get the bare prompts too
+        self.flags += ["--set=scaling.speculation=off"] if has_drafts else []
         self.tokenizer = Tokenizer.from_file(str(args.model / "tokenizer.json"))
         vocabulary = self.tokenizer.get_vocab()
         # These words are one token, with or without the leading space that the vocabulary writes as Ġ.

@@ -18,8 +18,7 @@ import (
 func (c *Chooser) FirstReading() {
 	r := c.Reader
 	s := &r.Settings
-	hasTemplate := s.ChatTemplate != "" || c.Model.HasChatTemplate()
-	s.Template.Chat = s.Template.Chat || c.WantsChats() && hasTemplate
+	s.Template.Chat = s.Template.Chat || !c.fixed[chatKey] && Chat(*s, c.Model.Tokenizer)
 	if c.cfg.Train.Generates() {
 		s.SequenceLength = maxLength
 		return

@@ -39,6 +39,10 @@ func (m *Model) HasChatTemplate() bool {
 	if m.Tokenizer != nil {
 		dir = m.Tokenizer.Dir()
 	}
+	return hasChatTemplate(dir)
+}
+
+func hasChatTemplate(dir string) bool {
 	_, err := chat.Load(dir)
 	return !errors.Is(err, chat.ErrNoTemplate)
 }

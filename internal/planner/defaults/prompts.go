@@ -36,10 +36,7 @@ const (
 // chats, and how answers are marked, and returns the prompts as the run will read them.
 func (c *Chooser) MeasurePrompts(ctx context.Context, d *data.Data) (_ *data.Data, err error) {
 	r := c.Reader
-	isRendered := func(p *data.Prompt) bool {
-		return slices.ContainsFunc(d.Tokenizer.Encode(nil, p.Input), d.Tokenizer.Special)
-	}
-	if r.Settings.Template.Chat && !c.fixed[chatKey] && most(d.Prompts.Train, isRendered) {
+	if r.Settings.Template.Chat && !c.fixed[chatKey] && AreRendered(d.Prompts.Train, d.Tokenizer) {
 		r.Settings.Template.Chat = false
 		if d, err = r.Open(ctx, nil); err != nil { // prompts hold no resources
 			return nil, err

@@ -12,12 +12,14 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
@@ -49,7 +51,8 @@ type Input struct {
 }
 
 // FollowTraining completes Rows and Task with the settings that the model was trained with, and
-// says which. Flags win. It fails if the rows would lack a system prompt or an instruction of training.
+// says which. Flags win, and defaultToChats decides where neither does. It fails if the rows would lack
+// a system prompt or an instruction of training.
 func (in Input) FollowTraining(ctx context.Context, model train.Inference) error {
 	in.Rows.Images.MaxTokens = in.ImageLimit(model)
 	in.Rows.Videos = in.VideoSettings()
@@ -74,6 +77,7 @@ func (in Input) FollowTraining(ctx context.Context, model train.Inference) error
 	if len(followed) > 0 {
 		in.Log("note: reading the rows as in training, from %s: %s", from, strings.Join(followed, ", "))
 	}
+	in.defaultToChats(ctx, model)
 	for _, f := range rowrecord.Fields(in.Rows) {
 		if !in.isExplicit(f.Key) && m.IsRedacted(f.Key, *f.Value) {
 			return exit.User(fmt.Errorf("%s has %s in place of text that looked like a credential, so the rows would differ from those of training; give the whole value with --set %[1]s=TEXT", f.Key, redact.Mark))
@@ -211,6 +215,50 @@ func (in Input) followChat(chat bool) (followed []string) {
 	}
 	in.Rows.Template.Chat = true
 	return []string{chatKey + "=true"}
+}
+
+// defaultToChats gives data.template.chat the value that a run of the model would, unless the flags or its training have decided.
+// The scores of a model and of its fine-tune are then of the same format.
+func (in Input) defaultToChats(ctx context.Context, model train.Inference) {
+	if in.Rows.Template.Chat || in.Rows.System != "" || !in.mayChat() || in.followsPlainRun() || in.GRPO != nil && hasTools(*in.GRPO) {
+		return
+	}
+	tok, err := model.Tokenizer()
+	if err != nil || !defaults.Chat(*in.Rows, tok) { // opening the model reports the error
+		return
+	}
+	prompts := in.firstPrompts(ctx, tok)
+	hasPlain := slices.ContainsFunc(prompts, func(p *data.Prompt) bool { return !p.Chat })
+	// Without plain prompts, the key only affects transcripts, which stay documents if the run read them so.
+	if defaults.AreRendered(prompts, tok) || in.Trained.Run != nil && !hasPlain {
+		return
+	}
+	in.Rows.Template.Chat = true
+	if hasPlain {
+		in.Log("note: reading the prompts as chats, as a run would; --set %s=false leaves them plain", chatKey)
+	}
+}
+
+// followsPlainRun reports whether the model was trained on plain prompts, or the files are those of its run, whose reading holds.
+func (in Input) followsPlainRun() bool {
+	run := in.Trained.Run
+	return in.Trained.Plain || run != nil && in.areAmong(slices.Concat(run.Data.TrainingPaths(), run.Data.Validation, run.Train.Task.Path))
+}
+
+// firstPrompts returns those of the first rows that can be read. The command's own reading reports the others.
+func (in Input) firstPrompts(ctx context.Context, tok *tokenizer.Tokenizer) (prompts []*data.Prompt) {
+	const maxRows = 64
+	rows := 0
+	for p, err := range (data.QuestionReader{Unanswered: true}).Prompts(ctx, *in.Rows, tok) {
+		if err == nil {
+			p.Input = strings.Clone(p.Input) // the reader reuses its buffers
+			prompts = append(prompts, &p)
+		}
+		if rows++; rows == maxRows {
+			break
+		}
+	}
+	return prompts
 }
 
 // followWholeRows keeps the rows whole that training did. Shorter sequences than the run's would split some.

@@ -156,11 +156,6 @@ func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, o 
 // needs one with Decoding.
 func (t *Task) MultipleChoice() bool { return t.answerForm != "" }
 
-// HasChats reports whether any prompt was rendered with the chat template.
-func (t *Task) HasChats() bool {
-	return slices.ContainsFunc(t.examples, func(x example) bool { return x.Chat })
-}
-
 // Length returns the longest sequence that Evaluate can use, in tokens.
 func (t *Task) Length() (n int) {
 	for _, x := range t.examples {
