@@ -137,7 +137,7 @@ var parts = map[string]part{
 	"internal/run/serving":           {[]string{"internal/visionfamily", "internal/modelfile/rowrecord", "internal/training/hidden"}, "it derives commands, and reads no run directory"},
 	"internal/run/servingfiles":      {[]string{"internal/run/serving", "internal/planner/trained", "internal/remote/fetch"}, "it reads a run's records, and no weights or rows"},
 	"internal/planner/trained":       {[]string{"train", "config", "internal/remote/store"}, "it reads how a model was trained, and loads no weights"},
-	"internal/run/inference":         {[]string{"internal/planner/trained", "internal/remote/fetch"}, "it reads a run's config, prints a model's output, and parses no flags"},
+	"internal/run/inference":         {[]string{"internal/planner/defaults", "internal/planner/trained", "internal/remote/fetch"}, "it reads a run's config, prints a model's output, and parses no flags"},
 	"cmd/gofsdp/internal/benchrun":   {[]string{"bench/scenario", "internal/run/backend"}, "it starts benchmarks, and parses no flags"},
 	"cmd/gofsdp/internal/jobtime":    {[]string{"internal/planner/autoplan", "internal/run/trainstate", "internal/remote/hub"}, "it prices the phases of a job, and reads no files"},
 	"cmd/gofsdp/internal/planreport": {[]string{"internal/run/inference", "cmd/gofsdp/internal/jobtime", "cmd/gofsdp/internal/workload", "internal/planner/autoplan", "internal/run/trainstate", "internal/run/backend", "internal/remote/fetch"}, "it describes a run, and starts none"},
