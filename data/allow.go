@@ -14,6 +14,7 @@ const (
 	AllowAll               = "all"
 	AllowLeakedRows        = "leaked_rows"
 	AllowBadPrompts        = "bad_prompts"
+	AllowMissingAnswers    = "missing_answers"
 	AllowUnfinishedReplies = "unfinished_replies"
 	AllowUnusedData        = "unused_data"
 	AllowTemplateMismatch  = "template_mismatch"

@@ -29,6 +29,16 @@ func TestWrongDataIsRefusedUnlessAllowed(t *testing.T) {
 			nil,
 		},
 		{
+			"blank answers", AllowMissingAnswers, "the answer is missing in 3 of 5 rows, such as d/a.jsonl:3",
+			map[string]string{"d/a.jsonl": numbered(pair, 2) + numbered(`{"prompt": "R%d", "completion": ""}`, 3)},
+			func(s *Settings) { s.EmptyAnswers = skipEmptyAnswers },
+		},
+		{
+			"fractional weights", AllowUnusedData, "values other than 0 and 1",
+			map[string]string{"d/a.jsonl": `{"messages": [{"role": "user", "content": "Q"}, {"role": "assistant", "content": "A", "weight": 0.1}]}`},
+			nil,
+		},
+		{
 			"pairs without prompts", AllowBadPrompts, "no prompt in 2 of 2 rows",
 			map[string]string{"d/a.jsonl": numbered(`{"prompt": "", "chosen": "A%d", "rejected": "B"}`, 2)},
 			func(s *Settings) { s.Rows = rowdecode.PreferenceRows },

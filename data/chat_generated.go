@@ -52,7 +52,7 @@ func (u *unfinishedCounts) merge(other unfinishedCounts) {
 	u.malformed += other.malformed
 }
 
-func (u unfinishedCounts) report(finished int, log func(string, ...any)) {
+func (u unfinishedCounts) report(finished int, c *corpus) {
 	n := u.cutOff + u.failed + u.malformed
 	if n == 0 {
 		return
@@ -64,5 +64,10 @@ func (u unfinishedCounts) report(finished int, log func(string, ...any)) {
 	if u.cutOff > 0 {
 		reasons += "; to keep more, generate again with a larger --tokens"
 	}
-	log("warning: left out %d of %s: %s", n, text.Count(finished+n, "generated row"), reasons)
+	rows := text.Count(finished+n, "generated row")
+	if n > finished && c.enforces(AllowUnfinishedReplies) {
+		c.gate(AllowUnfinishedReplies)("too little is left to train on without %d of %s: %s", n, rows, reasons)
+		return
+	}
+	c.log("warning: left out %d of %s: %s", n, rows, reasons)
 }

@@ -23,6 +23,9 @@ func TestGeneratedRows(t *testing.T) {
 	for prompt, end := range map[string]string{rendered: "<|im_end|>", "Lot:": "<|endoftext|>"} {
 		s := rowSettings(t, "replies.jsonl", unfinished+generatedRow(prompt, reply, "stop"))
 		s.Template.Chat = true
+		_, err := Open(t.Context(), s, o)
+		wantError(t, err, "without 3 of 4 generated rows", AllowUnfinishedReplies)
+		s.Allow = []string{AllowUnfinishedReplies}
 		d, log := openLogged(t, s, o)
 		if got, want := markedText(d), prompt+"["+reply+end+"]"; got != want {
 			t.Errorf("trained %q, want %q", got, want)

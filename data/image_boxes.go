@@ -236,7 +236,11 @@ func (c *corpus) reportCoordinates(a boxAudit, total int) {
 	warn(a.malformed, "a box has no area, so that no reply can match it,", "write its top left and bottom right corner, and not its width and height")
 	checkUnit(a.fractions, "all boxes and points are between 0 and 1",
 		"if those are fractions of the image's sides, convert them with "+set+boxes.Fractions)
-	warn(a.resized, "this model's boxes and points are pixels of the resized image, and resizing moves them",
+	logResized := c.log
+	if 2*a.resized.rows > a.rows { // the model never sees the original's size, so it could not learn these
+		logResized = c.gate(AllowWrongUnit)
+	}
+	report(logResized, a.resized, "this model's boxes and points are pixels of the resized image, and resizing moves them",
 		"unless they are already for that size, name their unit"+text.Remedies("for the original's pixels, "+set+boxes.Pixels, "for 0 to 1000, "+set+boxes.Thousandths))
 	switch {
 	case unit != "":

@@ -41,6 +41,12 @@ func TestBoxWarnings(t *testing.T) {
 			s := imageSettings(t, o, "a.jsonl", imageRow(`["x.png"]`, "<image>Where?", c.answer))
 			writeBeside(t, s, "x.png", string(hubmodel.PNG(c.width, c.height, 0)))
 			s.Images.MaxTokens = c.maxTokens
+			if _, err := Open(t.Context(), s, o); err != nil {
+				wantError(t, err, "resizing moves them", c.want, AllowWrongUnit)
+			} else if strings.HasPrefix(name, "shrunk") && c.want != "" {
+				t.Error("moved boxes are trained")
+			}
+			s.Allow = []string{AllowWrongUnit}
 			_, lines := openLogged(t, s, o)
 			log := fmt.Sprint(lines)
 			if warned := strings.Contains(log, " box"); warned != (c.want != "") || !strings.Contains(log, c.want) {

@@ -22,6 +22,9 @@ func coordinateSettings(t *testing.T, family, unit, rows string) (Settings, Opti
 	writeBeside(t, s, "b.png", string(hubmodel.PNG(8, 8, 0)))
 	s.Images.MaxTokens = 9
 	s.Images.Coordinates = unit
+	if unit == "" { // the tests convert such rows by hand
+		s.Allow = []string{AllowWrongUnit}
+	}
 	s.SequenceLength = 512
 	return s, o
 }

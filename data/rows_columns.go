@@ -278,7 +278,7 @@ func (c *corpus) reportAudits() (wrong int) {
 	if !c.enforces(AllowLeakedRows) {
 		splits.report(c.log)
 	}
-	unfinished.report(total, c.log)
+	unfinished.report(total, c)
 	of := text.Count(total, "row")
 	c.reportCoordinates(coordinates, total)
 	prompts.report(c, total)
@@ -291,7 +291,7 @@ func (c *corpus) reportAudits() (wrong int) {
 	parts := slices.Sorted(maps.Keys(ignored))
 	for _, part := range parts[:min(len(parts), maxWarnings)] {
 		log := c.log
-		if strings.HasSuffix(part, untaggedImages) || strings.HasSuffix(part, marksSegment) {
+		if strings.HasSuffix(part, untaggedImages) || strings.HasSuffix(part, marksSegment) || strings.HasSuffix(part, chat.OtherWeights) {
 			log = c.gateIfCommon(AllowUnusedData, ignored[part], total)
 		}
 		log("warning: ignored in %d of %s: %s; if it matters%s", ignored[part], of, part, c.remediesForIgnored(part))

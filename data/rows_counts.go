@@ -127,6 +127,14 @@ func (n rowCounts) report(c *corpus) {
 	if n.missing[rowdecode.UnansweredItem].rows > 0 {
 		of = text.Count(total, "item")
 	}
+	var leftOut tally
+	for _, t := range n.missing[rowdecode.EmptyLeftOut:] {
+		leftOut.merge(t)
+	}
+	if 2*leftOut.rows > total && c.enforces(AllowMissingAnswers) {
+		c.gate(AllowMissingAnswers)("the answer is missing in %d of %s, such as %s, so most of the data would be left out; "+
+			"check the answer's column", leftOut.rows, of, leftOut.first)
+	}
 	for kind, t := range n.missing {
 		if warning := missingAnswerWarnings[kind]; warning != "" && t.rows > 0 {
 			log("warning: "+warning, fmt.Sprintf("%d of %s", t.rows, of), t.first)

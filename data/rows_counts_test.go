@@ -77,7 +77,7 @@ func TestFailedResponsesAreMissingAnswers(t *testing.T) {
 	}
 	s := rowSettings(t, "log.jsonl", lines.String())
 	s.Template = Template{Prompt: "{{ request | chat }}", Completion: "{{ response | chat }}"}
-	s.EmptyAnswers = skipEmptyAnswers
+	s.EmptyAnswers, s.Allow = skipEmptyAnswers, []string{AllowMissingAnswers}
 	if _, log := openLogged(t, s, Options{Tokenizer: baseTokenizer(t, turnTemplate)}); !strings.Contains(log, "left out 6 of 7 rows whose answer is missing") {
 		t.Error(log)
 	}

@@ -61,9 +61,6 @@ type ServerComparison struct {
 	Graded *GradedScore `json:"graded,omitempty"` // its Before is that of the saved replies
 }
 
-// OtherModel is the cause of a ServerFinding that fails the check.
-const OtherModel = "model"
-
 // ServerFinding is the likely cause of a difference.
 type ServerFinding struct {
 	Cause   string `json:"cause"`   // a stable code, such as "sampling"; docs/guides/serving.md lists them

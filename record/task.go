@@ -1,9 +1,7 @@
 package record
 
 import (
-	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 )
@@ -71,11 +69,12 @@ type WrongAnswer struct {
 	CutOff  bool     `json:"cut_off,omitempty"` // a limit ended the reply
 }
 
-// Err returns an error if a server has another model, or the accuracy is below MinAccuracy. A nil Task passes.
+// Err returns an error if the check of a server has warnings, or the accuracy is below MinAccuracy. A nil Task passes.
+// If there are no saved replies to compare with, a MinAccuracy alone decides.
 func (t *Task) Err() error {
-	isOtherModel := func(f ServerFinding) bool { return f.Cause == OtherModel }
-	if t != nil && t.Server != nil && slices.ContainsFunc(t.Server.Warnings, isOtherModel) {
-		return errors.New("the server's replies differ from the saved ones by more than rounding explains; see the warning above")
+	if t != nil && t.Server != nil && len(t.Server.Warnings) > 0 && (t.Server.Against != nil || t.MinAccuracy == 0) {
+		return fmt.Errorf("the server does not answer as the model does (%s); follow the warning above, "+
+			"or to judge only the score, use --min-accuracy without --against", t.Server.Warnings[0].Cause)
 	}
 	if t == nil || t.Score.Accuracy >= t.MinAccuracy {
 		return nil

@@ -34,7 +34,7 @@ func (s *suite) images(t *testing.T, flags string) {
 	if got := s.run(t, home+`for i in 0 1 2 3; do gofsdp generate runs/*/adapter --chat --temperature 0 --image receipts/scans/$i.png -p '1?' 2>/dev/null; done`); got != "0\n1\n2\n3\n" {
 		t.Errorf("the replies are %q", got)
 	}
-	expect(t, s.start(t, home+"gofsdp deploy eval runs/scans-*/adapter receipts/train.jsonl --task --min-accuracy 0.9"+flags).wait(t, 0), `task accuracy`)
+	expect(t, s.start(t, home+"gofsdp deploy eval runs/scans-*/adapter receipts/train.jsonl --task --min-accuracy 0.9 --set data.allow=leaked_rows"+flags).wait(t, 0), `task accuracy`)
 }
 
 // largeInputs trains on more than 100 MiB of images, and evaluates an adapter of more than 150 MiB.

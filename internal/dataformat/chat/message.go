@@ -113,7 +113,10 @@ func (c *Conversation) appendMessage(object gjson.Result, context bool) (err err
 // ErrNullReply marks an assistant message with neither content nor calls.
 var ErrNullReply = errors.New("the content is missing or not a string")
 
-const otherWeight = "message field %.40q with values other than 0 and 1, which count as 1"
+// OtherWeights ends the description of an ignored field that holds loss weights.
+const OtherWeights = "with values other than 0 and 1, which count as 1"
+
+const otherWeight = "message field %.40q " + OtherWeights
 
 func (c *Conversation) readLossFlags(m *Message) {
 	for _, f := range m.Extra {

@@ -142,6 +142,9 @@ func (j *Job) setCode(record trained.Model) {
 		j.Model.GRPO = train.GRPO{} // a training config's task is scored as in its run, without the rewards
 	}
 	callsTools := t.Inference != train.InferLoss && t.Inference != train.InferDrift
+	if !record.Tools && j.Model.GRPO.Episode != "" && !slices.Contains(j.Explicit, separateReasoningKey) {
+		j.Model.GRPO.SeparateReasoning = true // as in a new run
+	}
 	followsNoRows := len(j.Config.Data.Path) == 0 // with rows, FollowTraining sets the key
 	if record.SeparateReasoning && j.Model.GRPO.Episode != "" && followsNoRows && !slices.Contains(j.Explicit, separateReasoningKey) {
 		j.Model.GRPO.SeparateReasoning = true
@@ -224,7 +227,9 @@ func (j Job) prepareTask(ctx context.Context, in Input, sendReply func(Output) e
 	if err := in.FollowTraining(ctx, j.Model); err != nil {
 		return Work{}, err
 	}
-	j.warnOfTrainedRows(ctx, in)
+	if err := j.checkTrainedRows(ctx, in); err != nil {
+		return Work{}, err
+	}
 	if in.GRPO != nil {
 		return j.prepareRewards(ctx, in, sendReply)
 	}

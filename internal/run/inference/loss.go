@@ -35,6 +35,9 @@ func (j Job) prepareLoss(ctx context.Context, in Input) (w Work, _ error) {
 		if err := part.FollowTraining(ctx, j.Model); err != nil {
 			return w, errors.Join(err, w.Close())
 		}
+		if err := j.checkTrainedRows(ctx, part); err != nil {
+			return w, errors.Join(err, w.Close())
+		}
 		if rows := part.Rows; rows.SequenceLength == 0 && !rows.WholeRows && rows.LongRows == "truncate" && !part.isExplicit("data.long_rows") {
 			rows.LongRows = "error" // the example exceeds the model's limit
 		}

@@ -29,7 +29,9 @@ func (j Job) RunOnServer(ctx context.Context, server train.Server, replies io.Wr
 	if err := in.FollowTraining(ctx, j.Model); err != nil {
 		return nil, err
 	}
-	j.warnOfTrainedRows(ctx, in)
+	if err := j.checkTrainedRows(ctx, in); err != nil {
+		return nil, err
+	}
 	if in.Trained.Tools {
 		j.Log("note: the model was trained on episodes, and --server scores single replies, with only the tools that the rows list")
 	}

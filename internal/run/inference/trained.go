@@ -294,7 +294,7 @@ func (in Input) followRecord(ctx context.Context, record rowrecord.Record) (foll
 	if record.RewardArguments && in.GRPO != nil && len(in.GRPO.Rewards) > 0 && !in.isExplicit(reward.ArgumentsKey) {
 		lacking = append(lacking, reward.ArgumentsKey)
 	}
-	if in.GRPO != nil && in.GRPO.Episode != "" {
+	if record.Tools && in.GRPO != nil && in.GRPO.Episode != "" {
 		override(in, &followed, separateReasoningKey, &in.GRPO.SeparateReasoning, record.SeparateReasoning)
 	}
 	if record.Chat && record.Plain && !in.isExplicit(chatKey) {

@@ -26,7 +26,7 @@ const (
 	causeNoStop     = "no_stop"
 	causeToolParser = "tool_parser"
 	causeSampling   = "sampling"
-	causeModel      = record.OtherModel
+	causeModel      = "model"
 	causeRounding   = "rounding"
 
 	causeReasoningParser = "reasoning_parser"

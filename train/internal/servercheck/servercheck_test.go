@@ -143,8 +143,16 @@ func TestDiagnosis(t *testing.T) {
 			must(t, err)
 			s := result.Server
 			if causes(s.Warnings) != c.warning || causes(s.Notes) != c.note || s.Against.SameAnswers != c.correct ||
-				s.Against.Regressed != 10-c.correct || (result.Err() == nil) != (c.correct >= 5 && c.warning != "model") {
+				s.Against.Regressed != 10-c.correct || (result.Err() == nil) != (c.correct >= 5 && c.warning == "") {
 				t.Errorf("got %+v, %+v", s, s.Against)
+			}
+			s.Against = nil
+			if (result.Err() == nil) != (c.correct >= 5) {
+				t.Errorf("with a minimum accuracy and no saved replies: %v", result.Err())
+			}
+			result.MinAccuracy = 0
+			if (result.Err() == nil) != (c.warning == "") {
+				t.Errorf("with neither: %v", result.Err())
 			}
 		})
 	}
