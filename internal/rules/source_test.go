@@ -39,7 +39,6 @@ type imported struct {
 	line int
 }
 
-func (f sourceFile) part() string { return partOf(path.Dir(f.path)) }
 func (f sourceFile) isTest() bool { return strings.HasSuffix(f.path, "_test.go") }
 
 // sourceFiles reads all Go files of the module, whatever their build tags.
