@@ -15,7 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/cuda/nvml"
 	"github.com/gofsdp/gofsdp/internal/base/cgroup"
-	"github.com/gofsdp/gofsdp/internal/base/nvdriver"
+	"github.com/gofsdp/gofsdp/internal/base/nvlibs"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -285,13 +285,13 @@ func (s Sources) limit(name string) (Limit, error) {
 
 // kernelDriver reads the driver's release and lists its device files.
 func (s Sources) kernelDriver() (k KernelDriver, err error) {
-	text, err := s.read(nvdriver.VersionFile)
+	text, err := s.read(nvlibs.DriverVersionFile)
 	if err != nil {
 		return k, err
 	}
 	k.Devices = append([]string{}, s.glob("/dev/nvidia[0-9]*")...)
-	if k.Release = nvdriver.Parse(text); k.Release == "" {
-		return k, fmt.Errorf("%s contains no driver version", nvdriver.VersionFile)
+	if k.Release = nvlibs.ParseRelease(text); k.Release == "" {
+		return k, fmt.Errorf("%s contains no driver version", nvlibs.DriverVersionFile)
 	}
 	return k, nil
 }

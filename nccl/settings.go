@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/base/nvdriver"
+	"github.com/gofsdp/gofsdp/internal/base/nvlibs"
 )
 
 // Settings are the NCCL options of a run's configuration.
@@ -48,7 +48,7 @@ func (s Settings) network() string {
 }
 
 // kernelRelease is a variable for tests.
-var kernelRelease = nvdriver.KernelRelease
+var kernelRelease = nvlibs.KernelRelease
 
 // Environment is RankEnvironment for a process that inherits no variables.
 func (s Settings) Environment(dir string, rank int) []string {
@@ -102,7 +102,7 @@ func (s Settings) RankEnvironment(logDir string, rank int, inherited []string) (
 	set("CUDA_DEVICE_MAX_CONNECTIONS", "32", false)
 	// Before R580, NCCL's cuMem host buffers can fail on GPUs without peer access, such as L4s (NCCL issue 1838).
 	// NCCL then uses /dev/shm.
-	if nvdriver.Before(kernelRelease(), 580) {
+	if nvlibs.ReleaseBefore(kernelRelease(), 580) {
 		set("NCCL_CUMEM_HOST_ENABLE", "0", false)
 	}
 	if s.Require == efa {

@@ -13,7 +13,6 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/base/diskspace"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/base/nvdriver"
 	"github.com/gofsdp/gofsdp/internal/base/nvlibs"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
@@ -51,7 +50,7 @@ func nvidia() *GPUs {
 	switch {
 	case err == nil:
 		g.findLibraries()
-		g.costlyGraphs = graphsAreCostly(g.Report.Driver.Version, nvdriver.KernelRelease())
+		g.costlyGraphs = graphsAreCostly(g.Report.Driver.Version, nvlibs.KernelRelease())
 		g.Open = func(o cuda.Options) (device.Device, error) { return cuda.New(driver, o) }
 	case errors.Is(err, cuda.ErrNoLibrary):
 		g.Report = cuda.Report{State: cuda.NoLibrary, Problem: err.Error()}
@@ -69,7 +68,7 @@ func nvidia() *GPUs {
 func graphsAreCostly(cudaVersion, kernelRelease string) bool {
 	var major, minor int
 	_, err := fmt.Sscanf(cudaVersion, "%d.%d", &major, &minor)
-	return err == nil && major*100+minor < 1204 || nvdriver.Before(kernelRelease, 550)
+	return err == nil && major*100+minor < 1204 || nvlibs.ReleaseBefore(kernelRelease, 550)
 }
 
 // findLibraries fills in the report.

@@ -1,4 +1,4 @@
-package nvdriver
+package nvlibs
 
 import "testing"
 
@@ -13,8 +13,8 @@ func TestParseAndBefore(t *testing.T) {
 		{"NVRM version: x86_64\n", "", false},
 		{"", "", false},
 	} {
-		if got := Parse(c.text); got != c.release || Before(got, 580) != c.before580 {
-			t.Errorf("%q: got release %q, before R580: %v", c.text, got, Before(got, 580))
+		if got := ParseRelease(c.text); got != c.release || ReleaseBefore(got, 580) != c.before580 {
+			t.Errorf("%q: got release %q, before R580: %v", c.text, got, ReleaseBefore(got, 580))
 		}
 	}
 }
