@@ -3,7 +3,7 @@ package checkpoint
 import (
 	"encoding/json"
 
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/model"
 )
 

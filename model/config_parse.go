@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 // ParseConfig reads a config.json. It takes transformers 4's form and transformers 5's, and fills

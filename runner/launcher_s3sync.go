@@ -13,9 +13,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
 const syncInterval = 30 * time.Second

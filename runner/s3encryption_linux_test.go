@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/run/report"
+	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
 // testEncryption stands in for a bucket policy that denies every write without the encryption header.

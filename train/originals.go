@@ -5,9 +5,9 @@ import (
 	"errors"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/modelfile/held"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 // originals is what checkpoints and exports take from the model's files, as it was when the run started.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"github.com/gofsdp/gofsdp/internal/remote/hub/hubtest"
+	"github.com/gofsdp/gofsdp/internal/storage/hub/hubtest"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 )
 

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/textfile"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 // Load reads a tokenizer file. If it is named tokenizer.json, Load also reads the

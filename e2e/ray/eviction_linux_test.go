@@ -16,9 +16,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/gofsdp/gofsdp/internal/remote/store"
-	"github.com/gofsdp/gofsdp/internal/remote/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/storage/store"
+	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/remote/hub/hubtest"
+	"github.com/gofsdp/gofsdp/internal/storage/hub/hubtest"
 	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )

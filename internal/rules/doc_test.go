@@ -28,7 +28,7 @@ func TestPackageComments(t *testing.T) {
 func TestCheckPackageComment(t *testing.T) {
 	for _, c := range []struct{ dir, doc, want string }{
 		{"store", "Package store keeps files. Start with [Open].", ""},
-		{"internal/remote/store", "Package store keeps files.", ""},
+		{"internal/storage/store", "Package store keeps files.", ""},
 		{"store", "", "0 package comments"},
 		{"store", "Keeps files. Start with [Open].", "must begin"},
 		{"store", "Package store has five words.", "entry point"},

@@ -74,7 +74,7 @@ func TestCheckImport(t *testing.T) {
 		{"model/block_test.go", "cpu", ""},
 		{"cuda/driver.go", "cuda/sim", "tests alone"},
 		{"cuda/sim/driver.go", "cuda", ""},
-		{"runner/rank.go", "internal/remote/hub/hubtest", "tests alone"},
+		{"runner/rank.go", "internal/storage/hub/hubtest", "tests alone"},
 		{"internal/run/backend/sim.go,sim", "cuda/sim", ""},
 		{"internal/run/backend/sim.go,sim", "internal/golden", "tests alone"},
 		{"runner/rank.go,sim", "cuda/sim", "tests alone"},

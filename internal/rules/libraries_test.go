@@ -43,13 +43,13 @@ var libraries = []struct{ module, folders, why string }{
 	{
 		"golang.org/x/sync",
 		`train/internal/servercheck data internal/dataformat/sample internal/dataformat/pixels
-		internal/run/trainstate internal/remote/hub internal/remote/store internal/remote/fetch
+		internal/run/trainstate internal/storage/hub internal/storage/store internal/remote/fetch
 		internal/run/report cmd/gofsdp/internal/upload`,
 		"it is for worker pools",
 	},
 	{
 		"github.com/aws",
-		"internal/remote/store internal/remote/mlflow",
+		"internal/storage/store internal/remote/mlflow",
 		"S3 is accessed in one place, and SageMaker's MLflow in another",
 	},
 	{

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 // VideoKey, in tokenizer_config.json, has the VideoLimits that a model was trained with.

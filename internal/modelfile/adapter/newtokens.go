@@ -9,7 +9,7 @@ import (
 	"strconv"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/model"
 )
 

@@ -1,6 +1,6 @@
 package adapter
 
-import "github.com/gofsdp/gofsdp/internal/base/hfcache"
+import "github.com/gofsdp/gofsdp/internal/storage/hfcache"
 
 // HasOwnTokenizer reports whether dir is an adapter that gofsdp exported with its tokenizer, chat template
 // and image processor, so that prompts can be rendered without its base.

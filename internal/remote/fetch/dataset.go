@@ -14,7 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
-	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/internal/storage/hub"
 )
 
 // Revisions maps Hub datasets, as OWNER/NAME@REVISION, to commits.

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/internal/remote/hub/hubtest"
+	"github.com/gofsdp/gofsdp/internal/storage/hub/hubtest"
 )
 
 const keys = "hf://datasets/demo/keys"

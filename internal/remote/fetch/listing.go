@@ -9,7 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
-	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
 // Listing fixes which remote files a run reads, so that all of its nodes and attempts get the same.

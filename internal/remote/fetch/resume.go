@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
 // Change is the difference between the objects that one path of a dataset selects in two listings.

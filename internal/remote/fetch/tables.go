@@ -8,7 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
-	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
 // uncommittedETag marks an object that is cached as an empty file, without a request. Its writer may delete it at

@@ -20,7 +20,7 @@ import (
 	"github.com/aws/smithy-go/logging"
 
 	"github.com/gofsdp/gofsdp/internal/base/redact"
-	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
 // artifacts are the files to upload. The first release wrote them without redacting.

@@ -20,7 +20,7 @@ import (
 	"github.com/goccy/go-yaml"
 
 	"github.com/gofsdp/gofsdp/internal/base/redact"
-	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/record"
 )
 

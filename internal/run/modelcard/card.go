@@ -16,8 +16,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 // ownTag marks the cards that this package wrote.

@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/record"
 )
 

@@ -7,8 +7,8 @@ import (
 	"io"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
-	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
+	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
 // exportToS3 streams a model to uri. config.json comes last, so that nothing loads a partial export.

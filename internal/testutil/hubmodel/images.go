@@ -12,7 +12,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 // WithImages makes a template of this package print image and video parts, as Qwen's do.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 func TestWriteRejectsModelBesideAdapter(t *testing.T) {

@@ -18,8 +18,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
-	"github.com/gofsdp/gofsdp/internal/remote/hub/hubtest"
-	"github.com/gofsdp/gofsdp/internal/remote/store/s3test"
+	"github.com/gofsdp/gofsdp/internal/storage/hub/hubtest"
+	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )

@@ -15,7 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle/bundletest"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/remote/hub/hubtest"
+	"github.com/gofsdp/gofsdp/internal/storage/hub/hubtest"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 

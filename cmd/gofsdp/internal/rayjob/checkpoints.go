@@ -7,7 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
 // resolveCheckpoints sets the checkpoint keys whose value auto depends on the flags or on the

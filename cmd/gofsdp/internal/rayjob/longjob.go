@@ -9,7 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
-	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
 // longJob is the time from which losing the head costs enough for a warning.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/results"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/record"
 )
 

@@ -23,8 +23,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
-	"github.com/gofsdp/gofsdp/internal/remote/hub"
-	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/storage/hub"
+	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/record"
 )
 

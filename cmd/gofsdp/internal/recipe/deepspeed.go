@@ -4,8 +4,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 // checkDeepSpeed refuses a DeepSpeed or Accelerate file that overrides the trainer's arguments.

@@ -5,9 +5,9 @@ import (
 	"context"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 // easyR1 imports EasyR1's verl.trainer.main.

@@ -8,8 +8,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 // llamaFactory imports llamafactory-cli train.

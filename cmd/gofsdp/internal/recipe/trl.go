@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 // trl imports trl sft, trl dpo and trl grpo.

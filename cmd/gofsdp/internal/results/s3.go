@@ -5,7 +5,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
 // S3 is the Source for the run directory at an s3:// URI. It continues an interrupted

@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
-	"github.com/gofsdp/gofsdp/internal/remote/hub/hubtest"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
+	"github.com/gofsdp/gofsdp/internal/storage/hub/hubtest"
 )
 
 const demo = "demo/small"

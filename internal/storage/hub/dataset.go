@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 // locateDataset returns the cache location of OWNER/NAME@REVISION.

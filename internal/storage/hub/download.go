@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 const lockPollInterval = 100 * time.Millisecond

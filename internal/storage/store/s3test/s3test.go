@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
 // The server's bucket and static keys. Both access keys have the same secret.

@@ -18,8 +18,8 @@ import (
 	"testing/iotest"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/remote/store"
-	"github.com/gofsdp/gofsdp/internal/remote/store/s3test"
+	"github.com/gofsdp/gofsdp/internal/storage/store"
+	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 )
 
 func must(t *testing.T, err error) {

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/remote/store"
-	"github.com/gofsdp/gofsdp/internal/remote/store/s3test"
+	"github.com/gofsdp/gofsdp/internal/storage/store"
+	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 )
 
 // contend answers the first n conditional writes of each key with 409, as S3 does during

@@ -13,8 +13,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/usercache"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 // A blob is named after its hash, but a writer that shared its partial file with another node

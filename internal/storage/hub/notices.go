@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 // noticesTimeout bounds the delay that an unreachable Hub causes a run whose model is cached.
