@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Format is the version of the JSON results format that this package writes.

@@ -10,9 +10,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/golden"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/modelcard"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 

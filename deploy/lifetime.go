@@ -6,7 +6,7 @@ import (
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/gofsdp/gofsdp/internal/run/provenance"
+	"github.com/gofsdp/gofsdp/internal/record/provenance"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
-	"github.com/gofsdp/gofsdp/internal/run/provenance"
+	"github.com/gofsdp/gofsdp/internal/record/provenance"
 )
 
 // noRayMonitor lets a worker use all of its memory limit, against which the run checks its plan.

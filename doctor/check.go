@@ -9,7 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/internal/base/nvlibs"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Format is the version of the Report JSON format.

@@ -17,7 +17,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/cuda/nvml"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // rewrite updates the golden files: run go test ./doctor -rewrite, then review the diff.

@@ -16,7 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/nvml"
 	"github.com/gofsdp/gofsdp/internal/base/cgroup"
 	"github.com/gofsdp/gofsdp/internal/base/nvlibs"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Machine describes a machine's hardware, limits and libraries. A value that could not be read holds the reason.

@@ -3,7 +3,7 @@ package doctor
 import (
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // packageVersions match the EFA installer's list of RPM or Debian packages.

@@ -23,8 +23,8 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/gpucheck"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/nccl"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the golden files anew")

@@ -22,8 +22,8 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/gpucheck"
 	"github.com/gofsdp/gofsdp/internal/opcheck"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/nccl"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // Environment variables that configure the test binary when it runs as a child process.

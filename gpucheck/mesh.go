@@ -13,8 +13,8 @@ import (
 	"github.com/gofsdp/gofsdp/bench"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // checkMesh is the smallest mesh with two axes. It gives each GPU four communicators, as a run on two nodes does.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/cuda/nvml"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // A script stands in for gofsdp train here. The tests of cmd/gofsdp run this part with the real command.

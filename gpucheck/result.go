@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/cuda"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Format is the version of the gpu-check.json format.

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/cuda"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/nccl"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // Runner runs parts sequentially, each in its own process.

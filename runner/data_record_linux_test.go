@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 func TestRecordCountsWrongAndIncompleteRows(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // writeAdvantages returns the setting of a function that evaluates an expression on each completion's log-probabilities p.

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // Rollouts of steps 1 to 4, and 5 and 6, with bounds that the toy model exceeds.

@@ -12,12 +12,12 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/remote/mlflow"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/fallback"
 	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
 

@@ -14,10 +14,10 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/launcher"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // restartPause keeps a failure that recurs at once from becoming a busy loop.

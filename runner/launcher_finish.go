@@ -11,10 +11,10 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/report"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
 

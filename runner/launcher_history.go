@@ -5,9 +5,9 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/report"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // earlierMetricsTimeout bounds the wait for files that only the report needs.

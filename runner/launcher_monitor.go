@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/run/provenance"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/record/provenance"
 	"github.com/gofsdp/gofsdp/runner/internal/metrics"
 )
 

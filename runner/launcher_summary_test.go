@@ -3,8 +3,8 @@ package runner
 import (
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/score"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 func TestMainScorePrefersTheMostDirectMeasure(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/base/progress"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // phaseTimer divides an attempt's wall time among progress.Phases. It follows rank 0, except that

@@ -13,11 +13,11 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/hub/hubtest"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/launcher"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // echoSession answers each exchange as if all ranks but the last had sent the same part. The last has nothing to say.

@@ -15,9 +15,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/launcher"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // rank is what a rank has before its first phase. Each phase returns what the next needs:

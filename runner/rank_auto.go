@@ -14,9 +14,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/paging"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/train"
 )
 

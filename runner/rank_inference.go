@@ -15,13 +15,13 @@ import (
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/training/paging"
 	"github.com/gofsdp/gofsdp/internal/training/speculation"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
 

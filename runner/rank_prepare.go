@@ -14,13 +14,13 @@ import (
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/record/losswatch"
+	"github.com/gofsdp/gofsdp/internal/record/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
-	"github.com/gofsdp/gofsdp/internal/run/losswatch"
 	"github.com/gofsdp/gofsdp/internal/run/modelcard"
-	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/internal/training/pydeps"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/train"
 )
 

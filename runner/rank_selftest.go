@@ -9,10 +9,10 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/record/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
-	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/selftest"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // Sizes of the self-test's collectives. NCCL sends small messages with other protocols than

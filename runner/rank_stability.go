@@ -9,9 +9,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/run/losswatch"
+	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/record/losswatch"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
 

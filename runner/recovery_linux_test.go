@@ -15,11 +15,11 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/run/provenance"
+	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/record/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/launcher"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 func weightsOf(t *testing.T, r Result) string {

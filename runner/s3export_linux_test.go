@@ -12,8 +12,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/internal/record/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/inference"
-	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )

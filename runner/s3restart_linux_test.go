@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/run/provenance"
+	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/record/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // testRestartDuringOutage fails the reads of one rank's shard after an eviction, once the launcher has verified it.

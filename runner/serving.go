@@ -5,10 +5,10 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
 	"github.com/gofsdp/gofsdp/internal/run/servingfiles"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
 

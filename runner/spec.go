@@ -16,14 +16,14 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/record/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/fallback"
 	"github.com/gofsdp/gofsdp/internal/run/inference"
-	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
 

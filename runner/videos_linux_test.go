@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testvideo"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 func TestPyAVRunRecordsDamagedVideos(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 func inferenceOnCPU(t *testing.T, model string) Inference {

@@ -7,9 +7,9 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/packed"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/optstep"
 	"github.com/gofsdp/gofsdp/internal/training/preference"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // DPO holds the settings of Direct Preference Optimization.

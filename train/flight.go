@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // FlightRecord returns what a rank's flight recorder holds now, for its file.

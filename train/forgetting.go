@@ -11,9 +11,9 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/training/drift"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/driftprobe"
 	"github.com/gofsdp/gofsdp/train/internal/forgetting"
 )

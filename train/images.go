@@ -11,8 +11,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // defaultImageTokens is the default of data.images.max_tokens.

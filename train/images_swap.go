@@ -6,8 +6,8 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/stats"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // minSwappedImages is the number of distinct images below which the rise of the loss has no interval.

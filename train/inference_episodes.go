@@ -11,9 +11,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/pydeps"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/episode"
 	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )

@@ -12,9 +12,9 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/roles"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // Start allocates the engine of a checked run on dev and sets its weights. It is

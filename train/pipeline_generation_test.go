@@ -13,8 +13,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // generatedText is all that a run generates or scores.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
 

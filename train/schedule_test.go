@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/allocs"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 func TestLearningRatesFollowTheirSchedule(t *testing.T) {

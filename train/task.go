@@ -17,9 +17,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/score"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/task"
 )
 

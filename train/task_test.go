@@ -14,8 +14,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // taskWork trains on seven prompts of different lengths. Its task has the same

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Window is the steps of a run that are traced, counted from 1 and both among

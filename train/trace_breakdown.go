@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // dependency is an operation that another had to come after.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // traceStreams are the tracks with fixed numbers, in display order. The plan's other

@@ -16,7 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 func TestAWindowOfStepsIsRead(t *testing.T) {

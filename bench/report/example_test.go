@@ -12,7 +12,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/bench"
 	"github.com/gofsdp/gofsdp/bench/scenario"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // maker generates deterministic synthetic benchmark results.

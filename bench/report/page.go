@@ -11,7 +11,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/bench/scenario"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // PageFile is the name of a result set's Markdown page, which code hosts display with the directory.

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/bench"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Format is the version of the JSON format of Result.

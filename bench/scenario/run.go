@@ -16,8 +16,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/bench"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // Runner runs scenarios. All fields must be set.

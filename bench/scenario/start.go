@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 const (

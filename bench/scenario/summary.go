@@ -8,7 +8,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/gofsdp/gofsdp/bench"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // WriteFile atomically writes the result to a JSON file.

@@ -13,9 +13,9 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // TestInferenceOutputSurvivesInjectedFaults injects the failures of training

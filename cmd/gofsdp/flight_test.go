@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 func TestAKilledRankLeavesTheOthersWithTheCollectiveTheyWaitIn(t *testing.T) {

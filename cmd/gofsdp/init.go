@@ -14,7 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 type initCommand struct {

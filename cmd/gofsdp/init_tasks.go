@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // emptyTasks is the number of rows that init writes for an environment that makes its own tasks.

@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/base/diskspace"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // countingMachine returns a mock machine that counts GPU memory; see cuda/testdata/machine/build.

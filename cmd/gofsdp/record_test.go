@@ -10,9 +10,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 func TestTheRecordSaysWhatRanWhere(t *testing.T) {

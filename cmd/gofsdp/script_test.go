@@ -27,7 +27,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
-	"github.com/gofsdp/gofsdp/internal/run/provenance"
+	"github.com/gofsdp/gofsdp/internal/record/provenance"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )

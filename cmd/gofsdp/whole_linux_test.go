@@ -27,8 +27,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/gofsdp/gofsdp/internal/record"
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // whole is a run of the program in processes of its own.

@@ -13,7 +13,7 @@ package nvml
 import (
 	"errors"
 
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Override is the environment variable that gives the library's path.

@@ -13,9 +13,9 @@ import (
 
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // A fault removes the pod that runs a gofsdp subcommand.

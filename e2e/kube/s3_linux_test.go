@@ -14,11 +14,11 @@ import (
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // bucket is a SeaweedFS that the laptop and the pods can reach. The laptop's file ~/aws has

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // skewedChats trains adapters on simulated GPUs that skip most rows and deal the others by tokens, with supervised

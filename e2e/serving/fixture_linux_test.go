@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 const (

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 const jobTimeout = 20 * time.Minute

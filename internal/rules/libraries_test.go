@@ -81,7 +81,7 @@ var libraries = []struct{ module, folders, why string }{
 	},
 	{
 		"google.golang.org/protobuf",
-		"record launcher",
+		"internal/record launcher",
 		"only TensorBoard's events and the control plane's messages are protobuf",
 	},
 	{"google.golang.org/grpc", "launcher", "only the control plane is remote calls: tensors have transports of their own"},
@@ -94,7 +94,7 @@ var libraries = []struct{ module, folders, why string }{
 	{"gonum.org/v1/plot", "bench/report", "plots are drawn in one place"},
 	{
 		"golang.org/x/sys",
-		`internal/opcheck runner internal/base/exit device cpu safetensors record data
+		`internal/opcheck runner internal/base/exit device cpu safetensors internal/record data
 		internal/dataformat/promptfile internal/dataformat/videofile cuda cuda/sim/ptx nccl collective launcher
 		checkpoint internal/modelfile/held doctor cmd/gofsdp cmd/gofsdp/internal/rayjob`,
 		"whatever knows no operating system stays portable",

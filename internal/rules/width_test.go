@@ -38,7 +38,7 @@ var uncheckedWidths = []string{
 	"model/config_parse.go",
 	"model/model.go",
 	"model/resolve_test.go",
-	"record/run_test.go",
+	"internal/record/run_test.go",
 	"safetensors/file_test.go",
 	"safetensors/writer_test.go",
 	"tools/golden/tokenizer/make.py",

@@ -12,8 +12,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // File is the file of an export, an adapter or a checkpoint that holds the record.

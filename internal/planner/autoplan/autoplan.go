@@ -12,10 +12,10 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/generalshape"
 	"github.com/gofsdp/gofsdp/internal/training/paging"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // Memory is what one rank has and what it needs beyond its plan, in bytes. A size of 0

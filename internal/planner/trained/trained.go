@@ -15,8 +15,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // The keys that hold prompt text.

@@ -20,8 +20,8 @@ import (
 	"github.com/goccy/go-yaml"
 
 	"github.com/gofsdp/gofsdp/internal/base/redact"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // taggedFields are the parts of run.json that become tags.

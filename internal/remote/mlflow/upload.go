@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // MLflow's limits.

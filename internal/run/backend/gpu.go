@@ -16,8 +16,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/nvlibs"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/nccl"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // GPUs are a machine's GPUs and the libraries that drive them: NVIDIA's or the

@@ -11,10 +11,10 @@ import (
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/internal/training/drift"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 const noDigestNote = "note: %s has no recorded digest of its base, so it is not verified that %s has the weights that it was trained from"

@@ -6,9 +6,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
 

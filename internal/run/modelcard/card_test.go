@@ -9,8 +9,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 const (

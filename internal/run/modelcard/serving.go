@@ -10,9 +10,9 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // servingSection returns the flags that servers need, and says which parts of the prompt the card leaves out.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/run/losswatch"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/record/losswatch"
 )
 
 var datasetLinkPattern = "\\[`(" + idPattern + ")`\\]\\(" + regexp.QuoteMeta(hubURL) + "datasets/" + idPattern + `\)`

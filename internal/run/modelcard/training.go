@@ -12,8 +12,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 const datasetPrefix = "hf://datasets/"

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/train"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 type grpoMetric struct{ name, unit, meaning string }

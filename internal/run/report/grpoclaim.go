@@ -9,7 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/stats"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 const (

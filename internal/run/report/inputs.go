@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 var groups = []string{"image", "libraries", "hardware", "deployment", "code", "config", "data", "model"}

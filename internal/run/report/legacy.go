@@ -3,7 +3,7 @@ package report
 import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // legacyReasons are the messages of the releases that recorded no cause code. They never change.

@@ -16,7 +16,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 const markup = `</title></pre></td></p></div>'"><img src=/image><script>document.body.remove()</script><a href=/link>&amp;`

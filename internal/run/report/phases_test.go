@@ -3,7 +3,7 @@ package report
 import (
 	"testing"
 
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 func TestPhaseTimesSumAttempts(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/boxes"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Limits on the characters shown of one text. run.json has all of it.

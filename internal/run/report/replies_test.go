@@ -8,7 +8,7 @@ import (
 	"testing"
 	"unicode"
 
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 func withReplies(f *fixture) {

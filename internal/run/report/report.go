@@ -11,8 +11,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // Report is what a run showed.

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"testing/fstest"
 
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // The binary of commit c0d9031 wrote this run; its run.json has the command.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 func TestSelfTestClaim(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/run/losswatch"
+	"github.com/gofsdp/gofsdp/internal/record/losswatch"
 )
 
 func sentence(clause string) string { return strings.ToUpper(clause[:1]) + clause[1:] + "." }

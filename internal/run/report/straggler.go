@@ -3,7 +3,7 @@ package report
 import (
 	"slices"
 
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // slowdown is slowdownAmong the run's ranks. It is 0 if their work was unequal and the record lacks it.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/score"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // This file makes a server answer an agent as the endpoint of training did.

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 var (

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/redact"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // FieldPrefix is the place of record.Serving in run.json.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // The files in a run directory. They may hold prompts, so they are no part of an export.

@@ -6,7 +6,7 @@ import (
 	"text/template"
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 const chatML = `{% if tools %}<|im_start|>system

@@ -13,8 +13,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/score"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 const (

@@ -16,8 +16,8 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 const (

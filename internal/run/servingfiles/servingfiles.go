@@ -22,13 +22,13 @@ import (
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/internal/training/hidden"
 	"github.com/gofsdp/gofsdp/internal/training/score"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // metadataFiles are those that are read from a run on S3.

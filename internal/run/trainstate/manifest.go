@@ -19,11 +19,11 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
-	"github.com/gofsdp/gofsdp/internal/run/losswatch"
+	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/record/losswatch"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // Format is the newest checkpoint format, which this package writes.

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/redact"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Describe copies what a model card needs from the record of the checkpoint's run. It keeps the counts

@@ -10,7 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/stats"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // The drifts, in nats, above which a run warns. docs/benchmarks.md has runs on both sides of them.

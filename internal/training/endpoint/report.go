@@ -9,7 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Report is what a server has seen. The ranks exchange theirs, so that one of them can warn of all.

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 const (

@@ -20,10 +20,10 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 func must(t testing.TB, err error) {

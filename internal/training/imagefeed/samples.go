@@ -7,7 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // These limits keep run.json small.

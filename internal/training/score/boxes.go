@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/boxes"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // shapes returns the boxes and points of an answer. Unfinished reasoning has only drafts.

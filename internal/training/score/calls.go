@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // callSyntax matches a call, or an attempt at one, in the notation of any common template.

@@ -7,7 +7,7 @@ import (
 	"unicode"
 
 	"github.com/gofsdp/gofsdp/internal/base/parallel"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // chrF is the character n-gram F-score of Popović (2015). The parameters are sacreBLEU's defaults.

@@ -6,7 +6,7 @@ import (
 	"strconv"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 func confidenceTable(s *record.ConfidenceScore) Table {

@@ -9,7 +9,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // listItems are the lists in an answer: a top-level list, or those in its objects.

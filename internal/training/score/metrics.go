@@ -3,7 +3,7 @@ package score
 import (
 	"fmt"
 
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Metric is one of a task's scores, beside that of the best constant reply.

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/boxes"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Points returns the points of an answer.

@@ -3,7 +3,7 @@ package score
 import (
 	"testing"
 
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 func TestPointScores(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Version rises when a correction changes scores, so that older ones are not compared with new ones.

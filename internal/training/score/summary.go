@@ -7,7 +7,7 @@ import (
 	"unicode"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Summarize returns the scores of labels, JSON and tool calls that apply to the expected answers.

@@ -10,7 +10,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Table presents scores on the console and in reports. Only its Rows hold users' text, unescaped.

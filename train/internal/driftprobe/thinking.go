@@ -5,7 +5,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 

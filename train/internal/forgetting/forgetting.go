@@ -10,8 +10,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/drift"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 	"github.com/gofsdp/gofsdp/train/internal/driftprobe"
 )

@@ -3,7 +3,7 @@ package grpo
 import (
 	"slices"
 
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/train/internal/rollout"
 )
 

@@ -4,9 +4,9 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/endpoint"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/episode"
 	"github.com/gofsdp/gofsdp/train/internal/rollout"
 )

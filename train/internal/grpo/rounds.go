@@ -7,7 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Dynamic sampling (Yu et al., arXiv 2503.14476): each round after a rollout's first replaces the tied groups

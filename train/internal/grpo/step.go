@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/optstep"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/episode"
 	"github.com/gofsdp/gofsdp/train/internal/rollout"
 )

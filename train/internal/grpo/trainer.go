@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 	"github.com/gofsdp/gofsdp/train/internal/episode"
 	"github.com/gofsdp/gofsdp/train/internal/rollout"

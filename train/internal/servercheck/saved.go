@@ -8,7 +8,7 @@ import (
 	"path"
 
 	"github.com/gofsdp/gofsdp/internal/base/textfile"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/train/internal/task"
 )
 

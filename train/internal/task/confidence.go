@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/stats"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // shortAnswerTokens bounds the typical answer of a task with a confidence table. The probability of a

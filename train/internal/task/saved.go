@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 
 	"github.com/gofsdp/gofsdp/internal/base/redact"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // savedOutcome is the form of an Outcome in a checkpoint.

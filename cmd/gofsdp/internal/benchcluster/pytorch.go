@@ -14,8 +14,8 @@ import (
 	"github.com/gofsdp/gofsdp/bench/scenario"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/thirdparty"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // timePyTorch runs one rank of bench/peers/cluster.py as a child process.

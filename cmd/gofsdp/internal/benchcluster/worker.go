@@ -13,10 +13,10 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/nccl"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // task is what the driver sends to the ranks of a rates, shifts or PyTorch part.

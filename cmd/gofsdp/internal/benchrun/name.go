@@ -7,8 +7,8 @@ import (
 	"unicode"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // name returns the name of this machine's directory in bench/results.

@@ -17,8 +17,8 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // side is gofsdp's part in a scenario.

@@ -14,8 +14,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 const fileName = "hardware.json"

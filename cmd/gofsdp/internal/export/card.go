@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/modelcard"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
@@ -20,7 +21,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 

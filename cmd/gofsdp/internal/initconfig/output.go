@@ -10,8 +10,8 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // WriteNextSteps prints what the user must know and do once the configuration is in file.

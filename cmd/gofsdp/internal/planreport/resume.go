@@ -6,9 +6,9 @@ import (
 	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // readCheckpoint returns the checkpoint that the run would resume, or the zero value, and a note if there is any.

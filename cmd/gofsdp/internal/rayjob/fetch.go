@@ -20,9 +20,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/results"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // s3CheckTimeout bounds a look at S3 that the command can do without.

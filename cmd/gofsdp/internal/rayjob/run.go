@@ -22,10 +22,10 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // Request describes a run on Kubernetes.

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/results"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // errUploaded means that a launcher which was waiting for S3 has nothing left on the head.

@@ -30,11 +30,11 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/run/provenance"
+	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/record/provenance"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 	"github.com/gofsdp/gofsdp/ray"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // standIn is an API server, a KubeRay operator, Ray, a launcher and S3 on one loopback port.

@@ -18,9 +18,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 func check(t *testing.T, err error) {

@@ -10,10 +10,10 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/run/provenance"
+	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/record/provenance"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/ray"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/runner"
 )
 

@@ -5,8 +5,8 @@ import (
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/internal/record/provenance"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
-	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train"
 )

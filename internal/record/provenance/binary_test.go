@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 func TestBinaryDigestIsReusedOnlyForSameFile(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/stats"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // scoredCalls begins the names of the metrics of model.score.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Thresholds of the reward warnings. README.md quotes them.

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // podTimeout bounds the startup delay where a network policy blocks the API server.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // The kinds of a record.Instability.

@@ -3,7 +3,7 @@ package losswatch
 import (
 	"fmt"
 
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Thresholds of the tool warnings. README.md quotes them.

@@ -8,7 +8,7 @@ import (
 	"os"
 	"sync"
 
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Binary is the SHA-256 of an executable, with the identity of the file that was hashed.

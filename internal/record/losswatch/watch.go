@@ -6,7 +6,7 @@ package losswatch
 import (
 	"math"
 
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Losses are in nats per token.

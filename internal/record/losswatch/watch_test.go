@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 func TestOrdinaryRunsAreStable(t *testing.T) {
