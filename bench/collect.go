@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/opcheck"
+	"github.com/gofsdp/gofsdp/internal/kernel/opcheck"
 )
 
 // operation accumulates the timings of all launches with the same name, shape and dtypes.

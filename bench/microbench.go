@@ -8,7 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/opcheck"
+	"github.com/gofsdp/gofsdp/internal/kernel/opcheck"
 )
 
 // minDuration is how long an operation is launched back to back, so that timer resolution

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	. "github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/numformat/nf4"
+	"github.com/gofsdp/gofsdp/internal/kernel/nf4"
 	"github.com/gofsdp/gofsdp/internal/optest"
 )
 

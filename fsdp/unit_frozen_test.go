@@ -10,8 +10,8 @@ import (
 	"unsafe"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/kernel/nf4"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
-	"github.com/gofsdp/gofsdp/internal/numformat/nf4"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/kernel/opcheck"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
-	"github.com/gofsdp/gofsdp/internal/opcheck"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -284,7 +284,7 @@ func (g *gpu) compare(o *device.MatMul, sampled device.Tensor) (worst float64, e
 
 // errorBound returns the largest rounding error of an output element whose exact value is sum. A
 // sum of K products of unit-variance inputs has standard deviation √K, and f32 accumulation adds a relative error of up
-// to about √(K/2)·2⁻²⁴. The bound is eight times that (derived in internal/opcheck), plus half an ulp of the output
+// to about √(K/2)·2⁻²⁴. The bound is eight times that (derived in internal/kernel/opcheck), plus half an ulp of the output
 // type. Tensor cores add 16 bf16 products at a time and truncate towards zero, which adds up to K/16·2⁻²³·√K.
 func errorBound(o *device.MatMul, sum float64) float64 {
 	k := float64(o.K)

@@ -13,7 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/kernel/int8gemm"
 	"github.com/gofsdp/gofsdp/internal/kernel/kernelchoice"
-	"github.com/gofsdp/gofsdp/internal/opcheck"
+	"github.com/gofsdp/gofsdp/internal/kernel/opcheck"
 )
 
 // CaseResult is the result of one random operation.

@@ -21,7 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/gpucheck"
-	"github.com/gofsdp/gofsdp/internal/opcheck"
+	"github.com/gofsdp/gofsdp/internal/kernel/opcheck"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/nccl"
 )

@@ -7,7 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/opcheck"
+	"github.com/gofsdp/gofsdp/internal/kernel/opcheck"
 	"github.com/gofsdp/gofsdp/internal/training/optstep"
 	"github.com/gofsdp/gofsdp/train"
 )

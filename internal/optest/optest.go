@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/opcheck"
+	"github.com/gofsdp/gofsdp/internal/kernel/opcheck"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 

@@ -94,7 +94,7 @@ var libraries = []struct{ module, folders, why string }{
 	{"gonum.org/v1/plot", "bench/report", "plots are drawn in one place"},
 	{
 		"golang.org/x/sys",
-		`internal/opcheck runner internal/base/exit device cpu safetensors internal/record data
+		`internal/kernel/opcheck runner internal/base/exit device cpu safetensors internal/record data
 		internal/dataformat/promptfile internal/dataformat/videofile cuda cuda/sim/ptx nccl collective launcher
 		checkpoint internal/modelfile/held doctor cmd/gofsdp cmd/gofsdp/internal/rayjob`,
 		"whatever knows no operating system stays portable",

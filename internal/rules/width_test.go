@@ -33,7 +33,7 @@ var uncheckedWidths = []string{
 	"fsdp/plan.go",
 	"fsdp/plan_test.go",
 	"fsdp/program.go",
-	"internal/opcheck/rows.go",
+	"internal/kernel/opcheck/rows.go",
 	"internal/optest/optest_test.go",
 	"model/config_parse.go",
 	"model/model.go",

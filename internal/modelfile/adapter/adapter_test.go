@@ -16,8 +16,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/kernel/nf4"
 	"github.com/gofsdp/gofsdp/internal/lora"
-	"github.com/gofsdp/gofsdp/internal/numformat/nf4"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"

@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/kernel/nf4"
 	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
-	"github.com/gofsdp/gofsdp/internal/numformat/nf4"
 	"github.com/gofsdp/gofsdp/model"
 )
 

@@ -14,8 +14,8 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/kernel/int8gemm"
+	"github.com/gofsdp/gofsdp/internal/kernel/opcheck"
 	"github.com/gofsdp/gofsdp/internal/kernel/rowshape"
-	"github.com/gofsdp/gofsdp/internal/opcheck"
 )
 
 var errDeviceFailed = errors.New("an operation failed")
