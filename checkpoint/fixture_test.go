@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/internal/golden"
+	"github.com/gofsdp/gofsdp/internal/testutil/golden"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
 )

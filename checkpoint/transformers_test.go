@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
-	"github.com/gofsdp/gofsdp/internal/golden"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/modelcard"
+	"github.com/gofsdp/gofsdp/internal/testutil/golden"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
 )

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 // benchmarkFromMemory runs copies of op on two threads. Together they exceed the caches, as a model's layers do.

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 

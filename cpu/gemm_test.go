@@ -14,7 +14,7 @@ import (
 	"unsafe"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 // int8Pools returns a pool for each set of int8 kernels that this CPU can run, by name.

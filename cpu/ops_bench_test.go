@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 // The shapes are those of a decoder of 98 M parameters on two sequences of 512 tokens.

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 func TestSampleEdgeCases(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/kernel/int8gemm"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 func TestMatMulInt8InSeveralChunksMatchesReference(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	. "github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 // gradient is an input of a forward operation and what a backward made of it.

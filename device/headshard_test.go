@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	. "github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 // The last two of the four shards have padding, which holds NaNs.

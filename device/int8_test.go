@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	. "github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 // quantizeInt8 runs QuantizeInt8. columnScales may be absent.

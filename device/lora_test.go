@@ -6,7 +6,7 @@ import (
 
 	. "github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/kernel/nf4"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 func TestDequantizeNF4MatchesTheHostDecoder(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	. "github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 func TestOpsListsEveryTypeThatHasAReference(t *testing.T) {

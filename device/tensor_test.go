@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	. "github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 func TestEveryBF16SurvivesTheWayThroughFloat32(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 	"github.com/gofsdp/gofsdp/internal/testutil/pairwise"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/golden"
+	"github.com/gofsdp/gofsdp/internal/testutil/golden"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/vision"
 	"github.com/gofsdp/gofsdp/model"

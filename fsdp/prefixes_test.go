@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/golden"
+	"github.com/gofsdp/gofsdp/internal/testutil/golden"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/internal/golden"
+	"github.com/gofsdp/gofsdp/internal/testutil/golden"
 )
 
 func TestParametersAreThoseOfTransformers(t *testing.T) {

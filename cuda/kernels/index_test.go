@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 func TestKernelsTrapOnIndexOutOfRange(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim/ptx"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/kernel/int8gemm"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 // integerGEMMs stands in for cuBLASLt. Call its result before each of op's launches.

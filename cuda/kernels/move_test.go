@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 // An elementwise thread block covers 1,024 fp32 or 2,048 bf16 elements. Full blocks use 16-byte accesses, and the last,

@@ -7,7 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/kernel/kernelchoice"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 // Each kernel reads across the end of a page. The bf16 batch has a run for prefill, and a token with its drafts.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 // decodeOfRuns returns a ragged bf16 operation with two KV caches, or as many as the runs name.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 // The widths cover every remainder of the unrolled loops, with scalar and with 16-byte accesses.

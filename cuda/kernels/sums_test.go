@@ -11,7 +11,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cuda/sim/ptx"
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 

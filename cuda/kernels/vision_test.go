@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 // The rows have means far above their deviation, and the last is constant, so that only Eps scales it.

@@ -18,7 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim"
 	"github.com/gofsdp/gofsdp/cuda/sim/calls"
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 // blasRig is a rig with a cuBLAS handle that is ready to run GEMMs.

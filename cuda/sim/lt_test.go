@@ -14,7 +14,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cuda/sim"
 	"github.com/gofsdp/gofsdp/cuda/sim/calls"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 // Operation and preference attributes from cublasLt.h.

@@ -31,7 +31,7 @@ func isWithin(name, folders string) bool {
 
 // isTestSupport reports whether a file or package exists for tests alone.
 func isTestSupport(name string) bool {
-	return isWithin(name, "internal/testutil internal/golden internal/optest cuda/sim cuda/witness e2e") ||
+	return isWithin(name, "internal/testutil internal/testutil/golden internal/testutil/optest cuda/sim cuda/witness e2e") ||
 		slices.ContainsFunc(strings.Split(name, "/"), func(folder string) bool { return slices.Contains(testServers, folder) })
 }
 
@@ -76,7 +76,7 @@ func TestCheckImport(t *testing.T) {
 		{"cuda/sim/driver.go", "cuda", ""},
 		{"runner/rank.go", "internal/storage/hub/hubtest", "tests alone"},
 		{"internal/run/backend/sim.go,sim", "cuda/sim", ""},
-		{"internal/run/backend/sim.go,sim", "internal/golden", "tests alone"},
+		{"internal/run/backend/sim.go,sim", "internal/testutil/golden", "tests alone"},
 		{"runner/rank.go,sim", "cuda/sim", "tests alone"},
 		{"internal/run/report/diff.go", "config", "run directory alone"},
 	} {

@@ -34,7 +34,7 @@ var uncheckedWidths = []string{
 	"fsdp/plan_test.go",
 	"fsdp/program.go",
 	"internal/kernel/opcheck/rows.go",
-	"internal/optest/optest_test.go",
+	"internal/testutil/optest/optest_test.go",
 	"model/config_parse.go",
 	"model/model.go",
 	"model/resolve_test.go",

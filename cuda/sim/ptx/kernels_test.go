@@ -14,7 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/kernels"
 	"github.com/gofsdp/gofsdp/cuda/sim/ptx"
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 )
 
 // compiled parses the committed kernels once.

@@ -13,7 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/kernel/opcheck"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/visionfamily"
 	"github.com/gofsdp/gofsdp/model"

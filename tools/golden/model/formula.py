@@ -1,6 +1,6 @@
 """The formula that weights and token ids come from, so that only results need storing.
 
-internal/golden holds the same formula in Go. A test there compares the two bit for bit.
+internal/testutil/golden holds the same formula in Go. A test there compares the two bit for bit.
 
     h = FNV-1a-64(name)
     z = splitmix64's finaliser of the state h + (i+1)·0x9E3779B97F4A7C15      (i: flat index)

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/internal/golden"
+	"github.com/gofsdp/gofsdp/internal/testutil/golden"
 )
 
 func load(t *testing.T, name string) *golden.Case {
