@@ -11,8 +11,8 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/textfile"
+	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/safetensors"
 )
 
 // Companions returns the files of the export other than its weights, by name.

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/layout"
+	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
-	"github.com/gofsdp/gofsdp/safetensors"
 )
 
 // A saved state_dict has the names of the model in memory, which llama.cpp's converter skips.

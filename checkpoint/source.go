@@ -14,9 +14,9 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/layout"
+	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/safetensors"
 )
 
 // textConfigKey holds the decoder's settings in a multimodal config.json.

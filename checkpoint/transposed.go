@@ -4,9 +4,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/numformat/floats"
+	"github.com/gofsdp/gofsdp/internal/safetensors"
+	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/safetensors"
 )
 
 // findTransposed returns the fused expert parameters that are stored as [experts,in,out]. As in

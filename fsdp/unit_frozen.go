@@ -7,7 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/kernel/nf4"
-	"github.com/gofsdp/gofsdp/internal/numformat/floats"
+	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 )
 
 // codesPerWord is the number of NF4 codes in an I32, the type in which ranks exchange them.

@@ -3,9 +3,9 @@ package train
 import (
 	"cmp"
 
+	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/safetensors"
 )
 
 // minStandInParams is the size from which a random NF4 base has its scales rounded to bf16. Such a

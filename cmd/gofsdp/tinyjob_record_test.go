@@ -12,7 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
-	"github.com/gofsdp/gofsdp/safetensors"
+	"github.com/gofsdp/gofsdp/internal/safetensors"
 )
 
 const drawnInstruction = "Say more:"

@@ -13,10 +13,10 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
+	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/safetensors"
 )
 
 // trainedTower trains all weights of a narrow Qwen2.5-VL-7B on eight simulated GPUs, with the config of init --train-vision

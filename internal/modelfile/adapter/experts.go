@@ -8,8 +8,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/lora"
+	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/safetensors"
 )
 
 // isParameter reports whether PEFT reaches a module only through target_parameters, because

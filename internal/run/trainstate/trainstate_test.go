@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/safetensors"
+	"github.com/gofsdp/gofsdp/internal/safetensors"
 )
 
 func must(t *testing.T, err error) {

@@ -4,7 +4,7 @@ import (
 	"hash/fnv"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/safetensors"
+	"github.com/gofsdp/gofsdp/internal/safetensors"
 )
 
 // ExportType resolves train.export or checkpoint export --precision to f32 or bf16. baseType is the

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/safetensors"
+	"github.com/gofsdp/gofsdp/internal/safetensors"
 )
 
 // halfValue is a binary16 by its definition: (-1)^s · 2^(e-15) · 1.f, or with

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/safetensors"
+	"github.com/gofsdp/gofsdp/internal/safetensors"
 )
 
 // le is the order of bytes in a file.
