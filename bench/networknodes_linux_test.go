@@ -13,7 +13,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
 	"github.com/gofsdp/gofsdp/model"
@@ -108,10 +107,10 @@ func (b *testbed) writeInputs(c model.Config, length, distinctTokens int) (weigh
 }
 
 // initialAdapter returns the tensors that all LoRA configurations start from.
-func initialAdapter(spec *lora.Spec) adapter.Tensors { return adapter.Initialize(spec, 1) }
+func initialAdapter(spec *model.AdapterSpec) adapter.Tensors { return adapter.Initialize(spec, 1) }
 
 // writeAdapter writes initialAdapter in PEFT's format, and returns its path on a node.
-func (b *testbed) writeAdapter(c model.Config, spec *lora.Spec) string {
+func (b *testbed) writeAdapter(c model.Config, spec *model.AdapterSpec) string {
 	dir := filepath.Join(b.shared, "adapter")
 	b.check(os.MkdirAll(dir, 0o755))
 	export := adapter.Export{Spec: spec, Tensors: initialAdapter(spec), Model: checkpoint.Export{Config: c}}

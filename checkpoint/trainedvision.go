@@ -7,8 +7,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/internal/vision"
 	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/model/vision"
 )
 
 // splitSource divides the source's tensors outside the decoder into the parameters that x.Weight supplies and

@@ -10,8 +10,8 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/launcher"
+	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/nccl"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -93,7 +93,7 @@ func (c Config) Check() []error {
 		o.Parts = new(fsdp.Parts)
 	}
 	if c.Train.LoRA.Rank > 0 {
-		o.Adapter = new(lora.Spec)
+		o.Adapter = new(model.AdapterSpec)
 	}
 	if c.Scaling.Sharding.Strategy == string(fsdp.Pipeline) { // that section rejects all compression
 		o = fsdp.Options{Strategy: fsdp.Pipeline, OffloadActivations: c.Train.OffloadActivations}

@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/boxes"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/internal/visionfamily"
+	"github.com/gofsdp/gofsdp/model/visionfamily"
 )
 
 // hasPixelBoxes reports whether the model in dir gives boxes in pixels of the resized image. An adapter

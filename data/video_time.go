@@ -11,7 +11,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/internal/visionfamily"
+	"github.com/gofsdp/gofsdp/model/visionfamily"
 )
 
 // videoTiming is how a model is told the times of a video's pairs of frames.

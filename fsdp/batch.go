@@ -7,7 +7,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/base/rowtree"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -57,7 +56,7 @@ func (p *Plan) batchInputs(in *model.Inputs) []batchInput {
 	if p.hasImages() {
 		imageRows, angles = rows, rows*p.ropePairs()
 	}
-	adapters := cmp.Or(p.adapters, &lora.Operands{})
+	adapters := cmp.Or(p.adapters, &model.AdapterOperands{})
 	trainsTokens, countsLoads := p.Train && p.Adapter != nil && len(p.Adapter.EmbedRows) > 0, p.Train && p.Model.Experts.Count > 0
 	return slices.DeleteFunc([]batchInput{
 		{&in.IDs, "token ids", device.I32, rows, alwaysRead},

@@ -12,7 +12,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/base/draft"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -300,7 +299,7 @@ func TestDraftsNeverWidenIntoAPassThatDequantizes(t *testing.T) {
 	}
 	for slots, want := range map[int]int{33: 132, 46: 184, 64: 256, 100: 200, 150: 150} {
 		plan := mustPlan(t, Options{
-			Model: shape, Type: device.BF16, GPU: true, Adapter: &lora.Spec{NF4: true, BF16Scales: true, EmbedRows: []int32{0}},
+			Model: shape, Type: device.BF16, GPU: true, Adapter: &model.AdapterSpec{NF4: true, BF16Scales: true, EmbedRows: []int32{0}},
 			Decoding: Decoding{Seqs: slots, CacheLen: 1024, Prefill: 8, LogitRows: 8 * slots},
 		})
 		e := &Engine{Plan: plan, gen: newGenerationState(plan, "sm_89")}

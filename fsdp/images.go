@@ -6,8 +6,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/visionfamily"
 	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/model/visionfamily"
 )
 
 // With Options.Images, every rank holds the whole vision encoder, the tower. Before a

@@ -9,7 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/internal/vision"
+	"github.com/gofsdp/gofsdp/model/vision"
 )
 
 const ampleBytes = 1 << 40

@@ -13,8 +13,8 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/testutil/golden"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/internal/vision"
 	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/model/vision"
 )
 
 var imageCases = []string{"qwen3.5", "qwen3-vl", "qwen2.5-vl", "qwen2-vl", "qwen3.5-moe"}

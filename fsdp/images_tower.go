@@ -5,9 +5,8 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/lora"
-	"github.com/gofsdp/gofsdp/internal/vision"
 	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/model/vision"
 )
 
 // This file plans the tower: its units or frozen weights, and its programs for one image. Those have
@@ -47,7 +46,7 @@ func (o *Options) trainsTower() bool { return o.Train && o.Images.Train }
 func (o *Options) towerUnits() []model.Unit {
 	units := o.trainedTowerUnits()
 	if _, modules := o.adapterModules(); len(modules) > 0 {
-		units = append(units, model.Unit{Name: "vision adapter", Params: o.adapterParams(&lora.Spec{Modules: modules})})
+		units = append(units, model.Unit{Name: "vision adapter", Params: o.adapterParams(&model.AdapterSpec{Modules: modules})})
 	}
 	return units
 }
@@ -83,7 +82,7 @@ func (p *Plan) towerBuffers(level detail) {
 	t, largest := &p.tower, p.Images.MaxTokens
 	t.Tower = vision.Tower{
 		Vision: p.Images.Vision, Out: p.Model.Hidden, Type: p.Type, GPU: p.GPU,
-		Adapters: map[string]lora.Module{}, Trains: p.Trains,
+		Adapters: map[string]model.AdapterModule{}, Trains: p.Trains,
 	}
 	_, modules := p.adapterModules()
 	for _, m := range modules {

@@ -11,10 +11,10 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/testutil/golden"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/internal/vision"
+	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/model/vision"
 )
 
 var towerCases = []string{"qwen3-vl", "qwen2.5-vl-lora", "qwen2.5-vl", "qwen3-vl-lora", "qwen2-vl", "qwen2-vl-lora", "qwen3.5", "qwen3.5-lora"}
@@ -37,9 +37,9 @@ func towerCase(t *testing.T, name string, o Options) (Options, *golden.Tower, fo
 	return o, want, f
 }
 
-func towerModules(o Options, rank int) (modules []lora.Module) {
+func towerModules(o Options, rank int) (modules []model.AdapterModule) {
 	for _, l := range vision.Linears(o.Images.Vision, o.Model.Hidden) {
-		modules = append(modules, lora.Module{Name: l.Name, In: l.In, Out: l.Out, Rank: rank, Scale: 2 / float64(rank)})
+		modules = append(modules, model.AdapterModule{Name: l.Name, In: l.In, Out: l.Out, Rank: rank, Scale: 2 / float64(rank)})
 	}
 	return modules
 }
@@ -354,7 +354,7 @@ func TestPlanWithOneTowerModulePassesVerifier(t *testing.T) {
 		o.Images.MaxTokens = 5
 		o.Images.KeepBytes = ampleBytes
 		for i, m := range towerModules(o, 2) {
-			o.Adapter = &lora.Spec{Modules: []lora.Module{m}}
+			o.Adapter = &model.AdapterSpec{Modules: []model.AdapterModule{m}}
 			o.Strategy = []Strategy{FullShard, Pipeline}[i%2]
 			o.Type = []device.DType{device.F32, device.BF16, device.BF16}[i%3]
 			mustPlan(t, toTrain(o))
@@ -418,7 +418,7 @@ func randomTowerOptions(t *testing.T, r *rand.Rand) (one, sharded Options, _ Bat
 		one.Adapter = randomAdapter(r, one.Model)
 		one.Adapter.NF4 = one.Adapter.NF4 && one.Model.Experts.Count == 0
 		one.Adapter.Modules = append(one.Adapter.Modules,
-			slices.DeleteFunc(towerModules(one, 3), func(lora.Module) bool { return coin() })...)
+			slices.DeleteFunc(towerModules(one, 3), func(model.AdapterModule) bool { return coin() })...)
 	}
 	o := one
 	o.Mesh = []Mesh{{1, 2}, {2, 1}, {2, 2}}[r.IntN(3)]

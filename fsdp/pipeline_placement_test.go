@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 func TestSpreadBlocksBalancesAttention(t *testing.T) {
@@ -66,7 +66,7 @@ func TestSpreadBlocksChangesNoBit(t *testing.T) {
 			o.RecomputeBlocks = 3
 			o.Eval = true
 			o.Adapter = everyFeature(o.Model, false)
-			o.Adapter.Modules = slices.DeleteFunc(o.Adapter.Modules, func(m lora.Module) bool { return m.Layer() < c.firstTrained })
+			o.Adapter.Modules = slices.DeleteFunc(o.Adapter.Modules, func(m model.AdapterModule) bool { return m.Layer() < c.firstTrained })
 			if c.firstTrained > 0 {
 				o.Adapter.EmbedRows = nil
 			}

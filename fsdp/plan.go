@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -133,7 +132,7 @@ type Plan struct {
 
 	compared []*Plan // see Stages
 
-	adapters    *lora.Operands
+	adapters    *model.AdapterOperands
 	adapterUnit int // the index of the unit with the decoder's adapters, or 0 without one
 
 	rowWeights rowWeightBuffers

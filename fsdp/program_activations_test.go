@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -74,7 +73,7 @@ func TestRecomputedBlocksAndKeptCores(t *testing.T) {
 		if c.first > 0 {
 			o.Adapter = everyFeature(o.Model, false)
 			o.Adapter.EmbedRows = nil
-			o.Adapter.Modules = slices.DeleteFunc(o.Adapter.Modules, func(m lora.Module) bool { return m.Layer() < c.first })
+			o.Adapter.Modules = slices.DeleteFunc(o.Adapter.Modules, func(m model.AdapterModule) bool { return m.Layer() < c.first })
 		}
 		p := mustPlan(t, toTrain(o))
 		repeated := func(cuts ...string) []int { return blocksWith(p, cuts...)[o.Model.Layers:] }

@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/testutil/pairwise"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
@@ -208,8 +207,8 @@ func TestCompressionReducesTrafficOnBothAxes(t *testing.T) {
 
 func TestUnsupportedCompressionIsRefused(t *testing.T) {
 	for want, change := range map[string]func(*Options){
-		"compress.weights: cannot be combined with LoRA":   func(o *Options) { o.Adapter = &lora.Spec{} },
-		"compress.gradients: cannot be combined with LoRA": func(o *Options) { o.Adapter, o.Compress.Weights = &lora.Spec{}, "none" },
+		"compress.weights: cannot be combined with LoRA":   func(o *Options) { o.Adapter = &model.AdapterSpec{} },
+		"compress.gradients: cannot be combined with LoRA": func(o *Options) { o.Adapter, o.Compress.Weights = &model.AdapterSpec{}, "none" },
 		"train.optimizer.stochastic_rounding":              func(o *Options) { o.Optimizer.Stochastic = true },
 		"offload: parameters":                              func(o *Options) { o.Offload = OffloadParameters },
 		"offload: all":                                     func(o *Options) { o.Offload = OffloadAll },

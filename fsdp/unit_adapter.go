@@ -7,16 +7,15 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/lora"
-	"github.com/gofsdp/gofsdp/internal/vision"
 	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/model/vision"
 )
 
 // AdapterSpec describes the LoRA adapters of a frozen model, for Options.Adapter.
-type AdapterSpec = lora.Spec
+type AdapterSpec = model.AdapterSpec
 
 // AdapterModule is a projection with an adapter, in AdapterSpec.Modules.
-type AdapterModule = lora.Module
+type AdapterModule = model.AdapterModule
 
 // With Options.Adapter the model's units are frozen (see unit_frozen.go) except for Options.Parts, and one more unit
 // holds the decoder's adapters. Plan.rows then describes that unit: it is small, so every
@@ -41,18 +40,18 @@ func (o *Options) Trainable() []model.Param {
 }
 
 // adapterModules returns the adapter's modules, if any, by the part of the model that they adapt.
-func (o *Options) adapterModules() (decoder, tower []lora.Module) {
+func (o *Options) adapterModules() (decoder, tower []model.AdapterModule) {
 	if o.Adapter == nil {
 		return nil, nil
 	}
 	modules := o.Adapter.Modules
-	if i := slices.IndexFunc(modules, lora.Module.InTower); i >= 0 {
+	if i := slices.IndexFunc(modules, model.AdapterModule.InTower); i >= 0 {
 		return modules[:i], modules[i:]
 	}
 	return modules, nil
 }
 
-func (o *Options) adapterParams(spec *lora.Spec) (params []model.Param) {
+func (o *Options) adapterParams(spec *model.AdapterSpec) (params []model.Param) {
 	for _, t := range spec.Tensors(o.Model.Hidden) {
 		params = append(params, model.Param{Name: t.Name, Shape: []int{t.Rows, t.Cols}, Decay: true, Init: model.Zero})
 	}
@@ -79,7 +78,7 @@ func (o *Options) checkAdapter() error {
 		}
 	}
 	modules, ofTower := o.adapterModules()
-	if slices.ContainsFunc(ofTower, func(m lora.Module) bool { return !m.InTower() }) {
+	if slices.ContainsFunc(ofTower, func(m model.AdapterModule) bool { return !m.InTower() }) {
 		bad("has modules of the decoder after those of the vision encoder")
 	}
 	if o.hasImages() && len(ofTower) > 0 { // a plan without images holds them, but does not use them
@@ -122,7 +121,7 @@ func (p *Plan) addAdapter() {
 		p.adapterUnit = len(p.Units)
 		p.addUnit(model.Unit{Name: "adapter", Params: params}, dataParallel, p.rows)
 	}
-	p.adapters = &lora.Operands{Modules: map[string]lora.Module{}, Join: p.joinsAdapters(), KeepLowRank: p.keepsLowRank()}
+	p.adapters = &model.AdapterOperands{Modules: map[string]model.AdapterModule{}, Join: p.joinsAdapters(), KeepLowRank: p.keepsLowRank()}
 	for _, m := range p.Adapter.Modules {
 		p.adapters.Modules[m.Name] = m
 	}
@@ -136,7 +135,7 @@ func (p *Plan) addAdapter() {
 }
 
 // Adapters implements model.adapterEmitter.
-func (b *builder) Adapters() *lora.Operands { return b.plan.adapters }
+func (b *builder) Adapters() *model.AdapterOperands { return b.plan.adapters }
 
 // joinsAdapters reports whether adapters with the same input share GEMMs. That saves memory traffic, which
 // bounds them on GPUs. CPUs keep them apart, because their skinny kernels take ranks of at most 32.
@@ -157,7 +156,7 @@ func (b *builder) Transposition(rows, columns int) device.Tensor {
 // A matrices precede its B matrices. Files and checkpoints address tensors by name, and do not depend on it.
 func (o *Options) adapterLayout() []model.Param {
 	modules, _ := o.adapterModules()
-	params := o.adapterParams(&lora.Spec{Modules: modules, EmbedRows: o.Adapter.EmbedRows, HeadRows: o.Adapter.HeadRows})
+	params := o.adapterParams(&model.AdapterSpec{Modules: modules, EmbedRows: o.Adapter.EmbedRows, HeadRows: o.Adapter.HeadRows})
 	if !o.joinsAdapters() {
 		return params
 	}
@@ -200,9 +199,9 @@ func (o *Options) tokenRows(table string) (name string, tokens []int32) {
 	switch {
 	case o.Adapter == nil:
 	case table == model.EmbedName:
-		return lora.EmbedRowsName, o.Adapter.EmbedRows
+		return model.EmbedRowsName, o.Adapter.EmbedRows
 	case table == o.Model.HeadName():
-		return lora.HeadRowsName, o.Adapter.HeadRows
+		return model.HeadRowsName, o.Adapter.HeadRows
 	}
 	return "", nil
 }
@@ -224,7 +223,7 @@ func (b *builder) replaceTokenRows() {
 	}
 }
 
-// feedTokenRows records which rows of a batch hold a trained token (lora.Operands.Lookups and Slots).
+// feedTokenRows records which rows of a batch hold a trained token (model.AdapterOperands.Lookups and Slots).
 func (e *Engine) feedTokenRows(ids []int32) {
 	a := e.Plan.adapters
 	if a == nil || a.Lookups.Absent() {

@@ -12,19 +12,18 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/kernel/nf4"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
 
 // adapt returns adapters on the projections for which rank is positive.
-func adapt(c model.Config, rank func(module string) int) *lora.Spec {
-	s := &lora.Spec{}
+func adapt(c model.Config, rank func(module string) int) *model.AdapterSpec {
+	s := &model.AdapterSpec{}
 	for layer := range c.Layers {
 		for _, l := range c.Linears(layer) {
 			if r := rank(l.Name); r > 0 {
 				s.Modules = append(s.Modules,
-					lora.Module{Name: l.Name, Out: l.Out, In: l.In, Rank: r, Scale: 2 / float64(r), Experts: l.Experts})
+					model.AdapterModule{Name: l.Name, Out: l.Out, In: l.In, Rank: r, Scale: 2 / float64(r), Experts: l.Experts})
 			}
 		}
 	}
@@ -32,7 +31,7 @@ func adapt(c model.Config, rank func(module string) int) *lora.Spec {
 }
 
 // everyFeature adapts all projections with mixed ranks, and trains token rows.
-func everyFeature(c model.Config, quantized bool) *lora.Spec {
+func everyFeature(c model.Config, quantized bool) *model.AdapterSpec {
 	s := adapt(c, func(module string) int { return 1 + len(module)%5 })
 	s.EmbedRows, s.NF4 = []int32{7, 8, 60, 0}, quantized
 	if !c.Tied {
@@ -42,7 +41,7 @@ func everyFeature(c model.Config, quantized bool) *lora.Spec {
 }
 
 // randomAdapter returns a nonempty adapter on a random subset of modules and token rows.
-func randomAdapter(r *rand.Rand, c model.Config) *lora.Spec {
+func randomAdapter(r *rand.Rand, c model.Config) *model.AdapterSpec {
 	for {
 		sparsity := []int{1, 2, 6, 20}[r.IntN(4)]
 		s := adapt(c, func(string) int { return (1 + r.IntN(9)) * (1 - min(r.IntN(sparsity), 1)) })
@@ -192,7 +191,7 @@ func TestPlanWithOneAdaptedModulePassesVerifier(t *testing.T) {
 		for _, r := range recomputations {
 			mustPlan(t, toTrain(Options{
 				Model: c, Seqs: 1, SeqLen: 8, Mesh: Mesh{2, 2}, Strategy: FullShard, Prefetch: 1, Recompute: r,
-				Adapter: &lora.Spec{Modules: []lora.Module{m}, NF4: i%2 == 0},
+				Adapter: &model.AdapterSpec{Modules: []model.AdapterModule{m}, NF4: i%2 == 0},
 			}))
 		}
 	}
@@ -346,14 +345,14 @@ func TestAdapterMemoryAndFLOPsOnSmolLM2(t *testing.T) {
 }
 
 func TestInvalidAdapterIsRejected(t *testing.T) {
-	for want, change := range map[string]func(*lora.Spec){
-		"has no tensors": func(s *lora.Spec) { *s = lora.Spec{} },
-		"repeats model.layers.0.self_attn.q_proj": func(s *lora.Spec) { s.Modules = append(s.Modules, s.Modules[0]) },
-		"no such 36 x 5 projection":               func(s *lora.Spec) { s.Modules[0].In = 5 },
-		"has rank 0":                              func(s *lora.Spec) { s.Modules[1].Rank = 0 },
-		"repeats token 7":                         func(s *lora.Spec) { s.EmbedRows[1] = 7 },
-		"outside the vocabulary of 61":            func(s *lora.Spec) { s.EmbedRows[1] = 61 },
-		"head is tied":                            func(s *lora.Spec) { s.HeadRows = []int32{1} },
+	for want, change := range map[string]func(*model.AdapterSpec){
+		"has no tensors": func(s *model.AdapterSpec) { *s = model.AdapterSpec{} },
+		"repeats model.layers.0.self_attn.q_proj": func(s *model.AdapterSpec) { s.Modules = append(s.Modules, s.Modules[0]) },
+		"no such 36 x 5 projection":               func(s *model.AdapterSpec) { s.Modules[0].In = 5 },
+		"has rank 0":                              func(s *model.AdapterSpec) { s.Modules[1].Rank = 0 },
+		"repeats token 7":                         func(s *model.AdapterSpec) { s.EmbedRows[1] = 7 },
+		"outside the vocabulary of 61":            func(s *model.AdapterSpec) { s.EmbedRows[1] = 61 },
+		"head is tied":                            func(s *model.AdapterSpec) { s.HeadRows = []int32{1} },
 	} {
 		o := toTrain(Options{Model: small(true), Seqs: 1, SeqLen: 8, Adapter: everyFeature(small(true), false)})
 		change(o.Adapter)

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -177,7 +176,7 @@ func TestExpertsPlanWithOneAdaptedModulePassesVerifier(t *testing.T) {
 					Seqs:      1,
 					SeqLen:    8,
 					Recompute: r,
-					Adapter:   &lora.Spec{Modules: []lora.Module{m}, NF4: i%2 == 0},
+					Adapter:   &model.AdapterSpec{Modules: []model.AdapterModule{m}, NF4: i%2 == 0},
 				}))
 			}
 		}
@@ -210,7 +209,7 @@ func TestGenerationReadsOnlyTheChosenExperts(t *testing.T) {
 	c.Layers = 4
 	c.Hidden = 4096
 	c.Experts = model.Experts{Count: 512, Chosen: 10, Width: 1024, SharedWidth: 1024, Normalize: true}
-	for _, spec := range []*lora.Spec{nil, everyFeature(c, true)} {
+	for _, spec := range []*model.AdapterSpec{nil, everyFeature(c, true)} {
 		p := mustPlan(t, Options{Model: c, Type: device.BF16, Adapter: spec, Decoding: Decoding{Seqs: 1, CacheLen: 8, Prefill: 1}})
 		// Dequantized matrices are written and read again.
 		if got, limit := p.Decode.Cost().Bytes, 5*c.ActiveParams(); got > limit {

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/vision"
 	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/model/vision"
 )
 
 // A unit of the decoder with both frozen and trained parameters is split in two. The frozen ones keep its

@@ -5,9 +5,9 @@ import (
 	"math/rand/v2"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/vision"
-	"github.com/gofsdp/gofsdp/internal/visionfamily"
 	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/model/vision"
+	"github.com/gofsdp/gofsdp/model/visionfamily"
 )
 
 // checkVision is a small vision encoder with a deepstack merger. It has the head size of the

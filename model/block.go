@@ -19,7 +19,7 @@ type Acts struct {
 
 	mixer, feedForward sublayer
 	mixed              device.Tensor // the input of the mixer's output projection
-	lowRank            *keptLowRank  // with lora.Operands.KeepLowRank
+	lowRank            *keptLowRank  // with model.AdapterOperands.KeepLowRank
 }
 
 // call is the state of one pass through a block.

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/visionfamily"
+	"github.com/gofsdp/gofsdp/model/visionfamily"
 )
 
 // builtin is a shape that needs no download. The published ones are the figures of the base models'

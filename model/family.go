@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/visionfamily"
+	"github.com/gofsdp/gofsdp/model/visionfamily"
 )
 
 // family is what sets one family of decoders apart from the others. The package knows no more of it than its

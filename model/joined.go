@@ -2,14 +2,13 @@ package model
 
 import (
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/lora"
 )
 
 // An adapter's GEMMs are memory-bound, and three of them pass over its input x or the gradient of x.
 // Adapters with the same input share those three: their A matrices are adjacent in memory, and so
 // form one matrix. The GEMMs with B stay separate, because each has its own output.
 
-// joiningEmitter is an Emitter whose adapters may set lora.Operands.Join.
+// joiningEmitter is an Emitter whose adapters may set model.AdapterOperands.Join.
 type joiningEmitter interface {
 	// Transposition returns the GatherRows index that turns an array of [a,b] rows into one of [b,a].
 	Transposition(a, b int) device.Tensor
@@ -18,7 +17,7 @@ type joiningEmitter interface {
 // joinedAdapters are adapters with the same input, rank and scale.
 type joinedAdapters struct {
 	members []*linear
-	first   lora.Module
+	first   AdapterModule
 	a       device.Tensor // their A matrices, [members·rank,In]
 }
 

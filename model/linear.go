@@ -2,16 +2,15 @@ package model
 
 import (
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/lora"
 )
 
 // adapterEmitter is an Emitter that supports LoRA (Hu et al., arXiv 2106.09685). It is also a freezingEmitter.
 type adapterEmitter interface {
-	Adapters() *lora.Operands
+	Adapters() *AdapterOperands
 }
 
 // adapters returns e's LoRA adapters, or nil in full fine-tuning.
-func adapters(e Emitter) *lora.Operands {
+func adapters(e Emitter) *AdapterOperands {
 	if a, ok := e.(adapterEmitter); ok {
 		return a.Adapters()
 	}
@@ -41,7 +40,7 @@ func newLinear(role Role, cut, module string, in, out int, bias bool) linear {
 	return linear{Linear: Linear{Name: module, Role: role, In: in, Out: out, Bias: bias, Quantize: true}, cut: cut}
 }
 
-func (l *linear) adapter(c *call) (m lora.Module, ok bool) {
+func (l *linear) adapter(c *call) (m AdapterModule, ok bool) {
 	if a := adapters(c.Emitter); a != nil {
 		m, ok = a.Modules[l.Name]
 	}

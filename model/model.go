@@ -10,7 +10,6 @@ import (
 	"cmp"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/lora"
 )
 
 // Emitter is where a unit's operations go and where its tensors come from. The
@@ -102,7 +101,7 @@ func (d *Decoder) EmbedBackward(e Emitter, in Inputs, dx device.Tensor) {
 		}
 		selected := e.Value("embed.dx.trained", d.Type, rows*d.Hidden)
 		e.Emit("embed.back", &device.ScatterRows{Src: dx, Slot: a.Lookups, Dst: selected, Rows: rows, Dim: d.Hidden, DstRows: rows})
-		param, ids, dx = lora.EmbedRowsName, a.Slots, selected
+		param, ids, dx = EmbedRowsName, a.Slots, selected
 	} else {
 		in.Images.InsertBackward(e, dx)
 	}

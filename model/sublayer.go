@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/lora"
 )
 
 // Sublayer describes one half of a block, without the norm before it: the mixer, through which
@@ -60,10 +59,10 @@ type Linear struct {
 func (l Linear) ActiveParams() int { return max(l.Chosen, 1) * l.In * l.Out }
 
 // Weight returns the name of the parameter W.
-func (l Linear) Weight() string { return lora.Module{Name: l.Name, Experts: l.Experts}.Weight() }
+func (l Linear) Weight() string { return AdapterModule{Name: l.Name, Experts: l.Experts}.Weight() }
 
 // ShortName returns the name in a list of LoRA targets, such as q_proj or experts.down_proj.
-func (l Linear) ShortName() string { return lora.ShortName(l.Name, l.Role == RoleRoutedExperts) }
+func (l Linear) ShortName() string { return ShortModuleName(l.Name, l.Role == RoleRoutedExperts) }
 
 // sublayer emits one half of a block. A value serves one forward pass, and keeps what the
 // backward pass reads. The Decoder owns the norms and the residual stream. All tensors that the

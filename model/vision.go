@@ -11,7 +11,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/internal/visionfamily"
+	"github.com/gofsdp/gofsdp/model/visionfamily"
 )
 
 // Vision is what a multimodal config.json says about reading images: the sizes of the vision

@@ -12,10 +12,10 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/drift"
+	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 	"github.com/gofsdp/gofsdp/train/internal/driftprobe"
 )
@@ -68,7 +68,7 @@ func (c *driftComparison) prepareReference(in Inference, tuned *Pass, base strin
 	}
 	identity := adapter.BaseOf(src)
 	in.Model, in.Base = base, ""
-	var quantized *lora.Spec
+	var quantized *model.AdapterSpec
 	switch {
 	case a == nil:
 	case tuned.adapter == nil && !checkpoint.IsMerged(tuned.input.src.Dir): // the caller compares with the adapter itself

@@ -19,7 +19,6 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
@@ -115,7 +114,7 @@ func TestContinuedAdapterIsOffForGeneralPrompts(t *testing.T) {
 	}
 	x.Saved = []model.Param{{Name: model.NormName, Shape: []int{first.Model.Config.Hidden}}}
 	x.ReadSaved = func(_ string, _ int, dst []float32) error {
-		copy(dst, x.Tensors[lora.EmbedRowsName])
+		copy(dst, x.Tensors[model.EmbedRowsName])
 		return nil
 	}
 	var err error

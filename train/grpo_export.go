@@ -7,11 +7,11 @@ import (
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/training/roles"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 // EvaluateExport returns the held-out reward of the exported weights of a finished GRPO run, because
@@ -85,7 +85,7 @@ func (x exportRounder) roundWeights(e *fsdp.Engine, tick func()) error {
 
 // mergeIntoEngine replaces the frozen weights by those of the export, and zeroes any adapter's update.
 func (r *Run) mergeIntoEngine(x exportRounder) error {
-	spec := cmp.Or(r.Plan.Adapter, &lora.Spec{})
+	spec := cmp.Or(r.Plan.Adapter, &model.AdapterSpec{})
 	tensors, err := r.gatherer().adapter(true)
 	if err != nil {
 		return err

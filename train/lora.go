@@ -10,7 +10,6 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/kernel/int8gemm"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/model"
@@ -27,7 +26,7 @@ type LoRA struct {
 	Merge     bool     `yaml:"merge" resume:"free" default:"true" help:"Besides adapter/, export the merged model/ if the disk has space for it."`
 
 	// ResolveModel sets these.
-	bf16Scales   bool `yaml:"-"` // see lora.Spec
+	bf16Scales   bool `yaml:"-"` // see model.AdapterSpec
 	hasTokenRows bool `yaml:"-"` // for new tokens, or in the adapter that is continued
 }
 
@@ -41,7 +40,7 @@ func (l LoRA) check() (errs []error) {
 }
 
 // spec describes new adapters for a model. It is nil for full fine-tuning.
-func (l LoRA) spec(cfg model.Config) *lora.Spec {
+func (l LoRA) spec(cfg model.Config) *model.AdapterSpec {
 	if l.Rank == 0 {
 		return nil
 	}
@@ -142,19 +141,19 @@ func (l LoRA) checkUnused(cfg model.Config, infers bool) error {
 }
 
 // adapts reports whether spec has an adapter on any linear with the given role.
-func adapts(spec *lora.Spec, cfg model.Config, role model.Role) bool {
+func adapts(spec *model.AdapterSpec, cfg model.Config, role model.Role) bool {
 	return len(adapter.WithRole(spec, cfg, role).Modules) > 0
 }
 
 // allLinearSpec returns the new adapters that all-linear would give beside the patterns of Freeze and Unfreeze.
-func (s Settings) allLinearSpec(cfg model.Config) *lora.Spec {
+func (s Settings) allLinearSpec(cfg model.Config) *model.AdapterSpec {
 	s.LoRA.Targets = nil
-	return cmp.Or(s.PlanOptions(cfg, 1).Adapter, &lora.Spec{})
+	return cmp.Or(s.PlanOptions(cfg, 1).Adapter, &model.AdapterSpec{})
 }
 
 // warnOfSkippedMixers warns if new adapters cover attention but no DeltaNet block, as the usual
 // lists of targets do. possible is from allLinearSpec.
-func warnOfSkippedMixers(spec, possible *lora.Spec, cfg model.Config, log func(string, ...any)) {
+func warnOfSkippedMixers(spec, possible *model.AdapterSpec, cfg model.Config, log func(string, ...any)) {
 	all := adapter.WithRole(adapter.NewSpec(cfg, 1, 1, nil), cfg, model.RoleDeltaNet)
 	names := adapter.ProjectionsOf(all)
 	if adapts(possible, cfg, model.RoleDeltaNet) && adapts(spec, cfg, model.RoleAttention) && !adapts(spec, cfg, model.RoleDeltaNet) {
@@ -165,7 +164,7 @@ func warnOfSkippedMixers(spec, possible *lora.Spec, cfg model.Config, log func(s
 
 // warnOfSkippedExperts warns if new adapters cover the shared expert but no routed one, as the usual
 // lists of targets do. possible is from allLinearSpec.
-func warnOfSkippedExperts(spec, possible *lora.Spec, cfg model.Config, log func(string, ...any)) {
+func warnOfSkippedExperts(spec, possible *model.AdapterSpec, cfg model.Config, log func(string, ...any)) {
 	if adapts(possible, cfg, model.RoleRoutedExperts) &&
 		adapts(spec, cfg, model.RoleSharedExpert) && !adapts(spec, cfg, model.RoleRoutedExperts) {
 		log("warning: train.lora.targets: only the shared expert gets adapters, not the routed ones:\n  - add experts.gate_up_proj and experts.down_proj\n  - or use %s", adapter.AllLinear)

@@ -9,7 +9,6 @@ import (
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/training/roles"
 	"github.com/gofsdp/gofsdp/model"
@@ -105,8 +104,8 @@ func (r *Run) initialAdapter() (tensors adapter.Tensors, err error) {
 			tensors[name] = append(tensors[name], row...)
 		}
 	}
-	appendRows(lora.EmbedRowsName, model.EmbedName, spec.EmbedRows)
-	appendRows(lora.HeadRowsName, cfg.HeadName(), spec.HeadRows)
+	appendRows(model.EmbedRowsName, model.EmbedName, spec.EmbedRows)
+	appendRows(model.HeadRowsName, cfg.HeadName(), spec.HeadRows)
 	return tensors, nil
 }
 

@@ -13,7 +13,7 @@ import (
 // difference is under 160 MB, and it keeps its exact scales.
 const minStandInParams = 5e9
 
-// hasBF16Scales decides lora.Spec.BF16Scales for a model. Until the weights are downloaded, it
+// hasBF16Scales decides model.AdapterSpec.BF16Scales for a model. Until the weights are downloaded, it
 // trusts config.json. A run asks again once it has them, so a wrong dtype there changes no bit.
 func hasBF16Scales(src model.Source, fresh bool) bool {
 	standIn := src.Config.NumParams() >= minStandInParams

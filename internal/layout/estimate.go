@@ -6,8 +6,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/internal/vision"
 	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/model/vision"
 )
 
 // largestVision is transformers' default, and the encoder of Qwen3.5's 9B and 27B models.

@@ -17,7 +17,6 @@ import (
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/kernel/nf4"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/model"
@@ -47,7 +46,7 @@ func writeBase(t *testing.T, dir string, seed uint64) string {
 	return dir
 }
 
-func randomTensors(spec *lora.Spec) Tensors {
+func randomTensors(spec *model.AdapterSpec) Tensors {
 	random, tensors := rand.New(rand.NewPCG(1, 2)), Tensors{}
 	for _, t := range spec.Tensors(shape.Hidden) {
 		for range t.Len() {
@@ -57,7 +56,7 @@ func randomTensors(spec *lora.Spec) Tensors {
 	return tensors
 }
 
-func writeAdapter(t *testing.T, dir string, spec *lora.Spec, base Base) string {
+func writeAdapter(t *testing.T, dir string, spec *model.AdapterSpec, base Base) string {
 	t.Helper()
 	must(t, os.MkdirAll(filepath.Dir(dir), 0o777))
 	must(t, atomicfile.WriteNewDir("the adapter", dir, Export{
@@ -79,7 +78,7 @@ func editConfig(t *testing.T, dir, changes string) {
 }
 
 // irregularSpec has ranks, scales and targets that differ between layers.
-func irregularSpec() *lora.Spec {
+func irregularSpec() *model.AdapterSpec {
 	spec := NewSpec(shape, 3, 7, nil)
 	spec.Modules = spec.Modules[1:]
 	spec.Modules[2].Rank, spec.Modules[4].Scale = 5, 2/math.Sqrt(3)
@@ -90,7 +89,7 @@ func irregularSpec() *lora.Spec {
 func TestExportRoundTrip(t *testing.T) {
 	quantized := NewSpec(shape, 2, 4, []string{"v_proj", "q_proj"})
 	quantized.NF4, quantized.EmbedRows = true, []int32{3}
-	for _, spec := range []*lora.Spec{NewSpec(shape, 3, 32, nil), irregularSpec(), quantized} {
+	for _, spec := range []*model.AdapterSpec{NewSpec(shape, 3, 32, nil), irregularSpec(), quantized} {
 		base := writeBase(t, filepath.Join(t.TempDir(), "base"), 1)
 		src, a, err := Resolve(writeAdapter(t, filepath.Join(t.TempDir(), "adapter"), spec, Base{Name: base}), "")
 		must(t, err)
@@ -335,10 +334,10 @@ func TestMergeAnyRange(t *testing.T) {
 			}
 			switch h := shape.Hidden; p.Name {
 			case model.EmbedName:
-				copy(want[29*h:], tensors[lora.EmbedRowsName][:h])
-				copy(want, tensors[lora.EmbedRowsName][h:])
+				copy(want[29*h:], tensors[model.EmbedRowsName][:h])
+				copy(want, tensors[model.EmbedRowsName][h:])
 			case shape.HeadName():
-				copy(want[4*h:], tensors[lora.HeadRowsName])
+				copy(want[4*h:], tensors[model.HeadRowsName])
 			}
 			for first := 0; first < len(got); first += 17 {
 				merged(p.Name, first, got[first:min(first+17, len(got))])
@@ -351,8 +350,8 @@ func TestMergeAnyRange(t *testing.T) {
 }
 
 func TestInitializeHasPEFTsDistribution(t *testing.T) {
-	m := lora.Module{Name: "m", In: 400, Out: 3, Rank: 50}
-	tensors := Initialize(&lora.Spec{Modules: []lora.Module{m}}, 1)
+	m := model.AdapterModule{Name: "m", In: 400, Out: 3, Rank: 50}
+	tensors := Initialize(&model.AdapterSpec{Modules: []model.AdapterModule{m}}, 1)
 	var sum, squares float64
 	for _, v := range tensors[m.A()] {
 		sum, squares = sum+float64(v)/0.05, squares+float64(v*v)/0.0025

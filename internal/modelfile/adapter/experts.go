@@ -7,17 +7,17 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/layout"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 // isParameter reports whether PEFT reaches a module only through target_parameters, because
 // transformers does not make it an nn.Linear.
-func isParameter(m lora.Module) bool { return m.Experts > 0 || m.ChoosesExperts }
+func isParameter(m model.AdapterModule) bool { return m.Experts > 0 || m.ChoosesExperts }
 
 // peftKey returns the name that PEFT matches its targets and patterns with.
-func peftKey(m lora.Module, nested bool) string {
+func peftKey(m model.AdapterModule, nested bool) string {
 	if isParameter(m) {
 		return layout.Rename(m.Weight(), nested)
 	}
@@ -26,7 +26,7 @@ func peftKey(m lora.Module, nested bool) string {
 
 // fileTensor is a trainable tensor with its name and shape in PEFT's file.
 type fileTensor struct {
-	lora.Tensor
+	model.AdapterTensor
 	stored string
 	shape  []int
 	// interleaved is the number of experts in a B matrix, or else 0. PEFT stores [experts,out,rank]
@@ -34,13 +34,13 @@ type fileTensor struct {
 	interleaved int
 }
 
-func plainTensor(t lora.Tensor, nested bool) fileTensor {
-	return fileTensor{Tensor: t, stored: storedName(t.Name, nested), shape: []int{t.Rows, t.Cols}}
+func plainTensor(t model.AdapterTensor, nested bool) fileTensor {
+	return fileTensor{AdapterTensor: t, stored: storedName(t.Name, nested), shape: []int{t.Rows, t.Cols}}
 }
 
 // fileTensors lists spec.Tensors as PEFT stores them. It wraps the experts' module once for each
 // adapted parameter, so the tensors have the module's name, and those of the inner wrapper base_layer.
-func fileTensors(spec *lora.Spec, hidden int, nested bool) (list []fileTensor) {
+func fileTensors(spec *model.AdapterSpec, hidden int, nested bool) (list []fileTensor) {
 	for _, t := range spec.Tensors(hidden) {
 		list = append(list, plainTensor(t, nested))
 	}
@@ -49,7 +49,7 @@ func fileTensors(spec *lora.Spec, hidden int, nested bool) (list []fileTensor) {
 			continue
 		}
 		module := strings.TrimSuffix(m.Name, leaf(m.Name))
-		if slices.ContainsFunc(spec.Modules[i+1:], func(outer lora.Module) bool { return strings.HasPrefix(outer.Name, module) }) {
+		if slices.ContainsFunc(spec.Modules[i+1:], func(outer model.AdapterModule) bool { return strings.HasPrefix(outer.Name, module) }) {
 			module += "base_layer."
 		}
 		a, b := &list[2*i], &list[2*i+1]

@@ -16,7 +16,6 @@ import (
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/layout"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -30,7 +29,7 @@ func mixture() model.Config {
 	return c
 }
 
-func writeExpertAdapter(t *testing.T, spec *lora.Spec) *Folder {
+func writeExpertAdapter(t *testing.T, spec *model.AdapterSpec) *Folder {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "adapter")
 	x := Export{Spec: spec, Base: Base{Name: "base"}, Tensors: randomTensors(spec), Model: checkpoint.Export{Config: mixture()}}
@@ -53,7 +52,7 @@ func TestNewSpecDividesRankAmongExperts(t *testing.T) {
 func TestExpertAdapterRoundTrip(t *testing.T) {
 	irregular := NewSpec(mixture(), 4, 8, model.LinearNames())
 	irregular.Modules = irregular.Modules[:len(irregular.Modules)-1] // the last block's gate_up_proj is now the outer wrapper
-	for _, spec := range []*lora.Spec{NewSpec(mixture(), 6, 32, nil), NewSpec(mixture(), 1, 1, []string{"experts.down_proj"}), irregular} {
+	for _, spec := range []*model.AdapterSpec{NewSpec(mixture(), 6, 32, nil), NewSpec(mixture(), 1, 1, []string{"experts.down_proj"}), irregular} {
 		a, err := writeExpertAdapter(t, spec).Open(model.Source{Config: mixture()})
 		must(t, err)
 		tensors, err := a.Load()
@@ -84,12 +83,12 @@ func TestPerExpertAdapterMergesLikeItsPairs(t *testing.T) {
 	zeros := func(_ string, _ int, dst []float32) { clear(dst) }
 	for _, share := range []float64{1, 0.5, 0.1} {
 		const router = "model.layers.1.mlp.gate"
-		spec, names := &lora.Spec{Modules: []lora.Module{{Name: router, In: 12, Out: 5, Rank: 1, Scale: 1}}}, []string{router}
+		spec, names := &model.AdapterSpec{Modules: []model.AdapterModule{{Name: router, In: 12, Out: 5, Rank: 1, Scale: 1}}}, []string{router}
 		ranks, alphas := map[string]int{}, map[string]float64{}
 		for _, p := range cfg.Params() {
 			for _, part := range (layout.Layout{}).Tensors(p) {
 				if layout.IsSeparateExpert(part.Name) && random.Float64() < share {
-					m := lora.Module{
+					m := model.AdapterModule{
 						Name:  strings.TrimSuffix(part.Name, ".weight"),
 						In:    part.Shape[1],
 						Out:   part.Shape[0],
@@ -129,7 +128,7 @@ func TestPerExpertAdapterMergesLikeItsPairs(t *testing.T) {
 
 // Released checkpoints of a continued adapter hold its digest.
 func TestDigestKeepsItsReleasedForm(t *testing.T) {
-	spec := &lora.Spec{Modules: NewSpec(shape, 2, 5, []string{"q_proj"}).Modules, EmbedRows: []int32{3}}
+	spec := &model.AdapterSpec{Modules: NewSpec(shape, 2, 5, []string{"q_proj"}).Modules, EmbedRows: []int32{3}}
 	dir := writeAdapter(t, filepath.Join(t.TempDir(), "adapter"), spec, Base{Name: "base"})
 	weights, err := os.ReadFile(filepath.Join(dir, hfcache.AdapterWeightsFile))
 	must(t, err)

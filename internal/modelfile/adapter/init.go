@@ -5,12 +5,12 @@ import (
 	"math"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/lora"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 // Initialize returns new matrices for spec's modules, with PEFT's distributions: A is uniform
 // in ±1/√In, and B is zero. Each value is a function of seed, name and index.
-func Initialize(spec *lora.Spec, seed uint64) Tensors {
+func Initialize(spec *model.AdapterSpec, seed uint64) Tensors {
 	tensors := Tensors{}
 	for _, m := range spec.Modules {
 		h := fnv.New64a()

@@ -6,7 +6,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/kernel/nf4"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -43,8 +42,8 @@ func (x Export) Merged(base ReadFunc, afterRead func() error) checkpoint.Export 
 // Merge returns the weights of base with an adapter added in float32: W + Scale·BA, and the
 // trained token rows in place of the base's. With spec.NF4, W is the dequantized matrix,
 // which is what the adapter was trained on. It reads only the ranges that it is asked for.
-func Merge(base ReadFunc, cfg model.Config, spec *lora.Spec, tensors Tensors) ReadFunc {
-	modules, quantized := map[string]lora.Module{}, map[string]int{}
+func Merge(base ReadFunc, cfg model.Config, spec *model.AdapterSpec, tensors Tensors) ReadFunc {
+	modules, quantized := map[string]model.AdapterModule{}, map[string]int{}
 	for _, m := range spec.Modules {
 		modules[m.Weight()] = m
 	}
@@ -63,16 +62,16 @@ func Merge(base ReadFunc, cfg model.Config, spec *lora.Spec, tensors Tensors) Re
 		case adapted:
 			floats.InPieces(len(dst), func(begin, end int) { addUpdate(dst[begin:end], first+begin, m, tensors[m.A()], tensors[m.B()]) })
 		case param == model.EmbedName:
-			replaceRows(dst, first, spec.EmbedRows, tensors[lora.EmbedRowsName])
+			replaceRows(dst, first, spec.EmbedRows, tensors[model.EmbedRowsName])
 		case param == cfg.HeadName():
-			replaceRows(dst, first, spec.HeadRows, tensors[lora.HeadRowsName])
+			replaceRows(dst, first, spec.HeadRows, tensors[model.HeadRowsName])
 		}
 	}
 }
 
 // BaseRows returns the base's values of an adapter's token rows. With them, and with zeros in all other
 // tensors, the adapter is off.
-func BaseRows(base ReadFunc, cfg model.Config, spec *lora.Spec) Tensors {
+func BaseRows(base ReadFunc, cfg model.Config, spec *model.AdapterSpec) Tensors {
 	read := func(table string, ids []int32) []float32 {
 		rows := make([]float32, len(ids)*cfg.Hidden)
 		for i, id := range ids {
@@ -80,7 +79,7 @@ func BaseRows(base ReadFunc, cfg model.Config, spec *lora.Spec) Tensors {
 		}
 		return rows
 	}
-	return Tensors{lora.EmbedRowsName: read(model.EmbedName, spec.EmbedRows), lora.HeadRowsName: read(cfg.HeadName(), spec.HeadRows)}
+	return Tensors{model.EmbedRowsName: read(model.EmbedName, spec.EmbedRows), model.HeadRowsName: read(cfg.HeadName(), spec.HeadRows)}
 }
 
 // readDequantized reads a range of a matrix with size elements. Each value depends on its whole block.
@@ -100,7 +99,7 @@ func readDequantized(base ReadFunc, param string, size, first int, dst []float32
 
 // addUpdate adds Scale·BA to dst, the elements of a module's matrix from first on. The
 // matrices of experts follow each other.
-func addUpdate(dst []float32, first int, m lora.Module, a, b []float32) {
+func addUpdate(dst []float32, first int, m model.AdapterModule, a, b []float32) {
 	var sums [1024]float32
 	for len(dst) > 0 {
 		row, column := first/m.In, first%m.In

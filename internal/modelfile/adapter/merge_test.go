@@ -3,14 +3,14 @@ package adapter
 import (
 	"testing"
 
-	"github.com/gofsdp/gofsdp/internal/lora"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 // Merged weights keep their bits from release to release.
 func TestAddUpdateSumsInRankOrder(t *testing.T) {
 	for rank := 1; rank <= 9; rank++ {
-		m := lora.Module{Name: "m", In: 2100, Out: 3, Rank: rank, Scale: 2}
-		tensors := randomTensors(&lora.Spec{Modules: []lora.Module{m}})
+		m := model.AdapterModule{Name: "m", In: 2100, Out: 3, Rank: rank, Scale: 2}
+		tensors := randomTensors(&model.AdapterSpec{Modules: []model.AdapterModule{m}})
 		a := tensors[m.A()]
 		b := tensors[m.B()]
 		got := make([]float32, m.In*m.Out)

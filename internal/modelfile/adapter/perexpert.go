@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/layout"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -15,13 +14,13 @@ import (
 
 // expertPair is the adapter on one projection of one expert.
 type expertPair struct {
-	lora.Module
+	model.AdapterModule
 	expert              int
 	firstRank, firstOut int // its place in that expert's stacked matrices
 }
 
 // expertPairs returns the adapters that the configuration puts on the experts of a stacked module.
-func (c *peftConfig) expertPairs(m lora.Module, file contents) (pairs []expertPair) {
+func (c *peftConfig) expertPairs(m model.AdapterModule, file contents) (pairs []expertPair) {
 	if m.Experts == 0 || !file.perExpert {
 		return nil
 	}
@@ -31,7 +30,7 @@ func (c *peftConfig) expertPairs(m lora.Module, file contents) (pairs []expertPa
 		if i%each == 0 {
 			rank = 0
 		}
-		p := lora.Module{Name: strings.TrimSuffix(part.Name, ".weight"), In: m.In, Out: m.Out / each}
+		p := model.AdapterModule{Name: strings.TrimSuffix(part.Name, ".weight"), In: m.In, Out: m.Out / each}
 		name, stored := layout.Rename(p.Name, file.nested), file.has(p.A()) || file.has(p.B())
 		if c.selects(name, m.Layer(), stored) || stored && c.parameters.matches(peftKey(m, file.nested)) {
 			p.Rank, p.Scale = c.hyperparameters(name)
@@ -43,7 +42,7 @@ func (c *peftConfig) expertPairs(m lora.Module, file contents) (pairs []expertPa
 }
 
 // stackedModule gives m the rank that holds all pairs, and the first of their scales that is not zero.
-func stackedModule(m lora.Module, pairs []expertPair) (lora.Module, error) {
+func stackedModule(m model.AdapterModule, pairs []expertPair) (model.AdapterModule, error) {
 	for _, p := range pairs {
 		if p.Rank < 1 || p.Rank > maxRank {
 			return m, rankError(p.Name, p.Rank)
@@ -54,7 +53,7 @@ func stackedModule(m lora.Module, pairs []expertPair) (lora.Module, error) {
 }
 
 // stackExperts replaces the per-expert A and B matrices in values with one stacked A and B for m.
-func stackExperts(values Tensors, m lora.Module, pairs []expertPair) {
+func stackExperts(values Tensors, m model.AdapterModule, pairs []expertPair) {
 	a, b := make([]float32, m.Experts*m.Rank*m.In), make([]float32, m.Experts*m.Out*m.Rank)
 	for _, p := range pairs {
 		copy(a[(p.expert*m.Rank+p.firstRank)*m.In:], values[p.A()])

@@ -16,7 +16,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/layout"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -31,7 +30,7 @@ func storedName(tensor string, nested bool) string {
 	return tensorPrefix + layout.Rename(tensor, nested)
 }
 
-// Tensors are the values of an adapter, by the names of lora.Spec.Tensors.
+// Tensors are the values of an adapter, by the names of model.AdapterSpec.Tensors.
 type Tensors map[string][]float32
 
 // Folder is a directory with an adapter's configuration: an adapter, or a checkpoint of one.
@@ -111,11 +110,11 @@ func (f *Folder) Alpha() float64 { return f.config.alpha }
 func (f *Folder) Dropout() float64 { return f.config.dropout }
 
 // Spec returns the adapters that the configuration alone describes for a model.
-func (f *Folder) Spec(cfg model.Config) (*lora.Spec, error) {
+func (f *Folder) Spec(cfg model.Config) (*model.AdapterSpec, error) {
 	return f.spec(cfg, contents{has: func(string) bool { return true }})
 }
 
-func (f *Folder) spec(cfg model.Config, file contents) (*lora.Spec, error) {
+func (f *Folder) spec(cfg model.Config, file contents) (*model.AdapterSpec, error) {
 	spec, errs := f.config.spec(cfg, file)
 	for i, err := range errs {
 		errs[i] = fmt.Errorf("%s: %w", filepath.Join(f.Dir, hfcache.AdapterConfigFile), err)
@@ -130,7 +129,7 @@ func (f *Folder) spec(cfg model.Config, file contents) (*lora.Spec, error) {
 // Adapter is an adapter whose tensors match its configuration and its base's architecture.
 type Adapter struct {
 	*Folder
-	Spec *lora.Spec
+	Spec *model.AdapterSpec
 	// Config is the adapted model. Its vocabulary and its tying may differ from the base's.
 	Config model.Config
 
@@ -278,8 +277,8 @@ func (a *Adapter) checkTensors(file *safetensors.File) error {
 // some releases of PEFT save them.
 func (a *Adapter) isTiedCopy(file *safetensors.File, name string) bool {
 	head, _ := file.Tensor(name)
-	embed, ok := file.Tensor(storedName(lora.EmbedRowsName, a.nested))
-	return name == tensorPrefix+lora.HeadRowsName && ok && slices.Equal(head.Data, embed.Data)
+	embed, ok := file.Tensor(storedName(model.EmbedRowsName, a.nested))
+	return name == tensorPrefix+model.HeadRowsName && ok && slices.Equal(head.Data, embed.Data)
 }
 
 // Digest identifies the adapter's modules and tensors.

@@ -10,7 +10,6 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/layout"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -19,22 +18,22 @@ import (
 
 const headName = headModule + ".weight"
 
-// baseChanges is what adapters do to the base besides lora.Spec: they replace
+// baseChanges is what adapters do to the base besides model.AdapterSpec: they replace
 // whole parameters, and adapt the embedding or the head. Overlay applies both as weights are read.
 type baseChanges struct {
-	saved   map[string]string // the stored tensor that replaces a parameter
-	updates []lora.Module     // on the embedding and the head, both as [vocabulary, hidden] matrices
-	unused  []string          // stored tables that saved ones supersede
-	tower   []model.Param     // the vision encoder's parameters in saved
+	saved   map[string]string     // the stored tensor that replaces a parameter
+	updates []model.AdapterModule // on the embedding and the head, both as [vocabulary, hidden] matrices
+	unused  []string              // stored tables that saved ones supersede
+	tower   []model.Param         // the vision encoder's parameters in saved
 }
 
 // updateTensors returns the right and left factors of an update. Those of the embedding are transposed.
-func updateTensors(m lora.Module) (right, left lora.Tensor) {
+func updateTensors(m model.AdapterModule) (right, left model.AdapterTensor) {
 	if m.Name == embedModule {
-		return lora.Tensor{Name: m.Name + ".lora_embedding_B", Rows: m.In, Cols: m.Rank},
-			lora.Tensor{Name: m.Name + ".lora_embedding_A", Rows: m.Rank, Cols: m.Out}
+		return model.AdapterTensor{Name: m.Name + ".lora_embedding_B", Rows: m.In, Cols: m.Rank},
+			model.AdapterTensor{Name: m.Name + ".lora_embedding_A", Rows: m.Rank, Cols: m.Out}
 	}
-	return lora.Tensor{Name: m.A(), Rows: m.Rank, Cols: m.In}, lora.Tensor{Name: m.B(), Rows: m.Out, Cols: m.Rank}
+	return model.AdapterTensor{Name: m.A(), Rows: m.Rank, Cols: m.In}, model.AdapterTensor{Name: m.B(), Rows: m.Out, Cols: m.Rank}
 }
 
 // readBaseChanges finds the changes in the adapter's file. It sets the vocabulary of a.Config
@@ -83,7 +82,7 @@ func (a *Adapter) readBaseChanges(file *safetensors.File) error {
 		}
 	}
 	for _, module := range tables {
-		m, name := lora.Module{Name: module, In: cfg.Hidden, Out: cfg.Vocab}, layout.Rename(module, a.nested)
+		m, name := model.AdapterModule{Name: module, In: cfg.Hidden, Out: cfg.Vocab}, layout.Rename(module, a.nested)
 		if right, left := updateTensors(m); len(find(right.Name, left.Name)) > 0 || a.config.selects(name, -1, false) {
 			if m.Rank, m.Scale = a.config.hyperparameters(name); m.Rank < 1 || m.Rank > maxRank {
 				return rankError(name, m.Rank)
@@ -125,7 +124,7 @@ func (a *Adapter) tensors() []fileTensor {
 			stored.Modules = append(stored.Modules, m)
 		}
 		for _, p := range a.pairs[m.Name] {
-			stored.Modules = append(stored.Modules, p.Module)
+			stored.Modules = append(stored.Modules, p.AdapterModule)
 		}
 	}
 	list := fileTensors(&stored, a.Config.Hidden, a.nested)
@@ -170,7 +169,7 @@ func (a *Adapter) Overlay(base ReadFunc, tensors Tensors) (_ ReadFunc, done func
 	}
 	base = Reshape(base, a.base, a.Config)
 	type update struct {
-		lora.Module
+		model.AdapterModule
 		right, left []float32
 	}
 	updates := map[string]update{}
@@ -191,7 +190,7 @@ func (a *Adapter) Overlay(base ReadFunc, tensors Tensors) (_ ReadFunc, done func
 			base(param, first, dst)
 		}
 		if u, ok := updates[param]; ok {
-			floats.InPieces(len(dst), func(begin, end int) { addUpdate(dst[begin:end], first+begin, u.Module, u.right, u.left) })
+			floats.InPieces(len(dst), func(begin, end int) { addUpdate(dst[begin:end], first+begin, u.AdapterModule, u.right, u.left) })
 		}
 	}, func() { file.Close() }, nil
 }

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/layout"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -22,15 +21,15 @@ const (
 
 // projection is a module of a model that can have an adapter.
 type projection struct {
-	lora.Module // without rank and scale
-	layer       int
-	linear      model.Linear
+	model.AdapterModule // without rank and scale
+	layer               int
+	linear              model.Linear
 }
 
 func projections(cfg model.Config) (list []projection) {
 	for layer := range cfg.Layers {
 		for _, l := range cfg.Linears(layer) {
-			m := lora.Module{Name: l.Name, In: l.In, Out: l.Out, Experts: l.Experts, ChoosesExperts: l.Role == model.RoleRouter}
+			m := model.AdapterModule{Name: l.Name, In: l.In, Out: l.Out, Experts: l.Experts, ChoosesExperts: l.Role == model.RoleRouter}
 			list = append(list, projection{m, layer, l})
 		}
 	}
@@ -42,28 +41,28 @@ func leaf(name string) string { return name[strings.LastIndexByte(name, '.')+1:]
 // NewSpec describes new adapters on the linears with the given short names, in every block that
 // has them. No targets, like AllLinear, means all linears but the routers. A token's experts share
 // the rank, so each gets a part of it, with the same scale.
-func NewSpec(cfg model.Config, rank int, alpha float64, targets []string) *lora.Spec {
-	spec, all := &lora.Spec{}, len(targets) == 0 || slices.Contains(targets, AllLinear)
+func NewSpec(cfg model.Config, rank int, alpha float64, targets []string) *model.AdapterSpec {
+	spec, all := &model.AdapterSpec{}, len(targets) == 0 || slices.Contains(targets, AllLinear)
 	for _, p := range projections(cfg) {
 		if all && !p.linear.Router || slices.Contains(targets, p.ShortName()) {
 			p.Rank, p.Scale = max(rank/max(p.linear.Chosen, 1), 1), alpha/float64(rank)
-			spec.Modules = append(spec.Modules, p.Module)
+			spec.Modules = append(spec.Modules, p.AdapterModule)
 		}
 	}
 	return spec
 }
 
 // WithRole returns the adapters of spec that are on linears with the given role.
-func WithRole(spec *lora.Spec, cfg model.Config, role model.Role) *lora.Spec {
+func WithRole(spec *model.AdapterSpec, cfg model.Config, role model.Role) *model.AdapterSpec {
 	roles := map[string]model.Role{}
 	for _, p := range projections(cfg) {
 		roles[p.Name] = p.linear.Role
 	}
-	return &lora.Spec{Modules: slices.DeleteFunc(slices.Clone(spec.Modules), func(m lora.Module) bool { return roles[m.Name] != role })}
+	return &model.AdapterSpec{Modules: slices.DeleteFunc(slices.Clone(spec.Modules), func(m model.AdapterModule) bool { return roles[m.Name] != role })}
 }
 
 // TrainableParams counts the parameters of spec or, if that is nil, of the whole model.
-func TrainableParams(spec *lora.Spec, cfg model.Config) (n int64) {
+func TrainableParams(spec *model.AdapterSpec, cfg model.Config) (n int64) {
 	if spec == nil {
 		return cfg.NumParams()
 	}
@@ -85,17 +84,17 @@ type contents struct {
 	has       func(tensor string) bool // by its name in a text-only model
 	nested    bool                     // the model was multimodal
 	perExpert bool                     // each expert had its own modules
-	tower     []lora.Module            // the adapters on the vision encoder
+	tower     []model.AdapterModule    // the adapters on the vision encoder
 }
 
 // spec returns the adapters that PEFT would add to a model. Each error begins with a field.
-func (c *peftConfig) spec(cfg model.Config, file contents) (*lora.Spec, []error) {
+func (c *peftConfig) spec(cfg model.Config, file contents) (*model.AdapterSpec, []error) {
 	var errs []error
-	spec, nested := &lora.Spec{}, file.nested
+	spec, nested := &model.AdapterSpec{}, file.nested
 	trainsBiases := c.bias == "all" && cfg.QKVBias
 	for _, p := range projections(cfg) {
-		if pairs := c.expertPairs(p.Module, file); len(pairs) > 0 {
-			m, err := stackedModule(p.Module, pairs)
+		if pairs := c.expertPairs(p.AdapterModule, file); len(pairs) > 0 {
+			m, err := stackedModule(p.AdapterModule, pairs)
 			if err != nil {
 				return nil, []error{err}
 			}
@@ -103,7 +102,7 @@ func (c *peftConfig) spec(cfg model.Config, file contents) (*lora.Spec, []error)
 			continue
 		}
 		name, stored := layout.Rename(p.Name, nested), file.has(p.A()) || file.has(p.B())
-		isModule := !isParameter(p.Module) || p.linear.Router && stored // a router is one under transformers 4
+		isModule := !isParameter(p.AdapterModule) || p.linear.Router && stored // a router is one under transformers 4
 		if weight := layout.Rename(p.Weight(), nested); c.parameters.matches(weight) {
 			name = weight
 		} else if !isModule || !c.selects(name, p.layer, stored) {
@@ -113,7 +112,7 @@ func (c *peftConfig) spec(cfg model.Config, file contents) (*lora.Spec, []error)
 		if p.Rank, p.Scale = c.hyperparameters(name); p.Rank < 1 || p.Rank > maxRank {
 			return nil, []error{rankError(name, p.Rank)}
 		}
-		spec.Modules = append(spec.Modules, p.Module)
+		spec.Modules = append(spec.Modules, p.AdapterModule)
 	}
 	spec.Modules = append(spec.Modules, file.tower...)
 	if trainsBiases {
@@ -128,7 +127,7 @@ func (c *peftConfig) spec(cfg model.Config, file contents) (*lora.Spec, []error)
 	return spec, errs
 }
 
-func (c *peftConfig) setTokenRows(spec *lora.Spec, cfg model.Config) error {
+func (c *peftConfig) setTokenRows(spec *model.AdapterSpec, cfg model.Config) error {
 	spec.EmbedRows = c.tokens
 	for _, layer := range slices.Sorted(maps.Keys(c.tokensByLayer)) {
 		switch ids := c.tokensByLayer[layer]; {

@@ -8,23 +8,24 @@ import (
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/layout"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/internal/vision"
 	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/model/vision"
 )
 
 // AdaptsTower reports whether spec has a module in the vision encoder.
-func AdaptsTower(spec *lora.Spec) bool { return slices.ContainsFunc(spec.Modules, lora.Module.InTower) }
+func AdaptsTower(spec *model.AdapterSpec) bool {
+	return slices.ContainsFunc(spec.Modules, model.AdapterModule.InTower)
+}
 
 // WithTower returns a result of NewSpec with new adapters on all linears of the vision encoder v.
 // hidden is the decoder's width.
-func WithTower(spec *lora.Spec, v model.Vision, hidden, rank int, alpha float64) *lora.Spec {
+func WithTower(spec *model.AdapterSpec, v model.Vision, hidden, rank int, alpha float64) *model.AdapterSpec {
 	with := *spec
 	with.Modules = slices.Clone(spec.Modules)
 	for _, l := range vision.Linears(v, hidden) {
-		with.Modules = append(with.Modules, lora.Module{Name: l.Name, In: l.In, Out: l.Out, Rank: rank, Scale: alpha / float64(rank)})
+		with.Modules = append(with.Modules, model.AdapterModule{Name: l.Name, In: l.In, Out: l.Out, Rank: rank, Scale: alpha / float64(rank)})
 	}
 	return &with
 }
@@ -55,7 +56,7 @@ func ReadWithKnownTower(weights *checkpoint.Weights, src model.Source, v model.V
 
 // towerModules returns the adapters that the configuration selects in the vision encoder of base.
 // peftName returns a module's name in the model that PEFT saw, or "" if the adapter has no tensors for it.
-func (f *Folder) towerModules(base model.Source, peftName func(module string) string) (modules []lora.Module, _ error) {
+func (f *Folder) towerModules(base model.Source, peftName func(module string) string) (modules []model.AdapterModule, _ error) {
 	v, err := base.Vision()
 	if err != nil {
 		return nil, fmt.Errorf("the adapter %s changes a vision encoder, and its base does not match: %w", f.Dir, err)
@@ -65,7 +66,7 @@ func (f *Folder) towerModules(base model.Source, peftName func(module string) st
 		if name == "" || !f.config.targets.allLinear && !f.config.selects(name, towerLayer(l.Name), true) {
 			continue
 		}
-		m := lora.Module{Name: l.Name, In: l.In, Out: l.Out}
+		m := model.AdapterModule{Name: l.Name, In: l.In, Out: l.Out}
 		if m.Rank, m.Scale = f.config.hyperparameters(name); m.Rank < 1 || m.Rank > maxRank {
 			return nil, fmt.Errorf("%s: %w", filepath.Join(f.Dir, hfcache.AdapterConfigFile), rankError(name, m.Rank))
 		}
@@ -76,14 +77,14 @@ func (f *Folder) towerModules(base model.Source, peftName func(module string) st
 
 // towerLayer returns the index of a module's block in the vision encoder, or -1 for a merger.
 func towerLayer(module string) (layer int) {
-	if _, err := fmt.Sscanf(module, lora.TowerPrefix+"blocks.%d.", &layer); err != nil {
+	if _, err := fmt.Sscanf(module, model.TowerPrefix+"blocks.%d.", &layer); err != nil {
 		return -1
 	}
 	return layer
 }
 
 // SpecWithTower is Spec for an adapter that also has modules in the vision encoder of base.
-func (f *Folder) SpecWithTower(base model.Source) (*lora.Spec, error) {
+func (f *Folder) SpecWithTower(base model.Source) (*model.AdapterSpec, error) {
 	tower, err := f.towerModules(base, func(module string) string { return module })
 	if err != nil {
 		return nil, err
@@ -93,7 +94,7 @@ func (f *Folder) SpecWithTower(base model.Source) (*lora.Spec, error) {
 
 // readTower returns the file's adapters on the vision encoder, and sets a.towerNames. It returns none if
 // they have no effect: PEFT's all-linear adds them, and training on text leaves every B at zero.
-func (a *Adapter) readTower(file *safetensors.File, base model.Source) ([]lora.Module, error) {
+func (a *Adapter) readTower(file *safetensors.File, base model.Source) ([]model.AdapterModule, error) {
 	a.towerNames = map[string]string{}
 	trained := false
 	for _, name := range file.Names() {
@@ -107,14 +108,14 @@ func (a *Adapter) readTower(file *safetensors.File, base model.Source) ([]lora.M
 		return nil, nil
 	}
 	return a.towerModules(base, func(module string) string {
-		stored, _, _ := strings.Cut(a.towerNames[lora.Module{Name: module}.B()], ".lora_")
+		stored, _, _ := strings.Cut(a.towerNames[model.AdapterModule{Name: module}.B()], ".lora_")
 		return strings.TrimPrefix(stored, tensorPrefix)
 	})
 }
 
 // checkOutsideDecoder rejects tensors of a vision encoder or an mtp layer, unless they belong to the
 // modules in tower, are saved parameters, or have no effect.
-func (a *Adapter) checkOutsideDecoder(file *safetensors.File, tower []lora.Module) error {
+func (a *Adapter) checkOutsideDecoder(file *safetensors.File, tower []model.AdapterModule) error {
 	supported := map[string]bool{}
 	for _, p := range a.changes.tower {
 		supported[p.Name] = true

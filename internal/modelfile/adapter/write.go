@@ -14,7 +14,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
 	"github.com/gofsdp/gofsdp/internal/layout"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -23,7 +22,7 @@ import (
 
 // Export is an adapter to write.
 type Export struct {
-	Spec    *lora.Spec
+	Spec    *model.AdapterSpec
 	Base    Base
 	Tensors Tensors
 	Dropout float64 // of its training
@@ -96,7 +95,7 @@ func (x Export) writeTensors(w io.Writer) error {
 func (x Export) ConfigFiles() map[string][]byte {
 	spec, base, saved := x.Spec, x.Base, x.Saved
 	cfg, nested := x.Model.Config, x.Model.Layout.Multimodal
-	rank, rankPattern := overrides(spec, nested, func(m lora.Module) float64 { return float64(m.Rank) })
+	rank, rankPattern := overrides(spec, nested, func(m model.AdapterModule) float64 { return float64(m.Rank) })
 	alpha, alphaPattern := overrides(spec, nested, Alpha)
 	changesTower := AdaptsTower(spec) || slices.ContainsFunc(saved, func(p model.Param) bool { return layout.IsVision(p.Name) })
 	modules, parameters := targets(spec, cfg, nested, changesTower)
@@ -141,13 +140,13 @@ func (x Export) ConfigFiles() map[string][]byte {
 
 // Alpha returns the lora_alpha that gives a module's scale without rsLoRA. It has at most
 // 15 digits, so that an alpha which was divided by the rank comes back unchanged.
-func Alpha(m lora.Module) float64 {
+func Alpha(m model.AdapterModule) float64 {
 	alpha, _ := strconv.ParseFloat(strconv.FormatFloat(m.Scale*float64(m.Rank), 'g', 15, 64), 64)
 	return alpha
 }
 
 // overrides returns the most frequent value among the modules, and the others by module name.
-func overrides(spec *lora.Spec, nested bool, value func(lora.Module) float64) (common float64, others map[string]float64) {
+func overrides(spec *model.AdapterSpec, nested bool, value func(model.AdapterModule) float64) (common float64, others map[string]float64) {
 	counts, others := map[float64]int{}, map[string]float64{}
 	for _, m := range spec.Modules {
 		v := value(m)
@@ -164,15 +163,15 @@ func overrides(spec *lora.Spec, nested bool, value func(lora.Module) float64) (c
 }
 
 // ProjectionsOf returns the short names of the decoder's linears that have an adapter in any layer.
-func ProjectionsOf(spec *lora.Spec) []string {
+func ProjectionsOf(spec *model.AdapterSpec) []string {
 	return slices.DeleteFunc(model.LinearNames(), func(name string) bool {
-		return !slices.ContainsFunc(spec.Modules, func(m lora.Module) bool { return !m.InTower() && m.ShortName() == name })
+		return !slices.ContainsFunc(spec.Modules, func(m model.AdapterModule) bool { return !m.InTower() && m.ShortName() == name })
 	})
 }
 
 // targets returns target_modules and target_parameters. They name the adapted projections or, if
 // some layers lack an adapter on one or the vision encoder changes, every adapted module.
-func targets(spec *lora.Spec, cfg model.Config, nested, changesTower bool) (modules, parameters []string) {
+func targets(spec *model.AdapterSpec, cfg model.Config, nested, changesTower bool) (modules, parameters []string) {
 	short := ProjectionsOf(spec)
 	everyLayer := !changesTower && len(spec.Modules) == len(NewSpec(cfg, 1, 1, short).Modules)
 	for _, m := range spec.Modules {

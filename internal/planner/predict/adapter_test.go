@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -18,12 +17,12 @@ func adapterSearch(t *testing.T, modelName string, tokens int, nf4 bool) Search 
 	return s
 }
 
-func adapterFor(shape model.Config, nf4 bool) *lora.Spec {
-	spec := &lora.Spec{NF4: nf4}
+func adapterFor(shape model.Config, nf4 bool) *model.AdapterSpec {
+	spec := &model.AdapterSpec{NF4: nf4}
 	for layer := range shape.Layers {
 		for _, s := range shape.Sublayers(layer) {
 			for _, l := range s.Linears {
-				spec.Modules = append(spec.Modules, lora.Module{Name: l.Name, Out: l.Out, In: l.In, Rank: 16, Scale: 2})
+				spec.Modules = append(spec.Modules, model.AdapterModule{Name: l.Name, Out: l.Out, In: l.In, Rank: 16, Scale: 2})
 			}
 		}
 	}

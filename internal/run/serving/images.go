@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/boxes"
-	"github.com/gofsdp/gofsdp/internal/visionfamily"
+	"github.com/gofsdp/gofsdp/model/visionfamily"
 )
 
 func (m Model) modelType() string { return strings.TrimSuffix(m.Family, "_text") }

@@ -5,9 +5,9 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/safetensors"
-	"github.com/gofsdp/gofsdp/internal/vision"
-	"github.com/gofsdp/gofsdp/internal/visionfamily"
 	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/model/vision"
+	"github.com/gofsdp/gofsdp/model/visionfamily"
 )
 
 // flatModels has the families with model.Packaging.Flat. Qwen2.5-VL's first block has windows of 2 × 2 tokens.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/packed"
-	"github.com/gofsdp/gofsdp/internal/vision"
+	"github.com/gofsdp/gofsdp/model/vision"
 )
 
 // Grid is the sequences that a plan has memory for in one step.

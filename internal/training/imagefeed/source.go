@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
-	"github.com/gofsdp/gofsdp/internal/vision"
+	"github.com/gofsdp/gofsdp/model/vision"
 )
 
 // cpuAhead replaces imageid.Ahead on CPUs, whose passes are slow and need the cores.

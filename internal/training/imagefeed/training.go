@@ -7,7 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
-	"github.com/gofsdp/gofsdp/internal/vision"
+	"github.com/gofsdp/gofsdp/model/vision"
 )
 
 // ErrNoTrainingImages rejects train.vision.train for data without images.

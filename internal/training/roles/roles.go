@@ -8,10 +8,9 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
-	"github.com/gofsdp/gofsdp/internal/vision"
 	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/model/vision"
 )
 
 // role is what training does to a parameter.
@@ -85,7 +84,7 @@ func (s Selection) dropAdapters(o *fsdp.Options) {
 		return
 	}
 	o.Adapter = new(*o.Adapter)
-	o.Adapter.Modules = slices.DeleteFunc(slices.Clone(o.Adapter.Modules), func(m lora.Module) bool {
+	o.Adapter.Modules = slices.DeleteFunc(slices.Clone(o.Adapter.Modules), func(m model.AdapterModule) bool {
 		return s.roleOf(m.Weight(), false) != adapted
 	})
 }

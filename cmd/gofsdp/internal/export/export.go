@@ -24,8 +24,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
-	"github.com/gofsdp/gofsdp/internal/vision"
 	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/model/vision"
 )
 
 // Options say what Write writes.

@@ -1,15 +1,13 @@
-// Package lora describes which low-rank adapters a model has. It is the part that the
-// plan and the adapter's files share, and knows neither.
-package lora
+package model
 
 import (
 	"strconv"
 	"strings"
 )
 
-// Spec describes the trainable tensors of a model whose own weights are frozen.
-type Spec struct {
-	Modules []Module // in the order of the model's parameters; the vision encoder's come last
+// AdapterSpec describes the trainable tensors of a model whose own weights are frozen.
+type AdapterSpec struct {
+	Modules []AdapterModule // in the order of the model's parameters; the vision encoder's come last
 
 	// EmbedRows and HeadRows are the tokens whose rows of the embedding and of the LM
 	// head are trained. The trained rows replace the base's. A tied head shares
@@ -22,8 +20,8 @@ type Spec struct {
 	BF16Scales bool
 }
 
-// Module is a projection with an adapter: y = xWᵀ + Scale·xAᵀBᵀ.
-type Module struct {
+// AdapterModule is a projection with an adapter: y = xWᵀ + Scale·xAᵀBᵀ.
+type AdapterModule struct {
 	Name    string // such as model.layers.0.self_attn.q_proj
 	In, Out int
 	Rank    int
@@ -34,16 +32,16 @@ type Module struct {
 }
 
 // Weight returns the name of the parameter W.
-func (m Module) Weight() string {
+func (m AdapterModule) Weight() string {
 	if m.Experts > 0 {
 		return m.Name
 	}
 	return m.Name + ".weight"
 }
 
-// ShortName returns a module's name in a list of targets, such as q_proj or experts.down_proj.
+// ShortModuleName returns a module's name in a list of targets, such as q_proj or experts.down_proj.
 // Routed experts keep their parent's name, which distinguishes them from a shared expert.
-func ShortName(module string, routedExperts bool) string {
+func ShortModuleName(module string, routedExperts bool) string {
 	dot := strings.LastIndexByte(module, '.')
 	if routedExperts && dot >= 0 {
 		dot = strings.LastIndexByte(module[:dot], '.')
@@ -52,26 +50,26 @@ func ShortName(module string, routedExperts bool) string {
 }
 
 // ShortName returns the module's name in a list of targets.
-func (m Module) ShortName() string { return ShortName(m.Name, m.Experts > 0) }
+func (m AdapterModule) ShortName() string { return ShortModuleName(m.Name, m.Experts > 0) }
 
 // TowerPrefix begins the names of the vision encoder's modules.
 const TowerPrefix = "model.visual."
 
 // InTower reports whether the module belongs to the vision encoder.
-func (m Module) InTower() bool { return strings.HasPrefix(m.Name, TowerPrefix) }
+func (m AdapterModule) InTower() bool { return strings.HasPrefix(m.Name, TowerPrefix) }
 
 // Layer returns the index of the module's block in the decoder, or 0 if it is InTower.
-func (m Module) Layer() int {
+func (m AdapterModule) Layer() int {
 	index, _, _ := strings.Cut(strings.TrimPrefix(m.Name, "model.layers."), ".")
 	layer, _ := strconv.Atoi(index) // plans check the name against the model
 	return layer
 }
 
 // A returns the name of the [Rank,In] matrix, or of one per expert.
-func (m Module) A() string { return m.Name + ".lora_A.weight" }
+func (m AdapterModule) A() string { return m.Name + ".lora_A.weight" }
 
 // B returns the name of the [Out,Rank] matrix, or of one per expert.
-func (m Module) B() string { return m.Name + ".lora_B.weight" }
+func (m AdapterModule) B() string { return m.Name + ".lora_B.weight" }
 
 // The names of the trained token rows, [len(EmbedRows),Hidden] and [len(HeadRows),Hidden].
 const (
@@ -79,28 +77,28 @@ const (
 	HeadRowsName  = "lm_head.token_adapter.trainable_tokens_delta"
 )
 
-// Tensor is a trainable matrix. Its name is PEFT's, without the prefix "base_model.model.".
-type Tensor struct {
+// AdapterTensor is a trainable matrix. Its name is PEFT's, without the prefix "base_model.model.".
+type AdapterTensor struct {
 	Name       string
 	Rows, Cols int
 }
 
 // Len returns the number of elements.
-func (t Tensor) Len() int { return t.Rows * t.Cols }
+func (t AdapterTensor) Len() int { return t.Rows * t.Cols }
 
 // Tensors lists the trainable matrices of a model with the given hidden size: each module's A and B,
 // and then the token rows.
-func (s *Spec) Tensors(hidden int) []Tensor {
-	var list []Tensor
+func (s *AdapterSpec) Tensors(hidden int) []AdapterTensor {
+	var list []AdapterTensor
 	for _, m := range s.Modules {
 		n := max(m.Experts, 1)
-		list = append(list, Tensor{m.A(), n * m.Rank, m.In}, Tensor{m.B(), n * m.Out, m.Rank})
+		list = append(list, AdapterTensor{m.A(), n * m.Rank, m.In}, AdapterTensor{m.B(), n * m.Out, m.Rank})
 	}
 	if n := len(s.EmbedRows); n > 0 {
-		list = append(list, Tensor{EmbedRowsName, n, hidden})
+		list = append(list, AdapterTensor{EmbedRowsName, n, hidden})
 	}
 	if n := len(s.HeadRows); n > 0 {
-		list = append(list, Tensor{HeadRowsName, n, hidden})
+		list = append(list, AdapterTensor{HeadRowsName, n, hidden})
 	}
 	return list
 }

@@ -1,10 +1,10 @@
-package lora
+package model
 
 import "github.com/gofsdp/gofsdp/device"
 
-// Operands is what a plan gives the model to emit the adapters' operations.
-type Operands struct {
-	Modules map[string]Module // by name
+// AdapterOperands is what a plan gives the model to emit the adapters' operations.
+type AdapterOperands struct {
+	Modules map[string]AdapterModule // by name
 
 	// Join lets adapters with the same input share the GEMMs of their A matrices, where those are adjacent.
 	Join bool

@@ -5,13 +5,12 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/lora"
-	"github.com/gofsdp/gofsdp/internal/visionfamily"
 	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/model/visionfamily"
 )
 
 // Prefix begins the names of the encoder's parameters, as transformers has them in memory.
-const Prefix = lora.TowerPrefix
+const Prefix = model.TowerPrefix
 
 // PositionsName is the name of the learned table of positions, if the tower has one.
 const PositionsName = Prefix + "pos_embed.weight"

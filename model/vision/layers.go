@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/visionfamily"
 	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/model/visionfamily"
 )
 
 const (

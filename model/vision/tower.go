@@ -8,9 +8,8 @@ import (
 	"math/bits"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/lora"
-	"github.com/gofsdp/gofsdp/internal/visionfamily"
 	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/model/visionfamily"
 )
 
 // Tower emits the operations of a vision encoder in one compute type.
@@ -20,9 +19,9 @@ type Tower struct {
 	Type device.DType // F32 or BF16; the residual stream is always F32
 	GPU  bool         // heads are zero-padded to the sizes of the GPU's attention kernels
 
-	Adapters map[string]lora.Module  // the LoRA modules by name
-	Trains   func(param string) bool // whether Backward computes the gradient of one of the tower's own parameters
-	Frozen   int                     // see FrozenBlocks
+	Adapters map[string]model.AdapterModule // the LoRA modules by name
+	Trains   func(param string) bool        // whether Backward computes the gradient of one of the tower's own parameters
+	Frozen   int                            // see FrozenBlocks
 }
 
 func (t Tower) headSize() int { return t.Hidden / t.Heads }
