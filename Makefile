@@ -494,7 +494,7 @@ test-huggingface: need-go need-cc .venv/model/ready .venv/pixels/ready ## Test m
 .PHONY: test-chat
 test-chat: need-go .venv/model/ready .venv/trl/ready ## Compare templates with Jinja2, and real models' with transformers (network, Python, 6 GB)
 	GOFSDP_PYTHON=$(REFERENCE_PYTHON) GOFSDP_CHAT_TEMPLATES=$(TRL)/trl/chat_templates \
-		$(GO_TEST) -count=1 -run 'Transformers|Jinja2|ModelTemplates' ./data ./internal/dataformat/chat ./internal/dataformat/jinja ./internal/run/serving ./train/internal/task
+		$(GO_TEST) -count=1 -run 'Transformers|Jinja2|ModelTemplates' ./internal/data ./internal/data/chat ./internal/data/jinja ./internal/run/serving ./train/internal/task
 
 .PHONY: test-peft
 test-peft: need-go need-cc .venv/model/ready .venv/trl/ready .venv/pixels/ready $(FULL_MODELS) ## Compare LoRA and NF4 with PEFT and bitsandbytes (network, Python, 6 GB)
@@ -675,9 +675,9 @@ golden: .venv/model/ready .venv/trl/ready .venv/pixels/ready .venv/swift/ready #
 	PYTHONPATH=$(TRL) .venv/model/bin/python tools/golden/model/towers.py fsdp/testdata/towers
 	.venv/model/bin/python tools/golden/huggingface/make.py checkpoint/testdata/transformers
 	.venv/model/bin/python tools/golden/tokenizer/make.py
-	PYTHONPATH=$(TRL) .venv/model/bin/python tools/golden/rows/make.py internal/dataformat/rows/testdata
-	PYTHONPATH=$(PIXELS) .venv/model/bin/python tools/golden/pixels/make.py internal/dataformat/pixels/testdata
-	.venv/swift/bin/python tools/golden/video/frames.py internal/dataformat/videofile/testdata/frames.jsonl
+	PYTHONPATH=$(TRL) .venv/model/bin/python tools/golden/rows/make.py internal/data/rows/testdata
+	PYTHONPATH=$(PIXELS) .venv/model/bin/python tools/golden/pixels/make.py internal/data/pixels/testdata
+	.venv/swift/bin/python tools/golden/video/frames.py internal/data/videofile/testdata/frames.jsonl
 
 # ---- Python environments and downloads
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/train"
 )
 

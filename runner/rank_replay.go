@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/train"
 )

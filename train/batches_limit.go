@@ -3,7 +3,7 @@ package train
 import (
 	"errors"
 
-	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/data"
 )
 
 // StepLimits returns how many sequences of a step hold data, and the most examples in each, which is 0

@@ -6,8 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
-	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
-	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/training/hidden"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
@@ -25,7 +24,7 @@ func (r *Run) describeUse() (u rowrecord.Record) {
 	u.SeparateReasoning = t.GRPO.SeparateReasoning
 	u.RewardArguments = t.GRPO.RewardArguments != ""
 	u.Plain = r.Data.Stats.PlainPrompts
-	u.HasSystem = requests.Of(r.Data).System != ""
+	u.HasSystem = chat.RequestsOf(r.Data).System != ""
 	if r.Data.Images.MaxTokens() > 0 {
 		u.ImageTokens, u.ImageMinTokens = r.Work.imageLimit(), r.Work.Data.Images.MinTokens
 	}

@@ -5,8 +5,8 @@ import (
 	"math"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/data"
 )
 
 func TestRandomDataTrainsAndExports(t *testing.T) {

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
-	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/data"
 )
 
 // reference has the log-probabilities of preference pairs under the initial weights. A run

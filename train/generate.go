@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 

@@ -3,8 +3,8 @@ package train
 import (
 	"context"
 
-	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/data"
 )
 
 // objective describes one value of train.objective. Other code reads its fields, and never its name.

@@ -1,7 +1,7 @@
 """Encode the documents on standard input, a JSON list, with Hugging Face's tokenizers 1.x on one thread.
 
 The argument is a tokenizer.json. Prints the CPU seconds of the faster of encode and encode_batch, and the number of tokens.
-BenchmarkEncodeAgainstHuggingFace in data/tokenizer runs this script.
+BenchmarkEncodeAgainstHuggingFace in internal/data/tokenizer runs this script.
 """
 
 import json

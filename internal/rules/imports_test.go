@@ -17,7 +17,7 @@ var bans = []struct{ importers, imported, why string }{
 	},
 	{"config internal/planner", "cpu cuda", "settings and predictions must not depend on the machine that computes them"},
 	{"internal/run/report", "fsdp config", "a report reads the run directory alone, so that it opens the runs of every release"},
-	{"./data", "fsdp", "prepared data is cached, and must suit every plan"},
+	{"internal/data", "fsdp", "prepared data is cached, and must suit every plan"},
 	{"launcher ray", "device", "they start processes, and know no tensors"},
 	{"deploy", "config fsdp", "a manifest is rendered from sizes, which package workload takes from the config"},
 }

@@ -28,7 +28,7 @@ var libraries = []struct{ module, folders, why string }{
 	},
 	{
 		"go.yaml.in/yaml/v3",
-		"deploy cmd/gofsdp/internal/recipe internal/dataformat/dataset internal/run/modelcard",
+		"deploy cmd/gofsdp/internal/recipe internal/data/dataset internal/run/modelcard",
 		"manifests and the Hub's cards are read by the parser family of kubectl and PyYAML, with line numbers",
 	},
 	{"sigs.k8s.io/yaml", "cmd/gofsdp/internal/rayjob", "manifests are converted to JSON with it, as by kubectl"},
@@ -36,13 +36,13 @@ var libraries = []struct{ module, folders, why string }{
 	{"golang.org/x/term", "cmd/gofsdp cmd/gofsdp/internal/infer", "only the command line knows terminals"},
 	{
 		"golang.org/x/text",
-		"data internal/dataformat/jinja internal/base/textfile",
+		"internal/data internal/data/jinja internal/base/textfile",
 		"files are decoded in one place; the tokenizer and templates normalize text",
 	},
-	{"golang.org/x/image", "internal/dataformat/pixels", "images are decoded in one place"},
+	{"golang.org/x/image", "internal/data/pixels", "images are decoded in one place"},
 	{
 		"golang.org/x/sync",
-		`train/internal/servercheck data internal/dataformat/sample internal/dataformat/pixels
+		`train/internal/servercheck internal/data internal/data/sample internal/data/pixels
 		internal/run/trainstate internal/storage/hub internal/storage/store internal/remote/fetch
 		internal/run/report cmd/gofsdp/internal/upload`,
 		"it is for worker pools",
@@ -54,28 +54,28 @@ var libraries = []struct{ module, folders, why string }{
 	},
 	{
 		"github.com/bmatcuk/doublestar/v4",
-		`data internal/remote/fetch cmd/gofsdp/internal/bundle internal/dataformat/dataset
+		`internal/data internal/remote/fetch cmd/gofsdp/internal/bundle internal/data/dataset
 		cmd/gofsdp/internal/inputs cmd/gofsdp/internal/rayjob cmd/gofsdp/internal/planreport
 		cmd/gofsdp/internal/submit`,
-		"only data paths and exclusions are globs",
+		"only internal/data paths and exclusions are globs",
 	},
 	{
 		"github.com/klauspost/compress",
-		"internal/dataformat/rows cmd/gofsdp/internal/bundle",
+		"internal/data/rows cmd/gofsdp/internal/bundle",
 		"data files are decompressed in one place, and uploads compressed in another",
 	},
-	{"github.com/apache/arrow-go/v18", "internal/dataformat/rows", "data files are parsed in one place"},
-	{"github.com/google/flatbuffers", "internal/dataformat/rows", "Arrow's headers are checked before its reader allocates"},
-	{"github.com/andybalholm/brotli", "internal/dataformat/rows", "data files are decompressed in one place"},
-	{"github.com/pierrec/lz4/v4", "internal/dataformat/rows", "data files are decompressed in one place"},
-	{"github.com/xuri/excelize/v2", "internal/dataformat/rows", "data files are parsed in one place"},
-	{"github.com/parquet-go/parquet-go", "internal/dataformat/rows", "data files are parsed in one place"},
+	{"github.com/apache/arrow-go/v18", "internal/data/rows", "data files are parsed in one place"},
+	{"github.com/google/flatbuffers", "internal/data/rows", "Arrow's headers are checked before its reader allocates"},
+	{"github.com/andybalholm/brotli", "internal/data/rows", "data files are decompressed in one place"},
+	{"github.com/pierrec/lz4/v4", "internal/data/rows", "data files are decompressed in one place"},
+	{"github.com/xuri/excelize/v2", "internal/data/rows", "data files are parsed in one place"},
+	{"github.com/parquet-go/parquet-go", "internal/data/rows", "data files are parsed in one place"},
 	{
 		"github.com/tidwall/gjson",
 		`internal/planner/defaults cmd/gofsdp/internal/recipe internal/training/endpoint
-		internal/training/toolchat internal/dataformat/boxes internal/training/openai train/internal/servercheck
-		internal/run/serving internal/dataformat/rows internal/dataformat/jinja internal/dataformat/chat
-		internal/dataformat/columns internal/dataformat/imageref data data/internal/rowdecode
+		internal/training/toolchat internal/data/boxes internal/training/openai train/internal/servercheck
+		internal/run/serving internal/data/rows internal/data/jinja internal/data/chat
+		internal/data/columns internal/data/imageref internal/data internal/data/rowdecode
 		internal/training/score internal/training/reward train/internal/task cmd/gofsdp/internal/initconfig`,
 		"only rows need ordered JSON without reflection",
 	},
@@ -94,8 +94,8 @@ var libraries = []struct{ module, folders, why string }{
 	{"gonum.org/v1/plot", "bench/report", "plots are drawn in one place"},
 	{
 		"golang.org/x/sys",
-		`internal/kernel/opcheck runner internal/base/exit device cpu safetensors internal/record data
-		internal/dataformat/promptfile internal/dataformat/videofile cuda cuda/sim/ptx nccl collective launcher
+		`internal/kernel/opcheck runner internal/base/exit device cpu safetensors internal/record internal/data
+		internal/data/promptfile internal/data/videofile cuda cuda/sim/ptx nccl collective launcher
 		checkpoint internal/modelfile/held doctor cmd/gofsdp cmd/gofsdp/internal/rayjob`,
 		"whatever knows no operating system stays portable",
 	},

@@ -14,11 +14,11 @@ import (
 // Do not add to it.
 var uncheckedStatements = []string{
 	"config/binding.go",
-	"data/build.go",
-	"data/prepare.go",
-	"data/settings.go",
-	"data/tokenfile.go",
-	"data/tokenizer/encoder.go",
+	"internal/data/build.go",
+	"internal/data/prepare.go",
+	"internal/data/settings.go",
+	"internal/data/tokenfile.go",
+	"internal/data/tokenizer/encoder.go",
 	"fsdp/engine.go",
 	"fsdp/place.go",
 	"fsdp/program.go",

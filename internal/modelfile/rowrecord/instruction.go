@@ -6,9 +6,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/internal/dataformat/columns"
-	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
+	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/columns"
+	"github.com/gofsdp/gofsdp/internal/data/rows"
 )
 
 // Instruction is the fixed text that data.template.prompt puts around a row's input.

@@ -3,8 +3,8 @@ package defaults
 import (
 	"slices"
 
-	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
 
 // Chat returns the value of an omitted data.template.chat, for runs, eval and generate --input: prompts become chats

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
 

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/collective"
-	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/training/speculation"
 	"github.com/gofsdp/gofsdp/model"
 )

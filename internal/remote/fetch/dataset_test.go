@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/storage/hub/hubtest"
 )
 

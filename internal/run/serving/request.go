@@ -9,7 +9,7 @@ import (
 
 	"github.com/tidwall/gjson"
 
-	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
 )
 
 func (m Model) writeRequest(p *page) {
@@ -38,7 +38,7 @@ func (m Model) writeRequest(p *page) {
 		p.paragraph("The model was trained with this system prompt, so send it with every request.")
 	}
 	p.code("python", m.withVideoCode(clientCode(request, s.SpecialTokens, cmp.Or(m.CompletionLength, 256)))...)
-	if strings.Contains(request.Raw, requests.VideoURL) {
+	if strings.Contains(request.Raw, chat.VideoURL) {
 		p.paragraph("Replace `\"YOUR_VIDEO\"` with the path of a video file, which needs `pip install av`, or with a list of its frames' paths.\n" +
 			"The function sends the frames that training would choose, with their times. Given the file itself, a server chooses others.\n" +
 			"If your rows set `fps` or `sample_fps`, pass that as `fps`; for `nframes`, pass `fps=1000` and the even number of frames as `max_frames`. Cut a segment out first,\n" +
@@ -47,7 +47,7 @@ func (m Model) writeRequest(p *page) {
 	if s.SpecialTokens {
 		p.paragraph("The answers have tokens that servers take for special. vLLM keeps them all if `skip_special_tokens` is false.")
 	}
-	if strings.Contains(request.Raw, requests.ImageURL) {
+	if strings.Contains(request.Raw, chat.PlaceholderImageURL) {
 		p.paragraph("Replace `YOUR_IMAGE` with an image file in base64.")
 		m.writeBoxNote(p)
 	}
@@ -82,12 +82,12 @@ func (m Model) placeholderRequest() gjson.Result {
 	}
 	user := object{"role": "user", "content": placeholder}
 	if m.ImageTokens > 0 {
-		user["content"] = []object{{"type": "image_url", "image_url": object{"url": requests.ImageURL}}, {"type": "text", "text": placeholder}}
+		user["content"] = []object{{"type": "image_url", "image_url": object{"url": chat.PlaceholderImageURL}}, {"type": "text", "text": placeholder}}
 	}
 	request := object{"messages": append(messages, user)}
 	if m.hasVideos() {
-		user["content"] = []object{{"type": "video_url", "video_url": object{"url": requests.VideoURL}}, {"type": "text", "text": placeholder}}
-		request["media_io_kwargs"] = requests.VideoTimes
+		user["content"] = []object{{"type": "video_url", "video_url": object{"url": chat.VideoURL}}, {"type": "text", "text": placeholder}}
+		request["media_io_kwargs"] = chat.VideoTimes
 	}
 	for field, value := range map[string]string{"tools": s.Tools, "chat_template_kwargs": s.Variables} {
 		if json.Valid([]byte(value)) {

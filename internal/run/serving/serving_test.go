@@ -5,7 +5,7 @@ import (
 	"testing"
 	"text/template"
 
-	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
 

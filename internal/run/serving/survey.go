@@ -7,11 +7,10 @@ import (
 
 	"github.com/tidwall/gjson"
 
-	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
-	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
-	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
+	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/score"
@@ -69,7 +68,7 @@ func Survey(d *data.Data, episodes bool, sent record.Serving) record.Serving {
 	if d == nil || d.Tokenizer == nil {
 		return record.Serving{}
 	}
-	s, rows := SurveyReplies(sampleOf(d), d.Tokenizer), requests.Of(d)
+	s, rows := SurveyReplies(sampleOf(d), d.Tokenizer), chat.RequestsOf(d)
 	s.System = rows.System
 	s.Variables = rows.Variables
 	s.Request = rows.Example

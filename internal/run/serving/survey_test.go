@@ -13,9 +13,9 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
+	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 )
@@ -89,7 +89,7 @@ func TestSurveyFindsAnswerKindAndTypicalRequest(t *testing.T) {
 			record.Serving{Answers: "JSON", Tools: testTools, ToolFormat: jsonCalls, Request: `{"messages":[` + user + `],"tools":` + testTools + "}"},
 		},
 		"most rows are too large": {
-			numbered(3, chatRow("", "S", strings.Repeat("# ", requests.MaxBytes), `{"n": #}`)) + chatRow("", "S", "Q", `{"n": 0}`),
+			numbered(3, chatRow("", "S", strings.Repeat("# ", chat.MaxRequestBytes), `{"n": #}`)) + chatRow("", "S", "Q", `{"n": 0}`),
 			record.Serving{Answers: "JSON", System: "S", Request: `{"messages":[` + system + user + `]}`},
 		},
 	} {

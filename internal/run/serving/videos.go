@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
-	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/pixels"
 )
 
 // VideoVersionNote names the transformers that gives a video the tokens and positions of training.
@@ -86,10 +86,10 @@ def video_as_trained(source, fps=%v, max_frames=%d, side=%d, max_tokens=%d):
 // withVideoCode completes the lines of clientCode for a request with a video.
 func (m Model) withVideoCode(lines []string) []string {
 	code := strings.Join(lines, "\n")
-	if !strings.Contains(code, requests.VideoURL) {
+	if !strings.Contains(code, chat.VideoURL) {
 		return lines
 	}
-	variables := strings.NewReplacer(strconv.Quote(requests.VideoURL), "video_url", strconv.Quote(requests.VideoTimes), "video_times")
+	variables := strings.NewReplacer(strconv.Quote(chat.VideoURL), "video_url", strconv.Quote(chat.VideoTimes), "video_times")
 	return []string{
 		fmt.Sprintf(framesCode, m.Videos.FPS, m.Videos.MaxFrames, m.TokenSide, m.Videos.FrameTokens),
 		`video_url, video_times = video_as_trained("YOUR_VIDEO")`, "", variables.Replace(code),

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/internal/base/packed"
+	"github.com/gofsdp/gofsdp/internal/data/packed"
 )
 
 // pack returns examples with these rows, which follow a shared prefix unless it has no rows.

@@ -1,7 +1,7 @@
 package drift
 
 import (
-	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
+	"github.com/gofsdp/gofsdp/internal/data/generalprompts"
 	"github.com/gofsdp/gofsdp/internal/training/preference"
 )
 

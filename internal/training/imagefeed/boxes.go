@@ -1,8 +1,8 @@
 package imagefeed
 
 import (
-	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
+	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pixels"
 )
 
 // boxSize returns the size of a resized image if the model's boxes are in its pixels, or else zeros.

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/internal/dataformat/imageref"
-	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
-	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
+	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/imageref"
+	"github.com/gofsdp/gofsdp/internal/data/pixels"
+	"github.com/gofsdp/gofsdp/internal/data/videofile"
 )
 
 // VideoLimits returns what an export records about the videos of t. ok is false if it has none.

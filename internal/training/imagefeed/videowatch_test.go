@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
+	"github.com/gofsdp/gofsdp/internal/data/videofile"
 )
 
 func TestVideoWatchWarnsOnceOfWaiting(t *testing.T) {

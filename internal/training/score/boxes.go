@@ -3,7 +3,7 @@ package score
 import (
 	"slices"
 
-	"github.com/gofsdp/gofsdp/internal/dataformat/boxes"
+	"github.com/gofsdp/gofsdp/internal/data/boxes"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/tidwall/gjson"
 
-	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
 )
 
 // Qwen's templates print each call between the first two tags. Qwen2.5 and Qwen3 print a JSON

@@ -10,18 +10,17 @@ import (
 
 	"github.com/tidwall/gjson"
 
-	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
-	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
-	"github.com/gofsdp/gofsdp/internal/dataformat/literal"
+	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
 // This file makes a Chat of one request from the user's own agent, which is rendered afresh as a server would do it.
 
-// specialTokens makes literal.Escape leave the added tokens that instructions and earlier replies spell, such as <think>.
+// specialTokens makes chat.EscapeTokens leave the added tokens that instructions and earlier replies spell, such as <think>.
 type specialTokens struct{ *tokenizer.Tokenizer }
 
 func (t specialTokens) Added(id int32) bool {
@@ -91,12 +90,12 @@ func OpenRequest(q data.Question, tok *tokenizer.Tokenizer, r Request, images *i
 	if err != nil {
 		return nil, err
 	}
-	c.Question.Prompt = literal.Unescape(prompt)
+	c.Question.Prompt = chat.UnescapeTokens(prompt)
 	c.inReasoning = chat.OpensReasoning(prompt)
 	if r.Continue {
 		c.inReasoning = endsInReasoning(request.Messages[len(request.Messages)-1].Content, false)
 	}
-	c.Question.PromptIDs, err = images.Expand(tok, literal.Encode(tok, nil, prompt), nil, urls, maxTokens)
+	c.Question.PromptIDs, err = images.Expand(tok, chat.EncodeEscaped(tok, nil, prompt), nil, urls, maxTokens)
 	return c, err
 }
 
@@ -127,13 +126,13 @@ var jsonString = lazyregexp.New(`"(?:[^"\\]|\\.)*"`)
 func escapeRequest(tok *tokenizer.Tokenizer, c chat.Conversation) chat.Conversation {
 	escapeJSON := func(document string) string {
 		return jsonString.ReplaceAllStringFunc(document, func(quoted string) string {
-			return string(gjson.AppendJSONString(nil, literal.Escape(specialTokens{tok}, gjson.Parse(quoted).Str)))
+			return string(gjson.AppendJSONString(nil, chat.EscapeTokens(specialTokens{tok}, gjson.Parse(quoted).Str)))
 		})
 	}
 	c.Tools = escapeJSON(c.Tools)
 	c.Messages = slices.Clone(c.Messages)
 	for i, m := range c.Messages {
-		var hidden literal.Tokenizer = specialTokens{tok}
+		var hidden chat.Tokenizer = specialTokens{tok}
 		if m.Role == chat.Tool {
 			hidden = tok
 		}
@@ -142,7 +141,7 @@ func escapeRequest(tok *tokenizer.Tokenizer, c chat.Conversation) chat.Conversat
 			if isImage {
 				content.WriteString(chat.ImagePart(""))
 			} else {
-				content.WriteString(literal.Escape(hidden, part))
+				content.WriteString(chat.EscapeTokens(hidden, part))
 			}
 		}
 		c.Messages[i] = chat.Message{Role: m.Role, Content: content.String()}

@@ -6,8 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
-	"github.com/gofsdp/gofsdp/internal/dataformat/literal"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
@@ -35,7 +34,7 @@ func (c *Chat) AddResults(results []string, maxTokens int) (suffix []int32, fits
 	if err != nil {
 		return nil, false, err
 	}
-	suffix, err = c.images.Expand(c.tok, literal.Encode(c.tok, nil, text), nil, urls, maxTokens)
+	suffix, err = c.images.Expand(c.tok, chat.EncodeEscaped(c.tok, nil, text), nil, urls, maxTokens)
 	if _, isTooLong := errors.AsType[*imagefeed.LengthError](err); isTooLong || errors.Is(err, imagefeed.ErrTooManyImages) {
 		return nil, false, nil
 	} else if err != nil {
@@ -66,7 +65,7 @@ func splitImages(result string) (texts, urls []string) {
 func (c *Chat) escape(texts []string) string {
 	escaped := make([]string, len(texts))
 	for i, text := range texts {
-		escaped[i] = literal.Escape(c.tok, text)
+		escaped[i] = chat.EscapeTokens(c.tok, text)
 	}
 	return strings.Join(escaped, chat.ImagePart(""))
 }
@@ -76,7 +75,7 @@ func unescaped(messages []chat.Message) []chat.Message {
 	messages = slices.Clone(messages)
 	for i := range messages {
 		if messages[i].Role != chat.Assistant {
-			messages[i].Content = literal.Unescape(messages[i].Content)
+			messages[i].Content = chat.UnescapeTokens(messages[i].Content)
 		}
 	}
 	return messages

@@ -9,11 +9,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
-	"github.com/gofsdp/gofsdp/internal/dataformat/literal"
-	"github.com/gofsdp/gofsdp/internal/dataformat/requests"
+	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 )
@@ -112,7 +110,7 @@ func (c *Chat) renderPrompt(q data.Question, urls []string) (_ data.Question, er
 		return q, err
 	}
 	if last := messages[len(messages)-1]; last.Role == chat.User {
-		q.UserText = strings.TrimSpace(literal.Unescape(last.Text()))
+		q.UserText = strings.TrimSpace(chat.UnescapeTokens(last.Text()))
 	}
 	q.Reply = ""
 	q.DirectPrompt = ""
@@ -121,8 +119,8 @@ func (c *Chat) renderPrompt(q data.Question, urls []string) (_ data.Question, er
 	if len(c.tools) > 0 {
 		q.Tools = c.schemas
 	}
-	q.PromptIDs, err = c.images.Expand(c.tok, literal.Encode(c.tok, nil, q.Prompt), q.Images, urls, math.MaxInt)
-	q.Prompt = literal.Unescape(q.Prompt)
+	q.PromptIDs, err = c.images.Expand(c.tok, chat.EncodeEscaped(c.tok, nil, q.Prompt), q.Images, urls, math.MaxInt)
+	q.Prompt = chat.UnescapeTokens(q.Prompt)
 	return q, err
 }
 
@@ -180,10 +178,10 @@ func (c *Chat) Transcript() (messages, tools string) {
 // Messages returns those of the prompt and of the completion, for a later Open. The observation and the results are escaped.
 func (c *Chat) Messages() []chat.Message { return slices.Concat(c.history.Messages(), c.messages) }
 
-// Request returns the prompt as the body of a request to a server; see requests.Body.
+// Request returns the prompt as the body of a request to a server; see chat.RequestBody.
 func (c *Chat) Request() string {
 	history, _ := chat.HistoryOf(c.history.Detach(unescaped(c.history.Messages())))
-	body := requests.Body(history)
+	body := chat.RequestBody(history)
 	if body == "" {
 		return ""
 	}

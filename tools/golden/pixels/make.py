@@ -4,7 +4,7 @@ Usage: make.py OUT [IMAGE ...]
 
 With images, it records those in place of its own. To compare them:
 
-    go test ./internal/dataformat/pixels -run Transformers -args -golden OUT
+    go test ./internal/data/pixels -run Transformers -args -golden OUT
 """
 
 import hashlib

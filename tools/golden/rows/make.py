@@ -1,6 +1,6 @@
-"""Write the Parquet, Arrow and CSV fixtures of internal/dataformat/rows, with the rows that pyarrow reads from them.
+"""Write the Parquet, Arrow and CSV fixtures of internal/data/rows, with the rows that pyarrow reads from them.
 
-Usage: make.py internal/dataformat/rows/testdata
+Usage: make.py internal/data/rows/testdata
 """
 
 import csv

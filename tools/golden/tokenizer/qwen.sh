@@ -1,5 +1,5 @@
 #!/bin/sh
-# Compares data/tokenizer with Hugging Face's library on Qwen's real vocabulary.
+# Compares internal/data/tokenizer with Hugging Face's library on Qwen's real vocabulary.
 #
 #     tools/golden/tokenizer/qwen.sh CACHE PYTHON
 #
@@ -20,4 +20,4 @@ GOFSDP_QWEN_GOLDEN=$cache/qwen.ids.json
 export GOFSDP_QWEN_TOKENIZER GOFSDP_QWEN_GOLDEN
 PYTHONDONTWRITEBYTECODE=1 "$2" "$here/real.py" "$GOFSDP_QWEN_TOKENIZER" "$GOFSDP_QWEN_GOLDEN"
 cd "$here/../../.."
-tools/gotest.sh -count=1 -v -run 'ARealVocabulary' -bench 'ARealVocabulary' ./data/tokenizer
+tools/gotest.sh -count=1 -v -run 'ARealVocabulary' -bench 'ARealVocabulary' ./internal/data/tokenizer

@@ -1,4 +1,4 @@
-"""Records the frames that qwen-vl-utils chooses, for internal/dataformat/videofile. Usage: frames.py OUTPUT.jsonl"""
+"""Records the frames that qwen-vl-utils chooses, for internal/data/videofile. Usage: frames.py OUTPUT.jsonl"""
 
 import json
 import logging

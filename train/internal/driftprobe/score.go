@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/internal/dataformat/generalprompts"
+	"github.com/gofsdp/gofsdp/internal/data/generalprompts"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 

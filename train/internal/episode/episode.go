@@ -6,8 +6,8 @@ import (
 	"hash/fnv"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/training/toolchat"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )

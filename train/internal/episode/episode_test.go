@@ -3,7 +3,7 @@ package episode
 import (
 	"testing"
 
-	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/data"
 )
 
 func prompt(tokens int, row string) *data.Prompt {

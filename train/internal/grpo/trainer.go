@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 	"github.com/gofsdp/gofsdp/train/internal/episode"

@@ -7,9 +7,9 @@ import (
 	"math"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/rowtree"
+	"github.com/gofsdp/gofsdp/internal/data"
 )
 
 // Group is a prompt and the completions that were sampled for it.

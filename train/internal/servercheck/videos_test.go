@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/data"
 )
 
 func TestSegmentKeepsFileTimesOnlyWithTimestamps(t *testing.T) {

@@ -1,7 +1,7 @@
 package task
 
 import (
-	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/dataformat/promptfile"
+	"github.com/gofsdp/gofsdp/internal/data/promptfile"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/base/stats"
+	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
 
 // newTask builds a task with a byte tokenizer and one example per answer.

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/term"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
-	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/run/inference"

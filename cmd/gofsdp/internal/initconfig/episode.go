@@ -8,7 +8,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/training/endpoint"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"

@@ -14,8 +14,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/initconfig"
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"

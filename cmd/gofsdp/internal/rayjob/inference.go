@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
+	"github.com/gofsdp/gofsdp/internal/data/videofile"
 	"github.com/gofsdp/gofsdp/internal/run/inference"
 )
 

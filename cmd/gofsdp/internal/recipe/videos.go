@@ -5,8 +5,8 @@ import (
 	"strconv"
 
 	"github.com/gofsdp/gofsdp/internal/base/textfile"
-	"github.com/gofsdp/gofsdp/internal/dataformat/pixels"
-	"github.com/gofsdp/gofsdp/internal/dataformat/videofile"
+	"github.com/gofsdp/gofsdp/internal/data/pixels"
+	"github.com/gofsdp/gofsdp/internal/data/videofile"
 )
 
 const (

@@ -1,0 +1,54 @@
+package columns
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+)
+
+// Layout returns the first of layouts whose columns the first row has, and the names that read the same columns.
+func (t *Table) Layout(layouts []Layout) (_ Layout, n Names, found bool) {
+	keys := keysOf(t.sample[:1])
+	i := slices.IndexFunc(layouts, func(l Layout) bool { return hasAll(keys, l.Columns()) })
+	if i < 0 {
+		return Layout{}, n, false
+	}
+	l := layouts[i]
+	prompt := l.Prompt
+	if prompt == "" {
+		candidates := t.spelled(slices.DeleteFunc(slices.Clone(PairPrompts), func(name string) bool { return name == l.Answer }))
+		if candidates != nil {
+			prompt = candidates[0]
+		}
+	}
+	n = Names{Prompt: t.PromptOf(prompt), Rejected: l.Rejected}
+	if l.Answer != "" {
+		n.Answers = []string{l.Answer}
+	}
+	return l, n, true
+}
+
+// PromptOf returns the columns that a layout reads as the prompt, if that has this column. column may be "".
+func (t *Table) PromptOf(column string) []string {
+	if column == "" {
+		return nil
+	}
+	prompt := t.spelled(chat.OptionalColumns)
+	if !strings.EqualFold(column, LayoutNamed(AlpacaRows).Prompt) {
+		return append(prompt, column)
+	}
+	inputs := t.spelled(alpacaInputs[:2])
+	return slices.Concat(prompt, t.spelled(alpacaInputs[2:]), []string{column}, inputs[:min(len(inputs), 1)])
+}
+
+// spelled returns those of names that are columns with a value, as the table spells them.
+func (t *Table) spelled(names []string) (found []string) {
+	for _, name := range names {
+		i := slices.IndexFunc(t.columns, func(c *column) bool { return strings.EqualFold(c.path, name) && len(c.filled) > 0 })
+		if i >= 0 {
+			found = append(found, t.columns[i].path)
+		}
+	}
+	return found
+}

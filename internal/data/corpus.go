@@ -1,0 +1,447 @@
+package data
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/columns"
+	"github.com/gofsdp/gofsdp/internal/data/dataset"
+	"github.com/gofsdp/gofsdp/internal/data/imageref"
+	"github.com/gofsdp/gofsdp/internal/data/jinja"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
+	"github.com/gofsdp/gofsdp/internal/data/rows"
+)
+
+// corpus streams the documents of a set of files, any number of times. Between
+// passes it keeps one bit per document in memory.
+type corpus struct {
+	*decoder
+	files     []file // of data.path or of each source, then of data.validation
+	listed    []file // files, before any sample was taken
+	sources   []*sourceReader
+	log       func(string, ...any)
+	logged    map[string]bool
+	threshold float64 // documents that draw a lower number are held out
+	task      taskIndex
+	summary   // of the last scan
+
+	refusals  *[]error    // see gate; nil unless the corpus is that of a training run
+	about     keyPrefix   // of the source that this copy of a corpus reports on
+	evaluated *contentSet // the validation and task rows that training must not repeat; may be nil
+
+	cacheDir    string      // for scan files; "" keeps none
+	scanFile    string      // the name of the one that has the summary, or ""
+	heldOutRows *scanWriter // during a scan that is being stored
+	splitsItems bool        // the dataset is one row, so its items do not stay together
+	checksLeaks bool        // the current pass needs document.hashWords
+
+	images *ImageTable // nil makes a row with an image bad
+	// onImage, if set, sees each image in place of images, and none is opened.
+	onImage func(root imageref.Root, s imageref.Source)
+	// onImagePath, if set, sees the path of each image file before it is opened.
+	onImagePath func(imageReference)
+
+	stops        atomic.Value // see replyStops
+	missingBytes []byte       // that the tokenizer has no token for
+	replay       replayPool
+	// onBadRow, if set, sees each skipped row, and ends the pass by returning false.
+	onBadRow func(rows.Row, error) bool
+}
+
+// newCorpus lists the files of s. templateDir holds the chat template, if any.
+func newCorpus(ctx context.Context, s Settings, templateDir string, log func(string, ...any)) (*corpus, error) {
+	return newTrainingCorpus(ctx, s, taskIndex{}, templateDir, log)
+}
+
+// newTrainingCorpus is newCorpus for a run with a task.
+func newTrainingCorpus(ctx context.Context, s Settings, task taskIndex, templateDir string, log func(string, ...any)) (*corpus, error) {
+	x, err := newDecoder(s, templateDir)
+	if err != nil {
+		return nil, err
+	}
+	c := &corpus{decoder: x, log: orDiscard(log), logged: map[string]bool{}, threshold: s.Holdout, task: task, images: NewImageTable(s)}
+	var validation []file
+	if len(s.Validation) > 0 {
+		if validation, err = listFiles(ctx, s, "data.validation", s.Validation, dataset.Validation, c.log); err != nil {
+			return nil, err
+		}
+		validation, c.threshold = c.selectSplits(validation, dataset.Validation), 0
+		for i := range validation {
+			validation[i].validation = true
+		}
+	}
+	if len(s.Sources) > 0 {
+		err = c.listSources(ctx, s, validation)
+	} else {
+		c.files, err = c.listTraining(ctx, validation)
+		c.files = append(c.files, validation...)
+	}
+	if err != nil {
+		return c, err
+	}
+	if slices.ContainsFunc(c.files, func(f file) bool { return f.besideUncommitted }) {
+		c.Correct(uncommittedCorrection)
+	}
+	c.listed = c.files
+	return c, c.takeSample(ctx)
+}
+
+// listTraining returns the files of data.path, without those of the validation set and the task.
+func (c *corpus) listTraining(ctx context.Context, validation []file) ([]file, error) {
+	use := dataset.Training
+	if c.settings.Holdout == holdOutAll {
+		use = dataset.Testing
+	}
+	files, err := listFiles(ctx, c.settings, "data.path", c.settings.Path, use, c.log)
+	if err != nil {
+		return nil, err
+	}
+	if held := realPaths(validation); len(held) > 0 {
+		if files = slices.DeleteFunc(files, func(f file) bool { return held[realPath(f.path)] }); !slices.ContainsFunc(files, isCandidate) {
+			return nil, errors.New("data.validation: includes every file of data.path, which leaves nothing to train on")
+		}
+	}
+	// Names are examined last: what remains of a folder may need no choice of split.
+	return c.selectSplits(c.withoutTaskFiles(files), use), nil
+}
+
+func orDiscard(log func(string, ...any)) func(string, ...any) {
+	if log == nil {
+		return func(string, ...any) {}
+	}
+	return log
+}
+
+// logOnce logs only the first message of each format about a source, over all files and passes.
+func (c *corpus) logOnce(about keyPrefix, format string, args ...any) {
+	if id := string(about) + format; !c.logged[id] {
+		c.logged[id] = true
+		about.logger(c.log)(format, args...)
+	}
+}
+
+func (p *pass) logOnce(format string, args ...any) {
+	p.corpus.logOnce(p.source.prefix(), format, args...)
+}
+
+// errStop ends a pass early without an error; errFull does so for the files of data.path or a source.
+var (
+	errStop = errors.New("stop")
+	errFull = errors.New("data.max_bytes reached")
+)
+
+// pass is one reading of the corpus.
+type pass struct {
+	*corpus
+	*decoder               // of source, in place of the corpus's
+	source   *sourceReader // of the current file; may be nil
+	input    *rows.File    // the current file
+	number   int           // of the current row or text file in source
+	ctx      context.Context
+	visit    func(*document) error
+	aborted  error  // from ctx or visit
+	used     int64  // bytes counted against data.max_bytes
+	checksum uint64 // of the current file's documents
+	buf      []byte
+	layout   *rowdecode.Layout // of the current file, once it is chosen
+	decoded  *decodedRow       // see decodeAhead
+
+	scanAhead *scanAhead // of the current file, from its first video that has no scan
+}
+
+// each calls visit for every document in order. The pointer is valid during the
+// call; a copy of the document stays valid.
+func (c *corpus) each(ctx context.Context, visit func(*document) error) error {
+	p := &pass{corpus: c, decoder: c.decoder, ctx: ctx, visit: visit}
+	results := make([]error, len(c.files))
+	failed := 0
+	full := false
+	for i := range c.files {
+		f := &c.files[i]
+		if f.source != p.source {
+			p.source, p.decoder, p.number, p.used, full = f.source, c.decoderOf(f.source), 0, 0, false
+		}
+		f.counts = rowCounts{}
+		if full && !f.validation {
+			continue
+		}
+		p.checksum = 1
+		err := p.readFile(f)
+		p.scanAhead.stop()
+		p.scanAhead = nil
+		if err == errFull {
+			full, err = true, nil
+		}
+		switch {
+		case p.aborted == errStop:
+			return nil
+		case p.aborted != nil:
+			return p.aborted
+		case err != nil:
+			results[i] = err
+			if failed++; failed > maxListed {
+				return p.judgeFiles(results[:i+1])
+			}
+		case f.checksum != 0 && f.checksum != p.checksum:
+			return f.blame(fmt.Errorf("%s changed while it was read; start again when nothing writes to it", f.path))
+		}
+		f.checksum = p.checksum
+	}
+	return p.judgeFiles(results)
+}
+
+func (p *pass) emit(d *document) error {
+	p.checksum, d.number = mix(p.checksum+d.splitKey), p.number
+	p.observe(d)
+	p.aborted = p.visit(d)
+	return p.aborted
+}
+
+// poll reports progress and checks for cancellation.
+func (p *pass) poll() error {
+	progress.Tick(p.ctx)
+	p.aborted = context.Cause(p.ctx)
+	return p.aborted
+}
+
+// reserve counts a document against data.max_bytes.
+func (p *pass) reserve(f *file, size int64) error {
+	switch limit := p.settings.MaxBytes; {
+	case limit <= 0 || f.validation || p.used+size <= limit:
+		p.used += size
+		return nil
+	case p.used == 0:
+		p.aborted = fmt.Errorf("data.max_bytes: %d is less than the first document, in %s, of %d bytes; raise it or set 0 for all", limit, f.name, size)
+	}
+	return errFull
+}
+
+func (p *pass) readFile(f *file) error {
+	in, err := f.contents().Open()
+	if err != nil {
+		return fmt.Errorf("cannot read: %w", err)
+	}
+	defer in.Close()
+	format, err := p.formatOf(f, in)
+	switch {
+	case err != nil:
+		return err
+	case format != FormatText:
+		return p.readRows(f, in, format)
+	case p.settings.Rows == rowdecode.PreferenceRows:
+		return fmt.Errorf("%w, but %s is read as plain text; set data.format to its format, or train.objective to sft", chat.ErrNoPairs, f.path)
+	case p.TrainsOnPrompts:
+		return fmt.Errorf(`%s is read as plain text, but GRPO needs rows such as {"prompt": "..."}; save it as JSONL, or set data.format to its format`, f.path)
+	case p.settings.Template.isSet() || !isAuto(p.settings.Rows) && p.settings.Rows != "text":
+		return fmt.Errorf("%s is read as plain text, which has no columns; set data.format to its format", f.path)
+	}
+	if sampled, err := p.nextRow(); !sampled {
+		f.textBytes = 0
+		if err == nil {
+			f.counts.leaveOut(rowcount.NotSampled, 1)
+		}
+		return err
+	}
+	if err := p.reserve(f, f.size); err != nil {
+		return err
+	}
+	f.counts.account.Read++
+	if isAuto(p.settings.Format) {
+		f.detected = strings.TrimSpace(in.Compression + " plain text")
+	}
+	return p.readText(f, in)
+}
+
+func (p *pass) formatOf(f *file, in *rows.File) (string, error) {
+	switch format := p.settings.Format; {
+	case in.IsLFSPointer() && !p.settings.Allows(AllowUnusedData):
+		return in.Format("") // which names the pointer
+	case f.knownText:
+		return FormatText, nil
+	case isAuto(format):
+		return in.Format("")
+	case format != FormatText:
+		return in.Format(format)
+	}
+	if detected, err := in.Format(""); err != nil {
+		p.logOnce("warning: %v", err)
+	} else if detected != FormatText {
+		p.logOnce("warning: %s looks like %s, but data.format is text, so its raw syntax is used as text; set data.format to auto", f.path, detected)
+	}
+	return FormatText, nil
+}
+
+// pollRows is the number of rows between two polls, unless they are long.
+const pollRows = 64
+
+// rowsAfterFailure are decoded after a bad row, to learn whether skipping such rows would help.
+const rowsAfterFailure = 200
+
+func (p *pass) readRows(f *file, in *rows.File, format string) error {
+	var decode func(*document) error
+	var d document
+	var failure error // of the first bad row, unless those are skipped
+	seen, probed := 0, 0
+	f.skipped, f.firstSkipped, p.input = 0, nil, in
+	delete(p.audits, f.path)
+	defer func() {
+		for _, name := range in.Corrections() {
+			p.Correct(name)
+		}
+		f.counts.leaveOut(rowcount.RepeatedHeader, in.RepeatedHeaders())
+	}()
+	options := rows.Options{Format: format, Columns: p.Columns, Select: p.SelectColumns, ChooseList: p.chooseList, IsMessage: p.IsMessage}
+	if p.images != nil || p.onImage != nil {
+		options.KeepBinary = p.MayHoldImages
+	}
+	for row, err := range p.decodeAhead(f, limitChats(p.items(f, in, options))) {
+		if seen++; (seen%pollRows == 1 || len(row.JSON()) > pieceBytes || d.images != nil) && p.poll() != nil {
+			return p.aborted
+		}
+		// Each row that awaits a reply has its own layout, so that no row can make the others fail.
+		if err == nil && (decode == nil || p.Unanswered) {
+			decode, err = p.chooseLayout(f, row, strings.TrimSpace(in.Compression+" "+format))
+			if _, unknown := errors.AsType[rows.UnknownColumns](err); unknown && in.LacksHeader() {
+				return missingHeaderError(f, row)
+			} else if err != nil && p.settings.BadRows != skipBadRows {
+				return cmp.Or(failure, err)
+			}
+		}
+		if sampled, err := p.nextRow(); err != nil {
+			return cmp.Or(failure, err)
+		} else if !sampled {
+			f.counts.usable++
+			f.counts.leaveOut(rowcount.NotSampled, 1)
+			continue
+		}
+		d = rowDocument(f, row)
+		if p.decoded != nil {
+			d = p.decoded.doc
+		}
+		if err == nil {
+			err = decodeRow(&d, decode)
+		}
+		f.counts.add(&d, err)
+		if failure != nil {
+			if probed++; probed == rowsAfterFailure {
+				break
+			}
+			continue
+		}
+		if isLeftOut(err) {
+			continue
+		} else if err != nil {
+			failure = p.settings.rejectRow(err)
+			if _, skippable := failure.(skippableError); skippable {
+				continue
+			} else if failure != nil {
+				return failure
+			}
+			f.skipped, f.firstSkipped = f.skipped+1, cmp.Or(f.firstSkipped, err)
+			if p.onBadRow != nil && !p.onBadRow(row, err) {
+				p.aborted = errStop
+				return errStop
+			}
+			continue
+		}
+		if err := p.reserve(f, d.Size()); err != nil {
+			return err
+		}
+		f.counts.account.Read++
+		if p.decoded == nil {
+			p.buf = d.hashRow(p.buf)
+		}
+		if err := p.emit(&d); err != nil {
+			return err
+		}
+	}
+	return failure
+}
+
+func missingHeaderError(f *file, row rows.Row) error {
+	return fmt.Errorf("%s seems to have no header, because its first line looks like a row: %.40q; add a line that names the columns, such as prompt and completion, "+
+		"or if that line is the header, "+columns.Hint, f.path, row.Keys())
+}
+
+func decodeRow(d *document, decode func(*document) error) error {
+	if err := decode(d); err != nil {
+		return d.Row.Bad(err)
+	}
+	for text := range d.Texts {
+		if longWord(text) >= 0 {
+			return d.Row.Bad(errLongWord)
+		}
+	}
+	return nil
+}
+
+// rejectRow returns nil if err concerns one row and such rows are skipped.
+// Errors for which a template is at fault are fatal.
+func (s Settings) rejectRow(err error) error {
+	if cause, ok := errors.AsType[processorError](err); ok {
+		return cause.error
+	}
+	if _, ok := errors.AsType[*rows.BadRowError](err); !ok || jinja.IsFatal(err) || errors.Is(err, errPreference) || errors.Is(err, rowdecode.ErrOtherTemplate) ||
+		errors.Is(err, errImageChanged) || errors.Is(err, errImageCache) || isDecoderError(err) || errors.Is(err, chat.ErrDropsImages) {
+		return err
+	}
+	if s.BadRows == skipBadRows {
+		return nil
+	} else if errors.Is(err, chat.ErrDropsCalls) || errors.Is(err, rowdecode.ErrNestedPrompt) {
+		return err
+	}
+	return skippableError{cause: err}
+}
+
+// skippableError is the error of a row that data.bad_rows could skip.
+type skippableError struct {
+	cause  error
+	futile bool // most rows are bad, so skipping is not advised
+}
+
+func (e skippableError) Unwrap() error { return e.cause }
+
+func (e skippableError) Is(target error) bool { return target == chat.ErrSkippable && !e.futile }
+
+func (e skippableError) Error() string {
+	if e.futile {
+		return e.cause.Error()
+	}
+	return e.cause.Error() + " (to leave out such rows, set data.bad_rows to skip)"
+}
+
+// logFormats reports what the last pass detected and skipped.
+func (c *corpus) logFormats() {
+	const maxNamed = 3
+	var formats []string
+	var firstSkipped error
+	names := map[string][]string{}
+	for _, f := range c.files {
+		if f.detected != "" && names[f.detected] == nil {
+			formats = append(formats, f.detected)
+		}
+		names[f.detected], firstSkipped = append(names[f.detected], f.name), cmp.Or(firstSkipped, f.firstSkipped)
+	}
+	for i, format := range formats {
+		if files := names[format]; len(files) > maxNamed {
+			formats[i] += " in " + text.Count(len(files), "file")
+		} else {
+			formats[i] += " in " + strings.Join(files, ", ")
+		}
+	}
+	if len(formats) > 0 {
+		c.logOnce("", "data: detected %s", strings.Join(formats, "; "))
+	}
+	if firstSkipped != nil {
+		c.logOnce("", text.SkippedRows+"%s; the first is %v", text.Count(c.stats.Skipped, "bad row"), firstSkipped)
+	}
+}

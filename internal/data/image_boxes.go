@@ -1,0 +1,254 @@
+package data
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/data/boxes"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
+	"github.com/gofsdp/gofsdp/model/visionfamily"
+)
+
+// hasPixelBoxes reports whether the model in dir gives boxes in pixels of the resized image. An adapter
+// has no config.json, so its processor's class decides.
+func hasPixelBoxes(dir string) bool {
+	family := hfcache.ModelType(dir)
+	namesQwen25VL := func(file string) bool {
+		return bytes.Contains(hfcache.Reader(dir)(file), []byte(`"Qwen2_5_VLProcessor"`))
+	}
+	if family == "" && slices.ContainsFunc(hfcache.ProcessorFiles, namesQwen25VL) {
+		family = visionfamily.Qwen25VL
+	}
+	return visionfamily.Of(family).PixelBoxes
+}
+
+// boxFault counts the rows that have one fault, and describes the first.
+type boxFault struct {
+	rows  int
+	first string
+}
+
+func (f *boxFault) merge(other boxFault) {
+	f.rows += other.rows
+	f.first = cmp.Or(f.first, other.first)
+}
+
+func (f *boxFault) add(format string, args ...any) {
+	f.merge(boxFault{1, fmt.Sprintf(format, args...)})
+}
+
+// minRoundedIoU is the overlap that a box in pixels must keep when its image's sides are rounded to whole tokens.
+const minRoundedIoU = 0.7
+
+// boxAudit finds the rows whose boxes or points do not suit the model's coordinates.
+type boxAudit struct {
+	rows      int // with coordinates, not counting a doubtful pair unless it is converted
+	outside   boxFault
+	malformed boxFault
+
+	fractions boxFault
+	resized   boxFault // without data.images.coordinates
+
+	// With that key: what is converted on little evidence, and what is left.
+	inProse, leftInAnswer, leftInText, leftInPrompt boxFault
+}
+
+func (a *boxAudit) merge(other boxAudit) {
+	a.rows += other.rows
+	a.outside.merge(other.outside)
+	a.malformed.merge(other.malformed)
+	a.fractions.merge(other.fractions)
+	a.resized.merge(other.resized)
+	a.inProse.merge(other.inProse)
+	a.leftInAnswer.merge(other.leftInAnswer)
+	a.leftInText.merge(other.leftInText)
+	a.leftInPrompt.merge(other.leftInPrompt)
+}
+
+// noteShape counts a row once, with the first shape that it has.
+func (f *boxFault) noteShape(d *document, t shapedText, s boxes.Shape) {
+	if f.rows == 0 {
+		f.add("%#q in %s", s.Excerpt(*t.text), d.Row.Where())
+	}
+}
+
+// addMessages returns the coordinates of a row, and notes the numbers that deserve a message. Without a unit,
+// a pair in a sentence counts too. onlyQwen is false if any numbers are in another notation than Qwen's.
+func (a *boxAudit) addMessages(unit string, d *document, rules coordinateRules) (found []boxes.Shape, onlyQwen bool) {
+	messages := d.Chat.Messages
+	if d.Rejected != nil && unit != "" {
+		messages = slices.Concat(messages, d.Rejected.Chat.Messages)
+	}
+	var row boxAudit
+	onlyQwen = true
+	for i, m := range messages {
+		for _, text := range rules.apply(&m).texts {
+			coordinates, others := text.coordinates, text.others
+			if i < len(d.Chat.Messages) { // a rejected box may be wrong on purpose
+				found = append(found, coordinates...)
+			}
+			for _, s := range coordinates {
+				onlyQwen = onlyQwen && s.Notation == boxes.Qwen
+				if s.Notation == boxes.Prose {
+					row.inProse.noteShape(d, text, s)
+				}
+			}
+			for _, s := range others {
+				onlyQwen = false
+				switch {
+				case m.Role != chat.Assistant:
+					row.leftInPrompt.noteShape(d, text, s)
+				case s.Notation == boxes.InText:
+					row.leftInText.noteShape(d, text, s)
+				case unit == "" && s.Notation == boxes.Possible && !s.Doubtful:
+					found = append(found, s)
+				default:
+					row.leftInAnswer.noteShape(d, text, s)
+				}
+			}
+		}
+	}
+	a.merge(row)
+	return found, onlyQwen
+}
+
+// add checks a row whose images are in t, before any conversion from unit. It reports whether coordinatesCorrection applies.
+func (a *boxAudit) add(t *ImageTable, unit string, cells chat.Columns, d *document, rules coordinateRules) (isCorrected bool) {
+	if d.images == nil || d.GeneratedChat {
+		return false
+	}
+	found, onlyQwen := a.addMessages(unit, d, rules)
+	if found == nil && unit == "" && d.Answer() == "" {
+		found = columnCoordinates(cells)
+	}
+	if slices.ContainsFunc(d.images, isVideo) { // a bare pair is a time span
+		found = slices.DeleteFunc(found, func(s boxes.Shape) bool { return s.IsPoint() && s.Notation < boxes.Named })
+	}
+	if len(found) > 0 {
+		a.addShapes(t, unit, d, found)
+	}
+	return unit != "" && !onlyQwen
+}
+
+func (a *boxAudit) addShapes(t *ImageTable, unit string, d *document, found []boxes.Shape) {
+	if unit != "" || slices.ContainsFunc(found, func(s boxes.Shape) bool { return !s.Doubtful }) {
+		a.rows++
+	}
+	for _, s := range found {
+		if b, isBox := s.Box(); isBox && b.Area() == 0 && (unit != "" || s.Notation >= boxes.Named) {
+			a.malformed.add("%s", d.Row.Where())
+			break
+		}
+	}
+	a.checkUnit(t, unit, d, found)
+}
+
+// columnCoordinates returns the coordinates that a reward may read from a row without an answer.
+func columnCoordinates(cells chat.Columns) (found []boxes.Shape) {
+	const maxBytes = 16 << 10 // a larger value is probably an image
+	for _, c := range cells {
+		value := c.Value.String()
+		least := boxes.Named
+		if strings.Contains(c.Name, "box") || strings.Contains(c.Name, "point") {
+			least = boxes.Possible
+		} else if len(value) > maxBytes {
+			continue
+		}
+		found = append(found, slices.DeleteFunc(boxes.Find(value), func(s boxes.Shape) bool { return s.Notation < least })...)
+	}
+	return found
+}
+
+// checkUnit compares coordinates with a row's images. They may belong to any of them.
+func (a *boxAudit) checkUnit(t *ImageTable, unit string, d *document, found []boxes.Shape) {
+	var limit boxes.Extent
+	include := func(e boxes.Extent) { limit = boxes.Extent{max(limit[0], e[0]), max(limit[1], e[1])} }
+	for _, m := range d.images {
+		if unit == "" {
+			include(t.modelExtent(m.Image))
+		}
+		if unit != "" || t.pixelBoxes { // a box at the edge of the original is not outside
+			include(boxes.ExtentOf(unit, m.Width, m.Height))
+		}
+	}
+	if x := limit.Outside(found); x != 0 {
+		size := ""
+		if unit == boxes.Pixels || unit == "" && t.pixelBoxes {
+			size = fmt.Sprintf(" for a size of %gx%g", limit[0], limit[1])
+		}
+		a.outside.add("%g%s in %s", x, size, d.Row.Where())
+	}
+	if unit != boxes.Fractions && boxes.AreFractions(found) {
+		a.fractions.add("%s", d.Row.Where())
+		return
+	}
+	for _, m := range d.images {
+		if unit == "" && t.pixelBoxes && t.displaces(m.Image, found) {
+			width, height := t.resizedSize(m.Image)
+			a.resized.add("from %dx%d to %dx%d in %s", m.Width, m.Height, width, height, d.Row.Where())
+			return
+		}
+	}
+}
+
+// displaces reports whether resizing m moves its content away from shapes in the original's pixels.
+func (t *ImageTable) displaces(m Image, shapes []boxes.Shape) bool {
+	p, _ := t.processor() // it has sized the image
+	if rows, columns := p.UnscaledGrid(m.Width, m.Height); rows != m.Rows || columns != m.Columns {
+		return true
+	}
+	rounding := t.scaleFrom(boxes.Pixels, m)
+	return slices.ContainsFunc(shapes, func(s boxes.Shape) bool {
+		b, _ := s.Box()
+		return b.Area() > 0 && boxes.IoU(b, rounding.Apply(b)) < minRoundedIoU
+	})
+}
+
+// reportCoordinates logs the findings among that many rows.
+func (c *corpus) reportCoordinates(a boxAudit, total int) {
+	const set = "--set data.images.coordinates="
+	unit, of := c.settings.Images.Coordinates, text.Count(total, "row")
+	if unit != "" && total > 0 {
+		c.reportConversion(a, total)
+	}
+	if a.rows == 0 {
+		return
+	}
+	report := func(log func(string, ...any), f boxFault, fault, advice string) {
+		if f.rows > 0 {
+			log("warning: %s in %d of %s, such as %s; %s", fault, f.rows, of, f.first, advice)
+		}
+	}
+	warn := func(f boxFault, fault, advice string) { report(c.log, f, fault, advice) }
+	// Converting from another unit than that of most rows destroys their coordinates.
+	checkUnit := func(f boxFault, fault, advice string) {
+		log := c.log
+		if unit != "" && 2*f.rows > a.rows {
+			log = c.gate(AllowWrongUnit)
+		}
+		report(log, f, fault, advice)
+	}
+	warn(a.malformed, "a box has no area, so that no reply can match it,", "write its top left and bottom right corner, and not its width and height")
+	checkUnit(a.fractions, "all boxes and points are between 0 and 1",
+		"if those are fractions of the image's sides, convert them with "+set+boxes.Fractions)
+	logResized := c.log
+	if 2*a.resized.rows > a.rows { // the model never sees the original's size, so it could not learn these
+		logResized = c.gate(AllowWrongUnit)
+	}
+	report(logResized, a.resized, "this model's boxes and points are pixels of the resized image, and resizing moves them",
+		"unless they are already for that size, name their unit"+text.Remedies("for the original's pixels, "+set+boxes.Pixels, "for 0 to 1000, "+set+boxes.Thousandths))
+	switch {
+	case unit != "":
+		checkUnit(a.outside, "a box or point is outside its image",
+			"check that data.images.coordinates ("+unit+") is their unit, and that x comes before y")
+	case c.images.pixelBoxes:
+		warn(a.outside, "a box or point is outside its image", "this model counts pixels, so if those are from 0 to 1000, convert them with "+set+boxes.Thousandths)
+	default:
+		warn(a.outside, "a box or point is outside Qwen's range of 0 to 1000", "if those are pixels, convert them with "+set+boxes.Pixels)
+	}
+}

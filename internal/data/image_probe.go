@@ -1,0 +1,135 @@
+package data
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/imageref"
+	"github.com/gofsdp/gofsdp/internal/data/pixels"
+)
+
+const (
+	// probedImageRows allows for a file that starts with rows of text alone.
+	probedImageRows = 1000
+	// thoroughRows are those in which any short text is tried as a path. Later ones need an extension.
+	thoroughRows = 4
+	maxPathBytes = 1024
+	// maxProbeFailures ends the search in a file whose images are elsewhere.
+	maxProbeFailures = 100
+)
+
+// FindImageColumn returns a value for ImageSettings.Column: a column of any name in which one of the first
+// rows of s.Path has an image that can be read. If that setting has a value, it is the only candidate. If
+// there is none, it returns "", and with it the cause if the rows seem to name images that cannot be read.
+func (s Settings) FindImageColumn(ctx context.Context) (_ string, cause error) {
+	only := s.Images.Column
+	s.Images.Column = anyImageColumn
+	c := s.listImageRows(ctx)
+	for i := range c.files[:min(len(c.files), maxProbedRows)] {
+		found := c.probeImages(&c.files[i], only)
+		if len(found.columns) > 0 {
+			return found.columns[0], nil
+		} else if found.inText {
+			return "", nil
+		}
+		cause = cmp.Or(cause, found.cause)
+	}
+	return "", cause
+}
+
+// imageProbe is what the first rows of a file show about its images.
+type imageProbe struct {
+	columns []string // that have a readable image, the likeliest first
+	inText  bool     // a message names a readable image itself
+	cause   error    // why the first value that looks like an image cannot be read
+}
+
+// probeImages examines all columns of a file, or only one. It ignores the errors that reading the file reports.
+func (c *corpus) probeImages(f *file, only string) (found imageProbe) {
+	in, err := f.contents().Open()
+	if err != nil {
+		return found
+	}
+	defer in.Close()
+	p := &pass{corpus: &corpus{decoder: c.decoder, log: orDiscard(nil), logged: map[string]bool{}}, decoder: c.decoder, input: in}
+	options := p.allColumns()
+	root := c.imageRoot(f)
+	n := 0
+	failures := 0
+	options.IgnoresVectors = true
+	options.KeepBinary = func(string) bool { return true }
+	for row := range in.Rows(options) {
+		isImage := func(column string, s imageref.Source) bool {
+			named := pixels.HasExtension(s.Name) || chat.IsImage(column) || only != ""
+			if s.IsPath() && (len(s.Name) > maxPathBytes || strings.Contains(s.Name, "\n") || !named && n >= thoroughRows) {
+				return false
+			}
+			err := root.Check(s)
+			if err != nil && named {
+				failures++
+			}
+			if err != nil && named && found.cause == nil && (n < thoroughRows || chat.IsImage(column)) {
+				found.cause = row.Bad(fmt.Errorf("column %.40q: %w", column, err))
+			}
+			return err == nil
+		}
+		p.Cells = chat.AppendColumns(p.Cells[:0], row)
+		for _, column := range imageref.Candidates(p.Cells, only) {
+			sources, _ := p.columnImages(column)
+			isClip := only == "" && chat.IsVideo(column) && (len(sources) > 1 || len(sources) == 1 && imageref.IsGIF(sources[0].Name))
+			if len(sources) > 0 && !isClip && isImage(column, sources[0]) {
+				found.columns = append(found.columns, strings.Clone(column))
+			}
+		}
+		for _, cell := range p.Cells {
+			found.inText = found.inText || only == "" && slices.ContainsFunc(imageref.InText(cell.Value), func(name string) bool {
+				return isImage(cell.Name, imageref.Source{Name: name})
+			})
+		}
+		if n++; n == probedImageRows || failures > maxProbeFailures || found.columns != nil || found.inText {
+			break
+		}
+	}
+	return found
+}
+
+// warnOfUnreadImages names the columns of images that the last pass left out of c's first file of rows.
+func (c *corpus) warnOfUnreadImages() (unread []string) {
+	i := slices.IndexFunc(c.files, func(f file) bool { return c.audits[f.path] != nil })
+	if i < 0 {
+		return nil
+	}
+	f := &c.files[i]
+	a := c.audits[f.path]
+	if a.hasImages && a.imageColumn == "" { // its messages name their own
+		return nil
+	}
+	if template, err := c.ChatTemplate(); a.readsImages && a.rows == 0 && err == nil && template.CheckImages(chat.Conversation{}) != nil {
+		return nil // the rows have failed with that error
+	}
+	if column, _ := c.unreadVideoColumn(f); column != "" { // checkUnreadVideos reports it
+		unread = append(unread, column)
+	}
+	for _, column := range c.probeImages(f, "").columns {
+		log := c.gate(AllowUnusedData)
+		fix := fmt.Sprintf("to use them, set data.images.column to %.80q", column)
+		switch {
+		case column == a.imageColumn, a.hasImages && strings.Contains(column, "."):
+			continue
+		case a.hasImages:
+			log = c.log
+			fix = fmt.Sprintf("only one column is read, so list them in %.80q if they matter", a.imageColumn)
+		case a.hasVideos: // the column may list their frames
+			log = c.log
+		case !a.readsImages:
+			fix += ", with a model that reads images"
+		}
+		unread = append(unread, column)
+		log("warning: %s is read without the images in its column %.80q; %s", f.name, column, fix)
+	}
+	return unread
+}

@@ -1,0 +1,106 @@
+// Package imageref finds the references to images in the values of rows, and resolves them to files.
+// It knows no layouts or tokens.
+package imageref
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/data/pixels"
+)
+
+// Source is a path, a data URL, or the bytes in a table.
+type Source struct {
+	Name        string
+	Binary      []byte
+	IsVideoFile bool // the row gives it as a whole video, and not as a frame or an image
+}
+
+// IsPath reports whether the image is in a file of its own.
+func (s Source) IsPath() bool { return s.Binary == nil && !pixels.IsDataURL(s.Name) }
+
+// Root is where the paths of rows start, and a folder that links there may lead into.
+type Root struct{ Dir, LinkTarget, StripPrefix string }
+
+// Strip makes a path below r.StripPrefix relative. Either may separate its folders with / or \.
+func (r Root) Strip(s Source) Source {
+	const separators = `/\`
+	isAbsolute := func(path string) bool { return strings.IndexAny(path, separators) == 0 }
+	rest := strings.TrimPrefix(s.Name, "file://")
+	if r.StripPrefix == "" || isAbsolute(rest) != isAbsolute(r.StripPrefix) {
+		return s
+	}
+	for folder := range strings.FieldsFuncSeq(r.StripPrefix, func(c rune) bool { return strings.ContainsRune(separators, c) }) {
+		after, found := strings.CutPrefix(strings.TrimLeft(rest, separators), folder)
+		if !found || !isAbsolute(after) {
+			return s
+		}
+		rest = after
+	}
+	s.Name = strings.TrimLeft(rest, separators)
+	return s
+}
+
+// Resolve is pixels.Resolve with the fix in its errors.
+func (r Root) Resolve(name string) (string, error) {
+	path, err := pixels.Resolve(r.Dir, name, r.LinkTarget)
+	if _, isLink := errors.AsType[*pixels.LinkError](err); isLink {
+		err = fmt.Errorf("%w; to allow that, set data.images.link_target to a folder that has the target", err)
+	} else if errors.Is(err, pixels.ErrOutsideRoot) || errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("%w; correct the path, or set data.images.root to the folder that has the images", err)
+	}
+	return path, err
+}
+
+// Check reads the header of an image.
+func (r Root) Check(s Source) (err error) {
+	content := s.Binary
+	if s.IsPath() {
+		var path string
+		if path, err = r.Resolve(r.Strip(s).Name); err == nil {
+			content, err = pixels.ReadFile(path)
+		}
+	} else if content == nil {
+		content, err = pixels.DecodeDataURL(s.Name)
+	}
+	if err == nil {
+		_, _, err = pixels.Size(content)
+	}
+	return err
+}
+
+// Store copies an embedded image into a cache directory. It does not sync, because every call compares the copy.
+func Store(dir string, content []byte, hash Hash) (string, error) {
+	path, err := filepath.Abs(filepath.Join(dir, "images", fmt.Sprintf("%02x/%x", hash[0], hash)))
+	if err != nil || hasContent(path, content) {
+		return path, err
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return "", err
+	}
+	temp, err := atomicfile.CreateTemp(path, 0o644)
+	if err != nil {
+		return "", err
+	}
+	defer os.Remove(temp.Name())
+	_, err = temp.Write(content)
+	if err := cmp.Or(err, temp.Close()); err != nil {
+		return "", err
+	}
+	if atomicfile.RenameNoReplace(temp.Name(), path) == nil || hasContent(path, content) {
+		return path, nil
+	}
+	return path, os.Rename(temp.Name(), path)
+}
+
+func hasContent(path string, content []byte) bool {
+	stored, _ := os.ReadFile(path)
+	return bytes.Equal(stored, content)
+}

@@ -1,0 +1,76 @@
+package imageref
+
+import (
+	"cmp"
+	"errors"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/pixels"
+	"github.com/gofsdp/gofsdp/internal/data/videofile"
+)
+
+// IsGIF reports whether a name is that of a GIF, which may be an image or a video.
+func IsGIF(name string) bool { return strings.EqualFold(path.Ext(name), ".gif") }
+
+// IsStill reports whether a name is that of an image, and not of a GIF.
+func IsStill(name string) bool { return pixels.HasExtension(name) && !IsGIF(name) }
+
+// Locate completes a video that a row gives by an id or a folder. An id gets the extension of the file with that
+// name. A folder becomes the list of its images, or of at most maxFrames evenly spaced ones. Other videos stay as they are.
+func (r Root) Locate(v chat.Video, maxFrames int) chat.Video {
+	if v.Path == "" || videofile.HasExtension(v.Path) {
+		return v
+	}
+	name := r.Strip(Source{Name: v.Path}).Name
+	resolved, err := r.ResolveVideo(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		for _, extension := range append(slices.Clip(videofile.Extensions), ".gif") {
+			if _, err := os.Lstat(pixels.Join(r.Dir, name+extension)); err == nil {
+				v.Path += extension
+				break
+			}
+		}
+	} else if err == nil {
+		for _, frame := range framesIn(resolved, maxFrames) {
+			v.Frames = append(v.Frames, strings.TrimSuffix(v.Path, "/")+"/"+frame)
+		}
+	}
+	if v.Frames != nil {
+		v.Path = ""
+	}
+	return v
+}
+
+// framesIn returns nil unless dir is a folder with at least two images.
+func framesIn(dir string, maxFrames int) []string {
+	entries, _ := os.ReadDir(dir) // reading it as a file reports the error
+	var all []string
+	for _, e := range entries {
+		if IsStill(e.Name()) && !strings.HasPrefix(e.Name(), ".") {
+			all = append(all, e.Name())
+		}
+	}
+	if len(all) < 2 {
+		return nil
+	}
+	slices.SortFunc(all, func(a, b string) int { return cmp.Compare(padNumbers(a), padNumbers(b)) })
+	chosen := make([]string, min(len(all), max(maxFrames, 2)))
+	for k := range chosen {
+		chosen[k] = all[k*(len(all)-1)/(len(chosen)-1)]
+	}
+	return chosen
+}
+
+var digits = lazyregexp.New(`\d+`)
+
+// padNumbers makes 2.jpg sort before 10.jpg.
+func padNumbers(name string) string {
+	const width = 20
+	return digits.ReplaceAllStringFunc(name, func(n string) string { return strings.Repeat("0", max(width-len(n), 0)) + n })
+}

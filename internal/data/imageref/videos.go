@@ -1,0 +1,87 @@
+package imageref
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/columns"
+	"github.com/gofsdp/gofsdp/internal/data/pixels"
+	"github.com/gofsdp/gofsdp/internal/data/videofile"
+)
+
+// VideosInCell returns the videos in a column's value: one, a list of them, or a list of one's frames. It notes ignored keys in c.
+func VideosInCell(c *chat.Conversation, column string, value gjson.Result) (videos []chat.Video, _ error) {
+	for _, item := range columns.Parse(value).Array() {
+		if chat.IsEmpty(item) {
+			continue
+		} else if item.Type == gjson.Number { // an id
+			item = gjson.Result{Type: gjson.String, Str: item.Raw}
+		}
+		v, err := c.ReadVideo(item)
+		if err == nil && !v.HasSource() {
+			err = errors.New(`a video has no path; give it as a string, or under the key "video" or "path"`)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("column %.40q: %w", column, err)
+		}
+		videos = append(videos, v)
+	}
+	if len(videos) < 2 || slices.ContainsFunc(videos, func(v chat.Video) bool { return !IsStill(v.Path) }) {
+		return videos, nil
+	}
+	var clip chat.Video
+	for _, frame := range videos {
+		clip.Frames = append(clip.Frames, frame.Path)
+	}
+	return []chat.Video{clip}, nil
+}
+
+// ResolveVideo is Resolve for a video file or a frame.
+func (r Root) ResolveVideo(name string) (string, error) {
+	if strings.Contains(strings.TrimPrefix(name, "file://"), "://") {
+		return "", errors.New("URLs are not fetched; download the video, and give its path")
+	}
+	path, err := pixels.Resolve(r.Dir, name, r.LinkTarget)
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", fmt.Errorf("%w; correct the path, or set data.images.root to the folder that has the videos", err)
+	} else if err != nil {
+		return r.Resolve(name)
+	}
+	return path, nil
+}
+
+// GuessedVideoError says why a value cannot be read that only its extension marks as a video. It may be mere text.
+type GuessedVideoError struct{ Err error }
+
+func (e GuessedVideoError) Error() string { return e.Err.Error() }
+func (e GuessedVideoError) Unwrap() error { return e.Err }
+
+// File is an image or a video that a user names for a single prompt.
+type File struct {
+	Path    string
+	IsVideo bool
+}
+
+// Videos reads the videos of a table by their token ids. It is safe for concurrent use.
+type Videos interface {
+	// Frames returns some of a video's chosen frames, counted from 0, at the size in which the model reads them.
+	Frames(id int32, chosen ...int) ([]pixels.Frame, error)
+	// Expand is data.ImageTable.ExpandFiles for images and video files. tokenizer is a *tokenizer.Tokenizer.
+	Expand(ctx context.Context, tokenizer any, ids []int32, files []File) ([]int32, error)
+	// Prefetch announces the video files that will be read next, in order.
+	Prefetch(ids []int32)
+	// Limits returns the table's settings.
+	Limits() pixels.VideoLimits
+	// Decoder returns that of the table's files.
+	Decoder() *videofile.Decoder
+}
+
+// VideosOf returns those of a *data.ImageTable. Package data sets it, so that its exported API needs no method for this.
+var VideosOf func(table any) Videos

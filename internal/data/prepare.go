@@ -1,0 +1,456 @@
+package data
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math/bits"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+)
+
+// Data is a corpus ready to train on.
+type Data struct {
+	Train   *Dataset
+	HeldOut *Dataset // has no packs if there is no validation set
+	// Prompts is nil unless the settings are from ForPrompts. Train and HeldOut then have no packs.
+	Prompts *Prompts
+	// Images has those of all three. It is nil unless the settings are from ForImages.
+	Images *ImageTable
+
+	// Tokenizer is the one in use: the model's, the named or the trained one.
+	// It may be nil for random data.
+	Tokenizer *tokenizer.Tokenizer
+	// MaxID is the greatest token id that occurs, apart from images. The model's
+	// vocabulary has to be larger.
+	MaxID int32
+	// Fingerprint names all that packs are a function of: texts, tokenizer,
+	// split, seed, sequence length and sharing. Two runs with the same one see the same
+	// packs, before Dataset.LimitExamples.
+	Fingerprint string
+	Stats       Stats
+	// TokenizerDigest identifies the tokenizer, and TemplateDigest the chat and row
+	// templates. Each is empty if there is none, or if the data was opened from an index.
+	TokenizerDigest, TemplateDigest string
+
+	settings *Settings // that the packs were made with
+	file     *tokenFile
+	held     *bitset
+	cacheDir string
+	trained  string // file name of the trained tokenizer in the cache
+	findings *findings
+}
+
+// findings are results of preparation that travel in the index. Data holds them
+// by pointer to stay comparable.
+type findings struct {
+	StopTokens   []int32
+	ChatTemplate string
+	Corrections  []string
+	SourceEnds   []int // stored documents up to the end of each source
+	Sources      []SourceStats
+	ScanFile     string // its name in the cache, or ""
+
+	Excluded bitset          // stored documents or prompts; see exclusions
+	Rows     rowcount.Counts // complete only for prompts; see Data.Rows
+
+	Requests                chat.RequestSummary
+	ThinkingOn, ThinkingOff int
+	ReplayMatches           bitset // see replayPool
+
+	mixture mixture        // set by divide
+	replay  []ReplayPrompt // all that divide may use
+}
+
+func (d *Data) found() *findings { return cmp.Or(d.findings, &findings{}) }
+
+// StopTokens returns the sorted ids of the tokens that end trained replies.
+// Generation has to stop at these, besides the model's own stop tokens.
+func (d *Data) StopTokens() []int32 { return slices.Clone(d.found().StopTokens) }
+
+// ChatTemplate returns the source of Settings.ChatTemplate, or "" if that is not set.
+func (d *Data) ChatTemplate() string { return d.found().ChatTemplate }
+
+// Corrections describes how the data is read otherwise than by earlier releases.
+// If there is none, the fingerprint is the one that those releases computed, unless
+// Settings.ChatRendering changes the tokens.
+func (d *Data) Corrections() []string { return slices.Clone(d.found().Corrections) }
+
+// ThinkingReplies counts the trained replies of the training split by their enable_thinking.
+// Both numbers are 0 unless the rows are chats and their template has that switch.
+func (d *Data) ThinkingReplies() (on, off int) { return d.found().ThinkingOn, d.found().ThinkingOff }
+
+// Stats tell what Prepare found and did.
+type Stats struct {
+	Documents     int           `json:"documents"`
+	TextBytes     int64         `json:"text_bytes"` // of the chosen files
+	TrainBytes    int64         `json:"train_text_bytes"`
+	HeldOutBytes  int64         `json:"held_out_text_bytes"`
+	TrainTokens   int64         `json:"train_tokens"`
+	HeldOutTokens int64         `json:"held_out_tokens"`
+	Cached        bool          `json:"tokens_from_cache"` // the token file was there already
+	ScanTime      time.Duration `json:"scan_ns"`           // listing, reading, hashing
+	TokenTime     time.Duration `json:"tokenise_ns"`       // opening or making the token file
+
+	Skipped   int `json:"skipped_rows,omitempty"`   // bad rows
+	Truncated int `json:"truncated_rows,omitempty"` // examples cut at the sequence length
+	Dropped   int `json:"dropped_rows,omitempty"`   // examples that are too long or have no targets
+
+	Incomplete  int `json:"incomplete_rows,omitempty"`   // chats of which the template leaves out a part
+	MarkedWrong int `json:"marked_wrong_rows,omitempty"` // left out because their label is false
+
+	EmptyAnswers int `json:"empty_answer_rows,omitempty"` // rows that Settings.EmptyAnswers decides about
+
+	LeakedHeldOut int `json:"leaked_held_out_rows,omitempty"` // held-out documents that also occur in training
+	TaskRows      int `json:"task_rows,omitempty"`            // of Options.Task
+	LeakedTask    int `json:"leaked_task_rows,omitempty"`     // those whose prompt occurs in training
+
+	PlainPrompts bool `json:"plain_prompts,omitempty"` // some prompts with answers are not chats
+	TextRows     int  `json:"text_rows,omitempty"`     // documents that are rows of plain text
+	Images       int  `json:"images,omitempty"`        // distinct ones
+	Videos       int  `json:"videos,omitempty"`        // likewise; each segment of a file counts
+	VideoFiles   int  `json:"video_files,omitempty"`   // those of Videos that are not lists of frames
+}
+
+// Prepare reads, splits and tokenizes the files of s, or finds their tokens in
+// the cache. model is the model's tokenizer, or nil if it has none. log receives
+// lines for the user and may be nil. The caller closes the result.
+func Prepare(ctx context.Context, s Settings, model *tokenizer.Tokenizer, log func(format string, args ...any)) (*Data, error) {
+	return Open(ctx, s, Options{Tokenizer: model, Log: log})
+}
+
+// Options tell Open about the model and the caller.
+type Options struct {
+	Tokenizer *tokenizer.Tokenizer             // the model's; nil if it has none
+	Vocab     int                              // the model's vocabulary size, which bounds random ids
+	Index     []byte                           // from Data.Index for the same settings; nil reads the corpus
+	Log       func(format string, args ...any) // receives lines for the user; may be nil
+	Task      TaskRows                         // its files and rows are not trained on
+}
+
+// Open is Prepare with more options.
+func Open(ctx context.Context, s Settings, o Options) (*Data, error) {
+	if err := errors.Join(s.Check()...); err != nil {
+		return nil, err
+	}
+	if s.Random() {
+		return randomData(s, o.Tokenizer, o.Vocab)
+	}
+	c, err := newCache(s.CacheDir, o.Log)
+	if err != nil {
+		return nil, err
+	}
+	if len(o.Index) == 0 && len(s.Sources) == 0 {
+		return c.openFiles(ctx, s, o.Tokenizer, o.Task)
+	} else if len(o.Index) == 0 { // what concerns all sources is worded for data.path
+		log, rename := c.log, strings.NewReplacer("data.path", "data.sources").Replace
+		c.log = func(format string, args ...any) { log("%s", rename(fmt.Sprintf(format, args...))) }
+		d, err := c.openFiles(ctx, s, o.Tokenizer, o.Task)
+		return d, reword(err, rename)
+	}
+	d, err := c.openIndex(ctx, s, o)
+	if err != nil {
+		return nil, fmt.Errorf("data.cache_dir: cannot open the prepared data: %w; do not clear the cache while a run starts", err)
+	}
+	return d, nil
+}
+
+// PrepareHeldOut prepares all of s.Path as one held-out set, for evaluation.
+// Train is nil; s.Holdout, s.Validation, s.Sources and s.Tokenizer are ignored.
+// Preference pairs are detected too. The caller closes the result.
+func PrepareHeldOut(ctx context.Context, s Settings, t *tokenizer.Tokenizer, log func(format string, args ...any)) (*Data, error) {
+	c, err := newCache(s.CacheDir, log)
+	if err != nil {
+		return nil, err
+	}
+	s.Holdout, s.Validation, s.Sources, s.Tokenizer, s.CompletionLength = holdOutAll, nil, nil, TokenizerModel, 0
+	s.Replay = 0
+	d, err := c.openFiles(ctx, s, t, TaskRows{})
+	if errors.Is(err, errPreference) && isAuto(s.Rows) && s.Loss != lossOnAll {
+		s.Rows = rowdecode.PreferenceRows
+		if pairs, pairsErr := c.openFiles(ctx, s, t, TaskRows{}); !errors.Is(pairsErr, chat.ErrNoPairs) {
+			d, err = pairs, pairsErr
+		}
+	}
+	if err == nil {
+		d.Train = nil
+	}
+	return d, err
+}
+
+// openFiles loads or trains the tokenizer and prepares the files of s.
+func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Tokenizer, task TaskRows) (*Data, error) {
+	t, err := loadTokenizer(s, model)
+	if err = cmp.Or(s.CheckAnswers(), s.checkPrefill(), err); err != nil {
+		return nil, err
+	}
+	var templateDir, trained string
+	if t != nil {
+		templateDir = t.Dir()
+	}
+	docs, err := newTrainingCorpus(ctx, s, indexTask(ctx, s, task, templateDir, c.log), templateDir, c.log)
+	if err != nil {
+		return nil, err
+	}
+	if s.Holdout != holdOutAll {
+		docs.refusals = new([]error)
+		docs.protect(docs.task.contents())
+	}
+	if err := docs.scaleSample(ctx); err != nil {
+		return nil, err
+	}
+	var chatTemplate string
+	if s.ChatTemplate != "" {
+		template, err := docs.ChatTemplate()
+		if err != nil {
+			return nil, err
+		}
+		chatTemplate = template.Source()
+	}
+	if t == nil {
+		if t, trained, err = c.trainTokenizer(ctx, docs); err != nil {
+			return nil, err
+		}
+	}
+	json, err := t.MarshalJSON()
+	if err != nil {
+		return nil, err
+	}
+	docs.cacheDir = c.dir
+	docs.missingBytes = t.MissingBytes()
+	if docs.replay, err = readReplayPrompts(ctx, s, t, c.log); err != nil {
+		return nil, err
+	}
+	var d *Data
+	if s.promptsOnly() {
+		d, err = c.preparePrompts(ctx, docs, t, sha256.Sum256(json))
+	} else {
+		d, err = c.prepare(ctx, docs, t, sha256.Sum256(json))
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := docs.refused(); err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
+	if n := docs.dropped.count; n > 0 {
+		c.log("data: the tokenizer has no token for %s of the data, such as 0x%02x, and drops them", text.Count(n, "byte"), docs.dropped.example)
+	}
+	d.Tokenizer, d.trained, d.findings.ChatTemplate, d.Images = t, trained, chatTemplate, docs.images
+	d.keepUsedImages()
+	return d, nil
+}
+
+// prepare scans the corpus and opens or builds its token file. fingerprint identifies e.
+func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fingerprint [32]byte) (*Data, error) {
+	began := time.Now()
+	b, err := newBuilder(ctx, docs, e, fingerprint)
+	if err != nil {
+		return nil, err
+	}
+	docs.reportLeaks()
+	docs.noteUnusedHoldoutBy()
+	scanned := time.Now()
+	file, cached, err := c.tokens(ctx, b)
+	if err != nil {
+		return nil, err
+	}
+	d := &Data{MaxID: int32(file.maxID), Stats: docs.stats, Images: docs.images, file: file, cacheDir: c.dir}
+	d.Stats.Cached, d.Stats.ScanTime, d.Stats.TokenTime = cached, scanned.Sub(began), time.Since(scanned)
+	d.TokenizerDigest, d.TemplateDigest = fmt.Sprintf("sha256:%x", fingerprint), b.templateDigest(docs.settings.Template)
+	d.findings = &findings{StopTokens: b.stopTokens(file), Corrections: docs.Corrections.Names, SourceEnds: docs.sourceEnds()}
+	d.findings.ThinkingOn, d.findings.ThinkingOff = docs.replies.thinkingOn, docs.replies.thinkingOff
+	d.findings.ReplayMatches = docs.replay.matches
+	if d.findings.replay, err = docs.replay.choose(docs.settings, c.log); err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
+	d.findings.Requests = docs.requests
+	d.findings.ScanFile = docs.scanFile
+	d.findings.Excluded, d.findings.Rows = docs.excluded.rows, docs.account
+	d.Stats.Incomplete = b.notes.Omitted.Chats
+	b.notes.Omitted.report(docs)
+	omitted, err := d.divide(docs.settings, e, docs.held)
+	if err == nil {
+		d.report(omitted, c.log)
+		err = d.checkTargets(docs, omitted)
+	}
+	if err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
+	d.findings.Sources = d.measureSources(docs.settings.Sources)
+	for i, source := range d.findings.Sources {
+		if source.TrainedTokens == 0 {
+			alone := corpus{decoder: docs.decoder, log: sourceKey(i).logger(c.log), refusals: docs.refusals, about: sourceKey(i)}
+			alone.gate(AllowUnusedData)("warning: nothing of %s is trained on, because its rows are dropped or held out; correct or remove the source", source.Name)
+		}
+	}
+	if line := d.describeReplay(); line != "" {
+		c.log("%s", line)
+	}
+	if docs.threshold == holdOutAll {
+		d.warnOfCutRows(d.HeldOut, c.log)
+	} else {
+		d.warnOfCutRows(d.Train, c.log)
+	}
+	return d, nil
+}
+
+// divide creates the two datasets and the fingerprint.
+func (d *Data) divide(s Settings, e documentEncoder, heldOut bitset) (omitted omissions, err error) {
+	d.settings = new(s)
+	if s.WholeRows && d.file.onlyText() {
+		d.file.presentAsExamples()
+		s.SharePrefixes, s.LongRows = false, "" // neither applies to plain text
+	}
+	if (len(s.Sources) > 0 || d.file.forked || d.file.wholeText) && d.file.examples && !d.file.pairs {
+		if err := d.file.cutLong(s.SequenceLength); err != nil {
+			return omitted, err
+		}
+	}
+	d.findings = d.found()
+	m, err := newMixture(s, d.file, d.findings.SourceEnds)
+	if d.findings.mixture = m; err != nil {
+		return omitted, err
+	}
+	count := 0
+	for _, b := range heldOut {
+		count += bits.OnesCount8(b)
+	}
+	h := sha256.New()
+	h.Write(d.file.key[:])
+	for _, n := range []uint64{uint64(s.Seed), uint64(s.SequenceLength), uint64(count)} {
+		h.Write(binary.LittleEndian.AppendUint64(nil, n))
+	}
+	train, held := make([]int32, 0, max(int(d.file.documents)-count, 0)), make([]int32, 0, count)
+	var scratch [4]byte
+	for doc := range int32(d.file.documents) {
+		if d.findings.Excluded.has(int(d.file.stored(doc))) {
+			fmt.Fprintf(h, " without %d", doc)
+		} else if heldOut.has(int(d.file.stored(doc))) {
+			held = append(held, doc)
+			h.Write(binary.LittleEndian.AppendUint32(scratch[:0], uint32(doc)))
+		} else {
+			train = append(train, doc)
+		}
+	}
+	if m.writeSalt(h); d.file.examples {
+		fmt.Fprint(h, s.LongRows == dropLongRows) // also distinguishes whole rows from the same file's stream
+		if s.SharePrefixes {
+			fmt.Fprint(h, " prefix trees 1") // a change to the grouping or the plan needs a new number
+		}
+		d.Train = newExampleSet(d.file, d.Images, train, s, m, true, &omitted)
+		d.HeldOut = newExampleSet(d.file, d.Images, held, s, m, false, &omitted)
+		if err := omitted.checkLengths(d.file, e, s.SequenceLength); err != nil {
+			return omitted, err
+		}
+		if err := d.packWithReplay(s, e, h); err != nil {
+			return omitted, err
+		}
+		d.HeldOut.packExamples(s, e)
+	} else if len(d.findings.replay) > 0 {
+		return omitted, errReplayNeedsExamples
+	} else {
+		if d.Train, err = newDataset(d.file, m.withCopies(train), s.SequenceLength, uint64(s.Seed), true); err != nil {
+			return omitted, err
+		}
+		if d.HeldOut, err = newDataset(d.file, held, s.SequenceLength, uint64(s.Seed), false); err != nil {
+			return omitted, err
+		}
+	}
+	d.Train.encoder, d.HeldOut.encoder, d.held = e, e, &heldOut
+	d.HeldOut.mixture = m
+	d.Stats.TrainTokens, d.Stats.HeldOutTokens = d.Train.Tokens(), d.HeldOut.Tokens()
+	d.Fingerprint = fmt.Sprintf("%x", h.Sum(nil))
+	return omitted, nil
+}
+
+// report logs and records the examples that are not used in full.
+func (d *Data) report(o omissions, log func(string, ...any)) {
+	d.Stats.Truncated, d.Stats.Dropped = o.truncated, o.tooLong+o.noTargets
+	d.Stats.Skipped += o.rejected
+	warn := func(verb string, n int, reason string) {
+		if n > 0 {
+			log("warning: %s %d of %s: %s", verb, n, text.Count(d.Stats.Documents, d.HeldOut.noun()), reason)
+		}
+	}
+	long := fmt.Sprintf(text.TooLong+" (%d)", d.Train.length)
+	warn("truncated", o.truncated, long)
+	rejected := "empty or rejected by the chat template"
+	if hint := d.Stats.shorterMedia(); hint != "" {
+		long, rejected = long+"; "+hint, "empty, with a damaged image, or rejected by the chat template"
+	}
+	warn("dropped", o.tooLong, long)
+	if d.file.pairs {
+		warn("dropped", o.noTargets, "an answer is empty, or both are identical")
+	} else if d.file.wholeText {
+		warn("dropped", o.noTargets, "the text is empty")
+	} else {
+		warn("dropped", o.noTargets, "no assistant message or completion")
+	}
+	warn("skipped", o.rejected, rejected)
+}
+
+// shorterMedia says how to shorten rows with images or videos, or is "" if there are none.
+func (s Stats) shorterMedia() string {
+	switch {
+	case s.Videos > 0:
+		return "a video is never cut, but a lower data.videos.frame_tokens or max_frames makes it shorter"
+	case s.Images > 0:
+		return "an image is never cut, but a lower data.images.max_tokens makes it shorter"
+	}
+	return ""
+}
+
+var errNoReplies = errors.New("data.path: there is no text to predict: no row has a usable assistant message or completion")
+
+// checkTargets rejects a split that is needed but has nothing to predict.
+func (d *Data) checkTargets(docs *corpus, o omissions) error {
+	evalOnly := docs.threshold == holdOutAll
+	noTraining := !evalOnly && d.Train.tokens == int64(d.Train.Documents())
+	noHeldOut := (docs.heldDocs > 0 || len(docs.settings.Validation) > 0) && d.HeldOut.TargetBytes() == 0
+	switch {
+	case !noTraining && !noHeldOut:
+		return nil
+	case o.tooLong > 0:
+		var longest int64
+		for doc := range int32(d.file.documents) {
+			if d.file.pairs {
+				longest = max(longest, d.file.length(doc))
+			} else {
+				longest = max(longest, d.file.branches(doc).longestPath())
+			}
+		}
+		err := fmt.Errorf("data.sequence_length: too few examples fit in %d tokens; raise it (the longest has %d)", d.Train.length, longest)
+		if hint := d.Stats.shorterMedia(); hint != "" {
+			err = fmt.Errorf("%w; %s", err, hint)
+		}
+		return err
+	case (noTraining || evalOnly) && d.file.pairs:
+		return errors.New("data.path: no preference pair has two different answers that are not empty")
+	case noTraining && !d.file.onlyText():
+		return fmt.Errorf("%w; %s", errNoReplies, chat.RewardHint)
+	case evalOnly && !d.file.onlyText():
+		return errNoReplies
+	case noTraining || evalOnly:
+		return fmt.Errorf("data.path: there is no text to predict: no document has more than one token (documents: %d)", d.Stats.Documents)
+	case len(docs.settings.Validation) > 0:
+		return errors.New("data.validation: the files have no text to predict")
+	}
+	return fmt.Errorf("data.holdout: %w (documents: %d); raise data.holdout, or set it to 0 to train without validation", chat.ErrEmptyHoldout, docs.heldDocs)
+}
+
+// Close unmaps the tokens. No data set may be read afterwards.
+func (d *Data) Close() error {
+	d.Images.closeDecoder()
+	return d.file.close()
+}

@@ -1,0 +1,150 @@
+package data
+
+import (
+	"cmp"
+	"context"
+	"path/filepath"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/data/imageref"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
+	"github.com/gofsdp/gofsdp/internal/data/rows"
+)
+
+// Reading is the way in which a run's settings apply to files that are evaluated.
+type Reading struct {
+	Settings Settings // of those files alone
+	Source   int      // the entry of Sources that they follow, or -1
+	// Detected means that the rows lack the columns of the run's layout or templates, and have a known layout instead.
+	Detected bool
+	Columns  []string // of the first usable row, sorted; without "choices" if the prompt lists them
+}
+
+// ReadingOf returns the reading of local files, for their loss or else for their prompts. Of several
+// sources it follows the one that names the files, or else the first with the same columns, or else the one
+// with the most specific settings that can read them. format is Settings.Format for these files.
+func (s Settings) ReadingOf(ctx context.Context, paths []string, format string, forLoss bool) Reading {
+	var best Reading
+	var bestRank []bool
+	for i := range max(len(s.Sources), 1) {
+		own, source := s, -1
+		if len(s.Sources) > 0 {
+			own, source = s.OfSource(i), i
+		}
+		named, files := namesAny(own.Path, paths), own
+		files.Path = paths
+		files.Sources = nil
+		files.Validation = nil
+		if !named {
+			files.Format, files.Include = FormatAuto, nil
+		}
+		if !isAuto(format) {
+			files.Format = format
+		}
+		r, fits := files.adapt(ctx, forLoss)
+		sameColumns := fits && len(s.Sources) > 1 && slices.Equal(r.Columns, own.firstRow(ctx, true).columns)
+		isText := own.Template.Text != "" || own.Rows == "text"
+		rank := []bool{fits, named, sameColumns, own.Template.isSet() == fits, !isText, own.Template.Chat || own.System != ""}
+		if at := commonPrefixLen(rank, bestRank); i == 0 || at < len(rank) && rank[at] {
+			best, bestRank = r, rank
+			best.Source = source
+		}
+	}
+	return best
+}
+
+// adapt leaves out the settings that do not apply to the rows of s.Path. If nothing can read
+// them it keeps the templates, so that the error names the missing column.
+func (s Settings) adapt(ctx context.Context, forLoss bool) (r Reading, fits bool) {
+	detected := s
+	detected.Rows = FormatAuto
+	detected.TextKey = "text"
+	detected.Template = Template{Chat: s.Template.Chat}
+	first := s.firstRow(ctx, forLoss || !isAuto(s.Rows) && !s.Template.isSet())
+	if fits = first.found && (forLoss || !first.plainText); !fits {
+		if first = detected.firstRow(ctx, forLoss); !first.found && forLoss {
+			first = detected.firstRow(ctx, false) // also finds preference pairs
+		}
+		r.Detected = first.found
+		if first.found || !forLoss && s.Template.Prompt+s.Template.Chosen == "" {
+			s = detected
+		}
+	}
+	if first.plainText {
+		s.System, s.Template.Chat = "", false
+	}
+	r.Settings, r.Columns = s, first.columns
+	return r, fits
+}
+
+type rowShape struct {
+	found, plainText bool
+	columns          []string
+}
+
+// maxProbedRows is the number of bad rows after which firstRow gives up.
+const maxProbedRows = 32
+
+// firstRow describes the first document of s.Path that s can read.
+func (s Settings) firstRow(ctx context.Context, forLoss bool) (shape rowShape) {
+	s.Sources = nil
+	s.Validation = nil
+	s.MaxBytes = 0
+	s.Holdout = holdOutAll
+	s.BadRows = skipBadRows
+	s.ChatTemplate = ""
+	c, err := newCorpus(ctx, s, "", nil)
+	if err != nil {
+		return shape
+	}
+	if !forLoss {
+		c.ExpectQuestions(true)
+	}
+	c.onImage = func(imageref.Root, imageref.Source) {}
+	bad := 0
+	c.onBadRow = func(rows.Row, error) bool { bad++; return bad < maxProbedRows }
+	_ = c.each(ctx, func(d *document) error { // reading the files reports errors
+		shape = rowShape{true, d.Kind == rowdecode.PlainText, slices.Sorted(slices.Values(d.Row.Keys()))}
+		if c.Templates.ListsOptions() {
+			shape.columns = slices.DeleteFunc(shape.columns, func(name string) bool { return name == "choices" })
+		}
+		return errStop
+	})
+	return shape
+}
+
+// namesAny reports whether a configured file, directory or glob includes one of paths.
+func namesAny(configured, paths []string) bool {
+	return slices.ContainsFunc(paths, func(path string) bool {
+		return slices.ContainsFunc(configured, func(entry string) bool {
+			matches, _ := filepath.Match(filepath.Clean(entry), filepath.Clean(path))
+			inside, err := filepath.Rel(realPath(entry), realPath(path))
+			return matches || err == nil && filepath.IsLocal(inside)
+		})
+	})
+}
+
+// Settings returns those that read the task's files in a run whose data section is s.
+func (t TaskRows) Settings(ctx context.Context, s Settings) Settings {
+	own := s.ReadingOf(ctx, t.Path, FormatAuto, false).Settings
+	if len(s.Sources) == 0 { // rows that lack a column of the templates are an error
+		own.Template = s.Template
+	}
+	own.TextAnswers = false
+	own.Template.Text = ""
+	own.Template.Prompt = cmp.Or(t.Prompt, own.Template.Prompt)
+	own.Template.Completion = cmp.Or(t.Answer, own.Template.Completion)
+	if t.Answer != "" {
+		own.Rows = FormatAuto
+		own.Template.Chosen = ""
+		own.Template.Rejected = ""
+	}
+	return own
+}
+
+func commonPrefixLen[T comparable](a, b []T) (n int) {
+	for n < min(len(a), len(b)) && a[n] == b[n] {
+		n++
+	}
+	return n
+}

@@ -1,0 +1,213 @@
+package data
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
+	"github.com/gofsdp/gofsdp/internal/data/rows"
+)
+
+// skipEmptyAnswers is the value of Settings.EmptyAnswers other than its default.
+const skipEmptyAnswers = "skip"
+
+// rowCounts is what became of the rows or items of a file in the last pass.
+type rowCounts struct {
+	account     rowcount.Counts // the rows that were read, and those of them that gave no document
+	usable, bad int
+	missing     [rowdecode.NumMissingAnswers]tally
+	noAnswer    error // of the first row that was left out for lack of an answer
+	noPrompt    tally // usable rows whose prompt is blank
+	rendered    tally // usable rows whose prompt the chat template wraps for a second time
+	emptyLists  tally // rows without an item of data.template.each
+}
+
+// tally counts rows, and keeps the place of the first.
+type tally struct {
+	rows  int
+	first string
+}
+
+func (t *tally) add(row rows.Row) {
+	if t.rows++; t.rows == 1 {
+		t.first = row.Where()
+	}
+}
+
+func (t *tally) merge(other tally) {
+	t.rows += other.rows
+	t.first = cmp.Or(t.first, other.first)
+}
+
+// add counts a row, given the result of decoding it.
+func (n *rowCounts) add(d *document, err error) {
+	switch {
+	case err == nil:
+		n.usable++
+		if d.LacksPrompt() {
+			n.noPrompt.add(d.Row)
+			d.flaws.badPrompt = true
+		}
+		if d.trainsOnRenderedPrompt() {
+			n.rendered.add(d.Row)
+		}
+		n.missing[d.Missing].add(d.Row)
+	case errors.Is(err, rowdecode.ErrNoAnswer):
+		n.noAnswer = cmp.Or(n.noAnswer, err)
+		n.missing[d.Missing].add(d.Row)
+		n.leaveOut(rowcount.NoAnswer, 1)
+	case errors.Is(err, errMarkedWrong):
+		n.leaveOut(rowcount.MarkedWrong, 1)
+	case errors.Is(err, rowdecode.ErrUnfinished):
+		n.leaveOut(rowcount.Unfinished, 1)
+	default:
+		n.bad++
+		n.leaveOut(rowcount.Bad, 1)
+	}
+}
+
+// leaveOut counts rows that were read, but give no document.
+func (n *rowCounts) leaveOut(reason rowcount.Reason, rows int) {
+	n.account.Read += rows
+	n.account.LeaveOut(reason, rows)
+}
+
+// isLeftOut reports whether err stands for a row that is left out on purpose, and not for a bad one.
+func isLeftOut(err error) bool {
+	return errors.Is(err, errMarkedWrong) || errors.Is(err, rowdecode.ErrUnfinished) || errors.Is(err, rowdecode.ErrNoAnswer)
+}
+
+func (n *rowCounts) merge(other rowCounts) {
+	n.account.Add(other.account)
+	n.usable += other.usable
+	n.bad += other.bad
+	n.noAnswer = cmp.Or(n.noAnswer, other.noAnswer)
+	n.noPrompt.merge(other.noPrompt)
+	n.rendered.merge(other.rendered)
+	n.emptyLists.merge(other.emptyLists)
+	for kind, t := range other.missing {
+		n.missing[kind].merge(t)
+	}
+}
+
+// emptyAnswers returns the number of rows that data.empty_answers decides about.
+func (n rowCounts) emptyAnswers() (count int) {
+	for _, t := range n.missing[rowdecode.EmptyTrained : rowdecode.NullLeftOut+1] {
+		count += t.rows
+	}
+	return count
+}
+
+const keepEmptyAnswers = "if an empty reply is meant, set data.empty_answers to train"
+
+// missingAnswerWarnings take a count, as in "2 of 5 rows", and the place of the first such row.
+var missingAnswerWarnings = [rowdecode.NumMissingAnswers]string{
+	rowdecode.EmptyTrained: "an empty reply is trained in %s, such as %s; to leave those out, set data.empty_answers to skip",
+	rowdecode.EmptyMasked:  "an empty reply is not trained on in %s, such as %s; " + keepEmptyAnswers,
+	rowdecode.EmptyLeftOut: text.LeftOutRows + "%s whose answer is empty, such as %s; " + keepEmptyAnswers,
+	rowdecode.NullLeftOut:  text.LeftOutRows + "%s whose answer is missing or null, such as %s; to train on them, fill it in",
+	rowdecode.UnansweredItem: text.LeftOutRows + "%s that have no answer, such as %s; " +
+		"to train on them, give one in data.template.completion, as in {{ ... or 'No answer' }}",
+	rowdecode.ErrorCell: text.LeftOutRows + "%s whose answer is an error cell like #N/A, such as %s; to train on them, correct their formulas",
+}
+
+func (n rowCounts) report(c *corpus) {
+	log := c.log
+	if n.usable == 0 { // the pass has failed, and its error has the reason
+		return
+	}
+	total := 0
+	for _, t := range n.missing {
+		total += t.rows
+	}
+	of := text.Count(total, "row")
+	if n.missing[rowdecode.UnansweredItem].rows > 0 {
+		of = text.Count(total, "item")
+	}
+	var leftOut tally
+	for _, t := range n.missing[rowdecode.EmptyLeftOut:] {
+		leftOut.merge(t)
+	}
+	if 2*leftOut.rows > total && c.enforces(AllowMissingAnswers) {
+		c.gate(AllowMissingAnswers)("the answer is missing in %d of %s, such as %s, so most of the data would be left out; "+
+			"check the answer's column", leftOut.rows, of, leftOut.first)
+	}
+	for kind, t := range n.missing {
+		if warning := missingAnswerWarnings[kind]; warning != "" && t.rows > 0 {
+			log("warning: "+warning, fmt.Sprintf("%d of %s", t.rows, of), t.first)
+		}
+	}
+	if t := n.noPrompt; t.rows > 0 && !c.enforces(AllowBadPrompts) {
+		log("warning: the prompt is blank in %d of %s, such as %s; they are used as they are, so remove them or fill it in", t.rows, of, t.first)
+	}
+	if t := n.rendered; t.rows > 0 {
+		c.gateIfCommon(AllowTemplateMismatch, t.rows, total)("warning: the prompt looks like a rendered chat in %d of %s, such as %s, and the chat template wraps it again:\n"+
+			"  - give the plain messages instead\n  - or if the prompts are strings, set data.template.chat to false, without data.system", t.rows, of, t.first)
+	}
+	if headers := n.account.LeftOut[rowcount.RepeatedHeader]; headers > 0 {
+		log("data: "+text.LeftOutRows+"%s with a copy of the header", text.Count(headers, "line"))
+	}
+	if t := n.emptyLists; t.rows > 0 {
+		log("warning: found %s without an item in the list of data.template.each, such as %s", text.Count(t.rows, "row"), t.first)
+	}
+}
+
+// whyUnusable returns the reason why a file gave no example, or nil if it has no rows.
+func (p *pass) whyUnusable(f *file) error {
+	n := &f.counts
+	switch items := n.missing[rowdecode.UnansweredItem].rows; {
+	case f.firstSkipped != nil && p.onBadRow != nil:
+	case f.firstSkipped != nil:
+		return f.firstSkipped
+	case items > 0:
+		return fmt.Errorf("data.template.completion: is empty for all %s of %s; check the path of the answer", text.Count(items, "item"), f.path)
+	case n.missing[rowdecode.EmptyLeftOut].rows > 0:
+		return fmt.Errorf("%w, and neither has any other; check the answer's column, or %s", n.noAnswer, keepEmptyAnswers)
+	case n.noAnswer != nil:
+		return fmt.Errorf("%w; no other row has one, so check the answer's column", n.noAnswer)
+	case n.emptyLists.rows > 0:
+		return fmt.Errorf("data.template.each: no row of %s has an item in that list; check the path", f.path)
+	}
+	return nil
+}
+
+// maxListed is the number of unreadable files that one error lists.
+const maxListed = 10
+
+// judgeFiles returns the errors of a pass, given that of each file that it has reached. It judges each dataset as a whole:
+// a file may have no usable row if another has one, and skipping is advised only if that keeps at least half of the rows.
+func (p *pass) judgeFiles(results []error) error {
+	type dataset struct {
+		source     *sourceReader
+		validation bool
+	}
+	totals := map[dataset]rowCounts{}
+	for _, f := range p.files[:len(results)] {
+		key := dataset{f.source, f.validation}
+		total := totals[key]
+		total.merge(f.counts)
+		totals[key] = total
+	}
+	var errs []error
+	for i, err := range results {
+		f := &p.files[i]
+		total := totals[dataset{f.source, f.validation}]
+		if skippable, ok := err.(skippableError); ok {
+			skippable.futile = total.usable < total.bad
+			err = skippable
+		} else if err == nil && total.usable == 0 {
+			err = p.whyUnusable(f)
+		} else if err == nil && f.counts.usable == 0 && f.skipped > 1 {
+			p.corpus.logOnce(f.source.prefix(), "warning: skipped all rows of a file: %v", f.firstSkipped)
+		}
+		if err != nil && len(errs) == maxListed {
+			return errors.Join(append(errs, f.blame(errors.New("more files have errors")))...)
+		} else if err != nil {
+			errs = append(errs, f.blame(err))
+		}
+	}
+	return errors.Join(errs...)
+}

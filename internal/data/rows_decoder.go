@@ -1,0 +1,67 @@
+package data
+
+import (
+	"sync"
+
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
+	"github.com/gofsdp/gofsdp/internal/data/rows"
+)
+
+// decoder is the row decoder of a dataset, with the state that passes over its files keep.
+type decoder struct {
+	*rowdecode.Decoder
+	settings   Settings
+	configured Settings // as newDecoder received them
+
+	endToken     string         // text of the end-of-text token, if known
+	tokenizer    chat.Tokenizer // nil unless a token file is being built
+	readsChoices bool           // the caller uses the column "choices"
+
+	audits         map[string]*columnAudit // of the last pass, by file path
+	mixesSplits    bool                    // see corpus.findMixedSplits
+	sawImageColumn bool
+	sawVideoColumn bool
+	idleBatches    []*decodeBatch
+}
+
+// newDecoder looks for the chat template in dir, which may be empty.
+func newDecoder(s Settings, dir string) (*decoder, error) {
+	loadTemplate := sync.OnceValues(func() (*chat.Template, error) { return chat.LoadFrom(s.ChatTemplate, dir) })
+	rowDecoder, err := rowdecode.New(s.rowOptions(), loadTemplate)
+	if err != nil {
+		return nil, err
+	}
+	x := &decoder{Decoder: rowDecoder, settings: s, configured: s, audits: map[string]*columnAudit{}}
+	x.settings.Rows = x.Options.Rows
+	x.settings.TextKey = x.Options.TextKey
+	x.settings.Template.Chat = x.Options.Template.Chat
+	return x, nil
+}
+
+func (s Settings) rowOptions() rowdecode.Options {
+	return rowdecode.Options{
+		Rows:             s.Rows,
+		TextKey:          s.TextKey,
+		System:           s.System,
+		Template:         rowdecode.TemplateSources(s.Template),
+		ImageColumn:      s.Images.Column,
+		VideoColumn:      s.Videos.Column,
+		LossOnAll:        s.Loss == lossOnAll,
+		SkipEmptyAnswers: s.EmptyAnswers == skipEmptyAnswers,
+		AllowFixedPrompt: s.namesMediaColumn() || len(s.Sources) > 0,
+		Evaluation:       s.Holdout == holdOutAll,
+		PromptsOnly:      s.promptsOnly(),
+		TextAnswers:      s.TextAnswers,
+		WholeChats:       s.ChatRendering == wholeChats || s.Loss == lossOnAll,
+		Prefill:          s.prefill(),
+		KeepToolText:     s.ToolText == "keep",
+		Tools:            s.Tools,
+		Environment:      s.Environment,
+	}
+}
+
+// chooseList is rows.Options.ChooseList.
+func (p *pass) chooseList(outline rows.Outline) (string, error) {
+	return p.ChooseList(outline, p.logOnce)
+}
