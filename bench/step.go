@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/training/optstep"
 )
 
 // trainer runs benchmark training steps on an engine, cycling through rows of tokens. Each
@@ -16,7 +15,7 @@ import (
 type trainer struct {
 	engine  *fsdp.Engine
 	rows    rows
-	stepper optstep.Stepper
+	stepper fsdp.Stepper
 	lr      float64
 	batch   fsdp.Batch
 	steps   int     // completed steps
@@ -36,7 +35,7 @@ func newTrainerOn(e *fsdp.Engine, r rows, micros int, lr, clip float64) *trainer
 		b.Pos[i] = int32(i % e.Plan.SeqLen)
 	}
 	t := &trainer{engine: e, rows: r, lr: lr, batch: b}
-	t.stepper = optstep.Stepper{Engine: e, MicroBatches: micros, Clip: clip, Batch: t.read}
+	t.stepper = fsdp.Stepper{Engine: e, MicroBatches: micros, Clip: clip, Batch: t.read}
 	t.read(0, 0)
 	return t
 }

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/base/draft"
+	"github.com/gofsdp/gofsdp/fsdp/internal/draft"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/base/draft"
+	"github.com/gofsdp/gofsdp/fsdp/internal/draft"
 )
 
 // Speculative decoding gives the idle rows of a pass to drafts: guesses of the tokens that follow a sequence.

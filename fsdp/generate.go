@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/base/draft"
+	"github.com/gofsdp/gofsdp/fsdp/internal/draft"
 )
 
 // generationState is what Extend keeps between calls.

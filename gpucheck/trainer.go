@@ -8,7 +8,6 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/kernel/opcheck"
-	"github.com/gofsdp/gofsdp/internal/training/optstep"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -122,7 +121,7 @@ type stepResult struct{ loss, norm float64 }
 // step runs one optimizer step.
 func (t *trainer) step() (stepResult, error) {
 	p := t.engine.Plan
-	s := optstep.Stepper{Engine: t.engine, MicroBatches: p.MicroBatches, Clip: 1, Batch: t.nextBatch}
+	s := fsdp.Stepper{Engine: t.engine, MicroBatches: p.MicroBatches, Clip: 1, Batch: t.nextBatch}
 	all, err := s.Run(t.steps, len(t.trained)*p.MicroBatches*p.Mesh.Size(), 1e-3, false)
 	t.steps++
 	return stepResult{all.Loss, math.Sqrt(all.SquaredNorm)}, err

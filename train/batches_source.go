@@ -8,7 +8,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/training/deal"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
-	"github.com/gofsdp/gofsdp/internal/training/optstep"
 )
 
 // batchSource supplies the micro-batches and the loss of each training step.
@@ -18,7 +17,7 @@ type batchSource interface {
 	// microBatch returns this rank's micro-batch m of that step, which is valid until the next call.
 	// A replay after a NaN asks for each again.
 	microBatch(m int) fsdp.Batch
-	optstep.Loss
+	fsdp.StepLoss
 	// describe returns r with the counts and metrics of the completed step. The next call may reuse r.Metrics.
 	describe(r StepReport) StepReport
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/packed"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
-	"github.com/gofsdp/gofsdp/internal/training/optstep"
 )
 
 // packLoss is a loss on the packs of one stored dataset: a mean over terms, such as targets or pairs. The
@@ -24,7 +23,7 @@ type packLoss interface {
 	batch(packs []data.PackRef)
 	// place adds examples to the micro-batch, from that row on.
 	place(examples packed.Sequence, row int)
-	optstep.Loss
+	fsdp.StepLoss
 	// describe returns r with the loss's own metrics of a completed step.
 	describe(r StepReport) StepReport
 	// evaluation returns the result of the set's first packs, given their summed loss and their terms.

@@ -8,7 +8,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/packed"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/training/optstep"
 	"github.com/gofsdp/gofsdp/internal/training/preference"
 )
 
@@ -191,7 +190,7 @@ func (l *dpoLoss) place(examples packed.Sequence, row int) {
 // pairLogProbs returns the log-probabilities of the chosen and the rejected answer. They are
 // rounded as the reference's are, so that unchanged weights give rewards of exactly zero.
 func pairLogProbs(p data.Pair, losses []float32) [2]float32 {
-	return [2]float32{float32(-optstep.Total(losses[p.Start:p.Branch])), float32(-optstep.Total(losses[p.Branch:p.End]))}
+	return [2]float32{float32(-fsdp.TotalLoss(losses[p.Start:p.Branch])), float32(-fsdp.TotalLoss(losses[p.Branch:p.End]))}
 }
 
 // pairTerms is a pair's part of the loss, without the supervised term. Arrays have the chosen answer first.

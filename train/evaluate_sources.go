@@ -3,7 +3,6 @@ package train
 import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/training/optstep"
 )
 
 // SourceLoss is the part of an evaluation that comes from one of data.sources.
@@ -22,7 +21,7 @@ func (s sourceSums) add(set *data.Dataset, packs []data.PackRef, losses []float3
 	}
 	for seq, ref := range packs {
 		for _, span := range set.SourceSpans(ref.Pack) {
-			s[2*span.Source] += optstep.Total(losses[seq*set.Length():][span.Start:span.End])
+			s[2*span.Source] += fsdp.TotalLoss(losses[seq*set.Length():][span.Start:span.End])
 			s[2*span.Source+1] += float64(span.Targets)
 		}
 	}

@@ -16,7 +16,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
-	"github.com/gofsdp/gofsdp/internal/training/optstep"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
@@ -279,7 +278,7 @@ type loop struct {
 	*Job
 	steps   int
 	source  batchSource
-	stepper optstep.Stepper
+	stepper fsdp.Stepper
 	images  *imagefeed.Source // may be nil
 }
 
@@ -292,7 +291,7 @@ func newLoop(j *Job) (l *loop, err error) {
 		return nil, err
 	}
 	read := func(_, m int) fsdp.Batch { return l.source.microBatch(m) }
-	l.stepper = optstep.Stepper{Engine: j.Engine, Clip: j.Settings.Clip, Batch: read, Phase: j.trace.phase, Loss: l.source}
+	l.stepper = fsdp.Stepper{Engine: j.Engine, Clip: j.Settings.Clip, Batch: read, Phase: j.trace.phase, Loss: l.source}
 	if j.run != nil {
 		l.images = j.run.images
 		l.stepper.Failed = l.images.Failed
@@ -314,11 +313,11 @@ func (l *loop) step(ctx context.Context, step int) (r StepReport, stop bool, err
 	}
 	l.stepper.MicroBatches = size.microBatches
 	all, err := l.stepper.Run(step, size.terms, r.LR, ctx.Err() != nil)
-	if errors.Is(err, optstep.ErrNotFinite) {
+	if errors.Is(err, fsdp.ErrNotFinite) {
 		if err := l.images.Check(l.Engine); err != nil {
 			return r, false, fmt.Errorf("step %d: %w", step+1, err)
 		}
-		return r, false, l.locate(step, float32(optstep.Scale(size.terms)))
+		return r, false, l.locate(step, float32(fsdp.LossScale(size.terms)))
 	} else if err != nil {
 		return r, false, fmt.Errorf("step %d: %w", step+1, err)
 	}

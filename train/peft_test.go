@@ -25,7 +25,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/internal/training/optstep"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -105,7 +104,7 @@ func asFloats(raw []byte) []float32 {
 }
 
 // stepper loads the case as eval does, into an engine that takes each batch in two micro-batches.
-func (c *peftCase) stepper(t *testing.T, clip float64) (s *optstep.Stepper, targets int) {
+func (c *peftCase) stepper(t *testing.T, clip float64) (s *fsdp.Stepper, targets int) {
 	seqs := len(c.Batches[0]) / c.Length / 2
 	plan, err := fsdp.NewPlan(fsdp.Options{
 		Model: c.base.Config, Adapter: c.adapter.Spec, Type: device.F32, Train: true, Seqs: seqs, SeqLen: c.Length, Optimizer: optimizer,
@@ -122,7 +121,7 @@ func (c *peftCase) stepper(t *testing.T, clip float64) (s *optstep.Stepper, targ
 	e := pass.model.Engine
 	noError(t, e.Refresh())
 	rows := seqs * c.Length
-	return &optstep.Stepper{Engine: e, MicroBatches: 2, Clip: clip, Batch: func(step, micro int) fsdp.Batch {
+	return &fsdp.Stepper{Engine: e, MicroBatches: 2, Clip: clip, Batch: func(step, micro int) fsdp.Batch {
 		ids := c.Batches[step%len(c.Batches)][micro*rows:][:rows]
 		b := fsdp.Batch{IDs: ids, Targets: append(slices.Clone(ids[1:]), 0), Start: make([]int32, rows), Pos: make([]int32, rows)}
 		for i := range rows {
@@ -196,7 +195,7 @@ func (c *peftCase) checkTraining(t *testing.T, out string) float64 {
 	var sum float64
 	for micro := range s.MicroBatches {
 		noError(t, s.Engine.Evaluate(s.Batch(0, micro)))
-		sum += optstep.Total(s.Engine.Losses())
+		sum += fsdp.TotalLoss(s.Engine.Losses())
 	}
 	return sum / float64(targets)
 }

@@ -6,7 +6,6 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/packed"
-	"github.com/gofsdp/gofsdp/internal/training/optstep"
 )
 
 // sftObjective is supervised training.
@@ -38,7 +37,7 @@ func (s Settings) checkSFT(selected bool) []error {
 
 // supervised is the mean next-token cross-entropy of the targets.
 type supervised struct {
-	optstep.CrossEntropy
+	fsdp.CrossEntropy
 	set *data.Dataset
 }
 
@@ -115,7 +114,7 @@ func (l *exampleMeans) weigh(_, weights []float32) {
 	copy(weights, l.weights)
 }
 
-// Add implements optstep.Loss.
+// Add implements fsdp.StepLoss.
 func (l *exampleMeans) Add(losses []float32) (sum float64) {
 	for row, loss := range losses {
 		sum += float64(loss) * float64(l.weights[row])

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/training/optstep"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/train/internal/episode"
 )
@@ -61,7 +61,7 @@ func (t *Trainer) applyUserAdvantages(ctx context.Context, r *Rollout) error {
 	r.Advantages = table[:episodes]
 	r.user.trained = table[episodes:][:groups]
 	for k, i := range OwnIndexes(e.Plan, groups, t.NumGenerations) {
-		r.Advantages[i] = optstep.Total(r.user.tokens[k]) / float64(max(r.Episodes[k].SampledTokens(), 1))
+		r.Advantages[i] = fsdp.TotalLoss(r.user.tokens[k]) / float64(max(r.Episodes[k].SampledTokens(), 1))
 		if slices.ContainsFunc(r.user.tokens[k], func(a float32) bool { return a != 0 }) {
 			r.user.trained[i/t.NumGenerations] = 1
 		}

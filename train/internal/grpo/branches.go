@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/internal/training/optstep"
+	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/train/internal/episode"
 	"github.com/gofsdp/gofsdp/train/internal/rollout"
 )
@@ -26,7 +26,7 @@ func (t *Trainer) stepGroups(step int) (groups []rollout.Group, entropy float64)
 				continue
 			}
 			if !t.masks(r.scores, global) {
-				entropy += optstep.Total(r.Episodes[local].Entropies)
+				entropy += fsdp.TotalLoss(r.Episodes[local].Entropies)
 			}
 			for number, b := range r.Episodes[local].Branches() {
 				c := t.weighBranch(local, global, b)

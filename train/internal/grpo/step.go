@@ -8,7 +8,6 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
-	"github.com/gofsdp/gofsdp/internal/training/optstep"
 	"github.com/gofsdp/gofsdp/train/internal/episode"
 	"github.com/gofsdp/gofsdp/train/internal/rollout"
 )
@@ -75,7 +74,7 @@ func (t *Trainer) Prepare(ctx context.Context, step int) (microBatches, terms in
 		}
 		s.sums[maskedRows] += float64(g.MaskedTreeRows())
 		for _, c := range g.Completions {
-			s.sums[weightSum] += optstep.Total(c.Weights)
+			s.sums[weightSum] += fsdp.TotalLoss(c.Weights)
 		}
 	}
 	// If no token has a weight, one empty micro-batch gives AdamW a zero gradient, as in TRL.
@@ -114,7 +113,7 @@ func (t *Trainer) WeighRows(losses, weights []float32) {
 	}
 }
 
-// Add implements optstep.Loss. It returns the unweighted cross-entropy, which serves only to detect a NaN.
+// Add implements fsdp.StepLoss. It returns the unweighted cross-entropy, which serves only to detect a NaN.
 // Report has the loss.
 func (t *Trainer) Add(losses []float32) float64 {
 	s := &t.step
@@ -130,10 +129,10 @@ func (t *Trainer) Add(losses []float32) float64 {
 		s.sums[klSum] += sum
 		s.sums[scaledKLSum] += scaled
 	}
-	return optstep.Total(losses)
+	return fsdp.TotalLoss(losses)
 }
 
-// Sums implements optstep.Loss.
+// Sums implements fsdp.StepLoss.
 func (t *Trainer) Sums() []float64 { return t.step.sums }
 
 // StepReport describes a completed step over all ranks, as train.StepReport defines it.
@@ -179,9 +178,9 @@ func (t *Trainer) Report(seconds float64, earlierTokens int64) StepReport {
 		}
 	}
 	if !t.onPolicy() {
-		out.Loss = s.clipped[clippedLoss] * optstep.Scale(r.Terms)
+		out.Loss = s.clipped[clippedLoss] * fsdp.LossScale(r.Terms)
 	} else if t.Episode != "" { // calls may have their own advantages
-		out.Loss = 0 - s.sums[weightSum]*optstep.Scale(r.Terms)
+		out.Loss = 0 - s.sums[weightSum]*fsdp.LossScale(r.Terms)
 	}
 	m := out.Metrics
 	if t.Beta > 0 && lossTokens > 0 && r.Terms > 0 {

@@ -1,12 +1,9 @@
-// Package optstep runs the optimizer step for training, benchmarks and gpu-check.
-package optstep
+package fsdp
 
 import (
 	"cmp"
 	"errors"
 	"math"
-
-	"github.com/gofsdp/gofsdp/fsdp"
 )
 
 // ErrNotFinite reports a NaN or infinite loss or gradient. All ranks get it
@@ -15,18 +12,18 @@ var ErrNotFinite = errors.New("the loss or the gradient is not finite")
 
 // Stepper runs one rank's steps.
 type Stepper struct {
-	Engine       *fsdp.Engine
-	MicroBatches int                              // per rank and step
-	Clip         float64                          // maximum gradient norm; 0 for no limit
-	Batch        func(step, micro int) fsdp.Batch // both count from 0
-	Phase        func(name string)                // optional; called as each phase begins
-	Loss         Loss                             // nil means CrossEntropy
+	Engine       *Engine
+	MicroBatches int                         // per rank and step
+	Clip         float64                     // maximum gradient norm; 0 for no limit
+	Batch        func(step, micro int) Batch // both count from 0
+	Phase        func(name string)           // optional; called as each phase begins
+	Loss         StepLoss                    // nil means CrossEntropy
 	// Failed is optional. If it is true on any rank after the micro-batches, all get ErrNotFinite.
 	Failed func() bool
 }
 
-// Loss derives a training loss from the rows' cross-entropies.
-type Loss interface {
+// StepLoss derives a training loss from the rows' cross-entropies.
+type StepLoss interface {
 	// Add returns the summed loss of the current micro-batch, and adds its metrics to Sums.
 	Add(losses []float32) float64
 	// Sums returns the metrics, which the caller sums over the ranks in place.
@@ -36,24 +33,24 @@ type Loss interface {
 // CrossEntropy is the Loss that adds up the rows. It has no metrics.
 type CrossEntropy struct{}
 
-func (CrossEntropy) Add(losses []float32) float64 { return Total(losses) }
+func (CrossEntropy) Add(losses []float32) float64 { return TotalLoss(losses) }
 func (CrossEntropy) Sums() []float64              { return nil }
 
-// Scale is the weight of each target's loss. A step without targets has a zero gradient.
-func Scale(targets int) float64 { return 1 / float64(max(targets, 1)) }
+// LossScale is the weight of each target's loss. A step without targets has a zero gradient.
+func LossScale(targets int) float64 { return 1 / float64(max(targets, 1)) }
 
 // Run runs a step, counted from 0, that has this many loss terms on all ranks. It
 // returns the mean loss, the squared gradient norm before clipping, and whether
 // any rank passed stop. All ranks call it together. It does not allocate.
-func (s *Stepper) Run(step, terms int, lr float64, stop bool) (all fsdp.Agreement, err error) {
+func (s *Stepper) Run(step, terms int, lr float64, stop bool) (all Agreement, err error) {
 	var sum float64
-	loss := cmp.Or[Loss](s.Loss, CrossEntropy{})
+	loss := cmp.Or[StepLoss](s.Loss, CrossEntropy{})
 	s.Engine.SetDropoutStep(step)
 	for m := range s.MicroBatches {
 		s.phase("batch")
 		b := s.Batch(step, m)
 		s.phase("micro-batch")
-		if err := s.Engine.MicroBatch(b, float32(Scale(terms)), m == 0); err != nil {
+		if err := s.Engine.MicroBatch(b, float32(LossScale(terms)), m == 0); err != nil {
 			return all, err
 		}
 		sum += loss.Add(s.Engine.Losses())
@@ -68,7 +65,7 @@ func (s *Stepper) Run(step, terms int, lr float64, stop bool) (all fsdp.Agreemen
 	if err := s.Engine.Sum(loss.Sums()); err != nil {
 		return all, err
 	}
-	all.Loss *= Scale(terms)
+	all.Loss *= LossScale(terms)
 	norm, factor := math.Sqrt(all.SquaredNorm), 1.0
 	if x := all.Loss + norm; math.IsNaN(x) || math.IsInf(x, 0) {
 		return all, ErrNotFinite
@@ -77,7 +74,7 @@ func (s *Stepper) Run(step, terms int, lr float64, stop bool) (all fsdp.Agreemen
 		factor = min(1, s.Clip/(norm+1e-6)) // as in torch.nn.utils.clip_grad_norm_
 	}
 	s.phase("update")
-	return all, s.Engine.Update(fsdp.Hyper{LR: lr, GradScale: factor, Step: step + 1})
+	return all, s.Engine.Update(Hyper{LR: lr, GradScale: factor, Step: step + 1})
 }
 
 func (s *Stepper) phase(name string) {
@@ -86,8 +83,8 @@ func (s *Stepper) phase(name string) {
 	}
 }
 
-// Total adds losses in float64, in order.
-func Total(losses []float32) (sum float64) {
+// TotalLoss adds losses in float64, in order.
+func TotalLoss(losses []float32) (sum float64) {
 	for _, l := range losses {
 		sum += float64(l)
 	}
