@@ -486,7 +486,7 @@ REFERENCE_PYTHON = $(or $(FORKED_PYTHON),$(CURDIR)/.venv/model/bin/python)
 .PHONY: test-huggingface
 test-huggingface: need-go need-cc .venv/model/ready .venv/pixels/ready ## Test model import and export against transformers (network, Python, 6 GB)
 	GOFSDP_PIXELS=$(PIXELS) GOFSDP_PYTHON=$(REFERENCE_PYTHON) \
-		$(GO_TEST) -count=1 -run 'Transformers|HuggingFaceHub' ./checkpoint ./cmd/gofsdp ./model ./train ./internal/remote/fetch
+		$(GO_TEST) -count=1 -run 'Transformers|HuggingFaceHub' ./internal/checkpoint/hf ./cmd/gofsdp ./model ./train ./internal/remote/fetch
 
 .venv/pixels/ready .venv/digits/ready: PIP_INSTALL := --no-deps
 .venv/trl/ready .venv/unsloth/ready: PIP_INSTALL := --no-deps --no-compile
@@ -673,7 +673,7 @@ golden: .venv/model/ready .venv/trl/ready .venv/pixels/ready .venv/swift/ready #
 	.venv/model/bin/python tools/golden/model/prefixes.py fsdp/testdata/prefixes
 	.venv/model/bin/python tools/golden/model/images.py fsdp/testdata/images
 	PYTHONPATH=$(TRL) .venv/model/bin/python tools/golden/model/towers.py fsdp/testdata/towers
-	.venv/model/bin/python tools/golden/huggingface/make.py checkpoint/testdata/transformers
+	.venv/model/bin/python tools/golden/huggingface/make.py internal/checkpoint/hf/testdata/transformers
 	.venv/model/bin/python tools/golden/tokenizer/make.py
 	PYTHONPATH=$(TRL) .venv/model/bin/python tools/golden/rows/make.py internal/data/rows/testdata
 	PYTHONPATH=$(PIXELS) .venv/model/bin/python tools/golden/pixels/make.py internal/data/pixels/testdata

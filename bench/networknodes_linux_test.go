@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -98,7 +98,7 @@ func (b *testbed) writeInputs(c model.Config, length, distinctTokens int) (weigh
 		c.InitParam(dst, params[name], 1, first)
 		return nil
 	}
-	b.check(checkpoint.WriteHuggingFace(filepath.Join(b.shared, "model"), checkpoint.Export{Config: c, Weight: initialize}))
+	b.check(hf.WriteHuggingFace(filepath.Join(b.shared, "model"), hf.Export{Config: c, Weight: initialize}))
 	// With few distinct tokens the loss falls quickly, so a wrong update changes it.
 	data, err := binary.Append(nil, binary.LittleEndian, randomRows(256, length, distinctTokens).tokens)
 	b.check(err)
@@ -107,13 +107,13 @@ func (b *testbed) writeInputs(c model.Config, length, distinctTokens int) (weigh
 }
 
 // initialAdapter returns the tensors that all LoRA configurations start from.
-func initialAdapter(spec *model.AdapterSpec) adapter.Tensors { return adapter.Initialize(spec, 1) }
+func initialAdapter(spec *model.AdapterSpec) peft.Tensors { return peft.Initialize(spec, 1) }
 
 // writeAdapter writes initialAdapter in PEFT's format, and returns its path on a node.
 func (b *testbed) writeAdapter(c model.Config, spec *model.AdapterSpec) string {
 	dir := filepath.Join(b.shared, "adapter")
 	b.check(os.MkdirAll(dir, 0o755))
-	export := adapter.Export{Spec: spec, Tensors: initialAdapter(spec), Model: checkpoint.Export{Config: c}}
+	export := peft.Export{Spec: spec, Tensors: initialAdapter(spec), Model: hf.Export{Config: c}}
 	b.check(export.Stream(func(name string) (io.WriteCloser, error) { return os.Create(filepath.Join(dir, name)) }))
 	return "/shared/adapter"
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
@@ -146,7 +146,7 @@ func (j pipelineJob) run(t testing.TB, f networkFlags, names []string, out io.Wr
 	n.burst = 2 * frameBytes // the default would pass most of each shift without delay
 	n.base.Mesh, n.settings.LR = ringOfNodes, j.lr
 	if j.loraRank > 0 {
-		n.base.Adapter = adapter.NewSpec(n.base.Model, j.loraRank, 2*float64(j.loraRank), nil)
+		n.base.Adapter = peft.NewSpec(n.base.Model, j.loraRank, 2*float64(j.loraRank), nil)
 	}
 	unlimited := n.loadGofsdpRow("replicated", n.gofsdp)
 	rows := n.loadRows(names, unlimited)

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -125,11 +125,11 @@ func (s *StepSettings) rows(c model.Config) (rows, error) {
 }
 
 // weights opens the initial weights in Start. It returns nil if Start is empty.
-func (s *StepSettings) weights(c model.Config) (*checkpoint.Weights, error) {
+func (s *StepSettings) weights(c model.Config) (*hf.Weights, error) {
 	if s.Start == "" {
 		return nil, nil
 	}
-	w, err := checkpoint.OpenWeights(s.Start, c)
+	w, err := hf.OpenWeights(s.Start, c)
 	if err != nil {
 		err = fmt.Errorf("start: %w", err)
 	}

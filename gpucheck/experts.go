@@ -7,7 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -33,7 +33,7 @@ func (s Shape) timeExperts(ctx context.Context, c *check, g *gpu, l roofline) er
 			return err
 		}
 		if title != s.Model {
-			o.Adapter = adapter.NewSpec(o.Model, loraRank, 2*loraRank, nil)
+			o.Adapter = peft.NewSpec(o.Model, loraRank, 2*loraRank, nil)
 			o.Adapter.NF4, o.Adapter.BF16Scales = true, true
 		}
 		plan, err := fsdp.NewPlan(o)

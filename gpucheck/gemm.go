@@ -12,8 +12,8 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/kernel/opcheck"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -121,7 +121,7 @@ func (s Shape) gemms(c *check) (list []*device.MatMul, err error) {
 	}
 	o := full.Options
 	o.GPU = true // joins the adapters that share an input
-	o.Adapter, o.Decoding = adapter.NewSpec(o.Model, loraRank, 2*loraRank, nil), fsdp.Decoding{Seqs: 1, CacheLen: s.Length, Prefill: 1}
+	o.Adapter, o.Decoding = peft.NewSpec(o.Model, loraRank, 2*loraRank, nil), fsdp.Decoding{Seqs: 1, CacheLen: s.Length, Prefill: 1}
 	lora, err := fsdp.NewPlan(o)
 	if err != nil {
 		return nil, err

@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -35,7 +35,7 @@ func (s passShape) frozenModel() (fsdp.Options, error) {
 	config.Layers = distinctLayers(config)
 	o := fsdp.Options{Model: config, Type: device.BF16, GPU: true, FrozenWeights: true}
 	if s.nf4 {
-		o.Adapter = adapter.NewSpec(config, loraRank, 2*loraRank, nil)
+		o.Adapter = peft.NewSpec(config, loraRank, 2*loraRank, nil)
 		o.Adapter.NF4 = true
 		o.Adapter.BF16Scales = true
 	}

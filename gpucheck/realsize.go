@@ -14,7 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -150,7 +150,7 @@ func (s encoderShape) options(keep int64) (fsdp.Options, error) {
 	s.vision.FullAttention &= 1<<s.layers - 1
 	o.GPU = true
 	o.Images = fsdp.Images{Vision: s.vision, MaxTokens: s.imageTokens, Train: true, KeepBytes: keep}
-	o.Adapter = adapter.NewSpec(o.Model, loraRank, 2*loraRank, nil)
+	o.Adapter = peft.NewSpec(o.Model, loraRank, 2*loraRank, nil)
 	o.Adapter.Modules = append(o.Adapter.Modules, towerAdapters(o)...)
 	return o, nil
 }

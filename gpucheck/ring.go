@@ -10,7 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -40,7 +40,7 @@ func ringOptions(s Shape) (fsdp.Options, error) {
 	o.Eval = true
 	o.SkipPadding = true
 	o.SharePrefixes = true
-	o.Adapter = adapter.NewSpec(m, 8, 16, nil)
+	o.Adapter = peft.NewSpec(m, 8, 16, nil)
 	o.Images = imagesWithin(checkVision, s.Length/3)
 	o.Images.Vision.Deepstack, o.Images.Vision.RopeSections = 0, [3]int{11, 11, 10}
 	o.Decoding = fsdp.Decoding{Seqs: 1, CacheLen: s.Length, Prefill: s.Length / 3}

@@ -13,7 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -101,7 +101,7 @@ func (e engineCase) reference(s Shape, m model.Config) fsdp.Options {
 		o.Images.Train = true
 	}
 	if e.lora {
-		o.Adapter = adapter.NewSpec(m, 8, 16, nil)
+		o.Adapter = peft.NewSpec(m, 8, 16, nil)
 		o.Adapter.Modules = append(o.Adapter.Modules, towerAdapters(o)...)
 		o.Adapter.NF4, o.Adapter.BF16Scales = e.nf4, e.nf4
 		o.GPU, o.Model.Tied = true, m.Tied && e.nf4 // the case without NF4 reads its embedding from host memory

@@ -14,7 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/run/selftest"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -46,7 +46,7 @@ func randomBatch(cfg model.Config, targets int) fsdp.Batch {
 }
 
 // onRanks runs f on every rank of a one-node mesh, with loaded weights.
-func onRanks(t *testing.T, o fsdp.Options, weights adapter.ReadFunc, f func(e *fsdp.Engine) error) {
+func onRanks(t *testing.T, o fsdp.Options, weights peft.ReadFunc, f func(e *fsdp.Engine) error) {
 	t.Helper()
 	n := o.Mesh.Size()
 	ends := make([][]collective.Comm, n)
@@ -112,7 +112,7 @@ func TestMixedLayersGradientMatchesFiniteDifference(t *testing.T) {
 				o.KeepAttention = 2
 				o.OffloadActivations = true
 			}
-			onRanks(t, o, adapter.RandomWeights(cfg, 1), func(e *fsdp.Engine) error {
+			onRanks(t, o, peft.RandomWeights(cfg, 1), func(e *fsdp.Engine) error {
 				err1 := e.MicroBatch(b, 1/float32(ranks), true)
 				before := sum(e.Losses())
 				a, err2 := e.Agree(0, false)
@@ -131,18 +131,18 @@ func TestMixedLayersGradientMatchesFiniteDifference(t *testing.T) {
 func TestMixedLayersAllLinearOnNF4MatchesMergedModel(t *testing.T) {
 	cfg := model.MixedConfig(t)
 	o, b := mixedOptions(cfg), randomBatch(cfg, 9)
-	o.Adapter = adapter.NewSpec(cfg, 2, 4, []string{adapter.AllLinear})
+	o.Adapter = peft.NewSpec(cfg, 2, 4, []string{peft.AllLinear})
 	o.Mesh = fsdp.Mesh{Within: 2}
 	o.Strategy = fsdp.FullShard
 	o.Adapter.NF4 = true
 	if got, want := len(o.Adapter.Modules), 2*3+2*4+4*3; got != want {
 		t.Errorf("all-linear adapts %d linears, want %d", got, want)
 	}
-	base, tensors := adapter.RandomWeights(cfg, 1), adapter.Initialize(o.Adapter, 1)
+	base, tensors := peft.RandomWeights(cfg, 1), peft.Initialize(o.Adapter, 1)
 	for _, m := range o.Adapter.Modules {
 		cfg.InitParam(tensors[m.B()], model.Param{Name: m.B()}, 1, 0)
 	}
-	merged := adapter.Merge(base, cfg, o.Adapter, tensors)
+	merged := peft.Merge(base, cfg, o.Adapter, tensors)
 	var want float64
 	onRanks(t, mixedOptions(cfg), merged, func(e *fsdp.Engine) error {
 		err := e.Evaluate(b)
@@ -171,7 +171,7 @@ func TestMixedLayersGenerationMatchesEvaluation(t *testing.T) {
 	cfg := model.MixedConfig(t)
 	o, b := mixedOptions(cfg), randomBatch(cfg, seqLen)
 	o.Decoding = fsdp.Decoding{Seqs: 2, CacheLen: seqLen, Prefill: 4, Transient: true}
-	onRanks(t, o, adapter.RandomWeights(cfg, 1), func(e *fsdp.Engine) error {
+	onRanks(t, o, peft.RandomWeights(cfg, 1), func(e *fsdp.Engine) error {
 		caches := slices.DeleteFunc(slices.Clone(e.Plan.Buffers), func(b fsdp.Buffer) bool { return b.Kind != fsdp.Caches })
 		if len(caches) != 4 {
 			t.Errorf("%d caches, want keys and values for the two attention layers", len(caches))
@@ -243,7 +243,7 @@ func TestNewLinearIsLoRATargetOnlyInItsFamily(t *testing.T) {
 		t.Fatal(err)
 	}
 	for cfg, want := range map[*model.Config]bool{&mixed: true, &tiny.Config: false} {
-		present := adapter.ProjectionsOf(adapter.NewSpec(*cfg, 1, 1, model.LinearNames()))
+		present := peft.ProjectionsOf(peft.NewSpec(*cfg, 1, 1, model.LinearNames()))
 		if slices.Contains(present, "in_gate") != want {
 			t.Errorf("family %s has the targets %v", cfg.Family, present)
 		}

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"path/filepath"
 
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/run/modelcard"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -23,7 +23,7 @@ func (r *rank) readBase(ctx context.Context, run *train.Run) (base modelcard.Bas
 		return base
 	}
 	var fetchErr error
-	initial := adapter.Find(hfcache.AtRevision(run.Work.Model, run.Work.Revision))
+	initial := peft.Find(hfcache.AtRevision(run.Work.Model, run.Work.Revision))
 	if id, commit := hfcache.ParseSnapshot(run.Model.Dir); id != "" && (run.Work.Revision != "" || initial != "") {
 		_, fetchErr = hub.Notices(ctx, id, commit)
 	}
@@ -64,7 +64,7 @@ func (r *preparedRank) exportWithCard(dir exportDir, kind modelcard.Kind, t mode
 	if r.start.Rank == 0 {
 		r.base.Media = r.run.Usage().Media
 		if spec := r.run.Plan.Adapter; spec != nil {
-			x := adapter.Export{Spec: spec, Saved: roles.Trained(&r.run.Plan.Options)}
+			x := peft.Export{Spec: spec, Saved: roles.Trained(&r.run.Plan.Options)}
 			x.Model.Config = r.run.Model.Config
 			r.base.Adapter = serving.DescribeAdapter(x.ConfigFiles()[hfcache.AdapterConfigFile])
 		}

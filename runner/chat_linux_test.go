@@ -12,11 +12,11 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
@@ -65,7 +65,7 @@ func smallFiles(t *testing.T, dir string) map[string]string {
 
 func exportCheckpoint(t *testing.T, dir string) map[string]string {
 	out := filepath.Join(t.TempDir(), "model")
-	must(t, trainstate.Export(t.Context(), dir, trainstate.States[0], out, checkpoint.Export{}))
+	must(t, checkpoint.Export(t.Context(), dir, checkpoint.States[0], out, hf.Export{}))
 	return smallFiles(t, out)
 }
 
@@ -77,13 +77,13 @@ func wantStopTokens(t *testing.T, files map[string]string, want string) {
 }
 
 // editManifest rewrites a checkpoint's manifest with a valid checksum.
-func editManifest(t *testing.T, dir string, edit func(*trainstate.Manifest)) {
-	m, err := trainstate.Load(t.Context(), dir)
+func editManifest(t *testing.T, dir string, edit func(*checkpoint.Manifest)) {
+	m, err := checkpoint.Load(t.Context(), dir)
 	must(t, err)
 	edit(m)
 	encoded, err := json.Marshal(m)
 	must(t, err)
-	writeFile(t, filepath.Join(dir, trainstate.ManifestFile),
+	writeFile(t, filepath.Join(dir, checkpoint.ManifestFile),
 		fmt.Sprintf(`{"crc32c": %d, "manifest": %s}`, crc32.Checksum(encoded, crc32.MakeTable(crc32.Castagnoli)), encoded))
 }
 
@@ -107,7 +107,7 @@ func TestClusterExportsChatTemplateAndStopTokens(t *testing.T) {
 		if files["chat_template.jinja"] != turnTemplate {
 			t.Errorf("shared %v: the exported template is %q", shared, files["chat_template.jinja"])
 		}
-		if diff := cmp.Diff(files, exportCheckpoint(t, filepath.Join(r.Dir, trainstate.Name(2)))); diff != "" {
+		if diff := cmp.Diff(files, exportCheckpoint(t, filepath.Join(r.Dir, checkpoint.Name(2)))); diff != "" {
 			t.Errorf("shared %v: the checkpoint's export differs from the run's:\n%s", shared, diff)
 		}
 	}
@@ -123,7 +123,7 @@ func TestS3ChatTemplateAndStopTokens(t *testing.T) {
 	mustTrain(t, cfg)
 
 	run := store.Join(cfg.Run.StoragePath, cfg.Run.Name)
-	files := exportCheckpoint(t, store.Join(run, trainstate.Name(2)))
+	files := exportCheckpoint(t, store.Join(run, checkpoint.Name(2)))
 	wantStopTokens(t, files, "[256,257]")
 	for name, want := range files {
 		if got, err := store.ReadFile(t.Context(), store.Join(run, "model", name)); err != nil || string(got) != want {
@@ -134,7 +134,7 @@ func TestS3ChatTemplateAndStopTokens(t *testing.T) {
 		t.Errorf("the exported template is %q", files["chat_template.jinja"])
 	}
 
-	cfg.Model = store.Join(run, trainstate.Name(2))
+	cfg.Model = store.Join(run, checkpoint.Name(2))
 	cfg.Train.Weights = "auto"
 	cfg.Run.Name = "again"
 	cfg.Scaling.Workers = 1
@@ -185,12 +185,12 @@ func TestResumeNamesCorrectedReading(t *testing.T) {
 		rows += fmt.Sprintf(`{"text": "document number %d of this file<|endoftext|>"}`+"\n", i)
 	}
 	writeFile(t, "ended.jsonl", rows)
-	dir := filepath.Join(interruptAt(t, cfg, 1).Dir, trainstate.Name(1))
-	editManifest(t, dir, func(m *trainstate.Manifest) { m.DataFingerprint = "changed" })
+	dir := filepath.Join(interruptAt(t, cfg, 1).Dir, checkpoint.Name(1))
+	editManifest(t, dir, func(m *checkpoint.Manifest) { m.DataFingerprint = "changed" })
 	_, err := Train(t.Context(), cfg, Options{})
 	wantError(t, err, exit.Usage, "^data.path: the dataset.* has changed")
 
-	editManifest(t, dir, func(m *trainstate.Manifest) { m.Corrections = nil })
+	editManifest(t, dir, func(m *checkpoint.Manifest) { m.Corrections = nil })
 	_, err = Train(t.Context(), cfg, Options{})
 	wantError(t, err, exit.Usage, `^data.path: .* without a correction .*end token.*run.checkpoint.allow_changes`)
 	cfg.Run.Checkpoint.AllowChanges = "data.path"
@@ -201,9 +201,9 @@ func TestOldCheckpointExportStopsAtTemplateEnd(t *testing.T) {
 	// Plain text leaves <|end|> out of the stop tokens, as earlier releases did for chats.
 	cfg := chatConfig(t)
 	cfg.Data.Path = []string{"src"}
-	dir := filepath.Join(mustTrain(t, cfg).Dir, trainstate.Name(2))
+	dir := filepath.Join(mustTrain(t, cfg).Dir, checkpoint.Name(2))
 	wantStopTokens(t, exportCheckpoint(t, dir), "[256]")
-	editManifest(t, dir, func(m *trainstate.Manifest) { m.HasStopTokens = false })
+	editManifest(t, dir, func(m *checkpoint.Manifest) { m.HasStopTokens = false })
 	wantStopTokens(t, exportCheckpoint(t, dir), "[256,257]")
 }
 
@@ -224,11 +224,11 @@ func TestEarlierCheckpointResumesWithWholeChats(t *testing.T) {
 			r, err := Train(t.Context(), cfg, Options{Stdout: &log})
 			return r, log.String(), err
 		}
-		earlier := filepath.Join(first.Dir, trainstate.Name(2))
+		earlier := filepath.Join(first.Dir, checkpoint.Name(2))
 		_, _, err := resume("changed", earlier, "")
 		wantError(t, err, exit.Usage, `^data.chat_rendering: "per_reply" differs from "whole"`)
 
-		editManifest(t, earlier, func(m *trainstate.Manifest) { delete(m.Settings, chatRenderingKey) })
+		editManifest(t, earlier, func(m *checkpoint.Manifest) { delete(m.Settings, chatRenderingKey) })
 		from := earlier
 		for _, name := range []string{"resumed", "resumed-again"} {
 			r, log, err := resume(name, from, "")

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 )
 
 // trainShortConfig trains testdata/short-v0.12.0, whose configuration has only a model and 45 chats.
@@ -31,7 +31,7 @@ func trainShortConfig(t *testing.T, settings ...string) (_ Result, output string
 // The release's binary wrote the checkpoint, with defaults that have all changed since.
 func TestShortConfigOfV0120Resumes(t *testing.T) {
 	const steps, want = 5, 6.098352104829751 // of the release's uninterrupted run
-	r, output, err := trainShortConfig(t, "run.checkpoint.resume_from="+trainstate.Name(2))
+	r, output, err := trainShortConfig(t, "run.checkpoint.resume_from="+checkpoint.Name(2))
 	must(t, err)
 	loss, _ := r.Record.Figures.Loss.Get()
 	if got, _ := r.Record.Figures.Steps.Get(); got != steps || math.Abs(loss-want) > 1e-6 || r.Record.Attempts[0].ResumedStep != 2 {
@@ -92,7 +92,7 @@ func TestScheduleOmitsPaddingOfLastStep(t *testing.T) {
 
 // A key without an old value would stop every stored run from resuming, or change it when its default does.
 func TestStoredSettingsCoverEverySavedKey(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join("testdata", "format1", trainstate.Name(2), "manifest.json"))
+	text, err := os.ReadFile(filepath.Join("testdata", "format1", checkpoint.Name(2), "manifest.json"))
 	must(t, err)
 	var first struct {
 		Manifest struct{ Settings map[string]string }

@@ -14,8 +14,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -180,7 +180,7 @@ func TestHybridDPOClusterRecoversFromKill(t *testing.T) {
 	var kill sync.Once
 	got, err := Train(t.Context(), c.cfg, Options{Placer: c, Reporter: onStep(func(int) error {
 		dir := record.At(filepath.Join(c.cfg.Run.StoragePath, "test"))
-		if saved, _ := trainstate.List(t.Context(), dir.Path()); len(saved) == 0 {
+		if saved, _ := checkpoint.List(t.Context(), dir.Path()); len(saved) == 0 {
 			return nil
 		}
 		rec, err := dir.ReadRun()

@@ -10,7 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -26,7 +26,7 @@ func klConfigs(t *testing.T, common ...string) func(settings ...string) config.C
 }
 
 func fromStep2(r Result) string {
-	return "run.checkpoint.resume_from=" + filepath.Join(r.Dir, trainstate.Name(2))
+	return "run.checkpoint.resume_from=" + filepath.Join(r.Dir, checkpoint.Name(2))
 }
 
 // wantSameKL compares the KL term of the last step.

@@ -15,8 +15,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -112,7 +112,7 @@ func TestGRPOOutputsLeadWithReward(t *testing.T) {
 	wantMatch(t, readFile(t, r.Dir, "report.html"), `(?s)The mean reward on 5 held-out prompts went from .*Base · reward .*Tuned \(step 6\) · reward `)
 	wantMatch(t, readFile(t, r.Dir, "model", "README.md"), `(?s)- grpo\n.*num_generations.*- Held-out reward \(greedy replies to 5 prompts\): .* at step 0.*function pattern: `)
 
-	saved, err := trainstate.Load(t.Context(), filepath.Join(r.Dir, "checkpoint_000006"))
+	saved, err := checkpoint.Load(t.Context(), filepath.Join(r.Dir, "checkpoint_000006"))
 	must(t, err)
 	wantMatch(t, saved.String(), `  eval_reward [\d.]+$`)
 	wantMatch(t, grpoMetrics(t, r)["entropy"][1], `^5\.`) // nearly uniform over the vocabulary
@@ -233,10 +233,10 @@ func TestGRPOResumeComparesSettings(t *testing.T) {
 func TestGRPOResumeAcrossScorers(t *testing.T) {
 	testtier.Long(t)
 	configure := grpoConfigs(t, `train.grpo.rewards=[answer, "pattern:.*[a-z].*"]`)
-	checkpoint := filepath.Join(interruptAt(t, configure(), 5).Dir, trainstate.Name(5))
+	saved := filepath.Join(interruptAt(t, configure(), 5).Dir, checkpoint.Name(5))
 	resume := func(note string, wantStart int, settings ...string) {
 		t.Helper()
-		r, out, err := trainWithOutput(t, configure(append(settings, "run.checkpoint.resume_from="+checkpoint)...))
+		r, out, err := trainWithOutput(t, configure(append(settings, "run.checkpoint.resume_from="+saved)...))
 		must(t, err)
 		start := r.Record.GRPO.Before.Step
 		best := r.Record.BestStep
@@ -249,13 +249,13 @@ func TestGRPOResumeAcrossScorers(t *testing.T) {
 	resume("settings have changed", 5, "train.task.answer_marker=boxed")
 	resume("settings have changed", 5, "train.task.aliases=true")
 
-	m, err := trainstate.Load(t.Context(), checkpoint)
+	m, err := checkpoint.Load(t.Context(), saved)
 	must(t, err)
 	m.GRPO.ScorerVersion = 0 // as in v0.5.0
-	staging := filepath.Join(filepath.Dir(checkpoint), trainstate.StagingName(5, 0))
-	must(t, os.Rename(checkpoint, staging))
-	must(t, os.Remove(filepath.Join(staging, trainstate.ManifestFile)))
-	must(t, trainstate.Commit(t.Context(), staging, *m))
+	staging := filepath.Join(filepath.Dir(saved), checkpoint.StagingName(5, 0))
+	must(t, os.Rename(saved, staging))
+	must(t, os.Remove(filepath.Join(staging, checkpoint.ManifestFile)))
+	must(t, checkpoint.Commit(t.Context(), staging, *m))
 	resume("answer has been corrected", 5)
 }
 
@@ -304,7 +304,7 @@ func TestGRPOBestStepWithNegativeAndMissingRewards(t *testing.T) {
 		r, out, err := trainWithOutput(t, grpoConfigs(t)(reward, "scaling.num_workers="+c.ranks, "train.patience=1"))
 		must(t, err)
 		wantMatch(t, out, c.output)
-		last, err := trainstate.Load(t.Context(), filepath.Join(r.Dir, trainstate.Name(6)))
+		last, err := checkpoint.Load(t.Context(), filepath.Join(r.Dir, checkpoint.Name(6)))
 		must(t, err)
 		if _, scored := last.Metrics["eval_loss"]; r.Record.BestStep != c.best || scored == strings.HasSuffix(c.rewards, "None") {
 			t.Errorf("%+v: the best step is %d, and the last checkpoint has %v", c, r.Record.BestStep, last.Metrics)

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -28,7 +28,7 @@ func TestGRPOOnSimulatedGPUs(t *testing.T) {
 
 	wantOnPolicySamples(t, r, cfg.Train.Steps)
 
-	resumed := mustTrain(t, configure("scaling.self_test=false", "run.checkpoint.resume_from="+filepath.Join(r.Dir, trainstate.Name(1))))
+	resumed := mustTrain(t, configure("scaling.self_test=false", "run.checkpoint.resume_from="+filepath.Join(r.Dir, checkpoint.Name(1))))
 	if weightsOf(t, resumed) != weightsOf(t, r) {
 		t.Error("the weights differ after a resume")
 	}
@@ -90,7 +90,7 @@ func TestGRPOWithSpreadBlocksResumesOnSimulatedGPUs(t *testing.T) {
 	wantOnPolicySamples(t, spread, steps)
 	wantSameGRPORun(t, spread, cyclic)
 
-	moved := mustTrain(t, configure(model, "run.checkpoint.resume_from="+filepath.Join(cyclic.Dir, trainstate.Name(steps-1))))
+	moved := mustTrain(t, configure(model, "run.checkpoint.resume_from="+filepath.Join(cyclic.Dir, checkpoint.Name(steps-1))))
 	if weightsOf(t, moved) != weightsOf(t, cyclic) {
 		t.Error("the weights differ after a checkpoint of the cyclic placement was resumed with spread blocks")
 	}

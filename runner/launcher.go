@@ -10,6 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/record"
@@ -17,7 +18,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/fallback"
 	"github.com/gofsdp/gofsdp/internal/run/inference"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -267,7 +267,7 @@ func (c *coordinator) collectShard(shard *savedShard) {
 	}
 	whole.Settings = c.spec.Resume.settingsToSave(&c.spec.Config)
 	whole.Auto = c.rec.Auto
-	whole.Origin = trainstate.OriginOf(c.rec)
+	whole.Origin = checkpoint.OriginOf(c.rec)
 	whole.Fallbacks = c.rec.Fallbacks
 	whole.Describe(c.rec)
 	for name, commit := range c.rec.DatasetRevisions {

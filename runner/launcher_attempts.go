@@ -14,8 +14,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/launcher"
 )
@@ -175,7 +175,7 @@ func (c *coordinator) chooseCheckpoint(ctx context.Context) error {
 		var own []string
 		if c.dir != nil {
 			if err = c.storage.flush(ctx); err == nil {
-				own, err = trainstate.List(ctx, c.location())
+				own, err = checkpoint.List(ctx, c.location())
 			}
 		}
 		if err == nil && c.previous != nil {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/train"
@@ -40,7 +40,7 @@ func (k *checkpoints) choose(ctx context.Context, own []string, restart bool) (p
 	k.shards = map[int][]*savedShard{}
 	candidates, from := own, k.spec.Config.Run.Checkpoint.ResumeFrom
 	if len(own) == 0 && from != "" {
-		if candidates, err = trainstate.Find(ctx, from); err != nil {
+		if candidates, err = checkpoint.Find(ctx, from); err != nil {
 			return p, fmt.Errorf("run.checkpoint.resume_from: %w", cmp.Or(explainExport(ctx, from), err))
 		}
 	}
@@ -85,7 +85,7 @@ func (k *checkpoints) checkOwn(p *resumePoint, restart bool) error {
 	case !sameDir(parentOf(from), run) && !sameDir(parentOf(parentOf(from)), run): // neither its checkpoint nor a file of one
 		k.warnf("ignoring %s: %s has checkpoints of its own", from, run)
 	case !restart:
-		return fmt.Errorf("run.checkpoint.resume_from: %s would continue from %s, not from %s; choose a new run.name to go back to that checkpoint, or leave out --resume to continue", run, trainstate.Name(p.Step), from)
+		return fmt.Errorf("run.checkpoint.resume_from: %s would continue from %s, not from %s; choose a new run.name to go back to that checkpoint, or leave out --resume to continue", run, checkpoint.Name(p.Step), from)
 	}
 	if _, scored := p.Metrics[settings.ScoreAttribute]; !scored && settings.ScoreAttribute != "none" && !restart {
 		k.warnf("run.checkpoint.checkpoint_score_attribute: %s has no %s, so it ranks last and may be deleted", p.Dir, settings.ScoreAttribute)
@@ -117,27 +117,27 @@ func recordBeside(ctx context.Context, dir string) *record.Run {
 }
 
 // rewardFailedSince reports whether a reward function ended an attempt of the run at or after the step of its checkpoint in dir.
-func rewardFailedSince(ctx context.Context, dir string, m *trainstate.Manifest) bool {
+func rewardFailedSince(ctx context.Context, dir string, m *checkpoint.Manifest) bool {
 	return m.GRPO.Digest != "" && slices.ContainsFunc(recordBeside(ctx, dir).Attempts, func(a record.Attempt) bool {
 		return a.Outcome.Cause == exit.CauseReward && max(a.ResumedStep, a.LastStep) >= m.Step
 	})
 }
 
 func (k *checkpoints) firstIntact(ctx context.Context, dirs []string) (resumePoint, error) {
-	verify := trainstate.VerifyHeaders
+	verify := checkpoint.VerifyHeaders
 	if k.verifyData || k.sawDamage {
-		verify = trainstate.Verify
+		verify = checkpoint.Verify
 	}
 	for i, dir := range dirs {
 		switch m, err := verify(ctx, dir); {
 		case err == nil:
 			if m.Origin == nil {
-				m.Origin = trainstate.OriginOf(recordBeside(ctx, dir)) // an earlier release did not save it
+				m.Origin = checkpoint.OriginOf(recordBeside(ctx, dir)) // an earlier release did not save it
 			}
-			architecture, err := trainstate.Model(ctx, dir)
+			architecture, err := checkpoint.Model(ctx, dir)
 			p := resumePoint{Manifest: *m, Dir: dir, Model: architecture, RewardFailed: rewardFailedSince(ctx, dir, m)}
 			return p, cmp.Or(err, k.spec.compareSettings(m.Settings, dir, contentKeys()...))
-		case ctx.Err() != nil || errors.Is(err, trainstate.ErrNewerFormat) || store.IsRequestError(err): // not damage
+		case ctx.Err() != nil || errors.Is(err, checkpoint.ErrNewerFormat) || store.IsRequestError(err): // not damage
 			return resumePoint{}, err
 		case i == len(dirs)-1:
 			return resumePoint{}, exit.WithCause(fmt.Errorf("no intact checkpoint: %w; restore the file or start a new run", err), exit.CauseCheckpointDamaged)
@@ -153,7 +153,7 @@ func (k *checkpoints) add(shard *savedShard, ranks int) (whole savedShard, compl
 	others := k.shards[shard.Step]
 	if len(others)+1 < ranks {
 		// The rest is the same on all ranks, and can be megabytes.
-		k.shards[shard.Step] = append(others, &savedShard{Manifest: trainstate.Manifest{Files: shard.Files}, Error: shard.Error})
+		k.shards[shard.Step] = append(others, &savedShard{Manifest: checkpoint.Manifest{Files: shard.Files}, Error: shard.Error})
 		return whole, false
 	}
 	delete(k.shards, shard.Step)
@@ -166,7 +166,7 @@ func (k *checkpoints) add(shard *savedShard, ranks int) (whole savedShard, compl
 
 // commit makes a checkpoint durable, or removes what was staged of it. A stop request does not cancel it.
 func (k *checkpoints) commit(dir *runDir, attempt int, whole savedShard, metrics *train.Recorder) error {
-	staging := filepath.Join(dir.Path(), trainstate.StagingName(whole.Step, attempt))
+	staging := filepath.Join(dir.Path(), checkpoint.StagingName(whole.Step, attempt))
 	defer os.RemoveAll(staging)
 	if whole.Error != "" || metrics == nil {
 		return errors.New(cmp.Or(whole.Error, "its metrics are not recorded"))
@@ -183,7 +183,7 @@ func (k *checkpoints) prune(run string, onlyNewest bool) {
 	if onlyNewest {
 		keep.NumToKeep, keep.ScoreAttribute = 1, "none"
 	}
-	if err := trainstate.Prune(context.Background(), run, keep.NumToKeep, keep.ScoreAttribute, keep.ScoreOrder == "max"); err != nil {
+	if err := checkpoint.Prune(context.Background(), run, keep.NumToKeep, keep.ScoreAttribute, keep.ScoreOrder == "max"); err != nil {
 		k.warnf("deleting old checkpoints: %s", oneLine(err))
 	}
 }
@@ -193,9 +193,9 @@ func (k *checkpoints) reportFailures(ctx context.Context, run string) {
 	if len(k.failed) == 0 {
 		return
 	}
-	saved, err := trainstate.List(ctx, run)
+	saved, err := checkpoint.List(ctx, run)
 	lost := slices.DeleteFunc(k.failed, func(f record.FailedSave) bool { // a retry may have saved it
-		return slices.Contains(saved, store.Join(run, trainstate.Name(f.Step)))
+		return slices.Contains(saved, store.Join(run, checkpoint.Name(f.Step)))
 	})
 	if len(lost) == 0 {
 		return

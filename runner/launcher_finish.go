@@ -11,9 +11,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/report"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -58,7 +58,7 @@ func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
 	}
 	rewardFailed := c.spec.Cluster && exit.Cause(code, err) == exit.CauseReward // gofsdp train prints the whole command
 	if c.rec.Resumable && (rewardFailed || code == exit.Lost || code == exit.Hung || code == exit.NoResources) {
-		if saved, _ := trainstate.List(context.WithoutCancel(ctx), c.location()); len(saved) > 0 {
+		if saved, _ := checkpoint.List(context.WithoutCancel(ctx), c.location()); len(saved) > 0 {
 			fmt.Fprintf(c.options.Stdout, text.ResumePrefix+"%s, repeat the command with run.name set to %q\n", saved[0], filepath.Base(c.dir.Path()))
 		}
 	}
@@ -95,7 +95,7 @@ func (c *coordinator) lastStep() int { return max(c.attempt().LastStep, c.attemp
 // hasLastCheckpoint reports whether the attempt's last step is saved.
 func (c *coordinator) hasLastCheckpoint() bool {
 	step, isLocal := c.lastStep(), c.location() == c.dir.Path()
-	return c.checkpoints.newest == step && (!isLocal || hfcache.Exists(c.location(trainstate.Name(step))))
+	return c.checkpoints.newest == step && (!isLocal || hfcache.Exists(c.location(checkpoint.Name(step))))
 }
 
 // writeReport writes report.html from the concluded run's files, in which secrets are

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -29,7 +29,7 @@ func TestKLTermAtAnAbsurdRateBlocksNoSave(t *testing.T) {
 		"run.checkpoint.every=1")
 	for _, ranks := range []string{"1", "2"} {
 		r := mustTrain(t, configure("scaling.num_workers="+ranks))
-		m, err := trainstate.Load(t.Context(), filepath.Join(r.Dir, trainstate.Name(3)))
+		m, err := checkpoint.Load(t.Context(), filepath.Join(r.Dir, checkpoint.Name(3)))
 		must(t, err)
 		if loss, isFinite := m.Metrics["loss"]; !isFinite || r.Record.ExportedStep != 3 || len(exportsIn(r.Dir)) == 0 {
 			t.Errorf("%s ranks: exported step %d with a loss of %v; want step 3 and a finite loss", ranks, r.Record.ExportedStep, loss)

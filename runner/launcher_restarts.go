@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 )
 
 // restarts applies run.failure.max_failures, which counts only since the run last advanced.
@@ -72,7 +72,7 @@ func (c *coordinator) withExportHint(ctx context.Context, err error) error {
 	} else if precision := c.spec.Config.Train.Export; precision != "auto" {
 		flags = []string{"--precision", precision}
 	}
-	saved, out := c.location(trainstate.Name(c.checkpoints.newest)), filepath.Base(c.dir.Path())+"-"+dir.name
+	saved, out := c.location(checkpoint.Name(c.checkpoints.newest)), filepath.Base(c.dir.Path())+"-"+dir.name
 	command := text.ShellJoin(append([]string{"gofsdp", "checkpoint", "export", saved, out}, flags...)...)
 	errs := exit.Split(err)
 	last := len(errs) - 1

@@ -15,9 +15,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/record/provenance"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -246,7 +246,7 @@ func withOutcome(ctx context.Context, dir string, err error, rec *record.Run) er
 		record.Failed:      "failed: " + rec.Outcome.Reason,
 		record.Interrupted: "was interrupted",
 	}
-	if saved, listErr := trainstate.List(ctx, dir); listErr == nil && len(saved) == 0 {
+	if saved, listErr := checkpoint.List(ctx, dir); listErr == nil && len(saved) == 0 {
 		ended[record.Succeeded] = "succeeded (it has no checkpoint; to train it further, set model to its export under another run.name)"
 	}
 	if how, ok := ended[rec.Outcome.State]; ok {

@@ -19,11 +19,11 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/record/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/inference"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
@@ -45,7 +45,7 @@ type s3Run struct {
 	records       store.Mirror
 	isEnding      bool                 // no upload is postponed any more
 	hasRecord     bool                 // a sync has written run.json
-	uncommitted   *trainstate.Manifest // the last checkpoint, if its commit failed
+	uncommitted   *checkpoint.Manifest // the last checkpoint, if its commit failed
 	exportPending bool                 // the local model awaits upload
 	hasReplies    bool                 // or a score, which finalSync protects like a model
 	modelBypassed bool                 // rank 0 has uploaded the last model

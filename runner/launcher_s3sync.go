@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/run/inference"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
@@ -243,7 +243,7 @@ func (s *s3Run) flush(ctx context.Context) error {
 
 // commit completes a checkpoint whose files the ranks have uploaded. If it fails, each sync
 // retries it until the next commit or attempt.
-func (s *s3Run) commit(ctx context.Context, _ string, m trainstate.Manifest) error {
+func (s *s3Run) commit(ctx context.Context, _ string, m checkpoint.Manifest) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.uncommitted = &m
@@ -271,22 +271,22 @@ func (s *s3Run) commitPending(ctx context.Context) error {
 	if err := syncRecords(ctx); err != nil {
 		return err
 	}
-	err := trainstate.Commit(ctx, store.Join(s.uri, trainstate.Name(m.Step)), *m)
+	err := checkpoint.Commit(ctx, store.Join(s.uri, checkpoint.Name(m.Step)), *m)
 	if err == nil || errors.Is(err, store.ErrConflict) { // an earlier try may have reached S3
 		s.uncommitted = nil
 	}
 	if err != nil {
 		return err
 	}
-	failed, _ := trainstate.Incomplete(ctx, s.uri, m.Step) // the next commit tries again
+	failed, _ := checkpoint.Incomplete(ctx, s.uri, m.Step) // the next commit tries again
 	for _, dir := range failed {
-		_ = trainstate.Remove(ctx, dir)
+		_ = checkpoint.Remove(ctx, dir)
 	}
 	return nil
 }
 
 func (s *s3Run) clear(ctx context.Context, damaged []string) error {
-	incomplete, err := trainstate.Incomplete(ctx, s.uri, math.MaxInt)
+	incomplete, err := checkpoint.Incomplete(ctx, s.uri, math.MaxInt)
 	if err != nil {
 		return err
 	}
@@ -294,13 +294,13 @@ func (s *s3Run) clear(ctx context.Context, damaged []string) error {
 		return err
 	}
 	for _, dir := range incomplete {
-		s.warnf("removing the incomplete checkpoint %s, which has no %s", dir, trainstate.ManifestFile)
-		if err := trainstate.Remove(ctx, dir); err != nil {
+		s.warnf("removing the incomplete checkpoint %s, which has no %s", dir, checkpoint.ManifestFile)
+		if err := checkpoint.Remove(ctx, dir); err != nil {
 			return err
 		}
 	}
 	for _, dir := range damaged {
-		if err := store.MoveDir(ctx, dir, dir+".damaged", trainstate.ManifestFile); err != nil {
+		if err := store.MoveDir(ctx, dir, dir+".damaged", checkpoint.ManifestFile); err != nil {
 			return err
 		}
 	}

@@ -7,8 +7,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record/provenance"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
@@ -32,7 +32,7 @@ type storage interface {
 	// clear frees the names of damaged and incomplete checkpoints for the next attempt.
 	clear(ctx context.Context, damaged []string) error
 	// commit completes a checkpoint whose files the ranks have written.
-	commit(ctx context.Context, staging string, m trainstate.Manifest) error
+	commit(ctx context.Context, staging string, m checkpoint.Manifest) error
 	// close stores what finish has written, and returns the run's final result.
 	close(context.Context, Result, error) (Result, error)
 }
@@ -105,6 +105,6 @@ func (dirStorage) clear(_ context.Context, damaged []string) (err error) {
 	return err
 }
 
-func (dirStorage) commit(ctx context.Context, staging string, m trainstate.Manifest) error {
-	return trainstate.Commit(ctx, staging, m)
+func (dirStorage) commit(ctx context.Context, staging string, m checkpoint.Manifest) error {
+	return checkpoint.Commit(ctx, staging, m)
 }

@@ -11,8 +11,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -30,8 +30,8 @@ func adapterOf(t *testing.T, r Result) string {
 	return readFile(t, r.Dir, "adapter", "adapter_model.safetensors")
 }
 
-func adapterTensors(t *testing.T, r Result) adapter.Tensors {
-	_, a, err := adapter.Resolve(filepath.Join(r.Dir, "adapter"), "")
+func adapterTensors(t *testing.T, r Result) peft.Tensors {
+	_, a, err := peft.Resolve(filepath.Join(r.Dir, "adapter"), "")
 	must(t, err)
 	tensors, err := a.Load()
 	must(t, err)
@@ -45,9 +45,9 @@ func TestLoRAResumesBitIdentically(t *testing.T) {
 		want, cfg := mustTrain(t, lora(settings...)), lora(settings...)
 		interruptAt(t, cfg, 2)
 		run := filepath.Join(cfg.Run.StoragePath, "test")
-		dirs, err := trainstate.Find(t.Context(), run)
+		dirs, err := checkpoint.Find(t.Context(), run)
 		must(t, err)
-		m, err := trainstate.Load(t.Context(), dirs[0])
+		m, err := checkpoint.Load(t.Context(), dirs[0])
 		must(t, err)
 		var saved int64
 		for _, f := range m.Files {
@@ -74,7 +74,7 @@ func TestShardedQLoRAResumesBitIdentically(t *testing.T) {
 	_, lora := loraConfigs(t)
 	settings := []string{"train.lora.base=nf4", "train.precision=bf16", "scaling.num_workers=2", "run.checkpoint.every=2"}
 	want := mustTrain(t, lora(settings...))
-	got := mustTrain(t, lora(append(settings, "run.checkpoint.resume_from="+filepath.Join(want.Dir, trainstate.Name(2)))...))
+	got := mustTrain(t, lora(append(settings, "run.checkpoint.resume_from="+filepath.Join(want.Dir, checkpoint.Name(2)))...))
 	if got.Record.Attempts[0].ResumedStep != 2 || adapterOf(t, got) != adapterOf(t, want) || weightsOf(t, got) != weightsOf(t, want) {
 		t.Errorf("the resumed run differs from the uninterrupted one: %+v", got.Record.Attempts)
 	}

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/hub/hubtest"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/launcher"
@@ -73,12 +73,12 @@ func TestStartMessageDoesNotGrowWithCheckpoint(t *testing.T) {
 	s := &spec{Config: testConfig(t, "")}
 	s.Resume.Step = 1
 	for rank := range ranks {
-		f := trainstate.File{Name: trainstate.ShardName(rank)}
+		f := checkpoint.File{Name: checkpoint.ShardName(rank)}
 		for i := range 3 * blocks {
-			f.Ranges = append(f.Ranges, trainstate.Range{
-				Tensor: fmt.Sprintf("%smodel.layers.%d.mlp.experts.gate_up_proj", trainstate.States[i/blocks], i%blocks),
+			f.Ranges = append(f.Ranges, checkpoint.Range{
+				Tensor: fmt.Sprintf("%smodel.layers.%d.mlp.experts.gate_up_proj", checkpoint.States[i/blocks], i%blocks),
 				First:  rank * shardLen, Len: shardLen, Offset: 4 * shardLen * int64(i),
-				CRC: slices.Repeat([]uint32{math.MaxUint32}, shardLen/trainstate.BlockLen+1),
+				CRC: slices.Repeat([]uint32{math.MaxUint32}, shardLen/checkpoint.BlockLen+1),
 			})
 		}
 		s.Resume.Files = append(s.Resume.Files, f)

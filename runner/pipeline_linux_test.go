@@ -18,8 +18,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -176,7 +176,7 @@ func init() {
 		afterStep := r.run.AfterStep
 		r.run.AfterStep = func(sum train.Summary) error { // the peers go on to the next step
 			for sum.Steps == 3 && fault == "kill" {
-				if saved, _ := trainstate.List(r.session.Context(), r.start.Dir); len(saved) > 0 {
+				if saved, _ := checkpoint.List(r.session.Context(), r.start.Dir); len(saved) > 0 {
 					syscall.Kill(os.Getpid(), syscall.SIGKILL)
 				}
 				time.Sleep(10 * time.Millisecond)

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 )
 
 func TestPipelineOnSimulatedGPUs(t *testing.T) {
@@ -22,7 +22,7 @@ func TestPipelineOnSimulatedGPUs(t *testing.T) {
 		got, want := mustTrain(t, configure(small, work, gpus)), mustTrain(t, configure(small, work))
 		wantSameResults(t, got, want)
 		onCPU := configure(small, work)
-		onCPU.Run.Checkpoint.ResumeFrom = filepath.Join(got.Dir, trainstate.Name(1))
+		onCPU.Run.Checkpoint.ResumeFrom = filepath.Join(got.Dir, checkpoint.Name(1))
 		wantSameResults(t, mustTrain(t, onCPU), want)
 	}
 

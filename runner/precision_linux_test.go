@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -21,7 +21,7 @@ func TestAutoPrecisionIsRecordedAndKept(t *testing.T) {
 	check := func(name string, r Result, want string) {
 		var cfg config.Config
 		config.Bind(&cfg).LoadFile(record.At(r.Dir).ConfigFile())
-		m, err := trainstate.Load(t.Context(), filepath.Join(r.Dir, "checkpoint_000004"))
+		m, err := checkpoint.Load(t.Context(), filepath.Join(r.Dir, "checkpoint_000004"))
 		must(t, err)
 		if saved := m.Settings["train.precision"]; cfg.Train.Precision != want || saved != want {
 			t.Errorf("%s: config.yaml has %s and the checkpoint %s, want %s", name, cfg.Train.Precision, saved, want)

@@ -3,7 +3,7 @@ package runner
 import (
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 )
 
 // clockCheckInterval is about the longest time between two looks at the checkpoint clock.
@@ -46,7 +46,7 @@ func (c *checkpointClock) stepsUntilAuto(period, save time.Duration, stepsLeft i
 	}
 	steps := c.stepsUntil(period - next)
 	untilEnd := (c.stepEnded.Sub(c.since) + next).Seconds() + float64(stepsLeft-1)*c.step.Seconds()
-	if steps == 0 && trainstate.SkipsLateSave(untilEnd-period.Seconds(), save.Seconds()) {
+	if steps == 0 && checkpoint.SkipsLateSave(untilEnd-period.Seconds(), save.Seconds()) {
 		return 1
 	}
 	return steps

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 )
 
 // clockRun simulates a run under every: auto.
@@ -31,7 +31,7 @@ func (r clockRun) simulate() (worstLoss time.Duration, saves int, total time.Dur
 			continue
 		}
 		worstLoss = max(worstLoss, now.Sub(c.since))
-		nextCheck = step + c.stepsUntilAuto(trainstate.AutoInterval(r.adapter, r.save, pause), r.save, r.steps-step, evaluatesNext)
+		nextCheck = step + c.stepsUntilAuto(checkpoint.AutoInterval(r.adapter, r.save, pause), r.save, r.steps-step, evaluatesNext)
 		if nextCheck == step {
 			worstLoss = max(worstLoss, now.Sub(c.since)+r.save)
 			saves = saves + 1
@@ -67,7 +67,7 @@ func TestAutoCheckpointsBoundAdapterLoss(t *testing.T) {
 
 func TestAutoCheckpointsLimitPauses(t *testing.T) {
 	for _, gigabytes := range []int64{1, 25, 143, 500} {
-		save := trainstate.AssumedSaveTime(gigabytes * 1e9)
+		save := checkpoint.AssumedSaveTime(gigabytes * 1e9)
 		_, saves, total := clockRun{steps: 100_000, evalEvery: 100, step: 9 * time.Second, save: save, pause: save}.simulate()
 		if paused := time.Duration(saves) * save; saves == 0 || paused > total/10 {
 			t.Errorf("%d GB: %d saves pause %v of %v", gigabytes, saves, paused, total)

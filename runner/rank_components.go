@@ -9,9 +9,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -26,12 +26,12 @@ type component struct {
 
 	// save runs between steps. Training must not change what it stores, which is written later.
 	save    func(*savedState)
-	restore func(from *trainstate.Manifest, read tensorReader, to *train.Resume)
+	restore func(from *checkpoint.Manifest, read tensorReader, to *train.Resume)
 }
 
 // savedState is what the components put in a checkpoint.
 type savedState struct {
-	trainstate.Manifest
+	checkpoint.Manifest
 	tensors    map[string][]float32 // by name; identical on all ranks
 	ownTensors map[string][]float32 // by name; no other rank has them
 }
@@ -42,11 +42,11 @@ func (r *preparedRank) components() []component {
 	return []component{
 		{ // the held-out loss with swapped images, which has no state, and comes last because it matters least
 			phase: progress.Evaluation, after: r.evaluateSwappedImages,
-			save: func(*savedState) {}, restore: func(*trainstate.Manifest, tensorReader, *train.Resume) {},
+			save: func(*savedState) {}, restore: func(*checkpoint.Manifest, tensorReader, *train.Resume) {},
 		},
 		{ // the best step, whose weights are a state of the engine
 			save:    func(s *savedState) { s.Best = r.run.Best() },
-			restore: func(m *trainstate.Manifest, _ tensorReader, to *train.Resume) { to.Best = m.Best },
+			restore: func(m *checkpoint.Manifest, _ tensorReader, to *train.Resume) { to.Best = m.Best },
 		},
 		{ // GRPO's rewards, which may reset the best step
 			phase: progress.Evaluation, before: r.evaluateNewRewards, after: r.summarizeRewards,
@@ -54,7 +54,7 @@ func (r *preparedRank) components() []component {
 		},
 		{ // the completions of an unfinished GRPO rollout
 			save: func(s *savedState) { s.Rollout, s.ownTensors = r.run.Rollout(s.Step) },
-			restore: func(m *trainstate.Manifest, read tensorReader, to *train.Resume) {
+			restore: func(m *checkpoint.Manifest, read tensorReader, to *train.Resume) {
 				to.Rollout, to.ReadRollout = m.Rollout, func(tensor string, dst []float32) error { return read(tensor, 0, dst) }
 			},
 		},
@@ -71,17 +71,17 @@ func (r *preparedRank) components() []component {
 		{ // drift
 			phase: progress.Evaluation, before: r.driftBefore, after: r.reportDrift,
 			save:    func(s *savedState) { s.Drift = r.run.DriftReplies() },
-			restore: func(m *trainstate.Manifest, _ tensorReader, to *train.Resume) { to.Drift = m.Drift },
+			restore: func(m *checkpoint.Manifest, _ tensorReader, to *train.Resume) { to.Drift = m.Drift },
 		},
 		{ // task accuracy
 			phase: progress.Evaluation, before: r.evaluateTaskBefore, after: r.evaluateTask,
 			save:    func(s *savedState) { s.TaskBefore = r.run.TaskBefore() },
-			restore: func(m *trainstate.Manifest, _ tensorReader, to *train.Resume) { to.TaskBefore = m.TaskBefore },
+			restore: func(m *checkpoint.Manifest, _ tensorReader, to *train.Resume) { to.TaskBefore = m.TaskBefore },
 		},
 		{ // sample replies
 			phase: progress.Samples, before: r.sampleBefore, after: r.sampleAfter,
 			save:    func(s *savedState) { s.BaseReplies = r.run.BaseReplies() },
-			restore: func(m *trainstate.Manifest, _ tensorReader, to *train.Resume) { to.BaseReplies = m.BaseReplies },
+			restore: func(m *checkpoint.Manifest, _ tensorReader, to *train.Resume) { to.BaseReplies = m.BaseReplies },
 		},
 		{ // the held-out loss by source
 			phase: progress.Evaluation, after: r.reportSources,
@@ -89,7 +89,7 @@ func (r *preparedRank) components() []component {
 		},
 		{ // the stage of training
 			phase: progress.Evaluation, before: r.evaluateNewData, save: r.saveDerivedSettings,
-			restore: func(*trainstate.Manifest, tensorReader, *train.Resume) {}, // see earlierStages
+			restore: func(*checkpoint.Manifest, tensorReader, *train.Resume) {}, // see earlierStages
 		},
 	}
 }

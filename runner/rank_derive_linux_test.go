@@ -11,9 +11,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -43,9 +43,9 @@ func exampleRuns(t *testing.T) func(settings ...string) (Result, string, error) 
 }
 
 func finalLoss(t *testing.T, r Result) float64 {
-	saved, err := trainstate.List(t.Context(), r.Dir)
+	saved, err := checkpoint.List(t.Context(), r.Dir)
 	must(t, err)
-	m, err := trainstate.Load(t.Context(), slices.Max(saved))
+	m, err := checkpoint.Load(t.Context(), slices.Max(saved))
 	must(t, err)
 	if m.Examples != 36 || m.Metrics["loss"] == 0 {
 		t.Fatalf("the run has trained %d examples, with the metrics %v", m.Examples, m.Metrics)

@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/record"
@@ -115,7 +115,7 @@ func (r *inferenceRank) prepareJob() (job inference.Job, err error) {
 		Config: r.cfg, Explicit: r.spec.Explicit, Rows: cfg.Data, Sharing: r, Log: r.printLine,
 		Model: train.Inference{
 			Model: r.inputs.Model, Base: cfg.Train.LoRA.BaseModel,
-			Precision: cfg.Train.Precision, Int8: cfg.Train.LoRA.Base == adapter.Int8,
+			Precision: cfg.Train.Precision, Int8: cfg.Train.LoRA.Base == peft.Int8,
 			Place: place, Device: r.backend.Device,
 		},
 		Send: func(o inference.Output) error { return r.session.send(event{Output: &o}) },
@@ -143,11 +143,11 @@ func (r *inferenceRank) download(work train.Work, use modelUse) (in inferenceInp
 		ImageRoot:    work.Data.Images.Root,
 		Data:         work.Data.Path,
 	}
-	src, a, err := adapter.Resolve(in.Model, work.Train.LoRA.BaseModel)
+	src, a, err := peft.Resolve(in.Model, work.Train.LoRA.BaseModel)
 	if err != nil || src.WeightsErr != nil || !src.HasWeights {
 		return in, nil // opening the model reports it
 	}
-	weights, err := checkpoint.OpenWeights(src.Dir, src.Config)
+	weights, err := hf.OpenWeights(src.Dir, src.Config)
 	if err != nil {
 		return in, err
 	}

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/model"
@@ -105,7 +105,7 @@ func (r *rank) modelOrCopy(ctx context.Context, work train.Work, use modelUse, d
 	r.logf("warning: using the config and tokenizer of %s, because %s cannot be read: %s", r.spec.Resume.Dir, r.cfg.Model, oneLine(err))
 	readAt, done := r.openCheckpoint(true)
 	defer done()
-	r.tempDir, err = trainstate.CopyCompanions(&r.spec.Resume.Manifest, readAt)
+	r.tempDir, err = checkpoint.CopyCompanions(&r.spec.Resume.Manifest, readAt)
 	return r.tempDir, err
 }
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -32,7 +32,7 @@ func bf16Note(dev device.Device, s train.Settings, params int64) string {
 	if info := dev.Info(); !ok || info.Threads == 0 || !info.BF16Native {
 		return ""
 	}
-	if s.Type() != device.F32 || s.LoRA.Base == adapter.Int8 || params < minBF16Params {
+	if s.Type() != device.F32 || s.LoRA.Base == peft.Int8 || params < minBF16Params {
 		return ""
 	}
 	f32 := meter.PeakFLOPS(device.F32, cpuPeakTime)

@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
-	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/record/losswatch"
@@ -89,7 +89,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 		baseType = r.spec.Resume.InitialType()
 		work.Train.Export = floats.ExportType(work.Train.Export, baseType)
 		task := &work.Train.Task
-		stored := rowrecord.Scoring{Marker: task.AnswerMarker, Pattern: task.AnswerPattern, Literal: r.spec.Resume.LiteralPattern}
+		stored := usage.Scoring{Marker: task.AnswerMarker, Pattern: task.AnswerPattern, Literal: r.spec.Resume.LiteralPattern}
 		stored = stored.Migrated()
 		task.AnswerMarker, task.AnswerPattern = stored.Marker, stored.Pattern
 	}

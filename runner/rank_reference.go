@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/training/preference"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -89,15 +89,15 @@ func (r *rank) checkResumedReference(run *train.Run) error {
 }
 
 func (r *preparedRank) saveReference(s *savedState) {
-	s.tensors[trainstate.ReferenceTensor] = r.run.Reference()
+	s.tensors[checkpoint.ReferenceTensor] = r.run.Reference()
 	if r.run.Data.Train.HasPairs() || r.cfg.Train.UsesRewards() {
 		now, _ := r.rec.Model.ConfigDigest.Get()
 		s.ReferenceDigest = cmp.Or(r.spec.Resume.referenceDigest(), now)
 	}
 }
 
-func (r *preparedRank) restoreReference(m *trainstate.Manifest, read tensorReader, to *train.Resume) {
-	to.ReadReference = func(dst []float32) error { return read(trainstate.ReferenceTensor, 0, dst) }
+func (r *preparedRank) restoreReference(m *checkpoint.Manifest, read tensorReader, to *train.Resume) {
+	to.ReadReference = func(dst []float32) error { return read(checkpoint.ReferenceTensor, 0, dst) }
 	outdated := m.DataFingerprint != r.run.Data.Fingerprint || r.spec.Resume.changedBaseKey(r.cfg) != ""
 	to.NewPairs = r.hasReferencePass() && outdated
 }

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -34,7 +34,7 @@ func (r *preparedRank) saveReplay(s *savedState) {
 	s.ReplayWarning = r.rec.Data.ReplayWarning
 }
 
-func (r *preparedRank) restoreReplay(m *trainstate.Manifest, _ tensorReader, to *train.Resume) {
+func (r *preparedRank) restoreReplay(m *checkpoint.Manifest, _ tensorReader, to *train.Resume) {
 	to.Replay = m.Replay
 	warning := m.ReplayWarning
 	if r.spec.Resume.skippedReplay(r.cfg.Data) {

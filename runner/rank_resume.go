@@ -16,10 +16,10 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/internal/training/roles"
 	"github.com/gofsdp/gofsdp/train"
@@ -150,7 +150,7 @@ func (r *rank) checkResumedModel(run *train.Run, use modelUse) error {
 	return nil
 }
 
-// partsDigest returns the run's trainstate.Manifest.Parts.
+// partsDigest returns the run's checkpoint.Manifest.Parts.
 func partsDigest(run *train.Run) string {
 	if run.Plan.Parts == nil {
 		return ""
@@ -163,13 +163,13 @@ func partsDigest(run *train.Run) string {
 }
 
 // adapterState returns nil for a run without LoRA.
-func adapterState(run *train.Run) *trainstate.Adapter {
+func adapterState(run *train.Run) *checkpoint.Adapter {
 	spec := run.Plan.Adapter
 	if spec == nil {
 		return nil
 	}
 	layout := fmt.Appendln(nil, spec.Tensors(run.Model.Config.Hidden), spec.EmbedRows, spec.HeadRows)
-	return &trainstate.Adapter{Layout: record.Hash(layout), TokenRows: run.TrainedTokens()}
+	return &checkpoint.Adapter{Layout: record.Hash(layout), TokenRows: run.TrainedTokens()}
 }
 
 // sameDigest treats all absent digests as equal, whatever the reason for their absence.
@@ -204,7 +204,7 @@ func (r *rank) checkResumedData(ctx context.Context, run *train.Run) error {
 	}
 	corrections := r.newCorrections(run)
 	// A tokenizer is the model's, a file's, or trained on the data.
-	tokenizerKey, origin := "data.tokenizer", cmp.Or(from.Origin, &trainstate.Origin{})
+	tokenizerKey, origin := "data.tokenizer", cmp.Or(from.Origin, &checkpoint.Origin{})
 	if r.cfg.Data.Tokenizer == data.TokenizerModel && !changed(tokenizerKey) {
 		tokenizerKey = "model"
 	}
@@ -282,19 +282,19 @@ func (r *preparedRank) resume() (done func()) {
 	r.printf("resuming from step %d with the weights and optimizer state of %s\n", m.Step, r.spec.Resume.Dir)
 	strategy := r.run.Plan.Strategy
 	readAt, done := r.openCheckpoint(r.start.World > 1 && (strategy == fsdp.NoShard || strategy == fsdp.HybridShard))
-	reader := trainstate.NewReader(m, readAt)
+	reader := checkpoint.NewReader(m, readAt)
 	read := func(tensor string, first int, dst []float32) error {
 		err := reader.Read(tensor, first, dst)
-		if errors.Is(err, trainstate.ErrChecksum) || errors.Is(err, syscall.EIO) {
+		if errors.Is(err, checkpoint.ErrChecksum) || errors.Is(err, syscall.EIO) {
 			r.session.send(event{Damaged: true}) // fails only if the attempt has already ended
 		}
 		return err
 	}
 	r.run.Resume = &train.Resume{
 		Summary: r.spec.Resume.summary(), Layout: m.Layout, Fresh: r.rec.Model.Weights == "fresh",
-		HasComputeWeights: reader.Has(trainstate.States[fsdp.ComputeWeights] + r.run.Plan.Trainable()[0].Name),
+		HasComputeWeights: reader.Has(checkpoint.States[fsdp.ComputeWeights] + r.run.Plan.Trainable()[0].Name),
 		Read: func(s fsdp.State, param string, first int, dst []float32) error {
-			return read(trainstate.States[s]+param, first, dst)
+			return read(checkpoint.States[s]+param, first, dst)
 		},
 	}
 	for _, c := range r.components() {
@@ -310,13 +310,13 @@ func (r *preparedRank) resume() (done func()) {
 // openCheckpoint reads the attempt's checkpoint, which need not be in this run's storage:
 // directly if this node sees it, and otherwise through the launcher.
 // replicated means that several ranks load the same ranges.
-func (r *rank) openCheckpoint(replicated bool) (readAt trainstate.ReadAt, done func()) {
+func (r *rank) openCheckpoint(replicated bool) (readAt checkpoint.ReadAt, done func()) {
 	ctx, from := r.session.Context(), r.spec.Resume
 	if store.IsURI(from.Dir) {
-		return trainstate.InDir(ctx, from.Dir), func() {}
+		return checkpoint.InDir(ctx, from.Dir), func() {}
 	}
 	if remote, ok := r.session.(remoteSession); ok {
-		if m, err := trainstate.Load(ctx, from.Dir); err != nil || !r.start.Shared || !m.Created.Equal(from.Created) {
+		if m, err := checkpoint.Load(ctx, from.Dir); err != nil || !r.start.Shared || !m.Created.Equal(from.Created) {
 			return remote.Download()
 		}
 	}

@@ -10,10 +10,10 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/record/losswatch"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -68,7 +68,7 @@ func (r *rank) checkResumedRewards(digest string) error {
 }
 
 // restoreRewards keeps the checkpoint's evaluations only if later ones are comparable with them.
-func (r *preparedRank) restoreRewards(m *trainstate.Manifest, _ tensorReader, to *train.Resume) {
+func (r *preparedRank) restoreRewards(m *checkpoint.Manifest, _ tensorReader, to *train.Resume) {
 	digest := m.GRPO.Digest // the fix of a failure counts as the same code
 	if codeChangeAllowed(r.cfg) {
 		digest = r.rec.GRPO.Digest

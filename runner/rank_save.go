@@ -14,8 +14,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -37,14 +37,14 @@ type saver struct {
 
 func (r *preparedRank) newSaver() *saver {
 	s := &saver{preparedRank: r, lastStep: r.spec.Resume.Step, trained: r.spec.Resume.Seconds}
-	s.saveTime.Store(int64(trainstate.AssumedSaveTime(checkpointBytes(r.run))))
+	s.saveTime.Store(int64(checkpoint.AssumedSaveTime(checkpointBytes(r.run))))
 	return s
 }
 
 // stagingFits reports whether the host has memory for the staging copy. Ranks need not agree on it.
 func (s *saver) stagingFits() bool {
 	used, limit := s.hostNeed(s.run.Plan, s.place)
-	return trainstate.StagingFits(used+s.stagingBytes()*int64(s.place.HostRanks), limit)
+	return checkpoint.StagingFits(used+s.stagingBytes()*int64(s.place.HostRanks), limit)
 }
 
 // stagingBytes returns the size of this rank's staging copy. A pipeline's stages have unequal ones.
@@ -54,11 +54,11 @@ func (s *saver) stagingBytes() int64 {
 		_, n := s.run.Engine.Exclusive(p.Name)
 		params += int64(n)
 	}
-	return trainstate.Size(len(s.run.Plan.States()), params)
+	return checkpoint.Size(len(s.run.Plan.States()), params)
 }
 
 func checkpointBytes(run *train.Run) int64 {
-	return trainstate.Size(len(run.Plan.States()), run.TrainableParams())
+	return checkpoint.Size(len(run.Plan.States()), run.TrainableParams())
 }
 
 func (s *saver) enabled() bool {
@@ -137,7 +137,7 @@ func (s *saver) timeIsUp(sum train.Summary, period time.Duration) (bool, error) 
 	steps := s.clock.stepsUntil(period)
 	if s.cfg.Run.Checkpoint.Every == "auto" {
 		save := max(time.Duration(s.saveTime.Load()), s.pause)
-		period = trainstate.AutoInterval(s.run.Plan.Adapter != nil || s.run.Plan.Parts != nil, save, s.pause)
+		period = checkpoint.AutoInterval(s.run.Plan.Adapter != nil || s.run.Plan.Parts != nil, save, s.pause)
 		steps = s.clock.stepsUntilAuto(period, save, s.run.Steps()-sum.Steps, evaluatesNext || s.scored())
 	}
 	all, err := allGather(s.rank, "checkpoint clock", steps)
@@ -157,7 +157,7 @@ func (s *saver) finish(ctx context.Context, sum train.Summary, failure error) (e
 	}
 	finished := !sum.Interrupted
 	unsaved := sum.Steps > s.lastStep || finished && sum.Steps == s.spec.Resume.Step && s.spec.Resume.OwnBytes == 0
-	infrastructureCheck := finished && trainstate.SkipsFinalSave(s.cfg.Run.Checkpoint.Every, s.cfg.Data.Random())
+	infrastructureCheck := finished && checkpoint.SkipsFinalSave(s.cfg.Run.Checkpoint.Every, s.cfg.Data.Random())
 	needed := failure == nil && unsaved && !infrastructureCheck
 	if needed && finished {
 		if s.skippedFinal, err = s.skipFinal(ctx); err != nil {
@@ -199,11 +199,11 @@ func (s *saver) save(sum train.Summary, async bool) error {
 	}
 	s.writing.Wait()
 	s.outErr = cmp.Or(s.outErr, s.console.End())
-	s.printf("saving %s\n", s.storage.location(trainstate.Name(sum.Steps)))
+	s.printf("saving %s\n", s.storage.location(checkpoint.Name(sum.Steps)))
 	if async && s.staging == nil {
 		s.staging, _ = s.run.Engine.NewStateCopy() // without the memory, training waits for the write
 	}
-	saved := savedState{tensors: map[string][]float32{}, Manifest: trainstate.Manifest{
+	saved := savedState{tensors: map[string][]float32{}, Manifest: checkpoint.Manifest{
 		Step: sum.Steps, Tokens: sum.Tokens, Examples: sum.Examples, FLOPs: sum.FLOPs, Seconds: sum.Seconds,
 		Metrics: map[string]float64{"loss": sum.Loss}, DataFingerprint: s.run.Data.Fingerprint,
 	}}
@@ -230,21 +230,21 @@ func (s *saver) save(sum train.Summary, async bool) error {
 	return err
 }
 
-func (s *saver) ranges(saved savedState) (all []trainstate.Range) {
+func (s *saver) ranges(saved savedState) (all []checkpoint.Range) {
 	for _, state := range s.run.Plan.States() {
 		for _, p := range s.run.Plan.Trainable() {
 			if first, n := s.run.Engine.Exclusive(p.Name); n > 0 {
-				all = append(all, trainstate.Range{Tensor: trainstate.States[state] + p.Name, First: first, Len: n})
+				all = append(all, checkpoint.Range{Tensor: checkpoint.States[state] + p.Name, First: first, Len: n})
 			}
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(saved.tensors)) {
 		if n := len(saved.tensors[name]); n > 0 && s.start.Rank == 0 {
-			all = append(all, trainstate.Range{Tensor: name, Len: n})
+			all = append(all, checkpoint.Range{Tensor: name, Len: n})
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(saved.ownTensors)) {
-		all = append(all, trainstate.Range{Tensor: name, Len: len(saved.ownTensors[name])})
+		all = append(all, checkpoint.Range{Tensor: name, Len: len(saved.ownTensors[name])})
 	}
 	return all
 }
@@ -252,8 +252,8 @@ func (s *saver) ranges(saved savedState) (all []trainstate.Range) {
 // stateReader reads the engine's state, or a copy of it.
 type stateReader func(s fsdp.State, param string, first int, dst []float32) error
 
-func (s *saver) source(saved savedState, read stateReader) trainstate.Source {
-	block := make([]float32, trainstate.BlockLen)
+func (s *saver) source(saved savedState, read stateReader) checkpoint.Source {
+	block := make([]float32, checkpoint.BlockLen)
 	return func(tensor string, first, n int) ([]float32, error) {
 		s.watchdog.tick()
 		if values, ok := saved.tensors[tensor]; ok {
@@ -262,7 +262,7 @@ func (s *saver) source(saved savedState, read stateReader) trainstate.Source {
 			return values[first : first+n], nil
 		}
 		state, param, _ := strings.Cut(tensor, "/")
-		return block[:n], read(fsdp.State(slices.Index(trainstate.States[:], state+"/")), param, first, block[:n])
+		return block[:n], read(fsdp.State(slices.Index(checkpoint.States[:], state+"/")), param, first, block[:n])
 	}
 }
 
@@ -286,8 +286,8 @@ func (s *saver) write(sum train.Summary, saved savedState, read stateReader, sta
 	if sum.Evaluated == sum.Steps && sum.HeldOut.Targets > 0 && sum.Finite() && !noReward {
 		shard.Metrics["eval_loss"] = sum.HeldOut.Loss
 	}
-	writeFile := func(name string, fill func(io.Writer) (trainstate.File, error)) error {
-		var f trainstate.File
+	writeFile := func(name string, fill func(io.Writer) (checkpoint.File, error)) error {
+		var f checkpoint.File
 		err := s.storage.writeCheckpointFile(sum.Steps, name, func(w io.Writer) (err error) { // again if an upload restarts
 			f, err = fill(w)
 			return err
@@ -295,15 +295,15 @@ func (s *saver) write(sum train.Summary, saved savedState, read stateReader, sta
 		shard.Files = append(shard.Files, f)
 		return err
 	}
-	name := trainstate.ShardName(s.start.Rank)
-	err := writeFile(name, func(w io.Writer) (trainstate.File, error) { return trainstate.WriteShard(w, name, ranges, src) })
+	name := checkpoint.ShardName(s.start.Rank)
+	err := writeFile(name, func(w io.Writer) (checkpoint.File, error) { return checkpoint.WriteShard(w, name, ranges, src) })
 	if err == nil && s.start.Rank == 0 {
 		var files map[string][]byte
 		if files, err = s.run.Companions(); err == nil {
 			maps.Copy(files, s.checkpointNotices())
 		}
 		for name, content := range files {
-			err = cmp.Or(err, writeFile(name, func(w io.Writer) (trainstate.File, error) { return trainstate.WriteFile(w, name, content) }))
+			err = cmp.Or(err, writeFile(name, func(w io.Writer) (checkpoint.File, error) { return checkpoint.WriteFile(w, name, content) }))
 		}
 	}
 	shard.Error, shard.Elapsed = oneLine(err), time.Since(start)

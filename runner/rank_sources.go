@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -29,7 +29,7 @@ func (r *preparedRank) saveSources(s *savedState) {
 }
 
 // restoreSources drops losses that were measured on other data.
-func (r *preparedRank) restoreSources(m *trainstate.Manifest, _ tensorReader, _ *train.Resume) {
+func (r *preparedRank) restoreSources(m *checkpoint.Manifest, _ tensorReader, _ *train.Resume) {
 	if m.DataFingerprint != r.run.Data.Fingerprint || json.Unmarshal(m.SourcesBefore, &r.sourcesBefore) != nil {
 		r.sourcesBefore = nil
 	}

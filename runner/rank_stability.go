@@ -9,9 +9,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/record/losswatch"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -75,7 +75,7 @@ func (r *preparedRank) saveStability(s *savedState) {
 	s.Stability.Found = slices.Clone(r.losses.Found)
 }
 
-func (r *preparedRank) restoreStability(m *trainstate.Manifest, _ tensorReader, _ *train.Resume) {
+func (r *preparedRank) restoreStability(m *checkpoint.Manifest, _ tensorReader, _ *train.Resume) {
 	r.losses, r.rec.Instabilities = m.Stability, m.Stability.Found
 	r.losses.Found = slices.Clone(r.losses.Found)
 	if r.spec.Resume.hasOtherData(r.run) {

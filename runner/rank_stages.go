@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/modelcard"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -62,7 +62,7 @@ func (r *rank) checkRemainingSteps(run *train.Run) error {
 func (r *rank) earlierStages(run *train.Run) []record.Stage {
 	from := &r.spec.Resume
 	stages := slices.Clone(from.EarlierStages)
-	initial := adapter.Find(hfcache.AtRevision(run.Work.Model, run.Work.Revision))
+	initial := peft.Find(hfcache.AtRevision(run.Work.Model, run.Work.Revision))
 	if from.Data == nil && (initial != "" || r.rec.Model.Weights == "loaded") {
 		stages = modelcard.ReadStages(run.Model.Dir, initial)
 	}

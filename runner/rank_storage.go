@@ -14,8 +14,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/train"
@@ -64,7 +64,7 @@ func (s sharedDir) location(name ...string) string {
 }
 
 func (s sharedDir) writeCheckpointFile(step int, name string, fill func(io.Writer) error) error {
-	return storeFile(filepath.Join(s.start.Dir, trainstate.StagingName(step, s.start.Attempt), name), fill)
+	return storeFile(filepath.Join(s.start.Dir, checkpoint.StagingName(step, s.start.Attempt), name), fill)
 }
 
 func (s sharedDir) export(dir exportDir, stream exportStream) error {
@@ -86,7 +86,7 @@ type launcherDisk struct {
 func (launcherDisk) shared() bool { return false }
 
 func (s launcherDisk) writeCheckpointFile(step int, name string, fill func(io.Writer) error) error {
-	w, err := s.client.Upload(filepath.Join(trainstate.StagingName(step, s.start.Attempt), name))
+	w, err := s.client.Upload(filepath.Join(checkpoint.StagingName(step, s.start.Attempt), name))
 	if err != nil {
 		return err
 	}
@@ -132,7 +132,7 @@ func (s s3Bucket) writeCheckpointFile(step int, name string, fill func(io.Writer
 	if err := store.CheckLease(ctx, s.location(lockFile), s.spec.LeaseID); err != nil {
 		return err
 	}
-	return store.Upload(ctx, s.location(trainstate.Name(step), name), store.IfAbsent, fill)
+	return store.Upload(ctx, s.location(checkpoint.Name(step), name), store.IfAbsent, fill)
 }
 
 // describe leaves the result to the launcher.
@@ -170,7 +170,7 @@ func (w *shardWriter) Write(p []byte) (int, error) {
 
 // openShards reads a checkpoint in a directory. Its files stay open, which preserves the
 // kernel's readahead. keepCache is for ranges that other ranks read too.
-func openShards(dir string, keepCache bool) (readAt trainstate.ReadAt, done func()) {
+func openShards(dir string, keepCache bool) (readAt checkpoint.ReadAt, done func()) {
 	files := map[string]*os.File{}
 	readAt = func(name string, offset int64, dst []byte) (err error) {
 		if files[name] == nil {

@@ -15,9 +15,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/record/provenance"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/launcher"
 )
@@ -117,7 +117,7 @@ func TestClusterFallsBackWhenOneRankFindsDamage(t *testing.T) {
 	c := newTestCluster(t, "run.checkpoint.every=1", "scaling.num_workers=2")
 	want, err := c.train(t)
 	must(t, err)
-	shard := filepath.Join(want.Dir, trainstate.Name(3), trainstate.ShardName(1))
+	shard := filepath.Join(want.Dir, checkpoint.Name(3), checkpoint.ShardName(1))
 	content := []byte(readFile(t, shard))
 	content[len(content)-1] ^= 1
 	writeFile(t, shard, string(content))
@@ -167,7 +167,7 @@ func trainAndKillNode(t *testing.T, cfg config.Config, o Options) Result {
 	go func() {
 		dir := record.At(filepath.Join(cfg.Run.StoragePath, "test"))
 		for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
-			if saved, _ := trainstate.List(ctx, dir.Path()); len(saved) == 0 {
+			if saved, _ := checkpoint.List(ctx, dir.Path()); len(saved) == 0 {
 				continue
 			}
 			if rec, err := dir.ReadRun(); err == nil {
@@ -238,7 +238,7 @@ func TestFormat1CheckpointResumes(t *testing.T) {
 	config.Bind(&cfg).LoadFile("run.yaml")
 	cfg.Run.StoragePath = t.TempDir()
 	want, _ := mustTrain(t, cfg).Record.Figures.Loss.Get()
-	cfg.Run.Checkpoint.ResumeFrom = trainstate.Name(2)
+	cfg.Run.Checkpoint.ResumeFrom = checkpoint.Name(2)
 	r := mustTrain(t, cfg).Record
 	if got, _ := r.Figures.Loss.Get(); math.Abs(got-want) > 1e-5*want || r.Attempts[0].ResumedStep != 2 {
 		t.Errorf("loss %v after %+v, want %v", got, r.Attempts, want)

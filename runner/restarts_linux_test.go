@@ -20,9 +20,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/record/provenance"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
@@ -188,9 +188,9 @@ func TestCrashLoopEndsAndNamesCheckpoint(t *testing.T) {
 	testtier.Long(t)
 	d := newDisturbedRun(t)
 	r, err := d.train(t, func(int) {}, syscall.SIGUSR1, syscall.SIGKILL)
-	saved := filepath.Join(r.Dir, trainstate.Name(r.Record.Attempts[0].LastStep))
+	saved := filepath.Join(r.Dir, checkpoint.Name(r.Record.Attempts[0].LastStep))
 	wantError(t, err, exit.Lost, "gofsdp checkpoint export "+regexp.QuoteMeta(saved)+" test-model$")
-	_, err = trainstate.Verify(t.Context(), saved)
+	_, err = checkpoint.Verify(t.Context(), saved)
 	must(t, err)
 }
 

@@ -16,8 +16,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record/provenance"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/hub/hubtest"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
@@ -40,7 +40,7 @@ func firstRun(t *testing.T, settings ...string) (first Result, resume func(...st
 
 // asEarlierRelease removes from a run's last checkpoint what earlier releases did not save.
 func asEarlierRelease(t *testing.T, r Result) {
-	editManifest(t, filepath.Join(r.Dir, trainstate.Name(3)), func(m *trainstate.Manifest) { m.Origin = nil })
+	editManifest(t, filepath.Join(r.Dir, checkpoint.Name(3)), func(m *checkpoint.Manifest) { m.Origin = nil })
 }
 
 func TestResumeComparesInputsByContent(t *testing.T) {
@@ -130,7 +130,7 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 			if strings.HasPrefix(key, "train.") && i%4 != 0 && !testtier.IsFull() { // the same code compares them all
 				continue
 			}
-			settings := []string{change, "run.checkpoint.resume_from=" + filepath.Join(first.Dir, trainstate.Name(2))}
+			settings := []string{change, "run.checkpoint.resume_from=" + filepath.Join(first.Dir, checkpoint.Name(2))}
 			if key == "data.template.text" || key == "data.format" {
 				settings = append(settings, "data.rows=auto")
 				key += ",data.rows"
@@ -151,7 +151,7 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 		"data.template.chosen={{ completion }}", "data.template.rejected={{ title }}")
 	for _, key := range []string{"data.template.chosen", "data.template.rejected"} {
 		delete(untested, key)
-		settings := []string{key + "={{ text }}", "run.checkpoint.resume_from=" + filepath.Join(first.Dir, trainstate.Name(2))}
+		settings := []string{key + "={{ text }}", "run.checkpoint.resume_from=" + filepath.Join(first.Dir, checkpoint.Name(2))}
 		_, err := resume(settings...)
 		wantError(t, err, exit.Usage, key)
 		if _, err := resume(append(settings, "run.checkpoint.allow_changes=data.path,"+key)...); err != nil {
@@ -162,7 +162,7 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 		"data.template.chosen={{ completion }}", "data.template.rejected={{ title }}", "train.dpo.loss_type=simpo")
 	for key, value := range map[string]string{"train.dpo.loss_type": "orpo", "train.dpo.simpo_gamma": "0.25"} {
 		delete(untested, key)
-		_, err := resume(key+"="+value, "run.checkpoint.allow_changes="+key, "run.checkpoint.resume_from="+filepath.Join(first.Dir, trainstate.Name(2)))
+		_, err := resume(key+"="+value, "run.checkpoint.allow_changes="+key, "run.checkpoint.resume_from="+filepath.Join(first.Dir, checkpoint.Name(2)))
 		must(t, err)
 	}
 	for _, key := range []string{"train.freeze", "train.unfreeze", "train.new_tokens"} { // they decide which tensors a checkpoint has, so they never change
@@ -184,7 +184,7 @@ func TestComputeWeightsOfWeightDeltasReshard(t *testing.T) {
 		"train.lr=0.05", "train.warmup=0")
 	want, _ := first.Record.Figures.Loss.Get()
 	for ranks, same := range map[string]bool{"2": true, "1": false} {
-		r, err := resume("scaling.num_workers="+ranks, "run.checkpoint.resume_from="+filepath.Join(first.Dir, trainstate.Name(2)))
+		r, err := resume("scaling.num_workers="+ranks, "run.checkpoint.resume_from="+filepath.Join(first.Dir, checkpoint.Name(2)))
 		must(t, err)
 		got, _ := r.Record.Figures.Loss.Get()
 		if off := math.Abs(got/want - 1); (off < 1e-6) != same || off > 0.05 {
@@ -219,7 +219,7 @@ func TestResumeKeepsHubRevision(t *testing.T) {
 	writeFile(t, filepath.Join(pushed, "config.json"), strings.Replace(testModel, "{", `{"rope_theta": 7,`, 1))
 	_, err = server.Add("org/base", pushed, "")
 	must(t, err)
-	cfg.Run.Checkpoint.ResumeFrom = filepath.Join(first.Dir, trainstate.Name(2))
+	cfg.Run.Checkpoint.ResumeFrom = filepath.Join(first.Dir, checkpoint.Name(2))
 	for _, c := range []struct {
 		model string
 		down  bool
@@ -245,7 +245,7 @@ func TestResumeWithoutTheModelDirectory(t *testing.T) {
 	testtier.Medium(t)
 	first, resume := firstRun(t)
 	must(t, os.RemoveAll("base"))
-	got, err := resume("run.checkpoint.resume_from="+filepath.Join(first.Dir, trainstate.Name(2)), "scaling.num_workers=2")
+	got, err := resume("run.checkpoint.resume_from="+filepath.Join(first.Dir, checkpoint.Name(2)), "scaling.num_workers=2")
 	must(t, err)
 	if got.Record.Model != first.Record.Model {
 		t.Errorf("the record has the model %+v, want %+v", got.Record.Model, first.Record.Model)
@@ -257,7 +257,7 @@ func TestResumeWithoutAModelThatHadNoPadToken(t *testing.T) {
 	settings := append(addChatInputs(t, "."), "model=./model")
 	first := mustTrain(t, testConfig(t, "", settings...))
 	must(t, os.RemoveAll("model"))
-	settings = append(settings, "run.checkpoint.resume_from="+filepath.Join(first.Dir, trainstate.Name(2)))
+	settings = append(settings, "run.checkpoint.resume_from="+filepath.Join(first.Dir, checkpoint.Name(2)))
 	resumed := mustTrain(t, testConfig(t, "", settings...))
 	if readFile(t, resumed.Dir, "model", "model.safetensors") != readFile(t, first.Dir, "model", "model.safetensors") {
 		t.Error("the resumed run has other weights")
@@ -271,7 +271,7 @@ func TestResumeWithoutAModelThatHadNoPadToken(t *testing.T) {
 func TestRestartPrefersOwnNewerCheckpoint(t *testing.T) {
 	testtier.Medium(t)
 	cfg := testConfig(t, newInputs(t), "train.steps=4", "run.checkpoint.num_to_keep=1")
-	cfg.Run.Checkpoint.ResumeFrom = filepath.Join(interruptAt(t, cfg, 1).Dir, trainstate.Name(1))
+	cfg.Run.Checkpoint.ResumeFrom = filepath.Join(interruptAt(t, cfg, 1).Dir, checkpoint.Name(1))
 	t.Setenv(provenance.ManifestVariable, "sha256:1") // KubeRay resubmits the same manifest
 	interruptAt(t, cfg, 2)
 	if a := mustTrain(t, cfg).Record.Attempts; a[2].ResumedStep != 2 {
@@ -284,7 +284,7 @@ func TestSavedStepsAreScoredOnTheSameSequences(t *testing.T) {
 	inputs := newInputs(t)
 	scores := func(cfg config.Config) (all []float64) {
 		for _, step := range []int{1, 2, 3} {
-			m, err := trainstate.Load(t.Context(), filepath.Join(cfg.Run.StoragePath, "test", trainstate.Name(step)))
+			m, err := checkpoint.Load(t.Context(), filepath.Join(cfg.Run.StoragePath, "test", checkpoint.Name(step)))
 			must(t, err)
 			all = append(all, m.Metrics["eval_loss"])
 		}
@@ -312,7 +312,7 @@ func TestScoreWithoutHeldOutDataWarnsBeforeTraining(t *testing.T) {
 func TestRunsThatDoNotSaveTheLastStep(t *testing.T) {
 	inputs := newInputs(t)
 	for _, setting := range []string{"run.checkpoint.every=off", "data.path=random"} {
-		if saved, err := trainstate.List(t.Context(), mustTrain(t, testConfig(t, inputs, setting)).Dir); len(saved) > 0 || err != nil {
+		if saved, err := checkpoint.List(t.Context(), mustTrain(t, testConfig(t, inputs, setting)).Dir); len(saved) > 0 || err != nil {
 			t.Errorf("%s: saved %v, %v", setting, saved, err)
 		}
 	}

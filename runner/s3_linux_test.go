@@ -20,9 +20,9 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/record/provenance"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -180,7 +180,7 @@ func (f *s3Fixture) testOutage(t *testing.T) {
 	var down atomic.Bool
 	var verifying, committing sync.Once
 	f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
-		if strings.HasSuffix(r.URL.Path, trainstate.ShardName(0)) {
+		if strings.HasSuffix(r.URL.Path, checkpoint.ShardName(0)) {
 			verifying.Do(func() { down.Store(true) })
 		}
 		if isPut(r, "checkpoint_000004/manifest") {
@@ -199,7 +199,7 @@ func (f *s3Fixture) testOutage(t *testing.T) {
 		}
 	})})
 	wantMatch(t, warnings, "needs the last checkpoint.*step 4 was not saved.*until the upload succeeds")
-	_, err := trainstate.Verify(t.Context(), store.Join(f.uri, trainstate.Name(2)))
+	_, err := checkpoint.Verify(t.Context(), store.Join(f.uri, checkpoint.Name(2)))
 	must(t, err)
 	wantMatch(t, readFile(t, f.uri, "logs/launcher.log"), "step 4 was not saved")
 }
@@ -286,7 +286,7 @@ func (f *s3Fixture) signalLauncher(t *testing.T, part string, signal syscall.Sig
 				return
 			}
 		}
-		if isPut(r, trainstate.ManifestFile) {
+		if isPut(r, checkpoint.ManifestFile) {
 			committed.Store(true)
 		}
 		s3.ServeHTTP(w, r)
@@ -365,13 +365,13 @@ func (f *s3Fixture) testCluster(t *testing.T) {
 	committed, commit := context.WithCancel(t.Context())
 	defer commit()
 	f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
-		if isPut(r, "000004/"+trainstate.ShardName(3)) && !killed.Swap(true) {
+		if isPut(r, "000004/"+checkpoint.ShardName(3)) && !killed.Swap(true) {
 			<-committed.Done()
 			(*c.lastNode.Load()).Kill()
 			s3test.Outage(w, r, s3)
 		}
 		s3.ServeHTTP(w, r)
-		if isPut(r, trainstate.ManifestFile) {
+		if isPut(r, checkpoint.ManifestFile) {
 			commit()
 		}
 	})
@@ -385,7 +385,7 @@ func (f *s3Fixture) testCommitRetry(t *testing.T) {
 		f.setName(lost)
 		var failed atomic.Bool
 		f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
-			if isPut(r, trainstate.ManifestFile) && !failed.Swap(true) {
+			if isPut(r, checkpoint.ManifestFile) && !failed.Swap(true) {
 				if lost == "response" {
 					s3.ServeHTTP(httptest.NewRecorder(), r)
 				}
@@ -405,7 +405,7 @@ func (f *s3Fixture) testEviction(t *testing.T) {
 	f.cfg.Run.Checkpoint.Every = "1h"
 	var restarting atomic.Bool
 	f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
-		if isPut(r, trainstate.ManifestFile) && !restarting.Load() {
+		if isPut(r, checkpoint.ManifestFile) && !restarting.Load() {
 			s3test.Outage(w, r, s3)
 		}
 		s3.ServeHTTP(w, r)

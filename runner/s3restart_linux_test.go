@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/record/provenance"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 )
 
@@ -33,7 +33,7 @@ func (f *s3Fixture) testRestartDuringOutage(t *testing.T) {
 	}
 	var recovered atomic.Bool
 	f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
-		if r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, trainstate.ShardName(1)) &&
+		if r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, checkpoint.ShardName(1)) &&
 			!recovered.Load() && len(attempts()) == 2 {
 			http.Error(w, "<Error><Code>SlowDown</Code></Error>", http.StatusServiceUnavailable)
 			return

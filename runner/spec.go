@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/finitejson"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/record"
@@ -21,7 +22,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/fallback"
 	"github.com/gofsdp/gofsdp/internal/run/inference"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train"
@@ -86,7 +86,7 @@ func (s *spec) requestSavedWork(from session) error {
 
 // resumePoint is the checkpoint that an attempt loads. The zero value is a start from step 0.
 type resumePoint struct {
-	trainstate.Manifest
+	checkpoint.Manifest
 	Dir      string
 	Model    model.Config
 	OwnBytes int64 // that this run's checkpoints occupy; 0 if Dir belongs to another run
@@ -241,7 +241,7 @@ func (e evaluation) decode() train.Evaluation {
 
 // savedShard reports a rank's part of a checkpoint. Files lists only its own.
 type savedShard struct {
-	trainstate.Manifest
+	checkpoint.Manifest
 	Error          string
 	OnlyNewest     bool // the disk has no space for the checkpoints that the settings keep
 	Elapsed, Pause time.Duration

@@ -14,10 +14,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -63,7 +63,7 @@ func TestS3Storage(t *testing.T) {
 		f.cfg.Run.Processes.HeartbeatTimeout = 6 * time.Second // a second launcher waits for a renewal
 		f.rejectCommit = func(step int) error {
 			server.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
-				if isPut(r, trainstate.Name(step)+"/"+trainstate.ManifestFile) {
+				if isPut(r, checkpoint.Name(step)+"/"+checkpoint.ManifestFile) {
 					http.Error(w, "<Error><Code>AccessDenied</Code></Error>", http.StatusForbidden)
 				} else {
 					s3.ServeHTTP(w, r)
@@ -76,7 +76,7 @@ func TestS3Storage(t *testing.T) {
 
 func useDirectory(_ *testing.T, f *storageFixture) {
 	f.rejectCommit = func(step int) error {
-		return os.MkdirAll(f.path(trainstate.StagingName(step, 0), trainstate.ManifestFile, "in the way"), 0o777)
+		return os.MkdirAll(f.path(checkpoint.StagingName(step, 0), checkpoint.ManifestFile, "in the way"), 0o777)
 	}
 }
 
@@ -191,10 +191,10 @@ func (f *storageFixture) write(t *testing.T, name, content string) {
 
 // saved returns the steps of the run's intact checkpoints, newest first.
 func (f *storageFixture) saved(t *testing.T) (steps []int) {
-	dirs, err := trainstate.List(t.Context(), f.path())
+	dirs, err := checkpoint.List(t.Context(), f.path())
 	must(t, err)
 	for _, dir := range dirs {
-		m, err := trainstate.Verify(t.Context(), dir)
+		m, err := checkpoint.Verify(t.Context(), dir)
 		must(t, err)
 		steps = append(steps, m.Step)
 	}
@@ -229,8 +229,8 @@ func (f *storageFixture) testExtend(t *testing.T) {
 func (f *storageFixture) testGoBack(t *testing.T) {
 	f.cfg.Run.Checkpoint.NumToKeep = 0
 	step := f.stop(t, 5)
-	older, newest := f.path(trainstate.Name(2)), f.path(trainstate.Name(step))
-	for _, from := range []string{older, older + "/", store.Join(older, trainstate.ManifestFile), f.path(trainstate.Name(1))} {
+	older, newest := f.path(checkpoint.Name(2)), f.path(checkpoint.Name(step))
+	for _, from := range []string{older, older + "/", store.Join(older, checkpoint.ManifestFile), f.path(checkpoint.Name(1))} {
 		f.cfg.Run.Checkpoint.ResumeFrom = from
 		f.wantRejected(t, "^run.checkpoint.resume_from: .*new run.name")
 	}
@@ -258,7 +258,7 @@ func (f *storageFixture) testKeepBest(t *testing.T) {
 }
 
 func (f *storageFixture) testDamage(t *testing.T) {
-	step, shard := f.stop(t, 3), trainstate.ShardName(0)
+	step, shard := f.stop(t, 3), checkpoint.ShardName(0)
 	files, previous := map[string]string{}, f.saved(t)[1]
 	for name := range f.versions(t) {
 		files[name] = readFile(t, f.path(name))
@@ -271,8 +271,8 @@ func (f *storageFixture) testDamage(t *testing.T) {
 		{shard, flip},
 		{shard, func(b []byte) []byte { return b[:9] }},
 		{shard, nil},
-		{trainstate.ManifestFile, flip},
-		{trainstate.ManifestFile, nil},
+		{checkpoint.ManifestFile, flip},
+		{checkpoint.ManifestFile, nil},
 		{"tokenizer.json", flip},
 	} {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
@@ -281,14 +281,14 @@ func (f *storageFixture) testDamage(t *testing.T) {
 			}
 			f.cfg.Run.Name = fmt.Sprint("copy-", i)
 			for name, content := range files {
-				if name != path.Join(trainstate.Name(step), c.file) {
+				if name != path.Join(checkpoint.Name(step), c.file) {
 					f.write(t, name, content)
 				} else if c.change != nil {
 					f.write(t, name, string(c.change([]byte(content))))
 				}
 			}
-			if c.file != "tokenizer.json" && trainstate.Export(t.Context(), f.path(trainstate.Name(step)),
-				trainstate.States[0], f.path("candidate"), checkpoint.Export{}) == nil {
+			if c.file != "tokenizer.json" && checkpoint.Export(t.Context(), f.path(checkpoint.Name(step)),
+				checkpoint.States[0], f.path("candidate"), hf.Export{}) == nil {
 				t.Error("a damaged checkpoint was exported")
 			}
 			wantMatch(t, f.finish(t, step), fmt.Sprintf("%s.*resuming from step %d ", c.file, previous))

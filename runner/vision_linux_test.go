@@ -11,7 +11,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
@@ -78,7 +78,7 @@ func towerDistance(t *testing.T, first, second string) float64 {
 // expectTowerResumes continues step 2 of want with cfg. tolerance is relative to what the vision encoder learned.
 func expectTowerResumes(t *testing.T, want Result, cfg config.Config, tolerance float64) {
 	t.Helper()
-	cfg.Run.Checkpoint.ResumeFrom = filepath.Join(want.Dir, trainstate.Name(2))
+	cfg.Run.Checkpoint.ResumeFrom = filepath.Join(want.Dir, checkpoint.Name(2))
 	got := mustTrain(t, cfg)
 	learned := towerDistance(t, want.Dir+"/model", cfg.Model)
 	if d := towerDistance(t, want.Dir+"/model", got.Dir+"/model"); !(d < tolerance*learned) {
@@ -139,7 +139,7 @@ func TestTowerRateMayChangeOnResume(t *testing.T) {
 	testtier.Long(t)
 	configs := towerConfigs(t, "sft")
 	first := mustTrain(t, configs())
-	cfg := configs("train.vision.lr=0.1", "run.checkpoint.resume_from="+filepath.Join(first.Dir, trainstate.Name(2)))
+	cfg := configs("train.vision.lr=0.1", "run.checkpoint.resume_from="+filepath.Join(first.Dir, checkpoint.Name(2)))
 	_, err := Train(t.Context(), cfg, Options{})
 	wantError(t, err, exit.Usage, "train.vision.lr: .* differs")
 	cfg.Run.Checkpoint.AllowChanges = "train.vision.lr"

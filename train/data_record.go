@@ -4,22 +4,22 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
-	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/training/hidden"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
 // describeUse returns the record of the run's exports, with what the record of an earlier stage passes on.
-func (r *Run) describeUse() (u rowrecord.Record) {
+func (r *Run) describeUse() (u usage.Record) {
 	tok, t := r.Data.Tokenizer, r.Work.Train
 	if tok == nil || r.Work.Data.Random() {
 		return u
 	}
-	u = rowrecord.Of(r.Work.Data)
-	u.Scoring = rowrecord.ScoringOf(t.Task.AnswerMarker, t.Task.AnswerPattern, t.Task.Aliases)
+	u = usage.Of(r.Work.Data)
+	u.Scoring = usage.ScoringOf(t.Task.AnswerMarker, t.Task.AnswerPattern, t.Task.Aliases)
 	u.Literal = u.Pattern != ""
 	u.SeparateReasoning = t.GRPO.SeparateReasoning
 	u.RewardArguments = t.GRPO.RewardArguments != ""
@@ -29,7 +29,7 @@ func (r *Run) describeUse() (u rowrecord.Record) {
 		u.ImageTokens, u.ImageMinTokens = r.Work.imageLimit(), r.Work.Data.Images.MinTokens
 	}
 	u.Videos, _ = imagefeed.VideoLimits(r.Data.Images)
-	earlier, _ := rowrecord.Read(tok.Dir())
+	earlier, _ := usage.Read(tok.Dir())
 	u.Replies = earlier.Replies
 	u.HiddenTokens = earlier.HiddenTokens || len(hidden.Trained(r.Data)) > 0
 	for _, id := range r.Data.StopTokens() {
@@ -43,14 +43,14 @@ func (r *Run) describeUse() (u rowrecord.Record) {
 	return u
 }
 
-// usage is the record of a run's exports.
-type usage struct {
-	checked      rowrecord.Record // before training
-	writesHidden atomic.Bool      // a checkpoint reads it in the background
+// usageState is the record of a run's exports.
+type usageState struct {
+	checked      usage.Record // before training
+	writesHidden atomic.Bool  // a checkpoint reads it in the background
 }
 
 // Usage returns how the model is to be used, as its exports record it.
-func (r *Run) Usage() rowrecord.Record {
+func (r *Run) Usage() usage.Record {
 	u := r.usage.checked
 	u.HiddenTokens = u.HiddenTokens || r.usage.writesHidden.Load()
 	return u
@@ -60,10 +60,10 @@ func (r *Run) Usage() rowrecord.Record {
 func (r *Run) NoteHiddenTokens() { r.usage.writesHidden.Store(true) }
 
 // SetReplies replaces an earlier stage's description of the replies in the record. Call it before training.
-func (r *Run) SetReplies(replies rowrecord.Replies) { r.usage.checked.Replies = replies }
+func (r *Run) SetReplies(replies usage.Replies) { r.usage.checked.Replies = replies }
 
 // exportRowRecord writes the run's record, in place of that of an earlier stage.
-func (r *Run) exportRowRecord(x *checkpoint.Export) {
+func (r *Run) exportRowRecord(x *hf.Export) {
 	if r.Data.Tokenizer == nil || r.Work.Data.Random() {
 		return
 	}

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"cmp"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
@@ -60,7 +60,7 @@ func findThinking(rows data.Settings, d *data.Data) (m thinkingMode) {
 }
 
 // export records the trained mode. If there is only one, it becomes the template's default.
-func (m thinkingMode) export(x *checkpoint.Export) {
+func (m thinkingMode) export(x *hf.Export) {
 	if m.most != "" {
 		x.Thinking, x.ChatTemplate = new(m.most == chat.ThinkingOn), cmp.Or(m.template, x.ChatTemplate)
 	}

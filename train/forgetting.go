@@ -7,10 +7,10 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/training/drift"
@@ -107,7 +107,7 @@ func (r *Run) attachForgetting() {
 		t.Saved = &forgetting.Saved{Replay: r.Resume.Replay, Drift: r.Resume.Drift}
 	} else if r.initial != nil && (t.Replay || t.Drift) {
 		t.Model.WithoutAdapter = func(use func() error) error {
-			return r.withBase(func(base adapter.ReadFunc) error {
+			return r.withBase(func(base peft.ReadFunc) error {
 				return forgetting.WithAdapter(r.Engine, adapterOff(r.Plan, base), use)
 			})
 		}
@@ -115,15 +115,15 @@ func (r *Run) attachForgetting() {
 }
 
 // driftReference describes a base as an engine with these options holds it.
-func driftReference(base adapter.Base, o fsdp.Options) record.DriftReference {
+func driftReference(base peft.Base, o fsdp.Options) record.DriftReference {
 	ref := record.DriftReference{Name: base.Name}
 	if base.Digest != "" {
 		ref.WeightsDigest = "sha256:" + base.Digest
 	}
 	if o.Adapter != nil && o.Adapter.NF4 {
-		ref.Quantization = adapter.NF4
+		ref.Quantization = peft.NF4
 	} else if o.Int8 {
-		ref.Quantization = adapter.Int8
+		ref.Quantization = peft.Int8
 	}
 	return ref
 }

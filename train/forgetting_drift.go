@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/generalprompts"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/drift"
 	"github.com/gofsdp/gofsdp/model"
@@ -62,16 +62,16 @@ func (c *driftComparison) prepareReference(in Inference, tuned *Pass, base strin
 	if a == nil && base == "" {
 		return nil, fmt.Errorf("%s is not an adapter, so its drift is measured on one device, by gofsdp eval --drift without --ranks", in.Model)
 	} else if a == nil {
-		if src, a, err = adapter.Resolve(base, ""); err != nil {
+		if src, a, err = peft.Resolve(base, ""); err != nil {
 			return nil, err
 		}
 	}
-	identity := adapter.BaseOf(src)
+	identity := peft.BaseOf(src)
 	in.Model, in.Base = base, ""
 	var quantized *model.AdapterSpec
 	switch {
 	case a == nil:
-	case tuned.adapter == nil && !checkpoint.IsMerged(tuned.input.src.Dir): // the caller compares with the adapter itself
+	case tuned.adapter == nil && !hf.IsMerged(tuned.input.src.Dir): // the caller compares with the adapter itself
 		identity.Name = base
 	default:
 		in.Model = src.Dir

@@ -19,7 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
@@ -106,7 +106,7 @@ func TestContinuedAdapterIsOffForGeneralPrompts(t *testing.T) {
 	// The adapter has large updates, a token row that most prompts use, and its own final norm.
 	spec := *first.Plan.Adapter
 	spec.EmbedRows = first.Data.Tokenizer.Encode(nil, "?")
-	x := adapter.Export{Spec: &spec, Base: first.base(), Tensors: adapter.Tensors{}}
+	x := peft.Export{Spec: &spec, Base: first.base(), Tensors: peft.Tensors{}}
 	for _, tensor := range spec.Tensors(first.Model.Config.Hidden) {
 		for i := range tensor.Rows * tensor.Cols {
 			x.Tensors[tensor.Name] = append(x.Tensors[tensor.Name], float32(math.Sin(float64(i))))

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/training/roles"
 )
 
@@ -64,8 +64,8 @@ func (g gatherer) weights() func(param string, first int, dst []float32) error {
 }
 
 // adapter returns the adapter on the ranks that pass true, and no tensors on the others. It is collective.
-func (g gatherer) adapter(receive bool) (adapter.Tensors, error) {
-	tensors := adapter.Tensors{}
+func (g gatherer) adapter(receive bool) (peft.Tensors, error) {
+	tensors := peft.Tensors{}
 	for u, unit := range g.engine.Plan.Units {
 		if !unit.Trained() || g.engine.Plan.Trains(unit.Slots[0].Name) { // the model's own parameters are streamed
 			continue

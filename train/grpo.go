@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/training/learningrate"
 	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
@@ -70,7 +70,7 @@ func adviseGRPO(w Work, d *data.Data, p *fsdp.Plan, _ bool, log func(string, ...
 	}
 	adviseGSPO(grpo.Settings(s.GRPO), log)
 	if spec := p.Adapter; spec != nil && len(spec.Modules) > 0 {
-		alpha = adapter.Alpha(spec.Modules[0])
+		alpha = peft.Alpha(spec.Modules[0])
 	}
 	if usual := learningrate.GRPO(p.Model.NumParams(), alpha); math.Round(s.LR/usual) > maxRateRatio {
 		log("warning: train.lr is %g, %.0f times the usual rate for this GRPO run, so the reward may collapse; set it to about %g", s.LR, s.LR/usual, usual)

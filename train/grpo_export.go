@@ -5,9 +5,9 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/training/roles"
@@ -49,7 +49,7 @@ func (s Settings) roundsExport() bool {
 
 // exportRounder rounds weights as an export does.
 type exportRounder struct {
-	layout     checkpoint.Layout
+	layout     hf.Layout
 	stochastic bool
 }
 
@@ -90,8 +90,8 @@ func (r *Run) mergeIntoEngine(x exportRounder) error {
 	if err != nil {
 		return err
 	}
-	err = r.withBase(func(base adapter.ReadFunc) error {
-		merged := adapter.Merge(base, r.Model.Config, spec, tensors)
+	err = r.withBase(func(base peft.ReadFunc) error {
+		merged := peft.Merge(base, r.Model.Config, spec, tensors)
 		rounded := func(param string, first int, dst []float32) {
 			merged(param, first, dst)
 			x.round(param, first, dst)

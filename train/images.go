@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
@@ -62,7 +62,7 @@ func (r *Run) planImages(place Place, log func(string, ...any)) (err error) {
 }
 
 // loadImages gives an engine its vision encoder and the images of table. It returns nil if the plan has no images.
-func loadImages(e *fsdp.Engine, weights *checkpoint.Weights, table *data.ImageTable, tick func()) (*imagefeed.Source, error) {
+func loadImages(e *fsdp.Engine, weights *hf.Weights, table *data.ImageTable, tick func()) (*imagefeed.Source, error) {
 	if e.Plan.Images.MaxTokens == 0 {
 		return nil, nil
 	} else if weights == nil {
@@ -86,12 +86,12 @@ func loadImages(e *fsdp.Engine, weights *checkpoint.Weights, table *data.ImageTa
 func (w Work) imageLimit() int { return cmp.Or(w.Data.Images.MaxTokens, defaultImageTokens) }
 
 // initialWeightsWithTower is initialWeights that also reads the vision encoder, if the run trains any of it.
-func (r *Run) initialWeightsWithTower(files *checkpoint.Weights) (adapter.ReadFunc, error) {
+func (r *Run) initialWeightsWithTower(files *hf.Weights) (peft.ReadFunc, error) {
 	if !r.Plan.Images.Train {
 		return r.initialWeights(files), nil
 	}
-	read, err := adapter.ReadWithKnownTower(files, r.Model, r.Plan.Images.Vision)
-	return adapter.Reshape(read, r.baseModel.Config, r.Model.Config), err
+	read, err := peft.ReadWithKnownTower(files, r.Model, r.Plan.Images.Vision)
+	return peft.Reshape(read, r.baseModel.Config, r.Model.Config), err
 }
 
 // VideoDamage returns the damage that this rank has found in video files so far.

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -32,12 +32,12 @@ func (s Settings) checkVisionRate() []error {
 }
 
 // checkVisionModel rejects a model that does not suit train.vision.train. a is the adapter that training continues, or nil.
-func (s Settings) checkVisionModel(src model.Source, a *adapter.Adapter) error {
+func (s Settings) checkVisionModel(src model.Source, a *peft.Adapter) error {
 	_, noTower := src.Vision() // some built-in shapes have one, for plans
 	switch {
 	case s.Vision.Train && !s.Infers() && noTower != nil && !imagefeed.Supports(src):
 		return fmt.Errorf("train.vision.train: %s has no vision encoder; name a model such as Qwen/Qwen3.5-4B, or remove train.vision", src.Name)
-	case a == nil || s.Infers() || adapter.AdaptsTower(a.Spec) == s.Vision.Train:
+	case a == nil || s.Infers() || peft.AdaptsTower(a.Spec) == s.Vision.Train:
 		return nil
 	case s.Vision.Train:
 		return fmt.Errorf("train.vision.train: the adapter %s, which training continues, does not adapt the vision encoder; "+

@@ -10,11 +10,11 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/layout"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
@@ -52,10 +52,10 @@ func multimodalWeights(t *testing.T, dir string) map[string][]float32 {
 	noError(t, err)
 	v, err := src.Vision()
 	noError(t, err)
-	files, err := checkpoint.OpenWeights(dir, src.Config)
+	files, err := hf.OpenWeights(dir, src.Config)
 	noError(t, err)
 	defer files.Close()
-	read, err := adapter.ReadWithTower(files, src)
+	read, err := peft.ReadWithTower(files, src)
 	noError(t, err)
 	weights := map[string][]float32{}
 	for _, p := range slices.Concat(src.Config.Params(), vision.Params(v, src.Config.Hidden)) {

@@ -5,9 +5,9 @@ import (
 	"context"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -15,7 +15,7 @@ import (
 // inferenceInput is what an Inference reads its input with.
 type inferenceInput struct {
 	tok     *tokenizer.Tokenizer
-	src     model.Source     // see adapter.Adapter.Model
+	src     model.Source     // see peft.Adapter.Model
 	dataset *data.Data       // that the pass closes; may be nil
 	images  *data.ImageTable // that the input's ids refer to; nil or empty for text
 	agent   *agent           // that the pass closes; may be nil
@@ -24,7 +24,7 @@ type inferenceInput struct {
 
 // settings returns s with images enabled, if the model supports them. Without a limit in s, that of the model's training applies.
 func (in *inferenceInput) settings(s data.Settings) data.Settings {
-	trained, _ := rowrecord.Read(in.tok.Dir())
+	trained, _ := usage.Read(in.tok.Dir())
 	s = trained.Complete(imagefeed.Enable(s, in.src))
 	s.Images.MaxTokens = cmp.Or(s.Images.MaxTokens, defaultImageTokens)
 	return s

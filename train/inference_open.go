@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -51,7 +51,7 @@ func (in Inference) open(shape shapeFunc) (*Ready, error) {
 	return p.model, nil
 }
 
-func (in Inference) openFiles(src model.Source, a *adapter.Adapter) (tok *tokenizer.Tokenizer, weights *checkpoint.Weights, err error) {
+func (in Inference) openFiles(src model.Source, a *peft.Adapter) (tok *tokenizer.Tokenizer, weights *hf.Weights, err error) {
 	switch {
 	case in.Device == nil, ignoresWeights(in.Device):
 		tok, err = openTokenizer(src, a)
@@ -69,7 +69,7 @@ func (in Inference) openFiles(src model.Source, a *adapter.Adapter) (tok *tokeni
 }
 
 // options returns a plan's options for the model on one device, without a shape.
-func (in Inference) options(src model.Source, a *adapter.Adapter) fsdp.Options {
+func (in Inference) options(src model.Source, a *peft.Adapter) fsdp.Options {
 	o := fsdp.Options{
 		Model:         a.Model(src).Config,
 		Type:          Settings{Precision: in.Precision}.Type(),
@@ -89,19 +89,19 @@ func (in Inference) options(src model.Source, a *adapter.Adapter) fsdp.Options {
 }
 
 // checkInt8 rejects Inference.Int8 for a model that cannot use it.
-func (in Inference) checkInt8(src model.Source, a *adapter.Adapter) error {
+func (in Inference) checkInt8(src model.Source, a *peft.Adapter) error {
 	switch {
 	case !in.Int8:
 		return nil
 	case a != nil && a.Spec.NF4:
 		return fmt.Errorf("--quantize: the adapter %s was trained on an NF4 base, and needs it; leave the flag out, or name the merged model", a.Dir)
 	}
-	return adapter.CheckInt8("--quantize", src.Config)
+	return peft.CheckInt8("--quantize", src.Config)
 }
 
 // CheckSize returns an error if the model's weights are yet to be downloaded, and it could not run on the device.
 func (in Inference) CheckSize() error {
-	src, a, err := adapter.Resolve(in.Model, in.Base)
+	src, a, err := peft.Resolve(in.Model, in.Base)
 	if err != nil || src.HasWeights || src.Dir == "" {
 		return nil // loading the model reports what is wrong
 	}

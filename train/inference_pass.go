@@ -5,10 +5,10 @@ import (
 	"context"
 	"errors"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
@@ -20,9 +20,9 @@ type Pass struct {
 
 	in      Inference
 	input   inferenceInput
-	adapter *adapter.Adapter    // may be nil
-	weights *checkpoint.Weights // nil without a device, and after Load
-	model   *Ready              // nil before Load
+	adapter *peft.Adapter // may be nil
+	weights *hf.Weights   // nil without a device, and after Load
+	model   *Ready        // nil before Load
 	run     func(context.Context, *Ready) error
 }
 
@@ -30,7 +30,7 @@ type Pass struct {
 type shapeFunc func(*fsdp.Options, *inferenceInput, *Demand) error
 
 func (in Inference) prepare(shape shapeFunc, run func(context.Context, *Ready) error) (*Pass, error) {
-	src, a, err := adapter.Resolve(in.Model, in.Base)
+	src, a, err := peft.Resolve(in.Model, in.Base)
 	if err == nil {
 		err = in.checkInt8(src, a)
 	}
@@ -125,14 +125,14 @@ func (p *Pass) Load(plan *fsdp.Plan, comms fsdp.Comms) error {
 	if ignoresWeights(p.in.Device) {
 		return nil
 	}
-	read := adapter.ReadFunc(p.weights.Read)
+	read := peft.ReadFunc(p.weights.Read)
 	tick := p.in.Place.Progress
 	if tick == nil {
 		tick = func() {}
 	}
 	savesTower := p.adapter != nil && p.adapter.SavesTower() && plan.Images.MaxTokens > 0
 	if savesTower {
-		if read, err = adapter.ReadWithTower(p.weights, p.input.src); err != nil {
+		if read, err = peft.ReadWithTower(p.weights, p.input.src); err != nil {
 			return err
 		}
 	}

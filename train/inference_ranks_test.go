@@ -13,10 +13,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -88,7 +88,7 @@ func together(
 // exported reads a directory's weights.
 func exported(t *testing.T, dir string) (all []float32) {
 	t.Helper()
-	w, err := checkpoint.OpenWeights(dir, shape)
+	w, err := hf.OpenWeights(dir, shape)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
-	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
@@ -57,7 +57,7 @@ func (in Inference) TaskOnServer(
 	}
 	imagefeed.NoteVideoLimits(images, orDiscard(log))
 	imagefeed.WarnOfDamage(images, orDiscard(log))
-	trained, _ := rowrecord.Read(tok.Dir())
+	trained, _ := usage.Read(tok.Dir())
 	return servercheck.Check{
 		Task: t, Tokenizer: tok, Images: images, Client: client, URL: server.URL, Model: server.Model, Against: server.Against,
 		Parallel: s.Batch, MinAccuracy: s.MinAccuracy, Log: orDiscard(log), WritesHiddenTokens: trained.HiddenTokens,
@@ -72,15 +72,15 @@ func (in Inference) Tokenizer() (*tokenizer.Tokenizer, error) {
 
 // openWithoutWeights returns the model's tokenizer, and a function that enables images in settings unless it reads only text.
 func (in Inference) openWithoutWeights() (*tokenizer.Tokenizer, func(data.Settings) data.Settings, error) {
-	if adapter.HasOwnTokenizer(in.Model) {
+	if peft.HasOwnTokenizer(in.Model) {
 		tok, err := tokenizer.Load(filepath.Join(in.Model, hfcache.TokenizerFile))
 		if err != nil {
 			return nil, nil, err
 		}
-		trained, _ := rowrecord.Read(in.Model)
+		trained, _ := usage.Read(in.Model)
 		return tok, func(s data.Settings) data.Settings { return trained.Complete(s).ForImages(in.Model, tok.VocabSize()) }, nil
 	}
-	src, a, err := adapter.Resolve(in.Model, in.Base)
+	src, a, err := peft.Resolve(in.Model, in.Base)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -15,7 +15,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 )
 
 // These benchmarks compare an int8 base with fp32 on a pretrained model: SmolLM2-135M in the directory
@@ -48,7 +48,7 @@ func openBoth(b *testing.B, shape func(o *fsdp.Options)) (both [2]*Ready) {
 
 // withAdapters makes o a plan of LoRA, whose LM head is not quantized.
 func withAdapters(o *fsdp.Options) {
-	o.FrozenWeights, o.Adapter = false, adapter.NewSpec(o.Model, 16, 32, nil)
+	o.FrozenWeights, o.Adapter = false, peft.NewSpec(o.Model, 16, 32, nil)
 }
 
 func extendOrFail(b *testing.B, m *Ready, tokens [][]int32) []float32 {

@@ -7,10 +7,10 @@ import (
 	"encoding/json"
 	"errors"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/training/roles"
@@ -108,7 +108,7 @@ func (r *Run) initTrainable() error {
 			return err
 		}
 		defer done()
-		read = adapter.Reshape(read, r.initial.Config, cfg)
+		read = peft.Reshape(read, r.initial.Config, cfg)
 	}
 	read = r.newTokens.Initialize(read, cfg)
 	return writeShards(e, roles.Trained(&r.Plan.Options), func(param string, first int, dst []float32) {
@@ -121,7 +121,7 @@ func (r *Run) initTrainable() error {
 
 // writeShards sets this rank's part of the parameters, without any collective. It reads each
 // chunk while the previous one is converted and uploaded.
-func writeShards(e *fsdp.Engine, params []model.Param, read adapter.ReadFunc, tick func()) error {
+func writeShards(e *fsdp.Engine, params []model.Param, read peft.ReadFunc, tick func()) error {
 	var uploads floats.Pipeline[float32]
 	defer uploads.Wait() // if read panics, the engine is closed
 	for _, p := range params {
@@ -141,9 +141,9 @@ func writeShards(e *fsdp.Engine, params []model.Param, read adapter.ReadFunc, ti
 }
 
 // initialWeights reads the model's open files, or makes fresh weights if those are nil.
-func (r *Run) initialWeights(files *checkpoint.Weights) adapter.ReadFunc {
+func (r *Run) initialWeights(files *hf.Weights) peft.ReadFunc {
 	stored := r.baseModel.Config
-	return adapter.Reshape(weightsOrRandom(files, stored, uint64(r.Work.Train.Seed)), stored, r.Model.Config)
+	return peft.Reshape(weightsOrRandom(files, stored, uint64(r.Work.Train.Seed)), stored, r.Model.Config)
 }
 
 func (r *Run) tick() {

@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
@@ -23,7 +23,7 @@ import (
 type nf4Base struct {
 	testing.TB
 	plan    *fsdp.Plan
-	weights *checkpoint.Weights
+	weights *hf.Weights
 }
 
 func (m nf4Base) must(err error) {
@@ -33,8 +33,8 @@ func (m nf4Base) must(err error) {
 	}
 }
 
-func bf16Export(cfg model.Config, read adapter.ReadFunc) checkpoint.Export {
-	export := checkpoint.Export{Config: cfg, Type: safetensors.BF16, Stochastic: true}
+func bf16Export(cfg model.Config, read peft.ReadFunc) hf.Export {
+	export := hf.Export{Config: cfg, Type: safetensors.BF16, Stochastic: true}
 	export.Weight = func(param string, first int, dst []float32) error {
 		read(param, first, dst)
 		return nil
@@ -50,11 +50,11 @@ func newNF4Base(t testing.TB, hidden, layers int) nf4Base {
 	cfg.Hidden = hidden
 	cfg.MLP = 8960
 	cfg.Layers = layers
-	m.must(checkpoint.WriteHuggingFace(dir, bf16Export(cfg, adapter.RandomWeights(cfg, 1))))
-	m.weights, err = checkpoint.OpenWeights(dir, cfg)
+	m.must(hf.WriteHuggingFace(dir, bf16Export(cfg, peft.RandomWeights(cfg, 1))))
+	m.weights, err = hf.OpenWeights(dir, cfg)
 	m.must(err)
 	t.Cleanup(func() { m.weights.Close() })
-	spec := adapter.NewSpec(cfg, 16, 32, nil)
+	spec := peft.NewSpec(cfg, 16, 32, nil)
 	spec.NF4 = true
 	m.plan, err = fsdp.NewPlan(fsdp.Options{Model: cfg, Type: device.BF16, Eval: true, Seqs: 1, SeqLen: 16, Adapter: spec})
 	m.must(err)
@@ -94,7 +94,7 @@ func (m nf4Base) load(cores int) (elapsed time.Duration, sum uint32) {
 // merge returns the time to export the base with an adapter, and a checksum of the files.
 func (m nf4Base) merge(cores int) (time.Duration, uint32) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(cores))
-	tensors := adapter.Initialize(m.plan.Adapter, 1)
+	tensors := peft.Initialize(m.plan.Adapter, 1)
 	for _, module := range m.plan.Adapter.Modules {
 		for i := range tensors[module.B()] {
 			tensors[module.B()][i] = float32(i%7-3) / 100
@@ -105,8 +105,8 @@ func (m nf4Base) merge(cores int) (time.Duration, uint32) {
 		io.Writer
 		io.Closer
 	}{sum, io.NopCloser(nil)}
-	merged := adapter.Merge(m.weights.Read, m.plan.Model, m.plan.Adapter, tensors)
-	m.must(checkpoint.StreamHuggingFace(func(string) (io.WriteCloser, error) { return file, nil }, bf16Export(m.plan.Model, merged)))
+	merged := peft.Merge(m.weights.Read, m.plan.Model, m.plan.Adapter, tensors)
+	m.must(hf.StreamHuggingFace(func(string) (io.WriteCloser, error) { return file, nil }, bf16Export(m.plan.Model, merged)))
 	return time.Since(start), sum.Sum32()
 }
 

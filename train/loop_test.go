@@ -12,10 +12,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
@@ -350,9 +350,9 @@ func TestWeightsThatDoNotFitAreRefused(t *testing.T) {
 	w := work(t)
 	other := shape
 	other.MLP = 25
-	x := checkpoint.Export{Config: other, Weight: func(string, int, []float32) error { return nil }}
+	x := hf.Export{Config: other, Weight: func(string, int, []float32) error { return nil }}
 	dir := filepath.Join(t.TempDir(), "model")
-	if err := checkpoint.WriteHuggingFace(dir, x); err != nil {
+	if err := hf.WriteHuggingFace(dir, x); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "config.json"), shape.JSON(), 0o666); err != nil {

@@ -8,9 +8,9 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/kernel/int8gemm"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -32,8 +32,8 @@ type LoRA struct {
 
 func (l LoRA) check() (errs []error) {
 	for _, target := range l.Targets {
-		if target != adapter.AllLinear && !slices.Contains(model.LinearNames(), target) {
-			errs = append(errs, fmt.Errorf("train.lora.targets: %q cannot have an adapter; choose among %s, or %s", target, strings.Join(model.LinearNames(), ", "), adapter.AllLinear))
+		if target != peft.AllLinear && !slices.Contains(model.LinearNames(), target) {
+			errs = append(errs, fmt.Errorf("train.lora.targets: %q cannot have an adapter; choose among %s, or %s", target, strings.Join(model.LinearNames(), ", "), peft.AllLinear))
 		}
 	}
 	return errs
@@ -44,13 +44,13 @@ func (l LoRA) spec(cfg model.Config) *model.AdapterSpec {
 	if l.Rank == 0 {
 		return nil
 	}
-	spec := adapter.NewSpec(cfg, l.Rank, cmp.Or(l.Alpha, 2*float64(l.Rank)), l.Targets)
-	spec.NF4 = l.Base == adapter.NF4
+	spec := peft.NewSpec(cfg, l.Rank, cmp.Or(l.Alpha, 2*float64(l.Rank)), l.Targets)
+	spec.NF4 = l.Base == peft.NF4
 	spec.BF16Scales = spec.NF4 && l.bf16Scales
 	return spec
 }
 
-func (l LoRA) quantized() bool { return l.Base == adapter.NF4 || l.Base == adapter.Int8 }
+func (l LoRA) quantized() bool { return l.Base == peft.NF4 || l.Base == peft.Int8 }
 
 // mergesQuantized reports whether the export is an adapter merged with a base that the engine holds quantized.
 func (l LoRA) mergesQuantized() bool { return l.Rank > 0 && l.Merge && l.quantized() }
@@ -73,21 +73,21 @@ func (s *Settings) ResolveModel(name string) (model.Source, error) {
 
 // resolvedModel is the model from which a run starts.
 type resolvedModel struct {
-	base    model.Source     // as its files have it
-	trained model.Source     // base with the vocabulary and tying that the run trains
-	initial *adapter.Adapter // the adapter that training continues, or nil
+	base    model.Source  // as its files have it
+	trained model.Source  // base with the vocabulary and tying that the run trains
+	initial *peft.Adapter // the adapter that training continues, or nil
 
 	// Both are nil without Settings.NewTokens.
 	tokenizer *tokenizer.Tokenizer
-	newTokens adapter.NewTokens
+	newTokens peft.NewTokens
 }
 
-func newResolvedModel(base model.Source, initial *adapter.Adapter) resolvedModel {
+func newResolvedModel(base model.Source, initial *peft.Adapter) resolvedModel {
 	return resolvedModel{base: base, trained: initial.Model(base), initial: initial}
 }
 
 func (s *Settings) resolveModel(name string) (resolvedModel, error) {
-	src, a, err := adapter.Resolve(name, s.LoRA.BaseModel)
+	src, a, err := peft.Resolve(name, s.LoRA.BaseModel)
 	switch {
 	case err != nil:
 	case a == nil:
@@ -99,8 +99,8 @@ func (s *Settings) resolveModel(name string) (resolvedModel, error) {
 			err = s.LoRA.adopt(a, src.Config)
 		}
 	}
-	if err == nil && s.LoRA.Base == adapter.Int8 {
-		err = adapter.CheckInt8("train.lora.base", src.Config)
+	if err == nil && s.LoRA.Base == peft.Int8 {
+		err = peft.CheckInt8("train.lora.base", src.Config)
 	}
 	s.Export = floats.ExportType(s.Export, s.BaseType(src))
 	s.LoRA.bf16Scales = err == nil && hasBF16Scales(src, s.Weights == "fresh")
@@ -130,11 +130,11 @@ func (l LoRA) checkUnused(cfg model.Config, infers bool) error {
 	check("alpha", l.Alpha != 0)
 	check("dropout", l.Dropout != 0)
 	check("targets", len(l.Targets) > 0)
-	check("base", l.Base == adapter.NF4 || l.Base == adapter.Int8 && !infers)
-	present := adapter.ProjectionsOf(adapter.NewSpec(cfg, 1, 1, model.LinearNames()))
+	check("base", l.Base == peft.NF4 || l.Base == peft.Int8 && !infers)
+	present := peft.ProjectionsOf(peft.NewSpec(cfg, 1, 1, model.LinearNames()))
 	for _, target := range l.Targets {
 		if slices.Contains(model.LinearNames(), target) && !slices.Contains(present, target) {
-			errs = append(errs, fmt.Errorf("train.lora.targets: this model has no %s; choose among %s, or %s", target, strings.Join(present, ", "), adapter.AllLinear))
+			errs = append(errs, fmt.Errorf("train.lora.targets: this model has no %s; choose among %s, or %s", target, strings.Join(present, ", "), peft.AllLinear))
 		}
 	}
 	return errors.Join(errs...)
@@ -142,7 +142,7 @@ func (l LoRA) checkUnused(cfg model.Config, infers bool) error {
 
 // adapts reports whether spec has an adapter on any linear with the given role.
 func adapts(spec *model.AdapterSpec, cfg model.Config, role model.Role) bool {
-	return len(adapter.WithRole(spec, cfg, role).Modules) > 0
+	return len(peft.WithRole(spec, cfg, role).Modules) > 0
 }
 
 // allLinearSpec returns the new adapters that all-linear would give beside the patterns of Freeze and Unfreeze.
@@ -154,11 +154,11 @@ func (s Settings) allLinearSpec(cfg model.Config) *model.AdapterSpec {
 // warnOfSkippedMixers warns if new adapters cover attention but no DeltaNet block, as the usual
 // lists of targets do. possible is from allLinearSpec.
 func warnOfSkippedMixers(spec, possible *model.AdapterSpec, cfg model.Config, log func(string, ...any)) {
-	all := adapter.WithRole(adapter.NewSpec(cfg, 1, 1, nil), cfg, model.RoleDeltaNet)
-	names := adapter.ProjectionsOf(all)
+	all := peft.WithRole(peft.NewSpec(cfg, 1, 1, nil), cfg, model.RoleDeltaNet)
+	names := peft.ProjectionsOf(all)
 	if adapts(possible, cfg, model.RoleDeltaNet) && adapts(spec, cfg, model.RoleAttention) && !adapts(spec, cfg, model.RoleDeltaNet) {
 		log("warning: train.lora.targets: %d of the model's %d blocks have Gated DeltaNet in place of attention, and it gets no adapter:\n  - add %s\n  - or use %s",
-			len(all.Modules)/len(names), cfg.Layers, strings.Join(names, ", "), adapter.AllLinear)
+			len(all.Modules)/len(names), cfg.Layers, strings.Join(names, ", "), peft.AllLinear)
 	}
 }
 
@@ -167,15 +167,15 @@ func warnOfSkippedMixers(spec, possible *model.AdapterSpec, cfg model.Config, lo
 func warnOfSkippedExperts(spec, possible *model.AdapterSpec, cfg model.Config, log func(string, ...any)) {
 	if adapts(possible, cfg, model.RoleRoutedExperts) &&
 		adapts(spec, cfg, model.RoleSharedExpert) && !adapts(spec, cfg, model.RoleRoutedExperts) {
-		log("warning: train.lora.targets: only the shared expert gets adapters, not the routed ones:\n  - add experts.gate_up_proj and experts.down_proj\n  - or use %s", adapter.AllLinear)
+		log("warning: train.lora.targets: only the shared expert gets adapters, not the routed ones:\n  - add experts.gate_up_proj and experts.down_proj\n  - or use %s", peft.AllLinear)
 	}
 }
 
 // adopt takes the settings of an adapter that is trained further. Those that are set must agree with it.
-func (l *LoRA) adopt(a *adapter.Adapter, cfg model.Config) error {
+func (l *LoRA) adopt(a *peft.Adapter, cfg model.Config) error {
 	var errs []error
 	fix := "remove the key, or name a merged model to start a new adapter"
-	if a.Spec.NF4 || l.Base == adapter.NF4 { // quantizing a merged model would undo the adapter
+	if a.Spec.NF4 || l.Base == peft.NF4 { // quantizing a merged model would undo the adapter
 		fix = "remove the key, or start a new adapter on a merged model with train.lora.base: full"
 	}
 	conflict := func(key string, set, has any) {
@@ -185,23 +185,23 @@ func (l *LoRA) adopt(a *adapter.Adapter, cfg model.Config) error {
 	var alphas []float64
 	for _, m := range a.Spec.Modules {
 		ranks = append(ranks, m.Rank)
-		alphas = append(alphas, adapter.Alpha(m))
+		alphas = append(alphas, peft.Alpha(m))
 		if m.Experts > 0 {
 			ranks = append(ranks, m.Rank*cfg.Experts.Chosen) // the rank of which NewSpec gives experts this much
 		}
 	}
-	targets := adapter.ProjectionsOf(a.Spec)
+	targets := peft.ProjectionsOf(a.Spec)
 	if l.Rank != 0 && l.Rank != a.Rank() && !slices.Contains(ranks, l.Rank) {
 		conflict("rank", l.Rank, ranks[0])
 	}
 	if l.Alpha != 0 && l.Alpha != a.Alpha() && !slices.Contains(alphas, l.Alpha) {
 		conflict("alpha", l.Alpha, a.Alpha())
 	}
-	if len(l.Targets) > 0 && !slices.Equal(adapter.ProjectionsOf(adapter.NewSpec(cfg, 1, 1, l.Targets)), targets) {
+	if len(l.Targets) > 0 && !slices.Equal(peft.ProjectionsOf(peft.NewSpec(cfg, 1, 1, l.Targets)), targets) {
 		conflict("targets", l.Targets, targets)
 	}
-	if l.Base != "full" && l.Base != adapter.Int8 && a.Spec.NF4 {
-		l.Base = adapter.NF4
+	if l.Base != "full" && l.Base != peft.Int8 && a.Spec.NF4 {
+		l.Base = peft.NF4
 	}
 	l.Rank, l.Targets = slices.Max(ranks), targets
 	return errors.Join(errs...)

@@ -6,20 +6,20 @@ import (
 	"io"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/training/roles"
 	"github.com/gofsdp/gofsdp/model"
 )
 
 // adapterRun is the state of a LoRA run beyond its plan.
 type adapterRun struct {
-	initial      *adapter.Adapter // the adapter that training continues; nil for a new one
-	baseModel    model.Source     // the model's files, which are the base of initial
-	baseDigest   string           // set by ModelDigests
-	visionDigest string           // likewise
+	initial      *peft.Adapter // the adapter that training continues; nil for a new one
+	baseModel    model.Source  // the model's files, which are the base of initial
+	baseDigest   string        // set by ModelDigests
+	visionDigest string        // likewise
 	tokenRows    []int32
 }
 
@@ -30,7 +30,7 @@ func (r *Run) planAdapter(place Place, log func(string, ...any)) (err error) {
 		return nil
 	}
 	spec := *r.Plan.Adapter
-	if spec.NF4 && r.initial == nil && r.usesWeightsByDefault() && checkpoint.IsMerged(r.Model.Dir) {
+	if spec.NF4 && r.initial == nil && r.usesWeightsByDefault() && hf.IsMerged(r.Model.Dir) {
 		return fmt.Errorf("train.lora.base: %s is a merged adapter, and rounding it to NF4 undoes most of what that adapter learned%s",
 			r.Model.Name, text.Remedies("set model to the adapter to continue it", "set train.lora.base to full", "set train.weights to load to round it anyway"))
 	}
@@ -86,10 +86,10 @@ func (r *Run) TrainedTokens() []int32 { return r.tokenRows }
 
 // initialAdapter returns the values with which training starts: those of the adapter that
 // it continues, or else ones that leave the base's output unchanged.
-func (r *Run) initialAdapter() (tensors adapter.Tensors, err error) {
+func (r *Run) initialAdapter() (tensors peft.Tensors, err error) {
 	spec, cfg := r.Plan.Adapter, r.Model.Config
 	if r.initial == nil {
-		tensors = adapter.Initialize(spec, uint64(r.Work.Train.Seed))
+		tensors = peft.Initialize(spec, uint64(r.Work.Train.Seed))
 	} else if tensors, err = r.initial.Load(); err != nil {
 		return nil, err
 	}
@@ -110,19 +110,19 @@ func (r *Run) initialAdapter() (tensors adapter.Tensors, err error) {
 }
 
 // writeAdapter sets this rank's part of the adapter, without any collective.
-func writeAdapter(e *fsdp.Engine, tensors adapter.Tensors) error {
+func writeAdapter(e *fsdp.Engine, tensors peft.Tensors) error {
 	read := func(param string, first int, dst []float32) { copy(dst, tensors[param][first:]) }
 	params := slices.DeleteFunc(e.Plan.Trainable(), func(p model.Param) bool { return e.Plan.Trains(p.Name) })
 	return writeShards(e, params, read, func() {})
 }
 
 // base identifies the frozen model.
-func (r *Run) base() adapter.Base {
+func (r *Run) base() peft.Base {
 	src := r.Model
 	if r.initial != nil {
 		src = r.baseModel
 	}
-	b := adapter.BaseOf(src)
+	b := peft.BaseOf(src)
 	b.Digest, b.VisionDigest = r.baseDigest, r.visionDigest
 	if vocab := r.Model.Config.Vocab; vocab > r.baseModel.Config.Vocab {
 		b.Vocab = vocab
@@ -139,7 +139,7 @@ func (r *Run) ExportAdapterTo(create func(name string) (io.WriteCloser, error)) 
 	if r.Plan.Adapter == nil {
 		return errors.New("the run trains no adapter; set train.lora.rank")
 	}
-	return r.exportAdapted(func(x adapter.Export) error {
+	return r.exportAdapted(func(x peft.Export) error {
 		if err := x.AddProcessorFiles(func() (string, error) { return r.baseModel.Dir, nil }); err != nil {
 			return err
 		}
@@ -148,22 +148,22 @@ func (r *Run) ExportAdapterTo(create func(name string) (io.WriteCloser, error)) 
 }
 
 // exportMerged streams the base's files through the adapter, so no rank holds the merged model.
-func (r *Run) exportMerged(write func(checkpoint.Export) error) error {
-	return r.exportAdapted(func(x adapter.Export) error {
-		return r.withBase(func(base adapter.ReadFunc) error {
+func (r *Run) exportMerged(write func(hf.Export) error) error {
+	return r.exportAdapted(func(x peft.Export) error {
+		return r.withBase(func(base peft.ReadFunc) error {
 			return write(x.Merged(base, func() error { r.tick(); return nil }))
 		})
 	})
 }
 
 // exportAdapted is exportTrained for a LoRA run.
-func (r *Run) exportAdapted(write func(adapter.Export) error) error {
+func (r *Run) exportAdapted(write func(peft.Export) error) error {
 	tensors, err := r.gatherer().adapter(r.Plan.Rank == 0)
 	if err != nil {
 		return err
 	}
-	return r.exportTrained(func(x checkpoint.Export) error {
-		return write(adapter.Export{
+	return r.exportTrained(func(x hf.Export) error {
+		return write(peft.Export{
 			Spec: r.Plan.Adapter, Base: r.base(), Tensors: tensors, Dropout: r.Plan.Dropout,
 			Saved: roles.Trained(&r.Plan.Options), ReadSaved: x.Weight, Model: x,
 		})

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -15,8 +15,8 @@ func TestNF4ScalesFollowStoredType(t *testing.T) {
 	shape, _ := model.Builtin("tiny")
 	for _, typ := range []safetensors.DType{safetensors.F32, safetensors.BF16} {
 		dir := filepath.Join(t.TempDir(), "model")
-		if err := checkpoint.WriteHuggingFace(dir,
-			checkpoint.Export{Config: shape, Type: typ, Weight: func(string, int, []float32) error { return nil }}); err != nil {
+		if err := hf.WriteHuggingFace(dir,
+			hf.Export{Config: shape, Type: typ, Weight: func(string, int, []float32) error { return nil }}); err != nil {
 			t.Fatal(err)
 		}
 		for _, weights := range []string{"auto", "fresh"} {

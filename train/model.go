@@ -7,11 +7,11 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
@@ -26,13 +26,13 @@ import (
 // it is fresh, unusable weights are an error. The caller closes the weights.
 //
 // An adapter opens only as fresh, and gives its base's architecture and its own tokenizer.
-func OpenModel(name, mode string) (model.Source, *tokenizer.Tokenizer, *checkpoint.Weights, error) {
+func OpenModel(name, mode string) (model.Source, *tokenizer.Tokenizer, *hf.Weights, error) {
 	return LoRA{}.OpenModel(name, mode)
 }
 
 // OpenModel is the function OpenModel, with l.BaseModel as the base of an adapter.
-func (l LoRA) OpenModel(name, mode string) (model.Source, *tokenizer.Tokenizer, *checkpoint.Weights, error) {
-	src, a, err := adapter.Resolve(name, l.BaseModel)
+func (l LoRA) OpenModel(name, mode string) (model.Source, *tokenizer.Tokenizer, *hf.Weights, error) {
+	src, a, err := peft.Resolve(name, l.BaseModel)
 	if a != nil && mode != "fresh" {
 		src, err = model.Resolve(name) // explains how to merge it
 	}
@@ -44,7 +44,7 @@ func (l LoRA) OpenModel(name, mode string) (model.Source, *tokenizer.Tokenizer, 
 }
 
 // openFiles opens the tokenizer and weights of src, which is the base of a if that is not nil.
-func openFiles(src model.Source, a *adapter.Adapter, mode string) (tok *tokenizer.Tokenizer, weights *checkpoint.Weights, err error) {
+func openFiles(src model.Source, a *peft.Adapter, mode string) (tok *tokenizer.Tokenizer, weights *hf.Weights, err error) {
 	switch {
 	case mode == "fresh":
 	case errors.Is(src.WeightsErr, hfcache.ErrCheckpoint), a != nil && src.WeightsErr != nil:
@@ -56,7 +56,7 @@ func openFiles(src model.Source, a *adapter.Adapter, mode string) (tok *tokenize
 	}
 	tok, tokErr := openTokenizer(src, a)
 	if src.HasWeights && mode != "fresh" {
-		weights, err = checkpoint.OpenWeights(src.Dir, src.Config)
+		weights, err = hf.OpenWeights(src.Dir, src.Config)
 	}
 	if tokErr != nil && weights != nil {
 		return nil, nil, errors.Join(tokErr, weights.Close())
@@ -65,7 +65,7 @@ func openFiles(src model.Source, a *adapter.Adapter, mode string) (tok *tokenize
 }
 
 // openTokenizer returns nil if the model has none.
-func openTokenizer(src model.Source, a *adapter.Adapter) (*tokenizer.Tokenizer, error) {
+func openTokenizer(src model.Source, a *peft.Adapter) (*tokenizer.Tokenizer, error) {
 	dir, err := tokenizerDir(src, a)
 	if err != nil {
 		return nil, err
@@ -77,7 +77,7 @@ func openTokenizer(src model.Source, a *adapter.Adapter) (*tokenizer.Tokenizer, 
 	return tokenizer.Load(path)
 }
 
-func tokenizerDir(src model.Source, a *adapter.Adapter) (string, error) {
+func tokenizerDir(src model.Source, a *peft.Adapter) (string, error) {
 	if a == nil {
 		return src.Dir, nil
 	}
@@ -142,7 +142,7 @@ func (r *Run) describeModel(m *record.Model) {
 	m.Parameters = record.Known(src.Config.NumParams())
 	m.Weights, m.Revision = "fresh", src.Revision
 	if r.Plan.Adapter != nil {
-		m.AdapterParameters = adapter.TrainableParams(r.Plan.Adapter, src.Config)
+		m.AdapterParameters = peft.TrainableParams(r.Plan.Adapter, src.Config)
 	}
 	if r.Work.Train.selection().HasPatterns() {
 		m.TrainedParameters, m.FrozenParameters = roles.Sizes(&r.Plan.Options)
@@ -158,7 +158,7 @@ func (r *Run) TrainableParams() int64 { return imagefeed.TrainableParams(r.Plan.
 
 // Layout returns the layout of the files that training began with, which exports keep. Resuming
 // the run needs it as Resume.Layout. It identifies the copied tensors only after ModelDigests.
-func (r *Run) Layout() checkpoint.Layout {
+func (r *Run) Layout() hf.Layout {
 	if r.Resume != nil {
 		return r.Resume.Layout
 	}
@@ -203,8 +203,8 @@ func (r *Run) Rounding() floats.Rounding {
 }
 
 // newExport returns an export of the run, without its weights.
-func (r *Run) newExport() (checkpoint.Export, error) {
-	x := checkpoint.Export{Config: r.Model.Config, Layout: r.Layout(), Stochastic: r.exportsStochastically(), Extra: r.ExportExtra}
+func (r *Run) newExport() (hf.Export, error) {
+	x := hf.Export{Config: r.Model.Config, Layout: r.Layout(), Stochastic: r.exportsStochastically(), Extra: r.ExportExtra}
 	if r.Work.Train.Export == "bf16" {
 		x.Type = safetensors.BF16
 	}
@@ -215,7 +215,7 @@ func (r *Run) newExport() (checkpoint.Export, error) {
 // exportTokenizer selects the export's config and tokenizer files. Those of a model directory
 // are copied. The export gets data.chat_template, and stops at every token that
 // ended a trained reply or document.
-func (r *Run) exportTokenizer(x *checkpoint.Export) (err error) {
+func (r *Run) exportTokenizer(x *hf.Export) (err error) {
 	tok := r.Data.Tokenizer
 	x.Source, x.ChatTemplate = r.Model.Dir, r.Data.ChatTemplate()
 	x.ReadFile = r.originals.files.ReadFile

@@ -6,9 +6,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/training/hidden"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -38,7 +38,7 @@ func (s Settings) addTokens(m *resolvedModel) error {
 	if err != nil || tok == nil {
 		return err
 	}
-	if m.tokenizer, m.newTokens, err = adapter.AddTokens(tok, s.NewTokens); err != nil {
+	if m.tokenizer, m.newTokens, err = peft.AddTokens(tok, s.NewTokens); err != nil {
 		return fmt.Errorf("train.new_tokens: %w", err)
 	}
 	m.trained.Config.Vocab = m.newTokens.Vocab(m.trained.Config.Vocab)
@@ -48,7 +48,7 @@ func (s Settings) addTokens(m *resolvedModel) error {
 // OpenTokenizer returns a run's model and tokenizer, both with NewTokens. The tokenizer is nil if the model
 // has none. For an adapter, the model is its base with the adapter's vocabulary.
 func (s Settings) OpenTokenizer(name string) (model.Source, *tokenizer.Tokenizer, error) {
-	src, a, err := adapter.Resolve(name, s.LoRA.BaseModel)
+	src, a, err := peft.Resolve(name, s.LoRA.BaseModel)
 	if err != nil {
 		return src, nil, err
 	}

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 )
 
 func TestObjectiveTableMatchesSetting(t *testing.T) {
@@ -35,7 +35,7 @@ func TestEvaluatesExport(t *testing.T) {
 		"merged":          {Settings{Objective: objectiveGRPO, Export: "bf16", LoRA: LoRA{Rank: 4, Merge: true}}, true},
 		"not rounded":     {Settings{Objective: objectiveGRPO, Export: "f32"}, false},
 		"not merged":      {Settings{Objective: objectiveGRPO, Export: "bf16", LoRA: LoRA{Rank: 4}}, false},
-		"merged with NF4": {Settings{Objective: objectiveGRPO, Export: "bf16", LoRA: LoRA{Rank: 4, Merge: true, Base: adapter.NF4}}, false},
+		"merged with NF4": {Settings{Objective: objectiveGRPO, Export: "bf16", LoRA: LoRA{Rank: 4, Merge: true, Base: peft.NF4}}, false},
 		"supervised":      {Settings{Export: "bf16"}, false},
 	} {
 		if got := c.settings.EvaluatesExport(); got != c.want {

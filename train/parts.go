@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/training/roles"
 )
 
@@ -35,7 +35,7 @@ func (s *Settings) resolveParts(m resolvedModel) (err error) {
 			return err
 		}
 	}
-	o := fsdp.Options{Model: src.Config, Adapter: s.LoRA.spec(src.Config), Int8: s.LoRA.Base == adapter.Int8}
+	o := fsdp.Options{Model: src.Config, Adapter: s.LoRA.spec(src.Config), Int8: s.LoRA.Base == peft.Int8}
 	if err := s.selection().Check(o, src); err != nil {
 		return err
 	}
@@ -62,8 +62,8 @@ func (s Settings) logRoles(o *fsdp.Options, log func(string, ...any)) {
 
 // adapterOff returns the values of a LoRA run's trainable tensors with which it computes its base. It leaves
 // the low-rank matrices zero.
-func adapterOff(p *fsdp.Plan, base adapter.ReadFunc) adapter.ReadFunc {
-	rows := adapter.BaseRows(base, p.Model, p.Adapter)
+func adapterOff(p *fsdp.Plan, base peft.ReadFunc) peft.ReadFunc {
+	rows := peft.BaseRows(base, p.Model, p.Adapter)
 	return func(tensor string, first int, dst []float32) {
 		if values, ok := rows[tensor]; ok {
 			copy(dst, values[first:])

@@ -14,14 +14,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/kernel/nf4"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -67,18 +67,18 @@ type peftCase struct {
 
 	dir     string
 	base    model.Source
-	weights *checkpoint.Weights
-	adapter *adapter.Adapter
+	weights *hf.Weights
+	adapter *peft.Adapter
 }
 
 func openPEFTCase(t *testing.T, dir string) *peftCase {
 	c := &peftCase{dir: dir}
 	content, err := os.ReadFile(filepath.Join(dir, "case.json"))
 	noError(t, errors.Join(err, json.Unmarshal(content, c)))
-	c.base, c.adapter, err = adapter.Resolve(filepath.Join(dir, "adapter"), "")
+	c.base, c.adapter, err = peft.Resolve(filepath.Join(dir, "adapter"), "")
 	noError(t, err)
 	c.adapter.Spec.NF4 = c.NF4 // PEFT does not record it
-	c.weights, err = checkpoint.OpenWeights(c.base.Dir, c.base.Config)
+	c.weights, err = hf.OpenWeights(c.base.Dir, c.base.Config)
 	noError(t, err)
 	t.Cleanup(func() { c.weights.Close() })
 	return c
@@ -113,7 +113,7 @@ func (c *peftCase) stepper(t *testing.T, clip float64) (s *fsdp.Stepper, targets
 	noError(t, err)
 	dev, err := cpu.New(cpu.Options{Threads: 1})
 	noError(t, err)
-	weights, err := checkpoint.OpenWeights(c.base.Dir, c.base.Config)
+	weights, err := hf.OpenWeights(c.base.Dir, c.base.Config)
 	noError(t, err)
 	pass := &Pass{in: Inference{Device: dev}, input: inferenceInput{src: c.base}, weights: weights, adapter: c.adapter}
 	t.Cleanup(func() { noError(t, errors.Join(pass.Close(), dev.Close())) })
@@ -187,9 +187,9 @@ func (c *peftCase) checkTraining(t *testing.T, out string) float64 {
 			t.Errorf("after training, %s has a relative error of %.2g", name, r)
 		}
 	}
-	x := adapter.Export{
-		Spec: c.adapter.Spec, Base: adapter.BaseOf(c.base), Tensors: trained,
-		Model: checkpoint.Export{Config: c.base.Config},
+	x := peft.Export{
+		Spec: c.adapter.Spec, Base: peft.BaseOf(c.base), Tensors: trained,
+		Model: hf.Export{Config: c.base.Config},
 	}
 	noError(t, atomicfile.WriteNewDir("the adapter", out, x.Stream))
 	var sum float64
@@ -203,7 +203,7 @@ func (c *peftCase) checkTraining(t *testing.T, out string) float64 {
 func (c *peftCase) checkMerge(t *testing.T) {
 	tensors, err := c.adapter.Load()
 	noError(t, err)
-	merged, want := adapter.Merge(c.weights.Read, c.base.Config, c.adapter.Spec, tensors), c.tensors(t, "merged/model.safetensors")
+	merged, want := peft.Merge(c.weights.Read, c.base.Config, c.adapter.Spec, tensors), c.tensors(t, "merged/model.safetensors")
 	for _, p := range c.base.Config.Params() {
 		got := make([]float32, p.Len())
 		merged(p.Name, 0, got)

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/training/generalshape"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -35,7 +35,7 @@ func (s Settings) planOptions(cfg model.Config, seqLen, ranks int) fsdp.Options 
 		Snapshot: s.ExportBest, RecomputeBlocks: s.RecomputeBlocks,
 		KeepAttention: s.KeepAttentionBlocks, OffloadActivations: s.OffloadActivations,
 		SkipPadding: true, VariableBatch: s.MaxExamplesPerStep > 0 && ranks == 1,
-		Int8: s.LoRA.Base == adapter.Int8 && s.LoRA.Rank > 0, Dropout: s.LoRA.Dropout,
+		Int8: s.LoRA.Base == peft.Int8 && s.LoRA.Rank > 0, Dropout: s.LoRA.Dropout,
 	}
 	s.selection().ApplyToDecoder(&o)
 	if s.Task.enabled() {
@@ -187,16 +187,16 @@ func CheckMemory(p *fsdp.Plan, info device.Info, ranks int) error {
 
 // SetWeights fills an engine from files, or where weights is nil with fresh
 // values from seed, on all cores.
-func SetWeights(e *fsdp.Engine, weights *checkpoint.Weights, seed uint64) error {
+func SetWeights(e *fsdp.Engine, weights *hf.Weights, seed uint64) error {
 	if err := writeShards(e, e.Plan.Model.Params(), weightsOrRandom(weights, e.Plan.Model, seed), func() {}); err != nil {
 		return err
 	}
 	return e.Refresh()
 }
 
-func weightsOrRandom(weights *checkpoint.Weights, cfg model.Config, seed uint64) adapter.ReadFunc {
+func weightsOrRandom(weights *hf.Weights, cfg model.Config, seed uint64) peft.ReadFunc {
 	if weights == nil {
-		return adapter.RandomWeights(cfg, seed)
+		return peft.RandomWeights(cfg, seed)
 	}
 	return weights.Read
 }

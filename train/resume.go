@@ -4,9 +4,9 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/training/roles"
 )
 
@@ -24,7 +24,7 @@ type Resume struct {
 	// Fresh says that the run began with random weights; see Settings.ExportRounding.
 	Fresh bool
 	// Layout is from Run.Layout. If it needs its source, the run's model must have its weights.
-	Layout checkpoint.Layout
+	Layout hf.Layout
 	// HasComputeWeights says that Read also has fsdp.ComputeWeights.
 	HasComputeWeights bool
 	// ReadReference fills dst with what Run.Reference returned. Only DPO calls it.
@@ -165,14 +165,14 @@ func (r restorer) replayRounding() error {
 // Companions returns the files that a checkpoint has beside its tensors, by name: those of an
 // export, and the configuration of a LoRA run's adapter.
 func (r *Run) Companions() (map[string][]byte, error) {
-	x := checkpoint.Export{Config: r.Model.Config}
+	x := hf.Export{Config: r.Model.Config}
 	if err := r.exportTokenizer(&x); err != nil {
 		return nil, err
 	}
 	files, err := x.Companions()
 	if spec := r.Plan.Adapter; spec != nil && err == nil {
-		plain := checkpoint.Export{Config: r.Model.Config} // tensors are saved under their plain names
-		a := adapter.Export{Spec: spec, Base: r.base(), Dropout: r.Plan.Dropout, Saved: roles.Trained(&r.Plan.Options), Model: plain}
+		plain := hf.Export{Config: r.Model.Config} // tensors are saved under their plain names
+		a := peft.Export{Spec: spec, Base: r.base(), Dropout: r.Plan.Dropout, Saved: roles.Trained(&r.Plan.Options), Model: plain}
 		maps.Copy(files, a.ConfigFiles())
 	}
 	return files, err

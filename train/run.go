@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
@@ -95,7 +95,7 @@ type Run struct {
 	// AfterStep, if set, is called between steps, after any evaluation. All ranks call it
 	// at the same steps, so it may be collective.
 	AfterStep func(Summary) error
-	// ExportExtra holds more files for the exports that follow, as checkpoint.Export.Extra does. Only rank 0 reads it.
+	// ExportExtra holds more files for the exports that follow, as hf.Export.Extra does. Only rank 0 reads it.
 	ExportExtra map[string][]byte
 	// RewardConventions is record.GRPO.Conventions. OpenRewards sets it.
 	RewardConventions map[string]string
@@ -107,17 +107,17 @@ type Run struct {
 	flight   *fsdp.Flight // the engine's
 	trace    *trace       // of Train; nil: none
 
-	weights   *checkpoint.Weights   // nil: fresh ones
+	weights   *hf.Weights           // nil: fresh ones
 	rowCopies rowCopies             // applied to weights as they load
-	newTokens adapter.NewTokens     // likewise
-	layout    checkpoint.Layout     // of the weights' files
+	newTokens peft.NewTokens        // likewise
+	layout    hf.Layout             // of the weights' files
 	images    *imagefeed.Source     // set by Start if the plan has images
 	videos    *imagefeed.VideoWatch // nil without videos
 	originals originals
 	adapterRun
 
 	thinking   thinkingMode
-	usage      usage
+	usage      usageState
 	task       taskEvaluation
 	samples    sampleSet
 	forgetting forgetting.Tracker
@@ -368,17 +368,17 @@ func (r *Run) DiskBytes() int64 {
 // Export writes the model, with any adapter merged, as a Hugging Face directory. It is
 // collective: rank 0 writes, and every rank returns once all is written.
 func (r *Run) Export(dir string) error {
-	return r.export(func(x checkpoint.Export) error { return checkpoint.WriteHuggingFace(dir, x) })
+	return r.export(func(x hf.Export) error { return hf.WriteHuggingFace(dir, x) })
 }
 
 // ExportTo is Export through create, which only rank 0 calls. See
-// [checkpoint.StreamHuggingFace] for its contract.
+// [hf.StreamHuggingFace] for its contract.
 func (r *Run) ExportTo(create func(name string) (io.WriteCloser, error)) error {
 	ticking := func(name string) (io.WriteCloser, error) {
 		w, err := create(name)
 		return tickingWriter{w, r.tick}, err
 	}
-	return r.export(func(x checkpoint.Export) error { return checkpoint.StreamHuggingFace(ticking, x) })
+	return r.export(func(x hf.Export) error { return hf.StreamHuggingFace(ticking, x) })
 }
 
 // tickingWriter reports progress also while an export copies tensors from its source.
@@ -392,17 +392,17 @@ func (w tickingWriter) Write(p []byte) (int, error) {
 	return w.WriteCloser.Write(p)
 }
 
-func (r *Run) export(writeFiles func(checkpoint.Export) error) error {
-	write := func(x checkpoint.Export) error { return r.originals.writeWithSource(x, writeFiles) }
+func (r *Run) export(writeFiles func(hf.Export) error) error {
+	write := func(x hf.Export) error { return r.originals.writeWithSource(x, writeFiles) }
 	if r.Plan.Adapter != nil {
 		return r.exportMerged(write)
 	}
-	return r.exportTrained(func(x checkpoint.Export) error {
+	return r.exportTrained(func(x hf.Export) error {
 		if r.Plan.Parts == nil {
 			return write(x)
 		}
 		// The engine may hold the frozen weights in bf16, so they come from the model's files.
-		return r.withBase(func(base adapter.ReadFunc) error {
+		return r.withBase(func(base peft.ReadFunc) error {
 			readTrained := x.Weight
 			x.Weight = func(param string, first int, dst []float32) error {
 				if r.Plan.Trains(param) {
@@ -419,7 +419,7 @@ func (r *Run) export(writeFiles func(checkpoint.Export) error) error {
 
 // exportTrained calls write on rank 0, which must read all of the model's own trained parameters in order.
 // The other ranks take part in gathering them. All return once write has.
-func (r *Run) exportTrained(write func(checkpoint.Export) error) error {
+func (r *Run) exportTrained(write func(hf.Export) error) error {
 	if r.Plan.Rank != 0 {
 		for _, u := range r.gatherer().exportedUnits() {
 			if err := r.gatherer().unit(u); err != nil {
@@ -464,7 +464,7 @@ func (r *Run) Outline() string {
 		} else if p.Int8 {
 			base = ", on an int8 base"
 		}
-		adapters = fmt.Sprintf(" (%s in adapters%s)", count(float64(adapter.TrainableParams(p.Adapter, p.Model))), base)
+		adapters = fmt.Sprintf(" (%s in adapters%s)", count(float64(peft.TrainableParams(p.Adapter, p.Model))), base)
 	}
 	return fmt.Sprintf("%s parameters%s in %s, %s of %s, %s of memory%s, %s",
 		count(float64(p.Model.NumParams()+imagefeed.TowerParams(p.Options))), adapters, s.Precision,

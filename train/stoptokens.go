@@ -6,9 +6,9 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train/internal/tokenrow"
 )
@@ -20,7 +20,7 @@ import (
 
 // head reads rows of the LM head from a model's files.
 type head struct {
-	read   adapter.ReadFunc
+	read   peft.ReadFunc
 	config model.Config
 }
 

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
@@ -103,7 +103,7 @@ func TestUntrainedStopTokenStartsFromEOS(t *testing.T) {
 			t.Errorf("%+v: logged %q", c, log)
 		}
 		_, _, errs, tuned := together(t, w, 3, sharded(fsdp.FullShard), nil, nil)
-		exported, err := checkpoint.OpenWeights(tuned, r.Model.Config)
+		exported, err := hf.OpenWeights(tuned, r.Model.Config)
 		if err := errors.Join(append(errs, err)...); err != nil {
 			t.Fatal(err)
 		}
@@ -152,8 +152,8 @@ func TestLoRATrainsUntrainedStopToken(t *testing.T) {
 			t.Fatalf("twin %v: the trained tokens are %v; the stop token is %d", twin, got, stop)
 		}
 		_, _, errs, merged := together(t, w, 3, sharded(fsdp.FullShard), nil, nil)
-		before, beforeErr := checkpoint.OpenWeights(w.Model, shape)
-		after, afterErr := checkpoint.OpenWeights(merged, shape)
+		before, beforeErr := hf.OpenWeights(w.Model, shape)
+		after, afterErr := hf.OpenWeights(merged, shape)
 		noError(t, errors.Join(append(errs, beforeErr, afterErr)...))
 		defer before.Close()
 		defer after.Close()

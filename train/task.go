@@ -13,10 +13,10 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/score"
@@ -112,7 +112,7 @@ func (s TaskSettings) reader(thinking chat.Thinking, log func(string, ...any)) d
 // options returns how the task and the answer reward score replies.
 func (s TaskSettings) options(stops []int32) (o task.Options, err error) {
 	o = (task.Options{Stops: stops, Aliases: s.Aliases})
-	if s.AnswerMarker != rowrecord.AutoMarker {
+	if s.AnswerMarker != usage.AutoMarker {
 		o.Marker = score.Marker(s.AnswerMarker)
 	}
 	o.Pattern, err = s.pattern()

@@ -9,7 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -55,7 +55,7 @@ func (s *inputs) weights(name string, c model.Config) (string, error) {
 		params[p.Name] = p
 	}
 	dir := filepath.Join(s.dir, fmt.Sprintf("model-%d", len(s.models)))
-	err := checkpoint.WriteHuggingFace(dir, checkpoint.Export{Config: c, Weight: func(param string, first int, dst []float32) error {
+	err := hf.WriteHuggingFace(dir, hf.Export{Config: c, Weight: func(param string, first int, dst []float32) error {
 		c.InitParam(dst, params[param], seed, first)
 		return nil
 	}})

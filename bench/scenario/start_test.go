@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -28,7 +28,7 @@ func TestTaskWeightsAndTokensAreDeterministicAndReused(t *testing.T) {
 		t.Fatal(err)
 	}
 	config, _ := model.Builtin("tiny")
-	weights, err := checkpoint.OpenWeights(task.Start, src.Config)
+	weights, err := hf.OpenWeights(task.Start, src.Config)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/export"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 )
 
 type checkpointCommand struct {
@@ -20,8 +20,8 @@ type checkpointPath struct {
 }
 
 // print lists the checkpoints that read accepts, and returns the others' errors.
-func (c checkpointPath) print(a *app, suffix string, read func(context.Context, string) (*trainstate.Manifest, error)) error {
-	dirs, err := trainstate.Find(a.ctx, c.Path)
+func (c checkpointPath) print(a *app, suffix string, read func(context.Context, string) (*checkpoint.Manifest, error)) error {
+	dirs, err := checkpoint.Find(a.ctx, c.Path)
 	if err != nil {
 		return exit.User(err)
 	}
@@ -39,13 +39,13 @@ func (c checkpointPath) print(a *app, suffix string, read func(context.Context, 
 type checkpointListCommand struct{ checkpointPath }
 
 // Run reads only the manifests.
-func (c *checkpointListCommand) Run(a *app) error { return c.print(a, "", trainstate.Load) }
+func (c *checkpointListCommand) Run(a *app) error { return c.print(a, "", checkpoint.Load) }
 
 type checkpointVerifyCommand struct{ checkpointPath }
 
 // Run reads every byte.
 func (c *checkpointVerifyCommand) Run(a *app) error {
-	return c.print(a, "  ok", trainstate.Verify)
+	return c.print(a, "  ok", checkpoint.Verify)
 }
 
 type checkpointExportCommand struct {

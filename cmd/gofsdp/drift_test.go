@@ -15,7 +15,7 @@ import (
 
 // sameDrift implements "same-drift RUN", which compares the JSON of the last eval --drift with the run's record.
 func sameDrift(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 1, "same-drift RUN")
+	checkUsage(ts, neg, args, 1, "same-drift RUN")
 	var got record.Drift
 	var run struct{ Drift record.Drift }
 	ts.Check(json.Unmarshal([]byte(ts.ReadFile("stdout")), &got))
@@ -29,7 +29,7 @@ func sameDrift(ts *testscript.TestScript, neg bool, args []string) {
 
 // sameMemory implements "same-memory FILE", which compares the buffers of the last plan with a run's output in FILE.
 func sameMemory(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 1, "same-memory FILE")
+	checkUsage(ts, neg, args, 1, "same-memory FILE")
 	planned := regexp.MustCompile(`(\S+ \S+) +total buffers`).FindStringSubmatch(ts.ReadFile("stdout"))
 	if planned == nil || !strings.Contains(ts.ReadFile(args[0]), ", "+planned[1]+" of memory") {
 		ts.Fatalf("the run does not have the plan's %q", planned)

@@ -17,10 +17,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle/bundletest"
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -225,10 +225,10 @@ func (u *jobUser) writeModel() string {
 		return "base"
 	}
 	const dir, rank = "runs/sft-0001/adapter", 1 // a larger rank would only make the files slow to write
-	spec := adapter.NewSpec(shape, rank, 2*rank, nil)
-	x := adapter.Export{
-		Spec: spec, Base: adapter.Base{Name: u.job.model}, Tensors: adapter.Initialize(spec, 1),
-		Model: checkpoint.Export{Config: shape, From: base},
+	spec := peft.NewSpec(shape, rank, 2*rank, nil)
+	x := peft.Export{
+		Spec: spec, Base: peft.Base{Name: u.job.model}, Tensors: peft.Initialize(spec, 1),
+		Model: hf.Export{Config: shape, From: base},
 	}
 	mustSucceed(u.t, os.MkdirAll(filepath.Join(u.dir, dir), 0o777))
 	mustSucceed(u.t, x.Stream(func(name string) (io.WriteCloser, error) { return os.Create(filepath.Join(u.dir, dir, name)) }))

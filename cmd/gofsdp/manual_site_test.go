@@ -20,10 +20,10 @@ import (
 
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle/bundletest"
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/storage/hub/hubtest"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
@@ -209,11 +209,11 @@ func (r manualReader) writeResults(file string, args []string) {
 	if spec == nil {
 		return
 	}
-	x := adapter.Export{
+	x := peft.Export{
 		Spec:    spec,
-		Base:    adapter.Base{Name: cfg.Model},
-		Tensors: adapter.Initialize(spec, 1),
-		Model:   checkpoint.Export{Config: shape, From: base},
+		Base:    peft.Base{Name: cfg.Model},
+		Tensors: peft.Initialize(spec, 1),
+		Model:   hf.Export{Config: shape, From: base},
 	}
 	random := rand.New(rand.NewPCG(1, 1))
 	for _, values := range x.Tensors {

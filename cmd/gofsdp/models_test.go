@@ -21,7 +21,7 @@ const plainModel = "testdata/plain"
 // plainModel into each directory; the fields of JSON files that are already there
 // override the model's.
 func completeModel(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 1, "model DIR...")
+	checkUsage(ts, neg, args, 1, "model DIR...")
 	files, err := os.ReadDir(plainModel)
 	ts.Check(err)
 	for _, dir := range args {
@@ -45,7 +45,7 @@ func completeModel(ts *testscript.TestScript, neg bool, args []string) {
 // serveHub implements the script command "hub NAME DIR". It publishes a model on
 // a local Hub, points the environment at it and sets $COMMIT.
 func serveHub(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 2, "hub NAME DIR")
+	checkUsage(ts, neg, args, 2, "hub NAME DIR")
 	var hub hubtest.Hub
 	commit, err := hub.Add(args[0], ts.MkAbs(args[1]), "")
 	ts.Check(err)
@@ -58,7 +58,7 @@ func serveHub(ts *testscript.TestScript, neg bool, args []string) {
 
 // writeQwen35 implements "qwen35 DIR", which writes a random model in the Hub's multimodal layout.
 func writeQwen35(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 1, "qwen35 DIR [TEMPLATE_KIND]")
+	checkUsage(ts, neg, args, 1, "qwen35 DIR [TEMPLATE_KIND]")
 	ts.Check(hubmodel.Write(ts.MkAbs(args[0]), 4))
 	if len(args) > 1 { // one of hubmodel.ThinkingKinds
 		ts.Check(os.WriteFile(filepath.Join(ts.MkAbs(args[0]), "chat_template.jinja"), []byte(hubmodel.ThinkingTemplate(args[1])), 0o666))
@@ -67,19 +67,19 @@ func writeQwen35(ts *testscript.TestScript, neg bool, args []string) {
 
 // writeExperts implements "experts MODEL_TYPE DIR", which writes a random mixture of experts.
 func writeExperts(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 2, "experts MODEL_TYPE DIR")
+	checkUsage(ts, neg, args, 2, "experts MODEL_TYPE DIR")
 	ts.Check(hubmodel.WriteExperts(ts.MkAbs(args[1]), args[0]))
 }
 
 // writeVL implements "vl MODEL_TYPE DIR", which writes a random model with hubmodel.WriteVL.
 func writeVL(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 2, "vl MODEL_TYPE DIR")
+	checkUsage(ts, neg, args, 2, "vl MODEL_TYPE DIR")
 	ts.Check(hubmodel.WriteVL(ts.MkAbs(args[1]), args[0]))
 }
 
 // writeImages implements "images DIR", which lets a written model read images, and writes 0.png to 3.png.
 func writeImages(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 1, "images DIR")
+	checkUsage(ts, neg, args, 1, "images DIR")
 	ts.Check(hubmodel.AddImageSupport(ts.MkAbs(args[0])))
 	for i := range 4 {
 		ts.Check(os.WriteFile(ts.MkAbs(fmt.Sprint(i, ".png")), hubmodel.PNG(16, 12, uint64(i)), 0o666))
@@ -88,6 +88,6 @@ func writeImages(ts *testscript.TestScript, neg bool, args []string) {
 
 // sameLayout implements "same-layout SOURCE EXPORT".
 func sameLayout(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 2, "same-layout SOURCE EXPORT")
+	checkUsage(ts, neg, args, 2, "same-layout SOURCE EXPORT")
 	ts.Check(hubmodel.CheckExport(ts.MkAbs(args[0]), ts.MkAbs(args[1])))
 }

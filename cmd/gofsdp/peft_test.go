@@ -30,7 +30,7 @@ func TestVideosAgainstTransformers(t *testing.T) {
 
 // runPython implements "python SCRIPT ARG...", for the scripts in tools/golden.
 func runPython(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 1, "python SCRIPT ARG...")
+	checkUsage(ts, neg, args, 1, "python SCRIPT ARG...")
 	script, err := filepath.Abs(filepath.Join("../../tools/golden", args[0]))
 	ts.Check(err)
 	path := os.Getenv("GOFSDP_PEFT") + ":" + filepath.Join(filepath.Dir(script), "../chat")
@@ -45,7 +45,7 @@ func runPython(ts *testscript.TestScript, neg bool, args []string) {
 
 // wantLoss implements "loss FILE": eval has just printed the number in FILE, to its last digit but one.
 func wantLoss(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 1, "loss FILE")
+	checkUsage(ts, neg, args, 1, "loss FILE")
 	want, err := strconv.ParseFloat(strings.TrimSpace(ts.ReadFile(args[0])), 64)
 	ts.Check(err)
 	var got float64

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -53,8 +53,8 @@ func TestRandomKillsResumeBitIdentical(t *testing.T) {
 		syscall.Kill(pids[random.IntN(len(pids))], syscall.SIGKILL)
 		s.end()
 		await(t, "the end of all processes", func() bool { return len(marked(t, mark)) == 0 })
-		if dirs, _ := trainstate.List(t.Context(), filepath.Join(storage, "killed")); len(dirs) > 0 {
-			m, err := trainstate.Verify(t.Context(), dirs[0])
+		if dirs, _ := checkpoint.List(t.Context(), filepath.Join(storage, "killed")); len(dirs) > 0 {
+			m, err := checkpoint.Verify(t.Context(), dirs[0])
 			if err != nil || m.Step < committed {
 				t.Fatalf("after step %d: %v, %v", committed, m, err)
 			}
@@ -90,7 +90,7 @@ func TestEvictionSignalNeverKills(t *testing.T) {
 		s.until("saving ")
 		s.signal(syscall.SIGUSR1)
 		status := s.end()
-		saved, _ := filepath.Glob(filepath.Join(s.dir, "runs", "mine", "checkpoint_*", trainstate.ManifestFile))
+		saved, _ := filepath.Glob(filepath.Join(s.dir, "runs", "mine", "checkpoint_*", checkpoint.ManifestFile))
 		if status.ExitStatus() != 143 || len(saved) != 1 || s.err.Len() > 0 {
 			t.Errorf("%v: status %v, checkpoints %v\n%s%s", first, status, saved, &s.out, &s.err)
 		}
@@ -111,7 +111,7 @@ func TestHangupSavesAndStops(t *testing.T) {
 		s.until("saving ")
 		s.signal(syscall.SIGHUP)
 		status := s.end()
-		saved, _ := filepath.Glob(filepath.Join(s.dir, "runs", "mine", "checkpoint_*", trainstate.ManifestFile))
+		saved, _ := filepath.Glob(filepath.Join(s.dir, "runs", "mine", "checkpoint_*", checkpoint.ManifestFile))
 		if status.ExitStatus() != 143 || len(saved) != 1 {
 			t.Errorf("%s ranks: status %v, checkpoints %v\n%s%s", ranks, status, saved, &s.out, &s.err)
 		}

@@ -20,7 +20,7 @@ func TestS3Commands(t *testing.T) {
 
 // s3Command implements "s3 connect", "s3 put PATH URI" and "s3 get URI FILE".
 func s3Command(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 1, "s3 connect|put|get")
+	checkUsage(ts, neg, args, 1, "s3 connect|put|get")
 	ctx := context.Background()
 	switch args[0] {
 	case "connect":

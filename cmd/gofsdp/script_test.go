@@ -124,14 +124,14 @@ func runScripts(t *testing.T, dir string) {
 	})
 }
 
-func usage(ts *testscript.TestScript, neg bool, args []string, n int, text string) {
+func checkUsage(ts *testscript.TestScript, neg bool, args []string, n int, text string) {
 	if neg || len(args) < n {
 		ts.Fatalf("usage: %s", text)
 	}
 }
 
 func exits(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 2, "exits CODE COMMAND...")
+	checkUsage(ts, neg, args, 2, "exits CODE COMMAND...")
 	code := 0
 	var exit *exec.ExitError
 	if err := ts.Exec(args[1], args[2:]...); errors.As(err, &exit) {
@@ -160,7 +160,7 @@ func listing(dir string) ([]string, error) {
 }
 
 func unchanged(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 0, "unchanged")
+	checkUsage(ts, neg, args, 0, "unchanged")
 	files, err := listing(ts.Getenv("WORK"))
 	ts.Check(err)
 	if before := *ts.Value("files").(*[]string); !slices.Equal(files, before) {
@@ -169,7 +169,7 @@ func unchanged(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 func corpus(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 2, "corpus DIR N")
+	checkUsage(ts, neg, args, 2, "corpus DIR N")
 	n, err := strconv.Atoi(args[1])
 	ts.Check(err)
 	dir := ts.MkAbs(args[0])
@@ -189,7 +189,7 @@ func corpus(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 func writeBytes(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 2, "bytes FILE HEX")
+	checkUsage(ts, neg, args, 2, "bytes FILE HEX")
 	var text []byte
 	if _, err := fmt.Sscanf(args[1], "%x", &text); err != nil {
 		ts.Fatalf("%q: %v", args[1], err)
@@ -202,7 +202,7 @@ func writeBytes(ts *testscript.TestScript, neg bool, args []string) {
 
 // sameSettings checks that the run's config.yaml B has the settings of A, apart from those that a run derives.
 func sameSettings(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 2, "same-settings A B")
+	checkUsage(ts, neg, args, 2, "same-settings A B")
 	var settings [2]map[string]string
 	derived := []string{"train.precision", "scaling.sharding.reduce_dtype"}
 	for i := range settings {
@@ -233,7 +233,7 @@ func decode(ts *testscript.TestScript, file string) (v any) {
 }
 
 func jsonValue(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 3, "json FILE KEY WANT")
+	checkUsage(ts, neg, args, 3, "json FILE KEY WANT")
 	v := decode(ts, args[0])
 	for key := range strings.SplitSeq(args[1], ".") {
 		section, ok := v.(map[string]any)
@@ -252,7 +252,7 @@ func jsonValue(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 func heldOut(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 1, "held-out RESULT")
+	checkUsage(ts, neg, args, 1, "held-out RESULT")
 	var loss, bits float64
 	var tokens, bytes int64
 	if _, err := fmt.Sscanf(ts.ReadFile("stdout"), "loss %g nats a token over %d tokens, %g bits per byte over %d bytes", &loss, &tokens, &bits, &bytes); err != nil {

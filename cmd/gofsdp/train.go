@@ -11,8 +11,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/runner"
 )
@@ -63,7 +63,7 @@ func (c *trainCommand) Run(a *app) error {
 
 // printResume prints the command that continues the run in dir, if that has a checkpoint.
 func (a *app) printResume(intro, dir string, named bool) {
-	if saved, _ := trainstate.List(context.WithoutCancel(a.ctx), dir); len(saved) == 0 {
+	if saved, _ := checkpoint.List(context.WithoutCancel(a.ctx), dir); len(saved) == 0 {
 		return
 	}
 	words := append([]string{os.Args[0]}, a.args...)

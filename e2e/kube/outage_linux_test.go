@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -34,14 +34,14 @@ func (s *suite) outageAndLostHead(t *testing.T) {
 	command := bucket.exports() + "gofsdp deploy run run.yaml --name outage -o ~/outage --volume-claim shared" + settings + bucket.podFlags("/fsx") +
 		" --set run.checkpoint.every=25 --set run.failure.max_failures=1 --set run.storage_path=" + runs
 	client := s.start(t, command)
-	newest := func() (checkpoint string) {
+	newest := func() (manifest string) {
 		objects, _ := store.List(t.Context(), runs)
 		for _, o := range objects {
-			if path.Base(o.Name) == trainstate.ManifestFile {
-				checkpoint = max(checkpoint, o.Name)
+			if path.Base(o.Name) == checkpoint.ManifestFile {
+				manifest = max(manifest, o.Name)
 			}
 		}
-		return checkpoint
+		return manifest
 	}
 	waitFor(t, "a checkpoint", func() bool { return newest() != "" })
 

@@ -13,8 +13,8 @@ import (
 
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -97,8 +97,8 @@ func (s *suite) awaitCheckpoint(t *testing.T, job string, dir *record.Dir, attem
 	run, err := dir.ReadRun()
 	check(t, err)
 	for start := time.Now(); time.Since(start) < timeout; time.Sleep(10 * time.Millisecond) {
-		saved, _ := trainstate.List(t.Context(), dir.Path())
-		if len(saved) > 0 && filepath.Base(saved[0]) > trainstate.Name(run.Attempts[attempt].ResumedStep) {
+		saved, _ := checkpoint.List(t.Context(), dir.Path())
+		if len(saved) > 0 && filepath.Base(saved[0]) > checkpoint.Name(run.Attempts[attempt].ResumedStep) {
 			return
 		}
 	}

@@ -14,8 +14,8 @@ import (
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -111,7 +111,7 @@ func (s *suite) lostHeadWithS3(t *testing.T) {
 
 	client := s.start(t, bucket.exports()+"gofsdp deploy run run.yaml --name s3 -o ~/runs "+flags)
 	waitFor(t, "a checkpoint on S3", func() bool {
-		saved, _ := trainstate.List(t.Context(), s3test.Bucket+"/"+name)
+		saved, _ := checkpoint.List(t.Context(), s3test.Bucket+"/"+name)
 		return len(saved) > 0
 	})
 	s.inject(t, fault{process: "launch"})

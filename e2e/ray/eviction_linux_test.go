@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
@@ -84,7 +84,7 @@ func (s *suite) evictionsOnS3(t *testing.T) {
 			holdSave.Store(int(attempts.Add(1)) <= evictions)
 		case put && strings.HasSuffix(r.URL.Path, "/model.safetensors"):
 			exports.Add(1)
-		case put && strings.HasSuffix(r.URL.Path, trainstate.ShardName(0)) && holdSave.Swap(false):
+		case put && strings.HasSuffix(r.URL.Path, checkpoint.ShardName(0)) && holdSave.Swap(false):
 			held, release := context.WithCancel(t.Context())
 			saving <- release
 			<-held.Done()

@@ -43,7 +43,7 @@ var libraries = []struct{ module, folders, why string }{
 	{
 		"golang.org/x/sync",
 		`train/internal/servercheck internal/data internal/data/sample internal/data/pixels
-		internal/run/trainstate internal/storage/hub internal/storage/store internal/remote/fetch
+		internal/checkpoint internal/storage/hub internal/storage/store internal/remote/fetch
 		internal/run/report cmd/gofsdp/internal/upload`,
 		"it is for worker pools",
 	},
@@ -96,7 +96,7 @@ var libraries = []struct{ module, folders, why string }{
 		"golang.org/x/sys",
 		`internal/kernel/opcheck runner internal/base/exit device cpu safetensors internal/record internal/data
 		internal/data/promptfile internal/data/videofile cuda cuda/sim/ptx nccl collective launcher
-		checkpoint internal/modelfile/held doctor cmd/gofsdp cmd/gofsdp/internal/rayjob`,
+		checkpoint internal/checkpoint/retain doctor cmd/gofsdp cmd/gofsdp/internal/rayjob`,
 		"whatever knows no operating system stays portable",
 	},
 	{"pgregory.net/rapid", "", "it is for tests"},

@@ -10,8 +10,8 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/training/endpoint"
 	"github.com/gofsdp/gofsdp/train"
@@ -131,7 +131,7 @@ func (p Problem) rankedRollout() predict.Rollout {
 		Prompts: (g.PromptsPerStep + ranks - 1) / ranks, Generations: g.NumGenerations, PromptTokens: p.prompts().MeanTokens,
 		MeanReply: (g.MaxCompletionLength + 1) / 2, LongestReply: g.MaxCompletionLength,
 		Updates: updates, RolloutPrompts: (updates*g.PromptsPerStep + ranks - 1) / ranks, Reference: g.Beta > 0,
-		OldPolicy: updates > 1 && (p.Config.Train.LoRA.Base == adapter.Int8 || g.ImportanceSamplingLevel == "sequence"),
+		OldPolicy: updates > 1 && (p.Config.Train.LoRA.Base == peft.Int8 || g.ImportanceSamplingLevel == "sequence"),
 	}
 	if g.Episode != "" { // priced as one growing conversation, whose observations are like the results of tools
 		limit := cmp.Or(g.MaxPromptLength, p.Config.Data.SequenceLength-g.MaxCompletionLength)

@@ -3,9 +3,9 @@ package defaults
 import (
 	"errors"
 
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/model"
@@ -28,7 +28,7 @@ type Model struct {
 // missing. The result is never nil.
 func OpenModel(name, local string, settings train.Settings) (*Model, error) {
 	src, tok, err := settings.OpenTokenizer(local)
-	m := &Model{Source: src, Local: local, Tokenizer: tok, IsAdapter: adapter.Find(local) != ""}
+	m := &Model{Source: src, Local: local, Tokenizer: tok, IsAdapter: peft.Find(local) != ""}
 	m.Name, m.Pretrained = name, src.HasWeights || m.IsAdapter || store.IsURI(name) || hfcache.IsHubName(name)
 	return m, err
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
@@ -209,7 +209,7 @@ func (c *Chooser) derive(ctx context.Context, perStep, ranks int, omitted stepsi
 // DeriveFor derives the keys of train.examples_per_step for a problem on the measured examples.
 func (c *Chooser) DeriveFor(ctx context.Context, p autoplan.Problem, omitted stepsize.Keys) (stepsize.Choice, error) {
 	return c.examples.Choose(ctx, stepsize.Run{
-		Problem: p, Omitted: omitted, Pretrained: c.Model.Pretrained, Adapter: adapter.Find(c.Model.Local),
+		Problem: p, Omitted: omitted, Pretrained: c.Model.Pretrained, Adapter: peft.Find(c.Model.Local),
 		GivenSize: c.fixed[stepsize.Key],
 	})
 }

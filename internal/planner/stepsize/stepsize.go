@@ -12,9 +12,9 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -90,7 +90,7 @@ func Read(ctx context.Context, p autoplan.Problem, omitted Keys, local config.Co
 		return Choice{}, err
 	}
 	p.Model, p.Images = src.Config, imagefeed.Measure(src, d)
-	r := Run{Problem: p, Omitted: omitted, Adapter: adapter.Find(local.Model)}
+	r := Run{Problem: p, Omitted: omitted, Adapter: peft.Find(local.Model)}
 	r.Pretrained = src.HasWeights || store.IsURI(p.Config.Model) || hfcache.IsHubName(p.Config.Model) || r.Adapter != ""
 	return e.Choose(ctx, r)
 }
@@ -151,7 +151,7 @@ func (r Run) rate(steps int, targetsPerStep float64) (float64, error) {
 	}
 	unfreezes := len(r.Config.Train.Unfreeze) > 0
 	if r.Adapter != "" {
-		folder, err := adapter.OpenFolder(r.Adapter)
+		folder, err := peft.OpenFolder(r.Adapter)
 		if err != nil {
 			return 0, err
 		}

@@ -8,9 +8,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
-	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -65,7 +65,7 @@ func (d *dataset) lacksSystem() bool {
 // needsInstruction reports whether the model has an instruction that neither the rows nor their template has.
 func (m Model) needsInstruction(d *dataset) bool {
 	return d.choosesPrompt() && !m.Instruction.IsZero() && !m.Instruction.IsIn(d.table) &&
-		rowrecord.InstructionIn(d.settings.Template).IsZero()
+		usage.InstructionIn(d.settings.Template).IsZero()
 }
 
 // LacksSystem reports whether the prompts in the files of s would be read without a system prompt of training that is not known.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
-	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
@@ -27,29 +27,29 @@ const (
 
 // Model is how a model was trained to be used. The zero value is a model that gofsdp did not train.
 type Model struct {
-	rowrecord.Record
-	Recorded bool            // the model's files have a record of its rows
-	Adapter  *adapter.Folder // with the identity of its base; nil for a whole model
+	usage.Record
+	Recorded bool         // the model's files have a record of its rows
+	Adapter  *peft.Folder // with the identity of its base; nil for a whole model
 
 	// The rest comes from the run directory that holds the model. Run is nil without one.
 	Run         *config.Config
 	ConfigFile  string
 	ConfigErr   error  // why a config beside the model was not used
 	System      string // data.system, or the system prompt that the rows share
-	Instruction rowrecord.Instruction
+	Instruction usage.Instruction
 	redacted    []string // record.Run.Redacted
 }
 
 // Load reads a model. name is the model as the user named it, and local the name of its files on this machine.
 // What cannot be read counts as missing, because opening the model reports it.
 func Load(ctx context.Context, name, local string) (m Model) {
-	dir := adapter.Find(local)
+	dir := peft.Find(local)
 	if dir != "" {
-		m.Adapter, _ = adapter.OpenFolder(dir)
-	} else if src, _, err := adapter.Resolve(local, ""); err == nil {
+		m.Adapter, _ = peft.OpenFolder(dir)
+	} else if src, _, err := peft.Resolve(local, ""); err == nil {
 		dir = src.Dir
 	}
-	m.Record, m.Recorded = rowrecord.Read(dir)
+	m.Record, m.Recorded = usage.Read(dir)
 	m.readRun(ctx, name, maxStages)
 	return m
 }
@@ -88,7 +88,7 @@ func (m *Model) readRun(ctx context.Context, name string, stages int) {
 		return
 	}
 	cfg.Data, _ = cfg.Train.DataSettings(cfg.Data) // checked above
-	own := rowrecord.Of(cfg.Data)
+	own := usage.Of(cfg.Data)
 	isSameRun := m.Recorded && own.Chat == m.Chat && own.WholeRows == m.WholeRows && slices.Equal(own.Settings, m.Settings)
 	if base != "model" && base != "adapter" && !isSameRun {
 		return
@@ -100,18 +100,18 @@ func (m *Model) readRun(ctx context.Context, name string, stages int) {
 	_ = json.Unmarshal(content, &run) // an unreadable record counts as an old one
 	m.Run, m.ConfigFile, m.redacted = &cfg, file, run.Redacted
 	m.System = cmp.Or(run.Data.Serving.System, cfg.Data.System)
-	m.Instruction = rowrecord.SharedInstruction(cfg.Data)
+	m.Instruction = usage.SharedInstruction(cfg.Data)
 	if m.Instruction.IsZero() && stages > 1 {
 		m.Instruction = instructionInRow(ctx, cfg.Model, run.Data.Serving.Request, stages-1)
 	}
 	m.HiddenTokens = m.HiddenTokens || run.Data.Serving.SpecialTokens
 	task := cfg.Train.Task
-	m.Scoring = cmp.Or(m.Scoring, rowrecord.ScoringOf(task.AnswerMarker, task.AnswerPattern, task.Aliases).Migrated())
+	m.Scoring = cmp.Or(m.Scoring, usage.ScoringOf(task.AnswerMarker, task.AnswerPattern, task.Aliases).Migrated())
 }
 
 // instructionInRow returns the instruction of a stage's base, if the stage's rows had it already and so needed no
 // template. request is one of those rows.
-func instructionInRow(ctx context.Context, base, request string, stages int) rowrecord.Instruction {
+func instructionInRow(ctx context.Context, base, request string, stages int) usage.Instruction {
 	var earlier Model
 	if !store.IsURI(base) {
 		earlier.readRun(ctx, base, stages)
@@ -125,7 +125,7 @@ func instructionInRow(ctx context.Context, base, request string, stages int) row
 			return earlier.Instruction
 		}
 	}
-	return rowrecord.Instruction{}
+	return usage.Instruction{}
 }
 
 // Lacks reports whether the model was trained with the text of SystemKey or PromptKey, and that text is not known.

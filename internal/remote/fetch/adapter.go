@@ -11,14 +11,14 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
 // Base downloads the base of an adapter if it is remote, and returns its name for model.Resolve.
-func Base(ctx context.Context, f *adapter.Folder, cacheDir string, o hub.Options) (string, error) {
+func Base(ctx context.Context, f *peft.Folder, cacheDir string, o hub.Options) (string, error) {
 	name, moved, err := f.LocateBase()
 	if err != nil {
 		return "", exit.User(err)
@@ -44,13 +44,13 @@ func Base(ctx context.Context, f *adapter.Folder, cacheDir string, o hub.Options
 }
 
 // withBase completes the download of a model that may be an adapter, and returns its name
-// for adapter.Resolve.
+// for peft.Resolve.
 func withBase(ctx context.Context, name, chosen, cacheDir string, o hub.Options) (string, error) {
-	dir := adapter.Find(hfcache.AtRevision(name, o.Revision))
+	dir := peft.Find(hfcache.AtRevision(name, o.Revision))
 	if dir == "" {
 		return name, checkUnused(name, o)
 	}
-	f, err := adapter.OpenFolder(dir)
+	f, err := peft.OpenFolder(dir)
 	if err != nil {
 		return "", exit.User(err)
 	}
@@ -67,7 +67,7 @@ func withBase(ctx context.Context, name, chosen, cacheDir string, o hub.Options)
 func linkAdapter(dir, base string) (string, error) {
 	dir, dirErr := filepath.Abs(dir)
 	base, baseErr := filepath.Abs(base)
-	links := map[string]string{adapter.BaseLink: base}
+	links := map[string]string{peft.BaseLink: base}
 	entries, listErr := os.ReadDir(dir)
 	for _, e := range entries {
 		name, path := e.Name(), filepath.Join(dir, e.Name())

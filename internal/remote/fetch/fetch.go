@@ -23,7 +23,7 @@ import (
 )
 
 // Model downloads a model, or an adapter and its base, if they are remote. It returns the
-// name for adapter.Resolve. cacheDir is data.cache_dir.
+// name for peft.Resolve. cacheDir is data.cache_dir.
 func Model(ctx context.Context, name, cacheDir string, o hub.Options) (string, error) {
 	return ModelWithBase(ctx, name, "", cacheDir, o)
 }

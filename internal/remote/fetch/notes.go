@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/model"
@@ -50,7 +50,7 @@ func checkUnused(name string, o hub.Options) error {
 			folders = append(folders, path.Dir(config))
 		}
 	}
-	if len(folders) == 0 || checkpoint.IsMerged(src.Dir) {
+	if len(folders) == 0 || hf.IsMerged(src.Dir) {
 		return nil
 	}
 	use := filepath.Join(src.Dir, folders[0])

@@ -8,10 +8,10 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/dataset"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
@@ -136,7 +136,7 @@ func S3Model(ctx context.Context, name, base string) []Download {
 	}
 	all[0].Local = local
 	if base == "" {
-		if f, err := adapter.OpenFolder(local); err == nil {
+		if f, err := peft.OpenFolder(local); err == nil {
 			all = append(all, list(f.Base.Name)...)
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -55,7 +55,7 @@ func (j Job) trainingOf(ctx context.Context, export string) drift.Training {
 		return drift.Training{}
 	}
 	return drift.Training{
-		Objective: cfg.Train.Objective, DPOLoss: cfg.Train.DPO.LossType, ContinuesAdapter: adapter.Find(cfg.Model) != "",
+		Objective: cfg.Train.Objective, DPOLoss: cfg.Train.DPO.LossType, ContinuesAdapter: peft.Find(cfg.Model) != "",
 		ReplayExamples: run.Data.ReplayExamples, ReplayPrompts: run.Data.ReplayPrompts,
 	}
 }
@@ -96,19 +96,19 @@ func ExportOf(ctx context.Context, name string) string {
 func (j *Job) DownloadForDrift(ctx context.Context) (err error) {
 	name, cacheDir := j.Model.Model, j.Config.Data.CacheDir
 	j.drift.export = name
-	if j.Model.Model, err = Download(ctx, j.Model, cacheDir, j.Log); err != nil || adapter.Find(j.Model.Model) != "" {
+	if j.Model.Model, err = Download(ctx, j.Model, cacheDir, j.Log); err != nil || peft.Find(j.Model.Model) != "" {
 		return err
 	}
 	base := j.Model
 	base.Model, base.Base = base.Base, ""
 	j.Model.Base = ""
-	if _, _, err := adapter.Resolve(j.Model.Model, ""); err != nil {
+	if _, _, err := peft.Resolve(j.Model.Model, ""); err != nil {
 		return err
 	}
 	run, _ := readRun(ctx, runDirOf(name))
 	chosen := base.Model != ""
 	if !chosen {
-		if base.Model, err = initialModel(ctx, name, run.Model, checkpoint.IsMerged(j.Model.Model)); err != nil {
+		if base.Model, err = initialModel(ctx, name, run.Model, hf.IsMerged(j.Model.Model)); err != nil {
 			return err
 		}
 	}
@@ -122,12 +122,12 @@ func (j *Job) DownloadForDrift(ctx context.Context) (err error) {
 // verifyDriftBase compares the downloaded base of a full model with the digest that its run recorded, which may be empty.
 // A base that the user has chosen may differ.
 func (j *Job) verifyDriftBase(ctx context.Context, name, recorded string, chosen bool) error {
-	src, a, err := adapter.Resolve(j.drift.base, "")
-	merged := checkpoint.IsMerged(j.Model.Model)
+	src, a, err := peft.Resolve(j.drift.base, "")
+	merged := hf.IsMerged(j.Model.Model)
 	if err != nil || src.WeightsErr != nil || !src.HasWeights || a != nil && !merged {
 		return err // loading reports missing weights, and verifies the base of an adapter that stays on
 	}
-	weights, err := checkpoint.OpenWeights(src.Dir, src.Config)
+	weights, err := hf.OpenWeights(src.Dir, src.Config)
 	if err != nil {
 		return err
 	}

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
 )
 
@@ -20,8 +20,8 @@ func (j Job) loadTrained(ctx context.Context) trained.Model {
 }
 
 // chatFormat returns the system prompt and the instruction of a chat without rows: those of the flags, or else of training.
-func (j Job) chatFormat(m trained.Model) (system string, instruction rowrecord.Instruction, _ error) {
-	system, instruction = j.Rows.System, rowrecord.InstructionOf(j.Rows.Template.Prompt)
+func (j Job) chatFormat(m trained.Model) (system string, instruction usage.Instruction, _ error) {
+	system, instruction = j.Rows.System, usage.InstructionOf(j.Rows.Template.Prompt)
 	var used []string
 	switch key := trained.SystemKey; {
 	case slices.Contains(j.Explicit, key):

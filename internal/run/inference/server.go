@@ -5,7 +5,7 @@ import (
 	"io"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
@@ -15,7 +15,7 @@ import (
 // RunOnServer evaluates the job's task with train.Inference.TaskOnServer. It downloads the rows, and the model without its weights.
 func (j Job) RunOnServer(ctx context.Context, server train.Server, replies io.Writer, report func(string, ...any)) (*record.Task, error) {
 	err := fetch.EvalData(ctx, &j.Rows, j.Log)
-	if err == nil && !adapter.HasOwnTokenizer(j.Model.Model) {
+	if err == nil && !peft.HasOwnTokenizer(j.Model.Model) {
 		j.Model.Model, err = fetch.ModelWithBase(ctx, j.Model.Model, j.Model.Base, j.Rows.CacheDir, hub.Options{Log: j.Log})
 	}
 	if err != nil {

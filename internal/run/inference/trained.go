@@ -13,11 +13,11 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
-	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -78,7 +78,7 @@ func (in Input) FollowTraining(ctx context.Context, model train.Inference) error
 		in.Log("note: reading the rows as in training, from %s: %s", from, strings.Join(followed, ", "))
 	}
 	in.defaultToChats(ctx, model)
-	for _, f := range rowrecord.Fields(in.Rows) {
+	for _, f := range usage.Fields(in.Rows) {
 		if !in.isExplicit(f.Key) && m.IsRedacted(f.Key, *f.Value) {
 			return exit.User(fmt.Errorf("%s has %s in place of text that looked like a credential, so the rows would differ from those of training; give the whole value with --set %[1]s=TEXT", f.Key, redact.Mark))
 		}
@@ -90,10 +90,10 @@ func (in Input) FollowTraining(ctx context.Context, model train.Inference) error
 func (in Input) checkPrompts(ctx context.Context) error {
 	m := in.Trained
 	var errs []error
-	if in.inherits(rowrecord.Field{Key: trained.SystemKey}) && m.LacksSystem(ctx, *in.Rows) {
+	if in.inherits(usage.Field{Key: trained.SystemKey}) && m.LacksSystem(ctx, *in.Rows) {
 		errs = append(errs, m.LackError(trained.SystemKey, "--set "+trained.SystemKey+"="))
 	}
-	if m.Lacks(trained.PromptKey) && in.inherits(rowrecord.Field{Key: trained.PromptKey, Layout: true}) {
+	if m.Lacks(trained.PromptKey) && in.inherits(usage.Field{Key: trained.PromptKey, Layout: true}) {
 		errs = append(errs, m.LackError(trained.PromptKey, "--set "+trained.PromptKey+"="))
 	}
 	if errs != nil && in.ForLoss {
@@ -162,7 +162,7 @@ func (in Input) ImageLimit(model train.Inference) int {
 	if !in.isExplicit(ImageLimitKey) {
 		return 0
 	}
-	if src, _, err := adapter.Resolve(model.Model, model.Base); err == nil { // opening the model reports any error
+	if src, _, err := peft.Resolve(model.Model, model.Base); err == nil { // opening the model reports any error
 		imagefeed.WarnOfLimit(src.Dir, in.Rows.Images.MaxTokens, in.Log)
 	}
 	return in.Rows.Images.MaxTokens
@@ -201,8 +201,8 @@ func (in Input) mayChat() bool {
 
 // inherits reports whether a setting matters here, and the flags leave it open. Any flag that selects columns
 // replaces all such settings, except that naming the answer keeps the prompt.
-func (in Input) inherits(f rowrecord.Field) bool {
-	ownLayout := slices.ContainsFunc(rowrecord.Fields(in.Rows), func(flag rowrecord.Field) bool {
+func (in Input) inherits(f usage.Field) bool {
+	ownLayout := slices.ContainsFunc(usage.Fields(in.Rows), func(flag usage.Field) bool {
 		return flag.Layout && in.isExplicit(flag.Key) && !(flag.Key == completionKey && f.Key == trained.PromptKey)
 	})
 	matters := in.ForLoss && !f.PromptOnly || !in.ForLoss && !f.LossOnly
@@ -262,7 +262,7 @@ func (in Input) firstPrompts(ctx context.Context, tok *tokenizer.Tokenizer) (pro
 }
 
 // followWholeRows keeps the rows whole that training did. Shorter sequences than the run's would split some.
-func (in Input) followWholeRows(followed *[]string, run rowrecord.Record) {
+func (in Input) followWholeRows(followed *[]string, run usage.Record) {
 	if !in.ForLoss || !run.WholeRows {
 		return
 	}
@@ -275,16 +275,16 @@ func (in Input) followWholeRows(followed *[]string, run rowrecord.Record) {
 }
 
 // followRecord serves a model outside its run directory.
-func (in Input) followRecord(ctx context.Context, record rowrecord.Record) (followed []string) {
+func (in Input) followRecord(ctx context.Context, record usage.Record) (followed []string) {
 	var lacking []string
-	for _, f := range rowrecord.Fields(in.Rows) {
+	for _, f := range usage.Fields(in.Rows) {
 		switch {
 		case !slices.Contains(record.Settings, f.Key) || !in.inherits(f):
 		case f.Key == trained.SystemKey: // checkPrompts found that the rows need none
 		case f.Key == longRowsKey: // by default, no example is cut
-		case f.Key == rowrecord.CoordinatesKey && record.Coordinates != "":
+		case f.Key == usage.CoordinatesKey && record.Coordinates != "":
 			inherit(&followed, f.Key, f.Value, record.Coordinates)
-		case f.Key == rowrecord.PrefillKey && record.Prefill != "":
+		case f.Key == usage.PrefillKey && record.Prefill != "":
 			*f.Value = "" // in place of the default
 			inherit(&followed, f.Key, f.Value, record.Prefill)
 		default:
@@ -314,8 +314,8 @@ func (in Input) followRecord(ctx context.Context, record rowrecord.Record) (foll
 }
 
 // followScoring finds and compares answers as the run did. A marker or a pattern in the flags replaces both of the run's.
-func (in Input) followScoring(followed *[]string, run rowrecord.Scoring) {
-	if own := in.Task; cmp.Or(own.AnswerMarker, rowrecord.AutoMarker) == rowrecord.AutoMarker && own.AnswerPattern == "" {
+func (in Input) followScoring(followed *[]string, run usage.Scoring) {
+	if own := in.Task; cmp.Or(own.AnswerMarker, usage.AutoMarker) == usage.AutoMarker && own.AnswerPattern == "" {
 		own.AnswerMarker = ""
 		inherit(followed, "train.task.answer_marker", &own.AnswerMarker, run.Marker)
 		inherit(followed, "train.task.answer_pattern", &own.AnswerPattern, run.Pattern)
@@ -344,8 +344,8 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 		followed = append(followed, fmt.Sprint("the settings of data.sources.", r.Source))
 	}
 	followed = append(followed, in.followChat(r.Settings.Template.Chat)...)
-	own := rowrecord.Fields(rows)
-	for i, f := range rowrecord.Fields(&r.Settings) {
+	own := usage.Fields(rows)
+	for i, f := range usage.Fields(&r.Settings) {
 		if f.IsSet() && in.inherits(f) {
 			*own[i].Value, followed = *f.Value, append(followed, f.Key)
 		}
@@ -370,7 +370,7 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 			inherit(&followed, "data.sequence_length", &rows.SequenceLength, run.Data.SequenceLength)
 		}
 	}
-	in.followWholeRows(&followed, rowrecord.Of(run.Data))
+	in.followWholeRows(&followed, usage.Of(run.Data))
 	in.followEpisodes(&followed, run)
 	if in.Task != nil && isTask {
 		inherit(&followed, "train.task.limit", &in.Task.Limit, task.Limit)
@@ -408,7 +408,7 @@ func (in Input) reading(ctx context.Context, run config.Config) (_ data.Reading,
 			return asTask, false
 		}
 	}
-	hasTemplates := slices.ContainsFunc(rowrecord.Of(run.Data).Settings, func(key string) bool {
+	hasTemplates := slices.ContainsFunc(usage.Of(run.Data).Settings, func(key string) bool {
 		return strings.HasPrefix(key, "data.template.")
 	})
 	// A prompt is also read without the columns of the answer's template, although that may have the instruction.
@@ -416,12 +416,12 @@ func (in Input) reading(ctx context.Context, run config.Config) (_ data.Reading,
 		column, _, _ := strings.Cut(path, ".")
 		return !slices.Contains(r.Columns, column)
 	}
-	if t := &r.Settings.Template; r.Columns != nil && t.Prompt == "" && !rowrecord.InstructionIn(*t).IsZero() &&
+	if t := &r.Settings.Template; r.Columns != nil && t.Prompt == "" && !usage.InstructionIn(*t).IsZero() &&
 		slices.ContainsFunc(columns.PathsIn(t.Completion), lacksColumn) {
 		r.Detected, *t = true, data.Template{Chat: t.Chat}
 	}
 	if (r.Detected && hasTemplates || !hasTemplates && !in.Trained.Instruction.IsZero()) &&
-		in.inherits(rowrecord.Field{Key: trained.PromptKey, Layout: true}) {
+		in.inherits(usage.Field{Key: trained.PromptKey, Layout: true}) {
 		r.Settings, lacksInstruction = in.addInstruction(ctx, r.Settings)
 	}
 	for i := 1; i < len(in.Args) && i < len(paths) && len(run.Data.Sources) > 1; i++ {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
 )
@@ -148,7 +148,7 @@ func TestForeignCardGivesOnlyItsLicense(t *testing.T) {
 
 func TestCardSaysHowToServe(t *testing.T) {
 	for _, kind := range []Kind{Adapter, Merged} {
-		card := string(Files(kind, Base{Media: rowrecord.Media{ImageTokens: 300}, Adapter: serving.Adapter{Experts: true}}, Training{})["README.md"])
+		card := string(Files(kind, Base{Media: usage.Media{ImageTokens: 300}, Adapter: serving.Adapter{Experts: true}}, Training{})["README.md"])
 		for text, want := range map[string]bool{"pipeline_tag: image-text-to-text": true, "--image-max-tokens 300": true, "merge it first": kind == Adapter} {
 			if strings.Contains(card, text) != want {
 				t.Errorf("kind %d has %q: want %t", kind, text, want)
@@ -159,7 +159,7 @@ func TestCardSaysHowToServe(t *testing.T) {
 
 func TestCardHasImageMinimum(t *testing.T) {
 	for minimum, want := range map[int]string{0: "`--image-max-tokens 32`", 30: "`--image-min-tokens 30 --image-max-tokens 32`"} {
-		base := Base{Media: rowrecord.Media{ImageTokens: 32, ImageMinTokens: minimum}}
+		base := Base{Media: usage.Media{ImageTokens: 32, ImageMinTokens: minimum}}
 		card := string(Files(Merged, base, Training{})["README.md"])
 		if !strings.Contains(card, want) {
 			t.Errorf("the card lacks %s:\n%s", want, card)

@@ -14,8 +14,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
-	"github.com/gofsdp/gofsdp/internal/layout"
-	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
@@ -49,7 +49,7 @@ type Base struct {
 	// Layout is that of the base's files. The card names the parts that were not trained.
 	Layout layout.Layout
 	// Media has the limits of a run that had images or videos.
-	rowrecord.Media
+	usage.Media
 	// Adapter describes the one that was trained on this base, if any.
 	Adapter serving.Adapter
 	// ResizedVocab is the size to which an adapter grows the vocabulary, or 0.

@@ -11,8 +11,8 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/kernels"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/kernel/opcheck"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
@@ -37,7 +37,7 @@ func randomPlan(t *testing.T, rng *rand.Rand) *fsdp.Plan {
 	}
 	o.Rank, o.Optimizer.Stochastic = rng.IntN(o.Mesh.Size()), o.Type == device.BF16 && coin()
 	if coin() {
-		o.Adapter = adapter.NewSpec(o.Model, 16, 32, nil)
+		o.Adapter = peft.NewSpec(o.Model, 16, 32, nil)
 		o.Adapter.NF4, o.Adapter.EmbedRows = coin(), oneOf(rng, nil, []int32{5, 9})
 		o.Int8 = !o.Adapter.NF4 && o.Overlap
 		o.GPU = o.Int8
@@ -173,7 +173,7 @@ func TestCasesCoverExperts(t *testing.T) {
 			Decoding: fsdp.Decoding{Seqs: 4, CacheLen: 64, Prefill: 16},
 		}
 		if i == 2 {
-			o.Adapter = adapter.NewSpec(shape, 16, 32, nil)
+			o.Adapter = peft.NewSpec(shape, 16, 32, nil)
 			o.Adapter.NF4 = true
 		}
 		plan, err := fsdp.NewPlan(o)
@@ -247,7 +247,7 @@ func TestCasesCoverDenseNF4Generation(t *testing.T) {
 	shape.Layers = 1
 	for _, narrow := range []bool{false, true} {
 		o := fsdp.Options{Model: shape, Type: device.BF16, GPU: true, Decoding: fsdp.Decoding{Seqs: 1, CacheLen: 512, Prefill: 512}}
-		o.Adapter = adapter.NewSpec(shape, 16, 32, nil)
+		o.Adapter = peft.NewSpec(shape, 16, 32, nil)
 		o.Adapter.NF4, o.Adapter.BF16Scales = true, narrow
 		plan, err := fsdp.NewPlan(o)
 		if err != nil {

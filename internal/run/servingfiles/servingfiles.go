@@ -11,15 +11,15 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data/boxes"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
-	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
@@ -89,11 +89,11 @@ func readModel(ctx context.Context, dir, export string) (m serving.Model, _ erro
 	if cfg.Train.Generates() {
 		m.CompletionLength = cfg.Train.GRPO.MaxCompletionLength
 	}
-	rounding := floats.Rounding{Merged: checkpoint.IsMerged(export), Fresh: rec.Model.Weights == "fresh", Precision: cfg.Train.Precision}
+	rounding := floats.Rounding{Merged: hf.IsMerged(export), Fresh: rec.Model.Weights == "fresh", Precision: cfg.Train.Precision}
 	m.NeedsRounding = hfcache.DeclaredType(export) == hfcache.Float32 && rounding.NearestLoses()
 	m.Family, _ = rec.Model.Family.Get()
 	m.Episodes = rows.Tools
-	if slices.Contains(rows.Settings, rowrecord.CoordinatesKey) {
+	if slices.Contains(rows.Settings, usage.CoordinatesKey) {
 		m.Coordinates = cmp.Or(rows.Coordinates, boxes.Pixels) // sources may differ
 	}
 	if rows.Chat || !rows.Plain {
@@ -145,7 +145,7 @@ func promptFormats(cfg config.Config) (formats []string) {
 }
 
 // completeSurvey adds what the run's task showed. For what an older record lacks, its held-out samples stand in for the rows.
-func completeSurvey(rec *record.Run, tok *tokenizer.Tokenizer, template *chat.Template, rows rowrecord.Record) record.Serving {
+func completeSurvey(rec *record.Run, tok *tokenizer.Tokenizer, template *chat.Template, rows usage.Record) record.Serving {
 	s := rec.Data.Serving
 	if s.Request == "" && len(rec.HeldOutSamples) > 0 {
 		var sample []serving.Exchange
@@ -185,7 +185,7 @@ func hasAddedWords(tok *tokenizer.Tokenizer) bool {
 
 // completeOldRecord corrects a record up to v0.11, which has no stop tokens, and misses tokens that are hidden for
 // their spelling. The new tokens and the held-out samples stand in for the rows.
-func completeOldRecord(u *rowrecord.Record, rec *record.Run, template *chat.Template, newTokens []string, tok *tokenizer.Tokenizer) {
+func completeOldRecord(u *usage.Record, rec *record.Run, template *chat.Template, newTokens []string, tok *tokenizer.Tokenizer) {
 	answers := strings.Join(newTokens, " ")
 	for _, x := range rec.HeldOutSamples {
 		answers += " " + x.Expected
@@ -215,7 +215,7 @@ func templateStops(t *chat.Template, tok *tokenizer.Tokenizer) []int32 {
 }
 
 func readAdapter(dir string, portable bool) (*serving.Adapter, error) {
-	f, err := adapter.OpenFolder(dir)
+	f, err := peft.OpenFolder(dir)
 	if err != nil {
 		return nil, err
 	}

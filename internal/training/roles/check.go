@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/model/vision"
 )
@@ -65,7 +65,7 @@ func (s Selection) Check(o fsdp.Options, src model.Source) error {
 
 // checkWholeModules rejects parameters beside LoRA that PEFT's modules_to_save cannot express.
 func checkWholeModules(o *fsdp.Options, params []model.Param) error {
-	for _, module := range adapter.ModulesOf(Trained(o)) {
+	for _, module := range peft.ModulesOf(Trained(o)) {
 		for _, p := range params {
 			if strings.HasPrefix(p.Name, module+".") && !o.Trains(p.Name) {
 				return fmt.Errorf("train.unfreeze: trains a part of %s without %s, and an adapter can hold only whole modules; unfreeze %[1]s, or remove train.lora",
@@ -93,7 +93,7 @@ func checkUnquantized(o *fsdp.Options) error {
 
 // Continue returns the Unfreeze with which training continues the adapter a of the model src. It rejects
 // patterns that would give a parameter another role.
-func (s Selection) Continue(a *adapter.Adapter, src model.Source) (unfreeze []string, _ error) {
+func (s Selection) Continue(a *peft.Adapter, src model.Source) (unfreeze []string, _ error) {
 	o := fsdp.Options{Model: a.Config}
 	if v, err := src.Vision(); err == nil {
 		o.Images = fsdp.Images{Vision: v, MaxTokens: 1}
@@ -121,7 +121,7 @@ func (s Selection) Continue(a *adapter.Adapter, src model.Source) (unfreeze []st
 			key, shortName(p.Name), [...]string{"frozen", "adapted", "trained in full"}[was], a.Dir)
 	}
 	if implied {
-		return append(s.Unfreeze, adapter.ModulesOf(a.Saved())...), nil
+		return append(s.Unfreeze, peft.ModulesOf(a.Saved())...), nil
 	}
 	return s.Unfreeze, nil
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -36,7 +36,7 @@ func Describe(o *fsdp.Options) (lines []string) {
 		for _, m := range o.Adapter.Modules {
 			weights = append(weights, model.Param{Name: m.Weight()})
 		}
-		add("adapters", adapter.TrainableParams(o.Adapter, o.Model), func(string) bool { return true }, weights)
+		add("adapters", peft.TrainableParams(o.Adapter, o.Model), func(string) bool { return true }, weights)
 	}
 	add("frozen", frozenSize, func(name string) bool { return !o.Trains(name) }, all)
 	return lines

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/model/vision"
 )
@@ -70,7 +70,7 @@ func (s Selection) ApplyToTower(o *fsdp.Options) {
 	}
 	o.Images.Train = true
 	if o.Adapter != nil {
-		o.Adapter = adapter.WithTower(o.Adapter, o.Images.Vision, o.Model.Hidden, s.Rank, cmp.Or(s.Alpha, 2*float64(s.Rank)))
+		o.Adapter = peft.WithTower(o.Adapter, o.Images.Vision, o.Model.Hidden, s.Rank, cmp.Or(s.Alpha, 2*float64(s.Rank)))
 		s.dropAdapters(o)
 	}
 	if exceptions := s.exceptions(vision.Params(o.Images.Vision, o.Model.Hidden), false); len(exceptions) > 0 {

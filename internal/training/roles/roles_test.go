@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -24,7 +24,7 @@ func planOf(t *testing.T, name string, s Selection) (fsdp.Options, model.Source)
 		o.Images = fsdp.Images{Vision: v, MaxTokens: 4}
 	}
 	if s.Rank > 0 {
-		o.Adapter = adapter.NewSpec(src.Config, s.Rank, 1, nil)
+		o.Adapter = peft.NewSpec(src.Config, s.Rank, 1, nil)
 	}
 	return o, src
 }

@@ -1,4 +1,4 @@
-"""Makes checkpoint/testdata/transformers: directories as transformers' save_pretrained writes them.
+"""Makes internal/checkpoint/hf/testdata/transformers: directories as transformers' save_pretrained writes them.
 
     python -m venv VENV && VENV/bin/pip install -r ../model/requirements.txt
     VENV/bin/python make.py ../../../checkpoint/testdata/transformers

@@ -9,14 +9,14 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
-	"github.com/gofsdp/gofsdp/internal/layout"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
-	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/modelcard"
 	"github.com/gofsdp/gofsdp/internal/run/serving"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
@@ -26,7 +26,7 @@ import (
 
 // checkpointCard returns the model card and license files for the weights of a step in the checkpoint dir.
 func checkpointCard(
-	ctx context.Context, kind modelcard.Kind, dir string, m *trainstate.Manifest, step int,
+	ctx context.Context, kind modelcard.Kind, dir string, m *checkpoint.Manifest, step int,
 	l layout.Layout, dtype safetensors.DType, o Options,
 ) map[string][]byte {
 	rec := recordOf(ctx, dir, m, step)
@@ -43,11 +43,11 @@ func checkpointCard(
 
 // withServing adds what the files of a checkpoint or an adapter say about serving it. Either may be absent.
 func withServing(ctx context.Context, base modelcard.Base, dir string) modelcard.Base {
-	content, _ := store.ReadFile(ctx, store.Join(dir, rowrecord.File))
-	trained, _ := rowrecord.Parse(content)
+	content, _ := store.ReadFile(ctx, store.Join(dir, usage.File))
+	trained, _ := usage.Parse(content)
 	base.Media = trained.Media
 	content, _ = store.ReadFile(ctx, store.Join(dir, hfcache.AdapterBaseFile))
-	var identity adapter.Base
+	var identity peft.Base
 	_ = json.Unmarshal(content, &identity) // a whole model has none
 	base.ResizedVocab = identity.Vocab
 	config, _ := store.ReadFile(ctx, store.Join(dir, hfcache.AdapterConfigFile))
@@ -56,11 +56,11 @@ func withServing(ctx context.Context, base modelcard.Base, dir string) modelcard
 }
 
 // checkpointBase reads the license in a checkpoint. If that has none, as from an earlier release, it asks the Hub.
-func checkpointBase(ctx context.Context, dir string, m *trainstate.Manifest, weightsDir string) (modelcard.Base, error) {
-	notices := &trainstate.Manifest{
-		Files: slices.DeleteFunc(slices.Clone(m.Files), func(f trainstate.File) bool { return !hfcache.IsNotice(f.Name) }),
+func checkpointBase(ctx context.Context, dir string, m *checkpoint.Manifest, weightsDir string) (modelcard.Base, error) {
+	notices := &checkpoint.Manifest{
+		Files: slices.DeleteFunc(slices.Clone(m.Files), func(f checkpoint.File) bool { return !hfcache.IsNotice(f.Name) }),
 	}
-	copied, copyErr := trainstate.CopyCompanions(notices, trainstate.InDir(ctx, dir))
+	copied, copyErr := checkpoint.CopyCompanions(notices, checkpoint.InDir(ctx, dir))
 	defer os.RemoveAll(copied)
 	base, err := modelcard.ReadBase(weightsDir, copied)
 	if id, commit := hfcache.ParseSnapshot(weightsDir); id != "" && !base.HasLicense() {
@@ -74,7 +74,7 @@ func checkpointBase(ctx context.Context, dir string, m *trainstate.Manifest, wei
 
 // recordOf returns what is known of a step in a checkpoint. Only the run.json beside it has
 // all results of the step that the run exported.
-func recordOf(ctx context.Context, dir string, m *trainstate.Manifest, step int) *record.Run {
+func recordOf(ctx context.Context, dir string, m *checkpoint.Manifest, step int) *record.Run {
 	run := readRecord(ctx, store.Join(dir, ".."))
 	if fingerprint, _ := run.Data.Fingerprint.Get(); fingerprint != m.DataFingerprint {
 		run = record.Run{}
@@ -109,7 +109,7 @@ func readRecord(ctx context.Context, run string) (rec record.Run) {
 
 // adapterCard returns the model card and license files for the adapter at source, on the base src.
 func adapterCard(
-	ctx context.Context, f *adapter.Folder, source string, src model.Source, x checkpoint.Export, o Options,
+	ctx context.Context, f *peft.Folder, source string, src model.Source, x hf.Export, o Options,
 ) map[string][]byte {
 	var base modelcard.Base
 	if f.Base.Seed == nil {
@@ -136,8 +136,8 @@ func adapterCard(
 // no card. It is empty if the run has no checkpoint.
 func exportedTraining(ctx context.Context, run string) modelcard.Training {
 	step, finished := exportedStep(ctx, run)
-	if dirs, err := trainstate.Find(ctx, run); err == nil && finished {
-		if m, err := trainstate.Load(ctx, dirs[0]); err == nil {
+	if dirs, err := checkpoint.Find(ctx, run); err == nil && finished {
+		if m, err := checkpoint.Load(ctx, dirs[0]); err == nil {
 			return modelcard.Describe(m.CardSettings(), recordOf(ctx, dirs[0], m, step))
 		}
 	}

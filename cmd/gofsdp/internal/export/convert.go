@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
-	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/run/modelcard"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/model"
@@ -27,19 +27,19 @@ func convertModel(ctx context.Context, dir, out string, o Options) error {
 	if err != nil {
 		return err
 	}
-	weights, err := checkpoint.OpenWeights(dir, src.Config)
+	weights, err := hf.OpenWeights(dir, src.Config)
 	if err != nil {
 		return err
 	}
 	defer weights.Close()
-	x := checkpoint.Export{
-		TokenizerConfig: rowrecord.Migration(dir),
+	x := hf.Export{
+		TokenizerConfig: usage.Migration(dir),
 
-		Config: src.Config, Type: dtype, Stochastic: o.Rounding != "nearest", Merged: checkpoint.IsMerged(dir),
+		Config: src.Config, Type: dtype, Stochastic: o.Rounding != "nearest", Merged: hf.IsMerged(dir),
 		From: dir, Source: dir, Layout: weights.Layout(), Weight: untilDone(ctx, weights.Read),
 	}
 	if x.Layout.VisionBytes > 0 { // the encoder may have been trained, so it is rounded too
-		read, err := adapter.ReadWithTower(weights, src)
+		read, err := peft.ReadWithTower(weights, src)
 		if err != nil {
 			return err
 		}
@@ -48,5 +48,5 @@ func convertModel(ctx context.Context, dir, out string, o Options) error {
 	if x.Extra, err = modelcard.ConvertedFiles(dir, dtype == safetensors.BF16); err != nil {
 		return err
 	}
-	return trainstate.WriteModel(ctx, out, x)
+	return checkpoint.WriteModel(ctx, out, x)
 }

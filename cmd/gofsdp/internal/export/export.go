@@ -11,14 +11,14 @@ import (
 	"strconv"
 	"sync"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
-	"github.com/gofsdp/gofsdp/internal/layout"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
-	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/modelcard"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -73,12 +73,12 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	if o.Rounding != "auto" {
 		rounding.Setting = o.Rounding
 	}
-	state, step := trainstate.States[0], 0
+	state, step := checkpoint.States[0], 0
 	if m != nil {
 		step = m.Step
 	}
 	if exported, finished := exportedStep(ctx, path); finished && exported < step && exported == m.BestStep() {
-		state, step = trainstate.BestWeights, exported
+		state, step = checkpoint.BestWeights, exported
 		o.Log("exporting step %d, the best, as the run did; name %s for step %d", step, source, m.Step)
 	} else if finished && m != nil && exported != step {
 		final := store.Join(path, "model")
@@ -88,7 +88,7 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 		return "", fmt.Errorf("no checkpoint has step %d, which the run exported to %s:\n  - use that directory\n  - or name %s to export step %d",
 			exported, final, source, step)
 	}
-	isAdapter := m == nil || slices.ContainsFunc(m.Files, func(f trainstate.File) bool { return f.Name == hfcache.AdapterConfigFile })
+	isAdapter := m == nil || slices.ContainsFunc(m.Files, func(f checkpoint.File) bool { return f.Name == hfcache.AdapterConfigFile })
 	switch {
 	case o.AdapterOnly && !isAdapter:
 		return "", fmt.Errorf("--adapter: %s is not from a LoRA run; leave out the flag", source)
@@ -101,12 +101,12 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 		if err != nil {
 			return "", err
 		}
-		return source, writeCheckpoint(ctx, source, state, out, m, o, checkpoint.Export{
+		return source, writeCheckpoint(ctx, source, state, out, m, o, hf.Export{
 			Type:       dtype,
 			Stochastic: rounding.Stochastic(),
 			Extra:      checkpointCard(ctx, modelcard.Full, source, m, step, m.Layout, dtype, o),
 
-			TokenizerConfig: rowrecord.Migration(source),
+			TokenizerConfig: usage.Migration(source),
 		})
 	}
 	files := "*"
@@ -120,24 +120,24 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	if err != nil {
 		return "", err
 	}
-	folder, err := adapter.OpenFolder(dir)
+	folder, err := peft.OpenFolder(dir)
 	if err != nil {
 		return "", err
 	}
 	folder.SetBase(o.Base)
-	var x adapter.Export
-	var opened *adapter.Adapter // nil for a checkpoint
-	card := func(x checkpoint.Export) map[string][]byte {
+	var x peft.Export
+	var opened *peft.Adapter // nil for a checkpoint
+	card := func(x hf.Export) map[string][]byte {
 		return checkpointCard(ctx, o.adapterKind(), source, m, step, x.Layout, x.Type, o)
 	}
 	if m == nil {
 		var src model.Source
 		x, opened, src, err = readAdapter(ctx, folder, o)
-		card = func(x checkpoint.Export) map[string][]byte { return adapterCard(ctx, folder, source, src, x, o) }
+		card = func(x hf.Export) map[string][]byte { return adapterCard(ctx, folder, source, src, x, o) }
 	} else {
 		x, err = readCheckpoint(ctx, folder, source, state, m, o)
 	}
-	x.Model.TokenizerConfig = rowrecord.Migration(source)
+	x.Model.TokenizerConfig = usage.Migration(source)
 	switch {
 	case err != nil:
 		return "", err
@@ -156,8 +156,8 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	return source, writeMerged(ctx, out, folder, opened, x, card, o)
 }
 
-// writeCheckpoint exports the weights of a full checkpoint, as trainstate.Export does.
-func writeCheckpoint(ctx context.Context, dir, state, out string, m *trainstate.Manifest, o Options, x checkpoint.Export) (err error) {
+// writeCheckpoint exports the weights of a full checkpoint, as checkpoint.Export does.
+func writeCheckpoint(ctx context.Context, dir, state, out string, m *checkpoint.Manifest, o Options, x hf.Export) (err error) {
 	if o.Base != "" && !m.Layout.NeedsSource() && !m.HasFrozenBase() {
 		return fmt.Errorf("--base: %s has all of the model's weights; leave out the flag", dir)
 	}
@@ -168,7 +168,7 @@ func writeCheckpoint(ctx context.Context, dir, state, out string, m *trainstate.
 	if m.HasFrozenBase() {
 		return writePartlyFrozen(ctx, dir, state, out, m, x)
 	}
-	return trainstate.Export(ctx, dir, state, out, x)
+	return checkpoint.Export(ctx, dir, state, out, x)
 }
 
 func withoutRepeats(log func(string, ...any)) func(string, ...any) {
@@ -192,16 +192,16 @@ func (o Options) noteLayout(l layout.Layout, source string) {
 
 // newest returns the checkpoint or adapter that path denotes, a checkpoint's manifest, and
 // how the run rounds its export. Of a run, that is its exported adapter unless a checkpoint is later.
-func newest(ctx context.Context, path string) (dir string, _ *trainstate.Manifest, _ floats.Rounding, _ error) {
+func newest(ctx context.Context, path string) (dir string, _ *checkpoint.Manifest, _ floats.Rounding, _ error) {
 	rounding := floats.Rounding{Merged: true}
 	if hasAdapter(ctx, path) {
 		return path, nil, rounding, nil
 	}
-	var m *trainstate.Manifest
-	dirs, err := trainstate.Find(ctx, path)
+	var m *checkpoint.Manifest
+	dirs, err := checkpoint.Find(ctx, path)
 	if err == nil {
 		dir = dirs[0]
-		if m, err = trainstate.VerifyHeaders(ctx, dir); err == nil {
+		if m, err = checkpoint.VerifyHeaders(ctx, dir); err == nil {
 			rounding = m.Rounding()
 		}
 	}
@@ -237,7 +237,7 @@ func exportedStep(ctx context.Context, run string) (step int, finished bool) {
 	return rec.ExportedStep, hasFinalExport(&rec)
 }
 
-func readAdapter(ctx context.Context, f *adapter.Folder, o Options) (x adapter.Export, a *adapter.Adapter, src model.Source, err error) {
+func readAdapter(ctx context.Context, f *peft.Folder, o Options) (x peft.Export, a *peft.Adapter, src model.Source, err error) {
 	if src, err = resolveBase(ctx, f, hub.Options{Log: o.Log}); err == nil {
 		a, err = f.Open(src)
 	}
@@ -247,9 +247,9 @@ func readAdapter(ctx context.Context, f *adapter.Folder, o Options) (x adapter.E
 	if err != nil {
 		return x, a, src, err
 	}
-	x = adapter.Export{Spec: a.Spec, Base: f.Base, Dropout: f.Dropout(), Model: checkpoint.Export{Config: a.Config, Base: src.Dir}}
+	x = peft.Export{Spec: a.Spec, Base: f.Base, Dropout: f.Dropout(), Model: hf.Export{Config: a.Config, Base: src.Dir}}
 	x.Model.Layout.Multimodal = f.Base.Seed == nil && hfcache.IsMultimodal(src.Dir)
-	x.Model.Layout.TrainedVision = adapter.AdaptsTower(a.Spec) || a.SavesTower()
+	x.Model.Layout.TrainedVision = peft.AdaptsTower(a.Spec) || a.SavesTower()
 	if x.Model.From, err = f.TokenizerDir(src); err == nil {
 		x.Tensors, err = a.Load()
 	}
@@ -257,11 +257,11 @@ func readAdapter(ctx context.Context, f *adapter.Folder, o Options) (x adapter.E
 }
 
 func readCheckpoint(
-	ctx context.Context, f *adapter.Folder, dir, state string, m *trainstate.Manifest, o Options,
-) (x adapter.Export, err error) {
-	x = adapter.Export{Base: f.Base, Tensors: adapter.Tensors{}, Model: checkpoint.Export{From: f.Dir, Layout: m.Layout}}
+	ctx context.Context, f *peft.Folder, dir, state string, m *checkpoint.Manifest, o Options,
+) (x peft.Export, err error) {
+	x = peft.Export{Base: f.Base, Tensors: peft.Tensors{}, Model: hf.Export{From: f.Dir, Layout: m.Layout}}
 	x.Dropout, _ = strconv.ParseFloat(m.Settings["train.lora.dropout"], 64) // the config of an earlier release lacks it
-	if x.Model.Config, err = trainstate.Model(ctx, dir); err != nil {
+	if x.Model.Config, err = checkpoint.Model(ctx, dir); err != nil {
 		return x, err
 	}
 	params := x.Model.Config.Params()
@@ -280,7 +280,7 @@ func readCheckpoint(
 	if err != nil {
 		return x, err
 	}
-	r := trainstate.NewReader(m, trainstate.InDir(ctx, dir))
+	r := checkpoint.NewReader(m, checkpoint.InDir(ctx, dir))
 	x.Saved = slices.DeleteFunc(params, func(p model.Param) bool { return !r.Has(state + p.Name) })
 	x.ReadSaved = func(param string, first int, dst []float32) error { return r.Read(state+param, first, dst) }
 	for _, t := range x.Spec.Tensors(x.Model.Config.Hidden) {
@@ -292,7 +292,7 @@ func readCheckpoint(
 	return x, nil
 }
 
-func resolveBase(ctx context.Context, f *adapter.Folder, o hub.Options) (src model.Source, err error) {
+func resolveBase(ctx context.Context, f *peft.Folder, o hub.Options) (src model.Source, err error) {
 	name := f.Base.Name
 	if f.Base.Seed == nil {
 		if name, err = fetch.Base(ctx, f, "", o); err != nil {
@@ -306,7 +306,7 @@ func resolveBase(ctx context.Context, f *adapter.Folder, o hub.Options) (src mod
 }
 
 // writeAdapter writes x in PEFT's format. a is nil if x is from a checkpoint.
-func writeAdapter(ctx context.Context, out string, a *adapter.Adapter, x adapter.Export) error {
+func writeAdapter(ctx context.Context, out string, a *peft.Adapter, x peft.Export) error {
 	if store.IsURI(out) {
 		return errors.New("--adapter: writes only to a local directory; upload it afterwards")
 	}
@@ -324,12 +324,12 @@ func writeAdapter(ctx context.Context, out string, a *adapter.Adapter, x adapter
 
 // writeMerged writes x merged into its base. a is nil if x is from a checkpoint.
 func writeMerged(
-	ctx context.Context, out string, f *adapter.Folder, a *adapter.Adapter,
-	x adapter.Export, card func(checkpoint.Export) map[string][]byte, o Options,
+	ctx context.Context, out string, f *peft.Folder, a *peft.Adapter,
+	x peft.Export, card func(hf.Export) map[string][]byte, o Options,
 ) (err error) {
-	var base adapter.ReadFunc
+	var base peft.ReadFunc
 	if seed := f.Base.Seed; seed != nil {
-		base = adapter.RandomWeights(x.Model.Config, *seed)
+		base = peft.RandomWeights(x.Model.Config, *seed)
 	} else {
 		src, err := resolveBase(ctx, f, hub.Options{Weights: true, Log: o.Log})
 		if err = cmp.Or(err, src.WeightsErr); err != nil {
@@ -337,7 +337,7 @@ func writeMerged(
 		}
 		stored := x.Model.Config
 		stored.Vocab, stored.Tied = src.Config.Vocab, src.Config.Tied
-		weights, err := checkpoint.OpenWeights(src.Dir, stored)
+		weights, err := hf.OpenWeights(src.Dir, stored)
 		if err != nil {
 			return err
 		}
@@ -352,11 +352,11 @@ func writeMerged(
 		base, x.Model.Source = weights.Read, src.Dir
 		if changesTower {
 			x.Model.Layout.TrainedVision = true
-			if base, err = adapter.ReadWithTower(weights, src); err != nil {
+			if base, err = peft.ReadWithTower(weights, src); err != nil {
 				return err
 			}
 		}
-		base = adapter.Reshape(base, stored, x.Model.Config)
+		base = peft.Reshape(base, stored, x.Model.Config)
 		o.noteLayout(x.Model.Layout, src.Dir)
 		if stored.Tied && !x.Model.Config.Tied {
 			o.Log("note: the adapter's head differs from its embedding, so the export unties them")
@@ -374,5 +374,5 @@ func writeMerged(
 		return err
 	}
 	x.Model.Extra = card(x.Model)
-	return trainstate.WriteModel(ctx, out, x.Merged(base, ctx.Err))
+	return checkpoint.WriteModel(ctx, out, x.Merged(base, ctx.Err))
 }

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
@@ -20,7 +20,7 @@ import (
 // findSource returns a directory with the model that the run of a full checkpoint started from,
 // which it downloads if necessary. It returns "" if the export takes nothing from that model.
 // The export itself verifies the tensors that it copies.
-func findSource(ctx context.Context, dir string, m *trainstate.Manifest, o Options) (string, error) {
+func findSource(ctx context.Context, dir string, m *checkpoint.Manifest, o Options) (string, error) {
 	if !m.Layout.NeedsSource() && !m.HasFrozenBase() {
 		return "", nil
 	}
@@ -57,13 +57,13 @@ func findSource(ctx context.Context, dir string, m *trainstate.Manifest, o Optio
 		dir, m.TakenFromSource(), name, reason)
 }
 
-// writePartlyFrozen is trainstate.Export for a checkpoint whose frozen weights are those of the model in x.Source.
-func writePartlyFrozen(ctx context.Context, dir, state, out string, m *trainstate.Manifest, x checkpoint.Export) error {
+// writePartlyFrozen is checkpoint.Export for a checkpoint whose frozen weights are those of the model in x.Source.
+func writePartlyFrozen(ctx context.Context, dir, state, out string, m *checkpoint.Manifest, x hf.Export) error {
 	src, err := model.Resolve(x.Source)
 	if err != nil {
 		return err
 	}
-	weights, err := checkpoint.OpenWeights(src.Dir, src.Config)
+	weights, err := hf.OpenWeights(src.Dir, src.Config)
 	if err != nil {
 		return err
 	}
@@ -72,22 +72,22 @@ func writePartlyFrozen(ctx context.Context, dir, state, out string, m *trainstat
 	if err != nil {
 		return err
 	}
-	if want, _ := cmp.Or(m.Origin, &trainstate.Origin{}).Model.WeightsDigest.Get(); strings.TrimPrefix(want, "sha256:") != digest {
+	if want, _ := cmp.Or(m.Origin, &checkpoint.Origin{}).Model.WeightsDigest.Get(); strings.TrimPrefix(want, "sha256:") != digest {
 		return fmt.Errorf("%s has only the trained weights, and those in %s differ from the ones that it was trained from; restore that model, or name a copy with --base",
 			dir, src.Dir)
 	}
-	read := adapter.ReadFunc(weights.Read)
+	read := peft.ReadFunc(weights.Read)
 	if m.Layout.TrainedVision {
-		if read, err = adapter.ReadWithTower(weights, src); err != nil {
+		if read, err = peft.ReadWithTower(weights, src); err != nil {
 			return err
 		}
 	}
 	x.Weight = untilDone(ctx, read)
-	return trainstate.Export(ctx, dir, state, out, x)
+	return checkpoint.Export(ctx, dir, state, out, x)
 }
 
-// untilDone returns read as a checkpoint.Export.Weight that fails once ctx is done.
-func untilDone(ctx context.Context, read adapter.ReadFunc) func(string, int, []float32) error {
+// untilDone returns read as a hf.Export.Weight that fails once ctx is done.
+func untilDone(ctx context.Context, read peft.ReadFunc) func(string, int, []float32) error {
 	return func(param string, first int, dst []float32) error {
 		read(param, first, dst)
 		return ctx.Err()

@@ -13,8 +13,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/modelfile/rowrecord"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/train"
@@ -103,7 +103,7 @@ func (c *GenerateFlags) job(a Console, tokens *int, alone bool) (j inferenceJob,
 		j.flags = append(j.flags, assignment{"--system", trained.SystemKey + "=" + *c.System})
 	}
 	if c.Instruction != nil {
-		var instruction rowrecord.Instruction
+		var instruction usage.Instruction
 		if *c.Instruction != "" {
 			instruction.Before = *c.Instruction + "\n\n"
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
@@ -27,15 +27,15 @@ type alternative struct {
 	minCompute float64
 }
 
-const setInt8, setNF4 = "train.lora.base=" + adapter.Int8, "train.lora.base=" + adapter.NF4
+const setInt8, setNF4 = "train.lora.base=" + peft.Int8, "train.lora.base=" + peft.NF4
 
 // smallerBases lists the quantized bases that are smaller than the configured one, from the mildest on.
 func (c *Config) smallerBases() (list []alternative) {
 	base := c.cfg.Train.LoRA.Base
-	if base == adapter.NF4 {
+	if base == peft.NF4 {
 		return nil
 	}
-	if base != adapter.Int8 && c.Model.Config.Experts.Count == 0 {
+	if base != peft.Int8 && c.Model.Config.Experts.Count == 0 {
 		list = append(list, alternative{"--set " + setInt8, []string{setInt8}, "an 8-bit base, which changes results slightly", 0.5})
 	}
 	return append(list, alternative{"--set " + setNF4, []string{setNF4}, "a 4-bit base, whose effect on quality is unmeasured", 0.5})
@@ -96,7 +96,7 @@ func (c *Config) noteMemoryShortage(ctx context.Context, job jobtime.Job, shorta
 
 // noteInt8Fits names an int8 base if init chose NF4 for a dense model, and the job does not need it.
 func (c *Config) noteInt8Fits(ctx context.Context) {
-	if c.cfg.Train.LoRA.Base != adapter.NF4 || c.fixed["train.lora.base"] || c.Model.IsAdapter || c.Model.Config.Experts.Count > 0 {
+	if c.cfg.Train.LoRA.Base != peft.NF4 || c.fixed["train.lora.base"] || c.Model.IsAdapter || c.Model.Config.Experts.Count > 0 {
 		return
 	}
 	if job, err := c.clusterJob(ctx, setInt8); err == nil && !(c.cfg.Train.Generates() && predict.GathersPerToken(job.Chosen.Plan)) {

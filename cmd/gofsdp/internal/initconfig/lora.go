@@ -8,7 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 )
@@ -43,8 +43,8 @@ func (c *Config) defersMerge() bool {
 
 // useLoRA changes the configuration to train adapters. asked is false if needsLoRA decided it.
 func (c *Config) useLoRA(asked bool) error {
-	if c.cfg.Train.LoRA.Base == adapter.Int8 {
-		if err := adapter.CheckInt8("train.lora.base", c.Model.Config); err != nil {
+	if c.cfg.Train.LoRA.Base == peft.Int8 {
+		if err := peft.CheckInt8("train.lora.base", c.Model.Config); err != nil {
 			return exit.User(err)
 		}
 	}
@@ -63,7 +63,7 @@ func (c *Config) useLoRA(asked bool) error {
 		c.Notes = append(c.Notes, "the model is too large for full fine-tuning on L4 GPUs, so the run uses LoRA; for a larger cluster, repeat init with --set train.lora.rank=0")
 	}
 	c.set("train.lora.alpha", 2*c.cfg.Train.LoRA.Rank, "twice the rank")
-	c.set("train.lora.targets", "["+adapter.AllLinear+"]", "all projections of each block")
+	c.set("train.lora.targets", "["+peft.AllLinear+"]", "all projections of each block")
 	c.chooseBase()
 	return nil
 }
@@ -77,14 +77,14 @@ func (c *Config) chooseBase() {
 	isDefault := gpus == defaultGPUs && profile.Name == defaultHardware
 	switch gathers := c.Model.GathersExperts() && params > memory*defaults.MaxReplicatedParams; {
 	case params > room && isDefault && params <= nf4Gain*room:
-		c.set(key, adapter.NF4, "4-bit frozen weights (QLoRA), so that the model fits eight 24 GB GPUs")
+		c.set(key, peft.NF4, "4-bit frozen weights (QLoRA), so that the model fits eight 24 GB GPUs")
 	case params > room:
-		c.set(key, adapter.NF4, "4-bit frozen weights (QLoRA), because full ones (bf16) leave too little memory on %s of %s",
+		c.set(key, peft.NF4, "4-bit frozen weights (QLoRA), because full ones (bf16) leave too little memory on %s of %s",
 			text.Count(gpus, "GPU"), profile.Name)
 	case gathers && c.cfg.Train.Generates():
-		c.set(key, adapter.NF4, unmeasured+"generate several times slower")
+		c.set(key, peft.NF4, unmeasured+"generate several times slower")
 	case gathers && isDefault:
-		c.set(key, adapter.NF4, unmeasured+"be only a little slower on eight L4s, unless sequences are long")
+		c.set(key, peft.NF4, unmeasured+"be only a little slower on eight L4s, unless sequences are long")
 	}
 }
 

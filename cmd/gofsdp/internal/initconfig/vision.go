@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/train"
@@ -26,11 +26,11 @@ func (c *Config) chooseVision(m *defaults.Model) error {
 		}
 		c.set(trainVisionKey, true, "also trains the vision encoder, for images unlike those of pretraining")
 	}
-	_, a, err := adapter.Resolve(m.Local, t.LoRA.BaseModel)
+	_, a, err := peft.Resolve(m.Local, t.LoRA.BaseModel)
 	if err != nil {
 		return err
 	}
-	adapted := a != nil && adapter.AdaptsTower(a.Spec)
+	adapted := a != nil && peft.AdaptsTower(a.Spec)
 	if adapted {
 		c.set(trainVisionKey, true, "the adapter also adapts the vision encoder")
 	}

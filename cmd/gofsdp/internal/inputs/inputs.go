@@ -15,9 +15,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/configkey"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/dataset"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -126,9 +126,9 @@ func recordedBase(name string) string {
 }
 
 // openAdapter returns nil if name is no valid adapter.
-func openAdapter(name string) (f *adapter.Folder) {
-	if dir := adapter.Find(name); dir != "" {
-		f, _ = adapter.OpenFolder(dir)
+func openAdapter(name string) (f *peft.Folder) {
+	if dir := peft.Find(name); dir != "" {
+		f, _ = peft.OpenFolder(dir)
 	}
 	return f
 }

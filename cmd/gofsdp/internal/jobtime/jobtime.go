@@ -11,10 +11,10 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/internal/training/preference"
 )
@@ -265,7 +265,7 @@ func (e *estimator) checkpoints() {
 	pause := bytes / float64(s.Workers) / e.Hardware.HostBandwidth.Value
 	background := write
 	how := "in the background"
-	if e.RAM > 0 && !trainstate.StagingFits(e.UsedRAM+e.CheckpointBytes/int64(s.Nodes), e.RAM) {
+	if e.RAM > 0 && !checkpoint.StagingFits(e.UsedRAM+e.CheckpointBytes/int64(s.Nodes), e.RAM) {
 		pause = write
 		background = 0
 		how = "during training, without the RAM to stage them"
@@ -273,12 +273,12 @@ func (e *estimator) checkpoints() {
 	every, period := c.Interval()
 	if c.Every == "auto" {
 		duration := func(seconds float64) time.Duration { return time.Duration(seconds * float64(time.Second)) }
-		period = trainstate.AutoInterval(e.Chosen.Plan.Adapter != nil || e.Chosen.Plan.Parts != nil, duration(write), duration(pause))
+		period = checkpoint.AutoInterval(e.Chosen.Plan.Adapter != nil || e.Chosen.Plan.Parts != nil, duration(write), duration(pause))
 	}
 	every = cmp.Or(every, max(int(math.Ceil(period.Seconds()/e.out.Step)), 1))
 	saves := (e.steps - 1) / every
 	unfinished := func(steps int) float64 { return max(background-float64(steps)*e.out.Step, 0) }
-	if c.Every == "auto" && saves > 0 && trainstate.SkipsLateSave(float64(e.steps-saves*every)*e.out.Step, write) {
+	if c.Every == "auto" && saves > 0 && checkpoint.SkipsLateSave(float64(e.steps-saves*every)*e.out.Step, write) {
 		saves--
 	}
 	var seconds float64
@@ -287,7 +287,7 @@ func (e *estimator) checkpoints() {
 		seconds = float64(saves)*pause + float64(saves-1)*unfinished(every) + unfinished(e.steps-saves*every)
 		parts = append(parts, fmt.Sprint(saves, " ", how))
 	}
-	skipsFinal := c.Final == "never" || c.Final == "auto" && e.Results == Head || trainstate.SkipsFinalSave(c.Every, e.Config.Data.Random())
+	skipsFinal := c.Final == "never" || c.Final == "auto" && e.Results == Head || checkpoint.SkipsFinalSave(c.Every, e.Config.Data.Random())
 	if !skipsFinal {
 		seconds, parts = seconds+write, append(parts, "1 after the last step")
 	}

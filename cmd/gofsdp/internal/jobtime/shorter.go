@@ -5,7 +5,7 @@ import (
 	"io"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 )
 
@@ -55,9 +55,9 @@ func (j Job) grpoChanges(continuesAdapter bool) (list []Shorter) {
 	switch {
 	case plan.Adapter == nil || plan.Adapter.NF4 || continuesAdapter:
 	case plan.Int8 || j.Model.Experts.Count > 0:
-		add("train.lora.base", adapter.NF4, "a 4-bit base, whose effect on quality is unmeasured")
+		add("train.lora.base", peft.NF4, "a 4-bit base, whose effect on quality is unmeasured")
 	default:
-		add("train.lora.base", adapter.Int8, "an 8-bit base, which changes results slightly")
+		add("train.lora.base", peft.Int8, "an 8-bit base, which changes results slightly")
 	}
 	if limit := g.MaxCompletionLength; limit >= reasoningTokens {
 		caveat := "longer replies are cut off"

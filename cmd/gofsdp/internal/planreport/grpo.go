@@ -6,7 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/training/paging"
 )
@@ -120,7 +120,7 @@ func (r *Report) shorterGRPO(e jobtime.Estimate) []jobtime.Shorter {
 	if r.resumed.Step > 0 || r.cfg.Run.Checkpoint.ResumeFrom != "" {
 		return nil
 	}
-	return r.job().ShorterGRPO(e.Seconds, adapter.Find(r.local.Model) != "")
+	return r.job().ShorterGRPO(e.Seconds, peft.Find(r.local.Model) != "")
 }
 
 // GatherWarning gives the remedy if a GRPO run fits only by gathering weights for every token, or returns "".

@@ -13,7 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/inference"
@@ -68,7 +68,7 @@ func estimateInference(
 	if err != nil {
 		return e, err
 	}
-	src, a, err := adapter.Resolve(name, cfg.Train.LoRA.BaseModel)
+	src, a, err := peft.Resolve(name, cfg.Train.LoRA.BaseModel)
 	if err != nil {
 		return e, err
 	}
@@ -87,7 +87,7 @@ func estimateInference(
 			Model:     name,
 			Base:      cfg.Train.LoRA.BaseModel,
 			Precision: cfg.Train.Precision,
-			Int8:      cfg.Train.LoRA.Base == adapter.Int8,
+			Int8:      cfg.Train.LoRA.Base == peft.Int8,
 		}, Sharing: p,
 	}
 	p.unread = slices.ContainsFunc(append([]string{cfg.Data.ChatTemplate, cfg.Data.Images.Root}, cfg.Data.Path...), func(p string) bool {

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
@@ -55,8 +55,8 @@ func (r *Report) findAlternatives() (other Report, set []string) {
 			return other, set
 		}
 	}
-	if lora.Base != adapter.NF4 && lora.Base != adapter.Int8 {
-		lora.Base = adapter.Int8
+	if lora.Base != peft.NF4 && lora.Base != peft.Int8 {
+		lora.Base = peft.Int8
 		if r.tryAlternative(other, "LoRA on an int8 base", append(slices.Clip(set), "train.lora.base=int8")) {
 			return other, set
 		}
@@ -64,8 +64,8 @@ func (r *Report) findAlternatives() (other Report, set []string) {
 			return !a.Fits && slices.Contains(a.Set, "train.lora.base=int8")
 		})
 	}
-	if lora.Base != adapter.NF4 {
-		lora.Base = adapter.NF4
+	if lora.Base != peft.NF4 {
+		lora.Base = peft.NF4
 		set = append(set, "train.lora.base=nf4")
 		r.tryAlternative(other, "QLoRA", set)
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
@@ -28,7 +29,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
@@ -68,7 +68,7 @@ type Report struct {
 	defaults defaults.Choice     // of open.Defaults; zero if the data was not read
 	derived  stepsize.Choice     // of open.Omitted; zero if the data was not read
 	kept     stepsize.Values     // of open.Omitted, from resumed
-	resumed  trainstate.Manifest // zero for a new run
+	resumed  checkpoint.Manifest // zero for a new run
 
 	problem     autoplan.Problem
 	chosen      predict.Candidate // plan, with its prediction

@@ -6,24 +6,24 @@ import (
 	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
 // readCheckpoint returns the checkpoint that the run would resume, or the zero value, and a note if there is any.
-func readCheckpoint(ctx context.Context, run config.Run) (_ trainstate.Manifest, note string) {
+func readCheckpoint(ctx context.Context, run config.Run) (_ checkpoint.Manifest, note string) {
 	dirs, err := findCheckpoints(ctx, run)
 	for _, dir := range dirs {
-		var m *trainstate.Manifest
-		if m, err = trainstate.Load(ctx, dir); err == nil {
+		var m *checkpoint.Manifest
+		if m, err = checkpoint.Load(ctx, dir); err == nil {
 			return *m, fmt.Sprintf("The run resumes from %s, and keeps its derived settings. The predicted time includes the steps before it.", dir)
 		}
 	}
 	if err != nil {
 		note = fmt.Sprintf("This is the plan of a new run, because the checkpoint was not read: %v", err)
 	}
-	return trainstate.Manifest{}, note
+	return checkpoint.Manifest{}, note
 }
 
 // findCheckpoints returns the candidates, newest first: those of an unfinished local run of the same
@@ -32,7 +32,7 @@ func findCheckpoints(ctx context.Context, run config.Run) ([]string, error) {
 	if run.Name != "" && !store.IsURI(run.StoragePath) {
 		dir := filepath.Join(run.StoragePath, run.Name)
 		if rec, err := record.At(dir).ReadRun(); err == nil && rec.Resumable {
-			if own, err := trainstate.List(ctx, dir); len(own) > 0 || err != nil {
+			if own, err := checkpoint.List(ctx, dir); len(own) > 0 || err != nil {
 				return own, err
 			}
 		}
@@ -40,5 +40,5 @@ func findCheckpoints(ctx context.Context, run config.Run) ([]string, error) {
 	if run.Checkpoint.ResumeFrom == "" {
 		return nil, nil
 	}
-	return trainstate.Find(ctx, run.Checkpoint.ResumeFrom)
+	return checkpoint.Find(ctx, run.Checkpoint.ResumeFrom)
 }

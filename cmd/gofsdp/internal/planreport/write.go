@@ -10,10 +10,10 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/roles"
 	"github.com/gofsdp/gofsdp/internal/training/speculation"
@@ -133,7 +133,7 @@ func (r *Report) writeRun(w io.Writer) {
 		if p.Int8 {
 			base = "int8"
 		}
-		fmt.Fprintf(w, "LoRA: %d trainable parameters at rank %d, on a frozen base in %s\n", adapter.TrainableParams(p.Adapter, m), r.cfg.Train.LoRA.Rank, base)
+		fmt.Fprintf(w, "LoRA: %d trainable parameters at rank %d, on a frozen base in %s\n", peft.TrainableParams(p.Adapter, m), r.cfg.Train.LoRA.Rank, base)
 	}
 	if s.Workers > 1 {
 		fmt.Fprintf(w, "%d ranks on %s, mesh %v, %s\n", s.Workers, text.Count(s.Nodes, "node"), p.Mesh, p.Strategy)
@@ -190,7 +190,7 @@ func (r *Report) writeMemory(w io.Writer) {
 	}
 	row(r.device.HostOverhead(s), "overhead: process (host, estimate)")
 	if r.cfg.Run.Checkpoint.Every != "off" {
-		row(trainstate.Size(len(r.plan.States()), r.plan.MaxSavedParams()), "checkpoint staging (host, only if it fits)")
+		row(checkpoint.Size(len(r.plan.States()), r.plan.MaxSavedParams()), "checkpoint staging (host, only if it fits)")
 	}
 	if peers := r.plan.PeerWindows(r.ranksPerNode()); peers > 0 && r.device.GPUs == nil && backend.SharesMemory(s.Transport) {
 		row(peers, "mapped from other ranks (in RSS, but no extra RAM)")

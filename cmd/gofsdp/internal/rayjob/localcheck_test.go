@@ -10,12 +10,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle/bundletest"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/storage/hub/hubtest"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -50,10 +50,10 @@ func enterAdapterProject(t *testing.T) (writeAdapter func(dir, base string), _ *
 	source, err := model.Resolve("./base")
 	check(t, err)
 	return func(dir, base string) {
-		spec := adapter.NewSpec(source.Config, 2, 4, nil)
-		x := adapter.Export{
-			Spec: spec, Base: adapter.Base{Name: base}, Tensors: adapter.Initialize(spec, 1),
-			Model: checkpoint.Export{Config: source.Config},
+		spec := peft.NewSpec(source.Config, 2, 4, nil)
+		x := peft.Export{
+			Spec: spec, Base: peft.Base{Name: base}, Tensors: peft.Initialize(spec, 1),
+			Model: hf.Export{Config: source.Config},
 		}
 		check(t, atomicfile.WriteNewDir("the adapter", dir, x.Stream))
 	}, h

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/initconfig"
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
@@ -139,10 +139,10 @@ func TestAdapterAsModelIsRejectedWithAdvice(t *testing.T) {
 	enterFixture(t)
 	source, err := model.Resolve("./Qwen2.5-tiny")
 	must(t, err)
-	spec := adapter.NewSpec(source.Config, 2, 4, nil)
-	x := adapter.Export{
-		Spec: spec, Base: adapter.Base{Name: "Qwen2.5-tiny"}, Tensors: adapter.Initialize(spec, 1),
-		Model: checkpoint.Export{Config: source.Config},
+	spec := peft.NewSpec(source.Config, 2, 4, nil)
+	x := peft.Export{
+		Spec: spec, Base: peft.Base{Name: "Qwen2.5-tiny"}, Tensors: peft.Initialize(spec, 1),
+		Model: hf.Export{Config: source.Config},
 	}
 	must(t, atomicfile.WriteNewDir("the adapter", "tuned", x.Stream))
 	const command = "trl sft --model_name_or_path tuned --dataset_name data/chats"

@@ -9,8 +9,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
@@ -68,7 +68,7 @@ func (r *Recipe) carryAdapters(a adapters) {
 }
 
 func (r *Recipe) carryTargets(a adapters) {
-	known := adapter.ProjectionsOf(adapter.NewSpec(r.model.Config, 1, 1, nil))
+	known := peft.ProjectionsOf(peft.NewSpec(r.model.Config, 1, 1, nil))
 	var targets, unknown []string
 	for _, target := range a.targets {
 		if slices.Contains(known, target) {
@@ -81,7 +81,7 @@ func (r *Recipe) carryTargets(a adapters) {
 		r.refuse(a.targetsKey, "%.80s cannot get an adapter; this model's projections are %s", strings.Join(unknown, ", "), strings.Join(known, ", "))
 	}
 	if targets == nil {
-		targets = []string{adapter.AllLinear}
+		targets = []string{peft.AllLinear}
 	}
 	r.carry("train.lora.targets", targets, a.targetsKey)
 	if a.targets == nil && r.model.Config.Experts.Count > 0 {
@@ -109,10 +109,10 @@ func (r *Recipe) carryQuantization(bits int, key string) {
 	case !r.is(trainerkeys.LoRA):
 		r.refuse(key, "only a base under adapters can be quantized")
 	case bits == 4:
-		r.carry("train.lora.base", adapter.NF4, key)
+		r.carry("train.lora.base", peft.NF4, key)
 		r.differs(key, "NF4's scales are always stored in the same way, whatever the recipe says of double quantization")
 	case bits == 8:
-		r.carry("train.lora.base", adapter.Int8, key)
+		r.carry("train.lora.base", peft.Int8, key)
 		r.differs(key, "the int8 base is gofsdp's own format, and not that of bitsandbytes")
 	default:
 		r.refuse(key, "a base can have 4 or 8 bits, not %d", bits)

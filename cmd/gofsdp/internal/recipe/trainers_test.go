@@ -18,8 +18,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/training/roles"
@@ -198,7 +198,7 @@ func compareSettings(t *testing.T, got imported, want record) {
 	full, _ := roles.Sizes(&options)
 	var targets []string
 	if options.Adapter != nil {
-		targets = slices.Sorted(slices.Values(adapter.ProjectionsOf(options.Adapter)))
+		targets = slices.Sorted(slices.Values(peft.ProjectionsOf(options.Adapter)))
 	}
 	trains := func(part string) bool {
 		return s.Vision.Train && !slices.Contains(s.Freeze, part) || slices.Contains(s.Unfreeze, part)

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -24,13 +24,13 @@ func must(t *testing.T, err error) {
 }
 
 // writeAdapter writes w/tuned, an adapter for w/models/m. $PWD in the base's name is expanded.
-func writeAdapter(t *testing.T, base adapter.Base) {
+func writeAdapter(t *testing.T, base peft.Base) {
 	t.Helper()
 	source, err := model.Resolve("w/models/m")
 	must(t, errors.Join(err, os.RemoveAll("w/tuned")))
 	base.Name = os.ExpandEnv(base.Name)
-	spec := adapter.NewSpec(source.Config, 2, 4, nil)
-	x := adapter.Export{Spec: spec, Base: base, Tensors: adapter.Initialize(spec, 1), Model: checkpoint.Export{Config: source.Config}}
+	spec := peft.NewSpec(source.Config, 2, 4, nil)
+	x := peft.Export{Spec: spec, Base: base, Tensors: peft.Initialize(spec, 1), Model: hf.Export{Config: source.Config}}
 	must(t, atomicfile.WriteNewDir("the adapter", "w/tuned", x.Stream))
 }
 
@@ -39,7 +39,7 @@ func TestUploadedAdapterFindsItsBase(t *testing.T) {
 		for _, inputsOnly := range []bool{false, true} {
 			t.Run(base, func(t *testing.T) {
 				enterProject(t)
-				writeAdapter(t, adapter.Base{Name: base})
+				writeAdapter(t, peft.Base{Name: base})
 				r := request(t, "model=tuned")
 				if inputsOnly {
 					selectInputs(&r)
@@ -54,7 +54,7 @@ func TestUploadedAdapterFindsItsBase(t *testing.T) {
 				upload, err := zip.NewReader(bytes.NewReader(archive.Bytes()), int64(archive.Len()))
 				must(t, err)
 				must(t, os.CopyFS(".", upload))
-				source, a, err := adapter.Resolve("tuned", "")
+				source, a, err := peft.Resolve("tuned", "")
 				if err != nil || a == nil || !source.HasWeights || !strings.HasSuffix(source.Dir, "models/m") {
 					t.Errorf("a node finds the base %+v: %v", source, err)
 				}
@@ -65,7 +65,7 @@ func TestUploadedAdapterFindsItsBase(t *testing.T) {
 
 func TestChosenBaseIsUploaded(t *testing.T) {
 	enterProject(t)
-	writeAdapter(t, adapter.Base{Name: "./absent"})
+	writeAdapter(t, peft.Base{Name: "./absent"})
 	r := request(t, "model=tuned train.lora.base_model=./models/m")
 	selectInputs(&r)
 	_, files, err := r.prepare()
@@ -92,7 +92,7 @@ func TestCheckRejectsAdapterWithoutBase(t *testing.T) {
 		{"./models/m", "data.sequence_length=8192", "models/m has 4096 positions"},
 		{"./models/m", "train.lora.rank=3", "train.lora.rank: 3 differs from 2"},
 	} {
-		writeAdapter(t, adapter.Base{Name: c.base})
+		writeAdapter(t, peft.Base{Name: c.base})
 		err := request(t, "model=tuned "+c.words).Check()
 		wantError(t, err, exit.Usage, os.ExpandEnv(c.want))
 		if err != nil && strings.Contains(err.Error(), "\n") {
@@ -115,7 +115,7 @@ func TestCheckAcceptsAdapterWithRemoteBase(t *testing.T) {
 		{absolute, "$PWD/volume", ""},
 		{"tuned", "/fsx/base", "/fsx/base is not on this machine"},
 	} {
-		writeAdapter(t, adapter.Base{Name: c.base})
+		writeAdapter(t, peft.Base{Name: c.base})
 		var got strings.Builder
 		r := request(t, "")
 		r.Config.Model, r.Warn = c.model, &got

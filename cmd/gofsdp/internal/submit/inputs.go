@@ -15,8 +15,8 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data/dataset"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -73,7 +73,7 @@ func checkModel(cfg *config.Config, in inputs.Input, dir string, files *bundle.B
 	if filepath.Clean(dir) != "." {
 		name = filepath.Join(dir, name)
 	}
-	if adapter.Find(name) != "" {
+	if peft.Find(name) != "" {
 		return checkAdapter(cfg, name, dir, files)
 	}
 	source, err := model.Resolve(name)
@@ -110,7 +110,7 @@ func checkAdapter(cfg *config.Config, name, dir string, files *bundle.Bundle) er
 	if !files.Contains(path.Join(filepath.ToSlash(cfg.Model), hfcache.AdapterWeightsFile)) {
 		return fmt.Errorf("the upload has no %s in %s; keep the adapter's files out of --exclude", hfcache.AdapterWeightsFile, cfg.Model)
 	}
-	f, err := adapter.OpenFolder(name)
+	f, err := peft.OpenFolder(name)
 	if err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func checkAdapter(cfg *config.Config, name, dir string, files *bundle.Bundle) er
 		return nil // the nodes download it, or it is checked as an input of its own
 	}
 	if cfg.Train.Infers() {
-		_, _, err = adapter.Resolve(name, cfg.Train.LoRA.BaseModel)
+		_, _, err = peft.Resolve(name, cfg.Train.LoRA.BaseModel)
 	} else {
 		_, err = new(cfg.Train).ResolveModel(name)
 	}

@@ -3,7 +3,7 @@ package workload
 import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/record/provenance"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
@@ -14,12 +14,12 @@ import (
 // checkInt8 rejects an int8 base for experts, which resolveModel allows for inference and for models on the Hub.
 func checkInt8(s train.Settings, shape model.Config) error {
 	switch {
-	case s.LoRA.Base != adapter.Int8:
+	case s.LoRA.Base != peft.Int8:
 		return nil
 	case s.Infers():
-		return adapter.CheckInt8("--quantize", shape)
+		return peft.CheckInt8("--quantize", shape)
 	}
-	return adapter.CheckInt8("train.lora.base", shape)
+	return peft.CheckInt8("train.lora.base", shape)
 }
 
 // int8Advice names the flag for an int8 base if w, the workload of cfg, fits its GPU nodes only with that.
@@ -32,7 +32,7 @@ func int8Advice(cfg config.Config, b *config.Binding, o deploy.Options, w deploy
 	if err != nil || fitsNode(w, node) {
 		return ""
 	}
-	cfg.Train.LoRA.Base = adapter.Int8
+	cfg.Train.LoRA.Base = peft.Int8
 	if w, err = describe(&cfg, b, o.Env, onS3...); err != nil || !fitsNode(w, node) { // it rejects experts and full fine-tuning
 		return ""
 	}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/data/dataset"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 )
 
 // CachesInMemory reports whether a RayJob's workers keep their downloads from the Hub in RAM.
@@ -61,8 +61,8 @@ func fitsInMemory(cfg *config.Config, o deploy.Options, size inputSize, rankByte
 		limit = q.Value()
 	}
 	used := rankBytes
-	if staged := used + checkpointBytes/int64(s.Nodes); cfg.Run.Checkpoint.Every != "off" && trainstate.StagingFits(staged, limit) {
+	if staged := used + checkpointBytes/int64(s.Nodes); cfg.Run.Checkpoint.Every != "off" && checkpoint.StagingFits(staged, limit) {
 		used = staged
 	}
-	return trainstate.StagingFits(used+size.hubWeights+size.hubData, limit)
+	return checkpoint.StagingFits(used+size.hubWeights+size.hubData, limit)
 }

@@ -4,8 +4,8 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -15,16 +15,16 @@ const ExampleHeadRoom = exampleResults
 
 // ResultSizes returns the bytes of one checkpoint, of the exports, and of the run directory at
 // its largest. Unlike the head's disk request, they always include a merged model that cfg asks for.
-func ResultSizes(cfg config.Config, plan *fsdp.Plan, source model.Source) (checkpoint, export, peak int64) {
+func ResultSizes(cfg config.Config, plan *fsdp.Plan, source model.Source) (state, export, peak int64) {
 	trainable, params, copied := modelSizes(&cfg, plan, source)
-	checkpoint = trainstate.Size(len(plan.States()), trainable)
-	peak, export = resultBytes(&cfg, checkpoint, trainable, params, copied)
+	state = checkpoint.Size(len(plan.States()), trainable)
+	peak, export = resultBytes(&cfg, state, trainable, params, copied)
 	if lora := &cfg.Train.LoRA; lora.Rank > 0 && cfg.Train.ExportsModel() && export == 4*trainable {
 		lora.Rank = 0
-		_, merged := resultBytes(&cfg, checkpoint, params, params, copied)
+		_, merged := resultBytes(&cfg, state, params, params, copied)
 		peak, export = peak+merged, export+merged
 	}
-	return checkpoint, export, peak
+	return state, export, peak
 }
 
 // modelSizes counts the trained parameters, those that an exported model has in its own type, and the bytes that it copies from source.

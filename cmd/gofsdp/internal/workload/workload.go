@@ -18,15 +18,15 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
-	"github.com/gofsdp/gofsdp/internal/run/trainstate"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
@@ -184,7 +184,7 @@ func describe(cfg *config.Config, b *config.Binding, pods backend.Variables, onS
 		return w, err
 	}
 	trainable, params, copied := modelSizes(cfg, plan, source)
-	w.CheckpointBytes = trainstate.Size(len(plan.States()), trainable)
+	w.CheckpointBytes = checkpoint.Size(len(plan.States()), trainable)
 	w.ResultBytes, w.ExportBytes = resultBytes(&resolved, w.CheckpointBytes, trainable, params, copied)
 	w.GPUMemory, w.HostMemory = pods.RankMemory(s, plan, w.GPU)
 	if free.Has(predict.Offload | predict.OffloadActivations | predict.Strategy) {
@@ -292,12 +292,12 @@ func resolveModel(cfg *config.Config) (source model.Source, known bool, err erro
 }
 
 // remoteBase returns an adapter and its base if that is not on this machine, and otherwise nil.
-func remoteBase(name, chosen string) (_ *adapter.Folder, base string) {
-	dir := adapter.Find(name)
+func remoteBase(name, chosen string) (_ *peft.Folder, base string) {
+	dir := peft.Find(name)
 	if dir == "" {
 		return nil, ""
 	}
-	f, err := adapter.OpenFolder(dir)
+	f, err := peft.OpenFolder(dir)
 	if err != nil {
 		return nil, ""
 	}

@@ -1,0 +1,145 @@
+package peft
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/kernel/nf4"
+	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// ReadFunc fills dst with a parameter's values from element first on.
+type ReadFunc func(param string, first int, dst []float32)
+
+// RandomWeights returns the weights of a randomly initialized model.
+func RandomWeights(cfg model.Config, seed uint64) ReadFunc {
+	params := map[string]model.Param{}
+	for _, p := range cfg.Params() {
+		params[p.Name] = p
+	}
+	return func(param string, first int, dst []float32) {
+		floats.InPieces(len(dst), func(begin, end int) { cfg.InitParam(dst[begin:end], params[param], seed, first+begin) })
+	}
+}
+
+// Merged returns the export of base with the adapter merged into it. afterRead is called
+// after each read of weights, and its error ends the export.
+func (x Export) Merged(base ReadFunc, afterRead func() error) hf.Export {
+	merged, read := x.Model, Merge(base, x.Model.Config, x.Spec, x.Tensors)
+	merged.Merged = true
+	merged.Weight = func(param string, first int, dst []float32) error {
+		if slices.ContainsFunc(x.Saved, func(p model.Param) bool { return p.Name == param }) {
+			return cmp.Or(x.ReadSaved(param, first, dst), afterRead())
+		}
+		read(param, first, dst)
+		return afterRead()
+	}
+	return merged
+}
+
+// Merge returns the weights of base with an adapter added in float32: W + Scale·BA, and the
+// trained token rows in place of the base's. With spec.NF4, W is the dequantized matrix,
+// which is what the adapter was trained on. It reads only the ranges that it is asked for.
+func Merge(base ReadFunc, cfg model.Config, spec *model.AdapterSpec, tensors Tensors) ReadFunc {
+	modules, quantized := map[string]model.AdapterModule{}, map[string]int{}
+	for _, m := range spec.Modules {
+		modules[m.Weight()] = m
+	}
+	for _, p := range projections(cfg) {
+		if spec.NF4 && p.linear.Quantize {
+			quantized[p.Weight()] = max(p.Experts, 1) * p.Out * p.In
+		}
+	}
+	return func(param string, first int, dst []float32) {
+		if size, ok := quantized[param]; ok {
+			readDequantized(base, param, size, first, dst)
+		} else {
+			base(param, first, dst)
+		}
+		switch m, adapted := modules[param]; {
+		case adapted:
+			floats.InPieces(len(dst), func(begin, end int) { addUpdate(dst[begin:end], first+begin, m, tensors[m.A()], tensors[m.B()]) })
+		case param == model.EmbedName:
+			replaceRows(dst, first, spec.EmbedRows, tensors[model.EmbedRowsName])
+		case param == cfg.HeadName():
+			replaceRows(dst, first, spec.HeadRows, tensors[model.HeadRowsName])
+		}
+	}
+}
+
+// BaseRows returns the base's values of an adapter's token rows. With them, and with zeros in all other
+// tensors, the adapter is off.
+func BaseRows(base ReadFunc, cfg model.Config, spec *model.AdapterSpec) Tensors {
+	read := func(table string, ids []int32) []float32 {
+		rows := make([]float32, len(ids)*cfg.Hidden)
+		for i, id := range ids {
+			base(table, int(id)*cfg.Hidden, rows[i*cfg.Hidden:][:cfg.Hidden])
+		}
+		return rows
+	}
+	return Tensors{model.EmbedRowsName: read(model.EmbedName, spec.EmbedRows), model.HeadRowsName: read(cfg.HeadName(), spec.HeadRows)}
+}
+
+// readDequantized reads a range of a matrix with size elements. Each value depends on its whole block.
+func readDequantized(base ReadFunc, param string, size, first int, dst []float32) {
+	const block = nf4.BlockLen
+	from, to := first/block*block, min((first+len(dst)+block-1)/block*block, size)
+	blocks := dst
+	if to-from != len(dst) {
+		blocks = make([]float32, to-from)
+	}
+	base(param, from, blocks)
+	floats.InPieces(len(blocks), func(begin, end int) { nf4.Round(blocks[begin:end]) })
+	if len(blocks) != len(dst) {
+		copy(dst, blocks[first-from:])
+	}
+}
+
+// addUpdate adds Scale·BA to dst, the elements of a module's matrix from first on. The
+// matrices of experts follow each other.
+func addUpdate(dst []float32, first int, m model.AdapterModule, a, b []float32) {
+	var sums [1024]float32
+	for len(dst) > 0 {
+		row, column := first/m.In, first%m.In
+		sum := sums[:min(len(sums), len(dst), m.In-column)]
+		combineRows(sum, b[row*m.Rank:][:m.Rank], a[row/m.Out*m.Rank*m.In+column:], m.In)
+		for i, v := range sum {
+			dst[i] += float32(m.Scale) * v
+		}
+		first, dst = first+len(sum), dst[len(sum):]
+	}
+}
+
+// combineRows sets sum to the rows of a, which are stride apart, weighted by factors. It adds four
+// rows per pass, in the order of one at a time.
+func combineRows(sum, factors, a []float32, stride int) {
+	clear(sum)
+	row := func(k int) []float32 { return a[k*stride:][:len(sum)] }
+	k := 0
+	for ; k+4 <= len(factors); k += 4 {
+		f0, f1, f2, f3 := factors[k], factors[k+1], factors[k+2], factors[k+3]
+		a0, a1, a2, a3 := row(k), row(k+1), row(k+2), row(k+3)
+		for i, s := range sum {
+			sum[i] = s + f0*a0[i] + f1*a1[i] + f2*a2[i] + f3*a3[i]
+		}
+	}
+	for ; k < len(factors); k++ {
+		factor := factors[k]
+		for i, v := range row(k) {
+			sum[i] += factor * v
+		}
+	}
+}
+
+// replaceRows copies the rows of ids into dst, the elements of a table from first on.
+func replaceRows(dst []float32, first int, ids []int32, rows []float32) {
+	for i, id := range ids {
+		width := len(rows) / len(ids)
+		start := int(id) * width
+		if from, to := max(start, first), min(start+width, first+len(dst)); from < to {
+			copy(dst[from-first:to-first], rows[i*width+from-start:])
+		}
+	}
+}

@@ -1,0 +1,171 @@
+// Package usage defines what an export records about how the model is to be used.
+// An export may be published, so the record holds no prompt text; package trained adds that from the run directory.
+package usage
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+)
+
+// Key is the record's key in tokenizer_config.json.
+const Key = "gofsdp_rows"
+
+// The keys of Fields whose values the record holds.
+const (
+	CoordinatesKey = "data.images.coordinates"
+	PrefillKey     = "data.assistant_prefill"
+)
+
+// Record describes a trained model, and the rows of its latest run. With data.sources, Chat and Plain may both be true.
+type Record struct {
+	Chat  bool `json:"chat"`            // prompts with answers became chats
+	Plain bool `json:"plain,omitempty"` // some were trained without the chat template
+	// Settings are the keys of Fields that were set, sorted. Only the run's config has their values.
+	Settings []string `json:"settings,omitempty"`
+	// CompletionLength is train.grpo.max_completion_length if the rows were prompts, or else 0.
+	CompletionLength int  `json:"max_completion_length,omitempty"`
+	Tools            bool `json:"tools,omitempty"` // the completions were episodes with tools or an environment
+	// WholeRows is data.whole_rows. With it, SequenceLength is the run's, up to which rows were not cut.
+	WholeRows      bool `json:"whole_rows,omitempty"`
+	SequenceLength int  `json:"sequence_length,omitempty"`
+	// Coordinates is data.images.coordinates, unless the sources have different units.
+	Coordinates string `json:"coordinates,omitempty"`
+	Prefill     string `json:"assistant_prefill,omitempty"` // data.assistant_prefill, unless it is the default
+	// SeparateReasoning is train.grpo.separate_reasoning. RewardArguments says that train.grpo.reward_arguments was set.
+	SeparateReasoning bool `json:"separate_reasoning,omitempty"`
+	RewardArguments   bool `json:"reward_arguments,omitempty"`
+	Scoring
+
+	// HasSystem and HasInstruction say that the prompts had those.
+	HasSystem      bool `json:"system,omitempty"`
+	HasInstruction bool `json:"instruction,omitempty"`
+	// HiddenTokens is set if the model writes tokens that servers drop from replies. StopTokens end its replies.
+	// Both cover all stages of its training.
+	HiddenTokens bool     `json:"hidden_tokens,omitempty"`
+	StopTokens   []string `json:"stop_tokens,omitempty"`
+	Replies
+
+	Media `json:"-"`
+	// Thinking is the mode of most rows, or "".
+	Thinking chat.Thinking `json:"-"`
+}
+
+// Replies is what a server must know of the model's replies. Each field is from the latest stage whose rows show it.
+type Replies struct {
+	Answers    string `json:"answers,omitempty"`     // record.Serving.Answers; empty for free text
+	ThinkTags  string `json:"think_tags,omitempty"`  // record.Serving.ThinkTags
+	CallsTools bool   `json:"calls_tools,omitempty"` // in any stage
+}
+
+// Scoring is how the run found and compared answers, so that eval scores a copy of the model in the same way.
+type Scoring struct {
+	Marker  string `json:"answer_marker,omitempty"` // empty for AutoMarker
+	Pattern string `json:"answer_pattern,omitempty"`
+	Aliases bool   `json:"aliases,omitempty"`
+	Literal bool   `json:"literal_pattern,omitempty"` // Pattern is used as written; false up to v0.12
+}
+
+// Migrated returns s with the marker that its pattern stood for in an earlier release, if any.
+func (s Scoring) Migrated() Scoring {
+	if marker := markerOfPattern(s.Pattern); marker != "" && !s.Literal {
+		s.Marker, s.Pattern = marker, ""
+	}
+	return s
+}
+
+// markerOfPattern returns the marker with which releases up to v0.12 replaced a regular expression, or "".
+func markerOfPattern(pattern string) string {
+	rest, ok := strings.CutPrefix(strings.ToLower(pattern), "(?im)answer is")
+	if ok && strings.HasSuffix(pattern, rest) && (rest == `:?\s*(.+)` || rest == `:?\s*(.+?)\.?$`) {
+		return "phrase"
+	}
+	return map[string]string{
+		`\\boxed\{(.+)\}`: "boxed", `(?s)<answer>(.*?)</answer>`: "tags", `####\s*(.+)`: "hashes", `-?\d+(?:[.,]\d+)*`: "last_number",
+	}[pattern]
+}
+
+// AutoMarker is the default of train.task.answer_marker.
+const AutoMarker = "auto"
+
+// ScoringOf returns the record of those keys of train.task.
+func ScoringOf(marker, pattern string, aliases bool) Scoring {
+	if marker == AutoMarker {
+		marker = ""
+	}
+	return Scoring{Marker: marker, Pattern: pattern, Aliases: aliases}
+}
+
+// Field is a setting that changes the tokens of a row, or which of them the loss covers.
+type Field struct {
+	Key      string
+	Value    *string
+	Default  string
+	Layout   bool // it selects the columns
+	LossOnly bool // it does not affect prompts
+
+	PromptOnly bool // it does not apply to the loss
+}
+
+// IsSet reports whether the value is not the default.
+func (f Field) IsSet() bool { return *f.Value != "" && *f.Value != f.Default }
+
+// Fields returns a Field for each row-formatting setting of s, always in the same order.
+func Fields(s *data.Settings) []Field {
+	return []Field{
+		{Key: "data.rows", Value: &s.Rows, Default: "auto", Layout: true},
+		{Key: "data.text_key", Value: &s.TextKey, Default: "text", Layout: true, LossOnly: true},
+		{Key: "data.template.text", Value: &s.Template.Text, Layout: true, LossOnly: true},
+		{Key: "data.template.prompt", Value: &s.Template.Prompt, Layout: true},
+		{Key: "data.template.completion", Value: &s.Template.Completion, Layout: true},
+		{Key: "data.template.chosen", Value: &s.Template.Chosen, Layout: true},
+		{Key: "data.template.rejected", Value: &s.Template.Rejected, Layout: true},
+		{Key: "data.template.each", Value: &s.Template.Each, Layout: true},
+		{Key: "data.images.column", Value: &s.Images.Column},
+		{Key: "data.videos.column", Value: &s.Videos.Column},
+		{Key: CoordinatesKey, Value: &s.Images.Coordinates},
+		{Key: "data.system", Value: &s.System},
+		{Key: PrefillKey, Value: &s.AssistantPrefill, Default: "error", PromptOnly: true},
+		{Key: "data.loss", Value: &s.Loss, Default: "completion", LossOnly: true},
+		{Key: "data.chat_rendering", Value: &s.ChatRendering, Default: "per_reply", LossOnly: true},
+		{Key: "data.tool_text", Value: &s.ToolText, Default: "convert"},
+		{Key: "data.long_rows", Value: &s.LongRows, Default: "truncate", LossOnly: true},
+	}
+}
+
+// Of returns the record of a run's settings, without Plain, which depends on the rows.
+func Of(s data.Settings) (r Record) {
+	r.CompletionLength = s.CompletionLength
+	r.Tools = s.Tools
+	r.HasInstruction = !SharedInstruction(s).IsZero()
+	if s.WholeRows {
+		r.WholeRows, r.SequenceLength = true, s.SequenceLength
+	}
+	for i := range max(len(s.Sources), 1) {
+		own := s
+		if len(s.Sources) > 0 {
+			own = s.OfSource(i)
+		}
+		if own.Rows == "preference" { // evaluation detects pairs
+			own.Rows = ""
+		}
+		if i == 0 {
+			r.Coordinates = own.Images.Coordinates
+		} else if r.Coordinates != own.Images.Coordinates {
+			r.Coordinates = ""
+		}
+		r.Chat = r.Chat || own.Template.Chat || own.System != ""
+		for _, f := range Fields(&own) {
+			if f.IsSet() && !slices.Contains(r.Settings, f.Key) {
+				r.Settings = append(r.Settings, f.Key)
+			}
+		}
+	}
+	if slices.Contains(r.Settings, PrefillKey) {
+		r.Prefill = s.AssistantPrefill
+	}
+	slices.Sort(r.Settings)
+	return r
+}
