@@ -486,7 +486,7 @@ REFERENCE_PYTHON = $(or $(FORKED_PYTHON),$(CURDIR)/.venv/model/bin/python)
 .PHONY: test-huggingface
 test-huggingface: need-go need-cc .venv/model/ready .venv/pixels/ready ## Test model import and export against transformers (network, Python, 6 GB)
 	GOFSDP_PIXELS=$(PIXELS) GOFSDP_PYTHON=$(REFERENCE_PYTHON) \
-		$(GO_TEST) -count=1 -run 'Transformers|HuggingFaceHub' ./internal/checkpoint/hf ./cmd/gofsdp ./model ./train ./internal/remote/fetch
+		$(GO_TEST) -count=1 -run 'Transformers|HuggingFaceHub' ./internal/checkpoint/hf ./cmd/gofsdp ./model ./train ./internal/fetch
 
 .venv/pixels/ready .venv/digits/ready: PIP_INSTALL := --no-deps
 .venv/trl/ready .venv/unsloth/ready: PIP_INSTALL := --no-deps --no-compile

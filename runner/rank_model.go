@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/checkpoint"
-	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/model"

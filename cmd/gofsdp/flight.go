@@ -4,8 +4,8 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 )
 
 type flightCommand struct {

@@ -43,7 +43,7 @@ var libraries = []struct{ module, folders, why string }{
 	{
 		"golang.org/x/sync",
 		`train/internal/servercheck internal/data internal/data/sample internal/data/pixels
-		internal/checkpoint internal/storage/hub internal/storage/store internal/remote/fetch
+		internal/checkpoint internal/storage/hub internal/storage/store internal/fetch
 		internal/run/report cmd/gofsdp/internal/upload`,
 		"it is for worker pools",
 	},
@@ -54,7 +54,7 @@ var libraries = []struct{ module, folders, why string }{
 	},
 	{
 		"github.com/bmatcuk/doublestar/v4",
-		`internal/data internal/remote/fetch cmd/gofsdp/internal/bundle internal/data/dataset
+		`internal/data internal/fetch cmd/gofsdp/internal/bundle internal/data/dataset
 		cmd/gofsdp/internal/inputs cmd/gofsdp/internal/rayjob cmd/gofsdp/internal/planreport
 		cmd/gofsdp/internal/submit`,
 		"only internal/data paths and exclusions are globs",

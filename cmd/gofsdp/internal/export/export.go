@@ -17,7 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
-	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/modelcard"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"

@@ -6,9 +6,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
+	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
-	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 )
 
 // measure reads supervised examples, pairs or text, and sets the keys of the data section.

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
-	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 )
 
 // sourcesOf makes a source of each path. One that is given several times is repeated.

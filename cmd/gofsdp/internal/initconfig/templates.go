@@ -11,8 +11,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
-	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 )
 
 // placeholder is a row template that uses no column, which no command accepts.

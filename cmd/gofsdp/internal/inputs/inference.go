@@ -8,7 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/fetch"
 )
 
 // HubDatasets is fetch.HubDatasets for a run. One without training steps reads a dataset's test split.

@@ -21,7 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/fetch"
 )
 
 // manifest is the output of deploy render. Its objects are untyped, because they may have

@@ -10,8 +10,8 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
-	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 )
 
 const (

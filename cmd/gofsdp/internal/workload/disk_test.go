@@ -8,7 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
-	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
