@@ -10,12 +10,12 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/training/paging"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -186,7 +186,7 @@ func (r *registeredRank) checkFit(problem autoplan.Problem, settings map[string]
 	if err == nil {
 		return nil
 	}
-	err = fmt.Errorf("%w%s", err, paging.Remedy(plan, r.cfg.Train.GRPO.CacheTokens, r.cfg.Train.GRPO.GenerationBatch))
+	err = fmt.Errorf("%w%s", err, decode.PoolRemedy(plan, r.cfg.Train.GRPO.CacheTokens, r.cfg.Train.GRPO.GenerationBatch))
 	if note := r.idleGPUs(); note != "" {
 		err = fmt.Errorf("%s. On %s, %w", note, text.Count(r.start.World, "GPU"), err)
 	}

@@ -4,8 +4,8 @@ import (
 	"cmp"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/training/paging"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -46,16 +46,16 @@ type evictionCheck struct {
 func (*evictionCheck) Evaluated(int, train.Evaluation) error { return nil }
 
 func (c *evictionCheck) Step(train.StepReport) error {
-	warning := paging.Warning(c.rank.run.Plan.Decoding, c.rank.run.Engine.GenerationCounts())
+	warning := decode.PoolWarning(c.rank.run.Plan.Decoding, c.rank.run.Engine.GenerationCounts())
 	if c.warned || warning == "" {
 		return nil
 	}
 	c.warned = true
 	fix := "a lower train.grpo.prompts_per_step, or shorter contexts"
 	if g := c.rank.cfg.Train.GRPO; g.CacheTokens > 0 && g.GenerationBatch > 0 {
-		fix = "--set " + paging.Key + "=0 --set train.grpo.generation_batch=0"
+		fix = "--set " + decode.CacheTokensKey + "=0 --set train.grpo.generation_batch=0"
 	} else if g.CacheTokens > 0 {
-		fix = "--set " + paging.Key + "=0"
+		fix = "--set " + decode.CacheTokensKey + "=0"
 	} else if g.GenerationBatch > 0 {
 		fix = "--set train.grpo.generation_batch=0"
 	}

@@ -13,14 +13,13 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/internal/training/paging"
-	"github.com/gofsdp/gofsdp/internal/training/speculation"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -168,8 +167,8 @@ func (r *inferenceRank) plan(o fsdp.Options, d train.Demand) (*fsdp.Plan, error)
 		}
 		r.printLine("%s: %v; predicted to take %s (hardware profile %s)", r.cfg.Model, c, predict.FormatSeconds(c.Seconds), r.Hardware.Name)
 		layout := r.WithDrafts(c.Plan).Options
-		if r.DraftsFit() != nil && speculation.Lacks(layout) {
-			r.printLine("note: %s", speculation.ShortageNote)
+		if r.DraftsFit() != nil && decode.LacksDrafts(layout) {
+			r.printLine("note: %s", decode.DraftShortageNote)
 		}
 		layout.Model, layout.Adapter = model.Config{}, nil // each rank has them
 		return layout, nil
@@ -236,7 +235,7 @@ func (r *inferenceRank) runPass(pass *train.Pass, plan *fsdp.Plan, isFirst bool)
 		computed, accepted := pass.Drafts()
 		r.recordDrafts(plan, computed, accepted)
 		r.recordGeneration(plan, pass.GenerationCounts())
-		if warning := paging.Warning(plan.Decoding, pass.GenerationCounts()); warning != "" {
+		if warning := decode.PoolWarning(plan.Decoding, pass.GenerationCounts()); warning != "" {
 			r.printLine("warning: %s; the replies are the same, but a job may be faster with a larger batch or more memory", warning)
 		}
 		err = r.send(event{Drafts: r.rec.Drafts, Generation: r.rec.Generation})

@@ -8,8 +8,8 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/training/generalshape"
-	"github.com/gofsdp/gofsdp/internal/training/paging"
 )
 
 // batch is a micro-batch with its sequences as packs.
@@ -49,7 +49,7 @@ func (r *Run) planForData(place Place) (err error) {
 		return err
 	}
 	g := w.Train.GRPO
-	if err := paging.Check(r.Plan.Decoding, g.CacheTokens, g.LongestPrompt+g.MaxCompletionLength); err != nil {
+	if err := decode.CheckPool(r.Plan.Decoding, g.CacheTokens, g.LongestPrompt+g.MaxCompletionLength); err != nil {
 		return err
 	}
 	return place.fit(r.Plan, r.info)

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 const failedEpisodes = "tools/failed_episode_frequency"

@@ -15,8 +15,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // callsOnFirstGroup returns a script in which only the first group of step 0 calls the tool, once.

@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // useFrameworks selects their Python, and turns off their telemetry, downloads and stored settings.

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // parenthesesTemplate treats reasoning as Qwen3.5's template does: the generation prompt opens it, and only replies

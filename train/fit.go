@@ -6,7 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/training/speculation"
+	"github.com/gofsdp/gofsdp/internal/decode"
 )
 
 // Apart is what is to be known of a device whose memory is apart from the
@@ -80,9 +80,9 @@ func (p Place) planWithDrafts(o fsdp.Options) (*fsdp.Plan, error) {
 		return p.DraftsFit(plan) && (p.Apart == nil || p.Apart.Supports(plan) == nil)
 	}
 	if o.Strategy != fsdp.Pipeline {
-		return speculation.Fit(o, fsdp.NewPlan, fits), nil
+		return decode.FitDrafts(o, fsdp.NewPlan, fits), nil
 	}
-	fullest := speculation.Fit(o, fsdp.FullestPlan, fits)
+	fullest := decode.FitDrafts(o, fsdp.FullestPlan, fits)
 	if fullest == nil {
 		return nil, nil
 	}
@@ -92,8 +92,8 @@ func (p Place) planWithDrafts(o fsdp.Options) (*fsdp.Plan, error) {
 
 // noteMissingDrafts logs a note if drafts are on, but the final plan had no memory for them.
 func (p Place) noteMissingDrafts(plan *fsdp.Plan, log func(string, ...any)) {
-	if p.DraftsFit != nil && speculation.Lacks(plan.Options) {
-		log("note: %s", speculation.ShortageNote)
+	if p.DraftsFit != nil && decode.LacksDrafts(plan.Options) {
+		log("note: %s", decode.DraftShortageNote)
 	}
 }
 

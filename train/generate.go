@@ -10,7 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/decode"
 )
 
 // Generate continues prompt by up to s.Tokens tokens, or until a stop token, and

@@ -9,7 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/training/paging"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/training/pydeps"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/train/internal/grpo"
@@ -275,9 +275,9 @@ func (s Settings) planGRPO(o *fsdp.Options, ranks int) {
 		Seqs: cmp.Or(g.GenerationBatch, min(rolloutGroups*g.NumGenerations, limit)), CacheLen: length,
 		CacheTokens: g.CacheTokens, Transient: true, Sample: true, Snapshots: g.Episode != "",
 	}
-	paging.RaiseToMinimum(d)
+	decode.RaisePoolToMinimum(d)
 	if g.GenerationBatch == 0 {
-		d.Seqs = paging.Sequences(o)
+		d.Seqs = decode.PoolSequences(o)
 	}
 	perSlot := grpoPrefill
 	if g.hasTools() {

@@ -10,8 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/training/paging"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/decode"
 )
 
 // Answer replies to every row of a dataset by continuous batching, up to batch rows at once.
@@ -250,7 +249,7 @@ func (in Inference) narrowDecoding(
 	// Half of the largest batch leaves memory for other processes.
 	o.Decoding = shape(max(sort.Search(batch, func(i int) bool { return !in.fitsAlone(o, shape(i+1)) })/2, 1))
 	d := shareCaches(o, batch, float64(demand.PromptTokens)+float64(demand.ReplyTokens)/3)
-	if paging.IsLimited(d) {
+	if decode.IsPoolLimited(d) {
 		log("note: answering up to %s at once in a KV pool of %d tokens, because %d caches for the longest prompt (%d tokens) do not fit in memory",
 			Number(d.Seqs, "row"), d.PoolTokens(), batch, longestPrompt)
 	} else {
@@ -267,13 +266,13 @@ func shareCaches(o fsdp.Options, limit int, tokens float64) fsdp.Decoding {
 	if err != nil {
 		return o.Decoding // loading the model reports why
 	}
-	wide, ok := paging.Widen(plan, limit, func(n int) fsdp.Options {
+	wide, ok := decode.Widen(plan, limit, func(n int) fsdp.Options {
 		wider := o
 		wider.Decoding.Seqs = n
 		wider.Decoding.Prefill = max(o.Decoding.Seqs*o.Decoding.Prefill/n, 1) // the activations stay as they are
 		return wider
 	})
-	if !ok || paging.Running(wide.Decoding, tokens) <= o.Decoding.Seqs {
+	if !ok || decode.RunningSequences(wide.Decoding, tokens) <= o.Decoding.Seqs {
 		return o.Decoding
 	}
 	return wide.Decoding

@@ -3,8 +3,8 @@ package train
 import (
 	"errors"
 
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // finishTimeLimit is the finish reason of a reply that LimitSamples has shortened.

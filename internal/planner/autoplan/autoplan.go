@@ -10,11 +10,11 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/generalshape"
-	"github.com/gofsdp/gofsdp/internal/training/paging"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -171,7 +171,7 @@ func (p Problem) CheckCacheTokens() error {
 	if err != nil {
 		return err
 	}
-	return paging.Check(o.Decoding, g.CacheTokens, p.prompts().LongestTokens+g.MaxCompletionLength)
+	return decode.CheckPool(o.Decoding, g.CacheTokens, p.prompts().LongestTokens+g.MaxCompletionLength)
 }
 
 func (p Problem) fill(plan *fsdp.Plan) float64 {
@@ -280,7 +280,7 @@ func (p Problem) keep(saved *record.Auto) (c predict.Candidate, ok bool) {
 	}
 	// A GPU's rounding, and thus the sampled tokens, depend on the size of a pass.
 	if slots, ok := saved.Settings[slotsKey]; ok && p.Free.Has(predict.Slots) {
-		settings[slotsKey], settings[paging.Key] = slots, cmp.Or(saved.Settings[paging.Key], "0")
+		settings[slotsKey], settings[decode.CacheTokensKey] = slots, cmp.Or(saved.Settings[decode.CacheTokensKey], "0")
 	}
 	// The saved slots may fit only with the saved placement. A choice that names none is cyclic.
 	staysPipeline := pipeline || search.Base.Strategy == fsdp.Pipeline

@@ -5,8 +5,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
-	"github.com/gofsdp/gofsdp/internal/training/speculation"
 )
 
 // SpeculationKey turns drafts on and off.
@@ -27,7 +27,7 @@ func (p Problem) DraftsFit() func(*fsdp.Plan) bool {
 // WithDrafts returns the fullest rank's plan with the drafts that a run would add, or else plan itself.
 func (p Problem) WithDrafts(plan *fsdp.Plan) *fsdp.Plan {
 	if fits := p.DraftsFit(); fits != nil {
-		if drafting := speculation.Fit(plan.Options, fsdp.FullestPlan, fits); drafting != nil {
+		if drafting := decode.FitDrafts(plan.Options, fsdp.FullestPlan, fits); drafting != nil {
 			return drafting
 		}
 	}
@@ -47,7 +47,7 @@ func (p Problem) DraftBytes(plan *fsdp.Plan) int64 {
 // LacksDrafts reports whether drafts are on, but not even their rows of logits fit beside plan. It plans nothing.
 func (p Problem) LacksDrafts(plan *fsdp.Plan) bool {
 	fits := p.DraftsFit()
-	return fits != nil && speculation.Lacks(withLogitRows(plan, fits).Options)
+	return fits != nil && decode.LacksDrafts(withLogitRows(plan, fits).Options)
 }
 
 // withLogitRows estimates WithDrafts by adding rows of logits to the arenas. The result may have no programs.
@@ -57,5 +57,5 @@ func withLogitRows(plan *fsdp.Plan, fits func(*fsdp.Plan) bool) *fsdp.Plan {
 		larger.Arenas[device.Local].Bytes += int64((o.Decoding.LogitRows-o.Decoding.Seqs)*o.Model.Vocab) * device.F32.Size()
 		return larger, nil
 	}
-	return cmp.Or(speculation.Fit(plan.Options, enlarge, fits), plan)
+	return cmp.Or(decode.FitDrafts(plan.Options, enlarge, fits), plan)
 }

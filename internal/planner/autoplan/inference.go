@@ -9,9 +9,9 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
-	"github.com/gofsdp/gofsdp/internal/training/paging"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -53,7 +53,7 @@ func (c InferencePlan) String() string {
 		layout += " with spread blocks"
 	}
 	atOnce := fmt.Sprintf("%d at once per rank", batch)
-	if paging.IsLimited(c.Decoding) {
+	if decode.IsPoolLimited(c.Decoding) {
 		atOnce = fmt.Sprintf("up to %s, in a KV pool of %d tokens", atOnce, c.Decoding.PoolTokens())
 	}
 	return fmt.Sprintf("%s, in %s on %s as %v (%s), %s", work, precision, text.Count(c.Mesh.Size(), "rank"), c.Mesh, layout, atOnce)
@@ -220,11 +220,11 @@ func (p Inference) withPages(c InferencePlan, o fsdp.Options, batch int) (Infere
 	if o.Eval {
 		return c, nil
 	}
-	o, ok := paging.Widen(c.Plan, batch, func(n int) fsdp.Options { return withBatch(o, n) })
+	o, ok := decode.Widen(c.Plan, batch, func(n int) fsdp.Options { return withBatch(o, n) })
 	if !ok {
 		return c, nil
 	}
-	plan, err := paging.Build(c.Plan, o, fsdp.FullestPlan)
+	plan, err := decode.BuildWidened(c.Plan, o, fsdp.FullestPlan)
 	if err != nil || plan == nil || p.fill(plan) > 1 {
 		return c, err
 	}

@@ -8,8 +8,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
-	"github.com/gofsdp/gofsdp/internal/training/paging"
 )
 
 // key ties a configuration key to the plan option that it sets.
@@ -44,7 +44,7 @@ const (
 )
 
 // optionalKeys are recorded only if a search departs from their defaults.
-var optionalKeys = []string{meshKey, placementKey, gatherKey, slotsKey, paging.Key}
+var optionalKeys = []string{meshKey, placementKey, gatherKey, slotsKey, decode.CacheTokensKey}
 
 // prefetch returns the key's default for a single rank, which ignores it.
 func prefetch(o *fsdp.Options) any {
@@ -144,7 +144,7 @@ func Settings(o fsdp.Options, selected predict.Setting) map[string]string {
 	if selected.Has(predict.Slots) {
 		settings[slotsKey] = fmt.Sprint(o.Decoding.Seqs)
 		if pool := o.Decoding.CacheTokens; pool > 0 {
-			settings[paging.Key] = fmt.Sprint(pool)
+			settings[decode.CacheTokensKey] = fmt.Sprint(pool)
 		}
 	}
 	return settings

@@ -5,10 +5,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/internal/training/paging"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -56,9 +56,9 @@ func TestGivenPoolAndBatch(t *testing.T) {
 		seqs, pool int
 	}{
 		{slotsKey + "=5", 5, 5 * 4596},
-		{paging.Key + "=9216", 6, 9216},
-		{paging.Key + "=9300 " + slotsKey + "=20", 20, 9216},
-		{paging.Key + "=1000000 " + slotsKey + "=2", 2, 2 * 4596},
+		{decode.CacheTokensKey + "=9216", 6, 9216},
+		{decode.CacheTokensKey + "=9300 " + slotsKey + "=20", 20, 9216},
+		{decode.CacheTokensKey + "=1000000 " + slotsKey + "=2", 2, 2 * 4596},
 	} {
 		if d := grpoChoice(t, longReplies(t, strings.Fields(c.set)...)).Plan.Decoding; d.Seqs != c.seqs || d.PoolTokens() != c.pool {
 			t.Errorf("%s gives %+v, want %d sequences in %d tokens", c.set, d, c.seqs, c.pool)
@@ -67,7 +67,7 @@ func TestGivenPoolAndBatch(t *testing.T) {
 }
 
 func TestSmallPoolIsAnErrorOnlyForMeasuredPrompts(t *testing.T) {
-	p := longReplies(t, paging.Key+"=4600")
+	p := longReplies(t, decode.CacheTokensKey+"=4600")
 	if _, err := p.Search(); err != nil {
 		t.Errorf("with assumed prompts: %v", err)
 	}
@@ -82,19 +82,19 @@ func TestSmallPoolIsAnErrorOnlyForMeasuredPrompts(t *testing.T) {
 func TestResumeKeepsThePoolUnlessItIsSet(t *testing.T) {
 	saved := solve(t, longReplies(t), nil)
 	kept := solve(t, longReplies(t), saved)
-	if !kept.FromCheckpoint || kept.Settings[paging.Key] == "" || fmt.Sprint(kept.Settings) != fmt.Sprint(saved.Settings) {
+	if !kept.FromCheckpoint || kept.Settings[decode.CacheTokensKey] == "" || fmt.Sprint(kept.Settings) != fmt.Sprint(saved.Settings) {
 		t.Errorf("%v became %v", saved.Settings, kept.Settings)
 	}
-	given := solve(t, longReplies(t, paging.Key+"=9216"), saved)
-	if s := given.Settings; s[paging.Key] != "" || s[slotsKey] != "" {
+	given := solve(t, longReplies(t, decode.CacheTokensKey+"=9216"), saved)
+	if s := given.Settings; s[decode.CacheTokensKey] != "" || s[slotsKey] != "" {
 		t.Errorf("a given pool is replaced by %v", s)
 	}
-	if s := solve(t, longReplies(t), given).Settings; s[paging.Key] != saved.Settings[paging.Key] {
+	if s := solve(t, longReplies(t), given).Settings; s[decode.CacheTokensKey] != saved.Settings[decode.CacheTokensKey] {
 		t.Errorf("without the given pool: %v, want %v", s, saved.Settings)
 	}
-	delete(saved.Settings, paging.Key) // as v0.11.0 saved it
+	delete(saved.Settings, decode.CacheTokensKey) // as v0.11.0 saved it
 	saved.Settings[slotsKey] = "4"
-	if s := solve(t, longReplies(t), saved).Settings; s[paging.Key] != "" || s[slotsKey] != "4" {
+	if s := solve(t, longReplies(t), saved).Settings; s[decode.CacheTokensKey] != "" || s[slotsKey] != "4" {
 		t.Errorf("from an older checkpoint: %v", s)
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/training/speculation"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -55,7 +55,7 @@ func BenchmarkDraftsOnRecordedReplies(b *testing.B) {
 			Decoding: fsdp.Decoding{Seqs: job.slots, CacheLen: promptLimit + replyLimit, Prefill: 8, Sample: true}.ForGPU(),
 		}
 		plain := planAllPasses(b, o)
-		o.Decoding.LogitRows = speculation.LogitRows(o)
+		o.Decoding.LogitRows = decode.DraftLogitRows(o)
 		drafting := planAllPasses(b, o)
 		for _, name := range []string{"rl", "sft"} {
 			b.Run(job.model+"/"+job.base+"/"+name, func(b *testing.B) {

@@ -2,7 +2,7 @@ package predict
 
 import (
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/training/paging"
+	"github.com/gofsdp/gofsdp/internal/decode"
 )
 
 // The shares of a rollout's tokens that are computed again if its sequences may be evicted. They bound what
@@ -15,7 +15,7 @@ func (s Search) WithPages(c Candidate) (Candidate, error) {
 	if !s.Free.Has(Slots) || s.Rollout.Prompts == 0 || !c.Fits {
 		return c, nil
 	}
-	o, ok := paging.Widen(c.Plan, s.Base.Decoding.Seqs, func(n int) fsdp.Options { return s.withSlots(c.Plan.Options, n) })
+	o, ok := decode.Widen(c.Plan, s.Base.Decoding.Seqs, func(n int) fsdp.Options { return s.withSlots(c.Plan.Options, n) })
 	if !ok || s.Rollout.running(o.Decoding) <= c.Plan.Decoding.Seqs {
 		return c, nil
 	}
@@ -23,7 +23,7 @@ func (s Search) WithPages(c Candidate) (Candidate, error) {
 	if c.sketched {
 		level = wholeSketch
 	}
-	plan, err := paging.Build(c.Plan, o, buildFunctions[level])
+	plan, err := decode.BuildWidened(c.Plan, o, buildFunctions[level])
 	if err != nil || plan == nil || s.Fill != nil && s.fill(plan) > 1 {
 		return c, err
 	}
@@ -49,13 +49,13 @@ func (r Rollout) running(d fsdp.Decoding) int {
 	// A reply runs for as long as it is, so long ones weigh more. Lengths are uniform around their mean.
 	mean, reach := float64(max(r.MeanReply, 1)), float64(min(r.LongestReply-r.MeanReply, r.MeanReply))
 	position := (mean + reach*reach/(3*mean)) / 2
-	return paging.Running(d, float64(r.PromptTokens)/float64(min(max(r.Generations, 1), d.Seqs))+position)
+	return decode.RunningSequences(d, float64(r.PromptTokens)/float64(min(max(r.Generations, 1), d.Seqs))+position)
 }
 
 // recomputed returns the tokens of a rollout that evictions add to its prefill.
 func (r Rollout) recomputed(d fsdp.Decoding) float64 {
 	replies := r.Generated() * r.Generations
-	if !paging.IsLimited(d) || replies*d.CacheLen <= d.PoolTokens() {
+	if !decode.IsPoolLimited(d) || replies*d.CacheLen <= d.PoolTokens() {
 		return 0
 	} else if r.ResultShare > 0 || r.Calls > 0 {
 		return recomputedEpisodes * float64(replies*r.MeanReply)

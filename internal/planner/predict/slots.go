@@ -4,7 +4,7 @@ import (
 	"math/bits"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/training/paging"
+	"github.com/gofsdp/gofsdp/internal/decode"
 )
 
 // rolloutGeneration is a way to generate a rollout. The zero value stands for none that fits.
@@ -20,11 +20,11 @@ type rolloutGeneration struct {
 type slotMemory struct {
 	plan   *fsdp.Plan // without programs
 	state  stateBytes
-	stages []paging.Stage
+	stages []decode.Stage
 }
 
 func slotMemoryOf(p *fsdp.Plan) slotMemory {
-	return slotMemory{plan: withoutPrograms(p), state: stateOf(p), stages: paging.Stages(p)}
+	return slotMemory{plan: withoutPrograms(p), state: stateOf(p), stages: decode.Stages(p)}
 }
 
 // withSlots returns o with that many slots, and the prefill passes for them.

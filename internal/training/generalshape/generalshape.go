@@ -7,7 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/generalprompts"
-	"github.com/gofsdp/gofsdp/internal/training/paging"
+	"github.com/gofsdp/gofsdp/internal/decode"
 )
 
 // maxReplayCacheTokens bounds the KV caches to which replay raises a rank's batch. Beside samples, each
@@ -47,7 +47,7 @@ func (d Demand) Apply(o *fsdp.Options) {
 	if shape.Seqs == 0 {
 		return
 	}
-	defer paging.RaiseToMinimum(shape)
+	defer decode.RaisePoolToMinimum(shape)
 	shape.CacheLen = max(shape.CacheLen, min(d.Tokens, o.Model.MaxPositions))
 	if !d.Replay {
 		return

@@ -12,9 +12,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/generalprompts"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/drift"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // Probe is a prompt with the base's reply. Checkpoints store it.

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/data/generalprompts"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/decode"
 )
 
 // request is answered greedily, unless forced has its tokens.

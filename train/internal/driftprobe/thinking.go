@@ -5,8 +5,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // thinkingTokens is the length within which a think block must not end. A shorter one holds at most a label.

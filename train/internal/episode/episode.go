@@ -8,8 +8,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/training/toolchat"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // Start describes an episode to generate.

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/training/endpoint"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/internal/training/toolchat"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // This file runs the episodes of the user's function, whose calls arrive at the endpoint.

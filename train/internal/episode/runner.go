@@ -7,11 +7,11 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/training/endpoint"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/internal/training/toolchat"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // Runner generates episodes. The zero value has no tools.

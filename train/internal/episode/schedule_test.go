@@ -19,6 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
@@ -26,7 +27,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/training/endpoint"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 func must(t *testing.T, err error) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/parallel"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/decode"
 )
 
 // generate replies to examples by greedy decoding. It is collective, and all ranks get all replies.

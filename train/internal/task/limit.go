@@ -3,7 +3,7 @@ package task
 import (
 	"bytes"
 
-	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/decode"
 )
 
 // commonLimit cuts off the replies that do not stop. It is the same for all rows, so that a reply's

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/training/score"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // thinkTags are the delimiters of the reasoning with which a reply may begin.

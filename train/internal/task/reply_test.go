@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/decode"
 )
 
 // readReply feeds text to the task's format in pieces of size bytes, until generation ends.

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/training/score"
-	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 func TestSelfCheckFindsShortcuts(t *testing.T) {

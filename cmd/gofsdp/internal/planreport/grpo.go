@@ -7,8 +7,8 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
-	"github.com/gofsdp/gofsdp/internal/training/paging"
 )
 
 // grpoSummary describes the predicted step of a GRPO run.
@@ -43,7 +43,7 @@ func (r *Report) grpo() *grpoSummary {
 
 func (r *Report) writeGRPO(w io.Writer, g *grpoSummary) {
 	caches := fmt.Sprintf("%d at once, in KV caches of %d tokens", g.Slots, g.CacheTokens)
-	if paging.IsLimited(r.plan.Decoding) {
+	if decode.IsPoolLimited(r.plan.Decoding) {
 		caches = fmt.Sprintf("up to %d at once, of up to %d tokens each, in a KV pool of %d tokens", g.Slots, g.CacheTokens, g.PoolTokens)
 	}
 	fmt.Fprintf(w, "GRPO step: %s × %d completions; a rank generates %s\n",

@@ -21,6 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
@@ -32,7 +33,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
-	"github.com/gofsdp/gofsdp/internal/training/paging"
 	"github.com/gofsdp/gofsdp/internal/training/runsize"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -272,7 +272,7 @@ func (r *Report) Err() error {
 			fix = "shard over more GPUs or nodes, or lower data.sequence_length"
 		}
 	}
-	fix += paging.Remedy(r.plan, r.cfg.Train.GRPO.CacheTokens, r.cfg.Train.GRPO.GenerationBatch)
+	fix += decode.PoolRemedy(r.plan, r.cfg.Train.GRPO.CacheTokens, r.cfg.Train.GRPO.GenerationBatch)
 	for _, b := range r.budgets {
 		if b.exceeded() {
 			if r.longest > 0 {

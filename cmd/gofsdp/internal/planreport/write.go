@@ -12,11 +12,11 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/roles"
-	"github.com/gofsdp/gofsdp/internal/training/speculation"
 )
 
 // Write prints the verdict, the job's time, the strategies, and last the advice. verbose adds the tables
@@ -99,7 +99,7 @@ func (r *Report) writeVerdict(w io.Writer) {
 		fmt.Fprintf(w, "%s: %v\n", label, b)
 	}
 	if r.Err() == nil && r.problem.LacksDrafts(r.plan) {
-		fmt.Fprintln(w, "note:", speculation.ShortageNote)
+		fmt.Fprintln(w, "note:", decode.DraftShortageNote)
 	}
 	for _, note := range r.notes {
 		fmt.Fprintln(w, note)

@@ -1,4 +1,4 @@
-package speculation
+package decode
 
 import (
 	"testing"
@@ -25,7 +25,7 @@ func TestFitHalvesRowsUntilThePlanFits(t *testing.T) {
 	} {
 		o := fsdp.Options{GPU: c.gpu, Decoding: fsdp.Decoding{Seqs: c.seqs, Prefill: c.prefill}}
 		got := 0
-		if plan := Fit(o, build, func(p *fsdp.Plan) bool { return p.Decoding.LogitRows <= c.limit }); plan != nil {
+		if plan := FitDrafts(o, build, func(p *fsdp.Plan) bool { return p.Decoding.LogitRows <= c.limit }); plan != nil {
 			got = plan.Decoding.LogitRows
 		}
 		if got != c.want {

@@ -1,4 +1,4 @@
-package paging
+package decode
 
 import (
 	"strings"
@@ -17,7 +17,7 @@ func TestRecurrentStatesLimitTheSequences(t *testing.T) {
 	}{{"qwen3-8b", 3000, 30}, {"qwen3.5-9b", 3000, 10}, {"qwen3.5-9b", 15000, 30}, {"qwen3-8b", 64, 10}} {
 		o := fsdp.Options{Type: device.BF16, Decoding: fsdp.Decoding{Seqs: 128, CacheLen: c.length, CacheTokens: 10 * c.length}}
 		o.Model, _ = model.Builtin(c.model)
-		if got := Sequences(&o); got != c.wanted {
+		if got := PoolSequences(&o); got != c.wanted {
 			t.Errorf("%s in 10 caches of %d tokens: %d sequences, want %d", c.model, c.length, got, c.wanted)
 		}
 	}
@@ -25,13 +25,13 @@ func TestRecurrentStatesLimitTheSequences(t *testing.T) {
 
 func TestWarningNeedsMoreThanHalfRecomputed(t *testing.T) {
 	d := fsdp.Decoding{Seqs: 12, CacheLen: 1024, CacheTokens: 4096}
-	if got := Warning(d, fsdp.GenerationCounts{Tokens: 1000, Recomputed: 500}); got != "" {
+	if got := PoolWarning(d, fsdp.GenerationCounts{Tokens: 1000, Recomputed: 500}); got != "" {
 		t.Errorf("half gives %q", got)
 	}
-	if got := Warning(d, fsdp.GenerationCounts{Tokens: 1000, Recomputed: 501}); !strings.Contains(got, "12 KV caches: rank 0 has computed 501") {
+	if got := PoolWarning(d, fsdp.GenerationCounts{Tokens: 1000, Recomputed: 501}); !strings.Contains(got, "12 KV caches: rank 0 has computed 501") {
 		t.Errorf("more than half gives %q", got)
 	}
-	if got := Warning(d, fsdp.GenerationCounts{Tokens: 1000, Recomputed: 501, Evictions: 1}); !strings.Contains(got, "keeps running out") {
+	if got := PoolWarning(d, fsdp.GenerationCounts{Tokens: 1000, Recomputed: 501, Evictions: 1}); !strings.Contains(got, "keeps running out") {
 		t.Errorf("an eviction gives %q", got)
 	}
 }

@@ -1,4 +1,4 @@
-package paging
+package decode
 
 import (
 	"math"
@@ -48,7 +48,7 @@ func Widen(plan *fsdp.Plan, limit int, withSeqs func(int) fsdp.Options) (fsdp.Op
 	if has.CacheTokens > 0 {
 		return fsdp.Options{}, false
 	}
-	for n, each := limit, budget(&plan.Options); n > has.Seqs; n-- {
+	for n, each := limit, poolBudget(&plan.Options); n > has.Seqs; n-- {
 		o := withSeqs(n)
 		d := &o.Decoding
 		d.CacheTokens = poolFor(plan, stages, *d)
@@ -87,9 +87,9 @@ func poolFor(plan *fsdp.Plan, stages []Stage, d fsdp.Decoding) int {
 // inputsShare bounds what a plan may grow by, as 1/inputsShare. The inputs of a pass do not share training's memory.
 const inputsShare = 10000
 
-// Build plans the result of Widen. If that takes more memory than plan after all, it shrinks the pool by the
+// BuildWidened plans the result of Widen. If that takes more memory than plan after all, it shrinks the pool by the
 // excess and tries once more. It returns nil if that fails too.
-func Build(plan *fsdp.Plan, o fsdp.Options, build func(fsdp.Options) (*fsdp.Plan, error)) (*fsdp.Plan, error) {
+func BuildWidened(plan *fsdp.Plan, o fsdp.Options, build func(fsdp.Options) (*fsdp.Plan, error)) (*fsdp.Plan, error) {
 	for range 2 {
 		paged, err := build(o)
 		if err != nil {

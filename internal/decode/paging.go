@@ -1,6 +1,4 @@
-// Package paging sizes the pool of KV pages, and the number of sequences that share it. The planner and the run
-// both use it. Most replies end well before their limit, so a pool runs more sequences than full caches would.
-package paging
+package decode
 
 import (
 	"fmt"
@@ -10,12 +8,12 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
-// Key sets the pool of a GRPO run.
-const Key = "train.grpo.cache_tokens"
+// CacheTokensKey sets the pool of a GRPO run.
+const CacheTokensKey = "train.grpo.cache_tokens"
 
-// budget returns the tokens of the pool that one sequence is expected to need: a third of a cache. Where that has
+// poolBudget returns the tokens of the pool that one sequence is expected to need: a third of a cache. Where that has
 // less than twice the bytes of its recurrent states, further sequences would take more memory than they save.
-func budget(o *fsdp.Options) int {
+func poolBudget(o *fsdp.Options) int {
 	var tokenBytes, stateBytes int64
 	for l := range o.Model.Layers {
 		mixer := o.Model.Sublayers(l)[0]
@@ -29,8 +27,8 @@ func budget(o *fsdp.Options) int {
 	return min(max((length+2)/3, int(2*stateBytes/max(tokenBytes, 1))), length)
 }
 
-// Sequences returns how many of o.Decoding.Seqs its pool has a budget for.
-func Sequences(o *fsdp.Options) int {
+// PoolSequences returns how many of o.Decoding.Seqs its pool has a budget for.
+func PoolSequences(o *fsdp.Options) int {
 	d := o.Decoding
 	if d.CacheTokens == 0 {
 		return d.Seqs
@@ -38,21 +36,21 @@ func Sequences(o *fsdp.Options) int {
 	if d.CacheLen <= device.PageLen { // full caches take less than a page each
 		return min(max(d.CacheTokens/device.PageLen*device.PageLen/d.CacheLen, 1), d.Seqs)
 	}
-	each := budget(o)
+	each := poolBudget(o)
 	return min(max((d.CacheTokens+each/2)/each, 1), d.Seqs)
 }
 
-// RaiseToMinimum enlarges a pool that is too small for d. Lengths are assumed until the data is read, and
+// RaisePoolToMinimum enlarges a pool that is too small for d. Lengths are assumed until the data is read, and
 // only then does Check report it.
-func RaiseToMinimum(d *fsdp.Decoding) {
+func RaisePoolToMinimum(d *fsdp.Decoding) {
 	if d.CacheTokens > 0 {
 		d.CacheTokens = max(d.CacheTokens, d.MinCacheTokens())
 	}
 }
 
-// Check returns an error if RaiseToMinimum had to change the configured pool. longest is the tokens of the longest
+// CheckPool returns an error if RaiseToMinimum had to change the configured pool. longest is the tokens of the longest
 // prompt with its completion.
-func Check(d fsdp.Decoding, configured, longest int) error {
+func CheckPool(d fsdp.Decoding, configured, longest int) error {
 	if configured == 0 || d.CacheTokens <= configured {
 		return nil
 	}
@@ -61,11 +59,11 @@ func Check(d fsdp.Decoding, configured, longest int) error {
 		what = fmt.Sprintf("a KV cache of %d tokens, the length that tools, a task, sample prompts or general prompts need", d.CacheLen)
 	}
 	return fmt.Errorf("%s: %d is too small for %s; set at least %d, or 0 to take what memory allows. A pool has pages of %d tokens, and needs a spare one",
-		Key, configured, what, d.CacheTokens, device.PageLen)
+		CacheTokensKey, configured, what, d.CacheTokens, device.PageLen)
 }
 
-// Remedy returns a clause for the error that plan does not fit, or "" if neither the pool nor the sequences are configured.
-func Remedy(plan *fsdp.Plan, cacheTokens, sequences int) string {
+// PoolRemedy returns a clause for the error that plan does not fit, or "" if neither the pool nor the sequences are configured.
+func PoolRemedy(plan *fsdp.Plan, cacheTokens, sequences int) string {
 	if cacheTokens == 0 && sequences == 0 || plan.Decoding.Seqs == 0 {
 		return ""
 	}
@@ -76,17 +74,17 @@ func Remedy(plan *fsdp.Plan, cacheTokens, sequences int) string {
 		}
 	}
 	if cacheTokens == 0 {
-		return fmt.Sprintf("; the KV caches take %s per rank, so set train.grpo.generation_batch to 0, or limit them with %s", text.Bytes(bytes), Key)
+		return fmt.Sprintf("; the KV caches take %s per rank, so set train.grpo.generation_batch to 0, or limit them with %s", text.Bytes(bytes), CacheTokensKey)
 	}
-	return fmt.Sprintf("; the KV pool takes %s per rank, so lower %s, or set it to 0", text.Bytes(bytes), Key)
+	return fmt.Sprintf("; the KV pool takes %s per rank, so lower %s, or set it to 0", text.Bytes(bytes), CacheTokensKey)
 }
 
-// IsLimited reports whether sequences of d may be evicted.
-func IsLimited(d fsdp.Decoding) bool { return d.PoolTokens() < d.Seqs*d.CacheLen }
+// IsPoolLimited reports whether sequences of d may be evicted.
+func IsPoolLimited(d fsdp.Decoding) bool { return d.PoolTokens() < d.Seqs*d.CacheLen }
 
-// Running estimates how many sequences run at once, if the mean running one holds that many tokens of its own.
-func Running(d fsdp.Decoding, tokens float64) int {
-	if !IsLimited(d) {
+// RunningSequences estimates how many sequences run at once, if the mean running one holds that many tokens of its own.
+func RunningSequences(d fsdp.Decoding, tokens float64) int {
+	if !IsPoolLimited(d) {
 		return d.Seqs
 	}
 	const unfilled = 1.5 * device.PageLen // the rest of its last page, and the spare ones that it has yet to use
@@ -94,8 +92,8 @@ func Running(d fsdp.Decoding, tokens float64) int {
 	return min(max(int(float64(d.PoolTokens())/held), 1), d.Seqs)
 }
 
-// Warning returns "" unless a rank has recomputed more than half as many tokens as it has sampled and observed.
-func Warning(d fsdp.Decoding, counts fsdp.GenerationCounts) string {
+// PoolWarning returns "" unless a rank has recomputed more than half as many tokens as it has sampled and observed.
+func PoolWarning(d fsdp.Decoding, counts fsdp.GenerationCounts) string {
 	if 2*counts.Recomputed <= counts.Tokens {
 		return ""
 	}
