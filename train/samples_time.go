@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/gofsdp/gofsdp/internal/decode"
-	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
+	"github.com/gofsdp/gofsdp/internal/eval/samplelimit"
 )
 
 // finishTimeLimit is the finish reason of a reply that LimitSamples has shortened.

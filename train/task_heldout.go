@@ -13,7 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/decode"
-	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
+	"github.com/gofsdp/gofsdp/internal/eval/samplelimit"
 	"github.com/gofsdp/gofsdp/train/internal/task"
 )
 

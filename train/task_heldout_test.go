@@ -10,8 +10,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/eval/samplelimit"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
 )
 
 func TestHeldOutTaskFitsTimeLimit(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"sort"
 
 	"github.com/gofsdp/gofsdp/internal/data/generalprompts"
+	"github.com/gofsdp/gofsdp/internal/eval/samplelimit"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
-	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
 )
 
 // shortenedWeight bounds what a search pays for complete samples, as a multiple of their time limit.

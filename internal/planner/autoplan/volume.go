@@ -14,11 +14,11 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/generalprompts"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
+	"github.com/gofsdp/gofsdp/internal/eval/samplelimit"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/training/generalshape"
 	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/runsize"
-	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train"
 )

@@ -9,9 +9,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/eval/samplelimit"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/drift"
-	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
 	"github.com/gofsdp/gofsdp/train/internal/driftprobe"
 )
 
