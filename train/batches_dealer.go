@@ -5,21 +5,21 @@ import (
 	"iter"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/batch/balance"
+	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/packed"
 	"github.com/gofsdp/gofsdp/internal/decode"
-	"github.com/gofsdp/gofsdp/internal/training/deal"
-	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
 // dealer rearranges the examples of a step's packs, so that the ranks have about equal work.
 // Every rank knows all lengths, so nothing is sent.
 type dealer struct {
 	source   packed.Source
-	grid     deal.Grid
+	grid     balance.Grid
 	rank     int
 	stepSize int  // in packs
-	join     bool // see deal.Grid.Packs
+	join     bool // see balance.Grid.Packs
 }
 
 // newDealer returns nil if the packs of a training set run as they are.
@@ -31,13 +31,13 @@ func newDealer(s Settings, set *data.Dataset, p *fsdp.Plan) *dealer {
 	}
 	microBatches := s.paddedBatch(p.Seqs*ranks) / p.Seqs / ranks
 	return &dealer{
-		source: packed.SourceOf(set), grid: deal.GridOf(&p.Options, microBatches),
+		source: packed.SourceOf(set), grid: balance.GridOf(&p.Options, microBatches),
 		rank: p.Rank, stepSize: s.stepSequences(), join: limited,
 	}
 }
 
 // arrange returns the layout of the step that has these packs.
-func (d *dealer) arrange(refs []data.PackRef) deal.Layout {
+func (d *dealer) arrange(refs []data.PackRef) balance.Layout {
 	packs := make([]packed.Sequence, len(refs))
 	for i, ref := range refs {
 		packs[i] = d.source.Pack(ref.Epoch, ref.Pack)
@@ -49,12 +49,12 @@ func (d *dealer) arrange(refs []data.PackRef) deal.Layout {
 }
 
 // sequences returns this rank's micro-batch m.
-func (d *dealer) sequences(l deal.Layout, m int) []packed.Sequence {
+func (d *dealer) sequences(l balance.Layout, m int) []packed.Sequence {
 	return l[d.rank][m*d.grid.Seqs:][:d.grid.Seqs]
 }
 
 // read fills b with this rank's micro-batch m, and tells loss where its examples are.
-func (d *dealer) read(b batch, l deal.Layout, m int, loss packLoss) fsdp.Batch {
+func (d *dealer) read(b batch, l balance.Layout, m int, loss packLoss) fsdp.Batch {
 	loss.batch(nil)
 	for seq, examples := range d.sequences(l, m) {
 		d.source.Read(examples, b.pack(seq))
@@ -65,7 +65,7 @@ func (d *dealer) read(b batch, l deal.Layout, m int, loss packLoss) fsdp.Batch {
 
 // upcoming reads this rank's micro-batches into b, from micro-batch m of l on, and yields their token ids.
 // packsAfter returns the packs of the step that many after l's, or none at the end.
-func (d *dealer) upcoming(b batch, l deal.Layout, m int, packsAfter func(steps int) []data.PackRef) iter.Seq[[]int32] {
+func (d *dealer) upcoming(b batch, l balance.Layout, m int, packsAfter func(steps int) []data.PackRef) iter.Seq[[]int32] {
 	return func(yield func([]int32) bool) {
 		for steps := 1; ; steps++ {
 			for ; m < d.grid.UsedMicroBatches(l); m++ {

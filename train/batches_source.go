@@ -5,9 +5,9 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/batch/balance"
+	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/training/deal"
-	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
 // batchSource supplies the micro-batches and the loss of each training step.
@@ -42,7 +42,7 @@ type datasetSource struct {
 	step              int
 	packs             []data.PackRef // of the step, over all ranks
 	targets, examples int            // in packs
-	layout            deal.Layout    // of packs, with a dealer
+	layout            balance.Layout // of packs, with a dealer
 }
 
 func newDatasetSource(j *Job, loss packLoss) (d *datasetSource, err error) {

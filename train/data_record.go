@@ -5,11 +5,11 @@ import (
 	"sync/atomic"
 
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
+	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/training/hidden"
-	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
 // describeUse returns the record of the run's exports, with what the record of an earlier stage passes on.

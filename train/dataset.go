@@ -6,9 +6,9 @@ import (
 	"math"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/packed"
-	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
 // packLoss is a loss on the packs of one stored dataset: a mean over terms, such as targets or pairs. The

@@ -8,8 +8,8 @@ import (
 	"fmt"
 	"hash"
 
+	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train/internal/spool"
 )

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/batch/balance"
 	"github.com/gofsdp/gofsdp/internal/data/packed"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/internal/training/deal"
 )
 
 // dealtPredictions is epochPredictions for steps of six packs that are dealt to three ranks.
@@ -19,7 +19,7 @@ func dealtPredictions(t *testing.T, set *Dataset) (all []string) {
 	for k := range set.Packs() {
 		packs = append(packs, source.Pack(0, k))
 	}
-	grid := deal.Grid{Ranks: 3, MicroBatches: 1, Seqs: 2, SeqLen: set.Length()}
+	grid := balance.Grid{Ranks: 3, MicroBatches: 1, Seqs: 2, SeqLen: set.Length()}
 	dst := readWithEnds(set, 0, 0)
 	for step := range slices.Chunk(packs, 6) {
 		for _, examples := range slices.Concat(grid.Packs(step, true)...) {

@@ -9,9 +9,9 @@ import (
 	"unicode"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
-	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
 // Run is a configuration whose omitted keys are to be chosen.

@@ -6,8 +6,8 @@ import (
 	"sync"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/batch/balance"
 	"github.com/gofsdp/gofsdp/internal/data/packed"
-	"github.com/gofsdp/gofsdp/internal/training/deal"
 )
 
 // Lengths is a sample of a run's steps, from which predictions take the rows that the blocks run on.
@@ -44,7 +44,7 @@ func (l *Lengths) describes(o *fsdp.Options) bool { return l != nil && l.SeqLen 
 
 // blockRows returns fsdp.Options.BlockRows of each micro-batch of the sampled steps.
 func (l *Lengths) blockRows(o *fsdp.Options) (rows [][]int) {
-	g := deal.GridOf(o, max(o.MicroBatches, 1))
+	g := balance.GridOf(o, max(o.MicroBatches, 1))
 	for micro := range slices.Chunk(l.filledRows(g), g.Ranks*g.Seqs) {
 		rows = append(rows, o.BlockRows(micro))
 	}
@@ -52,7 +52,7 @@ func (l *Lengths) blockRows(o *fsdp.Options) (rows [][]int) {
 }
 
 // filledRows deals the steps as a run does. It returns the sequences' rows by step, micro-batch and rank.
-func (l *Lengths) filledRows(g deal.Grid) (filled []int) {
+func (l *Lengths) filledRows(g balance.Grid) (filled []int) {
 	if cached, ok := l.dealt.Load(g); ok {
 		return cached.([]int)
 	}

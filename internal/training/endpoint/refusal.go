@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 )
 
 // The reasons for which requests are refused. They name metrics.

@@ -13,9 +13,9 @@ import (
 	"sync/atomic"
 
 	"github.com/gofsdp/gofsdp/internal/base/thirdparty"
+	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
-	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/internal/training/toolchat"
 )

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
-	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
 // maxTokenBytes bounds the text of a token, so that a huge result is dropped without being tokenized.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
+	"github.com/gofsdp/gofsdp/internal/batch/balance"
 	"github.com/gofsdp/gofsdp/internal/data/packed"
-	"github.com/gofsdp/gofsdp/internal/training/deal"
 )
 
 // Deal returns the micro-batches of rank o.Rank, given the groups that each rank has sampled. Completions
@@ -29,7 +29,7 @@ func Deal(o *fsdp.Options, byRank [][]Group) ([]MicroBatch, error) {
 	if microBatches == 0 {
 		return nil, nil
 	}
-	grid := deal.GridOf(o, microBatches)
+	grid := balance.GridOf(o, microBatches)
 	if grid.ImageCost > 0 {
 		c.findImages(o.Model.Vocab)
 	}

@@ -14,12 +14,12 @@ import (
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/batch/balance"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/packed"
 	"github.com/gofsdp/gofsdp/internal/kernel/rowshape"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/internal/training/deal"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -139,7 +139,7 @@ func countLaunchedRows(t testing.TB, r *Report) (rows, tokens float64) {
 		}
 	}
 	source := packed.SourceOf(d.Train)
-	grid := deal.GridOf(&r.plan.Options, r.plan.MicroBatches)
+	grid := balance.GridOf(&r.plan.Options, r.plan.MicroBatches)
 	steps := cfg.Train.StepsOver(d.Train)
 	for step := range steps {
 		var packs []packed.Sequence

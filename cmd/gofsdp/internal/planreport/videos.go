@@ -5,8 +5,8 @@ import (
 	"io"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data/videofile"
-	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
 )
 
 const (

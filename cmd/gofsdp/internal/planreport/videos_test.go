@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/internal/training/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 )
 
 func TestWriteDecoding(t *testing.T) {

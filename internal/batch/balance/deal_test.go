@@ -1,4 +1,4 @@
-package deal
+package balance
 
 import (
 	"math/rand/v2"

@@ -1,7 +1,7 @@
-// Package deal divides the examples of a training step among the ranks, so that all have about
+// Package balance divides the examples of a training step among the ranks, so that all have about
 // equal work. A layout depends only on the examples' sizes and the shape of the micro-batches.
 // Every rank, a resumed run and the planner therefore derive the same one.
-package deal
+package balance
 
 import (
 	"slices"
