@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
 // printSummary starts the last block of a successful run's output, with the score and the exports.

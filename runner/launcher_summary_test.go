@@ -3,8 +3,8 @@ package runner
 import (
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
 func TestMainScorePrefersTheMostDirectMeasure(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/checkpoint"
-	"github.com/gofsdp/gofsdp/internal/training/score"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/train"
 )
 

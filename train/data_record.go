@@ -9,7 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
-	"github.com/gofsdp/gofsdp/internal/training/hidden"
+	"github.com/gofsdp/gofsdp/internal/eval/specialtokens"
 )
 
 // describeUse returns the record of the run's exports, with what the record of an earlier stage passes on.
@@ -31,7 +31,7 @@ func (r *Run) describeUse() (u usage.Record) {
 	u.Videos, _ = imagefeed.VideoLimits(r.Data.Images)
 	earlier, _ := usage.Read(tok.Dir())
 	u.Replies = earlier.Replies
-	u.HiddenTokens = earlier.HiddenTokens || len(hidden.Trained(r.Data)) > 0
+	u.HiddenTokens = earlier.HiddenTokens || len(specialtokens.Trained(r.Data)) > 0
 	for _, id := range r.Data.StopTokens() {
 		u.StopTokens = append(u.StopTokens, string(tok.TokenBytes(id)))
 	}

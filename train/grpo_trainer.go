@@ -10,8 +10,8 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/eval/specialtokens"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/training/hidden"
 	"github.com/gofsdp/gofsdp/train/internal/episode"
 	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
@@ -53,7 +53,7 @@ func newGRPOTrainer(r *Run) trainer {
 	g := newGenerator(r.Engine, r.Data.Tokenizer, r.Data.StopTokens(), Sample{TopP: 1})
 	r.grader.Runner().Images.Attach(r.images, r.Engine)
 	t := &grpo.Trainer{Grader: r.grader, Generator: g.Generator, Steps: r.Steps()}
-	replies := hiddenReplies{isHidden: hidden.InReplies(r.Data), report: r.NoteHiddenTokens}
+	replies := hiddenReplies{isHidden: specialtokens.InReplies(r.Data), report: r.NoteHiddenTokens}
 	return &grpoTrainer{Trainer: t, data: r.Data, evalPrompts: r.Work.Train.EvalPacks, hidden: replies}
 }
 

@@ -14,11 +14,11 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/eval/openai"
+	"github.com/gofsdp/gofsdp/internal/eval/servercheck"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/internal/training/openai"
-	"github.com/gofsdp/gofsdp/train/internal/servercheck"
-	"github.com/gofsdp/gofsdp/train/internal/task"
 )
 
 // Server is an OpenAI-compatible server to evaluate.

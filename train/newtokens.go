@@ -9,7 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/training/hidden"
+	"github.com/gofsdp/gofsdp/internal/eval/specialtokens"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -101,7 +101,7 @@ func (m resolvedModel) logNewTokens(spellings []string, d *data.Data, log func(s
 	if len(unused) > 0 {
 		log("warning: train.new_tokens: no training row has %d of them, such as %q; check their spelling", len(unused), unused[0])
 	}
-	if warning := hidden.NewTokensWarning(spellings, d); warning != "" {
+	if warning := specialtokens.NewTokensWarning(spellings, d); warning != "" {
 		log("warning: %s", warning)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/eval/samplelimit"
-	"github.com/gofsdp/gofsdp/train/internal/task"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 )
 
 // heldOutRowsKey, in the JSON of Run.TaskBefore, is the number of rows that LimitTask chose.

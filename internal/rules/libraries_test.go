@@ -42,7 +42,7 @@ var libraries = []struct{ module, folders, why string }{
 	{"golang.org/x/image", "internal/data/pixels", "images are decoded in one place"},
 	{
 		"golang.org/x/sync",
-		`train/internal/servercheck internal/data internal/data/sample internal/data/pixels
+		`internal/eval/servercheck internal/data internal/data/sample internal/data/pixels
 		internal/checkpoint internal/storage/hub internal/storage/store internal/fetch
 		internal/run/report cmd/gofsdp/internal/upload`,
 		"it is for worker pools",
@@ -73,10 +73,10 @@ var libraries = []struct{ module, folders, why string }{
 	{
 		"github.com/tidwall/gjson",
 		`internal/planner/defaults cmd/gofsdp/internal/recipe internal/training/endpoint
-		internal/training/toolchat internal/data/boxes internal/training/openai train/internal/servercheck
+		internal/training/toolchat internal/data/boxes internal/eval/openai internal/eval/servercheck
 		internal/run/serving internal/data/rows internal/data/jinja internal/data/chat
 		internal/data/columns internal/data/imageref internal/data internal/data/rowdecode
-		internal/training/score internal/training/reward train/internal/task cmd/gofsdp/internal/initconfig`,
+		internal/eval/score internal/training/reward internal/eval/task cmd/gofsdp/internal/initconfig`,
 		"only rows need ordered JSON without reflection",
 	},
 	{

@@ -11,8 +11,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/generalprompts"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
-	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/train"
 )
 

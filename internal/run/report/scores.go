@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/training/score"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 )
 
 // ScoreTables returns the details of the task's score, and the held-out loss by source.

@@ -20,6 +20,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
+	"github.com/gofsdp/gofsdp/internal/eval/specialtokens"
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/record"
@@ -27,8 +29,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
-	"github.com/gofsdp/gofsdp/internal/training/hidden"
-	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
 // metadataFiles are those that are read from a run on S3.
@@ -192,7 +192,7 @@ func completeOldRecord(u *usage.Record, rec *record.Run, template *chat.Template
 	}
 	stops := templateStops(template, tok)
 	ids := slices.DeleteFunc(tok.Encode(nil, answers), func(id int32) bool { return slices.Contains(stops, id) })
-	u.HiddenTokens = u.HiddenTokens || slices.ContainsFunc(ids, func(id int32) bool { return hidden.Is(tok, id) })
+	u.HiddenTokens = u.HiddenTokens || slices.ContainsFunc(ids, func(id int32) bool { return specialtokens.Is(tok, id) })
 	u.StopTokens = nil
 	for _, id := range stops {
 		u.StopTokens = append(u.StopTokens, string(tok.TokenBytes(id)))

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
-	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/internal/training/toolchat"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
-	"github.com/gofsdp/gofsdp/internal/training/score"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 )
 
 // reasoning matches through the end of a think block, which the prompt may have opened.

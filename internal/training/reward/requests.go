@@ -1,8 +1,8 @@
 package reward
 
 import (
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/training/pydeps"
-	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
 // The operations of the worker. Each has a TypedDict of the same name in messages.py. Timeouts are in seconds, and

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/training/pydeps"
 	"github.com/gofsdp/gofsdp/internal/training/pyworker"
-	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
 func TestRequestsHaveTheFieldsOfTheirTypedDicts(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/training/pyworker"
-	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
 // The config keys that name Python code.

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/training/pyworker"
-	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
 // openTools opens the functions in source, whose names have no underscore, as tools. Each gets a docstring.

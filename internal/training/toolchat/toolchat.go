@@ -13,7 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/training/score"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 )
 
 // Chat is the messages of one episode. It keeps the observation and the results escaped; see package literal. It

@@ -12,11 +12,11 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/internal/training/toolchat"
 	"github.com/gofsdp/gofsdp/train/internal/episode"
-	"github.com/gofsdp/gofsdp/train/internal/task"
 )
 
 // Grader owns one rank's tools, environment and reward functions. It generates episodes and scores them.

@@ -13,8 +13,8 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/eval/openai"
 	"github.com/gofsdp/gofsdp/internal/run/inference"
-	"github.com/gofsdp/gofsdp/internal/training/openai"
 	"github.com/gofsdp/gofsdp/train"
 )
 

@@ -21,13 +21,13 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
+	"github.com/gofsdp/gofsdp/internal/eval/specialtokens"
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/internal/training/hidden"
 	"github.com/gofsdp/gofsdp/internal/training/pydeps"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 )
@@ -183,7 +183,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 	if !m.Pretrained && c.cfg.Train.CheckInitialWeights(m.Source, c.cfg.Data) != nil {
 		c.Notes = append(c.Notes, m.Dir+" has no weights, so train will stop; copy them there and repeat init, or set train.weights: fresh")
 	}
-	if warning := hidden.NewTokensWarning(c.cfg.Train.NewTokens, c.Data); warning != "" {
+	if warning := specialtokens.NewTokensWarning(c.cfg.Train.NewTokens, c.Data); warning != "" {
 		c.Notes = append(c.Notes, warning)
 	}
 	return c, ctx.Err()

@@ -1,6 +1,6 @@
-// Package hidden finds the tokens that servers leave out of a reply's text. vLLM hides special tokens unless a request
+// Package specialtokens finds the tokens that servers leave out of a reply's text. vLLM hides special tokens unless a request
 // has skip_special_tokens: false. llama-server, without --special, and Ollama also hide added tokens by their spelling.
-package hidden
+package specialtokens
 
 import (
 	"fmt"
@@ -12,7 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/training/score"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 )
 
 // maxScannedTokens bounds the part of a shuffled dataset that Trained reads.

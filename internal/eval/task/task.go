@@ -17,7 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/rowtree"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/training/score"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 )
 
 const (

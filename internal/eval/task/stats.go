@@ -4,8 +4,8 @@ import (
 	"math"
 
 	"github.com/gofsdp/gofsdp/internal/base/stats"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
 // pairedChange compares two outcomes on the same examples. The Agresti-Min

@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/promptfile"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/decode"
-	"github.com/gofsdp/gofsdp/internal/training/score"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 )
 
 // Scorer checks replies that were generated elsewhere, as Evaluate checks its own. It parses a prompt's

@@ -9,7 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/decode"
-	"github.com/gofsdp/gofsdp/internal/training/score"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 )
 
 func newScorer(t *testing.T, o Options, questions ...data.Question) (*Scorer, []*data.Prompt) {

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/stats"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/training/score"
 )
 
 // minJackknifePrompts is the number of distinct prompts below which a graded score has no interval.

@@ -9,7 +9,7 @@ import (
 	"unicode"
 
 	"github.com/gofsdp/gofsdp/internal/decode"
-	"github.com/gofsdp/gofsdp/internal/training/score"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 )
 
 // thinkTags are the delimiters of the reasoning with which a reply may begin.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/decode"
-	"github.com/gofsdp/gofsdp/internal/training/score"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 )
 
 func TestSelfCheckFindsShortcuts(t *testing.T) {

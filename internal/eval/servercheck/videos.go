@@ -8,7 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/imageref"
-	"github.com/gofsdp/gofsdp/internal/training/openai"
+	"github.com/gofsdp/gofsdp/internal/eval/openai"
 )
 
 // videoTimes returns what a server must know about the frames of a prompt's videos, or nil if it has none.

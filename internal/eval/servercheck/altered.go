@@ -8,8 +8,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
-	"github.com/gofsdp/gofsdp/internal/training/hidden"
-	"github.com/gofsdp/gofsdp/internal/training/score"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
+	"github.com/gofsdp/gofsdp/internal/eval/specialtokens"
 )
 
 // This file diagnoses replies that a server constrains or parses, although it has the right prompt and weights.
@@ -80,7 +80,7 @@ func (r row) optionalBeforeRequired(reply string) string {
 }
 
 func (c Check) expectsHiddenTokens(r row) bool {
-	tokens, _ := hidden.Split(c.Tokenizer, r.Answer+r.reference())
+	tokens, _ := specialtokens.Split(c.Tokenizer, r.Answer+r.reference())
 	return tokens != nil
 }
 
@@ -90,8 +90,8 @@ func (d diagnosis) explainDroppedTokens(rows []row, repeated int) (others []row)
 	var stripped int
 	var example, token string
 	for _, r := range rows {
-		wanted, rest := hidden.Split(d.Tokenizer, r.reference())
-		if got, _ := hidden.Split(d.Tokenizer, r.verdict.Reply); wanted == nil || got != nil {
+		wanted, rest := specialtokens.Split(d.Tokenizer, r.reference())
+		if got, _ := specialtokens.Split(d.Tokenizer, r.verdict.Reply); wanted == nil || got != nil {
 			others = append(others, r)
 			continue
 		}

@@ -8,8 +8,8 @@ import (
 	"path"
 
 	"github.com/gofsdp/gofsdp/internal/base/textfile"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/train/internal/task"
 )
 
 // savedRow is a line of eval --replies. That of a failed request has an error in place of a verdict.

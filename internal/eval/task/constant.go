@@ -2,7 +2,7 @@ package task
 
 import (
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/training/score"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 )
 
 // BestConstant returns the accuracy of the best constant reply on those of prompts that have an answer.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/stats"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/training/score"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 )
 
 // This file separates other weights from rounding. Other weights fail the check, so each test needs clear evidence.
