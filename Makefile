@@ -502,7 +502,7 @@ test-peft: need-go need-cc .venv/model/ready .venv/trl/ready .venv/pixels/ready 
 
 .PHONY: test-trl
 test-trl: need-go need-cc .venv/model/ready .venv/trl/ready $(FULL_MODELS) ## Compare DPO, GRPO and episodes with TRL (network, Python, 6 GB)
-	GOFSDP_PYTHON=$(REFERENCE_PYTHON) GOFSDP_TRL=$(TRL) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run 'MatchesTRL|StopsAfterDPO' ./train ./internal/training/reward ./internal/training/toolchat $(ARGS)
+	GOFSDP_PYTHON=$(REFERENCE_PYTHON) GOFSDP_TRL=$(TRL) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run 'MatchesTRL|StopsAfterDPO' ./train ./internal/rl/reward ./internal/rl/toolchat $(ARGS)
 
 .PHONY: test-agents
 test-agents: need-go need-cc .venv/agents/ready ## Train agents of seven frameworks (network once, Python)

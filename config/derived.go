@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/internal/training/reward"
+	"github.com/gofsdp/gofsdp/internal/rl/reward"
 )
 
 // derivedKeys are the keys that a run chooses for its model and data unless they are set, each with the

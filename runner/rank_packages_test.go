@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/internal/training/pydeps"
+	"github.com/gofsdp/gofsdp/internal/rl/pydeps"
 )
 
 func TestRewardVersionsAcrossNodesAndCheckpoints(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/decode"
-	"github.com/gofsdp/gofsdp/train/internal/episode"
+	"github.com/gofsdp/gofsdp/internal/rl/episode"
 )
 
 // trlEpisode is a completion, with 1 in Mask for each sampled token.

@@ -8,8 +8,8 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/training/learningrate"
-	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
 
 // grpoObjective is Group Relative Policy Optimization.

@@ -6,9 +6,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/eval/task"
-	"github.com/gofsdp/gofsdp/internal/training/reward"
-	"github.com/gofsdp/gofsdp/train/internal/episode"
-	"github.com/gofsdp/gofsdp/train/internal/grpo"
+	"github.com/gofsdp/gofsdp/internal/rl/episode"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
+	"github.com/gofsdp/gofsdp/internal/rl/reward"
 )
 
 // RewardError reports a reward function or an environment that failed, or a call of a tool that could not be

@@ -10,10 +10,10 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/decode"
-	"github.com/gofsdp/gofsdp/internal/training/pydeps"
-	"github.com/gofsdp/gofsdp/internal/training/reward"
-	"github.com/gofsdp/gofsdp/train/internal/grpo"
-	"github.com/gofsdp/gofsdp/train/internal/rollout"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
+	"github.com/gofsdp/gofsdp/internal/rl/pydeps"
+	"github.com/gofsdp/gofsdp/internal/rl/reward"
+	"github.com/gofsdp/gofsdp/internal/rl/rollout"
 )
 
 // GRPO holds the settings of Group Relative Policy Optimization. Keys that TRL has keep its meaning.

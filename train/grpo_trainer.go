@@ -12,8 +12,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/eval/specialtokens"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/train/internal/episode"
-	"github.com/gofsdp/gofsdp/train/internal/grpo"
+	"github.com/gofsdp/gofsdp/internal/rl/episode"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 )
 
 // grpoTrainer makes a grpo.Trainer the trainer and the batchSource of a run.

@@ -15,8 +15,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/decode"
-	"github.com/gofsdp/gofsdp/train/internal/episode"
-	"github.com/gofsdp/gofsdp/train/internal/grpo"
+	"github.com/gofsdp/gofsdp/internal/rl/episode"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 )
 
 // grpoResult is what either trainer computes from the same completions.

@@ -12,10 +12,10 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/decode"
-	"github.com/gofsdp/gofsdp/internal/training/reward"
-	"github.com/gofsdp/gofsdp/internal/training/toolchat"
-	"github.com/gofsdp/gofsdp/train/internal/episode"
-	"github.com/gofsdp/gofsdp/train/internal/grpo"
+	"github.com/gofsdp/gofsdp/internal/rl/episode"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
+	"github.com/gofsdp/gofsdp/internal/rl/reward"
+	"github.com/gofsdp/gofsdp/internal/rl/toolchat"
 )
 
 // promptMargin is the tokens by which a prompt with tools may exceed the one that sized the KV caches.

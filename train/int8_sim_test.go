@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/train/internal/grpo"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 )
 
 func TestGRPOOnInt8BaseOnSimulatedGPUMatchesCPU(t *testing.T) {

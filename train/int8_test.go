@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/train/internal/grpo"
 )
 
 func TestGRPOOnInt8BaseRunsUnderEveryStrategy(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/train/internal/grpo"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 )
 
 // Console prints a run's progress: on a terminal one line that is written

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/train/internal/grpo"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 )
 
 // stepColumns are the columns that progress.csv has with every objective.

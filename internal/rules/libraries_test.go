@@ -72,11 +72,11 @@ var libraries = []struct{ module, folders, why string }{
 	{"github.com/parquet-go/parquet-go", "internal/data/rows", "data files are parsed in one place"},
 	{
 		"github.com/tidwall/gjson",
-		`internal/planner/defaults cmd/gofsdp/internal/recipe internal/training/endpoint
-		internal/training/toolchat internal/data/boxes internal/eval/openai internal/eval/servercheck
+		`internal/planner/defaults cmd/gofsdp/internal/recipe internal/rl/endpoint
+		internal/rl/toolchat internal/data/boxes internal/eval/openai internal/eval/servercheck
 		internal/run/serving internal/data/rows internal/data/jinja internal/data/chat
 		internal/data/columns internal/data/imageref internal/data internal/data/rowdecode
-		internal/eval/score internal/training/reward internal/eval/task cmd/gofsdp/internal/initconfig`,
+		internal/eval/score internal/rl/reward internal/eval/task cmd/gofsdp/internal/initconfig`,
 		"only rows need ordered JSON without reflection",
 	},
 	{

@@ -13,7 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
-	"github.com/gofsdp/gofsdp/internal/training/endpoint"
+	"github.com/gofsdp/gofsdp/internal/rl/endpoint"
 	"github.com/gofsdp/gofsdp/train"
 )
 

@@ -1,4 +1,4 @@
-"""TRL as the reference for the text of episodes. internal/training/toolchat/trl_test.go runs it.
+"""TRL as the reference for the text of episodes. internal/rl/toolchat/trl_test.go runs it.
 
 For each case in the JSON file that it is given, it prints the prompt's tokens, each turn's suffix, and the messages.
 """

@@ -1,6 +1,6 @@
 package infer
 
-import "github.com/gofsdp/gofsdp/internal/training/reward"
+import "github.com/gofsdp/gofsdp/internal/rl/reward"
 
 // codeKeys are the keys of train.grpo that --set accepts with tools or rewards.
 var codeKeys = []string{

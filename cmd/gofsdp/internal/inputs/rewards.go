@@ -7,8 +7,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/configkey"
-	"github.com/gofsdp/gofsdp/internal/training/pydeps"
-	"github.com/gofsdp/gofsdp/internal/training/reward"
+	"github.com/gofsdp/gofsdp/internal/rl/pydeps"
+	"github.com/gofsdp/gofsdp/internal/rl/reward"
 )
 
 // listRewards returns one input for each Python file of the rewards, tools and environment, each entry of reward_files and

@@ -7,7 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/data/videofile"
-	"github.com/gofsdp/gofsdp/internal/training/pydeps"
+	"github.com/gofsdp/gofsdp/internal/rl/pydeps"
 )
 
 // Packages returns the Python packages that a job's nodes need, as entries of train.grpo.reward_packages. Those are the

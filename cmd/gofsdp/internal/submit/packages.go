@@ -14,7 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/base/thirdparty"
 	"github.com/gofsdp/gofsdp/internal/data/videofile"
-	"github.com/gofsdp/gofsdp/internal/training/pydeps"
+	"github.com/gofsdp/gofsdp/internal/rl/pydeps"
 	"github.com/gofsdp/gofsdp/ray"
 )
 

@@ -1,0 +1,93 @@
+package grpo
+
+import (
+	"context"
+	"fmt"
+	"hash/crc32"
+	"math"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/rl/episode"
+	"github.com/gofsdp/gofsdp/internal/rl/reward"
+)
+
+// Evaluation is the result of one greedy episode for each of some prompts.
+type Evaluation struct {
+	Scores
+	Tokens  int64 // that were sampled
+	Metrics record.Metrics
+	Replies *record.HeldOutReplies // only if the prompts are all held-out ones
+}
+
+// Evaluate scores the first held-out prompts with the weights after that many steps. It is collective.
+func (t *Trainer) Evaluate(ctx context.Context, step int, prompts []*data.Prompt) (ev Evaluation, err error) {
+	e, chunk := t.Generator.Engine, len(prompts)
+	ranks := e.Plan.Mesh.Size()
+	if t.Environment() != "" { // no more instances than a rollout has
+		chunk = (t.Updates()*t.PromptsPerStep + ranks - 1) / ranks * t.NumGenerations * ranks
+	}
+	var own []episode.Episode
+	for starts := range slices.Chunk(episode.RowStarts(prompts, t.MaxCompletionLength), chunk) {
+		episodes, err := t.Generate(ctx, t.Generator, OwnShare(e.Plan, starts))
+		if err != nil {
+			return ev, err
+		}
+		scores, err := t.Score(ctx, e, step, len(starts), 1, episodes)
+		if err != nil {
+			return ev, err
+		}
+		ev.Scores, own = ev.Append(scores), append(own, episodes...)
+	}
+	ev.Tokens, ev.Metrics = int64(total(ev.counts[sampledTokens])), t.Metrics(ev.Scores)
+	if len(prompts) == len(t.Prompts.HeldOut) {
+		ev.Replies, err = t.summarizeReplies(prompts, own, ev.Scores)
+	}
+	return ev, err
+}
+
+// maxSampleRewards limits the size of record.HeldOutReplies.SampleRewards.
+const maxSampleRewards = 32
+
+// summarizeReplies describes an evaluation of which this rank generated replies. It is collective.
+func (t *Trainer) summarizeReplies(prompts []*data.Prompt, replies []episode.Episode, s Scores) (*record.HeldOutReplies, error) {
+	var scored []int
+	for i, value := range s.Rewards {
+		if finite(value) {
+			scored = append(scored, i)
+		}
+	}
+	sample := scored[:min(len(scored), maxSampleRewards)]
+	hashes := make([]float64, len(sample)+1) // the last is the sum of all; 32-bit terms keep it exact
+	for k, i := range OwnIndexes(t.Generator.Engine.Plan, len(prompts), 1) {
+		hash := float64(crc32.ChecksumIEEE(fmt.Append(nil, i, replies[k].IDs)))
+		if j := slices.Index(sample, i); j >= 0 {
+			hashes[j] = hash
+		}
+		hashes[len(sample)] += hash
+	}
+	if err := t.Generator.Engine.Sum(hashes); err != nil {
+		return nil, fmt.Errorf("exchanging the hashes of replies: %w", err)
+	}
+	summary := &record.HeldOutReplies{
+		Scored: len(scored), ScoredByFunction: map[string]int{},
+		Digest: fmt.Sprintf("%x", uint64(hashes[len(sample)])), SampleRewards: map[string]float64{},
+	}
+	for j, i := range sample {
+		summary.SampleRewards[fmt.Sprintf("%08x", uint64(hashes[j]))] = s.Rewards[i]
+	}
+	for f, name := range t.functions.Names() {
+		summary.ScoredByFunction[name] = len(slices.DeleteFunc(slices.Clone(s.ByFunction[f]), math.IsNaN))
+	}
+	summary.ConstantAnswer = t.ConstantAnswer(prompts)
+	return summary, nil
+}
+
+// ConstantAnswer returns the accuracy of the best constant reply, or 0 without the reward "answer".
+func (g *Grader) ConstantAnswer(prompts []*data.Prompt) float64 {
+	if g.scorer == nil || !g.uses(reward.Answer) {
+		return 0
+	}
+	return g.scorer.BestConstant(prompts)
+}
