@@ -156,8 +156,8 @@ bench-data: build .venv/model/ready ## Measure data preparation, and transformer
 
 .PHONY: bench-int8
 bench-int8: need-go need-cc .cache/smollm2/ready ## Measure an int8 base's KL divergence and decoding speed against f32 on SmolLM2 (network once, Python)
-	GOFSDP_MODELS=$(CURDIR)/.cache go test ./train -run '^$$' -bench Int8KL -benchtime=1x $(ARGS)
-	GOFSDP_MODELS=$(CURDIR)/.cache go test ./train -run '^$$' -bench Int8Decoding -benchtime=5x $(ARGS)
+	GOFSDP_MODELS=$(CURDIR)/.cache go test ./internal/train -run '^$$' -bench Int8KL -benchtime=1x $(ARGS)
+	GOFSDP_MODELS=$(CURDIR)/.cache go test ./internal/train -run '^$$' -bench Int8Decoding -benchtime=5x $(ARGS)
 
 # ---- Fine-tuning
 
@@ -486,7 +486,7 @@ REFERENCE_PYTHON = $(or $(FORKED_PYTHON),$(CURDIR)/.venv/model/bin/python)
 .PHONY: test-huggingface
 test-huggingface: need-go need-cc .venv/model/ready .venv/pixels/ready ## Test model import and export against transformers (network, Python, 6 GB)
 	GOFSDP_PIXELS=$(PIXELS) GOFSDP_PYTHON=$(REFERENCE_PYTHON) \
-		$(GO_TEST) -count=1 -run 'Transformers|HuggingFaceHub' ./internal/checkpoint/hf ./cmd/gofsdp ./model ./train ./internal/fetch
+		$(GO_TEST) -count=1 -run 'Transformers|HuggingFaceHub' ./internal/checkpoint/hf ./cmd/gofsdp ./model ./internal/train ./internal/fetch
 
 .venv/pixels/ready .venv/digits/ready: PIP_INSTALL := --no-deps
 .venv/trl/ready .venv/unsloth/ready: PIP_INSTALL := --no-deps --no-compile
@@ -498,15 +498,15 @@ test-chat: need-go .venv/model/ready .venv/trl/ready ## Compare templates with J
 
 .PHONY: test-peft
 test-peft: need-go need-cc .venv/model/ready .venv/trl/ready .venv/pixels/ready $(FULL_MODELS) ## Compare LoRA and NF4 with PEFT and bitsandbytes (network, Python, 6 GB)
-	GOFSDP_PYTHON=$(REFERENCE_PYTHON) GOFSDP_PEFT=$(TRL) GOFSDP_PIXELS=$(PIXELS) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run PEFT ./train ./cmd/gofsdp
+	GOFSDP_PYTHON=$(REFERENCE_PYTHON) GOFSDP_PEFT=$(TRL) GOFSDP_PIXELS=$(PIXELS) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run PEFT ./internal/train ./cmd/gofsdp
 
 .PHONY: test-trl
 test-trl: need-go need-cc .venv/model/ready .venv/trl/ready $(FULL_MODELS) ## Compare DPO, GRPO and episodes with TRL (network, Python, 6 GB)
-	GOFSDP_PYTHON=$(REFERENCE_PYTHON) GOFSDP_TRL=$(TRL) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run 'MatchesTRL|StopsAfterDPO' ./train ./internal/rl/reward ./internal/rl/toolchat $(ARGS)
+	GOFSDP_PYTHON=$(REFERENCE_PYTHON) GOFSDP_TRL=$(TRL) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run 'MatchesTRL|StopsAfterDPO' ./internal/train ./internal/rl/reward ./internal/rl/toolchat $(ARGS)
 
 .PHONY: test-agents
 test-agents: need-go need-cc .venv/agents/ready ## Train agents of seven frameworks (network once, Python)
-	FULL=1 GOFSDP_AGENTS_BIN=$(CURDIR)/.venv/agents/bin $(GO_TEST) -count=1 -run AgentFrameworks ./train
+	FULL=1 GOFSDP_AGENTS_BIN=$(CURDIR)/.venv/agents/bin $(GO_TEST) -count=1 -run AgentFrameworks ./internal/train
 
 GOFSDP_GITHUB ?= https://raw.githubusercontent.com/{owner}/{name}
 

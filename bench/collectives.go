@@ -9,7 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // CollectiveSettings configures the collectives benchmark. Cases are numbered by mesh,

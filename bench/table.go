@@ -7,7 +7,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // WriteTable writes the results as human-readable tables.

@@ -7,7 +7,7 @@ import (
 	"math"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // Page writes the result as a Markdown report.

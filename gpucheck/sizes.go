@@ -6,8 +6,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/train"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/train"
 )
 
 // Sizes are the problem sizes and durations of the parts. Full returns those for real GPUs.

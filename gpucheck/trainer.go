@@ -8,7 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/kernel/opcheck"
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // trainer is an engine that trains on a fixed stream of random tokens. Each micro-batch is split over the ranks in

@@ -11,9 +11,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
-	"github.com/gofsdp/gofsdp/internal/training/roles"
+	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/train/roles"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/train"
 )
 
 // readBase reads the base's license on rank 0, before training: the files may be gone by

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/base/progress"
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 func TestPhaseTimerChargesEachSecondOnce(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"context"
 	"errors"
 
-	"github.com/gofsdp/gofsdp/internal/training/drift"
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/train/drift"
 )
 
 // driftBefore answers the general prompts, limited by the predicted time of training.

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // meetKey names the barrier that precedes each collective of loading and export.

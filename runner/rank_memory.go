@@ -6,7 +6,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/record/provenance"
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // hostNeed returns the RAM that this node's ranks need for a plan, and the RAM that they have.

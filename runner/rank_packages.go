@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/rl/pydeps"
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // recordRewardPackages records the versions that the opened Python rewards use. Each node installs its own,

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/internal/base/textfile"
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // mayHaveAddedPadToken reports whether a checkpoint's files stand in for the model, and give its chat template other

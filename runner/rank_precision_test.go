@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // ratedDevice reports injected peak rates.

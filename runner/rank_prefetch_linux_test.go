@@ -11,8 +11,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/storage/hub/hubtest"
+	"github.com/gofsdp/gofsdp/internal/train"
 	"github.com/gofsdp/gofsdp/launcher"
-	"github.com/gofsdp/gofsdp/train"
 )
 
 // The Hub holds the weights back until the tokens exist, so a node that waited for the download would get none.

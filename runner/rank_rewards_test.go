@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 func TestRecordOfEnvironmentRewards(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // initialLosses is a train.Reporter that keeps the held-out loss of each of data.sources at step 0.

@@ -9,7 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/run/serving"
 	"github.com/gofsdp/gofsdp/internal/run/servingfiles"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // surveyRows returns what the serving files need to know of the rows, which the launcher never reads, and gives the

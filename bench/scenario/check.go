@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/train"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/train"
 )
 
 // maxRanks and maxMB keep a typo in a scenario file from exhausting the machine.

@@ -9,7 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/mlflow"
 	"github.com/gofsdp/gofsdp/internal/run/report"
 	"github.com/gofsdp/gofsdp/internal/run/servingfiles"
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 type reportFormat struct {

@@ -12,7 +12,7 @@ const module = "github.com/gofsdp/gofsdp"
 // bans lists the imports that are forbidden although they point down. Both sides are folders, separated by spaces.
 var bans = []struct{ importers, imported, why string }{
 	{
-		"fsdp model ./train ./train/internal internal/training", "cpu cuda nccl launcher",
+		"fsdp model internal/train internal/rl internal/eval internal/decode internal/batch", "cpu cuda nccl launcher",
 		"training reaches hardware only through device.Device and collective.Comm",
 	},
 	{"config internal/planner", "cpu cuda", "settings and predictions must not depend on the machine that computes them"},

@@ -23,9 +23,9 @@ var uncheckedStatements = []string{
 	"fsdp/place.go",
 	"fsdp/program.go",
 	"model/config_parse.go",
-	"train/evaluate.go",
-	"train/loop.go",
-	"train/recorder.go",
+	"internal/train/evaluate.go",
+	"internal/train/loop.go",
+	"internal/train/recorder.go",
 }
 
 // `if err = open(); ready {` looks like an error check and is none, so a reader misses its effect.

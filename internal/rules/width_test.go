@@ -43,9 +43,9 @@ var uncheckedWidths = []string{
 	"internal/safetensors/writer_test.go",
 	"tools/golden/tokenizer/make.py",
 	"tools/golden/tokenizer/strings.py",
-	"train/evaluate.go",
-	"train/generate.go",
-	"train/recorder.go",
+	"internal/train/evaluate.go",
+	"internal/train/generate.go",
+	"internal/train/recorder.go",
 }
 
 var generatedHeader = regexp.MustCompile(`(?m)^// Code generated .* DO NOT EDIT\.$`)

@@ -14,7 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/training/generalshape"
+	"github.com/gofsdp/gofsdp/internal/train/forgetting"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -93,7 +93,7 @@ func Profile(s config.Scaling) (*hardware.Profile, error) {
 func (p Problem) baseOptions(cfg config.Config, generalTokens int) (fsdp.Options, error) {
 	cfg.Train.Drift = cfg.Train.Drift || cfg.Data.Replay > 0 // replay needs the same decoding
 	o, err := cfg.Train.OptionsOver(cfg.Scaling.Workers, 0, cfg.Scaling.Layout(), p.Model, cfg.Data.SequenceLength)
-	generalshape.Demand{Tokens: generalTokens, Replay: cfg.Data.Replay > 0, Batch: cfg.Train.Task.Batch}.Apply(&o)
+	forgetting.Demand{Tokens: generalTokens, Replay: cfg.Data.Replay > 0, Batch: cfg.Train.Task.Batch}.Apply(&o)
 	o.SharePrefixes, o.Images = o.SharePrefixes || cfg.Data.SharePrefixes, p.Images
 	cfg.Train.PlanVision(&o)
 	// If auto turns out to be a CPU, the total memory is the same.

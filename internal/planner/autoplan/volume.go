@@ -17,10 +17,10 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/sample"
 	"github.com/gofsdp/gofsdp/internal/eval/samplelimit"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
-	"github.com/gofsdp/gofsdp/internal/training/generalshape"
-	"github.com/gofsdp/gofsdp/internal/training/runsize"
+	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/train/forgetting"
+	"github.com/gofsdp/gofsdp/internal/train/runsize"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/train"
 )
 
 // Stand-ins for the sizes of data that was not read.
@@ -47,7 +47,7 @@ type Volume struct {
 	Samples                  Requests
 	Task                     Requests
 	Replay                   Requests
-	GeneralTokens            int              // see generalshape.Tokens; 0 if unknown
+	GeneralTokens            int              // see forgetting.SequenceTokens; 0 if unknown
 	HeldOutTask              samplelimit.Task // in place of Task
 	// TaskChoices is the mean number of choices in a row of the task; 0 if its answers are generated.
 	TaskChoices int
@@ -192,7 +192,7 @@ func MeasureVolume(ctx context.Context, cfg config.Config, d *data.Data) Volume 
 	v := Volume{Steps: cfg.Train.StepsOver(d.Train), TrainPacks: d.Train.Packs(), HeldOutPacks: d.HeldOut.Packs(), Measured: true}
 	v.MeanContext = MeanContext(d.Train)
 	v.Replay = measureReplay(d.ReplayPrompts())
-	v.GeneralTokens = generalshape.Tokens(d, cfg.Data.ChatTemplate, cfg.Train.Drift)
+	v.GeneralTokens = forgetting.SequenceTokens(d, cfg.Data.ChatTemplate, cfg.Train.Drift)
 	v.Lengths = SampleLengths(d, cfg.Train)
 	v.LongestExample = longestExample(cfg, d)
 	if rows := d.Train.Packs() * d.Train.Length(); rows > 0 {

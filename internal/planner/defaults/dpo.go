@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/training/preference"
+	"github.com/gofsdp/gofsdp/internal/train/preference"
 )
 
 // chooseDPO changes the supervised settings to those for preference pairs.

@@ -5,8 +5,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
-	"github.com/gofsdp/gofsdp/internal/training/runsize"
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/train/runsize"
 )
 
 // This file handles a step size or a warm-up that the user gives, as in a recipe from another trainer.

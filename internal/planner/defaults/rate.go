@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/gofsdp/gofsdp/internal/training/learningrate"
-	"github.com/gofsdp/gofsdp/internal/training/preference"
+	"github.com/gofsdp/gofsdp/internal/train/learningrate"
+	"github.com/gofsdp/gofsdp/internal/train/preference"
 )
 
 // chooseRate sets train.lr for plain text and preference pairs.

@@ -14,7 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
-	"github.com/gofsdp/gofsdp/internal/training/drift"
+	"github.com/gofsdp/gofsdp/internal/train/drift"
 )
 
 const noDigestNote = "note: %s has no recorded digest of its base, so it is not verified that %s has the weights that it was trained from"

@@ -6,7 +6,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // Loss is the result of eval without a task.

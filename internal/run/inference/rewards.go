@@ -12,7 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // rewardReport is the output of eval --json with tools or rewards.

@@ -23,7 +23,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/training/drift"
+	"github.com/gofsdp/gofsdp/internal/train/drift"
 )
 
 // driftSection shows how the replies to general prompts changed. It supports no claim, because the change may be wanted.

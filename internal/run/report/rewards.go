@@ -5,7 +5,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/stats"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/training/preference"
+	"github.com/gofsdp/gofsdp/internal/train/preference"
 )
 
 // heldOutAccuracy returns a DPO run's final reward accuracy with its 95% interval.

@@ -1,4 +1,4 @@
-"""TRL's DPO, CPO and ORPO trainers as the reference for gofsdp's DPO. The tests in train/trl_test.go run it.
+"""TRL's DPO, CPO and ORPO trainers as the reference for gofsdp's DPO. The tests in internal/train/trl_test.go run it.
 
     reference.py record DIR
         Train each DIR/CASE/case.json on all its pairs in every step. Write the metrics of the steps,

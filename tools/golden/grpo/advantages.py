@@ -1,4 +1,4 @@
-"""Functions for train.grpo.advantages, which train/grpo_trl_test.go compares with TRL."""
+"""Functions for train.grpo.advantages, which internal/train/grpo_trl_test.go compares with TRL."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tools, an environment and a reward that both trainers run in train/episode_trl_test.go."""
+"""Tools, an environment and a reward that both trainers run in internal/train/episode_trl_test.go."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Checks a step of an episode function against transformers. train/episode_oracle_test.go runs it.
+"""Checks a step of an episode function against transformers. internal/train/episode_oracle_test.go runs it.
 
     calls.py MODEL...
         Each call in MODEL/case.json must have the prompt ids of a request in MODEL/requests.jsonl, and the case's

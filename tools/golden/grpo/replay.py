@@ -1,4 +1,4 @@
-"""TRL's GRPOTrainer as the reference for gofsdp's GRPO. train/grpo_trl_test.go runs it.
+"""TRL's GRPOTrainer as the reference for gofsdp's GRPO. internal/train/grpo_trl_test.go runs it.
 
     replay.py DIR
         Train each DIR/CASE/case.json on the completions that it lists. Write each rollout's prompt tokens and

@@ -1,4 +1,4 @@
-"""Rewards that both trainers run in train/grpo_trl_test.go. A row's `kind` selects the case that its group covers."""
+"""Rewards that both trainers run in internal/train/grpo_trl_test.go. A row's `kind` selects the case that its group covers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""PEFT and bitsandbytes as the reference for gofsdp's adapters. The tests in train/peft_test.go run it.
+"""PEFT and bitsandbytes as the reference for gofsdp's adapters. The tests in internal/train/peft_test.go run it.
 
     reference.py record DIR
         For each case, write to DIR/CASE: base/, adapter/ (with nonzero B), merged/, case.json, and

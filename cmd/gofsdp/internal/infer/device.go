@@ -20,7 +20,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/inference"
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // DataFlags tell commands without a config how to read their files.

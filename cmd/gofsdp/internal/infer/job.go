@@ -24,8 +24,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
+	"github.com/gofsdp/gofsdp/internal/train"
 	"github.com/gofsdp/gofsdp/runner"
-	"github.com/gofsdp/gofsdp/train"
 )
 
 // inferenceKeys maps the flags of generate and eval to the keys of a run without training steps.

@@ -2,7 +2,7 @@ package initconfig
 
 import (
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
-	"github.com/gofsdp/gofsdp/internal/training/roles"
+	"github.com/gofsdp/gofsdp/internal/train/roles"
 )
 
 // checkParts checks the keys that choose what trains against the model. It follows useLoRA.

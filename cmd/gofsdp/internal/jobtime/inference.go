@@ -3,7 +3,7 @@ package jobtime
 import (
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
-	"github.com/gofsdp/gofsdp/train"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // EstimateInference predicts a job without training steps, whose passes take that many seconds.

@@ -16,7 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
-	"github.com/gofsdp/gofsdp/internal/training/preference"
+	"github.com/gofsdp/gofsdp/internal/train/preference"
 )
 
 // Storage is where weights or results are kept.

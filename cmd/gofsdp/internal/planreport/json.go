@@ -8,7 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
-	"github.com/gofsdp/gofsdp/internal/training/runsize"
+	"github.com/gofsdp/gofsdp/internal/train/runsize"
 )
 
 // jsonReport is the output of gofsdp plan --json. Memory is that of one GPU or, for CPU

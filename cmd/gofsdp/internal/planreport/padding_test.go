@@ -20,8 +20,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/kernel/rowshape"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/internal/train"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/train"
 )
 
 var paddingConfig = flag.String("config", "", "the file for BenchmarkComputedRows, with absolute paths")

@@ -33,7 +33,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
-	"github.com/gofsdp/gofsdp/internal/training/runsize"
+	"github.com/gofsdp/gofsdp/internal/train/runsize"
 	"github.com/gofsdp/gofsdp/model"
 )
 

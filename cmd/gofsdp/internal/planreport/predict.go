@@ -13,7 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
-	"github.com/gofsdp/gofsdp/internal/training/preference"
+	"github.com/gofsdp/gofsdp/internal/train/preference"
 )
 
 // prediction is one row of the comparison of strategies.

@@ -16,7 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
-	"github.com/gofsdp/gofsdp/internal/training/roles"
+	"github.com/gofsdp/gofsdp/internal/train/roles"
 )
 
 // Write prints the verdict, the job's time, the strategies, and last the advice. verbose adds the tables

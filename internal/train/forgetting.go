@@ -1,0 +1,139 @@
+package train
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
+	"github.com/gofsdp/gofsdp/internal/train/drift"
+	"github.com/gofsdp/gofsdp/internal/train/forgetting"
+)
+
+// PrepareReplay puts the base's replies into the examples of data.replay. The base is the initial weights without
+// any adapter. A resumed run takes the replies from its checkpoint. It is collective, and Train calls it if the
+// caller has not. log may be nil.
+func (r *Run) PrepareReplay(ctx context.Context, log func(string, ...any)) error {
+	return r.forgetting.PrepareReplay(ctx, orDiscard(log))
+}
+
+// ReplayReplies returns what a checkpoint keeps of PrepareReplay as JSON, or nil if there is nothing.
+func (r *Run) ReplayReplies() []byte { return r.forgetting.ReplayState() }
+
+// DriftBefore answers the prompts of train.drift with the base of PrepareReplay, within a limit that follows from the
+// predicted trainingSeconds. A resumed run takes the replies from its checkpoint. It is collective, and fails only
+// if ctx ends or the engine does. log may be nil.
+func (r *Run) DriftBefore(ctx context.Context, trainingSeconds float64, log func(string, ...any)) error {
+	return r.forgetting.DriftBefore(ctx, trainingSeconds, orDiscard(log))
+}
+
+// DriftReplies returns what a checkpoint keeps of DriftBefore as JSON, or nil if there is nothing.
+func (r *Run) DriftReplies() []byte { return r.forgetting.DriftState() }
+
+// MeasureDrift scores the current weights on the replies of DriftBefore, given the measured trainingSeconds.
+// It is collective, and follows RestoreBest. The result is nil if drift is off or was skipped.
+func (r *Run) MeasureDrift(ctx context.Context, trainingSeconds float64) (*record.Drift, error) {
+	return r.forgetting.MeasureDrift(ctx, trainingSeconds)
+}
+
+// checkGeneralPrompts sets up replay and drift once the data is read.
+func (r *Run) checkGeneralPrompts(ctx context.Context, log func(string, ...any)) {
+	w := r.Work
+	s := forgetting.Settings{Data: r.Data, Replay: w.Data.Replay > 0, Drift: w.Train.Drift, Resuming: w.Resuming}
+	if !s.Replay && !s.Drift {
+		return
+	}
+	s.Training = drift.Training{Objective: w.Train.objective().name, DPOLoss: w.Train.DPO.LossType, ContinuesAdapter: r.initial != nil}
+	if s.Replay {
+		s.Training.ReplayExamples, _ = r.Data.Train.Replayed()
+		s.Training.ReplayPrompts = len(r.Data.ReplayPrompts())
+	}
+	var stops []int32
+	if tok := r.Data.Tokenizer; tok == nil {
+		s.ProbesErr = errors.New("the run has no tokenizer")
+	} else if template, err := chat.LoadFrom(w.Data.ChatTemplate, tok.Dir()); err != nil {
+		s.ProbesErr = err
+	} else {
+		stops = template.StopTokens(tok)
+		s.Probes, s.ProbesErr = newProbes(tok, template, r.Plan.Options)
+	}
+	s.Stops = slices.Concat(stops, r.Data.StopTokens())
+	s.NotChat = r.checkChatBase(ctx, stops)
+	r.forgetting = forgetting.New(s, log)
+}
+
+// checkChatBase returns the reason, if any, to doubt that the base can follow a chat template with these stop tokens.
+func (r *Run) checkChatBase(ctx context.Context, stops []int32) error {
+	base := "the model"
+	if r.initial != nil {
+		base = "the adapter's base"
+	}
+	switch {
+	case r.weights == nil && !r.Work.Resuming && !hfcache.SkipsWeights(ctx):
+		return errors.New("the initial weights are random")
+	case r.Data.Tokenizer == nil || r.Work.Data.Tokenizer == data.TokenizerTrain:
+		return errors.New("the run does not use the model's tokenizer")
+	case !hasChatTemplate(r.Model.Dir):
+		return fmt.Errorf("%s has no chat template of its own", base)
+	}
+	rows := r.tokenRowsOf(head{r.initialWeights(r.weights), r.Model.Config}, stops...)
+	for _, id := range stops {
+		if id >= rows.Vocab || r.weights != nil && rows.Untrained(id) {
+			return fmt.Errorf("%s was not trained on its chat template", base)
+		}
+	}
+	return nil
+}
+
+// attachForgetting gives replay and drift the engine.
+func (r *Run) attachForgetting() {
+	t := &r.forgetting
+	t.Model = forgetting.Model{
+		Generator: newGenerator(r.Engine, r.Data.Tokenizer, t.Stops, Sample{}).Generator,
+		Reference: driftReference(r.base(), r.Plan.Options),
+	}
+	if r.initial != nil {
+		t.Model.Adapter = r.Model.Name
+	}
+	if r.Resume != nil {
+		t.Saved = &forgetting.Saved{Replay: r.Resume.Replay, Drift: r.Resume.Drift}
+	} else if r.initial != nil && (t.Replay || t.Drift) {
+		t.Model.WithoutAdapter = func(use func() error) error {
+			return r.withBase(func(base peft.ReadFunc) error {
+				return forgetting.WithAdapter(r.Engine, adapterOff(r.Plan, base), use)
+			})
+		}
+	}
+}
+
+// driftReference describes a base as an engine with these options holds it.
+func driftReference(base peft.Base, o fsdp.Options) record.DriftReference {
+	ref := record.DriftReference{Name: base.Name}
+	if base.Digest != "" {
+		ref.WeightsDigest = "sha256:" + base.Digest
+	}
+	if o.Adapter != nil && o.Adapter.NF4 {
+		ref.Quantization = peft.NF4
+	} else if o.Int8 {
+		ref.Quantization = peft.Int8
+	}
+	return ref
+}
+
+// newProbes returns probes that the model can read.
+func newProbes(tok *tokenizer.Tokenizer, template *chat.Template, o fsdp.Options) (forgetting.Probes, error) {
+	probes, err := forgetting.NewProbes(tok, template)
+	for _, p := range probes {
+		if err := checkPrompt(tok, p.Prompt, false, o.Model.MaxPositions, o.Model.Vocab); err != nil {
+			return nil, err
+		}
+	}
+	return probes, err
+}

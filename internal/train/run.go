@@ -1,0 +1,527 @@
+package train
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
+	"github.com/gofsdp/gofsdp/internal/train/forgetting"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// Work is what a run does, wherever it runs.
+type Work struct {
+	Model string
+	// Revision pins a Hub model to a commit in the local cache. It may be empty.
+	Revision string
+	Data     data.Settings
+	Train    Settings
+	// DataIndex, from data.Data.Index on this machine, opens the prepared token
+	// cache without reading the corpus again. It may be nil.
+	DataIndex []byte
+	// Resuming announces Run.Resume, so that the model's own weights are not reported as loaded.
+	Resuming bool
+	// TokenRows is the Run.TrainedTokens of the LoRA run that is resumed.
+	TokenRows []int32
+
+	generalTokens int // see forgetting.SequenceTokens; Check sets it
+}
+
+// Place describes this process's rank within a run. The zero value is a run with a single rank.
+type Place struct {
+	Ranks, Rank int
+	Sharding    fsdp.Sharding
+	// Join opens the communicators of the plan's mesh. It is called only if there are several ranks.
+	Join func(*fsdp.Plan) (fsdp.Comms, error)
+	// Meet is a barrier without a timeout, for disk I/O that could exceed a collective's timeout. It may be nil for a
+	// single rank.
+	Meet func() error
+	// Flight is the engine's flight recorder. If it is nil, the engine uses a private one.
+	Flight *fsdp.Flight
+	// Apart describes a device with its own memory, such as a GPU. If it is nil, the ranks share host memory.
+	Apart *Apart
+	// HostRanks is the number of ranks that share this machine's memory; 0 means all.
+	HostRanks int
+	// Progress, if not nil, is called as weights are loaded and exported.
+	Progress func()
+	// DraftsFit, if not nil, turns on speculative decoding. It reports whether a plan with drafts leaves enough
+	// memory free, and must give the same answer on all ranks.
+	DraftsFit func(*fsdp.Plan) bool
+	// SpareBytes, if not nil, returns the memory beside a plan in which a trained vision encoder may keep its
+	// activations. It must give the same answer on all ranks.
+	SpareBytes func(*fsdp.Plan) int64
+	// Warn, if not nil, replaces the log for warnings that only this rank can give, such as of a damaged video file.
+	Warn func(format string, args ...any)
+}
+
+// warner returns the function for those warnings. log may be nil.
+func (p Place) warner(log func(string, ...any)) func(string, ...any) {
+	if p.Warn != nil {
+		return p.Warn
+	}
+	return orDiscard(log)
+}
+
+// fit returns an error where a plan cannot run on the devices of a place.
+func (p Place) fit(plan *fsdp.Plan, info device.Info) error {
+	if p.Apart != nil {
+		return p.Apart.Check(plan, info)
+	}
+	return CheckMemory(plan, info, cmp.Or(p.HostRanks, p.Ranks, 1))
+}
+
+// Run is a run that is ready to go: everything that can be wrong with its
+// model, its text and its size has been found.
+type Run struct {
+	Work
+	Model  model.Source
+	Data   *data.Data
+	Plan   *fsdp.Plan
+	Engine *fsdp.Engine // nil where the run was only checked
+
+	// Resume, if set before Start, replaces the initial weights and skips its steps.
+	Resume *Resume
+	// AfterStep, if set, is called between steps, after any evaluation. All ranks call it
+	// at the same steps, so it may be collective.
+	AfterStep func(Summary) error
+	// ExportExtra holds more files for the exports that follow, as hf.Export.Extra does. Only rank 0 reads it.
+	ExportExtra map[string][]byte
+	// RewardConventions is record.GRPO.Conventions. OpenRewards sets it.
+	RewardConventions map[string]string
+
+	info     device.Info
+	dev      device.Device
+	meet     func() error
+	progress func()
+	flight   *fsdp.Flight // the engine's
+	trace    *trace       // of Train; nil: none
+
+	weights   *hf.Weights           // nil: fresh ones
+	rowCopies rowCopies             // applied to weights as they load
+	newTokens peft.NewTokens        // likewise
+	layout    hf.Layout             // of the weights' files
+	images    *imagefeed.Source     // set by Start if the plan has images
+	videos    *imagefeed.VideoWatch // nil without videos
+	originals originals
+	adapterRun
+
+	thinking   thinkingMode
+	usage      usageState
+	task       taskEvaluation
+	samples    sampleSet
+	forgetting forgetting.Tracker
+	grader     *grpo.Grader // nil unless the objective uses rewards
+	reference  *reference   // nil unless it reads preference pairs
+
+	trainer trainer // set by Start
+	best    bestStep
+	step    int // of the engine's weights
+}
+
+// Open prepares a run on dev, as Check does, takes its memory and sets the
+// weights. The caller closes the run, then the device.
+func Open(ctx context.Context, w Work, place Place, dev device.Device, log func(string, ...any)) (*Run, error) {
+	r, err := Check(ctx, w, place, dev.Info(), log)
+	if err != nil {
+		return nil, err
+	}
+	if err = r.OpenRewards(ctx, log); err == nil {
+		err = r.Start(place, dev)
+	}
+	if err != nil {
+		return nil, errors.Join(err, r.Close())
+	}
+	return r, nil
+}
+
+// closeWeights closes the weights' files. They are mapped, so as long as they are
+// open what was read of them counts as memory of this process.
+func (r *Run) closeWeights() (err error) {
+	if r.weights != nil {
+		err = r.weights.Close()
+	}
+	r.weights = nil
+	return err
+}
+
+// Check finds all that can be wrong with a run before it starts on a device: it
+// resolves and checks the model, plans, checks that the plan fits, and reads and
+// tokenises the text. log gets lines for the user; it may be nil. The caller
+// closes the run.
+func Check(ctx context.Context, w Work, place Place, info device.Info, log func(string, ...any)) (r *Run, err error) {
+	log = orDiscard(log)
+	if w.Data, err = w.Train.DataSettings(w.Data); err != nil {
+		return nil, err
+	}
+	resolved, err := w.Train.resolveModel(hfcache.AtRevision(w.Model, w.Revision))
+	if err != nil {
+		return nil, err
+	}
+	base, initial := resolved.base, resolved.initial
+	mode := w.Train.Weights
+	if hfcache.SkipsWeights(ctx) {
+		mode = "fresh"
+	}
+	tok, weights, err := openFiles(base, initial, mode)
+	if err != nil {
+		return nil, err
+	}
+	tok = cmp.Or(resolved.tokenizer, tok)
+	src := resolved.trained
+	src.Name = w.Model
+	if initial != nil {
+		src.Revision = w.Revision
+	}
+	w.Data = imagefeed.Enable(w.Data, src)
+	random := w.Data.Random()
+	if random {
+		w.Data.Tokenizer = data.TokenizerModel // only samples and the export use it
+	}
+	r = &Run{
+		Work: w, Model: src, info: info, weights: weights, newTokens: resolved.newTokens,
+		adapterRun: adapterRun{initial: initial, baseModel: base},
+	}
+	if weights != nil {
+		r.layout = weights.Layout()
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, r.Close())
+			r = nil
+		}
+	}()
+	if r.Plan, err = w.newPlan(max(place.Ranks, 1), place.Rank, place.Sharding, src.Config, isGPU(info)); err != nil {
+		return r, err
+	}
+	if err := checkFrozenWeights(&r.Plan.Options, weights != nil || hfcache.SkipsWeights(ctx)); err != nil {
+		return r, err
+	}
+	if err := place.fit(r.Plan, info); err != nil && !w.Train.Generates() { // whose caches shrink in planForData
+		return r, err
+	}
+	if w.Data.Tokenizer == data.TokenizerModel && tok == nil && !random {
+		return r, fmt.Errorf("data.tokenizer: the model %s has no tokenizer; give the path of a tokenizer.json, or train to make one", w.Model)
+	}
+	if err := w.Train.CheckInitialWeights(base, w.Data); err != nil && !w.Resuming && !hfcache.SkipsWeights(ctx) {
+		return r, err
+	}
+	if w.Data.Tokenizer == data.TokenizerTrain && w.Data.VocabSize > src.Config.Vocab {
+		return r, fmt.Errorf("data.vocab_size: a tokenizer of %d entries is more than the model's vocabulary of %d; lower it", w.Data.VocabSize, src.Config.Vocab)
+	}
+	if w.Data.Tokenizer == data.TokenizerTrain && r.usesWeightsByDefault() {
+		return r, fmt.Errorf("data.tokenizer: the weights of %s do not match a newly trained tokenizer:\n"+
+			"  - set it to model to use their own\n  - set train.weights to fresh\n  - or set train.weights to load to use them anyway", w.Model)
+	}
+	if w.Data.Replay == 0 && len(w.Data.ReplayPrompts) > 0 && !w.Resuming {
+		return r, errors.New("data.replay_prompts: they are not trained without data.replay; set that to 0.1, or remove this key")
+	}
+	if r.Data, err = r.Work.OpenData(ctx, src.Config, tok, log); err != nil {
+		return r, err
+	}
+	if err := r.planForData(place); err != nil {
+		return r, err
+	}
+	if err := checkVocabulary(r.Data.Tokenizer, r.Data.MaxID, src.Config.Vocab); err != nil {
+		return r, fmt.Errorf("data.tokenizer: %w", err)
+	}
+	if w.Train.Baseline == "beat" && !random && r.Data.HeldOut.Packs() == 0 {
+		return r, errors.New("train.baseline: beat needs held-out data; set data.holdout or data.validation")
+	}
+	if (w.Train.ExportBest || w.Train.Patience > 0) && r.Work.size(r.Data).heldOut == 0 {
+		log("warning: train.export_best and train.patience have no effect without held-out data; set data.holdout or data.validation")
+	}
+	objective := w.Train.objective()
+	r.grader = r.newGrader(r.Data)
+	if w.Train.hasReferencePass() {
+		r.reference = newReference(r.Data)
+	}
+	r.samples = sampleSet{Sample: w.Train.Sample, data: r.Data, grader: r.grader}
+	selfCheck, answersErr := w.Train.checkAnswers(r.grader, r.Data)
+	selfCheck.Warn(orDiscard(log))
+	err = errors.Join(r.samples.checkPrompts(w.Model, r.Plan), w.Train.phases().Check(r.Steps(), w.Train.Epochs), answersErr)
+	if err != nil {
+		return r, err
+	}
+	if _, err := data.NewSampler(r.Data.Train, w.Train.Batch); err != nil && !w.Train.Generates() {
+		return r, err
+	}
+	r.thinking = findThinking(w.Data, r.Data)
+	if r.task, err = w.loadTask(ctx, r.Data, src.Config.Vocab, r.thinking.trained(), log); err != nil {
+		return r, err
+	}
+	if err := w.Train.checkVisionData(ctx, r.Data, src.Config.Vocab); err != nil {
+		return r, err
+	}
+	if err := r.planImages(place, log); err != nil {
+		return r, err
+	}
+	r.usage.checked = r.describeUse()
+	r.samples.choose(w, r.thinking, log)
+	if !w.Resuming {
+		log("weights: %s", r.weightsOrigin())
+		resolved.logNewTokens(w.Train.NewTokens, r.Data, log)
+	}
+	r.checkModelFiles(log)
+	r.checkStopTokens(log)
+	if err := r.planAdapter(place, log); err != nil {
+		return r, err
+	}
+	w.Train.logRoles(&r.Plan.Options, log)
+	r.checkGeneralPrompts(ctx, log)
+	objective.advise(r.Work, r.Data, r.Plan, r.weights != nil, log)
+	plan, err := place.planWithDrafts(r.Plan.Options)
+	if plan == nil && err == nil {
+		plan, err = place.widenPrefill(r.Plan, info)
+	}
+	if err == nil {
+		plan, err = place.keepImageActivations(plan)
+	}
+	if err != nil {
+		return r, err
+	}
+	r.Plan = plan
+	place.noteMissingDrafts(plan, log)
+	return r, r.holdOriginals(ctx)
+}
+
+// Close gives back what Open took. The device stays open.
+func (r *Run) Close() error {
+	r.grader.Close()
+	r.images.Close()
+	var errs []error
+	if r.Engine != nil {
+		errs = append(errs, r.Engine.Close())
+	}
+	if r.Data != nil {
+		errs = append(errs, r.Data.Close())
+	}
+	return errors.Join(append(errs, r.closeWeights(), r.originals.weights.Close())...)
+}
+
+// Train runs all steps and the last evaluation; see Job. RestoreBest follows it.
+func (r *Run) Train(ctx context.Context, report Reporter) (Summary, error) {
+	err := r.ComputeReference(ctx, nil)
+	if err == nil {
+		err = r.PrepareReplay(ctx, nil)
+	}
+	if errors.Is(err, context.Canceled) {
+		return Summary{Interrupted: true}, nil
+	} else if err != nil {
+		return Summary{}, err
+	}
+	j := Job{
+		Settings: r.Work.Train, Engine: r.Engine, Device: r.dev, Train: r.Data.Train,
+		HeldOut: r.Data.HeldOut, Report: report, trace: r.trace, run: r,
+	}
+	j.Settings.EvalFirst = j.Settings.EvaluatesFirst(j.HeldOut.Sources() > 0)
+	return j.Run(ctx)
+}
+
+// Generate continues a prompt as the settings' sample says.
+func (r *Run) Generate(ctx context.Context, prompt string, emit func([]byte)) error {
+	tok := r.Data.Tokenizer
+	ids, err := promptTokens(tok, prompt, r.Plan.Decoding.CacheLen, r.Plan.Model.Vocab)
+	if err != nil {
+		return err
+	}
+	g := newGenerator(r.Engine, tok, r.Data.StopTokens(), r.Work.Train.Sample)
+	r.samples.timers.prompts.Attach(&g.Generator)
+	reply, err := g.stream(ctx, ids, uint64(r.Work.Train.Seed), emit)
+	if err == nil && reply.FinishReason == "" {
+		return ErrSampleShortened
+	}
+	return err
+}
+
+// DiskBytes is what the run's directory will need at the least: the exports.
+func (r *Run) DiskBytes() int64 {
+	size, total := int64(4), int64(1<<20)
+	if r.Work.Train.Export == "bf16" {
+		size = 2
+	}
+	if r.Plan.Adapter != nil {
+		total += 4 * r.TrainableParams()
+		if cfg := r.Model.Config; cfg.Tied && r.Plan.Trains(model.EmbedName) { // it is stored under both names
+			total += 4 * int64(cfg.Vocab) * int64(cfg.Hidden)
+		}
+	}
+	if r.Work.Train.ExportsModel() {
+		total += size*r.Model.Config.NumParams() + r.layout.CopiedBytes()
+		if r.Plan.Images.Train { // it gets the export's type
+			total += size*imagefeed.TowerParams(r.Plan.Options) - r.layout.VisionBytes
+		}
+	}
+	return total
+}
+
+// Export writes the model, with any adapter merged, as a Hugging Face directory. It is
+// collective: rank 0 writes, and every rank returns once all is written.
+func (r *Run) Export(dir string) error {
+	return r.export(func(x hf.Export) error { return hf.WriteHuggingFace(dir, x) })
+}
+
+// ExportTo is Export through create, which only rank 0 calls. See
+// [hf.StreamHuggingFace] for its contract.
+func (r *Run) ExportTo(create func(name string) (io.WriteCloser, error)) error {
+	ticking := func(name string) (io.WriteCloser, error) {
+		w, err := create(name)
+		return tickingWriter{w, r.tick}, err
+	}
+	return r.export(func(x hf.Export) error { return hf.StreamHuggingFace(ticking, x) })
+}
+
+// tickingWriter reports progress also while an export copies tensors from its source.
+type tickingWriter struct {
+	io.WriteCloser
+	tick func()
+}
+
+func (w tickingWriter) Write(p []byte) (int, error) {
+	w.tick()
+	return w.WriteCloser.Write(p)
+}
+
+func (r *Run) export(writeFiles func(hf.Export) error) error {
+	write := func(x hf.Export) error { return r.originals.writeWithSource(x, writeFiles) }
+	if r.Plan.Adapter != nil {
+		return r.exportMerged(write)
+	}
+	return r.exportTrained(func(x hf.Export) error {
+		if r.Plan.Parts == nil {
+			return write(x)
+		}
+		// The engine may hold the frozen weights in bf16, so they come from the model's files.
+		return r.withBase(func(base peft.ReadFunc) error {
+			readTrained := x.Weight
+			x.Weight = func(param string, first int, dst []float32) error {
+				if r.Plan.Trains(param) {
+					return readTrained(param, first, dst)
+				}
+				r.tick()
+				base(param, first, dst)
+				return nil
+			}
+			return write(x)
+		})
+	})
+}
+
+// exportTrained calls write on rank 0, which must read all of the model's own trained parameters in order.
+// The other ranks take part in gathering them. All return once write has.
+func (r *Run) exportTrained(write func(hf.Export) error) error {
+	if r.Plan.Rank != 0 {
+		for _, u := range r.gatherer().exportedUnits() {
+			if err := r.gatherer().unit(u); err != nil {
+				return err
+			}
+		}
+		return r.barrier()
+	}
+	x, err := r.newExport()
+	if err != nil {
+		return err
+	}
+	x.Weight = r.gatherer().weights()
+	if err := write(x); err != nil {
+		return err
+	}
+	return r.barrier()
+}
+
+// barrier waits for all ranks.
+func (r *Run) barrier() error {
+	if r.meet == nil {
+		return nil
+	}
+	return r.meet()
+}
+
+// Outline says in a line what the run does.
+func (r *Run) Outline() string {
+	p, s := r.Plan, r.Work.Train
+	size, of := r.Work.size(r.Data), ""
+	if isPipeline(p) {
+		of = fmt.Sprint(" on rank ", p.Rank)
+	} else if p.Mesh.Size() > 1 {
+		of = " per rank"
+	}
+	adapters := ""
+	if p.Adapter != nil {
+		base := ""
+		if p.Adapter.NF4 {
+			base = ", on an NF4 base"
+		} else if p.Int8 {
+			base = ", on an int8 base"
+		}
+		adapters = fmt.Sprintf(" (%s in adapters%s)", count(float64(peft.TrainableParams(p.Adapter, p.Model))), base)
+	}
+	return fmt.Sprintf("%s parameters%s in %s, %s of %s, %s of memory%s, %s",
+		count(float64(p.Model.NumParams()+imagefeed.TowerParams(p.Options))), adapters, s.Precision,
+		Number(size.steps, "step"), size.shape, Bytes(p.Bytes()), of, describeDevices(r.Plan, r.info))
+}
+
+// Describe fills in what the run knows of its record.
+func (r *Run) Describe(rec *record.Run) {
+	i, d := r.info, r.Data
+	rec.ISA, rec.Threads = record.Known(i.ISA), record.Known(i.Threads*r.Plan.Mesh.Size())
+	if i.Threads == 0 {
+		rec.Threads = record.Unknown[int]("the run uses GPUs")
+	}
+	r.describeModel(&rec.Model)
+	replayExamples, replayTokens := d.Train.Replayed()
+	rec.Data = record.Data{
+		Fingerprint: record.Known(d.Fingerprint),
+		Documents:   record.Known(int64(d.Train.Documents() - replayExamples)), Tokens: record.Known(d.Train.Tokens() - replayTokens),
+		ReplayExamples: replayExamples, ReplayTokens: replayTokens, ReplayPrompts: len(d.ReplayPrompts()),
+		HeldOutDocuments: record.Known(int64(d.HeldOut.Documents())), HeldOutTokens: record.Known(d.HeldOut.Tokens()),
+		SkippedRows: d.Stats.Skipped, TruncatedRows: d.Stats.Truncated, DroppedRows: d.Stats.Dropped,
+		IncompleteRows: d.Stats.Incomplete, MarkedWrongRows: d.Stats.MarkedWrong, EnableThinking: string(r.thinking.trained()),
+		LeakedHeldOutRows: d.Stats.LeakedHeldOut, TaskRows: d.Stats.TaskRows, LeakedTaskRows: d.Stats.LeakedTask,
+	}
+	r.forgetting.Describe(rec)
+	rec.Data.Serving.Request = r.grader.EpisodeRequest()
+	rec.Data.Serving.Agent = r.grader.Agent()
+	if p := d.Prompts; p != nil {
+		rec.Data.Documents, rec.Data.Tokens = record.Known(int64(len(p.Train))), record.Known(grpo.PromptTokens(p.Train))
+		rec.Data.HeldOutDocuments, rec.Data.HeldOutTokens = record.Known(int64(len(p.HeldOut))), record.Known(grpo.PromptTokens(p.HeldOut))
+	} else if d.Train.SharesPrefixes() && r.Work.Data.SharePrefixes {
+		rec.Data.SavedTokens = record.Known(d.Train.SavedTokens())
+	}
+	var sources []record.DataSource
+	for _, s := range d.Sources() {
+		sources = append(sources, record.DataSource{
+			Name: s.Name, Documents: s.Documents, HeldOutDocuments: s.HeldOutDocuments, TrainedTokens: s.TrainedTokens, Share: s.Share,
+		})
+		rec.Data.Sources = &sources
+	}
+	rec.Seeds = map[string]uint64{"data": uint64(r.Work.Data.Seed), "train": uint64(r.Work.Train.Seed)}
+}
+
+// describeDevices names the ranks and what they compute on.
+func describeDevices(p *fsdp.Plan, i device.Info) string {
+	n := p.Mesh.Size()
+	who := ""
+	if n > 1 {
+		who = fmt.Sprintf("%d ranks as %v (%s)", n, p.Mesh, p.Strategy)
+	}
+	switch {
+	case i.Threads == 0 && n > 1: // a GPU is a rank's own
+		return fmt.Sprintf("%s, each on %s (%s)", who, i.Name, i.ISA)
+	case i.Threads == 0:
+		return fmt.Sprintf("%s (%s)", i.Name, i.ISA)
+	case n > 1:
+		return fmt.Sprintf("%s of %s each, %s (%s)", who, Number(i.Threads, "thread"), i.Name, i.ISA)
+	}
+	return fmt.Sprintf("%s of %s (%s)", Number(i.Threads, "thread"), i.Name, i.ISA)
+}
