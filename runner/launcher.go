@@ -14,7 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/remote/mlflow"
+	"github.com/gofsdp/gofsdp/internal/report/mlflow"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/fallback"
 	"github.com/gofsdp/gofsdp/internal/run/inference"

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/report"
+	"github.com/gofsdp/gofsdp/internal/report"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 

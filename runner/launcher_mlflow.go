@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/remote/mlflow"
+	"github.com/gofsdp/gofsdp/internal/report/mlflow"
 )
 
 // Limits on the last upload to MLflow. A run that was told to stop has little time.

@@ -19,7 +19,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/remote/mlflow"
+	"github.com/gofsdp/gofsdp/internal/report/mlflow"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
 
@@ -194,7 +194,7 @@ func TestMLflowServer(t *testing.T) {
 
 	// A run of the first release is uploaded twice.
 	for range 2 {
-		_, err = mlflow.Upload(t.Context(), "../internal/run/report/testdata/released")
+		_, err = mlflow.Upload(t.Context(), "../internal/report/testdata/released")
 		must(t, err)
 	}
 
@@ -208,7 +208,7 @@ func TestMLflowServer(t *testing.T) {
 	run := runs[1]
 	grpo := runs[2].Metrics
 	digest, _ := result.Record.Model.ConfigDigest.Get()
-	steps := strings.Count(readFile(t, "../internal/run/report/testdata/released/progress.csv"), "\n") - 1 - len(released.Metrics["eval_loss"])
+	steps := strings.Count(readFile(t, "../internal/report/testdata/released/progress.csv"), "\n") - 1 - len(released.Metrics["eval_loss"])
 	for what, c := range map[string][2]any{
 		"name":            {run.Name, "test"},
 		"status":          {run.Status, "FINISHED"},

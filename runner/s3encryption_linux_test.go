@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/run/report"
+	"github.com/gofsdp/gofsdp/internal/report"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/remote/mlflow"
-	"github.com/gofsdp/gofsdp/internal/run/report"
+	"github.com/gofsdp/gofsdp/internal/report"
+	"github.com/gofsdp/gofsdp/internal/report/mlflow"
 	"github.com/gofsdp/gofsdp/internal/run/servingfiles"
 	"github.com/gofsdp/gofsdp/internal/train"
 )

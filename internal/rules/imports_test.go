@@ -16,7 +16,7 @@ var bans = []struct{ importers, imported, why string }{
 		"training reaches hardware only through device.Device and collective.Comm",
 	},
 	{"config internal/planner", "cpu cuda", "settings and predictions must not depend on the machine that computes them"},
-	{"internal/run/report", "fsdp config", "a report reads the run directory alone, so that it opens the runs of every release"},
+	{"internal/report", "fsdp config", "a report reads the run directory alone, so that it opens the runs of every release"},
 	{"internal/data", "fsdp", "prepared data is cached, and must suit every plan"},
 	{"launcher ray", "device", "they start processes, and know no tensors"},
 	{"deploy", "config fsdp", "a manifest is rendered from sizes, which package workload takes from the config"},
@@ -78,7 +78,7 @@ func TestCheckImport(t *testing.T) {
 		{"internal/run/backend/sim.go,sim", "cuda/sim", ""},
 		{"internal/run/backend/sim.go,sim", "internal/testutil/golden", "tests alone"},
 		{"runner/rank.go,sim", "cuda/sim", "tests alone"},
-		{"internal/run/report/diff.go", "config", "run directory alone"},
+		{"internal/report/diff.go", "config", "run directory alone"},
 	} {
 		file, tag, _ := strings.Cut(c.file, ",")
 		got := checkImport(sourceFile{path: file, sim: tag == "sim"}, c.imported)

@@ -17,7 +17,7 @@ var libraries = []struct{ module, folders, why string }{
 	},
 	{
 		"github.com/goccy/go-yaml",
-		"config bench/scenario internal/run/report internal/remote/mlflow",
+		"config bench/scenario internal/report internal/report/mlflow",
 		"YAML is read strictly: configurations, and lists of what is compared",
 	},
 	{"github.com/ray-project/kuberay", "deploy cmd/gofsdp/internal/rayjob", "only the deploy commands know Kubernetes"},
@@ -44,12 +44,12 @@ var libraries = []struct{ module, folders, why string }{
 		"golang.org/x/sync",
 		`internal/eval/servercheck internal/data internal/data/sample internal/data/pixels
 		internal/checkpoint internal/storage/hub internal/storage/store internal/fetch
-		internal/run/report cmd/gofsdp/internal/upload`,
+		internal/report cmd/gofsdp/internal/upload`,
 		"it is for worker pools",
 	},
 	{
 		"github.com/aws",
-		"internal/storage/store internal/remote/mlflow",
+		"internal/storage/store internal/report/mlflow",
 		"S3 is accessed in one place, and SageMaker's MLflow in another",
 	},
 	{
