@@ -6,8 +6,8 @@ import (
 
 	"github.com/goccy/go-yaml/ast"
 
+	"github.com/gofsdp/gofsdp/config/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
 )
 
 // recipe is the dotted keys of a file that may be another trainer's.

@@ -13,7 +13,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
+	"github.com/gofsdp/gofsdp/config/trainerkeys"
 )
 
 // generatedMarker separates a reference page's introduction from its generated part.

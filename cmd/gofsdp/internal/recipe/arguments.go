@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
+	"github.com/gofsdp/gofsdp/config/trainerkeys"
 )
 
 // flagValue is a flag of argparse with the words after it.

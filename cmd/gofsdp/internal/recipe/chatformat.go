@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
+	"github.com/gofsdp/gofsdp/config/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/train"

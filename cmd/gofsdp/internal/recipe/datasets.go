@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/config/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 

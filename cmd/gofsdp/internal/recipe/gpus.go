@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
+	"github.com/gofsdp/gofsdp/config/trainerkeys"
 )
 
 const gpusFlag = "--recipe-gpus"

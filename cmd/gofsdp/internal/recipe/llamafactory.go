@@ -8,7 +8,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
+	"github.com/gofsdp/gofsdp/config/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 

@@ -1,7 +1,7 @@
 // Package recipe translates another trainer's command into the settings of gofsdp init. It reads the command's words
 // and the files that they name, and runs neither the trainer nor a script.
 //
-// [Read] finds the trainer and its keys, and [Recipe.Translate] gives each key the outcome that internal/base/trainerkeys
+// [Read] finds the trainer and its keys, and [Recipe.Translate] gives each key the outcome that config/trainerkeys
 // lists. The length of a sequence and the number of steps depend on the tokenized rows, so init asks the [Job] for
 // them later. Values reach the config only through keys that are carried, so a recipe's access tokens never do.
 package recipe
@@ -14,8 +14,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/config/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/model"
 )

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/config/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
 )
 
 // This file has the arithmetic of verl and EasyR1, whose steps count rollouts.

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/base/trainerkeys"
+	"github.com/gofsdp/gofsdp/config/trainerkeys"
 )
 
 // value is a scalar, a list or a mapping from a file or from the command line.
