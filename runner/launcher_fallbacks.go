@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/run/fallback"
+	"github.com/gofsdp/gofsdp/internal/planner/fallback"
 )
 
 // watchFaults passes an event to the watch. A rank goes on by itself after a refused graph.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/doctor"
+	"github.com/gofsdp/gofsdp/internal/planner/fallback"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
-	"github.com/gofsdp/gofsdp/internal/run/fallback"
 )
 
 // reportFault tells the launcher of an error that may have a fallback.

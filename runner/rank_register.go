@@ -7,10 +7,10 @@ import (
 
 	"github.com/gofsdp/gofsdp/doctor"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/planner/fallback"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/record/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
-	"github.com/gofsdp/gofsdp/internal/run/fallback"
 )
 
 // registration is what a rank tells its peers about its node.
