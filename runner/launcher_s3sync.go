@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/checkpoint"
-	"github.com/gofsdp/gofsdp/internal/run/inference"
+	"github.com/gofsdp/gofsdp/internal/inference"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/inference"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
-	"github.com/gofsdp/gofsdp/internal/run/inference"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
 

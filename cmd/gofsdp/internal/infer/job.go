@@ -22,7 +22,7 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/run/inference"
+	"github.com/gofsdp/gofsdp/internal/inference"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/internal/train"
 	"github.com/gofsdp/gofsdp/runner"

@@ -14,7 +14,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/eval/openai"
-	"github.com/gofsdp/gofsdp/internal/run/inference"
+	"github.com/gofsdp/gofsdp/internal/inference"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
 

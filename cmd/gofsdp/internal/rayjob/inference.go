@@ -12,7 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/videofile"
-	"github.com/gofsdp/gofsdp/internal/run/inference"
+	"github.com/gofsdp/gofsdp/internal/inference"
 )
 
 // Preview prints the manifest that Run would create to out, and its warnings and predicted time to
