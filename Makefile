@@ -494,7 +494,7 @@ test-huggingface: need-go need-cc .venv/model/ready .venv/pixels/ready ## Test m
 .PHONY: test-chat
 test-chat: need-go .venv/model/ready .venv/trl/ready ## Compare templates with Jinja2, and real models' with transformers (network, Python, 6 GB)
 	GOFSDP_PYTHON=$(REFERENCE_PYTHON) GOFSDP_CHAT_TEMPLATES=$(TRL)/trl/chat_templates \
-		$(GO_TEST) -count=1 -run 'Transformers|Jinja2|ModelTemplates' ./internal/data ./internal/data/chat ./internal/data/jinja ./internal/run/serving ./internal/eval/task
+		$(GO_TEST) -count=1 -run 'Transformers|Jinja2|ModelTemplates' ./internal/data ./internal/data/chat ./internal/data/jinja ./internal/export/serving ./internal/eval/task
 
 .PHONY: test-peft
 test-peft: need-go need-cc .venv/model/ready .venv/trl/ready .venv/pixels/ready $(FULL_MODELS) ## Compare LoRA and NF4 with PEFT and bitsandbytes (network, Python, 6 GB)

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/redact"
-	"github.com/gofsdp/gofsdp/internal/run/serving"
+	"github.com/gofsdp/gofsdp/internal/export/serving"
 )
 
 // recordRedactions lists the values that lose text in the run's files, and warns once of each setting that shapes the prompts.

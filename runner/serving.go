@@ -5,9 +5,8 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/export/serving"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/serving"
-	"github.com/gofsdp/gofsdp/internal/run/servingfiles"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
@@ -31,7 +30,7 @@ func (c *coordinator) writeServingFiles(ctx context.Context) {
 		_, _ = c.dir.WriteConfig(c.configFile.Marshal()) // reading it reports a failure
 	}
 	portable := c.spec.Cluster || c.location() != c.dir.Path()
-	written, _, err := servingfiles.Write(context.WithoutCancel(ctx), c.dir.Path(), portable)
+	written, _, err := serving.WriteFiles(context.WithoutCancel(ctx), c.dir.Path(), portable)
 	if err != nil {
 		c.warnf("%s was not written: %s", serving.GuideFile, oneLine(err))
 	} else if written != nil && c.rec.Outcome.State == record.Succeeded && c.rec.Data.Serving.Answers != "" {

@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/export"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/export"
 )
 
 type checkpointCommand struct {

@@ -6,9 +6,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/export/serving"
 	"github.com/gofsdp/gofsdp/internal/report"
 	"github.com/gofsdp/gofsdp/internal/report/mlflow"
-	"github.com/gofsdp/gofsdp/internal/run/servingfiles"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
 
@@ -56,7 +56,7 @@ func (c *reportCommand) Run(a *app) error {
 
 // writeServingFiles only warns of a failure, because a damaged run still has a report.
 func (c *reportCommand) writeServingFiles(a *app) {
-	written, kept, err := servingfiles.Write(a.ctx, c.Location, false)
+	written, kept, err := serving.WriteFiles(a.ctx, c.Location, false)
 	if err != nil {
 		fmt.Fprintf(a.console().Err, "warning: the serving files were not written: %s\n", report.EscapeControls(err.Error()))
 	}

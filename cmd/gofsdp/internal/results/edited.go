@@ -4,7 +4,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/gofsdp/gofsdp/internal/run/serving"
+	"github.com/gofsdp/gofsdp/internal/export/serving"
 )
 
 // isEdited reports whether the user has changed the local copy of a serving file, which a fetch then keeps.

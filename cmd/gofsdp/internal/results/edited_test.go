@@ -4,7 +4,7 @@ import (
 	"io"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/internal/run/serving"
+	"github.com/gofsdp/gofsdp/internal/export/serving"
 )
 
 func TestFetchKeepsEditedServingFiles(t *testing.T) {

@@ -1,5 +1,4 @@
-// Package servingfiles reads a run directory, and writes its serving.md and Modelfile.
-package servingfiles
+package serving
 
 import (
 	"cmp"
@@ -25,7 +24,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/serving"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
@@ -34,9 +32,9 @@ import (
 // metadataFiles are those that are read from a run on S3.
 const metadataFiles = "{run.json,config.yaml,{model,adapter}/*.{json,jinja}}"
 
-// Write writes both files of the run in a directory or on S3, but keeps any that the user has edited. A run without an
+// WriteFiles writes both files of the run in a directory or on S3, but keeps any that the user has edited. A run without an
 // exported tokenizer gets none. With portable, the files name no path outside the run, for use on another machine.
-func Write(ctx context.Context, run string, portable bool) (written, kept []string, _ error) {
+func WriteFiles(ctx context.Context, run string, portable bool) (written, kept []string, _ error) {
 	dir, err := fetch.Dir(ctx, run, metadataFiles)
 	if err != nil {
 		return nil, nil, err
@@ -53,11 +51,11 @@ func Write(ctx context.Context, run string, portable bool) (written, kept []stri
 	if err != nil {
 		return nil, nil, err
 	}
-	files := serving.Files(m)
-	for _, name := range []string{serving.GuideFile, serving.Modelfile} {
+	files := Files(m)
+	for _, name := range []string{GuideFile, Modelfile} {
 		location := store.Join(run, name)
 		old, err := store.ReadFile(ctx, location)
-		if err == nil && serving.IsEdited(name, old) {
+		if err == nil && IsEdited(name, old) {
 			kept = append(kept, location)
 			continue
 		}
@@ -72,7 +70,7 @@ func Write(ctx context.Context, run string, portable bool) (written, kept []stri
 	return written, kept, nil
 }
 
-func readModel(ctx context.Context, dir, export string) (m serving.Model, _ error) {
+func readModel(ctx context.Context, dir, export string) (m Model, _ error) {
 	rec, err := record.LoadRun(record.At(dir).RunFile())
 	if err != nil {
 		return m, err
@@ -82,7 +80,7 @@ func readModel(ctx context.Context, dir, export string) (m serving.Model, _ erro
 		return m, cmp.Or(use.ConfigErr, errors.New("the run's config.yaml cannot be read"))
 	}
 	cfg, rows := *use.Run, use.Record
-	m = serving.Model{
+	m = Model{
 		Data: rec.Data, Step: rec.ExportedStep, SequenceLength: cfg.Data.SequenceLength, TrainedTokenizer: cfg.Data.Tokenizer == "train",
 		PromptFormats: promptFormats(cfg), ImageTokens: use.ImageTokens, Redacted: rec.Redacted,
 	}
@@ -114,7 +112,7 @@ func readModel(ctx context.Context, dir, export string) (m serving.Model, _ erro
 		if rec.Redacted == nil {
 			completeOldRecord(&rows, rec, m.Template, cfg.Train.NewTokens, tok)
 		}
-		serving.KeepHiddenTokens(&m.Data.Serving, tok, rows)
+		KeepHiddenTokens(&m.Data.Serving, tok, rows)
 	}
 	m.Data.Serving.System = use.System
 	m.Data.Serving = redact.Value(m.Data.Serving) // the request in a record of v0.10.0 may have credentials
@@ -148,27 +146,27 @@ func promptFormats(cfg config.Config) (formats []string) {
 func completeSurvey(rec *record.Run, tok *tokenizer.Tokenizer, template *chat.Template, rows usage.Record) record.Serving {
 	s := rec.Data.Serving
 	if s.Request == "" && len(rec.HeldOutSamples) > 0 {
-		var sample []serving.Exchange
+		var sample []Exchange
 		for _, x := range rec.HeldOutSamples {
-			sample = append(sample, serving.Exchange{Prompt: x.Prompt, Reply: x.Expected})
+			sample = append(sample, Exchange{Prompt: x.Prompt, Reply: x.Expected})
 		}
-		replies := serving.SurveyReplies(sample, tok)
+		replies := SurveyReplies(sample, tok)
 		s.Answers = cmp.Or(s.Answers, replies.Answers)
 		s.ThinkTags = cmp.Or(s.ThinkTags, replies.ThinkTags)
 	}
 	if rows.Tools {
-		serving.DescribeEpisodes(&s, template)
+		DescribeEpisodes(&s, template)
 	}
 	if s.Answers == string(score.Calls) && s.Request == "" {
-		s.ToolFormat = serving.ToolFormat(template)
+		s.ToolFormat = ToolFormat(template)
 	}
 	task := rec.Task
 	if task != nil && task.Score.Calls != nil && template != nil && template.CheckTools() == nil {
-		s.ToolFormat = serving.ToolFormat(template)
+		s.ToolFormat = ToolFormat(template)
 	}
 	matchesExactly := task != nil && task.Metric == "exact_match" && (task.Graded == nil || task.Graded.Metric != score.ChrF)
-	if matchesExactly && !serving.IsGreedy(s) {
-		s.Answers = serving.ExactAnswers
+	if matchesExactly && !IsGreedy(s) {
+		s.Answers = ExactAnswers
 	}
 	return s
 }
@@ -214,7 +212,7 @@ func templateStops(t *chat.Template, tok *tokenizer.Tokenizer) []int32 {
 	return nil
 }
 
-func readAdapter(dir string, portable bool) (*serving.Adapter, error) {
+func readAdapter(dir string, portable bool) (*Adapter, error) {
 	f, err := peft.OpenFolder(dir)
 	if err != nil {
 		return nil, err
@@ -223,7 +221,7 @@ func readAdapter(dir string, portable bool) (*serving.Adapter, error) {
 	if err != nil {
 		return nil, err
 	}
-	a, has := new(serving.DescribeAdapter(content)), hfcache.In(dir)
+	a, has := new(DescribeAdapter(content)), hfcache.In(dir)
 	a.HasTemplateFile, a.HasGenerationConfig = has("chat_template.jinja"), has("generation_config.json")
 	switch base, _, err := f.LocateBase(); {
 	case err != nil || store.IsURI(base): // the merge finds the base, or says what is missing
