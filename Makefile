@@ -332,7 +332,7 @@ test-arm64: need-go ## Test the NEON kernels under emulation (needs aarch64-linu
 
 .PHONY: test-nocgo
 test-nocgo: need-go ## Test the build without cgo, which uses the Go reference kernels
-	CGO_ENABLED=0 $(GO_TEST) ./cpu ./doctor
+	CGO_ENABLED=0 $(GO_TEST) ./cpu ./internal/backend/doctor
 
 # The slowest packages start first, so that none runs alone at the end.
 .PHONY: test-sim
@@ -606,17 +606,17 @@ lint-format: $(TOOLS)/built
 # lint-cgo and lint-deadcode use those paths, so they make output of their own, without compiling the C files.
 EMPTY_C = PATH="$(CURDIR)/tools/lint:$$PATH" REAL_CC="$(CC)" CC=empty-c.sh
 
-# tools/staticcheck includes vet. Only internal/run/backend has a file that the tags exclude.
+# tools/staticcheck includes vet. Only internal/backend has a file that the tags exclude.
 .PHONY: lint-packages
 lint-packages: need-go need-cc $(TOOLS)/built
 	$(STATICCHECK) -tags $(TAGS),$(BASE_TAGS) $(PACKAGES)
-	$(STATICCHECK) ./internal/run/backend
+	$(STATICCHECK) ./internal/backend
 
 # The toolchain's own vet also follows a few variables that staticcheck's parser does not resolve.
 .PHONY: lint-vet
 lint-vet: need-go need-cc
 	go vet -cgocall=false -tags $(TAGS),$(BASE_TAGS) $(PACKAGES)
-	go vet -cgocall=false ./internal/run/backend
+	go vet -cgocall=false ./internal/backend
 
 .PHONY: lint-cgo
 lint-cgo: need-go need-cc

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/gofsdp/gofsdp/doctor"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/backend/doctor"
 	"github.com/gofsdp/gofsdp/internal/planner/fallback"
-	"github.com/gofsdp/gofsdp/internal/run/backend"
 )
 
 // reportFault tells the launcher of an error that may have a fallback.

@@ -5,12 +5,12 @@ import (
 	"os"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/doctor"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/backend/doctor"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/planner/fallback"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/record/provenance"
-	"github.com/gofsdp/gofsdp/internal/run/backend"
 )
 
 // registration is what a rank tells its peers about its node.

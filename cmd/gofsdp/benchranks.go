@@ -10,8 +10,8 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/benchrun"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/run/backend"
 )
 
 // benchRanks are the flags of multi-rank benchmarks.

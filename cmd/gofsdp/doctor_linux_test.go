@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/cuda"
-	"github.com/gofsdp/gofsdp/doctor"
+	"github.com/gofsdp/gofsdp/internal/backend/doctor"
 )
 
 // TestTheDoctorTellsOfDrivers asks the program on machines whose driver is that of package cuda's tests.

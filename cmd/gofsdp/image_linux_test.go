@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/doctor"
+	"github.com/gofsdp/gofsdp/internal/backend/doctor"
 )
 
 // What make e2e-image sets: where NVIDIA's wheels are installed (site-packages), and the program.

@@ -42,7 +42,7 @@ func checkImport(f sourceFile, imported string) string {
 	switch {
 	case f.isTest() || isTestSupport(f.path):
 		return ""
-	case f.sim && isWithin(f.path, "internal/run/backend") && imported == "cuda/sim":
+	case f.sim && isWithin(f.path, "internal/backend") && imported == "cuda/sim":
 		return "" // only the build with the simulator has this file
 	case isTestSupport(imported):
 		return "it is for tests alone"
@@ -75,8 +75,8 @@ func TestCheckImport(t *testing.T) {
 		{"cuda/driver.go", "cuda/sim", "tests alone"},
 		{"cuda/sim/driver.go", "cuda", ""},
 		{"runner/rank.go", "internal/storage/hub/hubtest", "tests alone"},
-		{"internal/run/backend/sim.go,sim", "cuda/sim", ""},
-		{"internal/run/backend/sim.go,sim", "internal/testutil/golden", "tests alone"},
+		{"internal/backend/sim.go,sim", "cuda/sim", ""},
+		{"internal/backend/sim.go,sim", "internal/testutil/golden", "tests alone"},
 		{"runner/rank.go,sim", "cuda/sim", "tests alone"},
 		{"internal/report/diff.go", "config", "run directory alone"},
 	} {

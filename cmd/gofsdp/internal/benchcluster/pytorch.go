@@ -12,10 +12,10 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/bench/scenario"
+	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/thirdparty"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/backend"
 )
 
 // timePyTorch runs one rank of bench/peers/cluster.py as a child process.

@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
-	"github.com/gofsdp/gofsdp/internal/run/backend"
 )
 
 //go:embed workload.yaml

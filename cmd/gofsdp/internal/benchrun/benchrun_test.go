@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/cuda"
+	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/backend"
 )
 
 func TestMachineName(t *testing.T) {

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/run/backend"
 )
 
 // name returns the name of this machine's directory in bench/results.

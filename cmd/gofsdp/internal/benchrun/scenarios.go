@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/bench/scenario"
+	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/run/backend"
 )
 
 // Suite is a list of scenarios and how to run them.

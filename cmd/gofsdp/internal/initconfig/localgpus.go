@@ -3,8 +3,8 @@ package initconfig
 import (
 	"fmt"
 
+	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/run/backend"
 )
 
 // localRun is how gofsdp train runs the configuration on this machine.
