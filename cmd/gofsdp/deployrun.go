@@ -8,8 +8,8 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/rayjob"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/results"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/upload"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/preflight/workload"
 )
 
 // deployJobCommands are the subcommands of deploy that call Kubernetes.

@@ -7,7 +7,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle/bundletest"
+	"github.com/gofsdp/gofsdp/internal/preflight/bundle/bundletest"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/planreport"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/preflight"
+	"github.com/gofsdp/gofsdp/internal/preflight/workload"
 )
 
 type planCommand struct {
@@ -41,12 +41,12 @@ func (c *planCommand) Run(a *app) error {
 	}
 	var memory int64
 	if c.Memory != "" {
-		if memory, err = planreport.ParseSize(c.Memory); err != nil {
+		if memory, err = preflight.ParseSize(c.Memory); err != nil {
 			return exit.User(fmt.Errorf("--memory: %w", err))
 		}
 	}
 	defer predict.RelaxGC()() // also between the searches
-	report, err := planreport.NewForAgent(a.ctx, cfg, a.sources, memory, autoplan.Agent{Turns: c.Turns, Latency: c.TurnLatency}, a.say)
+	report, err := preflight.NewForAgent(a.ctx, cfg, a.sources, memory, autoplan.Agent{Turns: c.Turns, Latency: c.TurnLatency}, a.say)
 	if err != nil {
 		return err
 	}

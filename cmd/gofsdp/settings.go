@@ -9,9 +9,9 @@ import (
 	"os/exec"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/preflight/inputs"
 )
 
 // quickstartName stands for the built-in configuration where no file has that
@@ -100,7 +100,7 @@ func (c configured) load(a *app, assignments ...assignment) (*config.Config, *co
 		return nil, nil, exit.User(err)
 	}
 	a.sources = b.Sources()
-	return &cfg, b, escapes.Check(cfg, a.notef)
+	return &cfg, b, inputs.CheckEscapes(cfg, a.notef)
 }
 
 // inline returns a configuration that is not a file: a built-in one or, for env:NAME,

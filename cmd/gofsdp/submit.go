@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/preflight/bundle"
+	"github.com/gofsdp/gofsdp/internal/preflight/workload"
 )
 
 type submitCommand struct {

@@ -23,7 +23,7 @@ var libraries = []struct{ module, folders, why string }{
 	{"github.com/ray-project/kuberay", "deploy cmd/gofsdp/internal/rayjob", "only the deploy commands know Kubernetes"},
 	{
 		"k8s.io",
-		"deploy cmd/gofsdp/internal/workload cmd/gofsdp/internal/kube cmd/gofsdp/internal/rayjob",
+		"deploy internal/preflight/workload cmd/gofsdp/internal/kube cmd/gofsdp/internal/rayjob",
 		"only the deploy commands know Kubernetes",
 	},
 	{
@@ -54,14 +54,14 @@ var libraries = []struct{ module, folders, why string }{
 	},
 	{
 		"github.com/bmatcuk/doublestar/v4",
-		`internal/data internal/fetch cmd/gofsdp/internal/bundle internal/data/dataset
-		cmd/gofsdp/internal/inputs cmd/gofsdp/internal/rayjob cmd/gofsdp/internal/planreport
+		`internal/data internal/fetch internal/preflight/bundle internal/data/dataset
+		internal/preflight/inputs cmd/gofsdp/internal/rayjob internal/preflight
 		cmd/gofsdp/internal/submit`,
 		"only internal/data paths and exclusions are globs",
 	},
 	{
 		"github.com/klauspost/compress",
-		"internal/data/rows cmd/gofsdp/internal/bundle",
+		"internal/data/rows internal/preflight/bundle",
 		"data files are decompressed in one place, and uploads compressed in another",
 	},
 	{"github.com/apache/arrow-go/v18", "internal/data/rows", "data files are parsed in one place"},

@@ -10,7 +10,6 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
@@ -19,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/inference"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/preflight/inputs"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
@@ -63,7 +63,7 @@ func (f DataFlags) Settings(a Console, paths []string) (data.Settings, error) {
 	b := config.Bind(&cfg)
 	cfg.Data.Path, cfg.Data.Format = paths, f.Format
 	err := setKeys(b, f.Set, nil)
-	return cfg.Data, exit.User(cmp.Or(err, escapes.Check(config.Config{Data: cfg.Data}, a.notef), b.Check(), cfg.Data.CheckAnswers()))
+	return cfg.Data, exit.User(cmp.Or(err, inputs.CheckEscapes(config.Config{Data: cfg.Data}, a.notef), b.Check(), cfg.Data.CheckAnswers()))
 }
 
 // modelFlags are the flags that eval and generate share.

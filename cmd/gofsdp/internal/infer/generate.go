@@ -11,12 +11,12 @@ import (
 	"github.com/alecthomas/kong"
 	"golang.org/x/term"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/inference"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
+	"github.com/gofsdp/gofsdp/internal/preflight/inputs"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
 
@@ -82,7 +82,7 @@ func (c *GenerateFlags) check(tokens *int, asRun bool) error {
 
 // job reads any single prompt. tokens is the flag, or nil. alone means one device.
 func (c *GenerateFlags) job(a Console, tokens *int, alone bool) (j inferenceJob, err error) {
-	if err := escapes.CheckText("--system", c.system(), a.notef); err != nil {
+	if err := inputs.CheckTextEscapes("--system", c.system(), a.notef); err != nil {
 		return j, err
 	}
 	j = inferenceJob{mode: train.InferGenerate, model: c.Model, inputs: c.Input, set: c.Set, output: a.Out}

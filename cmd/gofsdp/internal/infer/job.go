@@ -17,12 +17,12 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/rayjob"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/inference"
+	"github.com/gofsdp/gofsdp/internal/preflight/inputs"
+	"github.com/gofsdp/gofsdp/internal/preflight/workload"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/internal/train"
 	"github.com/gofsdp/gofsdp/runner"
@@ -117,7 +117,7 @@ func (j inferenceJob) config(a Console, k *kong.Context, cluster string) (*confi
 	if err := setKeys(b, j.set, j.otherKeys(), sections...); err != nil {
 		return nil, nil, err
 	}
-	if err := escapes.Check(cfg, a.notef); err != nil {
+	if err := inputs.CheckEscapes(cfg, a.notef); err != nil {
 		return nil, nil, err
 	}
 	flags := []assignment{{"model", "model=" + j.model}, {"command", "train.inference=" + j.mode}, {"command", "train.weights=load"}}

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/escapes"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
@@ -27,6 +26,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
+	"github.com/gofsdp/gofsdp/internal/preflight/inputs"
 	"github.com/gofsdp/gofsdp/internal/rl/pydeps"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -97,7 +97,7 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 		return nil, exit.User(err)
 	}
 	c.applyWarmupRatio()
-	if err := escapes.Check(c.cfg, log); err != nil {
+	if err := inputs.CheckEscapes(c.cfg, log); err != nil {
 		return nil, err
 	}
 	for _, input := range c.inputs() {

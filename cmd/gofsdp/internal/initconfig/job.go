@@ -6,9 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/planreport"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
@@ -16,6 +13,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/internal/preflight"
+	"github.com/gofsdp/gofsdp/internal/preflight/jobtime"
+	"github.com/gofsdp/gofsdp/internal/preflight/workload"
 )
 
 // An alternative is a way to train that may be much faster, but changes the result.
@@ -79,7 +79,7 @@ func (c *Config) clusterJob(ctx context.Context, set ...string) (jobtime.Job, er
 	if err != nil {
 		return jobtime.Job{}, err
 	}
-	return planreport.RoughJob(ctx, cfg, b.Sources(), src, c.Volume, c.DeriveFor)
+	return preflight.RoughJob(ctx, cfg, b.Sources(), src, c.Volume, c.DeriveFor)
 }
 
 // noteMemoryShortage reports a job that fits in no plan, with the mildest alternative that does.
@@ -170,7 +170,7 @@ func (c *Config) NoteClusterJob(ctx context.Context) {
 		}
 	}
 	if canGain(1) && job.Chosen.Plan.Adapter == nil {
-		for set, other := range planreport.Compressed(job) {
+		for set, other := range preflight.Compressed(job) {
 			if noteIfFaster("--set "+strings.Join(set, " --set "), "compressed collectives, which change results slightly", other) {
 				break
 			}

@@ -11,12 +11,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/planreport"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/preflight"
+	"github.com/gofsdp/gofsdp/internal/preflight/jobtime"
+	"github.com/gofsdp/gofsdp/internal/preflight/workload"
 	"github.com/gofsdp/gofsdp/internal/storage/hub/hubtest"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
@@ -79,7 +79,7 @@ func estimate(t *testing.T, c *Config, set ...string) jobtime.Estimate {
 	}
 	workload.SetDefaultSize(&cfg, b, deploy.Options{})
 	must(t, b.Check())
-	e, err := planreport.EstimateJob(t.Context(), &cfg, b.Sources(), deploy.Options{}, nil)
+	e, err := preflight.EstimateJob(t.Context(), &cfg, b.Sources(), deploy.Options{}, nil)
 	must(t, err)
 	var table bytes.Buffer
 	e.Write(&table)

@@ -24,11 +24,11 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"github.com/parquet-go/parquet-go"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/planreport"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
+	"github.com/gofsdp/gofsdp/internal/preflight"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -309,7 +309,7 @@ func TestDeltaIcebergAndHudiTablesAreRefused(t *testing.T) {
 			}
 			cfg, initLog := initWithLog(t.Context(), t, path, "data.allow=table_files")
 			var planLog string
-			report, err := planreport.New(t.Context(), &cfg, nil, 0, func(format string, args ...any) {
+			report, err := preflight.New(t.Context(), &cfg, nil, 0, func(format string, args ...any) {
 				planLog += fmt.Sprintf(format+"\n", args...)
 			})
 			must(t, err)

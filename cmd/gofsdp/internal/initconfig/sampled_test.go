@@ -10,14 +10,14 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/planreport"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
+	"github.com/gofsdp/gofsdp/internal/preflight"
+	"github.com/gofsdp/gofsdp/internal/preflight/workload"
 	"github.com/gofsdp/gofsdp/internal/storage/hub/hubtest"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -86,7 +86,7 @@ func TestInitPlanAndDisksShareASample(t *testing.T) {
 			t.Errorf("%s: the notes are %s", path, notes)
 		}
 
-		report, err := planreport.New(ctx, &cfg, b.Sources(), 0, t.Logf)
+		report, err := preflight.New(ctx, &cfg, b.Sources(), 0, t.Logf)
 		must(t, err)
 		var out strings.Builder
 		must(t, report.Write(&out, false))
@@ -118,7 +118,7 @@ func TestPlanWithoutAccessToTheBucketAssumesTheSteps(t *testing.T) {
 	var cfg config.Config
 	b := config.Bind(&cfg)
 	b.Load("run.yaml", []byte("model: ./model\ndata: {path: [s3://private/rows]}\nscaling: {hardware: g6.12xlarge}"))
-	report, err := planreport.New(t.Context(), &cfg, b.Sources(), 0, t.Logf)
+	report, err := preflight.New(t.Context(), &cfg, b.Sources(), 0, t.Logf)
 	must(t, err)
 	must(t, report.CheckData(t.Context()))
 	var out strings.Builder

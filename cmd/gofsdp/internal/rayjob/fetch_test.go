@@ -3,8 +3,8 @@ package rayjob
 import (
 	"testing"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle/bundletest"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/preflight/bundle/bundletest"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 

@@ -7,12 +7,12 @@ import (
 	"io"
 	"path/filepath"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/planreport"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/videofile"
 	"github.com/gofsdp/gofsdp/internal/inference"
+	"github.com/gofsdp/gofsdp/internal/preflight"
+	"github.com/gofsdp/gofsdp/internal/preflight/workload"
 )
 
 // Preview prints the manifest that Run would create to out, and its warnings and predicted time to
@@ -46,10 +46,10 @@ func (r Request) explainEstimate(ctx context.Context, err error, out io.Writer) 
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if errors.As(err, new(planreport.InputError)) && !r.NoCheck && r.Render.Package == "" && !errors.Is(err, videofile.ErrNoDecoder) {
+	if errors.As(err, new(preflight.InputError)) && !r.NoCheck && r.Render.Package == "" && !errors.Is(err, videofile.ErrNoDecoder) {
 		return exit.User(explainLocalCache(err))
 	}
-	if errors.As(err, new(planreport.ShortageError)) { // no error, because the cluster's GPUs may be larger
+	if errors.As(err, new(preflight.ShortageError)) { // no error, because the cluster's GPUs may be larger
 		fmt.Fprintf(out, "warning: %v\n", err)
 		return nil
 	}

@@ -6,9 +6,9 @@ import (
 	"math"
 	"time"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/preflight/jobtime"
+	"github.com/gofsdp/gofsdp/internal/preflight/workload"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/preflight/jobtime"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 

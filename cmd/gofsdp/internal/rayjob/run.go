@@ -11,11 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/planreport"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
@@ -23,6 +19,10 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/videofile"
 	"github.com/gofsdp/gofsdp/internal/fetch"
+	"github.com/gofsdp/gofsdp/internal/preflight"
+	"github.com/gofsdp/gofsdp/internal/preflight/inputs"
+	"github.com/gofsdp/gofsdp/internal/preflight/jobtime"
+	"github.com/gofsdp/gofsdp/internal/preflight/workload"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
@@ -232,7 +232,7 @@ func (r Request) estimate(ctx context.Context, onS3 []fetch.Download) (jobtime.E
 		ctx = hub.CacheOnly(ctx)
 	}
 	cfg.Data.CacheDir = "" // the configured one is in the pods
-	return planreport.EstimateJob(ctx, &cfg, r.Binding.Sources(), r.Render, r.localFiles, onS3...)
+	return preflight.EstimateJob(ctx, &cfg, r.Binding.Sources(), r.Render, r.localFiles, onS3...)
 }
 
 // checkLocal checks the files of this machine. It asks the API server only for the limits of a shared cluster.

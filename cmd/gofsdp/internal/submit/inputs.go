@@ -11,12 +11,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data/dataset"
+	"github.com/gofsdp/gofsdp/internal/preflight/bundle"
+	"github.com/gofsdp/gofsdp/internal/preflight/inputs"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/model"
 )

@@ -13,10 +13,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle/bundletest"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/preflight/bundle/bundletest"
+	"github.com/gofsdp/gofsdp/internal/preflight/inputs"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/ray"
 )

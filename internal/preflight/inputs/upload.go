@@ -1,0 +1,162 @@
+package inputs
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/bmatcuk/doublestar/v4"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/preflight/bundle"
+)
+
+// SmallUpload is the size below which inputs always fit in Ray's package, beside the binary.
+const SmallUpload = 16 << 20
+
+// Upload selects the files in dir that a job with this config reads, less the user's exclusions. The upload,
+// its size and the pods' disks all follow from this selection. It reads all rows, to find their images.
+func Upload(cfg *config.Config, dir string, exclude []string) bundle.Options {
+	// The cluster's storage has a checkpoint, and local rows tell which images are needed.
+	list := slices.DeleteFunc(List(cfg, dir), func(in Input) bool {
+		return in.Kind == Checkpoint || in.Kind == ImageRoot && !HasRemoteRows(cfg)
+	})
+	o := selectFiles(list, dir)
+	images := slices.DeleteFunc(Images(cfg, dir), func(name string) bool {
+		return !filepath.IsLocal(name) || bundle.IsHidden(name) && !namesHiddenPart(cfg, name, o.Only)
+	})
+	if len(images) > 0 { // Images does not read all splits of a directory, so any file in it may be an image
+		needs := o.Needs
+		o.Needs = func(name string) bool {
+			return needs(name) || slices.ContainsFunc(list, func(in Input) bool { return in.Kind == Dataset && in.contains(name) })
+		}
+	}
+	o.Only = append(o.Only, slices.Concat(RunFiles(cfg, dir), images)...)
+	o.Exclude = exclude
+	o.Omit = Outputs(cfg)
+	return o
+}
+
+// namesHiddenPart reports whether the image root or one of the inputs includes the last hidden element of an image's
+// path. Rows may come from anyone, so they cannot choose a hidden file.
+func namesHiddenPart(cfg *config.Config, image string, inputs []string) bool {
+	for !strings.HasPrefix(path.Base(image), ".") {
+		image = path.Dir(image)
+	}
+	includes := func(name string) bool { return strings.HasPrefix(name+"/", image+"/") }
+	return includes(path.Clean(filepath.ToSlash(cfg.Data.Images.Root))) || slices.ContainsFunc(inputs, includes)
+}
+
+// Hidden returns the hidden paths in dir that the config names, for bundle.Options.Include.
+func Hidden(cfg *config.Config, dir string) []string {
+	return slices.DeleteFunc(Upload(cfg, dir, nil).Only, func(name string) bool {
+		return !bundle.IsHidden(name) && !bundle.LinksToHidden(dir, name)
+	})
+}
+
+// Packaged selects the files in dir that a job reads from a package of the whole directory.
+func Packaged(cfg *config.Config, dir string) bundle.Options { return selectFiles(List(cfg, dir), dir) }
+
+// Outputs returns the directories that local runs of the config write to, for bundle.Options.Omit.
+func Outputs(cfg *config.Config) (dirs []string) {
+	for _, dir := range []string{cfg.Run.StoragePath, cfg.Data.CacheDir} {
+		// Local runs may have started here or in the working directory.
+		if abs, err := filepath.Abs(dir); dir != "" && err == nil {
+			dirs = append(dirs, dir, abs)
+		}
+	}
+	return dirs
+}
+
+func selectFiles(list []Input, dir string) bundle.Options {
+	o := bundle.Options{WorkingDir: dir, Only: []string{}}
+	var selectors []func(string) bool
+	for _, in := range list {
+		o.Only = append(o.Only, slices.Concat(in.Expand(dir), in.Companions(dir))...)
+		selectors = append(selectors, in.selector(dir))
+	}
+	o.Needs = func(name string) bool {
+		return slices.ContainsFunc(selectors, func(reads func(string) bool) bool { return reads(name) })
+	}
+	return o
+}
+
+// selector returns a function that reports whether the input reads a file, by its slash-separated name in dir.
+func (in Input) selector(dir string) func(name string) bool {
+	roots := map[string]bool{}
+	for _, root := range slices.Concat(in.Expand(dir), in.Companions(dir)) {
+		roots[root] = true
+	}
+	return func(name string) bool {
+		for root := name; root != "."; {
+			root = path.Dir(root)
+			if roots[root] && in.Reads(strings.TrimPrefix(name, root+"/")) {
+				return true
+			}
+		}
+		return roots[name]
+	}
+}
+
+// contains reports whether a file is below a directory that the input names or matches.
+func (in Input) contains(name string) bool {
+	root := path.Clean(filepath.ToSlash(in.Path))
+	return root == "." || strings.HasPrefix(name, root+"/") || doublestar.MatchUnvalidated(root+"/**", name)
+}
+
+// Files holds the sizes of files in bytes, by their slash-separated names in a working directory.
+type Files map[string]int64
+
+// Measure returns the files that o selects. It returns none after an error, which packaging reports.
+func Measure(o bundle.Options) Files {
+	b, err := bundle.NewWithoutBinary(o)
+	if err != nil {
+		return nil
+	}
+	return b.Sizes()
+}
+
+// Bytes returns the total size.
+func (files Files) Bytes() (total int64) {
+	for _, size := range files {
+		total += size
+	}
+	return total
+}
+
+// LargeBytes returns the total size, or 0 if it is below SmallUpload.
+func (files Files) LargeBytes() int64 {
+	if total := files.Bytes(); total >= SmallUpload {
+		return total
+	}
+	return 0
+}
+
+// ReadBy returns those of the files, which are in dir, that the input reads.
+func (files Files) ReadBy(in Input, dir string) Files {
+	reads := in.selector(dir)
+	selected := Files{}
+	for name, size := range files {
+		if reads(name) {
+			selected[name] = size
+		}
+	}
+	return selected
+}
+
+// Largest names up to n of the largest files, with their sizes.
+func (files Files) Largest(n int) string {
+	names := slices.SortedFunc(maps.Keys(files), func(a, b string) int {
+		return cmp.Or(cmp.Compare(files[b], files[a]), cmp.Compare(a, b))
+	})
+	var largest []string
+	for _, name := range names[:min(n, len(names))] {
+		largest = append(largest, fmt.Sprintf("%s (%s)", name, text.Bytes(files[name])))
+	}
+	return strings.Join(largest, ", ")
+}
