@@ -513,7 +513,7 @@ GOFSDP_GITHUB ?= https://raw.githubusercontent.com/{owner}/{name}
 .PHONY: test-recipes
 test-recipes: need-go need-cc $(patsubst %,.venv/%/ready,llamafactory swift verl model trl pixels) ## Compare init's imports with the real trainers (network once, Python, 6 GB)
 	FULL=1 GOFSDP_TRAINERS=$(CURDIR)/.venv GOFSDP_GITHUB='$(GOFSDP_GITHUB)' \
-		$(GO_TEST) -count=1 -timeout=30m -run 'RealTrainers|PublicRecipes' ./cmd/gofsdp/internal/recipe $(ARGS)
+		$(GO_TEST) -count=1 -timeout=30m -run 'RealTrainers|PublicRecipes' ./internal/initconfig/recipe $(ARGS)
 
 # ---- Kubernetes and releases
 

@@ -28,7 +28,7 @@ var libraries = []struct{ module, folders, why string }{
 	},
 	{
 		"go.yaml.in/yaml/v3",
-		"deploy cmd/gofsdp/internal/recipe internal/data/dataset internal/export/modelcard",
+		"deploy internal/initconfig/recipe internal/data/dataset internal/export/modelcard",
 		"manifests and the Hub's cards are read by the parser family of kubectl and PyYAML, with line numbers",
 	},
 	{"sigs.k8s.io/yaml", "cmd/gofsdp/internal/rayjob", "manifests are converted to JSON with it, as by kubectl"},
@@ -72,11 +72,11 @@ var libraries = []struct{ module, folders, why string }{
 	{"github.com/parquet-go/parquet-go", "internal/data/rows", "data files are parsed in one place"},
 	{
 		"github.com/tidwall/gjson",
-		`internal/planner/defaults cmd/gofsdp/internal/recipe internal/rl/endpoint
+		`internal/planner/defaults internal/initconfig/recipe internal/rl/endpoint
 		internal/rl/toolchat internal/data/boxes internal/eval/openai internal/eval/servercheck
 		internal/export/serving internal/data/rows internal/data/jinja internal/data/chat
 		internal/data/columns internal/data/imageref internal/data internal/data/rowdecode
-		internal/eval/score internal/rl/reward internal/eval/task cmd/gofsdp/internal/initconfig`,
+		internal/eval/score internal/rl/reward internal/eval/task internal/initconfig`,
 		"only rows need ordered JSON without reflection",
 	},
 	{

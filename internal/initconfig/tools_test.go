@@ -38,7 +38,7 @@ func enterToolProject(t *testing.T) {
 	if _, err := exec.LookPath("python3"); err != nil {
 		t.Skip("needs python3")
 	}
-	template, err := os.ReadFile("../../../../examples/tools/template.jinja")
+	template, err := os.ReadFile("../../examples/tools/template.jinja")
 	must(t, err)
 	enterTempDir(t)
 	writeModel(t, "model", string(template))

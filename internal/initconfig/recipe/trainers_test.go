@@ -51,7 +51,7 @@ func python(t *testing.T, trainer, script string, args ...string) *exec.Cmd {
 	if environments == "" {
 		t.Skip("set GOFSDP_TRAINERS, or run make test-recipes")
 	}
-	path, err := filepath.Abs("../../../../tools/recipes/" + script)
+	path, err := filepath.Abs("../../../tools/recipes/" + script)
 	must(t, err)
 	cmd := exec.CommandContext(t.Context(), filepath.Join(environments, trainer, "bin/python"), append([]string{path}, args...)...)
 	cmd.Env = []string{"HF_HUB_OFFLINE=1", "HF_HUB_DISABLE_TELEMETRY=1", "WANDB_MODE=disabled", "OMP_NUM_THREADS=1", "PYTHONPATH="}

@@ -15,8 +15,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/recipe"
 	"github.com/gofsdp/gofsdp/config/trainerkeys"
+	"github.com/gofsdp/gofsdp/internal/initconfig/recipe"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 )
 
