@@ -3,8 +3,8 @@ package main
 import (
 	"os"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/upload"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/cluster/upload"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/runner"
 )

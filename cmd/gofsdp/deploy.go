@@ -12,11 +12,11 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/cluster/submit"
 	"github.com/gofsdp/gofsdp/internal/preflight/bundle"
 	"github.com/gofsdp/gofsdp/internal/preflight/workload"
 )

@@ -4,9 +4,9 @@ import (
 	"os"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/checkreport"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/rayjob"
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/cluster/checkreport"
+	"github.com/gofsdp/gofsdp/internal/cluster/rayjob"
 )
 
 // remoteCheckFlags are the flags of gpu-check that deploy gpu-check passes on.

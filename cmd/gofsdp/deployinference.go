@@ -4,8 +4,8 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/infer"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/rayjob"
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/cluster/rayjob"
 )
 
 // inferenceJobFlags are the flags of deploy run that apply to a job without training steps.

@@ -5,10 +5,10 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/rayjob"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/results"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/upload"
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/cluster/rayjob"
+	"github.com/gofsdp/gofsdp/internal/cluster/results"
+	"github.com/gofsdp/gofsdp/internal/cluster/upload"
 	"github.com/gofsdp/gofsdp/internal/preflight/workload"
 )
 

@@ -1,6 +1,6 @@
 package main
 
-import "github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
+import "github.com/gofsdp/gofsdp/internal/cluster/submit"
 
 type jobCommand struct {
 	Status jobStatusCommand `cmd:"" help:"Print a job's state: PENDING, RUNNING, SUCCEEDED, FAILED or STOPPED."`

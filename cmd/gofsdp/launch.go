@@ -1,7 +1,7 @@
 package main
 
 import (
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
+	"github.com/gofsdp/gofsdp/internal/cluster/submit"
 	"github.com/gofsdp/gofsdp/runner"
 )
 

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/cluster/submit"
 	"github.com/gofsdp/gofsdp/internal/preflight/bundle"
 	"github.com/gofsdp/gofsdp/internal/preflight/workload"
 )

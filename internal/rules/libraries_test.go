@@ -20,10 +20,10 @@ var libraries = []struct{ module, folders, why string }{
 		"config bench/scenario internal/report internal/report/mlflow",
 		"YAML is read strictly: configurations, and lists of what is compared",
 	},
-	{"github.com/ray-project/kuberay", "deploy cmd/gofsdp/internal/rayjob", "only the deploy commands know Kubernetes"},
+	{"github.com/ray-project/kuberay", "deploy internal/cluster/rayjob", "only the deploy commands know Kubernetes"},
 	{
 		"k8s.io",
-		"deploy internal/preflight/workload cmd/gofsdp/internal/kube cmd/gofsdp/internal/rayjob",
+		"deploy internal/preflight/workload internal/cluster/kube internal/cluster/rayjob",
 		"only the deploy commands know Kubernetes",
 	},
 	{
@@ -31,7 +31,7 @@ var libraries = []struct{ module, folders, why string }{
 		"deploy internal/initconfig/recipe internal/data/dataset internal/export/modelcard",
 		"manifests and the Hub's cards are read by the parser family of kubectl and PyYAML, with line numbers",
 	},
-	{"sigs.k8s.io/yaml", "cmd/gofsdp/internal/rayjob", "manifests are converted to JSON with it, as by kubectl"},
+	{"sigs.k8s.io/yaml", "internal/cluster/rayjob", "manifests are converted to JSON with it, as by kubectl"},
 	{"github.com/NVIDIA/go-nvml", "cuda/nvml", "the management library is asked in one place"},
 	{"golang.org/x/term", "cmd/gofsdp cmd/gofsdp/internal/infer", "only the command line knows terminals"},
 	{
@@ -44,7 +44,7 @@ var libraries = []struct{ module, folders, why string }{
 		"golang.org/x/sync",
 		`internal/eval/servercheck internal/data internal/data/sample internal/data/pixels
 		internal/checkpoint internal/storage/hub internal/storage/store internal/fetch
-		internal/report cmd/gofsdp/internal/upload`,
+		internal/report internal/cluster/upload`,
 		"it is for worker pools",
 	},
 	{
@@ -55,8 +55,8 @@ var libraries = []struct{ module, folders, why string }{
 	{
 		"github.com/bmatcuk/doublestar/v4",
 		`internal/data internal/fetch internal/preflight/bundle internal/data/dataset
-		internal/preflight/inputs cmd/gofsdp/internal/rayjob internal/preflight
-		cmd/gofsdp/internal/submit`,
+		internal/preflight/inputs internal/cluster/rayjob internal/preflight
+		internal/cluster/submit`,
 		"only internal/data paths and exclusions are globs",
 	},
 	{
@@ -96,7 +96,7 @@ var libraries = []struct{ module, folders, why string }{
 		"golang.org/x/sys",
 		`internal/kernel/opcheck runner internal/base/exit device cpu safetensors internal/record internal/data
 		internal/data/promptfile internal/data/videofile cuda cuda/sim/ptx nccl collective launcher
-		checkpoint internal/checkpoint/retain doctor cmd/gofsdp cmd/gofsdp/internal/rayjob`,
+		checkpoint internal/checkpoint/retain doctor cmd/gofsdp internal/cluster/rayjob`,
 		"whatever knows no operating system stays portable",
 	},
 	{"pgregory.net/rapid", "", "it is for tests"},

@@ -6,9 +6,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/cluster/submit"
 )
 
 func load(text string) (*config.Config, *config.Binding) {

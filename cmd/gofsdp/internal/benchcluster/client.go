@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/bench/peers"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/cluster/submit"
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/preflight/bundle"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"

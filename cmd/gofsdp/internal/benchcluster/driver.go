@@ -12,10 +12,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/cluster/submit"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/train"
 	"github.com/gofsdp/gofsdp/launcher"

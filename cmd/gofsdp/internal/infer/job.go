@@ -17,9 +17,9 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/rayjob"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/cluster/rayjob"
 	"github.com/gofsdp/gofsdp/internal/inference"
 	"github.com/gofsdp/gofsdp/internal/preflight/inputs"
 	"github.com/gofsdp/gofsdp/internal/preflight/workload"
