@@ -337,7 +337,7 @@ test-nocgo: need-go ## Test the build without cgo, which uses the Go reference k
 # The slowest packages start first, so that none runs alone at the end.
 .PHONY: test-sim
 test-sim: need-go need-cc ## Run the tests that need the GPU simulator (build tag sim)
-	tools/test-tagged.sh sim,$(BASE_TAGS) ./cmd/gofsdp ./nccl ./fsdp ./gpucheck ./runner ./...
+	tools/test-tagged.sh sim,$(BASE_TAGS) ./cmd/gofsdp ./nccl ./fsdp ./bench/gpucheck ./runner ./...
 
 .PHONY: fuzz
 fuzz: need-go need-cc ## Fuzz every target for FUZZTIME

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/bench"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/benchrun"
+	"github.com/gofsdp/gofsdp/bench/local"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/infer"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/device"
@@ -56,8 +56,8 @@ type benchHardware struct {
 }
 
 // machine selects the device, and rejects CPU-only flags if it is a GPU.
-func (c *benchHardware) machine(a *app, ranks, threads, defaultThreads int) (*benchrun.Machine, error) {
-	m, err := benchrun.Select(config.Scaling{Device: c.Device, Workers: ranks, Threads: threads, ISA: c.ISA}, a.err)
+func (c *benchHardware) machine(a *app, ranks, threads, defaultThreads int) (*local.Machine, error) {
+	m, err := local.Select(config.Scaling{Device: c.Device, Workers: ranks, Threads: threads, ISA: c.ISA}, a.err)
 	if err != nil || m.GPUs == nil {
 		return m, infer.FlagError(err)
 	}

@@ -3,7 +3,7 @@ package main
 import (
 	"os"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/benchcluster"
+	"github.com/gofsdp/gofsdp/bench/cluster"
 )
 
 type benchClusterCommand struct {
@@ -20,11 +20,11 @@ type benchClusterCommand struct {
 
 // Run benchmarks a Ray cluster.
 func (c *benchClusterCommand) Run(a *app) error {
-	spec := benchcluster.Spec{Set: c.Set, Rounds: c.Rounds, Python: c.Python}
+	spec := cluster.Spec{Set: c.Set, Rounds: c.Rounds, Python: c.Python}
 	for _, flag := range (spread{Nodes: c.Nodes, Ranks: c.Ranks}).assignments() {
 		spec.Set = append(spec.Set, flag.text)
 	}
-	return benchcluster.Run(a.ctx, benchcluster.Options{Spec: spec, Address: c.Address, Binary: c.Binary, Env: c.Env, Dir: c.Out}, a.out)
+	return cluster.Run(a.ctx, cluster.Options{Spec: spec, Address: c.Address, Binary: c.Binary, Env: c.Env, Dir: c.Out}, a.out)
 }
 
 type benchClusterProcessCommand struct {
@@ -33,7 +33,7 @@ type benchClusterProcessCommand struct {
 
 // Run runs one of the benchmark's processes on the cluster.
 func (c *benchClusterProcessCommand) Run(a *app) error {
-	code, err := benchcluster.RunRole(a.ctx, c.Role, a.out)
+	code, err := cluster.RunRole(a.ctx, c.Role, a.out)
 	if err == nil {
 		os.Exit(code)
 	}

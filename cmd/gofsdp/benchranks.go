@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/bench"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/benchrun"
+	"github.com/gofsdp/gofsdp/bench/local"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
@@ -122,12 +122,12 @@ func (c *ranksCommand) Run(a *app) error {
 type benchAgentCommand struct{}
 
 // Run runs the agent process.
-func (benchAgentCommand) Run(a *app) error { return exitChild(benchrun.Agent(a.ctx)) }
+func (benchAgentCommand) Run(a *app) error { return exitChild(local.Agent(a.ctx)) }
 
 type benchRankCommand struct{}
 
 // Run runs a rank process.
-func (benchRankCommand) Run(a *app) error { return exitChild(benchrun.Rank(a.ctx)) }
+func (benchRankCommand) Run(a *app) error { return exitChild(local.Rank(a.ctx)) }
 
 // exitChild exits silently with a failure that the launcher has already received.
 func exitChild(code int, err error) error {

@@ -4,7 +4,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/benchrun"
+	"github.com/gofsdp/gofsdp/bench/local"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/infer"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 )
@@ -21,7 +21,7 @@ type benchRunCommand struct {
 
 // Run runs the scenarios.
 func (c *benchRunCommand) Run(a *app) error {
-	suite := benchrun.Suite{
+	suite := local.Suite{
 		Files: c.Scenarios, Rounds: c.Rounds, Sides: c.Side, Device: c.Device, Timeout: c.Within, Out: c.Out, Verbose: c.Verbose,
 		Command: append([]string{"gofsdp"}, os.Args[1:]...), Stdout: a.out, Stderr: a.err,
 	}
@@ -37,4 +37,4 @@ type benchSideCommand struct {
 }
 
 // Run runs the task.
-func (c *benchSideCommand) Run(a *app) error { return benchrun.RunTask(a.ctx, c.Task, a.err) }
+func (c *benchSideCommand) Run(a *app) error { return local.RunTask(a.ctx, c.Task, a.err) }

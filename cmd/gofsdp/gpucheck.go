@@ -10,12 +10,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/checkprofile"
+	"github.com/gofsdp/gofsdp/bench/gpucheck"
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/cuda/nvml"
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/gpucheck"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
@@ -125,7 +124,7 @@ func (c *gpuCheckAll) Run(a *app) (err error) {
 		return exit.User(err)
 	}
 	a.say("wrote %s and gpu-check.json", filepath.Join(c.Out, "gpu-check.md"))
-	return errors.Join(checkprofile.Write(result, found, c.Out, a.say), result.Err())
+	return errors.Join(gpucheck.WriteProfile(result, found, c.Out, a.say), result.Err())
 }
 
 // simulatedGPUs is how many the simulator has for a check.

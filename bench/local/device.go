@@ -1,6 +1,6 @@
-// Package benchrun runs the benchmarks of packages bench and scenario on this
+// Package local runs the benchmarks of packages bench and scenario on this
 // machine: it selects the device, starts rank processes and collects the results.
-package benchrun
+package local
 
 import (
 	"fmt"

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/gpucheck"
+	"github.com/gofsdp/gofsdp/bench/gpucheck"
 )
 
 func TestSharesTimesGatedDeltaNetAndExperts(t *testing.T) {
@@ -21,8 +21,8 @@ func TestSharesTimesGatedDeltaNetAndExperts(t *testing.T) {
 		}
 	}()
 	s := gpucheck.Short()
-	s.Models, s.Hybrid = nil, []gpucheck.Shape{{Model: "../model/testdata/golden/qwen3.5", Length: 8, Sequences: []int{1}}}
-	s.Experts = []gpucheck.Shape{{Model: "../model/testdata/golden/qwen3-moe", Length: 8, Sequences: []int{1}}}
+	s.Models, s.Hybrid = nil, []gpucheck.Shape{{Model: "../../model/testdata/golden/qwen3.5", Length: 8, Sequences: []int{1}}}
+	s.Experts = []gpucheck.Shape{{Model: "../../model/testdata/golden/qwen3-moe", Length: 8, Sequences: []int{1}}}
 	parts, err := gpucheck.Choose(gpucheck.Parts(s), []string{"shares"})
 	if err != nil {
 		t.Fatal(err)
@@ -71,8 +71,8 @@ func TestRatesAndBlocksCoverExpertsAndGatedDeltaNet(t *testing.T) {
 		}
 	}()
 	s := gpucheck.Short()
-	gpucheck.SetBlockModel(&s, "../model/testdata/golden/qwen3.5")
-	s.Experts = []gpucheck.Shape{{Model: "../model/testdata/golden/qwen3-moe", Length: 8, Sequences: []int{1}}}
+	gpucheck.SetBlockModel(&s, "../../model/testdata/golden/qwen3.5")
+	s.Experts = []gpucheck.Shape{{Model: "../../model/testdata/golden/qwen3-moe", Length: 8, Sequences: []int{1}}}
 	parts, err := gpucheck.Choose(gpucheck.Parts(s), []string{"rates", "block"})
 	if err != nil {
 		t.Fatal(err)

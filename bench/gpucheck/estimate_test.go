@@ -195,7 +195,7 @@ func (e estimator) addRealSizes(seconds map[string]float64, roofline float64) {
 func TestFullCheckFitsTimeLimit(t *testing.T) {
 	testtier.Long(t)
 	const limit = 10 * 60 // the default of --within
-	manual, err := os.ReadFile("../docs/guides/gpus.md")
+	manual, err := os.ReadFile("../../docs/guides/gpus.md")
 	if err != nil {
 		t.Fatal(err)
 	}

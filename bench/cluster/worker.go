@@ -1,4 +1,4 @@
-package benchcluster
+package cluster
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/benchrun"
+	"github.com/gofsdp/gofsdp/bench/local"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
@@ -80,7 +80,7 @@ type rank struct {
 }
 
 func runRank(ctx context.Context) (int, error) {
-	return benchrun.ServeRank(ctx, func(client *launcher.Client) error {
+	return local.ServeRank(ctx, func(client *launcher.Client) error {
 		r := &rank{client: client, start: client.Start()}
 		if err := json.Unmarshal(r.start.Config, &r.task); err != nil {
 			return err

@@ -1,5 +1,4 @@
-// Package checkprofile turns the figures of a GPU check into a hardware profile, and prints the commands that use it.
-package checkprofile
+package gpucheck
 
 import (
 	"fmt"
@@ -10,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/gpucheck"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
@@ -18,11 +16,11 @@ import (
 	"github.com/gofsdp/gofsdp/internal/record"
 )
 
-const fileName = "hardware.json"
+const profileFile = "hardware.json"
 
-// Write writes the profile of the checked GPUs into dir. Without the part rates it writes none, and leaves an earlier one.
-func Write(result *gpucheck.Result, gpus *backend.GPUs, dir string, say func(format string, args ...any)) error {
-	measured, path := figures(result), filepath.Join(dir, fileName)
+// WriteProfile writes the profile of the checked GPUs into dir. Without the part rates it writes none, and leaves an earlier one.
+func WriteProfile(result *Result, gpus *backend.GPUs, dir string, say func(format string, args ...any)) error {
+	measured, path := profileFigures(result), filepath.Join(dir, profileFile)
 	if measured == nil || gpus.Matching() == 0 {
 		say("no hardware profile was written, because the part rates has not passed")
 		if _, err := os.Stat(path); err == nil {
@@ -30,7 +28,7 @@ func Write(result *gpucheck.Result, gpus *backend.GPUs, dir string, say func(for
 		}
 		return nil
 	}
-	p := profile(gpus, measured, result.Simulated)
+	p := newProfile(gpus, measured, result.Simulated)
 	data, err := p.Marshal()
 	if err != nil {
 		return fmt.Errorf("the measured rates make no hardware profile: %w; see the part rates in the report", err)
@@ -38,7 +36,7 @@ func Write(result *gpucheck.Result, gpus *backend.GPUs, dir string, say func(for
 	if err := record.WriteFileAtomic(path, data, 0o644); err != nil {
 		return exit.User(fmt.Errorf("--out: %w; choose another directory", err))
 	}
-	say("wrote %s, %s", path, describe(p, result.Simulated))
+	say("wrote %s, %s", path, describeProfile(p, result.Simulated))
 	flags := []string{"--ranks", strconv.Itoa(p.GPUs), "--set", "scaling.device=" + gpus.Kind}
 	say("to plan and train the config run.yaml with it (gofsdp init writes one):")
 	say("  gofsdp plan run.yaml %s", text.ShellJoin(append(flags, "--hardware", path)...))
@@ -46,11 +44,11 @@ func Write(result *gpucheck.Result, gpus *backend.GPUs, dir string, say func(for
 	return nil
 }
 
-// figures returns the measured rates by their keys in a profile, or nil if the GPU's own were not measured.
-func figures(result *gpucheck.Result) map[string]float64 {
+// profileFigures returns the measured rates by their keys in a profile, or nil if the GPU's own were not measured.
+func profileFigures(result *Result) map[string]float64 {
 	passed := map[string]map[string]float64{}
 	for _, p := range result.Parts {
-		if p.State == gpucheck.OK {
+		if p.State == OK {
 			passed[p.Name] = p.Figures
 		}
 	}
@@ -65,8 +63,8 @@ func figures(result *gpucheck.Result) map[string]float64 {
 	return all
 }
 
-// profile returns the assumed profile of the GPUs with the measured rates. The simulator's timings never count as measured.
-func profile(gpus *backend.GPUs, measured map[string]float64, simulated bool) hardware.Profile {
+// newProfile returns the assumed profile of the GPUs with the measured rates. The simulator's timings never count as measured.
+func newProfile(gpus *backend.GPUs, measured map[string]float64, simulated bool) hardware.Profile {
 	n := gpus.Matching()
 	p := gpus.For(gpus.Kind).Profile(config.Scaling{Workers: n})
 	p.Name, p.Standalone = fmt.Sprintf("%d × %s, from gpu-check", n, p.GPU), true
@@ -82,8 +80,8 @@ func profile(gpus *backend.GPUs, measured map[string]float64, simulated bool) ha
 	return p
 }
 
-// describe says which of the rates that matter on this machine are not measured.
-func describe(p hardware.Profile, simulated bool) string {
+// describeProfile says which of the rates that matter on this machine are not measured.
+func describeProfile(p hardware.Profile, simulated bool) string {
 	if simulated {
 		return "a profile with the simulator's timings, which say nothing about real GPUs"
 	}

@@ -1,6 +1,6 @@
 //go:build sim && cgo
 
-package benchcluster
+package cluster
 
 import (
 	"context"

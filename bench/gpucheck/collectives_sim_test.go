@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/bench/gpucheck"
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/gpucheck"
 )
 
 func TestCollectivesOnThreeGPUs(t *testing.T) {

@@ -1,7 +1,7 @@
-// Package benchcluster implements gofsdp bench cluster. The client submits one Ray job,
+// Package cluster implements gofsdp bench cluster. The client submits one Ray job,
 // the driver, which runs each part of the benchmark on the workers through package
 // launcher. Results return to the client in the job's log.
-package benchcluster
+package cluster
 
 import (
 	"cmp"

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/bench/gpucheck"
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/gpucheck"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 

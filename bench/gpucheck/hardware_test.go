@@ -1,4 +1,4 @@
-package checkprofile
+package gpucheck
 
 import (
 	"fmt"
@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/cuda"
-	"github.com/gofsdp/gofsdp/gpucheck"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 )
@@ -15,20 +14,20 @@ import (
 func TestProfileHasFiguresOfPassedParts(t *testing.T) {
 	card := cuda.Properties{Name: "NVIDIA H100 80GB HBM3", Major: 9, SMs: 132, Memory: 79 << 30}
 	gpus := &backend.GPUs{Kind: backend.CUDA, Report: cuda.Report{Devices: []cuda.Properties{card, card}}}
-	result := &gpucheck.Result{Parts: []gpucheck.Outcome{
-		{Name: "rates", State: gpucheck.OK, Figures: map[string]float64{"bf16_flops": 7e14, "attention_flops": 2e14}},
-		{Name: "rates-links", State: gpucheck.Failed, Figures: map[string]float64{"intra_node_bandwidth": 1e9}},
-		{Name: "sustained", State: gpucheck.OK, Figures: map[string]float64{"sustained FLOP/s": 6e14}},
+	result := &Result{Parts: []Outcome{
+		{Name: "rates", State: OK, Figures: map[string]float64{"bf16_flops": 7e14, "attention_flops": 2e14}},
+		{Name: "rates-links", State: Failed, Figures: map[string]float64{"intra_node_bandwidth": 1e9}},
+		{Name: "sustained", State: OK, Figures: map[string]float64{"sustained FLOP/s": 6e14}},
 	}}
 	dir := t.TempDir()
 	var said strings.Builder
 	say := func(format string, args ...any) { fmt.Fprintf(&said, format+"\n", args...) }
-	for _, r := range []*gpucheck.Result{result, {}} { // the second check leaves the first one's profile
-		if err := Write(r, gpus, dir, say); err != nil {
+	for _, r := range []*Result{result, {}} { // the second check leaves the first one's profile
+		if err := WriteProfile(r, gpus, dir, say); err != nil {
 			t.Fatal(err)
 		}
 	}
-	p, err := hardware.Load(filepath.Join(dir, fileName))
+	p, err := hardware.Load(filepath.Join(dir, profileFile))
 	if err != nil || p.BF16 != (hardware.Rate{Value: 6e14, Measured: true}) ||
 		p.Attention != (hardware.Rate{Value: 2e14, Measured: true}) ||
 		p.IntraNode.Measured || p.GPUs != 2 || p.Memory != card.Memory || !p.Standalone {
