@@ -3,9 +3,9 @@
 # The current directory must be the repository's root.
 set -euo pipefail
 
-# Prints the tokens of Go source, with strings and comments, but without the comma before a closing bracket.
+# Prints the tokens of Go source, with strings and comments, but without the list of imports or the comma before a closing bracket.
 tokens() {
-	perl -0777 -ne 'print "$&\n" while m~"(\\.|[^"\\])*"|\x27(\\.|[^\x27\\])*\x27|`[^`]*`|//[^\n]*|/\*.*?\*/|,(?!\s*[)}])|\w+|[^\s,]~gs'
+	perl -0777 -ne 's/^import \(.*?^\)//ms; print "$&\n" while m~"(\\.|[^"\\])*"|\x27(\\.|[^\x27\\])*\x27|`[^`]*`|//[^\n]*|/\*.*?\*/|,(?!\s*[)}])|\w+|[^\s,]~gs'
 }
 
 # Prints PTX without the digest of its sources and their line numbers.

@@ -1,4 +1,4 @@
-// Package cluster implements gofsdp bench cluster. The client submits one Ray job,
+// Package cluster implements gofsdp bench cluster. [Run] submits one Ray job,
 // the driver, which runs each part of the benchmark on the workers through package
 // launcher. Results return to the client in the job's log.
 package cluster

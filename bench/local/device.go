@@ -1,5 +1,5 @@
 // Package local runs the benchmarks of packages bench and scenario on this
-// machine: it selects the device, starts rank processes and collects the results.
+// machine. [Select] chooses the device, and a [Machine] starts rank processes and collects the results.
 package local
 
 import (

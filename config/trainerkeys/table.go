@@ -1,5 +1,5 @@
 // Package trainerkeys holds what gofsdp knows of other trainers' keys: their defaults, and what becomes of each.
-// gofsdp init applies the tables to a recipe, the config's errors take their advice from them, and
+// gofsdp init applies the tables to a recipe, the config's errors take their [Advice] from them, and
 // docs/reference/trainer-keys.md is generated from them.
 //
 // A file in tables/ is a list of rules. A rule starts in the first column:

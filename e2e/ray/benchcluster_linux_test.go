@@ -36,7 +36,7 @@ func (s *suite) startBench(t *testing.T, args ...string) *process {
 }
 
 func (s *suite) benchCluster(t *testing.T) {
-	testtier.Full(t) // package benchcluster tests the driver, and eightSimulatedGPUs the placement
+	testtier.Full(t) // bench/cluster tests the driver, and eightSimulatedGPUs the placement
 	run := s.startBench(t, "--ranks=4", "--rounds=1", simBinary, "--set=scaling.device=sim", `--env=GOFSDP_SIM={"efa":true}`,
 		"--python="+requireEnv(t, "GOFSDP_PYTHON"))
 	run.expect(t, 0,

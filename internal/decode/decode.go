@@ -1,5 +1,5 @@
 // Package decode generates token ids: it samples from an engine's logits, decides where each
-// reply ends, and divides prompts among ranks. It knows no text and no training.
+// reply ends, and divides prompts among ranks. It also sizes a plan's KV pool and its rows for drafts.
 package decode
 
 import (

@@ -28,6 +28,7 @@ func poolBudget(o *fsdp.Options) int {
 }
 
 // PoolSequences returns how many of o.Decoding.Seqs its pool has a budget for.
+// Most replies end well before their limit, so a pool runs more sequences than full caches would.
 func PoolSequences(o *fsdp.Options) int {
 	d := o.Decoding
 	if d.CacheTokens == 0 {
@@ -41,14 +42,14 @@ func PoolSequences(o *fsdp.Options) int {
 }
 
 // RaisePoolToMinimum enlarges a pool that is too small for d. Lengths are assumed until the data is read, and
-// only then does Check report it.
+// only then does CheckPool report it.
 func RaisePoolToMinimum(d *fsdp.Decoding) {
 	if d.CacheTokens > 0 {
 		d.CacheTokens = max(d.CacheTokens, d.MinCacheTokens())
 	}
 }
 
-// CheckPool returns an error if RaiseToMinimum had to change the configured pool. longest is the tokens of the longest
+// CheckPool returns an error if RaisePoolToMinimum had to change the configured pool. longest is the tokens of the longest
 // prompt with its completion.
 func CheckPool(d fsdp.Decoding, configured, longest int) error {
 	if configured == 0 || d.CacheTokens <= configured {

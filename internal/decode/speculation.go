@@ -21,6 +21,7 @@ func DraftLogitRows(o fsdp.Options) int {
 
 // FitDrafts returns build's plan of o with drafts. It halves their rows until fits accepts the plan, and returns nil
 // if it accepts none. For a pipeline, build must be fsdp.FullestPlan, so that all stages choose the same rows.
+// Call it last, so that drafts change no batch and no number of slots, and never keep a job from fitting.
 func FitDrafts(o fsdp.Options, build func(fsdp.Options) (*fsdp.Plan, error), fits func(*fsdp.Plan) bool) *fsdp.Plan {
 	d := &o.Decoding
 	for d.LogitRows = DraftLogitRows(o); d.LogitRows > 1; d.LogitRows = max(d.LogitRows/2, d.Seqs) {
@@ -35,11 +36,11 @@ func FitDrafts(o fsdp.Options, build func(fsdp.Options) (*fsdp.Plan, error), fit
 	return nil
 }
 
-// DraftShortageNote is for a run that wants drafts, but for which Lacks holds.
+// DraftShortageNote is for a run that wants drafts, but for which LacksDrafts holds.
 const DraftShortageNote = "no drafts fit in memory beside a full batch of replies, so speculative decoding gains little or nothing; " +
 	"shorter replies or fewer at once would leave memory for them"
 
-// LacksDrafts reports whether the options that a run got after Fit have no rows for drafts beside a full batch, although some would suit them.
+// LacksDrafts reports whether the options that a run got after FitDrafts have no rows for drafts beside a full batch, although some would suit them.
 func LacksDrafts(o fsdp.Options) bool {
 	return o.Decoding.LogitRows <= o.Decoding.Seqs && DraftLogitRows(o) > o.Decoding.Seqs
 }

@@ -10,7 +10,7 @@ import (
 func TestDataIsOpenedThroughOpenData(t *testing.T) {
 	direct := regexp.MustCompile(`\b(data\.(Open|Prepare|PrepareHeldOut)|ForRecurrentModel|ForPrompts)\(`)
 	err := walk([]string{".go"}, func(name string, text []byte) error {
-		if name == "internal/train/data_open.go" || strings.HasPrefix(name, "data/") || strings.HasSuffix(name, "_test.go") {
+		if name == "internal/train/data_open.go" || strings.HasPrefix(name, "internal/data/") || strings.HasSuffix(name, "_test.go") {
 			return nil
 		}
 		for _, call := range direct.FindAllSubmatch(text, -1) {

@@ -169,7 +169,7 @@ func Decoding(length int) fsdp.Decoding {
 }
 
 // generalDecoding is the shape of generation on one of that many ranks, if only general prompts are answered.
-// Its caches suit most chat templates; see package generalshape for the others.
+// Its caches suit most chat templates; see forgetting.SequenceTokens for the others.
 func generalDecoding(maxPositions, ranks int) fsdp.Decoding {
 	const batch, length = 16, 96
 	return TaskSettings{Batch: (batch + ranks - 1) / ranks}.decoding(min(length, maxPositions))

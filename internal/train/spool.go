@@ -8,7 +8,8 @@ import (
 	"os"
 )
 
-// spool is filled completely, and then emptied in the same order. T must survive encoding/gob.
+// spool is a queue that overflows to a compressed file, so that its memory does not grow with its length.
+// It is filled completely, and then emptied in the same order. T must survive encoding/gob.
 // If no file can be created, as in a read-only container, all values stay in memory.
 type spool[T any] struct {
 	InMemory int    // the number of values that need no file

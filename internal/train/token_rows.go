@@ -21,7 +21,8 @@ const (
 	initialDistance = 0.05
 )
 
-// tokenRows is an embedding or LM head.
+// tokenRows finds untrained tokens in an embedding or LM head. Tokens that never occur all get the same updates,
+// so their rows end up almost equal. A token that was added later starts at the mean row.
 type tokenRows struct {
 	Vocab int32
 	Row   func(id int32) []float32

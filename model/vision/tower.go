@@ -1,4 +1,4 @@
-// Package vision describes the vision encoder of a Qwen model, the tower, with its mergers: the
+// Package vision describes the vision encoder of a Qwen model, the [Tower], with its mergers: the
 // parameters, the operations of the forward and backward pass for one image, and their inputs.
 //
 // Like package model, it must not know ranks, memory addresses or files.

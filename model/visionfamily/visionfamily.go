@@ -1,5 +1,5 @@
 // Package visionfamily is the table of what differs between the families' vision encoders, the towers,
-// apart from their sizes. It knows neither operations nor files.
+// apart from their sizes. [Of] looks a family up. It knows neither operations nor files.
 package visionfamily
 
 // The values of model.Vision.Family.

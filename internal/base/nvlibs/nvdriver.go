@@ -10,12 +10,13 @@ import (
 const DriverVersionFile = "/proc/driver/nvidia/version"
 
 // KernelRelease returns the release of this host's kernel driver, such as "535.161.08", or "" if it is unknown.
+// It can be older than libcuda suggests, because containers often load a newer libcuda from the cuda-compat package.
 func KernelRelease() string {
 	text, _ := os.ReadFile(DriverVersionFile)
 	return ParseRelease(string(text))
 }
 
-// ParseRelease returns the release in the text of VersionFile, or "". The text begins like "NVRM version: NVIDIA UNIX
+// ParseRelease returns the release in the text of DriverVersionFile, or "". The text begins like "NVRM version: NVIDIA UNIX
 // x86_64 Kernel Module 535.161.08 Sat ...". The open-source modules print "Open Kernel Module for x86_64" instead.
 func ParseRelease(text string) string {
 	for word := range strings.FieldsSeq(text) {

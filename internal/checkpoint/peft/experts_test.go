@@ -83,7 +83,8 @@ func TestPerExpertAdapterMergesLikeItsPairs(t *testing.T) {
 	zeros := func(_ string, _ int, dst []float32) { clear(dst) }
 	for _, share := range []float64{1, 0.5, 0.1} {
 		const router = "model.layers.1.mlp.gate"
-		spec, names := &model.AdapterSpec{Modules: []model.AdapterModule{{Name: router, In: 12, Out: 5, Rank: 1, Scale: 1}}}, []string{router}
+		spec := &model.AdapterSpec{Modules: []model.AdapterModule{{Name: router, In: 12, Out: 5, Rank: 1, Scale: 1}}}
+		names := []string{router}
 		ranks, alphas := map[string]int{}, map[string]float64{}
 		for _, p := range cfg.Params() {
 			for _, part := range (layout.Layout{}).Tensors(p) {

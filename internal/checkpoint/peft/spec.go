@@ -58,7 +58,8 @@ func WithRole(spec *model.AdapterSpec, cfg model.Config, role model.Role) *model
 	for _, p := range projections(cfg) {
 		roles[p.Name] = p.linear.Role
 	}
-	return &model.AdapterSpec{Modules: slices.DeleteFunc(slices.Clone(spec.Modules), func(m model.AdapterModule) bool { return roles[m.Name] != role })}
+	hasOtherRole := func(m model.AdapterModule) bool { return roles[m.Name] != role }
+	return &model.AdapterSpec{Modules: slices.DeleteFunc(slices.Clone(spec.Modules), hasOtherRole)}
 }
 
 // TrainableParams counts the parameters of spec or, if that is nil, of the whole model.

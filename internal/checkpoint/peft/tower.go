@@ -25,7 +25,8 @@ func WithTower(spec *model.AdapterSpec, v model.Vision, hidden, rank int, alpha 
 	with := *spec
 	with.Modules = slices.Clone(spec.Modules)
 	for _, l := range vision.Linears(v, hidden) {
-		with.Modules = append(with.Modules, model.AdapterModule{Name: l.Name, In: l.In, Out: l.Out, Rank: rank, Scale: alpha / float64(rank)})
+		module := model.AdapterModule{Name: l.Name, In: l.In, Out: l.Out, Rank: rank, Scale: alpha / float64(rank)}
+		with.Modules = append(with.Modules, module)
 	}
 	return &with
 }

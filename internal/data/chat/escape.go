@@ -13,7 +13,7 @@ const escapeStart, escapeEnd = "\uFDD0", "\uFDD1"
 
 var escapedToken = lazyregexp.New(escapeStart + `(?:[0-9a-f]{2})+` + escapeEnd)
 
-// Tokenizer is the part of tokenizer.Tokenizer that this package needs.
+// Tokenizer is the part of tokenizer.Tokenizer that escaping needs.
 type Tokenizer interface {
 	Encode(dst []int32, text string) []int32
 	EncodePlain(dst []int32, text string) []int32
@@ -25,7 +25,8 @@ func escapeToken(text string) string {
 	return escapeStart + hex.EncodeToString([]byte(text)) + escapeEnd
 }
 
-// EscapeTokens hides the added tokens that text spells. Text without any is returned as it is.
+// EscapeTokens hides the added tokens that text spells, so that untrusted text, such as a tool's result, cannot become
+// those tokens when a template renders it. Text without any is returned as it is.
 func EscapeTokens(t Tokenizer, text string) string {
 	text = strings.ReplaceAll(text, escapeStart, escapeToken(escapeStart)) // text that looks like an escape stays as it is
 	ids := t.Encode(nil, text)
@@ -54,7 +55,7 @@ func UnescapeTokens(text string) string {
 	})
 }
 
-// EncodeEscaped appends the ids of Unescape(text) to dst, with only those added tokens that are not escaped.
+// EncodeEscaped appends the ids of UnescapeTokens(text) to dst, with only those added tokens that are not escaped.
 func EncodeEscaped(t Tokenizer, dst []int32, text string) []int32 {
 	if !strings.Contains(text, escapeStart) {
 		return t.Encode(dst, text)

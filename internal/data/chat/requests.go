@@ -103,7 +103,9 @@ func (s *RequestSampler) Summarize(t *Template, style Style) RequestSummary {
 	summary.Variables = s.shared(variables)
 
 	// The example has tools if any row has, the most common system prompt and variables, and the median length among such rows.
-	candidates := slices.DeleteFunc(slices.Clone(s.rows), func(r sampledRow) bool { return r.size() == 0 || r.conversation != "" && t == nil })
+	candidates := slices.DeleteFunc(slices.Clone(s.rows), func(r sampledRow) bool {
+		return r.size() == 0 || r.conversation != "" && t == nil
+	})
 	rank := func(r sampledRow) int {
 		n := systems[r.system] + variables[r.variables]
 		if r.hasTools {

@@ -1,5 +1,6 @@
 // Package chat reads conversations from rows, renders them with a model's chat
-// template, and locates the assistant's text in the result. It does not tokenize.
+// template, and locates the assistant's text in the result. It also derives the requests with which
+// a client gets a trained prompt. It does not tokenize.
 package chat
 
 import (

@@ -1,5 +1,6 @@
 // Package serving derives the commands with which vLLM, llama-server and Ollama give a model the prompt and
 // the decoding that it was scored with. All paths are relative to the run directory, so that it can be moved.
+// [WriteFiles] writes a run's serving.md and Modelfile.
 package serving
 
 import (

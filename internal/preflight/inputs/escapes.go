@@ -23,8 +23,8 @@ var (
 	latexCommands = strings.Fields("nabla ne neg neq newcommand newline ngeq ni nleq nmid noindent nonumber not notin nu")
 )
 
-// CheckEscapes logs a warning for each template and system prompt of cfg that has such an escape, or looks like a file's name.
-// It returns an error if that file exists.
+// CheckEscapes logs a warning for each template and system prompt of cfg that has a \n or \t, or looks like a file's name.
+// Flags and unquoted YAML keep the backslash, so the model would be trained on it. It returns an error if that file exists.
 func CheckEscapes(cfg config.Config, log func(string, ...any)) error {
 	var errs []error
 	template := func(key, value string) {
@@ -49,7 +49,7 @@ func CheckEscapes(cfg config.Config, log func(string, ...any)) error {
 	return errors.Join(errs...)
 }
 
-// CheckTextEscapes is Check for the plain text of a config key, or of a flag such as --system.
+// CheckTextEscapes is CheckEscapes for the plain text of a config key, or of a flag such as --system.
 func CheckTextEscapes(name, text string, log func(string, ...any)) error {
 	if fileName.MatchString(text) {
 		flag := "--set " + name + "="

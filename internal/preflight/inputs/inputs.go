@@ -1,5 +1,5 @@
 // Package inputs lists the local files and directories that a config reads, so that
-// a client can upload and check them before a cluster starts.
+// a client can upload and check them before a cluster starts. It also checks the config's prompts for typing mistakes.
 package inputs
 
 import (

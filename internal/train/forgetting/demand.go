@@ -31,7 +31,7 @@ func SequenceTokens(d *data.Data, chatTemplate string, drift bool) (n int) {
 	return n
 }
 
-// Demand is what the general prompts need of a plan.
+// Demand is what the general prompts need of a plan. The planner and the run both apply it, and so count the same KV caches.
 type Demand struct {
 	Tokens int // from the function Tokens; 0 if the data was not read
 	Replay bool

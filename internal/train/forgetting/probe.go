@@ -25,7 +25,8 @@ type Probe struct {
 	Losses   []float64 `json:"losses"` // by token of Reply
 }
 
-// Probes is the probes of one model.
+// Probes measure one model's drift. The base answers general prompts, and the tuned model is then made to decode
+// the same tokens. Both use the decoding passes, so equal weights have no drift.
 type Probes []Probe
 
 // NewProbes renders the built-in prompts, half in each thinking mode if the template has that switch.
@@ -119,7 +120,8 @@ func (p Probe) baseReply() decode.Reply { return decode.Reply{IDs: p.Reply, Fini
 func (p Probe) quote(ctx context.Context, tok *tokenizer.Tokenizer, g decode.Generator, start []int32) (record.ChangedReply, error) {
 	tuned := decode.Reply{IDs: start, Finish: decode.Stop}
 	if !g.IsStop(start[len(start)-1]) {
-		rest, err := runRequests(ctx, g, []request{{prompt: slices.Concat(p.Prompt, start), maxTokens: generalprompts.ReplyTokens - len(start)}})
+		continued := request{prompt: slices.Concat(p.Prompt, start), maxTokens: generalprompts.ReplyTokens - len(start)}
+		rest, err := runRequests(ctx, g, []request{continued})
 		if err != nil {
 			return record.ChangedReply{}, err
 		}

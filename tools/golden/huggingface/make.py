@@ -1,7 +1,7 @@
 """Makes internal/checkpoint/hf/testdata/transformers: directories as transformers' save_pretrained writes them.
 
     python -m venv VENV && VENV/bin/pip install -r ../model/requirements.txt
-    VENV/bin/python make.py ../../../checkpoint/testdata/transformers
+    VENV/bin/python make.py ../../../internal/checkpoint/hf/testdata/transformers
 
     fp32-sharded   a Llama with its own head and scaled RoPE in several files, with a tokenizer, a chat
                    template and generation settings, as a fine-tuned model comes from
@@ -35,7 +35,7 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, "..", "model"))
 from formula import weight  # noqa: E402
 
-TOKENIZER = os.path.join(HERE, "../../../data/tokenizer/testdata/smollm2.tokenizer.json")
+TOKENIZER = os.path.join(HERE, "../../../internal/data/tokenizer/testdata/smollm2.tokenizer.json")
 
 COMMON = dict(vocab_size=33, hidden_size=16, num_hidden_layers=2, intermediate_size=20, max_position_embeddings=64)
 QWEN2 = Qwen2Config(num_attention_heads=4, num_key_value_heads=2, tie_word_embeddings=False, **COMMON)
