@@ -10,14 +10,10 @@ import (
 var libraries = []struct{ module, folders, why string }{
 	{"C", "cpu cuda nccl", "everything else builds without a C compiler"},
 	{"github.com/prometheus", "runner/internal/metrics", "metrics are served in one place"},
-	{
-		"github.com/alecthomas/kong",
-		"cmd/gofsdp cmd/gofsdp/internal/complete cmd/gofsdp/internal/infer",
-		"the command line is parsed in one place",
-	},
+	{"github.com/alecthomas/kong", "cmd/gofsdp", "the command line is parsed in one place"},
 	{
 		"github.com/goccy/go-yaml",
-		"config bench/scenario internal/report internal/report/mlflow",
+		"config bench/scenario internal/report",
 		"YAML is read strictly: configurations, and lists of what is compared",
 	},
 	{"github.com/ray-project/kuberay", "deploy internal/cluster/rayjob", "only the deploy commands know Kubernetes"},
@@ -33,17 +29,16 @@ var libraries = []struct{ module, folders, why string }{
 	},
 	{"sigs.k8s.io/yaml", "internal/cluster/rayjob", "manifests are converted to JSON with it, as by kubectl"},
 	{"github.com/NVIDIA/go-nvml", "cuda/nvml", "the management library is asked in one place"},
-	{"golang.org/x/term", "cmd/gofsdp cmd/gofsdp/internal/infer", "only the command line knows terminals"},
+	{"golang.org/x/term", "cmd/gofsdp", "only the command line knows terminals"},
 	{
 		"golang.org/x/text",
-		"internal/data internal/data/jinja internal/base/textfile",
+		"internal/data internal/base/textfile",
 		"files are decoded in one place; the tokenizer and templates normalize text",
 	},
 	{"golang.org/x/image", "internal/data/pixels", "images are decoded in one place"},
 	{
 		"golang.org/x/sync",
-		`internal/eval/servercheck internal/data internal/data/sample internal/data/pixels
-		internal/checkpoint internal/storage/hub internal/storage/store internal/fetch
+		`internal/eval/servercheck internal/data internal/checkpoint internal/storage/hub internal/storage/store internal/fetch
 		internal/report internal/cluster/upload`,
 		"it is for worker pools",
 	},
@@ -54,9 +49,7 @@ var libraries = []struct{ module, folders, why string }{
 	},
 	{
 		"github.com/bmatcuk/doublestar/v4",
-		`internal/data internal/fetch internal/preflight/bundle internal/data/dataset
-		internal/preflight/inputs internal/cluster/rayjob internal/preflight
-		internal/cluster/submit`,
+		"internal/data internal/fetch internal/cluster/rayjob internal/preflight internal/cluster/submit",
 		"only internal/data paths and exclusions are globs",
 	},
 	{
@@ -72,11 +65,7 @@ var libraries = []struct{ module, folders, why string }{
 	{"github.com/parquet-go/parquet-go", "internal/data/rows", "data files are parsed in one place"},
 	{
 		"github.com/tidwall/gjson",
-		`internal/planner/defaults internal/initconfig/recipe internal/rl/endpoint
-		internal/rl/toolchat internal/data/boxes internal/eval/openai internal/eval/servercheck
-		internal/export/serving internal/data/rows internal/data/jinja internal/data/chat
-		internal/data/columns internal/data/imageref internal/data internal/data/rowdecode
-		internal/eval/score internal/rl/reward internal/eval/task internal/initconfig`,
+		"internal/data internal/eval internal/rl internal/planner/defaults internal/export/serving internal/initconfig",
 		"only rows need ordered JSON without reflection",
 	},
 	{
@@ -85,18 +74,13 @@ var libraries = []struct{ module, folders, why string }{
 		"only TensorBoard's events and the control plane's messages are protobuf",
 	},
 	{"google.golang.org/grpc", "launcher", "only the control plane is remote calls: tensors have transports of their own"},
-	{
-		"gonum.org/v1/gonum",
-		"bench bench/report",
-		"statistics are for the bench and for tests: its products are ten times slower than ours",
-	},
+	{"gonum.org/v1/gonum", "bench", "statistics are for the bench and for tests: its products are ten times slower than ours"},
 	{"golang.org/x/perf", "bench/report", "only bench compare needs significance tests"},
 	{"gonum.org/v1/plot", "bench/report", "plots are drawn in one place"},
 	{
 		"golang.org/x/sys",
-		`internal/kernel/opcheck runner internal/base/exit device cpu safetensors internal/record internal/data
-		internal/data/promptfile internal/data/videofile cuda cuda/sim/ptx nccl collective launcher
-		checkpoint internal/checkpoint/retain doctor cmd/gofsdp internal/cluster/rayjob`,
+		`internal/kernel/opcheck runner internal/base/exit device cpu internal/safetensors internal/record internal/data cuda
+		nccl collective launcher internal/checkpoint internal/backend/doctor cmd/gofsdp internal/cluster/rayjob`,
 		"whatever knows no operating system stays portable",
 	},
 	{"pgregory.net/rapid", "", "it is for tests"},
