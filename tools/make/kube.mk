@@ -1,0 +1,33 @@
+# ---- Kubernetes
+
+KUBE := $(CURDIR)/.cache/kube
+KUBERAY ?= 1.8.0 $(if $(FULL),1.4.0)
+KUBE_TEST_NEEDS = build-sim .venv/ray/ready .cache/kube/ready $(KUBERAY:%=.cache/kube/kuberay-%/ready)
+KUBE_TEST_ENV = GOFSDP_KUBE_TOOLS=$(KUBE) GOFSDP_RAY_VENV=$(CURDIR)/.venv/ray
+
+.PHONY: e2e-kube
+e2e-kube: $(KUBE_TEST_NEEDS) .cache/s3/ready .venv/model/ready $(if $(FULL),.venv/pixels/ready) ## Run RayJobs on real Kubernetes, KubeRay and Ray (root, iproute2, wget, micromamba, Python, network once)
+	@command -v wget >/dev/null || { echo "wget is missing, and KubeRay's readiness probes use it; apt-get install wget" >&2; exit 1; }
+	set -e; for version in $(KUBERAY); do \
+		$(KUBE_TEST_ENV) GOFSDP_KUBERAY=$$version GOFSDP_WEED=$(CURDIR)/.cache/s3/bin/weed GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
+			GOFSDP_PIXELS=$(PIXELS) $(GO_TEST) -count=1 -timeout=60m ./e2e/kube $(ARGS); \
+	done
+
+.PHONY: bench-fetch
+bench-fetch: $(KUBE_TEST_NEEDS) ## Measure the memory of deploy run while it fetches 2 GB (needs as e2e-kube)
+	$(KUBE_TEST_ENV) GOFSDP_KUBERAY=$(firstword $(KUBERAY)) go test -timeout=30m -run '^$$' -bench Fetch -benchtime=1x ./e2e/kube
+
+.cache/kube/ready:
+	@command -v micromamba >/dev/null || { echo "micromamba is missing; it installs Kubernetes and etcd from conda-forge" >&2; exit 1; }
+	rm -rf $(KUBE)/env
+	micromamba create -q -y -p $(KUBE)/env -c conda-forge --override-channels \
+		kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
+	@touch $@
+
+# The operator is built without optimization, which compiles faster. The standard library comes from the build cache.
+.cache/kube/kuberay-%/ready: MODULE = github.com/ray-project/kuberay/ray-operator@v$*
+.cache/kube/kuberay-%/ready:
+	rm -rf $(@D)
+	CGO_ENABLED=0 GOBIN=$(CURDIR)/$(@D) go install -trimpath -gcflags='all=-N -l -dwarf=false' -gcflags=std=-dwarf=false -ldflags='-s -w' $(MODULE)
+	cp -r --no-preserve=mode "$$(go env GOMODCACHE)/$(MODULE)/config/crd/bases" $(@D)/crds
+	@touch $@
