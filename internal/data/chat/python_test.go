@@ -16,14 +16,14 @@ var pythonCells = map[string]string{
 	`{'a': None, 'b': [True, False, nan], 'c': (-1.5e-07,)}`:     `{"a":null,"b":[true,false,null],"c":[-1.5e-07]}`,
 	"[{'a': 1}\n {'a': array([{'b': 2}],\n      dtype=object)}]": `[{"a":1},{"a":[{"b":2}]}]`,
 	`[{'a': array(['x'], dtype='<U1'), 'b': array([1, 2])}]`:     `[{"a":["x"],"b":[1,2]}]`,
-	`[{"role": "user"}]`:                                         "",
-	`[{'role': 'user', 'content': 'cut of`:                       "",
-	`[{'a': 1} ... {'a': 2}]`:                                    "",
-	`['a'] is a list`:                                            "",
-	`[1 2]`:                                                      "",
-	`['\q']`:                                                     "",
-	`[{'when': datetime.date(2024, 1, 1)}]`:                      "",
-	`[)]`:                                                        "",
+	`[{"role": "user"}]`:                    "",
+	`[{'role': 'user', 'content': 'cut of`:  "",
+	`[{'a': 1} ... {'a': 2}]`:               "",
+	`['a'] is a list`:                       "",
+	`[1 2]`:                                 "",
+	`['\q']`:                                "",
+	`[{'when': datetime.date(2024, 1, 1)}]`: "",
+	`[)]`:                                   "",
 }
 
 func TestFromPython(t *testing.T) {
