@@ -164,7 +164,7 @@ func (r *registeredRank) failed(err error) error {
 // of all ranks, if that can be measured.
 func (r *preparedRank) load(ctx context.Context) (peakFLOPS float64, _ error) {
 	defer r.resume()()
-	err := r.run.Start(r.place, r.backend.Device)
+	err := r.run.Start(r.env, r.backend.Device)
 	r.warnOfNCCLMemory()
 	if err != nil {
 		if r.start.World == 1 {

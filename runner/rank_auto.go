@@ -22,15 +22,15 @@ import (
 
 // layout is how a rank's part of the run is placed.
 type layout struct {
-	place    train.Place
+	env      train.RankEnv
 	memory   autoplan.Memory // of the smallest rank
 	slowPlan string          // rank 0's speed warning, held back until all checks have passed
 }
 
 // chooseSettings fills in the free settings of work and place. Rank 0 chooses for all
 // ranks, within the memory of the smallest.
-func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, place train.Place) (l layout, err error) {
-	memory, err := r.smallestMemory(place)
+func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, env train.RankEnv) (l layout, err error) {
+	memory, err := r.smallestMemory(env)
 	if err != nil {
 		return l, err
 	}
@@ -40,19 +40,19 @@ func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, p
 		return l, err
 	}
 	if r.cfg.Scaling.Workers > 1 {
-		place.Sharding = r.cfg.Scaling.Layout() // with the derived reduce_dtype
+		env.Sharding = r.cfg.Scaling.Layout() // with the derived reduce_dtype
 	}
 	limits := autoplan.Problem{Config: *r.cfg, Hardware: r.hardwareProfile(), Memory: memory}
-	place.DraftsFit = limits.DraftsFit()
+	env.DraftsFit = limits.DraftsFit()
 	r.spec.Fallbacks.Restrict(&limits)
-	place.SpareBytes = limits.SpareBytes
-	l.place = place
-	if place.Sharding.Overlap == "auto" {
-		l.place.Sharding.Overlap = "full" // unless the search finds memory short
+	env.SpareBytes = limits.SpareBytes
+	l.env = env
+	if env.Sharding.Overlap == "auto" {
+		l.env.Sharding.Overlap = "full" // unless the search finds memory short
 	}
-	l.place.Sharding.GenerationGather = r.cfg.Scaling.Sharding.GenerationGather
+	l.env.Sharding.GenerationGather = r.cfg.Scaling.Sharding.GenerationGather
 	r.rec.Auto, err = broadcast(r.rank, "settings", func() (auto *record.Auto, err error) {
-		auto, l.slowPlan, err = r.solve(ctx, *work, place, memory, stepSize)
+		auto, l.slowPlan, err = r.solve(ctx, *work, env, memory, stepSize)
 		return auto, err
 	})
 	if err != nil || r.rec.Auto == nil {
@@ -61,27 +61,27 @@ func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, p
 	cfg, err := autoplan.Apply(*r.cfg, r.rec.Auto.Settings)
 	work.Train = cfg.Train
 	if cfg.Scaling.Workers > 1 {
-		l.place.Sharding = cfg.Scaling.Layout()
+		l.env.Sharding = cfg.Scaling.Layout()
 	}
 	chosen, mesh := cfg.Scaling.Sharding, meshOf(cfg.Scaling)
-	l.place.Sharding.Offload, l.place.Sharding.GenerationGather = chosen.Offload, chosen.GenerationGather // also for a single rank
-	if l.place.Apart != nil {
-		l.place.Apart.Besides = memory.GPUOverheadOn(mesh, fsdp.Strategy(chosen.Strategy))
+	l.env.Sharding.Offload, l.env.Sharding.GenerationGather = chosen.Offload, chosen.GenerationGather // also for a single rank
+	if l.env.DeviceMemory != nil {
+		l.env.DeviceMemory.Overhead = memory.GPUOverheadOn(mesh, fsdp.Strategy(chosen.Strategy))
 		r.backend.SetGroups(mesh.Groups())
 	}
 	return l, err
 }
 
-func (r *registeredRank) smallestMemory(place train.Place) (autoplan.Memory, error) {
-	size, ranks := r.backend.Device.Info().Memory, int64(place.HostRanks)
+func (r *registeredRank) smallestMemory(env train.RankEnv) (autoplan.Memory, error) {
+	size, ranks := r.backend.Device.Info().Memory, int64(env.HostRanks)
 	s := r.cfg.Scaling
 	m := autoplan.Memory{Host: size / ranks}
-	if limits := place.Apart; limits != nil {
+	if limits := env.DeviceMemory; limits != nil {
 		m = r.choice.SearchMemory(s, meshOf(s), size)
 		m.Host = limits.Host / ranks
 		// Use beyond this rank's overhead belongs to other processes. NCCL has not yet taken its part.
 		if room, ok := r.gpuRoom(); ok {
-			m.GPU = min(size, room.Unused+limits.Besides-r.choice.NCCLBytes(s, meshOf(s)))
+			m.GPU = min(size, room.Unused+limits.Overhead-r.choice.NCCLBytes(s, meshOf(s)))
 		}
 	}
 	m.HostOverhead = r.choice.HostOverhead(s)
@@ -106,7 +106,7 @@ func (r *registeredRank) newProblem(
 // solve makes the choice, and prints it if the strategy is auto or memory forced it.
 // It returns nil if the configuration stays as it is.
 func (r *registeredRank) solve(
-	ctx context.Context, work train.Work, place train.Place, memory autoplan.Memory, stepSize stepsize.Choice,
+	ctx context.Context, work train.Work, env train.RankEnv, memory autoplan.Memory, stepSize stepsize.Choice,
 ) (_ *record.Auto, slowPlan string, _ error) {
 	problem, err := r.newProblem(ctx, *r.cfg, work, memory)
 	if err != nil {
@@ -125,14 +125,14 @@ func (r *registeredRank) solve(
 		slowPlan = problem.SpeedWarning(r.spec.Open.Unset)
 	}
 	if !r.spec.Open.Free.Has(predict.Strategy) && !work.Train.Generates() && r.choice.GPUs == nil && r.start.World == 1 {
-		return nil, slowPlan, r.checkFit(problem, nil, place)
+		return nil, slowPlan, r.checkFit(problem, nil, env)
 	}
 	if _, builtin := model.Builtin(work.Model); !builtin && problem.Model.Packaging().Vision { // only the data shows if the run has images
 		problem.Images = problem.Volume().Images
 	}
 	auto, err := problem.Solve(r.spec.Resume.Auto)
 	if err == nil {
-		err = r.checkFit(problem, auto.Settings, place)
+		err = r.checkFit(problem, auto.Settings, env)
 	}
 	if err != nil {
 		return nil, slowPlan, err
@@ -168,19 +168,19 @@ func (r *registeredRank) readVolume(ctx context.Context) autoplan.Volume {
 
 // checkFit makes the memory check of train.Check before any weights or data are downloaded,
 // and adds the longest sequence that would fit.
-func (r *registeredRank) checkFit(problem autoplan.Problem, settings map[string]string, place train.Place) error {
+func (r *registeredRank) checkFit(problem autoplan.Problem, settings map[string]string, env train.RankEnv) error {
 	plan := problem.Oversized(settings)
 	if plan == nil {
 		return nil
 	}
 	info := r.backend.Device.Info()
-	err := train.CheckMemory(plan, info, place.HostRanks)
-	if place.Apart != nil {
-		limits := *place.Apart
+	err := train.CheckMemory(plan, info, env.HostRanks)
+	if env.DeviceMemory != nil {
+		limits := *env.DeviceMemory
 		if err := limits.Supports(plan); err != nil { // a shorter sequence would not help
 			return err
 		}
-		limits.Besides = problem.Memory.GPUOverheadOn(plan.Mesh, plan.Strategy)
+		limits.Overhead = problem.Memory.GPUOverheadOn(plan.Mesh, plan.Strategy)
 		err = limits.Check(plan, info)
 	}
 	if err == nil {

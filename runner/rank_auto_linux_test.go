@@ -76,9 +76,9 @@ func TestRunnerResolvesAutoOverlap(t *testing.T) {
 		}
 		work := train.Work{Model: cfg.Model, Data: cfg.Data}
 		r.prefetch = r.newPrefetcher(t.Context(), work, modelUse{})
-		l, err := r.chooseSettings(t.Context(), &work, train.Place{HostRanks: 2, Sharding: cfg.Scaling.Layout()})
+		l, err := r.chooseSettings(t.Context(), &work, train.RankEnv{HostRanks: 2, Sharding: cfg.Scaling.Layout()})
 		must(t, err)
-		if got := l.place.Sharding.Overlap; got != want {
+		if got := l.env.Sharding.Overlap; got != want {
 			t.Errorf("overlap %s resolved to %s, want %s", overlap, got, want)
 		}
 	}
@@ -124,13 +124,13 @@ func TestAutoBudgetExcludesMemoryOfOtherProcesses(t *testing.T) {
 	cfg.Scaling.Workers = 8
 	choice := backend.ForProfile(hardware.ForGPU("NVIDIA A100-SXM4-40GB"))
 	limits := choice.Limits(cfg.Scaling, meshOf(cfg.Scaling))
-	own := limits.Besides - choice.NCCLBytes(cfg.Scaling, meshOf(cfg.Scaling))
+	own := limits.Overhead - choice.NCCLBytes(cfg.Scaling, meshOf(cfg.Scaling))
 	r := registeredRank{
 		rank:    &rank{session: localSession{}, start: launcher.Start{World: 1}, cfg: &cfg},
 		choice:  choice,
 		backend: &backend.Rank{Device: fakeDevice{room: cuda.Room{Total: total, Unused: total - other - own}}},
 	}
-	if got, err := r.smallestMemory(train.Place{HostRanks: 1, Apart: limits}); err != nil || got.GPU != total-other {
+	if got, err := r.smallestMemory(train.RankEnv{HostRanks: 1, DeviceMemory: limits}); err != nil || got.GPU != total-other {
 		t.Errorf("budget %d, %v; want %d", got.GPU, err, total-other)
 	}
 }
@@ -144,7 +144,7 @@ func TestAutoBudgetIsCappedByFreeGPUMemory(t *testing.T) {
 			choice:  backend.ForProfile(hardware.ForGPU("NVIDIA L4")),
 			backend: &backend.Rank{Device: fakeDevice{room: cuda.Room{Total: total, Unused: free}}},
 		}
-		if got, err := r.smallestMemory(train.Place{HostRanks: 1, Apart: &train.Apart{Besides: overhead}}); err != nil || got.GPU != want {
+		if got, err := r.smallestMemory(train.RankEnv{HostRanks: 1, DeviceMemory: &train.DeviceMemory{Overhead: overhead}}); err != nil || got.GPU != want {
 			t.Errorf("%d bytes free: budget %d, %v; want %d", free, got.GPU, err, want)
 		}
 	}

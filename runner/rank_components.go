@@ -146,7 +146,7 @@ func (r *preparedRank) evaluateTaskBefore(ctx context.Context, peakFLOPS float64
 
 func (r *preparedRank) evaluateTask(ctx context.Context, _ train.Summary) (err error) {
 	if r.rec.Task, err = r.run.EvaluateTask(ctx, r.printLine); r.rec.Task != nil {
-		err = r.place.Meet() // a missed threshold must not abort a peer's last collective
+		err = r.env.Barrier() // a missed threshold must not abort a peer's last collective
 	} else if errors.Is(err, imagefeed.ErrUnreadable) && r.cfg.Train.Task.MinAccuracy > 0 { // it is then more than a diagnostic
 		err = exit.User(fmt.Errorf("train.task.min_accuracy cannot be checked: %v", err))
 	}

@@ -10,17 +10,17 @@ import (
 	"github.com/gofsdp/gofsdp/internal/train"
 )
 
-// meetKey names the barrier that precedes each collective of loading and export.
-const meetKey = "weights"
+// barrierKey names the barrier that precedes each collective of loading and export.
+const barrierKey = "weights"
 
 // uploadFailed is rank 0's value at that barrier if it ends only one try of the export; see modelUpload.
 const uploadFailed = "upload failed"
 
 var errExportAbandoned = errors.New("rank 0 could not write the export")
 
-// meet implements train.Place.Meet. Rank 0 may end an export here; see saveAfterFailedExport.
-func (r *rank) meet() error {
-	values, err := r.Exchange(r.session.Context(), meetKey, nil)
+// barrier implements train.RankEnv.Barrier. Rank 0 may end an export here; see saveAfterFailedExport.
+func (r *rank) barrier() error {
+	values, err := r.Exchange(r.session.Context(), barrierKey, nil)
 	switch {
 	case err != nil || len(values[0]) == 0:
 		return err
@@ -54,7 +54,7 @@ func (s *saver) saveAfterFailedExport(sum train.Summary, exportErr error) error 
 	case s.start.Rank != 0 || code != exit.Failure && code != exit.Usage || errors.As(exportErr, new(divergedError)):
 		return exportErr
 	}
-	if _, err := s.Exchange(ended, meetKey, []byte("abandoned")); err != nil {
+	if _, err := s.Exchange(ended, barrierKey, []byte("abandoned")); err != nil {
 		return exportErr
 	}
 	s.printf("the export failed, so the last step is saved despite run.checkpoint.final; to export it, resume the run or use gofsdp checkpoint export\n")
@@ -70,7 +70,7 @@ func (r *rank) restartFollows(step int) (bool, error) {
 	if r.cfg.Run.Failure.MaxFailures == 0 || step == 0 {
 		return false, nil
 	}
-	if err := r.meet(); err != nil { // all shards are now reported
+	if err := r.barrier(); err != nil { // all shards are now reported
 		return false, err
 	}
 	var answer []byte

@@ -49,7 +49,7 @@ func (r *rank) endAfterUnreadableImage(err error) error {
 		return err
 	}
 	r.flight.disarm() // no operation is at fault
-	_ = r.meet()      // err matters more
+	_ = r.barrier()   // err matters more
 	if errors.Is(err, imagefeed.ErrElsewhere) {
 		return exit.WithCode(err, exit.Stopped)
 	}

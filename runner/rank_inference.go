@@ -79,12 +79,12 @@ func (r *registeredRank) infer(ctx context.Context) (err error) {
 func (r *inferenceRank) prepareJob() (job inference.Job, err error) {
 	r.enter("prepare")
 	r.timePhase(progress.Load)
-	cfg, place := r.cfg, r.newPlace()
+	cfg, env := r.cfg, r.newEnv()
 	r.cfg = new(*cfg)
 	r.cfg.Scaling.NCCL = autoplan.Resolve(*cfg, r.choice.GPUs != nil, nil).Scaling.NCCL
 	r.Problem = autoplan.Problem{Config: *r.cfg, Free: r.spec.Open.Free, Hardware: r.hardwareProfile()}
 	r.FixedBatch = slices.Contains(r.spec.Explicit, autoplan.BatchKey)
-	if r.Memory, err = r.smallestMemory(place); err != nil {
+	if r.Memory, err = r.smallestMemory(env); err != nil {
 		return job, err
 	}
 	r.spec.Fallbacks.Restrict(&r.Problem)
@@ -115,7 +115,7 @@ func (r *inferenceRank) prepareJob() (job inference.Job, err error) {
 		Model: train.Inference{
 			Model: r.inputs.Model, Base: cfg.Train.LoRA.BaseModel,
 			Precision: cfg.Train.Precision, Int8: cfg.Train.LoRA.Base == peft.Int8,
-			Place: place, Device: r.backend.Device,
+			Env: env, Device: r.backend.Device,
 		},
 		Send: func(o inference.Output) error { return r.session.send(event{Output: &o}) },
 	}
@@ -241,7 +241,7 @@ func (r *inferenceRank) runPass(pass *train.Pass, plan *fsdp.Plan, isFirst bool)
 		err = r.send(event{Drafts: r.rec.Drafts, Generation: r.rec.Generation})
 	}
 	if err == nil {
-		err = r.meet()
+		err = r.barrier()
 	}
 	if err != nil {
 		return err

@@ -10,13 +10,13 @@ import (
 )
 
 // hostNeed returns the RAM that this node's ranks need for a plan, and the RAM that they have.
-func (r *registeredRank) hostNeed(plan *fsdp.Plan, place train.Place) (need, limit int64) {
+func (r *registeredRank) hostNeed(plan *fsdp.Plan, env train.RankEnv) (need, limit int64) {
 	need, limit = plan.Bytes()+r.choice.HostOverhead(r.cfg.Scaling), r.backend.Device.Info().Memory
-	if gpu := place.Apart; gpu != nil {
+	if gpu := env.DeviceMemory; gpu != nil {
 		_, need = gpu.Needs(plan)
 		limit = gpu.Host
 	}
-	return need * int64(place.HostRanks), limit
+	return need * int64(env.HostRanks), limit
 }
 
 // rayMemoryWarning says if a Ray job fits its node only above the usage at which Ray kills

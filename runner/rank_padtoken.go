@@ -25,12 +25,12 @@ func (r *rank) hasOriginalTemplate(run *train.Run) bool {
 
 // checkWithoutPadToken checks the run again without the pad_token of the checkpoint's files. It returns the new run
 // if that has the original template, and otherwise restores the files and returns the old one. It closes the other.
-func (r *registeredRank) checkWithoutPadToken(ctx context.Context, run *train.Run, work train.Work, place train.Place) (*train.Run, error) {
+func (r *registeredRank) checkWithoutPadToken(ctx context.Context, run *train.Run, work train.Work, env train.RankEnv) (*train.Run, error) {
 	originals, err := removePadToken(r.tempDir)
 	if err != nil {
 		return run, err
 	}
-	other, err := train.Check(ctx, work, place, r.backend.Device.Info(), nil)
+	other, err := train.Check(ctx, work, env, r.backend.Device.Info(), nil)
 	if err == nil && r.hasOriginalTemplate(other) {
 		return other, run.Close()
 	}

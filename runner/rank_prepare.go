@@ -80,7 +80,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	}
 	r.prefetch = r.newPrefetcher(ctx, work, use)
 	defer r.prefetch.stop()
-	layout, err := r.chooseSettings(ctx, &work, r.newPlace())
+	layout, err := r.chooseSettings(ctx, &work, r.newEnv())
 	if err != nil {
 		return nil, err
 	}
@@ -131,7 +131,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	if r.start.LocalRank != 0 {
 		work.DataIndex = node.DataIndex
 		node.Paths.apply(&work)
-		if run, err = train.Check(ctx, work, layout.place, r.backend.Device.Info(), nil); err != nil {
+		if run, err = train.Check(ctx, work, layout.env, r.backend.Device.Info(), nil); err != nil {
 			return nil, r.inputError(err)
 		}
 	}
@@ -165,28 +165,28 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	}, r.endPhase(ctx, "prepare")
 }
 
-func (r *registeredRank) newPlace() train.Place {
+func (r *registeredRank) newEnv() train.RankEnv {
 	s := r.cfg.Scaling
 	_, hostRanks := backend.HostRanks(r.start)
-	place := train.Place{
+	env := train.RankEnv{
 		Ranks: s.Workers, Rank: r.start.Rank, HostRanks: hostRanks, Sharding: s.Layout(),
-		Flight: r.flight.Flight, Apart: r.choice.Limits(s, meshOf(s)), Progress: r.watchdog.tick,
-		Join: func(p *fsdp.Plan) (fsdp.Comms, error) { return p.Mesh.Comms(r.backend.Comms), nil },
-		Meet: r.meet,
+		Flight: r.flight.Flight, DeviceMemory: r.choice.Limits(s, meshOf(s)), Progress: r.watchdog.tick,
+		Join:    func(p *fsdp.Plan) (fsdp.Comms, error) { return p.Mesh.Comms(r.backend.Comms), nil },
+		Barrier: r.barrier,
 	}
 	if r.start.Rank > 0 { // its output is discarded
-		place.Warn = r.logf
+		env.Warn = r.logf
 	}
 	if s.Workers == 1 {
-		place.Sharding = fsdp.Sharding{Offload: s.Sharding.Offload} // the rest needs peers
+		env.Sharding = fsdp.Sharding{Offload: s.Sharding.Offload} // the rest needs peers
 	}
-	if place.Apart != nil {
-		place.Apart.Ranks = hostRanks
-		if cache := provenance.CacheMemory(os.Getenv); cache < place.Apart.Host { // the plan must leave room for the downloads
-			place.Apart.Host -= cache
+	if env.DeviceMemory != nil {
+		env.DeviceMemory.Ranks = hostRanks
+		if cache := provenance.CacheMemory(os.Getenv); cache < env.DeviceMemory.Host { // the plan must leave room for the downloads
+			env.DeviceMemory.Host -= cache
 		}
 	}
-	return place
+	return env
 }
 
 func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, l layout, use modelUse) (run *train.Run, in inputs, err error) {
@@ -200,16 +200,16 @@ func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, l lay
 	if r.start.Rank != 0 {
 		logf = nil // every node would print the same lines
 	}
-	if run, err = train.Check(ctx, work, l.place, r.backend.Device.Info(), logf); err != nil {
+	if run, err = train.Check(ctx, work, l.env, r.backend.Device.Info(), logf); err != nil {
 		return run, in, err
 	}
 	if r.mayHaveAddedPadToken(run) {
-		if run, err = r.checkWithoutPadToken(ctx, run, work, l.place); err != nil {
+		if run, err = r.checkWithoutPadToken(ctx, run, work, l.env); err != nil {
 			return run, in, err
 		}
 	}
 	r.prefetch.creditPreparation(&run.Data.Stats)
-	need, limit := r.hostNeed(run.Plan, l.place)
+	need, limit := r.hostNeed(run.Plan, l.env)
 	problem := autoplan.Problem{Config: *r.cfg, Free: r.spec.Open.Free, Hardware: r.hardwareProfile(), Memory: l.memory}
 	for _, warning := range []string{
 		autoplan.UnusedWarning(run.Plan),

@@ -58,7 +58,7 @@ func (r *preparedRank) endDivergedRun(err error, saver *saver) error {
 		return err
 	}
 	saver.awaitWrite()
-	if r.place.Meet() != nil || diverged.suspect == r.start.Rank {
+	if r.env.Barrier() != nil || diverged.suspect == r.start.Rank {
 		return err
 	}
 	ended := r.session.Context()

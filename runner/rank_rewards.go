@@ -273,7 +273,7 @@ func (r *rank) endAfterRewardFailure(err error) error {
 		return err
 	}
 	r.flight.disarm() // no operation is at fault
-	_ = r.meet()      // err matters more
+	_ = r.barrier()   // err matters more
 	if failure.Elsewhere {
 		return exit.WithCode(err, exit.Stopped)
 	}

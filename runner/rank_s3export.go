@@ -127,7 +127,7 @@ func (u *modelUpload) try(stream exportStream) error {
 		})
 	} else if !store.IsRequestError(err) {
 		return err
-	} else if _, err := u.Exchange(u.session.Context(), meetKey, []byte(uploadFailed)); err != nil {
+	} else if _, err := u.Exchange(u.session.Context(), barrierKey, []byte(uploadFailed)); err != nil {
 		return err
 	}
 	if ended := context.Cause(u.session.Context()); ended != nil {

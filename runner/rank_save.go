@@ -43,8 +43,8 @@ func (r *preparedRank) newSaver() *saver {
 
 // stagingFits reports whether the host has memory for the staging copy. Ranks need not agree on it.
 func (s *saver) stagingFits() bool {
-	used, limit := s.hostNeed(s.run.Plan, s.place)
-	return checkpoint.StagingFits(used+s.stagingBytes()*int64(s.place.HostRanks), limit)
+	used, limit := s.hostNeed(s.run.Plan, s.env)
+	return checkpoint.StagingFits(used+s.stagingBytes()*int64(s.env.HostRanks), limit)
 }
 
 // stagingBytes returns the size of this rank's staging copy. A pipeline's stages have unequal ones.
@@ -216,7 +216,7 @@ func (s *saver) save(sum train.Summary, async bool) error {
 		s.write(sum, saved, s.run.Engine.ReadState, start, 0)
 	}
 	if err == nil {
-		err = s.place.Meet() // a slow disk must not count against the next collective
+		err = s.env.Barrier() // a slow disk must not count against the next collective
 	}
 	pause := time.Since(start)
 	if async && err == nil {

@@ -90,7 +90,7 @@ func (r *preparedRank) checkDamage(sum train.Summary) error {
 	if !damaged || r.rec.InfrastructureOnly {
 		return nil
 	}
-	if err := r.place.Meet(); err != nil || r.start.Rank != 0 { // the error must not abort a peer's last collective
+	if err := r.env.Barrier(); err != nil || r.start.Rank != 0 { // the error must not abort a peer's last collective
 		return err
 	}
 	err := fmt.Errorf("the exported weights are probably damaged, because %s%s", losswatch.Describe(i), text.Remedies(losswatch.Advice(i)...))
@@ -110,7 +110,7 @@ func (r *preparedRank) salvageBest(ctx context.Context, sum train.Summary) (trai
 		return sum, nil
 	}
 	r.timePhase(progress.Evaluation)
-	if err := r.place.Meet(); err != nil { // a peer's last save must not count against the next collective
+	if err := r.env.Barrier(); err != nil { // a peer's last save must not count against the next collective
 		return sum, err
 	}
 	return r.run.RestoreBest(context.WithoutCancel(ctx), sum, r.printLine)

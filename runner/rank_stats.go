@@ -127,7 +127,7 @@ func (s *statsReporter) send() {
 	}
 	stats.VideoDamage = r.run.VideoDamage()
 	stats.ComputeFLOPs, _ = s.flops.value().Get()
-	if gpu := r.place.Apart; gpu != nil {
+	if gpu := r.env.DeviceMemory; gpu != nil {
 		stats.GPUMemory.Planned, stats.HostMemory.Planned = gpu.Needs(r.run.Plan)
 		stats.NCCLMemory = r.ncclMemory()
 	} else if s := r.cfg.Scaling; backend.SharesMemory(s.Transport) {

@@ -62,7 +62,7 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	if errors.As(err, new(*train.NotFinite)) || !sum.Finite() {
 		// All ranks fail here. The first to report would abort a peer's last collective, and
 		// that peer may be the one that knows the cause.
-		err = errors.Join(err, r.place.Meet())
+		err = errors.Join(err, r.env.Barrier())
 	}
 	defer func() {
 		r.flight.dumpIfRelevant(err, true)
@@ -154,7 +154,7 @@ func (r *preparedRank) export(sum train.Summary, saver *saver, err error) error 
 		where = "the model was not exported"
 	}
 	if sum.Steps > 0 && sum.Finite() && r.inLockstep(err) {
-		exportErr := r.place.Meet() // waiting for a peer's last save is not a stall
+		exportErr := r.env.Barrier() // waiting for a peer's last save is not a stall
 		if exportErr == nil {
 			_, exportErr = r.session.Exchange(r.session.Context(), exportBarrier, nil)
 		}
@@ -169,7 +169,7 @@ func (r *preparedRank) export(sum train.Summary, saver *saver, err error) error 
 			exportErr = r.send(event{Record: &r.rec, Exported: true, Trained: sum.Steps, Uploaded: r.route.uploaded})
 		}
 		if exportErr == nil { // no rank may report err, and so abort the run, before the commit
-			exportErr = r.place.Meet()
+			exportErr = r.env.Barrier()
 		}
 		if exportErr != nil && saver.skippedFinal {
 			exportErr = saver.saveAfterFailedExport(sum, exportErr)
@@ -207,7 +207,7 @@ func (r *preparedRank) writeExports(sum train.Summary, finished bool) (where str
 		if err := r.exportWithCard(adapterDir, modelcard.Adapter, training, r.run.ExportAdapterTo); err != nil {
 			return "", err
 		}
-		if err := r.place.Meet(); err != nil { // the peers learn here of a failed commit
+		if err := r.env.Barrier(); err != nil { // the peers learn here of a failed commit
 			return "", err
 		}
 		// Rank 0 has checked the disk.
@@ -282,7 +282,7 @@ func (r *preparedRank) measurePeak() (peakFLOPS float64) {
 	if threads := r.backend.Device.Info().Threads; threads > 0 {
 		// Ranks beyond a machine's cores add nothing.
 		perHost := max(float64(runtime.NumCPU())/float64(threads), 1)
-		devices, duration = devices*min(1, perHost/float64(r.place.HostRanks)), cpuPeakTime
+		devices, duration = devices*min(1, perHost/float64(r.env.HostRanks)), cpuPeakTime
 	}
 	if r.run.Model.Config.NumParams() < toyModelParams {
 		duration /= 10

@@ -105,7 +105,7 @@ func trainAlone(t *testing.T, dir string, steps int) (scenario.Task, *trained) {
 			Steps: steps, Batch: batch, MicroBatch: seqs, Precision: "f32", Recompute: "none", LR: o.LR, Schedule: "constant", Clip: o.Clip,
 			Optimizer: fsdp.Optimizer{Beta1: o.Beta1, Beta2: o.Beta2, Eps: o.Eps, WeightDecay: o.WeightDecay}, Weights: "fresh", Export: "f32",
 		},
-	}, train.Place{}, dev, nil)
+	}, train.RankEnv{}, dev, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -139,7 +139,7 @@ func needsOf(cfg *config.Config, sources map[string]config.Source, onGPUs bool, 
 	gpus := backend.Choice{Kind: backend.CUDA, GPUs: &backend.GPUs{Kind: backend.CUDA, Report: found}}
 	var room int64 // for a plan on a GPU
 	if onGPUs && len(found.Devices) > 0 {
-		room = found.Devices[0].Memory - gpus.Limits(s, fsdp.Mesh{Across: s.Nodes, Within: s.Workers / s.Nodes}).Besides
+		room = found.Devices[0].Memory - gpus.Limits(s, fsdp.Mesh{Across: s.Nodes, Within: s.Workers / s.Nodes}).Overhead
 	}
 	problem := autoplan.Problem{
 		Config: autoplan.Resolve(*cfg, onGPUs || s.Device == backend.Sim, nil),

@@ -95,12 +95,12 @@ func (c Choice) gpuName() string {
 }
 
 // Limits returns what is needed to check that a plan fits the GPUs; nil for the CPU.
-func (c Choice) Limits(s config.Scaling, mesh fsdp.Mesh) *train.Apart {
+func (c Choice) Limits(s config.Scaling, mesh fsdp.Mesh) *train.DeviceMemory {
 	if c.GPUs == nil {
 		return nil
 	}
-	return &train.Apart{
-		Besides: sum(c.GPUOverhead(s, mesh)), Process: c.HostOverhead(s), Host: HostMemory(), Ranks: s.Workers / s.Nodes, Lacks: noKernel,
+	return &train.DeviceMemory{
+		Overhead: sum(c.GPUOverhead(s, mesh)), Process: c.HostOverhead(s), Host: HostMemory(), Ranks: s.Workers / s.Nodes, Lacks: noKernel,
 	}
 }
 

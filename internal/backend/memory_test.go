@@ -153,9 +153,9 @@ func TestGPUOverheadOfPipeline(t *testing.T) {
 		{"no peer access", l4, 2, fsdp.Mesh{Within: 8}, 0},
 	} {
 		s, gpu := config.Scaling{Workers: c.mesh.Size(), Nodes: c.nodes}, choiceOf(CUDA, c.gpu, 8)
-		base := gpu.Limits(s, c.mesh).Besides
+		base := gpu.Limits(s, c.mesh).Overhead
 		s.Sharding.Strategy = string(fsdp.Pipeline)
-		if got := gpu.Limits(s, c.mesh).Besides - base; got != c.wantMiB<<20 {
+		if got := gpu.Limits(s, c.mesh).Overhead - base; got != c.wantMiB<<20 {
 			t.Errorf("%s: a pipeline adds %d MiB, want %d", c.name, got>>20, c.wantMiB)
 		}
 	}

@@ -116,7 +116,7 @@ func (j Job) Prepare(ctx context.Context) (Work, error) {
 		return j.prepareRows(ctx, in)
 	}
 	sendReply := j.Send
-	if j.Model.Place.Rank != 0 {
+	if j.Model.Env.Rank != 0 {
 		j.Send = func(Output) error { return nil }
 	}
 	if !in.isExplicit("data.sequence_length") {

@@ -22,7 +22,7 @@ const overlapTimeout = 10 * time.Second
 // A score on such rows may be what the user wants to see, but it must not pass a minimum accuracy.
 func (j Job) checkTrainedRows(ctx context.Context, in Input) error {
 	run := in.Trained.Run
-	if run == nil || j.Model.Place.Rank != 0 || run.Data.Environment { // with an environment, equal prompts are different tasks
+	if run == nil || j.Model.Env.Rank != 0 || run.Data.Environment { // with an environment, equal prompts are different tasks
 		return nil
 	}
 	w := train.Work{Data: run.Data, Train: run.Train}

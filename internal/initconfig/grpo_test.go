@@ -57,7 +57,7 @@ func TestGRPOConfigRunsOnOneAndEightRanks(t *testing.T) {
 		cfg.Scaling.Sharding.Strategy = "shard_grad_op"
 		for _, ranks := range []int{1, defaultGPUs} {
 			r, err := train.Check(hfcache.SkipWeights(t.Context()), train.Work{Model: cfg.Model, Data: cfg.Data, Train: s},
-				train.Place{Ranks: ranks, Sharding: cfg.Scaling.Layout()}, device.Info{}, nil)
+				train.RankEnv{Ranks: ranks, Sharding: cfg.Scaling.Layout()}, device.Info{}, nil)
 			must(t, err)
 			if p := r.Data.Prompts; s.StepsOverPrompts(len(p.Train)) < c.minSteps || len(p.HeldOut) == 0 || r.Data.Stats.Dropped != 1 {
 				t.Errorf("%d rows: %d epochs of %d prompts; %+v", c.rows, s.Epochs, len(p.Train), r.Data.Stats)

@@ -112,12 +112,12 @@ func trainOnIdleGPUs(t testing.TB, o initconfig.Options, shape model.Config, mea
 	}
 
 	ranks := newIdleRanks(meanReply)
-	runs, places := make([]*train.Run, len(ranks)), make([]train.Place, len(ranks))
+	runs, envs := make([]*train.Run, len(ranks)), make([]train.RankEnv, len(ranks))
 	for i, r := range ranks {
-		places[i] = placeOnL4(cfg, i)
-		places[i].DraftsFit = problem.DraftsFit()
-		places[i].SpareBytes = problem.SpareBytes
-		runs[i], err = train.Check(ctx, train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}, places[i], r.device.Info(), nil)
+		envs[i] = envOnL4(cfg, i)
+		envs[i].DraftsFit = problem.DraftsFit()
+		envs[i].SpareBytes = problem.SpareBytes
+		runs[i], err = train.Check(ctx, train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}, envs[i], r.device.Info(), nil)
 		failOn(t, err)
 	}
 	priced := runs[0].Plan.Options
@@ -138,9 +138,9 @@ func trainOnIdleGPUs(t testing.TB, o initconfig.Options, shape model.Config, mea
 	}
 	comms := idlegpu.Connect(plan.Mesh)
 	return runIdleRanks(t, ranks, func(r *idleRank) {
-		run, place := runs[r.number], places[r.number]
-		place.Join = func(*fsdp.Plan) (fsdp.Comms, error) { return comms[r.number], nil }
-		r.must(run.Start(place, r.device))
+		run, env := runs[r.number], envs[r.number]
+		env.Join = func(*fsdp.Plan) (fsdp.Comms, error) { return comms[r.number], nil }
+		r.must(run.Start(env, r.device))
 		if run.Plan.Images.MaxTokens > 0 {
 			run.Engine.SetImages(imageRecorder{imagefeed.NewSource(run.Data.Images, run.Plan), &r.images})
 		}
@@ -213,7 +213,7 @@ func generateFromFile(t testing.TB, scale int) []hostPhase {
 			cfg.Data.Path = path
 			return in.PrepareAnswers(t.Context(), cfg.Data, cfg.Train.Task.Batch,
 				sample, 1, sharing, nil, func(_ data.Question, r train.Reply) error {
-					tokens[in.Place.Rank] += r.Tokens
+					tokens[in.Env.Rank] += r.Tokens
 					return r.Err
 				})
 		})
@@ -239,7 +239,7 @@ func inferOnIdleGPUs(
 	ranks := newIdleRanks(meanReply)
 	var passes []*train.Pass
 	for i, r := range ranks {
-		in := train.Inference{Model: dir, Precision: "auto", Device: r.device, Place: placeOnL4(problem.Config, i)}
+		in := train.Inference{Model: dir, Precision: "auto", Device: r.device, Env: envOnL4(problem.Config, i)}
 		pass, err := prepare(in, problem.Config, firstAttempt{planner})
 		failOn(t, err)
 		passes = append(passes, pass)

@@ -96,7 +96,7 @@ func checkRun(t *testing.T, cfg config.Config, ranks int) (steps int, err error)
 	cfg, _ = resolve(t, cfg, ranks)
 	work := train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}
 	ctx := hfcache.SkipWeights(t.Context())
-	r, err := train.Check(ctx, work, train.Place{Ranks: ranks, Sharding: cfg.Scaling.Layout()}, device.Info{}, nil)
+	r, err := train.Check(ctx, work, train.RankEnv{Ranks: ranks, Sharding: cfg.Scaling.Layout()}, device.Info{}, nil)
 	if err != nil {
 		return 0, err
 	}

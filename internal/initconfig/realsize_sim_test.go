@@ -161,11 +161,11 @@ func solveForCluster(t testing.TB, yaml []byte, shape model.Config) autoplan.Pro
 	return problem
 }
 
-func placeOnL4(cfg config.Config, rank int) train.Place {
-	place := train.Place{Ranks: simulatedRanks, Rank: rank, Sharding: cfg.Scaling.Layout()}
-	place.Apart = backend.ForProfile(hardware.ForGPU("NVIDIA L4")).Limits(cfg.Scaling, fsdp.Mesh{Within: simulatedRanks})
-	place.Apart.Host = 192 << 30
-	return place
+func envOnL4(cfg config.Config, rank int) train.RankEnv {
+	env := train.RankEnv{Ranks: simulatedRanks, Rank: rank, Sharding: cfg.Scaling.Layout()}
+	env.DeviceMemory = backend.ForProfile(hardware.ForGPU("NVIDIA L4")).Limits(cfg.Scaling, fsdp.Mesh{Within: simulatedRanks})
+	env.DeviceMemory.Host = 192 << 30
+	return env
 }
 
 // simulateJob runs all ranks, and fails on any rejected call, fault or leak.
@@ -187,7 +187,7 @@ func simulateJob(t *testing.T, cfg config.Config) {
 		dev, err := cuda.New(driver, cuda.Options{Ordinal: rank, Graphs: true})
 		failOn(t, err)
 		runs[rank], err = train.Check(t.Context(),
-			train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}, placeOnL4(cfg, rank), dev.Info(), nil)
+			train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}, envOnL4(cfg, rank), dev.Info(), nil)
 		failOn(t, err)
 		devices[rank] = dev.(nccl.Device)
 	}

@@ -128,7 +128,7 @@ func statsOfRun(ctx context.Context, t *testing.T, cfg config.Config, path strin
 	cfg.Data.Path = []string{path}
 	cfg, _ = resolve(t, cfg, 1)
 	ctx = hfcache.SkipWeights(ctx)
-	r, err := train.Check(ctx, train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}, train.Place{}, device.Info{}, nil)
+	r, err := train.Check(ctx, train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}, train.RankEnv{}, device.Info{}, nil)
 	must(t, err)
 	defer r.Close()
 	return r.Data.Stats

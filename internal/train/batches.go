@@ -35,7 +35,7 @@ func newBatchOf(set *data.Dataset, p *fsdp.Plan) (batch, error) {
 }
 
 // planForData plans the run again if its chats have turned out to be trees, or for the length of its prompts.
-func (r *Run) planForData(place Place) (err error) {
+func (r *Run) planForData(env RankEnv) (err error) {
 	r.Work.generalTokens = forgetting.SequenceTokens(r.Data, r.Work.Data.ChatTemplate, r.Work.Train.Drift)
 	trees := r.Plan.SharePrefixes || r.Data.Train.SharesPrefixes()
 	if r.Work.Train.Generates() {
@@ -45,14 +45,14 @@ func (r *Run) planForData(place Place) (err error) {
 	}
 	w := r.Work
 	w.Data.SharePrefixes = trees
-	if r.Plan, err = w.newPlan(max(place.Ranks, 1), place.Rank, place.Sharding, r.Model.Config, isGPU(r.info)); err != nil {
+	if r.Plan, err = w.newPlan(max(env.Ranks, 1), env.Rank, env.Sharding, r.Model.Config, isGPU(r.info)); err != nil {
 		return err
 	}
 	g := w.Train.GRPO
 	if err := decode.CheckPool(r.Plan.Decoding, g.CacheTokens, g.LongestPrompt+g.MaxCompletionLength); err != nil {
 		return err
 	}
-	return place.fit(r.Plan, r.info)
+	return env.fit(r.Plan, r.info)
 }
 
 // pack returns sequence i in place.

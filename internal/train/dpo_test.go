@@ -193,7 +193,7 @@ func TestEvaluatePairsWithoutReference(t *testing.T) {
 			wins++
 		}
 	}
-	m, err := OpenForUse(w.Model, "f32", Place{}, r.dev, func(o *fsdp.Options, _ func(string) int) error {
+	m, err := OpenForUse(w.Model, "f32", RankEnv{}, r.dev, func(o *fsdp.Options, _ func(string) int) error {
 		o.Eval = true
 		o.Seqs = 2
 		o.SeqLen = w.Data.SequenceLength

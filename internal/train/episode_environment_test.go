@@ -101,11 +101,11 @@ func TestWarningOfDifferentPromptsInGroup(t *testing.T) {
 	testtier.Long(t)
 	for reset, want := range map[string]int{`f" {self.start}"`: 0, `f" {next(self.resets)}"`: 1, `f" {max(next(self.resets), 5)}"`: 1} {
 		w, dev := agentWork(t, "qwen3", "RESET", reset), cpuDevice(t)
-		r, err := Check(t.Context(), w, Place{}, dev.Info(), nil)
+		r, err := Check(t.Context(), w, RankEnv{}, dev.Info(), nil)
 		noError(t, err)
 		var log strings.Builder
 		noError(t, r.OpenRewards(t.Context(), func(format string, args ...any) { fmt.Fprintf(&log, format, args...) }))
-		noError(t, r.Start(Place{}, dev))
+		noError(t, r.Start(RankEnv{}, dev))
 		scriptTurns(r, func(decode.Request, int) string { return "ok" })
 		_, err = r.Train(t.Context(), &seen{})
 		noError(t, errors.Join(err, r.Close()))

@@ -134,11 +134,11 @@ func testEpisodeRolloutResume(t *testing.T, base string) {
 	noError(t, err)
 
 	dev := cpuDevice(t)
-	r, err := Check(t.Context(), w, Place{}, dev.Info(), nil)
+	r, err := Check(t.Context(), w, RankEnv{}, dev.Info(), nil)
 	noError(t, err)
 	defer r.Close()
 	r.Resume = resume
-	noError(t, r.Start(Place{}, dev))
+	noError(t, r.Start(RankEnv{}, dev))
 	_, err = r.Train(t.Context(), &got)
 	noError(t, err)
 	same := func(a, b StepReport) bool {
@@ -214,7 +214,7 @@ func TestTrialFindsLongResetAndNamesOnlyTheKeysToRaise(t *testing.T) {
 		{100, 240, `raise data.sequence_length to at least 2\d\d$`},
 	} {
 		w.Train.GRPO.MaxPromptLength, w.Data.SequenceLength = c.prompt, c.sequence
-		r, err := Check(t.Context(), w, Place{}, cpuDevice(t).Info(), nil)
+		r, err := Check(t.Context(), w, RankEnv{}, cpuDevice(t).Info(), nil)
 		noError(t, err)
 		if err := r.OpenRewards(t.Context(), nil); !regexp.MustCompile(`rows.jsonl:21: .*; ` + c.want).MatchString(fmt.Sprint(err)) {
 			t.Errorf("got %v, want %s", err, c.want)

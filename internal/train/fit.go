@@ -9,53 +9,52 @@ import (
 	"github.com/gofsdp/gofsdp/internal/decode"
 )
 
-// Apart is what is to be known of a device whose memory is apart from the
-// host's, as a GPU's is, before a plan is run on it: a rank has one of its own, and
-// the host's memory is shared by all ranks of the machine.
-type Apart struct {
-	Besides int64 // bytes of the device's memory that a rank takes besides its plan
-	Process int64 // bytes of the host's that its process takes besides its plan
-	Host    int64 // bytes that the host has; 0: not known
-	Ranks   int   // of the machine
+// DeviceMemory has the limits of a device with its own memory, such as a GPU. Each rank has one such
+// device, and all ranks of a machine share the host's memory.
+type DeviceMemory struct {
+	Overhead int64 // bytes of device memory that a rank uses outside its plan
+	Process  int64 // bytes of host memory that its process uses outside its plan
+	Host     int64 // bytes that the host has; 0 if unknown
+	Ranks    int   // of the machine
 	// Lacks says why the device cannot do an operation of a plan, nil where it can.
 	Lacks func(device.Op) error
 }
 
 // Needs returns the bytes that a rank takes of its device's memory and of the
 // host's.
-func (a *Apart) Needs(p *fsdp.Plan) (own, host int64) {
+func (m *DeviceMemory) Needs(p *fsdp.Plan) (own, host int64) {
 	own, host = p.Apart()
-	return own + a.Besides, host + a.Process
+	return own + m.Overhead, host + m.Process
 }
 
 // Supports returns an error where a device cannot do an operation of a plan: what
 // Lacks says of it, without its place in the plan, which no user can change.
-func (a *Apart) Supports(p *fsdp.Plan) error { return errors.Unwrap(p.Limits(a.Lacks)) }
+func (m *DeviceMemory) Supports(p *fsdp.Plan) error { return errors.Unwrap(p.Limits(m.Lacks)) }
 
 // Check returns an error where a rank's device cannot run its plan, by its
 // operations or by its memory, or where the host's memory does not hold what all
 // ranks have there.
-func (a *Apart) Check(p *fsdp.Plan, info device.Info) error {
-	if err := a.Supports(p); err != nil {
+func (m *DeviceMemory) Check(p *fsdp.Plan, info device.Info) error {
+	if err := m.Supports(p); err != nil {
 		return err
 	}
-	need, host := a.Needs(p)
+	need, host := m.Needs(p)
 	if info.Memory > 0 && need > info.Memory {
 		who, offload := "each rank", ", train.offload_activations or scaling.sharding.offload"
 		if isPipeline(p) {
 			who, offload = fmt.Sprintf("stage %d of the pipeline", p.Mesh.At(p.Rank, fsdp.Within)), " or scaling.sharding.offload=optimizer"
 		}
 		return fmt.Errorf("%s needs %s of GPU memory, including %s of overhead, but %s has %s: shard over more ranks, lower train.micro_batch or data.sequence_length, set train.recompute=block%s, or use a smaller model (gofsdp plan --verbose shows the breakdown)",
-			who, Bytes(need), Bytes(a.Besides), info.Name, Bytes(info.Memory), offload)
+			who, Bytes(need), Bytes(m.Overhead), info.Name, Bytes(info.Memory), offload)
 	}
-	ranks := max(a.Ranks, 1)
-	if all := int64(ranks) * host; a.Host > 0 && all > a.Host {
+	ranks := max(m.Ranks, 1)
+	if all := int64(ranks) * host; m.Host > 0 && all > m.Host {
 		fix := "offload less (scaling.sharding.offload, train.offload_activations) or use more nodes"
 		if p.Reference && p.Adapter == nil {
 			fix = "set train.grpo.beta to 0, which frees two copies of the weights, " + fix
 		}
 		return fmt.Errorf("%s on this machine %s %s of host memory, but it has %s: %s",
-			Number(ranks, "rank"), map[bool]string{true: "needs", false: "need"}[ranks == 1], Bytes(all), Bytes(a.Host), fix)
+			Number(ranks, "rank"), map[bool]string{true: "needs", false: "need"}[ranks == 1], Bytes(all), Bytes(m.Host), fix)
 	}
 	return nil
 }
@@ -69,15 +68,15 @@ func ignoresWeights(dev device.Device) bool {
 }
 
 // planWithDrafts returns the plan of o with drafts and a GPU's wide prefill passes, or nil if drafts are off or do not fit.
-func (p Place) planWithDrafts(o fsdp.Options) (*fsdp.Plan, error) {
-	if p.DraftsFit == nil {
+func (env RankEnv) planWithDrafts(o fsdp.Options) (*fsdp.Plan, error) {
+	if env.DraftsFit == nil {
 		return nil, nil
 	}
 	if o.GPU {
 		o.Decoding = o.Decoding.ForGPU()
 	}
 	fits := func(plan *fsdp.Plan) bool {
-		return p.DraftsFit(plan) && (p.Apart == nil || p.Apart.Supports(plan) == nil)
+		return env.DraftsFit(plan) && (env.DeviceMemory == nil || env.DeviceMemory.Supports(plan) == nil)
 	}
 	if o.Strategy != fsdp.Pipeline {
 		return decode.FitDrafts(o, fsdp.NewPlan, fits), nil
@@ -91,21 +90,21 @@ func (p Place) planWithDrafts(o fsdp.Options) (*fsdp.Plan, error) {
 }
 
 // noteMissingDrafts logs a note if drafts are on, but the final plan had no memory for them.
-func (p Place) noteMissingDrafts(plan *fsdp.Plan, log func(string, ...any)) {
-	if p.DraftsFit != nil && decode.LacksDrafts(plan.Options) {
+func (env RankEnv) noteMissingDrafts(plan *fsdp.Plan, log func(string, ...any)) {
+	if env.DraftsFit != nil && decode.LacksDrafts(plan.Options) {
 		log("note: %s", decode.DraftShortageNote)
 	}
 }
 
 // widenPrefill returns plan with a GPU's wide prefill passes, or plan itself if they do not fit.
 // The stages of a pipeline differ in memory but must choose the same width, so the fullest decides.
-func (p Place) widenPrefill(plan *fsdp.Plan, info device.Info) (*fsdp.Plan, error) {
+func (env RankEnv) widenPrefill(plan *fsdp.Plan, info device.Info) (*fsdp.Plan, error) {
 	o := plan.Options
 	if o.Decoding = o.Decoding.ForGPU(); !o.GPU || o.Decoding == plan.Decoding {
 		return plan, nil
 	}
 	wide, err := fsdp.FullestPlan(o)
-	if err != nil || p.fit(wide, info) != nil {
+	if err != nil || env.fit(wide, info) != nil {
 		return plan, err
 	}
 	if isPipeline(plan) {
@@ -115,8 +114,8 @@ func (p Place) widenPrefill(plan *fsdp.Plan, info device.Info) (*fsdp.Plan, erro
 }
 
 // keepImageActivations returns plan with the fullest rank's spare memory for a trained vision encoder's activations.
-func (p Place) keepImageActivations(plan *fsdp.Plan) (*fsdp.Plan, error) {
-	if p.SpareBytes == nil || !plan.Images.Train {
+func (env RankEnv) keepImageActivations(plan *fsdp.Plan) (*fsdp.Plan, error) {
+	if env.SpareBytes == nil || !plan.Images.Train {
 		return plan, nil
 	}
 	o := plan.Options
@@ -129,7 +128,7 @@ func (p Place) keepImageActivations(plan *fsdp.Plan) (*fsdp.Plan, error) {
 			return nil, err
 		}
 	}
-	o.Images.KeepBytes = p.SpareBytes(fullest)
+	o.Images.KeepBytes = env.SpareBytes(fullest)
 	if o.Images.KeepBytes == 0 {
 		return plan, nil
 	}

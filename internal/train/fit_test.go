@@ -30,28 +30,28 @@ func TestAPlanFitsADeviceWithMemoryOfItsOwnOrIsRefusedByWhatItLacks(t *testing.T
 	can := func(device.Op) error { return nil }
 	for name, c := range map[string]struct {
 		memory int64 // of the device
-		apart  Apart
+		limits DeviceMemory
 		wants  string // in the error; "" where it fits
 	}{
-		"exactly":                       {own + 100, Apart{Besides: 100, Process: 50, Host: 2 * (pinned + 50), Ranks: 2, Lacks: can}, ""},
-		"memories that are not known":   {0, Apart{Besides: 1 << 50, Process: 1 << 50, Ranks: 8, Lacks: can}, ""},
-		"a byte of the device's":        {own + 99, Apart{Besides: 100, Lacks: can}, "of GPU memory, including 100 B of overhead, but a GPU has"},
-		"a byte of the host's":          {own, Apart{Process: 50, Host: 2*(pinned+50) - 1, Ranks: 2, Lacks: can}, "2 ranks on this machine need"},
-		"a byte of the host's, for one": {own, Apart{Host: pinned - 1, Lacks: can}, "1 rank on this machine needs"},
-		"an operation": {own, Apart{Lacks: func(op device.Op) error {
+		"exactly":                       {own + 100, DeviceMemory{Overhead: 100, Process: 50, Host: 2 * (pinned + 50), Ranks: 2, Lacks: can}, ""},
+		"memories that are not known":   {0, DeviceMemory{Overhead: 1 << 50, Process: 1 << 50, Ranks: 8, Lacks: can}, ""},
+		"a byte of the device's":        {own + 99, DeviceMemory{Overhead: 100, Lacks: can}, "of GPU memory, including 100 B of overhead, but a GPU has"},
+		"a byte of the host's":          {own, DeviceMemory{Process: 50, Host: 2*(pinned+50) - 1, Ranks: 2, Lacks: can}, "2 ranks on this machine need"},
+		"a byte of the host's, for one": {own, DeviceMemory{Host: pinned - 1, Lacks: can}, "1 rank on this machine needs"},
+		"an operation": {own, DeviceMemory{Lacks: func(op device.Op) error {
 			if _, ok := op.(*device.AttentionBackward); ok {
 				return errors.New("no kernel for it")
 			}
 			return nil
 		}}, "no kernel for it"},
 	} {
-		place := Place{Apart: &c.apart}
-		err := place.fit(plan, device.Info{Name: "a GPU", Memory: c.memory})
+		env := RankEnv{DeviceMemory: &c.limits}
+		err := env.fit(plan, device.Info{Name: "a GPU", Memory: c.memory})
 		if (err == nil) != (c.wants == "") || err != nil && !strings.Contains(err.Error(), c.wants) {
 			t.Errorf("%s: %v, want %q", name, err, c.wants)
 		}
 		if err != nil {
-			_, again := Check(context.Background(), w, place, device.Info{Name: "a GPU", Memory: c.memory}, nil)
+			_, again := Check(context.Background(), w, env, device.Info{Name: "a GPU", Memory: c.memory}, nil)
 			if again == nil || again.Error() != err.Error() {
 				t.Errorf("%s: of the run: %v, want %v", name, again, err)
 			}
@@ -64,7 +64,7 @@ func TestPipelineMemoryErrorNamesStageAndAllowedSettings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	gpu := Apart{Lacks: func(device.Op) error { return nil }}
+	gpu := DeviceMemory{Lacks: func(device.Op) error { return nil }}
 	err = gpu.Check(plan, device.Info{Memory: 1})
 	if err == nil || !strings.HasPrefix(err.Error(), "stage 1 of the pipeline needs") || strings.Contains(err.Error(), "offload_activations") {
 		t.Errorf("got %v", err)
@@ -80,7 +80,7 @@ func TestNoteWhenNoDraftsFit(t *testing.T) {
 		"no memory": func(*fsdp.Plan) bool { return false },
 	} {
 		var log strings.Builder
-		r, err := Check(t.Context(), w, Place{DraftsFit: fits}, device.Info{}, func(format string, args ...any) {
+		r, err := Check(t.Context(), w, RankEnv{DraftsFit: fits}, device.Info{}, func(format string, args ...any) {
 			fmt.Fprintf(&log, format, args...)
 		})
 		noError(t, err)

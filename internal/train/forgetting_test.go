@@ -77,7 +77,7 @@ func TestDriftEndsAtItsTimeLimit(t *testing.T) {
 }
 
 func TestHalfOfTheProbesAskForThinking(t *testing.T) {
-	r, err := Check(t.Context(), forgettingWork(t), Place{}, device.Info{}, nil)
+	r, err := Check(t.Context(), forgettingWork(t), RankEnv{}, device.Info{}, nil)
 	noError(t, err)
 	defer r.Close()
 	thinking := 0

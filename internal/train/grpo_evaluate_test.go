@@ -131,7 +131,7 @@ func TestGRPOAnswerReward(t *testing.T) {
 	}
 
 	w.Data.Path, w.Data.Validation = w.Data.Validation, nil
-	if _, err := Check(t.Context(), w, Place{}, r.info, nil); err == nil || !strings.Contains(err.Error(), "no training row has one") {
+	if _, err := Check(t.Context(), w, RankEnv{}, r.info, nil); err == nil || !strings.Contains(err.Error(), "no training row has one") {
 		t.Errorf("training rows without answers: got %v", err)
 	}
 }

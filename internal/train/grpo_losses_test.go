@@ -136,9 +136,9 @@ func TestGRPOReplacesTiedGroups(t *testing.T) {
 				t.Errorf("bound %d: %s is %g, want %g", bound, name, got, want)
 			}
 		}
-		for place, e := range rewarded {
-			if kept := grpoOf(r).Rollout; kept.Episodes[place*size].Prompt != e.Prompt || kept.Advantages[place*size] <= 0 {
-				t.Errorf("bound %d: place %d lacks the group of its round; the advantages are %v", bound, place, kept.Advantages)
+		for group, e := range rewarded {
+			if kept := grpoOf(r).Rollout; kept.Episodes[group*size].Prompt != e.Prompt || kept.Advantages[group*size] <= 0 {
+				t.Errorf("bound %d: place %d lacks the group of its round; the advantages are %v", bound, group, kept.Advantages)
 			}
 		}
 	}

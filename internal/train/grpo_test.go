@@ -215,7 +215,7 @@ func TestGRPOWarnsOfHighLearningRate(t *testing.T) {
 	}{{3e-4, 0, "1e-05"}, {1e-4, 0, ""}, {3e-4, 4, ""}, {3e-3, 4, "0.0002"}} {
 		w.Train.LR, w.Train.LoRA.Rank = c.lr, c.loraRank
 		var advised string
-		r, err := Check(t.Context(), w, Place{}, info, func(format string, args ...any) {
+		r, err := Check(t.Context(), w, RankEnv{}, info, func(format string, args ...any) {
 			if line := fmt.Sprintf(format, args...); strings.HasPrefix(line, "warning: train.lr") {
 				_, advised, _ = strings.Cut(line, "about ")
 			}

@@ -21,7 +21,7 @@ const defaultImageTokens = 1024
 var errNoVisionWeights = errors.New("train.weights: the data has images, which need the model's pretrained vision encoder; use a model with weights, and do not set fresh")
 
 // planImages plans the run again with the vision encoder, if its data or its task has images.
-func (r *Run) planImages(place Place, log func(string, ...any)) (err error) {
+func (r *Run) planImages(env RankEnv, log func(string, ...any)) (err error) {
 	o, table := r.Plan.Options, r.Data.Images
 	s := r.Work.Train
 	if o.Images, err = imagefeed.Options(r.Model, table); err != nil || table.MaxTokens() == 0 {
@@ -49,7 +49,7 @@ func (r *Run) planImages(place Place, log func(string, ...any)) (err error) {
 	} else {
 		log("videos: %s and %s, of up to %s per pair of frames or image; the vision encoder %s",
 			Number(videos, "distinct video"), Number(table.Len()-videos, "image"), Number(table.MaxTokens(), "token"), state)
-		r.videos = imagefeed.WatchVideos(table, o.GPU, place.warner(log))
+		r.videos = imagefeed.WatchVideos(table, o.GPU, env.warner(log))
 	}
 	imagefeed.WarnOfLimit(r.Model.Dir, r.Work.imageLimit(), log)
 	sizes := data.ImageSettings{MinTokens: r.Work.Data.Images.MinTokens, MaxTokens: r.Work.imageLimit()}
@@ -58,7 +58,7 @@ func (r *Run) planImages(place Place, log func(string, ...any)) (err error) {
 	if r.Plan, err = fsdp.NewPlan(o); err != nil {
 		return err
 	}
-	return place.fit(r.Plan, r.info)
+	return env.fit(r.Plan, r.info)
 }
 
 // loadImages gives an engine its vision encoder and the images of table. It returns nil if the plan has no images.

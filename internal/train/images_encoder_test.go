@@ -206,7 +206,7 @@ func TestTrainedTowerNeedsTrainingImages(t *testing.T) {
 	w := towerWork(t, "qwen3_5", "sft", 0)
 	noError(t, os.WriteFile(w.Data.Path[0], fmt.Appendf(nil, imageChats, 1, "", 1), 0o666)) // the held-out rows keep theirs
 	w.Train.Batch = 1
-	if _, err := Check(t.Context(), w, Place{}, device.Info{}, nil); !errors.Is(err, imagefeed.ErrNoTrainingImages) {
+	if _, err := Check(t.Context(), w, RankEnv{}, device.Info{}, nil); !errors.Is(err, imagefeed.ErrNoTrainingImages) {
 		t.Errorf("got %v", err)
 	}
 }

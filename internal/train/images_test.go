@@ -231,7 +231,7 @@ func TestTextRunDoesNotPlanTheVisionEncoder(t *testing.T) {
 func TestImageDataIsCheckedWithoutWeights(t *testing.T) {
 	w := imageWork(t, imageChats)
 	w.Train.Weights = "fresh"
-	r, err := Check(t.Context(), w, Place{}, device.Info{}, nil)
+	r, err := Check(t.Context(), w, RankEnv{}, device.Info{}, nil)
 	noError(t, err)
 	noError(t, r.Close())
 	if r.Plan.Images.MaxTokens == 0 {
@@ -256,9 +256,9 @@ func TestImageRunChecksTheModel(t *testing.T) {
 	} {
 		w := imageWork(t, imageChats)
 		change(&w)
-		r, err := Check(context.Background(), w, Place{}, cpuDevice(t).Info(), nil)
+		r, err := Check(context.Background(), w, RankEnv{}, cpuDevice(t).Info(), nil)
 		if err == nil && w.Train.Weights == "fresh" { // data is checked without weights, so only Start can tell
-			err = errors.Join(r.Start(Place{}, cpuDevice(t)), r.Close())
+			err = errors.Join(r.Start(RankEnv{}, cpuDevice(t)), r.Close())
 		}
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error with %q", err, want)

@@ -26,11 +26,11 @@ const defaultEvalLength = 512
 type Inference struct {
 	Model     string // a directory or a cached Hub name
 	Precision string // "f32", "bf16", or "auto" for bf16 on GPUs
-	Place     Place
+	Env       RankEnv
 	Device    device.Device
 	Base      string // replaces the base that an adapter records; may be empty
 	Int8      bool   // quantizes the projections and the LM head of a dense model
-	// Ranks, if not nil, plans for several ranks, whose Place needs Join. Chat does not support it.
+	// Ranks, if not nil, plans for several ranks, whose Env needs Join. Chat does not support it.
 	// Without a Device, the weights are not needed, and a method ends with the error of Ranks.Plan.
 	Ranks Ranks
 	// GRPO names the tools that Answer, Chat and the methods for a chat's Prompt run, and the rewards of PrepareRewards.
@@ -285,7 +285,7 @@ func (in Inference) PrepareTask(
 func (in Inference) fitTask(o fsdp.Options, d Demand, longestPrompt int, log func(string, ...any)) fsdp.Decoding {
 	length := o.Decoding.CacheLen
 	shape := func(batch int) fsdp.Decoding { return TaskSettings{Batch: batch}.decoding(length) }
-	if in.Ranks != nil || in.Device == nil || in.Place.Ranks > 1 || in.fitsAlone(o, o.Decoding) || !in.fitsAlone(o, shape(1)) {
+	if in.Ranks != nil || in.Device == nil || in.Env.Ranks > 1 || in.fitsAlone(o, o.Decoding) || !in.fitsAlone(o, shape(1)) {
 		return o.Decoding
 	}
 	return in.narrowDecoding(o, o.Decoding.Seqs, shape, d, longestPrompt, log)

@@ -43,13 +43,13 @@ func (a *agent) open(ctx context.Context, in Inference, tok *tokenizer.Tokenizer
 	case a.grader != nil:
 		a.grader.MaxPromptTokens = contextLen - 1
 		a.grader.Images = a.rowImages
-		err = a.grader.Open(ctx, in.Place.Rank, run, in.Log)
+		err = a.grader.Open(ctx, in.Env.Rank, run, in.Log)
 		a.Runner = *a.grader.Runner()
 	default:
 		if len(prompts) == 1 { // a failed episode would leave no result
 			g.MaxFailedEpisodes = 0
 		}
-		a.Tools, err = reward.Open(ctx, grpo.Settings(g).CodeOptions(in.Place.Rank, in.Log))
+		a.Tools, err = reward.Open(ctx, grpo.Settings(g).CodeOptions(in.Env.Rank, in.Log))
 		if err == nil {
 			a.Tools.Describe(run)
 			a.Runner, err = grpo.Settings(g).NewRunner(a.Tools, tok, a.rowImages, in.Log)

@@ -98,7 +98,7 @@ func (in answerer) rowFilter() func(inputRow) bool {
 		case in.sharing.Answered(row.index):
 			return false
 		}
-		isOwn := turn%in.Place.Ranks == in.Place.Rank
+		isOwn := turn%in.Env.Ranks == in.Env.Rank
 		if row.ok() {
 			turn++
 		}
@@ -239,7 +239,7 @@ func (in answerer) fitRows(
 func (in Inference) fitsAlone(o fsdp.Options, d fsdp.Decoding) bool {
 	o.Decoding = d
 	plan, err := fsdp.NewPlan(o)
-	return err == nil && in.Place.fit(plan, in.Device.Info()) == nil
+	return err == nil && in.Env.fit(plan, in.Device.Info()) == nil
 }
 
 // narrowDecoding returns what one device runs in place of shape(batch), which does not fit: fewer sequences, or a KV pool.

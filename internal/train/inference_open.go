@@ -27,9 +27,9 @@ type Ready struct {
 // selects what the plan contains, and may count a prompt's tokens to do so. The
 // caller closes the result.
 func OpenForUse(
-	name, precision string, place Place, dev device.Device, shape func(o *fsdp.Options, tokens func(string) int) error,
+	name, precision string, env RankEnv, dev device.Device, shape func(o *fsdp.Options, tokens func(string) int) error,
 ) (m *Ready, err error) {
-	return Inference{Model: name, Precision: precision, Place: place, Device: dev}.open(
+	return Inference{Model: name, Precision: precision, Env: env, Device: dev}.open(
 		func(o *fsdp.Options, input *inferenceInput, _ *Demand) error {
 			o.FrozenWeights = false // the caller may read them
 			return shape(o, func(text string) int { return len(input.tok.EncodeDocument(nil, text)) })
@@ -119,7 +119,7 @@ func (in Inference) CheckSize() error {
 
 // deviceBytes returns the device memory that plan needs.
 func (in Inference) deviceBytes(plan *fsdp.Plan) int64 {
-	if gpu := in.Place.Apart; gpu != nil {
+	if gpu := in.Env.DeviceMemory; gpu != nil {
 		need, _ := gpu.Needs(plan)
 		return need
 	}
@@ -130,7 +130,7 @@ func (in Inference) deviceBytes(plan *fsdp.Plan) int64 {
 func (in Inference) checkFit(plan *fsdp.Plan) error {
 	info, need := in.Device.Info(), in.deviceBytes(plan)
 	if info.Memory == 0 || need <= info.Memory {
-		return in.Place.fit(plan, info)
+		return in.Env.fit(plan, info)
 	}
 	fix := "spread it over this machine's GPUs with generate --ranks N or eval --ranks N, or over a cluster's with gofsdp deploy generate or gofsdp deploy eval"
 	if o := plan.Options; !o.Int8 {

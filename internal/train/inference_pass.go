@@ -77,7 +77,7 @@ func (p *Pass) planAndLoad() error {
 	if err != nil {
 		return err
 	}
-	comms, err := in.Place.Join(plan)
+	comms, err := in.Env.Join(plan)
 	if err == nil {
 		err = p.Load(plan, comms)
 	}
@@ -88,7 +88,7 @@ func (p *Pass) planAndLoad() error {
 }
 
 func (p *Pass) planAlone() (*fsdp.Plan, error) {
-	if plan, err := p.in.Place.planWithDrafts(p.Options); plan != nil || err != nil {
+	if plan, err := p.in.Env.planWithDrafts(p.Options); plan != nil || err != nil {
 		return plan, err
 	}
 	plan, err := fsdp.NewPlan(p.Options)
@@ -98,7 +98,7 @@ func (p *Pass) planAlone() (*fsdp.Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	return p.in.Place.widenPrefill(plan, p.in.Device.Info())
+	return p.in.Env.widenPrefill(plan, p.in.Device.Info())
 }
 
 func (p *Pass) loadAlone() error {
@@ -109,7 +109,7 @@ func (p *Pass) loadAlone() error {
 	if err != nil {
 		return err
 	}
-	p.in.Place.noteMissingDrafts(plan, orDiscard(p.in.Log))
+	p.in.Env.noteMissingDrafts(plan, orDiscard(p.in.Log))
 	return p.Load(plan, fsdp.Comms{})
 }
 
@@ -117,7 +117,7 @@ func (p *Pass) loadAlone() error {
 // The adapter stays separate, because rounding a merge to bf16 loses much of it.
 func (p *Pass) Load(plan *fsdp.Plan, comms fsdp.Comms) error {
 	defer p.closeWeights()
-	e, err := cmp.Or(p.in.Place.Flight, fsdp.NewFlight()).NewEngine(plan, p.in.Device, comms)
+	e, err := cmp.Or(p.in.Env.Flight, fsdp.NewFlight()).NewEngine(plan, p.in.Device, comms)
 	if err != nil {
 		return explainIntegerGEMM(err, "--quantize", "leave the flag out")
 	}
@@ -126,7 +126,7 @@ func (p *Pass) Load(plan *fsdp.Plan, comms fsdp.Comms) error {
 		return nil
 	}
 	read := peft.ReadFunc(p.weights.Read)
-	tick := p.in.Place.Progress
+	tick := p.in.Env.Progress
 	if tick == nil {
 		tick = func() {}
 	}
@@ -157,7 +157,7 @@ func (p *Pass) Load(plan *fsdp.Plan, comms fsdp.Comms) error {
 	if err == nil && savesTower {
 		err = e.WriteVision(read)
 	}
-	imagefeed.WarnOfDamage(p.input.images, p.in.Place.warner(p.in.Log))
+	imagefeed.WarnOfDamage(p.input.images, p.in.Env.warner(p.in.Log))
 	if p.input.agent != nil {
 		p.input.agent.Images.Attach(p.model.images, e)
 	}

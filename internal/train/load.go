@@ -18,8 +18,8 @@ import (
 )
 
 // Start allocates the engine of a checked run on dev and sets its weights. It is
-// collective. place must be the one given to Check.
-func (r *Run) Start(place Place, dev device.Device) (err error) {
+// collective. env must be the one given to Check.
+func (r *Run) Start(env RankEnv, dev device.Device) (err error) {
 	if err := r.OpenRewards(context.Background(), nil); err != nil {
 		return err
 	}
@@ -27,15 +27,15 @@ func (r *Run) Start(place Place, dev device.Device) (err error) {
 		r.step = r.Resume.Summary.Steps
 	}
 	var comms fsdp.Comms
-	if place.Ranks > 1 {
-		if comms, err = place.Join(r.Plan); err != nil {
+	if env.Ranks > 1 {
+		if comms, err = env.Join(r.Plan); err != nil {
 			return err
 		}
 	}
 	r.dev = dev
-	r.meet = place.Meet
-	r.progress = place.Progress
-	r.flight = cmp.Or(place.Flight, fsdp.NewFlight())
+	r.waitForRanks = env.Barrier
+	r.progress = env.Progress
+	r.flight = cmp.Or(env.Flight, fsdp.NewFlight())
 	// Ranks tokenize and read weights at different speeds. A barrier after each keeps
 	// that difference out of the next collective, which has a timeout.
 	if err := r.barrier(); err != nil {

@@ -74,7 +74,7 @@ func open(t testing.TB, w Work) *Run {
 // openOn opens a run on a device, which is closed behind it.
 func openOn(t testing.TB, w Work, dev device.Device) *Run {
 	t.Helper()
-	r, err := Open(context.Background(), w, Place{}, dev, nil)
+	r, err := Open(context.Background(), w, RankEnv{}, dev, nil)
 	if err != nil {
 		t.Fatal(errors.Join(err, dev.Close()))
 	}
@@ -361,7 +361,7 @@ func TestWeightsThatDoNotFitAreRefused(t *testing.T) {
 	w.Model = dir
 	dev := device.NewReference()
 	defer dev.Close()
-	_, err := Open(context.Background(), w, Place{}, dev, nil)
+	_, err := Open(context.Background(), w, RankEnv{}, dev, nil)
 	if err == nil || !strings.Contains(err.Error(), "[24 16]") ||
 		!strings.Contains(err.Error(), "[25 16]") || strings.Count(err.Error(), "mlp.") != 6 {
 		t.Errorf("six tensors do not fit: %v", err)
@@ -374,7 +374,7 @@ func TestAStepAllocatesNothingAndMemoryDoesNotGrow(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer dev.Close()
-	r, err := Open(context.Background(), work(t), Place{}, dev, nil)
+	r, err := Open(context.Background(), work(t), RankEnv{}, dev, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,7 +25,7 @@ type adapterRun struct {
 
 // planAdapter replans a checked LoRA run if the settings alone do not describe its adapter:
 // it continues one, or it trains token rows.
-func (r *Run) planAdapter(place Place, log func(string, ...any)) (err error) {
+func (r *Run) planAdapter(env RankEnv, log func(string, ...any)) (err error) {
 	if r.Plan.Adapter == nil {
 		return nil
 	}
@@ -61,7 +61,7 @@ func (r *Run) planAdapter(place Place, log func(string, ...any)) (err error) {
 	if r.Plan, err = fsdp.NewPlan(o); err != nil {
 		return err
 	}
-	return place.fit(r.Plan, r.info)
+	return env.fit(r.Plan, r.info)
 }
 
 // checkTokenRows returns the error that planAdapter would, for the token rows that are known without data or weights.

@@ -37,8 +37,8 @@ func TestPrefillIsWidenedOnlyOnGPUWithFreeMemory(t *testing.T) {
 			t.Fatal(err)
 		}
 		need, _ := narrow.Apart()
-		place := Place{Apart: &Apart{Lacks: func(device.Op) error { return nil }}}
-		if p, err := place.widenPrefill(narrow, device.Info{Memory: need + c.free}); err != nil || p.Decoding.Prefill != c.want {
+		env := RankEnv{DeviceMemory: &DeviceMemory{Lacks: func(device.Op) error { return nil }}}
+		if p, err := env.widenPrefill(narrow, device.Info{Memory: need + c.free}); err != nil || p.Decoding.Prefill != c.want {
 			t.Errorf("%+v: got %+v, %v", c, p.Decoding, err)
 		}
 	}
@@ -58,10 +58,10 @@ func TestPipelineStagesChooseTheSamePrefill(t *testing.T) {
 		return p
 	}
 	fullest, _ := stage(0, Decoding(256).ForGPU()).Apart()
-	place := Place{Apart: &Apart{Lacks: func(device.Op) error { return nil }}}
+	env := RankEnv{DeviceMemory: &DeviceMemory{Lacks: func(device.Op) error { return nil }}}
 	for memory, want := range map[int64]int{fullest: 256, fullest - 1: 64} {
 		for rank := range 2 {
-			p, err := place.widenPrefill(stage(rank, Decoding(256)), device.Info{Memory: memory})
+			p, err := env.widenPrefill(stage(rank, Decoding(256)), device.Info{Memory: memory})
 			if err != nil || p.Decoding.Prefill != want || p.Rank != rank {
 				t.Errorf("rank %d with %d bytes: got %+v, %v, want a prefill of %d", rank, memory, p.Decoding, err, want)
 			}

@@ -52,7 +52,7 @@ func checkReplyGradients(t *testing.T, config, kind string, chats []hubmodel.Cha
 	w.Train.Weights = "fresh"
 	dataset := func() *data.Dataset {
 		w.Train.Batch = 1
-		r, err := Check(t.Context(), w, Place{}, device.Info{}, nil)
+		r, err := Check(t.Context(), w, RankEnv{}, device.Info{}, nil)
 		noError(t, err)
 		t.Cleanup(func() { noError(t, r.Close()) })
 		return r.Data.Train

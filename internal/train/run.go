@@ -38,19 +38,19 @@ type Work struct {
 	generalTokens int // see forgetting.SequenceTokens; Check sets it
 }
 
-// Place describes this process's rank within a run. The zero value is a run with a single rank.
-type Place struct {
+// RankEnv describes this process's rank within a run. The zero value is a run with a single rank.
+type RankEnv struct {
 	Ranks, Rank int
 	Sharding    fsdp.Sharding
 	// Join opens the communicators of the plan's mesh. It is called only if there are several ranks.
 	Join func(*fsdp.Plan) (fsdp.Comms, error)
-	// Meet is a barrier without a timeout, for disk I/O that could exceed a collective's timeout. It may be nil for a
+	// Barrier waits for all ranks without a timeout, for disk I/O that could exceed a collective's timeout. It may be nil for a
 	// single rank.
-	Meet func() error
+	Barrier func() error
 	// Flight is the engine's flight recorder. If it is nil, the engine uses a private one.
 	Flight *fsdp.Flight
-	// Apart describes a device with its own memory, such as a GPU. If it is nil, the ranks share host memory.
-	Apart *Apart
+	// DeviceMemory describes a device with its own memory, such as a GPU. If it is nil, the ranks share host memory.
+	DeviceMemory *DeviceMemory
 	// HostRanks is the number of ranks that share this machine's memory; 0 means all.
 	HostRanks int
 	// Progress, if not nil, is called as weights are loaded and exported.
@@ -66,19 +66,19 @@ type Place struct {
 }
 
 // warner returns the function for those warnings. log may be nil.
-func (p Place) warner(log func(string, ...any)) func(string, ...any) {
-	if p.Warn != nil {
-		return p.Warn
+func (env RankEnv) warner(log func(string, ...any)) func(string, ...any) {
+	if env.Warn != nil {
+		return env.Warn
 	}
 	return orDiscard(log)
 }
 
-// fit returns an error where a plan cannot run on the devices of a place.
-func (p Place) fit(plan *fsdp.Plan, info device.Info) error {
-	if p.Apart != nil {
-		return p.Apart.Check(plan, info)
+// fit returns an error if a plan cannot run on the rank's device.
+func (env RankEnv) fit(plan *fsdp.Plan, info device.Info) error {
+	if env.DeviceMemory != nil {
+		return env.DeviceMemory.Check(plan, info)
 	}
-	return CheckMemory(plan, info, cmp.Or(p.HostRanks, p.Ranks, 1))
+	return CheckMemory(plan, info, cmp.Or(env.HostRanks, env.Ranks, 1))
 }
 
 // Run is a run that is ready to go: everything that can be wrong with its
@@ -100,12 +100,12 @@ type Run struct {
 	// RewardConventions is record.GRPO.Conventions. OpenRewards sets it.
 	RewardConventions map[string]string
 
-	info     device.Info
-	dev      device.Device
-	meet     func() error
-	progress func()
-	flight   *fsdp.Flight // the engine's
-	trace    *trace       // of Train; nil: none
+	info         device.Info
+	dev          device.Device
+	waitForRanks func() error
+	progress     func()
+	flight       *fsdp.Flight // the engine's
+	trace        *trace       // of Train; nil: none
 
 	weights   *hf.Weights           // nil: fresh ones
 	rowCopies rowCopies             // applied to weights as they load
@@ -131,13 +131,13 @@ type Run struct {
 
 // Open prepares a run on dev, as Check does, takes its memory and sets the
 // weights. The caller closes the run, then the device.
-func Open(ctx context.Context, w Work, place Place, dev device.Device, log func(string, ...any)) (*Run, error) {
-	r, err := Check(ctx, w, place, dev.Info(), log)
+func Open(ctx context.Context, w Work, env RankEnv, dev device.Device, log func(string, ...any)) (*Run, error) {
+	r, err := Check(ctx, w, env, dev.Info(), log)
 	if err != nil {
 		return nil, err
 	}
 	if err = r.OpenRewards(ctx, log); err == nil {
-		err = r.Start(place, dev)
+		err = r.Start(env, dev)
 	}
 	if err != nil {
 		return nil, errors.Join(err, r.Close())
@@ -159,7 +159,7 @@ func (r *Run) closeWeights() (err error) {
 // resolves and checks the model, plans, checks that the plan fits, and reads and
 // tokenises the text. log gets lines for the user; it may be nil. The caller
 // closes the run.
-func Check(ctx context.Context, w Work, place Place, info device.Info, log func(string, ...any)) (r *Run, err error) {
+func Check(ctx context.Context, w Work, env RankEnv, info device.Info, log func(string, ...any)) (r *Run, err error) {
 	log = orDiscard(log)
 	if w.Data, err = w.Train.DataSettings(w.Data); err != nil {
 		return nil, err
@@ -201,13 +201,13 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 			r = nil
 		}
 	}()
-	if r.Plan, err = w.newPlan(max(place.Ranks, 1), place.Rank, place.Sharding, src.Config, isGPU(info)); err != nil {
+	if r.Plan, err = w.newPlan(max(env.Ranks, 1), env.Rank, env.Sharding, src.Config, isGPU(info)); err != nil {
 		return r, err
 	}
 	if err := checkFrozenWeights(&r.Plan.Options, weights != nil || hfcache.SkipsWeights(ctx)); err != nil {
 		return r, err
 	}
-	if err := place.fit(r.Plan, info); err != nil && !w.Train.Generates() { // whose caches shrink in planForData
+	if err := env.fit(r.Plan, info); err != nil && !w.Train.Generates() { // whose caches shrink in planForData
 		return r, err
 	}
 	if w.Data.Tokenizer == data.TokenizerModel && tok == nil && !random {
@@ -229,7 +229,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if r.Data, err = r.Work.OpenData(ctx, src.Config, tok, log); err != nil {
 		return r, err
 	}
-	if err := r.planForData(place); err != nil {
+	if err := r.planForData(env); err != nil {
 		return r, err
 	}
 	if err := checkVocabulary(r.Data.Tokenizer, r.Data.MaxID, src.Config.Vocab); err != nil {
@@ -263,7 +263,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if err := w.Train.checkVisionData(ctx, r.Data, src.Config.Vocab); err != nil {
 		return r, err
 	}
-	if err := r.planImages(place, log); err != nil {
+	if err := r.planImages(env, log); err != nil {
 		return r, err
 	}
 	r.usage.checked = r.describeUse()
@@ -274,24 +274,24 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	}
 	r.checkModelFiles(log)
 	r.checkStopTokens(log)
-	if err := r.planAdapter(place, log); err != nil {
+	if err := r.planAdapter(env, log); err != nil {
 		return r, err
 	}
 	w.Train.logRoles(&r.Plan.Options, log)
 	r.checkGeneralPrompts(ctx, log)
 	objective.advise(r.Work, r.Data, r.Plan, r.weights != nil, log)
-	plan, err := place.planWithDrafts(r.Plan.Options)
+	plan, err := env.planWithDrafts(r.Plan.Options)
 	if plan == nil && err == nil {
-		plan, err = place.widenPrefill(r.Plan, info)
+		plan, err = env.widenPrefill(r.Plan, info)
 	}
 	if err == nil {
-		plan, err = place.keepImageActivations(plan)
+		plan, err = env.keepImageActivations(plan)
 	}
 	if err != nil {
 		return r, err
 	}
 	r.Plan = plan
-	place.noteMissingDrafts(plan, log)
+	env.noteMissingDrafts(plan, log)
 	return r, r.holdOriginals(ctx)
 }
 
@@ -441,10 +441,10 @@ func (r *Run) exportTrained(write func(hf.Export) error) error {
 
 // barrier waits for all ranks.
 func (r *Run) barrier() error {
-	if r.meet == nil {
+	if r.waitForRanks == nil {
 		return nil
 	}
-	return r.meet()
+	return r.waitForRanks()
 }
 
 // Outline says in a line what the run does.

@@ -24,7 +24,7 @@ func BenchmarkSampling(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer dev.Close()
-	m, err := OpenForUse(filepath.Join(models, "smollm2"), "f32", Place{}, dev, func(o *fsdp.Options, _ func(string) int) error {
+	m, err := OpenForUse(filepath.Join(models, "smollm2"), "f32", RankEnv{}, dev, func(o *fsdp.Options, _ func(string) int) error {
 		o.Decoding = TaskSettings{Batch: batch}.decoding(128)
 		return nil
 	})

@@ -102,13 +102,13 @@ func TestSharedPrefixesResumeAndCountEveryExample(t *testing.T) {
 
 	dev := device.NewReference()
 	defer dev.Close()
-	resumed, err := Check(t.Context(), w, Place{}, dev.Info(), nil)
+	resumed, err := Check(t.Context(), w, RankEnv{}, dev.Info(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer resumed.Close()
 	resumed.Resume = &saved
-	if err := resumed.Start(Place{}, dev); err != nil {
+	if err := resumed.Start(RankEnv{}, dev); err != nil {
 		t.Fatal(err)
 	}
 	got, err := resumed.Train(t.Context(), &seen{})
@@ -151,7 +151,7 @@ func TestShortFineTuneWarning(t *testing.T) {
 		w.Train.Batch = c.batch
 		w.Train.Weights = c.weights
 		var log strings.Builder
-		r, err := Check(t.Context(), w, Place{}, device.Info{}, func(format string, args ...any) { fmt.Fprintf(&log, format+"\n", args...) })
+		r, err := Check(t.Context(), w, RankEnv{}, device.Info{}, func(format string, args ...any) { fmt.Fprintf(&log, format+"\n", args...) })
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -45,7 +45,7 @@ func untrainedStopWork(t *testing.T, twin bool) (w Work, stop int32) {
 		Tokenizer:      data.TokenizerModel,
 		CacheDir:       w.Data.CacheDir,
 	}
-	r, checkErr := Check(t.Context(), w, Place{}, device.Info{}, nil)
+	r, checkErr := Check(t.Context(), w, RankEnv{}, device.Info{}, nil)
 	if err := errors.Join(err, checkErr); err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +90,7 @@ func TestUntrainedStopTokenStartsFromEOS(t *testing.T) {
 		w, stop := untrainedStopWork(t, c.twin)
 		w.Train.InitStopTokens = c.enabled
 		var log string
-		r, err := Check(t.Context(), w, Place{}, device.Info{}, func(format string, args ...any) {
+		r, err := Check(t.Context(), w, RankEnv{}, device.Info{}, func(format string, args ...any) {
 			if line := fmt.Sprintf(format, args...); strings.Contains(line, "<|end|>") {
 				log += line
 			}
@@ -232,7 +232,7 @@ func TestLearnedStopTokenKeepsItsRow(t *testing.T) {
 		copyHeadRow(t, w.Model, stop, stop+c.offset, c.scale)
 		w.Train.InitStopTokens = true
 		w.Train.LoRA = LoRA{Rank: 2}
-		r, err := Check(t.Context(), w, Place{}, device.Info{}, nil)
+		r, err := Check(t.Context(), w, RankEnv{}, device.Info{}, nil)
 		noError(t, err)
 		defer r.Close()
 		if doubt := r.checkChatBase(t.Context(), []int32{stop}); len(r.rowCopies) > 0 || r.TrainedTokens() != nil || doubt != nil {

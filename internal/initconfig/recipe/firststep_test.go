@@ -126,7 +126,7 @@ func TestImportsMatchRecordedFirstSteps(t *testing.T) {
 				must(t, err)
 				defer dev.Close()
 				work := train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}
-				r, err := train.Open(t.Context(), work, train.Place{}, dev, t.Logf)
+				r, err := train.Open(t.Context(), work, train.RankEnv{}, dev, t.Logf)
 				must(t, err)
 				defer r.Close()
 				got := firstStep{Command: command}

@@ -16,7 +16,7 @@ const SpeculationKey = "scaling.speculation"
 // never fit beside KV caches that have taken all other memory.
 const draftFill = 0.01
 
-// DraftsFit returns train.Place.DraftsFit, which is nil if drafts are off. It uses the Config, Hardware and Memory.
+// DraftsFit returns train.RankEnv.DraftsFit, which is nil if drafts are off. It uses the Config, Hardware and Memory.
 func (p Problem) DraftsFit() func(*fsdp.Plan) bool {
 	if p.Config.Scaling.Speculation == "off" {
 		return nil

@@ -16,7 +16,7 @@ const (
 	cpuSpareFill = 0.5
 )
 
-// SpareBytes is train.Place.SpareBytes. It uses the Hardware and Memory. A fuller plan still gets what drafts have
+// SpareBytes is train.RankEnv.SpareBytes. It uses the Hardware and Memory. A fuller plan still gets what drafts have
 // left of draftFill, which holds the mergers' inputs.
 func (p Problem) SpareBytes(plan *fsdp.Plan) int64 {
 	if p.Memory.Withheld > 0 { // the run has already been out of memory

@@ -42,7 +42,7 @@ func TestRenderRequestsMemoryForAutoOffload(t *testing.T) {
 	device := backend.ForProfile(p.Hardware)
 	for pod, want := range map[int64]bool{gib - 1: true, 40: false} { // Ray takes 1 GiB
 		p.Memory = autoplan.Memory{
-			GPU: p.Hardware.Memory, GPUOverhead: device.Limits(cfg.Scaling, fsdp.Mesh{Within: 1}).Besides,
+			GPU: p.Hardware.Memory, GPUOverhead: device.Limits(cfg.Scaling, fsdp.Mesh{Within: 1}).Overhead,
 			Host: pod << 30, HostOverhead: device.HostOverhead(cfg.Scaling),
 		}
 		search, err := p.Search()

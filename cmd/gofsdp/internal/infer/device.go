@@ -97,7 +97,7 @@ func (f modelFlags) withModel(a Console, cfg *config.Config, b *config.Binding, 
 	memory := autoplan.Memory{Host: dev.Info().Memory, HostOverhead: on.HostOverhead(s)}
 	if limits != nil {
 		memory.GPU = dev.Info().Memory
-		memory.GPUOverhead = limits.Besides
+		memory.GPUOverhead = limits.Overhead
 		memory.Host = limits.Host
 	}
 	problem := autoplan.Problem{Config: *cfg, Hardware: on.Profile(s), Memory: memory}
@@ -106,7 +106,7 @@ func (f modelFlags) withModel(a Console, cfg *config.Config, b *config.Binding, 
 		Base:      f.Base,
 		Precision: f.Precision,
 		Int8:      f.Quantize != nil,
-		Place:     train.Place{Apart: limits, DraftsFit: problem.DraftsFit()},
+		Env:       train.RankEnv{DeviceMemory: limits, DraftsFit: problem.DraftsFit()},
 		Device:    dev,
 		Log:       a.notef,
 	}
