@@ -10,11 +10,10 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 func TestEventKeepsALossThatIsNotFinite(t *testing.T) {
-	step := train.StepReport{Loss: math.Inf(1), Metrics: &record.Metrics{"kl": math.NaN(), "reward": 1}}
+	step := record.StepReport{Loss: math.Inf(1), Metrics: &record.Metrics{"kl": math.NaN(), "reward": 1}}
 	encoded, err := event{Step: &step}.encode()
 	must(t, err)
 	e, err := decodeEvent(encoded)

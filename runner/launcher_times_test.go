@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/base/progress"
-	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 func TestPhaseTimerChargesEachSecondOnce(t *testing.T) {
@@ -22,7 +22,7 @@ func TestPhaseTimerChargesEachSecondOnce(t *testing.T) {
 		{20, 4, event{TimedPhase: progress.Load}}, // the slower node
 		{25, 0, event{TimedPhase: progress.Training}},
 		{27, 0, event{Eval: &evaluation{}}},
-		{37, 0, event{Step: &train.StepReport{}}},
+		{37, 0, event{Step: &record.StepReport{}}},
 		{38, 2, event{Shard: &savedShard{}}},
 		{39, 0, event{Eval: &evaluation{}}},
 		{39, 0, event{TimedPhase: progress.Checkpoints}},

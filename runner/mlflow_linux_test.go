@@ -19,8 +19,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/report/mlflow"
-	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // mlflowServer is a real MLflow server on loopback.
@@ -126,7 +126,7 @@ type lossReporter struct {
 	losses []string
 }
 
-func (r *lossReporter) Step(s train.StepReport) error {
+func (r *lossReporter) Step(s record.StepReport) error {
 	r.losses = append(r.losses, fmt.Sprintf("%d:%.6g", s.Step, s.Loss))
 	return r.onStep.Step(s)
 }

@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
 
@@ -21,7 +22,7 @@ type firstLossCheck struct{ *preparedRank }
 
 func (firstLossCheck) Evaluated(int, train.Evaluation) error { return nil }
 
-func (c firstLossCheck) Step(s train.StepReport) error {
+func (c firstLossCheck) Step(s record.StepReport) error {
 	if s.Step > 1 || c.cfg.Train.Generates() || c.rec.Model.Weights != "loaded" ||
 		c.cfg.Data.Random() || c.cfg.Data.Tokenizer == data.TokenizerTrain || c.run.Data.Train.HasPairs() {
 		return nil
@@ -36,7 +37,7 @@ func (c firstLossCheck) Step(s train.StepReport) error {
 }
 
 // firstLossWarning returns "" if the loss of a first step is that of a working model.
-func firstLossWarning(s train.StepReport, vocab int) string {
+func firstLossWarning(s record.StepReport, vocab int) string {
 	uniform := math.Log(float64(vocab))
 	if !(s.Loss >= randomLossShare*uniform) {
 		return ""

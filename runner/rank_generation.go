@@ -45,7 +45,7 @@ type evictionCheck struct {
 
 func (*evictionCheck) Evaluated(int, train.Evaluation) error { return nil }
 
-func (c *evictionCheck) Step(train.StepReport) error {
+func (c *evictionCheck) Step(record.StepReport) error {
 	warning := decode.PoolWarning(c.rank.run.Plan.Decoding, c.rank.run.Engine.GenerationCounts())
 	if c.warned || warning == "" {
 		return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/export/serving"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/record/losswatch"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
@@ -51,7 +52,7 @@ func describeRewards(s train.Settings, digest string, conventions map[string]str
 	return record.GRPO{Rewards: names, Digest: digest, Fingerprint: record.Hash(identity), ScorerVersion: scorer, Conventions: conventions}
 }
 
-func hasCorrectedInputs(g train.GRPO, conventions map[string]string) bool {
+func hasCorrectedInputs(g grpo.Settings, conventions map[string]string) bool {
 	return reward.HasCorrectedInputs(conventions, len(g.Tools) > 0 || g.EnvironmentFactory != "")
 }
 
@@ -199,7 +200,7 @@ func addEnvironmentRewards(g *record.GRPO, m record.Metrics) {
 	}
 }
 
-func (c *rewardCheck) Step(s train.StepReport) error {
+func (c *rewardCheck) Step(s record.StepReport) error {
 	g := &c.rec.GRPO
 	addEnvironmentRewards(g, *s.Metrics)
 	c.watch.Score = scoreMetric(g.Rewards)

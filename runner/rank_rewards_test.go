@@ -5,11 +5,12 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 func TestRecordOfEnvironmentRewards(t *testing.T) {
-	s := train.Settings{Objective: "grpo", GRPO: train.GRPO{EnvironmentFactory: "/a/shop.py:make"}}
+	s := train.Settings{Objective: "grpo", GRPO: grpo.Settings{EnvironmentFactory: "/a/shop.py:make"}}
 	g := describeRewards(s, "", nil)
 	if g.Rewards == nil {
 		t.Fatal("the record is not that of a GRPO run")
@@ -33,7 +34,7 @@ func TestOnlyCorrectedInputsChangeRewardFingerprint(t *testing.T) {
 		trainer, environment string
 		changes              bool
 	}{{"TRL", "e.py:E", false}, {"verl", "", false}, {"verl", "e.py:E", true}, {"ms-swift", "", true}} {
-		s := train.Settings{Objective: "grpo", GRPO: train.GRPO{Rewards: []string{"r.py:f"}, EnvironmentFactory: c.environment}}
+		s := train.Settings{Objective: "grpo", GRPO: grpo.Settings{Rewards: []string{"r.py:f"}, EnvironmentFactory: c.environment}}
 		now := describeRewards(s, "", map[string]string{"f": c.trainer})
 		if changed := now.Fingerprint != describeRewards(s, "", nil).Fingerprint; changed != c.changes {
 			t.Errorf("%+v: got %v", c, changed)

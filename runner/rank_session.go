@@ -36,7 +36,7 @@ type session interface {
 // eventReporter sends metrics to the launcher.
 type eventReporter struct{ session }
 
-func (r eventReporter) Step(s train.StepReport) error { return r.send(event{Step: &s}) }
+func (r eventReporter) Step(s record.StepReport) error { return r.send(event{Step: &s}) }
 
 func (r eventReporter) Evaluated(step int, e train.Evaluation) error {
 	return r.send(event{

@@ -7,13 +7,14 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // initialLosses is a train.Reporter that keeps the held-out loss of each of data.sources at step 0.
 type initialLosses []train.SourceLoss
 
-func (*initialLosses) Step(train.StepReport) error { return nil }
+func (*initialLosses) Step(record.StepReport) error { return nil }
 
 func (l *initialLosses) Evaluated(step int, e train.Evaluation) error {
 	if step == 0 && e.Sources != nil {

@@ -34,7 +34,7 @@ func (r *preparedRank) newStabilityCheck(console *train.Console) train.Reporter 
 	return stabilityCheck{r, console}
 }
 
-func (c stabilityCheck) Step(s train.StepReport) error {
+func (c stabilityCheck) Step(s record.StepReport) error {
 	if s.Targets > 0 && c.losses.Train(c.sample(s.Step-1, s.Loss, cmp.Or(s.Examples, c.run.Work.Train.Batch), s.Rewards)) {
 		return c.announce()
 	}
@@ -48,7 +48,7 @@ func (c stabilityCheck) Evaluated(step int, e train.Evaluation) error {
 	return nil
 }
 
-func (c stabilityCheck) sample(step int, loss float64, examples int, r train.Rewards) losswatch.Sample {
+func (c stabilityCheck) sample(step int, loss float64, examples int, r record.PairRewards) losswatch.Sample {
 	s := losswatch.Sample{Step: step, Loss: loss, Examples: examples}
 	if r.Pairs > 0 {
 		s.Loss = -r.ChosenLogProb / r.ChosenTokens

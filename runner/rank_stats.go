@@ -54,7 +54,7 @@ func (s *statsReporter) lap() time.Duration {
 }
 
 // Step implements train.Reporter.
-func (s *statsReporter) Step(r train.StepReport) error {
+func (s *statsReporter) Step(r record.StepReport) error {
 	s.step.add(r.Seconds)
 	flops := s.rank.run.Engine.TrainedFLOPs()
 	if d := s.lap(); d > 0 { // GPUs time only a sample of the steps

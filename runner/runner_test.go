@@ -112,7 +112,7 @@ func wantError(t *testing.T, err error, code int, pattern string) {
 // onStep is a reporter that calls a function after each step.
 type onStep func(step int) error
 
-func (f onStep) Step(s train.StepReport) error       { return f(s.Step) }
+func (f onStep) Step(s record.StepReport) error      { return f(s.Step) }
 func (onStep) Evaluated(int, train.Evaluation) error { return nil }
 
 func TestPanicIsRecordedAsOutcome(t *testing.T) {

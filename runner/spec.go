@@ -177,7 +177,7 @@ type event struct {
 	Derived    derive.Values      `json:",omitzero"`
 	Listing    []byte             `json:",omitempty"` // see requestListing
 	Started    bool               `json:",omitempty"` // all checks have passed and step 1 is next
-	Step       *train.StepReport  `json:",omitempty"`
+	Step       *record.StepReport `json:",omitempty"`
 	Eval       *evaluation        `json:",omitempty"`
 	Exported   bool               `json:",omitempty"` // the model is in the run directory
 	Trained    int                `json:",omitempty"` // with Exported: the completed steps, by which exports supersede each other
@@ -223,9 +223,9 @@ type evaluation struct {
 	Step              int
 	Targets           int64
 	Loss, BitsPerByte uint64
-	Rewards           train.Rewards   `json:",omitzero"`
-	Metrics           *record.Metrics `json:",omitzero"`
-	Prompts           int             `json:",omitzero"`
+	Rewards           record.PairRewards `json:",omitzero"`
+	Metrics           *record.Metrics    `json:",omitzero"`
+	Prompts           int                `json:",omitzero"`
 }
 
 func (e evaluation) decode() train.Evaluation {

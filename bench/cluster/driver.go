@@ -214,7 +214,7 @@ type stepTimer struct {
 	seconds []float64
 }
 
-func (t *stepTimer) Step(s train.StepReport) error {
+func (t *stepTimer) Step(s record.StepReport) error {
 	if s.Step > t.warmup {
 		t.seconds = append(t.seconds, s.Seconds)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
@@ -67,7 +68,7 @@ func namesOf(s scenario.Sample) (names []string) {
 // trained is what training says of each of its steps.
 type trained struct{ losses, norms []float64 }
 
-func (r *trained) Step(s train.StepReport) error {
+func (r *trained) Step(s record.StepReport) error {
 	r.losses, r.norms = append(r.losses, s.Loss), append(r.norms, s.Norm)
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
 
@@ -139,7 +140,7 @@ func (j *Job) setCode(record trained.Model) {
 	j.Model.GRPO = t.GRPO
 	j.Model.Log = j.Log
 	if t.UsesRewards() && !hasTools(j.Model.GRPO) {
-		j.Model.GRPO = train.GRPO{} // a training config's task is scored as in its run, without the rewards
+		j.Model.GRPO = grpo.Settings{} // a training config's task is scored as in its run, without the rewards
 	}
 	callsTools := t.Inference != train.InferLoss && t.Inference != train.InferDrift
 	if !record.Tools && j.Model.GRPO.Episode != "" && !slices.Contains(j.Explicit, separateReasoningKey) {
@@ -155,7 +156,7 @@ func (j *Job) setCode(record trained.Model) {
 	}
 }
 
-func hasTools(g train.GRPO) bool {
+func hasTools(g grpo.Settings) bool {
 	return len(g.Tools) > 0 || g.EnvironmentFactory != "" || g.Episode != ""
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/train"
@@ -45,7 +46,7 @@ type Input struct {
 	Rows     *data.Settings      // from those flags, with local paths
 	ForLoss  bool                // the loss is evaluated, and nothing is generated
 	Task     *train.TaskSettings // from the flags of eval --task, or nil
-	GRPO     *train.GRPO         // from the flags for tools and rewards, or nil
+	GRPO     *grpo.Settings      // from the flags for tools and rewards, or nil
 	Trained  trained.Model
 	Log      func(string, ...any)
 }

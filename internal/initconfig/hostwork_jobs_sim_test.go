@@ -166,7 +166,7 @@ type phaseReporter struct {
 	stepSeconds, passSeconds float64
 }
 
-func (r phaseReporter) Step(s train.StepReport) error {
+func (r phaseReporter) Step(s record.StepReport) error {
 	r.work = append(r.work, 0)
 	if s.Step == s.Steps {
 		r.endPhase("steps", float64(s.Steps)*r.stepSeconds)

@@ -96,7 +96,7 @@ func writeAgent(w io.Writer, g *grpoSummary) {
 	}
 }
 
-// stepTokens returns the mean of train.StepReport.Tokens, so that predicted and measured rates are comparable.
+// stepTokens returns the mean of record.StepReport.Tokens, so that predicted and measured rates are comparable.
 func (r *Report) stepTokens() float64 {
 	if g := r.problem.Rollout(); g.Prompts > 0 {
 		return float64(r.cfg.Train.GRPO.PromptsPerStep * g.Generations * (g.PromptTokens + g.MeanReply))

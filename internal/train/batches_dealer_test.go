@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -22,7 +23,7 @@ type rowReporter struct {
 	rows   []int64
 }
 
-func (r *rowReporter) Step(s StepReport) error {
+func (r *rowReporter) Step(s record.StepReport) error {
 	filled := r.engine.TrainedRows().Filled
 	r.rows = append(r.rows, filled-r.total)
 	r.total = filled
@@ -30,7 +31,7 @@ func (r *rowReporter) Step(s StepReport) error {
 }
 
 // trainAndCountRows returns a run's steps, and the busiest rank's rows over the mean rank's.
-func trainAndCountRows(t *testing.T, w Work, ranks int, strategy fsdp.Strategy) (steps []StepReport, imbalance float64) {
+func trainAndCountRows(t *testing.T, w Work, ranks int, strategy fsdp.Strategy) (steps []record.StepReport, imbalance float64) {
 	reporters := make([]rowReporter, ranks)
 	noError(t, errors.Join(onRanks(w, ranks, sharded(strategy), func(ctx context.Context, _ func(), r *Run) error {
 		reporters[r.Plan.Rank].engine = r.Engine

@@ -8,6 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/batch/balance"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // batchSource supplies the micro-batches and the loss of each training step.
@@ -19,7 +20,7 @@ type batchSource interface {
 	microBatch(m int) fsdp.Batch
 	fsdp.StepLoss
 	// describe returns r with the counts and metrics of the completed step. The next call may reuse r.Metrics.
-	describe(r StepReport) StepReport
+	describe(r record.StepReport) record.StepReport
 }
 
 // stepSize is the number of micro-batches of each rank, and of loss terms on all ranks.
@@ -111,7 +112,7 @@ func (d *datasetSource) microBatch(m int) (b fsdp.Batch) {
 	return b
 }
 
-func (d *datasetSource) describe(r StepReport) StepReport {
+func (d *datasetSource) describe(r record.StepReport) record.StepReport {
 	r.Tokens = d.job.Settings.stepTokens(d.job.Train, d.packs)
 	r.Targets = d.targets
 	r.Examples = d.examples

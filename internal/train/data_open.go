@@ -88,10 +88,10 @@ func (s Settings) withRowLayout(d data.Settings) data.Settings {
 
 // promptRows is the row layout of an objective that generates.
 func (s Settings) promptRows(d data.Settings) data.Settings {
-	d.BuiltinRewards = !slices.ContainsFunc(s.GRPO.Rewards, isPythonReward) && s.GRPO.Advantages == ""
-	d.TextAnswers = (!d.BuiltinRewards || s.GRPO.hasEnvironment()) && !slices.Contains(s.GRPO.Rewards, string(reward.Answer))
-	if s.GRPO.hasTools() {
-		d = d.ForTools(s.GRPO.hasEnvironment())
+	d.BuiltinRewards = !s.GRPO.HasPythonReward() && s.GRPO.Advantages == ""
+	d.TextAnswers = (!d.BuiltinRewards || s.GRPO.HasEnvironment()) && !slices.Contains(s.GRPO.Rewards, string(reward.Answer))
+	if s.GRPO.HasTools() {
+		d = d.ForTools(s.GRPO.HasEnvironment())
 		d.Images.Observed = s.GRPO.MaxEpisodeImages > 0
 		d.PromptLength = s.GRPO.MaxPromptLength
 	}

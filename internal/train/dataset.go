@@ -9,6 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/packed"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // packLoss is a loss on the packs of one stored dataset: a mean over terms, such as targets or pairs. The
@@ -25,7 +26,7 @@ type packLoss interface {
 	place(examples packed.Sequence, row int)
 	fsdp.StepLoss
 	// describe returns r with the loss's own metrics of a completed step.
-	describe(r StepReport) StepReport
+	describe(r record.StepReport) record.StepReport
 	// evaluation returns the result of the set's first packs, given their summed loss and their terms.
 	evaluation(sum float64, terms, packs int) Evaluation
 }

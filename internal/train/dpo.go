@@ -89,16 +89,6 @@ func (s Settings) checkDPO(selected bool) (errs []error) {
 	return errs
 }
 
-// Rewards are means over preference pairs. An answer's reward is beta times its log-probability
-// less that under the reference model or, with SimPO and ORPO, beta times its log-probability per token.
-type Rewards struct {
-	Pairs                          int // 0 unless the objective is DPO
-	Chosen, Rejected               float64
-	Accuracy                       float64 // share of the pairs whose chosen answer has the higher reward
-	ChosenLogProb, RejectedLogProb float64
-	ChosenTokens                   float64 // length of the chosen answer
-}
-
 // TRL's names of DPO's metrics.
 const (
 	chosenMetric          = "rewards/chosen"
@@ -111,8 +101,8 @@ const (
 
 var dpoMetrics = [...]string{chosenMetric, rejectedMetric, marginMetric, accuracyMetric, chosenLogProbMetric, rejectedLogProbMetric}
 
-// AddTo adds the metrics to m, if there are any, under TRL's names with a prefix. It returns m.
-func (r Rewards) AddTo(m record.Metrics, prefix string) record.Metrics {
+// AddPairMetrics adds the metrics to m, if there are any, under TRL's names with a prefix. It returns m.
+func AddPairMetrics(r record.PairRewards, m record.Metrics, prefix string) record.Metrics {
 	if r.Pairs > 0 {
 		values := [len(dpoMetrics)]float64{r.Chosen, r.Rejected, r.Chosen - r.Rejected, r.Accuracy, r.ChosenLogProb, r.RejectedLogProb}
 		for i, v := range values {
@@ -258,7 +248,7 @@ func (l *dpoLoss) weigh(losses, weights []float32) {
 }
 
 // measure computes the metrics of a step or an evaluation, and returns them in both forms.
-func (l *dpoLoss) measure() (*record.Metrics, Rewards) {
+func (l *dpoLoss) measure() (*record.Metrics, record.PairRewards) {
 	if l.metrics == nil {
 		l.metrics = record.Metrics{}
 	}
@@ -270,13 +260,13 @@ func (l *dpoLoss) measure() (*record.Metrics, Rewards) {
 	m[accuracyMetric] = s[correctPairs] / n
 	m[marginMetric] = m[chosenMetric] - m[rejectedMetric]
 	m[chosenLogProbMetric], m[rejectedLogProbMetric] = s[chosenLogProb]/n, s[rejectedLogProb]/n
-	return &l.metrics, Rewards{
+	return &l.metrics, record.PairRewards{
 		Pairs: l.numPairs, Chosen: m[chosenMetric], Rejected: m[rejectedMetric], Accuracy: m[accuracyMetric],
 		ChosenLogProb: m[chosenLogProbMetric], RejectedLogProb: m[rejectedLogProbMetric], ChosenTokens: float64(l.chosenTargets) / n,
 	}
 }
 
-func (l *dpoLoss) describe(r StepReport) StepReport {
+func (l *dpoLoss) describe(r record.StepReport) record.StepReport {
 	r.Metrics, r.Rewards = l.measure()
 	return r
 }

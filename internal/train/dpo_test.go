@@ -140,8 +140,8 @@ func TestDPORewardsMatchMetrics(t *testing.T) {
 	var saw seen
 	sum, err := openOn(t, pairWork(t), cpuDevice(t)).Train(t.Context(), &saw)
 	noError(t, err)
-	for _, s := range append(saw.steps, StepReport{Rewards: sum.HeldOut.Rewards, Metrics: sum.HeldOut.Metrics}) {
-		if want := s.Rewards.AddTo(record.Metrics{}, ""); len(want) != len(dpoMetrics) || !maps.Equal(*s.Metrics, want) {
+	for _, s := range append(saw.steps, record.StepReport{Rewards: sum.HeldOut.Rewards, Metrics: sum.HeldOut.Metrics}) {
+		if want := AddPairMetrics(s.Rewards, record.Metrics{}, ""); len(want) != len(dpoMetrics) || !maps.Equal(*s.Metrics, want) {
 			t.Errorf("step %d has the metrics %v, but its Rewards are %v", s.Step, *s.Metrics, want)
 		}
 	}

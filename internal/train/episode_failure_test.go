@@ -16,6 +16,8 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -141,7 +143,7 @@ func testEpisodeRolloutResume(t *testing.T, base string) {
 	noError(t, r.Start(RankEnv{}, dev))
 	_, err = r.Train(t.Context(), &got)
 	noError(t, err)
-	same := func(a, b StepReport) bool {
+	same := func(a, b record.StepReport) bool {
 		return a.Loss == b.Loss && a.Norm == b.Norm && (*a.Metrics)["kl"] == (*b.Metrics)["kl"] && (*a.Metrics)["kl"] > 0 && a.Tokens == b.Tokens
 	}
 	if !slices.EqualFunc(got.steps, want.steps[1:], same) ||
@@ -155,9 +157,9 @@ func TestGRPOSettingsOfToolsAndKL(t *testing.T) {
 		"train.grpo.tools: ":                              func(s *Settings) { s.GRPO.Tools = []string{"search"} },
 		"train.grpo.max_prompt_length: has no effect":     func(s *Settings) { s.GRPO.MaxPromptLength = 9 },
 		"train.task: cannot be combined with tools":       func(s *Settings) { s.GRPO.Tools, s.Task.HeldOut = []string{"a.py:f"}, true },
-		"train.grpo.environment_factory: has no effect, ": func(s *Settings) { s.Objective, s.GRPO = "sft", GRPO{EnvironmentFactory: "a.py:A"} },
+		"train.grpo.environment_factory: has no effect, ": func(s *Settings) { s.Objective, s.GRPO = "sft", grpo.Settings{EnvironmentFactory: "a.py:A"} },
 	} {
-		s := Settings{Objective: objectiveGRPO, GRPO: GRPO{Rewards: []string{"json"}}}
+		s := Settings{Objective: objectiveGRPO, GRPO: grpo.Settings{Rewards: []string{"json"}}}
 		change(&s)
 		if errs := s.checkGRPO(s.IsGRPO()); len(errs) != 1 || !strings.HasPrefix(errs[0].Error(), want) {
 			t.Errorf("got %q, want %q", errs, want)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/episode"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
@@ -36,7 +37,7 @@ func functionWork(t *testing.T, family, function string) Work {
 func seededWords(q decode.Request, _ int) string { return fmt.Sprint("w", q.Seed%5) }
 
 // sampleSteps trains with the model's own samples, and returns rank 0's reports without their times.
-func sampleSteps(t *testing.T, w Work, ranks int, sharding fsdp.Sharding) []StepReport {
+func sampleSteps(t *testing.T, w Work, ranks int, sharding fsdp.Sharding) []record.StepReport {
 	t.Helper()
 	saw := make([]seen, ranks)
 	noError(t, errors.Join(onRanks(w, ranks, sharding, func(ctx context.Context, _ func(), r *Run) error {

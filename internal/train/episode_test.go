@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/episode"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
@@ -74,7 +75,7 @@ func agentWork(t *testing.T, family string, replacements ...string) Work {
 		Tokenizer:      data.TokenizerModel,
 		CacheDir:       filepath.Join(dir, "cache"),
 	}
-	w.Train.Objective, w.Train.GRPO = objectiveGRPO, GRPO{
+	w.Train.Objective, w.Train.GRPO = objectiveGRPO, grpo.Settings{
 		EnvironmentFactory: filepath.Join(dir, "counter.py:Counter"), MaxToolCallingIterations: -1,
 		PromptsPerStep: 2, NumGenerations: 4, MaxCompletionLength: 200, Temperature: 1.5, ScaleRewards: "group",
 	}
@@ -130,7 +131,7 @@ func scriptTokens(r *Run, tokens func(q decode.Request, turn int) []int32) {
 // agentRun is the result of trainAgent.
 type agentRun struct {
 	*Run
-	steps    []StepReport
+	steps    []record.StepReport
 	episodes []episode.Episode // of the first rollout
 }
 
@@ -166,7 +167,7 @@ func trainAgent(t *testing.T, w Work, script func(q decode.Request, turn int) st
 }
 
 // agentSteps trains on several ranks with scripted turns, and returns the last rank's reports.
-func agentSteps(t *testing.T, w Work, ranks int, sharding fsdp.Sharding, script func(q decode.Request, turn int) string) []StepReport {
+func agentSteps(t *testing.T, w Work, ranks int, sharding fsdp.Sharding, script func(q decode.Request, turn int) string) []record.StepReport {
 	t.Helper()
 	saw := make([]seen, ranks)
 	noError(t, errors.Join(onRanks(w, ranks, sharding, func(ctx context.Context, _ func(), r *Run) error {
@@ -178,7 +179,7 @@ func agentSteps(t *testing.T, w Work, ranks int, sharding fsdp.Sharding, script 
 }
 
 // checkAgentSteps compares the losses, gradient norms and metrics of two runs.
-func checkAgentSteps(t *testing.T, got, want []StepReport) {
+func checkAgentSteps(t *testing.T, got, want []record.StepReport) {
 	t.Helper()
 	for i, a := range want {
 		b := got[i]

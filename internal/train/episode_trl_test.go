@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/rl/episode"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 )
 
 // trlEpisode is a completion, with 1 in Mask for each sampled token.
@@ -86,7 +87,7 @@ func recordEpisodes(t *testing.T, root string) (compare func(*testing.T)) {
 	noError(t, atomicfile.WriteNewDir("the adapter", adapterDir, trainAgent(t, adapted, randomCalls).ExportAdapterTo))
 
 	const chat = `{"prompt":[{"role":"system","content":"S"},{"role":"user","content":"Task %d"}],"start":%d}`
-	results, settings := map[string]grpoResult{}, map[string]GRPO{}
+	results, settings := map[string]grpoResult{}, map[string]grpo.Settings{}
 	for name, c := range map[string]struct {
 		row, adapter, environment string
 		beta, temperature         float64
@@ -109,7 +110,7 @@ func recordEpisodes(t *testing.T, root string) (compare func(*testing.T)) {
 		}
 		w.Train.Clip = 1e3
 		w.Train.Schedule = "constant"
-		w.Train.GRPO = GRPO{
+		w.Train.GRPO = grpo.Settings{
 			Rewards: []string{code + "messages_checksum"}, Tools: []string{code + "times", code + "echo"}, EnvironmentFactory: c.environment,
 			MaxToolCallingIterations: c.iterations, Beta: c.beta, Temperature: c.temperature, MaskTruncatedCompletions: c.mask,
 			PromptsPerStep: 2, NumGenerations: len(trlScripts()), MaxCompletionLength: 300,
@@ -126,7 +127,7 @@ func recordEpisodes(t *testing.T, root string) (compare func(*testing.T)) {
 	}
 }
 
-func compareEpisodes(t *testing.T, g GRPO, got, want grpoResult) {
+func compareEpisodes(t *testing.T, g grpo.Settings, got, want grpoResult) {
 	if !reflect.DeepEqual(got.Prompts, want.Prompts) || !reflect.DeepEqual(got.Episodes, want.Episodes) {
 		t.Fatalf("the prompts and episodes are\n%v\n%v\nand in TRL\n%v\n%v", got.Prompts, got.Episodes, want.Prompts, want.Episodes)
 	}
@@ -154,11 +155,11 @@ func compareEpisodes(t *testing.T, g GRPO, got, want grpoResult) {
 				t.Errorf("step %d: kl differs", step+1)
 			}
 		}
-		if g.updates() == 1 {
+		if g.Updates() == 1 {
 			compareGRPOMetrics(t, step, m, want.Steps[step])
 		}
 	}
-	if g.updates() > 1 {
+	if g.Updates() > 1 {
 		compareClippedSteps(t, got.Steps, want.Steps, gradientStep(g))
 	}
 	compareTensors(t, "gradient", got.Gradients, want.Gradients)

@@ -16,11 +16,11 @@ import (
 type Evaluation struct {
 	Loss        float64 // nats per target or, with DPO, per pair
 	Targets     int64
-	BitsPerByte float64 // NaN where not all of the set was evaluated
-	Rewards     Rewards // DPO's Metrics as a struct
+	BitsPerByte float64            // NaN where not all of the set was evaluated
+	Rewards     record.PairRewards // DPO's Metrics as a struct
 	// Sources has an entry for each of data.sources, or is nil. A pointer keeps Evaluation comparable.
 	Sources *[]SourceLoss
-	// Metrics is as in StepReport. With GRPO, it is of one greedy reply to each of Prompts held-out prompts,
+	// Metrics is as in record.StepReport. With GRPO, it is of one greedy reply to each of Prompts held-out prompts,
 	// Loss is the negated mean reward, Targets counts the replies' tokens, and BitsPerByte is 0 or NaN.
 	Metrics *record.Metrics        `json:",omitzero"`
 	Prompts int                    `json:",omitzero"`

@@ -10,7 +10,7 @@ import (
 )
 
 // add counts a completed step.
-func (s *Summary) add(r StepReport) {
+func (s *Summary) add(r record.StepReport) {
 	s.Steps, s.Loss = r.Step, r.Loss
 	s.Tokens += r.Tokens
 	s.Examples += int64(r.Examples)

@@ -21,6 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/train/forgetting"
 	"github.com/gofsdp/gofsdp/model"
@@ -33,7 +34,7 @@ func forgettingWork(t *testing.T) Work {
 	row := `{"messages": [{"role": "user", "content": "Ping?"}, {"role": "assistant", "content": "Pong."}]}`
 	noError(t, os.WriteFile(filepath.Join(w.Model, "chat_template.jinja"), []byte(template), 0o666))
 	noError(t, os.WriteFile(w.Data.Path[0], []byte(row), 0o666))
-	w.Train.Objective, w.Train.GRPO = "", GRPO{}
+	w.Train.Objective, w.Train.GRPO = "", grpo.Settings{}
 	w.Train.Batch = 2
 	w.Train.Drift = true
 	w.Data.Replay = 0.1

@@ -30,18 +30,13 @@ var grpoObjective = objective{
 
 // rolloutSize is the size of a run that samples its batches.
 func rolloutSize(s Settings, d *data.Data) runSize {
-	prompts, step := len(d.Prompts.Train), s.GRPO.describeStep()
+	prompts, step := len(d.Prompts.Train), describeGRPOStep(s.GRPO)
 	return runSize{
 		steps:         s.StepsOverPrompts(prompts),
 		epochsPerStep: float64(s.GRPO.PromptsPerStep) / float64(prompts), heldOut: len(d.Prompts.HeldOut),
 		shape: step,
 	}
 }
-
-// MetricNames returns the keys that StepReport.Metrics and Evaluation.Metrics can have, with the
-// reward first. All are TRL's, except generation_time, reward_time, those of sampling rounds, and the rates of malformed calls and of
-// limits. What reward functions pass to log_metric adds keys that begin with "logged/".
-func (g GRPO) MetricNames() (steps, evaluations []string) { return grpo.Settings(g).MetricNames() }
 
 func grpoColumns(s Settings) []string {
 	steps, evals := s.GRPO.MetricNames()
@@ -65,10 +60,10 @@ func adviseGRPO(w Work, d *data.Data, p *fsdp.Plan, _ bool, log func(string, ...
 	if size := rolloutSize(s, d); s.Steps == 0 && size.steps < minFineTuneSteps/2 {
 		log("warning: this run has only %s of %s, which may be too few to learn:\n  - raise train.epochs\n  - or set train.steps", Number(size.steps, "step"), size.shape)
 	}
-	if g := s.GRPO; g.updates() == 1 && (isSet(g.Epsilon, grpo.DefaultEpsilon) || g.EpsilonHigh > 0) {
+	if g := s.GRPO; g.Updates() == 1 && (isSet(g.Epsilon, grpo.DefaultEpsilon) || g.EpsilonHigh > 0) {
 		log("warning: train.grpo.epsilon and epsilon_high have no effect, because nothing is clipped with train.grpo.updates_per_rollout: 1:\n  - raise that\n  - or remove them")
 	}
-	adviseGSPO(grpo.Settings(s.GRPO), log)
+	adviseGSPO(s.GRPO, log)
 	if spec := p.Adapter; spec != nil && len(spec.Modules) > 0 {
 		alpha = peft.Alpha(spec.Modules[0])
 	}
@@ -88,6 +83,6 @@ func adviseGSPO(g grpo.Settings, log func(string, ...any)) {
 	}
 }
 
-func (g GRPO) describeStep() string {
+func describeGRPOStep(g grpo.Settings) string {
 	return fmt.Sprintf("%s × %d completions", Number(g.PromptsPerStep, "prompt"), g.NumGenerations)
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -44,7 +45,7 @@ def noisy(logprobs, log_metric, **_):
 	for ranks, strategy := range map[int]fsdp.Strategy{2: fsdp.Pipeline, 3: fsdp.FullShard} {
 		got := agentSteps(t, w, ranks, sharded(strategy), randomCalls)
 		checkAgentSteps(t, got, want.steps)
-		if !slices.EqualFunc(got, want.steps, func(a, b StepReport) bool { return math.Abs(a.Norm/b.Norm-1) < 1e-5 }) {
+		if !slices.EqualFunc(got, want.steps, func(a, b record.StepReport) bool { return math.Abs(a.Norm/b.Norm-1) < 1e-5 }) {
 			t.Errorf("%s: got %+v, want %+v", strategy, got, want.steps)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -63,7 +64,7 @@ func TestKLReferenceIsInitialModel(t *testing.T) {
 			w, sharding := base, sharded(v.strategy)
 			sharding.Overlap = "full"
 			v.change(&w, &sharding)
-			run := func(beta float64) []StepReport {
+			run := func(beta float64) []record.StepReport {
 				var saw [2]seen
 				w.Train.GRPO.Beta = beta
 				noError(t, errors.Join(onRanks(w, len(saw), sharding, func(ctx context.Context, _ func(), r *Run) error {

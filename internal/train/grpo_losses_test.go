@@ -9,13 +9,14 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/episode"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // stepsOnRanks trains after prepare has run on each rank, and returns the last rank's steps.
-func stepsOnRanks(t *testing.T, w Work, ranks int, strategy fsdp.Strategy, prepare func(*Run)) []StepReport {
+func stepsOnRanks(t *testing.T, w Work, ranks int, strategy fsdp.Strategy, prepare func(*Run)) []record.StepReport {
 	saw := make([]seen, ranks)
 	noError(t, errors.Join(onRanks(w, ranks, sharded(strategy), func(ctx context.Context, _ func(), r *Run) error {
 		prepare(r)
@@ -45,7 +46,7 @@ func unchangedGSPOWork(t *testing.T, family string, replyTokens int) Work {
 	return w
 }
 
-func checkNothingClipped(t *testing.T, w Work, steps []StepReport) {
+func checkNothingClipped(t *testing.T, w Work, steps []record.StepReport) {
 	t.Helper()
 	t.Logf("sampling and training differ by %g per token", (*steps[0].Metrics)[grpo.LogProbGapMetric])
 	for _, s := range steps[1:4] {

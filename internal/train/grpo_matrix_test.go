@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/pairwise"
@@ -39,7 +40,7 @@ func grpoFamilyWork(t *testing.T, w Work, family, method string) Work {
 
 // checkGRPOSteps compares two runs. An equal loss shows equal advantages and lengths. A small gap
 // between sampled and trained log-probabilities shows that generation used the current weights.
-func checkGRPOSteps(t *testing.T, got, want []StepReport) {
+func checkGRPOSteps(t *testing.T, got, want []record.StepReport) {
 	t.Helper()
 	if len(got) != len(want) || len(want) < 2 {
 		t.Fatalf("got %d steps, want %d", len(got), len(want))
@@ -68,7 +69,7 @@ func TestGRPOMatrixMatchesOneRank(t *testing.T) {
 		strategy                fsdp.Strategy
 		microBatch, updates     int
 	}
-	base, onOneRank := grpoWork(t), map[string][]StepReport{}
+	base, onOneRank := grpoWork(t), map[string][]record.StepReport{}
 	for i, c := range pairwise.Cover([]pairwise.Factor[variant]{
 		pairwise.Of("family", func(v *variant, x string) { v.family = x }, "llama", "qwen2", "qwen3", "qwen3_vl", "qwen3_5", "qwen3_moe", "qwen3_5_moe"),
 		pairwise.Of("method", func(v *variant, x string) { v.method = x }, "full", "lora", "nf4"),
@@ -82,7 +83,7 @@ func TestGRPOMatrixMatchesOneRank(t *testing.T) {
 			v := c.It
 			w, sharding := grpoFamilyWork(t, base, v.family, v.method), sharded(v.strategy)
 			w.Train.GRPO.UpdatesPerRollout = v.updates
-			run := func(ranks int) []StepReport {
+			run := func(ranks int) []record.StepReport {
 				saw := make([]seen, ranks)
 				noError(t, errors.Join(onRanks(w, ranks, sharding, func(ctx context.Context, _ func(), r *Run) error {
 					_, err := r.Train(ctx, &saw[r.Plan.Rank])

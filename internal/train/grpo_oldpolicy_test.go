@@ -6,18 +6,19 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/episode"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // trainWithWrongLogProbs trains two rollouts of three steps, whose sampled log-probabilities are too low by 1.
-func trainWithWrongLogProbs(t *testing.T, w Work, ranks int, strategy fsdp.Strategy) []StepReport {
+func trainWithWrongLogProbs(t *testing.T, w Work, ranks int, strategy fsdp.Strategy) []record.StepReport {
 	w.Train.Steps, w.Train.GRPO.UpdatesPerRollout = 6, 3
 	saw, sharding := make([]seen, ranks), sharded(strategy)
 	sharding.Overlap = "full"
 	noError(t, errors.Join(onRanks(w, ranks, sharding, func(ctx context.Context, _ func(), r *Run) error {
-		if w.Train.GRPO.hasTools() {
+		if w.Train.GRPO.HasTools() {
 			scriptTurns(r, randomCalls)
 		}
 		grpoOf(r).AfterSampling = func(_ int, _ []episode.Start, episodes []episode.Episode) {

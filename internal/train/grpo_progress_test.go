@@ -10,7 +10,7 @@ import (
 func TestTiedGRPOStepDoesNotExceedPeak(t *testing.T) {
 	var out strings.Builder
 	c := Console{Out: &out, FLOPsPerToken: 10, PeakFLOPS: 100}
-	noError(t, c.Step(StepReport{
+	noError(t, c.Step(record.StepReport{
 		Step:    1,
 		Steps:   1,
 		Tokens:  100,

@@ -37,7 +37,7 @@ func (w Work) newGrader(d *data.Data) *grpo.Grader {
 	if !w.Train.UsesRewards() {
 		return nil
 	}
-	s := grpo.Settings(w.Train.GRPO)
+	s := w.Train.GRPO
 	return &grpo.Grader{
 		Settings: s, Seed: uint64(w.Train.Seed), Prompts: d.Prompts, Tokenizer: d.Tokenizer, Images: d.Images,
 		MaxPromptTokens: s.PromptLimit(w.Data.SequenceLength), SequenceLength: w.Data.SequenceLength,
@@ -88,9 +88,4 @@ func (r *Run) RewardVersions(ctx context.Context) (python string, packages map[s
 	}
 	v, err := r.grader.Functions().Versions(ctx)
 	return v.Python, v.Packages, err
-}
-
-func isPythonReward(entry string) bool {
-	spec, _ := reward.Parse(entry) // Settings.Check reports the error
-	return spec.Kind == reward.Python
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/episode"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 )
@@ -18,7 +19,7 @@ import (
 func TestGRPORolloutOfUnchangedWeightsEqualsSingleSteps(t *testing.T) {
 	w := grpoWork(t)
 	w.Train.Steps, w.Train.LR = 5, 1e-12
-	run := func(updates int) (steps []StepReport, rollouts []int) {
+	run := func(updates int) (steps []record.StepReport, rollouts []int) {
 		w.Train.GRPO.UpdatesPerRollout = updates
 		r, saw := openOn(t, w, cpuDevice(t)), seen{}
 		grpoOf(r).AfterSampling = func(_ int, requests []episode.Start, _ []episode.Episode) {
@@ -33,7 +34,7 @@ func TestGRPORolloutOfUnchangedWeightsEqualsSingleSteps(t *testing.T) {
 	if !slices.Equal(rollouts, []int{3, 2}) {
 		t.Errorf("the rollouts have %v steps, want 3 and 2", rollouts)
 	}
-	for _, steps := range [][]StepReport{got[:3], got[3:]} {
+	for _, steps := range [][]record.StepReport{got[:3], got[3:]} {
 		var meanTokens float64
 		for _, s := range steps {
 			meanTokens += float64(s.Targets) / float64(len(steps))

@@ -6,13 +6,14 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 func TestGRPOOnSimulatedGPUMatchesCPU(t *testing.T) {
 	w := grpoFamilyWork(t, grpoWork(t), "qwen3", "lora")
 	w.Train.GRPO.PromptsPerStep = 1
-	run := func(dev device.Device) []StepReport {
+	run := func(dev device.Device) []record.StepReport {
 		var saw seen
 		_, err := openOn(t, w, dev).Train(t.Context(), &saw)
 		noError(t, err)

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/episode"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -32,7 +33,7 @@ func grpoWork(t *testing.T) Work {
 	w.Data.Validation = []string{w.Data.Path[0] + ".held-out.jsonl"}
 	noError(t, errors.Join(os.WriteFile(w.Data.Path[0], rows(0, 12), 0o666),
 		os.WriteFile(w.Data.Validation[0], rows(12, grpoHeldOutPrompts), 0o666)))
-	w.Train.Objective, w.Train.GRPO = objectiveGRPO, GRPO{
+	w.Train.Objective, w.Train.GRPO = objectiveGRPO, grpo.Settings{
 		Rewards: []string{"pattern:[a-f]", `pattern:\d`}, RewardWeights: []float64{1, 0.5},
 		PromptsPerStep: 4, NumGenerations: 6, MaxCompletionLength: 6, Temperature: 1, ScaleRewards: "group",
 	}
@@ -179,7 +180,7 @@ func TestGRPOTiedStepRunsAdamWOnZeroGradient(t *testing.T) {
 	saw := seen{stop: func(int) { history = append(history, weights(t, r.Engine)) }}
 	_, err := r.Train(t.Context(), &saw)
 	noError(t, err)
-	for _, step := range []StepReport{saw.steps[0], saw.steps[2]} {
+	for _, step := range []record.StepReport{saw.steps[0], saw.steps[2]} {
 		if step.Norm != 0 || step.Loss != 0 || step.FLOPs != 0 || step.Targets == 0 || (*step.Metrics)["frac_reward_zero_std"] != 1 {
 			t.Errorf("a tied step reports %+v, %v", step, *step.Metrics)
 		}

@@ -82,20 +82,9 @@ func (t *grpoTrainer) prepare(ctx context.Context, step int) (size stepSize, err
 
 func (t *grpoTrainer) microBatch(m int) fsdp.Batch { return t.MicroBatch(m) }
 
-func (t *grpoTrainer) describe(r StepReport) StepReport {
-	s := t.Report(r.Seconds, t.tokens)
-	t.tokens += s.Tokens
-	r.Tokens = s.Tokens
-	r.Targets = s.Targets
-	r.Examples = s.Examples
-	r.Loss = s.Loss
-	r.FLOPs = s.FLOPs
-	r.Metrics = &s.Metrics
-	r.RewardInputs = &s.RewardInputs
-	r.Agent = t.Agent()
-	if len(s.Groups) > 0 {
-		r.Groups = &s.Groups
-	}
+func (t *grpoTrainer) describe(r record.StepReport) record.StepReport {
+	r = t.Describe(r, t.tokens)
+	t.tokens += r.Tokens
 	return r
 }
 

@@ -31,8 +31,8 @@ type grpoResult struct {
 const tiedStep, cutOffStep = 2, 3
 
 // gradientStep returns the zero-based step whose gradients are compared: the first that can clip or has a KL term, if any.
-func gradientStep(g GRPO) int {
-	if g.updates() > 1 || g.Beta > 0 {
+func gradientStep(g grpo.Settings) int {
+	if g.Updates() > 1 || g.Beta > 0 {
 		return 1
 	}
 	return 0
@@ -56,7 +56,7 @@ func rescoreLastTokens(t *testing.T, r *Run, replies []episode.Episode) {
 
 // scriptReplies is the script of recordGRPO for single turns. It returns each rollout's completions.
 func scriptReplies(t *testing.T, r *Run, got *grpoResult) any {
-	s, updates := r.Work.Train, r.Work.Train.GRPO.updates()
+	s, updates := r.Work.Train, r.Work.Train.GRPO.Updates()
 	completions := make([][][]int32, s.Steps/updates)
 	stop, _ := r.Data.Tokenizer.EndOfText()
 	got.Prompts = make([][][]int32, len(completions))
@@ -86,7 +86,7 @@ func scriptReplies(t *testing.T, r *Run, got *grpoResult) any {
 func recordGRPO(t *testing.T, w Work, adapterDir, dir string, script func(*testing.T, *Run, *grpoResult) any) (got grpoResult) {
 	baseDir := w.Model
 	s := w.Train
-	updates := w.Train.GRPO.updates()
+	updates := w.Train.GRPO.Updates()
 	if adapterDir != "" {
 		w.Model = adapterDir
 	}
@@ -230,7 +230,7 @@ func TestGRPOMatchesTRL(t *testing.T) {
 		{"group-loss", plain, "", "group", 1, nil, "scored", 1, 0, false, 0},
 	}
 	const advantages = "../tools/golden/grpo/advantages.py:"
-	losses := map[string]GRPO{
+	losses := map[string]grpo.Settings{
 		"token-advantages":   {LossType: "grpo", Advantages: advantages + "by_token"},
 		"group-loss":         {Advantages: advantages + "listwise"},
 		"grpo-kl-masked":     {LossType: "grpo"},
@@ -256,7 +256,7 @@ func TestGRPOMatchesTRL(t *testing.T) {
 		w.Train.HeadRows = 16
 		w.Train.Objective = objectiveGRPO
 		w.Train.DPO = DPO{}
-		w.Train.GRPO = GRPO{
+		w.Train.GRPO = grpo.Settings{
 			Rewards: []string{rewards + "checksum", rewards + "brevity"}, RewardWeights: c.weights, ScaleRewards: c.scale,
 			PromptsPerStep: len(kinds), NumGenerations: groupSize, MaxCompletionLength: 6, Temperature: c.temperature,
 			UpdatesPerRollout: c.updates, Epsilon: cmp.Or(losses[c.name].Epsilon, 0.02), EpsilonHigh: c.epsilonHigh,
@@ -297,7 +297,7 @@ func TestGRPOMatchesTRL(t *testing.T) {
 			if c.name == "gspo-kl-masked" { // its compared step reaches only the upper bound
 				compareUpdates(t, got.Steps, want.Steps)
 			} else if c.updates > 1 {
-				compareClippedSteps(t, got.Steps, want.Steps, gradientStep(GRPO{UpdatesPerRollout: c.updates}))
+				compareClippedSteps(t, got.Steps, want.Steps, gradientStep(grpo.Settings{UpdatesPerRollout: c.updates}))
 			}
 			compareTensors(t, "gradient", got.Gradients, want.Gradients)
 			compareTensors(t, "final weight", got.Weights, want.Weights)

@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 )
 
 const defaultEvalLength = 512
@@ -35,7 +36,7 @@ type Inference struct {
 	Ranks Ranks
 	// GRPO names the tools that Answer, Chat and the methods for a chat's Prompt run, and the rewards of PrepareRewards.
 	// Its settings for training have no effect. Log receives the warnings about that code, and about damaged videos; it may be nil.
-	GRPO GRPO
+	GRPO grpo.Settings
 	Log  func(string, ...any)
 }
 
@@ -166,7 +167,7 @@ func (in Inference) PreparePrompt(ctx context.Context, p Prompt, s Sample, seed 
 	var a agent
 	var withTools *data.Prompt
 	return in.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
-		if ids, stops, err = p.encode(ctx, input, o.Model.MaxPositions, o.Model.Vocab); err == nil && p.Chat && in.GRPO.hasTools() {
+		if ids, stops, err = p.encode(ctx, input, o.Model.MaxPositions, o.Model.Vocab); err == nil && p.Chat && in.GRPO.HasTools() {
 			if withTools, err = p.forTools(input, ids); err == nil {
 				input.agent, err = &a, a.open(ctx, in, input.tok, []*data.Prompt{withTools}, o.Model.MaxPositions)
 			}

@@ -49,10 +49,10 @@ func (a *agent) open(ctx context.Context, in Inference, tok *tokenizer.Tokenizer
 		if len(prompts) == 1 { // a failed episode would leave no result
 			g.MaxFailedEpisodes = 0
 		}
-		a.Tools, err = reward.Open(ctx, grpo.Settings(g).CodeOptions(in.Env.Rank, in.Log))
+		a.Tools, err = reward.Open(ctx, g.CodeOptions(in.Env.Rank, in.Log))
 		if err == nil {
 			a.Tools.Describe(run)
-			a.Runner, err = grpo.Settings(g).NewRunner(a.Tools, tok, a.rowImages, in.Log)
+			a.Runner, err = g.NewRunner(a.Tools, tok, a.rowImages, in.Log)
 		}
 	}
 	a.MaxPromptTokens = contextLen - 1
@@ -63,7 +63,7 @@ func (a *agent) open(ctx context.Context, in Inference, tok *tokenizer.Tokenizer
 	if err != nil {
 		return adviseOnLength(err, contextLen)
 	}
-	if g.hasTools() {
+	if g.HasTools() {
 		tokens := max(len(first[0].PromptIDs), len(first[len(first)-1].PromptIDs))
 		a.MaxPromptTokens = min(max(tokens+promptMargin, g.MaxPromptLength), contextLen-1)
 		if g.Episode != "" {

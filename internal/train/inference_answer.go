@@ -52,7 +52,7 @@ func (in Inference) PrepareAnswers(
 	sharing RowSharing, log func(string, ...any), emit func(data.Question, Reply) error,
 ) (*Pass, error) {
 	a := answerer{in, sharing}
-	if in.GRPO.hasTools() {
+	if in.GRPO.HasTools() {
 		a.Log = log
 		return (&episodeRows{answerer: a, task: TaskSettings{Batch: batch}, sample: s, seed: seed, emit: emit}).newPass(ctx, rows)
 	}

@@ -97,7 +97,7 @@ func (c *Conversation) Send(ctx context.Context, message string, emit func([]byt
 	if err := checkPrompt(tok, ids, false, config.MaxPositions, config.Vocab); err != nil {
 		return Reply{}, exit.User(err)
 	}
-	if c.in.GRPO.hasTools() {
+	if c.in.GRPO.HasTools() {
 		return c.sendWithTools(ctx, asked.Messages, ids, emit)
 	}
 	if err := c.reserve(len(ids)); err != nil {

@@ -82,8 +82,8 @@ func (in Inference) PrepareRewards(
 
 func (e *episodeRows) newPass(ctx context.Context, rows data.Settings) (*Pass, error) {
 	g := e.GRPO
-	if g.hasTools() {
-		rows = rows.ForTools(g.hasEnvironment())
+	if g.HasTools() {
+		rows = rows.ForTools(g.HasEnvironment())
 		rows.Images.Observed = g.MaxEpisodeImages > 0
 	}
 	return e.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
@@ -180,7 +180,7 @@ func (e *episodeRows) chooseStarts() error {
 
 func (e *episodeRows) newGrader(input *inferenceInput) error {
 	prompts := e.prompts()
-	e.grader = (&grpo.Grader{Settings: grpo.Settings(e.GRPO), Prompts: &data.Prompts{Train: prompts}, Tokenizer: input.tok})
+	e.grader = (&grpo.Grader{Settings: e.GRPO, Prompts: &data.Prompts{Train: prompts}, Tokenizer: input.tok})
 	if !e.grader.ComparesAnswers() {
 		return nil
 	} else if !slices.ContainsFunc(prompts, (*data.Prompt).HasAnswer) {
@@ -206,7 +206,7 @@ func (e *episodeRows) generate(ctx context.Context, m *Ready) error {
 		}
 	}
 	var scores grpo.Scores
-	e.budget = grpo.FailureBudget{Settings: grpo.Settings(e.GRPO), Episodes: len(pending)}
+	e.budget = grpo.FailureBudget{Settings: e.GRPO, Episodes: len(pending)}
 	for chunk := range slices.Chunk(pending, episodesPerCache*plan.Decoding.Seqs*plan.Mesh.Size()) {
 		more, err := e.generateChunk(ctx, g, chunk)
 		if err != nil {

@@ -7,13 +7,14 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 )
 
 func TestGRPOOnInt8BaseOnSimulatedGPUMatchesCPU(t *testing.T) {
 	w := grpoFamilyWork(t, grpoWork(t), "qwen3", "full")
 	w.Train.GRPO.PromptsPerStep, w.Train.LoRA = 1, LoRA{Rank: 4, Base: "int8"}
-	firstStep := func(dev device.Device) StepReport {
+	firstStep := func(dev device.Device) record.StepReport {
 		var saw seen
 		_, err := openOn(t, w, dev).Train(t.Context(), &saw)
 		noError(t, err)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
@@ -15,7 +16,7 @@ func TestGRPOOnInt8BaseRunsUnderEveryStrategy(t *testing.T) {
 	testtier.Long(t)
 	w := grpoFamilyWork(t, grpoWork(t), "qwen2", "full")
 	w.Train.LoRA = LoRA{Rank: 4, Base: "int8"}
-	run := func(ranks int, s fsdp.Strategy) []StepReport {
+	run := func(ranks int, s fsdp.Strategy) []record.StepReport {
 		saw := make([]seen, ranks)
 		noError(t, errors.Join(onRanks(w, ranks, sharded(s), func(ctx context.Context, _ func(), r *Run) error {
 			if !r.Plan.Int8 {

@@ -21,34 +21,8 @@ import (
 
 // Reporter is told what happens. An error of it ends the run.
 type Reporter interface {
-	Step(StepReport) error
+	Step(record.StepReport) error
 	Evaluated(step int, e Evaluation) error
-}
-
-// StepReport is one optimizer step as it went.
-type StepReport struct {
-	Step, Steps int     // steps done, counting this one, and of the whole run
-	Loss        float64 // nats per valid target or, with DPO, per pair; before the update
-	Norm        float64 // of the gradient, before clipping
-	LR          float64
-	Tokens      int64 // positions in this step, masked ones included; a shared prefix counts once per sequence, and padding not with MaxExamplesPerStep
-	Targets     int   // valid targets of this step
-	Seconds     float64
-	Examples    int     // chats or pairs of this step; 0 for plain text
-	FLOPs       float64 // model FLOPs of this step
-	Rewards     Rewards `json:",omitzero"` // DPO's Metrics as a struct
-	// With GRPO, Examples and Targets count completions and their tokens, Tokens adds a prompt for each,
-	// and FLOPs leaves out generation.
-	// Metrics has the objective's own metrics before the update, under TRL's names and without those that
-	// are undefined. It is nil if the objective has none, like sft. A pointer keeps StepReport comparable.
-	Metrics *record.Metrics `json:",omitzero"`
-	// RewardInputs is set with GRPO. On rank 0 it describes one completion as each reward function
-	// received it, by the function's name. The wording may change.
-	RewardInputs *map[string]string `json:"-"`
-	// Groups has, on rank 0 of a GRPO run, some of the groups that the step trained on. It is nil if none was chosen.
-	Groups *[]record.CompletionGroup `json:",omitzero"`
-	// Agent describes the requests of the episode function so far, on all ranks. It is zero without one.
-	Agent record.Agent `json:"-"`
 }
 
 // Summary is how a run went.
@@ -301,10 +275,10 @@ func newLoop(j *Job) (l *loop, err error) {
 
 // step runs one optimizer step. stop says whether ctx had ended on any rank before its first
 // micro-batch. Only the source may allocate.
-func (l *loop) step(ctx context.Context, step int) (r StepReport, stop bool, err error) {
+func (l *loop) step(ctx context.Context, step int) (r record.StepReport, stop bool, err error) {
 	began := time.Now()
 	l.trace.begin(step + 1)
-	r = StepReport{Step: step + 1, Steps: l.steps, LR: l.Settings.Rate(step, l.steps)}
+	r = record.StepReport{Step: step + 1, Steps: l.steps, LR: l.Settings.Rate(step, l.steps)}
 	l.images.Watch()
 	defer l.images.Unwatch()
 	size, err := l.source.prepare(ctx, step)

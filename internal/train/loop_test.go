@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -88,12 +89,12 @@ func openOn(t testing.TB, w Work, dev device.Device) *Run {
 
 // seen is a Reporter that remembers.
 type seen struct {
-	steps []StepReport
+	steps []record.StepReport
 	evals []int
 	stop  func(step int)
 }
 
-func (s *seen) Step(r StepReport) error {
+func (s *seen) Step(r record.StepReport) error {
 	s.steps = append(s.steps, r)
 	if s.stop != nil {
 		s.stop(r.Step)

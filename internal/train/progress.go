@@ -40,13 +40,13 @@ type Console struct {
 // rate holds the work of about the last thirty seconds.
 type rate struct{ tokens, examples, flops, seconds float64 }
 
-func (r *rate) add(s StepReport) {
+func (r *rate) add(s record.StepReport) {
 	keep := math.Exp(-s.Seconds / 30)
 	*r = rate{r.tokens*keep + float64(s.Tokens), r.examples*keep + float64(s.Examples), r.flops*keep + s.FLOPs, r.seconds*keep + s.Seconds}
 }
 
 // Step implements Reporter.
-func (c *Console) Step(r StepReport) error {
+func (c *Console) Step(r record.StepReport) error {
 	now := time.Now()
 	if c.began.IsZero() {
 		c.began = now

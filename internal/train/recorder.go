@@ -30,17 +30,17 @@ func recordedSettings(config any) Settings {
 	tree, _ := config.(map[string]any)
 	section, _ := tree["train"].(map[string]any)
 	name, _ := section["objective"].(string)
-	grpo, _ := section["grpo"].(map[string]any)
-	rewards, _ := grpo["rewards"].([]string)
-	updates, _ := grpo["updates_per_rollout"].(int)
-	tools, _ := grpo["tools"].([]string)
-	environment, _ := grpo["environment_factory"].(string)
-	beta, _ := grpo["beta"].(float64)
-	maxFailed, _ := grpo["max_failed_episodes"].(float64)
-	rounds, _ := grpo["max_sampling_rounds"].(int)
-	advantages, _ := grpo["advantages"].(string)
-	episode, _ := grpo["episode"].(string)
-	return Settings{Objective: name, GRPO: GRPO{
+	keys, _ := section["grpo"].(map[string]any)
+	rewards, _ := keys["rewards"].([]string)
+	updates, _ := keys["updates_per_rollout"].(int)
+	tools, _ := keys["tools"].([]string)
+	environment, _ := keys["environment_factory"].(string)
+	beta, _ := keys["beta"].(float64)
+	maxFailed, _ := keys["max_failed_episodes"].(float64)
+	rounds, _ := keys["max_sampling_rounds"].(int)
+	advantages, _ := keys["advantages"].(string)
+	episode, _ := keys["episode"].(string)
+	return Settings{Objective: name, GRPO: grpo.Settings{
 		Rewards: rewards, UpdatesPerRollout: updates, Tools: tools, EnvironmentFactory: environment, Beta: beta, MaxFailedEpisodes: maxFailed,
 		MaxSamplingRounds: rounds, Episode: episode, Advantages: advantages,
 	}}
@@ -175,7 +175,7 @@ func (r *Recorder) Sync() error {
 }
 
 // Step implements Reporter.
-func (r *Recorder) Step(s StepReport) error {
+func (r *Recorder) Step(s record.StepReport) error {
 	r.tokens += s.Tokens
 	r.step = s.Step
 	m := record.Metrics{"loss": s.Loss, "grad_norm": s.Norm, "lr": s.LR, "tokens": float64(r.tokens), "tokens_per_second": float64(s.Tokens) / s.Seconds}
@@ -274,7 +274,7 @@ func (r *Recorder) Close() error {
 type Reporters []Reporter
 
 // Step implements Reporter.
-func (rs Reporters) Step(s StepReport) error {
+func (rs Reporters) Step(s record.StepReport) error {
 	for _, r := range rs {
 		if err := r.Step(s); err != nil {
 			return err

@@ -174,7 +174,7 @@ func TestProgressOnATerminalIsOneLine(t *testing.T) {
 	var b strings.Builder
 	c := Console{Out: &b, Terminal: true, FLOPsPerToken: 1e9, PeakFLOPS: 1e13}
 	for step := 1; step <= 3; step++ {
-		if err := c.Step(StepReport{Step: step, Steps: 3, Loss: 5.25 / float64(step), Tokens: 5000, Seconds: 1}); err != nil {
+		if err := c.Step(record.StepReport{Step: step, Steps: 3, Loss: 5.25 / float64(step), Tokens: 5000, Seconds: 1}); err != nil {
 			t.Fatal(err)
 		}
 		c.printed = time.Time{}
@@ -195,7 +195,7 @@ func TestProgressShowsEpoch(t *testing.T) {
 	for step, want := range map[int]string{1: "loss 0.0000  epoch 0.8/2  10 tokens/s", 3: "epoch 2.0/2"} {
 		var b strings.Builder
 		c := Console{Out: &b, Epochs: 2, EpochsPerStep: 0.8}
-		if err := c.Step(StepReport{Step: step, Steps: 3, Tokens: 10, Seconds: 1}); err != nil || !strings.Contains(b.String(), want) {
+		if err := c.Step(record.StepReport{Step: step, Steps: 3, Tokens: 10, Seconds: 1}); err != nil || !strings.Contains(b.String(), want) {
 			t.Errorf("step %d printed %q, want %q (%v)", step, &b, want, err)
 		}
 	}
@@ -206,7 +206,7 @@ func TestMFUIsLeftOutIfPeakIsExceeded(t *testing.T) {
 	c := Console{Out: &b, PeakFLOPS: 100}
 	var sum Summary
 	for i, flops := range []float64{50, 624, 50} {
-		r := StepReport{Step: i + 1, Steps: 3, Tokens: 1, FLOPs: flops, Seconds: 1}
+		r := record.StepReport{Step: i + 1, Steps: 3, Tokens: 1, FLOPs: flops, Seconds: 1}
 		sum.add(r)
 		if c.Step(r) != nil {
 			t.Fatal("Step failed")
@@ -225,7 +225,7 @@ func TestMFUIsLeftOutIfPeakIsExceeded(t *testing.T) {
 func TestConsoleEndTerminatesProgressLineOnce(t *testing.T) {
 	var b strings.Builder
 	c := Console{Out: &b, Terminal: true}
-	if err := errors.Join(c.Step(StepReport{Step: 1, Steps: 9, Tokens: 10, Seconds: 1}), c.End(), c.End()); err != nil {
+	if err := errors.Join(c.Step(record.StepReport{Step: 1, Steps: 9, Tokens: 10, Seconds: 1}), c.End(), c.End()); err != nil {
 		t.Fatal(err)
 	}
 	if !strings.HasSuffix(b.String(), "left 8s\n") {
@@ -237,7 +237,7 @@ func TestProgressElsewhereIsALineNowAndThen(t *testing.T) {
 	var b strings.Builder
 	c := Console{Out: &b}
 	for step := 1; step <= 50; step++ {
-		if err := c.Step(StepReport{Step: step, Steps: 50, Loss: 1, Tokens: 10, Seconds: 0.001}); err != nil {
+		if err := c.Step(record.StepReport{Step: step, Steps: 50, Loss: 1, Tokens: 10, Seconds: 0.001}); err != nil {
 			t.Fatal(err)
 		}
 	}

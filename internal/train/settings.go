@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 )
 
 // Settings are the training's part of the configuration.
@@ -37,11 +38,11 @@ type Settings struct {
 
 	Optimizer fsdp.Optimizer `yaml:"optimizer" resume:"fixed" help:"AdamW hyperparameters."`
 
-	Objective string `yaml:"objective" resume:"fixed" default:"sft" enum:"sft,dpo,grpo" help:"sft is next-token cross-entropy. dpo is Direct Preference Optimization, on rows with a chosen and a rejected answer. grpo is Group Relative Policy Optimization, on prompts and reward functions."`
-	Inference string `yaml:"inference" resume:"free" default:"none" enum:"none,generate,loss,task,drift" help:"Take no training steps: answer the rows of data.path (or the prompt of train.sample), or evaluate their loss or task accuracy, or an adapter's drift. generate and eval set it with --ranks and under deploy. Both generate and task run the tools of train.grpo, and task its rewards."`
-	LossMean  string `yaml:"loss_mean" resume:"fixed" default:"tokens" enum:"tokens,examples" help:"What the training loss of sft is the mean of: all target tokens of a step, or its examples' own means, so that a short reply weighs as much as a long one. examples turns off data.share_prefixes. The held-out loss is always per token."`
-	DPO       DPO    `yaml:"dpo" resume:"fixed" help:"Settings of objective: dpo."`
-	GRPO      GRPO   `yaml:"grpo" help:"Settings of objective: grpo."`
+	Objective string        `yaml:"objective" resume:"fixed" default:"sft" enum:"sft,dpo,grpo" help:"sft is next-token cross-entropy. dpo is Direct Preference Optimization, on rows with a chosen and a rejected answer. grpo is Group Relative Policy Optimization, on prompts and reward functions."`
+	Inference string        `yaml:"inference" resume:"free" default:"none" enum:"none,generate,loss,task,drift" help:"Take no training steps: answer the rows of data.path (or the prompt of train.sample), or evaluate their loss or task accuracy, or an adapter's drift. generate and eval set it with --ranks and under deploy. Both generate and task run the tools of train.grpo, and task its rewards."`
+	LossMean  string        `yaml:"loss_mean" resume:"fixed" default:"tokens" enum:"tokens,examples" help:"What the training loss of sft is the mean of: all target tokens of a step, or its examples' own means, so that a short reply weighs as much as a long one. examples turns off data.share_prefixes. The held-out loss is always per token."`
+	DPO       DPO           `yaml:"dpo" resume:"fixed" help:"Settings of objective: dpo."`
+	GRPO      grpo.Settings `yaml:"grpo" help:"Settings of objective: grpo."`
 
 	LoRA LoRA `yaml:"lora" help:"Train low-rank adapters instead of all weights (LoRA, QLoRA)."`
 

@@ -6,6 +6,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/packed"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // sftObjective is supervised training.
@@ -43,11 +44,11 @@ type supervised struct {
 
 func newSupervised(set *data.Dataset) packLoss { return supervised{set: set} }
 
-func (supervised) terms(targets, _ int) int         { return targets }
-func (supervised) begin([]data.PackRef, int)        {}
-func (supervised) batch([]data.PackRef)             {}
-func (supervised) place(packed.Sequence, int)       {}
-func (supervised) describe(r StepReport) StepReport { return r }
+func (supervised) terms(targets, _ int) int                       { return targets }
+func (supervised) begin([]data.PackRef, int)                      {}
+func (supervised) batch([]data.PackRef)                           {}
+func (supervised) place(packed.Sequence, int)                     {}
+func (supervised) describe(r record.StepReport) record.StepReport { return r }
 
 func (s supervised) evaluation(sum float64, targets, packs int) Evaluation {
 	return Evaluation{Loss: sum / float64(targets), Targets: int64(targets), BitsPerByte: bitsPerByte(sum, s.set, packs)}

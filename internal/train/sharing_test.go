@@ -165,7 +165,7 @@ func TestShortFineTuneWarning(t *testing.T) {
 func TestConsoleShowsExamplesAndComputedWork(t *testing.T) {
 	var out strings.Builder
 	c := Console{Out: &out, FLOPsPerToken: 10, PeakFLOPS: 1000}
-	if err := c.Step(StepReport{Step: 1, Steps: 2, Tokens: 200, Examples: 7, FLOPs: 1500, Seconds: 2}); err != nil {
+	if err := c.Step(record.StepReport{Step: 1, Steps: 2, Tokens: 200, Examples: 7, FLOPs: 1500, Seconds: 2}); err != nil {
 		t.Fatal(err)
 	}
 	if want := "100 tokens/s  3.5 examples/s  75% of peak"; !strings.Contains(out.String(), want) {

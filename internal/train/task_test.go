@@ -50,7 +50,7 @@ func taskWork(t *testing.T, extraColumns string) Work {
 
 type silentReporter struct{}
 
-func (silentReporter) Step(StepReport) error           { return nil }
+func (silentReporter) Step(record.StepReport) error    { return nil }
 func (silentReporter) Evaluated(int, Evaluation) error { return nil }
 
 func trainWithTask(t *testing.T, w Work, ranks, batch int) []*record.Task {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"time"
 )
 
 // Kind is a kind of input, or a set of kinds.
@@ -141,4 +142,24 @@ func addRules(rules map[string]Rule, section reflect.Type, prefix string, inheri
 			rules[prefix+name] = rule
 		}
 	}
+}
+
+// IsSet reports whether a key of a section has neither the value of its tag default nor, as in settings
+// that are built in Go, the zero value. A list is set if it has an item. It panics on an unknown key.
+func IsSet(section any, key string) bool {
+	for field, value := range reflect.ValueOf(section).Fields() {
+		if field.Tag.Get("yaml") != key {
+			continue
+		}
+		if value.Kind() == reflect.Slice {
+			return value.Len() > 0
+		}
+		byDefault := field.Tag.Get("default")
+		if duration, ok := reflect.TypeAssert[time.Duration](value); ok {
+			parsed, _ := time.ParseDuration(byDefault) // config.Bind has checked the tag
+			return duration != 0 && duration != parsed
+		}
+		return !value.IsZero() && fmt.Sprint(value) != byDefault
+	}
+	panic(fmt.Sprintf("configkey: %T has no key %s", section, key))
 }

@@ -3,6 +3,9 @@ package recipe
 import (
 	"cmp"
 	"context"
+
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
+
 	_ "embed"
 	"fmt"
 	"os"
@@ -163,7 +166,7 @@ func (r *Recipe) probe(ctx context.Context, f chatFormat, template, system strin
 	work := train.Work{Data: s}
 	if r.is(trainerkeys.GRPO) {
 		work.Train.Objective = string(trainerkeys.GRPO)
-		work.Train.GRPO = train.GRPO{MaxCompletionLength: 1, EnableThinking: r.job.value(thinkingKey)}
+		work.Train.GRPO = grpo.Settings{MaxCompletionLength: 1, EnableThinking: r.job.value(thinkingKey)}
 	}
 	if err := os.WriteFile(s.Path[0], []byte(strings.Join(r.probeRows(f), "\n")), 0o600); err != nil {
 		return nil, err

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/cpu"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
@@ -100,7 +101,7 @@ func (want firstStep) compare(t *testing.T, got firstStep) {
 var errFirstStep = errors.New("the first step is done")
 
 // Step implements train.Reporter.
-func (s *firstStep) Step(r train.StepReport) error {
+func (s *firstStep) Step(r record.StepReport) error {
 	s.Loss, s.Norm = r.Loss, r.Norm
 	return errFirstStep
 }

@@ -35,8 +35,8 @@ const (
 	vocabulary = 272
 )
 
-// record is what a real trainer was about to train; see tools/recipes/record.py.
-type record struct {
+// trainerRecord is what a real trainer was about to train; see tools/recipes/record.py.
+type trainerRecord struct {
 	Command  string
 	Steps    int
 	Rates    []float64 // of each step, as shares of the peak
@@ -111,7 +111,7 @@ func TestRealTrainersMatchRecords(t *testing.T) {
 
 func readResults(t *testing.T, commands []string) (lines string) {
 	var results []struct {
-		record
+		trainerRecord
 		Error    string
 		Examples []struct {
 			IDs     []int32
@@ -125,7 +125,7 @@ func readResults(t *testing.T, commands []string) (lines string) {
 		if result.Error != "" {
 			t.Errorf("%s\n%s", commands[i], result.Error[max(len(result.Error)-900, 0):])
 		}
-		r := result.record
+		r := result.trainerRecord
 		r.Command = commands[i]
 		for _, x := range result.Examples {
 			r.Examples = append(r.Examples, digest(x.IDs, x.Trained))
@@ -169,7 +169,7 @@ func TestImportsMatchRecordedTrainers(t *testing.T) {
 				if i > 0 {
 					testtier.Long(t)
 				}
-				var want record
+				var want trainerRecord
 				must(t, json.Unmarshal([]byte(lines[i]), &want))
 				if want.Command != command {
 					t.Fatal("the record is of another command; run make test-recipes ARGS=-rewrite")
@@ -190,7 +190,7 @@ func (i imported) names(texts ...string) bool {
 	return regexp.MustCompile(`differs: .*(` + strings.Join(texts, "|") + `)`).MatchString(i.report)
 }
 
-func compareSettings(t *testing.T, got imported, want record) {
+func compareSettings(t *testing.T, got imported, want trainerRecord) {
 	s := got.Train
 	src, err := s.ResolveModel(got.Model)
 	must(t, err)
@@ -227,7 +227,7 @@ func compareSettings(t *testing.T, got imported, want record) {
 }
 
 // compareSchedule applies the imported schedule to the trainer's steps. After the warm-up, the rates must be equal.
-func compareSchedule(t *testing.T, got imported, want record) {
+func compareSchedule(t *testing.T, got imported, want trainerRecord) {
 	var theirs, ours int
 	_, line, _ := strings.Cut(got.report, "steps: ")
 	_, err := fmt.Sscanf(line, "%d in the recipe, %d here", &theirs, &ours)
@@ -249,7 +249,7 @@ func compareSchedule(t *testing.T, got imported, want record) {
 	}
 }
 
-func compareExamples(t *testing.T, got imported, want record) {
+func compareExamples(t *testing.T, got imported, want trainerRecord) {
 	src, tok, err := got.Train.OpenTokenizer(got.Model)
 	must(t, err)
 	settings := got.Data

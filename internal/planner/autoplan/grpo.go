@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/rl/endpoint"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
 
@@ -92,7 +93,7 @@ type Agent struct {
 }
 
 // maxTurns returns the most turns that the settings allow an episode.
-func maxTurns(g train.GRPO) int {
+func maxTurns(g grpo.Settings) int {
 	if g.Episode != "" {
 		return g.MaxEpisodeCalls
 	} else if g.MaxToolCallingIterations >= 0 {

@@ -13,8 +13,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
-	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // The limits of a GRPO run; README.md gives the rules.
@@ -132,7 +132,7 @@ func (c *Chooser) ChooseLengths(d *data.Data, added int) {
 }
 
 // GroupLength returns the tokens of the completions that share a sequence with their prompt.
-func GroupLength(g *train.GRPO) int {
+func GroupLength(g *grpo.Settings) int {
 	return max(g.MaxCompletionLength, min(g.NumGenerations*g.MaxCompletionLength, maxGroupTokens))
 }
 

@@ -5,7 +5,6 @@ package grpo
 import (
 	"cmp"
 	"math"
-	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
@@ -16,52 +15,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/rl/episode"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
 )
-
-// Settings has the fields of train.GRPO, which documents them and converts to it.
-type Settings struct {
-	Rewards         []string
-	RewardWeights   []float64
-	RewardFiles     []string
-	RewardPackages  []string
-	RewardTimeout   time.Duration
-	RewardArguments string
-
-	PromptsPerStep      int
-	NumGenerations      int
-	MaxCompletionLength int
-	Temperature         float64
-	ScaleRewards        string
-	GenerationBatch     int
-	CacheTokens         int
-	EnableThinking      string
-
-	UpdatesPerRollout        int
-	Epsilon                  float64
-	EpsilonHigh              float64
-	MaskTruncatedCompletions bool
-	Beta                     float64
-
-	LossType                string
-	ImportanceSamplingLevel string
-	TopP                    float64
-	MaxSamplingRounds       int
-	Advantages              string
-
-	Tools                    []string
-	EnvironmentFactory       string
-	MaxToolCallingIterations int
-	ToolTimeout              time.Duration
-	MaxPromptLength          int
-	MaxFailedEpisodes        float64
-	DoneAttribute            string
-
-	Episode           string
-	MaxEpisodeCalls   int
-	MaxEpisodeImages  int
-	SeparateReasoning bool
-
-	LongestPrompt int
-}
 
 // DefaultEpsilon is the clipping bound of settings that have none.
 const DefaultEpsilon = 0.2

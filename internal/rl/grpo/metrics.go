@@ -27,7 +27,9 @@ var toolMetrics = []string{
 	"tools/call_frequency", "tools/failure_frequency", "tools/malformed_frequency", "tools/iteration_limit_frequency", "tools/result_limit_frequency",
 }
 
-// MetricNames lists the metrics that a run with these settings records at its steps, and at its evaluations.
+// MetricNames lists the metrics that a run with these settings records at its steps, and at its evaluations, with the
+// reward first. All are TRL's, except generation_time, reward_time, those of sampling rounds, and the rates of malformed
+// calls and of limits. What reward functions pass to log_metric adds keys that begin with "logged/".
 func (s Settings) MetricNames() (steps, evaluations []string) {
 	names, rewards := []string{"reward", "reward_std"}, reward.Names(s.Rewards)
 	if s.Environment() != "" {

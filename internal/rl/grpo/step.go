@@ -135,32 +135,22 @@ func (t *Trainer) Add(losses []float32) float64 {
 // Sums implements fsdp.StepLoss.
 func (t *Trainer) Sums() []float64 { return t.step.sums }
 
-// StepReport describes a completed step over all ranks, as train.StepReport defines it.
-type StepReport struct {
-	Tokens            int64
-	Targets, Examples int
-	Loss, FLOPs       float64
-	Metrics           record.Metrics
-	RewardInputs      map[string]string
-	Groups            []record.CompletionGroup
-}
-
-// Report describes the step, which took that long and followed that many tokens. Its loss is TRL's: for
+// Describe completes the report of a step that followed that many tokens. Its loss is TRL's: for
 // probability ratios of 1 and without the KL term, the negated mean advantage. The metrics of rewards and lengths
 // include the groups that were replaced.
-func (t *Trainer) Report(seconds float64, earlierTokens int64) StepReport {
+func (t *Trainer) Describe(out record.StepReport, earlierTokens int64) record.StepReport {
 	r := t.Rollout
 	s := &t.step
 	size := t.NumGenerations
 	from, to := r.groupsOf(s.number)
 	scores, divisor := r.scores.slice(from*size, to*size), float64(r.Terms)/float64(r.End-r.First)
 	sampled := scores.Append(r.replaced[s.number-r.First])
-	out := StepReport{
-		Targets:      int(total(scores.counts[sampledTokens])),
-		Examples:     len(scores.Rewards),
-		Metrics:      t.Metrics(sampled),
-		RewardInputs: r.inputs,
-	}
+	m, inputs := t.Metrics(sampled), r.inputs
+	out.Targets = int(total(scores.counts[sampledTokens]))
+	out.Examples = len(scores.Rewards)
+	out.Metrics = &m
+	out.RewardInputs = &inputs
+	out.Agent = t.Agent()
 	out.Tokens = int64(out.Targets)
 	if t.HasTools() {
 		out.Tokens += int64(total(scores.counts[promptTokens]))
@@ -168,8 +158,12 @@ func (t *Trainer) Report(seconds float64, earlierTokens int64) StepReport {
 		out.Tokens += PromptTokens(r.prompts[from:to]) * int64(size)
 	}
 	out.FLOPs = t.Generator.Engine.Plan.ModelFLOPs(s.sums[maskedRows]+s.sums[trainedTargets], s.sums[trainedTargets])
-	out.Groups = slices.DeleteFunc(slices.Clone(r.groups), func(g record.CompletionGroup) bool { return g.Step != s.number+1 })
+	groups := slices.DeleteFunc(slices.Clone(r.groups), func(g record.CompletionGroup) bool { return g.Step != s.number+1 })
+	if len(groups) > 0 {
+		out.Groups = &groups
+	}
 
+	out.Loss = 0
 	lossEpisodes, lossTokens := 0, 0
 	for i, length := range scores.counts[sampledTokens] {
 		if !t.masks(scores, i) {
@@ -182,14 +176,13 @@ func (t *Trainer) Report(seconds float64, earlierTokens int64) StepReport {
 	} else if t.Episode != "" { // calls may have their own advantages
 		out.Loss = 0 - s.sums[weightSum]*fsdp.LossScale(r.Terms)
 	}
-	m := out.Metrics
 	if t.Beta > 0 && lossTokens > 0 && r.Terms > 0 {
 		out.Loss += t.Beta * s.sums[scaledKLSum] / divisor
 		m[klMetric] = s.sums[klSum] / float64(lossTokens)
 	}
 	m["frac_reward_zero_std"], m["num_tokens"] = sampled.tiedShare(size), float64(earlierTokens+out.Tokens)
 	m["entropy"], m[LogProbGapMetric] = s.sums[entropySum]/float64(lossTokens), s.sums[logProbGapSum]/s.sums[logProbGapTokens]
-	m["step_time"] = seconds
+	m["step_time"] = out.Seconds
 	m["generation_time"] = s.generating.Seconds()
 	m["reward_time"] = s.scoring.Seconds()
 	if idle, ok := scores.logged[episode.IdleMetric]; ok {

@@ -15,7 +15,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // State is a snapshot of a run.
@@ -23,8 +22,8 @@ type State struct {
 	Run, Phase, Device, Transport string
 	Ranks, Restarts               int
 
-	Steps, Tokens int64            // under this launcher, including steps repeated after a restart
-	Step          train.StepReport // the latest
+	Steps, Tokens int64             // under this launcher, including steps repeated after a restart
+	Step          record.StepReport // the latest
 	StepEnded     time.Time
 	EvalLoss      record.Value[float64]
 	EvalMetrics   *record.Metrics // the objective's own
