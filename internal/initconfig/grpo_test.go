@@ -10,7 +10,6 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
-	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
@@ -56,7 +55,7 @@ func TestGRPOConfigRunsOnOneAndEightRanks(t *testing.T) {
 		}
 		cfg.Scaling.Sharding.Strategy = "shard_grad_op"
 		for _, ranks := range []int{1, defaultGPUs} {
-			r, err := train.Check(hfcache.SkipWeights(t.Context()), train.Work{Model: cfg.Model, Data: cfg.Data, Train: s},
+			r, err := train.Check(t.Context(), train.Work{Model: cfg.Model, Data: cfg.Data, Train: s, SkipWeights: true},
 				train.RankEnv{Ranks: ranks, Sharding: cfg.Scaling.Layout()}, device.Info{}, nil)
 			must(t, err)
 			if p := r.Data.Prompts; s.StepsOverPrompts(len(p.Train)) < c.minSteps || len(p.HeldOut) == 0 || r.Data.Stats.Dropped != 1 {

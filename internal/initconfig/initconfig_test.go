@@ -15,7 +15,6 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/hub/hubtest"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/train"
@@ -94,9 +93,8 @@ func initialize(t *testing.T, modelName, path string, set ...string) (cfg config
 // checkRun runs everything that precedes step 1, and returns the number of steps.
 func checkRun(t *testing.T, cfg config.Config, ranks int) (steps int, err error) {
 	cfg, _ = resolve(t, cfg, ranks)
-	work := train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}
-	ctx := hfcache.SkipWeights(t.Context())
-	r, err := train.Check(ctx, work, train.RankEnv{Ranks: ranks, Sharding: cfg.Scaling.Layout()}, device.Info{}, nil)
+	work := train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train, SkipWeights: true}
+	r, err := train.Check(t.Context(), work, train.RankEnv{Ranks: ranks, Sharding: cfg.Scaling.Layout()}, device.Info{}, nil)
 	if err != nil {
 		return 0, err
 	}

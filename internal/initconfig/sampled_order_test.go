@@ -29,7 +29,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
 	"github.com/gofsdp/gofsdp/internal/preflight"
-	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/train"
@@ -127,8 +126,8 @@ func initWithLog(ctx context.Context, t *testing.T, path string, set ...string) 
 func statsOfRun(ctx context.Context, t *testing.T, cfg config.Config, path string) data.Stats {
 	cfg.Data.Path = []string{path}
 	cfg, _ = resolve(t, cfg, 1)
-	ctx = hfcache.SkipWeights(ctx)
-	r, err := train.Check(ctx, train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}, train.RankEnv{}, device.Info{}, nil)
+	work := train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train, SkipWeights: true}
+	r, err := train.Check(ctx, work, train.RankEnv{}, device.Info{}, nil)
 	must(t, err)
 	defer r.Close()
 	return r.Data.Stats

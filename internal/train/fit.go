@@ -137,3 +137,19 @@ func (env RankEnv) keepImageActivations(plan *fsdp.Plan) (*fsdp.Plan, error) {
 
 // isPipeline reports whether ranks own different blocks.
 func isPipeline(p *fsdp.Plan) bool { return p.Strategy == fsdp.Pipeline && p.Mesh.Size() > 1 }
+
+// useSpareMemory returns plan with the drafts, wide prefill passes and kept activations for which the device has room.
+func (env RankEnv) useSpareMemory(plan *fsdp.Plan, info device.Info, log func(string, ...any)) (*fsdp.Plan, error) {
+	larger, err := env.planWithDrafts(plan.Options)
+	if larger == nil && err == nil {
+		larger, err = env.widenPrefill(plan, info)
+	}
+	if err == nil {
+		larger, err = env.keepImageActivations(larger)
+	}
+	if err != nil {
+		return nil, err
+	}
+	env.noteMissingDrafts(larger, log)
+	return larger, nil
+}

@@ -12,7 +12,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/train/drift"
 	"github.com/gofsdp/gofsdp/internal/train/forgetting"
 )
@@ -44,7 +43,7 @@ func (r *Run) MeasureDrift(ctx context.Context, trainingSeconds float64) (*recor
 }
 
 // checkGeneralPrompts sets up replay and drift once the data is read.
-func (r *Run) checkGeneralPrompts(ctx context.Context, log func(string, ...any)) {
+func (r *Run) checkGeneralPrompts(log func(string, ...any)) {
 	w := r.Work
 	s := forgetting.Settings{Data: r.Data, Replay: w.Data.Replay > 0, Drift: w.Train.Drift, Resuming: w.Resuming}
 	if !s.Replay && !s.Drift {
@@ -65,18 +64,18 @@ func (r *Run) checkGeneralPrompts(ctx context.Context, log func(string, ...any))
 		s.Probes, s.ProbesErr = newProbes(tok, template, r.Plan.Options)
 	}
 	s.Stops = slices.Concat(stops, r.Data.StopTokens())
-	s.NotChat = r.checkChatBase(ctx, stops)
+	s.NotChat = r.checkChatBase(stops)
 	r.forgetting = forgetting.New(s, log)
 }
 
 // checkChatBase returns the reason, if any, to doubt that the base can follow a chat template with these stop tokens.
-func (r *Run) checkChatBase(ctx context.Context, stops []int32) error {
+func (r *Run) checkChatBase(stops []int32) error {
 	base := "the model"
 	if r.initial != nil {
 		base = "the adapter's base"
 	}
 	switch {
-	case r.weights == nil && !r.Work.Resuming && !hfcache.SkipsWeights(ctx):
+	case r.weights == nil && !r.Work.Resuming && !r.Work.SkipWeights:
 		return errors.New("the initial weights are random")
 	case r.Data.Tokenizer == nil || r.Work.Data.Tokenizer == data.TokenizerTrain:
 		return errors.New("the run does not use the model's tokenizer")

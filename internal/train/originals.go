@@ -7,7 +7,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/retain"
-	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 // originals is what checkpoints and exports take from the model's files, as it was when the run started.
@@ -18,9 +17,9 @@ type originals struct {
 }
 
 // holdOriginals sets r.originals. It needs the final plan.
-func (r *Run) holdOriginals(ctx context.Context) (err error) {
+func (r *Run) holdOriginals() (err error) {
 	o := &r.originals
-	if o.tokenizerDir, err = tokenizerDir(r.Model, r.initial); err != nil || hfcache.SkipsWeights(ctx) {
+	if o.tokenizerDir, err = tokenizerDir(r.Model, r.initial); err != nil || r.Work.SkipWeights {
 		return err
 	}
 	dirs := []string{r.Model.Dir, o.tokenizerDir}

@@ -15,7 +15,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
-	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/train/forgetting"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -34,6 +33,9 @@ type Work struct {
 	Resuming bool
 	// TokenRows is the Run.TrainedTokens of the LoRA run that is resumed.
 	TokenRows []int32
+	// SkipWeights makes Check leave the model's weights unopened, on a machine that need not have them.
+	// The settings stay as the user made them, and the run cannot start.
+	SkipWeights bool
 
 	generalTokens int // see forgetting.SequenceTokens; Check sets it
 }
@@ -153,146 +155,6 @@ func (r *Run) closeWeights() (err error) {
 	}
 	r.weights = nil
 	return err
-}
-
-// Check finds all that can be wrong with a run before it starts on a device: it
-// resolves and checks the model, plans, checks that the plan fits, and reads and
-// tokenises the text. log gets lines for the user; it may be nil. The caller
-// closes the run.
-func Check(ctx context.Context, w Work, env RankEnv, info device.Info, log func(string, ...any)) (r *Run, err error) {
-	log = orDiscard(log)
-	if w.Data, err = w.Train.DataSettings(w.Data); err != nil {
-		return nil, err
-	}
-	resolved, err := w.Train.resolveModel(hfcache.AtRevision(w.Model, w.Revision))
-	if err != nil {
-		return nil, err
-	}
-	base, initial := resolved.base, resolved.initial
-	mode := w.Train.Weights
-	if hfcache.SkipsWeights(ctx) {
-		mode = "fresh"
-	}
-	tok, weights, err := openFiles(base, initial, mode)
-	if err != nil {
-		return nil, err
-	}
-	tok = cmp.Or(resolved.tokenizer, tok)
-	src := resolved.trained
-	src.Name = w.Model
-	if initial != nil {
-		src.Revision = w.Revision
-	}
-	w.Data = imagefeed.Enable(w.Data, src)
-	random := w.Data.Random()
-	if random {
-		w.Data.Tokenizer = data.TokenizerModel // only samples and the export use it
-	}
-	r = &Run{
-		Work: w, Model: src, info: info, weights: weights, newTokens: resolved.newTokens,
-		adapterRun: adapterRun{initial: initial, baseModel: base},
-	}
-	if weights != nil {
-		r.layout = weights.Layout()
-	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, r.Close())
-			r = nil
-		}
-	}()
-	if r.Plan, err = w.newPlan(max(env.Ranks, 1), env.Rank, env.Sharding, src.Config, isGPU(info)); err != nil {
-		return r, err
-	}
-	if err := checkFrozenWeights(&r.Plan.Options, weights != nil || hfcache.SkipsWeights(ctx)); err != nil {
-		return r, err
-	}
-	if err := env.fit(r.Plan, info); err != nil && !w.Train.Generates() { // whose caches shrink in planForData
-		return r, err
-	}
-	if w.Data.Tokenizer == data.TokenizerModel && tok == nil && !random {
-		return r, fmt.Errorf("data.tokenizer: the model %s has no tokenizer; give the path of a tokenizer.json, or train to make one", w.Model)
-	}
-	if err := w.Train.CheckInitialWeights(base, w.Data); err != nil && !w.Resuming && !hfcache.SkipsWeights(ctx) {
-		return r, err
-	}
-	if w.Data.Tokenizer == data.TokenizerTrain && w.Data.VocabSize > src.Config.Vocab {
-		return r, fmt.Errorf("data.vocab_size: a tokenizer of %d entries is more than the model's vocabulary of %d; lower it", w.Data.VocabSize, src.Config.Vocab)
-	}
-	if w.Data.Tokenizer == data.TokenizerTrain && r.usesWeightsByDefault() {
-		return r, fmt.Errorf("data.tokenizer: the weights of %s do not match a newly trained tokenizer:\n"+
-			"  - set it to model to use their own\n  - set train.weights to fresh\n  - or set train.weights to load to use them anyway", w.Model)
-	}
-	if w.Data.Replay == 0 && len(w.Data.ReplayPrompts) > 0 && !w.Resuming {
-		return r, errors.New("data.replay_prompts: they are not trained without data.replay; set that to 0.1, or remove this key")
-	}
-	if r.Data, err = r.Work.OpenData(ctx, src.Config, tok, log); err != nil {
-		return r, err
-	}
-	if err := r.planForData(env); err != nil {
-		return r, err
-	}
-	if err := checkVocabulary(r.Data.Tokenizer, r.Data.MaxID, src.Config.Vocab); err != nil {
-		return r, fmt.Errorf("data.tokenizer: %w", err)
-	}
-	if w.Train.Baseline == "beat" && !random && r.Data.HeldOut.Packs() == 0 {
-		return r, errors.New("train.baseline: beat needs held-out data; set data.holdout or data.validation")
-	}
-	if (w.Train.ExportBest || w.Train.Patience > 0) && r.Work.size(r.Data).heldOut == 0 {
-		log("warning: train.export_best and train.patience have no effect without held-out data; set data.holdout or data.validation")
-	}
-	objective := w.Train.objective()
-	r.grader = r.newGrader(r.Data)
-	if w.Train.hasReferencePass() {
-		r.reference = newReference(r.Data)
-	}
-	r.samples = sampleSet{Sample: w.Train.Sample, data: r.Data, grader: r.grader}
-	selfCheck, answersErr := w.Train.checkAnswers(r.grader, r.Data)
-	selfCheck.Warn(orDiscard(log))
-	err = errors.Join(r.samples.checkPrompts(w.Model, r.Plan), w.Train.phases().Check(r.Steps(), w.Train.Epochs), answersErr)
-	if err != nil {
-		return r, err
-	}
-	if _, err := data.NewSampler(r.Data.Train, w.Train.Batch); err != nil && !w.Train.Generates() {
-		return r, err
-	}
-	r.thinking = findThinking(w.Data, r.Data)
-	if r.task, err = w.loadTask(ctx, r.Data, src.Config.Vocab, r.thinking.trained(), log); err != nil {
-		return r, err
-	}
-	if err := w.Train.checkVisionData(ctx, r.Data, src.Config.Vocab); err != nil {
-		return r, err
-	}
-	if err := r.planImages(env, log); err != nil {
-		return r, err
-	}
-	r.usage.checked = r.describeUse()
-	r.samples.choose(w, r.thinking, log)
-	if !w.Resuming {
-		log("weights: %s", r.weightsOrigin())
-		resolved.logNewTokens(w.Train.NewTokens, r.Data, log)
-	}
-	r.checkModelFiles(log)
-	r.checkStopTokens(log)
-	if err := r.planAdapter(env, log); err != nil {
-		return r, err
-	}
-	w.Train.logRoles(&r.Plan.Options, log)
-	r.checkGeneralPrompts(ctx, log)
-	objective.advise(r.Work, r.Data, r.Plan, r.weights != nil, log)
-	plan, err := env.planWithDrafts(r.Plan.Options)
-	if plan == nil && err == nil {
-		plan, err = env.widenPrefill(r.Plan, info)
-	}
-	if err == nil {
-		plan, err = env.keepImageActivations(plan)
-	}
-	if err != nil {
-		return r, err
-	}
-	r.Plan = plan
-	env.noteMissingDrafts(plan, log)
-	return r, r.holdOriginals(ctx)
 }
 
 // Close gives back what Open took. The device stays open.

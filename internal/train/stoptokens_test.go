@@ -235,7 +235,7 @@ func TestLearnedStopTokenKeepsItsRow(t *testing.T) {
 		r, err := Check(t.Context(), w, RankEnv{}, device.Info{}, nil)
 		noError(t, err)
 		defer r.Close()
-		if doubt := r.checkChatBase(t.Context(), []int32{stop}); len(r.rowCopies) > 0 || r.TrainedTokens() != nil || doubt != nil {
+		if doubt := r.checkChatBase([]int32{stop}); len(r.rowCopies) > 0 || r.TrainedTokens() != nil || doubt != nil {
 			t.Errorf("%s: the rows %v are copied and %v trained; %v", name, r.rowCopies, r.TrainedTokens(), doubt)
 		}
 	}

@@ -193,8 +193,8 @@ func checkData(ctx context.Context, cfg *config.Config, sources map[string]confi
 		return cmp.Or(ctx.Err(), exit.User(explainLocalCache(err)))
 	}
 	local.Train.MicroBatch = 1 // suits every batch, so no error names it; workload.Render has checked the user's
-	w := train.Work{Model: local.Model, Data: local.Data, Train: local.Train}
-	run, err := train.Check(hfcache.SkipWeights(ctx), w, train.RankEnv{}, device.Info{}, func(format string, args ...any) {
+	w := train.Work{Model: local.Model, Data: local.Data, Train: local.Train, SkipWeights: true}
+	run, err := train.Check(ctx, w, train.RankEnv{}, device.Info{}, func(format string, args ...any) {
 		if line := fmt.Sprintf(format, args...); strings.HasPrefix(line, text.WarningPrefix) {
 			fmt.Fprintln(out, line)
 		}

@@ -1,0 +1,196 @@
+package train
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// Check finds all that can be wrong with a run before it starts on a device. Its stages open the model, plan,
+// read and tokenize the data, and fit the plan to the device's memory. log gets lines for the user; it may be nil.
+// The caller closes the run.
+func Check(ctx context.Context, w Work, env RankEnv, info device.Info, log func(string, ...any)) (r *Run, err error) {
+	log = orDiscard(log)
+	if w.Data, err = w.Train.DataSettings(w.Data); err != nil {
+		return nil, err
+	}
+	m, err := w.openModel()
+	if err != nil {
+		return nil, err
+	}
+	r = newRun(w, m, info)
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, r.Close())
+			r = nil
+		}
+	}()
+	if r.Plan, err = r.firstPlan(env); err != nil {
+		return r, err
+	}
+	if r.Data, err = r.readData(ctx, m.tokenizer, log); err != nil {
+		return r, err
+	}
+	if err := r.planForData(env); err != nil {
+		return r, err
+	}
+	if err := r.checkData(ctx, log); err != nil {
+		return r, err
+	}
+	if err := r.prepareParts(env, m, log); err != nil {
+		return r, err
+	}
+	if r.Plan, err = env.useSpareMemory(r.Plan, info, log); err != nil {
+		return r, err
+	}
+	return r, r.holdOriginals()
+}
+
+// openedModel is a run's model with its files open.
+type openedModel struct {
+	resolved  resolvedModel
+	source    model.Source         // as it is trained
+	tokenizer *tokenizer.Tokenizer // nil if the model has none
+	weights   *hf.Weights          // nil if they are fresh or skipped
+}
+
+// openModel resolves the model and opens its files. The caller closes the weights.
+func (w Work) openModel() (m openedModel, err error) {
+	if m.resolved, err = w.Train.resolveModel(hfcache.AtRevision(w.Model, w.Revision)); err != nil {
+		return m, err
+	}
+	mode := w.Train.Weights
+	if w.SkipWeights {
+		mode = "fresh"
+	}
+	if m.tokenizer, m.weights, err = openFiles(m.resolved.base, m.resolved.initial, mode); err != nil {
+		return m, err
+	}
+	m.tokenizer = cmp.Or(m.resolved.tokenizer, m.tokenizer)
+	m.source = m.resolved.trained
+	m.source.Name = w.Model
+	if m.resolved.initial != nil {
+		m.source.Revision = w.Revision
+	}
+	return m, nil
+}
+
+// newRun returns a run without a plan or data. It takes over the model's weights.
+func newRun(w Work, m openedModel, info device.Info) *Run {
+	w.Data = imagefeed.Enable(w.Data, m.source)
+	if w.Data.Random() {
+		w.Data.Tokenizer = data.TokenizerModel // only samples and the export use it
+	}
+	r := &Run{
+		Work: w, Model: m.source, info: info, weights: m.weights, newTokens: m.resolved.newTokens,
+		adapterRun: adapterRun{initial: m.resolved.initial, baseModel: m.resolved.base},
+	}
+	if m.weights != nil {
+		r.layout = m.weights.Layout()
+	}
+	return r
+}
+
+// firstPlan plans from the settings alone, so that a run which cannot fit fails before it reads its data.
+func (r *Run) firstPlan(env RankEnv) (*fsdp.Plan, error) {
+	w := r.Work
+	plan, err := w.newPlan(max(env.Ranks, 1), env.Rank, env.Sharding, r.Model.Config, isGPU(r.info))
+	if err != nil {
+		return nil, err
+	}
+	if err := checkFrozenWeights(&plan.Options, r.weights != nil || w.SkipWeights); err != nil {
+		return nil, err
+	}
+	if err := env.fit(plan, r.info); err != nil && !w.Train.Generates() { // whose caches shrink in planForData
+		return nil, err
+	}
+	return plan, nil
+}
+
+// readData checks the data's settings against the model, and tokenizes the rows. tok may be nil.
+func (r *Run) readData(ctx context.Context, tok *tokenizer.Tokenizer, log func(string, ...any)) (*data.Data, error) {
+	w := r.Work
+	if w.Data.Tokenizer == data.TokenizerModel && tok == nil && !w.Data.Random() {
+		return nil, fmt.Errorf("data.tokenizer: the model %s has no tokenizer; give the path of a tokenizer.json, or train to make one", w.Model)
+	}
+	if err := w.Train.CheckInitialWeights(r.baseModel, w.Data); err != nil && !w.Resuming && !w.SkipWeights {
+		return nil, err
+	}
+	if w.Data.Tokenizer == data.TokenizerTrain && w.Data.VocabSize > r.Model.Config.Vocab {
+		return nil, fmt.Errorf("data.vocab_size: a tokenizer of %d entries is more than the model's vocabulary of %d; lower it", w.Data.VocabSize, r.Model.Config.Vocab)
+	}
+	if w.Data.Tokenizer == data.TokenizerTrain && r.usesWeightsByDefault() {
+		return nil, fmt.Errorf("data.tokenizer: the weights of %s do not match a newly trained tokenizer:\n"+
+			"  - set it to model to use their own\n  - set train.weights to fresh\n  - or set train.weights to load to use them anyway", w.Model)
+	}
+	if w.Data.Replay == 0 && len(w.Data.ReplayPrompts) > 0 && !w.Resuming {
+		return nil, errors.New("data.replay_prompts: they are not trained without data.replay; set that to 0.1, or remove this key")
+	}
+	return w.OpenData(ctx, r.Model.Config, tok, log)
+}
+
+// checkData checks the settings that depend on the rows, and sets up what scores and evaluates them.
+func (r *Run) checkData(ctx context.Context, log func(string, ...any)) error {
+	w := r.Work
+	if err := checkVocabulary(r.Data.Tokenizer, r.Data.MaxID, r.Model.Config.Vocab); err != nil {
+		return fmt.Errorf("data.tokenizer: %w", err)
+	}
+	if w.Train.Baseline == "beat" && !w.Data.Random() && r.Data.HeldOut.Packs() == 0 {
+		return errors.New("train.baseline: beat needs held-out data; set data.holdout or data.validation")
+	}
+	if (w.Train.ExportBest || w.Train.Patience > 0) && w.size(r.Data).heldOut == 0 {
+		log("warning: train.export_best and train.patience have no effect without held-out data; set data.holdout or data.validation")
+	}
+	r.grader = r.newGrader(r.Data)
+	if w.Train.hasReferencePass() {
+		r.reference = newReference(r.Data)
+	}
+	r.samples = sampleSet{Sample: w.Train.Sample, data: r.Data, grader: r.grader}
+	selfCheck, answersErr := w.Train.checkAnswers(r.grader, r.Data)
+	selfCheck.Warn(log)
+	err := errors.Join(r.samples.checkPrompts(w.Model, r.Plan), w.Train.phases().Check(r.Steps(), w.Train.Epochs), answersErr)
+	if err != nil {
+		return err
+	}
+	if _, err := data.NewSampler(r.Data.Train, w.Train.Batch); err != nil && !w.Train.Generates() {
+		return err
+	}
+	r.thinking = findThinking(w.Data, r.Data)
+	if r.task, err = w.loadTask(ctx, r.Data, r.Model.Config.Vocab, r.thinking.trained(), log); err != nil {
+		return err
+	}
+	return w.Train.checkVisionData(ctx, r.Data, r.Model.Config.Vocab)
+}
+
+// prepareParts adds images and adapters to the plan, chooses the samples, and logs what will be trained.
+func (r *Run) prepareParts(env RankEnv, m openedModel, log func(string, ...any)) error {
+	w := r.Work
+	if err := r.planImages(env, log); err != nil {
+		return err
+	}
+	r.usage.checked = r.describeUse()
+	r.samples.choose(w, r.thinking, log)
+	if !w.Resuming {
+		log("weights: %s", r.weightsOrigin())
+		m.resolved.logNewTokens(w.Train.NewTokens, r.Data, log)
+	}
+	r.checkModelFiles(log)
+	r.checkStopTokens(log)
+	if err := r.planAdapter(env, log); err != nil {
+		return err
+	}
+	w.Train.logRoles(&r.Plan.Options, log)
+	r.checkGeneralPrompts(log)
+	w.Train.objective().advise(r.Work, r.Data, r.Plan, r.weights != nil, log)
+	return nil
+}
