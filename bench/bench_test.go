@@ -14,6 +14,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -39,7 +40,7 @@ func smallSettings(t *testing.T) Settings {
 var testRates = rates{f32: 1e9, bf16: 2e9, bandwidth: 1e10}
 
 func openFixedRate(int) (device.Device, error) {
-	return fixedRateDevice{device.NewReference(), testRates}, nil
+	return fixedRateDevice{testdevice.NewReference(), testRates}, nil
 }
 
 // lowMemoryDevice reports 1 MiB of memory.
@@ -95,7 +96,7 @@ func TestShortRunMeasuresEveryOperation(t *testing.T) {
 // checkShortRun adds the precision and name of each measured operation to seen.
 func checkShortRun(t *testing.T, s Settings, seen map[string]bool) {
 	r, err := Run(t.Context(), s, func(int) (device.Device, error) {
-		return fixedTimeDevice{fixedRateDevice{device.NewReference(), testRates}}, nil
+		return fixedTimeDevice{fixedRateDevice{testdevice.NewReference(), testRates}}, nil
 	}, quiet)
 	if err != nil {
 		t.Fatal(err)
@@ -186,10 +187,10 @@ func TestRunRejectsInvalidSettingsOrDeviceBeforeMeasuring(t *testing.T) {
 		"sequence exceeds max positions": {long, openFixedRate},
 		"too many sequences":             {many, openFixedRate},
 		"insufficient memory": {large, func(int) (device.Device, error) {
-			return lowMemoryDevice{fixedRateDevice{device.NewReference(), testRates}}, nil
+			return lowMemoryDevice{fixedRateDevice{testdevice.NewReference(), testRates}}, nil
 		}},
 		"device fails to open":              {smallSettings(t), func(int) (device.Device, error) { return nil, broken }},
-		"device cannot measure peak FLOP/s": {smallSettings(t), func(int) (device.Device, error) { return device.NewReference(), nil }},
+		"device cannot measure peak FLOP/s": {smallSettings(t), func(int) (device.Device, error) { return testdevice.NewReference(), nil }},
 	} {
 		began := 0
 		if _, err := Run(t.Context(), c.s, c.open, func(string, ...any) { began++ }); err == nil || began > 0 {
@@ -200,7 +201,7 @@ func TestRunRejectsInvalidSettingsOrDeviceBeforeMeasuring(t *testing.T) {
 
 func TestFillOverwritesActivationsButNotWeights(t *testing.T) {
 	b := &bench{Settings: smallSettings(t), config: mustResolve(t, smallSettings(t).Model), log: quiet}
-	dev := device.NewReference()
+	dev := testdevice.NewReference()
 	defer dev.Close()
 	var ops []device.Op
 	w := &profiler{Device: dev, onOp: func(op device.Op, _ float64) { ops = append(ops, op) }}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 // fixedRateDevice is the reference device with constant peak FLOP/s and bandwidth.
@@ -59,7 +60,7 @@ func TestGaugeUsesHigherBandwidthAndMeasuresBF16PeakOnlyForBF16(t *testing.T) {
 }
 
 func TestLimitsOfRejectsDeviceWithoutPeakFLOPSOrBandwidth(t *testing.T) {
-	dev := device.NewReference()
+	dev := testdevice.NewReference()
 	defer dev.Close()
 	for name, d := range map[string]device.Device{
 		"no Limits methods": dev,

@@ -231,7 +231,7 @@ func (n *networkBenchmark) measureStrategy(strategy string, links []string) {
 			} else if link == "tenfold" && round > 0 {
 				continue
 			}
-			predicted := predict.Replay(plan, calibrate(plan, unlimited.seconds, rate), 1).Step
+			predicted := (predict.Workload{}).Replay(plan, calibrate(plan, unlimited.seconds, rate), 1).Step
 			step := n.gofsdp.step(rate)
 			steps[link] = append(steps[link], step)
 			n.predictionErrors = append(n.predictionErrors, 100*math.Abs(predicted/step.seconds-1))
@@ -255,7 +255,7 @@ func (n *networkBenchmark) measureStrategy(strategy string, links []string) {
 func calibrate(plan *fsdp.Plan, unlimitedSeconds, rate float64) hardware.Profile {
 	p := hardware.ForCPU()
 	p.InterNode.Value = 1e12
-	scale := predict.Replay(plan, p, 1).Step / unlimitedSeconds
+	scale := (predict.Workload{}).Replay(plan, p, 1).Step / unlimitedSeconds
 	for _, r := range []*hardware.Rate{&p.F32, &p.BF16, &p.MemoryBandwidth, &p.HostBandwidth} {
 		r.Value *= scale
 	}

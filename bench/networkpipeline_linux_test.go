@@ -242,7 +242,7 @@ func (n *networkBenchmark) printPipelineTable(rows []*pipelineRow, unlimited *pi
 		}
 		if rate > 0 && row.plan != nil {
 			profile := calibrate(unlimited.plan, medianSeconds(unlimited.steps), rate)
-			predicted := predict.Replay(row.plan, profile, 1).Step
+			predicted := (predict.Workload{}).Replay(row.plan, profile, 1).Step
 			deviations = fmt.Sprintf("%+.1f%% | %+.1f%%", 100*(bytes/plannedBytes(row.plan)-1), 100*(seconds/predicted-1))
 		}
 		relative := "1"

@@ -11,8 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/gofsdp/gofsdp/collective"
-	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 // runRanks runs f in one goroutine per rank of the largest mesh, and returns the samples
@@ -35,7 +35,7 @@ func runRanks(t *testing.T, meshes Meshes, f func(ctx context.Context, m *Member
 	var wait sync.WaitGroup
 	for r := range world {
 		wait.Go(func() {
-			dev := fixedRateDevice{device.NewReference(), testRates}
+			dev := fixedRateDevice{testdevice.NewReference(), testRates}
 			stream := dev.NewStream("meet")
 			barrier, err := all[r].Bind(&collective.Barrier{Name: "all"})
 			if err == nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 // smallStrategies returns a strategy benchmark that up to four reference devices finish in
@@ -118,7 +119,7 @@ func TestStepSettingsRejectInvalidModelBatchOrMemory(t *testing.T) {
 
 func TestStepBenchmarkFailsIfDeviceCannotMeasurePeakFLOPS(t *testing.T) {
 	s := smallStrategies(t, 2)
-	dev := device.NewReference()
+	dev := testdevice.NewReference()
 	defer dev.Close()
 	if err := s.Measure(t.Context(), &Member{Device: dev}); err == nil {
 		t.Error("no error")

@@ -6,10 +6,11 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 func TestProfilerReportsEachOperationOnceInOrder(t *testing.T) {
-	dev := device.NewReference()
+	dev := testdevice.NewReference()
 	defer dev.Close()
 	buf, err := dev.Alloc(64, device.Local)
 	if err != nil {
@@ -38,7 +39,7 @@ func TestProfilerReportsEachOperationOnceInOrder(t *testing.T) {
 }
 
 func TestProfiledStreamReturnsErrorFromFirstSyncOnly(t *testing.T) {
-	dev := device.NewReference()
+	dev := testdevice.NewReference()
 	defer dev.Close()
 	buf, err := dev.Alloc(64, device.Local)
 	if err != nil {

@@ -17,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 // rankMain is the main function of a child process that runs as a rank with the given role. It is
@@ -44,7 +45,7 @@ func runInProcess(t *testing.T, n int, deadline time.Duration, f func(r int, c C
 	comms, errs := NewGroup(n, deadline), make([]error, n)
 	var wait sync.WaitGroup
 	for r := range n {
-		dev := device.NewReference()
+		dev := testdevice.NewReference()
 		defer dev.Close() // after all ranks: a peer may still read the memory of one that has failed
 		wait.Go(func() { errs[r] = f(r, comms[r], dev, dev.NewStream("comm")) })
 	}
@@ -333,7 +334,7 @@ func TestInProcessBindRejectsMismatchedCollectives(t *testing.T) {
 }
 
 func TestBindRejectsInvalidAllToAll(t *testing.T) {
-	dev := device.NewReference()
+	dev := testdevice.NewReference()
 	defer dev.Close()
 	x, comm := tensor(t, dev, 0, 20), NewGroup(2, time.Second)[0]
 	for _, c := range []struct {

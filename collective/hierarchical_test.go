@@ -13,6 +13,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -203,7 +204,7 @@ func TestHierarchicalToleratesDelaysAndShortReads(t *testing.T) {
 	const nodes, perNode, size = 3, 2, 100_003
 	want := inProcessResults(t, nodes*perNode, size)
 	delayed := func(rank int, d device.Device) device.Device {
-		return device.NewDelayer(d, seed+uint64(rank), time.Millisecond)
+		return testdevice.NewDelayer(d, seed+uint64(rank), time.Millisecond)
 	}
 	checkNoErrors(t, runHierarchicalOn(t, nodes, perNode, 20*time.Second, delayed, func(r hierarchicalRank) error {
 		jitter(r.inter, seed)

@@ -22,6 +22,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -282,7 +283,7 @@ func init() {
 		return nil
 	}
 	roles["delayed"] = func(p *process) error {
-		p.dev = device.NewDelayer(p.dev, uint64(p.rank), 3*time.Millisecond)
+		p.dev = testdevice.NewDelayer(p.dev, uint64(p.rank), 3*time.Millisecond)
 		p.stream = p.dev.NewStream("delayed")
 		for _, size := range []int{2, 1000} {
 			if err := checkAllCollectives(p, p.rank, p.size, size, p.comm, p.dev, p.stream); err != nil {
@@ -410,7 +411,7 @@ func init() {
 		return nil
 	}
 	roles["outside"] = func(p *process) error {
-		dev := device.NewReference()
+		dev := testdevice.NewReference()
 		defer dev.Close()
 		x := tensor(p, p.dev, p.rank, 10)
 		if p.rank == 0 {

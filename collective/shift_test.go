@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 // ring is a layout of ranks, which selects the transport: in process, TCP, or both.
@@ -148,7 +149,7 @@ func TestShiftErrorNamesDisconnectedRank(t *testing.T) {
 }
 
 func TestBindRejectsInvalidShift(t *testing.T) {
-	dev := device.NewReference()
+	dev := testdevice.NewReference()
 	defer dev.Close()
 	x, comm := tensor(t, dev, 0, 20), NewGroup(2, time.Second)[0]
 	for want, op := range map[string]*Shift{

@@ -20,11 +20,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 // connectAndClose runs NewTCP for one rank, closes the communicator and returns the error.
 func connectAndClose(l net.Listener, change func(*TCPSettings), set TCPSettings) error {
-	dev := device.NewReference()
+	dev := testdevice.NewReference()
 	defer dev.Close()
 	set.Group = "x"
 	set.Secret = tcpSecret
@@ -72,7 +73,7 @@ func TestTCPSetupTimeoutNamesMissingRank(t *testing.T) {
 
 func TestTCPSetupStopsOnContextCancellation(t *testing.T) {
 	ls, addresses := listeners(t, 2)
-	dev := device.NewReference()
+	dev := testdevice.NewReference()
 	defer dev.Close()
 	why := errors.New("the run is over")
 	ctx, cancel := context.WithCancelCause(context.Background())
@@ -329,7 +330,7 @@ func TestChildOverTCP(t *testing.T) {
 	if !in.Scan() {
 		t.Fatal("no address")
 	}
-	dev := device.NewReference()
+	dev := testdevice.NewReference()
 	defer dev.Close()
 	c, err := NewTCP(context.Background(), ls[0], TCPSettings{
 		Group: "x", Rank: rank, Addresses: []string{in.Text(), addresses[0]},
@@ -399,7 +400,7 @@ func withChild(t *testing.T, deadline time.Duration, f func(c *TCP, dev device.D
 	if _, err := fmt.Fprintln(in, addresses[0]); err != nil {
 		t.Fatal(err)
 	}
-	dev := device.NewReference()
+	dev := testdevice.NewReference()
 	defer dev.Close()
 	c, err := NewTCP(context.Background(), ls[0], TCPSettings{
 		Group: "x", Rank: 0, Addresses: []string{addresses[0], address}, Secret: tcpSecret, Deadline: deadline, Connections: 2, Device: dev,

@@ -10,9 +10,10 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/testutil/allocs"
-	"github.com/google/go-cmp/cmp"
 )
 
 // TestTranscripts runs testdata/*.txt: below each command stand files, each after its name, which are
@@ -71,7 +72,7 @@ func TestADefaultListIsNotSharedWithTheStruct(t *testing.T) {
 	var first, second run
 	b := config.Bind(&first)
 	first.Data.Include[0] = "changed"
-	if strings.Contains(string(b.Template()), "changed") {
+	if strings.Contains(string(b.TemplateNotes(nil)), "changed") {
 		t.Error("a change of the struct changed the default")
 	}
 	config.Bind(&second)

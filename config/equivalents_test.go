@@ -1,6 +1,7 @@
 package config
 
 import (
+	"os"
 	"strings"
 	"testing"
 
@@ -9,7 +10,11 @@ import (
 
 func TestEquivalentsNameExistingKeys(t *testing.T) {
 	b := Bind(new(Config))
-	for _, line := range strings.Split(trainerkeys.Markdown(), "\n") {
+	page, err := os.ReadFile("../docs/reference/trainer-keys.md") // a test of trainerkeys compares it with the tables
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(page)) {
 		_, advice, _ := strings.Cut(line, " | ")
 		for _, key := range trainerkeys.OwnKey.FindAllString(advice, -1) {
 			if b.byKey[key] == nil {

@@ -17,17 +17,6 @@ const columns = 90
 // Marshal writes all values as YAML, in the order of the structs. Loading it gives the same values.
 func (b *Binding) Marshal() []byte { return b.MarshalNotes(nil) }
 
-// MarshalSources is Marshal with the source of each value that is not the default behind it.
-func (b *Binding) MarshalSources() []byte {
-	notes := map[string]Note{}
-	for key, source := range b.Sources() {
-		if source != (Source{}) {
-			notes[key] = Note{Comment: source.String()}
-		}
-	}
-	return b.MarshalNotes(notes)
-}
-
 // A Note annotates the line of a key.
 type Note struct {
 	Comment string // follows the value
@@ -41,11 +30,8 @@ func (b *Binding) MarshalNotes(notes map[string]Note) []byte {
 	return b.write(nil, func(f *field) reflect.Value { return f.target }, notes)
 }
 
-// Template writes the defaults, each below a comment of its help, its choices and its limits: the
-// file that a user starts from. What was loaded does not change it.
-func (b *Binding) Template() []byte { return b.TemplateNotes(nil) }
-
-// TemplateNotes is Template with notes, by key.
+// TemplateNotes writes the defaults, each below a comment of its help, its choices and its limits: the
+// file that a user starts from. What was loaded does not change it. notes are by key, and may be nil.
 func (b *Binding) TemplateNotes(notes map[string]Note) []byte {
 	return b.write(describeField, func(f *field) reflect.Value { return f.initial }, notes)
 }

@@ -9,9 +9,10 @@ import (
 	"unicode/utf8"
 
 	"github.com/goccy/go-yaml"
-	"github.com/gofsdp/gofsdp/config"
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"github.com/gofsdp/gofsdp/config"
 )
 
 // drawRun draws a configuration within its limits, with texts of all kinds.
@@ -141,12 +142,12 @@ var emptyIsNil = cmp.Transformer("emptyIsNil", func(list []string) []string {
 func TestTheTemplateIsTheDefaultsWithTheirHelp(t *testing.T) {
 	var want run
 	b := config.Bind(&want)
-	template := b.Template()
+	template := b.TemplateNotes(nil)
 	if diff := cmp.Diff(want, load(t, template), emptyIsNil); diff != "" {
 		t.Error(diff)
 	}
 	b.Set("data.seed=5")
-	if string(b.Template()) != string(template) {
+	if string(b.TemplateNotes(nil)) != string(template) {
 		t.Error("the template follows what was set")
 	}
 	for line := range strings.Lines(string(template)) {
@@ -195,28 +196,28 @@ func TestTheSchemaAcceptsTheTemplateAndRefusesWhatLoadRefuses(t *testing.T) {
 	}
 	// Each text is judged by the schema and by Load.
 	for text, valid := range map[string]bool{
-		string(b.Template()):                 true,
-		"data:\n":                            true,
-		"data: {paths: [a], stages: [eval]}": true,
+		string(b.TemplateNotes(nil)):                     true,
+		"data:\n":                                        true,
+		"data: {paths: [a], stages: [eval]}":             true,
 		"train: {every: 1h30m, optimizer: {decay: 0.5}}": true,
-		"data: {pats: [a]}":                        false,
-		"rum: {}":                                  false,
-		"data: {paths: a}":                         false,
-		"data: {paths: [1]}":                       false,
-		"data: {stages: [evil]}":                   false,
-		"data: {sequence_length: 0}":               false,
-		"data: {sequence_length: 1048577}":         false,
-		"data: {sequence_length: 1.5}":             false,
-		"data: {sequence_length: '1'}":             false,
-		"data: 3":                                  false,
-		"train: {precision: fp16}":                 false,
-		"train: {every: soon}":                     false,
-		"train: {every: 30}":                       false,
-		"train: {optimizer: {decay: 1.5}}":         false,
-		"train: {optimizer: {learning_rate: '1'}}": false,
-		"model: {dropout: 1}":                      false,
-		"model: {path: 1}":                         false,
-		"scaling: {workers: 1, name: a}":           false,
+		"data: {pats: [a]}":                              false,
+		"rum: {}":                                        false,
+		"data: {paths: a}":                               false,
+		"data: {paths: [1]}":                             false,
+		"data: {stages: [evil]}":                         false,
+		"data: {sequence_length: 0}":                     false,
+		"data: {sequence_length: 1048577}":               false,
+		"data: {sequence_length: 1.5}":                   false,
+		"data: {sequence_length: '1'}":                   false,
+		"data: 3":                                        false,
+		"train: {precision: fp16}":                       false,
+		"train: {every: soon}":                           false,
+		"train: {every: 30}":                             false,
+		"train: {optimizer: {decay: 1.5}}":               false,
+		"train: {optimizer: {learning_rate: '1'}}":       false,
+		"model: {dropout: 1}":                            false,
+		"model: {path: 1}":                               false,
+		"scaling: {workers: 1, name: a}":                 false,
 	} {
 		var value any
 		if err := yaml.Unmarshal([]byte(text), &value); err != nil {

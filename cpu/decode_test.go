@@ -174,7 +174,7 @@ func TestAttentionDecodeSharedPagesChangeNoBit(t *testing.T) {
 				for _, k := range machines[isa] {
 					restore(shared, paged)
 					if err := k.Run(shared); err != nil || !bytes.Equal(optest.Bytes(shared.Out), optest.Bytes(alone.Out)) {
-						t.Errorf("shape %v, %v, %v, %d threads: pages change the output (error %v)", shape, typ, isa, k.threads(), err)
+						t.Errorf("shape %v, %v, %v, %d threads: pages change the output (error %v)", shape, typ, isa, k.threads, err)
 					}
 				}
 			}

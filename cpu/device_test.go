@@ -91,7 +91,7 @@ func TestEveryOperationIsItsReferenceAndTheSameAtEveryLevelAndNumberOfThreads(t 
 					if err := m.Run(got); err != nil {
 						t.Fatalf("%s: %v", m.name, err)
 					}
-					if typ == device.BF16 && m.isa == AVX512BF16 && m.threads() == 1 && hasProducts(got) {
+					if typ == device.BF16 && m.isa == AVX512BF16 && m.threads == 1 && hasProducts(got) {
 						first = nil // bf16 products have bits of their own there
 					}
 					if first == nil {

@@ -279,7 +279,7 @@ func TestLargeProductsHaveTheBitsOfTheChainAtAnyThreadCount(t *testing.T) {
 					if pool.isa() == Generic && runtime.GOARCH == "amd64" {
 						continue // slow, and tested above
 					}
-					if isSampled && pool.isa() != Detect() && pool.threads() != 3 {
+					if isSampled && pool.isa() != Detect() && pool.threads != 3 {
 						continue // all levels share the code that divides the work
 					}
 					got := p.run(t, pool)

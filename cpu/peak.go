@@ -6,7 +6,6 @@ package cpu
 import "C"
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/gofsdp/gofsdp/device"
@@ -31,23 +30,6 @@ func PeakFLOPS(threads int, isa ISA, typ device.DType, d time.Duration) (float64
 	}
 	defer k.close()
 	return k.peakFLOPS(typ, d), nil
-}
-
-// PeakBandwidth measures memory bandwidth in bytes/s, as STREAM's triad counts it (three arrays,
-// without the reads that stores cause), on the given number of threads at once, in about the given
-// time. It takes 384 MiB for that long.
-func PeakBandwidth(threads int, d time.Duration) (float64, error) {
-	k, err := newPool(threads, Generic)
-	if err != nil {
-		return 0, err
-	}
-	defer k.close()
-	const array = 128 << 20
-	rate := k.peakBandwidth(triadTraffic, array, d)
-	if rate == 0 {
-		return 0, fmt.Errorf("cpu: cannot allocate three arrays of %d MiB for the bandwidth measurement", array>>20)
-	}
-	return rate, nil
 }
 
 // The kinds of memory traffic that peakBandwidth measures.

@@ -15,6 +15,3 @@ var errNoKernels = errors.New("cpu: measuring peak performance requires the C ke
 func PeakFLOPS(threads int, isa ISA, typ device.DType, d time.Duration) (float64, error) {
 	return 0, errNoKernels
 }
-
-// PeakBandwidth fails: it is measured in C.
-func PeakBandwidth(threads int, d time.Duration) (float64, error) { return 0, errNoKernels }

@@ -54,9 +54,6 @@ func TestMeasuredPeaksPublicAPI(t *testing.T) {
 	if got, err := PeakFLOPS(1, Detect(), device.F32, 10*time.Millisecond); err != nil || got < 1e8 {
 		t.Errorf("PeakFLOPS = %v, %v", got, err)
 	}
-	if got, err := PeakBandwidth(1, 10*time.Millisecond); err != nil || got < 1e8 {
-		t.Errorf("PeakBandwidth = %v, %v", got, err)
-	}
 	if _, err := PeakFLOPS(0, Generic, device.F32, time.Millisecond); err == nil {
 		t.Error("0 threads have a peak")
 	}

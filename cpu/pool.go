@@ -35,7 +35,8 @@ const scratchBytes = 24 << 20
 
 // kernels runs operations on a pool of threads of its own. One operation at a time: a stream owns one.
 type kernels struct {
-	ctx *C.gk_ctx
+	ctx     *C.gk_ctx
+	threads int
 }
 
 // newPool starts a pool of threads (the caller's and threads-1 of C) that computes at the given level.
@@ -50,7 +51,7 @@ func newPool(threads int, isa ISA) (*kernels, error) {
 	if ctx == nil {
 		return nil, fmt.Errorf("cpu: cannot create a pool of %d threads; use fewer threads", threads)
 	}
-	k := &kernels{ctx: ctx}
+	k := &kernels{ctx: ctx, threads: threads}
 	k.useByteDot(hasByteDot())
 	return k, nil
 }
@@ -62,7 +63,5 @@ func (k *kernels) close() {
 		k.ctx = nil
 	}
 }
-
-func (k *kernels) threads() int { return int(C.gk_pool_threads(k.ctx.pool)) }
 
 func (k *kernels) isa() ISA { return ISA(k.ctx.isa) }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cuda/kernels"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 // testDevice opens a device on the fake driver. At cleanup it closes the device and checks that no
@@ -518,7 +519,7 @@ func TestNewReportsFailedDriverCallWithoutLeaks(t *testing.T) {
 
 func TestKernelAttributesQueriedOnce(t *testing.T) {
 	d, c := testDevice(t, Options{})
-	if d := device.NewReference(); CompiledKernels(d) != nil || d.Close() != nil {
+	if d := testdevice.NewReference(); CompiledKernels(d) != nil || d.Close() != nil {
 		t.Error("the reference device has kernels")
 	}
 	all := kernels.All()

@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/testutil/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 // Dimensions of the test's decoder block: two sequences and grouped-query attention.
@@ -282,7 +283,7 @@ func tolerance(typ device.DType) float64 {
 func TestDecoderBlockMatchesReferenceDevice(t *testing.T) {
 	seed := optest.Rand(t).Uint64()
 	for _, typ := range []device.DType{device.F32, device.BF16} {
-		plain := device.NewReference()
+		plain := testdevice.NewReference()
 		defer plain.Close()
 		want := runChain(t, plain, typ, seed)
 		first := map[string][]byte{} // each result's bytes from the run without graphs

@@ -6,8 +6,7 @@
 // many times. Values that change between steps, such as the learning rate and
 // token ids, are read from device memory.
 //
-// [NewHost] builds a Device from any executor of operations, and [NewReference] one
-// that runs the references. [NewRecorder], [NewDelayer] and [NewNaNFinder] wrap any
+// [NewHost] builds a Device from any executor of operations. [Wrap] and [NewNaNFinder] wrap any
 // Device. An [Observer] is notified when operations start and finish.
 //
 // Tensors are contiguous and row-major. T is the number of tokens in a micro-batch.

@@ -1,10 +1,13 @@
-package device
+package device_test
 
 import (
 	"errors"
 	"slices"
 	"testing"
 	"time"
+
+	. "github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 // diary is an Observer that writes down what it is told.
@@ -22,7 +25,7 @@ func (d *diary) End(err error) {
 
 func TestAnObserverIsToldOfEachOperationInOrder(t *testing.T) {
 	for name, d := range map[string]Device{
-		"reference": NewReference(), "delayer": NewDelayer(NewReference(), 1, time.Microsecond), "NaN finder": NewNaNFinder(NewReference(), nil),
+		"reference": testdevice.NewReference(), "delayer": testdevice.NewDelayer(testdevice.NewReference(), 1, time.Microsecond), "NaN finder": NewNaNFinder(testdevice.NewReference(), nil),
 	} {
 		s := d.NewStream("a")
 		e := d.NewEvent()

@@ -29,18 +29,6 @@ func NewHost(info Info, open func(stream string) (Executor, error)) Device {
 	return &host{info: info, memory: &hostMemory{}, open: open}
 }
 
-// NewReference returns a Device that runs every operation's Reference: slow,
-// exact, and of nothing but Go.
-func NewReference() Device {
-	return NewHost(Info{Name: "reference", Kind: "cpu", ISA: "go", Threads: 1},
-		func(string) (Executor, error) { return referenceExecutor{}, nil })
-}
-
-type referenceExecutor struct{}
-
-func (referenceExecutor) Run(op Op) error { op.Reference(); return nil }
-func (referenceExecutor) Close() error    { return nil }
-
 // memory is the part of a Device that holds buffers.
 type memory interface {
 	Alloc(size int64, in Memory) (Buffer, error)
@@ -53,8 +41,7 @@ type host struct {
 	info Info
 	memory
 	open  func(stream string) (Executor, error)
-	inner bool          // memory and executors are another device's
-	pause func() func() // nil, or what makes each stream's pauses
+	inner bool // memory and executors are another device's
 
 	mu      sync.Mutex
 	streams []*hostStream
@@ -77,9 +64,6 @@ func (h *host) NewStream(name string) Stream {
 		s.err = s.broken
 	} else {
 		s.exec = exec
-	}
-	if h.pause != nil {
-		s.pause = h.pause()
 	}
 	h.streams = append(h.streams, s)
 	go s.run()

@@ -1,4 +1,4 @@
-package device
+package device_test
 
 import (
 	"errors"
@@ -7,6 +7,9 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	. "github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -14,7 +17,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // testDevice returns a reference device that the test's end closes.
 func testDevice(t *testing.T) Device {
 	t.Helper()
-	d := NewReference()
+	d := testdevice.NewReference()
 	t.Cleanup(func() {
 		if err := d.Close(); err != nil {
 			t.Error(err)
@@ -38,7 +41,7 @@ func TestMemoryIsZeroedAlignedAndFreedOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if b.Addr%256 != 0 || len(b.Host) != 3<<20+5 || addrOf(b.Host) != b.Addr {
+	if b.Addr%256 != 0 || len(b.Host) != 3<<20+5 || AddrOf(b.Host) != b.Addr {
 		t.Fatalf("address %#x, %d bytes for the host", b.Addr, len(b.Host))
 	}
 	for i, x := range b.Host {
@@ -185,7 +188,7 @@ func TestLaunchingRecordingAndWaitingAllocateNothing(t *testing.T) {
 
 func TestSyncAfterCloseIsAnErrorOfEveryDevice(t *testing.T) {
 	for name, d := range map[string]Device{
-		"reference": NewReference(), "delayer": NewDelayer(NewReference(), 1, time.Microsecond), "NaN finder": NewNaNFinder(NewReference(), nil),
+		"reference": testdevice.NewReference(), "delayer": testdevice.NewDelayer(testdevice.NewReference(), 1, time.Microsecond), "NaN finder": NewNaNFinder(testdevice.NewReference(), nil),
 	} {
 		s := d.NewStream("a")
 		if err := errors.Join(s.Sync(), d.Close()); err != nil {
@@ -198,7 +201,7 @@ func TestSyncAfterCloseIsAnErrorOfEveryDevice(t *testing.T) {
 }
 
 func TestCloseRunsWhatIsQueuedAndIsHarmlessTwice(t *testing.T) {
-	d := NewReference()
+	d := testdevice.NewReference()
 	if _, err := d.Alloc(1, Local); err != nil {
 		t.Fatal(err)
 	}

@@ -27,7 +27,6 @@ type hostStream struct {
 	inner  bool     // the executor is a stream, whose errors name it already
 	exec   Executor // nil where it could not be opened
 	broken error    // why it could not
-	pause  func()   // nil, or what to do before each command
 	queue  chan command
 	synced chan error  // answers Sync
 	closed atomic.Bool // the device's Close has begun
@@ -73,9 +72,6 @@ func (s *hostStream) run() {
 		if time.Since(yielded) > yieldInterval {
 			runtime.Gosched()
 			yielded = time.Now()
-		}
-		if s.pause != nil {
-			s.pause()
 		}
 		switch {
 		case c.op != nil:

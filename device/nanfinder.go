@@ -16,7 +16,7 @@ func NewNaNFinder(d Device, lookup func(op Op, operand string) string) Device {
 	if lookup == nil {
 		lookup = func(Op, string) string { return "" }
 	}
-	return wrap(d, func(name string, s Stream) Executor {
+	return Wrap(d, func(name string, s Stream) Executor {
 		return &nanFinder{device: d, stream: s, name: name, lookup: lookup}
 	})
 }

@@ -5,10 +5,11 @@ import (
 	"testing"
 
 	. "github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 func TestASumInF64IsAddedInTheOrderOfSourcesWithoutTakingMemory(t *testing.T) {
-	d := closing(t, NewReference())
+	d := closing(t, testdevice.NewReference())
 	a, b, c := mustAlloc(t, d, F64, 3), mustAlloc(t, d, F64, 3), mustAlloc(t, d, F64, 3)
 	set := func() {
 		copy(a.F64(), []float64{1, 1e16, -1e16})

@@ -180,16 +180,6 @@ func (v *View) At(off, size int64) (Addr, error) {
 	return 0, fmt.Errorf("device: window %s of %d bytes has no contiguous %d bytes at offset %d", v.file.Name(), end, size, off)
 }
 
-// Mapped returns the bytes that the View maps.
-func (v *View) Mapped() (n int64) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for _, s := range v.maps {
-		n += int64(len(s.bytes))
-	}
-	return n
-}
-
 // Close ends all mappings. Nothing may be reading them.
 func (v *View) Close() error {
 	v.mu.Lock()

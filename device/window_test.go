@@ -3,6 +3,7 @@
 package device
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,7 +23,7 @@ func windowed(t *testing.T) (*os.File, *Window, Device) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := NewHostIn(w, Info{}, func(string) (Executor, error) { return referenceExecutor{}, nil })
+	d := NewHostIn(w, Info{}, func(string) (Executor, error) { return nil, errors.ErrUnsupported })
 	t.Cleanup(func() {
 		if err := d.Close(); err != nil {
 			t.Error(err)

@@ -3,7 +3,6 @@ package device_test
 import (
 	"errors"
 	"math"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -11,6 +10,7 @@ import (
 
 	. "github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/testutil/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 // closing closes d when the test ends.
@@ -31,48 +31,6 @@ func mustAlloc(t *testing.T, d Device, typ DType, n int64) Tensor {
 		t.Fatal(err)
 	}
 	return b.In(typ, 0, n)
-}
-
-func TestTheRecorderWritesWhatStreamsAreTold(t *testing.T) {
-	var transcript strings.Builder
-	d := closing(t, NewRecorder(NewReference(), &transcript))
-	compute, move := d.NewStream("compute"), d.NewStream("move")
-	x, y := mustAlloc(t, d, F32, 3), mustAlloc(t, d, BF16, 3)
-	y.Buf, y.Off = 2, 64
-	_, e := d.NewEvent(), d.NewEvent()
-	compute.Launch(&Fill{Dst: x, N: 3, Value: 1.5})
-	compute.Record(e)
-	move.Wait(e)
-	move.Launch(&Cast{Src: x, Dst: y, N: 3})
-	if err := move.Sync(); err != nil {
-		t.Fatal(err)
-	}
-	want := `compute: launch Fill N=3 Value=1.5: Dst f32[3]
-compute: record e2
-move: wait e2
-move: launch Cast N=3: Src f32[3], Dst bf16[3]@2+64
-move: sync
-`
-	if got := transcript.String(); got != want {
-		t.Errorf("got\n%swant\n%s", got, want)
-	}
-	if y.BF16()[2] != ToBF16(1.5) || !e.Done() {
-		t.Error("the recorder changed what is computed")
-	}
-}
-
-type brokenWriter struct{}
-
-func (brokenWriter) Write([]byte) (int, error) { return 0, errors.New("no space") }
-
-func TestATranscriptThatCannotBeWrittenIsReportedAtClose(t *testing.T) {
-	d := NewRecorder(NewReference(), brokenWriter{})
-	if err := d.NewStream("a").Sync(); err != nil {
-		t.Fatal(err)
-	}
-	if err := d.Close(); err == nil || !strings.Contains(err.Error(), "transcript: no space") {
-		t.Fatal(err)
-	}
 }
 
 // handOver lets two streams each add to and double one number in turn. With
@@ -103,7 +61,7 @@ func handOver(t *testing.T, d Device, ordered bool) float32 {
 
 func TestTheDelayerKeepsTheOrderOfEvents(t *testing.T) {
 	for seed := range uint64(5) {
-		if got := handOver(t, closing(t, NewDelayer(NewReference(), seed, 300*time.Microsecond)), true); got != 62 {
+		if got := handOver(t, closing(t, testdevice.NewDelayer(testdevice.NewReference(), seed, 300*time.Microsecond)), true); got != 62 {
 			t.Fatalf("seed %d: %v, want 62", seed, got)
 		}
 	}
@@ -131,7 +89,7 @@ func TestTheDelayerMakesStreamsDiverge(t *testing.T) {
 	for seed := range uint64(8) {
 		synctest.Test(t, func(t *testing.T) { // in which nothing but rests takes time
 			o := &order{}
-			d := NewDelayer(NewHost(Info{}, func(name string) (Executor, error) {
+			d := testdevice.NewDelayer(NewHost(Info{}, func(name string) (Executor, error) {
 				return noting{o, int(name[0] - 'a')}, nil
 			}), seed, 2*time.Millisecond)
 			a, b := d.NewStream("a"), d.NewStream("b")
@@ -158,9 +116,9 @@ func TestTheDelayerMakesStreamsDiverge(t *testing.T) {
 
 func TestTheNaNFinderNamesTheFirstOperationAndElement(t *testing.T) {
 	for name, make := range map[string]func() Device{
-		"memory that the host sees": NewReference,
-		"memory that it cannot see": func() Device { return optest.Hidden(NewReference()) },
-		"under a delayer":           func() Device { return NewDelayer(NewReference(), 1, time.Millisecond) },
+		"memory that the host sees": testdevice.NewReference,
+		"memory that it cannot see": func() Device { return optest.Hidden(testdevice.NewReference()) },
+		"under a delayer":           func() Device { return testdevice.NewDelayer(testdevice.NewReference(), 1, time.Millisecond) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			lookup := func(op Op, operand string) string {
@@ -202,7 +160,7 @@ func TestTheNaNFinderNamesTheFirstOperationAndElement(t *testing.T) {
 }
 
 func TestTheNaNFinderFindsTheOnlyOneInAMillion(t *testing.T) {
-	d := closing(t, NewNaNFinder(optest.Hidden(NewReference()), nil))
+	d := closing(t, NewNaNFinder(optest.Hidden(testdevice.NewReference()), nil))
 	const n = 1<<20 + 3
 	x, y := mustAlloc(t, d, BF16, n), mustAlloc(t, d, BF16, n)
 	s := d.NewStream("compute")
@@ -217,7 +175,7 @@ func TestTheNaNFinderFindsTheOnlyOneInAMillion(t *testing.T) {
 }
 
 func TestTheNaNFinderPassesOnOtherErrorsAsTheyAre(t *testing.T) {
-	d := closing(t, NewNaNFinder(NewReference(), nil))
+	d := closing(t, NewNaNFinder(testdevice.NewReference(), nil))
 	op := &Embed{Table: mustAlloc(t, d, F32, 2), IDs: mustAlloc(t, d, I32, 1), Out: mustAlloc(t, d, F32, 2), Rows: 1, Dim: 2, Vocab: 1}
 	op.IDs.I32()[0] = 9
 	s := d.NewStream("compute")

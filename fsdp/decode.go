@@ -23,7 +23,7 @@ type Decoding struct {
 	// to the host only for Generate and Extend. Such a plan also suits many replies to one prompt:
 	// consecutive identical prompts share all their tokens, and CPU passes have more sizes.
 	Sample bool
-	// LogitRows, unless 0, turns on speculative decoding: Generate and SampleAhead fill idle rows with drafts that
+	// LogitRows, unless 0, turns on speculative decoding: Generate and SampleFrom fill idle rows with drafts that
 	// they look up in the prompts and replies. It is the most sequences and drafts in one pass, from Seqs to
 	// Seqs × Prefill. Each takes a row of logits. Results are the same, except for a GPU's rounding.
 	LogitRows int

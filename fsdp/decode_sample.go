@@ -31,37 +31,16 @@ type Sampling struct {
 // samplesOnDevice reports whether the passes end with sampling.
 func (p *Plan) samplesOnDevice() bool { return p.Decoding.Sample || p.GPU }
 
-// Sample is Generate with sampling on the device, which needs Decoding.Sample or Options.GPU. A temperature of 0 is greedy.
-//
-// uniform returns the number in [0,1) that selects a prompt's next token, and may be called more than
-// once for it. next receives that token, and returns false to end the sequence; a Token of −1 also ends it.
-// Sample uses no drafts; see SampleAhead.
-func (e *Engine) Sample(
-	prompts [][]int32, temperature float32,
-	uniform func(prompt int) float32, next func(prompt int, d Draw) (more bool), proceed func() bool,
-) error {
-	s := Sampling{Temperature: temperature, TopP: 1, Uniform: func(prompt, _ int) float32 { return uniform(prompt) }}
-	return e.sample(sourceOf(prompts), s, nil, next, proceed)
-}
-
-// SampleAhead is Sample with the drafts of Decoding.LogitRows. uniform returns the number for
-// the token that comes ahead positions after a prompt's next one.
-func (e *Engine) SampleAhead(
-	prompts [][]int32, temperature float32,
-	uniform func(prompt, ahead int) float32, next func(prompt int, d Draw) (more bool), proceed func() bool,
-) error {
-	return e.SampleFrom(sourceOf(prompts), Sampling{Temperature: temperature, TopP: 1, Uniform: uniform}, next, proceed)
-}
-
-// SampleFrom is SampleAhead with any Sampling, and with a source of prompts as in GenerateFrom.
+// SampleFrom is GenerateFrom with sampling. On the device, that needs Decoding.Sample or Options.GPU.
+// next receives a prompt's token, and returns false to end the sequence; a Token of −1 also ends it.
 func (e *Engine) SampleFrom(source func() [][]int32, s Sampling, next func(prompt int, d Draw) (more bool), proceed func() bool) error {
 	if s.OnHost != nil {
 		return e.sampleOnHost(source, s.OnHost, next, proceed)
 	}
-	return e.sample(source, s, e.gen.drafts.drafter, next, proceed)
+	return e.sampleOnDevice(source, s, next, proceed)
 }
 
-func (e *Engine) sample(source func() [][]int32, s Sampling, drafts drafter, next func(int, Draw) bool, proceed func() bool) error {
+func (e *Engine) sampleOnDevice(source func() [][]int32, s Sampling, next func(int, Draw) bool, proceed func() bool) error {
 	gen := &e.Plan.gen
 	switch {
 	case gen.draws.Absent():
@@ -71,7 +50,7 @@ func (e *Engine) sample(source func() [][]int32, s Sampling, drafts drafter, nex
 	}
 	copy(e.mail(gen.sampler).F32(), []float32{s.Temperature, s.TopP})
 	numbers := e.mail(gen.uniform).F32()
-	return e.runBatches(source, drafts, proceed, func(b *batcher, pass int, chunks []chunk) error {
+	return e.runBatches(source, e.gen.drafts.drafter, proceed, func(b *batcher, pass int, chunks []chunk) error {
 		for k, c := range chunks {
 			prompt := b.slots[c.slot].prompt
 			numbers[k] = s.Uniform(prompt, 0)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -31,7 +32,7 @@ func onDevices(t *testing.T, f func(*testing.T, device.Device)) {
 	}
 	lowest := cpu.Detect()
 	if !testing.Short() {
-		on("reference", device.NewReference(), nil)
+		on("reference", testdevice.NewReference(), nil)
 		lowest = cpu.Generic
 	}
 	for isa := lowest; isa <= cpu.Detect(); isa++ {

@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/testutil/optest"
 	"github.com/gofsdp/gofsdp/internal/testutil/pairwise"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -118,7 +119,7 @@ func TestInferenceWithDiscreteDeviceMemoryIsBitIdentical(t *testing.T) {
 func TestParameterLargerThanStagingBufferIsTransferredInChunks(t *testing.T) {
 	cfg := twoBlocks(true)
 	cfg.Vocab, cfg.Layers = 2*stagingLen/cfg.Hidden+77, 1
-	dev := optest.Hidden(device.NewReference())
+	dev := optest.Hidden(testdevice.NewReference())
 	t.Cleanup(func() { dev.Close() })
 	e := engine(t, Options{Model: cfg, Type: device.F32, Eval: true, Seqs: 1, SeqLen: 8, HeadRows: 8}, dev)
 	const name = "model.embed_tokens.weight"
@@ -187,7 +188,7 @@ func TestDeviceWithoutMappedPinnedMemoryIsRejected(t *testing.T) {
 		"hidden":             func(b *device.Buffer) { b.Host = nil },
 		"at another address": func(b *device.Buffer) { b.Addr += 256 },
 	} {
-		dev := badPinnedDevice{device.NewReference(), change}
+		dev := badPinnedDevice{testdevice.NewReference(), change}
 		p, err := NewPlan(Options{Model: twoBlocks(true), Type: device.F32, Eval: true, Seqs: 1, SeqLen: 8})
 		if err != nil {
 			t.Fatal(err)

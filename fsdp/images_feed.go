@@ -31,15 +31,14 @@ type VideoSource interface {
 	Pair(id int32) (video int32, time, advance int, ok bool)
 }
 
-func init() {
-	imageid.Whole = func(engine any, id int32) int32 {
-		if source, ok := engine.(*Engine).images.source.(VideoSource); ok {
-			if video, _, _, ok := source.Pair(id); ok {
-				return video
-			}
+// WholeID returns the first id of the video that has this token id, or id if it is an image's.
+func (e *Engine) WholeID(id int32) int32 {
+	if source, ok := e.images.source.(VideoSource); ok {
+		if video, _, _, ok := source.Pair(id); ok {
+			return video
 		}
-		return id
 	}
+	return id
 }
 
 // imageState is the engine's state for Options.Images.
@@ -188,7 +187,7 @@ func (b *batcher) announceImages() {
 			if err != nil || seen[g.first] { // placeRow reports the error
 				continue
 			}
-			seen[g.first], wholes[imageid.Whole(e, g.first)] = true, true
+			seen[g.first], wholes[e.WholeID(g.first)] = true, true
 			if len(ids) > 0 || g.first != e.images.encoded || len(image) > g.tokens() { // its features last until the next image
 				ids = append(ids, image...)
 			}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -275,7 +276,7 @@ func TestLossHeadChunkSizeDoesNotChangeResults(t *testing.T) {
 		})
 		// The reference adds in float64 and rounds after each chunk.
 		t.Run("reference", func(t *testing.T) {
-			dev := device.NewReference()
+			dev := testdevice.NewReference()
 			t.Cleanup(func() { dev.Close() })
 			if r := relative(results(t, dev, 7), results(t, dev, 32), 0); r > 1e-6 {
 				t.Errorf("tied %v: chunks change losses and gradients by %.2g", tied, r)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 // With one micro-batch per step, gradients reuse activation memory. Weights and moments must be
@@ -113,7 +114,7 @@ func TestTransientGradientsReuseActivationMemory(t *testing.T) {
 }
 
 func TestUpdatePanicsAfterGradientsAreOverwritten(t *testing.T) {
-	dev := device.NewReference()
+	dev := testdevice.NewReference()
 	t.Cleanup(func() { dev.Close() })
 	e := engine(t, Options{Model: small(true), Type: device.F32, Train: true, Eval: true, Seqs: 1, SeqLen: 8, MicroBatches: 1}, dev)
 	b := packed(rand.New(rand.NewPCG(3, 4)), 1, 8, e.Plan.Model.Vocab)

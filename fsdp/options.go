@@ -97,7 +97,7 @@ type Options struct {
 	EvalAtTemperature bool
 	// Adapter, if set, freezes the model and adds LoRA adapters. Strategy then says only
 	// whether the frozen weights are replicated or sharded. It must not be changed.
-	Adapter *AdapterSpec
+	Adapter *model.AdapterSpec
 	// Dropout is the probability with which training zeroes an input of the decoder's adapters; see Engine.SetDropoutStep.
 	Dropout float64
 	// Parts, if set, freezes some parameters, or trains some beside Adapter. It must not be changed.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -41,7 +42,7 @@ func TestRandomPlansMatchReferenceDevice(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	reference := device.NewReference()
+	reference := testdevice.NewReference()
 	t.Cleanup(func() { best.Close(); reference.Close() })
 	for i := range uint64(30) {
 		s := *seed + i

@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -40,7 +41,7 @@ func delayed(g rankSetup, seed uint64, longest time.Duration) rankSetup {
 		if err != nil {
 			return nil, comms, nil, err
 		}
-		d := device.NewDelayer(dev, seed+uint64(rank), longest)
+		d := testdevice.NewDelayer(dev, seed+uint64(rank), longest)
 		return d, comms, func() error { return errors.Join(leave(), d.Close()) }, nil
 	}
 }

@@ -11,12 +11,6 @@ import (
 	"github.com/gofsdp/gofsdp/model/vision"
 )
 
-// AdapterSpec describes the LoRA adapters of a frozen model, for Options.Adapter.
-type AdapterSpec = model.AdapterSpec
-
-// AdapterModule is a projection with an adapter, in AdapterSpec.Modules.
-type AdapterModule = model.AdapterModule
-
 // With Options.Adapter the model's units are frozen (see unit_frozen.go) except for Options.Parts, and one more unit
 // holds the decoder's adapters. Plan.rows then describes that unit: it is small, so every
 // rank keeps its compute weights and reduces its gradient once per step.

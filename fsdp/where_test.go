@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 // failingDevice is a device whose streams report an error at the first operation for which at, if
@@ -46,7 +47,7 @@ func (r *opError) Error() string        { return device.Name(r.op) + ": refused"
 func (r *opError) Operation() device.Op { return r.op }
 
 func TestDeviceErrorNamesUnitAndOperation(t *testing.T) {
-	dev := &failingDevice{Device: device.NewReference()}
+	dev := &failingDevice{Device: testdevice.NewReference()}
 	t.Cleanup(func() { dev.Close() })
 	e := engine(t, Options{Model: twoBlocks(true), Type: device.F32, Train: true, Seqs: 1, SeqLen: 8, HeadRows: 8, Optimizer: adamw}, dev)
 	seen := 0

@@ -187,7 +187,8 @@ func TestRealNCCLWritesOneLogPerRank(t *testing.T) {
 	for rank := range 2 {
 		c := exec.Command(os.Args[0])
 		c.Env = append(os.Environ(), childModeVariable+"="+modeUniqueID, cuda.OverrideNCCL+"="+l.Found().Path)
-		c.Env = append(c.Env, nccl.Settings{Require: "any"}.Environment(dir, rank)...)
+		variables, _ := nccl.Settings{Require: "any"}.RankEnvironment(dir, rank, nil)
+		c.Env = append(c.Env, variables...)
 		if out, err := c.CombinedOutput(); err != nil {
 			t.Fatalf("%v\n%s", err, out)
 		}

@@ -50,12 +50,6 @@ func (s Settings) network() string {
 // kernelRelease is a variable for tests.
 var kernelRelease = nvlibs.KernelRelease
 
-// Environment is RankEnvironment for a process that inherits no variables.
-func (s Settings) Environment(dir string, rank int) []string {
-	variables, _ := s.RankEnvironment(dir, rank, nil)
-	return variables
-}
-
 // RankEnvironment returns the NAME=value entries to append to inherited when starting a rank's process. Setting
 // them later would race with the threads of C libraries. Call it on the rank's host, whose driver it considers.
 //

@@ -17,14 +17,13 @@ func TestEnvironmentDefaults(t *testing.T) {
 		"NCCL_LAUNCH_ORDER_IMPLICIT=1", "NCCL_RUNTIME_CONNECT=0", "NCCL_SET_STACK_SIZE=1",
 		"NCCL_NET_PLUGIN_REF_COUNT=1", "CUDA_DEVICE_MAX_CONNECTIONS=32",
 	}
-	if got := (nccl.Settings{Require: "any"}).Environment("10%p", 7); !slices.Equal(got, want) {
+	if got, _ := (nccl.Settings{Require: "any"}).RankEnvironment("10%p", 7, nil); !slices.Equal(got, want) {
 		t.Errorf("require any: %q", got)
 	}
-	if got := (nccl.Settings{}).Environment("", 7); !slices.Equal(got, want[3:]) {
+	if got, _ := (nccl.Settings{}).RankEnvironment("", 7, nil); !slices.Equal(got, want[3:]) {
 		t.Errorf("without a log directory: %q", got)
 	}
-	if got := (nccl.Settings{Require: "efa"}).Environment("10%p",
-		7); !slices.Equal(got, append(want, "NCCL_NET=Libfabric", "FI_PROVIDER=efa")) {
+	if got, _ := (nccl.Settings{Require: "efa"}).RankEnvironment("10%p", 7, nil); !slices.Equal(got, append(want, "NCCL_NET=Libfabric", "FI_PROVIDER=efa")) {
 		t.Errorf("require efa: %q", got)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/testutil/testjson"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/launcher"
 )
@@ -82,7 +83,7 @@ func TestClusterMatchesOneMachine(t *testing.T) {
 		if got.SharedStorage != shared || f.Loss != want.Record.Figures.Loss || f.Transport != record.Known("tcp") {
 			t.Errorf("shared %v: got %v and %+v", shared, got.SharedStorage, f)
 		}
-		if trace, err := record.At(got.Dir).ReadTrace(); err != nil || len(trace.Ranks) != 4 {
+		if trace, err := testjson.Read[record.Trace](record.At(got.Dir).TraceFile()); err != nil || len(trace.Ranks) != 4 {
 			t.Errorf("shared %v: trace of %d ranks, %v", shared, len(trace.Ranks), err)
 		}
 		if left, _ := filepath.Glob(filepath.Join(c.dirs[1], "gofsdp-node-*")); len(left) > 0 {

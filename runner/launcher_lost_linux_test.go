@@ -13,11 +13,11 @@ import (
 )
 
 func TestEventKeepsALossThatIsNotFinite(t *testing.T) {
-	step := record.StepReport{Loss: math.Inf(1), Metrics: &record.Metrics{"kl": math.NaN(), "reward": 1}}
+	step := record.StepReport{Loss: math.Inf(1), Metrics: record.Metrics{"kl": math.NaN(), "reward": 1}}
 	encoded, err := event{Step: &step}.encode()
 	must(t, err)
 	e, err := decodeEvent(encoded)
-	if err != nil || e.Step.Loss != step.Loss || len(*e.Step.Metrics) != 1 {
+	if err != nil || e.Step.Loss != step.Loss || len(e.Step.Metrics) != 1 {
 		t.Errorf("got %s, %v", encoded, err)
 	}
 }

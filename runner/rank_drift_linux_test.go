@@ -12,10 +12,10 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/data/generalprompts"
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
@@ -59,7 +59,7 @@ func TestDriftIsTheRiseInLossOnTheBaseReplies(t *testing.T) {
 		t.Error("measuring the drift changed the weights")
 	}
 	loss := func(model string) float64 {
-		in := train.Inference{Model: model, Precision: "f32", Device: device.NewReference()}
+		in := train.Inference{Model: model, Precision: "f32", Device: testdevice.NewReference()}
 		e, _, err := in.Loss(t.Context(), configure("data.path=probes.jsonl").Data, nil)
 		must(t, err)
 		return e.Loss
@@ -69,7 +69,7 @@ func TestDriftIsTheRiseInLossOnTheBaseReplies(t *testing.T) {
 		d.MostChanged.Base.Text != "xyz" {
 		t.Errorf("got %+v, want a drift of %g", d, want)
 	}
-	in := train.Inference{Model: filepath.Join(r.Dir, "model"), Precision: "f32", Device: device.NewReference()}
+	in := train.Inference{Model: filepath.Join(r.Dir, "model"), Precision: "f32", Device: testdevice.NewReference()}
 	reply, err := in.Complete(t.Context(), train.Prompt{Text: d.MostChanged.Prompt, Chat: true}, train.Sample{Tokens: 32}, 0, nil)
 	must(t, err)
 	if d.MostChanged.Tuned.Text != reply.Text {

@@ -202,10 +202,10 @@ func addEnvironmentRewards(g *record.GRPO, m record.Metrics) {
 
 func (c *rewardCheck) Step(s record.StepReport) error {
 	g := &c.rec.GRPO
-	addEnvironmentRewards(g, *s.Metrics)
+	addEnvironmentRewards(g, s.Metrics)
 	c.watch.Score = scoreMetric(g.Rewards)
-	found, withdrawn := c.functions.Step(g, s.Step, s.Steps, *s.Metrics, *s.RewardInputs)
-	for _, w := range append(c.tools.Step(s.Step, s.Steps, *s.Metrics), c.watch.Step(s.Step, s.Steps, *s.Metrics)...) {
+	found, withdrawn := c.functions.Step(g, s.Step, s.Steps, s.Metrics, s.RewardInputs)
+	for _, w := range append(c.tools.Step(s.Step, s.Steps, s.Metrics), c.watch.Step(s.Step, s.Steps, s.Metrics)...) {
 		if !slices.ContainsFunc(g.Warnings, func(given record.RewardWarning) bool { return given.Kind == w.Kind }) {
 			g.Warnings, found = append(slices.Clip(g.Warnings), w), append(found, w)
 		}
@@ -230,7 +230,7 @@ func (c *rewardCheck) Step(s record.StepReport) error {
 
 func (c *rewardCheck) Evaluated(step int, e train.Evaluation) error {
 	if e.Metrics != nil {
-		addEnvironmentRewards(&c.rec.GRPO, *e.Metrics)
+		addEnvironmentRewards(&c.rec.GRPO, e.Metrics)
 	}
 	if step == 0 {
 		c.rec.GRPO.Before = e.HeldOutReward(0)

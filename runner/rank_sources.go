@@ -18,7 +18,7 @@ func (*initialLosses) Step(record.StepReport) error { return nil }
 
 func (l *initialLosses) Evaluated(step int, e train.Evaluation) error {
 	if step == 0 && e.Sources != nil {
-		*l = *e.Sources
+		*l = e.Sources
 	}
 	return nil
 }
@@ -44,7 +44,7 @@ func (r *preparedRank) reportSources(_ context.Context, sum train.Summary) error
 	if sum.HeldOut.Sources == nil || r.rec.Data.Sources == nil {
 		return nil
 	}
-	after, sources := *sum.HeldOut.Sources, slices.Clone(*r.rec.Data.Sources)
+	after, sources := sum.HeldOut.Sources, slices.Clone(r.rec.Data.Sources)
 	// Moving a file to the next source keeps the fingerprint.
 	sameRows := slices.EqualFunc(r.sourcesBefore, after, func(a, b train.SourceLoss) bool { return a.Targets == b.Targets })
 	for i, s := range after {
@@ -57,8 +57,8 @@ func (r *preparedRank) reportSources(_ context.Context, sum train.Summary) error
 			sources[i].HeldOutLossBefore = &r.sourcesBefore[i].Loss
 		}
 	}
-	r.rec.Data.Sources = &sources
-	for _, table := range score.SourceTables(&sources, r.run.Data.HeldOut.HasPairs()) {
+	r.rec.Data.Sources = sources
+	for _, table := range score.SourceTables(sources, r.run.Data.HeldOut.HasPairs()) {
 		table.Print(r.printLine)
 	}
 	return nil

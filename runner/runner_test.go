@@ -17,8 +17,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/record/provenance"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
+	"github.com/gofsdp/gofsdp/internal/testutil/testbinary"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/train"
 	"github.com/gofsdp/gofsdp/launcher"
@@ -27,7 +27,7 @@ import (
 
 func TestMain(m *testing.M) {
 	progress.Muted.Store(true)
-	provenance.CacheBinaryDigest()
+	testbinary.CacheDigest()
 	if len(os.Args) > 1 {
 		switch os.Args[1] {
 		case "agent":

@@ -11,8 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
@@ -46,7 +46,7 @@ func wantChatReplies(t *testing.T, model string, samples []record.HeldOutSample,
 	}
 	for _, s := range samples {
 		question := strings.TrimSuffix(strings.TrimPrefix(s.Prompt, "u:"), "<|end|>a:")
-		in := train.Inference{Model: model, Precision: "f32", Device: device.NewReference()}
+		in := train.Inference{Model: model, Precision: "f32", Device: testdevice.NewReference()}
 		want, err := in.Complete(t.Context(), train.Prompt{Text: question, Chat: true}, train.Sample{Tokens: 6}, 0, nil)
 		must(t, err)
 		if reply(s) != (record.Reply{Text: want.Text, Tokens: want.Tokens, FinishReason: want.FinishReason}) {

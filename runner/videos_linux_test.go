@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+	"github.com/gofsdp/gofsdp/internal/testutil/testjson"
 	"github.com/gofsdp/gofsdp/internal/testutil/testvideo"
 )
 
@@ -37,7 +38,7 @@ func TestPyAVRunRecordsDamagedVideos(t *testing.T) {
 	}
 	r := mustTrain(t, testConfig(t, dir, "data.path=["+rows+"]", "data.include=[]", "data.tokenizer=model", "data.holdout=0",
 		"data.sequence_length=128", "data.videos.frame_tokens=4", "train.steps=1", "train.batch=1", "train.warmup=0", "train.drift=false"))
-	result, err := record.At(r.Dir).ReadResult()
+	result, err := testjson.Read[record.Result](record.At(r.Dir).ResultFile())
 	if err != nil {
 		t.Fatal(err)
 	}

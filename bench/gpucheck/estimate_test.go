@@ -52,7 +52,7 @@ func (e estimator) config(s Shape) model.Config {
 func (e estimator) train(o fsdp.Options, steps int) float64 {
 	plan, err := fsdp.NewPlan(o)
 	e.must(err)
-	return float64(o.Model.NumParams())/hostElements + float64(steps)*predict.Replay(plan, e.hw, o.Mesh.Size()).Step
+	return float64(o.Model.NumParams())/hostElements + float64(steps)*(predict.Workload{}).Replay(plan, e.hw, o.Mesh.Size()).Step
 }
 
 // trainOnCPU estimates the seconds of the reference training run on the CPU.

@@ -25,12 +25,12 @@ var windowedVision = model.Vision{
 }
 
 // towerAdapters returns the LoRA modules of o's vision encoder, if that trains.
-func towerAdapters(o fsdp.Options) (modules []fsdp.AdapterModule) {
+func towerAdapters(o fsdp.Options) (modules []model.AdapterModule) {
 	if !o.Images.Train {
 		return nil
 	}
 	for _, l := range vision.Linears(o.Images.Vision, o.Model.Hidden) {
-		modules = append(modules, fsdp.AdapterModule{Name: l.Name, In: l.In, Out: l.Out, Rank: 8, Scale: 2})
+		modules = append(modules, model.AdapterModule{Name: l.Name, In: l.In, Out: l.Out, Rank: 8, Scale: 2})
 	}
 	return modules
 }

@@ -20,6 +20,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/testutil/testjson"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -144,7 +145,7 @@ func TestASignalEndsTrainingAfterTheStepWithEverythingWritten(t *testing.T) {
 		if lines := bytes.Count(progress, []byte("\n")); int64(lines) != steps+1 {
 			t.Errorf("%v: progress.csv has %d lines for %d steps", c.signal, lines, steps)
 		}
-		result, err := dir.ReadResult()
+		result, err := testjson.Read[record.Result](dir.ResultFile())
 		if err != nil {
 			t.Fatal(err)
 		}

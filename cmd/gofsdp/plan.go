@@ -46,7 +46,7 @@ func (c *planCommand) Run(a *app) error {
 		}
 	}
 	defer predict.RelaxGC()() // also between the searches
-	report, err := preflight.NewForAgent(a.ctx, cfg, a.sources, memory, autoplan.Agent{Turns: c.Turns, Latency: c.TurnLatency}, a.say)
+	report, err := preflight.New(a.ctx, cfg, a.sources, memory, autoplan.Agent{Turns: c.Turns, Latency: c.TurnLatency}, a.say)
 	if err != nil {
 		return err
 	}

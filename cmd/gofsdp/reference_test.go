@@ -13,7 +13,6 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/config/trainerkeys"
 )
 
 // generatedMarker separates a reference page's introduction from its generated part.
@@ -23,7 +22,6 @@ func TestReferenceDocs(t *testing.T) {
 	for page, want := range map[string]string{
 		"../../docs/reference/commands.md":      commandReference(newParser().Model.Node),
 		"../../docs/reference/configuration.md": "\n## Top level\n" + sectionReference("", reflect.TypeFor[config.Config]()),
-		"../../docs/reference/trainer-keys.md":  trainerkeys.Markdown(),
 	} {
 		content, err := os.ReadFile(page)
 		if err != nil {

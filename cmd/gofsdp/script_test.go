@@ -27,8 +27,8 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
-	"github.com/gofsdp/gofsdp/internal/record/provenance"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
+	"github.com/gofsdp/gofsdp/internal/testutil/testbinary"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -47,7 +47,7 @@ func TestMain(m *testing.M) {
 	if strings.HasSuffix(os.Args[0], ".test") { // not the commands, whose environment a test chooses
 		os.Setenv("HF_HUB_OFFLINE", "1")
 	}
-	provenance.CacheBinaryDigest()
+	testbinary.CacheDigest()
 	testscript.Main(m, map[string]func(){"gofsdp": main})
 }
 

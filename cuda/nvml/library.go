@@ -139,19 +139,6 @@ func (l *Library) Report() Report {
 	return r
 }
 
-// Used returns the bytes of a GPU's memory that are in use, by all processes and the driver.
-func (l *Library) Used(uuid string) (int64, error) {
-	d, err := query(l, "nvmlDeviceGetHandleByUUID", func() (nvml.Device, nvml.Return) { return l.calls.DeviceGetHandleByUUID(uuid) })
-	if err != nil {
-		return 0, fmt.Errorf("nvml: device %s: %w", uuid, err)
-	}
-	m, err := l.memory(d)
-	if err != nil {
-		return 0, fmt.Errorf("nvml: device %s: %w", uuid, err)
-	}
-	return m.Used, nil
-}
-
 // HasNVLink reports whether NVLink connects every pair of the GPUs with the given UUIDs.
 func (l *Library) HasNVLink(uuids []string) (bool, error) {
 	var devices []nvml.Device

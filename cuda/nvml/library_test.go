@@ -39,8 +39,6 @@ func TestMain(m *testing.M) {
 // childOutput is the JSON that a child process prints.
 type childOutput struct {
 	Report Report
-	Used   int64  // bytes in use on the second GPU
-	None   string // the error for an unknown UUID
 	NVLink bool
 }
 
@@ -50,12 +48,6 @@ func printReport() error {
 		return err
 	}
 	out := childOutput{Report: l.Report()}
-	if out.Used, err = l.Used("GPU-55555555-6666-7777-8888-999999999999"); err != nil {
-		return err
-	}
-	if _, err = l.Used("GPU-none"); err != nil {
-		out.None = err.Error()
-	}
 	out.NVLink, err = l.HasNVLink([]string{"GPU-00000000-1111-2222-3333-444444444444", "GPU-55555555-6666-7777-8888-999999999999"})
 	return errors.Join(err, json.NewEncoder(os.Stdout).Encode(out), l.Close())
 }
@@ -127,8 +119,6 @@ func TestReportCoversAllFieldsOfEachGPU(t *testing.T) {
 	second.Processes = record.Known([]Process{{4242, 300 << 20}})
 	want := childOutput{
 		Report: Report{Library: file, Release: record.Known("580.95.05"), Devices: []Device{first, second}},
-		Used:   600 << 20,
-		None:   "nvml: device GPU-none: nvmlDeviceGetHandleByUUID: not found",
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("(-want +got)\n%s", cmp.Diff(string(text(t, want)), string(text(t, got))))

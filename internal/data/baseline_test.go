@@ -88,7 +88,7 @@ func TestTargetBytesAreThoseThatTheHeldOutTargetsDecodeTo(t *testing.T) {
 	for _, text := range someTexts(30)[10:] {
 		texts = append(texts, text...)
 	}
-	if got := d.HeldOut.Bytes(); got != int64(len(texts)) {
+	if got := d.HeldOut.textBytes(); got != int64(len(texts)) {
 		t.Errorf("Bytes is %d, the texts have %d", got, len(texts))
 	}
 	if bytes.Contains(targets, []byte("endoftext")) {

@@ -99,7 +99,7 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 }
 
 // templateDigest identifies the templates that render the rows, and is empty without any.
-func (b *builder) templateDigest(rows Template) string {
+func (b *builder) templateDigest(rows rowdecode.Template) string {
 	sources := fmt.Appendf(nil, "%q %q %q", rows.Text, rows.Prompt, rows.Completion)
 	if rows.Chosen != "" {
 		sources = fmt.Appendf(sources, " %q %q", rows.Chosen, rows.Rejected)
@@ -107,9 +107,9 @@ func (b *builder) templateDigest(rows Template) string {
 	if rows.Each != "" {
 		sources = fmt.Appendf(sources, " each %q", rows.Each)
 	}
-	templated := rows.isSet()
+	templated := rows.IsSet()
 	for _, s := range b.corpus.sources {
-		if t := s.decoder.settings.Template; t.isSet() {
+		if t := s.decoder.settings.Template; t.IsSet() {
 			templated, sources = true, fmt.Appendf(sources, " %q", []string{t.Text, t.Prompt, t.Completion, t.Chosen, t.Rejected})
 			if t.Each != "" {
 				sources = fmt.Appendf(sources, " each %q", t.Each)

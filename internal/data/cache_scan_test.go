@@ -158,7 +158,7 @@ func TestParallelDecodingEqualsSerial(t *testing.T) {
 		"text":        {repeat(`{"text":"line\n%d","split":"train"}`) + `{"text":7,"split":"test"}`, func(*Settings) {}},
 		"completions": {repeat(`{"prompt":"p%d","completion":"c"}`) + late, func(s *Settings) { s.System = "S" }},
 		"pairs":       {repeat(`{"prompt":"p%d","chosen":"a","rejected":"b"}`), func(s *Settings) { s.Rows = rowdecode.PreferenceRows }},
-		"template":    {repeat(`{"q":"p%d","a":[1],"b":"x"}`), func(s *Settings) { s.Template = Template{Prompt: "{{ q }}", Completion: "{{ a }}"} }},
+		"template":    {repeat(`{"q":"p%d","a":[1],"b":"x"}`), func(s *Settings) { s.Template = rowdecode.Template{Prompt: "{{ q }}", Completion: "{{ a }}"} }},
 	} {
 		s := variedSettings(t, c.rows)
 		c.change(&s)

@@ -83,7 +83,7 @@ func TestStopTokens(t *testing.T) {
 	callsEndApart := strings.Replace(turnTemplate, "<|im_end|>", "{{ '<|eom|>' if m.tool_calls else '<|im_end|>' }}", 1)
 	for _, c := range []struct {
 		name, template, rows, want string
-		columns                    Template
+		columns                    rowdecode.Template
 	}{
 		{name: "chat", template: turnTemplate, rows: pingRow, want: "<|im_end|>"},
 		{name: "typed marker", template: turnTemplate, rows: strings.Replace(pingRow, "Pong", "a<|im_end|>b", 1), want: "<|im_end|>"},
@@ -92,7 +92,7 @@ func TestStopTokens(t *testing.T) {
 			name:     "columns",
 			template: turnTemplate,
 			rows:     `{"q": "Q", "a": "A"}`,
-			columns:  Template{Prompt: "{{ q }}", Completion: "{{ a }}", Chat: true},
+			columns:  rowdecode.Template{Prompt: "{{ q }}", Completion: "{{ a }}", Chat: true},
 			want:     "<|im_end|>",
 		},
 		{name: "completion", template: turnTemplate, rows: `{"prompt": "Q<|im_end|>", "completion": "A<|im_end|>\n"}`, want: "<|im_end|>"},

@@ -29,7 +29,7 @@ func TestEpisodeResultsAndObservationsStayText(t *testing.T) {
 			for at := range d.Train.file.entry(0).tokens {
 				trained = append(trained, d.Train.file.token(0, at))
 			}
-			for q, err := range Questions(t.Context(), s, o.Tokenizer) {
+			for q, err := range (QuestionReader{}).Read(t.Context(), s, o.Tokenizer) {
 				asked = q.PromptIDs
 				if err != nil || strings.Count(q.Prompt, text) != 2 {
 					t.Errorf("got the prompt %q, %v", q.Prompt, err)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
 
 func generatedRow(prompt, reply, finish string) string {
@@ -40,7 +41,7 @@ func TestGeneratedRows(t *testing.T) {
 
 	s := rowSettings(t, "replies.jsonl", unfinished+generatedRow(rendered, reply, "stop"))
 	var questions []Question
-	for q, err := range Questions(t.Context(), s, o.Tokenizer) {
+	for q, err := range (QuestionReader{}).Read(t.Context(), s, o.Tokenizer) {
 		must(t, err)
 		questions = append(questions, q)
 	}
@@ -60,7 +61,7 @@ func TestGeneratedRowsOfAnotherTemplate(t *testing.T) {
 	_, err := Open(t.Context(), s, o)
 	wantError(t, err, "replies.jsonl:1", "another chat template", "--prompt-column row.question")
 
-	s.Template = Template{Prompt: "{{ row.question }}", Completion: "{{ reply }}"}
+	s.Template = rowdecode.Template{Prompt: "{{ row.question }}", Completion: "{{ reply }}"}
 	d, log := openAllowed(t, s, o)
 	got := markedText(d)
 	if !strings.HasPrefix(got, "What is in the lot?[fig") || !strings.Contains(log, `1 of 2 rows: column "finish_reason"`) {

@@ -241,7 +241,7 @@ func (p *pass) readFile(f *file) error {
 		return fmt.Errorf("%w, but %s is read as plain text; set data.format to its format, or train.objective to sft", chat.ErrNoPairs, f.path)
 	case p.TrainsOnPrompts:
 		return fmt.Errorf(`%s is read as plain text, but GRPO needs rows such as {"prompt": "..."}; save it as JSONL, or set data.format to its format`, f.path)
-	case p.settings.Template.isSet() || !isAuto(p.settings.Rows) && p.settings.Rows != "text":
+	case p.settings.Template.IsSet() || !isAuto(p.settings.Rows) && p.settings.Rows != "text":
 		return fmt.Errorf("%s is read as plain text, which has no columns; set data.format to its format", f.path)
 	}
 	if sampled, err := p.nextRow(); !sampled {

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
 
 // names lists what s chooses, relative to dir.
@@ -146,7 +148,7 @@ func TestAFileThatChangesAfterItsScanIsAnError(t *testing.T) {
 func TestAllMistakesOfTheSettingsAreToldAtOnce(t *testing.T) {
 	s := Settings{
 		Path: []string{"", "a/**/b", "[x"}, Include: []string{"src/*.go", "[", ""},
-		Format: "xml", Template: Template{Prompt: "{question}"},
+		Format: "xml", Template: rowdecode.Template{Prompt: "{question}"},
 		MaxBytes: -1, Holdout: 1, SequenceLength: 1, Tokenizer: TokenizerTrain, VocabSize: 256,
 	}
 	errs := s.Check()

@@ -196,14 +196,6 @@ func (d *Dataset) decode(doc int32, visit func(text []byte, target bool)) {
 	}
 }
 
-// Bytes is the number of bytes that all tokens decode to, before truncation.
-func (d *Dataset) Bytes() (n int64) {
-	for _, e := range d.file.entries(d.docs) {
-		n += e.bytes
-	}
-	return n
-}
-
 // Valid is the number of targets of a pack that are not masked.
 func (d *Dataset) Valid(epoch, pack int) int {
 	e := d.epoch(epoch)

@@ -282,3 +282,11 @@ func BenchmarkRead(b *testing.B) {
 		d.Read(0, i%d.Packs(), p)
 	}
 }
+
+// textBytes is the number of bytes that all tokens decode to, before truncation.
+func (d *Dataset) textBytes() (n int64) {
+	for _, e := range d.file.entries(d.docs) {
+		n += e.bytes
+	}
+	return n
+}

@@ -63,7 +63,7 @@ func (s Settings) patternGroups() [][]string {
 		{workbookPattern},
 	}
 	// The objective sets preferenceRows in place of auto, which must not select other files.
-	if s.Template.isSet() || !isAuto(s.Rows) && s.Rows != rowdecode.PreferenceRows {
+	if s.Template.IsSet() || !isAuto(s.Rows) && s.Rows != rowdecode.PreferenceRows {
 		return groups[1:]
 	}
 	return groups

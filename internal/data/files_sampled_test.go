@@ -3,6 +3,7 @@ package data
 import (
 	"bytes"
 	"compress/gzip"
+	"context"
 	"fmt"
 	"io"
 	"math"
@@ -76,7 +77,7 @@ func TestSampleEstimatesTheWholeDataset(t *testing.T) {
 			s.Path = many
 			s.SequenceLength = 256
 			change(&s)
-			ctx := sample.WithLimits(t.Context(), sample.Limits{Remote: 64 << 20, Local: 200_000, Sample: 128 << 10, Stream: 64 << 20})
+			ctx := context.WithValue(t.Context(), sample.LimitsKey{}, sample.Limits{Remote: 64 << 20, Local: 200_000, Sample: 128 << 10, Stream: 64 << 20})
 			ctx = sample.With(ctx, sample.New(ctx, 1, nil))
 			part, err := Open(ctx, s, Options{})
 			must(t, err)
@@ -105,7 +106,7 @@ func TestSampleNamesThePlaceOfABadRow(t *testing.T) {
 	s := fixture(t, testTemplate, "unused", "")
 	s.Path = []string{filepath.Join(t.TempDir(), "a.jsonl")}
 	must(t, os.WriteFile(s.Path[0], []byte(growingRows(promptRowFormat, 0, 2)+growingRows(`{"prompt":%q`, 1, 2)), 0o644))
-	ctx := sample.WithLimits(t.Context(), sample.Limits{Remote: 64 << 20, Sample: 128 << 10})
+	ctx := context.WithValue(t.Context(), sample.LimitsKey{}, sample.Limits{Remote: 64 << 20, Sample: 128 << 10})
 	_, err := Open(sample.With(ctx, sample.New(ctx, 1, nil)), s, Options{})
 	wantError(t, err, "a.jsonl (from byte ", "invalid JSON")
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
@@ -143,7 +144,7 @@ func TestExamplesInPromptTemplateAreNotCoordinates(t *testing.T) {
 	for unit, want := range map[string]string{"": "[10, 10, 40, 15]", "pixels": "[4, 4, 16, 6]"} {
 		s, o := coordinateSettings(t, "qwen2_5_vl", unit, `{"file": "a.png", "region": "[10, 10, 40, 15]"}`)
 		s.Images.Column = "file"
-		s.Template = Template{Prompt: "Refine {{ region }}, as in " + example, Completion: "{{ region }}", Chat: true}
+		s.Template = rowdecode.Template{Prompt: "Refine {{ region }}, as in " + example, Completion: "{{ region }}", Chat: true}
 		_, log := openLogged(t, s, o)
 		if q := readQuestions(t, s, o)[0]; !strings.Contains(q.Prompt, want+", as in "+example) || strings.Contains(log, "outside") {
 			t.Errorf("from %q: got the prompt %q, and the log:\n%s", unit, q.Prompt, log)

@@ -13,7 +13,6 @@ import (
 	"sync"
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
-	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 )
@@ -87,9 +86,8 @@ func NewImageTable(s Settings) *ImageTable {
 	return t
 }
 
-func init() {
-	pixels.ProcessorOf = func(table any) (pixels.Processor, error) { return table.(*ImageTable).processor() }
-}
+// Processor returns the model's image processor, with the table's pixel limits.
+func (t *ImageTable) Processor() (pixels.Processor, error) { return t.processor() }
 
 // processorError is a fault of the model's files, and so never a reason to skip a row.
 type processorError struct{ error }
@@ -163,16 +161,6 @@ func (t *ImageTable) MaxTokens() (n int) {
 func (t *ImageTable) Format() (ImageFormat, error) {
 	p, err := t.processor()
 	return ImageFormat{p.PatchSize, p.MergeSize, p.TemporalPatchSize, p.MinPixels, p.MaxPixels, t.pixelBoxes}, err
-}
-
-// ProcessorFiles returns the files of the model's image processor by name, with the table's pixel limits.
-// An export needs them, so that its images are resized as in training.
-func (t *ImageTable) ProcessorFiles() (map[string][]byte, error) {
-	p, err := t.processor()
-	if err != nil {
-		return nil, err
-	}
-	return p.FilesWithLimits(textfile.Read, t.settings.ModelDir)
 }
 
 // Patches decodes the image or the pair of frames that has this token id, and writes transformers' pixel_values to dst:

@@ -199,17 +199,8 @@ func (t *ImageTable) expandPrompt(tok *tokenizer.Tokenizer, ids []int32, images 
 	return ids, numbered, cmp.Or(err, t.checkPositions(len(ids), images))
 }
 
-// ExpandFiles is ExpandImages for image files, which it adds to the table. They may be anywhere.
-func (t *ImageTable) ExpandFiles(tok *tokenizer.Tokenizer, ids []int32, paths []string) ([]int32, error) {
-	files := make([]imageref.File, len(paths))
-	for i, path := range paths {
-		files[i].Path = path
-	}
-	return videoReader{t}.Expand(context.Background(), tok, ids, files)
-}
-
-// Expand implements imageref.Videos.
-func (t videoReader) Expand(ctx context.Context, tok any, ids []int32, files []imageref.File) ([]int32, error) {
+// ExpandFiles is ExpandImages for image and video files, which it adds to the table. They may be anywhere.
+func (t *ImageTable) ExpandFiles(ctx context.Context, tok *tokenizer.Tokenizer, ids []int32, files []imageref.File) ([]int32, error) {
 	images := make([]rowImage, len(files))
 	for i, file := range files {
 		path, err := filepath.Abs(file.Path)
@@ -223,7 +214,7 @@ func (t videoReader) Expand(ctx context.Context, tok any, ids []int32, files []i
 			return nil, fmt.Errorf("%s: %w", file.Path, err)
 		}
 	}
-	ids, _, err := t.expandPrompt(tok.(*tokenizer.Tokenizer), ids, images)
+	ids, _, err := t.expandPrompt(tok, ids, images)
 	return ids, err
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/parquet-go/parquet-go"
 
+	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
@@ -124,11 +125,11 @@ func TestImageLayoutsGiveTheSameData(t *testing.T) {
 	var table bytes.Buffer
 	must(t, parquet.Write(&table, []tableRow{{"q", "a", []stored{{[]byte(testImages["A.png"]), "missing.png"}}}}))
 	const question = `, {"type": "text", "text": "q"}`
-	templated := Template{Prompt: "{{ row['question'] }}", Completion: "{{ answer }}", Chat: true}
+	templated := rowdecode.Template{Prompt: "{{ row['question'] }}", Completion: "{{ answer }}", Chat: true}
 	var fingerprints []string
 	for _, c := range []struct {
 		name, content, column string
-		template              Template
+		template              rowdecode.Template
 	}{
 		{name: "tag.jsonl", content: imageRow(`["A.png"]`, "<image>q", "a")},
 		{name: "sharegpt.json", content: `[{"image": "./A.png", "conversations": [{"from": "human", "value": "<image>q"}, {"from": "gpt", "value": "a"}]}]`},
@@ -141,7 +142,7 @@ func TestImageLayoutsGiveTheSameData(t *testing.T) {
 		{name: "anthropic.jsonl", content: partsRow(`{"type": "image", "source": {"type": "base64", "data": "` + encoded + `"}}` + question)},
 		{name: "base64.tsv", content: "instruction\toutput\timage\n<image>q\ta\t" + encoded + "\n"},
 		{name: "untagged.jsonl", content: imageRow(`"A.png"`, "q", "a"), column: "images"},
-		{name: "metadata.jsonl", content: `{"file_name": "A.png", "text": "a"}`, column: "file_name", template: Template{Prompt: "q", Completion: "{{ text }}", Chat: true}},
+		{name: "metadata.jsonl", content: `{"file_name": "A.png", "text": "a"}`, column: "file_name", template: rowdecode.Template{Prompt: "q", Completion: "{{ text }}", Chat: true}},
 		{name: "bytes.parquet", content: table.String(), column: "pictures", template: templated},
 	} {
 		s := imageSettings(t, o, c.name, c.content)
@@ -342,7 +343,7 @@ func TestImageSettingsErrors(t *testing.T) {
 		"vocabulary has 270":              func(s *Settings) { s.Images.Vocab = 270 },
 		"does not print an image":         func(s *Settings) { s.ChatTemplate = qwenOptions(t).Tokenizer.Dir() },
 		"data.template.chat": func(s *Settings) {
-			s.Template = Template{Prompt: "{{ messages[0].content }}", Completion: "{{ images }}"}
+			s.Template = rowdecode.Template{Prompt: "{{ messages[0].content }}", Completion: "{{ images }}"}
 		},
 		"data.template.completion": func(s *Settings) {
 			s.Images.Column = "image"
@@ -391,7 +392,9 @@ func TestImagesAreInFingerprintAndIndex(t *testing.T) {
 	small, _ := openLogged(t, smaller, o)
 	format, err := small.Images.Format()
 	must(t, err)
-	files, err := small.Images.ProcessorFiles()
+	processor, err := small.Images.Processor()
+	must(t, err)
+	files, err := processor.FilesWithLimits(os.ReadFile, s.Images.ModelDir)
 	must(t, err)
 	if small.Images.MaxTokens() != 9 || format != (ImageFormat{2, 2, 2, 16, 144, false}) ||
 		!bytes.Contains(files["preprocessor_config.json"], []byte(": 144")) {
@@ -440,18 +443,19 @@ func TestPromptsWithImages(t *testing.T) {
 	if !slices.Equal(got, want) || d.Images.Len() != 3 {
 		t.Errorf("the questions are %q, with %d images", got, d.Images.Len())
 	}
-	for _, err := range Questions(t.Context(), s, o.Tokenizer) {
+	for _, err := range (QuestionReader{}).Read(t.Context(), s, o.Tokenizer) {
 		wantError(t, err, "a.jsonl:1", "reads only text")
 	}
 	table := NewImageTable(s)
 	dir := filepath.Dir(s.Path[0])
 	prompt := o.Tokenizer.Encode(nil, d.Prompts.Train[1].Prompt)
-	ids, err := table.ExpandFiles(o.Tokenizer, prompt, []string{filepath.Join(dir, "B.png")})
+	files := []imageref.File{{Path: filepath.Join(dir, "B.png")}, {Path: filepath.Join(dir, "A.png")}}
+	ids, err := table.ExpandFiles(t.Context(), o.Tokenizer, prompt, files[:1])
 	must(t, err)
 	if show(table, ids) != want[1] {
 		t.Errorf("with a file, got %q", show(table, ids))
 	}
-	_, err = table.ExpandFiles(o.Tokenizer, prompt, []string{filepath.Join(dir, "B.png"), filepath.Join(dir, "A.png")})
+	_, err = table.ExpandFiles(t.Context(), o.Tokenizer, prompt, files)
 	wantError(t, err, "number of images is 2")
 
 	writeBeside(t, s, "B.png", string(hubmodel.PNG(8, 8, 9)))

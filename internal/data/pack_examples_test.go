@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
 
@@ -87,9 +88,9 @@ func TestRowLayoutsAndMasks(t *testing.T) {
 		{row: `{"system":"s","conversations":[{"from":"human","value":"q"},{"from":"gpt","value":"a"}]}`, want: "system:s$\n" + trained},
 		{row: `{"text":"x","instruction":"q","input":"","output":"a","history":[["q","a"]]}`, want: trained + trained, s: Settings{Rows: "alpaca"}},
 		{row: `{"instruction":"q","input":"i","output":"a"}`, want: "### Instruction:\nq\n\ni\n\n### Response:\n[a$]", noTemplate: true},
-		{row: `{"x":"q","y":"a"}`, want: "q[-a$]", s: Settings{Template: Template{Text: "{{x}}-{{y}}"}}},
-		{row: `{"x":"q","y":"a"}`, want: "q\n[A$]", s: Settings{Template: Template{Prompt: "{{x}}\n", Completion: "{{y|upper}}"}}},
-		{row: `{"x":"q","y":"a"}`, want: trained, s: Settings{Template: Template{Prompt: "{{x}}", Completion: "{{y}}", Chat: true}}},
+		{row: `{"x":"q","y":"a"}`, want: "q[-a$]", s: Settings{Template: rowdecode.Template{Text: "{{x}}-{{y}}"}}},
+		{row: `{"x":"q","y":"a"}`, want: "q\n[A$]", s: Settings{Template: rowdecode.Template{Prompt: "{{x}}\n", Completion: "{{y|upper}}"}}},
+		{row: `{"x":"q","y":"a"}`, want: trained, s: Settings{Template: rowdecode.Template{Prompt: "{{x}}", Completion: "{{y}}", Chat: true}}},
 	} {
 		s := fixture(t, map[bool]string{false: testTemplate}[c.noTemplate], "a.jsonl", c.row)
 		s.Loss, s.Rows, s.Template = c.s.Loss, c.s.Rows, c.s.Template
@@ -200,7 +201,7 @@ func TestQuestions(t *testing.T) {
 		tok, err := loadTokenizer(s, nil)
 		must(t, err)
 		var got string
-		for q, err := range Questions(t.Context(), s, tok) {
+		for q, err := range (QuestionReader{}).Read(t.Context(), s, tok) {
 			must(t, err)
 			got += string(tok.Decode(nil, q.PromptIDs)) + "|" + q.Answer
 		}

@@ -14,16 +14,15 @@ import (
 
 // dealtPredictions is epochPredictions for steps of six packs that are dealt to three ranks.
 func dealtPredictions(t *testing.T, set *Dataset) (all []string) {
-	source := packed.SourceOf(set)
 	var packs []packed.Sequence
 	for k := range set.Packs() {
-		packs = append(packs, source.Pack(0, k))
+		packs = append(packs, set.PackExamples(0, k))
 	}
 	grid := balance.Grid{Ranks: 3, MicroBatches: 1, Seqs: 2, SeqLen: set.Length()}
 	dst := readWithEnds(set, 0, 0)
 	for step := range slices.Chunk(packs, 6) {
 		for _, examples := range slices.Concat(grid.Packs(step, true)...) {
-			source.Read(examples, dst)
+			set.ReadExamples(examples, dst)
 			all = append(all, predictions(t, dst)...)
 		}
 	}

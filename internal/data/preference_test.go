@@ -200,15 +200,15 @@ func TestPairTemplates(t *testing.T) {
 	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
 	for _, c := range []struct {
 		row      string
-		template Template
+		template rowdecode.Template
 		want     string
 	}{
-		{row, Template{Prompt: "{{ title }}:", Chosen: "{{ [a, b][best] }}", Rejected: "{{ [b, a][best] }}"}, "Q:[it's \ufffd$] Q:[0$]"},
-		{row, Template{Prompt: "{{ title }}", Chosen: "{{ a }}", Rejected: "{{ b }}", Chat: true}, chatPair},
-		{row, Template{Prompt: "{{ log }}", Chosen: "{{ a }}", Rejected: "{{ b }}"}, chatPair},
-		{row, Template{Chosen: "{{ log + [{'role': 'assistant', 'content': a}] }}", Rejected: "{{ (log + [{'role': 'assistant', 'content': b}]) | tojson }}"}, chatPair},
-		{strings.Replace(row, "title", "question", 1), Template{Chosen: "{{ a }}", Rejected: "{{ b }}"}, chatPair},
-		{`{"prompt":"Q","chosen":"a","rejected":"b"}`, Template{Chosen: "{{ rejected }}", Rejected: "{{ chosen }}"}, "Q[b$] Q[a$]"},
+		{row, rowdecode.Template{Prompt: "{{ title }}:", Chosen: "{{ [a, b][best] }}", Rejected: "{{ [b, a][best] }}"}, "Q:[it's \ufffd$] Q:[0$]"},
+		{row, rowdecode.Template{Prompt: "{{ title }}", Chosen: "{{ a }}", Rejected: "{{ b }}", Chat: true}, chatPair},
+		{row, rowdecode.Template{Prompt: "{{ log }}", Chosen: "{{ a }}", Rejected: "{{ b }}"}, chatPair},
+		{row, rowdecode.Template{Chosen: "{{ log + [{'role': 'assistant', 'content': a}] }}", Rejected: "{{ (log + [{'role': 'assistant', 'content': b}]) | tojson }}"}, chatPair},
+		{strings.Replace(row, "title", "question", 1), rowdecode.Template{Chosen: "{{ a }}", Rejected: "{{ b }}"}, chatPair},
+		{`{"prompt":"Q","chosen":"a","rejected":"b"}`, rowdecode.Template{Chosen: "{{ rejected }}", Rejected: "{{ chosen }}"}, "Q[b$] Q[a$]"},
 	} {
 		s := pairSettings(t, "a.jsonl", c.row)
 		s.Template = c.template
@@ -217,7 +217,7 @@ func TestPairTemplates(t *testing.T) {
 			t.Errorf("%+v: got %q, want %q; log: %s", c.template, got, c.want, log)
 		}
 		s.Rows = FormatAuto // as a task has it
-		for q, err := range Questions(t.Context(), s, o.Tokenizer) {
+		for q, err := range (QuestionReader{}).Read(t.Context(), s, o.Tokenizer) {
 			if err != nil || !strings.Contains(c.want, "["+q.Answer) {
 				t.Errorf("%+v: the question is %+v, %v", c.template, q, err)
 			}
@@ -257,7 +257,7 @@ func TestQuestionsFromPreferencePairs(t *testing.T) {
 		`{"chosen":"Q: yes","rejected":"Q: yet"}`:                    `in the column "prompt"`,
 	} {
 		var got string
-		for q, err := range Questions(t.Context(), rowSettings(t, "a.jsonl", row), tok) {
+		for q, err := range (QuestionReader{}).Read(t.Context(), rowSettings(t, "a.jsonl", row), tok) {
 			got = q.Prompt + "|" + q.Answer
 			if err != nil {
 				got = err.Error()

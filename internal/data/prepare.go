@@ -90,7 +90,7 @@ func (d *Data) Corrections() []string { return slices.Clone(d.found().Correction
 // Both numbers are 0 unless the rows are chats and their template has that switch.
 func (d *Data) ThinkingReplies() (on, off int) { return d.found().ThinkingOn, d.found().ThinkingOff }
 
-// Stats tell what Prepare found and did.
+// Stats tell what Open found and did.
 type Stats struct {
 	Documents     int           `json:"documents"`
 	TextBytes     int64         `json:"text_bytes"` // of the chosen files
@@ -122,13 +122,6 @@ type Stats struct {
 	VideoFiles   int  `json:"video_files,omitempty"`   // those of Videos that are not lists of frames
 }
 
-// Prepare reads, splits and tokenizes the files of s, or finds their tokens in
-// the cache. model is the model's tokenizer, or nil if it has none. log receives
-// lines for the user and may be nil. The caller closes the result.
-func Prepare(ctx context.Context, s Settings, model *tokenizer.Tokenizer, log func(format string, args ...any)) (*Data, error) {
-	return Open(ctx, s, Options{Tokenizer: model, Log: log})
-}
-
 // Options tell Open about the model and the caller.
 type Options struct {
 	Tokenizer *tokenizer.Tokenizer             // the model's; nil if it has none
@@ -138,7 +131,7 @@ type Options struct {
 	Task      TaskRows                         // its files and rows are not trained on
 }
 
-// Open is Prepare with more options.
+// Open reads, splits and tokenizes the files of s, or finds their tokens in the cache. The caller closes the result.
 func Open(ctx context.Context, s Settings, o Options) (*Data, error) {
 	if err := errors.Join(s.Check()...); err != nil {
 		return nil, err

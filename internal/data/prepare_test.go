@@ -25,7 +25,7 @@ func TestATextBecomesDataWithATokenizerOfItsOwn(t *testing.T) {
 	testtier.Long(t)
 	s := library(t, 600_000)
 	l := new(lines)
-	d, err := Prepare(t.Context(), s, nil, l.log)
+	d, err := Open(t.Context(), s, Options{Log: l.log})
 	must(t, err)
 	defer d.Close()
 	if !strings.Contains(l.String(), "training a tokenizer of 512 entries") {
@@ -40,7 +40,7 @@ func TestATextBecomesDataWithATokenizerOfItsOwn(t *testing.T) {
 		t.Errorf("ids up to %d of %d", d.MaxID, d.Tokenizer.VocabSize())
 	}
 	// Go's sources are in NFC, so all bytes come back.
-	if got := d.Train.Bytes() + d.HeldOut.Bytes(); got != st.TextBytes {
+	if got := d.Train.textBytes() + d.HeldOut.textBytes(); got != st.TextBytes {
 		t.Errorf("tokens decode to %d bytes, the text has %d", got, st.TextBytes)
 	}
 	bits, err := d.TrigramBitsPerByte(t.Context())
@@ -71,11 +71,11 @@ func TestATextBecomesDataWithATokenizerOfItsOwn(t *testing.T) {
 func TestASecondPreparationTrainsAndTokenisesNothing(t *testing.T) {
 	testtier.Long(t)
 	s := library(t, 300_000)
-	first, err := Prepare(t.Context(), s, nil, nil)
+	first, err := Open(t.Context(), s, Options{})
 	must(t, err)
 	defer first.Close()
 	l := new(lines)
-	second, err := Prepare(t.Context(), s, nil, l.log)
+	second, err := Open(t.Context(), s, Options{Log: l.log})
 	must(t, err)
 	defer second.Close()
 	if l.String() != "" || !second.Stats.Cached || first.Fingerprint != second.Fingerprint {
@@ -88,7 +88,7 @@ func TestASecondPreparationTrainsAndTokenisesNothing(t *testing.T) {
 		t.Fatalf("tokenizers in the cache: %q", found)
 	}
 	must(t, os.WriteFile(found[0], []byte("{"), 0o644))
-	third, err := Prepare(t.Context(), s, nil, l.log)
+	third, err := Open(t.Context(), s, Options{Log: l.log})
 	must(t, err)
 	defer third.Close()
 	if !strings.Contains(l.String(), "training it again") || !third.Stats.Cached || third.Fingerprint != first.Fingerprint {
@@ -99,7 +99,7 @@ func TestASecondPreparationTrainsAndTokenisesNothing(t *testing.T) {
 func TestTheTokenizerIsTheOneThatIsAskedFor(t *testing.T) {
 	testtier.Long(t)
 	s := library(t, 300_000)
-	trained, err := Prepare(t.Context(), s, nil, nil)
+	trained, err := Open(t.Context(), s, Options{})
 	must(t, err)
 	defer trained.Close()
 	path := filepath.Join(t.TempDir(), "tokenizer.json")
@@ -109,20 +109,20 @@ func TestTheTokenizerIsTheOneThatIsAskedFor(t *testing.T) {
 	must(t, f.Close())
 
 	s.Tokenizer = path
-	named, err := Prepare(t.Context(), s, nil, nil)
+	named, err := Open(t.Context(), s, Options{})
 	must(t, err)
 	defer named.Close()
 	s.Tokenizer = TokenizerModel
-	model, err := Prepare(t.Context(), s, trained.Tokenizer, nil)
+	model, err := Open(t.Context(), s, Options{Tokenizer: trained.Tokenizer})
 	must(t, err)
 	defer model.Close()
 	if !named.Stats.Cached || !model.Stats.Cached || named.Fingerprint != trained.Fingerprint || model.Fingerprint != trained.Fingerprint {
 		t.Error("the same tokenizer gives other data when it comes from elsewhere")
 	}
-	_, err = Prepare(t.Context(), s, nil, nil)
+	_, err = Open(t.Context(), s, Options{})
 	wantError(t, err, "data.tokenizer: the model has no tokenizer", "path of a tokenizer.json, or train")
 	s.Tokenizer = path + ".none"
-	_, err = Prepare(t.Context(), s, nil, nil)
+	_, err = Open(t.Context(), s, Options{})
 	wantError(t, err, "data.tokenizer", path+".none")
 }
 
@@ -146,7 +146,7 @@ func TestPreparationFailsBeforeAnythingIsWritten(t *testing.T) {
 			if c.change != nil {
 				c.change(&s)
 			}
-			_, err := Prepare(t.Context(), s, nil, nil)
+			_, err := Open(t.Context(), s, Options{})
 			wantError(t, err, c.want)
 			if got := cacheFiles(t, s.CacheDir); len(got) != 0 {
 				t.Errorf("left in the cache: %q", got)
@@ -167,14 +167,14 @@ func TestAStoppedPreparationGivesTheReason(t *testing.T) {
 	cancel(reason)
 	s := settings(writeFiles(t, map[string]string{"a.txt": "a", "b.txt": "b"}))
 	s.Tokenizer, s.CacheDir = TokenizerTrain, t.TempDir()
-	if _, err := Prepare(ctx, s, nil, nil); !errors.Is(err, reason) && !errors.Is(err, context.Canceled) {
+	if _, err := Open(ctx, s, Options{}); !errors.Is(err, reason) && !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v", err)
 	}
 }
 
 // BenchmarkTrigram is the baseline, counted and scored.
 func BenchmarkTrigram(b *testing.B) {
-	d, err := Prepare(b.Context(), library(b, 10_000_000), nil, nil)
+	d, err := Open(b.Context(), library(b, 10_000_000), Options{})
 	must(b, err)
 	defer d.Close()
 	b.SetBytes(d.Stats.TextBytes)
@@ -189,7 +189,7 @@ func BenchmarkTrigram(b *testing.B) {
 func BenchmarkPrepareAgain(b *testing.B) {
 	s := library(b, 10_000_000)
 	s.VocabSize, s.Holdout = 4096, 0.02
-	d, err := Prepare(b.Context(), s, nil, nil)
+	d, err := Open(b.Context(), s, Options{})
 	must(b, err)
 	bits, err := d.TrigramBitsPerByte(b.Context())
 	must(b, err)
@@ -197,7 +197,7 @@ func BenchmarkPrepareAgain(b *testing.B) {
 	b.SetBytes(d.Stats.TextBytes)
 	must(b, d.Close())
 	for b.Loop() {
-		d, err := Prepare(b.Context(), s, nil, nil)
+		d, err := Open(b.Context(), s, Options{})
 		must(b, err)
 		must(b, d.Close())
 	}

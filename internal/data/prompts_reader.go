@@ -297,7 +297,7 @@ func (d *document) promptInput(q Question, s Settings) string {
 	}
 	history := d.Chat.Messages[:len(d.Chat.Messages)-1]
 	cell := d.Row.Get("prompt")
-	if strings.TrimSpace(cell.Str) != "" && len(history) > 0 && cell.Str == history[len(history)-1].Content && !s.Template.isSet() {
+	if strings.TrimSpace(cell.Str) != "" && len(history) > 0 && cell.Str == history[len(history)-1].Content && !s.Template.IsSet() {
 		return string(rows.AppendString(nil, cell.Str))
 	}
 	return chat.MessagesJSON(history)

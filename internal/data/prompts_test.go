@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 )
 
@@ -38,18 +39,18 @@ func TestPromptLayouts(t *testing.T) {
 	o := Options{Tokenizer: baseTokenizer(t, roleTemplate)}
 	for name, c := range map[string]struct {
 		file, row, system     string
-		template              Template
+		template              rowdecode.Template
 		prompt, input, answer string
 		anyModel              bool // eval reads the row also for a model that GRPO did not train
 	}{
 		"text":         {row: `{"prompt":"Q","target":7,"label":false}`, prompt: "Q", input: `"Q"`},
-		"text as chat": {row: `{"prompt":"Q","ground_truth":0}`, template: Template{Chat: true}, input: `"Q"`, answer: "0", anyModel: true},
+		"text as chat": {row: `{"prompt":"Q","ground_truth":0}`, template: rowdecode.Template{Chat: true}, input: `"Q"`, answer: "0", anyModel: true},
 		"messages":     {row: `{"prompt":` + userQuestion + `}`},
 		"solution":     {row: `{"prompt":` + userQuestion + `,"solution":"A"}`, answer: "A", anyModel: true},
 		"completion":   {row: `{"prompt":` + userQuestion + `,"completion":[{"role":"assistant","content":"A"}]}`, answer: "A", anyModel: true},
 		"verl":         {row: `{"data_source":"x","prompt":` + userQuestion + `,"reward_model":{"style":"rule","ground_truth":"A"},"extra_info":{"answer":"long A"}}`, answer: "A", anyModel: true},
 		"verl as CSV":  {file: "a.csv", row: "prompt,reward_model\n\"[{'role': 'user', 'content': 'Q'}]\",{'ground_truth': 'A'}", answer: "A", anyModel: true},
-		"problem":      {row: `{"problem":"Q","solution":"long A","answer":"A"}`, template: Template{Chat: true}, answer: "A", anyModel: true},
+		"problem":      {row: `{"problem":"Q","solution":"long A","answer":"A"}`, template: rowdecode.Template{Chat: true}, answer: "A", anyModel: true},
 		"JSON answer":  {row: `{"question":"Q","ground_truth":{"a":1}}`, prompt: "Q", input: `"Q"`, answer: `{"a": 1}`, anyModel: true},
 		"chat":         {row: turnsRow("Q", "A"), answer: "A", anyModel: true},
 		"open chat":    {row: `{"messages":` + userQuestion + `,"ground_truth":"A"}`, answer: "A", anyModel: true},
@@ -58,11 +59,11 @@ func TestPromptLayouts(t *testing.T) {
 		"instruction":  {row: `{"instruction":"Q","answer":"A"}`, answer: "A"},
 		"templates": {
 			row:      `{"q":"Q","a":"A","answer":"B"}`,
-			template: Template{Prompt: "{{ q }}", Completion: "{{ a }}", Chat: true},
+			template: rowdecode.Template{Prompt: "{{ q }}", Completion: "{{ a }}", Chat: true},
 			answer:   "A",
 			anyModel: true,
 		},
-		"one template": {row: `{"question":"Q","answer":"A"}`, template: Template{Prompt: "{{ question }}?"}, prompt: "Q?", input: `"Q?"`, answer: "A"},
+		"one template": {row: `{"question":"Q","answer":"A"}`, template: rowdecode.Template{Prompt: "{{ question }}?"}, prompt: "Q?", input: `"Q?"`, answer: "A"},
 		"system": {
 			row: `{"question":"Q","answer":"A"}`, system: "S", answer: "A", anyModel: true,
 			prompt: "system:S<|im_end|>" + asChat, input: `[{"role":"system","content":"S"},` + userQuestion[1:],
@@ -252,7 +253,7 @@ func TestPromptSettingErrors(t *testing.T) {
 	for want, change := range map[string]func(*Settings){
 		"init --reward":                      func(s *Settings) { s.CompletionLength = 0 },
 		"needs data.template.completion too": func(s *Settings) { s.CompletionLength, s.Template.Prompt = 0, "{{ prompt }}" },
-		"data.template.completion:":          func(s *Settings) { s.Template = Template{Prompt: "{{ prompt }}", Completion: "{{ typo }}"} },
+		"data.template.completion:":          func(s *Settings) { s.Template = rowdecode.Template{Prompt: "{{ prompt }}", Completion: "{{ typo }}"} },
 		"data.loss:":                         func(s *Settings) { s.Loss = lossOnAll },
 		"train.grpo.enable_thinking:":        func(s *Settings) { s.Thinking = "true" },
 		"leaves nothing to train on":         func(s *Settings) { s.Validation = rowSettings(t, "b.csv", "prompt\nQ\n").Path },

@@ -58,15 +58,9 @@ func (q Question) WithStops(stops []int32) []int32 {
 // HasAnswer reports whether q has an expected text or tool call.
 func (q Question) HasAnswer() bool { return strings.TrimSpace(q.Answer)+q.ToolCalls != "" }
 
-// Questions streams the chats or prompt/completion rows of s.Path, read as in
-// training. The columns prompt, question or problem, with answer, ground_truth or solution, are
-// accepted too, and so are preference pairs, whose chosen answer is the right one.
-// An error ends the sequence.
-func Questions(ctx context.Context, s Settings, t *tokenizer.Tokenizer) iter.Seq2[Question, error] {
-	return QuestionReader{}.Read(ctx, s, t)
-}
-
-// QuestionReader is Questions with options.
+// QuestionReader streams the chats or prompt/completion rows of a dataset, read as in training. The columns prompt,
+// question or problem, with answer, ground_truth or solution, are accepted too, and so are preference pairs, whose
+// chosen answer is the right one. An error ends the sequence.
 type QuestionReader struct {
 	// TrainedThinking is enable_thinking in the data that the model is being trained on: "true", "false"
 	// or "mixed". If it is empty, the model's files decide.

@@ -44,7 +44,7 @@ func (s Settings) ReadingOf(ctx context.Context, paths []string, format string, 
 		r, fits := files.adapt(ctx, forLoss)
 		sameColumns := fits && len(s.Sources) > 1 && slices.Equal(r.Columns, own.firstRow(ctx, true).columns)
 		isText := own.Template.Text != "" || own.Rows == "text"
-		rank := []bool{fits, named, sameColumns, own.Template.isSet() == fits, !isText, own.Template.Chat || own.System != ""}
+		rank := []bool{fits, named, sameColumns, own.Template.IsSet() == fits, !isText, own.Template.Chat || own.System != ""}
 		if at := commonPrefixLen(rank, bestRank); i == 0 || at < len(rank) && rank[at] {
 			best, bestRank = r, rank
 			best.Source = source
@@ -59,8 +59,8 @@ func (s Settings) adapt(ctx context.Context, forLoss bool) (r Reading, fits bool
 	detected := s
 	detected.Rows = FormatAuto
 	detected.TextKey = "text"
-	detected.Template = Template{Chat: s.Template.Chat}
-	first := s.firstRow(ctx, forLoss || !isAuto(s.Rows) && !s.Template.isSet())
+	detected.Template = rowdecode.Template{Chat: s.Template.Chat}
+	first := s.firstRow(ctx, forLoss || !isAuto(s.Rows) && !s.Template.IsSet())
 	if fits = first.found && (forLoss || !first.plainText); !fits {
 		if first = detected.firstRow(ctx, forLoss); !first.found && forLoss {
 			first = detected.firstRow(ctx, false) // also finds preference pairs

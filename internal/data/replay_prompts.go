@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/generalprompts"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
@@ -114,7 +115,7 @@ func (r *replayReader) dropLongPrompts(log func(string, ...any)) {
 // readPath reads a file, directory or glob. The keys that describe the training rows do not apply.
 func (r *replayReader) readPath(ctx context.Context, s Settings, path string, log func(string, ...any)) error {
 	own := Settings{
-		Path: []string{path}, Format: FormatAuto, TextKey: "text", Template: Template{Chat: true}, ChatTemplate: s.ChatTemplate,
+		Path: []string{path}, Format: FormatAuto, TextKey: "text", Template: rowdecode.Template{Chat: true}, ChatTemplate: s.ChatTemplate,
 		BadRows: s.BadRows, SequenceLength: s.SequenceLength, Tokenizer: TokenizerModel,
 	}
 	listed, err := newCorpus(ctx, own, r.tok.Dir(), nil) // selects the training split; QuestionReader would take the test split

@@ -5,9 +5,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
 
-func init() {
-	chat.RequestsOf = func(d any) chat.RequestSummary { return d.(*Data).found().Requests }
-}
+// Requests describes what a client must send to get the prompts of the training rows.
+func (d *Data) Requests() chat.RequestSummary { return d.found().Requests }
 
 // sampleRequest adds the prompt of a training row's first trained reply to a user.
 func (d *document) sampleRequest(s *chat.RequestSampler) {

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
 
 // withColumns adds members to a row of JSON.
@@ -146,7 +148,7 @@ func TestWrongAnswersAreLeftOut(t *testing.T) {
 	}
 	for completion, warns := range map[string]bool{"{{ completion }} {{ label }}": false, "{{ completion }}": true} {
 		s := rowSettings(t, "a.jsonl", jsonl)
-		s.Template = Template{Prompt: "{{ prompt }}", Completion: completion}
+		s.Template = rowdecode.Template{Prompt: "{{ prompt }}", Completion: completion}
 		if d, log := openLogged(t, s, o); d.Stats.Documents != 2 || strings.Contains(log, `"label"`) != warns {
 			t.Errorf("%s: %d rows, log %q", completion, d.Stats.Documents, log)
 		}

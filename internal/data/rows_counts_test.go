@@ -6,13 +6,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 func TestEmptyAnswers(t *testing.T) {
 	testtier.Long(t)
 	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
-	for row, template := range map[string]Template{
+	for row, template := range map[string]rowdecode.Template{
 		`{"prompt": "Q", "completion": %s}`:    {},
 		`{"instruction": "Q", "output": %s}`:   {},
 		`{"q": "Q", "a": %s}`:                  {Prompt: "{{ q }}", Completion: " {{ a }}"},
@@ -55,7 +56,7 @@ func TestBlankWithMeaningIsAnAnswer(t *testing.T) {
 		"{{ a or 'None' }}", "{% if a %}Yes{% else %}No{% endif %}", "{{ {'a': a} | set_names | text }}", "{{ a }}{{ q }}", "{{ a | length }}", "{{ a }}{{ row['q'] }}",
 	} {
 		s := rowSettings(t, "rows.jsonl", `{"q": "Q", "a": ""}`)
-		s.Template = Template{Prompt: "{{ q }}", Completion: completion}
+		s.Template = rowdecode.Template{Prompt: "{{ q }}", Completion: completion}
 		s.EmptyAnswers = skipEmptyAnswers
 		if d, log := openLogged(t, s, o); d.Stats.Documents != 1 {
 			t.Errorf("%s: %s", completion, log)
@@ -76,7 +77,7 @@ func TestFailedResponsesAreMissingAnswers(t *testing.T) {
 		fmt.Fprintf(&lines, `[{"messages": [{"role": "user", "content": %q}]}, %s]`+"\n", question, response)
 	}
 	s := rowSettings(t, "log.jsonl", lines.String())
-	s.Template = Template{Prompt: "{{ request | chat }}", Completion: "{{ response | chat }}"}
+	s.Template = rowdecode.Template{Prompt: "{{ request | chat }}", Completion: "{{ response | chat }}"}
 	s.EmptyAnswers, s.Allow = skipEmptyAnswers, []string{AllowMissingAnswers}
 	if _, log := openLogged(t, s, Options{Tokenizer: baseTokenizer(t, turnTemplate)}); !strings.Contains(log, "left out 6 of 7 rows whose answer is missing") {
 		t.Error(log)
@@ -96,7 +97,7 @@ func TestEmptyReplyAmongOthersIsMasked(t *testing.T) {
 
 func TestErrorCellsAreNeverAnswers(t *testing.T) {
 	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
-	for _, template := range []Template{{}, {Prompt: "{{ prompt }}", Completion: "It is {{ completion }}."}} {
+	for _, template := range []rowdecode.Template{{}, {Prompt: "{{ prompt }}", Completion: "It is {{ completion }}."}} {
 		s := rowSettings(t, "rows.csv", "prompt,completion,price\nQ,#N/A,1\nR,Fig,#REF!\nS,#1,2\n")
 		s.Template = template
 		if d, log := openLogged(t, s, o); d.Stats.Documents != 2 || len(d.Corrections()) != 1 || !strings.Contains(log, "1 of 3 rows whose answer is an error") {
@@ -142,7 +143,7 @@ func TestLogsWarnOfUnreadAndCutOffReplies(t *testing.T) {
 	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
 	s := rowSettings(t, "log.jsonl", `{"messages": [{"user": "Q", "bot": "A"}, {"role": "user", "content": "R"}], `+
 		`"response": "{\"role\": \"assistant\", \"content\": \"B\", \"stop_reason\": \"max_tokens\"}"}`)
-	for want, template := range map[string]Template{
+	for want, template := range map[string]rowdecode.Template{
 		"--answer-column response":   {},
 		"marks the reply as cut off": {Completion: "{{ response | parse | chat }}"},
 	} {
@@ -183,7 +184,7 @@ func TestSkipAdviceForRowsThatTheTemplateRejects(t *testing.T) {
 
 func TestBlankPromptsAreCounted(t *testing.T) {
 	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
-	for row, template := range map[string]Template{
+	for row, template := range map[string]rowdecode.Template{
 		`{"prompt": %s, "completion": "A"}`:               {},
 		`{"instruction": "", "input": %s, "output": "A"}`: {},
 		`{"q": %s, "c": "", "a": "A"}`:                    {Prompt: "Answer this: {{ c }}{{ q }}", Completion: "{{ a }}", Chat: true},

@@ -44,7 +44,7 @@ func (s Settings) rowOptions() rowdecode.Options {
 		Rows:             s.Rows,
 		TextKey:          s.TextKey,
 		System:           s.System,
-		Template:         rowdecode.TemplateSources(s.Template),
+		Template:         s.Template,
 		ImageColumn:      s.Images.Column,
 		VideoColumn:      s.Videos.Column,
 		LossOnAll:        s.Loss == lossOnAll,

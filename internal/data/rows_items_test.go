@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
 
-var itemTemplate = Template{
+var itemTemplate = rowdecode.Template{
 	Each: "shelves.*.qas", Prompt: "{{ lot }}/{{ shelves.text }}/{{ shelves.qas.q }}", Completion: "{{ shelves.qas.a[0] }}",
 }
 
@@ -42,11 +44,11 @@ func TestEachGivesAnExamplePerItem(t *testing.T) {
 
 func TestEachRejectsWrongPaths(t *testing.T) {
 	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
-	for want, change := range map[string]func(*Template){
-		`the row has no list "lot"`: func(t *Template) { t.Each = "lot" },
-		"has an item in that list":  func(t *Template) { t.Each = "shelves.*.qs" },
-		"is empty for all 4 items":  func(t *Template) { t.Completion = "{{ shelves.qas.b }}" },
-		"no template reads":         func(t *Template) { t.Each = "shelfs" },
+	for want, change := range map[string]func(*rowdecode.Template){
+		`the row has no list "lot"`: func(t *rowdecode.Template) { t.Each = "lot" },
+		"has an item in that list":  func(t *rowdecode.Template) { t.Each = "shelves.*.qs" },
+		"is empty for all 4 items":  func(t *rowdecode.Template) { t.Completion = "{{ shelves.qas.b }}" },
+		"no template reads":         func(t *rowdecode.Template) { t.Each = "shelfs" },
 	} {
 		s := rowSettings(t, "lots.jsonl", shelvesRow(1))
 		s.Template = itemTemplate
@@ -93,7 +95,7 @@ func TestEmptyTemplateColumnIsNamed(t *testing.T) {
 	const bare = `{"q": "Q", "a": "A", "m": {"y": 1}}` + "\n"
 	for rows, want := range map[string]int{bare + bare: 2, bare + `{"q": "R", "a": "B", "passage": "P", "m": {"x": "X"}}`: 0} {
 		s := rowSettings(t, "rows.jsonl", rows)
-		s.Template = Template{Prompt: "{{ [passage | default(''), m | member('x'), q] | paragraphs }}", Completion: "{{ a }}"}
+		s.Template = rowdecode.Template{Prompt: "{{ [passage | default(''), m | member('x'), q] | paragraphs }}", Completion: "{{ a }}"}
 		var log lines
 		for _, err := range (QuestionReader{Scored: true, Log: log.log}).Read(t.Context(), s, o.Tokenizer) {
 			must(t, err)

@@ -40,13 +40,3 @@ func (s *Sampler) Step(step int) []PackRef {
 	}
 	return s.refs
 }
-
-// ValidTokens is the number of targets of step s that are not masked: by what
-// the step's summed loss is divided.
-func (s *Sampler) ValidTokens(step int) int {
-	n := 0
-	for _, ref := range s.Step(step) {
-		n += s.set.Valid(ref.Epoch, ref.Pack)
-	}
-	return n
-}

@@ -55,12 +55,12 @@ func TestAStepIsTheSameAfterResumingAndHoweverItIsDivided(t *testing.T) {
 		valid := 0
 		for part := range parts {
 			refs = append(refs, divided.Step(step*parts+part)...)
-			valid += divided.ValidTokens(step*parts + part)
+			valid += divided.validTokens(step*parts + part)
 		}
 		if got := whole.Step(step); !slices.Equal(got, refs) {
 			t.Fatalf("step %d whole %v, divided %v", step, got, refs)
 		}
-		if got := whole.ValidTokens(step); got != valid {
+		if got := whole.validTokens(step); got != valid {
 			t.Fatalf("step %d: %d valid tokens whole, %d divided", step, got, valid)
 		}
 	})
@@ -76,8 +76,8 @@ func TestValidTokensAreTheTargetsThatAreRead(t *testing.T) {
 			d.Read(ref.Epoch, ref.Pack, p)
 			n += valid(p)
 		}
-		if got := s.ValidTokens(step); got != n {
-			t.Fatalf("step %d: ValidTokens %d, read %d", step, got, n)
+		if got := s.validTokens(step); got != n {
+			t.Fatalf("step %d: validTokens %d, read %d", step, got, n)
 		}
 	})
 }
@@ -92,9 +92,19 @@ func TestTheSamplerAllocatesNothing(t *testing.T) {
 	must(t, err)
 	s, err := NewSampler(d, 5)
 	must(t, err)
-	s.ValidTokens(0)
+	s.validTokens(0)
 	step := 0
-	if n := testing.AllocsPerRun(3, func() { s.ValidTokens(step % 4); step++ }); n != 0 {
+	if n := testing.AllocsPerRun(3, func() { s.validTokens(step % 4); step++ }); n != 0 {
 		t.Errorf("%v allocations a step, want none", n)
 	}
+}
+
+// validTokens is the number of targets of step s that are not masked: by what
+// the step's summed loss is divided.
+func (s *Sampler) validTokens(step int) int {
+	n := 0
+	for _, ref := range s.Step(step) {
+		n += s.set.Valid(ref.Epoch, ref.Pack)
+	}
+	return n
 }

@@ -18,14 +18,10 @@ const (
 	// GoSource stands in Settings.Path for the .go files of Go's own standard
 	// library.
 	GoSource = "gosource"
-	// The values of Settings.Format.
-	FormatAuto    = "auto"
-	FormatText    = "text"
-	FormatJSONL   = "jsonl"
-	FormatJSON    = "json"
-	FormatCSV     = "csv"
-	FormatTSV     = "tsv"
-	FormatParquet = "parquet"
+	// Values of Settings.Format.
+	FormatAuto  = "auto"
+	FormatText  = "text"
+	FormatJSONL = "jsonl"
 	// TokenizerModel stands in Settings.Tokenizer for the tokenizer in the
 	// model's directory.
 	TokenizerModel = "model"
@@ -49,28 +45,28 @@ func isAuto(value string) bool { return value == "" || value == FormatAuto }
 
 // Settings select the data and how it is packed. An empty enum field means its default.
 type Settings struct {
-	Path           []string `yaml:"path" input:"training" resume:"content" help:"Training files, directories or globs, local or s3://, or Hub datasets as hf://datasets/OWNER/NAME[@REVISION][?config=NAME&split=NAME]. Of a dataset with splits, train is read. gosource is the source of Go's standard library; builtin:stories is generated sample text; random is random token ids, for checking infrastructure."`
-	Sources        []Source `yaml:"sources" resume:"content" help:"Datasets to mix, in place of path. An entry may override format, sheet, rows, text_key, template, system, loss, long_rows, bad_rows, include, images.column, images.root and images.coordinates."`
-	Validation     []string `yaml:"validation" input:"validation" resume:"content" help:"Validation files, directories, globs or Hub datasets; of a dataset with splits, validation or else test. If set, holdout is ignored."`
-	Format         string   `yaml:"format" default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet,arrow,xlsx" help:"File format; auto detects it per file. With text each file is one document, otherwise each row is. gzip and zstd are always detected."`
-	Sheet          string   `yaml:"sheet" help:"Sheet of an Excel workbook; needed only if several have rows."`
-	Rows           string   `yaml:"rows" default:"auto" enum:"auto,text,messages,sharegpt,prompt_completion,alpaca,preference" help:"Row layout; auto detects it from the columns of each file's first row, and means preference for train.objective: dpo."`
-	TextKey        string   `yaml:"text_key" default:"text" help:"Column that holds the text of plain-text rows."`
-	Template       Template `yaml:"template" help:"Jinja templates that build a document from any columns. They take precedence over rows."`
-	ChatTemplate   string   `yaml:"chat_template" input:"template" resume:"content" help:"Chat template to train with and export: a Jinja file, or a model (directory or Hub name) whose template to use. Empty uses the model's own."`
-	ChatRendering  string   `yaml:"chat_rendering" default:"per_reply" enum:"per_reply,whole" help:"per_reply trains each reply of a chat after the prompt that generation gives it. whole renders a chat once, which differs if the template prints earlier turns otherwise, as those of thinking models do."`
-	System         string   `yaml:"system" help:"System prompt for chats that have none, also those of train.task. It makes prompt/completion rows chats."`
-	Loss           string   `yaml:"loss" default:"completion" enum:"completion,all" help:"Tokens of chats and prompt/completion pairs that the loss covers: assistant messages and completions with their end token, or all."`
-	LongRows       string   `yaml:"long_rows" default:"truncate" enum:"truncate,drop,error" help:"What to do with a chat or prompt/completion pair longer than sequence_length: cut its end (and the start of a prompt that leaves no room for the answer), leave it out, or stop the run. It is error if the run derives the length, and truncate if you set it."`
-	BadRows        string   `yaml:"bad_rows" default:"error" enum:"error,skip" help:"What to do with a malformed row: fail with its file and line, or skip and count it."`
-	EmptyAnswers   string   `yaml:"empty_answers" default:"train" enum:"train,skip" help:"What to do with an empty answer: train it as an empty reply, or leave it out and count it. skip also leaves out null answers, which are otherwise bad rows."`
-	Allow          []string `yaml:"allow" accepts:"string" enum:"all,leaked_rows,bad_prompts,missing_answers,unfinished_replies,unused_data,template_mismatch,table_files,wrong_unit" help:"Checks of the data that only warn, instead of leaving rows out or stopping the run. leaked_rows, for example, trains on rows that repeat validation or task rows, or whose split column says test."`
-	Include        []string `yaml:"include" resume:"content" help:"File name patterns to read inside directories; empty selects the usual extensions of the format."`
-	MaxBytes       int64    `yaml:"max_bytes" default:"0" min:"0" help:"Read whole documents of path, in order, up to this many bytes of text; 0 reads all."`
-	Holdout        float64  `yaml:"holdout" default:"0.02" help:"Fraction of the documents held out for validation, below 1; 0 trains without validation."`
-	HoldoutBy      string   `yaml:"holdout_by" default:"row" enum:"row,prompt" help:"What holdout draws: row keeps only identical rows in one split, and prompt all rows with the same prompt or, if it has images, with the same images. Preference pairs and GRPO's rows are always split by prompt."`
-	Seed           int64    `yaml:"seed" default:"0" help:"Seed for the held-out split and for shuffling."`
-	SequenceLength int      `yaml:"sequence_length" default:"512" min:"2" help:"Tokens per packed sequence."`
+	Path           []string           `yaml:"path" input:"training" resume:"content" help:"Training files, directories or globs, local or s3://, or Hub datasets as hf://datasets/OWNER/NAME[@REVISION][?config=NAME&split=NAME]. Of a dataset with splits, train is read. gosource is the source of Go's standard library; builtin:stories is generated sample text; random is random token ids, for checking infrastructure."`
+	Sources        []Source           `yaml:"sources" resume:"content" help:"Datasets to mix, in place of path. An entry may override format, sheet, rows, text_key, template, system, loss, long_rows, bad_rows, include, images.column, images.root and images.coordinates."`
+	Validation     []string           `yaml:"validation" input:"validation" resume:"content" help:"Validation files, directories, globs or Hub datasets; of a dataset with splits, validation or else test. If set, holdout is ignored."`
+	Format         string             `yaml:"format" default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet,arrow,xlsx" help:"File format; auto detects it per file. With text each file is one document, otherwise each row is. gzip and zstd are always detected."`
+	Sheet          string             `yaml:"sheet" help:"Sheet of an Excel workbook; needed only if several have rows."`
+	Rows           string             `yaml:"rows" default:"auto" enum:"auto,text,messages,sharegpt,prompt_completion,alpaca,preference" help:"Row layout; auto detects it from the columns of each file's first row, and means preference for train.objective: dpo."`
+	TextKey        string             `yaml:"text_key" default:"text" help:"Column that holds the text of plain-text rows."`
+	Template       rowdecode.Template `yaml:"template" help:"Jinja templates that build a document from any columns. They take precedence over rows."`
+	ChatTemplate   string             `yaml:"chat_template" input:"template" resume:"content" help:"Chat template to train with and export: a Jinja file, or a model (directory or Hub name) whose template to use. Empty uses the model's own."`
+	ChatRendering  string             `yaml:"chat_rendering" default:"per_reply" enum:"per_reply,whole" help:"per_reply trains each reply of a chat after the prompt that generation gives it. whole renders a chat once, which differs if the template prints earlier turns otherwise, as those of thinking models do."`
+	System         string             `yaml:"system" help:"System prompt for chats that have none, also those of train.task. It makes prompt/completion rows chats."`
+	Loss           string             `yaml:"loss" default:"completion" enum:"completion,all" help:"Tokens of chats and prompt/completion pairs that the loss covers: assistant messages and completions with their end token, or all."`
+	LongRows       string             `yaml:"long_rows" default:"truncate" enum:"truncate,drop,error" help:"What to do with a chat or prompt/completion pair longer than sequence_length: cut its end (and the start of a prompt that leaves no room for the answer), leave it out, or stop the run. It is error if the run derives the length, and truncate if you set it."`
+	BadRows        string             `yaml:"bad_rows" default:"error" enum:"error,skip" help:"What to do with a malformed row: fail with its file and line, or skip and count it."`
+	EmptyAnswers   string             `yaml:"empty_answers" default:"train" enum:"train,skip" help:"What to do with an empty answer: train it as an empty reply, or leave it out and count it. skip also leaves out null answers, which are otherwise bad rows."`
+	Allow          []string           `yaml:"allow" accepts:"string" enum:"all,leaked_rows,bad_prompts,missing_answers,unfinished_replies,unused_data,template_mismatch,table_files,wrong_unit" help:"Checks of the data that only warn, instead of leaving rows out or stopping the run. leaked_rows, for example, trains on rows that repeat validation or task rows, or whose split column says test."`
+	Include        []string           `yaml:"include" resume:"content" help:"File name patterns to read inside directories; empty selects the usual extensions of the format."`
+	MaxBytes       int64              `yaml:"max_bytes" default:"0" min:"0" help:"Read whole documents of path, in order, up to this many bytes of text; 0 reads all."`
+	Holdout        float64            `yaml:"holdout" default:"0.02" help:"Fraction of the documents held out for validation, below 1; 0 trains without validation."`
+	HoldoutBy      string             `yaml:"holdout_by" default:"row" enum:"row,prompt" help:"What holdout draws: row keeps only identical rows in one split, and prompt all rows with the same prompt or, if it has images, with the same images. Preference pairs and GRPO's rows are always split by prompt."`
+	Seed           int64              `yaml:"seed" default:"0" help:"Seed for the held-out split and for shuffling."`
+	SequenceLength int                `yaml:"sequence_length" default:"512" min:"2" help:"Tokens per packed sequence."`
 
 	// MaxSequenceLength is resolved by runner.Train. This package does not read it.
 	MaxSequenceLength int `yaml:"max_sequence_length" default:"0" min:"0" help:"The longest sequence that train.examples_per_step may choose; beyond it, a step gets more sequences. With 0, it is the largest of 1,024, sequence_length and four times a shared prefix."`
@@ -198,20 +194,6 @@ func (s Settings) ForRecurrentModel(recurrent bool) Settings {
 	return s
 }
 
-// Template builds documents from columns. Set Text, or else Completion, or Chosen and
-// Rejected, with an optional Prompt. For Settings.ForPrompts, Prompt alone is enough.
-type Template struct {
-	Text       string `yaml:"text" help:"Template of a plain-text document, such as '{{ title }}: {{ body }}'."`
-	Prompt     string `yaml:"prompt" help:"Template of the prompt, such as '{{ question }}'."`
-	Completion string `yaml:"completion" help:"Template of the completion, such as '{{ answer }}'. Without prompt, a row keeps the prompt of its layout."`
-	Chat       bool   `yaml:"chat" default:"false" help:"Render prompt and completion as a user and an assistant message with the model's chat template."`
-	Chosen     string `yaml:"chosen" help:"Template of a preference pair's better answer. It and prompt may print text or a list of messages."`
-	Rejected   string `yaml:"rejected" help:"Template of the pair's worse answer."`
-	Each       string `yaml:"each" help:"Dotted path of a list that gives an example per item, with * for each item of an outer list, as in paragraphs.*.qas. The templates see the item in place of each list."`
-}
-
-func (t Template) isSet() bool { return t != Template{Chat: t.Chat} }
-
 // hasPairs reports whether the rows are read as preference pairs.
 func (s Settings) hasPairs() bool {
 	return s.Rows == rowdecode.PreferenceRows || s.Template.Chosen != ""
@@ -264,7 +246,7 @@ func (s Settings) Check() []error {
 	_, templateErrs := s.rowOptions().CompileTemplates()
 	errs = append(errs, templateErrs...)
 	if s.hasPairs() {
-		if s.Template.isSet() && s.Template.Chosen == "" && len(templateErrs) == 0 {
+		if s.Template.IsSet() && s.Template.Chosen == "" && len(templateErrs) == 0 {
 			bad("template", "builds no preference pairs (train.objective: dpo); set data.template.chosen and data.template.rejected in place of text or completion")
 		}
 		if s.Loss == lossOnAll {

@@ -76,7 +76,7 @@ func (s Settings) OfSource(i int) Settings {
 		s.Rows = rowdecode.PreferenceRows
 	}
 	t := source.Template
-	if own := (Template{t.Text, t.Prompt, t.Completion, false, t.Chosen, t.Rejected, t.Each}); own.isSet() || source.Rows != "" {
+	if own := (rowdecode.Template{t.Text, t.Prompt, t.Completion, false, t.Chosen, t.Rejected, t.Each}); own.IsSet() || source.Rows != "" {
 		own.Chat = s.Template.Chat && own.Text == ""
 		s.Template = own
 	}

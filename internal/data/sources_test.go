@@ -191,7 +191,7 @@ func TestSourceOverrides(t *testing.T) {
 	plain.System = new("")
 	plain.Loss = lossOnAll
 	s := mixSettings(t, map[string]string{"qa.csv": "q,a\nX,Y"}, Source{Path: []string{"qa.csv"}}, plain, text)
-	s.Template, s.System = Template{Prompt: "{{ a }}", Completion: "{{ q }}", Chat: true}, "S"
+	s.Template, s.System = rowdecode.Template{Prompt: "{{ a }}", Completion: "{{ q }}", Chat: true}, "S"
 	got := strings.NewReplacer("<|im_start|>", "<", "<|im_end|>", ">", "<|endoftext|>", "$", "\n",
 		"/").Replace(markedText(mustOpen(t, s, Options{Tokenizer: baseTokenizer(t, turnTemplate)})))
 	if want := "<system/S>/<user/Y>/<assistant/[X>]/[X:Y$][Y$]"; got != want {

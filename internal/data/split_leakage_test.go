@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -32,7 +33,7 @@ func TestLeakedRows(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name, train, held string
-		template          Template
+		template          rowdecode.Template
 		task              TaskRows
 		noChatTemplate    bool
 		asHeldOut, asTask int // leaked rows; -1 if the rows cannot be used so
@@ -54,7 +55,7 @@ func TestLeakedRows(t *testing.T) {
 		{name: "task in text", train: `{"text": "2+2=4"}`, held: `{"question": "2+2=", "answer": "4"}`, asHeldOut: -1, asTask: 1},
 		{
 			name: "task's own template", train: `{"q": "w", "a": "fog"}`, held: `{"q": "w", "a": "fog"}`, asHeldOut: 1, asTask: 1,
-			template: Template{Text: "Q: {{ q }} A: {{ a }}"}, task: TaskRows{Prompt: "{{ q }}?", Answer: "{{ a }}"},
+			template: rowdecode.Template{Text: "Q: {{ q }} A: {{ a }}"}, task: TaskRows{Prompt: "{{ q }}?", Answer: "{{ a }}"},
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {

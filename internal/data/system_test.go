@@ -40,7 +40,7 @@ func TestSystemPromptInTask(t *testing.T) {
 	tok, err := loadTokenizer(s, nil)
 	must(t, err)
 	var got string
-	for q, err := range Questions(t.Context(), s, tok) {
+	for q, err := range (QuestionReader{}).Read(t.Context(), s, tok) {
 		must(t, err)
 		got += q.Prompt
 	}

@@ -180,8 +180,8 @@ func (t *ImageTable) fileFrames(m Image, chosen []int) ([]pixels.Frame, error) {
 	return frames, nil
 }
 
-// Prefetch implements imageref.Videos.
-func (t videoReader) Prefetch(ids []int32) {
+// PrefetchVideos announces the video files that will be read next, in order, by their token ids.
+func (t *ImageTable) PrefetchVideos(ids []int32) {
 	var clips []videofile.Clip
 	for _, id := range ids {
 		if f := t.find(id); f != nil && f.Video != nil && f.Video.Frames == nil {
@@ -193,5 +193,5 @@ func (t videoReader) Prefetch(ids []int32) {
 	}
 }
 
-// Decoder implements imageref.Videos.
-func (t videoReader) Decoder() *videofile.Decoder { return t.files.decoder() }
+// VideoDecoder returns the decoder of the table's files.
+func (t *ImageTable) VideoDecoder() *videofile.Decoder { return t.files.decoder() }

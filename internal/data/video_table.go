@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/data/chat"
-	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 )
 
@@ -139,21 +138,15 @@ func (v *Video) verifyFrames() error {
 	return nil
 }
 
-// videoReader is the imageref.Videos of a table.
-type videoReader struct{ *ImageTable }
-
-func init() {
-	imageref.VideosOf = func(table any) imageref.Videos { return videoReader{table.(*ImageTable)} }
-}
-
-// Limits implements imageref.Videos.
-func (t videoReader) Limits() pixels.VideoLimits {
+// VideoLimits returns the settings with which the table reads videos.
+func (t *ImageTable) VideoLimits() pixels.VideoLimits {
 	s := t.videos
 	return pixels.VideoLimits{FPS: s.FPS, MaxFrames: s.MaxFrames, FrameTokens: s.FrameTokens, MostFrames: s.MaxFrames}
 }
 
-// Frames implements imageref.Videos.
-func (t videoReader) Frames(id int32, chosen ...int) ([]pixels.Frame, error) {
+// VideoFrames returns some of the chosen frames, counted from 0, of the video with this token id.
+// They have the size in which the model reads them.
+func (t *ImageTable) VideoFrames(id int32, chosen ...int) ([]pixels.Frame, error) {
 	f := t.find(id)
 	if f == nil || f.Video == nil {
 		return nil, fmt.Errorf("data: token %d belongs to no video", id)
@@ -178,7 +171,7 @@ func (t videoReader) Frames(id int32, chosen ...int) ([]pixels.Frame, error) {
 // pairPatches is Patches for the pair of a video that has this token id.
 func (t *ImageTable) pairPatches(m Image, id int32, dst []float32) error {
 	pair := int(id-m.FirstID) / (m.Rows * m.Columns)
-	frames, err := videoReader{t}.Frames(id, 2*pair, 2*pair+1)
+	frames, err := t.VideoFrames(id, 2*pair, 2*pair+1)
 	p, processorErr := t.processor()
 	if err := errors.Join(err, processorErr); err != nil {
 		return err

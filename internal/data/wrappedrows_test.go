@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
 
 // rowList returns n rows as the items of a JSON list.
@@ -24,7 +26,7 @@ func TestRowsUnderKey(t *testing.T) {
 	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
 	for _, c := range []struct {
 		name, content string
-		template      Template
+		template      rowdecode.Template
 		documents     int
 		logged        string
 	}{
@@ -34,13 +36,13 @@ func TestRowsUnderKey(t *testing.T) {
 		{name: "long-line.json", content: `{"data":` + rowList(pair, ",", 2000) + `}`, documents: 2000},
 		{name: "chats.json", content: `{"conversations":` + rowList(chat, ",", 3) + `}`, documents: 3},
 		{name: "licenses.json", content: `{"licenses": [{"url": "x"}], "system": "Be brief.", "rows":` + rowList(pair, ",", 3) + `}`, documents: 3, logged: `ignored beside that list: ["licenses" "system"]`},
-		{name: "templated.json", content: `{"name": "lots", "examples":` + rowList(`{"name": "%d", "label": "fig"}`, ",", 3) + `}`, template: Template{Prompt: "{{ name }}", Completion: "{{ label }}"}, documents: 3},
+		{name: "templated.json", content: `{"name": "lots", "examples":` + rowList(`{"name": "%d", "label": "fig"}`, ",", 3) + `}`, template: rowdecode.Template{Prompt: "{{ name }}", Completion: "{{ label }}"}, documents: 3},
 		{name: "described.json", content: `{"text": "Some lots.", "data":` + rowList(pair, ",", 20) + `}`, documents: 20, logged: `ignored beside that list: ["text"]`},
 		{name: "chat.json", content: `{"messages":` + turns + `, "tools": [{"name": "weigh"}]}`, documents: 1},
 		{name: "bare.json", content: turns, documents: 1},
-		{name: "bare-templated.json", content: turns, template: Template{Text: "{{ content }}"}, documents: 2},
+		{name: "bare-templated.json", content: turns, template: rowdecode.Template{Text: "{{ content }}"}, documents: 2},
 		{name: "transcript.json", content: `{"text": "One two.", "segments":` + rowList(`{"text": "word %d"}`, ",", 20) + `}`, documents: 1},
-		{name: "loop.json", content: `{"lines":` + rowList(`{"text": "word %d"}`, ",", 20) + `}`, template: Template{Text: "{% for l in lines %}{{ l.text }}{% endfor %}"}, documents: 1},
+		{name: "loop.json", content: `{"lines":` + rowList(`{"text": "word %d"}`, ",", 20) + `}`, template: rowdecode.Template{Text: "{% for l in lines %}{{ l.text }}{% endfor %}"}, documents: 1},
 	} {
 		s := rowSettings(t, c.name, c.content)
 		s.Template = c.template
@@ -70,7 +72,7 @@ func TestRowNumbersOnOneLine(t *testing.T) {
 		for separator, want := range map[string]string{",": "1 2 3", ",\n\n": "1 3 5"} {
 			var places []string
 			list := rowList(`{"prompt": "%d`+strings.Repeat(".", padding)+`", "completion": "fig"}`, separator, 3)
-			for q, err := range Questions(t.Context(), rowSettings(t, "rows.json", list), tok) {
+			for q, err := range (QuestionReader{}).Read(t.Context(), rowSettings(t, "rows.json", list), tok) {
 				must(t, err)
 				places = append(places, q.Where[strings.LastIndex(q.Where, ":")+1:])
 			}

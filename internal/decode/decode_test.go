@@ -8,6 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -37,7 +38,7 @@ func generatorFor(t *testing.T, s Sampler, o fsdp.Options, corrupt bool) Generat
 	o.Type = device.F32
 	plan, err := fsdp.NewPlan(o)
 	must(err)
-	dev := fourThreads{device.NewReference()}
+	dev := fourThreads{testdevice.NewReference()}
 	t.Cleanup(func() { must(dev.Close()) })
 	e, err := fsdp.NewEngine(plan, dev, fsdp.Comms{})
 	must(err)

@@ -18,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
@@ -419,7 +420,7 @@ func (in Input) reading(ctx context.Context, run config.Config) (_ data.Reading,
 	}
 	if t := &r.Settings.Template; r.Columns != nil && t.Prompt == "" && !usage.InstructionIn(*t).IsZero() &&
 		slices.ContainsFunc(columns.PathsIn(t.Completion), lacksColumn) {
-		r.Detected, *t = true, data.Template{Chat: t.Chat}
+		r.Detected, *t = true, rowdecode.Template{Chat: t.Chat}
 	}
 	if (r.Detected && hasTemplates || !hasTemplates && !in.Trained.Instruction.IsZero()) &&
 		in.inherits(usage.Field{Key: trained.PromptKey, Layout: true}) {

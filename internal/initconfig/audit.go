@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
 )
 
@@ -25,9 +26,9 @@ func (c chooser) tried(ctx context.Context, n columns.Names) (string, error) {
 		return "", m.Err
 	}
 	s := c.set.settings
-	s.Template = data.Template{Each: m.Each, Prompt: m.Prompt, Completion: m.Answer, Chat: true}
+	s.Template = rowdecode.Template{Each: m.Each, Prompt: m.Prompt, Completion: m.Answer, Chat: true}
 	if m.Rejected != "" {
-		s.Template = data.Template{Each: m.Each, Prompt: m.Prompt, Chosen: m.Answer, Rejected: m.Rejected, Chat: true}
+		s.Template = rowdecode.Template{Each: m.Each, Prompt: m.Prompt, Chosen: m.Answer, Rejected: m.Rejected, Chat: true}
 	}
 	s.Images.Column, s.MaxBytes = m.Image, triedBytes
 	if c.set.imageColumn(m) == "" { // m.Image has videos
@@ -163,7 +164,7 @@ func (c chooser) auditSettings() {
 	s := c.set.settings
 	read := c.readBySettings()
 	switch layout := columns.LayoutNamed(s.Rows); {
-	case s.Template != data.Template{Chat: s.Template.Chat}:
+	case s.Template != rowdecode.Template{Chat: s.Template.Chat}:
 	case layout.Name != "":
 		_, n, _ := c.set.table.Layout(slices.DeleteFunc(slices.Concat(columns.Layouts, columns.PairLayouts), func(l columns.Layout) bool {
 			return l.Name != layout.Name

@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
@@ -70,7 +71,7 @@ func (s *rowSet) folder() string {
 // isMapped reports whether --set says how the rows are read.
 func (s *rowSet) isMapped() bool {
 	t := s.settings.Template
-	return t != data.Template{Chat: t.Chat} || s.settings.Rows != data.FormatAuto || s.settings.TextKey != "text"
+	return t != rowdecode.Template{Chat: t.Chat} || s.settings.Rows != data.FormatAuto || s.settings.TextKey != "text"
 }
 
 // lacksLayout reports whether the rows have no layout of supervised examples, pairs or plain text.

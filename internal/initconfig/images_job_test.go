@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/preflight"
 	"github.com/gofsdp/gofsdp/internal/preflight/jobtime"
 	"github.com/gofsdp/gofsdp/internal/preflight/workload"
@@ -46,7 +47,7 @@ func TestPredictedImageJob(t *testing.T) {
 	b.Set("scaling.hardware=g6.12xlarge")
 	_, err := workload.Render(&cfg, b, deploy.Options{Name: "pages"})
 	must(t, err)
-	r, err := preflight.New(t.Context(), &cfg, b.Sources(), 0, func(string, ...any) {})
+	r, err := preflight.New(t.Context(), &cfg, b.Sources(), 0, autoplan.Agent{}, func(string, ...any) {})
 	must(t, err)
 	var text, encoded bytes.Buffer
 	must(t, r.Write(&text, true))

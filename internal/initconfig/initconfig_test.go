@@ -230,7 +230,7 @@ func TestSamplesNeedHeldOutPrompts(t *testing.T) {
 func firstPrompt(t *testing.T, cfg config.Config) string {
 	_, tok, _, err := train.OpenModel(cfg.Model, "fresh")
 	must(t, err)
-	for q, err := range data.Questions(t.Context(), cfg.Data, tok) {
+	for q, err := range (data.QuestionReader{}).Read(t.Context(), cfg.Data, tok) {
 		must(t, err)
 		return q.Prompt
 	}

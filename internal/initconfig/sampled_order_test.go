@@ -28,6 +28,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/preflight"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -141,9 +142,9 @@ func TestSampledJobMatchesJobFromAllRows(t *testing.T) {
 	writeModel(t, "model", chatML)
 	serveWorkingDir(t)
 	limits := sample.Limits{Remote: 256 << 10, Local: 256 << 10, Sample: 160 << 10, Stream: 4 << 20}
-	within := sample.WithLimits(t.Context(), limits)
+	within := context.WithValue(t.Context(), sample.LimitsKey{}, limits)
 	limits.Stream = limits.Remote
-	beyond := sample.WithLimits(t.Context(), limits)
+	beyond := context.WithValue(t.Context(), sample.LimitsKey{}, limits)
 	for _, order := range []string{"sorted", "concatenated", "repeated"} {
 		t.Run(order, func(t *testing.T) {
 			if order != "sorted" {
@@ -196,7 +197,7 @@ func TestSampleOfLargeRowsChangesOnlyEstimates(t *testing.T) {
 		rows[i].Completion += strings.Repeat(" Wait.", int(math.Exp(1+random.NormFloat64()/2)))
 	}
 	files := encodeRows(t, rows)
-	sampled := sample.WithLimits(t.Context(), sample.Limits{Remote: 256 << 10, Local: 256 << 10, Sample: 48 << 10, Stream: 4 << 20})
+	sampled := context.WithValue(t.Context(), sample.LimitsKey{}, sample.Limits{Remote: 256 << 10, Local: 256 << 10, Sample: 48 << 10, Stream: 4 << 20})
 	// These follow from counts and lengths, or guard against the rows that were not read.
 	mayDiffer := strings.Fields("sequence_length max_sequence_length max_completion_length max_prompt_length holdout holdout_by bad_rows long_rows empty_answers " +
 		"epochs examples_per_step max_examples_per_step eval_every eval_packs lr warmup updates_per_rollout")
@@ -263,9 +264,9 @@ func TestSampledTextEstimatesAllTokens(t *testing.T) {
 	cfg.Data.Holdout = 0
 	want := statsOfRun(t.Context(), t, cfg, "text/a.txt").TrainTokens
 	limits := sample.Limits{Remote: 192 << 10, Local: 192 << 10, Sample: 64 << 10, Stream: 4 << 20}
-	within := sample.WithLimits(t.Context(), limits)
+	within := context.WithValue(t.Context(), sample.LimitsKey{}, limits)
 	limits.Stream = limits.Remote
-	beyond := sample.WithLimits(t.Context(), limits)
+	beyond := context.WithValue(t.Context(), sample.LimitsKey{}, limits)
 	for name := range files {
 		ctx := sample.With(within, sample.New(within, 1, nil))
 		sampled := statsOfRun(ctx, t, cfg, "text/"+name).TrainTokens
@@ -308,9 +309,10 @@ func TestDeltaIcebergAndHudiTablesAreRefused(t *testing.T) {
 			}
 			cfg, initLog := initWithLog(t.Context(), t, path, "data.allow=table_files")
 			var planLog string
-			report, err := preflight.New(t.Context(), &cfg, nil, 0, func(format string, args ...any) {
+			report, err := preflight.New(t.Context(), &cfg, nil, 0, autoplan.Agent{}, func(format string, args ...any) {
 				planLog += fmt.Sprintf(format+"\n", args...)
 			})
+
 			must(t, err)
 			must(t, report.CheckData(t.Context()))
 			for _, log := range []string{initLog, planLog} {

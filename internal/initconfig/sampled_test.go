@@ -1,6 +1,7 @@
 package initconfig
 
 import (
+	"context"
 	"fmt"
 	"math"
 	"net/http"
@@ -59,7 +60,7 @@ func TestInitPlanAndDisksShareASample(t *testing.T) {
 	enterTempDir(t)
 	writeModel(t, "model", chatML)
 	requests := serveShards(t, shards)
-	ctx := sample.WithLimits(t.Context(), sample.Limits{Remote: 1 << 20, Local: 1 << 20, Sample: 192 << 10})
+	ctx := context.WithValue(t.Context(), sample.LimitsKey{}, sample.Limits{Remote: 1 << 20, Local: 1 << 20, Sample: 192 << 10})
 	for _, path := range []string{"rows", "s3://rows", "hf://datasets/demo/rows"} {
 		requests.Store(0)
 		c, err := New(ctx, Options{Model: "model", Data: []string{path}}, t.Logf)
@@ -86,7 +87,7 @@ func TestInitPlanAndDisksShareASample(t *testing.T) {
 			t.Errorf("%s: the notes are %s", path, notes)
 		}
 
-		report, err := preflight.New(ctx, &cfg, b.Sources(), 0, t.Logf)
+		report, err := preflight.New(ctx, &cfg, b.Sources(), 0, autoplan.Agent{}, t.Logf)
 		must(t, err)
 		var out strings.Builder
 		must(t, report.Write(&out, false))
@@ -118,7 +119,7 @@ func TestPlanWithoutAccessToTheBucketAssumesTheSteps(t *testing.T) {
 	var cfg config.Config
 	b := config.Bind(&cfg)
 	b.Load("run.yaml", []byte("model: ./model\ndata: {path: [s3://private/rows]}\nscaling: {hardware: g6.12xlarge}"))
-	report, err := preflight.New(t.Context(), &cfg, b.Sources(), 0, t.Logf)
+	report, err := preflight.New(t.Context(), &cfg, b.Sources(), 0, autoplan.Agent{}, t.Logf)
 	must(t, err)
 	must(t, report.CheckData(t.Context()))
 	var out strings.Builder

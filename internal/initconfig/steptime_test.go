@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/preflight"
 	"github.com/gofsdp/gofsdp/internal/preflight/workload"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -32,7 +33,7 @@ func planOnDefaultCluster(t *testing.T, c *Config, set ...string) (_ chosenPlan,
 	}
 	workload.SetDefaultSize(&cfg, b, deploy.Options{})
 	must(t, b.Check())
-	r, err := preflight.New(t.Context(), &cfg, b.Sources(), 0, func(string, ...any) {})
+	r, err := preflight.New(t.Context(), &cfg, b.Sources(), 0, autoplan.Agent{}, func(string, ...any) {})
 	must(t, err)
 	var text, encoded bytes.Buffer
 	must(t, r.Write(&text, false))

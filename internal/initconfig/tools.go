@@ -104,7 +104,7 @@ func (c *Config) measureEpisodes(ctx context.Context, d *data.Data, prompts []*d
 		}
 		doneAttribute = cmp.Or(doneAttribute, set.SuggestedDoneAttribute())
 		schemas, _ := set.Schemas(p.Row) // sampleForTools has checked the row
-		episode, err := toolchat.OpenWithImages(p.Question, d.Tokenizer, schemas, observations[0], images)
+		episode, err := toolchat.Open(p.Question, d.Tokenizer, schemas, observations[0], images)
 		if err != nil && c.hasStandIns() { // the user has yet to supply a chat template
 			return defaults.AssumedAddedTokens, nil
 		} else if err != nil {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 )
 
 // BenchmarkPlan4096 is all that gofsdp plan does for 4,096 L4s, including the speed warning.
@@ -20,7 +21,7 @@ func BenchmarkPlan4096(b *testing.B) {
 			binding.Load("run.yaml", fmt.Appendf(nil, `{model: %s, data: {path: [random], sequence_length: 2048}, train: {batch: %d, precision: bf16},
  scaling: {hardware: g6.12xlarge, num_workers: 4096, nodes: 1024, sharding: {strategy: auto}}}`, c.model, 4096*c.batch))
 			for b.Loop() {
-				r, err := New(b.Context(), &cfg, binding.Sources(), 0, b.Logf)
+				r, err := New(b.Context(), &cfg, binding.Sources(), 0, autoplan.Agent{}, b.Logf)
 				if err != nil {
 					b.Fatal(err)
 				}

@@ -29,7 +29,7 @@ scaling: {num_workers: 2, hardware: g6.12xlarge}
 	if err := b.Check(); err != nil {
 		t.Fatal(err)
 	}
-	r, err := New(t.Context(), &cfg, b.Sources(), 0, t.Logf)
+	r, err := New(t.Context(), &cfg, b.Sources(), 0, autoplan.Agent{}, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,7 +57,7 @@ scaling: {hardware: g6.12xlarge}
 	if err := b.Check(); err != nil {
 		t.Fatal(err)
 	}
-	r, err := New(t.Context(), &cfg, b.Sources(), 0, t.Logf)
+	r, err := New(t.Context(), &cfg, b.Sources(), 0, autoplan.Agent{}, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,7 +95,7 @@ scaling: {num_workers: 2, hardware: g6.12xlarge, sharding: {strategy: auto}}
 		return &cfg, b.Sources()
 	}
 	cfg, sources := configure()
-	r, err := New(t.Context(), cfg, sources, 0, t.Logf)
+	r, err := New(t.Context(), cfg, sources, 0, autoplan.Agent{}, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -140,7 +140,7 @@ scaling: {num_workers: 2, hardware: g6.12xlarge, sharding: {strategy: no_shard}}
 		if err := b.Check(); err != nil {
 			t.Fatal(err)
 		}
-		return NewForAgent(t.Context(), &cfg, b.Sources(), 0, agent, t.Logf)
+		return New(t.Context(), &cfg, b.Sources(), 0, agent, t.Logf)
 	}
 	usual, err := plan(autoplan.Agent{})
 	slow, slowErr := plan(autoplan.Agent{Turns: 20, Latency: 3 * time.Second})

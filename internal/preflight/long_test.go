@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -29,7 +30,7 @@ func planExample(t *testing.T, file string, settings ...string) *Report {
 	if err := b.Check(); err != nil {
 		t.Fatal(err)
 	}
-	r, err := New(t.Context(), &cfg, b.Sources(), 0, t.Logf)
+	r, err := New(t.Context(), &cfg, b.Sources(), 0, autoplan.Agent{}, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}

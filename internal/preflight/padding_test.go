@@ -18,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/packed"
 	"github.com/gofsdp/gofsdp/internal/kernel/rowshape"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/train"
@@ -78,7 +79,7 @@ func planOnEightGPUs(t testing.TB, file []byte) *Report {
 		binding.Set(assignment)
 	}
 	stopOn(t, binding.Check())
-	r, err := New(t.Context(), &cfg, binding.Sources(), 0, func(string, ...any) {})
+	r, err := New(t.Context(), &cfg, binding.Sources(), 0, autoplan.Agent{}, func(string, ...any) {})
 	stopOn(t, err)
 	return r
 }
@@ -138,13 +139,12 @@ func countLaunchedRows(t testing.TB, r *Report) (rows, tokens float64) {
 			Pos: part(batch.Pos), End: part(batch.End),
 		}
 	}
-	source := packed.SourceOf(d.Train)
 	grid := balance.GridOf(&r.plan.Options, r.plan.MicroBatches)
 	steps := cfg.Train.StepsOver(d.Train)
 	for step := range steps {
 		var packs []packed.Sequence
 		for _, ref := range sampler.Step(step) {
-			packs = append(packs, source.Pack(ref.Epoch, ref.Pack))
+			packs = append(packs, d.Train.PackExamples(ref.Epoch, ref.Pack))
 			d.Train.Read(ref.Epoch, ref.Pack, sequence(0))
 			tokens += float64(rowshape.Filled(sequence(0).Targets))
 		}
@@ -153,7 +153,7 @@ func countLaunchedRows(t testing.TB, r *Report) (rows, tokens float64) {
 			launched := 0
 			for micro := range slices.Chunk(own, plan.Seqs) {
 				for seq, examples := range micro {
-					source.Read(examples, sequence(seq))
+					d.Train.ReadExamples(examples, sequence(seq))
 				}
 				stopOn(t, e.MicroBatch(fsdp.Batch(batch), 1, true))
 				launched += counter.rows

@@ -101,14 +101,8 @@ func (b budget) String() string {
 // New plans the run. memory is the size of one GPU or, for CPU training, of one node;
 // 0 means that of scaling.hardware or this machine. For a remote model, New downloads
 // everything but the weights and reports progress to log.
+// agent has the user's assumptions about an episode.
 func New(
-	ctx context.Context, cfg *config.Config, sources map[string]config.Source, memory int64, log func(string, ...any),
-) (*Report, error) {
-	return NewForAgent(ctx, cfg, sources, memory, autoplan.Agent{}, log)
-}
-
-// NewForAgent is New with the user's assumptions about an episode.
-func NewForAgent(
 	ctx context.Context, cfg *config.Config, sources map[string]config.Source, memory int64, agent autoplan.Agent, log func(string, ...any),
 ) (*Report, error) {
 	if err := agent.Check(cfg.Train); err != nil {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -26,7 +27,7 @@ func planPublished(t *testing.T, settings ...string) (report jsonReport) {
 		}
 	}
 	must(b.Check())
-	r, err := New(t.Context(), &cfg, b.Sources(), 0, t.Logf)
+	r, err := New(t.Context(), &cfg, b.Sources(), 0, autoplan.Agent{}, t.Logf)
 	must(err)
 	must(r.Err())
 	var out bytes.Buffer

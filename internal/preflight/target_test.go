@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 )
 
 func TestPlanComparesHostMemoryWithProfile(t *testing.T) {
@@ -21,7 +22,7 @@ func TestPlanComparesHostMemoryWithProfile(t *testing.T) {
 		if err := b.Check(); err != nil {
 			t.Fatal(err)
 		}
-		r, err := New(t.Context(), &cfg, b.Sources(), 0, t.Logf)
+		r, err := New(t.Context(), &cfg, b.Sources(), 0, autoplan.Agent{}, t.Logf)
 		if err != nil {
 			t.Fatal(err)
 		}

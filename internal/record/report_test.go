@@ -47,7 +47,7 @@ func TestAResultHasRaysKeysAndTheMetricsBesideThem(t *testing.T) {
 			t.Errorf("%s is %v, want %v", key, got[key], want)
 		}
 	}
-	result, err := d.ReadResult()
+	result, err := readJSON[Result](d.ResultFile(), ResultFormat)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +66,7 @@ func TestAMetricMayNotTakeAKeyOfRays(t *testing.T) {
 		t.Fatal(err)
 	}
 	says(t, r.Report(2, Metrics{"pid": 1}, false), d.ResultFile(), `"pid"`)
-	if got, err := d.ReadResult(); err != nil || got.TrainingIteration != 1 {
+	if got, err := readJSON[Result](d.ResultFile(), ResultFormat); err != nil || got.TrainingIteration != 1 {
 		t.Errorf("the report before is %+v (%v)", got, err)
 	}
 }

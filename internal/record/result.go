@@ -96,9 +96,6 @@ func (r *Result) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// ReadResult reads result.json. A newer format than ResultFormat is refused.
-func (d *Dir) ReadResult() (*Result, error) { return readJSON[Result](d.ResultFile(), ResultFormat) }
-
 // Results writes result.json, which holds the last report alone.
 type Results struct {
 	path     string

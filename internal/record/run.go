@@ -137,7 +137,7 @@ type Data struct {
 	TaskRows          int `json:"task_rows,omitempty"`            // in the task's files, or held out for it; before sampling
 	LeakedTaskRows    int `json:"leaked_task_rows,omitempty"`     // those whose prompt occurs in training
 
-	Sources *[]DataSource `json:"sources,omitempty"` // of data.sources; a pointer keeps Data comparable
+	Sources []DataSource `json:"sources,omitempty"` // of data.sources
 }
 
 // RowsNote says in a sentence or two what became of the rows. It is empty for an older record whose rows were all used.

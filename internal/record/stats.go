@@ -88,8 +88,8 @@ type HeldOutSample struct {
 	Base Reply `json:"base,omitzero"`
 	// Tuned is that of Run.ExportedStep. It is zero unless training finished.
 	Tuned Reply `json:"tuned,omitzero"`
-	// Images are those of the prompt, or nil. A pointer keeps HeldOutSample comparable.
-	Images *[]SampleImage `json:"images,omitempty"`
+	// Images are those of the prompt, or nil.
+	Images []SampleImage `json:"images,omitempty"`
 }
 
 // SampleImage is an image in a prompt.

@@ -15,13 +15,13 @@ type StepReport struct {
 	// With GRPO, Examples and Targets count completions and their tokens, Tokens adds a prompt for each,
 	// and FLOPs leaves out generation.
 	// Metrics has the objective's own metrics before the update, under TRL's names and without those that
-	// are undefined. It is nil if the objective has none, like sft. A pointer keeps StepReport comparable.
-	Metrics *Metrics `json:",omitzero"`
+	// are undefined. It is nil if the objective has none, like sft.
+	Metrics Metrics `json:",omitzero"`
 	// RewardInputs is set with GRPO. On rank 0 it describes one completion as each reward function
 	// received it, by the function's name. The wording may change.
-	RewardInputs *map[string]string `json:"-"`
+	RewardInputs map[string]string `json:"-"`
 	// Groups has, on rank 0 of a GRPO run, some of the groups that the step trained on. It is nil if none was chosen.
-	Groups *[]CompletionGroup `json:",omitzero"`
+	Groups []CompletionGroup `json:",omitzero"`
 	// Agent describes the requests of the episode function so far, on all ranks. It is zero without one.
 	Agent Agent `json:"-"`
 }

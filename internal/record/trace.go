@@ -1,7 +1,6 @@
 package record
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -33,11 +32,6 @@ type Trace struct {
 // traceClock describes the timestamps in a trace file.
 const traceClock = "Times are microseconds since the origin. Each rank reads the wall clock once at startup and then uses the monotonic clock: " +
 	"ranks on one machine share a timeline; other machines are aligned to the launcher's clock, to within the latency of one message."
-
-// TraceClock is the description of timestamps in traces of the first release, which did
-// not align the clocks of different machines.
-const TraceClock = "Times are microseconds since the origin. Each rank read its machine's wall clock once, as its process began, and went on by the machine's monotonic clock: " +
-	"ranks of one machine have one time, those of several differ by as much as the machines' clocks."
 
 // TraceRank is a rank's part of a trace.
 type TraceRank struct {
@@ -170,12 +164,6 @@ func mergeTraces(parts []*Trace) *Trace {
 		all.Ranks = append(all.Ranks, p.Ranks[0])
 	}
 	return all
-}
-
-// ReadTrace reads the run's trace. A newer format than TraceFormat is refused.
-func (d *Dir) ReadTrace() (*Trace, error) {
-	t, err := readJSON[Trace](d.TraceFile(), TraceFormat)
-	return cmp.Or(t, &Trace{}), err
 }
 
 // writeTrace writes an event a line.

@@ -47,7 +47,7 @@ func TestRanksPartsBecomeOneTraceOnOneTime(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := dir.ReadTrace()
+	got, err := readJSON[Trace](dir.TraceFile(), TraceFormat)
 	if err != nil {
 		t.Fatal(err)
 	}

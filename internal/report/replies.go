@@ -74,7 +74,7 @@ func drawnBoxes(s record.HeldOutSample, m record.SampleImage) (drawn []drawnBox)
 }
 
 func replyImages(s record.HeldOutSample) (images []replyImage) {
-	for _, m := range *cmp.Or(s.Images, new([]record.SampleImage)) {
+	for _, m := range s.Images {
 		image := replyImage{Name: path.Base(m.File)}
 		if hash, err := hex.DecodeString(image.Name); err == nil && len(hash) == sha256.Size { // its copy in the cache
 			image.Name = "embedded-" + image.Name[:6]
@@ -87,8 +87,8 @@ func replyImages(s record.HeldOutSample) (images []replyImage) {
 		}
 		images = append(images, image)
 	}
-	if len(images) == 1 && (*s.Images)[0].Frames == 0 { // a box does not say which of several it is on
-		images[0].Boxes = drawnBoxes(s, (*s.Images)[0])
+	if len(images) == 1 && s.Images[0].Frames == 0 { // a box does not say which of several it is on
+		images[0].Boxes = drawnBoxes(s, s.Images[0])
 	}
 	return images
 }

@@ -2,8 +2,8 @@ package report
 
 import (
 	"encoding/json"
+	"reflect"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"unicode"
@@ -34,7 +34,7 @@ func TestEqualPromptsWithEmbeddedImages(t *testing.T) {
 	r := reportWith(t, func(f *fixture) {
 		for _, hash := range []string{"ab", "cd"} {
 			images := []record.SampleImage{{File: "cache/images/" + strings.Repeat(hash, 32)}}
-			f.HeldOutSamples = append(f.HeldOutSamples, record.HeldOutSample{Prompt: "Which?\n", Images: &images})
+			f.HeldOutSamples = append(f.HeldOutSamples, record.HeldOutSample{Prompt: "Which?\n", Images: images})
 		}
 	})
 	out := printed(t, r, "markdown")
@@ -61,7 +61,7 @@ func TestRepliesPrintNoControlCharacters(t *testing.T) {
 		Samples []record.HeldOutSample `json:"held_out_samples"`
 	}
 	must(t, json.Unmarshal([]byte(printed(t, r, "json")), &decoded))
-	if !slices.Equal(decoded.Samples, []record.HeldOutSample{sample}) {
+	if !reflect.DeepEqual(decoded.Samples, []record.HeldOutSample{sample}) {
 		t.Errorf("JSON changed the samples: %+v", decoded.Samples)
 	}
 }

@@ -28,9 +28,9 @@ type Report struct {
 	PhaseTimes     []record.Phase         `json:"phase_times,omitempty"` // of all attempts
 	EarlierStages  []string               `json:"earlier_stages,omitempty"`
 
-	Task    *record.Task         `json:"task,omitempty"`
-	Drift   *record.Drift        `json:"drift,omitempty"`
-	Sources *[]record.DataSource `json:"sources,omitempty"`
+	Task    *record.Task        `json:"task,omitempty"`
+	Drift   *record.Drift       `json:"drift,omitempty"`
+	Sources []record.DataSource `json:"sources,omitempty"`
 
 	Rows         *rowcount.Counts `json:"rows,omitempty"`
 	DriftSkipped string           `json:"drift_skipped,omitempty"`

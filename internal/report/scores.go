@@ -53,10 +53,7 @@ func (r *run) taskResults() []Result {
 }
 
 func (r *run) sourceResults() (all []Result) {
-	if r.Data.Sources == nil {
-		return nil
-	}
-	for i, s := range *r.Data.Sources {
+	for i, s := range r.Data.Sources {
 		all = append(all, Result{fmt.Sprint("share of source ", i), s.Share, "fraction", nil, "of the trained tokens: " + truncate(s.Name, 80)})
 		if s.HeldOutLoss != nil {
 			all = append(all, Result{fmt.Sprint("loss of source ", i), *s.HeldOutLoss, "nats/token", nil, "held out from " + truncate(s.Name, 80)})

@@ -8,8 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-
-	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 )
 
 // The names that Hugging Face tools give to a directory's files.
@@ -124,10 +122,6 @@ func (d *Dir) Tensor(name string) (Tensor, bool) {
 	return f.Tensor(name)
 }
 
-// Files returns the open files, in the order of their names. The caller owns
-// the slice, not the files.
-func (d *Dir) Files() []*File { return slices.Clone(d.files) }
-
 // Close closes all files. A second call does nothing.
 func (d *Dir) Close() error {
 	var errs []error
@@ -182,25 +176,4 @@ func readIndex(path string) (map[string]string, error) {
 		return nil, errors.New("it has no weight_map")
 	}
 	return weights, nil
-}
-
-// WriteIndex writes the index of a directory of shards, atomically: weights maps
-// each tensor to its file's name, totalSize is the bytes of all tensors. Write
-// it after the shards: a directory without its index does not open.
-func WriteIndex(dir string, weights map[string]string, totalSize int64) error {
-	type metadata struct {
-		TotalSize int64 `json:"total_size"`
-	}
-	text, err := json.MarshalIndent(struct {
-		Metadata  metadata          `json:"metadata"`
-		WeightMap map[string]string `json:"weight_map"`
-	}{metadata{totalSize}, weights}, "", "  ")
-	if err != nil {
-		return err
-	}
-	path := filepath.Join(dir, IndexFile)
-	if err := atomicfile.Write(path, append(text, '\n'), 0o666); err != nil {
-		return fmt.Errorf("safetensors: %s: %w", path, explain(err))
-	}
-	return nil
 }

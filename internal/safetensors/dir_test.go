@@ -19,11 +19,17 @@ func shards(t *testing.T, dir string) map[string]string {
 	return map[string]string{"a": one, "b": one, "c": two}
 }
 
-func TestADirectoryOfShardsReadsLikeOneFile(t *testing.T) {
-	dir := t.TempDir()
-	if err := WriteIndex(dir, shards(t, dir), 18); err != nil {
+func writeIndex(t *testing.T, dir string, weights map[string]string) {
+	t.Helper()
+	text, _ := json.Marshal(map[string]any{"weight_map": weights})
+	if err := os.WriteFile(filepath.Join(dir, IndexFile), text, 0o600); err != nil {
 		t.Fatal(err)
 	}
+}
+
+func TestADirectoryOfShardsReadsLikeOneFile(t *testing.T) {
+	dir := t.TempDir()
+	writeIndex(t, dir, shards(t, dir))
 	d, err := OpenDir(dir)
 	if err != nil {
 		t.Fatal(err)
@@ -32,7 +38,7 @@ func TestADirectoryOfShardsReadsLikeOneFile(t *testing.T) {
 	if got := d.Names(); !slices.Equal(got, []string{"b", "a", "c"}) {
 		t.Errorf("names %q", got)
 	}
-	if got := len(d.Files()); got != 2 {
+	if got := len(d.files); got != 2 {
 		t.Errorf("%d files", got)
 	}
 	got, ok := d.Tensor("c")
@@ -44,31 +50,11 @@ func TestADirectoryOfShardsReadsLikeOneFile(t *testing.T) {
 	}
 }
 
-func TestTheIndexIsWhatHuggingFaceToolsExpect(t *testing.T) {
-	dir := t.TempDir()
-	if err := WriteIndex(dir, map[string]string{"b": "2", "a": "1"}, 18); err != nil {
-		t.Fatal(err)
-	}
-	text, err := os.ReadFile(filepath.Join(dir, "model.safetensors.index.json"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := "{\n  \"metadata\": {\n    \"total_size\": 18\n  },\n  \"weight_map\": {\n    \"a\": \"1\",\n    \"b\": \"2\"\n  }\n}\n"
-	if string(text) != want {
-		t.Errorf("got %s", text)
-	}
-	if got := files(t, dir); len(got) != 1 {
-		t.Errorf("the directory holds %q", got)
-	}
-}
-
 func TestATensorThatTheIndexDoesNotListIsNotThere(t *testing.T) {
 	dir := t.TempDir()
 	weights := shards(t, dir)
 	delete(weights, "a")
-	if err := WriteIndex(dir, weights, 10); err != nil {
-		t.Fatal(err)
-	}
+	writeIndex(t, dir, weights)
 	d, err := OpenDir(dir)
 	if err != nil {
 		t.Fatal(err)
@@ -82,9 +68,7 @@ func TestATensorThatTheIndexDoesNotListIsNotThere(t *testing.T) {
 func TestASingleFileComesBeforeAnIndex(t *testing.T) {
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, SingleFile), Entry{"only", U8, []int64{1}})
-	if err := WriteIndex(dir, shards(t, dir), 18); err != nil {
-		t.Fatal(err)
-	}
+	writeIndex(t, dir, shards(t, dir))
 	d, err := OpenDir(dir)
 	if err != nil {
 		t.Fatal(err)
@@ -109,9 +93,7 @@ func TestAllMistakesOfAnIndexAreToldAtOnce(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "broken.safetensors"), image("{", 0), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := WriteIndex(dir, weights, 0); err != nil {
-		t.Fatal(err)
-	}
+	writeIndex(t, dir, weights)
 	_, err := OpenDir(dir)
 	for _, want := range []string{
 		filepath.Join(dir, IndexFile), `tensor "d" is not in model-00001-of-00002.safetensors`, `tensor "c" is not in`,

@@ -3,7 +3,6 @@ package safetensors
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 
 	"golang.org/x/sys/unix"
@@ -12,11 +11,10 @@ import (
 // File is an open safetensors file, mapped into memory. Its methods may be
 // called from several goroutines, Close excepted.
 type File struct {
-	path     string
-	mapped   []byte
-	names    []string
-	tensors  map[string]Tensor
-	metadata map[string]string
+	path    string
+	mapped  []byte
+	names   []string
+	tensors map[string]Tensor
 }
 
 // Open maps the file at path and checks its header. Nothing is copied; pages
@@ -44,11 +42,10 @@ func newFile(path string, mapped []byte) (*File, error) {
 		return nil, fmt.Errorf("safetensors: %s: %w", path, err)
 	}
 	f := &File{
-		path:     path,
-		mapped:   mapped,
-		names:    make([]string, len(h.tensors)),
-		tensors:  make(map[string]Tensor, len(h.tensors)),
-		metadata: h.metadata,
+		path:    path,
+		mapped:  mapped,
+		names:   make([]string, len(h.tensors)),
+		tensors: make(map[string]Tensor, len(h.tensors)),
 	}
 	for i, t := range h.tensors {
 		begin, end := h.dataStart+t.begin, h.dataStart+t.end
@@ -69,9 +66,6 @@ func (f *File) Tensor(name string) (Tensor, bool) {
 	t, ok := f.tensors[name]
 	return t, ok
 }
-
-// Metadata returns a copy of the file's own strings, nil where it has none.
-func (f *File) Metadata() map[string]string { return maps.Clone(f.metadata) }
 
 // Close unmaps the file. The Data of its tensors must not be touched from then
 // on; the file itself has no tensors any more. A second call does nothing.

@@ -11,11 +11,9 @@
 //
 // Reading maps the file and copies nothing. A file from elsewhere is not
 // trusted: every claim of its header is checked before it is used. Writing is
-// streamed: all offsets are known before the first byte, parts may come in any
-// order and from several goroutines, and a file appears under its name only
-// when it is complete.
+// streamed: all offsets are known before the first byte.
 //
-// [Open] reads one file, [OpenDir] a sharded model, and [Create] writes a file.
+// [Open] reads one file, [OpenDir] a sharded model, and [Header] begins a file.
 //
 // The package knows the format alone. It must not know models, devices, ranks
 // or how a tensor is used.

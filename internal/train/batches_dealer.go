@@ -15,7 +15,7 @@ import (
 // dealer rearranges the examples of a step's packs, so that the ranks have about equal work.
 // Every rank knows all lengths, so nothing is sent.
 type dealer struct {
-	source   packed.Source
+	set      *data.Dataset
 	grid     balance.Grid
 	rank     int
 	stepSize int  // in packs
@@ -31,7 +31,7 @@ func newDealer(s Settings, set *data.Dataset, p *fsdp.Plan) *dealer {
 	}
 	microBatches := s.paddedBatch(p.Seqs*ranks) / p.Seqs / ranks
 	return &dealer{
-		source: packed.SourceOf(set), grid: balance.GridOf(&p.Options, microBatches),
+		set: set, grid: balance.GridOf(&p.Options, microBatches),
 		rank: p.Rank, stepSize: s.stepSequences(), join: limited,
 	}
 }
@@ -40,9 +40,9 @@ func newDealer(s Settings, set *data.Dataset, p *fsdp.Plan) *dealer {
 func (d *dealer) arrange(refs []data.PackRef) balance.Layout {
 	packs := make([]packed.Sequence, len(refs))
 	for i, ref := range refs {
-		packs[i] = d.source.Pack(ref.Epoch, ref.Pack)
+		packs[i] = d.set.PackExamples(ref.Epoch, ref.Pack)
 		if d.grid.ImageCost > 0 {
-			d.source.FindImages(packs[i])
+			d.set.FindImages(packs[i])
 		}
 	}
 	return d.grid.Packs(packs, d.join)
@@ -57,7 +57,7 @@ func (d *dealer) sequences(l balance.Layout, m int) []packed.Sequence {
 func (d *dealer) read(b batch, l balance.Layout, m int, loss packLoss) fsdp.Batch {
 	loss.batch(nil)
 	for seq, examples := range d.sequences(l, m) {
-		d.source.Read(examples, b.pack(seq))
+		d.set.ReadExamples(examples, b.pack(seq))
 		loss.place(examples, seq*b.length)
 	}
 	return b.Batch
@@ -70,7 +70,7 @@ func (d *dealer) upcoming(b batch, l balance.Layout, m int, packsAfter func(step
 		for steps := 1; ; steps++ {
 			for ; m < d.grid.UsedMicroBatches(l); m++ {
 				for seq, examples := range d.sequences(l, m) {
-					d.source.Read(examples, b.pack(seq))
+					d.set.ReadExamples(examples, b.pack(seq))
 				}
 				if !yield(b.IDs) {
 					return

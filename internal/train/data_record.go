@@ -24,7 +24,7 @@ func (r *Run) describeUse() (u usage.Record) {
 	u.SeparateReasoning = t.GRPO.SeparateReasoning
 	u.RewardArguments = t.GRPO.RewardArguments != ""
 	u.Plain = r.Data.Stats.PlainPrompts
-	u.HasSystem = chat.RequestsOf(r.Data).System != ""
+	u.HasSystem = r.Data.Requests().System != ""
 	if r.Data.Images.MaxTokens() > 0 {
 		u.ImageTokens, u.ImageMinTokens = r.Work.imageLimit(), r.Work.Data.Images.MinTokens
 	}

@@ -169,9 +169,8 @@ func (l *dpoLoss) batch(packs []data.PackRef) {
 }
 
 func (l *dpoLoss) place(examples packed.Sequence, row int) {
-	source := packed.SourceOf(l.set)
 	for _, x := range examples {
-		pair := source.Pair(x, row)
+		pair := l.set.PairAt(x, row)
 		l.pairs = append(l.pairs, pair)
 		row = pair.End
 	}
@@ -248,7 +247,7 @@ func (l *dpoLoss) weigh(losses, weights []float32) {
 }
 
 // measure computes the metrics of a step or an evaluation, and returns them in both forms.
-func (l *dpoLoss) measure() (*record.Metrics, record.PairRewards) {
+func (l *dpoLoss) measure() (record.Metrics, record.PairRewards) {
 	if l.metrics == nil {
 		l.metrics = record.Metrics{}
 	}
@@ -260,7 +259,7 @@ func (l *dpoLoss) measure() (*record.Metrics, record.PairRewards) {
 	m[accuracyMetric] = s[correctPairs] / n
 	m[marginMetric] = m[chosenMetric] - m[rejectedMetric]
 	m[chosenLogProbMetric], m[rejectedLogProbMetric] = s[chosenLogProb]/n, s[rejectedLogProb]/n
-	return &l.metrics, record.PairRewards{
+	return m, record.PairRewards{
 		Pairs: l.numPairs, Chosen: m[chosenMetric], Rejected: m[rejectedMetric], Accuracy: m[accuracyMetric],
 		ChosenLogProb: m[chosenLogProbMetric], RejectedLogProb: m[rejectedLogProbMetric], ChosenTokens: float64(l.chosenTargets) / n,
 	}

@@ -141,8 +141,8 @@ func TestDPORewardsMatchMetrics(t *testing.T) {
 	sum, err := openOn(t, pairWork(t), cpuDevice(t)).Train(t.Context(), &saw)
 	noError(t, err)
 	for _, s := range append(saw.steps, record.StepReport{Rewards: sum.HeldOut.Rewards, Metrics: sum.HeldOut.Metrics}) {
-		if want := AddPairMetrics(s.Rewards, record.Metrics{}, ""); len(want) != len(dpoMetrics) || !maps.Equal(*s.Metrics, want) {
-			t.Errorf("step %d has the metrics %v, but its Rewards are %v", s.Step, *s.Metrics, want)
+		if want := AddPairMetrics(s.Rewards, record.Metrics{}, ""); len(want) != len(dpoMetrics) || !maps.Equal(s.Metrics, want) {
+			t.Errorf("step %d has the metrics %v, but its Rewards are %v", s.Step, s.Metrics, want)
 		}
 	}
 }

@@ -47,7 +47,7 @@ func TestFailedEpisodesAreLeftOutOfMeanAndLoss(t *testing.T) {
 	}
 	if a.metric(failedEpisodes) != float64(failed)/n || math.Abs(a.metric("reward")-rewards/(n-float64(failed))) > 1e-9 ||
 		a.metric("completions/clipped_ratio") != 0 {
-		t.Errorf("%d episodes failed, but the metrics are %v", failed, *a.steps[0].Metrics)
+		t.Errorf("%d episodes failed, but the metrics are %v", failed, a.steps[0].Metrics)
 	}
 }
 

@@ -49,7 +49,7 @@ func TestEpisodeRanksPollDuringSlowTool(t *testing.T) {
 		})
 		scriptTurns(r, callsOnFirstGroup(r))
 		_, err := r.Train(ctx, &saw)
-		if m := *saw.steps[0].Metrics; m["tools/call_frequency"] != 0.5 || m["tools/failure_frequency"] != 0 {
+		if m := saw.steps[0].Metrics; m["tools/call_frequency"] != 0.5 || m["tools/failure_frequency"] != 0 {
 			t.Errorf("got %v", m)
 		}
 		return err
@@ -144,7 +144,7 @@ func testEpisodeRolloutResume(t *testing.T, base string) {
 	_, err = r.Train(t.Context(), &got)
 	noError(t, err)
 	same := func(a, b record.StepReport) bool {
-		return a.Loss == b.Loss && a.Norm == b.Norm && (*a.Metrics)["kl"] == (*b.Metrics)["kl"] && (*a.Metrics)["kl"] > 0 && a.Tokens == b.Tokens
+		return a.Loss == b.Loss && a.Norm == b.Norm && a.Metrics["kl"] == b.Metrics["kl"] && a.Metrics["kl"] > 0 && a.Tokens == b.Tokens
 	}
 	if !slices.EqualFunc(got.steps, want.steps[1:], same) ||
 		!reflect.DeepEqual(readStates(t, r, fsdp.MasterWeights, 1), readStates(t, whole, fsdp.MasterWeights, 1)) {

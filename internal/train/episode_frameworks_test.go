@@ -51,7 +51,7 @@ func TestAgentFrameworksTrain(t *testing.T) {
 			return []string{"ok", "no"}[q.Seed%2]
 		})
 		if reward := a.metric("reward"); a.metric("episodes/mean_calls") != 2 || reward <= 0 || reward >= 1 || a.steps[0].Norm == 0 {
-			t.Errorf("%s: each episode should call the tool, and some answer correctly: %v", function, *a.steps[0].Metrics)
+			t.Errorf("%s: each episode should call the tool, and some answer correctly: %v", function, a.steps[0].Metrics)
 		}
 	}
 }
@@ -132,7 +132,7 @@ func TestAgentFrameworksOverflowAndCallUnknownTools(t *testing.T) {
 			}
 			w.Train.GRPO.Episode = "testdata/clients.py:advised"
 			a := trainAgent(t, w, reply) // a failed episode would end it
-			m := *a.steps[0].Metrics
+			m := a.steps[0].Metrics
 			if m["episodes/refusals/context_length"] < 1.0/3 || m["episodes/refusals/context_length"] > 1 || m["reward_std"] == 0 || a.steps[0].Norm == 0 {
 				t.Errorf("a third of the episodes should overflow without retries, and the others answer: %v", m)
 			}

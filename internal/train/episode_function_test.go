@@ -54,7 +54,7 @@ func TestFunctionEpisodesDoNotDependOnSlotsRanksOrDelays(t *testing.T) {
 		w.Train.GRPO.LossType = "grpo"
 		w.Train.GRPO.Beta = 0.1
 		want := sampleSteps(t, w, 1, fsdp.Sharding{})
-		if m := *want[0].Metrics; m["episodes/mean_calls"] != 4 || !(m["sampling/sampling_logp_difference/mean"] < 1e-5) || want[0].Norm == 0 {
+		if m := want[0].Metrics; m["episodes/mean_calls"] != 4 || !(m["sampling/sampling_logp_difference/mean"] < 1e-5) || want[0].Norm == 0 {
 			t.Fatalf("%s: the calls were not trained after their prompts: %v", c.family, m)
 		}
 		// Without FULL=1, each family gets one of the slot counts and one of the layouts.
@@ -82,7 +82,7 @@ func TestFunctionEpisodesDoNotDependOnSlotsRanksOrDelays(t *testing.T) {
 
 func TestEqualRequestsAreSampledAnew(t *testing.T) {
 	testtier.Long(t)
-	if m := *sampleSteps(t, functionWork(t, "qwen3", "repeating"), 1, fsdp.Sharding{})[0].Metrics; m["reward"] < 2.5 {
+	if m := sampleSteps(t, functionWork(t, "qwen3", "repeating"), 1, fsdp.Sharding{})[0].Metrics; m["reward"] < 2.5 {
 		t.Errorf("three equal requests at temperature 0 got %g different replies", m["reward"])
 	}
 }
@@ -91,10 +91,10 @@ func TestCaughtOverflowTrainsEarlierCalls(t *testing.T) {
 	testtier.Long(t)
 	a := trainAgent(t, functionWork(t, "qwen3", "overflowing"), seededWords)
 	if e := a.episodes[0]; a.metric("reward") < 10 || len(e.ModelCalls) != 4 || len(e.Branches()) != 1 || a.steps[0].Norm == 0 {
-		t.Errorf("%d calls in %d branches, with %v", len(e.ModelCalls), len(e.Branches()), *a.steps[0].Metrics)
+		t.Errorf("%d calls in %d branches, with %v", len(e.ModelCalls), len(e.Branches()), a.steps[0].Metrics)
 	}
 	if idle := a.metric("episodes/idle_share_of_time"); a.metric("episodes/refusals/context_length") != 1 || !(0 < idle && idle < 1) {
-		t.Errorf("got %v", *a.steps[0].Metrics)
+		t.Errorf("got %v", a.steps[0].Metrics)
 	}
 }
 
@@ -179,7 +179,7 @@ func TestOnlyTheScoredCallThatWasCutOffIsMasked(t *testing.T) {
 	a := trainAgent(t, w, func(q decode.Request, _ int) string { return fmt.Sprint(100 + q.Seed%900) })
 	const trainedTokens = 2 * 2 * 4
 	const meanAdvantage = (1 - 4 + 3 - 4) / 2.0
-	terms, scored := grpoOf(a.Run).Rollout.Terms, (*a.steps[0].Groups)[0].Completions[0].ScoredCalls
+	terms, scored := grpoOf(a.Run).Rollout.Terms, a.steps[0].Groups[0].Completions[0].ScoredCalls
 	if terms != trainedTokens || math.Abs(a.steps[0].Loss+meanAdvantage) > 1e-6 || a.metric("episodes/scored_calls/mean") != 4 ||
 		len(scored) != 3 || *scored[2].Advantage != 4 {
 		t.Errorf("the loss is %g, over %d tokens; %+v", a.steps[0].Loss, terms, scored)
@@ -231,7 +231,7 @@ func TestToolsReturnImages(t *testing.T) {
 		}
 	}
 	if n := a.grader.Runner().Images.Len(); n != kept || n == 0 || !(a.metric("sampling/sampling_logp_difference/mean") < 1e-5) {
-		t.Errorf("the table has %d images, want %d; %v", n, kept, *a.steps[0].Metrics)
+		t.Errorf("the table has %d images, want %d; %v", n, kept, a.steps[0].Metrics)
 	}
 }
 

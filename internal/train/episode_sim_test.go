@@ -76,7 +76,7 @@ func TestEpisodesOnThreeSimulatedGPUsEqualOneCPU(t *testing.T) {
 	g.Beta = 0.5
 	script := func(q decode.Request, turn int) string { return randomCalls(q, 3*turn) } // at most one call
 	want, saw := agentSteps(t, w, 1, sharded(fsdp.NoShard), script), make([]seen, 3)
-	if (*want[0].Metrics)["tools/call_frequency"]+(*want[1].Metrics)["tools/call_frequency"] == 0 {
+	if want[0].Metrics["tools/call_frequency"]+want[1].Metrics["tools/call_frequency"] == 0 {
 		t.Fatal("no episode has a call")
 	}
 	onSimulatedGPUs(t, w, len(saw), sharded(fsdp.FullShard), func(r *Run) error {

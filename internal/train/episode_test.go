@@ -135,7 +135,7 @@ type agentRun struct {
 	episodes []episode.Episode // of the first rollout
 }
 
-func (a agentRun) metric(name string) float64 { return (*a.steps[0].Metrics)[name] }
+func (a agentRun) metric(name string) float64 { return a.steps[0].Metrics[name] }
 
 // transcript returns an episode's text, with the masked parts in brackets.
 func (a agentRun) transcript(e episode.Episode) string {
@@ -186,9 +186,9 @@ func checkAgentSteps(t *testing.T, got, want []record.StepReport) {
 		if !(math.Abs(a.Loss-b.Loss) < 1e-5 && math.Abs(b.Norm/a.Norm-1) < 1e-3) || a.Tokens != b.Tokens {
 			t.Errorf("got %+v, want %+v", b, a)
 		}
-		for name, v := range *a.Metrics {
-			if !strings.HasSuffix(name, "_time") && !(math.Abs((*b.Metrics)[name]-v) < 1e-4) {
-				t.Errorf("step %d: %s is %g, want %g", a.Step, name, (*b.Metrics)[name], v)
+		for name, v := range a.Metrics {
+			if !strings.HasSuffix(name, "_time") && !(math.Abs(b.Metrics[name]-v) < 1e-4) {
+				t.Errorf("step %d: %s is %g, want %g", a.Step, name, b.Metrics[name], v)
 			}
 		}
 	}
@@ -216,7 +216,7 @@ func TestEpisodeHasSampledTurnsAndMaskedResults(t *testing.T) {
 		n := float64(len(a.episodes))
 		if a.steps[0].Targets != sampled || a.metric("tools/call_frequency") != float64(calls)/n ||
 			calls == 0 || a.metric("completions/mean_length") != float64(sampled)/n {
-			t.Errorf("%s: %d tokens were sampled with %d calls, but the step reports %+v and %v", family, sampled, calls, a.steps[0], *a.steps[0].Metrics)
+			t.Errorf("%s: %d tokens were sampled with %d calls, but the step reports %+v and %v", family, sampled, calls, a.steps[0], a.steps[0].Metrics)
 		}
 		if want := 10*float64(right)/n + a.metric("rewards/Counter/mean"); math.Abs(a.metric("reward")-want) > 1e-9 {
 			t.Errorf("%s: the reward is %g, want %g", family, a.metric("reward"), want)
@@ -316,7 +316,7 @@ func TestEpisodeLimits(t *testing.T) {
 			e := a.episodes[0]
 			if e.Calls != c.calls || e.Failures != c.failures || e.Limit != c.limit || e.Stopped() != c.stopped ||
 				len(e.IDs) > g.MaxCompletionLength || a.metric(c.metric) != 1 || e.Malformed != (c.limit == "") {
-				t.Errorf("got %q with %d calls, %d failures, the limit %q and %v", a.transcript(e), e.Calls, e.Failures, e.Limit, *a.steps[0].Metrics)
+				t.Errorf("got %q with %d calls, %d failures, the limit %q and %v", a.transcript(e), e.Calls, e.Failures, e.Limit, a.steps[0].Metrics)
 			}
 		})
 	}
@@ -370,7 +370,7 @@ class Counter:`
 	w.Train.Steps, w.Train.GRPO.Rewards = 1, []string{strings.TrimSuffix(w.Train.GRPO.EnvironmentFactory, "Counter") + "sees"}
 	a := trainAgent(t, w, func(_ decode.Request, turn int) string { return []string{first, "ok"}[turn] })
 	if got := a.transcript(a.episodes[0]); a.metric("rewards/sees/mean") != 1 || !strings.HasPrefix(got, first+"<|im_end|>[") {
-		t.Errorf("got %q and %v", got, *a.steps[0].Metrics)
+		t.Errorf("got %q and %v", got, a.steps[0].Metrics)
 	}
 }
 
@@ -401,7 +401,7 @@ func TestEpisodesOnThreeRanksEqualOne(t *testing.T) {
 			first := r.Data.Prompts.Step(0, 1)[0]
 			busy = r.Data.Tokenizer.Encode(nil, "f <|im_start|>u"+first.UserText)
 			want := agentSteps(t, w, 1, sharded(fsdp.NoShard), uneven)
-			if calls := (*want[0].Metrics)["tools/call_frequency"]; calls < 1.5 || calls > 2 {
+			if calls := want[0].Metrics["tools/call_frequency"]; calls < 1.5 || calls > 2 {
 				t.Fatalf("the episodes have %g calls on average", calls)
 			}
 			checkAgentSteps(t, agentSteps(t, w, ranks, sharded(strategy), uneven), want)
@@ -453,8 +453,8 @@ func TestEpisodeSamplesAreWholeEpisodes(t *testing.T) {
 func TestEnvironmentWithoutToolsHasNoToolMetrics(t *testing.T) {
 	testtier.Long(t)
 	a := trainAgent(t, agentWork(t, "qwen3", "def f(", "def _f("), func(decode.Request, int) string { return "ok" })
-	_, has := (*a.steps[0].Metrics)["tools/call_frequency"]
+	_, has := a.steps[0].Metrics["tools/call_frequency"]
 	if has || !strings.Contains(validText(a.Data.Tokenizer, a.episodes[0].PromptIDs), " from ") {
-		t.Errorf("got the metrics %v", *a.steps[0].Metrics)
+		t.Errorf("got the metrics %v", a.steps[0].Metrics)
 	}
 }

@@ -18,11 +18,11 @@ type Evaluation struct {
 	Targets     int64
 	BitsPerByte float64            // NaN where not all of the set was evaluated
 	Rewards     record.PairRewards // DPO's Metrics as a struct
-	// Sources has an entry for each of data.sources, or is nil. A pointer keeps Evaluation comparable.
-	Sources *[]SourceLoss
+	// Sources has an entry for each of data.sources, or is nil.
+	Sources []SourceLoss
 	// Metrics is as in record.StepReport. With GRPO, it is of one greedy reply to each of Prompts held-out prompts,
 	// Loss is the negated mean reward, Targets counts the replies' tokens, and BitsPerByte is 0 or NaN.
-	Metrics *record.Metrics        `json:",omitzero"`
+	Metrics record.Metrics         `json:",omitzero"`
 	Prompts int                    `json:",omitzero"`
 	Replies *record.HeldOutReplies `json:",omitzero"` // only if those are all held-out prompts
 	// Unscored counts the Prompts without a reward, and Failed those of them whose environment failed.

@@ -28,7 +28,7 @@ func (s sourceSums) add(set *data.Dataset, packs []data.PackRef, losses []float3
 }
 
 // reduce returns the means over all ranks, or nil if there is no source or a loss is not finite. It is collective.
-func (s sourceSums) reduce(e *fsdp.Engine) (*[]SourceLoss, error) {
+func (s sourceSums) reduce(e *fsdp.Engine) ([]SourceLoss, error) {
 	if len(s) == 0 {
 		return nil, nil
 	}
@@ -39,5 +39,5 @@ func (s sourceSums) reduce(e *fsdp.Engine) (*[]SourceLoss, error) {
 	for i := range losses {
 		losses[i] = SourceLoss{s[2*i] / max(s[2*i+1], 1), int64(s[2*i+1])}
 	}
-	return &losses, nil
+	return losses, nil
 }

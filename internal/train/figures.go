@@ -31,10 +31,8 @@ func (s *Summary) backfill(set *data.Dataset, p *fsdp.Plan) {
 }
 
 // hasMetric reports whether m, which may be nil, has a value of that name.
-func hasMetric(m *record.Metrics, name string) (ok bool) {
-	if m != nil {
-		_, ok = (*m)[name]
-	}
+func hasMetric(m record.Metrics, name string) bool {
+	_, ok := m[name]
 	return ok
 }
 
@@ -43,7 +41,7 @@ func (e Evaluation) HeldOutReward(step int) *record.HeldOutReward {
 	if !hasMetric(e.Metrics, "reward") {
 		return nil
 	}
-	return &record.HeldOutReward{Step: step, Prompts: e.Prompts, Metrics: *e.Metrics, Replies: e.Replies, TooManyFailed: e.TooManyFailed}
+	return &record.HeldOutReward{Step: step, Prompts: e.Prompts, Metrics: e.Metrics, Replies: e.Replies, TooManyFailed: e.TooManyFailed}
 }
 
 // Figures records the results; held-out figures only if they are those of the engine's
@@ -75,7 +73,7 @@ func (s Summary) Figures(rec *record.Run, flops, peak float64) {
 	} else if s.HeldOut.Prompts == 0 {
 		f.HeldOutLoss, f.BitsPerByte = record.Known(s.HeldOut.Loss), record.Known(s.HeldOut.BitsPerByte)
 		if m := s.HeldOut.Metrics; hasMetric(m, marginMetric) {
-			f.HeldOutRewardMargin, f.HeldOutRewardAccuracy = record.Known((*m)[marginMetric]), record.Known((*m)[accuracyMetric])
+			f.HeldOutRewardMargin, f.HeldOutRewardAccuracy = record.Known(m[marginMetric]), record.Known(m[accuracyMetric])
 		}
 	}
 }

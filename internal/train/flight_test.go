@@ -8,6 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 func TestStatesOfOperationsHaveTheSameNamesInRecords(t *testing.T) {
@@ -22,7 +23,7 @@ func TestStatesOfOperationsHaveTheSameNamesInRecords(t *testing.T) {
 }
 
 func TestTheFlightRecorderHoldsTheReplayThatFoundANaN(t *testing.T) {
-	dev := device.NewReference()
+	dev := testdevice.NewReference()
 	defer dev.Close()
 	f := fsdp.NewFlight()
 	if r := FlightRecord(f, 3, 4); r.Rank != 3 || r.World != 4 || r.At() != "before its first operation" || r.Streams == nil {

@@ -40,7 +40,7 @@ def noisy(logprobs, log_metric, **_):
 	w.Train.GRPO.PromptsPerStep = 1 // the third rank has no group
 	want := trainAgent(t, w, randomCalls)
 	if want.metric("frac_reward_zero_std") != 1 || want.metric("frac_advantage_zero") != 0 || want.metric("logged/draw") == 0 {
-		t.Errorf("tied groups must train: %v", *want.steps[0].Metrics)
+		t.Errorf("tied groups must train: %v", want.steps[0].Metrics)
 	}
 	for ranks, strategy := range map[int]fsdp.Strategy{2: fsdp.Pipeline, 3: fsdp.FullShard} {
 		got := agentSteps(t, w, ranks, sharded(strategy), randomCalls)

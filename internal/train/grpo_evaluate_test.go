@@ -50,8 +50,8 @@ func TestGRPOBestStepAndSamplesFollowReward(t *testing.T) {
 	}
 	sum, err = r.RestoreBest(t.Context(), sum, func(format string, args ...any) { fmt.Fprintf(&log, format+"\n", args...) })
 	noError(t, err)
-	if want := "the reward on 5 held-out prompts fell from 2.0000 at step 15 to 0.0000 at step 45"; !strings.Contains(log.String(), want) || (*sum.HeldOut.Metrics)["reward"] != 2 {
-		t.Errorf("the restored weights score %v, and the log is:\n%s", *sum.HeldOut.Metrics, &log)
+	if want := "the reward on 5 held-out prompts fell from 2.0000 at step 15 to 0.0000 at step 45"; !strings.Contains(log.String(), want) || sum.HeldOut.Metrics["reward"] != 2 {
+		t.Errorf("the restored weights score %v, and the log is:\n%s", sum.HeldOut.Metrics, &log)
 	}
 	samples, err := r.SampleAfter(t.Context(), nil)
 	if err != nil || len(samples) != s.Sample.HeldOut {
@@ -102,7 +102,7 @@ func TestGRPOEvaluateExportUsesExportedWeights(t *testing.T) {
 			noError(t, err)
 			ev, err := r.Evaluate(t.Context(), 0)
 			noError(t, err)
-			if equal(trained[1], want) || !equal(rounded[1], want) || !maps.Equal(*evaluations[1].Metrics, *ev.Metrics) {
+			if equal(trained[1], want) || !equal(rounded[1], want) || !maps.Equal(evaluations[1].Metrics, ev.Metrics) {
 				t.Errorf("%s, %+v: the losses are %v after training, %v as evaluated and %v from the file", strategy, w.Train.LoRA, trained[1][:4], rounded[1][:4], want[:4])
 			}
 		}
@@ -123,10 +123,10 @@ func TestGRPOAnswerReward(t *testing.T) {
 	var saw seen
 	sum, err := r.Train(t.Context(), &saw)
 	noError(t, err)
-	if m := *saw.steps[0].Metrics; math.Abs(m["rewards/answer/mean"]-0.5) > 1e-12 || m["completions/mean_terminated_length"] != 2 || m["completions/clipped_ratio"] != 0 {
+	if m := saw.steps[0].Metrics; math.Abs(m["rewards/answer/mean"]-0.5) > 1e-12 || m["completions/mean_terminated_length"] != 2 || m["completions/clipped_ratio"] != 0 {
 		t.Errorf("half of the completions are right, but the metrics are %v", m)
 	}
-	if _, scored := (*sum.HeldOut.Metrics)["reward"]; scored || !sum.Finite() {
+	if _, scored := sum.HeldOut.Metrics["reward"]; scored || !sum.Finite() {
 		t.Errorf("a held-out row without an answer gives %+v", sum.HeldOut)
 	}
 

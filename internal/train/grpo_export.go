@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
@@ -49,7 +49,7 @@ func (s Settings) roundsExport() bool {
 
 // exportRounder rounds weights as an export does.
 type exportRounder struct {
-	layout     hf.Layout
+	layout     layout.Layout
 	stochastic bool
 }
 

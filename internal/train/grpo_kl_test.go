@@ -75,8 +75,8 @@ func TestKLReferenceIsInitialModel(t *testing.T) {
 			}
 			without := run(0)
 			for i, s := range run(1e-30) {
-				kl, ok := (*s.Metrics)["kl"]
-				if !ok || (i == 0) != (kl < 1e-10) || (*s.Metrics)["reward"] != (*without[i].Metrics)["reward"] ||
+				kl, ok := s.Metrics["kl"]
+				if !ok || (i == 0) != (kl < 1e-10) || s.Metrics["reward"] != without[i].Metrics["reward"] ||
 					math.Abs(s.Norm/without[i].Norm-1) > 1e-4 {
 					t.Errorf("step %d: kl is %g, and the norm %g instead of %g", s.Step, kl, s.Norm, without[i].Norm)
 				}
@@ -116,8 +116,8 @@ func TestKLPullsPolicyToReference(t *testing.T) {
 	_, err := r.Train(t.Context(), &saw)
 	noError(t, err)
 	first, last := saw.steps[4], saw.steps[len(saw.steps)-1]
-	before := (*first.Metrics)["kl"]
-	after := (*last.Metrics)["kl"]
+	before := first.Metrics["kl"]
+	after := last.Metrics["kl"]
 	if !(after < before/2) || first.Norm == 0 || math.Abs(first.Loss-before) > 1e-9 {
 		t.Errorf("kl went from %g to %g, and the first tied step is %+v", before, after, first)
 	}
@@ -137,7 +137,7 @@ func TestKLReferenceIsContinuedAdapter(t *testing.T) {
 	w.Model = dir // a continued adapter is the reference, and not the base
 	_, err = openOn(t, w, cpuDevice(t)).Train(t.Context(), &saw)
 	noError(t, err)
-	if first, second := (*saw.steps[0].Metrics)["kl"], (*saw.steps[1].Metrics)["kl"]; first > 1e-10 || second < 1e-10 {
+	if first, second := saw.steps[0].Metrics["kl"], saw.steps[1].Metrics["kl"]; first > 1e-10 || second < 1e-10 {
 		t.Errorf("with a continued adapter, kl is %g and then %g", first, second)
 	}
 }

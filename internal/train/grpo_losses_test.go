@@ -48,9 +48,9 @@ func unchangedGSPOWork(t *testing.T, family string, replyTokens int) Work {
 
 func checkNothingClipped(t *testing.T, w Work, steps []record.StepReport) {
 	t.Helper()
-	t.Logf("sampling and training differ by %g per token", (*steps[0].Metrics)[grpo.LogProbGapMetric])
+	t.Logf("sampling and training differ by %g per token", steps[0].Metrics[grpo.LogProbGapMetric])
 	for _, s := range steps[1:4] {
-		m := *s.Metrics
+		m := s.Metrics
 		if m[grpo.ClipMetric] != 0 || m[grpo.LogProbGapMetric] != 0 || s.Norm == 0 ||
 			int(m["completions/min_length"]) != w.Train.GRPO.MaxCompletionLength {
 			t.Errorf("step %d has the gradient norm %g, and %v", s.Step, s.Norm, m)
@@ -80,7 +80,7 @@ func TestGRPOLossTypesAndRoundsIgnoreRanks(t *testing.T) {
 	stopOften := func(r *Run) { grpoOf(r).Generator.IsStop = func(id int32) bool { return id%6 == 0 } }
 	for g.LossType, g.ImportanceSamplingLevel = range map[string]string{"grpo": "sequence", "dr_grpo": "token"} {
 		one := stepsOnRanks(t, w, 1, fsdp.NoShard, stopOften)
-		if m := *one[2].Metrics; m[grpo.ReplacedMetric] == 0 || m[grpo.ClipMetric] == 0 {
+		if m := one[2].Metrics; m[grpo.ReplacedMetric] == 0 || m[grpo.ClipMetric] == 0 {
 			t.Errorf("%s: nothing is replaced or clipped: %v", g.LossType, m)
 		}
 		for strategy, ranks := range map[fsdp.Strategy]int{fsdp.FullShard: 3, fsdp.Pipeline: 2} {
@@ -89,9 +89,9 @@ func TestGRPOLossTypesAndRoundsIgnoreRanks(t *testing.T) {
 				if !(math.Abs(got.Loss-want.Loss) < 1e-5 && math.Abs(got.Norm/want.Norm-1) < 1e-5) {
 					t.Errorf("%s, %s: got %+v, want %+v", g.LossType, strategy, got, want)
 				}
-				for name, v := range *want.Metrics {
-					if !strings.HasSuffix(name, "_time") && math.Abs((*got.Metrics)[name]-v) > 1e-4 {
-						t.Errorf("%s, %s, step %d: %s is %g, want %g", g.LossType, strategy, got.Step, name, (*got.Metrics)[name], v)
+				for name, v := range want.Metrics {
+					if !strings.HasSuffix(name, "_time") && math.Abs(got.Metrics[name]-v) > 1e-4 {
+						t.Errorf("%s, %s, step %d: %s is %g, want %g", g.LossType, strategy, got.Step, name, got.Metrics[name], v)
 					}
 				}
 			}
@@ -133,7 +133,7 @@ func TestGRPOReplacesTiedGroups(t *testing.T) {
 			"reward": rounds / float64(len(seeds)), "frac_reward_zero_std": 1 - rounds/groups,
 			"sampling/rounds": rounds, grpo.ReplacedMetric: groups - 4, "sampling/tied_groups": 4 - rounds,
 		} {
-			if got := (*saw.steps[0].Metrics)[name]; math.Abs(got-want) > 1e-12 {
+			if got := saw.steps[0].Metrics[name]; math.Abs(got-want) > 1e-12 {
 				t.Errorf("bound %d: %s is %g, want %g", bound, name, got, want)
 			}
 		}

@@ -47,16 +47,16 @@ func checkGRPOSteps(t *testing.T, got, want []record.StepReport) {
 	}
 	for i, w := range want {
 		g := got[i]
-		if (*w.Metrics)["generation_time"] == 0 { // a later step of a rollout, whose loss depends on the weights
-			if !(math.Abs(g.Loss-w.Loss) < 1e-4) || (*g.Metrics)["reward"] != (*w.Metrics)["reward"] || !(math.Abs(g.Norm/w.Norm-1) < 1e-3) {
+		if w.Metrics["generation_time"] == 0 { // a later step of a rollout, whose loss depends on the weights
+			if !(math.Abs(g.Loss-w.Loss) < 1e-4) || g.Metrics["reward"] != w.Metrics["reward"] || !(math.Abs(g.Norm/w.Norm-1) < 1e-3) {
 				t.Errorf("got %+v, want %+v", g, w)
 			}
 			continue
 		}
-		if g.Loss != w.Loss || (*g.Metrics)["reward"] != (*w.Metrics)["reward"] || !(math.Abs(g.Norm/w.Norm-1) < 1e-3) {
+		if g.Loss != w.Loss || g.Metrics["reward"] != w.Metrics["reward"] || !(math.Abs(g.Norm/w.Norm-1) < 1e-3) {
 			t.Errorf("got %+v, want %+v", g, w)
 		}
-		if gap, ok := (*g.Metrics)[grpo.LogProbGapMetric]; !ok || gap > 2e-5 {
+		if gap, ok := g.Metrics[grpo.LogProbGapMetric]; !ok || gap > 2e-5 {
 			t.Errorf("step %d: the sampled and trained log-probabilities differ by %g", g.Step, gap)
 		}
 	}

@@ -46,7 +46,7 @@ func TestGRPOOnInt8BaseHasRatiosOfOneForUnchangedWeights(t *testing.T) {
 			for name, w := range map[string]Work{"one turn": grpoFamilyWork(t, grpoWork(t), "qwen2", "full"), "tools and KL": agent} {
 				w.Train.LoRA, w.Train.LR = LoRA{Rank: 4, Base: "int8"}, 1e-30
 				for i, s := range trainWithWrongLogProbs(t, w, 2, strategy) {
-					gap, clipped := (*s.Metrics)[grpo.LogProbGapMetric], (*s.Metrics)[grpo.ClipMetric]
+					gap, clipped := s.Metrics[grpo.LogProbGapMetric], s.Metrics[grpo.ClipMetric]
 					if first := i%3 == 0; first != (gap != 0) || clipped != 0 || s.Norm == 0 {
 						t.Errorf("%s, step %d: the gap is %g, the clipped share %g, and the norm %g", name, s.Step, gap, clipped, s.Norm)
 					}
@@ -63,7 +63,7 @@ func TestGRPOSourceOfOldLogProbs(t *testing.T) {
 	for base, want := range map[string][2]float64{"int8": {1e-4, 0.3}, "full": {0.7, 1.3}} {
 		w.Train.LoRA.Base = base
 		second := trainWithWrongLogProbs(t, w, 1, fsdp.NoShard)[1]
-		if gap := (*second.Metrics)[grpo.LogProbGapMetric]; gap < want[0] || gap > want[1] {
+		if gap := second.Metrics[grpo.LogProbGapMetric]; gap < want[0] || gap > want[1] {
 			t.Errorf("%s: the second step's gap is %g, want it in %v", base, gap, want)
 		}
 	}

@@ -15,7 +15,7 @@ func TestTiedGRPOStepDoesNotExceedPeak(t *testing.T) {
 		Steps:   1,
 		Tokens:  100,
 		Seconds: 1,
-		Metrics: &record.Metrics{"reward": 1, "completions/mean_length": 4},
+		Metrics: record.Metrics{"reward": 1, "completions/mean_length": 4},
 	}))
 	if got := out.String(); strings.Contains(got, "exceeded") || !strings.Contains(got, "reward") {
 		t.Errorf("a step that trained nothing printed %q", got)

@@ -40,9 +40,9 @@ func TestGRPORolloutOfUnchangedWeightsEqualsSingleSteps(t *testing.T) {
 			meanTokens += float64(s.Targets) / float64(len(steps))
 		}
 		for i, g := range steps {
-			w, m := want[g.Step-1], *g.Metrics
+			w, m := want[g.Step-1], g.Metrics
 			scale := float64(w.Targets) / meanTokens
-			if g.Tokens != w.Tokens || m["reward"] != (*w.Metrics)["reward"] ||
+			if g.Tokens != w.Tokens || m["reward"] != w.Metrics["reward"] ||
 				math.Abs(g.Loss-w.Loss*scale) > 1e-5 || math.Abs(g.Norm/w.Norm/scale-1) > 1e-4 {
 				t.Errorf("got %+v, want %+v times %g", g, w, scale)
 			}
@@ -71,7 +71,7 @@ func TestGRPOMaskedCompletionsAreNotTrained(t *testing.T) {
 	noError(t, err)
 	first := saw.steps[0]
 	second := saw.steps[1]
-	if first.Norm != 0 || first.Loss != 0 || (*first.Metrics)["reward_std"] == 0 || second.Norm == 0 || grpoOf(r).Rollout.Terms != tokens {
+	if first.Norm != 0 || first.Loss != 0 || first.Metrics["reward_std"] == 0 || second.Norm == 0 || grpoOf(r).Rollout.Terms != tokens {
 		t.Errorf("got %+v and %+v, divided by %d tokens instead of %d", first, second, grpoOf(r).Rollout.Terms, tokens)
 	}
 }

@@ -66,21 +66,21 @@ func TestGRPORaisesReward(t *testing.T) {
 	var saw seen
 	sum, err := openOn(t, w, cpuDevice(t)).Train(t.Context(), &saw)
 	noError(t, err)
-	first, last := *saw.steps[0].Metrics, *saw.steps[len(saw.steps)-1].Metrics
+	first, last := saw.steps[0].Metrics, saw.steps[len(saw.steps)-1].Metrics
 	if !(last["reward"] > first["reward"]+0.3) || last["num_tokens"] != float64(sum.Tokens) {
 		t.Errorf("first step: %v\nlast step: %v", first, last)
 	}
 	if want := first["rewards/pattern/mean"] + first["rewards/pattern_2/mean"]/2; math.Abs(first["reward"]-want) > 1e-12 {
 		t.Errorf("the reward is %g, want the weighted sum %g", first["reward"], want)
 	}
-	if ev := sum.HeldOut; !slices.Equal(saw.evals, []int{0, 25}) || ev.Prompts != grpoHeldOutPrompts || ev.Loss != -(*ev.Metrics)["reward"] {
+	if ev := sum.HeldOut; !slices.Equal(saw.evals, []int{0, 25}) || ev.Prompts != grpoHeldOutPrompts || ev.Loss != -ev.Metrics["reward"] {
 		t.Errorf("evaluated steps %v, with the result %+v", saw.evals, ev)
 	}
 	steps, evaluations := w.Train.GRPO.MetricNames()
 	slices.Sort(steps)
 	slices.Sort(evaluations)
-	if !slices.Equal(steps, slices.Sorted(maps.Keys(first))) || !slices.Equal(evaluations, slices.Sorted(maps.Keys(*sum.HeldOut.Metrics))) {
-		t.Errorf("MetricNames returns %v and %v, but the metrics are %v and %v", steps, evaluations, first, *sum.HeldOut.Metrics)
+	if !slices.Equal(steps, slices.Sorted(maps.Keys(first))) || !slices.Equal(evaluations, slices.Sorted(maps.Keys(sum.HeldOut.Metrics))) {
+		t.Errorf("MetricNames returns %v and %v, but the metrics are %v and %v", steps, evaluations, first, sum.HeldOut.Metrics)
 	}
 }
 
@@ -121,7 +121,7 @@ func TestGRPOSeveralRanksEqualOne(t *testing.T) {
 		}
 		one, oneSum, want := run(1, fsdp.NoShard)
 		several, sums, got := run(c.ranks, c.strategy)
-		if m := *one[0].steps[2].Metrics; c.updates > 1 && (m[grpo.LowClipMetric] == 0 || m[grpo.HighClipMetric] == 0) {
+		if m := one[0].steps[2].Metrics; c.updates > 1 && (m[grpo.LowClipMetric] == 0 || m[grpo.HighClipMetric] == 0) {
 			t.Errorf("%s: a bound clips nothing: %v", c.name, m)
 		}
 		for rank, saw := range several {
@@ -130,13 +130,13 @@ func TestGRPOSeveralRanksEqualOne(t *testing.T) {
 				if a.Loss != b.Loss && (c.updates == 1 || math.Abs(a.Loss-b.Loss) > 1e-5) || !(math.Abs(b.Norm/a.Norm-1) < 1e-4) {
 					t.Errorf("%s: rank %d reports %+v, want %+v", c.name, rank, b, a)
 				}
-				for name, v := range *a.Metrics {
-					if !strings.HasSuffix(name, "_time") && math.Abs((*b.Metrics)[name]-v) > 1e-4 {
-						t.Errorf("%s: rank %d, step %d: %s is %g, want %g", c.name, rank, a.Step, name, (*b.Metrics)[name], v)
+				for name, v := range a.Metrics {
+					if !strings.HasSuffix(name, "_time") && math.Abs(b.Metrics[name]-v) > 1e-4 {
+						t.Errorf("%s: rank %d, step %d: %s is %g, want %g", c.name, rank, a.Step, name, b.Metrics[name], v)
 					}
 				}
 			}
-			if a, b := *oneSum[0].HeldOut.Metrics, *sums[rank].HeldOut.Metrics; !maps.Equal(a, b) {
+			if a, b := oneSum[0].HeldOut.Metrics, sums[rank].HeldOut.Metrics; !maps.Equal(a, b) {
 				t.Errorf("%s: rank %d evaluates %v, want %v", c.name, rank, b, a)
 			}
 		}
@@ -162,12 +162,12 @@ func TestGRPOSampledLogProbsEqualTrained(t *testing.T) {
 		_, err := r.Train(t.Context(), &saw)
 		noError(t, err)
 		for i, step := range saw.steps {
-			if gap, ok := (*step.Metrics)[grpo.LogProbGapMetric]; !ok || math.Abs(gap-float64(offset[i])) > 5e-6 {
+			if gap, ok := step.Metrics[grpo.LogProbGapMetric]; !ok || math.Abs(gap-float64(offset[i])) > 5e-6 {
 				t.Errorf("temperature %g, step %d: the gap is %g, want %g", w.Train.GRPO.Temperature, step.Step, gap, offset[i])
 			}
 		}
 		colder := entropy
-		if entropy = (*saw.steps[0].Metrics)["entropy"]; entropy <= colder || entropy > math.Log(float64(shape.Vocab)) {
+		if entropy = saw.steps[0].Metrics["entropy"]; entropy <= colder || entropy > math.Log(float64(shape.Vocab)) {
 			t.Errorf("temperature %g: the entropy is %g, after %g at a lower one", w.Train.GRPO.Temperature, entropy, colder)
 		}
 	}
@@ -181,8 +181,8 @@ func TestGRPOTiedStepRunsAdamWOnZeroGradient(t *testing.T) {
 	_, err := r.Train(t.Context(), &saw)
 	noError(t, err)
 	for _, step := range []record.StepReport{saw.steps[0], saw.steps[2]} {
-		if step.Norm != 0 || step.Loss != 0 || step.FLOPs != 0 || step.Targets == 0 || (*step.Metrics)["frac_reward_zero_std"] != 1 {
-			t.Errorf("a tied step reports %+v, %v", step, *step.Metrics)
+		if step.Norm != 0 || step.Loss != 0 || step.FLOPs != 0 || step.Targets == 0 || step.Metrics["frac_reward_zero_std"] != 1 {
+			t.Errorf("a tied step reports %+v, %v", step, step.Metrics)
 		}
 	}
 	if !slices.Equal(history[0], history[1]) || slices.Equal(history[2], history[3]) {

@@ -106,7 +106,7 @@ func (t *grpoTrainer) evaluate(ctx context.Context, step, n int, losses []float6
 			BitsPerByte: math.NaN(),
 			Targets:     int64(len(prompts)),
 			Prompts:     len(prompts),
-			Metrics:     &record.Metrics{},
+			Metrics:     record.Metrics{},
 		}, nil
 	} else if err != nil {
 		return Evaluation{}, fmt.Errorf("evaluation at step %d: %w", step, asRewardError(err, step))
@@ -114,7 +114,7 @@ func (t *grpoTrainer) evaluate(ctx context.Context, step, n int, losses []float6
 	for _, i := range grpo.OwnIndexes(t.Generator.Engine.Plan, len(losses), 1) {
 		losses[i] = -s.Rewards[i]
 	}
-	ev := Evaluation{Loss: -s.Metrics["reward"], Targets: s.Tokens, Prompts: len(prompts), Metrics: &s.Metrics, Replies: s.Replies}
+	ev := Evaluation{Loss: -s.Metrics["reward"], Targets: s.Tokens, Prompts: len(prompts), Metrics: s.Metrics, Replies: s.Replies}
 	ev.Unscored = len(prompts) - lossList(s.Rewards).scored()
 	ev.Failed = s.Failures()
 	ev.TooManyFailed = t.TooManyFailed(s.Scores, len(prompts)) || t.TooManyFailed(s.Scores, len(losses))

@@ -118,7 +118,7 @@ func recordGRPO(t *testing.T, w Work, adapterDir, dir string, script func(*testi
 	noError(t, err)
 	for _, step := range saw.steps {
 		metrics := map[string]float64{"loss": step.Loss, "grad_norm": step.Norm}
-		maps.Copy(metrics, *step.Metrics)
+		maps.Copy(metrics, step.Metrics)
 		got.Steps = append(got.Steps, metrics)
 	}
 	got.Weights = readStates(t, r, fsdp.MasterWeights, 1)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/testutil/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -60,8 +61,8 @@ func TestARunOnMemoryThatTheHostCannotSeeIsTheSame(t *testing.T) {
 		}
 		return o
 	}
-	want := run(device.NewReference)
-	got := run(func() device.Device { return optest.Hidden(device.NewReference()) })
+	want := run(testdevice.NewReference)
+	got := run(func() device.Device { return optest.Hidden(testdevice.NewReference()) })
 	if len(want.losses) != 8 || !slices.Equal(got.losses, want.losses) || got.heldOut != want.heldOut {
 		t.Errorf("losses and norms are %v, then %v; want %v, then %v", got.losses, got.heldOut, want.losses, want.heldOut)
 	}

@@ -107,11 +107,11 @@ func TestGRPOWithImagesTrainsTheSampledPolicy(t *testing.T) {
 	noError(t, errors.Join(errs...))
 	trained := 0
 	for _, step := range saw[0].steps {
-		if (*step.Metrics)["frac_reward_zero_std"] == 1 { // such a step has nothing to train on
+		if step.Metrics["frac_reward_zero_std"] == 1 { // such a step has nothing to train on
 			continue
 		}
 		trained++
-		if gap, ok := (*step.Metrics)[grpo.LogProbGapMetric]; !ok || math.Abs(gap) > 2e-5 {
+		if gap, ok := step.Metrics[grpo.LogProbGapMetric]; !ok || math.Abs(gap) > 2e-5 {
 			t.Errorf("step %d: the sampled and trained log-probabilities differ by %g", step.Step, gap)
 		}
 	}

@@ -131,7 +131,7 @@ func (p Prompt) encode(ctx context.Context, input *inferenceInput, contextLen, v
 	ids = tok.Encode(nil, text) // the template supplies any BOS token
 	if len(images) > 0 {
 		table := input.newTable(data.Settings{Images: data.ImageSettings{MaxTokens: p.ImageTokens}, Videos: p.VideoSettings})
-		if ids, err = imageref.VideosOf(table).Expand(ctx, tok, ids, p.mediaFiles(c)); err != nil {
+		if ids, err = table.ExpandFiles(ctx, tok, ids, p.mediaFiles(c)); err != nil {
 			return nil, nil, err
 		}
 	}

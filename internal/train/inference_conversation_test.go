@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 // A conversation that keeps its KV cache must reply as one that reloads the model for every turn.
@@ -22,7 +22,7 @@ func TestConversationReusesAndGrowsCache(t *testing.T) {
 		t.Fatal(err)
 	}
 	start := func() *Conversation {
-		c, err := Inference{Model: dir, Precision: "f32", Device: device.NewReference()}.Chat("be", Sample{Tokens: 3}, 0)
+		c, err := Inference{Model: dir, Precision: "f32", Device: testdevice.NewReference()}.Chat("be", Sample{Tokens: 3}, 0)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -21,8 +21,8 @@ func TestGRPOOnInt8BaseOnSimulatedGPUMatchesCPU(t *testing.T) {
 		return saw.steps[0]
 	}
 	got, want := firstStep(simulatedGPU(t)), firstStep(cpuDevice(t))
-	m := *got.Metrics
-	if m["reward"] != (*want.Metrics)["reward"] || m[grpo.LogProbGapMetric] > 0.005 || !(math.Abs(got.Norm/want.Norm-1) < 0.02) {
-		t.Errorf("got %+v with %v, want %+v with %v", got, m, want, *want.Metrics)
+	m := got.Metrics
+	if m["reward"] != want.Metrics["reward"] || m[grpo.LogProbGapMetric] > 0.005 || !(math.Abs(got.Norm/want.Norm-1) < 0.02) {
+		t.Errorf("got %+v with %v, want %+v with %v", got, m, want, want.Metrics)
 	}
 }

@@ -32,12 +32,12 @@ func TestGRPOOnInt8BaseRunsUnderEveryStrategy(t *testing.T) {
 		// Only the first rollout is comparable, because quantization amplifies the rounding of the first update.
 		steps := run(2, s)
 		got := steps[0]
-		if got.Loss != want.Loss || (*got.Metrics)["reward"] != (*want.Metrics)["reward"] ||
+		if got.Loss != want.Loss || got.Metrics["reward"] != want.Metrics["reward"] ||
 			!(got.Norm/want.Norm > 0.98 && got.Norm/want.Norm < 1.02) {
 			t.Errorf("%s: got %+v, want %+v", s, got, want)
 		}
 		for _, step := range steps {
-			if gap, ok := (*step.Metrics)[grpo.LogProbGapMetric]; !ok || gap > 0.005 {
+			if gap, ok := step.Metrics[grpo.LogProbGapMetric]; !ok || gap > 0.005 {
 				t.Errorf("%s, step %d: the sampled and trained log-probabilities differ by %g", s, step.Step, gap)
 			}
 		}

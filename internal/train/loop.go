@@ -152,7 +152,7 @@ func (j *Job) runSteps(ctx context.Context) (Summary, error) {
 		sum.add(r)
 		run.videos.Step(run.images.Waited()-waited, r.Seconds)
 		if run.step = r.Step; r.Metrics != nil {
-			r.Metrics = new(maps.Clone(*r.Metrics)) // the reporter may keep it
+			r.Metrics = maps.Clone(r.Metrics) // the reporter may keep it
 		}
 		if err := j.Report.Step(r); err != nil {
 			return sum, err

@@ -20,6 +20,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 // shape is small enough for the reference device.
@@ -69,7 +70,7 @@ var optimizer = fsdp.Optimizer{Beta1: 0.9, Beta2: 0.95, Eps: 1e-8, WeightDecay: 
 
 func open(t testing.TB, w Work) *Run {
 	t.Helper()
-	return openOn(t, w, device.NewReference())
+	return openOn(t, w, testdevice.NewReference())
 }
 
 // openOn opens a run on a device, which is closed behind it.
@@ -288,7 +289,7 @@ func TestAnExportGoesOnWhereTheRunStopped(t *testing.T) {
 	if err := r.Export(dir); err != nil {
 		t.Fatal(err)
 	}
-	dev := device.NewReference()
+	dev := testdevice.NewReference()
 	defer dev.Close()
 	src, tok, weights, err := OpenModel(dir, "auto")
 	if err != nil {
@@ -360,7 +361,7 @@ func TestWeightsThatDoNotFitAreRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.Model = dir
-	dev := device.NewReference()
+	dev := testdevice.NewReference()
 	defer dev.Close()
 	_, err := Open(context.Background(), w, RankEnv{}, dev, nil)
 	if err == nil || !strings.Contains(err.Error(), "[24 16]") ||

@@ -10,6 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
@@ -158,7 +159,7 @@ func (r *Run) TrainableParams() int64 { return imagefeed.TrainableParams(r.Plan.
 
 // Layout returns the layout of the files that training began with, which exports keep. Resuming
 // the run needs it as Resume.Layout. It identifies the copied tensors only after ModelDigests.
-func (r *Run) Layout() hf.Layout {
+func (r *Run) Layout() layout.Layout {
 	if r.Resume != nil {
 		return r.Resume.Layout
 	}

@@ -76,7 +76,7 @@ func (c *Console) Step(r record.StepReport) error {
 	c.printed = now
 	line := fmt.Sprintf("step %*d/%d  ", digits(r.Steps), r.Step, r.Steps)
 	if generated {
-		line += rewardProgress(*r.Metrics, !c.Terminal || last) // a line that wraps cannot be overwritten
+		line += rewardProgress(r.Metrics, !c.Terminal || last) // a line that wraps cannot be overwritten
 	} else {
 		line += fmt.Sprintf("loss %.4f%s", r.Loss, lossProgress(r.Metrics))
 	}
@@ -113,10 +113,10 @@ func (c *Console) throughput() string {
 }
 
 // lossProgress formats the metrics that a line shows beside the loss.
-func lossProgress(m *record.Metrics) (line string) {
+func lossProgress(m record.Metrics) (line string) {
 	for _, name := range []string{marginMetric, accuracyMetric} {
 		if hasMetric(m, name) {
-			line += fmt.Sprintf("  %s %.3f", name, (*m)[name])
+			line += fmt.Sprintf("  %s %.3f", name, m[name])
 		}
 	}
 	return line
@@ -164,7 +164,7 @@ func (e Evaluation) line(step int) string {
 		if e.Unscored > 0 {
 			prompts = fmt.Sprintf("%d of %s", e.Prompts-e.Unscored, prompts)
 		}
-		return fmt.Sprintf("step %d  held-out %s  on %s", step, rewardProgress(*e.Metrics, true), prompts)
+		return fmt.Sprintf("step %d  held-out %s  on %s", step, rewardProgress(e.Metrics, true), prompts)
 	}
 	line := fmt.Sprintf("step %d  held-out loss %.4f%s", step, e.Loss, lossProgress(e.Metrics))
 	if !math.IsNaN(e.BitsPerByte) {

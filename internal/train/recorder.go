@@ -179,11 +179,9 @@ func (r *Recorder) Step(s record.StepReport) error {
 	r.tokens += s.Tokens
 	r.step = s.Step
 	m := record.Metrics{"loss": s.Loss, "grad_norm": s.Norm, "lr": s.LR, "tokens": float64(r.tokens), "tokens_per_second": float64(s.Tokens) / s.Seconds}
-	if s.Metrics != nil {
-		maps.Copy(m, *s.Metrics)
-	}
-	if s.Groups != nil && r.completions != nil {
-		for _, g := range *s.Groups {
+	maps.Copy(m, s.Metrics)
+	if r.completions != nil {
+		for _, g := range s.Groups {
 			if err := r.completions.Append(g); err != nil {
 				return err
 			}
@@ -200,10 +198,8 @@ func (r *Recorder) Evaluated(step int, e Evaluation) error {
 	} else if m["eval_loss"] = e.Loss; !math.IsNaN(e.BitsPerByte) {
 		m["eval_bits_per_byte"] = e.BitsPerByte
 	}
-	if e.Metrics != nil {
-		for name, value := range *e.Metrics {
-			m["eval_"+name] = value
-		}
+	for name, value := range e.Metrics {
+		m["eval_"+name] = value
 	}
 	return r.write(m, true)
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/train/roles"
 )
@@ -24,7 +25,7 @@ type Resume struct {
 	// Fresh says that the run began with random weights; see Settings.ExportRounding.
 	Fresh bool
 	// Layout is from Run.Layout. If it needs its source, the run's model must have its weights.
-	Layout hf.Layout
+	Layout layout.Layout
 	// HasComputeWeights says that Read also has fsdp.ComputeWeights.
 	HasComputeWeights bool
 	// ReadReference fills dst with what Run.Reference returned. Only DPO calls it.

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/record"
@@ -112,7 +113,7 @@ type Run struct {
 	weights   *hf.Weights           // nil: fresh ones
 	rowCopies rowCopies             // applied to weights as they load
 	newTokens peft.NewTokens        // likewise
-	layout    hf.Layout             // of the weights' files
+	layout    layout.Layout         // of the weights' files
 	images    *imagefeed.Source     // set by Start if the plan has images
 	videos    *imagefeed.VideoWatch // nil without videos
 	originals originals
@@ -360,12 +361,11 @@ func (r *Run) Describe(rec *record.Run) {
 	} else if d.Train.SharesPrefixes() && r.Work.Data.SharePrefixes {
 		rec.Data.SavedTokens = record.Known(d.Train.SavedTokens())
 	}
-	var sources []record.DataSource
+	rec.Data.Sources = nil
 	for _, s := range d.Sources() {
-		sources = append(sources, record.DataSource{
+		rec.Data.Sources = append(rec.Data.Sources, record.DataSource{
 			Name: s.Name, Documents: s.Documents, HeldOutDocuments: s.HeldOutDocuments, TrainedTokens: s.TrainedTokens, Share: s.Share,
 		})
-		rec.Data.Sources = &sources
 	}
 	rec.Seeds = map[string]uint64{"data": uint64(r.Work.Data.Seed), "train": uint64(r.Work.Train.Seed)}
 }

@@ -80,7 +80,7 @@ func (*exampleMeans) terms(_, examples int) int { return examples }
 func (l *exampleMeans) begin(packs []data.PackRef, terms int) {
 	pieces := 0
 	for _, ref := range packs {
-		pieces += len(packed.SourceOf(l.set).Pack(ref.Epoch, ref.Pack))
+		pieces += len(l.set.PackExamples(ref.Epoch, ref.Pack))
 	}
 	l.scale = float32(max(terms, 1)) / float32(max(pieces, 1))
 }
@@ -88,7 +88,7 @@ func (l *exampleMeans) begin(packs []data.PackRef, terms int) {
 func (l *exampleMeans) batch(packs []data.PackRef) {
 	l.spans = l.spans[:0]
 	for seq, ref := range packs {
-		l.place(packed.SourceOf(l.set).Pack(ref.Epoch, ref.Pack), seq*l.set.Length())
+		l.place(l.set.PackExamples(ref.Epoch, ref.Pack), seq*l.set.Length())
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"os"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -100,7 +102,7 @@ func TestSharedPrefixesResumeAndCountEveryExample(t *testing.T) {
 		t.Fatalf("two epochs of %d chats gave %+v: %v", sharingChats, want, err)
 	}
 
-	dev := device.NewReference()
+	dev := testdevice.NewReference()
 	defer dev.Close()
 	resumed, err := Check(t.Context(), w, RankEnv{}, dev.Info(), nil)
 	if err != nil {
@@ -113,7 +115,7 @@ func TestSharedPrefixesResumeAndCountEveryExample(t *testing.T) {
 	}
 	got, err := resumed.Train(t.Context(), &seen{})
 	got.Seconds = want.Seconds
-	if err != nil || got != want || !slices.Equal(weights(t, resumed.Engine), weights(t, whole.Engine)) {
+	if err != nil || !reflect.DeepEqual(got, want) || !slices.Equal(weights(t, resumed.Engine), weights(t, whole.Engine)) {
 		t.Errorf("the resumed run differs: got %+v, want %+v: %v", got, want, err)
 	}
 

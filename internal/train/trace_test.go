@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/testutil/testjson"
 )
 
 func TestAWindowOfStepsIsRead(t *testing.T) {
@@ -75,7 +76,7 @@ func tracedRun(t *testing.T, w Work, ranks int, window Window) (*record.Trace, [
 		}
 		return nil, plans, errors.Join(errs...)
 	}
-	got, err := dir.ReadTrace()
+	got, err := testjson.Read[record.Trace](dir.TraceFile())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -38,10 +38,7 @@ lint-cgo: need-go need-cc
 .PHONY: lint-deadcode
 lint-deadcode: need-go need-cc $(TOOLS)/built
 ifneq ($(ON_LINUX),)
-	@# The simulator's functions are called from C, which deadcode does not see.
-	@set -e; dead=$$(GOFLAGS=-gcflags=all=-dwarf=false $(EMPTY_C) $(TOOLS)/deadcode -test -tags $(TAGS),$(BASE_TAGS) ./...); \
-		dead=$$(echo "$$dead" | sed '/^cuda\/sim\/[a-z0-9_]*\.go:/d'); if [ -n "$$dead" ]; then \
-		echo "unreachable functions:"; echo "$$dead"; exit 1; fi
+	GOFLAGS=-gcflags=all=-dwarf=false $(EMPTY_C) tools/lint/deadcode.sh $(TOOLS)/deadcode -tags $(TAGS),$(BASE_TAGS)
 endif
 
 .PHONY: lint-workflows
@@ -53,7 +50,7 @@ lint-workflows: .cache/actionlint/actionlint ## Run actionlint on the GitHub wor
 
 .PHONY: docs
 docs: need-go need-cc ## Regenerate the references of commands, configuration keys and trainer keys in docs/reference
-	go test ./cmd/gofsdp -run TestReferenceDocs -rewrite
+	go test ./cmd/gofsdp ./config/trainerkeys -run TestReferenceDocs -rewrite
 
 .PHONY: vulncheck
 vulncheck: need-go need-cc ## Check the command and this Go's standard library for known vulnerabilities (network)

@@ -10,6 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/kernel/opcheck"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 // corruptingStream calls corrupt after each Sync.
@@ -28,7 +29,7 @@ func TestCheckCollectiveFindsMismatchBeyondFirstPeriod(t *testing.T) {
 	var wg sync.WaitGroup
 	for rank, comm := range collective.NewGroup(ranks, time.Minute) {
 		wg.Go(func() {
-			dev := device.NewReference()
+			dev := testdevice.NewReference()
 			defer dev.Close()
 			local, err := dev.Alloc(4*elements, device.Shared)
 			host, hostErr := dev.Alloc(4*elements, device.Pinned)

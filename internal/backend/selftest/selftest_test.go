@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/kernel/opcheck"
 	"github.com/gofsdp/gofsdp/internal/testutil/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/model/visionfamily"
@@ -257,7 +258,7 @@ func TestCasesCoverDenseNF4Generation(t *testing.T) {
 		if !slices.Contains(tested, "grouped_nt_nf4_aligned_bf16") || !slices.Contains(tested, "dequantize_nf4_bf16") {
 			t.Errorf("the cases launch only %v", tested)
 		}
-		dev := device.NewReference()
+		dev := testdevice.NewReference()
 		defer dev.Close()
 		if r, err := Operations(dev, plan); err != nil || len(r.Mismatches)+len(r.Untested) > 0 {
 			t.Errorf("got %+v and error %v", r, err)
@@ -313,7 +314,7 @@ func (s alteredStream) Launch(op device.Op) {
 
 func TestOperationsNameOnlyTheWrongOperation(t *testing.T) {
 	plan := randomPlan(t, rand.New(rand.NewPCG(1, 2)))
-	dev := device.NewReference()
+	dev := testdevice.NewReference()
 	defer dev.Close()
 	r, err := Operations(alteredDevice{dev, func(op device.Op) {
 		if o, ok := op.(*device.SwiGLU); ok {

@@ -41,7 +41,3 @@ func PairPositions(times []int, pair, rows, columns int) (time, advance int) {
 	}
 	return times[pair], max(rows, columns, times[pair]+1)
 }
-
-// Whole returns the first id of the video that has an id in a *fsdp.Engine, or id if it is an image's. Package
-// fsdp sets it, so that its exported API needs no method for this.
-var Whole func(engine any, id int32) int32

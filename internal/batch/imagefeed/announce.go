@@ -26,7 +26,7 @@ func Announce(e *fsdp.Engine, batches iter.Seq[[]int32]) {
 			if lastBatch[image[0]] < read { // a batch encodes each image once
 				announced = append(announced, image...)
 			}
-			lastBatch[image[0]], wholes[imageid.Whole(e, image[0])] = read, true
+			lastBatch[image[0]], wholes[e.WholeID(image[0])] = read, true
 		}
 		if read == 1 {
 			wanted = len(wholes) + imageid.Ahead

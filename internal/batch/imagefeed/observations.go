@@ -53,7 +53,7 @@ func NewObservations(rows *data.ImageTable, limit int) (*Observations, error) {
 	case rows.Tokens() > firstObservedID/2:
 		return nil, errors.New("train.grpo.max_episode_images: the rows' images leave no ids for others; lower data.images.max_tokens, or use fewer rows")
 	}
-	p, err := pixels.ProcessorOf(rows)
+	p, err := rows.Processor()
 	return &Observations{rows: rows, processor: p, limit: limit, forget: func() {}, byHash: map[[sha256.Size]byte]*observed{}}, err
 }
 

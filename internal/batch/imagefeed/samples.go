@@ -5,7 +5,6 @@ import (
 	"image/jpeg"
 
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
@@ -30,7 +29,7 @@ func InPrompt(t *data.ImageTable, ids []int32) (images []data.Image) {
 
 // Describe returns what a run's record keeps of a prompt's images, or nil if there are none. The record
 // has that many samples.
-func Describe(t *data.ImageTable, images []data.Image, samples int) *[]record.SampleImage {
+func Describe(t *data.ImageTable, images []data.Image, samples int) []record.SampleImage {
 	if len(images) == 0 {
 		return nil
 	}
@@ -49,7 +48,7 @@ func Describe(t *data.ImageTable, images []data.Image, samples int) *[]record.Sa
 			list[i].Thumbnail = base64.StdEncoding.EncodeToString(file)
 		}
 	}
-	return &list
+	return list
 }
 
 // preview returns a JPEG of about limit bytes at most: a thumbnail, or for a video a strip of evenly spaced frames.
@@ -66,7 +65,7 @@ func preview(t *data.ImageTable, m data.Image, limit int) ([]byte, error) {
 	for i := range chosen {
 		chosen[i] = i * (n - 1) / (len(chosen) - 1)
 	}
-	frames, err := imageref.VideosOf(t).Frames(m.FirstID, chosen...)
+	frames, err := t.VideoFrames(m.FirstID, chosen...)
 	if err != nil {
 		return nil, err
 	}

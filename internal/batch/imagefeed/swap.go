@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 )
 
@@ -51,7 +50,7 @@ func (s swapped) Patches(id int32, dst []float32) error {
 	}
 	if other.Video != nil { // its pair at the same share of the duration
 		pair := pairOf(own, id) * (len(other.Video.Indices) / 2) / (own.Tokens() / (own.Rows * own.Columns))
-		frames, err := imageref.VideosOf(s.ImageTable).Frames(other.FirstID, 2*pair, 2*pair+1)
+		frames, err := s.ImageTable.VideoFrames(other.FirstID, 2*pair, 2*pair+1)
 		if err != nil {
 			return err
 		}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 	"github.com/gofsdp/gofsdp/internal/data/videofile"
 )
@@ -16,7 +15,7 @@ func VideoLimits(t *data.ImageTable) (l pixels.VideoLimits, ok bool) {
 	for i := range t.Len() {
 		if v := t.At(i).Video; v != nil {
 			if !ok {
-				l, ok = imageref.VideosOf(t).Limits(), true
+				l, ok = t.VideoLimits(), true
 			}
 			l.MostFrames = max(l.MostFrames, len(v.Indices))
 		}
@@ -91,7 +90,7 @@ func (s *Source) prefetchFiles() {
 	}
 	if !slices.Equal(files, s.files) {
 		s.files = files
-		imageref.VideosOf(table).Prefetch(files)
+		table.PrefetchVideos(files)
 	}
 }
 

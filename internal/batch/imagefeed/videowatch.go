@@ -5,7 +5,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/data/videofile"
 )
 
@@ -29,13 +28,13 @@ type VideoWatch struct {
 // WatchVideos returns the watch of a table's videos. On CPUs, decoding shares the cores, so waiting is expected.
 func WatchVideos(t *data.ImageTable, onGPU bool, log func(string, ...any)) *VideoWatch {
 	WarnOfDamage(t, log)
-	return &VideoWatch{stats: imageref.VideosOf(t).Decoder().Stats, log: log, warnsOfWaiting: onGPU}
+	return &VideoWatch{stats: t.VideoDecoder().Stats, log: log, warnsOfWaiting: onGPU}
 }
 
 // WarnOfDamage logs each of a table's video files in which decoding later finds damage. t may be nil.
 func WarnOfDamage(t *data.ImageTable, log func(string, ...any)) {
 	if t != nil && CountVideos(t) > 0 {
-		imageref.VideosOf(t).Decoder().SetWarn(func(message string) { log("warning: %s", message) })
+		t.VideoDecoder().SetWarn(func(message string) { log("warning: %s", message) })
 	}
 }
 

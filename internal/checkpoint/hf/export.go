@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/model"
@@ -79,7 +80,7 @@ type Export struct {
 	// Source is their directory: it supplies config.json, the processor files and the tensors
 	// outside the decoder, which are copied byte for byte. Of any model, it supplies the
 	// fields that model.UnusedFields lists; without it, Base or From does.
-	Layout Layout
+	Layout layout.Layout
 	Source string
 
 	// ReadFile and SourceWeights, if not nil, replace reading the small files of From, Base and Source, and

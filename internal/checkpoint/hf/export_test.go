@@ -1,6 +1,7 @@
 package hf_test
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -177,8 +178,8 @@ func TestAnExportIsSplitIntoShardsWithAnIndex(t *testing.T) {
 		f, err := safetensors.Open(path)
 		check(t, err)
 		defer f.Close()
-		if f.Metadata()["format"] != "pt" {
-			t.Errorf("%s has the metadata %v", path, f.Metadata())
+		if content, _ := os.ReadFile(path); !bytes.Contains(content, []byte(`"__metadata__":{"format":"pt"}`)) {
+			t.Errorf("%s lacks the metadata that transformers needs", path)
 		}
 		var bytes int
 		for _, name := range f.Names() {

@@ -2,6 +2,7 @@ package hf_test
 
 import (
 	"encoding/binary"
+	"encoding/json"
 	"maps"
 	"math"
 	"os"
@@ -124,15 +125,17 @@ func (d directory) write(t *testing.T) string {
 			entries = append(entries, safetensors.Entry{Name: name, DType: tensors[name].typ, Shape: tensors[name].shape})
 			index[name] = file
 		}
-		w, err := safetensors.Create(filepath.Join(dir, file), entries, nil)
+		content, err := safetensors.Header(entries, nil)
 		check(t, err)
-		for name, tensor := range tensors {
-			check(t, w.WriteTensor(name, tensor.data))
+		for _, e := range entries {
+			content = append(content, tensors[e.Name].data...)
 		}
-		check(t, w.Commit())
+		check(t, os.WriteFile(filepath.Join(dir, file), content, 0o666))
 	}
 	if len(d) > 1 {
-		check(t, safetensors.WriteIndex(dir, index, 0))
+		content, err := json.Marshal(map[string]any{"weight_map": index})
+		check(t, err)
+		check(t, os.WriteFile(filepath.Join(dir, safetensors.IndexFile), content, 0o666))
 	}
 	return dir
 }

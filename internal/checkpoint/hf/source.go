@@ -22,15 +22,11 @@ import (
 // textConfigKey holds the decoder's settings in a multimodal config.json.
 const textConfigKey = "text_config"
 
-// Layout describes how a model's files name and store its tensors, so that an export can do the same.
-// The zero value is a plain causal language model.
-type Layout = layout.Layout
-
 // Layout returns what an export must keep of these files, for Export.Layout.
-func (w *Weights) Layout() Layout { return w.layout }
+func (w *Weights) Layout() layout.Layout { return w.layout }
 
 // DigestLayout is Layout, and also identifies the tensors that an export copies, which it reads.
-func (w *Weights) DigestLayout(ctx context.Context) (l Layout, err error) {
+func (w *Weights) DigestLayout(ctx context.Context) (l layout.Layout, err error) {
 	if l = w.layout; l.CopiedBytes() > 0 {
 		l.Digest, err = digest(ctx, w.copied)
 	}

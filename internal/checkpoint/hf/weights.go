@@ -31,7 +31,7 @@ type Weights struct {
 	parts    map[string][]model.Param      // by the model's parameter; see Layout.Tensors
 	copied   []safetensors.Tensor          // those that are no part of the decoder, sorted by name
 	misnamed []safetensors.Tensor          // copied under the stored names, if any of those differs
-	layout   Layout
+	layout   layout.Layout
 }
 
 // OpenWeights memory-maps the weights in dir and checks that they are exactly

@@ -8,6 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
 )
 
@@ -49,7 +50,7 @@ func InstructionOf(source string) Instruction {
 }
 
 // InstructionIn returns the instruction of the prompt template. Without that, it is in the template of a whole chat.
-func InstructionIn(t data.Template) Instruction {
+func InstructionIn(t rowdecode.Template) Instruction {
 	if t.Prompt != "" {
 		return InstructionOf(t.Prompt)
 	}

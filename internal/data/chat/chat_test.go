@@ -114,7 +114,7 @@ func TestInvalidConversations(t *testing.T) {
 		`[{"role": "tool", "content": [{"value": "2", "unit": "mm"}]}]`: "write it as a JSON string",
 	} {
 		must(0, os.WriteFile(path, []byte(`{"messages": `+messages+`}`), 0o644))
-		for row, err := range rows.Read(path, rows.Options{}) {
+		for row, err := range (rows.Source{Path: path}).Read(rows.Options{}) {
 			c, err := FromRow(must(row, err))
 			if err == nil {
 				_, _, err = must(newTemplate(chatML, nil)).RenderSpans(c)

@@ -20,9 +20,6 @@ const (
 	VideoURL, VideoTimes = "data:video/jpeg;base64,YOUR_VIDEO", "YOUR_VIDEO_TIMES"
 )
 
-// RequestsOf returns the summary of a *data.Data. Package data sets it, so that its exported API needs no method for this.
-var RequestsOf func(data any) RequestSummary
-
 // RequestSummary describes a sample of the rows.
 type RequestSummary struct {
 	Rows, RowsWithTools int

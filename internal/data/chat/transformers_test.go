@@ -33,7 +33,7 @@ func TestModelTemplatesMatchTransformers(t *testing.T) {
 	for i, path := range paths {
 		t.Run(filepath.Base(path), func(t *testing.T) {
 			template := must(newTemplate(string(must(os.ReadFile(path))), map[string]string{"bos_token": "<s>", "eos_token": "</s>"}))
-			for row, err := range rows.Read(chats, rows.Options{}) {
+			for row, err := range (rows.Source{Path: chats}).Read(rows.Options{}) {
 				checkRendering(t, template, must(row, err), want[i][0])
 				want[i] = want[i][1:]
 			}

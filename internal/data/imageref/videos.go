@@ -1,7 +1,6 @@
 package imageref
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,7 +12,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
-	"github.com/gofsdp/gofsdp/internal/data/videofile"
 )
 
 // VideosInCell returns the videos in a column's value: one, a list of them, or a list of one's frames. It notes ignored keys in c.
@@ -68,20 +66,3 @@ type File struct {
 	Path    string
 	IsVideo bool
 }
-
-// Videos reads the videos of a table by their token ids. It is safe for concurrent use.
-type Videos interface {
-	// Frames returns some of a video's chosen frames, counted from 0, at the size in which the model reads them.
-	Frames(id int32, chosen ...int) ([]pixels.Frame, error)
-	// Expand is data.ImageTable.ExpandFiles for images and video files. tokenizer is a *tokenizer.Tokenizer.
-	Expand(ctx context.Context, tokenizer any, ids []int32, files []File) ([]int32, error)
-	// Prefetch announces the video files that will be read next, in order.
-	Prefetch(ids []int32)
-	// Limits returns the table's settings.
-	Limits() pixels.VideoLimits
-	// Decoder returns that of the table's files.
-	Decoder() *videofile.Decoder
-}
-
-// VideosOf returns those of a *data.ImageTable. Package data sets it, so that its exported API needs no method for this.
-var VideosOf func(table any) Videos

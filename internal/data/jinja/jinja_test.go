@@ -26,7 +26,7 @@ func must[T any](v T, err error) T {
 func readRows(t testing.TB, name, content string) (all []rows.Row) {
 	path := filepath.Join(t.TempDir(), name)
 	must(0, os.WriteFile(path, []byte(content), 0o644))
-	for row, err := range rows.Read(path, rows.Options{}) {
+	for row, err := range (rows.Source{Path: path}).Read(rows.Options{}) {
 		all = append(all, must(row, err))
 	}
 	return all

@@ -10,7 +10,7 @@ type Example struct {
 	Shared   int      `json:",omitempty"` // the leading rows that the previous example of its sequence supplies
 	Prefixes []Prefix `json:",omitempty"` // that it may share, the shortest first
 
-	// ImageRows of the rows belong to images, which end before row ImageEnd. See Source.FindImages.
+	// ImageRows of the rows belong to images, which end before row ImageEnd. See Dataset.FindImages in package data.
 	ImageRows, ImageEnd int `json:",omitempty"`
 }
 
@@ -39,27 +39,3 @@ func (s Sequence) Rows() (n int) {
 	}
 	return n
 }
-
-// Source gives access to the single examples of a dataset.
-type Source interface {
-	// Pack returns the examples of one of the dataset's packs.
-	Pack(epoch, pack int) Sequence
-	// FindImages sets the examples' ImageRows and ImageEnd, for which it reads their tokens.
-	FindImages(s Sequence)
-	// Longest returns a sequence length that cuts none of the examples.
-	Longest() int
-	// Read fills dst, a data.Pack, with any of the dataset's examples, and then with padding.
-	Read(s Sequence, dst Buffer)
-	// Pair locates a preference pair whose unshared rows start at that row.
-	Pair(x Example, row int) Pair
-}
-
-// Buffer and Pair are the underlying types of data.Pack and data.Pair.
-type (
-	Buffer = struct{ IDs, Targets, Start, Pos, End []int32 }
-	Pair   = struct{ Index, Start, Branch, End, ChosenTargets, RejectedTargets int }
-)
-
-// SourceOf returns the Source of a *data.Dataset that HasExamples. Package data sets it, which keeps
-// those methods out of its public API.
-var SourceOf func(dataset any) Source

@@ -146,6 +146,3 @@ func encodeJSON(v any) json.RawMessage {
 	content, _ := json.MarshalIndent(v, "", "  ") // cannot fail
 	return append(content, '\n')
 }
-
-// ProcessorOf returns that of a *data.ImageTable. Package data sets it, so that its exported API needs no method for this.
-var ProcessorOf func(table any) (Processor, error)

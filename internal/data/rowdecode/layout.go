@@ -53,7 +53,7 @@ func New(s Options, loadTemplate func() (*chat.Template, error)) (*Decoder, erro
 		s.Rows = PreferenceRows
 	}
 	x := &Decoder{Options: s, Templates: templates, ChatTemplate: loadTemplate}
-	if s.Template.isSet() {
+	if s.Template.IsSet() {
 		x.Layouts = []Layout{{"templated", nil, x.decodeTemplated}}
 		for _, t := range []*jinja.Template{templates.text, templates.Prompt, templates.completion, templates.Chosen, templates.rejected} {
 			if t != nil {

@@ -59,7 +59,7 @@ func (x *Decoder) ExpectQuestions(unanswered bool) {
 		x.addLayout(Layout{xlamRows, []string{"query", "tools"}, x.decodeXLAM})
 	}
 	// As in TRL, "prompt" wins over all other columns.
-	if s := x.Options; (s.PromptsOnly || s.Tools || s.Prefill != "") && s.detectsLayout() && !s.Template.isSet() {
+	if s := x.Options; (s.PromptsOnly || s.Tools || s.Prefill != "") && s.detectsLayout() && !s.Template.IsSet() {
 		x.Layouts = slices.DeleteFunc(x.Layouts, func(l Layout) bool { return l.Columns[0] == "prompt" })
 		x.Layouts = slices.Insert(x.Layouts, 0, Layout{
 			"prompt", []string{"prompt"}, func(d *Document) error { return x.decodeTaskRow(d, "prompt") },

@@ -104,7 +104,7 @@ func isTurn(key string, item gjson.Result, expectedColumns int) bool {
 // columns in the rows of its lists, and long is set if one of those has many.
 func (x *Decoder) readsAsRow(outline rows.Row, inList int, long bool) bool {
 	own := x.expectedColumns(gjson.Parse(outline.JSON()))
-	if x.Options.Template.isSet() {
+	if x.Options.Template.IsSet() {
 		return own >= max(inList, 1)
 	} else if long && inList > own {
 		return false
@@ -126,7 +126,7 @@ func (x *Decoder) resemblesRow(members chat.Columns, inList int, long bool) bool
 	hasContent := slices.ContainsFunc(members, func(m chat.Column) bool {
 		return m.Value.Str != "" && columns.RoleOf(m.Name) == columns.Content
 	})
-	return asks && answers || inList == 0 && (hasContent && !long || members.Get(x.Options.TextKey).Str != "" && !x.Options.Template.isSet())
+	return asks && answers || inList == 0 && (hasContent && !long || members.Get(x.Options.TextKey).Str != "" && !x.Options.Template.IsSet())
 }
 
 func (x *Decoder) expectedColumns(object gjson.Result) (n int) {
@@ -152,7 +152,7 @@ func hasOwnMember(members chat.Columns, name string) bool {
 // the named paths starts at it, or without any, because reading one of its lists would lose text.
 func (x *Decoder) IsDocument(outline rows.Outline, named []string) bool {
 	members := chat.AppendColumns(nil, outline.Row)
-	if len(named) > 0 || x.Options.Template.isSet() || !x.Options.detectsLayout() {
+	if len(named) > 0 || x.Options.Template.IsSet() || !x.Options.detectsLayout() {
 		return slices.ContainsFunc(named, func(path string) bool {
 			top, _, _ := strings.Cut(path, ".")
 			return hasOwnMember(members, top)

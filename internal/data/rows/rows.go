@@ -165,9 +165,6 @@ func (f *File) RepeatedHeaders() int { return f.repeatedHeaders }
 // earlier releases read, for example `Parquet column "day" (date)`.
 func (f *File) Corrections() []string { return f.corrections }
 
-// Read opens a file and streams its rows; see File.Rows.
-func Read(path string, o Options) iter.Seq2[Row, error] { return Source{Path: path}.Read(o) }
-
 // readRows is Rows without Parts.Lines, Parts.Rows and Parts.Extract.
 func (f *File) readRows(o Options) iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {

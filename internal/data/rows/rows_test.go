@@ -42,7 +42,7 @@ func zstded(s string) string { return string(must(zstd.NewWriter(nil)).EncodeAll
 func readAll(t *testing.T, name, content string) (all []Row, err error) {
 	path := filepath.Join(t.TempDir(), name)
 	must(0, os.WriteFile(path, []byte(content), 0o644))
-	for row, rowErr := range Read(path, Options{Columns: []string{"text"}}) {
+	for row, rowErr := range (Source{Path: path}).Read(Options{Columns: []string{"text"}}) {
 		err = errors.Join(err, rowErr)
 		if rowErr == nil {
 			all = append(all, row)

@@ -29,7 +29,7 @@ func only(use ...string) Options {
 }
 
 func collect(path string, o Options) (all []Row, err error) {
-	for row, rowErr := range Read(path, o) {
+	for row, rowErr := range (Source{Path: path}).Read(o) {
 		err = errors.Join(err, rowErr)
 		if rowErr == nil {
 			all = append(all, row)

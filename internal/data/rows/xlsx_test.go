@@ -33,7 +33,7 @@ func readWorkbook(t *testing.T, content []byte, o Options) string {
 	path := filepath.Join(t.TempDir(), "book.xlsx")
 	must(0, os.WriteFile(path, content, 0o666))
 	var lines []string
-	for row, err := range Read(path, o) {
+	for row, err := range (Source{Path: path}).Read(o) {
 		if err != nil {
 			lines = append(lines, err.Error())
 		} else {
@@ -176,7 +176,7 @@ func TestWorkbookErrorCellDiffersFromText(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "book.xlsx")
 	must(0, os.WriteFile(path, replacePart(content, "><v>777</v>", ` t="e"><v>#N/A</v>`), 0o666))
 	var got []bool
-	for row, err := range Read(path, Options{}) {
+	for row, err := range (Source{Path: path}).Read(Options{}) {
 		got = append(got, must(row, err).IsErrorCell(row.Get("a").Str))
 	}
 	if !slices.Equal(got, []bool{false, true}) {

@@ -46,19 +46,15 @@ type Remote struct {
 
 type (
 	samplerKey struct{}
-	limitsKey  struct{}
+	// LimitsKey is the key of a context value of type Limits, which New then uses in place of Default. Tests set it.
+	LimitsKey struct{}
 )
-
-// WithLimits returns a context under which New uses l in place of Default.
-func WithLimits(ctx context.Context, l Limits) context.Context {
-	return context.WithValue(ctx, limitsKey{}, l)
-}
 
 // New returns a sampler that divides its budget among this many datasets. log, which may be nil,
 // receives warnings and progress.
 func New(ctx context.Context, datasets int, log func(string, ...any)) *Sampler {
 	const maxShares = 16
-	l, ok := ctx.Value(limitsKey{}).(Limits)
+	l, ok := ctx.Value(LimitsKey{}).(Limits)
 	if !ok {
 		l = Default
 	}

@@ -2,6 +2,7 @@ package sample
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io"
 	"strings"
@@ -55,7 +56,7 @@ func TestSampleOfSortedShards(t *testing.T) {
 			Size:   size,
 		})
 	}
-	ctx := WithLimits(t.Context(), Limits{Remote: 64 << 20, Sample: 1 << 20, Stream: otherWindows * size})
+	ctx := context.WithValue(t.Context(), LimitsKey{}, Limits{Remote: 64 << 20, Sample: 1 << 20, Stream: otherWindows * size})
 	chosen, err := New(ctx, 1, t.Logf).Choose(ctx, d)
 	if err != nil {
 		t.Fatal(err)

@@ -29,13 +29,9 @@ func Load(path string) (*Tokenizer, error) {
 	return parseWith(data, path, settings)
 }
 
-// Parse builds a tokenizer from the content of a tokenizer.json. It rejects every
+// parseWith builds a tokenizer from the content of a tokenizer.json. It rejects every
 // unsupported setting that would change the ids; each line of the error begins
 // with name. Saved truncation and padding are ignored, as in transformers.
-func Parse(data []byte, name string) (*Tokenizer, error) {
-	return parseWith(data, name, modelSettings{})
-}
-
 func parseWith(data []byte, name string, settings modelSettings) (*Tokenizer, error) {
 	if err := hfcache.CheckPlaceholder(data); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)

@@ -45,7 +45,7 @@ func added(id int, content string) string {
 
 func parse(t testing.TB, file string) *Tokenizer {
 	t.Helper()
-	tok, err := Parse([]byte(file), "test.json")
+	tok, err := parseWith([]byte(file), "test.json", modelSettings{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,7 +114,7 @@ func TestParseRejectsFieldsThatAffectEncoding(t *testing.T) {
 		"added tokens of one kind":   {`"added_tokens":[]`, `"added_tokens":{}`, `added_tokens: `},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := Parse([]byte(edit(t, test.old, test.new)), "test.json")
+			_, err := parseWith([]byte(edit(t, test.old, test.new)), "test.json", modelSettings{})
 			if err == nil {
 				t.Fatal("accepted")
 			}
@@ -152,7 +152,7 @@ func TestParseAcceptsFieldsThatDoNotAffectEncoding(t *testing.T) {
 }
 
 func TestAllMistakesAreReportedAtOnce(t *testing.T) {
-	_, err := Parse([]byte(edit(t, `"version":"1.0"`, `"version":"2"`, `"normalizer":null`, `"normalizer":{"type":"NFD"}`, `"dropout":null`, `"dropout":1`, `"ab":256`, `"ab":-1`)), "f")
+	_, err := parseWith([]byte(edit(t, `"version":"1.0"`, `"version":"2"`, `"normalizer":null`, `"normalizer":{"type":"NFD"}`, `"dropout":null`, `"dropout":1`, `"ab":256`, `"ab":-1`)), "f", modelSettings{})
 	if err == nil {
 		t.Fatal("accepted")
 	}
@@ -161,14 +161,14 @@ func TestAllMistakesAreReportedAtOnce(t *testing.T) {
 			t.Errorf("%q is not in %q", want, err)
 		}
 	}
-	_, err = Parse([]byte(edit(t, `[["a","b"]]`, `[`+strings.Repeat(`["x","y"],`, 99)+`["x","y"]]`)), "f")
+	_, err = parseWith([]byte(edit(t, `[["a","b"]]`, `[`+strings.Repeat(`["x","y"],`, 99)+`["x","y"]]`)), "f", modelSettings{})
 	if err == nil || !strings.Contains(err.Error(), "f: and 80 more errors") {
 		t.Errorf("a hundred mistakes: %v", err)
 	}
 }
 
 func TestAnUnknownTokenThatWouldStandForAMissingByteIsRefused(t *testing.T) {
-	_, err := Parse([]byte(edit(t, `"unk_token":null`, `"unk_token":"a"`, `"c":66,`, ``)), "f")
+	_, err := parseWith([]byte(edit(t, `"unk_token":null`, `"unk_token":"a"`, `"c":66,`, ``)), "f", modelSettings{})
 	if err == nil || !strings.Contains(err.Error(), `f: model.unk_token: "a"`) || !strings.Contains(err.Error(), "0x63") {
 		t.Errorf("got %v", err)
 	}
@@ -185,7 +185,7 @@ func TestAFileThatIsNoTokenizerIsRefusedWithItsPlace(t *testing.T) {
 		`{"model":{}}`:    "f: model.vocab: missing",
 		`{"model": null}`: "f: model: missing",
 	} {
-		if _, err := Parse([]byte(file), "f"); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := parseWith([]byte(file), "f", modelSettings{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want %s", file, err, want)
 		}
 	}
@@ -206,7 +206,7 @@ func FuzzParse(f *testing.F) {
 		f.Add(data)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		tok, err := Parse(data, "fuzz")
+		tok, err := parseWith(data, "fuzz", modelSettings{})
 		if err != nil {
 			return
 		}
@@ -221,7 +221,7 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		again, err := Parse(written, "written")
+		again, err := parseWith(written, "written", modelSettings{})
 		if err != nil {
 			t.Fatalf("what was written is refused: %v", err)
 		}

@@ -46,7 +46,7 @@ func TestIdsWithARealVocabularyAreThoseOfHuggingFace(t *testing.T) {
 	if err := tok.Write(&b); err != nil {
 		t.Fatal(err)
 	}
-	again, err := Parse([]byte(b.String()), "written")
+	again, err := parseWith([]byte(b.String()), "written", modelSettings{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -84,7 +84,7 @@ func TestBOSIsAddedOnceAndSurvivesMarshal(t *testing.T) {
 		t.Fatal(err)
 	}
 	saved, _ := tok.MarshalJSON()
-	if tok, err = Parse(saved, "saved"); err != nil {
+	if tok, err = parseWith(saved, "saved", modelSettings{}); err != nil {
 		t.Fatal(err)
 	}
 	for text, want := range map[string][]int32{"": {7, idStart}, "ab": {7, idStart, 256}, "<start>ab": {7, idStart, 256}} {

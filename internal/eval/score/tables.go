@@ -173,8 +173,8 @@ func noCallRows(s *record.CallScore) [][]string {
 
 // SourceTables returns the table of held-out losses by source, or nothing if no source has one.
 // With pairs, they are those of the chosen answers.
-func SourceTables(sources *[]record.DataSource, pairs bool) []Table {
-	if sources == nil || !slices.ContainsFunc(*sources, func(s record.DataSource) bool { return s.HeldOutLoss != nil }) {
+func SourceTables(sources []record.DataSource, pairs bool) []Table {
+	if !slices.ContainsFunc(sources, func(s record.DataSource) bool { return s.HeldOutLoss != nil }) {
 		return nil
 	}
 	t := Table{Title: "Held-out loss by source, in nats per token", Header: []string{"source", "before", "after", "change"}, Names: 1}
@@ -187,7 +187,7 @@ func SourceTables(sources *[]record.DataSource, pairs bool) []Table {
 		}
 		return fmt.Sprintf(layout, x)
 	}
-	for i, s := range *sources {
+	for i, s := range sources {
 		size, unknown := text.Count(int(s.HeldOutTokens), "token"), math.NaN()
 		if s.HeldOutTokens == 0 {
 			size = "nothing held out"

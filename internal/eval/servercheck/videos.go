@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/eval/openai"
 )
 
@@ -45,7 +44,7 @@ func (c Check) videoURL(m data.Image) (string, error) {
 	for i := range all {
 		all[i] = i
 	}
-	frames, err := imageref.VideosOf(c.Images).Frames(m.FirstID, all...)
+	frames, err := c.Images.VideoFrames(m.FirstID, all...)
 	encoded := make([]string, len(frames))
 	for i, f := range frames {
 		encoded[i] = base64.StdEncoding.EncodeToString(f.JPEG(quality))

@@ -9,7 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/export/serving"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -98,7 +98,7 @@ func (b Base) adapterServing() string {
 // hasPromptFormat reports whether the data or any of its sources has a template for prompts.
 func hasPromptFormat(settings map[string]string) bool {
 	for key, value := range settings {
-		hasInstruction := strings.HasSuffix(key, ".template.completion") && !usage.InstructionIn(data.Template{Completion: value}).IsZero()
+		hasInstruction := strings.HasSuffix(key, ".template.completion") && !usage.InstructionIn(rowdecode.Template{Completion: value}).IsZero()
 		if hasInstruction || strings.HasSuffix(key, ".template.prompt") && value != "" {
 			return true
 		}

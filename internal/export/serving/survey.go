@@ -68,7 +68,7 @@ func Survey(d *data.Data, episodes bool, sent record.Serving) record.Serving {
 	if d == nil || d.Tokenizer == nil {
 		return record.Serving{}
 	}
-	s, rows := SurveyReplies(sampleOf(d), d.Tokenizer), chat.RequestsOf(d)
+	s, rows := SurveyReplies(sampleOf(d), d.Tokenizer), d.Requests()
 	s.System = rows.System
 	s.Variables = rows.Variables
 	s.Request = rows.Example

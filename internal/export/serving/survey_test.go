@@ -95,7 +95,7 @@ func TestSurveyFindsAnswerKindAndTypicalRequest(t *testing.T) {
 	} {
 		s := rowSettings(t, recipeTemplate, c.rows)
 		for _, pass := range []string{"read", "cached"} {
-			d, err := data.Prepare(t.Context(), s, tok, nil)
+			d, err := data.Open(t.Context(), s, data.Options{Tokenizer: tok})
 			must(t, err)
 			if got := Survey(d, false, record.Serving{}); got != c.want {
 				t.Errorf("%s, %s: got %+v, want %+v", name, pass, got, c.want)
@@ -134,7 +134,7 @@ func TestExampleRequestRendersTrainedPromptInTransformers(t *testing.T) {
 		s := rowSettings(t, "", row)
 		s.Allow = []string{data.AllowTemplateMismatch} // the templates are those of other tokenizers
 		for _, s.ChatTemplate = range templates {
-			d, err := data.Prepare(t.Context(), s, tok, nil)
+			d, err := data.Open(t.Context(), s, data.Options{Tokenizer: tok})
 			must(t, err)
 			code := clientCode(gjson.Parse(Survey(d, false, record.Serving{}).Request), false, 256)
 			examples = append(examples, example{s.ChatTemplate, strings.Join(code, "\n"), kind, sampleOf(d)[0].Prompt})

@@ -1,6 +1,7 @@
 package recipe_test
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -140,7 +141,7 @@ func TestSampledDataIsNotCounted(t *testing.T) {
 	writeFile(t, "data/alpaca.jsonl", rows.String())
 	limits := sample.Default
 	limits.Local, limits.Sample = 1<<20, 128<<10
-	ctx := sample.WithLimits(t.Context(), limits)
+	ctx := context.WithValue(t.Context(), sample.LimitsKey{}, limits)
 	for _, command := range []string{strings.TrimSpace(swift) + "#3000", factory + "--max_samples 3000"} {
 		got, err := importUnder(ctx, t, command, onGPUs(1))
 		must(t, err)

@@ -163,23 +163,3 @@ func compareBits(got, want device.Tensor, nansEqual bool) error {
 	}
 	return fmt.Errorf("%d of %d elements have other bits; [%d] is %v, want %v", wrong, want.Len, at, At(got, at), At(want, at))
 }
-
-// KeepsPoison requires that what is not finite in want is not finite in got.
-func KeepsPoison(got, want device.Op) error {
-	wanted := device.Operands(want)
-	for i, g := range device.Operands(got) {
-		if g.Scratch || !g.T.Type.Float() {
-			continue
-		}
-		if g.T.Type == wanted[i].T.Type && bytes.Equal(Bytes(*g.T), Bytes(*wanted[i].T)) { // as inputs are
-			continue
-		}
-		ws := values(*wanted[i].T)
-		for j, x := range values(*g.T) {
-			if w := ws[j]; w-w != 0 && x-x == 0 {
-				return fmt.Errorf("%s[%d] is %v, want %v", g.Name, j, x, w)
-			}
-		}
-	}
-	return nil
-}

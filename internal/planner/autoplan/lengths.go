@@ -25,15 +25,14 @@ func SampleLengths(d *data.Data, s train.Settings) *predict.Lengths {
 		return nil
 	}
 	l := &predict.Lengths{SeqLen: set.Length(), Compacted: limit > 0}
-	source := packed.SourceOf(set)
 	steps := max(min(set.Packs(), maxSequences)/sequences, 1)
 	examples := 0
 	for step := 0; step < steps && examples < maxExamples; step++ {
 		var packs []packed.Sequence
 		for _, ref := range sampler.Step(step) {
-			pack := source.Pack(ref.Epoch, ref.Pack)
+			pack := set.PackExamples(ref.Epoch, ref.Pack)
 			if d.Images.Len() > 0 {
-				source.FindImages(pack)
+				set.FindImages(pack)
 			}
 			packs = append(packs, pack)
 			examples += len(pack)

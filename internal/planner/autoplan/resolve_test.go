@@ -36,6 +36,6 @@ func TestResolve(t *testing.T) {
 func TestTemplateLeavesEverythingToAuto(t *testing.T) {
 	p, b := newProblem(t, string(Template()), "data.path=random", "scaling.sharding.strategy=auto")
 	if want := Free(p.Config, map[string]config.Source{}); p.Free != want {
-		t.Errorf("free settings are %b, want %b:\n%s", p.Free, want, b.MarshalSources())
+		t.Errorf("free settings are %b, want %b:\n%s", p.Free, want, b.Marshal())
 	}
 }

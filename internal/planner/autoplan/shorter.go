@@ -5,7 +5,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/data/packed"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
@@ -20,7 +19,7 @@ func longestExample(cfg config.Config, d *data.Data) (longest int) {
 	}
 	for _, set := range []*data.Dataset{d.Train, d.HeldOut} {
 		if set.Packs() > 0 {
-			longest = max(longest, packed.SourceOf(set).Longest())
+			longest = max(longest, set.LongestExample())
 		}
 	}
 	return longest

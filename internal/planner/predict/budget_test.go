@@ -133,7 +133,7 @@ func TestTrainingSketchHasMemoryAndStepOfWholeSketch(t *testing.T) {
 			if err := errors.Join(err, wholeErr); err != nil {
 				t.Fatal(err)
 			}
-			if training.Arenas != whole.Arenas || Replay(training, s.Hardware, 4) != Replay(whole, s.Hardware, 4) {
+			if training.Arenas != whole.Arenas || (Workload{}).Replay(training, s.Hardware, 4) != (Workload{}).Replay(whole, s.Hardware, 4) {
 				t.Errorf("%+v: the training sketch has %v, and the whole one %v", variantOf(s.Base), training.Arenas, whole.Arenas)
 			}
 		}

@@ -37,7 +37,7 @@ func TestSearchIsCloseToExhaustive(t *testing.T) {
 	var bytes, seconds []float64
 	for _, o := range grid {
 		p := mustPlan(t, o)
-		bytes, seconds = append(bytes, float64(p.Bytes())), append(seconds, Replay(p, s.Hardware, s.RanksPerNode).Step)
+		bytes, seconds = append(bytes, float64(p.Bytes())), append(seconds, (Workload{}).Replay(p, s.Hardware, s.RanksPerNode).Step)
 	}
 	for memory := int64(4 << 30); memory < 16<<30; memory += memory / 10 {
 		fastest := math.Inf(1)

@@ -86,8 +86,8 @@ func TestRangeVariesAssumedLatencies(t *testing.T) {
 	}
 	doubled := hw
 	doubled.IntraNodeLatency.Value, doubled.InterNodeLatency.Value = 20e-6, 150e-6
-	if low, high := s.Workload().Range(plan, hw, 4); low != Replay(plan, hw, 4).Step ||
-		high != Replay(plan, doubled, 4).Step || high <= low {
+	if low, high := s.Workload().Range(plan, hw, 4); low != (Workload{}).Replay(plan, hw, 4).Step ||
+		high != (Workload{}).Replay(plan, doubled, 4).Step || high <= low {
 		t.Errorf("with assumed latencies, the range is %g to %g s", low, high)
 	}
 	hw.IntraNodeLatency.Measured, hw.InterNodeLatency.Measured = true, true

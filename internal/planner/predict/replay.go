@@ -62,13 +62,6 @@ func (p Prediction) Bottleneck() string {
 	return "offload"
 }
 
-// Replay predicts a steady-state step of plan.MicroBatches micro-batches (at least one).
-// Data-parallel ranks run the same schedule, so it follows one rank and charges the node's
-// adapter for all ranksPerNode. For a pipeline it follows all of plan.Stages.
-func Replay(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) Prediction {
-	return (&costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}).step(plan.Stages())
-}
-
 // Decode predicts the pass that generates one token for each sequence. The plan must have Decoding.
 func Decode(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) Prediction {
 	return (&costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}).replay(plan.Stages(), &plan.Decode)

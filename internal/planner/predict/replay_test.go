@@ -100,7 +100,7 @@ func TestReplayOfBasicSchedule(t *testing.T) {
 func TestReplayChargesOffloadToHostLink(t *testing.T) {
 	s := shallowSearch(t, 128, 1)
 	s.Base.Mesh, s.Base.Offload = fsdp.Mesh{}, fsdp.OffloadOptimizer
-	got := Replay(mustPlan(t, s.Base), s.Hardware, 1)
+	got := Workload{}.Replay(mustPlan(t, s.Base), s.Hardware, 1)
 	want := 12 * float64(s.Base.Model.NumParams()) / s.Hardware.HostBandwidth.Value
 	if math.Abs(got.Offload/want-1) > 0.01 || got.Step < want || got.Bottleneck() != "offload" {
 		t.Errorf("got %+v, want %.3f s of offload", got, want)
@@ -129,7 +129,7 @@ func TestSketchBoundsPlan(t *testing.T) {
 		}
 		plan := mustPlan(t, s.Base)
 		memory := float64(sketch.Bytes()) / float64(plan.Bytes())
-		time := Replay(sketch, s.Hardware, 4).Step / Replay(plan, s.Hardware, 4).Step
+		time := (Workload{}).Replay(sketch, s.Hardware, 4).Step / (Workload{}).Replay(plan, s.Hardware, 4).Step
 		if memory > 1 || memory < 0.95 || time > minGain || time < 0.8 {
 			t.Errorf("%s: the sketch has %.3f of the memory and %.3f of the time", plan.Strategy, memory, time)
 		}

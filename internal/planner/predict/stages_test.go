@@ -58,8 +58,8 @@ func TestPipelinePredictionCoversAllStages(t *testing.T) {
 	if gpu, host := fullest.Apart(); gpu != maxGPU || host != maxHost || fullest.Rank == 0 {
 		t.Errorf("rank %d is the fullest with %d and %d bytes; want a later rank than 0, with %d and %d", fullest.Rank, gpu, host, maxGPU, maxHost)
 	}
-	want := Replay(fullest, s.Hardware, 5)
-	if got := Replay(last, s.Hardware, 5); got != want {
+	want := (Workload{}).Replay(fullest, s.Hardware, 5)
+	if got := (Workload{}).Replay(last, s.Hardware, 5); got != want {
 		t.Errorf("the last rank predicts %+v, the fullest %+v", got, want)
 	}
 	sketch, err := fsdp.Sketch(o)

@@ -16,7 +16,9 @@ type Workload struct {
 	Lengths *Lengths
 }
 
-// Replay is the function of that name for a step of the workload, with its rollout.
+// Replay predicts a steady-state step of plan.MicroBatches micro-batches (at least one), with the workload's rollout.
+// Data-parallel ranks run the same schedule, so it follows one rank and charges the node's
+// adapter for all ranksPerNode. For a pipeline it follows all of plan.Stages.
 func (w Workload) Replay(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) Prediction {
 	return w.model(plan, hw, ranksPerNode).wholeStep(plan.Stages())
 }

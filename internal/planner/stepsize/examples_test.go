@@ -39,7 +39,7 @@ func gridExamples(t *testing.T) *Examples {
 	must(t, err)
 	cfg, _ := gridCase{ranks: 1, weights: "all"}.config(t)
 	cfg.Data.Path, cfg.Data.CacheDir = []string{filepath.Join(dir, "rows.jsonl")}, dir
-	d, err := data.Prepare(t.Context(), cfg.Data, tok, nil)
+	d, err := data.Open(t.Context(), cfg.Data, data.Options{Tokenizer: tok})
 	must(t, err)
 	t.Cleanup(func() { must(t, d.Close()) })
 	examples, err := NewExamples(d, gridLength, sample.Scale{})

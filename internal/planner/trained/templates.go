@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
 
@@ -145,7 +146,7 @@ func (m Model) templates(d *dataset) map[string]string {
 			}
 			return map[string]string{completionKey: mapping.Answer}
 		}
-		values[PromptKey], earlier = mapping.Prompt, data.Template{}
+		values[PromptKey], earlier = mapping.Prompt, rowdecode.Template{}
 	default:
 		return nil
 	}

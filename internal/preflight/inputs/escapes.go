@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
 
 var (
@@ -30,7 +30,7 @@ func CheckEscapes(cfg config.Config, log func(string, ...any)) error {
 	template := func(key, value string) {
 		errs = append(errs, CheckTextEscapes(key, jinjaCode.ReplaceAllString(value, " "), log))
 	}
-	section := func(prefix, system string, t data.Template) {
+	section := func(prefix, system string, t rowdecode.Template) {
 		errs = append(errs, CheckTextEscapes(prefix+"system", system, log))
 		template(prefix+"template.text", t.Text)
 		template(prefix+"template.prompt", t.Prompt)
@@ -41,7 +41,7 @@ func CheckEscapes(cfg config.Config, log func(string, ...any)) error {
 	section("data.", cfg.Data.System, cfg.Data.Template)
 	for i, s := range cfg.Data.Sources {
 		t := s.Template
-		own := data.Template{Text: t.Text, Prompt: t.Prompt, Completion: t.Completion, Chosen: t.Chosen, Rejected: t.Rejected}
+		own := rowdecode.Template{Text: t.Text, Prompt: t.Prompt, Completion: t.Completion, Chosen: t.Chosen, Rejected: t.Rejected}
 		section(fmt.Sprintf("data.sources.%d.", i), *cmp.Or(s.System, new("")), own)
 	}
 	template("train.task.prompt", cfg.Train.Task.Prompt)

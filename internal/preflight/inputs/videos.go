@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/data/videofile"
 	"github.com/gofsdp/gofsdp/internal/rl/pydeps"
 )
@@ -36,6 +35,6 @@ func readsVideoFiles(cfg *config.Config, dir string) bool {
 			return false
 		}
 		rows, _ := in.localRows(ctx, cfg, dir)
-		return imageref.HasVideoFiles(ctx, rows)
+		return rows.HasVideoFiles(ctx)
 	})
 }

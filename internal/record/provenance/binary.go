@@ -2,7 +2,6 @@ package provenance
 
 import (
 	"crypto/sha256"
-	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -33,28 +32,6 @@ func BinaryDigest(parent *Binary) record.Value[string] {
 		return parent.Digest
 	}
 	return ThisBinary().Digest
-}
-
-// CacheBinaryDigest makes ThisBinary keep its result in a file beside the executable. It is for
-// a TestMain whose tests start their own executable hundreds of times.
-func CacheBinaryDigest() {
-	path, _ := os.Executable()
-	hash := ThisBinary
-	ThisBinary = sync.OnceValue(func() Binary { return cachedBinary(path, hash) })
-}
-
-// cachedBinary calls hash unless path's cache describes that file. A partial cache is invalid JSON.
-func cachedBinary(path string, hash func() Binary) Binary {
-	var b Binary
-	cache := path + ".digest"
-	if text, _ := os.ReadFile(cache); json.Unmarshal(text, &b) == nil && b.File == fileIdentity(path) {
-		return b
-	}
-	b = hash()
-	if text, err := json.Marshal(b); err == nil && b.File != "" {
-		os.WriteFile(cache, text, 0o644) // if this fails, the next process hashes again
-	}
-	return b
 }
 
 // fileIdentity changes when the file is rebuilt. It is empty if the file is inaccessible.

@@ -43,18 +43,3 @@ func TestFileIdentityChangesWithRebuildOfSameSize(t *testing.T) {
 		t.Errorf("identity %q before the rebuild and %q after it", before, after)
 	}
 }
-
-func TestCachedBinaryIsHashedOncePerBuild(t *testing.T) {
-	path, hashes := filepath.Join(t.TempDir(), "gofsdp"), 0
-	for i, content := range []string{"build", "second build"} {
-		if err := os.WriteFile(path, []byte(content), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		want := Binary{File: fileIdentity(path), Digest: record.Known(record.Hash([]byte(content)))}
-		for range 2 {
-			if got := cachedBinary(path, func() Binary { hashes++; return want }); got != want || hashes != i+1 {
-				t.Errorf("%s: got %v after %d hashes, want %v after %d", content, got, hashes, want, i+1)
-			}
-		}
-	}
-}

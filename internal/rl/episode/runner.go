@@ -77,7 +77,7 @@ func (r *Runner) Begin(ctx context.Context, starts []Start) ([]Episode, error) {
 		}
 		schemas, err := r.Tools.Schemas(e.Prompt.Row)
 		if err == nil {
-			e.Chat, err = toolchat.OpenWithImages(e.Prompt.Question, r.Tokenizer, schemas, observations[i], r.Images)
+			e.Chat, err = toolchat.Open(e.Prompt.Question, r.Tokenizer, schemas, observations[i], r.Images)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", e.Prompt.Where, err)

@@ -25,6 +25,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/rl/endpoint"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -148,7 +149,7 @@ func TestPlanPricesAnAgentAsItIsScheduled(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			plan, err := fsdp.NewPlan(fsdp.Options{Model: tiny, Type: device.F32, Decoding: shape})
 			must(t, err)
-			dev := pricedDevice{device.NewReference(), passSeconds}
+			dev := pricedDevice{testdevice.NewReference(), passSeconds}
 			defer dev.Close()
 			e, err := fsdp.NewEngine(plan, dev, fsdp.Comms{})
 			must(t, err)

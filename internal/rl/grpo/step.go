@@ -148,8 +148,8 @@ func (t *Trainer) Describe(out record.StepReport, earlierTokens int64) record.St
 	m, inputs := t.Metrics(sampled), r.inputs
 	out.Targets = int(total(scores.counts[sampledTokens]))
 	out.Examples = len(scores.Rewards)
-	out.Metrics = &m
-	out.RewardInputs = &inputs
+	out.Metrics = m
+	out.RewardInputs = inputs
 	out.Agent = t.Agent()
 	out.Tokens = int64(out.Targets)
 	if t.HasTools() {
@@ -160,7 +160,7 @@ func (t *Trainer) Describe(out record.StepReport, earlierTokens int64) record.St
 	out.FLOPs = t.Generator.Engine.Plan.ModelFLOPs(s.sums[maskedRows]+s.sums[trainedTargets], s.sums[trainedTargets])
 	groups := slices.DeleteFunc(slices.Clone(r.groups), func(g record.CompletionGroup) bool { return g.Step != s.number+1 })
 	if len(groups) > 0 {
-		out.Groups = &groups
+		out.Groups = groups
 	}
 
 	out.Loss = 0

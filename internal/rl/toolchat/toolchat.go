@@ -31,8 +31,7 @@ type Chat struct {
 	fields  []chat.Field // of a Request
 	stop    string       // the token that ends a turn; empty without tools
 
-	messages    []chat.Message // after the prompt
-	lastTurn    []int32
+	messages    []chat.Message   // after the prompt
 	calls       []score.ToolCall // that await their results
 	inReasoning bool             // the next turn begins in a think block
 }
@@ -49,16 +48,12 @@ func templateFix(q data.Question) string {
 	return otherModel + ", or set data.chat_template to " + template
 }
 
-// Open renders q's prompt again, with the JSON list schemas as its tools and with observation appended to its
-// last message. q must have been read with data.Settings.ForTools.
-func Open(q data.Question, tok *tokenizer.Tokenizer, schemas, observation string) (*Chat, error) {
-	return OpenWithImages(q, tok, schemas, observation, nil)
-}
-
 var errRendered = errors.New(`tools and environments need a chat, but the prompt is already rendered; give its messages, or the plain question, in the column "prompt"`)
 
-// OpenWithImages is Open for an episode whose observation and results may add images to a table.
-func OpenWithImages(q data.Question, tok *tokenizer.Tokenizer, schemas, observation string, table *imagefeed.Observations) (*Chat, error) {
+// Open renders q's prompt again, with the JSON list schemas as its tools and with observation appended to its
+// last message. q must have been read with data.Settings.ForTools.
+// The observation and the results may add images to table, unless it is nil.
+func Open(q data.Question, tok *tokenizer.Tokenizer, schemas, observation string, table *imagefeed.Observations) (*Chat, error) {
 	history, ok := chat.HistoryOf(q.Conversation)
 	if !ok {
 		return nil, fmt.Errorf("%s: %w", q.Where, errRendered)
@@ -134,7 +129,6 @@ func (c *Chat) AddTurn(ids []int32) (calls []score.ToolCall, malformed bool) {
 		turn.Content = strings.TrimSpace(turn.Content)
 	}
 	c.appendTurn(turn)
-	c.lastTurn = slices.Clone(ids)
 	c.calls = turn.Calls
 	return slices.Clone(turn.Calls), !ok || len(turn.Calls) == 0 && endsInReasoning(c.decode(ids), c.inReasoning)
 }
@@ -191,6 +185,3 @@ func (c *Chat) Request() string {
 	}
 	return body + "}"
 }
-
-// LastTurn returns the ids that AddTurn was last given.
-func (c *Chat) LastTurn() []int32 { return c.lastTurn }

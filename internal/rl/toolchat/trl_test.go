@@ -82,7 +82,7 @@ func TestEpisodeTextMatchesTRL(t *testing.T) {
 			modes["true"], modes["false"] = `{"enable_thinking":true}`, `{"enable_thinking":false}`
 		}
 		for mode, variables := range modes {
-			c := must(Open(readPrompt(t, tok, `{"prompt":`+fmt.Sprintf(messages, "")+`}`, mode), tok, schemas, " Go."))
+			c := must(Open(readPrompt(t, tok, `{"prompt":`+fmt.Sprintf(messages, "")+`}`, mode), tok, schemas, " Go.", nil))
 			text := episodeText{Prompt: c.Question.PromptIDs}
 			var turns [][]int32
 			for _, turn := range scriptedTurns(c.Question.Prompt, !strings.HasSuffix(c.Question.Prompt, "</think>\n\n")) {

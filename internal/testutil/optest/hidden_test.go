@@ -5,10 +5,11 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 func TestWhoFollowsAHiddenAddressFaults(t *testing.T) {
-	dev := Hidden(device.NewReference())
+	dev := Hidden(testdevice.NewReference())
 	s := dev.NewStream("compute")
 	for _, in := range []device.Memory{device.Local, device.Shared, device.Pinned} {
 		b, err := dev.Alloc(12, in)

@@ -3,6 +3,8 @@
 package optest
 
 import (
+	"bytes"
+	"fmt"
 	"math/rand/v2"
 	"testing"
 
@@ -23,7 +25,6 @@ var (
 	At           = opcheck.At
 	Bytes        = opcheck.Bytes
 	Compare      = opcheck.Compare
-	KeepsPoison  = opcheck.KeepsPoison
 	Set          = opcheck.Set
 	SharedPrefix = opcheck.SharedPrefix
 	Tolerance    = opcheck.Tolerance
@@ -54,4 +55,23 @@ func Cases(t testing.TB, rng *rand.Rand, typ device.DType) []Case {
 		t.Fatalf("optest: %v", err)
 	}
 	return cases
+}
+
+// KeepsPoison requires that what is not finite in want is not finite in got.
+func KeepsPoison(got, want device.Op) error {
+	wanted := device.Operands(want)
+	for i, g := range device.Operands(got) {
+		if g.Scratch || !g.T.Type.Float() {
+			continue
+		}
+		if g.T.Type == wanted[i].T.Type && bytes.Equal(Bytes(*g.T), Bytes(*wanted[i].T)) { // as inputs are
+			continue
+		}
+		for j := range int(g.T.Len) {
+			if x, w := At(*g.T, j), At(*wanted[i].T, j); w-w != 0 && x-x == 0 {
+				return fmt.Errorf("%s[%d] is %v, want %v", g.Name, j, x, w)
+			}
+		}
+	}
+	return nil
 }

@@ -3,7 +3,6 @@
 package metrics
 
 import (
-	"cmp"
 	"net"
 	"net/http"
 	"strconv"
@@ -26,7 +25,7 @@ type State struct {
 	Step          record.StepReport // the latest
 	StepEnded     time.Time
 	EvalLoss      record.Value[float64]
-	EvalMetrics   *record.Metrics // the objective's own
+	EvalMetrics   record.Metrics // the objective's own
 	RankStats     []record.RankStats
 }
 
@@ -92,8 +91,8 @@ func (s *Server) collect(out chan<- prometheus.Metric) {
 	if loss, ok := state.EvalLoss.Get(); ok {
 		emit("eval_loss", "Latest held-out loss in nats per token or, with DPO, per pair.", loss, nil)
 	}
-	for prefix, metrics := range map[string]*record.Metrics{"": state.Step.Metrics, "eval_": state.EvalMetrics} {
-		for name, value := range *cmp.Or(metrics, &record.Metrics{}) {
+	for prefix, metrics := range map[string]record.Metrics{"": state.Step.Metrics, "eval_": state.EvalMetrics} {
+		for name, value := range metrics {
 			emit(prefix+strings.NewReplacer("/", "_", ".", ":").Replace(name), "Latest "+prefix+name+" of the objective.", value, nil)
 		}
 	}

@@ -7,15 +7,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/packed"
 )
 
-func init() {
-	packed.SourceOf = func(dataset any) packed.Source { return exampleSource{dataset.(*Dataset)} }
-}
-
-// exampleSource implements packed.Source. An example's ID is its document, and a prefix's ID its group.
-type exampleSource struct{ set *Dataset }
-
-func (s exampleSource) Pack(epoch, pack int) packed.Sequence {
-	d := s.set
+// PackExamples returns the examples of a pack. An example's ID is its document, and a prefix's ID its group.
+// Like the other methods in this file, it needs HasExamples.
+func (d *Dataset) PackExamples(epoch, pack int) packed.Sequence {
 	e := d.epoch(epoch)
 	k := e.pack(pack)
 	examples := make(packed.Sequence, 0, d.bounds[k+1]-d.bounds[k])
@@ -44,16 +38,17 @@ func (p *treePlan) prefixesOf(group int32) (prefixes []packed.Prefix) {
 	return prefixes
 }
 
-func (s exampleSource) FindImages(examples packed.Sequence) {
+// FindImages sets the examples' ImageRows and ImageEnd, for which it reads their tokens.
+func (d *Dataset) FindImages(examples packed.Sequence) {
 	for i := range examples {
 		x := &examples[i]
 		doc := int32(x.ID)
-		if s.set.file.replayed(doc) != nil { // its text may have ids above those of the file
+		if d.file.replayed(doc) != nil { // its text may have ids above those of the file
 			continue
 		}
-		from, to := s.set.window(doc)
+		from, to := d.window(doc)
 		for at := from; at < to; at++ {
-			if s.set.file.isImage(doc, at) {
+			if d.file.isImage(doc, at) {
 				x.ImageRows++
 				x.ImageEnd = int(at-from) + 1
 			}
@@ -61,15 +56,16 @@ func (s exampleSource) FindImages(examples packed.Sequence) {
 	}
 }
 
-func (s exampleSource) Longest() (longest int) {
-	for _, doc := range s.set.docs {
-		longest = max(longest, int(s.set.file.length(doc)))
+// LongestExample returns a sequence length that cuts none of the examples.
+func (d *Dataset) LongestExample() (longest int) {
+	for _, doc := range d.docs {
+		longest = max(longest, int(d.file.length(doc)))
 	}
 	return longest
 }
 
-func (s exampleSource) Read(examples packed.Sequence, buffer packed.Buffer) {
-	d, dst := s.set, Pack(buffer)
+// ReadExamples fills dst with any of the dataset's examples, and then with padding.
+func (d *Dataset) ReadExamples(examples packed.Sequence, dst Pack) {
 	w := rowtree.Writer{Start: dst.Start, Pos: dst.Pos}
 	filled := 0
 	for _, x := range examples {
@@ -84,6 +80,7 @@ func (s exampleSource) Read(examples packed.Sequence, buffer packed.Buffer) {
 	d.finishPack(dst, filled)
 }
 
-func (s exampleSource) Pair(x packed.Example, row int) packed.Pair {
-	return s.set.locatePair(int32(x.ID), row-x.Shared)
+// PairAt locates a preference pair whose unshared rows start at that row.
+func (d *Dataset) PairAt(x packed.Example, row int) Pair {
+	return d.locatePair(int32(x.ID), row-x.Shared)
 }
