@@ -11,175 +11,228 @@ import (
 // single write crosses from one span to another.
 type accessRules struct{ reads, writes, mayWrite []span }
 
-func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
+func (p *Plan) requiredAccess(prog *Program) accessRules {
 	if pass := p.towerPassOf(prog); pass != nil {
 		return p.towerAccess(pass, prog)
 	}
-	// The spans of the trained units' buffers, by kind.
-	var master, copies, grads, moments, pending []span
-	for _, u := range p.trained {
-		add := func(list *[]span, buf device.Buf) {
-			if buf != 0 {
-				*list = append(*list, p.Buffers[buf-1].span())
-			}
-		}
-		add(&master, u.master)
-		add(&copies, u.copies)
-		add(&grads, u.gradient)
-		add(&moments, u.m)
-		add(&moments, u.v)
-		add(&pending, u.pending.Buf)
-	}
-	inputs := func(ts ...device.Tensor) (list []span) {
-		for _, t := range ts {
-			if !t.Absent() {
-				list = append(list, p.span(t))
-			}
-		}
-		return list
-	}
-	batch := func() []span {
-		list := inputs(p.in.Cos, p.in.Sin, p.in.Images.Features)
-		for _, t := range p.inputsWith(alwaysRead, &p.in) {
-			list = append(list, p.span(*t))
-		}
-		return list
-	}
-	weights := func() (list []span) {
-		for _, state := range p.states {
-			reads, mayWrite := state.forwardAccess(p)
-			list, d.mayWrite = append(list, reads...), append(d.mayWrite, mayWrite...)
-		}
-		return list
-	}
-	reduced := func(u *trainedUnit) span { return p.span(p.gradient(u.index, p.held(u.Len, u.rows.end))) }
-	upload := func(t device.Tensor) {
-		d.reads, d.writes = append(d.reads, p.span(p.mail(t))), append(d.writes, p.span(t))
-	}
-	download := func(t device.Tensor) {
-		d.reads, d.writes = append(d.reads, p.span(t)), append(d.writes, p.span(p.mail(t)))
-	}
+	a := newAccessBuilder(p)
 	switch prog {
 	case &p.Micro[0], &p.Micro[1], &p.LastMicro:
-		d.reads = append(slices.Concat(weights(), batch()), p.span(p.in.Scale))
-		d.writes = []span{p.span(p.loss)}
-		upload(p.letterOf(p.in.IDs))
-		download(p.loss)
-		if !p.loads.Absent() {
-			d.writes = append(d.writes, p.span(p.loads))
-			download(p.loads)
-		}
-		w := p.rowWeights
-		if p.RowWeights {
-			d.writes = append(d.writes, p.span(w.losses))
-			download(w.losses)
-			upload(w.weights)
-		}
-		if prog == &p.Micro[0] {
-			d.reads, d.writes = append(d.reads, pending...), slices.Concat(d.writes, p.staleWeights(), pending)
-		}
-		if p.gradientsAfter(prog) != p.rows.between {
-			d.mayWrite = append(d.mayWrite, grads...)
-		}
-		d.mayWrite = append(d.mayWrite, p.joinedGradients()...)
-		d.writes = append(d.writes, inputs(p.tower.rowGradients...)...)
-		for i, u := range p.trained {
-			if u.kind == towerUnit && prog != &p.Micro[0] {
-				continue
-			}
-			if u.kind == towerUnit || u.rows.between.has(sharded) {
-				d.writes = append(d.writes, grads[i])
-				continue
-			}
-			// Persistent gradients keep the zeros in their padding, which Norm and Update read.
-			d.writes = append(d.writes, u.paramSpans(p, p.gradient(u.index, extent{0, u.Len}))...)
-			for _, g := range u.gaps() {
-				if !p.accumulates() {
-					d.writes = append(d.writes, p.span(p.gradient(u.index, g)))
-				}
-			}
-		}
+		a.microBatch(prog)
 	case &p.Reduce:
-		for i, u := range p.trained {
-			if p.beforeReduce(u.Unit) != u.rows.end {
-				d.reads = append(d.reads, grads[i])
-				d.writes = append(d.writes, reduced(u))
-				d.mayWrite = append(d.mayWrite, grads[i])
-			}
-		}
+		a.reduce()
 	case &p.Norm:
-		for _, u := range p.trained {
-			d.reads = append(d.reads, p.span(p.finestGradient(u.index)))
-		}
-		d.writes = append(d.writes, p.span(p.norms))
-		download(p.norms)
+		a.norm()
 	case &p.Agree:
-		upload(p.agreed)
-		download(p.agreed)
+		a.upload(p.agreed)
+		a.download(p.agreed)
 	case &p.bulkSum:
-		upload(p.bulk)
-		download(p.bulk)
+		a.upload(p.bulk)
+		a.download(p.bulk)
 	case &p.Update:
-		d.reads, d.writes = inputs(p.hypers()...), slices.Concat(master, moments, pending)
-		for _, u := range p.trained {
-			d.reads = append(d.reads, reduced(u))
-			if u.copies != 0 {
-				d.writes = append(d.writes, p.span(p.copied(u.index, p.held(u.Len, p.weightsAfterUpdate(u.index)))))
-			}
-		}
-		for _, hyper := range p.hypers() {
-			upload(hyper)
-		}
+		a.update()
 	case &p.Gather:
-		d.reads, d.writes = pending, append(p.staleWeights(), pending...)
+		a.reads, a.writes = a.pending, append(p.staleWeights(), a.pending...)
 	case &p.Refresh:
-		d.writes = append(copies, pending...)
-		for i, u := range p.trained {
-			if u.copies != 0 {
-				d.reads = append(d.reads, master[i])
-			}
-		}
+		a.refresh()
 	case &p.Evaluation, &p.tempered:
-		d.reads = append(weights(), batch()...)
-		d.writes = []span{p.span(p.loss)}
-		upload(p.letterOf(p.in.IDs))
-		download(p.loss)
+		a.forward()
 	case &p.gen.gather:
-		d = p.gatherOnceAccess()
-	default: // a decoding pass, or one of Whole
+		a.accessRules = p.gatherOnceAccess()
+	default:
 		for i := range p.gen.passes {
-			if prog != p.passProgram(i) {
-				continue
+			if prog == p.passProgram(i) {
+				a.decodingPass(&p.gen.passes[i])
 			}
-			in, logits, result := p.gen.passes[i].in, p.gen.passes[i].logits, p.gen.passes[i].result
-			if d.reads = p.gatheredSpans(); d.reads == nil {
-				d.reads = weights()
-			}
-			d.reads = append(d.reads, inputs(in.IDs, in.Cos, in.Sin, in.Cached, in.Slot, in.Last, in.Images.Text, in.Images.Features)...)
-			if !p.hasImages() {
-				d.reads = append(d.reads, p.span(in.Pos))
-			}
-			d.writes = []span{p.span(logits)}
-			for _, t := range slices.Concat(p.gen.cached, p.gen.states) {
-				d.writes = append(d.writes, p.span(t))
-			}
-			upload(p.letterOf(in.IDs))
-			if p.samplesOnDevice() {
-				d.reads = append(d.reads, p.span(logits), p.span(p.gen.sampler), p.span(p.gen.uniform.Slice(0, in.Last.Len)))
-				d.writes = append(d.writes, p.span(result))
-			}
-			download(result)
 		}
 		for i, u := range p.trained {
 			if p.Whole != nil && prog == &p.Whole[u.index] {
-				d.reads, d.writes = master[i:i+1], []span{p.Buffers[p.unsharded[u.index]-1].span()}
+				a.reads, a.writes = a.master[i:i+1], []span{p.Buffers[p.unsharded[u.index]-1].span()}
 			}
 		}
 	}
 	if p.usesRing() {
-		return p.ringAccess(prog, d)
+		return p.ringAccess(prog, a.accessRules)
 	}
-	return d
+	return a.accessRules
+}
+
+// accessBuilder collects the rules of one program. It has a method for each kind of program.
+type accessBuilder struct {
+	accessRules
+	plan *Plan
+
+	master, copies, grads, moments, pending []span // the trained units' buffers, by kind
+}
+
+func newAccessBuilder(p *Plan) *accessBuilder {
+	a := &accessBuilder{plan: p}
+	add := func(list *[]span, buf device.Buf) {
+		if buf != 0 {
+			*list = append(*list, p.Buffers[buf-1].span())
+		}
+	}
+	for _, u := range p.trained {
+		add(&a.master, u.master)
+		add(&a.copies, u.copies)
+		add(&a.grads, u.gradient)
+		add(&a.moments, u.m)
+		add(&a.moments, u.v)
+		add(&a.pending, u.pending.Buf)
+	}
+	return a
+}
+
+// spans returns those of the tensors that are present.
+func (a *accessBuilder) spans(tensors ...device.Tensor) (list []span) {
+	for _, t := range tensors {
+		if !t.Absent() {
+			list = append(list, a.plan.span(t))
+		}
+	}
+	return list
+}
+
+func (a *accessBuilder) upload(t device.Tensor) {
+	p := a.plan
+	a.reads, a.writes = append(a.reads, p.span(p.mail(t))), append(a.writes, p.span(t))
+}
+
+func (a *accessBuilder) download(t device.Tensor) {
+	p := a.plan
+	a.reads, a.writes = append(a.reads, p.span(t)), append(a.writes, p.span(p.mail(t)))
+}
+
+func (a *accessBuilder) readWeights() {
+	for _, state := range a.plan.states {
+		reads, mayWrite := state.forwardAccess(a.plan)
+		a.reads, a.mayWrite = append(a.reads, reads...), append(a.mayWrite, mayWrite...)
+	}
+}
+
+func (a *accessBuilder) reducedGradient(u *trainedUnit) span {
+	p := a.plan
+	return p.span(p.gradient(u.index, p.held(u.Len, u.rows.end)))
+}
+
+// forward is for a pass that computes the losses of a batch.
+func (a *accessBuilder) forward() {
+	p := a.plan
+	a.readWeights()
+	a.reads = append(a.reads, a.spans(p.in.Cos, p.in.Sin, p.in.Images.Features)...)
+	for _, t := range p.inputsWith(alwaysRead, &p.in) {
+		a.reads = append(a.reads, p.span(*t))
+	}
+	a.writes = append(a.writes, p.span(p.loss))
+	a.upload(p.letterOf(p.in.IDs))
+	a.download(p.loss)
+}
+
+func (a *accessBuilder) microBatch(prog *Program) {
+	p := a.plan
+	a.forward()
+	a.reads = append(a.reads, p.span(p.in.Scale))
+	if !p.loads.Absent() {
+		a.writes = append(a.writes, p.span(p.loads))
+		a.download(p.loads)
+	}
+	if w := p.rowWeights; p.RowWeights {
+		a.writes = append(a.writes, p.span(w.losses))
+		a.download(w.losses)
+		a.upload(w.weights)
+	}
+	if prog == &p.Micro[0] {
+		a.reads, a.writes = append(a.reads, a.pending...), slices.Concat(a.writes, p.staleWeights(), a.pending)
+	}
+	a.writeGradients(prog)
+}
+
+func (a *accessBuilder) writeGradients(prog *Program) {
+	p := a.plan
+	if p.gradientsAfter(prog) != p.rows.between {
+		a.mayWrite = append(a.mayWrite, a.grads...)
+	}
+	a.mayWrite = append(a.mayWrite, p.joinedGradients()...)
+	a.writes = append(a.writes, a.spans(p.tower.rowGradients...)...)
+	for i, u := range p.trained {
+		if u.kind == towerUnit && prog != &p.Micro[0] {
+			continue
+		}
+		if u.kind == towerUnit || u.rows.between.has(sharded) {
+			a.writes = append(a.writes, a.grads[i])
+			continue
+		}
+		// Persistent gradients keep the zeros in their padding, which Norm and Update read.
+		a.writes = append(a.writes, u.paramSpans(p, p.gradient(u.index, extent{0, u.Len}))...)
+		for _, g := range u.gaps() {
+			if !p.accumulates() {
+				a.writes = append(a.writes, p.span(p.gradient(u.index, g)))
+			}
+		}
+	}
+}
+
+func (a *accessBuilder) reduce() {
+	for i, u := range a.plan.trained {
+		if a.plan.beforeReduce(u.Unit) != u.rows.end {
+			a.reads = append(a.reads, a.grads[i])
+			a.writes = append(a.writes, a.reducedGradient(u))
+			a.mayWrite = append(a.mayWrite, a.grads[i])
+		}
+	}
+}
+
+func (a *accessBuilder) norm() {
+	p := a.plan
+	for _, u := range p.trained {
+		a.reads = append(a.reads, p.span(p.finestGradient(u.index)))
+	}
+	a.writes = append(a.writes, p.span(p.norms))
+	a.download(p.norms)
+}
+
+func (a *accessBuilder) update() {
+	p := a.plan
+	a.reads, a.writes = a.spans(p.hypers()...), slices.Concat(a.master, a.moments, a.pending)
+	for _, u := range p.trained {
+		a.reads = append(a.reads, a.reducedGradient(u))
+		if u.copies != 0 {
+			a.writes = append(a.writes, p.span(p.copied(u.index, p.held(u.Len, p.weightsAfterUpdate(u.index)))))
+		}
+	}
+	for _, hyper := range p.hypers() {
+		a.upload(hyper)
+	}
+}
+
+func (a *accessBuilder) refresh() {
+	a.writes = slices.Concat(a.copies, a.pending)
+	for i, u := range a.plan.trained {
+		if u.copies != 0 {
+			a.reads = append(a.reads, a.master[i])
+		}
+	}
+}
+
+func (a *accessBuilder) decodingPass(pass *decodePass) {
+	p, in := a.plan, &pass.in
+	if a.reads = p.gatheredSpans(); a.reads == nil {
+		a.readWeights()
+	}
+	a.reads = append(a.reads, a.spans(in.IDs, in.Cos, in.Sin, in.Cached, in.Slot, in.Last, in.Images.Text, in.Images.Features)...)
+	if !p.hasImages() {
+		a.reads = append(a.reads, p.span(in.Pos))
+	}
+	a.writes = []span{p.span(pass.logits)}
+	for _, t := range slices.Concat(p.gen.cached, p.gen.states) {
+		a.writes = append(a.writes, p.span(t))
+	}
+	a.upload(p.letterOf(in.IDs))
+	if p.samplesOnDevice() {
+		a.reads = append(a.reads, p.span(pass.logits), p.span(p.gen.sampler), p.span(p.gen.uniform.Slice(0, in.Last.Len)))
+		a.writes = append(a.writes, p.span(pass.result))
+	}
+	a.download(pass.result)
 }
 
 // staleWeights returns the compute weights that Update leaves out of date, for Micro[0] or Gather.
