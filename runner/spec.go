@@ -224,7 +224,7 @@ type evaluation struct {
 	Targets           int64
 	Loss, BitsPerByte uint64
 	Rewards           record.PairRewards `json:",omitzero"`
-	Metrics           record.Metrics    `json:",omitzero"`
+	Metrics           record.Metrics     `json:",omitzero"`
 	Prompts           int                `json:",omitzero"`
 }
 

@@ -18,9 +18,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
 // shape is small enough for the reference device.

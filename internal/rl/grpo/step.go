@@ -145,11 +145,11 @@ func (t *Trainer) Describe(out record.StepReport, earlierTokens int64) record.St
 	from, to := r.groupsOf(s.number)
 	scores, divisor := r.scores.slice(from*size, to*size), float64(r.Terms)/float64(r.End-r.First)
 	sampled := scores.Append(r.replaced[s.number-r.First])
-	m, inputs := t.Metrics(sampled), r.inputs
+	m := t.Metrics(sampled)
 	out.Targets = int(total(scores.counts[sampledTokens]))
 	out.Examples = len(scores.Rewards)
 	out.Metrics = m
-	out.RewardInputs = inputs
+	out.RewardInputs = r.inputs
 	out.Agent = t.Agent()
 	out.Tokens = int64(out.Targets)
 	if t.HasTools() {
