@@ -9,6 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/train"
 	"github.com/gofsdp/gofsdp/model"
@@ -169,11 +170,11 @@ func (b *bench) limits(threads int, l Limits) (Machine, error) {
 	return Machine{Threads: threads, F32: SpreadOf(f32), BF16: SpreadOf(bf16), Copy: SpreadOf(copies), Triad: SpreadOf(triads)}, nil
 }
 
-// options returns the options of the training plan, which also supports decoding if decode is set.
-func (b *bench) options(typ device.DType, decode bool) fsdp.Options {
+// options returns the options of the training plan, which also supports decoding if decodes is set.
+func (b *bench) options(typ device.DType, decodes bool) fsdp.Options {
 	o := trainOptions(b.config, typ, b.Sequences, b.Length, b.Recompute)
-	if decode {
-		o.Decoding = train.Decoding(b.Length)
+	if decodes {
+		o.Decoding = decode.SingleShape(b.Length)
 	}
 	return o
 }

@@ -230,7 +230,7 @@ func (r *twinRun) checkExportedReward(got float64) {
 func (r *twinRun) writeHeldOutRows(name, dir string) {
 	settings, err := r.cfg.Train.DataSettings(r.cfg.Data)
 	mustSucceed(r.t, err)
-	src, tok, _, err := train.OpenModel(dir, "fresh")
+	src, tok, err := train.Settings{}.OpenTokenizer(dir)
 	mustSucceed(r.t, err)
 	settings.Path = []string{filepath.Join(r.dir, "rows.jsonl")}
 	settings.CacheDir = r.t.TempDir()

@@ -1,4 +1,4 @@
-// Package decode generates token ids: it samples from an engine's logits, decides where each
+// Package decode generates replies: it samples from an engine's logits, decides where each
 // reply ends, and divides prompts among ranks. It also sizes a plan's KV pool and its rows for drafts.
 package decode
 
@@ -38,6 +38,7 @@ const (
 	Length    = "length"     // at Request.MaxTokens
 	Context   = "context"    // the KV cache is full
 	NotFinite = "not_finite" // the logits were not finite; other replies continue
+	Failed    = "error"      // set by callers: the row or its environment failed
 )
 
 var finishCodes = []string{"", Stop, Complete, Length, Context, NotFinite}

@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
 
@@ -63,14 +64,14 @@ func (s *textStream) end(reply train.Reply, err error, tokens int, log func(stri
 	if s.printed {
 		s.out.WriteByte('\n')
 	}
-	if err = errors.Join(err, s.out.Flush()); err == nil && reply.FinishReason != train.FinishStop {
+	if err = errors.Join(err, s.out.Flush()); err == nil && reply.FinishReason != decode.Stop {
 		log("note: the output was cut off %s", describeLimit(reply.FinishReason, tokens))
 	}
 	return err
 }
 
 func describeLimit(finishReason string, tokens int) string {
-	if finishReason == train.FinishContext {
+	if finishReason == decode.Context {
 		return "at the model's context length"
 	} else if finishReason == train.FinishToolCalls {
 		return "at train.grpo.max_tool_calling_iterations, so the last calls were not run"
@@ -199,7 +200,7 @@ func (t *Tally) Add(line []byte) {
 
 // Err returns the first row's error if all rows have failed.
 func (t *Tally) Err() error {
-	if t.total == 0 || t.finished[train.FinishError] < t.total {
+	if t.total == 0 || t.finished[decode.Failed] < t.total {
 		return nil
 	}
 	return errors.New(t.firstFailure)
@@ -208,13 +209,13 @@ func (t *Tally) Err() error {
 // Print reports the replies that failed, or were cut off at a limit such as that many tokens.
 func (t *Tally) Print(tokens int, log func(string, ...any)) {
 	rows := text.Count(t.total, "row")
-	if n := t.finished[train.FinishError]; n > 0 {
+	if n := t.finished[decode.Failed]; n > 0 {
 		log(`warning: %d of %s could not be answered (finish_reason "error"); the first: %s`, n, rows, t.firstFailure)
 	}
-	for _, reason := range []string{train.FinishLength, train.FinishContext, train.FinishToolCalls} {
+	for _, reason := range []string{decode.Length, decode.Context, train.FinishToolCalls} {
 		if n := t.finished[reason]; n > 0 {
 			limit := describeLimit(reason, tokens)
-			if t.hasRequests && reason == train.FinishLength {
+			if t.hasRequests && reason == decode.Length {
 				limit = "at a request's max_tokens, or " + limit
 			}
 			log("note: %d of %s cut off %s", n, rows, limit)

@@ -20,6 +20,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
@@ -42,12 +43,12 @@ const ImageLimitKey = "data.images.max_tokens"
 
 // Input is the dataset of eval or generate --input.
 type Input struct {
-	Args     []string            // the files as the user named them
-	Explicit []string            // the keys that flags have set
-	Rows     *data.Settings      // from those flags, with local paths
-	ForLoss  bool                // the loss is evaluated, and nothing is generated
-	Task     *train.TaskSettings // from the flags of eval --task, or nil
-	GRPO     *grpo.Settings      // from the flags for tools and rewards, or nil
+	Args     []string       // the files as the user named them
+	Explicit []string       // the keys that flags have set
+	Rows     *data.Settings // from those flags, with local paths
+	ForLoss  bool           // the loss is evaluated, and nothing is generated
+	Task     *task.Settings // from the flags of eval --task, or nil
+	GRPO     *grpo.Settings // from the flags for tools and rewards, or nil
 	Trained  trained.Model
 	Log      func(string, ...any)
 }

@@ -228,7 +228,7 @@ func TestSamplesNeedHeldOutPrompts(t *testing.T) {
 
 // firstPrompt returns the prompt of the first row, as training and a task render it.
 func firstPrompt(t *testing.T, cfg config.Config) string {
-	_, tok, _, err := train.OpenModel(cfg.Model, "fresh")
+	_, tok, err := train.Settings{}.OpenTokenizer(cfg.Model)
 	must(t, err)
 	for q, err := range (data.QuestionReader{}).Read(t.Context(), cfg.Data, tok) {
 		must(t, err)

@@ -24,7 +24,7 @@ func randomText(r *rand.Rand, mean int, spread float64) string {
 
 // largestStep returns the most examples in a step of the run, and checks that it trains each once per epoch.
 func largestStep(t *testing.T, cfg config.Config) (steps, most int) {
-	src, tok, _, err := train.OpenModel(cfg.Model, "fresh")
+	src, tok, err := train.Settings{}.OpenTokenizer(cfg.Model)
 	must(t, err)
 	d, err := train.Work{Data: cfg.Data, Train: cfg.Train}.OpenData(t.Context(), src.Config, tok, nil)
 	must(t, err)

@@ -37,7 +37,7 @@ func TestStepsHoldTheirExamplesOnAnyRanks(t *testing.T) {
 	writeModel(t, "model", chatML)
 	writeFile(t, "thinking.jinja", strings.Replace(chatML, `assistant\n'`, `assistant\n<think>'`, 1))
 	writeFile(t, "notes.jsonl", repeatRow(`{"text": "Ship %d docks at the long pier."}`, 100))
-	_, tok, _, err := train.OpenModel("model", "fresh")
+	_, tok, err := train.Settings{}.OpenTokenizer("model")
 	must(t, err)
 	var questions strings.Builder // five about each passage
 	for i := range 1000 {

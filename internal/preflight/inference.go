@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/inference"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
@@ -52,7 +53,7 @@ func (p *inferencePlanner) plan(o fsdp.Options, d train.Demand) (autoplan.Infere
 		if t.Inference == train.InferTask {
 			d.ReplyTokens = cmp.Or(t.Task.MaxNewTokens, assumedTokens)
 		}
-		o.Decoding = train.Decoding(min(assumedTokens+min(d.ReplyTokens, limit), limit))
+		o.Decoding = decode.SingleShape(min(assumedTokens+min(d.ReplyTokens, limit), limit))
 		o.Decoding.Seqs = t.Task.Batch
 	}
 	return p.Choose(o, d)

@@ -107,7 +107,7 @@ func (c *rowCounter) Launch(op device.Op) {
 // so a prefix that dealing repeats adds no tokens.
 func countLaunchedRows(t testing.TB, r *Report) (rows, tokens float64) {
 	cfg, ranks := r.local, r.plan.Mesh.Size()
-	src, tok, _, err := cfg.Train.LoRA.OpenModel(cfg.Model, "fresh")
+	src, tok, err := cfg.Train.OpenTokenizer(cfg.Model)
 	stopOn(t, err)
 	d, err := train.Work{Data: cfg.Data, Train: cfg.Train}.OpenData(t.Context(), src.Config, tok, nil)
 	stopOn(t, err)

@@ -12,7 +12,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
+	"github.com/gofsdp/gofsdp/internal/train/loader"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -73,7 +75,7 @@ func (w Work) openModel() (m openedModel, err error) {
 	if w.SkipWeights {
 		mode = "fresh"
 	}
-	if m.tokenizer, m.weights, err = openFiles(m.resolved.base, m.resolved.initial, mode); err != nil {
+	if m.tokenizer, m.weights, err = loader.Open(m.resolved.base, m.resolved.initial, mode); err != nil {
 		return m, err
 	}
 	m.tokenizer = cmp.Or(m.resolved.tokenizer, m.tokenizer)
@@ -142,7 +144,7 @@ func (r *Run) readData(ctx context.Context, tok *tokenizer.Tokenizer, log func(s
 // checkData checks the settings that depend on the rows, and sets up what scores and evaluates them.
 func (r *Run) checkData(ctx context.Context, log func(string, ...any)) error {
 	w := r.Work
-	if err := checkVocabulary(r.Data.Tokenizer, r.Data.MaxID, r.Model.Config.Vocab); err != nil {
+	if err := decode.CheckVocabulary(r.Data.Tokenizer, r.Data.MaxID, r.Model.Config.Vocab); err != nil {
 		return fmt.Errorf("data.tokenizer: %w", err)
 	}
 	if w.Train.Baseline == "beat" && !w.Data.Random() && r.Data.HeldOut.Packs() == 0 {

@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 )
@@ -40,7 +41,7 @@ func TestMultipleChoiceWithDeepPrefixesOnRecurrentModel(t *testing.T) {
 	w.Data = data.Settings{Path: []string{path}, SequenceLength: 256, Tokenizer: data.TokenizerModel, CacheDir: w.Data.CacheDir}
 	w.Train.Batch = 2
 	w.Train.MicroBatch = 1
-	w.Train.Task = TaskSettings{Path: []string{path}}
+	w.Train.Task = task.Settings{Path: []string{path}}
 	w.Data.Allow = []string{data.AllowLeakedRows}
 	inRun := func(ranks int, share bool) *record.Task {
 		w.Data.SharePrefixes = share

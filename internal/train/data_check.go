@@ -6,13 +6,14 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/model"
 )
 
 // CheckData returns the error that Check would find in the tokens or answers of d, or in the task's files.
 // It needs neither weights nor a device. log receives the scorer's self-check; it may be nil.
 func (w Work) CheckData(ctx context.Context, src model.Source, d *data.Data, log func(string, ...any)) error {
-	if err := checkVocabulary(d.Tokenizer, d.MaxID, src.Config.Vocab); err != nil {
+	if err := decode.CheckVocabulary(d.Tokenizer, d.MaxID, src.Config.Vocab); err != nil {
 		return fmt.Errorf("data.tokenizer: %w", err)
 	}
 	if err := w.Train.checkVisionData(ctx, d, src.Config.Vocab); err != nil {

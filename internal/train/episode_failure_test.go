@@ -25,7 +25,7 @@ import (
 func callsOnFirstGroup(r *Run) func(decode.Request, int) string {
 	first := r.Data.Prompts.Step(0, 1)[0].UserText
 	return func(q decode.Request, turn int) string {
-		if turn == 0 && strings.Contains(validText(r.Data.Tokenizer, q.Prompt), first) {
+		if turn == 0 && strings.Contains(decode.Text(r.Data.Tokenizer, q.Prompt), first) {
 			return callF
 		}
 		return "ok"

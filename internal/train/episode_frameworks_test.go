@@ -41,7 +41,7 @@ func TestAgentFrameworksTrain(t *testing.T) {
 		w.Train.Steps = 1
 		w.Train.GRPO.Episode = "testdata/frameworks.py:" + function
 		w.Train.GRPO.MaxCompletionLength = 48
-		_, tok, _, err := w.Train.LoRA.OpenModel(w.Model, "fresh")
+		_, tok, err := w.Train.OpenTokenizer(w.Model)
 		noError(t, err)
 		result := tok.Encode(nil, "=")[0]
 		a := trainAgent(t, w, func(q decode.Request, _ int) string {

@@ -201,7 +201,7 @@ func TestEpisodeHasSampledTurnsAndMaskedResults(t *testing.T) {
 		a := trainAgent(t, w, randomCalls)
 		var sampled, calls, right int
 		for _, e := range a.episodes {
-			answer := validText(a.Data.Tokenizer, e.LastTurn().Content())
+			answer := decode.Text(a.Data.Tokenizer, e.LastTurn().Content())
 			want := strings.Repeat(callF+"<|im_end|>[\n<|im_start|>t<|im_end|><|im_end|>\n<|im_start|>a]", e.Calls) + answer + "<|im_end|>"
 			stops := len(e.IDs) - len(slices.DeleteFunc(slices.Clone(e.IDs), func(id int32) bool { return id == a.Data.StopTokens()[0] }))
 			if got := a.transcript(e); got != want || stops != 2*e.Calls+1 { // a result's stop token is text
@@ -344,7 +344,7 @@ func TestEpisodesKeepTheirOwnResets(t *testing.T) {
 		w := agentWork(t, "qwen3_5", "RESET", reset)
 		a := trainAgent(t, w, randomCalls)
 		for _, e := range a.episodes {
-			texts = append(texts, validText(a.Data.Tokenizer, e.PromptIDs))
+			texts = append(texts, decode.Text(a.Data.Tokenizer, e.PromptIDs))
 		}
 		if gap := a.metric(grpo.LogProbGapMetric); !(gap > 0 && gap < 2e-5) { // each is trained on its own prompt
 			t.Errorf("%s: the sampled and trained log-probabilities differ by %g", reset, gap)
@@ -454,7 +454,7 @@ func TestEnvironmentWithoutToolsHasNoToolMetrics(t *testing.T) {
 	testtier.Long(t)
 	a := trainAgent(t, agentWork(t, "qwen3", "def f(", "def _f("), func(decode.Request, int) string { return "ok" })
 	_, has := a.steps[0].Metrics["tools/call_frequency"]
-	if has || !strings.Contains(validText(a.Data.Tokenizer, a.episodes[0].PromptIDs), " from ") {
+	if has || !strings.Contains(decode.Text(a.Data.Tokenizer, a.episodes[0].PromptIDs), " from ") {
 		t.Errorf("got the metrics %v", a.steps[0].Metrics)
 	}
 }

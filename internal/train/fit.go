@@ -61,12 +61,6 @@ func (m *DeviceMemory) Check(p *fsdp.Plan, info device.Info) error {
 
 func isGPU(info device.Info) bool { return info.Kind == "cuda" }
 
-// ignoresWeights reports whether a device computes nothing. Tests run jobs of real size on such a device.
-func ignoresWeights(dev device.Device) bool {
-	_, ok := dev.(interface{ IgnoresWeights() })
-	return ok
-}
-
 // planWithDrafts returns the plan of o with drafts and a GPU's wide prefill passes, or nil if drafts are off or do not fit.
 func (env RankEnv) planWithDrafts(o fsdp.Options) (*fsdp.Plan, error) {
 	if env.DraftsFit == nil {

@@ -9,12 +9,13 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 // A GPU's plan counts against its own memory, and what is pinned against the host's.
 func TestAPlanFitsADeviceWithMemoryOfItsOwnOrIsRefusedByWhatItLacks(t *testing.T) {
 	w := work(t)
-	src, _, _, err := OpenModel(w.Model, "fresh")
+	src, err := model.Resolve(w.Model)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/train/drift"
 	"github.com/gofsdp/gofsdp/internal/train/forgetting"
@@ -95,7 +96,7 @@ func (r *Run) checkChatBase(stops []int32) error {
 func (r *Run) attachForgetting() {
 	t := &r.forgetting
 	t.Model = forgetting.Model{
-		Generator: newGenerator(r.Engine, r.Data.Tokenizer, t.Stops, Sample{}).Generator,
+		Generator: decode.NewTextGenerator(r.Engine, r.Data.Tokenizer, t.Stops, decode.Sampler{}).Generator,
 		Reference: driftReference(r.base(), r.Plan.Options),
 	}
 	if r.initial != nil {
@@ -130,7 +131,7 @@ func driftReference(base peft.Base, o fsdp.Options) record.DriftReference {
 func newProbes(tok *tokenizer.Tokenizer, template *chat.Template, o fsdp.Options) (forgetting.Probes, error) {
 	probes, err := forgetting.NewProbes(tok, template)
 	for _, p := range probes {
-		if err := checkPrompt(tok, p.Prompt, false, o.Model.MaxPositions, o.Model.Vocab); err != nil {
+		if err := decode.CheckPrompt(tok, p.Prompt, false, o.Model.MaxPositions, o.Model.Vocab); err != nil {
 			return nil, err
 		}
 	}

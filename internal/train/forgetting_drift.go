@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/train/drift"
 	"github.com/gofsdp/gofsdp/internal/train/forgetting"
+	"github.com/gofsdp/gofsdp/internal/train/loader"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -101,14 +102,14 @@ func (c *driftComparison) prepareReference(in Inference, tuned *Pass, base strin
 // have an NF4 base without an adapter. It is collective.
 func clearAdapter(e *fsdp.Engine) error {
 	zeros := func(_ string, _ int, dst []float32) { clear(dst) }
-	if err := writeShards(e, e.Plan.Trainable(), zeros, func() {}); err != nil {
+	if err := loader.WriteShards(e, e.Plan.Trainable(), zeros, func() {}); err != nil {
 		return err
 	}
 	return e.Refresh()
 }
 
 func (c *driftComparison) generator(m *Ready) decode.Generator {
-	return newGenerator(m.Engine, c.tok, c.stops, Sample{}).Generator
+	return decode.NewTextGenerator(m.Engine, c.tok, c.stops, decode.Sampler{}).Generator
 }
 
 // shapeTuned renders the probes with the tuned model's template.
@@ -133,7 +134,7 @@ func (c *driftComparison) shapeTuned(o *fsdp.Options, input *inferenceInput, d *
 func (c *driftComparison) shapeBase(o *fsdp.Options, input *inferenceInput, d *Demand) error {
 	prompt := c.probes[0].Prompt
 	grown := c.tok.VocabSize() > o.Model.Vocab && c.vocab > o.Model.Vocab // by new tokens
-	if o.Model.Vocab != c.vocab && !grown || validText(input.tok, prompt) != validText(c.tok, prompt) {
+	if o.Model.Vocab != c.vocab && !grown || decode.Text(input.tok, prompt) != decode.Text(c.tok, prompt) {
 		return fmt.Errorf("--base: %s has another vocabulary than the model; name the one that it was trained from", input.src.Name)
 	}
 	c.shape(o, d)
@@ -141,6 +142,6 @@ func (c *driftComparison) shapeBase(o *fsdp.Options, input *inferenceInput, d *D
 }
 
 func (c *driftComparison) shape(o *fsdp.Options, d *Demand) {
-	o.Decoding = TaskSettings{Batch: min(c.batch, len(c.probes))}.decoding(min(c.probes.CacheLen(), o.Model.MaxPositions))
+	o.Decoding = decode.BatchShape(min(c.batch, len(c.probes)), min(c.probes.CacheLen(), o.Model.MaxPositions))
 	*d = Demand{Rows: len(c.probes), PromptTokens: len(c.probes[0].Prompt), ReplyTokens: generalprompts.ReplyTokens, Digest: InferDrift}
 }

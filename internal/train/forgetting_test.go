@@ -88,7 +88,7 @@ func TestHalfOfTheProbesAskForThinking(t *testing.T) {
 			want = "on" + p.Message
 			thinking++
 		}
-		if got := validText(r.Data.Tokenizer, p.Prompt); got != want {
+		if got := decode.Text(r.Data.Tokenizer, p.Prompt); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
+	"github.com/gofsdp/gofsdp/internal/train/loader"
 	"github.com/gofsdp/gofsdp/internal/train/roles"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -102,7 +103,7 @@ func (r *Run) mergeIntoEngine(x exportRounder) error {
 				return err
 			}
 		}
-		return writeShards(r.Engine, roles.FrozenInDecoder(&r.Plan.Options), rounded, func() {})
+		return loader.WriteShards(r.Engine, roles.FrozenInDecoder(&r.Plan.Options), rounded, func() {})
 	})
 	if err != nil {
 		return err
@@ -110,5 +111,5 @@ func (r *Run) mergeIntoEngine(x exportRounder) error {
 	for _, m := range spec.Modules {
 		clear(tensors[m.B()])
 	}
-	return writeAdapter(r.Engine, tensors)
+	return loader.WriteAdapter(r.Engine, tensors)
 }

@@ -49,7 +49,7 @@ func (s Settings) checkAnswers(g *grpo.Grader, d *data.Data) (check task.SelfChe
 	if !g.ComparesAnswers() {
 		return check, nil
 	}
-	o, err := s.Task.options(d.StopTokens())
+	o, err := s.Task.Options(d.StopTokens())
 	if err != nil {
 		return check, err
 	}

@@ -82,7 +82,7 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 	}
 	reject(g.Beta > 0 && s.Optimizer.Stochastic, "grpo.beta", "cannot be combined with train.optimizer.stochastic_rounding, which the reference's pass would undo; remove one of them")
 	if g.HasTools() {
-		reject(s.Task.enabled(), "task", "cannot be combined with tools, because its replies would call none; evaluate on data.validation, or run gofsdp eval on the export")
+		reject(s.Task.Enabled(), "task", "cannot be combined with tools, because its replies would call none; evaluate on data.validation, or run gofsdp eval on the export")
 	}
 	const notForGRPO = "does not apply to train.objective: grpo; remove it, and "
 	reject(isSet(s.Batch, 8), "batch", notForGRPO+"set train.grpo.prompts_per_step")
@@ -130,7 +130,7 @@ func (s Settings) planGRPO(o *fsdp.Options, ranks int) {
 	}
 	o.MicroBatches = (rollout.MaxSequences(groups, branches, shared,
 		longest-shared+g.MaxCompletionLength, o.SeqLen) + o.Seqs - 1) / o.Seqs
-	if !s.Task.enabled() && len(s.Sample.Prompts) == 0 { // those have prompts of their own
+	if !s.Task.Enabled() && len(s.Sample.Prompts) == 0 { // those have prompts of their own
 		length = min(length, longest+g.MaxCompletionLength)
 	}
 	rolloutGroups := (g.Updates()*g.PromptsPerStep + ranks - 1) / ranks

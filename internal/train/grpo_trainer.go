@@ -50,7 +50,7 @@ func (h *hiddenReplies) add(episodes []episode.Episode) {
 }
 
 func newGRPOTrainer(r *Run) trainer {
-	g := newGenerator(r.Engine, r.Data.Tokenizer, r.Data.StopTokens(), Sample{TopP: 1})
+	g := decode.NewTextGenerator(r.Engine, r.Data.Tokenizer, r.Data.StopTokens(), decode.Sampler{TopP: 1})
 	r.grader.Runner().Images.Attach(r.images, r.Engine)
 	t := &grpo.Trainer{Grader: r.grader, Generator: g.Generator, Steps: r.Steps()}
 	replies := hiddenReplies{isHidden: specialtokens.InReplies(r.Data), report: r.NoteHiddenTokens}

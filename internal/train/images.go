@@ -2,12 +2,9 @@ package train
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
@@ -17,8 +14,6 @@ import (
 
 // defaultImageTokens is the default of data.images.max_tokens.
 const defaultImageTokens = 1024
-
-var errNoVisionWeights = errors.New("train.weights: the data has images, which need the model's pretrained vision encoder; use a model with weights, and do not set fresh")
 
 // planImages plans the run again with the vision encoder, if its data or its task has images.
 func (r *Run) planImages(env RankEnv, log func(string, ...any)) (err error) {
@@ -59,28 +54,6 @@ func (r *Run) planImages(env RankEnv, log func(string, ...any)) (err error) {
 		return err
 	}
 	return env.fit(r.Plan, r.info)
-}
-
-// loadImages gives an engine its vision encoder and the images of table. It returns nil if the plan has no images.
-func loadImages(e *fsdp.Engine, weights *hf.Weights, table *data.ImageTable, tick func()) (*imagefeed.Source, error) {
-	if e.Plan.Images.MaxTokens == 0 {
-		return nil, nil
-	} else if weights == nil {
-		return nil, exit.User(errNoVisionWeights)
-	}
-	if vocab := e.Plan.Model.Vocab; table.Len() > 0 && !imageid.Is(table.At(0).FirstID, vocab) {
-		panic(fmt.Sprintf("train: image ids start at %d, which a vocabulary of %d would read as text", table.At(0).FirstID, vocab))
-	}
-	read, err := weights.Vision(e.Plan.Images.Vision, e.Plan.Model.Hidden)
-	if err != nil {
-		return nil, err
-	}
-	source := imagefeed.NewSource(table, e.Plan)
-	e.SetImages(source)
-	return source, e.WriteVision(func(param string, first int, dst []float32) {
-		read(param, first, dst)
-		tick()
-	})
 }
 
 func (w Work) imageLimit() int { return cmp.Or(w.Data.Images.MaxTokens, defaultImageTokens) }

@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/rl/episode"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
@@ -127,7 +128,7 @@ func TestRunLearnsFromImagesAlone(t *testing.T) {
 	w.Train.Batch = 4
 	w.Train.Export = "f32"
 	w.Data.Images.MaxTokens = 8
-	w.Train.Task, w.Train.Sample = TaskSettings{Path: w.Data.Path, Batch: 3}, Sample{HeldOut: 4, Tokens: 4}
+	w.Train.Task, w.Train.Sample = task.Settings{Path: w.Data.Path, Batch: 3}, Sample{HeldOut: 4, Tokens: 4}
 	r := openOn(t, w, cpuDevice(t))
 	ctx := t.Context()
 	dir := filepath.Join(t.TempDir(), "export")
@@ -293,7 +294,7 @@ func TestGRPOTrainsSampledImageTokensAsText(t *testing.T) {
 
 func TestUnreadableImageLeavesEngineUsable(t *testing.T) {
 	w := imageWork(t, imageChats)
-	w.Train.Task = TaskSettings{Path: w.Data.Path, Batch: 3}
+	w.Train.Task = task.Settings{Path: w.Data.Path, Batch: 3}
 	r, file := openOn(t, w, cpuDevice(t)), filepath.Join(filepath.Dir(w.Data.Path[0]), "1.png")
 	want, err := r.EvaluateSwappedImages(t.Context())
 	noError(t, errors.Join(err, os.Rename(file, file+".moved")))

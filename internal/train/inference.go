@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
@@ -108,7 +109,7 @@ func (p Prompt) encode(ctx context.Context, input *inferenceInput, contextLen, v
 		}
 	}
 	if !p.Chat {
-		ids, err = promptTokens(tok, p.Text, contextLen, vocab)
+		ids, err = decode.EncodePrompt(tok, p.Text, contextLen, vocab)
 		return ids, nil, err
 	}
 	template, err := loadChatTemplate(tok)
@@ -135,7 +136,7 @@ func (p Prompt) encode(ctx context.Context, input *inferenceInput, contextLen, v
 			return nil, nil, err
 		}
 	}
-	return ids, template.StopTokens(tok), checkPrompt(tok, ids, len(images) > 0, contextLen, vocab)
+	return ids, template.StopTokens(tok), decode.CheckPrompt(tok, ids, len(images) > 0, contextLen, vocab)
 }
 
 func loadChatTemplate(tok *tokenizer.Tokenizer) (*chat.Template, error) {
@@ -174,20 +175,21 @@ func (in Inference) PreparePrompt(ctx context.Context, p Prompt, s Sample, seed 
 		}
 		imagefeed.NoteScaledBoxes(input.images, orDiscard(in.Log))
 		n := len(ids) + a.room
-		o.Decoding = Decoding(n + min(s.Tokens, o.Model.MaxPositions-n))
+		o.Decoding = decode.SingleShape(n + min(s.Tokens, o.Model.MaxPositions-n))
 		*d = Demand{Rows: 1, PromptTokens: len(ids), ReplyTokens: s.Tokens, Digest: fmt.Sprint(ids)}
 		return err
 	}, func(ctx context.Context, m *Ready) (err error) {
-		g := newGenerator(m.Engine, m.Tokenizer, stops, s)
+		g := decode.NewTextGenerator(m.Engine, m.Tokenizer, stops, s.Sampler())
 		if withTools != nil {
-			e, err := a.stream(ctx, g, withTools, seed, emit)
+			e, err := a.stream(ctx, g, withTools, s.Tokens, seed, emit)
 			*reply = episodeReply(g, e)
 			return err
 		}
 		if !p.Chat {
 			emit([]byte(p.Text))
 		}
-		*reply, err = g.stream(ctx, ids, seed, emit)
+		r, err := g.Continue(ctx, decode.Request{Prompt: ids, MaxTokens: s.Tokens, Seed: seed}, emit)
+		*reply = textReply(g, r)
 		return err
 	})
 }
@@ -218,7 +220,7 @@ func (in Inference) PrepareLoss(
 		if set, err = openHeldOut(ctx, input.settings(s), o.Model, input.tok, log); err == nil {
 			input.dataset, input.images = set, set.Images
 			o.SharePrefixes, *d = set.HeldOut.SharesPrefixes(), Demand{Sequences: set.HeldOut.Packs(), Digest: set.Fingerprint}
-			err = checkVocabulary(input.tok, set.MaxID, o.Model.Vocab)
+			err = decode.CheckVocabulary(input.tok, set.MaxID, o.Model.Vocab)
 		}
 		return err
 	}, func(ctx context.Context, m *Ready) (err error) {
@@ -230,13 +232,13 @@ func (in Inference) PrepareLoss(
 
 // Task measures accuracy on the files of s, whose format and templates are those
 // of rows. log receives the progress and the report; it may be nil.
-func (in Inference) Task(ctx context.Context, s TaskSettings, rows data.Settings, log func(string, ...any)) (*record.Task, error) {
+func (in Inference) Task(ctx context.Context, s task.Settings, rows data.Settings, log func(string, ...any)) (*record.Task, error) {
 	return in.TaskWithReplies(ctx, s, rows, io.Discard, log)
 }
 
 // TaskWithReplies is Task, and also writes the reply to each example as a line of JSON.
 func (in Inference) TaskWithReplies(
-	ctx context.Context, s TaskSettings, rows data.Settings, replies io.Writer, log func(string, ...any),
+	ctx context.Context, s task.Settings, rows data.Settings, replies io.Writer, log func(string, ...any),
 ) (result *record.Task, err error) {
 	pass, err := in.PrepareTask(ctx, s, rows, replies, log, func(t *record.Task) { result = t })
 	if err == nil {
@@ -247,11 +249,11 @@ func (in Inference) TaskWithReplies(
 
 // PrepareTask returns the pass of TaskWithReplies, which gives its result to deliver.
 func (in Inference) PrepareTask(
-	ctx context.Context, s TaskSettings, rows data.Settings, replies io.Writer, log func(string, ...any), deliver func(*record.Task),
+	ctx context.Context, s task.Settings, rows data.Settings, replies io.Writer, log func(string, ...any), deliver func(*record.Task),
 ) (*Pass, error) {
 	var t *task.Task
 	return in.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
-		if t, err = s.load(ctx, rows, input.tok, input.newTable(rows), o.Model.Vocab, nil, "", log); err != nil {
+		if t, err = s.Load(ctx, rows, input.tok, input.newTable(rows), o.Model.Vocab, nil, "", log); err != nil {
 			return err
 		}
 		d.Digest = string(t.Fingerprint())
@@ -259,7 +261,7 @@ func (in Inference) PrepareTask(
 			planEvaluation(o, min(max(t.Length(), defaultEvalLength), o.Model.MaxPositions))
 			o.SharePrefixes, d.Sequences = true, t.Sequences(o.SeqLen)
 		} else {
-			o.Decoding = s.decoding(min(t.Length(), o.Model.MaxPositions))
+			o.Decoding = decode.BatchShape(s.Batch, min(t.Length(), o.Model.MaxPositions))
 			d.Rows, d.PromptTokens, d.ReplyTokens = t.Size()
 			if err := input.planImages(o, *d); err != nil {
 				return err
@@ -285,7 +287,7 @@ func (in Inference) PrepareTask(
 // fitTask returns o.Decoding, narrowed if the Inference's only device holds some of its sequences but not all.
 func (in Inference) fitTask(o fsdp.Options, d Demand, longestPrompt int, log func(string, ...any)) fsdp.Decoding {
 	length := o.Decoding.CacheLen
-	shape := func(batch int) fsdp.Decoding { return TaskSettings{Batch: batch}.decoding(length) }
+	shape := func(batch int) fsdp.Decoding { return decode.BatchShape(batch, length) }
 	if in.Ranks != nil || in.Device == nil || in.Env.Ranks > 1 || in.fitsAlone(o, o.Decoding) || !in.fitsAlone(o, shape(1)) {
 		return o.Decoding
 	}
@@ -297,4 +299,25 @@ func planEvaluation(o *fsdp.Options, seqLen int) {
 	o.SkipPadding = true
 	o.SeqLen = seqLen
 	o.Seqs = max(autoRows/seqLen, 1)
+}
+
+// Reply is the text that a model generated for one prompt.
+type Reply struct {
+	Text         string // valid UTF-8
+	Tokens       int    // without the stop token
+	FinishReason string // a value of decode.Reply.Finish, or FinishToolCalls
+	Err          error  // with decode.Failed: the row's place and what went wrong
+	Row          int    // from Inference.Answer: the number of the row, from 0
+	// Episode is nil without tools and rewards. With tools, Text is the last message, and Tokens counts all turns and results.
+	Episode *Episode
+	// LogProb is set for the replies to rows. It is the sum over the generated tokens of all turns, with any
+	// stop token, in nats at temperature 1.
+	LogProb float64
+}
+
+// FinishToolCalls ends an episode at train.grpo.max_tool_calling_iterations, with calls that were not run.
+const FinishToolCalls = "tool_calls"
+
+func textReply(g *decode.TextGenerator, r decode.Reply) Reply {
+	return Reply{Text: decode.Text(g.Tokenizer, r.Content()), Tokens: len(r.Content()), FinishReason: r.Finish, LogProb: r.LogProb}
 }

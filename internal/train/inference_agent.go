@@ -102,15 +102,15 @@ func adviseOnLength(err error, contextLen int) error {
 }
 
 // run is episode.Runner.Run. A failure of the code gives a RewardError.
-func (a *agent) run(ctx context.Context, g *generator, starts []episode.Start) ([]episode.Episode, error) {
+func (a *agent) run(ctx context.Context, g *decode.TextGenerator, starts []episode.Start) ([]episode.Episode, error) {
 	a.MaxPromptTokens = min(a.MaxPromptTokens, g.Engine.Plan.Decoding.CacheLen-1) // a lack of memory may have shortened the caches
 	episodes, err := a.Run(ctx, g.Generator, starts)
 	return episodes, asRewardError(adviseOnLength(err, g.Engine.Plan.Model.MaxPositions), 0)
 }
 
 // episodeReply returns the reply of an episode, whose text is that of its last message.
-func episodeReply(g *generator, e *episode.Episode) Reply {
-	r := g.text(e.LastTurn())
+func episodeReply(g *decode.TextGenerator, e *episode.Episode) Reply {
+	r := textReply(g, e.LastTurn())
 	r.Tokens = len(e.Content())
 	r.FinishReason = e.Finish
 	r.LogProb = e.LogProb
@@ -126,7 +126,7 @@ func episodeReply(g *generator, e *episode.Episode) Reply {
 	if e.Limit == episode.IterationLimit {
 		r.FinishReason = FinishToolCalls
 	} else if e.Limit == episode.ResultLimit {
-		r.FinishReason = FinishLength
+		r.FinishReason = decode.Length
 	}
 	return r
 }
@@ -143,7 +143,9 @@ func chatPrompt(template *chat.Template, messages []chat.Message, ids []int32, i
 }
 
 // stream runs one episode on rank 0, and passes its text, calls and results to emit as each message ends. It is collective.
-func (a *agent) stream(ctx context.Context, g *generator, p *data.Prompt, seed uint64, emit func([]byte)) (*episode.Episode, error) {
+func (a *agent) stream(
+	ctx context.Context, g *decode.TextGenerator, p *data.Prompt, maxTokens int, seed uint64, emit func([]byte),
+) (*episode.Episode, error) {
 	shown := 0
 	a.OnMessage = func(e *episode.Episode) {
 		text := e.Chat.Describe()
@@ -153,7 +155,7 @@ func (a *agent) stream(ctx context.Context, g *generator, p *data.Prompt, seed u
 		shown = len(text)
 	}
 	episodes, err := a.run(ctx, g, grpo.OwnShare(g.Engine.Plan, []episode.Start{
-		{Prompt: p, MaxTokens: g.maxTokens, Seed: seed, ResetSeed: seed},
+		{Prompt: p, MaxTokens: maxTokens, Seed: seed, ResetSeed: seed},
 	}))
 	if len(episodes) == 0 {
 		return &episode.Episode{Reply: decode.Reply{Finish: decode.Complete}}, err

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 )
 
 // Answer replies to every row of a dataset by continuous batching, up to batch rows at once.
@@ -18,7 +19,7 @@ import (
 // generation. Each row has its own random stream, so
 // sampling does not depend on batch. log receives lines for the user; it may be nil.
 //
-// A row that is malformed, is too long or gives non-finite logits gets FinishError, and the others
+// A row that is malformed, is too long or gives non-finite logits gets decode.Failed, and the others
 // are still answered. If all rows fail, Answer returns the error of the first.
 //
 // With Ranks, emit receives only this rank's share of the unanswered rows, each as soon as it ends.
@@ -54,7 +55,7 @@ func (in Inference) PrepareAnswers(
 	a := answerer{in, sharing}
 	if in.GRPO.HasTools() {
 		a.Log = log
-		return (&episodeRows{answerer: a, task: TaskSettings{Batch: batch}, sample: s, seed: seed, emit: emit}).newPass(ctx, rows)
+		return (&episodeRows{answerer: a, task: task.Settings{Batch: batch}, sample: s, seed: seed, emit: emit}).newPass(ctx, rows)
 	}
 	summary := newRowSummary(s, seed)
 	stream := &rowStream{queue: newRowQueue(rows.CacheDir), ordered: sharing == nil, tokens: s.Tokens, seed: seed, emit: emit}
@@ -81,7 +82,7 @@ func (in Inference) PrepareAnswers(
 		*d = summary.demand(stream.longest)
 		return nil
 	}, func(ctx context.Context, m *Ready) error {
-		return stream.run(ctx, newGenerator(m.Engine, m.Tokenizer, summary.stops, s))
+		return stream.run(ctx, decode.NewTextGenerator(m.Engine, m.Tokenizer, summary.stops, s.Sampler()))
 	})
 }
 
@@ -129,7 +130,7 @@ type answeredRow struct {
 	reply    Reply
 }
 
-func (s *rowStream) run(ctx context.Context, g *generator) error {
+func (s *rowStream) run(ctx context.Context, g *decode.TextGenerator) error {
 	s.running = map[int]inputRow{}
 	s.ended = map[int]answeredRow{}
 	g.SumLogProb = true
@@ -137,7 +138,7 @@ func (s *rowStream) run(ctx context.Context, g *generator) error {
 		row := s.running[request]
 		delete(s.running, request)
 		row.fail(r.Err())
-		s.end(row, g.text(*r))
+		s.end(row, textReply(g, *r))
 	}
 	err := g.Stream(ctx, s.nextRequests, s.emitEnded)
 	if err == nil && s.ordered && !s.anyOK {
@@ -156,7 +157,7 @@ func (s *rowStream) nextRequests() (requests []decode.Request) {
 		}
 		row.checkLength(s.longest)
 		if !row.ok() || s.tokens <= 0 {
-			s.end(row, Reply{FinishReason: FinishLength})
+			s.end(row, Reply{FinishReason: decode.Length})
 			continue
 		}
 		s.running[s.requested] = row
@@ -172,7 +173,7 @@ func (s *rowStream) end(row inputRow, reply Reply) {
 	if row.ok() {
 		s.anyOK = true
 	} else {
-		reply.FinishReason, reply.Err = FinishError, row.err
+		reply.FinishReason, reply.Err = decode.Failed, row.err
 	}
 	s.ended[row.index] = answeredRow{row.Question, reply}
 }
@@ -206,7 +207,7 @@ func (in answerer) fitRows(
 ) (_ fsdp.Decoding, longest int) {
 	lengths := slices.Sorted(maps.Keys(rows.lengths))
 	shape := func(batch, prompt int) fsdp.Decoding {
-		d := TaskSettings{Batch: batch}.decoding(prompt + min(newTokens, o.Model.MaxPositions-prompt))
+		d := decode.BatchShape(batch, prompt+min(newTokens, o.Model.MaxPositions-prompt))
 		d.Snapshots = in.GRPO.Episode != ""
 		return d
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -72,7 +73,7 @@ func checkBadRowsAreIsolated(t *testing.T, family, precision string, dev device.
 	noError(t, write(in.Model, family))
 	prompts := []string{"common start # and more", "common start a", strings.Repeat("x", 512), "common start b", "#####", "c", "common #", "common d"}
 	want, err := answerPrompts(t, in, 1, prompts...)
-	if err != nil || want[2].FinishReason != FinishError || !strings.Contains(want[2].Err.Error(), "rows.jsonl:3: the prompt has 512 tokens") {
+	if err != nil || want[2].FinishReason != decode.Failed || !strings.Contains(want[2].Err.Error(), "rows.jsonl:3: the prompt has 512 tokens") {
 		t.Fatalf("got %+v, %v", want, err)
 	}
 	tok, err := tokenizer.Load(filepath.Join(in.Model, "tokenizer.json"))
@@ -174,7 +175,7 @@ func TestAnswerFitsLongRowsInMemory(t *testing.T) {
 		Model:         src.Config,
 		Type:          device.F32,
 		FrozenWeights: true,
-		Decoding:      TaskSettings{Batch: 1}.decoding(300),
+		Decoding:      decode.BatchShape(1, 300),
 	})
 	if err := errors.Join(err, resolveErr, planErr); err != nil {
 		t.Fatal(err)
@@ -196,7 +197,7 @@ func TestTaskFitsItsBatchInMemory(t *testing.T) {
 	if err := errors.Join(hubmodel.Write(in.Model, 2), os.WriteFile(path, []byte(rows.String()), 0o666)); err != nil {
 		t.Fatal(err)
 	}
-	s := TaskSettings{Path: []string{path}, Batch: 12, MaxNewTokens: 8}
+	s := task.Settings{Path: []string{path}, Batch: 12, MaxNewTokens: 8}
 	var replies [2]strings.Builder
 	var log strings.Builder
 	for i := range replies {

@@ -50,7 +50,7 @@ func (c *Conversation) load(cacheLen int) (err error) {
 		return err
 	}
 	c.model, err = c.in.open(func(o *fsdp.Options, input *inferenceInput, _ *Demand) (err error) {
-		o.Decoding = Decoding(min(cacheLen, o.Model.MaxPositions))
+		o.Decoding = decode.SingleShape(min(cacheLen, o.Model.MaxPositions))
 		c.template, err = loadChatTemplate(input.tok)
 		return err
 	})
@@ -94,7 +94,7 @@ func (c *Conversation) Send(ctx context.Context, message string, emit func([]byt
 	if len(ids) >= config.MaxPositions {
 		return Reply{}, exit.User(fmt.Errorf("the conversation has %d tokens, which leaves no room in the model's context length of %d; start a new one", len(ids), config.MaxPositions))
 	}
-	if err := checkPrompt(tok, ids, false, config.MaxPositions, config.Vocab); err != nil {
+	if err := decode.CheckPrompt(tok, ids, false, config.MaxPositions, config.Vocab); err != nil {
 		return Reply{}, exit.User(err)
 	}
 	if c.in.GRPO.HasTools() {
@@ -103,7 +103,7 @@ func (c *Conversation) Send(ctx context.Context, message string, emit func([]byt
 	if err := c.reserve(len(ids)); err != nil {
 		return Reply{}, err
 	}
-	reply, err := c.decode(ctx, ids, emit)
+	reply, err := c.generate(ctx, ids, emit)
 	if err == nil {
 		c.history = append(history, chat.Message{Role: chat.Assistant, Content: c.template.HistoryText(text, reply.Text), NoLoss: true})
 	}
@@ -136,8 +136,8 @@ func (c *Conversation) sendWithTools(ctx context.Context, messages []chat.Messag
 	if err != nil {
 		return Reply{}, err
 	}
-	g := newGenerator(c.model.Engine, tok, c.template.StopTokens(tok), c.sample)
-	e, err := a.stream(ctx, g, p, c.seed+c.draws, emit)
+	g := decode.NewTextGenerator(c.model.Engine, tok, c.template.StopTokens(tok), c.sample.Sampler())
+	e, err := a.stream(ctx, g, p, c.sample.Tokens, c.seed+c.draws, emit)
 	if err != nil {
 		return Reply{}, err
 	}
@@ -147,19 +147,19 @@ func (c *Conversation) sendWithTools(ctx context.Context, messages []chat.Messag
 	return episodeReply(g, e), nil
 }
 
-// decode continues prompt. It keeps the KV cache if the prompt extends it, which is not so
+// generate continues prompt. It keeps the KV cache if the prompt extends it, which is not so
 // if the template drops earlier reasoning, or a reply is tokenized otherwise as text. It then
 // starts over, because a recurrent state cannot be rewound to the common prefix.
-func (c *Conversation) decode(ctx context.Context, prompt []int32, emit func([]byte)) (Reply, error) {
+func (c *Conversation) generate(ctx context.Context, prompt []int32, emit func([]byte)) (Reply, error) {
 	e := c.model.Engine
 	if n := len(c.cached); n >= len(prompt) || !slices.Equal(c.cached, prompt[:n]) {
 		e.Forget()
 		c.cached = nil
 	}
 	pending := slices.Clone(prompt[len(c.cached):])
-	g := newGenerator(e, c.model.Tokenizer, c.template.StopTokens(c.model.Tokenizer), c.sample)
-	g.emitTo(emit)
-	request, reply := decode.Request{Prompt: prompt, MaxTokens: g.maxTokens, Seed: c.seed, FirstDraw: c.draws}, decode.Reply{}
+	g := decode.NewTextGenerator(e, c.model.Tokenizer, c.template.StopTokens(c.model.Tokenizer), c.sample.Sampler())
+	g.EmitTo(emit)
+	request, reply := decode.Request{Prompt: prompt, MaxTokens: c.sample.Tokens, Seed: c.seed, FirstDraw: c.draws}, decode.Reply{}
 	for {
 		progress.Tick(ctx)
 		if ctx.Err() != nil {
@@ -178,7 +178,7 @@ func (c *Conversation) decode(ctx context.Context, prompt []int32, emit func([]b
 		id, more := g.Next(0, request, &reply, logits)
 		c.draws++
 		if !more {
-			return g.text(reply), reply.Err()
+			return textReply(g, reply), reply.Err()
 		}
 		pending = append(pending, id)
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 )
 
@@ -39,7 +40,7 @@ func TestConversationReusesAndGrowsCache(t *testing.T) {
 			t.Fatal(err)
 		}
 		want, err := reloaded.Send(t.Context(), message, nil)
-		if err != nil || got != want || got.FinishReason != FinishLength {
+		if err != nil || got != want || got.FinishReason != decode.Length {
 			t.Fatalf("%q: got %+v, want %+v (%v), cut off at the token limit", message, got, want, err)
 		}
 		transcript += "u" + message + "a" + got.Text

@@ -11,6 +11,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/episode"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
@@ -55,7 +57,7 @@ type RewardScores struct {
 type episodeRows struct {
 	answerer
 	agent
-	task   TaskSettings
+	task   task.Settings
 	sample Sample
 	seed   uint64
 	emit   func(data.Question, Reply) error
@@ -70,7 +72,7 @@ type episodeRows struct {
 // PrepareRewards returns a pass that scores one greedy episode of each row with in.GRPO, as a run scores its held-out
 // rows, and sets result. s.MaxNewTokens bounds an episode. emit receives this rank's replies. A bad row is an error.
 func (in Inference) PrepareRewards(
-	ctx context.Context, s TaskSettings, rows data.Settings, sharing RowSharing,
+	ctx context.Context, s task.Settings, rows data.Settings, sharing RowSharing,
 	emit func(data.Question, Reply) error, result *RewardScores,
 ) (*Pass, error) {
 	in.GRPO.MaxCompletionLength = s.MaxNewTokens
@@ -186,7 +188,7 @@ func (e *episodeRows) newGrader(input *inferenceInput) error {
 	} else if !slices.ContainsFunc(prompts, (*data.Prompt).HasAnswer) {
 		return errors.New(`no row has an expected answer; give the rows a column "answer", or set data.template.completion`)
 	}
-	o, err := e.task.options(e.stops)
+	o, err := e.task.Options(e.stops)
 	if err != nil {
 		return err
 	}
@@ -197,7 +199,7 @@ func (e *episodeRows) newGrader(input *inferenceInput) error {
 
 // generate works in chunks, because the next Run reuses the instances that rewards read.
 func (e *episodeRows) generate(ctx context.Context, m *Ready) error {
-	g, plan := newGenerator(m.Engine, m.Tokenizer, e.stops, e.sample), m.Engine.Plan
+	g, plan := decode.NewTextGenerator(m.Engine, m.Tokenizer, e.stops, e.sample.Sampler()), m.Engine.Plan
 	g.SumLogProb = true
 	var pending []int
 	for i := range e.rows {
@@ -226,7 +228,7 @@ func (e *episodeRows) generate(ctx context.Context, m *Ready) error {
 }
 
 // generateChunk emits this rank's share of some rows, and returns any scores of all of them.
-func (e *episodeRows) generateChunk(ctx context.Context, g *generator, chunk []int) (scores grpo.Scores, err error) {
+func (e *episodeRows) generateChunk(ctx context.Context, g *decode.TextGenerator, chunk []int) (scores grpo.Scores, err error) {
 	own := grpo.OwnIndexes(g.Engine.Plan, len(chunk), 1)
 	var starts []episode.Start
 	for _, k := range own {
@@ -258,9 +260,9 @@ func (e *episodeRows) generateChunk(ctx context.Context, g *generator, chunk []i
 		}
 		reply.Row = chunk[k]
 		if !row.ok() {
-			reply.FinishReason, reply.Err = FinishError, row.err
+			reply.FinishReason, reply.Err = decode.Failed, row.err
 		} else if reply.Err != nil {
-			reply.FinishReason = FinishError
+			reply.FinishReason = decode.Failed
 		} else if e.result != nil {
 			reply.Episode.setRewards(e.grader.Functions().Names(), scores, k)
 		}

@@ -12,6 +12,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/train/loader"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -53,14 +55,14 @@ func (in Inference) open(shape shapeFunc) (*Ready, error) {
 
 func (in Inference) openFiles(src model.Source, a *peft.Adapter) (tok *tokenizer.Tokenizer, weights *hf.Weights, err error) {
 	switch {
-	case in.Device == nil, ignoresWeights(in.Device):
-		tok, err = openTokenizer(src, a)
+	case in.Device == nil, loader.IgnoresWeights(in.Device):
+		tok, err = loader.OpenTokenizer(src, a)
 	case src.WeightsErr != nil:
 		err = src.WeightsErr
 	case !src.HasWeights:
 		err = fmt.Errorf("the model %s has no weights: name a directory that has model.safetensors", in.Model)
 	default:
-		tok, weights, err = openFiles(src, a, "load")
+		tok, weights, err = loader.Open(src, a, "load")
 	}
 	if err == nil && tok == nil {
 		err = fmt.Errorf("%s has no tokenizer.json", cmp.Or(src.Dir, in.Model))
@@ -83,7 +85,7 @@ func (in Inference) options(src model.Source, a *peft.Adapter) fsdp.Options {
 	if a != nil && len(a.Spec.Tensors(o.Model.Hidden)) > 0 {
 		o.Adapter = a.Spec
 		// Saved modules may replace matrices of the base.
-		o.Adapter.BF16Scales = a.Spec.NF4 && !a.SavesModules() && a.CheckPlain("") == nil && storedInBF16(src.Dir)
+		o.Adapter.BF16Scales = a.Spec.NF4 && !a.SavesModules() && a.CheckPlain("") == nil && loader.StoredInBF16(src.Dir)
 	}
 	return o
 }
@@ -109,7 +111,7 @@ func (in Inference) CheckSize() error {
 		return exit.User(err)
 	}
 	o := in.options(src, a)
-	o.Decoding = Decoding(1)
+	o.Decoding = decode.SingleShape(1)
 	plan, err := fsdp.Sketch(o)
 	if err != nil {
 		return nil

@@ -10,6 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/train/loader"
 )
 
 // Pass is a method of Inference that has read its input, but has not loaded the model. Execute runs it. The owner
@@ -114,49 +115,22 @@ func (p *Pass) loadAlone() error {
 }
 
 // Load fills an engine with the weights. The caller checks that the base of an adapter is the recorded one.
-// The adapter stays separate, because rounding a merge to bf16 loses much of it.
 func (p *Pass) Load(plan *fsdp.Plan, comms fsdp.Comms) error {
 	defer p.closeWeights()
 	e, err := cmp.Or(p.in.Env.Flight, fsdp.NewFlight()).NewEngine(plan, p.in.Device, comms)
 	if err != nil {
-		return explainIntegerGEMM(err, "--quantize", "leave the flag out")
+		return loader.ExplainIntegerGEMM(err, "--quantize", "leave the flag out")
 	}
 	p.model = &Ready{Engine: e, Tokenizer: p.input.tok}
-	if ignoresWeights(p.in.Device) {
+	if loader.IgnoresWeights(p.in.Device) {
 		return nil
 	}
-	read := peft.ReadFunc(p.weights.Read)
 	tick := p.in.Env.Progress
 	if tick == nil {
 		tick = func() {}
 	}
-	savesTower := p.adapter != nil && p.adapter.SavesTower() && plan.Images.MaxTokens > 0
-	if savesTower {
-		if read, err = peft.ReadWithTower(p.weights, p.input.src); err != nil {
-			return err
-		}
-	}
-	if a := p.adapter; a != nil {
-		tensors, err := a.Load()
-		if err == nil && plan.Adapter != nil {
-			err = writeAdapter(e, tensors)
-		}
-		if err != nil {
-			return err
-		}
-		frozen, done, err := a.Overlay(read, tensors)
-		if err != nil {
-			return err
-		}
-		defer done()
-		read = frozen
-	}
-	if err = writeShards(e, p.input.src.Config.Params(), read, tick); err == nil {
-		p.model.images, err = loadImages(e, p.weights, p.input.images, tick)
-	}
-	if err == nil && savesTower {
-		err = e.WriteVision(read)
-	}
+	saved := loader.Saved{Source: p.input.src, Weights: p.weights, Adapter: p.adapter}
+	p.model.images, err = saved.Write(e, p.input.images, tick)
 	imagefeed.WarnOfDamage(p.input.images, p.in.Env.warner(p.in.Log))
 	if p.input.agent != nil {
 		p.input.agent.Images.Attach(p.model.images, e)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -49,7 +50,7 @@ func readRows(
 			return err
 		}
 		row := inputRow{&p, count, err}
-		row.fail(checkPrompt(input.tok, p.PromptIDs, len(p.Images) > 0, cfg.MaxPositions, cfg.Vocab))
+		row.fail(decode.CheckPrompt(input.tok, p.PromptIDs, len(p.Images) > 0, cfg.MaxPositions, cfg.Vocab))
 		if err := use(row); err != nil {
 			return err
 		}

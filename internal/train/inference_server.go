@@ -33,7 +33,7 @@ type Server struct {
 // TaskOnServer is TaskWithReplies with the replies of a server, to which it sends s.Batch requests at once. It needs
 // neither a device nor the weights. If only some requests fail, it returns the result of the others, and an error.
 func (in Inference) TaskOnServer(
-	ctx context.Context, server Server, s TaskSettings, rows data.Settings, replies io.Writer, log func(string, ...any),
+	ctx context.Context, server Server, s task.Settings, rows data.Settings, replies io.Writer, log func(string, ...any),
 ) (*record.Task, error) {
 	client, err := openai.New(server.URL, server.Key, server.Timeout)
 	if err != nil {
@@ -45,10 +45,10 @@ func (in Inference) TaskOnServer(
 		return nil, exit.User(err)
 	}
 	images := data.NewImageTable(withImages(rows))
-	reader := s.reader("", log)
+	reader := s.Reader("", log)
 	reader.Images = images
 	reader.Conversations = true
-	t, err := s.read(ctx, reader, rows, tok, nil, nil)
+	t, err := s.Read(ctx, reader, rows, tok, nil, nil)
 	if errors.Is(err, task.ErrEmptyRow) {
 		err = fmt.Errorf("%w; rewards and episodes cannot be checked on a server, so give it rows with expected answers", err)
 	}

@@ -12,9 +12,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
+	"github.com/gofsdp/gofsdp/internal/train/loader"
 	"github.com/gofsdp/gofsdp/internal/train/roles"
-	"github.com/gofsdp/gofsdp/model"
 )
 
 // Start allocates the engine of a checked run on dev and sets its weights. It is
@@ -42,11 +41,11 @@ func (r *Run) Start(env RankEnv, dev device.Device) (err error) {
 		return err
 	}
 	if r.Engine, err = r.flight.NewEngine(r.Plan, dev, comms); err != nil {
-		return explainIntegerGEMM(err, "train.lora.base", "set it to full or nf4")
+		return loader.ExplainIntegerGEMM(err, "train.lora.base", "set it to full or nf4")
 	}
 	r.attachForgetting()
-	if !ignoresWeights(dev) {
-		if r.images, err = loadImages(r.Engine, r.weights, r.Data.Images, r.tick); err != nil {
+	if !loader.IgnoresWeights(dev) {
+		if r.images, err = loader.AttachImages(r.Engine, r.weights, r.Data.Images, r.tick); err != nil {
 			return err
 		}
 		if err = errors.Join(r.setWeights(), r.closeWeights()); err != nil {
@@ -66,7 +65,7 @@ func (r *Run) Start(env RankEnv, dev device.Device) (err error) {
 
 // setWeights sets this rank's part of all weights. A checkpoint has only the trainable ones.
 func (r *Run) setWeights() error {
-	if err := writeShards(r.Engine, roles.FrozenInDecoder(&r.Plan.Options), r.initialWeights(r.weights), r.tick); err != nil {
+	if err := loader.WriteShards(r.Engine, roles.FrozenInDecoder(&r.Plan.Options), r.initialWeights(r.weights), r.tick); err != nil {
 		return err
 	}
 	if r.Plan.Reference || !r.Resume.restoresAtStart() {
@@ -94,7 +93,7 @@ func (r *Run) initTrainable() error {
 		if err != nil {
 			return err
 		}
-		if err := writeAdapter(e, tensors); err != nil {
+		if err := loader.WriteAdapter(e, tensors); err != nil {
 			return err
 		}
 	}
@@ -111,33 +110,12 @@ func (r *Run) initTrainable() error {
 		read = peft.Reshape(read, r.initial.Config, cfg)
 	}
 	read = r.newTokens.Initialize(read, cfg)
-	return writeShards(e, roles.Trained(&r.Plan.Options), func(param string, first int, dst []float32) {
+	return loader.WriteShards(e, roles.Trained(&r.Plan.Options), func(param string, first int, dst []float32) {
 		read(param, first, dst)
 		if param == cfg.HeadName() {
 			r.rowCopies.apply(head{read, cfg}, first, dst)
 		}
 	}, r.tick)
-}
-
-// writeShards sets this rank's part of the parameters, without any collective. It reads each
-// chunk while the previous one is converted and uploaded.
-func writeShards(e *fsdp.Engine, params []model.Param, read peft.ReadFunc, tick func()) error {
-	var uploads floats.Pipeline[float32]
-	defer uploads.Wait() // if read panics, the engine is closed
-	for _, p := range params {
-		begin, n := e.Owned(p.Name)
-		granule := e.WriteGranule(p.Name)
-		chunk := max(floats.ChunkLen()/granule, 1) * granule
-		for first := begin; first < begin+n; first += chunk {
-			values := uploads.Buffer(min(chunk, begin+n-first))
-			read(p.Name, first, values)
-			tick()
-			if err := uploads.Consume(func() error { return e.WriteOwned(p.Name, first, values) }); err != nil {
-				return err
-			}
-		}
-	}
-	return uploads.Wait()
 }
 
 // initialWeights reads the model's open files, or makes fresh weights if those are nil.

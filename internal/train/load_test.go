@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/internal/train/loader"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -82,7 +83,7 @@ func (m nf4Base) load(cores int) (elapsed time.Duration, sum uint32) {
 	e, err := fsdp.NewEngine(m.plan, dev, fsdp.Comms{})
 	m.must(err)
 	start := time.Now()
-	m.must(writeShards(e, m.plan.Model.Params(), m.weights.Read, func() {}))
+	m.must(loader.WriteShards(e, m.plan.Model.Params(), m.weights.Read, func() {}))
 	elapsed = time.Since(start)
 	for _, b := range dev.buffers {
 		sum = crc32.Update(sum, crc32.IEEETable, b)

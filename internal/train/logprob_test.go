@@ -14,6 +14,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 )
 
 func TestReplyLogProbsMatchTransformers(t *testing.T) {
@@ -37,11 +39,11 @@ func TestReplyLogProbsMatchTransformers(t *testing.T) {
 		finishes[r.FinishReason]++
 		return r.Err
 	}))
-	if finishes[FinishStop] == 0 || finishes[FinishLength] == 0 {
+	if finishes[decode.Stop] == 0 || finishes[decode.Length] == 0 {
 		t.Fatalf("the replies end with %v, want both whole and cut ones", finishes)
 	}
 	var replies bytes.Buffer
-	_, err := in.TaskWithReplies(t.Context(), TaskSettings{Path: rows.Path, Batch: 2, MaxNewTokens: maxTokens}, rows, &replies, nil)
+	_, err := in.TaskWithReplies(t.Context(), task.Settings{Path: rows.Path, Batch: 2, MaxNewTokens: maxTokens}, rows, &replies, nil)
 	noError(t, err)
 	for line := range bytes.Lines(replies.Bytes()) {
 		var saved struct{ LogProb float64 }

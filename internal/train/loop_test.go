@@ -20,6 +20,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/internal/train/loader"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -291,7 +292,9 @@ func TestAnExportGoesOnWhereTheRunStopped(t *testing.T) {
 	}
 	dev := testdevice.NewReference()
 	defer dev.Close()
-	src, tok, weights, err := OpenModel(dir, "auto")
+	src, err := model.Resolve(dir)
+	noError(t, err)
+	tok, weights, err := loader.Open(src, nil, "auto")
 	if err != nil {
 		t.Fatal(err)
 	}

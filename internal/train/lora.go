@@ -7,10 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/kernel/int8gemm"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -54,14 +52,6 @@ func (l LoRA) quantized() bool { return l.Base == peft.NF4 || l.Base == peft.Int
 
 // mergesQuantized reports whether the export is an adapter merged with a base that the engine holds quantized.
 func (l LoRA) mergesQuantized() bool { return l.Rank > 0 && l.Merge && l.quantized() }
-
-// explainIntegerGEMM makes a GPU's lack of an integer GEMM a usage error of the setting key. It returns other errors unchanged.
-func explainIntegerGEMM(err error, key, fix string) error {
-	if missing, ok := errors.AsType[*int8gemm.NoAlgorithmError](err); ok {
-		return exit.User(fmt.Errorf("%s: int8 cannot run, because %w; %s, or try a newer cuBLAS", key, missing, fix))
-	}
-	return err
-}
 
 // ResolveModel is model.Resolve for the model of a run, which may be an adapter. It then
 // returns the adapter's base, and sets s.LoRA to plan an adapter that is at least as large.

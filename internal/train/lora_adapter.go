@@ -109,13 +109,6 @@ func (r *Run) initialAdapter() (tensors peft.Tensors, err error) {
 	return tensors, nil
 }
 
-// writeAdapter sets this rank's part of the adapter, without any collective.
-func writeAdapter(e *fsdp.Engine, tensors peft.Tensors) error {
-	read := func(param string, first int, dst []float32) { copy(dst, tensors[param][first:]) }
-	params := slices.DeleteFunc(e.Plan.Trainable(), func(p model.Param) bool { return e.Plan.Trains(p.Name) })
-	return writeShards(e, params, read, func() {})
-}
-
 // base identifies the frozen model.
 func (r *Run) base() peft.Base {
 	src := r.Model

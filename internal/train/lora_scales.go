@@ -3,8 +3,8 @@ package train
 import (
 	"cmp"
 
-	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
+	"github.com/gofsdp/gofsdp/internal/train/loader"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -21,24 +21,9 @@ func hasBF16Scales(src model.Source, fresh bool) bool {
 	case fresh || src.Dir == "":
 		return standIn
 	case src.HasWeights:
-		return storedInBF16(src.Dir)
+		return loader.StoredInBF16(src.Dir)
 	case src.WeightsErr != nil:
 		return hfcache.DeclaredType(src.Dir) == hfcache.BFloat16
 	}
 	return standIn && cmp.Or(hfcache.DeclaredType(src.Dir), hfcache.BFloat16) == hfcache.BFloat16
-}
-
-// storedInBF16 reports whether all matrices in a model's files are bf16.
-func storedInBF16(dir string) bool {
-	files, err := safetensors.OpenDir(dir)
-	if err != nil { // loading reports it, and plans assume that the files will be restored
-		return hfcache.DeclaredType(dir) == hfcache.BFloat16
-	}
-	defer files.Close()
-	for _, name := range files.Names() {
-		if t, _ := files.Tensor(name); len(t.Shape) > 1 && t.DType != safetensors.BF16 {
-			return false
-		}
-	}
-	return true
 }

@@ -2,12 +2,9 @@ package train
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 
-	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
@@ -21,78 +18,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/train/roles"
 	"github.com/gofsdp/gofsdp/model"
 )
-
-// OpenModel resolves a model and opens its tokenizer and weights; each is nil if
-// the model has none. mode is auto, load or fresh, as in Settings.Weights. Unless
-// it is fresh, unusable weights are an error. The caller closes the weights.
-//
-// An adapter opens only as fresh, and gives its base's architecture and its own tokenizer.
-func OpenModel(name, mode string) (model.Source, *tokenizer.Tokenizer, *hf.Weights, error) {
-	return LoRA{}.OpenModel(name, mode)
-}
-
-// OpenModel is the function OpenModel, with l.BaseModel as the base of an adapter.
-func (l LoRA) OpenModel(name, mode string) (model.Source, *tokenizer.Tokenizer, *hf.Weights, error) {
-	src, a, err := peft.Resolve(name, l.BaseModel)
-	if a != nil && mode != "fresh" {
-		src, err = model.Resolve(name) // explains how to merge it
-	}
-	if err != nil {
-		return src, nil, nil, err
-	}
-	tok, weights, err := openFiles(src, a, mode)
-	return src, tok, weights, err
-}
-
-// openFiles opens the tokenizer and weights of src, which is the base of a if that is not nil.
-func openFiles(src model.Source, a *peft.Adapter, mode string) (tok *tokenizer.Tokenizer, weights *hf.Weights, err error) {
-	switch {
-	case mode == "fresh":
-	case errors.Is(src.WeightsErr, hfcache.ErrCheckpoint), a != nil && src.WeightsErr != nil:
-		return nil, nil, fmt.Errorf("model: %w", src.WeightsErr)
-	case src.WeightsErr != nil:
-		return nil, nil, fmt.Errorf("%w"+hfcache.FreshHint, src.WeightsErr)
-	case mode == "load" && !src.HasWeights:
-		return nil, nil, fmt.Errorf("train.weights: load, but the model %s has no weights: choose a model with weights, or set it to fresh", src.Name)
-	}
-	tok, tokErr := openTokenizer(src, a)
-	if src.HasWeights && mode != "fresh" {
-		weights, err = hf.OpenWeights(src.Dir, src.Config)
-	}
-	if tokErr != nil && weights != nil {
-		return nil, nil, errors.Join(tokErr, weights.Close())
-	}
-	return tok, weights, errors.Join(tokErr, err)
-}
-
-// openTokenizer returns nil if the model has none.
-func openTokenizer(src model.Source, a *peft.Adapter) (*tokenizer.Tokenizer, error) {
-	dir, err := tokenizerDir(src, a)
-	if err != nil {
-		return nil, err
-	}
-	path := filepath.Join(dir, hfcache.TokenizerFile)
-	if _, err := os.Lstat(path); err != nil || dir == "" {
-		return nil, nil
-	}
-	return tokenizer.Load(path)
-}
-
-func tokenizerDir(src model.Source, a *peft.Adapter) (string, error) {
-	if a == nil {
-		return src.Dir, nil
-	}
-	return a.TokenizerDir(src)
-}
-
-// checkVocabulary returns an error if a text's largest token has no embedding.
-func checkVocabulary(tok *tokenizer.Tokenizer, maxID int32, vocab int) error {
-	if int(maxID) < vocab {
-		return nil
-	}
-	return exit.User(fmt.Errorf("the text has token %d, but the model's vocabulary has %d: this is not the model's tokenizer, or %q was added without resize_token_embeddings",
-		maxID, vocab, tok.TokenBytes(maxID)))
-}
 
 // BaseType returns the type of the initial weights that src gives a run, as config.json names it.
 func (s Settings) BaseType(src model.Source) string {

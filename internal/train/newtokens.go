@@ -10,6 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/eval/specialtokens"
+	"github.com/gofsdp/gofsdp/internal/train/loader"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -34,7 +35,7 @@ func (s Settings) addTokens(m *resolvedModel) error {
 	if len(s.NewTokens) == 0 || s.Infers() {
 		return nil
 	}
-	tok, err := openTokenizer(m.base, m.initial)
+	tok, err := loader.OpenTokenizer(m.base, m.initial)
 	if err != nil || tok == nil {
 		return err
 	}
@@ -54,7 +55,7 @@ func (s Settings) OpenTokenizer(name string) (model.Source, *tokenizer.Tokenizer
 	}
 	m := newResolvedModel(src, a)
 	if err = s.addTokens(&m); err == nil && m.tokenizer == nil {
-		m.tokenizer, err = openTokenizer(src, a)
+		m.tokenizer, err = loader.OpenTokenizer(src, a)
 	}
 	return m.trained, m.tokenizer, err
 }

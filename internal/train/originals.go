@@ -7,6 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/retain"
+	"github.com/gofsdp/gofsdp/internal/train/loader"
 )
 
 // originals is what checkpoints and exports take from the model's files, as it was when the run started.
@@ -19,7 +20,7 @@ type originals struct {
 // holdOriginals sets r.originals. It needs the final plan.
 func (r *Run) holdOriginals() (err error) {
 	o := &r.originals
-	if o.tokenizerDir, err = tokenizerDir(r.Model, r.initial); err != nil || r.Work.SkipWeights {
+	if o.tokenizerDir, err = loader.TokenizerDir(r.Model, r.initial); err != nil || r.Work.SkipWeights {
 		return err
 	}
 	dirs := []string{r.Model.Dir, o.tokenizerDir}

@@ -25,6 +25,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/internal/train/loader"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -115,10 +116,12 @@ func (c *peftCase) stepper(t *testing.T, clip float64) (s *fsdp.Stepper, targets
 	noError(t, err)
 	weights, err := hf.OpenWeights(c.base.Dir, c.base.Config)
 	noError(t, err)
-	pass := &Pass{in: Inference{Device: dev}, input: inferenceInput{src: c.base}, weights: weights, adapter: c.adapter}
-	t.Cleanup(func() { noError(t, errors.Join(pass.Close(), dev.Close())) })
-	noError(t, pass.Load(plan, fsdp.Comms{}))
-	e := pass.model.Engine
+	defer weights.Close()
+	e, err := fsdp.NewEngine(plan, dev, fsdp.Comms{})
+	noError(t, err)
+	t.Cleanup(func() { noError(t, errors.Join(e.Close(), dev.Close())) })
+	_, err = loader.Saved{Source: c.base, Weights: weights, Adapter: c.adapter}.Write(e, nil, func() {})
+	noError(t, err)
 	noError(t, e.Refresh())
 	rows := seqs * c.Length
 	return &fsdp.Stepper{Engine: e, MicroBatches: 2, Clip: clip, Batch: func(step, micro int) fsdp.Batch {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
@@ -45,7 +46,7 @@ func sharedPromptWork(t *testing.T, extraColumns string) Work {
 	w.Data.Allow = []string{data.AllowLeakedRows}
 	w.Data.SequenceLength = 32
 	w.Data.VocabSize = 260
-	w.Train.Task, w.Train.Sample = TaskSettings{Path: []string{path}, Batch: 2}, Sample{HeldOut: 3, Tokens: 4, Temperature: 0.8}
+	w.Train.Task, w.Train.Sample = task.Settings{Path: []string{path}, Batch: 2}, Sample{HeldOut: 3, Tokens: 4, Temperature: 0.8}
 	return w
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -13,10 +14,10 @@ func TestWidenPrefill(t *testing.T) {
 		decoding fsdp.Decoding
 		want     int
 	}{
-		{Decoding(4096), 512},
-		{Decoding(100), 100},
-		{TaskSettings{Batch: 4}.decoding(4096), 128},
-		{TaskSettings{Batch: 16}.decoding(4096), 64},
+		{decode.SingleShape(4096), 512},
+		{decode.SingleShape(100), 100},
+		{decode.BatchShape(4, 4096), 128},
+		{decode.BatchShape(16, 4096), 64},
 		{fsdp.Decoding{}, 0},
 	} {
 		if got := c.decoding.ForGPU().Prefill; got != c.want {
@@ -32,7 +33,7 @@ func TestPrefillIsWidenedOnlyOnGPUWithFreeMemory(t *testing.T) {
 		free int64
 		want int
 	}{{true, 1 << 30, 256}, {true, 0, 64}, {false, 1 << 30, 64}} {
-		narrow, err := fsdp.NewPlan(fsdp.Options{Model: shape, Type: device.BF16, GPU: c.gpu, Decoding: Decoding(256)})
+		narrow, err := fsdp.NewPlan(fsdp.Options{Model: shape, Type: device.BF16, GPU: c.gpu, Decoding: decode.SingleShape(256)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -57,11 +58,11 @@ func TestPipelineStagesChooseTheSamePrefill(t *testing.T) {
 		}
 		return p
 	}
-	fullest, _ := stage(0, Decoding(256).ForGPU()).Apart()
+	fullest, _ := stage(0, decode.SingleShape(256).ForGPU()).Apart()
 	env := RankEnv{DeviceMemory: &DeviceMemory{Lacks: func(device.Op) error { return nil }}}
 	for memory, want := range map[int64]int{fullest: 256, fullest - 1: 64} {
 		for rank := range 2 {
-			p, err := env.widenPrefill(stage(rank, Decoding(256)), device.Info{Memory: memory})
+			p, err := env.widenPrefill(stage(rank, decode.SingleShape(256)), device.Info{Memory: memory})
 			if err != nil || p.Decoding.Prefill != want || p.Rank != rank {
 				t.Errorf("rank %d with %d bytes: got %+v, %v, want a prefill of %d", rank, memory, p.Decoding, err, want)
 			}

@@ -9,7 +9,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/train/forgetting"
+	"github.com/gofsdp/gofsdp/internal/train/loader"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -38,12 +40,12 @@ func (s Settings) planOptions(cfg model.Config, seqLen, ranks int) fsdp.Options 
 		Int8: s.LoRA.Base == peft.Int8 && s.LoRA.Rank > 0, Dropout: s.LoRA.Dropout,
 	}
 	s.selection().ApplyToDecoder(&o)
-	if s.Task.enabled() {
-		o.Decoding = s.Task.decoding(min(seqLen, cfg.MaxPositions))
+	if s.Task.Enabled() {
+		o.Decoding = decode.BatchShape(s.Task.Batch, min(seqLen, cfg.MaxPositions))
 	} else if s.Sample.HeldOut > 0 {
 		o.Decoding = s.Sample.decoding(min(seqLen, cfg.MaxPositions), ranks)
 	} else if len(s.Sample.Prompts) > 0 {
-		o.Decoding = Decoding(min(seqLen, cfg.MaxPositions))
+		o.Decoding = decode.SingleShape(min(seqLen, cfg.MaxPositions))
 	} else if s.Drift {
 		o.Decoding = generalDecoding(cfg.MaxPositions, ranks)
 	}
@@ -160,19 +162,11 @@ const (
 	mostPieces = 1 << 12
 )
 
-// prefill is the tokens of a prompt that are processed at once.
-const prefill = 64
-
-// Decoding returns the plan of generating one sequence of up to length tokens.
-func Decoding(length int) fsdp.Decoding {
-	return fsdp.Decoding{Seqs: 1, CacheLen: length, Prefill: min(prefill, length)}
-}
-
 // generalDecoding is the shape of generation on one of that many ranks, if only general prompts are answered.
 // Its caches suit most chat templates; see forgetting.SequenceTokens for the others.
 func generalDecoding(maxPositions, ranks int) fsdp.Decoding {
 	const batch, length = 16, 96
-	return TaskSettings{Batch: (batch + ranks - 1) / ranks}.decoding(min(length, maxPositions))
+	return decode.BatchShape((batch+ranks-1)/ranks, min(length, maxPositions))
 }
 
 // CheckMemory returns an error where the plans of so many ranks, which share the
@@ -188,7 +182,7 @@ func CheckMemory(p *fsdp.Plan, info device.Info, ranks int) error {
 // SetWeights fills an engine from files, or where weights is nil with fresh
 // values from seed, on all cores.
 func SetWeights(e *fsdp.Engine, weights *hf.Weights, seed uint64) error {
-	if err := writeShards(e, e.Plan.Model.Params(), weightsOrRandom(weights, e.Plan.Model, seed), func() {}); err != nil {
+	if err := loader.WriteShards(e, e.Plan.Model.Params(), weightsOrRandom(weights, e.Plan.Model, seed), func() {}); err != nil {
 		return err
 	}
 	return e.Refresh()

@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/train/forgetting"
@@ -194,14 +195,14 @@ func (r *Run) Train(ctx context.Context, report Reporter) (Summary, error) {
 // Generate continues a prompt as the settings' sample says.
 func (r *Run) Generate(ctx context.Context, prompt string, emit func([]byte)) error {
 	tok := r.Data.Tokenizer
-	ids, err := promptTokens(tok, prompt, r.Plan.Decoding.CacheLen, r.Plan.Model.Vocab)
+	ids, err := decode.EncodePrompt(tok, prompt, r.Plan.Decoding.CacheLen, r.Plan.Model.Vocab)
 	if err != nil {
 		return err
 	}
-	g := newGenerator(r.Engine, tok, r.Data.StopTokens(), r.Work.Train.Sample)
+	g := decode.NewTextGenerator(r.Engine, tok, r.Data.StopTokens(), r.Work.Train.Sample.Sampler())
 	r.samples.timers.prompts.Attach(&g.Generator)
-	reply, err := g.stream(ctx, ids, uint64(r.Work.Train.Seed), emit)
-	if err == nil && reply.FinishReason == "" {
+	reply, err := g.Continue(ctx, decode.Request{Prompt: ids, MaxTokens: r.Work.Train.Sample.Tokens, Seed: uint64(r.Work.Train.Seed)}, emit)
+	if err == nil && reply.Finish == "" {
 		return ErrSampleShortened
 	}
 	return err

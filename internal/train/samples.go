@@ -50,20 +50,20 @@ func (p heldOutPrompt) tokenLimit() (int, string) {
 	if p.Base.FinishReason == finishTimeLimit && p.Base.Tokens < p.maxTokens {
 		return p.Base.Tokens, finishTimeLimit
 	}
-	return p.maxTokens, FinishLength
+	return p.maxTokens, decode.Length
 }
 
 // matchLengths cuts the base reply to the length at which the tuned one ran out of time.
 func (p *heldOutPrompt) matchLengths(tok *tokenizer.Tokenizer) {
 	if n := p.Tuned.Tokens; p.Tuned.FinishReason == finishTimeLimit && 0 < n && n < p.Base.Tokens {
 		ids := tok.Encode(nil, p.Base.Text)
-		p.Base = record.Reply{Text: validText(tok, ids[:min(n, len(ids))]), Tokens: n, FinishReason: finishTimeLimit}
+		p.Base = record.Reply{Text: decode.Text(tok, ids[:min(n, len(ids))]), Tokens: n, FinishReason: finishTimeLimit}
 	}
 }
 
 // decoding returns the shape in which one of that many ranks answers its share of the held-out prompts.
 func (s Sample) decoding(length, ranks int) fsdp.Decoding {
-	return TaskSettings{Batch: (min(s.HeldOut, sampleBatch) + ranks - 1) / ranks}.decoding(length)
+	return decode.BatchShape((min(s.HeldOut, sampleBatch)+ranks-1)/ranks, length)
 }
 
 // sampleSet owns the held-out prompts of train.sample, their replies, and the time that all samples may take.
@@ -82,7 +82,7 @@ func (s *sampleSet) checkPrompts(model string, p *fsdp.Plan) error {
 	}
 	var errs []error
 	for i, prompt := range s.Prompts {
-		if _, err := promptTokens(s.data.Tokenizer, prompt, p.Decoding.CacheLen, p.Model.Vocab); err != nil {
+		if _, err := decode.EncodePrompt(s.data.Tokenizer, prompt, p.Decoding.CacheLen, p.Model.Vocab); err != nil {
 			errs = append(errs, fmt.Errorf("train.sample.prompts: entry %d: %w", i+1, err))
 		}
 	}
@@ -97,7 +97,7 @@ func (s *sampleSet) candidates(w Work, thinking thinkingMode) iter.Seq[heldOutPr
 		stops := s.data.StopTokens()
 		for _, start := range episode.RowStarts(grpo.HeldOut(s.data, 0), w.Train.GRPO.MaxCompletionLength) {
 			row := start.Prompt
-			sample := record.HeldOutSample{Prompt: validText(tok, row.PromptIDs), Expected: row.Answer + row.ToolCalls}
+			sample := record.HeldOutSample{Prompt: decode.Text(tok, row.PromptIDs), Expected: row.Answer + row.ToolCalls}
 			p := heldOutPrompt{HeldOutSample: sample, ids: row.PromptIDs, maxTokens: start.MaxTokens, start: start}
 			if s.grader.HasTools() {
 				p.task = fmt.Sprint(start.ResetSeed)
@@ -113,7 +113,7 @@ func (s *sampleSet) candidates(w Work, thinking thinkingMode) iter.Seq[heldOutPr
 			if end := slices.IndexFunc(reply, func(id int32) bool { return tok.IsStop(id) || slices.Contains(stops, id) }); end >= 0 {
 				reply = reply[:end]
 			}
-			sample := record.HeldOutSample{Prompt: validText(tok, prompt), Expected: validText(tok, reply)}
+			sample := record.HeldOutSample{Prompt: decode.Text(tok, prompt), Expected: decode.Text(tok, reply)}
 			if !yield(heldOutPrompt{HeldOutSample: sample, ids: prompt, maxTokens: samplelimit.ReplyTokens(s.Tokens, len(reply))}) {
 				return
 			}
@@ -231,7 +231,7 @@ func (s *sampleSet) answer(
 		return nil
 	}
 	log("samples: answering %s %s", Number(len(s.heldOut), "held-out prompt"), when)
-	g, generate := newGenerator(e, s.data.Tokenizer, s.data.StopTokens(), Sample{}), s.generateReplies
+	g, generate := decode.NewTextGenerator(e, s.data.Tokenizer, s.data.StopTokens(), decode.Sampler{}), s.generateReplies
 	timer.Attach(&g.Generator)
 	if s.grader != nil && s.grader.HasTools() {
 		generate = s.generateEpisodes
@@ -243,13 +243,13 @@ func (s *sampleSet) answer(
 	shortened, longest := 0, 0
 	for i, reply := range replies {
 		ids, reason := reply.Content(), cmp.Or(reply.Finish, finishTimeLimit)
-		if reason == FinishLength {
+		if reason == decode.Length {
 			_, reason = s.heldOut[i].tokenLimit()
 		}
 		if reason == finishTimeLimit {
 			shortened, longest = shortened+1, max(longest, len(ids))
 		}
-		*field(&s.heldOut[i]) = record.Reply{Text: validText(g.tok, ids), Tokens: len(ids), FinishReason: reason}
+		*field(&s.heldOut[i]) = record.Reply{Text: decode.Text(g.Tokenizer, ids), Tokens: len(ids), FinishReason: reason}
 		if value, scored := rewards[i]; scored && finite(value) {
 			field(&s.heldOut[i]).Reward = &value
 		}

@@ -14,7 +14,7 @@ import (
 // isWhole reports whether a reply to p ended by itself or at its usual length, and so can be scored.
 func (p heldOutPrompt) isWhole(r decode.Reply) bool {
 	_, atLength := p.tokenLimit()
-	return r.Finish == FinishStop || r.Finish == FinishLength && atLength == FinishLength
+	return r.Finish == decode.Stop || r.Finish == decode.Length && atLength == decode.Length
 }
 
 // generateReplies returns a reply to each held-out prompt, and with GRPO the rewards of the whole ones, by index.
@@ -66,7 +66,7 @@ func (s *sampleSet) generateEpisodes(ctx context.Context, g decode.Generator, st
 		return nil, nil, err
 	}
 	for i := range n {
-		s.heldOut[i].Prompt = validText(s.data.Tokenizer, prompts[i].IDs)
+		s.heldOut[i].Prompt = decode.Text(s.data.Tokenizer, prompts[i].IDs)
 	}
 	scores, err := s.grader.Score(ctx, e, step, n, 1, own)
 	if errors.Is(err, decode.ErrNotFinite) {
@@ -75,7 +75,7 @@ func (s *sampleSet) generateEpisodes(ctx context.Context, g decode.Generator, st
 	rewards := map[int]float64{}
 	for i, value := range scores.Rewards {
 		if scores.Failed(i) {
-			replies[i].Finish = FinishError
+			replies[i].Finish = decode.Failed
 		} else if s.heldOut[i].isWhole(replies[i]) {
 			rewards[i] = value
 		}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/train/loader"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -32,7 +33,7 @@ func TestNonFiniteSampleIsNoError(t *testing.T) {
 			dst[i] = float32(math.NaN())
 		}
 	}
-	if err := writeShards(r.Engine, r.Plan.Model.Params(), fillNaN, func() {}); err != nil {
+	if err := loader.WriteShards(r.Engine, r.Plan.Model.Params(), fillNaN, func() {}); err != nil {
 		t.Fatal(err)
 	}
 	if err := r.Engine.Refresh(); err != nil {

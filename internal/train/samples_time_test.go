@@ -35,7 +35,7 @@ func TestSampleTimeLimitFollowsSlowestRank(t *testing.T) {
 		tokens              []int   // of the short prompt, and of one that takes two passes
 		reason              string
 	}{
-		{"ample time", 1000, 1000, []int{6, 6}, FinishLength},
+		{"ample time", 1000, 1000, []int{6, 6}, decode.Length},
 		{"shortened", 100, 100, []int{4, 3}, finishTimeLimit},
 		{"slower than predicted", 100, 1000, []int{4, 3}, finishTimeLimit},
 		{"stopped early", 100, 75, []int{3, 2}, finishTimeLimit},

@@ -25,7 +25,7 @@ func BenchmarkSampling(b *testing.B) {
 	}
 	defer dev.Close()
 	m, err := OpenForUse(filepath.Join(models, "smollm2"), "f32", RankEnv{}, dev, func(o *fsdp.Options, _ func(string) int) error {
-		o.Decoding = TaskSettings{Batch: batch}.decoding(128)
+		o.Decoding = decode.BatchShape(batch, 128)
 		return nil
 	})
 	if err != nil {

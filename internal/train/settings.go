@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 )
 
@@ -71,8 +73,8 @@ type Settings struct {
 
 	Drift bool `yaml:"drift" resume:"free" default:"false" help:"Measure how much less likely training makes a chat model's own replies to built-in general prompts, and warn if it may have forgotten them. It takes at most a tenth of the training time or one minute."`
 
-	Task   TaskSettings `yaml:"task" resume:"free" help:"Accuracy on prompts with known answers, measured before and after training."`
-	Sample Sample       `yaml:"sample" resume:"free" help:"Text that the run generates for its report."`
+	Task   task.Settings `yaml:"task" resume:"free" help:"Accuracy on prompts with known answers, measured before and after training."`
+	Sample Sample        `yaml:"sample" resume:"free" help:"Text that the run generates for its report."`
 
 	// DropsLastBatch is no key. It is set for a run that resumes a checkpoint whose step count left out a last, partial batch.
 	DropsLastBatch bool `yaml:"-" json:"-"`
@@ -85,6 +87,11 @@ type Sample struct {
 	Temperature float64  `yaml:"temperature" default:"0.8" min:"0" help:"Sampling temperature; 0 is greedy decoding."`
 	TopP        float64  `yaml:"top_p" default:"0.95" min:"0" max:"1" help:"Cumulative probability for nucleus (top-p) sampling."`
 	HeldOut     int      `yaml:"held_out" default:"0" min:"0" max:"100" help:"Number of held-out prompts that are answered greedily before and after training. The report shows the replies beside the expected ones."`
+}
+
+// Sampler returns the sampler of the prompts.
+func (s Sample) Sampler() decode.Sampler {
+	return decode.Sampler{Temperature: s.Temperature, TopP: s.TopP}
 }
 
 // Check returns what is wrong with values that are right by themselves. Each

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -20,32 +19,13 @@ import (
 // heldOutRowsKey, in the JSON of Run.TaskBefore, is the number of rows that LimitTask chose.
 const heldOutRowsKey = "held_out_rows"
 
-func (s TaskSettings) usesHeldOut() bool { return s.HeldOut && len(s.Path) == 0 }
-
-// automatic reports whether the run chooses the task's rows by the time that they take.
-func (s TaskSettings) automatic() bool { return s.usesHeldOut() && s.Limit == 0 && s.MinAccuracy == 0 }
-
-// loadHeldOut reads the held-out rows of d, which was opened with the settings rows.
-func (s TaskSettings) loadHeldOut(ctx context.Context, rows data.Settings, d *data.Data, thinking chat.Thinking) (*task.Task, error) {
-	if s.automatic() {
-		s.Limit = samplelimit.MaxTaskRows
-	}
-	t, err := s.newTask(s.reader(thinking, nil).HeldOut(ctx, rows, d), rows, d.Tokenizer, d.StopTokens(), trainedAnswers(d))
-	if errors.Is(err, task.ErrNoRows) {
-		err = errors.New("no held-out row has a prompt and an answer within data.sequence_length; set data.holdout, data.validation or train.task.path")
-	} else if err == nil && s.automatic() {
-		t.LimitReplies()
-	}
-	return t, err
-}
-
-// heldOutTask is loadHeldOut with a run's checks. An automatic task never stops the run, and is nil instead.
-func (s TaskSettings) heldOutTask(
-	ctx context.Context, rows data.Settings, d *data.Data, vocab int, thinking chat.Thinking, log func(string, ...any),
+// heldOutTask is task.Settings.LoadHeldOut with a run's checks. An automatic task never stops the run, and is nil instead.
+func heldOutTask(
+	ctx context.Context, s task.Settings, rows data.Settings, d *data.Data, vocab int, thinking chat.Thinking, log func(string, ...any),
 ) (*task.Task, error) {
-	t, err := s.loadHeldOut(ctx, rows, d, thinking)
+	t, err := s.LoadHeldOut(ctx, rows, d, thinking)
 	if err == nil {
-		err = cmp.Or(t.CheckLength(rows.SequenceLength, "data.sequence_length"), checkVocabulary(d.Tokenizer, t.MaxID(), vocab))
+		err = cmp.Or(t.CheckLength(rows.SequenceLength, "data.sequence_length"), decode.CheckVocabulary(d.Tokenizer, t.MaxID(), vocab))
 	}
 	switch {
 	case err == nil:
@@ -54,38 +34,26 @@ func (s TaskSettings) heldOutTask(
 			t.SelfCheck().Warn(log)
 		}
 		return t, nil
-	case ctx.Err() != nil || !s.automatic():
+	case ctx.Err() != nil || !s.Automatic():
 		return nil, cmp.Or(ctx.Err(), fmt.Errorf("train.task.held_out: %w", err))
 	}
 	log("warning: train.task.held_out is skipped: %v", err)
 	return nil, nil
 }
 
-// TaskSize is the result of Settings.HeldOutTaskSize.
-type TaskSize struct {
-	Rows              int
-	Shared            int // tokens of the prefix of all prompts
-	Prompt            int // further tokens of a typical prompt
-	Reply, TunedReply int // tokens of a typical reply, before and after training
-
-	Before        bool // the task is also evaluated before training
-	BesideSamples bool // it shares its time limit with train.sample
-	Fixed         bool // no row may be left out
-}
-
 // HeldOutTaskSize describes train.task.held_out for planning. It has no rows if the run would have no such
 // task. d was opened with the settings rows; if it is nil, the caller fills in the sizes.
-func (s Settings) HeldOutTaskSize(ctx context.Context, rows data.Settings, d *data.Data) TaskSize {
-	if d != nil && s.Task.usesHeldOut() {
-		if t, err := s.Task.loadHeldOut(ctx, rows, d, chat.ThinkingMixed); err == nil {
-			return TaskSize(s.taskSize(t))
+func (s Settings) HeldOutTaskSize(ctx context.Context, rows data.Settings, d *data.Data) samplelimit.Task {
+	if d != nil && s.Task.UsesHeldOut() {
+		if t, err := s.Task.LoadHeldOut(ctx, rows, d, chat.ThinkingMixed); err == nil {
+			return s.taskSize(t)
 		}
 	}
-	return TaskSize(s.taskSize(nil))
+	return s.taskSize(nil)
 }
 
 func (s Settings) taskSize(t *task.Task) samplelimit.Task {
-	size := samplelimit.Task{Before: s.Task.Before, BesideSamples: s.Sample.HeldOut+len(s.Sample.Prompts) > 0, Fixed: !s.Task.automatic()}
+	size := samplelimit.Task{Before: s.Task.Before, BesideSamples: s.Sample.HeldOut+len(s.Sample.Prompts) > 0, Fixed: !s.Task.Automatic()}
 	if t != nil {
 		size.Rows = t.Len()
 		size.Shared, size.Prompt, size.Reply, size.TunedReply = t.Sizes()
@@ -100,7 +68,7 @@ func (s Settings) taskSize(t *task.Task) samplelimit.Task {
 func (r *Run) LimitTask(
 	ctx context.Context, trainingSeconds float64, cost func(prompts, promptTokens, replyTokens int) float64, log func(string, ...any),
 ) (err error) {
-	if r.task.rows != nil && r.task.automatic() {
+	if r.task.rows != nil && r.task.Automatic() {
 		r.samples.timers.taskShare, err = r.task.fit(ctx, r.Engine, r.Resume,
 			r.Work.Train.taskSize(r.task.rows), trainingSeconds, cost, orDiscard(log))
 	}
@@ -170,7 +138,7 @@ func measureSlowdown(ctx context.Context, e *fsdp.Engine, cost samplelimit.Gener
 
 // withHeldOutRows adds the choice of LimitTask to the JSON of an outcome, which may be nil.
 func (t *taskEvaluation) withHeldOutRows(outcome []byte) []byte {
-	if !t.automatic() {
+	if !t.Automatic() {
 		return outcome
 	}
 	members := jsonMembers(outcome)

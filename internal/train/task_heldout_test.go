@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/eval/samplelimit"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -33,15 +34,15 @@ func TestHeldOutTaskFitsTimeLimit(t *testing.T) {
 	w.Data.Format = ""
 	w.Data.VocabSize = 257
 	for name, c := range map[string]struct {
-		task          TaskSettings
+		task          task.Settings
 		samples, want int
 	}{
-		"two rounds":     {TaskSettings{Before: true}, 0, 28},
-		"one round":      {TaskSettings{}, 0, 56},
-		"beside samples": {TaskSettings{Before: true}, 1, samplelimit.MinTaskRows}, // the time suffices for 14
-		"limit":          {TaskSettings{Limit: 19}, 0, 19},
-		"threshold":      {TaskSettings{MinAccuracy: 0.1}, 0, 60},
-		"own task":       {TaskSettings{Path: paths[1:]}, 0, 60},
+		"two rounds":     {task.Settings{Before: true}, 0, 28},
+		"one round":      {task.Settings{}, 0, 56},
+		"beside samples": {task.Settings{Before: true}, 1, samplelimit.MinTaskRows}, // the time suffices for 14
+		"limit":          {task.Settings{Limit: 19}, 0, 19},
+		"threshold":      {task.Settings{MinAccuracy: 0.1}, 0, 60},
+		"own task":       {task.Settings{Path: paths[1:]}, 0, 60},
 	} {
 		c.task.HeldOut, c.task.Batch = true, 4
 		w.Train.Task, w.Train.Sample.HeldOut = c.task, c.samples

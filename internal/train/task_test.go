@@ -14,6 +14,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
@@ -41,7 +42,7 @@ func taskWork(t *testing.T, extraColumns string) Work {
 	w.Data.SequenceLength = 32
 	w.Data.VocabSize = 260
 	w.Train.Steps, w.Train.Batch = 240, 6
-	w.Train.Task = TaskSettings{
+	w.Train.Task = task.Settings{
 		Path:   write(strings.Replace(rows, `z", "completion": " red`, `z", "completion": " deep blue`, 1)),
 		Before: true,
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/train"
@@ -77,7 +78,7 @@ func evaluate(t *testing.T, s train.Server, respond responder) (*record.Task, er
 	cfg.Data.CacheDir = "cache"
 	s.URL = server.URL + "/v1"
 	var replies bytes.Buffer
-	task := train.TaskSettings{Path: []string{"rows.jsonl"}, Batch: 4, MinAccuracy: 0.5}
+	task := task.Settings{Path: []string{"rows.jsonl"}, Batch: 4, MinAccuracy: 0.5}
 	result, err := train.Inference{Model: "./model"}.TaskOnServer(t.Context(), s, task, cfg.Data, &replies, t.Logf)
 	must(t, os.WriteFile("replies.jsonl", replies.Bytes(), 0o666))
 	return result, err

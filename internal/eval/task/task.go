@@ -1,7 +1,7 @@
 // Package task measures a model's accuracy on prompts with known answers: exact
 // match by batched greedy generation, or multiple choice by likelihood. The
 // examples are divided among the ranks of an engine, and all ranks get the same
-// result. The package must not know file formats or training.
+// result. Settings loads a task, for a run and for eval.
 package task
 
 import (

@@ -129,7 +129,7 @@ func AssumeVolume(cfg config.Config) Volume {
 		v.Task = Requests{cmp.Or(t.Task.Limit, assumedTaskRows), prompt, cmp.Or(t.Task.MaxNewTokens, reasoningTokens)}
 	} else if t.Task.HeldOut && !cfg.Data.Random() {
 		h := &v.HeldOutTask
-		*h = samplelimit.Task(t.HeldOutTaskSize(context.Background(), cfg.Data, nil))
+		*h = t.HeldOutTaskSize(context.Background(), cfg.Data, nil)
 		h.Rows = cmp.Or(t.Task.Limit, samplelimit.MaxTaskRows)
 		h.Prompt = prompt
 		h.Reply = cmp.Or(t.Task.MaxNewTokens, assumedReplyTokens)
@@ -199,7 +199,7 @@ func MeasureVolume(ctx context.Context, cfg config.Config, d *data.Data) Volume 
 		v.Fill = min(float64(d.Train.Tokens()-d.Train.SavedTokens())/float64(rows), 1)
 	}
 	if rows, err := cfg.Train.DataSettings(cfg.Data); err == nil {
-		v.HeldOutTask = samplelimit.Task(cfg.Train.HeldOutTaskSize(ctx, rows, d))
+		v.HeldOutTask = cfg.Train.HeldOutTaskSize(ctx, rows, d)
 	}
 	// Samples are answered together, so the longest sets their time.
 	type exchange struct{ prompt, reply []int32 }

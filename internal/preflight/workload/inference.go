@@ -6,9 +6,9 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/preflight/inputs"
-	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 const (
@@ -44,7 +44,7 @@ func sizeInference(w deploy.Workload, p autoplan.Problem, pods backend.Variables
 	}
 	plan, err := autoplan.Inference{Problem: p}.Smallest(fsdp.Options{
 		Model: shape, Type: cfg.Train.Type(), Adapter: cfg.Train.PlanOptions(shape, 1).Adapter,
-		FrozenWeights: true, Decoding: train.Decoding(cache),
+		FrozenWeights: true, Decoding: decode.SingleShape(cache),
 		Images: p.Images, Int8: cfg.Train.LoRA.Base == peft.Int8,
 	})
 	if err == nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/inference"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
 	"github.com/gofsdp/gofsdp/internal/train"
@@ -91,7 +92,7 @@ func (c *EvalFlags) check() error {
 			return fmt.Errorf("--replies: %w", err)
 		}
 	}
-	if err := errors.Join(train.TaskSettings{AnswerPattern: c.AnswerPattern}.Check()...); err != nil {
+	if err := errors.Join(task.Settings{AnswerPattern: c.AnswerPattern}.Check()...); err != nil {
 		return errors.New(strings.Replace(err.Error(), "train.task.answer_pattern", "--answer-pattern", 1))
 	}
 	return nil
