@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/data/generalprompts"
+	"github.com/gofsdp/gofsdp/internal/inference"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -59,9 +60,11 @@ func TestDriftIsTheRiseInLossOnTheBaseReplies(t *testing.T) {
 		t.Error("measuring the drift changed the weights")
 	}
 	loss := func(model string) float64 {
-		in := train.Inference{Model: model, Precision: "f32", Device: testdevice.NewReference()}
-		e, _, err := in.Loss(t.Context(), configure("data.path=probes.jsonl").Data, nil)
+		in := inference.Model{Name: model, Precision: "f32", Device: testdevice.NewReference()}
+		var e train.Evaluation
+		pass, err := in.PrepareLoss(t.Context(), configure("data.path=probes.jsonl").Data, nil, &e, new(int64))
 		must(t, err)
+		must(t, pass.Execute(t.Context()))
 		return e.Loss
 	}
 	d, want := storedRecord(t, r).Drift, loss(filepath.Join(r.Dir, "model"))-loss(base)
@@ -69,9 +72,7 @@ func TestDriftIsTheRiseInLossOnTheBaseReplies(t *testing.T) {
 		d.MostChanged.Base.Text != "xyz" {
 		t.Errorf("got %+v, want a drift of %g", d, want)
 	}
-	in := train.Inference{Model: filepath.Join(r.Dir, "model"), Precision: "f32", Device: testdevice.NewReference()}
-	reply, err := in.Complete(t.Context(), train.Prompt{Text: d.MostChanged.Prompt, Chat: true}, train.Sample{Tokens: 32}, 0, nil)
-	must(t, err)
+	reply := chatReply(t, filepath.Join(r.Dir, "model"), d.MostChanged.Prompt, 32)
 	if d.MostChanged.Tuned.Text != reply.Text {
 		t.Errorf("the run quotes %q, but the model replies %q", d.MostChanged.Tuned.Text, reply.Text)
 	}

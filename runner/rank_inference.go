@@ -27,7 +27,7 @@ import (
 // inferencePhase replaces the phase train in a run without training steps.
 const inferencePhase = "inference"
 
-// inferenceRank runs a rank of generate or eval. It implements train.RowSharing.
+// inferenceRank runs a rank of generate or eval. It implements inference.RowSharing.
 type inferenceRank struct {
 	*registeredRank
 	autoplan.Inference
@@ -112,8 +112,8 @@ func (r *inferenceRank) prepareJob() (job inference.Job, err error) {
 
 	job = inference.Job{
 		Config: r.cfg, Explicit: r.spec.Explicit, Rows: cfg.Data, Sharing: r, Log: r.printLine,
-		Model: train.Inference{
-			Model: r.inputs.Model, Base: cfg.Train.LoRA.BaseModel,
+		Model: inference.Model{
+			Name: r.inputs.Model, Base: cfg.Train.LoRA.BaseModel,
 			Precision: cfg.Train.Precision, Int8: cfg.Train.LoRA.Base == peft.Int8,
 			Env: env, Device: r.backend.Device,
 		},
@@ -159,7 +159,7 @@ func (r *inferenceRank) download(work train.Work, use modelUse) (in inferenceInp
 }
 
 // plan returns this rank's plan for a pass. It checks that all ranks and attempts have the same input.
-func (r *inferenceRank) plan(o fsdp.Options, d train.Demand) (*fsdp.Plan, error) {
+func (r *inferenceRank) plan(o fsdp.Options, d autoplan.Demand) (*fsdp.Plan, error) {
 	layout, err := broadcast(r.rank, "settings", func() (fsdp.Options, error) {
 		c, err := r.Choose(o, d)
 		if err != nil {
@@ -215,7 +215,7 @@ func (r *inferenceRank) compareInputs(fingerprint string) error {
 }
 
 // runPass closes the pass after a success. Its last barrier keeps a rank's memory until no peer reads it.
-func (r *inferenceRank) runPass(pass *train.Pass, plan *fsdp.Plan, isFirst bool) error {
+func (r *inferenceRank) runPass(pass *inference.Pass, plan *fsdp.Plan, isFirst bool) error {
 	var comms fsdp.Comms
 	if r.start.World > 1 {
 		comms = plan.Mesh.Comms(r.backend.Comms)
@@ -260,5 +260,5 @@ func (r *inferenceRank) announceStart() error {
 	return err
 }
 
-// Answered implements train.RowSharing.
+// Answered implements inference.RowSharing.
 func (r *inferenceRank) Answered(row int) bool { return r.spec.Replies.has(row) }

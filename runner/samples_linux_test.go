@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/inference"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -38,6 +39,16 @@ func sampleConfigs(t *testing.T) (base string, _ func(settings ...string) config
 	}
 }
 
+// chatReply returns the greedy reply of generate --chat.
+func chatReply(t *testing.T, model, message string, tokens int) (reply inference.Reply) {
+	t.Helper()
+	m := inference.Model{Name: model, Precision: "f32", Device: testdevice.NewReference()}
+	pass, err := m.PreparePrompt(t.Context(), inference.Prompt{Text: message, Chat: true}, train.Sample{Tokens: tokens}, 0, nil, &reply)
+	must(t, err)
+	must(t, pass.Execute(t.Context()))
+	return reply
+}
+
 // wantChatReplies compares each sample's reply with that of generate --chat for the model.
 func wantChatReplies(t *testing.T, model string, samples []record.HeldOutSample, reply func(record.HeldOutSample) record.Reply) {
 	t.Helper()
@@ -46,9 +57,7 @@ func wantChatReplies(t *testing.T, model string, samples []record.HeldOutSample,
 	}
 	for _, s := range samples {
 		question := strings.TrimSuffix(strings.TrimPrefix(s.Prompt, "u:"), "<|end|>a:")
-		in := train.Inference{Model: model, Precision: "f32", Device: testdevice.NewReference()}
-		want, err := in.Complete(t.Context(), train.Prompt{Text: question, Chat: true}, train.Sample{Tokens: 6}, 0, nil)
-		must(t, err)
+		want := chatReply(t, model, question, 6)
 		if reply(s) != (record.Reply{Text: want.Text, Tokens: want.Tokens, FinishReason: want.FinishReason}) {
 			t.Errorf("%q: got %+v, but %s replies %+v", s.Prompt, reply(s), model, want)
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -96,7 +97,7 @@ func trainAlone(t *testing.T, dir string, steps int) (scenario.Task, *trained) {
 		t.Fatal(err)
 	}
 	defer dev.Close()
-	r, err := train.Open(t.Context(), train.Work{
+	r, err := train.Check(t.Context(), train.Work{
 		Model: filepath.Join(dir, "shape"),
 		Data: data.Settings{
 			Path: []string{filepath.Join(dir, "text")}, Format: data.FormatText, Holdout: 0.5, SequenceLength: length,
@@ -106,8 +107,11 @@ func trainAlone(t *testing.T, dir string, steps int) (scenario.Task, *trained) {
 			Steps: steps, Batch: batch, MicroBatch: seqs, Precision: "f32", Recompute: "none", LR: o.LR, Schedule: "constant", Clip: o.Clip,
 			Optimizer: fsdp.Optimizer{Beta1: o.Beta1, Beta2: o.Beta2, Eps: o.Eps, WeightDecay: o.WeightDecay}, Weights: "fresh", Export: "f32",
 		},
-	}, train.RankEnv{}, dev, nil)
+	}, train.RankEnv{}, dev.Info(), nil)
 	if err != nil {
+		t.Fatal(err)
+	}
+	if err := r.Start(train.RankEnv{}, dev); err != nil {
 		t.Fatal(err)
 	}
 	defer r.Close()
@@ -115,7 +119,8 @@ func trainAlone(t *testing.T, dir string, steps int) (scenario.Task, *trained) {
 	task.Work = scenario.Work{
 		Kind: scenario.Steps, Model: r.Model.Name, Precision: "f32", Length: length, Sequences: seqs, Ranks: 2, Threads: 1,
 	}
-	if err := errors.Join(r.Export(task.Start), os.WriteFile(task.Tokens, rowsOf(t, r.Data.Train, batch, steps), 0o666)); err != nil {
+	exportErr := atomicfile.WriteNewDir("the model", task.Start, r.ExportTo)
+	if err := errors.Join(exportErr, os.WriteFile(task.Tokens, rowsOf(t, r.Data.Train, batch, steps), 0o666)); err != nil {
 		t.Fatal(err)
 	}
 	report := new(trained)

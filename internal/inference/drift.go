@@ -23,7 +23,7 @@ const noDigestNote = "note: %s has no recorded digest of its base, so it is not 
 type driftInputs struct {
 	export string // the model, as the user named it
 	// The rest is set only for a full model.
-	base         string // for train.Inference.PrepareDrift
+	base         string // for Model.PrepareDrift
 	name, digest string // of the base, where the passes cannot know them
 }
 
@@ -94,21 +94,21 @@ func ExportOf(ctx context.Context, name string) string {
 // DownloadForDrift is Download for the job's model and, unless that is an adapter, for what it was trained from:
 // Model.Base, or else the initial model of its run.
 func (j *Job) DownloadForDrift(ctx context.Context) (err error) {
-	name, cacheDir := j.Model.Model, j.Config.Data.CacheDir
+	name, cacheDir := j.Model.Name, j.Config.Data.CacheDir
 	j.drift.export = name
-	if j.Model.Model, err = Download(ctx, j.Model, cacheDir, j.Log); err != nil || peft.Find(j.Model.Model) != "" {
+	if j.Model.Name, err = Download(ctx, j.Model, cacheDir, j.Log); err != nil || peft.Find(j.Model.Name) != "" {
 		return err
 	}
 	base := j.Model
-	base.Model, base.Base = base.Base, ""
+	base.Name, base.Base = base.Base, ""
 	j.Model.Base = ""
-	if _, _, err := peft.Resolve(j.Model.Model, ""); err != nil {
+	if _, _, err := peft.Resolve(j.Model.Name, ""); err != nil {
 		return err
 	}
 	run, _ := readRun(ctx, runDirOf(name))
-	chosen := base.Model != ""
+	chosen := base.Name != ""
 	if !chosen {
-		if base.Model, err = initialModel(ctx, name, run.Model, hf.IsMerged(j.Model.Model)); err != nil {
+		if base.Name, err = initialModel(ctx, name, run.Model, hf.IsMerged(j.Model.Name)); err != nil {
 			return err
 		}
 	}
@@ -116,14 +116,14 @@ func (j *Job) DownloadForDrift(ctx context.Context) (err error) {
 		return err
 	}
 	recorded, _ := run.Model.WeightsDigest.Get()
-	return j.verifyDriftBase(ctx, base.Model, recorded, chosen)
+	return j.verifyDriftBase(ctx, base.Name, recorded, chosen)
 }
 
 // verifyDriftBase compares the downloaded base of a full model with the digest that its run recorded, which may be empty.
 // A base that the user has chosen may differ.
 func (j *Job) verifyDriftBase(ctx context.Context, name, recorded string, chosen bool) error {
 	src, a, err := peft.Resolve(j.drift.base, "")
-	merged := hf.IsMerged(j.Model.Model)
+	merged := hf.IsMerged(j.Model.Name)
 	if err != nil || src.WeightsErr != nil || !src.HasWeights || a != nil && !merged {
 		return err // loading reports missing weights, and verifies the base of an adapter that stays on
 	}

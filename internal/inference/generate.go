@@ -18,7 +18,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/decode"
-	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // Default limits on new tokens. The long one leaves room for reasoning.
@@ -60,7 +59,7 @@ func (s *textStream) emit(token []byte) {
 }
 
 // end ends the line, if there is one, and says if the reply was cut off at a limit such as that many tokens.
-func (s *textStream) end(reply train.Reply, err error, tokens int, log func(string, ...any)) error {
+func (s *textStream) end(reply Reply, err error, tokens int, log func(string, ...any)) error {
 	if s.printed {
 		s.out.WriteByte('\n')
 	}
@@ -73,7 +72,7 @@ func (s *textStream) end(reply train.Reply, err error, tokens int, log func(stri
 func describeLimit(finishReason string, tokens int) string {
 	if finishReason == decode.Context {
 		return "at the model's context length"
-	} else if finishReason == train.FinishToolCalls {
+	} else if finishReason == FinishToolCalls {
 		return "at train.grpo.max_tool_calling_iterations, so the last calls were not run"
 	}
 	return fmt.Sprintf("after %s; --tokens raises the limit", text.Count(tokens, "token"))
@@ -153,12 +152,12 @@ type rowReply struct {
 	FinishReason string   `json:"finish_reason"`
 	Error        string   `json:"error,omitempty"`
 	LogProb      *float32 `json:"logprob"` // nil with Error
-	*train.Episode
+	*Episode
 	Row json.RawMessage `json:"row"`
 }
 
 // encodeReply returns a row's line of JSON.
-func encodeReply(q data.Question, r train.Reply) ([]byte, error) {
+func encodeReply(q data.Question, r Reply) ([]byte, error) {
 	reply := rowReply{
 		Where: q.Where, Prompt: q.Prompt, Expected: cmp.Or(q.ToolCalls, q.Answer),
 		Reply: r.Text, Tokens: r.Tokens, FinishReason: r.FinishReason, Episode: r.Episode,
@@ -212,7 +211,7 @@ func (t *Tally) Print(tokens int, log func(string, ...any)) {
 	if n := t.finished[decode.Failed]; n > 0 {
 		log(`warning: %d of %s could not be answered (finish_reason "error"); the first: %s`, n, rows, t.firstFailure)
 	}
-	for _, reason := range []string{decode.Length, decode.Context, train.FinishToolCalls} {
+	for _, reason := range []string{decode.Length, decode.Context, FinishToolCalls} {
 		if n := t.finished[reason]; n > 0 {
 			limit := describeLimit(reason, tokens)
 			if t.hasRequests && reason == decode.Length {

@@ -65,8 +65,8 @@ type Job struct {
 	Config   *config.Config
 	Explicit []string      // see ExplicitKeys; they win over the settings of the model's training
 	Rows     data.Settings // Config.Data with local paths
-	Model    train.Inference
-	Sharing  train.RowSharing // nil on one device
+	Model    Model
+	Sharing  RowSharing // nil on one device
 	Log      func(string, ...any)
 	// Send receives this rank's replies to the rows, and on rank 0 all other output.
 	Send func(Output) error
@@ -80,7 +80,7 @@ type Job struct {
 
 // Work is a job whose input has been read.
 type Work struct {
-	Passes []*train.Pass
+	Passes []*Pass
 	// Finish sends the results, unless the passes have ended with an error, which it then returns.
 	Finish func(error) error
 }
@@ -181,26 +181,26 @@ func (j Job) prepareRows(ctx context.Context, in Input) (Work, error) {
 		return Work{}, err
 	}
 	pass, err := j.Model.PrepareAnswers(ctx, *in.Rows, t.Task.Batch, t.Sample,
-		uint64(t.Seed), j.Sharing, j.Log, func(q data.Question, r train.Reply) error {
+		uint64(t.Seed), j.Sharing, j.Log, func(q data.Question, r Reply) error {
 			line, err := encodeReply(q, r)
 			if err != nil {
 				return err
 			}
 			return j.Send(Output{Row: r.Row, Reply: line})
 		})
-	return Work{[]*train.Pass{pass}, func(err error) error { return err }}, err
+	return Work{[]*Pass{pass}, func(err error) error { return err }}, err
 }
 
 func (j Job) preparePrompt(ctx context.Context, in Input) (Work, error) {
 	var whole bytes.Buffer
-	var reply train.Reply
+	var reply Reply
 	t, out := j.Config.Train, newTextStream(cmp.Or[io.Writer](j.Stream, &whole))
-	prompt := train.Prompt{
+	prompt := Prompt{
 		Text:          t.Sample.Prompts[0],
 		Chat:          j.Rows.Template.Chat || hasTools(j.Model.GRPO),
-		Images:        &j.Images,
+		Images:        j.Images,
 		ImageTokens:   in.ImageLimit(j.Model),
-		Videos:        &j.Videos,
+		Videos:        j.Videos,
 		VideoSettings: in.VideoSettings(),
 	}
 	if prompt.Chat {
@@ -211,7 +211,7 @@ func (j Job) preparePrompt(ctx context.Context, in Input) (Work, error) {
 		prompt.System, prompt.Text = system, instruction.Apply(prompt.Text)
 	}
 	pass, err := j.Model.PreparePrompt(ctx, prompt, t.Sample, uint64(t.Seed), out.emit, &reply)
-	return Work{[]*train.Pass{pass}, func(err error) error {
+	return Work{[]*Pass{pass}, func(err error) error {
 		if err = out.end(reply, err, t.Sample.Tokens, j.Log); err != nil || j.Stream != nil {
 			return err
 		}
@@ -237,7 +237,7 @@ func (j Job) prepareTask(ctx context.Context, in Input, sendReply func(Output) e
 	var replies bytes.Buffer
 	var result *record.Task
 	pass, err := j.Model.PrepareTask(ctx, *in.Task, *in.Rows, &replies, j.report, func(t *record.Task) { result = t })
-	return Work{[]*train.Pass{pass}, func(err error) error {
+	return Work{[]*Pass{pass}, func(err error) error {
 		for row, line := range slices.Collect(bytes.Lines(replies.Bytes())) {
 			err = cmp.Or(err, j.Send(Output{Row: row, Reply: line}))
 		}

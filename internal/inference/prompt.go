@@ -12,7 +12,7 @@ import (
 
 // loadTrained reads how the job's model was trained.
 func (j Job) loadTrained(ctx context.Context) trained.Model {
-	m := trained.Load(ctx, j.Config.Model, j.Model.Model)
+	m := trained.Load(ctx, j.Config.Model, j.Model.Name)
 	if m.ConfigErr != nil {
 		j.Log("warning: %v", m.ConfigErr)
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
-	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // rewardReport is the output of eval --json with tools or rewards.
@@ -65,14 +64,14 @@ func (m meanReward) describe(episodes int) string {
 // prepareRewards scores an episode of each row. sendReply is the Send of this rank, whichever it is.
 func (j Job) prepareRewards(ctx context.Context, in Input, sendReply func(Output) error) (Work, error) {
 	var replies []Output // a failed attempt sends none
-	var scores train.RewardScores
+	var scores RewardScores
 	in.Task.MaxNewTokens = cmp.Or(in.Task.MaxNewTokens, LongTokens)
-	pass, err := j.Model.PrepareRewards(ctx, *in.Task, *in.Rows, j.Sharing, func(q data.Question, r train.Reply) error {
+	pass, err := j.Model.PrepareRewards(ctx, *in.Task, *in.Rows, j.Sharing, func(q data.Question, r Reply) error {
 		line, err := encodeReply(q, r)
 		replies = append(replies, Output{Row: r.Row, Reply: line})
 		return err
 	}, &scores)
-	return Work{[]*train.Pass{pass}, func(err error) error {
+	return Work{[]*Pass{pass}, func(err error) error {
 		for _, reply := range replies {
 			if err == nil {
 				err = sendReply(reply)
@@ -87,7 +86,7 @@ func (j Job) prepareRewards(ctx context.Context, in Input, sendReply func(Output
 	}}, err
 }
 
-func newRewardReport(s train.RewardScores, fingerprint string, minAccuracy float64) rewardReport {
+func newRewardReport(s RewardScores, fingerprint string, minAccuracy float64) rewardReport {
 	r := rewardReport{Episodes: len(s.Rewards), Reward: newMeanReward(s.Rewards), Functions: map[string]meanReward{}, Metrics: s.Metrics}
 	r.Failed = s.Failed
 	for f, name := range s.Names {

@@ -9,14 +9,13 @@ import (
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
-	"github.com/gofsdp/gofsdp/internal/train"
 )
 
-// RunOnServer evaluates the job's task with train.Inference.TaskOnServer. It downloads the rows, and the model without its weights.
-func (j Job) RunOnServer(ctx context.Context, server train.Server, replies io.Writer, report func(string, ...any)) (*record.Task, error) {
+// RunOnServer evaluates the job's task with Model.TaskOnServer. It downloads the rows, and the model without its weights.
+func (j Job) RunOnServer(ctx context.Context, server Server, replies io.Writer, report func(string, ...any)) (*record.Task, error) {
 	err := fetch.EvalData(ctx, &j.Rows, j.Log)
-	if err == nil && !peft.HasOwnTokenizer(j.Model.Model) {
-		j.Model.Model, err = fetch.ModelWithBase(ctx, j.Model.Model, j.Model.Base, j.Rows.CacheDir, hub.Options{Log: j.Log})
+	if err == nil && !peft.HasOwnTokenizer(j.Model.Name) {
+		j.Model.Name, err = fetch.ModelWithBase(ctx, j.Model.Name, j.Model.Base, j.Rows.CacheDir, hub.Options{Log: j.Log})
 	}
 	if err != nil {
 		return nil, exit.User(err)

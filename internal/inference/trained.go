@@ -26,16 +26,14 @@ import (
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 const (
-	chatKey           = "data.template.chat"
-	completionKey     = "data.template.completion"
-	decodeLimitKey    = "data.videos.decode_gigapixels"
-	longRowsKey       = "data.long_rows"
-	wholeRowsKey      = "data.whole_rows"
-	defaultLossLength = 512 // of train.Inference.Loss, for plain text
+	chatKey        = "data.template.chat"
+	completionKey  = "data.template.completion"
+	decodeLimitKey = "data.videos.decode_gigapixels"
+	longRowsKey    = "data.long_rows"
+	wholeRowsKey   = "data.whole_rows"
 )
 
 // ImageLimitKey is the one key that also applies to the images of a single prompt.
@@ -56,7 +54,7 @@ type Input struct {
 // FollowTraining completes Rows and Task with the settings that the model was trained with, and
 // says which. Flags win, and defaultToChats decides where neither does. It fails if the rows would lack
 // a system prompt or an instruction of training.
-func (in Input) FollowTraining(ctx context.Context, model train.Inference) error {
+func (in Input) FollowTraining(ctx context.Context, model Model) error {
 	in.Rows.Images.MaxTokens = in.ImageLimit(model)
 	in.Rows.Videos = in.VideoSettings()
 	m := in.Trained
@@ -161,11 +159,11 @@ func override[T comparable](in Input, followed *[]string, key string, own *T, ru
 }
 
 // ImageLimit returns the tokens per image that the flags set, or 0 for those of the model's training.
-func (in Input) ImageLimit(model train.Inference) int {
+func (in Input) ImageLimit(model Model) int {
 	if !in.isExplicit(ImageLimitKey) {
 		return 0
 	}
-	if src, _, err := peft.Resolve(model.Model, model.Base); err == nil { // opening the model reports any error
+	if src, _, err := peft.Resolve(model.Name, model.Base); err == nil { // opening the model reports any error
 		imagefeed.WarnOfLimit(src.Dir, in.Rows.Images.MaxTokens, in.Log)
 	}
 	return in.Rows.Images.MaxTokens
@@ -222,7 +220,7 @@ func (in Input) followChat(chat bool) (followed []string) {
 
 // defaultToChats gives data.template.chat the value that a run of the model would, unless the flags or its training have decided.
 // The scores of a model and of its fine-tune are then of the same format.
-func (in Input) defaultToChats(ctx context.Context, model train.Inference) {
+func (in Input) defaultToChats(ctx context.Context, model Model) {
 	if in.Rows.Template.Chat || in.Rows.System != "" || !in.mayChat() || in.followsPlainRun() || in.GRPO != nil && hasTools(*in.GRPO) {
 		return
 	}
@@ -272,7 +270,7 @@ func (in Input) followWholeRows(followed *[]string, run usage.Record) {
 	if !in.isExplicit(wholeRowsKey) {
 		inherit(followed, wholeRowsKey, &in.Rows.WholeRows, true)
 	}
-	if in.Rows.WholeRows && run.SequenceLength > defaultLossLength {
+	if in.Rows.WholeRows && run.SequenceLength > defaultEvalLength {
 		inherit(followed, "data.sequence_length", &in.Rows.SequenceLength, run.SequenceLength)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/inference"
 	"github.com/gofsdp/gofsdp/internal/initconfig"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/record"
@@ -197,11 +198,12 @@ func evaluateChoices(t testing.TB, _ int) []hostPhase {
 
 // evaluateOnIdleGPUs draws replies of about half the limit, as the prediction assumes.
 func evaluateOnIdleGPUs(t testing.TB, maxNewTokens int, path []string) []hostPhase {
-	return inferOnIdleGPUs(t, "task", maxNewTokens*5/8, func(in train.Inference, cfg config.Config, _ train.RowSharing) (*train.Pass, error) {
-		cfg.Train.Task.Path = path
-		cfg.Train.Task.MaxNewTokens = maxNewTokens
-		return in.PrepareTask(t.Context(), cfg.Train.Task, cfg.Data, io.Discard, nil, func(*record.Task) {})
-	})
+	return inferOnIdleGPUs(t, "task", maxNewTokens*5/8,
+		func(in inference.Model, cfg config.Config, _ inference.RowSharing) (*inference.Pass, error) {
+			cfg.Train.Task.Path = path
+			cfg.Train.Task.MaxNewTokens = maxNewTokens
+			return in.PrepareTask(t.Context(), cfg.Train.Task, cfg.Data, io.Discard, nil, func(*record.Task) {})
+		})
 }
 
 func generateFromFile(t testing.TB, scale int) []hostPhase {
@@ -209,10 +211,10 @@ func generateFromFile(t testing.TB, scale int) []hostPhase {
 	sample := train.Sample{Tokens: 64 * scale, Temperature: 0.8, TopP: 0.95}
 	var tokens [simulatedRanks]int
 	phases := inferOnIdleGPUs(t, "replies", sample.Tokens*5/8,
-		func(in train.Inference, cfg config.Config, sharing train.RowSharing) (*train.Pass, error) {
+		func(in inference.Model, cfg config.Config, sharing inference.RowSharing) (*inference.Pass, error) {
 			cfg.Data.Path = path
 			return in.PrepareAnswers(t.Context(), cfg.Data, cfg.Train.Task.Batch,
-				sample, 1, sharing, nil, func(_ data.Question, r train.Reply) error {
+				sample, 1, sharing, nil, func(_ data.Question, r inference.Reply) error {
 					tokens[in.Env.Rank] += r.Tokens
 					return r.Err
 				})
@@ -221,14 +223,14 @@ func generateFromFile(t testing.TB, scale int) []hostPhase {
 	return phases
 }
 
-// firstAttempt is the train.RowSharing of a job that has no replies yet.
+// firstAttempt is the inference.RowSharing of a job that has no replies yet.
 type firstAttempt struct{ autoplan.Inference }
 
 func (firstAttempt) Answered(int) bool { return false }
 
 // inferOnIdleGPUs plans and runs a pass as deploy generate and deploy eval do.
 func inferOnIdleGPUs(
-	t testing.TB, phase string, meanReply int, prepare func(train.Inference, config.Config, train.RowSharing) (*train.Pass, error),
+	t testing.TB, phase string, meanReply int, prepare func(inference.Model, config.Config, inference.RowSharing) (*inference.Pass, error),
 ) []hostPhase {
 	dir := t.TempDir()
 	shape := writeShapeAndChats(t, dir, textShape)
@@ -237,9 +239,9 @@ func inferOnIdleGPUs(
 	problem, _ := clusterProblem(t, yaml, shape)
 	planner := autoplan.Inference{Problem: problem}
 	ranks := newIdleRanks(meanReply)
-	var passes []*train.Pass
+	var passes []*inference.Pass
 	for i, r := range ranks {
-		in := train.Inference{Model: dir, Precision: "auto", Device: r.device, Env: envOnL4(problem.Config, i)}
+		in := inference.Model{Name: dir, Precision: "auto", Device: r.device, Env: envOnL4(problem.Config, i)}
 		pass, err := prepare(in, problem.Config, firstAttempt{planner})
 		failOn(t, err)
 		passes = append(passes, pass)

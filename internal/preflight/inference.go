@@ -30,7 +30,7 @@ type InputError struct{ error }
 
 func (e InputError) Unwrap() error { return e.error }
 
-// inferencePlanner plans the passes of a new job. It implements train.RowSharing.
+// inferencePlanner plans the passes of a new job. It implements inference.RowSharing.
 type inferencePlanner struct {
 	autoplan.Inference
 	unread bool // the job's rows are replaced by a prompt
@@ -38,7 +38,7 @@ type inferencePlanner struct {
 
 func (*inferencePlanner) Answered(int) bool { return false }
 
-func (p *inferencePlanner) plan(o fsdp.Options, d train.Demand) (autoplan.InferencePlan, error) {
+func (p *inferencePlanner) plan(o fsdp.Options, d autoplan.Demand) (autoplan.InferencePlan, error) {
 	switch t, limit := p.Config.Train, o.Model.MaxPositions; {
 	case !p.unread:
 	case t.Inference == train.InferLoss:
@@ -47,9 +47,9 @@ func (p *inferencePlanner) plan(o fsdp.Options, d train.Demand) (autoplan.Infere
 		o.SkipPadding = true
 		o.Seqs = 1
 		o.SeqLen = min(p.Config.Data.SequenceLength, limit)
-		d = train.Demand{Sequences: assumedRows}
+		d = autoplan.Demand{Sequences: assumedRows}
 	default:
-		d = (train.Demand{Rows: assumedRows, PromptTokens: assumedTokens, ReplyTokens: t.Sample.Tokens})
+		d = (autoplan.Demand{Rows: assumedRows, PromptTokens: assumedTokens, ReplyTokens: t.Sample.Tokens})
 		if t.Inference == train.InferTask {
 			d.ReplyTokens = cmp.Or(t.Task.MaxNewTokens, assumedTokens)
 		}
@@ -84,8 +84,8 @@ func estimateInference(
 	p := &inferencePlanner{Inference: autoplan.Inference{Problem: r.problem, FixedBatch: slices.Contains(explicit, autoplan.BatchKey)}}
 	job := inference.Job{
 		Config: cfg, Explicit: explicit, Rows: cfg.Data, Log: func(string, ...any) {}, Send: func(inference.Output) error { return nil },
-		Model: train.Inference{
-			Model:     name,
+		Model: inference.Model{
+			Name:      name,
 			Base:      cfg.Train.LoRA.BaseModel,
 			Precision: cfg.Train.Precision,
 			Int8:      cfg.Train.LoRA.Base == peft.Int8,
@@ -94,9 +94,9 @@ func estimateInference(
 	p.unread = slices.ContainsFunc(append([]string{cfg.Data.ChatTemplate, cfg.Data.Images.Root}, cfg.Data.Path...), func(p string) bool {
 		return filepath.IsAbs(p) || strings.Contains(p, "://")
 	})
-	work := inference.Work{Passes: make([]*train.Pass, 1)}
+	work := inference.Work{Passes: make([]*inference.Pass, 1)}
 	if p.unread { // only the model's options are needed, and plan gives them a shape
-		work.Passes[0], err = job.Model.PreparePrompt(ctx, train.Prompt{Text: "."}, cfg.Train.Sample, 0, nil, nil)
+		work.Passes[0], err = job.Model.PreparePrompt(ctx, inference.Prompt{Text: "."}, cfg.Train.Sample, 0, nil, nil)
 	} else if err = fetch.EvalData(ctx, &job.Rows, nil); err != nil { // the chat template
 		return e, err
 	} else {

@@ -45,14 +45,14 @@ func (r *Run) planForData(env RankEnv) (err error) {
 	}
 	w := r.Work
 	w.Data.SharePrefixes = trees
-	if r.Plan, err = w.newPlan(max(env.Ranks, 1), env.Rank, env.Sharding, r.Model.Config, isGPU(r.info)); err != nil {
+	if r.Plan, err = w.newPlan(max(env.Ranks, 1), env.Rank, env.Sharding, r.Model.Config, IsGPU(r.info)); err != nil {
 		return err
 	}
 	g := w.Train.GRPO
 	if err := decode.CheckPool(r.Plan.Decoding, g.CacheTokens, g.LongestPrompt+g.MaxCompletionLength); err != nil {
 		return err
 	}
-	return env.fit(r.Plan, r.info)
+	return env.CheckFit(r.Plan, r.info)
 }
 
 // pack returns sequence i in place.

@@ -106,14 +106,14 @@ func newRun(w Work, m openedModel, info device.Info) *Run {
 // firstPlan plans from the settings alone, so that a run which cannot fit fails before it reads its data.
 func (r *Run) firstPlan(env RankEnv) (*fsdp.Plan, error) {
 	w := r.Work
-	plan, err := w.newPlan(max(env.Ranks, 1), env.Rank, env.Sharding, r.Model.Config, isGPU(r.info))
+	plan, err := w.newPlan(max(env.Ranks, 1), env.Rank, env.Sharding, r.Model.Config, IsGPU(r.info))
 	if err != nil {
 		return nil, err
 	}
 	if err := checkFrozenWeights(&plan.Options, r.weights != nil || w.SkipWeights); err != nil {
 		return nil, err
 	}
-	if err := env.fit(plan, r.info); err != nil && !w.Train.Generates() { // whose caches shrink in planForData
+	if err := env.CheckFit(plan, r.info); err != nil && !w.Train.Generates() { // whose caches shrink in planForData
 		return nil, err
 	}
 	return plan, nil

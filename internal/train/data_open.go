@@ -22,7 +22,7 @@ func (w Work) OpenData(ctx context.Context, cfg model.Config, tok *tokenizer.Tok
 		w.Data = imagefeed.Enable(w.Data, model.Source{Dir: tok.Dir(), Config: cfg})
 	}
 	d, err := data.Open(ctx, w.Train.withRowLayout(w.Data).ForRecurrentModel(cfg.Recurrent()), data.Options{
-		Tokenizer: tok, Vocab: cfg.Vocab, Index: w.DataIndex, Log: log, Task: w.taskRows(),
+		Tokenizer: tok, Vocab: cfg.Vocab, Index: w.DataIndex, Log: log, Task: w.TaskRows(),
 	})
 	if err != nil {
 		return nil, err
@@ -33,23 +33,15 @@ func (w Work) OpenData(ctx context.Context, cfg model.Config, tok *tokenizer.Tok
 	return d, nil
 }
 
-// openHeldOut opens all of s.Path as one held-out set, packed for the model.
-func openHeldOut(
+// OpenHeldOut opens all of s.Path as one held-out set, packed for the model.
+func OpenHeldOut(
 	ctx context.Context, s data.Settings, cfg model.Config, tok *tokenizer.Tokenizer, log func(string, ...any),
 ) (*data.Data, error) {
 	return data.PrepareHeldOut(ctx, s.ForRecurrentModel(cfg.Recurrent()), tok, log)
 }
 
-// FindTrainedRows is data.FindTrainedRows for the run that has trained the model. Its Data is from DataSettings.
-func (in Inference) FindTrainedRows(ctx context.Context, run Work, rows data.Settings) (data.TrainedRows, error) {
-	tok, withImages, err := in.openWithoutWeights()
-	if err != nil {
-		return data.TrainedRows{}, err
-	}
-	return data.FindTrainedRows(ctx, withImages(run.Data), data.Options{Tokenizer: tok, Task: run.taskRows()}, withImages(rows))
-}
-
-func (w Work) taskRows() data.TaskRows {
+// TaskRows names the rows of the run's task, which its training data must not repeat.
+func (w Work) TaskRows() data.TaskRows {
 	task := w.Train.Task
 	return data.TaskRows{Path: task.Path, Prompt: task.Prompt, Answer: task.Answer, HeldOut: task.HeldOut}
 }
@@ -86,8 +78,8 @@ func (s Settings) withRowLayout(d data.Settings) data.Settings {
 	return d
 }
 
-// promptRows is the row layout of an objective that generates.
-func (s Settings) promptRows(d data.Settings) data.Settings {
+// PromptRows is the row layout of an objective that generates.
+func (s Settings) PromptRows(d data.Settings) data.Settings {
 	d.BuiltinRewards = !s.GRPO.HasPythonReward() && s.GRPO.Advantages == ""
 	d.TextAnswers = (!d.BuiltinRewards || s.GRPO.HasEnvironment()) && !slices.Contains(s.GRPO.Rewards, string(reward.Answer))
 	if s.GRPO.HasTools() {

@@ -106,9 +106,3 @@ func (m thinkingMode) openingTokens(tok *tokenizer.Tokenizer, reply []int32) (n 
 	}
 	return n
 }
-
-// Thinking reports whether most of the trained replies have reasoning. known is false unless the
-// chat template has a switch for that, enable_thinking, and the data has chats or think blocks.
-func (r *Run) Thinking() (on, known bool) {
-	return r.thinking.most == chat.ThinkingOn, r.thinking.most != ""
-}

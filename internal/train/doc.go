@@ -4,5 +4,5 @@
 // The caller supplies the device and communicators, and package fsdp lays out the
 // step. To run a complete job from a configuration, use package runner.
 //
-// [Open] prepares a [Run], and [Run.Train] trains it.
+// [Check] prepares a [Run], [Run.Start] loads its weights, and [Run.Train] trains it.
 package train

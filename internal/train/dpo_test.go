@@ -180,33 +180,3 @@ func TestDPOReferencePassStopsOnCancel(t *testing.T) {
 		t.Errorf("got %+v, %v and the reference %v", sum, err, r.Reference())
 	}
 }
-
-func TestEvaluatePairsWithoutReference(t *testing.T) {
-	w := pairWork(t)
-	r := open(t, w)
-	noError(t, r.ComputeReference(t.Context(), nil))
-	var chosen, wins float64
-	for i := range testPairs {
-		pair := r.Reference()[2*i:]
-		chosen += float64(pair[0])
-		if pair[0] > pair[1] {
-			wins++
-		}
-	}
-	m, err := OpenForUse(w.Model, "f32", RankEnv{}, r.dev, func(o *fsdp.Options, _ func(string) int) error {
-		o.Eval = true
-		o.Seqs = 2
-		o.SeqLen = w.Data.SequenceLength
-		o.SharePrefixes = true
-		return nil
-	})
-	noError(t, err)
-	defer m.Close()
-	set, err := data.PrepareHeldOut(t.Context(), w.Data, m.Tokenizer, nil)
-	noError(t, err)
-	defer set.Close()
-	ev, err := Evaluate(t.Context(), m.Engine, set.HeldOut, 0)
-	if err != nil || ev.Rewards.Accuracy != wins/testPairs || !(math.Abs(ev.Loss*float64(ev.Targets)/chosen+1) < 1e-6) {
-		t.Errorf("got %+v and %v, want a summed loss of %g and %g wins", ev, err, -chosen, wins)
-	}
-}

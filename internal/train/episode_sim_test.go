@@ -53,7 +53,7 @@ func onSimulatedGPUs(t *testing.T, w Work, ranks int, sharding fsdp.Sharding, f 
 			return p.Mesh.Comms(groups.Comms), nil
 		}
 		running.Go(func() {
-			r, err := Open(t.Context(), w, RankEnv{Ranks: ranks, Rank: rank, Sharding: sharding, Join: join}, dev, nil)
+			r, err := openRun(t.Context(), w, RankEnv{Ranks: ranks, Rank: rank, Sharding: sharding, Join: join}, dev, nil)
 			if err == nil {
 				err = errors.Join(f(r), r.Close())
 			}

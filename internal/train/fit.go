@@ -59,10 +59,11 @@ func (m *DeviceMemory) Check(p *fsdp.Plan, info device.Info) error {
 	return nil
 }
 
-func isGPU(info device.Info) bool { return info.Kind == "cuda" }
+// IsGPU reports whether a device is a GPU.
+func IsGPU(info device.Info) bool { return info.Kind == "cuda" }
 
-// planWithDrafts returns the plan of o with drafts and a GPU's wide prefill passes, or nil if drafts are off or do not fit.
-func (env RankEnv) planWithDrafts(o fsdp.Options) (*fsdp.Plan, error) {
+// PlanWithDrafts returns the plan of o with drafts and a GPU's wide prefill passes, or nil if drafts are off or do not fit.
+func (env RankEnv) PlanWithDrafts(o fsdp.Options) (*fsdp.Plan, error) {
 	if env.DraftsFit == nil {
 		return nil, nil
 	}
@@ -83,22 +84,22 @@ func (env RankEnv) planWithDrafts(o fsdp.Options) (*fsdp.Plan, error) {
 	return fsdp.NewPlan(o)
 }
 
-// noteMissingDrafts logs a note if drafts are on, but the final plan had no memory for them.
-func (env RankEnv) noteMissingDrafts(plan *fsdp.Plan, log func(string, ...any)) {
+// NoteMissingDrafts logs a note if drafts are on, but the final plan had no memory for them.
+func (env RankEnv) NoteMissingDrafts(plan *fsdp.Plan, log func(string, ...any)) {
 	if env.DraftsFit != nil && decode.LacksDrafts(plan.Options) {
 		log("note: %s", decode.DraftShortageNote)
 	}
 }
 
-// widenPrefill returns plan with a GPU's wide prefill passes, or plan itself if they do not fit.
+// WidenPrefill returns plan with a GPU's wide prefill passes, or plan itself if they do not fit.
 // The stages of a pipeline differ in memory but must choose the same width, so the fullest decides.
-func (env RankEnv) widenPrefill(plan *fsdp.Plan, info device.Info) (*fsdp.Plan, error) {
+func (env RankEnv) WidenPrefill(plan *fsdp.Plan, info device.Info) (*fsdp.Plan, error) {
 	o := plan.Options
 	if o.Decoding = o.Decoding.ForGPU(); !o.GPU || o.Decoding == plan.Decoding {
 		return plan, nil
 	}
 	wide, err := fsdp.FullestPlan(o)
-	if err != nil || env.fit(wide, info) != nil {
+	if err != nil || env.CheckFit(wide, info) != nil {
 		return plan, err
 	}
 	if isPipeline(plan) {
@@ -134,9 +135,9 @@ func isPipeline(p *fsdp.Plan) bool { return p.Strategy == fsdp.Pipeline && p.Mes
 
 // useSpareMemory returns plan with the drafts, wide prefill passes and kept activations for which the device has room.
 func (env RankEnv) useSpareMemory(plan *fsdp.Plan, info device.Info, log func(string, ...any)) (*fsdp.Plan, error) {
-	larger, err := env.planWithDrafts(plan.Options)
+	larger, err := env.PlanWithDrafts(plan.Options)
 	if larger == nil && err == nil {
-		larger, err = env.widenPrefill(plan, info)
+		larger, err = env.WidenPrefill(plan, info)
 	}
 	if err == nil {
 		larger, err = env.keepImageActivations(larger)
@@ -144,6 +145,6 @@ func (env RankEnv) useSpareMemory(plan *fsdp.Plan, info device.Info, log func(st
 	if err != nil {
 		return nil, err
 	}
-	env.noteMissingDrafts(larger, log)
+	env.NoteMissingDrafts(larger, log)
 	return larger, nil
 }

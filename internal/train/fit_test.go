@@ -47,7 +47,7 @@ func TestAPlanFitsADeviceWithMemoryOfItsOwnOrIsRefusedByWhatItLacks(t *testing.T
 		}}, "no kernel for it"},
 	} {
 		env := RankEnv{DeviceMemory: &c.limits}
-		err := env.fit(plan, device.Info{Name: "a GPU", Memory: c.memory})
+		err := env.CheckFit(plan, device.Info{Name: "a GPU", Memory: c.memory})
 		if (err == nil) != (c.wants == "") || err != nil && !strings.Contains(err.Error(), c.wants) {
 			t.Errorf("%s: %v, want %q", name, err, c.wants)
 		}

@@ -33,7 +33,7 @@ func TestTheFlightRecorderHoldsTheReplayThatFoundANaN(t *testing.T) {
 	w.Train.LR = 1e30
 	w.Train.Warmup = 0
 	w.Train.Clip = 0
-	r, err := Open(context.Background(), w, RankEnv{Flight: f}, dev, nil)
+	r, err := openRun(context.Background(), w, RankEnv{Flight: f}, dev, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
-	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/train/drift"
@@ -62,7 +60,7 @@ func (r *Run) checkGeneralPrompts(log func(string, ...any)) {
 		s.ProbesErr = err
 	} else {
 		stops = template.StopTokens(tok)
-		s.Probes, s.ProbesErr = newProbes(tok, template, r.Plan.Options)
+		s.Probes, s.ProbesErr = forgetting.ProbesFor(tok, template, r.Plan.Options)
 	}
 	s.Stops = slices.Concat(stops, r.Data.StopTokens())
 	s.NotChat = r.checkChatBase(stops)
@@ -97,7 +95,7 @@ func (r *Run) attachForgetting() {
 	t := &r.forgetting
 	t.Model = forgetting.Model{
 		Generator: decode.NewTextGenerator(r.Engine, r.Data.Tokenizer, t.Stops, decode.Sampler{}).Generator,
-		Reference: driftReference(r.base(), r.Plan.Options),
+		Reference: forgetting.Reference(r.base(), r.Plan.Options),
 	}
 	if r.initial != nil {
 		t.Model.Adapter = r.Model.Name
@@ -111,29 +109,4 @@ func (r *Run) attachForgetting() {
 			})
 		}
 	}
-}
-
-// driftReference describes a base as an engine with these options holds it.
-func driftReference(base peft.Base, o fsdp.Options) record.DriftReference {
-	ref := record.DriftReference{Name: base.Name}
-	if base.Digest != "" {
-		ref.WeightsDigest = "sha256:" + base.Digest
-	}
-	if o.Adapter != nil && o.Adapter.NF4 {
-		ref.Quantization = peft.NF4
-	} else if o.Int8 {
-		ref.Quantization = peft.Int8
-	}
-	return ref
-}
-
-// newProbes returns probes that the model can read.
-func newProbes(tok *tokenizer.Tokenizer, template *chat.Template, o fsdp.Options) (forgetting.Probes, error) {
-	probes, err := forgetting.NewProbes(tok, template)
-	for _, p := range probes {
-		if err := decode.CheckPrompt(tok, p.Prompt, false, o.Model.MaxPositions, o.Model.Vocab); err != nil {
-			return nil, err
-		}
-	}
-	return probes, err
 }

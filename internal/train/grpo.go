@@ -20,7 +20,7 @@ var grpoObjective = objective{
 	evaluatesExport: true,
 	score:           heldOutScore{name: "reward", unit: "held-out prompt", higherIsBetter: true},
 	check:           Settings.checkGRPO,
-	rows:            Settings.promptRows,
+	rows:            Settings.PromptRows,
 	plan:            Settings.planGRPO,
 	size:            rolloutSize,
 	advise:          adviseGRPO,

@@ -33,7 +33,7 @@ func TestGRPORanksPollDuringSlowReward(t *testing.T) {
 func TestGRPORewardFailureEndsAllRanks(t *testing.T) {
 	cause, errs := errors.New("division by zero"), make([]error, 3)
 	noError(t, errors.Join(onRanks(grpoWork(t), len(errs), sharded(fsdp.FullShard), func(ctx context.Context, _ func(), r *Run) error {
-		errs[r.Plan.Rank] = asRewardError(episode.Await(ctx, r.Engine, func(ctx context.Context) error {
+		errs[r.Plan.Rank] = AsRewardError(episode.Await(ctx, r.Engine, func(ctx context.Context) error {
 			if r.Plan.Rank == 0 { // still running when the others fail
 				<-ctx.Done()
 				return ctx.Err()

@@ -24,8 +24,8 @@ func (e *RewardError) Error() string { return (&episode.CodeError{Err: e.Err}).E
 
 func (e *RewardError) Unwrap() error { return e.Err }
 
-// asRewardError converts an episode.CodeError after that many steps, and returns other errors unchanged.
-func asRewardError(err error, step int) error {
+// AsRewardError converts an episode.CodeError after that many steps, and returns other errors unchanged.
+func AsRewardError(err error, step int) error {
 	if failure, ok := errors.AsType[*episode.CodeError](err); ok {
 		return &RewardError{Step: step, Err: failure.Err, Elsewhere: failure.Err == nil}
 	}

@@ -72,7 +72,7 @@ func (t *grpoTrainer) prepare(ctx context.Context, step int) (size stepSize, err
 	if errors.Is(err, decode.ErrNotFinite) {
 		return size, &NotFinite{Step: step + 1, Where: err, Elsewhere: t.Generator.Engine.Plan.Rank > 0}
 	} else if err != nil {
-		return size, fmt.Errorf("step %d: %w", step+1, asRewardError(err, step))
+		return size, fmt.Errorf("step %d: %w", step+1, AsRewardError(err, step))
 	}
 	if t.Rollout.First == step {
 		t.hidden.add(t.Rollout.Episodes)
@@ -109,7 +109,7 @@ func (t *grpoTrainer) evaluate(ctx context.Context, step, n int, losses []float6
 			Metrics:     record.Metrics{},
 		}, nil
 	} else if err != nil {
-		return Evaluation{}, fmt.Errorf("evaluation at step %d: %w", step, asRewardError(err, step))
+		return Evaluation{}, fmt.Errorf("evaluation at step %d: %w", step, AsRewardError(err, step))
 	}
 	for _, i := range grpo.OwnIndexes(t.Generator.Engine.Plan, len(losses), 1) {
 		losses[i] = -s.Rewards[i]

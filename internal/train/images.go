@@ -12,9 +12,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/record"
 )
 
-// defaultImageTokens is the default of data.images.max_tokens.
-const defaultImageTokens = 1024
-
 // planImages plans the run again with the vision encoder, if its data or its task has images.
 func (r *Run) planImages(env RankEnv, log func(string, ...any)) (err error) {
 	o, table := r.Plan.Options, r.Data.Images
@@ -44,7 +41,7 @@ func (r *Run) planImages(env RankEnv, log func(string, ...any)) (err error) {
 	} else {
 		log("videos: %s and %s, of up to %s per pair of frames or image; the vision encoder %s",
 			Number(videos, "distinct video"), Number(table.Len()-videos, "image"), Number(table.MaxTokens(), "token"), state)
-		r.videos = imagefeed.WatchVideos(table, o.GPU, env.warner(log))
+		r.videos = imagefeed.WatchVideos(table, o.GPU, env.Warner(log))
 	}
 	imagefeed.WarnOfLimit(r.Model.Dir, r.Work.imageLimit(), log)
 	sizes := data.ImageSettings{MinTokens: r.Work.Data.Images.MinTokens, MaxTokens: r.Work.imageLimit()}
@@ -53,10 +50,10 @@ func (r *Run) planImages(env RankEnv, log func(string, ...any)) (err error) {
 	if r.Plan, err = fsdp.NewPlan(o); err != nil {
 		return err
 	}
-	return env.fit(r.Plan, r.info)
+	return env.CheckFit(r.Plan, r.info)
 }
 
-func (w Work) imageLimit() int { return cmp.Or(w.Data.Images.MaxTokens, defaultImageTokens) }
+func (w Work) imageLimit() int { return cmp.Or(w.Data.Images.MaxTokens, imagefeed.DefaultMaxTokens) }
 
 // initialWeightsWithTower is initialWeights that also reads the vision encoder, if the run trains any of it.
 func (r *Run) initialWeightsWithTower(files *hf.Weights) (peft.ReadFunc, error) {

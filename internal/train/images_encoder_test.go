@@ -1,7 +1,6 @@
 package train
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -88,52 +87,6 @@ func trainAndExport(t *testing.T, w Work, ranks int, strategy fsdp.Strategy) (Su
 	return sums[0], dir
 }
 
-func heldOutLossOf(t *testing.T, dir string, w Work) float64 {
-	t.Helper()
-	rows := w.Data
-	rows.Path, rows.Validation = rows.Validation, nil
-	ev, _, err := Inference{Model: dir, Precision: "f32", Device: cpuDevice(t)}.Loss(t.Context(), rows, nil)
-	noError(t, err)
-	return ev.Loss
-}
-
-func TestTrainedTowerOnSeveralRanksEqualsOne(t *testing.T) {
-	testtier.Long(t)
-	for _, c := range []struct {
-		family, objective string
-		rank              int
-		strategy          fsdp.Strategy
-	}{
-		{"qwen3_vl", "sft", 0, fsdp.FullShard},
-		{"qwen2_5_vl", "sft", 4, fsdp.ShardGradOp},
-		{"qwen2_vl", objectiveDPO, 0, fsdp.NoShard},
-		{"qwen3_5", objectiveDPO, 4, fsdp.FullShard},
-		{"qwen2_5_vl", objectiveGRPO, 0, fsdp.FullShard},
-		{"qwen3_vl", objectiveGRPO, 4, fsdp.ShardOptimizer},
-	} {
-		t.Run(fmt.Sprint(c.family, "-", c.objective, "-", c.rank), func(t *testing.T) {
-			w := towerWork(t, c.family, c.objective, c.rank)
-			sum, want := trainAndExport(t, w, 1, fsdp.NoShard)
-			_, learned := maxChanges(t, w.Model, want)
-			if learned < 1e-4 {
-				t.Fatalf("the tower changed by only %g", learned)
-			}
-			for _, strategy := range []fsdp.Strategy{c.strategy, fsdp.Pipeline} {
-				_, got := trainAndExport(t, w, 2, strategy)
-				if decoder, tower := maxChanges(t, want, got); !(max(decoder, tower) < learned/200) {
-					t.Errorf("%s: the decoder differs by %g and the tower by %g, which learned %g", strategy, decoder, tower, learned)
-				}
-			}
-			if c.objective != "sft" {
-				return
-			}
-			if got := heldOutLossOf(t, want, w); math.Abs(got-sum.HeldOut.Loss) > 1e-5 {
-				t.Errorf("the export's loss is %g, and the run's %g", got, sum.HeldOut.Loss)
-			}
-		})
-	}
-}
-
 // AdamW's first step moves a weight by its learning rate.
 func TestTowerLearningRate(t *testing.T) {
 	w := towerWork(t, "qwen2_vl", "sft", 0)
@@ -180,25 +133,6 @@ func TestBestStepRestoresTower(t *testing.T) {
 			t.Errorf("rank %d: step %d differs by %g in the decoder and %g in the tower; its loss is %g, want %g",
 				rank, sum.Restored, decoder, tower, sum.HeldOut.Loss, short.HeldOut.Loss)
 		}
-	}
-}
-
-func TestMergeIntoEngineIncludesTower(t *testing.T) {
-	w := towerWork(t, "qwen2_5_vl", "sft", 4)
-	w.Train.Export = "bf16"
-	w.Train.Vision.LR = 0.1
-	dir := filepath.Join(t.TempDir(), "model")
-	var got [2]Evaluation
-	noError(t, errors.Join(onRanks(w, len(got), sharded(fsdp.FullShard), func(ctx context.Context, _ func(), r *Run) error {
-		_, err := r.Train(ctx, &seen{})
-		err = errors.Join(err, r.Export(dir), r.mergeIntoEngine(exportRounder{r.Layout(), true}), r.barrier(), r.Engine.Refresh())
-		if err == nil {
-			got[r.Plan.Rank], err = r.Evaluate(ctx, 0)
-		}
-		return err
-	})...))
-	if want := heldOutLossOf(t, dir, w); math.Abs(got[0].Loss-want) > 2e-6 {
-		t.Errorf("the merged engine's loss is %g, and the export's %g", got[0].Loss, want)
 	}
 }
 

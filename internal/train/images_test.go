@@ -2,7 +2,6 @@ package train
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -118,62 +117,6 @@ func TestGRPOWithImagesTrainsTheSampledPolicy(t *testing.T) {
 	}
 	if trained < 2 {
 		t.Errorf("only %d steps had rewards that differ", trained)
-	}
-}
-
-func TestRunLearnsFromImagesAlone(t *testing.T) {
-	testtier.Long(t)
-	w := imageWork(t, imageChats)
-	w.Train.Steps = 100
-	w.Train.Batch = 4
-	w.Train.Export = "f32"
-	w.Data.Images.MaxTokens = 8
-	w.Train.Task, w.Train.Sample = task.Settings{Path: w.Data.Path, Batch: 3}, Sample{HeldOut: 4, Tokens: 4}
-	r := openOn(t, w, cpuDevice(t))
-	ctx := t.Context()
-	dir := filepath.Join(t.TempDir(), "export")
-	_, err := r.SampleBefore(ctx, nil)
-	noError(t, err)
-	var base map[string]any
-	if err := json.Unmarshal(r.BaseReplies(), &base); err != nil || len(base) != 4 {
-		t.Errorf("a checkpoint keeps %d of 4 replies: %v", len(base), err)
-	}
-	sum, err := r.Train(ctx, &seen{})
-	noError(t, errors.Join(err, r.Export(dir)))
-	swapped, err := r.EvaluateSwappedImages(ctx)
-	noError(t, err)
-	if math.Abs(swapped.Own-sum.HeldOut.Loss) > 1e-6 || swapped.Swapped < 5*swapped.Own {
-		t.Errorf("the losses are %+v, and the held-out one is %g", swapped, sum.HeldOut.Loss)
-	}
-	if swapped.Images != 4 || swapped.Rise <= 0 || swapped.ShowsUse() {
-		t.Errorf("four images give %+v", swapped)
-	}
-	if task, err := r.EvaluateTask(ctx, nil); err != nil || task.Score.Correct != 20 {
-		t.Errorf("the task gives %+v, %v", task, err)
-	}
-
-	// The export needs no setting to resize as training did, which makes image 3 smaller.
-	in, rows := Inference{Model: dir, Precision: "f32", Device: cpuDevice(t)}, w.Data
-	rows.Validation, rows.Images.MaxTokens = nil, 0
-	if ev, _, err := in.Loss(ctx, rows, nil); err != nil || math.Abs(ev.Loss-sum.HeldOut.Loss) > 1e-4 {
-		t.Errorf("the export's loss is %g, want %g: %v", ev.Loss, sum.HeldOut.Loss, err)
-	}
-	if text, err := os.ReadFile(filepath.Join(dir, "preprocessor_config.json")); err != nil ||
-		!strings.Contains(string(text), `"longest_edge": 128`) {
-		t.Errorf("the export's processor is %s: %v", text, err)
-	}
-	noError(t, in.Answer(ctx, rows, 4, Sample{Tokens: 4}, 0, nil, func(q data.Question, reply Reply) error {
-		if reply.Text != fmt.Sprint(reply.Row%5) {
-			t.Errorf("%s: the reply is %+v", q.Where, reply)
-		}
-		return nil
-	}))
-	for image := range 4 {
-		files := []string{filepath.Join(filepath.Dir(rows.Path[0]), fmt.Sprint(image, ".png"))}
-		reply, err := in.Complete(ctx, Prompt{Text: "0?", Chat: true, Images: &files}, Sample{Tokens: 4}, 0, nil)
-		if err != nil || reply.Text != fmt.Sprint(image) {
-			t.Errorf("image %d: the reply is %+v, %v", image, reply, err)
-		}
 	}
 }
 

@@ -77,7 +77,7 @@ func open(t testing.TB, w Work) *Run {
 // openOn opens a run on a device, which is closed behind it.
 func openOn(t testing.TB, w Work, dev device.Device) *Run {
 	t.Helper()
-	r, err := Open(context.Background(), w, RankEnv{}, dev, nil)
+	r, err := openRun(context.Background(), w, RankEnv{}, dev, nil)
 	if err != nil {
 		t.Fatal(errors.Join(err, dev.Close()))
 	}
@@ -366,7 +366,7 @@ func TestWeightsThatDoNotFitAreRefused(t *testing.T) {
 	w.Model = dir
 	dev := testdevice.NewReference()
 	defer dev.Close()
-	_, err := Open(context.Background(), w, RankEnv{}, dev, nil)
+	_, err := openRun(context.Background(), w, RankEnv{}, dev, nil)
 	if err == nil || !strings.Contains(err.Error(), "[24 16]") ||
 		!strings.Contains(err.Error(), "[25 16]") || strings.Count(err.Error(), "mlp.") != 6 {
 		t.Errorf("six tensors do not fit: %v", err)
@@ -379,7 +379,7 @@ func TestAStepAllocatesNothingAndMemoryDoesNotGrow(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer dev.Close()
-	r, err := Open(context.Background(), work(t), RankEnv{}, dev, nil)
+	r, err := openRun(context.Background(), work(t), RankEnv{}, dev, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -429,4 +429,20 @@ func resident(t *testing.T) int64 {
 		t.Fatal(err)
 	}
 	return in * int64(os.Getpagesize())
+}
+
+// openRun prepares a run on dev, as Check does, takes its memory and sets the
+// weights. The caller closes the run, then the device.
+func openRun(ctx context.Context, w Work, env RankEnv, dev device.Device, log func(string, ...any)) (*Run, error) {
+	r, err := Check(ctx, w, env, dev.Info(), log)
+	if err != nil {
+		return nil, err
+	}
+	if err = r.OpenRewards(ctx, log); err == nil {
+		err = r.Start(env, dev)
+	}
+	if err != nil {
+		return nil, errors.Join(err, r.Close())
+	}
+	return r, nil
 }

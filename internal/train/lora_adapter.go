@@ -61,7 +61,7 @@ func (r *Run) planAdapter(env RankEnv, log func(string, ...any)) (err error) {
 	if r.Plan, err = fsdp.NewPlan(o); err != nil {
 		return err
 	}
-	return env.fit(r.Plan, r.info)
+	return env.CheckFit(r.Plan, r.info)
 }
 
 // checkTokenRows returns the error that planAdapter would, for the token rows that are known without data or weights.

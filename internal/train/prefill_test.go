@@ -39,7 +39,7 @@ func TestPrefillIsWidenedOnlyOnGPUWithFreeMemory(t *testing.T) {
 		}
 		need, _ := narrow.Apart()
 		env := RankEnv{DeviceMemory: &DeviceMemory{Lacks: func(device.Op) error { return nil }}}
-		if p, err := env.widenPrefill(narrow, device.Info{Memory: need + c.free}); err != nil || p.Decoding.Prefill != c.want {
+		if p, err := env.WidenPrefill(narrow, device.Info{Memory: need + c.free}); err != nil || p.Decoding.Prefill != c.want {
 			t.Errorf("%+v: got %+v, %v", c, p.Decoding, err)
 		}
 	}
@@ -62,7 +62,7 @@ func TestPipelineStagesChooseTheSamePrefill(t *testing.T) {
 	env := RankEnv{DeviceMemory: &DeviceMemory{Lacks: func(device.Op) error { return nil }}}
 	for memory, want := range map[int64]int{fullest: 256, fullest - 1: 64} {
 		for rank := range 2 {
-			p, err := env.widenPrefill(stage(rank, decode.SingleShape(256)), device.Info{Memory: memory})
+			p, err := env.WidenPrefill(stage(rank, decode.SingleShape(256)), device.Info{Memory: memory})
 			if err != nil || p.Decoding.Prefill != want || p.Rank != rank {
 				t.Errorf("rank %d with %d bytes: got %+v, %v, want a prefill of %d", rank, memory, p.Decoding, err, want)
 			}

@@ -69,8 +69,8 @@ type RankEnv struct {
 	Warn func(format string, args ...any)
 }
 
-// warner returns the function for those warnings. log may be nil.
-func (env RankEnv) warner(log func(string, ...any)) func(string, ...any) {
+// Warner returns the function for those warnings. log may be nil.
+func (env RankEnv) Warner(log func(string, ...any)) func(string, ...any) {
 	if env.Warn != nil {
 		return env.Warn
 	}
@@ -78,7 +78,7 @@ func (env RankEnv) warner(log func(string, ...any)) func(string, ...any) {
 }
 
 // fit returns an error if a plan cannot run on the rank's device.
-func (env RankEnv) fit(plan *fsdp.Plan, info device.Info) error {
+func (env RankEnv) CheckFit(plan *fsdp.Plan, info device.Info) error {
 	if env.DeviceMemory != nil {
 		return env.DeviceMemory.Check(plan, info)
 	}
@@ -133,22 +133,6 @@ type Run struct {
 	step    int // of the engine's weights
 }
 
-// Open prepares a run on dev, as Check does, takes its memory and sets the
-// weights. The caller closes the run, then the device.
-func Open(ctx context.Context, w Work, env RankEnv, dev device.Device, log func(string, ...any)) (*Run, error) {
-	r, err := Check(ctx, w, env, dev.Info(), log)
-	if err != nil {
-		return nil, err
-	}
-	if err = r.OpenRewards(ctx, log); err == nil {
-		err = r.Start(env, dev)
-	}
-	if err != nil {
-		return nil, errors.Join(err, r.Close())
-	}
-	return r, nil
-}
-
 // closeWeights closes the weights' files. They are mapped, so as long as they are
 // open what was read of them counts as memory of this process.
 func (r *Run) closeWeights() (err error) {
@@ -159,7 +143,7 @@ func (r *Run) closeWeights() (err error) {
 	return err
 }
 
-// Close gives back what Open took. The device stays open.
+// Close gives back what Check and Start took. The device stays open.
 func (r *Run) Close() error {
 	r.grader.Close()
 	r.images.Close()
@@ -229,14 +213,8 @@ func (r *Run) DiskBytes() int64 {
 	return total
 }
 
-// Export writes the model, with any adapter merged, as a Hugging Face directory. It is
-// collective: rank 0 writes, and every rank returns once all is written.
-func (r *Run) Export(dir string) error {
-	return r.export(func(x hf.Export) error { return hf.WriteHuggingFace(dir, x) })
-}
-
-// ExportTo is Export through create, which only rank 0 calls. See
-// [hf.StreamHuggingFace] for its contract.
+// ExportTo writes the model, with any adapter merged, in Hugging Face's format. It is collective: only rank 0 calls
+// create, and every rank returns once all is written. See [hf.StreamHuggingFace] for its contract.
 func (r *Run) ExportTo(create func(name string) (io.WriteCloser, error)) error {
 	ticking := func(name string) (io.WriteCloser, error) {
 		w, err := create(name)

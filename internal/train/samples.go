@@ -238,7 +238,7 @@ func (s *sampleSet) answer(
 	}
 	replies, rewards, err := generate(ctx, g.Generator, step)
 	if err != nil {
-		return fmt.Errorf("train.sample.held_out: %w", asRewardError(err, step))
+		return fmt.Errorf("train.sample.held_out: %w", AsRewardError(err, step))
 	}
 	shortened, longest := 0, 0
 	for i, reply := range replies {

@@ -145,19 +145,31 @@ func (s Settings) Check() []error {
 	return errs
 }
 
-// autoRows is the tokens of a micro-batch where the user does not say: enough
+// AutoRows is the tokens of a micro-batch where the user does not say: enough
 // that packing the weights of a product costs little.
-const autoRows = 2048
+const AutoRows = 2048
 
 // Micro returns the sequences of a micro-batch: the setting, or the largest
-// divisor of Batch whose tokens stay within autoRows. For GRPO it is one, which needs the least padding.
+// divisor of Batch whose tokens stay within AutoRows. For GRPO it is one, which needs the least padding.
 func (s Settings) Micro(seqLen int) int {
 	if s.MicroBatch > 0 || s.Generates() {
 		return max(s.MicroBatch, 1)
 	}
-	n := min(max(autoRows/seqLen, 1), s.Batch)
+	n := min(max(AutoRows/seqLen, 1), s.Batch)
 	for s.Batch%n != 0 {
 		n--
 	}
 	return n
 }
+
+// The values of Settings.Inference.
+const (
+	InferNone     = "none"
+	InferGenerate = "generate"
+	InferLoss     = "loss"
+	InferTask     = "task"
+	InferDrift    = "drift"
+)
+
+// Infers reports whether the run only generates or evaluates, and has no training steps.
+func (s Settings) Infers() bool { return s.Inference != "" && s.Inference != InferNone }

@@ -33,5 +33,5 @@ bench-data: build .venv/model/ready ## Measure data preparation, and transformer
 
 .PHONY: bench-int8
 bench-int8: need-go need-cc .cache/smollm2/ready ## Measure an int8 base's KL divergence and decoding speed against f32 on SmolLM2 (network once, Python)
-	GOFSDP_MODELS=$(CURDIR)/.cache go test ./internal/train -run '^$$' -bench Int8KL -benchtime=1x $(ARGS)
-	GOFSDP_MODELS=$(CURDIR)/.cache go test ./internal/train -run '^$$' -bench Int8Decoding -benchtime=5x $(ARGS)
+	GOFSDP_MODELS=$(CURDIR)/.cache go test ./internal/inference -run '^$$' -bench Int8KL -benchtime=1x $(ARGS)
+	GOFSDP_MODELS=$(CURDIR)/.cache go test ./internal/inference -run '^$$' -bench Int8Decoding -benchtime=5x $(ARGS)

@@ -15,6 +15,9 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
+// DefaultMaxTokens is the default of data.images.max_tokens.
+const DefaultMaxTokens = 1024
+
 // Supports reports whether a model's files describe a vision encoder.
 func Supports(src model.Source) bool {
 	return src.Dir != "" && src.Config.Packaging().Vision && hfcache.IsMultimodal(src.Dir)

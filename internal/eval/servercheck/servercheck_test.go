@@ -19,9 +19,9 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/eval/task"
+	"github.com/gofsdp/gofsdp/internal/inference"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
-	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // promptTokens is the length of the prompts of chats, without thinking.
@@ -60,7 +60,7 @@ type responder func(request gjson.Result) response
 func digit(request gjson.Result) string { return request.Get("messages.0.content").Str }
 
 // evaluate writes replies.jsonl.
-func evaluate(t *testing.T, s train.Server, respond responder) (*record.Task, error) {
+func evaluate(t *testing.T, s inference.Server, respond responder) (*record.Task, error) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/models" {
 			fmt.Fprint(w, `{"data": [{"id": "base"}, {"id": "tuned"}]}`)
@@ -79,7 +79,7 @@ func evaluate(t *testing.T, s train.Server, respond responder) (*record.Task, er
 	s.URL = server.URL + "/v1"
 	var replies bytes.Buffer
 	task := task.Settings{Path: []string{"rows.jsonl"}, Batch: 4, MinAccuracy: 0.5}
-	result, err := train.Inference{Model: "./model"}.TaskOnServer(t.Context(), s, task, cfg.Data, &replies, t.Logf)
+	result, err := inference.Model{Name: "./model"}.TaskOnServer(t.Context(), s, task, cfg.Data, &replies, t.Logf)
 	must(t, os.WriteFile("replies.jsonl", replies.Bytes(), 0o666))
 	return result, err
 }
@@ -133,14 +133,14 @@ func TestDiagnosis(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			setUp(t, chats(c.prefix))
-			result, err := evaluate(t, train.Server{Model: "tuned"}, func(r gjson.Result) response {
+			result, err := evaluate(t, inference.Server{Model: "tuned"}, func(r gjson.Result) response {
 				return response{content: c.prefix + digit(r)}
 			})
 			must(t, err)
 			if s := result.Server; result.Score.Correct != 10 || causes(s.Warnings)+causes(s.Notes) != "" {
 				t.Fatalf("a correct server got %+v", s)
 			}
-			result, err = evaluate(t, train.Server{Model: "tuned", Against: "replies.jsonl"}, c.respond)
+			result, err = evaluate(t, inference.Server{Model: "tuned", Against: "replies.jsonl"}, c.respond)
 			must(t, err)
 			s := result.Server
 			if causes(s.Warnings) != c.warning || causes(s.Notes) != c.note || s.Against.SameAnswers != c.correct ||
@@ -182,9 +182,9 @@ func TestOtherWeightsFailOnFreeText(t *testing.T) {
 					i, fmt.Sprintf(expected, fmt.Sprint(i)))
 			}
 			setUp(t, rows)
-			_, err := evaluate(t, train.Server{Model: "tuned"}, func(r gjson.Result) response { return response{content: saved(r)} })
+			_, err := evaluate(t, inference.Server{Model: "tuned"}, func(r gjson.Result) response { return response{content: saved(r)} })
 			must(t, err)
-			result, err := evaluate(t, train.Server{Model: "tuned", Against: "replies.jsonl"}, func(r gjson.Result) response {
+			result, err := evaluate(t, inference.Server{Model: "tuned", Against: "replies.jsonl"}, func(r gjson.Result) response {
 				return response{content: c.reply(r)}
 			})
 			must(t, err)
@@ -201,9 +201,9 @@ func TestOtherWeightsFailOnFreeText(t *testing.T) {
 func TestEqualRepliesMatchInASubsetOfRows(t *testing.T) {
 	setUp(t, chats("a")+chats("a_longer_label_"))
 	respond := func(gjson.Result) response { return response{content: "a_long_wrong_label"} }
-	_, err := evaluate(t, train.Server{Model: "tuned"}, respond)
+	_, err := evaluate(t, inference.Server{Model: "tuned"}, respond)
 	must(t, errors.Join(err, os.WriteFile("rows.jsonl", []byte(chats("a")), 0o666)))
-	result, err := evaluate(t, train.Server{Model: "tuned", Against: "replies.jsonl"}, respond)
+	result, err := evaluate(t, inference.Server{Model: "tuned", Against: "replies.jsonl"}, respond)
 	must(t, err)
 	if a := result.Server.Against; a.SameAnswers != 10 {
 		t.Errorf("got %+v", a)
@@ -212,7 +212,7 @@ func TestEqualRepliesMatchInASubsetOfRows(t *testing.T) {
 
 func TestFailedRequestsAreNotScored(t *testing.T) {
 	setUp(t, chats("class_"))
-	result, err := evaluate(t, train.Server{Model: "tuned"}, func(r gjson.Result) response {
+	result, err := evaluate(t, inference.Server{Model: "tuned"}, func(r gjson.Result) response {
 		if digit(r) == "0" {
 			return response{content: "cl", finish: "content_filter"}
 		} else if digit(r) < "3" {
@@ -232,13 +232,13 @@ func TestFailedRequestsAreNotScored(t *testing.T) {
 func TestUsageErrors(t *testing.T) {
 	for want, c := range map[string]struct {
 		rows   string
-		server train.Server
+		server inference.Server
 	}{
 		`--server-model: ["base" "tuned"]`: {rows: chats("a")},
 		"cannot be checked on a server":    {rows: `{"prompt": "Q", "answer": ""}`},
 		"scored by their likelihood":       {rows: `{"prompt": "Q", "choices": ["x", "y"], "answer": "y"}`},
-		"rows.jsonl:1: not a scored reply": {chats("a"), train.Server{Against: "rows.jsonl"}},
-		"has none of these prompts":        {chats("a"), train.Server{Against: os.DevNull}},
+		"rows.jsonl:1: not a scored reply": {chats("a"), inference.Server{Against: "rows.jsonl"}},
+		"has none of these prompts":        {chats("a"), inference.Server{Against: os.DevNull}},
 	} {
 		setUp(t, c.rows)
 		if _, err := evaluate(t, c.server, nil); exit.Code(t.Context(), err) != exit.Usage || !strings.Contains(err.Error(), want) {
@@ -251,7 +251,7 @@ func TestImagesAreSentAsDataURLs(t *testing.T) {
 	setUp(t, `{"images": ["a.png"], "messages": [{"role": "user", "content": "Is <image> red?"}, {"role": "assistant", "content": "yes"}]}`)
 	image := hubmodel.PNG(16, 12, 1)
 	must(t, os.WriteFile("a.png", image, 0o666))
-	result, err := evaluate(t, train.Server{Model: "tuned"}, func(r gjson.Result) response {
+	result, err := evaluate(t, inference.Server{Model: "tuned"}, func(r gjson.Result) response {
 		if r.Get("messages.0.content.1.image_url.url").Str != "data:image/png;base64,"+base64.StdEncoding.EncodeToString(image) {
 			t.Errorf("request %s", r)
 		}
@@ -267,7 +267,7 @@ func TestVideosAreSentAsFramesWithTimes(t *testing.T) {
 	setUp(t, `{"videos": [{"video": ["a.png", "a.png", "a.png"], "sample_fps": 0.5}], `+
 		`"messages": [{"role": "user", "content": "Is <video> red?"}, {"role": "assistant", "content": "yes"}]}`)
 	must(t, os.WriteFile("a.png", hubmodel.PNG(17, 12, 1), 0o666))
-	result, err := evaluate(t, train.Server{Model: "tuned"}, func(r gjson.Result) response {
+	result, err := evaluate(t, inference.Server{Model: "tuned"}, func(r gjson.Result) response {
 		list, _ := strings.CutPrefix(r.Get("messages.0.content.1.video_url.url").Str, "data:video/jpeg;base64,")
 		frames := strings.Split(list, ",")
 		last, _ := jpeg.DecodeConfig(base64.NewDecoder(base64.StdEncoding, strings.NewReader(frames[len(frames)-1])))
@@ -288,11 +288,11 @@ func TestImageFilterDiagnosis(t *testing.T) {
 	for width, want := range map[int]string{16: "model", 17: "image_filter"} {
 		setUp(t, strings.ReplaceAll(chats("class_"), `{"messages": [{"role": "user", "content": "`, `{"images": ["a.png"], "messages": [{"role": "user", "content": "<image>`))
 		must(t, os.WriteFile("a.png", hubmodel.PNG(width, 12, 1), 0o666))
-		_, err := evaluate(t, train.Server{Model: "tuned"}, func(r gjson.Result) response {
+		_, err := evaluate(t, inference.Server{Model: "tuned"}, func(r gjson.Result) response {
 			return response{content: "class_" + r.Get("messages.0.content.1.text").Str, extraTokens: imageTokens}
 		})
 		must(t, err)
-		result, err := evaluate(t, train.Server{Model: "tuned", Against: "replies.jsonl"}, func(gjson.Result) response {
+		result, err := evaluate(t, inference.Server{Model: "tuned", Against: "replies.jsonl"}, func(gjson.Result) response {
 			return response{content: "class_1", extraTokens: imageTokens}
 		})
 		must(t, err)
@@ -312,7 +312,7 @@ func TestToolCallsWithRebuiltSchema(t *testing.T) {
 		"":            {field: `"tool_calls": [{"function": {"name": "f", "arguments": "{\"n\":1}"}}],`},
 		"tool_parser": {content: `<tool_call>{"name": "f", "arguments": {"n": 1}}</tool_call>`},
 	} {
-		result, err := evaluate(t, train.Server{Model: "tuned"}, func(r gjson.Result) response {
+		result, err := evaluate(t, inference.Server{Model: "tuned"}, func(r gjson.Result) response {
 			earlier := r.Get("messages.1.tool_calls.0")
 			if !earlier.Exists() {
 				return call
@@ -343,9 +343,9 @@ func TestArgumentOrderDiagnosis(t *testing.T) {
 		}
 	}
 	for served, want := range map[string]string{`{"b":2}`: "argument_order", `{"a":1,"b":3}`: "model", `{"b":2,"a":1}`: ""} {
-		_, err := evaluate(t, train.Server{Model: "tuned"}, call(`{"a":1,"b":2}`))
+		_, err := evaluate(t, inference.Server{Model: "tuned"}, call(`{"a":1,"b":2}`))
 		must(t, err)
-		result, err := evaluate(t, train.Server{Model: "tuned", Against: "replies.jsonl"}, call(served))
+		result, err := evaluate(t, inference.Server{Model: "tuned", Against: "replies.jsonl"}, call(served))
 		must(t, err)
 		if got := causes(result.Server.Warnings); got != want {
 			t.Errorf("%s: got %+v, want %q", served, result.Server.Warnings, want)
@@ -355,7 +355,7 @@ func TestArgumentOrderDiagnosis(t *testing.T) {
 
 func TestDroppedTokensAreFoundWithoutSavedReplies(t *testing.T) {
 	setUp(t, chats("<|im_start|>"))
-	result, err := evaluate(t, train.Server{Model: "tuned"}, func(r gjson.Result) response { return response{content: digit(r)} })
+	result, err := evaluate(t, inference.Server{Model: "tuned"}, func(r gjson.Result) response { return response{content: digit(r)} })
 	must(t, err)
 	if got := causes(result.Server.Warnings); got != "special_tokens" {
 		t.Errorf("got the warnings %q", got)

@@ -127,8 +127,9 @@ func TestImportsMatchRecordedFirstSteps(t *testing.T) {
 				must(t, err)
 				defer dev.Close()
 				work := train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}
-				r, err := train.Open(t.Context(), work, train.RankEnv{}, dev, t.Logf)
+				r, err := train.Check(t.Context(), work, train.RankEnv{}, dev.Info(), t.Logf)
 				must(t, err)
+				must(t, r.Start(train.RankEnv{}, dev))
 				defer r.Close()
 				got := firstStep{Command: command}
 				if _, err := r.Train(t.Context(), &got); !errors.Is(err, errFirstStep) {

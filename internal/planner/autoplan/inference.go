@@ -12,7 +12,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
-	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 const (
@@ -28,10 +27,20 @@ type Inference struct {
 	FixedBatch bool // BatchKey is set, so only a lack of memory lowers it
 }
 
+// Demand is the work of a pass of generate or eval, over all ranks.
+type Demand struct {
+	Rows         int // prompts to answer
+	PromptTokens int // their mean
+	ReplyTokens  int // the limit of a reply
+	Sequences    int // packed sequences to evaluate, in place of Rows
+	// Digest identifies the input and the sampling.
+	Digest string
+}
+
 // InferencePlan is the fullest rank's plan, with the predicted time of its demand.
 type InferencePlan struct {
 	*fsdp.Plan
-	Demand  train.Demand
+	Demand  Demand
 	Seconds float64
 }
 
@@ -136,7 +145,7 @@ func (p Inference) Smallest(o fsdp.Options) (smallest *fsdp.Plan, _ error) {
 	return smallest, nil
 }
 
-// Fits implements that method of train.Ranks.
+// Fits implements that method of inference.RowSharing.
 func (p Inference) Fits(o fsdp.Options) bool {
 	p.AvoidPipeline, p.Memory.Withheld = false, 0 // Choose gives them up if it must
 	plan, err := p.Smallest(o)
@@ -144,7 +153,7 @@ func (p Inference) Fits(o fsdp.Options) bool {
 }
 
 // Choose returns the fastest plan that leaves memory headroom, or else any that fits.
-func (p Inference) Choose(o fsdp.Options, d train.Demand) (InferencePlan, error) {
+func (p Inference) Choose(o fsdp.Options, d Demand) (InferencePlan, error) {
 	layouts, err := p.layouts(o)
 	if err != nil {
 		return InferencePlan{}, err
@@ -235,12 +244,12 @@ func (p Inference) withPages(c InferencePlan, o fsdp.Options, batch int) (Infere
 }
 
 // perRank returns the busiest rank's prompts or sequences.
-func (p Inference) perRank(d train.Demand) int {
+func (p Inference) perRank(d Demand) int {
 	return int(math.Ceil(float64(d.Rows+d.Sequences) / float64(p.Config.Scaling.Workers)))
 }
 
 // price takes the lengths of replies to be uniform up to their limit, as Problem.Rollout does.
-func (p Inference) price(plan *fsdp.Plan, d train.Demand) InferencePlan {
+func (p Inference) price(plan *fsdp.Plan, d Demand) InferencePlan {
 	own, node := p.perRank(d), p.Config.Scaling.Workers/p.Config.Scaling.Nodes
 	if plan.Eval {
 		return InferencePlan{plan, d, math.Ceil(float64(own)/float64(plan.Seqs)) * predict.Evaluation(plan, p.Hardware, node).Step}

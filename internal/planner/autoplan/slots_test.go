@@ -10,7 +10,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
-	"github.com/gofsdp/gofsdp/internal/train"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -97,7 +96,7 @@ func TestInferenceSpreadsBlocksOnlyForGain(t *testing.T) {
 		Decoding: fsdp.Decoding{Seqs: 1, CacheLen: 4096, Prefill: 8},
 	}
 	for rows, wantSpread := range map[int]bool{16: false, 2000: true} {
-		c, err := p.Choose(o, train.Demand{Rows: rows, PromptTokens: 100, ReplyTokens: 3000})
+		c, err := p.Choose(o, Demand{Rows: rows, PromptTokens: 100, ReplyTokens: 3000})
 		if err != nil || c.SpreadBlocks != wantSpread || strings.Contains(c.String(), "spread") != wantSpread {
 			t.Fatalf("%d rows: chose %v (%v)", rows, c, err)
 		}

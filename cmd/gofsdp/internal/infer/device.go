@@ -101,8 +101,8 @@ func (f modelFlags) withModel(a Console, cfg *config.Config, b *config.Binding, 
 		memory.Host = limits.Host
 	}
 	problem := autoplan.Problem{Config: *cfg, Hardware: on.Profile(s), Memory: memory}
-	job.Model = train.Inference{
-		Model:     f.Model,
+	job.Model = inference.Model{
+		Name:      f.Model,
 		Base:      f.Base,
 		Precision: f.Precision,
 		Int8:      f.Quantize != nil,
@@ -113,7 +113,7 @@ func (f modelFlags) withModel(a Console, cfg *config.Config, b *config.Binding, 
 	if cfg.Train.Inference == train.InferDrift {
 		err = job.DownloadForDrift(a.Context)
 	} else {
-		job.Model.Model, err = inference.Download(a.Context, job.Model, cfg.Data.CacheDir, a.notef)
+		job.Model.Name, err = inference.Download(a.Context, job.Model, cfg.Data.CacheDir, a.notef)
 	}
 	if err != nil {
 		return FlagError(err)

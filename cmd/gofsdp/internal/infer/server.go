@@ -15,7 +15,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/eval/openai"
 	"github.com/gofsdp/gofsdp/internal/inference"
-	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // serverFlags make eval score a deployment instead of loading the model.
@@ -69,9 +68,9 @@ func (c *Eval) runOnServer(a Console, k *kong.Context, j inferenceJob) error {
 	}
 	job := inference.Job{
 		Config: cfg, Explicit: inference.ExplicitKeys(b.Sources()), Rows: cfg.Data, Log: a.notef,
-		Model: train.Inference{Model: c.Model, Base: c.Base},
+		Model: inference.Model{Name: c.Model, Base: c.Base},
 	}
-	server := train.Server{
+	server := inference.Server{
 		URL: *c.Server, Model: c.ServerModel, Key: os.Getenv(openai.KeyVariable),
 		Timeout: c.ServerTimeout, Against: c.Against,
 	}

@@ -1,4 +1,4 @@
-package train
+package inference
 
 import (
 	"cmp"
@@ -9,11 +9,13 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/train"
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// inferenceInput is what an Inference reads its input with.
-type inferenceInput struct {
+// passInput is what a Model reads its input with.
+type passInput struct {
 	tok     *tokenizer.Tokenizer
 	src     model.Source     // see peft.Adapter.Model
 	dataset *data.Data       // that the pass closes; may be nil
@@ -23,20 +25,20 @@ type inferenceInput struct {
 }
 
 // settings returns s with images enabled, if the model supports them. Without a limit in s, that of the model's training applies.
-func (in *inferenceInput) settings(s data.Settings) data.Settings {
+func (in *passInput) settings(s data.Settings) data.Settings {
 	trained, _ := usage.Read(in.tok.Dir())
 	s = trained.Complete(imagefeed.Enable(s, in.src))
-	s.Images.MaxTokens = cmp.Or(s.Images.MaxTokens, defaultImageTokens)
+	s.Images.MaxTokens = cmp.Or(s.Images.MaxTokens, imagefeed.DefaultMaxTokens)
 	return s
 }
 
 // defaultLossLength returns the sequence length for settings without one. It leaves any error to the reading that follows.
-func (in *inferenceInput) defaultLossLength(ctx context.Context, s data.Settings, cfg model.Config) int {
+func (in *passInput) defaultLossLength(ctx context.Context, s data.Settings, cfg model.Config) int {
 	const unit = 64
 	length := defaultEvalLength
 	s = in.settings(s)
 	s.SequenceLength, s.LongRows, s.WholeRows = cfg.MaxPositions, "truncate", false
-	if d, err := openHeldOut(ctx, s, cfg, in.tok, nil); err == nil {
+	if d, err := train.OpenHeldOut(ctx, s, cfg, in.tok, nil); err == nil {
 		defer d.Close() // only read
 		if d.HeldOut.HasExamples() {
 			for tokens := range d.HeldOut.Lengths() {
@@ -48,13 +50,13 @@ func (in *inferenceInput) defaultLossLength(ctx context.Context, s data.Settings
 }
 
 // newTable sets and returns an empty table for the images of rows with the settings s, or nil if the model reads only text.
-func (in *inferenceInput) newTable(s data.Settings) *data.ImageTable {
+func (in *passInput) newTable(s data.Settings) *data.ImageTable {
 	in.images = data.NewImageTable(in.settings(s))
 	return in.images
 }
 
 // planImages adds the images that have been read to o. The estimate of their share counts each once.
-func (in *inferenceInput) planImages(o *fsdp.Options, d Demand) (err error) {
+func (in *passInput) planImages(o *fsdp.Options, d autoplan.Demand) (err error) {
 	o.Images, err = imagefeed.Options(in.src, in.images)
 	o.Images.RowShare = min(float64(in.images.Tokens())/float64(max(d.Rows*d.PromptTokens+d.Sequences*o.SeqLen, 1)), 1)
 	return err

@@ -1,4 +1,4 @@
-package train
+package inference
 
 import (
 	"cmp"
@@ -9,57 +9,48 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/eval/task"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
-// Answer replies to every row of a dataset by continuous batching, up to batch rows at once.
-// The rows need not have answers. emit is called in the order of the rows, and its error ends
-// generation. Each row has its own random stream, so
-// sampling does not depend on batch. log receives lines for the user; it may be nil.
-//
-// A row that is malformed, is too long or gives non-finite logits gets decode.Failed, and the others
-// are still answered. If all rows fail, Answer returns the error of the first.
-//
-// With Ranks, emit receives only this rank's share of the unanswered rows, each as soon as it ends.
-func (in Inference) Answer(
-	ctx context.Context, rows data.Settings, batch int, s Sample, seed uint64,
-	log func(string, ...any), emit func(data.Question, Reply) error,
-) error {
-	pass, err := in.PrepareAnswers(ctx, rows, batch, s, seed, in.Ranks, log, emit)
-	if err != nil {
-		return err
-	}
-	return pass.Execute(ctx)
-}
-
-// RowSharing has the methods of Ranks that divide the rows of Answer.
+// RowSharing divides the rows of a job among its ranks, which all read the same input.
 type RowSharing interface {
+	// Fits reports whether any layout of o, which is for one rank, fits the devices. All ranks get the same answer.
 	Fits(o fsdp.Options) bool
+	// Answered reports whether an earlier attempt has answered this row.
 	Answered(row int) bool
 }
 
-// answerer is the state of Answer.
+// answerer is the state of PrepareAnswers.
 type answerer struct {
-	Inference
+	Model
 	sharing RowSharing // nil on one device
 }
 
-// PrepareAnswers reads the rows, loads the model, and returns a pass that replies to each row when it is executed.
-// sharing divides the rows among the ranks, and is nil on one device. See Answer for the other arguments.
-func (in Inference) PrepareAnswers(
-	ctx context.Context, rows data.Settings, batch int, s Sample, seed uint64,
+// PrepareAnswers returns a pass that replies to every row of a dataset by continuous batching, up to batch rows at once.
+// The rows need not have answers. emit is called in the order of the rows, and its error ends generation. Each row has its own
+// random stream, so sampling does not depend on batch. log receives lines for the user; it may be nil.
+//
+// A row that is malformed, is too long or gives non-finite logits gets decode.Failed, and the others
+// are still answered. If all rows fail, the pass returns the error of the first.
+//
+// sharing is nil on one device. With it, emit receives only this rank's share of the unanswered rows, each as soon as it ends.
+func (m Model) PrepareAnswers(
+	ctx context.Context, rows data.Settings, batch int, s train.Sample, seed uint64,
 	sharing RowSharing, log func(string, ...any), emit func(data.Question, Reply) error,
 ) (*Pass, error) {
-	a := answerer{in, sharing}
-	if in.GRPO.HasTools() {
+	a := answerer{m, sharing}
+	if m.GRPO.HasTools() {
 		a.Log = log
 		return (&episodeRows{answerer: a, task: task.Settings{Batch: batch}, sample: s, seed: seed, emit: emit}).newPass(ctx, rows)
 	}
 	summary := newRowSummary(s, seed)
 	stream := &rowStream{queue: newRowQueue(rows.CacheDir), ordered: sharing == nil, tokens: s.Tokens, seed: seed, emit: emit}
-	return in.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) error {
+	return m.prepare(func(o *fsdp.Options, input *passInput, d *autoplan.Demand) error {
 		input.queue = stream.queue
 		isOwn := a.rowFilter()
 		err := readRows(ctx, rows, false, input, o.Model, log, func(row inputRow) error {
@@ -81,25 +72,25 @@ func (in Inference) PrepareAnswers(
 		o.Decoding, stream.longest = a.fitRows(*o, summary, batch, s.Tokens, orDiscard(log))
 		*d = summary.demand(stream.longest)
 		return nil
-	}, func(ctx context.Context, m *Ready) error {
-		return stream.run(ctx, decode.NewTextGenerator(m.Engine, m.Tokenizer, summary.stops, s.Sampler()))
+	}, func(ctx context.Context, loaded *loadedModel) error {
+		return stream.run(ctx, decode.NewTextGenerator(loaded.Engine, loaded.Tokenizer, summary.stops, s.Sampler()))
 	})
 }
 
 // rowFilter returns a function that receives all rows in order, and reports which of them this rank answers.
 // Ranks take turns, so replies end roughly in order.
-func (in answerer) rowFilter() func(inputRow) bool {
+func (m answerer) rowFilter() func(inputRow) bool {
 	turn := 0
 	return func(row inputRow) bool {
 		switch {
-		case in.Device == nil: // the job is only being planned
+		case m.Device == nil: // the job is only being planned
 			return false
-		case in.sharing == nil:
+		case m.sharing == nil:
 			return true
-		case in.sharing.Answered(row.index):
+		case m.sharing.Answered(row.index):
 			return false
 		}
-		isOwn := turn%in.Env.Ranks == in.Env.Rank
+		isOwn := turn%m.Env.Ranks == m.Env.Rank
 		if row.ok() {
 			turn++
 		}
@@ -201,22 +192,22 @@ func (s *rowStream) emitEnded() error {
 // fitRows returns the shape of generation for rows, of which at least one is ok, and the longest prompt
 // that it holds. A KV cache must have room for that prompt, so that one row could exhaust the memory. fitRows
 // therefore lowers the batch as needed, and leaves out the rows that do not fit even alone.
-// With Ranks, their Plan lowers the batch.
-func (in answerer) fitRows(
+// On several ranks, the planner lowers the batch.
+func (m answerer) fitRows(
 	o fsdp.Options, rows *rowSummary, batch, newTokens int, log func(string, ...any),
 ) (_ fsdp.Decoding, longest int) {
 	lengths := slices.Sorted(maps.Keys(rows.lengths))
 	shape := func(batch, prompt int) fsdp.Decoding {
 		d := decode.BatchShape(batch, prompt+min(newTokens, o.Model.MaxPositions-prompt))
-		d.Snapshots = in.GRPO.Episode != ""
+		d.Snapshots = m.GRPO.Episode != ""
 		return d
 	}
 	fits := func(batch, prompt int) bool {
-		if in.sharing == nil {
-			return in.fitsAlone(o, shape(batch, prompt))
+		if m.sharing == nil {
+			return m.fitsAlone(o, shape(batch, prompt))
 		}
 		o.Decoding = shape(batch, prompt)
-		return in.sharing.Fits(o)
+		return m.sharing.Fits(o)
 	}
 	longest = lengths[len(lengths)-1]
 	usable, _ := rows.upTo(longest)
@@ -229,33 +220,33 @@ func (in answerer) fitRows(
 		return shape(1, lengths[0]), longest // loading the model reports why
 	}
 	longest = lengths[n-1]
-	if in.sharing != nil || fits(batch, longest) {
+	if m.sharing != nil || fits(batch, longest) {
 		return shape(batch, longest), longest
 	}
 	demand := rows.demand(longest)
-	return in.narrowDecoding(o, batch, func(n int) fsdp.Decoding { return shape(n, longest) }, demand, longest, log), longest
+	return m.narrowDecoding(o, batch, func(n int) fsdp.Decoding { return shape(n, longest) }, demand, longest, log), longest
 }
 
-// fitsAlone reports whether the Inference's device holds a plan of o with that decoding.
-func (in Inference) fitsAlone(o fsdp.Options, d fsdp.Decoding) bool {
+// fitsAlone reports whether the Model's device holds a plan of o with that decoding.
+func (m Model) fitsAlone(o fsdp.Options, d fsdp.Decoding) bool {
 	o.Decoding = d
 	plan, err := fsdp.NewPlan(o)
-	return err == nil && in.Env.fit(plan, in.Device.Info()) == nil
+	return err == nil && m.Env.CheckFit(plan, m.Device.Info()) == nil
 }
 
 // narrowDecoding returns what one device runs in place of shape(batch), which does not fit: fewer sequences, or a KV pool.
-func (in Inference) narrowDecoding(
-	o fsdp.Options, batch int, shape func(batch int) fsdp.Decoding, demand Demand, longestPrompt int, log func(string, ...any),
+func (m Model) narrowDecoding(
+	o fsdp.Options, batch int, shape func(batch int) fsdp.Decoding, demand autoplan.Demand, longestPrompt int, log func(string, ...any),
 ) fsdp.Decoding {
 	// Half of the largest batch leaves memory for other processes.
-	o.Decoding = shape(max(sort.Search(batch, func(i int) bool { return !in.fitsAlone(o, shape(i+1)) })/2, 1))
+	o.Decoding = shape(max(sort.Search(batch, func(i int) bool { return !m.fitsAlone(o, shape(i+1)) })/2, 1))
 	d := shareCaches(o, batch, float64(demand.PromptTokens)+float64(demand.ReplyTokens)/3)
 	if decode.IsPoolLimited(d) {
 		log("note: answering up to %s at once in a KV pool of %d tokens, because %d caches for the longest prompt (%d tokens) do not fit in memory",
-			Number(d.Seqs, "row"), d.PoolTokens(), batch, longestPrompt)
+			text.Count(d.Seqs, "row"), d.PoolTokens(), batch, longestPrompt)
 	} else {
 		log("note: answering %s at once instead of %d, so that the KV caches for the longest prompt (%d tokens) fit in memory",
-			Number(d.Seqs, "row"), batch, longestPrompt)
+			text.Count(d.Seqs, "row"), batch, longestPrompt)
 	}
 	return d
 }

@@ -1,4 +1,4 @@
-package train
+package inference
 
 import (
 	"cmp"
@@ -11,10 +11,12 @@ import (
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/train"
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// inputRow is a row of Answer with its first error.
+// inputRow is a row of PrepareAnswers with its first error.
 type inputRow struct {
 	*data.Prompt
 	index int
@@ -38,7 +40,7 @@ func (r *inputRow) checkLength(longest int) {
 
 // readRows passes each row to use, and fails unless at least one is ok. think lets the model reason in any case.
 func readRows(
-	ctx context.Context, s data.Settings, think bool, input *inferenceInput, cfg model.Config,
+	ctx context.Context, s data.Settings, think bool, input *passInput, cfg model.Config,
 	log func(string, ...any), use func(inputRow) error,
 ) error {
 	var count int
@@ -73,7 +75,7 @@ type rowSummary struct {
 	digest            hash.Hash   // a resumed job compares it with that of an earlier release
 }
 
-func newRowSummary(s Sample, seed uint64) *rowSummary {
+func newRowSummary(s train.Sample, seed uint64) *rowSummary {
 	digest := sha256.New()
 	fmt.Fprintln(digest, s.Tokens, s.Temperature, s.TopP, seed)
 	return &rowSummary{replyTokens: s.Tokens, lengths: map[int]int{}, digest: digest}
@@ -103,9 +105,9 @@ func (s *rowSummary) upTo(longest int) (rows, tokens int) {
 }
 
 // demand describes the work if only the prompts up to that length are answered.
-func (s *rowSummary) demand(longest int) Demand {
+func (s *rowSummary) demand(longest int) autoplan.Demand {
 	rows, tokens := s.upTo(longest)
-	return Demand{Rows: s.rows, PromptTokens: tokens / rows, ReplyTokens: s.replyTokens, Digest: string(s.digest.Sum(nil))}
+	return autoplan.Demand{Rows: s.rows, PromptTokens: tokens / rows, ReplyTokens: s.replyTokens, Digest: string(s.digest.Sum(nil))}
 }
 
 // rowsInMemory is the number of rows that a rowQueue holds without a file, and that generation takes from it at once.

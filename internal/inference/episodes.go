@@ -1,4 +1,4 @@
-package train
+package inference
 
 import (
 	"cmp"
@@ -13,11 +13,13 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/eval/task"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/episode"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/rl/pydeps"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // episodesPerCache limits the episodes that a rank begins together, each of which has an instance of the environment.
@@ -42,7 +44,7 @@ type Episode struct {
 	Rewards map[string]float64 `json:"rewards,omitempty"`
 }
 
-// RewardScores is the result of Inference.PrepareRewards. NaN stands for None.
+// RewardScores is the result of Model.PrepareRewards. NaN stands for None.
 type RewardScores struct {
 	Rewards    []float64      // by row
 	Names      []string       // of the functions
@@ -58,7 +60,7 @@ type episodeRows struct {
 	answerer
 	agent
 	task   task.Settings
-	sample Sample
+	sample train.Sample
 	seed   uint64
 	emit   func(data.Question, Reply) error
 	result *RewardScores // nil unless the episodes are scored
@@ -69,17 +71,18 @@ type episodeRows struct {
 	budget grpo.FailureBudget
 }
 
-// PrepareRewards returns a pass that scores one greedy episode of each row with in.GRPO, as a run scores its held-out
+// PrepareRewards returns a pass that scores one greedy episode of each row with m.GRPO, as a run scores its held-out
 // rows, and sets result. s.MaxNewTokens bounds an episode. emit receives this rank's replies. A bad row is an error.
-func (in Inference) PrepareRewards(
+func (m Model) PrepareRewards(
 	ctx context.Context, s task.Settings, rows data.Settings, sharing RowSharing,
 	emit func(data.Question, Reply) error, result *RewardScores,
 ) (*Pass, error) {
-	in.GRPO.MaxCompletionLength = s.MaxNewTokens
-	in.GRPO.NumGenerations = 1
+	m.GRPO.MaxCompletionLength = s.MaxNewTokens
+	m.GRPO.NumGenerations = 1
 	rows.BadRows = "error"
-	e := &episodeRows{answerer: answerer{in, sharing}, task: s, sample: Sample{Tokens: s.MaxNewTokens, TopP: 1}, emit: emit, result: result}
-	return e.newPass(ctx, Settings{GRPO: in.GRPO}.promptRows(rows))
+	greedy := train.Sample{Tokens: s.MaxNewTokens, TopP: 1}
+	e := &episodeRows{answerer: answerer{m, sharing}, task: s, sample: greedy, emit: emit, result: result}
+	return e.newPass(ctx, train.Settings{GRPO: m.GRPO}.PromptRows(rows))
 }
 
 func (e *episodeRows) newPass(ctx context.Context, rows data.Settings) (*Pass, error) {
@@ -88,7 +91,7 @@ func (e *episodeRows) newPass(ctx context.Context, rows data.Settings) (*Pass, e
 		rows = rows.ForTools(g.HasEnvironment())
 		rows.Images.Observed = g.MaxEpisodeImages > 0
 	}
-	return e.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
+	return e.prepare(func(o *fsdp.Options, input *passInput, d *autoplan.Demand) (err error) {
 		input.agent = &e.agent
 		err = readRows(ctx, rows, e.task.Think, input, o.Model, e.Log, func(row inputRow) error {
 			e.stops = row.WithStops(e.stops)
@@ -103,7 +106,7 @@ func (e *episodeRows) newPass(ctx context.Context, rows data.Settings) (*Pass, e
 		}
 		if err == nil {
 			e.rowImages = input.images
-			err = e.agent.open(ctx, e.Inference, input.tok, e.prompts(), o.Model.MaxPositions)
+			err = e.agent.open(ctx, e.Model, input.tok, e.prompts(), o.Model.MaxPositions)
 		}
 		if err = cmp.Or(err, input.planImages(o, *d)); err != nil {
 			return err
@@ -126,7 +129,7 @@ func (e *episodeRows) newPass(ctx context.Context, rows data.Settings) (*Pass, e
 }
 
 // fit chooses the shape of generation, and fails the rows that are too long for it.
-func (e *episodeRows) fit(o fsdp.Options) (fsdp.Decoding, Demand) {
+func (e *episodeRows) fit(o fsdp.Options) (fsdp.Decoding, autoplan.Demand) {
 	summary := newRowSummary(e.sample, e.seed)
 	for _, row := range e.rows {
 		summary.add(row)
@@ -180,7 +183,7 @@ func (e *episodeRows) chooseStarts() error {
 	return nil
 }
 
-func (e *episodeRows) newGrader(input *inferenceInput) error {
+func (e *episodeRows) newGrader(input *passInput) error {
 	prompts := e.prompts()
 	e.grader = (&grpo.Grader{Settings: e.GRPO, Prompts: &data.Prompts{Train: prompts}, Tokenizer: input.tok})
 	if !e.grader.ComparesAnswers() {
@@ -198,8 +201,8 @@ func (e *episodeRows) newGrader(input *inferenceInput) error {
 }
 
 // generate works in chunks, because the next Run reuses the instances that rewards read.
-func (e *episodeRows) generate(ctx context.Context, m *Ready) error {
-	g, plan := decode.NewTextGenerator(m.Engine, m.Tokenizer, e.stops, e.sample.Sampler()), m.Engine.Plan
+func (e *episodeRows) generate(ctx context.Context, loaded *loadedModel) error {
+	g, plan := decode.NewTextGenerator(loaded.Engine, loaded.Tokenizer, e.stops, e.sample.Sampler()), loaded.Engine.Plan
 	g.SumLogProb = true
 	var pending []int
 	for i := range e.rows {
@@ -244,7 +247,7 @@ func (e *episodeRows) generateChunk(ctx context.Context, g *decode.TextGenerator
 		err = e.budget.Charge(g.Engine, episodes)
 	}
 	if err != nil {
-		return scores, asRewardError(err, 0)
+		return scores, train.AsRewardError(err, 0)
 	}
 	for _, k := range own {
 		row, reply := &e.rows[chunk[k]], Reply{}
@@ -275,11 +278,9 @@ func (e *episodeRows) generateChunk(ctx context.Context, g *decode.TextGenerator
 
 func (e *Episode) setRewards(names []string, scores grpo.Scores, i int) {
 	e.Rewards = map[string]float64{}
-	if finite(scores.Rewards[i]) {
-		e.Reward = &scores.Rewards[i]
-	}
+	e.Reward = finite(scores.Rewards[i])
 	for f, name := range names {
-		if value := scores.ByFunction[f][i]; finite(value) {
+		if value := scores.ByFunction[f][i]; finite(value) != nil {
 			e.Rewards[name] = value
 		}
 	}

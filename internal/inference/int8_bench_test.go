@@ -1,4 +1,4 @@
-package train
+package inference
 
 import (
 	"cmp"
@@ -16,29 +16,31 @@ import (
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 )
 
 // These benchmarks compare an int8 base with fp32 on a pretrained model: SmolLM2-135M in the directory
 // GOFSDP_MODELS, or the model GOFSDP_MODEL. -cpu sets the threads. Run them with make bench-int8.
 
 // openBoth loads the model in fp32 and in int8, with plans of the same shape.
-func openBoth(b *testing.B, shape func(o *fsdp.Options)) (both [2]*Ready) {
+func openBoth(b *testing.B, shape func(o *fsdp.Options)) (both [2]*loadedModel) {
 	if os.Getenv("GOFSDP_MODEL")+os.Getenv("GOFSDP_MODELS") == "" {
 		b.Skip("needs SmolLM2: run make bench-int8")
 	}
+	shapePass := func(o *fsdp.Options, _ *passInput, _ *autoplan.Demand) error { shape(o); return nil }
 	for i := range both {
 		dev, err := cpu.New(cpu.Options{Threads: runtime.GOMAXPROCS(0)})
 		if err != nil {
 			b.Fatal(err)
 		}
 		b.Cleanup(func() { dev.Close() })
-		in := Inference{
-			Model:     cmp.Or(os.Getenv("GOFSDP_MODEL"), filepath.Join(os.Getenv("GOFSDP_MODELS"), "smollm2")),
+		m := Model{
+			Name:      cmp.Or(os.Getenv("GOFSDP_MODEL"), filepath.Join(os.Getenv("GOFSDP_MODELS"), "smollm2")),
 			Precision: "f32",
 			Device:    dev,
 			Int8:      i == 1,
 		}
-		if both[i], err = in.open(func(o *fsdp.Options, _ *inferenceInput, _ *Demand) error { shape(o); return nil }); err != nil {
+		if both[i], err = m.open(shapePass); err != nil {
 			b.Fatal(err)
 		}
 		b.Cleanup(func() { both[i].Close() })
@@ -51,7 +53,7 @@ func withAdapters(o *fsdp.Options) {
 	o.FrozenWeights, o.Adapter = false, peft.NewSpec(o.Model, 16, 32, nil)
 }
 
-func extendOrFail(b *testing.B, m *Ready, tokens [][]int32) []float32 {
+func extendOrFail(b *testing.B, m *loadedModel, tokens [][]int32) []float32 {
 	logits, err := m.Engine.Extend(tokens)
 	if err != nil {
 		b.Fatal(err)
@@ -119,7 +121,7 @@ func BenchmarkInt8KL(b *testing.B) {
 
 // compareSpeed runs work on both models in turns. It reports the median ratio of fp32's time to int8's, by the
 // clock and in CPU time, which other processes disturb less.
-func compareSpeed(b *testing.B, both [2]*Ready, work func(*Ready)) {
+func compareSpeed(b *testing.B, both [2]*loadedModel, work func(*loadedModel)) {
 	cpuSeconds := func() float64 {
 		var usage syscall.Rusage
 		if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
@@ -127,7 +129,7 @@ func compareSpeed(b *testing.B, both [2]*Ready, work func(*Ready)) {
 		}
 		return float64(usage.Utime.Nano()+usage.Stime.Nano()) / 1e9
 	}
-	measure := func(m *Ready) (wall, onCPU float64) {
+	measure := func(m *loadedModel) (wall, onCPU float64) {
 		start, used := time.Now(), cpuSeconds()
 		work(m)
 		return time.Since(start).Seconds(), cpuSeconds() - used
@@ -163,8 +165,8 @@ func BenchmarkInt8Decoding(b *testing.B) {
 				o.Decoding = fsdp.Decoding{Seqs: batch, CacheLen: prompt + steps*maxRounds, Prefill: 16}
 			})
 			tokens := func(n int) [][]int32 { return slices.Repeat([][]int32{slices.Repeat([]int32{1000}, n)}, batch) }
-			rounds := map[*Ready]int{}
-			compareSpeed(b, both, func(m *Ready) {
+			rounds := map[*loadedModel]int{}
+			compareSpeed(b, both, func(m *loadedModel) {
 				if rounds[m]%maxRounds == 0 { // in the warmup, and then so rarely that the median ignores it
 					m.Engine.Forget()
 					extendOrFail(b, m, tokens(prompt))

@@ -1,4 +1,4 @@
-package train
+package inference
 
 import (
 	"encoding/binary"
@@ -20,10 +20,20 @@ import (
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/internal/train"
 	"github.com/gofsdp/gofsdp/model"
 )
 
-func answerPrompts(t *testing.T, in Inference, batch int, prompts ...string) (replies []Reply, err error) {
+// answer runs the pass of generate --input on one device.
+func answer(t *testing.T, m Model, rows data.Settings, batch int, s train.Sample, emit func(data.Question, Reply) error) error {
+	pass, err := m.PrepareAnswers(t.Context(), rows, batch, s, 1, nil, nil, emit)
+	if err != nil {
+		return err
+	}
+	return pass.Execute(t.Context())
+}
+
+func answerPrompts(t *testing.T, m Model, batch int, prompts ...string) (replies []Reply, err error) {
 	var rows []byte
 	for _, p := range prompts {
 		rows = fmt.Appendf(rows, "{\"prompt\": %q}\n", p)
@@ -32,8 +42,8 @@ func answerPrompts(t *testing.T, in Inference, batch int, prompts ...string) (re
 	if err := os.WriteFile(path, rows, 0o666); err != nil {
 		t.Fatal(err)
 	}
-	sample := Sample{Tokens: 3, Temperature: 0.8, TopP: 0.95}
-	err = in.Answer(t.Context(), data.Settings{Path: []string{path}}, batch, sample, 1, nil, func(_ data.Question, r Reply) error {
+	sample := train.Sample{Tokens: 3, Temperature: 0.8, TopP: 0.95}
+	err = answer(t, m, data.Settings{Path: []string{path}}, batch, sample, func(_ data.Question, r Reply) error {
 		replies = append(replies, r)
 		return nil
 	})
@@ -65,24 +75,24 @@ func corruptEmbedding(t *testing.T, dir string, token int) {
 
 // checkBadRowsAreIsolated puts good rows after bad ones, whose cache slots and prefixes they reuse.
 func checkBadRowsAreIsolated(t *testing.T, family, precision string, dev device.Device, batches ...int) {
-	in := Inference{Model: t.TempDir(), Precision: precision, Device: dev}
+	m := Model{Name: t.TempDir(), Precision: precision, Device: dev}
 	write := hubmodel.WriteForGPU
 	if strings.HasSuffix(family, "_moe") {
 		write = hubmodel.WriteExperts
 	}
-	noError(t, write(in.Model, family))
+	noError(t, write(m.Name, family))
 	prompts := []string{"common start # and more", "common start a", strings.Repeat("x", 512), "common start b", "#####", "c", "common #", "common d"}
-	want, err := answerPrompts(t, in, 1, prompts...)
+	want, err := answerPrompts(t, m, 1, prompts...)
 	if err != nil || want[2].FinishReason != decode.Failed || !strings.Contains(want[2].Err.Error(), "rows.jsonl:3: the prompt has 512 tokens") {
 		t.Fatalf("got %+v, %v", want, err)
 	}
-	tok, err := tokenizer.Load(filepath.Join(in.Model, "tokenizer.json"))
+	tok, err := tokenizer.Load(filepath.Join(m.Name, "tokenizer.json"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	corruptEmbedding(t, in.Model, int(tok.Encode(nil, "#")[0]))
+	corruptEmbedding(t, m.Name, int(tok.Encode(nil, "#")[0]))
 	for _, batch := range batches {
-		got, err := answerPrompts(t, in, batch, prompts...)
+		got, err := answerPrompts(t, m, batch, prompts...)
 		if err != nil || len(got) != len(prompts) {
 			t.Fatalf("batch %d: got %+v, %v", batch, got, err)
 		}
@@ -93,7 +103,7 @@ func checkBadRowsAreIsolated(t *testing.T, family, precision string, dev device.
 			}
 		}
 	}
-	if _, err := answerPrompts(t, in, 2, "#", "a#"); !errors.Is(err, decode.ErrNotFinite) {
+	if _, err := answerPrompts(t, m, 2, "#", "a#"); !errors.Is(err, decode.ErrNotFinite) {
 		t.Errorf("all rows failed, but the error is %v", err)
 	}
 }
@@ -103,7 +113,7 @@ func TestAnswerIsolatesBadRows(t *testing.T) {
 	for _, family := range []string{"qwen3", "qwen3_5", "qwen3_moe", "qwen3_5_moe"} {
 		for _, precision := range []string{"f32", "bf16"} {
 			t.Run(family+" "+precision, func(t *testing.T) {
-				checkBadRowsAreIsolated(t, family, precision, inferenceOnCPU(t, "").Device, 1, 3, 8)
+				checkBadRowsAreIsolated(t, family, precision, modelOnCPU(t, "").Device, 1, 3, 8)
 			})
 		}
 	}
@@ -113,8 +123,8 @@ func TestAnswerIsolatesBadRows(t *testing.T) {
 func TestAnswerStreamsManyRows(t *testing.T) {
 	testtier.Long(t)
 	for _, family := range []string{"qwen3", "qwen3_5"} {
-		in := Inference{Model: t.TempDir(), Precision: "f32", Device: inferenceOnCPU(t, "").Device}
-		noError(t, hubmodel.WriteForGPU(in.Model, family))
+		m := Model{Name: t.TempDir(), Precision: "f32", Device: modelOnCPU(t, "").Device}
+		noError(t, hubmodel.WriteForGPU(m.Name, family))
 		const count, period = 2*rowsInMemory + 100, 7
 		var rows []byte
 		for i := range count {
@@ -139,13 +149,13 @@ func TestAnswerStreamsManyRows(t *testing.T) {
 			}
 			return nil
 		}
-		noError(t, in.Answer(t.Context(), s, 5, Sample{Tokens: 2, TopP: 1}, 1, nil, emit))
+		noError(t, answer(t, m, s, 5, train.Sample{Tokens: 2, TopP: 1}, emit))
 		if left, _ := os.ReadDir(s.CacheDir); len(replies) != count || len(left) > 0 {
 			t.Errorf("%s: got %d of %d replies, and the files %v are left", family, len(replies), count, left)
 		}
 		s.CacheDir = s.Path[0] // no directory
 		replies = nil
-		noError(t, in.Answer(t.Context(), s, 5, Sample{Tokens: 2, TopP: 1}, 1, nil, emit))
+		noError(t, answer(t, m, s, 5, train.Sample{Tokens: 2, TopP: 1}, emit))
 		if len(replies) != count {
 			t.Errorf("%s: without a writable directory, got %d of %d replies", family, len(replies), count)
 		}
@@ -164,13 +174,13 @@ func (d deviceWithMemory) Info() device.Info {
 }
 
 func TestAnswerFitsLongRowsInMemory(t *testing.T) {
-	in := inferenceOnCPU(t, t.TempDir())
-	if err := hubmodel.Write(in.Model, 2); err != nil {
+	m := modelOnCPU(t, t.TempDir())
+	if err := hubmodel.Write(m.Name, 2); err != nil {
 		t.Fatal(err)
 	}
 	prompts := []string{"a", strings.Repeat("x", 200), "b", strings.Repeat("x", 500)}
-	want, err := answerPrompts(t, in, 4, prompts...)
-	src, resolveErr := model.Resolve(in.Model)
+	want, err := answerPrompts(t, m, 4, prompts...)
+	src, resolveErr := model.Resolve(m.Name)
 	plan, planErr := fsdp.NewPlan(fsdp.Options{
 		Model:         src.Config,
 		Type:          device.F32,
@@ -180,21 +190,21 @@ func TestAnswerFitsLongRowsInMemory(t *testing.T) {
 	if err := errors.Join(err, resolveErr, planErr); err != nil {
 		t.Fatal(err)
 	}
-	in.Device = deviceWithMemory{in.Device, plan.Bytes()}
-	got, err := answerPrompts(t, in, 4, prompts...)
+	m.Device = deviceWithMemory{m.Device, plan.Bytes()}
+	got, err := answerPrompts(t, m, 4, prompts...)
 	if err != nil || !slices.Equal(got[:3], want[:3]) || !strings.Contains(fmt.Sprint(got[3].Err), "does not fit in memory") {
 		t.Errorf("got %+v, %v; want the first three of %+v", got, err, want)
 	}
 }
 
 func TestTaskFitsItsBatchInMemory(t *testing.T) {
-	in := inferenceOnCPU(t, t.TempDir())
+	m := modelOnCPU(t, t.TempDir())
 	path := filepath.Join(t.TempDir(), "task.jsonl")
 	var rows strings.Builder
 	for i := range 12 {
 		fmt.Fprintf(&rows, `{"prompt": "%s", "answer": "yes"}`+"\n", strings.Repeat("x", 1+30*i))
 	}
-	if err := errors.Join(hubmodel.Write(in.Model, 2), os.WriteFile(path, []byte(rows.String()), 0o666)); err != nil {
+	if err := errors.Join(hubmodel.Write(m.Name, 2), os.WriteFile(path, []byte(rows.String()), 0o666)); err != nil {
 		t.Fatal(err)
 	}
 	s := task.Settings{Path: []string{path}, Batch: 12, MaxNewTokens: 8}
@@ -202,7 +212,7 @@ func TestTaskFitsItsBatchInMemory(t *testing.T) {
 	var log strings.Builder
 	for i := range replies {
 		logf := func(format string, args ...any) { fmt.Fprintf(&log, format, args...) }
-		pass, err := in.PrepareTask(t.Context(), s, data.Settings{CacheDir: t.TempDir()}, &replies[i], logf, func(*record.Task) {})
+		pass, err := m.PrepareTask(t.Context(), s, data.Settings{CacheDir: t.TempDir()}, &replies[i], logf, func(*record.Task) {})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -210,7 +220,7 @@ func TestTaskFitsItsBatchInMemory(t *testing.T) {
 		if err := errors.Join(planErr, pass.Execute(t.Context())); err != nil {
 			t.Fatal(err)
 		}
-		in.Device = deviceWithMemory{in.Device, plan.Bytes() - 1}
+		m.Device = deviceWithMemory{m.Device, plan.Bytes() - 1}
 	}
 	if replies[0].Len() == 0 || replies[0].String() != replies[1].String() || strings.Count(log.String(), "note: answering") != 1 {
 		t.Errorf("the replies are %q, and with less memory %q; log %q", &replies[0], &replies[1], &log)

@@ -1,4 +1,4 @@
-package train
+package inference
 
 import (
 	"bytes"
@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testvideo"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 func TestPyAVInferenceWarnsOfADamagedVideo(t *testing.T) {
@@ -31,11 +32,13 @@ func TestPyAVInferenceWarnsOfADamagedVideo(t *testing.T) {
 	noError(t, os.WriteFile(file.Path, content, 0o666))
 
 	var log strings.Builder
-	in := Inference{Model: dir, Precision: "f32", Device: cpuDevice(t)}
-	in.Log = func(format string, args ...any) { fmt.Fprintf(&log, format+"\n", args...) }
-	prompt := Prompt{Text: "Which way?", Chat: true, Videos: &[]string{file.Path}}
+	m := modelOnCPU(t, dir)
+	m.Log = func(format string, args ...any) { fmt.Fprintf(&log, format+"\n", args...) }
+	prompt := Prompt{Text: "Which way?", Chat: true, Videos: []string{file.Path}}
 	prompt.VideoSettings.FrameTokens = 4
-	_, err = in.Complete(t.Context(), prompt, Sample{Tokens: 1}, 0, nil)
+	pass, err := m.PreparePrompt(t.Context(), prompt, train.Sample{Tokens: 1}, 0, nil, new(Reply))
+	noError(t, err)
+	err = pass.Execute(t.Context())
 	if err != nil || !strings.Contains(log.String(), "chosen frames repeat the last good one") {
 		t.Errorf("got the error %v, and the log %q", err, &log)
 	}

@@ -1,4 +1,4 @@
-package train
+package inference
 
 import (
 	"cmp"
@@ -8,78 +8,67 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/train"
 	"github.com/gofsdp/gofsdp/internal/train/loader"
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// Ready is a model with its weights on a device, for generation or evaluation.
-type Ready struct {
+// loadedModel is a model with its weights on a device.
+type loadedModel struct {
 	Engine    *fsdp.Engine
 	Tokenizer *tokenizer.Tokenizer
 
 	images *imagefeed.Source // nil without images
 }
 
-// OpenForUse loads a model that has weights and a tokenizer onto dev. shape
-// selects what the plan contains, and may count a prompt's tokens to do so. The
-// caller closes the result.
-func OpenForUse(
-	name, precision string, env RankEnv, dev device.Device, shape func(o *fsdp.Options, tokens func(string) int) error,
-) (m *Ready, err error) {
-	return Inference{Model: name, Precision: precision, Env: env, Device: dev}.open(
-		func(o *fsdp.Options, input *inferenceInput, _ *Demand) error {
-			o.FrozenWeights = false // the caller may read them
-			return shape(o, func(text string) int { return len(input.tok.EncodeDocument(nil, text)) })
-		})
-}
-
 // open loads the model for a caller that keeps it.
-func (in Inference) open(shape shapeFunc) (*Ready, error) {
-	p, err := in.prepare(shape, nil)
+func (m Model) open(shape shapeFunc) (*loadedModel, error) {
+	p, err := m.prepare(shape, nil)
 	if err != nil {
 		return nil, err
 	}
-	if err = p.planAndLoad(); err == nil {
-		err = p.model.Engine.Refresh()
+	if err = exit.User(p.loadAlone()); err == nil {
+		err = p.loaded.Engine.Refresh()
 	}
 	if err != nil {
 		return nil, errors.Join(err, p.Close())
 	}
-	return p.model, nil
+	return p.loaded, nil
 }
 
-func (in Inference) openFiles(src model.Source, a *peft.Adapter) (tok *tokenizer.Tokenizer, weights *hf.Weights, err error) {
+func (m Model) openFiles(src model.Source, a *peft.Adapter) (tok *tokenizer.Tokenizer, weights *hf.Weights, err error) {
 	switch {
-	case in.Device == nil, loader.IgnoresWeights(in.Device):
+	case m.Device == nil, loader.IgnoresWeights(m.Device):
 		tok, err = loader.OpenTokenizer(src, a)
 	case src.WeightsErr != nil:
 		err = src.WeightsErr
 	case !src.HasWeights:
-		err = fmt.Errorf("the model %s has no weights: name a directory that has model.safetensors", in.Model)
+		err = fmt.Errorf("the model %s has no weights: name a directory that has model.safetensors", m.Name)
 	default:
 		tok, weights, err = loader.Open(src, a, "load")
 	}
 	if err == nil && tok == nil {
-		err = fmt.Errorf("%s has no tokenizer.json", cmp.Or(src.Dir, in.Model))
+		err = fmt.Errorf("%s has no tokenizer.json", cmp.Or(src.Dir, m.Name))
 	}
 	return tok, weights, err
 }
 
 // options returns a plan's options for the model on one device, without a shape.
-func (in Inference) options(src model.Source, a *peft.Adapter) fsdp.Options {
+func (m Model) options(src model.Source, a *peft.Adapter) fsdp.Options {
 	o := fsdp.Options{
 		Model:         a.Model(src).Config,
-		Type:          Settings{Precision: in.Precision}.Type(),
-		GPU:           in.Device != nil && isGPU(in.Device.Info()),
+		Type:          train.Settings{Precision: m.Precision}.Type(),
+		GPU:           m.Device != nil && train.IsGPU(m.Device.Info()),
 		FrozenWeights: true,
-		Int8:          in.Int8,
+		Int8:          m.Int8,
 	}
-	if o.GPU && in.Precision == "auto" {
+	if o.GPU && m.Precision == "auto" {
 		o.Type = device.BF16
 	}
 	if a != nil && len(a.Spec.Tensors(o.Model.Hidden)) > 0 {
@@ -90,10 +79,10 @@ func (in Inference) options(src model.Source, a *peft.Adapter) fsdp.Options {
 	return o
 }
 
-// checkInt8 rejects Inference.Int8 for a model that cannot use it.
-func (in Inference) checkInt8(src model.Source, a *peft.Adapter) error {
+// checkInt8 rejects Model.Int8 for a model that cannot use it.
+func (m Model) checkInt8(src model.Source, a *peft.Adapter) error {
 	switch {
-	case !in.Int8:
+	case !m.Int8:
 		return nil
 	case a != nil && a.Spec.NF4:
 		return fmt.Errorf("--quantize: the adapter %s was trained on an NF4 base, and needs it; leave the flag out, or name the merged model", a.Dir)
@@ -102,26 +91,26 @@ func (in Inference) checkInt8(src model.Source, a *peft.Adapter) error {
 }
 
 // CheckSize returns an error if the model's weights are yet to be downloaded, and it could not run on the device.
-func (in Inference) CheckSize() error {
-	src, a, err := peft.Resolve(in.Model, in.Base)
+func (m Model) CheckSize() error {
+	src, a, err := peft.Resolve(m.Name, m.Base)
 	if err != nil || src.HasWeights || src.Dir == "" {
 		return nil // loading the model reports what is wrong
 	}
-	if err := in.checkInt8(src, a); err != nil {
+	if err := m.checkInt8(src, a); err != nil {
 		return exit.User(err)
 	}
-	o := in.options(src, a)
+	o := m.options(src, a)
 	o.Decoding = decode.SingleShape(1)
 	plan, err := fsdp.Sketch(o)
 	if err != nil {
 		return nil
 	}
-	return exit.User(in.checkFit(plan))
+	return exit.User(m.checkFit(plan))
 }
 
 // deviceBytes returns the device memory that plan needs.
-func (in Inference) deviceBytes(plan *fsdp.Plan) int64 {
-	if gpu := in.Env.DeviceMemory; gpu != nil {
+func (m Model) deviceBytes(plan *fsdp.Plan) int64 {
+	if gpu := m.Env.DeviceMemory; gpu != nil {
 		need, _ := gpu.Needs(plan)
 		return need
 	}
@@ -129,26 +118,26 @@ func (in Inference) deviceBytes(plan *fsdp.Plan) int64 {
 }
 
 // checkFit returns an error if one device cannot run plan.
-func (in Inference) checkFit(plan *fsdp.Plan) error {
-	info, need := in.Device.Info(), in.deviceBytes(plan)
+func (m Model) checkFit(plan *fsdp.Plan) error {
+	info, need := m.Device.Info(), m.deviceBytes(plan)
 	if info.Memory == 0 || need <= info.Memory {
-		return in.Env.fit(plan, info)
+		return m.Env.CheckFit(plan, info)
 	}
 	fix := "spread it over this machine's GPUs with generate --ranks N or eval --ranks N, or over a cluster's with gofsdp deploy generate or gofsdp deploy eval"
 	if o := plan.Options; !o.Int8 {
 		o.Int8 = true
-		if smaller, err := fsdp.Sketch(o); err == nil && in.deviceBytes(smaller) <= info.Memory {
+		if smaller, err := fsdp.Sketch(o); err == nil && m.deviceBytes(smaller) <= info.Memory {
 			fix = "add --quantize int8, or " + fix
 		}
 	}
 	if plan.Type == device.F32 && !plan.Int8 {
 		fix = "halve that with --precision bf16, or " + fix
 	}
-	return fmt.Errorf("the model does not fit on one device: with its input it needs %s of memory, and %s has %s; %s", Bytes(need), info.Name, Bytes(info.Memory), fix)
+	return fmt.Errorf("the model does not fit on one device: with its input it needs %s of memory, and %s has %s; %s", text.Bytes(need), info.Name, text.Bytes(info.Memory), fix)
 }
 
 // Close frees the engine's memory. The device stays open.
-func (m *Ready) Close() error {
+func (m *loadedModel) Close() error {
 	m.images.Close()
 	return m.Engine.Close()
 }

@@ -1,4 +1,4 @@
-package train
+package inference
 
 import (
 	"context"
@@ -19,6 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // Server is an OpenAI-compatible server to evaluate.
@@ -27,12 +28,12 @@ type Server struct {
 	Model   string        // may be empty if the server lists only one
 	Key     string        // may be empty
 	Timeout time.Duration // of one request; 0 is five minutes
-	Against string        // a file from TaskWithReplies to compare with; may be empty
+	Against string        // a file of replies from PrepareTask to compare with; may be empty
 }
 
-// TaskOnServer is TaskWithReplies with the replies of a server, to which it sends s.Batch requests at once. It needs
+// TaskOnServer is the pass of PrepareTask with the replies of a server, to which it sends s.Batch requests at once. It needs
 // neither a device nor the weights. If only some requests fail, it returns the result of the others, and an error.
-func (in Inference) TaskOnServer(
+func (m Model) TaskOnServer(
 	ctx context.Context, server Server, s task.Settings, rows data.Settings, replies io.Writer, log func(string, ...any),
 ) (*record.Task, error) {
 	client, err := openai.New(server.URL, server.Key, server.Timeout)
@@ -40,7 +41,7 @@ func (in Inference) TaskOnServer(
 		return nil, exit.User(err)
 	}
 	defer client.Close()
-	tok, withImages, err := in.openWithoutWeights()
+	tok, withImages, err := m.openWithoutWeights()
 	if err != nil {
 		return nil, exit.User(err)
 	}
@@ -65,29 +66,38 @@ func (in Inference) TaskOnServer(
 }
 
 // Tokenizer returns the model's tokenizer. It needs neither a device nor the weights.
-func (in Inference) Tokenizer() (*tokenizer.Tokenizer, error) {
-	tok, _, err := in.openWithoutWeights()
+func (m Model) Tokenizer() (*tokenizer.Tokenizer, error) {
+	tok, _, err := m.openWithoutWeights()
 	return tok, err
 }
 
 // openWithoutWeights returns the model's tokenizer, and a function that enables images in settings unless it reads only text.
-func (in Inference) openWithoutWeights() (*tokenizer.Tokenizer, func(data.Settings) data.Settings, error) {
-	if peft.HasOwnTokenizer(in.Model) {
-		tok, err := tokenizer.Load(filepath.Join(in.Model, hfcache.TokenizerFile))
+func (m Model) openWithoutWeights() (*tokenizer.Tokenizer, func(data.Settings) data.Settings, error) {
+	if peft.HasOwnTokenizer(m.Name) {
+		tok, err := tokenizer.Load(filepath.Join(m.Name, hfcache.TokenizerFile))
 		if err != nil {
 			return nil, nil, err
 		}
-		trained, _ := usage.Read(in.Model)
-		return tok, func(s data.Settings) data.Settings { return trained.Complete(s).ForImages(in.Model, tok.VocabSize()) }, nil
+		trained, _ := usage.Read(m.Name)
+		return tok, func(s data.Settings) data.Settings { return trained.Complete(s).ForImages(m.Name, tok.VocabSize()) }, nil
 	}
-	src, a, err := peft.Resolve(in.Model, in.Base)
+	src, a, err := peft.Resolve(m.Name, m.Base)
 	if err != nil {
 		return nil, nil, err
 	}
-	in.Device = nil
-	input := inferenceInput{src: a.Model(src)}
-	if input.tok, _, err = in.openFiles(src, a); err != nil {
+	m.Device = nil
+	input := passInput{src: a.Model(src)}
+	if input.tok, _, err = m.openFiles(src, a); err != nil {
 		return nil, nil, err
 	}
 	return input.tok, input.settings, nil
+}
+
+// FindTrainedRows is data.FindTrainedRows for the run that has trained the model. Its Data is from DataSettings.
+func (m Model) FindTrainedRows(ctx context.Context, run train.Work, rows data.Settings) (data.TrainedRows, error) {
+	tok, withImages, err := m.openWithoutWeights()
+	if err != nil {
+		return data.TrainedRows{}, err
+	}
+	return data.FindTrainedRows(ctx, withImages(run.Data), data.Options{Tokenizer: tok, Task: run.TaskRows()}, withImages(rows))
 }

@@ -1,4 +1,4 @@
-package train
+package inference
 
 import (
 	"cmp"
@@ -10,37 +10,38 @@ import (
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/train/loader"
 )
 
-// Pass is a method of Inference that has read its input, but has not loaded the model. Execute runs it. The owner
+// Pass is work of a Model whose input has been read, but whose weights are not loaded. Execute runs it. The owner
 // of several ranks instead plans it from Options and Demand, and calls Load, Run and Close on each rank.
 type Pass struct {
 	Options fsdp.Options // for one device
-	Demand  Demand
+	Demand  autoplan.Demand
 
-	in      Inference
-	input   inferenceInput
+	model   Model
+	input   passInput
 	adapter *peft.Adapter // may be nil
 	weights *hf.Weights   // nil without a device, and after Load
-	model   *Ready        // nil before Load
-	run     func(context.Context, *Ready) error
+	loaded  *loadedModel  // nil before Load
+	run     func(context.Context, *loadedModel) error
 }
 
 // shapeFunc reads the input of a pass, sizes the options for it, and describes it.
-type shapeFunc func(*fsdp.Options, *inferenceInput, *Demand) error
+type shapeFunc func(*fsdp.Options, *passInput, *autoplan.Demand) error
 
-func (in Inference) prepare(shape shapeFunc, run func(context.Context, *Ready) error) (*Pass, error) {
-	src, a, err := peft.Resolve(in.Model, in.Base)
+func (m Model) prepare(shape shapeFunc, run func(context.Context, *loadedModel) error) (*Pass, error) {
+	src, a, err := peft.Resolve(m.Name, m.Base)
 	if err == nil {
-		err = in.checkInt8(src, a)
+		err = m.checkInt8(src, a)
 	}
 	if err != nil {
 		return nil, exit.User(err)
 	}
-	p := &Pass{Options: in.options(src, a), in: in, input: inferenceInput{src: a.Model(src)}, adapter: a, run: run}
+	p := &Pass{Options: m.options(src, a), model: m, input: passInput{src: a.Model(src)}, adapter: a, run: run}
 	o := &p.Options
-	if p.input.tok, p.weights, err = in.openFiles(src, a); err == nil {
+	if p.input.tok, p.weights, err = m.openFiles(src, a); err == nil {
 		err = shape(o, &p.input, &p.Demand)
 	}
 	if err == nil {
@@ -52,54 +53,31 @@ func (in Inference) prepare(shape shapeFunc, run func(context.Context, *Ready) e
 	if err != nil {
 		return nil, errors.Join(exit.User(err), p.Close())
 	}
-	imagefeed.NoteVideoLimits(p.input.images, orDiscard(in.Log))
+	imagefeed.NoteVideoLimits(p.input.images, orDiscard(m.Log))
 	return p, nil
 }
 
-// Execute loads the model on the Inference's device or Ranks, runs the pass and closes it.
+// Execute loads the model on its one device, runs the pass and closes it.
 func (p *Pass) Execute(ctx context.Context) error {
-	ranks := p.in.Ranks
-	err := p.planAndLoad()
+	err := exit.User(p.loadAlone())
 	if err == nil {
 		err = p.Run(ctx)
-	}
-	if ranks != nil && p.model != nil {
-		err = ranks.Done(err)
 	}
 	return errors.Join(err, p.Close())
 }
 
-func (p *Pass) planAndLoad() error {
-	in := p.in
-	if in.Ranks == nil {
-		return exit.User(p.loadAlone())
-	}
-	plan, err := in.Ranks.Plan(p.Options, p.Demand)
-	if err != nil {
-		return err
-	}
-	comms, err := in.Env.Join(plan)
-	if err == nil {
-		err = p.Load(plan, comms)
-	}
-	if err != nil {
-		return err
-	}
-	return in.Ranks.Loaded()
-}
-
 func (p *Pass) planAlone() (*fsdp.Plan, error) {
-	if plan, err := p.in.Env.planWithDrafts(p.Options); plan != nil || err != nil {
+	if plan, err := p.model.Env.PlanWithDrafts(p.Options); plan != nil || err != nil {
 		return plan, err
 	}
 	plan, err := fsdp.NewPlan(p.Options)
 	if err == nil {
-		err = p.in.checkFit(plan)
+		err = p.model.checkFit(plan)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return p.in.Env.widenPrefill(plan, p.in.Device.Info())
+	return p.model.Env.WidenPrefill(plan, p.model.Device.Info())
 }
 
 func (p *Pass) loadAlone() error {
@@ -110,53 +88,53 @@ func (p *Pass) loadAlone() error {
 	if err != nil {
 		return err
 	}
-	p.in.Env.noteMissingDrafts(plan, orDiscard(p.in.Log))
+	p.model.Env.NoteMissingDrafts(plan, orDiscard(p.model.Log))
 	return p.Load(plan, fsdp.Comms{})
 }
 
 // Load fills an engine with the weights. The caller checks that the base of an adapter is the recorded one.
 func (p *Pass) Load(plan *fsdp.Plan, comms fsdp.Comms) error {
 	defer p.closeWeights()
-	e, err := cmp.Or(p.in.Env.Flight, fsdp.NewFlight()).NewEngine(plan, p.in.Device, comms)
+	e, err := cmp.Or(p.model.Env.Flight, fsdp.NewFlight()).NewEngine(plan, p.model.Device, comms)
 	if err != nil {
 		return loader.ExplainIntegerGEMM(err, "--quantize", "leave the flag out")
 	}
-	p.model = &Ready{Engine: e, Tokenizer: p.input.tok}
-	if loader.IgnoresWeights(p.in.Device) {
+	p.loaded = &loadedModel{Engine: e, Tokenizer: p.input.tok}
+	if loader.IgnoresWeights(p.model.Device) {
 		return nil
 	}
-	tick := p.in.Env.Progress
+	tick := p.model.Env.Progress
 	if tick == nil {
 		tick = func() {}
 	}
 	saved := loader.Saved{Source: p.input.src, Weights: p.weights, Adapter: p.adapter}
-	p.model.images, err = saved.Write(e, p.input.images, tick)
-	imagefeed.WarnOfDamage(p.input.images, p.in.Env.warner(p.in.Log))
+	p.loaded.images, err = saved.Write(e, p.input.images, tick)
+	imagefeed.WarnOfDamage(p.input.images, p.model.Env.Warner(p.model.Log))
 	if p.input.agent != nil {
-		p.input.agent.Images.Attach(p.model.images, e)
+		p.input.agent.Images.Attach(p.loaded.images, e)
 	}
 	return err
 }
 
 // Run is collective, and delivers the results. Call it once all ranks have loaded.
 func (p *Pass) Run(ctx context.Context) error {
-	if err := p.model.Engine.Refresh(); err != nil {
+	if err := p.loaded.Engine.Refresh(); err != nil {
 		return err
 	}
-	return p.run(ctx, p.model)
+	return p.run(ctx, p.loaded)
 }
 
 // Drafts is that method of the pass's engine. Call it between Load and Close.
-func (p *Pass) Drafts() (computed, accepted int64) { return p.model.Engine.Drafts() }
+func (p *Pass) Drafts() (computed, accepted int64) { return p.loaded.Engine.Drafts() }
 
 // GenerationCounts is that method of the pass's engine. Call it between Load and Close.
-func (p *Pass) GenerationCounts() fsdp.GenerationCounts { return p.model.Engine.GenerationCounts() }
+func (p *Pass) GenerationCounts() fsdp.GenerationCounts { return p.loaded.Engine.GenerationCounts() }
 
 // Close frees the input and the engine. It may be repeated.
 func (p *Pass) Close() (err error) {
 	p.closeWeights()
-	if p.model != nil {
-		err = p.model.Close()
+	if p.loaded != nil {
+		err = p.loaded.Close()
 	}
 	if p.input.dataset != nil {
 		err = errors.Join(err, p.input.dataset.Close())
@@ -167,7 +145,7 @@ func (p *Pass) Close() (err error) {
 	if p.input.queue != nil {
 		p.input.queue.Close()
 	}
-	p.model, p.input.dataset = nil, nil
+	p.loaded, p.input.dataset = nil, nil
 	return err
 }
 

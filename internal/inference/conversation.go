@@ -1,4 +1,4 @@
-package train
+package inference
 
 import (
 	"context"
@@ -13,6 +13,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // minChatCache is the initial length of a conversation's KV cache. A cache for all of a
@@ -21,10 +23,10 @@ const minChatCache = 4096
 
 // Conversation is a chat with a loaded model. It is not safe for concurrent use.
 type Conversation struct {
-	in       Inference
-	model    *Ready // nil after Close or a failed reload
+	model    Model
+	loaded   *loadedModel // nil after Close or a failed reload
 	template *chat.Template
-	sample   Sample
+	sample   train.Sample
 	seed     uint64
 	draws    uint64 // of seed, in earlier replies
 	history  []chat.Message
@@ -33,8 +35,8 @@ type Conversation struct {
 }
 
 // Chat loads the model for a conversation. system may be empty. The caller closes the result.
-func (in Inference) Chat(system string, s Sample, seed uint64) (*Conversation, error) {
-	c := &Conversation{in: in, sample: s, seed: seed}
+func (m Model) Chat(system string, s train.Sample, seed uint64) (*Conversation, error) {
+	c := &Conversation{model: m, sample: s, seed: seed}
 	if system != "" {
 		c.history = []chat.Message{{Role: chat.System, Content: system}}
 	}
@@ -49,7 +51,7 @@ func (c *Conversation) load(cacheLen int) (err error) {
 	if err := c.closeModel(); err != nil {
 		return err
 	}
-	c.model, err = c.in.open(func(o *fsdp.Options, input *inferenceInput, _ *Demand) (err error) {
+	c.loaded, err = c.model.open(func(o *fsdp.Options, input *passInput, _ *autoplan.Demand) (err error) {
 		o.Decoding = decode.SingleShape(min(cacheLen, o.Model.MaxPositions))
 		c.template, err = loadChatTemplate(input.tok)
 		return err
@@ -64,8 +66,8 @@ func (c *Conversation) Close() error {
 }
 
 func (c *Conversation) closeModel() error {
-	m := c.model
-	c.model = nil
+	m := c.loaded
+	c.loaded = nil
 	c.cached = nil
 	if m == nil {
 		return nil
@@ -77,7 +79,7 @@ func (c *Conversation) closeModel() error {
 // of the reply to emit. After an error, the history is unchanged. With tools, emit receives a description of each
 // message instead, and the environment is reset only for the first message, and after it has ended an episode.
 func (c *Conversation) Send(ctx context.Context, message string, emit func([]byte)) (Reply, error) {
-	if c.model == nil {
+	if c.loaded == nil {
 		return Reply{}, errors.New("the conversation is closed")
 	}
 	history := append(slices.Clip(c.history), chat.Message{Role: chat.User, Content: strings.ToValidUTF8(message, "\uFFFD")})
@@ -89,7 +91,7 @@ func (c *Conversation) Send(ctx context.Context, message string, emit func([]byt
 	if err != nil {
 		return Reply{}, exit.User(err)
 	}
-	tok, config := c.model.Tokenizer, c.model.Engine.Plan.Model
+	tok, config := c.loaded.Tokenizer, c.loaded.Engine.Plan.Model
 	ids := tok.Encode(nil, text)
 	if len(ids) >= config.MaxPositions {
 		return Reply{}, exit.User(fmt.Errorf("the conversation has %d tokens, which leaves no room in the model's context length of %d; start a new one", len(ids), config.MaxPositions))
@@ -97,7 +99,7 @@ func (c *Conversation) Send(ctx context.Context, message string, emit func([]byt
 	if err := decode.CheckPrompt(tok, ids, false, config.MaxPositions, config.Vocab); err != nil {
 		return Reply{}, exit.User(err)
 	}
-	if c.in.GRPO.HasTools() {
+	if c.model.GRPO.HasTools() {
 		return c.sendWithTools(ctx, asked.Messages, ids, emit)
 	}
 	if err := c.reserve(len(ids)); err != nil {
@@ -112,7 +114,7 @@ func (c *Conversation) Send(ctx context.Context, message string, emit func([]byt
 
 // reserve makes room in the KV cache for a prompt of that many tokens and its reply.
 func (c *Conversation) reserve(prompt int) error {
-	plan := c.model.Engine.Plan
+	plan := c.loaded.Engine.Plan
 	if need := prompt + min(c.sample.Tokens, plan.Model.MaxPositions-prompt); need > plan.Decoding.CacheLen {
 		return c.load(max(need, 2*plan.Decoding.CacheLen))
 	}
@@ -123,11 +125,11 @@ func (c *Conversation) reserve(prompt int) error {
 // messages without the tools' schemas. The KV cache of earlier turns is not reused, so the whole chat is prefilled again.
 func (c *Conversation) sendWithTools(ctx context.Context, messages []chat.Message, ids []int32, emit func([]byte)) (Reply, error) {
 	a := &c.agent
-	tok := c.model.Tokenizer
-	contextLen := c.model.Engine.Plan.Model.MaxPositions
+	tok := c.loaded.Tokenizer
+	contextLen := c.loaded.Engine.Plan.Model.MaxPositions
 	p, err := chatPrompt(c.template, messages, ids, nil)
 	if err == nil && a.Tools == nil {
-		err = exit.User(a.open(ctx, c.in, tok, []*data.Prompt{p}, contextLen))
+		err = exit.User(a.open(ctx, c.model, tok, []*data.Prompt{p}, contextLen))
 	}
 	a.MaxPromptTokens = min(len(ids)+a.room, contextLen-1)
 	if err == nil {
@@ -136,7 +138,7 @@ func (c *Conversation) sendWithTools(ctx context.Context, messages []chat.Messag
 	if err != nil {
 		return Reply{}, err
 	}
-	g := decode.NewTextGenerator(c.model.Engine, tok, c.template.StopTokens(tok), c.sample.Sampler())
+	g := decode.NewTextGenerator(c.loaded.Engine, tok, c.template.StopTokens(tok), c.sample.Sampler())
 	e, err := a.stream(ctx, g, p, c.sample.Tokens, c.seed+c.draws, emit)
 	if err != nil {
 		return Reply{}, err
@@ -151,13 +153,13 @@ func (c *Conversation) sendWithTools(ctx context.Context, messages []chat.Messag
 // if the template drops earlier reasoning, or a reply is tokenized otherwise as text. It then
 // starts over, because a recurrent state cannot be rewound to the common prefix.
 func (c *Conversation) generate(ctx context.Context, prompt []int32, emit func([]byte)) (Reply, error) {
-	e := c.model.Engine
+	e := c.loaded.Engine
 	if n := len(c.cached); n >= len(prompt) || !slices.Equal(c.cached, prompt[:n]) {
 		e.Forget()
 		c.cached = nil
 	}
 	pending := slices.Clone(prompt[len(c.cached):])
-	g := decode.NewTextGenerator(e, c.model.Tokenizer, c.template.StopTokens(c.model.Tokenizer), c.sample.Sampler())
+	g := decode.NewTextGenerator(e, c.loaded.Tokenizer, c.template.StopTokens(c.loaded.Tokenizer), c.sample.Sampler())
 	g.EmitTo(emit)
 	request, reply := decode.Request{Prompt: prompt, MaxTokens: c.sample.Tokens, Seed: c.seed, FirstDraw: c.draws}, decode.Reply{}
 	for {

@@ -1,4 +1,4 @@
-package train
+package inference
 
 import (
 	"cmp"
@@ -16,13 +16,14 @@ import (
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
 	"github.com/gofsdp/gofsdp/internal/rl/toolchat"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // promptMargin is the tokens by which a prompt with tools may exceed the one that sized the KV caches.
 // historyMargin is that for the later calls of an episode function.
 const promptMargin, historyMargin = 1024, 4096
 
-// agent runs the tools of an Inference with the loop of training, and owns their Python process.
+// agent runs the tools of a Model with the loop of training, and owns their Python process.
 type agent struct {
 	episode.Runner
 	grader    *grpo.Grader     // nil unless the episodes are scored
@@ -32,27 +33,27 @@ type agent struct {
 
 // open loads the code, unless there is no device, and resets the environment for the longest prompts to measure them.
 // contextLen is the model's. The caller closes a, also after an error.
-func (a *agent) open(ctx context.Context, in Inference, tok *tokenizer.Tokenizer, prompts []*data.Prompt, contextLen int) (err error) {
-	g, longest := in.GRPO, episode.LongestStarts(prompts)
+func (a *agent) open(ctx context.Context, m Model, tok *tokenizer.Tokenizer, prompts []*data.Prompt, contextLen int) (err error) {
+	g, longest := m.GRPO, episode.LongestStarts(prompts)
 	if g.MaxEpisodeImages > 0 && prompts[0].Where == toolchat.SinglePrompt {
 		return errors.New("train.grpo.max_episode_images: needs --input; put the prompt into a row")
 	}
 	run := reward.Run{Steps: 1, StepsPerEpoch: 1, Columns: (&data.Prompts{Train: prompts}).Columns()}
 	switch {
-	case in.Device == nil:
+	case m.Device == nil:
 	case a.grader != nil:
 		a.grader.MaxPromptTokens = contextLen - 1
 		a.grader.Images = a.rowImages
-		err = a.grader.Open(ctx, in.Env.Rank, run, in.Log)
+		err = a.grader.Open(ctx, m.Env.Rank, run, m.Log)
 		a.Runner = *a.grader.Runner()
 	default:
 		if len(prompts) == 1 { // a failed episode would leave no result
 			g.MaxFailedEpisodes = 0
 		}
-		a.Tools, err = reward.Open(ctx, g.CodeOptions(in.Env.Rank, in.Log))
+		a.Tools, err = reward.Open(ctx, g.CodeOptions(m.Env.Rank, m.Log))
 		if err == nil {
 			a.Tools.Describe(run)
-			a.Runner, err = g.NewRunner(a.Tools, tok, a.rowImages, in.Log)
+			a.Runner, err = g.NewRunner(a.Tools, tok, a.rowImages, m.Log)
 		}
 	}
 	a.MaxPromptTokens = contextLen - 1
@@ -83,7 +84,7 @@ func (a *agent) release(ctx context.Context) {
 
 func (a *agent) close() { a.release(context.Background()) }
 
-// ReleaseTools is Run.ReleaseTools for a pass.
+// ReleaseTools is train.Run.ReleaseTools for a pass.
 func (p *Pass) ReleaseTools(ctx context.Context) {
 	if p.input.agent != nil {
 		p.input.agent.release(ctx)
@@ -101,11 +102,11 @@ func adviseOnLength(err error, contextLen int) error {
 	return err
 }
 
-// run is episode.Runner.Run. A failure of the code gives a RewardError.
+// run is episode.Runner.Run. A failure of the code gives a train.RewardError.
 func (a *agent) run(ctx context.Context, g *decode.TextGenerator, starts []episode.Start) ([]episode.Episode, error) {
 	a.MaxPromptTokens = min(a.MaxPromptTokens, g.Engine.Plan.Decoding.CacheLen-1) // a lack of memory may have shortened the caches
 	episodes, err := a.Run(ctx, g.Generator, starts)
-	return episodes, asRewardError(adviseOnLength(err, g.Engine.Plan.Model.MaxPositions), 0)
+	return episodes, train.AsRewardError(adviseOnLength(err, g.Engine.Plan.Model.MaxPositions), 0)
 }
 
 // episodeReply returns the reply of an episode, whose text is that of its last message.

@@ -1,7 +1,6 @@
-package train
+package inference
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,25 +16,25 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/eval/task"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
+// defaultEvalLength is the sequence length for plain text, and the least for examples.
 const defaultEvalLength = 512
 
-// Inference runs a saved model on one device, or on several Ranks. Each method loads the model with a
-// plan sized for its input, and frees it before it returns.
-type Inference struct {
-	Model     string // a directory or a cached Hub name
+// Model is a saved model on one rank's device. Each Prepare method reads its input, and returns a Pass whose plan is
+// sized for that. Without a Device, the weights are not needed, and the pass can only be planned.
+type Model struct {
+	Name      string // a directory or a cached Hub name
 	Precision string // "f32", "bf16", or "auto" for bf16 on GPUs
-	Env       RankEnv
+	Env       train.RankEnv
 	Device    device.Device
 	Base      string // replaces the base that an adapter records; may be empty
 	Int8      bool   // quantizes the projections and the LM head of a dense model
-	// Ranks, if not nil, plans for several ranks, whose Env needs Join. Chat does not support it.
-	// Without a Device, the weights are not needed, and a method ends with the error of Ranks.Plan.
-	Ranks Ranks
-	// GRPO names the tools that Answer, Chat and the methods for a chat's Prompt run, and the rewards of PrepareRewards.
+	// GRPO names the tools that PrepareAnswers, PreparePrompt and Chat run, and the rewards of PrepareRewards.
 	// Its settings for training have no effect. Log receives the warnings about that code, and about damaged videos; it may be nil.
 	GRPO grpo.Settings
 	Log  func(string, ...any)
@@ -46,22 +45,18 @@ type Prompt struct {
 	Text   string
 	Chat   bool   // Text is a user message, for the model's chat template
 	System string // an optional system message of the chat
-	// Images, which needs Chat, are files that replace the <image> tags of Text, or else go before it. It may be
-	// nil; a pointer keeps Prompt comparable.
-	Images      *[]string
+	// Images, which needs Chat, are files that replace the <image> tags of Text, or else go before it.
+	Images      []string
 	ImageTokens int // the most per image; 0 uses the limit of the model's training
 
 	// Videos is like Images, for video files and <video> tags.
-	Videos        *[]string
+	Videos        []string
 	VideoSettings data.VideoSettings // a zero uses the value of the model's training
 }
 
-func (p Prompt) images() []string { return *cmp.Or(p.Images, new([]string)) }
-func (p Prompt) videos() []string { return *cmp.Or(p.Videos, new([]string)) }
-
 // mediaFiles returns the images and videos of p in the order of the parts of its conversation.
 func (p Prompt) mediaFiles(c chat.Conversation) (files []imageref.File) {
-	images, videos := p.images(), p.videos()
+	images, videos := p.Images, p.Videos
 	for name, isImage := range c.Messages[len(c.Messages)-1].Parts() {
 		if isImage && chat.IsVideoName(name) {
 			files, videos = append(files, imageref.File{Path: videos[0], IsVideo: true}), videos[1:]
@@ -76,17 +71,17 @@ func (p Prompt) conversation() (c chat.Conversation, _ error) {
 	if p.System != "" {
 		c.Messages = append(c.Messages, chat.Message{Role: chat.System, Content: p.System})
 	}
-	content, err := chat.PlaceVideos(p.Text, len(p.videos()))
+	content, err := chat.PlaceVideos(p.Text, len(p.Videos))
 	if err == nil {
-		content, err = chat.PlaceImages(content, len(p.images()))
+		content, err = chat.PlaceImages(content, len(p.Images))
 	}
 	c.Messages = append(c.Messages, chat.Message{Role: chat.User, Content: content})
 	return c, err
 }
 
 // forTools returns a chat that encode has turned into ids.
-func (p Prompt) forTools(input *inferenceInput, ids []int32) (*data.Prompt, error) {
-	if len(p.videos()) > 0 {
+func (p Prompt) forTools(input *passInput, ids []int32) (*data.Prompt, error) {
+	if len(p.Videos) > 0 {
 		return nil, errors.New("tools and episodes do not support videos; leave out the tools, or give the video's frames as images")
 	}
 	c, _ := p.conversation() // encode has checked it
@@ -99,8 +94,8 @@ func (p Prompt) forTools(input *inferenceInput, ids []int32) (*data.Prompt, erro
 
 // encode also returns the token that ends a chat's reply, which the generation
 // settings of a base model may lack.
-func (p Prompt) encode(ctx context.Context, input *inferenceInput, contextLen, vocab int) (ids, stops []int32, err error) {
-	tok, images := input.tok, slices.Concat(p.images(), p.videos())
+func (p Prompt) encode(ctx context.Context, input *passInput, contextLen, vocab int) (ids, stops []int32, err error) {
+	tok, images := input.tok, slices.Concat(p.Images, p.Videos)
 	if len(images) > 0 {
 		if _, err := input.src.Vision(); err != nil {
 			return nil, nil, err
@@ -147,39 +142,25 @@ func loadChatTemplate(tok *tokenizer.Tokenizer) (*chat.Template, error) {
 	return template, err
 }
 
-// Generate emits the prompt and its continuation or, for a chat, only the reply.
-func (in Inference) Generate(ctx context.Context, p Prompt, s Sample, seed uint64, emit func([]byte)) error {
-	_, err := in.Complete(ctx, p, s, seed, emit)
-	return err
-}
-
-// Complete is Generate, and also returns the new text and why it ended.
-func (in Inference) Complete(ctx context.Context, p Prompt, s Sample, seed uint64, emit func([]byte)) (reply Reply, _ error) {
-	pass, err := in.PreparePrompt(ctx, p, s, seed, emit, &reply)
-	if err == nil {
-		err = pass.Execute(ctx)
-	}
-	return reply, err
-}
-
-// PreparePrompt returns the pass of Complete, which sets reply.
-func (in Inference) PreparePrompt(ctx context.Context, p Prompt, s Sample, seed uint64, emit func([]byte), reply *Reply) (*Pass, error) {
+// PreparePrompt returns a pass that emits the prompt and its continuation or, for a chat, only the reply.
+// It sets reply to the new text and why it ended.
+func (m Model) PreparePrompt(ctx context.Context, p Prompt, s train.Sample, seed uint64, emit func([]byte), reply *Reply) (*Pass, error) {
 	var ids, stops []int32
 	var a agent
 	var withTools *data.Prompt
-	return in.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
-		if ids, stops, err = p.encode(ctx, input, o.Model.MaxPositions, o.Model.Vocab); err == nil && p.Chat && in.GRPO.HasTools() {
+	return m.prepare(func(o *fsdp.Options, input *passInput, d *autoplan.Demand) (err error) {
+		if ids, stops, err = p.encode(ctx, input, o.Model.MaxPositions, o.Model.Vocab); err == nil && p.Chat && m.GRPO.HasTools() {
 			if withTools, err = p.forTools(input, ids); err == nil {
-				input.agent, err = &a, a.open(ctx, in, input.tok, []*data.Prompt{withTools}, o.Model.MaxPositions)
+				input.agent, err = &a, a.open(ctx, m, input.tok, []*data.Prompt{withTools}, o.Model.MaxPositions)
 			}
 		}
-		imagefeed.NoteScaledBoxes(input.images, orDiscard(in.Log))
+		imagefeed.NoteScaledBoxes(input.images, orDiscard(m.Log))
 		n := len(ids) + a.room
 		o.Decoding = decode.SingleShape(n + min(s.Tokens, o.Model.MaxPositions-n))
-		*d = Demand{Rows: 1, PromptTokens: len(ids), ReplyTokens: s.Tokens, Digest: fmt.Sprint(ids)}
+		*d = autoplan.Demand{Rows: 1, PromptTokens: len(ids), ReplyTokens: s.Tokens, Digest: fmt.Sprint(ids)}
 		return err
-	}, func(ctx context.Context, m *Ready) (err error) {
-		g := decode.NewTextGenerator(m.Engine, m.Tokenizer, stops, s.Sampler())
+	}, func(ctx context.Context, loaded *loadedModel) (err error) {
+		g := decode.NewTextGenerator(loaded.Engine, loaded.Tokenizer, stops, s.Sampler())
 		if withTools != nil {
 			e, err := a.stream(ctx, g, withTools, s.Tokens, seed, emit)
 			*reply = episodeReply(g, e)
@@ -194,22 +175,13 @@ func (in Inference) PreparePrompt(ctx context.Context, p Prompt, s Sample, seed 
 	})
 }
 
-// Loss evaluates all of a dataset, and also returns the bytes of text that it
-// scored. A SequenceLength of 0 holds the longest example, within the model's limit; for plain text, it is 512.
-func (in Inference) Loss(ctx context.Context, s data.Settings, log func(string, ...any)) (ev Evaluation, textBytes int64, err error) {
-	pass, err := in.PrepareLoss(ctx, s, log, &ev, &textBytes)
-	if err == nil {
-		err = pass.Execute(ctx)
-	}
-	return ev, textBytes, err
-}
-
-// PrepareLoss returns the pass of Loss, which sets ev and textBytes.
-func (in Inference) PrepareLoss(
-	ctx context.Context, s data.Settings, log func(string, ...any), ev *Evaluation, textBytes *int64,
+// PrepareLoss returns a pass that evaluates all of a dataset, and sets ev and the bytes of text that it scored.
+// A SequenceLength of 0 holds the longest example, within the model's limit; for plain text, it is 512.
+func (m Model) PrepareLoss(
+	ctx context.Context, s data.Settings, log func(string, ...any), ev *train.Evaluation, textBytes *int64,
 ) (*Pass, error) {
 	var set *data.Data
-	return in.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
+	return m.prepare(func(o *fsdp.Options, input *passInput, d *autoplan.Demand) (err error) {
 		if s.SequenceLength == 0 {
 			s.SequenceLength = input.defaultLossLength(ctx, s, o.Model)
 		}
@@ -217,42 +189,27 @@ func (in Inference) PrepareLoss(
 			return fmt.Errorf("data.sequence_length: %d tokens are more than the model's %d positions (max_position_embeddings)", s.SequenceLength, o.Model.MaxPositions)
 		}
 		planEvaluation(o, s.SequenceLength)
-		if set, err = openHeldOut(ctx, input.settings(s), o.Model, input.tok, log); err == nil {
+		if set, err = train.OpenHeldOut(ctx, input.settings(s), o.Model, input.tok, log); err == nil {
 			input.dataset, input.images = set, set.Images
-			o.SharePrefixes, *d = set.HeldOut.SharesPrefixes(), Demand{Sequences: set.HeldOut.Packs(), Digest: set.Fingerprint}
+			o.SharePrefixes, *d = set.HeldOut.SharesPrefixes(), autoplan.Demand{Sequences: set.HeldOut.Packs(), Digest: set.Fingerprint}
 			err = decode.CheckVocabulary(input.tok, set.MaxID, o.Model.Vocab)
 		}
 		return err
-	}, func(ctx context.Context, m *Ready) (err error) {
-		*ev, err = Evaluate(ctx, m.Engine, set.HeldOut, 0)
+	}, func(ctx context.Context, loaded *loadedModel) (err error) {
+		*ev, err = train.Evaluate(ctx, loaded.Engine, set.HeldOut, 0)
 		*textBytes = set.HeldOut.TargetBytes()
 		return err
 	})
 }
 
-// Task measures accuracy on the files of s, whose format and templates are those
-// of rows. log receives the progress and the report; it may be nil.
-func (in Inference) Task(ctx context.Context, s task.Settings, rows data.Settings, log func(string, ...any)) (*record.Task, error) {
-	return in.TaskWithReplies(ctx, s, rows, io.Discard, log)
-}
-
-// TaskWithReplies is Task, and also writes the reply to each example as a line of JSON.
-func (in Inference) TaskWithReplies(
-	ctx context.Context, s task.Settings, rows data.Settings, replies io.Writer, log func(string, ...any),
-) (result *record.Task, err error) {
-	pass, err := in.PrepareTask(ctx, s, rows, replies, log, func(t *record.Task) { result = t })
-	if err == nil {
-		err = pass.Execute(ctx)
-	}
-	return result, err
-}
-
-// PrepareTask returns the pass of TaskWithReplies, which gives its result to deliver.
-func (in Inference) PrepareTask(
+// PrepareTask returns a pass that measures accuracy on the files of s, whose format and templates are those of rows.
+// It gives the result to deliver, and writes the reply to each example as a line of JSON. log receives the progress and
+// the report; it may be nil.
+func (m Model) PrepareTask(
 	ctx context.Context, s task.Settings, rows data.Settings, replies io.Writer, log func(string, ...any), deliver func(*record.Task),
 ) (*Pass, error) {
 	var t *task.Task
-	return in.prepare(func(o *fsdp.Options, input *inferenceInput, d *Demand) (err error) {
+	return m.prepare(func(o *fsdp.Options, input *passInput, d *autoplan.Demand) (err error) {
 		if t, err = s.Load(ctx, rows, input.tok, input.newTable(rows), o.Model.Vocab, nil, "", log); err != nil {
 			return err
 		}
@@ -266,14 +223,14 @@ func (in Inference) PrepareTask(
 			if err := input.planImages(o, *d); err != nil {
 				return err
 			}
-			o.Decoding = in.fitTask(*o, *d, t.LongestPrompt(), orDiscard(log))
+			o.Decoding = m.fitTask(*o, *d, t.LongestPrompt(), orDiscard(log))
 		}
 		return t.CheckLength(o.Model.MaxPositions, "the model's max_position_embeddings")
-	}, func(ctx context.Context, m *Ready) error {
+	}, func(ctx context.Context, loaded *loadedModel) error {
 		log = orDiscard(log)
 		log("task: %v", t)
 		t.SelfCheck().Warn(log)
-		outcome, err := t.Evaluate(ctx, m.Engine, true, log)
+		outcome, err := t.Evaluate(ctx, loaded.Engine, true, log)
 		if err != nil {
 			return err
 		}
@@ -284,21 +241,21 @@ func (in Inference) PrepareTask(
 	})
 }
 
-// fitTask returns o.Decoding, narrowed if the Inference's only device holds some of its sequences but not all.
-func (in Inference) fitTask(o fsdp.Options, d Demand, longestPrompt int, log func(string, ...any)) fsdp.Decoding {
+// fitTask returns o.Decoding, narrowed if the Model's only device holds some of its sequences but not all.
+func (m Model) fitTask(o fsdp.Options, d autoplan.Demand, longestPrompt int, log func(string, ...any)) fsdp.Decoding {
 	length := o.Decoding.CacheLen
 	shape := func(batch int) fsdp.Decoding { return decode.BatchShape(batch, length) }
-	if in.Ranks != nil || in.Device == nil || in.Env.Ranks > 1 || in.fitsAlone(o, o.Decoding) || !in.fitsAlone(o, shape(1)) {
+	if m.Device == nil || m.Env.Ranks > 1 || m.fitsAlone(o, o.Decoding) || !m.fitsAlone(o, shape(1)) {
 		return o.Decoding
 	}
-	return in.narrowDecoding(o, o.Decoding.Seqs, shape, d, longestPrompt, log)
+	return m.narrowDecoding(o, o.Decoding.Seqs, shape, d, longestPrompt, log)
 }
 
 func planEvaluation(o *fsdp.Options, seqLen int) {
 	o.Eval = true
 	o.SkipPadding = true
 	o.SeqLen = seqLen
-	o.Seqs = max(autoRows/seqLen, 1)
+	o.Seqs = max(train.AutoRows/seqLen, 1)
 }
 
 // Reply is the text that a model generated for one prompt.
@@ -307,7 +264,7 @@ type Reply struct {
 	Tokens       int    // without the stop token
 	FinishReason string // a value of decode.Reply.Finish, or FinishToolCalls
 	Err          error  // with decode.Failed: the row's place and what went wrong
-	Row          int    // from Inference.Answer: the number of the row, from 0
+	Row          int    // from PrepareAnswers: the number of the row, from 0
 	// Episode is nil without tools and rewards. With tools, Text is the last message, and Tokens counts all turns and results.
 	Episode *Episode
 	// LogProb is set for the replies to rows. It is the sum over the generated tokens of all turns, with any
@@ -320,4 +277,11 @@ const FinishToolCalls = "tool_calls"
 
 func textReply(g *decode.TextGenerator, r decode.Reply) Reply {
 	return Reply{Text: decode.Text(g.Tokenizer, r.Content()), Tokens: len(r.Content()), FinishReason: r.Finish, LogProb: r.LogProb}
+}
+
+func orDiscard(log func(string, ...any)) func(string, ...any) {
+	if log == nil {
+		return func(string, ...any) {}
+	}
+	return log
 }

@@ -41,7 +41,7 @@ func onRanks(w Work, ranks int, sharding fsdp.Sharding, f func(ctx context.Conte
 					c.Gather[fsdp.Within], c.Reduce[fsdp.Within] = gather[rank], reduce[rank]
 					return c, nil
 				}
-				r, err := Open(ctx, w, RankEnv{Ranks: ranks, Rank: rank, Sharding: sharding, Join: join}, dev, nil)
+				r, err := openRun(ctx, w, RankEnv{Ranks: ranks, Rank: rank, Sharding: sharding, Join: join}, dev, nil)
 				if err != nil {
 					return err
 				}

@@ -1,4 +1,4 @@
-package train
+package inference
 
 import (
 	"os"
@@ -9,6 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 )
 
 // BenchmarkSampling reports the speed of sampling relative to greedy generation. Stop tokens are
@@ -24,7 +25,8 @@ func BenchmarkSampling(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer dev.Close()
-	m, err := OpenForUse(filepath.Join(models, "smollm2"), "f32", RankEnv{}, dev, func(o *fsdp.Options, _ func(string) int) error {
+	saved := Model{Name: filepath.Join(models, "smollm2"), Precision: "f32", Device: dev}
+	m, err := saved.open(func(o *fsdp.Options, _ *passInput, _ *autoplan.Demand) error {
 		o.Decoding = decode.BatchShape(batch, 128)
 		return nil
 	})

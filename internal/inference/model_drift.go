@@ -1,4 +1,4 @@
-package train
+package inference
 
 import (
 	"cmp"
@@ -14,7 +14,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/generalprompts"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/train"
 	"github.com/gofsdp/gofsdp/internal/train/drift"
 	"github.com/gofsdp/gofsdp/internal/train/forgetting"
 	"github.com/gofsdp/gofsdp/internal/train/loader"
@@ -35,10 +37,10 @@ type driftComparison struct {
 // PrepareDrift returns two passes that set result when they are run in order: the base answers general prompts, and
 // the model is scored on those replies. base is the local name of what a full model was trained from, or "" for an adapter.
 // For a merged model, an adapter stands for its base, with any quantization.
-func (in Inference) PrepareDrift(base string, batch int, result *record.Drift) ([]*Pass, error) {
+func (m Model) PrepareDrift(base string, batch int, result *record.Drift) ([]*Pass, error) {
 	c := &driftComparison{batch: batch}
-	tuned, err := in.prepare(c.shapeTuned, func(ctx context.Context, m *Ready) error {
-		g := c.generator(m)
+	tuned, err := m.prepare(c.shapeTuned, func(ctx context.Context, loaded *loadedModel) error {
+		g := c.generator(loaded)
 		d, err := c.probes.Compare(ctx, c.tok, g, func() decode.Generator { return g })
 		if err == nil {
 			*result = *d
@@ -50,7 +52,7 @@ func (in Inference) PrepareDrift(base string, batch int, result *record.Drift) (
 	if err != nil {
 		return nil, err
 	}
-	before, err := c.prepareReference(in, tuned, base)
+	before, err := c.prepareReference(m, tuned, base)
 	if err != nil {
 		return nil, errors.Join(exit.User(err), tuned.Close())
 	}
@@ -58,43 +60,43 @@ func (in Inference) PrepareDrift(base string, batch int, result *record.Drift) (
 }
 
 // prepareReference returns the pass in which the base answers.
-func (c *driftComparison) prepareReference(in Inference, tuned *Pass, base string) (_ *Pass, err error) {
+func (c *driftComparison) prepareReference(m Model, tuned *Pass, base string) (_ *Pass, err error) {
 	src, a := tuned.input.src, tuned.adapter
 	if a == nil && base == "" {
-		return nil, fmt.Errorf("%s is not an adapter, so its drift is measured on one device, by gofsdp eval --drift without --ranks", in.Model)
+		return nil, fmt.Errorf("%s is not an adapter, so its drift is measured on one device, by gofsdp eval --drift without --ranks", m.Name)
 	} else if a == nil {
 		if src, a, err = peft.Resolve(base, ""); err != nil {
 			return nil, err
 		}
 	}
 	identity := peft.BaseOf(src)
-	in.Model, in.Base = base, ""
+	m.Name, m.Base = base, ""
 	var quantized *model.AdapterSpec
 	switch {
 	case a == nil:
 	case tuned.adapter == nil && !hf.IsMerged(tuned.input.src.Dir): // the caller compares with the adapter itself
 		identity.Name = base
 	default:
-		in.Model = src.Dir
+		m.Name = src.Dir
 		identity.Digest = a.Base.Digest
-		if spec := in.options(src, a).Adapter; spec != nil && spec.NF4 { // quantizing must not count as drift
+		if spec := m.options(src, a).Adapter; spec != nil && spec.NF4 { // quantizing must not count as drift
 			quantized = new(*spec)
 			quantized.EmbedRows, quantized.HeadRows = nil, nil
-			in.Int8 = false
+			m.Int8 = false
 		}
 	}
-	shape := func(o *fsdp.Options, input *inferenceInput, d *Demand) error {
+	shape := func(o *fsdp.Options, input *passInput, d *autoplan.Demand) error {
 		o.Adapter = cmp.Or(quantized, o.Adapter)
-		c.reference = driftReference(identity, *o)
+		c.reference = forgetting.Reference(identity, *o)
 		return c.shapeBase(o, input, d)
 	}
-	return in.prepare(shape, func(ctx context.Context, m *Ready) error {
+	return m.prepare(shape, func(ctx context.Context, loaded *loadedModel) error {
 		if quantized != nil {
-			if err := clearAdapter(m.Engine); err != nil {
+			if err := clearAdapter(loaded.Engine); err != nil {
 				return err
 			}
 		}
-		return c.probes.Answer(ctx, c.generator(m))
+		return c.probes.Answer(ctx, c.generator(loaded))
 	})
 }
 
@@ -108,12 +110,12 @@ func clearAdapter(e *fsdp.Engine) error {
 	return e.Refresh()
 }
 
-func (c *driftComparison) generator(m *Ready) decode.Generator {
-	return decode.NewTextGenerator(m.Engine, c.tok, c.stops, decode.Sampler{}).Generator
+func (c *driftComparison) generator(loaded *loadedModel) decode.Generator {
+	return decode.NewTextGenerator(loaded.Engine, c.tok, c.stops, decode.Sampler{}).Generator
 }
 
 // shapeTuned renders the probes with the tuned model's template.
-func (c *driftComparison) shapeTuned(o *fsdp.Options, input *inferenceInput, d *Demand) error {
+func (c *driftComparison) shapeTuned(o *fsdp.Options, input *passInput, d *autoplan.Demand) error {
 	template, err := chat.Load(input.tok.Dir())
 	if errors.Is(err, chat.ErrNoTemplate) {
 		return errors.New("the model has no chat template, so it has no replies to compare; compare the loss of both models on general text instead")
@@ -123,7 +125,7 @@ func (c *driftComparison) shapeTuned(o *fsdp.Options, input *inferenceInput, d *
 	c.tok = input.tok
 	c.vocab = o.Model.Vocab
 	c.stops = template.StopTokens(c.tok)
-	if c.probes, err = newProbes(c.tok, template, *o); err != nil {
+	if c.probes, err = forgetting.ProbesFor(c.tok, template, *o); err != nil {
 		return err
 	}
 	c.shape(o, d)
@@ -131,7 +133,7 @@ func (c *driftComparison) shapeTuned(o *fsdp.Options, input *inferenceInput, d *
 }
 
 // shapeBase rejects a base that reads the probes' tokens as other text.
-func (c *driftComparison) shapeBase(o *fsdp.Options, input *inferenceInput, d *Demand) error {
+func (c *driftComparison) shapeBase(o *fsdp.Options, input *passInput, d *autoplan.Demand) error {
 	prompt := c.probes[0].Prompt
 	grown := c.tok.VocabSize() > o.Model.Vocab && c.vocab > o.Model.Vocab // by new tokens
 	if o.Model.Vocab != c.vocab && !grown || decode.Text(input.tok, prompt) != decode.Text(c.tok, prompt) {
@@ -141,7 +143,9 @@ func (c *driftComparison) shapeBase(o *fsdp.Options, input *inferenceInput, d *D
 	return nil
 }
 
-func (c *driftComparison) shape(o *fsdp.Options, d *Demand) {
+func (c *driftComparison) shape(o *fsdp.Options, d *autoplan.Demand) {
 	o.Decoding = decode.BatchShape(min(c.batch, len(c.probes)), min(c.probes.CacheLen(), o.Model.MaxPositions))
-	*d = Demand{Rows: len(c.probes), PromptTokens: len(c.probes[0].Prompt), ReplyTokens: generalprompts.ReplyTokens, Digest: InferDrift}
+	*d = autoplan.Demand{
+		Rows: len(c.probes), PromptTokens: len(c.probes[0].Prompt), ReplyTokens: generalprompts.ReplyTokens, Digest: train.InferDrift,
+	}
 }
